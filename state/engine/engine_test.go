@@ -3,6 +3,8 @@ package engine
 import (
 	"errors"
 	"fmt"
+	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -10,7 +12,7 @@ import (
 
 func open(t testing.TB, dir string) *Engine {
 	t.Helper()
-	e, err := Open(Config{Dir: dir})
+	e, err := Open(Config{Dir: dir, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -152,5 +154,46 @@ func BenchmarkGet(b *testing.B) {
 		if _, err := bucket.Get("a"); err != nil {
 			b.Fatal(err)
 		}
+	}
+}
+
+// TestList: the index and a scan find the same keys, however many are below a prefix.
+func TestList(t *testing.T) {
+	b := must(open(t, t.TempDir()).Create(Info{Function: "f", Name: "b", Limits: Limits{History: 1}}))
+	var list []*Entry
+	for i := range 1500 {
+		list = append(list, &Entry{Key: fmt.Sprintf("user/%d/%d", i%100, i%1200)})
+	}
+	if err := b.PutAll(list); err != nil {
+		t.Fatal(err)
+	}
+	all := func(read func(string, uint64, int) ([]*Entry, uint64, error), prefix string) (places []uint64) {
+		for from := uint64(1); from > 0; {
+			page, next, err := read(prefix, from, 5)
+			if err != nil || len(page) > 5 {
+				t.Fatal(len(page), err)
+			}
+			for _, e := range page {
+				places = append(places, e.Seq)
+			}
+			from = next
+		}
+		return places
+	}
+	for prefix, want := range map[string]int{"user/": 1200, "user/7/": 12, "user/7/1": 3, "none/": 0} {
+		if got := all(b.List, prefix); len(got) != want || !slices.Equal(got, all(b.Scan, prefix)) {
+			t.Errorf("%s: %d keys, want %d as a scan has them", prefix, len(got), want)
+		}
+	}
+}
+
+// TestHistoryLarge: a history has all values, also more than a page has room for.
+func TestHistoryLarge(t *testing.T) {
+	b := must(open(t, t.TempDir()).Create(Info{Function: "f", Name: "b", Limits: Limits{History: 3}}))
+	for range 5 {
+		must(b.Put(&Entry{Key: "a", Value: make([]byte, 3<<20)}))
+	}
+	if list := must(b.History("a")); len(list) != 4 || list[3].Seq != 5 {
+		t.Errorf("%d entries", len(list))
 	}
 }

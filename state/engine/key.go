@@ -57,10 +57,16 @@ func keyOf(subject string) string {
 	return string(b)
 }
 
-// filterOf returns a filter that lets all keys with a prefix through, and others below the same "/".
-func filterOf(prefix string) string {
+// subject returns that of a key in the bucket's stream.
+func (b *Bucket) subject(key string) string { return b.id + "." + subjectOf(key) }
+
+// anySubject is the one filter for which the server does not count what fits.
+const anySubject = ">"
+
+// filter returns one that lets all keys with a prefix through, and others below the same "/".
+func (b *Bucket) filter(prefix string) string {
 	if at := strings.LastIndexByte(prefix, '/'); at >= 0 {
-		return subjectOf(prefix[:at]) + ".>"
+		return b.subject(prefix[:at]) + ".>"
 	}
-	return ">"
+	return anySubject
 }
