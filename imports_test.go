@@ -102,6 +102,7 @@ var homes = map[string][]string{
 	"github.com/mholt/acmez":               {"edgeproxy"},
 	"github.com/libdns/rfc2136":            {"edgeproxy"},
 	"github.com/fxamacker/cbor/v2":         {"internal/record", "internal/peerlink", "internal/identity"},
+	"github.com/zeebo/blake3":              {"internal/digest"},
 	"lukechampine.com/blake3":              {"internal/digest"},
 	"github.com/pelletier/go-toml/v2":      {"internal/strict"},
 	"github.com/evanw/esbuild":             {"internal/source"},

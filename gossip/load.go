@@ -100,13 +100,7 @@ func (c *Core) tryReplay(entries []*entry) (rest []*entry, why any) {
 // refoldAll folds the whole set anew for an authority that stands.
 func (c *Core) refoldAll(auth *authority) {
 	c.fold = &folded{auth: auth}
-	var all []*entry
-	for _, e := range c.set.byID {
-		if !e.governs() {
-			all = append(all, e)
-		}
-	}
-	c.refold(all)
+	c.refold(nil)
 }
 
 // replaySlowly replays a log that breaks its reader, and sets aside what does.

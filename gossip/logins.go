@@ -302,7 +302,7 @@ func (s *set) adopt(t *loginTable) {
 	}
 	s.logins = t
 	s.bytes += t.size
-	ids := make([]perigee.Digest, t.len())
+	ids := make([]perigee.Digest, t.len(), t.len()+t.len()/4) // with room for those that are not settled
 	for row := range ids {
 		ids[row] = t.id(row)
 	}

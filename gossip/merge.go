@@ -173,7 +173,7 @@ func (c *Core) refold(fresh []*entry) {
 	}
 	f := reduce(c.set, auth, old, touched)
 	if c.try != nil {
-		if old == nil {
+		if old == nil || old.lineages == nil { // all is new
 			touched = map[string]bool{}
 			for name := range f.desired.Functions {
 				touched[name] = true

@@ -5,6 +5,7 @@ import (
 	"crypto/hmac"
 	"encoding/binary"
 	"path/filepath"
+	"slices"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/record"
@@ -17,10 +18,11 @@ import (
 // all in the snapshot.
 const (
 	packName  = "state.pack"
-	packMagic = "PGPCK\x00\x00\x01"
+	packMagic = "PGPCK\x00\x00\x02"
+	packPiece = 1 << 20 // bytes that one processor reads and seals at a time
 )
 
-// packHead follows the magic and a seal over the rest.
+// packHead follows the magic and a seal over the seals of the pieces of the rest.
 type packHead struct {
 	Release  [32]byte
 	Snapshot [snapHead]byte // its first bytes, with its own seal
@@ -60,19 +62,19 @@ func (l *log) writePacked(head []byte, records [][]byte) {
 		b = appendEntry(b, rec)
 	}
 	copy(b, packMagic)
-	copy(b[len(packMagic):], l.seal(b[snapHead:]))
+	copy(b[len(packMagic):], l.sealPieces(b, func([]byte, int) {}))
 	l.quick = vfs.Replace(l.fs, l.packPath(), b) == nil
 }
 
 // readPacked returns what the snapshot has, if there is a packed copy of it that is whole.
 func (l *log) readPacked() (logins *loginTable, rest [][]byte) {
-	b, err := vfs.ReadFile(l.fs, l.packPath(), maxLogFile)
-	if err != nil || !bytes.HasPrefix(b, []byte(packMagic)) {
+	b := l.readSealedPack()
+	if b == nil {
 		return nil, nil
 	}
 	var h packHead
-	n, err := binary.Decode(b[min(snapHead, len(b)):], binary.BigEndian, &h)
-	if err != nil || h.Release != releaseName() || !l.begins(h.Snapshot[:], h.Size) || !hmac.Equal(b[len(packMagic):snapHead], l.seal(b[snapHead:])) {
+	n, err := binary.Decode(b[snapHead:], binary.BigEndian, &h)
+	if err != nil || h.Release != releaseName() || !l.begins(h.Snapshot[:], h.Size) {
 		return nil, nil
 	}
 	b = b[snapHead+n:]
@@ -81,6 +83,35 @@ func (l *log) readPacked() (logins *loginTable, rest [][]byte) {
 	rest, _, _ = scan(b[h.Rows+h.Packed:])
 	l.snap, l.quick = h.Size, true
 	return logins, rest
+}
+
+// readSealedPack returns the bytes of the file; nil = they can't be read, or this node did not write them.
+func (l *log) readSealedPack() []byte {
+	f, err := l.fs.Open(l.packPath())
+	if err != nil {
+		return nil
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil || info.Size() < int64(snapHead) || info.Size() > maxLogFile {
+		return nil
+	}
+	b := make([]byte, info.Size())
+	read := func(piece []byte, at int) { _, _ = f.ReadAt(piece, int64(at)) } // what is not read breaks the seal
+	if read(b[:snapHead], 0); !bytes.HasPrefix(b, []byte(packMagic)) || !hmac.Equal(b[len(packMagic):snapHead], l.sealPieces(b, read)) {
+		return nil
+	}
+	return b
+}
+
+// sealPieces returns the seal of a pack. fill gets each piece, and its place, before it is looked at.
+func (l *log) sealPieces(pack []byte, fill func(piece []byte, at int)) []byte {
+	pieces := slices.Collect(slices.Chunk(pack[snapHead:], packPiece))
+	parallel(len(pieces), func(i int) {
+		fill(pieces[i], snapHead+i*packPiece)
+		pieces[i] = l.seal(pieces[i])
+	})
+	return l.seal(slices.Concat(pieces...))
 }
 
 // begins reports whether the snapshot on the disk has a size and begins with some bytes.

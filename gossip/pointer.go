@@ -9,7 +9,8 @@ import (
 )
 
 // history is the pointers of one function as a graph of causes: a pointer's parents are the
-// pointers that its author saw and replaced, and its past are those that they had replaced.
+// pointers that its author saw and replaced, and its past are those that they had replaced. That of a lone removal has
+// nothing but its head.
 type history struct {
 	byID      map[perigee.Digest]*entry
 	effective map[perigee.Digest]bool
@@ -77,6 +78,9 @@ func (h *history) sinceParents(e *entry) (latest stamp) {
 
 // pointer returns a pointer of the history that has an effect, or nil.
 func (h *history) pointer(id perigee.Digest) *entry {
+	if win := h.winner(); win != nil && win.id == id {
+		return win
+	}
 	if !h.effective[id] {
 		return nil
 	}

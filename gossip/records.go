@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/ed25519"
 	"maps"
@@ -43,7 +44,7 @@ func compareEntries(a, b *entry) int {
 	return cmp.Or(cmp.Compare(a.rec.HLC, b.rec.HLC), compareDigests(a.id, b.id))
 }
 
-func compareDigests(a, b perigee.Digest) int { return slices.Compare(a[:], b[:]) }
+func compareDigests(a, b perigee.Digest) int { return bytes.Compare(a[:], b[:]) }
 
 // governs reports whether the record decides what others may write.
 func (e *entry) governs() bool {

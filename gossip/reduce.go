@@ -43,14 +43,19 @@ func reduce(s *set, auth *authority, old *folded, touched map[string]bool) *fold
 			delete(f.lineages, name)
 		}
 	}
-	for _, names := range []map[string][]*entry{s.revisions, s.pointers, s.secrets} {
-		for name := range names {
-			if f.lineages[name] == nil {
-				l := newLineage(name, s, auth)
-				f.lineages[name] = l
-				f.outlived = append(f.outlived, l.outlived...)
+	var names []string
+	for _, lists := range []map[string][]*entry{s.revisions, s.pointers, s.secrets} {
+		for name := range lists {
+			if _, has := f.lineages[name]; !has {
+				f.lineages[name], names = nil, append(names, name)
 			}
 		}
+	}
+	fresh := make([]*lineage, len(names))
+	parallel(len(names), func(i int) { fresh[i] = newLineage(names[i], s, auth) })
+	for i, l := range fresh {
+		f.lineages[names[i]] = l
+		f.outlived = append(f.outlived, l.outlived...)
 	}
 	f.outlived = append(f.outlived, outlivedShared(s, auth)...)
 	functions := contest(f.lineages, auth.genesis.Domain)
@@ -71,6 +76,11 @@ func reduce(s *set, auth *authority, old *folded, touched map[string]bool) *fold
 // newLineage folds the records of one function that are not outlived.
 func newLineage(name string, s *set, auth *authority) *lineage {
 	revisions, pointers, secrets := s.revisions[name], s.pointers[name], s.secrets[name]
+	if len(pointers) == 1 && len(revisions)+len(secrets) == 0 { // most names of an old cluster have nothing but their removal
+		if e := pointers[0]; e.body.(*record.Pointer).Revision.IsZero() && (judge{auth: auth}).verdict(e) == nil {
+			return &lineage{history: &history{heads: []*entry{e}}}
+		}
+	}
 	outlived := outlivedSecrets(secrets, auth)
 	l := foldLineage(name, revisions, pointers, secrets, auth)
 	if gone := l.history.outlived(s.history, revisions, l.revisions); len(gone) > 0 {
@@ -204,8 +214,8 @@ func (l *lineage) list(revisions []*entry, live perigee.RevisionID) []perigee.Re
 // contest returns the live functions. A route that several of them ask for belongs to the one whose
 // claim is oldest, and is listed as contested on the others.
 func contest(lineages map[string]*lineage, domain string) map[string]*perigee.Function {
-	functions := make(map[string]*perigee.Function, len(lineages))
-	wanted := make(map[perigee.Route][]string, len(lineages))
+	functions := map[string]*perigee.Function{}
+	wanted := map[perigee.Route][]string{}
 	for name, l := range lineages {
 		if l.fn == nil {
 			continue

@@ -11,6 +11,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -203,7 +204,13 @@ func (n *Node) wire() error {
 	newMetrics(n.registry, n.m.Identity.Expires, func() float64 { return n.webCerts.Left(time.Now()) }, n.disk.State)
 	mux := http.NewServeMux()
 	server := join.NewServer(n.m, join.NewMetrics(n.registry), n.log)
-	if err := n.wireMesh(mux, server); err != nil {
+	trials := make(chan error, 1)
+	go func() { // a file for each revision, while the records are read
+		var err error
+		n.trials, err = worker.OpenTrials(n.cfg.Dir.Path("trials"), n.cfg.Trial, n.log)
+		trials <- err
+	}()
+	if err := cmp.Or(n.wireMesh(mux, server), <-trials); err != nil {
 		return err
 	}
 	server.Connect(n.gossip, n.link)
@@ -211,9 +218,6 @@ func (n *Node) wire() error {
 	n.disk.Notify(func(full bool) { n.gossip.SetRow(func(r *perigee.Row) { r.Full = full }) })
 	n.plans = &worker.Plans{}
 	n.rollouts = worker.NewRollouts(n.plans)
-	if n.trials, err = worker.OpenTrials(n.cfg.Dir.Path("trials"), n.cfg.Trial, n.log); err != nil {
-		return err
-	}
 	n.secrets = worker.NewSecrets(n.m.Identity, n.gossip, n.link.Control, n.cfg.Dir.Path("secrets"), n.log)
 	n.wireState(mux)
 	n.wireCron(mux)

@@ -7,7 +7,7 @@ import (
 )
 
 // A node starts by reading again what it has read and checked before: in some years a hundred thousand tokens and
-// their redemptions. This file reads those in a tenth of the time and without copies. It knows the plain cases, and
+// their redemptions, and the pointers that removed functions. This file reads those in a tenth of the time and without copies. It knows the plain cases, and
 // leaves all others to the general decoder, whose answers are the same (see TestAgain).
 
 // cursor reads deterministic CBOR from the front of b. After the first thing that is not as expected, bad is set and
@@ -66,6 +66,13 @@ func (c *cursor) string(major byte) []byte {
 func (c *cursor) text() string  { return string(c.string(cborText)) }
 func (c *cursor) bytes() []byte { return c.string(cborBytes) }
 
+func (c *cursor) digest() (d perigee.Digest) {
+	b := c.bytes()
+	c.bad = c.bad || len(b) != len(d)
+	copy(d[:], b)
+	return d
+}
+
 // list reads an array of at most as many items as such records have.
 func list[T any](c *cursor, item func() T) []T {
 	n := c.head(cborArray)
@@ -89,7 +96,7 @@ func (c *cursor) fields(field func(key []byte)) {
 	}
 }
 
-// plain reads the envelope of a token or a redemption; nil = it is something else.
+// plain reads the envelope of a token, a redemption, a revision or a pointer; nil = it is something else.
 func plain(b []byte) *Record {
 	c := &cursor{b: b}
 	if c.head(cborArray) != 9 || c.head(cborUint) != Version {
@@ -103,14 +110,17 @@ func plain(b []byte) *Record {
 		r.Kind = KindToken
 	case string(KindRedeem):
 		r.Kind = KindRedeem
+	case string(KindRevision):
+		r.Kind = KindRevision
+	case string(KindPointer):
+		r.Kind = KindPointer
 	default:
 		return nil
 	}
 	r.Key, r.HLC = perigee.KeyID(c.text()), HLC(c.head(cborUint))
-	r.Parents = []perigee.Digest{}
-	parents := c.head(cborArray)
+	r.Parents = list(c, c.digest)
 	r.Payload, r.Signature = c.bytes(), c.bytes()
-	if c.bad || len(c.b) > 0 || parents > 0 || uint64(r.Epoch) != epoch || len(r.Signature) != ed25519.SignatureSize {
+	if c.bad || len(c.b) > 0 || uint64(r.Epoch) != epoch || len(r.Signature) != ed25519.SignatureSize {
 		return nil
 	}
 	return r
@@ -125,6 +135,8 @@ func (r *Record) OpenAgain() (Payload, error) {
 		p = c.token()
 	case KindRedeem:
 		p = c.redeem()
+	case KindPointer:
+		p = c.pointer()
 	default:
 		return r.Open()
 	}
@@ -190,4 +202,23 @@ func (c *cursor) redeem() *Redeem {
 		}
 	})
 	return r
+}
+
+func (c *cursor) pointer() *Pointer {
+	p := &Pointer{}
+	c.fields(func(key []byte) {
+		switch string(key) {
+		case "function":
+			p.Function = c.text()
+		case "revision":
+			p.Revision = c.digest()
+		case "rollout":
+			p.Rollout = c.text()
+		case "past":
+			p.Past = list(c, c.digest)
+		default:
+			c.bad = true
+		}
+	})
+	return p
 }

@@ -4,6 +4,8 @@ import (
 	"maps"
 	"reflect"
 	"testing"
+
+	"github.com/perigee-edge/perigee"
 )
 
 // TestAgain reads records as a node that read them before, which must say the same, and cuts and changes their bytes,
@@ -15,9 +17,11 @@ func TestAgain(t *testing.T) {
 		"full scope": &Token{Kind: TokenDeploy, Public: public(2), Signer: "fra-1", Expires: 1, Scope: Scope{
 			Functions: []string{"hello*"}, Hosts: []string{"*.example.com", "b"}, Placements: []string{"eu"},
 		}},
-		"placer": &Token{Kind: TokenDeploy, Public: public(2), Signer: "fra-1", Expires: 1, Scope: Scope{PlacementOnly: true}},
-		"login":  &Redeem{Token: KeyIDOf(public(2)), Public: public(3), Proof: make([]byte, 64), Chain: [][]byte{{0x30, 3}, make([]byte, 300)}},
-		"hollow": &Redeem{Chain: [][]byte{}, Public: []byte{}},
+		"placer":  &Token{Kind: TokenDeploy, Public: public(2), Signer: "fra-1", Expires: 1, Scope: Scope{PlacementOnly: true}},
+		"login":   &Redeem{Token: KeyIDOf(public(2)), Public: public(3), Proof: make([]byte, 64), Chain: [][]byte{{0x30, 3}, make([]byte, 300)}},
+		"removal": &Pointer{Function: "f", Past: []perigee.Digest{{1}, {2}}},
+		"at once": &Pointer{Function: "f", Revision: perigee.Digest{3}, Rollout: "all"},
+		"hollow":  &Redeem{Chain: [][]byte{}, Public: []byte{}},
 	})
 	for name, payload := range all {
 		_, b, err := Sign(testKey(1), testCluster, 1, testHLC, parentsOf(name), payload)

@@ -63,6 +63,8 @@ type Replicator struct {
 	here holdings      // changed under mu
 	news chan struct{} // has one place: something came that no round has told the cluster of
 
+	started bool // what was live at the start has been tried, for which spares wait; only step uses it
+
 	mu     sync.Mutex // guards the fields below and what holding says it guards
 	work   sync.WaitGroup
 	ended  bool // no work may start
@@ -277,11 +279,15 @@ func (r *Replicator) step(now time.Time, thorough bool) {
 		}
 		here[mine] = plan
 	}
-	for fn, plan := range here { // last, since a start waits for what is live
+	r.mu.Lock()
+	idle := len(r.trying) == 0
+	r.mu.Unlock()
+	for fn, plan := range here {
 		r.aimSpares(fn, plan, aims, now)
 	}
 	r.release(view, aims, now)
 	r.tell()
+	r.started = r.started || idle
 	if thorough {
 		r.tidy(view, aims, now)
 	}
@@ -338,7 +344,7 @@ func (r *Replicator) aimSpares(fn *perigee.Function, plan placement.Plan, aims m
 			continue
 		}
 		aims[rev.ID] = aim{warmth: perigee.Held, keep: true, spare: true}
-		if r.warmth(rev.ID) == perigee.Absent {
+		if r.started && r.warmth(rev.ID) == perigee.Absent {
 			r.try(rev, perigee.Held, now)
 		}
 	}
