@@ -16,9 +16,16 @@ func (n *Node) wireState(mux *http.ServeMux) {
 	n.state = state.New(state.Config{
 		Dir: n.cfg.Dir.Path("buckets"), Socket: n.cfg.Dir.Path("state.sock"), Self: n.Claims(), View: n.View,
 		Watch: n.gossip.Watch, Control: n.link.Control, Bulk: n.link.Bulk, Peer: control.PeerOf, Claim: n.claimState, Logger: n.log,
-		Full: n.disk.Full,
+		Full: n.disk.Full, Stuck: n.replaceProcess,
 	})
 	n.state.Handle(mux)
+}
+
+// replaceProcess has the same program take over, as in an upgrade.
+func (n *Node) replaceProcess() {
+	if err := n.Upgrade(context.Background(), ""); err != nil {
+		n.log.Error("state can't be used until the node is restarted", "err", err)
+	}
 }
 
 // claimState writes the record that this node is the home of a function's state.

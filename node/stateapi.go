@@ -106,6 +106,10 @@ func (n *Node) serveStateExport(w http.ResponseWriter, r *http.Request) {
 		fail(w, statusOf(err), err)
 		return
 	}
+	if err := state.Allows(n.View(), function, n.Claims()); err != nil && node != n.ID() {
+		fail(w, http.StatusForbidden, err)
+		return
+	}
 	out := control.PacedWriter(w)
 	var err error
 	if node == n.ID() {
@@ -142,7 +146,7 @@ func (n *Node) serveStateMove(r *http.Request) (any, error) {
 
 // serveStatePromote makes a node with a copy the home.
 func (n *Node) serveStatePromote(r *http.Request) (any, error) {
-	function, at := r.PathValue("function"), perigee.NodeID(r.URL.Query().Get("at"))
+	function, at, force := r.PathValue("function"), perigee.NodeID(r.URL.Query().Get("at")), r.URL.Query().Get("force")
 	if err := n.mayRead(r)(function); err != nil {
 		return nil, err
 	}
@@ -154,12 +158,12 @@ func (n *Node) serveStatePromote(r *http.Request) (any, error) {
 	if at = cmp.Or(at, h.Standby); at == "" {
 		return nil, fmt.Errorf("promote the state of %s: no node has a copy of what %s has", function, h.Node)
 	}
-	if p := v.Observed.Nodes[h.Node]; err == nil && p != nil && p.State == perigee.NodeAlive && r.URL.Query().Get("force") == "" {
+	if p := v.Observed.Nodes[h.Node]; err == nil && p != nil && p.State == perigee.NodeAlive && force == "" {
 		return nil, fmt.Errorf("promote the state of %s: its home %s is there: `perigee state move %s %s` loses nothing; --force makes the copy count all the same", function, h.Node, function, at)
 	}
 	if at == n.ID() {
-		return struct{}{}, n.state.Promote(r.Context(), function)
+		return struct{}{}, n.state.Promote(r.Context(), function, force != "")
 	}
-	_, err = control.Post(r.Context(), n.link.Control(at), "/state/promote/"+url.PathEscape(function), nil)
+	_, err = control.Post(r.Context(), n.link.Control(at), "/state/promote/"+url.PathEscape(function)+"?force="+url.QueryEscape(force), nil)
 	return struct{}{}, err
 }

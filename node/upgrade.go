@@ -304,7 +304,6 @@ func (n *Node) freeze(inner []part, heir *handover.Successor) {
 	end(inner)
 	n.gossip.Freeze()
 	n.trials.Rest()
-	n.state.Share()
 	n.files.End(control.ErrRestarts)
 	n.budgets.Settle()
 	n.usage.Settle()

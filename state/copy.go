@@ -6,7 +6,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"sync"
 	"time"
@@ -15,132 +14,10 @@ import (
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
-// A standby asks the home for the writes that it lacks, and the home answers as soon as there are some:
-//
-//	POST /state/log/{function}   {"next": {bucket: the first write that it lacks}}
-//	                             a line of JSON (logPage), then the entries of its buckets in their order
-//
-// What it asks for says what it has on its disk.
-
-type logRequest struct {
-	Next map[string]uint64 `json:"next"`
-	Once bool              `json:"once,omitempty"` // for a backup: it is no standby, and does not wait
-}
-
-type logPage struct {
-	Number  uint64      `json:"number"`
-	Whole   bool        `json:"whole"` // there is no more, as of the moment that Waited says
-	Buckets []logBucket `json:"buckets"`
-
-	Waited time.Duration `json:"waited,omitempty"` // from the request until the home looked
-}
-
-type logBucket struct {
-	Name    string        `json:"name"`
-	Limits  engine.Limits `json:"limits"`
-	Entries int           `json:"entries"`
-	Next    uint64        `json:"next"`
-}
-
-const (
-	logWait  = 5 * time.Second // for writes to come
-	logLimit = 1000            // entries of a bucket in one answer
-	logAgain = 200 * time.Millisecond
-	noteCopy = 2 * time.Second // between notes on the disk of how far a copy is
-	logAhead = 6               // pages that are there or on their way while one is written
-	logPages = 250             // at most, before the home hears how far the copy is
-	pageTime = time.Minute     // for a page to come, after its head
-)
-
-func (s *Service) serveLog(r *http.Request) (*http.Response, error) {
-	var wants logRequest
-	if err := json.NewDecoder(io.LimitReader(r.Body, 1<<20)).Decode(&wants); err != nil {
-		return nil, &problem{http.StatusBadRequest, err.Error()}
-	}
-	function := r.PathValue("function")
-	peer, _ := s.cfg.Peer(r)
-	p, err := s.part(function)
-	if err != nil {
-		return nil, err
-	}
-	began, deadline := time.Now(), time.NewTimer(logWait)
-	defer deadline.Stop()
-	for last := false; ; {
-		h, _ := Home(s.cfg.View(), function)
-		if h == nil || h.Node != s.cfg.Self.ID {
-			return nil, errMoves
-		}
-		p.mu.Lock()
-		news := p.news
-		if !wants.Once {
-			p.standby = progress{peer.ID, wants.Next}
-		}
-		p.mu.Unlock()
-		body, some, err := p.page(logPage{Number: h.Number, Waited: time.Since(began)}, wants.Next)
-		if err != nil {
-			return nil, err
-		}
-		if some || wants.Once || last {
-			return respond(r, http.StatusOK, http.Header{}, body), nil
-		}
-		select {
-		case <-news:
-		case <-deadline.C:
-			last = true
-		case <-r.Context().Done():
-			return nil, context.Cause(r.Context())
-		}
-	}
-}
-
-// page returns the writes from next on, as far as they fit, and whether there are any.
-func (p *part) page(head logPage, next map[string]uint64) (body []byte, some bool, err error) {
-	var entries bytes.Buffer
-	head.Whole = true
-	for name, b := range p.all() {
-		at, known := next[name]
-		one := logBucket{Name: name, Limits: b.Info().Limits, Next: b.known(max(at, 1))}
-		if some = some || !known; entries.Len() < engine.MaxValue {
-			list, more, err := b.Log("", one.Next, logLimit)
-			if err != nil {
-				return nil, false, err
-			}
-			for _, e := range list {
-				if err := e.Write(&entries); err != nil {
-					return nil, false, err
-				}
-				one.Next = e.Seq + 1
-			}
-			one.Entries = len(list)
-			some, head.Whole = some || len(list) > 0, head.Whole && more == 0
-		} else {
-			head.Whole = false
-		}
-		b.tell(one.Next)
-		head.Buckets = append(head.Buckets, one)
-	}
-	line, err := json.Marshal(head)
-	return append(append(line, '\n'), entries.Bytes()...), some, err
-}
-
-// known returns from where on a copy lacks writes. One that knows of places that this process never told has writes that
-// the disk lost since: their places were given to others.
-func (b *bucket) known(next uint64) uint64 {
-	if next > max(b.found, b.told.Load()) {
-		return max(b.found, 1)
-	}
-	return next
-}
-
-func (b *bucket) tell(next uint64) {
-	for told := b.told.Load(); next > told && !b.told.CompareAndSwap(told, next); told = b.told.Load() {
-	}
-}
-
 // follow keeps a copy of a function's state, until ctx ends or the cluster wants it elsewhere. less gets a value when the
-// home has less than it had.
+// home or the copy has less than it had.
 func (s *Service) follow(ctx context.Context, function string, less chan<- struct{}) {
-	next, noted := map[string]uint64(nil), time.Now()
+	at := &position{noted: time.Now(), less: less}
 	for ctx.Err() == nil {
 		h, _ := Home(s.cfg.View(), function)
 		if h == nil || h.Standby != s.cfg.Self.ID || h.Node == s.cfg.Self.ID {
@@ -148,11 +25,11 @@ func (s *Service) follow(ctx context.Context, function string, less chan<- struc
 		}
 		p, err := s.part(function)
 		if err == nil {
-			err = s.fetch(ctx, p, h, &next, &noted, less)
+			err = s.fetch(ctx, p, h, at)
 		}
 		if err != nil && ctx.Err() == nil {
 			s.log.Debug("copy state", "function", function, "peer", h.Node, "err", err)
-			next = nil
+			at.next = nil
 			select {
 			case <-time.After(logAgain):
 			case <-ctx.Done():
@@ -161,15 +38,43 @@ func (s *Service) follow(ctx context.Context, function string, less chan<- struc
 	}
 }
 
+// position is how far a copy is.
+type position struct {
+	next    map[string]uint64 // by bucket: the first write that it lacks; nil = the disk has to be asked
+	noted   time.Time         // when that was written down
+	damaged int64             // the sum of what the buckets of both nodes say of damage
+	less    chan<- struct{}
+}
+
+// advance moves on behind a page that was written.
+func (at *position) advance(page *logPage, here map[string]*bucket) {
+	next, less, damaged := map[string]uint64{}, false, int64(0)
+	for _, one := range page.Buckets {
+		next[one.Name], less, damaged = one.Next, less || one.Next < at.next[one.Name], damaged+one.Damaged
+	}
+	for _, b := range here {
+		damaged += b.Damaged()
+	}
+	if less || damaged != at.damaged {
+		select {
+		case at.less <- struct{}{}:
+		default:
+		}
+	}
+	at.next, at.damaged = next, damaged
+}
+
 // fetch asks for what the copy lacks, and writes it: until it has all, or for some pages.
-func (s *Service) fetch(ctx context.Context, p *part, h *perigee.Home, next *map[string]uint64, noted *time.Time, less chan<- struct{}) error {
-	if *next == nil {
-		at, err := s.resume(p, h)
-		if err != nil {
+func (s *Service) fetch(ctx context.Context, p *part, h *perigee.Home, at *position) (err error) {
+	if at.next == nil {
+		if at.next, err = s.resume(p, h); err != nil {
 			return err
 		}
-		*next = at
 	}
+	if err := s.cfg.Full(); err != nil {
+		return err
+	}
+	request := logRequest{Next: at.next}
 	var all sync.WaitGroup
 	defer all.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -177,7 +82,6 @@ func (s *Service) fetch(ctx context.Context, p *part, h *perigee.Home, next *map
 	pages := make(chan *fetched, logAhead) // what is read, on its way or asked for while a page is written
 	all.Go(func() {
 		defer close(pages)
-		request := logRequest{Next: *next}
 		for range logPages {
 			f := s.askLog(ctx, &all, p.function, h.Node, request)
 			select {
@@ -199,19 +103,12 @@ func (s *Service) fetch(ctx context.Context, p *part, h *perigee.Home, next *map
 		if f.err != nil {
 			return f.err
 		}
-		at, err := s.keep(p, h, f, noted)
-		if err != nil {
+		if err := s.keep(p, h, f, at); err != nil {
 			return err
 		}
-		for name, before := range *next {
-			if now, ok := at[name]; ok && now < before {
-				select {
-				case less <- struct{}{}:
-				default:
-				}
-			}
+		if at.advance(f.head, p.all()); s.cfg.Full() != nil {
+			break
 		}
-		*next = at
 	}
 	return context.Cause(ctx)
 }
@@ -291,51 +188,54 @@ func readEntries(in *bufio.Reader, buckets []logBucket) ([][]*engine.Entry, erro
 	return out, nil
 }
 
-// keep writes a page into the copy. It returns the first writes that the copy lacks then.
-func (s *Service) keep(p *part, h *perigee.Home, f *fetched, noted *time.Time) (map[string]uint64, error) {
-	page, next := f.head, map[string]uint64{}
+// keep writes a page into the copy.
+func (s *Service) keep(p *part, h *perigee.Home, f *fetched, at *position) error {
+	page := f.head
 	if page.Number != h.Number {
-		return nil, errMoves
+		return errMoves
 	}
 	p.gate.RLock() // the role does not change meanwhile
 	defer p.gate.RUnlock()
 	if now, _ := Home(s.cfg.View(), p.function); p.role != copied || p.number != h.Number || now == nil || now.Node != h.Node || now.Number != h.Number {
-		return nil, errMoves
+		return errMoves
 	}
-	note := time.Since(*noted) > noteCopy
+	note, gone := time.Since(at.noted) > noteCopy, p.all()
 	for i, one := range page.Buckets {
+		if old := gone[one.Name]; old != nil && at.next[one.Name] == 0 { // it is stale, and the home sends all
+			if err := p.drop(one.Name, old); err != nil {
+				return err
+			}
+		}
 		b, err := s.copyOf(p, one, page.Number)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		if err := b.PutAll(f.entries[i]); err != nil {
-			return nil, err
+			return err
 		}
-		next[one.Name] = one.Next
-		if info := b.Info(); note && (info.Copied != one.Next || stale(&info, 4)) || info.Limits != one.Limits {
+		delete(gone, one.Name)
+		if info := b.Info(); note && (info.Copied != one.Next || stale(&info, 4)) || info.Limits != one.Limits || info.Partial && page.Whole {
+			info.Partial = info.Partial && !page.Whole
 			info.Copied, info.Limits, info.Noted = one.Next, one.Limits, time.Now().Unix()
 			if err := b.SetInfo(info); err != nil {
-				return nil, err
+				return err
 			}
 		}
 	}
-	for name, b := range p.all() {
-		if _, ok := next[name]; ok {
-			continue
-		}
+	for name, b := range gone {
 		if err := p.drop(name, b); err != nil {
-			return nil, err
+			return err
 		}
 	}
 	if note {
-		*noted = time.Now()
+		at.noted = time.Now()
 	}
 	if page.Whole {
 		p.mu.Lock()
 		p.whole = f.asked
 		p.mu.Unlock()
 	}
-	return next, nil
+	return nil
 }
 
 // resume makes ready what is here for being a copy of this home, and returns from where on it lacks writes.
@@ -348,8 +248,10 @@ func (s *Service) resume(p *part, h *perigee.Home) (map[string]uint64, error) {
 	next := map[string]uint64{}
 	for name, b := range p.all() {
 		info := b.Info()
-		if info.Number == h.Number && info.Copied > 0 && !stale(&info, 2) {
-			next[name] = info.Copied
+		if info.Number == h.Number && info.Copied > 0 {
+			if !stale(&info, 2) { // else it stays until the home answers: it may be all that is left
+				next[name] = info.Copied
+			}
 			continue
 		}
 		if err := p.drop(name, b); err != nil { // a copy of what another home had; this one has all that counts
@@ -363,7 +265,7 @@ func (s *Service) resume(p *part, h *perigee.Home) (map[string]uint64, error) {
 // stale reports whether the home may have forgotten, or in so many times the time has, which keys of a bucket were
 // removed since the copy was noted.
 func stale(info *engine.Info, times int) bool {
-	return info.Limits.Forget > 0 && time.Since(time.Unix(info.Noted, 0)) > info.Limits.Forget/time.Duration(times)
+	return time.Since(time.Unix(info.Noted, 0)) > info.Limits.Remembers()/time.Duration(times)
 }
 
 // copyOf returns the copy of a bucket, and makes it if it is new.
@@ -373,7 +275,8 @@ func (s *Service) copyOf(p *part, one logBucket, number uint64) (*bucket, error)
 	if b := p.buckets[one.Name]; b != nil {
 		return b, nil
 	}
-	b, err := s.create(engine.Info{Function: p.function, Name: one.Name, Limits: one.Limits, Number: number, Copied: 1, Role: copied, Since: time.Now().Unix()})
+	now := time.Now().Unix()
+	b, err := s.create(engine.Info{Function: p.function, Name: one.Name, Limits: one.Limits, Number: number, Copied: 1, Partial: true, Role: copied, Since: now, Noted: now})
 	if err == nil {
 		p.buckets[one.Name] = b
 	}

@@ -312,11 +312,11 @@ func TestPromotions(t *testing.T) {
 			p := w.node[h.Standby].here(function)
 			p.gate.RLock()
 			defer p.gate.RUnlock()
-			return len(p.all()) > 0 && p.number == h.Number
+			return len(p.all()) > 0 && !p.all()["cart"].Info().Partial && p.number == h.Number
 		})
 		w.cutOff(h.Node, true)
 		write(h.Node, fmt.Sprintf("%d/here", i))
-		if err := w.node[h.Standby].Promote(t.Context(), function); err != nil {
+		if err := w.node[h.Standby].Promote(t.Context(), function, false); err != nil {
 			t.Fatal(err)
 		}
 		write(h.Standby, fmt.Sprintf("%d/there", i))

@@ -2,6 +2,7 @@ package state
 
 import (
 	"fmt"
+	"net/http"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/placement"
@@ -24,6 +25,23 @@ func Home(v *perigee.View, function string) (*perigee.Home, error) {
 		}
 	}
 	return h, nil
+}
+
+// Allows returns why the values of a function may not pass through a node; nil = they may. The rules of a function that
+// was removed are not known any more, so that only its home and its standby may.
+func Allows(v *perigee.View, function string, node perigee.NodeClaims) error {
+	through := "a node that may"
+	h, _ := Home(v, function)
+	if h != nil {
+		through = string(h.Node)
+	}
+	if rule, ok := mayHave(v, function, node); !ok {
+		return &problem{http.StatusForbidden, fmt.Sprintf("%s may not have state of %s (%s): ask through %s", node.ID, function, rule, through)}
+	}
+	if h != nil && v.Desired.Functions[function] == nil && node.ID != h.Node && node.ID != h.Standby { // or its deploy is on the way
+		return &problem{http.StatusMisdirectedRequest, fmt.Sprintf("there is no function %s: ask through %s for what it kept", function, through)}
+	}
+	return nil
 }
 
 // mayHave reports whether the hard rules of a function let a node have its state, and if not, which one.

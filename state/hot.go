@@ -34,7 +34,7 @@ func (h *hot) get(key string) *engine.Entry {
 
 func cost(e *engine.Entry) int64 { return int64(hotEntry + len(e.Key) + len(e.Value)) }
 
-// set puts an entry in the place of the one before it; the key's lock is held.
+// set puts an entry, or none, in the place of the one before it; the key's lock is held.
 func (h *hot) set(key string, e *engine.Entry) {
 	if h == nil {
 		return
@@ -45,7 +45,7 @@ func (h *hot) set(key string, e *engine.Entry) {
 		h.add(-cost(old))
 		delete(h.entries, key)
 	}
-	if h.entries == nil || len(e.Value) > maxHotValue {
+	if h.entries == nil || e == nil || len(e.Value) > maxHotValue {
 		return
 	}
 	for name, old := range h.entries { // any, in no order

@@ -35,17 +35,16 @@ type Kept struct {
 const (
 	KeptHome    = "home"
 	KeptCopy    = "copy"
-	KeptAside   = "set aside" // it lost against a promotion, with what it had taken since
-	KeptRemoved = "removed"   // no manifest declares it any more
+	KeptPartial = "part of a copy" // it is being made
+	KeptAside   = "set aside"      // it lost against a promotion, with what it had taken since
+	KeptRemoved = "removed"        // no manifest declares it any more
 )
 
 // Kept lists the buckets of a function that are here; "" = of all.
 func (s *Service) Kept(function string) (list []Kept, err error) {
-	s.mu.Lock()
-	e := s.engine
-	s.mu.Unlock()
+	e, err := s.opened()
 	if e == nil {
-		return nil, nil
+		return nil, err
 	}
 	for _, b := range e.Buckets() {
 		info := b.Info()
@@ -63,6 +62,8 @@ func (s *Service) Kept(function string) (list []Kept, err error) {
 		switch {
 		case info.Role == aside:
 			k.Role = KeptAside
+		case info.Partial:
+			k.Role = KeptPartial
 		case info.Role != live:
 			k.Role = KeptCopy
 			if p := s.here(info.Function); p != nil {
@@ -136,16 +137,16 @@ func (e *Exported) Data() []byte {
 }
 
 // export writes what a bucket has, the latest written last.
-func export(b *bucket, w io.Writer) error {
+func export(b store, w io.Writer) error {
 	out := json.NewEncoder(w)
 	out.SetEscapeHTML(false)
 	for from := uint64(1); from > 0; {
-		list, next, err := b.Scan("", from, logLimit)
+		list, next, err := b.List("", from, logLimit)
 		if err != nil {
 			return err
 		}
 		for _, e := range list {
-			if b.gone(e) {
+			if gone(b, e) {
 				continue
 			}
 			x := Exported{Key: e.Key, Type: e.Type, ETag: etag(e.Version), Modified: e.Time}
@@ -166,9 +167,10 @@ func export(b *bucket, w io.Writer) error {
 
 // Export writes a bucket that is here, whatever its role: a line of JSON for each key (Exported).
 func (s *Service) Export(function, id string, w io.Writer) error {
-	s.mu.Lock()
-	e := s.engine
-	s.mu.Unlock()
+	e, err := s.opened()
+	if err != nil {
+		return err
+	}
 	if e != nil {
 		for _, b := range e.Buckets() {
 			if b.ID() == id && b.Info().Function == function {
@@ -201,7 +203,7 @@ func (s *Service) serveManage(mux *http.ServeMux) {
 		return done(r, s.Move(r.Context(), r.PathValue("function"), perigee.NodeID(r.URL.Query().Get("to"))))
 	}))
 	mux.HandleFunc("POST /state/promote/{function}", s.admitted(func(r *http.Request) (*http.Response, error) {
-		return done(r, s.Promote(r.Context(), r.PathValue("function")))
+		return done(r, s.Promote(r.Context(), r.PathValue("function"), r.URL.Query().Get("force") != ""))
 	}))
 }
 

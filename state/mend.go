@@ -15,10 +15,9 @@ import (
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
-// A disk that changes a bit takes a key away, or a crash after that all that was written since: the engine leaves out
-// what it can't read. From time to time the standby and the home tell one another which entries they have, without their
-// values. The one that lacks some begins anew as a copy of the other: a home hands on before. Nothing is written into
-// damaged files, in which the engine may wait for ever.
+// A disk that changes a bit takes an entry away: the engine leaves out what it can't read. Then, and from
+// time to time, the standby and the home tell one another which entries they have, without their
+// values. The one that lacks some begins anew as a copy of the other: a home hands on before.
 //
 //	POST /state/stamps/{function}/{bucket}?number=N&from=S  a page of what the home has
 //	POST /state/lacks/{function}/{bucket}?number=N          a list of stamps; the answer says how many the home lacks
@@ -71,7 +70,7 @@ func (s stamp) after(o stamp) bool {
 // which came first, the home's counts.
 func (b *bucket) lacks(s stamp, home bool) (bool, error) {
 	e, err := b.Get(string(s.Key))
-	if b.gone(&engine.Entry{Time: s.Time}) { // maybe only since the question: the engine forgets it later than that
+	if gone(b, &engine.Entry{Time: s.Time}) { // maybe only since the question: the engine forgets it later than that
 		return false, nil
 	}
 	if errors.Is(err, engine.ErrNone) {
@@ -103,14 +102,16 @@ func (b *bucket) lacking(list []stamp, home bool) (out []stamp, err error) {
 
 // compareOften compares a copy with its home until ctx ends, at once when the home has less than it had.
 func (s *Service) compareOften(ctx context.Context, function string, less <-chan struct{}) {
-	for wait := firstCompare; ; wait = compareEvery {
+	for wait := firstCompare; ; {
 		select {
 		case <-time.After(wait):
 		case <-less:
 		case <-ctx.Done():
 			return
 		}
+		wait = compareEvery
 		if err := s.compare(ctx, function); err != nil && ctx.Err() == nil {
+			wait = firstCompare
 			s.log.Info("compare a copy of state with its home", "function", function, "err", err)
 		}
 	}

@@ -15,8 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
-// flip changes a bit of a value on the disk of a node that does not run. After a crash the engine reads its files anew,
-// and leaves out what follows a damaged entry.
+// flip changes a bit of a value on the disk of a node that does not run. After a crash the engine reads its files anew.
 func (w *world) flip(id perigee.NodeID, value string, crash bool) {
 	w.t.Helper()
 	folder := filepath.Join(w.dir, string(id), "jetstream", "$G", "streams", "*", "msgs")

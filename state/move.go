@@ -117,6 +117,8 @@ func (s *Service) await(ctx context.Context, p *part, h *perigee.Home, to perige
 	if err != nil {
 		return err
 	}
+	p.expect(want)
+	defer p.expect(nil)
 	for !p.has(to, want) {
 		if now, _ := Home(s.cfg.View(), p.function); now == nil || now.Number != h.Number || now.Standby != to {
 			return errors.New("another node was made the home or the standby meanwhile")
@@ -128,6 +130,14 @@ func (s *Service) await(ctx context.Context, p *part, h *perigee.Home, to perige
 		}
 	}
 	return nil
+}
+
+// expect has the copy hear of some places, also if their entries have ended meanwhile.
+func (p *part) expect(lasts map[string]uint64) {
+	p.mu.Lock()
+	p.awaited = lasts
+	p.mu.Unlock()
+	p.wrote()
 }
 
 // lasts returns the place of the last write of each bucket.
@@ -300,8 +310,8 @@ func (s *Service) claim(ctx context.Context, function string, number uint64, sta
 }
 
 // Promote makes this node, which has a copy, the home of a function's state without asking the one that is. What that
-// one has taken since stays on its disk, set aside.
-func (s *Service) Promote(ctx context.Context, function string) error {
+// one has taken since stays on its disk, set aside. Without force, the copy must have been whole at some time.
+func (s *Service) Promote(ctx context.Context, function string, force bool) error {
 	h, _ := Home(s.cfg.View(), function)
 	if h == nil {
 		return fmt.Errorf("promote the state of %s: it has none", function)
@@ -318,6 +328,11 @@ func (s *Service) Promote(ctx context.Context, function string) error {
 	p.mu.Unlock()
 	if n == 0 {
 		return fmt.Errorf("promote the state of %s: %s has no copy of it", function, s.cfg.Self.ID)
+	}
+	for name, b := range p.all() {
+		if b.Info().Partial && !force {
+			return fmt.Errorf("promote the state of %s: %s has only a part of bucket %s: --force makes it count all the same", function, s.cfg.Self.ID, name)
+		}
 	}
 	if _, err := s.claim(ctx, function, h.Number+1, ""); err != nil {
 		return fmt.Errorf("promote the state of %s: %w", function, err)

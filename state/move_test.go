@@ -35,7 +35,7 @@ func (w *world) copied(value string) {
 			return false
 		}
 		e, err := b.Get("a")
-		return err == nil && string(e.Value) == value
+		return err == nil && string(e.Value) == value && !b.Info().Partial
 	})
 }
 
@@ -72,10 +72,10 @@ func TestSplit(t *testing.T) {
 	if status, _, _ := w.ask("fra-1", "PUT", key, "two, on the home's side"); status != 204 {
 		t.Errorf("at home: %d", status)
 	}
-	if err := w.node[other].Promote(t.Context(), function); err == nil {
+	if err := w.node[other].Promote(t.Context(), function, false); err == nil {
 		t.Errorf("%s has no copy and was promoted", other)
 	}
-	if err := w.node[standby].Promote(t.Context(), function); err != nil {
+	if err := w.node[standby].Promote(t.Context(), function, false); err != nil {
 		t.Fatal(err)
 	}
 	if status, _, _ := w.ask(other, "PUT", key, "three"); status != 204 {
@@ -251,7 +251,6 @@ func TestUpgrade(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.ask("fra-1", "POST", key+"?add=1", "")
-	old.Share()
 	w.start("fra-1")
 	const clients, each = 4, 25
 	var all sync.WaitGroup

@@ -1,8 +1,10 @@
 package state
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
+	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -38,7 +40,8 @@ type part struct {
 	hot     *atomic.Int64 // bytes of values in memory, those of all functions
 	news    chan struct{} // closed at the next write
 	standby progress
-	whole   time.Time // when the copy here surely had everything
+	awaited map[string]uint64 // by bucket: the last write that a move waits for; it is replaced, not changed
+	whole   time.Time         // when the copy here surely had everything
 }
 
 // progress is how far the copy on another node is.
@@ -79,7 +82,7 @@ func (p *part) become(role string, number uint64) error {
 		}
 		info.Role, info.Number, info.Since = role, number, time.Now().Unix()
 		if role != copied {
-			info.Copied = 0
+			info.Copied, info.Partial = 0, false
 		}
 		if err := b.SetInfo(info); err != nil {
 			return err
@@ -116,6 +119,22 @@ func (s *Service) part(function string) (*part, error) {
 	return p, nil
 }
 
+// opened returns the engine, which it starts if there is state on this disk; nil = there is none.
+func (s *Service) opened() (*engine.Engine, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.engine == nil {
+		if _, err := os.Stat(s.cfg.Dir); err != nil {
+			return nil, nil
+		}
+	}
+	err := s.open()
+	if errors.Is(err, engine.ErrLocked) {
+		err = fmt.Errorf("the node restarts: try again: %w", err)
+	}
+	return s.engine, err
+}
+
 // open starts the engine unless it runs; mu is held.
 func (s *Service) open() error {
 	if s.closed {
@@ -124,11 +143,12 @@ func (s *Service) open() error {
 	if s.engine != nil {
 		return nil
 	}
-	e, err := engine.Open(engine.Config{Dir: s.cfg.Dir, Logger: s.log})
+	e, err := engine.Open(engine.Config{Dir: s.cfg.Dir, Logger: s.log, Stuck: s.cfg.Stuck})
 	if err != nil {
 		return err
 	}
 	s.engine = e
+	s.share()
 	for _, b := range e.Buckets() {
 		info := b.Info()
 		if info.Role == aside {
@@ -139,14 +159,7 @@ func (s *Service) open() error {
 			p = s.newPart(info.Function)
 			s.parts[info.Function] = p
 		}
-		size, err := b.Size()
-		if err != nil {
-			e.Close()
-			return err
-		}
-		mine := newBucket(b)
-		mine.found = size.Last + 1
-		p.buckets[info.Name] = mine
+		p.buckets[info.Name] = newBucket(b)
 		// Of a change that was cut off some have the old role: it is made again by what the cluster says, and
 		// nothing is written before.
 		if p.role == live || info.Role == handed {

@@ -118,11 +118,16 @@ func (s *Service) do(function, bucket string, r *http.Request) (*http.Response, 
 			}
 		}
 		moves := resp != nil && resp.StatusCode == http.StatusMisdirectedRequest || errors.Is(err, errMoves)
-		if !moves || time.Since(began) > moveTime {
+		if !moves {
 			return resp, err
 		}
 		if resp != nil {
+			why, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10))
 			resp.Body.Close()
+			err = errors.New(string(bytes.TrimSpace(why)))
+		}
+		if time.Since(began) > moveTime {
+			return nil, &problem{http.StatusServiceUnavailable, fmt.Sprintf("the state of %s is on %s, which did not take the request within %v: %v", function, h.Node, moveTime, err)}
 		}
 		select { // the home has just changed, and not everybody knows it
 		case <-time.After(moveRetry):
@@ -187,6 +192,9 @@ func (s *Service) local(function, bucket string, h *perigee.Home, r *http.Reques
 	if !reads {
 		p.wrote()
 	}
+	if errors.Is(err, engine.ErrFault) {
+		err = &problem{http.StatusServiceUnavailable, fmt.Sprintf("%s, the home of this bucket: %v", h.Node, err)}
+	}
 	return resp, err
 }
 
@@ -202,7 +210,7 @@ func (s *Service) fromCopy(function, bucket string, r *http.Request, most time.D
 	b, age := p.buckets[bucket], time.Since(p.whole)
 	whole := !p.whole.IsZero()
 	p.mu.Unlock()
-	if b == nil || !whole || age > most {
+	if b == nil || !whole || age > most || b.Info().Partial {
 		return nil
 	}
 	resp, err := b.serve(r)
@@ -303,7 +311,8 @@ func (s *Service) admitted(answer func(*http.Request) (*http.Response, error)) h
 
 func answering(answer func(*http.Request) (*http.Response, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(time.Minute)) // a mesh stream has one
+		deadline := http.NewResponseController(w).SetWriteDeadline // a mesh stream has one
+		_ = deadline(time.Time{})                                  // a move takes as long as the bucket is large
 		resp, err := answer(r)
 		if err != nil {
 			resp = refuse(r, err)
@@ -313,7 +322,12 @@ func answering(answer func(*http.Request) (*http.Response, error)) http.HandlerF
 			w.Header()[k] = v
 		}
 		w.WriteHeader(resp.StatusCode)
-		_, _ = io.Copy(w, resp.Body) // whoever asked notices
+		for err = nil; err == nil; _, err = io.CopyN(w, resp.Body, engine.MaxValue) {
+			_ = deadline(time.Now().Add(pageTime))
+		}
+		if err != io.EOF { // whoever asked must not take a part for all
+			panic(http.ErrAbortHandler)
+		}
 	}
 }
 
@@ -324,10 +338,7 @@ func (s *Service) admit(r *http.Request) error {
 	if !ok {
 		return errNoPeer
 	}
-	if rule, ok := mayHave(s.cfg.View(), r.PathValue("function"), peer); !ok {
-		return &problem{http.StatusForbidden, fmt.Sprintf("%s may not have state of %s: %s", peer.ID, r.PathValue("function"), rule)}
-	}
-	return nil
+	return Allows(s.cfg.View(), r.PathValue("function"), peer)
 }
 
 // answer answers the request of a guest on another node, from what is here.

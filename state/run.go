@@ -3,7 +3,6 @@ package state
 import (
 	"context"
 	"errors"
-	"os"
 	"slices"
 	"sync"
 	"time"
@@ -20,13 +19,6 @@ const (
 // Run follows the cluster's records until ctx ends: it keeps copies of what other nodes are the home of, finds a
 // standby for what this one is, and hands on what it may not have any more.
 func (s *Service) Run(ctx context.Context) error {
-	if _, err := os.Stat(s.cfg.Dir); err == nil { // there was state here
-		s.mu.Lock()
-		if err := s.open(); err != nil && !errors.Is(err, engine.ErrLocked) {
-			s.log.Error("open state: it is tried again when somebody asks", "err", err)
-		}
-		s.mu.Unlock()
-	}
 	r := runner{s: s, busy: map[string]bool{}, silent: map[string]time.Time{}}
 	defer r.work.Wait()
 	changed := s.cfg.Watch(ctx)
@@ -51,6 +43,7 @@ type runner struct {
 
 	seen   *perigee.Desired // whose manifests the buckets here follow
 	tended time.Time
+	reopen time.Time // when to try again an engine that did not start
 
 	mu   sync.Mutex // guards busy
 	busy map[string]bool
@@ -99,6 +92,14 @@ func (r *runner) follow(ctx context.Context, function string, h *perigee.Home) {
 
 func (r *runner) look(ctx context.Context, now time.Time) {
 	v, self := r.s.cfg.View(), r.s.cfg.Self
+	if now.After(r.reopen) {
+		if _, err := r.s.opened(); errors.Is(err, engine.ErrLocked) { // until the process before this one has ended
+			return
+		} else if err != nil {
+			r.reopen = now.Add(time.Minute)
+			r.s.log.Error("open state: it is tried again", "err", err)
+		}
+	}
 	tend := v.Desired != r.seen || now.Sub(r.tended) > time.Hour
 	if tend {
 		r.seen, r.tended = v.Desired, now

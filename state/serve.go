@@ -2,61 +2,51 @@ package state
 
 import (
 	"bytes"
+	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"hash/maphash"
 	"io"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
-// bucket is one that is here, as requests see it.
-type bucket struct {
-	*engine.Bucket
-	seed  maphash.Seed
-	locks [64]sync.Mutex      // each is held while one of some keys is written, or read from the disk
-	hot   atomic.Pointer[hot] // nil unless this node is the home
-	news  news                // of writes
+// store has the keys of a bucket: this node's disk, or the operator's NATS.
+type store interface {
+	Info() engine.Info
+	History(key string) ([]*engine.Entry, error)
+	List(prefix string, from uint64, limit int) (list []*engine.Entry, next uint64, err error)
 
-	found uint64        // the first write since this process has it
-	told  atomic.Uint64 // the last place of which a copy can know
+	read(key string) (*engine.Entry, error) // nil = it has no value
+	// write writes an entry, and gives it its version. If there is a decide, that gets what the key has, may change the
+	// entry, and says whether to write it; nobody writes the key in between. It may be asked more than once.
+	write(ctx context.Context, e *engine.Entry, decide func(old *engine.Entry) bool) error
 }
 
-func newBucket(b *engine.Bucket) *bucket { return &bucket{Bucket: b, seed: maphash.MakeSeed()} }
-
-// heat has the bucket keep values in memory from now on, or no more if used is nil.
-func (b *bucket) heat(used *atomic.Int64) {
-	b.hot.Load().drop()
-	if used == nil || b.Info().Name == Messages { // each of which is read once
-		b.hot.Store(nil)
-		return
-	}
-	b.hot.Store(&hot{used: used, entries: map[string]*engine.Entry{}})
+// gone reports whether an entry has no value any more.
+func gone(s store, e *engine.Entry) bool {
+	age := s.Info().Limits.Age
+	return e.Removed || age > 0 && time.Since(e.Time) > age
 }
 
-// serve answers a request about the bucket from what is on this node's disk.
-func (b *bucket) serve(r *http.Request) (*http.Response, error) {
+// handler gives the requests of guests their meaning.
+type handler struct{ store }
+
+// serve answers a request about a key, or lists them.
+func (b handler) serve(r *http.Request) (*http.Response, error) {
 	key, err := keyOf(r.URL)
 	if err != nil {
 		return nil, err
 	}
 	if key == "" {
-		if b.Info().Name == Messages && r.Header.Get("Content-Type") == entriesType {
-			return b.exchange(r)
-		}
 		if r.Method != http.MethodGet && r.Method != http.MethodHead {
 			return nil, &problem{http.StatusBadRequest, "the key is empty: name one behind the host, like http://cart.state.internal/anna"}
-		}
-		if r.URL.Query().Has("changes") {
-			return b.changes(r)
 		}
 		return b.list(r)
 	}
@@ -69,49 +59,14 @@ func (b *bucket) serve(r *http.Request) (*http.Response, error) {
 	case http.MethodPut:
 		return b.put(r, key)
 	case http.MethodDelete:
-		return b.remove(r, key)
+		return b.replace(r, &engine.Entry{Key: key, Removed: true})
 	case http.MethodPost:
 		return b.add(r, key)
 	}
 	return nil, &problem{http.StatusMethodNotAllowed, fmt.Sprintf("%.20s is not for state: use GET, HEAD, PUT, DELETE, or POST with ?add=1", r.Method)}
 }
 
-// last returns what a key has; nil = nothing. The key's lock is held.
-func (b *bucket) last(key string) (*engine.Entry, error) {
-	e := b.hot.Load().get(key)
-	if e == nil {
-		var err error
-		if e, err = b.Get(key); errors.Is(err, engine.ErrNone) {
-			return nil, nil
-		} else if err != nil {
-			return nil, err
-		}
-		b.hot.Load().set(key, e)
-	}
-	if b.gone(e) {
-		return nil, nil
-	}
-	return e, nil
-}
-
-// read is last without the key's lock.
-func (b *bucket) read(key string) (*engine.Entry, error) {
-	if e := b.hot.Load().get(key); e != nil && !b.gone(e) {
-		return e, nil
-	}
-	lock := b.lock(key)
-	lock.Lock()
-	defer lock.Unlock()
-	return b.last(key)
-}
-
-// gone reports whether an entry has no value any more.
-func (b *bucket) gone(e *engine.Entry) bool {
-	age := b.Info().Limits.Age
-	return e.Removed || age > 0 && time.Since(e.Time) > age
-}
-
-func (b *bucket) get(r *http.Request, key string) (*http.Response, error) {
+func (b handler) get(r *http.Request, key string) (*http.Response, error) {
 	e, err := b.read(key)
 	if version := r.URL.Query().Get("version"); version != "" && err == nil {
 		e, err = b.earlier(key, version)
@@ -137,10 +92,10 @@ func (b *bucket) get(r *http.Request, key string) (*http.Response, error) {
 }
 
 // earlier returns what a key had with an ETag; nil = that is gone, or never was.
-func (b *bucket) earlier(key, version string) (*engine.Entry, error) {
+func (b handler) earlier(key, version string) (*engine.Entry, error) {
 	list, err := b.History(key)
 	for _, e := range list {
-		if strings.Trim(etag(e.Version), `"`) == strings.Trim(version, `"`) && !b.gone(e) {
+		if strings.Trim(etag(e.Version), `"`) == strings.Trim(version, `"`) && !gone(b, e) {
 			return e, nil
 		}
 	}
@@ -148,14 +103,14 @@ func (b *bucket) earlier(key, version string) (*engine.Entry, error) {
 }
 
 // history answers GET /KEY?history with the values that are kept, the latest first.
-func (b *bucket) history(r *http.Request, key string) (*http.Response, error) {
+func (b handler) history(r *http.Request, key string) (*http.Response, error) {
 	list, err := b.History(key)
 	if err != nil {
 		return nil, err
 	}
 	out := List{Keys: []Listed{}}
 	for _, e := range slices.Backward(list) {
-		if !b.gone(e) {
+		if !gone(b, e) {
 			out.Keys = append(out.Keys, Listed{e.Key, etag(e.Version), len(e.Value), e.Time})
 		}
 	}
@@ -170,95 +125,82 @@ func head(e *engine.Entry) http.Header {
 	return http.Header{"Etag": {etag(e.Version)}, "Last-Modified": {e.Time.Format(http.TimeFormat)}}
 }
 
-func (b *bucket) put(r *http.Request, key string) (*http.Response, error) {
+func (b handler) put(r *http.Request, key string) (*http.Response, error) {
 	value, err := io.ReadAll(r.Body)
 	if err != nil {
 		return nil, err
 	}
-	return b.write(r, &engine.Entry{Key: key, Type: r.Header.Get("Content-Type"), Value: value}, false)
+	return b.replace(r, &engine.Entry{Key: key, Type: r.Header.Get("Content-Type"), Value: value})
 }
 
-func (b *bucket) remove(r *http.Request, key string) (*http.Response, error) {
-	return b.write(r, &engine.Entry{Key: key, Removed: true}, true)
-}
-
-// write writes an entry if the request's conditions hold. One that must exist and does not is nothing to write.
-func (b *bucket) write(r *http.Request, e *engine.Entry, must bool) (*http.Response, error) {
-	lock := b.lock(e.Key)
-	lock.Lock()
-	defer lock.Unlock()
-	if !must && !conditional(r.Header) {
-		return b.store(r, e, http.StatusNoContent)
+// replace writes an entry if the request's conditions hold. To remove what is not there is nothing to write.
+func (b handler) replace(r *http.Request, e *engine.Entry) (*http.Response, error) {
+	var old *engine.Entry
+	var decide func(*engine.Entry) bool
+	if e.Removed || conditional(r.Header) {
+		decide = func(now *engine.Entry) bool {
+			old = now
+			return precondition(r.Header, old) && (old != nil || !e.Removed)
+		}
 	}
-	old, err := b.last(e.Key)
-	if err != nil {
+	if err := b.commit(r, e, decide); err != nil {
 		return nil, err
 	}
+	h := http.Header{}
 	if !precondition(r.Header, old) {
-		h := http.Header{}
 		if old != nil {
 			h = head(old)
 		}
 		return respond(r, http.StatusPreconditionFailed, h, fmt.Appendf(nil, "%.80q is not what the request says: read it again\n", e.Key)), nil
 	}
-	if must && old == nil {
-		return respond(r, http.StatusNoContent, http.Header{}, nil), nil
+	if old != nil || !e.Removed {
+		h.Set("Etag", etag(e.Version))
 	}
-	return b.store(r, e, http.StatusNoContent)
+	return respond(r, http.StatusNoContent, h, nil), nil
 }
 
-func (b *bucket) lock(key string) *sync.Mutex { return &b.locks[b.lockOf(key)] }
-
-func (b *bucket) lockOf(key string) int {
-	return int(maphash.String(b.seed, key) % uint64(len(b.locks)))
-}
-
-// store writes an entry; the key's lock is held.
-func (b *bucket) store(r *http.Request, e *engine.Entry, status int) (*http.Response, error) {
-	e.Version.Number, e.Time, e.Quiet = b.Info().Number, time.Now().UTC().Truncate(time.Millisecond), r.Header.Get(HeaderQuiet) != ""
-	seq, err := b.Put(e)
+// commit is write for a request.
+func (b handler) commit(r *http.Request, e *engine.Entry, decide func(old *engine.Entry) bool) error {
+	e.Quiet = r.Header.Get(HeaderQuiet) != ""
+	err := b.write(r.Context(), e, decide)
 	if errors.Is(err, engine.ErrFull) {
-		return nil, &problem{http.StatusInsufficientStorage, fmt.Sprintf("bucket %s is full, it has %d bytes: remove keys, or let it have more (state.%s.size in perigee.toml)", b.Info().Name, b.Info().Limits.Size, b.Info().Name)}
+		info := b.Info()
+		return &problem{http.StatusInsufficientStorage, fmt.Sprintf("bucket %s is full, it has %d bytes: remove keys, or let it have more (state.%s.size in perigee.toml)", info.Name, info.Limits.Size, info.Name)}
 	}
-	if err != nil { // it may be written, now or later
-		b.heat(nil)
-		return nil, err
-	}
-	e.Version.Seq, e.Seq = seq, seq
-	b.hot.Load().set(e.Key, e)
-	b.news.tell()
-	return respond(r, status, http.Header{"Etag": {etag(e.Version)}}, e.Value[:0]), nil
+	return err
 }
 
 // add adds to the number that a key has, and returns the sum. No addition is lost, however many come at once.
-func (b *bucket) add(r *http.Request, key string) (*http.Response, error) {
+func (b handler) add(r *http.Request, key string) (*http.Response, error) {
 	n, err := strconv.ParseInt(r.URL.Query().Get("add"), 10, 64)
 	if err != nil {
 		return nil, &problem{http.StatusBadRequest, "POST adds to a number: say how much, like ?add=1; PUT writes a value"}
 	}
-	lock := b.lock(key)
-	lock.Lock()
-	defer lock.Unlock()
-	old, err := b.last(key)
-	if err != nil {
+	e := &engine.Entry{Key: key, Type: "text/plain; charset=utf-8"}
+	var conflict error
+	err = b.commit(r, e, func(old *engine.Entry) bool {
+		e.Value, conflict = sum(old, n)
+		return conflict == nil
+	})
+	if err := cmp.Or(err, conflict); err != nil {
 		return nil, err
 	}
-	sum := n
-	if old != nil {
-		was, err := strconv.ParseInt(strings.TrimSpace(string(old.Value)), 10, 64)
-		if err != nil {
-			return nil, &problem{http.StatusConflict, fmt.Sprintf("%.80q is %.20q, which is no whole number: nothing was added", key, old.Value)}
-		}
-		if sum += was; (sum > was) != (n > 0) && n != 0 {
-			return nil, &problem{http.StatusConflict, fmt.Sprintf("%d and %d are more than 64 bits have room for: nothing was added", was, n)}
-		}
+	return respond(r, http.StatusOK, http.Header{"Etag": {etag(e.Version)}}, e.Value), nil
+}
+
+// sum returns the number that an entry has, 0 for none, and n together.
+func sum(old *engine.Entry, n int64) ([]byte, error) {
+	if old == nil {
+		return strconv.AppendInt(nil, n, 10), nil
 	}
-	text := strconv.AppendInt(nil, sum, 10)
-	resp, err := b.store(r, &engine.Entry{Key: key, Type: "text/plain; charset=utf-8", Value: text}, http.StatusOK)
+	was, err := strconv.ParseInt(strings.TrimSpace(string(old.Value)), 10, 64)
 	if err != nil {
-		return nil, err
+		return nil, &problem{http.StatusConflict, fmt.Sprintf("%.80q is %.20q, which is no whole number: nothing was added", old.Key, old.Value)}
 	}
-	return respond(r, http.StatusOK, resp.Header, text), nil
+	if (was+n > was) != (n > 0) {
+		return nil, &problem{http.StatusConflict, fmt.Sprintf("%d and %d are more than 64 bits have room for: nothing was added", was, n)}
+	}
+	return strconv.AppendInt(nil, was+n, 10), nil
 }
 
 // Listed is a key in a list.
@@ -275,10 +217,13 @@ type List struct {
 	Next string   `json:"next,omitempty"` // for the query's from: where the next page begins; "" = this is the last
 }
 
-const maxListed = 1000
+const (
+	maxListed = 1000
+	listTime  = 2 * time.Second // then a page ends with what it has: few of millions of keys may have the prefix
+)
 
 // list answers GET /?prefix=P&from=NEXT&limit=N.
-func (b *bucket) list(r *http.Request) (*http.Response, error) {
+func (b handler) list(r *http.Request) (*http.Response, error) {
 	q := r.URL.Query()
 	limit, from := maxListed, uint64(1)
 	var err error
@@ -293,13 +238,13 @@ func (b *bucket) list(r *http.Request) (*http.Response, error) {
 		}
 	}
 	out := List{Keys: []Listed{}}
-	for len(out.Keys) < limit && from > 0 {
+	for began := time.Now(); len(out.Keys) < limit && from > 0 && time.Since(began) < listTime; {
 		var page []*engine.Entry
-		if page, from, err = b.Scan(q.Get("prefix"), from, limit-len(out.Keys)); err != nil {
+		if page, from, err = b.List(q.Get("prefix"), from, limit-len(out.Keys)); err != nil {
 			return nil, err
 		}
 		for _, e := range page {
-			if !b.gone(e) {
+			if !gone(b, e) {
 				out.Keys = append(out.Keys, Listed{e.Key, etag(e.Version), len(e.Value), e.Time})
 			}
 		}

@@ -14,14 +14,12 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// When a node is upgraded, two processes serve for a while, and only one may have the directory. That is the old one
-// until it ends: it answers what the new one is asked over a socket that belongs to the node's user.
+// When a node is upgraded, two processes serve for a while, and only one may have the directory: the first that needs
+// it, until it ends. It answers what the other one is asked, over a socket that belongs to the node's user.
 
-// Share has this process answer the one that follows it, until Close.
-func (s *Service) Share() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.engine == nil || s.shared != nil {
+// share has this process answer the other one, until Close; mu is held.
+func (s *Service) share() {
+	if s.cfg.Socket == "" {
 		return
 	}
 	_ = os.Remove(s.cfg.Socket) // a process that was killed leaves it
@@ -30,7 +28,7 @@ func (s *Service) Share() {
 		err = os.Chmod(s.cfg.Socket, 0o600)
 	}
 	if err != nil {
-		s.log.Error("share state with the new process, which has to wait for it", "err", err)
+		s.log.Warn("open the socket for state: in an upgrade, requests will wait for this process to end", "err", err)
 		return
 	}
 	mux := http.NewServeMux()
@@ -44,6 +42,9 @@ func (s *Service) Share() {
 			return nil, &problem{http.StatusBadRequest, err.Error()}
 		}
 		function, bucket := r.PathValue("function"), r.PathValue("bucket")
+		if h, _ := Home(s.cfg.View(), function); h != nil && h.Number > number { // the old process hears no news
+			return nil, errMoves
+		}
 		r = r.WithContext(r.Context())
 		r.URL = u
 		if err := buffer(r); err != nil {
@@ -59,7 +60,7 @@ func (s *Service) Share() {
 // acceptTime is for connections that the system has made and the server has not seen.
 const acceptTime = 100 * time.Millisecond
 
-// endSharing lets the new process find nobody, and then answers what it has asked.
+// endSharing lets the other process find nobody, and then answers what it has asked.
 func (s *Service) endSharing() {
 	s.mu.Lock()
 	server := s.shared

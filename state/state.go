@@ -22,7 +22,7 @@ import (
 // Config says what a Service rests on.
 type Config struct {
 	Dir     string // the engine's folder; made when there is state to keep
-	Socket  string // where the process that has Dir answers another one for the same node
+	Socket  string // where the process that has Dir answers another one for the same node; "" = nowhere
 	Self    perigee.NodeClaims
 	View    func() *perigee.View
 	Watch   func(context.Context) <-chan struct{}          // gets a value when the View changed, and is closed when ctx ends
@@ -34,6 +34,7 @@ type Config struct {
 	// and in the View.
 	Claim func(ctx context.Context, function string, number uint64, standby perigee.NodeID) error
 	Full  func() error // why there is no room on the disk; nil = there is some
+	Stuck func()       // asks for a new process, since the engine hangs; optional
 
 	Logger *slog.Logger // default slog.Default()
 }
@@ -48,7 +49,7 @@ type Service struct {
 	engine *engine.Engine
 	parts  map[string]*part // by function
 	closed bool
-	shared *http.Server // for the process that follows this one
+	shared *http.Server // for another process of this node
 }
 
 // New returns a Service. It starts nothing.

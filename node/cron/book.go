@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -62,21 +63,24 @@ func request(method, key, query string, body []byte) *http.Request {
 
 // slots returns the keys of a schedule's runs, the latest first.
 func (b book) slots(ctx context.Context, function, id string) (keys []string, err error) {
-	_, body, err := b.ask(ctx, function, request(http.MethodGet, "", url.Values{"prefix": {id + "/"}}.Encode(), nil))
-	if err != nil {
-		return nil, err
-	}
-	var list state.List
-	if err := json.Unmarshal(body, &list); err != nil {
-		return nil, err
-	}
 	times := map[string]time.Time{}
-	for _, k := range list.Keys {
-		if t, err := time.Parse(time.RFC3339, strings.TrimPrefix(k.Key, id+"/")); err == nil {
-			times[k.Key] = t
-			keys = append(keys, k.Key)
+	for from := "1"; from != ""; {
+		_, body, err := b.ask(ctx, function, request(http.MethodGet, "", url.Values{"prefix": {id + "/"}, "from": {from}}.Encode(), nil))
+		if err != nil {
+			return nil, err
 		}
+		var list state.List
+		if err := json.Unmarshal(body, &list); err != nil {
+			return nil, err
+		}
+		for _, k := range list.Keys {
+			if t, err := time.Parse(time.RFC3339, strings.TrimPrefix(k.Key, id+"/")); err == nil {
+				times[k.Key] = t
+			}
+		}
+		from = list.Next
 	}
+	keys = slices.Collect(maps.Keys(times))
 	slices.SortFunc(keys, func(x, y string) int { return times[y].Compare(times[x]) })
 	return keys, nil
 }

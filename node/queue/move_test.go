@@ -191,7 +191,7 @@ func TestHomeMoves(t *testing.T) {
 		return err == nil && slices.ContainsFunc(list, func(k state.Kept) bool { return k.Bucket == state.Messages && k.Whole.After(written) })
 	})
 	c.nodes[old.Node].silent.Store(true)
-	if err := c.nodes[c.home().Standby].state.Promote(t.Context(), "digest"); err != nil {
+	if err := c.nodes[c.home().Standby].state.Promote(t.Context(), "digest", false); err != nil {
 		t.Fatal(err)
 	}
 	send(c.home().Node, Message{ID: "new"})

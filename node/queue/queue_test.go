@@ -26,9 +26,10 @@ import (
 
 // world is a function with triggers, on a node that has its state on a disk.
 type world struct {
-	t     testing.TB
-	state *state.Service
-	dir   string
+	socket string // between two processes; time stands still in a bubble with one
+	t      testing.TB
+	state  *state.Service
+	dir    string
 
 	full    atomic.Bool
 	resting atomic.Bool // another process has taken over
@@ -73,7 +74,7 @@ func (w *world) deploy(on ...perigee.Trigger) {
 // open starts the node's state.
 func (w *world) open() {
 	w.state = state.New(state.Config{
-		Dir: filepath.Join(w.dir, "buckets"), Socket: filepath.Join(w.dir, "sock"), Self: perigee.NodeClaims{ID: "a"}, View: w.View,
+		Dir: filepath.Join(w.dir, "buckets"), Socket: w.socket, Self: perigee.NodeClaims{ID: "a"}, View: w.View,
 		Full: func() error {
 			if w.full.Load() {
 				return errors.New("no room")
@@ -305,6 +306,9 @@ func TestUpgrade(t *testing.T) {
 		defer mu.Unlock()
 		took[id]++
 	}, perigee.Trigger{Queue: "mail"})
+	old.state.Close()
+	old.socket = filepath.Join(old.dir, "sock")
+	old.open()
 	r, stop := old.start()
 	var list []Message
 	for i := range 100 {
@@ -317,9 +321,8 @@ func TestUpgrade(t *testing.T) {
 		<-begun
 	}
 	old.resting.Store(true)
-	old.state.Share()
 
-	next := &world{t: t, dir: old.dir, view: old.View(), serve: old.serve}
+	next := &world{t: t, dir: old.dir, socket: old.socket, view: old.View(), serve: old.serve}
 	next.open()
 	r, _ = next.start()
 	fn := next.View().Desired.Functions["digest"]

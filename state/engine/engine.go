@@ -180,6 +180,7 @@ func (e *Engine) load(found map[string]*Bucket) error {
 			if err := json.Unmarshal([]byte(s.Config.Metadata[infoKey]), &b.info); err != nil {
 				return fmt.Errorf("read what bucket %s is for: %w", b.id, err)
 			}
+			b.health.began.Store(s.State.LastSeq + 1)
 			e.mu.Lock()
 			e.buckets[b.id] = b
 			e.mu.Unlock()

@@ -22,8 +22,9 @@ var ErrFault = errors.New("the bucket takes no writes until it is mended")
 
 // health says whether a bucket takes writes.
 type health struct {
-	suspect atomic.Bool  // its files are to be checked now
-	lost    atomic.Int64 // when damaged records were taken out last, in Unix nanoseconds
+	suspect atomic.Bool   // its files are to be checked now
+	began   atomic.Uint64 // the place of the first write since the server read its files
+	lost    atomic.Int64  // when damaged records were taken out last, in Unix nanoseconds
 
 	mu   sync.Mutex      // guards what follows
 	well context.Context // ends with a fault, and with it the writes that wait
@@ -50,6 +51,10 @@ func (h *health) fail(why string) {
 
 // Damaged returns when this process last found that the bucket may have lost entries, in Unix nanoseconds; 0 = never.
 func (b *Bucket) Damaged() int64 { return b.health.lost.Load() }
+
+// Began returns the place of the first write since the start or the last repair. Writes that the disk lost may have
+// had it, and those after it.
+func (b *Bucket) Began() uint64 { return max(b.health.began.Load(), 1) }
 
 // faulty returns the buckets that take no writes.
 func (e *Engine) faulty() []*Bucket {
@@ -111,27 +116,36 @@ func (b *Bucket) hangs() bool {
 	}
 }
 
-// repair starts the server anew, and salvages some buckets in between. Requests wait meanwhile.
+// repair has some buckets take writes again.
 func (e *Engine) repair(buckets []*Bucket) error {
+	if err := e.restart(buckets); err != nil {
+		return err
+	}
+	for _, b := range buckets {
+		size, err := b.Size()
+		if err != nil {
+			return err
+		}
+		b.health.began.Store(size.Last + 1)
+		b.health.lost.Store(time.Now().UnixNano()) // the server may have cut a block short
+		b.health.reset()
+		e.cfg.Logger.Info("a bucket takes writes again", "bucket", b.id)
+	}
+	return nil
+}
+
+// restart starts the server anew, and salvages some buckets in between. Requests wait meanwhile.
+func (e *Engine) restart(buckets []*Bucket) (err error) {
 	e.running.Lock()
 	defer e.running.Unlock()
 	e.shutdown()
-	var err error
 	for _, b := range e.Buckets() {
 		err = errors.Join(err, b.restoreConfig())
 	}
 	for _, b := range buckets {
 		err = errors.Join(err, b.salvage(math.MaxInt, false), b.outdateIndex())
 	}
-	if err = errors.Join(err, e.start()); err != nil {
-		return err
-	}
-	for _, b := range buckets {
-		e.cfg.Logger.Info("a bucket takes writes again", "bucket", b.id)
-		b.health.lost.Store(time.Now().UnixNano()) // the server may have cut a block short
-		b.health.reset()
-	}
-	return nil
+	return errors.Join(err, e.start())
 }
 
 // logger passes on what the server says; the default one ends the process at what it calls fatal. The log is also the
