@@ -23,6 +23,9 @@ TESTFLAGS ?= -timeout 30m
 VULNDB   ?= https://vuln.go.dev
 CASES    ?= ../shared/cases
 
+# What tests print as figures; it fails if they do.
+FIGURES := awk 'sub(/^FIGURE /, ""); /FAIL|SKIP/ { print >"/dev/stderr" } /FAIL/ { failed = 1 } END { exit failed }'
+
 export CGO_ENABLED ?= 0
 
 .PHONY: help
@@ -119,8 +122,13 @@ bench-upgrade: bin/perigee ## writes lost and answers cut while a node, and thre
 	go run ./internal/test/survive/bench/upgrade
 
 .PHONY: bench-state
-bench-state: ## what functions keep: kills, power cuts, splits, promotions, moves; times beside a synced write and Valkey (PERIGEE_REDIS=valkey-server)
-	@PERIGEE_FIGURES=1 go test -count=1 -timeout 30m -v -run '^(TestKills|TestPowerCuts|TestLinearizable|TestPromotions|TestFigures|TestSize|TestStateFigures)$$' ./state ./state/engine ./internal/fleet | grep -E '^FIGURE|FAIL|^ok'
+bench-state: bin/perigee ## what functions keep: kills, power cuts, splits, promotions; beside a synced write and valkey-server; leaks and a move in the lab (Linux, root)
+	@PERIGEE_FIGURES=1 PERIGEE_LAB=$(CURDIR)/bin/perigee go test -p 1 -count=1 -timeout 30m -v -run '^Test(Kills|PowerCuts|Linearizable|Promotions|Idle|StateFigures|StateStaysInside|StateMove)$$' \
+		./state ./internal/fleet ./internal/test/lab/cluster | $(FIGURES)
+
+.PHONY: bench-state-size
+bench-state-size: ## buckets of ten million keys and of 50 GB, beside a tenth of that (needs 60 GB of disk)
+	@PERIGEE_FIGURES=1 go test -count=1 -timeout 2h -v -run '^TestSize$$' ./state/engine | $(FIGURES)
 
 .PHONY: bench-cache
 bench-cache: bin/perigee ## the cache of a gateway: the tests of HTTP caches, and stored responses beside those of functions (needs node and npm)

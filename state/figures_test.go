@@ -6,10 +6,8 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -158,7 +156,8 @@ func TestKills(t *testing.T) {
 	for range times(5, 300) {
 		a.run(t, dir, func(kill func()) { kill() })
 	}
-	figure("state_lost_acked", fmt.Sprintf("%d of %d writes, %d kills", a.lost, a.writes, a.ends))
+	figure("state_lost_acked", a.lost)
+	figure("state_lost_acked_trials", a.ends)
 }
 
 // register is what one key does: values are put and read, and numbers added.
@@ -375,123 +374,24 @@ func beIdle(dir string) {
 	os.Exit(0)
 }
 
-// TestFigures measures what depends on the machine.
-func TestFigures(t *testing.T) {
+// TestIdle measures the memory of buckets that nobody uses.
+func TestIdle(t *testing.T) {
 	if os.Getenv("PERIGEE_FIGURES") == "" {
 		t.Skip("make bench-state runs it")
 	}
-	t.Run("put", func(t *testing.T) {
-		w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1")
-		if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
-			t.Fatal(err)
-		}
-		f, err := os.Create(filepath.Join(w.dir, "plain"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer f.Close()
-		value := make([]byte, 100)
-		var puts, syncs []time.Duration
-		for range 2000 {
-			began := time.Now()
-			w.ask("fra-1", "PUT", key, string(value))
-			puts = append(puts, time.Since(began))
-			began = time.Now()
-			if _, err := f.Write(value); err != nil || f.Sync() != nil {
-				t.Fatal("write a file")
+	var rss [2]int
+	for i, n := range []string{"0", "100"} {
+		dir := t.TempDir()
+		for range 2 { // the second start finds the buckets on the disk
+			t.Setenv("PERIGEE_STATE_BUCKETS", n)
+			c, lines := child(t, "idle", dir)
+			for lines.Scan() {
+				rss[i], _ = strconv.Atoi(lines.Text())
 			}
-			syncs = append(syncs, time.Since(began))
-		}
-		put, fsync := median(puts), median(syncs)
-		figure("state_put_vs_fsync", fmt.Sprintf("%.2f", float64(put)/float64(fsync)))
-		figure("state_put_us", put.Microseconds())
-		var gets []time.Duration
-		for range 200 {
-			began := time.Now()
-			for range 100 {
-				w.ask("fra-1", "GET", key, "")
-			}
-			gets = append(gets, time.Since(began))
-		}
-		figure("state_100_gets_us", median(gets).Microseconds())
-		if other := redis(t); other > 0 {
-			figure("state_vs_valkey", fmt.Sprintf("%.2f", float64(other)/float64(median(gets))))
-		}
-	})
-	t.Run("idle", func(t *testing.T) {
-		var rss [2]int
-		for i, n := range []string{"0", "100"} {
-			dir := t.TempDir()
-			for range 2 { // the second start finds the buckets on the disk
-				t.Setenv("PERIGEE_STATE_BUCKETS", n)
-				c, lines := child(t, "idle", dir)
-				for lines.Scan() {
-					rss[i], _ = strconv.Atoi(lines.Text())
-				}
-				if err := c.Wait(); err != nil {
-					t.Fatal(err)
-				}
-			}
-		}
-		figure("state_idle_mib", (rss[1]-rss[0])>>10)
-	})
-}
-
-func median(list []time.Duration) time.Duration {
-	slices.Sort(list)
-	return list[len(list)/2]
-}
-
-// redis returns what 100 gets from a server of Redis's protocol take over loopback, one after the other; 0 = none is
-// installed. PERIGEE_REDIS names its program.
-func redis(t *testing.T) time.Duration {
-	path, err := exec.LookPath(os.Getenv("PERIGEE_REDIS"))
-	if err != nil {
-		t.Log("no valkey-server: its figure is left out")
-		return 0
-	}
-	l, err := net.Listen("tcp", "127.0.65.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	addr := l.Addr().String()
-	l.Close()
-	host, port, _ := net.SplitHostPort(addr)
-	c := exec.Command(path, "--bind", host, "--port", port, "--save", "", "--dir", t.TempDir())
-	if err := c.Start(); err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = c.Process.Kill(); _ = c.Wait() }()
-	var conn net.Conn
-	for range 500 {
-		if conn, err = net.Dial("tcp", addr); err == nil {
-			break
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	in := bufio.NewReader(conn)
-	say := func(text string, lines int) {
-		if _, err := io.WriteString(conn, text); err != nil {
-			t.Fatal(err)
-		}
-		for range lines {
-			if _, err := in.ReadString('\n'); err != nil {
+			if err := c.Wait(); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	say("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$100\r\n"+strings.Repeat("x", 100)+"\r\n", 1)
-	var all []time.Duration
-	for range 200 {
-		began := time.Now()
-		for range 100 {
-			say("*2\r\n$3\r\nGET\r\n$1\r\na\r\n", 2)
-		}
-		all = append(all, time.Since(began))
-	}
-	return median(all)
+	figure("state_idle_mib", (rss[1]-rss[0])>>10)
 }

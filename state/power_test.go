@@ -3,7 +3,6 @@
 package state
 
 import (
-	"fmt"
 	"math/rand/v2"
 	"testing"
 
@@ -26,5 +25,6 @@ func TestPowerCuts(t *testing.T) {
 		t.Logf("cut %d: seed %d", a.ends, seed)
 		disk = disk.Crash(rand.New(rand.NewPCG(seed, 0)))
 	}
-	figure("state_lost_acked", fmt.Sprintf("%d of %d writes, %d power cuts", a.lost, a.writes, a.ends))
+	figure("state_lost_acked_power", a.lost)
+	figure("state_lost_acked_power_trials", a.ends)
 }

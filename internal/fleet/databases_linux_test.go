@@ -64,14 +64,14 @@ func TestDatabases(t *testing.T) {
 	ask := deployDatabase(t, f, dir, []string{pg, vk, closed}, "postgres://anna:secret@"+net.JoinHostPort(databaseHost, pg)+"/postgres?sslmode=verify-full",
 		"rediss://:secret@"+net.JoinHostPort(databaseHost, vk))
 	for _, text := range []string{"milk", "Brötchen"} {
-		if status, body := ask("POST", text); status != http.StatusCreated {
+		if status, body := ask("POST", "/", text); status != http.StatusCreated {
 			t.Fatalf("%d %s", status, body)
 		}
 	}
 	before := 0
 	for range 2 {
 		var reads int
-		status, body := ask("GET", "")
+		status, body := ask("GET", "/", "")
 		count, notes, _ := strings.Cut(body, "\n")
 		if _, err := fmt.Sscanf(count, "read %d times", &reads); err != nil || status != http.StatusOK || reads <= before || notes != "milk\nBrötchen\n" {
 			t.Errorf("%d %q", status, body)
@@ -81,7 +81,7 @@ func TestDatabases(t *testing.T) {
 }
 
 // deployDatabase deploys the example for those ports, and returns a way to ask it.
-func deployDatabase(t *testing.T, f *fleet.Fleet, dir string, ports []string, database, valkey string) func(method, body string) (int, string) {
+func deployDatabase(t *testing.T, f *fleet.Fleet, dir string, ports []string, database, valkey string) func(method, path, body string) (int, string) {
 	t.Helper()
 	example := filepath.Join(dir, "example")
 	ca, err := os.ReadFile(filepath.Join(dir, "cert.pem"))
@@ -93,11 +93,19 @@ func deployDatabase(t *testing.T, f *fleet.Fleet, dir string, ports []string, da
 		manifest += fmt.Sprintf("%q, ", "tcp://"+net.JoinHostPort(databaseHost, p))
 	}
 	manifest += fmt.Sprintf("]\n[env]\nSSL_CERT_FILE = \"/ca.pem\"\nDATABASE_URL = %q\nVALKEY_URL = %q\n", database, valkey)
-	if err := errors.Join(os.MkdirAll(filepath.Join(example, "files"), 0o755), os.WriteFile(filepath.Join(example, "files", "ca.pem"), ca, 0o644),
-		os.WriteFile(filepath.Join(example, bundle.ManifestName), []byte(manifest), 0o644)); err != nil {
+	if err := errors.Join(os.MkdirAll(filepath.Join(example, "files"), 0o755), os.WriteFile(filepath.Join(example, "files", "ca.pem"), ca, 0o644)); err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.Command("go", "build", "-buildmode=c-shared", "-ldflags=-s -w", "-o", filepath.Join(example, "database.wasm"), ".")
+	return deployClient(t, f, example, manifest, ".")
+}
+
+// deployClient builds a program in the example's module, deploys it from a folder, and returns a way to ask it.
+func deployClient(t *testing.T, f *fleet.Fleet, example, manifest, program string) func(method, path, body string) (int, string) {
+	t.Helper()
+	if err := os.WriteFile(filepath.Join(example, bundle.ManifestName), []byte(manifest), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.Command("go", "build", "-buildmode=c-shared", "-ldflags=-s -w", "-o", filepath.Join(example, "database.wasm"), program)
 	cmd.Dir = filepath.Join("..", "..", "examples", "database")
 	cmd.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "GOWORK=off", "GOFLAGS=")
 	if out, err := cmd.CombinedOutput(); err != nil {
@@ -114,8 +122,8 @@ func deployDatabase(t *testing.T, f *fleet.Fleet, dir string, ports []string, da
 	deploy(t, f, m, archive)
 	client := f.Client(f.Members()[0])
 	t.Cleanup(client.CloseIdleConnections)
-	return func(method, body string) (int, string) {
-		r, err := http.NewRequestWithContext(t.Context(), method, "https://database.localhost/", strings.NewReader(body))
+	return func(method, path, body string) (int, string) {
+		r, err := http.NewRequestWithContext(t.Context(), method, "https://database.localhost"+path, strings.NewReader(body))
 		if err != nil {
 			t.Fatal(err)
 		}

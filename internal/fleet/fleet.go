@@ -219,6 +219,7 @@ func (f *Fleet) run(m *Member, socket net.PacketConn, https string) error {
 		DrainTimeout: drainTimeout, Trial: f.cfg.Trial, Receipt: f.cfg.Receipt, OutboundAllow: f.cfg.OutboundAllow, TraceEndpoint: f.cfg.TraceEndpoint, Trusted: f.cfg.Trusted,
 		GeoDatabases: f.cfg.GeoDatabases, NearerGateway: f.cfg.NearerGateway, GatewayDomains: f.cfg.GatewayDomains, Logger: f.cfg.Logger,
 	}
+	cfg.NATS.Local = true // there is nothing to install
 	if f.cfg.Plain {
 		cfg.HTTP = "127.0.0.1:0"
 	}

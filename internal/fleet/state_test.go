@@ -2,7 +2,6 @@ package fleet_test
 
 import (
 	"bytes"
-	"fmt"
 	"io"
 	"io/fs"
 	"net/http"
@@ -118,58 +117,4 @@ func onDisk(t *testing.T, dir node.Dir, text string) (found bool) {
 		t.Fatal(err)
 	}
 	return found
-}
-
-// TestStateFigures moves a gigabyte to another region while writes go on, and says how long that took and how long the
-// slowest write.
-func TestStateFigures(t *testing.T) {
-	if os.Getenv("PERIGEE_FIGURES") == "" {
-		t.Skip("PERIGEE_FIGURES is not set: a figure, not a test")
-	}
-	f := startWith(t, fleet.Config{Regions: []perigee.Region{"fra", "mad"}})
-	m, archive := hello(t, perigee.Policy{})
-	m.State = map[string]perigee.Bucket{"big": {}}
-	deploy(t, f, m, archive)
-	home, other := f.Members()[0], f.Members()[1]
-	put := func(key string, value []byte) time.Duration {
-		began := time.Now()
-		r, err := http.NewRequest("PUT", "http://bucket/"+key, bytes.NewReader(value))
-		if err != nil {
-			t.Fatal(err)
-		}
-		resp, err := home.Client().Bucket(t.Context(), "hello", "big", r)
-		if err != nil {
-			t.Errorf("after %v: %v", time.Since(began), err)
-			return 0
-		}
-		resp.Body.Close()
-		return time.Since(began)
-	}
-	const values = 1000
-	if err := other.Stop(); err != nil { // else it has a copy before the move
-		t.Fatal(err)
-	}
-	for i := range values {
-		put(fmt.Sprint(i), bytes.Repeat([]byte{byte(i)}, 1<<20))
-	}
-	if err := f.Restart(t.Context(), other); err != nil {
-		t.Fatal(err)
-	}
-	done, slowest := make(chan time.Duration), time.Duration(0)
-	go func() {
-		began := time.Now()
-		if err := f.Operator().MoveState(t.Context(), "hello", other.ID()); err != nil {
-			t.Error(err)
-		}
-		done <- time.Since(began)
-	}()
-	for n := 0; ; n++ {
-		select {
-		case took := <-done:
-			fmt.Printf("FIGURE state_move_s %.1f\nFIGURE state_move_slowest_write_s %.2f\nFIGURE state_move_writes %d\n", took.Seconds(), slowest.Seconds(), n)
-			return
-		default:
-			slowest = max(slowest, put(fmt.Sprint("more", n%100), []byte("x")))
-		}
-	}
 }

@@ -84,6 +84,7 @@ type upgrading struct {
 	rng   *rand.Rand
 	door  *machine  // through which all is written
 	uses  uint64    // how often a function was used
+	sum   uint64    // what the number in the bucket is at least
 	began time.Time // certificates end so many minutes after it as their number says
 }
 
@@ -215,7 +216,7 @@ func (u *upgrading) check(ctx context.Context, m *machine) error {
 	}
 	if len(why) > 0 {
 		u.adopt(there)
-		u.uses = there["usage"]
+		u.uses, u.sum = there["usage"], there["state"]
 	}
 	for _, why := range why {
 		u.out.Lost++

@@ -34,11 +34,18 @@ type writer func(ctx context.Context, number uint64) (names []string, err error)
 
 // writers are all kinds that a cluster keeps.
 func (u *upgrading) writers() []writer {
-	return []writer{
+	all := []writer{
 		u.writeRegion, u.writeFunction, u.writePlacement, u.writeSecret, u.writePurge, u.writeLogin, u.writeJoin,
 		u.writeCertificate, u.writeTrial, u.writeUse,
 	}
+	if u.keepsState() {
+		all = append(all, u.writeState)
+	}
+	return all
 }
+
+// keepsState reports whether a function has a bucket, which an earlier release would not know.
+func (u *upgrading) keepsState() bool { return len(u.Programs) == 1 }
 
 // write writes until ctx ends.
 func (u *upgrading) write(ctx context.Context, w writer) {
@@ -55,17 +62,23 @@ func (u *upgrading) write(ctx context.Context, w writer) {
 	}
 }
 
-// The functions whose revisions, whose placement and whose trials are written.
+// The functions whose revisions, whose placement, whose trials and whose state are written.
 const (
 	changing = "changing"
 	placed   = "placed"
 	failing  = "failing"
+	keeping  = "keeping"
 )
 
 // prepare deploys these functions, and those that clients ask for.
 func (u *upgrading) prepare(ctx context.Context) error {
 	for _, name := range []string{changing, placed, failing} {
 		if err := u.deploy(ctx, name, 1, wasmtest.Answer(name), ""); err != nil {
+			return err
+		}
+	}
+	if u.keepsState() {
+		if err := u.deploy(ctx, keeping, 1, wasmtest.Answer(keeping), "[state.sums]"); err != nil {
 			return err
 		}
 	}
@@ -255,6 +268,31 @@ func (u *upgrading) writeUse(ctx context.Context, _ uint64) ([]string, error) {
 	return nil, err
 }
 
+// writeState counts in a bucket: each sum must be higher than all that were acknowledged.
+func (u *upgrading) writeState(ctx context.Context, _ uint64) ([]string, error) {
+	sum, err := add(ctx, u.door.operator, 1)
+	if err == nil {
+		u.sum = max(u.sum+1, sum)
+		u.note("state", u.sum, nil)
+	}
+	return nil, err
+}
+
+// add adds to the number in the bucket, and returns the sum.
+func add(ctx context.Context, operator *node.Person, n int) (sum uint64, err error) {
+	r, err := http.NewRequest(http.MethodPost, fmt.Sprintf("http://bucket/sum?add=%d", n), nil)
+	if err != nil {
+		return 0, err
+	}
+	resp, err := operator.Bucket(ctx, keeping, "sums", r)
+	if err != nil {
+		return 0, err
+	}
+	defer resp.Body.Close()
+	_, err = fmt.Fscan(resp.Body, &sum)
+	return sum, err
+}
+
 func (u *upgrading) ask(ctx context.Context, function string) (status int, err error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://perigee/", nil)
 	if err != nil {
@@ -336,6 +374,11 @@ func (u *upgrading) look(ctx context.Context, operator *node.Person) (map[string
 	}
 	if there["purge"], err = lastPurge(ctx, operator); err != nil {
 		return nil, err
+	}
+	if u.keepsState() {
+		if err := soon(ctx, func() (err error) { there["state"], err = add(ctx, operator, 0); return err }); err != nil {
+			return nil, err
+		}
 	}
 	used, err := operator.Usage(ctx, "")
 	for _, row := range used.Rows {

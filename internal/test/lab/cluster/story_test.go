@@ -43,7 +43,7 @@ func begin(t *testing.T, regions ...perigee.Region) *story {
 	if binary == "" {
 		t.Skip("`make lab` runs the stories of the lab: PERIGEE_LAB is to name the program")
 	}
-	if testing.Short() && !slices.Contains([]string{"TestSix", "TestRemoved", "TestPartition"}, t.Name()) {
+	if testing.Short() && !slices.Contains([]string{"TestSix", "TestRemoved", "TestPartition", "TestStateStaysInside", "TestStateDiskFull"}, t.Name()) {
 		t.Skip("this story is not in the short form")
 	}
 	if err := lab.Supported(); err != nil {

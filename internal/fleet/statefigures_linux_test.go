@@ -1,0 +1,69 @@
+package fleet_test
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/fleet"
+)
+
+// TestStateFigures has a function in Go use its bucket at the home, in turns with a synced write and with Valkey.
+func TestStateFigures(t *testing.T) {
+	if os.Getenv("PERIGEE_FIGURES") == "" {
+		t.Skip("PERIGEE_FIGURES is not set: a figure, not a test")
+	}
+	dir, port := databaseDir(t), freePort(t)
+	if err := own(dir); err != nil {
+		t.Fatal(err)
+	}
+	serve(t, dir, port, program(t, "valkey-server", "redis-server"), "--bind", databaseHost, "--port", port, "--save", "")
+	valkey := net.JoinHostPort(databaseHost, port)
+	f := startWith(t, fleet.Config{Near: true, Regions: []perigee.Region{"fra"}, OutboundAllow: []string{valkey}})
+	manifest := fmt.Sprintf("name = 'database'\nwasm = 'database.wasm'\noutbound = ['tcp://%s']\nenv.VALKEY = '%[1]s'\n[state.b]\n", valkey)
+	ask := deployClient(t, f, t.TempDir(), manifest, "../../internal/fleet/testdata/gets/main.go")
+	get := func(path string) func() {
+		return func() {
+			if status, body := ask("GET", path, ""); status != http.StatusOK {
+				t.Fatalf("%s: %d %s", path, status, body)
+			}
+		}
+	}
+	file, err := os.Create(filepath.Join(t.TempDir(), "plain"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	us := medians(3000, get("/put"), get("/call"), func() {
+		if _, err := file.Write(make([]byte, 100)); err != nil || file.Sync() != nil {
+			t.Fatal("write a file")
+		}
+	})
+	fmt.Printf("FIGURE state_put_vs_fsync %.2f\nFIGURE state_put_us %.0f\nFIGURE state_call_us %.0f\n", (us[0]-us[1])/us[2], us[0]-us[1], us[1])
+	get("/set")()
+	us = medians(300, get("/state"), get("/valkey"))
+	fmt.Printf("FIGURE state_vs_valkey %.2f\nFIGURE state_100_gets_us %.0f\n", us[1]/us[0], us[0])
+}
+
+// medians does some things in turns, and returns how many microseconds each takes.
+func medians(turns int, things ...func()) (us []float64) {
+	took := make([][]time.Duration, len(things))
+	for range turns {
+		for i, do := range things {
+			began := time.Now()
+			do()
+			took[i] = append(took[i], time.Since(began))
+		}
+	}
+	for _, list := range took {
+		slices.Sort(list)
+		us = append(us, float64(list[turns/2].Microseconds()))
+	}
+	return us
+}

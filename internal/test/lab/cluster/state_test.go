@@ -1,0 +1,221 @@
+//go:build linux
+
+package cluster_test
+
+import (
+	"bytes"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/lab"
+	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
+	"github.com/perigee-edge/perigee/state"
+)
+
+// cart sends a request about a key of the function shop through a node, and returns the answer.
+func (s *story) cart(via *cluster.Member, method, key string, value []byte, cacheControl ...string) ([]byte, error) {
+	r, err := http.NewRequest(method, "http://bucket/"+key, bytes.NewReader(value))
+	if err != nil {
+		return nil, err
+	}
+	r.Header["Cache-Control"] = cacheControl
+	resp, err := via.Client.Bucket(s.Context(), "shop", "cart", r)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	return io.ReadAll(resp.Body)
+}
+
+func (s *story) put(via *cluster.Member, key string, value []byte) {
+	s.Helper()
+	_, err := s.cart(via, "PUT", key, value)
+	s.must(err)
+}
+
+// keeps waits until a node has the bucket in a role, with so many keys.
+func (s *story) keeps(m *cluster.Member, role string, keys int) (kept state.Kept) {
+	s.Helper()
+	s.until(time.Minute, fmt.Sprintf("%s has %d keys as %q", m.ID, keys, role), func() error {
+		all, err := m.Client.State(s.Context(), "shop")
+		for _, kept = range all.Buckets {
+			if kept.Node == m.ID && kept.Role == role && kept.Keys == keys {
+				return nil
+			}
+		}
+		return fmt.Errorf("%+v, %v", all.Buckets, err)
+	})
+	return kept
+}
+
+// TestStateStaysInside searches a node in Washington for the values of a function that is bound to the EU, after they were
+// written, copied, moved, promoted, and asked for there in all ways. Its traffic is encrypted: it must have received less
+// than one value, and have no piece of one in its memory.
+func TestStateStaysInside(t *testing.T) {
+	s := begin(t, "fra", "ams", "wdc")
+	fra, ams, wdc := s.member("fra"), s.member("ams"), s.member("wdc")
+	s.deploy(fra, "shop", "hi", "placement.residency = ['eu']\n[state.cart]")
+	s.settle(time.Minute, s.Members()...)
+	s.must(fra.Client.MoveState(t.Context(), "shop", fra.ID))
+	const values, piece = 4, 64
+	mark, value := []byte(rand.Text()[:16]), make([]byte, 4<<20)
+	for part := range slices.Chunk(value, piece) {
+		rand.Read(part[copy(part, mark):])
+	}
+	before := wdc.Traffic().ReceivedBytes
+	for i := range values {
+		s.put([]*cluster.Member{fra, ams}[i%2], fmt.Sprint(i), value)
+	}
+	s.must(fra.Client.MoveState(t.Context(), "shop", ams.ID))
+	s.keeps(fra, state.KeptCopy, values)
+
+	s.lab.Partition(machines(s.members("fra")), machines(s.members("ams"))) // the only way between them leads through Washington
+	s.put(ams, "there", value)
+	s.must(fra.Client.PromoteState(t.Context(), "shop", "", true))
+	s.put(fra, "here", value)
+	s.lab.Heal()
+	s.settle(time.Minute, s.Members()...)
+	aside := s.keeps(ams, state.KeptAside, values+1)
+	s.keeps(ams, state.KeptCopy, values+1)
+
+	refused := func(_ any, err error) {
+		t.Helper()
+		if err == nil || !strings.Contains(err.Error(), "may not have") && !strings.Contains(err.Error(), "ask through fra-1") {
+			t.Errorf("for Washington: %v", err)
+		}
+	}
+	refused(s.cart(wdc, "GET", "0", nil))
+	refused(s.cart(wdc, "GET", "0", nil, "max-stale"))
+	refused(wdc.Exec(t.Context(), "state", "put", "shop", "cart", "0", string(mark)))
+	refused(wdc.Client.ExportBucket(t.Context(), aside))
+	refused(nil, fra.Client.MoveState(t.Context(), "shop", wdc.ID))
+	_, err := wdc.Exec(t.Context(), "backup", "cluster.backup")
+	s.must(err)
+	_, err = fra.Exec(t.Context(), "rm", "shop")
+	s.must(err)
+	s.settle(time.Minute, s.Members()...)
+	refused(wdc.Client.ExportBucket(t.Context(), aside))
+
+	if s.onDisk(ams, mark) == 0 || s.inMemory(ams, mark) == 0 {
+		t.Error("the search finds nothing where the values are")
+	}
+	received, size := int(wdc.Traffic().ReceivedBytes-before), len(value)
+	leaked := piece*(s.onDisk(wdc, mark)+s.inMemory(wdc, mark)) + received/size*size
+	if leaked > 0 {
+		t.Errorf("Washington got %d bytes of values, and %d in all", leaked, received)
+	}
+	fmt.Printf("FIGURE state_leaked %d\nFIGURE state_leaked_trials %d\nFIGURE state_outside_received_bytes %d\n", leaked, (values+2)*size, received)
+}
+
+// onDisk counts a mark in the files of a node, its log among them.
+func (s *story) onDisk(m *cluster.Member, mark []byte) (n int) {
+	count := func(path string, _ fs.DirEntry, _ error) error {
+		b, _ := os.ReadFile(path) // folders and sockets have nothing
+		n += bytes.Count(b, mark)
+		return nil
+	}
+	s.must(errors.Join(filepath.WalkDir(m.Dir, count), filepath.WalkDir(m.LogPath(), count)))
+	return n
+}
+
+// inMemory counts a mark in all that a node's process can write to.
+func (s *story) inMemory(m *cluster.Member, mark []byte) (n int) {
+	regions, err := os.ReadFile(fmt.Sprintf("/proc/%d/maps", m.PID()))
+	s.must(err)
+	memory, err := os.Open(fmt.Sprintf("/proc/%d/mem", m.PID()))
+	s.must(err)
+	defer memory.Close()
+	buf := make([]byte, 16<<20)
+	for line := range strings.Lines(string(regions)) {
+		var at, end int64
+		if _, err := fmt.Sscanf(line, "%x-%x rw", &at, &end); err != nil {
+			continue
+		}
+		for ; at < end; at += int64(len(buf)) {
+			got, _ := memory.ReadAt(buf[:min(int64(len(buf)), end-at)], at) // it may be gone by now
+			n += bytes.Count(buf[:got], mark)
+		}
+	}
+	return n
+}
+
+// TestStateDiskFull fills the disk of a home all at once, before the node can notice: writes are refused without a wait,
+// reads go on, and all is well again when there is room.
+func TestStateDiskFull(t *testing.T) {
+	s := begin(t, "fra")
+	mad, err := s.Join(t.Context(), "mad-1", "mad", lab.NodeConfig{Disk: 128 * perigee.MiB})
+	s.must(err)
+	s.settle(time.Minute, s.Members()...)
+	s.deploy(mad, "shop", "hi", "placement.pin = ['mad']\n[state.cart]")
+	value := bytes.Repeat([]byte("x"), 100_000) // too large to be in memory
+	s.put(mad, "before", value)
+	reads := func(keys ...string) {
+		t.Helper()
+		for _, key := range keys {
+			if got, err := s.cart(mad, "GET", key, nil); !bytes.Equal(got, value) {
+				t.Errorf("%s has %d bytes: %v", key, len(got), err)
+			}
+		}
+	}
+	_, err = mad.Run(t.Context(), "sh", "-c", "dd if=/dev/zero of=data/fill bs=64k; true")
+	s.must(err)
+	for range 3 {
+		if _, err := s.cart(mad, "PUT", "full", value); err == nil || !strings.Contains(err.Error(), "takes no writes") || strings.Contains(err.Error(), "no answer") {
+			t.Errorf("on a full disk: %v", err)
+		} else {
+			t.Log(err)
+		}
+	}
+	reads("before")
+	_, err = mad.Run(t.Context(), "rm", "data/fill")
+	s.must(err)
+	s.until(time.Minute, "a write", func() error {
+		_, err := s.cart(mad, "PUT", "after", value)
+		return err
+	})
+	reads("before", "after")
+	mad.Kill()
+	s.must(mad.Restart(t.Context()))
+	reads("before", "after")
+}
+
+// TestStateMove moves a gigabyte to a node in another region that has none of it, while writes go on.
+func TestStateMove(t *testing.T) {
+	if os.Getenv("PERIGEE_FIGURES") == "" {
+		t.Skip("make bench-state runs it")
+	}
+	s := begin(t, "fra")
+	fra, value := s.member("fra"), make([]byte, 1_000_000)
+	s.deploy(fra, "shop", "hi", "[state.cart]")
+	for i := range 1000 {
+		rand.Read(value)
+		s.put(fra, fmt.Sprint(i), value)
+	}
+	began := time.Now() // it begins to copy when it has joined
+	mad, err := s.Join(t.Context(), "mad-1", "mad", lab.NodeConfig{})
+	s.must(err)
+	s.settle(time.Minute, s.Members()...)
+	done, slowest := make(chan error, 1), time.Duration(0)
+	go func() { done <- fra.Client.MoveState(t.Context(), "shop", mad.ID) }()
+	writes := 0
+	for ; len(done) == 0; writes++ {
+		at := time.Now()
+		s.put(fra, fmt.Sprint("more", writes), []byte("x"))
+		slowest = max(slowest, time.Since(at))
+		time.Sleep(10 * time.Millisecond)
+	}
+	s.must(<-done)
+	fmt.Printf("FIGURE state_move_s %.1f\nFIGURE state_move_slowest_write_s %.2f\nFIGURE state_move_writes %d\n", time.Since(began).Seconds(), slowest.Seconds(), writes)
+	s.keeps(mad, state.KeptHome, 1000+writes)
+}
