@@ -38,7 +38,11 @@ type Bucket struct {
 	TTL     Duration `toml:"ttl" json:"ttl,omitempty"`         // a value goes so long after it was written; 0 = never
 	History int      `toml:"history" json:"history,omitempty"` // earlier values of a key that stay readable
 	Size    Bytes    `toml:"size" json:"size,omitempty"`       // on the disk, at most; 0 = as long as that has room
+	Store   string   `toml:"store" json:"store,omitempty"`     // StoreNATS; "" = on the nodes
 }
+
+// StoreNATS keeps a bucket in the NATS cluster that the nodes' settings name. Residency ends there.
+const StoreNATS = "nats"
 
 // Route is a part of the URL space that a function answers: a host and a path prefix.
 type Route struct {

@@ -114,7 +114,7 @@ var homes = map[string][]string{
 	"golang.org/x/net":                     {"internal/origin", "internal/handover", "edgeproxy", "edgeproxy/conn", "internal/egress"},
 	"golang.org/x/sys":                     {"runtime", "internal/peerlink", "cmd/perigee", "edgeproxy", "edgeproxy/conn", "node", "internal/test/lab", "internal/handover", "node/join"},
 	"golang.org/x/time":                    {"gossip", "edgeproxy", "edgeproxy/conn", "internal/peerlink", "runtime", "node/join", "node/webcert"},
-	"golang.org/x/sync":                    {"gossip", "edgeproxy", "internal/peerlink", "runtime", "node", "cmd/perigee", "internal/fleet", "node/worker"},
+	"golang.org/x/sync":                    {"gossip", "edgeproxy", "internal/peerlink", "runtime", "node", "cmd/perigee", "internal/fleet", "node/worker", "state/engine"},
 	"github.com/prometheus/client_golang":  {"gossip", "edgeproxy", "internal/peerlink", "internal/egress", "runtime", "node", "node/join", "internal/test/sim", "node/worker", "node/deploy"},
 }
 

@@ -98,9 +98,16 @@ func (m *Manifest) SecretNames() []string {
 // Where returns the path of its requests.
 func (t *Trigger) Where() string { return cmp.Or(t.Path, "/") }
 
-// KeepsState reports whether functions with the manifest have state: buckets of their own, or what the gateway keeps for
-// their triggers.
-func (m *Manifest) KeepsState() bool { return len(m.State)+len(m.On) > 0 }
+// KeepsState reports whether functions with the manifest have state on the nodes: buckets of their own, or what the
+// gateway keeps for their triggers.
+func (m *Manifest) KeepsState() bool {
+	for _, b := range m.State {
+		if b.Store != StoreNATS {
+			return true
+		}
+	}
+	return len(m.On) > 0
+}
 
 type triggerKey struct{}
 

@@ -67,6 +67,10 @@ type Node struct {
 	OutboundAllow []string `toml:"outbound_allow"` // addresses that functions may reach although they are not public
 	OutboundDeny  []string `toml:"outbound_deny"`  // addresses that functions may not reach; stronger than outbound_allow
 
+	NATSServers     []string `toml:"nats_servers"`     // URLs, for buckets with store = "nats"
+	NATSCredentials string   `toml:"nats_credentials"` // file; "" = none
+	NATSCA          string   `toml:"nats_ca"`          // file; "" = the system's authorities
+
 	Memory       perigee.Bytes    `toml:"memory"`        // what all guests together may have; 0 = half of the machine
 	DiskReserve  perigee.Bytes    `toml:"disk_reserve"`  // free bytes below which the disk counts as full
 	MaxResponse  perigee.Bytes    `toml:"max_response"`  // body of one response
@@ -96,6 +100,7 @@ func Default() Node {
 		GeoDatabases: []string{}, DNSZones: []string{}, DNSServers: []string{},
 		NearerGateway: "off", GatewayDomains: []string{},
 		OutboundAllow: []string{},
+		NATSServers:   []string{},
 		OutboundDeny:  []string{},
 		Listen:        "0.0.0.0:7443",
 		HTTPS:         ":443",
@@ -186,6 +191,7 @@ func (n Node) Check() error {
 	choice(&ps, "steer", n.Steer, "off", "prefer", "force")
 	n.checkDNS(&ps)
 	n.checkNearer(&ps)
+	n.checkNATS(&ps)
 	networks(&ps, "outbound_allow", n.OutboundAllow)
 	networks(&ps, "outbound_deny", n.OutboundDeny)
 	if n.Memory != 0 && n.Memory < minMemory {
@@ -390,4 +396,16 @@ func choice(ps *strict.Problems, key, value string, allowed ...string) {
 		hint = fmt.Sprintf(" (did you mean %q?)", near)
 	}
 	ps.Add(key, "%.80q is not a choice: use one of %q%s", value, allowed, hint)
+}
+
+// checkNATS does not repeat a URL, which may have a password.
+func (n Node) checkNATS(ps *strict.Problems) {
+	for i, s := range n.NATSServers {
+		key := fmt.Sprintf("nats_servers[%d]", i)
+		if u, err := url.Parse(s); strings.Contains(s, "@") {
+			ps.Add(key, "a password or token in a URL ends up in logs: leave it out, and name a file under nats_credentials")
+		} else if err != nil || u.Hostname() == "" || u.Scheme != "nats" && u.Scheme != "tls" {
+			ps.Add(key, `that is no URL of a NATS server: write "tls://HOST:4222", or "nats://HOST:4222" without TLS`)
+		}
+	}
 }

@@ -96,6 +96,8 @@ func TestParseErrors(t *testing.T) {
 		{"disk_reserve = '1KiB'", `f.toml:1:1: disk_reserve: 1KiB leaves no room for the cluster's records: use at least 1MiB`},
 		{"drain_timeout = '0'", `f.toml:1:1: drain_timeout: 0s would cut off every running request`},
 		{"log_level = 'verbose'", `f.toml:1:1: log_level: "verbose" is not a choice`},
+		{"nats_servers = ['nats://anna:secret@host']", `f.toml:1:1: nats_servers[0]: a password or token in a URL`},
+		{"nats_servers = ['host:4222']", `f.toml:1:1: nats_servers[0]: that is no URL of a NATS server`},
 		{"outbound_allow = ['10.0.0.0/8', 'localhost']", `f.toml:1:1: outbound_allow[1]: "localhost" is no address`},
 		{"outbound_deny = ['10.0.0.1/8']", `f.toml:1:1: outbound_deny[0]: "10.0.0.1/8" has bits behind its length: write 10.0.0.0/8`},
 		{"acme_email = 'me'", `f.toml:1:1: acme_email: "me" is no address of mail`},

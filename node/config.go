@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/worker"
+	"github.com/perigee-edge/perigee/state"
 )
 
 // Config says what a node is and where it listens. Zero values mean the defaults named. It is not
@@ -48,6 +49,8 @@ type Config struct {
 
 	OutboundAllow []string // addresses that functions may reach although they are not public: ranges, IP or IP:PORT
 	OutboundDeny  []string // addresses that functions may not reach; stronger than OutboundAllow
+
+	NATS state.NATS // where buckets with store = "nats" are; default: nowhere
 
 	MaxConns      int            // open connections of clients; default: edgeproxy's
 	MaxConnsPerIP int            // open connections of one client; default: edgeproxy's

@@ -60,6 +60,14 @@ func (n *Node) serveState(r *http.Request) (any, error) {
 		defer mu.Unlock()
 		out.Missing[p.ID] = err.Error()
 	})
+	for name, fn := range v.Desired.Functions {
+		if len(fn.Live.Manifest.State) > 0 && (function == "" || function == name) && may(name) == nil {
+			list, err := n.state.KeptInNATS(&fn.Live.Manifest)
+			if out.Buckets = append(out.Buckets, list...); err != nil {
+				out.NATS = err.Error()
+			}
+		}
+	}
 	slices.SortFunc(out.Buckets, func(a, b state.Kept) int {
 		return cmp.Or(cmp.Compare(a.Function, b.Function), cmp.Compare(a.Bucket, b.Bucket), -cmp.Compare(a.Number, b.Number), cmp.Compare(a.Role, b.Role)*-1, cmp.Compare(a.Node, b.Node))
 	})

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -24,7 +25,7 @@ type Kept struct {
 	Role     string         `json:"role"` // one of the constants below
 	Keys     int            `json:"keys"` // those removed in the last days included
 	Bytes    int64          `json:"bytes"`
-	Since    time.Time      `json:"since"`           // when the role began
+	Since    time.Time      `json:"since,omitzero"`  // when the role began
 	Until    time.Time      `json:"until,omitzero"`  // when it will be deleted
 	Whole    time.Time      `json:"whole,omitzero"`  // when a copy surely had everything
 	Number   uint64         `json:"number"`          // the home's
@@ -36,6 +37,7 @@ const (
 	KeptHome    = "home"
 	KeptCopy    = "copy"
 	KeptPartial = "part of a copy" // it is being made
+	KeptNATS    = "in NATS"        // the operator's, as the node sees it
 	KeptAside   = "set aside"      // it lost against a promotion, with what it had taken since
 	KeptRemoved = "removed"        // no manifest declares it any more
 )
@@ -96,7 +98,7 @@ func (s *Service) tend(v *perigee.View, function string, now time.Time) error {
 		info, has := b.Info(), false
 		if fn != nil {
 			var limits engine.Limits
-			if limits, has = declared(&fn.Live.Manifest, name); has {
+			if limits, has = s.declared(&fn.Live.Manifest, name); has {
 				info.Limits = limits
 			}
 		}
@@ -165,8 +167,16 @@ func export(b store, w io.Writer) error {
 	return nil
 }
 
-// Export writes a bucket that is here, whatever its role: a line of JSON for each key (Exported).
+// Export writes a bucket that is here or in NATS, whatever its role: a line of JSON for each key (Exported).
 func (s *Service) Export(function, id string, w io.Writer) error {
+	name, named := strings.CutPrefix(id, engine.RemoteID(function, ""))
+	if fn := s.cfg.View().Desired.Functions[function]; named && fn != nil && s.inNATS(&fn.Live.Manifest, name) {
+		b, err := s.remote(&fn.Live.Manifest, name)
+		if err != nil {
+			return err
+		}
+		return export(b, w)
+	}
 	e, err := s.opened()
 	if err != nil {
 		return err

@@ -105,7 +105,7 @@ func (s *Service) replaceLost(p *part, h *perigee.Home, copied map[string]uint64
 		if fn == nil || here[name] != nil {
 			continue
 		}
-		if _, ok := declared(&fn.Live.Manifest, name); !ok {
+		if _, ok := s.declared(&fn.Live.Manifest, name); !ok {
 			continue
 		}
 		leave, err := s.enter(p, h)

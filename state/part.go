@@ -273,7 +273,7 @@ func (s *Service) bucket(p *part, name string, number uint64) (*bucket, error) {
 	if fn == nil {
 		return nil, &problem{http.StatusBadRequest, fmt.Sprintf("there is no function %q", p.function)}
 	}
-	limits, ok := declared(&fn.Live.Manifest, name)
+	limits, ok := s.declared(&fn.Live.Manifest, name)
 	if !ok {
 		return nil, undeclared(p.function, name)
 	}
@@ -315,8 +315,8 @@ const keepWebhooks = 7 * 24 * time.Hour
 // keepRuns is longer than a schedule waits that comes each year.
 const keepRuns = 400 * 24 * time.Hour
 
-// declared returns the limits of a bucket that functions with the manifest have.
-func declared(m *perigee.Manifest, name string) (engine.Limits, bool) {
+// declared returns the limits of a bucket that functions with the manifest have at their home.
+func (s *Service) declared(m *perigee.Manifest, name string) (engine.Limits, bool) {
 	switch name {
 	case Schedules:
 		return engine.Limits{Age: keepRuns}, len(m.On) > 0
@@ -328,7 +328,11 @@ func declared(m *perigee.Manifest, name string) (engine.Limits, bool) {
 		return engine.Limits{Forget: ForgetMessages}, slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return t.Line() != "" })
 	}
 	b, ok := m.State[name]
-	return engine.Limits{Age: time.Duration(b.TTL), Size: int64(b.Size), History: b.History}, ok
+	return limitsOf(b), ok && !s.inNATS(m, name)
+}
+
+func limitsOf(b perigee.Bucket) engine.Limits {
+	return engine.Limits{Age: time.Duration(b.TTL), Size: int64(b.Size), History: b.History}
 }
 
 func undeclared(function, bucket string) error {

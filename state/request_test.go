@@ -15,12 +15,17 @@ import (
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
-// TestRequests has one row for each thing that a function may ask, in their order, by turns at the home and elsewhere.
 func TestRequests(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}, "short": {TTL: perigee.Duration(100 * time.Millisecond)}}, "fra-1", "ams-1")
 	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
 		t.Fatal(err)
 	}
+	w.requests(engine.MaxValue)
+}
+
+// requests has one row for each thing that a function may ask, in their order, by turns on two nodes.
+func (w *world) requests(largest int) {
+	t := w.t
 	const cart = "cart.state.internal/"
 	odd := url.PathEscape("Grüße / *.>\n\x01")
 	long := strings.Repeat("k", MaxKey)
@@ -65,7 +70,7 @@ func TestRequests(t *testing.T) {
 		{"PATCH", cart + "a", "", "", 405, "use GET"},
 		{"GET", cart + "?limit=0", "", "", 400, "use 1 to 1000"},
 		{"GET", cart + "?prefix=x/", "", "", 200, `"key":"x//y/"`},
-		{"PUT", cart + "big", strings.Repeat("x", engine.MaxValue), "", 204, ""},
+		{"PUT", cart + "big", strings.Repeat("x", largest), "", 204, ""},
 		{"PUT", cart + "big", strings.Repeat("x", engine.MaxValue+1), "", 413, "object store"},
 		{"GET", "card.state.internal/a", "", "", 400, "write [state.card]"},
 		{"OPTIONS", "card.state.internal", "", "", 400, "write [state.card]"},

@@ -91,6 +91,9 @@ func (s *Service) do(function, bucket string, r *http.Request) (*http.Response, 
 	if err := buffer(r); err != nil {
 		return nil, err
 	}
+	if fn := s.cfg.View().Desired.Functions[function]; fn != nil && s.inNATS(&fn.Live.Manifest, bucket) {
+		return s.serveRemote(&fn.Live.Manifest, bucket, r)
+	}
 	most, old := maxStale(r.Header)
 	old = old && (r.Method == http.MethodGet || r.Method == http.MethodHead)
 	for began := time.Now(); ; {
@@ -156,6 +159,7 @@ func buffer(r *http.Request) error {
 	}
 	r.ContentLength = int64(len(value))
 	r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(value)), nil }
+	r.Body, _ = r.GetBody()
 	return nil
 }
 

@@ -36,14 +36,16 @@ type Config struct {
 	Full  func() error // why there is no room on the disk; nil = there is some
 	Stuck func()       // asks for a new process, since the engine hangs; optional
 
+	NATS   NATS
 	Logger *slog.Logger // default slog.Default()
 }
 
 // Service is one node's part in the state of all functions. Its methods are safe for concurrent use.
 type Service struct {
-	cfg Config
-	log *slog.Logger
-	hot atomic.Int64 // bytes of values in memory
+	cfg  Config
+	log  *slog.Logger
+	nats *engine.Remote
+	hot  atomic.Int64 // bytes of values in memory
 
 	mu     sync.Mutex // guards what follows
 	engine *engine.Engine
@@ -54,12 +56,13 @@ type Service struct {
 
 // New returns a Service. It starts nothing.
 func New(c Config) *Service {
-	return &Service{cfg: c, log: cmp.Or(c.Logger, slog.Default()), parts: map[string]*part{}}
+	return &Service{cfg: c, log: cmp.Or(c.Logger, slog.Default()), nats: engine.NewRemote(c.NATS.RemoteConfig), parts: map[string]*part{}}
 }
 
 // Close ends the engine. Requests that come later are refused.
 func (s *Service) Close() {
 	s.endSharing()
+	s.nats.Close()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = true

@@ -35,8 +35,16 @@ func newExplainPlacement(t *target) *cobra.Command {
 			if t.json {
 				return printJSON(cmd.OutOrStdout(), s)
 			}
-			if err := explainPlacement(cmd, s); err != nil || !s.Live.Manifest.KeepsState() {
+			if err := explainPlacement(cmd, s); err != nil {
 				return err
+			}
+			for _, name := range slices.Sorted(maps.Keys(s.Live.Manifest.State)) {
+				if s.Live.Manifest.State[name].Store == perigee.StoreNATS {
+					fmt.Fprintf(cmd.OutOrStdout(), "\nBucket %s is in the operator's NATS cluster, for which none of these rules hold.\n", name)
+				}
+			}
+			if !s.Live.Manifest.KeepsState() {
+				return nil
 			}
 			return explainState(cmd, p, s.Name)
 		},

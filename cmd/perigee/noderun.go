@@ -25,6 +25,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 	"github.com/perigee-edge/perigee/internal/strict"
 	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/state"
 )
 
 func newNodeRun(t *target) *cobra.Command {
@@ -129,6 +130,11 @@ func (r *runner) prepare() (err error) {
 	}
 	if r.ca, err = acmeConfig(r.path, r.cfg); err != nil {
 		return err
+	}
+	for key, file := range map[string]string{"nats_credentials": r.nats().Credentials, "nats_ca": r.nats().CA} {
+		if _, err := os.ReadFile(file); file != "" && err != nil {
+			return fmt.Errorf("%s: %w", key, err)
+		}
 	}
 	if r.cfg.AdminSocket != "" {
 		f, err := os.CreateTemp(filepath.Dir(node.SocketPath(socketOf(r.path, r.cfg))), ".perigee-*")
@@ -282,8 +288,19 @@ func (r *runner) config() node.Config {
 		TraceEndpoint: r.cfg.TraceEndpoint, TraceSample: traceSample(r.cfg),
 		ProxyProtocol: configs.Prefixes(r.cfg.ProxyProtocol), Trusted: configs.Prefixes(r.cfg.TrustedProxies),
 		RedirectHTTP: r.cfg.RedirectHTTP, DefaultHost: r.cfg.DefaultHost,
-		Receipt: r.cfg.Receipt, Steer: r.cfg.Steer, Logger: r.log,
+		NATS: r.nats(), Receipt: r.cfg.Receipt, Steer: r.cfg.Steer, Logger: r.log,
 	}
+}
+
+func (r *runner) nats() (c state.NATS) {
+	c.Servers = r.cfg.NATSServers
+	if r.cfg.NATSCredentials != "" {
+		c.Credentials = beside(r.path, r.cfg.NATSCredentials)
+	}
+	if r.cfg.NATSCA != "" {
+		c.CA = beside(r.path, r.cfg.NATSCA)
+	}
+	return c
 }
 
 // accessFile is where the access log goes.

@@ -1,13 +1,14 @@
 package main
 
 import (
-	"bufio"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -50,7 +51,11 @@ func newStateLs(t *target) *cobra.Command {
 				if !k.Until.IsZero() {
 					what += ", deleted on " + k.Until.Format(time.DateOnly)
 				}
-				out.row(k.Function, k.Bucket, string(k.Node), what, strconv.Itoa(k.Keys), size(perigee.Bytes(k.Bytes)), age(k.Since), k.ID)
+				on, since := string(k.Node), age(k.Since)
+				if k.Role == state.KeptNATS {
+					on, since = "-", "-"
+				}
+				out.row(k.Function, k.Bucket, on, what, strconv.Itoa(k.Keys), size(perigee.Bytes(k.Bytes)), since, k.ID)
 			}
 			if err := t.print(cmd, s, out); err != nil || t.json {
 				return err
@@ -59,6 +64,9 @@ func newStateLs(t *target) *cobra.Command {
 				if h.Trouble != "" {
 					fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s\n", name, h.Trouble)
 				}
+			}
+			if s.NATS != "" {
+				fmt.Fprintf(cmd.ErrOrStderr(), "what is in NATS is not counted: %s\n", s.NATS)
 			}
 			for id, why := range s.Missing {
 				fmt.Fprintf(cmd.ErrOrStderr(), "%s is not in the list: %s\n", id, why)
@@ -106,6 +114,15 @@ func keyRequest(method, key, query string, value io.Reader) *http.Request {
 	return r
 }
 
+// reachBucket finds out whether values may go to a bucket through the node that is asked, before that gets any.
+func reachBucket(ctx context.Context, p *node.Person, function, bucket string) error {
+	resp, err := p.Bucket(ctx, function, bucket, keyRequest(http.MethodGet, "", "limit=1", nil))
+	if err != nil {
+		return err
+	}
+	return resp.Body.Close()
+}
+
 func newStateGet(t *target) *cobra.Command {
 	return &cobra.Command{
 		Use: "get FUNCTION BUCKET KEY", Short: "Print the value of a key", Args: exactly("FUNCTION", "BUCKET", "KEY"),
@@ -132,6 +149,9 @@ func newStatePut(t *target) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.person(cmd.Context())
 			if err != nil {
+				return err
+			}
+			if err := reachBucket(cmd.Context(), p, args[0], args[1]); err != nil {
 				return err
 			}
 			value := cmd.InOrStdin()
@@ -188,6 +208,11 @@ func newStateExport(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if id == "" { // beside a bucket in NATS, the one that it replaced may still be there
+				if i := slices.IndexFunc(s.Buckets, func(k state.Kept) bool { return k.Bucket == args[1] && k.Role == state.KeptNATS }); i >= 0 {
+					id = s.Buckets[i].ID
+				}
+			}
 			for _, k := range s.Buckets {
 				if k.Bucket != args[1] || id == "" && k.Role != state.KeptHome && k.Role != state.KeptRemoved || id != "" && k.ID != id {
 					continue
@@ -207,37 +232,6 @@ func newStateExport(t *target) *cobra.Command {
 	return c
 }
 
-func newStateImport(t *target) *cobra.Command {
-	return &cobra.Command{
-		Use: "import FUNCTION BUCKET", Short: "Write what export printed, from standard input", Args: exactly("FUNCTION", "BUCKET"),
-		Long: "Import writes each key of its input. Others stay as they are.",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.person(cmd.Context())
-			if err != nil {
-				return err
-			}
-			in := json.NewDecoder(bufio.NewReader(cmd.InOrStdin()))
-			for n := 0; ; n++ {
-				var e state.Exported
-				if err := in.Decode(&e); err == io.EOF {
-					return t.say(cmd, map[string]int{"keys": n}, "%s written\n", count(n, "key"))
-				} else if err != nil {
-					return fmt.Errorf("line %d, after %s were written: %w", n+1, count(n, "key"), err)
-				}
-				r := keyRequest(http.MethodPut, e.Key, "", strings.NewReader(string(e.Data())))
-				if e.Type != "" {
-					r.Header.Set("Content-Type", e.Type)
-				}
-				resp, err := p.Bucket(cmd.Context(), args[0], args[1], r)
-				if err != nil {
-					return fmt.Errorf("write %q, after %s were written: %w", e.Key, count(n, "key"), err)
-				}
-				resp.Body.Close()
-			}
-		},
-	}
-}
-
 func newStateMove(t *target) *cobra.Command {
 	return &cobra.Command{
 		Use: "move FUNCTION NODE", Short: "Have another node be the home of a function's state", Args: exactly("FUNCTION", "NODE"),
@@ -249,11 +243,34 @@ func newStateMove(t *target) *cobra.Command {
 				return err
 			}
 			began := time.Now()
-			if err := p.MoveState(cmd.Context(), args[0], perigee.NodeID(args[1])); err != nil {
+			if err := moveState(cmd.Context(), p, args[0], perigee.NodeID(args[1]), newProgress(cmd.ErrOrStderr())); err != nil {
 				return err
 			}
 			return t.say(cmd, struct{}{}, "the state of %s is on %s, after %.1f s\n", args[0], args[1], time.Since(began).Seconds())
 		},
+	}
+}
+
+// moveState moves the state of a function, and shows how far the copy is.
+func moveState(ctx context.Context, p *node.Person, function string, to perigee.NodeID, show *progress) error {
+	defer show.end()
+	done := make(chan error, 1)
+	go func() { done <- p.MoveState(ctx, function, to) }()
+	for {
+		select {
+		case err := <-done:
+			return err
+		case <-time.After(progressEvery):
+		}
+		if s, err := p.State(ctx, function); err == nil {
+			on := map[perigee.NodeID]perigee.Bytes{}
+			for _, k := range s.Buckets {
+				if k.Role != state.KeptAside && k.Role != state.KeptNATS {
+					on[k.Node] += perigee.Bytes(k.Bytes)
+				}
+			}
+			show.pending("%s has %s of %s", to, size(on[to]), size(on[s.Homes[function].Node]))
+		}
 	}
 }
 
@@ -281,6 +298,6 @@ func newStatePromote(t *target) *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&at, "at", "", "`NODE` whose copy it is; without it, the standby's")
-	c.Flags().BoolVar(&force, "force", false, "also while the home is there")
+	c.Flags().BoolVar(&force, "force", false, "also while the home is there, or with a part of a copy")
 	return c
 }

@@ -367,6 +367,7 @@ func (c *checker) state(all map[string]perigee.Bucket) {
 		if err := perigee.CheckLabel(name); err != nil {
 			c.add(key, "%v", err)
 		}
+		c.choice(key+".store", b.Store, perigee.StoreNATS)
 		if b.TTL != 0 && b.TTL < minTTL {
 			c.add(key+".ttl", `%s is too short: use "1s" or more, or leave it out to keep values for ever`, b.TTL)
 		}

@@ -59,6 +59,10 @@ func TestCheckManifest(t *testing.T) {
 				{Webhook: "stripe", Secret: "STRIPE", Path: "/paid"}, {Webhook: "stripe", Secret: "OTHER", Path: "/other"},
 			}
 		}, "", ""},
+		{"unknown store", func(m *M) { m.State = map[string]perigee.Bucket{"cart": {Store: "redis"}} }, "state.cart.store", "nats"},
+		{"changes in NATS", func(m *M) {
+			m.State, m.On = map[string]perigee.Bucket{"cart": {Store: perigee.StoreNATS}}, []perigee.Trigger{{State: "cart"}}
+		}, "on[0].state", "is in NATS"},
 		{"changes of no bucket", func(m *M) { m.On = []perigee.Trigger{{State: "cart"}} }, "on[0].state", "[state.cart]"},
 		{"unknown event", func(m *M) { m.On = []perigee.Trigger{{Event: "deployed"}} }, "on[0].event", "deploy"},
 		{"unknown webhook", func(m *M) { m.On = []perigee.Trigger{{Webhook: "stipe", Secret: "S"}} }, "on[0].webhook", "stripe"},

@@ -11,6 +11,9 @@ func (c *checker) onEvent(key string, m *perigee.Manifest, t *perigee.Trigger) (
 	if _, has := m.State[t.State]; t.State != "" && !has {
 		c.add(key+".state", "there is no bucket %s: write [state.%s], or name one of those that the function has", quote(t.State), t.State)
 	}
+	if m.State[t.State].Store == perigee.StoreNATS {
+		c.add(key+".state", "bucket %s is in NATS, whose changes no node follows: leave its store out, or send a message to a queue", quote(t.State))
+	}
 	if t.Prefix != "" && t.State == "" {
 		c.add(key+".prefix", "it is for keys of a bucket: leave it out, or name the bucket in state")
 	}

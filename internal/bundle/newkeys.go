@@ -2,6 +2,7 @@ package bundle
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -32,6 +33,9 @@ var newKeys = []struct {
 	}},
 	{2, "on", func(m *perigee.Manifest) bool { return len(m.On) > 0 }},
 	{2, "source", func(m *perigee.Manifest) bool { return m.Source != "" }},
+	{3, "state.*.store", func(m *perigee.Manifest) bool {
+		return slices.ContainsFunc(slices.Collect(maps.Values(m.State)), func(b perigee.Bucket) bool { return b.Store != "" })
+	}},
 }
 
 // ManifestLevel is the level of this release. Nodes tell it one another in their rows.

@@ -18,8 +18,9 @@ import (
 // State is the buckets of functions on all nodes.
 type State struct {
 	Buckets []state.Kept              `json:"buckets"`
-	Homes   map[string]StateHome      `json:"homes"`   // by function
-	Missing map[perigee.NodeID]string `json:"missing"` // nodes that did not answer, and why
+	Homes   map[string]StateHome      `json:"homes"`          // by function
+	Missing map[perigee.NodeID]string `json:"missing"`        // nodes that did not answer, and why
+	NATS    string                    `json:"nats,omitempty"` // why buckets in the operator's NATS have no size here
 }
 
 // StateHome is where the state of a function is written.

@@ -9,7 +9,7 @@ import (
 
 // foundState has a node that runs a function be the home of its state, before anybody sees a revision that keeps some.
 func (d *Deployer) foundState(ctx context.Context, fn *perigee.Function, home perigee.NodeID) error {
-	if !fn.Live.Manifest.KeepsState() || len(d.gossip.View().Desired.Homes[fn.Name]) > 0 {
+	if !d.state.NeedsHome(&fn.Live.Manifest) || len(d.gossip.View().Desired.Homes[fn.Name]) > 0 {
 		return nil
 	}
 	if home == d.self {

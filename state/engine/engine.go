@@ -1,5 +1,6 @@
 // Package engine keeps buckets of keys and values on one machine's disk: an embedded nats-server that listens
-// nowhere and forms no cluster. A write is on the disk when it is acknowledged.
+// nowhere and forms no cluster. A write is on the disk when it is acknowledged. Remote has buckets in a NATS cluster
+// that somebody else runs.
 //
 // Each bucket is one stream, each key a subject in it, and the last message of a subject is the key's entry. What a
 // bucket is for stands in the stream's metadata. The server can't cope with files that the disk has damaged, nor go on
@@ -137,6 +138,7 @@ func (e *Engine) shutdown() {
 	if e.server != nil {
 		for i := range e.clients {
 			e.clients[i].conn.Close()
+			e.clients[i].conn = nil // which refuses all, and lets go of the server's memory
 		}
 		e.server.Shutdown()
 		e.server.WaitForShutdown()
@@ -153,6 +155,8 @@ func (e *Engine) Close() {
 			return
 		}
 		defer e.lock.Close()
+		e.running.Lock()
+		defer e.running.Unlock()
 		ran := e.server != nil
 		e.shutdown()
 		faulty := e.faulty()
@@ -233,11 +237,15 @@ func (e *Engine) request(subject string, body []byte) (*nats.Msg, error) {
 
 // call sends a request to the server's API.
 func (e *Engine) call(what string, request, answer any) error {
+	return callAPI(e.request, what, request, answer)
+}
+
+func callAPI(send func(subject string, body []byte) (*nats.Msg, error), what string, request, answer any) error {
 	body, err := json.Marshal(request)
 	if err != nil {
 		return err
 	}
-	m, err := e.request("$JS.API."+what, body)
+	m, err := send("$JS.API."+what, body)
 	if err != nil {
 		return err
 	}

@@ -63,10 +63,11 @@ func (b *Bucket) subject(key string) string { return b.id + "." + subjectOf(key)
 // anySubject is the one filter for which the server does not count what fits.
 const anySubject = ">"
 
-// filter returns one that lets all keys with a prefix through, and others below the same "/".
-func (b *Bucket) filter(prefix string) string {
+// filterOf returns a filter that lets all keys with a prefix through, and others below the same "/". All subjects
+// begin with stream.
+func filterOf(stream, prefix string) string {
 	if at := strings.LastIndexByte(prefix, '/'); at >= 0 {
-		return b.subject(prefix[:at]) + ".>"
+		return stream + subjectOf(prefix[:at]) + ".>"
 	}
 	return anySubject
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,9 +17,17 @@ import (
 // Get returns the last entry of a key, which may say that it was removed. ErrNone = there never was one, or it is
 // long gone.
 func (b *Bucket) Get(key string) (*Entry, error) {
-	m, err := b.engine.request("$JS.API.DIRECT.GET."+b.id+"."+b.subject(key), nil)
+	e, err := b.found(b.engine.request("$JS.API.DIRECT.GET."+b.id+"."+b.subject(key), nil))
+	if err != nil && !errors.Is(err, ErrNone) {
+		err = fmt.Errorf("read %.80q: %w", key, err)
+	}
+	return e, err
+}
+
+// found reads the server's answer to a question for one message.
+func (b *Bucket) found(m *nats.Msg, err error) (*Entry, error) {
 	if err != nil {
-		return nil, fmt.Errorf("read %.80q: %w", key, err)
+		return nil, err
 	}
 	switch m.Header.Get("Status") {
 	case "":
@@ -26,7 +35,7 @@ func (b *Bucket) Get(key string) (*Entry, error) {
 	case "404":
 		return nil, ErrNone
 	}
-	return nil, fmt.Errorf("read %.80q: %s", key, m.Header.Get("Description"))
+	return nil, errors.New(m.Header.Get("Description"))
 }
 
 // entry reads a message that the server found.
@@ -50,12 +59,12 @@ const maxPage = 4 << 20
 // the end, so that whoever goes on to the end misses none.
 func (b *Bucket) Scan(prefix string, from uint64, limit int) (list []*Entry, next uint64, err error) {
 	list, next, err = b.Log(prefix, from, limit)
-	return b.latest(list), next, err
+	return latest(b, list), next, err
 }
 
 // Log is like Scan, with the earlier values that the bucket's history has.
 func (b *Bucket) Log(prefix string, from uint64, limit int) (list []*Entry, next uint64, err error) {
-	list, next, err = b.read(b.filter(prefix), from, limit)
+	list, next, err = readPage(b.next, filterOf(b.id+".", prefix), from, limit)
 	return withPrefix(list, prefix), next, err
 }
 
@@ -66,7 +75,7 @@ func withPrefix(list []*Entry, prefix string) []*Entry {
 // List answers as Scan does. Where up to 1,024 keys are below the prefix's last "/" it asks the server's index for
 // them, while Scan reads all that was written since from: that is quicker only near the end.
 func (b *Bucket) List(prefix string, from uint64, limit int) (list []*Entry, next uint64, err error) {
-	filter := b.filter(prefix)
+	filter := filterOf(b.id+".", prefix)
 	if _, wide := b.wide.Load(filter); !wide && filter != anySubject {
 		if list, next, err = b.lookUp(filter, from, limit); !errors.Is(err, errWide) {
 			return withPrefix(list, prefix), next, err
@@ -86,7 +95,7 @@ func (b *Bucket) lookUp(filter string, from uint64, limit int) (list []*Entry, n
 	}
 	conn, done := b.engine.connection()
 	defer done()
-	answers, err := conn.SubscribeSync(conn.NewInbox())
+	answers, err := conn.SubscribeSync(nats.NewInbox())
 	if err != nil {
 		return nil, 0, fmt.Errorf("list keys: %w", err)
 	}
@@ -116,10 +125,41 @@ func (b *Bucket) lookUp(filter string, from uint64, limit int) (list []*Entry, n
 }
 
 // History returns the entries that the bucket has of one key, the oldest first.
-func (b *Bucket) History(key string) (list []*Entry, err error) {
+func (b *Bucket) History(key string) ([]*Entry, error) { return readAll(b.next, b.subject(key)) }
+
+// nextFunc returns the first entry from a place on whose subject fits a filter; ErrNone = there is none.
+type nextFunc func(filter string, from uint64) (*Entry, error)
+
+func (b *Bucket) next(filter string, from uint64) (*Entry, error) {
+	request, err := json.Marshal(server.JSApiMsgGetRequest{Seq: from, NextFor: filter})
+	if err != nil {
+		return nil, err
+	}
+	return b.found(b.engine.request("$JS.API.DIRECT.GET."+b.id, request))
+}
+
+// readPage returns entries whose subjects fit a filter, and where the rest begins. It asks for one after the other: for
+// each batch the server counts all that come later, which takes a second for each million keys.
+func readPage(next nextFunc, filter string, from uint64, limit int) (list []*Entry, rest uint64, err error) {
+	for size := 0; ; {
+		e, err := next(filter, max(from, 1))
+		switch {
+		case errors.Is(err, ErrNone):
+			return list, 0, nil
+		case err != nil:
+			return nil, 0, fmt.Errorf("list keys: %w", err)
+		case len(list) == limit || size > maxPage:
+			return list, e.Seq, nil
+		}
+		list, from, size = append(list, e), e.Seq+1, size+len(e.Value)
+	}
+}
+
+// readAll returns the entries of a subject.
+func readAll(next nextFunc, subject string) (list []*Entry, err error) {
 	for from := uint64(1); from > 0; {
 		var page []*Entry
-		if page, from, err = b.read(b.subject(key), from, b.Info().Limits.History+1); err != nil {
+		if page, from, err = readPage(next, subject, from, math.MaxInt); err != nil {
 			return nil, err
 		}
 		list = append(list, page...)
@@ -127,39 +167,15 @@ func (b *Bucket) History(key string) (list []*Entry, err error) {
 	return list, nil
 }
 
-// read returns the entries whose subjects fit a filter. It asks for one after the other: for each batch the server counts
-// all that come later, which takes a second for each million keys.
-func (b *Bucket) read(filter string, from uint64, limit int) (list []*Entry, next uint64, err error) {
-	for size := 0; ; {
-		request, err := json.Marshal(server.JSApiMsgGetRequest{Seq: max(from, 1), NextFor: filter})
-		if err != nil {
-			return nil, 0, err
-		}
-		m, err := b.engine.request("$JS.API.DIRECT.GET."+b.id, request)
-		if err != nil {
-			return nil, 0, fmt.Errorf("list keys: %w", err)
-		}
-		switch m.Header.Get("Status") {
-		case "":
-		case "404":
-			return list, 0, nil
-		default:
-			return nil, 0, fmt.Errorf("list keys: %s", m.Header.Get("Description"))
-		}
-		e, err := b.entry(m)
-		if err != nil {
-			return nil, 0, err
-		}
-		if len(list) == limit || size > maxPage {
-			return list, e.Seq, nil
-		}
-		list, from, size = append(list, e), e.Seq+1, size+len(e.Value)
-	}
+// getter is a Bucket or a RemoteBucket.
+type getter interface {
+	Info() Info
+	Get(key string) (*Entry, error)
 }
 
 // latest leaves out earlier values of keys.
-func (b *Bucket) latest(list []*Entry) []*Entry {
-	if len(list) == 0 || b.Info().Limits.History == 0 {
+func latest(b getter, list []*Entry) []*Entry {
+	if b.Info().Limits.History == 0 {
 		return list
 	}
 	return slices.DeleteFunc(list, func(e *Entry) bool {

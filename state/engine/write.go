@@ -108,7 +108,7 @@ func (b *Bucket) PutAll(list []*Entry) error {
 func (b *Bucket) stream(list []*Entry) error {
 	messages := b.messages(list)
 	return b.write(func(ctx context.Context, conn *nats.Conn) error {
-		acks, err := conn.SubscribeSync(conn.NewInbox())
+		acks, err := conn.SubscribeSync(nats.NewInbox())
 		if err != nil {
 			return err
 		}
