@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"strconv"
 	"time"
 	"unsafe"
 
@@ -53,7 +54,7 @@ const (
 
 func init() {
 	http.DefaultTransport = transport{}
-	host.Deadline = httpDeadline
+	host.Deadline, host.Exchange = httpDeadline, exchangeWhole
 }
 
 // transport is the http.RoundTripper of a function: the host sends its requests.
@@ -65,27 +66,14 @@ func (transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Body != nil {
 		defer r.Body.Close()
 	}
-	ctx := r.Context()
-	if err := ctx.Err(); err != nil {
-		return nil, err
-	}
-	timeout := int64(0)
-	if end, ok := ctx.Deadline(); ok {
-		timeout = max(int64(time.Until(end)), 1)
-	}
 	head, hasBody, err := formatHead(r)
 	if err != nil {
 		return nil, err
 	}
-	flags := uint32(0)
-	if hasBody {
-		flags = flagBody
+	body, err := begin(r.Context(), head, hasBody)
+	if err != nil {
+		return nil, err
 	}
-	handle := httpSend(stringPointer(head), uint32(len(head)), flags, timeout)
-	if handle < 0 {
-		return nil, hostError(handle)
-	}
-	body := &responseBody{ctx: ctx, handle: uint32(handle)}
 	resp, err := body.exchange(r, hasBody)
 	if err != nil {
 		body.Close()
@@ -101,15 +89,8 @@ func (b *responseBody) exchange(r *http.Request, hasBody bool) (*http.Response, 
 			return nil, err
 		}
 	}
-	code := int32(0)
-	head := text(func(buf unsafe.Pointer, limit uint32) uint32 {
-		code = httpHead(b.handle, buf, limit)
-		return uint32(max(code, 0))
-	})
-	if code < 0 {
-		return nil, hostError(code)
-	}
-	if err := b.ctx.Err(); err != nil {
+	head, err := b.head()
+	if err != nil {
 		return nil, err
 	}
 	resp, err := parseResponse(head, r)
@@ -119,6 +100,64 @@ func (b *responseBody) exchange(r *http.Request, hasBody bool) (*http.Response, 
 	b.response = resp
 	resp.Body = b
 	return resp, nil
+}
+
+// exchangeWhole is host.Exchange.
+func exchangeWhole(ctx context.Context, head string, body []byte) (string, []byte, error) {
+	b, err := begin(ctx, head, len(body) > 0)
+	if err != nil {
+		return "", nil, err
+	}
+	defer b.Close()
+	if len(body) > 0 && httpWrite(b.handle, unsafe.Pointer(unsafe.SliceData(body)), uint32(len(body))) >= 0 { // else the response says why
+		httpFinish(b.handle)
+	}
+	if head, err = b.head(); err != nil {
+		return "", nil, err
+	}
+	if size, err := strconv.Atoi(host.Field(head, "content-length")); err == nil {
+		body = make([]byte, size)
+		_, err = io.ReadFull(b, body)
+		return head, body, err
+	}
+	body, err = io.ReadAll(b)
+	return head, body, err
+}
+
+// begin sends the head of a request.
+func begin(ctx context.Context, head string, hasBody bool) (*responseBody, error) {
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	timeout := int64(0)
+	if end, ok := ctx.Deadline(); ok {
+		timeout = max(int64(time.Until(end)), 1)
+	}
+	flags := uint32(0)
+	if hasBody {
+		flags = flagBody
+	}
+	handle := httpSend(stringPointer(head), uint32(len(head)), flags, timeout)
+	if handle < 0 {
+		return nil, hostError(handle)
+	}
+	return &responseBody{ctx: ctx, handle: uint32(handle)}, nil
+}
+
+// head waits for that of the response.
+func (b *responseBody) head() (string, error) {
+	code := int32(0)
+	head := text(func(buf unsafe.Pointer, limit uint32) uint32 {
+		code = httpHead(b.handle, buf, limit)
+		return uint32(max(code, 0))
+	})
+	if code < 0 {
+		return "", hostError(code)
+	}
+	if err := b.ctx.Err(); err != nil {
+		return "", err
+	}
+	return head, nil
 }
 
 // send sends a body. A receiver that does not want the rest has answered, or its error comes with the
@@ -171,6 +210,8 @@ func (b *responseBody) Read(p []byte) (int, error) {
 		return int(n), nil
 	case n < 0:
 		b.ended = hostError(n)
+	case b.response == nil: // nobody wants trailers
+		b.ended = io.EOF
 	default:
 		b.ended = io.EOF
 		trailers := text(func(buf unsafe.Pointer, limit uint32) uint32 { return uint32(httpTrailers(b.handle, buf, limit)) })

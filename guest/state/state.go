@@ -12,12 +12,9 @@
 package state
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"io"
 	"iter"
 	"net/http"
 	"net/url"
@@ -25,7 +22,8 @@ import (
 	"strings"
 	"time"
 
-	_ "github.com/perigee-edge/perigee/guest/outbound" // http.DefaultClient works
+	"github.com/perigee-edge/perigee/guest/internal/host"
+	_ "github.com/perigee-edge/perigee/guest/outbound" // sets host.Exchange
 )
 
 // Bucket is the name of a bucket.
@@ -60,25 +58,22 @@ func (b Bucket) Get(ctx context.Context, key string) (Value, error) { return b.g
 
 // Stale is like Get, and content with the nearest copy if that is no older than maxAge; 0 = however old.
 func (b Bucket) Stale(ctx context.Context, key string, maxAge time.Duration) (Value, error) {
-	allowed := "max-stale"
+	allowed := "cache-control: max-stale"
 	if maxAge > 0 {
 		allowed += "=" + strconv.Itoa(int((maxAge+time.Second-1)/time.Second))
 	}
-	return b.get(ctx, key, allowed)
+	return b.get(ctx, key, allowed+"\n")
 }
 
-func (b Bucket) get(ctx context.Context, key, cacheControl string) (Value, error) {
-	h := http.Header{}
-	if cacheControl != "" {
-		h.Set("Cache-Control", cacheControl)
-	}
-	resp, body, err := b.send(ctx, http.MethodGet, key, "", h, nil)
+func (b Bucket) get(ctx context.Context, key, fields string) (Value, error) {
+	head, body, err := b.send(ctx, http.MethodGet, key, "", fields, nil)
 	if err != nil {
 		return Value{}, err
 	}
-	v := Value{Data: body, Type: resp.Header.Get("Content-Type"), ETag: resp.Header.Get("Etag")}
-	v.Modified, _ = http.ParseTime(resp.Header.Get("Last-Modified"))
-	if s, err := strconv.Atoi(resp.Header.Get("Age")); err == nil {
+	v := Value{Data: body, Type: host.Field(head, "content-type"), ETag: host.Field(head, "etag")}
+	v.Modified, _ = http.ParseTime(host.Field(head, "last-modified"))
+	if age := host.Field(head, "age"); age != "" {
+		s, _ := strconv.Atoi(age)
 		v.Age = time.Duration(s) * time.Second
 	}
 	return v, nil
@@ -86,24 +81,26 @@ func (b Bucket) get(ctx context.Context, key, cacheControl string) (Value, error
 
 // Put writes a value, whatever the key had. It is on the disk of the bucket's home when Put returns.
 func (b Bucket) Put(ctx context.Context, key string, value []byte) (etag string, err error) {
-	return b.put(ctx, key, value, http.Header{})
+	return b.put(ctx, key, value, "")
 }
 
 // Replace writes a value if the key still has the one with this ETag; "" = if it has none. Else the error is ErrChanged.
 func (b Bucket) Replace(ctx context.Context, key string, value []byte, etag string) (string, error) {
 	if etag == "" {
-		return b.put(ctx, key, value, http.Header{"If-None-Match": {"*"}})
+		return b.put(ctx, key, value, "if-none-match: *\n")
 	}
-	return b.put(ctx, key, value, http.Header{"If-Match": {etag}})
+	if strings.ContainsAny(etag, "\r\n") { // no value has such a one
+		return "", ErrChanged
+	}
+	return b.put(ctx, key, value, "if-match: "+etag+"\n")
 }
 
-func (b Bucket) put(ctx context.Context, key string, value []byte, h http.Header) (string, error) {
-	h.Set("Content-Type", "application/octet-stream")
-	resp, _, err := b.send(ctx, http.MethodPut, key, "", h, value)
+func (b Bucket) put(ctx context.Context, key string, value []byte, fields string) (string, error) {
+	head, _, err := b.send(ctx, http.MethodPut, key, "", fields+"content-type: application/octet-stream\n", value)
 	if err != nil {
 		return "", err
 	}
-	return resp.Header.Get("Etag"), nil
+	return host.Field(head, "etag"), nil
 }
 
 // Update replaces a value by what change makes of it, nil if there is none. It calls change again when somebody else
@@ -126,7 +123,7 @@ func (b Bucket) Update(ctx context.Context, key string, change func(old []byte) 
 
 // Add adds to the whole number that a key has, 0 if it has none, and returns the sum. No addition is lost.
 func (b Bucket) Add(ctx context.Context, key string, n int64) (sum int64, err error) {
-	_, body, err := b.send(ctx, http.MethodPost, key, "add="+strconv.FormatInt(n, 10), http.Header{}, nil)
+	_, body, err := b.send(ctx, http.MethodPost, key, "add="+strconv.FormatInt(n, 10), "", nil)
 	if err != nil {
 		return 0, err
 	}
@@ -135,7 +132,7 @@ func (b Bucket) Add(ctx context.Context, key string, n int64) (sum int64, err er
 
 // Delete removes a key's value, if it has one.
 func (b Bucket) Delete(ctx context.Context, key string) error {
-	_, _, err := b.send(ctx, http.MethodDelete, key, "", http.Header{}, nil)
+	_, _, err := b.send(ctx, http.MethodDelete, key, "", "", nil)
 	return err
 }
 
@@ -151,7 +148,7 @@ func (b Bucket) List(ctx context.Context, prefix string) iter.Seq2[Key, error] {
 				Keys []Key  `json:"keys"`
 				Next string `json:"next"`
 			}
-			_, body, err := b.send(ctx, http.MethodGet, "", q.Encode(), http.Header{}, nil)
+			_, body, err := b.send(ctx, http.MethodGet, "", q.Encode(), "", nil)
 			if err == nil {
 				err = json.Unmarshal(body, &page)
 			}
@@ -169,34 +166,4 @@ func (b Bucket) List(ctx context.Context, prefix string) iter.Seq2[Key, error] {
 			}
 		}
 	}
-}
-
-// send sends a request about a key and returns its answer, or why there is none.
-func (b Bucket) send(ctx context.Context, method, key, query string, h http.Header, value []byte) (*http.Response, []byte, error) {
-	if key == "" && query == "" {
-		return nil, nil, fmt.Errorf("state %s: the key is empty", b)
-	}
-	u := url.URL{Scheme: "http", Host: string(b) + ".state.internal", Path: "/" + key, RawQuery: query}
-	r, err := http.NewRequestWithContext(ctx, method, u.String(), bytes.NewReader(value))
-	if err != nil {
-		return nil, nil, err
-	}
-	r.Header = h
-	resp, err := http.DefaultClient.Do(r)
-	if err != nil {
-		return nil, nil, err
-	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	switch {
-	case err != nil:
-		return nil, nil, fmt.Errorf("state %s: %w", b, err)
-	case resp.StatusCode == http.StatusNotFound && key != "":
-		return nil, nil, ErrNone
-	case resp.StatusCode == http.StatusPreconditionFailed:
-		return nil, nil, ErrChanged
-	case resp.StatusCode/100 != 2:
-		return nil, nil, fmt.Errorf("state %s: %s: %s", b, resp.Status, strings.TrimSpace(string(body)))
-	}
-	return resp, body, nil
 }

@@ -8,15 +8,15 @@ import (
 	"testing"
 )
 
-// host is a gateway with one key, as far as the package needs it.
-type host struct {
+// gateway is one with one key, as far as the package needs it.
+type gateway struct {
 	value   string
 	version int // 0 = there is none
 	asked   string
 	meddle  func() // called before a write
 }
 
-func (h *host) RoundTrip(r *http.Request) (*http.Response, error) {
+func (h *gateway) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
 	h.asked = r.Method + " " + r.URL.String()
 	etag := fmt.Sprintf(`"1-%d"`, h.version)
@@ -54,7 +54,7 @@ func (h *host) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // TestBucket: what the host answers becomes values and errors, and Update loses no change.
 func TestBucket(t *testing.T) {
-	h := &host{}
+	h := &gateway{}
 	before := http.DefaultTransport
 	http.DefaultTransport = h
 	defer func() { http.DefaultTransport = before }()

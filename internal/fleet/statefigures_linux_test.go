@@ -2,6 +2,7 @@ package fleet_test
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"os"
@@ -40,12 +41,15 @@ func TestStateFigures(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer file.Close()
-	us := medians(3000, get("/put"), get("/call"), func() {
-		if _, err := file.Write(make([]byte, 100)); err != nil || file.Sync() != nil {
-			t.Fatal("write a file")
+	const each = 10 // puts of a request: the time of one is lost among what else a request takes
+	us := medians(1000, get("/put"), get("/call"), func() {
+		for range each {
+			if _, err := file.Write(make([]byte, 100)); err != nil || file.Sync() != nil {
+				t.Fatal("write a file")
+			}
 		}
 	})
-	fmt.Printf("FIGURE state_put_vs_fsync %.2f\nFIGURE state_put_us %.0f\nFIGURE state_call_us %.0f\n", (us[0]-us[1])/us[2], us[0]-us[1], us[1])
+	fmt.Printf("FIGURE state_put_vs_fsync %.2f\nFIGURE state_put_us %.0f\nFIGURE state_call_us %.0f\n", (us[0]-us[1])/us[2], (us[0]-us[1])/each, us[1]/each)
 	get("/set")()
 	us = medians(300, get("/state"), get("/valkey"))
 	fmt.Printf("FIGURE state_vs_valkey %.2f\nFIGURE state_100_gets_us %.0f\n", us[1]/us[0], us[0])
@@ -55,9 +59,9 @@ func TestStateFigures(t *testing.T) {
 func medians(turns int, things ...func()) (us []float64) {
 	took := make([][]time.Duration, len(things))
 	for range turns {
-		for i, do := range things {
+		for _, i := range rand.Perm(len(things)) {
 			began := time.Now()
-			do()
+			things[i]()
 			took[i] = append(took[i], time.Since(began))
 		}
 	}

@@ -21,24 +21,22 @@ func valkey() *redis.Client {
 }
 
 func init() {
-	handle("/put", func(ctx context.Context) error {
+	handle("/put", 10, func(ctx context.Context) error {
 		_, err := bucket.Put(ctx, "a", value)
 		return err
 	})
-	handle("/call", func(ctx context.Context) error { // the way of a put, up to the disk
+	handle("/call", 10, func(ctx context.Context) error { // the way of a put, up to the disk
 		if _, err := bucket.Replace(ctx, "a", value, ""); err != state.ErrChanged {
 			return os.ErrInvalid
 		}
 		return nil
 	})
-	handle("/state", func(ctx context.Context) (err error) {
-		for i := 0; i < 100 && err == nil; i++ {
-			_, err = bucket.Get(ctx, "a")
-		}
+	handle("/state", 100, func(ctx context.Context) error {
+		_, err := bucket.Get(ctx, "a")
 		return err
 	})
-	handle("/set", func(ctx context.Context) error { return valkey().Set(ctx, "a", value, 0).Err() })
-	handle("/valkey", func(ctx context.Context) (err error) {
+	handle("/set", 1, func(ctx context.Context) error { return valkey().Set(ctx, "a", value, 0).Err() })
+	handle("/valkey", 1, func(ctx context.Context) (err error) {
 		c := valkey()
 		defer c.Close()
 		for i := 0; i < 100 && err == nil; i++ {
@@ -49,10 +47,13 @@ func init() {
 	guest.Serve(nil)
 }
 
-func handle(path string, do func(context.Context) error) {
+func handle(path string, times int, do func(context.Context) error) {
 	http.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) {
-		if err := do(r.Context()); err != nil {
-			http.Error(w, err.Error(), http.StatusInternalServerError)
+		for range times {
+			if err := do(r.Context()); err != nil {
+				http.Error(w, err.Error(), http.StatusInternalServerError)
+				return
+			}
 		}
 	})
 }
