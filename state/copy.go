@@ -210,7 +210,11 @@ func (s *Service) keep(p *part, h *perigee.Home, f *fetched, at *position) error
 		if err != nil {
 			return err
 		}
-		if err := b.PutAll(f.entries[i]); err != nil {
+		put := b.PutAll
+		if b.Info().Partial { // what a crash takes is fetched again before it counts
+			put = b.PutNew
+		}
+		if err := put(f.entries[i]); err != nil {
 			return err
 		}
 		delete(gone, one.Name)

@@ -29,7 +29,7 @@ func (s *Service) Dump(ctx context.Context, function string, part func([]byte) e
 	for next := map[string]uint64{}; ; {
 		var body []byte
 		if h.Node == s.cfg.Self.ID {
-			p, err := s.part(function)
+			p, err := s.awaitPart(ctx, function)
 			if err != nil {
 				return err
 			}
@@ -101,7 +101,7 @@ func (r *Restorer) Add(function string, part []byte) error {
 			}
 			list = append(list, e)
 		}
-		if err := r.buckets[name].PutAll(list); err != nil {
+		if err := r.buckets[name].PutNew(list); err != nil {
 			return err
 		}
 	}

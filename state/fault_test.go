@@ -135,7 +135,8 @@ func TestKeptAfterUpgrade(t *testing.T) {
 	if _, err := next.Kept(""); err == nil || !strings.Contains(err.Error(), "the node restarts") {
 		t.Errorf("beside the old process: %v", err)
 	}
-	old.Close()
+	time.AfterFunc(100*time.Millisecond, old.Close)
+	w.must(next.Dump(t.Context(), function, func([]byte) error { return nil })) // a backup waits
 	if kept, err := next.Kept(""); len(kept) != 1 {
 		t.Errorf("after it: %v, %v", kept, err)
 	}

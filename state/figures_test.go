@@ -95,8 +95,8 @@ func writeForEver(dir string) {
 			for {
 				n++
 				list := []*engine.Entry{{Key: key, Value: fmt.Appendf(nil, "%*d", width[i%2], n)}}
-				if n%50 == i { // as one
-					list = slices.Repeat(list, 12)
+				if n%5 == i { // enough for a batch
+					list = append(slices.Repeat([]*engine.Entry{{Key: "gone", Removed: true}}, 12*(n%2)), slices.Repeat(list, 12)...)
 				}
 				if err := b.PutAll(list); err != nil {
 					panic(err)

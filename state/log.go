@@ -57,7 +57,7 @@ func (s *Service) serveLog(r *http.Request) (*http.Response, error) {
 	}
 	function := r.PathValue("function")
 	peer, _ := s.cfg.Peer(r)
-	p, err := s.part(function)
+	p, err := s.awaitPart(r.Context(), function)
 	if err != nil {
 		return nil, err
 	}

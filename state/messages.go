@@ -85,9 +85,12 @@ func (b *bucket) exchange(r *http.Request) (*http.Response, error) {
 		}
 	}
 	var err error
-	if len(list) == 1 {
+	switch {
+	case len(list) == 1:
 		_, err = b.Put(list[0])
-	} else {
+	case r.Method == http.MethodPost:
+		err = b.PutNew(list)
+	default:
 		err = b.PutAll(list)
 	}
 	b.news.tell()

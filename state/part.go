@@ -1,6 +1,7 @@
 package state
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -117,6 +118,15 @@ func (s *Service) part(function string) (*part, error) {
 		s.parts[function] = p
 	}
 	return p, nil
+}
+
+// awaitPart is part for those who can wait a while for the process before this one to end.
+func (s *Service) awaitPart(ctx context.Context, function string) (*part, error) {
+	for began := time.Now(); ; time.Sleep(takeAgain) {
+		if p, err := s.part(function); !errors.Is(err, engine.ErrLocked) || ctx.Err() != nil || time.Since(began) > pageTime {
+			return p, err
+		}
+	}
 }
 
 // opened returns the engine, which it starts if there is state on this disk; nil = there is none.

@@ -41,6 +41,7 @@ func TestStateFigures(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer file.Close()
+	get("/put")()
 	const each = 10 // puts of a request: the time of one is lost among what else a request takes
 	us := medians(1000, get("/put"), get("/call"), func() {
 		for range each {

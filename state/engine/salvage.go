@@ -76,7 +76,9 @@ func (b *Bucket) salvage(most int, torn bool) error {
 			return err
 		}
 		b.health.lost.Store(time.Now().UnixNano())
-		if !torn || i > 0 || blk.damage+blk.lost < blk.size {
+		if torn && i < 2 { // a batch may reach into the next block
+			b.engine.cfg.Logger.Info("a write that a crash cut off, or that the disk has damaged, is left out", "bucket", b.id, "file", b.blockPath(numbers[i]), "bytes", blk.lost)
+		} else {
 			b.engine.cfg.Logger.Warn("the disk has damaged state: what can't be read is left out", "bucket", b.id, "file", b.blockPath(numbers[i]), "bytes", blk.lost)
 		}
 	}

@@ -67,7 +67,7 @@ func costs(t *testing.T, keys, size int) (list []cost) {
 			for i := range page {
 				entries = append(entries, &Entry{Key: key(at + i), Value: value})
 			}
-			if err := b.PutAll(entries); err != nil {
+			if err := b.PutNew(entries); err != nil {
 				t.Fatal(err)
 			}
 		}

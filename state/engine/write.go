@@ -81,6 +81,34 @@ const (
 
 // PutAll writes entries in their order, whatever their keys have, and returns when all are on the disk.
 func (b *Bucket) PutAll(list []*Entry) error {
+	if len(list) < minBatch {
+		return b.PutNew(list)
+	}
+	from := 0
+	for i, e := range list {
+		if e.Removed {
+			continue
+		}
+		if _, err := b.Get(e.Key); errors.Is(err, ErrNone) {
+			continue
+		}
+		if err := b.PutNew(list[from:i]); err != nil {
+			return err
+		}
+		if err := b.PutNew(list[i : i+1]); err != nil {
+			return err
+		}
+		from = i + 1
+	}
+	return b.PutNew(list[from:])
+}
+
+// PutNew is PutAll, in less time, for keys that have nothing to lose. In a batch the server deletes old values before the
+// new ones are synced: a loss of power may leave neither.
+func (b *Bucket) PutNew(list []*Entry) error {
+	if len(list) == 0 {
+		return nil
+	}
 	for part := range slices.Chunk(list, maxBatch) {
 		size := 0
 		for _, e := range part {
