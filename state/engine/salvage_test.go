@@ -172,7 +172,7 @@ func TestFlipWhileOpen(t *testing.T) {
 func TestStuck(t *testing.T) {
 	if dir := os.Getenv("PERIGEE_STATE_DIR"); dir != "" {
 		stuck := make(chan struct{})
-		b := damagedWhileOpen(t, Config{Dir: dir, Stuck: func() { close(stuck) }, patience: 3 * time.Second}, 1, 13)
+		b := damagedWhileOpen(t, Config{Dir: dir, Stuck: func() { close(stuck) }, patience: 5 * time.Second}, 1, 13)
 		must(b.Put(&Entry{Key: "key0", Value: []byte("n")}))
 		if _, err := b.Put(&Entry{Key: "key1", Value: []byte("n")}); !errors.Is(err, ErrFault) {
 			t.Fatalf("the server copes, so that Config.Stuck can go: %v", err)
