@@ -19,7 +19,7 @@ type bucket struct {
 	seed  maphash.Seed
 	locks [64]sync.Mutex      // each is held while one of some keys is written, or read from the disk
 	hot   atomic.Pointer[hot] // nil unless this node is the home
-	news  news                // of writes
+	news  news                // wakes who waits for a write
 
 	damaged atomic.Int64  // what the engine said when told was right
 	unsure  atomic.Bool   // a write has failed, which may still happen: what is read does not get hot until a later one is done

@@ -50,7 +50,7 @@ func (w *world) natsCluster() (servers []*server.Server, c engine.RemoteConfig) 
 	w.must(os.WriteFile(c.Credentials, must(jwt.FormatUserConfig(token, must(user.Seed()))), 0o600))
 	w.must(os.WriteFile(c.CA, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: web.Certificate().Raw}), 0o600))
 
-	const host = "127.0.66.1" // of the routes; no other test takes its ports
+	const host = "127.0.66.1" // the routes listen here, where no other test takes ports
 	var routes []*url.URL
 	for range 3 {
 		l := must(net.Listen("tcp", host+":0"))

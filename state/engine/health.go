@@ -16,7 +16,7 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// ErrFault says that a bucket takes no writes for now: the disk is full, or has damaged it. The engine mends that by
+// ErrFault says that a bucket takes no writes: the disk is full, or has damaged it. The engine mends that by
 // itself as soon as the disk has room.
 var ErrFault = errors.New("the bucket takes no writes until it is mended")
 

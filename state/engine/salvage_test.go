@@ -181,7 +181,7 @@ func TestStuck(t *testing.T) {
 		return
 	}
 	if testing.Short() {
-		t.Skip("it waits for seconds")
+		t.Skip("not in -short: a child process spins until two timeouts have passed")
 	}
 	dir := t.TempDir()
 	c := exec.Command(os.Args[0], "-test.run=^TestStuck$", "-test.timeout=2m")

@@ -213,7 +213,7 @@ func TestStateMove(t *testing.T) {
 		at := time.Now()
 		s.put(fra, fmt.Sprint("more", writes), []byte("x"))
 		slowest = max(slowest, time.Since(at))
-		time.Sleep(10 * time.Millisecond)
+		time.Sleep(10 * time.Millisecond) // the writer leaves the processors to the move
 	}
 	s.must(<-done)
 	fmt.Printf("FIGURE state_move_s %.1f\nFIGURE state_move_slowest_write_s %.2f\nFIGURE state_move_writes %d\n", time.Since(began).Seconds(), slowest.Seconds(), writes)
