@@ -124,7 +124,7 @@ bench-upgrade: bin/perigee ## writes lost and answers cut while a node, and thre
 .PHONY: bench-state
 bench-state: bin/perigee ## what functions keep: kills, power cuts, splits, promotions; beside a synced write and valkey-server; leaks and a move in the lab (Linux, root)
 	@PERIGEE_FIGURES=1 PERIGEE_LAB=$(CURDIR)/bin/perigee go test -p 1 -count=1 -timeout 30m -v -run '^Test(Kills|PowerCuts|Linearizable|Promotions|Idle|StateFigures|StateStaysInside|StateMove)$$' \
-		./state ./internal/fleet ./internal/test/lab/cluster | $(FIGURES)
+		./state ./internal/devcluster ./internal/test/lab/cluster | $(FIGURES)
 
 .PHONY: bench-state-size
 bench-state-size: ## buckets of ten million keys and of 50 GB, beside a tenth of that (needs 60 GB of disk)
@@ -133,12 +133,12 @@ bench-state-size: ## buckets of ten million keys and of 50 GB, beside a tenth of
 .PHONY: bench-cache
 bench-cache: bin/perigee ## the cache of a gateway: the tests of HTTP caches, and stored responses beside those of functions (needs node and npm)
 	npm install --prefix bench --no-save --no-audit --no-fund $(CACHETESTS)
-	go run ./internal/fleet/bench/cache
+	go run ./internal/devcluster/bench/cache
 
 .PHONY: bench-grpc
 bench-grpc: bin/perigee ## the interop client of grpc-go through gateways to its server: how many cases fail
 	GOBIN=$(CURDIR)/bin/grpc go install $(GRPCINTEROP)/client@$(GRPCVERSION) $(GRPCINTEROP)/server@$(GRPCVERSION)
-	go run ./internal/fleet/bench/grpc
+	go run ./internal/devcluster/bench/grpc
 
 .PHONY: lint
 lint: ## gofmt, vet, staticcheck
@@ -163,7 +163,7 @@ fuzz: ## every fuzz target for FUZZTIME each
 .PHONY: bench-triggers
 bench-triggers: ## schedules, queues whose nodes are killed, and bills against the receipts of 10,000 requests, with nodes that are killed; a budget that a hundred times as many requests want
 	go test -count=1 -run '^TestUsageMismatch$$' -v ./cmd/perigee | grep '^bill_minus_receipts'
-	PERIGEE_FIGURES=1 go test -p 1 -count=1 -run '^(TestFigures|TestBudget|TestCron|TestKills|TestQueue)$$' -timeout 1h -v ./node/cron ./node/queue ./internal/fleet | sed -n 's/.*FIGURE //p'
+	PERIGEE_FIGURES=1 go test -p 1 -count=1 -run '^(TestFigures|TestBudget|TestCron|TestKills|TestQueue)$$' -timeout 1h -v ./node/cron ./node/queue ./internal/devcluster | sed -n 's/.*FIGURE //p'
 
 .PHONY: bench-cases
 bench-cases: bin/perigee ## how many of the scripts below CASES still show the fault that each is about (Linux, root)
@@ -173,7 +173,7 @@ bench-cases: bin/perigee ## how many of the scripts below CASES still show the f
 
 .PHONY: bench
 bench: bin/perigee ## figures of a whole cluster, as "name value" lines; docs/bench.md explains them
-	go run ./internal/fleet/bench
+	go run ./internal/devcluster/bench
 
 .PHONY: bench-cluster
 bench-cluster: bin/perigee ## figures of clusters, simulated, real, and real in the lab (Linux, root): convergence, lost writes; docs/bench.md
@@ -223,7 +223,7 @@ bench-source: bin/perigee ## files of source as functions: the first answer, sav
 .PHONY: bench-routing
 bench-routing: bin/perigee ## requests between real nodes in the lab (Linux, root): cost over the round trip, a node that dies; a node with too much to do
 	go run ./internal/test/lab/bench -only rtt,kill
-	go run ./internal/fleet/bench -hop
+	go run ./internal/devcluster/bench -hop
 	go run ./internal/test/sim/overload/bench
 	PERIGEE_FIGURES=1 go test -count=1 -run '^TestOverload$$' -v ./runtime | sed -n 's/^FIGURE //p'
 

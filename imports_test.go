@@ -70,9 +70,9 @@ var ours = []struct {
 	{"node", []string{"", "queue", "node/events", "schedule", "node/cron", "node/queue", "node/billing", "edgeproxy/acme", "gossip", "placement", "runtime", "edgeproxy", "edgeproxy/dns", "edgeproxy/gateways", "edgeproxy/geo", "edgeproxy/measured", "edgeproxy/otlp", "state", "usage", "internal/backup", "internal/bundle", "internal/digest", "internal/egress", "internal/engine", "internal/handover", "internal/identity", "internal/origin", "internal/peerlink", "internal/record", "internal/vfs"}, "wires one machine"},
 	{"budget", []string{""}, "pure: who may spend what of an amount; asks nobody"},
 	{"bill", []string{"", "internal/strict", "usage"}, "pure: rows and a tariff in, lines out"},
-	{"internal/fleet", []string{"", "node", "internal/wan", "internal/record", "internal/bundle", "internal/wasmbin/wasmtest"}, "several nodes in one process, for `perigee dev` and tests"},
+	{"internal/devcluster", []string{"", "node", "internal/wan", "internal/record", "internal/bundle", "internal/wasmbin/wasmtest"}, "several nodes in one process, for `perigee dev` and tests"},
 	{"internal/test/sim", []string{"", "edgeproxy", "gossip", "placement", "runtime/overload", "internal/wan", "internal/record", "internal/identity"}, "the pure cores in simulated worlds; for tests and figures only"},
-	{"cmd/perigee", []string{"", "schedule", "queue", "node/queue", "state", "bill", "node/billing", "usage", "edgeproxy/acme", "node", "runtime", "runtime/snapshot", "placement", "configs", "internal/atomicfile", "internal/bundle", "internal/digest", "internal/engine", "internal/handover", "internal/heap", "internal/identity", "internal/record", "internal/fleet", "internal/origin", "internal/source", "internal/strict", "edgeproxy"}, "the CLI: asks nodes, signs records"},
+	{"cmd/perigee", []string{"", "schedule", "queue", "node/queue", "state", "bill", "node/billing", "usage", "edgeproxy/acme", "node", "runtime", "runtime/snapshot", "placement", "configs", "internal/atomicfile", "internal/bundle", "internal/digest", "internal/engine", "internal/handover", "internal/heap", "internal/identity", "internal/record", "internal/devcluster", "internal/origin", "internal/source", "internal/strict", "edgeproxy"}, "the CLI: asks nodes, signs records"},
 	{"internal/test/poison", []string{"", "node", "placement", "internal/bundle", "internal/record", "internal/wasmbin/wasmtest"}, "a cluster of processes and a revision that kills them; prints a figure"},
 	{"internal/test/member", []string{"", "gossip", "node/control", "internal/bundle", "internal/identity", "internal/peerlink", "internal/record"}, "members without a node, for tests of what is below package node"},
 	{"internal/test/survive", []string{"", "gossip", "node", "usage", "internal/wasmbin/wasmtest", "internal/backup", "internal/bundle", "internal/digest", "internal/identity", "internal/record", "internal/vfs", "internal/vfs/simdisk"}, "breaks what keeps things; for tests and measurements"},
@@ -114,7 +114,7 @@ var homes = map[string][]string{
 	"golang.org/x/net":                     {"internal/origin", "internal/handover", "edgeproxy", "edgeproxy/conn", "internal/egress"},
 	"golang.org/x/sys":                     {"runtime", "internal/peerlink", "cmd/perigee", "edgeproxy", "edgeproxy/conn", "node", "internal/test/lab", "internal/handover", "node/join"},
 	"golang.org/x/time":                    {"gossip", "edgeproxy", "edgeproxy/conn", "internal/peerlink", "runtime", "node/join", "node/webcert"},
-	"golang.org/x/sync":                    {"gossip", "edgeproxy", "internal/peerlink", "runtime", "node", "cmd/perigee", "internal/fleet", "node/worker", "state/engine"},
+	"golang.org/x/sync":                    {"gossip", "edgeproxy", "internal/peerlink", "runtime", "node", "cmd/perigee", "internal/devcluster", "node/worker", "state/engine"},
 	"github.com/prometheus/client_golang":  {"gossip", "edgeproxy", "internal/peerlink", "internal/egress", "runtime", "node", "node/join", "internal/test/sim", "node/worker", "node/deploy"},
 }
 

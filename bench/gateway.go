@@ -18,7 +18,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 	"github.com/perigee-edge/perigee/node"
 )
 
@@ -134,7 +134,7 @@ func servePerigee(ctx context.Context, cacheDir string) error {
 	if err != nil {
 		return err
 	}
-	f, err := fleet.Start(ctx, fleet.Config{
+	f, err := devcluster.Start(ctx, devcluster.Config{
 		Dir: tmp, CodeDir: filepath.Join(cacheDir, "node"), Regions: []perigee.Region{"fra"}, Admit: []string{self, "admit"}, Near: true, Plain: true,
 		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})),
 	})

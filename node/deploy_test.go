@@ -13,21 +13,21 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 	"github.com/perigee-edge/perigee/internal/identity"
 	"github.com/perigee-edge/perigee/internal/record"
 	"github.com/perigee-edge/perigee/node"
 )
 
 // operator returns the cluster's operator, acting through a member.
-func operator(f *fleet.Fleet, m *fleet.Member) *node.Person {
+func operator(f *devcluster.Cluster, m *devcluster.Member) *node.Person {
 	p := *f.Operator()
 	p.Client = m.Client()
 	return &p
 }
 
 // login makes a person with a token of this kind and scope, acting through a member.
-func login(t *testing.T, f *fleet.Fleet, m *fleet.Member, kind record.TokenKind, scope record.Scope) *node.Person {
+func login(t *testing.T, f *devcluster.Cluster, m *devcluster.Member, kind record.TokenKind, scope record.Scope) *node.Person {
 	t.Helper()
 	token, err := f.Operator().CreateToken(t.Context(), node.TokenSpec{Kind: kind, Scope: scope})
 	if err != nil {
@@ -45,7 +45,7 @@ func login(t *testing.T, f *fleet.Fleet, m *fleet.Member, kind record.TokenKind,
 }
 
 // unchanged requires that no node knows a function and that nothing of it stays anywhere.
-func unchanged(t *testing.T, f *fleet.Fleet, name string) {
+func unchanged(t *testing.T, f *devcluster.Cluster, name string) {
 	t.Helper()
 	for _, m := range f.Members() {
 		if fn := m.View().Desired.Functions[name]; fn != nil {

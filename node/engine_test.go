@@ -10,17 +10,17 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 	"github.com/perigee-edge/perigee/internal/digest"
 	"github.com/perigee-edge/perigee/internal/engine"
 	"github.com/perigee-edge/perigee/internal/engine/enginetest"
-	"github.com/perigee-edge/perigee/internal/fleet"
 	"github.com/perigee-edge/perigee/node"
 )
 
 // TestSource deploys a program to two nodes: both run it on the engine that the revision names, in the environment of
 // its manifest, serve its files first, and keep the engine for the time after an upgrade.
 func TestSource(t *testing.T) {
-	f := clusterWith(t, fleet.Config{Regions: []perigee.Region{"fra", "fra"}, CodeDir: enginetest.CodeDir(t)})
+	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "fra"}, CodeDir: enginetest.CodeDir(t)})
 	m := bundle.DefaultManifest()
 	m.Name, m.Source, m.Wasm, m.Engine, m.Files = "js", "app.ts", "app.ts", engine.JavaScript.Digest, "public"
 	m.Env = map[string]string{"WHO": "you"}
@@ -67,7 +67,7 @@ func TestSource(t *testing.T) {
 // TestOtherEngine deploys a program for an engine that no node has: it comes with the deploy, and nodes get it from one
 // another, also one that joins later.
 func TestOtherEngine(t *testing.T) {
-	f := clusterWith(t, fleet.Config{Regions: []perigee.Region{"fra", "fra"}, CodeDir: enginetest.CodeDir(t)})
+	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "fra"}, CodeDir: enginetest.CodeDir(t)})
 	other, err := engine.JavaScript.Component()
 	if err != nil {
 		t.Fatal(err)

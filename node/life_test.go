@@ -15,14 +15,14 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 	"github.com/perigee-edge/perigee/internal/record"
 	"github.com/perigee-edge/perigee/node"
 )
 
 // load sends requests for a function through some members until it is stopped, and fails the test if
 // one of them fails.
-func load(t *testing.T, f *fleet.Fleet, name string, through ...*fleet.Member) (stop func() int) {
+func load(t *testing.T, f *devcluster.Cluster, name string, through ...*devcluster.Member) (stop func() int) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
@@ -67,7 +67,7 @@ func pauseFor(ctx context.Context, d time.Duration) {
 // TestRedeployUnderLoad deploys new revisions while requests come in everywhere: none fails, though
 // the nodes hear of a revision at different times.
 func TestRedeployUnderLoad(t *testing.T) {
-	f, err := fleet.Start(t.Context(), fleet.Config{
+	f, err := devcluster.Start(t.Context(), devcluster.Config{
 		Dir: t.TempDir(), CodeDir: codeDir, Regions: []perigee.Region{"fra", "lon", "wdc"}, Admit: admit, Logger: quiet(t),
 	})
 	if err != nil {
@@ -98,7 +98,7 @@ type slow struct {
 }
 
 // begin sends the beginning of a request to the function echo.
-func begin(t *testing.T, f *fleet.Fleet, m *fleet.Member) *slow {
+func begin(t *testing.T, f *devcluster.Cluster, m *devcluster.Member) *slow {
 	t.Helper()
 	pr, pw := io.Pipe()
 	s := &slow{body: pw, done: make(chan error, 1)}
@@ -276,7 +276,7 @@ func TestRemoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, time.Minute, "nobody sees it any more", func() error {
-		for _, m := range []*fleet.Member{fra, f.Member("syd-1")} {
+		for _, m := range []*devcluster.Member{fra, f.Member("syd-1")} {
 			if p := m.View().Observed.Nodes["wdc-1"]; p != nil {
 				return fmt.Errorf("%s sees it %s", m.ID(), p.State)
 			}
@@ -335,8 +335,8 @@ func TestRescue(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc", "syd")
 	d := deploy(t, f, pack(t, "one", nil, perigee.Policy{Max: 1}))
-	var holder *fleet.Member
-	var others []*fleet.Member
+	var holder *devcluster.Member
+	var others []*devcluster.Member
 	for _, m := range f.Members() {
 		if m.View().Observed.Nodes[m.ID()].Revisions[d.Revision] == perigee.Warm {
 			holder = m

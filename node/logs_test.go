@@ -11,7 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 	. "github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node"
 )
@@ -31,7 +31,7 @@ func talker(text string) []byte {
 }
 
 // askIn sends a request to a function through a member, to run in a region, and returns its id.
-func askIn(t *testing.T, f *fleet.Fleet, m *fleet.Member, function string, region perigee.Region) (id string) {
+func askIn(t *testing.T, f *devcluster.Cluster, m *devcluster.Member, function string, region perigee.Region) (id string) {
 	t.Helper()
 	client := f.Client(m)
 	defer client.CloseIdleConnections()
@@ -99,7 +99,7 @@ func TestLogsFollow(t *testing.T) {
 			}
 		}
 	}
-	lineOf := func(m *fleet.Member, id string) func(node.LogEvent) bool {
+	lineOf := func(m *devcluster.Member, id string) func(node.LogEvent) bool {
 		return func(e node.LogEvent) bool {
 			return e.Line != nil && e.Line.Request == id && e.Line.Node == m.ID() && e.Line.Region == m.Region() && e.Line.Text == "hi" && e.Line.Level == "INFO"
 		}

@@ -19,7 +19,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/runtime"
@@ -57,16 +57,16 @@ func quiet(t *testing.T) *slog.Logger {
 }
 
 // cluster starts nodes that are as near to each other as can be.
-func cluster(t *testing.T, regions ...perigee.Region) *fleet.Fleet {
+func cluster(t *testing.T, regions ...perigee.Region) *devcluster.Cluster {
 	t.Helper()
-	return clusterWith(t, fleet.Config{Regions: regions})
+	return clusterWith(t, devcluster.Config{Regions: regions})
 }
 
 // clusterWith is cluster with what else the configuration says.
-func clusterWith(t *testing.T, cfg fleet.Config) *fleet.Fleet {
+func clusterWith(t *testing.T, cfg devcluster.Config) *devcluster.Cluster {
 	t.Helper()
 	cfg.Dir, cfg.CodeDir, cfg.Admit, cfg.Near, cfg.Logger = t.TempDir(), cmp.Or(cfg.CodeDir, codeDir), admit, true, quiet(t)
-	f, err := fleet.Start(t.Context(), cfg)
+	f, err := devcluster.Start(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -120,7 +120,7 @@ func deployAs(ctx context.Context, p *node.Person, fn function) (node.Deployed, 
 
 // deploy hands a function to the cluster and waits until all planned holders are warm, in the eyes
 // of all running nodes.
-func deploy(t *testing.T, f *fleet.Fleet, fn function) node.Deployed {
+func deploy(t *testing.T, f *devcluster.Cluster, fn function) node.Deployed {
 	t.Helper()
 	d, _, err := deployAs(t.Context(), f.Operator(), fn)
 	if err != nil {
@@ -130,7 +130,7 @@ func deploy(t *testing.T, f *fleet.Fleet, fn function) node.Deployed {
 	return d
 }
 
-func warm(t *testing.T, f *fleet.Fleet, name string, rev perigee.RevisionID) {
+func warm(t *testing.T, f *devcluster.Cluster, name string, rev perigee.RevisionID) {
 	t.Helper()
 	eventually(t, time.Minute, "warm on every planned holder", func() error {
 		for _, m := range f.Members() {
@@ -173,7 +173,7 @@ type answer struct {
 }
 
 // get asks a member's HTTPS listener for the root of a function.
-func get(ctx context.Context, f *fleet.Fleet, m *fleet.Member, name string) (answer, error) {
+func get(ctx context.Context, f *devcluster.Cluster, m *devcluster.Member, name string) (answer, error) {
 	client := f.Client(m)
 	defer client.CloseIdleConnections()
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+name+".localhost/", nil)
@@ -191,7 +191,7 @@ func get(ctx context.Context, f *fleet.Fleet, m *fleet.Member, name string) (ans
 }
 
 // bundles lists the files of bundles that a member has, whole or not.
-func bundles(t *testing.T, m *fleet.Member) (names []string) {
+func bundles(t *testing.T, m *devcluster.Member) (names []string) {
 	t.Helper()
 	dir := filepath.Join(string(m.Dir), "bundles")
 	err := filepath.WalkDir(dir, func(path string, e os.DirEntry, err error) error {
@@ -224,7 +224,7 @@ func wantError(t *testing.T, what string, err error, words ...string) {
 }
 
 // served waits until every running node's clients get this answer.
-func served(t *testing.T, f *fleet.Fleet, name, want string) {
+func served(t *testing.T, f *devcluster.Cluster, name, want string) {
 	t.Helper()
 	eventually(t, time.Minute, "answered "+want, func() error {
 		for _, m := range f.Members() {

@@ -11,7 +11,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 	"github.com/perigee-edge/perigee/internal/identity"
 )
 
@@ -25,7 +25,7 @@ func TestTicketsAreShared(t *testing.T) {
 
 	session, sessionQUIC := tls.NewLRUClientSessionCache(1), tls.NewLRUClientSessionCache(1)
 	eventually(t, time.Minute, "a session goes on at the other node", func() error {
-		for _, m := range []*fleet.Member{a, b} {
+		for _, m := range []*devcluster.Member{a, b} {
 			resumed, err := overTCP(m, f, "open.localhost", session)
 			quicResumed, quicErr := overQUIC(t, m, f, "open.localhost", sessionQUIC)
 			if err != nil || quicErr != nil {
@@ -50,7 +50,7 @@ func TestTicketsAreShared(t *testing.T) {
 	}
 }
 
-func overTCP(m *fleet.Member, f *fleet.Fleet, host string, cache tls.ClientSessionCache) (resumed bool, err error) {
+func overTCP(m *devcluster.Member, f *devcluster.Cluster, host string, cache tls.ClientSessionCache) (resumed bool, err error) {
 	raw, err := net.Dial("tcp", m.HTTPS())
 	if err != nil {
 		return false, err
@@ -65,7 +65,7 @@ func overTCP(m *fleet.Member, f *fleet.Fleet, host string, cache tls.ClientSessi
 	return c.ConnectionState().DidResume, err
 }
 
-func overQUIC(t *testing.T, m *fleet.Member, f *fleet.Fleet, host string, cache tls.ClientSessionCache) (resumed bool, err error) {
+func overQUIC(t *testing.T, m *devcluster.Member, f *devcluster.Cluster, host string, cache tls.ClientSessionCache) (resumed bool, err error) {
 	c, err := quic.DialAddr(t.Context(), m.HTTPS(), &tls.Config{ServerName: host, RootCAs: f.Roots(), ClientSessionCache: cache, NextProtos: []string{"h3"}}, nil)
 	if err != nil {
 		return false, err

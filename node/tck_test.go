@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 )
 
 // question is one case of http-wasm's compatibility kit: a request that the kit's guest checks itself
@@ -90,7 +90,7 @@ func TestTCK(t *testing.T) {
 	}
 	backend := httptest.NewServer(http.HandlerFunc(tckBackend))
 	defer backend.Close()
-	f := clusterWith(t, fleet.Config{Regions: []perigee.Region{"fra", "wdc"}, OutboundAllow: []string{"127.0.0.1"}})
+	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "wdc"}, OutboundAllow: []string{"127.0.0.1"}})
 	fn := pack(t, "tck", wasm, perigee.Policy{Pin: []string{"wdc"}})
 	fn.Next = backend.URL
 	deploy(t, f, fn)

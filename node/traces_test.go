@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 )
 
 // sent is a span and the node that sent it.
@@ -73,7 +73,7 @@ func TestTraces(t *testing.T) {
 	sink := &spanSink{all: map[string]sent{}}
 	server := httptest.NewServer(sink)
 	t.Cleanup(server.Close)
-	f := clusterWith(t, fleet.Config{Regions: []perigee.Region{"fra", "wdc"}, TraceEndpoint: server.URL + "/v1/traces"})
+	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "wdc"}, TraceEndpoint: server.URL + "/v1/traces"})
 	deploy(t, f, pack(t, "far", nil, perigee.Policy{Pin: []string{"wdc"}}))
 	fra, wdc := f.Members()[0], f.Members()[1]
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 )
 
 // webSocketOrigin sends back every byte after its handshake, until the client has sent "bye".
@@ -49,7 +49,7 @@ func webSocketOrigin(t *testing.T) *httptest.Server {
 // meanwhile.
 func TestNextWebSocket(t *testing.T) {
 	origin := webSocketOrigin(t)
-	f := clusterWith(t, fleet.Config{Regions: []perigee.Region{"fra", "wdc"}, OutboundAllow: []string{origin.Listener.Addr().String()}})
+	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "wdc"}, OutboundAllow: []string{origin.Listener.Addr().String()}})
 	fn := pack(t, "chat", passing(), perigee.Policy{Pin: []string{"wdc"}})
 	fn.Next, fn.Limits.Concurrency = origin.URL, 1
 	deploy(t, f, fn)
@@ -57,7 +57,7 @@ func TestNextWebSocket(t *testing.T) {
 	forbidden.Next = webSocketOrigin(t).URL
 	deploy(t, f, forbidden)
 
-	open := func(m *fleet.Member, url string) *http.Response {
+	open := func(m *devcluster.Member, url string) *http.Response {
 		t.Helper()
 		r, _ := http.NewRequestWithContext(t.Context(), "GET", url, nil)
 		r.Header = http.Header{"Connection": {"Upgrade"}, "Upgrade": {"websocket"}, "Sec-Websocket-Key": {"dGhlIHNhbXBsZSBub25jZQ=="}, "Sec-Websocket-Version": {"13"}}

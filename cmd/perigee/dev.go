@@ -19,7 +19,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 	"github.com/perigee-edge/perigee/internal/origin"
 	"github.com/perigee-edge/perigee/internal/record"
 	"github.com/perigee-edge/perigee/internal/source"
@@ -40,7 +40,7 @@ type dev struct {
 	tour, once bool
 
 	stdout, stderr io.Writer
-	fleet          *fleet.Fleet
+	fleet          *devcluster.Cluster
 	ca             string // path of the certificate that clients must trust
 	front          *front // serves the function's page; nil = there is no function
 	announced      bool   // where everything is was printed
@@ -159,7 +159,7 @@ func (d *dev) run(ctx context.Context) (err error) {
 		return err
 	}
 	fmt.Fprintf(d.stderr, "starting %s: %s\n", count(len(regions), "node"), strings.Join(d.regions, ", "))
-	d.fleet, err = fleet.Start(ctx, fleet.Config{Dir: tmp, CodeDir: code, Regions: regions, Admit: admit, Port: d.port, OutboundAllow: d.allow, Logger: logger})
+	d.fleet, err = devcluster.Start(ctx, devcluster.Config{Dir: tmp, CodeDir: code, Regions: regions, Admit: admit, Port: d.port, OutboundAllow: d.allow, Logger: logger})
 	if ctx.Err() != nil && err != nil {
 		return ctx.Err()
 	}

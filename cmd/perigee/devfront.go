@@ -14,14 +14,14 @@ import (
 	"sync"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 	"github.com/perigee-edge/perigee/internal/source"
 	"github.com/perigee-edge/perigee/node"
 )
 
 // front answers http://localhost:PORT of a session: with the function that is followed, or with what is wrong with it.
 type front struct {
-	fleet   *fleet.Fleet
+	fleet   *devcluster.Cluster
 	stderr  io.Writer
 	address string
 	node    http.RoundTripper // to the first node
@@ -39,7 +39,7 @@ type front struct {
 const frontPort = "127.0.0.1:8080"
 
 // startFront listens. It ends with ctx.
-func startFront(ctx context.Context, f *fleet.Fleet, any bool, name string, stderr io.Writer) (*front, error) {
+func startFront(ctx context.Context, f *devcluster.Cluster, any bool, name string, stderr io.Writer) (*front, error) {
 	fr := &front{fleet: f, name: name, renamed: func() {}, stderr: stderr, node: f.Client(f.Members()[0]).Transport, said: map[string][]string{}, news: make(chan struct{})}
 	l, err := net.Listen("tcp", frontPort)
 	if err != nil || any {

@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -20,7 +20,7 @@ import (
 // tour shows placement at work on a running fleet and checks that each row is as promised: without
 // rules the nearest holder answers, pinned only the pinned region does, and when that is gone the
 // refusal names the rule.
-func tour(ctx context.Context, f *fleet.Fleet, dir string, stdout, stderr io.Writer) error {
+func tour(ctx context.Context, f *devcluster.Cluster, dir string, stdout, stderr io.Writer) error {
 	m, archive, err := prepare(ctx, dir, stderr)
 	if err != nil {
 		return err
@@ -65,7 +65,7 @@ func tour(ctx context.Context, f *fleet.Fleet, dir string, stdout, stderr io.Wri
 
 // guide runs the tour's requests.
 type guide struct {
-	f       *fleet.Fleet
+	f       *devcluster.Cluster
 	fn      string
 	out     io.Writer
 	clients map[perigee.NodeID]*http.Client // one in each region, with connections that stay open
@@ -123,7 +123,7 @@ func (t *guide) table(ctx context.Context, want perigee.Region) {
 }
 
 // nearest is the region of the warm holder with the shortest distance to m's gateway.
-func (t *guide) nearest(m *fleet.Member) perigee.Region {
+func (t *guide) nearest(m *devcluster.Member) perigee.Region {
 	v := m.View()
 	var best perigee.Region
 	shortest := time.Hour
@@ -138,7 +138,7 @@ func (t *guide) nearest(m *fleet.Member) perigee.Region {
 	return best
 }
 
-func (t *guide) refusal(ctx context.Context, from *fleet.Member, pinned perigee.Region) {
+func (t *guide) refusal(ctx context.Context, from *devcluster.Member, pinned perigee.Region) {
 	rule := fmt.Sprintf("pin = [%q]", pinned)
 	a, err := t.get(ctx, from)
 	switch {
@@ -154,7 +154,7 @@ func (t *guide) refusal(ctx context.Context, from *fleet.Member, pinned perigee.
 }
 
 // back waits until the function answers again.
-func (t *guide) back(ctx context.Context, from *fleet.Member, pinned perigee.Region) {
+func (t *guide) back(ctx context.Context, from *devcluster.Member, pinned perigee.Region) {
 	for deadline := time.Now().Add(30 * time.Second); ; {
 		a, err := t.get(ctx, from)
 		if err == nil && a.status == http.StatusOK && a.receipt.Region == pinned {
@@ -170,7 +170,7 @@ func (t *guide) back(ctx context.Context, from *fleet.Member, pinned perigee.Reg
 }
 
 // best is the quickest of n requests: what the distance costs, without the noise of the machine.
-func (t *guide) best(ctx context.Context, m *fleet.Member, n int) (best answer, err error) {
+func (t *guide) best(ctx context.Context, m *devcluster.Member, n int) (best answer, err error) {
 	for i := range n {
 		a, err := t.get(ctx, m)
 		if err != nil {
@@ -183,7 +183,7 @@ func (t *guide) best(ctx context.Context, m *fleet.Member, n int) (best answer, 
 	return best, nil
 }
 
-func (t *guide) get(ctx context.Context, m *fleet.Member) (a answer, err error) {
+func (t *guide) get(ctx context.Context, m *devcluster.Member) (a answer, err error) {
 	fn := m.View().Desired.Functions[t.fn]
 	if fn == nil {
 		return a, fmt.Errorf("function %s is not known on %s", t.fn, m.ID())

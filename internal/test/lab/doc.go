@@ -4,7 +4,7 @@
 // real binary runs in the namespaces, so that a story in the lab is about the program that ships, its
 // sockets, its disk and the kernel's network stack.
 //
-// It shows what several nodes in one process (internal/fleet) can't: dying processes, full disks, changed addresses
+// It shows what several nodes in one process (internal/devcluster) can't: dying processes, full disks, changed addresses
 // and the kernel's queues. Containers would need more than a test may ask for, netem is missing in many kernels.
 //
 // The lab serves tests and measurements; no production path goes through it. It needs no netem, but

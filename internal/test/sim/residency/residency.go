@@ -4,7 +4,7 @@
 // the rules of its own.
 //
 // A world is for one goroutine. It has no network and no disk: what nodes do to their disks is tried with
-// real nodes, in package fleet.
+// real nodes, in package devcluster.
 package residency
 
 import (

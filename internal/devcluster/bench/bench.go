@@ -17,7 +17,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 	"github.com/perigee-edge/perigee/node"
 )
 
@@ -48,7 +48,7 @@ func run(ctx context.Context, hop, burst bool) error {
 	defer os.RemoveAll(tmp)
 	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))
 	if !hop {
-		err := page(ctx, fleet.Config{Dir: filepath.Join(tmp, "page"), Regions: []perigee.Region{"fra"}, Admit: []string{admit, "admit"}, Near: true, Logger: logger})
+		err := page(ctx, devcluster.Config{Dir: filepath.Join(tmp, "page"), Regions: []perigee.Region{"fra"}, Admit: []string{admit, "admit"}, Near: true, Logger: logger})
 		if err != nil || burst {
 			return err
 		}
@@ -60,7 +60,7 @@ func run(ctx context.Context, hop, burst bool) error {
 	m.Placement.Pin = []string{"fra", "wdc"} // demand would make a holder of the node that must hop
 
 	// No distances: what the program itself costs.
-	near, err := fleet.Start(ctx, fleet.Config{
+	near, err := devcluster.Start(ctx, devcluster.Config{
 		Dir: filepath.Join(tmp, "near"), Regions: []perigee.Region{"fra", "wdc", "syd"}, Admit: []string{admit, "admit"}, Near: true, Plain: true, Logger: logger,
 	})
 	if err != nil {
@@ -81,12 +81,12 @@ func run(ctx context.Context, hop, burst bool) error {
 
 // hopVsLocal measures what a hop adds: requests in turns to a node that holds the function and to one that
 // does not, over connections that stay.
-func hopVsLocal(ctx context.Context, f *fleet.Fleet, m *perigee.Manifest) error {
+func hopVsLocal(ctx context.Context, f *devcluster.Cluster, m *perigee.Manifest) error {
 	s, _, err := f.Operator().Function(ctx, m.Name)
 	if err != nil {
 		return err
 	}
-	var holder, other *fleet.Member
+	var holder, other *devcluster.Member
 	for _, member := range f.Members() {
 		if slices.Contains(s.Plan.Holders, member.ID()) {
 			holder = member
@@ -137,7 +137,7 @@ func hello(ctx context.Context) (*bundle.Archive, *perigee.Manifest, error) {
 
 // deploys measures from the start of a deploy until every planned holder is warm: first with an
 // empty code cache, then with new revisions of the same module.
-func deploys(ctx context.Context, f *fleet.Fleet, m *perigee.Manifest, archive *bundle.Archive) error {
+func deploys(ctx context.Context, f *devcluster.Cluster, m *perigee.Manifest, archive *bundle.Archive) error {
 	var warm, acked []time.Duration
 	for i := range trials + 1 {
 		m.Env = map[string]string{"GREETING": fmt.Sprintf("hello %d", i)}
@@ -185,7 +185,7 @@ func waitWarm(ctx context.Context, p *node.Person, name string, rev perigee.Revi
 }
 
 // local measures requests to a node that holds the function and to one that must hop.
-func local(ctx context.Context, f *fleet.Fleet, m *perigee.Manifest) error {
+func local(ctx context.Context, f *devcluster.Cluster, m *perigee.Manifest) error {
 	s, _, err := f.Operator().Function(ctx, m.Name)
 	if err != nil {
 		return err
@@ -238,7 +238,7 @@ func get(ctx context.Context, client *http.Client, url string) (time.Duration, e
 }
 
 // joins measures from a token to a node that is ready.
-func joins(ctx context.Context, f *fleet.Fleet) error {
+func joins(ctx context.Context, f *devcluster.Cluster) error {
 	var all []time.Duration
 	for range trials {
 		start := time.Now()

@@ -1,10 +1,10 @@
-// Package fleet runs a real cluster in one process: several nodes, joined by token over real mesh
+// Package devcluster runs a real cluster in one process: several nodes, joined by token over real mesh
 // connections on loopback UDP, with the distances between their regions applied to every mesh
 // packet. `perigee dev` and the tests of a whole cluster run on it.
 //
-// Each node has a goroutine of its own, ended by Stop, Kill or Close. What a fleet does not simulate
+// Each node has a goroutine of its own, ended by Stop, Kill or Close. What a cluster does not simulate
 // is a machine: its nodes share one processor, one disk and one clock. Start starts all of it.
-package fleet
+package devcluster
 
 import (
 	"context"
@@ -57,8 +57,8 @@ type Config struct {
 	Logger    *slog.Logger             // nil = slog.Default()
 }
 
-// Fleet is a running cluster. Its methods are safe for concurrent use.
-type Fleet struct {
+// Cluster is a running cluster. Its methods are safe for concurrent use.
+type Cluster struct {
 	cfg      Config
 	network  *wan.Network
 	delay    func(from, to perigee.Region) time.Duration
@@ -76,9 +76,9 @@ const (
 )
 
 // Start founds a cluster in cfg.Dir and starts its nodes. They are joined and agree when it returns.
-func Start(ctx context.Context, cfg Config) (_ *Fleet, err error) {
+func Start(ctx context.Context, cfg Config) (_ *Cluster, err error) {
 	if len(cfg.Regions) == 0 {
-		return nil, errors.New("start a fleet: no region given")
+		return nil, errors.New("start a cluster: no region given")
 	}
 	if cfg.CodeDir == "" {
 		cfg.CodeDir = filepath.Join(cfg.Dir, "code")
@@ -95,7 +95,7 @@ func Start(ctx context.Context, cfg Config) (_ *Fleet, err error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()
 	}
-	f := &Fleet{cfg: cfg, delay: delay(cfg.Near)}
+	f := &Cluster{cfg: cfg, delay: delay(cfg.Near)}
 	f.network = wan.New(f.delay)
 	defer func() {
 		if err != nil {
@@ -121,7 +121,7 @@ func delay(near bool) func(from, to perigee.Region) time.Duration {
 }
 
 // found makes the first node.
-func (f *Fleet) found(ctx context.Context) error {
+func (f *Cluster) found(ctx context.Context) error {
 	region := f.cfg.Regions[0]
 	dir := f.dir(0)
 	founded, err := node.Found(node.FoundConfig{Dir: dir, Region: region, Domain: f.cfg.Domain})
@@ -152,7 +152,7 @@ func (f *Fleet) found(ctx context.Context) error {
 }
 
 // Join adds a node, by a token that the first running node redeems.
-func (f *Fleet) Join(ctx context.Context, region perigee.Region) (*Member, error) {
+func (f *Cluster) Join(ctx context.Context, region perigee.Region) (*Member, error) {
 	f.mu.Lock()
 	i := len(f.members)
 	f.mu.Unlock()
@@ -179,11 +179,11 @@ func (f *Fleet) Join(ctx context.Context, region perigee.Region) (*Member, error
 	return m, m.waitUp(ctx)
 }
 
-func (f *Fleet) dir(i int) node.Dir {
+func (f *Cluster) dir(i int) node.Dir {
 	return node.Dir(filepath.Join(f.cfg.Dir, "node"+strconv.Itoa(i+1)))
 }
 
-func (f *Fleet) port(i int) string {
+func (f *Cluster) port(i int) string {
 	if f.cfg.Port == 0 {
 		return anyPort
 	}
@@ -192,7 +192,7 @@ func (f *Fleet) port(i int) string {
 
 const anyPort = "127.0.0.1:0"
 
-func (f *Fleet) socket(region perigee.Region, addr string) (net.PacketConn, error) {
+func (f *Cluster) socket(region perigee.Region, addr string) (net.PacketConn, error) {
 	c, err := node.ListenMesh(addr)
 	if err != nil {
 		return nil, err
@@ -201,7 +201,7 @@ func (f *Fleet) socket(region perigee.Region, addr string) (net.PacketConn, erro
 }
 
 // launch starts a node whose directory is complete and remembers it.
-func (f *Fleet) launch(dir node.Dir, region perigee.Region, socket net.PacketConn, https string) (*Member, error) {
+func (f *Cluster) launch(dir node.Dir, region perigee.Region, socket net.PacketConn, https string) (*Member, error) {
 	m := &Member{Dir: dir, region: region}
 	if err := f.run(m, socket, https); err != nil {
 		return nil, err
@@ -213,7 +213,7 @@ func (f *Fleet) launch(dir node.Dir, region perigee.Region, socket net.PacketCon
 }
 
 // run starts a member's node; it closes the socket when that fails.
-func (f *Fleet) run(m *Member, socket net.PacketConn, https string) error {
+func (f *Cluster) run(m *Member, socket net.PacketConn, https string) error {
 	cfg := node.Config{
 		Dir: m.Dir, Socket: socket, HTTPS: https, CodeDir: f.cfg.CodeDir, Admit: f.cfg.Admit,
 		DrainTimeout: drainTimeout, Trial: f.cfg.Trial, Receipt: f.cfg.Receipt, OutboundAllow: f.cfg.OutboundAllow, TraceEndpoint: f.cfg.TraceEndpoint, Trusted: f.cfg.Trusted,
@@ -241,14 +241,14 @@ func (f *Fleet) run(m *Member, socket net.PacketConn, https string) error {
 }
 
 // Members returns the nodes in the order of their start, stopped ones included.
-func (f *Fleet) Members() []*Member {
+func (f *Cluster) Members() []*Member {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return append([]*Member(nil), f.members...)
 }
 
 // Member returns the node with this id, or nil.
-func (f *Fleet) Member(id perigee.NodeID) *Member {
+func (f *Cluster) Member(id perigee.NodeID) *Member {
 	for _, m := range f.Members() {
 		if m.ID() == id {
 			return m
@@ -258,7 +258,7 @@ func (f *Fleet) Member(id perigee.NodeID) *Member {
 }
 
 // Operator returns the cluster's operator, who acts through the first running node.
-func (f *Fleet) Operator() *node.Person {
+func (f *Cluster) Operator() *node.Person {
 	p := *f.operator
 	for _, m := range f.Members() {
 		if m.Running() {
@@ -270,14 +270,14 @@ func (f *Fleet) Operator() *node.Person {
 }
 
 // Genesis returns the cluster's first record.
-func (f *Fleet) Genesis() []byte { return f.genesis }
+func (f *Cluster) Genesis() []byte { return f.genesis }
 
-// Roots returns the CA that certificates of the fleet's hosts chain to.
-func (f *Fleet) Roots() *x509.CertPool { return f.roots }
+// Roots returns the CA that certificates of the cluster's hosts chain to.
+func (f *Cluster) Roots() *x509.CertPool { return f.roots }
 
 // Settle waits until every running node sees every running node alive, with what it says it has, and
 // holds the same state.
-func (f *Fleet) Settle(ctx context.Context) error {
+func (f *Cluster) Settle(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	for !f.settled() {
@@ -290,7 +290,7 @@ func (f *Fleet) Settle(ctx context.Context) error {
 	return nil
 }
 
-func (f *Fleet) settled() bool {
+func (f *Cluster) settled() bool {
 	var running []*Member
 	for _, m := range f.Members() {
 		if m.Running() {
@@ -320,7 +320,7 @@ func (f *Fleet) settled() bool {
 
 // Client returns an HTTPS client that reaches every host through this node's gateway, as a client
 // in the node's region would.
-func (f *Fleet) Client(m *Member) *http.Client {
+func (f *Cluster) Client(m *Member) *http.Client {
 	return &http.Client{Transport: &http.Transport{
 		TLSClientConfig:   &tls.Config{RootCAs: f.roots},
 		ForceAttemptHTTP2: true,
@@ -331,14 +331,14 @@ func (f *Fleet) Client(m *Member) *http.Client {
 	}}
 }
 
-// Distance returns the round-trip time that the fleet gives packets between two regions.
-func (f *Fleet) Distance(a, b perigee.Region) time.Duration { return f.delay(a, b) }
+// Distance returns the round-trip time that the cluster gives packets between two regions.
+func (f *Cluster) Distance(a, b perigee.Region) time.Duration { return f.delay(a, b) }
 
 // Cut drops every mesh packet to and from a region, or lets them through again.
-func (f *Fleet) Cut(region perigee.Region, cut bool) { f.network.Cut(region, cut) }
+func (f *Cluster) Cut(region perigee.Region, cut bool) { f.network.Cut(region, cut) }
 
 // Close stops all nodes, waits for them and returns the first failure.
-func (f *Fleet) Close() error {
+func (f *Cluster) Close() error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(f.Members()))
 	for i, m := range f.Members() {
@@ -348,5 +348,5 @@ func (f *Fleet) Close() error {
 	return errors.Join(errs...)
 }
 
-// Remove deletes the fleet's directories; call it after Close.
-func (f *Fleet) Remove() error { return os.RemoveAll(f.cfg.Dir) }
+// Remove deletes the cluster's directories; call it after Close.
+func (f *Cluster) Remove() error { return os.RemoveAll(f.cfg.Dir) }

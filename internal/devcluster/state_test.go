@@ -1,4 +1,4 @@
-package fleet_test
+package devcluster_test
 
 import (
 	"bytes"
@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -21,13 +21,13 @@ import (
 // where the function may not run. It outlives a stop of its home, which has it again when it is back.
 func TestState(t *testing.T) {
 	t.Parallel()
-	f := startWith(t, fleet.Config{Near: true, Regions: []perigee.Region{"fra", "ams", "wdc"}})
+	f := startWith(t, devcluster.Config{Near: true, Regions: []perigee.Region{"fra", "ams", "wdc"}})
 	m, archive := hello(t, perigee.Policy{Residency: []string{"eu"}})
 	m.State = map[string]perigee.Bucket{"cart": {}}
 	deploy(t, f, m, archive)
 	const secret = "what-nobody-in-Washington-may-have"
 	home, other, far := f.Members()[0], f.Members()[1], f.Members()[2]
-	ask := func(through *fleet.Member, method, value string) (string, error) {
+	ask := func(through *devcluster.Member, method, value string) (string, error) {
 		r, err := http.NewRequest(method, "http://bucket/anna", strings.NewReader(value))
 		if err != nil {
 			t.Fatal(err)
@@ -49,7 +49,7 @@ func TestState(t *testing.T) {
 	if _, err := ask(far, "GET", ""); err == nil || !strings.Contains(err.Error(), "may not have state") {
 		t.Errorf("through Washington: %v", err)
 	}
-	kept := func(role string, at *fleet.Member) func() bool {
+	kept := func(role string, at *devcluster.Member) func() bool {
 		return func() bool {
 			s, err := f.Operator().State(t.Context(), "hello")
 			if err != nil {

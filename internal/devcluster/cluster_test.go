@@ -1,4 +1,4 @@
-package fleet_test
+package devcluster_test
 
 import (
 	"context"
@@ -20,7 +20,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -72,20 +72,20 @@ func hello(t *testing.T, policy perigee.Policy) (*perigee.Manifest, *bundle.Arch
 	return m, archive
 }
 
-func start(t *testing.T, near bool, regions ...perigee.Region) *fleet.Fleet {
+func start(t *testing.T, near bool, regions ...perigee.Region) *devcluster.Cluster {
 	t.Helper()
-	return startWith(t, fleet.Config{Near: near, Regions: regions})
+	return startWith(t, devcluster.Config{Near: near, Regions: regions})
 }
 
-// startWith starts a fleet with settings of its own.
-func startWith(t *testing.T, cfg fleet.Config) *fleet.Fleet {
+// startWith starts a cluster with settings of its own.
+func startWith(t *testing.T, cfg devcluster.Config) *devcluster.Cluster {
 	t.Helper()
 	began := time.Now()
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 	}
 	cfg.Dir, cfg.CodeDir, cfg.Admit = t.TempDir(), codeDir, []string{os.Args[0], "admit"}
-	f, err := fleet.Start(t.Context(), cfg)
+	f, err := devcluster.Start(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,14 +93,14 @@ func startWith(t *testing.T, cfg fleet.Config) *fleet.Fleet {
 	t.Cleanup(func() {
 		began := time.Now()
 		if err := f.Close(); err != nil {
-			t.Errorf("stop the fleet: %v", err)
+			t.Errorf("stop the cluster: %v", err)
 		}
 		t.Logf("stopped in %v", time.Since(began).Round(time.Millisecond))
 	})
 	return f
 }
 
-func deploy(t *testing.T, f *fleet.Fleet, m *perigee.Manifest, archive *bundle.Archive) perigee.RevisionID {
+func deploy(t *testing.T, f *devcluster.Cluster, m *perigee.Manifest, archive *bundle.Archive) perigee.RevisionID {
 	t.Helper()
 	began := time.Now()
 	body := archive.Open()
@@ -151,7 +151,7 @@ type response struct {
 	took    time.Duration
 }
 
-func get(t *testing.T, f *fleet.Fleet, m *fleet.Member, header ...string) response {
+func get(t *testing.T, f *devcluster.Cluster, m *devcluster.Member, header ...string) response {
 	t.Helper()
 	r, err := try(t.Context(), f, m, header...)
 	if err != nil {
@@ -160,7 +160,7 @@ func get(t *testing.T, f *fleet.Fleet, m *fleet.Member, header ...string) respon
 	return r
 }
 
-func try(ctx context.Context, f *fleet.Fleet, m *fleet.Member, header ...string) (response, error) {
+func try(ctx context.Context, f *devcluster.Cluster, m *devcluster.Member, header ...string) (response, error) {
 	client := f.Client(m)
 	defer client.CloseIdleConnections()
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://hello.localhost/", nil)
@@ -305,7 +305,7 @@ func TestResidency(t *testing.T) {
 }
 
 // keys lists the private keys of hosts that a member has on its disk.
-func keys(t *testing.T, m *fleet.Member) (names []string) {
+func keys(t *testing.T, m *devcluster.Member) (names []string) {
 	t.Helper()
 	err := filepath.WalkDir(filepath.Join(string(m.Dir), "web"), func(path string, e os.DirEntry, err error) error {
 		if err == nil && strings.HasSuffix(path, ".key") {
@@ -320,7 +320,7 @@ func keys(t *testing.T, m *fleet.Member) (names []string) {
 }
 
 // bundles lists what files of bundles a member has, whole or not.
-func bundles(t *testing.T, m *fleet.Member) (names []string) {
+func bundles(t *testing.T, m *devcluster.Member) (names []string) {
 	t.Helper()
 	err := filepath.WalkDir(filepath.Join(string(m.Dir), "bundles"), func(path string, e os.DirEntry, err error) error {
 		if err == nil && !e.IsDir() {

@@ -1,4 +1,4 @@
-package fleet_test
+package devcluster_test
 
 import (
 	"crypto/hmac"
@@ -11,14 +11,14 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 )
 
 // TestWebhook: a webhook that reaches a node which may not run the function is checked on one that may, and has the
 // secret.
 func TestWebhook(t *testing.T) {
 	t.Parallel()
-	f := startWith(t, fleet.Config{Near: true, Regions: []perigee.Region{"fra", "wdc"}})
+	f := startWith(t, devcluster.Config{Near: true, Regions: []perigee.Region{"fra", "wdc"}})
 	m, archive := hello(t, perigee.Policy{Residency: []string{"eu"}})
 	m.On = []perigee.Trigger{{Webhook: "github", Secret: "HUB", Path: "/hub"}}
 	if _, to, err := f.Operator().SetSecret(t.Context(), m.Name, "HUB", []byte("old\nnew"), &m.Placement); err != nil || len(to) != 1 {

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 	wasm "github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 )
 
@@ -18,8 +18,8 @@ const (
 )
 
 // page counts how many requests of one page are answered that come at once, over one connection, on the only node.
-func page(ctx context.Context, cfg fleet.Config) error {
-	f, err := fleet.Start(ctx, cfg)
+func page(ctx context.Context, cfg devcluster.Config) error {
+	f, err := devcluster.Start(ctx, cfg)
 	if err != nil {
 		return err
 	}

@@ -1,4 +1,4 @@
-package fleet_test
+package devcluster_test
 
 import (
 	"errors"
@@ -11,13 +11,13 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 )
 
 // TestKeyvalue: a component in Rust reaches the buckets of its manifest by each function of wasi:keyvalue.
 func TestKeyvalue(t *testing.T) {
 	t.Parallel()
-	f := startWith(t, fleet.Config{Near: true, Regions: []perigee.Region{"fra"}})
+	f := startWith(t, devcluster.Config{Near: true, Regions: []perigee.Region{"fra"}})
 	wasm, err := os.ReadFile("testdata/keyvalue.wasm")
 	if err != nil {
 		t.Fatal(err)

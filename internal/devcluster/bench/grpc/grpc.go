@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 )
 
 // cases are those that need no account at a cloud, and no server that knows the client's connection.
@@ -51,7 +51,7 @@ func run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	f, err := fleet.Start(ctx, fleet.Config{
+	f, err := devcluster.Start(ctx, devcluster.Config{
 		Dir: filepath.Join(tmp, "fleet"), Regions: []perigee.Region{"fra", "wdc"}, Admit: []string{admit, "admit"}, Near: true, Plain: true,
 		OutboundAllow: []string{origin}, Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})),
 	})
@@ -61,7 +61,7 @@ func run(ctx context.Context) error {
 	defer f.Close()
 	// "localhost" needs no DNS, and the client asks for the name that it dials.
 	manifest := fmt.Sprintf("name = \"interop\"\nwasm = \"f.wasm\"\nnext = \"http://%s\"\n[[route]]\nhost = \"localhost\"\n[placement]\npin = [\"fra\"]\n", origin)
-	if err := f.Deploy(ctx, manifest, fleet.Passes); err != nil {
+	if err := f.Deploy(ctx, manifest, devcluster.Passes); err != nil {
 		return err
 	}
 	failed, trials := 0, 0

@@ -1,6 +1,6 @@
 //go:build !race
 
-package fleet_test
+package devcluster_test
 
 import (
 	"fmt"
@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 )
 
 // TestStateFigures has a function in Go use its bucket at the home, in turns with a synced write and with Valkey.
@@ -28,9 +28,9 @@ func TestStateFigures(t *testing.T) {
 	}
 	serve(t, dir, port, program(t, "valkey-server", "redis-server"), "--bind", databaseHost, "--port", port, "--save", "")
 	valkey := net.JoinHostPort(databaseHost, port)
-	f := startWith(t, fleet.Config{Near: true, Regions: []perigee.Region{"fra"}, OutboundAllow: []string{valkey}})
+	f := startWith(t, devcluster.Config{Near: true, Regions: []perigee.Region{"fra"}, OutboundAllow: []string{valkey}})
 	manifest := fmt.Sprintf("name = 'database'\nwasm = 'database.wasm'\noutbound = ['tcp://%s']\nenv.VALKEY = '%[1]s'\n[state.b]\n", valkey)
-	ask := deployClient(t, f, t.TempDir(), manifest, "../../internal/fleet/testdata/gets/main.go")
+	ask := deployClient(t, f, t.TempDir(), manifest, "../../internal/devcluster/testdata/gets/main.go")
 	get := func(path string) func() {
 		return func() {
 			if status, body := ask("GET", path, ""); status != http.StatusOK {

@@ -1,4 +1,4 @@
-package fleet_test
+package devcluster_test
 
 import (
 	"bytes"
@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 	"github.com/perigee-edge/perigee/node"
 )
 
@@ -65,7 +65,7 @@ func TestResidencyOnDisk(t *testing.T) {
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	log := &logged{}
-	f := startWith(t, fleet.Config{
+	f := startWith(t, devcluster.Config{
 		Regions: []perigee.Region{"fra", "wdc", "syd", "mad", "sjc"}, Near: true, Plain: true,
 		Logger: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug})),
 		AccessLog: func(dir node.Dir) io.Writer {
@@ -157,12 +157,12 @@ func TestResidencyOnDisk(t *testing.T) {
 }
 
 // askPlainly sends a request with the plaintext, in another connection each.
-func askPlainly(t *testing.T, f *fleet.Fleet, m *fleet.Member, force string) (response, error) {
+func askPlainly(t *testing.T, f *devcluster.Cluster, m *devcluster.Member, force string) (response, error) {
 	return try(t.Context(), f, m, "X-Plaintext", plaintext, "Perigee-Force-Region", force)
 }
 
 // askOutside asks a gateway that may not see the request, without TLS, and waits until it has written its line.
-func askOutside(t *testing.T, m *fleet.Member) {
+func askOutside(t *testing.T, m *devcluster.Member) {
 	t.Helper()
 	size := func() int64 {
 		info, err := os.Stat(filepath.Join(string(m.Dir), accessLog))
@@ -196,7 +196,7 @@ func askOutside(t *testing.T, m *fleet.Member) {
 }
 
 // nothingOn reports what a node has on its disk of the function hello.
-func nothingOn(m *fleet.Member) error {
+func nothingOn(m *devcluster.Member) error {
 	var found []error
 	err := filepath.WalkDir(string(m.Dir), func(name string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() {

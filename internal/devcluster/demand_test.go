@@ -1,4 +1,4 @@
-package fleet_test
+package devcluster_test
 
 import (
 	"fmt"
@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -17,7 +17,7 @@ func TestDemand(t *testing.T) {
 	f := start(t, false, "fra", "wdc", "syd", "sao")
 	m, archive := hello(t, perigee.Policy{})
 	rev := deploy(t, f, m, archive)
-	var near *fleet.Member
+	var near *devcluster.Member
 	for _, member := range f.Members()[1:] { // the first one answers the operator
 		if member.View().Observed.Nodes[member.ID()].Revisions[rev] == perigee.Absent {
 			near = member
@@ -37,7 +37,7 @@ func TestDemand(t *testing.T) {
 		}
 		return nil
 	})
-	var decider *fleet.Member
+	var decider *devcluster.Member
 	for _, member := range f.Members() {
 		if len(member.View().Observed.Nodes[member.ID()].Optional["hello"]) > 0 {
 			decider = member
@@ -67,7 +67,7 @@ func TestDemand(t *testing.T) {
 }
 
 // forDemand reports what keeps a node from being a holder for its callers, by the plan of any node.
-func forDemand(f *fleet.Fleet, near *fleet.Member) error {
+func forDemand(f *devcluster.Cluster, near *devcluster.Member) error {
 	for _, member := range f.Members() {
 		if !member.Running() {
 			continue

@@ -2,7 +2,7 @@
 
 // Without the race detector, with which the example takes minutes to compile.
 
-package fleet_test
+package devcluster_test
 
 import (
 	"bytes"
@@ -28,7 +28,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 )
 
 // databaseHost is where the servers of this test listen.
@@ -59,7 +59,7 @@ func TestDatabases(t *testing.T) {
 	serve(t, dir, vk, valkey, "--bind", databaseHost, "--port", "0", "--tls-port", vk, "--tls-auth-clients", "no", "--requirepass", "secret", "--save", "",
 		"--tls-cert-file", filepath.Join(dir, "cert.pem"), "--tls-key-file", filepath.Join(dir, "key.pem"), "--tls-ca-cert-file", filepath.Join(dir, "cert.pem"))
 
-	f := startWith(t, fleet.Config{Near: true, Regions: []perigee.Region{"fra"}, OutboundAllow: []string{net.JoinHostPort(databaseHost, pg), net.JoinHostPort(databaseHost, vk)}})
+	f := startWith(t, devcluster.Config{Near: true, Regions: []perigee.Region{"fra"}, OutboundAllow: []string{net.JoinHostPort(databaseHost, pg), net.JoinHostPort(databaseHost, vk)}})
 	closed := freePort(t) // listed in the manifest, not allowed by the operator
 	ask := deployDatabase(t, f, dir, []string{pg, vk, closed}, "postgres://anna:secret@"+net.JoinHostPort(databaseHost, pg)+"/postgres?sslmode=verify-full",
 		"rediss://:secret@"+net.JoinHostPort(databaseHost, vk))
@@ -81,7 +81,7 @@ func TestDatabases(t *testing.T) {
 }
 
 // deployDatabase deploys the example for those ports, and returns a way to ask it.
-func deployDatabase(t *testing.T, f *fleet.Fleet, dir string, ports []string, database, valkey string) func(method, path, body string) (int, string) {
+func deployDatabase(t *testing.T, f *devcluster.Cluster, dir string, ports []string, database, valkey string) func(method, path, body string) (int, string) {
 	t.Helper()
 	example := filepath.Join(dir, "example")
 	ca, err := os.ReadFile(filepath.Join(dir, "cert.pem"))
@@ -100,7 +100,7 @@ func deployDatabase(t *testing.T, f *fleet.Fleet, dir string, ports []string, da
 }
 
 // deployClient builds a program in the example's module, deploys it from a folder, and returns a way to ask it.
-func deployClient(t *testing.T, f *fleet.Fleet, example, manifest, program string) func(method, path, body string) (int, string) {
+func deployClient(t *testing.T, f *devcluster.Cluster, example, manifest, program string) func(method, path, body string) (int, string) {
 	t.Helper()
 	if err := os.WriteFile(filepath.Join(example, bundle.ManifestName), []byte(manifest), 0o644); err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-package fleet_test
+package devcluster_test
 
 import (
 	"fmt"
@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 	"github.com/perigee-edge/perigee/queue"
 	"github.com/perigee-edge/perigee/state/engine"
 )
@@ -24,7 +24,7 @@ func TestQueue(t *testing.T) {
 	if os.Getenv("PERIGEE_FIGURES") != "" {
 		messages = 2000
 	}
-	f := startWith(t, fleet.Config{Near: true, Regions: []perigee.Region{"fra", "wdc"}})
+	f := startWith(t, devcluster.Config{Near: true, Regions: []perigee.Region{"fra", "wdc"}})
 	m, archive := hello(t, perigee.Policy{Residency: []string{"eu"}})
 	m.On = []perigee.Trigger{{Queue: "mail", Path: "/send", Key: queue.DigestOf("secret")}}
 	deploy(t, f, m, archive)

@@ -1,4 +1,4 @@
-package fleet
+package devcluster
 
 import (
 	"context"
@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// Member is one node of a fleet, running or not. Its methods are safe for concurrent use, and speak
+// Member is one node of a cluster, running or not. Its methods are safe for concurrent use, and speak
 // of the node's life that began last.
 type Member struct {
 	Dir    node.Dir
@@ -121,7 +121,7 @@ func (m *Member) waitUp(ctx context.Context) error {
 
 // Restart starts a stopped member again from its directory, on the same ports, or on another mesh
 // port if its own was taken meanwhile.
-func (f *Fleet) Restart(ctx context.Context, m *Member) error {
+func (f *Cluster) Restart(ctx context.Context, m *Member) error {
 	if m.Running() {
 		return fmt.Errorf("restart %s: it runs", m.ID())
 	}

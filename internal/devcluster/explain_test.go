@@ -1,4 +1,4 @@
-package fleet_test
+package devcluster_test
 
 import (
 	"fmt"
@@ -16,7 +16,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -24,14 +24,14 @@ import (
 // loopback is a proxy in front whose X-Forwarded-For is believed.
 var loopback = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 
-// TestReceiptsAgreeWithExplain has clients of several countries ask at each node of a fleet, under policies by
+// TestReceiptsAgreeWithExplain has clients of several countries ask at each node of a cluster, under policies by
 // which the client's place, the entry's, a preference or a residency decides: the receipt says what `explain
 // route --from IP --at NODE` says. What a request meets can change between two questions, as distances do that are
 // measured: so it is asked before and after, and what differs from the same answer three times counts. What the
 // policy alone decides must be right each time.
 func TestReceiptsAgreeWithExplain(t *testing.T) {
 	t.Parallel()
-	f := startWith(t, fleet.Config{Regions: []perigee.Region{"fra", "fra", "wdc", "syd"}, Trusted: loopback})
+	f := startWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "fra", "wdc", "syd"}, Trusted: loopback})
 	clients := []string{"85.214.132.117", "194.2.0.20", "8.8.8.8", "200.160.2.3", "133.11.0.1"} // in DE, FR, US, BR, JP
 	m, archive := hello(t, perigee.Policy{})
 	for _, c := range []struct {
@@ -80,7 +80,7 @@ func TestReceiptsAgreeWithExplain(t *testing.T) {
 
 // compare asks for explanations and for the function, and holds the receipt against them, and against what it must
 // be. It returns which of the candidates served.
-func compare(t *testing.T, client *http.Client, entry *fleet.Member, from string, right func(edgeproxy.Receipt) bool) (at int) {
+func compare(t *testing.T, client *http.Client, entry *devcluster.Member, from string, right func(edgeproxy.Receipt) bool) (at int) {
 	const address = "https://hello.localhost/"
 	explain := func() (node.RouteExplanation, error) {
 		return entry.Client().ExplainRoute(t.Context(), address, from, string(entry.ID()), "", "")
@@ -195,7 +195,7 @@ func TestSentToANearerNode(t *testing.T) {
 	if folder == "" {
 		t.Skip("PERIGEE_CONFORMANCE names no folder with test databases")
 	}
-	f := startWith(t, fleet.Config{
+	f := startWith(t, devcluster.Config{
 		Near: true, Regions: []perigee.Region{"syd", "fra"}, Trusted: loopback, NearerGateway: "redirect",
 		GatewayDomains: map[perigee.NodeID]string{"syd-1": "syd.localhost", "fra-1": "fra.localhost"},
 		GeoDatabases:   []string{filepath.Join(folder, "mmdb", "GeoLite2-City-Test.mmdb")},
@@ -205,7 +205,7 @@ func TestSentToANearerNode(t *testing.T) {
 	deploy(t, f, m, archive)
 	const london = "81.2.69.142"
 	syd, fra := f.Member("syd-1"), f.Member("fra-1")
-	ask := func(at *fleet.Member, address string) *http.Response {
+	ask := func(at *devcluster.Member, address string) *http.Response {
 		client := f.Client(at)
 		defer client.CloseIdleConnections()
 		client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }

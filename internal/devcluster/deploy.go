@@ -1,4 +1,4 @@
-package fleet
+package devcluster
 
 import (
 	"context"
@@ -21,7 +21,7 @@ const Passes = "\x00asm\x01\x00\x00\x00" +
 	"\x0a\x09\x02\x04\x00\x42\x01\x0b\x02\x00\x0b"
 
 // Deploy deploys a module, which the manifest is to call "f.wasm", and returns when it serves.
-func (f *Fleet) Deploy(ctx context.Context, manifest, module string) error {
+func (f *Cluster) Deploy(ctx context.Context, manifest, module string) error {
 	dir, err := os.MkdirTemp(f.cfg.Dir, "deploy-")
 	if err != nil {
 		return err

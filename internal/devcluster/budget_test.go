@@ -1,4 +1,4 @@
-package fleet_test
+package devcluster_test
 
 import (
 	"fmt"
@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 )
 
 // TestBudget has many more requests than a function may answer in a month come to three nodes with their distances, most
@@ -75,7 +75,7 @@ func TestBudget(t *testing.T) {
 }
 
 // used returns how many requests were counted before the clients': a deploy asks some.
-func used(t *testing.T, f *fleet.Fleet) int64 {
+func used(t *testing.T, f *devcluster.Cluster) int64 {
 	t.Helper()
 	u, err := f.Operator().Usage(t.Context(), "hello")
 	if err != nil {

@@ -27,7 +27,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 )
 
 func main() {
@@ -68,7 +68,7 @@ func run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	f, err := fleet.Start(ctx, fleet.Config{
+	f, err := devcluster.Start(ctx, devcluster.Config{
 		Dir: filepath.Join(tmp, "fleet"), Regions: []perigee.Region{"fra"}, Admit: []string{admit, "admit"}, Near: true, Plain: true, Receipt: "region",
 		OutboundAllow: []string{origin, content.addr}, Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})),
 	})
@@ -77,7 +77,7 @@ func run(ctx context.Context) error {
 	}
 	defer f.Close()
 	for name, next := range map[string]string{"suite": origin, "content": content.addr} {
-		if err := f.Deploy(ctx, manifest(name, next), fleet.Passes); err != nil {
+		if err := f.Deploy(ctx, manifest(name, next), devcluster.Passes); err != nil {
 			return fmt.Errorf("deploy %s: %w", name, err)
 		}
 	}

@@ -1,4 +1,4 @@
-package fleet_test
+package devcluster_test
 
 import (
 	"encoding/json"
@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 )
 
 // TestDigest: examples/digest collects notes from a queue and mails them when its schedule asks for it. A mail that did
@@ -50,7 +50,7 @@ func TestDigest(t *testing.T) {
 	service.Start()
 	defer service.Close()
 
-	f := startWith(t, fleet.Config{Near: true, Regions: []perigee.Region{"fra", "ams"}, OutboundAllow: []string{"127.0.22.1"}})
+	f := startWith(t, devcluster.Config{Near: true, Regions: []perigee.Region{"fra", "ams"}, OutboundAllow: []string{"127.0.22.1"}})
 	m, archive := digest(t, service.URL)
 	deploy(t, f, m, archive)
 	client := f.Client(f.Members()[1])

@@ -1,4 +1,4 @@
-package fleet_test
+package devcluster_test
 
 import (
 	"fmt"
@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/fleet"
+	"github.com/perigee-edge/perigee/internal/devcluster"
 	"github.com/perigee-edge/perigee/state"
 )
 
@@ -18,7 +18,7 @@ import (
 // notes of it. As a figure, 32 schedules run for three minutes.
 func TestCron(t *testing.T) {
 	t.Parallel()
-	f := startWith(t, fleet.Config{Near: true, Regions: []perigee.Region{"fra", "ams", "wdc"}})
+	f := startWith(t, devcluster.Config{Near: true, Regions: []perigee.Region{"fra", "ams", "wdc"}})
 	m, archive := hello(t, perigee.Policy{Pin: []string{"fra", "ams"}})
 	m.On = []perigee.Trigger{{Cron: "* * * * *", Path: "/nightly"}}
 	if os.Getenv("PERIGEE_FIGURES") != "" {
