@@ -1,0 +1,45 @@
+// Package need skips tests whose requirements are not met. Each skip message names the requirement and says how to
+// meet it, because `make test` prints these messages in its summary.
+package need
+
+import (
+	"os"
+	"os/exec"
+	"testing"
+)
+
+// Long skips a slow test unless PERIGEE_LONG is set, as it is by `make test-all`.
+func Long(t testing.TB) {
+	t.Helper()
+	if os.Getenv("PERIGEE_LONG") == "" {
+		t.Skip("long test: run `make test-all`")
+	}
+}
+
+// Benchmark skips a measurement unless PERIGEE_FIGURES is set, as it is by the benchmark targets.
+func Benchmark(t testing.TB) {
+	t.Helper()
+	if os.Getenv("PERIGEE_FIGURES") == "" {
+		t.Skip("benchmark: see `make bench-help`")
+	}
+}
+
+// Conformance returns the directory of third-party test data, or skips the test if none is configured.
+func Conformance(t testing.TB) string {
+	t.Helper()
+	dir := os.Getenv("PERIGEE_CONFORMANCE")
+	if dir == "" {
+		t.Skip("needs third-party test data: set PERIGEE_CONFORMANCE (see docs/testing.md)")
+	}
+	return dir
+}
+
+// Tool returns the path of a program, or skips the test if the program is not on PATH.
+func Tool(t testing.TB, name string) string {
+	t.Helper()
+	path, err := exec.LookPath(name)
+	if err != nil {
+		t.Skipf("needs %s: install it and add it to PATH", name)
+	}
+	return path
+}
