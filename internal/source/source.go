@@ -7,7 +7,6 @@
 package source
 
 import (
-	_ "embed"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -30,15 +29,6 @@ const (
 	scriptName = "source.js"
 	mapName    = "source.js.map"
 )
-
-//go:embed runtime.js
-var runtimeJS string
-
-// own are the modules of this package by their names.
-var own = map[string]string{
-	"perigee:runtime": runtimeJS,
-	"perigee:globals": "export { Buffer } from 'node:buffer';\nexport { URLPattern } from 'node:urlpattern';\nexport { setImmediate, clearImmediate } from 'node:timers';\n",
-}
 
 // Is reports whether a file is one that Bundle takes, by its name.
 func Is(file string) bool { return IsPython(file) || IsJavaScript(file) }
@@ -63,15 +53,41 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 	if IsPython(name) {
 		return bundlePython(dir, name, o)
 	}
-	entry := fmt.Sprintf("import { run } from 'perigee:runtime';\nimport * as program from %s;\nawait run(program, %s, %s);\n", quote("./"+name), quote(name), quote(o.Warm))
+	var optional []string
+	for {
+		program, err := bundleScript(dir, entryModule(name, optional, o))
+		if err != nil {
+			return nil, err
+		}
+		needed := neededModules(program.Files[scriptName], optional)
+		if len(needed) == len(optional) {
+			return program, nil
+		}
+		optional = needed
+	}
+}
+
+// entryModule returns the module that loads the runtime, the optional modules and the program, in that order.
+func entryModule(file string, optional []string, o Options) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "import { run } from %s;\n", quote(runtimeModule))
+	for _, module := range optional {
+		fmt.Fprintf(&b, "import %s;\n", quote("perigee:"+module))
+	}
+	fmt.Fprintf(&b, "import * as program from %s;\nawait run(program, %s, %s);\n", quote("./"+file), quote(file), quote(o.Warm))
+	return b.String()
+}
+
+// bundleScript runs esbuild on an entry module.
+func bundleScript(dir, entry string) (_ *Program, err error) {
 	p := &resolver{dir: dir}
 	r := esbuild.Build(esbuild.BuildOptions{
 		Stdin:         &esbuild.StdinOptions{Contents: entry, ResolveDir: dir, Sourcefile: "perigee:entry", Loader: esbuild.LoaderJS},
 		AbsWorkingDir: dir, Outfile: filepath.Join(dir, scriptName), Metafile: true,
 		Bundle: true, Format: esbuild.FormatESModule, Platform: esbuild.PlatformBrowser, Target: esbuild.ES2022,
-		Conditions: []string{"workerd", "worker", "module", "import", "default"}, MainFields: []string{"browser", "module", "main"},
+		Conditions: []string{"workerd", "worker", "module"}, MainFields: []string{"browser", "module", "main"},
 		Define:    map[string]string{"process.env.NODE_ENV": `"production"`, "Deno.serve": "perigeeServe", "Bun.serve": "perigeeServe"},
-		Inject:    []string{"perigee:globals"},
+		Inject:    []string{"perigee:js/inject.ts"},
 		JSX:       esbuild.JSXAutomatic,
 		Supported: map[string]bool{"regexp-sticky-and-unicode-flags": false, "regexp-set-notation": false}, // see regexp.go
 		Sourcemap: esbuild.SourceMapExternal, SourcesContent: esbuild.SourcesContentExclude, LegalComments: esbuild.LegalCommentsNone,

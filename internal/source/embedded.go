@@ -1,0 +1,96 @@
+package source
+
+import (
+	"embed"
+	"fmt"
+	"io/fs"
+	"path"
+	"strings"
+
+	esbuild "github.com/evanw/esbuild/pkg/api"
+)
+
+// embedded holds the JavaScript layer: Perigee's TypeScript modules, and the npm packages that `make engine` bundles.
+//
+//go:embed js modules/npm modules/own runtime.js
+var embedded embed.FS
+
+// runtimeModule is evaluated first in every program. It exports run(program, file, warm).
+const runtimeModule = "perigee:runtime.js"
+
+// The esbuild namespaces of modules that are not files of the project.
+const (
+	embeddedNamespace = "perigee" // paths in embedded
+	requireNamespace  = "require" // CommonJS views of embedded ES modules
+	absentNamespace   = "absent"  // stubs for unsupported Node.js modules
+)
+
+// Notices lists the embedded npm packages and their licences.
+func Notices() string {
+	b, _ := embedded.ReadFile("modules/npm/NOTICES") // it is embedded
+	return string(b)
+}
+
+// findEmbedded returns the first of the named modules that exists, or "". Names may omit the extension.
+func findEmbedded(names ...string) string {
+	for _, name := range names {
+		for _, file := range []string{name, strings.TrimSuffix(name, ".js") + ".ts", name + ".js", name + "/index.ts"} {
+			if info, err := fs.Stat(embedded, file); err == nil && !info.IsDir() {
+				return file
+			}
+		}
+	}
+	return ""
+}
+
+// builtin resolves an import of a node: or cloudflare: module to an embedded file. An unused import is dropped.
+func builtin(file string, kind esbuild.ResolveKind) esbuild.OnResolveResult {
+	namespace := embeddedNamespace
+	if kind == esbuild.ResolveJSRequireCall && path.Ext(file) == ".ts" {
+		namespace = requireNamespace
+	}
+	return esbuild.OnResolveResult{Path: file, Namespace: namespace, SideEffects: esbuild.SideEffectsFalse}
+}
+
+// setupEmbedded resolves perigee:PATH, cloudflare:NAME and relative imports between embedded modules.
+func setupEmbedded(b esbuild.PluginBuild) {
+	resolve := func(name string) (esbuild.OnResolveResult, error) {
+		file := findEmbedded(name)
+		if file == "" {
+			return esbuild.OnResolveResult{}, fmt.Errorf("module perigee:%s does not exist", name)
+		}
+		return esbuild.OnResolveResult{Path: file, Namespace: embeddedNamespace}, nil
+	}
+	b.OnResolve(esbuild.OnResolveOptions{Filter: `^perigee:`}, func(a esbuild.OnResolveArgs) (esbuild.OnResolveResult, error) {
+		if a.Path == "perigee:env" {
+			return esbuild.OnResolveResult{Path: "./env.js", External: true}, nil // see package engine
+		}
+		return resolve(strings.TrimPrefix(a.Path, "perigee:"))
+	})
+	b.OnResolve(esbuild.OnResolveOptions{Filter: `^\.\.?/`, Namespace: embeddedNamespace}, func(a esbuild.OnResolveArgs) (esbuild.OnResolveResult, error) {
+		return resolve(path.Join(path.Dir(a.Importer), a.Path))
+	})
+	b.OnResolve(esbuild.OnResolveOptions{Filter: `^cloudflare:`}, func(a esbuild.OnResolveArgs) (esbuild.OnResolveResult, error) {
+		file := findEmbedded("js/cloudflare/" + strings.TrimPrefix(a.Path, "cloudflare:"))
+		if file == "" {
+			return esbuild.OnResolveResult{}, fmt.Errorf("%s is not supported: see docs/javascript.md for the available modules", a.Path)
+		}
+		return builtin(file, a.Kind), nil
+	})
+	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: embeddedNamespace}, func(a esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
+		content, err := embedded.ReadFile(a.Path)
+		text, loader := string(content), esbuild.LoaderJS
+		switch path.Ext(a.Path) {
+		case ".ts":
+			loader = esbuild.LoaderTS
+		case ".json":
+			loader = esbuild.LoaderJSON
+		}
+		return esbuild.OnLoadResult{Contents: &text, Loader: loader}, err
+	})
+	// As in Node.js, require() of a built-in module returns its default export.
+	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: requireNamespace}, func(a esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
+		text := fmt.Sprintf("const m = require(%s);\nmodule.exports = m.default ?? m;\n", quote("perigee:"+a.Path))
+		return esbuild.OnLoadResult{Contents: &text, Loader: esbuild.LoaderJS}, nil
+	})
+}

@@ -1,0 +1,78 @@
+package source
+
+import (
+	"bytes"
+	"io/fs"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// providesDirective marks an embedded module as optional. A module with the line
+//
+//	//perigee:provides Intl toLocaleString
+//
+// is evaluated after the runtime and before the program, but only if the program contains one of those words.
+// Programs that do not use an API therefore pay neither memory nor start time for it.
+const providesDirective = "//perigee:provides "
+
+// optionalModules maps the path of each optional module to its words.
+var optionalModules = sync.OnceValue(func() map[string][]string {
+	modules := map[string][]string{}
+	_ = fs.WalkDir(embedded, "js", func(file string, _ fs.DirEntry, _ error) error { // embedded files are always readable
+		text, _ := embedded.ReadFile(file)
+		for line := range strings.Lines(string(text)) {
+			if words, ok := strings.CutPrefix(line, providesDirective); ok {
+				modules[file] = append(modules[file], strings.Fields(words)...)
+			}
+		}
+		return nil
+	})
+	return modules
+})
+
+// neededModules adds the optional modules that a bundled script refers to, and returns the sorted list.
+func neededModules(script []byte, included []string) []string {
+	text := programText(script)
+	needed := slices.Clone(included)
+	for file, words := range optionalModules() {
+		if !slices.Contains(needed, file) && slices.ContainsFunc(words, func(w string) bool { return containsWord(text, w) }) {
+			needed = append(needed, file)
+		}
+	}
+	slices.Sort(needed)
+	return needed
+}
+
+// programText returns a bundled script without the embedded modules, which import their dependencies explicitly.
+// esbuild starts the code of each module with an unindented comment that holds its path.
+func programText(script []byte) []byte {
+	var text []byte
+	for section := range bytes.SplitSeq(append([]byte("\n"), script...), []byte("\n// ")) {
+		if !bytes.HasPrefix(section, []byte(embeddedNamespace+":")) {
+			text = append(append(text, section...), '\n')
+		}
+	}
+	return text
+}
+
+// containsWord reports whether word occurs in text other than as a part of a longer identifier.
+func containsWord(text []byte, word string) bool {
+	inIdentifier := func(i int) bool {
+		if i < 0 || i >= len(text) {
+			return false
+		}
+		c := text[i]
+		return c == '_' || c == '$' || '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z'
+	}
+	for at := 0; ; at += len(word) {
+		i := bytes.Index(text[at:], []byte(word))
+		if i < 0 {
+			return false
+		}
+		at += i
+		if !inIdentifier(at-1) && !inIdentifier(at+len(word)) {
+			return true
+		}
+	}
+}
