@@ -12,11 +12,11 @@ import (
 
 // embedded holds the JavaScript layer: Perigee's TypeScript modules, and the npm packages that `make engine` bundles.
 //
-//go:embed js modules/npm modules/own runtime.js
+//go:embed js modules/npm modules/own
 var embedded embed.FS
 
 // runtimeModule is evaluated first in every program. It exports run(program, file, warm).
-const runtimeModule = "perigee:runtime.js"
+const runtimeModule = "perigee:js/runtime/index.ts"
 
 // The esbuild namespaces of modules that are not files of the project.
 const (
