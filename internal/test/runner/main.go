@@ -1,0 +1,130 @@
+// Command runner runs `go test` for the Makefile. It prints failures in full and ends with a list of the skipped tests
+// and how to enable them. A failed test is retried once if retry.txt lists it; no other test is retried.
+//
+// Usage:
+//
+//	runner [-flags 'GO TEST FLAGS'] [-save FILE] [-only FILE] [-strict] PACKAGE...
+package main
+
+import (
+	_ "embed"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+)
+
+var (
+	//go:embed retry.txt
+	retryList string
+	//go:embed skips.txt
+	skipList string
+)
+
+type runner struct {
+	out          io.Writer
+	flags        []string // flags for go test
+	save         string   // file to which the skipped tests are written
+	only         string   // file that lists the tests to run
+	strict       bool     // whether an unexpected skip is a failure
+	retryable    []string // names of the tests that may be retried
+	allowedSkips []string // prefixes of the expected skip messages
+}
+
+func main() {
+	r := runner{out: os.Stdout, retryable: entries(retryList), allowedSkips: entries(skipList)}
+	flags := flag.String("flags", "", "flags for go test, separated by spaces")
+	flag.StringVar(&r.save, "save", "", "write the list of skipped tests to `file`")
+	flag.StringVar(&r.only, "only", "", "run only the tests that -save wrote to `file`")
+	flag.BoolVar(&r.strict, "strict", false, "fail if a test is skipped for a reason that skips.txt does not list")
+	flag.Parse()
+	r.flags = strings.Fields(*flags)
+	if err := r.run(flag.Args()); err != nil {
+		fmt.Fprintln(os.Stderr, "FAIL:", err)
+		os.Exit(1)
+	}
+}
+
+// entries returns the lines of a list without comments and blank lines.
+func entries(list string) (lines []string) {
+	for line := range strings.Lines(list) {
+		if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
+			lines = append(lines, line)
+		}
+	}
+	return lines
+}
+
+func (r runner) run(args []string) error {
+	if r.only != "" {
+		tests, err := loadTests(r.only)
+		if err != nil {
+			return err
+		}
+		args = selection(tests)
+	}
+	res, err := r.goTest(args)
+	if err != nil && r.mayRetry(res) {
+		fmt.Fprintln(r.out, "\nRetrying timing-sensitive tests:", res.failed)
+		var again *results
+		if again, err = r.goTest(append([]string{"-count=1", "-p=1", "-parallel=1"}, selection(res.failed)...)); err == nil {
+			res.retried, res.failed = res.failed, nil
+			res.skipped = append(res.skipped, again.skipped...)
+		}
+	}
+	res.summarize(r.out)
+	if r.save != "" {
+		err = errors.Join(err, saveTests(r.save, res.skipped))
+	}
+	for _, t := range res.skipped {
+		if r.strict && !slices.ContainsFunc(r.allowedSkips, func(prefix string) bool { return strings.HasPrefix(t.Reason, prefix) }) {
+			err = errors.Join(err, fmt.Errorf("unexpected skip of %s: %s", t, t.Reason))
+		}
+	}
+	return err
+}
+
+func (r runner) mayRetry(res *results) bool {
+	unlisted := func(t test) bool { return !slices.Contains(r.retryable, t.String()) }
+	return !res.broken && len(res.failed) > 0 && !slices.ContainsFunc(res.failed, unlisted)
+}
+
+func (r runner) goTest(args []string) (*results, error) {
+	res := &results{output: map[test][]string{}}
+	cmd := exec.Command("go", slices.Concat([]string{"test", "-json"}, r.flags, args)...)
+	cmd.Stderr = os.Stderr
+	events, err := cmd.StdoutPipe()
+	if err != nil {
+		return res, err
+	}
+	if err := cmd.Start(); err != nil {
+		return res, err
+	}
+	res.read(events, r.out)
+	if err := cmd.Wait(); err != nil {
+		return res, fmt.Errorf("go test: %w", err)
+	}
+	return res, nil
+}
+
+func loadTests(file string) (tests []test, err error) {
+	data, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	err = json.Unmarshal(data, &tests)
+	return tests, err
+}
+
+func saveTests(file string, tests []test) error {
+	data, err := json.MarshalIndent(tests, "", "  ")
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(file, data, 0o644)
+}

@@ -1,0 +1,62 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+const sample = `package sample
+
+import (
+	"os"
+	"testing"
+)
+
+func first(t *testing.T) bool { return os.Mkdir(os.Getenv("MARKS")+"/"+t.Name(), 0o700) == nil }
+
+func TestPass(t *testing.T)   {}
+func TestAlways(t *testing.T) { t.Error("wrong result") }
+func TestTiming(t *testing.T) { if first(t) { t.Error("too slow") } }
+func TestLoss(t *testing.T)   { if first(t) { t.Error("lost a write") } }
+func TestPanic(t *testing.T)  { if first(t) { panic("crash") } }
+func TestTools(t *testing.T) {
+	t.Run("go", func(t *testing.T) {})
+	t.Run("c++", func(t *testing.T) { if os.Getenv("HAVE_TOOL") == "" { t.Skip("needs a compiler") } })
+}
+`
+
+func TestRunner(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for name, text := range map[string]string{"go.mod": "module sample\n", "sample_test.go": sample} {
+		if err := os.WriteFile(name, []byte(text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	saved := filepath.Join(t.TempDir(), "skipped.json")
+	for _, tt := range []struct {
+		name, run, tool string
+		runner          runner
+		fails           bool
+		want            string
+	}{
+		{name: "a listed test is retried", run: "Timing", want: "Passed only when retried: sample.TestTiming"},
+		{name: "a retry can fail", run: "Always", fails: true, want: "Failed: sample.TestAlways"},
+		{name: "other tests are not retried", run: "Timing|Loss", fails: true, want: "lost a write"},
+		{name: "a panic is not retried", run: "Panic", fails: true, want: "panic: crash"},
+		{name: "an unexpected skip fails", run: "Tools", runner: runner{strict: true}, fails: true, want: "needs a compiler"},
+		{name: "an expected skip passes", run: "Pass|Tools", runner: runner{strict: true, allowedSkips: []string{"needs"}, save: saved}, want: "sample.TestTools/c++"},
+		{name: "only skipped tests run again", tool: "1", runner: runner{strict: true, only: saved}, want: "2 passed, 0 failed, 0 skipped"},
+	} {
+		t.Setenv("MARKS", t.TempDir())
+		t.Setenv("HAVE_TOOL", tt.tool)
+		var out strings.Builder
+		r := tt.runner
+		r.out, r.flags = &out, []string{"-vet=off", "-count=1"}
+		r.retryable = []string{"sample.TestTiming", "sample.TestAlways", "sample.TestPanic"}
+		if err := r.run([]string{"-run=" + tt.run, "."}); (err != nil) != tt.fails || !strings.Contains(out.String(), tt.want) {
+			t.Errorf("%s: error %v, want %q in:\n%s", tt.name, err, tt.want, &out)
+		}
+	}
+}
