@@ -1,0 +1,126 @@
+# Benchmark targets, included by the Makefile. Each prints "name value" lines, which docs/bench.md explains.
+
+WASMTIME    := github.com/bytecodealliance/wasmtime-go/v39
+WIZER       := @bytecodealliance/wizer@11.0.3
+WORKERD     := workerd@1.20261211.1
+CADDY       := github.com/caddyserver/caddy/v2/cmd/caddy@v2.11.9
+H2SPEC      := github.com/summerwind/h2spec/cmd/h2spec@v2.2.1+incompatible
+CACHETESTS  := http-cache-tests@0.4.5
+GRPCINTEROP := google.golang.org/grpc/interop
+GRPCVERSION := v1.83.1
+
+# Extracts the results from the output of go test -v, and passes failures and skips on to standard error.
+FIGURES := awk 'sub(/^.*FIGURE /, ""); /FAIL|SKIP/ { print >"/dev/stderr" }'
+
+.PHONY: bin/front
+bin/front: bin/perigee bin/pebble
+	cd bench/front && go build -o ../../bin/front .
+	GOBIN=$(CURDIR)/bin go install $(CADDY)
+	GOBIN=$(CURDIR)/bin go install $(H2SPEC)
+
+.PHONY: bench-front
+bench-front: bin/front ## gateway throughput compared with Caddy and a bare server (needs wrk and h2load)
+	cd bench/front && ../../bin/front ../../bin
+
+.PHONY: bench-certs
+bench-certs: bin/front ## ACME issuance on three nodes, under load and with killed nodes
+	cd bench/front && ../../bin/front -acme ../../bin
+
+.PHONY: bench-attack
+bench-attack: bin/front ## cost of abusive clients to a gateway (Linux)
+	cd bench/front && ../../bin/front -attack ../../bin
+
+.PHONY: bench-restart
+bench-restart: bin/front ## failed requests during a rolling upgrade, over HTTP/1, 2 and 3 (Linux)
+	cd bench/front && ../../bin/front -restart ../../bin
+
+.PHONY: bench-upgrade
+bench-upgrade: bin/perigee ## lost writes and truncated responses in 300 upgrades (Linux)
+	$(call benchmark,upgrade)
+
+.PHONY: bench-state
+bench-state: bin/perigee ## bucket durability, consistency and speed (Linux, root, valkey-server)
+	@PERIGEE_FIGURES=1 PERIGEE_LONG=1 PERIGEE_LAB=$(CURDIR)/bin/perigee go test -p 1 -count=1 -timeout 30m -v -run '^Test(Kills|PowerCuts|Linearizable|Promotions|Idle|StateFigures|StateStaysInside|StateMove)$$' \
+		./state ./internal/devcluster ./internal/test/lab/cluster | $(FIGURES)
+
+.PHONY: bench-state-size
+bench-state-size: ## buckets of ten million keys and of 50 GB (needs 60 GB of disk)
+	@PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 2h -v -run '^TestSize$$' ./state/engine | $(FIGURES)
+
+.PHONY: bench-cache
+bench-cache: bin/perigee ## HTTP cache conformance and speed (needs npm)
+	npm install --prefix bench --no-save --no-audit --no-fund $(CACHETESTS)
+	$(call benchmark,cache)
+
+.PHONY: bench-grpc
+bench-grpc: bin/perigee ## grpc-go's interoperability tests through gateways
+	GOBIN=$(CURDIR)/bin/grpc go install $(GRPCINTEROP)/client@$(GRPCVERSION) $(GRPCINTEROP)/server@$(GRPCVERSION)
+	$(call benchmark,grpc)
+
+.PHONY: bench-triggers
+bench-triggers: ## cron, queues, bills and budgets with killed nodes
+	PERIGEE_LONG=1 go test -count=1 -run '^TestUsageMismatch$$' -v ./cmd/perigee | grep '^bill_minus_receipts'
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -p 1 -count=1 -run '^(TestFigures|TestBudget|TestCron|TestKills|TestQueue)$$' -timeout 1h -v ./node/cron ./node/queue ./internal/devcluster | $(FIGURES)
+
+.PHONY: bench-cases
+bench-cases: bin/perigee ## run the fault reproduction scripts in the directory CASES (Linux, root)
+	@test -d "$(CASES)" || { echo "name the directory of the scripts: make bench-cases CASES=FOLDER"; exit 2; }
+	bench/cases.sh cluster $(CASES)/cluster $(CASES)/operators
+	bench/cases.sh web $(CASES)/web
+
+.PHONY: bench-cluster
+bench-cluster: bin/perigee ## convergence and lost writes in simulated and real clusters (Linux, root)
+	$(call benchmark,sim/cluster)
+	$(call benchmark,survive)
+	$(call benchmark,poison)
+	$(call benchmark,lab) -only converge,heal,bundle,join,hundred,detect
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 20m -run '^(TestFalseDeaths|TestDetect|TestManyMembers)$$' -v ./gossip | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 20m -run '^(TestIdleBytes|TestRevokedWrites)$$' -v ./node ./node/control | $(FIGURES)
+
+.PHONY: bench-scale
+bench-scale: ## node startup time with many functions and ten years of history
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 60m -run '^(TestStart|TestAdmittedBusy)$$' -v ./node | $(FIGURES)
+
+.PHONY: bench-components
+bench-components: bin/perigee bin/wasmtime ## components compared with wasmtime serve (needs wrk, npm and make toolchains)
+	cd bench && go build -o ../bin/components ./components && PATH=$$PATH:$(CURDIR)/bin/python/bin ../bin/components $(BENCH)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^(TestOutsideComponents|TestComponentFigures)$$' -v ./runtime | sed -n -e 's/^FIGURE //p' -e 's/.*\(outside_failed [0-9]*\).*/\1/p'
+
+.PHONY: bench-source
+bench-source: bin/perigee ## JavaScript and Python compared with workerd and gunicorn (needs npm, pip and make python-engine)
+	mkdir -p bin/source && echo '{"type":"module"}' >bin/source/package.json
+	npm install --prefix bin/source --no-audit --no-fund $(WORKERD) react preact-render-to-string $$(sed '/^#/d;s/\t.*//' bench/source/npm.txt)
+	-[ -e bin/source/lib ] || python3 -m pip install -q --target bin/source/lib flask==3.1.3 gunicorn==23.0.0
+	go run ./internal/source/bench bin/perigee bin/source bench/source/npm.txt
+
+.PHONY: bench-routing
+bench-routing: bin/perigee ## forwarding latency, failover and overload (Linux, root)
+	$(call benchmark,lab) -only rtt,kill
+	$(call benchmark,cluster) -hop
+	$(call benchmark,sim/overload)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^TestOverload$$' -v ./runtime | $(FIGURES)
+
+.PHONY: bench-mesh
+bench-mesh: bin/perigee ## peer links over TCP compared with UDP (Linux, root)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^TestFigures$$' -v ./internal/peerlink | $(FIGURES)
+	$(call benchmark,lab) -only blocked
+
+.PHONY: bench-placement
+bench-placement: bin/perigee ## placement and routing quality, and scale-out time (Linux, root)
+	$(call benchmark,sim/placement)
+	$(call benchmark,sim/routing)
+	$(call benchmark,sim/residency)
+	$(call benchmark,lab) -only scaleout
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^TestRealPrefixes$$' -v ./edgeproxy/dns | $(FIGURES)
+
+.PHONY: bench-runtime
+bench-runtime: ## the runtime compared with other engines (Linux; needs a C compiler, npm and wrk)
+	npm install --prefix bench --no-save --no-audit --no-fund $(WIZER)
+	cd bench && go mod download $(WASMTIME) && lib=$$(go list -m -f '{{.Dir}}' $(WASMTIME))/build && CGO_ENABLED=1 CGO_CFLAGS="-O2 -I$$lib/include" \
+		CGO_LDFLAGS="-L$$lib/linux-$$(uname -m) -lwasmtime -lm -ldl -pthread" go build -o ../bin/bench . && ../bin/bench $(BENCH)
+
+.PHONY: bench-http
+bench-http: bin/perigee ## whole requests compared with workerd and wasmtime serve (needs wrk, npm, pip and cargo)
+	-$(MAKE) bin/wasmtime
+	-npm install --prefix bench --no-save --no-audit --no-fund $(WORKERD)
+	cd bench && go build -o ../bin/http ./http && ../bin/http $(BENCH)
