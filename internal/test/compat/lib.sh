@@ -1,0 +1,103 @@
+# Shared by the scripts beside it: the old program, nodes that are started and ended by their process ids, and what is compared.
+# Settings: NET=127.0.33 (first three bytes of the nodes' addresses), OLD=5b61081 (the release that is held against),
+# REPO (a checkout that has that commit), WORK (a scratch folder), CACHE (where the old program is kept once built).
+set -euo pipefail
+HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+NET=${NET:-127.0.33} OLD=${OLD:-5b61081}
+SECOND=259d872 # the second release: the first with state, triggers and bills
+CACHE=${CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/perigee-compat}
+unset PERIGEE_CONTEXT
+export REAL_HOME=${REAL_HOME:-$HOME} # where Go keeps what it built; HOME becomes a scratch folder
+export CGO_ENABLED=0 CACHE NET OLD
+PIDS=()
+WORK=${WORK:-}
+FAILED=0
+# Two signatures in these packages already differ between the releases, so only 259d872's form is required there.
+INNER='^runtime/(overload|abi/wasip1):'
+
+fault() { FAILED=$((FAILED + 1)); printf 'FAULT: %s\n' "$*"; }
+fine() { printf 'ok: %s\n' "$*"; }
+die() { printf 'cannot run: %s\n' "$*" >&2; exit 2; }
+
+scratch() {
+	[ -n "$WORK" ] || WORK=$(mktemp -d "${TMPDIR:-/tmp}/compat.XXXXXX")
+	mkdir -p "$WORK"
+	export HOME=$WORK/home XDG_CONFIG_HOME=$WORK/home/.config # contexts of the person who runs this are left alone
+	mkdir -p "$HOME"
+}
+
+# old_program prints the path of the folder that has the old program, the guest's module and the old sources; it builds them once.
+old_program() {
+	local to=$CACHE/$OLD repo=${REPO:-$1} real=$REAL_HOME
+	if [ ! -x "$to/perigee" ] || [ ! -s "$to/promise.wasm" ]; then
+		git -C "$repo" cat-file -e "$OLD^{commit}" 2>/dev/null || die "$repo has no commit $OLD: name a full clone with REPO="
+		mkdir -p "$to/src"
+		git -C "$repo" archive "$OLD" | tar -x -C "$to/src"
+		(cd "$to/src" && HOME=$real go build -trimpath -o "$to/perigee.new" ./cmd/perigee) >&2
+		mkdir -p "$to/src/examples/promise" && cp "$HERE/testdata/fn/main.go" "$to/src/examples/promise/"
+		sed s,example.com/hello,example.com/promise, "$to/src/examples/hello/go.mod" > "$to/src/examples/promise/go.mod"
+		(cd "$to/src/examples/promise" && HOME=$real GOOS=wasip1 GOARCH=wasm go build -buildmode=c-shared -o "$to/promise.wasm" .) >&2
+		mv "$to/perigee.new" "$to/perigee"
+	fi
+	echo "$to"
+}
+
+# release_program COMMIT CHECKOUT prints the path of that commit's program, which it builds once. A build that fails leaves nothing.
+release_program() {
+	local to=$CACHE/$1 repo=${REPO:-$2} src
+	if [ ! -x "$to/perigee" ]; then
+		git -C "$repo" cat-file -e "$1^{commit}" 2>/dev/null || die "$repo has no commit $1: name a full clone with REPO="
+		mkdir -p "$to" && src=$(mktemp -d "$to/build.XXXXXX") || die "$to can't be written: name another folder with CACHE="
+		git -C "$repo" archive "$1" | tar -x -C "$src" &&
+			(cd "$src" && HOME=$REAL_HOME GOWORK=off go build -trimpath -buildvcs=false -ldflags='-s -w' -o perigee ./cmd/perigee) >&2 &&
+			mv "$src/perigee" "$to/perigee" || { rm -rf "$src"; die "$1 can't be built"; }
+		rm -rf "$src"
+	fi
+	echo "$to/perigee"
+}
+
+# start BINARY FOLDER [flag…] runs the node of FOLDER/node.toml and waits until it is ready; its process id is in PID.
+start() {
+	local bin=$1 dir=$2 at; shift 2
+	at=$(sed -n 's/^admin_http *= *"\(.*\)"/\1/p' "$dir/node.toml" 2>/dev/null || true)
+	[ -z "$at" ] || ! curl -s -m 2 -o /dev/null "http://$at/livez" || die "something else answers at $at: end it, or choose other addresses with NET="
+	(cd "$dir" && exec "$bin" node run "$@" >> "$dir/log" 2>&1) &
+	PID=$!
+	PIDS+=("$PID")
+	echo "$PID" > "$dir/pid"
+	for _ in $(seq 600); do
+		kill -0 "$PID" 2>/dev/null || { tail -5 "$dir/log" >&2; return 1; }
+		at=$(sed -n 's/^admin_http *= *"\(.*\)"/\1/p' "$dir/node.toml" 2>/dev/null || true)
+		[ -n "$at" ] && curl -sf -m 2 -o /dev/null "http://$at/readyz" && return 0
+		sleep 0.2
+	done
+	echo "$dir is not ready after two minutes" >&2
+	return 1
+}
+
+# end FOLDER [SIGNAL] ends the node of FOLDER and waits for it.
+end() {
+	local pid; pid=$(cat "$1/pid")
+	kill "-${2:-TERM}" "$pid" 2>/dev/null || true
+	for _ in $(seq 400); do kill -0 "$pid" 2>/dev/null || break; sleep 0.1; done
+	wait "$pid" 2>/dev/null || true
+}
+
+end_all() {
+	local pid
+	for pid in "${PIDS[@]}"; do kill -TERM "$pid" 2>/dev/null || true; done
+	for pid in "${PIDS[@]}"; do
+		for _ in $(seq 100); do kill -0 "$pid" 2>/dev/null || break; sleep 0.1; done
+		kill -KILL "$pid" 2>/dev/null || true
+	done
+	wait 2>/dev/null || true
+}
+
+# until_ok SECONDS COMMAND… tries a command until it succeeds.
+until_ok() {
+	local till=$((SECONDS + $1)); shift
+	until "$@" > /dev/null 2>&1; do [ $SECONDS -lt $till ] || return 1; sleep 0.5; done
+}
+
+# get NODE HOST PATH asks a gateway over HTTPS, without checking its certificate.
+get() { curl -sk -m 20 --resolve "$2:8443:$NET.$1" "https://$2:8443$3"; }

@@ -1,0 +1,74 @@
+#!/bin/bash
+# surface.sh PROGRAM CHECKOUT FOLDER: what people and programs hold on to, as sorted lists in FOLDER (Go's names: uses.go): cli.txt (commands
+# and flags), metrics.txt, http.txt (routes of admin_http), json.txt (keys that --json prints),
+# routes.txt (routes of the admin socket).
+. "$(dirname "$0")/lib.sh"
+P=$1 S=$2; mkdir -p "$3"; T=$(cd "$3" && pwd)
+WORK=; scratch; trap 'end_all; rm -rf "$WORK"' EXIT
+
+# complete_words prints the candidates of shell completion, which come directly from the command tree.
+complete_words() { "$P" __complete "$@" 2> /dev/null | awk -F '\t' 'NF > 1 { print $1 }'; }
+walk() { # COMMAND…
+	local word
+	echo "$*"
+	complete_words "$@" - | sed "s/^/$* /"
+	for word in $(complete_words "$@" ""); do
+		[[ $word = help || $word = -* || $# -ge 3 ]] || walk "$@" "$word"
+	done
+}
+walk | sed 's/^ //' | sort -u > "$T/cli.txt"
+grep -oE 'perigee_[a-z_]+' "$S/docs/metrics.md" | sort -u > "$T/metrics.txt"
+
+N=$WORK/n; mkdir -p "$N" "$WORK/f"
+cp "$HERE/testdata/fn/env.wasm" "$WORK/f/f.wasm"
+printf 'name = "f"\nwasm = "f.wasm"\nsecrets = ["API_KEY"]\n[placement]\nprefer = ["fra"]\nwarm = { fra = 1 }\n[[route]]\nhost = "www.example.org"\n[env]\nA = "1"\n' > "$WORK/f/perigee.toml"
+keys() { # NAME, JSON on standard input: every path in it, with [] for places in lists
+	jq -r --arg n "$1" '[paths | map(if type == "number" then "[]" else . end) | join(".")] | unique[] | $n + ": " + .' 2>/dev/null || echo "$1: no JSON"
+}
+j() { local name=$1; shift; timeout 120 "$P" --config "$N/node.toml" --json "$@" 2>> "$WORK/err" | keys "$name" || true; }
+with_state() { # what came with 259d872
+	q() { timeout 120 "$P" --config "$N/node.toml" "$@" 2>> "$WORK/err"; }
+	mkdir "$WORK/s"; cp "$HERE/testdata/fn/env.wasm" "$WORK/s/f.wasm"; cp "$HERE/testdata/fn/$SECOND/stateful.toml" "$WORK/s/perigee.toml"
+	printf x | q secret set s HOOK --dir "$WORK/s" >&2 || true
+	j deploy deploy "$WORK/s" --rollout all --timeout 2m
+	until_ok 60 q state put s carts text hello --type text/plain || true
+	printf '\377' | j "state put" state put s carts bytes
+	j "state ls" state ls; j "state ls BUCKET" state ls s carts; j "state export" state export s carts
+	echo '{"key": "k", "value": "v"}' | j "state import" state import s carts
+	send() { curl -sf -m 20 -H 'Host: s.example.org' -H 'Authorization: Bearer queue-key' -H "ce-id: $1" --data-binary "$2" "http://$NET.5:8080/.well-known/perigee/queue/mail?delay=24h"; }
+	until_ok 60 send text hello && until_ok 60 send bytes $'\377' || true
+	j "queue ls" queue ls; j "queue peek" queue peek s mail; j "queue retry" queue retry s mail; j "queue purge" queue purge s mail; j "queue key" queue key
+	until_ok 60 q invoke s || true
+	j "cron ls" cron ls; j "cron run" cron run s /nightly; j "trigger test" trigger test s /send; j show show s; j usage usage
+	listed() { q --json budget | jq -e 'length > 0'; }; until_ok 60 listed || true # a new budget is listed some seconds later
+	j "usage --hours" usage --hours 2; j budget budget; j bill bill --tariff "$HERE/testdata/fn/$SECOND/tariff.toml"
+	for format in csv focus; do q bill --tariff "$HERE/testdata/fn/$SECOND/tariff.toml" --format $format | sed -n 1p | tr -d '\r"' | tr , '\n' | sed "s/^/bill --format $format: /" || true; done
+	j "cert ca" cert ca; j "token ls" token ls; j new new "$WORK/made" --lang ts; j backup backup "$WORK/b2"
+}
+j "cluster init" cluster init --region fra --dir "$N" --http $NET.5:8080 --https $NET.5:8443 --admin-http $NET.5:9443 --listen $NET.5:7443 --advertise $NET.5:7443 > "$WORK/init"
+SOCKET=$(mktemp -u /tmp/compat.XXXXXX.sock) # short, however long the path of the scratch folder is
+trap 'end_all; rm -rf "$WORK" "$SOCKET"*' EXIT
+{ echo "admin_socket = \"$SOCKET\""; grep -v '^admin_socket' "$N/node.toml"; } > "$N/new.toml" && mv "$N/new.toml" "$N/node.toml"
+start "$P" "$N" # not in the pipe below: its process id would be lost
+{
+	cat "$WORK/init"
+	printf x | timeout 60 "$P" --config "$N/node.toml" secret set f API_KEY --dir "$WORK/f" >&2
+	j check check "$WORK/f"; j plan plan "$WORK/f"; j deploy deploy "$WORK/f" --rollout all --timeout 2m
+	sed -i 's/A = "1"/A = "2"/' "$WORK/f/perigee.toml"; j deploy deploy "$WORK/f" --rollout all --timeout 2m
+	j invoke invoke f; sleep 1; j ls ls; j show show f; j usage usage; j logs logs f; j status status; j "node ls" node ls; j "region ls" region ls; j "key ls" key ls; j "cert ls" cert ls; j "secret ls" secret ls f
+	j "placement show" placement show f; j "explain placement" explain placement f; j "explain route" explain route https://www.example.org/ --from fra; j what-if what-if --lose fra
+	j "token create" token create --region wdc; j "key create" key create; j "context ls" context ls; j "cache purge" cache purge --function f
+	j "placement set" placement set f --forbid wdc; j rollback rollback f; j backup backup "$WORK/b"; j "restore --check" restore --check "$WORK/b"; j rm rm f
+	with_state
+} | sed -E 's/\.[0-9a-f]{12}(\.|$)/.REVISION\1/g' | grep -vE ': (.*\.)?(calls|rates|trials?)(\.|$)' | sort -u > "$T/json.txt" # those come and go by themselves
+for r in /livez /readyz /metrics; do echo "$r $(curl -s -m 5 -o /dev/null -w '%{http_code} %{content_type}' "http://$NET.5:9443$r" | cut -d';' -f1)"; done > "$T/http.txt"
+curl -s "http://$NET.5:9443/metrics" | grep -oE '^# TYPE perigee_[a-z_]+ [a-z]+' | cut -c8- | sort -u >> "$T/metrics.txt"
+curl -s "http://$NET.5:9443/metrics" | awk -F'[{,]' '/^perigee_.*[{]/ && !/_bucket[{]/ { for (i = 2; i <= NF; i++) if (sub(/=.*/, "", $i)) print $1, "label", $i }' | sort -u >> "$T/metrics.txt"
+# A route is there if it answers otherwise than a path that never was. These requests have no body, and the last one drains the node.
+admin() { curl -s -m 60 --unix-socket "$SOCKET" -X "$1" -w '%{http_code}' "http://perigee$2" | tr -d '\0' | tail -c 200 || true; }
+bucket=$(timeout 120 "$P" --config "$N/node.toml" --json state ls s | jq -r '.buckets[] | select(.bucket == "carts") | .id | @uri' || true)
+while read -r method path; do
+	says=$(admin "$method" "${path/BUCKET-ID/$bucket}")
+	[[ $says = *405 || $says = *000 || $says = "$(admin "$method" /v1/never-was)" ]] || echo "$method $path"
+done < "$HERE/testdata/surface/$SECOND/routes.txt" > "$T/routes.txt"
+wc -l "$T"/*.txt >&2
