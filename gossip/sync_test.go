@@ -569,7 +569,7 @@ func FuzzParse(f *testing.F) {
 			Key: keyID("operator"), Parents: []perigee.Digest{}, Payload: payload, Signature: make([]byte, 64)}
 		raw, err := record.Marshal(rec)
 		if err != nil {
-			t.Skip()
+			return
 		}
 		e, err := w.parser().parse(raw)
 		if err != nil {

@@ -10,14 +10,13 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/member"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // TestAdmittedBusy measures how many of ten ordinary Go programs a node takes while four loops have its processors.
 func TestAdmittedBusy(t *testing.T) {
-	if os.Getenv("PERIGEE_FIGURES") == "" {
-		t.Skip("PERIGEE_FIGURES is not set: a figure, not a test")
-	}
+	need.Benchmark(t)
 	sources, err := filepath.Glob("testdata/ordinary/*.go")
 	if err != nil || len(sources) == 0 {
 		t.Fatalf("%d programs, %v", len(sources), err)

@@ -5,7 +5,6 @@ import (
 	"crypto/ed25519"
 	"crypto/rand"
 	"fmt"
-	"os"
 	"path/filepath"
 	goruntime "runtime"
 	"slices"
@@ -15,15 +14,14 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/record"
 	"github.com/perigee-edge/perigee/internal/test/member"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/node/join"
 )
 
 // TestStart measures how long a node takes from its start until it is ready, in turns: with 500 small functions, with
 // 2,000, and with 500 after ten years of deploys and logins.
 func TestStart(t *testing.T) {
-	if os.Getenv("PERIGEE_FIGURES") == "" {
-		t.Skip("PERIGEE_FIGURES is not set: a figure, not a test")
-	}
+	need.Benchmark(t)
 	nodes := []*single{nodeWith(t, 500), nodeWith(t, 2000), aged(t)}
 	took := make([][]float64, len(nodes))
 	for range 5 {

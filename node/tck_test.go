@@ -13,6 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/devcluster"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // question is one case of http-wasm's compatibility kit: a request that the kit's guest checks itself
@@ -80,10 +81,7 @@ func tckBackend(w http.ResponseWriter, r *http.Request) {
 // two nodes, before a backend on a port of its own; clients reach it there and through the other node,
 // each by HTTP/1.1 and by HTTP/2.
 func TestTCK(t *testing.T) {
-	dir := os.Getenv("PERIGEE_CONFORMANCE")
-	if dir == "" {
-		t.Skip("PERIGEE_CONFORMANCE is not set: the outside modules are not here")
-	}
+	dir := need.Conformance(t)
 	wasm, err := os.ReadFile(filepath.Join(dir, "http-wasm", "tck.wasm"))
 	if err != nil {
 		t.Fatal(err)

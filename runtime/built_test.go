@@ -66,7 +66,7 @@ func serveWasmtime(t *testing.T, wasm []byte) (url string) {
 	path, err := exec.LookPath(filepath.Join("..", "bin", "wasmtime"))
 	if err != nil {
 		if path, err = exec.LookPath("wasmtime"); err != nil {
-			t.Skip(err)
+			t.Skip("needs wasmtime: run `make toolchains test-all`")
 		}
 	}
 	file := filepath.Join(t.TempDir(), "built.wasm")

@@ -12,14 +12,12 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/runtime"
 )
 
 func conformance(t testing.TB) string {
-	dir := os.Getenv("PERIGEE_CONFORMANCE")
-	if dir == "" {
-		t.Skip("PERIGEE_CONFORMANCE is not set: the outside modules are not here")
-	}
+	dir := need.Conformance(t)
 	return dir
 }
 

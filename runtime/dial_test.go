@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/runtime"
 )
 
@@ -99,9 +100,8 @@ func TestConnectionsEnd(t *testing.T) {
 
 // TestDialComponent: the TcpStream of a component in Rust gets to where its name is listed.
 func TestDialComponent(t *testing.T) {
-	if _, err := exec.LookPath("cargo"); err != nil {
-		t.Skip(err, ": docs/languages.md says how to get it")
-	}
+	need.Toolchain(t, "rust")
+	need.Long(t)
 	target := t.TempDir()
 	c := exec.Command("cargo", "build", "-q", "--release", "--target", "wasm32-wasip2", "--target-dir", target)
 	c.Dir = filepath.Join("testdata", "tcp")

@@ -11,15 +11,14 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/runtime"
 )
 
 // TestComponentFigures prints what an isolated request of each example costs in the engine, and how much memory the
 // compiler took for the largest. `make bench-components` has built them.
 func TestComponentFigures(t *testing.T) {
-	if os.Getenv("PERIGEE_FIGURES") == "" {
-		t.Skip("PERIGEE_FIGURES is not set: figures, not a test")
-	}
+	need.Benchmark(t)
 	r := open(t, runtime.Config{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)})
 	for _, tt := range []struct{ name, file string }{
 		{"rust", "target/wasm32-wasip2/release/shop.wasm"}, {"c", "c.wasm"}, {"js", "js.wasm"}, {"python", "python.wasm"},

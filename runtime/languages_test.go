@@ -11,6 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/runtime"
 )
 
@@ -33,20 +34,17 @@ func TestLanguages(t *testing.T) {
 		tools []string
 		asked []asked
 	}{
-		"rust": {[]string{"cargo"}, shop}, "c": {[]string{"clang", "wasm-tools"}, shop},
-		"js": {[]string{"npm"}, shop}, "python": {[]string{"componentize-py"}, shop},
-		"java": {[]string{"mvn"}, []asked{{"POST", "/a", "five!", 200, `{"path":"/a","sent":5}`}}},
-		"ruby": {[]string{"npm"}, []asked{{"POST", "/a", "five!", 200, `"path":"/a","sent":5}`}}},
+		"rust": {[]string{"rust"}, shop}, "c": {[]string{"c", "wasm-tools"}, shop},
+		"js": {[]string{"node"}, shop}, "python": {[]string{"componentize-py"}, shop},
+		"java": {[]string{"java"}, []asked{{"POST", "/a", "five!", 200, `{"path":"/a","sent":5}`}}},
+		"ruby": {[]string{"node"}, []asked{{"POST", "/a", "five!", 200, `"path":"/a","sent":5}`}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if name == "ruby" && os.Getenv("PERIGEE_RUBY") == "" {
-				t.Skip("compiling its interpreter takes a minute: PERIGEE_RUBY=1 go test -run TestLanguages/ruby ./runtime")
+				t.Skip("very long test: run `PERIGEE_RUBY=1 make test-all`")
 			}
-			for _, tool := range example.tools {
-				if _, err := exec.LookPath(tool); err != nil {
-					t.Skip(err, ": docs/languages.md says how to get it")
-				}
-			}
+			need.Toolchain(t, example.tools...)
+			need.Long(t)
 			dir := filepath.Join("../examples", name)
 			m, err := bundle.LoadManifest(dir)
 			if err != nil {

@@ -8,7 +8,6 @@ import (
 	"math"
 	"math/rand/v2"
 	"net/http/httptest"
-	"os"
 	goruntime "runtime"
 	"slices"
 	"sync"
@@ -16,6 +15,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	. "github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -42,9 +42,7 @@ var kinds = []struct {
 // without. They come as they come (an open loop). It prints figures where PERIGEE_FIGURES is set:
 // overload_KIND_goodput is the rate of answers within a second over the highest rate seen.
 func TestOverload(t *testing.T) {
-	if os.Getenv("PERIGEE_FIGURES") == "" {
-		t.Skip("takes a minute: set PERIGEE_FIGURES=1")
-	}
+	need.Benchmark(t)
 	wasm := worker()
 	unit := unitOf(t, wasm)
 	capacity := float64(goruntime.GOMAXPROCS(0)) / offerMean.Seconds()

@@ -18,6 +18,7 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
@@ -376,9 +377,7 @@ func beIdle(dir string) {
 
 // TestIdle measures the memory of buckets that nobody uses.
 func TestIdle(t *testing.T) {
-	if os.Getenv("PERIGEE_FIGURES") == "" {
-		t.Skip("make bench-state runs it")
-	}
+	need.Benchmark(t)
 	var rss [2]int
 	for i, n := range []string{"0", "100"} {
 		dir := t.TempDir()

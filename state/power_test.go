@@ -15,7 +15,7 @@ func TestPowerCuts(t *testing.T) {
 	for range times(5, 150) {
 		unmount, err := disk.Mount(dir)
 		if err != nil {
-			t.Skip("no disk that loses what was not synced, since FUSE is missing (/dev/fuse, and root or fusermount3):", err)
+			t.Skip("needs kernel support: FUSE (/dev/fuse, and root or fusermount3):", err)
 		}
 		a.run(t, dir, disk.Cut)
 		if err := unmount(); err != nil {

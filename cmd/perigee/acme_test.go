@@ -43,7 +43,7 @@ func TestClients(t *testing.T) { runWithPebble(t, "testdata/clients") }
 func runWithPebble(t *testing.T, scripts string) {
 	dir := os.Getenv("PERIGEE_PEBBLE")
 	if dir == "" {
-		t.Skip("PERIGEE_PEBBLE is not set: `make test-acme` and `make test-clients` build what this needs")
+		t.Skip("needs the Pebble ACME server: run `make test-all`")
 	}
 	testscript.Run(t, testscript.Params{
 		Dir: scripts, RequireExplicitExec: true, RequireUniqueNames: true,

@@ -5,6 +5,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // TestNew makes a folder for each language whose toolchain is here and quick: it must build, pass its own test and be
@@ -16,10 +18,9 @@ func TestNew(t *testing.T) {
 	t.Setenv("PERIGEE_HOME", t.TempDir())
 	for lang, test := range map[string]string{"js": "true", "ts": "true", "go": "go test .", "rust": "cargo test --lib", "c": "./test.sh"} {
 		t.Run(lang, func(t *testing.T) {
-			if tool := map[string]string{"rust": "cargo", "c": "clang"}[lang]; tool != "" {
-				if _, err := exec.LookPath(tool); err != nil {
-					t.Skip(err, ": docs/languages.md says how to get it")
-				}
+			if lang == "rust" || lang == "c" {
+				need.Toolchain(t, lang)
+				need.Long(t)
 			}
 			guest, err := filepath.Abs("../../guest")
 			if err != nil {

@@ -103,7 +103,7 @@ func memoryGroup(t *testing.T, limit int64) (dir string) {
 	t.Helper()
 	b, err := os.ReadFile("/proc/self/cgroup")
 	if err != nil {
-		t.Skipf("there are no control groups: %v", err)
+		t.Skipf("needs kernel support: cgroups (%v)", err)
 	}
 	parents := []string{} // v1, then v2
 	for line := range strings.Lines(string(b)) {
@@ -130,7 +130,7 @@ func memoryGroup(t *testing.T, limit int64) (dir string) {
 			return dir
 		}
 	}
-	t.Skipf("no control group can be made to limit memory: %v", err)
+	t.Skipf("needs kernel support: a writable memory cgroup, usually as root (%v)", err)
 	return ""
 }
 

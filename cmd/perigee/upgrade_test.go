@@ -20,7 +20,7 @@ func TestUpgraded(t *testing.T) {
 func TestUpgradedFromOld(t *testing.T) {
 	program, old := upgradable(t), os.Getenv("PERIGEE_OLD")
 	if old == "" {
-		t.Skip("PERIGEE_OLD names no program of an earlier release")
+		t.Skip("needs the first release: run `make test-all` in a clone with the full history")
 	}
 	upgraded(t, survive.Upgrading{Programs: []string{old, program}, Nodes: 3, Upgrades: 6})
 }

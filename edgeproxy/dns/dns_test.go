@@ -348,7 +348,7 @@ func FuzzReply(f *testing.F) {
 		m := s.reply(req, netip.MustParseAddr("198.51.100.1"))
 		out, err := m.Pack()
 		if err != nil {
-			t.Skip() // names that only Unpack takes
+			return // names that only Unpack takes
 		}
 		if len(out) > len(b)+512 {
 			t.Errorf("%d bytes for %d: %s", len(out), len(b), m)

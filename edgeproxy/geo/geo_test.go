@@ -15,15 +15,13 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // testDatabase returns the path of one of MaxMind's public test databases.
 func testDatabase(t testing.TB, name string) string {
 	t.Helper()
-	dir := os.Getenv("PERIGEE_CONFORMANCE")
-	if dir == "" {
-		t.Skip("PERIGEE_CONFORMANCE names no folder with test databases")
-	}
+	dir := need.Conformance(t)
 	return filepath.Join(dir, "mmdb", name)
 }
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/wasmbin"
 	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 )
@@ -77,10 +78,7 @@ func TestRefusals(t *testing.T) {
 
 // TestOutsideComponents links what real toolchains make.
 func TestOutsideComponents(t *testing.T) {
-	dir := os.Getenv("PERIGEE_CONFORMANCE")
-	if dir == "" {
-		t.Skip("PERIGEE_CONFORMANCE is not set: the outside components are not here")
-	}
+	dir := need.Conformance(t)
 	files, err := filepath.Glob(filepath.Join(dir, "components", "*.wasm"))
 	if err != nil || len(files) < 7 {
 		t.Fatalf("%d components, %v", len(files), err)

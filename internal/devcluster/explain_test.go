@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/devcluster"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -191,10 +191,7 @@ func agrees(e node.RouteExplanation, status int, r edgeproxy.Receipt) (at int, e
 // TestSentToANearerNode: a client in London that reaches Sydney's gateway is told of Frankfurt's, and sent there once.
 func TestSentToANearerNode(t *testing.T) {
 	t.Parallel()
-	folder := os.Getenv("PERIGEE_CONFORMANCE")
-	if folder == "" {
-		t.Skip("PERIGEE_CONFORMANCE names no folder with test databases")
-	}
+	folder := need.Conformance(t)
 	f := startWith(t, devcluster.Config{
 		Near: true, Regions: []perigee.Region{"syd", "fra"}, Trusted: loopback, NearerGateway: "redirect",
 		GatewayDomains: map[perigee.NodeID]string{"syd-1": "syd.localhost", "fra-1": "fra.localhost"},

@@ -15,13 +15,12 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/devcluster"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // TestStateFigures has a function in Go use its bucket at the home, in turns with a synced write and with Valkey.
 func TestStateFigures(t *testing.T) {
-	if os.Getenv("PERIGEE_FIGURES") == "" {
-		t.Skip("PERIGEE_FIGURES is not set: a figure, not a test")
-	}
+	need.Benchmark(t)
 	dir, port := databaseDir(t), freePort(t)
 	if err := own(dir); err != nil {
 		t.Fatal(err)

@@ -4,21 +4,19 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"slices"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // TestFigures prints what a hop and a long answer cost over TCP beside UDP: two pairs of nodes in this process, on
 // loopback, asked in turns. `make bench-mesh` runs it.
 func TestFigures(t *testing.T) {
-	if os.Getenv("PERIGEE_FIGURES") == "" {
-		t.Skip("`make bench-mesh` measures: PERIGEE_FIGURES is not set")
-	}
+	need.Benchmark(t)
 	const (
 		rounds, hopsEach = 20, 500
 		workers          = 32

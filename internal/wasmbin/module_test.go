@@ -9,15 +9,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/wasmbin"
 	. "github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 )
 
 func conformance(t testing.TB) string {
-	dir := os.Getenv("PERIGEE_CONFORMANCE")
-	if dir == "" {
-		t.Skip("PERIGEE_CONFORMANCE is not set: the outside modules are not here")
-	}
+	dir := need.Conformance(t)
 	return dir
 }
 

@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"os"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -23,6 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/identity"
 	"github.com/perigee-edge/perigee/internal/peerlink"
 	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/vfs/simdisk"
 )
 
@@ -230,9 +230,7 @@ func TestSimnetPartition(t *testing.T) {
 // TestIdleBytes counts the IP bytes of nodes that do nothing: membership, comparisons, rows,
 // keep-alives, acknowledgements. A packet counts for its sender and for its receiver.
 func TestIdleBytes(t *testing.T) {
-	if os.Getenv("PERIGEE_FIGURES") == "" {
-		t.Skip("a figure of make bench-cluster: PERIGEE_FIGURES is not set")
-	}
+	need.Benchmark(t)
 	const size, span = 100, 5 * time.Minute
 	synctest.Test(t, func(t *testing.T) {
 		w, stop := newSimWorld(t, size)

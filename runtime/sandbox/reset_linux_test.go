@@ -14,7 +14,7 @@ import (
 func TestTrackerFindsAll(t *testing.T) {
 	tracker, err := openTracker()
 	if err != nil {
-		t.Skipf("this kernel can't tell: %v", err)
+		t.Skipf("needs kernel support: dirty page tracking (%v)", err)
 	}
 	defer tracker.close()
 	t.Run("scan", func(t *testing.T) { findsAll(t, tracker) })
@@ -64,7 +64,7 @@ func findsAll(t *testing.T, tracker *tracker) {
 func TestTrackerOnGrowingStacks(t *testing.T) {
 	tr, err := openTracker()
 	if err != nil {
-		t.Skipf("this kernel can't tell: %v", err)
+		t.Skipf("needs kernel support: dirty page tracking (%v)", err)
 	}
 	defer tr.close()
 	const size = 64 * frame

@@ -15,11 +15,11 @@ import (
 func TestSwappedFrames(t *testing.T) {
 	swaps, err := os.ReadFile("/proc/swaps")
 	if err != nil || bytes.Count(swaps, []byte("\n")) < 2 {
-		t.Skip("this machine has no swap space")
+		t.Skip("needs kernel support: swap space")
 	}
 	tracker, err := openTracker()
 	if err != nil {
-		t.Skipf("this kernel can't tell: %v", err)
+		t.Skipf("needs kernel support: dirty page tracking (%v)", err)
 	}
 	defer tracker.close()
 	want := make([]byte, 64*pageBytes)
@@ -46,10 +46,10 @@ func TestSwappedFrames(t *testing.T) {
 			got[at+7] = 0xaa
 		}
 		if err := unix.Madvise(got, unix.MADV_PAGEOUT); err != nil {
-			t.Skipf("this kernel does not page out on demand: %v", err)
+			t.Skipf("needs kernel support: MADV_PAGEOUT (%v)", err)
 		}
 		if n := swapped(t, got); n < len(got)/frame/2 {
-			t.Skipf("only %d of %d frames were swapped out", n, len(got)/frame)
+			t.Skipf("needs kernel support: swapping on demand (%d of %d frames were swapped out)", n, len(got)/frame)
 		}
 		if err := tracker.restore(got, img); err != nil {
 			t.Fatal(err)

@@ -4,19 +4,18 @@ import (
 	"bytes"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"runtime"
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // TestSize measures a bucket of ten million keys and one of 50 GB, each beside one of a tenth of that. A figure's growth
 // is 1 if it is the same for both, or for what depends on all keys, ten times as much.
 func TestSize(t *testing.T) {
-	if os.Getenv("PERIGEE_FIGURES") == "" {
-		t.Skip("make bench-state-size runs it")
-	}
+	need.Benchmark(t)
 	for _, c := range []struct {
 		name        string
 		keys, value int

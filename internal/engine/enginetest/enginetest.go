@@ -39,7 +39,8 @@ func Python(t testing.TB) *engine.Engine {
 	}
 	e, err := engine.Python()
 	if err != nil {
-		t.Skip(err)
+		t.Log(err)
+		t.Skip("needs the Python engine: run `make python-engine`")
 	}
 	return e
 }

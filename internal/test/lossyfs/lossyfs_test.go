@@ -35,7 +35,7 @@ func TestCut(t *testing.T) {
 		mount := func() func() error {
 			unmount, err := disk.Mount(dir)
 			if err != nil {
-				t.Skip("FUSE is missing:", err)
+				t.Skip("needs kernel support: FUSE (/dev/fuse, and root or fusermount3):", err)
 			}
 			return unmount
 		}

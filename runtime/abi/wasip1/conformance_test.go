@@ -15,6 +15,7 @@ import (
 	"github.com/tetratelabs/wazero"
 	"github.com/tetratelabs/wazero/imports/wasi_snapshot_preview1"
 
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
 )
 
@@ -49,10 +50,7 @@ func (p program) runtime(ctx context.Context) wazero.Runtime {
 
 func suite(t *testing.T) (dir string, programs map[string]program) {
 	t.Helper()
-	dir = os.Getenv("PERIGEE_CONFORMANCE")
-	if dir == "" {
-		t.Skip("PERIGEE_CONFORMANCE is not set: the outside programs are not here")
-	}
+	dir = need.Conformance(t)
 	dir = filepath.Join(dir, "wasip1")
 	programs = map[string]program{}
 	err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {

@@ -20,6 +20,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/lab"
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/state"
 )
 
@@ -192,9 +193,7 @@ func TestStateDiskFull(t *testing.T) {
 
 // TestStateMove moves a gigabyte to a node in another region that has none of it, while writes go on.
 func TestStateMove(t *testing.T) {
-	if os.Getenv("PERIGEE_FIGURES") == "" {
-		t.Skip("make bench-state runs it")
-	}
+	need.Benchmark(t)
 	s := begin(t, "fra")
 	fra, value := s.member("fra"), make([]byte, 1_000_000)
 	s.deploy(fra, "shop", "hi", "[state.cart]")

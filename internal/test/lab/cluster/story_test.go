@@ -41,7 +41,7 @@ func begin(t *testing.T, regions ...perigee.Region) *story {
 	t.Helper()
 	binary := os.Getenv("PERIGEE_LAB")
 	if binary == "" {
-		t.Skip("`make lab` runs the stories of the lab: PERIGEE_LAB is to name the program")
+		t.Skip("lab test: run `make lab` as root")
 	}
 	if testing.Short() && !slices.Contains([]string{"TestSix", "TestRemoved", "TestPartition", "TestStateStaysInside", "TestStateDiskFull"}, t.Name()) {
 		t.Skip("this story is not in the short form")
