@@ -9,3 +9,7 @@ $(JSTOOLS)/.package-lock.json: internal/source/package-lock.json
 lint-js: $(JSTOOLS)/.package-lock.json ## lint JavaScript and TypeScript, and type-check internal/source/js (needs npm)
 	$(JSTOOLS)/.bin/oxlint --deny-warnings
 	$(JSTOOLS)/.bin/tsc --project internal/source
+
+.PHONY: test-apps
+test-apps: bin/perigee ## compare JavaScript apps with workerd, Node.js and Deno (needs Node.js 24); QUICK=1 for a subset, APP=NAME for one
+	PERIGEE_APPS=$(CURDIR)/bin/perigee PERIGEE_APPS_QUICK=$(QUICK) go test -count=1 -timeout 2h -run '^TestApps$$$(if $(APP),/^$(APP))' $(if $(V),-v) ./internal/test/apps

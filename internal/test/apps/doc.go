@@ -1,0 +1,19 @@
+// Package apps is the differential test suite for JavaScript. Each app runs first on a reference runtime (workerd,
+// Node.js or Deno) and then on a Perigee node. Both get the same requests over TCP, and the responses must be equal.
+//
+//	make test-apps                 # all apps
+//	make test-apps QUICK=1         # the apps with quick = true
+//	make test-apps APP=express     # one app; APP=NAME/REGEXP selects requests or probes
+//
+// An app is a folder in testdata with an app.toml, whose keys are the fields of the type app. It is tested in one or
+// both of two ways:
+//
+//   - Each [[request]] in app.toml is sent in order, with a cookie jar.
+//   - If the app has no entry, its *.probes.js files are the program. Each exports an object of named functions, whose
+//     results are compared as JSON. See tools/probes.mjs.
+//
+// Every app can call the origin server in tools/mock.mjs, whose URL is in the environment variable MOCK.
+//
+// Packages and builds are kept between runs in the user's cache directory, or in PERIGEE_APPS_DIR if it is set. The
+// compiled engine is shared with `perigee dev`.
+package apps

@@ -1,0 +1,191 @@
+package apps
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/perigee-edge/perigee/internal/engine/enginetest"
+)
+
+// suite is the node and the tools that all apps share. Apps run one at a time, so they also share the ports.
+type suite struct {
+	binary  string
+	dir     string // kept between runs
+	nodeDir string
+
+	gateway, reference, mock, service string // addresses
+}
+
+func TestApps(t *testing.T) {
+	binary := os.Getenv("PERIGEE_APPS")
+	if binary == "" {
+		t.Skip("needs npm and the reference runtimes: run `make test-apps`")
+	}
+	s := &suite{binary: binary, dir: workDir(t)}
+	install(t, "tools", s.tool(""), "")
+	s.startNode(t)
+	for _, a := range loadApps(t) {
+		if a.Quick || !quickOnly() {
+			t.Run(a.name, func(t *testing.T) { s.compare(t, a) })
+		}
+	}
+}
+
+func quickOnly() bool { return os.Getenv("PERIGEE_APPS_QUICK") != "" }
+
+// workDir is outside the repository, whose files an app must not find. Each checkout has its own.
+func workDir(t *testing.T) string {
+	cache, err := os.UserCacheDir()
+	check(t, err)
+	checkout, err := os.Getwd()
+	check(t, err)
+	return cmp.Or(os.Getenv("PERIGEE_APPS_DIR"), filepath.Join(cache, "perigee-apps", fmt.Sprintf("%.6x", sha256.Sum256([]byte(checkout)))))
+}
+
+func (s *suite) tool(name string) string { return filepath.Join(s.dir, "tools", name) }
+
+func (s *suite) perigee(dir string, args ...string) *exec.Cmd {
+	return command(dir, nil, append([]string{s.binary, "--config", filepath.Join(s.nodeDir, "node.toml")}, args...)...)
+}
+
+// startNode starts a new cluster of one node. Only its compiled code comes from earlier runs.
+func (s *suite) startNode(t *testing.T) {
+	addrs := freeAddrs(t, 7)
+	s.gateway, s.reference, s.mock, s.service = addrs[0], addrs[1], addrs[2], addrs[3]
+	https, admin, mesh := addrs[4], addrs[5], addrs[6]
+	s.nodeDir = t.TempDir()
+	run(t, s.nodeDir, s.binary, "cluster", "init", "--region", "fra", "--http", s.gateway, "--https", https, "--admin-http", admin, "--listen", mesh, "--advertise", mesh)
+	config, data := filepath.Join(s.nodeDir, "node.toml"), filepath.Join(s.nodeDir, "data")
+	settings := fmt.Sprintf("data_dir = %q\noutbound_allow = [%q, %q]", data, s.mock, s.service)
+	writeFile(t, config, regexp.MustCompile(`(?m)^data_dir.*`).ReplaceAllLiteralString(readFile(t, config), settings))
+	check(t, os.Symlink(enginetest.CodeDir(t), filepath.Join(data, "code")))
+	startServer(t, s.gateway, s.perigee(s.nodeDir, "node", "run"))
+	waitFor(t, "the node to be ready", func() bool {
+		resp, err := http.Get("http://" + admin + "/readyz")
+		if err != nil {
+			return false
+		}
+		resp.Body.Close()
+		return resp.StatusCode == http.StatusOK && exists(filepath.Join(data, "admin.sock"))
+	})
+}
+
+func (s *suite) compare(t *testing.T, a *app) {
+	a.prepare(t, s)
+	requests, want := s.record(t, a)
+
+	s.startBackends(t, a)
+	out, err := s.perigee(a.projectDir(), "deploy", "--name", a.name, "--rollout", "all", "--timeout", patience.String()).CombinedOutput()
+	if a.Refused != "" {
+		if err == nil || !strings.Contains(string(out), a.Refused) {
+			t.Errorf("the deploy should fail with %q, but ended with error %v:\n%s", a.Refused, err, tail(string(out)))
+		}
+		return
+	}
+	if err != nil {
+		t.Fatalf("deploy %s: %v\n%s", a.projectDir(), err, tail(string(out)))
+	}
+	c := newClient(t, a, s.gateway)
+	for i, r := range requests {
+		t.Run(cmp.Or(r.name, r.method()+strings.ReplaceAll(r.Path, "/", " ")), func(t *testing.T) {
+			got, err := c.observe(r)
+			check(t, err)
+			if !r.perigeeOnly && got != want[i] {
+				t.Error(difference(want[i], got))
+			}
+		})
+	}
+	if t.Failed() {
+		out, _ := s.perigee(s.nodeDir, "logs", a.name).CombinedOutput() // an error is part of the output
+		t.Logf("function log:\n%s", tail(string(out)))
+	}
+	// Removing the function frees its memory and stops its triggers, which would reach the next app's mock.
+	if out, err := s.perigee(s.nodeDir, "rm", a.name).CombinedOutput(); err != nil {
+		t.Errorf("remove the function: %v\n%s", err, out)
+	}
+}
+
+// record runs the app on its reference runtime, and returns its requests and probes with their responses.
+func (s *suite) record(t *testing.T, a *app) (requests []request, responses []string) {
+	for _, backend := range s.startBackends(t, a) {
+		defer backend.stop()
+	}
+	reference := startServer(t, s.reference, s.referenceCommand(t, a))
+	defer reference.stop()
+	c := newClient(t, a, s.reference)
+	requests = slices.Concat(a.Requests, listProbes(t, a, c))
+	responses = make([]string, len(requests))
+	for i, r := range requests {
+		if r.perigeeOnly {
+			continue
+		}
+		var err error
+		if responses[i], err = c.observe(r); err != nil {
+			t.Errorf("%s fails on %s: %v", cmp.Or(r.name, r.Path), a.Reference, err)
+		}
+	}
+	if t.Failed() {
+		t.Logf("%s log:\n%s", a.Reference, tail(readFile(t, reference.log)))
+	}
+	return requests, responses
+}
+
+// startBackends starts the servers that the app calls. Each side gets new ones, so that both see the same state.
+func (s *suite) startBackends(t *testing.T, a *app) []*server {
+	backends := []*server{startServer(t, s.mock, command(a.dir, nil, "node", s.tool("mock.mjs")))}
+	if a.Service != "" {
+		backends = append(backends, startServer(t, s.service, command(a.dir, nil, "node", a.Service)))
+	}
+	return backends
+}
+
+func (s *suite) referenceCommand(t *testing.T, a *app) *exec.Cmd {
+	env := []string{"NODE_ENV=production"}
+	for name, value := range a.Env {
+		env = append(env, name+"="+value)
+	}
+	switch a.Reference {
+	case "workerd":
+		options, err := json.Marshal(map[string]any{"entry": a.Entry, "files": a.Files, "env": a.Env, "miniflare": json.RawMessage(cmp.Or(a.Miniflare, "{}"))})
+		check(t, err)
+		return command(a.projectDir(), nil, "node", s.tool("workerd.mjs"), string(options))
+	case "node":
+		return command(a.projectDir(), env, "node", s.tool("node.mjs"), a.Entry)
+	case "deno":
+		dir := filepath.Join(s.dir, "deno")
+		install(t, "tools/deno", dir, "")
+		env = append(env, "DENO_DIR="+filepath.Join(dir, "cache"), "DENO_SERVE_ADDRESS=tcp:"+s.reference)
+		return command(a.projectDir(), env, filepath.Join(dir, "node_modules/.bin/deno"), "run", "--allow-env", "--allow-read=.", "--allow-net=127.0.0.1", a.Entry)
+	}
+	t.Fatalf("invalid reference %q: expected workerd, node or deno", a.Reference)
+	return nil
+}
+
+// listProbes asks the running app for its probes.
+func listProbes(t *testing.T, a *app, c *client) (requests []request) {
+	if !a.probes {
+		return nil
+	}
+	text, err := c.observe(request{Path: "/probes", Contains: "name"})
+	check(t, err)
+	_, body, _ := strings.Cut(text, "\n\n")
+	var probes []struct {
+		Name        string
+		Unsupported bool
+	}
+	check(t, json.Unmarshal([]byte(body), &probes))
+	for i, p := range probes {
+		requests = append(requests, request{Path: fmt.Sprint("/probes/", i), Ignore: comparedHeaders, name: p.Name, perigeeOnly: p.Unsupported})
+	}
+	return requests
+}

@@ -1,0 +1,81 @@
+// The origin server that apps call at $MOCK. A path without a route gets a description of the request as JSON.
+import { createHash } from 'node:crypto';
+import { createServer } from 'node:http';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { gzipSync } from 'node:zlib';
+
+const page = '<html><head><title>Café</title></head><body><a href="http://old.example/a">old shop</a></body></html>';
+const objects = new Map();
+
+function json(res, value, status = 200) {
+  res.writeHead(status, { 'content-type': 'application/json' }).end(JSON.stringify(value));
+}
+
+function echo({ req, res, body }) {
+  const md5 = createHash('md5').update(body).digest('hex');
+  json(res, { method: req.method, url: req.url, headers: req.headers, size: body.length, md5, body: body.subarray(0, 600).toString() });
+}
+
+// store serves /note/KEY and /bucket/KEY. The latter behaves like S3, which needs the length of an upload.
+function store({ req, res, path, query, body }) {
+  const fail = (status, code) => res.writeHead(status).end(`<?xml version="1.0"?>\n<Error><Code>${code}</Code></Error>`);
+  if (query['list-type']) {
+    const contents = [...objects.keys()].map((key) => `<Contents><Key>${key.slice('/bucket/'.length)}</Key></Contents>`);
+    return res.end(`<ListBucketResult>${contents.join('')}</ListBucketResult>`);
+  }
+  if (req.method === 'GET') return objects.has(path) ? res.end(objects.get(path)) : fail(404, 'NoSuchKey');
+  if (path.startsWith('/bucket/') && !req.headers['content-length']) return fail(411, 'MissingContentLength');
+  objects.set(path, body);
+  res.writeHead(200, { etag: '"1"' }).end();
+}
+
+async function chat({ res, body }) {
+  const completion = (choice) => ({ id: 'c', created: 1, model: 'm', choices: [{ index: 0, ...choice }] });
+  if (!JSON.parse(body).stream) return json(res, completion({ finish_reason: 'stop', message: { role: 'assistant', content: 'Grüße 🌍' } }));
+  res.writeHead(200, { 'content-type': 'text/event-stream' });
+  for (const content of ['Grü', 'ße ', '🌍', undefined]) {
+    const chunk = completion({ finish_reason: content ? null : 'stop', delta: { role: 'assistant', content } });
+    const event = Buffer.from(`data: ${JSON.stringify(chunk)}\n\n`);
+    res.write(event.subarray(0, -8)); // ends inside a multi-byte character
+    await sleep(30);
+    res.write(event.subarray(-8));
+  }
+  res.end('data: [DONE]\n\n');
+}
+
+const routes = {
+  '/redirect': ({ res, query }) => res.writeHead(Number(query.status ?? 302), { location: query.to ?? '/echo' }).end('moved'),
+  '/gzip': ({ res }) => res.writeHead(200, { 'content-encoding': 'gzip' }).end(gzipSync('{"packed":true}')),
+  '/hex': ({ res, query }) => res.writeHead(Number(query.status ?? 200), { 'content-type': 'image/png' }).end(Buffer.from(query.of ?? '', 'hex')),
+  '/big': ({ res, query }) => res.end(Buffer.alloc(Number(query.n), 'x')),
+  '/slow': ({ res, query }) => setTimeout(() => res.end('late'), query.ms),
+  '/drop': ({ res }) => res.destroy(),
+  '/page'({ req, res }) {
+    const gzip = /gzip/.test(req.headers['accept-encoding']);
+    const body = gzip ? gzipSync(page) : Buffer.from(page);
+    if (gzip) res.setHeader('content-encoding', 'gzip');
+    res.writeHead(200, { 'content-type': 'text/html', 'content-length': body.length, 'set-cookie': ['a=1', 'b=2'] }).end(body);
+  },
+  '/rows'({ res, query }) {
+    const row = (_, id) => ({ id, name: `item ${id}`, tags: [`a${id}`, 'b'], price: { amount: id, currency: 'EUR' } });
+    json(res, Array.from({ length: Number(query.n) }, row));
+  },
+  '/stall'({ res, query }) {
+    res.write('first,');
+    setTimeout(() => res.end('second'), query.ms);
+  },
+  '/cut'({ res, query }) {
+    res.writeHead(200, query.length ? { 'content-length': 100 } : {}).write('half');
+    setTimeout(() => res.destroy(), 200);
+  },
+  '/v1/chat/completions': chat,
+  '/v1/payment_intents': ({ res, body }) => json(res, { id: 'pi_1', amount: Number(new URLSearchParams(String(body)).get('amount')) }),
+  '/rest/v1/todos': ({ req, res, query, body }) => (req.method === 'GET' ? json(res, [{ id: 1, filter: query.done }]) : json(res, [JSON.parse(body)], 201)),
+};
+
+createServer(async (req, res) => {
+  const { pathname: path, searchParams } = new URL(req.url, 'http://mock');
+  const body = Buffer.concat(await req.toArray().catch(() => []));
+  const route = /^\/(note|bucket)\//.test(path) ? store : (routes[path] ?? echo);
+  await route({ req, res, path, query: Object.fromEntries(searchParams), body });
+}).listen(process.env.PORT, process.env.HOST);
