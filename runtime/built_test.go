@@ -24,7 +24,7 @@ import (
 // under wasmtime where that is found.
 func TestBuilt(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
-	js, err := engine.JavaScript.Component()
+	js, err := engine.PortableJavaScript()
 	if err != nil {
 		t.Fatal(err)
 	}

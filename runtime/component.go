@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -180,6 +181,11 @@ func startComponent(ctx context.Context, q *request) error {
 		return q.callAll(q.component.Context(ctx), wasmbin.StartExport)
 	}
 	config.Input = sourceArguments
+	if slices.Contains(q.rev.receipt.Report.Imports, wasip2.HostCallImport) {
+		// The JavaScript engine reads the list of its imports from the environment. Programs get theirs from a file.
+		config.Input = "-i /app/init.js " + sourceArguments
+		config.Env = map[string]string{"IMPORT_CNT": "1", "IMPORT0_NAME": "call", "IMPORT0_ARGCNT": "3"}
+	}
 	q.component = wasip2.NewCall(q.exchange, config)
 	return q.callAll(q.component.Context(ctx), wasmbin.StartExport, component.Initialize, component.PostInitialize)
 }

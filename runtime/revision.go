@@ -161,6 +161,11 @@ func (r *Runtime) load(ctx context.Context, id perigee.RevisionID, spec Spec) (*
 	rev.refs.Store(1)
 	rev.last.Store(time.Now().UnixNano())
 	options := sandbox.Options{Memory: int64(spec.Limits.Memory)}
+	if spec.Program != nil {
+		// An interpreter has large frames. With this allowance, the JavaScript engine reaches its own recursion limit first
+		// and throws an exception that the program can catch.
+		options.ExtraDepth = wasmbin.MaxDepth
+	}
 	switch spec.Isolation {
 	case "fresh":
 		options.Isolation = sandbox.Fresh

@@ -54,7 +54,7 @@ func buildComponent(ctx context.Context, file string, cmd *cobra.Command) ([]byt
 	if err != nil {
 		return nil, err
 	}
-	e, err := engine.JavaScript.Component()
+	e, err := engine.PortableJavaScript()
 	if err != nil {
 		return nil, err
 	}

@@ -36,7 +36,16 @@ var newKeys = []struct {
 	{3, "state.*.store", func(m *perigee.Manifest) bool {
 		return slices.ContainsFunc(slices.Collect(maps.Values(m.State)), func(b perigee.Bucket) bool { return b.Store != "" })
 	}},
+	{4, hostCallEngine, func(m *perigee.Manifest) bool {
+		return !m.Engine.IsZero() && !strings.HasSuffix(m.Source, ".py") && m.Engine.String() != firstJavaScriptEngine
+	}},
 }
+
+// Every JavaScript engine after the first imports the host call, which nodes below level 4 do not provide.
+const (
+	hostCallEngine        = "engine"
+	firstJavaScriptEngine = "b3:c4ab8bb2fed11bd76fbf47e33f61cab89b8f2f87421cf841a7c761c97946054e"
+)
 
 // ManifestLevel is the level of this release. Nodes tell it one another in their rows.
 func ManifestLevel() uint32 { return newKeys[len(newKeys)-1].level }
@@ -53,5 +62,8 @@ func UnknownKey(m *perigee.Manifest, level uint32) string {
 
 // ErrUnknownKey refuses a manifest with a key that some nodes ignore.
 func ErrUnknownKey(key string, nodes ...string) error {
+	if key == hostCallEngine {
+		return fmt.Errorf("this release's JavaScript engine cannot run on the earlier release on %s: upgrade there first, or deploy with the earlier release's perigee command", strings.Join(nodes, ", "))
+	}
 	return fmt.Errorf("the key %s of its manifest is not known to the earlier release that runs on %s: upgrade there first, or leave the key out", key, strings.Join(nodes, ", "))
 }

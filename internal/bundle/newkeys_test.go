@@ -16,3 +16,24 @@ func TestUnknownKey(t *testing.T) {
 		t.Errorf("this release does not know %s", got)
 	}
 }
+
+// TestEngineLevel checks that only JavaScript engines with the host call wait for all nodes to be upgraded.
+func TestEngineLevel(t *testing.T) {
+	first, err := perigee.ParseDigest(firstJavaScriptEngine)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, tt := range []struct {
+		source string
+		engine perigee.Digest
+		want   string
+	}{
+		{"app.ts", first, ""},
+		{"app.py", perigee.Digest{1}, ""},
+		{"app.ts", perigee.Digest{1}, hostCallEngine},
+	} {
+		if got := UnknownKey(&perigee.Manifest{Source: tt.source, Engine: tt.engine}, 3); got != tt.want {
+			t.Errorf("%s on %s: got %q, want %q", tt.source, tt.engine.Short(), got, tt.want)
+		}
+	}
+}

@@ -1,13 +1,13 @@
-// Package engine has the engines that run functions which are given as source. An engine is a component of
-// wasi:http that reads a program when it is initialized (package runtime, Spec.Source). A revision names the one it
-// runs on by its digest, and keeps it until it is deployed anew.
+// Package engine holds the engines that run functions deployed as source. An engine is a wasi:http component that reads
+// a program when it is initialized (see runtime.Program). A revision pins its engine by digest and keeps it until the
+// function is deployed again.
 //
-// JavaScript's is in the program: javascript.wasm.zst, which `make engine` makes. Python's is a file beside it, which
-// `make python-engine` makes. Package engine runs nothing and starts no goroutine.
+// The JavaScript engine is embedded. `make engine` builds it with recipe/build.mjs, and patches.go changes it when it is
+// unpacked. The Python engine is a file beside the executable, built by `make python-engine`. This package runs nothing
+// and starts no goroutines.
 package engine
 
 import (
-	"bytes"
 	_ "embed"
 	"fmt"
 	"path"
@@ -24,11 +24,14 @@ type Engine struct {
 	Digest   perigee.Digest // the component's
 	Size     perigee.Bytes  // the component's
 	packed   []byte         // with zstd
-	change   func([]byte)   // what is changed in it; nil = nothing
+	patches  []patch        // applied after unpacking
 }
 
 //go:embed javascript.wasm.zst
 var javascript []byte
+
+//go:embed portable.wasm.zst
+var portableDelta []byte
 
 // Notices says what is in the engines, under which licences, and where its source is.
 //
@@ -37,19 +40,8 @@ var Notices string
 
 // JavaScript runs JavaScript: SpiderMonkey, as StarlingMonkey of componentize-js has it.
 var JavaScript = &Engine{
-	Language: "JavaScript", Version: "0.23.0", Size: 10571127, packed: javascript, change: keepCaches,
-	Digest: must(perigee.ParseDigest("b3:c4ab8bb2fed11bd76fbf47e33f61cab89b8f2f87421cf841a7c761c97946054e")),
-}
-
-// keepCaches leaves out the garbage collection that JavaScript's engine ends its start with. That one empties the cache
-// of property names, which each request would make anew: 128 KiB, a third of the time of a short request. There is one
-// before the program runs as well, so there is little to collect.
-func keepCaches(component []byte) {
-	// The code is `local.get 0; i32.load8_u offset=4; i32.const 2; i32.eq; if; i32.const`: if the state is "starting".
-	at := bytes.Index(component, []byte{0x20, 0, 0x2d, 0, 4, 0x41, 2, 0x46, 4, 0x40, 0x41})
-	if at >= 0 { // else the digest tells
-		component[at+6] = 0x7f // no state
-	}
+	Language: "JavaScript", Version: "0.23.0", Size: 10587292, packed: javascript, patches: javaScriptPatches,
+	Digest: must(perigee.ParseDigest("b3:b5a406810243eb7ef779948233b069658bfdd903726a8dc9d3201be92ceb832c")),
 }
 
 func must(d perigee.Digest, err error) perigee.Digest {
@@ -85,17 +77,35 @@ func For(file string) (*Engine, error) {
 
 // Component returns the engine as a component.
 func (e *Engine) Component() ([]byte, error) {
-	r, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1))
+	b, err := e.unpack(e.packed)
+	if err != nil {
+		return nil, err
+	}
+	return b, applyPatches(b, e.patches)
+}
+
+// PortableJavaScript returns the JavaScript engine without the host call, so that it only imports WASI.
+func PortableJavaScript() ([]byte, error) {
+	base, err := JavaScript.unpack(javascript)
+	if err != nil {
+		return nil, err
+	}
+	b, err := JavaScript.unpack(portableDelta, zstd.WithDecoderDictRaw(0, base))
+	if err != nil {
+		return nil, err
+	}
+	return b, applyPatches(b, JavaScript.patches)
+}
+
+func (e *Engine) unpack(packed []byte, options ...zstd.DOption) ([]byte, error) {
+	r, err := zstd.NewReader(nil, append(options, zstd.WithDecoderConcurrency(1))...)
 	if err != nil {
 		return nil, err
 	}
 	defer r.Close()
-	b, err := r.DecodeAll(e.packed, make([]byte, 0, e.Size))
+	b, err := r.DecodeAll(packed, make([]byte, 0, e.Size))
 	if err != nil {
 		return nil, fmt.Errorf("unpack the %s engine: %w", e.Language, err)
-	}
-	if e.change != nil {
-		e.change(b)
 	}
 	return b, nil
 }

@@ -1,11 +1,25 @@
 package engine
 
 import (
+	"bytes"
 	"testing"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/digest"
 )
+
+// TestPatchesAreUnambiguous checks that each patch matches exactly one place and moves no code.
+func TestPatchesAreUnambiguous(t *testing.T) {
+	b, err := JavaScript.unpack(javascript)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, p := range javaScriptPatches {
+		if n := bytes.Count(b, []byte(p.old)); n != 1 || len(p.old) != len(p.new) {
+			t.Errorf("%s: %d matches, replaces %d bytes with %d", p.name, n, len(p.old), len(p.new))
+		}
+	}
+}
 
 // TestPinned checks that the engines are those that were reviewed.
 func TestPinned(t *testing.T) {

@@ -16,6 +16,14 @@ const (
 	jsonName = "env.json" // the same for other languages
 )
 
+// The JavaScript engine runs initScript before the program, in a separate global that has its low-level bindings. The
+// script allocates the window for host calls, which internal/source/js/host.ts takes from the global object.
+const (
+	initName   = "init.js"
+	initScript = `const [memory, realloc, , call] = $bindings;
+contentGlobal.perigeeHost = { memory, address: realloc(0, 0, 8, 65536), call };`
+)
+
 // Files returns the files of a program as an engine reads them.
 func Files(source fs.FS, env map[string]string) fs.FS {
 	b, err := json.Marshal(env)
@@ -44,6 +52,8 @@ func (p program) Open(name string) (fs.File, error) {
 	switch name {
 	case envName:
 		return envFile{bytes.NewReader(append([]byte("export default "), p.env...)), name}, nil
+	case initName:
+		return envFile{bytes.NewReader([]byte(initScript)), name}, nil
 	case jsonName:
 		return envFile{bytes.NewReader(p.env), name}, nil
 	}

@@ -22,7 +22,7 @@ const smallStack = 256 << 10
 func (i *Instance) deeper(left int64) int64 {
 	more := int64(wasmbin.DepthPortion)
 	more *= max(1, (more-1-left)/more)
-	if i.depth += more; i.depth > wasmbin.MaxDepth {
+	if i.depth += more; i.depth > wasmbin.MaxDepth+i.module.options.ExtraDepth {
 		panic(ErrTooDeep)
 	}
 	need := int64(0)

@@ -25,8 +25,9 @@ const (
 
 // Options says how a module is run.
 type Options struct {
-	Memory    int64 // most bytes of linear memory; 0 = 4 GiB
-	Isolation Isolation
+	Memory     int64 // most bytes of linear memory; 0 = 4 GiB
+	Isolation  Isolation
+	ExtraDepth int64 // allowance for nested calls beyond wasmbin.MaxDepth, in the same units
 }
 
 // The errors that callers branch on.

@@ -46,6 +46,8 @@ type Call struct {
 	reply   *outgoingBody // of that; nil = it has no body
 	refusal error         // it said this instead
 
+	hostCalls *hostCalls // nil until the first host call
+
 	// Of the host function that runs.
 	ctx context.Context
 	mod api.Module
@@ -112,6 +114,9 @@ func (c *Call) Reading() bool {
 
 // Close closes files, and waits for what still reads. What it reads from has to be ended before.
 func (c *Call) Close() {
+	if c.hostCalls != nil {
+		c.hostCalls.session.Close()
+	}
 	for _, r := range c.handles {
 		if f, ok := r.(*file); ok {
 			f.drop(c)

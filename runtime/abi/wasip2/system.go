@@ -76,6 +76,9 @@ func duration(ns uint64) time.Duration { return time.Duration(min(ns, math.MaxIn
 
 // timer returns a pollable for a time from now on.
 func (c *Call) timer(d time.Duration) uint64 {
+	if p := c.hostEvent(); p != nil {
+		return c.put(p)
+	}
 	at := time.Now().Add(d)
 	return c.put(pollable(func() event { return event{at: at} }))
 }

@@ -84,6 +84,8 @@ var interfaces = map[string][]function{
 	"wasi:keyvalue/atomics": atomicsFunctions,
 	"wasi:keyvalue/batch":   batchFunctions,
 
+	hostCallInterface: {{"call", "iii:i", hostCall}},
+
 	"wasi:http/types":            httpFunctions,
 	"wasi:http/outgoing-handler": {{"handle", "iiii:", handle}},
 }

@@ -1,0 +1,41 @@
+package engine
+
+import (
+	"bytes"
+	"fmt"
+)
+
+// A patch replaces a byte sequence in an engine's code with one of the same length. Patching a constant avoids
+// maintaining a C++ build of SpiderMonkey.
+type patch struct {
+	name     string
+	old, new string
+}
+
+// javaScriptPatches are all changes to the JavaScript engine besides the import that recipe/build.mjs adds.
+// TestEnginePatches in package runtime checks the effect of each.
+var javaScriptPatches = []patch{
+	// The engine ends its start with a garbage collection. That empties the cache of property names, which each request
+	// would rebuild: 128 KiB, and a third of the time of a short request. Another collection runs before the program, so
+	// there is little garbage. The code is `if (state == 2)`, and -1 is not a state.
+	{"keep caches", "\x20\x00\x2d\x00\x04\x41\x02\x46\x04\x40\x41", "\x20\x00\x2d\x00\x04\x41\x7f\x46\x04\x40\x41"},
+
+	// JS_NewContext limits the object heap to 32 MiB. With 4094 MiB, only limits.memory applies.
+	{"heap limit", "\x41\x80\x80\x80\x10\x36\x02\x00", "\x41\x80\x80\x80\x7f\x36\x02\x00"},
+
+	// A collection starts when the heap reaches up to three times JSGC_ALLOCATION_THRESHOLD. Without the heap limit, the
+	// default of 27 MiB would let 81 MiB of garbage count against limits.memory, so the threshold becomes 8 MiB.
+	{"collection threshold", "\x42\x80\x80\xc0\x8d\x80\x80\x80\xa0\x06", "\x42\x80\x80\x80\x84\x80\x80\x80\xa0\x06"},
+}
+
+// applyPatches changes a component in place.
+func applyPatches(component []byte, patches []patch) error {
+	for _, p := range patches {
+		at := bytes.Index(component, []byte(p.old))
+		if at < 0 {
+			return fmt.Errorf("the patch %q does not match the engine", p.name)
+		}
+		copy(component[at:], p.new)
+	}
+	return nil
+}

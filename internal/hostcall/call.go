@@ -1,0 +1,142 @@
+package hostcall
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"math"
+)
+
+// Call is one invocation of an operation. Its accessors number the arguments from 0. If an argument is missing or has
+// the wrong type, the accessor ends the operation and the guest receives an error.
+type Call struct {
+	session  *Session
+	name     string
+	args     []value
+	reserved int64
+}
+
+// Error is an error that the guest can catch. Bindings choose the exception class by Code.
+type Error struct {
+	Code    string `json:"code"`
+	Message string `json:"message"`
+}
+
+func (e *Error) Error() string { return e.Message }
+
+// General error codes. Network errors use POSIX names such as ECONNREFUSED.
+const (
+	CodeType        = "ERR_INVALID_ARG_TYPE"
+	CodeRange       = "ERR_OUT_OF_RANGE"
+	CodeMemory      = "ERR_MEMORY_ALLOCATION_FAILED"
+	CodeUnsupported = "ERR_NOT_SUPPORTED"
+	CodeFailed      = "ERR_OPERATION_FAILED" // the default for errors of other types
+)
+
+// Errorf returns an *Error.
+func Errorf(code, format string, args ...any) error {
+	return &Error{Code: code, Message: fmt.Sprintf(format, args...)}
+}
+
+// rejection is the panic value with which accessors end an operation.
+type rejection struct{ error }
+
+func (c *Call) reject(code, format string, args ...any) {
+	panic(rejection{Errorf(code, format, args...)})
+}
+
+func (c *Call) run(request []byte) (result any, err error) {
+	if c.name, c.args, err = decodeRequest(request); err != nil {
+		return nil, err
+	}
+	defer func() {
+		switch p := recover().(type) {
+		case nil:
+		case rejection:
+			err = p.error
+		default:
+			panic(p) // Host.Charge is unwinding the guest.
+		}
+	}()
+	for _, table := range c.session.tables {
+		if op := table[c.name]; op != nil {
+			return op(c)
+		}
+	}
+	return nil, Errorf(CodeUnsupported, "this node does not support the host operation %.64q: upgrade the node", c.name)
+}
+
+// Context returns the context of the request.
+func (c *Call) Context() context.Context { return c.session.host.Context }
+
+// Charge deducts fuel, about one unit per nanosecond of work. It does not return if the request is out of fuel or time.
+func (c *Call) Charge(fuel int) { c.session.host.Charge(fuel) }
+
+// Reserve counts memory against the guest's limit until the call returns.
+func (c *Call) Reserve(bytes int) error {
+	if err := c.session.Reserve(int64(bytes)); err != nil {
+		return err
+	}
+	c.reserved += int64(bytes)
+	return nil
+}
+
+// Has reports whether an argument is present and not null.
+func (c *Call) Has(i int) bool { return i < len(c.args) && c.args[i].tag != tagNull }
+
+func (c *Call) payload(i int, want tag, description string) []byte {
+	if i >= len(c.args) || c.args[i].tag != want {
+		c.reject(CodeType, "%s: argument %d must be %s", c.name, i+1, description)
+	}
+	return c.args[i].payload
+}
+
+// Bytes returns a byte string, or a string as UTF-8. The result is only valid during the call.
+func (c *Call) Bytes(i int) []byte {
+	if c.Has(i) && c.args[i].tag == tagString {
+		return c.args[i].payload
+	}
+	return c.payload(i, tagBytes, "a byte string")
+}
+
+// String returns a string.
+func (c *Call) String(i int) string { return string(c.payload(i, tagString, "a string")) }
+
+// Bool returns a boolean. A missing argument is false.
+func (c *Call) Bool(i int) bool { return c.Has(i) && c.payload(i, tagBool, "a boolean")[0] != 0 }
+
+// Float returns a number.
+func (c *Call) Float(i int) float64 {
+	return math.Float64frombits(binary.LittleEndian.Uint64(c.payload(i, tagNumber, "a number")))
+}
+
+// Int returns a number that is an integer of at most 53 bits.
+func (c *Call) Int(i int) int {
+	f := c.Float(i)
+	if f != math.Trunc(f) || math.Abs(f) > 1<<53 {
+		c.reject(CodeRange, "%s: argument %d must be an integer, got %v", c.name, i+1, f)
+	}
+	return int(f)
+}
+
+// intBetween returns an integer within inclusive bounds. The name appears in the error.
+func (c *Call) intBetween(i int, name string, low, high int) int {
+	n := c.Int(i)
+	if n < low || n > high {
+		c.reject(CodeRange, "%s must be between %d and %d, got %d", name, low, high, n)
+	}
+	return n
+}
+
+// jsonFuel is the cost of decoding one byte of JSON.
+const jsonFuel = 10
+
+// JSON decodes an object or an array into v.
+func (c *Call) JSON(i int, v any) {
+	b := c.payload(i, tagJSON, "an object")
+	c.Charge(jsonFuel * len(b))
+	if err := json.Unmarshal(b, v); err != nil {
+		c.reject(CodeType, "%s: argument %d is invalid: %v", c.name, i+1, err)
+	}
+}

@@ -1,0 +1,158 @@
+// Package hostcall implements the services that the host provides to language engines: cryptography, compression and
+// TCP with TLS. It is independent of the guest's language and of WebAssembly. An engine sends a request frame to
+// Session.Call and receives a reply frame.
+//
+// A request is a sequence of values: the name of an operation, then its arguments. A reply is one value. Each value
+// starts with a little-endian uint32 that holds the payload length times 8 plus a tag (see frame.go). Deployed programs
+// contain their side of this protocol, so operations and their arguments may be added but never changed.
+//
+// Operations run outside the sandbox. Each one therefore limits its input, reserves memory before it allocates, and
+// charges fuel in small steps, which also enforces the deadline.
+//
+// A guest is snapshotted after it starts, and the snapshot holds no host state. Keys and the state of hashes and ciphers
+// are therefore byte strings that the guest keeps. Only sockets and compression streams have handles, which are valid
+// for one Session.
+//
+// A Session belongs to the goroutine that runs its guest.
+package hostcall
+
+import (
+	"context"
+	"sync/atomic"
+)
+
+// Host is the request on whose behalf operations run.
+type Host struct {
+	Context context.Context // ends with the request
+
+	// Charge deducts fuel. It panics to unwind the guest when the fuel or the time is used up.
+	Charge func(fuel int)
+	// Take counts bytes against the guest's memory limit until the request ends, and reports whether they fit.
+	Take func(bytes int64) bool
+	// Random is called when an operation returns a random result, which a snapshot would repeat.
+	Random func()
+}
+
+// Ops is a table of operations by name. An operation returns nil, a bool, an int, a float64, a string, a []byte, an
+// Event, or any other value, which the guest receives as JSON.
+type Ops map[string]func(c *Call) (any, error)
+
+// Event is a condition that a guest can wait for. It returns nil once the condition holds, and otherwise a channel
+// that signals when to check again.
+type Event func() (wake <-chan struct{})
+
+// Session holds the state of the host services for one request.
+type Session struct {
+	host      Host
+	tables    []Ops
+	resources map[int]resource
+	event     Event
+	used      int64 // bytes that are reserved now
+	taken     int64 // bytes that Host.Take has granted
+}
+
+// resource is host state that the guest refers to by a handle.
+type resource interface{ close(s *Session) }
+
+const (
+	// callFuel is the base cost of a call. One unit of fuel corresponds to about a nanosecond.
+	callFuel = 500
+	// bytesPerFuel is the cost of copying a frame. It matches the cost of memory.copy in the guest.
+	bytesPerFuel = 8
+	// freeMemory is the amount that a session may use before it counts against the guest's limit. Counted memory is
+	// returned through a forced garbage collection, which would be too expensive for every small call.
+	freeMemory = 2 << 20
+	// maxResources limits the sockets and compression streams that are open at once.
+	maxResources = 256
+)
+
+// NewSession returns a session that offers the operations of the given tables.
+func NewSession(host Host, tables ...Ops) *Session { return &Session{host: host, tables: tables} }
+
+// Call runs the operation in a request frame and returns the reply frame. Invalid requests get an error reply.
+func (s *Session) Call(request []byte) []byte {
+	s.host.Charge(callFuel + len(request)/bytesPerFuel)
+	c := &Call{session: s}
+	defer func() { s.Release(c.reserved) }()
+	result, err := c.run(request)
+	if err != nil {
+		return ErrorReply(err)
+	}
+	if event, ok := result.(Event); ok {
+		s.event, result = event, nil
+	}
+	reply, err := appendValue(nil, result)
+	if err != nil {
+		return ErrorReply(err)
+	}
+	s.host.Charge(len(reply) / bytesPerFuel)
+	return reply
+}
+
+// TakeEvent returns and clears the Event that an operation returned last, or nil. The caller connects it to the
+// engine's event loop.
+func (s *Session) TakeEvent() Event {
+	event := s.event
+	s.event = nil
+	return event
+}
+
+// Reserve counts host memory against the guest's limit until Release. Released memory can be reserved again, but the
+// peak stays counted until the request ends.
+func (s *Session) Reserve(bytes int64) error {
+	if more := s.used + bytes - freeMemory - s.taken; more > 0 {
+		if !s.host.Take(more) {
+			return Errorf(CodeMemory, "the operation needs %d KiB more memory than is available: use smaller inputs or raise limits.memory", (more+1023)>>10)
+		}
+		s.taken += more
+	}
+	s.used += bytes
+	return nil
+}
+
+// Release ends a reservation.
+func (s *Session) Release(bytes int64) { s.used -= bytes }
+
+// Close releases all resources.
+func (s *Session) Close() {
+	for _, r := range s.resources {
+		r.close(s)
+	}
+	s.resources = nil
+}
+
+// lastHandle makes handles unique across sessions, so that a handle kept from a snapshot or an earlier request never
+// refers to another resource.
+var lastHandle atomic.Int64
+
+// add registers a resource and returns its handle. It closes the resource if too many are open.
+func (s *Session) add(r resource) (int, error) {
+	if len(s.resources) >= maxResources {
+		r.close(s)
+		return 0, Errorf("EMFILE", "%d sockets and compression streams are open in this request: close some", maxResources)
+	}
+	if s.resources == nil {
+		s.resources = map[int]resource{}
+	}
+	handle := int(lastHandle.Add(1))
+	s.resources[handle] = r
+	return handle, nil
+}
+
+// resourceOf returns the resource whose handle is the first argument.
+func resourceOf[T resource](c *Call) T {
+	r, ok := c.session.resources[c.Int(0)].(T)
+	if !ok {
+		c.reject("EBADF", "the stream is closed or belongs to another request: open sockets and compression streams in the request that uses them")
+	}
+	return r
+}
+
+// closeResource implements close(handle). Closing twice is allowed.
+func closeResource(c *Call) (any, error) {
+	if r, ok := c.session.resources[c.Int(0)]; ok {
+		delete(c.session.resources, c.Int(0))
+		r.close(c.session)
+	}
+	return nil, nil
+}
