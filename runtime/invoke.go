@@ -74,6 +74,7 @@ type Usage struct {
 	BytesIn     int64         // of the request body, as far as it was read
 	BytesOut    int64         // of the response body, as the guest wrote it
 	Final       bool          // the guest has ended: only Wall goes on, until the response has left
+	Exception   string        // the exception that the guest logged and answered with status 500; "" = none
 }
 
 // errDeadline is the cause of a request's end at its function's timeout.
@@ -138,7 +139,7 @@ func (q *request) serve(ctx context.Context, next http.Handler) (usage Usage, er
 		r.config.Metrics.inFlight.Dec()
 		r.config.Metrics.logDropped.Add(float64(q.dropped.Load()))
 		r.config.Metrics.invokeSeconds.Observe(usage.Wall.Seconds())
-		r.config.Metrics.invocations.WithLabelValues(outcome(err)).Inc()
+		r.config.Metrics.invocations.WithLabelValues(outcome(usage, err)).Inc()
 	}()
 	if err = q.run(ctx, next); err != nil {
 		return usage, fmt.Errorf("invoke %s: %w", rev.function, err)
@@ -238,9 +239,11 @@ func unblock(ctx context.Context, w http.ResponseWriter, a *abi.Answer) (end fun
 }
 
 // outcome is the label of an invocation in the metrics.
-func outcome(err error) string {
+func outcome(u Usage, err error) string {
 	var guest *GuestError
 	switch {
+	case err == nil && u.Exception != "":
+		return "exception"
 	case err == nil:
 		return "ok"
 	case errors.As(err, &guest):

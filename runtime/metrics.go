@@ -8,7 +8,7 @@ import (
 
 // Metrics counts what a Runtime does. docs/metrics.md lists them.
 type Metrics struct {
-	invocations   *prometheus.CounterVec // outcome: ok, canceled, overloaded, failed, or a kind of GuestError
+	invocations   *prometheus.CounterVec // outcome: ok, exception, canceled, overloaded, failed, or a kind of GuestError
 	invokeSeconds prometheus.Histogram
 	admissions    *prometheus.CounterVec // outcome: accepted, refused, failed
 	admitSeconds  prometheus.Histogram

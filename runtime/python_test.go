@@ -78,6 +78,24 @@ def app(environ, start_response):
 	if w, _, err := invoke(t, r, "py", httptest.NewRequest("PUT", "/a%20b", strings.NewReader("abc"))); err != nil || w.Code != 201 || w.Body.String() != "ABC" || w.Header().Get("X-Path") != "/a b" {
 		t.Errorf("%d %q %v, %v", w.Code, w.Body, w.Header(), err)
 	}
+	if err := start(`
+import logging, sys
+def app(environ, start_response):
+    try:
+        raise ValueError('broken')
+    except ValueError:
+        if environ['PATH_INFO'] == '/uncaught': raise
+        if environ['PATH_INFO'] == '/logged': logging.exception('request failed')
+        start_response('500 Oops', [], sys.exc_info() if environ['PATH_INFO'] == '/exc_info' else None)
+        return [b'sorry']
+`); err != nil {
+		t.Fatal(err)
+	}
+	for path, want := range map[string]string{"/uncaught": "ValueError: broken", "/logged": "ValueError: broken", "/exc_info": "ValueError: broken", "/chosen": ""} {
+		if w, used, err := invoke(t, r, "py", get(path)); err != nil || w.Code != 500 || used.Exception != want {
+			t.Errorf("%s: status %d, exception %q, %v; want 500 and %q", path, w.Code, used.Exception, err, want)
+		}
+	}
 	for script, want := range map[string]string{
 		"\nimport absent":   "pip install --target lib absent",
 		"import fastapi":    "fastapi needs parts in machine code",

@@ -192,7 +192,7 @@ func (q *request) usage() Usage {
 	return Usage{
 		Start: q.how(), Wall: wall, Init: q.init, Guest: wall - q.instance.Waited(), Fuel: q.instance.Fuel(),
 		MemoryPages: int(q.instance.MemorySize() / pageBytes), Sent: q.exchange.Answer.Sent(),
-		BytesIn: q.bytesIn.Load(), BytesOut: q.exchange.Answer.Bytes(), Final: q.served,
+		BytesIn: q.bytesIn.Load(), BytesOut: q.exchange.Answer.Bytes(), Final: q.served, Exception: q.exchange.Exception(),
 	}
 }
 

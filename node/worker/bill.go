@@ -22,6 +22,7 @@ type bill struct {
 	key     usage.Key
 	cold    bool
 	counted bool
+	failed  bool          // the request was counted as an error
 	charged runtime.Usage // so far
 
 	spending *billing.Spending // nil = the function has no budget
@@ -41,6 +42,11 @@ func (b *bill) charge(u runtime.Usage, outcome usage.Counts) {
 		return // the guest has ended since
 	}
 	c := outcome
+	failed := c.Errors > 0 || u.Exception != ""
+	c.Errors = 0
+	if failed && !b.failed {
+		b.failed, c.Errors = true, 1
+	}
 	c.Fuel = u.Fuel - b.charged.Fuel
 	c.Wall = uint64(u.Wall - b.charged.Wall)
 	c.Guest = uint64(u.Guest - b.charged.Guest)

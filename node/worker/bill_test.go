@@ -180,3 +180,17 @@ type blackHole struct{ header http.Header }
 func (w *blackHole) Header() http.Header         { return w.header }
 func (w *blackHole) WriteHeader(int)             {}
 func (w *blackHole) Write(p []byte) (int, error) { return len(p), nil }
+
+func TestExceptionCountsAsOneError(t *testing.T) {
+	table := testTable(t)
+	m := &metered{ResponseWriter: httptest.NewRecorder(), bill: bill{table: table, key: usage.Key{Function: "f", Revision: "a1"}}}
+	used := runtime.Usage{Exception: "Error: broken", Final: true}
+	m.Meter(func() runtime.Usage { return used })
+	m.Header().Set("Content-Length", "0")
+	m.WriteHeader(500)
+	m.end(used, nil)
+	m.Rest(used, nil)
+	if rows := table.Rows(); len(rows) != 1 || rows[0].Requests != 1 || rows[0].Errors != 1 {
+		t.Errorf("counted %+v, want one request and one error", rows)
+	}
+}

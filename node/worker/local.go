@@ -80,7 +80,7 @@ func (l *Local) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		l.crashed(fn.Name, rev, r.Header.Get(edgeproxy.HeaderRequestID), guest)
 	}
 	if err == nil || guest != nil {
-		l.rep.trials.note(rev, guest != nil)
+		l.rep.trials.note(rev, guest != nil || used.Exception != "")
 	}
 	res.Fuel = used.Fuel
 	if err == nil {

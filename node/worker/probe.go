@@ -31,9 +31,8 @@ type probeResult struct {
 	again  bool // the next answer may be another
 }
 
-// probe asks a revision that is tried here: for the health path of its manifest, which must be answered, and not with
-// an error; without one, before it is live, for its first route, where any answer will do, so that only code that does
-// not work at all stops there.
+// probe sends a request to a revision under trial. The health path must respond with a status below 500. Without a
+// health path, the first route is requested before the revision goes live, and only a crash or an exception fails it.
 func (r *Replicator) probe(rev *perigee.Revision, h *holding) {
 	ask := r.askRoute
 	if rev.Manifest.Health != "" {
@@ -95,12 +94,46 @@ func (r *Replicator) askRoute(rev *perigee.Revision, h *holding) probeResult {
 	if err == nil {
 		return probeResult{text: fmt.Sprintf("GET %s: %d", at, code)}
 	}
+	var thrown exception
+	if errors.As(err, &thrown) {
+		text := fmt.Sprintf("GET %s: %v", at, err)
+		if r.servingThrows(rev, route, thrown) {
+			return probeResult{text: text + "; the serving revision throws the same exception"}
+		}
+		return probeResult{text: text, bad: true, again: true}
+	}
 	var guest *runtime.GuestError
 	bad := errors.As(err, &guest) && ctx.Err() == nil // else the node has no room, or the function may take longer
 	if bad {
 		err = guest // whose function it is needn't be said
 	}
 	return probeResult{text: fmt.Sprintf("GET %s: %v", at, err), bad: bad, again: ctx.Err() == nil && (!bad || guest.Kind != runtime.GuestDeadline)}
+}
+
+// exception is the error of a request that a guest answered with status 500 because it threw.
+type exception string
+
+func (e exception) Error() string { return "uncaught exception: " + string(e) }
+
+// servingThrows reports whether the serving revision of a function throws the same exception on a route. If so, the
+// probe says nothing about the new revision: a webhook receiver, for example, may parse the body of every request.
+func (r *Replicator) servingThrows(rev *perigee.Revision, route perigee.Route, thrown exception) bool {
+	view := r.gossip.View()
+	fn := view.Desired.Functions[rev.Manifest.Name]
+	if fn != nil {
+		fn = r.rollouts.On(view, fn, r.self().ID)
+	}
+	ctx, cancel := context.WithTimeout(r.life, healthTime)
+	defer cancel()
+	if fn == nil || fn.Live.ID == rev.ID || r.demand(ctx, fn.Live) != nil {
+		return false
+	}
+	h := r.have(fn.Live.ID)
+	if h == nil {
+		return false
+	}
+	_, err := r.ask(ctx, fn.Live, h, route.Host, route.Path, func() { time.AfterFunc(streamTime, cancel) })
+	return errors.Is(err, thrown)
 }
 
 // ask sends a request to a revision, as a gateway would. It returns the status, 0 if none came, and calls begun when
@@ -117,7 +150,10 @@ func (r *Replicator) ask(ctx context.Context, rev *perigee.Revision, h *holding,
 	}
 	asked := withoutPrefix(&rev.Manifest, r.gossip.View().Desired.Domain, req)
 	w := &statusOnly{header: http.Header{}, begun: begun}
-	_, err = r.runtime.Invoke(ctx, rev.ID, w, asked, h.out.nextFor(req.URL.Path, asked.URL.Path))
+	used, err := r.runtime.Invoke(ctx, rev.ID, w, asked, h.out.nextFor(req.URL.Path, asked.URL.Path))
+	if err == nil && used.Exception != "" {
+		return w.code, exception(used.Exception)
+	}
 	if err == nil {
 		w.WriteHeader(http.StatusOK) // an empty response was not begun by anybody
 	}

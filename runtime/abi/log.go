@@ -56,6 +56,8 @@ type Log struct {
 
 	partial map[slog.Level][]byte // unfinished lines of the two streams
 	last    string                // the last line that looks like the reason of a crash
+
+	exception string // see noteException
 }
 
 // NewLog returns the log of one request. limiter is the function's.
@@ -81,6 +83,7 @@ func (l *Log) Line(level slog.Level, msg []byte) {
 	if strings.HasPrefix(text, "panic: ") || strings.HasPrefix(text, "fatal error: ") || strings.Contains(text, "panicked at") {
 		l.last = text
 	}
+	l.noteException(text)
 	if text == "" || !l.Enabled(level) {
 		return
 	}

@@ -262,7 +262,12 @@ def mend_pool(module):
     module.HTTPSConnectionPool.ConnectionCls = Connection
 
 
-MENDS = {'urllib3.util.connection': mend_connection, 'urllib3.connectionpool': mend_pool}
+def log_django_exceptions(module: python_types.ModuleType) -> None:
+    """Without DEBUG, Django prints nothing for an uncaught exception, and the host would not count it as an error."""
+    module.got_request_exception.connect(lambda **_: report(), weak=False)
+
+
+MENDS = {'urllib3.util.connection': mend_connection, 'urllib3.connectionpool': mend_pool, 'django.core.signals': log_django_exceptions}
 socket.create_connection = create_connection
 http.client.HTTPSConnection = HTTPSConnection
 urllib.request.HTTPSHandler = HTTPSHandler
@@ -353,6 +358,8 @@ def wsgi(app):
         head, written = [], []
 
         def start(status, headers, exc_info=None):
+            if exc_info:
+                traceback.print_exception(*exc_info)
             head[:] = int(status.split()[0]), headers
             return written.append
 
