@@ -178,6 +178,11 @@ func latest(b getter, list []*Entry) []*Entry {
 	if b.Info().Limits.History == 0 {
 		return list
 	}
+	return current(b, list)
+}
+
+// current keeps only the entries that Get would return.
+func current(b getter, list []*Entry) []*Entry {
 	return slices.DeleteFunc(list, func(e *Entry) bool {
 		last, err := b.Get(e.Key)
 		return err == nil && last.Seq != e.Seq

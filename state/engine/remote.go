@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -70,21 +69,28 @@ func (r *Remote) connect() (*nats.Conn, error) {
 // RemoteID returns the name that NATS and its tools know a bucket by. No name of a function has an underscore.
 func RemoteID(function, bucket string) string { return "perigee_" + function + "_" + bucket }
 
-// Bucket returns a bucket with the limits of info, which is made if it is not there.
-func (r *Remote) Bucket(info Info) (*RemoteBucket, error) {
+// Bucket returns a bucket, creating it if necessary. The nonzero limits of info are applied to an existing bucket.
+func (r *Remote) Bucket(info Info) (*RemoteBucket, error) { return r.bucket(info, true) }
+
+// Open is like Bucket, but never changes the limits of an existing bucket.
+func (r *Remote) Open(info Info) (*RemoteBucket, error) { return r.bucket(info, false) }
+
+func (r *Remote) bucket(info Info, apply bool) (*RemoteBucket, error) {
 	id := RemoteID(info.Function, info.Name)
-	if b, ok := r.buckets.Load(id); ok && b.(*RemoteBucket).info == info {
-		return b.(*RemoteBucket), nil
+	if cached, ok := r.buckets.Load(id); ok {
+		if b := cached.(*RemoteBucket); !apply || b.apply && b.wanted == info.Limits {
+			return b, nil
+		}
 	}
-	b := &RemoteBucket{remote: r, id: id, info: info}
-	_, err, _ := r.once.Do(id, func() (any, error) {
+	b, err, _ := r.once.Do(id, func() (any, error) {
+		b := &RemoteBucket{remote: r, id: id, info: info, wanted: info.Limits, apply: apply}
 		err := b.ensure()
 		if err == nil {
 			r.buckets.Store(id, b)
 		}
-		return nil, err
+		return b, err
 	})
-	return b, err
+	return b.(*RemoteBucket), err
 }
 
 // RemoteBucket is a usual key-value bucket of NATS. Reads ask the leader of its stream, since a replica may be behind.
@@ -93,6 +99,11 @@ type RemoteBucket struct {
 	remote *Remote
 	id     string
 	info   Info
+	wanted Limits // from the manifest
+	apply  bool   // whether wanted overrides the settings of an existing bucket
+
+	inspect    sync.Once
+	hasForeign atomic.Bool // see foreign
 }
 
 var (
@@ -108,11 +119,14 @@ const fieldOperation = "KV-Operation"
 // Info returns what the bucket is for.
 func (b *RemoteBucket) Info() Info { return b.info }
 
+// ID returns the name of the bucket in NATS.
+func (b *RemoteBucket) ID() string { return b.id }
+
 func (b *RemoteBucket) stream() string { return "KV_" + b.id }
 func (b *RemoteBucket) prefix() string { return "$KV." + b.id + "." }
 
-// ensure makes the bucket, with three replicas in a cluster. Of one that is there it sets the limits, and leaves
-// replicas and placement as the operator has them.
+// ensure makes the bucket, with three replicas in a cluster. An existing bucket keeps every setting that the
+// manifest does not name.
 func (b *RemoteBucket) ensure() error {
 	conn, err := b.remote.connect()
 	if err != nil {
@@ -128,6 +142,7 @@ func (b *RemoteBucket) ensure() error {
 	stream, err := js.Stream(ctx, b.stream())
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
 		c := jetstream.KeyValueConfig{Bucket: b.id, History: uint8(limits.History + 1), TTL: limits.Age, MaxBytes: limits.Size, Replicas: 1}
+		c.Metadata = map[string]string{limitsKey: limitsMetadata(limits)}
 		if conn.ConnectedClusterName() != "" {
 			c.Replicas = 3
 		}
@@ -137,11 +152,13 @@ func (b *RemoteBucket) ensure() error {
 	if err != nil {
 		return err
 	}
-	c, size, history := stream.CachedInfo().Config, cmp.Or(limits.Size, -1), int64(limits.History+1)
-	if c.MaxAge != limits.Age || c.MaxBytes != size || c.MaxMsgsPerSubject != history {
-		c.MaxAge, c.MaxBytes, c.MaxMsgsPerSubject, c.Duplicates = limits.Age, size, history, 0
-		_, err = js.UpdateStream(ctx, c)
+	c := stream.CachedInfo().Config
+	if b.apply {
+		c, err = applyLimits(ctx, js, c, limits)
+	} else {
+		b.info.Limits.Age = 0 // the server expires values by the TTL that the bucket really has
 	}
+	b.info.Limits.Size, b.info.Limits.History = max(c.MaxBytes, 0), int(c.MaxMsgsPerSubject-1)
 	return err
 }
 
@@ -183,7 +200,11 @@ func (b *RemoteBucket) Size() (Size, error) {
 
 // Get is Bucket.Get.
 func (b *RemoteBucket) Get(key string) (*Entry, error) {
-	return b.get(server.JSApiMsgGetRequest{LastFor: b.prefix() + subjectOf(key)})
+	e, err := b.get(server.JSApiMsgGetRequest{LastFor: b.prefix() + subjectOf(key)})
+	if errors.Is(err, ErrNone) && foreign(key) {
+		return b.get(server.JSApiMsgGetRequest{LastFor: b.prefix() + key})
+	}
+	return e, err
 }
 
 func (b *RemoteBucket) get(request server.JSApiMsgGetRequest) (*Entry, error) {
@@ -200,7 +221,7 @@ func (b *RemoteBucket) get(request server.JSApiMsgGetRequest) (*Entry, error) {
 		return nil, err
 	}
 	return &Entry{
-		Key: keyOf(strings.TrimPrefix(m.Subject, b.prefix())), Version: Version{Number: b.info.Number, Seq: m.Sequence}, Seq: m.Sequence, Time: m.Time.UTC(),
+		Key: b.key(m.Subject), Version: Version{Number: b.info.Number, Seq: m.Sequence}, Seq: m.Sequence, Time: m.Time.UTC(),
 		Type: h.Get("Content-Type"), Removed: h.Get(fieldOperation)+h.Get(server.JSMarkerReason) != "", Value: m.Data,
 	}, nil
 }
@@ -210,13 +231,20 @@ const remotePage = 100
 
 // List is Bucket.List.
 func (b *RemoteBucket) List(prefix string, from uint64, limit int) (list []*Entry, next uint64, err error) {
-	list, next, err = readPage(b.next, filterOf(b.prefix(), prefix), from, min(limit, remotePage))
+	list, next, err = readPage(b.next, b.filter(prefix), from, min(limit, remotePage))
+	if b.hasForeign.Load() { // a foreign key may be hidden by its encoded form
+		return current(b, withPrefix(list, prefix)), next, err
+	}
 	return latest(b, withPrefix(list, prefix)), next, err
 }
 
 // History is Bucket.History.
 func (b *RemoteBucket) History(key string) ([]*Entry, error) {
-	return readAll(b.next, b.prefix()+subjectOf(key))
+	subject, err := b.subject(key)
+	if err != nil {
+		return nil, err
+	}
+	return readAll(b.next, subject)
 }
 
 func (b *RemoteBucket) next(filter string, from uint64) (*Entry, error) {
@@ -226,7 +254,11 @@ func (b *RemoteBucket) next(filter string, from uint64) (*Entry, error) {
 // Put writes an entry and returns its place. With after, the key's last entry must have that place, 0 for none: else
 // the error is ErrChanged.
 func (b *RemoteBucket) Put(e *Entry, after *uint64) (uint64, error) {
-	m := nats.NewMsg(b.prefix() + subjectOf(e.Key))
+	subject, err := b.subject(e.Key)
+	if err != nil {
+		return 0, err
+	}
+	m := nats.NewMsg(subject)
 	if m.Data = e.Value; e.Type != "" {
 		m.Header.Set("Content-Type", e.Type)
 	}

@@ -1,0 +1,124 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"regexp"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go/jetstream"
+)
+
+// This file deals with NATS buckets that the operator has configured or that other clients write to.
+
+// limitsKey is the stream metadata that records which limits came from the manifest. Only those limits are lifted when
+// the manifest no longer names them.
+const limitsKey = "perigee.limits"
+
+func limitsMetadata(l Limits) string {
+	text, _ := json.Marshal(l) // it has only numbers
+	return string(text)
+}
+
+// applyLimits changes the settings that the manifest names or used to name, and returns the resulting configuration.
+func applyLimits(ctx context.Context, js jetstream.JetStream, old jetstream.StreamConfig, want Limits) (jetstream.StreamConfig, error) {
+	var applied Limits
+	_ = json.Unmarshal([]byte(old.Metadata[limitsKey]), &applied) // without a record, all settings are the operator's
+	c := old
+	if want.Age != 0 || applied.Age != 0 {
+		if c.MaxAge = want.Age; c.MaxAge > 0 {
+			c.Duplicates = min(c.Duplicates, c.MaxAge) // the server requires it
+		}
+	}
+	if want.Size != 0 || applied.Size != 0 {
+		c.MaxBytes = cmp.Or(want.Size, -1)
+	}
+	if want.History != 0 || applied.History != 0 {
+		c.MaxMsgsPerSubject = int64(want.History + 1)
+	}
+	changed := c.MaxAge != old.MaxAge || c.MaxBytes != old.MaxBytes || c.MaxMsgsPerSubject != old.MaxMsgsPerSubject
+	if !changed && want == applied {
+		return old, nil
+	}
+	c.Metadata = map[string]string{}
+	maps.Copy(c.Metadata, old.Metadata)
+	c.Metadata[limitsKey] = limitsMetadata(want)
+	if _, err := js.UpdateStream(ctx, c); err != nil && changed { // a user who may not update streams can do without the record
+		return old, err
+	}
+	return c, nil
+}
+
+var natsKey = regexp.MustCompile(`^[-/_=a-zA-Z0-9]+(\.[-/_=a-zA-Z0-9]+)*$`)
+
+// foreign reports whether name is a NATS key that subjectOf cannot produce, such as "users/anna" or "id=42". Such a key
+// has the same name in Perigee.
+func foreign(name string) bool {
+	key := keyOf(name)
+	return (subjectOf(key) != name || !utf8.ValidString(key)) && natsKey.MatchString(name)
+}
+
+// subject returns the subject under which a key is stored. A foreign key is used in place, unless the encoded form of
+// the key exists as well.
+func (b *RemoteBucket) subject(key string) (string, error) {
+	encoded, literal := b.prefix()+subjectOf(key), b.prefix()+key
+	if !foreign(key) {
+		return encoded, nil
+	}
+	if _, err := b.get(server.JSApiMsgGetRequest{LastFor: literal}); errors.Is(err, ErrNone) {
+		return encoded, nil
+	} else if err != nil {
+		return "", err
+	}
+	_, err := b.get(server.JSApiMsgGetRequest{LastFor: encoded})
+	if errors.Is(err, ErrNone) {
+		return literal, nil
+	}
+	return encoded, err
+}
+
+// key is the inverse of subject.
+func (b *RemoteBucket) key(subject string) string {
+	name := strings.TrimPrefix(subject, b.prefix())
+	if !foreign(name) {
+		return keyOf(name)
+	}
+	b.hasForeign.Store(true)
+	return name
+}
+
+// filter returns a subject filter for the keys with a prefix. No filter matches part of a token, so a bucket with
+// foreign keys has to be scanned in full. The first call that could use a filter checks the bucket for such keys.
+func (b *RemoteBucket) filter(prefix string) string {
+	filter := filterOf(b.prefix(), prefix)
+	if filter == anySubject {
+		return filter
+	}
+	b.inspect.Do(func() {
+		for offset := 0; !b.hasForeign.Load(); {
+			var answer struct {
+				Total int
+				State server.StreamState
+			}
+			request := server.JSApiStreamInfoRequest{SubjectsFilter: anySubject, ApiPagedRequest: server.ApiPagedRequest{Offset: offset}}
+			if err := b.call("STREAM.INFO", request, &answer); err != nil {
+				b.hasForeign.Store(true) // a full scan is always correct
+			}
+			for subject := range answer.State.Subjects {
+				b.key(subject)
+			}
+			if offset += len(answer.State.Subjects); offset >= answer.Total || len(answer.State.Subjects) == 0 {
+				return
+			}
+		}
+	})
+	if b.hasForeign.Load() {
+		return anySubject
+	}
+	return filter
+}
