@@ -39,7 +39,7 @@ func (b *bucket) heat(used *atomic.Int64) {
 }
 
 // serve answers a request about the bucket from what is on this node's disk.
-func (b *bucket) serve(r *http.Request) (*http.Response, error) {
+func (b *bucket) serve(r *http.Request, open *listings) (*http.Response, error) {
 	switch {
 	case strings.TrimPrefix(r.URL.Path, "/") != "":
 	case b.Info().Name == Messages && r.Header.Get("Content-Type") == entriesType:
@@ -47,7 +47,7 @@ func (b *bucket) serve(r *http.Request) (*http.Response, error) {
 	case r.Method == http.MethodGet && r.URL.Query().Has("changes"):
 		return b.changes(r)
 	}
-	return handler{b}.serve(r)
+	return handler{b, open}.serve(r)
 }
 
 // last returns what a key has; nil = nothing. The key's lock is held.

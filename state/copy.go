@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -214,7 +215,7 @@ func (s *Service) keep(p *part, h *perigee.Home, f *fetched, at *position) error
 		if b.Info().Partial { // what a crash takes is fetched again before it counts
 			put = b.PutNew
 		}
-		if err := put(f.entries[i]); err != nil {
+		if err := put(b.unapplied(f.entries[i])); err != nil {
 			return err
 		}
 		delete(gone, one.Name)
@@ -240,6 +241,18 @@ func (s *Service) keep(p *part, h *perigee.Home, f *fetched, at *position) error
 		p.mu.Unlock()
 	}
 	return nil
+}
+
+// unapplied drops the entries that the copy already has. A copy resumes from a position that it saves only now and then,
+// and a repeated entry would push another one out of the key's history.
+func (b *bucket) unapplied(list []*engine.Entry) []*engine.Entry {
+	if b.Info().Limits.History == 0 {
+		return list
+	}
+	return slices.DeleteFunc(list, func(e *engine.Entry) bool {
+		own, err := b.Get(e.Key)
+		return err == nil && (own.Version == e.Version && own.Time.Equal(e.Time) || stampOf(own).after(stampOf(e)))
+	})
 }
 
 // resume makes ready what is here for being a copy of this home, and returns from where on it lacks writes.

@@ -65,12 +65,14 @@ func (s *Service) askPage(ctx context.Context, function string, node perigee.Nod
 type Restorer struct {
 	engine  *engine.Engine
 	buckets map[[2]string]*engine.Bucket // by function and name
+	numbers map[string]uint64            // by function: the number of its next home
+	staged  bool                         // the node is running and must not serve the buckets yet
 }
 
 // OpenRestorer opens a directory, which is made at the first part.
 func OpenRestorer(dir string) (*Restorer, error) {
 	e, err := engine.Open(engine.Config{Dir: dir})
-	return &Restorer{e, map[[2]string]*engine.Bucket{}}, err
+	return &Restorer{engine: e, buckets: map[[2]string]*engine.Bucket{}, numbers: map[string]uint64{}}, err
 }
 
 // Close ends the work. What was written is on the disk.
@@ -84,10 +86,18 @@ func (r *Restorer) Add(function string, part []byte) error {
 	if err := errors.Join(err, json.Unmarshal(line, &page)); err != nil {
 		return fmt.Errorf("restore the state of %s: %w", function, err)
 	}
+	r.numbers[function] = page.Number + 1
+	if len(page.Buckets) == 0 && !r.staged { // at its start, the node claims only functions of which it has a bucket
+		page.Buckets = []logBucket{{Name: Events}}
+	}
 	for _, one := range page.Buckets {
 		name := [2]string{function, one.Name}
 		if r.buckets[name] == nil { // its number is one that no version has yet
-			b, err := r.engine.Create(engine.Info{Function: function, Name: one.Name, Limits: one.Limits, Number: page.Number + 1, Since: time.Now().Unix()})
+			info := engine.Info{Function: function, Name: one.Name, Limits: one.Limits, Number: page.Number + 1, Since: time.Now().Unix()}
+			if r.staged {
+				info.Role = aside
+			}
+			b, err := r.engine.Create(info)
 			if err != nil {
 				return err
 			}

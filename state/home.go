@@ -12,16 +12,22 @@ import (
 // there: nobody has it yet, or whoever has it may not any more. Home is nil if nobody has it.
 func Home(v *perigee.View, function string) (*perigee.Home, error) {
 	claims := v.Desired.Homes[function]
+	if len(claims) == 0 && AwaitsRestore(v, function) {
+		return nil, fmt.Errorf("the state of %s has not been restored from a backup yet: `perigee status` shows the next step", function)
+	}
 	if len(claims) == 0 {
 		return nil, fmt.Errorf("the state of %s has no home yet: deploy the function again", function)
 	}
 	h := claims[0] // the last one wins, whoever it is: others have what is older
+	if lost(v, h) {
+		return h, fmt.Errorf("the state of %s was on %s, which was removed from the cluster, and there is no standby: load a backup with `perigee restore --resume FILE`, or start empty with `perigee state reset %s`", function, h.Node, function)
+	}
 	if v.Desired.Revoked[h.Node] {
-		return h, fmt.Errorf("the state of %s was on %s, which was removed from the cluster: `perigee state promote %s` makes the copy count", function, h.Node, function)
+		return h, fmt.Errorf("the state of %s was on %s, which was removed from the cluster: fail over to the standby with `perigee state promote %s`", function, h.Node, function)
 	}
 	if p := v.Observed.Nodes[h.Node]; p != nil {
 		if rule, ok := mayHave(v, function, p.NodeClaims); !ok {
-			return h, fmt.Errorf("the state of %s is on %s, where it may not be any more (%s): it moves on as soon as an allowed node is there", function, h.Node, rule)
+			return h, fmt.Errorf("the state of %s is on %s, which its placement no longer allows (%s): it will move as soon as an allowed node is up", function, h.Node, rule)
 		}
 	}
 	return h, nil

@@ -93,12 +93,11 @@ func (s *Service) tend(v *perigee.View, function string, now time.Time) error {
 	if p.role != live {
 		return nil
 	}
-	fn := v.Desired.Functions[function]
 	for name, b := range p.all() {
 		info, has := b.Info(), false
-		if fn != nil {
+		if m, frozen := s.manifestFor(v, function, name); m != nil {
 			var limits engine.Limits
-			if limits, has = s.declared(&fn.Live.Manifest, name); has {
+			if limits, has = s.declared(m, name); has && !frozen {
 				info.Limits = limits
 			}
 		}
@@ -142,15 +141,17 @@ func (e *Exported) Data() []byte {
 func export(b store, w io.Writer) error {
 	out := json.NewEncoder(w)
 	out.SetEscapeHTML(false)
+	written := map[string]bool{} // an update moves a key to the end of the log
 	for from := uint64(1); from > 0; {
 		list, next, err := b.List("", from, logLimit)
 		if err != nil {
 			return err
 		}
 		for _, e := range list {
-			if gone(b, e) {
+			if gone(b, e) || written[e.Key] {
 				continue
 			}
+			written[e.Key] = true
 			x := Exported{Key: e.Key, Type: e.Type, ETag: etag(e.Version), Modified: e.Time}
 			if utf8.Valid(e.Value) {
 				text := string(e.Value)
@@ -170,8 +171,8 @@ func export(b store, w io.Writer) error {
 // Export writes a bucket that is here or in NATS, whatever its role: a line of JSON for each key (Exported).
 func (s *Service) Export(function, id string, w io.Writer) error {
 	name, named := strings.CutPrefix(id, engine.RemoteID(function, ""))
-	if fn := s.cfg.View().Desired.Functions[function]; named && fn != nil && s.inNATS(&fn.Live.Manifest, name) {
-		b, err := s.remote(&fn.Live.Manifest, name)
+	if m, _ := s.manifestFor(s.cfg.View(), function, name); named && m != nil && s.inNATS(m, name) {
+		b, err := s.remote(function, name, m.State[name])
 		if err != nil {
 			return err
 		}

@@ -100,19 +100,19 @@ func (s *Service) serveLog(r *http.Request) (*http.Response, error) {
 // replaceLost makes empty buckets for those of the manifest that a copy has and this disk has lost. The copy then finds
 // that the home has less than it had, and not that they were deleted.
 func (s *Service) replaceLost(p *part, h *perigee.Home, copied map[string]uint64) error {
-	fn, here := s.cfg.View().Desired.Functions[p.function], p.all()
+	here := p.all()
 	for name := range copied {
-		if fn == nil || here[name] != nil {
+		if here[name] != nil {
 			continue
 		}
-		if _, ok := s.declared(&fn.Live.Manifest, name); !ok {
+		if _, ok := s.limits(s.cfg.View(), p.function, name); !ok {
 			continue
 		}
 		leave, err := s.enter(p, h)
 		if err != nil {
 			return err
 		}
-		_, err = s.bucket(p, name, h.Number)
+		_, err = s.bucket(p, name, h.Number, nil)
 		if leave(); err != nil {
 			return err
 		}

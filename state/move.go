@@ -326,12 +326,12 @@ func (s *Service) Promote(ctx context.Context, function string, force bool) erro
 	p.mu.Lock()
 	n, whole := len(p.buckets), p.whole
 	p.mu.Unlock()
-	if n == 0 {
-		return fmt.Errorf("promote the state of %s: %s has no copy of it", function, s.cfg.Self.ID)
+	if n == 0 && (!force || h.Standby != s.cfg.Self.ID) {
+		return fmt.Errorf("promote the state of %s: %s has no copy of it: if it is the standby, --force starts with empty buckets", function, s.cfg.Self.ID)
 	}
 	for name, b := range p.all() {
 		if b.Info().Partial && !force {
-			return fmt.Errorf("promote the state of %s: %s has only a part of bucket %s: --force makes it count all the same", function, s.cfg.Self.ID, name)
+			return fmt.Errorf("promote the state of %s: %s has only a part of bucket %s: --force promotes it anyway", function, s.cfg.Self.ID, name)
 		}
 	}
 	if _, err := s.claim(ctx, function, h.Number+1, ""); err != nil {

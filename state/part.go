@@ -273,18 +273,21 @@ func (s *Service) enter(p *part, h *perigee.Home) (leave func(), err error) {
 }
 
 // bucket returns one of the function's buckets, and makes it at its first use.
-func (s *Service) bucket(p *part, name string, number uint64) (*bucket, error) {
+func (s *Service) bucket(p *part, name string, number uint64, declared *perigee.Bucket) (*bucket, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if b := p.buckets[name]; b != nil {
 		return b, nil
 	}
-	fn := s.cfg.View().Desired.Functions[p.function]
-	if fn == nil {
+	v := s.cfg.View()
+	limits, ok := s.limits(v, p.function, name)
+	switch {
+	case ok:
+	case declared != nil && perigee.CheckLabel(name) == nil:
+		limits = limitsOf(*declared)
+	case v.Desired.Functions[p.function] == nil:
 		return nil, &problem{http.StatusBadRequest, fmt.Sprintf("there is no function %q", p.function)}
-	}
-	limits, ok := s.declared(&fn.Live.Manifest, name)
-	if !ok {
+	default:
 		return nil, undeclared(p.function, name)
 	}
 	b, err := s.create(engine.Info{Function: p.function, Name: name, Limits: limits, Number: number, Since: time.Now().Unix()})

@@ -32,23 +32,46 @@ func (s *Service) NeedsHome(m *perigee.Manifest) bool {
 	return m.KeepsState() || s.cfg.NATS.Local && len(m.State) > 0
 }
 
+// declaredInNATS returns the declaration of the bucket that a request addresses, or nil if the bucket is on the nodes.
+func (s *Service) declaredInNATS(ctx context.Context, function, name string) *perigee.Bucket {
+	declared := declarationFrom(ctx)
+	if declared == nil {
+		if m, _ := s.manifestFor(s.cfg.View(), function, name); m != nil {
+			declared = new(m.State[name])
+		}
+	}
+	if declared == nil || declared.Store != perigee.StoreNATS || s.cfg.NATS.Local {
+		return nil
+	}
+	return declared
+}
+
 // remote returns a bucket of the operator's cluster.
-func (s *Service) remote(m *perigee.Manifest, name string) (remote, error) {
-	if rule, ok := mayHave(s.cfg.View(), m.Name, s.cfg.Self); !ok {
-		return remote{}, &problem{http.StatusForbidden, fmt.Sprintf("%s may not have state of %s (%s): ask through a node that may", s.cfg.Self.ID, m.Name, rule)}
+func (s *Service) remote(function, name string, declared perigee.Bucket) (remote, error) {
+	if rule, ok := mayHave(s.cfg.View(), function, s.cfg.Self); !ok {
+		return remote{}, &problem{http.StatusForbidden, fmt.Sprintf("%s may not have state of %s (%s): ask through a node that may", s.cfg.Self.ID, function, rule)}
 	}
 	if len(s.cfg.NATS.Servers) == 0 {
 		return remote{}, &problem{http.StatusServiceUnavailable, fmt.Sprintf("bucket %s is in NATS, and %s knows no server: name some under nats_servers in its node.toml", name, s.cfg.Self.ID)}
 	}
-	b, err := s.nats.Bucket(engine.Info{Function: m.Name, Name: name, Number: 1, Limits: limitsOf(m.State[name])})
+	open := s.nats.Open
+	if m, frozen := s.manifestFor(s.cfg.View(), function, name); m != nil && s.inNATS(m, name) {
+		if declared = m.State[name]; !frozen {
+			open = s.nats.Bucket
+		}
+	}
+	b, err := open(engine.Info{Function: function, Name: name, Number: 1, Limits: limitsOf(declared)})
 	return remote{b}, err
 }
 
 // serveRemote answers a request from the operator's cluster.
-func (s *Service) serveRemote(m *perigee.Manifest, name string, r *http.Request) (resp *http.Response, err error) {
-	b, err := s.remote(m, name)
+func (s *Service) serveRemote(function, name string, declared perigee.Bucket, r *http.Request) (resp *http.Response, err error) {
+	if r.URL.Query().Has("changes") {
+		return nil, badRequest("bucket %s is in NATS, where ?changes is not supported: watch the bucket with a NATS client", name)
+	}
+	b, err := s.remote(function, name, declared)
 	if err == nil {
-		resp, err = handler{b}.serve(r)
+		resp, err = handler{b, &s.listings}.serve(r)
 	}
 	if _, told := errors.AsType[*problem](err); err == nil || told {
 		return resp, err
@@ -69,7 +92,7 @@ func (s *Service) KeptInNATS(m *perigee.Manifest) (list []Kept, err error) {
 		var b remote
 		var size engine.Size
 		if err == nil {
-			b, err = s.remote(m, name)
+			b, err = s.remote(m.Name, name, declared)
 		}
 		if err == nil {
 			size, err = b.Size()

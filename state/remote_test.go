@@ -137,8 +137,33 @@ func TestRemote(t *testing.T) {
 	js := must(other.JetStream())
 	must(must(js.KeyValue("perigee_shop_cart")).PutString("their.key", "theirs"))
 	want("ams-1", "GET", "cart.state.internal/their/key", "", 200, "theirs")
+	w.existingBucket(js, buckets)
 	leader := must(js.StreamInfo("KV_perigee_shop_cart")).Cluster.Leader
 	servers[slices.IndexFunc(servers, func(s *server.Server) bool { return s.Name() == leader })].Shutdown()
 	answers(sum, 200)
 	want("ams-1", "POST", sum+"?add=1", "", 200, "42")
+}
+
+// existingBucket checks that a bucket created by the operator keeps its settings, its history and its keys.
+func (w *world) existingBucket(js nats.JetStreamContext, buckets map[string]perigee.Bucket) {
+	const host = "theirs.state.internal/"
+	kv := must(js.CreateKeyValue(&nats.KeyValueConfig{Bucket: "perigee_shop_theirs", History: 10, TTL: time.Hour, MaxBytes: 1 << 20}))
+	for i, key := range []string{"price", "price", "price", "users/anna", "id=42"} {
+		must(kv.PutString(key, strconv.Itoa(i)))
+	}
+	// The size is the operator's at first, then set by the manifest, then lifted by it.
+	for _, step := range []struct{ declared, want int64 }{{0, 1 << 20}, {2 << 20, 2 << 20}, {0, -1}} {
+		buckets["theirs"] = perigee.Bucket{Store: perigee.StoreNATS, Size: perigee.Bytes(step.declared)}
+		w.wantKeys(host+"?prefix=users/", "users/anna")
+		w.wantKeys(host, "price", "users/anna", "id=42")
+		w.wantKeys(host+"price?history", "price", "price", "price")
+		if c := must(js.StreamInfo("KV_perigee_shop_theirs")).Config; c.MaxAge != time.Hour || c.MaxMsgsPerSubject != 10 || c.MaxBytes != step.want {
+			w.t.Errorf("with size %d in the manifest, the stream has %+v", step.declared, c)
+		}
+	}
+	for key, want := range map[string]string{"users/anna": "13", "id=42": "14"} {
+		if _, sum, _ := w.ask("ams-1", "POST", host+key+"?add=10", ""); sum != want || string(must(kv.Get(key)).Value()) != want {
+			w.t.Errorf("%s was not updated in place: %s", key, sum)
+		}
+	}
 }

@@ -37,7 +37,8 @@ func (g *guest) RoundTrip(r *http.Request) (*http.Response, error) {
 	if !ok {
 		return g.next.RoundTrip(r)
 	}
-	if _, ok := g.buckets[bucket]; !ok {
+	declared, ok := g.buckets[bucket]
+	if !ok {
 		closeBody(r)
 		return refuse(r, undeclared(g.function, bucket)), nil
 	}
@@ -45,7 +46,7 @@ func (g *guest) RoundTrip(r *http.Request) (*http.Response, error) {
 		closeBody(r)
 		return respond(r, http.StatusNoContent, http.Header{"Allow": {"GET, HEAD, PUT, DELETE, POST"}}, nil), nil
 	}
-	r = r.WithContext(r.Context())
+	r = r.WithContext(withDeclaration(r.Context(), declared))
 	r.Method = cmp.Or(r.Method, http.MethodGet)
 	h := http.Header{}
 	maps.Copy(h, r.Header)
@@ -91,8 +92,12 @@ func (s *Service) do(function, bucket string, r *http.Request) (*http.Response, 
 	if err := buffer(r); err != nil {
 		return nil, err
 	}
-	if fn := s.cfg.View().Desired.Functions[function]; fn != nil && s.inNATS(&fn.Live.Manifest, bucket) {
-		return s.serveRemote(&fn.Live.Manifest, bucket, r)
+	r, err := checkParameters(r)
+	if err != nil {
+		return nil, err
+	}
+	if declared := s.declaredInNATS(r.Context(), function, bucket); declared != nil {
+		return s.serveRemote(function, bucket, *declared, r)
 	}
 	most, old := maxStale(r.Header)
 	old = old && (r.Method == http.MethodGet || r.Method == http.MethodHead)
@@ -152,7 +157,7 @@ func buffer(r *http.Request) error {
 	}
 	value, err := io.ReadAll(io.LimitReader(r.Body, engine.MaxValue+1))
 	if err != nil {
-		return &problem{http.StatusBadRequest, fmt.Sprintf("the value ended before its time, nothing was written: %v", err)}
+		return &problem{http.StatusBadRequest, fmt.Sprintf("the request body is incomplete, nothing was written: %v", err)}
 	}
 	if len(value) > engine.MaxValue {
 		return errTooLarge
@@ -163,7 +168,7 @@ func buffer(r *http.Request) error {
 	return nil
 }
 
-var errTooLarge = &problem{http.StatusRequestEntityTooLarge, fmt.Sprintf("the value has more than %d bytes: part it, or keep it in an object store and its address here", engine.MaxValue)}
+var errTooLarge = &problem{http.StatusRequestEntityTooLarge, fmt.Sprintf("the value exceeds %d bytes: split it, or put it in an object store and save its URL here", engine.MaxValue)}
 
 // local answers a request at the home.
 func (s *Service) local(function, bucket string, h *perigee.Home, r *http.Request) (*http.Response, error) {
@@ -185,14 +190,14 @@ func (s *Service) local(function, bucket string, h *perigee.Home, r *http.Reques
 		return nil, err
 	}
 	defer leave()
-	b, err := s.bucket(p, bucket, h.Number)
+	b, err := s.bucket(p, bucket, h.Number, declarationFrom(r.Context()))
 	if err != nil {
 		return nil, err
 	}
 	if r.GetBody != nil {
 		r.Body, _ = r.GetBody() // never fails
 	}
-	resp, err := b.serve(r)
+	resp, err := b.serve(r, &s.listings)
 	if !reads {
 		p.wrote()
 	}
@@ -217,7 +222,7 @@ func (s *Service) fromCopy(function, bucket string, r *http.Request, most time.D
 	if b == nil || !whole || age > most || b.Info().Partial {
 		return nil
 	}
-	resp, err := b.serve(r)
+	resp, err := b.serve(r, &s.listings)
 	if err != nil {
 		resp = refuse(r, err)
 	}
@@ -234,6 +239,7 @@ func outgoing(ctx context.Context, path string, r *http.Request) *http.Request {
 		Method: r.Method, Host: "perigee", Header: http.Header{}, Body: http.NoBody, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
 		URL: &url.URL{Scheme: "http", Host: "perigee", Path: path, RawQuery: url.Values{"uri": {r.URL.RequestURI()}}.Encode()},
 	}).WithContext(ctx)
+	sendDeclaration(out)
 	for _, f := range passed {
 		if v := r.Header.Values(f); len(v) > 0 {
 			out.Header[f] = v
@@ -352,7 +358,7 @@ func (s *Service) answer(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, &problem{http.StatusBadRequest, err.Error()}
 	}
-	r = r.WithContext(r.Context())
+	r = r.WithContext(receiveDeclaration(r))
 	r.URL = u
 	h, err := Home(s.cfg.View(), function)
 	if err == nil && h.Node == s.cfg.Self.ID {

@@ -19,7 +19,7 @@ const (
 // Run follows the cluster's records until ctx ends: it keeps copies of what other nodes are the home of, finds a
 // standby for what this one is, and hands on what it may not have any more.
 func (s *Service) Run(ctx context.Context) error {
-	r := runner{s: s, busy: map[string]bool{}, silent: map[string]time.Time{}}
+	r := runner{s: s, busy: map[string]bool{}, rolling: map[string]bool{}, silent: map[string]time.Time{}}
 	defer r.work.Wait()
 	changed := s.cfg.Watch(ctx)
 	tick := time.NewTicker(lookEvery)
@@ -41,9 +41,10 @@ type runner struct {
 	work   sync.WaitGroup
 	silent map[string]time.Time // by function: since when its standby is not there
 
-	seen   *perigee.Desired // whose manifests the buckets here follow
-	tended time.Time
-	reopen time.Time // when to try again an engine that did not start
+	seen    *perigee.Desired // whose manifests the buckets here follow
+	tended  time.Time
+	rolling map[string]bool // functions whose previous revision still served at the last look
+	reopen  time.Time       // when to try again an engine that did not start
 
 	mu   sync.Mutex // guards busy
 	busy map[string]bool
@@ -100,6 +101,7 @@ func (r *runner) look(ctx context.Context, now time.Time) {
 			r.s.log.Error("open state: it is tried again", "err", err)
 		}
 	}
+	r.s.listings.expire(now)
 	tend := v.Desired != r.seen || now.Sub(r.tended) > time.Hour
 	if tend {
 		r.seen, r.tended = v.Desired, now
@@ -113,7 +115,7 @@ func (r *runner) look(ctx context.Context, now time.Time) {
 		h, err := Home(v, function)
 		switch {
 		case h.Node == self.ID:
-			if tend {
+			if r.rollsOut(v, function) || tend {
 				if err := r.s.tend(v, function, now); err != nil {
 					r.s.log.Warn("follow the manifest's buckets", "function", function, "err", err)
 				}
@@ -125,6 +127,16 @@ func (r *runner) look(ctx context.Context, now time.Time) {
 			r.start(ctx, function, func(context.Context) { r.s.leave(function, h) })
 		}
 	}
+}
+
+// rollsOut reports whether a function's rollout is unfinished or has just finished. No record marks its end.
+func (r *runner) rollsOut(v *perigee.View, function string) bool {
+	was := r.rolling[function]
+	delete(r.rolling, function)
+	if r.s.fallback(v, v.Desired.Functions[function]) != nil {
+		r.rolling[function] = true
+	}
+	return was || r.rolling[function]
 }
 
 // restored returns what is here of functions whose state has no home: the cluster was made again from a backup.

@@ -19,6 +19,7 @@ import (
 
 // store has the keys of a bucket: this node's disk, or the operator's NATS.
 type store interface {
+	ID() string
 	Info() engine.Info
 	History(key string) ([]*engine.Entry, error)
 	List(prefix string, from uint64, limit int) (list []*engine.Entry, next uint64, err error)
@@ -36,7 +37,10 @@ func gone(s store, e *engine.Entry) bool {
 }
 
 // handler gives the requests of guests their meaning.
-type handler struct{ store }
+type handler struct {
+	store
+	listings *listings
+}
 
 // serve answers a request about a key, or lists them.
 func (b handler) serve(r *http.Request) (*http.Response, error) {
@@ -46,7 +50,7 @@ func (b handler) serve(r *http.Request) (*http.Response, error) {
 	}
 	if key == "" {
 		if r.Method != http.MethodGet && r.Method != http.MethodHead {
-			return nil, &problem{http.StatusBadRequest, "the key is empty: name one behind the host, like http://cart.state.internal/anna"}
+			return nil, &problem{http.StatusBadRequest, "the key is empty: put it in the path, as in http://cart.state.internal/anna"}
 		}
 		return b.list(r)
 	}
@@ -63,7 +67,7 @@ func (b handler) serve(r *http.Request) (*http.Response, error) {
 	case http.MethodPost:
 		return b.add(r, key)
 	}
-	return nil, &problem{http.StatusMethodNotAllowed, fmt.Sprintf("%.20s is not for state: use GET, HEAD, PUT, DELETE, or POST with ?add=1", r.Method)}
+	return nil, &problem{http.StatusMethodNotAllowed, fmt.Sprintf("%.20s is not supported: use GET, HEAD, PUT, DELETE, or POST with ?add=1", r.Method)}
 }
 
 func (b handler) get(r *http.Request, key string) (*http.Response, error) {
@@ -151,7 +155,7 @@ func (b handler) replace(r *http.Request, e *engine.Entry) (*http.Response, erro
 		if old != nil {
 			h = head(old)
 		}
-		return respond(r, http.StatusPreconditionFailed, h, fmt.Appendf(nil, "%.80q is not what the request says: read it again\n", e.Key)), nil
+		return respond(r, http.StatusPreconditionFailed, h, fmt.Appendf(nil, "precondition failed for %.80q: read it again\n", e.Key)), nil
 	}
 	if old != nil || !e.Removed {
 		h.Set("Etag", etag(e.Version))
@@ -165,7 +169,7 @@ func (b handler) commit(r *http.Request, e *engine.Entry, decide func(old *engin
 	err := b.write(r.Context(), e, decide)
 	if errors.Is(err, engine.ErrFull) {
 		info := b.Info()
-		return &problem{http.StatusInsufficientStorage, fmt.Sprintf("bucket %s is full, it has %d bytes: remove keys, or let it have more (state.%s.size in perigee.toml)", info.Name, info.Limits.Size, info.Name)}
+		return &problem{http.StatusInsufficientStorage, fmt.Sprintf("bucket %s is full (limit %d bytes): delete keys, or raise state.%s.size in perigee.toml", info.Name, info.Limits.Size, info.Name)}
 	}
 	return err
 }
@@ -179,7 +183,9 @@ func (b handler) add(r *http.Request, key string) (*http.Response, error) {
 	e := &engine.Entry{Key: key, Type: "text/plain; charset=utf-8"}
 	var conflict error
 	err = b.commit(r, e, func(old *engine.Entry) bool {
-		e.Value, conflict = sum(old, n)
+		if e.Value, conflict = sum(old, n); !precondition(r.Header, old) {
+			conflict = &problem{http.StatusPreconditionFailed, fmt.Sprintf("precondition failed for %.80q: read it again", key)}
+		}
 		return conflict == nil
 	})
 	if err := cmp.Or(err, conflict); err != nil {
@@ -195,68 +201,12 @@ func sum(old *engine.Entry, n int64) ([]byte, error) {
 	}
 	was, err := strconv.ParseInt(strings.TrimSpace(string(old.Value)), 10, 64)
 	if err != nil {
-		return nil, &problem{http.StatusConflict, fmt.Sprintf("%.80q is %.20q, which is no whole number: nothing was added", old.Key, old.Value)}
+		return nil, &problem{http.StatusConflict, fmt.Sprintf("%.80q is %.20q, which is not an integer: nothing was added", old.Key, old.Value)}
 	}
 	if (was+n > was) != (n > 0) {
-		return nil, &problem{http.StatusConflict, fmt.Sprintf("%d and %d are more than 64 bits have room for: nothing was added", was, n)}
+		return nil, &problem{http.StatusConflict, fmt.Sprintf("the sum of %d and %d does not fit in 64 bits: nothing was added", was, n)}
 	}
 	return strconv.AppendInt(nil, was+n, 10), nil
-}
-
-// Listed is a key in a list.
-type Listed struct {
-	Key      string    `json:"key"`
-	ETag     string    `json:"etag"`
-	Size     int       `json:"size"`
-	Modified time.Time `json:"modified"`
-}
-
-// List is a page of keys, those that were written first before the others.
-type List struct {
-	Keys []Listed `json:"keys"`
-	Next string   `json:"next,omitempty"` // for the query's from: where the next page begins; "" = this is the last
-}
-
-const (
-	maxListed = 1000
-	listTime  = 2 * time.Second // then a page ends with what it has: few of millions of keys may have the prefix
-)
-
-// list answers GET /?prefix=P&from=NEXT&limit=N.
-func (b handler) list(r *http.Request) (*http.Response, error) {
-	q := r.URL.Query()
-	limit, from := maxListed, uint64(1)
-	var err error
-	if s := q.Get("limit"); s != "" {
-		if limit, err = strconv.Atoi(s); err != nil || limit < 1 || limit > maxListed {
-			return nil, &problem{http.StatusBadRequest, fmt.Sprintf("limit=%.20s: use 1 to %d", s, maxListed)}
-		}
-	}
-	if s := q.Get("from"); s != "" {
-		if from, err = strconv.ParseUint(s, 10, 64); err != nil {
-			return nil, &problem{http.StatusBadRequest, fmt.Sprintf("from=%.20s: use what the page before says under next", s)}
-		}
-	}
-	out := List{Keys: []Listed{}}
-	for began := time.Now(); len(out.Keys) < limit && from > 0 && time.Since(began) < listTime; {
-		var page []*engine.Entry
-		if page, from, err = b.List(q.Get("prefix"), from, limit-len(out.Keys)); err != nil {
-			return nil, err
-		}
-		for _, e := range page {
-			if !gone(b, e) {
-				out.Keys = append(out.Keys, Listed{e.Key, etag(e.Version), len(e.Value), e.Time})
-			}
-		}
-	}
-	if from > 0 {
-		out.Next = strconv.FormatUint(from, 10)
-	}
-	body, err := json.Marshal(out)
-	if err != nil {
-		return nil, err
-	}
-	return respond(r, http.StatusOK, http.Header{"Content-Type": {"application/json"}}, append(body, '\n')), nil
 }
 
 // respond makes a response. Its length is that of the body, also where the request wants none.

@@ -45,7 +45,7 @@ func (s *Service) share() {
 		if h, _ := Home(s.cfg.View(), function); h != nil && h.Number > number { // the old process hears no news
 			return nil, errMoves
 		}
-		r = r.WithContext(r.Context())
+		r = r.WithContext(receiveDeclaration(r))
 		r.URL = u
 		if err := buffer(r); err != nil {
 			return nil, err

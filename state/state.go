@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
@@ -36,6 +37,9 @@ type Config struct {
 	Full  func() error // why there is no room on the disk; nil = there is some
 	Stuck func()       // asks for a new process, since the engine hangs; optional
 
+	// Rollout returns the progress of a function's live revision, or nil once it runs everywhere. It is optional.
+	Rollout func(*perigee.View, *perigee.Function) *placement.Rollout
+
 	NATS   NATS
 	Logger *slog.Logger // default slog.Default()
 }
@@ -46,6 +50,8 @@ type Service struct {
 	log  *slog.Logger
 	nats *engine.Remote
 	hot  atomic.Int64 // bytes of values in memory
+
+	listings listings
 
 	mu     sync.Mutex // guards what follows
 	engine *engine.Engine

@@ -15,10 +15,12 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 // world is a cluster whose nodes have nothing but state. All see the same records at once.
@@ -31,6 +33,7 @@ type world struct {
 	cut  map[perigee.NodeID]bool // can't be reached, and reaches nobody
 	full map[perigee.NodeID]bool
 
+	rollout  atomic.Pointer[placement.Rollout]
 	watchers []chan struct{}
 }
 
@@ -71,6 +74,7 @@ func (w *world) start(id perigee.NodeID) *Service {
 			c, ok := r.Context().Value(peerKey{}).(perigee.NodeClaims)
 			return c, ok
 		},
+		Rollout: func(*perigee.View, *perigee.Function) *placement.Rollout { return w.rollout.Load() },
 		Watch:   func(ctx context.Context) <-chan struct{} { return w.watch(ctx) },
 		Control: func(to perigee.NodeID) http.RoundTripper { return link{w, id, to} },
 		Bulk:    func(to perigee.NodeID) http.RoundTripper { return link{w, id, to} },

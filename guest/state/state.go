@@ -136,7 +136,8 @@ func (b Bucket) Delete(ctx context.Context, key string) error {
 	return err
 }
 
-// List goes through the keys that begin with a prefix, in the order in which they were written last.
+// List goes through the keys that begin with a prefix, ordered by their last write. It is safe to update or delete
+// keys in the loop.
 func (b Bucket) List(ctx context.Context, prefix string) iter.Seq2[Key, error] {
 	return func(yield func(Key, error) bool) {
 		for from := ""; ; {

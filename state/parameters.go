@@ -1,0 +1,79 @@
+package state
+
+import (
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+)
+
+// checkParameters rejects query parameters and conditions that the operation would ignore. It returns the request to
+// serve, in which semicolons are escaped: URL parsers in other languages treat them as data, but Go drops the parameter.
+func checkParameters(r *http.Request) (*http.Request, error) {
+	if r.Header.Get("If-Unmodified-Since") != "" {
+		return nil, badRequest("If-Unmodified-Since is not supported: use If-Match with the key's ETag")
+	}
+	if r.Header.Get("Content-Range") != "" {
+		return nil, badRequest("Content-Range is not supported: write the whole value")
+	}
+	if r.URL.RawQuery == "" {
+		return r, nil
+	}
+	u := *r.URL
+	u.RawQuery = strings.ReplaceAll(u.RawQuery, ";", "%3B")
+	r = r.WithContext(r.Context())
+	r.URL = &u
+	q, err := url.ParseQuery(u.RawQuery)
+	if err != nil {
+		return nil, badRequest("invalid query: %v: percent-encode the parameters", err)
+	}
+	supported := supportedParameters(r, q)
+	for _, name := range slices.Sorted(maps.Keys(q)) {
+		switch {
+		case !slices.Contains(supported, name):
+			return nil, badRequest("unsupported parameter %.40q: %s", name, parameterHint(r.Method, name, supported))
+		case len(q[name]) > 1:
+			return nil, badRequest("parameter %q is repeated: give it once", name)
+		case name == "version" && q.Get(name) == "":
+			return nil, badRequest("version is empty: use an ETag from ?history")
+		case (name == "history" || name == "changes") && !slices.Contains([]string{"", "1", "true"}, q.Get(name)):
+			return nil, badRequest("parameter %q takes no value", name)
+		}
+	}
+	return r, nil
+}
+
+func supportedParameters(r *http.Request, q url.Values) []string {
+	lists := strings.TrimPrefix(r.URL.Path, "/") == ""
+	switch {
+	case r.Method == http.MethodPost:
+		return []string{"add"}
+	case r.Method != http.MethodGet && r.Method != http.MethodHead:
+		return nil
+	case lists && q.Has("changes"):
+		return []string{"changes", "prefix", "after", "since"}
+	case lists:
+		return []string{"prefix", "limit", "from"}
+	case q.Has("history"):
+		return []string{"history"}
+	}
+	return []string{"history", "version"}
+}
+
+func parameterHint(method, name string, supported []string) string {
+	switch {
+	case name == "ttl":
+		return "expiry is set per bucket, with ttl under [state.NAME] in perigee.toml"
+	case name == "version" && method != http.MethodGet && method != http.MethodHead:
+		return "use If-Match for a conditional write"
+	case len(supported) == 0:
+		return "this request takes no parameters; write a question mark in a key as %3F"
+	}
+	return "this request takes " + strings.Join(supported, ", ")
+}
+
+func badRequest(format string, args ...any) error {
+	return &problem{http.StatusBadRequest, fmt.Sprintf(format, args...)}
+}
