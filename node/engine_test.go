@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/digest"
 	"github.com/perigee-edge/perigee/internal/engine"
 	"github.com/perigee-edge/perigee/internal/engine/enginetest"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/node"
 )
 
@@ -67,6 +68,7 @@ func TestSource(t *testing.T) {
 // TestOtherEngine deploys a program for an engine that no node has: it comes with the deploy, and nodes get it from one
 // another, also one that joins later.
 func TestOtherEngine(t *testing.T) {
+	need.Long(t)
 	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "fra"}, CodeDir: enginetest.CodeDir(t)})
 	other, err := engine.JavaScript.Component()
 	if err != nil {

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -167,6 +168,7 @@ func statusBytes(key string) (n int64) {
 // and go on answering. With PERIGEE_BOMBS=1 (make bombs) these are all sizes, and all valid guests there are,
 // which must be accepted; without, the smallest of each kind.
 func TestBombs(t *testing.T) {
+	need.Long(t)
 	if runtime.Instrumented > 1 {
 		t.Skip("the child's limits are ten times as high under the race detector, and no goroutine of ours is in it")
 	}

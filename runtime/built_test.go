@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/engine"
 	"github.com/perigee-edge/perigee/internal/engine/enginetest"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/snapshot"
 )
@@ -23,6 +24,7 @@ import (
 // TestBuilt checks that what `perigee build` makes of a program is an ordinary component: it answers as a function, and
 // under wasmtime where that is found.
 func TestBuilt(t *testing.T) {
+	need.Long(t)
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	js, err := engine.PortableJavaScript()
 	if err != nil {

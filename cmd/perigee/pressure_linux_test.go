@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/wasmbin"
 	. "github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 )
@@ -150,9 +151,7 @@ func groupFigure(dir string, files map[string]string) (n int64) {
 // TestMemoryPressure runs a node in a control group that has the node's memory budget and 5 % more, and has all
 // kinds of guests take what they can, many at once: nothing is killed, and a neighbour answers.
 func TestMemoryPressure(t *testing.T) {
-	if testing.Short() {
-		t.Skip("runs a node for some seconds; not in -short")
-	}
+	need.Long(t)
 	const budget = 1 << 30
 	group := memoryGroup(t, budget/100*105)
 	home := t.TempDir()

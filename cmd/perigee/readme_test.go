@@ -13,14 +13,14 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // TestReadme types what README's first screen prints, in a folder like that of the sources. Comments behind
 // `invoke` say what is answered.
 func TestReadme(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it builds a function and runs real processes, like the stories")
-	}
+	need.Long(t)
 	readme, err := os.ReadFile("../../README.md")
 	if err != nil {
 		t.Fatal(err)

@@ -6,15 +6,14 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/survive"
 )
 
 // TestRotten flips a bit here and there in all files of a node, one at a time; `make bench-cluster` does it at
 // many more places.
 func TestRotten(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts real nodes; not in -short")
-	}
+	need.Long(t)
 	program, err := exec.LookPath("perigee") // testscript's copy of this test
 	if err != nil {
 		t.Fatal(err)

@@ -5,14 +5,14 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // TestExamples builds each example in Go as its manifest says, and packs it. TestLanguages of package runtime has the
 // others.
 func TestExamples(t *testing.T) {
-	if testing.Short() {
-		t.Skip("compiles five Go programs")
-	}
+	need.Long(t)
 	dirs, err := filepath.Glob("../../examples/*/go.mod")
 	if err != nil || len(dirs) < 5 {
 		t.Fatalf("examples: %q, %v", dirs, err)

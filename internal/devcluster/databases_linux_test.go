@@ -29,6 +29,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/devcluster"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // databaseHost is where the servers of this test listen.
@@ -37,6 +38,7 @@ const databaseHost = "127.0.67.1"
 // TestDatabases: examples/database, with pgx and go-redis as they are, talks TLS to a real PostgreSQL and a real Valkey
 // or Redis, which the operator has allowed by address and port. Another port of the same host stays closed to it.
 func TestDatabases(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	postgres, initdb := program(t, "postgres"), program(t, "initdb")
 	valkey := program(t, "valkey-server", "redis-server")

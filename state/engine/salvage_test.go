@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
+
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 func must[T any](v T, err error) T {
@@ -170,6 +172,7 @@ func TestFlipWhileOpen(t *testing.T) {
 
 // TestStuck: a process whose server loops for ever says so and can end, and the next one has the bucket.
 func TestStuck(t *testing.T) {
+	need.Long(t)
 	if dir := os.Getenv("PERIGEE_STATE_DIR"); dir != "" {
 		stuck := make(chan struct{})
 		b := damagedWhileOpen(t, Config{Dir: dir, Stuck: func() { close(stuck) }, patience: 5 * time.Second}, 1, 13)

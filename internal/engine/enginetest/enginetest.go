@@ -9,8 +9,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/engine"
 )
 
-// CodeDir returns the folder of compiled code that all such tests share with `perigee dev`, and with later runs: an
-// engine takes 20 s of processor time to compile. Tests are skipped where that takes minutes, under the race detector.
+// CodeDir returns a compilation cache that is shared by all tests and kept between runs, because compiling an engine
+// takes 20 s of CPU time. It is separate from the cache of `perigee dev`, whose entries a test binary would replace.
+// The test is skipped with -short, since compiling takes minutes under the race detector.
 func CodeDir(t testing.TB) string {
 	t.Helper()
 	if testing.Short() {
@@ -20,7 +21,7 @@ func CodeDir(t testing.TB) string {
 	if err != nil {
 		dir = os.TempDir()
 	}
-	dir = filepath.Join(dir, "perigee", "code")
+	dir = filepath.Join(dir, "perigee", "test-code")
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
