@@ -89,9 +89,9 @@ bench-components: bin/perigee bin/wasmtime ## components compared with wasmtime 
 .PHONY: bench-source
 bench-source: bin/perigee ## JavaScript and Python compared with workerd and gunicorn (needs npm, pip and make python-engine)
 	mkdir -p bin/source && echo '{"type":"module"}' >bin/source/package.json
-	npm install --prefix bin/source --no-audit --no-fund $(WORKERD) react preact-render-to-string $$(sed '/^#/d;s/\t.*//' bench/source/npm.txt)
+	npm install --prefix bin/source --no-audit --no-fund $(WORKERD) hono
 	-[ -e bin/source/lib ] || python3 -m pip install -q --target bin/source/lib flask==3.1.3 gunicorn==23.0.0
-	go run ./internal/source/bench bin/perigee bin/source bench/source/npm.txt
+	go run ./internal/source/bench bin/perigee bin/source
 
 .PHONY: bench-routing
 bench-routing: bin/perigee ## forwarding latency, failover and overload (Linux, root)

@@ -13,3 +13,8 @@ lint-js: $(JSTOOLS)/.package-lock.json ## lint JavaScript and TypeScript, and ty
 .PHONY: test-apps
 test-apps: bin/perigee ## compare JavaScript apps with workerd, Node.js and Deno (needs Node.js 24); QUICK=1 for a subset, APP=NAME for one
 	PERIGEE_APPS=$(CURDIR)/bin/perigee PERIGEE_APPS_QUICK=$(QUICK) go test -count=1 -timeout 2h -run '^TestApps$$$(if $(APP),/^$(APP))' $(if $(V),-v) ./internal/test/apps
+
+.PHONY: js-modules
+js-modules: ## regenerate internal/source/modules/npm from its lock file (needs npm)
+	npm ci --prefix internal/source/modules --ignore-scripts --no-audit --no-fund
+	go run ./internal/source/modules internal/source/modules internal/source/modules/npm

@@ -10,71 +10,111 @@ import (
 	esbuild "github.com/evanw/esbuild/pkg/api"
 )
 
-// absent are the modules of Node.js that are not, each with what to use in its place.
-var absent = map[string]string{
-	"http": listens, "https": listens, "http2": listens, "net": listens, "tls": listens, "dgram": listens, "dns": listens, "inspector": alone,
-	"fs": textual, "readline": textual, "tty": textual, "repl": alone, "child_process": alone, "cluster": alone, "worker_threads": alone, "vm": alone, "v8": alone,
-	"module": alone, "constants": alone, "diagnostics_channel": alone, "domain": alone, "punycode": alone, "zlib": "new CompressionStream(\"gzip\") does that", "sqlite": alone, "test": alone, "wasi": alone,
+// nodeModules are the built-in modules of Node.js that can be imported without the prefix "node:".
+var nodeModules = strings.Fields(`assert assert/strict async_hooks buffer child_process cluster console constants crypto
+	dgram diagnostics_channel dns dns/promises domain events fs fs/promises http http2 https inspector inspector/promises
+	module net os path path/posix path/win32 perf_hooks process punycode querystring readline readline/promises repl stream
+	stream/consumers stream/promises stream/web string_decoder timers timers/promises tls trace_events tty url util
+	util/types v8 vm wasi worker_threads zlib`)
+
+// alternatives suggests what to use in place of an unsupported module.
+var alternatives = map[string]string{
+	"child_process": "a function cannot start processes",
+	"cluster":       "start the server directly, because Perigee already runs requests in parallel",
+	"dgram":         "a function can use TCP but not UDP",
+	"domain":        "use AsyncLocalStorage from node:async_hooks",
+	"http2":         "use fetch or node:http",
+	"sqlite":        "use a bucket (docs/state.md) or a database server",
+	"vm":            "use new Function",
 }
 
-const (
-	listens = "a request comes to the fetch of `export default { fetch(request) { … } }`, and fetch(url) makes others"
-	textual = "import a file instead, as in `import text from \"./page.html\"`, or name a folder as files in perigee.toml"
-	alone   = "each request runs by itself, with what the Web has"
-)
+func unsupportedMessage(name string) string {
+	advice, ok := alternatives[name]
+	if !ok {
+		advice = "see docs/javascript.md for the available modules"
+	}
+	return fmt.Sprintf("node:%s is not supported: %s", name, advice)
+}
+
+// absentModule exports every name as a function that throws, because packages import many modules that they never
+// use. The names come from the prototype, which is the only part that survives esbuild's conversion to an ES module.
+const absentModule = `const stub = () => function () { throw new TypeError(%s) };
+module.exports = Object.create(new Proxy({}, {
+	get: (object, name) => name in object || typeof name === 'symbol' || name === 'then' || name === '__esModule' ? object[name] : stub(),
+}));`
 
 // setupNode resolves the built-in modules of Node.js.
 func setupNode(b esbuild.PluginBuild) {
-	b.OnResolve(esbuild.OnResolveOptions{Filter: `^(node:)?[a-z][a-z0-9_]*(/[a-z]+)?/?$`}, func(a esbuild.OnResolveArgs) (esbuild.OnResolveResult, error) {
+	b.OnResolve(esbuild.OnResolveOptions{Filter: `^(node:.*|(` + strings.Join(nodeModules, "|") + `)/?)$`}, func(a esbuild.OnResolveArgs) (esbuild.OnResolveResult, error) {
 		return resolveNode(b, a)
 	})
-	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: absentNamespace}, func(a esbuild.OnLoadArgs) (r esbuild.OnLoadResult, err error) {
-		name, _, _ := strings.Cut(a.Path, "/")
-		text := fmt.Sprintf(absentModule, quote("node:"+a.Path+" is not here: "+absent[name]))
-		return esbuild.OnLoadResult{Contents: &text, Loader: esbuild.LoaderJS}, nil
+	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: absentNamespace}, func(a esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
+		text := fmt.Sprintf(absentModule, quote(unsupportedMessage(a.Path)))
+		return esbuild.OnLoadResult{Contents: &text}, nil
+	})
+	generateModule(b, "perigee-files", func() (string, error) { return "export default {}", nil })
+	generateModule(b, "perigee-builtins", func() (string, error) {
+		text := "export default new Map([\n"
+		for _, name := range nodeModules {
+			text += fmt.Sprintf("[%q, () => require(%q)],\n", name, "node:"+name)
+		}
+		return text + "]);", nil
 	})
 }
 
-// absentModule has every name, as a function that says what to do. Many packages name what they never use.
-const absentModule = `const fail = () => { throw new TypeError(%s) };
-module.exports = new Proxy(function () { fail() }, {
-	get: (t, k) => typeof k === 'symbol' || k === 'then' || k === '__esModule' ? undefined : k === 'prototype' ? t.prototype : k === 'promises' || k === 'default' ? module.exports : function () { fail() },
-	has: () => true,
-});`
+// generateModule makes the import "NAME:" in an embedded module load the text that generate returns.
+func generateModule(b esbuild.PluginBuild, name string, generate func() (string, error)) {
+	b.OnResolve(esbuild.OnResolveOptions{Filter: "^" + name + ":$", Namespace: embeddedNamespace}, func(esbuild.OnResolveArgs) (esbuild.OnResolveResult, error) {
+		return esbuild.OnResolveResult{Path: "generated", Namespace: name}, nil
+	})
+	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: name}, func(esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
+		text, err := generate()
+		return esbuild.OnLoadResult{Contents: &text}, err
+	})
+}
 
-// asked marks a question of our own.
+// asked marks a call of Resolve from a plugin, so that the plugin does not handle its own call.
 type asked struct{}
 
-// resolveNode finds a module of Node.js, unless the project has a package of that name.
+// resolveDefault returns the result that esbuild finds without the calling plugin.
+func resolveDefault(b esbuild.PluginBuild, a esbuild.OnResolveArgs) esbuild.ResolveResult {
+	return b.Resolve(a.Path, esbuild.ResolveOptions{Importer: a.Importer, Namespace: a.Namespace, ResolveDir: a.ResolveDir, Kind: a.Kind, PluginData: asked{}})
+}
+
 func resolveNode(b esbuild.PluginBuild, a esbuild.OnResolveArgs) (r esbuild.OnResolveResult, err error) {
-	name, explicit := strings.CutPrefix(strings.TrimSuffix(a.Path, "/"), "node:")
-	file := findEmbedded("js/node/"+name, "modules/own/"+name, "modules/npm/"+name)
-	base, _, _ := strings.Cut(name, "/")
-	if _, ours := a.PluginData.(asked); ours || file == "" && absent[base] == "" && !explicit {
+	if _, ours := a.PluginData.(asked); ours {
 		return r, nil
 	}
+	name, explicit := strings.CutPrefix(strings.TrimSuffix(a.Path, "/"), "node:")
+	file := findEmbedded("js/node/"+name, "modules/own/"+name, "modules/npm/"+name)
 	if !explicit && a.Namespace == "file" {
-		found := b.Resolve(a.Path, esbuild.ResolveOptions{Importer: a.Importer, Namespace: a.Namespace, ResolveDir: a.ResolveDir, Kind: a.Kind, PluginData: asked{}})
-		if len(found.Errors) == 0 && filepath.IsAbs(found.Path) {
-			if _, err := os.Stat(found.Path); err != nil {
-				return esbuild.OnResolveResult{Path: name, Namespace: absentNamespace, SideEffects: esbuild.SideEffectsFalse}, nil // the package does without
-			}
+		// As in Node.js, a built-in module hides a package of the same name unless the import ends in a slash. It
+		// does not hide a file of the project that tsconfig.json maps the name to.
+		found := resolveDefault(b, a)
+		if _, err := os.Stat(found.Path); err == nil && filepath.IsAbs(found.Path) && (file == "" || a.Path != name || !inPackage(found.Path)) {
 			return esbuild.OnResolveResult{Path: found.Path, Namespace: found.Namespace}, nil
 		}
 	}
 	if file != "" {
 		return builtin(file, a.Kind), nil
 	}
-	if absent[base] == "" {
-		return r, fmt.Errorf("node:%s is not here: %s", name, alone)
-	}
-	if written(a) {
-		return r, fmt.Errorf("node:%s is not here: %s", name, absent[base])
+	if written(a) && a.Kind != esbuild.ResolveJSDynamicImport && !isBuildOutput(b.InitialOptions.AbsWorkingDir, a.Importer) {
+		r.Errors = []esbuild.Message{{Text: unsupportedMessage(name)}}
+		return r, nil
 	}
 	return esbuild.OnResolveResult{Path: name, Namespace: absentNamespace, SideEffects: esbuild.SideEffectsFalse}, nil
 }
 
-// written reports whether it is the author who imports something, and no package.
-func written(a esbuild.OnResolveArgs) bool {
-	return a.Namespace == "file" && !slices.Contains(strings.Split(filepath.ToSlash(a.Importer), "/"), "node_modules")
+// written reports whether an import is in the project's own files, not in a package.
+func written(a esbuild.OnResolveArgs) bool { return a.Namespace == "file" && !inPackage(a.Importer) }
+
+func inPackage(file string) bool { return strings.Contains(filepath.ToSlash(file), "/node_modules/") }
+
+// isBuildOutput reports whether a file is in a folder such as dist or .output. Frameworks bundle their packages into
+// those folders, together with the packages' unused imports.
+func isBuildOutput(dir, file string) bool {
+	rel, _ := filepath.Rel(dir, filepath.Dir(file)) // both are absolute
+	return slices.ContainsFunc(strings.Split(filepath.ToSlash(rel), "/"), func(name string) bool {
+		return name == "dist" || name == "build" || name == "out" || len(name) > 2 && name[0] == '.'
+	})
 }

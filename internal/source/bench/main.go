@@ -26,11 +26,11 @@ import (
 )
 
 func main() {
-	if len(os.Args) < 4 {
-		fmt.Fprintln(os.Stderr, "usage: bench PERIGEE PACKAGES NPM.TXT [start] [deploy] [npm] [hono] [python]  (PACKAGES has node_modules)")
+	if len(os.Args) < 3 {
+		fmt.Fprintln(os.Stderr, "usage: bench PERIGEE PACKAGES [start] [deploy] [hono] [python]  (PACKAGES has node_modules)")
 		os.Exit(2)
 	}
-	if err := run(os.Args[1], os.Args[2], os.Args[3], os.Args[4:]); err != nil {
+	if err := run(os.Args[1], os.Args[2], os.Args[3:]); err != nil {
 		fmt.Fprintln(os.Stderr, "bench-source:", err)
 		os.Exit(1)
 	}
@@ -42,9 +42,9 @@ type bench struct {
 	cache                  string // the folder for compiled code
 }
 
-func run(perigee, packages, list string, only []string) (err error) {
+func run(perigee, packages string, only []string) (err error) {
 	b := &bench{cache: os.Getenv("XDG_CACHE_HOME")}
-	for _, p := range []*string{&perigee, &packages, &list} {
+	for _, p := range []*string{&perigee, &packages} {
 		if *p, err = filepath.Abs(*p); err != nil {
 			return err
 		}
@@ -57,7 +57,7 @@ func run(perigee, packages, list string, only []string) (err error) {
 	for _, f := range []struct {
 		name string
 		take func() error
-	}{{"start", b.starts}, {"deploy", b.deploys}, {"npm", func() error { return b.answers(list) }}, {"hono", b.hono}, {"python", b.python}} {
+	}{{"start", b.starts}, {"deploy", b.deploys}, {"hono", b.hono}, {"python", b.python}} {
 		if len(only) > 0 && !slices.Contains(only, f.name) {
 			continue
 		}
@@ -220,46 +220,6 @@ func clientFor(port string, conns int) *http.Client {
 			return new(net.Dialer).DialContext(ctx, network, "127.0.0.1:"+port)
 		},
 	}}
-}
-
-// answers counts the packages whose program answers.
-func (b *bench) answers(list string) error {
-	text, err := os.ReadFile(list)
-	if err != nil {
-		return err
-	}
-	app := filepath.Join(b.packages, "bench-app.js") // where packages are found: links out of a project's folder are refused
-	defer os.Remove(app)
-	next := func(text string) error { return os.WriteFile(app, []byte(text), 0o644) }
-	if err := next("export default () => new Response('next 0')\n"); err != nil {
-		return err
-	}
-	s, err := b.dev(app)
-	if err != nil {
-		return err
-	}
-	defer s.end()
-	answered, n := 0, 0
-	for line := range strings.Lines(string(text)) {
-		name, program, found := strings.Cut(strings.TrimSpace(line), "\t")
-		if !found {
-			continue
-		}
-		if err := errors.Join(next(fmt.Sprintf("export default () => new Response('next %d')\n", n)), until(s.page, fmt.Sprint("next ", n), time.Minute)); err != nil {
-			return err
-		}
-		n++
-		if err := next(program + "\n"); err != nil {
-			return err
-		}
-		if err := until(s.page, "ok", 15*time.Second); err != nil {
-			fmt.Fprintf(os.Stderr, "%s: %v\n", name, err)
-			continue
-		}
-		answered++
-	}
-	figure("npm_answered", float64(answered), 0)
-	return nil
 }
 
 const honoApp = `import { Hono } from 'hono'

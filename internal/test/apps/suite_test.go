@@ -29,7 +29,7 @@ type suite struct {
 func TestApps(t *testing.T) {
 	binary := os.Getenv("PERIGEE_APPS")
 	if binary == "" {
-		t.Skip("needs npm and the reference runtimes: run `make test-apps`")
+		t.Skip("differential test: run `make test-apps`")
 	}
 	s := &suite{binary: binary, dir: workDir(t)}
 	install(t, "tools", s.tool(""), "")

@@ -1,17 +1,11 @@
+// The part of `process` that every program gets. js/node/process.ts adds the rest if the program refers to it.
 import variables from 'perigee:env';
 
 Object.assign(globalThis, {
   process: {
     env: { NODE_ENV: 'production', ...variables },
-    argv: [],
-    versions: {},
-    version: '',
-    platform: 'wasi',
-    browser: true,
     cwd: () => '/',
-    nextTick: (f: (...args: unknown[]) => void, ...args: unknown[]) => queueMicrotask(() => f(...args)),
-    hrtime: Object.assign(() => [Math.floor(Date.now() / 1000), (Date.now() % 1000) * 1e6], { bigint: () => BigInt(Date.now()) * 1000000n }),
-    on() {},
+    nextTick: (callback: (...args: unknown[]) => void, ...args: unknown[]) => queueMicrotask(() => callback(...args)),
     emitWarning: (warning: unknown) => console.warn(String(warning)),
   },
 });

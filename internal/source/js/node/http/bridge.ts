@@ -1,0 +1,91 @@
+// Serves a fetch Request with a Node.js request listener.
+import type { Context, Handler } from '../../runtime/dispatch.ts';
+import { addHeader, connectionReset, IncomingMessage, receive } from './incoming.ts';
+import { close, drain, headerPairs, transmit } from './outgoing.ts';
+import { ServerResponse } from './response.ts';
+import type { Server } from './server.ts';
+import { Socket } from './socket.ts';
+
+export type RequestListener = (req: IncomingMessage, res: ServerResponse) => unknown;
+
+const { Response } = globalThis; // @hono/node-server replaces the global with a class of its own.
+
+export function toFetchHandler(target: RequestListener | Server): Handler {
+  return (request, _env, ctx) => serveRequest(target, request, ctx);
+}
+
+// platform/entry.ts looks the function up here, so that programs without node:http do not contain it.
+Reflect.set(globalThis, Symbol.for('perigee.toFetchHandler'), toFetchHandler);
+
+export function serveRequest(target: RequestListener | Server, request: Request, ctx: Context): Promise<Response> {
+  const server = typeof target === 'function' ? undefined : target;
+  // The gateway puts the address of its client last.
+  const socket = new Socket(request.url.startsWith('https:'), request.headers.get('x-forwarded-for')?.split(',').pop()?.trim());
+  const req = new (server?.options.IncomingMessage ?? IncomingMessage)(socket);
+  readRequest(req, request);
+  const res = new (server?.options.ServerResponse ?? ServerResponse)(req);
+  res.assignSocket(socket);
+
+  const response = writeResponse(res, socket, request.method);
+  ctx.waitUntil(new Promise((closed) => res.once('close', closed))); // Loggers do their work in the last events.
+  res.once('finish', () => process.nextTick(close, res));
+  socket.once('close', () => {
+    req.destroy(connectionReset('aborted'));
+    close(res);
+  });
+  socket.on('timeout', () => {
+    if (![req, res, server].map((emitter) => emitter?.emit('timeout', socket)).includes(true)) socket.destroy();
+  });
+  if (server?.timeout) socket.setTimeout(server.timeout);
+
+  // Calling the listeners directly lets a rejected async listener fail the request instead of leaving it unanswered.
+  for (const listener of server?.rawListeners('request') ?? [target as RequestListener]) {
+    const result = listener.call(server, req, res);
+    if (result instanceof Promise) result.catch((error) => (res.finished ? reportError(error) : res.destroy(error)));
+  }
+  return response;
+}
+
+function readRequest(req: IncomingMessage, request: Request): void {
+  const [, host, target] = /^\w+:\/\/([^/]*)(.*)/.exec(request.url)!;
+  req.method = request.method;
+  req.url = target;
+  receive(req, request);
+  if (!req.headers.host) addHeader(req, 'host', host);
+  // Body parsers skip a request that has neither of these headers, which HTTP/2 does not require.
+  if (request.body && !req.headers['content-length'] && !req.headers['transfer-encoding']) addHeader(req, 'transfer-encoding', 'chunked');
+}
+
+/** Resolves when res is first written to. A body that is written in one piece does not need a stream. */
+function writeResponse(res: ServerResponse, socket: Socket, method: string): Promise<Response> {
+  const { promise, resolve, reject } = Promise.withResolvers<Response>();
+  let controller: ReadableStreamDefaultController<Uint8Array> | undefined;
+
+  const openStream = () =>
+    new ReadableStream<Uint8Array>(
+      { start: (c) => void (controller = c), pull: () => drain(res), cancel: () => void res.destroy() },
+      { highWaterMark: res.writableHighWaterMark, size: (chunk) => chunk.length },
+    );
+
+  res[transmit] = (chunk, last) => {
+    socket.touch();
+    if (!res._headerSent) {
+      res._headerSent = true;
+      const hasBody = method !== 'HEAD' && ![204, 205, 304].includes(res.statusCode);
+      const init = { status: res.statusCode, headers: headerPairs(res), encodeBody: 'manual' }; // The app compresses its own body.
+      resolve(new Response(!hasBody ? null : last ? (chunk as BodyInit) : openStream(), init));
+    }
+    if (!controller) return true;
+    if (chunk.length) controller.enqueue(chunk);
+    if (last) controller.close();
+    return (controller.desiredSize ?? 0) > 0;
+  };
+
+  socket.once('close', () => {
+    if (res.finished) return;
+    const error = res.errored ?? connectionReset('the response was destroyed before it ended');
+    reject(error);
+    controller?.error(error);
+  });
+  return promise;
+}

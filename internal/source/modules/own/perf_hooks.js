@@ -1,2 +1,0 @@
-export const performance = globalThis.performance;
-export default { performance };

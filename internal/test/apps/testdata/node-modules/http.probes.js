@@ -1,0 +1,43 @@
+import { once } from 'node:events';
+import http from 'node:http';
+import https from 'node:https';
+import { buffer, json } from 'node:stream/consumers';
+import { outcome, outcomes } from './outcome.js';
+
+const responseTo = async (request) => (await once(request, 'response'))[0];
+const download = async (...args) => buffer(await responseTo(http.get(...args)));
+
+export default {
+  async post({ env }) {
+    const request = http.request(`${env.MOCK}/echo?a=%2F`, { method: 'post', auth: 'a:b', headers: { 'X-List': ['1', '2'], cookie: ['a=1', 'b=2'] } });
+    request.write('é');
+    const { method, url, body, headers } = await json(await responseTo(request.end(Buffer.from('!'))));
+    return [method, url, body, headers.authorization, headers['x-list'], headers.cookie, headers['accept-encoding']];
+  },
+  async 'redirects are not followed'({ env }) {
+    const response = await responseTo(http.get(`${env.MOCK}/redirect`));
+    return [response.statusCode, response.statusMessage, response.headers.location];
+  },
+  async 'bodies stay compressed'({ env }) {
+    const response = await responseTo(http.get(`${env.MOCK}/page`, { headers: { 'accept-encoding': 'gzip' } }));
+    return [response.headers['content-encoding'], response.headers['set-cookie'], (await buffer(response)).toString('hex'), response.complete];
+  },
+  'large body': async ({ env }) => (await download(`${env.MOCK}/big?n=3000000`)).length,
+  failures: ({ env }) =>
+    outcomes(
+      () => download(`${env.MOCK}/drop`),
+      () => download(`${env.MOCK}/cut`),
+      () => download(`${env.MOCK}/slow?ms=30000`, { signal: AbortSignal.timeout(20) }),
+      () => download(env.MOCK, { headers: { a: 'b\r\nc: d' } }),
+      () => https.get(env.MOCK),
+    ),
+  timeout({ env }) {
+    const request = http.get(`${env.MOCK}/slow?ms=30000`, { timeout: 20 }).on('timeout', () => request.destroy(new RangeError()));
+    return outcome(() => responseTo(request));
+  },
+};
+
+export const unsupported = {
+  'TLS options': [() => https.get({ host: '127.0.0.1', agent: new https.Agent({ ca: 'PEM' }) }), /option ca of http.request is not supported/],
+  'HTTPS server': [() => https.createServer(), /gateway terminates TLS/],
+};
