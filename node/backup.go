@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-// serveBackup streams a backup. One that can't be ended is cut, which its reader notices.
+// serveBackup streams a backup. On failure it aborts the response, and the client detects the truncation.
 func (n *Node) serveBackup(w http.ResponseWriter, r *http.Request) {
 	if err := n.operator(r, "back up"); err != nil {
 		fail(w, statusOf(err), err)
@@ -18,13 +18,12 @@ func (n *Node) serveBackup(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
 	if err := n.backup(r.Context(), control.PacedWriter(w)); err != nil {
-		n.log.Warn("back up", "err", err)
+		n.log.Warn("backup failed", "err", err)
 		panic(http.ErrAbortHandler)
 	}
 }
 
-// backup writes the records that this node holds, and of the bundles that live functions and their rollbacks
-// need those that it may hold, in that order.
+// backup writes all records, then the bundles and the state that this node is allowed to hold.
 func (n *Node) backup(ctx context.Context, to io.Writer) error {
 	records := n.gossip.Records()
 	b, err := backup.NewWriter(to, &backup.Head{Genesis: n.m.GenesisRecord, Node: n.ID(), Chain: n.m.Identity.Chain(), Made: n.gossip.Now()})
@@ -39,18 +38,8 @@ func (n *Node) backup(ctx context.Context, to io.Writer) error {
 	written := map[perigee.Digest]bool{}
 	for _, fn := range n.View().Desired.ByName() {
 		for _, rev := range append([]*perigee.Revision{fn.Live}, fn.Kept...) {
-			if written[rev.Bundle] {
-				continue
-			}
-			written[rev.Bundle] = true
-			if err := n.backupBundle(ctx, b, rev, rev == fn.Live); err != nil {
+			if err := n.backupRevision(ctx, b, rev, written); err != nil {
 				return err
-			}
-			if e := rev.Manifest.Engine; !e.IsZero() && !written[e] {
-				written[e] = true
-				if err := n.backupBlob(b, e); err != nil {
-					return err
-				}
 			}
 		}
 	}
@@ -61,31 +50,39 @@ func (n *Node) backup(ctx context.Context, to io.Writer) error {
 		begun := false
 		err := n.state.Dump(ctx, fn.Name, func(part []byte) error { begun = true; return b.State(fn.Name, part) })
 		if err != nil && begun {
-			return err // a part of it must not be taken for all
+			return err // a partial dump must not look complete
 		}
-		if err != nil { // the reader of the backup says so
-			n.log.Warn("back up without the state of a function", "function", fn.Name, "err", err)
+		if err != nil { // the client reports the omission
+			n.log.Warn("state omitted from the backup", "function", fn.Name, "err", err)
 		}
 	}
 	return b.Close(n.m.Identity.Key())
 }
 
-// backupBundle adds the bundle of a revision if it is here, or, for one that is live, can be brought here.
-func (n *Node) backupBundle(ctx context.Context, b *backup.Writer, rev *perigee.Revision, live bool) error {
+// backupRevision adds a revision's bundle and engine, fetching them from other nodes if residency allows it.
+func (n *Node) backupRevision(ctx context.Context, b *backup.Writer, rev *perigee.Revision, written map[perigee.Digest]bool) error {
 	defer n.rep.Use(rev.Bundle)()
-	if live {
-		if err := n.rep.Fetch(ctx, rev, ""); err != nil {
-			n.log.Warn("back up without a bundle", "function", rev.Manifest.Name, "revision", rev.ID, "err", err)
+	if err := n.rep.Fetch(ctx, rev, ""); err != nil {
+		n.log.Warn("bundle omitted from the backup", "function", rev.Manifest.Name, "revision", rev.ID, "err", err)
+		return nil // the client reports the omission
+	}
+	if engine := rev.Manifest.Engine; !engine.IsZero() {
+		defer n.rep.Use(engine)()
+		if err := n.rep.StoreEngine(ctx, engine); err != nil {
+			n.log.Warn("engine omitted from the backup", "function", rev.Manifest.Name, "revision", rev.ID, "err", err)
+		} else if err := n.backupBlob(b, engine, written); err != nil {
+			return err
 		}
 	}
-	return n.backupBlob(b, rev.Bundle)
+	return n.backupBlob(b, rev.Bundle, written)
 }
 
-// backupBlob adds what the store has under a digest. The reader of the backup says what is missing.
-func (n *Node) backupBlob(b *backup.Writer, d perigee.Digest) error {
-	if !n.store.Has(d) {
+// backupBlob adds a file from the bundle store, unless the backup already has it.
+func (n *Node) backupBlob(b *backup.Writer, d perigee.Digest, written map[perigee.Digest]bool) error {
+	if written[d] {
 		return nil
 	}
+	written[d] = true
 	r, size, err := n.store.Open(d)
 	if err != nil {
 		return err

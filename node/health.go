@@ -138,7 +138,7 @@ func (n *Node) loaded(v *perigee.View) (done, of int, missing error) {
 			continue
 		}
 		of++
-		if shown[id] < want && n.rep.LastError(id) == nil {
+		if shown[id] < want && n.rep.LastError(id) == nil && !n.awaitsBundle(v, fn.Live) {
 			missing = fmt.Errorf("function %s is not %s here yet", name, want)
 		} else {
 			done++

@@ -43,6 +43,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/identity"
 	"github.com/perigee-edge/perigee/internal/peerlink"
 	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/internal/restore"
 	"github.com/perigee-edge/perigee/internal/vfs"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/billing"
@@ -91,6 +92,7 @@ type Node struct {
 	plans     *worker.Plans
 	trials    *worker.Trials
 	rollouts  *worker.Rollouts
+	restorer  *restore.Loader
 	secrets   *worker.Secrets
 	state     *state.Service
 	cron      *cron.Runner

@@ -48,14 +48,14 @@ func TestRestore(t *testing.T) {
 
 	cfg := join.RestoreConfig{FoundConfig: join.FoundConfig{Dir: join.Dir(t.TempDir()), Region: "fra"}, Operator: mustKey(t), Backup: bytes.NewReader(file.Bytes())}
 	_, err = join.Restore(t.Context(), cfg)
-	member.WantErr(t, "with a stranger's key", err, "no operator")
+	member.WantErr(t, "with a stranger's key", err, "not an operator key")
 	if cfg.Dir.Member() {
 		t.Error("a directory was written with a stranger's key")
 	}
 	cut := cfg
 	cut.Operator, cut.Backup = s.operator, bytes.NewReader(file.Bytes()[:file.Len()-1])
 	_, err = join.Restore(t.Context(), cut)
-	member.WantErr(t, "of a cut file", err, "no whole backup")
+	member.WantErr(t, "of a cut file", err, "invalid backup file")
 
 	cfg.Operator, cfg.Backup = s.operator, bytes.NewReader(file.Bytes())
 	r, err := join.Restore(t.Context(), cfg)

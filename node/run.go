@@ -75,6 +75,7 @@ func (n *Node) Run(ctx context.Context) error {
 	state := start("state", n.state.Run)
 	// Stopped in the other order; monitoring hears until the end why the node is not ready.
 	inner := []part{
+		start("restore", n.runRestore),
 		start("address", n.watchAddress),
 		start("membership", func(ctx context.Context) error { return n.membership.Run(ctx, n.gossip) }),
 		scale, near, disk, scrub, bill, keep, state, issue, replicate, renew, follow, gossip,

@@ -16,9 +16,10 @@ func (n *Node) wireState(mux *http.ServeMux) {
 	n.state = state.New(state.Config{
 		Dir: n.cfg.Dir.Path("buckets"), Socket: n.cfg.Dir.Path("state.sock"), Self: n.Claims(), View: n.View,
 		Watch: n.gossip.Watch, Control: n.link.Control, Bulk: n.link.Bulk, Peer: control.PeerOf, Claim: n.claimState, Logger: n.log,
-		Full: n.disk.Full, Stuck: n.replaceProcess, NATS: n.cfg.NATS,
+		Full: n.disk.Full, Stuck: n.replaceProcess, NATS: n.cfg.NATS, Rollout: n.rollouts.Of,
 	})
 	n.state.Handle(mux)
+	n.wireRestore(mux)
 }
 
 // replaceProcess has the same program take over, as in an upgrade.

@@ -27,6 +27,8 @@ func (n *Node) stateRoutes(mux *http.ServeMux) {
 	mux.HandleFunc("GET /v1/state-export/{function}/{node}/{id}", n.serveStateExport)
 	mux.HandleFunc("POST /v1/state-move/{function}", reply(n.serveStateMove))
 	mux.HandleFunc("POST /v1/state-promote/{function}", reply(n.serveStatePromote))
+	mux.HandleFunc("GET /v1/restore", reply(n.serveRestoreNeeds))
+	mux.Handle("PUT /v1/restore/{function}/{item}", n.errand(http.HandlerFunc(n.serveRestore)))
 }
 
 // serveState asks all nodes what they keep.
@@ -40,6 +42,8 @@ func (n *Node) serveState(r *http.Request) (any, error) {
 			one := admin.StateHome{Home: *h}
 			if err != nil {
 				one.Trouble = err.Error()
+			} else if fn := v.Desired.Functions[name]; fn != nil {
+				one.Trouble = stateWarning(v, fn)
 			}
 			out.Homes[name] = one
 		}
@@ -164,10 +168,10 @@ func (n *Node) serveStatePromote(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if at = cmp.Or(at, h.Standby); at == "" {
-		return nil, fmt.Errorf("promote the state of %s: no node has a copy of what %s has", function, h.Node)
+		return nil, fmt.Errorf("promote the state of %s: its home %s has no standby", function, h.Node)
 	}
 	if p := v.Observed.Nodes[h.Node]; err == nil && p != nil && p.State == perigee.NodeAlive && force == "" {
-		return nil, fmt.Errorf("promote the state of %s: its home %s is there: `perigee state move %s %s` loses nothing; --force makes the copy count all the same", function, h.Node, function, at)
+		return nil, fmt.Errorf("promote the state of %s: its home %s is up: use `perigee state move %s %s`, which loses no writes, or --force to fail over anyway", function, h.Node, function, at)
 	}
 	if at == n.ID() {
 		return struct{}{}, n.state.Promote(r.Context(), function, force != "")

@@ -31,7 +31,7 @@ func (n *Node) status() admin.Status {
 	}
 	s.Ready, s.Records = s.Why == "", n.gossip.Usage()
 	s.PID, s.Upgrade = os.Getpid(), n.upgrade.failure()
-	s.Worries, s.Operators = n.worries(v, time.Now()), n.gossip.Operators()
+	s.Worries, s.Operators = n.warnings(v, time.Now()), n.gossip.Operators()
 	for _, p := range n.gossip.Members() {
 		s.Nodes++
 		if p.HasRole(perigee.RoleSigner) && control.Askable(p.Peer) == nil {

@@ -15,20 +15,24 @@ import (
 )
 
 func newBackup(t *target) *cobra.Command {
-	return &cobra.Command{
-		Use: "backup FILE", Short: "Write all that people asked of the cluster, and the bundles, into one file",
-		Long: "Backup writes the cluster's signed records, as they are at one moment, and the bundles of the functions\n" +
-			"that are live or can be rolled back to, and what functions keep, as far as the node asked may hold them.\n" +
-			"The file is verified as it comes; one that ends early is removed.\n" +
-			"Secrets and certificates in it are sealed to the nodes of today:\n" +
-			"a restore can't open them, so keep the values of secrets elsewhere, and operator.key, which a restore needs.",
-		Example: "  perigee backup perigee-$(date +%F).backup\n  perigee restore --check perigee-2026-01-31.backup",
+	var via string
+	c := &cobra.Command{
+		Use: "backup FILE", Short: "Back up cluster metadata, function bundles and key-value data to a file",
+		Long: "A backup contains the cluster's configuration, the code of live revisions and rollback targets, and the buckets\n" +
+			"and queues of functions. It omits the code and data of functions whose placement excludes the node that takes it,\n" +
+			"and names those functions. Take another backup for them on an allowed node, or select one with --node.\n" +
+			"The file is verified while it is written, and an incomplete file is deleted.\n\n" +
+			"A restore needs operator.key and cannot decrypt secrets or imported certificates. Store those separately.",
+		Example: "  perigee backup perigee-$(date +%F).backup\n  perigee backup --node wdc-1 us.backup",
 		Args:    exactly("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if exists(args[0]) {
-				return fmt.Errorf("%s is there already: choose another name, or remove it", args[0])
+				return fmt.Errorf("%s already exists: choose another name, or remove it", args[0])
 			}
 			p, err := t.person(cmd.Context())
+			if err == nil && via != "" {
+				p, err = t.via(cmd.Context(), p, perigee.NodeID(via))
+			}
 			if err != nil {
 				return err
 			}
@@ -44,9 +48,11 @@ func newBackup(t *target) *cobra.Command {
 			return reportBackup(t, cmd, b, args[0]+" has ")
 		},
 	}
+	c.Flags().StringVar(&via, "node", "", "download the backup from this `NODE` (default: the connected node)")
+	return c
 }
 
-// saveBackup writes a backup to a file, which has the name once it is known to be whole.
+// saveBackup writes a backup to a file, which gets its final name only after verification.
 func saveBackup(path string, r io.Reader) (b *node.Backup, err error) {
 	err = atomicfile.WriteFunc(path, func(f *os.File) (err error) {
 		if b, err = node.ReadBackup(io.TeeReader(r, f)); err != nil {
@@ -59,10 +65,10 @@ func saveBackup(path string, r io.Reader) (b *node.Backup, err error) {
 
 func reportBackup(t *target, cmd *cobra.Command, b *node.Backup, before string) error {
 	if len(b.Missing) > 0 {
-		fmt.Fprintf(cmd.ErrOrStderr(), "without the bundles of %s, which %s may not hold or nobody had: back up on a node inside their residency, too\n", strings.Join(b.Missing, ", "), b.Node)
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the backup lacks the code of %s, which %s may not store or could not fetch: take another backup on an allowed node (--node)\n", strings.Join(b.Missing, ", "), b.Node)
 	}
 	if len(b.Stateless) > 0 {
-		fmt.Fprintf(cmd.ErrOrStderr(), "without what %s keep, which %s may not have or could not reach: back up on a node inside their residency, too\n", strings.Join(b.Stateless, ", "), b.Node)
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the backup lacks the state of %s, which %s may not store or could not reach: take another backup on an allowed node (--node)\n", strings.Join(b.Stateless, ", "), b.Node)
 	}
 	return t.say(cmd, b, "%s%s of cluster %s, epoch %d, with %s and %s (%s), written by %s at %s\n", before,
 		count(b.Functions, "function"), b.Cluster, b.Epoch, count(b.Records, "record"), count(b.Bundles, "bundle"), size(perigee.Bytes(b.Bytes)), b.Node, b.Made.Format(time.RFC3339))

@@ -1,49 +1,68 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/identity"
+	"github.com/perigee-edge/perigee/internal/restore"
 	"github.com/perigee-edge/perigee/node"
 )
 
 func newRestore(t *target) *cobra.Command {
 	var dir, zone, region, id string
-	var check bool
+	var check, resume bool
 	var labels map[string]string
 	var set settings
 	c := &cobra.Command{
-		Use: "restore FILE --region REGION", Short: "Make a cluster again from a backup; this machine is its first node",
-		Long: "Restore is for a cluster whose nodes are gone for good. It verifies the file, writes node.toml, a new root CA\n" +
-			"and the first node's data directory, and exits; it needs the cluster's operator.key (--key FILE, or in --dir).\n" +
-			"The cluster keeps its name, its functions and the keys of people, and gets a new epoch: a node of the old one\n" +
-			"that comes back is no member of it. Other nodes join as they did at first. Secrets need their values again.\n" +
-			"--check verifies the file and writes nothing.\n\n" + settingsHelp,
-		Example: "  perigee restore perigee-2026-01-31.backup --region fra --key operator.key\n  perigee restore --check perigee-2026-01-31.backup",
-		Args:    exactly("FILE"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			f, err := os.Open(args[0])
+		Use: "restore FILE... --region REGION", Short: "Restore a cluster from backups, with this machine as its first node",
+		Long: "Restore recreates a cluster whose nodes are permanently lost. It verifies the backups, writes node.toml, a new\n" +
+			"root CA and the first node's data directory, and exits. It needs an operator key (--key, or operator.key in --dir).\n" +
+			"The cluster keeps its name, functions and user keys. Old nodes cannot rejoin, and secrets must be set again.\n\n" +
+			"If a function's placement excludes this machine, its code and state stay in the backup file. Leave the file in\n" +
+			"place: the node sends them to an allowed node as soon as one joins. `perigee status` lists what is pending.\n" +
+			"If you take one backup per residency, name all of them. The newest one supplies the configuration.\n\n" +
+			"--resume loads missing code and state into a running cluster, from any machine. It never overwrites existing\n" +
+			"state, and it exits with status 1 if anything is still pending.\n\n" + settingsHelp,
+		Example: "  perigee restore eu.backup --region fra --key operator.key\n  perigee restore --resume us.backup\n  perigee restore --check eu.backup",
+		Args:    func(cmd *cobra.Command, args []string) error { return exactly("FILE")(cmd, args[:min(len(args), 1)]) },
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+				if resume && f.Changed && f.Name != "resume" {
+					err = usagef("--%s cannot be used with --resume", f.Name)
+				}
+			})
+			if err != nil {
+				return err
+			}
+			files, err := openBackups(args)
+			switch {
+			case err != nil:
+				return err
+			case check:
+				for _, f := range files {
+					err = errors.Join(err, reportBackup(t, cmd, f.Backup, f.Path+" is valid and has "))
+				}
+				return err
+			case resume:
+				return t.resumeRestore(cmd, files)
+			case region == "":
+				return usagef("--region is missing: give the region of this machine, for example --region fra")
+			}
+			f, err := os.Open(files[0].Path)
 			if err != nil {
 				return err
 			}
 			defer f.Close()
-			if check {
-				b, err := node.ReadBackup(f)
-				if err != nil {
-					return fmt.Errorf("verify %s: %w: take another backup", args[0], err)
-				}
-				return reportBackup(t, cmd, b, args[0]+" is whole and has ")
-			}
-			if region == "" {
-				return usagef("--region is missing: say where this machine is, for example --region fra")
-			}
-			m := again{made: newMade(dir, region)}
+			m := restoredCluster{made: newMade(dir, region), files: files, Pending: []pendingRestore{}}
 			if _, err := set.parse(m.Config); err != nil {
 				return err
 			}
@@ -56,33 +75,72 @@ func newRestore(t *target) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.BoolVar(&check, "check", false, "only verify the file")
+	f.BoolVar(&check, "check", false, "verify the backups and change nothing")
+	f.BoolVar(&resume, "resume", false, "load missing code and state into a running cluster")
 	f.StringVar(&region, "region", "", "`REGION` code of this machine (required)")
-	f.StringVar(&dir, "dir", ".", "write below this `DIR`")
+	f.StringVar(&dir, "dir", ".", "`DIR` in which to create the node's files")
 	f.StringVar(&id, "id", "", "node `ID` (default the region and a number)")
-	f.StringVar(&zone, "zone", "", "`ZONE`: part of the region that fails on its own")
+	f.StringVar(&zone, "zone", "", "availability `ZONE` within the region")
 	labelFlag(f, &labels)
 	set.add(f)
 	return c
 }
 
-// again is a cluster that was restored, and where its files are.
-type again struct {
-	made
-	Epoch   uint32       `json:"epoch"`
-	Backup  *node.Backup `json:"backup"`
-	Missing []string     `json:"missing"` // functions to deploy again
-	Unset   []string     `json:"unset"`   // secrets to set again
+// openBackups verifies backups of one cluster and sorts them, newest first.
+func openBackups(paths []string) (files []*restore.File, err error) {
+	for _, path := range paths {
+		f, err := restore.Open(path)
+		if err != nil {
+			return nil, err
+		}
+		if files = append(files, f); f.Backup.Cluster != files[0].Backup.Cluster {
+			return nil, fmt.Errorf("%s and %s are backups of different clusters", paths[0], path)
+		}
+	}
+	slices.SortStableFunc(files, func(a, b *restore.File) int { return b.Made.Compare(a.Made) })
+	return files, nil
 }
 
-// write makes the cluster again and its files. Nothing that is there is replaced.
-func (m *again) write(cmd *cobra.Command, t *target, set *settings, cfg node.RestoreConfig) error {
+// pendingRestore is the code or the state of a function that is not on the first node.
+type pendingRestore struct {
+	Function string `json:"function"`
+	Kind     string `json:"kind"`
+	Rule     string `json:"rule,omitempty"` // the placement rule that excludes the first node
+	File     string `json:"file,omitempty"` // the backup that contains it, if any
+}
+
+func (p pendingRestore) nextStep() string {
+	switch {
+	case p.File != "" && p.Rule != "":
+		return fmt.Sprintf("will be loaded from %s when an allowed node joins (%s); leave the file in place until then", p.File, p.Rule)
+	case p.File != "":
+		return fmt.Sprintf("will be loaded from %s when the node starts; leave the file in place until then", p.File)
+	case p.Kind == "code":
+		return "not in this backup; load another with `perigee restore --resume FILE`, or deploy again"
+	}
+	return fmt.Sprintf("not in this backup; load another with `perigee restore --resume FILE`, or start empty with `perigee state reset %s`", p.Function)
+}
+
+// restoredCluster is the result of a restore.
+type restoredCluster struct {
+	made
+	Epoch   uint32           `json:"epoch"`
+	Backup  *node.Backup     `json:"backup"`
+	Missing []string         `json:"missing"` // functions whose bundle is not on the first node
+	Unset   []string         `json:"unset"`   // secrets to set again
+	Pending []pendingRestore `json:"pending"`
+
+	files []*restore.File
+}
+
+// write creates the files of the first node. It never overwrites existing files.
+func (m *restoredCluster) write(cmd *cobra.Command, t *target, set *settings, cfg node.RestoreConfig) error {
 	key := t.key
 	if key == "" {
 		key = m.OperatorKey
 	}
 	if !exists(key) {
-		return fmt.Errorf("%s is not there: a restore needs the operator.key that the cluster was made with, or that of another operator: give it with --key", key)
+		return fmt.Errorf("%s not found: a restore needs an operator key of the cluster: name the key file with --key", key)
 	}
 	var err error
 	if cfg.Operator, err = identity.LoadKey(key); err != nil {
@@ -96,18 +154,30 @@ func (m *again) write(cmd *cobra.Command, t *target, set *settings, cfg node.Res
 		return err
 	}
 	m.Epoch, m.Backup, m.Missing, m.Unset = done.Epoch, done.Backup, done.Missing, done.Unset
-	return m.save(set, done.Founded)
+	for _, p := range done.Pending {
+		pending := pendingRestore{Function: p.Function, Kind: p.Kind, Rule: p.Rule}
+		for _, f := range slices.Backward(m.files) {
+			if f.Backup.HasBundle(p.Bundle) || p.Kind == "state" && f.Backup.HasState(p.Function) {
+				pending.File = f.Path
+			}
+		}
+		m.Pending = append(m.Pending, pending)
+	}
+	if err := m.save(set, done.Founded); err != nil || len(m.Pending) == 0 {
+		return err
+	}
+	return restore.Remember(cfg.Dir, m.files)
 }
 
-func (m *again) report(t *target, cmd *cobra.Command) error {
+func (m *restoredCluster) report(t *target, cmd *cobra.Command) error {
 	if t.json {
 		return printJSON(cmd.OutOrStdout(), m)
 	}
 	w := cmd.OutOrStdout()
-	fmt.Fprintf(w, "cluster %s restored to epoch %d, as %s left it at %s; this machine is its first node, %s in %s\n",
+	fmt.Fprintf(w, "cluster %s restored to epoch %d from the backup that %s took at %s; this machine is its first node, %s in %s\n",
 		m.Cluster, m.Epoch, m.Backup.Node, m.Backup.Made.Format("2006-01-02 15:04:05 MST"), m.Node, m.Region)
-	if len(m.Missing) > 0 {
-		fmt.Fprintf(w, "deploy again, since their bundles are not here: %s\n", strings.Join(m.Missing, ", "))
+	for _, p := range m.Pending {
+		fmt.Fprintf(w, "pending: %s of %s: %s\n", p.Kind, p.Function, p.nextStep())
 	}
 	for _, s := range m.Unset {
 		function, name, _ := strings.Cut(s, "/")

@@ -21,31 +21,32 @@ import (
 )
 
 func newState(t *target) *cobra.Command {
-	return group("state", "What functions keep: where it is, and what is in it",
-		newStateLs(t), newStateGet(t), newStatePut(t), newStateRm(t), newStateExport(t), newStateImport(t), newStateMove(t), newStatePromote(t))
+	return group("state", "Manage key-value storage",
+		newStateLs(t), newStateGet(t), newStatePut(t), newStateRm(t), newStateExport(t), newStateImport(t), newStateMove(t), newStatePromote(t), newStateReset(t))
 }
 
 func newStateLs(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls [FUNCTION [BUCKET [PREFIX]]]", Short: "List buckets and where they are, or the keys of one", Args: atMost(3),
-		Long: "Ls lists the buckets of all functions, or of one, on every node: at their home, where they are written, and\n" +
-			"copies. Buckets that lost against a promotion are \"set aside\" with what they had taken since; \"removed\" ones,\n" +
-			"which no manifest declares any more, stay for 30 days: declare them again to have them back.\n" +
-			"With a bucket it lists that one's keys, the latest written last.",
+		Use: "ls [FUNCTION [BUCKET [PREFIX]]]", Short: "List buckets, or the keys in a bucket", Args: atMost(3),
+		Long: "Without a bucket, ls lists the buckets on every node with their role. \"home\" is the primary and \"copy\" the\n" +
+			"standby. \"set aside\" is a former primary's data after a failover. \"removed\" buckets are no longer in the\n" +
+			"manifest and are deleted after 30 days, unless you declare them again.\n" +
+			"With a bucket, ls lists its keys, ordered by their last write.",
+		Example: "  perigee state ls\n  perigee state ls shop carts users/",
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 1 {
+				return t.listKeys(cmd, args)
+			}
 			p, err := t.person(cmd.Context())
 			if err != nil {
 				return err
-			}
-			if len(args) > 1 {
-				return t.listKeys(cmd, p, args)
 			}
 			s, err := p.State(cmd.Context(), strings.Join(args, ""))
 			if err != nil {
 				return err
 			}
-			out := newTable("FUNCTION", "BUCKET", "NODE", "WHAT", "KEYS", "SIZE", "SINCE", "ID")
-			out.none = "no function keeps anything yet"
+			out := newTable("FUNCTION", "BUCKET", "NODE", "ROLE", "KEYS", "SIZE", "SINCE", "ID")
+			out.none = "no buckets yet"
 			for _, k := range s.Buckets {
 				what := k.Role
 				if !k.Until.IsZero() {
@@ -66,17 +67,21 @@ func newStateLs(t *target) *cobra.Command {
 				}
 			}
 			if s.NATS != "" {
-				fmt.Fprintf(cmd.ErrOrStderr(), "what is in NATS is not counted: %s\n", s.NATS)
+				fmt.Fprintf(cmd.ErrOrStderr(), "sizes of NATS buckets are unavailable: %s\n", s.NATS)
 			}
 			for id, why := range s.Missing {
-				fmt.Fprintf(cmd.ErrOrStderr(), "%s is not in the list: %s\n", id, why)
+				fmt.Fprintf(cmd.ErrOrStderr(), "buckets on %s are not listed: %s\n", id, why)
 			}
 			return nil
 		},
 	}
 }
 
-func (t *target) listKeys(cmd *cobra.Command, p *node.Person, args []string) error {
+func (t *target) listKeys(cmd *cobra.Command, args []string) error {
+	p, err := t.stateClient(cmd.Context(), args[0])
+	if err != nil {
+		return err
+	}
 	prefix := ""
 	if len(args) > 2 {
 		prefix = args[2]
@@ -107,14 +112,14 @@ func (t *target) listKeys(cmd *cobra.Command, p *node.Person, args []string) err
 	}
 }
 
-// keyRequest is a request about a key, as a guest makes it.
+// keyRequest builds the request that a function would send for a key.
 func keyRequest(method, key, query string, value io.Reader) *http.Request {
-	r, _ := http.NewRequest(method, "http://bucket/", value) // constants make no error
+	r, _ := http.NewRequest(method, "http://bucket/", value) // the URL is constant
 	r.URL.Path, r.URL.RawQuery = "/"+key, query
 	return r
 }
 
-// reachBucket finds out whether values may go to a bucket through the node that is asked, before that gets any.
+// reachBucket checks that the connected node may handle the bucket, before any value is sent to it.
 func reachBucket(ctx context.Context, p *node.Person, function, bucket string) error {
 	resp, err := p.Bucket(ctx, function, bucket, keyRequest(http.MethodGet, "", "limit=1", nil))
 	if err != nil {
@@ -126,8 +131,9 @@ func reachBucket(ctx context.Context, p *node.Person, function, bucket string) e
 func newStateGet(t *target) *cobra.Command {
 	return &cobra.Command{
 		Use: "get FUNCTION BUCKET KEY", Short: "Print the value of a key", Args: exactly("FUNCTION", "BUCKET", "KEY"),
+		Example: "  perigee state get shop carts anna",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.stateClient(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
@@ -145,9 +151,10 @@ func newStateGet(t *target) *cobra.Command {
 func newStatePut(t *target) *cobra.Command {
 	var kind string
 	c := &cobra.Command{
-		Use: "put FUNCTION BUCKET KEY [VALUE]", Short: "Give a key a value, from standard input if none is named", Args: cobra.RangeArgs(3, 4),
+		Use: "put FUNCTION BUCKET KEY [VALUE]", Short: "Set a key to a value, or to standard input", Args: cobra.RangeArgs(3, 4),
+		Example: "  perigee state put shop carts anna tea\n  perigee state put shop images logo --type image/png < logo.png",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.stateClient(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
@@ -167,7 +174,7 @@ func newStatePut(t *target) *cobra.Command {
 				return err
 			}
 			defer resp.Body.Close()
-			return t.say(cmd, map[string]string{"etag": resp.Header.Get("Etag")}, "%s is written, %s\n", args[2], resp.Header.Get("Etag"))
+			return t.say(cmd, map[string]string{"etag": resp.Header.Get("Etag")}, "wrote %s, ETag %s\n", args[2], resp.Header.Get("Etag"))
 		},
 	}
 	c.Flags().StringVar(&kind, "type", "", "media `TYPE` of the value")
@@ -176,9 +183,10 @@ func newStatePut(t *target) *cobra.Command {
 
 func newStateRm(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "rm FUNCTION BUCKET KEY", Short: "Remove a key", Args: exactly("FUNCTION", "BUCKET", "KEY"),
+		Use: "rm FUNCTION BUCKET KEY", Short: "Delete a key", Args: exactly("FUNCTION", "BUCKET", "KEY"),
+		Example: "  perigee state rm shop carts anna",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.stateClient(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
@@ -187,7 +195,7 @@ func newStateRm(t *target) *cobra.Command {
 				return err
 			}
 			defer resp.Body.Close()
-			return t.say(cmd, struct{}{}, "%s is removed\n", args[2])
+			return t.say(cmd, struct{}{}, "deleted %s\n", args[2])
 		},
 	}
 }
@@ -195,12 +203,12 @@ func newStateRm(t *target) *cobra.Command {
 func newStateExport(t *target) *cobra.Command {
 	var id string
 	c := &cobra.Command{
-		Use: "export FUNCTION BUCKET", Short: "Print all keys and values, a line of JSON for each", Args: exactly("FUNCTION", "BUCKET"),
-		Long: "Export prints what a bucket has at its home. --id takes any bucket that `perigee state ls` lists, such as one\n" +
-			"that was set aside.",
+		Use: "export FUNCTION BUCKET", Short: "Export a bucket as JSON Lines", Args: exactly("FUNCTION", "BUCKET"),
+		Long: "Export reads the bucket on its home node. Use --id to export another entry of `perigee state ls`, such as a\n" +
+			"bucket that was set aside after a failover.",
 		Example: "  perigee state export shop carts > carts.jsonl",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.stateClient(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
@@ -225,20 +233,21 @@ func newStateExport(t *target) *cobra.Command {
 				_, err = io.Copy(cmd.OutOrStdout(), lines)
 				return err
 			}
-			return fmt.Errorf("no node that answers has this bucket: `perigee state ls %s` lists them", args[0])
+			return fmt.Errorf("bucket not found on any reachable node: see `perigee state ls %s`", args[0])
 		},
 	}
-	c.Flags().StringVar(&id, "id", "", "the bucket with this `ID`, whatever it is")
+	c.Flags().StringVar(&id, "id", "", "export the bucket with this `ID` in the output of state ls")
 	return c
 }
 
 func newStateMove(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "move FUNCTION NODE", Short: "Have another node be the home of a function's state", Args: exactly("FUNCTION", "NODE"),
-		Long: "Move copies all buckets of a function to a node that its placement allows, while they are used, and makes it\n" +
-			"their home. No write is lost or refused.",
+		Use: "move FUNCTION NODE", Short: "Move a function's state to another node", Args: exactly("FUNCTION", "NODE"),
+		Long: "Move copies all buckets and queues of a function to an allowed node and makes that node their home (primary).\n" +
+			"The function keeps running, and no write is lost or rejected.",
+		Example: "  perigee state move shop ams-1",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.stateManager(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
@@ -246,7 +255,7 @@ func newStateMove(t *target) *cobra.Command {
 			if err := moveState(cmd.Context(), p, args[0], perigee.NodeID(args[1]), newProgress(cmd.ErrOrStderr())); err != nil {
 				return err
 			}
-			return t.say(cmd, struct{}{}, "the state of %s is on %s, after %.1f s\n", args[0], args[1], time.Since(began).Seconds())
+			return t.say(cmd, struct{}{}, "moved the state of %s to %s in %.1f s\n", args[0], args[1], time.Since(began).Seconds())
 		},
 	}
 }
@@ -278,12 +287,13 @@ func newStatePromote(t *target) *cobra.Command {
 	var at string
 	var force bool
 	c := &cobra.Command{
-		Use: "promote FUNCTION", Short: "Make the copy count, when the home of a function's state is gone", Args: exactly("FUNCTION"),
-		Long: "Promote makes the node with the copy the home of a function's state. The last writes before the home went\n" +
-			"may be missing in it. What the old home has is set aside when it is back, with all that it took meanwhile: see\n" +
-			"`perigee state ls`, and `perigee state export --id`.",
+		Use: "promote FUNCTION", Short: "Fail over a function's state to its standby", Args: exactly("FUNCTION"),
+		Long: "Promote makes the standby the home (primary) of a function's state. Use it when the home is lost. Replication is\n" +
+			"asynchronous, so the last writes may be missing. If the old home returns, its data is set aside: find it with\n" +
+			"`perigee state ls` and read it with `perigee state export --id`.",
+		Example: "  perigee state promote shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.stateManager(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
@@ -294,10 +304,10 @@ func newStatePromote(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return t.say(cmd, map[string]any{"home": s.Homes[args[0]]}, "the copy of the state of %s counts now\n", args[0])
+			return t.say(cmd, map[string]any{"home": s.Homes[args[0]]}, "the state of %s has failed over\n", args[0])
 		},
 	}
-	c.Flags().StringVar(&at, "at", "", "`NODE` whose copy it is; without it, the standby's")
-	c.Flags().BoolVar(&force, "force", false, "also while the home is there, or with a part of a copy")
+	c.Flags().StringVar(&at, "at", "", "`NODE` whose copy to promote (default: the standby)")
+	c.Flags().BoolVar(&force, "force", false, "promote even if the home is up or the copy is incomplete")
 	return c
 }

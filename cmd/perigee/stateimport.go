@@ -1,11 +1,9 @@
 package main
 
 import (
-	"bufio"
 	"bytes"
 	"cmp"
-	"encoding/json"
-	"errors"
+	"context"
 	"fmt"
 	"io"
 	"net/http"
@@ -13,27 +11,47 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/state"
 )
 
 const (
-	importAtOnce  = 32 // writes under way, each of which waits for a round trip
+	importAtOnce  = 32 // concurrent writes, to hide the network latency
 	progressEvery = 2 * time.Second
 )
 
 func newStateImport(t *target) *cobra.Command {
-	return &cobra.Command{
-		Use: "import FUNCTION BUCKET", Short: "Write what export printed, from standard input", Args: exactly("FUNCTION", "BUCKET"),
-		Long: "Import writes each key of its input, several at a time. Others stay as they are.",
+	var keepExpired bool
+	c := &cobra.Command{
+		Use: "import FUNCTION BUCKET", Short: "Import keys and values from standard input", Args: exactly("FUNCTION", "BUCKET"),
+		Long: "Import reads the JSON Lines format of `perigee state export`. Each record needs \"key\" and either \"value\" or\n" +
+			"\"base64\". Existing keys are overwritten, and other keys are left alone. Import stops at the first invalid record;\n" +
+			"the records before it have been written.\n\n" +
+			"Imported values get a new ETag and modification time, so their TTL starts again. Records that have already\n" +
+			"expired according to their \"modified\" field and the bucket's TTL are skipped.",
+		Example: "  perigee state import shop carts < carts.jsonl",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.stateClient(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
 			if err := reachBucket(cmd.Context(), p, args[0], args[1]); err != nil {
 				return err
 			}
-			n, err := importKeys(cmd.InOrStdin(), newProgress(cmd.ErrOrStderr()), func(e state.Exported) error {
+			ttl, err := bucketTTL(cmd.Context(), p, args[0], args[1])
+			if err != nil {
+				return err
+			}
+			expired := 0
+			skip := func(e state.Exported) bool {
+				if keepExpired || ttl == 0 || e.Modified.IsZero() || time.Since(e.Modified) <= ttl {
+					return false
+				}
+				expired++
+				return true
+			}
+			n, err := importKeys(cmd.InOrStdin(), newProgress(cmd.ErrOrStderr()), skip, func(e state.Exported) error {
 				r := keyRequest(http.MethodPut, e.Key, "", bytes.NewReader(e.Data()))
 				if e.Type != "" {
 					r.Header.Set("Content-Type", e.Type)
@@ -47,20 +65,38 @@ func newStateImport(t *target) *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("after %s: %w", count(n, "key"), err)
 			}
-			return t.say(cmd, map[string]int{"keys": n}, "%s written\n", count(n, "key"))
+			text := count(n, "key") + " written"
+			if ttl > 0 {
+				text += fmt.Sprintf(", expiring in %v", perigee.Duration(ttl))
+			}
+			if expired > 0 {
+				text += fmt.Sprintf("; %s skipped (use --keep-expired to import them)", count(expired, "expired key"))
+			}
+			return t.say(cmd, map[string]int{"keys": n, "expired": expired}, "%s\n", text)
 		},
 	}
+	c.Flags().BoolVar(&keepExpired, "keep-expired", false, "also import records that have already expired")
+	return c
 }
 
-// importKeys has put write the lines of an export, and returns how many it wrote. Of two with one key the later counts.
-func importKeys(from io.Reader, show *progress, put func(state.Exported) error) (written int, err error) {
+// bucketTTL returns the TTL that is in effect for a bucket, or zero.
+func bucketTTL(ctx context.Context, p *node.Person, function, bucket string) (ttl time.Duration, err error) {
+	s, err := p.State(ctx, function)
+	for _, k := range s.Buckets {
+		if k.Bucket == bucket && (k.Role == state.KeptHome || k.Role == state.KeptNATS) {
+			ttl = k.Limits.Age
+		}
+	}
+	return ttl, err
+}
+
+// importKeys calls put concurrently for the records of an export and returns how many were written. If a key is
+// repeated, the later record wins.
+func importKeys(from io.Reader, show *progress, skip func(state.Exported) bool, put func(state.Exported) error) (written int, err error) {
 	defer show.end()
-	text := bufio.NewReader(from)
-	switch mark, _ := text.Peek(3); {
-	case string(mark) == "\ufeff":
-		_, _ = text.Discard(len(mark)) // they were read
-	case bytes.HasPrefix(mark, []byte("\xff\xfe")):
-		return 0, errors.New("the input is UTF-16: save it as UTF-8")
+	in, err := newImportReader(from)
+	if err != nil {
+		return 0, err
 	}
 	results, keys := make(chan error, importAtOnce), map[string]bool{}
 	wait := func() {
@@ -74,12 +110,15 @@ func importKeys(from io.Reader, show *progress, put func(state.Exported) error) 
 		clear(keys)
 	}
 	defer wait()
-	for in, line, shown := json.NewDecoder(text), 1, time.Now(); ; line++ {
-		var e state.Exported
-		if err := in.Decode(&e); err == io.EOF {
+	for shown := time.Now(); ; {
+		e, invalid := in.next()
+		switch {
+		case invalid == io.EOF:
 			return written, nil
-		} else if err != nil {
-			return written, fmt.Errorf(`line %d is not like {"key": "…", "value": "…"}: %w`, line, err)
+		case invalid != nil:
+			return written, invalid
+		case skip(e):
+			continue
 		}
 		if keys[e.Key] || len(keys) == importAtOnce {
 			if wait(); err != nil {

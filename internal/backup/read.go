@@ -13,8 +13,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// ErrDamaged is returned for a file that is no whole backup: something else, cut, or changed.
-var ErrDamaged = errors.New("the file is no whole backup")
+// ErrDamaged is returned for a file that is truncated, modified or not a backup.
+var ErrDamaged = errors.New("invalid backup file")
 
 // Handler takes what a backup has, as it is read. None of it is certain before Read has returned nil.
 type Handler struct {
@@ -35,7 +35,7 @@ func Read(r io.Reader, h Handler) error {
 	b := &reader{r: r, sum: digest.New()}
 	err := b.all(h)
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return fmt.Errorf("%w: it ends after %d bytes, in the middle", ErrDamaged, b.at)
+		return fmt.Errorf("%w: it ends after %d bytes and is truncated", ErrDamaged, b.at)
 	}
 	return err
 }

@@ -33,6 +33,8 @@
 //	POST /v1/certs/renew          order the certificate of ?name= anew (socket and operators)
 //	POST /v1/certs/import         a CertImport (socket and operators)
 //	GET  /v1/backup               a backup (package internal/backup; socket and operators)
+//	GET  /v1/restore              []RestoreNeed (socket and operators)
+//	PUT  /v1/restore/{function}/{item}  "state", or a bundle's digest with ?size= (socket and operators)
 //	POST /v1/drain                stop taking traffic (socket and operators)
 //	POST /v1/upgrade              have the program of ?program= take over (socket only)
 //

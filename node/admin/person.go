@@ -195,6 +195,7 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 		return Deployed{}, fmt.Errorf("deploy %s: nothing was changed: %w", m.Name, err)
 	}
 	same := live != nil && live.Live.Bundle == digest && len(old.Heads) == 1 && sameJSON(&live.Live.Manifest, m) && sameJSON(live.Placement, policy)
+	same = same && slices.ContainsFunc(live.Revisions, func(r RevisionStatus) bool { return r.ID == live.Live.ID && len(r.Nodes) > 0 }) // a lost bundle is sent again
 	if same && (live.Rollout == nil || live.Rollout.Stage != placement.StageStopped && opt.Rollout != placement.RolloutAll) {
 		return Deployed{Revision: live.Live.ID}, nil
 	}

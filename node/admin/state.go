@@ -9,9 +9,11 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/state"
 )
 
@@ -40,6 +42,34 @@ func (c *Client) State(ctx context.Context, function string) (s State, err error
 		return s, nil // an earlier release, which keeps none
 	}
 	return s, c.decode(resp, &s)
+}
+
+// StateNodes lists the running nodes through which a function's data may pass. If the connected node is one of them, it
+// comes first.
+func (c *Client) StateNodes(ctx context.Context, function string) (ids []perigee.NodeID, err error) {
+	fn, _, err := c.Function(ctx, function)
+	if errors.Is(err, ErrNotFound) { // the buckets of a removed function stay at their home for a while
+		s, err := c.State(ctx, function)
+		if h, ok := s.Homes[function]; ok {
+			ids = slices.DeleteFunc([]perigee.NodeID{h.Node, h.Standby}, func(id perigee.NodeID) bool { return id == "" })
+		}
+		return ids, err
+	}
+	nodes, errNodes := c.Nodes(ctx)
+	catalogue, errRegions := c.Regions(ctx)
+	if err := cmp.Or(err, errNodes, errRegions); err != nil {
+		return nil, err
+	}
+	regions := perigee.NewRegions(catalogue)
+	for _, n := range nodes {
+		switch _, ok := placement.Allowed(fn.Policy(), n.NodeClaims, regions); {
+		case ok && n.Self:
+			ids = slices.Insert(ids, 0, n.ID)
+		case ok && n.State == perigee.NodeAlive:
+			ids = append(ids, n.ID)
+		}
+	}
+	return ids, nil
 }
 
 // Bucket sends a request about a bucket of a function, as a guest does: r.URL is the key and the query. An answer that is

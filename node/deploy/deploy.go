@@ -237,6 +237,7 @@ func (d *Deployer) checkHeads(fn *perigee.Function, pointer []byte) error {
 func (d *Deployer) place(ctx context.Context, fn *perigee.Function, plan placement.Plan, archive io.Reader, progress func(admin.DeployEvent), records ...[]byte) (perigee.NodeID, error) {
 	admitted := admin.DeployEvent{Step: admin.StepAdmitted, Node: d.self, Revision: fn.Live.ID}
 	var errs []error
+	plan.Holders = d.firstHolders(fn, plan.Holders)
 	if slices.Contains(plan.Holders, d.self) {
 		err := d.rep.Room(fn.Live)
 		if err == nil {

@@ -2,14 +2,18 @@ package deploy
 
 import (
 	"context"
+	"slices"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/state"
 )
 
-// foundState has a node that runs a function be the home of its state, before anybody sees a revision that keeps some.
+// foundState makes a node the home of a function's state, unless it has one. State that is still in a backup gets no
+// home, because empty buckets would take its place.
 func (d *Deployer) foundState(ctx context.Context, fn *perigee.Function, home perigee.NodeID) error {
-	if !d.state.NeedsHome(&fn.Live.Manifest) || len(d.gossip.View().Desired.Homes[fn.Name]) > 0 {
+	if v := d.gossip.View(); !d.state.NeedsHome(&fn.Live.Manifest) || len(v.Desired.Homes[fn.Name]) > 0 || state.AwaitsRestore(v, fn.Name) {
 		return nil
 	}
 	if home == d.self {
@@ -20,4 +24,37 @@ func (d *Deployer) foundState(ctx context.Context, fn *perigee.Function, home pe
 	}
 	control.Await(ctx, d.gossip, newsTime, func() bool { return len(d.gossip.View().Desired.Homes[fn.Name]) > 0 })
 	return nil
+}
+
+// prepareState makes buckets usable for the health check that is about to run on this node.
+func (d *Deployer) prepareState(ctx context.Context, fn *perigee.Function) error {
+	if state.Allows(d.gossip.View(), fn.Name, d.claims) != nil {
+		return nil // the current placement rules hold until the deploy is recorded
+	}
+	return d.foundState(ctx, fn, d.self)
+}
+
+// firstHolders returns the nodes that may receive a new revision first and run its health check. If the function has
+// state, it prefers nodes that can already reach the state: a change of placement takes effect only after the check, and
+// the state of a function that is not deployed is accessible only at its home and standby.
+func (d *Deployer) firstHolders(fn *perigee.Function, planned []perigee.NodeID) []perigee.NodeID {
+	v := d.gossip.View()
+	if live := v.Desired.Functions[fn.Name]; len(fn.Live.Manifest.State) == 0 || live != nil && live.Live.ID == fn.Live.ID {
+		return planned
+	}
+	unsuitable := func(id perigee.NodeID) bool {
+		p := v.Observed.Nodes[id]
+		if p == nil || !p.Routable() || state.Allows(v, fn.Name, p.NodeClaims) != nil {
+			return true
+		}
+		_, ok := placement.Allowed(fn.Policy(), p.NodeClaims, v.Desired.Regions)
+		return !ok
+	}
+	if ids := slices.DeleteFunc(slices.Clone(planned), unsuitable); len(ids) > 0 {
+		return ids
+	}
+	if h, _ := state.Home(v, fn.Name); h != nil && !unsuitable(h.Node) {
+		return []perigee.NodeID{h.Node}
+	}
+	return planned
 }

@@ -56,6 +56,9 @@ func (d *Deployer) take(ctx context.Context, fn *perigee.Function, archive io.Re
 		if live := d.gossip.View().Desired.Functions[fn.Name]; live != nil && live.Live.ID == fn.Live.ID {
 			to = perigee.Held
 		}
+		if err := d.prepareState(ctx, fn); err != nil {
+			return err
+		}
 		err := d.rep.Ensure(ctx, fn.Live, to, "")
 		if err == nil && fn.Rollout != placement.RolloutAll { // by which any answer would do
 			answered, err = d.answerOf(ctx, fn)

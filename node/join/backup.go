@@ -3,6 +3,7 @@ package join
 import (
 	"crypto/ed25519"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -15,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// Backup is what a backup has in it, verified.
+// Backup describes the contents of a verified backup.
 type Backup struct {
 	Cluster   perigee.ClusterID `json:"cluster"`
 	Epoch     uint32            `json:"epoch"` // the cluster's, when the backup was made
@@ -32,6 +33,24 @@ type Backup struct {
 
 	genesis []byte
 	past    *gossip.Past
+	bundles map[perigee.Digest]bool
+	state   map[string]bool // by function
+}
+
+// HasBundle reports whether the backup contains a bundle or an engine.
+func (b *Backup) HasBundle(d perigee.Digest) bool { return b.bundles[d] }
+
+// HasState reports whether the backup contains the state of a function.
+func (b *Backup) HasState(function string) bool { return b.state[function] }
+
+// SameHead checks that a file that is being read again is still this backup, and returns the key that signed it.
+func (b *Backup) SameHead(h *backup.Head) (ed25519.PublicKey, error) {
+	var again Backup
+	key, err := again.head(h)
+	if err == nil && (again.Cluster != b.Cluster || again.Node != b.Node || !again.Made.Equal(b.Made)) {
+		err = errors.New("the backup file was replaced while it was being restored")
+	}
+	return key, err
 }
 
 // ReadBackup reads a backup to its end and verifies all of it: its digests, who wrote it, each record, each
@@ -56,6 +75,7 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 		return nil, err
 	}
 	past := b.past.Desired()
+	b.bundles, b.state = bundles, kept
 	b.Records, b.Functions, b.Bundles = len(records), len(past.Functions), len(bundles)
 	for _, fn := range past.ByName() {
 		if !bundles[fn.Live.Bundle] {

@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// RestoreConfig says of what, and as what, a cluster is made again.
+// RestoreConfig names the backup to restore and describes the first node.
 type RestoreConfig struct {
 	FoundConfig                    // says who the first node is; the domain stays that of the cluster
 	Operator    ed25519.PrivateKey // an operator's key that was in force when the backup was made
@@ -29,17 +29,27 @@ type RestoreConfig struct {
 type Restored struct {
 	*Founded
 	Backup *Backup
-	// Missing are the live functions without a bundle here: the backup has none, or a rule keeps them from this
-	// node. They run again once they are deployed again.
+	// Missing lists the live functions whose bundle is not on the first node, because the backup lacks it or because
+	// their placement excludes the node.
 	Missing []string
-	Unset   []string // secrets of live functions, as <function>/<name>, that need a value again
+	Unset   []string // secrets of live functions that must be set again, as <function>/<name>
+	Pending []Pending
 }
 
-// Restore makes the cluster of a backup again, in a new epoch, with one node, this directory's, and starts
-// nothing. The epoch has CAs and a gossip key of its own: no node of an earlier one is a member of it, and
-// what was sealed to those nodes stays behind. Else they would bring records that the cluster has gone on without.
-// People's keys, and what they signed, stay good: signed anew, nobody would know who deployed what. A backup holds no keys of CAs, nor a copy of all secrets for the
-// operator: whoever finds the file would be the cluster.
+// Pending is a part of a function that Restore could not put on the first node.
+type Pending struct {
+	Function string         `json:"function"`
+	Kind     string         `json:"kind"`            // "code" or "state"
+	Bundle   perigee.Digest `json:"bundle,omitzero"` // set for code
+	Rule     string         `json:"rule,omitempty"`  // the placement rule that excludes the first node, if any
+}
+
+// Restore recreates a cluster from a backup by writing the data directory of its first node. It starts nothing.
+//
+// The cluster enters a new epoch with new CAs and a new gossip key. Old nodes therefore cannot rejoin and bring back
+// records that are not in the backup, and secrets that were encrypted to them are lost. User keys and their signatures
+// stay valid, which preserves the authorship of each deploy. A backup contains neither CA keys nor secrets encrypted to
+// the operator, since anyone who found the file could then impersonate the cluster.
 func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 	b, err := ReadBackup(cfg.Backup)
 	if err != nil {
@@ -47,7 +57,7 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 	}
 	id := record.KeyIDOf(cfg.Operator.Public().(ed25519.PublicKey))
 	if p, ok := b.past.Person(id); !ok || p.Role != record.TokenOperator {
-		return nil, fmt.Errorf("key %s is no operator's of cluster %s, or was revoked before the backup: give the operator.key of that cluster with --key", id, b.Cluster)
+		return nil, fmt.Errorf("key %s is not an operator key of cluster %s, or was revoked before the backup: give the operator.key of that cluster with --key", id, b.Cluster)
 	}
 	if b.Epoch == math.MaxUint32 {
 		return nil, errors.New("the cluster has no epochs left")
@@ -89,7 +99,7 @@ func (cfg RestoreConfig) fill(ctx context.Context, c *newCluster, out *Restored)
 		}
 	}()
 	err = backup.Read(cfg.Backup, backup.Handler{
-		Head:   out.Backup.head,
+		Head:   out.Backup.SameHead,
 		Record: func([]byte) error { return nil },
 		Bundle: func(d perigee.Digest, size int64, r io.Reader) error {
 			if !wanted[d] {
@@ -117,8 +127,13 @@ func (cfg RestoreConfig) fill(ctx context.Context, c *newCluster, out *Restored)
 		return err
 	}
 	for _, fn := range now.ByName() {
-		if !store.Has(fn.Live.Bundle) {
+		rule, allowed := placement.Allowed(fn.Policy(), c.first.Identity.Claims(), now.Regions)
+		if !allowed || !store.Has(fn.Live.Bundle) {
 			out.Missing = append(out.Missing, fn.Name)
+			out.Pending = append(out.Pending, Pending{fn.Name, "code", fn.Live.Bundle, rule})
+		}
+		if saved := out.Backup.HasState(fn.Name); saved && !allowed || !saved && state.AwaitsRestore(&perigee.View{Desired: now}, fn.Name) {
+			out.Pending = append(out.Pending, Pending{Function: fn.Name, Kind: "state", Rule: rule})
 		}
 		for _, name := range now.Unset(&fn.Live.Manifest) {
 			out.Unset = append(out.Unset, fn.Name+"/"+name)

@@ -1,0 +1,94 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/restore"
+	"github.com/perigee-edge/perigee/node"
+)
+
+// resumeRestore loads missing code and state into a running cluster. It fails if anything is still pending afterwards.
+func (t *target) resumeRestore(cmd *cobra.Command, files []*restore.File) error {
+	ctx := cmd.Context()
+	p, err := t.person(ctx)
+	if err != nil {
+		return err
+	}
+	if b := files[0].Backup; b.Cluster != p.Cluster {
+		return fmt.Errorf("%s is a backup of cluster %s, but this is cluster %s: select the cluster with --context or --config", files[0].Path, b.Cluster, p.Cluster)
+	}
+	needs, err := p.RestoreNeeds(ctx)
+	if err != nil {
+		return err
+	}
+	dial := func(ctx context.Context, id perigee.NodeID) (*node.Client, func(), error) {
+		via, hangUp, err := p.Via(ctx, id)
+		if err != nil {
+			return nil, nil, err
+		}
+		return via.Client, hangUp, nil
+	}
+	var errs []error
+	var text strings.Builder
+	progress, restored, pending := restore.Progress{}, []string{}, []string{}
+	for _, f := range files {
+		sent, err := f.Send(ctx, f.Offers(progress.Remaining(needs)), dial)
+		progress.Add(sent)
+		for _, o := range sent {
+			parts := count(len(o.Bundles), "bundle")
+			if o.State {
+				parts = "state and " + parts
+			}
+			restored = append(restored, o.Function)
+			fmt.Fprintf(&text, "restored %s on %s: %s\n", o.Function, o.Node, parts)
+		}
+		if err != nil { // do not fall back to an older backup
+			errs = append(errs, err)
+			break
+		}
+	}
+	failed := len(errs) > 0
+	for _, n := range progress.Remaining(needs) {
+		if len(n.Pending) == 0 {
+			continue
+		}
+		next := "use a backup that was taken on a node inside its residency"
+		if n.Node == "" {
+			next = "join a node that its placement allows, then run this command again"
+		} else if failed {
+			next = "run this command again"
+		}
+		pending = append(pending, n.Function)
+		errs = append(errs, fmt.Errorf("still pending: %s of %s: %s", strings.Join(n.Pending, " and "), n.Function, next))
+	}
+	if len(errs) == 0 {
+		text.WriteString("nothing is pending\n")
+	}
+	return errors.Join(append(errs, t.say(cmd, map[string][]string{"restored": restored, "pending": pending}, "%s", text.String()))...)
+}
+
+func newStateReset(t *target) *cobra.Command {
+	return &cobra.Command{
+		Use: "reset FUNCTION", Short: "Give up on lost state and start with empty buckets", Args: exactly("FUNCTION"),
+		Long: "Use reset when a function's state is not in any backup, after a restore or after its home and standby were\n" +
+			"removed. Afterwards, `perigee restore --resume` no longer loads state for the function. Reset is refused while\n" +
+			"the state still has a home or a standby. It requires an operator key.",
+		Example: "  perigee state reset shop",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			p, err := t.stateManager(cmd.Context(), args[0])
+			if err != nil {
+				return err
+			}
+			if err := restore.Empty(cmd.Context(), p.Client, args[0]); err != nil {
+				return err
+			}
+			return t.say(cmd, struct{}{}, "%s now has empty buckets\n", args[0])
+		},
+	}
+}

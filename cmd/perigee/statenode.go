@@ -1,0 +1,59 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node"
+)
+
+// stateClient connects to a node through which a function's data may pass. On a node's own machine it stays with that
+// node, which refuses the request if the machine is outside the function's residency.
+func (t *target) stateClient(ctx context.Context, function string) (*node.Person, error) {
+	p, err := t.person(ctx)
+	if err != nil || !p.Remote() {
+		return p, err
+	}
+	return t.allowedNode(ctx, p, function)
+}
+
+// stateManager is like stateClient for commands that transfer no data, which may therefore run on any machine.
+func (t *target) stateManager(ctx context.Context, function string) (*node.Person, error) {
+	p, err := t.person(ctx)
+	if err != nil || p.Key == nil {
+		return p, err
+	}
+	return t.allowedNode(ctx, p, function)
+}
+
+// maxRedials limits how long a command searches for a node when a firewall blocks all of them.
+const maxRedials = 3
+
+func (t *target) allowedNode(ctx context.Context, p *node.Person, function string) (*node.Person, error) {
+	nodes, err := p.StateNodes(ctx, function)
+	if err != nil || len(nodes) == 0 {
+		return p, err // if no allowed node is up, the node's refusal names the rule
+	}
+	errs := []error{fmt.Errorf("cannot reach a node that may handle the state of %s", function)}
+	for _, id := range nodes[:min(len(nodes), maxRedials)] {
+		via, err := t.via(ctx, p, id)
+		if err == nil {
+			return via, nil
+		}
+		errs = append(errs, err)
+	}
+	return nil, errors.Join(errs...)
+}
+
+// via connects to a specific node until the command ends.
+func (t *target) via(ctx context.Context, p *node.Person, id perigee.NodeID) (*node.Person, error) {
+	via, hangUp, err := p.Via(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	first := t.hangUp
+	t.hangUp = func() { hangUp(); first() }
+	return via, nil
+}

@@ -1,0 +1,83 @@
+package restore
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"io"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/admin"
+)
+
+// maxPart matches the limit of the backup format.
+const maxPart = 64 << 20
+
+// pipe runs a request whose body the caller writes. Writes fail once the request has ended.
+func pipe(send func(body io.Reader) error) (*io.PipeWriter, <-chan error) {
+	r, w := io.Pipe()
+	done := make(chan error, 1)
+	go func() {
+		defer r.Close()
+		done <- send(r)
+	}()
+	return w, done
+}
+
+// sendArchive copies through a pipe, because a transport may keep reading a request body after it has returned.
+func sendArchive(ctx context.Context, c *admin.Client, function string, d perigee.Digest, size int64, archive io.Reader) error {
+	w, done := pipe(func(body io.Reader) error { return c.RestoreBundle(ctx, function, d, size, body) })
+	_, err := io.Copy(w, archive)
+	w.CloseWithError(err)
+	return <-done
+}
+
+// upload is a state dump that is being sent to a node.
+type upload struct {
+	function string
+	body     *io.PipeWriter
+	done     <-chan error
+}
+
+func startUpload(ctx context.Context, c *admin.Client, function string) *upload {
+	w, done := pipe(func(body io.Reader) error { return c.RestoreState(ctx, function, body) })
+	return &upload{function, w, done}
+}
+
+// write sends one part. If that fails, finish reports the reason.
+func (u *upload) write(part []byte) {
+	_, _ = u.body.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(part))), part...))
+}
+
+// finish commits the upload, or aborts it if cause is not nil.
+func (u *upload) finish(cause error) error {
+	if cause == nil {
+		u.write(nil)
+	}
+	u.body.CloseWithError(cause)
+	return <-u.done
+}
+
+// Empty gives a function whose state is missing a home with empty buckets.
+func Empty(ctx context.Context, c *admin.Client, function string) error {
+	return startUpload(ctx, c, function).finish(nil)
+}
+
+// ReadPart reads the next part of an upload. It returns io.EOF only at the end marker, so that a truncated upload is
+// never taken for a complete one.
+func ReadPart(r io.Reader) ([]byte, error) {
+	var size uint32
+	switch err := binary.Read(r, binary.BigEndian, &size); {
+	case err != nil:
+		return nil, fmt.Errorf("incomplete state upload: %v", err)
+	case size == 0:
+		return nil, io.EOF
+	case size > maxPart:
+		return nil, fmt.Errorf("invalid state upload: a part has %d bytes, the limit is %d", size, maxPart)
+	}
+	part := make([]byte, size)
+	if _, err := io.ReadFull(r, part); err != nil {
+		return nil, fmt.Errorf("incomplete state upload: %v", err)
+	}
+	return part, nil
+}

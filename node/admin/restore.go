@@ -1,0 +1,81 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/peerlink"
+)
+
+// RestoreNeed describes the data of one function that a backup could supply.
+type RestoreNeed struct {
+	Function string           `json:"function"`
+	Node     perigee.NodeID   `json:"node,omitempty"`    // where to send the data; "" if no allowed node is up
+	State    bool             `json:"state,omitempty"`   // no node has state of the function
+	Lost     bool             `json:"lost,omitempty"`    // the state was on nodes that have been removed
+	Bundles  []perigee.Digest `json:"bundles,omitempty"` // missing bundles: the live revision's first, then rollback targets
+	Engines  []perigee.Digest `json:"engines,omitempty"` // the engines that those bundles run on
+	Pending  []string         `json:"pending,omitempty"` // "code", "state" or both, if the function cannot work without them
+}
+
+// RestoreNeeds lists the data that the cluster would accept from a backup.
+func (c *Client) RestoreNeeds(ctx context.Context) (list []RestoreNeed, err error) {
+	return list, c.get(ctx, "/v1/restore", &list)
+}
+
+// RestoreBundle stores a bundle or an engine of a function on the node.
+func (c *Client) RestoreBundle(ctx context.Context, function string, d perigee.Digest, size int64, content io.Reader) error {
+	return c.restore(ctx, function, fmt.Sprintf("%s?size=%d", d, size), content)
+}
+
+// RestoreState makes the node the home of a function's state. Each part of the dump is preceded by its length, as a
+// big-endian uint32, and a length of zero ends the dump.
+func (c *Client) RestoreState(ctx context.Context, function string, dump io.Reader) error {
+	return c.restore(ctx, function, "state", dump)
+}
+
+func (c *Client) restore(ctx context.Context, function, item string, body io.Reader) error {
+	resp, err := c.do(ctx, http.MethodPut, "/v1/restore/"+url.PathEscape(function)+"/"+item, body)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	return c.decode(resp, new(struct{}))
+}
+
+// Remote reports whether the client is connected over the network rather than to a node's admin socket.
+func (c *Client) Remote() bool {
+	_, ok := c.rt.(*peerlink.Client)
+	return ok
+}
+
+// Via returns a connection to a specific node, which is p itself if p is already connected to that node.
+func (p *Person) Via(ctx context.Context, id perigee.NodeID) (via *Person, close func(), err error) {
+	status, err := p.Status(ctx)
+	if err != nil || status.Node == id {
+		return p, func() {}, err
+	}
+	nodes, err := p.Nodes(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	err = errors.New("no such node: see `perigee node ls`")
+	for _, n := range nodes {
+		switch {
+		case n.ID != id:
+		case p.Key == nil:
+			err = errors.New("a key is required: use --key, or run the command on that node")
+		default:
+			via, close, err = Dial(ctx, []string{n.Addr.String()}, p.Key, status.Record)
+		}
+	}
+	if err != nil {
+		return nil, nil, fmt.Errorf("connect to %s: %w", id, err)
+	}
+	return via, close, nil
+}

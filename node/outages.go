@@ -1,0 +1,87 @@
+package node
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/state"
+)
+
+// outageWarnings names every function that cannot serve requests or reach its state.
+func (n *Node) outageWarnings(v *perigee.View) (out []string) {
+	if err := n.restorer.Err(); err != nil {
+		out = append(out, fmt.Sprintf("loading a backup failed: %v: fix the cause, or run `perigee restore --resume FILE`", err))
+	}
+	pending := map[string]admin.RestoreNeed{}
+	for _, need := range n.restoreNeeds(v) {
+		pending[need.Function] = need
+	}
+	for _, fn := range v.Desired.ByName() {
+		need := pending[fn.Name]
+		if state.AwaitsRestore(v, fn.Name) {
+			out = append(out, restoreWarning(need))
+		} else {
+			out = append(out, n.functionWarning(v, fn, slices.Contains(need.Pending, "code")), stateWarning(v, fn))
+		}
+	}
+	return slices.DeleteFunc(out, func(s string) bool { return s == "" })
+}
+
+func restoreWarning(need admin.RestoreNeed) string {
+	text := fmt.Sprintf("restore of %s is pending (%s): ", need.Function, strings.Join(need.Pending, " and "))
+	if need.Node == "" {
+		return text + fmt.Sprintf("join a node that its placement allows (see `perigee placement show %s`)", need.Function)
+	}
+	return text + fmt.Sprintf("if this persists, load a backup that contains it with `perigee restore --resume FILE`, or start with empty buckets with `perigee state reset %s`", need.Function)
+}
+
+func (n *Node) functionWarning(v *perigee.View, fn *perigee.Function, bundleMissing bool) string {
+	rollout := n.rollouts.Of(v, fn)
+	stopped := rollout != nil && rollout.Stage == placement.StageStopped
+	switch {
+	case !allowedNodeUp(v, fn):
+		return fmt.Sprintf("function %s is unavailable because no node that its placement allows is up: start or join one, or change the rules (see `perigee placement show %s`)", fn.Name, fn.Name)
+	case stopped && rollout.Before == "":
+		return fmt.Sprintf("function %s is unavailable because its rollout failed and there is no revision to fall back to: see `perigee logs %s`, then deploy a fix", fn.Name, fn.Name)
+	case bundleMissing && !stopped:
+		return fmt.Sprintf("no running node has the code of function %s: start a node that has it, deploy it again, or run `perigee restore --resume FILE`", fn.Name)
+	}
+	return ""
+}
+
+func allowedNodeUp(v *perigee.View, fn *perigee.Function) bool {
+	for _, p := range v.Observed.Nodes {
+		if _, ok := placement.Allowed(fn.Policy(), p.NodeClaims, v.Desired.Regions); ok && nodeUp(v, p.ID) {
+			return true
+		}
+	}
+	return false
+}
+
+func nodeUp(v *perigee.View, id perigee.NodeID) bool {
+	p := v.Observed.Nodes[id]
+	return p != nil && control.Askable(p) == nil && !v.Desired.Revoked[id]
+}
+
+// stateWarning explains why a function's buckets, queues and schedules are unavailable. It returns "" if they are not.
+func stateWarning(v *perigee.View, fn *perigee.Function) string {
+	h, err := state.Home(v, fn.Name)
+	switch {
+	case h == nil:
+		return ""
+	case err != nil:
+		return err.Error()
+	case nodeUp(v, h.Node):
+		return ""
+	}
+	text := fmt.Sprintf("the state of %s is unavailable because its home %s is down: start %s", fn.Name, h.Node, h.Node)
+	if nodeUp(v, h.Standby) {
+		return text + fmt.Sprintf(", or fail over to %s with `perigee state promote %s`", h.Standby, fn.Name)
+	}
+	return text + "; no standby is up, so if the data is lost, remove the dead nodes and run `perigee restore --resume FILE`"
+}

@@ -1,0 +1,153 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/restore"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/deploy"
+	"github.com/perigee-edge/perigee/state"
+)
+
+// restoreTime limits the upload of one function's state. A stalled upload fails much sooner.
+const restoreTime = 24 * time.Hour
+
+// wireRestore lets the first node of a restored cluster send backup data to the others.
+func (n *Node) wireRestore(peers *http.ServeMux) {
+	peers.Handle("PUT /v1/restore/{function}/{item}", n.errand(control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
+		if peer, _ := control.PeerOf(r); !peer.HasRole(perigee.RoleSigner) {
+			fail(w, http.StatusForbidden, errors.New("only a signer node may send data from a backup"))
+			return
+		}
+		n.receiveRestore(w, r)
+	})))
+	n.restorer = &restore.Loader{
+		Dir: n.cfg.Dir, Logger: n.log, Needs: func() []admin.RestoreNeed { return n.restoreNeeds(n.View()) },
+		Dial: func(_ context.Context, id perigee.NodeID) (*admin.Client, func(), error) {
+			if id == n.ID() {
+				return n.Client(), func() {}, nil
+			}
+			return admin.NewClient(n.link.Bulk(id), string(id)), func() {}, nil
+		},
+	}
+}
+
+func (n *Node) runRestore(ctx context.Context) error {
+	n.restorer.Run(ctx)
+	<-ctx.Done()
+	return nil
+}
+
+// restoreNeeds lists the functions for which the cluster would accept data from a backup.
+func (n *Node) restoreNeeds(v *perigee.View) []admin.RestoreNeed {
+	needs, plans := []admin.RestoreNeed{}, n.plans.At(v)
+	for _, fn := range v.Desired.ByName() {
+		need := admin.RestoreNeed{Function: fn.Name, Lost: state.Lost(v, fn.Name)}
+		need.State = need.Lost || len(v.Desired.Homes[fn.Name]) == 0
+		for _, rev := range append([]*perigee.Revision{fn.Live}, fn.Kept...) {
+			if n.bundleAvailable(v, rev) {
+				continue
+			}
+			if need.Bundles = append(need.Bundles, rev.Bundle); rev == fn.Live {
+				need.Pending = []string{"code"}
+			}
+			if !rev.Manifest.Engine.IsZero() {
+				need.Engines = append(need.Engines, rev.Manifest.Engine)
+			}
+		}
+		if need.Lost && fn.Live.Manifest.KeepsState() || state.AwaitsRestore(v, fn.Name) {
+			need.Pending = append(need.Pending, "state")
+		}
+		if !need.State && len(need.Bundles) == 0 {
+			continue
+		}
+		for _, id := range plans.Plan(fn).Holders { // other nodes would delete the bundles of rollback targets
+			if p := v.Observed.Nodes[id]; p != nil && p.Routable() && (need.Node == "" || id == n.ID()) {
+				need.Node = id
+			}
+		}
+		needs = append(needs, need)
+	}
+	return needs
+}
+
+// bundleAvailable reports whether a running node can supply a revision's bundle.
+func (n *Node) bundleAvailable(v *perigee.View, rev *perigee.Revision) bool {
+	for _, p := range v.Observed.Nodes {
+		if p.Revisions[rev.ID] >= perigee.Held && control.Askable(p) == nil {
+			return true
+		}
+	}
+	return n.store.Has(rev.Bundle) && state.Allows(v, rev.Manifest.Name, n.Claims()) == nil // another function may have the same bundle
+}
+
+// awaitsBundle reports whether a revision's bundle may still have to come from a backup, which can take days.
+func (n *Node) awaitsBundle(v *perigee.View, rev *perigee.Revision) bool {
+	return n.m.Epoch > 1 && !n.bundleAvailable(v, rev)
+}
+
+func (n *Node) serveRestoreNeeds(r *http.Request) (any, error) {
+	if err := n.operator(r, "restore"); err != nil {
+		return nil, err
+	}
+	return n.restoreNeeds(n.View()), nil
+}
+
+func (n *Node) serveRestore(w http.ResponseWriter, r *http.Request) {
+	if err := n.operator(r, "restore"); err != nil {
+		fail(w, statusOf(err), err)
+		return
+	}
+	n.receiveRestore(w, r)
+}
+
+// receiveRestore stores a function's state or one of its bundles. It checks residency before it reads the body.
+func (n *Node) receiveRestore(w http.ResponseWriter, r *http.Request) {
+	name := r.PathValue("function")
+	var fn *perigee.Function
+	if !control.Await(r.Context(), n.gossip, deploy.AuthorWait, func() bool { // this node may have just joined
+		fn = n.View().Desired.Functions[name]
+		return fn != nil
+	}) {
+		fail(w, http.StatusNotFound, fmt.Errorf("function %q not found on %s", name, n.ID()))
+		return
+	}
+	if err := state.Allows(n.View(), name, n.Claims()); err != nil {
+		fail(w, http.StatusForbidden, err)
+		return
+	}
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Time{}) // the default for mesh streams is too short
+	if err := n.restoreItem(w, r, fn); err != nil {
+		fail(w, statusOf(err), err)
+		return
+	}
+	control.WriteJSON(w, http.StatusOK, struct{}{})
+}
+
+func (n *Node) restoreItem(w http.ResponseWriter, r *http.Request, fn *perigee.Function) error {
+	body := control.PacedReader(w, r, time.Now().Add(restoreTime))
+	if r.PathValue("item") == "state" {
+		return n.state.Restore(r.Context(), fn.Name, func() ([]byte, error) { return restore.ReadPart(body) })
+	}
+	d, err := perigee.ParseDigest(r.PathValue("item"))
+	if err != nil {
+		return err
+	}
+	size, err := strconv.ParseInt(r.URL.Query().Get("size"), 10, 64)
+	if err != nil {
+		return fmt.Errorf("invalid size: %w", err)
+	}
+	uses := func(rev *perigee.Revision) bool { return rev.Bundle == d || rev.Manifest.Engine == d }
+	if !uses(fn.Live) && !slices.ContainsFunc(fn.Kept, uses) {
+		return fmt.Errorf("no current revision of %s uses bundle %s", fn.Name, d.Short())
+	}
+	return n.rep.TakeEngine(r.Context(), d, size, body) // bundles and engines share one store
+}
