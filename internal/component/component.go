@@ -26,7 +26,7 @@ import (
 
 // Version changes with what Link makes of a component, also when the host provides more: code that was compiled from an
 // older result is not what would be looked for.
-const Version = 2
+const Version = 3
 
 // The exports of a linked module.
 const (

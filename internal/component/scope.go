@@ -30,6 +30,7 @@ const (
 
 // item is what an index of a component names. What it has depends on its sort.
 type item struct {
+	typ         *typeRef        // a type, or the type of an imported instance
 	iface, name string          // of the host: an interface, and a function or type of it
 	lift        *lifted         // a function of the component's own
 	component   *definition     // a component
@@ -63,6 +64,7 @@ type scope struct {
 	core      [4][]*def // by wasmbin.Kind
 	modules   []reader
 	instances []instance
+	lastType  *typeRef
 	exports   map[string]item
 }
 
@@ -214,7 +216,7 @@ func (s *scope) alias(r *reader, _ int) {
 		from := at(r, s.items[sortInstance], "instance")
 		name := r.name()
 		if from.exports == nil {
-			s.add(sort, item{iface: from.iface, name: name})
+			s.add(sort, item{iface: from.iface, name: s.hostName(r, from, name)})
 			return
 		}
 		i, ok := from.exports[name]
@@ -250,12 +252,20 @@ func (s *scope) alias(r *reader, _ int) {
 	}
 }
 
-// types counts a type. What it is made of is skipped with its section.
-func (s *scope) types(*reader, int) { s.add(sortType, item{}) }
+// types records the location of a type. The reader stays at the start of the section, which the caller skips.
+func (s *scope) types(r *reader, _ int) {
+	ref := &typeRef{section: *r}
+	if s.lastType != nil && s.lastType.section.pos == r.pos {
+		ref.index = s.lastType.index + 1
+	}
+	s.lastType = ref
+	s.add(sortType, item{typ: ref})
+}
 
 // imported reads an import.
 func (s *scope) imported(r *reader, _ int) {
 	name := externName(r)
+	description := *r
 	sort, eq := s.description(r)
 	if s.args != nil {
 		i, ok := s.args[name]
@@ -269,7 +279,12 @@ func (s *scope) imported(r *reader, _ int) {
 	case eq != nil:
 		s.add(sort, *eq)
 	case sort == sortInstance:
-		s.add(sort, item{iface: unversioned(r, name)})
+		i := item{iface: unversioned(r, name)}
+		if i.iface == batchInterface {
+			description.byte()
+			i.typ = at(&description, s.items[sortType], "type").typ
+		}
+		s.add(sort, i)
 	default:
 		s.add(sort, item{name: name})
 	}

@@ -67,3 +67,32 @@ func TestKeyvalue(t *testing.T) {
 		}
 	}
 }
+
+// TestHealthCheckUsesNewBucket deploys a component whose health check fails unless it can use its bucket through
+// Spin's variant of wasi:keyvalue.
+func TestHealthCheckUsesNewBucket(t *testing.T) {
+	t.Parallel()
+	f := startWith(t, devcluster.Config{Near: true, Regions: []perigee.Region{"fra", "ams"}})
+	wasm, err := os.ReadFile("testdata/spin.wasm")
+	if err != nil {
+		t.Fatal(err)
+	}
+	spin := string(wasm)
+	for i, step := range []struct {
+		name, manifest, module string
+		ok                     bool
+	}{
+		{"first", "[state.b]", spin, true},
+		{"stateless", "", devcluster.Passes, true},
+		{"stateless", "[state.b]", spin, true},
+		{"moved", "placement = {pin = ['ams']}\n[state.a]", devcluster.Passes, true},
+		{"moved", "placement = {pin = ['fra', 'ams']}\n[state.b]", spin, true},
+		{"retried", "placement = {pin = ['ams']}\n[state.misspelt]", spin, false},
+		{"retried", "[state.b]", spin, true},
+	} {
+		manifest := "name = '" + step.name + "'\nwasm = 'f.wasm'\nhealth = '/'\n" + step.manifest
+		if err := f.Deploy(t.Context(), manifest, step.module); (err == nil) != step.ok {
+			t.Fatalf("step %d, %s: %v", i, step.name, err)
+		}
+	}
+}

@@ -61,7 +61,8 @@ var atomicsFunctions = []function{
 }
 
 var batchFunctions = []function{
-	{"get-many", "iiii:", getMany},
+	{"get-many", "iiii:", getMany(putOptionalPair)},
+	{"[spin]get-many", "iiii:", getMany(putPairWithOption)}, // the linker chooses by the imported type
 	{"set-many", "iiii:", func(c *Call, p []uint64) {
 		b := get[bucket](c, p[0])
 		c.storeResult(p[3], 4, c.askMany(p[2], func(i uint64) (*http.Request, error) {
@@ -325,26 +326,39 @@ func swap(c *Call, p []uint64) {
 	c.storeResult(result, 8, err)
 }
 
-// getMany (bucket, keys, result) returns a list of options of pairs.
-func getMany(c *Call, p []uint64) {
-	b, keys, n, result := get[bucket](c, p[0]), p[1], p[2], p[3]
-	if most := c.config.Outbound.Limits.Total; n > uint64(most) {
-		c.storeResult(result, 4, fmt.Errorf("%d values in one request; at most %d", n, most))
-		return
-	}
-	at := c.allocate(20*int(n), 4)
-	err := c.askMany(n, func(i uint64) (*http.Request, error) {
-		return b.request(http.MethodGet, c.textAt(keys+8*i), nil)
-	}, func(i uint64, v *stored) {
-		to := at + 20*i
-		if c.put8(to, 0); v != nil {
-			c.put8(to, 1)
-			putList(c, to+4, c.textAt(keys+8*i))
-			putList(c, to+12, v.data)
+// getMany returns an implementation of get-many (bucket, keys, result). put writes one 20-byte element of the result.
+func getMany(put func(c *Call, to uint64, key string, v *stored)) func(*Call, []uint64) {
+	return func(c *Call, p []uint64) {
+		b, keys, n, result := get[bucket](c, p[0]), p[1], p[2], p[3]
+		if most := c.config.Outbound.Limits.Total; n > uint64(most) {
+			c.storeResult(result, 4, fmt.Errorf("%d values in one request; at most %d", n, most))
+			return
 		}
-	})
-	if c.storeResult(result, 4, err) {
-		c.put32(result+4, at)
-		c.put32(result+8, n)
+		at := c.allocate(20*int(n), 4)
+		err := c.askMany(n, func(i uint64) (*http.Request, error) {
+			return b.request(http.MethodGet, c.textAt(keys+8*i), nil)
+		}, func(i uint64, v *stored) { put(c, at+20*i, c.textAt(keys+8*i), v) })
+		if c.storeResult(result, 4, err) {
+			c.put32(result+4, at)
+			c.put32(result+8, n)
+		}
+	}
+}
+
+// putOptionalPair writes option<tuple<string, list<u8>>>, as the upstream interface defines it.
+func putOptionalPair(c *Call, to uint64, key string, v *stored) {
+	if c.put8(to, 0); v != nil {
+		c.put8(to, 1)
+		putList(c, to+4, key)
+		putList(c, to+12, v.data)
+	}
+}
+
+// putPairWithOption writes tuple<string, option<list<u8>>>, as Spin defines it.
+func putPairWithOption(c *Call, to uint64, key string, v *stored) {
+	putList(c, to, key)
+	if c.put8(to+8, 0); v != nil {
+		c.put8(to+8, 1)
+		putList(c, to+12, v.data)
 	}
 }
