@@ -1,14 +1,16 @@
-// Command digest collects notes, and mails all of them once a day.
+// Command digest collects notes and emails them once a day, in batches if there are many.
 //
-//	GET  /          the last digest, and what has come since
-//	POST /notes     a note, which waits in a queue
-//	POST /collect   the queue brings a note
-//	POST /nightly   the schedule asks for the digest
+//	GET  /          shows the last digest and the oldest waiting notes
+//	POST /notes     adds a note to a queue
+//	POST /collect   receives a note from the queue
+//	POST /nightly   sends the first batch, on a schedule
+//	POST /continue  sends the next batch, from a second queue
 package main
 
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -31,16 +33,17 @@ const (
 func init() {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", show)
-	mux.HandleFunc("GET /health", func(http.ResponseWriter, *http.Request) {}) // the first one is asked before there is state
+	mux.HandleFunc("GET /health", func(http.ResponseWriter, *http.Request) {})
 	mux.HandleFunc("POST /notes", take)
 	mux.HandleFunc("POST /collect", only("queue", collect))
-	mux.HandleFunc("POST /nightly", only("cron", nightly))
+	mux.HandleFunc("POST /nightly", only("cron", sendBatch))
+	mux.HandleFunc("POST /continue", only("queue", sendBatch))
 	guest.Serve(mux)
 }
 
-func main() {} // init does it: main does not run in a function
+func main() {} // main does not run in a function
 
-// only lets nobody but a trigger in. Clients can't set the field.
+// only restricts a handler to one kind of trigger. Gateways strip the header from client requests.
 func only(trigger string, h func(context.Context, *http.Request) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Perigee-Trigger") != trigger {
@@ -49,12 +52,12 @@ func only(trigger string, h func(context.Context, *http.Request) error) http.Han
 		}
 		if err := h(r.Context(), r); err != nil {
 			log.Print(err)
-			http.Error(w, "later", http.StatusServiceUnavailable) // it comes again, with the same ce-id
+			http.Error(w, "later", http.StatusServiceUnavailable) // the trigger retries
 		}
 	}
 }
 
-// take has a note wait in the queue, so that whoever sends it need not wait for more.
+// take puts a note in the queue, so that the client does not wait for it to be processed.
 func take(w http.ResponseWriter, r *http.Request) {
 	resp, err := http.Post("http://notes.queue.internal/", r.Header.Get("Content-Type"), io.LimitReader(r.Body, 10_000))
 	if err != nil {
@@ -67,7 +70,7 @@ func take(w http.ResponseWriter, r *http.Request) {
 	_, _ = fmt.Fprintln(w, http.StatusText(resp.StatusCode))
 }
 
-// collect keeps a note under its id: one that comes twice is there once.
+// collect stores a note under its message ID, so that a redelivery creates no duplicate.
 func collect(ctx context.Context, r *http.Request) error {
 	note, err := io.ReadAll(r.Body)
 	if err != nil {
@@ -77,47 +80,119 @@ func collect(ctx context.Context, r *http.Request) error {
 	return err
 }
 
-// nightly mails what came since the last digest, and forgets it once that has worked.
-func nightly(ctx context.Context, r *http.Request) error {
-	keys, text, err := collected(ctx)
-	if err != nil || len(keys) == 0 {
+// A request may make 1,000 outbound calls, including those to buckets. Each note takes one to read and one to delete.
+const (
+	batchNotes = 450
+	batchBytes = 1 << 20
+	pageNotes  = 100
+)
+
+// batch is saved before it is mailed. A retry therefore sends the same text with the same idempotency key, even if some
+// of the notes have been deleted in the meantime.
+type batch struct {
+	ID   string
+	Keys []string // empty once the batch is finished
+	Text string
+	More bool // other notes did not fit
+
+	etag string
+}
+
+// save fails with state.ErrChanged if another request has changed the batch.
+func (b *batch) save(ctx context.Context) error {
+	data, err := json.Marshal(b)
+	if err == nil {
+		b.etag, err = digests.Replace(ctx, "batch", data, b.etag)
+	}
+	return err
+}
+
+func loadBatch(ctx context.Context) (*batch, error) {
+	v, err := digests.Get(ctx, "batch")
+	if errors.Is(err, state.ErrNone) {
+		return &batch{}, nil
+	} else if err != nil {
+		return nil, err
+	}
+	b := &batch{etag: v.ETag}
+	return b, json.Unmarshal(v.Data, b)
+}
+
+// nextBatch returns the unfinished batch, or starts a new one. Overlapping requests get the same batch.
+func nextBatch(ctx context.Context) (*batch, error) {
+	b, err := loadBatch(ctx)
+	if err != nil || len(b.Keys) > 0 {
+		return b, err
+	}
+	b = &batch{ID: rand.Text(), etag: b.etag}
+	if b.Keys, b.Text, b.More, err = oldestNotes(ctx, batchNotes); err != nil || len(b.Keys) == 0 {
+		return b, err
+	}
+	if err = b.save(ctx); errors.Is(err, state.ErrChanged) {
+		return loadBatch(ctx)
+	}
+	return b, err
+}
+
+// sendBatch mails one batch and deletes its notes. If there are more, it continues in a new request.
+func sendBatch(ctx context.Context, _ *http.Request) error {
+	b, err := nextBatch(ctx)
+	if err != nil || len(b.Keys) == 0 {
 		return err
 	}
-	if err := mail(ctx, r.Header.Get("Ce-Id"), fmt.Sprintf("%d notes", len(keys)), text); err != nil {
+	if err := mail(ctx, b.ID, fmt.Sprintf("%d notes", len(b.Keys)), b.Text); err != nil {
 		return fmt.Errorf("mail the digest: %w", err)
 	}
-	if _, err := digests.Put(ctx, "last", []byte(text)); err != nil {
+	if _, err := digests.Put(ctx, "last", []byte(b.Text)); err != nil {
 		return err
 	}
-	for _, key := range keys {
+	for _, key := range b.Keys {
 		if err := notes.Delete(ctx, key); err != nil {
 			return err
 		}
 	}
+	b.Keys, b.Text = nil, ""
+	if err := b.save(ctx); errors.Is(err, state.ErrChanged) {
+		return nil // an overlapping request has finished this batch
+	} else if err != nil || !b.More {
+		return err
+	}
+	resp, err := http.Post("http://continue.queue.internal/?delay=1s", "text/plain", strings.NewReader(b.ID)) // mail services limit the rate
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusAccepted {
+		return fmt.Errorf("queue the next batch: %s", resp.Status)
+	}
 	return nil
 }
 
-// collected returns the notes that no digest has yet, the first one first.
-func collected(ctx context.Context) (keys []string, text string, err error) {
+// oldestNotes returns up to limit waiting notes, and reports whether there are more.
+func oldestNotes(ctx context.Context, limit int) (keys []string, text string, more bool, err error) {
+	size := 0
 	for k, err := range notes.List(ctx, "") {
 		if err != nil {
-			return nil, "", err
+			return nil, "", false, err
 		}
-		keys = append(keys, k.Key)
+		if more = len(keys) == limit || size > batchBytes; more {
+			break
+		}
+		keys, size = append(keys, k.Key), size+k.Size
 	}
 	slices.Sort(keys)
 	var b strings.Builder
 	for _, key := range keys {
 		note, err := notes.Get(ctx, key)
 		if err != nil && !errors.Is(err, state.ErrNone) {
-			return nil, "", err
+			return nil, "", false, err
 		}
 		fmt.Fprintf(&b, "- %s\n", bytes.TrimSpace(note.Data))
 	}
-	return keys, b.String(), nil
+	return keys, b.String(), more, nil
 }
 
-// mail sends a mail once: the service knows a repeated one by its key.
+// mail sends an email. The service drops duplicates by their idempotency key.
 func mail(ctx context.Context, id, subject, text string) error {
 	if os.Getenv("MAIL_URL") == "" {
 		log.Printf("%s, and no MAIL_URL to send them to", subject)
@@ -150,8 +225,12 @@ func show(w http.ResponseWriter, r *http.Request) {
 		last.Data, err = []byte("none yet\n"), nil
 	}
 	var text string
+	var more bool
 	if err == nil {
-		_, text, err = collected(r.Context())
+		_, text, more, err = oldestNotes(r.Context(), pageNotes)
+	}
+	if more {
+		text += "and more\n"
 	}
 	if err != nil {
 		log.Print(err)

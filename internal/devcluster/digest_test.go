@@ -2,6 +2,7 @@ package devcluster_test
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -18,6 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/devcluster"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // TestDigest: examples/digest collects notes from a queue and mails them when its schedule asks for it. A mail that did
@@ -87,7 +89,7 @@ func TestDigest(t *testing.T) {
 		}
 		return nil
 	})
-	for _, want := range []int{http.StatusServiceUnavailable, http.StatusOK} {
+	nightly := func(want int) {
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://perigee/nightly", http.NoBody)
 		if err != nil {
 			t.Fatal(err)
@@ -102,6 +104,8 @@ func TestDigest(t *testing.T) {
 			t.Errorf("the schedule was answered %d, want %d", resp.StatusCode, want)
 		}
 	}
+	nightly(http.StatusServiceUnavailable)
+	nightly(http.StatusOK)
 	got := <-mails
 	if got.To != "team@example.com" || got.Subject != "2 notes" || !strings.Contains(got.Text, "- milk\n") || got.key == "" {
 		t.Errorf("mail %+v", got)
@@ -109,6 +113,43 @@ func TestDigest(t *testing.T) {
 	if _, page := ask("GET", "/", ""); !strings.HasSuffix(page, "Since then:\n") {
 		t.Errorf("after the digest: %s", page)
 	}
+
+	t.Run("10000 notes", func(t *testing.T) {
+		need.Long(t)
+		const total = 10_000
+		for i := range total {
+			r := httptest.NewRequest(http.MethodPut, fmt.Sprint("/k", i), strings.NewReader(fmt.Sprint(i)))
+			r.RequestURI = ""
+			resp, err := f.Operator().Bucket(t.Context(), "digest", "notes", r)
+			if err != nil {
+				t.Fatal(err)
+			}
+			resp.Body.Close()
+		}
+		if status, page := ask("GET", "/", ""); status != http.StatusOK {
+			t.Errorf("page: %d %s", status, page)
+		}
+		nightly(http.StatusOK)
+		for mailed := map[string]string{}; len(mailed) < total; {
+			select {
+			case m := <-mails:
+				for note := range strings.Lines(m.Text) {
+					if key, ok := mailed[note]; ok && key != m.key {
+						t.Fatalf("%q is in two different emails", note)
+					}
+					mailed[note] = m.key
+				}
+			case <-time.After(2 * time.Minute):
+				t.Fatalf("only %d notes were mailed", len(mailed))
+			}
+		}
+		eventually(t, time.Minute, "all notes are deleted", func() error {
+			if _, page := ask("GET", "/", ""); !strings.HasSuffix(page, "Since then:\n") {
+				return errors.New("the page still lists notes")
+			}
+			return nil
+		})
+	})
 }
 
 // digest builds the example with a service for its mails.
