@@ -84,7 +84,7 @@ func standard(secrets []string, h http.Header, body []byte, now time.Time) (*Eve
 	}
 	keys := make([][]byte, len(secrets))
 	for i, s := range secrets {
-		if keys[i], err = base64.StdEncoding.DecodeString(strings.TrimPrefix(s, "whsec_")); err != nil {
+		if keys[i], err = base64.RawStdEncoding.DecodeString(strings.TrimRight(strings.TrimPrefix(s, "whsec_"), "=")); err != nil || len(keys[i]) == 0 {
 			return nil, fmt.Errorf("secret %d of %d is no base64: copy it as the sender shows it, with or without whsec_", i+1, len(secrets))
 		}
 	}

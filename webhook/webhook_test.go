@@ -1,6 +1,9 @@
 package webhook
 
 import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
 	"net/http"
 	"strconv"
 	"strings"
@@ -104,4 +107,15 @@ func FuzzVerify(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestSecretWithoutPadding(t *testing.T) {
+	mac := hmac.New(sha256.New, []byte("test"))
+	mac.Write([]byte("1.0.{}"))
+	h := http.Header{"Webhook-Id": {"1"}, "Webhook-Timestamp": {"0"}, "Webhook-Signature": {"v1," + base64.StdEncoding.EncodeToString(mac.Sum(nil))}}
+	for _, secret := range []string{"whsec_dGVzdA==", "whsec_dGVzdA"} {
+		if _, err := Verify(Standard, []string{secret}, h, []byte("{}"), time.Unix(0, 0)); err != nil {
+			t.Errorf("%s: %v", secret, err)
+		}
+	}
 }
