@@ -78,7 +78,7 @@ func (v *visit) forward(ctx context.Context) error {
 
 // demand is what the router is asked.
 func (v *visit) demand() placement.Demand {
-	return placement.Demand{Function: v.fn, Entry: v.proxy.cfg.Self, Caller: v.facts.region, Steer: v.steer, Rollout: v.rollout}
+	return placement.Demand{Function: v.fn, Entry: v.proxy.cfg.Self, Caller: v.facts.region, Steer: v.steer, Rollout: v.rollout, Tried: v.unsuitableNodes()}
 }
 
 // blame returns the error that counts, if a try failed: what the client did, or the deadline, goes

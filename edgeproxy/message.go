@@ -15,7 +15,8 @@ func (v *visit) answerMessage() bool {
 	if !ok || v.proxy.cfg.Messages == nil {
 		return false
 	}
-	in := v.in.WithContext(v.in.Context())
+	in := v.in.Clone(v.in.Context())
+	in.Header.Set(headerClientRegion, string(v.facts.region)) // placement.callers applies to the delivery
 	in.Body = v.body.view()
 	resp := v.proxy.cfg.Messages(in, v.fn.Name, name)
 	if resp == nil {

@@ -27,7 +27,7 @@ func (v *visit) renew(ctx context.Context) bool {
 			return false
 		}
 		if fn != was {
-			if v.outer, _ = v.proxy.terminates(view, v.host); v.outer != "" {
+			if v.outer = v.excludingResidency(view); v.outer != "" {
 				return false
 			}
 			v.take(view, fn)

@@ -36,6 +36,7 @@ type visit struct {
 	host    string // canonical
 	outer   string // the residency that keeps what clients say from this node; "" = none does
 
+	target  *Target // nil if the function is found by its route
 	view    *perigee.View
 	fn      *perigee.Function  // nil = not known
 	rollout *placement.Rollout // how far fn is rolled out; nil = its live revision runs everywhere
@@ -66,7 +67,7 @@ type visit struct {
 // be finished, as net/http's servers expect.
 func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	growStack(false) // before a function that needs much
-	p.serveClient(w, r, false)
+	p.serveClient(w, r, false, nil)
 }
 
 // plainFront answers clients of the listener without TLS.
@@ -75,12 +76,12 @@ type plainFront struct{ *Proxy }
 // ServeHTTP is Proxy's, for requests that may have to come again over https.
 func (p plainFront) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	growStack(false)
-	p.serveClient(w, r, p.cfg.RedirectHTTP)
+	p.serveClient(w, r, p.cfg.RedirectHTTP, nil)
 }
 
-func (p *Proxy) serveClient(w http.ResponseWriter, r *http.Request, toTLS bool) {
+func (p *Proxy) serveClient(w http.ResponseWriter, r *http.Request, toTLS bool, target *Target) *visit {
 	r, up := upgradeOf(w, r)
-	v := &visit{proxy: p, session: conn.SessionOf(r.Context()), began: time.Now(), in: r, up: up, level: p.cfg.Receipt, view: p.cfg.View(), toTLS: toTLS}
+	v := &visit{proxy: p, session: conn.SessionOf(r.Context()), began: time.Now(), in: r, up: up, level: p.cfg.Receipt, view: p.cfg.View(), toTLS: toTLS, target: target}
 	v.session.GiveWay(r, v.began)
 	v.facts = facts{id: newID(), entryRegion: p.cfg.Region, version: r.Proto, trigger: perigee.TriggerFrom(r.Context())}
 	client, proto := p.clientOf(r, v.session)
@@ -91,6 +92,9 @@ func (p *Proxy) serveClient(w http.ResponseWriter, r *http.Request, toTLS bool) 
 		near = by.Region
 	}
 	v.facts.country, v.facts.region = p.placeOf(client.IP, near, v.view.Desired.Regions)
+	if target != nil && target.Caller != "" {
+		v.facts.region = target.Caller
+	}
 	v.receipt = Receipt{Via: by.Region, Entry: p.cfg.Region, Reason: ReasonRefused, ID: v.facts.id}
 	v.stall.init(w, r.ProtoMajor, p.cfg.StallTimeout, v.session)
 	v.answer = answer{w: w, head: r.Method == http.MethodHead, of: v, stall: &v.stall, encoders: p.encoders, asked: r.Header, metrics: p.metrics}
@@ -118,13 +122,14 @@ func (p *Proxy) serveClient(w http.ResponseWriter, r *http.Request, toTLS bool) 
 	defer v.end()
 	v.answerClient(w, client.IP)
 	v.leaveBody(w)
+	return v
 }
 
 // answerClient answers, or refuses to.
 func (v *visit) answerClient(w http.ResponseWriter, client netip.Addr) {
 	p, r := v.proxy, v.in
 	v.host = canonicalHost(r.Host)
-	v.outer, _ = p.terminates(v.view, v.host)
+	v.outer = v.excludingResidency(v.view)
 	if !p.front.enter() {
 		v.refuse(&problem{
 			status: http.StatusServiceUnavailable, after: time.Second, cause: "draining",
@@ -133,6 +138,10 @@ func (v *visit) answerClient(w http.ResponseWriter, client netip.Addr) {
 		return
 	}
 	defer p.front.leave()
+	if v.isTrigger() {
+		v.serveTrigger(w)
+		return
+	}
 	if r.Method == http.MethodOptions && r.URL.Path == "*" {
 		v.receipt.Reason = ""
 		v.answer.Header().Set("Allow", methods)
@@ -198,7 +207,7 @@ func (v *visit) receive() *problem {
 	if path[0] != '/' {
 		return &problem{status: http.StatusBadRequest, cause: "path", what: "The path of the request does not start with a slash."}
 	}
-	v.fn = v.view.Desired.Lookup(v.host, path)
+	v.fn = v.lookup(path)
 	if v.fn == nil {
 		if err := checkHost(v.host); err != nil {
 			return &problem{status: http.StatusBadRequest, cause: "host", what: "The Host header is no host name: " + err.Error() + "."}
@@ -215,11 +224,16 @@ func (v *visit) receive() *problem {
 			what: fmt.Sprintf("%q is served over https.", shorten(v.host)),
 		}
 	}
-	v.take(v.view, v.fn)
+	v.bind(v.fn)
+	return v.limitRate()
+}
+
+// bind assigns the request to a function and applies the function's receipt level.
+func (v *visit) bind(fn *perigee.Function) {
+	v.take(v.view, fn)
 	if level := v.fn.Live.Manifest.Receipt; validLevel(level) {
 		v.level = level
 	}
-	return v.limitRate()
 }
 
 // take has the request served by a function as it is in a view.

@@ -1,0 +1,90 @@
+package edgeproxy
+
+import (
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// Target addresses a function by name instead of by route.
+type Target struct {
+	Function string
+
+	// Caller is the region to which placement.callers applies. The default is this node's region.
+	Caller perigee.Region
+
+	// Accepts reports whether a revision can handle the request. During a rollout, nodes that run any
+	// other revision are skipped. If it is nil, every revision can.
+	Accepts func(*perigee.Manifest) bool
+}
+
+// ServeFunction is like ServeHTTP, but runs the target function even if another function owns the request's
+// URL. A trigger request (see perigee.WithTrigger) is also exempt from rate limits, redirects and the
+// residency of other functions on the same host.
+//
+// It reports whether the request was rejected for lack of capacity, in which case the function did not run.
+func (p *Proxy) ServeFunction(w http.ResponseWriter, r *http.Request, t Target) (overloaded bool) {
+	growStack(false)
+	v := p.serveClient(w, r, false, &t)
+	return v.err != nil && v.busy != nil && v.answer.status == http.StatusServiceUnavailable
+}
+
+// isTrigger reports whether a trigger addressed the request to its function.
+func (v *visit) isTrigger() bool { return v.target != nil && v.facts.trigger != "" }
+
+// lookup returns the function that handles the request, or nil.
+func (v *visit) lookup(path string) *perigee.Function {
+	if v.target != nil {
+		return v.view.Desired.Functions[v.target.Function]
+	}
+	return v.view.Desired.Lookup(v.host, path)
+}
+
+// excludingResidency returns the residency rule that forbids this node to see the request, or "".
+func (v *visit) excludingResidency(view *perigee.View) (rule string) {
+	if !v.isTrigger() {
+		rule, _ = v.proxy.terminates(view, v.host)
+	} else if fn := view.Desired.Functions[v.target.Function]; fn != nil {
+		rule, _ = placement.Allowed(&perigee.Policy{Residency: fn.Policy().Residency}, v.proxy.claims(view), view.Desired.Regions)
+	}
+	return rule
+}
+
+// serveTrigger runs a trigger request. It rejects with 503 only, which schedules and queues retry without
+// counting an attempt.
+func (v *visit) serveTrigger(w http.ResponseWriter) {
+	fn := v.lookup("")
+	switch {
+	case fn == nil:
+		v.refuse(&problem{
+			status: http.StatusServiceUnavailable, cause: "unknown", after: time.Second,
+			what: fmt.Sprintf("The function %q is not deployed.", v.target.Function),
+		})
+	case v.outer != "":
+		v.refuse(&problem{
+			status: http.StatusServiceUnavailable, cause: "residency", rule: v.outer,
+			what: fmt.Sprintf("This node, in %s, may not see requests for %q.", v.proxy.cfg.Region, fn.Name),
+			hint: "Send the request through a node that the function's residency allows.",
+		})
+	default:
+		v.bind(fn)
+		v.serve(w)
+	}
+}
+
+// unsuitableNodes returns the nodes that run a revision which the target does not accept, or nil.
+func (v *visit) unsuitableNodes() map[perigee.NodeID]bool {
+	if v.target == nil || v.target.Accepts == nil || v.rollout == nil && v.target.Accepts(&v.fn.Live.Manifest) {
+		return nil
+	}
+	nodes := map[perigee.NodeID]bool{}
+	for id, p := range v.view.Observed.Nodes {
+		if fn := v.rollout.On(v.fn, p); fn != nil && !v.target.Accepts(&fn.Live.Manifest) {
+			nodes[id] = true
+		}
+	}
+	return nodes
+}

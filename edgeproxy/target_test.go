@@ -1,0 +1,42 @@
+package edgeproxy
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// A trigger reaches its own function, although a rate limit applies to clients and an EU-only function owns
+// the URL.
+func TestServeFunction(t *testing.T) {
+	w := newWorld("wdc-1:absent", "fra-1")
+	v := w.view.Load()
+	own := v.Desired.Functions["hello"]
+	own.Live.Manifest.Limits.Rate = perigee.RateLimit{Requests: 1, Per: perigee.Duration(time.Hour)}
+	w.set(v.Observed.Nodes, own, &perigee.Function{Name: "api", Live: &perigee.Revision{Manifest: perigee.Manifest{
+		Name: "api", Routes: []perigee.Route{{Host: testHost, Path: "/api"}}, Placement: perigee.Policy{Residency: []string{"eu"}},
+	}}})
+	var got hopMeta
+	hops := newHops().on("fra-1", func(r *http.Request) (*http.Response, perigee.Load, error) {
+		got, _ = parseHop(r.Header)
+		return answers("done")(r)
+	})
+	p := newProxy(t, w, "wdc-1", newLocal(greet), hops)
+	serve := func(kind string, target Target) int {
+		rec, r := httptest.NewRecorder(), request("POST", "/api/mail", nil)
+		p.ServeFunction(rec, r.WithContext(perigee.WithTrigger(r.Context(), kind)), target)
+		return rec.Code
+	}
+	for range 3 {
+		equal(t, "status", serve("queue", Target{Function: "hello", Caller: "ams"}), http.StatusOK)
+		equal(t, "function", got.function, "hello")
+		equal(t, "caller", got.region, "ams")
+	}
+	never := func(*perigee.Manifest) bool { return false }
+	equal(t, "no revision declares the trigger", serve("queue", Target{Function: "hello", Accepts: never}), http.StatusServiceUnavailable)
+	equal(t, "the function's own residency", serve("queue", Target{Function: "api"}), http.StatusServiceUnavailable)
+	equal(t, "not a trigger", serve("", Target{Function: "hello"}), http.StatusPermanentRedirect)
+}
