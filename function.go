@@ -138,6 +138,16 @@ type Function struct {
 	History   []RevisionID     `json:"history"`             // newest first, Live included
 	Kept      []*Revision      `json:"kept,omitempty"`      // not live, but holders keep what they have of them: those that served before, newest first, then those of conflicts
 	Contested []ContestedRoute `json:"contested,omitempty"` // routes that an earlier claim of another function holds
+
+	// Timeline lists recent deployments, newest first. Its length varies between nodes, because they
+	// garbage-collect records independently.
+	Timeline []Deployment `json:"-"`
+}
+
+// Deployment is a deploy, rollback, placement change or removal of a function.
+type Deployment struct {
+	Revision *Revision // the live revision from then on; nil for a removal
+	At       time.Time
 }
 
 // Policy returns the placement rules that hold for the function now.

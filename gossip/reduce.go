@@ -126,7 +126,7 @@ func foldLineage(name string, revisions, pointers, secrets []*entry, auth *autho
 	}
 	l.fn = &perigee.Function{
 		Name: name, Live: live.revision, Head: win.id, Placement: win.body.(*record.Pointer).Placement, Rollout: win.body.(*record.Pointer).Rollout,
-		History: l.list(revisions, live.revision.ID), Kept: l.kept(live),
+		History: l.list(revisions, live.revision.ID), Kept: l.kept(live), Timeline: l.timeline(),
 	}
 	heads := l.history.heads
 	for _, e := range heads[:len(heads)-1] {
