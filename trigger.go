@@ -3,6 +3,8 @@ package perigee
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"slices"
 	"strings"
 )
@@ -72,6 +74,35 @@ func (t *Trigger) Line() string {
 		return kind + ":" + plain(t.Path)
 	}
 	return t.Queue
+}
+
+// UniqueQueueName returns a queue name that no trigger with another source has. For state and webhook
+// triggers it is Line followed by a hash of the exact prefix or path.
+func (t *Trigger) UniqueQueueName() string {
+	exact := t.Prefix
+	if t.Webhook != "" {
+		exact = strings.Trim(t.Path, "/")
+	} else if t.State == "" {
+		return t.Line()
+	}
+	sum := sha256.Sum256([]byte(exact))
+	return t.Line() + "~" + hex.EncodeToString(sum[:6])
+}
+
+// QueueNames returns the name of the queue of each trigger in On. It is the trigger's Line, unless several
+// triggers share that; each of those uses its UniqueQueueName.
+func (m *Manifest) QueueNames() []string {
+	names, uses := make([]string, len(m.On)), map[string]int{}
+	for i := range m.On {
+		names[i] = m.On[i].Line()
+		uses[names[i]]++
+	}
+	for i, name := range names {
+		if uses[name] > 1 {
+			names[i] = m.On[i].UniqueQueueName()
+		}
+	}
+	return names
 }
 
 // plain returns a path or a key as a part of a name.

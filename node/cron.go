@@ -4,21 +4,23 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/triggerset"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/cron"
-	"github.com/perigee-edge/perigee/schedule"
 	"github.com/perigee-edge/perigee/state"
 )
 
-const askTime = 5 * time.Second // for a home to list schedules
+const askTime = 10 * time.Second // for a home to list schedules
 
 // wireCron makes what runs functions by the clock.
 func (n *Node) wireCron(mux *http.ServeMux) {
 	n.cron = cron.New(cron.Config{
-		Self: n.ID(), View: n.View, Watch: n.gossip.Watch, Resting: n.frozen.Load, State: n.state.Do, Serve: n.serveAs, Logger: n.log,
+		Self: n.ID(), View: n.View, Watch: n.gossip.Watch, Resting: n.frozen.Load, State: n.state.Do,
+		Rollout: n.rollouts.Of, Serve: n.serveTrigger, Logger: n.log,
 	})
 	mux.Handle("GET /cron/{function}", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
 		out := []cron.Status{}
@@ -43,7 +45,7 @@ func (n *Node) serveCron(r *http.Request) (any, error) {
 
 // schedules asks the home of a function's state for its schedules: this node may not be allowed to read what is noted.
 func (n *Node) schedules(ctx context.Context, fn *perigee.Function) []cron.Status {
-	if len(schedule.Of(&fn.Live.Manifest)) == 0 {
+	if !slices.ContainsFunc(n.triggers(n.View(), fn).Declared(), func(t triggerset.Trigger) bool { return t.Cron != "" }) {
 		return nil
 	}
 	if h, err := state.Home(n.View(), fn.Name); err == nil && h.Node != n.ID() {

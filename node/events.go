@@ -2,16 +2,17 @@ package node
 
 import (
 	"bytes"
-	"cmp"
 	"fmt"
 	"io"
 	"log/slog"
 	"maps"
 	"net/http"
+	"net/url"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/triggerset"
 	"github.com/perigee-edge/perigee/node/cron"
 	"github.com/perigee-edge/perigee/node/events"
 	"github.com/perigee-edge/perigee/node/worker"
@@ -23,7 +24,7 @@ import (
 func (n *Node) wireEvents() {
 	n.events = events.New(events.Config{
 		Self: n.ID(), View: n.View, Watch: n.gossip.Watch, Resting: n.frozen.Load, State: n.state.Do, Written: n.state.Written,
-		Send: n.queue.Send, Logger: n.log,
+		Send: n.queue.Send, Rollout: n.rollouts.Of, Logger: n.log,
 	})
 }
 
@@ -54,26 +55,45 @@ func (n *Node) sample(r *http.Request, function, path string) (*http.Request, er
 		return nil, fmt.Errorf("no function %q: `perigee ls` lists the ones there are", function)
 	}
 	var paths []string
-	for _, t := range fn.Live.Manifest.On {
-		if cmp.Or(t.Path, "/") != path {
-			paths = append(paths, cmp.Or(t.Path, "/"))
+	if plain, err := url.PathUnescape(path); err == nil {
+		path = plain
+	}
+	fn = n.rollouts.Of(n.View(), fn).Function(fn)
+	for _, t := range triggerset.Of(&fn.Live.Manifest) {
+		if t.Where() != path {
+			paths = append(paths, t.Where())
 			continue
 		}
 		if t.Cron != "" {
 			return cron.Trigger(r, function, "now", time.Now()), nil
 		}
-		m, err := events.Sample(fn, &t, time.Now())
-		if err != nil {
-			return nil, err
-		}
-		r = r.Clone(perigee.WithTrigger(r.Context(), t.Kind()))
-		if r.ContentLength == 0 {
-			r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(m.Body)), int64(len(m.Body))
-		}
-		h := (&queue.Message{ID: m.ID, Header: m.Header, Sent: time.Now()}).Event(function, t.Line())
-		maps.Copy(h, r.Header)
-		r.Header = h
-		return r, nil
+		return sampleMessage(r, fn, t)
 	}
 	return nil, fmt.Errorf("nothing but clients runs %s at %s: the triggers of its manifest have the paths %q", function, path, paths)
+}
+
+// sampleMessage turns r into the delivery of a sample message, in the format that the trigger uses.
+func sampleMessage(r *http.Request, fn *perigee.Function, t triggerset.Trigger) (*http.Request, error) {
+	sample, err := events.Sample(fn, &t.Trigger, time.Now())
+	if err != nil {
+		return nil, err
+	}
+	m := &queue.Message{ID: sample.ID, Header: sample.Header, Sent: time.Now(), Body: sample.Body}
+	maps.Copy(m.Header, r.Header)
+	if r.ContentLength != 0 {
+		if m.Body, err = io.ReadAll(http.MaxBytesReader(nil, r.Body, queue.MaxMessage)); err != nil {
+			return nil, fmt.Errorf("read the message (at most %d bytes): %w", queue.MaxMessage, err)
+		}
+	}
+	header, body := m.Event(fn.Name, t.QueueName), m.Body
+	maps.Copy(header, r.Header)
+	if t.Batch > 0 && r.Header.Get("Content-Type") != queue.BatchType {
+		header = http.Header{"Content-Type": {queue.BatchType}}
+		if body, err = queue.Batch(fn.Name, t.QueueName, []*queue.Message{m}); err != nil {
+			return nil, err
+		}
+	}
+	r = r.Clone(perigee.WithTrigger(r.Context(), t.Kind()))
+	r.Header, r.Body, r.ContentLength = header, io.NopCloser(bytes.NewReader(body)), int64(len(body))
+	return r, nil
 }

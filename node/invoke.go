@@ -9,6 +9,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/triggerset"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/cron"
 )
@@ -37,19 +38,37 @@ func (n *Node) serveInvoke(w http.ResponseWriter, r *http.Request, rest string) 
 	n.serveAs(w, r, name, "/"+path)
 }
 
-// serveAs runs a request through this node's gateway, below the first route of a function. path is
-// escaped and starts with a slash.
+// serveAs runs a request in the named function through this node's gateway. The request's URL becomes the
+// function's first route followed by path, which is escaped and starts with a slash.
 func (n *Node) serveAs(w http.ResponseWriter, r *http.Request, name, path string) {
-	d := n.View().Desired
-	fn := d.Functions[name]
+	n.serveTarget(w, r, edgeproxy.Target{Function: name}, path)
+}
+
+// serveTrigger is serveAs for schedules and queues. It runs only a revision that declares the trigger.
+func (n *Node) serveTrigger(w http.ResponseWriter, r *http.Request, name, path string) {
+	d := triggerset.DeliveryFrom(r.Context())
+	r.URL.RawQuery = d.Query
+	d.Overloaded = n.serveTarget(w, r, edgeproxy.Target{Function: name, Caller: d.Caller, Accepts: d.Trigger.HandledBy}, path)
+}
+
+func (n *Node) serveTarget(w http.ResponseWriter, r *http.Request, target edgeproxy.Target, path string) (overloaded bool) {
+	v, name := n.View(), target.Function
+	fn := v.Desired.Functions[name]
 	if fn == nil {
 		fail(w, http.StatusNotFound, fmt.Errorf("no function %q: `perigee ls` lists the ones there are", name))
-		return
+		return false
 	}
-	routes := fn.Routes(d.Domain)
+	serving := *n.rollouts.Of(v, fn).Function(fn)
+	if target.Accepts != nil && !target.Accepts(&serving.Live.Manifest) { // the rollout is stalled
+		serving.Live = n.triggers(v, fn).Serving
+	}
+	routes := serving.Routes(v.Desired.Domain)
+	if len(routes) == 0 && perigee.TriggerFrom(r.Context()) != "" { // a trigger does not need to own its URL
+		routes = serving.Live.Manifest.FullRoutes(v.Desired.Domain)
+	}
 	if len(routes) == 0 {
 		fail(w, http.StatusConflict, fmt.Errorf("all routes of %s belong to other functions: `perigee show %s` names them", name, name))
-		return
+		return false
 	}
 	out := r.Clone(r.Context())
 	out.TLS, out.Host = nil, routes[0].Host
@@ -57,8 +76,13 @@ func (n *Node) serveAs(w http.ResponseWriter, r *http.Request, name, path string
 	prefix := (&url.URL{Path: strings.TrimSuffix(routes[0].Path, "/")}).EscapedPath()
 	if err := admin.SetPath(out.URL, prefix+path); err != nil {
 		fail(w, http.StatusBadRequest, fmt.Errorf("invoke: %w", err))
-		return
+		return false
 	}
 	out.RequestURI = out.URL.RequestURI()
-	n.proxy.ServeHTTP(w, out)
+	return n.proxy.ServeFunction(w, out, target)
+}
+
+// triggers returns the triggers that are in effect for a function.
+func (n *Node) triggers(v *perigee.View, fn *perigee.Function) triggerset.Set {
+	return triggerset.For(v, fn, n.rollouts.Of)
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/triggerset"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/queue"
 	"github.com/perigee-edge/perigee/state"
@@ -18,9 +19,14 @@ import (
 // wireQueue makes what brings messages to functions.
 func (n *Node) wireQueue(mux *http.ServeMux) {
 	n.queue = queue.New(queue.Config{
-		Self: n.ID(), View: n.View, Watch: n.gossip.Watch, Resting: n.frozen.Load, Control: n.link.Control, State: n.state, Serve: n.serveAs, Logger: n.log,
+		Self: n.ID(), View: n.View, Watch: n.gossip.Watch, Resting: n.frozen.Load, Control: n.link.Control, State: n.state,
+		Rollout: n.rollouts.Of, Serve: n.serveTrigger, Logger: n.log,
 	})
-	mux.Handle("/queue/{function}/{line}", control.MembersOnly(n.queue.Manage))
+	mux.Handle("/queue/{function}/{line}", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
+		if peer, _ := control.PeerOf(r); n.mayPeek(w, r, peer) {
+			n.queue.Manage(w, r)
+		}
+	}))
 	mux.Handle("GET /queue/{function}", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
 		out := []queue.Status{}
 		if fn := n.View().Desired.Functions[r.PathValue("function")]; fn != nil {
@@ -44,7 +50,7 @@ func (n *Node) serveQueues(r *http.Request) (any, error) {
 
 // queues asks the home of a function's state: this node may not be allowed to read what waits.
 func (n *Node) queues(ctx context.Context, fn *perigee.Function) (list []queue.Status) {
-	if !slices.ContainsFunc(fn.Live.Manifest.On, func(t perigee.Trigger) bool { return t.Line() != "" }) {
+	if !slices.ContainsFunc(n.triggers(n.View(), fn).Declared(), func(t triggerset.Trigger) bool { return t.QueueName != "" }) && !n.homeAlive(fn.Name) {
 		return nil
 	}
 	if h, err := state.Home(n.View(), fn.Name); err == nil && h.Node != n.ID() {
@@ -57,11 +63,32 @@ func (n *Node) queues(ctx context.Context, fn *perigee.Function) (list []queue.S
 	return n.queue.List(ctx, fn) // which says what is wrong
 }
 
+// homeAlive reports whether the function has state on a reachable node, where the messages of removed
+// triggers may still wait.
+func (n *Node) homeAlive(function string) bool {
+	v := n.View()
+	h, err := state.Home(v, function)
+	return err == nil && v.Observed.Nodes[h.Node] != nil && v.Observed.Nodes[h.Node].State == perigee.NodeAlive
+}
+
+// mayPeek responds with 403 and returns false if the request would pass message bodies through a node
+// that the function's placement rules exclude.
+func (n *Node) mayPeek(w http.ResponseWriter, r *http.Request, through perigee.NodeClaims) bool {
+	if err := state.Allows(n.View(), r.PathValue("function"), through); err != nil && r.Method == http.MethodGet {
+		fail(w, http.StatusForbidden, err)
+		return false
+	}
+	return true
+}
+
 // serveQueue has the home of a function's state answer about messages.
 func (n *Node) serveQueue(w http.ResponseWriter, r *http.Request) {
 	function := r.PathValue("function")
 	if err := n.mayRead(r)(function); err != nil {
 		fail(w, statusOf(err), err)
+		return
+	}
+	if !n.mayPeek(w, r, n.Claims()) {
 		return
 	}
 	h, err := state.Home(n.View(), function)

@@ -1,6 +1,8 @@
 package queue
 
 import (
+	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,11 +12,22 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 	"unicode/utf8"
 )
 
 // BatchType is the media type of many CloudEvents as one list (JSON format 1.0.2, section 4).
 const BatchType = "application/cloudevents-batch+json"
+
+// StructuredType is the media type of a single CloudEvent in structured mode.
+const StructuredType = "application/cloudevents+json"
+
+// encodingAttribute is the extension attribute that carries a message's Content-Encoding in JSON.
+const encodingAttribute = "contentencoding"
+
+// EventID returns the ID as it appears in a batch. It differs from ID for messages stored by releases that
+// did not decode the Ce-Id header.
+func (m *Message) EventID() string { return cmp.Or(DecodeAttribute(m.Header.Get("Ce-Id")), m.ID) }
 
 // Event returns the header of the request that brings the message: a CloudEvent in binary mode (HTTP binding 1.0).
 func (m *Message) Event(function, line string) http.Header {
@@ -22,7 +35,8 @@ func (m *Message) Event(function, line string) http.Header {
 	for name, values := range m.Header {
 		h[name] = values
 	}
-	h["Ce-Specversion"], h["Ce-Id"] = []string{"1.0"}, []string{m.ID}
+	// A sender that used binary mode gets its own spelling of the ID back, because not all SDKs decode headers.
+	h["Ce-Specversion"], h["Ce-Id"] = []string{"1.0"}, []string{cmp.Or(m.Header.Get("Ce-Id"), escape(m.ID))}
 	h["Ce-Try"] = []string{strconv.Itoa(m.Tries + 1)}
 	return h
 }
@@ -33,12 +47,8 @@ func Batch(function, line string, list []*Message) ([]byte, error) {
 	for _, m := range list {
 		event := map[string]any{}
 		for name, values := range m.Event(function, line) {
-			if attribute, ok := strings.CutPrefix(name, "Ce-"); ok {
-				value, err := url.PathUnescape(values[0])
-				if err != nil {
-					value = values[0]
-				}
-				event[strings.ToLower(attribute)] = value
+			if attribute, ok := strings.CutPrefix(name, "Ce-"); ok && attribute != "Data" && attribute != "Data_base64" {
+				event[strings.ToLower(attribute)] = DecodeAttribute(values[0])
 			}
 		}
 		event["try"] = m.Tries + 1
@@ -46,8 +56,10 @@ func Batch(function, line string, list []*Message) ([]byte, error) {
 		if kind != "" {
 			event["datacontenttype"] = kind
 		}
-		switch {
-		case isJSON(kind) && json.Valid(m.Body):
+		switch encoding := strings.Join(m.Header["Content-Encoding"], ", "); {
+		case encoding != "":
+			event[encodingAttribute], event["data_base64"] = encoding, m.Body
+		case isJSON(kind) && json.Valid(m.Body) && utf8.Valid(m.Body):
 			event["data"] = json.RawMessage(m.Body)
 		case !isJSON(kind) && kind != "" && utf8.Valid(m.Body):
 			event["data"] = string(m.Body)
@@ -68,7 +80,7 @@ func isJSON(contentType string) bool {
 // ParseBatch reads what senders write in BatchType. ID, Header and Body of the messages are set.
 func ParseBatch(b []byte) ([]*Message, error) {
 	var events []map[string]json.RawMessage
-	if err := json.Unmarshal(b, &events); err != nil {
+	if err := json.Unmarshal(trimBOM(b), &events); err != nil {
 		return nil, fmt.Errorf("a batch is a JSON list of CloudEvents: %w", err)
 	}
 	var out []*Message
@@ -82,9 +94,30 @@ func ParseBatch(b []byte) ([]*Message, error) {
 	return out, nil
 }
 
+// ParseStructured parses a body of StructuredType. It sets the ID, Header and Body of the message.
+func ParseStructured(b []byte) (*Message, error) {
+	var event map[string]json.RawMessage
+	if err := json.Unmarshal(trimBOM(b), &event); err != nil {
+		return nil, fmt.Errorf("invalid CloudEvent, expected a JSON object: %w", err)
+	}
+	m, err := parseEvent(event)
+	if err != nil {
+		return nil, fmt.Errorf("invalid CloudEvent: %w", err)
+	}
+	return m, nil
+}
+
+func trimBOM(b []byte) []byte { return bytes.TrimPrefix(b, []byte("\uFEFF")) }
+
 func parseEvent(event map[string]json.RawMessage) (*Message, error) {
+	if event == nil {
+		return nil, errors.New("expected a JSON object, got null")
+	}
 	m := &Message{Header: http.Header{}}
 	for name, raw := range event {
+		if !utf8.Valid(raw) {
+			return nil, fmt.Errorf("%.40q is not valid UTF-8", name)
+		}
 		value := string(raw) // of a number or a boolean
 		if raw[0] == '"' {
 			if err := json.Unmarshal(raw, &value); err != nil {
@@ -95,6 +128,10 @@ func parseEvent(event map[string]json.RawMessage) (*Message, error) {
 		case string(raw) == "null", name == "data", name == "data_base64", name == "specversion":
 		case name == "id":
 			m.ID = value
+		case (name == "datacontenttype" || name == encodingAttribute) && strings.ContainsFunc(value, unicode.IsControl):
+			return nil, fmt.Errorf("%s contains a control character", name)
+		case name == encodingAttribute:
+			m.Header.Set("Content-Encoding", value)
 		case name == "datacontenttype":
 			m.Header.Set("Content-Type", value)
 		case strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789") != "" || name == "" || raw[0] == '{' || raw[0] == '[':
@@ -104,8 +141,11 @@ func parseEvent(event map[string]json.RawMessage) (*Message, error) {
 		}
 	}
 	data, encoded := event["data"], event["data_base64"]
+	if string(encoded) == "null" {
+		encoded = nil
+	}
 	switch kind := m.Header.Get("Content-Type"); {
-	case data != nil && encoded != nil:
+	case data != nil && string(data) != "null" && encoded != nil:
 		return nil, errors.New("it has both data and data_base64: use one")
 	case encoded != nil:
 		return m, json.Unmarshal(encoded, &m.Body)
@@ -134,4 +174,23 @@ func escape(s string) string {
 		}
 	}
 	return b.String()
+}
+
+// DecodeAttribute decodes the value of a ce- header: it removes HTTP quoting, then percent-encoding (HTTP
+// binding, section 3.1.3.2). A value such as "100%" from a sender that does not encode is taken literally.
+func DecodeAttribute(s string) string {
+	if len(s) > 2 && s[0] == '"' && s[len(s)-1] == '"' {
+		var b strings.Builder
+		for i := 1; i < len(s)-1; i++ {
+			if s[i] == '\\' && i < len(s)-2 {
+				i++
+			}
+			b.WriteByte(s[i])
+		}
+		s = b.String()
+	}
+	if decoded, err := url.PathUnescape(s); err == nil && utf8.ValidString(decoded) {
+		return decoded
+	}
+	return s
 }

@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// MaxMessage is how many bytes a message has at most, with its header.
+// MaxMessage is the maximum size of a message body in bytes.
 const MaxMessage = 1 << 20
 
 // Message is what waits for a function: a CloudEvent, whose data is the body.
@@ -120,7 +120,7 @@ func (m *Message) After(status int, after time.Duration, retry int, now time.Tim
 	}
 	pause, age := Pause(m.Tries+1), now.Sub(m.Sent)
 	if busy := status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable; busy && age < patience {
-		pause = max(pause, min(age/2, maxBusy), min(after, MaxDelay))
+		pause = max(min(max(pause, age/2), maxBusy), min(after, MaxDelay))
 	} else if m.Tries++; m.Tries > retry {
 		return Died
 	} else if after > 0 {

@@ -121,3 +121,36 @@ func FuzzDecode(f *testing.F) {
 		}
 	})
 }
+
+func TestBusyPauseIsBounded(t *testing.T) {
+	now := time.Now()
+	m := &Message{Sent: now, Tries: 6}
+	if m.After(http.StatusServiceUnavailable, time.Second, 10, now); m.Due.Sub(now) != 5*time.Minute {
+		t.Errorf("next attempt in %v", m.Due.Sub(now))
+	}
+}
+
+func TestAttributeEncoding(t *testing.T) {
+	// The first pair is the example in section 3.1.3.2 of the HTTP binding.
+	for id, header := range map[string]string{"Euro € 😀": "Euro%20%E2%82%AC%20%F0%9F%98%80", "a\n\"%20": "a%0A%22%2520"} {
+		if got := (&Message{ID: id}).Event("f", "q").Get("Ce-Id"); got != header || DecodeAttribute(header) != id {
+			t.Errorf("%q is encoded as %q and decoded as %q", id, got, DecodeAttribute(header))
+		}
+	}
+	for header, want := range map[string]string{`"a \"b\"%21"`: `a "b"!`, "100%": "100%", "%C0%A0": "%C0%A0", "a+%c3%bc": "a+ü"} {
+		if got := DecodeAttribute(header); got != want {
+			t.Errorf("%q is decoded as %q, want %q", header, got, want)
+		}
+	}
+}
+
+func TestBatchKeepsContentEncoding(t *testing.T) {
+	m := &Message{ID: "1", Header: http.Header{"Content-Type": {"text/plain"}, "Content-Encoding": {"gzip"}}, Body: []byte{0x1f, 0x8b}}
+	body, err := Batch("f", "q", []*Message{m})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := ParseBatch(body); err != nil || got[0].Header.Get("Content-Encoding") != "gzip" || !bytes.Equal(got[0].Body, m.Body) {
+		t.Errorf("%s: %v", body, err)
+	}
+}

@@ -14,6 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"regexp"
 	"strings"
 	"time"
 	_ "time/tzdata" // for machines that have no zones, like containers
@@ -48,6 +49,33 @@ var parser = cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month 
 
 const everyHour = 1<<24 - 1
 
+// quartzDay matches Quartz's day syntax, such as L, 5L, FRIL, 15W and MON#2.
+var quartzDay = regexp.MustCompile(`(?i)#|\b(\d*|sun|mon|tue|wed|thu|fri|sat)(L|W|LW)\b`)
+
+var shorthands = map[string]string{
+	"@yearly": "0 0 1 1 *", "@annually": "0 0 1 1 *", "@monthly": "0 0 1 * *", "@weekly": "0 0 * * 0",
+	"@daily": "0 0 * * *", "@midnight": "0 0 * * *", "@hourly": "0 * * * *",
+}
+
+// Expand replaces crontab shorthands such as @daily, and steps that span a whole field such as */60, with
+// plain fields. It returns any other expression unchanged.
+func Expand(expr string) string {
+	if plain, ok := shorthands[strings.ToLower(strings.TrimSpace(expr))]; ok {
+		return plain
+	}
+	fields := strings.Fields(expr)
+	for _, whole := range []struct {
+		field       int
+		step, first string
+	}{{0, "*/60", "0"}, {1, "*/24", "0"}, {3, "*/12", "1"}} {
+		if whole.field < len(fields) && fields[whole.field] == whole.step {
+			fields[whole.field] = whole.first
+			expr = strings.Join(fields, " ")
+		}
+	}
+	return expr
+}
+
 // Parse reads a trigger. The error says which of its keys is wrong, in a KeyError.
 func Parse(t *perigee.Trigger) (*Schedule, error) {
 	s := &Schedule{Path: cmp.Or(t.Path, "/"), catchUp: time.Duration(cmp.Or(t.CatchUp, perigee.DefaultCatchUp))}
@@ -56,7 +84,14 @@ func Parse(t *perigee.Trigger) (*Schedule, error) {
 	if strings.Contains(t.Cron, "=") { // the library would take a zone here, too
 		return nil, &KeyError{"cron", errors.New("it names a zone: write that into the key zone")}
 	}
-	parsed, err := parser.Parse(t.Cron)
+	expr := Expand(t.Cron)
+	if strings.HasPrefix(strings.TrimSpace(expr), "@") {
+		return nil, &KeyError{"cron", fmt.Errorf("unknown shorthand %q: use @hourly, @daily, @weekly, @monthly or @yearly, or write minute, hour, day of month, month and day of week", t.Cron)}
+	}
+	if quartzDay.MatchString(expr) {
+		return nil, &KeyError{"cron", errors.New(`L, W and # are not supported: schedule every candidate day, such as "0 0 28-31 * *", and check the date in the function`)}
+	}
+	parsed, err := parser.Parse(expr)
 	if err != nil {
 		return nil, &KeyError{"cron", fmt.Errorf(`%w: write minute, hour, day of the month, month and day of the week, like "30 2 * * *" for 2:30 each night`, err)}
 	}

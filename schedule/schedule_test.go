@@ -112,6 +112,7 @@ func TestRefused(t *testing.T) {
 		{"30 2 * *", "", "cron", "minute, hour"},
 		{"", "", "cron", "minute, hour"},
 		{"61 2 * * *", "", "cron", "minute, hour"},
+		{"0 0 L * *", "", "cron", "check the date in the function"},
 		{"@every 5s", "", "cron", "minute, hour"},
 		{"TZ=0 30 2 * * *", "", "cron", "the key zone"},
 		{"30 2 * * *", "Europe/Bärlin", "zone", "IANA"},
@@ -121,6 +122,18 @@ func TestRefused(t *testing.T) {
 		var k *KeyError
 		if !errors.As(err, &k) || k.Key != c.key || !strings.Contains(err.Error(), c.text) {
 			t.Errorf("%q in %q: %v", c.spec, c.zone, err)
+		}
+	}
+}
+
+func TestShorthands(t *testing.T) {
+	for expr, want := range map[string]string{
+		"@hourly": "2026-05-01T13", "*/60 * * * *": "2026-05-01T13", "@Daily": "2026-05-02T00", "0 */24 * * *": "2026-05-02T00",
+		"@weekly": "2026-05-03T00", "@monthly": "2026-06-01T00", "@yearly": "2027-01-01T00", "0 0 1 */12 *": "2027-01-01T00",
+		"0 0 * JUL WED": "2026-07-01T00",
+	} {
+		if got := parse(t, expr, "").Next(at(t, "2026-05-01T12:10:00Z")); !got.Equal(at(t, want+":00:00Z")) {
+			t.Errorf("%s: next run at %v, want %s", expr, got, want)
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -28,6 +29,10 @@ const Messages = "_queue"
 
 // ForgetMessages is how long the key of a message that is gone stays known.
 const ForgetMessages = time.Hour
+
+// Undelivered is the Type of the removed entry that a purged or dead-lettered message leaves behind. Such an
+// entry does not make a later message with the same key a duplicate.
+const Undelivered = "undelivered"
 
 const (
 	entriesType = "application/vnd.perigee.entries" // one after the other, as engine.Entry.Write writes them
@@ -126,8 +131,8 @@ func (b *bucket) unknown(list []*engine.Entry) (out []*engine.Entry, err error) 
 			continue
 		}
 		seen[e.Key] = true
-		switch _, err := b.Get(e.Key); {
-		case errors.Is(err, engine.ErrNone):
+		switch old, err := b.Get(e.Key); {
+		case errors.Is(err, engine.ErrNone), err == nil && old.Removed && old.Type == Undelivered:
 			out = append(out, e)
 		case err != nil:
 			return nil, err
@@ -226,6 +231,23 @@ func (s *Service) Message(ctx context.Context, function, key string) (*engine.En
 		return nil, err
 	}
 	return &engine.Entry{Key: key, Value: body}, nil
+}
+
+// CountMessages counts the messages whose keys start with prefix, using the engine's key index. It reads one
+// page of keys; more reports that n is only a lower bound.
+func (s *Service) CountMessages(ctx context.Context, function, prefix string) (n int, more bool, err error) {
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://bucket/?prefix="+url.QueryEscape(prefix), nil)
+	if err != nil {
+		return 0, false, err
+	}
+	resp, _ := s.Do(function, Messages, r) // the response describes the error
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return 0, false, fmt.Errorf("count messages of %s: %s", function, resp.Status)
+	}
+	var page List
+	err = json.NewDecoder(resp.Body).Decode(&page)
+	return len(page.Keys), page.Next != "", err
 }
 
 // MessageError says why the home did not answer about messages as it was asked to.

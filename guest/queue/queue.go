@@ -20,6 +20,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -39,21 +40,26 @@ type Message struct {
 	Delay time.Duration // for Send: the message comes so much later, up to 30 days
 	Sent  time.Time     // for handlers: when
 	Try   int           // for handlers: 1, 2, …
+
+	Encoding string // the Content-Encoding of Data, such as "gzip"; Data is not decompressed
 }
 
 // Send returns when a message is on a disk. After an error it may be there or not; to send it again with the same ID does no
 // harm.
 func (q Queue) Send(ctx context.Context, m Message) error {
-	url := "http://" + string(q) + ".queue.internal/"
+	target := "http://" + string(q) + ".queue.internal/"
 	if m.Delay > 0 {
-		url += "?delay=" + m.Delay.String()
+		target += "?delay=" + m.Delay.String()
 	}
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(m.Data))
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, target, bytes.NewReader(m.Data))
 	if err != nil {
 		return err
 	}
 	if m.ID != "" {
-		r.Header.Set("Ce-Id", m.ID)
+		r.Header.Set("Ce-Id", url.PathEscape(m.ID))
+	}
+	if m.Encoding != "" {
+		r.Header.Set("Content-Encoding", m.Encoding)
 	}
 	if m.Type != "" {
 		r.Header.Set("Content-Type", m.Type)
@@ -91,6 +97,10 @@ func Handler(take func(context.Context, Message) error) http.Handler {
 			return
 		}
 		m := Message{ID: r.Header.Get("Ce-Id"), Data: body, Type: r.Header.Get("Content-Type")}
+		if id, err := url.PathUnescape(m.ID); err == nil {
+			m.ID = id
+		}
+		m.Encoding = r.Header.Get("Content-Encoding")
 		m.Sent, _ = time.Parse(time.RFC3339Nano, r.Header.Get("Ce-Time"))
 		m.Try, _ = strconv.Atoi(r.Header.Get("Ce-Try"))
 		if err := take(r.Context(), m); err != nil {
@@ -102,17 +112,19 @@ func Handler(take func(context.Context, Message) error) http.Handler {
 
 // event is a message in a batch.
 type event struct {
-	ID     string          `json:"id"`
-	Time   time.Time       `json:"time"`
-	Try    int             `json:"try"`
-	Type   string          `json:"datacontenttype"`
-	Data   json.RawMessage `json:"data"`
-	Base64 []byte          `json:"data_base64"`
+	ID       string          `json:"id"`
+	Time     string          `json:"time"` // a string, so that one invalid time does not fail the batch
+	Encoding string          `json:"contentencoding"`
+	Try      int             `json:"try"`
+	Type     string          `json:"datacontenttype"`
+	Data     json.RawMessage `json:"data"`
+	Base64   []byte          `json:"data_base64"`
 }
 
 // message returns the event with its data as they were sent.
 func (e *event) message() (m Message, err error) {
-	m = Message{ID: e.ID, Data: e.Data, Type: e.Type, Sent: e.Time, Try: e.Try}
+	m = Message{ID: e.ID, Data: e.Data, Type: e.Type, Encoding: e.Encoding, Try: e.Try}
+	m.Sent, _ = time.Parse(time.RFC3339Nano, e.Time)
 	kind, _, _ := strings.Cut(strings.ToLower(e.Type), ";")
 	switch kind = strings.TrimSpace(kind); {
 	case e.Base64 != nil:

@@ -33,7 +33,7 @@ func TestHandler(t *testing.T) {
 	if status, _ := ask("x"); status != http.StatusForbidden {
 		t.Errorf("a client's request: %d", status)
 	}
-	if status, _ := ask("good", "Perigee-Trigger", "queue", "Ce-Id", "1"); status != http.StatusOK {
+	if status, _ := ask("good", "Perigee-Trigger", "queue", "Ce-Id", "1%25"); status != http.StatusOK {
 		t.Errorf("a good one: %d", status)
 	}
 	if status, _ := ask("bad", "Perigee-Trigger", "queue", "Ce-Id", "2"); status != http.StatusInternalServerError {
@@ -43,7 +43,7 @@ func TestHandler(t *testing.T) {
 	if status, text := ask(batch, "Perigee-Trigger", "queue", "Content-Type", batchType); status != http.StatusOK || text != `{"retry":["3"]}` {
 		t.Errorf("a batch: %d %s", status, text)
 	}
-	if all := strings.Join(got, ", "); all != `1 good, 2 bad, 3 bad, 4 {"a":1}, 5 x` {
+	if all := strings.Join(got, ", "); all != `1% good, 2 bad, 3 bad, 4 {"a":1}, 5 x` {
 		t.Errorf("taken were %s", all)
 	}
 }
@@ -58,12 +58,12 @@ func TestSend(t *testing.T) {
 	status := http.StatusAccepted
 	http.DefaultClient.Transport = transport(func(r *http.Request) (*http.Response, error) {
 		b, _ := io.ReadAll(r.Body)
-		if got := r.URL.String() + " " + r.Header.Get("Ce-Id") + " " + string(b); got != "http://mail.queue.internal/?delay=1m0s 17 hello" {
+		if got := r.URL.String() + " " + r.Header.Get("Ce-Id") + " " + string(b); got != "http://mail.queue.internal/?delay=1m0s 17%25 hello" {
 			t.Errorf("sent %s", got)
 		}
 		return &http.Response{StatusCode: status, Status: "507 Insufficient Storage", Body: io.NopCloser(strings.NewReader("no room"))}, nil
 	})
-	m := Message{ID: "17", Data: []byte("hello"), Delay: time.Minute}
+	m := Message{ID: "17%", Data: []byte("hello"), Delay: time.Minute}
 	if err := Queue("mail").Send(t.Context(), m); err != nil {
 		t.Error(err)
 	}

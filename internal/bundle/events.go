@@ -25,5 +25,5 @@ func (c *checker) onEvent(key string, m *perigee.Manifest, t *perigee.Trigger) (
 	if t.Secret != "" && t.Webhook == "" {
 		c.add(key+".secret", "it is for webhooks: leave it out")
 	}
-	return t.Line(), true
+	return t.UniqueQueueName(), true
 }

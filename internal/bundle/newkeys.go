@@ -8,6 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/origin"
+	"github.com/perigee-edge/perigee/schedule"
 )
 
 // newKeys are the keys of manifests that came after the first release, the latest last. A node of an earlier level
@@ -38,6 +39,12 @@ var newKeys = []struct {
 	}},
 	{4, hostCallEngine, func(m *perigee.Manifest) bool {
 		return !m.Engine.IsZero() && !strings.HasSuffix(m.Source, ".py") && m.Engine.String() != firstJavaScriptEngine
+	}},
+	{4, "on[].cron with a shorthand such as @daily or */24", func(m *perigee.Manifest) bool {
+		return slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return schedule.Expand(t.Cron) != t.Cron })
+	}},
+	{4, "on[] with prefixes or paths that differ only in punctuation or non-ASCII letters", func(m *perigee.Manifest) bool {
+		return !slices.EqualFunc(m.On, m.QueueNames(), func(t perigee.Trigger, name string) bool { return t.Line() == name })
 	}},
 }
 

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/triggerset"
 	"github.com/perigee-edge/perigee/schedule"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -167,9 +168,13 @@ const shown = 5
 
 // List returns the schedules of a function.
 func (r *Runner) List(ctx context.Context, fn *perigee.Function) (out []Status) {
-	for _, t := range schedule.Of(&fn.Live.Manifest) {
-		one := Status{Function: fn.Name, Trigger: t, Runs: []schedule.Run{}}
-		s, err := schedule.Parse(&t)
+	declared := triggerset.For(r.cfg.View(), fn, r.cfg.Rollout).Declared()
+	for i, t := range declared {
+		if t.Cron == "" || slices.ContainsFunc(declared[:i], t.SameSource) {
+			continue
+		}
+		one := Status{Function: fn.Name, Trigger: t.Trigger, Runs: []schedule.Run{}}
+		s, err := schedule.Parse(&t.Trigger)
 		if err == nil {
 			one.ID, one.Next = s.ID, s.Next(time.Now())
 			var keys []string

@@ -13,7 +13,9 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/triggerset"
 	"github.com/perigee-edge/perigee/node/trigger"
+	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/schedule"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -29,6 +31,10 @@ type Config struct {
 	Serve trigger.Serve
 
 	Logger *slog.Logger // default slog.Default()
+
+	// Rollout returns the progress of a function's rollout, which decides whose triggers apply. If it is
+	// nil, those of the live revision do.
+	Rollout func(*perigee.View, *perigee.Function) *placement.Rollout
 }
 
 // Runner is one node's part in the schedules of all functions. Its methods are safe for concurrent use.
@@ -55,44 +61,56 @@ const (
 // job is a schedule that this node sees to.
 type job struct {
 	function string
-	trigger  perigee.Trigger
+	trigger  triggerset.Trigger
 }
 
 // Run runs what is due of the functions whose state has its home here, until ctx ends.
 func (r *Runner) Run(ctx context.Context) error {
-	trigger.Follow(ctx, r.cfg.Watch(ctx), r.mine, func(following context.Context, j job, since time.Time) { r.follow(following, ctx, j, since) })
+	trigger.Follow(ctx, r.cfg.Watch(ctx), r.mine, func(following context.Context, j job, _ bool) { r.follow(following, ctx, j) })
 	return nil
 }
 
-// mine returns the schedules that this node sees to, and since when they hold at the latest.
-func (r *Runner) mine() map[job]time.Time {
-	out := map[job]time.Time{}
+// mine returns the active schedules of the functions whose primary is this node.
+func (r *Runner) mine() map[job]bool {
+	out := map[job]bool{}
 	if r.cfg.Resting() {
 		return out
 	}
 	v := r.cfg.View()
-	for name, fn := range v.Desired.Functions {
-		list := schedule.Of(&fn.Live.Manifest)
-		if len(list) == 0 {
-			continue
-		}
+	for name := range v.Desired.Homes {
 		if h, err := state.Home(v, name); err != nil || h.Node != r.cfg.Self {
 			continue
 		}
-		for _, t := range list {
-			out[job{name, t}] = fn.Live.Created
+		for _, t := range r.triggers(name).Active() {
+			if t.Cron != "" {
+				out[job{name, t}] = true
+			}
 		}
 	}
 	return out
 }
 
+// step decides what a schedule does next. A run from before the schedule was removed and added again is
+// not a starting point for catching up.
+func (r *Runner) step(j job, s *schedule.Schedule, last *schedule.Run, now time.Time) schedule.Step {
+	since, added := r.triggers(j.function).Since(j.trigger)
+	if added && last != nil && last.Slot.Before(since) {
+		if running := last.Ended.IsZero() && now.Sub(last.Seen) < schedule.Lease; !running {
+			last = nil
+		}
+	}
+	return s.Step(last, since, now)
+}
+
 // follow runs one schedule until ctx ends. What it has begun by then goes on until life ends.
-func (r *Runner) follow(ctx, life context.Context, j job, since time.Time) {
-	s, err := schedule.Parse(&j.trigger)
+func (r *Runner) follow(ctx, life context.Context, j job) {
+	s, err := schedule.Parse(&j.trigger.Trigger)
 	if err != nil { // the node that took the deploy knew better
 		r.log.Error("read a schedule: none of its runs begins here", "function", j.function, "cron", j.trigger.Cron, "err", err)
+		<-ctx.Done() // returning now would restart the job immediately
 		return
 	}
+	life = triggerset.WithDelivery(life, &triggerset.Delivery{Trigger: j.trigger})
 	var last *entry
 	for told, known := "", false; ctx.Err() == nil; {
 		if !known {
@@ -102,7 +120,7 @@ func (r *Runner) follow(ctx, life context.Context, j job, since time.Time) {
 		now := time.Now()
 		wait := now.Add(tryAgain)
 		if err == nil {
-			step := s.Step(last.run(), since, now.Add(ahead))
+			step := r.step(j, s, last.run(), now.Add(ahead))
 			if !step.Slot.IsZero() {
 				if err = r.run(life, j.function, s, step.Slot, last); err == nil {
 					continue
@@ -195,4 +213,10 @@ func Trigger(r *http.Request, function, id string, slot time.Time) *http.Request
 		r.Header[name] = values
 	}
 	return r
+}
+
+// triggers returns the current triggers of a function.
+func (r *Runner) triggers(function string) triggerset.Set {
+	v := r.cfg.View()
+	return triggerset.For(v, v.Desired.Functions[function], r.cfg.Rollout)
 }

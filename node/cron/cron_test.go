@@ -263,3 +263,28 @@ func TestHomeAway(t *testing.T) {
 		}
 	})
 }
+
+// A rollback does not run a slot that passed while the schedule was not deployed. A slot that was missed
+// because the node was down still runs, even if a deploy came in between.
+func TestRollback(t *testing.T) {
+	for removed, want := range map[bool]int{true: 1, false: 2} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld("a", perigee.Trigger{Cron: "30 2 * * *"})
+			stop := w.start(t, "a")
+			time.Sleep(26 * time.Hour)
+			stop(false)
+			fn, between := w.view.Desired.Functions["digest"], perigee.Deployment{Revision: &perigee.Revision{ID: "between"}, At: time.Now()}
+			if !removed {
+				between.Revision.Manifest = fn.Live.Manifest
+			}
+			time.Sleep(40 * time.Minute)
+			fn.Timeline = []perigee.Deployment{{Revision: fn.Live, At: time.Now()}, between, {Revision: fn.Live, At: fn.Live.Created}}
+			stop = w.start(t, "a")
+			time.Sleep(time.Hour)
+			stop(false)
+			if len(w.runs) != want {
+				t.Errorf("schedule removed: %v; runs: %v", removed, w.runs)
+			}
+		})
+	}
+}

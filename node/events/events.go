@@ -14,8 +14,10 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/triggerset"
 	"github.com/perigee-edge/perigee/node/queue"
 	"github.com/perigee-edge/perigee/node/trigger"
+	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/state"
 )
 
@@ -31,6 +33,10 @@ type Config struct {
 	Send    func(ctx context.Context, function, line string, list ...queue.Message) error // has messages wait for a trigger
 
 	Logger *slog.Logger // default slog.Default()
+
+	// Rollout returns the progress of a function's rollout, which decides whose triggers apply. If it is
+	// nil, those of the live revision do.
+	Rollout func(*perigee.View, *perigee.Function) *placement.Rollout
 }
 
 // Runner is one node's part in the events of all functions. Its methods are safe for concurrent use.
@@ -51,7 +57,7 @@ const (
 // job is a trigger for whose events this node looks.
 type job struct {
 	function string
-	trigger  perigee.Trigger
+	trigger  triggerset.Trigger
 }
 
 // source finds what is new since a note, "" = the first one, and returns it with the next note. There may be more.
@@ -83,12 +89,13 @@ func (r *Runner) mine() map[job]source {
 		return out
 	}
 	v := r.cfg.View()
-	for name, fn := range v.Desired.Functions {
-		for _, t := range fn.Live.Manifest.On {
-			if find := r.sourceOf(&t); find != nil {
-				if h, err := state.Home(v, name); err == nil && h.Node == r.cfg.Self {
-					out[job{name, t}] = find
-				}
+	for name := range v.Desired.Homes {
+		if h, err := state.Home(v, name); err != nil || h.Node != r.cfg.Self {
+			continue
+		}
+		for _, t := range r.triggers(name).Active() {
+			if find := r.sourceOf(&t.Trigger); find != nil {
+				out[job{name, t}] = find
 			}
 		}
 	}
@@ -98,16 +105,25 @@ func (r *Runner) mine() map[job]source {
 // follow tells the events of one trigger until ctx ends.
 func (r *Runner) follow(ctx context.Context, j job, find source) {
 	var written <-chan struct{}
+	migrated := j.trigger.State == ""
 	for told := ""; ctx.Err() == nil; {
 		if j.trigger.State != "" {
 			written = r.cfg.Written(j.function, j.trigger.State)
 		}
-		more, err := r.tell(ctx, j, find)
+		var more bool
+		var err error
+		if !migrated {
+			err = r.migrateCursor(ctx, j)
+			migrated = err == nil
+		}
+		if err == nil {
+			more, err = r.tell(ctx, j, find)
+		}
 		switch {
 		case err != nil:
 			if text := err.Error(); text != told && ctx.Err() == nil {
 				told = text
-				r.log.Warn("look for events: it is tried again", "function", j.function, "event", j.trigger.Line(), "err", err)
+				r.log.Warn("look for events: it is tried again", "function", j.function, "event", j.trigger.QueueName, "err", err)
 			}
 			trigger.Wait(ctx, nil, tryAgain)
 		case more:
@@ -130,10 +146,16 @@ func (r *Runner) tell(ctx context.Context, j job, find source) (more bool, err e
 	}
 	list, next, more, err := find(ctx, j, n.text)
 	if err == nil && len(list) > 0 {
-		err = r.cfg.Send(ctx, j.function, j.trigger.Line(), list...)
+		err = r.cfg.Send(ctx, j.function, j.trigger.QueueName, list...)
 	}
 	if err == nil && next != n.text {
 		err = r.write(ctx, j, n, next)
 	}
 	return more, err
+}
+
+// triggers returns the current triggers of a function.
+func (r *Runner) triggers(function string) triggerset.Set {
+	v := r.cfg.View()
+	return triggerset.For(v, v.Desired.Functions[function], r.cfg.Rollout)
 }

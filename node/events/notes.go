@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 
+	"github.com/perigee-edge/perigee/internal/triggerset"
 	"github.com/perigee-edge/perigee/state"
 )
 
@@ -21,7 +22,7 @@ type note struct {
 var errOther = errors.New("another node tells these events, too")
 
 func (r *Runner) read(ctx context.Context, j job) (n note, err error) {
-	resp, body, err := r.ask(ctx, j.function, state.Events, http.MethodGet, j.trigger.Line(), "", nil, nil)
+	resp, body, err := r.ask(ctx, j.function, state.Events, http.MethodGet, j.trigger.QueueName, "", nil, nil)
 	if resp != nil && resp.StatusCode == http.StatusNotFound {
 		return n, nil
 	}
@@ -36,11 +37,46 @@ func (r *Runner) write(ctx context.Context, j job, was note, text string) error 
 	if was.tag == "" {
 		h = http.Header{"If-None-Match": {"*"}}
 	}
-	resp, _, err := r.ask(ctx, j.function, state.Events, http.MethodPut, j.trigger.Line(), "", h, []byte(text))
+	resp, _, err := r.ask(ctx, j.function, state.Events, http.MethodPut, j.trigger.QueueName, "", h, []byte(text))
 	if resp != nil && resp.StatusCode == http.StatusPreconditionFailed {
 		return errOther
 	}
 	return err
+}
+
+// migrateCursor carries the cursor of a state trigger over when its queue name has changed, which happens
+// when a trigger with the same Line is added or removed. A cursor under the unique name is always the
+// newer one, because it is deleted when the trigger returns to its short name.
+func (r *Runner) migrateCursor(ctx context.Context, j job) error {
+	short, unique := j, j
+	short.trigger.QueueName, unique.trigger.QueueName = j.trigger.Line(), j.trigger.UniqueQueueName()
+	atShort, err := r.read(ctx, short)
+	if err != nil {
+		return err
+	}
+	atUnique, err := r.read(ctx, unique)
+	switch {
+	case err != nil:
+	case j == unique && atUnique.tag == "" && atShort.tag != "":
+		if _, added := r.triggers(j.function).Since(j.trigger); added && !r.hadShortName(j) {
+			break // the cursor belongs to the other trigger, and may be past this one's first events
+		}
+		err = r.write(ctx, unique, atUnique, atShort.text)
+	case j == short && atUnique.tag != "":
+		if err = r.write(ctx, short, atShort, atUnique.text); err == nil {
+			_, _, err = r.ask(ctx, j.function, state.Events, http.MethodDelete, unique.trigger.QueueName, "", nil, nil)
+		}
+	}
+	return err
+}
+
+// hadShortName reports whether the job's trigger was the last one whose queue was named after its Line.
+func (r *Runner) hadShortName(j job) bool {
+	if fn := r.cfg.View().Desired.Functions[j.function]; fn != nil {
+		_, t := triggerset.LastOwner(fn, j.trigger.Line())
+		return j.trigger.SameSource(t)
+	}
+	return false
 }
 
 // ask sends a request about a bucket. With an error there may be a response, which was read.

@@ -47,10 +47,11 @@ type changed struct {
 
 // changes finds what changed in a bucket since the first deploy with the trigger. The note is a mark.
 func (r *Runner) changes(ctx context.Context, j job, note string) (list []queue.Message, next string, more bool, err error) {
-	t := &j.trigger
+	t := &j.trigger.Trigger
 	q := url.Values{"changes": {""}, "prefix": {t.Prefix}, "after": {note}}
-	if fn := r.cfg.View().Desired.Functions[j.function]; note == "" && fn != nil {
-		q.Set("since", strconv.FormatInt(fn.Live.Created.UnixMilli(), 10))
+	since, added := r.triggers(j.function).Since(j.trigger)
+	if note == "" {
+		q.Set("since", strconv.FormatInt(since.UnixMilli(), 10))
 	}
 	_, body, err := r.ask(ctx, j.function, t.State, http.MethodGet, "", q.Encode(), nil, nil)
 	if err != nil {
@@ -61,6 +62,9 @@ func (r *Runner) changes(ctx context.Context, j job, note string) (list []queue.
 		return nil, note, false, err
 	}
 	for _, c := range page.Keys {
+		if added && c.Modified.UnixMilli() < since.UnixMilli() { // written while the trigger was not deployed
+			continue
+		}
 		m, err := event(t, j.function, c.Key+" "+c.ETag, c.Key, c.Modified, changed{t.State, c})
 		if err != nil {
 			return nil, note, false, err
@@ -81,13 +85,17 @@ type deployed struct {
 func (r *Runner) deploys(_ context.Context, j job, note string) (list []queue.Message, next string, more bool, err error) {
 	told, err := parse(note)
 	now := map[string]string{}
+	since, added := r.triggers(j.function).Since(j.trigger)
 	for _, fn := range r.cfg.View().Desired.ByName() {
 		now[fn.Name] = fn.Head.String()
 		if err != nil || told[fn.Name] == now[fn.Name] || note == "" && fn.Name != j.function {
 			continue
 		}
+		if added && len(fn.Timeline) > 0 && fn.Timeline[0].At.Before(since) { // deployed while the trigger was not
+			continue
+		}
 		var m queue.Message
-		m, err = event(&j.trigger, j.function, fn.Name+" "+now[fn.Name], fn.Name, time.Now(), deployed{fn.Name, fn.Live.ID})
+		m, err = event(&j.trigger.Trigger, j.function, fn.Name+" "+now[fn.Name], fn.Name, time.Now(), deployed{fn.Name, fn.Live.ID})
 		list = append(list, m)
 	}
 	return finish(list, now, err)
@@ -99,6 +107,10 @@ type died struct {
 	Region perigee.Region `json:"region"`
 }
 
+// addedKey is the entry of the node-died cursor that records when the trigger was added. It is not a valid
+// node ID.
+const addedKey = "/added"
+
 // deaths finds nodes that died. The note says which are dead, until they are seen again, and which start of theirs that
 // ended: a home that has just started may know less of them.
 func (r *Runner) deaths(_ context.Context, j job, note string) (list []queue.Message, next string, more bool, err error) {
@@ -109,15 +121,20 @@ func (r *Runner) deaths(_ context.Context, j job, note string) (list []queue.Mes
 			now[id] = was
 		}
 	}
+	first := note == ""
+	if since, added := r.triggers(j.function).Since(j.trigger); added {
+		now[addedKey] = strconv.FormatInt(since.UnixMilli(), 10)
+		first = told[addedKey] != now[addedKey]
+	}
 	for _, p := range v.Observed.ByID() {
 		id, last := string(p.ID), fmt.Sprintf("%d.%d", p.Incarnation, p.Seq)
 		if err != nil || p.State != perigee.NodeDead || told[id] != "" && (p.Incarnation == 0 || told[id] == last) {
 			continue
 		}
 		now[id] = last
-		if note != "" { // else it was dead before anybody asked
+		if !first { // else it was dead before anybody asked
 			var m queue.Message
-			m, err = event(&j.trigger, j.function, id+" "+last, id, time.Now(), died{p.ID, p.Region})
+			m, err = event(&j.trigger.Trigger, j.function, id+" "+last, id, time.Now(), died{p.ID, p.Region})
 			list = append(list, m)
 		}
 	}

@@ -1,6 +1,7 @@
 package events
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -8,11 +9,13 @@ import (
 	"io"
 	"net/http"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/triggerset"
 	"github.com/perigee-edge/perigee/node/queue"
 	"github.com/perigee-edge/perigee/state"
 	"github.com/perigee-edge/perigee/webhook"
@@ -116,7 +119,7 @@ func (g *Gate) take(ctx context.Context, m *perigee.Manifest, t *perigee.Trigger
 	if err != nil {
 		return http.StatusUnauthorized, fmt.Sprintf("This is no webhook that %s takes from %s: %v.", m.Name, t.Webhook, err)
 	}
-	known, err := g.Runner.keep(ctx, m.Name, t, e, r.Header, body)
+	known, err := g.Runner.keep(ctx, m, t, e, r, body)
 	if err != nil {
 		return http.StatusServiceUnavailable, fmt.Sprintf("The webhook is genuine, and was not kept: %v. Send it again.", err)
 	}
@@ -128,9 +131,10 @@ func (g *Gate) take(ctx context.Context, m *perigee.Manifest, t *perigee.Trigger
 
 // keep has a webhook wait for its function, unless it came before. Its ID is noted after that: if this node dies in
 // between, the sender has no answer, and what it sends again is the same message.
-func (r *Runner) keep(ctx context.Context, function string, t *perigee.Trigger, e *webhook.Event, sent http.Header, body []byte) (known bool, err error) {
+func (r *Runner) keep(ctx context.Context, manifest *perigee.Manifest, t *perigee.Trigger, e *webhook.Event, in *http.Request, body []byte) (known bool, err error) {
+	function, name := manifest.Name, manifest.QueueNames()[slices.Index(manifest.On, *t)]
 	sum := sha256.Sum256([]byte(e.ID))
-	key := t.Line() + "/" + hex.EncodeToString(sum[:])
+	key := name + "/" + hex.EncodeToString(sum[:])
 	resp, _, err := r.ask(ctx, function, state.Webhooks, http.MethodHead, key, "", nil, nil)
 	if err == nil {
 		return true, nil
@@ -143,12 +147,18 @@ func (r *Runner) keep(ctx context.Context, function string, t *perigee.Trigger, 
 		at = time.Now()
 	}
 	m := queue.Message{ID: e.ID, Header: attributes(t, function, e.Type, at, ""), Body: body}
-	for name, values := range sent {
+	for name, values := range in.Header {
 		if !strings.HasPrefix(name, "Ce-") && !strings.HasPrefix(name, "Perigee-") && !strings.HasPrefix(name, "X-Forwarded-") && name != "Content-Length" {
 			m.Header[name] = values
 		}
 	}
-	if err := r.cfg.Send(ctx, function, t.Line(), m); err != nil {
+	m.Header.Set(triggerset.HeaderWebhook, triggerset.WebhookOrigin(manifest, t))
+	// The gateway omits the region if it cannot locate the sender. Every callers rule applies to such a sender.
+	m.Header.Set(triggerset.HeaderCaller, cmp.Or(in.Header.Get(triggerset.HeaderCaller), "unknown"))
+	if in.URL.RawQuery != "" {
+		m.Header.Set(triggerset.HeaderQuery, in.URL.RawQuery)
+	}
+	if err := r.cfg.Send(ctx, function, name, m); err != nil {
 		return false, err
 	}
 	_, _, err = r.ask(ctx, function, state.Webhooks, http.MethodPut, key, "", nil, nil)

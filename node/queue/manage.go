@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -13,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/triggerset"
 	"github.com/perigee-edge/perigee/queue"
 	"github.com/perigee-edge/perigee/state"
 	"github.com/perigee-edge/perigee/state/engine"
@@ -49,18 +51,22 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 		}
 		return byLine[line]
 	}
-	for _, t := range fn.Live.Manifest.On {
-		if t.Line() != "" {
-			of(t.Line()).Path = t.Where()
+	declared := triggerset.For(r.cfg.View(), fn, r.cfg.Rollout).Declared()
+	for _, t := range slices.Backward(declared) {
+		if t.QueueName != "" {
+			of(t.QueueName).Path = t.Where()
 		}
-	}
-	if len(byLine) == 0 {
-		return nil
 	}
 	end, more := time.Now().Add(countTime), false
 	err := r.scan(ctx, fn.Name, "", func(e *engine.Entry, m *queue.Message) bool {
 		line, _, _ := strings.Cut(e.Key, "/")
-		if live, dead := queue.Live(line); dead {
+		live, dead := queue.Live(line)
+		if byLine[live] == nil {
+			if t, ok := r.receiver(job{fn.Name, live}, declared, m); ok {
+				of(live).Path = t.Where()
+			}
+		}
+		if dead {
 			of(live).Dead++
 		} else {
 			s := of(line)
@@ -71,15 +77,63 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 		more = time.Now().After(end)
 		return !more
 	})
-	out := make([]Status, 0, len(byLine))
+	var out []Status
 	for _, s := range byLine {
 		if s.More = more; err != nil {
 			s.Trouble = err.Error()
 		}
 		out = append(out, *s)
 	}
+	if more {
+		r.recount(ctx, out)
+	}
 	slices.SortFunc(out, func(a, b Status) int { return strings.Compare(a.Queue, b.Queue) })
 	return out
+}
+
+// recount counts queues by the storage's key index after a scan has timed out, so that a large backlog in one
+// queue does not hide the messages of the others. It starts with the queues that seem smallest.
+func (r *Runner) recount(ctx context.Context, list []Status) {
+	index, ok := r.cfg.State.(interface {
+		CountMessages(ctx context.Context, function, prefix string) (int, bool, error)
+	})
+	if !ok {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, countTime)
+	defer cancel()
+	slices.SortFunc(list, func(a, b Status) int { return a.Waiting + a.Dead - b.Waiting - b.Dead })
+	for i := 0; i < len(list) && ctx.Err() == nil; i++ {
+		s := &list[i]
+		s.More = false
+		for name, count := range map[string]*int{s.Queue: &s.Waiting, queue.Dead(s.Queue): &s.Dead} {
+			n, more, err := index.CountMessages(ctx, s.Function, queue.Prefix(name))
+			*count, s.More = max(*count, n), s.More || more || err != nil
+		}
+	}
+}
+
+// checkExists returns an error if a queue has neither a trigger nor any messages.
+func (r *Runner) checkExists(ctx context.Context, function, name string) error {
+	name, _ = queue.Live(name)
+	if slices.ContainsFunc(r.triggers(function).Declared(), func(t triggerset.Trigger) bool { return t.QueueName == name }) {
+		return nil
+	}
+	for _, name := range []string{name, queue.Dead(name)} {
+		list, err := r.Peek(ctx, function, name, 1)
+		if len(list) > 0 || err != nil && statusOf(err) != http.StatusBadRequest { // 400: the function has no queues
+			return err
+		}
+	}
+	return &state.MessageError{Status: http.StatusNotFound, Text: fmt.Sprintf("%s has no queue %q: `perigee queue ls %[1]s` lists its queues", function, name)}
+}
+
+// statusOf returns the HTTP status for an error.
+func statusOf(err error) int {
+	if e := (*state.MessageError)(nil); errors.As(err, &e) {
+		return e.Status
+	}
+	return http.StatusInternalServerError
 }
 
 // scan calls f with the messages whose keys have a prefix, in the order in which they were written, until it returns false.
@@ -123,7 +177,11 @@ func (r *Runner) Peek(ctx context.Context, function, line string, limit int) ([]
 // Retry has dead messages of a line wait again, as new ones, and returns how many: those with the ids, or all if there are
 // none.
 func (r *Runner) Retry(ctx context.Context, function, line string, ids []string) (int, error) {
+	declared := r.triggers(function).Declared()
 	return r.change(ctx, function, queue.Dead(line), ids, func(e *engine.Entry, m *queue.Message) ([]*engine.Entry, error) {
+		if _, ok := r.receiver(job{function, line}, declared, m); !ok {
+			return nil, &state.MessageError{Status: http.StatusConflict, Text: fmt.Sprintf("no trigger of %s receives messages from the queue %s: deploy the trigger again, then retry", function, line)}
+		}
 		m.Tries, m.Due, m.Sent = 0, time.Time{}, time.Now().UTC()
 		value, err := m.Encode()
 		return []*engine.Entry{{Key: m.Key(line), Value: value}, {Key: e.Key, Removed: true}}, err
@@ -133,7 +191,7 @@ func (r *Runner) Retry(ctx context.Context, function, line string, ids []string)
 // Purge removes messages of a line, and returns how many: those with the ids, or all if there are none.
 func (r *Runner) Purge(ctx context.Context, function, line string, ids []string) (int, error) {
 	return r.change(ctx, function, line, ids, func(e *engine.Entry, _ *queue.Message) ([]*engine.Entry, error) {
-		return []*engine.Entry{{Key: e.Key, Removed: true}}, nil
+		return []*engine.Entry{{Key: e.Key, Removed: true, Type: state.Undelivered}}, nil
 	})
 }
 
@@ -143,7 +201,8 @@ func (r *Runner) change(ctx context.Context, function, line string, ids []string
 	began := time.Now()
 	meanwhile := func(at time.Time) bool { return at.After(began) && !at.After(time.Now()) } // later ones are from before the clock was set back
 	failed := r.scan(ctx, function, queue.Prefix(line), func(e *engine.Entry, m *queue.Message) bool {
-		if len(ids) > 0 && !slices.Contains(ids, m.ID) || meanwhile(e.Time) { // those that come meanwhile are others
+		named := slices.Contains(ids, m.EventID()) || slices.Contains(ids, cmp.Or(m.Header.Get("Ce-Id"), m.ID))
+		if len(ids) > 0 && !named || meanwhile(e.Time) { // those that come meanwhile are others
 			return true
 		}
 		var some []*engine.Entry
@@ -151,7 +210,7 @@ func (r *Runner) change(ctx context.Context, function, line string, ids []string
 			return false
 		}
 		n++
-		if list = append(list, some...); len(list) >= maxNotes {
+		if list = append(list, some...); len(list) >= maxGroup {
 			err = r.cfg.State.Settle(ctx, function, list)
 			list = nil
 		}
@@ -176,8 +235,9 @@ const maxPeek = 1000
 func (r *Runner) Manage(w http.ResponseWriter, in *http.Request) {
 	ctx, function, line, q := in.Context(), in.PathValue("function"), in.PathValue("line"), in.URL.Query()
 	var out any
-	var err error
+	err := r.checkExists(ctx, function, line)
 	switch do := q.Get("do"); {
+	case err != nil:
 	case in.Method == http.MethodGet:
 		limit, _ := strconv.Atoi(q.Get("limit"))
 		out, err = r.Peek(ctx, function, line, min(max(limit, 1), maxPeek))
@@ -190,15 +250,11 @@ func (r *Runner) Manage(w http.ResponseWriter, in *http.Request) {
 		n, err = r.Purge(ctx, function, line, q["id"])
 		out = Changed{n}
 	default:
-		copyTo(w, r.Accept(in, function, line))
+		copyTo(w, r.accept(in, function, line, in.Header.Get(triggerset.HeaderCaller), nil))
 		return
 	}
 	if err != nil {
-		status := http.StatusInternalServerError
-		if e := (*state.MessageError)(nil); errors.As(err, &e) {
-			status = e.Status
-		}
-		http.Error(w, err.Error(), status)
+		http.Error(w, err.Error(), statusOf(err))
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")

@@ -12,12 +12,13 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/triggerset"
 	"github.com/perigee-edge/perigee/node/trigger"
+	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/queue"
 	"github.com/perigee-edge/perigee/state"
 	"github.com/perigee-edge/perigee/state/engine"
@@ -42,6 +43,10 @@ type Config struct {
 	State   State
 	Serve   trigger.Serve
 	Logger  *slog.Logger // default slog.Default()
+
+	// Rollout returns the progress of a function's rollout, which decides whose triggers apply. If it is
+	// nil, those of the live revision do.
+	Rollout func(*perigee.View, *perigee.Function) *placement.Rollout
 }
 
 // Runner is one node's part in the messages of all functions. Its methods are safe for concurrent use.
@@ -49,13 +54,15 @@ type Runner struct {
 	cfg Config
 	log *slog.Logger
 
-	mu   sync.Mutex       // guards dead
-	dead map[job][]string // keys of the last messages that were refused to the end; the lists don't change
+	mu        sync.Mutex // guards the maps, and the fields of functionQueues
+	functions map[string]*functionQueues
+	dead      map[job][]string // keys of recent dead letters; the slices are append-only
+	orphaned  map[job][]string // likewise for messages that no trigger receives
 }
 
 // New returns a Runner. It starts nothing.
 func New(c Config) *Runner {
-	return &Runner{cfg: c, log: cmp.Or(c.Logger, slog.Default()), dead: map[job][]string{}}
+	return &Runner{cfg: c, log: cmp.Or(c.Logger, slog.Default()), dead: map[job][]string{}, orphaned: map[job][]string{}}
 }
 
 // Message is what to send to a function.
@@ -63,7 +70,7 @@ type Message struct {
 	ID     string        // a message with the same one, and the same Ce-Source, is not taken again within state.ForgetMessages; "" = a new one
 	Delay  time.Duration // until it is due; 0 = it is now
 	Header http.Header   // Content-Type and attributes of a CloudEvent, like Ce-Type and Ce-Source; may be nil
-	Body   []byte        // with Header at most queue.MaxMessage bytes
+	Body   []byte        // at most queue.MaxMessage bytes
 }
 
 // Send has messages wait for a function's trigger with a line (perigee.Trigger.Line), and returns when they are on the
@@ -81,57 +88,34 @@ func (r *Runner) Send(ctx context.Context, function, line string, list ...Messag
 		if err != nil {
 			return err
 		}
-		if len(value) > queue.MaxMessage {
-			return &state.MessageError{Status: http.StatusRequestEntityTooLarge, Text: fmt.Sprintf("message %.80q has %d bytes, the limit is %d: keep its data in state, and send the key", one.ID, len(value), queue.MaxMessage)}
+		if len(m.Body) > queue.MaxMessage {
+			return &state.MessageError{Status: http.StatusRequestEntityTooLarge, Text: fmt.Sprintf("message %.80q has %d bytes, the limit is %d: keep its data in state, and send the key", one.ID, len(m.Body), queue.MaxMessage)}
 		}
 		out = append(out, &engine.Entry{Key: one.Key(line), Value: value})
 	}
 	return r.cfg.State.Post(ctx, function, out)
 }
 
-const (
-	lookEvery = 5 * time.Second
-	tryAgain  = time.Second // after an error
-)
+const tryAgain = time.Second // after an error
 
-// job is a line of messages that this node sees to. Deploys may change all else of its trigger.
+// job identifies a queue that this node consumes. The job with an empty queue name discovers the function's
+// other queues.
 type job struct{ function, line string }
 
 // Run delivers messages to the functions whose state has its home here, until ctx ends.
 func (r *Runner) Run(ctx context.Context) error {
-	trigger.Follow(ctx, r.cfg.Watch(ctx), r.mine, func(following context.Context, j job, _ bool) { newLine(r, j).follow(following, ctx) })
-	return nil
-}
-
-// mine returns the lines that this node sees to.
-func (r *Runner) mine() map[job]bool {
-	out := map[job]bool{}
-	if r.cfg.Resting() {
-		return out
-	}
-	v := r.cfg.View()
-	for name, fn := range v.Desired.Functions {
-		for _, t := range fn.Live.Manifest.On {
-			if t.Line() == "" {
-				continue
-			}
-			if h, err := state.Home(v, name); err == nil && h.Node == r.cfg.Self {
-				out[job{name, t.Line()}] = true
-			}
+	trigger.Follow(ctx, r.cfg.Watch(ctx), r.mine, func(following context.Context, j job, f *functionQueues) {
+		if j.line == "" {
+			r.discover(following, j.function, f)
+		} else {
+			newConsumer(r, j, f).run(following, ctx)
 		}
-	}
-	return out
+	})
+	return nil
 }
 
-// trigger returns what takes the messages of a line; nil = nothing does any more.
-func (r *Runner) trigger(j job) *perigee.Trigger {
-	fn := r.cfg.View().Desired.Functions[j.function]
-	if fn == nil {
-		return nil
-	}
-	on := fn.Live.Manifest.On
-	if at := slices.IndexFunc(on, func(t perigee.Trigger) bool { return t.Line() == j.line }); at >= 0 {
-		return &on[at]
-	}
-	return nil
+// triggers returns the current triggers of a function.
+func (r *Runner) triggers(function string) triggerset.Set {
+	v := r.cfg.View()
+	return triggerset.For(v, v.Desired.Functions[function], r.cfg.Rollout)
 }

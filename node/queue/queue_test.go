@@ -317,7 +317,7 @@ func TestUpgrade(t *testing.T) {
 	if err := r.Send(t.Context(), "digest", "mail", list...); err != nil {
 		t.Fatal(err)
 	}
-	for range atOnce {
+	for range maxInFlight {
 		<-begun
 	}
 	old.resting.Store(true)
@@ -327,7 +327,7 @@ func TestUpgrade(t *testing.T) {
 	r, _ = next.start()
 	fn := next.View().Desired.Functions["digest"]
 	until(t, "the new process has seen what waits", func() bool { return r.List(t.Context(), fn)[0].Waiting == 100 })
-	time.Sleep(2 * lookFor) // for it to send them, if it is wrong
+	time.Sleep(2 * pollInterval) // for it to send them, if it is wrong
 	if err := r.Send(t.Context(), "digest", "mail", Message{ID: "new"}); err != nil {
 		t.Fatal(err)
 	}
@@ -336,7 +336,7 @@ func TestUpgrade(t *testing.T) {
 	until(t, "what was under way is done", func() bool {
 		mu.Lock()
 		defer mu.Unlock()
-		return len(took) == atOnce+1 && r.List(t.Context(), fn)[0].Waiting == 100-atOnce
+		return len(took) == maxInFlight+1 && r.List(t.Context(), fn)[0].Waiting == 100-maxInFlight
 	})
 	stop()
 	old.state.Close()
@@ -376,20 +376,20 @@ func TestDeploy(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	send(0, atOnce)
-	for range atOnce {
+	send(0, maxInFlight)
+	for range maxInFlight {
 		<-sent
 	}
 	w.deploy(perigee.Trigger{Queue: "mail", Path: "/new", Retry: 3})
 	w.deploy(perigee.Trigger{Queue: "other"})
 	w.deploy(perigee.Trigger{Queue: "other"}) // so the one before was seen
-	send(atOnce, 2*atOnce)
+	send(maxInFlight, 2*maxInFlight)
 	w.deploy(perigee.Trigger{Queue: "mail", Path: "/new"})
 	close(slow)
 	until(t, "all is done", func() bool { return r.List(t.Context(), w.View().Desired.Functions["digest"])[0].Waiting == 0 })
 	mu.Lock()
 	defer mu.Unlock()
-	if len(took["/old"]) != atOnce || len(took["/new"]) != atOnce || len(took) != 2 {
+	if len(took["/old"]) != maxInFlight || len(took["/new"]) != maxInFlight || len(took) != 2 {
 		t.Errorf("took %v", took)
 	}
 }
@@ -404,7 +404,7 @@ func TestClock(t *testing.T) {
 		w := newWorld(t, func(_ http.ResponseWriter, r *http.Request) {
 			mu.Lock()
 			defer mu.Unlock()
-			came[r.Header.Get("Ce-Id")] = time.Since(began)
+			came[queue.DecodeAttribute(r.Header.Get("Ce-Id"))] = time.Since(began)
 		}, perigee.Trigger{Queue: "mail"})
 		var list []*engine.Entry
 		for id, m := range map[string]queue.Message{

@@ -5,18 +5,16 @@ import (
 	"cmp"
 	"context"
 	"crypto/subtle"
-	"errors"
 	"fmt"
 	"io"
-	"mime"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/origin"
+	"github.com/perigee-edge/perigee/internal/triggerset"
 	"github.com/perigee-edge/perigee/queue"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -54,7 +52,7 @@ func (g *guest) RoundTrip(r *http.Request) (*http.Response, error) {
 	if other && !g.mayCall(function) {
 		return answer(r, http.StatusForbidden, fmt.Sprintf(`%s may not send to %s: list "fn:%[2]s" under outbound in its perigee.toml`, g.manifest.Name, function)), nil
 	}
-	resp := g.runner.Accept(r, cmp.Or(function, g.manifest.Name), name)
+	resp := g.runner.accept(r, cmp.Or(function, g.manifest.Name), name, "", g.manifest)
 	if r.Context().Err() != nil {
 		return nil, context.Cause(r.Context())
 	}
@@ -71,28 +69,40 @@ func (g *guest) mayCall(function string) bool {
 
 // Accept answers a request that posts a message to a queue of a function.
 func (r *Runner) Accept(in *http.Request, function, name string) *http.Response {
+	return r.accept(in, function, name, "", nil)
+}
+
+// accept implements Accept. caller is the region of an external sender. sender is the manifest of a sending
+// revision, which can use its own queues at any stage of a rollout.
+func (r *Runner) accept(in *http.Request, function, name, caller string, sender *perigee.Manifest) *http.Response {
 	if in.Method != http.MethodPost {
 		return answer(in, http.StatusMethodNotAllowed, "a queue takes messages: POST them")
 	}
-	fn := r.cfg.View().Desired.Functions[function]
-	if fn == nil || name == "" || !slices.ContainsFunc(fn.Live.Manifest.On, func(t perigee.Trigger) bool { return t.Queue == name }) {
+	declared := r.triggers(function).Declared()
+	if sender != nil && sender.Name == function {
+		declared = append(declared, triggerset.Of(sender)...)
+	}
+	if name == "" || !slices.ContainsFunc(declared, func(t triggerset.Trigger) bool { return t.Queue == name }) {
 		return answer(in, http.StatusNotFound, fmt.Sprintf("%s has no queue %q: write [[on]] with queue = %[2]q in its perigee.toml", function, name))
 	}
-	delay, body, err := read(in)
+	delay, body, err := readRequest(in)
 	var list []Message
 	if err == nil {
-		list, err = messages(in.Header, delay, body)
+		list, err = parseMessages(in.Header, body)
+	}
+	for i := range list {
+		list[i].Delay = delay
+		if caller != "" {
+			list[i].Header.Set(triggerset.HeaderCaller, caller)
+		}
 	}
 	if err == nil {
 		err = r.Send(in.Context(), function, name, list...)
 	}
 	if err != nil {
-		status := http.StatusInternalServerError
-		if e := (*state.MessageError)(nil); errors.As(err, &e) {
-			status = e.Status
-		}
+		status := statusOf(err)
 		if h, _ := state.Home(r.cfg.View(), function); status == http.StatusForbidden && h != nil && h.Node != r.cfg.Self {
-			if resp, err := r.pass(in, h.Node, function, name, body); err == nil { // this node may not have the state
+			if resp, err := r.pass(in, h.Node, function, name, caller, body); err == nil { // this node may not have the state
 				return resp
 			}
 		}
@@ -100,7 +110,8 @@ func (r *Runner) Accept(in *http.Request, function, name string) *http.Response 
 	}
 	resp := answer(in, http.StatusAccepted, "")
 	if len(list) == 1 {
-		resp.Header.Set("Ce-Id", list[0].ID)
+		m := queue.Message{ID: list[0].ID, Header: list[0].Header}
+		resp.Header["Ce-Id"] = m.Event(function, name)["Ce-Id"]
 	}
 	return resp
 }
@@ -108,19 +119,23 @@ func (r *Runner) Accept(in *http.Request, function, name string) *http.Response 
 // AcceptKey is Accept for a request from outside, whose sender has to show a key of the queue. nil = there is no such
 // queue, or nobody may send to it.
 func (r *Runner) AcceptKey(in *http.Request, function, name string) *http.Response {
-	fn := r.cfg.View().Desired.Functions[function]
-	if fn == nil {
+	var digests []string
+	for _, t := range r.triggers(function).Declared() {
+		if t.Queue == name {
+			digests = append(digests, strings.Fields(t.Key)...)
+		}
+	}
+	if len(digests) == 0 {
 		return nil
 	}
-	at := slices.IndexFunc(fn.Live.Manifest.On, func(t perigee.Trigger) bool { return t.Queue == name && t.Key != "" })
-	if at < 0 {
-		return nil
+	key := in.Header.Get("Authorization")
+	if scheme, token, _ := strings.Cut(key, " "); strings.EqualFold(scheme, "Bearer") {
+		key = strings.TrimLeft(token, " ")
 	}
-	key, _ := strings.CutPrefix(in.Header.Get("Authorization"), "Bearer ")
 	digest := queue.DigestOf(key)
-	for want := range strings.FieldsSeq(fn.Live.Manifest.On[at].Key) {
+	for _, want := range digests {
 		if subtle.ConstantTimeCompare([]byte(digest), []byte(want)) == 1 {
-			return r.Accept(in, function, name)
+			return r.accept(in, function, name, in.Header.Get(triggerset.HeaderCaller), nil)
 		}
 	}
 	resp := answer(in, http.StatusUnauthorized, "this queue takes messages with a key of its own: send Authorization: Bearer KEY")
@@ -129,62 +144,16 @@ func (r *Runner) AcceptKey(in *http.Request, function, name string) *http.Respon
 }
 
 // pass has a node take the messages of a request, whose body was read.
-func (r *Runner) pass(in *http.Request, to perigee.NodeID, function, name string, body []byte) (*http.Response, error) {
+func (r *Runner) pass(in *http.Request, to perigee.NodeID, function, name, caller string, body []byte) (*http.Response, error) {
 	out, err := http.NewRequestWithContext(in.Context(), http.MethodPost, "http://perigee/queue/"+function+"/"+name+"?"+in.URL.RawQuery, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
-	out.Header = eventOf(in.Header)
+	out.Header = eventHeaders(in.Header)
+	if caller != "" {
+		out.Header.Set(triggerset.HeaderCaller, caller)
+	}
 	return r.cfg.Control(to).RoundTrip(out)
-}
-
-func refused(text string) error {
-	return &state.MessageError{Status: http.StatusBadRequest, Text: text}
-}
-
-// maxPost is how many bytes a request with messages has.
-const maxPost = 4 << 20
-
-// read returns the delay that a request asks for, and its body.
-func read(r *http.Request) (delay time.Duration, body []byte, err error) {
-	if s := r.URL.Query().Get("delay"); s != "" {
-		if delay, err = time.ParseDuration(s); err != nil || delay < 0 || delay > queue.MaxDelay {
-			return 0, nil, refused(fmt.Sprintf("delay=%.20s: use a time like 30s, 10m or 24h, up to %v", s, queue.MaxDelay))
-		}
-	}
-	if body, err = io.ReadAll(io.LimitReader(r.Body, maxPost+1)); err != nil {
-		return 0, nil, refused("the message ended before its time, and was not taken: " + err.Error())
-	}
-	if len(body) > maxPost {
-		return 0, nil, &state.MessageError{Status: http.StatusRequestEntityTooLarge, Text: fmt.Sprintf("the request has more than %d bytes: send fewer messages at once", maxPost)}
-	}
-	return delay, body, nil
-}
-
-// messages returns what a request carries: one message, or a batch.
-func messages(h http.Header, delay time.Duration, body []byte) (list []Message, err error) {
-	if kind, _, _ := mime.ParseMediaType(h.Get("Content-Type")); kind != queue.BatchType {
-		return []Message{{ID: cmp.Or(h.Get("Ce-Id"), queue.NewID()), Delay: delay, Header: eventOf(h), Body: body}}, nil
-	}
-	batch, err := queue.ParseBatch(body)
-	if err != nil {
-		return nil, refused(err.Error())
-	}
-	for _, m := range batch {
-		list = append(list, Message{ID: m.ID, Delay: delay, Header: m.Header, Body: m.Body})
-	}
-	return list, nil
-}
-
-// eventOf returns the fields of a request that go with its message.
-func eventOf(h http.Header) http.Header {
-	out := http.Header{}
-	for name, values := range h {
-		if strings.HasPrefix(name, "Ce-") || name == "Content-Type" || name == "Content-Encoding" {
-			out[name] = values
-		}
-	}
-	return out
 }
 
 func copyTo(w http.ResponseWriter, resp *http.Response) {

@@ -8,6 +8,10 @@ import (
 
 const lookEvery = 5 * time.Second // at what is to be followed, beside each change of the View
 
+// rolloutLag is the delay of a second check after the View changes. Rollout progress is computed from the
+// View asynchronously, so the first check may not see it yet.
+const rolloutLag = 250 * time.Millisecond
+
 // Follow runs follow for each key of what mine returns, as long as mine returns the key and until ctx ends. It returns
 // when all have ended. A key that comes back, or whose follow ended by itself, is followed anew after that, not before:
 // two would do the same work. changed gets a value when mine may return something else.
@@ -43,7 +47,9 @@ func Follow[K comparable, V any](ctx context.Context, changed <-chan struct{}, m
 			stops[k]()
 			delete(stops, k)
 		case <-changed:
+			tick.Reset(rolloutLag)
 		case <-tick.C:
+			tick.Reset(lookEvery)
 		case <-ctx.Done():
 		}
 	}

@@ -1,0 +1,26 @@
+package bundle
+
+import (
+	"testing"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// These triggers are valid, but must wait until every node has been upgraded.
+func TestTriggersOfLevel4(t *testing.T) {
+	for _, on := range [][]perigee.Trigger{
+		{{Cron: "@daily"}},
+		{{State: "b", Prefix: "заказы/"}, {State: "b", Prefix: "товары/"}},
+		{{State: "b", Prefix: "a"}, {State: "b", Prefix: "a/"}},
+		{{Webhook: "github", Secret: "S", Path: "/a.b"}, {Webhook: "github", Secret: "S", Path: "/a/b"}},
+	} {
+		m := &perigee.Manifest{On: on, State: map[string]perigee.Bucket{"b": {}}}
+		var c checker
+		if c.on(m); c.problems.Err() != nil {
+			t.Errorf("%v: %v", on, c.problems.Err())
+		}
+		if UnknownKey(m, 3) == "" {
+			t.Errorf("%v is allowed on nodes that cannot run it", on)
+		}
+	}
+}

@@ -1,0 +1,163 @@
+// Package triggerset decides which triggers of a function are in effect during and after a rollout, and
+// since when. It does no I/O.
+package triggerset
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// Trigger is a trigger together with the parts of its manifest that determine how it is delivered.
+// It is comparable.
+type Trigger struct {
+	perigee.Trigger
+	QueueName string // the queue that holds its messages; "" for a schedule
+	prefix    string // the route prefix that the function sees in front of Path
+}
+
+// Of returns the triggers of a manifest.
+func Of(m *perigee.Manifest) []Trigger {
+	prefix := ""
+	if len(m.Routes) > 0 && !m.Routes[0].StripPrefix {
+		prefix = strings.TrimSuffix(m.Routes[0].Path, "/")
+	}
+	out := make([]Trigger, len(m.On))
+	for i, name := range m.QueueNames() {
+		out[i] = Trigger{m.On[i], name, prefix}
+	}
+	return out
+}
+
+// SameSource reports whether both triggers fire on the same occasions. The path is part of the identity
+// of schedules and webhooks only.
+func (t Trigger) SameSource(o Trigger) bool {
+	if t.Cron != "" {
+		return slices.Equal(strings.Fields(t.Cron), strings.Fields(o.Cron)) && t.Zone == o.Zone && t.Where() == o.Where()
+	}
+	return t.Queue == o.Queue && t.State == o.State && t.Prefix == o.Prefix && t.Event == o.Event &&
+		t.Webhook == o.Webhook && (t.Webhook == "" || t.Where() == o.Where())
+}
+
+// HandledBy reports whether a revision expects the trigger's requests at the same path and in the same format.
+func (t Trigger) HandledBy(m *perigee.Manifest) bool {
+	return slices.ContainsFunc(Of(m), func(o Trigger) bool {
+		return t.SameSource(o) && t.Where() == o.Where() && t.prefix == o.prefix && (t.Batch > 0) == (o.Batch > 0)
+	})
+}
+
+// Set describes the triggers of one function in one View. The zero Set has no triggers.
+type Set struct {
+	// Serving is the revision whose triggers apply: the live one once it has passed its canary, and the
+	// previous one until then or after the rollout has failed.
+	Serving *perigee.Revision
+
+	canary *perigee.Revision // the live revision while it is being tried; otherwise nil
+	view   *perigee.View
+	fn     *perigee.Function
+}
+
+// For returns the triggers of a function, which may be nil. If rollout is nil, the live revision serves.
+func For(v *perigee.View, fn *perigee.Function, rollout func(*perigee.View, *perigee.Function) *placement.Rollout) Set {
+	if fn == nil {
+		return Set{}
+	}
+	s := Set{Serving: fn.Live, view: v, fn: fn}
+	if rollout == nil {
+		return s
+	}
+	r := rollout(v, fn)
+	if r == nil || r.Stage != placement.StageOne && r.Stage != placement.StageStopped {
+		return s
+	}
+	i := slices.IndexFunc(fn.Kept, func(rev *perigee.Revision) bool { return rev.ID == r.Before })
+	if i < 0 {
+		return s
+	}
+	s.Serving = fn.Kept[i]
+	// A rollout waits indefinitely for a canary node that died during its trial. Triggers must not.
+	p := v.Observed.Nodes[r.Canary]
+	if stalled := p != nil && p.State == perigee.NodeDead && p.Trials[r.Live] == perigee.Trying; r.Stage == placement.StageOne && !stalled {
+		s.canary = fn.Live
+	}
+	return s
+}
+
+// Active returns the triggers that fire now. A trigger that the canary adds, changes or removes is paused
+// until the trial is decided, because the canary may be the only running instance.
+func (s Set) Active() []Trigger {
+	if s.Serving == nil {
+		return nil
+	}
+	return slices.DeleteFunc(Of(&s.Serving.Manifest), func(t Trigger) bool {
+		return s.canary != nil && !t.HandledBy(&s.canary.Manifest)
+	})
+}
+
+// Declared returns the active and the paused triggers, all of which accept messages.
+func (s Set) Declared() []Trigger {
+	if s.Serving == nil {
+		return nil
+	}
+	list := Of(&s.Serving.Manifest)
+	if s.canary != nil {
+		for _, t := range Of(&s.canary.Manifest) {
+			if !slices.Contains(list, t) {
+				list = append(list, t)
+			}
+		}
+	}
+	return list
+}
+
+// Since returns the time from which the trigger has been deployed without interruption. If added is true,
+// the deployment before that time did not have the trigger, so nothing earlier may fire. Otherwise the
+// trigger may be older than the known history.
+func (s Set) Since(t Trigger) (since time.Time, added bool) {
+	if s.Serving == nil {
+		return time.Now(), false
+	}
+	since, found := s.Serving.Created, false
+	for _, d := range s.fn.Timeline {
+		switch {
+		case d.Revision != nil && d.Revision.ID != s.Serving.ID && s.failed(d.Revision.ID): // its triggers never applied
+		case d.Revision != nil && slices.ContainsFunc(Of(&d.Revision.Manifest), t.SameSource):
+			since, found = d.At, true
+		case found:
+			return since, true
+		}
+	}
+	return since, false
+}
+
+// failed reports whether a revision failed its trial on some node.
+func (s Set) failed(id perigee.RevisionID) bool {
+	for _, p := range s.view.Observed.Nodes {
+		if p.Trials[id] == perigee.TrialFailed {
+			return true
+		}
+	}
+	return false
+}
+
+// LastOwner returns the most recent trigger that used a queue name, and its manifest. The manifest is nil if
+// the known history has no such trigger.
+func LastOwner(fn *perigee.Function, queue string) (*perigee.Manifest, Trigger) {
+	var revisions []*perigee.Revision
+	for _, d := range fn.Timeline {
+		if d.Revision != nil {
+			revisions = append(revisions, d.Revision)
+		}
+	}
+	for _, rev := range append(revisions, fn.Kept...) {
+		for _, t := range Of(&rev.Manifest) {
+			if t.QueueName == queue {
+				return &rev.Manifest, t
+			}
+		}
+	}
+	return nil, Trigger{}
+}

@@ -1,0 +1,209 @@
+package queue
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/triggerset"
+	"github.com/perigee-edge/perigee/node/trigger"
+	"github.com/perigee-edge/perigee/queue"
+	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/state/engine"
+)
+
+const (
+	// A request that the gateway rejects for lack of capacity keeps its slot and is repeated. Otherwise a
+	// short overload would put the whole backlog into backoff.
+	minOverloadPause = 5 * time.Millisecond
+	maxOverloadPause = 500 * time.Millisecond
+	maxOverloadWait  = time.Minute
+
+	// Outcomes are written in groups, because each write waits for the disk.
+	groupWindow  = 20 * time.Millisecond
+	maxGroup     = 1000
+	writeTimeout = 5 * time.Second
+)
+
+// deliver sends one request to the function and records the outcome of each message.
+func (c *consumer) deliver(ctx, life context.Context, r request) {
+	a := c.post(ctx, life, r)
+	if a == nil {
+		return // the next consumer delivers the messages
+	}
+	status, succeeded := a.Status, a.Status/100 == 2
+	var retries map[string]time.Duration
+	if r.Trigger.Batch > 0 && succeeded {
+		var err error
+		if retries, err = parseRetries(a.Body, r.messages); err != nil {
+			c.log.Warn("invalid batch response; treating the batch as failed", "function", c.function, "queue", c.line, "err", err)
+			status, succeeded = http.StatusInternalServerError, false
+		}
+	}
+	limit, after := cmp.Or(r.Trigger.Retry, perigee.DefaultRetry), retryAfter(a.Header())
+	if !succeeded && len(r.messages) > 1 {
+		limit = max(limit, 1) // any message may be the cause, so each gets an attempt of its own
+	}
+	for _, m := range r.messages {
+		if delay, ok := retries[m.EventID()]; ok {
+			c.record(m, http.StatusInternalServerError, cmp.Or(delay, after), limit)
+		} else {
+			c.record(m, status, after, limit)
+		}
+	}
+}
+
+// post returns the response to a request, or nil if the consumer stopped first.
+func (c *consumer) post(ctx, life context.Context, r request) *trigger.Answer {
+	header, body, err := c.encode(r)
+	if err != nil { // unexpected: the messages were encoded when they were stored
+		c.log.Error("cannot encode messages", "function", c.function, "queue", c.line, "err", err)
+		return nil
+	}
+	life = triggerset.WithDelivery(life, &r.Delivery)
+	for began, pause := time.Now(), minOverloadPause; ; pause = min(2*pause, maxOverloadPause) {
+		r.Overloaded = false
+		a, err := trigger.Post(life, c.cfg.Serve, c.function, r.Trigger.Where(), r.Trigger.Kind(), header, body)
+		if a.Status == 0 {
+			return nil
+		}
+		if err != nil {
+			c.log.Debug("delivery got no response", "function", c.function, "queue", c.line, "err", err)
+		}
+		if !r.Overloaded || time.Since(began) > maxOverloadWait {
+			return a
+		}
+		if trigger.Wait(ctx, nil, pause); ctx.Err() != nil || c.cfg.Resting() {
+			return a
+		}
+	}
+}
+
+// encode returns the headers and the body of a request.
+func (c *consumer) encode(r request) (http.Header, []byte, error) {
+	if r.Trigger.Batch == 0 {
+		return r.messages[0].Event(c.function, c.line), r.messages[0].Body, nil
+	}
+	var list []*queue.Message
+	for _, m := range r.messages {
+		list = append(list, m.Message)
+	}
+	body, err := queue.Batch(c.function, c.line, list)
+	return http.Header{"Content-Type": {queue.BatchType}}, body, err
+}
+
+// parseRetries returns the IDs that a successful batch response asks to retry, with the requested delays.
+// A response without a retry list acknowledges every message. A list that cannot be matched to the batch is
+// an error, because ignoring it would delete messages that the function has not processed.
+func parseRetries(body []byte, batch []stored) (map[string]time.Duration, error) {
+	var response struct{ Retry, Delay json.RawMessage }
+	body = bytes.TrimLeft(body, "\uFEFF \t\r\n")
+	if err := json.Unmarshal(body, &response); err != nil && bytes.HasPrefix(body, []byte("{")) && bytes.Contains(body, []byte(`"retry"`)) {
+		return nil, fmt.Errorf("the JSON is malformed or too long: %w", err)
+	}
+	if slices.Contains([]string{"", "null", "false", "0"}, string(response.Retry)) {
+		return nil, nil
+	}
+	var ids []string
+	if err := json.Unmarshal(response.Retry, &ids); err != nil {
+		return nil, fmt.Errorf("retry must be a list of message IDs: %w", err)
+	}
+	var seconds map[string]float64
+	if response.Delay != nil && len(ids) > 0 {
+		if err := json.Unmarshal(response.Delay, &seconds); err != nil {
+			return nil, fmt.Errorf("delay must map message IDs to seconds: %w", err)
+		}
+	}
+	inBatch, retries := map[string]bool{}, map[string]time.Duration{}
+	for _, m := range batch {
+		inBatch[m.EventID()] = true
+	}
+	for _, id := range ids {
+		if !inBatch[id] {
+			return nil, fmt.Errorf("retry lists %.80q, which is not in the batch", id)
+		}
+		retries[id] = time.Duration(min(max(seconds[id], 0), queue.MaxDelay.Seconds()) * float64(time.Second))
+	}
+	return retries, nil
+}
+
+// retryAfter returns the delay in a Retry-After header (RFC 9110, section 10.2.3), or 0.
+func retryAfter(h http.Header) time.Duration {
+	s := h.Get("Retry-After")
+	if n, err := strconv.ParseUint(s, 10, 31); err == nil {
+		return time.Duration(n) * time.Second
+	}
+	if at, err := http.ParseTime(s); err == nil {
+		return time.Until(at)
+	}
+	return 0
+}
+
+// record deletes, reschedules or dead-letters a message after an attempt.
+func (c *consumer) record(m stored, status int, after time.Duration, retryLimit int) {
+	fate := m.After(status, after, retryLimit, time.Now().UTC())
+	if fate == queue.Done {
+		c.outcomes <- &engine.Entry{Key: m.key, Removed: true}
+		return
+	}
+	value, err := m.Encode()
+	if err != nil { // unexpected: the message was encoded when it was stored
+		c.log.Error("cannot encode message", "function", c.function, "queue", c.line, "err", err)
+		return
+	}
+	if fate == queue.Again {
+		c.outcomes <- &engine.Entry{Key: m.key, Value: value}
+		return
+	}
+	c.log.Warn("message dead-lettered; see `perigee queue peek --dead`", "function", c.function, "queue", c.line, "id", m.ID, "status", m.Status)
+	// The dead letter is written first, so that a crash in between cannot lose the message.
+	c.outcomes <- &engine.Entry{Key: m.Key(queue.Dead(c.line)), Value: value}
+	c.outcomes <- &engine.Entry{Key: m.key, Removed: true, Type: state.Undelivered}
+}
+
+// writeOutcomes stores outcomes until the channel is closed. It retries failed writes until ctx is canceled.
+func (c *consumer) writeOutcomes(ctx, life context.Context) {
+	for e := range c.outcomes {
+		list, full := []*engine.Entry{e}, time.After(groupWindow)
+		for more := true; more && len(list) < maxGroup; {
+			select {
+			case e, ok := <-c.outcomes:
+				if more = ok; ok {
+					list = append(list, e)
+				}
+			case <-full:
+				more = false
+			}
+		}
+		for {
+			last := ctx.Err() != nil
+			err := c.settle(life, list)
+			if err == nil {
+				break
+			}
+			c.log.Warn("cannot store delivery outcomes", "function", c.function, "queue", c.line, "messages", len(list), "again", !last, "err", err)
+			if last {
+				break // the messages will be delivered again
+			}
+			trigger.Wait(ctx, nil, tryAgain)
+		}
+	}
+}
+
+func (c *consumer) settle(life context.Context, list []*engine.Entry) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(life), writeTimeout)
+	defer cancel()
+	err := c.cfg.State.Settle(ctx, c.function, list)
+	if err != nil && ctx.Err() != nil {
+		return errors.New("timed out: the disk is slow or the primary is unreachable")
+	}
+	return err
+}

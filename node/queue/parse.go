@@ -1,0 +1,133 @@
+package queue
+
+import (
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"fmt"
+	"io"
+	"mime"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/queue"
+	"github.com/perigee-edge/perigee/state"
+)
+
+const (
+	maxRequest = 4 << 20 // bytes in the body of a request that sends messages
+
+	// Attributes are delivered as headers, so they have the limits of a client's request headers.
+	maxAttributes     = 128
+	maxAttributeBytes = 48 << 10
+)
+
+func reject(status int, format string, args ...any) error {
+	return &state.MessageError{Status: status, Text: fmt.Sprintf(format, args...)}
+}
+
+// readRequest returns the requested delay and the body.
+func readRequest(r *http.Request) (time.Duration, []byte, error) {
+	query, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return 0, nil, reject(http.StatusBadRequest, "invalid query string: %v", err)
+	}
+	for name, values := range query {
+		if name != "delay" || len(values) > 1 {
+			return 0, nil, reject(http.StatusBadRequest, "unknown or repeated query parameter %.40q: a queue accepts only delay", name)
+		}
+	}
+	var delay perigee.Duration
+	if s := query.Get("delay"); s != "" {
+		if err := delay.UnmarshalText([]byte(s)); err != nil || time.Duration(delay) > queue.MaxDelay {
+			return 0, nil, reject(http.StatusBadRequest, "invalid delay %.20q: use a duration such as 30s, 10m or 24h, up to %dd", s, queue.MaxDelay/(24*time.Hour))
+		}
+	}
+	body, err := readBody(r.Body)
+	return time.Duration(delay), body, err
+}
+
+func readBody(r io.Reader) ([]byte, error) {
+	body, err := io.ReadAll(io.LimitReader(r, maxRequest+1))
+	if err != nil {
+		return nil, reject(http.StatusBadRequest, "cannot read the request body, so nothing was queued: %v", err)
+	}
+	if len(body) > maxRequest {
+		return nil, reject(http.StatusRequestEntityTooLarge, "the request exceeds %d bytes: send fewer messages per request", maxRequest)
+	}
+	return body, nil
+}
+
+// parseMessages returns the messages of a request. Each has an ID and a Header.
+func parseMessages(h http.Header, body []byte) ([]Message, error) {
+	events, err := parseEvents(h, body)
+	if err != nil {
+		return nil, err
+	}
+	list := make([]Message, len(events))
+	for i, m := range events {
+		size := len(m.ID)
+		for name, values := range m.Header {
+			value := strings.Join(values, ",")
+			if size += len(name) + len(value); !utf8.ValidString(value) {
+				return nil, reject(http.StatusBadRequest, "header %.40s is not valid UTF-8: percent-encode its UTF-8 bytes", name)
+			}
+		}
+		if len(m.Header) > maxAttributes || size > maxAttributeBytes {
+			return nil, reject(http.StatusRequestEntityTooLarge, "message %.80q exceeds the limit of %d attributes or %d KiB of attributes: move them into its data", m.ID, maxAttributes, maxAttributeBytes>>10)
+		}
+		list[i] = Message{ID: cmp.Or(m.ID, queue.NewID()), Header: m.Header, Body: m.Body}
+	}
+	return list, nil
+}
+
+// parseEvents parses the binary, structured and batched modes of the CloudEvents HTTP binding.
+func parseEvents(h http.Header, body []byte) (events []*queue.Message, err error) {
+	mediaType, _, _ := mime.ParseMediaType(h.Get("Content-Type"))
+	if mediaType != queue.BatchType && mediaType != queue.StructuredType {
+		// Structured events in other formats, such as Avro, also pass through as an opaque body.
+		return []*queue.Message{{ID: queue.DecodeAttribute(h.Get("Ce-Id")), Header: eventHeaders(h), Body: body}}, nil
+	}
+	if body, err = decompress(h.Get("Content-Encoding"), body); err != nil {
+		return nil, err
+	}
+	if mediaType == queue.BatchType {
+		events, err = queue.ParseBatch(body)
+	} else {
+		events = make([]*queue.Message, 1)
+		events[0], err = queue.ParseStructured(body)
+	}
+	if err != nil {
+		return nil, reject(http.StatusBadRequest, "%v", err)
+	}
+	return events, nil
+}
+
+func decompress(encoding string, body []byte) ([]byte, error) {
+	switch strings.ToLower(encoding) {
+	case "", "identity":
+		return body, nil
+	case "gzip":
+		r, err := gzip.NewReader(bytes.NewReader(body))
+		if err != nil {
+			return nil, reject(http.StatusBadRequest, "invalid gzip body: %v", err)
+		}
+		return readBody(r)
+	}
+	return nil, reject(http.StatusUnsupportedMediaType, "unsupported Content-Encoding %.20q: send JSON events uncompressed or with gzip", encoding)
+}
+
+// eventHeaders returns the request headers that are stored with a message.
+func eventHeaders(h http.Header) http.Header {
+	out := http.Header{}
+	for name, values := range h {
+		if strings.HasPrefix(name, "Ce-") || name == "Content-Type" || name == "Content-Encoding" {
+			out[name] = values
+		}
+	}
+	return out
+}

@@ -1,0 +1,102 @@
+package queue
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee/internal/triggerset"
+	"github.com/perigee-edge/perigee/node/trigger"
+	"github.com/perigee-edge/perigee/queue"
+	"github.com/perigee-edge/perigee/state"
+)
+
+// functionQueues is shared by the consumers of one function. Runner.mu guards its fields.
+type functionQueues struct {
+	// names includes the queues of removed triggers, whose messages may belong to a renamed trigger.
+	names map[string]bool
+	// slots is a semaphore of the size of limits.concurrency.
+	slots chan struct{}
+}
+
+// mine returns the jobs of the functions whose primary is this node.
+func (r *Runner) mine() map[job]*functionQueues {
+	jobs, functions := map[job]*functionQueues{}, map[string]*functionQueues{}
+	if r.cfg.Resting() {
+		return jobs
+	}
+	v := r.cfg.View()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for function := range v.Desired.Homes {
+		if h, err := state.Home(v, function); err != nil || h.Node != r.cfg.Self {
+			continue
+		}
+		declared := slices.DeleteFunc(r.triggers(function).Declared(), func(t triggerset.Trigger) bool { return t.QueueName == "" })
+		if len(declared) == 0 {
+			continue
+		}
+		f := r.functions[function]
+		if f == nil {
+			f = &functionQueues{names: map[string]bool{"": true}}
+		}
+		functions[function] = f
+		for _, t := range declared {
+			f.names[t.QueueName] = true
+		}
+		for name := range f.names {
+			jobs[job{function, name}] = f
+		}
+	}
+	r.functions = functions
+	return jobs
+}
+
+// discover scans the stored messages once for queues that earlier revisions left behind. It then waits for
+// ctx, so that the job is not restarted.
+func (r *Runner) discover(ctx context.Context, function string, f *functionQueues) {
+	for from := uint64(1); ctx.Err() == nil; {
+		list, next, more, err := r.cfg.State.Since(ctx, function, "", from)
+		if err != nil { // the consumers log it
+			trigger.Wait(ctx, nil, tryAgain)
+			continue
+		}
+		r.mu.Lock()
+		for _, e := range list {
+			name, _, _ := strings.Cut(e.Key, "/")
+			name, _ = queue.Live(name)
+			f.names[name] = true
+		}
+		r.mu.Unlock()
+		if from = next; !more {
+			<-ctx.Done()
+		}
+	}
+}
+
+// receiver returns the trigger that receives a message. That is the trigger which owns the queue or, if
+// there is none, the same trigger under its new queue name.
+func (r *Runner) receiver(j job, triggers []triggerset.Trigger, m *queue.Message) (triggerset.Trigger, bool) {
+	for _, t := range triggers {
+		if t.QueueName == j.line {
+			return t, true
+		}
+	}
+	fn := r.cfg.View().Desired.Functions[j.function]
+	if fn == nil || !strings.Contains(j.line, ":") {
+		return triggerset.Trigger{}, false
+	}
+	manifest, owner := triggerset.LastOwner(fn, j.line)
+	key := queue.DecodeAttribute(m.Header.Get("Ce-Subject"))
+	for _, t := range triggers {
+		if t.UniqueQueueName() == j.line || manifest != nil && t.SameSource(owner) ||
+			manifest == nil && t.State != "" && t.Line() == j.line && strings.HasPrefix(key, t.Prefix) {
+			return t, true
+		}
+	}
+	origin := m.Header.Get(triggerset.HeaderWebhook)
+	if origin == "" && manifest != nil { // an earlier release accepted the message
+		origin = triggerset.WebhookOrigin(manifest, &owner.Trigger)
+	}
+	return triggerset.RenamedWebhook(triggers, origin)
+}
