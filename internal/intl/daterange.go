@@ -1,0 +1,158 @@
+package intl
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+)
+
+// formatRange formats two times, writing the fields that they share only once if the locale has a pattern for that
+// (UTS #35, part 4, "Interval Formats"). It returns nil if the format does not show the difference between them.
+func (f *dateFormat) formatRange(from, to time.Time) parts {
+	want := f.pattern.skeleton()
+	if want[dayPeriod].letter == 'a' {
+		want[dayPeriod] = token{}
+	}
+	differing, visible := f.largestDifference(want, from, to)
+	if !visible {
+		return nil
+	}
+	date, clock := want.split()
+	var p datePattern
+	switch {
+	case clock.isEmpty():
+		p = f.intervalPattern(date, differing)
+	case differing <= day: // Times on different days are each written with their date.
+		if date.isEmpty() {
+			differing = min(differing, year)
+		}
+		for _, unit := range []field{era, year, month, day} {
+			if unit >= differing {
+				want.add(unit)
+			}
+		}
+		p = f.repeated(want)
+	case date.isEmpty():
+		p = f.intervalPattern(clock, differing)
+	default:
+		if f.closestInterval(clock) == "" {
+			date = unpadded(date)
+		}
+		p = parseDatePattern(f.get("dateTime/medium"), f.intervalPattern(clock, differing), f.bestPattern(date))
+	}
+	return f.renderRange(p, from, to)
+}
+
+// largestDifference returns the largest field in which two times differ, and whether the format is precise enough to
+// show that difference.
+func (f *dateFormat) largestDifference(shown skeleton, from, to time.Time) (field, bool) {
+	a, b := f.values(from.In(f.zone.location)), f.values(to.In(f.zone.location))
+	if shown.has(weekday) {
+		shown.add(day)
+	}
+	for unit := range zoneName {
+		if unit != weekday && a[unit] != b[unit] {
+			return unit, slices.ContainsFunc(shown[unit:zoneName], func(t token) bool { return t.letter != 0 })
+		}
+	}
+	return 0, false
+}
+
+// repeated returns the pattern that writes both ends of a range in full.
+func (f *dateFormat) repeated(s skeleton) datePattern {
+	p := f.bestPattern(s)
+	var out datePattern
+	for _, piece := range substitute(f.get("intervalFallback"), literal, single("date", ""), single("date", "")) {
+		if piece.Type == literal {
+			out = append(out, token{text: piece.Value})
+		} else {
+			out = append(out, p...)
+		}
+	}
+	return out
+}
+
+// intervalPattern returns the pattern for a range of dates, or for a range of times on one day.
+func (f *dateFormat) intervalPattern(want skeleton, differing field) datePattern {
+	extended := unpadded(want)
+	if differing < day && f.closestInterval(want) != "" { // "Jan 5" needs a year if the years differ.
+		for unit := differing; unit <= month; unit++ {
+			extended.add(unit)
+		}
+	}
+	key := f.closestInterval(extended)
+	letters := fields[differing].letters
+	if differing == dayPeriod {
+		letters += fields[hour].letters
+	}
+	var text string
+	for _, letter := range letters {
+		text = cmp.Or(text, f.get("interval/"+key+"/"+string(letter)))
+	}
+	if text == "" {
+		return f.repeated(want)
+	}
+	p, declared := parseDatePattern(text), parseDatePattern(key).skeleton()
+	for i, t := range p {
+		switch unit := t.field(); {
+		case t.letter == 0 || unit == hour || unit == minute:
+		case unit == zoneName:
+			p[i].letter = want[unit].letter
+		case t.width == declared[unit].width:
+			p[i].width = max(t.width, extended[unit].width)
+		}
+	}
+	return p.withHourLetter(f.hourLetter)
+}
+
+// unpadded removes the request for leading zeros from a date, because in intervals the locale alone decides on them.
+func unpadded(s skeleton) skeleton {
+	for _, unit := range []field{month, weekday, day} {
+		if width := s[unit].width; width == 2 || unit == weekday && width == 3 {
+			s[unit].width = 1
+		}
+	}
+	return s
+}
+
+// closestInterval returns the key of the closest interval patterns with exactly the wanted fields, or "".
+func (f *dateFormat) closestInterval(want skeleton) (best string) {
+	const numberForName = 0x100
+	bestDistance := math.MaxInt
+candidates:
+	for _, key := range f.locale.Children(f.name, "interval") {
+		distance := 0
+		for unit, offered := range parseDatePattern(key).skeleton() {
+			wanted := want[unit]
+			if (wanted.letter == 0) != (offered.letter == 0) || wanted.is12Hour() != offered.is12Hour() || wanted.letter == 'O' {
+				continue candidates
+			}
+			if wanted.isNumeric() != offered.isNumeric() {
+				distance += numberForName
+			}
+			distance += abs(wanted.width - offered.width)
+		}
+		if distance < bestDistance {
+			best, bestDistance = key, distance
+		}
+	}
+	return best
+}
+
+// renderRange formats an interval pattern, in which the second time begins at the first repeated field.
+func (f *dateFormat) renderRange(p datePattern, from, to time.Time) parts {
+	var firsts, repeats []int
+	for i, t := range p {
+		if first := slices.IndexFunc(p[:i], func(u token) bool { return u.field() == t.field() }); t.letter != 0 && first >= 0 {
+			firsts, repeats = append(firsts, first), append(repeats, i)
+		}
+	}
+	if repeats == nil {
+		return nil
+	}
+	out := append(f.render(p[:repeats[0]], from), f.render(p[repeats[0]:], to)...)
+	out[slices.Min(firsts) : slices.Max(firsts)+1].from("startRange")
+	out[repeats[0] : slices.Max(repeats)+1].from("endRange")
+	return out.from("shared")
+}

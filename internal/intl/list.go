@@ -1,0 +1,69 @@
+package intl
+
+import (
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// listFormat implements Intl.ListFormat.
+type listFormat struct {
+	locale *locale
+	path   string
+}
+
+func newListFormat(l *locale, o *options) *listFormat {
+	kind := o.reportOneOf("type", "conjunction", "conjunction", "disjunction", "unit")
+	key := map[string]string{"conjunction": "standard", "disjunction": "or", "unit": "unit"}[kind]
+	return &listFormat{l, "list/" + withWidth(key, o.reportOneOf("style", "long", widths...))}
+}
+
+func (f *listFormat) format(items []string) (out parts) {
+	if len(items) == 0 {
+		return nil
+	}
+	// Each pattern joins an item with the rest of the list, so any text after {1} belongs at the very end.
+	var closing parts
+	last := len(items) - 1
+	for i, item := range items[:last] {
+		var pattern string
+		switch {
+		case last == 1:
+			pattern = f.finalPattern("2", items[last])
+		case i == last-1:
+			pattern = f.finalPattern("end", items[last])
+		case i == 0:
+			pattern = f.locale.Get(f.path, "start")
+		default:
+			pattern = f.locale.Get(f.path, "middle")
+		}
+		head, tail, _ := strings.Cut(pattern, "{1}")
+		out = append(out, substitute(head, literal, single("element", item))...)
+		closing = append(closing, part{Type: literal, Value: tail})
+	}
+	slices.Reverse(closing)
+	return slices.Concat(out, single("element", items[last]), closing)
+}
+
+var (
+	spanishISound = syntax(`(?s)i.*|hi|hi[^ae].*`)
+	spanishOSound = syntax(`(?s)(o|ho|8).*|11|11 .*`)
+)
+
+// finalPattern returns the pattern that adds the last item. In Spanish and Hebrew, the conjunction depends on how that
+// item begins (UTS #35, part 2, "List Patterns").
+func (f *listFormat) finalPattern(key, item string) string {
+	pattern := f.locale.Get(f.path, key)
+	start := strings.ToLower(item[:min(len(item), utf8.UTFMax)])
+	first, _ := utf8.DecodeRuneInString(item)
+	switch language := f.locale.tag.language; {
+	case language == "es" && spanishISound().MatchString(start):
+		return strings.Replace(pattern, " y ", " e ", 1)
+	case language == "es" && spanishOSound().MatchString(start):
+		return strings.Replace(pattern, " o ", " u ", 1)
+	case language == "he" && item != "" && !unicode.Is(unicode.Hebrew, first):
+		return strings.Replace(pattern, "\u05d5{1}", "\u05d5-{1}", 1)
+	}
+	return pattern
+}

@@ -1,0 +1,181 @@
+package intl
+
+import (
+	"cmp"
+	"math"
+	"slices"
+)
+
+// patternSet finds a locale's best date pattern for a skeleton (UTS #35, part 4, "Matching Skeletons"). The standard
+// leaves the weights and tie-breaks open. They follow ICU's, because programs depend on the output of V8.
+type patternSet struct {
+	calendar
+	candidates []candidate
+}
+
+type candidate struct {
+	skeleton skeleton
+	pattern  datePattern
+	depth    int  // how far the pattern is inherited
+	declared bool // CLDR gives the skeleton; otherwise it is derived from the pattern
+}
+
+var dateStyles = []string{"full", "long", "medium", "short"}
+
+func newPatternSet(c calendar) *patternSet {
+	set := &patternSet{calendar: c}
+	addDerived := func(text string) {
+		p := parseDatePattern(text)
+		s := p.skeleton().normalized()
+		if !slices.ContainsFunc(set.candidates, func(c candidate) bool { return c.skeleton.base() == s.base() }) {
+			set.candidates = append(set.candidates, candidate{skeleton: s, pattern: p})
+		}
+	}
+	for _, f := range fields {
+		addDerived(f.letters[:1])
+	}
+	for _, style := range dateStyles {
+		addDerived(c.get("date/" + style))
+		addDerived(c.get("time/" + style))
+	}
+	for _, key := range c.locale.Children(c.name, "skeleton") {
+		next := candidate{
+			skeleton: parseDatePattern(key).skeleton().normalized(), pattern: parseDatePattern(c.get("skeleton/" + key)),
+			depth: c.locale.Depth(c.name, "skeleton", key), declared: true,
+		}
+		if next.pattern == nil {
+			continue
+		}
+		if i := slices.IndexFunc(set.candidates, func(c candidate) bool { return c.skeleton == next.skeleton }); i >= 0 {
+			set.candidates[i].pattern, set.candidates[i].declared = next.pattern, true
+		} else {
+			set.candidates = append(set.candidates, next)
+		}
+	}
+	return set
+}
+
+// base removes the differences in width that only affect zero padding.
+func (s skeleton) base() skeleton {
+	for f, t := range s {
+		if t.width < 4 && (field(f) != month || t.width < 3) {
+			s[f].width = 0
+		}
+	}
+	return s
+}
+
+// best returns the pattern for a skeleton. If no single pattern has all fields, it combines a date and a time.
+func (set *patternSet) best(want skeleton) datePattern {
+	want = want.normalized()
+	if c, missing := set.closest(want); missing.isEmpty() {
+		return c.adjusted(want)
+	}
+	date, clock := want.split()
+	if date.isEmpty() || clock.isEmpty() {
+		return set.assemble(want)
+	}
+	style := "short"
+	switch width := want[month].width; {
+	case width == 4 && want.has(weekday):
+		style = "full"
+	case width == 4:
+		style = "long"
+	case width == 3:
+		style = "medium"
+	}
+	return set.joinDateTime(style, set.assemble(date), set.assemble(clock))
+}
+
+// assemble starts with the closest pattern and appends the fields that it lacks.
+func (set *patternSet) assemble(want skeleton) datePattern {
+	c, missing := set.closest(want)
+	p := c.adjusted(want)
+	for !missing.isEmpty() {
+		if i := slices.IndexFunc(p, func(t token) bool { return t.letter == 's' }); i >= 0 && missing.has(subsecond) {
+			p = slices.Insert(p, i+1, token{text: set.numbering.get("decimal")}, want[subsecond])
+			missing[subsecond] = token{}
+			continue
+		}
+		c, missing = set.closest(missing)
+		last := zoneName
+		for !c.skeleton.has(last) {
+			last--
+		}
+		name := datePattern{{text: set.locale.Get("field", fieldKeys[fields[last].name], "name")}}
+		p = parseDatePattern(cmp.Or(set.get("append/"+fields[last].appendItem), "{0} {1}"), p, c.adjusted(want), name)
+	}
+	return p
+}
+
+// closest returns the nearest candidate that has no unwanted field, and the wanted fields that it lacks. Every field
+// has a candidate of its own, so the result covers at least one field.
+func (set *patternSet) closest(want skeleton) (best candidate, missing skeleton) {
+	const unwantedField, missingField = 0x10000, 0x1000
+	bestDistance, bestLacks := math.MaxInt, 0
+	for _, c := range set.candidates {
+		distance, lacks := 0, 0
+		for f := range fieldCount {
+			switch wanted, offered := want[f], c.skeleton[f]; {
+			case wanted == offered:
+			case wanted.letter == 0:
+				distance += unwantedField
+			case offered.letter == 0:
+				distance += missingField
+				lacks |= 1 << f
+			default:
+				distance += abs(wanted.weight() - offered.weight())
+			}
+		}
+		// On a tie, prefer the candidate with the larger units, and then the one from the more specific locale.
+		if cmp.Or(distance-bestDistance, bestLacks-lacks, c.depth-best.depth) < 0 {
+			best, bestDistance, bestLacks = c, distance, lacks
+		}
+	}
+	for f := range fieldCount {
+		if !best.skeleton.has(f) {
+			missing[f] = want[f]
+		}
+	}
+	return best, missing
+}
+
+var letterOffsets = map[byte]int{'Y': 1, 'L': 1, 'e': 1, 'c': 2, 'b': 1, 'B': 3, 'K': 1, 'H': 10, 'k': 11, 'O': 1, 'v': 2}
+
+// weight places the forms of a field on a line. Numbers are far from names, different letters are closer, and
+// different widths of one letter are closest.
+func (t token) weight() int {
+	weight := 0x100 + 0x10*letterOffsets[t.letter]
+	switch {
+	case t.isNumeric():
+		return weight + t.width
+	case t.width == 5: // narrow
+		return -weight - 1
+	}
+	return -weight - max(3, t.width)
+}
+
+// adjusted returns the candidate's pattern with the wanted widths. A field keeps its width if the locale chose that
+// width for this very request, or writes a number where a name was requested, as Japanese does for months.
+func (c candidate) adjusted(want skeleton) datePattern {
+	p := slices.Clone(c.pattern)
+	for i, t := range p {
+		f := t.field()
+		if t.letter == 0 || !want.has(f) || f == minute || f == second {
+			continue
+		}
+		wanted, declared := want[f], c.skeleton[f]
+		if f == weekday {
+			wanted.width = max(3, wanted.width)
+		}
+		if !c.declared || declared.width != wanted.width && t.isNumeric() == declared.isNumeric() {
+			p[i].width = wanted.width
+		}
+		if f == dayPeriod || f == zoneName {
+			p[i].letter = wanted.letter
+		}
+	}
+	return p
+}
+
+func abs(n int) int { return max(n, -n) }
