@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/perigee-edge/perigee/internal/hostcall"
+	"github.com/perigee-edge/perigee/internal/intl"
 )
 
 const hostCallInterface = "perigee:engine/host"
@@ -14,7 +15,7 @@ const hostCallInterface = "perigee:engine/host"
 const HostCallImport = hostCallInterface + ".call"
 
 // services are all tables of host operations.
-var services = []hostcall.Ops{withRequest(requestOps), hostcall.Standard}
+var services = []hostcall.Ops{withRequest(requestOps), hostcall.Standard, intl.Ops}
 
 // requestOps are the operations that act on the HTTP exchange or on the bundle.
 var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){}
