@@ -23,6 +23,7 @@ type bucket struct {
 
 	damaged atomic.Int64  // what the engine said when told was right
 	unsure  atomic.Bool   // a write has failed, which may still happen: what is read does not get hot until a later one is done
+	swept   atomic.Uint64 // no entry up to this log position is waiting to expire
 	told    atomic.Uint64 // the last place of which a copy can know
 }
 

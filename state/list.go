@@ -42,6 +42,9 @@ const (
 // list serves GET /?prefix=P&from=NEXT&limit=N.
 func (b handler) list(r *http.Request) (*http.Response, error) {
 	q := r.URL.Query()
+	if q.Has("order") {
+		return b.listByKey(r)
+	}
 	at, err := parseCursor(q.Get("from"), b.ID())
 	if err != nil {
 		return nil, err
@@ -142,6 +145,8 @@ const (
 
 // listings holds a node's unfinished listings between their pages. The zero value is ready to use.
 type listings struct {
+	indexes sync.Map // *keyIndex by indexID
+
 	mu   sync.Mutex
 	open map[listingID]*listing
 	cost int
@@ -193,6 +198,7 @@ func (ls *listings) put(c cursor, l *listing) {
 
 // expire forgets abandoned listings.
 func (ls *listings) expire(now time.Time) {
+	ls.expireIndexes(now)
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	for id, l := range ls.open {

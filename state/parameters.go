@@ -55,7 +55,7 @@ func supportedParameters(r *http.Request, q url.Values) []string {
 	case lists && q.Has("changes"):
 		return []string{"changes", "prefix", "after", "since"}
 	case lists:
-		return []string{"prefix", "limit", "from"}
+		return []string{"prefix", "limit", "from", "order"}
 	case q.Has("history"):
 		return []string{"history"}
 	}
@@ -65,7 +65,7 @@ func supportedParameters(r *http.Request, q url.Values) []string {
 func parameterHint(method, name string, supported []string) string {
 	switch {
 	case name == "ttl":
-		return "expiry is set per bucket, with ttl under [state.NAME] in perigee.toml"
+		return "expiry is set per bucket, with ttl under [state.NAME] in perigee.toml, or per key in Content-Type (see docs/state.md)"
 	case name == "version" && method != http.MethodGet && method != http.MethodHead:
 		return "use If-Match for a conditional write"
 	case len(supported) == 0:

@@ -21,6 +21,7 @@ const (
 func (s *Service) Run(ctx context.Context) error {
 	r := runner{s: s, busy: map[string]bool{}, rolling: map[string]bool{}, silent: map[string]time.Time{}}
 	defer r.work.Wait()
+	r.work.Go(func() { s.sweepPeriodically(ctx) })
 	changed := s.cfg.Watch(ctx)
 	tick := time.NewTicker(lookEvery)
 	defer tick.Stop()

@@ -33,7 +33,7 @@ type store interface {
 // gone reports whether an entry has no value any more.
 func gone(s store, e *engine.Entry) bool {
 	age := s.Info().Limits.Age
-	return e.Removed || age > 0 && time.Since(e.Time) > age
+	return e.Removed || age > 0 && time.Since(e.Time) > age || expired(e)
 }
 
 // handler gives the requests of guests their meaning.
@@ -139,6 +139,9 @@ func (b handler) put(r *http.Request, key string) (*http.Response, error) {
 
 // replace writes an entry if the request's conditions hold. To remove what is not there is nothing to write.
 func (b handler) replace(r *http.Request, e *engine.Entry) (*http.Response, error) {
+	if err := checkExpiry(e); err != nil {
+		return nil, err
+	}
 	var old *engine.Entry
 	var decide func(*engine.Entry) bool
 	if e.Removed || conditional(r.Header) {
