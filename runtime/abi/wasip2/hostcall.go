@@ -6,6 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/hostcall"
 	"github.com/perigee-edge/perigee/internal/intl"
+	"github.com/perigee-edge/perigee/internal/lambda"
 )
 
 const hostCallInterface = "perigee:engine/host"
@@ -15,7 +16,7 @@ const hostCallInterface = "perigee:engine/host"
 const HostCallImport = hostCallInterface + ".call"
 
 // services are all tables of host operations.
-var services = []hostcall.Ops{withRequest(requestOps), hostcall.Standard, intl.Ops}
+var services = []hostcall.Ops{withRequest(requestOps), hostcall.Standard, intl.Ops, lambda.Ops}
 
 // requestOps are the operations that act on the HTTP exchange or on the bundle.
 var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){}

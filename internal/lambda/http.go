@@ -1,0 +1,193 @@
+package lambda
+
+import (
+	"cmp"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+)
+
+const (
+	defaultRoute = "$default"
+	timeLayout   = "02/Jan/2006:15:04:05 -0700"
+)
+
+// httpEvent returns an event in payload format 2.0, which function URLs and HTTP APIs use.
+func httpEvent(r *http.Request, body []byte, o Options, now time.Time) object {
+	routeKey := defaultRoute
+	if cmp.Or(o.RoutePath, defaultRoute) != defaultRoute {
+		routeKey = o.RouteMethod + " " + o.RoutePath
+	}
+	headers := map[string]string{"host": r.Host}
+	for name, values := range r.Header {
+		headers[strings.ToLower(name)] = strings.Join(values, ",")
+	}
+	delete(headers, "cookie")
+	context := requestContext(r, o)
+	context["routeKey"], context["time"], context["timeEpoch"] = routeKey, now.UTC().Format(timeLayout), now.UnixMilli()
+	context["http"] = object{"method": r.Method, "path": r.URL.Path, "protocol": "HTTP/1.1", "sourceIp": r.Header.Get("X-Forwarded-For"), "userAgent": r.UserAgent()}
+	event := object{
+		"version": "2.0", "routeKey": routeKey, "rawPath": r.URL.EscapedPath(), "rawQueryString": r.URL.RawQuery,
+		"headers": headers, "requestContext": context, "isBase64Encoded": false,
+	}
+	if cookies := strings.Join(r.Header.Values("Cookie"), "; "); cookies != "" {
+		event["cookies"] = cookieSeparator.Split(cookies, -1)
+	}
+	if query := parseQuery(r.URL.RawQuery); query != nil {
+		event["queryStringParameters"] = mapValues(query, func(values []string) string { return strings.Join(values, ",") })
+	}
+	if len(o.PathParameters) > 0 {
+		event["pathParameters"] = mapValues(o.PathParameters, unescape)
+	}
+	setBody(event, body, textType.MatchString(r.Header.Get("Content-Type")))
+	return event
+}
+
+var (
+	cookieSeparator = regexp.MustCompile(`;\s*`)
+	textType        = regexp.MustCompile(`(?i)^(text/|application/([^;]*\+)?(json|xml|javascript)\b)`)
+)
+
+// restEvent returns an event in payload format 1.0, which REST APIs use. Missing parts are null.
+func restEvent(r *http.Request, body []byte, o Options, now time.Time) object {
+	path, resource, parameters := r.URL.EscapedPath(), cmp.Or(o.RoutePath, "/"), o.PathParameters
+	if o.RoutePath == "" && len(path) > 1 {
+		resource, parameters = "/{proxy+}", map[string]string{"proxy": path[1:]}
+	}
+	if len(parameters) == 0 {
+		parameters = nil
+	}
+	headers, query := r.Header.Clone(), parseQuery(r.URL.RawQuery)
+	headers.Set("Host", r.Host)
+	last := func(values []string) string { return values[len(values)-1] }
+	context := requestContext(r, o)
+	context["httpMethod"], context["path"], context["resourcePath"], context["protocol"] = r.Method, path, resource, "HTTP/1.1"
+	context["requestTime"], context["requestTimeEpoch"] = now.UTC().Format(timeLayout), now.UnixMilli()
+	context["identity"] = object{"sourceIp": r.Header.Get("X-Forwarded-For"), "userAgent": r.UserAgent()}
+	event := object{
+		"resource": resource, "path": path, "httpMethod": r.Method, "headers": mapValues(headers, last), "multiValueHeaders": headers,
+		"queryStringParameters": mapValues(query, last), "multiValueQueryStringParameters": query, "pathParameters": parameters,
+		"stageVariables": nil, "requestContext": context, "body": nil, "isBase64Encoded": false,
+	}
+	setBody(event, body, true)
+	return event
+}
+
+func requestContext(r *http.Request, o Options) object {
+	prefix, _, _ := strings.Cut(r.Host, ".")
+	return object{"accountId": account, "apiId": o.Function, "domainName": r.Host, "domainPrefix": prefix, "requestId": r.Header.Get(headerRequestID), "stage": defaultRoute}
+}
+
+func setBody(event object, body []byte, isText bool) {
+	switch {
+	case len(body) == 0:
+	case isText && utf8.Valid(body):
+		event["body"] = string(body)
+	default:
+		event["body"], event["isBase64Encoded"] = body, true // JSON encodes bytes as base64
+	}
+}
+
+// parseQuery is url.ParseQuery, except that it keeps parameters with semicolons or invalid escapes. It returns nil for none.
+func parseQuery(raw string) (query url.Values) {
+	for pair := range strings.FieldsFuncSeq(strings.ReplaceAll(raw, "+", " "), func(r rune) bool { return r == '&' }) {
+		if query == nil {
+			query = url.Values{}
+		}
+		name, value, _ := strings.Cut(pair, "=")
+		query.Add(unescape(name), unescape(value))
+	}
+	return query
+}
+
+func unescape(s string) string {
+	if decoded, err := url.PathUnescape(s); err == nil {
+		return decoded
+	}
+	return s
+}
+
+func mapValues[V any](m map[string]V, convert func(V) string) map[string]string {
+	if m == nil {
+		return nil
+	}
+	out := make(map[string]string, len(m))
+	for key, value := range m {
+		out[key] = convert(value)
+	}
+	return out
+}
+
+// scalar is a JSON string, number or boolean as text. API Gateway accepts all three for header values.
+type scalar string
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (s *scalar) UnmarshalJSON(b []byte) error {
+	switch b[0] {
+	case '{', '[':
+		return errors.New("the body and each header must be a string: use JSON.stringify for objects")
+	case '"', 'n':
+		return json.Unmarshal(b, (*string)(s))
+	}
+	*s = scalar(b)
+	return nil
+}
+
+func httpResponse(result []byte, o Options) (Response, error) {
+	var fields map[string]json.RawMessage
+	if json.Unmarshal(result, &fields) != nil || fields["statusCode"] == nil {
+		if o.Version == "1.0" {
+			return Response{}, errors.New("malformed Lambda proxy response: it has no statusCode")
+		}
+		// In format 2.0, any other result is the body.
+		if text := (*string)(nil); json.Unmarshal(result, &text) == nil && text != nil {
+			result = []byte(*text)
+		}
+		return Response{http.StatusOK, http.Header{"Content-Type": {"application/json"}}, result}, nil
+	}
+	var proxy struct {
+		StatusCode, Body  scalar
+		Headers           map[string]scalar
+		MultiValueHeaders map[string][]scalar
+		Cookies           []string
+		IsBase64Encoded   bool
+	}
+	if err := json.Unmarshal(result, &proxy); err != nil {
+		return Response{}, fmt.Errorf("malformed Lambda proxy response: %w", err)
+	}
+	status, err := strconv.Atoi(string(proxy.StatusCode))
+	if err != nil || status < 200 || status > 599 {
+		return Response{}, fmt.Errorf("malformed Lambda proxy response: statusCode %.20q is not between 200 and 599", proxy.StatusCode)
+	}
+	resp := Response{status, http.Header{"Set-Cookie": proxy.Cookies}, []byte(proxy.Body)}
+	for name, values := range proxy.MultiValueHeaders {
+		for _, value := range values {
+			resp.Header.Add(name, string(value))
+		}
+	}
+	multiple := resp.Header.Clone()
+	for name, value := range proxy.Headers {
+		if !slices.Contains(multiple.Values(name), string(value)) {
+			resp.Header.Add(name, string(value))
+		}
+	}
+	if resp.Header.Get("Content-Type") == "" && len(resp.Body) > 0 {
+		resp.Header.Set("Content-Type", "application/json")
+	}
+	resp.Header.Del("Content-Length") // the gateway computes it, as API Gateway does
+	if proxy.IsBase64Encoded {
+		if resp.Body, err = base64.RawStdEncoding.DecodeString(strings.TrimRight(string(proxy.Body), "=\r\n")); err != nil {
+			return Response{}, fmt.Errorf("malformed Lambda proxy response: the body is not base64: %w", err)
+		}
+	}
+	return resp, nil
+}

@@ -1,0 +1,79 @@
+// Package lambda converts between Perigee's requests and the events and results of AWS Lambda handlers. It knows no
+// guest language. A client's request becomes an API Gateway or function URL event, a queue's request an SQS event,
+// and a schedule's request an EventBridge event. The package is pure; Ops exposes it to language engines.
+package lambda
+
+import (
+	"encoding/json"
+	"net/http"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// Options describe the function and the route that a request matched.
+type Options struct {
+	Function       string
+	Version        string            // payload format of HTTP events: "1.0", or "2.0" by default
+	RouteMethod    string            // such as "GET" or "ANY"
+	RoutePath      string            // such as "/users/{id}"; "" or "$default" = the default route
+	PathParameters map[string]string // percent-encoded, as in the URL
+	Queue          string            // the queue's name in SQS events
+}
+
+// Response is the HTTP response for a handler's result.
+type Response struct {
+	Status int
+	Header http.Header
+	Body   []byte
+}
+
+// account stands in for the AWS account in events and ARNs.
+const account = "000000000000"
+
+// The gateway sets these headers and strips them from client requests.
+const (
+	headerTrigger   = "Perigee-Trigger"
+	headerRegion    = "Perigee-Region"
+	headerRequestID = "Perigee-Request-Id"
+)
+
+type object = map[string]any
+
+// Event returns the event for a request and its body, as JSON.
+func Event(r *http.Request, body []byte, o Options, now time.Time) ([]byte, error) {
+	switch r.Header.Get(headerTrigger) {
+	case perigee.TriggerCron:
+		return json.Marshal(scheduledEvent(r, o))
+	case perigee.TriggerQueue:
+		return sqsEvent(r, body, o, now)
+	}
+	if o.Version == "1.0" {
+		return json.Marshal(restEvent(r, body, o, now))
+	}
+	return json.Marshal(httpEvent(r, body, o, now))
+}
+
+// Respond returns the response for the JSON result of a handler that received the event of r.
+func Respond(r *http.Request, result []byte, o Options) (Response, error) {
+	switch r.Header.Get(headerTrigger) {
+	case perigee.TriggerCron:
+		return Response{Status: http.StatusOK}, nil
+	case perigee.TriggerQueue:
+		return sqsResponse(r, result)
+	}
+	return httpResponse(result, o)
+}
+
+func arn(r *http.Request, service, resource string) string {
+	return "arn:aws:" + service + ":" + r.Header.Get(headerRegion) + ":" + account + ":" + resource
+}
+
+func scheduledEvent(r *http.Request, o Options) object {
+	at, _ := time.Parse(time.RFC3339Nano, r.Header.Get("Ce-Time")) // the scheduler wrote it
+	return object{
+		"version": "0", "id": r.Header.Get("Ce-Id"), "detail-type": "Scheduled Event", "source": "aws.events",
+		"account": account, "time": at.UTC().Format(time.RFC3339), "region": r.Header.Get(headerRegion),
+		"resources": []string{arn(r, "events", "rule/"+o.Function)}, "detail": object{},
+	}
+}

@@ -1,0 +1,73 @@
+package lambda
+
+import (
+	"cmp"
+	"crypto/md5"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"strconv"
+	"time"
+	"unicode/utf8"
+
+	"github.com/perigee-edge/perigee/queue"
+)
+
+// isBatch reports whether a queue's request has a list of messages in its body, instead of being one message.
+func isBatch(r *http.Request) bool { return r.Header.Get("Ce-Id") == "" }
+
+func sqsEvent(r *http.Request, body []byte, o Options, now time.Time) (event []byte, err error) {
+	messages := []*queue.Message{{ID: unescape(r.Header.Get("Ce-Id")), Header: r.Header, Body: body}}
+	if isBatch(r) {
+		if messages, err = queue.ParseBatch(body); err != nil {
+			return nil, err
+		}
+	}
+	var records []object
+	for _, m := range messages {
+		if !utf8.Valid(m.Body) {
+			return nil, fmt.Errorf("message %s is not UTF-8, which SQS events require: encode it, for example as base64", m.ID)
+		}
+		sent, err := time.Parse(time.RFC3339Nano, unescape(m.Header.Get("Ce-Time")))
+		if err != nil {
+			sent = now // the sender chose the value
+		}
+		timestamp := strconv.FormatInt(sent.UnixMilli(), 10)
+		records = append(records, object{
+			"messageId": m.ID, "receiptHandle": m.ID, "body": string(m.Body), "md5OfBody": fmt.Sprintf("%x", md5.Sum(m.Body)),
+			"eventSource": "aws:sqs", "eventSourceARN": arn(r, "sqs", o.Queue), "awsRegion": r.Header.Get(headerRegion),
+			"messageAttributes": object{},
+			"attributes": object{
+				"ApproximateReceiveCount": cmp.Or(m.Header.Get("Ce-Try"), "1"), "SenderId": account,
+				"SentTimestamp": timestamp, "ApproximateFirstReceiveTimestamp": timestamp,
+			},
+		})
+	}
+	return json.Marshal(object{"Records": records})
+}
+
+// sqsResponse converts a partial batch response. Any result without batchItemFailures acknowledges all messages.
+func sqsResponse(r *http.Request, result []byte) (Response, error) {
+	var report struct {
+		BatchItemFailures []struct{ ItemIdentifier string }
+	}
+	if err := json.Unmarshal(result, &report); err != nil && len(result) > 0 && result[0] == '{' {
+		return Response{}, fmt.Errorf("invalid batchItemFailures: %w", err)
+	}
+	var retry []string
+	for _, failure := range report.BatchItemFailures {
+		if failure.ItemIdentifier == "" {
+			return Response{}, errors.New("invalid batchItemFailures: an item has no itemIdentifier")
+		}
+		retry = append(retry, failure.ItemIdentifier)
+	}
+	switch {
+	case len(retry) == 0:
+		return Response{Status: http.StatusOK}, nil
+	case !isBatch(r):
+		return Response{Status: http.StatusInternalServerError}, nil
+	}
+	body, err := json.Marshal(object{"retry": retry})
+	return Response{http.StatusOK, http.Header{"Content-Type": {"application/json"}}, body}, err
+}
