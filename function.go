@@ -31,6 +31,11 @@ type Manifest struct {
 	Env       map[string]string `toml:"env" json:"env,omitempty"`
 	State     map[string]Bucket `toml:"state" json:"state,omitempty"` // what the function keeps, by name
 	On        []Trigger         `toml:"on" json:"on,omitempty"`       // what runs the function besides clients
+
+	Assets   Assets   `toml:"assets" json:"assets,omitzero"`
+	Include  []string `toml:"include" json:"-"` // files and directories that Source reads with node:fs; bundled with it
+	Lambda   Lambda   `toml:"lambda" json:"-"`
+	Wrangler Wrangler `toml:"wrangler" json:"-"`
 }
 
 // Bucket is keys with values that a function keeps, where it may live. The zero Bucket keeps all for ever.

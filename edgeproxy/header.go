@@ -35,6 +35,10 @@ const (
 	HeaderTrigger     = "Perigee-Trigger" // what sends the request, if no client does: see perigee.TriggerFrom
 )
 
+// HeaderService describes a call through a service binding. Functions may send it to each other. Gateways strip it
+// from client requests, so clients cannot call RPC methods.
+const HeaderService = "X-Perigee-Service"
+
 // hopByHop reports whether a field is about one connection (RFC 9110, section 7.6.1, and what
 // practice adds).
 func hopByHop(name string) bool {

@@ -331,6 +331,9 @@ func (v *visit) serve(w http.ResponseWriter) {
 	}
 	v.out = &v.outRoom
 	v.out.Header = fromClient(r.Header)
+	if v.out.Header[HeaderService] != nil && perigee.DepthFrom(r.Context()) == 0 {
+		delete(v.out.Header, HeaderService)
+	}
 	if v.trace != (trace{}) {
 		v.trace.put(v.out.Header)
 	}

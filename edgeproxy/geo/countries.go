@@ -81,3 +81,12 @@ var countries = sync.OnceValue(func() map[string]land {
 	}
 	return table
 })
+
+// CountryGroups returns the region groups, such as "eu" and "eu27", of each country by its ISO 3166-1 code.
+func CountryGroups() map[string][]string {
+	groups := map[string][]string{}
+	for code, country := range countries() {
+		groups[code] = append([]string(nil), country.groups...)
+	}
+	return groups
+}

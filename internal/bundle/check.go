@@ -70,6 +70,7 @@ func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 	c.env(m.Env)
 	c.state(m.State)
 	c.on(m)
+	c.platform(m)
 	return c.problems.Err()
 }
 
@@ -79,6 +80,7 @@ func CheckRecorded(m *perigee.Manifest) error {
 	old := *m
 	old.Fallback, old.NotFound, old.Source, old.Warm, old.State, old.On = "", "", "", "", nil, nil
 	old.Account, old.Budget = "", perigee.Budget{}
+	old.Assets, old.Include = perigee.Assets{}, nil
 	return CheckManifest(&old, nil)
 }
 

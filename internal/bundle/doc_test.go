@@ -14,7 +14,7 @@ import (
 )
 
 // pages have the keys of some tables of the manifest, which docs/manifest.md only names.
-var pages = map[string]string{"placement": "placement.md", "budget": "bill.md", "cache": "cache.md", "on[]": "triggers.md"}
+var pages = map[string]string{"placement": "placement.md", "budget": "bill.md", "cache": "cache.md", "on[]": "triggers.md", "assets": "migrate.md", "lambda": "migrate.md", "wrangler": "migrate.md"}
 
 // TestDoc holds docs/manifest.md against the code: every key once, with its default, here or on the page of its table.
 func TestDoc(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 // /.well-known/ is for the public.
 var excluded = []struct{ why, names string }{
 	{"the history of a repository has all that was ever in it", ".git .hg .svn .bzr .jj CVS"},
-	{"it holds passwords and keys: give the function `secrets`, or `env` for what anybody may read", ".env .env.* .netrc .npmrc .pypirc .htpasswd .git-credentials .ssh .gnupg .aws .azure .kube .docker"},
+	{"it holds passwords and keys: give the function `secrets`, or `env` for what anybody may read", ".env .env.* .dev.vars .dev.vars.* .netrc .npmrc .pypirc .htpasswd .git-credentials .ssh .gnupg .aws .azure .kube .docker"},
 	{"file managers leave it, with the names of other files", ".DS_Store ._* .AppleDouble .Spotlight-V100 .Trashes __MACOSX Thumbs.db desktop.ini"},
 	{"editors leave it, with settings or earlier text", ".idea .vscode .*.sw[a-p]"},
 }

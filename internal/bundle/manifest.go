@@ -50,10 +50,22 @@ func ParseManifest(file string, b []byte) (*perigee.Manifest, error) {
 // ParseManifestFor is ParseManifest for a cluster with these regions: places that it does not have
 // are refused. With nil regions, names are not checked.
 func ParseManifestFor(file string, b []byte, regions *perigee.Regions) (*perigee.Manifest, error) {
+	m, doc, err := DecodeManifest(file, b)
+	if err != nil {
+		return nil, err
+	}
+	if err := CheckManifest(m, regions); err != nil {
+		return nil, doc.Place(err)
+	}
+	return m, nil
+}
+
+// DecodeManifest decodes a manifest without checking it, for a caller that completes it from other files.
+func DecodeManifest(file string, b []byte) (*perigee.Manifest, *strict.Doc, error) {
 	m := DefaultManifest()
 	doc, err := strict.Decode(file, b, &m)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if m.Source != "" && m.Wasm == "" {
 		m.Wasm = m.Source // which nodes of earlier releases want to see in records
@@ -63,10 +75,7 @@ func ParseManifestFor(file string, b []byte, regions *perigee.Regions) (*perigee
 			t.Retry = perigee.NoRetry
 		}
 	}
-	if err := CheckManifest(&m, regions); err != nil {
-		return nil, doc.Place(err)
-	}
-	return &m, nil
+	return &m, doc, nil
 }
 
 // ParsePlacement decodes and checks the placement block of a manifest, or of a file that has little else,

@@ -46,6 +46,7 @@ var newKeys = []struct {
 	{4, "on[] with prefixes or paths that differ only in punctuation or non-ASCII letters", func(m *perigee.Manifest) bool {
 		return !slices.EqualFunc(m.On, m.QueueNames(), func(t perigee.Trigger, name string) bool { return t.Line() == name })
 	}},
+	{4, "assets", func(m *perigee.Manifest) bool { return !m.Assets.IsZero() }},
 }
 
 // Every JavaScript engine after the first imports the host call, which nodes below level 4 do not provide.

@@ -42,14 +42,14 @@ func (a *Archive) WriteTo(w io.Writer) (int64, error) {
 func Pack(dir string, m *perigee.Manifest) (*Archive, error) { return PackSource(dir, m, nil) }
 
 // PackSource is Pack for a function that an engine runs: program has its files by their paths, as the engine reads
-// them.
-func PackSource(dir string, m *perigee.Manifest, program map[string][]byte) (*Archive, error) {
+// them. ignore has rules for static files in addition to those of .assetsignore.
+func PackSource(dir string, m *perigee.Manifest, program map[string][]byte, ignore ...string) (*Archive, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return nil, fmt.Errorf("pack %s: %w", m.Name, err)
 	}
 	defer root.Close()
-	p := packer{root: root, program: program}
+	p := packer{root: root, program: program, ignore: strings.Join(ignore, "\n")}
 	if err := p.pack(m); err != nil {
 		return nil, fmt.Errorf("pack %s: %w", m.Name, err)
 	}
@@ -70,6 +70,7 @@ func PackSource(dir string, m *perigee.Manifest, program map[string][]byte) (*Ar
 type packer struct {
 	root    *os.Root
 	program map[string][]byte // in the place of a module
+	ignore  string
 	out     bytes.Buffer
 	wasm    int64 // size of the module
 	left    []leftOut
@@ -94,7 +95,7 @@ func (p *packer) pack(m *perigee.Manifest) error {
 		}
 	}
 	if m.Files != "" {
-		list, err := p.files(cleanPath(m.Files))
+		list, err := p.files(cleanPath(m.Files), !m.Assets.IsZero())
 		if err != nil {
 			return fmt.Errorf("files: %w", err)
 		}
@@ -140,7 +141,7 @@ func (p *packer) module(m *perigee.Manifest) ([]source, error) {
 }
 
 // files lists what is below the directory of static files, sorted as the archive needs it.
-func (p *packer) files(dir string) ([]source, error) {
+func (p *packer) files(dir string, assets bool) ([]source, error) {
 	info, err := p.root.Lstat(dir)
 	if err != nil {
 		return nil, err
@@ -148,13 +149,28 @@ func (p *packer) files(dir string) ([]source, error) {
 	if !info.IsDir() {
 		return nil, fmt.Errorf("%s is %s: name a directory", dir, kindOf(info.Mode()))
 	}
+	sub, err := fs.Sub(p.root.FS(), dir)
+	if err != nil {
+		return nil, err
+	}
+	extraRules := "\n" + p.ignore
+	if assets {
+		extraRules += assetsIgnoreRules
+	}
+	ignore, err := readIgnoreList(sub, extraRules)
+	if err != nil {
+		return nil, err
+	}
 	var list []source
 	err = fs.WalkDir(p.root.FS(), dir, func(at string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
-		if why := whyExcluded(d.Name()); why != "" && at != dir {
-			p.note(at, why)
+		ignored := ignore.ignores(strings.TrimPrefix(at, dir+"/"), d.IsDir())
+		if why := whyExcluded(d.Name()); (ignored || why != "") && at != dir {
+			if !ignored {
+				p.note(at, why)
+			}
 			if d.IsDir() {
 				return fs.SkipDir
 			}

@@ -38,6 +38,19 @@ var errCutOff = errors.New("the function cut off its response")
 // callFunction is RoundTrip for another function. The function runs in a goroutine that ends with the
 // request; bodies stream both ways.
 func (t *Transport) callFunction(name string, r *http.Request) (*http.Response, error) {
+	return callInProcess(r, func(w http.ResponseWriter, r *http.Request) error { return t.runFunction(name, w, r) })
+}
+
+// CallHandler is RoundTrip for a handler in this process. The handler must not panic.
+func CallHandler(h http.Handler, r *http.Request) (*http.Response, error) {
+	return callInProcess(r, func(w http.ResponseWriter, r *http.Request) error {
+		h.ServeHTTP(w, r)
+		return nil
+	})
+}
+
+// callInProcess runs serve in a goroutine and returns its response. An error from serve cuts the response off.
+func callInProcess(r *http.Request, serve func(http.ResponseWriter, *http.Request) error) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(r.Context())
 	r = r.WithContext(ctx)
 	u := *r.URL
@@ -59,7 +72,7 @@ func (t *Transport) callFunction(name string, r *http.Request) (*http.Response, 
 	go func() {
 		defer stop()
 		defer r.Body.Close()
-		w.end(t.runFunction(name, w, r))
+		w.end(serve(w, r))
 	}()
 	select {
 	case resp := <-w.head:

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/assets"
 	"github.com/perigee-edge/perigee/internal/bundle"
 )
 
@@ -21,8 +22,9 @@ import (
 // Validators are the same on every node, and directories are not listed.
 type site struct {
 	files    fs.FS
-	fallback string // for paths of pages that no file has; "" = none
-	notFound string // the body of a 404; "" = a line of text
+	router   *assets.Router // nil unless the manifest has [assets]
+	fallback string         // for paths of pages that no file has; "" = none
+	notFound string         // the body of a 404; "" = a line of text
 	made     time.Time
 	modified string // made, as HTTP writes it: files have no time of their own
 }
@@ -41,6 +43,9 @@ func newSite(rev *perigee.Revision, b *bundle.Bundle) *site {
 
 // has reports whether a request is for a file. A program that is given as source answers the others.
 func (s *site) has(r *http.Request) bool {
+	if s != nil && s.router != nil {
+		return s.hasAsset(r)
+	}
 	if s == nil || r.Method != http.MethodGet && r.Method != http.MethodHead {
 		return false
 	}
@@ -69,6 +74,10 @@ func (s *site) from(asked, given string) http.Handler {
 
 // serve serves a file for a client that asked for a path; "" = it is not to be redirected.
 func (s *site) serve(w http.ResponseWriter, r *http.Request, asked string) {
+	if s.router != nil {
+		s.serveAsset(w, r)
+		return
+	}
 	name := strings.Trim(path.Clean("/"+r.URL.Path), "/")
 	if name == "" {
 		name = "."

@@ -6,6 +6,7 @@ import (
 	"net/http"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/assets"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/egress"
 )
@@ -22,16 +23,24 @@ type outlets struct {
 // newOutlets makes the outlets that a revision's manifest asks for.
 func (r *Replicator) newOutlets(rev *perigee.Revision, b *bundle.Bundle) (o outlets, err error) {
 	e, m := r.egress, &rev.Manifest
-	if len(m.Outbound)+len(m.State)+len(m.On) > 0 {
+	if len(m.Outbound)+len(m.State)+len(m.On) > 0 || m.Source != "" {
 		if o.sender, err = e.Transport(m.Name, m.Outbound); err != nil {
 			return o, err
 		}
 		o.guest = r.messages(m, r.state.Transport(m.Name, m.State, o.sender))
 	}
+	local := map[string]http.Handler{}
+	if m.Source != "" {
+		local[cacheHost] = r.guestCache.Handler(m.Name + "/" + string(rev.ID))
+		o.guest = localHosts{local, o.guest}
+	}
 	if m.Next == "" || m.Next == "files" {
 		o.files = newSite(rev, b)
-		o.next = o.files
-		return o, nil
+		o.next, local[assetsHost] = o.files, o.files
+		if !m.Assets.IsZero() {
+			o.files.router, err = assets.New(b.Files, m.Assets)
+		}
+		return o, err
 	}
 	if o.origin, err = e.Next(m.Name, m.Next); err != nil {
 		return o, err

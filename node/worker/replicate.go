@@ -22,6 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/egress"
+	"github.com/perigee-edge/perigee/internal/guestcache"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime"
@@ -32,6 +33,8 @@ import (
 // revisions it is a holder of (ensure.go), and lets go of the others once their own holders have
 // them (release.go). What is here it says in the node's row.
 type Replicator struct {
+	guestCache guestcache.Cache // for the Cache API of source programs
+
 	self     func() perigee.NodeClaims
 	gossip   *gossip.Gossip
 	plans    *Plans

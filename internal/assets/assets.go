@@ -1,0 +1,217 @@
+// Package assets routes requests to static files by the rules of Cloudflare Workers: HTML handling, not-found
+// handling, run_worker_first, and the files _headers and _redirects. It decides on a response and leaves sending the
+// file to its caller. A Router is immutable and starts no goroutine.
+package assets
+
+import (
+	"io/fs"
+	"net/http"
+	"net/url"
+	"path"
+	"regexp"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// Router maps requests to the static files of one revision.
+type Router struct {
+	files       fs.FS
+	config      perigee.Assets
+	workerFirst []*regexp.Regexp
+	assetsFirst []*regexp.Regexp // the negated patterns of run_worker_first
+	redirects   redirects
+	headers     []headerRule
+}
+
+// Result is the response for a request.
+type Result struct {
+	Status   int
+	File     string // the body; "" = none
+	Location string // the target of a redirect
+}
+
+// New returns the router for a set of files. It fails if _headers or _redirects is invalid.
+func New(files fs.FS, config perigee.Assets) (*Router, error) {
+	rt := &Router{files: files, config: config}
+	for _, pattern := range config.RunWorkerFirst {
+		pattern, negated := strings.CutPrefix(pattern, "!")
+		if decoded, err := url.PathUnescape(pattern); err == nil {
+			pattern = decoded
+		}
+		re, err := regexp.Compile("(?s)^" + strings.ReplaceAll(regexp.QuoteMeta(pattern), `\*`, ".*") + "$")
+		if err != nil {
+			return nil, err
+		}
+		if negated {
+			rt.assetsFirst = append(rt.assetsFirst, re)
+		} else {
+			rt.workerFirst = append(rt.workerFirst, re)
+		}
+	}
+	if err := readLines(files, redirectsFile, rt.addRedirect); err != nil {
+		return nil, err
+	}
+	return rt, readLines(files, headersFile, rt.addHeader)
+}
+
+// Handles reports whether a client's request is served from the files, without running the program.
+func (rt *Router) Handles(r *http.Request) bool {
+	if matchesAny(rt.assetsFirst, r.URL.Path) {
+		return true
+	}
+	if matchesAny(rt.workerFirst, r.URL.Path) {
+		return false
+	}
+	navigation := !rt.config.NoNavigation && r.Header.Get("Sec-Fetch-Mode") == "navigate"
+	return rt.route(r, navigation || len(rt.config.RunWorkerFirst) > 0) != Result{Status: http.StatusNotFound}
+}
+
+func matchesAny(patterns []*regexp.Regexp, s string) bool {
+	for _, re := range patterns {
+		if re.MatchString(s) {
+			return true
+		}
+	}
+	return false
+}
+
+// Route returns the response for a request that Handles accepted, or that the program sent to its assets binding.
+func (rt *Router) Route(r *http.Request) Result { return rt.route(r, true) }
+
+func (rt *Router) route(r *http.Request, useNotFoundPage bool) Result {
+	u := r.URL
+	if status, target := rt.redirects.match(u); status == http.StatusOK {
+		u = target
+	} else if status != 0 {
+		return Result{Status: status, Location: target.String()}
+	}
+	name := path.Clean("/" + u.Path)
+	if name != "/" && strings.HasSuffix(u.Path, "/") {
+		name += "/"
+	}
+	file, canonical := rt.lookup(name)
+	status := http.StatusOK
+	if file == "" && useNotFoundPage {
+		file, status = rt.notFoundPage(name)
+	}
+	if file == "" {
+		return Result{Status: http.StatusNotFound}
+	}
+	if r.Method != http.MethodGet && r.Method != http.MethodHead {
+		return Result{Status: http.StatusMethodNotAllowed}
+	}
+	// A file has one spelling, so that /%61dmin cannot bypass a program that guards /admin.
+	if location := escapePath(canonical); location != u.EscapedPath() {
+		if r.URL.RawQuery != "" {
+			location += "?" + r.URL.RawQuery
+		}
+		return Result{Status: http.StatusTemporaryRedirect, Location: location}
+	}
+	return Result{Status: status, File: file[1:]}
+}
+
+// likeJavaScript turns the result of url.QueryEscape into that of encodeURIComponent, and keeps slashes.
+var likeJavaScript = strings.NewReplacer("+", "%20", "%2F", "/", "%21", "!", "%27", "'", "%28", "(", "%29", ")", "%2A", "*")
+
+func escapePath(name string) string { return likeJavaScript.Replace(url.QueryEscape(name)) }
+
+// lookup returns the file that a path refers to, or "", and the path under which that file is served.
+func (rt *Router) lookup(name string) (file, canonical string) {
+	if rt.config.HTMLHandling != "none" {
+		if file := rt.servedAt(name); file != "" {
+			return file, name
+		}
+		for _, page := range rt.pages(name) {
+			if canonical := rt.canonicalPath(page); rt.servedAt(canonical) == page {
+				return page, canonical
+			}
+		}
+	}
+	if rt.exists(name) {
+		return name, name
+	}
+	return "", name
+}
+
+// servedAt returns the file whose canonical path is name, or "".
+func (rt *Router) servedAt(name string) string {
+	if !strings.HasSuffix(name, ".html") && rt.exists(name) {
+		return name
+	}
+	for _, page := range rt.pages(name) {
+		if rt.canonicalPath(page) == name {
+			return page
+		}
+	}
+	return ""
+}
+
+// pages returns the HTML files that a path may refer to, the closest match first.
+func (rt *Router) pages(name string) (pages []string) {
+	if strings.HasSuffix(name, ".html") && rt.exists(name) {
+		return []string{name}
+	}
+	stem, isFolder := pageStem(name)
+	candidates := []string{stem + ".html", stem + "/index.html"}
+	if isFolder {
+		candidates[0], candidates[1] = candidates[1], candidates[0]
+	}
+	for _, page := range candidates {
+		if rt.exists(page) {
+			pages = append(pages, page)
+		}
+	}
+	return pages
+}
+
+// pageStem returns "/a" for "/a", "/a.html", "/a/", "/a/index" and "/a/index.html". The last three name a folder.
+func pageStem(name string) (stem string, isFolder bool) {
+	if stem, ok := strings.CutSuffix(name, "/"); ok {
+		return stem, true
+	}
+	return strings.CutSuffix(strings.TrimSuffix(name, ".html"), "/index")
+}
+
+func (rt *Router) canonicalPath(page string) string {
+	stem, isFolder := pageStem(page)
+	mode := rt.config.HTMLHandling
+	if stem == "" || mode == "force-trailing-slash" || isFolder && mode != "drop-trailing-slash" {
+		return stem + "/"
+	}
+	return stem
+}
+
+// notFoundPage applies not_found_handling. The file is "" if there is no page.
+func (rt *Router) notFoundPage(name string) (file string, status int) {
+	switch rt.config.NotFoundHandling {
+	case "single-page-application":
+		if rt.exists("/index.html") {
+			return "/index.html", http.StatusOK
+		}
+	case "404-page":
+		// Descending stops at the first missing directory, so a long path costs little.
+		for i, c := range name {
+			if c != '/' {
+				continue
+			}
+			if _, err := fs.Stat(rt.files, path.Join(".", name[:i])); err != nil {
+				break
+			}
+			if page := name[:i] + "/404.html"; rt.exists(page) {
+				file = page
+			}
+		}
+	}
+	return file, http.StatusNotFound
+}
+
+// exists reports whether an absolute path names a file that may be served.
+func (rt *Router) exists(name string) bool {
+	name, ok := strings.CutPrefix(name, "/")
+	if !ok || name == headersFile || name == redirectsFile {
+		return false
+	}
+	info, err := fs.Stat(rt.files, name)
+	return err == nil && !info.IsDir()
+}

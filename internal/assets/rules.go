@@ -1,0 +1,227 @@
+package assets
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/net/http/httpguts"
+)
+
+const (
+	headersFile   = "_headers"
+	redirectsFile = "_redirects"
+
+	maxRulesSize = 2 << 20 // bytes in each of the two files
+	maxPatterns  = 100     // rules in each file that every request is matched against
+	maxLine      = 2000    // bytes
+)
+
+// readLines calls add for each line of a rules file that is not empty or a comment. The file is optional.
+func readLines(files fs.FS, name string, add func(line string) error) error {
+	info, err := fs.Stat(files, name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err == nil && info.Size() > maxRulesSize {
+		return fmt.Errorf("%s is larger than %d MiB", name, maxRulesSize>>20)
+	}
+	text, err := fs.ReadFile(files, name)
+	if err != nil {
+		return err
+	}
+	for i, line := range strings.Split(strings.TrimPrefix(string(text), "\ufeff"), "\n") {
+		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+			continue
+		}
+		if len(line) > maxLine {
+			return fmt.Errorf("%s:%d: the line is longer than %d bytes", name, i+1, maxLine)
+		}
+		if err := add(line); err != nil {
+			return fmt.Errorf("%s:%d: %w", name, i+1, err)
+		}
+	}
+	return nil
+}
+
+var placeholder = regexp.MustCompile(`:([A-Za-z]\w*)`)
+
+// compilePattern compiles a pattern in which :name matches one segment and * matches anything, as :splat.
+func compilePattern(pattern string) (*regexp.Regexp, error) {
+	expr := placeholder.ReplaceAllString(regexp.QuoteMeta(pattern), `(?P<$1>[^/]+)`)
+	return regexp.Compile("^" + strings.ReplaceAll(expr, `\*`, `(?P<splat>.*)`) + "$")
+}
+
+// expand replaces the placeholders in a template with the text that they matched.
+func expand(template string, pattern *regexp.Regexp, match []string) string {
+	return placeholder.ReplaceAllStringFunc(template, func(name string) string {
+		if i := pattern.SubexpIndex(name[1:]); i >= 0 {
+			return match[i]
+		}
+		return name
+	})
+}
+
+// normalizePath percent-encodes the characters of a pattern that clients encode in a URL.
+func normalizePath(pattern string) string {
+	var b strings.Builder
+	for _, c := range []byte(pattern) {
+		if c <= ' ' || c >= 0x7f {
+			fmt.Fprintf(&b, "%%%02X", c)
+		} else {
+			b.WriteByte(c)
+		}
+	}
+	return b.String()
+}
+
+// redirects holds the rules of _redirects. The first matching rule applies.
+type redirects struct {
+	static  map[string]redirect // by path; excludes rules that an earlier pattern shadows
+	dynamic []redirect
+}
+
+type redirect struct {
+	pattern *regexp.Regexp // nil in a static rule
+	target  string
+	status  int // 200 = serve the target without a redirect
+}
+
+func (rt *Router) addRedirect(line string) (err error) {
+	line, _, _ = strings.Cut(line, " #")
+	fields := strings.Fields(line)
+	if len(fields) < 2 || len(fields) > 3 || strings.Contains(fields[0], "://") {
+		return errors.New("expected a path, a destination and an optional status code")
+	}
+	from, rule := normalizePath("/"+strings.TrimPrefix(fields[0], "/")), redirect{target: fields[1], status: http.StatusFound}
+	if len(fields) == 3 {
+		rule.status, _ = strconv.Atoi(fields[2]) // 0 is rejected below
+	}
+	absolute := strings.Contains(rule.target, "://") && rule.target[0] != '/'
+	if !absolute {
+		rule.target = "/" + strings.TrimPrefix(rule.target, "/")
+	}
+	switch {
+	case !slices.Contains([]int{200, 301, 302, 303, 307, 308}, rule.status):
+		return fmt.Errorf("invalid status %q: use 200, 301, 302, 303, 307 or 308", fields[2])
+	case rule.status == http.StatusOK && absolute:
+		return errors.New("status 200 needs a path as its destination")
+	case from == "/*" && rule.target == "/index.html" && rt.config.HTMLHandling != "none":
+		if rt.config.NotFoundHandling == "single-page-application" {
+			return nil // the fallback already has the intended effect
+		}
+		return errors.New(`this rule redirects forever: remove it and set not_found_handling to "single-page-application"`)
+	}
+	r := &rt.redirects
+	if !strings.Contains(from, "*") && !placeholder.MatchString(from) {
+		if r.static == nil {
+			r.static = map[string]redirect{}
+		}
+		if r.find(from).status == 0 {
+			r.static[from] = rule
+		}
+		return nil
+	}
+	if len(r.dynamic) == maxPatterns {
+		return fmt.Errorf("more than %d rules with placeholders", maxPatterns)
+	}
+	rule.pattern, err = compilePattern(from)
+	r.dynamic = append(r.dynamic, rule)
+	return err
+}
+
+// find returns the rule for a path with its placeholders expanded, or the zero rule.
+func (r *redirects) find(escapedPath string) redirect {
+	if rule, ok := r.static[escapedPath]; ok {
+		return rule
+	}
+	for _, rule := range r.dynamic {
+		if match := rule.pattern.FindStringSubmatch(escapedPath); match != nil {
+			rule.target = expand(rule.target, rule.pattern, match)
+			if rule.target[0] == '/' { // a splat must not turn a path into //host
+				rule.target = "/" + strings.TrimLeft(rule.target, "/")
+			}
+			return rule
+		}
+	}
+	return redirect{}
+}
+
+// match returns the status and destination for a URL. The status is 0 if no rule applies.
+func (r *redirects) match(u *url.URL) (status int, target *url.URL) {
+	rule := r.find(u.EscapedPath())
+	target, err := url.Parse(rule.target)
+	if rule.status == 0 || err != nil {
+		return 0, nil
+	}
+	target.RawQuery = cmp.Or(target.RawQuery, u.RawQuery)
+	return rule.status, target
+}
+
+// headerRule is one block of _headers.
+type headerRule struct {
+	pattern  *regexp.Regexp
+	withHost bool // the pattern starts with https://
+	set      [][2]string
+	unset    []string
+}
+
+func (rt *Router) addHeader(line string) error {
+	if withHost := strings.HasPrefix(line, "https://"); withHost || line[0] == '/' {
+		if len(rt.headers) == maxPatterns {
+			return fmt.Errorf("more than %d rules", maxPatterns)
+		}
+		pattern, err := compilePattern(normalizePath(line))
+		rt.headers = append(rt.headers, headerRule{pattern: pattern, withHost: withHost})
+		return err
+	}
+	if len(rt.headers) == 0 {
+		return errors.New("expected a path before the first header")
+	}
+	rule := &rt.headers[len(rt.headers)-1]
+	if name, ok := strings.CutPrefix(line, "! "); ok {
+		rule.unset = append(rule.unset, strings.TrimSpace(name))
+		return nil
+	}
+	name, value, ok := strings.Cut(line, ":")
+	name = http.CanonicalHeaderKey(strings.TrimSpace(name))
+	if !ok || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) {
+		return errors.New(`expected a path, "Name: value" or "! Name"`)
+	}
+	rule.set = append(rule.set, [2]string{name, strings.TrimSpace(value)})
+	return nil
+}
+
+// SetHeaders applies _headers to a response. The first value of a header replaces the default, and later ones are
+// appended. A removed header stays in the map with a nil value, which tells the caller not to add a default.
+func (rt *Router) SetHeaders(h http.Header, r *http.Request) {
+	seen := map[string]bool{}
+	for _, rule := range rt.headers {
+		subject := r.URL.EscapedPath()
+		if rule.withHost {
+			subject = "https://" + (&url.URL{Host: r.Host}).Hostname() + subject
+		}
+		match := rule.pattern.FindStringSubmatch(subject)
+		if match == nil {
+			continue
+		}
+		for _, name := range rule.unset {
+			h[http.CanonicalHeaderKey(name)] = nil
+		}
+		for _, header := range rule.set {
+			name, value := header[0], expand(header[1], rule.pattern, match)
+			if !seen[name] {
+				h.Del(name)
+			}
+			h.Add(name, value)
+			seen[name] = true
+		}
+	}
+}

@@ -1,0 +1,95 @@
+// Package guestcache is the storage behind the Cache API of JavaScript programs: one in-memory LRU cache per node.
+// Entries are opaque here; the guest applies the HTTP caching rules. They never leave the node, so they obey the
+// function's residency. The package starts no goroutine.
+//
+// The protocol is GET, PUT or DELETE of /?key=KEY. PUT also takes ttl=SECONDS. A miss is a 404.
+package guestcache
+
+import (
+	"bytes"
+	"io"
+	"math"
+	"net/http"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/golang-lru/v2/simplelru"
+)
+
+const (
+	capacity      = 64 << 20 // bytes, for all functions of a node
+	maxEntry      = 8 << 20  // bytes; larger entries are not stored
+	entryOverhead = 256      // bytes of bookkeeping that are counted for each entry
+)
+
+// Cache is safe for concurrent use. The zero Cache is empty.
+type Cache struct {
+	mu      sync.Mutex
+	entries *simplelru.LRU[key, entry]
+	size    int
+}
+
+type key struct{ owner, name string }
+
+type entry struct {
+	value   []byte
+	expires time.Time
+}
+
+func cost(k key, e entry) int { return len(k.name) + len(e.value) + entryOverhead }
+
+// Handler serves the entries of one owner. Owners cannot see each other's entries.
+func (c *Cache) Handler(owner string) http.Handler {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.entries == nil {
+		c.entries, _ = simplelru.NewLRU(math.MaxInt, func(k key, e entry) { c.size -= cost(k, e) }) // the size is valid
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		k := key{owner, r.URL.Query().Get("key")}
+		if r.Method == http.MethodPut {
+			w.WriteHeader(c.put(k, r))
+			return
+		}
+		if value, ok := c.get(k, r.Method == http.MethodDelete); !ok {
+			w.WriteHeader(http.StatusNotFound)
+		} else if r.Method == http.MethodGet {
+			_, _ = w.Write(value) // the guest may have stopped reading
+		}
+	})
+}
+
+func (c *Cache) get(k key, remove bool) ([]byte, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e, ok := c.entries.Get(k)
+	fresh := ok && time.Now().Before(e.expires)
+	if remove || !fresh {
+		c.entries.Remove(k)
+	}
+	return e.value, fresh
+}
+
+func (c *Cache) put(k key, r *http.Request) (status int) {
+	ttl, err := strconv.ParseUint(r.URL.Query().Get("ttl"), 10, 32)
+	if err != nil {
+		return http.StatusBadRequest
+	}
+	value, err := io.ReadAll(io.LimitReader(r.Body, maxEntry+1))
+	if err != nil {
+		return http.StatusBadRequest
+	}
+	e := entry{bytes.Clone(value), time.Now().Add(time.Duration(ttl) * time.Second)} // the copy has no spare capacity
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.entries.Remove(k)
+	if len(value) > maxEntry {
+		return http.StatusRequestEntityTooLarge
+	}
+	c.entries.Add(k, e)
+	for c.size += cost(k, e); c.size > capacity; {
+		c.entries.RemoveOldest()
+	}
+	return http.StatusNoContent
+}

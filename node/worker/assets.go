@@ -1,0 +1,72 @@
+package worker
+
+import (
+	"io/fs"
+	"net/http"
+	"strconv"
+	"strings"
+
+	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/egress"
+)
+
+// The hosts behind env.ASSETS and the Cache API of source programs. Requests to them never leave the node.
+const (
+	assetsHost = "files.assets.internal"
+	cacheHost  = "local.cache.internal"
+)
+
+// localHosts serves requests to some host names in this process and passes all others on.
+type localHosts struct {
+	handlers map[string]http.Handler
+	next     http.RoundTripper
+}
+
+// RoundTrip implements http.RoundTripper.
+func (l localHosts) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.URL != nil && l.handlers[r.URL.Host] != nil {
+		return egress.CallHandler(l.handlers[r.URL.Host], r)
+	}
+	return l.next.RoundTrip(r)
+}
+
+// hasAsset is site.has for a manifest with [assets]. Triggers and RPC calls always reach the program.
+func (s *site) hasAsset(r *http.Request) bool {
+	isCall := r.Method == http.MethodPost && r.Header.Get(edgeproxy.HeaderService) != ""
+	return !isCall && r.Header.Get(edgeproxy.HeaderTrigger) == "" && s.router.Handles(r)
+}
+
+// serveAsset is site.serve for a manifest with [assets].
+func (s *site) serveAsset(w http.ResponseWriter, r *http.Request) {
+	result, h := s.router.Route(r), w.Header()
+	if result.File != "" {
+		h.Set("Cache-Control", "public, max-age=0, must-revalidate")
+	}
+	if strings.HasPrefix(result.Location, "/") {
+		result.Location = r.Header.Get(headerPrefix) + result.Location
+	}
+	if result.Location != "" {
+		h.Set("Location", result.Location)
+	}
+	s.router.SetHeaders(h, r)
+	info, err := fs.Stat(s.files, result.File)
+	if err != nil { // the result has no body
+		w.WriteHeader(result.Status)
+		return
+	}
+	if result.Status == http.StatusOK {
+		s.send(w, r, result.File, info)
+		return
+	}
+	page, err := fs.ReadFile(s.files, result.File)
+	if err != nil {
+		http.Error(w, "500 the file cannot be read", http.StatusInternalServerError)
+		return
+	}
+	h.Set("Content-Type", mediaType(result.File))
+	h.Set("Content-Length", strconv.Itoa(len(page)))
+	w.WriteHeader(result.Status)
+	if r.Method != http.MethodHead {
+		_, _ = w.Write(page) // the client may have disconnected
+	}
+}
