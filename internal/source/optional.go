@@ -34,9 +34,16 @@ var optionalModules = sync.OnceValue(func() map[string][]string {
 // neededModules adds the optional modules that a bundled script refers to, and returns the sorted list.
 func neededModules(script []byte, included []string) []string {
 	text := programText(script)
+	lowerCase := bytes.ToLower(text)
+	mentioned := func(word string) bool {
+		if strings.Contains(word, "-") { // a header name, in any case
+			return containsWord(lowerCase, word)
+		}
+		return containsWord(text, word)
+	}
 	needed := slices.Clone(included)
 	for file, words := range optionalModules() {
-		if !slices.Contains(needed, file) && slices.ContainsFunc(words, func(w string) bool { return containsWord(text, w) }) {
+		if !slices.Contains(needed, file) && slices.ContainsFunc(words, mentioned) {
 			needed = append(needed, file)
 		}
 	}

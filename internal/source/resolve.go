@@ -5,23 +5,30 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
-	"strings"
 
 	esbuild "github.com/evanw/esbuild/pkg/api"
 )
 
 // resolver finds the built-in modules and rejects files outside the project.
-type resolver struct{ dir string }
+type resolver struct {
+	dir      string // paths in the bundle are relative to it
+	root     string // no file outside it is bundled
+	platform *Platform
+	deno     *denoResolver
+}
 
 func (p *resolver) setup(b esbuild.PluginBuild) {
-	setupEmbedded(b)
-	setupNode(b)
+	// This comes first, so that it also covers the files that later callbacks load.
 	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: "file"}, func(a esbuild.OnLoadArgs) (r esbuild.OnLoadResult, err error) {
 		return r, p.inside(a.Path)
 	})
+	p.platform.setup(b, p.dir)
+	setupEmbedded(b)
+	p.deno.setup(b)
+	setupNode(b)
 }
 
-// inside refuses a file that is not below the project's folder.
+// inside rejects a file that is outside the project.
 func (p *resolver) inside(path string) error {
 	real, err := filepath.EvalSymlinks(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -30,8 +37,8 @@ func (p *resolver) inside(path string) error {
 	if err != nil {
 		return err
 	}
-	if rel, err := filepath.Rel(p.dir, real); err != nil || rel == ".." || strings.HasPrefix(rel, ".."+string(filepath.Separator)) {
-		return fmt.Errorf("%s is outside of the project's folder %s, so it is not taken: move it there, or the project's perigee.toml up", real, p.dir)
+	if !Contains(p.root, real) {
+		return fmt.Errorf("%s is outside of the project's folder %s: move it there, or make both part of one npm, pnpm or Deno workspace", real, p.root)
 	}
 	return nil
 }

@@ -1,9 +1,9 @@
-// Package source makes of a file of JavaScript, TypeScript or Python, and all that it imports, the program that an
-// engine runs (package engine). Of JavaScript that is one script, and a map from its places to those of the author. It
-// runs on the author's machine only, and starts no other program.
+// Package source bundles a JavaScript, TypeScript or Python file and its imports into the program that an engine runs
+// (see package engine). For JavaScript, the program is one script and its source map. Bundling happens on the author's
+// machine and starts no other program.
 //
-// What comes of it holds nothing from outside of the project's folder, links resolved, and neither absolute paths nor
-// the text of the sources beside what runs.
+// A bundle contains no file from outside the project (see Root), even through a symbolic link. It contains no
+// absolute paths, and the source map does not include the original text.
 package source
 
 import (
@@ -17,11 +17,11 @@ import (
 	esbuild "github.com/evanw/esbuild/pkg/api"
 )
 
-// Program is what an engine runs.
+// Program is the input of an engine.
 type Program struct {
 	Files  map[string][]byte // by their names for the engine
 	Inputs []string          // the author's files that are in it, absolute
-	Notes  []string          // what the author may want to know
+	Notes  []string          // warnings for the author
 }
 
 // Names of Program.Files.
@@ -38,9 +38,11 @@ func IsJavaScript(file string) bool {
 	return slices.Contains([]string{".js", ".mjs", ".cjs", ".jsx", ".ts", ".mts", ".cts", ".tsx"}, filepath.Ext(file))
 }
 
-// Options are what a manifest may say about it.
+// Options configure Bundle.
 type Options struct {
-	Warm string // path of a request that the program answers while it starts; "" = none
+	Warm     string   // path of a request that the program answers while it starts; "" = none
+	Include  []string // files and directories that the program can read with node:fs
+	Platform Platform
 }
 
 // Bundle makes the program of a file in a project's folder. Errors name the author's file, line and column.
@@ -53,15 +55,24 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 	if IsPython(name) {
 		return bundlePython(dir, name, o)
 	}
-	var optional []string
+	root := Root(dir)
+	deno, err := newDenoResolver(filepath.Dir(filepath.Join(dir, name)), root)
+	if err != nil {
+		return nil, err
+	}
+	p := &resolver{dir: dir, root: root, platform: &o.Platform, deno: deno}
+	optional := o.Platform.modulePaths()
 	for {
-		program, err := bundleScript(dir, entryModule(name, optional, o))
+		program, err := bundleScript(p, entryModule(name, optional, o))
 		if err != nil {
 			return nil, err
 		}
 		needed := neededModules(program.Files[scriptName], optional)
 		if len(needed) == len(optional) {
-			return program, nil
+			markMain(program.Files[scriptName], name)
+			warnings, err := o.Platform.checkGlobals(program.Files[scriptName])
+			program.Notes = append(program.Notes, warnings...)
+			return program, err
 		}
 		optional = needed
 	}
@@ -74,19 +85,19 @@ func entryModule(file string, optional []string, o Options) string {
 	for _, module := range optional {
 		fmt.Fprintf(&b, "import %s;\n", quote("perigee:"+module))
 	}
-	fmt.Fprintf(&b, "import * as program from %s;\nawait run(program, %s, %s);\n", quote("./"+file), quote(file), quote(o.Warm))
+	fmt.Fprintf(&b, "%sawait run(program, %s, %s);\n", o.Platform.importProgram(file), quote(file), quote(o.Warm))
 	return b.String()
 }
 
 // bundleScript runs esbuild on an entry module.
-func bundleScript(dir, entry string) (_ *Program, err error) {
-	p := &resolver{dir: dir}
+func bundleScript(p *resolver, entry string) (_ *Program, err error) {
+	dir := p.dir
 	r := esbuild.Build(esbuild.BuildOptions{
 		Stdin:         &esbuild.StdinOptions{Contents: entry, ResolveDir: dir, Sourcefile: "perigee:entry", Loader: esbuild.LoaderJS},
 		AbsWorkingDir: dir, Outfile: filepath.Join(dir, scriptName), Metafile: true,
 		Bundle: true, Format: esbuild.FormatESModule, Platform: esbuild.PlatformBrowser, Target: esbuild.ES2022,
 		Conditions: []string{"workerd", "worker", "module"}, MainFields: []string{"browser", "module", "main"},
-		Define:    map[string]string{"process.env.NODE_ENV": `"production"`, "Deno.serve": "perigeeServe", "Bun.serve": "perigeeServe"},
+		Define:    map[string]string{"process.env.NODE_ENV": `"production"`, "Bun.serve": "perigeeServe"},
 		Inject:    []string{"perigee:js/inject.ts"},
 		JSX:       esbuild.JSXAutomatic,
 		Supported: map[string]bool{"regexp-sticky-and-unicode-flags": false, "regexp-set-notation": false}, // see regexp.go
@@ -137,7 +148,7 @@ func messages(list []esbuild.Message, kind esbuild.MessageKind) string {
 	return strings.TrimRight(strings.Join(esbuild.FormatMessages(list, esbuild.FormatMessagesOptions{Kind: kind}), ""), "\n")
 }
 
-// shift moves the places in a source map down by so many lines, and leaves out what is nobody's business.
+// shift moves the places in a source map down by a number of lines, and drops the fields that are not needed.
 func shift(b []byte, lines int) ([]byte, error) {
 	var m struct {
 		Version  int      `json:"version"`

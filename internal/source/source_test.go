@@ -57,11 +57,10 @@ func TestBundle(t *testing.T) {
 func TestBundleRefuses(t *testing.T) {
 	outside := filepath.Join(write(t, map[string]string{"key.ts": "export default 'secret'"}), "key.ts")
 	for name, tt := range map[string]struct{ app, want string }{
-		"a mistake":           {"const a = \n\nexport default = 3", "app.ts:3:0"},
-		"a file elsewhere":    {"import k from " + quote(outside) + "; k()", "outside of the project's folder"},
-		"a link to it":        {"import k from './link'; k()", "outside of the project's folder"},
-		"a module of Node.js": {"import { createServer } from 'node:http'; createServer()", "a request comes to the fetch of"},
-		"what is not there":   {"import x from 'nothing'; x()", `Could not resolve "nothing"`},
+		"a mistake":         {"const a = \n\nexport default = 3", "app.ts:3:0"},
+		"a file elsewhere":  {"import k from " + quote(outside) + "; k()", "outside of the project's folder"},
+		"a link to it":      {"import k from './link'; k()", "outside of the project's folder"},
+		"what is not there": {"import x from 'nothing'; x()", `Could not resolve "nothing"`},
 	} {
 		dir := write(t, map[string]string{"app.ts": tt.app + "\nexport default 1\n"})
 		if err := os.Symlink(outside, filepath.Join(dir, "link.ts")); err != nil {

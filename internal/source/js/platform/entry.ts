@@ -1,47 +1,129 @@
 // Finds the request handler among the exports and registrations of a program.
 import '../runtime/dispatch.ts'; // registers with the engine before addEventListener is replaced below
-import type { Handler } from '../runtime/dispatch.ts';
+import type { Context, Handler } from '../runtime/dispatch.ts';
+import type { Env } from '../runtime/env.ts';
 
 /** The exports of the program's entry module. */
 export type Program = Record<string, unknown>;
 
+/** A method of a Worker, such as fetch, scheduled or queue. */
+export type EventHandler = (event: unknown, env: Env, ctx: Context) => unknown;
+
+type Middleware = (next: Handler, program: Program) => Handler;
+
+/** Optional modules register here, so that programs without them pay nothing for each request. */
+export const adapters: {
+  /** Serves a program that consists of several files, or of none. */
+  router?: (program: Program) => Handler;
+  lambda?: (program: Program) => Handler | undefined;
+  location?: Middleware;
+  clientHeaders?: Middleware;
+  triggers?: Middleware;
+  callee?: Middleware;
+} = {};
+
+/** Marks WorkerEntrypoint and its subclasses. */
+export const entrypointClass = Symbol('WorkerEntrypoint');
+
 const methods = ['GET', 'HEAD', 'POST', 'PUT', 'DELETE', 'OPTIONS', 'PATCH'];
 const advice = 'write export default { fetch(request, env, ctx) { return new Response("hello") } }';
 
+/** How many microtasks an asynchronous main function may take before it starts its server. */
+const startupTicks = 100_000;
+
 let served: Handler | undefined;
-const listeners: EventListener[] = [];
+const listeners: Record<string, EventListener[] | undefined> = {};
 
 /** Registers the handler of a program that starts a server instead of exporting a handler. */
 export function serve(handler: Handler): void {
   served = handler;
 }
 
-export function findHandler(program: Program, file: string): Handler | Promise<Handler> {
-  const app = program.default as { fetch: Handler } | undefined;
-  if (typeof app?.fetch === 'function') return (request, env, ctx) => app.fetch(request, env, ctx);
-  if (typeof app === 'function') return app;
-  if (methods.some((m) => typeof program[m] === 'function')) return routeByMethod(program as Record<string, Handler | undefined>);
-  if (typeof program.fetch === 'function') return program.fetch as Handler;
-  if (listeners.length) return callListeners;
-  if (typeof program.handler === 'function') throw new TypeError(`${file} exports "handler", as for AWS Lambda: ${advice}`);
-  if (served) return served;
-  if (app === undefined) throw new TypeError(`${file} exports nothing that answers requests: ${advice}`);
-  throw new TypeError(`the default export of ${file} is no function and has no fetch: ${advice}`);
+export async function findHandler(program: Program, file: string): Promise<Handler> {
+  let handler = adapters.router?.(program) ?? exportedHandler(program) ?? (await serverHandler());
+  if (!handler && program.default === undefined) throw new TypeError(`${file} exports nothing that answers requests: ${advice}`);
+  if (!handler) throw new TypeError(`the default export of ${file} is not a function and has no fetch method: ${advice}`);
+  for (const wrap of [adapters.location, adapters.clientHeaders, adapters.triggers, adapters.callee]) handler = wrap?.(handler, program) ?? handler;
+  return handler;
 }
 
-function routeByMethod(handlers: Record<string, Handler | undefined>): Handler {
+/** Returns the handler of the server that the program starts, if it starts one. */
+export async function serverHandler(): Promise<Handler | undefined> {
+  for (let i = 0; i < startupTicks; i++) {
+    if (served) break;
+    await Promise.resolve();
+  }
+  return served;
+}
+
+function exportedHandler(program: Program): Handler | undefined {
+  const app = program.default;
+  const handler = (methodOf(app, 'fetch') as Handler | undefined) ?? routeByMethod(program);
+  if (isNodeApp(app)) return served ?? nodeHandler(app);
+  if (typeof app === 'function' && !isEntrypoint(app) && !('fetch' in app)) return app as Handler;
+  if (handler) return handler;
+  if (typeof program.fetch === 'function') return program.fetch as Handler;
+  if (listeners.fetch) return callFetchListeners;
+  const withoutFetch = eventHandler(program, 'scheduled') || eventHandler(program, 'queue') || Object.values(program).some(isEntrypoint);
+  return served ?? adapters.lambda?.(program) ?? (withoutFetch ? notFound : undefined);
+}
+
+export function notFound(): Response {
+  return new Response('Not Found', { status: 404 });
+}
+
+type Members = Record<string, unknown>;
+type EntrypointClass = new (ctx: Context, env: Env) => Members;
+
+export function isEntrypoint(value: unknown): value is EntrypointClass {
+  return typeof value === 'function' && entrypointClass in value;
+}
+
+/** Returns a method of an exported object or WorkerEntrypoint class. */
+export function methodOf(exported: unknown, name: string): EventHandler | undefined {
+  if (isEntrypoint(exported)) {
+    if (!(name in exported.prototype)) return undefined;
+    return (event, env, ctx) => (new exported(ctx, env)[name] as (event: unknown) => unknown)(event);
+  }
+  const method = (exported as Members | undefined)?.[name];
+  return typeof method === 'function' ? method.bind(exported) : undefined;
+}
+
+/** Returns the program's scheduled() or queue() handler, in either Worker format. */
+export function eventHandler(program: Program, type: 'scheduled' | 'queue'): EventHandler | undefined {
+  const registered = listeners[type];
+  if (!registered) return methodOf(program.default, type);
+  return (event, _env, ctx) => Promise.all(registered.map((listener) => listener({ ...(event as object), ...ctx, type } as unknown as Event)));
+}
+
+/** Reports whether a value is an http.Server or an app of Express, Connect or Koa. */
+export function isNodeApp(value: unknown): boolean {
+  const app = value as Members | undefined;
+  return typeof app?.listen === 'function' && typeof app.fetch !== 'function';
+}
+
+/** Adapts such an app or a (req, res) listener. node:http provides the adapter if it is in the bundle. */
+export function nodeHandler(app: unknown): Handler | undefined {
+  const adapt = Reflect.get(globalThis, Symbol.for('perigee.toFetchHandler')) as ((app: unknown) => Handler) | undefined;
+  return adapt?.((app as { callback?(): unknown }).callback?.() ?? app);
+}
+
+/** Serves a module that exports functions named GET, POST and so on. */
+export function routeByMethod(program: Program): Handler | undefined {
+  const allowed = methods.filter((method) => typeof program[method] === 'function');
+  if (!allowed.length) return undefined;
   return (request, env, ctx) => {
-    const handler = handlers[request.method] ?? (request.method === 'HEAD' && handlers.GET);
-    if (handler) return handler(request, env, ctx);
-    return new Response(null, { status: 405, headers: { allow: methods.filter((m) => handlers[m]).join(', ') } });
+    const method = request.method === 'HEAD' && !program.HEAD ? 'GET' : request.method;
+    if (allowed.includes(method)) return (program[method] as Handler)(request, env, ctx);
+    return new Response(null, { status: 405, headers: { allow: allowed.join(', ') } });
   };
 }
 
 // Serves a program in the service worker format.
-const callListeners: Handler = (request, _env, ctx) => {
+const callFetchListeners: Handler = (request, _env, ctx) => {
   let response: Response | Promise<Response> | undefined;
   const event = { ...ctx, type: 'fetch', request, respondWith: (r: Response | Promise<Response>) => void (response = r) };
-  for (const listener of listeners) {
+  for (const listener of listeners.fetch ?? []) {
     listener(event as unknown as Event);
     if (response) return response;
   }
@@ -52,12 +134,13 @@ const listen = addEventListener.bind(globalThis);
 
 Object.assign(globalThis, {
   addEventListener(type: string, listener: EventListenerOrEventListenerObject, options?: AddEventListenerOptions) {
-    if (type === 'fetch') listeners.push(typeof listener === 'function' ? listener : listener.handleEvent.bind(listener));
-    else listen(type, listener, options);
+    if (type !== 'fetch' && type !== 'scheduled' && type !== 'queue') return listen(type, listener, options);
+    (listeners[type] ??= []).push(typeof listener === 'function' ? listener : listener.handleEvent.bind(listener));
   },
-  // The bundler replaces Deno.serve and Bun.serve with this function.
-  perigeeServe(...args: (Handler | { handler?: Handler; fetch?: Handler } | undefined)[]) {
-    for (const arg of args) served = (typeof arg === 'function' ? arg : (arg?.handler ?? arg?.fetch)?.bind(arg)) ?? served;
-    return { finished: new Promise(() => {}), shutdown: async () => {}, stop() {}, port: 80, hostname: 'localhost' };
+  // The bundler replaces Bun.serve with this function.
+  perigeeServe(options: { fetch?: Handler; routes?: unknown }) {
+    if (options.routes || !options.fetch) throw new TypeError('Bun.serve({ routes }) is not supported: route requests in fetch');
+    served = options.fetch.bind(options);
+    return { stop() {}, port: 80, hostname: 'localhost' };
   },
 });

@@ -1,0 +1,31 @@
+// cloudflare:workers
+import { entrypointClass } from '../platform/entry.ts';
+import { context, type Context } from '../runtime/dispatch.ts';
+import { env, type Env } from '../runtime/env.ts';
+
+export { env };
+
+export function waitUntil(promise: unknown): void {
+  context.waitUntil(promise);
+}
+
+export class WorkerEntrypoint {
+  static readonly [entrypointClass] = true;
+
+  constructor(readonly ctx: Context, readonly env: Env) {}
+}
+
+/** Subclasses work as ordinary objects. Passing one through a service binding throws. */
+export class RpcTarget {}
+
+// Frameworks export subclasses of these even if no binding uses them, so only creating an instance fails.
+function unsupported(feature: string): () => never {
+  return function () {
+    throw new TypeError(`Perigee does not support ${feature}: see docs/migrate.md`);
+  };
+}
+
+export const DurableObject = unsupported('Durable Objects');
+export const WorkflowEntrypoint = unsupported('Workflows');
+export const RpcStub = unsupported('RPC stubs');
+export const withEnv = unsupported('withEnv');

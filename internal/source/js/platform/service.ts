@@ -1,0 +1,44 @@
+// Service bindings: fetch() and RPC calls to another function. callee.ts is the receiving side.
+import { serviceHeader, type ServiceCall } from './callee.ts';
+import { deserialize, serialize } from './clone.ts';
+import { bind, type Binding } from './config.ts';
+
+function describe({ entrypoint, props }: Binding, call: ServiceCall): string {
+  return encodeURIComponent(JSON.stringify({ entrypoint, props, ...call }));
+}
+
+async function fetchService(binding: Binding, input: RequestInfo | URL, init?: RequestInit): Promise<Response> {
+  const original = new Request(input, init);
+  const { origin, pathname, search } = new URL(original.url);
+  const request = new Request(`http://${binding.resource}.internal${pathname}${search}`, original);
+  request.headers.set(serviceHeader, describe(binding, { origin }));
+  return fetch(request);
+}
+
+/** Calls a method, or reads a property if there are no arguments. */
+async function callService(binding: Binding, member: string, args?: unknown[]): Promise<unknown> {
+  const headers = { [serviceHeader]: describe(binding, { member }) };
+  const response = await fetch(`http://${binding.resource}.internal/`, { method: 'POST', redirect: 'manual', headers, body: JSON.stringify(serialize(args)) });
+  const outcome = response.headers.get(serviceHeader);
+  if (!outcome) throw new Error(`RPC call ${binding.name}.${member} failed: ${response.status} ${(await response.text()).trim().slice(0, 300)}`);
+  const value = deserialize(await response.json());
+  if (outcome === 'threw') throw value;
+  return value;
+}
+
+/** Returns a remote member, which can be called as a method or awaited as a property. */
+function remoteMember(binding: Binding, member: string): unknown {
+  const then: Promise<unknown>['then'] = (resolve, reject) => callService(binding, member).then(resolve, reject);
+  // oxlint-disable-next-line no-thenable -- awaiting the member reads the remote property
+  return Object.assign((...args: unknown[]) => callService(binding, member, args), { then });
+}
+
+bind('service', (binding) => {
+  const fetcher: Perigee.Fetcher = { fetch: (input, init) => fetchService(binding, input, init) };
+  return new Proxy(fetcher, {
+    get(target, key) {
+      const isLocal = typeof key === 'symbol' || key in target || key === 'then' || key === 'toJSON';
+      return isLocal ? Reflect.get(target, key) : remoteMember(binding, key);
+    },
+  });
+});
