@@ -13,6 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/project"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -30,11 +31,12 @@ type checked struct {
 
 func newCheck(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "check [DIR|FILE…]", Short: "Look at a function offline: manifest, Wasm, placement",
-		Long: "Check needs no cluster and builds nothing. It compiles the module as a node would, and does not run it. A\n" +
-			"directory is checked as `perigee deploy` would (its Wasm file must have been built), a file as a manifest\n" +
-			"(.toml) or as a module. It exits with 1 when anything is refused; warnings are for the author to judge.",
-		Example: "  perigee check\n  perigee check hello/ world/\n  perigee check --json hello.wasm",
+		Use: "check [DIR|FILE…]", Short: "Validate a function without a cluster",
+		Long: "Check a project directory, a JavaScript, TypeScript or Python file, a manifest (.toml) or a WebAssembly module.\n" +
+			"Source files are bundled and modules are compiled as for a deploy. Neither the function nor its build command\n" +
+			"is run, so build the project first.\n\n" +
+			"The exit status is 1 if anything is rejected. Warnings do not affect it.",
+		Example: "  perigee check\n  perigee check app.ts\n  perigee check hello/ world/\n  perigee check --json hello.wasm",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				args = []string{"."}
@@ -110,10 +112,12 @@ func check(ctx context.Context, admit []string, path string) checked {
 	switch {
 	case err != nil:
 		c.fail(err)
-	case info.IsDir():
-		c.dir(path)
+	case info.IsDir() || project.IsSourceFile(path):
+		c.project(path)
+	case project.IsSharedConfig(path):
+		c.project(filepath.Dir(path))
 	case !info.Mode().IsRegular():
-		c.fail(fmt.Errorf("%s is no regular file", path))
+		c.fail(fmt.Errorf("%s is not a regular file", path))
 	case strings.EqualFold(filepath.Ext(path), ".toml"):
 		c.manifestFile(path)
 	case info.Size() > int64(bundle.MaxWasm):
@@ -129,16 +133,17 @@ func check(ctx context.Context, admit []string, path string) checked {
 	return c
 }
 
-func (c *checked) dir(path string) {
-	m, err := loadProject(path, nil)
+func (c *checked) project(path string) {
+	p, err := project.Load(path, project.Options{})
 	if err != nil {
 		c.fail(err)
 		return
 	}
+	m := p.Manifest
 	c.manifest(m)
-	archive, err := packProject(path, m, nil)
+	archive, err := p.Pack(nil)
 	if err != nil {
-		if m.Build != "" && !exists(filepath.Join(path, m.Wasm)) {
+		if m.Build != "" && !exists(filepath.Join(p.Dir, m.Wasm)) {
 			err = fmt.Errorf("%w; its build command is %q", err, m.Build)
 		}
 		c.fail(err)
@@ -188,7 +193,7 @@ func (c *checked) module(wasm []byte) {
 	c.Warnings = append(c.Warnings, report.Warnings...)
 }
 
-// fail adds what is wrong; an error of several lines is several problems.
+// fail records each line of an error as a problem.
 func (c *checked) fail(err error) {
 	c.Problems = append(c.Problems, strings.Split(err.Error(), "\n")...)
 }

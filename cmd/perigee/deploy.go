@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/engine"
+	"github.com/perigee-edge/perigee/internal/project"
 	"github.com/perigee-edge/perigee/internal/source"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/placement"
@@ -69,14 +70,14 @@ func newDeploy(t *target) *cobra.Command {
 			if err := satisfied(plan); err != nil {
 				return err
 			}
-			archive, err := pack(ctx, dir, m, !noBuild, cmd.ErrOrStderr())
+			built, archive, err := pack(ctx, dir, project.Options{Name: m.Name}, !noBuild, cmd.ErrOrStderr())
 			if errors.As(err, new(*exec.ExitError)) {
 				return fmt.Errorf("%w: mend it, or use the Wasm file as it is with --no-build", err)
 			}
 			if err != nil {
 				return err
 			}
-			d, status, err := deployAndWait(ctx, p, opt, m, archive, wait, newProgress(cmd.ErrOrStderr()))
+			d, status, err := deployAndWait(ctx, p, opt, built.Manifest, archive, wait, newProgress(cmd.ErrOrStderr()))
 			if err != nil {
 				return err
 			}
@@ -101,38 +102,35 @@ func newDeploy(t *target) *cobra.Command {
 	return c
 }
 
-// prepare reads, builds, packs and checks a function without a cluster.
-func prepare(ctx context.Context, dir string, stderr io.Writer) (*perigee.Manifest, *bundle.Archive, error) {
-	m, err := loadProject(dir, nil)
+// pack loads, builds, packs and checks a function on the author's machine. If the project could be loaded, it is
+// returned even with an error.
+func pack(ctx context.Context, path string, o project.Options, build bool, stderr io.Writer) (*project.Project, *bundle.Archive, error) {
+	p, err := project.Load(path, o)
 	if err != nil {
 		return nil, nil, err
 	}
-	archive, err := pack(ctx, dir, m, true, stderr)
-	return m, archive, err
-}
-
-// pack builds, packs and checks a function on the author's machine.
-func pack(ctx context.Context, path string, m *perigee.Manifest, build bool, stderr io.Writer) (*bundle.Archive, error) {
-	dir := projectDir(path)
-	if build && m.Build != "" {
-		if err := runBuild(ctx, dir, m.Build, stderr); err != nil {
-			return nil, err
+	if build && p.Manifest.Build != "" {
+		if err := runBuild(ctx, p.Dir, p.Manifest.Build, stderr); err != nil {
+			return p, nil, err
+		}
+		if p, err = project.Load(path, o); err != nil { // a framework's build may generate configuration
+			return nil, nil, err
 		}
 	}
-	archive, err := packProject(dir, m, func(p *source.Program) error { return compilePython(ctx, p) })
+	archive, err := p.Pack(func(program *source.Program) error { return compilePython(ctx, program) })
 	if err != nil {
-		return nil, err
+		return p, nil, err
 	}
 	for _, note := range archive.Notes {
 		fmt.Fprintf(stderr, "warning: %s\n", note)
 	}
-	if m.Source != "" {
-		return archive, nil
+	if p.Manifest.Source != "" {
+		return p, archive, nil
 	}
 	if _, err := runtime.Check(archive.Wasm); err != nil {
-		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, m.Wasm), err)
+		return p, nil, fmt.Errorf("%s: %w", filepath.Join(p.Dir, p.Manifest.Wasm), err)
 	}
-	return archive, nil
+	return p, archive, nil
 }
 
 func runBuild(ctx context.Context, dir, command string, stderr io.Writer) error {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"net"
 	"os"
@@ -21,8 +22,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/devcluster"
 	"github.com/perigee-edge/perigee/internal/origin"
+	"github.com/perigee-edge/perigee/internal/project"
 	"github.com/perigee-edge/perigee/internal/record"
-	"github.com/perigee-edge/perigee/internal/source"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -54,23 +55,24 @@ const devContext = "dev"
 func newDev(t *target) *cobra.Command {
 	d := dev{t: t}
 	c := &cobra.Command{
-		Use: "dev [DIR|FILE]", Short: "A real cluster in one process, with simulated distances and hot reload",
-		Long: "Dev starts one node for each region, joined over loopback UDP with the distances between the regions\n" +
-			"applied to every packet, deploys the function in DIR, and deploys it again whenever a file changes.\n" +
-			"A FILE of JavaScript or TypeScript is a function as well, and needs no manifest; it gets one node.\n" +
-			"Without DIR it takes the function of the working directory, if there is one.\n\n" +
-			"The cluster is gone when it ends, which Ctrl-C does. --keep FILE has the next session find what functions\n" +
-			"kept (docs/state.md). Other commands reach it with --context dev.",
+		Use: "dev [DIR|FILE]", Short: "Run a function on a local cluster and reload it when files change",
+		Long: "Start a local cluster with one node per region and simulated latency between the regions. The function is\n" +
+			"deployed to it, and deployed again whenever one of its files changes.\n\n" +
+			"DIR contains a perigee.toml or a Workers, Vercel, Lambda, Deno or Node.js project, and defaults to the current\n" +
+			"directory. FILE is a JavaScript, TypeScript or Python file. A file, or a project without a perigee.toml, runs\n" +
+			"on one node unless you pass --regions.\n\n" +
+			"Other commands reach the cluster with --context dev. Ctrl-C stops the cluster and deletes its data. Use --keep\n" +
+			"to preserve buckets and queues between runs.",
 		Example: "  perigee dev examples/hello\n  perigee dev app.ts\n  perigee dev --regions fra,ams,nrt --port 0\n  perigee --context dev show hello     # in another terminal",
 		Args:    atMost(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			d.stdout, d.stderr = cmd.OutOrStdout(), cmd.ErrOrStderr()
 			if len(args) == 1 {
 				d.dir = args[0]
-			} else if exists(bundle.ManifestName) {
+			} else if _, err := project.Load(".", project.Options{}); !errors.Is(err, fs.ErrNotExist) || exists(bundle.ManifestName) {
 				d.dir = "."
 			}
-			if source.Is(d.dir) && !cmd.Flags().Changed("regions") {
+			if d.dir != "" && !exists(filepath.Join(d.dir, bundle.ManifestName)) && !d.tour && !cmd.Flags().Changed("regions") {
 				d.regions = d.regions[:1] // a change is answered sooner
 			}
 			if err := d.check(); err != nil {
@@ -84,13 +86,13 @@ func newDev(t *target) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.StringSliceVar(&d.regions, "regions", []string{"fra", "wdc", "syd"}, "`REGIONS`, separated by commas: one node is started for each")
-	f.IntVar(&d.port, "port", 8443, "HTTPS `PORT` of the first node; the next nodes have the next ports; 0 = any")
-	f.StringSliceVar(&d.allow, "outbound-allow", nil, "`ADDRESSES` that functions may reach although they are not public, separated by commas: ranges, IP or IP:PORT")
-	f.StringVar(&d.keep, "keep", "", "`FILE` for what functions keep, from one session to the next")
+	f.StringSliceVar(&d.regions, "regions", []string{"fra", "wdc", "syd"}, "comma-separated `REGIONS`; one node is started in each")
+	f.IntVar(&d.port, "port", 8443, "HTTPS `PORT` of the first node; further nodes use the following ports, and 0 picks free ports")
+	f.StringSliceVar(&d.allow, "outbound-allow", nil, "comma-separated private `ADDRESSES` that functions may connect to, each as CIDR, IP or IP:PORT")
+	f.StringVar(&d.keep, "keep", "", "load buckets and queues from `FILE` at startup and save them there on exit")
 	f.BoolVarP(&d.verbose, "verbose", "v", false, "print the nodes' logs")
-	f.BoolVar(&d.tour, "tour", false, "show placement at work: invoke from each region, pin, stop the pinned region")
-	f.BoolVar(&d.once, "once", false, "with --tour: end after it; exit 1 if a row is not as promised")
+	f.BoolVar(&d.tour, "tour", false, "demonstrate placement: call the function from each region, pin it to one, then stop that region")
+	f.BoolVar(&d.once, "once", false, "with --tour, exit after the tour, with status 1 if a step had an unexpected result")
 	return c
 }
 
@@ -269,8 +271,10 @@ func (d *dev) unset(m *perigee.Manifest) []string {
 func (d *dev) deploy(ctx context.Context) {
 	start := time.Now()
 	d.lacks = nil
-	m, archive, err := prepare(ctx, d.dir, d.stderr)
-	if m != nil {
+	var m *perigee.Manifest
+	p, archive, err := pack(ctx, d.dir, project.Options{Dev: true}, true, d.stderr)
+	if p != nil {
+		m = p.Manifest
 		d.name = m.Name
 		d.front.follow(m.Name)
 	}

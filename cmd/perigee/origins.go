@@ -10,8 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/atomicfile"
-	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/source"
+	"github.com/perigee-edge/perigee/internal/project"
 )
 
 // A file without a manifest gives its function a name by itself, and others may have the same. So this machine keeps
@@ -19,7 +18,8 @@ import (
 
 // nameless reports whether the function at a path has its name from its file.
 func nameless(path string) bool {
-	return source.Is(path) && !exists(filepath.Join(projectDir(path), bundle.ManifestName))
+	p, err := project.Load(path, project.Options{})
+	return err == nil && p.Unnamed
 }
 
 func originsFile() (string, error) {

@@ -127,7 +127,7 @@ func newRoot(t *target) *cobra.Command {
 			root.AddCommand(c)
 		}
 	}
-	add("functions", "Functions:", newNew(t), newDev(t), newCheck(t), newPlan(t), newExplain(t), newWhatIf(t), newPlacement(t), newDeploy(t), newBuild(t), newLs(t), newShow(t), newPromote(t), newRollback(t), newSecret(t), newState(t), newCron(t), newQueue(t), newTrigger(t), newCache(t), newInvoke(t), newLogs(t), newUsage(t), newBill(t), newBudget(t), newRm(t))
+	add("functions", "Functions:", newNew(t), newDev(t), newCheck(t), newPlan(t), newExplain(t), newWhatIf(t), newPlacement(t), newDeploy(t), newBuild(t), newTypes(t), newLs(t), newShow(t), newPromote(t), newRollback(t), newSecret(t), newState(t), newCron(t), newQueue(t), newTrigger(t), newCache(t), newInvoke(t), newLogs(t), newUsage(t), newBill(t), newBudget(t), newRm(t))
 	add("cluster", "Clusters and their nodes:", newStatus(t), newCert(t), newCluster(t), newBackup(t), newRestore(t), newNode(t), newToken(t), newKey(t), newRegion(t))
 	add("person", "This person, this machine:", newLogin(t), newContext(t))
 	root.AddCommand(newAdmit(), newLicenses())

@@ -13,6 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/devcluster"
+	"github.com/perigee-edge/perigee/internal/project"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -21,10 +22,11 @@ import (
 // rules the nearest holder answers, pinned only the pinned region does, and when that is gone the
 // refusal names the rule.
 func tour(ctx context.Context, f *devcluster.Cluster, dir string, stdout, stderr io.Writer) error {
-	m, archive, err := prepare(ctx, dir, stderr)
+	p, archive, err := pack(ctx, dir, project.Options{Dev: true}, true, stderr)
 	if err != nil {
 		return err
 	}
+	m := p.Manifest
 	t := &guide{f: f, fn: m.Name, out: stdout, clients: map[perigee.NodeID]*http.Client{}}
 	defer t.close()
 	show := newProgress(stderr)

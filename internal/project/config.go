@@ -1,0 +1,193 @@
+package project
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/edgeproxy/geo"
+	"github.com/perigee-edge/perigee/internal/source"
+	"github.com/perigee-edge/perigee/schedule"
+)
+
+// runtimeConfig is compiled into a JavaScript program. js/platform/config.ts in package source documents its fields.
+type runtimeConfig struct {
+	Name        string         `json:"name"`
+	Bindings    []binding      `json:"bindings,omitempty"`
+	Triggers    []trigger      `json:"triggers,omitempty"`
+	Globals     bool           `json:"globals,omitempty"`
+	Private     bool           `json:"private,omitempty"`
+	RoutePrefix string         `json:"routePrefix,omitempty"`
+	Lambda      lambdaConfig   `json:"lambda"`
+	Vercel      map[string]any `json:"vercel,omitempty"`
+}
+
+type binding struct {
+	Name       string         `json:"name"`
+	Type       string         `json:"type"`
+	Resource   string         `json:"resource,omitempty"`
+	Delay      int            `json:"delay,omitempty"`
+	Entrypoint string         `json:"entrypoint,omitempty"`
+	Props      map[string]any `json:"props,omitempty"`
+}
+
+// The types of bindings.
+const (
+	bindAssets      = "assets"
+	bindKV          = "kv"
+	bindQueue       = "queue"
+	bindService     = "service"
+	bindJSON        = "json"
+	bindSecret      = "secret"
+	bindUnsupported = "unsupported"
+	bindHyperdrive  = "hyperdrive"
+)
+
+// bindingTypes has, for each type, the module in js/platform that implements it and its TypeScript type.
+var bindingTypes = map[string]struct{ module, declaration string }{
+	bindAssets:      {"assets", "Perigee.Fetcher"},
+	bindKV:          {"kv", "Perigee.KVNamespace"},
+	bindQueue:       {"producer", "Perigee.Queue"},
+	bindService:     {"service", "Perigee.Service"},
+	bindJSON:        {"variables", "unknown"},
+	bindSecret:      {"variables", "Perigee.Secret"},
+	bindUnsupported: {"variables", "never"},
+	bindHyperdrive:  {"variables", "Perigee.Hyperdrive"},
+}
+
+const (
+	assetsBinding       = "ASSETS"
+	defaultHTMLHandling = "auto-trailing-slash"
+)
+
+type trigger struct {
+	Kind       string `json:"kind"`
+	ID         string `json:"id"`
+	Name       string `json:"name"`
+	Path       string `json:"path"`
+	Required   bool   `json:"required,omitempty"`
+	Batch      bool   `json:"batch,omitempty"`
+	Retries    int    `json:"retries"`
+	RetryDelay *int   `json:"retryDelay,omitempty"`
+	DeadLetter string `json:"deadLetter,omitempty"`
+	Target     target `json:"target,omitzero"`
+	Input      string `json:"input,omitempty"`
+
+	index int // in Manifest.On
+}
+
+// binding returns the binding with a name, or the zero binding.
+func (p *Project) binding(name string) binding {
+	if i := slices.IndexFunc(p.config.Bindings, func(b binding) bool { return b.Name == name }); i >= 0 {
+		return p.config.Bindings[i]
+	}
+	return binding{}
+}
+
+// hasVariable reports whether a variable or a secret has the name.
+func (p *Project) hasVariable(name string) bool {
+	_, ok := p.Manifest.Env[name]
+	return ok || slices.Contains(p.Manifest.Secrets, name)
+}
+
+// setVariable sets a variable unless perigee.toml defines it.
+func (p *Project) setVariable(name, value string) {
+	if p.Manifest.Env == nil {
+		p.Manifest.Env = map[string]string{}
+	}
+	if !p.hasVariable(name) {
+		p.Manifest.Env[name] = value
+	}
+}
+
+// addTrigger adds a trigger from another platform's configuration. If perigee.toml declares the same queue or
+// schedule, that declaration is used, and details apply to it.
+func (p *Project) addTrigger(t perigee.Trigger, details trigger) {
+	m := p.Manifest
+	details.index = len(m.On)
+	for i, declared := range m.On {
+		if declared.Queue == t.Queue && declared.Cron == t.Cron && p.trigger(i) == nil {
+			details.index = i
+			m.On[i].Retry, m.On[i].Batch = cmp.Or(declared.Retry, t.Retry), cmp.Or(declared.Batch, t.Batch)
+			m.On[i].Path = cmp.Or(declared.Path, t.Path)
+			break
+		}
+	}
+	if details.index == len(m.On) {
+		m.On = append(m.On, t)
+	}
+	p.config.Triggers = append(p.config.Triggers, details)
+}
+
+// trigger returns the details of Manifest.On[index], or nil.
+func (p *Project) trigger(index int) *trigger {
+	if i := slices.IndexFunc(p.config.Triggers, func(t trigger) bool { return t.index == index }); i >= 0 {
+		return &p.config.Triggers[i]
+	}
+	return nil
+}
+
+// bindManifest puts the manifest's files, buckets and queues on env and describes its triggers to the program.
+func (p *Project) bindManifest() {
+	m := p.Manifest
+	bind := func(kind, name, resource string) {
+		name = strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
+		switch {
+		case slices.ContainsFunc(p.config.Bindings, func(b binding) bool { return b.Type == kind && b.Resource == resource }):
+		case !p.hasVariable(name) && p.binding(name).Name == "":
+			p.config.Bindings = append(p.config.Bindings, binding{Name: name, Type: kind, Resource: resource})
+		case !source.IsPython(m.Source):
+			p.warn("env.%s is already defined, so the %s binding of that name is not available", name, kind)
+		}
+	}
+	if m.Files != "" && (m.Next == "" || m.Next == "files") {
+		bind(bindAssets, assetsBinding, "")
+	}
+	for _, bucket := range slices.Sorted(maps.Keys(m.State)) {
+		bind(bindKV, bucket, bucket)
+	}
+	for i, t := range m.On {
+		id := t.Queue
+		if t.Queue != "" {
+			bind(bindQueue, t.Queue, t.Queue)
+		} else if s, err := schedule.Parse(&t); err == nil {
+			id = s.ID
+		} else {
+			continue // another kind of trigger, or an error that the manifest check reports
+		}
+		if p.trigger(i) == nil {
+			p.config.Triggers = append(p.config.Triggers, trigger{Name: t.Queue + t.Cron, index: i})
+		}
+		d := p.trigger(i)
+		d.Kind, d.ID, d.Path, d.Batch, d.Retries = t.Kind(), id, t.Where(), t.Batch > 0, max(0, cmp.Or(t.Retry, perigee.DefaultRetry))
+	}
+}
+
+// bundlerPlatform returns the bundler's options, with the modules and data that the configuration needs.
+func (p *Project) bundlerPlatform() source.Platform {
+	m, platform, config := p.Manifest, p.platform, p.config
+	config.Name = m.Name
+	if len(m.Routes) > 0 && !m.Routes[0].StripPrefix {
+		config.RoutePrefix = strings.TrimSuffix(m.Routes[0].Path, "/")
+	}
+	config.Lambda.Handler, config.Lambda.HTTP = m.Lambda.Handler, m.Lambda.HTTP
+	config.Lambda.Timeout, config.Lambda.Memory = time.Duration(m.Limits.Timeout).Milliseconds(), int(m.Limits.Memory/perigee.MiB)
+	for _, b := range config.Bindings {
+		platform.Modules = append(platform.Modules, bindingTypes[b.Type].module)
+	}
+	if len(config.Triggers) > 0 {
+		platform.Modules = append(platform.Modules, "triggers")
+	}
+	if m.Lambda.Handler != "" {
+		platform.Modules = append(platform.Modules, "lambda")
+	}
+	platform.Ignore = m.Wrangler.Ignore
+	platform.Data = map[string]any{
+		"config":    config,
+		"locations": map[string]any{"regions": cmp.Or(p.options.Regions, perigee.BuiltinRegions()).All(), "countries": geo.CountryGroups()},
+	}
+	return platform
+}

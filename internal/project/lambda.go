@@ -1,0 +1,183 @@
+package project
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/strict"
+)
+
+// lambdaConfig is the part of runtimeConfig for Lambda handlers.
+type lambdaConfig struct {
+	Handler string        `json:"handler,omitempty"`
+	HTTP    string        `json:"http,omitempty"`
+	Timeout int64         `json:"timeout"`
+	Memory  int           `json:"memory"`
+	Routes  []lambdaRoute `json:"routes,omitzero"`
+}
+
+type lambdaRoute struct {
+	Method  string `json:"method"`
+	Path    string `json:"path"`
+	Version string `json:"version"`
+	Target  target `json:"target"`
+}
+
+// target is a handler in one of the program's files.
+type target struct {
+	File   string `json:"file"`
+	Export string `json:"export"`
+}
+
+const sqsBatch = 10 // Lambda's default
+
+// lambdaStack collects the functions of a SAM template or a serverless.yml into one Perigee function.
+type lambdaStack struct {
+	*Project
+	variables map[string]string
+}
+
+// detectLambda configures a project that has a SAM template or a serverless.yml.
+func (p *Project) detectLambda() error {
+	for _, name := range []string{"template.yaml", "template.yml", "serverless.yml", "serverless.yaml"} {
+		file := filepath.Join(p.Dir, name)
+		if !exists(file) {
+			continue
+		}
+		text, err := strict.ReadForeign(file)
+		if err != nil {
+			return err
+		}
+		stack := &lambdaStack{p, map[string]string{}}
+		apply := stack.applyServerless
+		if strings.HasPrefix(name, "template") {
+			if apply = stack.applySAM; !strings.Contains(string(text), samFunction) {
+				continue
+			}
+		}
+		p.config.Lambda.Routes, p.platform.Modules = []lambdaRoute{}, []string{"lambda"}
+		root, err := parseYAML(text)
+		if err == nil {
+			err = apply(root)
+		}
+		if err == nil && len(p.config.Lambda.Routes)+len(p.config.Triggers) == 0 {
+			err = errors.New("no function has an HTTP, SQS or schedule event")
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w (to deploy one handler without this file, set source in perigee.toml)", file, err)
+		}
+		for name, value := range stack.variables {
+			p.setVariable(name, value)
+		}
+		return nil
+	}
+	return nil
+}
+
+// addFunction adds the code of a handler such as "src/app.handler" and applies its settings.
+func (s *lambdaStack) addFunction(runtime, handler string, timeoutSeconds, memoryMB int, variables ...document) (target, error) {
+	if runtime != "" && !strings.HasPrefix(runtime, "nodejs") {
+		return target{}, fmt.Errorf("the runtime %s is not supported: expected Node.js", runtime)
+	}
+	export := path.Ext(handler)
+	file := filepath.ToSlash(s.findScript(strings.TrimSuffix(handler, export)))
+	if file == "" || export == "" {
+		return target{}, fmt.Errorf("the file of the handler %q does not exist: %s", handler, buildAdvice)
+	}
+	if !slices.Contains(s.platform.Functions, file) {
+		s.platform.Functions = append(s.platform.Functions, file)
+	}
+	if limits := s.Manifest.Limits; limits.Timeout == perigee.DefaultTimeout && time.Duration(timeoutSeconds)*time.Second > time.Duration(limits.Timeout) ||
+		limits.Memory == perigee.DefaultMemory && perigee.Bytes(memoryMB)*perigee.MiB > limits.Memory {
+		s.warn("%s has a higher timeout or memory size than Perigee's default: set [limits] in perigee.toml if it needs them", handler)
+	}
+	merged := map[string]document{}
+	for _, table := range variables {
+		for _, name := range table.keys() {
+			merged[name] = table.get(name)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(merged)) {
+		value, isLiteral := merged[name].value.(string)
+		switch other, seen := s.variables[name]; {
+		case s.hasVariable(name):
+		case !isLiteral || strings.Contains(value, "${"):
+			return target{}, fmt.Errorf("the variable %s is computed during a deploy to AWS: define it under [env] or secrets in perigee.toml", name)
+		case seen && other != value:
+			return target{}, fmt.Errorf("the variable %s differs between functions, which share one environment here: deploy them separately", name)
+		default:
+			s.variables[name] = value
+		}
+	}
+	return target{file, export[1:]}, nil
+}
+
+// addRoute adds an HTTP route. An empty path is the default route.
+func (s *lambdaStack) addRoute(to target, version, method, route string) error {
+	if method = strings.ToUpper(method); method == "" || method == "*" {
+		method = "ANY"
+	}
+	if route == "" || route == "*" || route == "$default" {
+		route = "$default"
+	} else {
+		route = path.Clean("/" + route)
+	}
+	if strings.Contains(method+route, "${") || slices.ContainsFunc(s.config.Lambda.Routes, func(r lambdaRoute) bool { return r.Method == method && r.Path == route }) {
+		return fmt.Errorf("the route %s %s is computed, or belongs to two functions", method, route)
+	}
+	s.config.Lambda.Routes = append(s.config.Lambda.Routes, lambdaRoute{method, route, version, to})
+	return nil
+}
+
+func (s *lambdaStack) addSchedule(to target, function, expression, zone, input string) error {
+	cron, err := fromEventBridge(expression)
+	t := perigee.Trigger{Cron: cron, Zone: zone, Path: "/scheduled/" + label(function)}
+	if err = cmp.Or(err, checkCron(t)); err != nil {
+		return fmt.Errorf("schedule %q: %w", expression, err)
+	}
+	s.addTrigger(t, trigger{Name: expression, Target: to, Input: input})
+	return nil
+}
+
+// addQueue adds a queue, which is named after the last part of a literal ARN or after the referenced resource.
+func (s *lambdaStack) addQueue(to target, arn document, batch int) error {
+	name := arn.text()
+	if reference := arn.get("Fn::GetAtt").list(); len(reference) > 0 {
+		name = strings.TrimSuffix(reference[0].text(), ".Arn")
+	}
+	name = name[strings.LastIndexByte(name, ':')+1:]
+	if name == "" || strings.ContainsAny(name, "${}") {
+		return errors.New("cannot determine the name of the SQS queue: use a literal ARN or GetAtt")
+	}
+	s.warn("the SQS queue %s becomes the unordered Perigee queue %q: messages that are sent to AWS do not arrive there", name, label(name))
+	s.addTrigger(perigee.Trigger{Queue: label(name), Path: "/queues/" + label(name), Batch: cmp.Or(batch, sqsBatch)}, trigger{Name: name, Target: to})
+	return nil
+}
+
+// checkGateway rejects settings with which AWS restricts or changes the events of a handler, and warns about CORS.
+func (s *lambdaStack) checkGateway(settings document) error {
+	for _, key := range settings.keys() {
+		if value := settings.get(key).text(); value == "false" || value == "NONE" || value == "lambda-proxy" {
+			continue
+		}
+		switch strings.ToLower(key) {
+		case "auth", "authtype", "authorizer", "private", "resourcepolicy":
+			return fmt.Errorf("%s is not supported, and the handler would be public without it: check credentials in the handler and remove the key", key)
+		case "filtercriteria", "filterpatterns", "integration", "definitionbody", "definitionuri", "inputpath", "inputtransformer":
+			return fmt.Errorf("%s is not supported: move its logic into the handler", key)
+		case "cors", "corsconfiguration":
+			if warning := key + " is ignored: answer OPTIONS requests and set CORS headers in the handler"; !slices.Contains(s.warnings, warning) {
+				s.warn("%s", warning)
+			}
+		}
+	}
+	return nil
+}

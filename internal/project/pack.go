@@ -1,0 +1,86 @@
+package project
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/perigee-edge/perigee/internal/assets"
+	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/source"
+)
+
+const buildAdvice = "build the project first, for example with `npm run build`, or set build in perigee.toml"
+
+// Pack makes the archive of a project that has been built. It may complete the manifest. finish, if it is not nil,
+// can add files to a source program.
+func (p *Project) Pack(finish func(*source.Program) error) (*bundle.Archive, error) {
+	m := p.Manifest
+	if m.Source == "" {
+		return bundle.Pack(p.Dir, m)
+	}
+	program, err := p.bundle()
+	if err == nil && finish != nil {
+		err = finish(program)
+	}
+	if err != nil {
+		return nil, err
+	}
+	p.Inputs = program.Inputs
+	dir, located, err := p.locateFiles()
+	if err != nil {
+		return nil, err
+	}
+	packed := *m
+	packed.Files = located
+	archive, err := bundle.PackSource(dir, &packed, program.Files, p.ignoreFiles)
+	if err != nil {
+		return nil, err
+	}
+	archive.Notes = slices.Concat(p.warnings, archive.Notes, program.Notes)
+	return archive, nil
+}
+
+func (p *Project) bundle() (*source.Program, error) {
+	m := p.Manifest
+	if p.entry != "" && !exists(p.Dir, p.entry) && !source.IsPython(p.entry) {
+		return nil, fmt.Errorf("the entry point %s does not exist: %s", filepath.Join(p.Dir, p.entry), buildAdvice)
+	}
+	o := source.Options{Warm: m.Warm, Include: m.Include, Platform: p.bundlerPlatform()}
+	program, err := source.Bundle(p.Dir, cmp.Or(p.entry, m.Source), o)
+	if err != nil {
+		return nil, err
+	}
+	// A program that uses env.ASSETS was written for Workers, so it expects their rules for paths.
+	if m.Assets.IsZero() && m.Fallback == "" && m.NotFound == "" && p.binding(assetsBinding).Type == bindAssets && program.Mentions(assetsBinding) {
+		m.Assets.HTMLHandling = defaultHTMLHandling
+	}
+	return program, nil
+}
+
+// locateFiles returns a directory and the path of the static files below it, and checks their routing rules.
+func (p *Project) locateFiles() (dir, files string, err error) {
+	if p.Manifest.Assets.IsZero() {
+		return p.Dir, p.Manifest.Files, nil
+	}
+	real, err := realPath(filepath.Join(p.realDir, p.files))
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", "", fmt.Errorf("the assets directory %s does not exist: %s", filepath.Join(p.Dir, p.files), buildAdvice)
+	}
+	if err != nil {
+		return "", "", err
+	}
+	root := source.Root(p.realDir)
+	if !source.Contains(root, real) {
+		return "", "", fmt.Errorf("the assets directory %s is outside the project %s: copy it into the project, or put both into one workspace", real, root)
+	}
+	if _, err := assets.New(os.DirFS(real), p.Manifest.Assets); err != nil {
+		return "", "", fmt.Errorf("%s: %w", filepath.Join(p.Dir, p.files), err)
+	}
+	files, err = filepath.Rel(root, real)
+	return root, filepath.ToSlash(files), err
+}

@@ -1,0 +1,267 @@
+// Package project loads a function from the author's machine and packs it. Besides perigee.toml it understands
+// projects that were written for Cloudflare Workers and Pages, Vercel, AWS Lambda, Deno and Node.js. Their
+// configuration completes the manifest, and keys in perigee.toml take precedence.
+//
+// Bindings and routing tables are compiled into the program (see js/platform in package source), so nodes need no
+// knowledge of other platforms' files. The package runs no other program and starts no goroutine.
+package project
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/engine"
+	"github.com/perigee-edge/perigee/internal/source"
+	"github.com/perigee-edge/perigee/internal/strict"
+	"github.com/perigee-edge/perigee/internal/wrangler"
+)
+
+// Project is a function on the author's machine.
+type Project struct {
+	Dir      string // contains the configuration; the build command runs here
+	Manifest *perigee.Manifest
+	Unnamed  bool     // no configuration names the function, so the name comes from its file or directory
+	Inputs   []string // after Pack: the files that were bundled into the program
+
+	options     Options
+	realDir     string // Dir, absolute and without symbolic links
+	entry       string // the program, relative to Dir; "" = none, or platform.Functions
+	files       string // the static files, relative to Dir; "" = none
+	ignoreFiles string // rules in addition to .assetsignore
+	platform    source.Platform
+	config      runtimeConfig
+	warnings    []string
+}
+
+// Options adjust how a project is loaded.
+type Options struct {
+	Name    string           // replaces the configured name
+	Regions *perigee.Regions // the regions that placement may name; nil = any
+	Dev     bool             // the function is for a local cluster, where a private Worker is reachable too
+}
+
+// Load reads the project at a path, which is a directory or a source file. The project need not have been built.
+// If a directory contains no project, the error wraps fs.ErrNotExist.
+func Load(path string, o Options) (*Project, error) {
+	if err := perigee.CheckLabel(o.Name); o.Name != "" && err != nil {
+		return nil, fmt.Errorf("--name: %w", err)
+	}
+	if !IsSourceFile(path) {
+		return load(path, "", o)
+	}
+	dir, file := filepath.Dir(path), filepath.Base(path)
+	if exists(dir, bundle.ManifestName) {
+		p, err := load(dir, file, o)
+		if err == nil && filepath.Clean(p.entry) != file {
+			return nil, fmt.Errorf("%s declares the function %s, which is not in %s: write source = %q there, or move the file to a folder of its own", filepath.Join(dir, bundle.ManifestName), p.Manifest.Name, file, file)
+		}
+		return p, err
+	}
+	if info, err := os.Stat(path); err != nil {
+		return nil, err
+	} else if !info.Mode().IsRegular() {
+		return nil, fmt.Errorf("%s is not a regular file", path)
+	}
+	if p, err := loadEnclosing(path, o); p != nil || err != nil {
+		return p, err
+	}
+	return load(dir, file, o)
+}
+
+// IsSourceFile reports whether a path names a source file. A directory may also have a name such as next.js.
+func IsSourceFile(path string) bool { return source.Is(path) && !isDir(path) }
+
+// IsSharedConfig reports whether a path names a Wrangler configuration or the manifest beside one. Such a file is
+// only meaningful together with its directory.
+func IsSharedConfig(path string) bool {
+	name := filepath.Base(path)
+	return (name == bundle.ManifestName || strings.HasPrefix(name, "wrangler.")) && wrangler.Find(filepath.Dir(path)) != ""
+}
+
+// loadEnclosing returns the configured project that a JavaScript file belongs to, or nil. As with `wrangler deploy FILE`,
+// a Wrangler configuration applies to any file below it, unless it names another entry point.
+func loadEnclosing(file string, o Options) (*Project, error) {
+	real, err := realPath(file)
+	if err != nil || !source.IsJavaScript(file) {
+		return nil, err
+	}
+	for dir := range source.Ancestors(filepath.Dir(real)) {
+		if exists(dir, bundle.ManifestName) || wrangler.Find(dir) != "" {
+			rel, _ := filepath.Rel(dir, real) // dir is above it
+			if p, err := load(dir, rel, o); err != nil || filepath.Clean(p.entry) == rel {
+				return p, err
+			}
+			break
+		}
+		if exists(dir, "package.json") {
+			break
+		}
+	}
+	return nil, nil
+}
+
+// load reads the project in dir. file is the entry point if no configuration names one; "" = detect it.
+func load(dir, file string, o Options) (*Project, error) {
+	manifestFile := filepath.Join(dir, bundle.ManifestName)
+	text, readErr := strict.ReadFile(manifestFile)
+	if readErr != nil && !errors.Is(readErr, fs.ErrNotExist) {
+		return nil, fmt.Errorf("read manifest: %w", readErr)
+	}
+	m, doc, err := bundle.DecodeManifest(manifestFile, text)
+	if err != nil {
+		return nil, err
+	}
+	p := &Project{Dir: dir, Manifest: m, options: o, entry: m.Source, files: m.Files}
+	isModule, named := m.Wasm != "" && m.Source == "", m.Source != ""
+	if p.realDir, err = realPath(dir); err == nil && !isModule {
+		if err := p.detect(file, readErr == nil); err != nil {
+			return nil, err
+		}
+	}
+	if p.entry == "" && p.platform.Functions == nil {
+		if readErr != nil {
+			return nil, fmt.Errorf("no %s in %s: write one (name and wasm are enough), or name a source file or the directory of a Workers, Vercel, Lambda, Deno or Node.js project: %w", bundle.ManifestName, dir, readErr)
+		}
+	} else if err := p.complete(file, named); err != nil {
+		return nil, err
+	}
+	m.Name = cmp.Or(o.Name, m.Name)
+	if err := bundle.CheckManifest(m, o.Regions); err != nil {
+		if readErr == nil {
+			err = doc.Place(err)
+		}
+		return nil, err
+	}
+	if m.Source == "" {
+		return p, nil
+	}
+	e, err := engine.For(m.Source)
+	if err != nil {
+		return nil, err
+	}
+	m.Engine = e.Digest
+	return p, nil
+}
+
+// detect applies the configuration of the platform that the project was written for.
+func (p *Project) detect(file string, hasManifest bool) error {
+	if source.IsPython(cmp.Or(p.entry, file)) {
+		p.entry = cmp.Or(p.entry, file)
+		return nil
+	}
+	if wrangler.Find(p.Dir) != "" {
+		c, err := wrangler.Load(p.Dir, p.Manifest.Wrangler.Environment, p.Manifest.Wrangler.Ignore)
+		if err != nil {
+			return err
+		}
+		if file == "" || hasManifest || c.Main == "" || p.relative(c.File, c.Main) == file {
+			return p.applyWrangler(c, file)
+		}
+		p.warn("%s is not used, because its entry point is %s", c.File, c.Main)
+		if filepath.Dir(file) != "." {
+			p.entry = c.Main // tells loadEnclosing that the file is not this project's
+			return nil
+		}
+	}
+	p.entry = cmp.Or(p.entry, file)
+	for _, detect := range []func() error{p.detectLambda, p.detectVercel, p.detectEntry} {
+		if p.entry != "" || p.platform.Functions != nil {
+			break
+		}
+		if err := detect(); err != nil {
+			return err
+		}
+	}
+	if source.IsSupabaseFunctions(filepath.Dir(p.realDir)) {
+		p.warn("Supabase verifies a JWT before it runs a function, and Perigee does not: check the Authorization header in your code")
+	}
+	return nil
+}
+
+// complete fills in the manifest of a source program. sourceNamed says that perigee.toml names the entry point.
+func (p *Project) complete(file string, sourceNamed bool) error {
+	m := p.Manifest
+	if p.entry != "" && !source.Is(p.entry) && filepath.Ext(p.entry) != "" {
+		return fmt.Errorf("source: %s is not JavaScript, TypeScript or Python: for a WebAssembly module, use the key wasm", p.entry)
+	}
+	if !sourceNamed {
+		m.Source = manifestPath(p.entry, "index.js")
+		m.Wasm = m.Source
+	}
+	if m.Files == "" && p.files != "" {
+		m.Files = manifestPath(p.files, "assets")
+	}
+	if p.Unnamed = m.Name == ""; p.Unnamed && p.options.Name == "" {
+		name := strings.TrimSuffix(filepath.Base(file), filepath.Ext(file))
+		if file == "" || name == "app" || name == "index" || name == "main" {
+			name = filepath.Base(p.realDir)
+		}
+		if m.Name = label(name); perigee.CheckLabel(m.Name) != nil {
+			return fmt.Errorf("cannot name a function after %q: %w: choose a name with --name", name, perigee.CheckLabel(m.Name))
+		}
+	}
+	p.bindManifest()
+	return nil
+}
+
+// manifestPath returns the path that the manifest records for a file. Nodes only display it, but require it to be
+// below the manifest's directory, which a path in a workspace need not be.
+func manifestPath(path, otherwise string) string {
+	if path = filepath.Clean(path); !filepath.IsLocal(path) || path == "." {
+		return otherwise
+	}
+	return filepath.ToSlash(path)
+}
+
+// relative converts a path in a configuration file to one that is relative to Dir.
+func (p *Project) relative(configFile, path string) string {
+	if path == "" {
+		return ""
+	}
+	if dir, err := realPath(filepath.Dir(configFile)); err == nil && !filepath.IsAbs(path) {
+		path = filepath.Join(dir, path)
+	}
+	if rel, err := filepath.Rel(p.realDir, path); err == nil {
+		return rel
+	}
+	return path
+}
+
+func (p *Project) warn(format string, args ...any) {
+	p.warnings = append(p.warnings, fmt.Sprintf(format, args...))
+}
+
+// label converts a name from another platform to the form of Perigee's function, bucket and queue names.
+func label(name string) string {
+	return strings.Trim(strings.Map(func(r rune) rune {
+		if r >= 'a' && r <= 'z' || r >= '0' && r <= '9' {
+			return r
+		}
+		return '-'
+	}, strings.ToLower(name)), "-")
+}
+
+func realPath(path string) (string, error) {
+	abs, err := filepath.Abs(path)
+	if err != nil {
+		return "", err
+	}
+	return filepath.EvalSymlinks(abs)
+}
+
+func exists(elem ...string) bool {
+	_, err := os.Stat(filepath.Join(elem...))
+	return err == nil
+}
+
+func isDir(elem ...string) bool {
+	info, err := os.Stat(filepath.Join(elem...))
+	return err == nil && info.IsDir()
+}

@@ -1,0 +1,132 @@
+package project
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"path"
+	"strings"
+)
+
+const samFunction = "AWS::Serverless::Function"
+
+// applySAM reads an AWS SAM template.
+func (s *lambdaStack) applySAM(root document) error {
+	if err := cmp.Or(s.checkGateway(root.get("Globals", "Api")), s.checkGateway(root.get("Globals", "HttpApi"))); err != nil {
+		return fmt.Errorf("section Globals: %w", err)
+	}
+	for _, name := range root.get("Resources").keys() {
+		var err error
+		switch resource := root.get("Resources", name); resource.get("Type").text() {
+		case samFunction:
+			err = s.addSAMFunction(name, resource.get("Properties"), root.get("Globals", "Function"))
+		case "AWS::Serverless::Api", "AWS::Serverless::HttpApi":
+			err = s.checkGateway(resource.get("Properties"))
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", name, err)
+		}
+	}
+	return nil
+}
+
+func (s *lambdaStack) addSAMFunction(name string, function, globals document) error {
+	get := func(key string) document { return function.get(key).or(globals.get(key)) }
+	to, err := s.addFunction(get("Runtime").text(), path.Join(get("CodeUri").text(), get("Handler").text()), get("Timeout").number(), get("MemorySize").number(),
+		globals.get("Environment", "Variables"), function.get("Environment", "Variables"))
+	if err != nil {
+		return err
+	}
+	if url := get("FunctionUrlConfig"); url.value != nil {
+		if err := cmp.Or(s.checkGateway(url), s.addRoute(to, "2.0", "", "")); err != nil {
+			return err
+		}
+	}
+	for _, id := range function.get("Events").keys() {
+		event := function.get("Events", id, "Properties")
+		if event.get("Enabled").text() == "false" || event.get("State").text() == "DISABLED" {
+			continue
+		}
+		switch kind := function.get("Events", id, "Type").text(); kind {
+		case "Api":
+			err = s.addRoute(to, "1.0", event.get("Method").text(), event.get("Path").text())
+		case "HttpApi":
+			err = s.addRoute(to, cmp.Or(event.get("PayloadFormatVersion").text(), "2.0"), event.get("Method").text(), event.get("Path").text())
+		case "Schedule", "ScheduleV2":
+			err = s.addSchedule(to, name, event.get("Schedule").or(event.get("ScheduleExpression")).text(), event.get("ScheduleExpressionTimezone").text(), event.get("Input").text())
+		case "SQS":
+			err = s.addQueue(to, event.get("Queue"), event.get("BatchSize").number())
+		default:
+			err = fmt.Errorf("%s events are not supported: only Api, HttpApi, Schedule and SQS are", kind)
+		}
+		if err = cmp.Or(err, s.checkGateway(event)); err != nil {
+			return fmt.Errorf("event %s: %w", id, err)
+		}
+	}
+	return nil
+}
+
+// applyServerless reads the configuration of the Serverless Framework.
+func (s *lambdaStack) applyServerless(root document) error {
+	provider := root.get("provider")
+	if service := root.get("service").text(); !strings.Contains(service, "${") {
+		s.Manifest.Name = cmp.Or(s.Manifest.Name, label(service))
+	}
+	if err := cmp.Or(s.checkGateway(provider.get("httpApi")), s.checkGateway(provider.get("apiGateway"))); err != nil {
+		return fmt.Errorf("provider: %w", err)
+	}
+	for _, name := range root.get("functions").keys() {
+		function := root.get("functions", name)
+		get := func(key string) document { return function.get(key).or(provider.get(key)) }
+		to, err := s.addFunction(get("runtime").text(), get("handler").text(), get("timeout").number(), get("memorySize").number(), provider.get("environment"), function.get("environment"))
+		if url := function.get("url"); url.value != nil && url.text() != "false" {
+			err = cmp.Or(err, s.checkGateway(url), s.addRoute(to, "2.0", "", ""))
+		}
+		version := cmp.Or(get("httpApi").get("payload").text(), "2.0")
+		for _, event := range function.get("events").list() {
+			for _, kind := range event.keys() {
+				err = cmp.Or(err, s.checkGateway(event.get(kind)), s.addServerlessEvent(to, name, kind, version, event.get(kind)))
+			}
+		}
+		if err != nil {
+			return fmt.Errorf("functions.%s: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// addServerlessEvent adds an event, which is written as a table or in a short form such as "GET /users".
+func (s *lambdaStack) addServerlessEvent(to target, function, kind, version string, event document) error {
+	if event.get("enabled").text() == "false" {
+		return nil
+	}
+	switch kind {
+	case "http", "httpApi":
+		method, route := event.get("method").text(), event.get("path").text()
+		if short, ok := event.value.(string); ok {
+			method, route, _ = strings.Cut(short, " ")
+		}
+		if kind == "http" {
+			version, route = "1.0", "/"+route
+		}
+		return s.addRoute(to, version, method, route)
+	case "sqs":
+		return s.addQueue(to, event.get("arn").or(event), event.get("batchSize").number())
+	case "schedule":
+		input, isText := event.get("input").value.(string)
+		if value := event.get("input").value; value != nil && !isText {
+			encoded, err := json.Marshal(value)
+			if err != nil {
+				return err
+			}
+			input = string(encoded)
+		}
+		for _, rate := range event.get("rate").or(event).list() {
+			if err := s.addSchedule(to, function, rate.text(), event.get("timezone").text(), input); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	return fmt.Errorf("%s events are not supported: only http, httpApi, schedule and sqs are", kind)
+}

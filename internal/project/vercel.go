@@ -1,0 +1,173 @@
+package project
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/bmatcuk/doublestar/v4"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/source"
+	"github.com/perigee-edge/perigee/internal/strict"
+)
+
+// vercelFile holds the keys of vercel.json that are applied here. js/platform/vercel.ts applies vercelRoutingKeys.
+type vercelFile struct {
+	Name, BuildCommand, OutputDirectory string
+	Env                                 map[string]string
+	Builds                              []struct{ Src, Use string }
+	Crons                               []struct{ Path, Schedule string }
+}
+
+var (
+	vercelRoutingKeys = strings.Fields("rewrites redirects headers routes cleanUrls trailingSlash")
+	vercelOtherKeys   = strings.Fields("name buildCommand outputDirectory env builds crons $schema version framework installCommand devCommand ignoreCommand git github public fluid")
+)
+
+// vercelPrivateFiles are not published if the project's own directory holds the static files.
+const vercelPrivateFiles = "/api\n/middleware.*\nnode_modules\n/.*\n!/.well-known\n/package.json\n/*lock.*\n/*.lock\n/vercel.json\n/README.md\n"
+
+// detectVercel configures a project with vercel.json, or with an api directory and no other entry point.
+func (p *Project) detectVercel() error {
+	file := filepath.Join(p.Dir, "vercel.json")
+	if exists(p.Dir, "vercel.ts") {
+		return errors.New("vercel.ts is not supported: write its configuration as vercel.json")
+	}
+	var c vercelFile
+	keys := map[string]any{}
+	if exists(file) {
+		if err := cmp.Or(strict.ReadJSONC(file, &keys), strict.ReadJSONC(file, &c)); err != nil {
+			return err
+		}
+	} else if !isDir(p.Dir, "api") {
+		return nil
+	} else if !exists(p.Dir, ".vercel") && !exists(p.Dir, "index.html") {
+		if err := p.detectEntry(); err != nil || p.entry != "" && !strings.HasPrefix(p.entry, "api/") {
+			return err
+		}
+		p.entry, p.Manifest.Include = "", slices.DeleteFunc(p.Manifest.Include, func(name string) bool { return name == "public" })
+	}
+	pkg, err := p.readPackage()
+	if err = cmp.Or(err, pkg.checkFramework()); err != nil {
+		return err
+	}
+	functions, err := p.vercelFunctions(c)
+	if len(functions) == 0 && !exists(file) {
+		return nil // an api directory is common in other languages too
+	}
+	if err != nil {
+		return err
+	}
+	routing := map[string]any{}
+	for _, key := range slices.Sorted(maps.Keys(keys)) {
+		if slices.Contains(vercelRoutingKeys, key) {
+			routing[key] = keys[key]
+		} else if !slices.Contains(vercelOtherKeys, key) {
+			p.warn("%s: %s is ignored: set limits and placement in perigee.toml", file, key)
+		}
+	}
+	if len(functions) == 0 && slices.ContainsFunc([]string{"express", "hono", "fastify", "koa", "h3"}, pkg.dependsOn) {
+		if err := p.detectEntry(); err != nil || p.entry == "" {
+			return err
+		}
+		functions, routing["app"], p.entry = []string{p.entry}, p.entry, ""
+	}
+	// Beside an app's own entry point, a file of this name is more likely to be part of that app.
+	if middleware := p.findScript("middleware.js"); middleware != "" && routing["app"] == nil && len(c.Builds) == 0 {
+		functions, routing["middleware"] = append(functions, middleware), middleware
+	}
+	p.config.Vercel = routing
+	p.platform.Functions, p.platform.Modules = append([]string{}, functions...), []string{"vercel"}
+	p.vercelStatic(c, pkg)
+
+	m := p.Manifest
+	m.Name, m.Build = cmp.Or(m.Name, label(c.Name)), cmp.Or(m.Build, c.BuildCommand)
+	for name, value := range c.Env {
+		if strings.HasPrefix(value, "@") && !p.hasVariable(name) {
+			return fmt.Errorf("%s: env.%s refers to a Vercel secret: add it to secrets in perigee.toml", file, name)
+		}
+		p.setVariable(name, value)
+	}
+	for _, cron := range c.Crons {
+		t := perigee.Trigger{Cron: cron.Schedule}
+		t.Path, _, _ = strings.Cut(cron.Path, "?")
+		if err := checkCron(t); err != nil {
+			return fmt.Errorf("%s: crons: %w", file, err)
+		}
+		p.addTrigger(t, trigger{Name: cron.Schedule, Input: cron.Path})
+	}
+	return nil
+}
+
+// vercelFunctions lists the files that Vercel deploys as functions. The list is also returned with an error.
+func (p *Project) vercelFunctions(c vercelFile) (functions []string, err error) {
+	patterns := []string{"api/**"}
+	if len(c.Builds) > 0 {
+		patterns = nil
+	}
+	for _, build := range c.Builds {
+		if strings.HasPrefix(build.Use, "@vercel/node") || build.Use == "@now/node" {
+			patterns = append(patterns, path.Clean("./"+build.Src))
+		} else if build.Use != "@vercel/static" {
+			return nil, fmt.Errorf("vercel.json: the builder %s is not supported: use @vercel/node or @vercel/static", build.Use)
+		}
+	}
+	var errs []error
+	for _, pattern := range patterns {
+		err := doublestar.GlobWalk(os.DirFS(p.Dir), pattern, func(file string, _ fs.DirEntry) error {
+			hidden := slices.ContainsFunc([]string{"/_", "/.", "/node_modules/", ".d.ts", ".test.", ".spec."}, func(part string) bool { return strings.Contains("/"+file, part) })
+			if !hidden && source.IsJavaScript(file) {
+				functions = append(functions, file)
+			} else if !hidden && slices.Contains([]string{".py", ".go", ".rb"}, path.Ext(file)) {
+				errs = append(errs, fmt.Errorf("%s: only the JavaScript functions of a Vercel project are supported: move this file and deploy it separately", file))
+			}
+			return nil
+		}, doublestar.WithFilesOnly(), doublestar.WithNoFollow())
+		errs = append(errs, err)
+	}
+	slices.Sort(functions)
+	return slices.Compact(functions), errors.Join(errs...)
+}
+
+// vercelStatic finds the static files.
+func (p *Project) vercelStatic(c vercelFile, pkg packageFile) {
+	switch p.files = cmp.Or(p.files, c.OutputDirectory); {
+	case p.files != "":
+	case len(c.Builds) > 0: // only the listed files are published, under their own paths
+		for _, build := range c.Builds {
+			if build.Use == "@vercel/static" {
+				p.files, p.ignoreFiles = ".", cmp.Or(p.ignoreFiles, "*\n!*/\n")+"!"+path.Clean("/"+build.Src)+"\n"
+			}
+		}
+	case pkg.dependsOn("vite") && exists(p.Dir, "index.html"):
+		p.files = "dist"
+	case pkg.dependsOn("react-scripts"):
+		p.files = "build"
+	case isDir(p.Dir, "public"):
+		p.files = "public"
+	case exists(p.Dir, "index.html"):
+		p.files = "."
+	}
+	if p.files == "" {
+		return
+	}
+	if filepath.Clean(p.files) == "." {
+		ignored, _ := strict.ReadForeign(filepath.Join(p.Dir, ".vercelignore")) // the file is optional
+		p.ignoreFiles += string(ignored) + "\n" + vercelPrivateFiles
+	}
+	// Nodes serve exact file names directly, unless a rule has to see the request first.
+	p.Manifest.Assets.HTMLHandling = "none"
+	for key := range p.config.Vercel {
+		if key != "rewrites" && key != "app" && p.Manifest.Assets.RunWorkerFirst == nil {
+			p.Manifest.Assets.RunWorkerFirst = []string{"/*"}
+		}
+	}
+}

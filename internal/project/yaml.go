@@ -1,0 +1,87 @@
+package project
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// document is a YAML value whose shape varies: a string, a list, a map or nil.
+type document struct{ value any }
+
+// parseYAML parses a document and keeps scalars as they are written. !Name becomes {"Fn::Name": …}.
+func parseYAML(text []byte) (d document, err error) {
+	var root yaml.Node
+	if err := yaml.Unmarshal(text, &root); err != nil {
+		return d, err
+	}
+	var normalize func(*yaml.Node)
+	normalize = func(n *yaml.Node) {
+		if name, ok := strings.CutPrefix(n.Tag, "!"); ok && !strings.HasPrefix(name, "!") {
+			argument := *n
+			argument.Tag = ""
+			*n = yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{{Kind: yaml.ScalarNode, Value: "Fn::" + name}, &argument}}
+		}
+		if n.Kind == yaml.ScalarNode && n.Tag != "!!null" && n.Tag != "!!merge" {
+			n.Tag = "!!str"
+		}
+		for i, child := range n.Content {
+			if isInput := n.Kind == yaml.MappingNode && i%2 == 1 && n.Content[i-1].Value == "input"; !isInput { // a schedule's event keeps its types
+				normalize(child)
+			}
+		}
+	}
+	normalize(&root)
+	err = root.Decode(&d.value)
+	return d, err
+}
+
+func (d document) get(keys ...string) document {
+	for _, key := range keys {
+		table, _ := d.value.(map[string]any)
+		d.value = table[key]
+	}
+	return d
+}
+
+// or returns d if it is present, and otherwise the fallback.
+func (d document) or(fallback document) document {
+	if d.value == nil {
+		return fallback
+	}
+	return d
+}
+
+func (d document) keys() []string {
+	table, _ := d.value.(map[string]any)
+	return slices.Sorted(maps.Keys(table))
+}
+
+// list returns the items of a list. Any other value counts as a list of one.
+func (d document) list() (items []document) {
+	values, isList := d.value.([]any)
+	if !isList && d.value != nil {
+		return []document{d}
+	}
+	for _, value := range values {
+		items = append(items, document{value})
+	}
+	return items
+}
+
+// text returns a scalar. A computed value is returned as "${…}", and a missing one as "".
+func (d document) text() string {
+	text, ok := d.value.(string)
+	if !ok && d.value != nil {
+		return "${…}"
+	}
+	return text
+}
+
+func (d document) number() (n int) {
+	_, _ = fmt.Sscan(d.text(), &n) // 0 selects the default
+	return n
+}
