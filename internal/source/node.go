@@ -52,7 +52,6 @@ func setupNode(b esbuild.PluginBuild) {
 		text := fmt.Sprintf(absentModule, quote(unsupportedMessage(a.Path)))
 		return esbuild.OnLoadResult{Contents: &text}, nil
 	})
-	generateModule(b, "perigee-files", func() (string, error) { return "export default {}", nil })
 	generateModule(b, "perigee-builtins", func() (string, error) {
 		text := "export default new Map([\n"
 		for _, name := range nodeModules {

@@ -15,6 +15,9 @@ type resolver struct {
 	root     string // no file outside it is bundled
 	platform *Platform
 	deno     *denoResolver
+	node     bool     // whether packages resolve to their builds for Node.js
+	include  []string // Options.Include
+	included []string // the files that were embedded for node:fs
 }
 
 func (p *resolver) setup(b esbuild.PluginBuild) {
@@ -26,6 +29,7 @@ func (p *resolver) setup(b esbuild.PluginBuild) {
 	setupEmbedded(b)
 	p.deno.setup(b)
 	setupNode(b)
+	p.setupNodeProject(b)
 }
 
 // inside rejects a file that is outside the project.

@@ -60,15 +60,20 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &resolver{dir: dir, root: root, platform: &o.Platform, deno: deno}
+	p := &resolver{dir: dir, root: root, platform: &o.Platform, deno: deno, include: o.Include, node: isNodeEntry(filepath.Join(dir, name))}
 	optional := o.Platform.modulePaths()
 	for {
 		program, err := bundleScript(p, entryModule(name, optional, o))
 		if err != nil {
 			return nil, err
 		}
+		if !p.node && isNodeScript(program.Files[scriptName]) {
+			p.node = true
+			continue
+		}
 		needed := neededModules(program.Files[scriptName], optional)
 		if len(needed) == len(optional) {
+			program.Inputs = append(program.Inputs, p.included...)
 			markMain(program.Files[scriptName], name)
 			warnings, err := o.Platform.checkGlobals(program.Files[scriptName])
 			program.Notes = append(program.Notes, warnings...)

@@ -26,7 +26,7 @@ declare module '*/npm/xmldom.js' {
   export const DOMParser: new (options: object) => { parseFromString(text: string, type: string): unknown };
 }
 
-/** The files that the manifest lists under `include`, by absolute path (see files.go). */
+/** The files that the manifest lists under `include`, by absolute path (see nodefiles.go). */
 declare module 'perigee-files:' {
   const files: Record<string, { base64: string; modified: number }>;
   export default files;

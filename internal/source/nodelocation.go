@@ -1,0 +1,91 @@
+package source
+
+import (
+	"fmt"
+	"net/url"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	esbuild "github.com/evanw/esbuild/pkg/api"
+)
+
+// A module finds its own location with __dirname, __filename and import.meta. esbuild can only give those one value
+// for the whole bundle, so this file declares them in each module that uses them.
+
+var locationWords = []string{"__dirname", "__filename", "import.meta.url", "import.meta.dirname", "import.meta.filename"}
+
+// locationUse matches the uses of import.meta to rewrite. The first alternative declares a local require function,
+// whose calls esbuild would not follow.
+var locationUse = regexp.MustCompile(`\brequire(\s*=\s*[\w$.]*createRequire\()import\.meta\.url|\bimport\.meta\.(?:url|dirname|filename)\b`)
+
+var scriptLoaders = map[string]esbuild.Loader{
+	"": esbuild.LoaderJS, ".js": esbuild.LoaderJS, ".mjs": esbuild.LoaderJS, ".cjs": esbuild.LoaderJS, ".jsx": esbuild.LoaderJSX,
+	".ts": esbuild.LoaderTS, ".mts": esbuild.LoaderTS, ".cts": esbuild.LoaderTS, ".tsx": esbuild.LoaderTSX,
+}
+
+// loadWithLocation loads a module that refers to its location, and leaves all other files to esbuild.
+func (p *resolver) loadWithLocation(a esbuild.OnLoadArgs) (r esbuild.OnLoadResult, err error) {
+	loader, ok := scriptLoaders[filepath.Ext(a.Path)]
+	if !ok || len(a.With) > 0 {
+		return r, nil
+	}
+	content, _ := os.ReadFile(a.Path) // esbuild reports the error
+	text := string(content)
+	if !slices.ContainsFunc(locationWords, func(word string) bool { return strings.Contains(text, word) }) {
+		return r, nil
+	}
+	text = declareLocation(text, p.guestPath(a.Path), loader)
+	return esbuild.OnLoadResult{Contents: &text, Loader: loader}, nil
+}
+
+// declareLocation returns the text of a module with its location declared. Only columns of the first line move.
+func declareLocation(text, file string, loader esbuild.Loader) string {
+	// Let esbuild tell code from strings and comments, and free variables from declared ones: number each use, and
+	// see which of the names it substitutes.
+	define := map[string]string{"__dirname": "PERIGEE_FREE__dirname", "__filename": "PERIGEE_FREE__filename"}
+	n := 0
+	numbered := locationUse.ReplaceAllStringFunc(text, func(use string) string {
+		n++
+		name := fmt.Sprint("PERIGEE_USE_", n)
+		define[name] = fmt.Sprintf("PERIGEE_CODE_%d_", n)
+		return strings.Replace(use, "import.meta", name, 1)
+	})
+	parsed := string(esbuild.Transform(numbered, esbuild.TransformOptions{
+		Loader: loader, Define: define, TsconfigRaw: `{"compilerOptions": {"experimentalDecorators": true}}`,
+	}).Code)
+
+	n = 0
+	text = locationUse.ReplaceAllStringFunc(strings.TrimPrefix(text, "\ufeff"), func(use string) string {
+		if n++; !strings.Contains(parsed, fmt.Sprintf("PERIGEE_CODE_%d_", n)) {
+			return use
+		}
+		if rest, ok := strings.CutPrefix(use, "require"); ok && !exportsRequire.MatchString(text) {
+			use = "$unused" + rest
+		}
+		return strings.Replace(use, "import.meta", "import$meta", 1)
+	})
+
+	var head string
+	dir := path.Dir(file)
+	if strings.Contains(parsed, "PERIGEE_CODE_") {
+		address := url.URL{Scheme: "file", Path: file}
+		head += fmt.Sprintf("var import$meta = { url: %s, dirname: %s, filename: %s };", quote(address.String()), quote(dir), quote(file))
+	}
+	if strings.Contains(parsed, define["__dirname"]) {
+		head += "var __dirname = " + quote(dir) + ";"
+	}
+	if strings.Contains(parsed, define["__filename"]) {
+		head += "var __filename = " + quote(file) + ";"
+	}
+	if strings.HasPrefix(text, "#!") {
+		head += "//"
+	}
+	return head + text
+}
+
+// exportsRequire matches a module that shares its require function with others, and so has to keep it.
+var exportsRequire = regexp.MustCompile(`\.require\s*=|export\s*(const\s+|\{[^}]*\b)require\b`)
