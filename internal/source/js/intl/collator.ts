@@ -49,12 +49,20 @@ export class Collator {
   }
 }
 
-let previous: { locales: unknown; spec: string } | undefined;
+const noOptions = {};
+let previous: { locales: unknown; options: Intl.CollatorOptions; spec: string } | undefined;
 
-/** Reuses the specification of the previous localeCompare call if the arguments cannot have changed. */
-function specFor(locales: unknown, options: unknown): string {
-  if (options !== undefined || typeof locales === 'object') return create('Collator', schema, locales, options);
-  if (!previous || previous.locales !== locales) previous = { locales, spec: create('Collator', schema, locales, options) };
+/** A sort passes equal arguments to each localeCompare call, so the previous specification can usually be reused. */
+function specFor(locales: unknown, given: unknown = noOptions): string {
+  const { usage, localeMatcher, collation, caseFirst, sensitivity, numeric, ignorePunctuation } = given as Intl.CollatorOptions;
+  if (previous && previous.locales === locales && typeof locales !== 'object') {
+    const old = previous.options;
+    const same = usage === old.usage && localeMatcher === old.localeMatcher && collation === old.collation && caseFirst === old.caseFirst &&
+      sensitivity === old.sensitivity && numeric === old.numeric && ignorePunctuation === old.ignorePunctuation;
+    if (same) return previous.spec;
+  }
+  const options = { usage, localeMatcher, collation, caseFirst, sensitivity, numeric, ignorePunctuation };
+  previous = { locales, options, spec: create('Collator', schema, locales, options) };
   return previous.spec;
 }
 
