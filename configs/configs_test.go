@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"reflect"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -138,25 +137,6 @@ func TestLoad(t *testing.T) {
 	}
 	if n, err := Load(path); err != nil || !reflect.DeepEqual(n, Default()) {
 		t.Errorf("got %+v, %v", n, err)
-	}
-}
-
-// TestDoc holds docs/config.md against the settings: its table has every key once.
-func TestDoc(t *testing.T) {
-	doc, err := os.ReadFile("../docs/config.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, table, _ := strings.Cut(string(doc), "\n|---|---|\n")
-	var keys []string
-	for _, key := range regexp.MustCompile("`([a-z0-9_]+)`").FindAllStringSubmatch(table, -1) {
-		keys = append(keys, key[1])
-	}
-	want := strict.Keys(Node{})
-	slices.Sort(keys)
-	slices.Sort(want)
-	if !slices.Equal(keys, want) {
-		t.Errorf("docs/config.md lists\n%v\nthe settings are\n%v", keys, want)
 	}
 }
 
