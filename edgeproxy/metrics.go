@@ -56,49 +56,72 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: "perigee_edgeproxy_" + name, Help: help}, labels)
 	}
 	m := &Metrics{
-		requests: counter("requests_total", "Requests of clients answered, by class of status and kind of start.", "status", "start"),
-		hops:     counter("hops_total", "Requests sent to other nodes, by outcome.", "outcome"),
-		served:   counter("served_hops_total", "Requests that other nodes sent here, by outcome.", "outcome"),
-		refusals: counter("refusals_total", "Requests of clients answered with an error of this node or of the function's run, by cause.", "cause"),
-		certs:    counter("certificates_total", "Web certificates asked for, by outcome.", "outcome"),
+		requests: counter("requests_total", "Completed client requests. "+
+			"Label status: 1xx (WebSocket), 2xx, 3xx, 4xx, 5xx, gone (the client disconnected). "+
+			"Label start: none, warm, image, cold.", "status", "start"),
+		hops: counter("hops_total", "Requests forwarded to other nodes. "+
+			"Label outcome: ok, fault, lost, given-up, outrun (the slower copy of a hedged request), or a rejection "+
+			"(overloaded, draining, not-here, not-allowed, deadline, unreachable, silent).", "outcome"),
+		served: counter("served_hops_total", "Requests that other nodes forwarded to this node. "+
+			"Label outcome: ok, fault, given-up, internal, cut-off, or the reason for a rejection.", "outcome"),
+		refusals: counter("refusals_total", "Responses that the gateway generated because it rejected a request or the function failed. "+
+			"Label cause: the reason, such as unknown, draining or allowed-down; nearer-gateway counts redirects.", "cause"),
+		certs: counter("certificates_total", "Certificates requested by TLS handshakes. "+
+			"Label outcome: issued, failed, unknown-host.", "outcome"),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "perigee_edgeproxy_request_seconds", Help: "Time from a request's head to the end of its response, by where it ran.",
+			Name: "perigee_edgeproxy_request_seconds",
+			Help: "Latency from receiving the request headers to the end of the response. " +
+				"Label where: here, hop (ran on another node), cache, nowhere (did not run).",
 			Buckets: []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30},
 		}, []string{"where"}),
 		unretried: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "perigee_edgeproxy_unretried_total", Help: "Requests that failed since their function had no retry left.",
+			Name: "perigee_edgeproxy_unretried_total",
+			Help: "Requests that failed because the function's retry budget was exhausted.",
 		}),
 		retries: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "perigee_edgeproxy_retries_total", Help: "Tries of a request after its first.",
+			Name: "perigee_edgeproxy_retries_total",
+			Help: "Attempts to run a request after the first attempt.",
 		}),
 		hedges: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "perigee_edgeproxy_hedges_total", Help: "Second copies of requests, sent since the first took unusually long.",
+			Name: "perigee_edgeproxy_hedges_total",
+			Help: "Hedged requests: second copies sent because the first was unusually slow.",
 		}),
 		inFlight: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "perigee_edgeproxy_inflight_requests", Help: "Requests of clients that are being answered.",
+			Name: "perigee_edgeproxy_inflight_requests",
+			Help: "Client requests in progress, including open WebSockets.",
 		}),
 	}
-	m.passed = counter("passed_connections_total", "Connections of clients passed on, still encrypted, to a node within the residency, by outcome.", "outcome")
-	m.taken = counter("taken_connections_total", "Connections that other nodes passed on to this one, by outcome.", "outcome")
-	m.encoded = counter("encoded_responses_total", "Responses that a content coding was chosen for, by coding; none: there was no memory for it.", "coding")
+	m.passed = counter("passed_connections_total", "TLS connections passed through to a node within the host's residency. "+
+		"Label outcome: ok, no-gateway, broken, silent (no response).", "outcome")
+	m.taken = counter("taken_connections_total", "TLS connections that other nodes passed through to this node. "+
+		"Label outcome: ok, or the reason for a rejection.", "outcome")
+	m.encoded = counter("encoded_responses_total", "Responses selected for compression. "+
+		"Label coding: zstd, br, gzip, none (no memory was available for an encoder).", "coding")
 	m.passing = prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "perigee_edgeproxy_passing_connections", Help: "Connections of clients that are being passed on.",
+		Name: "perigee_edgeproxy_passing_connections",
+		Help: "Open TLS connections that this node is passing through.",
 	})
 	m.webSockets = prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "perigee_edgeproxy_open_websockets", Help: "WebSockets of clients that are open.",
+		Name: "perigee_edgeproxy_open_websockets",
+		Help: "Open WebSocket connections from clients.",
 	})
 	m.refusedConns = prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "perigee_edgeproxy_refused_connections_total", Help: "Connections of clients closed at once, since there were too many.",
+		Name: "perigee_edgeproxy_refused_connections_total",
+		Help: "Client connections closed immediately because a connection limit was reached.",
 	})
 	m.flooded = prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "perigee_edgeproxy_flooded_connections_total", Help: "Connections of clients closed, since they sent more frames than fit what they asked.",
+		Name: "perigee_edgeproxy_flooded_connections_total",
+		Help: "HTTP/2 connections closed because the client sent too many control frames or empty frames.",
 	})
 	m.droppedLines = prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "perigee_edgeproxy_access_log_dropped_total", Help: "Lines of the access log that were lost, since the disk was slow or full.",
+		Name: "perigee_edgeproxy_access_log_dropped_total",
+		Help: "Access log lines dropped because the disk was slow or full.",
 	})
-	m.cached = counter("cache_requests_total", "Requests for functions that let responses be stored, by what became of them.", "result")
+	m.cached = counter("cache_requests_total", "Requests to functions that have caching enabled. "+
+		"Label result: hit, stale, checked (revalidated), collapsed, miss, bypass, refused.", "result")
 	m.cachedBytes = prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "perigee_edgeproxy_cache_bytes", Help: "Stored responses of functions, about.",
+		Name: "perigee_edgeproxy_cache_bytes",
+		Help: "Approximate memory used by cached responses.",
 	})
 	for i, status := range statusClasses {
 		for j, start := range startLabels {

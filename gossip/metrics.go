@@ -39,25 +39,30 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		})
 	}
 	m := &Metrics{
-		Records:     counter("records_stored_total", "Records stored on this node, by where they came from.", "origin"),
-		Refused:     counter("records_refused_total", "Records refused, by the rule they broke.", "rule"),
-		State:       gauge("state_bytes", "Size of all records held."),
-		Held:        gauge("records_held", "Number of records held."),
-		Collected:   counter("records_collected_total", "Records taken out of the state since later ones made them meaningless.").WithLabelValues(),
-		Freed:       counter("collected_bytes_total", "Size of the records collected.").WithLabelValues(),
-		Waiting:     gauge("records_waiting", "Records that wait for the record of their author, or for their time."),
-		Damage:      counter("log_damage_bytes_total", "Bytes of the state log that could not be read.").WithLabelValues(),
-		Aside:       counter("records_set_aside_total", "Records that broke this node's reader, which keeps them without effect and passes them on to nobody.").WithLabelValues(),
-		Append:      histogram("log_append_seconds", "Time to put a batch of records on disk."),
-		AppendFails: counter("log_append_failures_total", "Batches that could not be put on disk.").WithLabelValues(),
-		Step:        histogram("step_seconds", "Time to work on one event: a message, a submission, the passing of time."),
-		Rows:        counter("rows_received_total", "Rows of other nodes, by result.", "result"),
-		Pushes:      counter("pushes_total", "Messages pushed to peers, by result.", "result"),
-		Syncs:       counter("syncs_total", "Comparisons of the state with a peer, by result.", "result"),
+		Records: counter("records_stored_total", "Cluster metadata records stored on this node. "+
+			"Label origin: submit (submitted to this node), peer (replicated from another node).", "origin"),
+		Refused: counter("records_refused_total", "Records that failed validation. "+
+			"Label rule: shape, epoch, clock, author, signature, right (permission), scope, revoked, expired, used, manifest, "+
+			"reference, storage.", "rule"),
+		State:       gauge("state_bytes", "Total size of the records on this node."),
+		Held:        gauge("records_held", "Number of records on this node."),
+		Collected:   counter("records_collected_total", "Obsolete records removed by garbage collection.").WithLabelValues(),
+		Freed:       counter("collected_bytes_total", "Total size of the records removed by garbage collection.").WithLabelValues(),
+		Waiting:     gauge("records_waiting", "Records deferred because their author is not known yet or their timestamp is in the future."),
+		Damage:      counter("log_damage_bytes_total", "Unreadable bytes in the metadata log. The node fetches the lost records from its peers.").WithLabelValues(),
+		Aside:       counter("records_set_aside_total", "Records quarantined because this node failed while processing them. They are neither applied nor replicated.").WithLabelValues(),
+		Append:      histogram("log_append_seconds", "Time to write a batch of records to disk."),
+		AppendFails: counter("log_append_failures_total", "Batches of records that could not be written to disk.").WithLabelValues(),
+		Step:        histogram("step_seconds", "Time to process one gossip event: a message, a submission or a timer."),
+		Rows:        counter("rows_received_total", "Status updates received from other nodes. Label result: new, refused.", "result"),
+		Pushes:      counter("pushes_total", "Gossip messages pushed to peers. Label result: ok, failed, dropped.", "result"),
+		Syncs: counter("syncs_total", "Anti-entropy synchronizations with a peer. "+
+			"Label result: equal, repaired, failed.", "result"),
 		Peers: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Namespace: space, Subsystem: sub, Name: "peers", Help: "Other nodes, by state.",
+			Namespace: space, Subsystem: sub, Name: "peers",
+			Help: "Other nodes, as this node sees them. Label state: alive, suspect, left, dead.",
 		}, []string{"state"}),
-		ClockOff: gauge("clock_offset_seconds", "How far this node's clock is from the median of its peers' clocks."),
+		ClockOff: gauge("clock_offset_seconds", "Offset of this node's clock from the median of its peers' clocks."),
 	}
 	if reg != nil {
 		reg.MustRegister(m.Records, m.Refused, m.State, m.Held, m.Collected, m.Freed, m.Waiting, m.Damage, m.Aside, m.Append, m.AppendFails,

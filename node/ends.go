@@ -19,7 +19,9 @@ const endWarning = 365 * 24 * time.Hour
 // newEndMetrics makes and registers the metric of the first of these dates.
 func newEndMetrics(reg prometheus.Registerer, end time.Time) {
 	reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "perigee_node_ca_left_seconds", Help: "Time until the first date of the cluster's CAs, which counts for clients and for nodes of the first release.",
+		Name: "perigee_node_ca_left_seconds",
+		Help: "Time until the first of the cluster's CA certificates expires. Only clients and nodes of version 0.1.0 enforce " +
+			"this date.",
 	}, func() float64 { return time.Until(end).Seconds() }))
 }
 

@@ -10,13 +10,17 @@ import (
 // webLeft the seconds until the first of the shared web certificates ends, disk what room there is.
 func newMetrics(reg prometheus.Registerer, expires func() time.Time, webLeft func() float64, disk func() (free float64, full bool)) {
 	reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "perigee_node_certificate_left_seconds", Help: "Time until this node's certificate expires; below zero it has.",
+		Name: "perigee_node_certificate_left_seconds",
+		Help: "Time until this node's certificate expires; negative if it has expired.",
 	}, func() float64 { return time.Until(expires()).Seconds() }), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "perigee_node_web_certificate_left_seconds", Help: "Time until the first of the shared web certificates of this node expires; +Inf: it has none.",
+		Name: "perigee_node_web_certificate_left_seconds",
+		Help: "Time until the first public or imported certificate on this node expires; +Inf if there is none.",
 	}, webLeft), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "perigee_node_disk_free_bytes", Help: "Room on the disk of the data directory.",
+		Name: "perigee_node_disk_free_bytes",
+		Help: "Free space on the disk that holds the data directory.",
 	}, func() float64 { free, _ := disk(); return free }), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "perigee_node_disk_full", Help: "1 while the disk is full: the node serves what it has and takes no new bundles.",
+		Name: "perigee_node_disk_full",
+		Help: "1 if the disk is full, otherwise 0. A full node keeps serving but accepts no new bundles.",
 	}, func() float64 {
 		if _, full := disk(); full {
 			return 1

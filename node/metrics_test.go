@@ -3,7 +3,6 @@ package node
 import (
 	"cmp"
 	"fmt"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -18,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/egress"
 	"github.com/perigee-edge/perigee/internal/peerlink"
+	"github.com/perigee-edge/perigee/internal/test/gendoc"
 	"github.com/perigee-edge/perigee/node/deploy"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/worker"
@@ -26,7 +26,7 @@ import (
 )
 
 // metric is one line of docs/metrics.md.
-type metric struct{ name, kind, labels string }
+type metric struct{ name, kind, labels, help string }
 
 // collected is what packages register.
 type collected struct{ all []prometheus.Collector }
@@ -71,23 +71,8 @@ func kindOf(c prometheus.Collector) string {
 	return fmt.Sprintf("%T", c)
 }
 
-// TestMetricsDoc compares docs/metrics.md with what a real node exports, and checks the names.
+// TestMetricsDoc generates the tables of docs/metrics.md, and checks that a real node exports exactly those metrics.
 func TestMetricsDoc(t *testing.T) {
-	doc, err := os.ReadFile("../docs/metrics.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var documented []metric
-	_, list, _ := strings.Cut(string(doc), "\n## Metrics with labels\n")
-	label := regexp.MustCompile("`([a-z_]+)`: ")
-	for _, m := range regexp.MustCompile("`(perigee_[a-z_]+)`(?: \\| (.*) \\|\n)?").FindAllStringSubmatch(list, -1) {
-		var labels []string
-		for _, l := range label.FindAllStringSubmatch(m[2], -1) {
-			labels = append(labels, l[1])
-		}
-		documented = append(documented, metric{name: m[1], labels: strings.Join(labels, ", ")})
-	}
-
 	var reg collected
 	runtime.NewMetrics(&reg)
 	gossip.NewMetrics(&reg)
@@ -105,24 +90,12 @@ func TestMetricsDoc(t *testing.T) {
 	for _, c := range reg.all {
 		list, help := described(t, c)
 		for i, m := range list {
+			m.kind, m.help = kindOf(c), help[i]
 			made = append(made, m)
-			m.kind = kindOf(c)
 			checkName(t, m, help[i])
 		}
 	}
-	byName := func(a, b metric) int { return cmp.Compare(a.name, b.name) }
-	slices.SortFunc(made, byName)
-	slices.SortFunc(documented, byName)
-	for _, m := range made {
-		if !slices.Contains(documented, m) {
-			t.Errorf("docs/metrics.md lacks %+v", m)
-		}
-	}
-	for _, m := range documented {
-		if !slices.Contains(made, m) {
-			t.Errorf("docs/metrics.md has %+v, and no package does", m)
-		}
-	}
+	gendoc.Check(t, "../docs/metrics.md", metricTables(t, made))
 
 	exported, _ := described(t, newSingle(t).registry)
 	names := map[string]bool{}
@@ -140,6 +113,31 @@ func TestMetricsDoc(t *testing.T) {
 			t.Errorf("a node exports %s, and no package says so", name)
 		}
 	}
+}
+
+// metricTables formats the metrics as Markdown. A help text must explain each label after the words "Label NAME:".
+func metricTables(t *testing.T, metrics []metric) string {
+	slices.SortFunc(metrics, func(a, b metric) int { return cmp.Compare(a.name, b.name) })
+	var doc strings.Builder
+	for _, group := range []struct{ pkg, title string }{
+		{"edgeproxy", "Gateway"}, {"runtime", "Function runtime"}, {"usage", "Usage"}, {"egress", "Outbound requests"},
+		{"node", "Node"}, {"gossip", "Membership and cluster metadata"}, {"peerlink", "Cluster network"},
+	} {
+		fmt.Fprintf(&doc, "\n## %s\n\n| Metric | Type | Description |\n|---|---|---|\n", group.title)
+		for _, m := range metrics {
+			if !strings.HasPrefix(m.name, "perigee_"+group.pkg+"_") {
+				continue
+			}
+			for label := range strings.SplitSeq(m.labels, ", ") {
+				if label != "" && !strings.Contains(m.help, " Label "+label+":") {
+					t.Errorf("the help text of %s does not explain the label %s", m.name, label)
+				}
+				m.help = strings.Replace(m.help, " Label "+label+":", " Label `"+label+"`:", 1)
+			}
+			fmt.Fprintf(&doc, "| `%s` | %s | %s |\n", m.name, m.kind, m.help)
+		}
+	}
+	return doc.String()
 }
 
 // checkName holds a metric against perigee_<package>_<noun>_<unit>.

@@ -201,15 +201,16 @@ func newUsageMetrics(reg prometheus.Registerer, table *usage.Table) {
 		m.descs = append(m.descs, prometheus.NewDesc("perigee_usage_"+name, help, nil, nil))
 		m.of = append(m.of, of)
 	}
-	add("requests_total", "Requests that guests on this node were given, kept across restarts.", func(c *usage.Counts) float64 { return float64(c.Requests) })
-	add("errors_total", "Of them, those that failed by the guest's doing.", func(c *usage.Counts) float64 { return float64(c.Errors) })
-	add("fuel_total", "Fuel that they used, about one unit an instruction.", func(c *usage.Counts) float64 { return float64(c.Fuel) })
-	add("guest_seconds_total", "Time in guests' own code.", func(c *usage.Counts) float64 { return float64(c.Guest) / 1e9 })
-	add("memory_byte_seconds_total", "Guest memory times the time that requests had it.", func(c *usage.Counts) float64 { return float64(c.PageMicros) * 65536 / 1e6 })
-	add("received_bytes_total", "Request bodies that guests read.", func(c *usage.Counts) float64 { return float64(c.BytesIn) })
-	add("sent_bytes_total", "Response bodies of guests.", func(c *usage.Counts) float64 { return float64(c.BytesOut) })
+	add("requests_total", "Requests that functions ran on this node, excluding rejected requests.", func(c *usage.Counts) float64 { return float64(c.Requests) })
+	add("errors_total", "Requests that failed because of the function.", func(c *usage.Counts) float64 { return float64(c.Errors) })
+	add("fuel_total", "Fuel used by functions. One unit is about one WebAssembly instruction.", func(c *usage.Counts) float64 { return float64(c.Fuel) })
+	add("guest_seconds_total", "Time spent executing function code.", func(c *usage.Counts) float64 { return float64(c.Guest) / 1e9 })
+	add("memory_byte_seconds_total", "Function memory multiplied by the time for which requests held it.", func(c *usage.Counts) float64 { return float64(c.PageMicros) * 65536 / 1e6 })
+	add("received_bytes_total", "Request body bytes read by functions.", func(c *usage.Counts) float64 { return float64(c.BytesIn) })
+	add("sent_bytes_total", "Response body bytes written by functions.", func(c *usage.Counts) float64 { return float64(c.BytesOut) })
 	reg.MustRegister(m, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "perigee_usage_rows", Help: "Rows of the usage file that are taken.",
+		Name: "perigee_usage_rows",
+		Help: "Records in use in the usage file.",
 	}, func() float64 { return float64(len(table.Rows())) }))
 }
 

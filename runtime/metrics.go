@@ -29,53 +29,70 @@ type Metrics struct {
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m := &Metrics{
 		invocations: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "perigee_runtime_invocations_total", Help: "Requests given to a guest, by outcome.",
+			Name: "perigee_runtime_invocations_total",
+			Help: "Function invocations. " +
+				"Label outcome: ok, canceled, overloaded, failed, or a fault of the function (trap, deadline, no-response, " +
+				"response-too-large, memory, bad-response, fuel).",
 		}, []string{"outcome"}),
 		invokeSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "perigee_runtime_invoke_seconds", Help: "Time from the start of an instance to the end of its response.",
 			Buckets: prometheus.ExponentialBuckets(50e-6, 2, 20),
 		}),
 		admissions: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "perigee_runtime_admissions_total", Help: "Modules checked and compiled, by outcome. Modules admitted before do not count.",
+			Name: "perigee_runtime_admissions_total",
+			Help: "Modules validated and compiled, excluding those that were already cached. " +
+				"Label outcome: accepted, refused, failed.",
 		}, []string{"outcome"}),
 		admitSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "perigee_runtime_admit_seconds", Help: "Time of an admission, without waiting for others.",
+			Name:    "perigee_runtime_admit_seconds",
+			Help:    "Time to validate and compile a module, excluding time in the queue.",
 			Buckets: prometheus.ExponentialBuckets(0.05, 2, 12),
 		}),
 		loadSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "perigee_runtime_load_seconds", Help: "Time to map compiled code from the cache.",
+			Name:    "perigee_runtime_load_seconds",
+			Help:    "Time to load compiled code from the cache.",
 			Buckets: prometheus.ExponentialBuckets(0.001, 2, 12),
 		}),
 		loaded: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "perigee_runtime_loaded_revisions", Help: "Revisions that can be invoked.",
+			Name: "perigee_runtime_loaded_revisions",
+			Help: "Revisions that are loaded and can be invoked.",
 		}),
 		sleeps: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "perigee_runtime_sleeps_total", Help: "Revisions whose code was unmapped for others, until their next request.",
+			Name: "perigee_runtime_sleeps_total",
+			Help: "Revisions unloaded until their next request to make room for others.",
 		}),
 		evictions: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "perigee_runtime_evictions_total", Help: "Modules whose compiled code was removed from the cache for others.",
+			Name: "perigee_runtime_evictions_total",
+			Help: "Modules evicted from the cache of compiled code.",
 		}),
 		inFlight: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "perigee_runtime_inflight_requests", Help: "Requests that a guest is working on.",
+			Name: "perigee_runtime_inflight_requests",
+			Help: "Invocations in progress.",
 		}),
 		memoryBytes: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "perigee_runtime_memory_bytes", Help: "Guest memory taken from the node's budget.",
+			Name: "perigee_runtime_memory_bytes",
+			Help: "Function memory currently counted against the node's limit.",
 		}),
 		logDropped: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "perigee_runtime_log_dropped_bytes_total", Help: "Guest log output above its caps.",
+			Name: "perigee_runtime_log_dropped_bytes_total",
+			Help: "Function log output dropped because it exceeded a limit.",
 		}),
 		refusals: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "perigee_runtime_refusals_total", Help: "Requests not started for lack of room, by what there was not enough of.",
+			Name: "perigee_runtime_refusals_total",
+			Help: "Requests rejected because of overload. Label limit: node-processor (CPU), node-memory, concurrency.",
 		}, []string{"limit"}),
 		queueSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "perigee_runtime_queue_seconds", Help: "Time that requests waited until they could compute or were refused, of those that had to wait.",
+			Name:    "perigee_runtime_queue_seconds",
+			Help:    "Time that queued requests waited for the CPU until they ran or were rejected.",
 			Buckets: prometheus.ExponentialBuckets(100e-6, 2, 11),
 		}),
 		computing: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "perigee_runtime_computing_requests", Help: "Requests that compute; those that wait for something outside are left out.",
+			Name: "perigee_runtime_computing_requests",
+			Help: "Requests that are using the CPU, excluding those that wait for I/O.",
 		}),
 		limit: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "perigee_runtime_limit_requests", Help: "How many requests may compute at once: the adaptive limit.",
+			Name: "perigee_runtime_limit_requests",
+			Help: "The adaptive limit on the number of requests that may use the CPU concurrently.",
 		}),
 	}
 	if reg != nil {

@@ -11,7 +11,9 @@ type Metrics struct {
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m := &Metrics{Answers: prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "perigee_edgeproxy_dns_answers_total",
-		Help: "Questions for the cluster's zones, by result: answered, empty, unknown (no such name), failed (no gateway), refused, truncated and dropped (too many).",
+		Help: "DNS queries received. " +
+			"Label result: answered, empty, unknown (no such name), failed (no gateway available), refused, truncated, " +
+			"dropped (rate limited).",
 	}, []string{"result"})}
 	if reg != nil {
 		reg.MustRegister(m.Answers)

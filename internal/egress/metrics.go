@@ -19,16 +19,20 @@ type Metrics struct {
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m := &Metrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "perigee_egress_requests_total", Help: "Requests that functions sent to origins and to other functions, by outcome.",
+			Name: "perigee_egress_requests_total",
+			Help: "Outbound requests from functions to origins and to other functions. " +
+				"Label outcome: ok, denied, limited, canceled, failed.",
 		}, []string{"outcome"}),
 		inFlight: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "perigee_egress_inflight_requests", Help: "Requests of functions whose response has not ended.",
+			Name: "perigee_egress_inflight_requests",
+			Help: "Outbound requests in progress.",
 		}),
 		conns: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "perigee_egress_connections", Help: "Open connections to origins.",
 		}),
 		received: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "perigee_egress_received_bytes_total", Help: "Response bodies of origins and functions, as far as they were read.",
+			Name: "perigee_egress_received_bytes_total",
+			Help: "Response body bytes that functions read from outbound requests.",
 		}),
 	}
 	if reg != nil {

@@ -40,48 +40,68 @@ const (
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	const space = "perigee_peerlink_"
 	dials := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: space + "dials_total", Help: "Connections to peers that were tried, by result (ok, failed).",
+		Name: space + "dials_total",
+		Help: "Attempts to connect to a peer. Label result: ok, failed.",
 	}, []string{"result"})
 	hops := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: space + "hops_total", Help: "Requests sent to peers, by what the worker said or the sender concluded.",
+		Name: space + "hops_total",
+		Help: "Requests forwarded to peers. " +
+			"Label outcome: accepted, canceled, failed, or a rejection (overloaded, draining, not-here, not-allowed, " +
+			"deadline, unreachable, silent).",
 	}, []string{"outcome"})
 	served := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: space + "requests_served_total", Help: "Requests from other nodes, joiners and persons that reached a handler, by protocol.",
+		Name: space + "requests_served_total",
+		Help: "Requests handled for peers, joining nodes and admin clients. " +
+			"Label protocol: peer, control, join, admin.",
 	}, []string{"protocol"})
 	packets := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: space + "packets_total", Help: "Membership packets, by result (received, dropped for a full queue, sent, failed to send).",
+		Name: space + "packets_total",
+		Help: "Membership protocol packets. " +
+			"Label result: received, dropped (the queue was full), sent, failed (could not be sent).",
 	}, []string{"result"})
 	m := &Metrics{
 		connections: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: space + "connections", Help: "Open connections, by protocol and by the side that dialled (in, out).",
+			Name: space + "connections",
+			Help: "Open QUIC connections on the cluster port. " +
+				"Label protocol: peer, control, join, admin. " +
+				"Label side: in (accepted), out (dialed).",
 		}, []string{"protocol", "side"}),
 		retries: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: space + "handshake_retries_total", Help: "Handshakes that first had to prove their address.",
+			Name: space + "handshake_retries_total",
+			Help: "Handshakes that required address validation because the handshake rate was high.",
 		}),
 		accept: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: space + "hop_accept_seconds", Help: "Time from sending a request's head to the worker's accepted or refused.",
+			Name:    space + "hop_accept_seconds",
+			Help:    "Time from forwarding a request's headers until the peer accepts or rejects the request.",
 			Buckets: []float64{.0001, .0003, .001, .003, .01, .03, .1, .3, 1},
 		}),
 		raws: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: space + "raw_streams_total", Help: "Membership streams that peers opened.",
+			Name: space + "raw_streams_total",
+			Help: "Membership protocol streams opened by peers.",
 		}),
 		panics: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: space + "handler_panics_total", Help: "Handlers that panicked.",
+			Name: space + "handler_panics_total",
+			Help: "Panics in request handlers. Each one indicates a bug.",
 		}),
 		probes: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: space + "probes_answered_total", Help: "Reachability probes answered.",
 		}),
 		tunnels: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: space + "tunnels", Help: "Open TCP connections that carry packets where UDP does not get through, by the side that dialled (in, out).",
+			Name: space + "tunnels",
+			Help: "Open TCP tunnels, which carry cluster traffic where UDP is blocked. " +
+				"Label side: in (accepted), out (dialed).",
 		}, []string{"side"}),
 		tunnelsRefused: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: space + "tunnels_refused_total", Help: "TCP connections to the mesh port that were not let in: too many, no handshake, no identity.",
+			Name: space + "tunnels_refused_total",
+			Help: "TCP tunnels rejected because of a connection limit, a missing handshake or a missing identity.",
 		}),
 		tunnelDrops: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: space + "tunnel_packets_dropped_total", Help: "Packets that found no room in the queue of a TCP connection.",
+			Name: space + "tunnel_packets_dropped_total",
+			Help: "Packets dropped because the queue of a TCP tunnel was full.",
 		}),
 		fallbacks: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: space + "fallbacks_total", Help: "Times that a peer was found to be reached over TCP only.",
+			Name: space + "fallbacks_total",
+			Help: "Fallbacks to TCP because a peer was unreachable over UDP.",
 		}),
 		dialsOK: dials.WithLabelValues("ok"), dialsFailed: dials.WithLabelValues("failed"),
 		packetsIn: packets.WithLabelValues("received"), packetsLost: packets.WithLabelValues("dropped"),

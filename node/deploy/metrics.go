@@ -8,7 +8,8 @@ type Metrics struct{ deploys *prometheus.CounterVec }
 // NewMetrics makes the metrics and registers them.
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m := &Metrics{prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "perigee_node_deploys_total", Help: "Deploys that this node was asked for, by outcome.",
+		Name: "perigee_node_deploys_total",
+		Help: "Deploys submitted to this node. Label outcome: ok, failed.",
 	}, []string{"outcome"})}
 	reg.MustRegister(m.deploys)
 	return m

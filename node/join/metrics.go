@@ -13,7 +13,10 @@ type Metrics struct{ joins *prometheus.CounterVec }
 // NewMetrics makes the metrics and registers them.
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m := &Metrics{prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "perigee_node_joins_total", Help: "Requests of machines and people that are no members, by what they asked and by outcome.",
+		Name: "perigee_node_joins_total",
+		Help: "Join protocol requests from machines and users. " +
+			"Label request: name, join, login, renew. " +
+			"Label outcome: ok, refused, failed.",
 	}, []string{"request", "outcome"})}
 	reg.MustRegister(m.joins)
 	return m

@@ -19,13 +19,19 @@ type Metrics struct {
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m := &Metrics{
 		fetches: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "perigee_node_fetches_total", Help: "Bundles fetched from other nodes, by outcome.",
+			Name: "perigee_node_fetches_total",
+			Help: "Bundle downloads from other nodes. Label outcome: ok, failed.",
 		}, []string{"outcome"}),
 		slices: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "perigee_node_slices_total", Help: "Slices of bundles that other nodes were asked for, by outcome.",
+			Name: "perigee_node_slices_total",
+			Help: "Bundle chunks requested from other nodes. " +
+				"Label outcome: ok, useless (another node was faster), busy, absent, wrong (corrupt; the sender is avoided for " +
+				"ten minutes), refused, stalled, failed (network error), lost (local write error).",
 		}, []string{"outcome"}),
 		held: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "perigee_node_revisions", Help: "Revisions on this node, by state; missing ones are planned here and not here yet.",
+			Name: "perigee_node_revisions",
+			Help: "Revisions on this node. " +
+				"Label state: warm (loaded), held (on disk only), missing (assigned to this node but not available yet).",
 		}, []string{"state"}),
 	}
 	reg.MustRegister(m.fetches, m.slices, m.held)
