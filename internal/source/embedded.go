@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"regexp"
 	"strings"
 
 	esbuild "github.com/evanw/esbuild/pkg/api"
@@ -22,6 +23,7 @@ const runtimeModule = "perigee:js/runtime/index.ts"
 const (
 	embeddedNamespace = "perigee" // paths in embedded
 	requireNamespace  = "require" // CommonJS views of embedded ES modules
+	importNamespace   = "import"  // re-exports of embedded ES modules
 	absentNamespace   = "absent"  // stubs for unsupported Node.js modules
 )
 
@@ -44,13 +46,20 @@ func findEmbedded(names ...string) string {
 }
 
 // builtin resolves an import of a node: or cloudflare: module to an embedded file. An unused import is dropped.
+//
+// Only a view of the module is marked as free of side effects. esbuild keeps the mark of whichever import it resolves
+// first, so marking the module itself could drop it where another module imports it to install a global.
 func builtin(file string, kind esbuild.ResolveKind) esbuild.OnResolveResult {
 	namespace := embeddedNamespace
 	if kind == esbuild.ResolveJSRequireCall && path.Ext(file) == ".ts" {
 		namespace = requireNamespace
+	} else if path.Ext(file) == ".ts" {
+		namespace = importNamespace
 	}
 	return esbuild.OnResolveResult{Path: file, Namespace: namespace, SideEffects: esbuild.SideEffectsFalse}
 }
+
+var defaultExport = regexp.MustCompile(`(?m)^export (default|\* as default|\{[^}]*\bdefault\s*[,}])`)
 
 // setupEmbedded resolves perigee:PATH, cloudflare:NAME and relative imports between embedded modules.
 func setupEmbedded(b esbuild.PluginBuild) {
@@ -87,6 +96,14 @@ func setupEmbedded(b esbuild.PluginBuild) {
 			loader = esbuild.LoaderJSON
 		}
 		return esbuild.OnLoadResult{Contents: &text, Loader: loader}, err
+	})
+	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: importNamespace}, func(a esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
+		content, err := embedded.ReadFile(a.Path)
+		text := fmt.Sprintf("export * from %s;\n", quote("perigee:"+a.Path))
+		if defaultExport.Match(content) {
+			text += fmt.Sprintf("export { default } from %s;\n", quote("perigee:"+a.Path))
+		}
+		return esbuild.OnLoadResult{Contents: &text, Loader: esbuild.LoaderJS}, err
 	})
 	// As in Node.js, require() of a built-in module returns its default export.
 	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: requireNamespace}, func(a esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {

@@ -56,7 +56,7 @@ func neededModules(script []byte, included []string) []string {
 func programText(script []byte) []byte {
 	var text []byte
 	for section := range bytes.SplitSeq(append([]byte("\n"), script...), []byte("\n// ")) {
-		if !bytes.HasPrefix(section, []byte(embeddedNamespace+":")) {
+		if !bytes.HasPrefix(section, []byte(embeddedNamespace+":")) && !bytes.HasPrefix(section, []byte(importNamespace+":")) {
 			text = append(append(text, section...), '\n')
 		}
 	}

@@ -115,6 +115,10 @@ func bundleScript(p *resolver, entry string) (_ *Program, err error) {
 		return nil, errors.New(messages(r.Errors, esbuild.ErrorMessage))
 	}
 	out := &Program{Files: map[string][]byte{}}
+	// Framework builds are full of bare imports of built-in modules, which have no effect.
+	r.Warnings = slices.DeleteFunc(r.Warnings, func(m esbuild.Message) bool {
+		return m.ID == "ignored-bare-import" && strings.Contains(m.Text, "by plugin")
+	})
 	if len(r.Warnings) > 0 {
 		out.Notes = []string{messages(r.Warnings, esbuild.WarningMessage)}
 	}
