@@ -209,6 +209,7 @@ func (q *request) componentConfig() wasip2.Config {
 	}
 	return wasip2.Config{
 		Env: q.rev.env, Files: files, Temp: q.instance.TakeBeside, Outbound: q.outbound, Connect: q.connect, Function: q.instance.Function, Handles: q.rev.handles,
+		MemoryLimit: q.instance.MemoryLimit(),
 	}
 }
 

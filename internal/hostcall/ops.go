@@ -3,4 +3,45 @@ package hostcall
 // Standard lists the operations of this package. The comment on each function gives its arguments.
 var Standard = Ops{
 	"close": closeResource,
+
+	"hash.names":  hashNames,
+	"hash.update": hashUpdate,
+	"hash.digest": hashDigest,
+	"bytes.equal": bytesEqual,
+
+	"kdf.pbkdf2": kdfPBKDF2,
+	"kdf.hkdf":   kdfHKDF,
+	"kdf.scrypt": kdfScrypt,
+
+	"cipher.blocks": cipherBlocks,
+	"cipher.xor":    cipherXOR,
+	"cipher.seal":   cipherSeal,
+	"cipher.open":   cipherOpen,
+	"cipher.wrap":   cipherWrap,
+	"cipher.unwrap": cipherUnwrap,
+
+	"key.generate": keyGenerate,
+	"key.import":   keyImport,
+	"key.export":   keyExport,
+	"key.public":   keyPublic,
+	"key.sign":     keySign,
+	"key.verify":   keyVerify,
+	"key.recover":  keyRecover,
+	"key.encrypt":  keyEncrypt,
+	"key.decrypt":  keyDecrypt,
+	"key.agree":    keyAgree,
+
+	"codec.compress":   codecCompress,
+	"codec.decompress": codecDecompress,
+	"codec.write":      codecWrite,
+	"codec.read":       codecRead,
+	"codec.crc32":      codecCRC32,
+
+	"socket.connect":  socketConnect,
+	"socket.startTLS": socketStartTLS,
+	"socket.info":     socketInfo,
+	"socket.wait":     socketWait,
+	"socket.read":     socketRead,
+	"socket.write":    socketWrite,
+	"socket.end":      socketEnd,
 }

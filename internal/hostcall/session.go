@@ -19,11 +19,14 @@ package hostcall
 import (
 	"context"
 	"sync/atomic"
+
+	"github.com/perigee-edge/perigee/runtime/abi/socket"
 )
 
 // Host is the request on whose behalf operations run.
 type Host struct {
-	Context context.Context // ends with the request
+	Context     context.Context // ends with the request
+	MemoryLimit int64           // of the guest, in bytes
 
 	// Charge deducts fuel. It panics to unwind the guest when the fuel or the time is used up.
 	Charge func(fuel int)
@@ -31,6 +34,10 @@ type Host struct {
 	Take func(bytes int64) bool
 	// Random is called when an operation returns a random result, which a snapshot would repeat.
 	Random func()
+	// Await runs a function that blocks, and lets other guests compute meanwhile.
+	Await func(wait func())
+	// Connect starts to connect to "host:port" under the outbound policy. If it is nil, connections are refused.
+	Connect func(address string) *socket.Socket
 }
 
 // Ops is a table of operations by name. An operation returns nil, a bool, an int, a float64, a string, a []byte, an

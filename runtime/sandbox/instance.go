@@ -107,6 +107,9 @@ func (i *Instance) Memory() api.Memory { return i.mod.Memory() }
 // MemorySize returns how many bytes of linear memory the guest has.
 func (i *Instance) MemorySize() int64 { return i.memory.size }
 
+// MemoryLimit returns how many bytes of linear memory the guest may have.
+func (i *Instance) MemoryLimit() int64 { return i.memory.limit }
+
 // Denied says why the guest was denied memory; "" if it was not.
 func (i *Instance) Denied() string { return i.memory.denied }
 

@@ -1,12 +1,13 @@
-// Package socket is the TCP connections of guests. A guest has one thread, so nothing here waits for the network: what
-// has arrived can be read, what there is room for can be written, and a channel tells that one of the two has changed.
+// Package socket provides TCP connections, with optional TLS, to guests. A guest has one thread, so no method blocks:
+// Read returns the data that has arrived, Write accepts as much as fits, and a channel signals changes.
 //
-// All sockets of a request are in a Set, and end with it. Who may connect where is the Dialer's to decide. Each socket
-// owns two goroutines, which have ended when Set.Close returns.
+// All sockets of a request belong to a Set and end with it. The Dialer enforces the outbound policy. Each socket owns
+// two goroutines, which have ended when Set.Close returns.
 package socket
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -113,14 +114,18 @@ type Socket struct {
 	outErr  error  // why nothing can be written any more
 	shut    bool   // nothing more will be written
 	closed  bool
-	room    []byte // what out is in
+	room    []byte // the backing array of out
+
+	secure  bool        // StartTLS was called
+	upgrade *tls.Config // set from StartTLS until the handshake ends
 }
 
 // run connects, and then receives.
 func (s *Socket) run(ctx context.Context, address string) {
 	conn, err := s.set.dial(ctx, address)
 	s.mu.Lock()
-	s.conn, s.err, s.settled = conn, err, true
+	s.conn, s.err, s.settled = conn, err, err != nil || s.upgrade == nil
+	plain := s.upgrade == nil
 	if s.closed && err == nil {
 		s.hurry()
 	}
@@ -130,18 +135,35 @@ func (s *Socket) run(ctx context.Context, address string) {
 		return
 	}
 	defer conn.Close()
+	if plain {
+		s.transfer(conn)
+	}
+	if secured := s.handshake(ctx); secured != nil {
+		s.transfer(secured)
+	}
+}
+
+// transfer moves data in both directions until the connection ends or switches to TLS.
+func (s *Socket) transfer(conn net.Conn) {
 	var sender sync.WaitGroup
-	sender.Go(s.send)
-	s.receive()
+	sender.Go(func() { s.send(conn) })
+	s.receive(conn)
 	sender.Wait()
 }
 
 // receive takes what arrives, a buffer at a time.
-func (s *Socket) receive() {
+func (s *Socket) receive(conn net.Conn) {
 	room := make([]byte, buffer)
 	for {
-		n, err := s.conn.Read(room)
+		n, err := conn.Read(room)
 		s.mu.Lock()
+		if s.upgrade != nil {
+			if n > 0 {
+				s.err = errEarlyData
+			}
+			s.mu.Unlock()
+			return
+		}
 		s.in, s.inErr = room[:n], err
 		s.set.signal()
 		for len(s.in) > 0 && !s.closed {
@@ -156,22 +178,24 @@ func (s *Socket) receive() {
 }
 
 // send sends what was written, until there will be no more.
-func (s *Socket) send() {
+func (s *Socket) send(conn net.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for {
-		for len(s.out) == 0 && !s.shut && !s.closed {
+		for len(s.out) == 0 && !s.shut && !s.closed && s.upgrade == nil {
 			s.changed.Wait()
 		}
 		if len(s.out) == 0 {
-			if c, ok := s.conn.(interface{ CloseWrite() error }); ok {
-				_ = c.CloseWrite() // the end tells the peer as well
+			if c, ok := conn.(interface{ CloseWrite() error }); ok && s.upgrade == nil {
+				s.mu.Unlock()      // With TLS, this sends an alert and may block.
+				_ = c.CloseWrite() // If it fails, closing the connection tells the peer.
+				s.mu.Lock()
 			}
 			return
 		}
 		p := s.out
 		s.mu.Unlock()
-		_, err := s.conn.Write(p)
+		_, err := conn.Write(p)
 		s.mu.Lock()
 		s.out, s.outErr = nil, err
 		s.set.signal()
@@ -189,6 +213,16 @@ func (s *Socket) Settled() (bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.settled, s.err
+}
+
+// RemoteAddr returns the peer's address, or nil if the socket is not connected.
+func (s *Socket) RemoteAddr() net.Addr {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.conn == nil {
+		return nil
+	}
+	return s.conn.RemoteAddr()
 }
 
 // Readable returns how many bytes can be read. ready without any means that there is an end or an error to read.

@@ -28,6 +28,8 @@ type Config struct {
 	Connect  func(address string) *socket.Socket // begins to connect to "host:port"; nil = nowhere
 	Function func(name string) api.Function      // finds what the guest exports
 	Handles  Handles                             // what the guest got before it became an image
+
+	MemoryLimit int64 // of the guest, in bytes
 }
 
 // Handles are resources by handle, in the order of their numbers from 1.

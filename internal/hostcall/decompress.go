@@ -1,0 +1,206 @@
+package hostcall
+
+import (
+	"bufio"
+	"compress/flate"
+	"compress/gzip"
+	"compress/zlib"
+	"errors"
+	"io"
+	"iter"
+	"math"
+	"slices"
+
+	"github.com/andybalholm/brotli"
+	"github.com/klauspost/compress/zstd"
+)
+
+// decompressor is a codec that decompresses. Go's decoders pull their input while the guest pushes it, so the decoder
+// runs as a coroutine. It yields each piece of output, and an empty piece when it needs more input.
+type decompressor struct {
+	options codecOptions
+	session *Session
+	memory  int64 // reserved so far
+	limit   int64 // on the total output
+	total   int64
+
+	input []byte
+	last  bool // no input follows
+	done  bool
+	err   error
+
+	next  func() ([]byte, bool)
+	stop  func()
+	yield func([]byte) bool
+}
+
+const (
+	decoderMemory = 256 << 10 // buffers, and the state of a deflate decoder
+	maxZstdWindow = 8 << 20   // the limit for HTTP in RFC 9659
+
+	decodeInputFuel  = 20 // per byte
+	decodeOutputFuel = 1
+)
+
+// codecDecompress implements codec.decompress(format, codecOptions, dictionary) and returns a handle.
+func codecDecompress(c *Call) (any, error) {
+	d := &decompressor{options: c.codecOptions(), session: c.session, limit: math.MaxInt64}
+	if !slices.Contains([]string{formatGzip, formatZlib, formatRaw, formatBrotli, formatZstd, formatDetect}, d.options.format) {
+		return nil, errFormat(d.options.format)
+	}
+	if d.options.Buffered {
+		d.limit = c.session.host.MemoryLimit / 4 // The guest needs room for the pieces, their concatenation and itself.
+	}
+	c.Charge(decoderMemory / bytesPerFuel)
+	if err := d.reserve(decoderMemory); err != nil {
+		return nil, err
+	}
+	d.next, d.stop = iter.Pull(func(yield func([]byte) bool) {
+		d.yield = yield
+		d.err, d.done = decodeError(d.decode(bufio.NewReader(d))), true
+	})
+	return c.session.add(d)
+}
+
+func (d *decompressor) reserve(bytes int64) error {
+	err := d.session.Reserve(bytes)
+	if err == nil {
+		d.memory += bytes
+	}
+	return err
+}
+
+func (d *decompressor) write(c *Call, data []byte, flush flushMode) error {
+	if d.done {
+		return d.err
+	}
+	if d.last || len(d.input) > 0 {
+		return errCodecOrder
+	}
+	c.Charge(decodeInputFuel * len(data))
+	d.input, d.last = slices.Clone(data), flush == flushFinish
+	return nil
+}
+
+func (d *decompressor) read(c *Call) ([]byte, error) {
+	before := d.memory
+	output, _ := d.next()
+	c.Charge(decodeOutputFuel*len(output) + int(d.memory-before)/bytesPerFuel)
+	return output, d.err
+}
+
+func (d *decompressor) close(s *Session) {
+	d.stop()
+	s.Release(d.memory)
+}
+
+// Read gives the guest's input to the decoder.
+func (d *decompressor) Read(p []byte) (int, error) {
+	for len(d.input) == 0 {
+		if d.last || !d.yield(nil) {
+			return 0, io.EOF
+		}
+	}
+	n := copy(p, d.input)
+	d.input = d.input[n:]
+	return n, nil
+}
+
+// Write gives the decoder's output to the guest.
+func (d *decompressor) Write(p []byte) (int, error) {
+	if d.total += int64(len(p)); d.total > d.limit {
+		return 0, Errorf("ERR_BUFFER_TOO_LARGE", "the decompressed data exceeds %d KiB, a quarter of limits.memory: use a stream or raise the limit", d.limit>>10)
+	}
+	for piece := range slices.Chunk(p, outputSize) {
+		if !d.yield(piece) {
+			return 0, io.ErrClosedPipe
+		}
+	}
+	return len(p), nil
+}
+
+func (d *decompressor) decode(in *bufio.Reader) error {
+	first, err := in.Peek(1)
+	if err != nil {
+		return err
+	}
+	var r io.Reader
+	switch format := d.options.format; {
+	case format == formatGzip || format == formatDetect && first[0] == 0x1f:
+		return d.decodeGzip(in)
+	case format == formatRaw:
+		r = flate.NewReaderDict(in, d.options.dictionary)
+	case format == formatBrotli:
+		const huffmanTables = 3 << 20
+		r, err = brotli.NewReader(in), d.reserve(1<<brotliWindowBits(first[0])+huffmanTables)
+	case format == formatZstd:
+		if err = d.reserve(maxZstdWindow + 2<<20); err == nil { // Without concurrency, the decoder needs no Close.
+			r, err = zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxMemory(maxZstdWindow))
+		}
+	default:
+		r, err = zlib.NewReaderDict(in, d.options.dictionary)
+	}
+	if err != nil {
+		return err
+	}
+	if _, err := io.Copy(d, r); err != nil {
+		return err
+	}
+	return d.checkEnd(in)
+}
+
+// decodeGzip decodes concatenated members. Like zlib's users, it takes a zero byte after a member for padding.
+func (d *decompressor) decodeGzip(in *bufio.Reader) error {
+	var r gzip.Reader
+	buffer := make([]byte, outputSize)
+	for {
+		if magic, _ := in.Peek(2); len(magic) == 2 && string(magic) != "\x1f\x8b" {
+			return gzip.ErrHeader
+		}
+		if err := r.Reset(in); err != nil {
+			return err
+		}
+		r.Multistream(false)
+		if _, err := io.CopyBuffer(d, &r, buffer); err != nil {
+			return err
+		}
+		if next, _ := in.Peek(1); len(next) == 0 || next[0] == 0 || d.options.Strict {
+			return d.checkEnd(in)
+		}
+	}
+}
+
+func (d *decompressor) checkEnd(in *bufio.Reader) error {
+	if !d.options.Strict {
+		return nil
+	}
+	if next, _ := in.Peek(1); len(next) > 0 {
+		return errors.New("trailing bytes after the end of the compressed data")
+	}
+	return nil
+}
+
+// brotliWindowBits returns an upper bound for the window size in a stream's first byte (RFC 7932, section 9.1).
+func brotliWindowBits(first byte) int {
+	if first&1 == 0 {
+		return 16
+	}
+	return 17 + int(first>>1&7)
+}
+
+// decodeError gives errors the codes and messages of zlib, which programs test for.
+func decodeError(err error) error {
+	switch _, coded := errors.AsType[*Error](err); {
+	case err == nil || coded:
+		return err
+	case errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF):
+		return Errorf("Z_BUF_ERROR", "unexpected end of file")
+	case errors.Is(err, gzip.ErrHeader) || errors.Is(err, zlib.ErrHeader):
+		return Errorf("Z_DATA_ERROR", "incorrect header check")
+	case errors.Is(err, gzip.ErrChecksum) || errors.Is(err, zlib.ErrChecksum):
+		return Errorf("Z_DATA_ERROR", "incorrect data check")
+	case errors.Is(err, zlib.ErrDictionary):
+		return Errorf("Z_NEED_DICT", "the dictionary is missing or wrong")
+	}
+	return Errorf("Z_DATA_ERROR", "%v", err)
+}

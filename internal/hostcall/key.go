@@ -1,0 +1,186 @@
+package hostcall
+
+import (
+	"context"
+	"crypto"
+	"crypto/ecdh"
+	"crypto/ecdsa"
+	"crypto/ed25519"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/x509"
+	"runtime"
+)
+
+// keyInfo is an asymmetric key as the guest keeps it. The guest passes it back as the first argument of the key
+// operations, which parse and validate DER again and ignore the descriptive fields.
+type keyInfo struct {
+	DER      []byte `json:"der"` // PKCS #8 or SubjectPublicKeyInfo
+	Private  bool   `json:"private"`
+	Kind     string `json:"kind"`               // "RSA", "P-256", "P-384", "P-521", "Ed25519" or "X25519"
+	Bits     int    `json:"bits,omitempty"`     // of an RSA modulus
+	Exponent int    `json:"exponent,omitempty"` // of an RSA key
+}
+
+const (
+	kindRSA     = "RSA"
+	kindEd25519 = "Ed25519"
+	kindX25519  = "X25519"
+
+	// The limits keep each RSA operation, which cannot be interrupted, below about 100 ms.
+	minRSABits          = 1024
+	maxRSABits          = 8192
+	maxGeneratedRSABits = 4096
+
+	codeInvalidKey = "ERR_OSSL_UNSUPPORTED"
+)
+
+var curves = map[string]elliptic.Curve{"P-256": elliptic.P256(), "P-384": elliptic.P384(), "P-521": elliptic.P521()}
+
+var (
+	errKeyKind = Errorf(CodeUnsupported, "the key type or curve is not supported: use RSA, P-256, P-384, P-521, Ed25519 or X25519")
+	errKeyUse  = Errorf("ERR_CRYPTO_INCOMPATIBLE_KEY", "this type of key does not support the operation or format")
+	errRSASize = Errorf(CodeUnsupported, "RSA keys must have between %d and %d bits, and two primes of similar size", minRSABits, maxRSABits)
+)
+
+// privateKey is implemented by all private keys of the standard library.
+type privateKey interface{ Public() crypto.PublicKey }
+
+func publicOf(key any) any {
+	if private, ok := key.(privateKey); ok {
+		return private.Public()
+	}
+	return key
+}
+
+// classifyKey returns the descriptive fields of a supported key.
+func classifyKey(key any) (info keyInfo, err error) {
+	_, info.Private = key.(privateKey)
+	switch public := publicOf(key).(type) {
+	case *rsa.PublicKey:
+		info.Kind, info.Bits, info.Exponent = kindRSA, public.N.BitLen(), public.E
+		if info.Bits < minRSABits || info.Bits > maxRSABits {
+			err = errRSASize
+		}
+	case *ecdsa.PublicKey:
+		if info.Kind = public.Params().Name; curves[info.Kind] == nil {
+			err = errKeyKind
+		}
+	case ed25519.PublicKey:
+		info.Kind = kindEd25519
+	case *ecdh.PublicKey:
+		info.Kind = kindX25519
+	default:
+		err = errKeyKind
+	}
+	return info, err
+}
+
+// fuel returns the cost of parsing the key and using it once.
+func (k keyInfo) fuel() int {
+	switch {
+	case k.Kind == kindRSA && k.Private:
+		return k.Bits * k.Bits * k.Bits / 6000
+	case k.Kind == kindRSA:
+		return k.Bits * k.Bits / 50
+	case k.Kind == "P-521":
+		return 2_000_000
+	case k.Kind == "P-384":
+		return 700_000
+	}
+	return 100_000
+}
+
+// keyResult converts a key to the form that the guest keeps.
+func (c *Call) keyResult(key any, err error) (any, error) {
+	if err != nil {
+		return nil, err
+	}
+	info, err := classifyKey(key)
+	if err != nil {
+		return nil, err
+	}
+	c.Charge(info.fuel())
+	if info.Private {
+		info.DER, err = x509.MarshalPKCS8PrivateKey(key)
+	} else {
+		info.DER, err = x509.MarshalPKIXPublicKey(key)
+	}
+	return info, err
+}
+
+// key parses a keyInfo argument and charges for one operation with it.
+func (c *Call) key(i int) any {
+	var info keyInfo
+	c.JSON(i, &info)
+	return c.loadKey(info)
+}
+
+func (c *Call) loadKey(info keyInfo) any {
+	format := "spki"
+	if info.Private {
+		format = "pkcs8"
+	}
+	key, err := c.parseDER(format, info.DER)
+	if err == nil {
+		info, err = classifyKey(key)
+	}
+	if err != nil {
+		panic(rejection{err})
+	}
+	c.Charge(info.fuel())
+	return key
+}
+
+// keyPublic implements key.public(key).
+func keyPublic(c *Call) (any, error) { return c.keyResult(publicOf(c.key(0)), nil) }
+
+// keyGenerate implements key.generate(kind, RSA modulus length, RSA exponent) and returns the private key.
+func keyGenerate(c *Call) (any, error) {
+	c.session.host.Random()
+	switch kind := c.String(0); {
+	case kind == kindRSA:
+		if c.Int(2) != 65537 {
+			return nil, Errorf(CodeUnsupported, "RSA keys can only be generated with the public exponent 65537")
+		}
+		return c.keyResult(c.generateRSA(c.intBetween(1, "the modulus length", minRSABits, maxGeneratedRSABits)))
+	case kind == kindEd25519:
+		_, key, err := ed25519.GenerateKey(nil)
+		return c.keyResult(key, err)
+	case kind == kindX25519:
+		return c.keyResult(ecdh.X25519().GenerateKey(rand.Reader))
+	case curves[kind] != nil:
+		return c.keyResult(ecdsa.GenerateKey(curves[kind], rand.Reader))
+	}
+	return nil, errKeyKind
+}
+
+// rsaGenerators limits the CPU cores that RSA key generation can occupy on a node.
+var rsaGenerators = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
+
+// generateRSA runs the search for primes, which can take seconds and cannot be interrupted, in a goroutine. A request
+// that reaches its deadline leaves the goroutine behind, and the goroutine holds its slot until it finishes.
+func (c *Call) generateRSA(bits int) (*rsa.PrivateKey, error) {
+	const signaturesPerKey = 80 // the average cost of the search
+	c.Charge(signaturesPerKey * keyInfo{Kind: kindRSA, Private: true, Bits: bits}.fuel())
+	ctx, generated := c.Context(), make(chan *rsa.PrivateKey, 1)
+	go func() {
+		select {
+		case rsaGenerators <- struct{}{}:
+			key, _ := rsa.GenerateKey(rand.Reader, bits) // It only fails for sizes below minRSABits.
+			<-rsaGenerators
+			generated <- key
+		case <-ctx.Done():
+		}
+	}()
+	var key *rsa.PrivateKey
+	c.session.host.Await(func() {
+		select {
+		case key = <-generated:
+		case <-ctx.Done():
+		}
+	})
+	c.Charge(0)
+	return key, context.Cause(ctx)
+}

@@ -1,0 +1,137 @@
+package hostcall
+
+import (
+	"errors"
+	"io"
+	"net"
+	"net/netip"
+	"strconv"
+	"syscall"
+
+	"github.com/perigee-edge/perigee/runtime/abi/socket"
+)
+
+// connection is a TCP connection. No operation on it blocks: the guest uses socket.wait and tries again.
+type connection struct {
+	socket *socket.Socket
+	memory int64
+	buffer []byte
+	tls    *tlsInfo // nil without TLS; the handshake fills it in before the socket settles
+}
+
+const readSize = 32 << 10
+
+func (n *connection) close(s *Session) {
+	n.socket.Close()
+	s.Release(n.memory)
+}
+
+// socketConnect implements socket.connect(host, port). It starts to connect and returns a handle.
+func socketConnect(c *Call) (any, error) {
+	host, port := c.String(0), c.intBetween(1, "the port", 1, 65535)
+	if len(host) > 255 {
+		return nil, Errorf(CodeRange, "the host name is longer than 255 bytes")
+	}
+	if c.session.host.Connect == nil {
+		return nil, Errorf("EACCES", "outbound connections are not available")
+	}
+	if err := c.session.Reserve(readSize); err != nil {
+		return nil, err
+	}
+	return c.session.add(&connection{socket: c.session.host.Connect(net.JoinHostPort(host, strconv.Itoa(port))), memory: readSize})
+}
+
+// socketWait implements socket.wait(handle, "open", "read" or "write") and returns an Event.
+func socketWait(c *Call) (any, error) {
+	s, condition := resourceOf[*connection](c).socket, c.String(1)
+	return Event(func() <-chan struct{} {
+		var ready bool
+		switch condition {
+		case "read":
+			_, ready = s.Readable()
+		case "write":
+			_, ready = s.Writable()
+		default:
+			ready, _ = s.Settled()
+		}
+		if ready {
+			return nil
+		}
+		return s.Wake()
+	}), nil
+}
+
+// socketInfo implements socket.info(handle). It describes an open connection, fails if the connection or its TLS
+// handshake failed, and returns null while either is in progress.
+func socketInfo(c *Call) (any, error) {
+	n := resourceOf[*connection](c)
+	if settled, err := n.socket.Settled(); !settled || err != nil {
+		return nil, networkError(err)
+	}
+	remote, err := netip.ParseAddrPort(n.socket.RemoteAddr().String())
+	return struct {
+		Address netip.Addr `json:"address"`
+		Port    uint16     `json:"port"`
+		TLS     *tlsInfo   `json:"tls,omitempty"`
+	}{remote.Addr(), remote.Port(), n.tls}, err
+}
+
+// socketRead implements socket.read(handle). It returns the bytes that have arrived, possibly none, or null at the end.
+func socketRead(c *Call) (any, error) {
+	n := resourceOf[*connection](c)
+	if n.buffer == nil {
+		n.buffer = make([]byte, readSize)
+	}
+	size, err := n.socket.Read(n.buffer)
+	if err == io.EOF {
+		return nil, nil
+	}
+	c.Charge(cipherFuel * size)
+	return n.buffer[:size], networkError(err)
+}
+
+// socketWrite implements socket.write(handle, data) and returns the number of bytes accepted, possibly 0.
+func socketWrite(c *Call) (any, error) {
+	size, err := resourceOf[*connection](c).socket.Write(c.Bytes(1))
+	c.Charge(cipherFuel * size)
+	return size, networkError(err)
+}
+
+// socketEnd implements socket.end(handle), which closes the sending half.
+func socketEnd(c *Call) (any, error) {
+	resourceOf[*connection](c).socket.CloseWrite()
+	return nil, nil
+}
+
+// networkError adds the POSIX error code on which client libraries base their retries.
+func networkError(err error) error {
+	var (
+		denied  interface{ Denied() bool }
+		limited interface{ Limited() bool }
+		timeout interface{ Timeout() bool }
+	)
+	code := "EIO"
+	switch {
+	case err == nil || errors.Is(err, socket.ErrAgain):
+		return nil
+	case errors.As(err, new(*Error)):
+		return err
+	case errors.As(err, &denied) && denied.Denied():
+		code = "EACCES"
+	case errors.As(err, &limited) && limited.Limited():
+		code = "EMFILE"
+	case errors.As(err, &timeout) && timeout.Timeout():
+		code = "ETIMEDOUT"
+	case errors.As(err, new(*net.DNSError)):
+		code = "ENOTFOUND"
+	case errors.Is(err, syscall.ECONNREFUSED):
+		code = "ECONNREFUSED"
+	case errors.Is(err, syscall.EHOSTUNREACH) || errors.Is(err, syscall.ENETUNREACH):
+		code = "EHOSTUNREACH"
+	case errors.Is(err, syscall.EPIPE) || errors.Is(err, io.ErrClosedPipe):
+		code = "EPIPE"
+	case errors.Is(err, syscall.ECONNRESET) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF):
+		code = "ECONNRESET"
+	}
+	return Errorf(code, "%s: %v", code, err)
+}

@@ -1,0 +1,56 @@
+package socket
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	"time"
+)
+
+// errEarlyData rejects plaintext that arrived before a handshake, which the guest could mistake for authenticated data.
+var errEarlyData = errors.New("the server sent unencrypted data before the TLS handshake")
+
+// StartTLS switches the connection to TLS as a client, after sending the data written so far. It may be called while
+// the socket is still connecting. The socket is unsettled until the handshake ends.
+func (s *Socket) StartTLS(config *tls.Config) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case s.err != nil:
+		return s.err
+	case s.secure:
+		return errors.New("the connection already uses TLS")
+	case len(s.in) > 0:
+		return errEarlyData
+	case s.closed || s.shut || s.inErr != nil || s.outErr != nil:
+		return net.ErrClosed
+	}
+	s.upgrade, s.secure, s.settled = config, true, false
+	if s.conn != nil {
+		_ = s.conn.SetReadDeadline(time.Unix(1, 0)) // Interrupt receive.
+	}
+	s.changed.Broadcast()
+	return nil
+}
+
+// handshake runs the handshake that StartTLS asked for. It returns nil if there is none or if it fails.
+func (s *Socket) handshake(ctx context.Context) net.Conn {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.upgrade == nil || s.closed {
+		return nil
+	}
+	defer s.set.signal()
+	conn, err := tls.Client(s.conn, s.upgrade), s.err
+	if err == nil {
+		_ = s.conn.SetReadDeadline(time.Time{})
+		s.mu.Unlock()
+		err = conn.HandshakeContext(ctx)
+		s.mu.Lock()
+	}
+	if s.upgrade, s.settled, s.err = nil, true, err; err != nil {
+		return nil
+	}
+	return conn
+}
