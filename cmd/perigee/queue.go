@@ -56,7 +56,7 @@ func newQueuePeek(t *target) *cobra.Command {
 		Use: "peek FUNCTION QUEUE", Short: "Show messages that wait, and leave them where they are", Args: exactly("FUNCTION", "QUEUE"),
 		Example: "  perigee queue peek digest mail --dead",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.stateClient(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
