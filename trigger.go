@@ -9,30 +9,30 @@ import (
 	"strings"
 )
 
-// Trigger has a function run without a client: its request comes to a path of the function like any other. One key
-// says what sets it off, the others belong to some of those.
+// Trigger runs a function without a client, by sending a request to one of its paths. Exactly one of Cron,
+// Queue, State, Event and Webhook is set.
 type Trigger struct {
-	Cron  string `toml:"cron" json:"cron,omitempty"`   // a time: minute, hour, day of the month, month, day of the week
-	Queue string `toml:"queue" json:"queue,omitempty"` // a message in the queue of that name
-	State string `toml:"state" json:"state,omitempty"` // a change in the bucket of that name
-	Event string `toml:"event" json:"event,omitempty"` // something in the cluster: EventDeploy or EventNodeDied
+	Cron  string `toml:"cron" json:"cron,omitempty"`   // a crontab expression
+	Queue string `toml:"queue" json:"queue,omitempty"` // the name of a queue
+	State string `toml:"state" json:"state,omitempty"` // the name of a bucket to watch
+	Event string `toml:"event" json:"event,omitempty"` // EventDeploy or EventNodeDied
 
-	Webhook string `toml:"webhook" json:"webhook,omitempty"` // a signed request: a scheme of package webhook
+	Webhook string `toml:"webhook" json:"webhook,omitempty"` // a signature scheme of package webhook
 
-	Path string `toml:"path" json:"path,omitempty"` // below the function's first route; "" = "/"
+	Path string `toml:"path" json:"path,omitempty"` // relative to the function's first route; default "/"
 
-	Zone    string   `toml:"zone" json:"zone,omitempty"`         // where Cron's times are shown, as in the IANA database; "" = UTC
-	CatchUp Duration `toml:"catch_up" json:"catch_up,omitempty"` // how late a run of Cron may begin; 0 = DefaultCatchUp
+	Zone    string   `toml:"zone" json:"zone,omitempty"`         // the IANA time zone of Cron; default UTC
+	CatchUp Duration `toml:"catch_up" json:"catch_up,omitempty"` // how late a scheduled run may start; default DefaultCatchUp
 
-	Prefix string `toml:"prefix" json:"prefix,omitempty"` // of the keys in State that count; "" = all do
+	Prefix string `toml:"prefix" json:"prefix,omitempty"` // limits State to keys with this prefix
 	Secret string `toml:"secret" json:"secret,omitempty"` // name of the function's secret that signs Webhook
-	Key    string `toml:"key" json:"key,omitempty"`       // digests of the keys with which others may send to Queue, apart by spaces; "" = nobody may
+	Key    string `toml:"key" json:"key,omitempty"`       // space-separated digests of the keys of external senders to Queue
 
-	Retry int `toml:"retry" json:"retry,omitempty"` // how often a message that the function refused is sent again; 0 = DefaultRetry, NoRetry = never
-	Batch int `toml:"batch" json:"batch,omitempty"` // messages that one request has at most, as a list; 0 = each has its own request
+	Retry int `toml:"retry" json:"retry,omitempty"` // retries of a failed message; 0 means DefaultRetry, NoRetry means none
+	Batch int `toml:"batch" json:"batch,omitempty"` // maximum messages per request; 0 disables batching
 }
 
-// The kinds of triggers, as requests name them in Perigee-Trigger.
+// Trigger kinds, as they appear in the Perigee-Trigger header.
 const (
 	TriggerCron    = "cron"
 	TriggerQueue   = "queue"
@@ -41,13 +41,13 @@ const (
 	TriggerWebhook = "webhook"
 )
 
-// The events in a cluster that set functions off.
+// Cluster events that can trigger a function.
 const (
-	EventDeploy   = "deploy"    // a function has another live revision
-	EventNodeDied = "node-died" // a node stays silent, and said no goodbye
+	EventDeploy   = "deploy"    // a function got a new live revision
+	EventNodeDied = "node-died" // a node stopped responding without leaving the cluster
 )
 
-// Kind returns what sets the trigger off.
+// Kind returns one of the Trigger constants.
 func (t *Trigger) Kind() string {
 	switch {
 	case t.Queue != "":
@@ -62,16 +62,16 @@ func (t *Trigger) Kind() string {
 	return TriggerCron
 }
 
-// Line returns the name under which messages for the trigger wait, in the state of its function; "" = none do. It has
-// no "/".
+// Line returns the short name of the queue that holds the trigger's messages, or "" for a schedule. The name
+// contains no slash. Different triggers can have the same Line; see Manifest.QueueNames.
 func (t *Trigger) Line() string {
 	switch kind := t.Kind(); kind {
 	case TriggerState:
-		return kind + ":" + plain(t.State+"/"+t.Prefix)
+		return kind + ":" + queueNamePart(t.State+"/"+t.Prefix)
 	case TriggerEvent:
 		return kind + ":" + t.Event
 	case TriggerWebhook:
-		return kind + ":" + plain(t.Path)
+		return kind + ":" + queueNamePart(t.Path)
 	}
 	return t.Queue
 }
@@ -105,8 +105,9 @@ func (m *Manifest) QueueNames() []string {
 	return names
 }
 
-// plain returns a path or a key as a part of a name.
-func plain(s string) string {
+// queueNamePart replaces the characters of a path or key that cannot appear in a queue name. Stored messages
+// depend on the result.
+func queueNamePart(s string) string {
 	return strings.Map(func(c rune) rune {
 		if c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '-' || c == '_' {
 			return c
@@ -115,7 +116,7 @@ func plain(s string) string {
 	}, strings.Trim(s, "/"))
 }
 
-// SecretNames returns the secrets that a function needs: those that its guest gets, and those of its webhooks.
+// SecretNames returns the secrets that a function needs, for its environment and for verifying webhooks.
 func (m *Manifest) SecretNames() []string {
 	names := slices.Clone(m.Secrets)
 	for _, t := range m.On {
@@ -126,11 +127,10 @@ func (m *Manifest) SecretNames() []string {
 	return names
 }
 
-// Where returns the path of its requests.
+// Where returns the path to which the trigger's requests are sent.
 func (t *Trigger) Where() string { return cmp.Or(t.Path, "/") }
 
-// KeepsState reports whether functions with the manifest have state on the nodes: buckets of their own, or what the
-// gateway keeps for their triggers.
+// KeepsState reports whether the function stores data on the nodes, in its own buckets or for its triggers.
 func (m *Manifest) KeepsState() bool {
 	for _, b := range m.State {
 		if b.Store != StoreNATS {
@@ -142,13 +142,12 @@ func (m *Manifest) KeepsState() bool {
 
 type triggerKey struct{}
 
-// WithTrigger returns a context of a request that no client sends, but a trigger of this kind.
+// WithTrigger returns a context that marks a request as sent by a trigger of the given kind.
 func WithTrigger(ctx context.Context, kind string) context.Context {
 	return context.WithValue(ctx, triggerKey{}, kind)
 }
 
-// TriggerFrom returns the kind of trigger that sends the request of a context; "" if it is a client's, or that of another
-// function.
+// TriggerFrom returns the kind of trigger that sent a request, or "" if a client or another function sent it.
 func TriggerFrom(ctx context.Context) string {
 	if DepthFrom(ctx) > 0 {
 		return ""

@@ -16,7 +16,7 @@ import (
 	"unicode/utf8"
 )
 
-// BatchType is the media type of many CloudEvents as one list (JSON format 1.0.2, section 4).
+// BatchType is the media type of a JSON array of CloudEvents (JSON format 1.0.2, section 4).
 const BatchType = "application/cloudevents-batch+json"
 
 // StructuredType is the media type of a single CloudEvent in structured mode.
@@ -29,19 +29,19 @@ const encodingAttribute = "contentencoding"
 // did not decode the Ce-Id header.
 func (m *Message) EventID() string { return cmp.Or(DecodeAttribute(m.Header.Get("Ce-Id")), m.ID) }
 
-// Event returns the header of the request that brings the message: a CloudEvent in binary mode (HTTP binding 1.0).
+// Event returns the request headers that deliver the message as a CloudEvent in binary mode (HTTP binding 1.0).
 func (m *Message) Event(function, line string) http.Header {
 	h := http.Header{"Ce-Type": {"dev.perigee.queue"}, "Ce-Source": {"/functions/" + function + "/queue/" + line}, "Ce-Time": {m.Sent.Format(time.RFC3339Nano)}}
 	for name, values := range m.Header {
 		h[name] = values
 	}
 	// A sender that used binary mode gets its own spelling of the ID back, because not all SDKs decode headers.
-	h["Ce-Specversion"], h["Ce-Id"] = []string{"1.0"}, []string{cmp.Or(m.Header.Get("Ce-Id"), escape(m.ID))}
+	h["Ce-Specversion"], h["Ce-Id"] = []string{"1.0"}, []string{cmp.Or(m.Header.Get("Ce-Id"), encodeAttribute(m.ID))}
 	h["Ce-Try"] = []string{strconv.Itoa(m.Tries + 1)}
 	return h
 }
 
-// Batch returns messages as the body of one request: a JSON list of what Event and the bodies say.
+// Batch encodes messages as a request body of BatchType.
 func Batch(function, line string, list []*Message) ([]byte, error) {
 	out := make([]map[string]any, 0, len(list))
 	for _, m := range list {
@@ -77,11 +77,11 @@ func isJSON(contentType string) bool {
 	return kind == "application/json" || strings.HasSuffix(kind, "+json")
 }
 
-// ParseBatch reads what senders write in BatchType. ID, Header and Body of the messages are set.
+// ParseBatch parses a body of BatchType. It sets the ID, Header and Body of each message.
 func ParseBatch(b []byte) ([]*Message, error) {
 	var events []map[string]json.RawMessage
 	if err := json.Unmarshal(trimBOM(b), &events); err != nil {
-		return nil, fmt.Errorf("a batch is a JSON list of CloudEvents: %w", err)
+		return nil, fmt.Errorf("invalid batch, expected a JSON array of CloudEvents: %w", err)
 	}
 	var out []*Message
 	for i, event := range events {
@@ -118,7 +118,7 @@ func parseEvent(event map[string]json.RawMessage) (*Message, error) {
 		if !utf8.Valid(raw) {
 			return nil, fmt.Errorf("%.40q is not valid UTF-8", name)
 		}
-		value := string(raw) // of a number or a boolean
+		value := string(raw) // numbers and booleans keep their JSON spelling
 		if raw[0] == '"' {
 			if err := json.Unmarshal(raw, &value); err != nil {
 				return nil, err
@@ -135,9 +135,9 @@ func parseEvent(event map[string]json.RawMessage) (*Message, error) {
 		case name == "datacontenttype":
 			m.Header.Set("Content-Type", value)
 		case strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789") != "" || name == "" || raw[0] == '{' || raw[0] == '[':
-			return nil, fmt.Errorf("%.40q is no attribute: use names of a-z and 0-9, and plain values", name)
+			return nil, fmt.Errorf("invalid attribute %.40q: the name may contain only a-z and 0-9, and the value must be a string, number or boolean", name)
 		default:
-			m.Header.Set("Ce-"+name, escape(value))
+			m.Header.Set("Ce-"+name, encodeAttribute(value))
 		}
 	}
 	data, encoded := event["data"], event["data_base64"]
@@ -146,7 +146,7 @@ func parseEvent(event map[string]json.RawMessage) (*Message, error) {
 	}
 	switch kind := m.Header.Get("Content-Type"); {
 	case data != nil && string(data) != "null" && encoded != nil:
-		return nil, errors.New("it has both data and data_base64: use one")
+		return nil, errors.New("data and data_base64 are both set: use only one")
 	case encoded != nil:
 		return m, json.Unmarshal(encoded, &m.Body)
 	case data != nil && data[0] == '"' && kind != "" && !isJSON(kind):
@@ -163,8 +163,8 @@ func parseEvent(event map[string]json.RawMessage) (*Message, error) {
 	return m, nil
 }
 
-// escape writes an attribute as a header field has it (HTTP binding, section 3.1.3.2).
-func escape(s string) string {
+// encodeAttribute percent-encodes an attribute for a header (HTTP binding, section 3.1.3.2).
+func encodeAttribute(s string) string {
 	var b strings.Builder
 	for _, c := range []byte(s) {
 		if c <= ' ' || c >= 0x7f || c == '"' || c == '%' {

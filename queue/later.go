@@ -5,18 +5,18 @@ import (
 	"time"
 )
 
-// Later is the keys of messages that are not due yet. The zero Later is empty.
+// Later is a priority queue of message keys, ordered by due time. The zero value is empty.
 type Later struct{ items items }
 
 type item struct {
-	due int64 // in Unix milliseconds, to take little room
+	due int64 // Unix milliseconds, which take less memory than a time.Time
 	key string
 }
 
-// Add notes when a message is due.
+// Add schedules a key.
 func (l *Later) Add(key string, due time.Time) { heap.Push(&l.items, item{due.UnixMilli(), key}) }
 
-// Next returns when the first one is due; the zero time = there is none.
+// Next returns the earliest due time, or the zero time if the queue is empty.
 func (l *Later) Next() time.Time {
 	if len(l.items) == 0 {
 		return time.Time{}
@@ -24,7 +24,7 @@ func (l *Later) Next() time.Time {
 	return time.UnixMilli(l.items[0].due)
 }
 
-// Take removes the first one, if it is due at now.
+// Take removes and returns the earliest key if it is due.
 func (l *Later) Take(now time.Time) (key string, ok bool) {
 	if len(l.items) == 0 || l.items[0].due > now.UnixMilli() {
 		return "", false

@@ -1,5 +1,7 @@
-// Package queue says what becomes of messages that wait for a function: when each is due, and what follows a try. It is
-// pure; package node/queue keeps the messages and sends them.
+// Package queue defines the storage format, CloudEvents encoding and retry policy of queue messages. It does no
+// I/O; package node/queue stores and delivers the messages.
+//
+// A parameter named line is the name of a queue.
 package queue
 
 import (
@@ -19,18 +21,19 @@ import (
 // MaxMessage is the maximum size of a message body in bytes.
 const MaxMessage = 1 << 20
 
-// Message is what waits for a function: a CloudEvent, whose data is the body.
+// Message is a queued CloudEvent. Body holds the event's data.
 type Message struct {
-	ID     string      `json:"id"`               // the same at each try
-	Header http.Header `json:"header,omitempty"` // Content-Type, and attributes of the event like Ce-Type
+	ID     string      `json:"id"`               // the same for every attempt
+	Header http.Header `json:"header,omitempty"` // Content-Type and event attributes such as Ce-Type
 	Sent   time.Time   `json:"sent"`
-	Due    time.Time   `json:"due,omitzero"`     // when to try it next; zero = now
-	Tries  int         `json:"tries,omitempty"`  // that count
-	Status int         `json:"status,omitempty"` // what the function answered last; 0 = nothing
+	Due    time.Time   `json:"due,omitzero"`     // time of the next attempt; zero means immediately
+	Tries  int         `json:"tries,omitempty"`  // failed attempts that count against the retry limit
+	Status int         `json:"status,omitempty"` // HTTP status of the last attempt, or 0
 	Body   []byte      `json:"-"`
 }
 
-// Encode returns a message as it is stored: uvarint length and JSON of the fields, body.
+// Encode returns the stored form of a message: the length of the JSON metadata as a uvarint, the metadata, and
+// the body.
 func (m *Message) Encode() ([]byte, error) {
 	head, err := json.Marshal(m)
 	if err != nil {
@@ -40,7 +43,7 @@ func (m *Message) Encode() ([]byte, error) {
 	return append(append(b, head...), m.Body...), nil
 }
 
-// Decode reads what Encode wrote.
+// Decode parses the output of Encode.
 func Decode(b []byte) (*Message, error) {
 	size, n := binary.Uvarint(b)
 	if n <= 0 || size > uint64(len(b)-n) {
@@ -54,73 +57,74 @@ func Decode(b []byte) (*Message, error) {
 	return m, nil
 }
 
-// NewID returns an ID that no other message has.
+// NewID returns a random message ID.
 func NewID() string { return rand.Text() }
 
-// DigestOf returns what a manifest says of a key with which others may send.
+// DigestOf returns the digest of an external sender's key, as it appears in a manifest.
 func DigestOf(key string) string {
 	sum := sha256.Sum256([]byte(key))
 	return "sha256:" + hex.EncodeToString(sum[:])
 }
 
-// Key returns the key under which a message waits. It is the same for the same id from the same source.
+// Key returns the storage key of the message in a queue. Messages with the same ID and source have the same key,
+// which is how duplicates are detected.
 func (m *Message) Key(line string) string {
 	sum := sha256.Sum256([]byte(m.Header.Get("Ce-Source") + "\x00" + m.ID))
 	return Prefix(line) + base32.HexEncoding.WithPadding(base32.NoPadding).EncodeToString(sum[:16])
 }
 
-// Prefix is what the keys of the messages in a line begin with.
+// Prefix returns the common prefix of a queue's storage keys.
 func Prefix(line string) string { return line + "/" }
 
-// Dead returns the line of the messages that a function refused to the end.
+// Dead returns the name of a queue's dead-letter queue.
 func Dead(line string) string { return line + ".dead" }
 
-// Live returns the line from which the dead messages of a line came; false = it is none of those.
+// Live is the inverse of Dead. It reports whether line is a dead-letter queue.
 func Live(line string) (string, bool) { return strings.CutSuffix(line, ".dead") }
 
 const (
-	firstPause = time.Second
-	pauseGrows = 4
-	maxPause   = time.Hour
-	maxBusy    = 5 * time.Minute    // between tries that don't count: all that wait are tried and written again
-	patience   = 7 * 24 * time.Hour // with answers that don't count
+	initialBackoff  = time.Second
+	backoffFactor   = 4
+	maxBackoff      = time.Hour
+	maxBusyBackoff  = 5 * time.Minute    // backoff after 429 or 503; not shorter, because each retry rewrites the message
+	busyGracePeriod = 7 * 24 * time.Hour // message age until which 429 and 503 do not count as attempts
 )
 
-// MaxDelay is how long a message may wait before it is tried, or tried again.
+// MaxDelay is the longest delay that can be requested for a delivery or a retry.
 const MaxDelay = 30 * 24 * time.Hour
 
-// Pause returns how long to wait after so many tries that failed.
+// Pause returns the backoff after the given number of failed attempts.
 func Pause(tries int) time.Duration {
-	d := firstPause
-	for ; tries > 1 && d < maxPause; tries-- {
-		d *= pauseGrows
+	d := initialBackoff
+	for ; tries > 1 && d < maxBackoff; tries-- {
+		d *= backoffFactor
 	}
-	return min(d, maxPause)
+	return min(d, maxBackoff)
 }
 
-// Fate is what becomes of a message after a try.
+// Fate is the outcome of a delivery attempt.
 type Fate int
 
-// The fates.
+// Outcomes of a delivery attempt.
 const (
-	Done  Fate = iota // the function took it
-	Again             // it is tried again when it is due
-	Died              // it was refused to the end
+	Done  Fate = iota // acknowledged
+	Again             // to be retried at Message.Due
+	Died              // dead-lettered
 )
 
-// After notes the answer to a try, and says what follows. status is 0 if there was none. after is what the function
-// asked to wait, 0 = nothing. A message is sent again retry times, if
-// that is above 0.
+// After records the response to an attempt and returns the outcome. status is 0 if there was no response, after
+// is the delay that the function requested or 0, and retry is the maximum number of retries.
 //
-// 429 and 503 say that it was not tried at all: the function is busy, or nowhere. Such tries don't count for a week.
+// The statuses 429 and 503 mean that the function was busy or unavailable. They do not count as attempts until
+// the message is a week old.
 func (m *Message) After(status int, after time.Duration, retry int, now time.Time) Fate {
 	m.Status = status
 	if status/100 == 2 {
 		return Done
 	}
 	pause, age := Pause(m.Tries+1), now.Sub(m.Sent)
-	if busy := status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable; busy && age < patience {
-		pause = max(min(max(pause, age/2), maxBusy), min(after, MaxDelay))
+	if busy := status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable; busy && age < busyGracePeriod {
+		pause = max(min(max(pause, age/2), maxBusyBackoff), min(after, MaxDelay))
 	} else if m.Tries++; m.Tries > retry {
 		return Died
 	} else if after > 0 {

@@ -1,10 +1,10 @@
-// Package schedule says which run of a function is due. It is pure: a schedule, the last run and the time go in, the next
-// step comes out. Package node/cron does what it says.
+// Package schedule parses cron triggers and decides which run is due. It does no I/O; package node/cron performs
+// the runs.
 //
-// A slot is a moment at which a schedule wants one run. There is one rule for clocks that change: a slot comes when the
-// clocks of its zone show its time, or a later one, for the first time. So a time that is skipped in spring comes at the
-// change, and one that comes twice in autumn counts once. Schedules for every hour follow the hours that pass instead:
-// they lose none in autumn, and have none to make up for in spring.
+// A slot is a point in time at which a schedule calls for one run. Daylight saving time follows one rule: a slot
+// occurs when the wall clock first shows its time or a later one. A time that is skipped in spring therefore
+// occurs at the transition, and a time that repeats in autumn occurs once. Schedules that match every hour
+// follow elapsed time instead, so a transition neither adds nor removes a run.
 package schedule
 
 import (
@@ -17,20 +17,20 @@ import (
 	"regexp"
 	"strings"
 	"time"
-	_ "time/tzdata" // for machines that have no zones, like containers
+	_ "time/tzdata" // for machines without a time zone database, such as containers
 
 	"github.com/netresearch/go-cron"
 
 	"github.com/perigee-edge/perigee"
 )
 
-// Schedule is what a trigger with cron asks for. It does not change.
+// Schedule is a parsed cron trigger. It is immutable.
 type Schedule struct {
-	ID      string // the same for the same cron, zone and path
+	ID      string // a hash of the expression, zone and path
 	Path    string
-	spec    *cron.SpecSchedule // matches times in UTC, which stand for what clocks in zone show
+	spec    *cron.SpecSchedule // matches wall-clock times of zone, expressed as UTC
 	zone    *time.Location
-	hourly  bool // it follows the hours that pass
+	hourly  bool // matches every hour, and therefore follows elapsed time
 	catchUp time.Duration
 }
 
@@ -44,7 +44,7 @@ func Of(m *perigee.Manifest) (list []perigee.Trigger) {
 	return list
 }
 
-// The fields of a crontab. As there, a day fits if it fits either of two fields that name days.
+// parser accepts the five crontab fields. As in a crontab, a day matches if either day field matches.
 var parser = cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.DowOrDom | cron.StepWildcard | cron.StrictDays)
 
 const everyHour = 1<<24 - 1
@@ -76,13 +76,13 @@ func Expand(expr string) string {
 	return expr
 }
 
-// Parse reads a trigger. The error says which of its keys is wrong, in a KeyError.
+// Parse parses a cron trigger. An error is a *KeyError.
 func Parse(t *perigee.Trigger) (*Schedule, error) {
 	s := &Schedule{Path: cmp.Or(t.Path, "/"), catchUp: time.Duration(cmp.Or(t.CatchUp, perigee.DefaultCatchUp))}
 	sum := sha256.Sum256([]byte(strings.Join(append(strings.Fields(t.Cron), cmp.Or(t.Zone, "UTC"), s.Path), " ")))
 	s.ID = hex.EncodeToString(sum[:6])
-	if strings.Contains(t.Cron, "=") { // the library would take a zone here, too
-		return nil, &KeyError{"cron", errors.New("it names a zone: write that into the key zone")}
+	if strings.Contains(t.Cron, "=") { // the library would accept a TZ= prefix
+		return nil, &KeyError{"cron", errors.New("the expression contains a time zone: move it to the key zone")}
 	}
 	expr := Expand(t.Cron)
 	if strings.HasPrefix(strings.TrimSpace(expr), "@") {
@@ -95,22 +95,22 @@ func Parse(t *perigee.Trigger) (*Schedule, error) {
 	if err != nil {
 		return nil, &KeyError{"cron", fmt.Errorf(`%w: write minute, hour, day of the month, month and day of the week, like "30 2 * * *" for 2:30 each night`, err)}
 	}
-	s.spec = parsed.(*cron.SpecSchedule) // no other without descriptors
+	s.spec = parsed.(*cron.SpecSchedule) // the only type when descriptors are disabled
 	s.spec.Location, s.spec.MaxSearchYears = time.UTC, 12
 	s.hourly = s.spec.Hour&everyHour == everyHour
 	if t.Zone == "Local" {
-		return nil, &KeyError{"zone", errors.New(`each machine may mean another time by "Local": name a place, like "Europe/Berlin"`)}
+		return nil, &KeyError{"zone", errors.New(`"Local" can differ on each machine: use an IANA time zone such as "Europe/Berlin"`)}
 	}
 	if s.zone, err = time.LoadLocation(t.Zone); err != nil {
-		return nil, &KeyError{"zone", fmt.Errorf(`%w: name a place as the IANA database does, like "Europe/Berlin"`, err)}
+		return nil, &KeyError{"zone", fmt.Errorf(`%w: use an IANA time zone such as "Europe/Berlin"`, err)}
 	}
 	if s.spec.Next(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)).IsZero() {
-		return nil, &KeyError{"cron", fmt.Errorf("%q never comes: no month that it names has such a day", t.Cron)}
+		return nil, &KeyError{"cron", fmt.Errorf("%q never occurs: none of its months has that day", t.Cron)}
 	}
 	return s, nil
 }
 
-// KeyError is what is wrong with a key of a trigger.
+// KeyError reports an invalid value for a manifest key of a trigger.
 type KeyError struct {
 	Key string
 	Err error
@@ -121,87 +121,89 @@ func (e *KeyError) Error() string { return e.Key + ": " + e.Err.Error() }
 // Unwrap returns the error without its key.
 func (e *KeyError) Unwrap() error { return e.Err }
 
-// Next returns the first slot after t, by the clocks of the zone; the zero time if there is none in years.
+// Next returns the first slot after t, in the schedule's zone. It returns the zero time if there is none within
+// 12 years.
 func (s *Schedule) Next(t time.Time) time.Time {
 	if s.hourly {
 		return s.nextHourly(t.In(s.zone))
 	}
-	for shown := clock(t.In(s.zone)); ; {
-		if shown = s.spec.Next(shown); shown.IsZero() {
-			return shown
+	for wall := wallClock(t.In(s.zone)); ; {
+		if wall = s.spec.Next(wall); wall.IsZero() {
+			return wall
 		}
-		if slot := s.first(shown); slot.After(t) {
+		if slot := s.firstOccurrence(wall); slot.After(t) {
 			return slot
 		}
 	}
 }
 
-// clock returns what a clock shows at t, as if that were UTC.
-func clock(t time.Time) time.Time {
+// wallClock returns the wall-clock time of t, expressed as UTC.
+func wallClock(t time.Time) time.Time {
 	_, offset := t.Zone()
 	return t.Add(time.Duration(offset) * time.Second).UTC()
 }
 
-// nextHourly takes each time between two changes of the clocks by itself.
+// nextHourly searches each period between two zone transitions separately.
 func (s *Schedule) nextHourly(t time.Time) time.Time {
-	for from := clock(t); ; {
-		shown := s.spec.Next(from)
-		if shown.IsZero() {
-			return shown
+	for from := wallClock(t); ; {
+		wall := s.spec.Next(from)
+		if wall.IsZero() {
+			return wall
 		}
 		_, offset := t.Zone()
-		slot := shown.Add(-time.Duration(offset) * time.Second)
+		slot := wall.Add(-time.Duration(offset) * time.Second)
 		_, change := t.ZoneBounds()
 		if change.IsZero() || slot.Before(change) {
 			return slot.In(s.zone)
 		}
 		t = change
-		from = clock(t).Add(-time.Second) // what is due at the change itself counts
+		from = wallClock(t).Add(-time.Second) // include a slot at the transition itself
 	}
 }
 
-// first returns when clocks show a time, or a later one, for the first time.
-func (s *Schedule) first(shown time.Time) time.Time {
-	const day = 24 * time.Hour // clocks don't change twice within two
+// firstOccurrence returns the instant at which the wall clock first shows the given time or a later one.
+func (s *Schedule) firstOccurrence(wall time.Time) time.Time {
+	const day = 24 * time.Hour // transitions are more than two days apart
 	var before time.Time
-	for i, near := range []time.Time{shown.Add(-day), shown.Add(day)} {
+	for i, near := range []time.Time{wall.Add(-day), wall.Add(day)} {
 		_, offset := near.In(s.zone).Zone()
-		t := shown.Add(-time.Duration(offset) * time.Second).In(s.zone)
-		if clock(t).Equal(shown) {
+		t := wall.Add(-time.Duration(offset) * time.Second).In(s.zone)
+		if wallClock(t).Equal(wall) {
 			return t
 		}
 		if i == 0 {
 			before = t
 		}
 	}
-	change, _ := before.ZoneBounds() // they skip it
+	change, _ := before.ZoneBounds() // the transition skips this wall-clock time
 	return change.In(s.zone)
 }
 
-// Run is what is noted of a slot.
+// Run is the stored record of a slot.
 type Run struct {
 	Slot   time.Time      `json:"slot"`
-	Node   perigee.NodeID `json:"node"`  // the sender of the request
-	Began  time.Time      `json:"began"` // when the last try was sent
-	Seen   time.Time      `json:"seen"`  // when it was last known to go on
+	Node   perigee.NodeID `json:"node"`  // the node that sent the request
+	Began  time.Time      `json:"began"` // start of the last attempt
+	Seen   time.Time      `json:"seen"`  // last heartbeat
 	Ended  time.Time      `json:"ended,omitzero"`
-	Status int            `json:"status,omitempty"` // the response's; 0 = there was none
+	Status int            `json:"status,omitempty"` // HTTP status, or 0 without a response
 	Tries  int            `json:"tries"`
 }
 
-// Lease is how long a run that nobody has heard of counts as one that goes on. Who runs it says so much more often.
+// Lease is how long after its last heartbeat a run is considered to be in progress.
 const Lease = 30 * time.Second
 
-// Step is what to do next.
+// Step is the next action for a schedule.
 type Step struct {
-	Slot time.Time // to run now; zero = none
-	Wait time.Time // until when there is nothing to do, if Slot is zero; zero = for ever
+	Slot time.Time // the slot to run now, if not zero
+	Wait time.Time // otherwise, when to check again; zero means never
 }
 
-// Step says what to do at now, if last is the last slot that was begun (nil = none was), and the schedule holds since then.
+// Step returns the next action at the time now. last is the most recently started run. If it is nil, the
+// schedule starts at since.
 //
-// Runs of a schedule don't overlap. Of slots that were missed, the last one runs, unless it is too old. A run that
-// nobody ended, or that was answered with 503, is tried again for the same time.
+// Runs of a schedule never overlap. Of several missed slots, only the latest runs, and only within the catch-up
+// window. A run that was interrupted or got a 503 response is retried for the same slot.
 func (s *Schedule) Step(last *Run, since, now time.Time) Step {
 	oldest := now.Add(-s.catchUp)
 	if last != nil {
@@ -229,8 +231,8 @@ func (s *Schedule) Step(last *Run, since, now time.Time) Step {
 	return Step{Wait: next}
 }
 
-// Event returns the header fields of the request for a slot: a CloudEvent in binary mode (HTTP binding 1.0). Its id is the
-// same whenever the request is repeated.
+// Event returns the request headers for a slot, as a CloudEvent in binary mode (HTTP binding 1.0). The event's
+// ID is the same for every retry.
 func Event(function, id string, slot time.Time) http.Header {
 	at := slot.Format(time.RFC3339Nano)
 	return http.Header{

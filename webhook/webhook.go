@@ -1,6 +1,5 @@
-// Package webhook finds out whether a request is the webhook of somebody who shares a secret with us: by the scheme of
-// Standard Webhooks, of GitHub or of Stripe. It is pure: the body, the secrets and the time come in, the event or what
-// is wrong comes out. Whether the event came before is for others to know.
+// Package webhook verifies the signatures of Standard Webhooks, GitHub and Stripe. It does no I/O and keeps no
+// state, so the caller must detect duplicate events.
 package webhook
 
 import (
@@ -16,9 +15,9 @@ import (
 	"time"
 )
 
-// The schemes that Verify knows.
+// Signature schemes that Verify supports.
 const (
-	Standard = "standard" // standardwebhooks.com, also with the field names of Svix
+	Standard = "standard" // standardwebhooks.com, including Svix's header names
 	GitHub   = "github"
 	Stripe   = "stripe"
 )
@@ -26,18 +25,17 @@ const (
 // Schemes returns the names of all schemes.
 func Schemes() []string { return []string{Standard, GitHub, Stripe} }
 
-// Tolerance is how far the time of a signature may be from ours, either way.
+// Tolerance is the maximum difference between a signature's timestamp and the current time, in either direction.
 const Tolerance = 5 * time.Minute
 
-// Event is what a webhook says of itself.
+// Event is the metadata of a verified webhook.
 type Event struct {
-	ID   string    // the same whenever the event is sent again
-	Type string    // what happened, in the sender's words; "" = not told
-	Time time.Time // when it was signed; zero = the scheme does not say
+	ID   string    // the same for every redelivery
+	Type string    // the sender's event type, if any
+	Time time.Time // the signature's timestamp; zero if the scheme has none
 }
 
-// Secrets returns the secrets in a text that has one on each line. While a secret is changed, both the old and the new
-// one count.
+// Secrets splits text into secrets, one per line. During a rotation, both the old and the new secret are valid.
 func Secrets(text string) (list []string) {
 	for line := range strings.Lines(text) {
 		if line = strings.TrimSpace(line); line != "" {
@@ -47,32 +45,33 @@ func Secrets(text string) (list []string) {
 	return list
 }
 
-// Verify returns the event of a request that one of the secrets signed. The body must have the bytes that came. Errors
-// are for whoever set up the webhook: they name what to check, and no secret.
+// Verify checks that a request was signed with one of the secrets, and returns its event. body must be the exact
+// bytes received. Errors say what to check and never contain a secret.
 func Verify(scheme string, secrets []string, h http.Header, body []byte, now time.Time) (*Event, error) {
 	if len(secrets) == 0 {
-		return nil, fmt.Errorf("there is no secret to check it with")
+		return nil, fmt.Errorf("no secret is set")
 	}
 	switch scheme {
 	case Standard:
-		return standard(secrets, h, body, now)
+		return verifyStandard(secrets, h, body, now)
 	case GitHub:
-		return github(secrets, h, body)
+		return verifyGitHub(secrets, h, body)
 	case Stripe:
-		return stripe(secrets, h, body, now)
+		return verifyStripe(secrets, h, body, now)
 	}
-	return nil, fmt.Errorf("there is no scheme %q: use one of %s", scheme, strings.Join(Schemes(), ", "))
+	return nil, fmt.Errorf("unknown scheme %q: use one of %s", scheme, strings.Join(Schemes(), ", "))
 }
 
-// standard checks "v1,<base64>", of which a field may have several, over "<id>.<Unix time>.<body>".
-func standard(secrets []string, h http.Header, body []byte, now time.Time) (*Event, error) {
+// verifyStandard checks signatures of the form "v1,<base64>" over "<id>.<Unix time>.<body>". The header may
+// contain several.
+func verifyStandard(secrets []string, h http.Header, body []byte, now time.Time) (*Event, error) {
 	prefix := "Webhook-"
 	if h.Get("Webhook-Signature") == "" && h.Get("Svix-Signature") != "" {
 		prefix = "Svix-"
 	}
 	id, stamp, err := h.Get(prefix+"Id"), h.Get(prefix+"Timestamp"), error(nil)
 	if id == "" || stamp == "" || h.Get(prefix+"Signature") == "" {
-		return nil, missing("webhook-id, webhook-timestamp and webhook-signature")
+		return nil, missingHeaderError("webhook-id, webhook-timestamp and webhook-signature")
 	}
 	var signatures [][]byte
 	for one := range strings.FieldsSeq(h.Get(prefix + "Signature")) {
@@ -85,35 +84,37 @@ func standard(secrets []string, h http.Header, body []byte, now time.Time) (*Eve
 	keys := make([][]byte, len(secrets))
 	for i, s := range secrets {
 		if keys[i], err = base64.RawStdEncoding.DecodeString(strings.TrimRight(strings.TrimPrefix(s, "whsec_"), "=")); err != nil || len(keys[i]) == 0 {
-			return nil, fmt.Errorf("secret %d of %d is no base64: copy it as the sender shows it, with or without whsec_", i+1, len(secrets))
+			return nil, fmt.Errorf("secret %d of %d is not valid base64: copy it exactly as the sender displays it, with or without whsec_", i+1, len(secrets))
 		}
 	}
-	if !signed(signatures, keys, id+"."+stamp+".", body) {
-		return nil, mismatch(len(secrets))
+	if !anySignatureMatches(signatures, keys, id+"."+stamp+".", body) {
+		return nil, mismatchError(len(secrets))
 	}
-	e := &Event{ID: id, Type: fieldsOf(body).Type}
-	e.Time, err = timely(stamp, now)
+	e := &Event{ID: id, Type: eventFields(body).Type}
+	e.Time, err = checkTimestamp(stamp, now)
 	return e, err
 }
 
-// github checks "sha256=<hex>" over the body. Neither time nor id are signed.
-func github(secrets []string, h http.Header, body []byte) (*Event, error) {
+// verifyGitHub checks a signature of the form "sha256=<hex>" over the body. GitHub signs neither a time nor the
+// ID.
+func verifyGitHub(secrets []string, h http.Header, body []byte) (*Event, error) {
 	text, id := h.Get("X-Hub-Signature-256"), h.Get("X-Github-Delivery")
 	if text == "" {
-		return nil, missing("X-Hub-Signature-256, which GitHub sends once the webhook has a secret")
+		return nil, missingHeaderError("X-Hub-Signature-256, which GitHub sends once the webhook has a secret")
 	}
 	if id == "" {
-		return nil, missing("X-GitHub-Delivery")
+		return nil, missingHeaderError("X-GitHub-Delivery")
 	}
 	signature, err := hex.DecodeString(strings.TrimPrefix(text, "sha256="))
-	if err != nil || !signed([][]byte{signature}, plain(secrets), "", body) {
-		return nil, mismatch(len(secrets))
+	if err != nil || !anySignatureMatches([][]byte{signature}, rawKeys(secrets), "", body) {
+		return nil, mismatchError(len(secrets))
 	}
 	return &Event{ID: id, Type: h.Get("X-Github-Event")}, nil
 }
 
-// stripe checks "t=<Unix time>,v1=<hex>", with several v1 while a secret is changed, over "<Unix time>.<body>".
-func stripe(secrets []string, h http.Header, body []byte, now time.Time) (*Event, error) {
+// verifyStripe checks a header of the form "t=<Unix time>,v1=<hex>" over "<Unix time>.<body>". It has several v1
+// entries during a secret rotation.
+func verifyStripe(secrets []string, h http.Header, body []byte, now time.Time) (*Event, error) {
 	var stamp string
 	var signatures [][]byte
 	for one := range strings.SplitSeq(h.Get("Stripe-Signature"), ",") {
@@ -127,24 +128,24 @@ func stripe(secrets []string, h http.Header, body []byte, now time.Time) (*Event
 		}
 	}
 	if stamp == "" || len(signatures) == 0 {
-		return nil, missing("Stripe-Signature, with t= and v1=")
+		return nil, missingHeaderError("Stripe-Signature, with t= and v1=")
 	}
-	if !signed(signatures, plain(secrets), stamp+".", body) {
-		return nil, mismatch(len(secrets))
+	if !anySignatureMatches(signatures, rawKeys(secrets), stamp+".", body) {
+		return nil, mismatchError(len(secrets))
 	}
-	f := fieldsOf(body)
+	f := eventFields(body)
 	if f.ID == "" {
-		return nil, fmt.Errorf("its body is no event of Stripe: it has no id")
+		return nil, fmt.Errorf("invalid Stripe event: the body has no id")
 	}
-	at, err := timely(stamp, now)
+	at, err := checkTimestamp(stamp, now)
 	return &Event{ID: f.ID, Type: f.Type, Time: at}, err
 }
 
-// signed reports whether one of the signatures is that of one of the keys over before and body.
-func signed(signatures, keys [][]byte, before string, body []byte) (ok bool) {
+// anySignatureMatches reports whether any signature is the HMAC of prefix and body under any key.
+func anySignatureMatches(signatures, keys [][]byte, prefix string, body []byte) (ok bool) {
 	for _, key := range keys {
 		mac := hmac.New(sha256.New, key)
-		mac.Write([]byte(before))
+		mac.Write([]byte(prefix))
 		mac.Write(body)
 		sum := mac.Sum(nil)
 		for _, s := range signatures {
@@ -154,7 +155,7 @@ func signed(signatures, keys [][]byte, before string, body []byte) (ok bool) {
 	return ok
 }
 
-func plain(secrets []string) [][]byte {
+func rawKeys(secrets []string) [][]byte {
 	keys := make([][]byte, len(secrets))
 	for i, s := range secrets {
 		keys[i] = []byte(s)
@@ -162,37 +163,37 @@ func plain(secrets []string) [][]byte {
 	return keys
 }
 
-// fieldsOf returns what bodies of JSON say of their event.
-func fieldsOf(body []byte) (f struct{ ID, Type string }) {
-	_ = json.Unmarshal(body, &f) // other bodies say nothing
+// eventFields returns the top-level id and type of a JSON body.
+func eventFields(body []byte) (f struct{ ID, Type string }) {
+	_ = json.Unmarshal(body, &f) // other formats leave the fields empty
 	return f
 }
 
-// timely returns the time of a signature, which is known to be genuine.
-func timely(stamp string, now time.Time) (time.Time, error) {
+// checkTimestamp parses the timestamp of a verified signature and checks it against Tolerance.
+func checkTimestamp(stamp string, now time.Time) (time.Time, error) {
 	seconds, err := strconv.ParseInt(stamp, 10, 64)
 	if err != nil {
-		return time.Time{}, fmt.Errorf("its time %.40q is none in Unix seconds", stamp)
+		return time.Time{}, fmt.Errorf("invalid timestamp %.40q: expected Unix seconds", stamp)
 	}
 	at := time.Unix(seconds, 0).UTC()
 	if off := now.Sub(at).Round(time.Second); off > Tolerance || off < -Tolerance {
-		way := "old: it was held up or is a copy"
+		direction := "old (delayed or replayed)"
 		if off < 0 {
-			way, off = "ahead", -off
+			direction, off = "ahead", -off
 		}
-		return at, fmt.Errorf("its signature is right, but %v %s, and %v is the limit: if new ones are refused, too, a clock is wrong, which says %s here", off, way, Tolerance, now.UTC().Format(time.RFC3339))
+		return at, fmt.Errorf("the signature is valid, but its timestamp is %v %s and the limit is %v: if new webhooks also fail, check the clocks (this node's time is %s)", off, direction, Tolerance, now.UTC().Format(time.RFC3339))
 	}
 	return at, nil
 }
 
-func missing(field string) error {
-	return fmt.Errorf("it lacks %s: either it comes from somebody else, or a proxy on the way removes fields", field)
+func missingHeaderError(field string) error {
+	return fmt.Errorf("the request lacks %s: either it is from another sender, or a proxy removed the headers", field)
 }
 
-func mismatch(secrets int) error {
+func mismatchError(secrets int) error {
 	which := "the secret"
 	if secrets > 1 {
 		which = fmt.Sprintf("any of the %d secrets", secrets)
 	}
-	return fmt.Errorf("its signature is not that of %s: compare it with what the sender shows for this very address; a proxy that changes the body breaks signatures, too", which)
+	return fmt.Errorf("the signature does not match %s: check the secret that the sender displays for this endpoint, and that no proxy modifies the body", which)
 }

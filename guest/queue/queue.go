@@ -1,4 +1,4 @@
-// Package queue lets a Perigee function send messages, and take those of the queues that its manifest declares:
+// Package queue lets a Perigee function send messages and receive them from the queues that its manifest declares:
 //
 //	# perigee.toml
 //	[[on]]
@@ -9,8 +9,8 @@
 //
 //	http.Handle("POST /send", queue.Handler(func(ctx context.Context, m queue.Message) error { … }))
 //
-// Each message comes at least once. It is HTTP to http://mail.queue.internal/ underneath, which other languages can send
-// themselves.
+// Delivery is at least once. The package wraps HTTP requests to http://mail.queue.internal/, which functions in
+// other languages can send directly.
 package queue
 
 import (
@@ -25,27 +25,28 @@ import (
 	"strings"
 	"time"
 
-	_ "github.com/perigee-edge/perigee/guest/outbound" // http.DefaultClient works
+	_ "github.com/perigee-edge/perigee/guest/outbound" // enables http.DefaultClient
 )
 
-// Queue is the name of a queue; "mail.digest" is that of the function digest, which the manifest lists under outbound.
+// Queue is the name of a queue. "mail.digest" is the queue mail of the function digest, which the manifest must
+// list under outbound.
 type Queue string
 
-// Message is one in a queue.
+// Message is a queue message.
 type Message struct {
-	ID   string // to know a message by that comes twice; "" = Send makes one. One that was sent before, up to an hour after it was taken, is not taken again
-	Data []byte // up to 1 MiB, with the fields below
-	Type string // media type of Data; "" = not told
+	ID   string // identifies duplicates until an hour after delivery; default random
+	Data []byte // up to 1 MiB
+	Type string // the media type of Data, if known
 
-	Delay time.Duration // for Send: the message comes so much later, up to 30 days
-	Sent  time.Time     // for handlers: when
-	Try   int           // for handlers: 1, 2, …
+	Delay time.Duration // for Send: postpones delivery, by up to 30 days
+	Sent  time.Time     // for handlers: when the message was sent
+	Try   int           // for handlers: the number of the attempt, starting at 1
 
 	Encoding string // the Content-Encoding of Data, such as "gzip"; Data is not decompressed
 }
 
-// Send returns when a message is on a disk. After an error it may be there or not; to send it again with the same ID does no
-// harm.
+// Send returns once the message is on disk. After an error, the message may or may not be queued; sending it
+// again with the same ID is safe.
 func (q Queue) Send(ctx context.Context, m Message) error {
 	target := "http://" + string(q) + ".queue.internal/"
 	if m.Delay > 0 {
@@ -76,15 +77,15 @@ func (q Queue) Send(ctx context.Context, m Message) error {
 	return nil
 }
 
-// batchType is that of requests with several messages: those of triggers with batch.
+// batchType is the media type of requests from triggers that set batch.
 const batchType = "application/cloudevents-batch+json"
 
-// Handler takes messages. One for which take returns an error comes again later, and is logged. Requests of clients are
-// refused.
-func Handler(take func(context.Context, Message) error) http.Handler {
+// Handler calls handle for each message. If handle returns an error, the error is logged and the message is
+// retried later. Requests from clients get 403.
+func Handler(handle func(context.Context, Message) error) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Perigee-Trigger") == "" {
-			http.Error(w, "only a queue may ask for this", http.StatusForbidden)
+			http.Error(w, "this path accepts only queue deliveries", http.StatusForbidden)
 			return
 		}
 		body, err := io.ReadAll(r.Body)
@@ -93,7 +94,7 @@ func Handler(take func(context.Context, Message) error) http.Handler {
 			return
 		}
 		if r.Header.Get("Content-Type") == batchType {
-			takeAll(w, r, body, take)
+			handleBatch(w, r, body, handle)
 			return
 		}
 		m := Message{ID: r.Header.Get("Ce-Id"), Data: body, Type: r.Header.Get("Content-Type")}
@@ -103,7 +104,7 @@ func Handler(take func(context.Context, Message) error) http.Handler {
 		m.Encoding = r.Header.Get("Content-Encoding")
 		m.Sent, _ = time.Parse(time.RFC3339Nano, r.Header.Get("Ce-Time"))
 		m.Try, _ = strconv.Atoi(r.Header.Get("Ce-Try"))
-		if err := take(r.Context(), m); err != nil {
+		if err := handle(r.Context(), m); err != nil {
 			fmt.Printf("message %s: %v\n", m.ID, err)
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 		}
@@ -121,7 +122,7 @@ type event struct {
 	Base64   []byte          `json:"data_base64"`
 }
 
-// message returns the event with its data as they were sent.
+// message converts the event to a Message with the original data.
 func (e *event) message() (m Message, err error) {
 	m = Message{ID: e.ID, Data: e.Data, Type: e.Type, Encoding: e.Encoding, Try: e.Try}
 	m.Sent, _ = time.Parse(time.RFC3339Nano, e.Time)
@@ -137,23 +138,23 @@ func (e *event) message() (m Message, err error) {
 	return m, err
 }
 
-func takeAll(w http.ResponseWriter, r *http.Request, body []byte, take func(context.Context, Message) error) {
+func handleBatch(w http.ResponseWriter, r *http.Request, body []byte, handle func(context.Context, Message) error) {
 	var events []event
 	if err := json.Unmarshal(body, &events); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	again := []string{}
+	retry := []string{}
 	for _, e := range events {
 		m, err := e.message()
 		if err == nil {
-			err = take(r.Context(), m)
+			err = handle(r.Context(), m)
 		}
 		if err != nil {
 			fmt.Printf("message %s: %v\n", m.ID, err)
-			again = append(again, m.ID)
+			retry = append(retry, m.ID)
 		}
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(map[string]any{"retry": again}) // the gateway notices
+	_ = json.NewEncoder(w).Encode(map[string]any{"retry": retry}) // the gateway detects a truncated response
 }
