@@ -15,14 +15,15 @@ import (
 )
 
 func newCron(t *target) *cobra.Command {
-	return group("cron", "Functions that run by the clock", newCronLs(t), newCronRun(t))
+	return group("cron", "Manage scheduled runs", newCronLs(t), newCronRun(t))
 }
 
 func newCronLs(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls [FUNCTION]", Short: "List schedules, with what ran last and what comes next", Args: atMost(1),
-		Long: "Ls lists the schedules of all functions, or of one. LAST has the times of the last runs, the latest first,\n" +
-			"with the status that the function answered. Manifests set schedules: docs/triggers.md says how.",
+		Use: "ls [FUNCTION]", Short: "List schedules with their recent and next runs", Args: atMost(1),
+		Long: "List the schedules of one function or of all functions. LAST shows the time and response status of recent\n" +
+			"runs, newest first. See docs/triggers.md for how to declare a schedule.",
+		Example: "  perigee cron ls digest",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.person(cmd.Context())
 			if err != nil {
@@ -37,7 +38,7 @@ func newCronLs(t *target) *cobra.Command {
 			for _, s := range list {
 				var last []string
 				for _, run := range s.Runs {
-					last = append(last, run.Slot.Format("01-02 15:04")+" "+outcome(&run))
+					last = append(last, run.Slot.Format("01-02 15:04")+" "+runStatus(&run))
 				}
 				if s.Trouble != "" {
 					last = append(last, s.Trouble)
@@ -49,24 +50,24 @@ func newCronLs(t *target) *cobra.Command {
 	}
 }
 
-// outcome says how a run went.
-func outcome(r *schedule.Run) string {
+// runStatus describes the state of a run.
+func runStatus(r *schedule.Run) string {
 	switch {
 	case !r.Ended.IsZero():
 		return fmt.Sprint(r.Status)
 	case time.Since(r.Seen) > schedule.Lease:
-		return "cut off"
+		return "interrupted"
 	case r.Status != 0:
-		return fmt.Sprintf("%d, is tried again", r.Status)
+		return fmt.Sprintf("%d, retrying", r.Status)
 	}
-	return "runs"
+	return "running"
 }
 
 func newCronRun(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "run FUNCTION PATH", Short: "Send a function the request of a schedule now", Args: exactly("FUNCTION", "PATH"),
-		Long: "Run sends a POST to a path of a function as a schedule does, whether there is one or not, and prints the\n" +
-			"answer as `perigee invoke` does. It is no run of any schedule: those go on, and\n" +
+		Use: "run FUNCTION PATH", Short: "Run a scheduled handler now", Args: exactly("FUNCTION", "PATH"),
+		Long: "Send a cron request to a path of a function and print the response, as `perigee invoke` does. The path\n" +
+			"does not need to have a schedule. The request does not affect scheduled runs, and\n" +
 			"`perigee cron ls` does not list it.",
 		Example: "  perigee cron run digest /nightly",
 		RunE: func(cmd *cobra.Command, args []string) error {

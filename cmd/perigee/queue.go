@@ -12,14 +12,15 @@ import (
 )
 
 func newQueue(t *target) *cobra.Command {
-	return group("queue", "Messages that wait for functions", newQueueLs(t), newQueuePeek(t), newQueueRetry(t), newQueuePurge(t), newQueueKey(t))
+	return group("queue", "Manage message queues", newQueueLs(t), newQueuePeek(t), newQueueRetry(t), newQueuePurge(t), newQueueKey(t))
 }
 
 func newQueueLs(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls [FUNCTION]", Short: "List queues, with how much waits in them", Args: atMost(1),
-		Long: "Ls lists the queues of all functions, or of one. DEAD counts messages that the function refused to the end.\n" +
-			"Manifests set queues: docs/triggers.md says how.",
+		Use: "ls [FUNCTION]", Short: "List queues and their backlogs", Args: atMost(1),
+		Long: "List the queues of one function or of all functions. DEAD counts dead letters, which are messages that\n" +
+			"failed every attempt. A count with + is a lower bound. See docs/triggers.md for how to declare a queue.",
+		Example: "  perigee queue ls digest",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.person(cmd.Context())
 			if err != nil {
@@ -39,7 +40,7 @@ func newQueueLs(t *target) *cobra.Command {
 				if s.More {
 					more = "+"
 				}
-				out.row(s.Function, s.Queue, cmp.Or(s.Path, "(none takes them)"), strconv.Itoa(s.Waiting)+more, oldest, strconv.Itoa(s.Dead)+more)
+				out.row(s.Function, s.Queue, cmp.Or(s.Path, "(no trigger)"), strconv.Itoa(s.Waiting)+more, oldest, strconv.Itoa(s.Dead)+more)
 				if s.Trouble != "" {
 					fmt.Fprintf(cmd.ErrOrStderr(), "%s %s: %s\n", s.Function, s.Queue, s.Trouble)
 				}
@@ -53,19 +54,19 @@ func newQueuePeek(t *target) *cobra.Command {
 	var dead bool
 	var limit int
 	c := &cobra.Command{
-		Use: "peek FUNCTION QUEUE", Short: "Show messages that wait, and leave them where they are", Args: exactly("FUNCTION", "QUEUE"),
+		Use: "peek FUNCTION QUEUE", Short: "Show queued messages without removing them", Args: exactly("FUNCTION", "QUEUE"),
 		Example: "  perigee queue peek digest mail --dead",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateClient(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
-			list, err := p.PeekQueue(cmd.Context(), args[0], lineOf(args[1], dead), limit)
+			list, err := p.PeekQueue(cmd.Context(), args[0], queueName(args[1], dead), limit)
 			if err != nil {
 				return err
 			}
 			out := newTable("ID", "AGE", "TRIES", "STATUS", "MESSAGE")
-			out.none = "no message waits"
+			out.none = "no messages"
 			for _, m := range list {
 				text := fmt.Sprintf("%d bytes", len(m.Base64))
 				if m.Text != nil {
@@ -79,12 +80,12 @@ func newQueuePeek(t *target) *cobra.Command {
 			return t.print(cmd, list, out)
 		},
 	}
-	c.Flags().BoolVar(&dead, "dead", false, "those that the function refused to the end")
-	c.Flags().IntVarP(&limit, "limit", "n", 20, "`N` messages at most, up to 1000")
+	c.Flags().BoolVar(&dead, "dead", false, "show dead letters instead of waiting messages")
+	c.Flags().IntVarP(&limit, "limit", "n", 20, "show at most `N` messages, up to 1000")
 	return c
 }
 
-func lineOf(name string, dead bool) string {
+func queueName(name string, dead bool) string {
 	if dead {
 		return queue.Dead(name)
 	}
@@ -98,10 +99,11 @@ func queueArgs(cmd *cobra.Command, args []string) error {
 
 func newQueueRetry(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "retry FUNCTION QUEUE [ID…]", Short: "Send dead messages again", Args: queueArgs,
-		Long: "Retry has messages that the function refused to the end wait again, as if they were new: all, or those named.",
+		Use: "retry FUNCTION QUEUE [ID…]", Short: "Redeliver dead letters", Args: queueArgs,
+		Long:    "Move dead letters back to the queue and reset their attempt counts. If you give no IDs, all dead\nletters of the queue are retried.",
+		Example: "  perigee queue retry digest mail order-17",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return t.changeQueue(cmd, "retry", args[0], args[1], args[2:], "wait again")
+			return t.changeQueue(cmd, "retry", args[0], args[1], args[2:], "requeued")
 		},
 	}
 }
@@ -109,44 +111,46 @@ func newQueueRetry(t *target) *cobra.Command {
 func newQueuePurge(t *target) *cobra.Command {
 	var dead bool
 	c := &cobra.Command{
-		Use: "purge FUNCTION QUEUE [ID…]", Short: "Delete messages that wait", Args: queueArgs,
-		Long: "Purge deletes the messages of a queue, or those named. What is under way to the function goes on.",
+		Use: "purge FUNCTION QUEUE [ID…]", Short: "Delete queued messages", Args: queueArgs,
+		Long:    "Delete the messages with the given IDs, or all messages of the queue. Deliveries that are already in\nprogress continue, and are retried if they fail.",
+		Example: "  perigee queue purge digest mail --dead",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return t.changeQueue(cmd, "purge", args[0], lineOf(args[1], dead), args[2:], "are gone")
+			return t.changeQueue(cmd, "purge", args[0], queueName(args[1], dead), args[2:], "deleted")
 		},
 	}
-	c.Flags().BoolVar(&dead, "dead", false, "those that the function refused to the end")
+	c.Flags().BoolVar(&dead, "dead", false, "delete dead letters instead of waiting messages")
 	return c
 }
 
-func (t *target) changeQueue(cmd *cobra.Command, do, function, line string, ids []string, what string) error {
+func (t *target) changeQueue(cmd *cobra.Command, action, function, name string, ids []string, verb string) error {
 	p, err := t.person(cmd.Context())
 	if err != nil {
 		return err
 	}
-	n, err := p.ChangeQueue(cmd.Context(), do, function, line, ids)
+	n, err := p.ChangeQueue(cmd.Context(), action, function, name, ids)
 	if err != nil {
 		return err
 	}
 	if t.json {
 		return printJSON(cmd.OutOrStdout(), map[string]int{"messages": n})
 	}
-	fmt.Fprintf(cmd.OutOrStdout(), "%d messages %s\n", n, what)
+	fmt.Fprintf(cmd.OutOrStdout(), "%d messages %s\n", n, verb)
 	return nil
 }
 
 func newQueueKey(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "key", Short: "Make a key with which others may send to a queue, and do nothing else", Args: exactly(),
-		Long: "Key prints a new key, which is for the sender alone, and its digest, which is for perigee.toml.\n" +
+		Use: "key", Short: "Generate a key that lets an external sender post to a queue", Args: exactly(),
+		Long: "Print a new key and its digest. Give the key to the sender and put the digest in perigee.toml.\n" +
 			"The sender posts to https://HOST/.well-known/perigee/queue/QUEUE with `Authorization: Bearer KEY`.",
+		Example: "  perigee queue key",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			key := queue.NewID()
 			if t.json {
 				return printJSON(cmd.OutOrStdout(), map[string]string{"key": key, "digest": queue.DigestOf(key)})
 			}
 			fmt.Fprintln(cmd.OutOrStdout(), key)
-			fmt.Fprintf(cmd.ErrOrStderr(), "below the [[on]] of the queue, write: key = %q\n", queue.DigestOf(key))
+			fmt.Fprintf(cmd.ErrOrStderr(), "add this to the queue's [[on]] table: key = %q\n", queue.DigestOf(key))
 			return nil
 		},
 	}

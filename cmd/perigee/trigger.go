@@ -9,17 +9,17 @@ import (
 )
 
 func newTrigger(t *target) *cobra.Command {
-	return group("trigger", "Functions that run on events", newTriggerTest(t))
+	return group("trigger", "Test trigger handlers", newTriggerTest(t))
 }
 
 func newTriggerTest(t *target) *cobra.Command {
 	var data string
 	var headers []string
 	c := &cobra.Command{
-		Use: "test FUNCTION PATH", Short: "Send a function a sample event of a trigger now", Args: exactly("FUNCTION", "PATH"),
-		Long: "Test sends what the trigger with that path in the function's manifest would, with made-up data, and prints\n" +
-			"the answer as `perigee invoke` does. Nothing waits and nothing is repeated, whatever the function answers.\n" +
-			"For a webhook it is what follows once the signature was found to be right. docs/triggers.md has the events.",
+		Use: "test FUNCTION PATH", Short: "Send a sample event to a trigger's handler", Args: exactly("FUNCTION", "PATH"),
+		Long: "Send a sample event for the trigger with the given path and print the response, as `perigee invoke` does.\n" +
+			"The event is neither queued nor retried. For a webhook, it is the request that the function receives after\n" +
+			"the signature has been verified. See docs/triggers.md for the event formats.",
 		Example: "  perigee trigger test digest /collect -d '{\"text\": \"hello\"}'\n  perigee trigger test shop /paid -d @invoice.json",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.person(cmd.Context())
@@ -34,7 +34,7 @@ func newTriggerTest(t *target) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.StringVarP(&data, "data", "d", "", "`BODY` in the place of the sample's; \"@FILE\" reads a file, \"@-\" standard input")
-	f.StringArrayVarP(&headers, "header", "H", nil, "`HEADER`, like \"X-GitHub-Event: push\"; may be given several times")
+	f.StringVarP(&data, "data", "d", "", "use `BODY` instead of the sample body; \"@FILE\" reads a file, \"@-\" standard input")
+	f.StringArrayVarP(&headers, "header", "H", nil, "add a `HEADER`, such as \"X-GitHub-Event: push\"; can be repeated")
 	return c
 }
