@@ -5,11 +5,12 @@ import (
 	"strings"
 )
 
-// messagePath is where others send messages to a function's queue: behind the path of any of its routes, and before the
-// name of the queue.
+// messagePath is where external senders post to a queue. It follows the path of any of the function's routes and
+// precedes the queue name.
 const messagePath = "/.well-known/perigee/queue/"
 
-// answerMessage takes a message for a queue to which others may send; else the function may answer.
+// answerMessage handles a request from an external sender to a queue. It returns false if the function should
+// handle the request instead.
 func (v *visit) answerMessage() bool {
 	_, name, ok := strings.Cut(v.in.URL.Path, messagePath)
 	if !ok || v.proxy.cfg.Messages == nil {
@@ -28,6 +29,6 @@ func (v *visit) answerMessage() bool {
 		v.answer.Header()[name] = values
 	}
 	v.answer.WriteHeader(resp.StatusCode)
-	_, _ = io.Copy(&v.answer, resp.Body) // a client that is gone is told nothing
+	_, _ = io.Copy(&v.answer, resp.Body) // the client may have disconnected
 	return true
 }

@@ -14,9 +14,9 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-const askTime = 10 * time.Second // for a home to list schedules
+const primaryListTimeout = 10 * time.Second // for the primary to list schedules or queues
 
-// wireCron makes what runs functions by the clock.
+// wireCron creates the schedule runner and its control route.
 func (n *Node) wireCron(mux *http.ServeMux) {
 	n.cron = cron.New(cron.Config{
 		Self: n.ID(), View: n.View, Watch: n.gossip.Watch, Resting: n.frozen.Load, State: n.state.Do,
@@ -43,18 +43,19 @@ func (n *Node) serveCron(r *http.Request) (any, error) {
 	return out, nil
 }
 
-// schedules asks the home of a function's state for its schedules: this node may not be allowed to read what is noted.
+// schedules asks the primary of a function's state for its schedules, because this node may not be allowed to
+// read the run history.
 func (n *Node) schedules(ctx context.Context, fn *perigee.Function) []cron.Status {
 	if !slices.ContainsFunc(n.triggers(n.View(), fn).Declared(), func(t triggerset.Trigger) bool { return t.Cron != "" }) {
 		return nil
 	}
 	if h, err := state.Home(n.View(), fn.Name); err == nil && h.Node != n.ID() {
-		ctx, cancel := context.WithTimeout(ctx, askTime)
+		ctx, cancel := context.WithTimeout(ctx, primaryListTimeout)
 		defer cancel()
 		var list []cron.Status
 		if b, err := control.Fetch(ctx, n.link.Control(h.Node), "/cron/"+fn.Name); err == nil && json.Unmarshal(b, &list) == nil {
 			return list
 		}
 	}
-	return n.cron.List(ctx, fn) // which says what is wrong
+	return n.cron.List(ctx, fn) // reports the error in Status.Trouble
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// wireEvents makes what tells functions of events.
+// wireEvents creates the event runner.
 func (n *Node) wireEvents() {
 	n.events = events.New(events.Config{
 		Self: n.ID(), View: n.View, Watch: n.gossip.Watch, Resting: n.frozen.Load, State: n.state.Do, Written: n.state.Written,
@@ -28,7 +28,7 @@ func (n *Node) wireEvents() {
 	})
 }
 
-// gate has a node's runtime take webhooks.
+// gate wraps the node's runtime so that it verifies and enqueues webhooks.
 func (n *Node) gate(local edgeproxy.Local) edgeproxy.Local {
 	return &events.Gate{
 		Local: local, Runner: n.events, Secret: n.secrets.Value,
@@ -37,7 +37,7 @@ func (n *Node) gate(local edgeproxy.Local) edgeproxy.Local {
 		},
 		Now: func() time.Time {
 			c := n.gossip.Clocks()
-			if c.Peer != "" { // there are only two clocks: nobody can tell which is right
+			if c.Peer != "" { // with only two clocks, either could be wrong
 				c.Off = 0
 			}
 			return time.Now().Add(c.Off)
@@ -48,11 +48,12 @@ func (n *Node) gate(local edgeproxy.Local) edgeproxy.Local {
 	}
 }
 
-// sample returns a request as that of the trigger which a function has at a path. What the request says itself stays.
+// sample turns r into a sample request of the function's trigger at path. The headers and body of r override
+// those of the sample.
 func (n *Node) sample(r *http.Request, function, path string) (*http.Request, error) {
 	fn := n.View().Desired.Functions[function]
 	if fn == nil {
-		return nil, fmt.Errorf("no function %q: `perigee ls` lists the ones there are", function)
+		return nil, fmt.Errorf("unknown function %q: `perigee ls` lists the deployed functions", function)
 	}
 	var paths []string
 	if plain, err := url.PathUnescape(path); err == nil {
@@ -69,7 +70,7 @@ func (n *Node) sample(r *http.Request, function, path string) (*http.Request, er
 		}
 		return sampleMessage(r, fn, t)
 	}
-	return nil, fmt.Errorf("nothing but clients runs %s at %s: the triggers of its manifest have the paths %q", function, path, paths)
+	return nil, fmt.Errorf("%s has no trigger at %s: its trigger paths are %q", function, path, paths)
 }
 
 // sampleMessage turns r into the delivery of a sample message, in the format that the trigger uses.

@@ -55,7 +55,7 @@ func (n *Node) serveTarget(w http.ResponseWriter, r *http.Request, target edgepr
 	v, name := n.View(), target.Function
 	fn := v.Desired.Functions[name]
 	if fn == nil {
-		fail(w, http.StatusNotFound, fmt.Errorf("no function %q: `perigee ls` lists the ones there are", name))
+		fail(w, http.StatusNotFound, fmt.Errorf("unknown function %q: `perigee ls` lists the deployed functions", name))
 		return false
 	}
 	serving := *n.rollouts.Of(v, fn).Function(fn)

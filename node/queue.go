@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// wireQueue makes what brings messages to functions.
+// wireQueue creates the queue runner and its control routes.
 func (n *Node) wireQueue(mux *http.ServeMux) {
 	n.queue = queue.New(queue.Config{
 		Self: n.ID(), View: n.View, Watch: n.gossip.Watch, Resting: n.frozen.Load, Control: n.link.Control, State: n.state,
@@ -48,19 +48,20 @@ func (n *Node) serveQueues(r *http.Request) (any, error) {
 	return out, nil
 }
 
-// queues asks the home of a function's state: this node may not be allowed to read what waits.
+// queues asks the primary of a function's state for its queues, because this node may not be allowed to read the
+// messages.
 func (n *Node) queues(ctx context.Context, fn *perigee.Function) (list []queue.Status) {
 	if !slices.ContainsFunc(n.triggers(n.View(), fn).Declared(), func(t triggerset.Trigger) bool { return t.QueueName != "" }) && !n.homeAlive(fn.Name) {
 		return nil
 	}
 	if h, err := state.Home(n.View(), fn.Name); err == nil && h.Node != n.ID() {
-		ctx, cancel := context.WithTimeout(ctx, askTime)
+		ctx, cancel := context.WithTimeout(ctx, primaryListTimeout)
 		defer cancel()
 		if b, err := control.Fetch(ctx, n.link.Control(h.Node), "/queue/"+fn.Name); err == nil && json.Unmarshal(b, &list) == nil {
 			return list
 		}
 	}
-	return n.queue.List(ctx, fn) // which says what is wrong
+	return n.queue.List(ctx, fn) // reports the error in Status.Trouble
 }
 
 // homeAlive reports whether the function has state on a reachable node, where the messages of removed
@@ -81,7 +82,7 @@ func (n *Node) mayPeek(w http.ResponseWriter, r *http.Request, through perigee.N
 	return true
 }
 
-// serveQueue has the home of a function's state answer about messages.
+// serveQueue forwards a peek, retry or purge request to the primary of the function's state.
 func (n *Node) serveQueue(w http.ResponseWriter, r *http.Request) {
 	function := r.PathValue("function")
 	if err := n.mayRead(r)(function); err != nil {

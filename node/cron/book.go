@@ -20,15 +20,15 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// keep is how many runs of a schedule stay noted.
-const keep = 20
+// maxStoredRuns is the number of runs that are kept for each schedule.
+const maxStoredRuns = 20
 
-// book is what is noted of runs, in the state of their functions: a key for each slot, "<schedule>/<local time>".
-type book struct {
+// runStore records runs in the function's state, with one key "<schedule>/<local time>" per slot.
+type runStore struct {
 	state func(function, bucket string, r *http.Request) (*http.Response, error)
 }
 
-// entry is a run with the version in which it was read or written; "" = it is new.
+// entry is a run with the ETag of its last read or write. The ETag of a new run is empty.
 type entry struct {
 	schedule.Run
 	tag string
@@ -41,9 +41,9 @@ func (e *entry) run() *schedule.Run {
 	return &e.Run
 }
 
-var errTaken = errors.New("somebody else has noted something about this run")
+var errConflict = errors.New("another node has updated this run")
 
-func (b book) ask(ctx context.Context, function string, r *http.Request) (*http.Response, []byte, error) {
+func (b runStore) roundTrip(ctx context.Context, function string, r *http.Request) (*http.Response, []byte, error) {
 	resp, err := b.state(function, state.Schedules, r.WithContext(ctx))
 	if err != nil {
 		return resp, nil, err
@@ -57,16 +57,16 @@ func (b book) ask(ctx context.Context, function string, r *http.Request) (*http.
 }
 
 func request(method, key, query string, body []byte) *http.Request {
-	r, _ := http.NewRequest(method, "http://bucket/", bytes.NewReader(body)) // constants make no error
+	r, _ := http.NewRequest(method, "http://bucket/", bytes.NewReader(body)) // the method and URL are always valid
 	r.URL.Path, r.URL.RawQuery = "/"+key, query
 	return r
 }
 
 // slots returns the keys of a schedule's runs, the latest first.
-func (b book) slots(ctx context.Context, function, id string) (keys []string, err error) {
+func (b runStore) slots(ctx context.Context, function, id string) (keys []string, err error) {
 	times := map[string]time.Time{}
 	for from := "1"; from != ""; {
-		_, body, err := b.ask(ctx, function, request(http.MethodGet, "", url.Values{"prefix": {id + "/"}, "from": {from}}.Encode(), nil))
+		_, body, err := b.roundTrip(ctx, function, request(http.MethodGet, "", url.Values{"prefix": {id + "/"}, "from": {from}}.Encode(), nil))
 		if err != nil {
 			return nil, err
 		}
@@ -86,8 +86,8 @@ func (b book) slots(ctx context.Context, function, id string) (keys []string, er
 	return keys, nil
 }
 
-func (b book) read(ctx context.Context, function, key string) (*entry, error) {
-	resp, body, err := b.ask(ctx, function, request(http.MethodGet, key, "", nil))
+func (b runStore) read(ctx context.Context, function, key string) (*entry, error) {
+	resp, body, err := b.roundTrip(ctx, function, request(http.MethodGet, key, "", nil))
 	if err != nil {
 		return nil, err
 	}
@@ -95,8 +95,8 @@ func (b book) read(ctx context.Context, function, key string) (*entry, error) {
 	return e, json.Unmarshal(body, &e.Run)
 }
 
-// last returns the last slot that was begun; nil = none was.
-func (b book) last(ctx context.Context, function, id string) (*entry, error) {
+// last returns the most recently started run, or nil.
+func (b runStore) last(ctx context.Context, function, id string) (*entry, error) {
 	keys, err := b.slots(ctx, function, id)
 	if err != nil || len(keys) == 0 {
 		return nil, err
@@ -104,8 +104,8 @@ func (b book) last(ctx context.Context, function, id string) (*entry, error) {
 	return b.read(ctx, function, keys[0])
 }
 
-// write notes a run. With errTaken it has changed since it was read, or is there already if it is new.
-func (b book) write(ctx context.Context, function, id string, e *entry) error {
+// write stores a run. It returns errConflict if another node has created or changed the record.
+func (b runStore) write(ctx context.Context, function, id string, e *entry) error {
 	body, err := json.Marshal(e.Run)
 	if err != nil {
 		return err
@@ -117,54 +117,54 @@ func (b book) write(ctx context.Context, function, id string, e *entry) error {
 	} else {
 		r.Header.Set("If-Match", e.tag)
 	}
-	resp, _, err := b.ask(ctx, function, r)
+	resp, _, err := b.roundTrip(ctx, function, r)
 	if err != nil {
 		return err
 	}
 	if resp.StatusCode == http.StatusPreconditionFailed {
 		if e.tag == "" {
-			return errTaken
+			return errConflict
 		}
-		is, err := b.read(ctx, function, id+"/"+e.Slot.Format(time.RFC3339))
+		current, err := b.read(ctx, function, id+"/"+e.Slot.Format(time.RFC3339))
 		if err != nil {
 			return err
 		}
-		if is.Node != e.Node || is.Tries != e.Tries || is.tag == e.tag {
-			return errTaken
+		if current.Node != e.Node || current.Tries != e.Tries || current.tag == e.tag {
+			return errConflict
 		}
-		e.tag = is.tag // it was this node, whose earlier request had no answer
+		e.tag = current.tag // an earlier write of this node succeeded, but its response was lost
 		return b.write(ctx, function, id, e)
 	}
 	e.tag = resp.Header.Get("Etag")
 	return nil
 }
 
-// tidy removes what is noted of runs long ago.
-func (b book) tidy(ctx context.Context, function, id string) error {
+// prune deletes all but the latest maxStoredRuns runs.
+func (b runStore) prune(ctx context.Context, function, id string) error {
 	keys, err := b.slots(ctx, function, id)
 	if err != nil {
 		return err
 	}
-	for _, key := range keys[min(keep, len(keys)):] {
-		if _, _, err := b.ask(ctx, function, request(http.MethodDelete, key, "", nil)); err != nil {
+	for _, key := range keys[min(maxStoredRuns, len(keys)):] {
+		if _, _, err := b.roundTrip(ctx, function, request(http.MethodDelete, key, "", nil)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// Status is a schedule with what is known of it.
+// Status describes a schedule and its recent runs.
 type Status struct {
 	Function string `json:"function"`
 	perigee.Trigger
 	ID      string         `json:"id"`
 	Next    time.Time      `json:"next"`
 	Runs    []schedule.Run `json:"runs"`              // the latest first
-	Trouble string         `json:"trouble,omitempty"` // why Runs may lack some; "" = it lacks none
+	Trouble string         `json:"trouble,omitempty"` // the reason why Runs is incomplete, if it is
 }
 
-// shown is how many runs a Status has.
-const shown = 5
+// listedRuns is the maximum number of runs in a Status.
+const listedRuns = 5
 
 // List returns the schedules of a function.
 func (r *Runner) List(ctx context.Context, fn *perigee.Function) (out []Status) {
@@ -178,9 +178,9 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) (out []Status) 
 		if err == nil {
 			one.ID, one.Next = s.ID, s.Next(time.Now())
 			var keys []string
-			keys, err = r.book.slots(ctx, fn.Name, s.ID)
-			for _, key := range keys[:min(shown, len(keys))] {
-				e, failed := r.book.read(ctx, fn.Name, key)
+			keys, err = r.runStore.slots(ctx, fn.Name, s.ID)
+			for _, key := range keys[:min(listedRuns, len(keys))] {
+				e, failed := r.runStore.read(ctx, fn.Name, key)
 				if err = failed; err != nil {
 					break
 				}

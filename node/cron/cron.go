@@ -1,7 +1,8 @@
-// Package cron runs functions by the clock. Package schedule says what is due; this one notes it and sends the request.
+// Package cron runs functions on a schedule. Package schedule decides which run is due; this package records the
+// run and sends its request.
 //
-// The node that is the home of a function's state runs its schedules. What makes one run of each slot is not that,
-// though, but a key in the function's state that only one can create, named after the slot. Run owns all goroutines.
+// The primary node of a function's state runs its schedules. Each slot is claimed by a conditional write of a
+// key named after the slot, so it runs once even while the primary changes. Run owns all goroutines.
 package cron
 
 import (
@@ -20,14 +21,14 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// Config says what a Runner rests on.
+// Config holds the dependencies of a Runner.
 type Config struct {
 	Self    perigee.NodeID
 	View    func() *perigee.View
-	Watch   func(context.Context) <-chan struct{} // gets a value when the View changed, and is closed when ctx ends
-	Resting func() bool                           // reports that this process begins nothing more: another one does
+	Watch   func(context.Context) <-chan struct{} // signals changes of the View, and is closed when the context is canceled
+	Resting func() bool                           // reports that a new process has taken over during an upgrade
 
-	State func(function, bucket string, r *http.Request) (*http.Response, error) // answers about a bucket
+	State func(function, bucket string, r *http.Request) (*http.Response, error) // serves a bucket request
 	Serve trigger.Serve
 
 	Logger *slog.Logger // default slog.Default()
@@ -37,41 +38,42 @@ type Config struct {
 	Rollout func(*perigee.View, *perigee.Function) *placement.Rollout
 }
 
-// Runner is one node's part in the schedules of all functions. Its methods are safe for concurrent use.
+// Runner runs the schedules that are assigned to this node. Its methods are safe for concurrent use.
 type Runner struct {
-	cfg  Config
-	log  *slog.Logger
-	book book
+	cfg      Config
+	log      *slog.Logger
+	runStore runStore
 }
 
 // New returns a Runner. It starts nothing.
 func New(c Config) *Runner {
-	return &Runner{cfg: c, log: cmp.Or(c.Logger, slog.Default()), book: book{c.State}}
+	return &Runner{cfg: c, log: cmp.Or(c.Logger, slog.Default()), runStore: runStore{c.State}}
 }
 
 const (
-	tryAgain = 5 * time.Second // after an error
-	noteTime = 5 * time.Second
-	longest  = time.Minute // sleep: clocks may be set, and machines sleep
+	retryInterval = 5 * time.Second // after an error
+	saveTimeout   = 5 * time.Second
+	maxSleep      = time.Minute // clocks can be adjusted and machines suspended during a sleep
 
-	// A slot's key is created so much earlier: many slots may come at once, and each write waits for the disk.
-	ahead = time.Second
+	// A slot is claimed this long before it is due, because many slots can coincide and each write waits for the
+	// disk.
+	claimAhead = time.Second
 )
 
-// job is a schedule that this node sees to.
+// job is a schedule that this node runs.
 type job struct {
 	function string
 	trigger  triggerset.Trigger
 }
 
-// Run runs what is due of the functions whose state has its home here, until ctx ends.
+// Run runs the schedules of the functions whose primary is this node, until ctx is canceled.
 func (r *Runner) Run(ctx context.Context) error {
-	trigger.Follow(ctx, r.cfg.Watch(ctx), r.mine, func(following context.Context, j job, _ bool) { r.follow(following, ctx, j) })
+	trigger.Follow(ctx, r.cfg.Watch(ctx), r.jobs, func(following context.Context, j job, _ bool) { r.runSchedule(following, ctx, j) })
 	return nil
 }
 
-// mine returns the active schedules of the functions whose primary is this node.
-func (r *Runner) mine() map[job]bool {
+// jobs returns the active schedules of the functions whose primary is this node.
+func (r *Runner) jobs() map[job]bool {
 	out := map[job]bool{}
 	if r.cfg.Resting() {
 		return out
@@ -102,54 +104,54 @@ func (r *Runner) step(j job, s *schedule.Schedule, last *schedule.Run, now time.
 	return s.Step(last, since, now)
 }
 
-// follow runs one schedule until ctx ends. What it has begun by then goes on until life ends.
-func (r *Runner) follow(ctx, life context.Context, j job) {
+// runSchedule runs one schedule until ctx is canceled. A run in progress continues until life is canceled.
+func (r *Runner) runSchedule(ctx, life context.Context, j job) {
 	s, err := schedule.Parse(&j.trigger.Trigger)
-	if err != nil { // the node that took the deploy knew better
-		r.log.Error("read a schedule: none of its runs begins here", "function", j.function, "cron", j.trigger.Cron, "err", err)
+	if err != nil { // the node that accepted the deploy may have other time zone data
+		r.log.Error("cannot parse schedule; it will not run on this node", "function", j.function, "cron", j.trigger.Cron, "err", err)
 		<-ctx.Done() // returning now would restart the job immediately
 		return
 	}
 	life = triggerset.WithDelivery(life, &triggerset.Delivery{Trigger: j.trigger})
 	var last *entry
-	for told, known := "", false; ctx.Err() == nil; {
+	for lastErr, known := "", false; ctx.Err() == nil; {
 		if !known {
-			last, err = r.book.last(ctx, j.function, s.ID)
+			last, err = r.runStore.last(ctx, j.function, s.ID)
 		}
 		known = false
 		now := time.Now()
-		wait := now.Add(tryAgain)
+		wait := now.Add(retryInterval)
 		if err == nil {
-			step := r.step(j, s, last.run(), now.Add(ahead))
+			step := r.step(j, s, last.run(), now.Add(claimAhead))
 			if !step.Slot.IsZero() {
 				if err = r.run(life, j.function, s, step.Slot, last); err == nil {
 					continue
 				}
 			} else if wait = step.Wait; wait.IsZero() {
-				wait = now.Add(longest)
-			} else { // nothing is read when a slot has come: whoever is first creates its key
-				wait = wait.Add(-ahead)
-				known = wait.Sub(now) <= longest
+				wait = now.Add(maxSleep)
+			} else { // skip the read when the slot is due: the conditional write detects a conflict
+				wait = wait.Add(-claimAhead)
+				known = wait.Sub(now) <= maxSleep
 			}
 		}
 		if err == nil {
-			told = ""
-		} else if text := err.Error(); text != told && ctx.Err() == nil {
-			told = text
-			r.log.Warn("run by schedule: it is tried again", "function", j.function, "cron", j.trigger.Cron, "err", err)
+			lastErr = ""
+		} else if text := err.Error(); text != lastErr && ctx.Err() == nil {
+			lastErr = text
+			r.log.Warn("cannot start scheduled run; retrying", "function", j.function, "cron", j.trigger.Cron, "err", err)
 		}
-		trigger.Wait(ctx, nil, min(time.Until(wait), longest))
+		trigger.Wait(ctx, nil, min(time.Until(wait), maxSleep))
 	}
 }
 
-// run runs a slot when its time has come, unless somebody else has begun it.
+// run claims a slot, waits until it is due and runs it. It does nothing if another node has claimed the slot.
 func (r *Runner) run(ctx context.Context, function string, s *schedule.Schedule, slot time.Time, last *entry) error {
 	now := time.Now()
 	e := &entry{Run: schedule.Run{Slot: slot, Node: r.cfg.Self, Began: now, Seen: now, Tries: 1}}
 	if last != nil && last.Slot.Equal(slot) {
 		e.Tries, e.tag = last.Tries+1, last.tag
 	}
-	if err := r.book.write(ctx, function, s.ID, e); errors.Is(err, errTaken) {
+	if err := r.runStore.write(ctx, function, s.ID, e); errors.Is(err, errConflict) {
 		return nil
 	} else if err != nil {
 		return err
@@ -158,55 +160,55 @@ func (r *Runner) run(ctx context.Context, function string, s *schedule.Schedule,
 	trigger.Wait(ctx, nil, time.Until(slot))
 	e.Began = time.Now()
 	go func() { done <- r.send(ctx, function, s, slot) }() // received below
-	beat := time.NewTicker(schedule.Lease / 4)
-	defer beat.Stop()
+	heartbeat := time.NewTicker(schedule.Lease / 4)
+	defer heartbeat.Stop()
 	stopping := context.WithoutCancel(ctx)
 	for over := false; !over; {
 		select {
 		case status := <-done:
 			over = true
 			switch status {
-			case 0: // it was cut off: who is home next need not wait
+			case 0: // interrupted: release the lease for the next primary
 				e.Seen = time.Time{}
 			case http.StatusServiceUnavailable:
 				e.Status, e.Seen = status, time.Now()
 			default:
 				e.Status, e.Ended = status, time.Now()
 			}
-		case <-beat.C:
+		case <-heartbeat.C:
 			e.Seen = time.Now()
 		}
-		err := r.note(stopping, function, s.ID, e)
-		for over && err != nil && !errors.Is(err, errTaken) && ctx.Err() == nil { // else it would be repeated
-			trigger.Wait(ctx, nil, tryAgain)
-			err = r.note(stopping, function, s.ID, e)
+		err := r.saveRun(stopping, function, s.ID, e)
+		for over && err != nil && !errors.Is(err, errConflict) && ctx.Err() == nil { // an unrecorded run would be repeated
+			trigger.Wait(ctx, nil, retryInterval)
+			err = r.saveRun(stopping, function, s.ID, e)
 		}
-		if errors.Is(err, errTaken) {
-			r.log.Warn("a run by schedule was taken for dead, and repeated", "function", function, "slot", slot)
+		if errors.Is(err, errConflict) {
+			r.log.Warn("scheduled run lost its lease and was repeated", "function", function, "slot", slot)
 		} else if err != nil {
-			r.log.Warn("note a run by schedule", "function", function, "slot", slot, "err", err)
+			r.log.Warn("cannot record scheduled run", "function", function, "slot", slot, "err", err)
 		}
 	}
-	return r.book.tidy(ctx, function, s.ID)
+	return r.runStore.prune(ctx, function, s.ID)
 }
 
-// note writes what became of a run, also while this node stops.
-func (r *Runner) note(ctx context.Context, function, id string, e *entry) error {
-	ctx, cancel := context.WithTimeout(ctx, noteTime)
+// saveRun stores the progress of a run, with a timeout so that it cannot block shutdown.
+func (r *Runner) saveRun(ctx context.Context, function, id string, e *entry) error {
+	ctx, cancel := context.WithTimeout(ctx, saveTimeout)
 	defer cancel()
-	return r.book.write(ctx, function, id, e)
+	return r.runStore.write(ctx, function, id, e)
 }
 
-// send sends the request of a slot and returns the status of its response; 0 = ctx ended before.
+// send sends the request of a slot and returns the response status, or 0 if ctx was canceled.
 func (r *Runner) send(ctx context.Context, function string, s *schedule.Schedule, slot time.Time) (status int) {
 	a, err := trigger.Post(ctx, r.cfg.Serve, function, s.Path, perigee.TriggerCron, schedule.Event(function, s.ID, slot), nil)
 	if err != nil && ctx.Err() == nil {
-		r.log.Warn("a run by schedule had no answer", "function", function, "slot", slot, "err", err)
+		r.log.Warn("scheduled run got no response", "function", function, "slot", slot, "err", err)
 	}
 	return a.Status
 }
 
-// Trigger returns a request as that of a schedule: the function sees that no client has sent it.
+// Trigger returns a copy of r with the headers and context of a scheduled run.
 func Trigger(r *http.Request, function, id string, slot time.Time) *http.Request {
 	r = r.Clone(perigee.WithTrigger(r.Context(), perigee.TriggerCron))
 	for name, values := range schedule.Event(function, id, slot) {

@@ -209,7 +209,7 @@ func TestFigures(t *testing.T) {
 		if missed > 0 || twice > 0 || w.overlaps > 0 {
 			t.Errorf("of %d slots %d were missed, %d ran twice, %d overlapped", slots, missed, twice, w.overlaps)
 		}
-		if len(w.keys) > keep+1 {
+		if len(w.keys) > maxStoredRuns+1 {
 			t.Errorf("%d runs are kept", len(w.keys))
 		}
 	})

@@ -1,9 +1,10 @@
-// Package events tells functions what happened: a bucket changed, a deploy went live, a node died, somebody sent a
-// webhook. Each event is a message for the function's trigger, which package node/queue delivers.
+// Package events turns bucket changes, deploys, node failures and webhooks into messages, which package
+// node/queue delivers.
 //
-// The node that is the home of a function's state looks for what is new. What it has told is noted in that state, so
-// that each event is told once, whoever is home: the note is written after the messages, and a message that is sent again
-// has the same ID. Run owns all goroutines. Webhooks are taken on the nodes where the function may run (webhook.go).
+// The primary node of a function's state polls for events, and stores a cursor for each trigger in that state.
+// The cursor is written after the messages. If the node fails in between, the next primary produces the same
+// message IDs and the queue discards the duplicates. Run owns all goroutines. Webhooks are accepted by any node
+// that may run the function.
 package events
 
 import (
@@ -21,16 +22,16 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// Config says what a Runner rests on.
+// Config holds the dependencies of a Runner.
 type Config struct {
 	Self    perigee.NodeID
 	View    func() *perigee.View
-	Watch   func(context.Context) <-chan struct{} // gets a value when the View changed, and is closed when ctx ends
-	Resting func() bool                           // reports that this process begins nothing more: another one does
+	Watch   func(context.Context) <-chan struct{} // signals changes of the View, and is closed when the context is canceled
+	Resting func() bool                           // reports that a new process has taken over during an upgrade
 
-	State   func(function, bucket string, r *http.Request) (*http.Response, error)        // answers about a bucket
-	Written func(function, bucket string) <-chan struct{}                                 // is closed at the next write; nil = another process or node takes them
-	Send    func(ctx context.Context, function, line string, list ...queue.Message) error // has messages wait for a trigger
+	State   func(function, bucket string, r *http.Request) (*http.Response, error)        // serves a bucket request
+	Written func(function, bucket string) <-chan struct{}                                 // closed at the next write; nil if another process or node owns the bucket
+	Send    func(ctx context.Context, function, line string, list ...queue.Message) error // enqueues messages
 
 	Logger *slog.Logger // default slog.Default()
 
@@ -39,7 +40,8 @@ type Config struct {
 	Rollout func(*perigee.View, *perigee.Function) *placement.Rollout
 }
 
-// Runner is one node's part in the events of all functions. Its methods are safe for concurrent use.
+// Runner produces the events for the triggers that are assigned to this node. Its methods are safe for
+// concurrent use.
 type Runner struct {
 	cfg Config
 	log *slog.Logger
@@ -49,21 +51,22 @@ type Runner struct {
 func New(c Config) *Runner { return &Runner{cfg: c, log: cmp.Or(c.Logger, slog.Default())} }
 
 const (
-	tryAgain = time.Second // after an error
-	glance   = time.Second // between looks at what nobody announces
-	longest  = time.Minute // without a look at a bucket to which nobody writes
+	retryInterval = time.Second // after an error
+	pollInterval  = time.Second // for sources that do not signal changes
+	maxSleep      = time.Minute // for an idle bucket
 )
 
-// job is a trigger for whose events this node looks.
+// job is a trigger whose events this node polls for.
 type job struct {
 	function string
 	trigger  triggerset.Trigger
 }
 
-// source finds what is new since a note, "" = the first one, and returns it with the next note. There may be more.
-type source func(ctx context.Context, j job, note string) (list []queue.Message, next string, more bool, err error)
+// source returns the events after a position, the next position, and whether more events are ready. The position
+// is empty on the first call.
+type source func(ctx context.Context, j job, position string) (list []queue.Message, next string, more bool, err error)
 
-// sourceOf returns where the events of a trigger come from; nil = nobody has to look for them.
+// sourceOf returns the event source of a trigger, or nil if the trigger needs no polling.
 func (r *Runner) sourceOf(t *perigee.Trigger) source {
 	switch {
 	case t.State != "":
@@ -76,14 +79,14 @@ func (r *Runner) sourceOf(t *perigee.Trigger) source {
 	return nil
 }
 
-// Run looks for events of the functions whose state has its home here, until ctx ends.
+// Run produces events for the functions whose primary is this node, until ctx is canceled.
 func (r *Runner) Run(ctx context.Context) error {
-	trigger.Follow(ctx, r.cfg.Watch(ctx), r.mine, r.follow)
+	trigger.Follow(ctx, r.cfg.Watch(ctx), r.jobs, r.watchTrigger)
 	return nil
 }
 
-// mine returns the triggers that this node sees to.
-func (r *Runner) mine() map[job]source {
+// jobs returns the active event triggers of the functions whose primary is this node.
+func (r *Runner) jobs() map[job]source {
 	out := map[job]source{}
 	if r.cfg.Resting() {
 		return out
@@ -102,11 +105,11 @@ func (r *Runner) mine() map[job]source {
 	return out
 }
 
-// follow tells the events of one trigger until ctx ends.
-func (r *Runner) follow(ctx context.Context, j job, find source) {
+// watchTrigger enqueues the events of one trigger until ctx is canceled.
+func (r *Runner) watchTrigger(ctx context.Context, j job, find source) {
 	var written <-chan struct{}
 	migrated := j.trigger.State == ""
-	for told := ""; ctx.Err() == nil; {
+	for lastErr := ""; ctx.Err() == nil; {
 		if j.trigger.State != "" {
 			written = r.cfg.Written(j.function, j.trigger.State)
 		}
@@ -117,30 +120,30 @@ func (r *Runner) follow(ctx context.Context, j job, find source) {
 			migrated = err == nil
 		}
 		if err == nil {
-			more, err = r.tell(ctx, j, find)
+			more, err = r.enqueueNew(ctx, j, find)
 		}
 		switch {
 		case err != nil:
-			if text := err.Error(); text != told && ctx.Err() == nil {
-				told = text
-				r.log.Warn("look for events: it is tried again", "function", j.function, "event", j.trigger.QueueName, "err", err)
+			if text := err.Error(); text != lastErr && ctx.Err() == nil {
+				lastErr = text
+				r.log.Warn("cannot poll for events; retrying", "function", j.function, "event", j.trigger.QueueName, "err", err)
 			}
-			trigger.Wait(ctx, nil, tryAgain)
+			trigger.Wait(ctx, nil, retryInterval)
 		case more:
 		case written != nil:
-			trigger.Wait(ctx, written, longest)
+			trigger.Wait(ctx, written, maxSleep)
 		default:
-			trigger.Wait(ctx, nil, glance)
+			trigger.Wait(ctx, nil, pollInterval)
 		}
 		if err == nil {
-			told = ""
+			lastErr = ""
 		}
 	}
 }
 
-// tell sends what is new, and notes it.
-func (r *Runner) tell(ctx context.Context, j job, find source) (more bool, err error) {
-	n, err := r.read(ctx, j)
+// enqueueNew enqueues new events and then advances the cursor.
+func (r *Runner) enqueueNew(ctx context.Context, j job, find source) (more bool, err error) {
+	n, err := r.readCursor(ctx, j)
 	if err != nil {
 		return false, err
 	}
@@ -149,7 +152,7 @@ func (r *Runner) tell(ctx context.Context, j job, find source) (more bool, err e
 		err = r.cfg.Send(ctx, j.function, j.trigger.QueueName, list...)
 	}
 	if err == nil && next != n.text {
-		err = r.write(ctx, j, n, next)
+		err = r.writeCursor(ctx, j, n, next)
 	}
 	return more, err
 }

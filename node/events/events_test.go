@@ -161,7 +161,7 @@ func TestEvents(t *testing.T) {
 	w.put("c", "")
 	w.want("state /changed c")
 	w.died("b", perigee.NodeAlive, 8)
-	time.Sleep(2 * glance) // a look may miss that it was alive; its start says so, too
+	time.Sleep(2 * pollInterval) // a look may miss that it was alive; its start says so, too
 	w.died("b", perigee.NodeDead, 8)
 	w.want("event /died b")
 	stop()

@@ -12,34 +12,34 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// note is what a function's state says of the events of a trigger that were told.
-type note struct {
+// cursor records which events of a trigger have been enqueued.
+type cursor struct {
 	text string
-	tag  string // its version; "" = there is none
+	tag  string // the ETag; empty if no cursor is stored
 }
 
-// errOther says that another node has noted something, which is home now or was a moment ago.
-var errOther = errors.New("another node tells these events, too")
+// errConflict means that another node wrote the cursor, which can happen while the primary changes.
+var errConflict = errors.New("another node has updated the event cursor")
 
-func (r *Runner) read(ctx context.Context, j job) (n note, err error) {
-	resp, body, err := r.ask(ctx, j.function, state.Events, http.MethodGet, j.trigger.QueueName, "", nil, nil)
+func (r *Runner) readCursor(ctx context.Context, j job) (n cursor, err error) {
+	resp, body, err := r.roundTrip(ctx, j.function, state.Events, http.MethodGet, j.trigger.QueueName, "", nil, nil)
 	if resp != nil && resp.StatusCode == http.StatusNotFound {
 		return n, nil
 	}
 	if err != nil {
 		return n, err
 	}
-	return note{string(body), resp.Header.Get("Etag")}, nil
+	return cursor{string(body), resp.Header.Get("Etag")}, nil
 }
 
-func (r *Runner) write(ctx context.Context, j job, was note, text string) error {
+func (r *Runner) writeCursor(ctx context.Context, j job, was cursor, text string) error {
 	h := http.Header{"If-Match": {was.tag}}
 	if was.tag == "" {
 		h = http.Header{"If-None-Match": {"*"}}
 	}
-	resp, _, err := r.ask(ctx, j.function, state.Events, http.MethodPut, j.trigger.QueueName, "", h, []byte(text))
+	resp, _, err := r.roundTrip(ctx, j.function, state.Events, http.MethodPut, j.trigger.QueueName, "", h, []byte(text))
 	if resp != nil && resp.StatusCode == http.StatusPreconditionFailed {
-		return errOther
+		return errConflict
 	}
 	return err
 }
@@ -50,21 +50,21 @@ func (r *Runner) write(ctx context.Context, j job, was note, text string) error 
 func (r *Runner) migrateCursor(ctx context.Context, j job) error {
 	short, unique := j, j
 	short.trigger.QueueName, unique.trigger.QueueName = j.trigger.Line(), j.trigger.UniqueQueueName()
-	atShort, err := r.read(ctx, short)
+	atShort, err := r.readCursor(ctx, short)
 	if err != nil {
 		return err
 	}
-	atUnique, err := r.read(ctx, unique)
+	atUnique, err := r.readCursor(ctx, unique)
 	switch {
 	case err != nil:
 	case j == unique && atUnique.tag == "" && atShort.tag != "":
 		if _, added := r.triggers(j.function).Since(j.trigger); added && !r.hadShortName(j) {
 			break // the cursor belongs to the other trigger, and may be past this one's first events
 		}
-		err = r.write(ctx, unique, atUnique, atShort.text)
+		err = r.writeCursor(ctx, unique, atUnique, atShort.text)
 	case j == short && atUnique.tag != "":
-		if err = r.write(ctx, short, atShort, atUnique.text); err == nil {
-			_, _, err = r.ask(ctx, j.function, state.Events, http.MethodDelete, unique.trigger.QueueName, "", nil, nil)
+		if err = r.writeCursor(ctx, short, atShort, atUnique.text); err == nil {
+			_, _, err = r.roundTrip(ctx, j.function, state.Events, http.MethodDelete, unique.trigger.QueueName, "", nil, nil)
 		}
 	}
 	return err
@@ -79,8 +79,9 @@ func (r *Runner) hadShortName(j job) bool {
 	return false
 }
 
-// ask sends a request about a bucket. With an error there may be a response, which was read.
-func (r *Runner) ask(ctx context.Context, function, bucket, method, key, query string, h http.Header, body []byte) (*http.Response, []byte, error) {
+// roundTrip sends a bucket request and reads the response. It also returns the response if its status is an
+// error.
+func (r *Runner) roundTrip(ctx context.Context, function, bucket, method, key, query string, h http.Header, body []byte) (*http.Response, []byte, error) {
 	in, err := http.NewRequestWithContext(ctx, method, "http://bucket/", bytes.NewReader(body))
 	if err != nil {
 		return nil, nil, err
@@ -89,7 +90,7 @@ func (r *Runner) ask(ctx context.Context, function, bucket, method, key, query s
 	for name, values := range h {
 		in.Header[name] = values
 	}
-	resp, _ := r.cfg.State(function, bucket, in) // the response tells the error
+	resp, _ := r.cfg.State(function, bucket, in) // the response describes the error
 	defer resp.Body.Close()
 	answer, err := io.ReadAll(resp.Body)
 	if err == nil && resp.StatusCode >= http.StatusMultipleChoices {

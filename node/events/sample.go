@@ -12,23 +12,23 @@ import (
 	"github.com/perigee-edge/perigee/webhook"
 )
 
-// Sample returns an event as a trigger of a function gets it, for trying the function. What happened is made up.
+// Sample returns a made-up event for testing a trigger's handler.
 func Sample(fn *perigee.Function, t *perigee.Trigger, now time.Time) (m queue.Message, err error) {
 	id := "sample-" + rand.Text()
 	switch {
 	case t.State != "":
-		return event(t, fn.Name, id, t.Prefix+"sample", now, changed{t.State, state.Change{Key: t.Prefix + "sample", ETag: `"1-1"`, Modified: now}})
+		return event(t, fn.Name, id, t.Prefix+"sample", now, stateEvent{t.State, state.Change{Key: t.Prefix + "sample", ETag: `"1-1"`, Modified: now}})
 	case t.Event == perigee.EventDeploy:
-		return event(t, fn.Name, id, fn.Name, now, deployed{fn.Name, fn.Live.ID})
+		return event(t, fn.Name, id, fn.Name, now, deployEvent{fn.Name, fn.Live.ID})
 	case t.Event == perigee.EventNodeDied:
-		return event(t, fn.Name, id, "sample-1", now, died{"sample-1", "fra"})
+		return event(t, fn.Name, id, "sample-1", now, nodeDiedEvent{"sample-1", "fra"})
 	case t.Webhook != "":
 		return sampleWebhook(t, fn.Name, id, now)
 	}
 	return queue.Message{ID: id, Header: attributes(t, fn.Name, "", now, "")}, nil
 }
 
-// sampleWebhook returns what senders send when somebody tries a webhook there.
+// sampleWebhook imitates the test event of the trigger's webhook sender.
 func sampleWebhook(t *perigee.Trigger, function, id string, now time.Time) (m queue.Message, err error) {
 	kind, data, fields := "test", map[string]any{"type": "test", "timestamp": now, "data": map[string]any{}}, http.Header{"Webhook-Id": {id}}
 	switch t.Webhook {

@@ -17,13 +17,13 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// event returns a message about something that happened. The id is the same whoever tells it.
+// event builds the message for an event. Every node must derive the same id for the same event.
 func event(t *perigee.Trigger, function, id, subject string, at time.Time, data any) (queue.Message, error) {
 	body, err := json.Marshal(data)
 	return queue.Message{ID: id, Header: attributes(t, function, subject, at, "application/json"), Body: body}, err
 }
 
-// attributes returns those of a CloudEvent as header fields, without the id.
+// attributes returns the CloudEvents headers of an event, except for its ID.
 func attributes(t *perigee.Trigger, function, subject string, at time.Time, mediaType string) http.Header {
 	h := http.Header{
 		"Ce-Type":   {"dev.perigee." + cmp.Or(t.Event, t.Kind())},
@@ -39,70 +39,71 @@ func attributes(t *perigee.Trigger, function, subject string, at time.Time, medi
 	return h
 }
 
-// changed is the data of an event about a bucket.
-type changed struct {
+// stateEvent is the data of a dev.perigee.state event.
+type stateEvent struct {
 	Bucket string `json:"bucket"`
 	state.Change
 }
 
-// changes finds what changed in a bucket since the first deploy with the trigger. The note is a mark.
-func (r *Runner) changes(ctx context.Context, j job, note string) (list []queue.Message, next string, more bool, err error) {
+// changes returns the changes to a bucket since the trigger was deployed. The position is a state.Changes mark.
+func (r *Runner) changes(ctx context.Context, j job, position string) (list []queue.Message, next string, more bool, err error) {
 	t := &j.trigger.Trigger
-	q := url.Values{"changes": {""}, "prefix": {t.Prefix}, "after": {note}}
+	q := url.Values{"changes": {""}, "prefix": {t.Prefix}, "after": {position}}
 	since, added := r.triggers(j.function).Since(j.trigger)
-	if note == "" {
+	if position == "" {
 		q.Set("since", strconv.FormatInt(since.UnixMilli(), 10))
 	}
-	_, body, err := r.ask(ctx, j.function, t.State, http.MethodGet, "", q.Encode(), nil, nil)
+	_, body, err := r.roundTrip(ctx, j.function, t.State, http.MethodGet, "", q.Encode(), nil, nil)
 	if err != nil {
-		return nil, note, false, err
+		return nil, position, false, err
 	}
 	var page state.Changes
 	if err := json.Unmarshal(body, &page); err != nil {
-		return nil, note, false, err
+		return nil, position, false, err
 	}
 	for _, c := range page.Keys {
 		if added && c.Modified.UnixMilli() < since.UnixMilli() { // written while the trigger was not deployed
 			continue
 		}
-		m, err := event(t, j.function, c.Key+" "+c.ETag, c.Key, c.Modified, changed{t.State, c})
+		m, err := event(t, j.function, c.Key+" "+c.ETag, c.Key, c.Modified, stateEvent{t.State, c})
 		if err != nil {
-			return nil, note, false, err
+			return nil, position, false, err
 		}
 		list = append(list, m)
 	}
 	return list, page.Mark, page.More, nil
 }
 
-// deployed is the data of an event about a deploy.
-type deployed struct {
+// deployEvent is the data of a dev.perigee.deploy event.
+type deployEvent struct {
 	Function string             `json:"function"`
 	Revision perigee.RevisionID `json:"revision"`
 }
 
-// deploys finds functions whose live revision changed. The note says by which record each was made live. The first one
-// has all that are there, but for the function itself: what it asks for begins with its own deploy.
-func (r *Runner) deploys(_ context.Context, j job, note string) (list []queue.Message, next string, more bool, err error) {
-	told, err := parse(note)
+// deploys returns the functions whose live revision has changed. The position maps each function to the record
+// that made its revision live. The first call reports only the subscribing function, whose own deploy is the
+// first event.
+func (r *Runner) deploys(_ context.Context, j job, position string) (list []queue.Message, next string, more bool, err error) {
+	reported, err := decodePosition(position)
 	now := map[string]string{}
 	since, added := r.triggers(j.function).Since(j.trigger)
 	for _, fn := range r.cfg.View().Desired.ByName() {
 		now[fn.Name] = fn.Head.String()
-		if err != nil || told[fn.Name] == now[fn.Name] || note == "" && fn.Name != j.function {
+		if err != nil || reported[fn.Name] == now[fn.Name] || position == "" && fn.Name != j.function {
 			continue
 		}
 		if added && len(fn.Timeline) > 0 && fn.Timeline[0].At.Before(since) { // deployed while the trigger was not
 			continue
 		}
 		var m queue.Message
-		m, err = event(&j.trigger.Trigger, j.function, fn.Name+" "+now[fn.Name], fn.Name, time.Now(), deployed{fn.Name, fn.Live.ID})
+		m, err = event(&j.trigger.Trigger, j.function, fn.Name+" "+now[fn.Name], fn.Name, time.Now(), deployEvent{fn.Name, fn.Live.ID})
 		list = append(list, m)
 	}
-	return finish(list, now, err)
+	return withPosition(list, now, err)
 }
 
-// died is the data of an event about a node.
-type died struct {
+// nodeDiedEvent is the data of a dev.perigee.node-died event.
+type nodeDiedEvent struct {
 	Node   perigee.NodeID `json:"node"`
 	Region perigee.Region `json:"region"`
 }
@@ -111,49 +112,50 @@ type died struct {
 // node ID.
 const addedKey = "/added"
 
-// deaths finds nodes that died. The note says which are dead, until they are seen again, and which start of theirs that
-// ended: a home that has just started may know less of them.
-func (r *Runner) deaths(_ context.Context, j job, note string) (list []queue.Message, next string, more bool, err error) {
-	told, err := parse(note)
+// deaths returns the nodes that have died. The position maps each dead node to its last incarnation. An entry
+// stays until the node is seen again, because a primary that has just started may not know about every node.
+func (r *Runner) deaths(_ context.Context, j job, position string) (list []queue.Message, next string, more bool, err error) {
+	reported, err := decodePosition(position)
 	v, now := r.cfg.View(), map[string]string{}
-	for id, was := range told {
+	for id, was := range reported {
 		if p := v.Observed.Nodes[perigee.NodeID(id)]; p == nil || p.State == perigee.NodeDead {
 			now[id] = was
 		}
 	}
-	first := note == ""
+	first := position == ""
 	if since, added := r.triggers(j.function).Since(j.trigger); added {
 		now[addedKey] = strconv.FormatInt(since.UnixMilli(), 10)
-		first = told[addedKey] != now[addedKey]
+		first = reported[addedKey] != now[addedKey]
 	}
 	for _, p := range v.Observed.ByID() {
 		id, last := string(p.ID), fmt.Sprintf("%d.%d", p.Incarnation, p.Seq)
-		if err != nil || p.State != perigee.NodeDead || told[id] != "" && (p.Incarnation == 0 || told[id] == last) {
+		if err != nil || p.State != perigee.NodeDead || reported[id] != "" && (p.Incarnation == 0 || reported[id] == last) {
 			continue
 		}
 		now[id] = last
-		if !first { // else it was dead before anybody asked
+		if !first { // otherwise the node died before the trigger was added
 			var m queue.Message
-			m, err = event(&j.trigger.Trigger, j.function, id+" "+last, id, time.Now(), died{p.ID, p.Region})
+			m, err = event(&j.trigger.Trigger, j.function, id+" "+last, id, time.Now(), nodeDiedEvent{p.ID, p.Region})
 			list = append(list, m)
 		}
 	}
-	return finish(list, now, err)
+	return withPosition(list, now, err)
 }
 
-// parse reads a note that finish wrote.
-func parse(note string) (told map[string]string, err error) {
-	if note == "" {
+// decodePosition parses a position written by withPosition.
+func decodePosition(position string) (reported map[string]string, err error) {
+	if position == "" {
 		return nil, nil
 	}
-	if err := json.Unmarshal([]byte(note), &told); err != nil {
-		return nil, fmt.Errorf("read which events were told: %w", err)
+	if err := json.Unmarshal([]byte(position), &reported); err != nil {
+		return nil, fmt.Errorf("invalid event cursor: %w", err)
 	}
-	return told, nil
+	return reported, nil
 }
 
-// finish returns what a source does. What is the same looks the same in a note.
-func finish(list []queue.Message, now map[string]string, err error) ([]queue.Message, string, bool, error) {
+// withPosition builds the result of a source. Equal maps have the same encoding, so an unchanged cursor is not
+// rewritten.
+func withPosition(list []queue.Message, now map[string]string, err error) ([]queue.Message, string, bool, error) {
 	text, failed := json.Marshal(now)
 	return list, string(text), false, errors.Join(err, failed)
 }

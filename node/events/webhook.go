@@ -21,26 +21,26 @@ import (
 	"github.com/perigee-edge/perigee/webhook"
 )
 
-// MaxWebhook is how many bytes the body of a webhook has at most.
+// MaxWebhook is the maximum size of a webhook body in bytes.
 const MaxWebhook = 1_000_000
 
-// Gate is a node's runtime that takes the webhooks of functions itself: the functions get them as messages, and nothing
-// else that comes to these paths and could be taken for one.
+// Gate wraps a node's runtime and intercepts requests to webhook paths. It enqueues verified webhooks and
+// rejects the rest, so that a function cannot mistake an unverified request for a webhook.
 type Gate struct {
 	edgeproxy.Local
 	Runner *Runner
 
-	Secret func(ctx context.Context, function, name string) (string, error)         // opens the value of a function's secret
-	Path   func(m *perigee.Manifest, r *http.Request) string                        // as the function sees it
-	Now    func() time.Time                                                         // with a wrong clock put right, if the cluster can
-	Refuse func(function string, revision perigee.RevisionID, request, text string) // tells the function's author
+	Secret func(ctx context.Context, function, name string) (string, error)         // decrypts a function's secret
+	Path   func(m *perigee.Manifest, r *http.Request) string                        // returns the path that the function would see
+	Now    func() time.Time                                                         // returns the time, corrected for known clock skew
+	Refuse func(function string, revision perigee.RevisionID, request, text string) // logs a rejection in the function's log
 }
 
 // Invoke implements edgeproxy.Local.
 func (g *Gate) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.RevisionID, w http.ResponseWriter, r *http.Request) (edgeproxy.Result, error) {
 	m := manifestOf(fn, rev)
 	t := g.trigger(m, r)
-	if kind := r.Header.Get(edgeproxy.HeaderTrigger); kind != "" { // another node may have sent it on
+	if kind := r.Header.Get(edgeproxy.HeaderTrigger); kind != "" { // the context does not survive a hop from another node
 		ctx = perigee.WithTrigger(ctx, kind)
 	}
 	if t == nil {
@@ -49,7 +49,7 @@ func (g *Gate) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.Rev
 	if a, ok := w.(edgeproxy.Accepter); ok {
 		a.Accept()
 	}
-	status, text := g.take(ctx, m, t, r)
+	status, text := g.receive(ctx, m, t, r)
 	if ctx.Err() != nil {
 		return edgeproxy.Result{}, context.Cause(ctx)
 	}
@@ -61,7 +61,7 @@ func (g *Gate) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.Rev
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.WriteHeader(status)
-	_, _ = io.WriteString(w, text+"\n") // a sender that is gone sends it again
+	_, _ = io.WriteString(w, text+"\n") // a disconnected sender retries
 	return edgeproxy.Result{}, nil
 }
 
@@ -75,7 +75,8 @@ func manifestOf(fn *perigee.Function, rev perigee.RevisionID) *perigee.Manifest 
 	return &fn.Live.Manifest
 }
 
-// trigger returns whose webhook a request would be; nil = it is for the function. What only reads is no webhook.
+// trigger returns the webhook trigger that a request addresses, or nil if the function handles the request.
+// Read-only methods are never webhooks.
 func (g *Gate) trigger(m *perigee.Manifest, r *http.Request) *perigee.Trigger {
 	if len(m.On) == 0 || r.Method == http.MethodGet || r.Method == http.MethodHead || r.Method == http.MethodOptions || r.Header.Get(edgeproxy.HeaderTrigger) != "" {
 		return nil
@@ -86,7 +87,7 @@ func (g *Gate) trigger(m *perigee.Manifest, r *http.Request) *perigee.Trigger {
 			if asked == "" {
 				asked = path.Clean("/" + g.Path(m, r))
 			}
-			if asked == path.Clean(seen(m, t)) {
+			if asked == path.Clean(visiblePath(m, t)) {
 				return t
 			}
 		}
@@ -94,48 +95,48 @@ func (g *Gate) trigger(m *perigee.Manifest, r *http.Request) *perigee.Trigger {
 	return nil
 }
 
-// seen returns the path of a trigger's requests as the function sees it.
-func seen(m *perigee.Manifest, t *perigee.Trigger) string {
+// visiblePath returns the path of a trigger's requests as the function sees it.
+func visiblePath(m *perigee.Manifest, t *perigee.Trigger) string {
 	if len(m.Routes) > 0 && !m.Routes[0].StripPrefix {
 		return m.Routes[0].Path + "/" + t.Path
 	}
 	return "/" + t.Path
 }
 
-// take checks a webhook and keeps it as a message. It returns what to answer.
-func (g *Gate) take(ctx context.Context, m *perigee.Manifest, t *perigee.Trigger, r *http.Request) (status int, text string) {
+// receive verifies and enqueues a webhook, and returns the response.
+func (g *Gate) receive(ctx context.Context, m *perigee.Manifest, t *perigee.Trigger, r *http.Request) (status int, text string) {
 	body, err := io.ReadAll(io.LimitReader(r.Body, MaxWebhook+1))
 	if err != nil {
-		return http.StatusBadRequest, fmt.Sprintf("The webhook ended before its time: %v.", err)
+		return http.StatusBadRequest, fmt.Sprintf("Cannot read the webhook body: %v.", err)
 	}
 	if len(body) > MaxWebhook {
-		return http.StatusRequestEntityTooLarge, fmt.Sprintf("The webhook has more than %d bytes: have the sender send less of each event.", MaxWebhook)
+		return http.StatusRequestEntityTooLarge, fmt.Sprintf("The webhook body exceeds %d bytes. Configure the sender to send smaller events.", MaxWebhook)
 	}
 	secret, err := g.Secret(ctx, m.Name, t.Secret)
 	if err != nil {
-		return http.StatusServiceUnavailable, fmt.Sprintf("The webhook can't be checked: %v.", err)
+		return http.StatusServiceUnavailable, fmt.Sprintf("Cannot verify the webhook: %v.", err)
 	}
 	e, err := webhook.Verify(t.Webhook, webhook.Secrets(secret), r.Header, body, g.Now())
 	if err != nil {
-		return http.StatusUnauthorized, fmt.Sprintf("This is no webhook that %s takes from %s: %v.", m.Name, t.Webhook, err)
+		return http.StatusUnauthorized, fmt.Sprintf("The function %s rejected this %s webhook: %v.", m.Name, t.Webhook, err)
 	}
-	known, err := g.Runner.keep(ctx, m, t, e, r, body)
+	known, err := g.Runner.enqueueWebhook(ctx, m, t, e, r, body)
 	if err != nil {
-		return http.StatusServiceUnavailable, fmt.Sprintf("The webhook is genuine, and was not kept: %v. Send it again.", err)
+		return http.StatusServiceUnavailable, fmt.Sprintf("The webhook is valid but could not be stored: %v. Send it again.", err)
 	}
 	if known {
-		return http.StatusOK, fmt.Sprintf("Event %s came before: it is not handled again.", e.ID)
+		return http.StatusOK, fmt.Sprintf("Event %s is a duplicate and will not be delivered again.", e.ID)
 	}
-	return http.StatusAccepted, fmt.Sprintf("Event %s waits for %s.", e.ID, m.Name)
+	return http.StatusAccepted, fmt.Sprintf("Event %s is queued for %s.", e.ID, m.Name)
 }
 
-// keep has a webhook wait for its function, unless it came before. Its ID is noted after that: if this node dies in
-// between, the sender has no answer, and what it sends again is the same message.
-func (r *Runner) keep(ctx context.Context, manifest *perigee.Manifest, t *perigee.Trigger, e *webhook.Event, in *http.Request, body []byte) (known bool, err error) {
+// enqueueWebhook enqueues a webhook unless it is a duplicate. The ID is recorded last. If the node dies in
+// between, the sender retries and the queue discards the duplicate.
+func (r *Runner) enqueueWebhook(ctx context.Context, manifest *perigee.Manifest, t *perigee.Trigger, e *webhook.Event, in *http.Request, body []byte) (known bool, err error) {
 	function, name := manifest.Name, manifest.QueueNames()[slices.Index(manifest.On, *t)]
 	sum := sha256.Sum256([]byte(e.ID))
 	key := name + "/" + hex.EncodeToString(sum[:])
-	resp, _, err := r.ask(ctx, function, state.Webhooks, http.MethodHead, key, "", nil, nil)
+	resp, _, err := r.roundTrip(ctx, function, state.Webhooks, http.MethodHead, key, "", nil, nil)
 	if err == nil {
 		return true, nil
 	}
@@ -161,6 +162,6 @@ func (r *Runner) keep(ctx context.Context, manifest *perigee.Manifest, t *perige
 	if err := r.cfg.Send(ctx, function, name, m); err != nil {
 		return false, err
 	}
-	_, _, err = r.ask(ctx, function, state.Webhooks, http.MethodPut, key, "", nil, nil)
+	_, _, err = r.roundTrip(ctx, function, state.Webhooks, http.MethodPut, key, "", nil, nil)
 	return false, err
 }

@@ -76,17 +76,17 @@ func (c *consumer) run(ctx, life context.Context) {
 			c.deliver(ctx, life, r)
 		})
 	}
-	live, dead := queue.Prefix(c.line), queue.Prefix(queue.Dead(c.line))
+	live, dead := queue.Prefix(c.queueName), queue.Prefix(queue.Dead(c.queueName))
 	from, lastErr, firstScan := uint64(1), "", true
 	for ctx.Err() == nil && !c.cfg.Resting() {
 		written := c.cfg.State.News(c.function)
-		list, next, more, err := c.cfg.State.Since(ctx, c.function, c.line, from) // also matches longer queue names
+		list, next, more, err := c.cfg.State.Since(ctx, c.function, c.queueName, from) // also matches longer queue names
 		if err != nil {
 			if text := err.Error(); text != lastErr && ctx.Err() == nil {
 				lastErr = text
-				c.log.Warn("cannot read messages; retrying", "function", c.function, "queue", c.line, "err", err)
+				c.log.Warn("cannot read messages; retrying", "function", c.function, "queue", c.queueName, "err", err)
 			}
-			trigger.Wait(ctx, nil, tryAgain)
+			trigger.Wait(ctx, nil, retryInterval)
 			continue
 		}
 		upgrading := c.cfg.State.News(c.function) == nil // the previous process is finishing its requests
@@ -160,7 +160,7 @@ func (c *consumer) schedule(ctx context.Context, e *engine.Entry, hold bool) {
 	delete(c.parked, e.Key)
 	switch m, err := queue.Decode(e.Value); {
 	case err != nil:
-		c.log.Error("cannot decode message; leaving it in the queue", "function", c.function, "queue", c.line, "key", e.Key, "err", err)
+		c.log.Error("cannot decode message; leaving it in the queue", "function", c.function, "queue", c.queueName, "key", e.Key, "err", err)
 	case m.Due.After(time.Now()):
 		c.later.Add(e.Key, m.Due)
 	case hold:
@@ -180,8 +180,8 @@ func (c *consumer) sendDue(ctx context.Context) {
 		}
 		e, err := c.cfg.State.Message(ctx, c.function, key)
 		if err != nil {
-			c.log.Warn("cannot read message; retrying", "function", c.function, "queue", c.line, "err", err)
-			c.later.Add(key, now.Add(tryAgain))
+			c.log.Warn("cannot read message; retrying", "function", c.function, "queue", c.queueName, "err", err)
+			c.later.Add(key, now.Add(retryInterval))
 			return
 		}
 		if e == nil { // purged or delivered

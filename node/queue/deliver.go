@@ -44,7 +44,7 @@ func (c *consumer) deliver(ctx, life context.Context, r request) {
 	if r.Trigger.Batch > 0 && succeeded {
 		var err error
 		if retries, err = parseRetries(a.Body, r.messages); err != nil {
-			c.log.Warn("invalid batch response; treating the batch as failed", "function", c.function, "queue", c.line, "err", err)
+			c.log.Warn("invalid batch response; treating the batch as failed", "function", c.function, "queue", c.queueName, "err", err)
 			status, succeeded = http.StatusInternalServerError, false
 		}
 	}
@@ -65,7 +65,7 @@ func (c *consumer) deliver(ctx, life context.Context, r request) {
 func (c *consumer) post(ctx, life context.Context, r request) *trigger.Answer {
 	header, body, err := c.encode(r)
 	if err != nil { // unexpected: the messages were encoded when they were stored
-		c.log.Error("cannot encode messages", "function", c.function, "queue", c.line, "err", err)
+		c.log.Error("cannot encode messages", "function", c.function, "queue", c.queueName, "err", err)
 		return nil
 	}
 	life = triggerset.WithDelivery(life, &r.Delivery)
@@ -76,7 +76,7 @@ func (c *consumer) post(ctx, life context.Context, r request) *trigger.Answer {
 			return nil
 		}
 		if err != nil {
-			c.log.Debug("delivery got no response", "function", c.function, "queue", c.line, "err", err)
+			c.log.Debug("delivery got no response", "function", c.function, "queue", c.queueName, "err", err)
 		}
 		if !r.Overloaded || time.Since(began) > maxOverloadWait {
 			return a
@@ -90,13 +90,13 @@ func (c *consumer) post(ctx, life context.Context, r request) *trigger.Answer {
 // encode returns the headers and the body of a request.
 func (c *consumer) encode(r request) (http.Header, []byte, error) {
 	if r.Trigger.Batch == 0 {
-		return r.messages[0].Event(c.function, c.line), r.messages[0].Body, nil
+		return r.messages[0].Event(c.function, c.queueName), r.messages[0].Body, nil
 	}
 	var list []*queue.Message
 	for _, m := range r.messages {
 		list = append(list, m.Message)
 	}
-	body, err := queue.Batch(c.function, c.line, list)
+	body, err := queue.Batch(c.function, c.queueName, list)
 	return http.Header{"Content-Type": {queue.BatchType}}, body, err
 }
 
@@ -156,16 +156,16 @@ func (c *consumer) record(m stored, status int, after time.Duration, retryLimit 
 	}
 	value, err := m.Encode()
 	if err != nil { // unexpected: the message was encoded when it was stored
-		c.log.Error("cannot encode message", "function", c.function, "queue", c.line, "err", err)
+		c.log.Error("cannot encode message", "function", c.function, "queue", c.queueName, "err", err)
 		return
 	}
 	if fate == queue.Again {
 		c.outcomes <- &engine.Entry{Key: m.key, Value: value}
 		return
 	}
-	c.log.Warn("message dead-lettered; see `perigee queue peek --dead`", "function", c.function, "queue", c.line, "id", m.ID, "status", m.Status)
+	c.log.Warn("message dead-lettered; see `perigee queue peek --dead`", "function", c.function, "queue", c.queueName, "id", m.ID, "status", m.Status)
 	// The dead letter is written first, so that a crash in between cannot lose the message.
-	c.outcomes <- &engine.Entry{Key: m.Key(queue.Dead(c.line)), Value: value}
+	c.outcomes <- &engine.Entry{Key: m.Key(queue.Dead(c.queueName)), Value: value}
 	c.outcomes <- &engine.Entry{Key: m.key, Removed: true, Type: state.Undelivered}
 }
 
@@ -189,11 +189,11 @@ func (c *consumer) writeOutcomes(ctx, life context.Context) {
 			if err == nil {
 				break
 			}
-			c.log.Warn("cannot store delivery outcomes", "function", c.function, "queue", c.line, "messages", len(list), "again", !last, "err", err)
+			c.log.Warn("cannot store delivery outcomes", "function", c.function, "queue", c.queueName, "messages", len(list), "again", !last, "err", err)
 			if last {
 				break // the messages will be delivered again
 			}
-			trigger.Wait(ctx, nil, tryAgain)
+			trigger.Wait(ctx, nil, retryInterval)
 		}
 	}
 }

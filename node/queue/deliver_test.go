@@ -238,7 +238,7 @@ func TestRenamedQueues(t *testing.T) {
 type slowLog struct{ *state.Service }
 
 func (s slowLog) Since(ctx context.Context, function, prefix string, from uint64) ([]*engine.Entry, uint64, bool, error) {
-	time.Sleep(countTime)
+	time.Sleep(countTimeout)
 	return s.Service.Since(ctx, function, prefix, from)
 }
 

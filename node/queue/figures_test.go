@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 	case "home":
 		beHome(dir)
 	case "worker":
-		listen(dir, "worker", func(w http.ResponseWriter, r *http.Request) { pass(dir, "ledger", w, r) })
+		listen(dir, "worker", func(w http.ResponseWriter, r *http.Request) { forward(dir, "ledger", w, r) })
 	}
 	os.Exit(m.Run())
 }
@@ -38,7 +38,7 @@ func TestMain(m *testing.M) {
 // beHome keeps messages in dir, and has the worker take them.
 func beHome(dir string) {
 	w := &world{t: quiet{}, dir: dir, view: viewOf(perigee.Trigger{Queue: "mail"})}
-	w.serve = func(out http.ResponseWriter, r *http.Request) { pass(dir, "worker", out, r) }
+	w.serve = func(out http.ResponseWriter, r *http.Request) { forward(dir, "worker", out, r) }
 	w.open()
 	r, _ := w.start()
 	listen(dir, "home", func(out http.ResponseWriter, in *http.Request) {
@@ -78,7 +78,7 @@ func ask(dir, name string, r *http.Request) (*http.Response, error) {
 }
 
 // pass sends a request on to another process.
-func pass(dir, name string, w http.ResponseWriter, r *http.Request) {
+func forward(dir, name string, w http.ResponseWriter, r *http.Request) {
 	out := r.Clone(r.Context())
 	out.RequestURI, out.URL.Scheme, out.URL.Host = "", "http", "x"
 	resp, err := ask(dir, name, out)

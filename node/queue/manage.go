@@ -20,36 +20,36 @@ import (
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
-// Status is what waits for a trigger.
+// Status describes the backlog of a queue.
 type Status struct {
 	Function string     `json:"function"`
 	Queue    string     `json:"queue"`
-	Path     string     `json:"path"` // "" = no trigger takes its messages any more
+	Path     string     `json:"path"` // empty if no trigger receives the messages
 	Waiting  int        `json:"waiting"`
 	Dead     int        `json:"dead"`
-	Oldest   *time.Time `json:"oldest,omitempty"`  // when the first of those that wait was sent; nil = none waits
-	More     bool       `json:"more,omitempty"`    // there are more than were counted
-	Trouble  string     `json:"trouble,omitempty"` // why this is not all; "" = it is
+	Oldest   *time.Time `json:"oldest,omitempty"`  // when the oldest waiting message was sent, if known
+	More     bool       `json:"more,omitempty"`    // the counts are lower bounds
+	Trouble  string     `json:"trouble,omitempty"` // the error that interrupted counting, if any
 }
 
-// Waiting is a message that waits, or that the function refused to the end.
+// Waiting is a queued or dead-lettered message.
 type Waiting struct {
 	queue.Message
 	Text   *string `json:"text,omitempty"`   // the body, if it is text
-	Base64 []byte  `json:"base64,omitempty"` // the body, if not
+	Base64 []byte  `json:"base64,omitempty"` // the body, if it is binary
 }
 
-// countTime is how long List counts.
-const countTime = 2 * time.Second
+// countTimeout limits each of the two counting passes of List.
+const countTimeout = 2 * time.Second
 
-// List returns the queues of a function, those included that its manifest has no more and in which messages wait.
+// List returns the queues of a function, including those of removed triggers that still have messages.
 func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
-	byLine := map[string]*Status{}
-	of := func(line string) *Status {
-		if byLine[line] == nil {
-			byLine[line] = &Status{Function: fn.Name, Queue: line}
+	byName := map[string]*Status{}
+	of := func(queueName string) *Status {
+		if byName[queueName] == nil {
+			byName[queueName] = &Status{Function: fn.Name, Queue: queueName}
 		}
-		return byLine[line]
+		return byName[queueName]
 	}
 	declared := triggerset.For(r.cfg.View(), fn, r.cfg.Rollout).Declared()
 	for _, t := range slices.Backward(declared) {
@@ -57,11 +57,11 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 			of(t.QueueName).Path = t.Where()
 		}
 	}
-	end, more := time.Now().Add(countTime), false
+	end, more := time.Now().Add(countTimeout), false
 	err := r.scan(ctx, fn.Name, "", func(e *engine.Entry, m *queue.Message) bool {
-		line, _, _ := strings.Cut(e.Key, "/")
-		live, dead := queue.Live(line)
-		if byLine[live] == nil {
+		queueName, _, _ := strings.Cut(e.Key, "/")
+		live, dead := queue.Live(queueName)
+		if byName[live] == nil {
 			if t, ok := r.receiver(job{fn.Name, live}, declared, m); ok {
 				of(live).Path = t.Where()
 			}
@@ -69,7 +69,7 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 		if dead {
 			of(live).Dead++
 		} else {
-			s := of(line)
+			s := of(queueName)
 			if s.Waiting++; s.Oldest == nil || m.Sent.Before(*s.Oldest) {
 				s.Oldest = &m.Sent
 			}
@@ -78,7 +78,7 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 		return !more
 	})
 	var out []Status
-	for _, s := range byLine {
+	for _, s := range byName {
 		if s.More = more; err != nil {
 			s.Trouble = err.Error()
 		}
@@ -100,7 +100,7 @@ func (r *Runner) recount(ctx context.Context, list []Status) {
 	if !ok {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, countTime)
+	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
 	slices.SortFunc(list, func(a, b Status) int { return a.Waiting + a.Dead - b.Waiting - b.Dead })
 	for i := 0; i < len(list) && ctx.Err() == nil; i++ {
@@ -136,7 +136,7 @@ func statusOf(err error) int {
 	return http.StatusInternalServerError
 }
 
-// scan calls f with the messages whose keys have a prefix, in the order in which they were written, until it returns false.
+// scan calls f for each message whose key starts with prefix, in write order, until f returns false.
 func (r *Runner) scan(ctx context.Context, function, prefix string, f func(*engine.Entry, *queue.Message) bool) error {
 	for next, more := uint64(1), true; more; {
 		var list []*engine.Entry
@@ -157,10 +157,10 @@ func (r *Runner) scan(ctx context.Context, function, prefix string, f func(*engi
 	return nil
 }
 
-// Peek returns the first messages in a line, at most limit.
-func (r *Runner) Peek(ctx context.Context, function, line string, limit int) ([]Waiting, error) {
+// Peek returns up to limit messages from the start of a queue.
+func (r *Runner) Peek(ctx context.Context, function, queueName string, limit int) ([]Waiting, error) {
 	out := []Waiting{}
-	err := r.scan(ctx, function, queue.Prefix(line), func(_ *engine.Entry, m *queue.Message) bool {
+	err := r.scan(ctx, function, queue.Prefix(queueName), func(_ *engine.Entry, m *queue.Message) bool {
 		w := Waiting{Message: *m}
 		if utf8.Valid(m.Body) {
 			text := string(m.Body)
@@ -174,35 +174,35 @@ func (r *Runner) Peek(ctx context.Context, function, line string, limit int) ([]
 	return out, err
 }
 
-// Retry has dead messages of a line wait again, as new ones, and returns how many: those with the ids, or all if there are
-// none.
-func (r *Runner) Retry(ctx context.Context, function, line string, ids []string) (int, error) {
+// Retry moves dead letters back to their queue, resets their attempt counts and returns their number. If ids is
+// empty, it moves all of them.
+func (r *Runner) Retry(ctx context.Context, function, queueName string, ids []string) (int, error) {
 	declared := r.triggers(function).Declared()
-	return r.change(ctx, function, queue.Dead(line), ids, func(e *engine.Entry, m *queue.Message) ([]*engine.Entry, error) {
-		if _, ok := r.receiver(job{function, line}, declared, m); !ok {
-			return nil, &state.MessageError{Status: http.StatusConflict, Text: fmt.Sprintf("no trigger of %s receives messages from the queue %s: deploy the trigger again, then retry", function, line)}
+	return r.rewrite(ctx, function, queue.Dead(queueName), ids, func(e *engine.Entry, m *queue.Message) ([]*engine.Entry, error) {
+		if _, ok := r.receiver(job{function, queueName}, declared, m); !ok {
+			return nil, &state.MessageError{Status: http.StatusConflict, Text: fmt.Sprintf("no trigger of %s receives messages from the queue %s: deploy the trigger again, then retry", function, queueName)}
 		}
 		m.Tries, m.Due, m.Sent = 0, time.Time{}, time.Now().UTC()
 		value, err := m.Encode()
-		return []*engine.Entry{{Key: m.Key(line), Value: value}, {Key: e.Key, Removed: true}}, err
+		return []*engine.Entry{{Key: m.Key(queueName), Value: value}, {Key: e.Key, Removed: true}}, err
 	})
 }
 
-// Purge removes messages of a line, and returns how many: those with the ids, or all if there are none.
-func (r *Runner) Purge(ctx context.Context, function, line string, ids []string) (int, error) {
-	return r.change(ctx, function, line, ids, func(e *engine.Entry, _ *queue.Message) ([]*engine.Entry, error) {
+// Purge deletes messages from a queue and returns their number. If ids is empty, it deletes all of them.
+func (r *Runner) Purge(ctx context.Context, function, queueName string, ids []string) (int, error) {
+	return r.rewrite(ctx, function, queueName, ids, func(e *engine.Entry, _ *queue.Message) ([]*engine.Entry, error) {
 		return []*engine.Entry{{Key: e.Key, Removed: true, Type: state.Undelivered}}, nil
 	})
 }
 
-// change writes what f makes of messages, some at a time.
-func (r *Runner) change(ctx context.Context, function, line string, ids []string, f func(*engine.Entry, *queue.Message) ([]*engine.Entry, error)) (n int, err error) {
+// rewrite calls f for each selected message and writes the resulting entries in groups.
+func (r *Runner) rewrite(ctx context.Context, function, queueName string, ids []string, f func(*engine.Entry, *queue.Message) ([]*engine.Entry, error)) (n int, err error) {
 	var list []*engine.Entry
 	began := time.Now()
-	meanwhile := func(at time.Time) bool { return at.After(began) && !at.After(time.Now()) } // later ones are from before the clock was set back
-	failed := r.scan(ctx, function, queue.Prefix(line), func(e *engine.Entry, m *queue.Message) bool {
+	duringScan := func(at time.Time) bool { return at.After(began) && !at.After(time.Now()) } // a future timestamp predates a clock correction
+	failed := r.scan(ctx, function, queue.Prefix(queueName), func(e *engine.Entry, m *queue.Message) bool {
 		named := slices.Contains(ids, m.EventID()) || slices.Contains(ids, cmp.Or(m.Header.Get("Ce-Id"), m.ID))
-		if len(ids) > 0 && !named || meanwhile(e.Time) { // those that come meanwhile are others
+		if len(ids) > 0 && !named || duringScan(e.Time) { // skip messages that arrived during the scan
 			return true
 		}
 		var some []*engine.Entry
@@ -222,35 +222,35 @@ func (r *Runner) change(ctx context.Context, function, line string, ids []string
 	return n, err
 }
 
-// Changed is what Manage answers to a change.
+// Changed is the response of Manage to a retry or purge.
 type Changed struct {
 	Messages int `json:"messages"`
 }
 
 const maxPeek = 1000
 
-// Manage answers GET /…/{function}/{line}?limit=N with its messages, and POST …?do=retry or purge, each with any number
-// of &id=I, with how many were changed. POST without do= sends a message to the queue. It is asked at the home of the
-// function's state.
+// Manage serves /{function}/{line} on the primary of the function's state. GET with ?limit=N lists messages.
+// POST with ?do=retry or ?do=purge and any number of id parameters changes them. POST without do sends a
+// message.
 func (r *Runner) Manage(w http.ResponseWriter, in *http.Request) {
-	ctx, function, line, q := in.Context(), in.PathValue("function"), in.PathValue("line"), in.URL.Query()
+	ctx, function, queueName, q := in.Context(), in.PathValue("function"), in.PathValue("line"), in.URL.Query()
 	var out any
-	err := r.checkExists(ctx, function, line)
+	err := r.checkExists(ctx, function, queueName)
 	switch do := q.Get("do"); {
 	case err != nil:
 	case in.Method == http.MethodGet:
 		limit, _ := strconv.Atoi(q.Get("limit"))
-		out, err = r.Peek(ctx, function, line, min(max(limit, 1), maxPeek))
+		out, err = r.Peek(ctx, function, queueName, min(max(limit, 1), maxPeek))
 	case do == "retry":
 		var n int
-		n, err = r.Retry(ctx, function, line, q["id"])
+		n, err = r.Retry(ctx, function, queueName, q["id"])
 		out = Changed{n}
 	case do == "purge":
 		var n int
-		n, err = r.Purge(ctx, function, line, q["id"])
+		n, err = r.Purge(ctx, function, queueName, q["id"])
 		out = Changed{n}
 	default:
-		copyTo(w, r.accept(in, function, line, in.Header.Get(triggerset.HeaderCaller), nil))
+		copyTo(w, r.accept(in, function, queueName, in.Header.Get(triggerset.HeaderCaller), nil))
 		return
 	}
 	if err != nil {
@@ -258,5 +258,5 @@ func (r *Runner) Manage(w http.ResponseWriter, in *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(out) // whoever asked notices
+	_ = json.NewEncoder(w).Encode(out) // the client detects a truncated response
 }

@@ -1,9 +1,9 @@
-// Package queue brings messages to functions. Package queue below the root says what is due; this one keeps messages in
-// their function's state, and sends them.
+// Package queue stores messages in a function's state and delivers them. The top-level package queue defines
+// their format and retry policy.
 //
-// The node that is the home of a function's state delivers. It follows what is written of messages there, as a copy
-// would: so it has no list of its own that could be wrong, and a new home begins where the old one ended. What was sent
-// and not noted by then is sent again. Run owns all goroutines.
+// The primary node of a function's state delivers its messages. It tails the write log of the message bucket, so
+// there is no separate index that could become inconsistent, and a new primary resumes from the stored messages.
+// A message whose outcome was not yet stored is delivered again. Run owns all goroutines.
 package queue
 
 import (
@@ -24,7 +24,7 @@ import (
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
-// State keeps messages; *state.Service is one.
+// State stores messages. *state.Service implements it.
 type State interface {
 	Post(ctx context.Context, function string, list []*engine.Entry) error
 	Settle(ctx context.Context, function string, list []*engine.Entry) error
@@ -33,13 +33,13 @@ type State interface {
 	News(function string) <-chan struct{}
 }
 
-// Config says what a Runner rests on.
+// Config holds the dependencies of a Runner.
 type Config struct {
 	Self    perigee.NodeID
 	View    func() *perigee.View
-	Watch   func(context.Context) <-chan struct{}  // gets a value when the View changed, and is closed when ctx ends
-	Resting func() bool                            // reports that this process begins nothing more: another one does
-	Control func(perigee.NodeID) http.RoundTripper // to what Manage serves on another node, at /queue/
+	Watch   func(context.Context) <-chan struct{}  // signals changes of the View, and is closed when the context is canceled
+	Resting func() bool                            // reports that a new process has taken over during an upgrade
+	Control func(perigee.NodeID) http.RoundTripper // reaches another node's Manage handler at /queue/
 	State   State
 	Serve   trigger.Serve
 	Logger  *slog.Logger // default slog.Default()
@@ -49,7 +49,7 @@ type Config struct {
 	Rollout func(*perigee.View, *perigee.Function) *placement.Rollout
 }
 
-// Runner is one node's part in the messages of all functions. Its methods are safe for concurrent use.
+// Runner accepts, delivers and manages queue messages on one node. Its methods are safe for concurrent use.
 type Runner struct {
 	cfg Config
 	log *slog.Logger
@@ -65,23 +65,23 @@ func New(c Config) *Runner {
 	return &Runner{cfg: c, log: cmp.Or(c.Logger, slog.Default()), dead: map[job][]string{}, orphaned: map[job][]string{}}
 }
 
-// Message is what to send to a function.
+// Message is a message to enqueue.
 type Message struct {
-	ID     string        // a message with the same one, and the same Ce-Source, is not taken again within state.ForgetMessages; "" = a new one
-	Delay  time.Duration // until it is due; 0 = it is now
+	ID     string        // with Ce-Source, identifies duplicates (see state.ForgetMessages); default random
+	Delay  time.Duration // time until the first delivery attempt
 	Header http.Header   // Content-Type and attributes of a CloudEvent, like Ce-Type and Ce-Source; may be nil
 	Body   []byte        // at most queue.MaxMessage bytes
 }
 
-// Send has messages wait for a function's trigger with a line (perigee.Trigger.Line), and returns when they are on the
-// disk of the function's home. It works on each node that may have the function's state. Some of them may wait if there
-// is an error; to send all again does no harm if they have IDs.
-func (r *Runner) Send(ctx context.Context, function, line string, list ...Message) error {
+// Send adds messages to one of a function's queues (see perigee.Manifest.QueueNames), and returns once they are
+// on the primary's disk. It works on any node that may hold the function's state. After an error, some messages
+// may have been stored; sending all of them again is safe if they have IDs.
+func (r *Runner) Send(ctx context.Context, function, queueName string, list ...Message) error {
 	now := time.Now().UTC()
 	out := make([]*engine.Entry, 0, len(list))
 	for _, m := range list {
 		one := &queue.Message{ID: cmp.Or(m.ID, queue.NewID()), Header: m.Header, Sent: now, Body: m.Body}
-		if m.Delay > 0 { // else it is due whatever the home's clock says
+		if m.Delay > 0 { // a zero Due is immediate, even if the primary's clock is behind
 			one.Due = now.Add(m.Delay)
 		}
 		value, err := one.Encode()
@@ -89,23 +89,23 @@ func (r *Runner) Send(ctx context.Context, function, line string, list ...Messag
 			return err
 		}
 		if len(m.Body) > queue.MaxMessage {
-			return &state.MessageError{Status: http.StatusRequestEntityTooLarge, Text: fmt.Sprintf("message %.80q has %d bytes, the limit is %d: keep its data in state, and send the key", one.ID, len(m.Body), queue.MaxMessage)}
+			return &state.MessageError{Status: http.StatusRequestEntityTooLarge, Text: fmt.Sprintf("message %.80q has %d bytes, but the limit is %d: store the data in a bucket and send its key", one.ID, len(m.Body), queue.MaxMessage)}
 		}
-		out = append(out, &engine.Entry{Key: one.Key(line), Value: value})
+		out = append(out, &engine.Entry{Key: one.Key(queueName), Value: value})
 	}
 	return r.cfg.State.Post(ctx, function, out)
 }
 
-const tryAgain = time.Second // after an error
+const retryInterval = time.Second // after an error
 
 // job identifies a queue that this node consumes. The job with an empty queue name discovers the function's
 // other queues.
-type job struct{ function, line string }
+type job struct{ function, queueName string }
 
-// Run delivers messages to the functions whose state has its home here, until ctx ends.
+// Run delivers the messages of the functions whose primary is this node, until ctx is canceled.
 func (r *Runner) Run(ctx context.Context) error {
-	trigger.Follow(ctx, r.cfg.Watch(ctx), r.mine, func(following context.Context, j job, f *functionQueues) {
-		if j.line == "" {
+	trigger.Follow(ctx, r.cfg.Watch(ctx), r.jobs, func(following context.Context, j job, f *functionQueues) {
+		if j.queueName == "" {
 			r.discover(following, j.function, f)
 		} else {
 			newConsumer(r, j, f).run(following, ctx)

@@ -19,8 +19,8 @@ type functionQueues struct {
 	slots chan struct{}
 }
 
-// mine returns the jobs of the functions whose primary is this node.
-func (r *Runner) mine() map[job]*functionQueues {
+// jobs returns the jobs of the functions whose primary is this node.
+func (r *Runner) jobs() map[job]*functionQueues {
 	jobs, functions := map[job]*functionQueues{}, map[string]*functionQueues{}
 	if r.cfg.Resting() {
 		return jobs
@@ -58,7 +58,7 @@ func (r *Runner) discover(ctx context.Context, function string, f *functionQueue
 	for from := uint64(1); ctx.Err() == nil; {
 		list, next, more, err := r.cfg.State.Since(ctx, function, "", from)
 		if err != nil { // the consumers log it
-			trigger.Wait(ctx, nil, tryAgain)
+			trigger.Wait(ctx, nil, retryInterval)
 			continue
 		}
 		r.mu.Lock()
@@ -78,19 +78,19 @@ func (r *Runner) discover(ctx context.Context, function string, f *functionQueue
 // there is none, the same trigger under its new queue name.
 func (r *Runner) receiver(j job, triggers []triggerset.Trigger, m *queue.Message) (triggerset.Trigger, bool) {
 	for _, t := range triggers {
-		if t.QueueName == j.line {
+		if t.QueueName == j.queueName {
 			return t, true
 		}
 	}
 	fn := r.cfg.View().Desired.Functions[j.function]
-	if fn == nil || !strings.Contains(j.line, ":") {
+	if fn == nil || !strings.Contains(j.queueName, ":") {
 		return triggerset.Trigger{}, false
 	}
-	manifest, owner := triggerset.LastOwner(fn, j.line)
+	manifest, owner := triggerset.LastOwner(fn, j.queueName)
 	key := queue.DecodeAttribute(m.Header.Get("Ce-Subject"))
 	for _, t := range triggers {
-		if t.UniqueQueueName() == j.line || manifest != nil && t.SameSource(owner) ||
-			manifest == nil && t.State != "" && t.Line() == j.line && strings.HasPrefix(key, t.Prefix) {
+		if t.UniqueQueueName() == j.queueName || manifest != nil && t.SameSource(owner) ||
+			manifest == nil && t.State != "" && t.Line() == j.queueName && strings.HasPrefix(key, t.Prefix) {
 			return t, true
 		}
 	}

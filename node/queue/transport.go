@@ -19,24 +19,25 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// hostSuffix is what the hosts of queues end with: <queue>.queue.internal, and <queue>.<function>.queue.internal for
-// that of another function.
+// hostSuffix ends the host name of a queue: <queue>.queue.internal for a function's own queue, and
+// <queue>.<function>.queue.internal for another function's.
 const hostSuffix = ".queue.internal"
 
-// guest is how one revision of a function sends messages.
-type guest struct {
+// guestTransport intercepts the queue requests of one revision.
+type guestTransport struct {
 	runner   *Runner
 	manifest *perigee.Manifest
 	next     http.RoundTripper
 }
 
-// Transport returns what sends the requests of a function: messages to their queues, and all else to next.
+// Transport returns a RoundTripper for a function's outbound requests. It handles requests to queues and passes
+// all others to next.
 func (r *Runner) Transport(m *perigee.Manifest, next http.RoundTripper) http.RoundTripper {
-	return &guest{r, m, next}
+	return &guestTransport{r, m, next}
 }
 
-// RoundTrip answers a request. What is wrong with it is told by the response.
-func (g *guest) RoundTrip(r *http.Request) (*http.Response, error) {
+// RoundTrip implements http.RoundTripper. An invalid queue request gets an error response, not an error.
+func (g *guestTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.URL == nil || r.URL.Scheme != "http" {
 		return g.next.RoundTrip(r)
 	}
@@ -50,7 +51,7 @@ func (g *guest) RoundTrip(r *http.Request) (*http.Response, error) {
 	defer r.Body.Close()
 	name, function, other := strings.Cut(name, ".")
 	if other && !g.mayCall(function) {
-		return answer(r, http.StatusForbidden, fmt.Sprintf(`%s may not send to %s: list "fn:%[2]s" under outbound in its perigee.toml`, g.manifest.Name, function)), nil
+		return textResponse(r, http.StatusForbidden, fmt.Sprintf(`%s may not send to %s: list "fn:%[2]s" under outbound in its perigee.toml`, g.manifest.Name, function)), nil
 	}
 	resp := g.runner.accept(r, cmp.Or(function, g.manifest.Name), name, "", g.manifest)
 	if r.Context().Err() != nil {
@@ -60,14 +61,14 @@ func (g *guest) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // mayCall reports whether the function may send requests to another one.
-func (g *guest) mayCall(function string) bool {
+func (g *guestTransport) mayCall(function string) bool {
 	return slices.ContainsFunc(g.manifest.Outbound, func(s string) bool {
 		rule, err := origin.ParseRule(s)
 		return err == nil && rule.Scheme == origin.Function && rule.Host == function
 	})
 }
 
-// Accept answers a request that posts a message to a queue of a function.
+// Accept handles a request that posts messages to a function's queue.
 func (r *Runner) Accept(in *http.Request, function, name string) *http.Response {
 	return r.accept(in, function, name, "", nil)
 }
@@ -76,14 +77,14 @@ func (r *Runner) Accept(in *http.Request, function, name string) *http.Response 
 // revision, which can use its own queues at any stage of a rollout.
 func (r *Runner) accept(in *http.Request, function, name, caller string, sender *perigee.Manifest) *http.Response {
 	if in.Method != http.MethodPost {
-		return answer(in, http.StatusMethodNotAllowed, "a queue takes messages: POST them")
+		return textResponse(in, http.StatusMethodNotAllowed, "method not allowed: use POST to send a message")
 	}
 	declared := r.triggers(function).Declared()
 	if sender != nil && sender.Name == function {
 		declared = append(declared, triggerset.Of(sender)...)
 	}
 	if name == "" || !slices.ContainsFunc(declared, func(t triggerset.Trigger) bool { return t.Queue == name }) {
-		return answer(in, http.StatusNotFound, fmt.Sprintf("%s has no queue %q: write [[on]] with queue = %[2]q in its perigee.toml", function, name))
+		return textResponse(in, http.StatusNotFound, fmt.Sprintf("%s has no queue %q: add an [[on]] table with queue = %[2]q to its perigee.toml", function, name))
 	}
 	delay, body, err := readRequest(in)
 	var list []Message
@@ -102,13 +103,13 @@ func (r *Runner) accept(in *http.Request, function, name, caller string, sender 
 	if err != nil {
 		status := statusOf(err)
 		if h, _ := state.Home(r.cfg.View(), function); status == http.StatusForbidden && h != nil && h.Node != r.cfg.Self {
-			if resp, err := r.pass(in, h.Node, function, name, caller, body); err == nil { // this node may not have the state
+			if resp, err := r.forward(in, h.Node, function, name, caller, body); err == nil { // placement rules keep this node from accessing the state itself
 				return resp
 			}
 		}
-		return answer(in, status, err.Error())
+		return textResponse(in, status, err.Error())
 	}
-	resp := answer(in, http.StatusAccepted, "")
+	resp := textResponse(in, http.StatusAccepted, "")
 	if len(list) == 1 {
 		m := queue.Message{ID: list[0].ID, Header: list[0].Header}
 		resp.Header["Ce-Id"] = m.Event(function, name)["Ce-Id"]
@@ -116,8 +117,8 @@ func (r *Runner) accept(in *http.Request, function, name, caller string, sender 
 	return resp
 }
 
-// AcceptKey is Accept for a request from outside, whose sender has to show a key of the queue. nil = there is no such
-// queue, or nobody may send to it.
+// AcceptKey is like Accept, but authenticates an external sender by its key. It returns nil if the queue does
+// not exist or has no keys.
 func (r *Runner) AcceptKey(in *http.Request, function, name string) *http.Response {
 	var digests []string
 	for _, t := range r.triggers(function).Declared() {
@@ -138,13 +139,13 @@ func (r *Runner) AcceptKey(in *http.Request, function, name string) *http.Respon
 			return r.accept(in, function, name, in.Header.Get(triggerset.HeaderCaller), nil)
 		}
 	}
-	resp := answer(in, http.StatusUnauthorized, "this queue takes messages with a key of its own: send Authorization: Bearer KEY")
+	resp := textResponse(in, http.StatusUnauthorized, "missing or invalid queue key: send the header Authorization: Bearer KEY")
 	resp.Header.Set("Www-Authenticate", "Bearer")
 	return resp
 }
 
-// pass has a node take the messages of a request, whose body was read.
-func (r *Runner) pass(in *http.Request, to perigee.NodeID, function, name, caller string, body []byte) (*http.Response, error) {
+// forward sends a request, whose body has already been read, to another node.
+func (r *Runner) forward(in *http.Request, to perigee.NodeID, function, name, caller string, body []byte) (*http.Response, error) {
 	out, err := http.NewRequestWithContext(in.Context(), http.MethodPost, "http://perigee/queue/"+function+"/"+name+"?"+in.URL.RawQuery, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
@@ -162,10 +163,10 @@ func copyTo(w http.ResponseWriter, resp *http.Response) {
 		w.Header()[name] = values
 	}
 	w.WriteHeader(resp.StatusCode)
-	_, _ = io.Copy(w, resp.Body) // whoever asked notices
+	_, _ = io.Copy(w, resp.Body) // the client detects a truncated response
 }
 
-func answer(r *http.Request, status int, text string) *http.Response {
+func textResponse(r *http.Request, status int, text string) *http.Response {
 	h := http.Header{}
 	if text != "" {
 		text += "\n"

@@ -36,10 +36,10 @@ func (r *Runner) Worries() (out []string) {
 	ctx, cancel := context.WithTimeout(context.Background(), warningTimeout)
 	defer cancel()
 	for _, j := range r.stillStored(ctx, r.dead) {
-		out = append(out, fmt.Sprintf("queue %[2]s of %[1]s has dead letters: inspect them with `perigee queue peek %[1]s %[2]s --dead`, and redeliver them with `perigee queue retry %[1]s %[2]s`", j.function, j.line))
+		out = append(out, fmt.Sprintf("queue %[2]s of %[1]s has dead letters: inspect them with `perigee queue peek %[1]s %[2]s --dead`, and redeliver them with `perigee queue retry %[1]s %[2]s`", j.function, j.queueName))
 	}
 	for _, j := range r.stillStored(ctx, r.orphaned) {
-		out = append(out, fmt.Sprintf("queue %[2]s of %[1]s has messages but no trigger: deploy the trigger again, or delete them with `perigee queue purge %[1]s %[2]s`", j.function, j.line))
+		out = append(out, fmt.Sprintf("queue %[2]s of %[1]s has messages but no trigger: deploy the trigger again, or delete them with `perigee queue purge %[1]s %[2]s`", j.function, j.queueName))
 	}
 	if more := len(out) - maxWarnings; more > 0 {
 		out = append(out[:maxWarnings], fmt.Sprintf("%d more queues have undelivered messages: see `perigee queue ls`", more))
@@ -53,7 +53,7 @@ func (r *Runner) stillStored(ctx context.Context, keys map[job][]string) []job {
 	keys = maps.Clone(keys)
 	r.mu.Unlock()
 	jobs := slices.SortedFunc(maps.Keys(keys), func(a, b job) int {
-		return cmp.Or(cmp.Compare(a.function, b.function), cmp.Compare(a.line, b.line))
+		return cmp.Or(cmp.Compare(a.function, b.function), cmp.Compare(a.queueName, b.queueName))
 	})
 	return slices.DeleteFunc(jobs, func(j job) bool {
 		return !slices.ContainsFunc(keys[j], func(key string) bool {

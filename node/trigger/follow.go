@@ -6,20 +6,21 @@ import (
 	"time"
 )
 
-const lookEvery = 5 * time.Second // at what is to be followed, beside each change of the View
+const reconcileInterval = 5 * time.Second // in addition to each change of the View
 
 // rolloutLag is the delay of a second check after the View changes. Rollout progress is computed from the
 // View asynchronously, so the first check may not see it yet.
 const rolloutLag = 250 * time.Millisecond
 
-// Follow runs follow for each key of what mine returns, as long as mine returns the key and until ctx ends. It returns
-// when all have ended. A key that comes back, or whose follow ended by itself, is followed anew after that, not before:
-// two would do the same work. changed gets a value when mine may return something else.
+// Follow runs one goroutine of follow for each key that mine returns, and cancels it when mine no longer returns
+// the key. A key is restarted only after its previous goroutine has exited, so that two never do the same work.
+// changed signals that the result of mine may have changed. Follow returns once ctx is canceled and all
+// goroutines have exited.
 func Follow[K comparable, V any](ctx context.Context, changed <-chan struct{}, mine func() map[K]V, follow func(context.Context, K, V)) {
 	var all sync.WaitGroup
 	defer all.Wait()
 	stops, ended := map[K]context.CancelFunc{}, make(chan K)
-	tick := time.NewTicker(lookEvery)
+	tick := time.NewTicker(reconcileInterval)
 	defer tick.Stop()
 	for ctx.Err() == nil {
 		now := mine()
@@ -49,18 +50,18 @@ func Follow[K comparable, V any](ctx context.Context, changed <-chan struct{}, m
 		case <-changed:
 			tick.Reset(rolloutLag)
 		case <-tick.C:
-			tick.Reset(lookEvery)
+			tick.Reset(reconcileInterval)
 		case <-ctx.Done():
 		}
 	}
 }
 
-// Wait returns after d, or sooner when news comes or ctx ends.
-func Wait(ctx context.Context, news <-chan struct{}, d time.Duration) {
+// Wait blocks until d has passed, wake is ready or ctx is canceled.
+func Wait(ctx context.Context, wake <-chan struct{}, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
-	case <-news:
+	case <-wake:
 	case <-timer.C:
 	case <-ctx.Done():
 	}

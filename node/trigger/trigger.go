@@ -1,5 +1,5 @@
-// Package trigger is what schedules, queues and events share: one node follows each of them (follow.go), and sends requests
-// that no client sends.
+// Package trigger contains the code that schedules, queues and events share: supervising one goroutine per
+// trigger, and sending a trigger's request to its function.
 package trigger
 
 import (
@@ -13,21 +13,21 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Serve runs a function below its first route. The path is escaped.
+// Serve runs a request in a function. escaped is the escaped path, relative to the function's first route.
 type Serve func(w http.ResponseWriter, r *http.Request, function, escaped string)
 
-// maxAnswer is how many bytes of an answer are kept.
-const maxAnswer = 1 << 20
+// maxResponseBody is the number of response bytes that an Answer keeps.
+const maxResponseBody = 1 << 20
 
-// Answer is what a function said. It is an http.ResponseWriter that keeps the beginning of the body.
+// Answer is an http.ResponseWriter that records a function's response and the start of its body.
 type Answer struct {
-	Status int // 0 = nothing
+	Status int // 0 if there was no response
 	Body   []byte
 	header http.Header
 }
 
-// Post sends a request that a trigger of a kind makes. The error says how the function or the gateway ended without an
-// answer; Status is 0 then if ctx has ended, and else 502.
+// Post sends the request of a trigger of the given kind. It returns an error if there was no complete response.
+// Status is then 0 if ctx was canceled, 400 if the path is invalid, and otherwise 502.
 func Post(ctx context.Context, serve Serve, function, path, kind string, header http.Header, body []byte) (a *Answer, err error) {
 	a = &Answer{header: http.Header{}}
 	if ctx.Err() != nil {
@@ -48,7 +48,7 @@ func Post(ctx context.Context, serve Serve, function, path, kind string, header 
 		case ctx.Err() != nil:
 			a.Status, err = 0, context.Cause(ctx)
 		case p == http.ErrAbortHandler:
-			a.Status, err = http.StatusBadGateway, fmt.Errorf("the answer was cut off")
+			a.Status, err = http.StatusBadGateway, fmt.Errorf("the response was aborted")
 		case p != nil:
 			a.Status, err = http.StatusBadGateway, fmt.Errorf("panic: %v", p)
 		}
@@ -71,6 +71,6 @@ func (a *Answer) WriteHeader(status int) {
 // Write implements http.ResponseWriter.
 func (a *Answer) Write(p []byte) (int, error) {
 	a.WriteHeader(http.StatusOK)
-	a.Body = append(a.Body, p[:min(len(p), maxAnswer-len(a.Body))]...)
+	a.Body = append(a.Body, p[:min(len(p), maxResponseBody-len(a.Body))]...)
 	return len(p), nil
 }
