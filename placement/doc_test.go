@@ -97,7 +97,7 @@ func TestManualListsEveryReasonAndCause(t *testing.T) {
 	doc := manual(t)
 	for _, tt := range []struct{ typ, heading string }{
 		{"Reason", "## Reasons"},
-		{"Cause", "## When nobody may or can serve"},
+		{"Cause", "## Placement errors"},
 	} {
 		text, known := section(t, doc, tt.heading), constants(t, tt.typ)
 		for _, word := range known {
@@ -227,7 +227,7 @@ func TestManualQuotesTheCode(t *testing.T) {
 	} {
 		said[p.Unsatisfied[0]] = true
 	}
-	quotes := regexp.MustCompile("(?s)```text\n(.*?)\n```").FindAllStringSubmatch(section(t, doc, "## When nobody may or can serve"), -1)
+	quotes := regexp.MustCompile("(?s)```text\n(.*?)\n```").FindAllStringSubmatch(section(t, doc, "## Placement errors"), -1)
 	if len(quotes) == 0 {
 		t.Error("docs/placement.md quotes no refusal")
 	}
