@@ -48,6 +48,7 @@ func TestAnswerOnTheWire(t *testing.T) {
 		"transfer encoding":     {"GET", set("Transfer-Encoding", "chunked", "TE", "trailers"), "hello", []string{"Content-Length: 5"}, []string{"chunked", "trailers"}},
 		"hop by hop":            {"GET", set("Connection", "close, X-Mine", "X-Mine", "1", "Keep-Alive", "timeout=5", "Upgrade", "h2c", "Proxy-Connection", "x"), "", nil, []string{"X-Mine", "Keep-Alive", "h2c", "Proxy-", "close"}},
 		"reserved":              {"GET", set("perigee-receipt", "x", "Perigee-Hop-Entry", "x"), "", nil, []string{"erigee"}},
+		"for the cache":         {"GET", set("Perigee-CDN-Cache-Control", "no-store"), "", []string{"Perigee-Cdn-Cache-Control: no-store"}, nil},
 		"line breaks":           {"GET", set("X-A", "1\r\nSet-Cookie: evil=1\r\n\r\nbody"), "", []string{"X-A: 1  Set-Cookie: evil=1    body"}, []string{"\r\nSet-Cookie"}},
 		"line breaks in a name": {"GET", set("X-A: 1\r\nSet-Cookie", "evil"), "", nil, []string{"evil"}},
 		"control characters":    {"GET", set("X-A", "a\x00b", "X-B", "a\x7fb", "X-C", "a\tb"), "", []string{"X-C: a\tb"}, []string{"X-A", "X-B"}},

@@ -81,14 +81,17 @@ var hopByHop = []string{"Connection", "Keep-Alive", "Proxy-Connection", "Proxy-A
 // reserved is the prefix of names that only the gateway sets.
 const reserved = "Perigee-"
 
+// cacheControl is the exception: a function addresses it to the gateway's cache, and the gateway removes it.
+const cacheControl = "Perigee-Cdn-Cache-Control"
+
 func forbiddenHeader(name string) bool {
-	return slices.Contains(hopByHop, name) || name == "Content-Length" || strings.HasPrefix(name, reserved)
+	return slices.Contains(hopByHop, name) || name == "Content-Length" || strings.HasPrefix(name, reserved) && name != cacheControl
 }
 
 // forbiddenTrailer also covers what receivers act on before the body (RFC 9110, section 6.5.1).
 func forbiddenTrailer(name string) bool {
 	switch name {
-	case "Host", "Content-Type", "Content-Encoding", "Content-Range", "Set-Cookie", "Cache-Control", "Expires", "Location", "Vary", "Date", "Authorization", "Www-Authenticate":
+	case "Host", "Content-Type", "Content-Encoding", "Content-Range", "Set-Cookie", "Cache-Control", cacheControl, "Expires", "Location", "Vary", "Date", "Authorization", "Www-Authenticate":
 		return true
 	}
 	return forbiddenHeader(name)
