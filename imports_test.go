@@ -59,7 +59,7 @@ var ours = []struct {
 	{"gossip", []string{"", "internal/digest", "internal/record", "internal/identity", "internal/vfs"}, "keeps the View; never decides"},
 	{"internal/hostcall", []string{"runtime/abi/socket"}, "host services for language engines; independent of the language and of WebAssembly"},
 	{"internal/intl", []string{"internal/hostcall"}, "locale-sensitive formatting as host operations; keeps no state for a guest"},
-	{"runtime", []string{"", "internal/lambda", "internal/intl", "internal/hostcall", "internal/atomicfile", "internal/component", "internal/digest", "internal/wasmbin"}, "runs one function; knows no peers and no routes"},
+	{"runtime", []string{"", "internal/origin", "internal/lambda", "internal/intl", "internal/hostcall", "internal/atomicfile", "internal/component", "internal/digest", "internal/wasmbin"}, "runs one function; knows no peers and no routes"},
 	{"edgeproxy/conn", []string{""}, "what lies between a socket and the requests on it; knows no functions and no routes"},
 	{"edgeproxy", []string{"", "placement", "internal/handover"}, "from a client's socket to a response; peers are behind its interfaces"},
 	{"state/engine", []string{"internal/atomicfile"}, "keys and values on one disk; knows no nodes and no functions"},

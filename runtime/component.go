@@ -191,6 +191,7 @@ func startComponent(ctx context.Context, q *request) error {
 }
 
 func keepHandles(q *request) (err error) {
+	q.rev.lingers = q.component.Startup().Lingers
 	q.rev.handles, err = q.component.Handles()
 	return err
 }
@@ -210,6 +211,7 @@ func (q *request) componentConfig() wasip2.Config {
 	return wasip2.Config{
 		Env: q.rev.env, Files: files, Temp: q.instance.TakeBeside, Outbound: q.outbound, Connect: q.connect, Function: q.instance.Function, Handles: q.rev.handles,
 		MemoryLimit: q.instance.MemoryLimit(),
+		Lingers:     q.lingering != nil, SkipWarmUp: q.rev.skipWarmUp,
 	}
 }
 
@@ -218,8 +220,14 @@ func (q *request) closeComponent() {
 	if q.component == nil {
 		return
 	}
+	q.stopReading()
+	q.component.Close()
+}
+
+// stopReading interrupts a component's read of the request body.
+func (q *request) stopReading() {
 	if q.component.Reading() && http.NewResponseController(q.writer).SetReadDeadline(time.Unix(1, 0)) != nil {
 		_ = q.exchange.Request.Body.Close()
 	}
-	q.component.Close()
+	q.component.StopReading()
 }

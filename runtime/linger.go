@@ -115,6 +115,9 @@ func (q *request) linger(answered bool) {
 	}
 	x.Await(func() { x.Must(x.Answer.Finish()) })
 	x.Answer.Leave()
+	if q.component != nil {
+		x.Await(q.stopReading)
+	}
 	x.Request.Body = nil
 	l.alone()
 	select {

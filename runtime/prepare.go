@@ -3,10 +3,13 @@ package runtime
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
@@ -65,8 +68,11 @@ var errDrawn = errors.New("while it started it took random bytes or the time of 
 // unrelated sees to it that requests which continue from the guest as it is have no random numbers in common, or
 // returns errDrawn.
 func (q *request) unrelated() error {
-	if q.rev.repeats || q.rev.source != nil { // an engine's program draws its own numbers anew
+	if q.rev.repeats {
 		return nil
+	}
+	if q.rev.source != nil {
+		return q.checkProgramDraws()
 	}
 	d := q.exchange.Draws
 	if d.Seed != 0 {
@@ -76,6 +82,43 @@ func (q *request) unrelated() error {
 		return errDrawn
 	}
 	return nil
+}
+
+// errWarmUpDrawn means that a program has to be started again, without its warm-up request.
+var errWarmUpDrawn = errors.New("warm is ignored because its request draws random values, which all requests would share: choose a path that draws none")
+
+const topLevelDrawn = "top-level code draws random values, which all requests share: generate ids and keys inside the handler"
+
+// checkProgramDraws looks for random values in the image of a program. Libraries seed their id generators on first use,
+// so the image must not contain a warm-up request that drew any. Top-level code cannot be left out, and starting an
+// engine for each request would take too long, so values drawn there only cause a warning.
+func (q *request) checkProgramDraws() error {
+	startup := q.component.Startup()
+	if startup.RandomWarmUp {
+		return errWarmUpDrawn
+	}
+	var warnings []string
+	if q.rev.skipWarmUp {
+		warnings = append(warnings, errWarmUpDrawn.Error())
+	}
+	if startup.RandomTopLevel {
+		warnings = append(warnings, topLevelDrawn)
+	}
+	if warnings != nil {
+		q.rev.warning = strings.Join(warnings, "; ") + `, or accept shared values with isolation = "image"`
+		q.exchange.Log.Line(slog.LevelWarn, []byte(q.rev.warning))
+	}
+	return nil
+}
+
+// StartWarning returns a warning about the startup of a loaded revision for its author, or "".
+func (r *Runtime) StartWarning(id perigee.RevisionID) string {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	if rev := r.revs[id]; rev != nil {
+		return rev.warning
+	}
+	return ""
 }
 
 // nobody is the client of a guest that starts.

@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
@@ -72,6 +73,9 @@ type revision struct {
 	logger   *slog.Logger
 	logRate  *abi.LogRate
 	keep     func(abi.Line) // nil = nobody keeps lines
+
+	skipWarmUp bool   // its warm-up request draws random values
+	warning    string // see Runtime.StartWarning
 
 	flow     overload.Flow // guarded by the limiter
 	inFlight atomic.Int32
@@ -193,6 +197,10 @@ func (r *Runtime) startUp(ctx context.Context, rev *revision, wasm []byte, o san
 		return err
 	}
 	err = r.prepare(ctx, rev) // others may be woken meanwhile
+	if errors.Is(err, errWarmUpDrawn) {
+		rev.skipWarmUp = true
+		err = r.prepare(ctx, rev)
+	}
 	if err != nil && rev.source != nil {
 		rev.module.Close()
 		return err

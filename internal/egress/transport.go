@@ -104,6 +104,9 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 	if up != nil {
 		key = up.ask(out.Header)
 	}
+	if o.Scheme != origin.Function {
+		origin.KeepRawPath(out.URL)
+	}
 	switch {
 	case o.Scheme == origin.Function:
 		resp, err = t.callFunction(o.Host, out)

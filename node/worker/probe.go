@@ -45,6 +45,9 @@ func (r *Replicator) probe(rev *perigee.Revision, h *holding) {
 		}
 		control.Pause(r.life, probePause)
 	}
+	if warning := r.runtime.StartWarning(rev.ID); warning != "" && !got.bad {
+		got.text += "; warning: " + warning
+	}
 	if r.life.Err() == nil {
 		r.trials.probed(rev.ID, got)
 	}

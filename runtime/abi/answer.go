@@ -94,6 +94,9 @@ func (a *Answer) Alone() { a.alone = true }
 // Leave ends the answer, which is complete. What the guest still writes is dropped.
 func (a *Answer) Leave() { a.left, a.waits = true, false }
 
+// Left reports whether further writes are dropped, because the answer is complete or the client has gone.
+func (a *Answer) Left() bool { return a.left }
+
 // add adds to the body, whoever wrote it.
 func (a *Answer) add(p []byte) error {
 	if a.left {

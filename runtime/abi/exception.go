@@ -18,8 +18,11 @@ func (x *Exchange) Exception() string {
 	return x.Log.exception
 }
 
+// StalledEventLoop is logged by the JavaScript engine if it runs out of work before the response is complete.
+const StalledEventLoop = "JS event loop terminated"
+
 // exceptionWords occur in the exception reports of JavaScript, Python, Go, Rust, Java and Ruby.
-var exceptionWords = []string{"Error", "error", "ERROR", "Exception", "Traceback", "panic", "thrown: ", "    at "}
+var exceptionWords = []string{"Error", "error", "ERROR", "Exception", "Traceback", "panic", "thrown: ", "    at ", StalledEventLoop}
 
 const maxExceptionText = 300
 

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/tetratelabs/wazero/api"
 	"github.com/tetratelabs/wazero/sys"
@@ -30,6 +31,8 @@ type Config struct {
 	Handles  Handles                             // what the guest got before it became an image
 
 	MemoryLimit int64 // of the guest, in bytes
+	Lingers     bool  // the guest may outlive its client
+	SkipWarmUp  bool  // tells a JavaScript program not to serve its warm-up request
 }
 
 // Handles are resources by handle, in the order of their numbers from 1.
@@ -49,6 +52,10 @@ type Call struct {
 	refusal error         // it said this instead
 
 	hostCalls *hostCalls // nil until the first host call
+
+	engine     engineExchange
+	startup    Startup
+	drewRandom bool // in the current phase of startup
 
 	// Of the host function that runs.
 	ctx context.Context
@@ -103,6 +110,8 @@ func (c *Call) Serve(ctx context.Context) error {
 		return &abi.GuestError{Kind: abi.BadResponse, Detail: "it answered with an error instead of a response: " + c.refusal.Error()}
 	case !c.set:
 		return &abi.GuestError{Kind: abi.NoResponse, Detail: "it returned and had not called response-outparam.set"}
+	case !c.reply.complete() && strings.Contains(c.Exception(), abi.StalledEventLoop):
+		return &abi.GuestError{Kind: abi.NoResponse, Detail: "its handler waits for a promise that can never be settled"}
 	case !c.reply.complete():
 		return &abi.GuestError{Kind: abi.BadResponse, Detail: "it returned and had not finished the body of its response (outgoing-body.finish)"}
 	}

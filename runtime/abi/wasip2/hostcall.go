@@ -19,7 +19,25 @@ const HostCallImport = hostCallInterface + ".call"
 var services = []hostcall.Ops{withRequest(requestOps), hostcall.Standard, intl.Ops, lambda.Ops}
 
 // requestOps are the operations that act on the HTTP exchange or on the bundle.
-var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){}
+var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
+	"http.headers":     requestHeaders,
+	"http.length":      requestLength,
+	"http.respond":     respond,
+	"http.respondText": respondText,
+	"http.write":       writeBody,
+	"http.end":         endBody,
+	"http.abort":       abortResponse,
+	"http.readable":    bodyReadable,
+	"http.read":        readBody,
+	"http.linger":      outliveClient,
+	"http.fetch":       startFetch,
+	"http.writable":    uploadWritable,
+	"http.answered":    fetchAnswered,
+	"http.response":    fetchResponse,
+	"http.close":       closeFetch,
+	"start.lingers":    declareLinger,
+	"start.phase":      endStartPhase,
+}
 
 // The engine exchanges frames with the host through one fixed buffer in its memory, the window. Most calls consist of
 // stepCall alone. The other steps transfer frames that are larger than the window.
@@ -94,7 +112,7 @@ func (c *Call) newSession() *hostcall.Session {
 			c.Pay(fuel * bytesPerFuel)
 		},
 		Take:   func(bytes int64) bool { return c.config.Temp != nil && c.config.Temp(bytes) },
-		Random: func() { c.Draws.Others++ },
+		Random: c.noteRandom,
 	}, services...)
 }
 

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/perigee-edge/perigee/internal/origin"
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
@@ -104,6 +105,7 @@ func requestHeader(r *http.Request) http.Header {
 func uri(r *http.Request) string {
 	u := *r.URL
 	u.Scheme, u.Host, u.User, u.Opaque = "", "", nil, ""
+	origin.KeepRawPath(&u)
 	return u.RequestURI()
 }
 

@@ -20,12 +20,12 @@ func (c *Call) get32(p uint64) uint64    { return uint64(le.Uint32(c.Room(c.mod,
 // text returns a text of the guest.
 func (c *Call) text(p, n uint64) string { return c.ReadString(c.mod, uint32(p), uint32(n)) }
 
-// allocate has the guest find room for n bytes.
+// allocate calls the guest's allocator. It does so for an empty list too, because the guest may free the address.
 func (c *Call) allocate(n, align int) uint64 {
-	if n == 0 {
+	f := c.config.Function(component.Realloc)
+	if n == 0 && f == nil {
 		return uint64(align)
 	}
-	f := c.config.Function(component.Realloc)
 	if f == nil {
 		c.Trap("it exports no function by which the host could return a list")
 	}

@@ -106,7 +106,7 @@ func (c *Call) sleep(events []event) {
 
 // idle sends what the guest has written so far.
 func (c *Call) idle() {
-	if c.set && c.Answer.Waits() {
+	if c.set && (c.Answer.Waits() || c.engine.flushHead && !c.Answer.Sent()) {
 		c.Await(func() { c.Must(c.Answer.Flush()) })
 	}
 }

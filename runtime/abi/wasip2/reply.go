@@ -131,6 +131,9 @@ func (s *replySink) abort() {}
 // setResponse (outparam, a result of a response or an error-code).
 func setResponse(c *Call, p []uint64) {
 	take[outparam](c, p[0])
+	if c.engine.responded {
+		return
+	}
 	if c.set = true; p[1] != 0 {
 		c.refusal = httpError(p[2])
 		return

@@ -238,7 +238,12 @@ func getResponse(c *Call, p []uint64) {
 	if err != nil {
 		c.put8(at+16, 1)
 		c.putError(at+24, c.tell(f.reason(err)))
+		c.Await(f.sent.Close)
 		return
+	}
+	if resp.StatusCode == http.StatusNoContent || resp.StatusCode == http.StatusNotModified {
+		c.Await(f.sent.Close) // the guest has no body to read, and may never drop the response
+		resp.Body = http.NoBody
 	}
 	c.put8(at+16, 0)
 	c.put32(at+24, c.put(&incomingResponse{Response: resp, future: f}))
@@ -267,8 +272,10 @@ func consumeResponse(c *Call, p []uint64) {
 	if r.future.idle > 0 {
 		in = impatient{in, r.future}
 	}
+	s := c.body(in, false, c.config.Outbound.Count)
+	s.ended = r.future.sent.Close // a guest with a garbage collector may never drop the body
 	c.putHandle(p[1], &incomingBody{
-		source: c.body(in, false, c.config.Outbound.Count), close: r.future.sent.Close,
+		source: s, close: r.future.sent.Close,
 		trailer: func() http.Header { return r.Trailer },
 	})
 }

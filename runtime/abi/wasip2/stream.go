@@ -175,6 +175,7 @@ type source struct {
 	in      io.Reader
 	client  bool              // it is the body of the request
 	count   func(n int) error // is told what was read
+	ended   func()            // is called when the guest has read to the end; may be nil
 	buf     []byte            // read, and not taken
 	err     error             // what came after it
 	size    int               // of the next read
@@ -219,6 +220,9 @@ func (s *source) waits() bool {
 
 func (s *source) read(_ *Call, n int) ([]byte, error) {
 	if len(s.buf) == 0 {
+		if s.err != nil && s.ended != nil {
+			s.ended()
+		}
 		return nil, s.err
 	}
 	b := s.buf[:min(n, len(s.buf))]

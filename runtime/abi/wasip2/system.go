@@ -105,12 +105,12 @@ func randomFunctions(bytes, number string) []function {
 			}
 			b := make([]byte, p[0])
 			_, _ = rand.Read(b) // it never fails
-			c.Draws.Others++
+			c.noteRandom()
 			c.Pay(len(b))
 			putList(c, p[1], b)
 		}},
 		{number, ":I", func(c *Call, p []uint64) {
-			c.Draws.Others++
+			c.noteRandom()
 			p[0] = random()
 		}},
 	}

@@ -1,0 +1,159 @@
+package wasip2
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/perigee-edge/perigee/internal/hostcall"
+	"github.com/perigee-edge/perigee/runtime/abi"
+	"github.com/perigee-edge/perigee/runtime/abi/outbound"
+)
+
+// engineFetch is an outgoing request of a JavaScript program.
+type engineFetch struct {
+	sent     *outbound.Sent
+	method   string
+	raw      bool // a compressed response is not decoded
+	upload   *pipe
+	body     *source // of the response; nil until that has arrived
+	reserved int64   // memory for decoding the response
+}
+
+func (c *Call) fetchOf(call *hostcall.Call) *engineFetch {
+	return get[*engineFetch](c, uint64(call.Int(0)))
+}
+
+var errChunkSize = errors.New("the chunk does not fit into the upload buffer")
+
+// startFetch implements http.fetch(method, url, headers, body, raw) and returns a handle. The body is at most one chunk. If
+// it is null, http.write and http.end follow.
+func startFetch(c *Call, call *hostcall.Call) (any, error) {
+	method, target := call.String(0), call.String(1)
+	if !abi.Token(method) || len(method)+len(target) > c.Limits.HeaderBytes {
+		return nil, hostcall.Errorf(hostcall.CodeType, "the method is invalid or the URL is longer than %d bytes", c.Limits.HeaderBytes)
+	}
+	u, err := url.Parse(target)
+	if err != nil {
+		return nil, err
+	}
+	header := abi.NewFields(nil, c.Limits)
+	if err := addHeaders(&header, call.String(2)); err != nil {
+		return nil, err
+	}
+	r := &http.Request{Method: method, URL: u, Header: header.Map(), Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1}
+	f := &engineFetch{method: method, raw: call.Bool(4), upload: &pipe{body: &outgoingBody{}, changed: make(chan struct{})}}
+	if !f.raw {
+		hostcall.PreferGzip(r.Header)
+	}
+	if !call.Has(3) {
+		f.upload.attach(r)
+	} else if err := c.setBody(r, call.Bytes(3)); err != nil {
+		return nil, err
+	}
+	if f.sent, err = c.config.Outbound.Send(c.ctx, r); err != nil {
+		return nil, c.tell(err)
+	}
+	return int(c.put(f)), nil
+}
+
+// setBody gives a request a body that the transport can send again if an idle connection turns out to be closed.
+func (c *Call) setBody(r *http.Request, body []byte) error {
+	if len(body) > chunk {
+		return errChunkSize
+	}
+	r.Header.Del("Content-Length")
+	if len(body) > 0 {
+		body = bytes.Clone(body)
+		r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil }
+		r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
+	}
+	return c.config.Outbound.Count(len(body))
+}
+
+// uploadWritable implements the event http.writable(handle), after which the program may write one chunk.
+func uploadWritable(c *Call, call *hostcall.Call) (any, error) {
+	return hostEventOf(c.fetchOf(call).upload.ready), nil
+}
+
+func (f *engineFetch) write(c *Call, b []byte) (more bool, err error) {
+	if len(b) > chunk || !f.upload.ready().happened() {
+		return false, errChunkSize
+	}
+	if err = f.upload.write(c, b); err == io.EOF {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// fetchAnswered implements the event http.answered(handle).
+func fetchAnswered(c *Call, call *hostcall.Call) (any, error) {
+	done := c.fetchOf(call).sent.Done
+	return hostEventOf(func() event { return event{done: done} }), nil
+}
+
+// responseHead is the result of http.response.
+type responseHead struct {
+	Status     int      `json:"status"`
+	StatusText string   `json:"statusText"`
+	Headers    []string `json:"headers"`
+	Length     int64    `json:"length"` // of the body as the program reads it; -1 = unknown
+}
+
+// fetchResponse implements http.response(handle). A compressed body is decoded.
+func fetchResponse(c *Call, call *hostcall.Call) (any, error) {
+	f := c.fetchOf(call)
+	if f.body != nil || !(event{done: f.sent.Done}).happened() {
+		return nil, errors.New("the response has not arrived or was already taken")
+	}
+	resp, err := f.sent.Result()
+	if err != nil {
+		return nil, c.tell(err)
+	}
+	head := responseHead{Status: resp.StatusCode, StatusText: http.StatusText(resp.StatusCode), Length: -1}
+	if _, text, ok := strings.Cut(resp.Status, " "); ok {
+		head.StatusText = text
+	}
+	switch {
+	case f.method == http.MethodHead || resp.StatusCode == http.StatusNoContent || resp.StatusCode == http.StatusNotModified:
+		head.Length = 0
+	case resp.ContentLength > 0 || resp.Header.Get("Content-Length") == "0":
+		head.Length = resp.ContentLength
+	}
+	in, header, fuelPerByte := io.Reader(resp.Body), resp.Header, 0
+	if coding, ok := hostcall.ContentCodingOf(resp); ok && !f.raw && head.Length != 0 {
+		if err := c.hostCalls.session.Reserve(coding.Memory); err != nil {
+			return nil, err
+		}
+		f.reserved = coding.Memory
+		in, fuelPerByte = coding.Decode(in), hostcall.DecodeFuel
+		header, head.Length = header.Clone(), -1
+		header.Del("Content-Encoding")
+		header.Del("Content-Length")
+	}
+	f.body = c.body(in, false, func(n int) error {
+		c.Pay(n * fuelPerByte * bytesPerFuel)
+		return c.config.Outbound.Count(n)
+	})
+	head.Headers = headerList(header)
+	return head, nil
+}
+
+// closeFetch implements http.close(handle). It cancels the request if that is still in progress.
+func closeFetch(c *Call, call *hostcall.Call) (any, error) {
+	f := take[*engineFetch](c, uint64(call.Int(0)))
+	c.Await(func() {
+		f.sent.Close()
+		if f.body != nil && f.body.pending != nil {
+			<-f.body.pending
+		}
+	})
+	if f.body != nil {
+		*f.body = source{err: http.ErrBodyReadAfterClose} // frees the buffer and the decoder
+	}
+	c.hostCalls.session.Release(f.reserved)
+	return nil, nil
+}

@@ -1,0 +1,296 @@
+package wasip2
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/perigee-edge/perigee/internal/hostcall"
+	"github.com/perigee-edge/perigee/runtime/abi"
+)
+
+// JavaScript programs exchange HTTP messages through the host operations in this file and in enginefetch.go. The
+// engine's own use of wasi:http cannot report a failed body, cancel a request or release a response. The other side is
+// internal/source/js/runtime/host-transport.ts.
+
+// clientHandle refers to the exchange with the client. Other handles refer to an *engineFetch.
+const clientHandle = 0
+
+// engineExchange is the state of the exchange with the client.
+type engineExchange struct {
+	request   *source // the request body, once the program has asked for it
+	responded bool    // the response was set by http.respond, so the one that the engine sets is a placeholder
+	flushHead bool    // the headers are to be sent as soon as the program waits
+}
+
+// requestHeaders implements http.headers().
+func requestHeaders(c *Call, _ *hostcall.Call) (any, error) {
+	h := requestHeader(c.Request)
+	h["Host"] = []string{c.Request.Host}
+	return headerList(h), nil
+}
+
+// requestLength implements http.length(). It returns null if the length of the request body is unknown.
+func requestLength(c *Call, _ *hostcall.Call) (any, error) {
+	if n := c.Request.ContentLength; n >= 0 {
+		return int(n), nil
+	}
+	return nil, nil
+}
+
+// headerList returns alternating names and values. As in the Fetch standard, each byte of a value is one character.
+func headerList(h http.Header) []string {
+	list := make([]string, 0, 2*len(h))
+	for name, values := range h {
+		for _, value := range values {
+			characters := make([]rune, len(value))
+			for i := range characters {
+				characters[i] = rune(value[i])
+			}
+			list = append(list, strings.ToLower(name), string(characters))
+		}
+	}
+	return list
+}
+
+// addHeaders adds lines of the form name:value. A value is sent as Latin-1 if possible, and otherwise as UTF-8.
+func addHeaders(to *abi.Fields, lines string) error {
+	for line := range strings.Lines(lines) {
+		name, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), ":")
+		if !abi.Token(name) || strings.ContainsAny(value, "\r\x00") {
+			return &abi.GuestError{Kind: abi.BadResponse, Detail: fmt.Sprintf("invalid header %.40q", name)}
+		}
+		if connectionField(name) {
+			continue
+		}
+		if !strings.ContainsFunc(value, func(r rune) bool { return r > unicode.MaxLatin1 }) {
+			b := make([]byte, 0, len(value))
+			for _, r := range value {
+				b = append(b, byte(r))
+			}
+			value = string(b)
+		}
+		if err := to.Add(name, value); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// respond implements http.respond(status, headers, body). If body is null, http.write and http.end follow.
+func respond(c *Call, call *hostcall.Call) (any, error) {
+	var body []byte
+	if call.Has(2) {
+		body = call.Bytes(2)
+	}
+	c.beginResponse(call.Int(0), call.String(1), body, !call.Has(2))
+	return nil, nil
+}
+
+// respondText implements http.respondText(message), a cheaper form of http.respond. The message consists of a line with
+// the status, the header lines, an empty line and the body.
+func respondText(c *Call, call *hostcall.Call) (any, error) {
+	head, body, _ := bytes.Cut(call.Bytes(0), []byte("\n\n"))
+	line, headers, _ := strings.Cut(string(head), "\n")
+	status, _ := strconv.Atoi(line) // 0 is rejected as a status
+	c.beginResponse(status, headers, body, false)
+	return nil, nil
+}
+
+func (c *Call) beginResponse(status int, headers string, body []byte, streams bool) {
+	if c.Phase == abi.Starting { // a warm-up request has no client
+		return
+	}
+	if c.set {
+		c.Trap("it responded twice")
+	}
+	c.Must(c.Answer.SetStatus(status))
+	header := c.Answer.Header()
+	c.Must(addHeaders(header, headers))
+	c.set, c.engine.responded = true, true
+	if streams {
+		c.reply = &outgoingBody{wrote: true}
+		// The client of an event stream waits for the headers, however late the first event is.
+		c.engine.flushHead = header.Values("Content-Length") == nil && header.Values("Content-Encoding") == nil
+	} else if len(body) > 0 {
+		header.Map()["Content-Length"] = []string{strconv.Itoa(len(body))}
+		c.writeResponse(body)
+	}
+}
+
+var gzipMagic = []byte{0x1f, 0x8b}
+
+func (c *Call) writeResponse(b []byte) {
+	// A Worker sets Content-Encoding on an uncompressed body to have it compressed. Here the gateway compresses it.
+	if header := c.Answer.Header().Map(); c.Answer.Bytes() == 0 && c.Answer.Status() != http.StatusPartialContent &&
+		header.Get("Content-Encoding") == "gzip" && !bytes.HasPrefix(gzipMagic, b[:min(len(b), len(gzipMagic))]) {
+		header.Del("Content-Encoding")
+	}
+	var err error
+	c.Await(func() { err = c.Answer.Write(b) })
+	c.Must(err)
+}
+
+// writeBody implements http.write(handle, bytes). It returns false if the receiver wants no more.
+func writeBody(c *Call, call *hostcall.Call) (any, error) {
+	if call.Int(0) != clientHandle {
+		return c.fetchOf(call).write(c, call.Bytes(1))
+	}
+	if c.reply.complete() {
+		return false, nil
+	}
+	c.writeResponse(call.Bytes(1))
+	return !c.Answer.Left(), nil
+}
+
+// endBody implements http.end(handle), which completes an outgoing body.
+func endBody(c *Call, call *hostcall.Call) (any, error) {
+	if call.Int(0) != clientHandle {
+		c.fetchOf(call).upload.finish(c)
+	} else if c.reply != nil {
+		c.reply.ended = true
+	}
+	return nil, nil
+}
+
+// abortResponse implements http.abort(reason). It ends the request, so that the client sees an incomplete response.
+func abortResponse(c *Call, call *hostcall.Call) (any, error) {
+	c.Trap("the response body failed: %.300s", call.String(0))
+	return nil, nil
+}
+
+// incoming returns the body that arrives on the exchange whose handle is the first argument.
+func (c *Call) incoming(call *hostcall.Call) *source {
+	if call.Int(0) == clientHandle {
+		return c.requestBody()
+	}
+	f := c.fetchOf(call)
+	if f.body == nil {
+		c.Trap("it reads the body of a response that has not arrived")
+	}
+	return f.body
+}
+
+func (c *Call) requestBody() *source {
+	if c.engine.request == nil {
+		c.engine.request = c.body(c.Request.Body, true, func(int) error { return nil })
+		if c.Request.Body == nil || c.Request.Body == http.NoBody {
+			c.engine.request.err = io.EOF
+		}
+	}
+	return c.engine.request
+}
+
+// bodyReadable implements the event http.readable(handle).
+func bodyReadable(c *Call, call *hostcall.Call) (any, error) {
+	return hostEventOf(c.incoming(call).ready), nil
+}
+
+func hostEventOf(p pollable) hostcall.Event {
+	return func() <-chan struct{} {
+		if e := p(); !e.happened() {
+			return e.done
+		}
+		return nil
+	}
+}
+
+// readBody implements http.read(handle, relay). It returns the next chunk, null at the end, or false if the program
+// has to wait. With relay, the chunk goes to the client without entering the guest's memory, and the result is false.
+func readBody(c *Call, call *hostcall.Call) (any, error) {
+	s := c.incoming(call)
+	if !s.ready().happened() {
+		return false, nil
+	}
+	b, err := s.read(c, chunk)
+	switch {
+	case err == io.EOF:
+		return nil, nil
+	case err != nil:
+		return nil, err
+	case !call.Bool(1):
+		return b, nil
+	case c.reply.complete() || c.Answer.Left():
+		return nil, nil
+	}
+	c.Pay(len(b))
+	c.writeResponse(b)
+	return false, nil
+}
+
+// outliveClient implements http.linger(answered): the program has background work, which continues if the client
+// disconnects. If the response is complete, the client's connection is released now.
+func outliveClient(c *Call, call *hostcall.Call) (any, error) {
+	answered := call.Bool(0) && c.set && c.reply.complete()
+	if !c.config.Lingers {
+		return nil, nil
+	}
+	c.Linger(false)
+	if answered {
+		c.retainRequestBody()
+		c.Linger(true)
+	}
+	return nil, nil
+}
+
+// Background work often reads the request body, which is gone once the client's connection is released. These limit
+// how much of it is kept, and for how long that may delay the response.
+const (
+	retainBytes = 1 << 20
+	retainTime  = time.Second
+)
+
+var errBodyReleased = errors.New("the request body is no longer available: read it before returning the response")
+
+// retainRequestBody replaces the unread part of the request body with a copy in memory.
+func (c *Call) retainRequestBody() {
+	s := c.requestBody()
+	if s.pending == nil && s.err != nil {
+		return
+	}
+	deadline := time.After(retainTime)
+	// Call.wait would flush the response, after which an HTTP/1 server may discard the request body.
+	arrived := func() bool {
+		if e := s.ready(); !e.happened() {
+			c.Await(func() {
+				select {
+				case <-e.done:
+				case <-deadline:
+					deadline = nil
+				}
+			})
+		}
+		return deadline != nil && s.ready().happened()
+	}
+	kept := &source{count: s.count, err: errBodyReleased}
+	for len(kept.buf) <= retainBytes && arrived() {
+		b, err := s.read(c, chunk)
+		if err != nil {
+			kept.err = err
+			break
+		}
+		kept.buf = c.Keep(kept.buf, b)
+	}
+	c.engine.request = kept
+}
+
+// StopReading waits for a pending read of the request body, which the caller has interrupted, and prevents new ones.
+func (c *Call) StopReading() {
+	for _, s := range c.bodies {
+		if !s.client {
+			continue
+		}
+		if s.pending != nil {
+			<-s.pending
+		}
+		if s.err != io.EOF {
+			s.err = errBodyReleased
+		}
+	}
+}
