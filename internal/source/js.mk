@@ -15,6 +15,7 @@ test-apps: bin/perigee ## compare JavaScript apps with workerd, Node.js and Deno
 	PERIGEE_APPS=$(CURDIR)/bin/perigee PERIGEE_APPS_QUICK=$(QUICK) go test -count=1 -timeout 2h -run '^TestApps$$$(if $(APP),/^$(APP))' $(if $(V),-v) ./internal/test/apps
 
 .PHONY: js-modules
-js-modules: ## regenerate internal/source/modules/npm from its lock file (needs npm)
+js-modules: ## regenerate internal/source/modules/npm and the Unicode tables from the lock file (needs npm)
 	npm ci --prefix internal/source/modules --ignore-scripts --no-audit --no-fund
 	go run ./internal/source/modules internal/source/modules internal/source/modules/npm
+	node internal/source/modules/unicode.mjs
