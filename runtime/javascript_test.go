@@ -17,24 +17,30 @@ import (
 // loadJavaScript bundles a program with the JavaScript layer and loads it.
 func loadJavaScript(t testing.TB, r *runtime.Runtime, id perigee.RevisionID, script string, limits perigee.Limits) {
 	t.Helper()
+	spec := javaScriptSpec(t, script, source.Options{})
+	spec.Function, spec.Limits = string(id), limits
+	if err := r.Load(t.Context(), id, spec); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func javaScriptSpec(t testing.TB, script string, options source.Options) runtime.Spec {
+	t.Helper()
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "app.js"), []byte(script), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	p, err := source.Bundle(dir, "app.js", source.Options{})
+	p, err := source.Bundle(dir, "app.js", options)
 	if err != nil {
 		t.Fatal(err)
 	}
-	err = r.Load(t.Context(), id, runtime.Spec{
-		Function: string(id), Digest: digest.Sum([]byte(script)), Limits: limits,
+	return runtime.Spec{
+		Function: "js", Digest: digest.Sum([]byte(script)),
 		Program: &runtime.Program{
 			Engine:    engine.JavaScript.Digest,
 			Component: func(context.Context) ([]byte, error) { return engine.JavaScript.Component() },
 			Files:     engine.Files(engine.InMemory(p.Files), nil),
 		},
-	})
-	if err != nil {
-		t.Fatal(err)
 	}
 }
 

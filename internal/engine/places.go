@@ -28,7 +28,7 @@ func Places(source fs.FS) func(line string) string {
 		if !strings.Contains(line, scriptName) {
 			return line
 		}
-		if line = read().translate(line); strings.Contains(line, " perigee:") {
+		if line = read().translate(line); strings.Contains(line, " perigee:") || strings.Contains(line, " (perigee:") {
 			return "" // what stands around the program
 		}
 		if strings.HasPrefix(line, "perigee:") {

@@ -47,7 +47,9 @@ func neededModules(script []byte, included []string) []string {
 			needed = append(needed, file)
 		}
 	}
-	slices.Sort(needed)
+	// The Web APIs come first, because other modules capture timers and extend streams while they are evaluated.
+	key := func(file string) string { return strings.TrimPrefix(file, "js/web") }
+	slices.SortFunc(needed, func(a, b string) int { return strings.Compare(key(a), key(b)) })
 	return needed
 }
 

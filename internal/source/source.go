@@ -130,6 +130,9 @@ func bundleScript(p *resolver, entry string) (_ *Program, err error) {
 			script = f.Contents
 		}
 	}
+	if script, places, err = lowerAwait(script, places); err != nil {
+		return nil, err
+	}
 	head := unicodeProperties(script)
 	out.Files[scriptName] = append([]byte(head), script...)
 	if out.Files[mapName], err = shift(places, strings.Count(head, "\n")); err != nil {

@@ -7,3 +7,8 @@ declare module 'perigee:env' {
 declare module 'node:urlpattern' {
   export const URLPattern: unknown;
 }
+
+declare module '*/npm/webstreams.js' {
+  const classes: Record<string, { prototype: object }>;
+  export default classes;
+}

@@ -1,4 +1,5 @@
 // node:stream is the readable-stream package, which is the Node.js source without the conversions to and from web streams.
+import '../web/streams.ts';
 import { Buffer } from 'node:buffer';
 import type { Duplex, DuplexOptions, Readable, Writable } from 'node:stream';
 import Stream from '../../modules/npm/stream.js';

@@ -1,5 +1,7 @@
 // Response streaming for Lambda handlers.
 //perigee:provides streamifyResponse
+import '../runtime/linger.ts';
+import '../web/streams.ts';
 import { Writable } from 'node:stream';
 import { context } from '../runtime/dispatch.ts';
 import { encodedResponse } from './bytes.ts';

@@ -1,24 +1,58 @@
 // Makes the console print errors with their stack traces. The host maps the positions to the author's files.
 
-const maxFrames = 20;
+const maxCauses = 5;
 
-/** Formats an error, and returns any other value unchanged. The repeated frames of a recursion are printed once. */
-function formatError(value: unknown): unknown {
-  if (!(value instanceof Error)) return value;
-  const stack = [...new Set((value.stack ?? '').split('\n'))].filter(Boolean).slice(0, maxFrames);
-  const frames = stack.map((line) => '    at ' + (line[0] === '@' ? line.slice(1) : line.replace('@', ' ')));
-  const missing = /^"?(Intl|WebAssembly)"? is not defined/.exec(value.message);
-  const hint = missing ? [`    ${missing[1]} is not here: see docs/javascript.md for what to use instead`] : [];
-  const cause = value.cause ? [`caused by ${formatError(value.cause)}`] : [];
-  return [`${value.name}: ${value.message}`, ...hint, ...frames, ...cause].join('\n');
+/** The repeated frames of a recursion are printed once. */
+function formatError(error: Error, depth = 0): string {
+  const frames = new Set(String(error.stack).split('\n').filter((line) => line.startsWith('    at ')));
+  const lines = [`${error.name}: ${error.message}`];
+  if (/^"?WebAssembly"? is not defined/.test(error.message)) lines.push('    WebAssembly is not supported: see docs/javascript.md for alternatives');
+  for (const frame of frames) lines.push(frame.replace(/\((.*)\)$/, '$1'));
+  const { cause } = error;
+  if (cause && depth < maxCauses) lines.push(`caused by ${cause instanceof Error ? formatError(cause, depth + 1) : describe(cause)}`);
+  return lines.join('\n');
 }
+
+function describe(value: unknown): string {
+  try {
+    return typeof value === 'object' ? JSON.stringify(value) : String(value);
+  } catch {
+    return Object.prototype.toString.call(value);
+  }
+}
+
+/** The engine would print the internal state of the runtime's own classes. */
+function printable(value: unknown): unknown {
+  if (value instanceof Error) return formatError(value);
+  if (value instanceof Headers) return Object.fromEntries(value);
+  if (value instanceof Request) return { method: value.method, url: value.url, headers: printable(value.headers) };
+  if (value instanceof Response) return { status: value.status, url: value.url, headers: printable(value.headers) };
+  return value;
+}
+
+/** Applies the format specifiers in the first argument (https://console.spec.whatwg.org/#formatter). */
+function format(args: unknown[]): unknown[] {
+  const [first, ...rest] = args.map(printable);
+  if (typeof args[0] !== 'string' || rest.length === 0 || !args[0].includes('%')) return args.length > 0 ? [first, ...rest] : [];
+  const text = args[0].replace(/%([%sdifjoOc])/g, (specifier, kind: string) => {
+    if (kind === '%') return kind;
+    if (rest.length === 0) return specifier;
+    const value = describe(rest.shift());
+    if (kind === 'c') return '';
+    return kind === 'i' ? `${parseInt(value, 10)}` : kind === 'd' || kind === 'f' ? `${parseFloat(value)}` : value;
+  });
+  return [text, ...rest];
+}
+
+const printError = console.error.bind(console);
 
 for (const level of ['debug', 'error', 'info', 'log', 'trace', 'warn'] as const) {
   const print = console[level].bind(console);
-  console[level] = (...args: unknown[]) => print(...args.map(formatError));
+  console[level] = (...args: unknown[]) => print(...format(args));
 }
 
-/** Writes an uncaught exception to the function's log. */
+/** Writes an uncaught exception to the log, in a form that the host recognizes even if the program has replaced the console. */
 export function logException(thrown: unknown): void {
-  console.error(thrown instanceof Error ? thrown : `thrown: ${String(thrown)}`);
+  const text = thrown instanceof Error ? formatError(thrown) : describe(printable(thrown));
+  printError(/^\w*Error:/.test(text) ? text : `thrown: ${text}`);
 }

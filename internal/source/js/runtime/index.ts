@@ -3,10 +3,14 @@ import '../web/index.ts';
 import './process.ts';
 import './console.ts';
 import { findHandler, type Program } from '../platform/entry.ts';
-import { setHandler, warmUp } from './dispatch.ts';
+import { settleTimers } from '../web/timers.ts';
+import { setHandler } from './dispatch.ts';
+import { finishStartup } from './startup.ts';
 
 /** Connects the program's handler to the engine. If warm is a path, the handler serves it once during startup. */
 export async function run(program: Program, file: string, warm: string): Promise<void> {
-  setHandler(await findHandler(program, file));
-  if (warm) await warmUp(warm);
+  await settleTimers(); // a server may start to listen in one
+  const handler = await findHandler(program, file);
+  setHandler(handler);
+  await finishStartup(handler, warm);
 }

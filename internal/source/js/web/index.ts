@@ -1,40 +1,25 @@
-// Web APIs that the engine lacks.
+// Installs the Web APIs that every program gets. The other modules in this folder are optional (see optional.go).
+import '../runtime/engine.ts'; // captures the engine's globals before they are replaced
+import './abort.ts';
+import './corrections.ts';
+import './stack-trace.ts';
+import { logException } from '../runtime/console.ts';
+import { define, defineInterfaces } from './define.ts';
+import { fetch } from './fetch.ts';
+import { Headers } from './headers.ts';
+import { Request } from './request.ts';
+import { Response } from './response.ts';
+import { timerFunctions } from './timers.ts';
 
-Object.defineProperty(Request.prototype, 'signal', { get: () => new AbortController().signal, configurable: true }); // the engine's getter crashes
+defineInterfaces({ Headers, Request, Response });
 
-Object.assign(globalThis, {
+define(globalThis, {
+  ...timerFunctions,
+  fetch,
   global: globalThis,
-  navigator: { userAgent: 'Perigee' },
-  reportError: (e: unknown) => console.error(e),
+  navigator: { userAgent: 'Perigee', hardwareConcurrency: 1, language: 'en', languages: ['en'], platform: '' },
+  reportError: logException,
   WebSocket: function WebSocket() {
     throw new TypeError('WebSocket is not supported: use fetch and server-sent events');
   },
-  TextEncoderStream: class extends TransformStream<string, Uint8Array> {
-    encoding = 'utf-8';
-    constructor() {
-      const encoder = new TextEncoder();
-      super({ transform: (text, to) => to.enqueue(encoder.encode(text)) });
-    }
-  },
-  TextDecoderStream: class extends TransformStream<Uint8Array, string> {
-    encoding: string;
-    constructor(label?: string, options?: TextDecoderOptions) {
-      const decoder = new TextDecoder(label, options);
-      const put = (text: string, to: TransformStreamDefaultController) => void (text && to.enqueue(text));
-      super({ transform: (bytes, to) => put(decoder.decode(bytes, { stream: true }), to), flush: (to) => put(decoder.decode(), to) });
-      this.encoding = decoder.encoding;
-    }
-  },
 });
-
-// Both responses get a branch of the body.
-Response.prototype.clone ??= function (this: Response) {
-  if (!this.body) return new Response(null, this);
-  const [mine, theirs] = this.body.tee();
-  const branch = new Response(mine, this);
-  for (const name of ['body', 'bodyUsed'] as const) Object.defineProperty(this, name, { get: () => branch[name], configurable: true });
-  for (const name of ['arrayBuffer', 'blob', 'formData', 'json', 'text', 'clone'] as const) {
-    Object.defineProperty(this, name, { value: () => branch[name](), configurable: true });
-  }
-  return new Response(theirs, this);
-};

@@ -47,6 +47,8 @@ const routes = {
   '/redirect': ({ res, query }) => res.writeHead(Number(query.status ?? 302), { location: query.to ?? '/echo' }).end('moved'),
   '/gzip': ({ res }) => res.writeHead(200, { 'content-encoding': 'gzip' }).end(gzipSync('{"packed":true}')),
   '/hex': ({ res, query }) => res.writeHead(Number(query.status ?? 200), { 'content-type': 'image/png' }).end(Buffer.from(query.of ?? '', 'hex')),
+  '/encoded': ({ res, query }) => res.writeHead(200, { 'content-encoding': query.as }).end(Buffer.from(query.hex, 'hex')),
+  '/loop': ({ res }) => res.writeHead(302, { location: '/loop' }).end(),
   '/big': ({ res, query }) => res.end(Buffer.alloc(Number(query.n), 'x')),
   '/slow': ({ res, query }) => setTimeout(() => res.end('late'), query.ms),
   '/drop': ({ res }) => res.destroy(),

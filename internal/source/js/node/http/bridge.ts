@@ -1,4 +1,6 @@
 // Serves a fetch Request with a Node.js request listener.
+import '../../web/streams.ts';
+import { keepAliveUntilIdle } from '../../runtime/idle.ts';
 import type { Context, Handler } from '../../runtime/dispatch.ts';
 import { addHeader, connectionReset, IncomingMessage, receive } from './incoming.ts';
 import { close, drain, headerPairs, transmit } from './outgoing.ts';
@@ -27,7 +29,7 @@ export function serveRequest(target: RequestListener | Server, request: Request,
   res.assignSocket(socket);
 
   const response = writeResponse(res, socket, request.method);
-  ctx.waitUntil(new Promise((closed) => res.once('close', closed))); // Loggers do their work in the last events.
+  ctx.waitUntil(new Promise((closed) => res.once('close', closed)).then(keepAliveUntilIdle)); // Loggers do their work in the last events.
   res.once('finish', () => process.nextTick(close, res));
   socket.once('close', () => {
     req.destroy(connectionReset('aborted'));

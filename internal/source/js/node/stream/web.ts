@@ -1,4 +1,5 @@
 // node:stream/web exports the globals.
+import '../../web/streams.ts';
 
 const names = [
   'ByteLengthQueuingStrategy', 'CompressionStream', 'CountQueuingStrategy', 'DecompressionStream', 'ReadableByteStreamController',

@@ -1,0 +1,62 @@
+package source
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"regexp"
+
+	esbuild "github.com/evanw/esbuild/pkg/api"
+)
+
+// promiseContextMarker starts the module that carries the context of AsyncLocalStorage through Promise.prototype.then.
+const promiseContextMarker = "// " + embeddedNamespace + ":js/web/async-promises.ts\n"
+
+// envImport matches the only import statements that remain in a bundled script.
+var envImport = regexp.MustCompile(`(?m)^import [\w$]+ from "\./env\.js";$`)
+
+// asyncReturn matches the place where esbuild's helper resolves the promise of an async function.
+var asyncReturn = regexp.MustCompile(`(var step\d* = \(x\d*\) => x\d*\.done \? resolve\d*\()(x\d*\.value)`)
+
+// emptyAsync matches an empty async function in parentheses, with which packages obtain the prototypes of async
+// functions and generators. These must not be lowered, so an identifier that encodes their head stands in for them.
+var (
+	emptyAsync       = regexp.MustCompile(`\((async (?:function\*? ?[\w$]*\(\)|\(\) =>)) \{(\n *)\}`)
+	hiddenEmptyAsync = regexp.MustCompile(`perigeeEmptyAsync_([0-9a-f]+)`)
+)
+
+func hideEmptyAsync(match []byte) []byte {
+	m := emptyAsync.FindSubmatch(match)
+	return fmt.Appendf(nil, "(perigeeEmptyAsync_%x%s ", m[1], m[2])
+}
+
+func restoreEmptyAsync(match []byte) []byte {
+	head, _ := hex.DecodeString(string(hiddenEmptyAsync.FindSubmatch(match)[1]))
+	return fmt.Appendf(nil, "(%s {})", head)
+}
+
+// lowerAwait rewrites the async functions of a script that uses AsyncLocalStorage into calls of then, because the
+// engine's await cannot be observed. It returns other scripts unchanged. esbuild cannot lower a top-level await, so the
+// whole script becomes the body of one async function.
+func lowerAwait(script, sourceMap []byte) (_, _ []byte, err error) {
+	if !bytes.Contains(script, []byte(promiseContextMarker)) {
+		return script, sourceMap, nil
+	}
+	script = emptyAsync.ReplaceAllFunc(script, hideEmptyAsync)
+	imports := bytes.Join(envImport.FindAll(script, -1), nil)
+	// The prefix shares its line with a helper or a comment, so the positions of the program's code stay valid.
+	wrapped := fmt.Sprintf("var perigeeStarted = (async () => {%s\n})();\n%s\n//# sourceMappingURL=data:application/json;base64,%s\n",
+		envImport.ReplaceAll(script, nil), imports, base64.StdEncoding.EncodeToString(sourceMap))
+	r := esbuild.Transform(wrapped, esbuild.TransformOptions{
+		Target: esbuild.ES2022, Supported: map[string]bool{"async-await": false},
+		Sourcemap: esbuild.SourceMapExternal, SourcesContent: esbuild.SourcesContentExclude, LogLevel: esbuild.LogLevelSilent,
+	})
+	if len(r.Errors) > 0 {
+		return nil, nil, errors.New(messages(r.Errors, esbuild.ErrorMessage))
+	}
+	code := asyncReturn.ReplaceAll(r.Code, []byte("${1}perigeeBindThenable($2)"))
+	code = hiddenEmptyAsync.ReplaceAllFunc(code, restoreEmptyAsync)
+	return append(code, "await perigeeStarted;\n"...), r.Map, nil
+}

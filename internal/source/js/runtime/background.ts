@@ -1,0 +1,22 @@
+// Work that continues after the response: ctx.waitUntil.
+import { hasHost, host } from '../host.ts';
+import { logException } from './console.ts';
+import { instance } from './engine.ts';
+
+let hasWork = false;
+let sent = false;
+
+export function waitUntil(promise: unknown): void {
+  const settled = Promise.resolve(promise).catch(logException);
+  if (!instance.event) return;
+  instance.event.waitUntil(settled);
+  if (hasHost && !hasWork) host('http.linger', sent);
+  hasWork = true;
+}
+
+/** Releases the client, which would otherwise wait for the background work. */
+export function responseSent(): void {
+  if (!instance.event) return;
+  sent = true;
+  if (hasWork) host('http.linger', true);
+}

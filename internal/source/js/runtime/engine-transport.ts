@@ -1,0 +1,55 @@
+// The transport of a component made by `perigee build`. It uses wasi:http through the engine, which cannot report a
+// failed response body or cancel a request. Request bodies are buffered.
+import type { HeaderList } from '../web/headers.ts';
+import { isSource, readAll, streamSource, toStream, type Source } from '../web/source.ts';
+import { engineFetch, EngineResponse, EngineStream, instance } from './engine.ts';
+import type { Incoming, Outgoing, Transport } from './transport.ts';
+
+const EngineDecompression = DecompressionStream;
+
+export const engineTransport: Transport = {
+  requestHeaders() {
+    const { headers, url } = instance.event!.request;
+    return [...headers, headers.has('host') ? [] : ['host', new URL(url).host]].flat();
+  },
+
+  requestBody: () => streamSource(instance.event!.request.body!),
+
+  respond(status, headers, payload) {
+    const body = isSource(payload) ? toStream(() => payload, EngineStream) : payload || null;
+    return new EngineResponse(body, { status, headers: headers && entries(headers) });
+  },
+
+  send(request) {
+    return unlessAborted(send(request), request.signal);
+  },
+};
+
+function entries(headers: HeaderList): [string, string][] {
+  headers.sorted = undefined;
+  return headers.entries().filter(([name]) => name !== 'host' && name !== 'content-length');
+}
+
+async function send({ method, url, headers, payload, signal, raw }: Outgoing): Promise<Incoming> {
+  if (!raw && headers.values.get('accept-encoding')?.includes('gzip')) headers.values.set('accept-encoding', 'gzip');
+  const response = await engineFetch(url, { method, headers: entries(headers), body: payload === null ? null : await readAll(payload) });
+  let fields = [...response.headers];
+  let source = response.body && streamSource(response.body);
+  if (source && !raw && response.headers.get('content-encoding') === 'gzip' && response.status !== 206) {
+    const compressed = source;
+    source = streamSource(toStream(() => compressed, EngineStream).pipeThrough(new EngineDecompression('gzip')));
+    fields = fields.filter(([name]) => name !== 'content-encoding' && name !== 'content-length');
+  }
+  const body: Source | null = source && { ...source, read: () => unlessAborted(source.read(), signal) };
+  return { status: response.status, statusText: response.statusText, headers: fields.flat(), body };
+}
+
+function unlessAborted<T>(promise: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
+  if (!signal) return promise;
+  return new Promise((resolve, reject) => {
+    const abort = (): void => reject(signal.reason);
+    if (signal.aborted) abort();
+    signal.addEventListener('abort', abort);
+    promise.then(resolve, reject).finally(() => signal.removeEventListener('abort', abort));
+  });
+}

@@ -1,0 +1,184 @@
+// An outgoing request and its response. The host's side is runtime/abi/wasip2/enginefetch.go.
+import { host, whenReady } from '../host.ts';
+import { ignore, toSource, type Bytes, type Payload, type Source } from '../web/source.ts';
+import type { Incoming, Outgoing } from './transport.ts';
+
+/** The most bytes in one host operation. It leaves room in the host call's window for the other arguments. */
+export const chunkSize = 63 << 10;
+
+/** The host's limit on open exchanges (runtime/abi/outbound). Further requests wait in a queue. */
+const maxOpen = 16;
+
+/**
+ * While requests are queued, responses that the program has not begun to read are buffered up to this size, which frees
+ * their places. Otherwise a program that awaits 17 responses before it reads any would wait forever.
+ */
+const maxBuffered = 4 << 20;
+
+const open = new Set<Exchange>();
+const queue = new Map<Exchange, () => void>();
+
+export function fitsOneChunk(payload: Payload): payload is string | Bytes {
+  // A UTF-16 code unit takes at most three bytes in UTF-8.
+  return typeof payload === 'string' ? payload.length * 3 <= chunkSize : payload instanceof Uint8Array && payload.length <= chunkSize;
+}
+
+export function networkError(action: string, cause: unknown): TypeError {
+  return new TypeError(`${action} failed: ${(cause as Error).message}`, { cause });
+}
+
+/** An exchange is also the source of its response body. */
+export class Exchange implements Source {
+  length: number | undefined;
+  private phase: 'sending' | 'unread' | 'buffering' | 'full' | 'reading' = 'sending';
+  private handle: number | undefined;
+  private closed = false;
+  private failure: { reason: unknown } | undefined;
+  private upload: Source | undefined;
+  private buffering: Promise<void> | undefined;
+  private readonly buffered: Bytes[] = [];
+  /** Functions that end the pending waits. */
+  private readonly waits = new Set<() => void>();
+  private readonly abort = (): void => this.fail(this.signal?.reason);
+
+  constructor(private readonly signal: AbortSignal | undefined) {}
+
+  /** Reports whether the program is waiting for any server. */
+  static anyActive(): boolean {
+    return [...open].some((exchange) => exchange.waits.size > 0);
+  }
+
+  async send({ method, url, headers, payload, raw }: Outgoing): Promise<Incoming> {
+    if (this.signal?.aborted) throw this.signal.reason;
+    this.signal?.addEventListener('abort', this.abort);
+    if (open.size < maxOpen) open.add(this);
+    else await this.waitInQueue();
+
+    payload ??= '';
+    if (!fitsOneChunk(payload)) this.upload = toSource(payload);
+    if (this.upload?.length !== undefined) headers.values.set('content-length', `${this.upload.length}`);
+    this.handle = this.call<number>('http.fetch', method, url, headers.serialize(), this.upload ? null : payload, raw);
+    if (this.upload) this.sendBody(this.upload).catch((error) => this.closed || this.fail(error));
+
+    await this.wait('http.answered');
+    const head = this.call<Incoming & { length: number }>('http.response', this.handle);
+    if (head.length >= 0) this.length = head.length;
+    head.body = head.length === 0 ? null : this;
+    this.phase = 'unread';
+    if (head.length === 0) this.cancel();
+    Exchange.makeRoom();
+    return head;
+  }
+
+  /** With relay, the host sends the chunks that are not yet buffered straight to the client. */
+  async read(relay = false): Promise<Bytes | null> {
+    this.phase = 'reading';
+    if (this.buffering && this.buffered.length === 0) await this.buffering;
+    if (this.signal?.aborted) throw this.signal.reason;
+    return this.buffered.shift() ?? (await this.receive(relay));
+  }
+
+  /** Ends the exchange and gives its place to the first queued request. */
+  cancel(reason?: unknown): void {
+    if (this.closed) return;
+    this.closed = true;
+    this.signal?.removeEventListener('abort', this.abort);
+    this.waits.forEach((end) => end());
+    this.upload?.cancel(reason);
+    if (this.handle !== undefined) host('http.close', this.handle);
+    queue.get(this)?.();
+    queue.delete(this);
+    if (open.delete(this) && queue.size > 0) {
+      const [[next, admit]] = queue;
+      queue.delete(next);
+      open.add(next);
+      admit();
+    }
+  }
+
+  private fail(reason: unknown): void {
+    this.failure ??= { reason };
+    this.cancel(reason);
+  }
+
+  /** Runs a host operation. It throws if the exchange has failed, and an error of the operation fails the exchange. */
+  private call<T>(...args: Parameters<typeof host>): T {
+    try {
+      if (!this.failure) return host<T>(...args);
+    } catch (cause) {
+      this.fail(networkError('fetch', cause));
+    }
+    throw this.failure?.reason;
+  }
+
+  /** Waits for an event of the host, or until the exchange is closed. */
+  private wait(event: string): Promise<void> {
+    return new Promise((resolve) => {
+      if (this.closed) return resolve();
+      const end = (): void => {
+        stop();
+        resolve();
+      };
+      const stop = whenReady(() => {
+        this.waits.delete(end);
+        resolve();
+      }, event, this.handle);
+      this.waits.add(end);
+    });
+  }
+
+  private async sendBody(source: Source): Promise<void> {
+    for (let chunk = await source.read(); chunk; chunk = await source.read()) {
+      for (let at = 0; at < chunk.length; at += chunkSize) {
+        await this.wait('http.writable');
+        if (this.closed || !this.call<boolean>('http.write', this.handle, chunk.subarray(at, at + chunkSize))) return;
+      }
+    }
+    this.upload = undefined;
+    if (!this.closed) this.call('http.end', this.handle);
+  }
+
+  private async receive(relay: boolean): Promise<Bytes | null> {
+    while (!this.closed) {
+      const chunk = this.call<Bytes | null | false>('http.read', this.handle, relay);
+      if (chunk) return chunk;
+      if (chunk === null) this.cancel();
+      else await this.wait('http.readable');
+    }
+    if (this.failure) throw this.failure.reason;
+    return null;
+  }
+
+  private waitInQueue(): Promise<void> {
+    return new Promise((admit) => {
+      queue.set(this, admit);
+      Exchange.makeRoom();
+    });
+  }
+
+  private static makeRoom(): void {
+    if (queue.size === 0) return;
+    let full = 0;
+    for (const exchange of open) {
+      if (exchange.phase === 'unread') exchange.buffering = exchange.buffer().catch(ignore); // read reports the failure
+      if (exchange.phase === 'full') full++;
+    }
+    if (full < maxOpen) return;
+    for (const exchange of queue.keys()) {
+      exchange.fail(new TypeError(`fetch failed: ${maxOpen} large responses are open and unread: read or cancel their bodies first`));
+    }
+  }
+
+  async buffer(): Promise<void> {
+    this.phase = 'buffering';
+    for (let size = 0; size <= maxBuffered && (this.length ?? 0) <= maxBuffered; ) {
+      const chunk = await this.receive(false);
+      if (!chunk) return;
+      this.buffered.push(chunk);
+      size += chunk.length;
+      if (this.phase !== 'buffering') return;
+    }
+    this.phase = 'full';
+    Exchange.makeRoom();
+  }
+}

@@ -1,0 +1,83 @@
+// The transport on Perigee. The host's side is runtime/abi/wasip2/enginehttp.go.
+import { host, prepare, whenReady } from '../host.ts';
+import { textType } from '../web/content.ts';
+import { HeaderList, receivedLengths } from '../web/headers.ts';
+import { ignore, toSource, type Bytes, type Source } from '../web/source.ts';
+import { responseSent } from './background.ts';
+import { logException } from './console.ts';
+import { EngineResponse, instance } from './engine.ts';
+import { chunkSize, Exchange, fitsOneChunk, networkError } from './exchange.ts';
+import type { Transport } from './transport.ts';
+
+/** The handle of the exchange with the client. */
+const client = 0;
+
+/** The engine must be given a response too. The host ignores it. */
+const placeholder = new EngineResponse(null);
+
+const respondText = prepare('http.respondText');
+const textHeaders = `content-type:${textType}\n`;
+
+const requestBody: Source = {
+  get length() {
+    return host<number | null>('http.length') ?? undefined;
+  },
+  async read() {
+    try {
+      for (;;) {
+        const chunk = host<Bytes | null | false>('http.read', client);
+        if (chunk !== false) return chunk;
+        await new Promise<void>((resolve) => whenReady(resolve, 'http.readable', client));
+      }
+    } catch (cause) {
+      throw networkError('reading the request body', cause);
+    }
+  },
+  cancel: ignore,
+};
+
+export const hostTransport: Transport = {
+  requestHeaders: () => host('http.headers'),
+  requestBody: () => requestBody,
+
+  respond(status, headers, payload) {
+    if (!fitsOneChunk(payload)) return respondInChunks(status, headers, toSource(payload));
+    const lines = headers ? headers.serialize() : textHeaders;
+    if (typeof payload === 'string') respondText(status + '\n' + lines + '\n' + payload);
+    else host('http.respond', status, lines, payload);
+    responseSent();
+    return placeholder;
+  },
+
+  send: (request) => new Exchange(request.signal).send(request),
+};
+
+async function respondInChunks(status: number, given: HeaderList | undefined, source: Source): Promise<Response> {
+  const headers = new HeaderList(given);
+  if (!given) headers.values.set('content-type', textType);
+  // A proxy that transforms a body usually copies the headers of the original, whose length no longer applies.
+  if (receivedLengths.has(headers.values.get('content-length'))) headers.values.delete('content-length');
+  if (source.length !== undefined) headers.values.set('content-length', `${source.length}`);
+  host('http.respond', status, headers.serialize(), null);
+  try {
+    if (instance.event?.request.method === 'HEAD') source.cancel();
+    else await copyToClient(source);
+  } catch (error) {
+    logException(error);
+    host('http.abort', error instanceof Error ? `${error.name}: ${error.message}` : 'see the log');
+  }
+  host('http.end', client);
+  responseSent();
+  return placeholder;
+}
+
+async function copyToClient(source: Source): Promise<void> {
+  for (;;) {
+    const chunk = await (source instanceof Exchange ? source.read(true) : source.read());
+    if (!chunk) return;
+    for (let at = 0; at < chunk.length; at += chunkSize) {
+      const more = host<boolean>('http.write', client, chunk.length > chunkSize ? chunk.subarray(at, at + chunkSize) : chunk);
+      if (!more) return source.cancel(new DOMException('The client has disconnected', 'AbortError'));
+    }
+  }
+}

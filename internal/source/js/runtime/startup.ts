@@ -1,0 +1,41 @@
+// Startup: everything that runs before the snapshot from which each request begins.
+import { hasHost, host } from '../host.ts';
+import { discardTimersSince, lastTimerId, settleTimers, suspendTimers } from '../web/timers.ts';
+import { context, dispatch, type Handler } from './dispatch.ts';
+import { env } from './env.ts';
+
+/** Tells the host that a phase has ended, and returns whether the warm-up request may run (wasip2/enginestart.go). */
+const endPhase = (name: string): boolean => !hasHost || host<boolean>('start.phase', name);
+
+// The engine seeds its hash tables on first use. Those random values must not be attributed to the program.
+new Set([{}, Symbol()]).clear();
+endPhase('runtime');
+
+/** Completes startup. If warm is a path, the handler serves it once, so that the snapshot contains filled caches. */
+export async function finishStartup(handler: Handler, warm: string): Promise<void> {
+  await settleTimers();
+  if (endPhase('top-level') && warm) {
+    const firstTimer = lastTimerId();
+    const url = new URL(warm, 'http://localhost');
+    const response = await handler(new Request(url, { headers: { host: url.host } }), env, context);
+    await response.arrayBuffer();
+    await settleTimers();
+    discardTimersSince(firstTimer); // they would fire again in every request
+    endPhase('warm-up');
+  }
+  if (hasHost) await rehearse();
+  suspendTimers();
+}
+
+/** Runs the runtime's own request path. Otherwise each request would compile its regular expressions and fill its caches. */
+async function rehearse(): Promise<void> {
+  const handlers: Handler[] = [
+    (request) => new WebResponse(request.method + request.url),
+    async (request) => WebResponse.json(request.headers.get('host'), { status: 200, headers: { vary: 'accept' } }),
+  ];
+  for (let round = 0; round < 12; round++) {
+    for (const handler of handlers) await dispatch(handler, 'http://localhost/', 'GET');
+  }
+}
+
+const WebResponse = Response; // the program may replace the global

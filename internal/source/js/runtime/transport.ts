@@ -1,0 +1,36 @@
+// A transport moves HTTP messages between the program and the outside.
+import { hasHost } from '../host.ts';
+import type { HeaderList } from '../web/headers.ts';
+import type { Payload, Source } from '../web/source.ts';
+import { engineTransport } from './engine-transport.ts';
+import { hostTransport } from './host-transport.ts';
+
+export interface Outgoing {
+  method: string;
+  url: string;
+  headers: HeaderList;
+  payload: Payload | null;
+  signal: AbortSignal | undefined;
+  /** Whether a compressed response is left as it is. */
+  raw: boolean;
+}
+
+export interface Incoming {
+  status: number;
+  statusText: string;
+  /** Alternating lowercase names and values. */
+  headers: string[];
+  body: Source | null;
+}
+
+export interface Transport {
+  /** Returns the headers of the client's request as alternating lowercase names and values. */
+  requestHeaders(): string[];
+  requestBody(): Source;
+  /** Sends the response, and returns the value for the engine's respondWith. Undefined headers stand for plain text. */
+  respond(status: number, headers: HeaderList | undefined, payload: Payload): Response | Promise<Response>;
+  /** Sends one request without following redirects. */
+  send(request: Outgoing): Promise<Incoming>;
+}
+
+export const transport: Transport = hasHost ? hostTransport : engineTransport;

@@ -1,0 +1,90 @@
+// Corrections and additions to the Web APIs that the engine implements.
+import { logException } from '../runtime/console.ts';
+import { define, defineInterfaces, setTag } from './define.ts';
+
+function parse(url: string | URL, base?: string | URL): URL | null {
+  try {
+    return new URL(url, base);
+  } catch {
+    return null;
+  }
+}
+
+define(URL, { parse, canParse: (url: string | URL, base?: string | URL) => parse(url, base) !== null });
+
+// The engine ignores an invalid href.
+const setHref = Object.getOwnPropertyDescriptor(URL.prototype, 'href')!.set!;
+Object.defineProperty(URL.prototype, 'href', {
+  set(this: URL, value: string) {
+    setHref.call(this, new URL(value).href);
+  },
+});
+
+// The engine replaces the first entry with a name and keeps the others.
+const { set: setEntry } = FormData.prototype;
+define(FormData.prototype, {
+  set(this: FormData, ...args: [name: string, value: Blob, file?: string]) {
+    setEntry.apply(this, args);
+    const name = `${args[0]}`;
+    if (this.getAll(name).length === 1) return;
+    const entries = [...this];
+    for (const [key] of entries) this.delete(key);
+    for (const [key, value] of entries) if (key !== name || !this.has(name)) this.append(key, value);
+  },
+});
+
+/** The engine throws a RangeError for an invalid character. */
+function withCharacterError(convert: (text: string) => string): (text: string) => string {
+  return (text) => {
+    try {
+      return convert(text);
+    } catch (error) {
+      throw error instanceof RangeError ? new DOMException('Invalid character', 'InvalidCharacterError') : error;
+    }
+  };
+}
+
+define(globalThis, { atob: withCharacterError(atob), btoa: withCharacterError(btoa) });
+
+// The engine does not call a listener with its target as `this`. A listener keeps its wrapper, so that it can be removed.
+const wrappers = new WeakMap<EventListener, EventListener>();
+
+function wrap(listener: EventListener): EventListener {
+  if (typeof listener !== 'function') return listener;
+  const wrapper = wrappers.get(listener) ?? ((event) => {
+    try {
+      listener.call(event.target, event);
+    } catch (error) {
+      logException(error);
+    }
+  });
+  wrappers.set(listener, wrapper);
+  return wrapper;
+}
+
+for (const name of ['addEventListener', 'removeEventListener'] as const) {
+  const method = EventTarget.prototype[name];
+  define(EventTarget.prototype, {
+    [name](this: EventTarget, type: string, listener: EventListener, options?: AddEventListenerOptions) {
+      method.call(this, type, wrap(listener), options);
+    },
+  });
+}
+
+/** The engine's class requires the second argument. */
+class CustomEvent extends Event {
+  readonly #detail: unknown;
+
+  constructor(type: string, init?: CustomEventInit) {
+    super(type, init);
+    this.#detail = init?.detail ?? null;
+  }
+
+  get detail(): unknown {
+    return this.#detail;
+  }
+}
+
+defineInterfaces({ CustomEvent });
+
+for (const { prototype, name } of [AbortController, AbortSignal, Event, EventTarget, File, FormData, URL, URLSearchParams]) setTag(prototype, name);

@@ -1,0 +1,98 @@
+// fetch (https://fetch.spec.whatwg.org/#fetch-method): redirects, integrity and the options that become headers.
+import { engineTransport } from '../runtime/engine-transport.ts';
+import { instance } from '../runtime/engine.ts';
+import { transport, type Outgoing } from '../runtime/transport.ts';
+import { Content } from './content.ts';
+import { state } from './define.ts';
+import { receivedHeaders } from './headers.ts';
+import { Request, type Init } from './request.ts';
+import { immutableResponse, isBodyless, isRedirect, type Response } from './response.ts';
+import { isSource, readAll, type Bytes, type Payload } from './source.ts';
+
+const maxRedirects = 20;
+const bodyHeaders = ['content-encoding', 'content-language', 'content-length', 'content-location', 'content-type'];
+const credentialHeaders = ['authorization', 'proxy-authorization', 'cookie'];
+
+export async function fetch(input: unknown, init: Init | null = null): Promise<Response> {
+  const request = new Request(input, init);
+  const { method, content, signal, options } = request[state];
+  const url = request.url.split('#', 1)[0];
+  if (signal?.aborted) throw signal.reason;
+  if (url.startsWith('data:')) return dataResponse(url);
+  if (!/^(https?|h2c|blob):/.test(url)) throw new TypeError(`fetch does not support the scheme of ${url}`);
+  if (!instance.event) throw new TypeError('fetch cannot be used while the function starts: call it in a request handler');
+
+  const outgoing: Outgoing = { method, url, headers: request.headers[state], payload: content && content.take(), signal, raw: options.encodeResponseBody === 'manual' };
+  applyCacheMode(options.cache, outgoing.headers.values);
+  for (let redirects = 0; ; redirects++) {
+    const { status, statusText, headers: fields, body } = await (url.startsWith('blob:') ? engineTransport : transport).send(outgoing);
+    const headers = receivedHeaders(fields);
+    const location = options.redirect !== 'manual' && isRedirect(status) ? headers.get('location') : null;
+    if (location !== null) {
+      body?.cancel();
+      if (options.redirect === 'error') throw new TypeError('fetch failed: the response is a redirect, and the redirect option is "error"');
+      if (redirects === maxRedirects) throw new TypeError(`fetch failed: more than ${maxRedirects} redirects`);
+      redirect(outgoing, status, location);
+      continue;
+    }
+    let payload: Payload = body ?? '';
+    if (options.integrity) payload = await verified(await readAll(payload), options.integrity);
+    const bodyless = method === 'HEAD' || isBodyless(status);
+    if (bodyless) body?.cancel();
+    return immutableResponse({ status, statusText, headers, content: bodyless ? null : new Content(payload), url: outgoing.url, redirected: redirects > 0 });
+  }
+}
+
+/** Changes a request into the one that a redirect asks for. The host applies the outbound policy to it again. */
+function redirect(request: Outgoing, status: number, location: string): void {
+  const target = new URL(location.replace(/[\x80-\xff]/g, (byte) => '%' + byte.charCodeAt(0).toString(16).toUpperCase()), request.url);
+  const current = new URL(request.url);
+  if (!/^https?:$/.test(target.protocol)) throw new TypeError(`fetch failed: redirect to the unsupported scheme ${target.protocol}`);
+  const { values } = request.headers;
+  if (target.origin !== current.origin) {
+    // These hosts are the function's own buckets and queues, and other functions. A remote server must not reach them.
+    if (/\.internal\.*$/.test(target.hostname)) throw new TypeError(`fetch failed: ${current.host} may not redirect to the internal host ${target.host}`);
+    for (const name of credentialHeaders) values.delete(name);
+  }
+  if (status === 303 ? request.method !== 'HEAD' : status < 303 && request.method === 'POST') {
+    request.method = 'GET';
+    request.payload = null;
+    for (const name of bodyHeaders) values.delete(name);
+  } else if (isSource(request.payload)) {
+    throw new TypeError('fetch failed: a redirect needs the request body again, but the body is a stream');
+  }
+  request.url = target.href.split('#', 1)[0];
+}
+
+/** fetch has no cache of its own, so a cache mode only instructs the caches on the way to the server. */
+function applyCacheMode(mode: string, headers: Map<string, string>): void {
+  if (mode === 'default' || mode === 'force-cache') return;
+  if (mode === 'only-if-cached') throw new TypeError('the cache mode "only-if-cached" is not supported: fetch has no cache');
+  if (!headers.has('cache-control')) headers.set('cache-control', mode === 'no-cache' ? 'max-age=0' : 'no-cache');
+  if (!headers.has('pragma') && mode !== 'no-cache') headers.set('pragma', 'no-cache');
+}
+
+/** Checks a body against the strongest digests of a Subresource Integrity value. */
+async function verified(body: Bytes, integrity: string): Promise<Bytes> {
+  const digests = [...integrity.matchAll(/sha(256|384|512)-([\w+/-]+)/gi)];
+  if (digests.length === 0) throw new TypeError('unsupported integrity value: expected a sha256, sha384 or sha512 digest');
+  const bits = Math.max(...digests.map((digest) => Number(digest[1])));
+  const actual = btoa(String.fromCharCode(...new Uint8Array(await crypto.subtle.digest(`SHA-${bits}`, body)))).replaceAll('=', '');
+  if (digests.some((digest) => digest[2].replaceAll('-', '+').replaceAll('_', '/') === actual)) return body;
+  throw new TypeError('fetch failed: the response does not match the integrity option');
+}
+
+function dataResponse(url: string): Response {
+  const [prefix, type, base64] = /^data:([^,]*?)(; *base64)?,/i.exec(url) ?? [];
+  if (!prefix) throw new TypeError('invalid data URL: it has no comma');
+  let binary = url.slice(prefix.length).replace(/%([\da-f]{2})/gi, (_, hex: string) => String.fromCharCode(parseInt(hex, 16)));
+  try {
+    if (base64) binary = atob(binary);
+  } catch {
+    throw new TypeError('invalid data URL: its content is not Base64');
+  }
+  const bytes = new Uint8Array(binary.length);
+  for (let i = 0; i < bytes.length; i++) bytes[i] = binary.charCodeAt(i);
+  const headers = receivedHeaders(['content-type', type?.includes('/') ? type : `text/plain${type || ';charset=US-ASCII'}`]);
+  return immutableResponse({ status: 200, statusText: 'OK', headers, content: new Content(bytes), url });
+}

@@ -1,0 +1,157 @@
+// Headers (https://fetch.spec.whatwg.org/#headers-class).
+import { state } from './define.ts';
+
+type Entry = [name: string, value: string];
+
+/** The fields of a Headers object. Its methods take valid, lowercase names. */
+export class HeaderList {
+  /** The combined value of each name. The values of Set-Cookie are separated by line feeds, which no value contains. */
+  values: Map<string, string>;
+  immutable = false;
+  sorted: Entry[] | undefined;
+
+  constructor(from?: HeaderList) {
+    this.values = from ? new Map(from.values) : new Map();
+  }
+
+  append(name: string, value: string): void {
+    const previous = this.values.get(name);
+    const separator = name === 'set-cookie' ? '\n' : name === 'cookie' ? '; ' : ', ';
+    this.values.set(name, previous === undefined ? value : previous + separator + value);
+  }
+
+  entries(): Entry[] {
+    if (this.sorted) return this.sorted;
+    const entries: Entry[] = [];
+    for (const name of [...this.values.keys()].sort()) {
+      for (const value of this.values.get(name)!.split('\n')) entries.push([name, value]);
+    }
+    return (this.sorted = entries);
+  }
+
+  /** Returns one line of the form name:value for each field. */
+  serialize(): string {
+    let lines = '';
+    this.values.forEach((value, name) => {
+      lines += `${name}:${name === 'set-cookie' ? value.replaceAll('\n', '\nset-cookie:') : value}\n`;
+    });
+    return lines;
+  }
+}
+
+export class Headers {
+  declare [state]: HeaderList;
+  declare [Symbol.iterator]: () => IterableIterator<Entry>;
+
+  constructor(init: unknown = undefined) {
+    // A subclass may override the iterator, as the read-only headers of Next.js do.
+    if (init instanceof Headers && init[state] && init[Symbol.iterator] === Headers.prototype.entries) {
+      this[state] = new HeaderList(init[state]);
+      return;
+    }
+    const list = (this[state] = new HeaderList());
+    if (init === undefined) return;
+    if (Object(init) !== init) throw new TypeError('headers must be an object or a list of [name, value] pairs');
+    const source = init as Record<string, unknown> & Iterable<Iterable<unknown>>;
+    if (typeof source[Symbol.iterator] !== 'function') {
+      const names = Object.keys(source);
+      for (let i = 0; i < names.length; i++) list.append(validName(names[i]), validValue(source[names[i]]));
+      return;
+    }
+    for (const item of source) {
+      const pair = typeof item === 'string' ? [] : [...item];
+      if (pair.length !== 2) throw new TypeError('each header must be a [name, value] pair');
+      list.append(validName(pair[0]), validValue(pair[1]));
+    }
+  }
+
+  get(name: string): string | null {
+    const key = validName(name);
+    const value = this[state].values.get(key);
+    return (key === 'set-cookie' ? value?.replaceAll('\n', ', ') : value) ?? null;
+  }
+
+  getSetCookie(): string[] {
+    return this[state].values.get('set-cookie')?.split('\n') ?? [];
+  }
+
+  /** An extension of Workers that predates getSetCookie. */
+  getAll(name: string): string[] {
+    if (validName(name) !== 'set-cookie') throw new TypeError('getAll can only be used with the header Set-Cookie');
+    return this.getSetCookie();
+  }
+
+  has(name: string): boolean {
+    return this[state].values.has(validName(name));
+  }
+
+  set(name: string, value: string): void {
+    mutable(this).values.set(validName(name), validValue(value));
+  }
+
+  append(name: string, value: string): void {
+    mutable(this).append(validName(name), validValue(value));
+  }
+
+  delete(name: string): void {
+    mutable(this).values.delete(validName(name));
+  }
+
+  forEach(callback: (value: string, name: string, headers: Headers) => void, self?: unknown): void {
+    for (const entry of this[state].entries()) callback.call(self, entry[1], entry[0], this);
+  }
+
+  entries(): IterableIterator<Entry> {
+    return this[state].entries().map((entry): Entry => [entry[0], entry[1]]).values();
+  }
+
+  keys(): IterableIterator<string> {
+    return this[state].entries().map((entry) => entry[0]).values();
+  }
+
+  values(): IterableIterator<string> {
+    return this[state].entries().map((entry) => entry[1]).values();
+  }
+}
+
+Object.defineProperty(Headers.prototype, Symbol.iterator, { value: Headers.prototype.entries, writable: true, configurable: true });
+
+/** The Content-Length values of all received messages. See respondInChunks in runtime/host-transport.ts. */
+export const receivedLengths = new Set<string | undefined>();
+
+/** Returns the headers of a received message, given as alternating lowercase names and values. */
+export function receivedHeaders(fields: string[]): Headers {
+  const headers = new Headers();
+  const list = headers[state];
+  for (let i = 0; i < fields.length; i += 2) list.append(fields[i], fields[i + 1]);
+  receivedLengths.add(list.values.get('content-length'));
+  return headers;
+}
+
+function mutable(headers: Headers): HeaderList {
+  const list = headers[state];
+  if (list.immutable) throw new TypeError("Can't modify immutable headers: copy the response with new Response(response.body, response)");
+  list.sorted = undefined;
+  return list;
+}
+
+export const token = /^[\w!#$%&'*+.^`|~-]+$/;
+
+function validName(name: unknown): string {
+  const text = `${name}`;
+  if (!token.test(text)) throw new TypeError(`invalid header name ${JSON.stringify(text)}`);
+  return text.toLowerCase();
+}
+
+function validValue(value: unknown): string {
+  let text = `${value}`;
+  if (text.trim().length !== text.length) { // trim also removes characters that are not whitespace in HTTP
+    let start = 0;
+    let end = text.length;
+    while (start < end && ' \t\r\n'.includes(text[start])) start++;
+    while (start < end && ' \t\r\n'.includes(text[end - 1])) end--;
+    text = text.slice(start, end);
+  }
+  if (text.includes('\n') || text.includes('\r') || text.includes('\0')) throw new TypeError('invalid header value: it contains a line break or a NUL character');
+  return text;
+}

@@ -1,0 +1,17 @@
+// The monotonic clock. The engine's own starts with the request and crashes if it is read earlier. This one runs during
+// startup, stops at the snapshot, and continues in the request.
+import { instance } from '../runtime/engine.ts';
+import { define } from './define.ts';
+
+const requestTime = performance.now.bind(performance);
+const wallTime = Date.now;
+const began = wallTime();
+let startupTime = 0;
+let origin: number | undefined;
+
+export function now(): number {
+  return instance.event ? startupTime + requestTime() : (startupTime = Math.max(startupTime, wallTime() - began));
+}
+
+define(performance, { now });
+Object.defineProperty(performance, 'timeOrigin', { get: () => (instance.event ? (origin ??= wallTime() - now()) : began), configurable: true });

@@ -1,0 +1,175 @@
+// Request (https://fetch.spec.whatwg.org/#request-class).
+import { instance } from '../runtime/engine.ts';
+import { Body, cloneContent, includeBody } from './body.ts';
+import { Content, extractContent } from './content.ts';
+import { state } from './define.ts';
+import { Headers, token } from './headers.ts';
+import type { Source } from './source.ts';
+
+/** fetch acts on redirect, integrity, cache and encodeResponseBody. The other options only have a meaning in a browser. */
+const defaults = {
+  redirect: 'follow',
+  integrity: '',
+  cache: 'default',
+  credentials: 'same-origin',
+  mode: 'cors',
+  referrer: 'about:client',
+  referrerPolicy: '',
+  keepalive: false,
+  encodeResponseBody: 'automatic', // an extension of Workers
+};
+
+type Options = typeof defaults;
+
+const optionNames = Object.keys(defaults) as (keyof Options)[];
+const choices: { [name in keyof Options]?: unknown[] } = {
+  redirect: ['follow', 'manual', 'error'],
+  cache: ['default', 'no-store', 'reload', 'no-cache', 'force-cache', 'only-if-cached'],
+  credentials: ['omit', 'same-origin', 'include'],
+};
+
+/** As on Workers, a proxy that forwards the incoming request passes redirects on to its client. */
+const incomingOptions = { ...defaults, redirect: 'manual' };
+
+export interface Init extends Partial<Options> {
+  method?: string;
+  headers?: unknown;
+  body?: unknown;
+  signal?: AbortSignal | null;
+  cf?: unknown;
+}
+
+interface RequestState {
+  url: string;
+  method: string;
+  /** The headers of the incoming request are loaded when they are first used. */
+  headers: Headers | (() => Headers);
+  content: Content | null;
+  signal: AbortSignal | undefined;
+  options: Options;
+}
+
+export class Request extends Body {
+  declare [state]: RequestState;
+
+  constructor(input: unknown, init: Init | null = null) {
+    super();
+    init ??= {};
+    if (Object(init) !== init) throw new TypeError('the options of a request must be an object');
+    const base = input instanceof Request ? input : undefined;
+    const url = base ? base.url : absoluteURL(input);
+    const method = init.method === undefined ? (base?.method ?? 'GET') : validMethod(init.method);
+    const headers = new Headers(init.headers ?? base?.headers);
+    const options = mergeOptions(base?.[state]?.options ?? defaults, init);
+    const signal = init.signal === undefined ? (base?.[state] ?? base)?.signal : (init.signal ?? undefined);
+    if (signal && typeof signal.addEventListener !== 'function') throw new TypeError('signal must be an AbortSignal');
+
+    const supplied = contentOf(init, headers);
+    const bodyless = method === 'GET' || method === 'HEAD';
+    const inherited = supplied || !base || (bodyless && init.body === null) ? null : contentOf(base, headers);
+    if (bodyless && (supplied || inherited)) throw new TypeError('Request with a GET or HEAD method cannot have a body');
+    this[state] = { url, method, headers, content: inherited ? new Content(inherited.take()) : supplied, signal, options };
+    copyProperties(Object.hasOwn(init, 'cf') ? init : base, this);
+  }
+
+  get url(): string {
+    return this[state].url;
+  }
+
+  get method(): string {
+    return this[state].method;
+  }
+
+  get headers(): Headers {
+    return headersOf(this[state]);
+  }
+
+  get signal(): AbortSignal {
+    return (this[state].signal ??= new AbortController().signal);
+  }
+
+  get destination(): string {
+    return '';
+  }
+
+  get duplex(): string {
+    return 'half';
+  }
+
+  clone(): Request {
+    const copy = fromState({ ...this[state], headers: new Headers(headersOf(this[state])), content: cloneContent(this) });
+    copyProperties(this, copy);
+    return copy;
+  }
+}
+
+includeBody(Request.prototype);
+for (const name of optionNames) {
+  Object.defineProperty(Request.prototype, name, {
+    get(this: Request) {
+      return this[state].options[name];
+    },
+    configurable: true,
+  });
+}
+
+export function incomingRequest(url: string, method: string, headers: () => Headers, body: Source | null): Request {
+  return fromState({ url, method, headers, content: body && new Content(body), signal: undefined, options: incomingOptions });
+}
+
+function fromState(fields: RequestState): Request {
+  const request = Object.create(Request.prototype) as Request;
+  request[state] = fields;
+  return request;
+}
+
+function headersOf(fields: RequestState): Headers {
+  return typeof fields.headers === 'function' ? (fields.headers = fields.headers()) : fields.headers;
+}
+
+/** Returns the body of a RequestInit or a Request. Server adapters have imitations of Request without our state. */
+function contentOf(from: Init, headers: Headers): Content | null {
+  if (from instanceof Request && from[state]) {
+    from[state].content?.assertUsable();
+    return from[state].content;
+  }
+  const { body } = from;
+  return body === undefined || body === null ? null : extractContent(body, headers[state].values);
+}
+
+/** Copies request.cf, the platform properties of Workers. */
+function copyProperties(from: object | undefined, to: Request): void {
+  const descriptor = from && Object.getOwnPropertyDescriptor(from, 'cf');
+  if (descriptor) Object.defineProperty(to, 'cf', descriptor);
+}
+
+function mergeOptions(options: Options, init: Init): Options {
+  for (let i = 0; i < optionNames.length; i++) {
+    const name = optionNames[i];
+    const value = init[name];
+    if (value === undefined || value === options[name]) continue;
+    if (choices[name]?.includes(value) === false) throw new TypeError(`invalid ${name} "${value}": expected one of ${choices[name].join(', ')}`);
+    options = { ...options, [name]: name === 'keepalive' ? Boolean(value) : `${value}` };
+  }
+  return options;
+}
+
+export function absoluteURL(input: unknown): string {
+  const text = `${input}`;
+  try {
+    // As in a service worker, a relative URL has a base: the URL of the incoming request.
+    return new URL(text, /^https?:/.test(text) ? undefined : instance.event?.request.url).href;
+  } catch {
+    throw new TypeError(`Invalid URL: ${text}`);
+  }
+}
+
+const standardMethods = ['GET', 'HEAD', 'POST', 'PUT', 'PATCH', 'DELETE', 'OPTIONS'];
+
+function validMethod(method: unknown): string {
+  const text = `${method}`;
+  const upper = text.toUpperCase();
+  if (standardMethods.includes(upper)) return upper;
+  if (!token.test(text) || upper === 'CONNECT') throw new TypeError(`invalid HTTP method ${JSON.stringify(text)}`);
+  return text;
+}

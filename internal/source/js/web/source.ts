@@ -1,0 +1,126 @@
+// Sources are the runtime's internal byte streams. They cost a fraction of a ReadableStream, which is only created when
+// a program asks for one.
+import { isBytes, viewOf } from '../host.ts';
+import { EngineStream } from '../runtime/engine.ts';
+
+export type Bytes = Uint8Array<ArrayBuffer>;
+
+export interface Source {
+  /** The total number of bytes, if it is known. */
+  readonly length?: number;
+  /** Returns the next chunk, which the caller must not modify, or null at the end. Calls must not overlap. */
+  read(): Promise<Bytes | null>;
+  cancel(reason?: unknown): void;
+}
+
+/** The content of a message. All forms except a Source can be sent more than once. */
+export type Payload = string | Bytes | Blob | Source;
+
+export const encoder = new TextEncoder();
+export const decoder = new TextDecoder();
+export const ignore = (): void => {};
+
+export function isSource(payload: Payload | null): payload is Source {
+  return typeof payload === 'object' && payload !== null && 'read' in payload;
+}
+
+export function toSource(payload: Payload): Source {
+  if (isSource(payload)) return payload;
+  let rest: Bytes | Blob | null = typeof payload === 'string' ? encoder.encode(payload) : payload;
+  return {
+    length: rest instanceof Blob ? rest.size : rest.length,
+    async read() {
+      const all = rest;
+      rest = null;
+      return all instanceof Blob ? new Uint8Array(await all.arrayBuffer()) : all;
+    },
+    cancel: ignore,
+  };
+}
+
+/** Strings are accepted because Node.js servers accept them in response streams. */
+function chunkBytes(chunk: unknown): Bytes {
+  if (isBytes(chunk)) return viewOf(chunk) as Bytes;
+  if (typeof chunk === 'string') return encoder.encode(chunk);
+  throw new TypeError('a body stream must produce Uint8Array chunks');
+}
+
+/** Locks a stream and reads from it. */
+export function streamSource(stream: ReadableStream, length?: number): Source {
+  const reader = stream.getReader();
+  return {
+    length,
+    read: () => reader.read().then((result) => (result.done ? null : chunkBytes(result.value))),
+    cancel: (reason) => void reader.cancel(reason).catch(ignore),
+  };
+}
+
+export function iterableSource(iterable: AsyncIterable<unknown>): Source {
+  const iterator = iterable[Symbol.asyncIterator]();
+  return {
+    async read() {
+      const result = await iterator.next();
+      return result.done ? null : chunkBytes(result.value);
+    },
+    cancel: () => void Promise.resolve(iterator.return?.()).catch(ignore),
+  };
+}
+
+/** Returns a byte stream that opens its source when it is first read or canceled. */
+export function toStream(open: () => Source, Stream = ReadableStream): ReadableStream<Bytes> {
+  let source: Source | undefined;
+  let canceled = false;
+  const underlying = {
+    type: Stream === EngineStream ? undefined : 'bytes',
+    async pull(controller: ReadableByteStreamController) {
+      source ??= open();
+      let chunk = await source.read();
+      while (chunk?.length === 0) chunk = await source.read();
+      if (canceled) return;
+      if (chunk) return controller.enqueue(new Uint8Array(chunk)); // a byte stream detaches the buffer that it is given
+      controller.close();
+      controller.byobRequest?.respond(0);
+    },
+    cancel(reason: unknown) {
+      canceled = true;
+      (source ?? open()).cancel(reason);
+    },
+  };
+  return new Stream(underlying as UnderlyingByteSource, { highWaterMark: 0 });
+}
+
+/** Returns two sources with the same content. Chunks stay in memory until both have read them. */
+export function tee(source: Source): [Source, Source] {
+  interface Link { chunk?: Promise<Bytes | null>; next?: Link }
+  let open = 2;
+  const branch = (link: Link | undefined): Source => ({
+    length: source.length,
+    read() {
+      if (!link) return Promise.resolve(null);
+      const chunk = (link.chunk ??= source.read());
+      link = link.next ??= {};
+      return chunk;
+    },
+    cancel(reason) {
+      if (link && --open === 0) source.cancel(reason);
+      link = undefined;
+    },
+  });
+  const first = {};
+  return [branch(first), branch(first)];
+}
+
+/** Returns the whole content in a new buffer. */
+export async function readAll(payload: Payload): Promise<Bytes> {
+  if (typeof payload === 'string') return encoder.encode(payload);
+  const source = toSource(payload);
+  const chunks: Bytes[] = [];
+  let size = 0;
+  for (let chunk = await source.read(); chunk; chunk = await source.read()) {
+    chunks.push(chunk);
+    size += chunk.length;
+  }
+  const all = new Uint8Array(size);
+  for (let chunk = chunks.pop(); chunk; chunk = chunks.pop()) all.set(chunk, (size -= chunk.length));
+  return all;
+}

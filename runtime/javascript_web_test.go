@@ -1,0 +1,224 @@
+package runtime_test
+
+import (
+	"compress/gzip"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/engine/enginetest"
+	"github.com/perigee-edge/perigee/internal/source"
+	"github.com/perigee-edge/perigee/runtime"
+)
+
+// webOrigin is the server that testdata/web.js calls.
+type webOrigin struct {
+	url     string
+	gate    chan struct{} // lets one request for /gate complete
+	reports chan string   // receives the bodies sent to /report
+}
+
+func newWebOrigin(t *testing.T) *webOrigin {
+	o := &webOrigin{gate: make(chan struct{}, 1), reports: make(chan string, 1)}
+	other := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprint(w, r.Header.Get("Authorization"), r.Header.Get("Cookie"), r.Header.Get("X"))
+	}))
+	t.Cleanup(other.Close)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		switch r.URL.Path {
+		case "/echo":
+			_, _ = w.Write(body)
+		case "/gzip":
+			w.Header().Set("Content-Encoding", "gzip")
+			z := gzip.NewWriter(w)
+			fmt.Fprint(z, "unpacked")
+			z.Close()
+		case "/redirect":
+			http.Redirect(w, r, other.URL, http.StatusFound)
+		case "/internal":
+			http.Redirect(w, r, "http://notes.state.internal/key", http.StatusFound)
+		case "/cut":
+			fmt.Fprint(w, "half")
+			_ = http.NewResponseController(w).Flush()
+			panic(http.ErrAbortHandler)
+		case "/gate":
+			select {
+			case <-o.gate:
+			case <-r.Context().Done():
+			}
+		case "/report":
+			o.reports <- string(body)
+		}
+	}))
+	t.Cleanup(server.Close)
+	o.url = server.URL
+	return o
+}
+
+// RoundTrip sends the program's requests, but only to the test's servers.
+func (*webOrigin) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.URL.Hostname() != "127.0.0.1" {
+		return nil, fmt.Errorf("unexpected request to %s", r.URL)
+	}
+	return (&http.Transport{DisableKeepAlives: true, DisableCompression: true}).RoundTrip(r)
+}
+
+// TestJavaScriptHTTP covers the host's side of requests and responses. internal/test/apps compares the APIs in detail.
+func TestJavaScriptHTTP(t *testing.T) {
+	origin := newWebOrigin(t)
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	script, err := os.ReadFile("testdata/web.js")
+	if err != nil {
+		t.Fatal(err)
+	}
+	spec := javaScriptSpec(t, string(script), source.Options{})
+	spec.Outbound, spec.Limits.Timeout = origin, perigee.Duration(time.Minute)
+	if err := r.Load(t.Context(), "js", spec); err != nil {
+		t.Fatal(err)
+	}
+	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		if _, err := r.Invoke(req.Context(), "js", w, req, nil); err != nil {
+			panic(http.ErrAbortHandler)
+		}
+	}))
+	defer front.Close()
+	send := func(route, body string) (*http.Response, error) {
+		return front.Client().Post(front.URL+"/"+route+"?"+origin.url, "multipart/form-data; boundary=b", strings.NewReader(body))
+	}
+	call := func(route, body string) (string, error) {
+		resp, err := send(route, body)
+		if err != nil {
+			return "", err
+		}
+		defer resp.Body.Close()
+		b, err := io.ReadAll(resp.Body)
+		return string(b), err
+	}
+
+	t.Run("bodies", func(t *testing.T) {
+		binary := strings.Repeat("\x00\xff\r\n-", 200_000)
+		for _, tt := range []struct{ route, body, want string }{
+			{"proxy", "", ""},
+			{"proxy", binary, binary},
+			{"upload", "--b\r\nContent-Disposition: form-data; name=f; filename=a\r\n\r\n" + binary + "\r\n--b--", binary},
+			{"gzip", "", "unpacked"},
+			{"many", "", strings.Repeat("unpacked", 40)},
+			{"redirect", "", "kept"},
+			{"internal", "", "not redirect to the internal host notes.state.internal"},
+			{"timer", "", "survived"},
+			{"uncompressed", "", "plain"},
+		} {
+			if got, err := call(tt.route, tt.body); err != nil || got != tt.want {
+				t.Errorf("%s: got %.80q (%d bytes), %v; want %.80q", tt.route, got, len(got), err, tt.want)
+			}
+		}
+	})
+	t.Run("exceptions", func(t *testing.T) {
+		for route, want := range map[string]string{
+			"throws": "TypeError", "rejects": `{"code":7}`, "nothing": "not a Response", "logged": "RangeError: caught", "chosen": "",
+		} {
+			w, used, err := invoke(t, r, "js", get("/"+route))
+			if err != nil || w.Code != 500 || !strings.Contains(used.Exception, want) || want == "" && used.Exception != "" {
+				t.Errorf("%s: status %d, exception %q, %v; want 500 and %q", route, w.Code, used.Exception, err, want)
+			}
+		}
+		if _, _, err := invoke(t, r, "js", get("/hangs")); err == nil || !strings.Contains(err.Error(), "never be settled") {
+			t.Errorf("a handler that hangs: %v", err)
+		}
+	})
+	t.Run("failed streams", func(t *testing.T) {
+		for _, route := range []string{"broken", "cut"} {
+			if got, err := call(route, ""); err == nil {
+				t.Errorf("%s: %q arrived as a complete response", route, got)
+			}
+		}
+	})
+	t.Run("headers before the first event", func(t *testing.T) {
+		resp, err := send("events", "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		origin.gate <- struct{}{}
+		if _, err := io.ReadAll(resp.Body); err != nil {
+			t.Error(err)
+		}
+	})
+	t.Run("waitUntil", func(t *testing.T) {
+		for _, route := range []string{"laterText", "laterEmpty", "laterStream"} {
+			for _, next := range []string{route, "timer"} { // both complete while the work is held at the gate
+				if _, err := call(next, route); err != nil {
+					t.Fatalf("%s: %v", next, err)
+				}
+			}
+			front.CloseClientConnections()
+			front.Client().CloseIdleConnections()
+			origin.gate <- struct{}{}
+			select {
+			case got := <-origin.reports:
+				if got != route {
+					t.Errorf("the background work read the body %q, want %q", got, route)
+				}
+			case <-time.After(time.Minute):
+				t.Fatalf("%s: the background work was lost", route)
+			}
+		}
+	})
+}
+
+func TestJavaScriptRandomAtStartup(t *testing.T) {
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	const lazy = `let id; export default () => new Response(id ??= crypto.randomUUID())`
+	for _, tt := range []struct {
+		id                         perigee.RevisionID
+		script, isolation, warning string
+		shared                     bool
+	}{
+		{"warm-up", lazy, "", "warm is ignored", false},
+		{"accepted", lazy, "image", "", true},
+		{"top-level", `const id = Math.random(); export default () => new Response(id)`, "", "top-level code draws", true},
+		{"none", `let first; export default (r) => new Response(first ??= new Map([[r, r.url]]).get(r))`, "", "", true},
+	} {
+		spec := javaScriptSpec(t, tt.script, source.Options{Warm: "/"})
+		spec.Isolation = tt.isolation
+		if err := r.Load(t.Context(), tt.id, spec); err != nil {
+			t.Fatal(err)
+		}
+		a, _, errA := invoke(t, r, tt.id, get("/a"))
+		b, _, errB := invoke(t, r, tt.id, get("/b"))
+		if errA != nil || errB != nil || a.Code != 200 || (a.Body.String() == b.Body.String()) != tt.shared {
+			t.Errorf("%s: got %q and %q (%v, %v), want shared = %v", tt.id, a.Body, b.Body, errA, errB, tt.shared)
+		}
+		if got := r.StartWarning(tt.id); !strings.Contains(got, tt.warning) || tt.warning == "" && got != "" {
+			t.Errorf("%s: warning %q, want %q", tt.id, got, tt.warning)
+		}
+	}
+}
+
+// TestJavaScriptRewrites runs the features that depend on the bundler rewriting the program.
+func TestJavaScriptRewrites(t *testing.T) {
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	loadRoutes(t, r, "js", `
+		import { AsyncLocalStorage } from 'node:async_hooks';
+		const storage = await new AsyncLocalStorage();
+		async function task() {
+			await new Promise((resolve) => setTimeout(resolve));
+			return { then: (resolve) => resolve(storage.getStore()) };
+		}
+		const routes = {
+			context: () => Promise.all([storage.run('a', task), storage.run('b', task)]),
+			unicode: () => [/\p{Emoji}/gu, /\p{scx=Kana}/gu, /\P{L}/gu, /[^a-z]/giu].map((re) => 'aB1●コー'.match(re).join('')),
+		};`, perigee.Limits{})
+	for path, want := range map[string]string{"/context": "a,b", "/unicode": "1,コー,1●,1●コー"} {
+		if w, _, err := invoke(t, r, "js", get(path)); err != nil || w.Body.String() != want {
+			t.Errorf("%s: got %q, %v; want %q", path, w.Body, err, want)
+		}
+	}
+}
