@@ -59,7 +59,7 @@ func builtin(file string, kind esbuild.ResolveKind) esbuild.OnResolveResult {
 	return esbuild.OnResolveResult{Path: file, Namespace: namespace, SideEffects: esbuild.SideEffectsFalse}
 }
 
-var defaultExport = regexp.MustCompile(`(?m)^export (default|\* as default|\{[^}]*\bdefault\s*[,}])`)
+var defaultExport = regexp.MustCompile(`(?m)^export (=|default|\* as default|\{[^}]*\bdefault\s*[,}])`)
 
 // setupEmbedded resolves perigee:PATH, cloudflare:NAME and relative imports between embedded modules.
 func setupEmbedded(b esbuild.PluginBuild) {
