@@ -3,70 +3,74 @@ package budget
 import (
 	"context"
 	"errors"
+	"math"
 	"sync"
 	"time"
 )
 
-// ErrSpent says that a request may not begin, since the budget of the month is spent.
+// ErrSpent is returned when a request cannot start because the monthly budget is spent.
 var ErrSpent = errors.New("the budget of this month is spent")
 
 const (
-	patience = 3 * time.Second // for which a request waits for the home
-	parts    = 100             // an idle node keeps at most one of so many parts of its share
-	forget   = 0.999           // the highest cost of a request counts by so much less with each later one
+	grantTimeout = 3 * time.Second // how long a request waits for an allowance from the home
+	idleShare    = 0.01            // fraction of the budget that idle nodes hold in total
+	initialShare = 0.001           // fraction of the budget that a request reserves while no cost is known
+	decay        = 0.9             // weight of the previous cost estimate when a cheaper request ends
+	tolerance    = 1e-12           // fraction of the budget that counts as a floating-point rounding error
 )
 
-// Purse is what this node may spend of a budget.
+// Purse holds one node's allowance from a budget. It is safe for concurrent use.
+//
+// Each in-flight request reserves the estimated cost of a request. Reservations only delay other requests: a request is
+// rejected when the money has been spent, never because it is reserved.
 type Purse struct {
-	ask func() // is called when the home is to be asked; must not block
+	ask func() // schedules a question to the home; must not block
 
-	mu       sync.Mutex // guards all below
-	soft     bool       // it only counts
-	limit    float64
-	nodes    int // so many nodes share the budget
-	entry    Entry
-	under    float64       // what requests under way are expected to cost
-	dear     float64       // what a request may cost; 0 = not known yet
-	want     float64       // what is asked for next
-	asked    time.Time     // when more was asked for last
-	dry      bool          // there was no more
-	refused  bool          // a request, since the last look
-	waiting  int           // requests
-	changed  chan struct{} // closed when the home has answered
-	lastIdle float64       // spent at the last look
+	mu    sync.Mutex // guards the fields below
+	soft  bool       // count costs, but never delay or reject a request
+	limit float64
+	nodes int // number of nodes that share the budget
+	entry Entry
+
+	minCost   float64 // fixed price of every request
+	estimate  float64 // expected cost of a request; 0 until one has cost something
+	inFlight  int     // requests that hold a reservation
+	overdraft int     // reservations that are ignored so that long requests cannot block all others
+	waiting   int     // requests blocked in Take
+	changed   chan struct{}
+
+	want      float64   // amount of the last question
+	asked     time.Time // time of the last question
+	denied    bool      // the home granted nothing for the last question
+	exhausted bool      // the home granted nothing although this purse was empty
+
+	// Activity since the last call of Look.
+	rejected  bool
+	admitted  bool
+	lastSpent float64
 }
 
-// NewPurse returns the purse of a node that has spent so much this month. It calls ask when it runs low. A soft one lets
-// all requests begin, and only makes the home know what they cost.
+// NewPurse returns the purse of a node that has already spent the given amount this month. The purse calls ask when it
+// runs low. A soft purse admits every request and only reports costs to the home.
 func NewPurse(spent float64, soft bool, ask func()) *Purse {
-	return &Purse{ask: ask, soft: soft, entry: Entry{Spent: spent, Allowed: spent}, lastIdle: spent, changed: make(chan struct{})}
+	return &Purse{ask: ask, soft: soft, entry: Entry{Spent: spent, Allowed: spent}, lastSpent: spent, changed: make(chan struct{})}
 }
 
-// Set says how much all nodes may spend, and how many they are.
+// Set sets the cluster-wide limit and the number of nodes that share it.
 func (p *Purse) Set(limit float64, nodes int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.limit, p.nodes = limit, max(1, nodes)
 }
 
-// base is what a node has in hand while few requests come. The caller holds mu.
-func (p *Purse) base() float64 { return max(p.limit/parts/float64(p.nodes), 2*p.need()) }
-
-// low reports whether more is to be asked for, which is before a request has to wait. The caller holds mu.
-func (p *Purse) low() bool { return p.left() < 1.5*p.need() }
-
-// left is what requests may begin with. The caller holds mu.
-func (p *Purse) left() float64 { return p.entry.Allowed - p.entry.Spent - p.under }
-
-// need is what a request is expected to cost. The caller holds mu.
-func (p *Purse) need() float64 {
-	if p.dear == 0 {
-		return p.limit / (10 * parts)
-	}
-	return p.dear
+// SetMinCost sets the fixed price that every request costs, whatever resources it uses.
+func (p *Purse) SetMinCost(cost float64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.minCost = cost
 }
 
-// Soften has it let all requests begin from then on.
+// Soften makes the purse admit every request from now on.
 func (p *Purse) Soften() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -74,113 +78,112 @@ func (p *Purse) Soften() {
 	p.wake()
 }
 
-// Take lets a request begin, or returns ErrSpent. It calls waits, if there is one, before it waits for the home. What it
-// returns is to be given back when the request has ended.
+// Take admits a request or returns ErrSpent. If it has to wait, it first calls waits, which may be nil. The caller must
+// pass the returned reservation to Give when the request ends.
 func (p *Purse) Take(ctx context.Context, waits func()) (reserved float64, err error) {
-	var limit <-chan time.Time
+	var timeout *time.Ticker
+	timedOut := false
 	for waited := 0; ; waited = 1 {
 		p.mu.Lock()
 		p.waiting -= waited
-		need, dry, soft, changed := p.need(), p.dry, p.soft, p.changed
-		enough := p.left() >= need
+		blocked := false
 		switch {
-		case enough:
-			p.under += need
-		case dry:
-			p.refused = true
-		case !soft:
+		case err != nil:
+		case p.canAdmit():
+			p.inFlight++
+			reserved, p.admitted = p.expectedCost(), true
+		case p.soft:
+		case p.empty() && (p.exhausted || timedOut):
+			err, p.rejected = ErrSpent, true
+		default:
 			p.waiting++
+			blocked = true
 		}
-		low := p.low()
+		ask, empty, changed := p.low() && !p.denied || p.empty() && !p.exhausted, p.empty(), p.changed
 		p.mu.Unlock()
-		if low && !dry {
+		if ask {
 			p.ask()
 		}
-		if enough {
-			return need, nil
+		if !blocked {
+			return reserved, err
 		}
-		if soft {
-			return 0, nil
-		}
-		if dry {
-			return 0, ErrSpent
-		}
-		if limit == nil {
+		if timeout == nil {
 			if waits != nil {
 				waits()
 			}
-			timer := time.NewTimer(patience)
-			defer timer.Stop()
-			limit = timer.C
+			timeout = time.NewTicker(grantTimeout)
+			defer timeout.Stop()
 		}
+		timedOut = false
 		select {
 		case <-changed:
-			continue
-		case <-limit:
-			err = ErrSpent
+			if !empty {
+				timeout.Reset(grantTimeout) // waiting for other requests does not count
+			}
+		case <-timeout.C:
+			timedOut = empty
 		case <-ctx.Done():
 			err = context.Cause(ctx)
 		}
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		p.waiting--
-		return 0, err
 	}
 }
 
-// Spend counts what a request has cost so far.
+// Spend records a cost.
 func (p *Purse) Spend(cost float64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.entry.Spent += cost
 }
 
-// Give gives back what Take reserved, and learns what the request has cost.
+// Give releases a reservation made by Take and updates the estimate with the request's total cost.
 func (p *Purse) Give(reserved, cost float64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.under = max(0, p.under-reserved)
-	p.dear = max(cost, p.dear*forget)
+	if reserved > 0 {
+		p.inFlight--
+	}
+	p.estimate = max(cost, decay*p.estimate+(1-decay)*cost)
+	if p.waiting > 0 && (p.canAdmit() || p.empty()) {
+		p.wake()
+	}
 }
 
-// Question returns what to ask the home. It asks for nothing more if there is enough.
+// Question returns the next message for the home. It requests more only if the purse is low.
 func (p *Purse) Question(now time.Time) Question {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.entry.Seq = max(p.entry.Seq+1, now.UnixNano()) // higher than in an earlier process
-	q := Question{Entry: p.entry, Least: p.need()}
+	if p.empty() {
+		p.entry.Allowed = p.entry.Spent // return a remainder that pays for no request
+	}
+	q := Question{Entry: p.entry, Least: p.minBalance() + p.epsilon()}
 	if !p.low() {
 		return q
 	}
-	if p.want *= 2; now.Sub(p.asked) > time.Second || p.want < p.base() {
-		p.want = p.base()
+	if p.want *= 2; now.Sub(p.asked) > time.Second || p.want < p.idleBalance() {
+		p.want = p.idleBalance()
 	}
-	p.want = max(p.want, float64(p.waiting)*p.need())
+	p.want = min(max(p.want, float64(p.waiting)*p.expectedCost()), max(p.limit, p.idleBalance()))
 	p.asked, q.Want = now, p.want
 	return q
 }
 
-// Answer takes the home's word for the entry of a question.
+// Answer applies the entry that the home returned for q.
 func (p *Purse) Answer(q *Question, e Entry) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
-	case e.Seq == p.entry.Seq:
+	case e.Seq == p.entry.Seq && e.Seq == q.Seq:
 		p.entry.Allowed = e.Allowed
-		p.dry = q.Want > 0 && e.Allowed <= q.taken()
-	case e.Seq > p.entry.Seq: // this node's clock was put back: the next question is heard
+		p.denied = q.Want > 0 && e.Allowed <= q.taken()
+		p.exhausted = p.denied && q.Allowed <= q.Spent
+	case e.Seq > p.entry.Seq: // the clock was set back; make sure that the home accepts the next question
 		p.entry.Seq = e.Seq
 	}
 	p.wake()
 }
 
-// wake has the requests that wait look again. The caller holds mu.
-func (p *Purse) wake() {
-	close(p.changed)
-	p.changed = make(chan struct{})
-}
-
-// Allow lets this node spend up to an amount without its home, which does not answer.
+// Allow raises the allowance to upTo without a grant. It is used while the home is unreachable.
 func (p *Purse) Allow(upTo float64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -190,25 +193,86 @@ func (p *Purse) Allow(upTo float64) {
 	}
 }
 
-// Look is to be called every second. It gives back what is not needed, and reports whether the home is to hear of it, or
-// to be asked again.
+// Release gives up unused allowance because another node has run out. Entry returns the result for the home.
+func (p *Purse) Release(now time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.empty() && p.waiting > 0 {
+		return // a new sequence number would cancel the grant that these requests are waiting for
+	}
+	// Reservations are estimates, so give up enough for one request even if the whole balance is reserved.
+	balance, requests := max(0, p.balance()), float64(p.inFlight)
+	keep := min(requests*p.expectedCost(), max(balance-p.expectedCost(), balance/2))
+	p.entry.Allowed = p.entry.Spent + min(balance, max(keep, requests*p.minCost))
+	p.entry.Seq = max(p.entry.Seq+1, now.UnixNano())
+}
+
+// Look must be called every second. It returns surplus allowance and reports whether to send the home a question.
 func (p *Purse) Look() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	idle := p.entry.Spent == p.lastIdle && p.under == 0
-	p.lastIdle = p.entry.Spent
-	if keep := p.entry.Spent + p.base(); idle && p.entry.Allowed > keep {
+	idle := p.entry.Spent == p.lastSpent && p.inFlight == 0
+	retry := p.rejected || p.waiting > 0
+	overspent := p.entry.Spent > max(p.entry.Allowed, p.lastSpent) // the home does not know about this cost yet
+	if p.waiting == 0 {
+		p.overdraft = 0
+	} else if !p.admitted && !p.empty() {
+		// Long requests have reserved the whole balance. Admit one more: if it is cheap, the estimate falls.
+		p.overdraft = max(0, p.inFlight-int(min(float64(p.inFlight), (p.balance()-p.minBalance())/p.expectedCost())))
+		p.wake()
+	}
+	if !retry { // the limit may rise, so the next request asks again
+		p.denied, p.exhausted = false, false
+	}
+	p.lastSpent, p.rejected, p.admitted = p.entry.Spent, false, false
+	if keep := p.entry.Spent + p.idleBalance(); idle && p.entry.Allowed > keep {
 		p.entry.Allowed = keep
 		return true
 	}
-	again := p.refused
-	p.refused = false
-	return again
+	return retry || overspent
 }
 
-// Entry returns what this node has.
+// Entry returns this node's spending and allowance.
 func (p *Purse) Entry() Entry {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.entry
 }
+
+// The remaining methods require the caller to hold mu.
+
+// wake makes blocked requests check the purse again.
+func (p *Purse) wake() {
+	close(p.changed)
+	p.changed = make(chan struct{})
+}
+
+func (p *Purse) canAdmit() bool {
+	reserved := max(float64(p.inFlight-p.overdraft)*p.expectedCost(), float64(p.inFlight)*p.minCost)
+	return p.balance()-reserved >= p.minBalance()
+}
+
+// low reports whether to request more. It becomes true before requests have to wait.
+func (p *Purse) low() bool { return p.balance() < (float64(p.inFlight)+1.5)*p.expectedCost() }
+
+func (p *Purse) empty() bool { return p.balance() < p.minBalance() }
+
+// balance is the unspent allowance, including reservations.
+func (p *Purse) balance() float64 { return p.entry.Allowed - p.entry.Spent }
+
+// minBalance is the smallest balance that admits a request.
+func (p *Purse) minBalance() float64 { return max(p.minCost-2*p.epsilon(), p.epsilon()) }
+
+// idleBalance is the balance that a node keeps while it has little traffic.
+func (p *Purse) idleBalance() float64 {
+	return max(p.limit*idleShare/float64(max(1, p.nodes)), 2*p.expectedCost())
+}
+
+func (p *Purse) expectedCost() float64 {
+	if p.estimate == 0 {
+		return max(p.limit*initialShare, p.minCost, p.epsilon())
+	}
+	return max(p.estimate, p.minCost, p.epsilon())
+}
+
+func (p *Purse) epsilon() float64 { return max(p.limit*tolerance, math.SmallestNonzeroFloat64) }

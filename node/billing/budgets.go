@@ -2,11 +2,11 @@ package billing
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -27,11 +27,19 @@ type Budgets struct {
 	To      func(perigee.NodeID) http.RoundTripper // the control connection to a member
 	Log     *slog.Logger
 
+	// Serving returns the revision whose budget applies, which is not the live one after a failed rollout. If it is nil,
+	// the live revision is used.
+	Serving func(*perigee.View, *perigee.Function) *perigee.Revision
+	// Covers reports whether an account budget deployed by author may stop a function. If it is nil, every budget may.
+	Covers func(author perigee.KeyID, account, function string) bool
+
 	peer func(*http.Request) perigee.NodeID // who asks
 
 	meters atomic.Pointer[map[string]*Meter] // by function; those without a budget have none
 
-	seen *perigee.Desired // by Refresh
+	// The inputs of the last Refresh.
+	month     string
+	revisions map[string]*perigee.Revision
 
 	mu    sync.Mutex       // guards all below
 	pools map[poolID]*pool // changed by Refresh alone
@@ -42,6 +50,15 @@ type Budgets struct {
 type poolID struct {
 	Name  string `json:"name"`  // "function shop" or "account shop"
 	Month string `json:"month"` // 2026-12
+}
+
+// termsSeparator precedes the digest that distinguishes several budgets of one account in poolID.Name.
+const termsSeparator = " #"
+
+// subject returns the function or account that the budget limits, such as "account shop".
+func (id poolID) subject() string {
+	subject, _, _ := strings.Cut(id.Name, termsSeparator)
+	return subject
 }
 
 // Control adds what other nodes ask.
@@ -113,6 +130,11 @@ func (b *Budgets) serveKnown(w http.ResponseWriter, r *http.Request) {
 	if !read(w, r, &q) {
 		return
 	}
+	control.WriteJSON(w, http.StatusOK, b.exchange(q))
+}
+
+// exchange applies a knownQuestion and returns this node's entries.
+func (b *Budgets) exchange(q knownQuestion) budget.Book {
 	b.mu.Lock()
 	p := b.pools[q.Pool]
 	b.mu.Unlock()
@@ -120,14 +142,18 @@ func (b *Budgets) serveKnown(w http.ResponseWriter, r *http.Request) {
 		p.mu.Lock()
 		p.known.Merge(q.Tells)
 		p.mu.Unlock()
+		if q.Release {
+			p.purse.Release(time.Now())
+		}
 	}
-	control.WriteJSON(w, http.StatusOK, b.known(q.Pool))
+	return b.known(q.Pool)
 }
 
 // knownQuestion asks what a node knows of a budget, and may tell it more.
 type knownQuestion struct {
-	Pool  poolID      `json:"pool"`
-	Tells budget.Book `json:"tells"`
+	Pool    poolID      `json:"pool"`
+	Tells   budget.Book `json:"tells"`
+	Release bool        `json:"release,omitempty"` // give up unused allowance first; older releases ignore it
 }
 
 // known returns what this node knows of a budget, its own part first.
@@ -167,92 +193,4 @@ func (b *Budgets) Settle() {
 	for _, p := range b.pools {
 		p.purse.Soften()
 	}
-}
-
-// Refresh takes over what manifests say, and begins a new month. Run calls it, and whoever does so before.
-func (b *Budgets) Refresh(now time.Time) {
-	from, to := monthOf(now)
-	month := from.Format("2006-01")
-	v := b.View().Desired
-	if v == b.seen && !slices.ContainsFunc(slices.Collect(maps.Keys(b.pools)), func(id poolID) bool { return id.Month != month }) {
-		return
-	}
-	b.seen = v
-	pools, meters := map[poolID]*pool{}, map[string]*Meter{}
-	var rows map[perigee.NodeID][]usage.Span // this month's, read once
-	add := func(fn *perigee.Function, kind, name string, terms *perigee.Budget) {
-		id := poolID{kind + " " + name, month}
-		p := pools[id]
-		if p == nil {
-			if p = b.pools[id]; p == nil || *p.terms != *terms {
-				if rows == nil {
-					rows = b.spentBefore(now, from, to)
-				}
-				p = newPool(id, terms, b.Self, rows)
-			}
-			pools[id] = p
-		}
-		m := meters[fn.Name]
-		if m == nil {
-			m = &Meter{}
-			meters[fn.Name] = m
-		}
-		m.pools = append(m.pools, p)
-	}
-	accounts := accountBudgets(v)
-	for _, fn := range v.Functions {
-		m := &fn.Live.Manifest
-		if m.Budget.Amount != "" && m.Budget.For != perigee.BudgetAccount {
-			add(fn, "function", fn.Name, &m.Budget)
-		}
-		if terms := accounts[m.Account]; terms != nil {
-			add(fn, "account", m.Account, terms)
-		}
-	}
-	b.mu.Lock()
-	b.pools = pools
-	b.mu.Unlock()
-	b.meters.Store(&meters)
-}
-
-// accountBudgets returns the budget of each account: the lowest that a function of it declares.
-func accountBudgets(v *perigee.Desired) map[string]*perigee.Budget {
-	out := map[string]*perigee.Budget{}
-	for _, name := range slices.Sorted(maps.Keys(v.Functions)) {
-		m := &v.Functions[name].Live.Manifest
-		if m.Account == "" || m.Budget.Amount == "" || m.Budget.For != perigee.BudgetAccount {
-			continue
-		}
-		if has := out[m.Account]; has == nil || m.Budget.Amount.Float() < has.Amount.Float() {
-			out[m.Account] = &m.Budget
-		}
-	}
-	return out
-}
-
-// spentBefore returns what was used this month, by the node that counted it, as far as it is known here.
-func (b *Budgets) spentBefore(now, from, to time.Time) map[perigee.NodeID][]usage.Span {
-	out := map[perigee.NodeID][]usage.Span{}
-	var own usage.Sums
-	_, err := b.Kept.Own(&own, now, from, to)
-	out[b.Self] = own.Rows()
-	nodes, err2 := b.Kept.Nodes()
-	for _, node := range nodes {
-		if node == b.Self {
-			continue
-		}
-		var sums usage.Sums
-		names, err := b.Kept.Names(node, from, to)
-		if err == nil {
-			err = b.Kept.Add(&sums, node, names)
-		}
-		if err != nil {
-			b.Log.Warn("read what was used before for budgets", "node", node, "err", err)
-		}
-		out[node] = sums.Rows()
-	}
-	if err := errors.Join(err, err2); err != nil {
-		b.Log.Warn("read what was used before for budgets", "err", err)
-	}
-	return out
 }

@@ -34,7 +34,7 @@ func (b *Budgets) tellNext(ctx context.Context, id poolID, entries budget.Book, 
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	var has budget.Book
-	if err := post(ctx, b.To(next), "/budget/known", knownQuestion{id, entries}, &has); err != nil {
+	if err := post(ctx, b.To(next), "/budget/known", knownQuestion{Pool: id, Tells: entries}, &has); err != nil {
 		b.Log.Debug("tell what is known of a budget", "peer", next, "err", err)
 	}
 }
@@ -75,14 +75,20 @@ func (b *Budgets) enter(ctx context.Context, node perigee.NodeID, q *homeQuestio
 	k.turn <- struct{}{}
 	defer func() { <-k.turn }()
 	if !slices.Equal(alive, k.members) {
-		b.gather(ctx, q.Pool, k.entries, alive)
+		k.entries.Merge(b.known(q.Pool))
+		b.gather(ctx, knownQuestion{Pool: q.Pool}, k.entries, alive, control.AskTime)
 		k.members = alive
 	}
 	limit := q.Limit
 	if q.Soft {
 		limit = 1e300
 	}
-	k.entries.Grant(node, &q.Question, limit)
+	if e := k.entries.Grant(node, &q.Question, limit); q.Question.Want > 0 && e.Allowed <= e.Spent {
+		// The node is about to reject requests. First reclaim the allowances that other nodes have not used.
+		holders := slices.DeleteFunc(slices.Clone(alive), func(id perigee.NodeID) bool { return k.entries[id].Allowed <= k.entries[id].Spent })
+		b.gather(ctx, knownQuestion{Pool: q.Pool, Release: true}, k.entries, holders, homeTime/2)
+		k.entries.Grant(node, &q.Question, limit)
+	}
 	b.warn(k, q)
 	return k.entries.Clone()
 }
@@ -95,27 +101,25 @@ func (b *Budgets) book(id poolID) *book {
 		if b.books == nil {
 			b.books = map[poolID]*book{}
 		}
-		maps.DeleteFunc(b.books, func(has poolID, _ *book) bool { return has.Name == id.Name && has.Month < id.Month })
+		maps.DeleteFunc(b.books, func(has poolID, _ *book) bool { return has.subject() == id.subject() && has.Month < id.Month })
 		k = &book{turn: make(chan struct{}, 1), entries: budget.Book{}}
 		b.books[id] = k
 	}
 	return k
 }
 
-// gather asks all nodes what they know of a budget, after another may have been its home.
-func (b *Budgets) gather(ctx context.Context, id poolID, into budget.Book, alive []perigee.NodeID) {
-	into.Merge(b.known(id))
+// gather sends q to the given nodes and merges their entries into a book.
+func (b *Budgets) gather(ctx context.Context, q knownQuestion, into budget.Book, nodes []perigee.NodeID, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
 	var mu sync.Mutex // guards into
 	var all sync.WaitGroup
-	for _, node := range alive {
-		if node == b.Self {
-			continue
-		}
+	for _, node := range nodes {
 		all.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, control.AskTime)
-			defer cancel()
 			var knows budget.Book
-			if err := post(ctx, b.To(node), "/budget/known", knownQuestion{Pool: id}, &knows); err != nil {
+			if node == b.Self {
+				knows = b.exchange(q)
+			} else if err := post(ctx, b.To(node), "/budget/known", q, &knows); err != nil {
 				b.Log.Debug("ask what is known of a budget", "peer", node, "err", err)
 				return
 			}
@@ -139,7 +143,7 @@ func (b *Budgets) warn(k *book, q *homeQuestion) {
 	for _, percent := range []int{100, 80} {
 		if spent*100 >= q.Amount*float64(percent)*0.99 && k.warned < percent {
 			k.warned = percent
-			b.Log.Warn("a budget is used up, or nearly", "budget", q.Pool.Name, "month", q.Pool.Month, "percent", percent)
+			b.Log.Warn("a budget is used up, or nearly", "budget", q.Pool.subject(), "amount", q.Amount, "month", q.Pool.Month, "percent", percent)
 			return
 		}
 	}

@@ -11,7 +11,10 @@ import (
 )
 
 // Meter holds the requests of a function to its budget, and to that of its account.
-type Meter struct{ pools []*pool }
+type Meter struct {
+	pools     []*pool
+	countOnly []*pool // account budgets whose authors may not stop this function
+}
 
 // For returns the meter of a function; nil = it has no budget.
 func (b *Budgets) For(function string) *Meter {
@@ -47,9 +50,10 @@ func (m *Meter) Begin(ctx context.Context, waits func()) (*Spending, error) {
 	for _, p := range m.pools {
 		r, err := p.purse.Take(ctx, waits)
 		if err != nil {
+			copy(s.spent, s.reserved) // a request that never ran must not lower the cost estimates
 			s.End()
 			if errors.Is(err, budget.ErrSpent) {
-				err = &SpentError{p.id.Name, p.terms.Amount}
+				err = &SpentError{p.id.subject(), p.terms.Amount}
 			}
 			return nil, err
 		}
@@ -67,6 +71,9 @@ func (s *Spending) Add(c *usage.Counts) {
 		cost := p.rates.cost(c)
 		s.spent[i] += cost
 		p.purse.Spend(cost)
+	}
+	for _, p := range s.meter.countOnly {
+		p.purse.Spend(p.rates.cost(c))
 	}
 }
 

@@ -30,7 +30,7 @@ func newPool(id poolID, terms *perigee.Budget, self perigee.NodeID, rows map[per
 	for node, rows := range rows {
 		spent := 0.0
 		for i := range rows {
-			if r := &rows[i]; id.Name == "function "+r.Function || id.Name == "account "+r.Account {
+			if r := &rows[i]; id.subject() == "function "+r.Function || id.subject() == "account "+r.Account {
 				spent += p.rates.cost(&r.Counts)
 			}
 		}
@@ -38,6 +38,7 @@ func newPool(id poolID, terms *perigee.Budget, self perigee.NodeID, rows map[per
 	}
 	p.purse = budget.NewPurse(p.known[self].Spent, terms.Then == perigee.BudgetWarn, p.ask)
 	p.purse.Set(terms.Amount.Float(), 1)
+	p.purse.SetMinCost(p.rates.request)
 	return p
 }
 

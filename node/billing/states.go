@@ -65,6 +65,11 @@ func (b *Budgets) States(ctx context.Context) ([]State, error) {
 			if books[part.Pool] == nil {
 				books[part.Pool], terms[part.Pool] = budget.Book{}, part.Terms
 			}
+			// A node's own entry is newer than a copy with the same sequence number.
+			if own, ok := part.Entries[p.ID]; ok {
+				own.Seq++
+				part.Entries[p.ID] = own
+			}
 			books[part.Pool].Merge(part.Entries)
 		}
 		return nil
@@ -73,13 +78,16 @@ func (b *Budgets) States(ctx context.Context) ([]State, error) {
 	})
 	out := []State{}
 	for id, book := range books {
-		s := State{Budget: id.Name, Month: id.Month, Terms: terms[id]}
+		s := State{Budget: id.subject(), Month: id.Month, Terms: terms[id]}
 		for _, e := range book {
 			s.Spent += e.Spent
 		}
 		out = append(out, s)
 	}
-	slices.SortFunc(out, func(a, b State) int { return cmp.Or(cmp.Compare(a.Budget, b.Budget), cmp.Compare(a.Month, b.Month)) })
+	slices.SortFunc(out, func(a, b State) int {
+		return cmp.Or(cmp.Compare(a.Budget, b.Budget), cmp.Compare(a.Month, b.Month),
+			cmp.Compare(a.Terms.Amount.Float(), b.Terms.Amount.Float()), cmp.Compare(a.Terms.Then, b.Terms.Then), cmp.Compare(a.Spent, b.Spent))
+	})
 	return out, err
 }
 

@@ -1,0 +1,145 @@
+package billing
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/digest"
+	"github.com/perigee-edge/perigee/usage"
+)
+
+// Refresh applies changed manifests and starts new budgets when the month changes. Run calls it every second; other
+// callers may use it only before Run starts.
+func (b *Budgets) Refresh(now time.Time) {
+	from, to := monthOf(now)
+	month, revisions := from.Format("2006-01"), b.billedRevisions()
+	if month == b.month && maps.Equal(revisions, b.revisions) {
+		return
+	}
+	b.month, b.revisions = month, revisions
+
+	pools := map[poolID]*pool{}
+	var rows map[perigee.NodeID][]usage.Span // read at most once
+	poolFor := func(name string, terms *perigee.Budget) *pool {
+		id := poolID{name, month}
+		p := cmp.Or(pools[id], b.pools[id])
+		if p == nil || *p.terms != *terms {
+			if rows == nil {
+				rows = b.recordedUsage(now, from, to)
+			}
+			p = newPool(id, terms, b.Self, rows)
+		}
+		pools[id] = p
+		return p
+	}
+	accounts, meters := accountBudgets(revisions), map[string]*Meter{}
+	for name, rev := range revisions {
+		m, meter := &rev.Manifest, &Meter{}
+		if m.Budget.Amount != "" && m.Budget.For != perigee.BudgetAccount {
+			meter.pools = append(meter.pools, poolFor("function "+name, &m.Budget))
+		}
+		covers := func(author perigee.KeyID) bool { return b.Covers == nil || b.Covers(author, m.Account, name) }
+		for _, a := range accounts[m.Account] {
+			if p := poolFor(a.name, a.terms); slices.ContainsFunc(a.authors, covers) {
+				meter.pools = append(meter.pools, p)
+			} else {
+				meter.countOnly = append(meter.countOnly, p)
+			}
+		}
+		if len(meter.pools)+len(meter.countOnly) > 0 {
+			meters[name] = meter
+		}
+	}
+	b.mu.Lock()
+	b.pools = pools
+	b.mu.Unlock()
+	b.meters.Store(&meters)
+}
+
+// billedRevisions returns the serving revision of each function that has an account or a budget.
+func (b *Budgets) billedRevisions() map[string]*perigee.Revision {
+	billed := func(r *perigee.Revision) bool { return r.Manifest.Account != "" || r.Manifest.Budget.Amount != "" }
+	v, out := b.View(), map[string]*perigee.Revision{}
+	for name, fn := range v.Desired.Functions {
+		rev := fn.Live
+		if b.Serving != nil && (billed(rev) || slices.ContainsFunc(fn.Kept, billed)) {
+			rev = b.Serving(v, fn)
+		}
+		if billed(rev) {
+			out[name] = rev
+		}
+	}
+	return out
+}
+
+// accountBudget is a budget that one or more functions declare for their account.
+type accountBudget struct {
+	name    string // poolID.Name
+	terms   *perigee.Budget
+	authors []perigee.KeyID
+}
+
+// accountBudgets returns the distinct budgets of each account, lowest amount first.
+//
+// Older releases enforce only the lowest budget, under the name "account NAME". It keeps that name so that a cluster of
+// mixed releases shares one book for it. The other names end in a digest of the terms.
+func accountBudgets(revisions map[string]*perigee.Revision) map[string][]*accountBudget {
+	var declaring []*perigee.Revision
+	for _, rev := range revisions {
+		if m := &rev.Manifest; m.Account != "" && m.Budget.Amount != "" && m.Budget.For == perigee.BudgetAccount {
+			declaring = append(declaring, rev)
+		}
+	}
+	slices.SortFunc(declaring, func(a, b *perigee.Revision) int {
+		x, y := &a.Manifest, &b.Manifest
+		return cmp.Or(cmp.Compare(x.Budget.Amount.Float(), y.Budget.Amount.Float()), cmp.Compare(x.Name, y.Name))
+	})
+	out, byTerms := map[string][]*accountBudget{}, map[string]*accountBudget{}
+	for _, rev := range declaring {
+		account, t := rev.Manifest.Account, &rev.Manifest.Budget
+		key := fmt.Sprintf("%s %g %s %q", account, t.Amount.Float(), cmp.Or(t.Then, perigee.BudgetStop),
+			[]perigee.Amount{t.Price.Requests, t.Price.Fuel, t.Price.GiBSeconds, t.Price.GBIn, t.Price.GBOut})
+		a := byTerms[key]
+		if a == nil {
+			a = &accountBudget{name: "account " + account, terms: t}
+			if len(out[account]) > 0 {
+				a.name += termsSeparator + digest.Sum([]byte(key)).Short()
+			}
+			byTerms[key], out[account] = a, append(out[account], a)
+		}
+		a.authors = append(a.authors, rev.Author)
+	}
+	return out
+}
+
+// recordedUsage returns this month's locally stored usage, by the node that recorded it.
+func (b *Budgets) recordedUsage(now, from, to time.Time) map[perigee.NodeID][]usage.Span {
+	out := map[perigee.NodeID][]usage.Span{}
+	var own usage.Sums
+	_, err := b.Kept.Own(&own, now, from, to)
+	out[b.Self] = own.Rows()
+	nodes, err2 := b.Kept.Nodes()
+	for _, node := range nodes {
+		if node == b.Self {
+			continue
+		}
+		var sums usage.Sums
+		names, err := b.Kept.Names(node, from, to)
+		if err == nil {
+			err = b.Kept.Add(&sums, node, names)
+		}
+		if err != nil {
+			b.Log.Warn("read recorded usage for budgets", "node", node, "err", err)
+		}
+		out[node] = sums.Rows()
+	}
+	if err := errors.Join(err, err2); err != nil {
+		b.Log.Warn("read recorded usage for budgets", "err", err)
+	}
+	return out
+}
