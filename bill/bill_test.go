@@ -3,6 +3,8 @@ package bill
 import (
 	"encoding/csv"
 	"encoding/json"
+	"fmt"
+	"io"
 	"math/big"
 	"math/rand/v2"
 	"os"
@@ -170,7 +172,7 @@ func TestFOCUS(t *testing.T) {
 	for _, row := range table[1:] {
 		cells := map[string]string{}
 		for i, name := range table[0] {
-			if cells[name] = row[i]; row[i] == "" && name != "ChargeClass" {
+			if cells[name] = row[i]; row[i] == "" && name != "ChargeClass" && name != "InvoiceId" {
 				t.Errorf("%s is empty", name)
 			}
 		}
@@ -204,6 +206,83 @@ func TestTariffErrors(t *testing.T) {
 	} {
 		if _, err := ParseTariff("tariff.toml", []byte(text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s\n%v\nwant %s", text, err, want)
+		}
+	}
+}
+
+// TestFOCUSAcrossRows checks the rules that require one column to determine another.
+func TestFOCUSAcrossRows(t *testing.T) {
+	tariff := parse(t, `currency = "EUR"
+price = [{of = "requests", price = "1", free = 1}, {of = "requests", price = "5", regions = ["fra"]},
+  {of = "gb_out", price = "1"}, {of = "stored_gib_months", price = "1"}]`)
+	rows := []usage.Used{used("a", "fra", "", 5, 0, 0), used("a", "wdc", "", 5, 0, 0)}
+	rows[0].BytesOut, rows[0].Stored = 1, 1
+	table := readTable(t, Make(tariff, december, rows).WriteFOCUS)
+	for _, rule := range [][2]string{
+		{"ServiceName", "ServiceCategory"}, {"ServiceName", "ServiceSubcategory"},
+		{"SkuPriceId", "ListUnitPrice"}, {"SkuPriceId", "SkuId"}, {"SkuPriceId", "SkuPriceDetails"},
+	} {
+		seen := map[string]string{}
+		for _, row := range table[1:] {
+			key, value := row[slices.Index(table[0], rule[0])], row[slices.Index(table[0], rule[1])]
+			if other, ok := seen[key]; ok && other != value {
+				t.Errorf("%s %q has %s %q and %q", rule[0], key, rule[1], other, value)
+			}
+			if seen[key] = value; rule[1] == "SkuPriceDetails" && !json.Valid([]byte(value)) {
+				t.Errorf("SkuPriceDetails %q is not JSON", value)
+			}
+		}
+	}
+}
+
+func readTable(t *testing.T, write func(io.Writer) error) [][]string {
+	t.Helper()
+	var out strings.Builder
+	if err := write(&out); err != nil {
+		t.Fatal(err)
+	}
+	table, err := csv.NewReader(strings.NewReader(out.String())).ReadAll()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return table
+}
+
+func TestFormulasAreEscaped(t *testing.T) {
+	for _, text := range []string{"=1+1", "+1", "-1", "@A1", "\t=1", "\r=1", " =1"} {
+		b := Make(parse(t, steps), december, []usage.Used{used(text, text, text, 1, 0, 0)})
+		b.Name = text
+		for _, write := range []func(io.Writer) error{b.WriteCSV, b.WriteFOCUS} {
+			if row := readTable(t, write)[1]; slices.Contains(row, text) || !slices.Contains(row, "'"+text) {
+				t.Errorf("%q is not escaped in %q", text, row)
+			}
+		}
+	}
+}
+
+func TestTariffRegions(t *testing.T) {
+	catalogue := perigee.BuiltinRegions().With(perigee.RegionInfo{Code: "moon", Groups: []string{"space"}})
+	rows := []usage.Used{used("a", "fra", "", 1, 0, 0), used("a", "ams", "", 1, 0, 0), used("a", "moon", "", 1, 0, 0)}
+	for _, c := range []struct{ at10, at100, total, err string }{
+		{"FRA", "moon", "111", ""},
+		{"eu", "space", "120", ""},
+		{"eu", "fra", "111", ""},
+		{"space", "moon", "102", ""},
+		{"eu", "eu27", "", "overlaps"},
+		{"fra", "Fra", "", "two prices in fra"},
+		{"frankfurt", "ams", "", `use the region code "fra"`},
+		{"", "ams", "", "two prices"},
+		{"mars", "ams", "", `price[1].regions: unknown region or group "mars"`},
+	} {
+		text := fmt.Sprintf(`currency = "EUR"
+price = [{of = "requests", price = "1"}, {of = "requests", price = "10", regions = [%q]}, {of = "requests", price = "100", regions = [%q]}]`, c.at10, c.at100)
+		tariff, err := ParseTariffFor("tariff.toml", []byte(text), catalogue)
+		if err != nil {
+			if c.err == "" || !strings.Contains(err.Error(), c.err) {
+				t.Errorf("%+v: %v", c, err)
+			}
+		} else if total := Make(tariff, december, rows).Total.String(); total != c.total {
+			t.Errorf("%+v: total %s", c, total)
 		}
 	}
 }

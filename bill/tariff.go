@@ -4,6 +4,7 @@
 package bill
 
 import (
+	"cmp"
 	"fmt"
 	"math/big"
 	"regexp"
@@ -73,17 +74,34 @@ func unitOf(name string) *unit {
 	return &units[i]
 }
 
-// ParseTariff decodes and checks a tariff. The file name is only for errors, which name the line, the key and the rule.
-func ParseTariff(file string, b []byte) (*Tariff, error) {
+// ParseTariff is ParseTariffFor without a cluster. It resolves the built-in groups and accepts unknown region codes.
+func ParseTariff(file string, b []byte) (*Tariff, error) { return ParseTariffFor(file, b, nil) }
+
+// ParseTariffFor decodes a tariff and validates it against a cluster's regions. Errors give the file name, line and key.
+func ParseTariffFor(file string, b []byte, regions *perigee.Regions) (*Tariff, error) {
 	t := &Tariff{Name: "Perigee"}
 	doc, err := strict.Decode(file, b, t)
 	if err != nil {
 		return nil, err
 	}
+	for _, p := range t.Prices {
+		for i, r := range p.Regions {
+			p.Regions[i] = perigee.Region(strings.ToLower(string(r)))
+		}
+	}
 	if err := t.check(); err != nil {
 		return nil, doc.Place(err)
 	}
+	if err := t.resolveRegions(cmp.Or(regions, perigee.BuiltinRegions()), regions != nil); err != nil {
+		return nil, doc.Place(err)
+	}
 	return t, nil
+}
+
+// priceKey identifies a unit in a region.
+type priceKey struct {
+	of     string
+	region perigee.Region
 }
 
 var (
@@ -102,11 +120,7 @@ func (t *Tariff) check() error {
 	if len(t.Prices) == 0 {
 		bad.Add("price", "there is no price: add [[price]] with of and price")
 	}
-	type place struct {
-		of     string
-		region perigee.Region
-	}
-	taken := map[place]int{}
+	taken := map[priceKey]int{}
 	for i := range t.Prices {
 		p, key := &t.Prices[i], fmt.Sprintf("price[%d].", i)
 		if unitOf(p.Of) == nil {
@@ -138,7 +152,7 @@ func (t *Tariff) check() error {
 			regions = []perigee.Region{""}
 		}
 		for _, r := range regions {
-			at := place{p.Of, r}
+			at := priceKey{p.Of, r}
 			if _, twice := taken[at]; twice {
 				where := "in the regions that no price names"
 				if r != "" {

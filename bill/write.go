@@ -3,6 +3,7 @@ package bill
 import (
 	"encoding/csv"
 	"io"
+	"strings"
 	"time"
 )
 
@@ -12,20 +13,26 @@ func (b *Bill) WriteCSV(w io.Writer) error {
 	_ = out.Write([]string{"month", "account", "function", "region", "of", "tier", "quantity", "price", "cost", "currency"}) // Flush keeps the error
 	for i := range b.Lines {
 		l := &b.Lines[i]
-		_ = out.Write([]string{b.From.Format("2006-01"), cell(l.Account), l.Function, string(l.Region), l.Of, l.Tier,
-			l.Quantity.String(), l.Price.String(), l.Cost.String(), b.Currency})
+		_ = out.Write(escapeFormulas([]string{b.From.Format("2006-01"), l.Account, l.Function, string(l.Region), l.Of, l.Tier,
+			l.Quantity.String(), l.Price.String(), l.Cost.String(), b.Currency}))
 	}
 	out.Flush()
 	return out.Error()
 }
 
-// cell keeps a spreadsheet from taking for a formula what somebody named an account.
-func cell(s string) string {
-	if s != "" && (s[0] == '=' || s[0] == '+' || s[0] == '-' || s[0] == '@') {
-		return "'" + s
+// escapeFormulas prefixes an apostrophe to each cell that a spreadsheet would evaluate. Numbers are not affected, because
+// a bill has no negative ones.
+func escapeFormulas(cells []string) []string {
+	for i, cell := range cells {
+		if strings.IndexAny(cell, "\t\r\n") == 0 || strings.IndexAny(strings.TrimSpace(cell), "=+-@＝＋－＠") == 0 {
+			cells[i] = "'" + cell
+		}
 	}
-	return s
+	return cells
 }
+
+// focusServices maps each ServiceCategory to a ServiceName. FOCUS allows a service only one category.
+var focusServices = map[string]string{"Compute": "Functions", "Networking": "Data Transfer", "Storage": "State Storage"}
 
 // focus is how version 1.2 of the FinOps Open Cost and Usage Specification names a thing that has a price.
 var focus = map[string]struct{ unit, meter, category, subcategory string }{
@@ -53,6 +60,10 @@ func (b *Bill) WriteFOCUS(w io.Writer) error {
 		}
 		if tier == "" {
 			tier = "first"
+		}
+		resourceType := "Function"
+		if l.Function == "" { // usage that overflowed the table has no resource
+			resourceType = ""
 		}
 		var names, cells []string
 		for _, c := range [...][2]string{
@@ -85,20 +96,22 @@ func (b *Bill) WriteFOCUS(w io.Writer) error {
 			{"RegionName", string(l.Region)},
 			{"ResourceId", l.Function},
 			{"ResourceName", l.Function},
-			{"ResourceType", "Function"},
+			{"ResourceType", resourceType},
 			{"ServiceCategory", of.category},
-			{"ServiceName", "Functions"},
+			{"ServiceName", focusServices[of.category]},
 			{"ServiceSubcategory", of.subcategory},
 			{"SkuId", l.Of},
 			{"SkuMeter", of.meter},
-			{"SkuPriceId", l.Of + " " + tier},
+			{"SkuPriceId", l.Of + " " + string(l.Region) + " " + tier}, // one ID must have one price
+			{"SkuPriceDetails", `{"x_Tier":"` + tier + `"}`},
+			{"InvoiceId", ""}, // null, because Perigee issues no invoices
 		} {
 			names, cells = append(names, c[0]), append(cells, c[1])
 		}
 		if i < 0 {
 			cells = names
 		}
-		_ = out.Write(cells) // Flush keeps the error
+		_ = out.Write(escapeFormulas(cells)) // Flush keeps the error
 	}
 	out.Flush()
 	return out.Error()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/bill"
 	"github.com/perigee-edge/perigee/internal/strict"
 	"github.com/perigee-edge/perigee/node/billing"
@@ -46,11 +47,18 @@ func newBill(t *target) *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("read tariff: %w", err)
 			}
-			prices, err := bill.ParseTariff(tariff, text)
-			if err != nil {
+			if _, err := bill.ParseTariff(tariff, text); err != nil { // needs no cluster
 				return err
 			}
 			p, err := t.person(cmd.Context())
+			if err != nil {
+				return err
+			}
+			regions, err := p.Regions(cmd.Context())
+			if err != nil {
+				return err
+			}
+			prices, err := bill.ParseTariffFor(tariff, text, perigee.NewRegions(regions))
 			if err != nil {
 				return err
 			}
