@@ -57,6 +57,14 @@ func TestAcknowledgedPresent(t *testing.T) {
 	each(t, "what was acknowledged is everywhere in the end", func(v Verdict) []string { return v.Lost })
 }
 
+// TestLateHead replays a trial in which a node stores a conflicting head just after the last copy of one of its
+// ancestors was collected.
+func TestLateHead(t *testing.T) {
+	if v, err := Trial(2672099839); err != nil || len(v.Lost) > 0 {
+		t.Errorf("lost %v, error %v", v.Lost, err)
+	}
+}
+
 func TestReplacedStaysSo(t *testing.T) {
 	each(t, "what was replaced, by a deploy or a removal, never counts again", func(v Verdict) []string { return v.Risen })
 }

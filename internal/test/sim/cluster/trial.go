@@ -41,7 +41,8 @@ func Trial(seed uint64) (Verdict, error) {
 	if seed%3 == 0 { // one clock is far off: its node must not acknowledge, and must do no harm
 		w.nodes[w.chance.IntN(len(w.nodes))].skew = time.Duration(w.chance.Int64N(int64(20*time.Second))) - 10*time.Second
 	}
-	t := &trial{World: w, verdict: &v, made: map[perigee.Digest]change{}}
+	t := &trial{World: w, verdict: &v, made: map[perigee.Digest]change{}, everHeld: map[perigee.Digest]bool{}, collected: map[perigee.Digest]bool{}}
+	w.stored = func(*Node) { t.observe() }
 	t.after(0, t.deploy)
 	t.after(0, t.partition)
 	t.after(0, t.crash)
@@ -68,6 +69,9 @@ type trial struct {
 	over    bool
 	made    map[perigee.Digest]change // all pointers that anybody signed
 	err     error
+
+	everHeld  map[perigee.Digest]bool // pointers that some node has held
+	collected map[perigee.Digest]bool // pointers that all nodes dropped while no stored head needed them
 }
 
 // change is what somebody made of a function.
@@ -203,15 +207,9 @@ func (t *trial) judge() {
 			t.verdict.Winners = append(t.verdict.Winners, string(n.id))
 		}
 	}
-	past := t.past(first)
-	replaced := map[perigee.Digest]bool{}
-	for _, olds := range past {
-		for _, old := range olds {
-			replaced[old] = true
-		}
-	}
+	past, replaced := t.past(func(id perigee.Digest) bool { return t.made[id].acked || first.core.Holds(id) })
 	for id, c := range t.made {
-		needed := c.acked && (!replaced[id] || t.served(id, past, replaced))
+		needed := c.acked && (!replaced[id] || !t.collected[id] && t.served(id, past, replaced))
 		for _, n := range t.nodes {
 			head := slices.Contains(n.core.Heads(c.function), id)
 			what := fmt.Sprintf("%s of %s on %s", id, c.function, n.id)
@@ -227,12 +225,32 @@ func (t *trial) judge() {
 	}
 }
 
-// past returns what the pointers that count replaced, by the graph of all that anybody signed: those that were
-// acknowledged, and those of the others that are there.
-func (t *trial) past(n *Node) map[perigee.Digest][]perigee.Digest {
-	past := map[perigee.Digest][]perigee.Digest{}
+// observe records pointers that were collected correctly. A node that is behind can later store a conflicting head whose
+// history includes such a pointer. No node could have known that, so the final graph alone would report a false loss.
+func (t *trial) observe() {
+	var dropped []perigee.Digest
+	for id := range t.made {
+		if slices.ContainsFunc(t.nodes, func(n *Node) bool { return n.core != nil && n.core.Holds(id) }) {
+			t.everHeld[id] = true
+			delete(t.collected, id) // a restarted node can bring it back
+		} else if t.everHeld[id] && !t.collected[id] {
+			dropped = append(dropped, id)
+		}
+	}
+	if len(dropped) == 0 {
+		return
+	}
+	past, replaced := t.past(func(id perigee.Digest) bool { return t.everHeld[id] })
+	for _, id := range dropped {
+		t.collected[id] = replaced[id] && !t.served(id, past, replaced)
+	}
+}
+
+// past returns the ancestors of each included pointer, and the set of all those ancestors.
+func (t *trial) past(include func(perigee.Digest) bool) (past map[perigee.Digest][]perigee.Digest, replaced map[perigee.Digest]bool) {
+	past, replaced = map[perigee.Digest][]perigee.Digest{}, map[perigee.Digest]bool{}
 	for id, c := range t.made {
-		if !c.acked && !n.core.Holds(id) {
+		if !include(id) {
 			continue
 		}
 		seen := map[perigee.Digest]bool{}
@@ -245,8 +263,9 @@ func (t *trial) past(n *Node) map[perigee.Digest][]perigee.Digest {
 			}
 		}
 		past[id] = slices.Collect(maps.Keys(seen))
+		maps.Copy(replaced, seen)
 	}
-	return past
+	return past, replaced
 }
 
 // served reports whether a replaced pointer is one that somebody may go back to: no removal replaced it, and in
