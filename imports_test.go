@@ -28,6 +28,7 @@ var ours = []struct {
 	{"internal/test/apps", nil, "compares JavaScript apps with reference runtimes; has only tests"},
 	{"internal/test/runner", nil, "runs go test and reports skipped tests"},
 	{"internal/test/lossyfs", nil, "a disk whose power fails, for programs that use the system's files; for tests only"},
+	{"internal/release", nil, "generated files that the binary distributes"},
 	{"internal/heap", nil, "how often garbage is collected; knows no nodes"},
 	{"internal/handover", nil, "starts the next process; knows nothing of nodes"},
 	{"internal/atomicfile", nil, "files that are whole; what is in them is for their owners"},
@@ -84,7 +85,7 @@ var ours = []struct {
 	{"bill", []string{"", "internal/strict", "usage"}, "pure: rows and a tariff in, lines out"},
 	{"internal/devcluster", []string{"", "node", "internal/wan", "internal/record", "internal/bundle", "internal/wasmbin/wasmtest"}, "several nodes in one process, for `perigee dev` and tests"},
 	{"internal/test/sim", []string{"", "edgeproxy", "gossip", "placement", "runtime/overload", "internal/wan", "internal/record", "internal/identity"}, "the pure cores in simulated worlds; for tests and figures only"},
-	{"cmd/perigee", []string{"", "internal/restore", "schedule", "queue", "node/queue", "state", "bill", "node/billing", "usage", "edgeproxy/acme", "node", "runtime", "runtime/snapshot", "placement", "configs", "internal/atomicfile", "internal/bundle", "internal/digest", "internal/engine", "internal/handover", "internal/heap", "internal/identity", "internal/record", "internal/devcluster", "internal/origin", "internal/project", "internal/source", "internal/strict", "edgeproxy"}, "the CLI: asks nodes, signs records"},
+	{"cmd/perigee", []string{"", "internal/release", "internal/intl/cldr", "internal/restore", "schedule", "queue", "node/queue", "state", "bill", "node/billing", "usage", "edgeproxy/acme", "node", "runtime", "runtime/snapshot", "placement", "configs", "internal/atomicfile", "internal/bundle", "internal/digest", "internal/engine", "internal/handover", "internal/heap", "internal/identity", "internal/record", "internal/devcluster", "internal/origin", "internal/project", "internal/source", "internal/strict", "edgeproxy"}, "the CLI: asks nodes, signs records"},
 	{"internal/test/member", []string{"", "gossip", "node/control", "internal/bundle", "internal/identity", "internal/peerlink", "internal/record"}, "members without a node, for tests of what is below package node"},
 	{"internal/test/survive", []string{"", "gossip", "node", "usage", "internal/wasmbin/wasmtest", "internal/backup", "internal/bundle", "internal/digest", "internal/identity", "internal/record", "internal/vfs", "internal/vfs/simdisk"}, "breaks what keeps things; for tests and measurements"},
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/release"
 )
 
 // templates has a folder for each language. The suffix .txt keeps Go's tools from reading the files here.
@@ -70,15 +71,25 @@ func newNew(t *target) *cobra.Command {
 			if err := free(dir); err != nil {
 				return err
 			}
-			if guest == "" {
-				guest = guestBeside(os.Executable())
+			copyGuest := lang == "go" && guest == ""
+			var err error
+			if copyGuest {
+				guest, err = "./"+guestDir, writeGuest(dir)
+			} else if guest != "" {
+				guest, err = filepath.Abs(guest)
+			}
+			if err != nil {
+				return err
 			}
 			files, err := fill(dir, lang, struct{ Name, Crate, Version, Guest string }{name, strings.ReplaceAll(name, "-", "_"), perigee.Version, guest})
 			if err != nil {
 				return err
 			}
+			if copyGuest {
+				files = append(files, guestDir)
+			}
 			n, next := created{Name: name, Dir: dir, Files: files}, &table{}
-			for _, step := range nextSteps(dir, name, lang, guest) {
+			for _, step := range nextSteps(dir, name) {
 				n.Next = append(n.Next, step[0])
 				next.row(step[0], "# "+step[1])
 			}
@@ -105,16 +116,16 @@ func free(dir string) error {
 	return fmt.Errorf("%s has files already: choose another name, or an empty folder", dir)
 }
 
-// guestBeside returns the sources of the package guest if the program lies in a checkout, in bin/; else "".
-func guestBeside(program string, err error) string {
+// guestDir holds a new Go project's copy of the guest module. With it, the project builds offline and on other machines,
+// against the version that matches this binary.
+const guestDir = "third_party/perigee-guest"
+
+func writeGuest(project string) error {
+	source, err := release.Guest()
 	if err != nil {
-		return ""
+		return err
 	}
-	dir := filepath.Join(filepath.Dir(filepath.Dir(program)), "guest")
-	if mod, err := os.ReadFile(filepath.Join(dir, "go.mod")); err != nil || !strings.HasPrefix(string(mod), "module github.com/perigee-edge/perigee/guest") {
-		return ""
-	}
-	return dir
+	return os.CopyFS(filepath.Join(project, guestDir), source)
 }
 
 // fill writes the files of a language's template and returns their names.
@@ -159,13 +170,11 @@ func writeNew(path, text string) error {
 }
 
 // nextSteps are commands as one would type them here, each with what it does.
-func nextSteps(dir, name, lang, guest string) (steps [][2]string) {
+func nextSteps(dir, name string) [][2]string {
 	program := os.Args[0]
-	if lang == "go" && guest == "" {
-		steps = append(steps, [2]string{"(cd " + dir + " && go mod tidy)", "fetches the package guest"})
+	return [][2]string{
+		{program + " dev " + dir, "runs it in three regions and reloads on changes"},
+		{program + " --context dev invoke " + name, "in another terminal"},
+		{program + " deploy " + dir, "deploys it to your cluster"},
 	}
-	return append(steps,
-		[2]string{program + " dev " + dir, "runs it in three regions, and again after each change"},
-		[2]string{program + " --context dev invoke " + name, "in another terminal"},
-		[2]string{program + " deploy " + dir, "makes it live on your cluster"})
 }

@@ -3,7 +3,6 @@ package main
 import (
 	"encoding/json"
 	"os/exec"
-	"path/filepath"
 	"testing"
 
 	"github.com/perigee-edge/perigee/internal/test/need"
@@ -22,12 +21,9 @@ func TestNew(t *testing.T) {
 				need.Toolchain(t, lang)
 				need.Long(t)
 			}
-			guest, err := filepath.Abs("../../guest")
-			if err != nil {
-				t.Fatal(err)
-			}
+			t.Setenv("GOPROXY", "off") // a new Go project must build without downloads
 			t.Chdir(t.TempDir())
-			code, out, errOut := perigeeRun("new", "shop", "--lang", lang, "--guest", guest, "--json")
+			code, out, errOut := perigeeRun("new", "shop", "--lang", lang, "--json")
 			var made created
 			if err := json.Unmarshal([]byte(out), &made); code != 0 || err != nil || len(made.Next) != 3 {
 				t.Fatalf("new: %s%s, %v", out, errOut, err)
