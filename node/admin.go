@@ -158,6 +158,9 @@ func (n *Node) submit(r *http.Request) (any, error) {
 	if len(frames) == 0 {
 		return nil, errors.New("no record in the request")
 	}
+	if err := n.deployer.CheckAccounts(frames...); err != nil {
+		return nil, err
+	}
 	ack, err := n.gossip.Submit(context.WithoutCancel(r.Context()), frames...)
 	if err != nil {
 		return nil, err
@@ -235,6 +238,10 @@ func (n *Node) serveLogs(w http.ResponseWriter, r *http.Request) {
 	}
 	if err := n.mayRead(r)(q.Function); err != nil {
 		fail(w, statusOf(err), err)
+		return
+	}
+	if err := n.checkResidency(q.Function); err != nil {
+		fail(w, http.StatusForbidden, err)
 		return
 	}
 	n.logs.Serve(w, r, q)

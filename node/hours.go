@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"net/http"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -22,6 +23,10 @@ func (n *Node) wireBilling(mux *http.ServeMux) {
 	n.hours = &billing.Hours{Self: n.ID(), Kept: kept, Members: n.gossip.Members, To: n.link.Control, Log: n.log}
 	n.hours.Control(mux, n.errand)
 	n.budgets = &billing.Budgets{Self: n.ID(), Kept: kept, Members: n.gossip.Members, View: n.View, To: n.link.Control, Log: n.log}
+	n.budgets.Serving = func(v *perigee.View, fn *perigee.Function) *perigee.Revision {
+		return n.rollouts.Of(v, fn).Function(fn).Live
+	}
+	n.budgets.Covers = n.budgetCoverage()
 	n.budgets.Control(mux)
 	n.budgets.Refresh(time.Now())
 }
@@ -101,7 +106,8 @@ func (n *Node) serveBudgets(r *http.Request) (any, error) {
 	}
 	may, seen := n.mayRead(r), []billing.State{}
 	for _, s := range states {
-		if s.Seen(n.View().Desired.Functions, func(f *perigee.Function) bool { return may(f.Name) == nil }) {
+		kind, name, _ := strings.Cut(s.Budget, " ")
+		if kind == perigee.BudgetAccount && n.mayReadAccount(r, name) || kind == perigee.BudgetFunction && may(name) == nil {
 			seen = append(seen, s)
 		}
 	}

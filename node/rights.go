@@ -12,7 +12,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/deploy"
+	"github.com/perigee-edge/perigee/placement"
 )
+
+var errRemoteUpgrade = &gossip.RefusedError{Rule: gossip.RuleRight, Text: "upgrade: a node is upgraded on its own machine: run this command there"}
 
 // allowKey refuses connections with a node whose name belongs to another key, and, where id is "", with a person
 // whose key was revoked.
@@ -63,6 +66,49 @@ func (n *Node) mayRead(r *http.Request) func(function string) error {
 		case known && p.Role == record.TokenDeploy && !p.Scope.PlacementOnly && p.Scope.AllowsFunction(function):
 			return nil
 		}
-		return &gossip.RefusedError{Rule: gossip.RuleScope, Text: fmt.Sprintf("this key may not deploy %q, so it may not see its logs and usage: ask an operator for a wider token", function)}
+		return &gossip.RefusedError{Rule: gossip.RuleScope, Text: fmt.Sprintf("this key may not deploy %q, so it may not see its logs and usage or access its data: ask an operator for a wider token", function)}
+	}
+}
+
+// checkResidency returns an error if a function's requests and logs may not pass through this node unencrypted.
+func (n *Node) checkResidency(function string) error {
+	d := n.View().Desired
+	fn := d.Functions[function]
+	if fn == nil {
+		return nil
+	}
+	if rule, ok := placement.Allowed(&perigee.Policy{Residency: fn.Policy().Residency}, n.Claims(), d.Regions); !ok {
+		return fmt.Errorf("node %s is outside the residency of %s (%s): run this command on a node inside it, or use a context from `perigee login`", n.ID(), function, rule)
+	}
+	return nil
+}
+
+// mayReadAccount reports whether the caller may see an account's spending.
+func (n *Node) mayReadAccount(r *http.Request, account string) bool {
+	pub, remote := peerlink.PersonFrom(r.Context())
+	if !remote {
+		return true
+	}
+	p, known := n.gossip.Person(record.KeyIDOf(pub))
+	return known && !p.Scope.PlacementOnly && p.Scope.AllowsAccount(account, n.View().Desired)
+}
+
+// budgetCoverage returns the function for billing.Budgets.Covers. The result is not safe for concurrent use.
+func (n *Node) budgetCoverage() func(author perigee.KeyID, account, function string) bool {
+	revoked := map[perigee.KeyID]record.Scope{} // cached, because finding a scope scans all tokens
+	return func(author perigee.KeyID, account, function string) bool {
+		if p, ok := n.gossip.Person(author); ok {
+			return p.Scope.AllowsBudget(account, function)
+		}
+		scope, ok := revoked[author]
+		if !ok {
+			for _, t := range n.gossip.Tokens() {
+				if t.Token.Kind == record.TokenDeploy && t.Redeemed != nil && record.KeyIDOf(t.Redeemed.Public) == author {
+					scope = t.Token.Scope
+				}
+			}
+			revoked[author] = scope
+		}
+		return scope.AllowsBudget(account, function)
 	}
 }

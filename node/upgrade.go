@@ -108,7 +108,7 @@ func (u *upgradeState) begin() error {
 // serveUpgrade is for the socket only: who names a program that runs here has this machine.
 func (n *Node) serveUpgrade(r *http.Request) (any, error) {
 	if _, far := peerlink.PersonFrom(r.Context()); far {
-		return nil, errors.New("upgrade: a node is upgraded on its own machine: run this there")
+		return nil, errRemoteUpgrade
 	}
 	return struct{}{}, n.Upgrade(r.Context(), r.URL.Query().Get("program"))
 }

@@ -70,7 +70,7 @@ func newKeyLs(t *target) *cobra.Command {
 			}
 			tokens = append(tokens, founders(status, tokens)...)
 			keys := []node.TokenStatus{}
-			out := newTable("KEY", "ROLE", "FUNCTIONS", "HOSTS", "PLACEMENTS", "STATE")
+			out := newTable("KEY", "ROLE", "FUNCTIONS", "HOSTS", "PLACEMENTS", "STATE", "ACCOUNTS")
 			for _, k := range tokens {
 				if k.Redeemed == "" || k.Kind == record.TokenNode {
 					continue
@@ -84,7 +84,11 @@ func newKeyLs(t *target) *cobra.Command {
 				if k.Scope.PlacementOnly {
 					role = "placement"
 				}
-				out.row(k.Redeemed, role, all(k.Scope.Functions), all(k.Scope.Hosts), all(k.Scope.Placements), state)
+				accounts := all(k.Scope.Accounts)
+				if len(k.Scope.Accounts) == 0 && len(k.Scope.Functions) > 0 {
+					accounts = "(unshared)"
+				}
+				out.row(k.Redeemed, role, all(k.Scope.Functions), all(k.Scope.Hosts), all(k.Scope.Placements), state, accounts)
 			}
 			return t.print(cmd, keys, out)
 		},

@@ -79,6 +79,7 @@ func scopeFlags(f *pflag.FlagSet, scope *record.Scope) {
 	f.StringSliceVar(&scope.Functions, "functions", nil, "`PATTERN` of the functions that a deploy key may deploy, like shop-* (default all)")
 	f.StringSliceVar(&scope.Hosts, "hosts", nil, "`PATTERN` of the hosts that its routes may claim (default all)")
 	f.StringSliceVar(&scope.Placements, "placements", nil, "`PLACE` that its functions must be confined to by residency or pin, like eu (default anywhere)")
+	f.StringSliceVar(&scope.Accounts, "accounts", nil, "require an account that matches this `PATTERN`, and allow its budgets to be set and read (default: accounts with no functions outside --functions)")
 	f.BoolVar(&scope.PlacementOnly, "placement-only", false, "a deploy key that changes where functions run (perigee placement set), and neither their code nor their secrets")
 }
 
@@ -94,9 +95,10 @@ func checkTokenFlags(f *pflag.FlagSet, role, signer string, ttl time.Duration) e
 	case signer != "auto" && signer != "yes" && signer != "no":
 		return usagef("--signer %q: use yes, no or auto", signer)
 	}
-	for _, flag := range []string{"region", "zone", "label", "signer", "functions", "hosts", "placements"} {
+	deployFlags := []string{"functions", "hosts", "placements", "accounts", "placement-only"}
+	for _, flag := range append([]string{"region", "zone", "label", "signer"}, deployFlags...) {
 		of := record.TokenNode
-		if flag == "functions" || flag == "hosts" || flag == "placements" {
+		if slices.Contains(deployFlags, flag) {
 			of = record.TokenDeploy
 		}
 		if f.Changed(flag) && role != string(of) {

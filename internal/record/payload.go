@@ -107,6 +107,27 @@ type Scope struct {
 	Placements []string `json:"placements,omitempty"` // places, as a manifest writes them
 	// PlacementOnly says that the key changes where functions run, and neither their code nor their secrets.
 	PlacementOnly bool `json:"placement_only,omitempty"`
+	// Accounts lists the billing accounts that the key's functions must use. See AllowsAccount for an empty list.
+	Accounts []string `json:"accounts,omitempty"`
+}
+
+// AllowsAccount reports whether the key may add functions to an account, and set and read its budgets. A scope that lists
+// no accounts covers an account if it covers all of that account's functions.
+func (s Scope) AllowsAccount(account string, d *perigee.Desired) bool {
+	if len(s.Accounts) > 0 || len(s.Functions) == 0 || account == "" {
+		return matchAny(s.Accounts, account)
+	}
+	for name, fn := range d.Functions {
+		if fn.Live.Manifest.Account == account && !s.AllowsFunction(name) {
+			return false
+		}
+	}
+	return true
+}
+
+// AllowsBudget reports whether an account budget deployed by the key may stop a function of that account.
+func (s Scope) AllowsBudget(account, function string) bool {
+	return s.AllowsFunction(function) || len(s.Accounts) > 0 && matchAny(s.Accounts, account)
 }
 
 // AllowsPlacement reports whether the scope covers where a policy lets a function run: all entries of

@@ -9,7 +9,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -98,6 +100,9 @@ func (p *Person) CreateToken(ctx context.Context, spec TokenSpec) (t identity.To
 	if spec.TTL < time.Second || spec.TTL > maxTTL {
 		return t, fmt.Errorf("create token: life of %v: use between 1s and %v", spec.TTL, maxTTL)
 	}
+	if err := p.checkAccountScope(ctx, spec.Scope.Accounts); err != nil {
+		return t, fmt.Errorf("create token: %w", err)
+	}
 	status, err := p.Status(ctx)
 	if err != nil {
 		return t, err
@@ -118,6 +123,28 @@ func (p *Person) CreateToken(ctx context.Context, spec TokenSpec) (t identity.To
 	}
 	_, err = p.Submit(ctx, b)
 	return t, err
+}
+
+// accountScopeLevel is the first manifest level (bundle.ManifestLevel) whose nodes enforce Scope.Accounts.
+const accountScopeLevel = 4
+
+// checkAccountScope rejects invalid account patterns, and any pattern while a member would ignore it.
+func (p *Person) checkAccountScope(ctx context.Context, patterns []string) error {
+	if len(patterns) == 0 {
+		return nil
+	}
+	for _, pattern := range patterns {
+		if _, err := path.Match(pattern, ""); err != nil || pattern != strings.ToLower(pattern) {
+			return fmt.Errorf("invalid account pattern %.80q: use a lower-case name or a pattern like shop-*", pattern)
+		}
+	}
+	nodes, err := p.Nodes(ctx)
+	for _, n := range nodes {
+		if n.Manifests < accountScopeLevel && (n.State == perigee.NodeAlive || n.State == perigee.NodeSuspect) {
+			return fmt.Errorf("node %s runs an older release that ignores --accounts: upgrade it first", n.ID)
+		}
+	}
+	return err
 }
 
 // signer chooses the node that will redeem a token: the one asked if it can, else any that is up.

@@ -122,6 +122,9 @@ func (d *Deployer) prepare(ctx context.Context, revision, pointer []byte) (fn *p
 	if err := d.checkHeads(fn, pointer); err != nil {
 		return fn, plan, err
 	}
+	if err := d.CheckAccounts(revision, pointer); err != nil {
+		return fn, plan, err
+	}
 	view := d.gossip.View()
 	if err := checkKeys(&fn.Live.Manifest, view); err != nil {
 		return fn, plan, err

@@ -1,0 +1,69 @@
+package deploy
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/record"
+)
+
+// CheckAccounts rejects a batch of records if it makes a revision live in an account outside its author's scope. It
+// ignores malformed records, which gossip rejects.
+//
+// Unlike the other scope rules, this one is checked when records enter the cluster and not when gossip merges them. It
+// depends on which other functions are live, so nodes would disagree about it, and it must not invalidate old records.
+func (d *Deployer) CheckAccounts(records ...[]byte) error {
+	manifests := map[perigee.Digest]*perigee.Manifest{}
+	for _, raw := range records {
+		if _, rev, err := open[*record.Revision](raw); err == nil {
+			manifests[record.ID(raw)] = &rev.Manifest
+		}
+	}
+	desired := d.gossip.View().Desired
+	for _, raw := range records {
+		rec, ptr, err := open[*record.Pointer](raw)
+		if err != nil || ptr.Revision.IsZero() {
+			continue
+		}
+		author, _ := d.gossip.Person(rec.Key)
+		if len(author.Scope.Functions)+len(author.Scope.Accounts) == 0 {
+			continue
+		}
+		if fn := desired.Functions[ptr.Function]; fn != nil && fn.Live.ID == record.RevisionID(ptr.Revision) {
+			continue // only the placement or the rollout changes
+		}
+		m := manifests[ptr.Revision]
+		if m == nil {
+			rev, ok := d.gossip.Revision(ptr.Revision)
+			if !ok {
+				return fmt.Errorf("revision %s of %s is not known on this node: try again in a moment", record.RevisionID(ptr.Revision), ptr.Function)
+			}
+			m = &rev.Manifest
+		}
+		if reason := accountViolation(author.Scope, m, desired); reason != "" {
+			return &gossip.RefusedError{Rule: gossip.RuleScope, Text: fmt.Sprintf("key %s %s", rec.Key, reason)}
+		}
+	}
+	return nil
+}
+
+// accountViolation explains why scope does not allow the account or budget of m. It returns "" if both are allowed.
+func accountViolation(scope record.Scope, m *perigee.Manifest, d *perigee.Desired) string {
+	if scope.AllowsAccount(m.Account, d) {
+		return ""
+	}
+	if len(scope.Accounts) > 0 {
+		return fmt.Sprintf("may use only accounts matching %s, not %q: set `account` in the manifest, or ask an operator for a wider token",
+			strings.Join(scope.Accounts, ", "), m.Account)
+	}
+	action := "declare a budget for"
+	if fn := d.Functions[m.Name]; fn == nil || fn.Live.Manifest.Account != m.Account {
+		action = "add a function to"
+	} else if m.Budget.For != perigee.BudgetAccount {
+		return "" // the function stays in its account
+	}
+	return fmt.Sprintf("may not %s account %q, which has functions outside the key's scope: ask an operator for a token created with --accounts %s",
+		action, m.Account, m.Account)
+}
