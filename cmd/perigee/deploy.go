@@ -70,12 +70,20 @@ func newDeploy(t *target) *cobra.Command {
 			if err := satisfied(plan); err != nil {
 				return err
 			}
+			if err := checkSecrets(ctx, p, m, dir); err != nil {
+				return err
+			}
 			built, archive, err := pack(ctx, dir, project.Options{Name: m.Name}, !noBuild, cmd.ErrOrStderr())
 			if errors.As(err, new(*exec.ExitError)) {
 				return fmt.Errorf("%w: mend it, or use the Wasm file as it is with --no-build", err)
 			}
 			if err != nil {
 				return err
+			}
+			if name != "" {
+				if err := rehostRoutes(ctx, p, m, dir, cmd.ErrOrStderr()); err != nil {
+					return err
+				}
 			}
 			d, status, err := deployAndWait(ctx, p, opt, built.Manifest, archive, wait, newProgress(cmd.ErrOrStderr()))
 			if err != nil {

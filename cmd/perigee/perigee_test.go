@@ -65,6 +65,9 @@ func TestUsage(t *testing.T) {
 		{"token create --region fra --ttl 0", 2, "use a time like 30m"},
 		{"token create --region fra --functions x", 2, "--functions goes with --role deploy"},
 		{"token create --role deploy --zone x", 2, "--zone goes with --role node"},
+		{"token create --role operator --accounts x", 2, "--accounts goes with --role deploy"},
+		{"token create --role operator --placement-only", 2, "--placement-only goes with --role deploy"},
+		{"licenses", 0, "github.com/tetratelabs/wazero"},
 		{"token revoke", 2, "is missing"},
 		{"region add", 2, "REGION is missing"},
 		{"region add Bad --at 1,2", 2, "region"},
@@ -100,6 +103,16 @@ func TestUsage(t *testing.T) {
 		if (code == 0) != (errOut == "") && !strings.HasPrefix(c.line, "check") {
 			t.Errorf("perigee %s: exit %d with %q on standard error", c.line, code, errOut)
 		}
+	}
+}
+
+func TestDevContextHint(t *testing.T) {
+	t.Chdir(t.TempDir())
+	t.Setenv("PERIGEE_HOME", "home")
+	t.Setenv(contextEnv, "")
+	write(t, filepath.Join("home", "contexts", devContext, contextFile), "{}")
+	if code, _, stderr := perigeeRun("ls"); code != 1 || !strings.Contains(stderr, "--context dev") {
+		t.Errorf("exit %d: %s", code, stderr)
 	}
 }
 

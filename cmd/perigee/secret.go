@@ -2,10 +2,12 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"slices"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
@@ -40,7 +42,7 @@ func newSecretSet(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			policy, err := policyFor(cmd, p, args[0], dir)
+			policy, err := policyFor(cmd, p, args[0], name, dir)
 			if err != nil {
 				return err
 			}
@@ -62,26 +64,29 @@ func newSecretSet(t *target) *cobra.Command {
 	return c
 }
 
-// policyFor finds the rules that say who may read a function's secrets.
-func policyFor(cmd *cobra.Command, p *node.Person, function, dir string) (*perigee.Policy, error) {
-	if dir != "" {
-		m, err := loadProject(dir, nil)
-		if err == nil && m.Name != function {
-			err = fmt.Errorf("the manifest in %s is that of %s, not of %s", dir, m.Name, function)
-		}
-		if err != nil {
-			return nil, err
-		}
-		return &m.Placement, nil
-	}
-	fn, _, err := p.Function(cmd.Context(), function)
-	if errors.Is(err, node.ErrNotFound) {
-		return nil, fmt.Errorf("there is no function %s yet: name the directory of its manifest with --dir, which says where it may run", function)
-	}
-	if err != nil {
+// policyFor returns the placement rules that decide which nodes may decrypt a secret.
+func policyFor(cmd *cobra.Command, p *node.Person, function, secret, dir string) (*perigee.Policy, error) {
+	live, _, err := p.Function(cmd.Context(), function)
+	if err != nil && !errors.Is(err, node.ErrNotFound) {
 		return nil, err
 	}
-	return fn.Policy(), nil
+	if dir == "" && live != nil {
+		return live.Policy(), nil
+	}
+	m, err := loadProject(cmp.Or(dir, "."), nil)
+	switch {
+	case dir == "" && (err != nil || m.Name != function):
+		return nil, fmt.Errorf("function %s is not deployed yet, so its placement is unknown: name the directory of its manifest with --dir", function)
+	case err != nil:
+		return nil, err
+	case m.Name != function && !slices.Contains(m.SecretNames(), secret): // a copy made with --name has another name
+		return nil, fmt.Errorf("the manifest in %s is for %s, not %s, and does not use the secret %s: check --dir", dir, m.Name, function, secret)
+	case m.Name != function && live != nil: // the wrong directory must not widen a function's residency
+		return live.Policy(), nil
+	}
+	// Rules from `perigee placement set` outlast a deploy, so they take precedence here too.
+	override, err := node.DeployOptions{Placement: node.PlacementKeep}.Apart(m, live)
+	return cmp.Or(override, &m.Placement), err
 }
 
 // readSecret reads a value that must not be an argument, where every process could see it.

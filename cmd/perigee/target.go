@@ -71,6 +71,9 @@ func (t *target) connect(ctx context.Context) (*node.Person, func(), error) {
 	if exists(systemConfig) {
 		return t.fromConfig(ctx, systemConfig)
 	}
+	if _, err := loadContext(devContext); err == nil {
+		return nil, nil, fmt.Errorf("no cluster is selected: to use the cluster of `perigee dev`, add --context %s or set %s=%[1]s", devContext, contextEnv)
+	}
 	return nil, nil, fmt.Errorf("no cluster to talk to: there is no %s here and no context: log in with `perigee login TOKEN`, start one with `perigee dev`, or make one with `perigee cluster init`", localConfig)
 }
 

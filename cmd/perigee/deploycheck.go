@@ -1,0 +1,79 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node"
+)
+
+// checkSecrets reports the secrets of the project at path that have no value, with the commands that set them. The node
+// checks this too, but only after the build, and it does not know the project's path.
+func checkSecrets(ctx context.Context, p *node.Person, m *perigee.Manifest, path string) error {
+	names := m.SecretNames()
+	if len(names) == 0 {
+		return nil
+	}
+	set, err := p.Secrets(ctx, m.Name)
+	if err != nil {
+		return err
+	}
+	var missing []string
+	for _, name := range names {
+		if !slices.ContainsFunc(set, func(s node.SecretStatus) bool { return s.Name == name }) {
+			missing = append(missing, fmt.Sprintf("secret %s has no value: set it with `perigee secret set %s %s --dir %s`", name, m.Name, name, shellQuote(path)))
+		}
+	}
+	if len(missing) > 0 {
+		return fmt.Errorf("deploy %s: nothing was changed: %s", m.Name, strings.Join(missing, "\n"))
+	}
+	return nil
+}
+
+var shellSafe = regexp.MustCompile(`^[\w./-]+$`)
+
+func shellQuote(s string) string {
+	if shellSafe.MatchString(s) {
+		return s
+	}
+	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+}
+
+// rehostRoutes prepares a copy that is deployed with --name. If another function already serves one of the copy's routes,
+// all routes move to the copy's default host, so that a staging copy receives no production traffic.
+func rehostRoutes(ctx context.Context, p *node.Person, m *perigee.Manifest, path string, stderr io.Writer) error {
+	if original, err := loadProject(path, nil); len(m.Routes) == 0 || err == nil && original.Name == m.Name {
+		return nil
+	}
+	status, err := p.Status(ctx)
+	if err != nil {
+		return err
+	}
+	functions, err := p.Functions(ctx)
+	if err != nil {
+		return err
+	}
+	wanted := m.FullRoutes(status.Domain)
+	owner := slices.IndexFunc(functions, func(fn node.FunctionStatus) bool {
+		return fn.Name != m.Name && slices.ContainsFunc(fn.Routes(status.Domain), func(r perigee.Route) bool { return slices.Contains(wanted, r) })
+	})
+	if owner < 0 {
+		return nil
+	}
+	var routes []perigee.Route
+	for _, r := range m.Routes {
+		samePath := func(o perigee.Route) bool { return strings.TrimSuffix(o.Path, "/") == strings.TrimSuffix(r.Path, "/") }
+		if !slices.ContainsFunc(routes, samePath) {
+			r.Host = ""
+			routes = append(routes, r)
+		}
+	}
+	m.Routes = routes
+	fmt.Fprintf(stderr, "note: function %s serves the manifest's routes, so %s uses the host %s.%s\n", functions[owner].Name, m.Name, m.Name, status.Domain)
+	return nil
+}
