@@ -20,10 +20,11 @@ import (
 func newBill(t *target) *cobra.Command {
 	var month, tariff, format string
 	c := &cobra.Command{
-		Use: "bill --tariff FILE", Short: "What a month has cost, by a tariff", Args: exactly(),
-		Long: "Bill multiplies what functions have used in a month of UTC by the prices of a tariff. All numbers are exact.\n" +
-			"The format focus is the table of the FinOps Open Cost and Usage Specification 1.2.\n\n" +
-			"docs/bill.md shows a tariff; examples/tariffs has that of AWS Lambda, by which one can compare.",
+		Use: "bill --tariff FILE", Short: "Calculate a month's costs from a tariff", Args: exactly(),
+		Long: "Bill multiplies the usage of one calendar month (UTC) by the prices in a tariff, using exact\n" +
+			"arithmetic. The focus format follows the FinOps Open Cost and Usage Specification 1.2.\n\n" +
+			"See docs/bill.md for the tariff format. examples/tariffs contains AWS Lambda's prices for\n" +
+			"comparison.",
 		Example: "  perigee bill --tariff tariff.toml\n  perigee bill --tariff tariff.toml --month 2026-12 --format focus > december.csv",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			from, err := parseMonth(month)
@@ -81,9 +82,9 @@ func newBill(t *target) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&month, "month", "", "this `MONTH`, like 2026-12; without it, the one that goes on")
-	f.StringVar(&tariff, "tariff", "", "the `FILE` with prices")
-	f.StringVar(&format, "format", "", "`csv`, json or focus; without it, a table for people")
+	f.StringVar(&month, "month", "", "`MONTH` to bill, like 2026-12 (default: the current month)")
+	f.StringVar(&tariff, "tariff", "", "tariff `FILE` with the prices (required)")
+	f.StringVar(&format, "format", "", "output `FORMAT`: csv, json or focus (default: a table)")
 	return c
 }
 

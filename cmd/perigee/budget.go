@@ -11,9 +11,10 @@ import (
 
 func newBudget(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "budget", Short: "How much of each budget is spent", Args: exactly(),
-		Long: "Budget lists what functions and accounts may cost this month, and what they have cost on all nodes so far.\n" +
-			"Manifests set it: docs/bill.md says how.",
+		Use: "budget", Short: "Show monthly budgets and current spending", Args: exactly(),
+		Long: "Budget lists this month's function and account budgets, with the spending of all nodes so far.\n" +
+			"Declare budgets in the manifest, as described in docs/bill.md.",
+		Example: "  perigee budget",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p, err := t.person(cmd.Context())
 			if err != nil {

@@ -9,18 +9,18 @@ import (
 )
 
 func newCache(t *target) *cobra.Command {
-	return group("cache", "Responses that gateways have stored", newCachePurge(t))
+	return group("cache", "Manage the response cache", newCachePurge(t))
 }
 
 func newCachePurge(t *target) *cobra.Command {
 	var m perigee.PurgeMatch
 	c := &cobra.Command{
-		Use: "purge", Short: "Have all gateways drop stored responses", Args: cobra.NoArgs,
-		Long: "Purge has every gateway drop the responses for which all that is named fits: of a function, for a host,\n" +
-			"with a word that the response named in Cache-Tag. The purge is a signed record: a gateway that is away\n" +
-			"obeys it when it is back, before it uses what it has stored. Of each function the last 256 stay known; a\n" +
-			"gateway that may have missed some drops all that it has of the function.\n\n" +
-			"A deploy key whose scope names functions must name one of them.",
+		Use: "purge", Short: "Remove cached responses from all gateways", Args: cobra.NoArgs,
+		Long: "Purge removes the cached responses that match all of the given flags. A gateway that is offline\n" +
+			"applies the purge when it returns, before it uses its cache. The cluster keeps the last 256 purges\n" +
+			"of each function. A gateway that may have missed older ones drops all of that function's cached\n" +
+			"responses.\n\n" +
+			"With a deploy key that is limited to some functions, --function is required.",
 		Example: "  perigee cache purge --tag product-7\n  perigee cache purge --function shop --host shop.example.com",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			switch m.Host = strings.TrimSuffix(strings.ToLower(m.Host), "."); {
@@ -45,8 +45,8 @@ func newCachePurge(t *target) *cobra.Command {
 			return t.say(cmd, ack, "purged; recorded on %s, other gateways drop it within seconds\n", joined(ack.Stored))
 		},
 	}
-	c.Flags().StringVar(&m.Tag, "tag", "", "with this `WORD` in their Cache-Tag")
-	c.Flags().StringVar(&m.Host, "host", "", "for this `HOST`")
-	c.Flags().StringVar(&m.Function, "function", "", "of this `FUNCTION`")
+	c.Flags().StringVar(&m.Tag, "tag", "", "purge responses whose Cache-Tag header contains this `TAG`")
+	c.Flags().StringVar(&m.Host, "host", "", "purge responses for this `HOST`")
+	c.Flags().StringVar(&m.Function, "function", "", "purge responses of this `FUNCTION`")
 	return c
 }

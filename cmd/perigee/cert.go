@@ -15,16 +15,15 @@ import (
 )
 
 func newCert(t *target) *cobra.Command {
-	c := &cobra.Command{Use: "cert", Short: "Web certificates of the hosts that functions answer at", Args: exactly()}
-	c.AddCommand(newCertLs(t), newCertRenew(t), newCertImport(t), newCertCA(t))
-	return c
+	return group("cert", "Manage TLS certificates", newCertLs(t), newCertRenew(t), newCertImport(t), newCertCA(t))
 }
 
 func newCertLs(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List the hosts and their certificates", Args: exactly(),
-		Long: "Ls says for each host whether its certificate comes from a public CA, which browsers trust, or from the\n" +
-			"cluster's own, until when it is good, and what is known of an order that failed.",
+		Use: "ls", Short: "List hosts and their certificates", Args: exactly(),
+		Long: "Ls shows whether each host's certificate comes from a public CA or from the cluster's own CA, when\n" +
+			"it expires, and why its last order failed, if it did.",
+		Example: "  perigee cert ls",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p, err := t.person(cmd.Context())
 			if err != nil {
@@ -76,6 +75,7 @@ func certState(c *node.CertStatus) string {
 func newCertRenew(t *target) *cobra.Command {
 	return &cobra.Command{
 		Use: "renew HOST", Short: "Order a new certificate for a host now", Args: exactly("HOST"),
+		Example: "  perigee cert renew shop.example.com",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.person(cmd.Context())
 			if err != nil {
@@ -92,10 +92,12 @@ func newCertRenew(t *target) *cobra.Command {
 
 func newCertImport(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "import HOST CHAIN KEY", Short: "Share a certificate from elsewhere (two files)", Args: exactly("HOST", "CHAIN", "KEY"),
-		Long: "Import seals a certificate and its key to the nodes that answer for the host, like one that was ordered. The\n" +
-			"files are PEM or DER, in any order, and may be one and the same. HOST may be \"*.\" and a domain. Where a\n" +
-			"public CA is configured the certificate is replaced in the last third of its life.",
+		Use: "import HOST CHAIN KEY", Short: "Import an existing certificate and private key", Args: exactly("HOST", "CHAIN", "KEY"),
+		Long: "Import encrypts a certificate and its key for the nodes that serve the host. The files can be PEM or\n" +
+			"DER, in either order. If one file contains both, give it twice. HOST can be a wildcard such as\n" +
+			"\"*.example.com\".\n\n" +
+			"If a public CA is configured, Perigee replaces the certificate in the last third of its lifetime.",
+		Example: "  perigee cert import shop.example.com fullchain.pem privkey.pem",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var files certFiles
 			for _, name := range slices.Compact(slices.Clone(args[1:])) {

@@ -8,10 +8,10 @@ import (
 
 func newCertCA(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "ca", Short: "Print the certificate of the cluster's own CA, for clients to install", Args: exactly(),
-		Long: "Hosts without a certificate of a public CA answer with one of the cluster's own. Clients that are to trust\n" +
-			"it install what this prints. Before it ends, `perigee status` says so a year ahead, and this prints the next\n" +
-			"one, with the same key.",
+		Use: "ca", Short: "Print the cluster's CA certificate for clients to trust", Args: exactly(),
+		Long: "Hosts without a public certificate use one from the cluster's own CA. Install this command's output\n" +
+			"on clients that need to trust those hosts. A year before the CA certificate expires,\n" +
+			"`perigee status` warns you and this command prints its successor, which has the same key.",
 		Example: "  perigee cert ca > perigee-ca.pem\n  curl --cacert perigee-ca.pem https://hello.perigee.internal/",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p, err := t.person(cmd.Context())

@@ -15,7 +15,7 @@ import (
 const rootKey = "root.pem"
 
 func newCluster(t *target) *cobra.Command {
-	return group("cluster", "Make a cluster", newClusterInit(t))
+	return group("cluster", "Create a cluster", newClusterInit(t))
 }
 
 func newClusterInit(t *target) *cobra.Command {
@@ -23,9 +23,10 @@ func newClusterInit(t *target) *cobra.Command {
 	var labels map[string]string
 	var set settings
 	c := &cobra.Command{
-		Use: "init --region REGION", Short: "Make a cluster whose first node is this machine",
-		Long: "Init writes node.toml, the operator's key, the root CA and the first node's data directory, then exits.\n" +
-			"`perigee region ls --builtin` lists the regions there are to choose from.\n\n" + settingsHelp,
+		Use: "init --region REGION", Short: "Create a cluster with this machine as its first node",
+		Long: "Init writes node.toml, the operator key, the root CA and the first node's data directory, then\n" +
+			"exits. Run `perigee region ls --builtin` to list the available regions.\n\n" +
+			settingsHelp,
 		Example: "  perigee cluster init --region fra\n  perigee cluster init --region fra --domain fn.example.com --advertise 203.0.113.7:7443",
 		Args:    exactly(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -49,11 +50,11 @@ func newClusterInit(t *target) *cobra.Command {
 	}
 	f := c.Flags()
 	f.StringVar(&region, "region", "", "`REGION` code of this machine (required)")
-	f.StringVar(&dir, "dir", ".", "write below this `DIR`")
-	f.StringVar(&id, "id", "", "node `ID` (default the region and a number)")
-	f.StringVar(&zone, "zone", "", "`ZONE`: part of the region that fails on its own")
+	f.StringVar(&dir, "dir", ".", "`DIR` in which to create the files")
+	f.StringVar(&id, "id", "", "node `ID` (default: the region and a number)")
+	f.StringVar(&zone, "zone", "", "availability `ZONE` of this machine within its region")
 	labelFlag(f, &labels)
-	f.StringVar(&domain, "domain", node.DefaultDomain, "functions answer at <name>.`DOMAIN`")
+	f.StringVar(&domain, "domain", node.DefaultDomain, "`DOMAIN` for the default host names of functions, NAME.DOMAIN")
 	set.add(f)
 	return c
 }

@@ -145,7 +145,7 @@ func currentContext() (string, error) {
 }
 
 func newContext(t *target) *cobra.Command {
-	return group("context", "Choose between clusters that you logged in to", newContextLs(t), newContextUse(t))
+	return group("context", "Switch between the clusters that you have logged in to", newContextLs(t), newContextUse(t))
 }
 
 // listedContext is a context as a listing shows it.
@@ -160,7 +160,8 @@ type listedContext struct {
 
 func newContextLs(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List the contexts", Args: exactly(),
+		Use: "ls", Short: "List saved contexts", Args: exactly(),
+		Example: "  perigee context ls",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			list, err := listContexts()
 			if err != nil {
@@ -211,7 +212,8 @@ func listContexts() ([]listedContext, error) {
 
 func newContextUse(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "use NAME", Short: "Make a context the current one", Args: exactly("NAME"),
+		Use: "use NAME", Short: "Select the default context", Args: exactly("NAME"),
+		Example: "  perigee context use production",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := loadContext(args[0])
 			if err != nil {

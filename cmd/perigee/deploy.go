@@ -32,15 +32,21 @@ func newDeploy(t *target) *cobra.Command {
 	var noBuild bool
 	var name string
 	c := &cobra.Command{
-		Use: "deploy [DIR|FILE]", Short: "Make the function in DIR, or that of a file of source, live", Args: atMost(1),
-		Long: "Deploy builds the function (the manifest's build command), checks it, signs a revision with your key and\n" +
-			"hands it to a node, which finds it a holder that compiles it, and another that keeps a copy. Then it is\n" +
-			"live, and deploy waits until all planned holders have it warm, those of a region, or some of them.\n\n" +
-			"It exits with 1 when the revision is not live, not warm in time, or not reachable because\n" +
-			"another function has its host and path.",
-		Example: "  perigee deploy\n  perigee deploy app.ts\n  perigee deploy hello/ --no-build --wait 5m\n" +
-			"  perigee deploy --wait fra                       # until it is warm in Frankfurt\n" +
-			"  perigee deploy --if-revision 3f9a1b2c4d5e       # only in the place of this one",
+		Use: "deploy [DIR|FILE]", Short: "Deploy a directory or source file", Args: atMost(1),
+		Long: "Deploy runs the manifest's build command, validates the function and uploads a revision signed with\n" +
+			"your key. One node compiles it and another stores a copy before it goes live. The command then waits\n" +
+			"until the planned replicas are warm, which means loaded and ready to serve.\n\n" +
+			"The exit status is 1 if the revision does not go live, is not warm in time, or claims a route that\n" +
+			"belongs to another function.\n\n" +
+			"Use --name to deploy a copy, for example for staging. The copy has its own secrets and state. If\n" +
+			"another function already serves one of the manifest's routes, the copy uses its default host\n" +
+			"instead.",
+		Example: "  perigee deploy\n" +
+			"  perigee deploy app.ts\n" +
+			"  perigee deploy hello/ --no-build --wait 5m\n" +
+			"  perigee deploy --name shop-staging\n" +
+			"  perigee deploy --wait fra                    # wait only for Frankfurt\n" +
+			"  perigee deploy --if-revision 3f9a1b2c4d5e    # fail if another revision is live",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, dir := cmd.Context(), dirOf(args)
 			wait, err := parseWait(until, timeout)
@@ -102,11 +108,11 @@ func newDeploy(t *target) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&until, "wait", "all", "`WHAT` to wait for until it is warm: all planned holders, those of a region or group, or a number of them; a time means all, at most so long; 0 = do not wait")
-	f.DurationVar(&timeout, "timeout", time.Minute, "wait at most for this `TIME`")
+	f.StringVar(&until, "wait", "all", "`REPLICAS` to wait for: all, a region, a group or a number; 0 does not wait, and a duration sets the timeout")
+	f.DurationVar(&timeout, "timeout", time.Minute, "maximum `DURATION` to wait for replicas")
 	optionFlags(c, &opt)
-	f.StringVar(&name, "name", "", "deploy it under this `NAME`")
-	f.BoolVar(&noBuild, "no-build", false, "use the Wasm file as it is")
+	f.StringVar(&name, "name", "", "deploy under this `NAME` instead of the manifest's")
+	f.BoolVar(&noBuild, "no-build", false, "skip the manifest's build command")
 	return c
 }
 

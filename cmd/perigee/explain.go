@@ -17,12 +17,13 @@ import (
 )
 
 func newExplain(t *target) *cobra.Command {
-	return group("explain", "Say why code is where it is, and why a request goes where it goes", newExplainPlacement(t), newExplainRoute(t))
+	return group("explain", "Explain placement and routing decisions", newExplainPlacement(t), newExplainRoute(t))
 }
 
 func newExplainPlacement(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "placement FUNCTION", Short: "Why each node holds a function, or does not", Args: exactly("FUNCTION"),
+		Use: "placement FUNCTION", Short: "Explain why each node does or does not host a function", Args: exactly("FUNCTION"),
+		Example: "  perigee explain placement shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.person(cmd.Context())
 			if err != nil {
@@ -138,9 +139,9 @@ func spellCalls(c *placement.Calls) string {
 func newExplainRoute(t *target) *cobra.Command {
 	var from, at, prefer, force string
 	c := &cobra.Command{
-		Use: "route URL", Short: "Which node would serve a request, and why", Args: exactly("URL"),
-		Long: "Route asks the node that a client somewhere reaches what it would do with a request now. It is the\n" +
-			"same choice, by the same measurements, as for a real request; nothing is sent to the function.",
+		Use: "route URL", Short: "Explain which node would serve a request", Args: exactly("URL"),
+		Long: "Route asks the client's gateway how it would route a request now. The gateway uses the same rules\n" +
+			"and latency measurements as for a real request, but does not invoke the function.",
 		Example: "  perigee explain route https://hello.example.com/ --from syd\n  perigee explain route hello.example.com --from 203.0.113.7",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.person(cmd.Context())
@@ -158,10 +159,10 @@ func newExplainRoute(t *target) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&from, "from", "", "where the client is: a `PLACE` like fra, Sydney, an IP address or node:fra-1 (default: beside the node asked)")
-	f.StringVar(&at, "at", "", "the `NODE` that the client reaches (default: the nearest one)")
-	f.StringVar(&prefer, "prefer", "", "the `REGION` that the client prefers")
-	f.StringVar(&force, "force", "", "the `REGION` that the client forces")
+	f.StringVar(&from, "from", "", "client `LOCATION`: a region, a city, an IP address or node:ID (default: the connected node's region)")
+	f.StringVar(&at, "at", "", "gateway `NODE` that the client connects to (default: the nearest)")
+	f.StringVar(&prefer, "prefer", "", "simulate a client that prefers this `REGION`")
+	f.StringVar(&force, "force", "", "simulate a client that forces this `REGION`")
 	return c
 }
 
@@ -257,9 +258,10 @@ func newWhatIf(t *target) *cobra.Command {
 	var lose, add []string
 	var rate, spec string
 	c := &cobra.Command{
-		Use: "what-if", Short: "What would happen if a region were lost, nodes came, or a manifest changed", Args: exactly(),
-		Long: "What-if plans and routes as the cluster does, on a copy of what it knows, and says what moves. Nothing\n" +
-			"changes. It exits with 1 when something would not be satisfied, not be served, or be too much.",
+		Use: "what-if", Short: "Simulate an outage, new nodes, more traffic or a manifest change", Args: exactly(),
+		Long: "What-if runs the cluster's placement and routing logic on a copy of its current state and reports\n" +
+			"which functions would move. It changes nothing. The exit status is 1 if a placement rule could not\n" +
+			"be satisfied, requests would be rejected or nodes would be overloaded.",
 		Example: "  perigee what-if --lose fra --rate 2x\n  perigee what-if --add syd=2\n  perigee what-if --spec ./hello --lose ams",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ask := node.WhatIf{Lose: lose}
@@ -291,10 +293,10 @@ func newWhatIf(t *target) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.StringArrayVar(&lose, "lose", nil, "the nodes of a `PLACE` are gone: a region, a group, node:<id> or label:<key>=<value>; may be given several times")
-	f.StringArrayVar(&add, "add", nil, "nodes join: `REGION=NUMBER`; may be given several times")
-	f.StringVar(&rate, "rate", "", "`FACTOR` of the requests there are now, like 2x")
-	f.StringVar(&spec, "spec", "", "the manifest in this `DIR` is deployed")
+	f.StringArrayVar(&lose, "lose", nil, "remove the nodes in a `PLACE`: a region, a group, node:ID or label:KEY=VALUE (repeatable)")
+	f.StringArrayVar(&add, "add", nil, "add nodes, given as `REGION=NUMBER` (repeatable)")
+	f.StringVar(&rate, "rate", "", "multiply the current request rate by this `FACTOR`, like 2x")
+	f.StringVar(&spec, "spec", "", "simulate deploying the manifest in this `DIR`")
 	return c
 }
 

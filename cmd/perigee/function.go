@@ -11,7 +11,9 @@ import (
 
 func newLs(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List the functions", Args: exactly(),
+		Use: "ls", Short: "List deployed functions", Args: exactly(),
+		Example: "  perigee ls\n" +
+			"  perigee --context dev ls --json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p, err := t.person(cmd.Context())
 			if err != nil {
@@ -33,7 +35,8 @@ func newLs(t *target) *cobra.Command {
 
 func newShow(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "show FUNCTION", Short: "What is live of a function, where, and why", Args: exactly("FUNCTION"),
+		Use: "show FUNCTION", Short: "Show a function's revisions, routes and replicas", Args: exactly("FUNCTION"),
+		Example: "  perigee show shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.person(cmd.Context())
 			if err != nil {
@@ -81,6 +84,7 @@ func newShow(t *target) *cobra.Command {
 func newRm(t *target) *cobra.Command {
 	return &cobra.Command{
 		Use: "rm FUNCTION", Short: "Remove a function from the cluster", Args: exactly("FUNCTION"),
+		Example: "  perigee rm shop-staging",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.signer(cmd.Context())
 			if err != nil {

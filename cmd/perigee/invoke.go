@@ -20,10 +20,10 @@ func newInvoke(t *target) *cobra.Command {
 	var method, data, path string
 	var headers []string
 	c := &cobra.Command{
-		Use: "invoke FUNCTION", Short: "Send a request to a function through a node, without DNS", Args: exactly("FUNCTION"),
-		Long: "Invoke asks a node to route a request as if a client had sent it to the function's first route. It\n" +
-			"prints the response's body on standard output, and its status and receipt on standard error. It exits\n" +
-			"with 1 when the status is 400 or more.",
+		Use: "invoke FUNCTION", Short: "Send a request to a function without using DNS", Args: exactly("FUNCTION"),
+		Long: "Invoke sends a request through a node, as if a client had sent it to the function's first route. It\n" +
+			"prints the response body to standard output, and the status and receipt to standard error. The exit\n" +
+			"status is 1 if the HTTP status is 400 or higher.",
 		Example: "  perigee invoke hello\n  perigee invoke hello -p '/orders?id=7' -H 'Perigee-Prefer-Region: fra' -d @order.json",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.person(cmd.Context())
@@ -45,10 +45,10 @@ func newInvoke(t *target) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.StringVarP(&method, "method", "X", "", "`METHOD` (default GET, or POST with --data)")
-	f.StringVarP(&data, "data", "d", "", "request `BODY`; \"@FILE\" reads a file, \"@-\" standard input")
-	f.StringVarP(&path, "path", "p", "/", "`PATH` and query, below the function's first route")
-	f.StringArrayVarP(&headers, "header", "H", nil, "`HEADER`, like \"Name: value\"; may be given several times")
+	f.StringVarP(&method, "method", "X", "", "HTTP `METHOD` (default GET, or POST with --data)")
+	f.StringVarP(&data, "data", "d", "", "request `BODY`; @FILE reads a file and @- reads standard input")
+	f.StringVarP(&path, "path", "p", "/", "`PATH` and query, relative to the function's first route")
+	f.StringArrayVarP(&headers, "header", "H", nil, "request `HEADER`, like \"Name: value\" (repeatable)")
 	return c
 }
 

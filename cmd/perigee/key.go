@@ -13,22 +13,22 @@ import (
 )
 
 func newKey(t *target) *cobra.Command {
-	return group("key", "Rights to deploy: keys of people and of CI", newKeyCreate(t), newKeyLs(t), newKeyRevoke(t))
+	return group("key", "Manage the keys of users and CI systems", newKeyCreate(t), newKeyLs(t), newKeyRevoke(t))
 }
 
 func newKeyCreate(t *target) *cobra.Command {
 	spec := node.TokenSpec{Kind: record.TokenDeploy}
 	c := &cobra.Command{
-		Use: "create", Short: "Make the right to a deploy key: a token for `perigee login`", Args: exactly(),
-		Long: "Create prints one line, which is secret and works once. Who logs in with it gets a key of their own, which\n" +
-			"never leaves their machine, narrowed to some functions, hosts and places. In CI, log in once in a\n" +
-			"protected job, keep the context directory (PERIGEE_HOME) as a secret of the CI, and choose the context\n" +
-			"with --context.\n\n" +
-			"With --placements, every revision must name only these places in placement.residency, or only these in\n" +
-			"placement.pin: write both the groups and the regions that may be named.\n\n" +
-			"With --placement-only it changes where functions run, and neither their code nor their secrets.",
+		Use: "create", Short: "Create a login token for a new deploy key", Args: exactly(),
+		Long: "Create prints a secret, single-use token. `perigee login` exchanges it for a key that is generated\n" +
+			"on the user's machine. The flags limit the key to certain functions, hosts, places and billing\n" +
+			"accounts. For use in CI, see `perigee login --help`.\n\n" +
+			"With --placements, every revision must list only those places in placement.residency, or only those\n" +
+			"in placement.pin. Names are compared literally, so include both the groups and the regions that you\n" +
+			"allow.",
 		Example: "  perigee key create --functions 'shop-*' --hosts '*.shop.example.com' --placements eu,fra,ams\n" +
-			"  perigee key create --functions 'shop-*' --placements eu --placement-only    # for who is on call",
+			"  perigee key create --functions 'shop-*' --accounts sales\n" +
+			"  perigee key create --functions 'shop-*' --placements eu --placement-only    # for on-call staff",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p, err := t.signer(cmd.Context())
 			if err != nil {
@@ -47,14 +47,15 @@ func newKeyCreate(t *target) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.DurationVar(&spec.TTL, "ttl", time.Hour, "`TIME` until the token expires; the key does not")
+	f.DurationVar(&spec.TTL, "ttl", time.Hour, "`DURATION` until the token expires; the key itself does not expire")
 	scopeFlags(f, &spec.Scope)
 	return c
 }
 
 func newKeyLs(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List the keys of people, and what they may do", Args: exactly(),
+		Use: "ls", Short: "List keys and their scopes", Args: exactly(),
+		Example: "  perigee key ls",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p, err := t.person(cmd.Context())
 			if err != nil {
@@ -120,9 +121,10 @@ func all(patterns []string) string {
 
 func newKeyRevoke(t *target) *cobra.Command {
 	c := newTokenRevoke(t)
-	c.Use, c.Short, c.Args = "revoke KEY-ID", "End a key, for ever", exactly("KEY-ID")
-	c.Long = "Revoke takes an id of `perigee key ls`. What the key deployed before stays. It writes and\n" +
-		"reads nothing more on every node that has heard of it, what it runs there ends, and tokens that it\n" +
-		"made and nobody used are void. An operator's key is ended with another operator's."
+	c.Use, c.Short, c.Args = "revoke KEY-ID", "Permanently revoke a key", exactly("KEY-ID")
+	c.Long = "Revoke takes an ID from `perigee key ls`. As each node receives the revocation, it closes the key's\n" +
+		"connections and rejects its requests. Unused tokens that the key created become invalid. Functions\n" +
+		"that it deployed keep running. An operator key can be revoked only by another operator key."
+	c.Example = "  perigee key revoke k3f9a1b2c4d5e6f70"
 	return c
 }

@@ -12,7 +12,8 @@ import (
 
 func newLicenses() *cobra.Command {
 	return &cobra.Command{
-		Use: "licenses", Short: "Print the licences of the engines that are in this program", Args: exactly(),
+		Use: "licenses", Short: "Print the licenses of the third-party software in this binary", Args: exactly(),
+		Example: "  perigee licenses > THIRD_PARTY_NOTICES.txt",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s\n%s\n%s\nThe Node.js compatibility modules include these npm packages:\n\n%s", release.Licenses, engine.Notices, engine.PythonNotices, source.Notices())
 			return err

@@ -18,12 +18,17 @@ import (
 func newLogin(t *target) *cobra.Command {
 	name := "default"
 	c := &cobra.Command{
-		Use: "login TOKEN", Short: "Trade a deploy or operator token for a key on this machine",
-		Long: "Login redeems a token that an operator made with `perigee token create --role deploy`. The key is made\n" +
-			"here and never leaves this machine; the cluster learns its public half. \"-\" reads the token from\n" +
-			"standard input.",
-		Example: "  perigee login pgt1_…\n  printenv PERIGEE_TOKEN | perigee login -     # in CI",
-		Args:    exactly("TOKEN"),
+		Use: "login TOKEN", Short: "Log in to a cluster with a token",
+		Long: "Login redeems a token from `perigee key create` or `perigee token create` and saves a context. It\n" +
+			"generates a key on this machine and sends only the public key to the cluster. Use \"-\" as TOKEN to\n" +
+			"read the token from standard input.\n\n" +
+			"A token works only once, so a CI job cannot log in on every run. Instead, log in once with\n" +
+			"PERIGEE_HOME set to an empty directory and store that directory as a CI secret. In each job, restore\n" +
+			"it to a writable location and set PERIGEE_HOME to that location.",
+		Example: "  perigee login pgt1_…\n" +
+			"  perigee login - --name production < token.txt\n" +
+			"  PERIGEE_HOME=./ci-credentials perigee login pgt1_…    # once, to create credentials for CI",
+		Args: exactly("TOKEN"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			token, err := identity.ParseToken(args[0])
 			if args[0] == "-" {
@@ -49,7 +54,7 @@ func newLogin(t *target) *cobra.Command {
 				"logged in to cluster %s with role %s (key %s), context %q\nnext: perigee status, perigee deploy DIR%s\n", in.Cluster, in.Role, in.ID, name, insteadOf())
 		},
 	}
-	c.Flags().StringVar(&name, "name", name, "`NAME` of the context")
+	c.Flags().StringVar(&name, "name", name, "save the context under this `NAME`")
 	return c
 }
 

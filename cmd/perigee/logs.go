@@ -17,9 +17,10 @@ func newLogs(t *target) *cobra.Command {
 	var since time.Duration
 	var on string
 	c := &cobra.Command{
-		Use: "logs FUNCTION", Short: "What a function's guests logged and printed, on all nodes", Args: exactly("FUNCTION"),
-		Long: "Logs prints the last lines that each node keeps of a function, in memory, oldest first: its log, its standard\n" +
-			"output and standard error, and why requests failed. The third column is the request's id, as in its receipt.",
+		Use: "logs FUNCTION", Short: "Show a function's logs from all nodes", Args: exactly("FUNCTION"),
+		Long: "Logs prints the recent lines that the nodes keep in memory, oldest first. They include log calls,\n" +
+			"standard output, standard error and the causes of failed requests. The third column is the request\n" +
+			"ID, which also appears in the receipt.",
 		Example: "  perigee logs hello --since 10m\n  perigee logs hello -f --node fra-1",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if since < 0 {
@@ -47,9 +48,9 @@ func newLogs(t *target) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.BoolVarP(&q.Follow, "follow", "f", false, "go on with lines as they come, until Ctrl-C")
-	f.DurationVar(&since, "since", 0, "only lines that are not older than this `DURATION`, like 10m")
-	f.StringVar(&on, "node", "", "only of the node with this `ID`")
+	f.BoolVarP(&q.Follow, "follow", "f", false, "stream new lines until interrupted")
+	f.DurationVar(&since, "since", 0, "show only lines from the last `DURATION`, like 10m")
+	f.StringVar(&on, "node", "", "show only lines from the node with this `ID`")
 	return c
 }
 

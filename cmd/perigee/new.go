@@ -54,10 +54,10 @@ type created struct {
 func newNew(t *target) *cobra.Command {
 	var lang, guest string
 	c := &cobra.Command{
-		Use: "new NAME", Short: "Make a folder with a function that works, to go on from", Args: exactly("NAME"),
-		Long: "New makes the folder NAME with a function of that name, its manifest and a test, and prints the next\n" +
-			"commands. It needs no cluster. Go functions use the package guest of Perigee's sources where the\n" +
-			"program lies in them, as after `make build`; else Go fetches it like any other module.",
+		Use: "new NAME", Short: "Create a function from a template", Args: exactly("NAME"),
+		Long: "New creates the directory NAME with a working function and its manifest, and prints the next steps.\n" +
+			"It does not need a cluster. Go projects include a copy of Perigee's guest module, so they build\n" +
+			"offline.",
 		Example: "  perigee new shop\n  perigee new docs --lang site",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if languages[lang] == "" {
@@ -101,7 +101,7 @@ func newNew(t *target) *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&lang, "lang", "go", "`LANGUAGE`: go, ts, js, python, rust, c (a CGI program) or site (static files)")
-	c.Flags().StringVar(&guest, "guest", "", "`FOLDER` with the sources of the Go package guest")
+	c.Flags().StringVar(&guest, "guest", "", "use the Go guest module in this `DIR` instead of a copy")
 	return c
 }
 

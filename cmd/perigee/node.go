@@ -16,13 +16,14 @@ import (
 )
 
 func newNode(t *target) *cobra.Command {
-	return group("node", "Run this machine's node; list and remove members",
+	return group("node", "Run and manage nodes",
 		newNodeRun(t), newNodeLs(t), newNodeDrain(t), newNodeUpgrade(t), newNodeRm(t))
 }
 
 func newNodeLs(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List the members", Args: exactly(),
+		Use: "ls", Short: "List the cluster's nodes", Args: exactly(),
+		Example: "  perigee node ls",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p, err := t.person(cmd.Context())
 			if err != nil {
@@ -91,7 +92,10 @@ func daysLeft(t time.Time) string {
 
 func newNodeDrain(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "drain", Short: "Stop taking traffic on the node that is asked; it keeps running", Args: exactly(),
+		Use: "drain", Short: "Stop sending traffic to a node without shutting it down", Args: exactly(),
+		Long: "Drain applies to the node that the command connects to, so run it on that machine with --config.\n" +
+			"Restart the node to make it accept traffic again.",
+		Example: "  perigee --config /etc/perigee/node.toml node drain",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p, err := t.person(cmd.Context())
 			if err != nil {
@@ -108,9 +112,10 @@ func newNodeDrain(t *target) *cobra.Command {
 func newNodeRm(t *target) *cobra.Command {
 	var lose bool
 	c := &cobra.Command{
-		Use: "rm NODE", Short: "Remove a member for ever: its certificate is revoked", Args: exactly("NODE"),
-		Long: "Rm ends a node's membership: all others close their connections to it and take none again, and its\n" +
-			"functions move to other nodes. Its name can't be used again. Then stop it and delete its data directory.",
+		Use: "rm NODE", Short: "Permanently remove a node and revoke its certificate", Args: exactly("NODE"),
+		Long: "Rm disconnects the node from the cluster and moves its functions to other nodes. Its name cannot be\n" +
+			"reused. Afterwards, stop the node and delete its data directory.",
+		Example: "  perigee node rm fra-2",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.signer(cmd.Context())
 			if err != nil {
@@ -139,7 +144,7 @@ func newNodeRm(t *target) *cobra.Command {
 			return t.say(cmd, ack, "%s removed; recorded on %s\nits name can't be used again; stop it and delete its data directory\n", args[0], joined(ack.Stored))
 		},
 	}
-	c.Flags().BoolVar(&lose, "lose-state", false, "also if it is the home of state, which may then be lost")
+	c.Flags().BoolVar(&lose, "lose-state", false, "remove the node even if it is the primary for a function's state, which may lose data")
 	return c
 }
 

@@ -34,11 +34,13 @@ func newNodeRun(t *target) *cobra.Command {
 	var set settings
 	c := &cobra.Command{
 		Use: "run [--join TOKEN]", Short: "Run this machine's node",
-		Long: "Run always starts; once this machine is a member, --join only says where to look for another node, so\n" +
-			"that a service manager can keep it in the command. It runs until a signal ends it:\n" +
-			"then it takes no more requests, lets those that run end, and says goodbye to the cluster. At SIGUSR2\n" +
-			"its program, as it is on the disk then, takes over, as with \"perigee node upgrade\".\n\n" +
-			"Without a node.toml, --join writes one.\n" + settingsHelp,
+		Long: "Run starts the node in the foreground. On SIGTERM or SIGINT, the node stops accepting requests,\n" +
+			"finishes its in-flight requests, notifies the cluster and exits. SIGUSR2 has the same effect as\n" +
+			"`perigee node upgrade`.\n\n" +
+			"With --join, a new machine first joins the cluster and writes node.toml if it is missing. On a\n" +
+			"machine that is already a member, the token only supplies peer addresses, so it can stay in a\n" +
+			"service definition.\n\n" +
+			settingsHelp,
 		Example: "  perigee node run\n  perigee node run --join pgt1_… --advertise 203.0.113.7:7443",
 		Args:    exactly(),
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
@@ -87,9 +89,9 @@ func newNodeRun(t *target) *cobra.Command {
 			return r.run(cmd.Context())
 		},
 	}
-	c.Flags().StringVar(&join, "join", "", "`TOKEN` of \"perigee token create --region REGION\": join its cluster first")
-	c.Flags().StringVar(&id, "id", "", "node `ID` to ask for at the join (default: the region and a number)")
-	c.Flags().BoolVar(&check, "check", false, "only say whether it would start: read the settings and the files of a member")
+	c.Flags().StringVar(&join, "join", "", "join a cluster with this `TOKEN` from \"perigee token create\"")
+	c.Flags().StringVar(&id, "id", "", "node `ID` to request when joining (default: the region and a number)")
+	c.Flags().BoolVar(&check, "check", false, "validate the configuration and data directory, then exit")
 	set.add(c.Flags())
 	return c
 }

@@ -26,11 +26,13 @@ const (
 
 func newNodeUpgrade(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "upgrade [PROGRAM]", Short: "Restart this machine's node, or replace it by another release, while it serves",
-		Long: "Upgrade starts PROGRAM beside the node of this machine, with the same arguments and sockets. When it is\n" +
-			"ready it takes all new requests, and the process before it ends those that it has. If it would not start,\n" +
-			"can't use a setting, or gets stuck while it loads, the node goes on as it was, and this says why. Without\n" +
-			"PROGRAM it is the node's own, as it is on the disk now: for a changed node.toml, or a file that was replaced.",
+		Use: "upgrade [PROGRAM]", Short: "Upgrade or restart this machine's node without downtime",
+		Long: "Upgrade starts PROGRAM with the running node's arguments and sockets. Once the new process is ready,\n" +
+			"it handles all new requests. The old process finishes its in-flight requests, waiting up to\n" +
+			"drain_timeout, and exits. If the new process fails to start, the old one keeps serving and this\n" +
+			"command prints the cause.\n\n" +
+			"Without PROGRAM, the node restarts from its own executable path. Use this after you edit node.toml\n" +
+			"or replace the binary.",
 		Example: "  perigee node upgrade\n  perigee node upgrade /usr/local/bin/perigee-0.2",
 		Args:    atMost(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

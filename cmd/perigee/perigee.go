@@ -1,34 +1,6 @@
-// Perigee is an edge-distributed function gateway: one binary on machines in several places. They
-// find each other, keep one another's function bundles, and answer HTTPS requests by running a
-// WebAssembly handler on the nearest node that is warm, allowed and not overloaded.
+// Perigee is an edge-distributed function gateway. This one binary is both the node and the command-line client.
 //
-//	perigee new NAME                            a folder with a function, to go on from
-//	perigee dev [DIR|FILE] [--regions fra,wdc,syd]   a real cluster in one process, with simulated distances
-//
-//	perigee check [DIR|FILE…]                   look at a function offline
-//	perigee plan [DIR]                          where it would run
-//	perigee explain placement FN | route URL    why it is there, why a request goes there
-//	perigee what-if --lose fra                  what would happen
-//	perigee placement show | set FN             where it runs, apart from its code
-//	perigee deploy [DIR|FILE]                   make it live
-//	perigee build FILE                          a component of it, for other hosts
-//	perigee ls | show FN | invoke FN | rm FN    what is live
-//	perigee logs FN [-f]                        what its guests logged, on all nodes
-//	perigee usage [FN]                          what functions have used
-//	perigee bill --tariff FILE; budget          what that costs, and may cost in a month
-//
-//	perigee status                              the cluster, as one node sees it
-//	perigee cert ls | ca | renew HOST | import HOST CHAIN KEY   web certificates
-//	perigee cluster init --region fra           make a cluster; this machine is its first node
-//	perigee backup FILE; restore FILE           all of a cluster in one file, and a cluster of that file
-//	perigee node run [--join TOKEN]             run this machine's node; join first if it is new
-//	perigee node ls | drain | rm                the members
-//	perigee token create | ls | revoke          rights to join (nodes) and to log in (people)
-//	perigee region ls | add                     the places
-//	perigee login TOKEN;  context ls | use      act on a cluster from a machine that is no node
-//
-// What all commands have in common (which cluster they act on, --json, exit statuses) is in the
-// constant manual, which `perigee help` prints.
+// Run "perigee help" or see docs/cli.md for the commands.
 package main
 
 import (
@@ -45,16 +17,25 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-const manual = `Perigee is an edge-distributed function gateway: one binary on machines in several places. They find
-each other, keep one another's function bundles, and answer HTTPS requests by running a WebAssembly
-handler on the nearest node that is warm, allowed and not overloaded.
+//go:generate go test -vet=off -run ^TestReference$ . -update-reference
 
-A command finds its cluster by, in this order: --config FILE or --context NAME; the context that the
-environment names (PERIGEE_CONTEXT); a node.toml in the working directory; the context that
-"perigee login" or "perigee context use" chose; ` + systemConfig + `. What changes a cluster is signed: with
-the context's key, or with operator.key beside node.toml, or with --key FILE.
+const manual = `Perigee is an edge-distributed function gateway. Its nodes form a cluster, replicate your functions
+and serve each HTTPS request from the nearest node that is allowed to run the function, has it
+loaded and has capacity.
 
-Every listing and answer has --json. Exit status: 0 fine, 1 failed, 2 wrong usage.`
+A command selects its cluster from the first of these that is present:
+
+  1. The --config or --context flag.
+  2. The context named by the PERIGEE_CONTEXT environment variable.
+  3. A node.toml in the working directory.
+  4. The context selected by "perigee login" or "perigee context use".
+  5. ` + systemConfig + `.
+
+A context is a saved login: a cluster's addresses and your key. Contexts are stored in PERIGEE_HOME,
+which defaults to "perigee" in your user configuration directory. Changes to a cluster are signed
+with the key given by --key, the context's key, or the operator.key next to node.toml.
+
+Exit status: 0 on success, 1 on failure, 2 for invalid usage.`
 
 func main() {
 	cobra.EnableCommandSorting = false // the help lists commands as they are met
@@ -113,13 +94,14 @@ func said(cmd *cobra.Command, err error) string {
 func newRoot(t *target) *cobra.Command {
 	root := group("perigee", "An edge-distributed function gateway")
 	root.Long, root.Version = manual, perigee.Version
+	root.Example = "  perigee new shop --lang ts\n  perigee dev shop\n  perigee deploy shop"
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
 	f := root.PersistentFlags()
-	f.StringVar(&t.config, "config", "", "talk to the node of this `FILE`, a node.toml")
-	f.StringVar(&t.context, "context", "", "use the context of this `NAME`")
+	f.StringVar(&t.config, "config", "", "connect to the local node configured by this node.toml `FILE`")
+	f.StringVar(&t.context, "context", "", "connect to the cluster of the context with this `NAME`")
 	f.StringVar(&t.key, "key", "", "sign with the key in this `FILE`")
-	f.BoolVar(&t.json, "json", false, "print JSON, for programs")
+	f.BoolVar(&t.json, "json", false, "print JSON output")
 	add := func(id, title string, commands ...*cobra.Command) {
 		root.AddGroup(&cobra.Group{ID: id, Title: title})
 		for _, c := range commands {
@@ -144,17 +126,18 @@ func addCompletion(root *cobra.Command) {
 	if err != nil {
 		return
 	}
-	c.Short = "Print the script that lets a shell complete commands"
+	c.Short, c.Example = "Print a shell completion script", "  perigee completion bash > perigee.bash"
 	c.Args, c.RunE = onlyCommands, help
 	for _, shell := range c.Commands() {
-		shell.Args = exactly()
+		shell.Args, shell.Example = exactly(), "  "+shell.CommandPath()
 	}
 }
 
 // newHelp is cobra's help command, except that an unknown command is wrong usage.
 func newHelp() *cobra.Command {
 	return &cobra.Command{
-		Use: "help [COMMAND]", Short: "Explain a command",
+		Use: "help [COMMAND]", Short: "Show help for a command",
+		Example: "  perigee help deploy",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			about, rest, err := cmd.Root().Find(args)
 			if err != nil {
@@ -196,6 +179,12 @@ func tooMany(n int, args []string) error {
 func group(use, short string, subs ...*cobra.Command) *cobra.Command {
 	c := &cobra.Command{Use: use, Short: short, SuggestionsMinimumDistance: 2, Args: onlyCommands, RunE: help}
 	c.AddCommand(subs...)
+	var examples []string
+	for _, sub := range subs {
+		first, _, _ := strings.Cut(sub.Example, "\n")
+		examples = append(examples, first)
+	}
+	c.Example = strings.Join(examples, "\n")
 	return c
 }
 

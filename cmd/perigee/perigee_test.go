@@ -26,10 +26,10 @@ func TestUsage(t *testing.T) {
 	}{
 		{"", 0, "Clusters and their nodes:"},
 		{"--version", 0, "perigee version"},
-		{"help", 0, "Exit status: 0 fine"},
+		{"help", 0, "Exit status: 0 on success"},
 		{"help deploy", 0, "perigee deploy [DIR|FILE]"},
 		{"help token create", 0, "--functions PATTERN"},
-		{"deploy --help", 0, "--wait WHAT"},
+		{"deploy --help", 0, "--wait REPLICAS"},
 		{"node", 0, "drain"},
 		{"completion bash", 0, "bash completion"},
 		{"region ls --builtin", 0, "Frankfurt"},

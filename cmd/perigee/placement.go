@@ -13,12 +13,13 @@ import (
 )
 
 func newPlacement(t *target) *cobra.Command {
-	return group("placement", "Where a function may run and should, apart from its code", newPlacementShow(t), newPlacementSet(t))
+	return group("placement", "Show or change where a function runs", newPlacementShow(t), newPlacementSet(t))
 }
 
 func newPlacementShow(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "show FUNCTION", Short: "The placement that a function obeys", Args: exactly("FUNCTION"),
+		Use: "show FUNCTION", Short: "Show a function's current placement rules", Args: exactly("FUNCTION"),
+		Example: "  perigee placement show shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.person(cmd.Context())
 			if err != nil {

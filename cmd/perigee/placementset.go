@@ -39,18 +39,18 @@ type placementChange struct {
 func newPlacementSet(t *target) *cobra.Command {
 	var ch placementChange
 	c := &cobra.Command{
-		Use: "set FUNCTION", Short: "Change where a function runs, without a new bundle", Args: exactly("FUNCTION"),
-		Long: "Set changes the placement of a live function: its code stays what it is, and goes on serving. Each flag\n" +
-			"replaces one key of the placement that holds now, and an empty value takes the key away. With --file the\n" +
-			"whole placement is that of a manifest's [placement], or of what `perigee placement show` printed.\n\n" +
-			"It is checked as a deploy is. Where no node of the new plan has the bundle yet, one gets it first. Then\n" +
-			"nodes that the hard rules exclude stop at once and delete the bundle and the keys of its secrets.\n\n" +
-			"From then on the placement is set apart from the manifest, and stays over deploys until --manifest puts\n" +
-			"the manifest's back. `perigee placement show` says what holds.",
+		Use: "set FUNCTION", Short: "Change where a function runs without redeploying it", Args: exactly("FUNCTION"),
+		Long: "Set changes a function's placement while it keeps serving. Each flag replaces one rule, and an empty\n" +
+			"value removes the rule. --file replaces all rules with a manifest's [placement] table or with the\n" +
+			"output of `perigee placement show`.\n\n" +
+			"The change is validated like a deploy. If no newly planned node has the bundle, one receives it\n" +
+			"first. Nodes that the hard rules exclude then stop immediately and delete the bundle and the keys to\n" +
+			"its secrets.\n\n" +
+			"The new rules override the manifest, including in later deploys, until you use --manifest.",
 		Example: "  perigee placement set shop --residency eu\n" +
 			"  perigee placement set shop --pin fra,ams --warm fra=2 --dry-run\n" +
 			"  perigee placement set shop --callers eu=eu --callers sao=sao\n" +
-			"  perigee placement set shop --pin ''                 # no pin any more\n" +
+			"  perigee placement set shop --pin ''                 # remove the pin\n" +
 			"  perigee placement set shop --file shop/perigee.toml",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cmd.Flags().Visit(func(f *pflag.Flag) {
@@ -77,22 +77,22 @@ func newPlacementSet(t *target) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&ch.file, "file", "", "take the whole placement from this `FILE`, a perigee.toml or its directory; - = standard input")
-	f.BoolVar(&ch.manifest, "manifest", false, "take the whole placement from the manifest of the live revision")
-	f.StringSliceVar(&ch.keys.Residency, "residency", nil, "the code, its secrets and keys are only in these `PLACES`")
-	f.StringSliceVar(&ch.keys.Pin, "pin", nil, "it runs only in these `PLACES`, with a holder in each")
-	f.StringSliceVar(&ch.keys.Forbid, "forbid", nil, "it never runs in these `PLACES`")
-	f.StringArrayVar(&ch.callers, "callers", nil, "requests `FROM=RUN`, places with commas between them, run only there; may be given several times")
-	f.StringSliceVar(&ch.keys.Prefer, "prefer", nil, "these `PLACES` first, in this order")
-	f.StringVar(&ch.keys.Near, "near", "", "close to this `TARGET`: client, host:<name>:<port> or fn:<name>")
-	f.StringSliceVar(&ch.warm, "warm", nil, "`PLACE=NUMBER` of holders that keep it loaded")
-	f.StringVar(&ch.keys.Survive, "survive", "", "`WHAT` may be lost at once: node, zone or region")
-	f.IntVar(&ch.keys.Max, "max", 0, "at most this `NUMBER` of holders; 0 = no limit")
-	f.StringVar(&ch.keys.OnUnsatisfiable, "on-unsatisfiable", "", "`reject` or degrade, when the cluster can't give all of it")
-	f.BoolVar(&ch.dryRun, "dry-run", false, "say what would change, and change nothing")
-	f.StringVar(&ch.expect, "if-revision", "", "only if this `REVISION` is live now")
-	f.StringVar(&ch.until, "wait", "all", "`WHAT` to wait for: all planned holders, those of a region or group, or a number of them; a time means all, at most so long; 0 = do not wait")
-	f.DurationVar(&ch.timeout, "timeout", time.Minute, "wait at most for this `TIME`")
+	f.StringVar(&ch.file, "file", "", "read all rules from this `FILE`: a perigee.toml, its directory, or - for standard input")
+	f.BoolVar(&ch.manifest, "manifest", false, "restore the rules from the live revision's manifest")
+	f.StringSliceVar(&ch.keys.Residency, "residency", nil, "keep the code, secrets and TLS keys within these `PLACES`")
+	f.StringSliceVar(&ch.keys.Pin, "pin", nil, "run only in these `PLACES`, with a replica in each")
+	f.StringSliceVar(&ch.keys.Forbid, "forbid", nil, "never run in these `PLACES`")
+	f.StringArrayVar(&ch.callers, "callers", nil, "`FROM=RUN` rule: requests from FROM run only in RUN; both are comma-separated places (repeatable)")
+	f.StringSliceVar(&ch.keys.Prefer, "prefer", nil, "prefer these `PLACES`, in order")
+	f.StringVar(&ch.keys.Near, "near", "", "minimize latency to this `TARGET`: client, host:NAME:PORT or fn:NAME")
+	f.StringSliceVar(&ch.warm, "warm", nil, "number of replicas to keep loaded, given as `PLACE=NUMBER`")
+	f.StringVar(&ch.keys.Survive, "survive", "", "failure `DOMAIN` whose loss the function must survive: node, zone or region")
+	f.IntVar(&ch.keys.Max, "max", 0, "maximum `NUMBER` of replicas; 0 means no limit")
+	f.StringVar(&ch.keys.OnUnsatisfiable, "on-unsatisfiable", "", "`ACTION` if the cluster cannot satisfy every rule: reject or degrade")
+	f.BoolVar(&ch.dryRun, "dry-run", false, "show the changes without applying them")
+	f.StringVar(&ch.expect, "if-revision", "", "proceed only if this `REVISION` is live")
+	f.StringVar(&ch.until, "wait", "all", "`REPLICAS` to wait for: all, a region, a group or a number; 0 does not wait, and a duration sets the timeout")
+	f.DurationVar(&ch.timeout, "timeout", time.Minute, "maximum `DURATION` to wait for replicas")
 	return c
 }
 

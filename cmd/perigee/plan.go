@@ -19,9 +19,10 @@ import (
 func newPlan(t *target) *cobra.Command {
 	var opt node.DeployOptions
 	c := &cobra.Command{
-		Use: "plan [DIR]", Short: "Where the function in DIR would run, on the live cluster", Args: atMost(1),
-		Long: "Plan asks a node where the function would be held if it were deployed now, and why each node was\n" +
-			"chosen or not. Nothing changes. It exits with 1 when a deploy would be refused.",
+		Use: "plan [DIR]", Short: "Preview where a function would be deployed", Args: atMost(1),
+		Long: "Plan shows which nodes would host the function if you deployed it now, and why. It changes nothing.\n" +
+			"The exit status is 1 if the placement would be rejected.",
+		Example: "  perigee plan shop/",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkOptions(&opt); err != nil {
 				return err

@@ -12,13 +12,15 @@ import (
 )
 
 func newRegion(t *target) *cobra.Command {
-	return group("region", "The places a cluster knows", newRegionLs(t), newRegionAdd(t))
+	return group("region", "Manage regions", newRegionLs(t), newRegionAdd(t))
 }
 
 func newRegionLs(t *target) *cobra.Command {
 	var builtin bool
 	c := &cobra.Command{
-		Use: "ls", Short: "List the regions and their groups", Args: exactly(),
+		Use: "ls", Short: "List regions and their groups", Args: exactly(),
+		Example: "  perigee region ls\n" +
+			"  perigee region ls --builtin",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			regions := perigee.BuiltinRegions().All()
 			if !builtin {
@@ -37,7 +39,7 @@ func newRegionLs(t *target) *cobra.Command {
 			return t.print(cmd, regions, out)
 		},
 	}
-	c.Flags().BoolVar(&builtin, "builtin", false, "the regions that every cluster starts with; needs no cluster")
+	c.Flags().BoolVar(&builtin, "builtin", false, "list the built-in regions without contacting a cluster")
 	return c
 }
 
@@ -45,9 +47,9 @@ func newRegionAdd(t *target) *cobra.Command {
 	var at, city, country string
 	var groups []string
 	c := &cobra.Command{
-		Use: "add REGION --at LAT,LON", Short: "Add a region, or replace one", Args: exactly("REGION"),
-		Long: "A region's coordinates are what distances are estimated from until they are measured; its groups are\n" +
-			"names that manifests may use for it and others together.",
+		Use: "add REGION --at LAT,LON", Short: "Add or replace a region", Args: exactly("REGION"),
+		Long: "Perigee uses a region's coordinates to estimate latency until it has measurements. Groups let a\n" +
+			"manifest refer to several regions by one name.",
 		Example: "  perigee region add hel --at 60.17,24.94 --city Helsinki --country FI --group eu,eu27",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			info := perigee.RegionInfo{Code: perigee.Region(args[0]), City: city, Country: country, Groups: groups}
@@ -75,10 +77,10 @@ func newRegionAdd(t *target) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&at, "at", "", "`LAT,LON` in degrees (required)")
-	f.StringVar(&city, "city", "", "`NAME` of the place")
-	f.StringVar(&country, "country", "", "ISO 3166-1 alpha-2 `CODE`")
-	f.StringSliceVar(&groups, "group", nil, "`GROUP` it belongs to, for example eu")
+	f.StringVar(&at, "at", "", "coordinates in degrees, given as `LAT,LON` (required)")
+	f.StringVar(&city, "city", "", "`NAME` of the city")
+	f.StringVar(&country, "country", "", "ISO 3166-1 alpha-2 country `CODE`")
+	f.StringSliceVar(&groups, "group", nil, "add the region to this `GROUP`, such as eu")
 	return c
 }
 

@@ -13,10 +13,10 @@ import (
 func newPromote(t *target) *cobra.Command {
 	var opt node.DeployOptions
 	c := &cobra.Command{
-		Use: "promote FUNCTION REVISION", Short: "Make a revision live that the cluster has, and settle conflicts", Args: exactly("FUNCTION", "REVISION"),
-		Long: "Promote makes a revision of `perigee show FUNCTION` the live one. It takes the place of everything that is\n" +
-			"live or in conflict. The hard placement rules that hold now (residency, pin, forbid, callers) stay, unless\n" +
-			"--placement manifest asks for those that the revision was deployed with.",
+		Use: "promote FUNCTION REVISION", Short: "Make an existing revision live", Args: exactly("FUNCTION", "REVISION"),
+		Long: "Promote makes a revision listed by `perigee show` live, and resolves conflicts between concurrent\n" +
+			"deploys. The current hard placement rules (residency, pin, forbid and callers) stay in effect. Use\n" +
+			"--placement manifest to restore the rules that the revision was deployed with.",
 		Example: "  perigee promote shop 3f9a1b2c4d5e",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return goTo(t, cmd, args[0], &opt, func(p *node.Person) (node.Deployed, error) {
@@ -31,10 +31,12 @@ func newPromote(t *target) *cobra.Command {
 func newRollback(t *target) *cobra.Command {
 	var opt node.DeployOptions
 	c := &cobra.Command{
-		Use: "rollback FUNCTION", Short: "Go back to the revision that served before", Args: exactly("FUNCTION"),
-		Long: "Rollback makes the revision live that served before the live one; holders keep the last two for that.\n" +
-			"`perigee promote` goes to any other. The hard placement rules that hold now (residency, pin, forbid,\n" +
-			"callers) stay, unless --placement manifest asks for those that the revision was deployed with.",
+		Use: "rollback FUNCTION", Short: "Roll back to the previous revision", Args: exactly("FUNCTION"),
+		Long: "Rollback makes the previously serving revision live. Replicas keep the last two revisions for this\n" +
+			"purpose. Use `perigee promote` to choose a specific revision.\n\n" +
+			"The current hard placement rules (residency, pin, forbid and callers) stay in effect. Use\n" +
+			"--placement manifest to restore the rules that the revision was deployed with.",
+		Example: "  perigee rollback shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return goTo(t, cmd, args[0], &opt, func(p *node.Person) (node.Deployed, error) {
 				return p.Rollback(cmd.Context(), args[0], opt)
@@ -48,14 +50,14 @@ func newRollback(t *target) *cobra.Command {
 // optionFlags adds the flags of everything that makes a revision live.
 func optionFlags(c *cobra.Command, opt *node.DeployOptions) {
 	f := c.Flags()
-	f.StringVar((*string)(&opt.If), "if-revision", "", "only if this `REVISION` is live now; none = only if there is no such function")
+	f.StringVar((*string)(&opt.If), "if-revision", "", "proceed only if this `REVISION` is live; \"none\" requires that the function does not exist")
 	placementFlag(c, opt)
-	f.StringVar(&opt.Rollout, "rollout", rolloutStaged, "`HOW` it spreads: staged (one node, then its region, then all) or all (everywhere at once, also where it failed)")
+	f.StringVar(&opt.Rollout, "rollout", rolloutStaged, "rollout `MODE`: staged (a canary node, its region, then all) or all (every node, even where it failed)")
 }
 
 // placementFlag adds the flag of what a deploy does with a placement that was set apart.
 func placementFlag(c *cobra.Command, opt *node.DeployOptions) {
-	c.Flags().StringVar(&opt.Placement, "placement", "", "`WHOSE` placement, where they differ: keep (what holds now) or manifest (the revision's)")
+	c.Flags().StringVar(&opt.Placement, "placement", "", "`SOURCE` of the placement if the two differ: keep (the current rules) or manifest")
 }
 
 const rolloutStaged = "staged"

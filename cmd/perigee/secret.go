@@ -19,19 +19,20 @@ import (
 )
 
 func newSecret(t *target) *cobra.Command {
-	return group("secret", "Values that only the nodes which may run a function can read", newSecretSet(t), newSecretLs(t), newSecretRm(t))
+	return group("secret", "Manage encrypted secrets", newSecretSet(t), newSecretLs(t), newSecretRm(t))
 }
 
 func newSecretSet(t *target) *cobra.Command {
 	var dir string
 	c := &cobra.Command{
-		Use: "set FUNCTION NAME", Short: "Give a secret a value, read from standard input", Args: exactly("FUNCTION", "NAME"),
-		Long: "Set reads a value from standard input, or asks for it on a terminal, encrypts it on this machine for the\n" +
-			"nodes that the function's hard placement rules allow, and gives it to the cluster. A guest finds it in its\n" +
-			"environment if its manifest names it: secrets = [\"NAME\"]. A new value reaches running nodes by itself.\n\n" +
-			"The rules are those of DIR's manifest with --dir, else those of the live function. Without either, before\n" +
-			"the first deploy, --dir is needed, since nobody knows yet where the function may run. One line break at\n" +
-			"the end of the value is dropped.",
+		Use: "set FUNCTION NAME", Short: "Set a secret from standard input", Args: exactly("FUNCTION", "NAME"),
+		Long: "Set reads a value from standard input, or prompts for it on a terminal, and removes one trailing\n" +
+			"newline. It encrypts the value on this machine for the nodes that the function's hard placement\n" +
+			"rules allow.\n\n" +
+			"The function receives the value as an environment variable if its manifest has secrets = [\"NAME\"].\n" +
+			"Running functions pick up a new value without a deploy.\n\n" +
+			"Before the first deploy, the placement rules come from the manifest in the current directory or in\n" +
+			"--dir. For a copy that you will deploy with --name, --dir is required.",
 		Example: "  perigee secret set shop DB_URL < db-url.txt\n  pass show db | perigee secret set shop DB_URL --dir .",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			name := args[1]
@@ -60,7 +61,7 @@ func newSecretSet(t *target) *cobra.Command {
 			}{ack, to}, "%s of %s is set, for %s to read; stored on %s\n", name, args[0], joined(to), joined(ack.Stored))
 		},
 	}
-	c.Flags().StringVar(&dir, "dir", "", "take the placement rules of the manifest in this `DIR`")
+	c.Flags().StringVar(&dir, "dir", "", "read the placement rules from the manifest in this `DIR`")
 	return c
 }
 
@@ -118,7 +119,8 @@ func readSecret(cmd *cobra.Command, name string) ([]byte, error) {
 
 func newSecretLs(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls FUNCTION", Short: "List a function's secrets, without their values", Args: exactly("FUNCTION"),
+		Use: "ls FUNCTION", Short: "List a function's secrets without their values", Args: exactly("FUNCTION"),
+		Example: "  perigee secret ls shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.person(cmd.Context())
 			if err != nil {
@@ -144,10 +146,10 @@ func newSecretLs(t *target) *cobra.Command {
 
 func newSecretRm(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "rm FUNCTION NAME", Short: "Take a secret's value away", Args: exactly("FUNCTION", "NAME"),
-		Long: "Rm takes a value away. Guests that have it keep it until they are loaded again. Nodes keep the encrypted\n" +
-			"record, as they keep all records: what a node could read once it may have read, so change the\n" +
-			"password behind it, too.",
+		Use: "rm FUNCTION NAME", Short: "Delete a secret", Args: exactly("FUNCTION", "NAME"),
+		Long: "Rm deletes a secret's value. Running instances keep it until they are reloaded. Nodes and backups\n" +
+			"may still have the encrypted value, so also rotate the underlying credential.",
+		Example: "  perigee secret rm shop DB_URL",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.signer(cmd.Context())
 			if err != nil {

@@ -23,19 +23,19 @@ var settingKeys = [9]struct {
 	key, flag, usage string
 	of               func(*configs.Node) *string
 }{
-	{"listen", "listen", "`ADDRESS` of the mesh, UDP", func(n *configs.Node) *string { return &n.Listen }},
-	{"advertise", "advertise", "`IP:PORT` where other nodes reach that port (default as the cluster sees it)", func(n *configs.Node) *string { return &n.Advertise }},
-	{"https", "https", "`ADDRESS` for clients, TCP", func(n *configs.Node) *string { return &n.HTTPS }},
-	{"http", "http", "`ADDRESS` for plain HTTP, TCP", func(n *configs.Node) *string { return &n.HTTP }},
-	{"acme_email", "acme-email", "`ADDRESS` of mail: get certificates for hosts from a public CA", func(n *configs.Node) *string { return &n.ACMEEmail }},
-	{"acme_directory", "acme-directory", "`URL` of that CA", func(n *configs.Node) *string { return &n.ACMEDirectory }},
-	{"acme_roots", "acme-roots", "PEM `FILE` of what that CA's own certificate leads to (default the system's)", func(n *configs.Node) *string { return &n.ACMERoots }},
-	{"acme_eab", "acme-eab", "`ID:KEY` of an account that the CA knows already", func(n *configs.Node) *string { return &n.ACMEEAB }},
-	{"admin_http", "admin-http", "`ADDRESS` of /livez, /readyz and /metrics, TCP", func(n *configs.Node) *string { return &n.AdminHTTP }},
+	{"listen", "listen", "UDP listen `ADDRESS` for node-to-node traffic", func(n *configs.Node) *string { return &n.Listen }},
+	{"advertise", "advertise", "`IP:PORT` at which other nodes reach this one (default: detected)", func(n *configs.Node) *string { return &n.Advertise }},
+	{"https", "https", "listen `ADDRESS` for HTTPS", func(n *configs.Node) *string { return &n.HTTPS }},
+	{"http", "http", "listen `ADDRESS` for plain HTTP", func(n *configs.Node) *string { return &n.HTTP }},
+	{"acme_email", "acme-email", "`EMAIL` address for the ACME account; enables automatic certificates from a public CA", func(n *configs.Node) *string { return &n.ACMEEmail }},
+	{"acme_directory", "acme-directory", "directory `URL` of the ACME server", func(n *configs.Node) *string { return &n.ACMEDirectory }},
+	{"acme_roots", "acme-roots", "PEM `FILE` with root certificates for the ACME server (default: the system's)", func(n *configs.Node) *string { return &n.ACMERoots }},
+	{"acme_eab", "acme-eab", "ACME external account binding, given as `ID:KEY`", func(n *configs.Node) *string { return &n.ACMEEAB }},
+	{"admin_http", "admin-http", "listen `ADDRESS` for /livez, /readyz and /metrics", func(n *configs.Node) *string { return &n.AdminHTTP }},
 }
 
-const settingsHelp = `The flags --listen, --advertise, --https, --http, --admin-http and --acme-… are written to the new node.toml,
-and "" turns an address off. A node.toml that is there is not changed.`
+const settingsHelp = `The flags --listen, --advertise, --https, --http, --admin-http and --acme-… are written to a new
+node.toml. An empty address disables that listener. An existing node.toml is never modified.`
 
 func (s *settings) add(f *pflag.FlagSet) {
 	s.flags = f
@@ -94,7 +94,7 @@ func (s *settings) parse(path string) (configs.Node, error) {
 
 // labelFlag adds --label, for a node that is made.
 func labelFlag(f *pflag.FlagSet, labels *map[string]string) {
-	f.StringToStringVar(labels, "label", nil, "`KEY=VALUE` label of the node, for placement rules; may be given several times")
+	f.StringToStringVar(labels, "label", nil, "`KEY=VALUE` node label for placement rules (repeatable)")
 	f.Lookup("label").DefValue = ""
 }
 

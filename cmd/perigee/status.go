@@ -10,9 +10,11 @@ import (
 
 func newStatus(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "status", Short: "The cluster, as one node sees it", Args: exactly(),
-		Long: "Status says which node was asked, how many members it sees, and on how many of them the state is the\n" +
-			"same: right after a change it is on a few, a second later on all.",
+		Use: "status", Short: "Show the cluster's health", Args: exactly(),
+		Long: "Status shows the cluster as the connected node sees it, followed by any warnings. The \"state\" line\n" +
+			"is a digest of the cluster's configuration, with the number of nodes that agree on it. All nodes\n" +
+			"normally agree within a second of a change.",
+		Example: "  perigee status",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p, err := t.person(cmd.Context())
 			if err != nil {

@@ -19,7 +19,7 @@ import (
 const wantedSigners = 3
 
 func newToken(t *target) *cobra.Command {
-	return group("token", "Rights to join (nodes) and to log in (people)", newTokenCreate(t), newTokenLs(t), newTokenRevoke(t))
+	return group("token", "Manage join and login tokens", newTokenCreate(t), newTokenLs(t), newTokenRevoke(t))
 }
 
 func newTokenCreate(t *target) *cobra.Command {
@@ -27,9 +27,10 @@ func newTokenCreate(t *target) *cobra.Command {
 	var region, role, signer string
 	var ttl time.Duration
 	c := &cobra.Command{
-		Use: "create --region REGION | --role deploy", Short: "Make a token: one line, works once, for an hour",
-		Long: "Create prints one line, which is secret: who has it first may use it. A node token says where the new\n" +
-			"node is, and becomes part of its certificate; a deploy token may be narrowed to some functions and hosts.",
+		Use: "create --region REGION | --role deploy", Short: "Create a single-use token for a node or user",
+		Long: "Create prints a secret token. Anyone who has the token can use it, once. A node token fixes the\n" +
+			"region, zone and labels in the new node's certificate. A deploy token can be limited to certain\n" +
+			"functions, hosts, places and billing accounts.",
 		Example: "  perigee token create --region syd                          # then: perigee node run --join TOKEN\n" +
 			"  perigee token create --role deploy --functions 'shop-*'    # then: perigee login TOKEN",
 		Args: exactly(),
@@ -65,22 +66,22 @@ func newTokenCreate(t *target) *cobra.Command {
 	}
 	f := c.Flags()
 	f.StringVar(&region, "region", "", "`REGION` of the node that will join")
-	f.StringVar(&role, "role", "node", "`ROLE` of the bearer: node, deploy (people and CI) or operator")
-	f.DurationVar(&ttl, "ttl", time.Hour, "`TIME` until it expires")
-	f.StringVar(&spec.Zone, "zone", "", "`ZONE` of the node: part of the region that fails on its own")
+	f.StringVar(&role, "role", "node", "`ROLE` to grant: node, deploy (for users and CI) or operator")
+	f.DurationVar(&ttl, "ttl", time.Hour, "`DURATION` until the token expires")
+	f.StringVar(&spec.Zone, "zone", "", "availability `ZONE` of the node within its region")
 	labelFlag(f, &spec.Labels)
-	f.StringVar(&signer, "signer", "auto", "whether the node may issue certificates: `yes|no|auto` (auto: the first three nodes, open tokens counted)")
+	f.StringVar(&signer, "signer", "auto", "whether the node may issue certificates: `yes|no|auto`; auto aims for three signers, counting unused tokens")
 	scopeFlags(f, &spec.Scope)
 	return c
 }
 
 // scopeFlags adds the flags that narrow a deploy key.
 func scopeFlags(f *pflag.FlagSet, scope *record.Scope) {
-	f.StringSliceVar(&scope.Functions, "functions", nil, "`PATTERN` of the functions that a deploy key may deploy, like shop-* (default all)")
-	f.StringSliceVar(&scope.Hosts, "hosts", nil, "`PATTERN` of the hosts that its routes may claim (default all)")
-	f.StringSliceVar(&scope.Placements, "placements", nil, "`PLACE` that its functions must be confined to by residency or pin, like eu (default anywhere)")
+	f.StringSliceVar(&scope.Functions, "functions", nil, "allow only functions that match this `PATTERN`, like shop-* (default: all)")
+	f.StringSliceVar(&scope.Hosts, "hosts", nil, "allow only routes whose host matches this `PATTERN` (default: all)")
+	f.StringSliceVar(&scope.Placements, "placements", nil, "require residency or pin to list only these `PLACES`, like eu (default: anywhere)")
 	f.StringSliceVar(&scope.Accounts, "accounts", nil, "require an account that matches this `PATTERN`, and allow its budgets to be set and read (default: accounts with no functions outside --functions)")
-	f.BoolVar(&scope.PlacementOnly, "placement-only", false, "a deploy key that changes where functions run (perigee placement set), and neither their code nor their secrets")
+	f.BoolVar(&scope.PlacementOnly, "placement-only", false, "allow only placement changes, not changes to code or secrets")
 }
 
 // checkTokenFlags refuses flags that do not go together.
@@ -157,7 +158,8 @@ func autoSigner(ctx context.Context, p *node.Person) (string, error) {
 
 func newTokenLs(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List the tokens", Args: exactly(),
+		Use: "ls", Short: "List tokens", Args: exactly(),
+		Example: "  perigee token ls",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p, err := t.person(cmd.Context())
 			if err != nil {
@@ -190,9 +192,10 @@ func newTokenLs(t *target) *cobra.Command {
 
 func newTokenRevoke(t *target) *cobra.Command {
 	return &cobra.Command{
-		Use: "revoke TOKEN-ID | KEY-ID", Short: "End a token, or the key that somebody got for one", Args: exactly("TOKEN-ID or KEY-ID"),
-		Long: "Revoke takes an id of `perigee token ls`: of a token that nobody used yet, or of the key that somebody got\n" +
-			"for one. What the key deployed before stays. A node is removed with `perigee node rm`.",
+		Use: "revoke TOKEN-ID | KEY-ID", Short: "Revoke an unused token or a key", Args: exactly("TOKEN-ID or KEY-ID"),
+		Long: "Revoke takes an ID from `perigee token ls`: either an unused token or the key that redeemed a token.\n" +
+			"Functions that the key deployed keep running. To remove a node, use `perigee node rm`.",
+		Example: "  perigee token revoke k3f9a1b2c4d5e6f70",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.signer(cmd.Context())
 			if err != nil {

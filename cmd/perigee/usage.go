@@ -17,13 +17,15 @@ func newUsage(t *target) *cobra.Command {
 	var month string
 	var hours int
 	c := &cobra.Command{
-		Use: "usage [FUNCTION]", Short: "What functions have used", Args: atMost(1),
-		Long: "Usage sums, over all nodes, what functions have used since each node began to count, across restarts:\n" +
-			"for each function, revision, region that it ran in, and caller: the region where the requests came in,\n" +
-			"or \"fn:\" and the function that sent them.\n" +
-			"Nodes that do not answer are named: what they counted is not in the sums.\n\n" +
-			"With --month or --hours it says what they used in that time, by account, on nodes that are gone, too: an hour\n" +
-			"is kept for 400 days, on three nodes.",
+		Use: "usage [FUNCTION]", Short: "Show the resource usage of functions", Args: atMost(1),
+		Long: "Usage shows all-time totals from all nodes, by function, revision, region and caller. The caller is\n" +
+			"the region where the requests arrived, or \"fn:\" followed by the calling function. Totals survive\n" +
+			"restarts. Nodes that do not respond are listed, and their usage is not included.\n\n" +
+			"With --month or --hours, it shows that period by account, including usage on nodes that no longer\n" +
+			"exist. Hourly records are kept on three nodes for 400 days.",
+		Example: "  perigee usage\n" +
+			"  perigee usage shop --hours 24\n" +
+			"  perigee usage --month 2026-12",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.person(cmd.Context())
 			if err != nil {
@@ -46,8 +48,8 @@ func newUsage(t *target) *cobra.Command {
 			return printUsage(cmd.OutOrStdout(), &u)
 		},
 	}
-	c.Flags().StringVar(&month, "month", "", "in this `MONTH` of UTC, like 2026-12")
-	c.Flags().IntVar(&hours, "hours", 0, "in each of the last `N` hours, at most 744")
+	c.Flags().StringVar(&month, "month", "", "show this `MONTH` (UTC), like 2026-12")
+	c.Flags().IntVar(&hours, "hours", 0, "show each of the last `N` hours, up to 744")
 	return c
 }
 
