@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/usage"
 )
 
-// Bill is what a month has cost.
+// Bill lists the costs of one month.
 type Bill struct {
 	From     time.Time `json:"from"`
 	To       time.Time `json:"to"` // exclusive
@@ -19,22 +19,22 @@ type Bill struct {
 	Currency string    `json:"currency"`
 	Lines    []Line    `json:"lines"`
 	Total    Decimal   `json:"total"`
-	Unpriced []string  `json:"unpriced"` // what was used without a price, like "fuel in fra"
+	Unpriced []string  `json:"unpriced"` // usage that has no price, like "fuel in fra"
 }
 
-// Line is what one function has used of one thing in one region, as far as it has one price.
+// Line is one function's usage of one unit, in one region and price tier.
 type Line struct {
-	Account  string         `json:"account"` // "" = the function's manifest names none
+	Account  string         `json:"account"` // empty if the manifest names no account
 	Function string         `json:"function"`
 	Region   perigee.Region `json:"region"`
 	Of       string         `json:"of"`
 	Tier     string         `json:"tier"` // "free", "above …", or "" for the first price
 	Quantity Decimal        `json:"quantity"`
-	Price    Decimal        `json:"price"` // the price of one
+	Price    Decimal        `json:"price"` // per unit
 	Cost     Decimal        `json:"cost"`
 }
 
-// Make makes the bill of a month, whose rows are given in any order.
+// Make prices a month's usage. The rows can be in any order.
 func Make(t *Tariff, month time.Time, rows []usage.Used) *Bill {
 	from := time.Date(month.Year(), month.Month(), 1, 0, 0, 0, 0, time.UTC)
 	b := &Bill{From: from, To: from.AddDate(0, 1, 0), Name: t.Name, Currency: t.Currency, Lines: []Line{}, Unpriced: []string{}}
@@ -81,13 +81,13 @@ func Make(t *Tariff, month time.Time, rows []usage.Used) *Bill {
 
 func order(of string) int { return slices.IndexFunc(units, func(u unit) bool { return u.name == of }) }
 
-// quantity returns how much of a unit counts, in what usage counts.
+// quantity returns the billable amount of a unit, in raw counter units.
 func (t *Tariff) quantity(u *unit, c *usage.Counts) *big.Int {
 	n := new(big.Int).SetUint64(u.of(c))
 	if u.name != "gib_seconds" || c.Requests == 0 {
 		return n
 	}
-	// What is known are sums, so that the least holds for the average request of a row.
+	// Rows contain only totals, so the minimums apply to a row's average request.
 	wall := new(big.Int).SetUint64(max(c.Wall, c.Requests*uint64(t.Least.Time)))
 	if c.Wall > 0 {
 		n.Mul(n, wall).Quo(n, new(big.Int).SetUint64(c.Wall))
@@ -100,7 +100,7 @@ func (t *Tariff) quantity(u *unit, c *usage.Counts) *big.Int {
 	return n
 }
 
-// pool is what free amounts and steps hold for.
+// pool identifies the usage that shares a free amount and price tiers.
 type pool struct {
 	account string
 	price   *Price
@@ -111,8 +111,8 @@ type user struct {
 	region   perigee.Region
 }
 
-// lines parts what the users of a pool have used into tiers. Each has of a tier what it has of the whole, to the unit
-// that usage counts.
+// lines divides a pool's usage into tiers. Each consumer gets a proportional share of each tier, in whole counter
+// units.
 func (at pool) lines(users map[user]*big.Int) []Line {
 	who := slices.SortedFunc(maps.Keys(users), func(a, b user) int {
 		return cmp.Or(cmp.Compare(a.function, b.function), cmp.Compare(a.region, b.region))
@@ -150,7 +150,7 @@ func (at pool) lines(users map[user]*big.Int) []Line {
 	return out
 }
 
-// split takes n from whole numbers whose sum is larger, from each in proportion.
+// split subtracts a total of n from the integers in from, proportionally. Their sum must exceed n.
 func split(from []*big.Int, n *big.Int) (taken, left []*big.Int) {
 	sum := new(big.Int)
 	for _, f := range from {

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// Decimal is an exact number, a fraction of math/big: libraries for decimals are exact to 19 or so digits. The zero Decimal
-// is 0.
+// Decimal is an exact number. It uses big.Rat because fixed-size decimal types hold only about 19 digits. The zero
+// value is 0.
 type Decimal struct{ rat *big.Rat }
 
 func (d Decimal) r() *big.Rat {
@@ -16,10 +16,11 @@ func (d Decimal) r() *big.Rat {
 	return d.rat
 }
 
-// digits is how many decimals a number without an end is printed with, as the price of a second of a month has none.
+// digits is the number of decimal places printed for a repeating decimal, such as a second as a fraction of a
+// month.
 const digits = 20
 
-// String returns all decimals that d has.
+// String formats d exactly, unless it is a repeating decimal.
 func (d Decimal) String() string {
 	n, exact := d.r().FloatPrec()
 	if !exact {
@@ -28,13 +29,13 @@ func (d Decimal) String() string {
 	return d.r().FloatString(n)
 }
 
-// Round returns d with n decimals, halves away from zero.
+// Round formats d with n decimal places, rounding halves away from zero.
 func (d Decimal) Round(n int) string { return d.r().FloatString(n) }
 
 // MarshalJSON returns d as a number.
 func (d Decimal) MarshalJSON() ([]byte, error) { return []byte(d.String()), nil }
 
-// point is String with a decimal point always, by which readers of tables tell that a column has fractions.
+// point is like String but always includes a decimal point, so that CSV importers do not infer an integer column.
 func (d Decimal) point() string {
 	if s := d.String(); strings.Contains(s, ".") {
 		return s

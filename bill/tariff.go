@@ -1,6 +1,5 @@
-// Package bill makes a bill of what functions have used: rows of package usage and a tariff in, lines out. All of it is
-// exact: quantities are whole numbers, prices are decimals, and nothing is rounded before it is printed. It does no I/O
-// beyond the writers it is given.
+// Package bill applies a tariff to usage records. All arithmetic is exact, and values are rounded only for
+// printing. The package does no I/O except to the writers that it is given.
 package bill
 
 import (
@@ -16,45 +15,45 @@ import (
 	"github.com/perigee-edge/perigee/usage"
 )
 
-// Tariff says what things cost.
+// Tariff is a price list.
 type Tariff struct {
-	Name     string  `toml:"name"`     // who sells them
-	Source   string  `toml:"source"`   // where the prices are from; for readers
+	Name     string  `toml:"name"`     // name of the provider
+	Source   string  `toml:"source"`   // origin of the prices; informational
 	Currency string  `toml:"currency"` // ISO 4217
 	Least    Least   `toml:"least"`
 	Prices   []Price `toml:"price"`
 }
 
-// Least is what a request is counted with at least, for tariffs that round up.
+// Least is the minimum memory and duration billed for a request.
 type Least struct {
-	Memory perigee.Bytes    `toml:"memory"` // 0 = what it had
-	Time   perigee.Duration `toml:"time"`   // 0 = what it took
+	Memory perigee.Bytes    `toml:"memory"` // 0 means no minimum
+	Time   perigee.Duration `toml:"time"`   // 0 means no minimum
 }
 
-// Price is the price of one thing in some regions.
+// Price is the price of one unit in a set of regions.
 type Price struct {
-	Of      string           `toml:"of"`      // a name of units
-	Regions []perigee.Region `toml:"regions"` // none = those that no other price of it names
+	Of      string           `toml:"of"`      // name of the unit
+	Regions []perigee.Region `toml:"regions"` // empty for the unit's default price
 	Price   string           `toml:"price"`
-	Per     uint64           `toml:"per"`  // so many of it cost Price; 0 = 1
-	Free    uint64           `toml:"free"` // so many are free for each account, each month
+	Per     uint64           `toml:"per"`  // number of units that Price buys; 0 means 1
+	Free    uint64           `toml:"free"` // free units per account and month
 	Steps   []Step           `toml:"step"`
 }
 
-// Step is another price for what is above an amount, each account and month. What is free counts.
+// Step is a volume tier. Its threshold applies per account and month, and includes free units.
 type Step struct {
 	Above uint64 `toml:"above"`
 	Price string `toml:"price"`
 }
 
-// unit is something that can have a price.
+// unit is a billable resource.
 type unit struct {
 	name string
-	size int64 // in what usage counts
+	size int64 // in raw counter units
 	of   func(*usage.Counts) uint64
 }
 
-// hoursPerMonth is what providers of storage take for a month, whichever it is.
+// hoursPerMonth is the conventional length of a month in storage prices.
 const hoursPerMonth = 730
 
 var units = []unit{
@@ -173,7 +172,7 @@ func powerOfTen(n uint64) bool {
 	return n <= 1
 }
 
-// priceOf returns the price of a thing in a region; nil = it has none.
+// priceOf returns the price of a unit in a region, or nil if there is none.
 func (t *Tariff) priceOf(of string, region perigee.Region) *Price {
 	var elsewhere *Price
 	for i := range t.Prices {
@@ -188,18 +187,18 @@ func (t *Tariff) priceOf(of string, region perigee.Region) *Price {
 	return elsewhere
 }
 
-// tier is a part of what is used in a month that has one price.
+// tier is a range of monthly usage that has one price.
 type tier struct {
 	name  string
-	above *big.Int // in what usage counts
-	price *big.Rat // one unit costs it
+	above *big.Int // in raw counter units
+	price *big.Rat // per unit
 }
 
 func (p *Price) tiers() []tier {
 	size := big.NewInt(unitOf(p.Of).size)
 	amount := func(n uint64) *big.Int { return new(big.Int).Mul(new(big.Int).SetUint64(n), size) }
 	price := func(s string) *big.Rat {
-		r, _ := new(big.Rat).SetString(s) // was checked
+		r, _ := new(big.Rat).SetString(s) // validated by check
 		return r.Quo(r, new(big.Rat).SetInt(new(big.Int).SetUint64(max(p.Per, 1))))
 	}
 	var out []tier

@@ -34,7 +34,7 @@ func escapeFormulas(cells []string) []string {
 // focusServices maps each ServiceCategory to a ServiceName. FOCUS allows a service only one category.
 var focusServices = map[string]string{"Compute": "Functions", "Networking": "Data Transfer", "Storage": "State Storage"}
 
-// focus is how version 1.2 of the FinOps Open Cost and Usage Specification names a thing that has a price.
+// focus maps each unit to its names in the FinOps Open Cost and Usage Specification (FOCUS) 1.2.
 var focus = map[string]struct{ unit, meter, category, subcategory string }{
 	"requests":          {"Requests", "Requests", "Compute", "Serverless Compute"},
 	"fuel":              {"Fuel", "Fuel", "Compute", "Serverless Compute"},
@@ -44,8 +44,8 @@ var focus = map[string]struct{ unit, meter, category, subcategory string }{
 	"stored_gib_months": {"GiB-Months", "Stored Data", "Storage", "Other (Storage)"},
 }
 
-// WriteFOCUS writes the bill as a table of version 1.2 of the FinOps Open Cost and Usage Specification. It has all
-// columns that are mandatory, and those that say more of a function.
+// WriteFOCUS writes the bill as CSV in the FOCUS 1.2 format. It includes all mandatory columns and the conditional
+// columns that apply to functions.
 func (b *Bill) WriteFOCUS(w io.Writer) error {
 	from, to := b.From.Format(time.RFC3339), b.To.Format(time.RFC3339)
 	out := csv.NewWriter(w)

@@ -1,11 +1,11 @@
-// Package budget keeps a monthly amount on many nodes without asking others for each request.
+// Package budget enforces a monthly spending limit across nodes without a network round trip for each request.
 //
-// One node, the home of a budget, lets the others spend parts of it, their allowances. A node asks for more while it still
-// has some, for twice as much each time if it spends fast, and gives back what it does not need. So all of the budget can
-// be spent where requests come, and together nodes spend more than it only by what requests that were under way at its
-// end cost more than was expected.
+// One node, called the budget's home, coordinates it by granting allowances. A node requests more before it runs
+// out, doubles its requests while it spends quickly, and returns any surplus. The whole budget can therefore be
+// spent wherever traffic arrives. Spending exceeds the limit only through requests that are in flight when it runs
+// out.
 //
-// The package is pure but for Purse.Take, which waits; who asks whom is package node/billing's business.
+// The package does no I/O, and only Purse.Take blocks. Package node/billing carries the messages between nodes.
 package budget
 
 import (
@@ -14,20 +14,20 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Entry is what a node has of a budget in a month.
+// Entry is one node's spending and allowance for a budget in one month.
 type Entry struct {
-	Seq     int64   `json:"seq"` // rises with each word of the node; the highest counts
+	Seq     int64   `json:"seq"` // increases with each update from the node; the highest wins
 	Spent   float64 `json:"spent"`
-	Allowed float64 `json:"allowed"` // in all this month, what is spent included
+	Allowed float64 `json:"allowed"` // total for the month, including Spent
 }
 
-// taken is what nobody else may spend.
+// taken returns the amount that is unavailable to other nodes.
 func (e Entry) taken() float64 { return max(e.Spent, e.Allowed) }
 
-// Book is what is known of a budget in a month, by node.
+// Book is the ledger of a budget for one month, by node.
 type Book map[perigee.NodeID]Entry
 
-// Merge takes over what another book knows better.
+// Merge copies the entries of o that are newer.
 func (b Book) Merge(o Book) {
 	for id, e := range o {
 		if has, ok := b[id]; !ok || e.Seq > has.Seq {
@@ -36,7 +36,7 @@ func (b Book) Merge(o Book) {
 	}
 }
 
-// Taken is what all nodes have spent or may spend.
+// Taken returns the total that has been spent or granted.
 func (b Book) Taken() (sum float64) {
 	for _, e := range b {
 		sum += e.taken()
@@ -47,18 +47,18 @@ func (b Book) Taken() (sum float64) {
 // Clone returns a copy.
 func (b Book) Clone() Book { return maps.Clone(b) }
 
-// Question is a node's word to the home of a budget.
+// Question reports a node's spending to the home and may request a larger allowance.
 type Question struct {
 	Entry
-	Want  float64 `json:"want"`  // more than Allowed
-	Least float64 `json:"least"` // less is of no use
+	Want  float64 `json:"want"`  // requested increase of Allowed
+	Least float64 `json:"least"` // smallest useful increase
 }
 
-// Grant lets a node spend more, if there is more of limit, and returns its entry. Of what is left it gets half at most, as
-// long as that is of use, since others may need some too.
+// Grant raises a node's allowance within limit and returns its entry. To leave some for other nodes, it grants at
+// most half of the remainder, unless that is less than q.Least.
 func (b Book) Grant(node perigee.NodeID, q *Question, limit float64) Entry {
 	if has := b[node]; q.Seq < has.Seq {
-		return has // an old question, that was long on its way
+		return has // the question was delayed and is out of date
 	}
 	b[node] = q.Entry
 	if q.Want == 0 {

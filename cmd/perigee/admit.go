@@ -9,7 +9,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// newAdmit is the admission child: a node starts it to check and compile an untrusted module.
+// newAdmit returns the hidden command that a node runs as a child process to validate and compile an untrusted
+// module.
 func newAdmit() *cobra.Command {
 	return &cobra.Command{
 		Use: "admit", Hidden: true, DisableFlagParsing: true,
@@ -22,7 +23,7 @@ func newAdmit() *cobra.Command {
 	}
 }
 
-// admitCommand is this program as the admission child.
+// admitCommand returns the command line that starts the admission child process.
 func admitCommand() ([]string, error) {
 	exe, err := os.Executable()
 	if err != nil {

@@ -112,7 +112,7 @@ func printBill(b *bill.Bill, w io.Writer) error {
 	return out.write(w)
 }
 
-// printMissing names the nodes that did not say what they have counted.
+// printMissing lists the nodes that did not report their usage.
 func printMissing(w io.Writer, r *billing.Report) error {
 	for _, node := range slices.Sorted(maps.Keys(r.Missing)) {
 		if _, err := fmt.Fprintf(w, "missing: %s: %s; of what it counted only the hours are known that others have copies of\n", node, r.Missing[node]); err != nil {

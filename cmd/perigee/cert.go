@@ -56,7 +56,7 @@ func days(d time.Duration) string {
 	return fmt.Sprintf("%d days", int(d.Hours())/24)
 }
 
-// certState says what is going on with a certificate.
+// certState describes a certificate's order or distribution status.
 func certState(c *node.CertStatus) string {
 	switch {
 	case c.Running:
@@ -133,11 +133,10 @@ func newCertImport(t *target) *cobra.Command {
 	}
 }
 
-// missingIssuer returns who issued the first certificate of a chain if the chain does not say how to verify it: the
-// issuer is neither in it nor a root CA that this machine trusts.
+// missingIssuer returns the leaf's issuer if it is neither in the chain nor a root that this machine trusts.
 func missingIssuer(chain []*x509.Certificate) string {
 	leaf := chain[0]
-	for _, c := range chain { // one that signed itself is its own issuer
+	for _, c := range chain { // a self-signed certificate is its own issuer
 		if leaf.CheckSignatureFrom(c) == nil {
 			return ""
 		}

@@ -14,13 +14,13 @@ import (
 	"github.com/perigee-edge/perigee/internal/strict"
 )
 
-// certFiles is what the files hold that people have of a certificate: in any order, with text around, in PEM or DER.
+// certFiles collects certificates and keys from PEM or DER files, in any order and ignoring surrounding text.
 type certFiles struct {
 	certs []*x509.Certificate
 	keys  []crypto.Signer
 }
 
-// add reads one file. Forms that can't be read are refused with the command that turns them into one that can.
+// add parses one file. For an unsupported format, the error includes a command that converts it.
 func (f *certFiles) add(name string, b []byte) error {
 	b = strict.Text(b)
 	block, rest := pem.Decode(b)
@@ -39,7 +39,7 @@ func (f *certFiles) add(name string, b []byte) error {
 			return fmt.Errorf("%s is a request for a certificate: want what the CA answered to it", name)
 		case kind == "PKCS7":
 			return fmt.Errorf("%s holds certificates as PKCS #7: take them out by `openssl pkcs7 -print_certs -in %s -out chain.pem`, and import chain.pem", name, name)
-		} // others, such as parameters of a key, say nothing that is needed
+		} // ignore other blocks, such as EC parameters
 	}
 	return nil
 }
@@ -77,7 +77,7 @@ func (f *certFiles) addDER(name string, der []byte) error {
 	return fmt.Errorf("%s: what is in it is neither a certificate nor a key of a kind that TLS has", name)
 }
 
-// pair returns the certificate that belongs to a key, with those that sign it after it, and the key.
+// pair returns a private key and its certificate chain, leaf first.
 func (f *certFiles) pair() (chain []*x509.Certificate, key crypto.Signer, err error) {
 	if len(f.certs) == 0 {
 		return nil, nil, errors.New("the files hold no certificate")
@@ -105,7 +105,7 @@ func (f *certFiles) pair() (chain []*x509.Certificate, key crypto.Signer, err er
 	}
 	for take(func(c *x509.Certificate) bool { return chain[len(chain)-1].CheckSignatureFrom(c) == nil }) {
 	}
-	return append(chain, rest...), key, nil // others may sign it too
+	return append(chain, rest...), key, nil // the rest may be cross-signed certificates
 }
 
 // encode returns a chain and its key as PEM.

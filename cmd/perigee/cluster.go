@@ -59,7 +59,7 @@ func newClusterInit(t *target) *cobra.Command {
 	return c
 }
 
-// made is a new cluster, and where its files are.
+// made describes a new cluster and the paths of its files.
 type made struct {
 	Cluster     perigee.ClusterID `json:"cluster"`
 	Node        perigee.NodeID    `json:"node"`
@@ -75,7 +75,7 @@ func newMade(dir, region string) made {
 	return made{Region: region, Config: filepath.Join(dir, localConfig), OperatorKey: filepath.Join(dir, operatorKey), Root: filepath.Join(dir, rootKey), Data: filepath.Join(dir, "data")}
 }
 
-// write makes the cluster and its files. Nothing that is there is replaced.
+// write creates the cluster and its files. It never overwrites a file.
 func (m *made) write(set *settings, found node.FoundConfig) error {
 	if err := m.begin(m.Config, m.OperatorKey, m.Root); err != nil {
 		return err
@@ -90,7 +90,7 @@ func (m *made) write(set *settings, found node.FoundConfig) error {
 	return m.save(set, founded)
 }
 
-// begin makes the folder, in which these files must not be yet.
+// begin creates the directory and checks that none of the files exists.
 func (m *made) begin(files ...string) error {
 	if err := os.MkdirAll(filepath.Dir(m.Config), 0o700); err != nil {
 		return err
@@ -103,7 +103,7 @@ func (m *made) begin(files ...string) error {
 	return nil
 }
 
-// save writes what belongs beside the data directory.
+// save writes the root CA and node.toml.
 func (m *made) save(set *settings, founded *node.Founded) error {
 	if err := identity.SaveSecret(m.Root, founded.Root); err != nil {
 		return err

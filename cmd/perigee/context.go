@@ -18,13 +18,12 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// clusterContext is a cluster that somebody logged in to, kept in <home>/contexts/<name>/ beside the
-// person's key.
+// clusterContext is a saved login. It is stored with the user's key in <home>/contexts/<name>/.
 type clusterContext struct {
 	Name    string            `json:"name"`
 	Cluster perigee.ClusterID `json:"cluster"`
 	Role    string            `json:"role"`
-	Addrs   []string          `json:"addrs"` // where the nodes were when it was last used
+	Addrs   []string          `json:"addrs"` // node addresses as of the last use
 	Genesis []byte            `json:"genesis"`
 }
 
@@ -33,7 +32,7 @@ const (
 	contextKey  = "key.pem"
 )
 
-// home is where contexts are kept: PERIGEE_HOME, or "perigee" in the user's configuration directory.
+// home returns the directory for contexts: PERIGEE_HOME, or "perigee" in the user's configuration directory.
 func home() (string, error) {
 	if h := os.Getenv("PERIGEE_HOME"); h != "" {
 		return h, nil
@@ -59,12 +58,12 @@ func contextDir(name string) (string, error) {
 func (c clusterContext) keyPath() string {
 	dir, err := contextDir(c.Name)
 	if err != nil {
-		return "" // no context has such a name
+		return "" // the name is invalid
 	}
 	return filepath.Join(dir, contextKey)
 }
 
-// saveContext stores what a login gave. An earlier login under the name is replaced, key and all.
+// saveContext stores a login. It replaces any context of that name, including its key.
 func saveContext(name string, in *node.LoggedIn) error {
 	dir, err := contextDir(name)
 	if err != nil {
@@ -91,7 +90,7 @@ func saveContext(name string, in *node.LoggedIn) error {
 	return os.Rename(made, dir)
 }
 
-// save stores a change of the context; its key stays.
+// save writes the context without changing its key.
 func (c clusterContext) save() error {
 	dir, err := contextDir(c.Name)
 	if err != nil {
@@ -148,7 +147,7 @@ func newContext(t *target) *cobra.Command {
 	return group("context", "Switch between the clusters that you have logged in to", newContextLs(t), newContextUse(t))
 }
 
-// listedContext is a context as a listing shows it.
+// listedContext is an entry in the output of `perigee context ls`.
 type listedContext struct {
 	Name    string            `json:"name"`
 	Current bool              `json:"current"`
@@ -193,7 +192,7 @@ func listContexts() ([]listedContext, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	current, _ := currentContext() // none is fine
+	current, _ := currentContext() // there may be no current context
 	list := []listedContext{}
 	for _, e := range entries {
 		if perigee.CheckLabel(e.Name()) != nil {
@@ -228,7 +227,7 @@ func newContextUse(t *target) *cobra.Command {
 	}
 }
 
-// insteadOf warns that something goes before the current context.
+// insteadOf returns a note if the environment or a node.toml takes precedence over the current context.
 func insteadOf() string {
 	switch {
 	case os.Getenv(contextEnv) != "":

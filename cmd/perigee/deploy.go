@@ -22,7 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// settleTime is how long a record may take to show on the node that wrote it.
+// settleTime is how long a new record may take to appear in the View of the node that wrote it.
 const settleTime = 2 * time.Second
 
 func newDeploy(t *target) *cobra.Command {
@@ -63,7 +63,7 @@ func newDeploy(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			// What the cluster would refuse is said before a build that may take minutes.
+			// Report problems before the build, which can take minutes.
 			m, live, plan, err := planned(ctx, p, opt, dir, name, cmd.ErrOrStderr())
 			if err != nil {
 				return err
@@ -150,7 +150,7 @@ func pack(ctx context.Context, path string, o project.Options, build bool, stder
 func runBuild(ctx context.Context, dir, command string, stderr io.Writer) error {
 	c := exec.CommandContext(ctx, "sh", "-c", command)
 	c.Dir, c.Stdout, c.Stderr = dir, stderr, stderr
-	c.WaitDelay = time.Second // what the shell started may keep its outputs open
+	c.WaitDelay = time.Second // child processes may keep the output pipes open
 	err := c.Run()
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -161,7 +161,7 @@ func runBuild(ctx context.Context, dir, command string, stderr io.Writer) error 
 	return nil
 }
 
-// deployAndWait deploys and follows the holders until all are warm, or wait is over.
+// deployAndWait deploys a function and polls until the requested replicas are warm or the wait times out.
 func deployAndWait(ctx context.Context, p *node.Person, opt node.DeployOptions, m *perigee.Manifest, archive *bundle.Archive, wait deployWait, show *progress) (node.Deployed, *node.FunctionStatus, error) {
 	defer show.end()
 	body := archive.Open()
@@ -220,7 +220,7 @@ func stopped(s *node.FunctionStatus, id perigee.RevisionID) bool {
 	return s.Rollout != nil && s.Rollout.Stage == placement.StageStopped && s.Rollout.Live == id
 }
 
-// warmth says "2 of 3: waiting for syd-1".
+// warmth summarizes the replicas, for example "2 of 3: waiting for syd-1".
 func warmth(s *node.FunctionStatus) string {
 	var missing []string
 	warm, wanted, cold := 0, 0, 0
@@ -248,7 +248,7 @@ func warmth(s *node.FunctionStatus) string {
 	return text
 }
 
-// reportDeploy says what is live where. Its error names what was asked for and is not so.
+// reportDeploy prints the result. It returns an error if the revision is not live, not warm or not reachable.
 func reportDeploy(t *target, cmd *cobra.Command, d node.Deployed, s *node.FunctionStatus, wait deployWait) error {
 	if t.json {
 		if err := printJSON(cmd.OutOrStdout(), struct {

@@ -10,10 +10,10 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// deployWait is what a deploy waits for: all holders, those of a place, or a number of them.
+// deployWait selects the replicas that a deploy waits for: all, those in one place, or a number of them.
 type deployWait struct {
 	place string // a region or group; "" = anywhere
-	count int    // 0 = all planned there
+	count int    // 0 means all planned replicas in place
 	limit time.Duration
 }
 
@@ -37,7 +37,7 @@ func parseWait(s string, limit time.Duration) (deployWait, error) {
 	return deployWait{place: s, limit: limit}, nil
 }
 
-// over reports whether there is nothing more to wait for.
+// over reports whether the selected replicas are ready.
 func (w deployWait) over(s *node.FunctionStatus) bool {
 	planned, warm := w.holders(s)
 	if w.count > 0 {
@@ -46,7 +46,7 @@ func (w deployWait) over(s *node.FunctionStatus) bool {
 	return planned > 0 && warm == planned
 }
 
-// holders counts the planned holders in the place that are up, and those as warm as they are to be.
+// holders counts the live planned replicas in the place, and how many of them are ready.
 func (w deployWait) holders(s *node.FunctionStatus) (planned, warm int) {
 	for _, h := range s.Holders {
 		if !h.Planned || h.State != perigee.NodeAlive || w.place != "" && string(h.Region) != w.place && !slices.Contains(h.Groups, w.place) {
@@ -60,7 +60,7 @@ func (w deployWait) holders(s *node.FunctionStatus) (planned, warm int) {
 	return planned, warm
 }
 
-// String says where, for an error.
+// String describes the selected replicas for an error message.
 func (w deployWait) String() string {
 	switch {
 	case w.place != "":

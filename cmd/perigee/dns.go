@@ -14,15 +14,15 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// dnsTime is for all names together: the deploy is done, this is only advice.
+// dnsTime limits all lookups together. It is short because the deploy has already succeeded.
 const dnsTime = 3 * time.Second
 
-// adviseDNS says which records to add for the hosts that do not lead to the cluster. Names that no public
-// DNS has are left alone, and so is a cluster on addresses that no client could reach.
+// adviseDNS prints the DNS records needed for hosts that do not resolve to the cluster. It skips private host names
+// and clusters without public addresses.
 func adviseDNS(ctx context.Context, w io.Writer, p *node.Person, hosts []string) {
 	nodes, err := p.Nodes(ctx)
 	if err != nil {
-		return // said elsewhere
+		return // the advice is optional
 	}
 	gateways := gatewaysOf(nodes)
 	if len(gateways) == 0 {
@@ -54,7 +54,7 @@ func gatewaysOf(nodes []node.NodeStatus) (out []netip.Addr) {
 func lookup(ctx context.Context, host string) (out []netip.Addr) {
 	found, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	if err != nil {
-		return nil // no such name, or no way to know: the advice is the same
+		return nil // a failed lookup gets the same advice as an unknown name
 	}
 	for _, a := range found {
 		out = append(out, a.Unmap())
@@ -62,7 +62,7 @@ func lookup(ctx context.Context, host string) (out []netip.Addr) {
 	return out
 }
 
-// missingRecords returns the advice for one host; "" = it leads to the cluster.
+// missingRecords returns the advice for one host, or "" if it resolves to the cluster.
 func missingRecords(host string, gateways, found []netip.Addr) string {
 	if slices.ContainsFunc(found, func(a netip.Addr) bool { return slices.Contains(gateways, a) }) {
 		return ""
@@ -83,7 +83,7 @@ func missingRecords(host string, gateways, found []netip.Addr) string {
 	return b.String()
 }
 
-// hostsOf returns the hosts at which a function answers, each once.
+// hostsOf returns the distinct hosts that a function serves.
 func hostsOf(s *node.FunctionStatus) (hosts []string) {
 	for _, text := range s.URLs {
 		if u, err := url.Parse(text); err == nil && !slices.Contains(hosts, u.Hostname()) {

@@ -52,7 +52,7 @@ func newExplainPlacement(t *target) *cobra.Command {
 	}
 }
 
-// explainState says where a function's buckets live, and why.
+// explainState prints which nodes store a function's buckets, and why.
 func explainState(cmd *cobra.Command, p *node.Person, function string) error {
 	s, err := p.State(cmd.Context(), function)
 	if err != nil {
@@ -117,7 +117,7 @@ func explainPlacement(cmd *cobra.Command, s *node.FunctionStatus) error {
 	return nil
 }
 
-// spellCalls writes what is asked of a function: "3.2 times a second from syd, 0.5 from fra".
+// spellCalls formats request rates, for example "3.2 times a second from syd, 0.5 from fra".
 func spellCalls(c *placement.Calls) string {
 	regions := slices.SortedFunc(maps.Keys(c.Rates), func(a, b perigee.Region) int {
 		return cmp.Or(cmp.Compare(c.Rates[b], c.Rates[a]), cmp.Compare(a, b))
@@ -224,7 +224,7 @@ func explainRoute(cmd *cobra.Command, e *node.RouteExplanation) error {
 	return nil
 }
 
-// spellNearer says what the client hears of a nearer gateway; "" if there is none.
+// spellNearer describes how the client is directed to a nearer gateway. It returns "" if there is none.
 func spellNearer(n *edgeproxy.Nearer) string {
 	if n.Node == "" {
 		return ""
@@ -242,7 +242,7 @@ func spellNearer(n *edgeproxy.Nearer) string {
 	return s.String()
 }
 
-// shortMillis writes a time for people; "-" for none.
+// shortMillis formats a duration in milliseconds, or as "-" if it is zero.
 func shortMillis(d time.Duration) string {
 	switch ms := float64(d) / float64(time.Millisecond); {
 	case d == 0:
@@ -319,7 +319,7 @@ func readWhatIf(ask *node.WhatIf, add []string, rate string) error {
 	return nil
 }
 
-// troubled reports whether anything would be worse than it should be.
+// troubled reports whether the outcome has unsatisfied rules, rejected requests or overloaded nodes.
 func troubled(o *placement.Outcome) bool {
 	for _, f := range o.Functions {
 		if len(f.Unsatisfied) > 0 {
@@ -381,7 +381,7 @@ func printOutcome(cmd *cobra.Command, o *placement.Outcome) error {
 	return nil
 }
 
-// somewhere lists holders, of which there may be none.
+// somewhere formats a list of replicas that may be empty.
 func somewhere(ids []perigee.NodeID) string {
 	if len(ids) == 0 {
 		return "nowhere"
@@ -389,7 +389,7 @@ func somewhere(ids []perigee.NodeID) string {
 	return joined(ids)
 }
 
-// reachedRegion is where the node is that the client reaches.
+// reachedRegion returns the region of the gateway that the client connects to.
 func reachedRegion(e *node.RouteExplanation) perigee.Region {
 	if e.Passed != nil {
 		return e.Passed.Region

@@ -84,13 +84,13 @@ func newRequest(cmd *cobra.Command, method, path, data string, headers []string)
 	return r, nil
 }
 
-// response is what `perigee invoke --json` prints.
+// response is the output of `perigee invoke --json`.
 type response struct {
 	Status  int         `json:"status"`
 	Header  http.Header `json:"header"`
 	Receipt string      `json:"receipt,omitempty"`
 	Body    string      `json:"body"`
-	Base64  bool        `json:"base64,omitempty"` // the body is no text and stands in base64
+	Base64  bool        `json:"base64,omitempty"` // Body is base64-encoded because it is not valid UTF-8
 }
 
 // invoke sends a request to a function and prints the response.

@@ -96,22 +96,22 @@ func newKeyLs(t *target) *cobra.Command {
 	}
 }
 
-// founders returns the keys of operators that no token made: who founded the cluster, and who restored it.
+// founders returns the operator keys that created or restored the cluster. These keys have no token.
 func founders(status node.Status, tokens []node.TokenStatus) (keys []node.TokenStatus) {
-	epochs, _ := record.OpenGenesis(status.Record) // a bad one names nobody
+	epochs, _ := record.OpenGenesis(status.Record) // an invalid record yields no keys
 	for _, e := range epochs {
 		key := record.KeyIDOf(e.Genesis.Operator)
 		if !slices.ContainsFunc(slices.Concat(tokens, keys), func(k node.TokenStatus) bool { return k.Redeemed == string(key) }) {
 			keys = append(keys, node.TokenStatus{
 				Kind: record.TokenOperator, Redeemed: string(key),
-				KeyRevoked: status.Operators != nil && !slices.Contains(status.Operators, key), // the first release does not say
+				KeyRevoked: status.Operators != nil && !slices.Contains(status.Operators, key), // the first release does not report operators
 			})
 		}
 	}
 	return keys
 }
 
-// all writes a list of a scope.
+// all formats the patterns of a scope. An empty list allows everything.
 func all(patterns []string) string {
 	if len(patterns) == 0 {
 		return "all"

@@ -12,7 +12,7 @@ import (
 func newLogger(w io.Writer, cfg configs.Node) *slog.Logger {
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(cfg.LogLevel)); err != nil {
-		level = slog.LevelInfo // configs has checked the word
+		level = slog.LevelInfo // unreachable: package configs validates the level
 	}
 	opts := &slog.HandlerOptions{Level: level}
 	if cfg.LogFormat == "json" {
@@ -21,12 +21,12 @@ func newLogger(w io.Writer, cfg configs.Node) *slog.Logger {
 	return slog.New(onceEach{Handler: slog.NewTextHandler(w, opts)})
 }
 
-// onceEach writes each key of a line once, with the value that was given last. Loggers are handed
-// from part to part, which add keys, and most that read JSON take one of two equal keys or refuse the
-// line. The product has no groups; within one, keys are left as they are.
+// onceEach keeps only the last value of each key in a log line. Components add keys to a shared logger, and many
+// JSON parsers reject or mishandle duplicates. Keys inside groups are not deduplicated, because Perigee uses no
+// groups.
 type onceEach struct {
 	slog.Handler
-	attrs []slog.Attr // what the logger adds to each line, each key once
+	attrs []slog.Attr // deduplicated attributes added to every line
 }
 
 func (h onceEach) WithAttrs(attrs []slog.Attr) slog.Handler {
@@ -48,7 +48,7 @@ func (h onceEach) Handle(ctx context.Context, r slog.Record) error {
 	return h.Handler.Handle(ctx, line)
 }
 
-// merged returns old and then fresh, without those whose key comes again.
+// merged concatenates old and fresh, keeping the last attribute for each key.
 func merged(old, fresh []slog.Attr) []slog.Attr {
 	all := slices.Concat(old, fresh)
 	out := all[:0]

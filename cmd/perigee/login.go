@@ -58,7 +58,7 @@ func newLogin(t *target) *cobra.Command {
 	return c
 }
 
-// readToken reads the first line, and further ones as long as they are no token: it may have been broken.
+// readToken reads lines until they form a valid token, because a pasted token may have been wrapped.
 func readToken(in io.Reader) (token identity.Token, err error) {
 	f, ok := in.(*os.File)
 	typed := ok && term.IsTerminal(int(f.Fd()))
@@ -73,8 +73,8 @@ func readToken(in io.Reader) (token identity.Token, err error) {
 	}
 }
 
-// nameFree makes sure, before the token is used up, that the key can be stored, and that it replaces
-// no key of another cluster.
+// nameFree checks, before the token is redeemed, that the key can be stored without replacing another cluster's
+// key.
 func nameFree(name string, token identity.Token) error {
 	dir, err := contextDir(name)
 	if err != nil {
@@ -87,5 +87,5 @@ func nameFree(name string, token identity.Token) error {
 	if err == nil && record.ID(c.Genesis) != token.Genesis {
 		return fmt.Errorf("context %s is of another cluster, %s, and its key would be lost: choose another name with --name", name, c.Cluster)
 	}
-	return nil // there is none, or it is of no use, or it gets a new key
+	return nil // the context is missing, unreadable or for the same cluster
 }

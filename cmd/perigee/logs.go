@@ -31,7 +31,7 @@ func newLogs(t *target) *cobra.Command {
 				return err
 			}
 			if since > 0 {
-				s, err := p.Status(cmd.Context()) // this machine's clock may be another
+				s, err := p.Status(cmd.Context()) // use the cluster's clock, which may differ from ours
 				if err != nil {
 					return err
 				}
@@ -42,7 +42,7 @@ func newLogs(t *target) *cobra.Command {
 				return printLogEvent(cmd.OutOrStdout(), cmd.ErrOrStderr(), &e, t.json)
 			})
 			if q.Follow && cmd.Context().Err() != nil {
-				return nil // Ctrl-C is how it ends
+				return nil // Ctrl-C is the normal way to stop following
 			}
 			return err
 		},
@@ -54,7 +54,7 @@ func newLogs(t *target) *cobra.Command {
 	return c
 }
 
-// printLogEvent prints lines on out, and what is missing on notes. For programs all is on out.
+// printLogEvent writes log lines to out and notices about missing lines to notes. As JSON, both go to out.
 func printLogEvent(out, notes io.Writer, e *node.LogEvent, asJSON bool) (err error) {
 	switch l := e.Line; {
 	case asJSON:

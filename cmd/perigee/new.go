@@ -23,7 +23,7 @@ import (
 //go:embed templates
 var templates embed.FS
 
-// languages of `perigee new`, with what builds them.
+// languages lists the templates of `perigee new` and their build requirements.
 var languages = map[string]string{
 	"go":     "needs Go 1.26",
 	"c":      "needs clang with wasi-libc: apt install clang lld wasi-libc libclang-rt-dev-wasm32",
@@ -34,8 +34,8 @@ var languages = map[string]string{
 	"site":   "static files, needs nothing",
 }
 
-// passOn is the module of a static site. It exports a memory, handle_request, which returns 1 (the next
-// handler answers: the files), and handle_response, which does nothing.
+// passOn is the module of a static site. It exports a memory and two functions. handle_request returns 1, which
+// passes the request to the file server, and handle_response does nothing.
 const passOn = "\x00asm\x01\x00\x00\x00" +
 	"\x01\x0a\x02\x60\x00\x01\x7e\x60\x02\x7f\x7f\x00" + // types: () -> i64, (i32, i32) -> ()
 	"\x03\x03\x02\x00\x01" + // functions
@@ -43,12 +43,12 @@ const passOn = "\x00asm\x01\x00\x00\x00" +
 	"\x07\x2d\x03\x06memory\x02\x00\x0ehandle_request\x00\x00\x0fhandle_response\x00\x01" +
 	"\x0a\x09\x02\x04\x00\x42\x01\x0b\x02\x00\x0b" // i64.const 1; nothing
 
-// created is what `perigee new --json` prints.
+// created is the output of `perigee new --json`.
 type created struct {
 	Name  string   `json:"name"`
 	Dir   string   `json:"dir"`
 	Files []string `json:"files"`
-	Next  []string `json:"next"` // commands to go on with
+	Next  []string `json:"next"` // suggested next commands
 }
 
 func newNew(t *target) *cobra.Command {
@@ -105,7 +105,7 @@ func newNew(t *target) *cobra.Command {
 	return c
 }
 
-// free reports why a folder can't be made: somebody's files are never written over.
+// free returns an error unless dir is missing or empty, so that no files are overwritten.
 func free(dir string) error {
 	switch entries, err := os.ReadDir(dir); {
 	case errors.Is(err, fs.ErrNotExist), err == nil && len(entries) == 0:
@@ -169,7 +169,7 @@ func writeNew(path, text string) error {
 	return os.WriteFile(path, []byte(text), mode)
 }
 
-// nextSteps are commands as one would type them here, each with what it does.
+// nextSteps returns suggested commands and their descriptions.
 func nextSteps(dir, name string) [][2]string {
 	program := os.Args[0]
 	return [][2]string{

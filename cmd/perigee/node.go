@@ -72,7 +72,7 @@ func newNodeLs(t *target) *cobra.Command {
 	}
 }
 
-// clockOff says how wrong a clock is, by the median of its peers'.
+// clockOff formats a clock's offset from the median of its peers.
 func clockOff(d perigee.Offset) string {
 	switch {
 	case d > 0:
@@ -148,7 +148,7 @@ func newNodeRm(t *target) *cobra.Command {
 	return c
 }
 
-// homeless refuses the removal of a node that is the home of a function's state.
+// homeless returns an error if the node is the primary for a function's state.
 func homeless(ctx context.Context, p *node.Person, id perigee.NodeID) error {
 	s, err := p.State(ctx, "")
 	if err != nil {
@@ -163,7 +163,7 @@ func homeless(ctx context.Context, p *node.Person, id perigee.NodeID) error {
 	return nil
 }
 
-// removable refuses a removal that can't be meant.
+// removable returns an error if the node is unknown, is the connected node or is the last signer.
 func removable(id perigee.NodeID, nodes []node.NodeStatus) error {
 	var gone *node.NodeStatus
 	signers := 0

@@ -82,7 +82,7 @@ func newNodeRun(t *target) *cobra.Command {
 			}
 			if err := r.open(cmd.Context(), join); err != nil {
 				if fresh {
-					os.Remove(path) // the next try may have other flags
+					os.Remove(path) // a retry may use different flags
 				}
 				return err
 			}
@@ -108,7 +108,7 @@ func (t *target) configPath() string {
 
 // runner runs this machine's node.
 type runner struct {
-	path   string // where node.toml is
+	path   string // path of node.toml
 	cfg    configs.Node
 	stdout io.Writer
 	log    *slog.Logger
@@ -122,7 +122,7 @@ type runner struct {
 
 func (r *runner) dir() node.Dir { return node.Dir(dataDir(r.path, r.cfg)) }
 
-// prepare gets what the settings name, before a join uses up its token.
+// prepare opens the configured files, so that errors appear before a join consumes its token.
 func (r *runner) prepare() (err error) {
 	if err := r.dir().Usable(); err != nil {
 		return err
@@ -150,7 +150,7 @@ func (r *runner) prepare() (err error) {
 	return err
 }
 
-// unjoined says that an error cost no token, where one was to be used.
+// unjoined adds a note to err if a join token was given and is still unused.
 func (r *runner) unjoined(join string, err error) error {
 	if join == "" || r.dir().Member() {
 		return err
@@ -158,8 +158,8 @@ func (r *runner) unjoined(join string, err error) error {
 	return fmt.Errorf("nothing was joined, the token is still good: %w", err)
 }
 
-// open opens the mesh socket and, if this machine is not a member yet, joins over it: the cluster
-// dials back to the very port that the node will use.
+// open opens the mesh socket and joins the cluster if necessary. The join uses this socket because the cluster
+// connects back to verify the node's port.
 func (r *runner) open(ctx context.Context, join string) (err error) {
 	member := r.dir().Member()
 	if !member && join == "" {
@@ -178,7 +178,7 @@ func (r *runner) open(ctx context.Context, join string) (err error) {
 		r.cfg.Peers = append(r.cfg.Peers, token.Addrs...)
 	}
 	if r.before != nil {
-		return nil // it has the socket
+		return nil // the socket is inherited from the old process
 	}
 	if r.socket, err = node.ListenMesh(r.cfg.Listen); err != nil {
 		return r.orRuns(ctx, err)
@@ -198,7 +198,7 @@ func (r *runner) open(ctx context.Context, join string) (err error) {
 	if terr != nil {
 		r.log.Info("the join goes over UDP only", "err", terr)
 	} else if tcp != nil {
-		defer tcp.Close() // the node opens it anew, after what its settings name
+		defer tcp.Close() // the node reopens it according to its configuration
 	}
 	claims, err := node.Join(ctx, node.JoinConfig{Dir: r.dir(), Token: token, ID: perigee.NodeID(r.cfg.ID), Socket: r.socket, TCP: tcp, Advertise: r.cfg.Advertise})
 	if err != nil {
@@ -208,8 +208,8 @@ func (r *runner) open(ctx context.Context, join string) (err error) {
 	return err
 }
 
-// sameCluster refuses a token of another cluster than the one that the data directory belongs to:
-// who gives it expects to join there.
+// sameCluster rejects a token for a different cluster. Ignoring it would let the user believe that the node had
+// joined.
 func (r *runner) sameCluster(token identity.Token) error {
 	genesis, err := os.ReadFile(filepath.Join(string(r.dir()), "genesis.rec"))
 	if err != nil {
@@ -221,7 +221,7 @@ func (r *runner) sameCluster(token identity.Token) error {
 	return nil
 }
 
-// orRuns says that the node runs already, if that is why its port is taken.
+// orRuns explains a listen error, in particular when this node is already running.
 func (r *runner) orRuns(ctx context.Context, err error) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -234,7 +234,7 @@ func (r *runner) orRuns(ctx context.Context, err error) error {
 	return err
 }
 
-// portsFree makes sure that a join, which uses up its token, is not followed by a node that can't listen.
+// portsFree checks that the node can listen on its ports before a join consumes the token.
 func (r *runner) portsFree() error {
 	for _, k := range settingKeys {
 		addr := *k.of(&r.cfg)
@@ -250,7 +250,7 @@ func (r *runner) portsFree() error {
 	return nil
 }
 
-// whyNoPort says what to do about a port that can't be listened on.
+// whyNoPort suggests a remedy for a listen error.
 func whyNoPort(err error) string {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
@@ -261,7 +261,7 @@ func whyNoPort(err error) string {
 	return ""
 }
 
-// close lets go of the mesh port when no node takes it.
+// close releases the mesh port if no node has taken ownership of it.
 func (r *runner) close() {
 	if r.socket != nil {
 		r.socket.Close()
@@ -277,7 +277,7 @@ func (r *runner) run(ctx context.Context) error {
 	return n.Run(ctx)
 }
 
-// config is what the settings say, and what prepare and open got for them.
+// config combines node.toml with the resources from prepare and open.
 func (r *runner) config() node.Config {
 	return node.Config{
 		Command: node.Command(), Predecessor: r.before, ACME: r.ca, AccessLog: r.access.Writer,
@@ -305,13 +305,13 @@ func (r *runner) nats() (c state.NATS) {
 	return c
 }
 
-// accessFile is where the access log goes.
+// accessFile is the destination of the access log.
 type accessFile struct {
 	io.Writer
-	file *os.File // nil = not ours to close
+	file *os.File // nil if there is nothing to close
 }
 
-// openAccessLog opens the file for appending, so that it can be cut off by whoever rotates logs.
+// openAccessLog opens the file in append mode so that log rotation can truncate it.
 func openAccessLog(path, name string, stdout io.Writer) (accessFile, error) {
 	switch name {
 	case "":
@@ -335,7 +335,7 @@ func (a accessFile) Close() {
 	}
 }
 
-// acmeConfig is the public CA that the settings name; none without a mail address.
+// acmeConfig returns the ACME settings. ACME is disabled without an email address.
 func acmeConfig(path string, cfg configs.Node) (ca acme.Config, err error) {
 	if cfg.ACMEEmail == "" {
 		return ca, nil
@@ -353,13 +353,13 @@ func acmeConfig(path string, cfg configs.Node) (ca acme.Config, err error) {
 		ca.Roots = strict.Text(ca.Roots)
 	}
 	if cfg.ACMEDNS != "" {
-		key := strings.Split(cfg.ACMEDNSKey, ":") // configs has counted
+		key := strings.Split(cfg.ACMEDNSKey, ":") // package configs validates the number of parts
 		ca.DNS = &acme.DNS{Server: cfg.ACMEDNS, KeyName: key[0], Algorithm: key[1], Key: key[2], Resolvers: cfg.ACMEResolvers}
 	}
 	return ca, nil
 }
 
-// traceSample is the part of the requests that are to be traced.
+// traceSample returns the fraction of requests to trace.
 func traceSample(cfg configs.Node) float64 {
 	if cfg.TraceOneOf == 0 {
 		return 0
@@ -367,7 +367,7 @@ func traceSample(cfg configs.Node) float64 {
 	return 1 / float64(cfg.TraceOneOf)
 }
 
-// minBodyRate is in the form of node.Config, where 0 is the default and not "as slow as it likes".
+// minBodyRate converts the setting for node.Config, where 0 selects the default and -1 disables the limit.
 func minBodyRate(cfg configs.Node) int64 {
 	if cfg.MinBodyRate == 0 {
 		return -1

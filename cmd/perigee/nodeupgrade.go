@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	upgradeSilence = 6 * time.Minute // without an answer: a new process that is not up by then is given up
-	upgradeNews    = 5 * time.Second // at least, from one line about what it waits for to the next
+	upgradeSilence = 6 * time.Minute // give up if no process responds for this long
+	upgradeNews    = 5 * time.Second // minimum interval between progress messages
 )
 
 func newNodeUpgrade(t *target) *cobra.Command {
@@ -61,8 +61,8 @@ func newNodeUpgrade(t *target) *cobra.Command {
 	}
 }
 
-// upgrade has the node upgraded and waits for the end of it, however long the new process loads. What it waits for
-// goes to news.
+// upgrade starts an upgrade and waits for its result, however long the new process takes to load. It writes
+// progress messages to news.
 func upgrade(ctx context.Context, c *node.Client, before node.Status, program string, news io.Writer) (node.Status, error) {
 	if err := c.Upgrade(ctx, program); err != nil {
 		return before, err
@@ -101,13 +101,13 @@ func (r *runner) inherit() (err error) {
 	return err
 }
 
-// check says whether the node would start with all that its settings name, without disturbing one that runs.
+// check reports whether the node could start with its configuration. It does not disturb a running node.
 func (r *runner) check(t *target, cmd *cobra.Command) error {
 	lacks := !exists(beside(r.path, r.cfg.AccessLog))
 	if err := r.prepare(); err != nil {
 		return err
 	}
-	if r.access.Close(); lacks && r.access.file != nil { // the node makes it, as the user that it runs as
+	if r.access.Close(); lacks && r.access.file != nil { // the node must create the file as its own user
 		os.Remove(r.access.file.Name())
 	}
 	if err := r.config().CheckFiles(); err != nil {
@@ -120,7 +120,7 @@ func (r *runner) check(t *target, cmd *cobra.Command) error {
 	return t.say(cmd, claims, "%s in %s would start\n", claims.ID, claims.Region)
 }
 
-// upgradeOnSignal has the node's own program take over at SIGUSR2. The function ends that.
+// upgradeOnSignal upgrades the node on each SIGUSR2 until stop is called.
 func upgradeOnSignal(ctx context.Context, n *node.Node, log *slog.Logger) (stop func()) {
 	asked := make(chan os.Signal, 1)
 	signal.Notify(asked, syscall.SIGUSR2)

@@ -44,7 +44,7 @@ func (t *table) write(w io.Writer) error {
 	return nil
 }
 
-// print writes v as JSON for programs or out for people.
+// print writes v as JSON if --json is set, and the table otherwise.
 func (t *target) print(cmd *cobra.Command, v any, out *table) error {
 	if t.json {
 		return printJSON(cmd.OutOrStdout(), v)
@@ -52,7 +52,7 @@ func (t *target) print(cmd *cobra.Command, v any, out *table) error {
 	return out.write(cmd.OutOrStdout())
 }
 
-// say writes v as JSON for programs or a text for people.
+// say writes v as JSON if --json is set, and the formatted text otherwise.
 func (t *target) say(cmd *cobra.Command, v any, format string, args ...any) error {
 	if t.json {
 		return printJSON(cmd.OutOrStdout(), v)
@@ -68,7 +68,7 @@ func printJSON(w io.Writer, v any) error {
 	return enc.Encode(v)
 }
 
-// progress shows steps: lines in a pipe; on a terminal the last step is overwritten while it waits.
+// progress prints one line per step. On a terminal, it updates a pending step in place.
 type progress struct {
 	w    io.Writer
 	tty  bool
@@ -98,7 +98,7 @@ func (p *progress) pending(format string, args ...any) {
 	fmt.Fprintln(p.w, text)
 }
 
-// end takes the last pending step from the terminal.
+// end erases the pending step from the terminal.
 func (p *progress) end() {
 	if p.tty && p.last != "" {
 		fmt.Fprint(p.w, "\r\x1b[K")
@@ -113,10 +113,10 @@ func millis(d time.Duration) string {
 	return fmt.Sprintf("%.1f ms", float64(d)/float64(time.Millisecond))
 }
 
-// age says how long ago something was.
+// age formats the time since t.
 func age(t time.Time) string { return span(max(0, time.Since(t))) }
 
-// span is a duration in its largest unit.
+// span formats a duration in its largest unit.
 func span(d time.Duration) string {
 	switch {
 	case d < time.Minute:
@@ -129,7 +129,7 @@ func span(d time.Duration) string {
 	return fmt.Sprintf("%dd", int(d.Hours()/24))
 }
 
-// size is a number of bytes as people read it.
+// size formats a byte count with a binary unit.
 func size(b perigee.Bytes) string {
 	switch {
 	case b < perigee.KiB:
@@ -140,7 +140,7 @@ func size(b perigee.Bytes) string {
 	return fmt.Sprintf("%.1f MiB", float64(b)/float64(perigee.MiB))
 }
 
-// count says "1 node", "2 nodes".
+// count formats a number with its noun, such as "1 node" or "2 nodes".
 func count(n int, noun string) string {
 	if n == 1 {
 		return "1 " + noun

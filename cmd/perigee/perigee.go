@@ -38,20 +38,20 @@ with the key given by --key, the context's key, or the operator.key next to node
 Exit status: 0 on success, 1 on failure, 2 for invalid usage.`
 
 func main() {
-	cobra.EnableCommandSorting = false // the help lists commands as they are met
+	cobra.EnableCommandSorting = false // list commands in the order in which they are added
 	ctx, stop := signal.NotifyContext(context.Background(), endings()...)
-	context.AfterFunc(ctx, stop) // the second Ctrl-C ends the program at once
+	context.AfterFunc(ctx, stop) // a second Ctrl-C exits immediately
 	code := run(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr)
 	stop()
 	os.Exit(code)
 }
 
-// usageError is a mistake in the words of a command.
+// usageError reports invalid arguments or flags. It causes exit status 2.
 type usageError struct{ error }
 
 func usagef(format string, args ...any) error { return usageError{fmt.Errorf(format, args...)} }
 
-// errReported is returned by commands that have said what is wrong themselves.
+// errReported is returned by commands that have already printed their error.
 var errReported = errors.New("reported")
 
 // run runs one command and returns the exit status.
@@ -81,8 +81,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	return 1
 }
 
-// said puts the command before an error, so that each says what was being done. An error that begins
-// with the command's name, like "deploy hello: …", goes on from there.
+// said prefixes an error with the command path. It does not repeat the command's name if the error starts with it.
 func said(cmd *cobra.Command, err error) string {
 	text := err.Error()
 	if p := cmd.Parent(); p == cmd.Root() && (strings.HasPrefix(text, cmd.Name()+" ") || strings.HasPrefix(text, cmd.Name()+":")) {
@@ -163,7 +162,7 @@ func exactly(names ...string) cobra.PositionalArgs {
 	}
 }
 
-// atMost is cobra.MaximumNArgs likewise.
+// atMost is cobra.MaximumNArgs with a usageError.
 func atMost(n int) cobra.PositionalArgs {
 	return func(_ *cobra.Command, args []string) error { return tooMany(n, args) }
 }
@@ -175,7 +174,7 @@ func tooMany(n int, args []string) error {
 	return nil
 }
 
-// group makes a command that only has subcommands.
+// group returns a command that only has subcommands. Its help shows the first example of each.
 func group(use, short string, subs ...*cobra.Command) *cobra.Command {
 	c := &cobra.Command{Use: use, Short: short, SuggestionsMinimumDistance: 2, Args: onlyCommands, RunE: help}
 	c.AddCommand(subs...)

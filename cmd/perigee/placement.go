@@ -34,7 +34,7 @@ func newPlacementShow(t *target) *cobra.Command {
 	}
 }
 
-// policyText writes a function's policy as a manifest does, and where it comes from.
+// policyText formats a function's placement as TOML, with a comment that gives its source.
 func policyText(fn *perigee.Function) string {
 	source := "of the manifest of revision " + string(fn.Live.ID)
 	if fn.Placement != nil {
@@ -47,7 +47,7 @@ func policyText(fn *perigee.Function) string {
 	return "[placement] # " + source + "\n" + strings.Join(lines, "\n") + "\n"
 }
 
-// spellPolicy writes the keys of a policy that say anything but their default, one a line.
+// spellPolicy returns one line of TOML for each rule that differs from its default.
 func spellPolicy(p *perigee.Policy) (out []string) {
 	list := func(key string, places []string) {
 		if len(places) > 0 {

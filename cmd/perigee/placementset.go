@@ -21,10 +21,10 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// placementChange is what the flags of `placement set` ask for.
+// placementChange holds the flags of `placement set`.
 type placementChange struct {
-	file     string // the whole placement is the one of this file
-	manifest bool   // the whole placement is the live manifest's again
+	file     string // replace all rules with those in this file
+	manifest bool   // restore the rules of the live manifest
 	keys     perigee.Policy
 	callers  []string
 	warm     []string
@@ -96,7 +96,7 @@ func newPlacementSet(t *target) *cobra.Command {
 	return c
 }
 
-// check refuses flags that contradict each other, and reads those that are not simple values.
+// check rejects conflicting flags and parses --callers and --warm.
 func (ch *placementChange) check() error {
 	ways := 0
 	for _, way := range []bool{ch.file != "", ch.manifest, len(ch.given) > 0} {
@@ -134,7 +134,7 @@ func (ch *placementChange) check() error {
 	return nil
 }
 
-// policy returns the placement that is asked for; nil = the manifest's.
+// policy returns the requested placement, or nil to use the manifest's.
 func (ch *placementChange) policy(cmd *cobra.Command, live *node.FunctionStatus, regions *perigee.Regions) (*perigee.Policy, error) {
 	switch {
 	case ch.manifest:
@@ -171,7 +171,8 @@ func (ch *placementChange) policy(cmd *cobra.Command, live *node.FunctionStatus,
 	return &p, nil
 }
 
-// setKey takes one key from the flags; an empty value is the default. It reports whether the flag is a key's.
+// setKey copies one flag to p, using the default for an empty value. It reports whether the flag is a placement
+// rule.
 func (ch *placementChange) setKey(p *perigee.Policy, key string) bool {
 	or := func(value, usual string) string {
 		if value == "" {
@@ -220,7 +221,7 @@ func readPlacement(cmd *cobra.Command, file string) (name string, b []byte, err 
 	return file, b, err
 }
 
-// run makes the change, or says what it would be.
+// run applies the change, or prints it for a dry run.
 func (ch *placementChange) run(t *target, cmd *cobra.Command, p *node.Person, name string, wait deployWait) error {
 	ctx := cmd.Context()
 	live, _, err := p.Function(ctx, name)
@@ -264,8 +265,8 @@ func (ch *placementChange) run(t *target, cmd *cobra.Command, p *node.Person, na
 	return reportPlacement(t, cmd, d, s, planTable(&plan, live), wait)
 }
 
-// awaitPlacement waits until another pointer than the one before is in force, its holders are as warm as it wants them, and the nodes
-// that it excludes have let go, or wait is over.
+// awaitPlacement waits until the function's head differs from before, its replicas are ready and excluded nodes
+// have dropped it. On timeout it returns the current status.
 func awaitPlacement(ctx context.Context, p *node.Person, name string, before perigee.Digest, wait deployWait, show *progress) (*node.FunctionStatus, error) {
 	defer show.end()
 	for start := time.Now(); ; {
@@ -286,7 +287,7 @@ func awaitPlacement(ctx context.Context, p *node.Person, name string, before per
 	}
 }
 
-// leaving lists the nodes that the hard rules exclude and that still say that they have the function.
+// leaving lists the nodes that still have the function although its hard rules exclude them.
 func leaving(s *node.FunctionStatus) (ids []perigee.NodeID) {
 	has := map[perigee.NodeID]bool{}
 	for _, h := range s.Holders {
@@ -300,7 +301,7 @@ func leaving(s *node.FunctionStatus) (ids []perigee.NodeID) {
 	return ids
 }
 
-// reportPlacement says what holds now. Its error names what was waited for and is not so.
+// reportPlacement prints the result. It returns an error if the change did not complete in time.
 func reportPlacement(t *target, cmd *cobra.Command, d node.Placed, s *node.FunctionStatus, changes *table, wait deployWait) error {
 	left := leaving(s)
 	if t.json {

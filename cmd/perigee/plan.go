@@ -45,8 +45,7 @@ func newPlan(t *target) *cobra.Command {
 	return c
 }
 
-// planTable says of each node whether a function would be held there, what that changes, and why. live is
-// the function as it is; nil = there is none.
+// planTable shows whether each node would host a function, and why. live is nil if the function is not deployed.
 func planTable(plan *placement.Plan, live *node.FunctionStatus) *table {
 	now, size := map[perigee.NodeID]bool{}, perigee.Bytes(0)
 	if live != nil {
@@ -77,7 +76,7 @@ func planTable(plan *placement.Plan, live *node.FunctionStatus) *table {
 	return out
 }
 
-// dirOf is the function's directory.
+// dirOf returns the path argument, which defaults to the working directory.
 func dirOf(args []string) string {
 	if len(args) == 0 {
 		return "."
@@ -85,8 +84,8 @@ func dirOf(args []string) string {
 	return args[0]
 }
 
-// manifestFor reads the manifest in dir with the places of the live cluster, so that an error about one
-// names the line. Warnings about its placement go to stderr.
+// manifestFor validates the manifest in dir against the cluster's regions, so that errors include line numbers. It
+// writes placement warnings to stderr.
 func manifestFor(ctx context.Context, p *node.Person, dir, name string, stderr io.Writer) (*perigee.Manifest, error) {
 	infos, err := p.Regions(ctx)
 	if err != nil {
@@ -104,8 +103,8 @@ func manifestFor(ctx context.Context, p *node.Person, dir, name string, stderr i
 	return m, nil
 }
 
-// planned asks for the plan of the function in dir, as it would be after a deploy with these options, and for
-// the function as it is; nil = there is none.
+// planned returns the manifest in dir, the deployed function (nil if there is none) and the plan that a deploy with
+// these options would produce.
 func planned(ctx context.Context, p *node.Person, opt node.DeployOptions, dir, name string, stderr io.Writer) (m *perigee.Manifest, live *node.FunctionStatus, plan *placement.Plan, err error) {
 	if m, err = manifestFor(ctx, p, dir, name, stderr); err != nil {
 		return nil, nil, nil, err
@@ -128,20 +127,20 @@ func planned(ctx context.Context, p *node.Person, opt node.DeployOptions, dir, n
 	return m, live, &got, nil
 }
 
-// misplaced names file and block in each line of an error of placement.Check.
+// misplaced prefixes each line of a placement.Check error with the file and table name.
 func misplaced(file string, err error) error {
 	before := file + "placement."
 	return errors.New(before + strings.ReplaceAll(err.Error(), "\n", "\n"+before))
 }
 
-// warn says what of a placement changes nothing.
+// warn prints a warning for each placement rule that has no effect.
 func warn(stderr io.Writer, file string, p *perigee.Policy, regions *perigee.Regions) {
 	for _, w := range placement.Warnings(p, regions) {
 		fmt.Fprintf(stderr, "warning: %splacement.%s\n", file, w)
 	}
 }
 
-// satisfied says why a deploy with this plan would be refused.
+// satisfied returns an error if a deploy with this plan would be rejected.
 func satisfied(plan *placement.Plan) error {
 	switch {
 	case len(plan.Unsatisfied) > 0:

@@ -20,11 +20,11 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// compileBatch is how much source is compiled at once: a second or less of work.
+// compileBatch is the number of source bytes per batch, which takes up to about a second to compile.
 const compileBatch = 256 << 10
 
-// compilePython adds the code of a program's packages, with which it starts several times sooner. The engine compiles
-// them, in a function that knows nothing else. The code is kept for the next time.
+// compilePython adds bytecode for a program's packages, which makes it start several times faster. The engine
+// compiles them in a separate sandbox, and the results are cached.
 func compilePython(ctx context.Context, p *source.Program) error {
 	packages := p.PythonPackages()
 	if len(packages) == 0 {
@@ -53,7 +53,7 @@ func compilePython(ctx context.Context, p *source.Program) error {
 		code, err := os.ReadFile(file(name))
 		if err != nil {
 			missing = append(missing, name)
-		} else if len(code) > 0 { // else it is no Python
+		} else if len(code) > 0 { // an empty file marks source that did not compile
 			p.Files[packages[name]] = code
 		}
 	}
@@ -87,9 +87,9 @@ func compilePython(ctx context.Context, p *source.Program) error {
 	return nil
 }
 
-const compiler = "compiler" // the revision
+const compiler = "compiler" // function name and revision ID
 
-// startCompiler starts the engine with the program that compiles others.
+// startCompiler loads the bytecode compiler into the Python engine.
 func startCompiler(ctx context.Context, cache string, e *engine.Engine) (*runtime.Runtime, error) {
 	admit, err := admitCommand()
 	if err != nil {
@@ -109,7 +109,7 @@ func startCompiler(ctx context.Context, cache string, e *engine.Engine) (*runtim
 	return r, nil
 }
 
-// compileWith has some files compiled.
+// compileWith compiles one batch of files.
 func compileWith(ctx context.Context, r *runtime.Runtime, texts map[string][]byte) (code map[string][]byte, err error) {
 	body, err := json.Marshal(texts)
 	if err != nil {
@@ -129,7 +129,7 @@ func compileWith(ctx context.Context, r *runtime.Runtime, texts map[string][]byt
 	return code, json.Unmarshal(w.Bytes(), &code)
 }
 
-// recorder keeps a response.
+// recorder is an http.ResponseWriter that buffers the response.
 type recorder struct {
 	header http.Header
 	status int

@@ -47,7 +47,7 @@ func newRollback(t *target) *cobra.Command {
 	return c
 }
 
-// optionFlags adds the flags of everything that makes a revision live.
+// optionFlags adds the flags shared by deploy, promote and rollback.
 func optionFlags(c *cobra.Command, opt *node.DeployOptions) {
 	f := c.Flags()
 	f.StringVar((*string)(&opt.If), "if-revision", "", "proceed only if this `REVISION` is live; \"none\" requires that the function does not exist")
@@ -55,14 +55,14 @@ func optionFlags(c *cobra.Command, opt *node.DeployOptions) {
 	f.StringVar(&opt.Rollout, "rollout", rolloutStaged, "rollout `MODE`: staged (a canary node, its region, then all) or all (every node, even where it failed)")
 }
 
-// placementFlag adds the flag of what a deploy does with a placement that was set apart.
+// placementFlag adds the flag that decides whether a placement override is kept.
 func placementFlag(c *cobra.Command, opt *node.DeployOptions) {
 	c.Flags().StringVar(&opt.Placement, "placement", "", "`SOURCE` of the placement if the two differ: keep (the current rules) or manifest")
 }
 
 const rolloutStaged = "staged"
 
-// checkOptions refuses values that optionFlags does not name, and puts defaults in their form.
+// checkOptions validates and normalizes the values of optionFlags.
 func checkOptions(opt *node.DeployOptions) error {
 	switch opt.Placement {
 	case "", node.PlacementKeep, node.PlacementManifest:
@@ -79,7 +79,7 @@ func checkOptions(opt *node.DeployOptions) error {
 	return nil
 }
 
-// goTo makes another revision live and says so.
+// goTo makes another revision live and prints the result.
 func goTo(t *target, cmd *cobra.Command, name string, opt *node.DeployOptions, change func(p *node.Person) (node.Deployed, error)) error {
 	if err := checkOptions(opt); err != nil {
 		return err
@@ -98,7 +98,7 @@ func goTo(t *target, cmd *cobra.Command, name string, opt *node.DeployOptions, c
 	return t.say(cmd, d, "%s: revision %s is live; stored on %s\n", name, d.Revision, joined(d.Stored))
 }
 
-// printRevisions lists what a function has, newest first, and what is to be settled.
+// printRevisions lists a function's revisions, newest first, and any conflicts.
 func printRevisions(cmd *cobra.Command, f *node.FunctionStatus) error {
 	w := cmd.OutOrStdout()
 	out := newTable("REVISION", "STATE", "AGE", "KEY", "ON")

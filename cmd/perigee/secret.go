@@ -90,7 +90,7 @@ func policyFor(cmd *cobra.Command, p *node.Person, function, secret, dir string)
 	return cmp.Or(override, &m.Placement), err
 }
 
-// readSecret reads a value that must not be an argument, where every process could see it.
+// readSecret reads a value from standard input. Arguments are not accepted because other processes can see them.
 func readSecret(cmd *cobra.Command, name string) ([]byte, error) {
 	if f, ok := cmd.InOrStdin().(*os.File); ok && term.IsTerminal(int(f.Fd())) {
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s: ", name)

@@ -18,7 +18,7 @@ type settings struct {
 	values [9]string // by the index in settingKeys
 }
 
-// settingKeys are the keys of node.toml that have a flag, and where node.toml's reader puts them.
+// settingKeys maps flags to node.toml keys and configs.Node fields.
 var settingKeys = [9]struct {
 	key, flag, usage string
 	of               func(*configs.Node) *string
@@ -49,9 +49,9 @@ func (s *settings) add(f *pflag.FlagSet) {
 	}
 }
 
-// text is a node.toml with the keys that were given; configs/node.toml has all.
+// text returns a node.toml that contains only the keys set by flags.
 func (s *settings) text(path string) []byte {
-	data := "data" // beside the file, unless that is the system's
+	data := "data" // next to node.toml, except for the system-wide file
 	if filepath.Dir(path) == filepath.Dir(systemConfig) {
 		data = configs.Default().DataDir
 	}
@@ -65,8 +65,8 @@ func (s *settings) text(path string) []byte {
 	return []byte(b.String())
 }
 
-// load reads the settings of path, or, while there are none, those that the flags give; fresh then
-// says that the file is to be written once this machine is a member.
+// load reads the configuration at path. If the file is missing, load uses the flags and sets fresh, which tells the
+// caller to write the file.
 func (s *settings) load(path string, warn io.Writer) (cfg configs.Node, fresh bool, err error) {
 	if !exists(path) {
 		cfg, err = s.parse(path)
@@ -83,7 +83,7 @@ func (s *settings) load(path string, warn io.Writer) (cfg configs.Node, fresh bo
 	return cfg, false, nil
 }
 
-// parse reads what the flags give, before anything is written.
+// parse validates the flags as a configuration without writing it.
 func (s *settings) parse(path string) (configs.Node, error) {
 	cfg, err := configs.Parse("", s.text(path))
 	if err != nil {
@@ -92,13 +92,13 @@ func (s *settings) parse(path string) (configs.Node, error) {
 	return cfg, nil
 }
 
-// labelFlag adds --label, for a node that is made.
+// labelFlag adds --label to a command that creates a node.
 func labelFlag(f *pflag.FlagSet, labels *map[string]string) {
 	f.StringToStringVar(labels, "label", nil, "`KEY=VALUE` node label for placement rules (repeatable)")
 	f.Lookup("label").DefValue = ""
 }
 
-// write makes the file.
+// write creates node.toml.
 func (s *settings) write(path string) error {
 	if err := os.WriteFile(path, s.text(path), 0o644); err != nil {
 		return fmt.Errorf("write this node's settings: %w", err)

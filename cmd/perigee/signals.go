@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// endings are the signals that end a command in good order; a node drains first (Run in node/run.go). A hang-up is one, unless whoever started
-// the program ignores it, as nohup does; a node goes on (onSignals).
+// endings returns the signals that trigger a graceful shutdown. They include SIGHUP unless the parent process
+// ignores it, as nohup does. A node overrides SIGHUP in onSignals.
 func endings() []os.Signal {
 	s := []os.Signal{os.Interrupt, syscall.SIGTERM}
 	if !signal.Ignored(syscall.SIGHUP) {
@@ -18,8 +18,8 @@ func endings() []os.Signal {
 	return s
 }
 
-// onSignals has a node go on when its terminal is closed, and its log name the signal that ends it. Some
-// send SIGHUP to have settings read again: the log says what does. The function ends that.
+// onSignals keeps a node running on SIGHUP and logs the signal that stops it, until stop is called. Operators often
+// send SIGHUP to reload a configuration, so the log message explains how to do that.
 func onSignals(ctx context.Context, log *slog.Logger) (stop func()) {
 	hangUp := make(chan os.Signal, 1)
 	signal.Reset(syscall.SIGHUP) // main catches it

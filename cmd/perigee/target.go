@@ -22,21 +22,21 @@ const (
 	contextEnv   = "PERIGEE_CONTEXT"
 )
 
-// target is which cluster a command acts on, and as whom: the global flags.
+// target holds the global flags, which select the cluster and the key.
 type target struct {
 	config, context, key string
 	json                 bool
 
-	hangUp func() // ends the connection; nil = there is none
+	hangUp func() // closes the connection; nil if there is none
 }
 
-// person connects, until the command has ended. The person's key may be nil when only reads are possible.
+// person connects to the cluster for the duration of the command. The client's key is nil if it can only read.
 func (t *target) person(ctx context.Context) (p *node.Person, err error) {
 	p, t.hangUp, err = t.connect(ctx)
 	return p, err
 }
 
-// signer is person for commands that change something.
+// signer is like person, but requires a key for signing changes.
 func (t *target) signer(ctx context.Context) (*node.Person, error) {
 	p, err := t.person(ctx)
 	if err == nil && p.Key == nil {
@@ -45,7 +45,7 @@ func (t *target) signer(ctx context.Context) (*node.Person, error) {
 	return p, err
 }
 
-// close ends what the command began.
+// close closes the connection, if any.
 func (t *target) close() {
 	if t.hangUp != nil {
 		t.hangUp()
@@ -103,7 +103,7 @@ func (t *target) fromConfig(ctx context.Context, path string) (*node.Person, fun
 	return p, func() {}, err
 }
 
-// whySilent says what to do about an admin socket that does not answer.
+// whySilent suggests a remedy for an unreachable admin socket.
 func whySilent(err error, dir node.Dir) string {
 	switch {
 	case errors.Is(err, fs.ErrPermission):
@@ -114,7 +114,7 @@ func whySilent(err error, dir node.Dir) string {
 	return "start it with `perigee node run`, or name another cluster with --context"
 }
 
-// fromContext talks to a cluster over the mesh port, as the person who logged in.
+// fromContext connects to a cluster's mesh port with a saved login.
 func (t *target) fromContext(ctx context.Context, name string) (*node.Person, func(), error) {
 	c, err := loadContext(name)
 	if err != nil {
@@ -147,7 +147,7 @@ func (t *target) fromContext(ctx context.Context, name string) (*node.Person, fu
 	return p, done, nil
 }
 
-// learn keeps where the cluster's nodes are now, so that the context outlives those it was made with.
+// learn saves the current node addresses, so that the context keeps working after its original nodes are gone.
 func (c clusterContext) learn(ctx context.Context, p *node.Person) error {
 	s, err := p.Status(ctx)
 	if err != nil {
@@ -167,7 +167,7 @@ func loadKey(path string) (ed25519.PrivateKey, error) {
 	return identity.LoadKey(path)
 }
 
-// dataDir is the node's data directory; relative paths count from the configuration's folder.
+// dataDir returns the node's data directory. A relative path is resolved against the configuration file.
 func dataDir(config string, cfg configs.Node) string { return beside(config, cfg.DataDir) }
 
 func socketOf(config string, cfg configs.Node) string {

@@ -14,8 +14,8 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// wantedSigners is how many nodes become signers unless told otherwise, so that the loss of one
-// does not end the mesh.
+// wantedSigners is the default number of signers. With several, joins and certificate renewal survive the loss of
+// one.
 const wantedSigners = 3
 
 func newToken(t *target) *cobra.Command {
@@ -133,8 +133,7 @@ func nodeToken(cmd *cobra.Command, p *node.Person, spec *node.TokenSpec, signer 
 	return nil
 }
 
-// autoSigner says whether the cluster has fewer signers than it should, those counted that open tokens
-// will make.
+// autoSigner returns "yes" if the cluster needs another signer. It counts unused signer tokens as signers.
 func autoSigner(ctx context.Context, p *node.Person) (string, error) {
 	s, err := p.Status(ctx)
 	if err != nil {
@@ -221,7 +220,7 @@ func newTokenRevoke(t *target) *cobra.Command {
 	}
 }
 
-// revocable refuses a revocation that would end nothing.
+// revocable returns an error unless id is an unused token or a user's key.
 func revocable(id string, tokens []node.TokenStatus) error {
 	for _, k := range tokens {
 		switch {

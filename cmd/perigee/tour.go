@@ -18,9 +18,8 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// tour shows placement at work on a running fleet and checks that each row is as promised: without
-// rules the nearest holder answers, pinned only the pinned region does, and when that is gone the
-// refusal names the rule.
+// tour demonstrates and verifies placement on a running cluster. Without rules, the nearest replica responds. With
+// a pin, only the pinned region does. When that region is down, the error names the rule.
 func tour(ctx context.Context, f *devcluster.Cluster, dir string, stdout, stderr io.Writer) error {
 	p, archive, err := pack(ctx, dir, project.Options{Dev: true}, true, stderr)
 	if err != nil {
@@ -71,7 +70,7 @@ type guide struct {
 	fn      string
 	out     io.Writer
 	clients map[perigee.NodeID]*http.Client // one in each region, with connections that stay open
-	broken  []string                        // promises that were not kept
+	broken  []string                        // failed checks
 }
 
 func (t *guide) close() {
@@ -94,7 +93,7 @@ func (t *guide) deploy(ctx context.Context, m *perigee.Manifest, archive *bundle
 	} else if !s.Ready() {
 		return fmt.Errorf("%s is not warm on its holders after a minute: %s", m.Name, warmth(s))
 	}
-	// The other gateways hear of it a moment later.
+	// Wait for the deploy to reach the other gateways.
 	return t.f.Settle(ctx)
 }
 
@@ -124,7 +123,7 @@ func (t *guide) table(ctx context.Context, want perigee.Region) {
 	}
 }
 
-// nearest is the region of the warm holder with the shortest distance to m's gateway.
+// nearest returns the region of the warm replica with the lowest latency from m.
 func (t *guide) nearest(m *devcluster.Member) perigee.Region {
 	v := m.View()
 	var best perigee.Region
@@ -155,7 +154,7 @@ func (t *guide) refusal(ctx context.Context, from *devcluster.Member, pinned per
 	fmt.Fprintf(t.out, "from %s: %s\n  %s\n", from.Region(), status, strings.ReplaceAll(text, "\n", "\n  "))
 }
 
-// back waits until the function answers again.
+// back waits until the function responds again.
 func (t *guide) back(ctx context.Context, from *devcluster.Member, pinned perigee.Region) {
 	for deadline := time.Now().Add(30 * time.Second); ; {
 		a, err := t.get(ctx, from)
@@ -171,7 +170,7 @@ func (t *guide) back(ctx context.Context, from *devcluster.Member, pinned perige
 	}
 }
 
-// best is the quickest of n requests: what the distance costs, without the noise of the machine.
+// best returns the fastest of n requests, which shows network latency without scheduling noise.
 func (t *guide) best(ctx context.Context, m *devcluster.Member, n int) (best answer, err error) {
 	for i := range n {
 		a, err := t.get(ctx, m)

@@ -53,7 +53,7 @@ func newUsage(t *target) *cobra.Command {
 	return c
 }
 
-// usedIn says what was used in a month, or in each of the last hours.
+// usedIn prints the usage of a month or of each recent hour.
 func usedIn(t *target, cmd *cobra.Command, p *node.Person, function, month string, hours int) error {
 	if month != "" && hours != 0 || hours < 0 || hours > 744 {
 		return usagef("use --month, or --hours with 1 to 744")
@@ -129,7 +129,7 @@ func printUsage(w io.Writer, u *node.Usage) error {
 	return err
 }
 
-// guestTime is nanoseconds as people read them.
+// guestTime formats nanoseconds as a duration.
 func guestTime(ns uint64) string { return time.Duration(ns).Round(10 * time.Microsecond).String() }
 
 // gibSeconds turns pages of 64 KiB times microseconds into GiB times seconds.

@@ -18,10 +18,10 @@ import (
 	"github.com/perigee-edge/perigee/usage"
 )
 
-// Budgets keep what functions and accounts spend in a month to what their manifests say.
+// Budgets enforces the monthly budgets that manifests declare for functions and accounts.
 type Budgets struct {
 	Self    perigee.NodeID
-	Kept    *usage.History // for what was spent before this process began
+	Kept    *usage.History // supplies the spending from before this process started
 	Members func() []gossip.Member
 	View    func() *perigee.View
 	To      func(perigee.NodeID) http.RoundTripper // the control connection to a member
@@ -33,7 +33,7 @@ type Budgets struct {
 	// Covers reports whether an account budget deployed by author may stop a function. If it is nil, every budget may.
 	Covers func(author perigee.KeyID, account, function string) bool
 
-	peer func(*http.Request) perigee.NodeID // who asks
+	peer func(*http.Request) perigee.NodeID // identifies the calling node
 
 	meters atomic.Pointer[map[string]*Meter] // by function; those without a budget have none
 
@@ -42,7 +42,7 @@ type Budgets struct {
 	revisions map[string]*perigee.Revision
 
 	mu    sync.Mutex       // guards all below
-	pools map[poolID]*pool // changed by Refresh alone
+	pools map[poolID]*pool // only Refresh modifies it
 	books map[poolID]*book
 }
 
@@ -61,7 +61,7 @@ func (id poolID) subject() string {
 	return subject
 }
 
-// Control adds what other nodes ask.
+// Control registers the routes that other nodes call.
 func (b *Budgets) Control(mux *http.ServeMux) {
 	b.peer = func(r *http.Request) perigee.NodeID {
 		p, _ := control.PeerOf(r)
@@ -76,7 +76,7 @@ func (b *Budgets) routes(mux *http.ServeMux, members func(http.HandlerFunc) http
 	mux.Handle("GET /budget", members(func(w http.ResponseWriter, _ *http.Request) { control.WriteJSON(w, http.StatusOK, b.parts()) }))
 }
 
-// Run asks homes and looks after purses until ctx ends.
+// Run maintains this node's allowances until ctx is canceled.
 func (b *Budgets) Run(ctx context.Context) error {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
@@ -91,7 +91,7 @@ func (b *Budgets) Run(ctx context.Context) error {
 		nodes = alive(b.Members())
 		b.mu.Lock()
 		pools := maps.Clone(b.pools)
-		if !slices.Equal(nodes, before) { // another may know more by now
+		if !slices.Equal(nodes, before) { // drop the ledgers that another node now coordinates
 			maps.DeleteFunc(b.books, func(id poolID, _ *book) bool { return homeOf(id, nodes) != b.Self })
 		}
 		b.mu.Unlock()
@@ -149,14 +149,14 @@ func (b *Budgets) exchange(q knownQuestion) budget.Book {
 	return b.known(q.Pool)
 }
 
-// knownQuestion asks what a node knows of a budget, and may tell it more.
+// knownQuestion requests a node's copy of a budget's ledger, and optionally sends it newer entries.
 type knownQuestion struct {
 	Pool    poolID      `json:"pool"`
 	Tells   budget.Book `json:"tells"`
 	Release bool        `json:"release,omitempty"` // give up unused allowance first; older releases ignore it
 }
 
-// known returns what this node knows of a budget, its own part first.
+// known returns this node's copy of a ledger, with its own entry up to date.
 func (b *Budgets) known(id poolID) budget.Book {
 	b.mu.Lock()
 	p := b.pools[id]
@@ -171,7 +171,7 @@ func (b *Budgets) known(id poolID) budget.Book {
 	return out
 }
 
-// limitAt is how much of a budget may be spent by now. One that throttles keeps a fifth for the whole month.
+// limitAt returns the amount that may be spent by now. A throttling budget releases its last fifth over the month.
 func limitAt(t *perigee.Budget, now time.Time) float64 {
 	if t.Then != perigee.BudgetThrottle {
 		return t.Amount.Float()
@@ -186,7 +186,7 @@ func monthOf(now time.Time) (from, to time.Time) {
 	return from, from.AddDate(0, 1, 0)
 }
 
-// Settle lets all requests begin from then on, when another process is the member and asks homes.
+// Settle stops enforcing budgets. It is called during an upgrade, once the new process manages the allowances.
 func (b *Budgets) Settle() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -16,17 +16,17 @@ import (
 )
 
 const (
-	copies     = 2                // so many other nodes have a node's hours
-	saveEvery  = 10 * time.Second // how late an hour is on disk that has ended
-	handEvery  = 5 * time.Minute  // a look for hours that somebody lacks
-	handTime   = 10 * time.Second // for a node to answer
-	handedBack = 48 * time.Hour   // hours that are offered again, since some come late: a node's clock was put back, or it was down
+	copies     = 2                // number of other nodes that store a node's hourly usage
+	saveEvery  = 10 * time.Second // maximum delay before a finished hour is saved
+	handEvery  = 5 * time.Minute  // interval between replication rounds
+	handTime   = 10 * time.Second // timeout of one request to a peer
+	handedBack = 48 * time.Hour   // period offered again, because downtime or clock changes can delay an hour
 )
 
-// handed says up to which time the hours of a node were offered to another, in this process's life.
+// handed records, by source and destination node, up to which time this process has offered hours.
 type handed map[[2]perigee.NodeID]time.Time
 
-// Run puts hours that have ended on disk, and gives them to the nodes that are to keep them, until ctx ends.
+// Run saves and replicates finished hours until ctx is canceled.
 func (h *Hours) Run(ctx context.Context) error {
 	var handing sync.WaitGroup
 	defer handing.Wait()
@@ -35,7 +35,7 @@ func (h *Hours) Run(ctx context.Context) error {
 			h.HandOver(ctx, time.Now())
 		}
 	})
-	failed := false // as on a full disk, which is said once
+	failed := false // log a persistent error, such as a full disk, only once
 	for control.Pause(ctx, saveEvery); ctx.Err() == nil; control.Pause(ctx, saveEvery) {
 		err := h.Kept.Save(time.Now())
 		if err != nil && !failed {
@@ -46,9 +46,8 @@ func (h *Hours) Run(ctx context.Context) error {
 	return nil
 }
 
-// HandOver offers all hours that are here, whoever counted them, to the nodes that are to have them, and sends what they
-// lack. Since each node with a copy does so, an hour has its copies again some minutes after one of them is lost, and a
-// node that lost its disk gets its own back.
+// HandOver offers every locally stored hour to its replicas and sends the ones they lack. Because every replica
+// does this, a lost copy is replaced within minutes, and a node that lost its disk gets its own usage back.
 func (h *Hours) HandOver(ctx context.Context, now time.Time) {
 	if h.handed == nil {
 		h.handed = handed{}
@@ -78,7 +77,7 @@ func (h *Hours) HandOver(ctx context.Context, now time.Time) {
 	}
 }
 
-// Leave closes the open hour, and gives what this node has counted of late to others before it stops.
+// Leave closes the current hour and replicates this node's recent usage before shutdown.
 func (h *Hours) Leave(ctx context.Context, now time.Time) {
 	if err := h.Kept.Close(now); err != nil {
 		h.Log.Warn("close the hour of usage", "err", err)
@@ -93,8 +92,8 @@ func (h *Hours) Leave(ctx context.Context, now time.Time) {
 	}
 }
 
-// keepers returns who is to have the hours of a node: itself, and others by a draw that each node makes alike, and that a
-// change of members changes for few.
+// keepers returns the nodes that should store a node's usage: the node itself and others chosen by rendezvous
+// hashing, so that a membership change moves few copies.
 func keepers(node perigee.NodeID, alive []perigee.NodeID) []perigee.NodeID {
 	weight := func(id perigee.NodeID) uint64 {
 		d := digest.Sum([]byte(string(node) + " " + string(id)))
@@ -114,7 +113,7 @@ func keepers(node perigee.NodeID, alive []perigee.NodeID) []perigee.NodeID {
 	return others
 }
 
-// alive returns the members that are, sorted.
+// alive returns the sorted IDs of the live members.
 func alive(members []gossip.Member) (out []perigee.NodeID) {
 	for _, m := range members {
 		if m.State == perigee.NodeAlive {
@@ -125,7 +124,7 @@ func alive(members []gossip.Member) (out []perigee.NodeID) {
 	return out
 }
 
-// offer sends a node the hours of another from from on that it lacks.
+// offer sends a peer any of node's hours since from that the peer lacks.
 func (h *Hours) offer(ctx context.Context, node, to perigee.NodeID, from time.Time) error {
 	list, err := h.Kept.Names(node, from, time.Time{})
 	if err != nil || len(list) == 0 {
@@ -154,7 +153,7 @@ func (h *Hours) put(ctx context.Context, to, node perigee.NodeID, name string, b
 	return err
 }
 
-// serveMissing answers which hours are not here.
+// serveMissing responds with the offered hours that this node does not have.
 func (h *Hours) serveMissing(w http.ResponseWriter, r *http.Request) {
 	var offered names
 	if !read(w, r, &offered) {

@@ -16,16 +16,16 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-// book is what this node knows as the home of a budget.
+// book is the state that a budget's coordinator (its home, in package budget) keeps.
 type book struct {
-	turn    chan struct{}    // is taken by who reads or changes what is below, also while others are asked
-	members []perigee.NodeID // the nodes that were asked for what they know
+	turn    chan struct{}    // lock for the fields below; held during requests to peers
+	members []perigee.NodeID // live members when the entries were last gathered
 	entries budget.Book
-	amount  float64 // the month's
-	warned  int     // percent of it
+	amount  float64 // monthly limit
+	warned  int     // highest percentage that has been logged
 }
 
-// tellNext has the node that would be the home of a budget after this one know what was granted.
+// tellNext copies the ledger to the node that would become the coordinator after a failover.
 func (b *Budgets) tellNext(ctx context.Context, id poolID, entries budget.Book, alive []perigee.NodeID) {
 	next := homeOf(id, slices.DeleteFunc(slices.Clone(alive), func(node perigee.NodeID) bool { return node == b.Self }))
 	if next == "" {
@@ -39,7 +39,7 @@ func (b *Budgets) tellNext(ctx context.Context, id poolID, entries budget.Book, 
 	}
 }
 
-// homeOf draws the home of a budget, as each node does alike; "" = nobody is alive.
+// homeOf chooses a budget's coordinator by rendezvous hashing. It returns "" if no node is alive.
 func homeOf(id poolID, alive []perigee.NodeID) perigee.NodeID {
 	weight := func(node perigee.NodeID) uint64 {
 		d := digest.Sum([]byte(id.Name + " " + string(node)))
@@ -59,7 +59,7 @@ func (b *Budgets) serveAsk(w http.ResponseWriter, r *http.Request) {
 	control.WriteJSON(w, http.StatusOK, b.grant(r.Context(), b.peer(r), &q))
 }
 
-// grant answers as the home of a budget. What it lets a node spend is known to another one first.
+// grant handles an allowance request as the coordinator. It replicates a grant before returning it.
 func (b *Budgets) grant(ctx context.Context, node perigee.NodeID, q *homeQuestion) budget.Book {
 	nodes := alive(b.Members())
 	entries := b.enter(ctx, node, q, nodes)
@@ -69,7 +69,7 @@ func (b *Budgets) grant(ctx context.Context, node perigee.NodeID, q *homeQuestio
 	return entries
 }
 
-// enter writes a grant into the book of a budget, and returns a copy of it.
+// enter records a grant and returns a copy of the ledger.
 func (b *Budgets) enter(ctx context.Context, node perigee.NodeID, q *homeQuestion, alive []perigee.NodeID) budget.Book {
 	k := b.book(q.Pool)
 	k.turn <- struct{}{}
@@ -131,7 +131,7 @@ func (b *Budgets) gather(ctx context.Context, q knownQuestion, into budget.Book,
 	all.Wait()
 }
 
-// warn says in the log when most of a budget is spent, and when all is.
+// warn logs once when 80% of a budget is spent, and once at 100%.
 func (b *Budgets) warn(k *book, q *homeQuestion) {
 	if k.amount != q.Amount {
 		k.amount, k.warned = q.Amount, 0

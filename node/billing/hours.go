@@ -1,5 +1,5 @@
-// Package billing is what a node does with the usage that it has counted: it gives closed hours to other nodes, by which
-// they outlive it, and adds up those of all nodes.
+// Package billing replicates hourly usage so that it survives the loss of a node, aggregates it across the cluster,
+// and enforces budgets.
 package billing
 
 import (
@@ -21,7 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/usage"
 )
 
-// Hours are those that this node keeps, its own and others'.
+// Hours manages this node's hourly usage and its copies of other nodes' usage.
 type Hours struct {
 	Self    perigee.NodeID
 	Kept    *usage.History
@@ -32,7 +32,7 @@ type Hours struct {
 	handed handed
 }
 
-// Control adds what other nodes ask.
+// Control registers the routes that other nodes call.
 func (h *Hours) Control(mux *http.ServeMux, errand func(http.Handler) http.Handler) {
 	h.routes(mux, control.MembersOnly, errand)
 }
@@ -44,35 +44,34 @@ func (h *Hours) routes(mux *http.ServeMux, members func(http.HandlerFunc) http.H
 	mux.Handle("POST /usage/hours/{node}/{name}", errand(members(h.servePut)))
 }
 
-// names are those of closed hours, by the node that counted them.
+// names lists the file names of closed hours, by the node that recorded them.
 type names map[perigee.NodeID][]string
 
-// answer is what one node says of a time.
+// answer is one node's usage for a period.
 type answer struct {
 	Rows []usage.Span `json:"rows"`
-	Open time.Time    `json:"open"` // when the hour began that it counts
-	Kept names        `json:"kept"` // closed hours that it has, others' too
+	Open time.Time    `json:"open"` // start of the hour that the node is recording
+	Kept names        `json:"kept"` // closed hours that it stores, including replicas
 }
 
-// Report is what functions used in a time, on all nodes.
+// Report is the usage of all nodes for a period.
 type Report struct {
 	From    time.Time                 `json:"from"`
 	To      time.Time                 `json:"to"` // exclusive
 	Rows    []usage.Span              `json:"rows"`
-	Missing map[perigee.NodeID]string `json:"missing"` // nodes that did not answer, and why: what they counted since their last closed hour is not in the rows
+	Missing map[perigee.NodeID]string `json:"missing"` // errors of unreachable nodes, whose usage since their last closed hour is missing
 }
 
-// Keep leaves out the rows of functions for which f returns false.
+// Keep removes the rows of functions for which f returns false.
 func (r *Report) Keep(f func(function string) bool) {
 	r.Rows = slices.DeleteFunc(r.Rows, func(s usage.Span) bool { return !f(s.Function) })
 }
 
-// Report adds up what all nodes have counted from from on and before to, the hours of those that are gone by the copies
-// that others have.
+// Report totals the cluster's usage in [from, to). It uses replicas for nodes that are unavailable.
 func (h *Hours) Report(ctx context.Context, from, to time.Time, byHour bool) (*Report, error) {
 	report := &Report{From: from, To: to, Missing: map[perigee.NodeID]string{}}
 	sums := usage.Sums{ByHour: byHour}
-	var mu sync.Mutex // guards all around it
+	var mu sync.Mutex // guards report, sums and answered
 	answered := map[perigee.NodeID]answer{}
 	query := fmt.Sprintf("?from=%s&to=%s&by_hour=%t", from.UTC().Format(time.RFC3339), to.UTC().Format(time.RFC3339), byHour)
 	failed := func(p *perigee.Peer, err error) {
@@ -117,8 +116,8 @@ func (h *Hours) Report(ctx context.Context, from, to time.Time, byHour bool) (*R
 	return report, err
 }
 
-// lost says whom to ask for hours that are not in the rows, since who counted them is gone, or its disk: for each one
-// node that has it.
+// lost finds the hours that their source node did not report, because it is down or lost its disk. It assigns each
+// to one node that has a copy.
 func lost(answered map[perigee.NodeID]answer) map[perigee.NodeID]names {
 	out := map[perigee.NodeID]names{}
 	seen := map[string]bool{}
@@ -174,7 +173,7 @@ func (h *Hours) own(from, to time.Time, byHour bool) (a answer, err error) {
 	return a, err
 }
 
-// Serve is Report for a query with from and to, by RFC 3339, and by_hour.
+// Serve calls Report with the query parameters from and to (RFC 3339) and by_hour.
 func (h *Hours) Serve(ctx context.Context, q url.Values) (*Report, error) {
 	from, to, err := times(q)
 	if err != nil {
@@ -206,11 +205,11 @@ func (h *Hours) answer(w http.ResponseWriter, v any, err error) {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(control.StallTime)) // a mesh stream has one
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(control.StallTime)) // mesh streams support deadlines
 	control.WriteJSON(w, http.StatusOK, v)
 }
 
-// sumOf asks a node for the sum of hours that it keeps for others.
+// sumOf requests the total of some hours from a node that stores copies of them.
 func (h *Hours) sumOf(ctx context.Context, id perigee.NodeID, of names, byHour bool) (rows []usage.Span, err error) {
 	question := sumQuestion{of, byHour}
 	if id == h.Self {
@@ -243,7 +242,7 @@ func (h *Hours) serveSum(w http.ResponseWriter, r *http.Request) {
 	h.answer(w, rows, err)
 }
 
-// post sends a question as JSON, and reads the answer into v.
+// post sends a JSON request and decodes the response into v.
 func post(ctx context.Context, to http.RoundTripper, path string, question, v any) error {
 	ctx, cancel := context.WithTimeout(ctx, handTime)
 	defer cancel()
@@ -258,7 +257,7 @@ func post(ctx context.Context, to http.RoundTripper, path string, question, v an
 	return json.Unmarshal(b, v)
 }
 
-// read reads a question, or answers that it is none.
+// read decodes a JSON request. On failure it responds with status 400 and returns false.
 func read(w http.ResponseWriter, r *http.Request, v any) bool {
 	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, control.MaxAnswer)).Decode(v)
 	if err != nil {

@@ -10,13 +10,13 @@ import (
 	"github.com/perigee-edge/perigee/usage"
 )
 
-// Meter holds the requests of a function to its budget, and to that of its account.
+// Meter applies a function's own budget and its account's budgets to its requests.
 type Meter struct {
 	pools     []*pool
 	countOnly []*pool // account budgets whose authors may not stop this function
 }
 
-// For returns the meter of a function; nil = it has no budget.
+// For returns a function's meter, or nil if no budget applies.
 func (b *Budgets) For(function string) *Meter {
 	if m := b.meters.Load(); m != nil {
 		return (*m)[function]
@@ -24,7 +24,7 @@ func (b *Budgets) For(function string) *Meter {
 	return nil
 }
 
-// SpentError says that a request can't run before a budget has more.
+// SpentError reports that a request was rejected because a budget is spent.
 type SpentError struct {
 	Budget string // "function shop" or "account shop"
 	Amount perigee.Amount
@@ -34,14 +34,14 @@ func (e *SpentError) Error() string {
 	return fmt.Sprintf("the budget of %s, %s a month, is spent", e.Budget, e.Amount)
 }
 
-// Spending is what a request costs. The nil Spending costs nothing.
+// Spending tracks the cost of one request. A nil Spending ignores all calls.
 type Spending struct {
 	meter    *Meter
 	reserved []float64
 	spent    []float64
 }
 
-// Begin lets a request begin, or returns a SpentError. It calls waits, if there is one, before it waits for another node.
+// Begin admits a request or returns a SpentError. If it has to wait, it first calls waits, which may be nil.
 func (m *Meter) Begin(ctx context.Context, waits func()) (*Spending, error) {
 	if m == nil {
 		return nil, nil
@@ -62,7 +62,7 @@ func (m *Meter) Begin(ctx context.Context, waits func()) (*Spending, error) {
 	return s, nil
 }
 
-// Add counts a part of what the request used.
+// Add charges additional usage to the request's budgets.
 func (s *Spending) Add(c *usage.Counts) {
 	if s == nil {
 		return
@@ -77,7 +77,7 @@ func (s *Spending) Add(c *usage.Counts) {
 	}
 }
 
-// End says that the request has ended.
+// End releases the request's reservations.
 func (s *Spending) End() {
 	if s == nil {
 		return
@@ -87,7 +87,7 @@ func (s *Spending) End() {
 	}
 }
 
-// rates are prices in numbers: a brake may be off by one part in 10^15, as a bill may not.
+// rates holds prices as floating-point numbers. Unlike a bill, a budget can tolerate rounding errors.
 type rates struct{ request, fuel, pageMicro, byteIn, byteOut float64 }
 
 func ratesOf(p *perigee.Prices) rates {

@@ -11,15 +11,15 @@ import (
 	"github.com/perigee-edge/perigee/usage"
 )
 
-// pool is this node's part in a budget.
+// pool is this node's state for one budget.
 type pool struct {
 	id    poolID
 	terms *perigee.Budget
 	rates rates
 	purse *budget.Purse
-	wake  chan struct{} // has a value when the home is to be asked
+	wake  chan struct{} // signals that the coordinator should be contacted
 
-	alone float64 // up to which this node may spend if the home is silent: an equal part of what was left
+	alone float64 // allowance while the coordinator is unreachable: an equal share of the balance
 
 	mu    sync.Mutex // guards known
 	known budget.Book
@@ -49,7 +49,7 @@ func (p *pool) ask() {
 	}
 }
 
-// keep asks the home of a budget when its purse runs low, one question at a time.
+// keep contacts the coordinator whenever the purse needs it, one request at a time.
 func (b *Budgets) keep(ctx context.Context, p *pool) {
 	for {
 		select {
@@ -66,11 +66,11 @@ func (b *Budgets) keep(ctx context.Context, p *pool) {
 	}
 }
 
-// homeQuestion is what a node asks the home of a budget.
+// homeQuestion is a node's request to a budget's coordinator.
 type homeQuestion struct {
 	Pool     poolID          `json:"pool"`
-	Limit    float64         `json:"limit"`  // what may be spent now
-	Amount   float64         `json:"amount"` // what may be spent in the month
+	Limit    float64         `json:"limit"`  // current limit; below Amount for a throttling budget
+	Amount   float64         `json:"amount"` // limit for the whole month
 	Soft     bool            `json:"soft"`
 	Question budget.Question `json:"question"`
 }
@@ -104,10 +104,10 @@ func (b *Budgets) askHome(ctx context.Context, p *pool) error {
 	return nil
 }
 
-// homeTime is how long a home may take to answer. Less than requests wait.
+// homeTime is the timeout for the coordinator. It is shorter than the time that requests wait for an allowance.
 const homeTime = 1500 * time.Millisecond
 
-// share computes what this node may spend alone, by what it knows now.
+// share recomputes the allowance to use while the coordinator is unreachable.
 func (p *pool) share(self perigee.NodeID, limit float64, nodes int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

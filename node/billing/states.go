@@ -13,15 +13,15 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-// State is how much of a budget is spent.
+// State is the current spending of a budget.
 type State struct {
 	Budget string         `json:"budget"` // "function shop" or "account shop"
 	Month  string         `json:"month"`
 	Terms  perigee.Budget `json:"terms"`
-	Spent  float64        `json:"spent"` // on all nodes, as far as they have told; some seconds old
+	Spent  float64        `json:"spent"` // total of all nodes; may be a few seconds old
 }
 
-// part is what one node knows of a budget.
+// part is one node's copy of a budget's ledger.
 type part struct {
 	Pool    poolID         `json:"pool"`
 	Terms   perigee.Budget `json:"terms"`
@@ -91,7 +91,7 @@ func (b *Budgets) States(ctx context.Context) ([]State, error) {
 	return out, err
 }
 
-// Seen reports whether f is true for a function that the budget is for.
+// Seen reports whether f returns true for any function that the budget applies to.
 func (s *State) Seen(functions map[string]*perigee.Function, f func(*perigee.Function) bool) bool {
 	for _, fn := range functions {
 		if (s.Budget == "function "+fn.Name || s.Budget == "account "+fn.Live.Manifest.Account) && f(fn) {
