@@ -39,7 +39,7 @@ func Make(t *Tariff, month time.Time, rows []usage.Used) *Bill {
 	from := time.Date(month.Year(), month.Month(), 1, 0, 0, 0, 0, time.UTC)
 	b := &Bill{From: from, To: from.AddDate(0, 1, 0), Name: t.Name, Currency: t.Currency, Lines: []Line{}, Unpriced: []string{}}
 	unpriced := map[string]bool{}
-	pools := map[pool]map[user]*big.Int{}
+	pools := map[pool]map[consumer]*big.Int{}
 	for i := range rows {
 		row := &rows[i]
 		for _, u := range units {
@@ -56,22 +56,22 @@ func Make(t *Tariff, month time.Time, rows []usage.Used) *Bill {
 			}
 			at := pool{row.Account, p}
 			if pools[at] == nil {
-				pools[at] = map[user]*big.Int{}
+				pools[at] = map[consumer]*big.Int{}
 			}
-			who := user{row.Function, row.Region}
-			if pools[at][who] == nil {
-				pools[at][who] = new(big.Int)
+			key := consumer{row.Function, row.Region}
+			if pools[at][key] == nil {
+				pools[at][key] = new(big.Int)
 			}
-			pools[at][who].Add(pools[at][who], n)
+			pools[at][key].Add(pools[at][key], n)
 		}
 	}
 	b.Unpriced = append(b.Unpriced, slices.Sorted(maps.Keys(unpriced))...)
-	for at, users := range pools {
-		b.Lines = append(b.Lines, at.lines(users)...)
+	for at, consumers := range pools {
+		b.Lines = append(b.Lines, at.lines(consumers)...)
 	}
 	slices.SortFunc(b.Lines, func(a, b Line) int {
 		return cmp.Or(cmp.Compare(a.Account, b.Account), cmp.Compare(a.Function, b.Function), cmp.Compare(a.Region, b.Region),
-			cmp.Compare(order(a.Of), order(b.Of)), b.Price.r().Cmp(a.Price.r()), cmp.Compare(a.Tier, b.Tier))
+			cmp.Compare(unitOrder(a.Of), unitOrder(b.Of)), b.Price.r().Cmp(a.Price.r()), cmp.Compare(a.Tier, b.Tier))
 	})
 	for i := range b.Lines {
 		b.Total = Decimal{new(big.Rat).Add(b.Total.r(), b.Lines[i].Cost.r())}
@@ -79,7 +79,9 @@ func Make(t *Tariff, month time.Time, rows []usage.Used) *Bill {
 	return b
 }
 
-func order(of string) int { return slices.IndexFunc(units, func(u unit) bool { return u.name == of }) }
+func unitOrder(of string) int {
+	return slices.IndexFunc(units, func(u unit) bool { return u.name == of })
+}
 
 // quantity returns the billable amount of a unit, in raw counter units.
 func (t *Tariff) quantity(u *unit, c *usage.Counts) *big.Int {
@@ -106,20 +108,20 @@ type pool struct {
 	price   *Price
 }
 
-type user struct {
+type consumer struct {
 	function string
 	region   perigee.Region
 }
 
 // lines divides a pool's usage into tiers. Each consumer gets a proportional share of each tier, in whole counter
 // units.
-func (at pool) lines(users map[user]*big.Int) []Line {
-	who := slices.SortedFunc(maps.Keys(users), func(a, b user) int {
+func (at pool) lines(consumers map[consumer]*big.Int) []Line {
+	sorted := slices.SortedFunc(maps.Keys(consumers), func(a, b consumer) int {
 		return cmp.Or(cmp.Compare(a.function, b.function), cmp.Compare(a.region, b.region))
 	})
-	left, total := make([]*big.Int, len(who)), new(big.Int)
-	for i, w := range who {
-		left[i] = users[w]
+	left, total := make([]*big.Int, len(sorted)), new(big.Int)
+	for i, w := range sorted {
+		left[i] = consumers[w]
 		total.Add(total, left[i])
 	}
 	size := new(big.Rat).SetInt64(unitOf(at.price.Of).size)
@@ -139,7 +141,7 @@ func (at pool) lines(users map[user]*big.Int) []Line {
 			quantity := new(big.Rat).SetInt(n)
 			quantity.Quo(quantity, size)
 			out = append(out, Line{
-				Account: at.account, Function: who[j].function, Region: who[j].region, Of: at.price.Of, Tier: tier.name,
+				Account: at.account, Function: sorted[j].function, Region: sorted[j].region, Of: at.price.Of, Tier: tier.name,
 				Quantity: Decimal{quantity}, Price: Decimal{tier.price}, Cost: Decimal{new(big.Rat).Mul(quantity, tier.price)},
 			})
 		}

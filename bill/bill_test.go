@@ -194,14 +194,14 @@ func TestTariffErrors(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                                 "currency:",
 		"currency = \"EUR\"":               "price: there is no price",
-		"currency = \"euro\"\n[[price]]\n": "tariff.toml:1:1: currency: \"euro\" is no currency",
+		"currency = \"euro\"\n[[price]]\n": "tariff.toml:1:1: currency: \"euro\" is not a valid currency",
 		price + "price = 0.2":              "tariff.toml:4:1: price[0].price: got a number with a fraction: want text in double quotes",
-		price + "price = \"0,2\"":          "tariff.toml:4:1: price[0].price: \"0,2\" is no price: use a decimal like \"0.20\"",
+		price + "price = \"0,2\"":          "tariff.toml:4:1: price[0].price: \"0,2\" is not a valid price: use a decimal like \"0.20\"",
 		price + "prise = \"1\"":            "prise",
-		price + "price = \"1\"\nper = 12":  "tariff.toml:5:1: price[0].per: 12 is no power of ten",
+		price + "price = \"1\"\nper = 12":  "tariff.toml:5:1: price[0].per: 12 is not a power of ten",
 		price + "price = \"1\"\nfree = 5\n[[price.step]]\nabove = 5\nprice = \"1\"":               "tariff.toml:7:1: price[0].step[0].above: 5 is not above 5",
-		price + "price = \"1\"\n[[price]]\nof = \"fuel\"\nprice = \"2\"":                          "tariff.toml:6:1: price[1].of: fuel has two prices in the regions that no price names",
-		price + "price = \"1\"\n[[price]]\nof = \"time\"\nprice = \"2\"":                          "price[1].of: \"time\" has no price here: use one of requests, fuel",
+		price + "price = \"1\"\n[[price]]\nof = \"fuel\"\nprice = \"2\"":                          "tariff.toml:6:1: price[1].of: fuel has two prices without regions",
+		price + "price = \"1\"\n[[price]]\nof = \"time\"\nprice = \"2\"":                          "price[1].of: \"time\" is not a known unit: use one of requests, fuel",
 		price + "price = \"1\"\nregions = [\"fra\",\"fra\"]\n[[price]]\nof=\"fuel\"\nprice=\"2\"": "fuel has two prices in fra",
 	} {
 		if _, err := ParseTariff("tariff.toml", []byte(text)); err == nil || !strings.Contains(err.Error(), want) {

@@ -35,8 +35,8 @@ func (d Decimal) Round(n int) string { return d.r().FloatString(n) }
 // MarshalJSON returns d as a number.
 func (d Decimal) MarshalJSON() ([]byte, error) { return []byte(d.String()), nil }
 
-// point is like String but always includes a decimal point, so that CSV importers do not infer an integer column.
-func (d Decimal) point() string {
+// withPoint is like String but always includes a decimal point, so that CSV importers do not infer an integer column.
+func (d Decimal) withPoint() string {
 	if s := d.String(); strings.Contains(s, ".") {
 		return s
 	}

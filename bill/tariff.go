@@ -111,10 +111,10 @@ var (
 func (t *Tariff) check() error {
 	var bad strict.Problems
 	if !currency.MatchString(t.Currency) {
-		bad.Add("currency", "%q is no currency: use its three capitals by ISO 4217, like \"EUR\"", t.Currency)
+		bad.Add("currency", "%q is not a valid currency: use a three-letter ISO 4217 code, like \"EUR\"", t.Currency)
 	}
 	if t.Name == "" {
-		bad.Add("name", "it is empty: say who sells, or leave the key out")
+		bad.Add("name", "the name is empty: enter the provider, or omit the key")
 	}
 	if len(t.Prices) == 0 {
 		bad.Add("price", "there is no price: add [[price]] with of and price")
@@ -127,23 +127,23 @@ func (t *Tariff) check() error {
 			for i := range units {
 				names[i] = units[i].name
 			}
-			bad.Add(key+"of", "%q has no price here: use one of %s", p.Of, strings.Join(names, ", "))
+			bad.Add(key+"of", "%q is not a known unit: use one of %s", p.Of, strings.Join(names, ", "))
 		}
 		if !decimal.MatchString(p.Price) {
-			bad.Add(key+"price", "%q is no price: use a decimal like \"0.20\"", p.Price)
+			bad.Add(key+"price", "%q is not a valid price: use a decimal like \"0.20\"", p.Price)
 		}
 		if !powerOfTen(p.Per) {
-			bad.Add(key+"per", "%d is no power of ten: use 1, 1000, 1_000_000 and so on, by which prices stay exact", p.Per)
+			bad.Add(key+"per", "%d is not a power of ten: use 1, 1000, 1_000_000 and so on, so that prices stay exact", p.Per)
 		}
 		last := p.Free
 		for j, s := range p.Steps {
 			key := fmt.Sprintf("%sstep[%d].", key, j)
 			if s.Above <= last {
-				bad.Add(key+"above", "%d is not above %d: steps go up, and begin above what is free", s.Above, last)
+				bad.Add(key+"above", "%d is not above %d: thresholds must increase and exceed the free amount", s.Above, last)
 			}
 			last = s.Above
 			if !decimal.MatchString(s.Price) {
-				bad.Add(key+"price", "%q is no price: use a decimal like \"0.20\"", s.Price)
+				bad.Add(key+"price", "%q is not a valid price: use a decimal like \"0.20\"", s.Price)
 			}
 		}
 		regions := p.Regions
@@ -153,7 +153,7 @@ func (t *Tariff) check() error {
 		for _, r := range regions {
 			at := priceKey{p.Of, r}
 			if _, twice := taken[at]; twice {
-				where := "in the regions that no price names"
+				where := "without regions"
 				if r != "" {
 					where = "in " + string(r)
 				}
@@ -174,17 +174,17 @@ func powerOfTen(n uint64) bool {
 
 // priceOf returns the price of a unit in a region, or nil if there is none.
 func (t *Tariff) priceOf(of string, region perigee.Region) *Price {
-	var elsewhere *Price
+	var fallback *Price
 	for i := range t.Prices {
 		switch p := &t.Prices[i]; {
 		case p.Of != of:
 		case slices.Contains(p.Regions, region):
 			return p
 		case len(p.Regions) == 0:
-			elsewhere = p
+			fallback = p
 		}
 	}
-	return elsewhere
+	return fallback
 }
 
 // tier is a range of monthly usage that has one price.

@@ -21,8 +21,8 @@ type Entry struct {
 	Allowed float64 `json:"allowed"` // total for the month, including Spent
 }
 
-// taken returns the amount that is unavailable to other nodes.
-func (e Entry) taken() float64 { return max(e.Spent, e.Allowed) }
+// committed returns the amount that is unavailable to other nodes.
+func (e Entry) committed() float64 { return max(e.Spent, e.Allowed) }
 
 // Book is the ledger of a budget for one month, by node.
 type Book map[perigee.NodeID]Entry
@@ -39,7 +39,7 @@ func (b Book) Merge(o Book) {
 // Taken returns the total that has been spent or granted.
 func (b Book) Taken() (sum float64) {
 	for _, e := range b {
-		sum += e.taken()
+		sum += e.committed()
 	}
 	return sum
 }
@@ -71,7 +71,7 @@ func (b Book) Grant(node perigee.NodeID, q *Question, limit float64) Entry {
 	}
 	if give >= q.Least && give > 0 {
 		e := q.Entry
-		e.Allowed = e.taken() + give
+		e.Allowed = e.committed() + give
 		b[node] = e
 	}
 	return b[node]

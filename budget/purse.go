@@ -175,7 +175,7 @@ func (p *Purse) Answer(q *Question, e Entry) {
 	switch {
 	case e.Seq == p.entry.Seq && e.Seq == q.Seq:
 		p.entry.Allowed = e.Allowed
-		p.denied = q.Want > 0 && e.Allowed <= q.taken()
+		p.denied = q.Want > 0 && e.Allowed <= q.committed()
 		p.exhausted = p.denied && q.Allowed <= q.Spent
 	case e.Seq > p.entry.Seq: // the clock was set back; make sure that the home accepts the next question
 		p.entry.Seq = e.Seq

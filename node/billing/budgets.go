@@ -71,9 +71,9 @@ func (b *Budgets) Control(mux *http.ServeMux) {
 }
 
 func (b *Budgets) routes(mux *http.ServeMux, members func(http.HandlerFunc) http.Handler) {
-	mux.Handle("POST /budget/ask", members(b.serveAsk))
-	mux.Handle("POST /budget/known", members(b.serveKnown))
-	mux.Handle("GET /budget", members(func(w http.ResponseWriter, _ *http.Request) { control.WriteJSON(w, http.StatusOK, b.parts()) }))
+	mux.Handle("POST /budget/ask", members(b.serveAllowance))
+	mux.Handle("POST /budget/known", members(b.serveLedger))
+	mux.Handle("GET /budget", members(func(w http.ResponseWriter, _ *http.Request) { control.WriteJSON(w, http.StatusOK, b.ledgerCopies()) }))
 }
 
 // Run maintains this node's allowances until ctx is canceled.
@@ -92,14 +92,14 @@ func (b *Budgets) Run(ctx context.Context) error {
 		b.mu.Lock()
 		pools := maps.Clone(b.pools)
 		if !slices.Equal(nodes, before) { // drop the ledgers that another node now coordinates
-			maps.DeleteFunc(b.books, func(id poolID, _ *book) bool { return homeOf(id, nodes) != b.Self })
+			maps.DeleteFunc(b.books, func(id poolID, _ *book) bool { return coordinatorOf(id, nodes) != b.Self })
 		}
 		b.mu.Unlock()
 		for _, p := range pools {
 			if running[p] == nil {
 				ctx, cancel := context.WithCancel(ctx)
 				running[p] = cancel
-				all.Go(func() { b.keep(ctx, p) })
+				all.Go(func() { b.maintainAllowance(ctx, p) })
 				if p.purse.Entry().Spent > 0 {
 					p.ask() // before the next request has to wait
 				}
@@ -125,16 +125,16 @@ func (b *Budgets) Run(ctx context.Context) error {
 	}
 }
 
-func (b *Budgets) serveKnown(w http.ResponseWriter, r *http.Request) {
-	var q knownQuestion
-	if !read(w, r, &q) {
+func (b *Budgets) serveLedger(w http.ResponseWriter, r *http.Request) {
+	var q ledgerRequest
+	if !readJSON(w, r, &q) {
 		return
 	}
 	control.WriteJSON(w, http.StatusOK, b.exchange(q))
 }
 
-// exchange applies a knownQuestion and returns this node's entries.
-func (b *Budgets) exchange(q knownQuestion) budget.Book {
+// exchange applies a ledgerRequest and returns this node's entries.
+func (b *Budgets) exchange(q ledgerRequest) budget.Book {
 	b.mu.Lock()
 	p := b.pools[q.Pool]
 	b.mu.Unlock()
@@ -146,18 +146,18 @@ func (b *Budgets) exchange(q knownQuestion) budget.Book {
 			p.purse.Release(time.Now())
 		}
 	}
-	return b.known(q.Pool)
+	return b.localLedger(q.Pool)
 }
 
-// knownQuestion requests a node's copy of a budget's ledger, and optionally sends it newer entries.
-type knownQuestion struct {
+// ledgerRequest requests a node's copy of a budget's ledger, and optionally sends it newer entries.
+type ledgerRequest struct {
 	Pool    poolID      `json:"pool"`
 	Tells   budget.Book `json:"tells"`
 	Release bool        `json:"release,omitempty"` // give up unused allowance first; older releases ignore it
 }
 
-// known returns this node's copy of a ledger, with its own entry up to date.
-func (b *Budgets) known(id poolID) budget.Book {
+// localLedger returns this node's copy of a ledger, with its own entry up to date.
+func (b *Budgets) localLedger(id poolID) budget.Book {
 	b.mu.Lock()
 	p := b.pools[id]
 	b.mu.Unlock()

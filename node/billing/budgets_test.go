@@ -143,7 +143,7 @@ func TestBudgetHomeSilent(t *testing.T) {
 		nodes := c.spenders(fuelBudget("f", "300"))
 		stop := c.run(nodes)
 		time.Sleep(time.Second)
-		home := homeOf(poolID{"function f", time.Now().Format("2006-01")}, alive(c.members()))
+		home := coordinatorOf(poolID{"function f", time.Now().Format("2006-01")}, alive(c.members()))
 		c.silent.Store(home)
 		sum, first := uint64(0), uint64(0)
 		for id, b := range nodes {

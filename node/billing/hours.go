@@ -29,7 +29,7 @@ type Hours struct {
 	To      func(perigee.NodeID) http.RoundTripper // the control connection to a member
 	Log     *slog.Logger
 
-	handed handed
+	offeredUntil offeredUntil
 }
 
 // Control registers the routes that other nodes call.
@@ -47,8 +47,8 @@ func (h *Hours) routes(mux *http.ServeMux, members func(http.HandlerFunc) http.H
 // names lists the file names of closed hours, by the node that recorded them.
 type names map[perigee.NodeID][]string
 
-// answer is one node's usage for a period.
-type answer struct {
+// nodeUsage is one node's usage for a period.
+type nodeUsage struct {
 	Rows []usage.Span `json:"rows"`
 	Open time.Time    `json:"open"` // start of the hour that the node is recording
 	Kept names        `json:"kept"` // closed hours that it stores, including replicas
@@ -72,7 +72,7 @@ func (h *Hours) Report(ctx context.Context, from, to time.Time, byHour bool) (*R
 	report := &Report{From: from, To: to, Missing: map[perigee.NodeID]string{}}
 	sums := usage.Sums{ByHour: byHour}
 	var mu sync.Mutex // guards report, sums and answered
-	answered := map[perigee.NodeID]answer{}
+	answered := map[perigee.NodeID]nodeUsage{}
 	query := fmt.Sprintf("?from=%s&to=%s&by_hour=%t", from.UTC().Format(time.RFC3339), to.UTC().Format(time.RFC3339), byHour)
 	failed := func(p *perigee.Peer, err error) {
 		mu.Lock()
@@ -96,7 +96,7 @@ func (h *Hours) Report(ctx context.Context, from, to time.Time, byHour bool) (*R
 	if err != nil {
 		return nil, err
 	}
-	asked := lost(answered)
+	asked := unreportedHours(answered)
 	err = control.AskAll(ctx, members, "", func(ctx context.Context, p *perigee.Peer) error {
 		if asked[p.ID] == nil {
 			return nil
@@ -116,9 +116,9 @@ func (h *Hours) Report(ctx context.Context, from, to time.Time, byHour bool) (*R
 	return report, err
 }
 
-// lost finds the hours that their source node did not report, because it is down or lost its disk. It assigns each
+// unreportedHours finds the hours that their source node did not report, because it is down or lost its disk. It assigns each
 // to one node that has a copy.
-func lost(answered map[perigee.NodeID]answer) map[perigee.NodeID]names {
+func unreportedHours(answered map[perigee.NodeID]nodeUsage) map[perigee.NodeID]names {
 	out := map[perigee.NodeID]names{}
 	seen := map[string]bool{}
 	for id, a := range answered {
@@ -144,7 +144,7 @@ func lost(answered map[perigee.NodeID]answer) map[perigee.NodeID]names {
 	return out
 }
 
-func (h *Hours) ask(ctx context.Context, id perigee.NodeID, query string, from, to time.Time, byHour bool) (a answer, err error) {
+func (h *Hours) ask(ctx context.Context, id perigee.NodeID, query string, from, to time.Time, byHour bool) (a nodeUsage, err error) {
 	if id == h.Self {
 		return h.own(from, to, byHour)
 	}
@@ -156,7 +156,7 @@ func (h *Hours) ask(ctx context.Context, id perigee.NodeID, query string, from, 
 	return a, json.NewDecoder(io.LimitReader(resp.Body, control.MaxAnswer)).Decode(&a)
 }
 
-func (h *Hours) own(from, to time.Time, byHour bool) (a answer, err error) {
+func (h *Hours) own(from, to time.Time, byHour bool) (a nodeUsage, err error) {
 	sums := usage.Sums{ByHour: byHour}
 	if a.Open, err = h.Kept.Own(&sums, time.Now(), from, to); err != nil {
 		return a, err
@@ -175,14 +175,14 @@ func (h *Hours) own(from, to time.Time, byHour bool) (a answer, err error) {
 
 // Serve calls Report with the query parameters from and to (RFC 3339) and by_hour.
 func (h *Hours) Serve(ctx context.Context, q url.Values) (*Report, error) {
-	from, to, err := times(q)
+	from, to, err := parsePeriod(q)
 	if err != nil {
 		return nil, err
 	}
 	return h.Report(ctx, from, to, q.Get("by_hour") == "true")
 }
 
-func times(q url.Values) (from, to time.Time, err error) {
+func parsePeriod(q url.Values) (from, to time.Time, err error) {
 	from, err1 := time.Parse(time.RFC3339, q.Get("from"))
 	to, err2 := time.Parse(time.RFC3339, q.Get("to"))
 	return from, to, errors.Join(err1, err2)
@@ -190,18 +190,18 @@ func times(q url.Values) (from, to time.Time, err error) {
 
 func (h *Hours) serveOwn(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
-	from, to, err := times(q)
+	from, to, err := parsePeriod(q)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
 	a, err := h.own(from, to, q.Get("by_hour") == "true")
-	h.answer(w, a, err)
+	h.respond(w, a, err)
 }
 
-func (h *Hours) answer(w http.ResponseWriter, v any, err error) {
+func (h *Hours) respond(w http.ResponseWriter, v any, err error) {
 	if err != nil {
-		h.Log.Warn("read hours of usage", "err", err)
+		h.Log.Warn("read hourly usage", "err", err)
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
@@ -211,19 +211,19 @@ func (h *Hours) answer(w http.ResponseWriter, v any, err error) {
 
 // sumOf requests the total of some hours from a node that stores copies of them.
 func (h *Hours) sumOf(ctx context.Context, id perigee.NodeID, of names, byHour bool) (rows []usage.Span, err error) {
-	question := sumQuestion{of, byHour}
+	question := sumRequest{of, byHour}
 	if id == h.Self {
 		return h.sum(&question)
 	}
 	return rows, post(ctx, h.To(id), "/usage/hours/sum", question, &rows)
 }
 
-type sumQuestion struct {
+type sumRequest struct {
 	Of     names `json:"of"`
 	ByHour bool  `json:"by_hour"`
 }
 
-func (h *Hours) sum(q *sumQuestion) ([]usage.Span, error) {
+func (h *Hours) sum(q *sumRequest) ([]usage.Span, error) {
 	sums := usage.Sums{ByHour: q.ByHour}
 	for node, list := range q.Of {
 		if err := h.Kept.Add(&sums, node, list); err != nil {
@@ -234,17 +234,17 @@ func (h *Hours) sum(q *sumQuestion) ([]usage.Span, error) {
 }
 
 func (h *Hours) serveSum(w http.ResponseWriter, r *http.Request) {
-	var q sumQuestion
-	if !read(w, r, &q) {
+	var q sumRequest
+	if !readJSON(w, r, &q) {
 		return
 	}
 	rows, err := h.sum(&q)
-	h.answer(w, rows, err)
+	h.respond(w, rows, err)
 }
 
 // post sends a JSON request and decodes the response into v.
 func post(ctx context.Context, to http.RoundTripper, path string, question, v any) error {
-	ctx, cancel := context.WithTimeout(ctx, handTime)
+	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
 	body, err := json.Marshal(question)
 	if err != nil {
@@ -257,8 +257,8 @@ func post(ctx context.Context, to http.RoundTripper, path string, question, v an
 	return json.Unmarshal(b, v)
 }
 
-// read decodes a JSON request. On failure it responds with status 400 and returns false.
-func read(w http.ResponseWriter, r *http.Request, v any) bool {
+// readJSON decodes a JSON request. On failure it responds with status 400 and returns false.
+func readJSON(w http.ResponseWriter, r *http.Request, v any) bool {
 	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, control.MaxAnswer)).Decode(v)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)

@@ -160,7 +160,7 @@ func TestGoneNode(t *testing.T) {
 	check("one has stopped amid an hour", 1)
 	c.nodes["syd-1"].down.Store(false)
 	c.handOver(now) // its hours have two copies again
-	for _, id := range keepers("fra-1", []perigee.NodeID{"fra-2", "wdc-1", "syd-1", "sao-1"})[:1] {
+	for _, id := range replicasOf("fra-1", []perigee.NodeID{"fra-2", "wdc-1", "syd-1", "sao-1"})[:1] {
 		c.start(id, now) // one loses its disk
 	}
 	check("a copy was lost", 0)
@@ -180,8 +180,8 @@ func TestKeepers(t *testing.T) {
 	}
 	moved := 0
 	for _, node := range all {
-		before, after := keepers(node, all), keepers(node, all[1:])
-		if len(before) != copies+1 || !slices.Contains(before, node) {
+		before, after := replicasOf(node, all), replicasOf(node, all[1:])
+		if len(before) != replicaCount+1 || !slices.Contains(before, node) {
 			t.Fatalf("the hours of %s are on %v", node, before)
 		}
 		if !slices.Equal(before, after) {

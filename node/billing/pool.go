@@ -19,7 +19,7 @@ type pool struct {
 	purse *budget.Purse
 	wake  chan struct{} // signals that the coordinator should be contacted
 
-	alone float64 // allowance while the coordinator is unreachable: an equal share of the balance
+	fallback float64 // allowance while the coordinator is unreachable: an equal share of the balance
 
 	mu    sync.Mutex // guards known
 	known budget.Book
@@ -49,25 +49,25 @@ func (p *pool) ask() {
 	}
 }
 
-// keep contacts the coordinator whenever the purse needs it, one request at a time.
-func (b *Budgets) keep(ctx context.Context, p *pool) {
+// maintainAllowance contacts the coordinator whenever the purse needs it, one request at a time.
+func (b *Budgets) maintainAllowance(ctx context.Context, p *pool) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-p.wake:
 		}
-		if err := b.askHome(ctx, p); err != nil && ctx.Err() == nil {
-			b.Log.Debug("ask for more of a budget", "budget", p.id.Name, "err", err)
-			p.purse.Allow(p.alone)
+		if err := b.requestAllowance(ctx, p); err != nil && ctx.Err() == nil {
+			b.Log.Debug("request budget allowance", "budget", p.id.Name, "err", err)
+			p.purse.Allow(p.fallback)
 			control.Pause(ctx, 200*time.Millisecond)
 			p.ask()
 		}
 	}
 }
 
-// homeQuestion is a node's request to a budget's coordinator.
-type homeQuestion struct {
+// allowanceRequest is a node's request to a budget's coordinator.
+type allowanceRequest struct {
 	Pool     poolID          `json:"pool"`
 	Limit    float64         `json:"limit"`  // current limit; below Amount for a throttling budget
 	Amount   float64         `json:"amount"` // limit for the whole month
@@ -75,22 +75,22 @@ type homeQuestion struct {
 	Question budget.Question `json:"question"`
 }
 
-func (b *Budgets) askHome(ctx context.Context, p *pool) error {
+func (b *Budgets) requestAllowance(ctx context.Context, p *pool) error {
 	now := time.Now()
 	nodes := alive(b.Members())
 	amount := p.terms.Amount.Float()
 	limit := limitAt(p.terms, now)
 	p.purse.Set(limit, len(nodes))
-	q := homeQuestion{Pool: p.id, Limit: limit, Amount: amount, Soft: p.terms.Then == perigee.BudgetWarn, Question: p.purse.Question(now)}
-	if p.alone == 0 {
-		p.share(b.Self, limit, len(nodes))
+	q := allowanceRequest{Pool: p.id, Limit: limit, Amount: amount, Soft: p.terms.Then == perigee.BudgetWarn, Question: p.purse.Question(now)}
+	if p.fallback == 0 {
+		p.updateFallback(b.Self, limit, len(nodes))
 	}
-	home := homeOf(p.id, nodes)
+	home := coordinatorOf(p.id, nodes)
 	var entries budget.Book
 	if home == b.Self {
 		entries = b.grant(ctx, b.Self, &q)
 	} else {
-		ctx, cancel := context.WithTimeout(ctx, homeTime)
+		ctx, cancel := context.WithTimeout(ctx, coordinatorTimeout)
 		defer cancel()
 		if err := post(ctx, b.To(home), "/budget/ask", &q, &entries); err != nil {
 			return err
@@ -100,18 +100,18 @@ func (b *Budgets) askHome(ctx context.Context, p *pool) error {
 	p.known.Merge(entries)
 	p.mu.Unlock()
 	p.purse.Answer(&q.Question, entries[b.Self])
-	p.share(b.Self, limit, len(nodes))
+	p.updateFallback(b.Self, limit, len(nodes))
 	return nil
 }
 
-// homeTime is the timeout for the coordinator. It is shorter than the time that requests wait for an allowance.
-const homeTime = 1500 * time.Millisecond
+// coordinatorTimeout is the timeout for the coordinator. It is shorter than the time that requests wait for an allowance.
+const coordinatorTimeout = 1500 * time.Millisecond
 
-// share recomputes the allowance to use while the coordinator is unreachable.
-func (p *pool) share(self perigee.NodeID, limit float64, nodes int) {
+// updateFallback recomputes the allowance to use while the coordinator is unreachable.
+func (p *pool) updateFallback(self perigee.NodeID, limit float64, nodes int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	own := p.purse.Entry()
 	p.known[self] = own
-	p.alone = max(own.Spent, own.Allowed) + max(0, limit-p.known.Taken())/float64(max(1, nodes))
+	p.fallback = max(own.Spent, own.Allowed) + max(0, limit-p.known.Taken())/float64(max(1, nodes))
 }

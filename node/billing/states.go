@@ -21,23 +21,23 @@ type State struct {
 	Spent  float64        `json:"spent"` // total of all nodes; may be a few seconds old
 }
 
-// part is one node's copy of a budget's ledger.
-type part struct {
+// ledgerCopy is one node's copy of a budget's ledger.
+type ledgerCopy struct {
 	Pool    poolID         `json:"pool"`
 	Terms   perigee.Budget `json:"terms"`
 	Entries budget.Book    `json:"entries"`
 }
 
-func (b *Budgets) parts() []part {
+func (b *Budgets) ledgerCopies() []ledgerCopy {
 	b.mu.Lock()
 	pools := make([]*pool, 0, len(b.pools))
 	for _, p := range b.pools {
 		pools = append(pools, p)
 	}
 	b.mu.Unlock()
-	out := make([]part, len(pools))
+	out := make([]ledgerCopy, len(pools))
 	for i, p := range pools {
-		out[i] = part{p.id, *p.terms, b.known(p.id)}
+		out[i] = ledgerCopy{p.id, *p.terms, b.localLedger(p.id)}
 	}
 	return out
 }
@@ -47,34 +47,34 @@ func (b *Budgets) States(ctx context.Context) ([]State, error) {
 	books, terms := map[poolID]budget.Book{}, map[poolID]perigee.Budget{}
 	var mu sync.Mutex // guards both
 	err := control.AskAll(ctx, b.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
-		parts := b.parts()
+		ledgerCopies := b.ledgerCopies()
 		if p.ID != b.Self {
 			resp, err := control.Get(ctx, b.To(p.ID), "/budget")
 			if err != nil {
 				return err
 			}
 			defer resp.Body.Close()
-			parts = nil
-			if err := json.NewDecoder(io.LimitReader(resp.Body, control.MaxAnswer)).Decode(&parts); err != nil {
+			ledgerCopies = nil
+			if err := json.NewDecoder(io.LimitReader(resp.Body, control.MaxAnswer)).Decode(&ledgerCopies); err != nil {
 				return err
 			}
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		for _, part := range parts {
-			if books[part.Pool] == nil {
-				books[part.Pool], terms[part.Pool] = budget.Book{}, part.Terms
+		for _, ledgerCopy := range ledgerCopies {
+			if books[ledgerCopy.Pool] == nil {
+				books[ledgerCopy.Pool], terms[ledgerCopy.Pool] = budget.Book{}, ledgerCopy.Terms
 			}
 			// A node's own entry is newer than a copy with the same sequence number.
-			if own, ok := part.Entries[p.ID]; ok {
+			if own, ok := ledgerCopy.Entries[p.ID]; ok {
 				own.Seq++
-				part.Entries[p.ID] = own
+				ledgerCopy.Entries[p.ID] = own
 			}
-			books[part.Pool].Merge(part.Entries)
+			books[ledgerCopy.Pool].Merge(ledgerCopy.Entries)
 		}
 		return nil
 	}, func(p *perigee.Peer, err error) {
-		b.Log.Debug("ask what is spent of budgets", "peer", p.ID, "err", err)
+		b.Log.Debug("fetch budget spending", "peer", p.ID, "err", err)
 	})
 	out := []State{}
 	for id, book := range books {

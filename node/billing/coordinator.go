@@ -18,29 +18,29 @@ import (
 
 // book is the state that a budget's coordinator (its home, in package budget) keeps.
 type book struct {
-	turn    chan struct{}    // lock for the fields below; held during requests to peers
+	lock    chan struct{}    // lock for the fields below; held during requests to peers
 	members []perigee.NodeID // live members when the entries were last gathered
 	entries budget.Book
 	amount  float64 // monthly limit
 	warned  int     // highest percentage that has been logged
 }
 
-// tellNext copies the ledger to the node that would become the coordinator after a failover.
-func (b *Budgets) tellNext(ctx context.Context, id poolID, entries budget.Book, alive []perigee.NodeID) {
-	next := homeOf(id, slices.DeleteFunc(slices.Clone(alive), func(node perigee.NodeID) bool { return node == b.Self }))
+// replicateLedger copies the ledger to the node that would become the coordinator after a failover.
+func (b *Budgets) replicateLedger(ctx context.Context, id poolID, entries budget.Book, alive []perigee.NodeID) {
+	next := coordinatorOf(id, slices.DeleteFunc(slices.Clone(alive), func(node perigee.NodeID) bool { return node == b.Self }))
 	if next == "" {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	var has budget.Book
-	if err := post(ctx, b.To(next), "/budget/known", knownQuestion{Pool: id, Tells: entries}, &has); err != nil {
-		b.Log.Debug("tell what is known of a budget", "peer", next, "err", err)
+	if err := post(ctx, b.To(next), "/budget/known", ledgerRequest{Pool: id, Tells: entries}, &has); err != nil {
+		b.Log.Debug("replicate budget ledger", "peer", next, "err", err)
 	}
 }
 
-// homeOf chooses a budget's coordinator by rendezvous hashing. It returns "" if no node is alive.
-func homeOf(id poolID, alive []perigee.NodeID) perigee.NodeID {
+// coordinatorOf chooses a budget's coordinator by rendezvous hashing. It returns "" if no node is alive.
+func coordinatorOf(id poolID, alive []perigee.NodeID) perigee.NodeID {
 	weight := func(node perigee.NodeID) uint64 {
 		d := digest.Sum([]byte(id.Name + " " + string(node)))
 		return binary.BigEndian.Uint64(d[:])
@@ -51,32 +51,32 @@ func homeOf(id poolID, alive []perigee.NodeID) perigee.NodeID {
 	return slices.MaxFunc(alive, func(a, b perigee.NodeID) int { return cmp.Compare(weight(a), weight(b)) })
 }
 
-func (b *Budgets) serveAsk(w http.ResponseWriter, r *http.Request) {
-	var q homeQuestion
-	if !read(w, r, &q) {
+func (b *Budgets) serveAllowance(w http.ResponseWriter, r *http.Request) {
+	var q allowanceRequest
+	if !readJSON(w, r, &q) {
 		return
 	}
 	control.WriteJSON(w, http.StatusOK, b.grant(r.Context(), b.peer(r), &q))
 }
 
 // grant handles an allowance request as the coordinator. It replicates a grant before returning it.
-func (b *Budgets) grant(ctx context.Context, node perigee.NodeID, q *homeQuestion) budget.Book {
+func (b *Budgets) grant(ctx context.Context, node perigee.NodeID, q *allowanceRequest) budget.Book {
 	nodes := alive(b.Members())
-	entries := b.enter(ctx, node, q, nodes)
+	entries := b.recordGrant(ctx, node, q, nodes)
 	if entries[node].Allowed > q.Question.Allowed {
-		b.tellNext(ctx, q.Pool, entries, nodes)
+		b.replicateLedger(ctx, q.Pool, entries, nodes)
 	}
 	return entries
 }
 
-// enter records a grant and returns a copy of the ledger.
-func (b *Budgets) enter(ctx context.Context, node perigee.NodeID, q *homeQuestion, alive []perigee.NodeID) budget.Book {
+// recordGrant records a grant and returns a copy of the ledger.
+func (b *Budgets) recordGrant(ctx context.Context, node perigee.NodeID, q *allowanceRequest, alive []perigee.NodeID) budget.Book {
 	k := b.book(q.Pool)
-	k.turn <- struct{}{}
-	defer func() { <-k.turn }()
+	k.lock <- struct{}{}
+	defer func() { <-k.lock }()
 	if !slices.Equal(alive, k.members) {
-		k.entries.Merge(b.known(q.Pool))
-		b.gather(ctx, knownQuestion{Pool: q.Pool}, k.entries, alive, control.AskTime)
+		k.entries.Merge(b.localLedger(q.Pool))
+		b.gather(ctx, ledgerRequest{Pool: q.Pool}, k.entries, alive, control.AskTime)
 		k.members = alive
 	}
 	limit := q.Limit
@@ -86,7 +86,7 @@ func (b *Budgets) enter(ctx context.Context, node perigee.NodeID, q *homeQuestio
 	if e := k.entries.Grant(node, &q.Question, limit); q.Question.Want > 0 && e.Allowed <= e.Spent {
 		// The node is about to reject requests. First reclaim the allowances that other nodes have not used.
 		holders := slices.DeleteFunc(slices.Clone(alive), func(id perigee.NodeID) bool { return k.entries[id].Allowed <= k.entries[id].Spent })
-		b.gather(ctx, knownQuestion{Pool: q.Pool, Release: true}, k.entries, holders, homeTime/2)
+		b.gather(ctx, ledgerRequest{Pool: q.Pool, Release: true}, k.entries, holders, coordinatorTimeout/2)
 		k.entries.Grant(node, &q.Question, limit)
 	}
 	b.warn(k, q)
@@ -102,37 +102,37 @@ func (b *Budgets) book(id poolID) *book {
 			b.books = map[poolID]*book{}
 		}
 		maps.DeleteFunc(b.books, func(has poolID, _ *book) bool { return has.subject() == id.subject() && has.Month < id.Month })
-		k = &book{turn: make(chan struct{}, 1), entries: budget.Book{}}
+		k = &book{lock: make(chan struct{}, 1), entries: budget.Book{}}
 		b.books[id] = k
 	}
 	return k
 }
 
 // gather sends q to the given nodes and merges their entries into a book.
-func (b *Budgets) gather(ctx context.Context, q knownQuestion, into budget.Book, nodes []perigee.NodeID, timeout time.Duration) {
+func (b *Budgets) gather(ctx context.Context, q ledgerRequest, into budget.Book, nodes []perigee.NodeID, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var mu sync.Mutex // guards into
 	var all sync.WaitGroup
 	for _, node := range nodes {
 		all.Go(func() {
-			var knows budget.Book
+			var entries budget.Book
 			if node == b.Self {
-				knows = b.exchange(q)
-			} else if err := post(ctx, b.To(node), "/budget/known", q, &knows); err != nil {
-				b.Log.Debug("ask what is known of a budget", "peer", node, "err", err)
+				entries = b.exchange(q)
+			} else if err := post(ctx, b.To(node), "/budget/known", q, &entries); err != nil {
+				b.Log.Debug("fetch budget ledger", "peer", node, "err", err)
 				return
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			into.Merge(knows)
+			into.Merge(entries)
 		})
 	}
 	all.Wait()
 }
 
 // warn logs once when 80% of a budget is spent, and once at 100%.
-func (b *Budgets) warn(k *book, q *homeQuestion) {
+func (b *Budgets) warn(k *book, q *allowanceRequest) {
 	if k.amount != q.Amount {
 		k.amount, k.warned = q.Amount, 0
 	}

@@ -16,22 +16,22 @@ import (
 )
 
 const (
-	copies     = 2                // number of other nodes that store a node's hourly usage
-	saveEvery  = 10 * time.Second // maximum delay before a finished hour is saved
-	handEvery  = 5 * time.Minute  // interval between replication rounds
-	handTime   = 10 * time.Second // timeout of one request to a peer
-	handedBack = 48 * time.Hour   // period offered again, because downtime or clock changes can delay an hour
+	replicaCount   = 2                // number of other nodes that store a node's hourly usage
+	saveEvery      = 10 * time.Second // maximum delay before a finished hour is saved
+	replicateEvery = 5 * time.Minute  // interval between replication rounds
+	peerTimeout    = 10 * time.Second // timeout of one request to a peer
+	reofferWindow  = 48 * time.Hour   // period offered again, because downtime or clock changes can delay an hour
 )
 
-// handed records, by source and destination node, up to which time this process has offered hours.
-type handed map[[2]perigee.NodeID]time.Time
+// offeredUntil records, by source and destination node, up to which time this process has offered hours.
+type offeredUntil map[[2]perigee.NodeID]time.Time
 
 // Run saves and replicates finished hours until ctx is canceled.
 func (h *Hours) Run(ctx context.Context) error {
 	var handing sync.WaitGroup
 	defer handing.Wait()
 	handing.Go(func() {
-		for control.Pause(ctx, handEvery); ctx.Err() == nil; control.Pause(ctx, handEvery) {
+		for control.Pause(ctx, replicateEvery); ctx.Err() == nil; control.Pause(ctx, replicateEvery) {
 			h.HandOver(ctx, time.Now())
 		}
 	})
@@ -49,30 +49,30 @@ func (h *Hours) Run(ctx context.Context) error {
 // HandOver offers every locally stored hour to its replicas and sends the ones they lack. Because every replica
 // does this, a lost copy is replaced within minutes, and a node that lost its disk gets its own usage back.
 func (h *Hours) HandOver(ctx context.Context, now time.Time) {
-	if h.handed == nil {
-		h.handed = handed{}
+	if h.offeredUntil == nil {
+		h.offeredUntil = offeredUntil{}
 	}
 	nodes, err := h.Kept.Nodes()
 	if err != nil {
-		h.Log.Warn("hand over hours of usage", "err", err)
+		h.Log.Warn("replicate hourly usage", "err", err)
 		return
 	}
 	members := alive(h.Members())
 	for _, node := range nodes {
-		for _, to := range keepers(node, members) {
+		for _, to := range replicasOf(node, members) {
 			if to == h.Self {
 				continue
 			}
 			at := [2]perigee.NodeID{node, to}
-			from := h.handed[at]
+			from := h.offeredUntil[at]
 			if !from.IsZero() {
-				from = from.Add(-handedBack)
+				from = from.Add(-reofferWindow)
 			}
 			if err := h.offer(ctx, node, to, from); err != nil {
-				h.Log.Debug("hand over hours of usage", "node", node, "peer", to, "err", err)
+				h.Log.Debug("replicate hourly usage", "node", node, "peer", to, "err", err)
 				continue
 			}
-			h.handed[at] = now
+			h.offeredUntil[at] = now
 		}
 	}
 }
@@ -82,19 +82,19 @@ func (h *Hours) Leave(ctx context.Context, now time.Time) {
 	if err := h.Kept.Close(now); err != nil {
 		h.Log.Warn("close the hour of usage", "err", err)
 	}
-	for _, to := range keepers(h.Self, alive(h.Members())) {
+	for _, to := range replicasOf(h.Self, alive(h.Members())) {
 		if to == h.Self {
 			continue
 		}
-		if err := h.offer(ctx, h.Self, to, now.Add(-handedBack)); err != nil {
-			h.Log.Debug("hand over hours of usage", "peer", to, "err", err)
+		if err := h.offer(ctx, h.Self, to, now.Add(-reofferWindow)); err != nil {
+			h.Log.Debug("replicate hourly usage", "peer", to, "err", err)
 		}
 	}
 }
 
-// keepers returns the nodes that should store a node's usage: the node itself and others chosen by rendezvous
+// replicasOf returns the nodes that should store a node's usage: the node itself and others chosen by rendezvous
 // hashing, so that a membership change moves few copies.
-func keepers(node perigee.NodeID, alive []perigee.NodeID) []perigee.NodeID {
+func replicasOf(node perigee.NodeID, alive []perigee.NodeID) []perigee.NodeID {
 	weight := func(id perigee.NodeID) uint64 {
 		d := digest.Sum([]byte(string(node) + " " + string(id)))
 		return binary.BigEndian.Uint64(d[:])
@@ -106,7 +106,7 @@ func keepers(node perigee.NodeID, alive []perigee.NodeID) []perigee.NodeID {
 		}
 		return 1
 	})
-	others = others[:min(copies, len(others))]
+	others = others[:min(replicaCount, len(others))]
 	if slices.Contains(alive, node) {
 		others = append(others, node)
 	}
@@ -147,7 +147,7 @@ func (h *Hours) offer(ctx context.Context, node, to perigee.NodeID, from time.Ti
 }
 
 func (h *Hours) put(ctx context.Context, to, node perigee.NodeID, name string, b []byte) error {
-	ctx, cancel := context.WithTimeout(ctx, handTime)
+	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
 	_, err := control.Post(ctx, h.To(to), "/usage/hours/"+string(node)+"/"+name, b)
 	return err
@@ -156,7 +156,7 @@ func (h *Hours) put(ctx context.Context, to, node perigee.NodeID, name string, b
 // serveMissing responds with the offered hours that this node does not have.
 func (h *Hours) serveMissing(w http.ResponseWriter, r *http.Request) {
 	var offered names
-	if !read(w, r, &offered) {
+	if !readJSON(w, r, &offered) {
 		return
 	}
 	missing := names{}
@@ -171,7 +171,7 @@ func (h *Hours) serveMissing(w http.ResponseWriter, r *http.Request) {
 			return found
 		})
 	}
-	h.answer(w, missing, nil)
+	h.respond(w, missing, nil)
 }
 
 func (h *Hours) servePut(w http.ResponseWriter, r *http.Request) {
