@@ -68,7 +68,7 @@ var adminRoutes = []struct {
 	{route: "GET /v1/explain/route", request: "GET /v1/explain/route?url=shop.localhost", needs: anyKey},
 	{route: "POST /v1/plan", needs: anyKey, status: 409},
 	{route: "POST /v1/what-if", body: literalBody("{}"), needs: anyKey},
-	{route: admin.InvokePath, request: "GET /v1/invoke/shop/", needs: anyKey, reads: true, resident: true},
+	{route: admin.InvokePath, request: "GET /v1/invoke/shop/", needs: anyKey, reads: true}, // redirected outside the residency
 
 	{route: "GET /v1/usage", needs: deployKey, filtered: true},
 	{route: "GET /v1/usage", request: "GET /v1/usage?function=shop", needs: deployKey},
@@ -102,6 +102,8 @@ var adminRoutes = []struct {
 	{route: "POST /v1/placement", body: placementChange, needs: placementKey},
 
 	{route: "GET /v1/backup", needs: operatorKey, reads: true},
+	{route: "GET /v1/restore", needs: operatorKey},
+	{route: "PUT /v1/restore/{function}/{item}", request: "PUT /v1/restore/shop/state", needs: operatorKey, status: 409, resident: true},
 	{route: "POST /v1/certs/renew", needs: operatorKey, status: 409},
 	{route: "POST /v1/certs/import", needs: operatorKey, status: 409},
 	{route: "POST /v1/upgrade", needs: adminSocket},

@@ -23,13 +23,13 @@ func (n *Node) serveInvoke(w http.ResponseWriter, r *http.Request, rest string) 
 		fail(w, http.StatusBadRequest, fmt.Errorf("invoke: want %s<function>/<path>", admin.InvokePath))
 		return
 	}
-	if err := n.checkResidency(name); err != nil {
-		fail(w, http.StatusForbidden, err)
-		return
-	}
 	if kind := r.Header.Get(edgeproxy.HeaderTrigger); kind != "" {
 		if err := n.mayRead(r)(name); err != nil {
 			fail(w, statusOf(err), err)
+			return
+		}
+		if err := n.checkResidency(name); err != nil {
+			fail(w, http.StatusForbidden, err)
 			return
 		}
 		if kind == perigee.TriggerCron {

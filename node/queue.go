@@ -92,6 +92,12 @@ func (n *Node) serveQueue(w http.ResponseWriter, r *http.Request) {
 	if !n.mayPeek(w, r, n.Claims()) {
 		return
 	}
+	if do := r.URL.Query().Get("do"); do != "retry" && do != "purge" { // the request may carry a message
+		if err := n.checkResidency(function); err != nil {
+			fail(w, http.StatusForbidden, err)
+			return
+		}
+	}
 	h, err := state.Home(n.View(), function)
 	if err != nil {
 		fail(w, http.StatusServiceUnavailable, err)

@@ -71,7 +71,7 @@ func newCronRun(t *target) *cobra.Command {
 			"`perigee cron ls` does not list it.",
 		Example: "  perigee cron run digest /nightly",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.residentClient(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}

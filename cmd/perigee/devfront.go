@@ -146,14 +146,15 @@ func showProblem(w http.ResponseWriter, r *http.Request, text string) {
 // listen prints what the function logs, and keeps it for a while.
 func (f *front) listen(ctx context.Context) {
 	var last time.Time // when the last printed line was logged: who asks again gets it again
-	for ctx.Err() == nil {
+	for attempt := 0; ctx.Err() == nil; attempt++ {
 		ctx, cancel := context.WithCancel(ctx)
 		since := last
 		f.mu.Lock()
 		name := f.name
 		f.renamed = cancel
 		f.mu.Unlock()
-		_ = f.fleet.Operator().Logs(ctx, name, node.LogsQuery{Follow: true}, func(e node.LogEvent) error {
+		members := f.fleet.Members() // try each in turn, because nodes outside the residency refuse
+		_ = members[attempt%len(members)].Client().Logs(ctx, name, node.LogsQuery{Follow: true}, func(e node.LogEvent) error {
 			if e.Line != nil && e.Line.Time.After(since) {
 				last = e.Line.Time
 				fmt.Fprintln(f.stderr, e.Line.Text)

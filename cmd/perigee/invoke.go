@@ -26,7 +26,7 @@ func newInvoke(t *target) *cobra.Command {
 			"status is 1 if the HTTP status is 400 or higher.",
 		Example: "  perigee invoke hello\n  perigee invoke hello -p '/orders?id=7' -H 'Perigee-Prefer-Region: fra' -d @order.json",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.residentClient(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}

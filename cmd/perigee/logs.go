@@ -26,7 +26,7 @@ func newLogs(t *target) *cobra.Command {
 			if since < 0 {
 				return usagef("--since %v: want a time that has passed, like 10m", since)
 			}
-			p, err := t.person(cmd.Context())
+			p, err := t.residentClient(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}

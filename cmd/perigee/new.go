@@ -74,7 +74,7 @@ func newNew(t *target) *cobra.Command {
 			copyGuest := lang == "go" && guest == ""
 			var err error
 			if copyGuest {
-				guest, err = "./"+guestDir, writeGuest(dir)
+				guest, err = "./"+guestDir, copyGuestModule(dir)
 			} else if guest != "" {
 				guest, err = filepath.Abs(guest)
 			}
@@ -120,7 +120,7 @@ func free(dir string) error {
 // against the version that matches this binary.
 const guestDir = "third_party/perigee-guest"
 
-func writeGuest(project string) error {
+func copyGuestModule(project string) error {
 	source, err := release.Guest()
 	if err != nil {
 		return err

@@ -10,9 +10,11 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/configs"
 	"github.com/perigee-edge/perigee/internal/identity"
 	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 const (
@@ -43,6 +45,30 @@ func (t *target) signer(ctx context.Context) (*node.Person, error) {
 		return nil, fmt.Errorf("this changes the cluster and must be signed, but there is no %s beside the node's settings: give one with --key, or go where it is, or log in with `perigee login TOKEN` and use --context", operatorKey)
 	}
 	return p, err
+}
+
+// residentClient is like person, but reconnects if the node is outside the function's residency. On a node's own
+// machine it keeps the local connection, and the node refuses the request.
+func (t *target) residentClient(ctx context.Context, function string) (*node.Person, error) {
+	p, err := t.person(ctx)
+	if err != nil || !p.Remote() {
+		return p, err
+	}
+	fn, _, err := p.Function(ctx, function)
+	if err != nil || len(fn.Policy().Residency) == 0 {
+		return p, nil // the command's own request reports any error
+	}
+	nodes, errNodes := p.Nodes(ctx)
+	regions, errRegions := p.Regions(ctx)
+	if err := errors.Join(errNodes, errRegions); err != nil {
+		return nil, err
+	}
+	if self := slices.IndexFunc(nodes, func(n node.NodeStatus) bool { return n.Self }); self >= 0 {
+		if _, ok := placement.Allowed(&perigee.Policy{Residency: fn.Policy().Residency}, nodes[self].NodeClaims, perigee.NewRegions(regions)); ok {
+			return p, nil
+		}
+	}
+	return t.allowedNode(ctx, p, function)
 }
 
 // close closes the connection, if any.

@@ -22,7 +22,7 @@ func newTriggerTest(t *target) *cobra.Command {
 			"the signature has been verified. See docs/triggers.md for the event formats.",
 		Example: "  perigee trigger test digest /collect -d '{\"text\": \"hello\"}'\n  perigee trigger test shop /paid -d @invoice.json",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.residentClient(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
