@@ -32,7 +32,7 @@ func visibleCommands() []*cobra.Command {
 	return all
 }
 
-var shellWord = regexp.MustCompile(`(?:'[^']*'|"[^"]*"|[^\s'"])+`)
+var shellWord = regexp.MustCompile(`(?:\$\([^)]*\)|'[^']*'|"[^"]*"|[^\s'"])+`)
 
 // exampleArguments returns the arguments of each perigee command in a shell snippet.
 func exampleArguments(example string) (commands [][]string) {
