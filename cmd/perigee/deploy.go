@@ -81,13 +81,13 @@ func newDeploy(t *target) *cobra.Command {
 			}
 			built, archive, err := pack(ctx, dir, project.Options{Name: m.Name}, !noBuild, cmd.ErrOrStderr())
 			if errors.As(err, new(*exec.ExitError)) {
-				return fmt.Errorf("%w: mend it, or use the Wasm file as it is with --no-build", err)
+				return fmt.Errorf("%w: fix the build, or skip it with --no-build", err)
 			}
 			if err != nil {
 				return err
 			}
 			if name != "" {
-				if err := rehostRoutes(ctx, p, m, dir, cmd.ErrOrStderr()); err != nil {
+				if err := rehostRoutes(ctx, p, built.Manifest, dir, cmd.ErrOrStderr()); err != nil {
 					return err
 				}
 			}
