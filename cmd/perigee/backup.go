@@ -18,11 +18,13 @@ func newBackup(t *target) *cobra.Command {
 	var via string
 	c := &cobra.Command{
 		Use: "backup FILE", Short: "Back up cluster metadata, function bundles and key-value data to a file",
-		Long: "A backup contains the cluster's configuration, the code of live revisions and rollback targets, and the buckets\n" +
-			"and queues of functions. It omits the code and data of functions whose placement excludes the node that takes it,\n" +
-			"and names those functions. Take another backup for them on an allowed node, or select one with --node.\n" +
-			"The file is verified while it is written, and an incomplete file is deleted.\n\n" +
-			"A restore needs operator.key and cannot decrypt secrets or imported certificates. Store those separately.",
+		Long: "A backup contains the cluster's configuration, the code of live revisions and rollback targets, and\n" +
+			"the buckets and queues of functions. It omits the code and data of functions whose placement\n" +
+			"excludes the node that takes it, and names those functions. Take another backup for them on an\n" +
+			"allowed node, or select one with --node. The file is verified while it is written, and an incomplete\n" +
+			"file is deleted.\n\n" +
+			"A restore needs operator.key and cannot decrypt secrets or imported certificates. Store those\n" +
+			"separately.",
 		Example: "  perigee backup perigee-$(date +%F).backup\n  perigee backup --node wdc-1 us.backup",
 		Args:    exactly("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {

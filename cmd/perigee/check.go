@@ -32,9 +32,9 @@ type checked struct {
 func newCheck(t *target) *cobra.Command {
 	return &cobra.Command{
 		Use: "check [DIR|FILE…]", Short: "Validate a function without a cluster",
-		Long: "Check a project directory, a JavaScript, TypeScript or Python file, a manifest (.toml) or a WebAssembly module.\n" +
-			"Source files are bundled and modules are compiled as for a deploy. Neither the function nor its build command\n" +
-			"is run, so build the project first.\n\n" +
+		Long: "Check a project directory, a JavaScript, TypeScript or Python file, a manifest (.toml) or a\n" +
+			"WebAssembly module. Source files are bundled and modules are compiled as for a deploy. Neither the\n" +
+			"function nor its build command is run, so build the project first.\n\n" +
 			"The exit status is 1 if anything is rejected. Warnings do not affect it.",
 		Example: "  perigee check\n  perigee check app.ts\n  perigee check hello/ world/\n  perigee check --json hello.wasm",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -171,9 +171,9 @@ func (c *checked) manifestFile(path string) {
 
 func (c *checked) manifest(m *perigee.Manifest) {
 	if err := placement.Check(m.Name, &m.Placement, nil); err != nil {
-		c.fail(misplaced("", err))
+		c.fail(placementError("", err))
 	} else if err := placement.Check(m.Name, &m.Placement, perigee.BuiltinRegions()); err != nil {
-		for line := range strings.SplitSeq(misplaced("", err).Error(), "\n") {
+		for line := range strings.SplitSeq(placementError("", err).Error(), "\n") {
 			c.Warnings = append(c.Warnings, line+" (so it is with the built-in regions: `perigee plan` asks the cluster, which may have others)")
 		}
 	} else {

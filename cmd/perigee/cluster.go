@@ -36,7 +36,7 @@ func newClusterInit(t *target) *cobra.Command {
 			if _, ok := perigee.BuiltinRegions().Lookup(perigee.Region(region)); !ok {
 				return fmt.Errorf("there is no region %q: `perigee region ls --builtin` lists those that a cluster can start with; it can add others later", region)
 			}
-			m := newMade(dir, region)
+			m := newClusterFiles(dir, region)
 			if _, err := set.parse(m.Config); err != nil {
 				return err
 			}
@@ -59,8 +59,8 @@ func newClusterInit(t *target) *cobra.Command {
 	return c
 }
 
-// made describes a new cluster and the paths of its files.
-type made struct {
+// clusterFiles describes a new cluster and the paths of its files.
+type clusterFiles struct {
 	Cluster     perigee.ClusterID `json:"cluster"`
 	Node        perigee.NodeID    `json:"node"`
 	Region      string            `json:"region"`
@@ -71,12 +71,12 @@ type made struct {
 	Next        string            `json:"next"` // the command to run next
 }
 
-func newMade(dir, region string) made {
-	return made{Region: region, Config: filepath.Join(dir, localConfig), OperatorKey: filepath.Join(dir, operatorKey), Root: filepath.Join(dir, rootKey), Data: filepath.Join(dir, "data")}
+func newClusterFiles(dir, region string) clusterFiles {
+	return clusterFiles{Region: region, Config: filepath.Join(dir, localConfig), OperatorKey: filepath.Join(dir, operatorKey), Root: filepath.Join(dir, rootKey), Data: filepath.Join(dir, "data")}
 }
 
 // write creates the cluster and its files. It never overwrites a file.
-func (m *made) write(set *settings, found node.FoundConfig) error {
+func (m *clusterFiles) write(set *settings, found node.FoundConfig) error {
 	if err := m.begin(m.Config, m.OperatorKey, m.Root); err != nil {
 		return err
 	}
@@ -91,7 +91,7 @@ func (m *made) write(set *settings, found node.FoundConfig) error {
 }
 
 // begin creates the directory and checks that none of the files exists.
-func (m *made) begin(files ...string) error {
+func (m *clusterFiles) begin(files ...string) error {
 	if err := os.MkdirAll(filepath.Dir(m.Config), 0o700); err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func (m *made) begin(files ...string) error {
 }
 
 // save writes the root CA and node.toml.
-func (m *made) save(set *settings, founded *node.Founded) error {
+func (m *clusterFiles) save(set *settings, founded *node.Founded) error {
 	if err := identity.SaveSecret(m.Root, founded.Root); err != nil {
 		return err
 	}
@@ -115,7 +115,7 @@ func (m *made) save(set *settings, founded *node.Founded) error {
 	return set.write(m.Config)
 }
 
-func (m *made) report(t *target, cmd *cobra.Command) error {
+func (m *clusterFiles) report(t *target, cmd *cobra.Command) error {
 	if t.json {
 		return printJSON(cmd.OutOrStdout(), m)
 	}

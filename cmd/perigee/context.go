@@ -222,13 +222,13 @@ func newContextUse(t *target) *cobra.Command {
 				return err
 			}
 			return t.say(cmd, listedContext{Name: c.Name, Current: true, Cluster: c.Cluster, Role: c.Role, Addrs: c.Addrs},
-				"commands now go to cluster %s, as %s%s\n", c.Cluster, c.Role, insteadOf())
+				"commands now go to cluster %s, as %s%s\n", c.Cluster, c.Role, precedenceNote())
 		},
 	}
 }
 
-// insteadOf returns a note if the environment or a node.toml takes precedence over the current context.
-func insteadOf() string {
+// precedenceNote returns a note if the environment or a node.toml takes precedence over the current context.
+func precedenceNote() string {
 	switch {
 	case os.Getenv(contextEnv) != "":
 		return fmt.Sprintf(" (but %s=%s goes first)", contextEnv, os.Getenv(contextEnv))

@@ -73,7 +73,7 @@ func newDeploy(t *target) *cobra.Command {
 					return err
 				}
 			}
-			if err := satisfied(plan); err != nil {
+			if err := checkSatisfiable(plan); err != nil {
 				return err
 			}
 			if err := checkSecrets(ctx, p, m, dir); err != nil {

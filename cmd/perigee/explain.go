@@ -74,7 +74,7 @@ func explainState(cmd *cobra.Command, p *node.Person, function string) error {
 
 func explainPlacement(cmd *cobra.Command, s *node.FunctionStatus) error {
 	w := cmd.OutOrStdout()
-	rules := spellPolicy(s.Policy())
+	rules := formatPolicy(s.Policy())
 	if len(rules) == 0 {
 		rules = []string{"no [placement]: any node may hold it, two do"}
 	}
@@ -102,7 +102,7 @@ func explainPlacement(cmd *cobra.Command, s *node.FunctionStatus) error {
 		return err
 	}
 	if s.Calls != nil {
-		fmt.Fprintf(w, "\nCalled %s.\n", spellCalls(s.Calls))
+		fmt.Fprintf(w, "\nCalled %s.\n", formatCalls(s.Calls))
 	}
 	for _, o := range s.Offers[:min(len(s.Offers), 3)] {
 		fmt.Fprintf(w, "One more holder, %s in %s, would save callers %d ms of waiting in each second; from %d on demand adds one.\n", o.Node, o.Region, o.Gain, placement.EnterGain)
@@ -117,8 +117,8 @@ func explainPlacement(cmd *cobra.Command, s *node.FunctionStatus) error {
 	return nil
 }
 
-// spellCalls formats request rates, for example "3.2 times a second from syd, 0.5 from fra".
-func spellCalls(c *placement.Calls) string {
+// formatCalls formats request rates, for example "3.2 times a second from syd, 0.5 from fra".
+func formatCalls(c *placement.Calls) string {
 	regions := slices.SortedFunc(maps.Keys(c.Rates), func(a, b perigee.Region) int {
 		return cmp.Or(cmp.Compare(c.Rates[b], c.Rates[a]), cmp.Compare(a, b))
 	})
@@ -179,7 +179,7 @@ func explainRoute(cmd *cobra.Command, e *node.RouteExplanation) error {
 		fmt.Fprintf(w, "A client in %s reaches %s in %s%s.\n", e.Client, e.Entry, e.Region, away)
 	}
 	if e.Nearer != nil {
-		fmt.Fprint(w, spellNearer(e.Nearer))
+		fmt.Fprint(w, formatNearer(e.Nearer))
 	}
 	if r := e.Refusal; r != nil {
 		fmt.Fprintf(w, "%s answers %d: %s\n", e.Function, r.Status, r.Detail)
@@ -224,8 +224,8 @@ func explainRoute(cmd *cobra.Command, e *node.RouteExplanation) error {
 	return nil
 }
 
-// spellNearer describes how the client is directed to a nearer gateway. It returns "" if there is none.
-func spellNearer(n *edgeproxy.Nearer) string {
+// formatNearer describes how the client is directed to a nearer gateway. It returns "" if there is none.
+func formatNearer(n *edgeproxy.Nearer) string {
 	if n.Node == "" {
 		return ""
 	}
@@ -286,7 +286,7 @@ func newWhatIf(t *target) *cobra.Command {
 			} else {
 				err = printOutcome(cmd, &o)
 			}
-			if err == nil && troubled(&o) {
+			if err == nil && hasProblems(&o) {
 				return errReported
 			}
 			return err
@@ -319,8 +319,8 @@ func readWhatIf(ask *node.WhatIf, add []string, rate string) error {
 	return nil
 }
 
-// troubled reports whether the outcome has unsatisfied rules, rejected requests or overloaded nodes.
-func troubled(o *placement.Outcome) bool {
+// hasProblems reports whether the outcome has unsatisfied rules, rejected requests or overloaded nodes.
+func hasProblems(o *placement.Outcome) bool {
 	for _, f := range o.Functions {
 		if len(f.Unsatisfied) > 0 {
 			return true
@@ -344,13 +344,13 @@ func printOutcome(cmd *cobra.Command, o *placement.Outcome) error {
 	}
 	fmt.Fprintf(w, "%d functions stay as they are, %d change; %d bundles are copied, %s\n", o.Same, len(o.Functions), o.Copies, o.Bytes)
 	for _, f := range o.Functions {
-		fmt.Fprintf(w, "\n%s: %s -> %s", f.Function, somewhere(f.Before), somewhere(f.After))
+		fmt.Fprintf(w, "\n%s: %s -> %s", f.Function, formatReplicas(f.Before), formatReplicas(f.After))
 		if f.Copy > 0 {
 			fmt.Fprintf(w, ", copies %s", f.Copy)
 		}
 		fmt.Fprintln(w)
 		if f.Calls != nil {
-			fmt.Fprintf(w, "  called %s\n", spellCalls(f.Calls))
+			fmt.Fprintf(w, "  called %s\n", formatCalls(f.Calls))
 		}
 		for _, id := range f.After {
 			if gain := f.Gains[id]; gain > 0 {
@@ -381,8 +381,8 @@ func printOutcome(cmd *cobra.Command, o *placement.Outcome) error {
 	return nil
 }
 
-// somewhere formats a list of replicas that may be empty.
-func somewhere(ids []perigee.NodeID) string {
+// formatReplicas formats a list of replicas that may be empty.
+func formatReplicas(ids []perigee.NodeID) string {
 	if len(ids) == 0 {
 		return "nowhere"
 	}

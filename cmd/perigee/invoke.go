@@ -104,7 +104,7 @@ func (t *target) invoke(cmd *cobra.Command, p *node.Person, function string, r *
 	if t.json {
 		b, err := io.ReadAll(resp.Body)
 		if err != nil {
-			return cutOff(perigee.Bytes(len(b)), err)
+			return truncatedError(perigee.Bytes(len(b)), err)
 		}
 		if last := resp.Trailer.Get(edgeproxy.ReceiptHeader); last != "" {
 			receipt = last
@@ -122,7 +122,7 @@ func (t *target) invoke(cmd *cobra.Command, p *node.Person, function string, r *
 			fmt.Fprintf(cmd.ErrOrStderr(), "receipt: %s\n", receipt)
 		}
 		if n, err := io.Copy(cmd.OutOrStdout(), resp.Body); err != nil {
-			return cutOff(perigee.Bytes(n), err)
+			return truncatedError(perigee.Bytes(n), err)
 		}
 		if last := resp.Trailer.Get(edgeproxy.ReceiptHeader); last != "" {
 			fmt.Fprintf(cmd.ErrOrStderr(), "receipt at the end: %s\n", last)
@@ -134,6 +134,6 @@ func (t *target) invoke(cmd *cobra.Command, p *node.Person, function string, r *
 	return nil
 }
 
-func cutOff(after perigee.Bytes, err error) error {
+func truncatedError(after perigee.Bytes, err error) error {
 	return fmt.Errorf("the response was cut off after %s: %w: the function failed on the way, or answered more than max_response in node.toml allows; the log of the node that ran it says which", size(after), err)
 }

@@ -69,7 +69,7 @@ func newKeyLs(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			tokens = append(tokens, founders(status, tokens)...)
+			tokens = append(tokens, genesisKeys(status, tokens)...)
 			keys := []node.TokenStatus{}
 			out := newTable("KEY", "ROLE", "FUNCTIONS", "HOSTS", "PLACEMENTS", "STATE", "ACCOUNTS")
 			for _, k := range tokens {
@@ -85,19 +85,19 @@ func newKeyLs(t *target) *cobra.Command {
 				if k.Scope.PlacementOnly {
 					role = "placement"
 				}
-				accounts := all(k.Scope.Accounts)
+				accounts := formatPatterns(k.Scope.Accounts)
 				if len(k.Scope.Accounts) == 0 && len(k.Scope.Functions) > 0 {
 					accounts = "(unshared)"
 				}
-				out.row(k.Redeemed, role, all(k.Scope.Functions), all(k.Scope.Hosts), all(k.Scope.Placements), state, accounts)
+				out.row(k.Redeemed, role, formatPatterns(k.Scope.Functions), formatPatterns(k.Scope.Hosts), formatPatterns(k.Scope.Placements), state, accounts)
 			}
 			return t.print(cmd, keys, out)
 		},
 	}
 }
 
-// founders returns the operator keys that created or restored the cluster. These keys have no token.
-func founders(status node.Status, tokens []node.TokenStatus) (keys []node.TokenStatus) {
+// genesisKeys returns the operator keys that created or restored the cluster. These keys have no token.
+func genesisKeys(status node.Status, tokens []node.TokenStatus) (keys []node.TokenStatus) {
 	epochs, _ := record.OpenGenesis(status.Record) // an invalid record yields no keys
 	for _, e := range epochs {
 		key := record.KeyIDOf(e.Genesis.Operator)
@@ -111,8 +111,8 @@ func founders(status node.Status, tokens []node.TokenStatus) (keys []node.TokenS
 	return keys
 }
 
-// all formats the patterns of a scope. An empty list allows everything.
-func all(patterns []string) string {
+// formatPatterns formats the patterns of a scope. An empty list allows everything.
+func formatPatterns(patterns []string) string {
 	if len(patterns) == 0 {
 		return "all"
 	}

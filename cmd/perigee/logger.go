@@ -16,28 +16,28 @@ func newLogger(w io.Writer, cfg configs.Node) *slog.Logger {
 	}
 	opts := &slog.HandlerOptions{Level: level}
 	if cfg.LogFormat == "json" {
-		return slog.New(onceEach{Handler: slog.NewJSONHandler(w, opts)})
+		return slog.New(dedupHandler{Handler: slog.NewJSONHandler(w, opts)})
 	}
-	return slog.New(onceEach{Handler: slog.NewTextHandler(w, opts)})
+	return slog.New(dedupHandler{Handler: slog.NewTextHandler(w, opts)})
 }
 
-// onceEach keeps only the last value of each key in a log line. Components add keys to a shared logger, and many
+// dedupHandler keeps only the last value of each key in a log line. Components add keys to a shared logger, and many
 // JSON parsers reject or mishandle duplicates. Keys inside groups are not deduplicated, because Perigee uses no
 // groups.
-type onceEach struct {
+type dedupHandler struct {
 	slog.Handler
 	attrs []slog.Attr // deduplicated attributes added to every line
 }
 
-func (h onceEach) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return onceEach{h.Handler, merged(h.attrs, attrs)}
+func (h dedupHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return dedupHandler{h.Handler, merged(h.attrs, attrs)}
 }
 
-func (h onceEach) WithGroup(name string) slog.Handler {
+func (h dedupHandler) WithGroup(name string) slog.Handler {
 	return h.Handler.WithAttrs(h.attrs).WithGroup(name)
 }
 
-func (h onceEach) Handle(ctx context.Context, r slog.Record) error {
+func (h dedupHandler) Handle(ctx context.Context, r slog.Record) error {
 	attrs := make([]slog.Attr, 0, r.NumAttrs())
 	r.Attrs(func(a slog.Attr) bool {
 		attrs = append(attrs, a)

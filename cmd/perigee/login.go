@@ -37,7 +37,7 @@ func newLogin(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := nameFree(name, token); err != nil {
+			if err := checkContextName(name, token); err != nil {
 				return err
 			}
 			in, err := node.Login(cmd.Context(), token)
@@ -51,7 +51,7 @@ func newLogin(t *target) *cobra.Command {
 				return err
 			}
 			return t.say(cmd, map[string]any{"context": name, "cluster": in.Cluster, "role": in.Role, "key": in.ID},
-				"logged in to cluster %s with role %s (key %s), context %q\nnext: perigee status, perigee deploy DIR%s\n", in.Cluster, in.Role, in.ID, name, insteadOf())
+				"logged in to cluster %s with role %s (key %s), context %q\nnext: perigee status, perigee deploy DIR%s\n", in.Cluster, in.Role, in.ID, name, precedenceNote())
 		},
 	}
 	c.Flags().StringVar(&name, "name", name, "save the context under this `NAME`")
@@ -73,9 +73,9 @@ func readToken(in io.Reader) (token identity.Token, err error) {
 	}
 }
 
-// nameFree checks, before the token is redeemed, that the key can be stored without replacing another cluster's
+// checkContextName checks, before the token is redeemed, that the key can be stored without replacing another cluster's
 // key.
-func nameFree(name string, token identity.Token) error {
+func checkContextName(name string, token identity.Token) error {
 	dir, err := contextDir(name)
 	if err != nil {
 		return usageError{err}

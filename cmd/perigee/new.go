@@ -34,9 +34,9 @@ var languages = map[string]string{
 	"site":   "static files, needs nothing",
 }
 
-// passOn is the module of a static site. It exports a memory and two functions. handle_request returns 1, which
+// staticSiteModule is the module of a static site. It exports a memory and two functions. handle_request returns 1, which
 // passes the request to the file server, and handle_response does nothing.
-const passOn = "\x00asm\x01\x00\x00\x00" +
+const staticSiteModule = "\x00asm\x01\x00\x00\x00" +
 	"\x01\x0a\x02\x60\x00\x01\x7e\x60\x02\x7f\x7f\x00" + // types: () -> i64, (i32, i32) -> ()
 	"\x03\x03\x02\x00\x01" + // functions
 	"\x05\x03\x01\x00\x01" + // a memory of one page
@@ -68,7 +68,7 @@ func newNew(t *target) *cobra.Command {
 			if err := perigee.CheckLabel(name); err != nil {
 				return fmt.Errorf("the folder's name becomes the function's and a part of its host: %w", err)
 			}
-			if err := free(dir); err != nil {
+			if err := checkEmptyDir(dir); err != nil {
 				return err
 			}
 			copyGuest := lang == "go" && guest == ""
@@ -81,7 +81,7 @@ func newNew(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			files, err := fill(dir, lang, struct{ Name, Crate, Version, Guest string }{name, strings.ReplaceAll(name, "-", "_"), perigee.Version, guest})
+			files, err := writeTemplate(dir, lang, struct{ Name, Crate, Version, Guest string }{name, strings.ReplaceAll(name, "-", "_"), perigee.Version, guest})
 			if err != nil {
 				return err
 			}
@@ -105,8 +105,8 @@ func newNew(t *target) *cobra.Command {
 	return c
 }
 
-// free returns an error unless dir is missing or empty, so that no files are overwritten.
-func free(dir string) error {
+// checkEmptyDir returns an error unless dir is missing or empty, so that no files are overwritten.
+func checkEmptyDir(dir string) error {
 	switch entries, err := os.ReadDir(dir); {
 	case errors.Is(err, fs.ErrNotExist), err == nil && len(entries) == 0:
 		return nil
@@ -128,8 +128,8 @@ func copyGuestModule(project string) error {
 	return os.CopyFS(filepath.Join(project, guestDir), source)
 }
 
-// fill writes the files of a language's template and returns their names.
-func fill(dir, lang string, about any) (files []string, err error) {
+// writeTemplate writes the files of a language's template and returns their names.
+func writeTemplate(dir, lang string, about any) (files []string, err error) {
 	all, err := template.ParseFS(templates, "templates/"+lang+"/*.txt")
 	if err != nil {
 		return nil, err
@@ -153,7 +153,7 @@ func fill(dir, lang string, about any) (files []string, err error) {
 	})
 	if err == nil && lang == "site" {
 		files = append(files, "site.wasm")
-		err = writeNew(filepath.Join(dir, "site.wasm"), passOn)
+		err = writeNew(filepath.Join(dir, "site.wasm"), staticSiteModule)
 	}
 	return files, err
 }

@@ -125,11 +125,11 @@ func newNodeRm(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := removable(perigee.NodeID(args[0]), nodes); err != nil {
+			if err := checkRemovable(perigee.NodeID(args[0]), nodes); err != nil {
 				return err
 			}
 			if !lose {
-				if err := homeless(cmd.Context(), p, perigee.NodeID(args[0])); err != nil {
+				if err := checkNotPrimary(cmd.Context(), p, perigee.NodeID(args[0])); err != nil {
 					return err
 				}
 			}
@@ -148,8 +148,8 @@ func newNodeRm(t *target) *cobra.Command {
 	return c
 }
 
-// homeless returns an error if the node is the primary for a function's state.
-func homeless(ctx context.Context, p *node.Person, id perigee.NodeID) error {
+// checkNotPrimary returns an error if the node is the primary for a function's state.
+func checkNotPrimary(ctx context.Context, p *node.Person, id perigee.NodeID) error {
 	s, err := p.State(ctx, "")
 	if err != nil {
 		return err
@@ -163,8 +163,8 @@ func homeless(ctx context.Context, p *node.Person, id perigee.NodeID) error {
 	return nil
 }
 
-// removable returns an error if the node is unknown, is the connected node or is the last signer.
-func removable(id perigee.NodeID, nodes []node.NodeStatus) error {
+// checkRemovable returns an error if the node is unknown, is the connected node or is the last signer.
+func checkRemovable(id perigee.NodeID, nodes []node.NodeStatus) error {
 	var gone *node.NodeStatus
 	signers := 0
 	for i, n := range nodes {

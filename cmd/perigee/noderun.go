@@ -72,12 +72,12 @@ func newNodeRun(t *target) *cobra.Command {
 				}
 			}()
 			if err := r.prepare(); err != nil {
-				return r.unjoined(join, err)
+				return r.noteUnusedToken(join, err)
 			}
 			defer r.access.Close()
 			if fresh {
 				if err := set.write(path); err != nil {
-					return r.unjoined(join, err)
+					return r.noteUnusedToken(join, err)
 				}
 			}
 			if err := r.open(cmd.Context(), join); err != nil {
@@ -150,8 +150,8 @@ func (r *runner) prepare() (err error) {
 	return err
 }
 
-// unjoined adds a note to err if a join token was given and is still unused.
-func (r *runner) unjoined(join string, err error) error {
+// noteUnusedToken adds a note to err if a join token was given and is still unused.
+func (r *runner) noteUnusedToken(join string, err error) error {
 	if join == "" || r.dir().Member() {
 		return err
 	}
@@ -181,7 +181,7 @@ func (r *runner) open(ctx context.Context, join string) (err error) {
 		return nil // the socket is inherited from the old process
 	}
 	if r.socket, err = node.ListenMesh(r.cfg.Listen); err != nil {
-		return r.orRuns(ctx, err)
+		return r.explainListenError(ctx, err)
 	}
 	if member {
 		return nil
@@ -191,7 +191,7 @@ func (r *runner) open(ctx context.Context, join string) (err error) {
 			r.close()
 		}
 	}()
-	if err := r.portsFree(); err != nil {
+	if err := r.checkPorts(); err != nil {
 		return err
 	}
 	tcp, terr := node.ListenMeshTCP(r.socket)
@@ -221,8 +221,8 @@ func (r *runner) sameCluster(token identity.Token) error {
 	return nil
 }
 
-// orRuns explains a listen error, in particular when this node is already running.
-func (r *runner) orRuns(ctx context.Context, err error) error {
+// explainListenError explains a listen error, in particular when this node is already running.
+func (r *runner) explainListenError(ctx context.Context, err error) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	if s, serr := node.NewSocketClient(node.SocketPath(socketOf(r.path, r.cfg))).Status(ctx); serr == nil {
@@ -234,8 +234,8 @@ func (r *runner) orRuns(ctx context.Context, err error) error {
 	return err
 }
 
-// portsFree checks that the node can listen on its ports before a join consumes the token.
-func (r *runner) portsFree() error {
+// checkPorts checks that the node can listen on its ports before a join consumes the token.
+func (r *runner) checkPorts() error {
 	for _, k := range settingKeys {
 		addr := *k.of(&r.cfg)
 		if k.key == "listen" || k.key == "advertise" || strings.HasPrefix(k.key, "acme_") || addr == "" {
@@ -243,15 +243,15 @@ func (r *runner) portsFree() error {
 		}
 		l, err := net.Listen("tcp", addr)
 		if err != nil {
-			return fmt.Errorf("nothing was joined, the token is still good: %s = %q (--%s): %w%s", k.key, addr, k.flag, err, whyNoPort(err))
+			return fmt.Errorf("nothing was joined, the token is still good: %s = %q (--%s): %w%s", k.key, addr, k.flag, err, listenHint(err))
 		}
 		l.Close()
 	}
 	return nil
 }
 
-// whyNoPort suggests a remedy for a listen error.
-func whyNoPort(err error) string {
+// listenHint suggests a remedy for a listen error.
+func listenHint(err error) string {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
 		return ": another program has the port (`ss -lntup` shows which): stop it, or choose another port"

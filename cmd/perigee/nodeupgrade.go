@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	upgradeSilence = 6 * time.Minute // give up if no process responds for this long
-	upgradeNews    = 5 * time.Second // minimum interval between progress messages
+	upgradeTimeout          = 6 * time.Minute // give up if no process responds for this long
+	upgradeProgressInterval = 5 * time.Second // minimum interval between progress messages
 )
 
 func newNodeUpgrade(t *target) *cobra.Command {
@@ -50,7 +50,7 @@ func newNodeUpgrade(t *target) *cobra.Command {
 			c := node.NewSocketClient(node.SocketPath(socketOf(path, cfg)))
 			before, err := c.Status(cmd.Context())
 			if err != nil {
-				return fmt.Errorf("the node of %s does not answer: %s: %w", path, whySilent(err, node.Dir(dataDir(path, cfg))), err)
+				return fmt.Errorf("the node of %s does not answer: %s: %w", path, socketHint(err, node.Dir(dataDir(path, cfg))), err)
 			}
 			s, err := upgrade(cmd.Context(), c, before, program, cmd.ErrOrStderr())
 			if err != nil {
@@ -78,8 +78,8 @@ func upgrade(ctx context.Context, c *node.Client, before node.Status, program st
 		}
 		now, err := c.Status(ctx)
 		switch {
-		case err != nil && time.Since(heard) > upgradeSilence:
-			return before, fmt.Errorf("upgrade: the node does not say how it goes since %v: its log has more: %w", upgradeSilence, err)
+		case err != nil && time.Since(heard) > upgradeTimeout:
+			return before, fmt.Errorf("upgrade: the node does not say how it goes since %v: its log has more: %w", upgradeTimeout, err)
 		case err != nil: // neither process listens for a moment
 			continue
 		case now.Ready && now.Upgrade != "":
@@ -88,7 +88,7 @@ func upgrade(ctx context.Context, c *node.Client, before node.Status, program st
 			return now, nil
 		}
 		heard = time.Now()
-		if now.Why != "" && time.Since(told) > upgradeNews {
+		if now.Why != "" && time.Since(told) > upgradeProgressInterval {
 			told = time.Now()
 			fmt.Fprintln(news, "the new process starts:", now.Why)
 		}

@@ -39,7 +39,7 @@ Exit status: 0 on success, 1 on failure, 2 for invalid usage.`
 
 func main() {
 	cobra.EnableCommandSorting = false // list commands in the order in which they are added
-	ctx, stop := signal.NotifyContext(context.Background(), endings()...)
+	ctx, stop := signal.NotifyContext(context.Background(), shutdownSignals()...)
 	context.AfterFunc(ctx, stop) // a second Ctrl-C exits immediately
 	code := run(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr)
 	stop()
@@ -72,17 +72,17 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	case errors.Is(err, errReported):
 		return 1
 	case errors.As(err, &usage):
-		fmt.Fprintf(stderr, "%s\nusage: %s\n", said(cmd, err), cmd.UseLine())
+		fmt.Fprintf(stderr, "%s\nusage: %s\n", formatError(cmd, err), cmd.UseLine())
 		return 2
 	case ctx.Err() != nil && errors.Is(err, context.Canceled):
 		err = errors.New("interrupted")
 	}
-	fmt.Fprintln(stderr, said(cmd, err))
+	fmt.Fprintln(stderr, formatError(cmd, err))
 	return 1
 }
 
-// said prefixes an error with the command path. It does not repeat the command's name if the error starts with it.
-func said(cmd *cobra.Command, err error) string {
+// formatError prefixes an error with the command path. It does not repeat the command's name if the error starts with it.
+func formatError(cmd *cobra.Command, err error) string {
 	text := err.Error()
 	if p := cmd.Parent(); p == cmd.Root() && (strings.HasPrefix(text, cmd.Name()+" ") || strings.HasPrefix(text, cmd.Name()+":")) {
 		return p.CommandPath() + " " + text

@@ -40,18 +40,18 @@ func policyText(fn *perigee.Function) string {
 	if fn.Placement != nil {
 		source = "set apart from the manifest, whose placement is back with: perigee placement set " + fn.Name + " --manifest"
 	}
-	lines := spellPolicy(fn.Policy())
+	lines := formatPolicy(fn.Policy())
 	if len(lines) == 0 {
 		lines = []string{"# no rule: any node may hold it, two do"}
 	}
 	return "[placement] # " + source + "\n" + strings.Join(lines, "\n") + "\n"
 }
 
-// spellPolicy returns one line of TOML for each rule that differs from its default.
-func spellPolicy(p *perigee.Policy) (out []string) {
+// formatPolicy returns one line of TOML for each rule that differs from its default.
+func formatPolicy(p *perigee.Policy) (out []string) {
 	list := func(key string, places []string) {
 		if len(places) > 0 {
-			out = append(out, key+" = "+spellList(places))
+			out = append(out, key+" = "+formatList(places))
 		}
 	}
 	list("residency", p.Residency)
@@ -60,7 +60,7 @@ func spellPolicy(p *perigee.Policy) (out []string) {
 	if len(p.Callers) > 0 {
 		var rules []string
 		for _, c := range p.Callers {
-			rules = append(rules, "{ from = "+spellList(c.From)+", run = "+spellList(c.Run)+" }")
+			rules = append(rules, "{ from = "+formatList(c.From)+", run = "+formatList(c.Run)+" }")
 		}
 		out = append(out, "callers = ["+strings.Join(rules, ", ")+"]")
 	}
@@ -86,7 +86,7 @@ func spellPolicy(p *perigee.Policy) (out []string) {
 	return out
 }
 
-func spellList(places []string) string {
+func formatList(places []string) string {
 	quoted := make([]string, len(places))
 	for i, s := range places {
 		quoted[i] = strconv.Quote(s)

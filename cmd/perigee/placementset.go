@@ -152,9 +152,9 @@ func (ch *placementChange) policy(cmd *cobra.Command, live *node.FunctionStatus,
 			return nil, err
 		}
 		if err := placement.Check(live.Name, p, regions); err != nil {
-			return nil, misplaced(file+": ", err)
+			return nil, placementError(file+": ", err)
 		}
-		warn(cmd.ErrOrStderr(), file+": ", p, regions)
+		printPlacementWarnings(cmd.ErrOrStderr(), file+": ", p, regions)
 		return p, nil
 	}
 	p := *live.Policy()
@@ -165,9 +165,9 @@ func (ch *placementChange) policy(cmd *cobra.Command, live *node.FunctionStatus,
 		return nil, err
 	}
 	if err := placement.Check(live.Name, &p, regions); err != nil {
-		return nil, misplaced("", err)
+		return nil, placementError("", err)
 	}
-	warn(cmd.ErrOrStderr(), "", &p, regions)
+	printPlacementWarnings(cmd.ErrOrStderr(), "", &p, regions)
 	return &p, nil
 }
 
@@ -248,7 +248,7 @@ func (ch *placementChange) run(t *target, cmd *cobra.Command, p *node.Person, na
 		if err := t.print(cmd, &plan, planTable(&plan, live)); err != nil {
 			return err
 		}
-		return satisfied(&plan)
+		return checkSatisfiable(&plan)
 	}
 	d, err := p.SetPlacement(ctx, name, policy, perigee.RevisionID(ch.expect))
 	if err != nil {

@@ -38,7 +38,7 @@ func newPlan(t *target) *cobra.Command {
 			if err := t.print(cmd, plan, planTable(plan, live)); err != nil {
 				return err
 			}
-			return satisfied(plan)
+			return checkSatisfiable(plan)
 		},
 	}
 	placementFlag(c, &opt)
@@ -97,9 +97,9 @@ func manifestFor(ctx context.Context, p *node.Person, dir, name string, stderr i
 		return nil, err
 	}
 	if err := placement.Check(m.Name, &m.Placement, regions); err != nil {
-		return nil, misplaced(filepath.Join(dir, bundle.ManifestName)+": ", err)
+		return nil, placementError(filepath.Join(dir, bundle.ManifestName)+": ", err)
 	}
-	warn(stderr, filepath.Join(dir, bundle.ManifestName)+": ", &m.Placement, regions)
+	printPlacementWarnings(stderr, filepath.Join(dir, bundle.ManifestName)+": ", &m.Placement, regions)
 	return m, nil
 }
 
@@ -127,21 +127,21 @@ func planned(ctx context.Context, p *node.Person, opt node.DeployOptions, dir, n
 	return m, live, &got, nil
 }
 
-// misplaced prefixes each line of a placement.Check error with the file and table name.
-func misplaced(file string, err error) error {
+// placementError prefixes each line of a placement.Check error with the file and table name.
+func placementError(file string, err error) error {
 	before := file + "placement."
 	return errors.New(before + strings.ReplaceAll(err.Error(), "\n", "\n"+before))
 }
 
-// warn prints a warning for each placement rule that has no effect.
-func warn(stderr io.Writer, file string, p *perigee.Policy, regions *perigee.Regions) {
+// printPlacementWarnings prints a warning for each placement rule that has no effect.
+func printPlacementWarnings(stderr io.Writer, file string, p *perigee.Policy, regions *perigee.Regions) {
 	for _, w := range placement.Warnings(p, regions) {
 		fmt.Fprintf(stderr, "warning: %splacement.%s\n", file, w)
 	}
 }
 
-// satisfied returns an error if a deploy with this plan would be rejected.
-func satisfied(plan *placement.Plan) error {
+// checkSatisfiable returns an error if a deploy with this plan would be rejected.
+func checkSatisfiable(plan *placement.Plan) error {
 	switch {
 	case len(plan.Unsatisfied) > 0:
 		return fmt.Errorf("the placement of %s can't be satisfied now: %s", plan.Function, strings.Join(plan.Unsatisfied, "; "))

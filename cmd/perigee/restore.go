@@ -24,14 +24,17 @@ func newRestore(t *target) *cobra.Command {
 	var set settings
 	c := &cobra.Command{
 		Use: "restore FILE... --region REGION", Short: "Restore a cluster from backups, with this machine as its first node",
-		Long: "Restore recreates a cluster whose nodes are permanently lost. It verifies the backups, writes node.toml, a new\n" +
-			"root CA and the first node's data directory, and exits. It needs an operator key (--key, or operator.key in --dir).\n" +
-			"The cluster keeps its name, functions and user keys. Old nodes cannot rejoin, and secrets must be set again.\n\n" +
-			"If a function's placement excludes this machine, its code and state stay in the backup file. Leave the file in\n" +
-			"place: the node sends them to an allowed node as soon as one joins. `perigee status` lists what is pending.\n" +
-			"If you take one backup per residency, name all of them. The newest one supplies the configuration.\n\n" +
-			"--resume loads missing code and state into a running cluster, from any machine. It never overwrites existing\n" +
-			"state, and it exits with status 1 if anything is still pending.\n\n" + settingsHelp,
+		Long: "Restore recreates a cluster whose nodes are permanently lost. It verifies the backups, writes\n" +
+			"node.toml, a new root CA and the first node's data directory, and exits. It needs an operator key\n" +
+			"(--key, or operator.key in --dir). The cluster keeps its name, functions and user keys. Old nodes\n" +
+			"cannot rejoin, and secrets must be set again.\n\n" +
+			"If a function's placement excludes this machine, its code and state stay in the backup file. Leave\n" +
+			"the file in place: the node sends them to an allowed node as soon as one joins. `perigee status`\n" +
+			"lists what is pending. If you take one backup per residency, name all of them. The newest one\n" +
+			"supplies the configuration.\n\n" +
+			"--resume loads missing code and state into a running cluster, from any machine. It never overwrites\n" +
+			"existing state, and it exits with status 1 if anything is still pending.\n\n" +
+			settingsHelp,
 		Example: "  perigee restore eu.backup --region fra --key operator.key\n  perigee restore --resume us.backup\n  perigee restore --check eu.backup",
 		Args:    func(cmd *cobra.Command, args []string) error { return exactly("FILE")(cmd, args[:min(len(args), 1)]) },
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
@@ -62,7 +65,7 @@ func newRestore(t *target) *cobra.Command {
 				return err
 			}
 			defer f.Close()
-			m := restoredCluster{made: newMade(dir, region), files: files, Pending: []pendingRestore{}}
+			m := restoredCluster{clusterFiles: newClusterFiles(dir, region), files: files, Pending: []pendingRestore{}}
 			if _, err := set.parse(m.Config); err != nil {
 				return err
 			}
@@ -123,7 +126,7 @@ func (p pendingRestore) nextStep() string {
 
 // restoredCluster is the result of a restore.
 type restoredCluster struct {
-	made
+	clusterFiles
 	Epoch   uint32           `json:"epoch"`
 	Backup  *node.Backup     `json:"backup"`
 	Missing []string         `json:"missing"` // functions whose bundle is not on the first node

@@ -19,7 +19,7 @@ func newPromote(t *target) *cobra.Command {
 			"--placement manifest to restore the rules that the revision was deployed with.",
 		Example: "  perigee promote shop 3f9a1b2c4d5e",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return goTo(t, cmd, args[0], &opt, func(p *node.Person) (node.Deployed, error) {
+			return switchRevision(t, cmd, args[0], &opt, func(p *node.Person) (node.Deployed, error) {
 				return p.Promote(cmd.Context(), args[0], perigee.RevisionID(args[1]), opt)
 			})
 		},
@@ -38,7 +38,7 @@ func newRollback(t *target) *cobra.Command {
 			"--placement manifest to restore the rules that the revision was deployed with.",
 		Example: "  perigee rollback shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return goTo(t, cmd, args[0], &opt, func(p *node.Person) (node.Deployed, error) {
+			return switchRevision(t, cmd, args[0], &opt, func(p *node.Person) (node.Deployed, error) {
 				return p.Rollback(cmd.Context(), args[0], opt)
 			})
 		},
@@ -79,8 +79,8 @@ func checkOptions(opt *node.DeployOptions) error {
 	return nil
 }
 
-// goTo makes another revision live and prints the result.
-func goTo(t *target, cmd *cobra.Command, name string, opt *node.DeployOptions, change func(p *node.Person) (node.Deployed, error)) error {
+// switchRevision makes another revision live and prints the result.
+func switchRevision(t *target, cmd *cobra.Command, name string, opt *node.DeployOptions, change func(p *node.Person) (node.Deployed, error)) error {
 	if err := checkOptions(opt); err != nil {
 		return err
 	}

@@ -8,9 +8,9 @@ import (
 	"syscall"
 )
 
-// endings returns the signals that trigger a graceful shutdown. They include SIGHUP unless the parent process
+// shutdownSignals returns the signals that trigger a graceful shutdown. They include SIGHUP unless the parent process
 // ignores it, as nohup does. A node overrides SIGHUP in onSignals.
-func endings() []os.Signal {
+func shutdownSignals() []os.Signal {
 	s := []os.Signal{os.Interrupt, syscall.SIGTERM}
 	if !signal.Ignored(syscall.SIGHUP) {
 		s = append(s, syscall.SIGHUP)

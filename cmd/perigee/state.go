@@ -288,9 +288,9 @@ func newStatePromote(t *target) *cobra.Command {
 	var force bool
 	c := &cobra.Command{
 		Use: "promote FUNCTION", Short: "Fail over a function's state to its standby", Args: exactly("FUNCTION"),
-		Long: "Promote makes the standby the home (primary) of a function's state. Use it when the home is lost. Replication is\n" +
-			"asynchronous, so the last writes may be missing. If the old home returns, its data is set aside: find it with\n" +
-			"`perigee state ls` and read it with `perigee state export --id`.",
+		Long: "Promote makes the standby the home (primary) of a function's state. Use it when the home is lost.\n" +
+			"Replication is asynchronous, so the last writes may be missing. If the old home returns, its data is\n" +
+			"set aside: find it with `perigee state ls` and read it with `perigee state export --id`.",
 		Example: "  perigee state promote shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateManager(cmd.Context(), args[0])

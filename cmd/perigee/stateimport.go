@@ -25,11 +25,11 @@ func newStateImport(t *target) *cobra.Command {
 	var keepExpired bool
 	c := &cobra.Command{
 		Use: "import FUNCTION BUCKET", Short: "Import keys and values from standard input", Args: exactly("FUNCTION", "BUCKET"),
-		Long: "Import reads the JSON Lines format of `perigee state export`. Each record needs \"key\" and either \"value\" or\n" +
-			"\"base64\". Existing keys are overwritten, and other keys are left alone. Import stops at the first invalid record;\n" +
-			"the records before it have been written.\n\n" +
-			"Imported values get a new ETag and modification time, so their TTL starts again. Records that have already\n" +
-			"expired according to their \"modified\" field and the bucket's TTL are skipped.",
+		Long: "Import reads the JSON Lines format of `perigee state export`. Each record needs \"key\" and either\n" +
+			"\"value\" or \"base64\". Existing keys are overwritten, and other keys are left alone. Import stops at\n" +
+			"the first invalid record; the records before it have been written.\n\n" +
+			"Imported values get a new ETag and modification time, so their TTL starts again. Records that have\n" +
+			"already expired according to their \"modified\" field and the bucket's TTL are skipped.",
 		Example: "  perigee state import shop carts < carts.jsonl",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateClient(cmd.Context(), args[0])

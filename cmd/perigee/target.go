@@ -112,7 +112,7 @@ func (t *target) fromConfig(ctx context.Context, path string) (*node.Person, fun
 	client := node.NewSocketClient(node.SocketPath(socketOf(path, cfg)))
 	s, err := client.Status(ctx)
 	if err != nil {
-		return nil, nil, fmt.Errorf("the node of %s does not answer: %s: %w", path, whySilent(err, node.Dir(dataDir(path, cfg))), err)
+		return nil, nil, fmt.Errorf("the node of %s does not answer: %s: %w", path, socketHint(err, node.Dir(dataDir(path, cfg))), err)
 	}
 	keyPath := t.key
 	if keyPath == "" {
@@ -129,8 +129,8 @@ func (t *target) fromConfig(ctx context.Context, path string) (*node.Person, fun
 	return p, func() {}, err
 }
 
-// whySilent suggests a remedy for an unreachable admin socket.
-func whySilent(err error, dir node.Dir) string {
+// socketHint suggests a remedy for an unreachable admin socket.
+func socketHint(err error, dir node.Dir) string {
 	switch {
 	case errors.Is(err, fs.ErrPermission):
 		return "its socket may be opened only by the user that it runs as: become that user, or root"
@@ -166,15 +166,15 @@ func (t *target) fromContext(ctx context.Context, name string) (*node.Person, fu
 	if err != nil {
 		return nil, nil, fmt.Errorf("context %s: %w", name, err)
 	}
-	if err := c.learn(ctx, p); err != nil {
+	if err := c.refreshAddrs(ctx, p); err != nil {
 		done()
 		return nil, nil, fmt.Errorf("context %s: %w", name, err)
 	}
 	return p, done, nil
 }
 
-// learn saves the current node addresses, so that the context keeps working after its original nodes are gone.
-func (c clusterContext) learn(ctx context.Context, p *node.Person) error {
+// refreshAddrs saves the current node addresses, so that the context keeps working after its original nodes are gone.
+func (c clusterContext) refreshAddrs(ctx context.Context, p *node.Person) error {
 	s, err := p.Status(ctx)
 	if err != nil {
 		return err

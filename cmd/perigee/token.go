@@ -208,7 +208,7 @@ func newTokenRevoke(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := revocable(args[0], append(tokens, founders(status, tokens)...)); err != nil {
+			if err := checkRevocable(args[0], append(tokens, genesisKeys(status, tokens)...)); err != nil {
 				return err
 			}
 			ack, err := p.Revoke(cmd.Context(), record.Revoke{Key: perigee.KeyID(args[0])})
@@ -220,8 +220,8 @@ func newTokenRevoke(t *target) *cobra.Command {
 	}
 }
 
-// revocable returns an error unless id is an unused token or a user's key.
-func revocable(id string, tokens []node.TokenStatus) error {
+// checkRevocable returns an error unless id is an unused token or a user's key.
+func checkRevocable(id string, tokens []node.TokenStatus) error {
 	for _, k := range tokens {
 		switch {
 		case k.Redeemed == id && k.Kind == record.TokenNode:

@@ -26,7 +26,7 @@ func tour(ctx context.Context, f *devcluster.Cluster, dir string, stdout, stderr
 		return err
 	}
 	m := p.Manifest
-	t := &guide{f: f, fn: m.Name, out: stdout, clients: map[perigee.NodeID]*http.Client{}}
+	t := &tourRunner{f: f, fn: m.Name, out: stdout, clients: map[perigee.NodeID]*http.Client{}}
 	defer t.close()
 	show := newProgress(stderr)
 	m.Placement = perigee.Policy{}
@@ -57,15 +57,15 @@ func tour(ctx context.Context, f *devcluster.Cluster, dir string, stdout, stderr
 	if err := f.Settle(ctx); err != nil {
 		return err
 	}
-	t.back(ctx, f.Members()[len(f.Members())-1], pinned.Region())
+	t.awaitRecovery(ctx, f.Members()[len(f.Members())-1], pinned.Region())
 	if len(t.broken) > 0 {
 		return fmt.Errorf("not as promised:\n  %s", strings.Join(t.broken, "\n  "))
 	}
 	return nil
 }
 
-// guide runs the tour's requests.
-type guide struct {
+// tourRunner runs the tour's requests.
+type tourRunner struct {
 	f       *devcluster.Cluster
 	fn      string
 	out     io.Writer
@@ -73,7 +73,7 @@ type guide struct {
 	broken  []string                        // failed checks
 }
 
-func (t *guide) close() {
+func (t *tourRunner) close() {
 	for _, c := range t.clients {
 		c.CloseIdleConnections()
 	}
@@ -87,7 +87,7 @@ type answer struct {
 	took    time.Duration
 }
 
-func (t *guide) deploy(ctx context.Context, m *perigee.Manifest, archive *bundle.Archive, show *progress) error {
+func (t *tourRunner) deploy(ctx context.Context, m *perigee.Manifest, archive *bundle.Archive, show *progress) error {
 	if _, s, err := deployAndWait(ctx, t.f.Operator(), node.DeployOptions{Rollout: placement.RolloutAll}, m, archive, deployWait{limit: time.Minute}, show); err != nil {
 		return err
 	} else if !s.Ready() {
@@ -99,7 +99,7 @@ func (t *guide) deploy(ctx context.Context, m *perigee.Manifest, archive *bundle
 
 // table invokes the function over HTTPS from each region and prints a row for each. want is the
 // only region it may run in; "" means the nearest holder.
-func (t *guide) table(ctx context.Context, want perigee.Region) {
+func (t *tourRunner) table(ctx context.Context, want perigee.Region) {
 	out := newTable("ENTRY", "RAN ON", "START", "TIME", "WHY")
 	for _, m := range t.f.Members() {
 		promise := want
@@ -109,22 +109,22 @@ func (t *guide) table(ctx context.Context, want perigee.Region) {
 		t.get(ctx, m) // opens connections and makes certificates
 		a, err := t.best(ctx, m, 5)
 		if err != nil {
-			t.miss("from %s: %v", m.Region(), err)
+			t.failf("from %s: %v", m.Region(), err)
 			out.row(string(m.Region()), "-", "-", "-", err.Error())
 			continue
 		}
 		if a.status != http.StatusOK || a.receipt.Region != promise {
-			t.miss("from %s: want 200 from %s, got %d from %s", m.Region(), promise, a.status, a.receipt.Region)
+			t.failf("from %s: want 200 from %s, got %d from %s", m.Region(), promise, a.status, a.receipt.Region)
 		}
 		out.row(string(m.Region()), string(a.receipt.Node), a.receipt.Start, millis(a.took), a.receipt.Reason)
 	}
 	if err := out.write(t.out); err != nil {
-		t.miss("print: %v", err)
+		t.failf("print: %v", err)
 	}
 }
 
 // nearest returns the region of the warm replica with the lowest latency from m.
-func (t *guide) nearest(m *devcluster.Member) perigee.Region {
+func (t *tourRunner) nearest(m *devcluster.Member) perigee.Region {
 	v := m.View()
 	var best perigee.Region
 	shortest := time.Hour
@@ -139,23 +139,23 @@ func (t *guide) nearest(m *devcluster.Member) perigee.Region {
 	return best
 }
 
-func (t *guide) refusal(ctx context.Context, from *devcluster.Member, pinned perigee.Region) {
+func (t *tourRunner) refusal(ctx context.Context, from *devcluster.Member, pinned perigee.Region) {
 	rule := fmt.Sprintf("pin = [%q]", pinned)
 	a, err := t.get(ctx, from)
 	switch {
 	case err != nil:
-		t.miss("from %s: %v", from.Region(), err)
+		t.failf("from %s: %v", from.Region(), err)
 		return
 	case a.status != http.StatusServiceUnavailable || !strings.Contains(a.body, rule):
-		t.miss("from %s: want 503 that names %s, got %d: %s", from.Region(), rule, a.status, a.body)
+		t.failf("from %s: want 503 that names %s, got %d: %s", from.Region(), rule, a.status, a.body)
 	}
 	status := fmt.Sprintf("%d %s", a.status, http.StatusText(a.status))
 	text := strings.TrimSpace(strings.TrimPrefix(a.body, status))
 	fmt.Fprintf(t.out, "from %s: %s\n  %s\n", from.Region(), status, strings.ReplaceAll(text, "\n", "\n  "))
 }
 
-// back waits until the function responds again.
-func (t *guide) back(ctx context.Context, from *devcluster.Member, pinned perigee.Region) {
+// awaitRecovery waits until the function responds again.
+func (t *tourRunner) awaitRecovery(ctx context.Context, from *devcluster.Member, pinned perigee.Region) {
 	for deadline := time.Now().Add(30 * time.Second); ; {
 		a, err := t.get(ctx, from)
 		if err == nil && a.status == http.StatusOK && a.receipt.Region == pinned {
@@ -163,7 +163,7 @@ func (t *guide) back(ctx context.Context, from *devcluster.Member, pinned perige
 			return
 		}
 		if time.Now().After(deadline) || ctx.Err() != nil {
-			t.miss("from %s: %s does not answer again: %v", from.Region(), pinned, errors.Join(err, ctx.Err()))
+			t.failf("from %s: %s does not answer again: %v", from.Region(), pinned, errors.Join(err, ctx.Err()))
 			return
 		}
 		time.Sleep(100 * time.Millisecond)
@@ -171,7 +171,7 @@ func (t *guide) back(ctx context.Context, from *devcluster.Member, pinned perige
 }
 
 // best returns the fastest of n requests, which shows network latency without scheduling noise.
-func (t *guide) best(ctx context.Context, m *devcluster.Member, n int) (best answer, err error) {
+func (t *tourRunner) best(ctx context.Context, m *devcluster.Member, n int) (best answer, err error) {
 	for i := range n {
 		a, err := t.get(ctx, m)
 		if err != nil {
@@ -184,7 +184,7 @@ func (t *guide) best(ctx context.Context, m *devcluster.Member, n int) (best ans
 	return best, nil
 }
 
-func (t *guide) get(ctx context.Context, m *devcluster.Member) (a answer, err error) {
+func (t *tourRunner) get(ctx context.Context, m *devcluster.Member) (a answer, err error) {
 	fn := m.View().Desired.Functions[t.fn]
 	if fn == nil {
 		return a, fmt.Errorf("function %s is not known on %s", t.fn, m.ID())
@@ -214,6 +214,6 @@ func (t *guide) get(ctx context.Context, m *devcluster.Member) (a answer, err er
 	return a, err
 }
 
-func (t *guide) miss(format string, args ...any) {
+func (t *tourRunner) failf(format string, args ...any) {
 	t.broken = append(t.broken, fmt.Sprintf(format, args...))
 }

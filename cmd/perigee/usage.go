@@ -36,7 +36,7 @@ func newUsage(t *target) *cobra.Command {
 				function = args[0]
 			}
 			if month != "" || hours != 0 {
-				return usedIn(t, cmd, p, function, month, hours)
+				return printPeriodUsage(t, cmd, p, function, month, hours)
 			}
 			u, err := p.Usage(cmd.Context(), function)
 			if err != nil {
@@ -53,8 +53,8 @@ func newUsage(t *target) *cobra.Command {
 	return c
 }
 
-// usedIn prints the usage of a month or of each recent hour.
-func usedIn(t *target, cmd *cobra.Command, p *node.Person, function, month string, hours int) error {
+// printPeriodUsage prints the usage of a month or of each recent hour.
+func printPeriodUsage(t *target, cmd *cobra.Command, p *node.Person, function, month string, hours int) error {
 	if month != "" && hours != 0 || hours < 0 || hours > 744 {
 		return usagef("use --month, or --hours with 1 to 744")
 	}
