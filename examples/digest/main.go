@@ -90,10 +90,11 @@ const (
 // batch is saved before it is mailed. A retry therefore sends the same text with the same idempotency key, even if some
 // of the notes have been deleted in the meantime.
 type batch struct {
-	ID   string
-	Keys []string // empty once the batch is finished
-	Text string
-	More bool // other notes did not fit
+	ID     string
+	Keys   []string // empty once the batch is finished
+	Text   string
+	More   bool // other notes did not fit
+	Mailed bool
 
 	etag string
 }
@@ -140,20 +141,8 @@ func sendBatch(ctx context.Context, _ *http.Request) error {
 	if err != nil || len(b.Keys) == 0 {
 		return err
 	}
-	if err := mail(ctx, b.ID, fmt.Sprintf("%d notes", len(b.Keys)), b.Text); err != nil {
-		return fmt.Errorf("mail the digest: %w", err)
-	}
-	if _, err := digests.Put(ctx, "last", []byte(b.Text)); err != nil {
-		return err
-	}
-	for _, key := range b.Keys {
-		if err := notes.Delete(ctx, key); err != nil {
-			return err
-		}
-	}
-	b.Keys, b.Text = nil, ""
-	if err := b.save(ctx); errors.Is(err, state.ErrChanged) {
-		return nil // an overlapping request has finished this batch
+	if err := b.finish(ctx); errors.Is(err, state.ErrChanged) {
+		return nil // an overlapping request is ahead of this one
 	} else if err != nil || !b.More {
 		return err
 	}
@@ -166,6 +155,29 @@ func sendBatch(ctx context.Context, _ *http.Request) error {
 		return fmt.Errorf("queue the next batch: %s", resp.Status)
 	}
 	return nil
+}
+
+// finish mails the batch, unless an earlier attempt has done so, and deletes its notes.
+func (b *batch) finish(ctx context.Context) error {
+	if !b.Mailed {
+		if err := mail(ctx, b.ID, fmt.Sprintf("%d notes", len(b.Keys)), b.Text); err != nil {
+			return fmt.Errorf("mail the digest: %w", err)
+		}
+		b.Mailed = true
+		if err := b.save(ctx); err != nil {
+			return err
+		}
+	}
+	if _, err := digests.Put(ctx, "last", []byte(b.Text)); err != nil {
+		return err
+	}
+	for _, key := range b.Keys {
+		if err := notes.Delete(ctx, key); err != nil {
+			return err
+		}
+	}
+	b.Keys, b.Text = nil, ""
+	return b.save(ctx)
 }
 
 // oldestNotes returns up to limit waiting notes, and reports whether there are more.
