@@ -7,8 +7,8 @@
 //
 //	n, err := visits.Add(r.Context(), "anna", 1)
 //
-// What one request has written the next one reads, wherever in the cluster each runs. It is HTTP to
-// http://visits.state.internal/anna underneath, which other languages can send themselves.
+// Reads see all acknowledged writes, wherever in the cluster they run. Each operation is an HTTP request to a URL such
+// as http://visits.state.internal/anna, and counts towards the request's limit on outbound calls.
 package state
 
 import (
@@ -29,16 +29,16 @@ import (
 // Bucket is the name of a bucket.
 type Bucket string
 
-// Value is what a bucket has under a key.
+// Value is a stored value and its metadata.
 type Value struct {
 	Data     []byte
 	Type     string // media type, if the value was written with one
 	ETag     string // changes with each write
 	Modified time.Time
-	Age      time.Duration // how long ago a copy that Stale allowed was surely the latest
+	Age      time.Duration // for Stale: how long ago the standby was last known to be up to date
 }
 
-// Key is one in a list.
+// Key is an entry in a listing.
 type Key struct {
 	Key      string    `json:"key"`
 	ETag     string    `json:"etag"`
@@ -49,14 +49,14 @@ type Key struct {
 var (
 	// ErrNone says that a key has no value.
 	ErrNone = errors.New("the key has no value")
-	// ErrChanged says that a key's value is not the one that the write was to replace.
+	// ErrChanged means that a conditional write failed because the key has changed.
 	ErrChanged = errors.New("the key was written meanwhile")
 )
 
 // Get returns the value that was written last.
 func (b Bucket) Get(ctx context.Context, key string) (Value, error) { return b.get(ctx, key, "") }
 
-// Stale is like Get, and content with the nearest copy if that is no older than maxAge; 0 = however old.
+// Stale is like Get, but may read from the standby if it is at most maxAge behind. Zero accepts any age.
 func (b Bucket) Stale(ctx context.Context, key string, maxAge time.Duration) (Value, error) {
 	allowed := "cache-control: max-stale"
 	if maxAge > 0 {
@@ -79,17 +79,18 @@ func (b Bucket) get(ctx context.Context, key, fields string) (Value, error) {
 	return v, nil
 }
 
-// Put writes a value, whatever the key had. It is on the disk of the bucket's home when Put returns.
+// Put writes a value unconditionally. It is on the primary's disk when Put returns.
 func (b Bucket) Put(ctx context.Context, key string, value []byte) (etag string, err error) {
 	return b.put(ctx, key, value, "")
 }
 
-// Replace writes a value if the key still has the one with this ETag; "" = if it has none. Else the error is ErrChanged.
+// Replace writes a value if the key still has this ETag, and returns ErrChanged otherwise. An empty ETag requires
+// that the key does not exist.
 func (b Bucket) Replace(ctx context.Context, key string, value []byte, etag string) (string, error) {
 	if etag == "" {
 		return b.put(ctx, key, value, "if-none-match: *\n")
 	}
-	if strings.ContainsAny(etag, "\r\n") { // no value has such a one
+	if strings.ContainsAny(etag, "\r\n") { // never a valid ETag
 		return "", ErrChanged
 	}
 	return b.put(ctx, key, value, "if-match: "+etag+"\n")
@@ -103,8 +104,8 @@ func (b Bucket) put(ctx context.Context, key string, value []byte, fields string
 	return host.Field(head, "etag"), nil
 }
 
-// Update replaces a value by what change makes of it, nil if there is none. It calls change again when somebody else
-// wrote the key meanwhile, so that no change is lost.
+// Update replaces a value with the result of change, which receives nil for a missing key. It retries after a
+// concurrent write, so change may be called more than once.
 func (b Bucket) Update(ctx context.Context, key string, change func(old []byte) ([]byte, error)) error {
 	for {
 		old, err := b.Get(ctx, key)
@@ -121,7 +122,7 @@ func (b Bucket) Update(ctx context.Context, key string, change func(old []byte) 
 	}
 }
 
-// Add adds to the whole number that a key has, 0 if it has none, and returns the sum. No addition is lost.
+// Add atomically adds n to an integer value and returns the sum. A missing key counts as 0.
 func (b Bucket) Add(ctx context.Context, key string, n int64) (sum int64, err error) {
 	_, body, err := b.send(ctx, http.MethodPost, key, "add="+strconv.FormatInt(n, 10), "", nil)
 	if err != nil {

@@ -114,7 +114,7 @@ func TestUnsigned(t *testing.T) {
 	if len(without) != len(whole)-len(entry) {
 		t.Fatal("the record is not where it should be")
 	}
-	if _, err := readAll(without); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "changed since the node signed it") {
+	if _, err := readAll(without); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "signature mismatch") {
 		t.Errorf("without a record: %v", err)
 	}
 }

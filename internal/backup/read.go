@@ -16,21 +16,21 @@ import (
 // ErrDamaged is returned for a file that is truncated, modified or not a backup.
 var ErrDamaged = errors.New("invalid backup file")
 
-// Handler takes what a backup has, as it is read. None of it is certain before Read has returned nil.
+// Handler receives the entries of a backup as they are read. They are unverified until Read has returned nil.
 type Handler struct {
 	// Head comes first and returns the key of the certificate in it, which must have signed the file.
 	Head func(*Head) (ed25519.PublicKey, error)
 	// Record gets the signed records.
 	Record func(raw []byte) error
-	// Bundle gets the archives. What it leaves unread is read behind it; nil = nobody wants them.
+	// Bundle gets the archives. It need not read them to the end. It may be nil.
 	Bundle func(d perigee.Digest, size int64, r io.Reader) error
-	// State gets what functions keep, in parts; nil = nobody wants it.
+	// State gets the parts of each function's dump. It may be nil.
 	State func(function string, part []byte) error
 }
 
 // Read reads a backup to its end and verifies it: its form, its signature, and the digest of each bundle. It
-// needs the memory of one record. What is wrong with the file is an ErrDamaged; errors of the handler come
-// as they are.
+// needs the memory of one record. Problems with the file wrap ErrDamaged. Errors from the handler are returned
+// unchanged.
 func Read(r io.Reader, h Handler) error {
 	b := &reader{r: r, sum: digest.New()}
 	err := b.all(h)
@@ -71,7 +71,7 @@ func (b *reader) all(h Handler) error {
 		case k == kindState:
 			last, err = k, b.state(length, h)
 		default:
-			return damaged("before byte %d, an entry of kind %d and %d bytes has no place", b.at, k, length)
+			return damaged("unexpected entry before byte %d: kind %d, %d bytes", b.at, k, length)
 		}
 		if err != nil {
 			return err
@@ -85,7 +85,7 @@ func (b *reader) head(h Handler) (ed25519.PublicKey, error) {
 		return nil, err
 	}
 	if string(start) != magic {
-		return nil, damaged("it does not begin as a backup that this release can read")
+		return nil, damaged("unrecognized format, or written by a newer release")
 	}
 	k, length, err := b.next()
 	if err != nil {
@@ -156,7 +156,7 @@ func (b *reader) state(length uint64, h Handler) error {
 		return err
 	}
 	if length == 0 || len(raw) <= int(raw[0]) {
-		return damaged("the state that ends at byte %d is of no function", b.at)
+		return damaged("the state that ends at byte %d has no function name", b.at)
 	}
 	if h.State == nil {
 		return nil
@@ -171,10 +171,10 @@ func (b *reader) end(key ed25519.PublicKey, sum []byte) error {
 		return err
 	}
 	if len(key) != ed25519.PublicKeySize || !ed25519.Verify(key, sum, sig) {
-		return damaged("it was changed since the node signed it")
+		return damaged("signature mismatch: the file is corrupted or was modified")
 	}
 	if n, err := io.ReadFull(b.r, make([]byte, 1)); n > 0 || err != io.EOF {
-		return damaged("something follows its end")
+		return damaged("unexpected data after the signature")
 	}
 	return nil
 }
@@ -188,14 +188,14 @@ func (b *reader) next() (k kind, length uint64, err error) {
 	return kind(start[0]), binary.BigEndian.Uint64(start[1:]), nil
 }
 
-// take reads n bytes, which the caller has held against a limit.
+// take reads n bytes, which the caller has checked against a limit.
 func (b *reader) take(n uint64) ([]byte, error) {
 	p := make([]byte, n)
 	_, err := io.ReadFull(b, p)
 	return p, err
 }
 
-// Read reads on, and sums up what it read.
+// Read adds the bytes that it reads to the digest.
 func (b *reader) Read(p []byte) (int, error) {
 	n, err := b.r.Read(p)
 	b.sum.Write(p[:n])

@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// Writer writes a backup. After an error it is of no use. It is not safe for concurrent use.
+// Writer writes a backup. It cannot be used after an error. It is not safe for concurrent use.
 type Writer struct {
 	w   io.Writer
 	sum hash.Hash
@@ -34,7 +34,7 @@ func NewWriter(w io.Writer, h *Head) (*Writer, error) {
 // Record adds a signed record. All of them come before the bundles.
 func (b *Writer) Record(raw []byte) error { return b.entry(kindRecord, raw) }
 
-// Bundle adds an archive of a size, which r must have. The reader of the backup compares the digest.
+// Bundle adds an archive of exactly size bytes. The digest is verified when the backup is read.
 func (b *Writer) Bundle(d perigee.Digest, size int64, r io.Reader) error {
 	if err := b.write(entryStart(kindBundle, digestSize+size)); err != nil {
 		return err
@@ -48,7 +48,7 @@ func (b *Writer) Bundle(d perigee.Digest, size int64, r io.Reader) error {
 	return nil
 }
 
-// State adds a part of what a function keeps; the parts of one come in their order.
+// State adds a part of a function's dump. The parts of a function must be consecutive and in order.
 func (b *Writer) State(function string, part []byte) error {
 	head := append(append(entryStart(kindState, int64(1+len(function)+len(part))), byte(len(function))), function...)
 	if err := b.write(head); err != nil {
@@ -62,7 +62,7 @@ func (b *Writer) Close(key ed25519.PrivateKey) error {
 	return b.entry(kindEnd, ed25519.Sign(key, signed(b.sum)))
 }
 
-// signed returns what is signed of a file, given the sum of what comes before the signature.
+// signed returns the message to sign, given the hash of all bytes before the signature.
 func signed(sum hash.Hash) []byte {
 	d := digest.Of(sum)
 	return append([]byte(signContext), d[:]...)
