@@ -16,7 +16,7 @@ func Home(v *perigee.View, function string) (*perigee.Home, error) {
 		return nil, fmt.Errorf("the state of %s has not been restored from a backup yet: `perigee status` shows the next step", function)
 	}
 	if len(claims) == 0 {
-		return nil, fmt.Errorf("the state of %s has no home yet: deploy the function again", function)
+		return nil, fmt.Errorf("the state of %s has no home yet: buckets become available once a revision that declares them is deployed", function)
 	}
 	h := claims[0] // the last one wins, whoever it is: others have what is older
 	if lost(v, h) {

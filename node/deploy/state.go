@@ -28,7 +28,11 @@ func (d *Deployer) foundState(ctx context.Context, fn *perigee.Function, home pe
 
 // prepareState makes buckets usable for the health check that is about to run on this node.
 func (d *Deployer) prepareState(ctx context.Context, fn *perigee.Function) error {
-	if state.Allows(d.gossip.View(), fn.Name, d.claims) != nil {
+	v := d.gossip.View()
+	if v.Desired.Functions[fn.Name] == nil && fn.Live.Manifest.Health == "" {
+		return nil // this probe cannot fail the deploy, and a new function should start with empty buckets
+	}
+	if state.Allows(v, fn.Name, d.claims) != nil {
 		return nil // the current placement rules hold until the deploy is recorded
 	}
 	return d.foundState(ctx, fn, d.self)
