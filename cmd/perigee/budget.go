@@ -25,7 +25,7 @@ func newBudget(t *target) *cobra.Command {
 				return err
 			}
 			out := newTable("BUDGET", "MONTH", "AMOUNT", "SPENT", "%", "THEN")
-			out.none = "no function has a budget"
+			out.none = "no budgets are visible to this key"
 			for _, s := range states {
 				amount := s.Terms.Amount.Float()
 				out.row(s.Budget, s.Month, string(s.Terms.Amount), strconv.FormatFloat(s.Spent, 'f', 6, 64),
