@@ -1,6 +1,7 @@
 package egress
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -72,13 +73,15 @@ func callInProcess(r *http.Request, serve func(http.ResponseWriter, *http.Reques
 	go func() {
 		defer stop()
 		defer r.Body.Close()
-		w.end(serve(w, r))
+		// A function that returns because the call was canceled has not completed its response.
+		err := serve(w, r)
+		w.end(cmp.Or(context.Cause(ctx), err))
 	}()
 	select {
 	case resp := <-w.head:
 		if resp == nil {
-			cancel(nil)
-			return nil, errCutOff
+			cancel(errCutOff)
+			return nil, context.Cause(ctx)
 		}
 		resp.Body = &functionBody{pr, cancel}
 		return resp, nil
