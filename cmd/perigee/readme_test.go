@@ -17,20 +17,24 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestReadme types what README's first screen prints, in a folder like that of the sources. Comments behind
-// `invoke` say what is answered.
+// TestReadme runs the commands of the README in a directory that resembles a checkout, and saves its manifest for
+// `perigee dev` to deploy. The comment after an `invoke` command is the expected response.
 func TestReadme(t *testing.T) {
 	need.Long(t)
 	readme, err := os.ReadFile("../../README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, text, _ := strings.Cut(string(readme), "\n## Try it\n")
-	text, _, _ = strings.Cut(text, "\n## ")
 	dir := checkout(t)
 	typed := 0
-	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(text, -1) {
-		for _, line := range lines(block[1]) {
+	for _, block := range regexp.MustCompile("(?s)```(sh|toml)\n(.*?)```").FindAllStringSubmatch(string(readme), -1) {
+		if block[1] == "toml" {
+			if err := os.WriteFile(filepath.Join(dir, "shop", "perigee.toml"), []byte(block[2]), 0o644); err != nil {
+				t.Fatal(err)
+			}
+			continue
+		}
+		for _, line := range lines(block[2]) {
 			command, says, _ := strings.Cut(line, "#")
 			command = strings.TrimSpace(command)
 			switch {
