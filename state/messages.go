@@ -16,6 +16,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
@@ -174,6 +175,8 @@ func (b *bucket) since(r *http.Request) (*http.Response, error) {
 // Post has the home keep messages of a function, and returns when they are on its disk. Those whose key it has, or had in
 // the last ForgetMessages, change nothing. It may have kept some of them if there is an error.
 func (s *Service) Post(ctx context.Context, function string, list []*engine.Entry) error {
+	// The caller has checked that the queue is declared, possibly by a revision that is still in its health check.
+	ctx = withDeclaration(ctx, perigee.Bucket{})
 	return s.exchange(ctx, http.MethodPost, function, list)
 }
 

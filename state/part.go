@@ -283,6 +283,8 @@ func (s *Service) bucket(p *part, name string, number uint64, declared *perigee.
 	limits, ok := s.limits(v, p.function, name)
 	switch {
 	case ok:
+	case declared != nil && name == Messages:
+		limits = engine.Limits{Forget: ForgetMessages}
 	case declared != nil && perigee.CheckLabel(name) == nil:
 		limits = limitsOf(*declared)
 	case v.Desired.Functions[p.function] == nil:

@@ -253,3 +253,14 @@ func TestCountBehindBacklog(t *testing.T) {
 		t.Errorf("got %+v, want exactly one message", sms)
 	}
 }
+
+// A revision can send to its first queue before the cluster has recorded the revision.
+func TestSendFromHealthCheck(t *testing.T) {
+	t.Parallel()
+	r := newWorld(t, nil).runner()
+	m := &perigee.Manifest{Name: "digest", On: []perigee.Trigger{{Queue: "mail"}}}
+	resp, err := r.Transport(m, nil).RoundTrip(httptest.NewRequest(http.MethodPost, mailURL, nil))
+	if err != nil || resp.StatusCode != http.StatusAccepted {
+		t.Errorf("got %v, %v", resp, err)
+	}
+}
