@@ -247,10 +247,20 @@ func (q *request) connect(address string) *socket.Socket {
 	case q.exchange.Phase == abi.Starting:
 		return q.sockets.Failed(errors.New("a function can't connect while it starts, since what is there then is copied for each request: connect while it answers one"))
 	case q.rev.dial == nil:
-		return q.sockets.Failed(fmt.Errorf("outbound is not allowed: list \"tcp://%s\" under outbound in perigee.toml", address))
+		return q.sockets.Failed(notListedError(address))
 	}
 	return q.sockets.Open(q.ctx, address)
 }
+
+// notListedError refuses a connection to an address for a function without any outbound entries.
+type notListedError string
+
+func (address notListedError) Error() string {
+	return fmt.Sprintf("outbound is not allowed: list \"tcp://%s\" under outbound in perigee.toml", string(address))
+}
+
+// Denied distinguishes the error from network failures.
+func (notListedError) Denied() bool { return true }
 
 // check ends the guest's call when its request is over.
 func (q *request) check() {

@@ -19,14 +19,15 @@ import (
 func newBuild(t *target) *cobra.Command {
 	var out string
 	c := &cobra.Command{
-		Use: "build FILE", Short: "Make a component of a file of source, for any host of wasi:http", Args: exactly("FILE"),
-		Long: "Build makes an ordinary WebAssembly component of a file of JavaScript or TypeScript and all that it\n" +
-			"imports: wasmtime serve runs it, and so do other hosts of wasi:http 0.2. It is started once, with an empty\n" +
-			"environment. Functions of Perigee don't need it: `perigee deploy FILE` sends the source alone.",
+		Use: "build FILE", Short: "Build a portable WebAssembly component from JavaScript or TypeScript", Args: exactly("FILE"),
+		Long: "Build a component that runs on wasmtime serve and other wasi:http 0.2 hosts. The program's top-level code runs\n" +
+			"once during the build, with an empty environment. You do not need this command to deploy to Perigee.\n\n" +
+			"Other hosts lack Perigee's services for most cryptography, node:zlib, TCP sockets and Intl. The build prints a\n" +
+			"warning for each such API that the program refers to. Calling one throws an error.",
 		Example: "  perigee build app.ts -o app.wasm\n  wasmtime serve -S cli app.wasm",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !source.IsJavaScript(args[0]) {
-				return usagef("%s is no file of JavaScript or TypeScript; docs/languages.md says how to build components in other languages", args[0])
+				return usagef("%s is not a JavaScript or TypeScript file; docs/languages.md explains how to build components in other languages", args[0])
 			}
 			if out == "" {
 				out = strings.TrimSuffix(filepath.Base(args[0]), filepath.Ext(args[0])) + ".wasm"
@@ -53,6 +54,9 @@ func buildComponent(ctx context.Context, file string, cmd *cobra.Command) ([]byt
 	p, err := source.Bundle(projectDir(file), filepath.Base(file), source.Options{})
 	if err != nil {
 		return nil, err
+	}
+	for _, limitation := range p.PortableLimitations() {
+		fmt.Fprintln(cmd.ErrOrStderr(), "warning: in a portable component,", limitation)
 	}
 	e, err := engine.PortableJavaScript()
 	if err != nil {

@@ -71,7 +71,7 @@ func (p *Project) wranglerBuild(c *wrangler.Config) error {
 			m.Build = "cd '" + strings.ReplaceAll(c.Build.Cwd, "'", `'\''`) + "' && " + m.Build
 		}
 	}
-	o.Modules = append(o.Modules, "callee")
+	o.Modules, o.Workers = append(o.Modules, "callee"), true
 	o.Define, o.Alias, o.KeepNames, o.TSConfig = c.Define, c.Alias, c.KeepNames, p.relative(c.File, c.TSConfig)
 	for _, rule := range c.Rules {
 		for _, glob := range rule.Globs {

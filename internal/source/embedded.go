@@ -13,7 +13,7 @@ import (
 
 // embedded holds the JavaScript layer: Perigee's TypeScript modules, and the npm packages that `make engine` bundles.
 //
-//go:embed js modules/npm modules/own
+//go:embed js modules/npm
 var embedded embed.FS
 
 // runtimeModule is evaluated first in every program. It exports run(program, file, warm).

@@ -85,7 +85,7 @@ func resolveNode(b esbuild.PluginBuild, a esbuild.OnResolveArgs) (r esbuild.OnRe
 		return r, nil
 	}
 	name, explicit := strings.CutPrefix(strings.TrimSuffix(a.Path, "/"), "node:")
-	file := findEmbedded("js/node/"+name, "modules/own/"+name, "modules/npm/"+name)
+	file := findEmbedded("js/node/"+name, "modules/npm/"+name)
 	if !explicit && a.Namespace == "file" {
 		// As in Node.js, a built-in module hides a package of the same name unless the import ends in a slash. It
 		// does not hide a file of the project that tsconfig.json maps the name to.

@@ -28,6 +28,7 @@ type Platform struct {
 	Define, Alias map[string]string // as in esbuild
 	TSConfig      string
 	KeepNames     bool
+	Workers       bool     // the project has a wrangler configuration
 	Rules         []Rule   // the first match applies
 	Ignore        []string // unsupported globals that the program may mention
 }

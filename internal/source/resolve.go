@@ -29,6 +29,9 @@ func (p *resolver) setup(b esbuild.PluginBuild) {
 	setupEmbedded(b)
 	p.deno.setup(b)
 	setupNode(b)
+	if !p.platform.Workers {
+		preferNodePostgres(b)
+	}
 	p.setupNodeProject(b)
 }
 

@@ -113,6 +113,17 @@ export function viewOf(value: ArrayBufferView | ArrayBuffer): Uint8Array {
   return ArrayBuffer.isView(value) ? new Uint8Array(value.buffer, value.byteOffset, value.byteLength) : new Uint8Array(value);
 }
 
+/** Copies byte strings into a new one. */
+export function concatBytes(parts: Uint8Array[]): Uint8Array {
+  const result = new Uint8Array(parts.reduce((size, part) => size + part.length, 0));
+  let at = 0;
+  for (const part of parts) {
+    result.set(part, at);
+    at += part.length;
+  }
+  return result;
+}
+
 function send(tags: Tag[], payloads: (Uint8Array | number)[], size: number): void {
   // A header and a number are never split, so a frame that nearly fills the window also counts as large.
   const lastStart = Size.Window - Size.Header - Size.Number;

@@ -1,6 +1,7 @@
 // Finds the request handler among the exports and registrations of a program.
 import '../runtime/dispatch.ts'; // registers with the engine before addEventListener is replaced below
 import type { Context, Handler } from '../runtime/dispatch.ts';
+import { instance } from '../runtime/engine.ts';
 import type { Env } from '../runtime/env.ts';
 
 /** The exports of the program's entry module. */
@@ -32,11 +33,13 @@ const advice = 'write export default { fetch(request, env, ctx) { return new Res
 const startupTicks = 100_000;
 
 let served: Handler | undefined;
+const serving = Promise.withResolvers<Handler>();
 const listeners: Record<string, EventListener[] | undefined> = {};
 
 /** Registers the handler of a program that starts a server instead of exporting a handler. */
 export function serve(handler: Handler): void {
   served = handler;
+  serving.resolve(handler);
 }
 
 export async function findHandler(program: Program, file: string): Promise<Handler> {
@@ -51,6 +54,7 @@ export async function findHandler(program: Program, file: string): Promise<Handl
 export async function serverHandler(): Promise<Handler | undefined> {
   for (let i = 0; i < startupTicks; i++) {
     if (served) break;
+    if (instance.deferred) return serving.promise; // it may listen once it has connected to its database
     await Promise.resolve();
   }
   return served;

@@ -25,18 +25,23 @@ export const context: Context = {
   props: {},
 };
 
-let handler: Handler = () => {
-  throw new Error('the program has not finished starting: a top-level await never completed');
+const started = Promise.withResolvers<Handler>();
+
+let handler: Handler = async (...args) => {
+  if (!instance.deferred) throw new Error('the program has not finished starting: a top-level await never completed');
+  return (await started.promise)(...args);
 };
 
 export function setHandler(h: Handler): void {
   handler = h;
+  started.resolve(h);
 }
 
 addEventListener('fetch', (e) => {
   const event = (instance.event = e as FetchEvent);
   const { url, method } = event.request;
   resumeTimers();
+  instance.deferred?.resolve();
   event.respondWith(dispatch(handler, url, method));
 });
 

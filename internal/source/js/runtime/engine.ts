@@ -14,4 +14,8 @@ export const {
 export const instance: {
   /** The event of that request. It is undefined during startup. */
   event: FetchEvent | undefined;
+  /** Set if a part of the startup waits for the request (deferred.ts). */
+  deferred?: PromiseWithResolvers<void>;
+  /** Set once the warm-up request has begun. */
+  warming?: boolean;
 } = { event: undefined };

@@ -2,6 +2,7 @@
 import { hasHost, host } from '../host.ts';
 import { discardTimersSince, lastTimerId, settleTimers, suspendTimers } from '../web/timers.ts';
 import { context, dispatch, type Handler } from './dispatch.ts';
+import { instance } from './engine.ts';
 import { env } from './env.ts';
 
 /** Tells the host that a phase has ended, and returns whether the warm-up request may run (wasip2/enginestart.go). */
@@ -13,8 +14,11 @@ endPhase('runtime');
 
 /** Completes startup. If warm is a path, the handler serves it once, so that the snapshot contains filled caches. */
 export async function finishStartup(handler: Handler, warm: string): Promise<void> {
+  if (instance.event) return; // the snapshot was taken while the program waited for a connection
   await settleTimers();
-  if (endPhase('top-level') && warm) {
+  if (warm && instance.deferred) console.warn('"warm" is skipped because the program opens a connection while it starts');
+  if (endPhase('top-level') && warm && !instance.deferred) {
+    instance.warming = true;
     const firstTimer = lastTimerId();
     const url = new URL(warm, 'http://localhost');
     const response = await handler(new Request(url, { headers: { host: url.host } }), env, context);

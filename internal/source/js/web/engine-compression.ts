@@ -2,6 +2,7 @@
 // Connects the engine's compression streams to the standard streams. They serve components made by `perigee build`,
 // which have no host services.
 import './streams.ts';
+import { hasHost } from '../host.ts';
 import { defineInterfaces } from './define.ts';
 import { streamSource, toStream } from './source.ts';
 
@@ -19,4 +20,4 @@ function adapt(EngineCodec: typeof CompressionStream) {
   };
 }
 
-defineInterfaces({ CompressionStream: adapt(CompressionStream), DecompressionStream: adapt(DecompressionStream) });
+if (!hasHost) defineInterfaces({ CompressionStream: adapt(CompressionStream), DecompressionStream: adapt(DecompressionStream) });

@@ -121,7 +121,7 @@ async function yieldToMicrotasks(): Promise<void> {
 async function runDuringStartup(): Promise<void> {
   await yieldToMicrotasks();
   const deadline = now() + maxStartupDelay;
-  while (queue.some((timer) => !suspended && (timer.due <= deadline || isImmediate(timer)))) {
+  while (queue.some((timer) => !suspended && ((timer.due <= deadline && !instance.deferred) || isImmediate(timer)))) {
     if (queue[0].due <= now()) fire();
     await yieldToMicrotasks();
   }
@@ -132,7 +132,7 @@ const isImmediate = (timer: Timer): boolean => timer.delay <= 1 && !timer.repeat
 
 /** Waits during startup for the timers without a delay, with which libraries finish their initialization. */
 export async function settleTimers(): Promise<void> {
-  for (let task = 0; task < maxSettleTasks && queue.some(isImmediate); task++) {
+  for (let task = 0; task < maxSettleTasks && !instance.event && queue.some(isImmediate); task++) {
     await yieldToMicrotasks();
     await yieldToMicrotasks();
   }

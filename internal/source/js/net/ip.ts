@@ -1,0 +1,23 @@
+// Recognizes IP addresses as Node.js does.
+
+export function isIPv4(text: unknown): boolean {
+  const parts = String(text).split('.');
+  return parts.length === 4 && parts.every((part) => /^(0|[1-9]\d{0,2})$/.test(part) && Number(part) < 256);
+}
+
+/** Returns the canonical form of an IPv6 address, without its zone. */
+export function canonicalIPv6(text: unknown): string | undefined {
+  const address = /^([\da-f]*:[\da-f:.]+)(%[\da-z.:-]+)?$/i.exec(String(text))?.[1];
+  try {
+    return address && new URL(`http://[${address}]`).hostname.slice(1, -1);
+  } catch {
+    return undefined;
+  }
+}
+
+export const isIPv6 = (text: unknown): boolean => canonicalIPv6(text) !== undefined;
+
+export function isIP(text: unknown): number {
+  if (isIPv4(text)) return 4;
+  return isIPv6(text) ? 6 : 0;
+}
