@@ -11,6 +11,7 @@ import (
 	"log"
 	"maps"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -27,9 +28,12 @@ var packages = []string{
 var languages = strings.Fields(`af ar bg bn ca cs cy da de el en es et eu fa fi fil fr ga gl he hi hr hu id is it ja ko
 	lt lv ms mt nb nl nn no pl pt ro ru sk sl sr sv sw ta th tr uk ur vi zh`)
 
+// incomplete matches the scripts for which CLDR has mostly placeholders. As in ICU, they fall back to their language.
+var incomplete = regexp.MustCompile(`^(en-Dsrt|en-Shaw|ms-Arab|zh-Latn)`)
+
 func included(locale string) bool {
 	language, _, _ := strings.Cut(locale, "-")
-	return slices.Contains(languages, language)
+	return slices.Contains(languages, language) && !incomplete.MatchString(locale)
 }
 
 type table map[string]string
