@@ -44,6 +44,7 @@ export default {
   'normalization and case': () => [
     ...[undefined, 'NFD', 'NFKC', 'NFKD'].map((form) => '\ufeffCrèm\u0065\u0301 ﬁ 한 \ud800é'.normalize(form)),
     'Iİ'.toLocaleLowerCase('tr'), 'iß'.toLocaleUpperCase(['tr']), 'ΟΔΟΣ'.toLocaleLowerCase('en'), 'é'.toLocaleUpperCase(),
+    'ΣΟΦΟΣ Σ σοφοσ'.toLowerCase(), 'ΟΔΟΣ'.toLocaleLowerCase(),
   ],
   'Segmenter': () => ['grapheme', 'word', 'sentence'].map((granularity) => {
     const segments = new Intl.Segmenter('en', { granularity }).segment("It's 3.5 👨‍👩‍👧 \ud800. Go!");
