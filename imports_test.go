@@ -25,6 +25,7 @@ var ours = []struct {
 	{"internal/strict", nil, "decodes TOML for manifests and settings"},
 	{"internal/test/mutant", nil, "runs tests of other packages; for tests only"},
 	{"internal/test/need", nil, "skips tests whose requirements are missing"},
+	{"internal/test/gendoc", nil, "checks and updates generated reference pages"},
 	{"internal/test/apps", nil, "compares JavaScript apps with reference runtimes; has only tests"},
 	{"internal/test/runner", nil, "runs go test and reports skipped tests"},
 	{"internal/test/lossyfs", nil, "a disk whose power fails, for programs that use the system's files; for tests only"},
