@@ -33,6 +33,7 @@ func TestApps(t *testing.T) {
 	}
 	s := &suite{binary: binary, dir: workDir(t)}
 	install(t, "tools", s.tool(""), "")
+	s.createCertificates(t)
 	s.startNode(t)
 	for _, a := range loadApps(t) {
 		if a.Quick || !quickOnly() {
@@ -58,6 +59,20 @@ func (s *suite) perigee(dir string, args ...string) *exec.Cmd {
 	return command(dir, nil, append([]string{s.binary, "--config", filepath.Join(s.nodeDir, "node.toml")}, args...)...)
 }
 
+// createCertificates prepares the certificates with which the apps' servers offer TLS.
+func (s *suite) createCertificates(t *testing.T) {
+	dir := filepath.Join(s.dir, "certificates")
+	run(t, s.dir, "sh", s.tool("certificates.sh"), dir)
+	t.Setenv("CERTIFICATES", dir)
+}
+
+// trustTestCA makes the node or a reference runtime treat the public test CA as a system root.
+func trustTestCA(cmd *exec.Cmd) *exec.Cmd {
+	ca := filepath.Join(os.Getenv("CERTIFICATES"), "public-ca.pem")
+	cmd.Env = append(cmd.Env, "SSL_CERT_FILE="+ca, "NODE_EXTRA_CA_CERTS="+ca)
+	return cmd
+}
+
 // startNode starts a new cluster of one node. Only its compiled code comes from earlier runs.
 func (s *suite) startNode(t *testing.T) {
 	addrs := freeAddrs(t, 7)
@@ -69,7 +84,7 @@ func (s *suite) startNode(t *testing.T) {
 	settings := fmt.Sprintf("data_dir = %q\noutbound_allow = [%q, %q]", data, s.mock, s.service)
 	writeFile(t, config, regexp.MustCompile(`(?m)^data_dir.*`).ReplaceAllLiteralString(readFile(t, config), settings))
 	check(t, os.Symlink(enginetest.CodeDir(t), filepath.Join(data, "code")))
-	startServer(t, s.gateway, s.perigee(s.nodeDir, "node", "run"))
+	startServer(t, s.gateway, trustTestCA(s.perigee(s.nodeDir, "node", "run")))
 	waitFor(t, "the node to be ready", func() bool {
 		resp, err := http.Get("http://" + admin + "/readyz")
 		if err != nil {
@@ -120,7 +135,7 @@ func (s *suite) record(t *testing.T, a *app) (requests []request, responses []st
 	for _, backend := range s.startBackends(t, a) {
 		defer backend.stop()
 	}
-	reference := startServer(t, s.reference, s.referenceCommand(t, a))
+	reference := startServer(t, s.reference, trustTestCA(s.referenceCommand(t, a)))
 	defer reference.stop()
 	c := newClient(t, a, s.reference)
 	requests = slices.Concat(a.Requests, listProbes(t, a, c))

@@ -1,0 +1,3 @@
+import { redis } from '../../tools/databases.mjs';
+
+redis();
