@@ -133,6 +133,7 @@ func (q *request) run(ctx context.Context, next http.Handler) error {
 	}
 	q.served = true
 	q.rest()
+	i.Yield() // Finish waits for the receiver, which may be another guest that needs the turn
 	err = q.exchange.Answer.Finish()
 	var guest *GuestError
 	q.clean = !errors.As(err, &guest) // a client that left says nothing about the instance

@@ -93,6 +93,9 @@ func (i *Instance) Await(ctx context.Context, f func()) {
 	}
 }
 
+// Yield gives up the guest's turn to compute. Call it after the guest has returned, before waiting for anything.
+func (i *Instance) Yield() { i.release() }
+
 // delay counts time in which the guest waited for its turn.
 func (i *Instance) delay(d time.Duration) {
 	i.waited += d
