@@ -191,7 +191,7 @@ func (n *Node) serveDeploy(w http.ResponseWriter, r *http.Request) {
 	}
 	last, err := n.deployer.Deploy(r.Context(), revision, pointer, body, send)
 	if err != nil {
-		last = admin.DeployEvent{Error: err.Error()}
+		last = admin.DeployEvent{Error: err.Error(), Output: deploy.StartOutput(err)}
 	}
 	send(last)
 	// net/http wants the rest of a body read before a handler that spoke meanwhile returns. A client

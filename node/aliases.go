@@ -23,6 +23,7 @@ type (
 	CertImport       = admin.CertImport
 	CertStatus       = admin.CertStatus
 	Client           = admin.Client
+	StartError       = admin.StartError
 	DeployEvent      = admin.DeployEvent
 	DeployOptions    = admin.DeployOptions
 	Deployed         = admin.Deployed

@@ -70,7 +70,7 @@ func (c checked) print(out *table) {
 	lines := []string{"accepted"}
 	if c.Report != nil {
 		r := c.Report
-		lines[0] = fmt.Sprintf("accepted: %s, %s, %d functions, %s of memory at first, %s of machine code in %.1f s", r.ABI, size(r.Size), r.Functions, size(r.MemoryMin), size(r.Compiled), float64(r.Compile)/1e3)
+		lines[0] = fmt.Sprintf("accepted: %s, %s, %d functions, %s of initial memory, %s of machine code in %.1f s", r.ABI, size(r.Size), r.Functions, size(r.MemoryMin), size(r.Compiled), float64(r.Compile)/1e3)
 		if modules := importedModules(r.Imports); modules != "" {
 			lines = append(lines, "imports: "+modules)
 		}
@@ -91,7 +91,7 @@ func (c checked) print(out *table) {
 	}
 }
 
-// importedModules sums up what a module imports: how many functions of which host module, or package of WASI 0.2.
+// importedModules counts the imported functions for each host module or WASI 0.2 package.
 func importedModules(imports []string) string {
 	count := map[string]int{}
 	for _, im := range imports {
@@ -174,7 +174,7 @@ func (c *checked) manifest(m *perigee.Manifest) {
 		c.fail(placementError("", err))
 	} else if err := placement.Check(m.Name, &m.Placement, perigee.BuiltinRegions()); err != nil {
 		for line := range strings.SplitSeq(placementError("", err).Error(), "\n") {
-			c.Warnings = append(c.Warnings, line+" (so it is with the built-in regions: `perigee plan` asks the cluster, which may have others)")
+			c.Warnings = append(c.Warnings, line+" (checked against the built-in regions: `perigee plan` uses the cluster's own)")
 		}
 	} else {
 		for _, w := range placement.Warnings(&m.Placement, perigee.BuiltinRegions()) {

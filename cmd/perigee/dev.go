@@ -36,7 +36,7 @@ type dev struct {
 	regions    []string
 	port       int
 	allow      []string // outbound_allow of the nodes
-	keep       string   // file for what functions keep; "" = it goes with the cluster
+	keep       string   // file that preserves state between runs; "" = none
 	verbose    bool
 	tour, once bool
 
@@ -44,10 +44,12 @@ type dev struct {
 	fleet          *devcluster.Cluster
 	ca             string // path of the certificate that clients must trust
 	front          *front // serves the function's page; nil = there is no function
-	announced      bool   // where everything is was printed
-	tried          bool   // so was the line that works
+	announced      bool   // the addresses have been printed
+	tried          bool   // the example request has been printed
 
-	lacks *perigee.Manifest // the function that waits for values of its secrets; nil = none does
+	project *project.Project     // as it was last loaded
+	inputs  map[string]time.Time // modification times of the files in the last bundle
+	lacks   *perigee.Manifest    // the function, while it waits for its secrets to be set
 }
 
 const devContext = "dev"
@@ -96,13 +98,13 @@ func newDev(t *target) *cobra.Command {
 	return c
 }
 
-// check refuses what can't work before anything is started.
+// check validates the flags and the project before any node starts.
 func (d *dev) check() error {
 	if d.tour && d.dir == "" {
 		return usagef("--tour: the function's directory is missing: perigee dev --tour examples/hello")
 	}
 	if d.once && !d.tour {
-		return usagef("--once goes with --tour")
+		return usagef("--once requires --tour")
 	}
 	if len(d.regions) == 0 {
 		return usagef("--regions is empty: name at least one, like fra")
@@ -116,11 +118,11 @@ func (d *dev) check() error {
 		}
 	}
 	if d.dir != "" {
-		m, err := loadProject(d.dir, nil)
+		p, err := project.Load(d.dir, project.Options{Dev: true})
 		if err != nil {
 			return err
 		}
-		d.name = m.Name
+		d.name, d.project = p.Manifest.Name, p
 	}
 	if d.port == 0 {
 		return nil
@@ -128,7 +130,7 @@ func (d *dev) check() error {
 	for i := range d.regions {
 		l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(d.port+i)))
 		if err != nil {
-			return fmt.Errorf("%w: %s need the ports %d to %d: stop what has them (another `perigee dev`?), or use --port N, or --port 0 for any",
+			return fmt.Errorf("%w: %s need the ports %d to %d: stop the process that uses them (another `perigee dev`?), or use --port N, or --port 0 for any",
 				err, count(len(d.regions), "node"), d.port, d.port+len(d.regions)-1)
 		}
 		l.Close()
@@ -168,7 +170,7 @@ func (d *dev) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	kept := false // what the file has is in the cluster
+	kept := false // the state file has been loaded
 	defer func() {
 		if ctx.Err() != nil && !d.once {
 			fmt.Fprintln(d.stderr, "stopping")
@@ -200,7 +202,7 @@ func (d *dev) run(ctx context.Context) (err error) {
 	}
 	if d.keep != "" {
 		if err := loadState(ctx, d.fleet.Operator(), d.keep); err != nil {
-			fmt.Fprintf(d.stderr, "%v\n%s stays as it is: start again once the function is live\n", err, d.keep)
+			fmt.Fprintf(d.stderr, "%v\n%s was not changed: restart once the function is live\n", err, d.keep)
 		} else {
 			kept = true
 		}
@@ -215,7 +217,7 @@ func (d *dev) run(ctx context.Context) (err error) {
 	return d.follow(ctx)
 }
 
-// codeCache is where compiled code is kept between runs: a start after the first is quick.
+// codeCache returns the directory that keeps compiled code between runs.
 func codeCache() (string, error) {
 	dir, err := os.UserCacheDir()
 	if err != nil {
@@ -225,8 +227,8 @@ func codeCache() (string, error) {
 	return dir, os.MkdirAll(dir, 0o700)
 }
 
-// publish writes the context "dev" and the CA that clients must trust, and returns what takes both
-// away.
+// publish writes the context "dev" and the CA that clients must trust, and returns a function that
+// removes both.
 func (d *dev) publish() (withdraw func(), err error) {
 	g, genesis := d.fleet.Members()[0].Genesis()
 	in := &node.LoggedIn{Cluster: g.Cluster, Genesis: genesis, Key: d.fleet.Operator().Key, Role: record.TokenOperator}
@@ -259,7 +261,7 @@ func (d *dev) publish() (withdraw func(), err error) {
 	return withdraw, nil
 }
 
-// slowEngine is how long a function of source may take to be live before somebody is told why.
+// slowEngine is how long a deploy of a source program may take before the user is told why.
 const slowEngine = 3 * time.Second
 
 // unset returns the secrets of a function that have no value.
@@ -267,7 +269,7 @@ func (d *dev) unset(m *perigee.Manifest) []string {
 	return d.fleet.Members()[0].View().Desired.Unset(m)
 }
 
-// deploy makes what is in the directory now live, or says why not: a session goes on either way.
+// deploy deploys the current files. It prints any error, and the session continues.
 func (d *dev) deploy(ctx context.Context) {
 	start := time.Now()
 	d.lacks = nil
@@ -275,13 +277,14 @@ func (d *dev) deploy(ctx context.Context) {
 	p, archive, err := pack(ctx, d.dir, project.Options{Dev: true}, true, d.stderr)
 	if p != nil {
 		m = p.Manifest
+		d.track(p)
 		d.name = m.Name
 		d.front.follow(m.Name)
 	}
 	if err == nil {
 		if m.Source != "" {
 			defer time.AfterFunc(slowEngine, func() {
-				fmt.Fprintln(d.stderr, "the engine of the language is being compiled, once for all functions on this machine: 10 to 25 seconds, or a minute for Python")
+				fmt.Fprintln(d.stderr, "compiling the language engine, which happens once on each machine and takes 10 to 25 seconds, or a minute for Python")
 			}).Stop()
 		}
 		var s *node.FunctionStatus
@@ -300,22 +303,22 @@ func (d *dev) deploy(ctx context.Context) {
 	}
 	if m != nil && len(d.unset(m)) > 0 {
 		d.lacks = m
-		fmt.Fprintf(d.stderr, "%s waits for a value of %s: perigee --context dev secret set %s %s --dir %s\n", m.Name, strings.Join(d.unset(m), ", "), m.Name, d.unset(m)[0], d.dir)
+		fmt.Fprintf(d.stderr, "%s is waiting for the secret %s: perigee --context dev secret set %s %s --dir %s\n", m.Name, strings.Join(d.unset(m), ", "), m.Name, d.unset(m)[0], d.dir)
 		d.front.live(err)
 		return
 	}
-	if _, said, refused := strings.Cut(err.Error(), "module refused: start: "); refused {
-		err = errors.New(said) // by the author's own program
+	if start, ok := errors.AsType[*node.StartError](err); ok {
+		err = errors.New(start.Output)
 	}
 	d.front.live(err)
 	stays := "nothing is live yet"
 	if s, _, ferr := d.fleet.Operator().Function(ctx, d.name); ferr == nil {
 		stays = fmt.Sprintf("revision %s stays live", s.Live.ID)
 	}
-	fmt.Fprintf(d.stderr, "%v\n%s; mend the files and save: it is tried again\n", err, stays)
+	fmt.Fprintf(d.stderr, "%v\n%s; fix the error and save to retry\n", err, stays)
 }
 
-// announced is where everything is.
+// announced holds the addresses of a session.
 type announced struct {
 	Nodes   []announcedNode `json:"nodes"`
 	Context string          `json:"context"`
@@ -330,7 +333,7 @@ type announcedNode struct {
 	HTTPS  string         `json:"https"`
 }
 
-// announce prints where everything is, and one line that works, if there is one yet.
+// announce prints the addresses and, once a function is live, an example request.
 func (d *dev) announce() error {
 	a := announced{Context: devContext, CA: d.ca, Try: d.curl()}
 	d.announced, d.tried = true, a.Try != ""

@@ -19,7 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// front answers http://localhost:PORT of a session: with the function that is followed, or with what is wrong with it.
+// front serves the function at http://localhost:PORT, or an error page if its last deploy failed.
 type front struct {
 	fleet   *devcluster.Cluster
 	stderr  io.Writer
@@ -28,14 +28,14 @@ type front struct {
 
 	mu      sync.Mutex // guards the fields below
 	name    string     // the function's
-	renamed func()     // ends listening to the one of before
-	problem string     // what is wrong with the files as they are now; "" = they are live
+	renamed func()     // stops following the log of the previous name
+	problem string     // the error of the last deploy; "" = none
 	said    map[string][]string
 	order   []string // keys of said, the oldest first
 	news    chan struct{}
 }
 
-// frontPort is tried first; where somebody has it, any port will do.
+// frontPort is tried first; if it is in use, a free port is chosen.
 const frontPort = "127.0.0.1:8080"
 
 // startFront listens. It ends with ctx.
@@ -58,7 +58,7 @@ func startFront(ctx context.Context, f *devcluster.Cluster, any bool, name strin
 	return fr, nil
 }
 
-// follow says which function it is from now on.
+// follow sets the function to serve.
 func (f *front) follow(name string) {
 	if f == nil { // a tour has none
 		return
@@ -71,7 +71,7 @@ func (f *front) follow(name string) {
 	}
 }
 
-// live says what is wrong with the files as they are now; nil = nothing.
+// live records the result of the last deploy.
 func (f *front) live(err error) {
 	if f == nil { // a tour has none
 		return
@@ -98,7 +98,7 @@ func (f *front) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	m := f.fleet.Members()[0]
 	fn := m.View().Desired.Functions[name]
 	if fn == nil {
-		showProblem(w, r, "nothing is live yet: a moment, please")
+		showProblem(w, r, "the first deploy has not finished: try again in a moment")
 		return
 	}
 	routes := fn.Routes(m.View().Desired.Domain)
@@ -107,12 +107,17 @@ func (f *front) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	pages := source.IsPython(fn.Live.Manifest.Source) // frameworks answer errors with pages that don't say which
+	local, public := "http://"+r.Host, "https://"+routes[0].Host
 	proxy := httputil.ReverseProxy{
 		Transport: f.node, FlushInterval: -1, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "https", routes[0].Host, routes[0].Host
+			// The function sees its own host, so same-origin checks and absolute redirects need translating.
+			replaceOrigin(p.Out.Header, "Origin", local, public)
+			replaceOrigin(p.Out.Header, "Referer", local, public)
 		},
 		ModifyResponse: func(resp *http.Response) error {
+			replaceOrigin(resp.Header, "Location", public, local)
 			if id := receiptID.FindStringSubmatch(resp.Header.Get("Perigee-Receipt")); resp.StatusCode == http.StatusInternalServerError && (resp.ContentLength == 0 || pages) && id != nil {
 				if text := strings.Join(f.linesOf(r.Context(), id[1]), "\n"); resp.ContentLength == 0 && text != "" || strings.Contains(text, "Traceback") {
 					return failure(text)
@@ -125,12 +130,19 @@ func (f *front) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	proxy.ServeHTTP(w, r)
 }
 
-// failure is what the function said of why it failed.
+// replaceOrigin changes the origin of the URL in a header, if it is from.
+func replaceOrigin(h http.Header, name, from, to string) {
+	if rest, ok := strings.CutPrefix(h.Get(name), from); ok && (rest == "" || rest[0] == '/') {
+		h.Set(name, to+rest)
+	}
+}
+
+// failure is the log output of a failed request.
 type failure string
 
 func (f failure) Error() string { return string(f) }
 
-// showProblem answers with what is wrong, in the form that the client understands.
+// showProblem responds with an error as HTML or plain text.
 func showProblem(w http.ResponseWriter, r *http.Request, text string) {
 	w.Header().Set("Cache-Control", "no-store")
 	if !strings.Contains(r.Header.Get("Accept"), "text/html") {
@@ -140,10 +152,10 @@ func showProblem(w http.ResponseWriter, r *http.Request, text string) {
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.WriteHeader(http.StatusInternalServerError)
 	fmt.Fprintf(w, "<!doctype html><title>%s</title><body style=\"font: 16px/1.5 monospace; margin: 3em; white-space: pre-wrap\">%s</body>\n",
-		"This does not work yet", html.EscapeString(text))
+		"Function error", html.EscapeString(text))
 }
 
-// listen prints what the function logs, and keeps it for a while.
+// listen prints the function's log and keeps the lines of recent requests.
 func (f *front) listen(ctx context.Context) {
 	var last time.Time // when the last printed line was logged: who asks again gets it again
 	for attempt := 0; ctx.Err() == nil; attempt++ {
@@ -187,7 +199,7 @@ func (f *front) keep(request, line string) {
 	f.news = make(chan struct{})
 }
 
-// linesOf returns what a request logged, which may take a moment to come.
+// linesOf returns the log lines of a request, waiting up to a second for them.
 func (f *front) linesOf(ctx context.Context, request string) []string {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()

@@ -15,15 +15,15 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/digest"
+	"github.com/perigee-edge/perigee/internal/project"
 	"github.com/perigee-edge/perigee/internal/source"
 )
 
-// quietTime is how long files must not change before they are taken: an editor or a checkout writes
-// several.
+// quietTime is how long files must be unchanged before a deploy, because an editor or a checkout writes
+// several in a row.
 const quietTime = 200 * time.Millisecond
 
-// quietSource is the same for a file of source: what is half written is soon followed by the rest, and builds in a
-// moment.
+// quietSource is quietTime for a source file. Bundling is fast, so an early attempt costs little.
 const quietSource = 30 * time.Millisecond
 
 // follow deploys again when a file of the function changes, until ctx ends.
@@ -33,7 +33,7 @@ func (d *dev) follow(ctx context.Context) error {
 		return fmt.Errorf("watch %s: %w", d.dir, err)
 	}
 	defer w.Close()
-	if err := watchTree(w, projectDir(d.dir)); err != nil {
+	if err := watchTree(w, d.project.Dir); err != nil {
 		return fmt.Errorf("watch %s: %w", d.dir, err)
 	}
 	seen, changed := contents{}, map[string]bool{}
@@ -50,11 +50,11 @@ func (d *dev) follow(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-look.C:
-			if d.lacks != nil && len(d.unset(d.lacks)) == 0 {
+			if d.lacks != nil && len(d.unset(d.lacks)) == 0 || len(changed) == 0 && d.inputsChanged() {
 				d.deploy(ctx)
 			}
 		case e := <-w.Events:
-			if ignored(e.Name) || e.Op == fsnotify.Chmod {
+			if ignored(e.Name) || d.isBuildOutput(e.Name) || e.Op == fsnotify.Chmod {
 				continue
 			}
 			if e.Has(fsnotify.Create) {
@@ -77,11 +77,45 @@ func (d *dev) follow(ctx context.Context) error {
 	}
 }
 
-// contents remembers what changed files held. A build that writes beside its sources what it wrote
-// before would start the next build for ever otherwise.
+// track records the files of a bundle. They are polled, because the watcher does not see those in other packages of
+// a workspace or in hidden build directories such as .output. After a failed bundle, the previous list stays.
+func (d *dev) track(p *project.Project) {
+	if d.project = p; p.Inputs != nil {
+		d.inputs = map[string]time.Time{}
+	}
+	for _, file := range p.Inputs {
+		if !strings.Contains(file, "node_modules") {
+			d.inputs[file] = time.Time{}
+		}
+	}
+	d.inputsChanged()
+}
+
+// inputsChanged reports whether a tracked file has changed since the last call.
+func (d *dev) inputsChanged() (changed bool) {
+	for file, before := range d.inputs {
+		if info, err := os.Stat(file); err == nil && !info.ModTime().Equal(before) {
+			d.inputs[file], changed = info.ModTime(), true
+		}
+	}
+	return changed
+}
+
+// isBuildOutput reports whether a path is in a conventional output directory of the project's build command.
+// Framework builds contain timestamps, so reacting to their output would rebuild forever.
+func (d *dev) isBuildOutput(path string) bool {
+	rel, err := filepath.Rel(d.project.Dir, path)
+	m := d.project.Manifest
+	return err == nil && m.Build != "" && m.Source != "" && slices.ContainsFunc(strings.Split(filepath.ToSlash(rel), "/"), func(name string) bool {
+		return name == "dist" || name == "build" || name == "out" || strings.Contains(name, ".timestamp-") // Vite's temporary configuration
+	})
+}
+
+// contents holds the digests of changed files. Without it, a build that rewrites a file with the same content would
+// trigger the next build.
 type contents map[string]perigee.Digest
 
-// news returns the names of the files that hold something else than before, at most a few.
+// news returns the names of the files whose content has changed, abbreviated after three.
 func (c contents) news(files map[string]bool) (names []string) {
 	for _, file := range slices.Sorted(maps.Keys(files)) {
 		var sum perigee.Digest // zero: it is gone, or a directory
@@ -114,8 +148,8 @@ func watchTree(w *fsnotify.Watcher, path string) error {
 	})
 }
 
-// ignored reports whether a change of the file can't change the function's source: what a build
-// writes, editors' files, version control. What a package manager installs comes with a change of its own list.
+// ignored reports whether a path is build output, an editor's file or part of version control. Installed packages
+// are ignored too, because installing one also changes the package list.
 func ignored(path string) bool {
 	name := filepath.Base(path)
 	return name == "node_modules" || name == "__pycache__" || strings.HasSuffix(name, ".wasm") || strings.HasSuffix(name, "~") || (strings.HasPrefix(name, ".") && name != "." && name != "..")

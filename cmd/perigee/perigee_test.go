@@ -79,7 +79,7 @@ func TestUsage(t *testing.T) {
 		{"cluster init", 2, "--region is missing"},
 		{"cluster init --region fra --listen here", 2, "settings from the flags"},
 		{"dev --tour", 2, "directory is missing"},
-		{"dev --once", 2, "--once goes with --tour"},
+		{"dev --once", 2, "--once requires --tour"},
 		{"dev --regions=", 2, "--regions is empty"},
 		{"dev a b", 2, "one argument too many"},
 

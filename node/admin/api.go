@@ -213,6 +213,7 @@ type DeployEvent struct {
 	Stored   []perigee.NodeID   `json:"stored,omitempty"` // nodes with the records on disk
 	Done     bool               `json:"done,omitempty"`
 	Error    string             `json:"error,omitempty"`
+	Output   string             `json:"output,omitempty"` // with Error: the output of a program that failed to start
 }
 
 // The steps of a deploy.

@@ -164,6 +164,8 @@ func (c *Client) Deploy(ctx context.Context, revision, pointer []byte, bundle io
 			return e, fmt.Errorf("deploy through %s: read its answer: %w", c.name, err)
 		}
 		switch {
+		case e.Output != "":
+			return e, &StartError{Err: errors.New(e.Error), Output: e.Output}
 		case e.Error != "":
 			return e, errors.New(e.Error)
 		case e.Done:

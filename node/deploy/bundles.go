@@ -59,6 +59,7 @@ func (d *Deployer) serveTake(w http.ResponseWriter, r *http.Request) {
 	}
 	answered, err := d.take(r.Context(), fn, archive)
 	if err != nil || answered == nil {
+		setStartOutput(w.Header(), err)
 		control.Done(w, control.OrRestarts(r.Context(), err))
 		return
 	}

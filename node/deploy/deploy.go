@@ -367,7 +367,7 @@ func (d *Deployer) post(ctx context.Context, to perigee.NodeID, path string, res
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode/100 != 2 {
-		return nil, errors.New(control.ErrorText(resp.Body))
+		return nil, peerError(resp)
 	}
 	return io.ReadAll(io.LimitReader(resp.Body, control.MaxAnswer))
 }

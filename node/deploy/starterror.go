@@ -1,0 +1,43 @@
+package deploy
+
+import (
+	"errors"
+	"net/http"
+	"net/url"
+
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/runtime"
+)
+
+// headerStartOutput carries the output of a program that failed to start from a holder to the deploying node.
+const (
+	headerStartOutput = "Perigee-Start-Output"
+	maxStartOutput    = 4 << 10
+)
+
+// StartOutput returns the output of the program if a deploy failed because the program did not start, and otherwise "".
+func StartOutput(err error) string {
+	if remote, ok := errors.AsType[*admin.StartError](err); ok {
+		return remote.Output
+	}
+	if refused, ok := errors.AsType[*runtime.ErrRefused](err); ok && refused.Rule == "start" {
+		return refused.Detail[:min(len(refused.Detail), maxStartOutput)]
+	}
+	return ""
+}
+
+func setStartOutput(h http.Header, err error) {
+	if output := StartOutput(err); output != "" {
+		h.Set(headerStartOutput, url.QueryEscape(output))
+	}
+}
+
+// peerError returns the error in a holder's response.
+func peerError(resp *http.Response) error {
+	err := errors.New(control.ErrorText(resp.Body))
+	if output, _ := url.QueryUnescape(resp.Header.Get(headerStartOutput)); output != "" { // it is empty if it is invalid
+		return &admin.StartError{Err: err, Output: output}
+	}
+	return err
+}
