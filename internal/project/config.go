@@ -22,7 +22,7 @@ type runtimeConfig struct {
 	Private     bool           `json:"private,omitempty"`
 	RoutePrefix string         `json:"routePrefix,omitempty"`
 	Lambda      lambdaConfig   `json:"lambda"`
-	Vercel      map[string]any `json:"vercel,omitempty"`
+	Vercel      map[string]any `json:"vercel,omitzero"`
 }
 
 type binding struct {
@@ -182,7 +182,7 @@ func (p *Project) bundlerPlatform() source.Platform {
 		platform.Modules = append(platform.Modules, "triggers")
 	}
 	if m.Lambda.Handler != "" {
-		platform.Modules = append(platform.Modules, "lambda")
+		platform.Modules, platform.Node = append(platform.Modules, "lambda"), true
 	}
 	platform.Ignore = m.Wrangler.Ignore
 	platform.Data = map[string]any{

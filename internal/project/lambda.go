@@ -63,7 +63,7 @@ func (p *Project) detectLambda() error {
 				continue
 			}
 		}
-		p.config.Lambda.Routes, p.platform.Modules = []lambdaRoute{}, []string{"lambda"}
+		p.config.Lambda.Routes, p.platform.Modules, p.platform.Node = []lambdaRoute{}, []string{"lambda"}, true
 		root, err := parseYAML(text)
 		if err == nil {
 			err = apply(root)

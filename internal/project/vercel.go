@@ -9,6 +9,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -86,6 +87,7 @@ func (p *Project) detectVercel() error {
 	}
 	p.config.Vercel = routing
 	p.platform.Functions, p.platform.Modules = append([]string{}, functions...), []string{"vercel"}
+	p.platform.Node = slices.ContainsFunc(functions, func(file string) bool { return file != routing["middleware"] && !p.isEdgeFunction(file) })
 	p.vercelStatic(c, pkg)
 
 	m := p.Manifest
@@ -105,6 +107,13 @@ func (p *Project) detectVercel() error {
 		p.addTrigger(t, trigger{Name: cron.Schedule, Input: cron.Path})
 	}
 	return nil
+}
+
+var edgeRuntime = regexp.MustCompile(`\bruntime\s*[:=]\s*['"](experimental-)?edge`)
+
+func (p *Project) isEdgeFunction(file string) bool {
+	text, _ := os.ReadFile(filepath.Join(p.Dir, file)) // the bundler reports the error
+	return edgeRuntime.Match(text)
 }
 
 // vercelFunctions lists the files that Vercel deploys as functions. The list is also returned with an error.

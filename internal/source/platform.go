@@ -27,6 +27,7 @@ type Platform struct {
 
 	Define, Alias map[string]string // as in esbuild
 	TSConfig      string
+	Node          bool // resolve packages as Node.js does, without waiting for the program to show that it needs this
 	KeepNames     bool
 	Workers       bool     // the project has a wrangler configuration
 	Rules         []Rule   // the first match applies

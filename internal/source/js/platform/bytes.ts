@@ -23,7 +23,7 @@ export function splitHead<Head>(message: Uint8Array<ArrayBuffer>): [Head, Uint8A
   return [JSON.parse(fromUTF8(message.subarray(0, end))), message.subarray(end + 1)];
 }
 
-/** Returns a response whose body already has the encoding that its headers name. */
-export function encodedResponse(body: BodyInit | null, init: ResponseInit): Response {
-  return new Response([204, 205, 304].includes(init.status ?? 200) ? null : body, { ...init, encodeBody: 'manual' } as ResponseInit);
+/** Creates a response, and drops the body if the status allows none. */
+export function createResponse(body: BodyInit | null, init: ResponseInit): Response {
+  return new Response([204, 205, 304].includes(init.status ?? 200) ? null : body, init);
 }

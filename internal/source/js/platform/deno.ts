@@ -1,6 +1,7 @@
 // The parts of the Deno namespace that HTTP servers use. The bundler replaces references to it with perigeeDeno (deno.go).
 //perigee:provides perigeeDeno
 import { context } from '../runtime/dispatch.ts';
+import process from '../node/process.ts';
 import { config } from './config.ts';
 import { serve as register } from './entry.ts';
 

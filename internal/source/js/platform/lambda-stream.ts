@@ -4,7 +4,7 @@ import '../runtime/linger.ts';
 import '../web/streams.ts';
 import { Writable } from 'node:stream';
 import { context } from '../runtime/dispatch.ts';
-import { encodedResponse } from './bytes.ts';
+import { createResponse } from './bytes.ts';
 
 interface Prelude {
   statusCode?: number;
@@ -47,7 +47,7 @@ class ResponseStream extends Writable {
     const headers = new Headers(this.prelude.headers);
     if (!headers.has('content-type')) headers.set('content-type', this.#contentType);
     for (const cookie of this.prelude.cookies ?? []) headers.append('set-cookie', cookie);
-    this.respond(encodedResponse(readable, { status: this.prelude.statusCode ?? 200, headers }));
+    this.respond(createResponse(readable, { status: this.prelude.statusCode ?? 200, headers }));
     return (this.#writer = writable.getWriter());
   }
 }

@@ -2,7 +2,7 @@
 //perigee:provides handler lambdaHandler
 import { host } from '../host.ts';
 import type { Handler } from '../runtime/dispatch.ts';
-import { encodedResponse, splitHead } from './bytes.ts';
+import { createResponse, splitHead } from './bytes.ts';
 import { config, triggerOf, type LambdaRoute, type Target } from './config.ts';
 import { adapters, type Program } from './entry.ts';
 
@@ -98,7 +98,7 @@ async function invoke(handler: LambdaHandler, request: Request, options: Options
   });
   if (result instanceof Response) return result; // from awslambda.streamifyResponse
   const [head, content] = splitHead<ResponseInit>(host('lambda.response', call, JSON.stringify(result) ?? 'null'));
-  return encodedResponse(content, head);
+  return createResponse(content, head);
 }
 
 function lambdaContext(request: Request, done: Callback): object {

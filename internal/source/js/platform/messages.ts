@@ -38,7 +38,7 @@ export function encodeBody(body: unknown, contentType = 'json'): Payload {
 }
 
 export function decodeBody(payload: Payload): unknown {
-  if (!('data' in payload)) return fromBase64(payload.data_base64 ?? '');
+  if (!('data' in payload)) return fromBase64(payload.data_base64 ?? '').buffer;
   return payload.datacontenttype === cloneType ? deserialize(payload.data) : payload.data;
 }
 

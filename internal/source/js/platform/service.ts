@@ -7,12 +7,22 @@ function describe({ entrypoint, props }: Binding, call: ServiceCall): string {
   return encodeURIComponent(JSON.stringify({ entrypoint, props, ...call }));
 }
 
-async function fetchService(binding: Binding, input: RequestInfo | URL, init?: RequestInit): Promise<Response> {
-  const original = new Request(input, init);
-  const { origin, pathname, search } = new URL(original.url);
-  const request = new Request(`http://${binding.resource}.internal${pathname}${search}`, original);
-  request.headers.set(serviceHeader, describe(binding, { origin }));
-  return fetch(request);
+const maxRedirects = 20;
+
+/** Redirects are followed through the same binding, whichever host they name. */
+async function fetchService(binding: Binding, request: Request, redirects = 0): Promise<Response> {
+  const { origin, pathname, search } = new URL(request.url);
+  const follow = request.redirect === 'follow';
+  const internal = new Request(`http://${binding.resource}.internal${pathname}${search}`, follow ? request.clone() : request);
+  internal.headers.set(serviceHeader, describe(binding, { origin }));
+  const response = await fetch(internal, follow ? { redirect: 'manual' } : {});
+  const location = follow && [301, 302, 303, 307, 308].includes(response.status) && response.headers.get('location');
+  if (!location) return response;
+  if (redirects === maxRedirects) throw new TypeError('Too many redirects.');
+  await response.arrayBuffer();
+  const becomesGet = response.status === 303 ? request.method !== 'HEAD' : response.status < 303 && request.method === 'POST';
+  const init = becomesGet ? { headers: [...request.headers].filter(([name]) => !name.startsWith('content-')), signal: request.signal } : request;
+  return fetchService(binding, new Request(new URL(location, request.url), init), redirects + 1);
 }
 
 /** Calls a method, or reads a property if there are no arguments. */
@@ -34,7 +44,7 @@ function remoteMember(binding: Binding, member: string): unknown {
 }
 
 bind('service', (binding) => {
-  const fetcher: Perigee.Fetcher = { fetch: (input, init) => fetchService(binding, input, init) };
+  const fetcher: Perigee.Fetcher = { fetch: async (input, init) => fetchService(binding, new Request(input, init)) };
   return new Proxy(fetcher, {
     get(target, key) {
       const isLocal = typeof key === 'symbol' || key in target || key === 'then' || key === 'toJSON';

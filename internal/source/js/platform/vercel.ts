@@ -1,8 +1,9 @@
 // Routes the requests of a Vercel project: redirects, headers, middleware, files and functions, and then rewrites.
+import '../web/streams.ts';
 import { context, type Handler } from '../runtime/dispatch.ts';
 import { env } from '../runtime/env.ts';
 import { assets } from './assets.ts';
-import { encodedResponse } from './bytes.ts';
+import { createResponse } from './bytes.ts';
 import { config, triggerOf } from './config.ts';
 import { adapters, notFound, type Program } from './entry.ts';
 import { functionHandler } from './vercel-function.ts';
@@ -193,7 +194,7 @@ function addParameters(url: URL, captures: Captures): void {
 
 function finish(response: Response, { headers, status }: Exchange): Response {
   if (!status && headers.keys().next().done) return response;
-  const result = status ? encodedResponse(response.body, { status, headers: response.headers }) : new Response(response.body, response);
+  const result = status ? createResponse(response.body, { status, headers: response.headers }) : new Response(response.body, response);
   for (const [name, value] of headers) result.headers[name === 'set-cookie' ? 'append' : 'set'](name, value);
   return result;
 }

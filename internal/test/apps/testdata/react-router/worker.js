@@ -1,0 +1,1 @@
+import { createRequestHandler } from 'react-router'; import * as build from './build/server/index.js'; const handle = createRequestHandler(build); export default { fetch: (request) => handle(request) }
