@@ -14,14 +14,14 @@ import (
 	"github.com/perigee-edge/perigee/internal/identity"
 )
 
-// guestStreams is how many streams a joiner or a person may have open at once on one connection.
+// guestStreams limits concurrent streams on a connection from a joining node or an admin client.
 const guestStreams = 64
 
-// inbound is a connection that another side dialled, with who that is.
+// inbound is an accepted connection and the identity of its remote end.
 type inbound struct {
 	*conn
 	handler http.Handler
-	addr    string // where the other side is
+	addr    string // remote address
 	tls     tls.ConnectionState
 	person  ed25519.PublicKey // nil unless the protocol is admin
 	credits credits
@@ -29,7 +29,7 @@ type inbound struct {
 
 type inboundKey struct{}
 
-// PeerFrom returns the node that sent the request of a handler's context, false for joiners and persons.
+// PeerFrom returns the node that sent the request. It returns false for joining nodes and admin clients.
 func PeerFrom(ctx context.Context) (perigee.NodeClaims, bool) {
 	in, ok := ctx.Value(inboundKey{}).(*inbound)
 	if !ok || !in.proto.betweenNodes() {
@@ -38,8 +38,8 @@ func PeerFrom(ctx context.Context) (perigee.NodeClaims, bool) {
 	return in.claims, true
 }
 
-// PersonFrom returns the key of the person that sent the request, false for nodes and joiners. The
-// person has proved to own it; what it may do is for the caller to decide.
+// PersonFrom returns the authenticated key of the admin client that sent the request, or false for other protocols. The
+// caller is responsible for authorization.
 func PersonFrom(ctx context.Context) (ed25519.PublicKey, bool) {
 	in, ok := ctx.Value(inboundKey{}).(*inbound)
 	if !ok || in.person == nil {
@@ -48,7 +48,7 @@ func PersonFrom(ctx context.Context) (ed25519.PublicKey, bool) {
 	return in.person, true
 }
 
-// TLSFrom returns the state of the connection that carries the request, for its exporter.
+// TLSFrom returns the TLS state of the request's connection, so that handlers can export keying material.
 func TLSFrom(ctx context.Context) (tls.ConnectionState, bool) {
 	in, ok := ctx.Value(inboundKey{}).(*inbound)
 	if !ok {
@@ -57,15 +57,15 @@ func TLSFrom(ctx context.Context) (tls.ConnectionState, bool) {
 	return in.tls, true
 }
 
-// handler returns what serves a protocol. Raw streams need none.
+// handler returns the HTTP handler for a protocol. Raw streams do not use one.
 func (l *Link) handler(p protocol) http.Handler {
 	return [...]http.Handler{protoPeer: l.cfg.Hops, protoControl: l.cfg.Control, protoJoin: l.cfg.Join, protoAdmin: l.cfg.Admin}[p]
 }
 
 func (l *Link) offers(p protocol) bool { return p == protoControl || l.handler(p) != nil }
 
-// serverTLS picks the configuration of the protocol that a client offers. The configurations differ
-// in whom they let in, so each names its own protocol only.
+// serverTLS selects a TLS configuration by the client's ALPN offer. Each protocol authenticates clients differently, so
+// each configuration advertises only its own protocol.
 func (l *Link) serverTLS() *tls.Config {
 	var offered []string
 	for p := range protocol(len(alpns)) {
@@ -98,7 +98,7 @@ func (l *Link) protocolTLS(p protocol) *tls.Config {
 	return l.cfg.Identity.PeerServerTLS([]string{p.alpn()}, l.cfg.Allow)
 }
 
-// accept takes connections whose handshake is complete. It returns when the socket fails or Run ends.
+// accept accepts QUIC connections until the socket fails or Run stops.
 func (l *Link) accept(ln *quic.Listener) error {
 	for {
 		q, err := ln.Accept(l.life)
@@ -109,7 +109,7 @@ func (l *Link) accept(ln *quic.Listener) error {
 	}
 }
 
-// serveConn identifies the other side and takes its streams until the connection ends.
+// serveConn identifies the remote end and serves its streams until the connection closes.
 func (l *Link) serveConn(q *quic.Conn) {
 	in, err := l.identify(q)
 	if err == nil {
@@ -134,7 +134,7 @@ func (l *Link) serveConn(q *quic.Conn) {
 			in.credits.end(st, batch)
 			continue
 		}
-		l.wg.Go(func() { // this goroutine is one that Run waits for, so that the count is not zero
+		l.wg.Go(func() { // safe without spawn: wg already counts the current goroutine
 			defer in.credits.end(st, batch)
 			defer in.closeStream()
 			l.serveStream(in, st)
@@ -146,7 +146,7 @@ func (l *Link) identify(q *quic.Conn) (*inbound, error) {
 	in := &inbound{tls: q.ConnectionState().TLS, addr: q.RemoteAddr().String()}
 	p := slices.Index(alpns[:], in.tls.NegotiatedProtocol)
 	if p < 0 {
-		return nil, errors.New("no protocol of this package was agreed on")
+		return nil, errors.New("no supported ALPN protocol was negotiated")
 	}
 	in.conn = newConn(q, protocol(p), false)
 	in.handler = l.handler(in.proto)
@@ -156,7 +156,7 @@ func (l *Link) identify(q *quic.Conn) (*inbound, error) {
 		return in, nil
 	case protoAdmin:
 		if in.person, ok = identity.PersonKey(in.tls); !ok {
-			return nil, errors.New("no person's key")
+			return nil, errors.New("missing admin client key")
 		}
 	default:
 		if in.claims, ok = identity.PeerClaims(in.tls); !ok {

@@ -15,26 +15,26 @@ import (
 	"github.com/perigee-edge/perigee/internal/identity"
 )
 
-// What strangers may have of the TCP port. Those who are let in are bounded by Config.
+// Limits on the TCP port. Config has further limits for established tunnels.
 const (
-	maxShaking      = 256 // connections whose handshake is not complete
-	maxShakingFrom  = 32  // those of them from one place
-	maxTunnelsNode  = 4   // tunnels that one node opened; the one that was quiet for longest makes room
-	guestTunnelIdle = 30 * time.Second
+	maxHandshakes          = 256 // concurrent TLS handshakes
+	maxHandshakesPerSource = 32  // concurrent TLS handshakes from one source network
+	maxTunnelsNode         = 4   // inbound tunnels per node; the least recently used is evicted
+	guestTunnelIdle        = 30 * time.Second
 )
 
-// door bounds the connections on the TCP port that have not said who they are. It is safe for concurrent use.
-type door struct {
+// handshakeLimiter limits unauthenticated connections on the TCP port. It is safe for concurrent use.
+type handshakeLimiter struct {
 	mu   sync.Mutex // guards the fields below
 	all  int
 	from map[netip.Addr]int
 }
 
-// enter reports whether one more may come from a place; it then must leave.
-func (d *door) enter(from netip.Addr) bool {
+// enter reserves a handshake slot for a source address. If it returns true, the caller must call leave.
+func (d *handshakeLimiter) enter(from netip.Addr) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.all >= maxShaking || d.from[from] >= maxShakingFrom {
+	if d.all >= maxHandshakes || d.from[from] >= maxHandshakesPerSource {
 		return false
 	}
 	d.all++
@@ -42,7 +42,7 @@ func (d *door) enter(from netip.Addr) bool {
 	return true
 }
 
-func (d *door) leave(from netip.Addr) {
+func (d *handshakeLimiter) leave(from netip.Addr) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.all--
@@ -51,16 +51,16 @@ func (d *door) leave(from netip.Addr) {
 	}
 }
 
-// acceptTCP takes connections on the TCP port until the listener is closed.
+// acceptTCP accepts TCP connections until the listener is closed.
 func (l *Link) acceptTCP() {
 	conf := tunnelTLS(l.serverTLS())
-	d := &door{from: map[netip.Addr]int{}}
+	d := &handshakeLimiter{from: map[netip.Addr]int{}}
 	for {
 		raw, err := l.cfg.TCP.Accept()
 		switch {
 		case errors.Is(err, net.ErrClosed):
 			return
-		case err != nil: // no descriptors, for a while
+		case err != nil: // probably out of file descriptors; retry shortly
 			if !l.pause(100 * time.Millisecond) {
 				return
 			}
@@ -73,7 +73,7 @@ func (l *Link) acceptTCP() {
 			continue
 		}
 		if !l.spawn(func() {
-			t, err := l.shake(raw, conf)
+			t, err := l.acceptTunnel(raw, conf)
 			d.leave(from)
 			if err == nil && t != nil {
 				err = l.runTunnel(t)
@@ -101,13 +101,14 @@ func (l *Link) pause(d time.Duration) bool {
 	}
 }
 
-// shake does the handshake of a tunnel, or answers a probe: then there is no tunnel.
-func (l *Link) shake(raw net.Conn, conf *tls.Config) (*tunnel, error) {
+// acceptTunnel performs a tunnel's TLS handshake. If the connection is a reachability probe, it replies and returns a
+// nil tunnel.
+func (l *Link) acceptTunnel(raw net.Conn, conf *tls.Config) (*tunnel, error) {
 	ctx, cancel := context.WithTimeout(l.life, l.cfg.HeadTimeout)
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	defer stop()
-	first, probe, err := l.probes.isStream(raw)
+	first, probe, err := l.probes.handleTCPProbe(raw)
 	if err != nil || probe {
 		_ = raw.Close()
 		return nil, err
@@ -119,7 +120,7 @@ func (l *Link) shake(raw net.Conn, conf *tls.Config) (*tunnel, error) {
 	t := newTunnel(l.tunnels, conn, false)
 	p := slices.Index(alpns[:], conn.ConnectionState().NegotiatedProtocol)
 	if p < 0 {
-		return nil, errors.New("no protocol of this package was agreed on")
+		return nil, errors.New("no supported ALPN protocol was negotiated")
 	}
 	if t.proto = protocol(p); t.betweenNodes() {
 		var ok bool
@@ -137,14 +138,14 @@ func (l *Link) runTunnel(t *tunnel) error {
 		claims, ok := identity.PeerClaims(t.conn.ConnectionState())
 		if !ok {
 			_ = t.conn.Close()
-			return errors.New("the other side has no node certificate")
+			return errors.New("peer presented no node certificate")
 		}
 		t.proto, t.claims = protoControl, claims
 	}
 	l.tunnelsMu.Lock()
 	err := l.admit(t)
 	if err == nil {
-		l.standing[t] = struct{}{}
+		l.activeTunnels[t] = struct{}{}
 		l.met.tunnel(t, 1)
 	}
 	l.tunnelsMu.Unlock()
@@ -165,15 +166,16 @@ func (l *Link) runTunnel(t *tunnel) error {
 	return nil
 }
 
-// admit applies the limits: of nodes as many as may have connections, but few of each; of joiners and persons as
-// many as may have connections, a quarter of them from one place. tunnelsMu is held.
+// admit enforces the limits on inbound tunnels. Nodes may open MaxPeers in total and maxTunnelsNode each. Joining nodes
+// and admin clients may open MaxGuests, at most a quarter of them from one source network. The caller must hold
+// tunnelsMu.
 func (l *Link) admit(t *tunnel) error {
 	if t.outbound {
 		return nil
 	}
 	var all, near int
 	var quiet *tunnel
-	for o := range l.standing {
+	for o := range l.activeTunnels {
 		switch {
 		case o.outbound || o.betweenNodes() != t.betweenNodes():
 			continue
@@ -188,7 +190,7 @@ func (l *Link) admit(t *tunnel) error {
 	}
 	if t.betweenNodes() {
 		if all >= l.cfg.MaxPeers {
-			return fmt.Errorf("more than %d tunnels of nodes", l.cfg.MaxPeers)
+			return fmt.Errorf("too many tunnels from nodes (limit %d)", l.cfg.MaxPeers)
 		}
 		if near >= maxTunnelsNode {
 			quiet.close()
@@ -196,16 +198,16 @@ func (l *Link) admit(t *tunnel) error {
 		return nil
 	}
 	if all >= l.cfg.MaxGuests || near >= max(1, l.cfg.MaxGuests/4) {
-		return fmt.Errorf("more than %d tunnels of joiners and persons, or more than a quarter of them from one place", l.cfg.MaxGuests)
+		return fmt.Errorf("too many tunnels from joining nodes and admin clients (limit %d, or a quarter of that per source)", l.cfg.MaxGuests)
 	}
 	return nil
 }
 
-// forgetTunnel undoes runTunnel, once, and ends the connections that a tunnel carried.
+// forgetTunnel unregisters a tunnel and closes its QUIC connections. It is idempotent.
 func (l *Link) forgetTunnel(t *tunnel) {
 	l.tunnelsMu.Lock()
-	_, ok := l.standing[t]
-	delete(l.standing, t)
+	_, ok := l.activeTunnels[t]
+	delete(l.activeTunnels, t)
 	l.tunnelsMu.Unlock()
 	t.close()
 	if !ok {
@@ -214,13 +216,13 @@ func (l *Link) forgetTunnel(t *tunnel) {
 	l.met.tunnel(t, -1)
 	for _, c := range l.conns.snapshot() {
 		if tunnelOf(c.q) == t {
-			c.close(closeUnused, "its TCP connection ended")
+			c.close(closeUnused, "TCP tunnel closed")
 		}
 	}
 }
 
-// routeTunnel has what goes to the node at the other end of a tunnel that it opened, and uses, go on it: it would
-// not use it if UDP got through.
+// routeTunnel routes outgoing traffic for a node through a tunnel that the node opened and is using. The node would not
+// use the tunnel if UDP worked.
 func (l *Link) routeTunnel(t *tunnel) {
 	if t.outbound || t.routed.Load() || !t.betweenNodes() || !t.alive() {
 		return
@@ -233,15 +235,15 @@ func (l *Link) routeTunnel(t *tunnel) {
 func (l *Link) openTunnels() []*tunnel {
 	l.tunnelsMu.Lock()
 	defer l.tunnelsMu.Unlock()
-	all := make([]*tunnel, 0, len(l.standing))
-	for t := range l.standing {
+	all := make([]*tunnel, 0, len(l.activeTunnels))
+	for t := range l.activeTunnels {
 		all = append(all, t)
 	}
 	return all
 }
 
-// reapTunnels closes tunnels that carry no connection and that no packet passed for long, retired ones without
-// a connection, and those of guests sooner.
+// reapTunnels closes idle tunnels and retired tunnels without connections. Tunnels from joining nodes and admin clients
+// have a shorter idle timeout.
 func (l *Link) reapTunnels(now time.Time) {
 	used := map[*tunnel]bool{}
 	for _, c := range l.conns.snapshot() {
@@ -251,17 +253,17 @@ func (l *Link) reapTunnels(now time.Time) {
 	}
 	for _, t := range l.openTunnels() {
 		if used[t] {
-			l.routeTunnel(t) // its node's address may not have been known
+			l.routeTunnel(t) // retry, in case the node's address was unknown earlier
 		}
 		idle := now.Sub(time.Unix(0, t.last.Load()))
 		limit := l.cfg.UnusedTimeout
-		if way, _ := l.paths.tunnel(t.remote); t.outbound && way != t && !used[t] && now.Sub(t.opened) >= l.cfg.DialTimeout {
-			t.retired.Store(true) // UDP was faster, or came back
+		if transportKind, _ := l.paths.tunnel(t.remote); t.outbound && transportKind != t && !used[t] && now.Sub(t.opened) >= l.cfg.DialTimeout {
+			t.retired.Store(true) // UDP connected first or has recovered
 		}
 		switch {
 		case !t.betweenNodes():
 			limit = min(limit, guestTunnelIdle)
-			if t.proto == protoJoin && now.Sub(t.opened) >= joinLife {
+			if t.proto == protoJoin && now.Sub(t.opened) >= maxJoinDuration {
 				t.close()
 			}
 		case t.retired.Load():

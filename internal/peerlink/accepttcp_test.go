@@ -95,7 +95,7 @@ func TestManyStrangers(t *testing.T) {
 	m := newMesh(t)
 	b, _, _ := m.fenced("b", func(c *Config) { c.HeadTimeout = time.Minute })
 	var in []net.Conn
-	for range maxShakingFrom {
+	for range maxHandshakesPerSource {
 		in = append(in, knock(t, b))
 	}
 	ends(t, "one too many", knock(t, b))
@@ -108,18 +108,18 @@ func TestManyStrangers(t *testing.T) {
 		return errors.Is(err, os.ErrDeadlineExceeded)
 	})
 
-	d := &door{from: map[netip.Addr]int{}}
+	d := &handshakeLimiter{from: map[netip.Addr]int{}}
 	entered := 0
-	for i := range 2 * maxShaking {
+	for i := range 2 * maxHandshakes {
 		if d.enter(netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)})) {
 			entered++
 		}
 	}
-	if entered != maxShaking {
-		t.Errorf("%d of as many places as wanted may shake hands, want %d", entered, maxShaking)
+	if entered != maxHandshakes {
+		t.Errorf("%d of as many places as wanted may shake hands, want %d", entered, maxHandshakes)
 	}
 	d.leave(netip.AddrFrom4([4]byte{10, 0, 0, 0}))
-	if !d.enter(netip.AddrFrom4([4]byte{10, 9, 9, 9})) || len(d.from) != maxShaking {
+	if !d.enter(netip.AddrFrom4([4]byte{10, 9, 9, 9})) || len(d.from) != maxHandshakes {
 		t.Error("who leaves makes no room")
 	}
 }

@@ -78,7 +78,7 @@ func TestWrongCluster(t *testing.T) {
 	m.setAddr("s", stranger.Addr())
 	_, err := a.RoundTripHop("s", request(t, "GET", "http://f/", ""))
 	var he *perigee.HopError
-	if !errors.As(err, &he) || he.Code != perigee.RefusedUnreachable || !strings.Contains(err.Error(), "this side refused the node's certificate") {
+	if !errors.As(err, &he) || he.Code != perigee.RefusedUnreachable || !strings.Contains(err.Error(), "cannot verify the node's certificate") {
 		t.Errorf("got %v", err)
 	}
 }

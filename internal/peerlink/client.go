@@ -19,23 +19,23 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// The times of a Client: those of a Link's defaults, and a handshake may take longer, since a person waits.
+// Client timeouts match the Link defaults, except for a longer handshake timeout that suits interactive use.
 const (
 	clientDialTimeout = 5 * time.Second
 	clientIdle        = 15 * time.Second
 	clientKeepAlive   = 5 * time.Second
 )
 
-// Client is one connection to a node for those who are not nodes: the command line and machines
-// that want to join. It is an http.RoundTripper, safe for concurrent use.
+// Client is a connection to a node from the CLI or from a joining node. It implements http.RoundTripper and is safe for
+// concurrent use.
 type Client struct {
 	addr    string
 	conn    *conn
 	tr      *quic.Transport
-	socket  net.PacketConn // to close; nil if the caller owns it
+	socket  net.PacketConn // closed by Close; nil if the caller owns the socket
 	tcp     *quic.Transport
-	tunnels *tunnels     // its socket
-	port    net.Listener // the mesh port over TCP, which answers probes meanwhile; nil if there is none
+	tunnels *tunnels     // packet connection underlying tcp
+	port    net.Listener // TCP mesh port, used to answer probes; may be nil
 
 	probed atomic.Int64 // probes answered
 
@@ -44,9 +44,9 @@ type Client struct {
 	wg     sync.WaitGroup // the packet reader
 }
 
-// Dial connects to a node at host:port from a port of its own and waits for the handshake. tlsConf
-// is one of package identity's client configurations. In TLS 1.3 a node judges the client's
-// certificate after that: if it refuses, mostly the first RoundTrip fails, with ErrIdentityRefused.
+// Dial connects to a node at host:port from an ephemeral port and waits for the handshake. tlsConf is a client
+// configuration from package identity. In TLS 1.3 the server verifies the client certificate after the client's
+// handshake completes, so a rejection usually appears as ErrIdentityRefused from the first RoundTrip.
 func Dial(ctx context.Context, addr string, tlsConf *tls.Config) (*Client, error) {
 	socket, err := net.ListenUDP("udp", nil)
 	if err != nil {
@@ -61,15 +61,14 @@ func Dial(ctx context.Context, addr string, tlsConf *tls.Config) (*Client, error
 	return c, nil
 }
 
-// DialOn is like Dial with the caller's socket, which Close leaves open, to be given to New later.
-// Until Close the socket answers probes, so that the node can try whether the joiner's advertised
-// address works before it lets it in. So does port, which listens on the same port over TCP: nil if there
-// is none, and then only UDP is tried.
+// DialOn is like Dial but uses the caller's socket. Close leaves the socket open so that it can be passed to New. Until
+// Close, the socket and the TCP listener port answer probes, which lets the cluster verify a joining node's advertised
+// address. If port is nil, only UDP is tried.
 func DialOn(ctx context.Context, socket net.PacketConn, port net.Listener, addr string, tlsConf *tls.Config) (*Client, error) {
 	c, err := dialOn(ctx, socket, addr, tlsConf, port != nil)
 	if err == nil && port != nil {
 		c.port = port
-		c.wg.Go(c.answerStreams)
+		c.wg.Go(c.answerTCPProbes)
 	}
 	return c, err
 }
@@ -98,7 +97,7 @@ func dialOn(ctx context.Context, socket net.PacketConn, addr string, tlsConf *tl
 			break
 		}
 	}
-	_ = c.closeTransports() // the dial's errors say more
+	_ = c.closeTransports() // the dial errors are more useful
 	c.wg.Wait()
 	return nil, fmt.Errorf("connect to %s: %w", addr, errors.Join(errs...))
 }
@@ -115,7 +114,7 @@ func (c *Client) connect(ctx context.Context, addr netip.AddrPort, tlsConf *tls.
 		return q, connErr(err)
 	}
 	var t *tunnel
-	q, on, err := race(ctx, overUDP, overTCP, map[way]attempt{
+	q, on, err := race(ctx, overUDP, overTCP, map[transportKind]attempt{
 		overUDP: udp,
 		overTCP: func(ctx context.Context) (_ *quic.Conn, err error) {
 			if t, err = openTunnel(ctx, c.tunnels, addr, tlsConf); err != nil {
@@ -131,7 +130,7 @@ func (c *Client) connect(ctx context.Context, addr netip.AddrPort, tlsConf *tls.
 	return q, connErr(err)
 }
 
-// closeTransports ends all that the sockets carry, and what reads them.
+// closeTransports closes the QUIC transports, their connections and their readers.
 func (c *Client) closeTransports() error {
 	err := c.tr.Close()
 	if c.tcp != nil {
@@ -164,7 +163,7 @@ func resolve(ctx context.Context, addr string) ([]netip.AddrPort, error) {
 	return addrs, nil
 }
 
-// newTransport returns the QUIC use of a socket. A nil key means a random one.
+// newTransport returns a QUIC transport on socket. If resetKey is nil, a random key is used.
 func newTransport(socket net.PacketConn, resetKey *[32]byte, mark [4]byte) *quic.Transport {
 	if resetKey == nil {
 		resetKey = new([32]byte)
@@ -192,11 +191,11 @@ func (c *Client) answerProbes() {
 	})
 }
 
-// deadliner is a listener whose Accept can be ended without closing it, as all of TCP are.
+// deadliner is a listener whose Accept can be interrupted without closing it, such as a TCP listener.
 type deadliner interface{ SetDeadline(time.Time) error }
 
-// answerStreams answers probes over TCP until Close. Whatever else comes is turned away: there is no node yet.
-func (c *Client) answerStreams() {
+// answerTCPProbes answers TCP probes until Close. It closes other connections because no node is running yet.
+func (c *Client) answerTCPProbes() {
 	d, ok := c.port.(deadliner)
 	if !ok {
 		return
@@ -208,14 +207,14 @@ func (c *Client) answerStreams() {
 		if err != nil {
 			return
 		}
-		_ = conn.SetDeadline(time.Now().Add(probeWait)) // its failure is that of Read
-		_, _, _ = p.isStream(conn)                      // who asks notices
+		_ = conn.SetDeadline(time.Now().Add(probeWait)) // Read reports any failure
+		_, _, _ = p.handleTCPProbe(conn)                // the sender of the probe detects a failure
 		_ = conn.Close()
 	}
 }
 
-// Probed reports whether a probe came to the socket since the dial. A node that says it reached nothing here
-// although one did waited too short.
+// Probed reports whether a probe has arrived since the dial. If so, a node that reports this address as unreachable
+// timed out waiting for the reply.
 func (c *Client) Probed() bool { return c.probed.Load() > 0 }
 
 // RoundTrip sends a request to the node. It closes the request's body, also after an error.
@@ -239,8 +238,7 @@ func (c *Client) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, c.explain(err)
 }
 
-// explain puts a refusal of this side's identity, with the reason if the node gave one, before all else that is
-// known about the failure.
+// explain reduces an authentication failure to ErrIdentityRefused and the node's reason, if it gave one.
 func (c *Client) explain(err error) error {
 	if err != nil && errors.Is(err, ErrIdentityRefused) {
 		var said *quic.ApplicationError
@@ -252,13 +250,14 @@ func (c *Client) explain(err error) error {
 	return err
 }
 
-// OverTCP reports whether UDP did not get through to the node. It does not see the port of the caller's socket then.
+// OverTCP reports whether the connection fell back to TCP. In that case the node cannot observe the port of the
+// caller's UDP socket.
 func (c *Client) OverTCP() bool { return tunnelOf(c.conn.q) != nil }
 
-// TLS returns the state of the connection, for its exporter and the node's certificate.
+// TLS returns the connection's TLS state, which provides keying material and the node's certificate.
 func (c *Client) TLS() tls.ConnectionState { return c.conn.q.ConnectionState().TLS }
 
-// Close ends the connection and requests under way, and releases the socket. Further calls do nothing.
+// Close closes the connection, aborts in-flight requests and releases the socket. It is idempotent.
 func (c *Client) Close() (err error) {
 	c.once.Do(func() {
 		c.conn.close(closeUnused, "done")
@@ -267,7 +266,7 @@ func (c *Client) Close() (err error) {
 		}
 		c.cancel()
 		if d, ok := c.port.(deadliner); ok {
-			_ = d.SetDeadline(time.Now()) // ends answerStreams; the port stays open
+			_ = d.SetDeadline(time.Now()) // stops answerTCPProbes without closing the listener
 		}
 		c.wg.Wait()
 		err = c.closeTransports()

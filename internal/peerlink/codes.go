@@ -13,19 +13,18 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// ResetCode says why one side ended a stream early. It travels in RESET_STREAM and STOP_SENDING.
+// ResetCode is the reason a stream was aborted. It is sent in RESET_STREAM and STOP_SENDING frames.
 type ResetCode uint64
 
-// The reset codes. ResetLost never travels: it is what a StreamError says when the connection
-// itself ended.
+// Reset codes. ResetLost is never sent; a StreamError uses it when the whole connection was lost.
 const (
-	ResetNone     ResetCode = 0x00 // the rest is not needed
-	ResetCanceled ResetCode = 0x01 // the requester gave up
-	ResetInternal ResetCode = 0x02 // the handler panicked or broke its promise
-	ResetProtocol ResetCode = 0x03 // the peer broke the format of this package
-	ResetVersion  ResetCode = 0x04 // a frame of another version
+	ResetNone     ResetCode = 0x00 // the remaining data is not needed
+	ResetCanceled ResetCode = 0x01 // the client canceled the request
+	ResetInternal ResetCode = 0x02 // the handler panicked or wrote an invalid response
+	ResetProtocol ResetCode = 0x03 // the peer violated the wire format
+	ResetVersion  ResetCode = 0x04 // unsupported frame version
 	ResetTimeout  ResetCode = 0x05 // the request head did not arrive in time
-	ResetMoved    ResetCode = 0x06 // another process of the node took over: the same on a new connection
+	ResetMoved    ResetCode = 0x06 // a new process took over the node; retry on a new connection
 
 	ResetOverloaded ResetCode = 0x10
 	ResetDraining   ResetCode = 0x11
@@ -79,8 +78,8 @@ func refuseCode(c ResetCode) (perigee.RefuseCode, bool) {
 	return "", false
 }
 
-// refuseReset is the inverse of refuseCode. The sender's own conclusions can't travel: a worker
-// that uses one by mistake is reported as overloaded.
+// refuseReset is the inverse of refuseCode. Codes that only the sender can determine, such as unreachable, have no wire
+// form and map to overloaded.
 func refuseReset(r perigee.RefuseCode) ResetCode {
 	switch r {
 	case perigee.RefusedDraining:
@@ -106,9 +105,9 @@ type StreamError struct {
 func (e *StreamError) Error() string {
 	s := e.Code.String()
 	if e.Code != ResetLost {
-		side := "ended here"
+		side := "reset locally"
 		if e.Remote {
-			side = "ended by the peer"
+			side = "reset by the peer"
 		}
 		s = "stream " + side + ": " + s
 	}
@@ -121,11 +120,11 @@ func (e *StreamError) Error() string {
 // Unwrap returns the cause.
 func (e *StreamError) Unwrap() error { return e.Err }
 
-// ErrIdentityRefused is the cause of an error when the other side did not accept this side's key or
-// certificate: a wrong cluster, an expired or a revoked certificate, an unknown person.
-var ErrIdentityRefused = errors.New("the node refused this key or certificate: it was revoked, has expired, or is not of this cluster")
+// ErrIdentityRefused means that the peer rejected our key or certificate because it is expired, revoked, unknown or
+// from another cluster.
+var ErrIdentityRefused = errors.New("the node refused this key or certificate: it was revoked, has expired, or belongs to another cluster")
 
-// ErrBusy is the cause of an error when the other side has as many connections as it takes: try again soon.
+// ErrBusy means that the peer has reached its connection limit. The caller may retry shortly.
 var ErrBusy = errors.New("the node has too many connections now")
 
 // ErrClosed is returned by calls on a Link that has stopped, or a Client that was closed.
@@ -140,14 +139,14 @@ const (
 	closeTooMany   quic.ApplicationErrorCode = 0x04
 )
 
-// isMoved reports whether the other side began nothing and wants a new connection.
+// isMoved reports whether the peer did not start the request and asked for a retry on a new connection.
 func isMoved(err error) bool {
 	var se *StreamError
 	return errors.As(err, &se) && se.Remote && se.Code == ResetMoved
 }
 
-// streamErr turns an error of a stream into a *StreamError. The end of a body, a deadline and errors
-// of other origin pass unchanged.
+// streamErr converts a QUIC or framing error to a *StreamError. io.EOF, deadline errors and unrelated errors are
+// returned unchanged.
 func streamErr(err error) error {
 	if err == nil || err == io.EOF {
 		return err
@@ -183,13 +182,13 @@ func isConnErr(err error) bool {
 		errors.As(err, &re) || errors.As(err, &ve) || errors.Is(err, quic.ErrTransportClosed)
 }
 
-// The TLS alerts that tell a client more than "refused" (RFC 8446, section 6). QUIC adds 0x100.
+// TLS alerts that do not indicate an authentication failure (RFC 8446, section 6). QUIC adds 0x100.
 const (
 	alertNoProtocol = 0x100 + 120
 	alertInternal   = 0x100 + 80
 )
 
-// connErr explains the end of a connection to a person.
+// connErr adds a user-readable explanation to a connection error.
 func connErr(err error) error {
 	var (
 		ae *quic.ApplicationError
@@ -208,17 +207,17 @@ func connErr(err error) error {
 	case errors.As(err, &ae) && ae.Remote && ae.ErrorCode == closeTooMany:
 		return fmt.Errorf("%w: %s", ErrBusy, ae.ErrorMessage)
 	case errors.As(err, &te) && te.ErrorCode.IsCryptoError() && !te.Remote:
-		return fmt.Errorf("this side refused the node's certificate: %w", err)
+		return fmt.Errorf("cannot verify the node's certificate: %w", err)
 	case errors.As(err, &ae) && ae.Remote && ae.ErrorCode == closeRefused:
 		return fmt.Errorf("%w: %s", ErrIdentityRefused, ae.ErrorMessage)
 	case errors.As(err, &ae):
-		side := "closed here"
+		side := "closed locally"
 		if ae.Remote {
 			side = "closed by the peer"
 		}
 		return fmt.Errorf("connection %s: %s", side, ae.ErrorMessage)
 	case errors.As(err, &ie):
-		return fmt.Errorf("the peer fell silent: %w", err)
+		return fmt.Errorf("the peer stopped responding: %w", err)
 	case errors.As(err, &he), errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("no answer: is the address right and the UDP port open? (%w)", err)
 	case errors.As(err, &re):

@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/identity"
 )
 
-// The protocols of a connection, as ALPN names them.
+// ALPN protocol identifiers.
 const (
 	ALPNPeer    = "perigee-peer/1"
 	ALPNControl = "perigee-control/1"
@@ -24,23 +24,22 @@ const (
 	ALPNAdmin   = "perigee-admin/1"
 )
 
-// Config says what a Link needs and bounds. Zero values of the limits mean the defaults. It is not
-// changed after New.
+// Config holds a Link's dependencies and limits. A zero limit selects the default. It must not be modified after New.
 type Config struct {
-	Socket   net.PacketConn // the mesh port; Run closes it. Anything but a *net.UDPConn is slower: no batches, no ECN
+	Socket   net.PacketConn // the mesh port, closed by Run; only a *net.UDPConn supports batching and ECN
 	Identity *identity.Node
 
-	// TCP listens on the same port for peers that UDP does not reach; Run closes it. Nil means that there is
-	// no way over TCP, in or out.
+	// TCP listens on the same port for peers that cannot use UDP. Run closes it. Nil disables the TCP fallback in both
+	// directions.
 	TCP net.Listener
 
-	// Allow returns an error for a node that must not be connected to: a revoked one. It is called
-	// at each handshake and by Recheck, from many goroutines. Nil allows every node of the cluster.
+	// Allow returns an error to reject a node, for example a revoked one. It is called concurrently, on every handshake
+	// and by Recheck. Nil allows every node in the cluster.
 	Allow func(perigee.NodeClaims) error
 
-	// AllowKey returns an error for a node whose name belongs to another key, or, where id is "", for a person
-	// whose key was revoked. It is called for each open connection with a node, and by Recheck for persons,
-	// too. Nil allows every key.
+	// AllowKey returns an error if a node's name is registered to a different key or, when id is empty, if an admin
+	// client's key is revoked. It is called for every node connection, and by Recheck for admin clients too. Nil allows
+	// every key.
 	AllowKey func(id perigee.NodeID, key ed25519.PublicKey) error
 
 	// Addr returns the mesh address of a node, false if it is not known. It is called at each dial.
@@ -53,64 +52,62 @@ type Config struct {
 	Logger  *slog.Logger // nil = slog.Default()
 	Metrics *Metrics     // nil = not counted
 
-	// AcceptFloor is how long a worker may take to say "accepted" before the request goes to the next node; 3
-	// round trips if that is more; default 300 ms. A node whose processors all compute says so within 120 ms with
-	// one guest for each, and within 250 with three (99 of 100; its queue decides after 150, overload.Patience). With
-	// less, requests would run twice on busy nodes; more is what each client waits whose node has just died.
+	// AcceptFloor is how long a worker has to accept a request before it fails over to the next node. The effective
+	// timeout is at least three round trips. The default is 300 ms. With all CPUs busy, a node's p99 accept latency is
+	// 120 ms with one guest per CPU and 250 ms with three (its queue decides after overload.Patience, 150 ms). A lower
+	// value would run requests twice on busy nodes, and a higher one delays failover after a crash.
 	AcceptFloor time.Duration
 
-	DialTimeout time.Duration // for a handshake; less where the round trip is known: 3 of them and 1 s; default 3 s
-	HeadTimeout time.Duration // for the arrival of a request's head, and for a handshake over TCP; default 10 s
+	DialTimeout time.Duration // handshake timeout, capped at 3 RTTs + 1 s if the RTT is known; default 3 s
+	HeadTimeout time.Duration // timeout for request headers and for TCP handshakes; default 10 s
 
-	// IdleTimeout ends a connection whose peer sends nothing, not even acknowledgements; default 15 s.
-	// Where no new request finds the peer silent first, accepted requests hang on a dead peer for up
-	// to IdleTimeout and KeepAlive together.
+	// IdleTimeout closes a connection that receives no packets, not even acknowledgements. The default is 15 s.
+	// Accepted requests can wait on a dead peer for IdleTimeout plus KeepAlive, unless a new request detects the
+	// failure first.
 	IdleTimeout time.Duration
 
-	// KeepAlive is how often the dialling side asks for a sign of life on a quiet connection; default
-	// 5 s, so that three may be lost within IdleTimeout. It stops with UnusedTimeout: a link that
-	// nobody uses sends nothing at all.
+	// KeepAlive is the interval at which the dialing side pings an idle connection. The default of 5 s fits three pings
+	// into IdleTimeout. Pings stop after UnusedTimeout, so an unused link sends no traffic.
 	KeepAlive time.Duration
 
-	// UnusedTimeout closes a connection that carried no stream for so long; default 5 min. Opening one
-	// again costs a round trip, which is worth a packet every few seconds for a while. Connections of
-	// joiners and persons are closed after a tenth of it.
+	// UnusedTimeout closes a connection that has had no streams for this long. The default of 5 min trades a few
+	// keep-alive packets against the round trip needed to reconnect. Joining nodes and admin clients get a tenth of it.
 	UnusedTimeout time.Duration
 
-	// RetryUDP is how long a peer that UDP did not reach is left to TCP before UDP is tried again; doubled
-	// each time in vain, to a minute at most; default 5 s.
+	// RetryUDP is the delay before retrying UDP after a fallback to TCP. It doubles after each failure, up to one
+	// minute. The default is 5 s.
 	RetryUDP time.Duration
 
-	DataConns  int // connections for hops to one peer, since one is the work of one core; default 2
-	MaxStreams int // at once on one inbound connection; default 10000
-	MaxPeers   int // inbound connections of nodes, for hops and for control each; default 8192
-	MaxGuests  int // inbound connections of joiners, and as many of persons, a quarter of them from one place; default 64
-	RetryAbove int // handshakes a second, beyond which a client must first prove its address; default 200
+	DataConns  int // connections per peer for forwarded requests (each is bound to one core); default 2
+	MaxStreams int // concurrent streams per inbound connection; default 10000
+	MaxPeers   int // inbound node connections per protocol (peer, control); default 8192
+	MaxGuests  int // inbound connections per protocol (join, admin), at most a quarter per source; default 64
+	RetryAbove int // handshakes per second above which address validation is required; default 200
 
 	PacketQueue int // packets waiting for ReadPacket; more are dropped and counted; default 1024
 	RawQueue    int // raw streams waiting for AcceptRaw; more are refused; default 64
 
-	// WindowBudget is how much all connections together may promise to receive beyond their first
-	// windows (2 MiB each) when the application keeps up; default 512 MiB.
+	// WindowBudget limits the total growth of all receive windows beyond their initial 2 MiB per connection. The
+	// default is 512 MiB.
 	WindowBudget perigee.Bytes
 
-	// StatelessResetKey lets peers of an earlier run of this node notice at once that it is gone. Nil
-	// means a random key, with which they notice after IdleTimeout.
+	// StatelessResetKey lets peers detect immediately that this node has restarted. If it is nil, a random key is used
+	// and peers notice only after IdleTimeout.
 	StatelessResetKey *[32]byte
 
-	// Mark begins all connection ids of this process; default zeros. Processes that share the port
-	// need marks of their own.
+	// Mark is the prefix of this process's QUIC connection IDs. It defaults to zeros. Processes that share a port must
+	// use different marks.
 	Mark [4]byte
 }
 
 func (c Config) withDefaults() (Config, error) {
 	switch {
 	case c.Socket == nil:
-		return c, errors.New("peerlink config: Socket is nil: give it the mesh port")
+		return c, errors.New("peerlink config: Socket is nil: set it to the mesh port's socket")
 	case c.Identity == nil:
 		return c, errors.New("peerlink config: Identity is nil: load the node's key and certificate first")
 	case c.Addr == nil:
-		return c, errors.New("peerlink config: Addr is nil: it must say where a node is")
+		return c, errors.New("peerlink config: Addr is nil: set it to a function that looks up node addresses")
 	}
 	if c.Allow == nil {
 		c.Allow = func(perigee.NodeClaims) error { return nil }
@@ -173,9 +170,9 @@ func (c Config) withDefaults() (Config, error) {
 	return c, nil
 }
 
-// The flow control windows. A stream gets what 80 ms at 100 Mbit/s need at once and what 100 ms at
-// 1 Gbit/s need in the end; quic-go grows them only while the application reads as fast as data
-// comes. A connection that is not read holds at most its first window.
+// Flow control windows. A stream starts with enough for 100 Mbit/s at 80 ms RTT and can grow to 1 Gbit/s at 100 ms.
+// quic-go grows a window only while the application keeps up, so an unread connection buffers at most its initial
+// window.
 const (
 	firstStreamWindow = 1 << 20
 	maxStreamWindow   = 16 << 20
@@ -183,11 +180,11 @@ const (
 	maxConnWindow     = 64 << 20
 )
 
-// serverQUIC is for inbound connections: no keep-alive, so that the dialler decides how long to stay.
+// serverQUIC configures inbound connections. They send no keep-alives, so the dialer controls their lifetime.
 func (c *Config) serverQUIC() *quic.Config {
 	q := clientQUIC(c.IdleTimeout, 0)
 	q.MaxIncomingStreams = int64(c.MaxStreams + creditBatch(c.MaxStreams) - 1)
-	q.RequireStreamCreditRelease = true // credits do it
+	q.RequireStreamCreditRelease = true // released in batches; see credits
 	return q
 }
 

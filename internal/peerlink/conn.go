@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// protocol is what a connection carries.
+// protocol identifies the application protocol of a connection.
 type protocol uint8
 
 const (
@@ -36,22 +36,22 @@ func (p protocol) String() string {
 // betweenNodes reports whether both ends of the connection are nodes.
 func (p protocol) betweenNodes() bool { return p == protoPeer || p == protoControl }
 
-// conn is one connection with the facts that decide its use.
+// conn is a QUIC connection with its peer identity and usage state.
 type conn struct {
 	q        *quic.Conn
 	proto    protocol
 	outbound bool
-	claims   perigee.NodeClaims // who the node at the other end is; zero for joiners and persons
-	key      ed25519.PublicKey  // the key that the other end proved to have; nil for joiners
-	remote   netip.AddrPort     // when it was opened; the other side may move
+	claims   perigee.NodeClaims // the peer's identity; zero for joining nodes and admin clients
+	key      ed25519.PublicKey  // the peer's authenticated key; nil for joining nodes
+	remote   netip.AddrPort     // address at connection time; the peer may migrate
 	opened   time.Time
 
-	handshake time.Duration // what opening it took; 0 = the other side opened it
+	handshake time.Duration // handshake duration; 0 for inbound connections
 
-	streams atomic.Int64 // in use
-	lastUse atomic.Int64 // Unix nanoseconds of the last opening or end of a stream
+	streams atomic.Int64 // number of open streams
+	lastUse atomic.Int64 // when a stream last opened or closed, in Unix nanoseconds
 	retired atomic.Bool  // no new streams; closed when the last one ends
-	waits   atomic.Bool  // the worker said that it knows flagConfirm
+	waits   atomic.Bool  // the peer supports flagConfirm
 }
 
 func newConn(q *quic.Conn, p protocol, outbound bool) *conn {
@@ -63,8 +63,8 @@ func newConn(q *quic.Conn, p protocol, outbound bool) *conn {
 	return c
 }
 
-// openStream opens a stream, which closeStream must follow. When the peer's limit of streams is
-// reached, it returns quic.StreamLimitReachedError or waits, as told.
+// openStream opens a stream, which the caller must release with closeStream. At the peer's stream limit it blocks, or
+// returns quic.StreamLimitReachedError if dontWait is set.
 func (c *conn) openStream(ctx context.Context, dontWait bool) (st *quic.Stream, err error) {
 	c.useStream()
 	if dontWait {
@@ -96,8 +96,8 @@ func (c *conn) unusedFor(now time.Time) time.Duration {
 	return now.Sub(time.Unix(0, c.lastUse.Load()))
 }
 
-// retire lets only what runs on the connection go on, also on the tunnel that carries it. It reports whether that
-// is news.
+// retire stops new streams from using the connection and its tunnel. Existing streams continue. It returns false if the
+// connection was already retired.
 func (c *conn) retire() bool {
 	if t := tunnelOf(c.q); t != nil {
 		t.retired.Store(true)
@@ -107,12 +107,11 @@ func (c *conn) retire() bool {
 
 func (c *conn) alive() bool { return c.q.Context().Err() == nil && !c.retired.Load() }
 
-// rtt returns the smoothed round trip. Until QUIC has measured one it is what the handshake took: a
-// handshake over more than 200 ms sends its first packet twice, so that none of it is a sample, and
-// quic-go would say 100 ms.
+// rtt returns the smoothed round-trip time, or the handshake duration until QUIC has a sample. A handshake slower than
+// 200 ms retransmits its first packet and yields no sample, so quic-go would report its default of 100 ms.
 func (c *conn) rtt() time.Duration {
 	stats := c.q.ConnectionStats()
-	if stats.MeanDeviation == 0 { // as before the first sample, and never after it
+	if stats.MeanDeviation == 0 { // zero only before the first sample
 		return max(stats.SmoothedRTT, c.handshake)
 	}
 	return stats.SmoothedRTT
@@ -122,7 +121,7 @@ func (c *conn) rtt() time.Duration {
 func (c *conn) packets() uint64 { return c.q.ConnectionStats().PacketsReceived }
 
 func (c *conn) close(code quic.ApplicationErrorCode, why string) {
-	_ = c.q.CloseWithError(code, why) // reports only that it is closed already
+	_ = c.q.CloseWithError(code, why) // fails only if already closed
 }
 
 // origin returns the network that the other side dialled from: an IPv4 address or an IPv6 /64.
@@ -142,7 +141,7 @@ func originOf(remote netip.AddrPort) netip.Addr {
 	return p.Addr()
 }
 
-// addrPort returns the zero AddrPort for an address that is not one.
+// addrPort converts a net.Addr. It returns the zero AddrPort if the address is invalid.
 func addrPort(a net.Addr) netip.AddrPort {
 	if u, ok := a.(*net.UDPAddr); ok {
 		ap := u.AddrPort()
@@ -155,21 +154,21 @@ func addrPort(a net.Addr) netip.AddrPort {
 	return netip.AddrPortFrom(ap.Addr().Unmap(), ap.Port())
 }
 
-// registry knows all open connections of a Link. It is safe for concurrent use.
+// registry tracks a Link's open connections. It is safe for concurrent use.
 type registry struct {
 	mu     sync.RWMutex // guards the fields below
 	all    map[*conn]struct{}
 	byNode map[perigee.NodeID][]*conn
 	count  [len(alpns)]int    // inbound connections
-	guests map[netip.Addr]int // inbound connections of joiners and persons by where they come from
+	guests map[netip.Addr]int // inbound join and admin connections per source network
 }
 
 func newRegistry() *registry {
 	return &registry{all: map[*conn]struct{}{}, byNode: map[perigee.NodeID][]*conn{}, guests: map[netip.Addr]int{}}
 }
 
-// add registers a connection unless there are limit inbound ones of its protocol already. A quarter
-// of the limit for joiners and persons may come from one place, so that one host can't keep others out.
+// add registers a connection unless its protocol has reached the inbound limit. For join and admin connections, one
+// source network may use only a quarter of the limit, so that a single host cannot lock others out.
 func (r *registry) add(c *conn, limit int) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -15,7 +15,7 @@ func (l *Link) Control(id perigee.NodeID) http.RoundTripper {
 	return controlTripper{l, poolKey{proto: protoControl, node: id}}
 }
 
-// Bulk is like Control for much data: it has connections of its own, which share the load.
+// Bulk is like Control but spreads large transfers over dedicated connections.
 func (l *Link) Bulk(id perigee.NodeID) http.RoundTripper {
 	return controlTripper{l, poolKey{proto: protoControl, node: id, bulk: true}}
 }
@@ -64,7 +64,7 @@ func closeBody(r *http.Request) {
 	}
 }
 
-// onControl opens something on a control connection: on a new one if the pooled one turns out to be dead.
+// onControl calls open with a control connection, retrying on a new connection if the pooled one is dead.
 func (l *Link) onControl(ctx context.Context, key poolKey, open func(*conn) error) error {
 	if err := l.ready(ctx); err != nil {
 		return err

@@ -6,18 +6,18 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// credits gives back in batches what lets the peer of a connection open streams. Given back one by one, each
-// costs a packet (MAX_STREAMS) and another that acknowledges it: half of the packets of a short exchange.
+// credits returns QUIC stream credits to the peer in batches. Returning each one separately costs a MAX_STREAMS packet
+// and its acknowledgement, which is half the packets of a short exchange.
 type credits struct {
 	mu   sync.Mutex // guards held
 	held []*quic.Stream
 }
 
-// creditBatch returns how many credits are given back at once under a limit of streams: a hundredth, 64 at most.
+// creditBatch returns the batch size for a stream limit: 1% of the limit, between 1 and 64.
 func creditBatch(limit int) int { return min(max(1, limit/100), 64) }
 
-// end takes the credit of a stream with which this node is done, and gives back all when there are enough. Up to
-// batch - 1 are kept, by which the limit told to the peer is higher (serverQUIC).
+// end records a finished stream and releases the credits once a batch is full. Up to batch-1 credits are withheld, so
+// serverQUIC raises the advertised limit by that amount.
 func (c *credits) end(st *quic.Stream, batch int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -1,12 +1,10 @@
-// Package peerlink carries everything between the nodes of a cluster, and between a node and the
-// command line, over QUIC on one UDP socket, or through TCP where UDP is blocked: requests that hop to another node, control calls,
-// joining, administration, and the packets and streams of the membership protocol. To the code
-// above it a peer is an http.RoundTripper on one side and an http.Handler on the other.
+// Package peerlink is the transport between nodes, and between a node and the CLI. It carries forwarded requests
+// (hops), control calls, joins, admin requests and membership traffic over QUIC on one UDP socket, and falls back to
+// TCP where UDP is blocked. Callers use an http.RoundTripper on one side and an http.Handler on the other.
 //
-// It does not choose a peer, retry, queue or admit: a hop that was not started comes back as a
-// *perigee.HopError and the caller decides. It does not know who may do what: it authenticates
-// (package identity says how) and hands claims, persons and connection states to the handlers. It
-// stores nothing.
+// Peer selection, retries, queuing and admission control are left to the caller, which receives a *perigee.HopError if
+// a hop was not started. The package authenticates peers using package identity, and leaves authorization to the
+// handlers. It stores nothing.
 //
 // # Goroutines
 //
@@ -23,21 +21,21 @@
 //	perigee-peer/1     mutual TLS between nodes; request hops; 1 to Config.DataConns per peer
 //	perigee-control/1  mutual TLS between nodes; control calls, raw streams; one per peer
 //	perigee-join/1     no client certificate; one call that proves a token
-//	perigee-admin/1    a person's self-signed certificate; administration
+//	perigee-admin/1    an admin client's self-signed certificate; administration
 //
-// A connection is used for requests by the side that dialled it only. It is opened when first
-// needed and closed by either side when no stream used it for Config.UnusedTimeout. Only the
-// dialling side sends keep-alives, so that a stranger can't make a node hold a connection open.
+// Only the side that dialed a connection sends requests on it. Connections are opened on demand, and either side closes
+// one that has had no streams for Config.UnusedTimeout. Only the dialer sends keep-alives, so an untrusted client
+// cannot make a node keep a connection alive.
 //
-// # Ways
+// # TCP fallback
 //
-// A connection goes over UDP. If that gets no answer within a head start, or failed lately, it goes through a
-// tunnel: TCP to the same port with TLS by the same configurations, which carries the packets of QUIC and of the
-// membership protocol. Which way leads to a peer is remembered (paths) and corrected by connections only: UDP is
-// tried again after Config.RetryUDP, less and less often. Callers see no difference.
+// Connections prefer UDP. If UDP does not respond within a short head start, or failed recently, they use a tunnel: a
+// TLS connection to the same TCP port, with the same authentication, that carries QUIC and membership packets. The
+// transport is remembered per peer, and only connections update that choice. UDP is retried after Config.RetryUDP with
+// exponential backoff. The fallback is transparent to callers.
 //
-// On a tunnel, both sides send, again and again, length(2, big endian) packet. Length 0 says that what is new
-// belongs on another tunnel. A TCP connection that begins with a probe (below) gets its answer and is closed.
+// Each packet in a tunnel is prefixed with a 2-byte big-endian length. A length of 0 asks the receiver to use another
+// tunnel for new traffic. A TCP connection that starts with a probe (see below) is answered and closed.
 //
 // # Stream format, version 1
 //
@@ -58,13 +56,13 @@
 //	0x05 data      1 or more bytes of a body
 //	0x06 end       load fields              the trailers, and the worker's last load
 //	0x07 raw       kind(varint)             then bytes without frames, both ways
-//	0x80 interim   status(varint) fields    100: the body is wanted; 103: Early Hints
-//	0x81 heard     nothing: accepted was read
+//	0x80 interim   status(varint) fields    100: Continue; 103: Early Hints
+//	0x81 confirm   (empty)                  acknowledges accepted
 //
-//	flags    1 = the worker answers accepted or refused first; 2 = the request has no body;
-//	         4 = the requester holds the body until an interim frame says that it is wanted, if the
-//	         worker says holds = 1, as releases that know the flag do; 8 = the worker begins only when
-//	         something follows the request frame, as those do that say confirms = 1
+//	flags    1 = the worker must send accepted or refused first
+//	         2 = the request has no body
+//	         4 = the requester withholds the body until status 100; the worker signals support with holds = 1
+//	         8 = the worker starts only after another frame arrives; it signals support with confirms = 1
 //	timeout  microseconds that the requester will still wait; 0 = no limit
 //	size     length of the body plus one; 0 = not known
 //	string   length(varint) bytes           method, authority, target, names and values
@@ -74,15 +72,15 @@
 // A request frame with its fields, like a response, end or interim frame, has at most 64 KiB and 256 fields;
 // other frames but data have at most 1 KiB. The request direction is
 //
-//	request heard? data* end?
+//	request confirm? data* end?
 //
 // and the response direction, where accepted appears only if flag 1 was set,
 //
 //	refused  |  accepted? interim* response data* end?
 //
-// With flag 1 the requester sends nothing after the request frame until it read accepted, so that a
-// body that was refused is untouched. With flag 4 it waits further, and an interim frame with 100 may come
-// among the data, too. Hop-by-hop header fields do not travel.
+// With flag 1 the requester sends nothing after the request frame until it reads accepted, so a rejected request's body
+// stays unread. With flag 4 it also waits for an interim frame with status 100, which may arrive between data frames.
+// Hop-by-hop headers are not forwarded.
 //
 // # Reset codes
 //
@@ -92,7 +90,6 @@
 //
 // # Packets that are not QUIC
 //
-// Packets whose first two bits are 0 belong to the membership protocol, except probes: 20 bytes,
-// "?pg" and 1 (asked) or 2 (answered), then a nonce of 16 bytes. Whoever receives a probe that asks
-// answers with the same nonce, at a bounded rate.
+// Packets whose first two bits are 0 belong to the membership protocol, except for reachability probes. A probe has 20
+// bytes: "?pg", then 1 (request) or 2 (reply), then a 16-byte nonce. Replies echo the nonce and are rate limited.
 package peerlink

@@ -18,44 +18,44 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// exchange is the requester's side of one stream, and the body of its response. Read is for one
-// goroutine; Close may be called from another.
+// exchange is the client side of one request stream and also serves as the response body. Only one goroutine may call
+// Read, but Close may be called concurrently.
 type exchange struct {
 	st   *quic.Stream
 	ctx  context.Context
 	conn *conn
-	stop func() bool // ends the watch on ctx
+	stop func() bool // stops watching ctx
 
 	fr     frameReader
 	resp   *http.Response
-	remain int64 // bytes that the response's size still promises; -1 = no promise
-	err    error // what Read returns from now on
+	remain int64 // remaining bytes of the declared response length; -1 if unknown
+	err    error // sticky error returned by Read
 	early  int   // interim frames read
 
 	over atomic.Bool // the requester is done with the stream
 
 	mu      sync.Mutex   // guards the rest
-	load    perigee.Load // the worker's last word
+	load    perigee.Load // the load most recently reported by the worker
 	hasLoad bool
-	upload  io.Closer     // the request's body while it is copied, or waits
-	held    *http.Request // whose body waits until the worker wants it
+	upload  io.Closer     // request body whose upload is pending or in progress
+	held    *http.Request // request whose upload has not started
 }
 
 var errBodyClosed = errors.New("read of a closed response body")
 
-// answer is what the worker said first.
+// answer is the worker's decision to accept or reject a request.
 type answer struct {
 	refused bool
 	code    ResetCode
 	load    perigee.Load
-	limit   string // what the worker ran out of; "" = it did not say
-	holds   bool   // the worker says when it wants the body
-	waits   bool   // the worker knows flagConfirm
+	limit   string // the exhausted resource, if reported
+	holds   bool   // the worker supports flagHold
+	waits   bool   // the worker supports flagConfirm
 }
 
-// startExchange sends the head of a request on a new stream of c, and the end of the stream if the
-// request has no body. Sending and the wait for an answer must end before the deadline, unless it
-// is zero. After an error the peer can't have started the request, since its head is incomplete.
+// startExchange sends the request head on a new stream, and closes the send side if there is no body. A nonzero
+// deadline covers both sending and waiting for the worker's decision. On error the head is incomplete, so the peer
+// cannot have started the request.
 func startExchange(ctx context.Context, c *conn, head *requestHead, deadline time.Time) (*exchange, error) {
 	st, err := c.openStream(ctx, !deadline.IsZero())
 	if err != nil {
@@ -85,7 +85,7 @@ func startExchange(ctx context.Context, c *conn, head *requestHead, deadline tim
 	return x, nil
 }
 
-// newRequestHead describes a request and checks it by the receiver's rules.
+// newRequestHead builds the head for r and validates it as the receiver would.
 func newRequestHead(r *http.Request, flags uint64) (*requestHead, error) {
 	h := &requestHead{flags: flags, size: -1, method: r.Method, authority: r.Host, target: r.URL.RequestURI(), header: r.Header}
 	if h.method == "" {
@@ -123,32 +123,32 @@ func (h *requestHead) setTimeout(ctx context.Context) error {
 	if h.timeout = time.Until(deadline); h.timeout <= 0 {
 		return context.DeadlineExceeded
 	}
-	h.timeout = max(h.timeout, time.Microsecond) // 0 says that there is no limit
+	h.timeout = max(h.timeout, time.Microsecond) // 0 would mean no timeout
 	return nil
 }
 
 func hasBody(r *http.Request) bool { return r.Body != nil && r.Body != http.NoBody }
 
-// A wait that ends this much late was held up here: the process was stopped or starved, and the
-// answer may be in the socket's buffer. It is then extended, a few times at most.
+// A timeout that fires lateEnd or more after its deadline means that this process was suspended or starved of CPU. The
+// reply may already be in the socket buffer, so the wait is extended, up to maxExtensions times.
 const (
 	lateEnd       = 50 * time.Millisecond
 	maxExtensions = 3
 )
 
-// answer waits, until the deadline given to startExchange, for the worker's accepted or refused.
+// answer waits for the worker to accept or reject the request, until the deadline passed to startExchange.
 func (x *exchange) answer(deadline time.Time, wait time.Duration) (answer, error) {
 	for range maxExtensions {
 		_, err := x.fr.br.Peek(1)
 		if !errors.Is(err, os.ErrDeadlineExceeded) || time.Since(deadline) < lateEnd {
-			break // next returns the same
+			break // fr.next reports any error again
 		}
 		deadline = time.Now().Add(wait)
 		_ = x.st.SetDeadline(deadline) // never fails
 	}
 	t, size, err := x.fr.next()
 	if err != nil {
-		return answer{}, midFrame(err)
+		return answer{}, unexpectedEOF(err)
 	}
 	if t != frameAccepted && t != frameRefused {
 		return answer{}, malformed("frame type %#02x before accepted", byte(t))
@@ -171,14 +171,14 @@ func (x *exchange) decodeAnswer(t frameType, payload string) (answer, error) {
 	switch {
 	case !a.refused:
 		a.holds, a.waits = strings.HasPrefix(c.s, "\x01"), len(c.s) > 1 && c.s[1] == 1
-	case c.s != "": // older releases do not say
+	case c.s != "": // older releases omit this field
 		a.limit = c.str()
 	}
 	x.setLoad(a.load)
 	return a, c.err
 }
 
-// Close gives up the rest of the response.
+// Close discards the rest of the response.
 func (x *exchange) Close() error {
 	x.abort(ResetCanceled)
 	return nil
@@ -201,7 +201,7 @@ func (x *exchange) fail(err error) error {
 	return streamErr(err)
 }
 
-// abort resets what is unfinished and ends the exchange.
+// abort resets the stream if it is unfinished and releases the exchange.
 func (x *exchange) abort(code ResetCode) {
 	if !x.over.Load() {
 		x.reset(code)
@@ -214,8 +214,8 @@ func (x *exchange) reset(code ResetCode) {
 	x.st.CancelRead(quic.StreamErrorCode(code))
 }
 
-// end releases what the exchange holds. The body of the request, if it is still being copied, is
-// closed in a goroutine, since the Close of some bodies waits for their Read.
+// end releases the exchange's resources. A request body that is still uploading is closed in a goroutine, because some
+// bodies block in Close until Read returns.
 func (x *exchange) end() {
 	if x.over.Swap(true) {
 		return

@@ -27,17 +27,17 @@ func appendString(b []byte, s string) []byte {
 	return append(quicvarint.Append(b, uint64(len(s))), s...)
 }
 
-// appendFields appends a list of header fields in any order of names. The caller has checked them.
+// appendFields encodes headers in unspecified order. The caller must have validated them.
 func appendFields(b []byte, h http.Header) []byte {
 	n := 0
 	for name, values := range h {
-		if travels(name) {
+		if isForwardable(name) {
 			n += len(values)
 		}
 	}
 	b = quicvarint.Append(b, uint64(n))
 	for name, values := range h {
-		if !travels(name) {
+		if !isForwardable(name) {
 			continue
 		}
 		for _, v := range values {
@@ -48,9 +48,9 @@ func appendFields(b []byte, h http.Header) []byte {
 	return b
 }
 
-// travels reports whether a header field is sent: fields about one connection (RFC 9114, section
-// 4.2) are not, and neither is the length, which the head has in a place of its own.
-func travels(name string) bool {
+// isForwardable reports whether a header is sent to the peer. It excludes hop-by-hop headers (RFC 9114, section 4.2),
+// and Host and Content-Length, which are encoded separately.
+func isForwardable(name string) bool {
 	switch name {
 	case "Connection", "Keep-Alive", "Proxy-Connection", "Transfer-Encoding", "Upgrade", "Content-Length", "Host":
 		return false
@@ -58,13 +58,12 @@ func travels(name string) bool {
 	return !strings.HasPrefix(name, http.TrailerPrefix)
 }
 
-// checkFields reports why a list of header fields can't be sent in a head whose other parts have
-// the given size.
+// checkFields validates headers and checks that they fit in a head whose other parts take others bytes.
 func checkFields(h http.Header, others int) error {
-	const lengths = 8 // bytes that the lengths of name and value take, at most
+	const lengths = 8 // maximum size of the name and value length prefixes
 	n, size := 0, others+64
 	for name, values := range h {
-		if !travels(name) {
+		if !isForwardable(name) {
 			continue
 		}
 		if !validToken(name) {
@@ -78,7 +77,7 @@ func checkFields(h http.Header, others int) error {
 		}
 	}
 	if n > maxFields || size > maxHead {
-		return fmt.Errorf("head of %d fields and about %d bytes: the limits are %d and %d", n, size, maxFields, maxHead)
+		return fmt.Errorf("headers too large (%d fields, about %d bytes): the limits are %d and %d", n, size, maxFields, maxHead)
 	}
 	return nil
 }

@@ -25,7 +25,7 @@ const (
 	firstSkippable frameType = 0x80
 
 	frameInterim frameType = 0x80 // older releases skip it
-	frameHeard   frameType = 0x81 // skipped by all: that something came is what it says
+	frameConfirm frameType = 0x81 // skipped by the reader; only its arrival matters
 )
 
 const (
@@ -36,13 +36,12 @@ const (
 	maxFields  = 256
 	maxSkipped = 16 // frames skipped in a row
 
-	// dataChunk is how much of a body goes into one frame. It is a little less than what quic-go
-	// hands to the kernel in one call (20 KiB), and what a response may hold back until it is full
-	// or flushed.
+	// dataChunk is the maximum payload of a data frame, and the amount of a response buffered before a flush. It is
+	// slightly below the 20 KiB that quic-go passes to the kernel in one call.
 	dataChunk = 16 << 10
 )
 
-// formatError is the peer's breach of the format. It becomes a reset with its code.
+// formatError is a wire format violation by the peer. The stream is reset with its code.
 type formatError struct {
 	code ResetCode
 	text string
@@ -88,7 +87,7 @@ func newFrameReader(r io.Reader) frameReader {
 	return frameReader{br: br}
 }
 
-// release gives the buffer back. The reader behaves as if at the end of its input afterwards.
+// release returns the buffer to the pool. Later reads return io.EOF.
 func (r *frameReader) release() {
 	if r.br != nil {
 		r.br.Reset(nil)
@@ -97,8 +96,8 @@ func (r *frameReader) release() {
 	}
 }
 
-// next reads a frame's header and skips frames that it may skip. It returns io.EOF only between
-// frames. For a data frame it sets left; other payloads are read with payload.
+// next reads the next frame header, skipping unknown optional frames. It returns io.EOF only between frames. For a data
+// frame it sets left; read other frames with payload.
 func (r *frameReader) next() (frameType, uint64, error) {
 	if r.br == nil {
 		return 0, 0, io.EOF
@@ -132,7 +131,7 @@ func (r *frameReader) next() (frameType, uint64, error) {
 			return t, size, nil
 		}
 		if _, err := r.br.Discard(int(size)); err != nil {
-			return 0, 0, midFrame(err)
+			return 0, 0, unexpectedEOF(err)
 		}
 	}
 	return 0, 0, malformed("more than %d unknown frames in a row", maxSkipped)
@@ -145,25 +144,24 @@ func (r *frameReader) header() (frameType, uint64, error) {
 	}
 	v, err := r.br.ReadByte()
 	if err != nil {
-		return 0, 0, midFrame(err)
+		return 0, 0, unexpectedEOF(err)
 	}
 	if v != frameVersion {
 		return 0, 0, &formatError{ResetVersion, fmt.Sprintf("format version %d, this release reads %d: upgrade the older node", v, frameVersion)}
 	}
 	size, err := quicvarint.Read(r.br)
 	if err != nil {
-		return 0, 0, midFrame(err)
+		return 0, 0, unexpectedEOF(err)
 	}
 	return frameType(t), size, nil
 }
 
-// payload reads a payload of n bytes, which next has bounded. A long one takes memory only as it
-// arrives.
+// payload reads n bytes, a size that next has validated. Memory for large payloads is allocated as data arrives.
 func (r *frameReader) payload(n uint64) (string, error) {
 	if n <= uint64(r.br.Size()) {
 		b, err := r.br.Peek(int(n))
 		if err != nil {
-			return "", midFrame(err)
+			return "", unexpectedEOF(err)
 		}
 		s := string(b)
 		_, err = r.br.Discard(len(b))
@@ -184,26 +182,25 @@ func (r *frameReader) data(p []byte) (int, error) {
 	n, err := r.br.Read(p)
 	r.left -= uint64(n)
 	if r.left > 0 || n == 0 {
-		err = midFrame(err)
+		err = unexpectedEOF(err)
 	} else {
-		err = nil // what follows the frame is told by the next call
+		err = nil // the next call reports any error after this frame
 	}
 	return n, err
 }
 
-func midFrame(err error) error {
+func unexpectedEOF(err error) error {
 	if err == io.EOF {
 		return io.ErrUnexpectedEOF
 	}
 	return err
 }
 
-// frameWriter collects frames and writes them to a stream in few calls, so that a head and a short
-// body leave in one packet. It is not safe for concurrent use.
+// frameWriter buffers frames so that a head and a short body are sent in one packet. It is not safe for concurrent use.
 type frameWriter struct {
 	w    io.Writer
-	err  error   // why a write failed; what was to follow must not be sent then
-	buf  *[]byte // from bufferPool; nil while nothing is held back
+	err  error   // first write error; nothing is sent after it
+	buf  *[]byte // from bufferPool; nil when nothing is buffered
 	open int     // start of the payload of an unfinished data frame, which is the last frame in buf; 0 = none
 }
 
@@ -211,9 +208,9 @@ const bufferSize = dataChunk + 1<<10 // room for a usual head before the first d
 
 var bufferPool = sync.Pool{New: func() any { b := make([]byte, 0, bufferSize); return &b }}
 
-// frame appends a whole frame, whose payload fill appends.
+// frame appends a complete frame, calling fill to append the payload.
 func (w *frameWriter) frame(t frameType, fill func([]byte) []byte) {
-	w.seal()
+	w.endDataFrame()
 	b, at := beginFrame(*w.buffer(), t)
 	b = fill(b)
 	endFrame(b, at)
@@ -262,8 +259,8 @@ func (w *frameWriter) buffer() *[]byte {
 	return w.buf
 }
 
-// seal ends the open data frame, or takes it back if it is empty.
-func (w *frameWriter) seal() {
+// endDataFrame finishes the open data frame, or removes it if it is empty.
+func (w *frameWriter) endDataFrame() {
 	if w.open == 0 {
 		return
 	}
@@ -276,12 +273,12 @@ func (w *frameWriter) seal() {
 	w.open = 0
 }
 
-// flush writes what is held back. After an error it returns that error for ever.
+// flush writes the buffered frames. Errors are sticky.
 func (w *frameWriter) flush() error {
 	if w.buf == nil {
 		return w.err
 	}
-	w.seal()
+	w.endDataFrame()
 	if len(*w.buf) > 0 && w.err == nil {
 		_, w.err = w.w.Write(*w.buf)
 	}
@@ -289,7 +286,7 @@ func (w *frameWriter) flush() error {
 	return w.err
 }
 
-// drop forgets what is held back.
+// drop discards the buffered frames.
 func (w *frameWriter) drop() {
 	if w.buf != nil {
 		if cap(*w.buf) <= 2*bufferSize {

@@ -228,7 +228,7 @@ func fuzzPayload(t *testing.T, s string) {
 
 func dropUnsent(h http.Header) {
 	for name := range h {
-		if !travels(name) {
+		if !isForwardable(name) {
 			delete(h, name)
 		}
 	}

@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	flagAnswerFirst = 1 << 0 // the worker says accepted or refused before anything else
+	flagAnswerFirst = 1 << 0 // the worker must first send an accepted or refused frame
 	flagNoBody      = 1 << 1
-	flagHold        = 1 << 2 // the requester waits until the worker wants the body
-	flagConfirm     = 1 << 3 // the worker waits until the requester has read accepted
+	flagHold        = 1 << 2 // the requester withholds the body until the worker asks for it
+	flagConfirm     = 1 << 3 // the worker starts only after the requester confirms the accepted frame
 )
 
 // requestHead is the payload of a request frame.
@@ -75,7 +75,7 @@ type responseHead struct {
 	header http.Header
 }
 
-// append appends the payload and returns where its size stands, for patchSize.
+// append encodes the head and returns the offset of the size field for patchSize.
 func (h *responseHead) append(b []byte) ([]byte, int) {
 	b = quicvarint.Append(b, uint64(h.status))
 	at := len(b)

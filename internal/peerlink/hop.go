@@ -15,28 +15,26 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// suspectGrace is how long a connection that went silent has to show a packet before it is closed. QUIC repeats what
-// was not acknowledged after about two round trips, then after twice as long each time: some three times until then.
+// suspectGrace is how long an unresponsive connection has to deliver a packet before it is closed. It allows about
+// three QUIC retransmissions, which start after two round trips and back off exponentially.
 const suspectGrace = time.Second
 
 // RoundTripHop sends a request to another node's hop handler and returns the head of its response.
 //
-// Its outcomes:
+// There are four possible outcomes:
 //  1. A response. The worker accepted the request and runs it. Closing the body before its end
 //     resets the exchange and cancels the handler.
-//  2. A *perigee.HopError. Refused by the worker's own word, or unreachable: no complete request was
-//     sent, or it has a body, with which the worker begins only when it is known to have been heard. In all
-//     these cases nothing ran. Silent: the request was sent, but no word came within
-//     max(Config.AcceptFloor, 3 round trips), or the connection ended first. The worker may have run it.
-//     WithPatience is for requests that can go nowhere else.
+//  2. A *perigee.HopError. If the worker rejected the request or was unreachable, nothing ran: either the request was
+//     not sent completely, or it has a body and the worker never got the confirmation that it needs to start.
+//     RefusedSilent means that the request was sent, but the connection closed or no reply came within
+//     max(Config.AcceptFloor, 3 round trips), so the worker may have run it. Use WithPatience if there is no other node
+//     to try.
 //  3. A *StreamError. The exchange failed after the request was accepted.
 //  4. The cause of r's context, or an error about r itself.
 //
-// The request's body is read and closed only after the worker accepted, and with "Expect: 100-continue" read
-// only once the handler reads it. Before that every error
-// leaves it untouched, so that it may be sent elsewhere. Informational responses of the handler are told to
-// the Got1xxResponse of r's httptrace.ClientTrace. If the context has a deadline, the worker's
-// context gets it too.
+// The request body is read and closed only after the worker accepts. With "Expect: 100-continue", it is read only once
+// the handler reads it. Earlier errors leave the body unread, so the request can be retried elsewhere. Informational
+// responses go to Got1xxResponse of r's httptrace.ClientTrace. The context's deadline is propagated to the worker.
 func (l *Link) RoundTripHop(id perigee.NodeID, r *http.Request) (*http.Response, error) {
 	x, err := l.startHop(id, r)
 	l.met.hops[outcomeOf(r.Context(), err)].Inc()
@@ -64,16 +62,15 @@ type (
 	patientKey  struct{}
 )
 
-// WithPatience returns a context for a request of RoundTripHop that can go to no other node. It waits for a worker
-// that is slow to accept until the context ends, as reverse proxies do with a single upstream, and fails only if
-// the connection does: within max(Config.AcceptFloor, 3 round trips) and a second, if the peer is dead already.
+// WithPatience disables RoundTripHop's accept timeout, for requests that cannot fail over to another node. Like a
+// reverse proxy with a single upstream, the call then waits until the context is done or the connection fails. A peer
+// that is already dead is detected within max(Config.AcceptFloor, 3 round trips) plus one second.
 func WithPatience(ctx context.Context) context.Context {
 	return context.WithValue(ctx, patientKey{}, true)
 }
 
-// WithAccepted returns a context for a request of RoundTripHop. f is called, once, when the worker has said
-// that it accepts the request, with the load that it reports; RoundTripHop returns later, with the head
-// of the response. f must not block.
+// WithAccepted makes RoundTripHop call f once, with the worker's load, when the worker accepts the request. This
+// happens before the response headers arrive. f must not block.
 func WithAccepted(ctx context.Context, f func(perigee.Load)) context.Context {
 	return context.WithValue(ctx, acceptedKey{}, f)
 }
@@ -107,7 +104,7 @@ func (l *Link) startHop(id perigee.NodeID, r *http.Request) (*exchange, error) {
 		switch {
 		case err == nil:
 			if ctx.Value(patientKey{}) != nil {
-				l.outwait(x, seen)
+				l.waitWithoutDeadline(x, seen)
 			}
 			a, err := x.answer(sent.Add(wait), wait)
 			l.met.accept.Observe(time.Since(sent).Seconds())
@@ -118,9 +115,9 @@ func (l *Link) startHop(id perigee.NodeID, r *http.Request) (*exchange, error) {
 				continue
 			}
 			if err != nil {
-				err = l.noAnswer(ctx, x, id, seen, err)
+				err = l.failUnanswered(ctx, x, id, seen, err)
 				if he := (*perigee.HopError)(nil); flags&flagConfirm != 0 && c.waits.Load() && errors.As(err, &he) && he.Code == perigee.RefusedSilent {
-					he.Code, he.Err = perigee.RefusedUnreachable, cmp.Or(he.Err, errUnheard)
+					he.Code, he.Err = perigee.RefusedUnreachable, cmp.Or(he.Err, errAcceptTimeout)
 				}
 				return nil, err
 			}
@@ -134,17 +131,17 @@ func (l *Link) startHop(id perigee.NodeID, r *http.Request) (*exchange, error) {
 				f(a.load)
 			}
 			if flags&flagConfirm != 0 {
-				x.heard()
+				x.sendConfirm()
 			}
 			if x.hold(r); flags&flagHold == 0 || !a.holds {
-				x.goOn()
+				x.startUpload()
 			}
 			return x, nil
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
 		case errors.Is(err, os.ErrDeadlineExceeded):
 			l.suspect(c, seen)
-			return nil, &perigee.HopError{Node: id, Code: perigee.RefusedSilent, Err: errors.New("the connection takes no data")}
+			return nil, &perigee.HopError{Node: id, Code: perigee.RefusedSilent, Err: errors.New("timed out sending the request")}
 		case errors.As(err, new(*quic.StreamLimitReachedError)):
 			return nil, &perigee.HopError{Node: id, Code: perigee.RefusedOverloaded, Err: err}
 		case isMoved(streamErr(err)):
@@ -154,10 +151,10 @@ func (l *Link) startHop(id perigee.NodeID, r *http.Request) (*exchange, error) {
 		}
 		last = streamErr(err)
 	}
-	return nil, unreachable(ctx, id, fmt.Errorf("its connections end as soon as they open: %w", last))
+	return nil, unreachable(ctx, id, fmt.Errorf("connections keep closing immediately after opening: %w", last))
 }
 
-var errUnheard = errors.New("it was asked, and said nothing in time")
+var errAcceptTimeout = errors.New("timed out waiting for the node to accept the request")
 
 func unreachable(ctx context.Context, id perigee.NodeID, err error) error {
 	if ctx.Err() != nil {
@@ -166,7 +163,7 @@ func unreachable(ctx context.Context, id perigee.NodeID, err error) error {
 	return &perigee.HopError{Node: id, Code: perigee.RefusedUnreachable, Err: err}
 }
 
-// refusal ends an exchange whose worker answered refused.
+// refusal closes an exchange that the worker rejected and returns the HopError.
 func refusal(x *exchange, id perigee.NodeID, a answer) error {
 	x.fr.release()
 	x.abort(ResetNone)
@@ -175,15 +172,15 @@ func refusal(x *exchange, id perigee.NodeID, a answer) error {
 		he.Load = &a.load
 	}
 	var known bool
-	if he.Code, known = refuseCode(a.code); !known { // a later release has a code that this one does not know
+	if he.Code, known = refuseCode(a.code); !known { // unknown code from a newer release
 		he.Code, he.Err = perigee.RefusedOverloaded, &StreamError{Code: a.code, Remote: true}
 	}
 	return he
 }
 
-// outwait takes the deadline from an exchange whose worker has said nothing until then. It ends with its context, or
-// with the connection.
-func (l *Link) outwait(x *exchange, seen uint64) {
+// waitWithoutDeadline clears the stream's deadline if it expires before the worker replies. The exchange then lasts
+// until its context is done or the connection closes.
+func (l *Link) waitWithoutDeadline(x *exchange, seen uint64) {
 	if _, err := x.fr.br.Peek(1); !errors.Is(err, os.ErrDeadlineExceeded) {
 		return
 	}
@@ -191,8 +188,8 @@ func (l *Link) outwait(x *exchange, seen uint64) {
 	_ = x.st.SetDeadline(time.Time{}) // never fails
 }
 
-// noAnswer ends an exchange whose worker answered neither accepted nor refused.
-func (l *Link) noAnswer(ctx context.Context, x *exchange, id perigee.NodeID, seen uint64, err error) error {
+// failUnanswered closes an exchange that the worker neither accepted nor rejected, and classifies the error.
+func (l *Link) failUnanswered(ctx context.Context, x *exchange, id perigee.NodeID, seen uint64, err error) error {
 	err = x.fail(err)
 	if ctx.Err() != nil {
 		return err
@@ -210,7 +207,7 @@ func (l *Link) noAnswer(ctx context.Context, x *exchange, id perigee.NodeID, see
 	}
 	headRefused := se.Remote && (se.Code == ResetProtocol || se.Code == ResetVersion || se.Code == ResetTimeout)
 	switch {
-	case headRefused, errors.Is(err, ErrIdentityRefused): // no handler saw the head
+	case headRefused, errors.Is(err, ErrIdentityRefused): // the request never reached a handler
 		return &perigee.HopError{Node: id, Code: perigee.RefusedUnreachable, Err: se}
 	case se.Code == ResetLost:
 		return &perigee.HopError{Node: id, Code: perigee.RefusedSilent, Err: se}
@@ -218,19 +215,18 @@ func (l *Link) noAnswer(ctx context.Context, x *exchange, id perigee.NodeID, see
 	return err
 }
 
-// suspect takes a connection out of use if no packet at all has come on it since seen was counted,
-// so that the next request dials anew, and closes it if none comes within suspectGrace: what else
-// runs on it then fails long before the idle timeout. A worker that merely did not answer in time
-// keeps acknowledging packets, and its connection stays.
+// suspect retires a connection whose received packet count still equals seen, so that the next request redials. If no
+// packet arrives within suspectGrace, the connection is closed and its other requests fail well before the idle
+// timeout. A worker that is merely slow still acknowledges packets and keeps its connection.
 func (l *Link) suspect(c *conn, seen uint64) {
 	if c.packets() != seen || !c.retire() {
 		return
 	}
-	l.log.Info("peer is silent", "peer", string(c.claims.ID))
+	l.log.Info("peer is unresponsive", "peer", string(c.claims.ID))
 	l.closeIfSilent(c, seen, suspectGrace)
 }
 
-// closeIfSilent closes a connection on which no packet came since seen was counted, after a while.
+// closeIfSilent closes the connection after a delay if its received packet count still equals seen.
 func (l *Link) closeIfSilent(c *conn, seen uint64, after time.Duration) {
 	l.spawn(func() {
 		grace := time.NewTimer(after)

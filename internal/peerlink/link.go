@@ -17,9 +17,8 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Link is a node's end of the mesh: one UDP socket, the connections on it, and what they carry. Its
-// methods are safe for concurrent use. Those that need the socket wait until Run listens, and fail
-// with ErrClosed when it has ended.
+// Link is a node's mesh endpoint: one UDP socket and its connections. It is safe for concurrent use. Methods that need
+// the socket block until Run is listening, and return ErrClosed after Run stops.
 type Link struct {
 	cfg Config
 	log *slog.Logger
@@ -27,7 +26,7 @@ type Link struct {
 
 	tr           *quic.Transport // over UDP
 	tcp          *quic.Transport // through tunnels
-	tunnels      *tunnels        // its socket
+	tunnels      *tunnels        // packet connection underlying tcp
 	outboundQUIC *quic.Config
 	conns        *registry
 	windows      *windowBudget
@@ -35,7 +34,7 @@ type Link struct {
 	packets      chan packet     // never closed
 	raws         chan rawArrival // never closed
 
-	// life is the time from New to the end of Run, not of any caller's context.
+	// life is canceled when Run stops. It is independent of any caller's context.
 	life context.Context
 	end  context.CancelCauseFunc
 
@@ -43,19 +42,19 @@ type Link struct {
 
 	running atomic.Bool // Run was called
 	leaving atomic.Bool // new streams are refused
-	moved   atomic.Bool // so are they, since another process takes them
+	moved   atomic.Bool // new streams are refused because a new process has taken over
 
-	mu      sync.Mutex // guards stopped, so that wg is not waited for before it is added to
+	mu      sync.Mutex // guards stopped, so that wg.Go cannot race with wg.Wait
 	stopped bool       // no goroutine may start
 	wg      sync.WaitGroup
 
 	poolsMu sync.RWMutex // guards pools
 	pools   map[poolKey]*pool
 
-	paths     paths
-	tunnelsMu sync.Mutex // guards the fields below
-	standing  map[*tunnel]struct{}
-	openings  map[netip.AddrPort]*opening
+	paths         paths
+	tunnelsMu     sync.Mutex // guards the fields below
+	activeTunnels map[*tunnel]struct{}
+	openings      map[netip.AddrPort]*opening
 }
 
 // New checks the configuration. It starts nothing and does not touch the socket.
@@ -66,15 +65,15 @@ func New(cfg Config) (*Link, error) {
 	}
 	l := &Link{
 		cfg: cfg, log: cfg.Logger, met: cfg.Metrics,
-		conns:     newRegistry(),
-		windows:   newWindowBudget(int64(cfg.WindowBudget)),
-		packets:   make(chan packet, cfg.PacketQueue),
-		raws:      make(chan rawArrival, cfg.RawQueue),
-		listening: make(chan struct{}),
-		pools:     map[poolKey]*pool{},
-		paths:     paths{first: cfg.RetryUDP, m: map[netip.AddrPort]*path{}},
-		standing:  map[*tunnel]struct{}{},
-		openings:  map[netip.AddrPort]*opening{},
+		conns:         newRegistry(),
+		windows:       newWindowBudget(int64(cfg.WindowBudget)),
+		packets:       make(chan packet, cfg.PacketQueue),
+		raws:          make(chan rawArrival, cfg.RawQueue),
+		listening:     make(chan struct{}),
+		pools:         map[poolKey]*pool{},
+		paths:         paths{first: cfg.RetryUDP, m: map[netip.AddrPort]*path{}},
+		activeTunnels: map[*tunnel]struct{}{},
+		openings:      map[netip.AddrPort]*opening{},
 	}
 	l.life, l.end = context.WithCancelCause(context.Background())
 	l.outboundQUIC = clientQUIC(cfg.IdleTimeout, cfg.KeepAlive)
@@ -87,8 +86,8 @@ func New(cfg Config) (*Link, error) {
 	return l, nil
 }
 
-// verifySource makes clients prove their address, at the cost of a round trip, while there are more
-// handshakes than usual: a flood from forged addresses then costs no certificate work.
+// verifySource requires QUIC address validation, which costs a round trip, while the handshake rate is high. A flood
+// from spoofed addresses then causes no certificate operations.
 func (l *Link) verifySource() func(net.Addr) bool {
 	usual := rate.NewLimiter(rate.Limit(l.cfg.RetryAbove), l.cfg.RetryAbove)
 	return func(net.Addr) bool {
@@ -103,10 +102,9 @@ func (l *Link) verifySource() func(net.Addr) bool {
 // Run listens and serves until ctx ends or the socket fails, and returns after all its goroutines
 // ended and the socket is closed. It returns nil if ctx ended it. It may be called once.
 //
-// At the end, in this order: no connection is accepted any more and new streams are refused as
-// draining; answers written just before get about two round trips to leave; all connections are
-// closed, which cancels the contexts of handlers still running; when these have returned, the socket
-// is closed. A node that wants its handlers to finish waits for them before it ends ctx.
+// On shutdown, Run stops accepting connections and rejects new streams as draining. It waits about two round trips for
+// recent responses to be delivered, then closes all connections, which cancels running handlers. It closes the socket
+// once they return. To let handlers finish, wait for them before canceling ctx.
 func (l *Link) Run(ctx context.Context) error {
 	if l.running.Swap(true) {
 		return errors.New("peerlink: Run called twice")
@@ -167,7 +165,7 @@ func (l *Link) shutdown() {
 		t.close()
 	}
 	l.wg.Wait()
-	_ = l.tr.Close() // closes what is left in quic-go's queues; its error is that of a socket about to be closed
+	_ = l.tr.Close() // closes connections still queued in quic-go; socket errors no longer matter
 	if l.cfg.TCP != nil {
 		_ = l.tcp.Close()
 	}
@@ -176,8 +174,8 @@ func (l *Link) shutdown() {
 	}
 }
 
-// Moved has peers open new connections, which another process of this node takes, for whatever they
-// begin from now on. What is under way here goes on, and so do this side's own requests.
+// Moved tells peers to send new requests on new connections, which the node's replacement process accepts. In-flight
+// requests and this process's outgoing requests continue.
 func (l *Link) Moved() {
 	l.moved.Store(true)
 	l.closeTCP()
@@ -188,12 +186,12 @@ func (l *Link) Moved() {
 
 func (l *Link) closeTCP() {
 	if l.cfg.TCP != nil {
-		_ = l.cfg.TCP.Close() // it takes no more
+		_ = l.cfg.TCP.Close()
 	}
 }
 
-// linger returns how long the answers written last may need to leave: QUIC does not tell when a
-// finished stream is acknowledged. It is zero when no stream was used lately.
+// linger estimates how long recent responses need to be delivered, because QUIC does not report when a finished stream
+// is acknowledged. It returns zero if no stream was used recently.
 func (l *Link) linger() (most time.Duration) {
 	const atMost = 500 * time.Millisecond
 	now := time.Now()
@@ -205,7 +203,7 @@ func (l *Link) linger() (most time.Duration) {
 	return min(most, atMost)
 }
 
-// spawn starts a goroutine that Run waits for. It returns false when Run is past that.
+// spawn starts a goroutine that Run waits for. It returns false if the Link has stopped.
 func (l *Link) spawn(f func()) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -263,7 +261,7 @@ func (l *Link) register(c *conn) error {
 	return nil
 }
 
-// refusal says why there must be no connection with the other side, which has proved who it is.
+// refusal returns an error if Allow or AllowKey rejects the authenticated peer.
 func (l *Link) refusal(c *conn) error {
 	if c.proto.betweenNodes() {
 		if err := l.cfg.Allow(c.claims); err != nil {
@@ -276,7 +274,7 @@ func (l *Link) refusal(c *conn) error {
 	return l.cfg.AllowKey(c.claims.ID, c.key)
 }
 
-// forget undoes register, once.
+// forget unregisters a connection. It is idempotent.
 func (l *Link) forget(c *conn) {
 	if l.conns.remove(c) {
 		l.windows.close(c.q)
@@ -284,11 +282,10 @@ func (l *Link) forget(c *conn) {
 	}
 }
 
-// joinLife is how long a joiner may stay connected: nobody knows who it is.
-const joinLife = time.Minute
+// maxJoinDuration limits the lifetime of join connections, which are unauthenticated.
+const maxJoinDuration = time.Minute
 
-// reap closes connections that nobody uses, retired ones whose last stream has ended, and joiners
-// that stay too long.
+// reap periodically closes idle connections, drained retired connections and expired join connections.
 func (l *Link) reap() {
 	every := min(5*time.Second, l.cfg.UnusedTimeout/10, l.cfg.RetryUDP)
 	tick := time.NewTicker(every)
@@ -316,7 +313,7 @@ func (l *Link) reapConn(c *conn, now time.Time, every time.Duration) {
 	case !c.proto.betweenNodes():
 		limit /= 10
 	}
-	if c.unusedFor(now) >= limit || c.proto == protoJoin && now.Sub(c.opened) >= joinLife {
+	if c.unusedFor(now) >= limit || c.proto == protoJoin && now.Sub(c.opened) >= maxJoinDuration {
 		c.close(closeUnused, "unused")
 	}
 }
@@ -326,7 +323,7 @@ func (l *Link) dropPools() {
 	l.poolsMu.Lock()
 	defer l.poolsMu.Unlock()
 	for key, p := range l.pools {
-		if p.forgettable() {
+		if p.canEvict() {
 			delete(l.pools, key)
 		}
 	}
@@ -347,11 +344,10 @@ func (l *Link) RTT(id perigee.NodeID) (time.Duration, bool) {
 	return best.rtt(), true
 }
 
-// Connected reports whether there is a connection with a node, whoever opened it.
+// Connected reports whether an inbound or outbound connection to the node exists.
 func (l *Link) Connected(id perigee.NodeID) bool { return len(l.conns.node(id)) > 0 }
 
-// Disconnect closes all connections with a node. Requests on them fail. It does not keep either
-// side from connecting again: that is for Allow.
+// Disconnect closes all connections to a node, failing their requests. Use Config.Allow to prevent reconnection.
 func (l *Link) Disconnect(id perigee.NodeID) {
 	for _, c := range l.conns.node(id) {
 		c.close(closeUnused, "disconnected")
@@ -359,14 +355,14 @@ func (l *Link) Disconnect(id perigee.NodeID) {
 	l.disconnectTunnels(id)
 }
 
-// Recheck closes the connections of all nodes and persons that Allow or AllowKey refuses now, with what runs on
-// them. Call it when they may have changed their mind.
+// Recheck closes every connection that Allow or AllowKey now rejects, aborting its requests. Call it when their results
+// may have changed.
 func (l *Link) Recheck() {
 	defer l.recheckTunnels()
 	for _, c := range l.conns.snapshot() {
 		if err := l.refusal(c); err != nil {
 			c.close(closeRefused, err.Error())
-			l.log.Info("connection closed, its other side was refused", "peer", string(c.claims.ID), "addr", c.remote.String(), "err", err)
+			l.log.Info("closed connection to a peer that is no longer authorized", "peer", string(c.claims.ID), "addr", c.remote.String(), "err", err)
 		}
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Metrics counts what a Link does. Links of one process may share it.
+// Metrics holds a Link's Prometheus metrics. Several Links may share it.
 type Metrics struct {
 	connections *prometheus.GaugeVec
 	dialsOK     prometheus.Counter
@@ -32,11 +32,11 @@ type Metrics struct {
 // The outcomes of a hop that are not a perigee.RefuseCode.
 const (
 	hopAccepted = "accepted"
-	hopCanceled = "canceled" // the requester gave up before the worker said anything
+	hopCanceled = "canceled" // canceled before the worker replied
 	hopFailed   = "failed"   // anything else
 )
 
-// NewMetrics makes the metrics and registers them; with a nil registerer they count unseen.
+// NewMetrics creates the metrics and registers them with reg, unless reg is nil.
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	const space = "perigee_peerlink_"
 	dials := prometheus.NewCounterVec(prometheus.CounterOpts{

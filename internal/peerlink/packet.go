@@ -10,25 +10,25 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// MaxPacket is the longest membership packet, in bytes: a longer one would be cut by the receiver.
-// Paths through tunnels carry less, and packets are never fragmented, so 1200 is a safer choice.
+// MaxPacket is the maximum size of a membership packet in bytes; the receiver would truncate a larger one. Packets are
+// never fragmented and tunneled networks have a lower MTU, so 1200 bytes is safer.
 const MaxPacket = 1452
 
-// packet is one that waits for ReadPacket.
+// packet is a membership packet queued for ReadPacket.
 type packet struct {
 	data []byte
 	from netip.AddrPort
 }
 
-// startPackets makes quic-go keep the packets that are not QUIC's, which it does from the first call on.
+// startPackets makes quic-go queue non-QUIC packets, which it does only after the first ReadNonQUICPacket call.
 func startPackets(tr *quic.Transport) {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
-	_, _, _ = tr.ReadNonQUICPacket(ended, nil) // returns at once
+	_, _, _ = tr.ReadNonQUICPacket(ended, nil) // returns immediately
 }
 
-// readPackets takes the packets that are not QUIC's off quic-go's queue, which holds 32, and puts
-// them on ours. A full queue drops the newcomer: the membership protocol repeats itself.
+// readPackets moves non-QUIC packets from quic-go's 32-entry queue to the Link's queue. New packets are dropped when it
+// is full, which is safe because the membership protocol retransmits.
 func (l *Link) readPackets(tr *quic.Transport) {
 	b := make([]byte, MaxPacket)
 	for {
@@ -37,7 +37,7 @@ func (l *Link) readPackets(tr *quic.Transport) {
 			return
 		}
 		if isProbe(b[:n]) {
-			if tr == l.tr { // nobody asks on a tunnel
+			if tr == l.tr { // probes are never sent through tunnels
 				l.probes.handle(b[:n], from)
 			}
 			continue
@@ -54,8 +54,8 @@ func (l *Link) readPackets(tr *quic.Transport) {
 	}
 }
 
-// ReadPacket waits for a membership packet, copies it to b and returns its length and sender. What
-// does not fit into b is lost; MaxPacket always fits.
+// ReadPacket waits for a membership packet, copies it to b and returns its length and sender. The packet may be
+// truncated if b is shorter than MaxPacket.
 func (l *Link) ReadPacket(ctx context.Context, b []byte) (int, netip.AddrPort, error) {
 	select {
 	case p := <-l.packets:
@@ -67,9 +67,8 @@ func (l *Link) ReadPacket(ctx context.Context, b []byte) (int, netip.AddrPort, e
 	}
 }
 
-// WritePacket sends a membership packet. Its errors are *net.OpError with Op "write" and a Net of
-// "udp…", which the membership protocol takes for a failure of the peer and not of this node. The
-// first two bits of the packet must be 0.
+// WritePacket sends a membership packet, whose first two bits must be 0. Errors are a *net.OpError with Op "write" and
+// a UDP network, which the membership protocol attributes to the peer instead of this node.
 func (l *Link) WritePacket(b []byte, to netip.AddrPort) error {
 	err := l.writePacket(b, to)
 	if err == nil {
@@ -96,7 +95,7 @@ func (l *Link) writePacket(b []byte, to netip.AddrPort) error {
 	case len(b) == 0 || len(b) > MaxPacket:
 		return errors.New("packet is empty or too long")
 	case b[0]&0xc0 != 0 || isProbe(b):
-		return errors.New("packet would be taken for another protocol")
+		return errors.New("packet prefix is reserved for another protocol")
 	}
 	if l.sendTunnel(b, to) {
 		return nil

@@ -23,17 +23,17 @@ const (
 	firstBackoff = 100 * time.Millisecond
 	maxBackoff   = 2 * time.Second
 
-	// bulkConns is how many connections to a peer bulk transfers have. Far away each brings what its congestion
-	// window allows, some 15 MB/s at 30 ms.
+	// bulkConns is the number of connections per peer for bulk transfers. On high-latency links the congestion window
+	// limits each one, to about 15 MB/s at 30 ms.
 	bulkConns = 6
 )
 
-// poolKey names a peer as the caller knows it: by node, or by address alone.
+// poolKey identifies a pool by protocol and by either node ID or address.
 type poolKey struct {
 	proto protocol
 	node  perigee.NodeID
 	addr  netip.AddrPort // zero if node is set
-	bulk  bool           // for transfers that others need not wait behind
+	bulk  bool           // separates large transfers so that they do not delay other calls
 }
 
 func (k poolKey) String() string {
@@ -46,21 +46,20 @@ func (k poolKey) String() string {
 // pool has the outbound connections of one protocol to one peer. Its fields are guarded by mu.
 type pool struct {
 	key    poolKey
-	size   int   // connections at most
-	spread int64 // streams that each carries before another is opened
+	size   int   // maximum number of connections
+	spread int64 // streams per connection before another is opened
 
 	mu      sync.Mutex // guards the rest
 	conns   []*conn
-	dialing chan struct{} // closed when the dial under way ended; nil if there is none
+	dialing chan struct{} // closed when the current dial finishes; nil if not dialing
 	err     error         // why the last dial failed; nil after a success
 	backoff time.Duration
-	retryAt time.Time     // no dial before
+	retryAt time.Time     // earliest time of the next dial
 	rtt     time.Duration // last known; 0 = none
 }
 
-// get returns a connection to the peer, dialling one if there is none. The dial goes on without
-// the caller, so that one impatient request does not fail the others. After a failed dial get
-// returns its error for a short while without trying.
+// get returns a connection to the peer, dialing if needed. The dial runs in the background, so one canceled request
+// does not fail the others. After a failed dial, get returns the same error until the backoff expires.
 func (l *Link) get(ctx context.Context, p *pool) (*conn, error) {
 	for range 3 { // a connection that opens may be gone before it is used
 		p.mu.Lock()
@@ -87,7 +86,7 @@ func (l *Link) get(ctx context.Context, p *pool) (*conn, error) {
 			return nil, context.Cause(ctx)
 		}
 	}
-	return nil, fmt.Errorf("connect to %s: its connections end as soon as they open", p.key)
+	return nil, fmt.Errorf("connect to %s: connections keep closing immediately after opening", p.key)
 }
 
 // leastUsed returns the live connection with the fewest streams, nil if there is none, and how many
@@ -105,8 +104,8 @@ func (p *pool) leastUsed() (best *conn, alive int) {
 	return best, alive
 }
 
-// fill dials one connection for the pool. A watcher takes it out when it ends. A control connection
-// serves the pool that knows the same peer by its other name as well.
+// fill dials a connection and keeps it in the pool until it closes. A control connection is pooled under both the
+// peer's node ID and its address.
 func (l *Link) fill(p *pool) {
 	p.mu.Lock()
 	rtt := p.rtt
@@ -129,7 +128,7 @@ func (l *Link) fill(p *pool) {
 	}
 }
 
-// adopt puts a new connection into the pools that it is for, which watch takes it out of.
+// adopt adds a new connection to its pools and returns them for watch.
 func (l *Link) adopt(p *pool, c *conn) []*pool {
 	pools := []*pool{p}
 	if c.proto == protoControl && !p.key.bulk {
@@ -150,7 +149,7 @@ func (p *pool) otherKey(c *conn) poolKey {
 	return poolKey{proto: c.proto, node: c.claims.ID}
 }
 
-// watch waits for the end of a connection and takes it out of its pools.
+// watch waits for a connection to close and removes it from its pools.
 func (l *Link) watch(c *conn, pools []*pool) {
 	<-c.q.Context().Done()
 	l.forget(c)
@@ -159,7 +158,7 @@ func (l *Link) watch(c *conn, pools []*pool) {
 	}
 }
 
-// dialed notes the outcome of a dial, or a refusal that came after it. mu is held.
+// dialed records the result of a dial and updates the backoff. The caller must hold mu.
 func (p *pool) dialed(err error) {
 	p.err = err
 	if err == nil {
@@ -170,8 +169,8 @@ func (p *pool) dialed(err error) {
 	p.retryAt = time.Now().Add(p.backoff)
 }
 
-// drop takes out a connection that ended. If the peer refused this node just after the handshake,
-// which in TLS 1.3 is when a client learns it, the dial counts as failed.
+// drop removes a closed connection. An authentication failure shortly after the handshake counts as a failed dial,
+// because that is when a TLS 1.3 client learns of it.
 func (p *pool) drop(c *conn, cause error, lived time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -182,8 +181,8 @@ func (p *pool) drop(c *conn, cause error, lived time.Duration) {
 	}
 }
 
-// forgettable reports whether nothing is lost by making the pool anew when it is needed.
-func (p *pool) forgettable() bool {
+// canEvict reports whether the pool can be deleted without losing connections, backoff state or an RTT estimate.
+func (p *pool) canEvict() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.conns) == 0 && p.dialing == nil && p.rtt == 0 && time.Since(p.retryAt) > maxBackoff
@@ -212,15 +211,14 @@ func (l *Link) pool(key poolKey) *pool {
 	return p
 }
 
-// dial opens a connection on the way that leads to the peer, and registers it. rtt is the round trip to it, 0
-// if not known.
+// dial opens and registers a connection over UDP or TCP. rtt is 0 if unknown.
 func (l *Link) dial(key poolKey, rtt time.Duration) (*conn, error) {
 	return l.open(key, rtt, func(ctx context.Context, addr netip.AddrPort, conf *tls.Config) (*quic.Conn, error) {
 		return l.connect(ctx, addr, conf, rtt)
 	})
 }
 
-// open is dial with the way that connect takes.
+// open is like dial but uses the given connect function.
 func (l *Link) open(key poolKey, rtt time.Duration, connect func(context.Context, netip.AddrPort, *tls.Config) (*quic.Conn, error)) (*conn, error) {
 	addr := key.addr
 	if key.node != "" {
@@ -246,7 +244,7 @@ func (l *Link) open(key poolKey, rtt time.Duration, connect func(context.Context
 	claims, ok := identity.PeerClaims(q.ConnectionState().TLS)
 	if !ok {
 		c.close(closeRefused, "no node certificate")
-		return nil, fmt.Errorf("connect to %s at %s: the other side has no node certificate", key, addr)
+		return nil, fmt.Errorf("connect to %s at %s: peer presented no node certificate", key, addr)
 	}
 	c.claims = claims
 	if err := l.register(c); err != nil {

@@ -16,17 +16,17 @@ import (
 )
 
 const (
-	probeMark = "?pg" // the first two bits of '?' are 0, and it is no type of membership packet
+	probeMark = "?pg" // '?' starts with two zero bits and is not a membership packet type
 	probeAsk  = 1
 	probeEcho = 2
 
 	probeTries = 3
-	probeWait  = time.Second // for each try
+	probeWait  = time.Second // timeout per attempt
 
-	probeRate = 50 // answers a second
+	probeRate = 50 // replies per second
 )
 
-// probeNonce ties an answer to its question.
+// probeNonce matches a probe reply to its request.
 type probeNonce [16]byte
 
 const probeSize = len(probeMark) + 1 + len(probeNonce{})
@@ -35,11 +35,11 @@ func isProbe(b []byte) bool {
 	return len(b) >= len(probeMark) && string(b[:len(probeMark)]) == probeMark
 }
 
-// prober asks and answers probes on a socket. An answer is as long as its question, so that nobody
-// gains by asking in another's name.
+// prober sends and answers reachability probes. Replies are the same size as requests, which prevents amplification
+// attacks.
 type prober struct {
 	write    func([]byte, net.Addr) (int, error)
-	answered func() // counts
+	answered func() // called for each reply sent
 	limit    *rate.Limiter
 
 	mu      sync.Mutex // guards waiting
@@ -50,8 +50,8 @@ func newProber(write func([]byte, net.Addr) (int, error), answered func()) *prob
 	return &prober{write: write, answered: answered, limit: rate.NewLimiter(probeRate, probeRate), waiting: map[probeNonce]chan struct{}{}}
 }
 
-// handle answers a probe, or notes that one was answered. The answer may come from another address
-// than was asked: the host may have several, and only who got the question knows the nonce.
+// handle processes a probe request or reply. Replies are matched by nonce only, because a multihomed host may reply
+// from a different address.
 func (p *prober) handle(b []byte, from net.Addr) {
 	if len(b) != probeSize {
 		return
@@ -61,7 +61,7 @@ func (p *prober) handle(b []byte, from net.Addr) {
 	case probeAsk:
 		if p.limit.Allow() {
 			p.answered()
-			_, _ = p.write(encodeProbe(probeEcho, nonce), from) // a lost answer is asked for again
+			_, _ = p.write(encodeProbe(probeEcho, nonce), from) // the sender retries if the reply is lost
 		}
 	case probeEcho:
 		p.mu.Lock()
@@ -108,15 +108,15 @@ func (p *prober) ask(ctx context.Context, addr netip.AddrPort) error {
 		addr, probeTries*probeWait, addr.Port())
 }
 
-// isStream reports whether a TCP connection begins with a probe, which it answers. If not, it returns the
-// connection from its beginning on.
-func (p *prober) isStream(c net.Conn) (net.Conn, bool, error) {
+// handleTCPProbe reports whether a TCP connection starts with a probe, and answers it. Otherwise it returns a
+// connection that replays the bytes already read.
+func (p *prober) handleTCPProbe(c net.Conn) (net.Conn, bool, error) {
 	b := make([]byte, len(probeMark))
 	if _, err := io.ReadFull(c, b); err != nil {
 		return nil, false, err
 	}
 	if !isProbe(b) {
-		return &begun{Conn: c, head: b}, false, nil
+		return &prefixedConn{Conn: c, head: b}, false, nil
 	}
 	b = append(b, make([]byte, probeSize-len(b))...)
 	if _, err := io.ReadFull(c, b[len(probeMark):]); err != nil {
@@ -130,14 +130,14 @@ func (p *prober) isStream(c net.Conn) (net.Conn, bool, error) {
 	return nil, true, err
 }
 
-// begun is a connection whose first bytes were read already.
-type begun struct {
+// prefixedConn is a connection that replays bytes that were already read from it.
+type prefixedConn struct {
 	net.Conn
 	head []byte
 }
 
 // Read implements net.Conn.
-func (c *begun) Read(b []byte) (int, error) {
+func (c *prefixedConn) Read(b []byte) (int, error) {
 	if len(c.head) == 0 {
 		return c.Conn.Read(b)
 	}
@@ -146,8 +146,8 @@ func (c *begun) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// askStream is ask over TCP, where whoever answers is asked once.
-func askStream(ctx context.Context, addr netip.AddrPort) error {
+// probeTCP sends one probe over TCP and verifies the reply.
+func probeTCP(ctx context.Context, addr netip.AddrPort) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTries*probeWait)
 	defer cancel()
 	c, err := new(net.Dialer).DialContext(ctx, "tcp", addr.String())
@@ -166,16 +166,15 @@ func askStream(ctx context.Context, addr netip.AddrPort) error {
 		return err
 	}
 	if !bytes.Equal(got, encodeProbe(probeEcho, nonce)) {
-		return errors.New("what answers there is no node")
+		return errors.New("invalid probe reply: the server is not a Perigee node")
 	}
 	return nil
 }
 
-// Reach reports whether a Perigee socket answers at the address: a node's, or that of a joiner's
-// DialOn. It sends up to three small packets over three seconds and needs no connection, and asks over TCP
-// meanwhile, if this node has that: an address that answers there only is reached, too. It does
-// not tell which node answers. Behind NAT, an address that this node talked to before may answer
-// although others can't reach it.
+// Reach checks that a node, or a joining node's DialOn socket, responds at addr. It sends up to three UDP probes over
+// three seconds and, if TCP is enabled, one TCP probe in parallel. Either reply counts as success. Reach does not
+// identify the responder. An address behind NAT that has talked to this node may respond even though other nodes cannot
+// reach it.
 func (l *Link) Reach(ctx context.Context, addr netip.AddrPort) error {
 	if err := l.ready(ctx); err != nil {
 		return err
@@ -188,7 +187,7 @@ func (l *Link) Reach(ctx context.Context, addr netip.AddrPort) error {
 		return l.probes.ask(ctx, addr)
 	}
 	overTCP := make(chan error, 1)
-	go func() { overTCP <- askStream(ctx, addr) }()
+	go func() { overTCP <- probeTCP(ctx, addr) }()
 	err := l.probes.ask(ctx, addr)
 	if err == nil {
 		cancel(nil)

@@ -9,30 +9,30 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// way is what carries the packets of a connection.
-type way string
+// transportKind is the transport underlying a QUIC connection.
+type transportKind string
 
 const (
-	overUDP way = "udp"
-	overTCP way = "tcp"
+	overUDP transportKind = "udp"
+	overTCP transportKind = "tcp"
 )
 
-// attempt opens a connection on one way.
+// attempt dials over one transport.
 type attempt func(context.Context) (*quic.Conn, error)
 
-// race tries a way, and the other one as well if the first has not succeeded after a head start, or failed. The
-// first connection wins; a second one is closed. If the other side answered on one way and refused, its word
-// counts at once: it would say the same on the other.
-func race(ctx context.Context, first, second way, attempts map[way]attempt, headStart time.Duration) (*quic.Conn, way, error) {
+// race dials over the first transport, and also over the second once the first fails or headStart elapses. It returns
+// the first connection established and closes the other. A rejection ends the race immediately, because it would be the
+// same on both transports.
+func race(ctx context.Context, first, second transportKind, attempts map[transportKind]attempt, headStart time.Duration) (*quic.Conn, transportKind, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type result struct {
-		on  way
+		on  transportKind
 		q   *quic.Conn
 		err error
 	}
 	results := make(chan result, len(attempts))
-	try := func(on way) {
+	try := func(on transportKind) {
 		go func() {
 			q, err := attempts[on](ctx)
 			results <- result{on, q, err}
@@ -43,7 +43,7 @@ func race(ctx context.Context, first, second way, attempts map[way]attempt, head
 	late := time.NewTimer(headStart)
 	defer late.Stop()
 	var won result
-	failed := map[way]error{}
+	failed := map[transportKind]error{}
 	for begun := false; running > 0; {
 		select {
 		case <-late.C:
@@ -53,7 +53,7 @@ func race(ctx context.Context, first, second way, attempts map[way]attempt, head
 			case r.err == nil && won.q == nil:
 				won = r
 			case r.err == nil:
-				_ = r.q.CloseWithError(closeUnused, "the other way was faster")
+				_ = r.q.CloseWithError(closeUnused, "another transport connected first")
 			default:
 				failed[r.on] = r.err
 			}
@@ -82,8 +82,7 @@ func race(ctx context.Context, first, second way, attempts map[way]attempt, head
 	return nil, "", fmt.Errorf("%w; and over TCP: %w", failed[overUDP], failed[overTCP])
 }
 
-// answered reports whether a failure to connect is the other side's word, or this side's about its identity,
-// rather than silence on the way.
+// answered reports whether a dial failed because one side rejected the other, as opposed to a network failure.
 func answered(err error) bool {
 	var te *quic.TransportError
 	var ae *quic.ApplicationError

@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// rawGossip is the one kind of raw stream: a stream of the membership protocol.
+// rawGossip marks a membership protocol stream, the only kind of raw stream.
 const rawGossip = 1
 
 // rawArrival is a raw stream that waits for AcceptRaw.
@@ -23,8 +23,7 @@ type rawArrival struct {
 	peer perigee.NodeClaims
 }
 
-// DialRaw opens a stream of bytes to whichever node of the cluster has the address. ctx bounds the
-// opening only.
+// DialRaw opens a byte stream to the cluster node at addr. ctx applies only to opening the stream.
 func (l *Link) DialRaw(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
 	var raw *rawConn
 	err := l.onControl(ctx, controlKey(addr), func(c *conn) error {
@@ -35,7 +34,7 @@ func (l *Link) DialRaw(ctx context.Context, addr netip.AddrPort) (net.Conn, erro
 		b, at := beginFrame(nil, frameRaw)
 		b = quicvarint.Append(b, rawGossip)
 		endFrame(b, at)
-		l.watchSilence(c)
+		l.retireIfUnresponsive(c)
 		raw = &rawConn{st: st, conn: c}
 		if _, err := raw.st.Write(b); err != nil {
 			_ = raw.Close()
@@ -49,10 +48,9 @@ func (l *Link) DialRaw(ctx context.Context, addr netip.AddrPort) (net.Conn, erro
 	return raw, nil
 }
 
-// watchSilence takes a connection out of use for what is new if the peer acknowledges nothing of it for as long
-// as a worker may be silent. The membership protocol opens a stream where packets got no answer: the next one
-// is to find another way.
-func (l *Link) watchSilence(c *conn) {
+// retireIfUnresponsive retires a connection that receives no packets within the accept timeout. The membership protocol
+// opens a stream when its packets go unanswered, so the next stream should be able to try another transport.
+func (l *Link) retireIfUnresponsive(c *conn) {
 	seen := c.packets()
 	time.AfterFunc(max(l.cfg.AcceptFloor, 3*c.rtt()), func() {
 		if c.packets() == seen {
@@ -82,7 +80,7 @@ func (l *Link) serveRaw(in *inbound, st *quic.Stream, fr frameReader, payload st
 		return
 	}
 	_ = st.SetReadDeadline(time.Time{}) // never fails
-	in.useStream()                      // until the raw connection is closed; the caller counts only its own time
+	in.useStream()                      // counts the stream until rawConn.Close, which outlives the caller
 	raw := &rawConn{st: st, conn: in.conn, fr: fr}
 	select {
 	case l.raws <- rawArrival{raw, in.claims}:
@@ -100,7 +98,7 @@ type rawConn struct {
 	end  sync.Once
 
 	readMu sync.Mutex  // guards fr
-	fr     frameReader // what came with the first frame; its buffer is nil once read
+	fr     frameReader // data buffered with the first frame; released once consumed
 
 	writeMu sync.Mutex // held during a Write, which Close must not overlap
 }

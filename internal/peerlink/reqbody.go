@@ -8,20 +8,20 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// requestBody is the body of a request at the worker. Reading it accepts the request, since the
-// requester sends nothing before. Close may be called while Read waits.
+// requestBody is the server side of a request body. Reading it implicitly accepts the request, because the client sends
+// no body until then. Close may be called while Read blocks.
 type requestBody struct {
 	st *quic.Stream
 	w  *responder
 	r  *http.Request
 
-	mu     sync.Mutex // guards the fields below; a reader holds it while it waits
+	mu     sync.Mutex // guards the fields below; held during a blocking Read
 	fr     frameReader
-	remain int64 // bytes that the request's size still promises; -1 = no promise
-	err    error // what Read returns from now on
+	remain int64 // remaining bytes of the declared request length; -1 if unknown
+	err    error // sticky error returned by Read
 }
 
-// Read reads the body. At its end the trailers are in the request.
+// Read reads the body. The request's trailers are available after io.EOF.
 func (b *requestBody) Read(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -35,7 +35,7 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	if b.remain >= 0 {
 		b.remain -= int64(n)
 		if b.remain < 0 {
-			err = malformed("more data than the request's size")
+			err = malformed("request body exceeds its declared length")
 		} else if b.remain > 0 && err == io.EOF {
 			err = io.ErrUnexpectedEOF
 		}
@@ -44,7 +44,7 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	return n, b.err
 }
 
-// await waits until anything follows the request's head.
+// await blocks until the client sends data after the request head or closes the stream.
 func (b *requestBody) await() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -74,14 +74,14 @@ func (b *requestBody) read(p []byte) (int, error) {
 	return b.fr.data(p)
 }
 
-// Close tells the requester that the rest is not needed.
+// Close tells the client to stop sending the body.
 func (b *requestBody) Close() error {
-	b.st.CancelRead(quic.StreamErrorCode(ResetNone)) // nothing if the end was read; wakes a Read
+	b.st.CancelRead(quic.StreamErrorCode(ResetNone)) // unblocks Read; no effect after EOF
 	return nil
 }
 
-// giveUp is called when the handler has returned.
-func (b *requestBody) giveUp() {
+// cleanup closes the body and releases its buffer after the handler returns.
+func (b *requestBody) cleanup() {
 	_ = b.Close()
 	b.mu.Lock()
 	defer b.mu.Unlock()

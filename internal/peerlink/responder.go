@@ -18,68 +18,67 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Responder is the http.ResponseWriter of this package's handlers. A handler of hops asserts that
-// its ResponseWriter has the methods it needs. Flush and the methods of http.ResponseController
-// work too. Of informational (1xx) responses Early Hints are sent, maxHints of them at most.
+// Responder is the http.ResponseWriter passed to this package's handlers, which reach the extra methods by type
+// assertion. It supports Flush and http.ResponseController. The only 1xx response a handler can send is Early Hints, up
+// to maxHints times.
 type Responder interface {
 	http.ResponseWriter
 
-	// Accept tells the requester that the request is about to start, and what load this node has
-	// now; the zero Load reports nothing. The first Write, or the first read of the request's
-	// body, accepts with the zero Load if nothing did before. Later calls do nothing.
+	// Accept tells the requester that the request is about to start and reports this node's load, unless that is zero.
+	// The first Write or body read accepts implicitly with a zero Load. Later calls do nothing.
 	//
-	// If the request has a body, Accept returns only when the requester is known to have read this, a round trip
-	// later. If it has given up instead, the request's context is over then: the handler must not begin, since
-	// another node may have.
+	// If the request has a body, Accept blocks for one round trip until the requester confirms. If the requester
+	// canceled instead, the request's context is done and the handler must not start, because another node may be
+	// running the request.
 	Accept(perigee.Load)
 
-	// Refuse tells the requester that the request was not started. Nothing else is sent after it.
-	// limit says what this node ran out of; "" = nothing to say. It does nothing after Accept.
+	// Refuse rejects the request without starting it and ends the response. limit optionally names the exhausted
+	// resource. Refuse does nothing after Accept.
 	Refuse(code perigee.RefuseCode, l perigee.Load, limit string)
 
 	// SetLoad sets the load that is reported with the end of the response.
 	SetLoad(perigee.Load)
 }
 
-// maxHints is how many informational responses a handler may send: older requesters skip 16 frames in a row.
+// maxHints limits informational responses, because older clients skip at most 16 consecutive unknown frames.
 const maxHints = 8
 
 var (
-	errRefused = errors.New("the request was refused; nothing can be sent after that")
-	errOver    = errors.New("the response has ended")
+	errRefused          = errors.New("the request was refused; nothing can be sent after that")
+	errResponseFinished = errors.New("the response has ended")
 )
 
-// responder writes the response direction of a stream. The body of the request calls it too, maybe
-// from another goroutine, so all of it is guarded by mu.
+// responder writes the response side of a stream. The request body may call it from another goroutine, so mu guards its
+// mutable state.
 type responder struct {
 	st          *quic.Stream
-	answerFirst bool         // the requester waits for accepted or refused
-	holdsBody   bool         // and has a body to send then
+	answerFirst bool         // the requester expects an accepted or refused frame first
+	holdsBody   bool         // the requester sends a body after acceptance
 	headOnly    bool         // the method is HEAD
-	hold        bool         // the requester waits until the body is wanted
-	moved       *atomic.Bool // another process of this node takes what is new
-	confirm     func() error // waits until the requester has read accepted; nil = it does not say so
+	hold        bool         // the requester withholds the body until 100 Continue
+	moved       *atomic.Bool // a replacement process handles new requests
+	confirm     func() error // waits for the requester to confirm acceptance; nil without flagConfirm
 	header      http.Header
 
 	mu       sync.Mutex // guards the rest
 	w        frameWriter
-	wanted   bool // the body is
+	wanted   bool // 100 Continue was sent
 	hints    int
-	answered bool // accepted or refused was said, or need not be
+	answered bool // an accepted or refused frame was written, or none is required
 	refused  bool
 	over     bool
 	status   int   // 0 until the head is written
-	sizeAt   int   // where the size stands in the head, which is still held back; 0 = it has left or has a size
-	promised int64 // the size in the head; -1 = none
+	sizeAt   int   // offset of the size field in the buffered head; 0 if it must not be patched
+	promised int64 // declared body length; -1 if unknown
 	written  int64 // bytes of body
 	trailers []string
 	load     perigee.Load
-	held     *time.Timer // sends accepted; nil = it has left, or was not said
+	held     *time.Timer // flushes a delayed accepted frame; nil if none was delayed
 }
 
-// acceptHeld is how long accepted is held back if the requester has nothing to send after it. Most guests
-// answer within that time, and one packet carries both.
-const acceptHeld = time.Millisecond
+// acceptDelay is how long the accepted frame is buffered for a request without a body. Most guests respond within this
+// time, so one packet carries both the frame and the response.
+const acceptDelay = time.Millisecond
 
 func newResponder(st *quic.Stream, flags uint64, headOnly bool) *responder {
 	answerFirst := flags&flagAnswerFirst != 0
@@ -91,7 +90,7 @@ func newResponder(st *quic.Stream, flags uint64, headOnly bool) *responder {
 
 // Accept implements Responder.
 func (w *responder) Accept(l perigee.Load) {
-	if !w.sayAccepted(l) || w.confirm == nil {
+	if !w.sendAccepted(l) || w.confirm == nil {
 		return
 	}
 	switch err := w.confirm(); {
@@ -102,33 +101,33 @@ func (w *responder) Accept(l perigee.Load) {
 	}
 }
 
-// sayAccepted reports whether accepted was not said before.
-func (w *responder) sayAccepted(l perigee.Load) bool {
+// sendAccepted writes the accepted frame. It returns false if the request was already accepted or rejected.
+func (w *responder) sendAccepted(l perigee.Load) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.answered {
 		return false
 	}
 	if w.accept(l); w.holdsBody {
-		_ = w.w.flush() // the next write fails too, and is told
+		_ = w.w.flush() // the next write reports the error
 	} else {
-		w.held = time.AfterFunc(acceptHeld, w.release)
+		w.held = time.AfterFunc(acceptDelay, w.release)
 	}
 	return true
 }
 
-// release sends what is held back.
+// release flushes the delayed accepted frame and any other buffered data.
 func (w *responder) release() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.over {
 		w.sizeAt = 0
-		_ = w.w.flush() // the next write fails too, and is told
+		_ = w.w.flush() // the next write reports the error
 	}
 }
 
-// unhold ends the time in which accepted is held back.
-func (w *responder) unhold() {
+// stopAcceptTimer cancels the delayed flush of the accepted frame.
+func (w *responder) stopAcceptTimer() {
 	if w.held != nil {
 		w.held.Stop()
 	}
@@ -169,7 +168,7 @@ func (w *responder) interim(status int, h http.Header) {
 	w.w.frame(frameInterim, func(b []byte) []byte { return appendFields(quicvarint.Append(b, uint64(status)), h) })
 }
 
-// hint sends Early Hints, if they can be sent: they are worth no error.
+// hint sends 103 Early Hints on a best-effort basis.
 func (w *responder) hint() {
 	if w.refused || w.over || w.status != 0 || w.hints >= maxHints || checkFields(w.header, 0) != nil {
 		return
@@ -179,7 +178,7 @@ func (w *responder) hint() {
 		w.accept(perigee.Load{})
 	}
 	w.interim(http.StatusEarlyHints, w.header)
-	_ = w.w.flush() // the next write fails too, and is told
+	_ = w.w.flush() // the next write reports the error
 }
 
 // Refuse implements Responder.
@@ -190,7 +189,7 @@ func (w *responder) Refuse(code perigee.RefuseCode, l perigee.Load, limit string
 		return
 	}
 	w.answered, w.refused, w.over = true, true, true
-	if code == perigee.RefusedDraining && w.moved.Load() { // the request came just before the move
+	if code == perigee.RefusedDraining && w.moved.Load() { // the request arrived just before the handover
 		w.reset(ResetMoved)
 		return
 	}
@@ -215,7 +214,7 @@ func (w *responder) Header() http.Header { return w.header }
 // WriteHeader implements http.ResponseWriter.
 func (w *responder) WriteHeader(status int) {
 	if status < 100 || status > 999 {
-		panic(fmt.Sprintf("peerlink: status %d is not one of HTTP", status))
+		panic(fmt.Sprintf("peerlink: invalid HTTP status %d", status))
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -223,23 +222,23 @@ func (w *responder) WriteHeader(status int) {
 	case status == http.StatusEarlyHints:
 		w.hint()
 	case status >= 200:
-		_ = w.writeHead(status) // the next write fails too, and is told
+		_ = w.writeHead(status) // the next write reports the error
 	}
 }
 
-// writeHead appends the head. It leaves with the first bytes that are flushed.
+// writeHead buffers the response head until the next flush.
 func (w *responder) writeHead(status int) error {
 	switch {
 	case w.refused:
 		return errRefused
 	case w.over:
-		return errOver
+		return errResponseFinished
 	case w.status != 0:
 		return nil
 	}
 	if !w.answered {
 		w.accept(perigee.Load{})
-		_ = w.w.flush() // a handler may write slowly; an error comes again with the next write
+		_ = w.w.flush() // accept now in case the handler is slow; the next write reports any error
 	}
 	w.status = status
 	size, err := bodySize(w.header)
@@ -270,7 +269,7 @@ func (w *responder) writeHead(status int) error {
 	return nil
 }
 
-// Write implements http.ResponseWriter. Up to 16 KiB are held back until Flush or the end.
+// Write implements http.ResponseWriter. It buffers up to 16 KiB until Flush is called or the handler returns.
 func (w *responder) Write(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -290,7 +289,7 @@ func (w *responder) Write(p []byte) (int, error) {
 		return len(p), nil
 	}
 	n, err := w.w.data(p)
-	if w.written >= dataChunk { // the head has left
+	if w.written >= dataChunk { // the head has been sent
 		w.sizeAt = 0
 	}
 	return n, streamErr(err)
@@ -299,7 +298,7 @@ func (w *responder) Write(p []byte) (int, error) {
 // Flush implements http.Flusher.
 func (w *responder) Flush() { _ = w.FlushError() }
 
-// FlushError sends what Write held back. http.ResponseController calls it.
+// FlushError sends buffered data. http.ResponseController calls it.
 func (w *responder) FlushError() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -316,17 +315,17 @@ func (w *responder) SetReadDeadline(t time.Time) error { return w.st.SetReadDead
 // SetWriteDeadline is called by http.ResponseController.
 func (w *responder) SetWriteDeadline(t time.Time) error { return w.st.SetWriteDeadline(t) }
 
-// EnableFullDuplex is called by http.ResponseController. Reading and writing at once is always allowed.
+// EnableFullDuplex is called by http.ResponseController. Streams are always full duplex.
 func (w *responder) EnableFullDuplex() error { return nil }
 
-// finish sends the rest after the handler has returned.
+// finish completes the response after the handler returns.
 func (w *responder) finish() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.over {
 		return nil
 	}
-	w.unhold()
+	w.stopAcceptTimer()
 	if err := w.writeHead(http.StatusOK); err != nil {
 		return err
 	}
@@ -341,7 +340,7 @@ func (w *responder) finish() error {
 	return streamErr(w.st.Close())
 }
 
-// writeEnd appends trailers and load, or fills in the size of a body that is all here.
+// writeEnd appends the trailers and load, and sets the body length if the whole response is still buffered.
 func (w *responder) writeEnd() {
 	trailer := w.trailer()
 	if len(trailer) == 0 && w.sizeAt > 0 && (!w.headOnly || w.written > 0) {
@@ -378,7 +377,7 @@ func (w *responder) abort(code ResetCode) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.over {
-		w.unhold()
+		w.stopAcceptTimer()
 		w.w.drop()
 		w.reset(code)
 	}

@@ -19,7 +19,7 @@ func (x *exchange) response(r *http.Request) (*http.Response, error) {
 	for {
 		t, size, err := x.fr.next()
 		if err != nil {
-			return nil, x.fail(midFrame(err))
+			return nil, x.fail(unexpectedEOF(err))
 		}
 		if t == frameData {
 			return nil, x.fail(malformed("data before the response"))
@@ -53,7 +53,7 @@ func (x *exchange) response(r *http.Request) (*http.Response, error) {
 	}
 }
 
-// interim takes an informational response: the worker wants the body that was held, or says something early.
+// interim handles a 1xx response. 100 Continue starts the upload, and other statuses go to the client trace.
 func (x *exchange) interim(ctx context.Context, payload string) error {
 	c := cursor{s: payload}
 	status, h := int(min(c.uint(), 1000)), c.fields()
@@ -67,7 +67,7 @@ func (x *exchange) interim(ctx context.Context, payload string) error {
 		return c.err
 	}
 	if status == http.StatusContinue {
-		x.goOn()
+		x.startUpload()
 		return nil
 	}
 	if t := httptrace.ContextClientTrace(ctx); t != nil && t.Got1xxResponse != nil {
@@ -92,7 +92,7 @@ func (x *exchange) newResponse(r *http.Request, h *responseHead) *http.Response 
 	return x.resp
 }
 
-// Read reads the body of the response. At its end the trailers and the worker's last load are known.
+// Read reads the response body. The trailers and the worker's final load are available after io.EOF.
 func (x *exchange) Read(p []byte) (int, error) {
 	if x.over.Load() && x.err == nil {
 		return 0, errBodyClosed
@@ -103,7 +103,7 @@ func (x *exchange) Read(p []byte) (int, error) {
 	n, err := x.read(p)
 	if x.remain >= 0 {
 		if x.remain -= int64(n); x.remain < 0 {
-			err = malformed("more data than the response's size")
+			err = malformed("response body exceeds its declared length")
 		}
 	}
 	switch {
@@ -125,7 +125,7 @@ func (x *exchange) read(p []byte) (int, error) {
 		switch {
 		case err != nil:
 			return 0, err
-		case t == frameInterim: // the body may be wanted late
+		case t == frameInterim: // 100 Continue may arrive after the response starts
 			payload, err := x.fr.payload(size)
 			if err == nil {
 				err = x.interim(context.Background(), payload)
@@ -174,9 +174,8 @@ func readEndFrame(fr *frameReader, size uint64) (perigee.Load, http.Header, erro
 	}
 }
 
-// LoadOf returns the load that the worker reported with a response: before the end of the body what
-// it said when it accepted the request, and after the end what it said last. False if it reported
-// nothing, or if Body is not the one that RoundTripHop returned. It may be called after Close.
+// LoadOf returns the load that the worker reported on acceptance or, once the body is fully read, at the end of the
+// response. It returns false if there was no report or r.Body was replaced. It may be called after Close.
 func LoadOf(r *http.Response) (perigee.Load, bool) {
 	x, ok := r.Body.(*exchange)
 	if !ok {
@@ -210,7 +209,7 @@ func announcedTrailer(h http.Header) http.Header {
 }
 
 func trailerAllowed(name string) bool {
-	return name != "" && travels(name) && name != "Trailer"
+	return name != "" && isForwardable(name) && name != "Trailer"
 }
 
 func mergeTrailer(t, add http.Header) http.Header {

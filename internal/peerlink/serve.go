@@ -14,7 +14,7 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// serveStream reads the first frame of a stream that a peer opened and runs what it asks for.
+// serveStream dispatches an inbound stream according to its first frame.
 func (l *Link) serveStream(in *inbound, st *quic.Stream) {
 	if l.leaving.Load() {
 		resetStream(st, ResetDraining)
@@ -47,7 +47,7 @@ func (l *Link) serveStream(in *inbound, st *quic.Stream) {
 func firstFrame(fr *frameReader) (frameType, string, error) {
 	t, size, err := fr.next()
 	if err != nil {
-		return 0, "", midFrame(err)
+		return 0, "", unexpectedEOF(err)
 	}
 	if t == frameData {
 		return 0, "", malformed("data before the head")
@@ -76,7 +76,7 @@ func (l *Link) serveRequest(in *inbound, st *quic.Stream, fr frameReader, payloa
 		return
 	}
 	l.met.served[in.proto].Inc()
-	// The stream's context ends when the requester resets the response, and with the connection.
+	// The stream's context is canceled when the requester resets the stream or the connection closes.
 	ctx := context.WithValue(st.Context(), inboundKey{}, in)
 	var deadline time.Time
 	if head.timeout > 0 {
@@ -97,7 +97,7 @@ func (l *Link) serveRequest(in *inbound, st *quic.Stream, fr frameReader, payloa
 	body := &requestBody{st: st, w: w, r: r, fr: fr, remain: head.size}
 	if head.flags&flagNoBody != 0 {
 		r.ContentLength, body.err = 0, io.EOF
-		body.fr.release() // rather than hold the buffer while the handler runs
+		body.fr.release() // the handler does not need the buffer
 	} else {
 		r.Body = body
 		if head.flags&flagConfirm != 0 {
@@ -112,12 +112,12 @@ func (l *Link) serveRequest(in *inbound, st *quic.Stream, fr frameReader, payloa
 		if ctx.Err() == context.DeadlineExceeded {
 			code = ResetDeadline
 		}
-		w.abort(code) // unless it was finished
-		body.giveUp()
+		w.abort(code) // no effect on a finished response
+		body.cleanup()
 	}()
 	if l.runHandler(in, w, r) {
 		if err := w.finish(); err != nil {
-			l.log.Debug("answer not sent", "peer", string(in.claims.ID), "err", err)
+			l.log.Debug("cannot send response", "peer", string(in.claims.ID), "err", err)
 		}
 	}
 }

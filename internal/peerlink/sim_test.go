@@ -22,7 +22,7 @@ import (
 
 // world is a simulated network, in fake time.
 type world struct {
-	way time.Duration // how long a packet travels; 0 = oneWay
+	latency time.Duration // how long a packet travels; 0 = oneWay
 	simnet.PerfectRouter
 	cut  atomic.Bool // loses everything
 	net  *simnet.Simnet
@@ -50,7 +50,7 @@ func newWorld(t *testing.T) *world {
 func (w *world) config(h http.HandlerFunc) func(*Config) {
 	w.next++
 	addr := &net.UDPAddr{IP: net.IPv4(10, 0, 0, w.next).To4(), Port: 7443}
-	socket := w.net.NewEndpoint(addr, simnet.NodeBiDiLinkSettings{Latency: cmp.Or(w.way, oneWay)})
+	socket := w.net.NewEndpoint(addr, simnet.NodeBiDiLinkSettings{Latency: cmp.Or(w.latency, oneWay)})
 	return func(c *Config) {
 		c.Socket, c.AcceptFloor, c.DialTimeout = socket, 0, 0
 		if h != nil {
@@ -112,14 +112,14 @@ func TestSimFirstAndNextHop(t *testing.T) {
 // TestSimFarFirstHop: a first hop over more than the floor of the wait is answered, too. The handshake
 // gives QUIC no sample of the round trip there.
 func TestSimFarFirstHop(t *testing.T) {
-	for _, way := range []time.Duration{110 * time.Millisecond, 160 * time.Millisecond, 300 * time.Millisecond} {
+	for _, latency := range []time.Duration{110 * time.Millisecond, 160 * time.Millisecond, 300 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)
-			w.way = way
+			w.latency = latency
 			a, _ := w.pair(t, accepting)
-			for i, want := range []time.Duration{4 * way, 2 * way} {
+			for i, want := range []time.Duration{4 * latency, 2 * latency} {
 				if code, took := hopCode(t, a, "b"); code != "" || took < want || took > want+50*time.Millisecond {
-					t.Errorf("%v each way: hop %d took %v with outcome %q, want %v", way, i, took, code, want)
+					t.Errorf("%v each way: hop %d took %v with outcome %q, want %v", latency, i, took, code, want)
 				}
 			}
 		})
@@ -162,7 +162,7 @@ func TestSimPatience(t *testing.T) {
 			accepting(rw, r)
 		})
 		send := func(path string, limit time.Duration) (time.Duration, error) {
-			ctx, cancel := context.WithTimeoutCause(WithPatience(t.Context()), limit, errOver)
+			ctx, cancel := context.WithTimeoutCause(WithPatience(t.Context()), limit, errResponseFinished)
 			defer cancel()
 			start := time.Now()
 			resp, err := a.RoundTripHop("b", request(t, "GET", "http://f"+path, "").WithContext(ctx))
@@ -174,8 +174,8 @@ func TestSimPatience(t *testing.T) {
 		if took, err := send("/slow", time.Minute); err != nil || took < 20*time.Second {
 			t.Errorf("a slow worker: %v after %v", err, took)
 		}
-		if took, err := send("/slow", 5*time.Second); !errors.Is(err, errOver) || took != 5*time.Second {
-			t.Errorf("a request whose time is over: %v after %v, want %v after 5s", err, took, errOver)
+		if took, err := send("/slow", 5*time.Second); !errors.Is(err, errResponseFinished) || took != 5*time.Second {
+			t.Errorf("a request whose time is over: %v after %v, want %v after 5s", err, took, errResponseFinished)
 		}
 		w.cut.Store(true)
 		var he *perigee.HopError
@@ -330,7 +330,7 @@ func TestSimJoinersLeave(t *testing.T) {
 		if _, err := io.ReadAll(resp.Body); err == nil {
 			t.Error("no error")
 		}
-		if took := time.Since(start); took > joinLife+10*time.Second {
+		if took := time.Since(start); took > maxJoinDuration+10*time.Second {
 			t.Errorf("stayed for %v", took)
 		}
 	})

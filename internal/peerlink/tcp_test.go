@@ -240,7 +240,7 @@ func TestPathHold(t *testing.T) {
 		t.Errorf("a peer that came over UDP is tried over it after %v", d)
 	}
 	p.stillBlocked(addr, now)
-	if d := hold(); d != maxHold {
+	if d := hold(); d != maxUDPBackoff {
 		t.Errorf("and after that in vain, after %v", d)
 	}
 	if !p.open(addr, now) || p.open(addr, now) {
@@ -249,15 +249,15 @@ func TestPathHold(t *testing.T) {
 	if _, tcp := p.tunnel(addr); tcp {
 		t.Error("still over TCP")
 	}
-	now = now.Add(calm - time.Second)
+	now = now.Add(pathExpiry - time.Second)
 	p.blocked(addr, tun, now)
-	if d := hold(); d != maxHold {
+	if d := hold(); d != maxUDPBackoff {
 		t.Errorf("UDP that came for a moment is tried again after %v", d)
 	}
 	p.open(addr, now)
-	p.due(now.Add(calm))
-	p.blocked(addr, tun, now.Add(calm))
-	now = now.Add(calm)
+	p.due(now.Add(pathExpiry))
+	p.blocked(addr, tun, now.Add(pathExpiry))
+	now = now.Add(pathExpiry)
 	if d := hold(); d != 5*time.Second {
 		t.Errorf("trouble long after the last is tried again after %v", d)
 	}

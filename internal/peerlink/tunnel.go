@@ -17,36 +17,35 @@ import (
 )
 
 const (
-	tunnelQueue = 512                    // packets that wait to be written; more are dropped, as by a full router
-	tunnelFlush = 200 * time.Millisecond // for what waits at the end
+	tunnelQueue = 512                    // send queue length in packets; excess packets are dropped
+	tunnelFlush = 200 * time.Millisecond // timeout for flushing the queue on close
 
-	tunnelBuffer = 16 << 10 // one record of TLS
+	tunnelBuffer = 16 << 10 // one TLS record
 )
 
-// tunnel carries packets, QUIC's and others, over TLS on TCP, where UDP does not get through. It is the
-// net.Addr that its packets come from and go to, so that a QUIC connection stays on the tunnel on which it
-// began. Both sides may dial and accept QUIC connections on it, whoever opened it.
+// tunnel carries QUIC and membership packets over TLS and TCP where UDP is blocked. It is also the net.Addr of its
+// packets, which pins each QUIC connection to one tunnel. Either side may dial QUIC connections through it.
 //
-// The bytes on it are, in both directions and again and again, length(2, big endian) packet. A length of 0
-// says that whatever is new belongs on another tunnel: the sender's process has a successor.
+// Each packet is prefixed with a 2-byte big-endian length. A length of 0 means that the sender's process is being
+// replaced and new traffic must use another tunnel.
 type tunnel struct {
 	conn     *tls.Conn
-	in       *tunnels // where what arrives goes
+	in       *tunnels // receives incoming packets
 	outbound bool
-	proto    protocol           // its handshake's, which lets others in than nodes, too
-	claims   perigee.NodeClaims // who the node at the other end is; zero for joiners and persons
+	proto    protocol           // negotiated by the TLS handshake; may also be join or admin
+	claims   perigee.NodeClaims // the peer's identity; zero for joining nodes and admin clients
 	remote   netip.AddrPort
 	opened   time.Time
 
 	out     chan *packetBuffer // never closed
-	last    atomic.Int64       // Unix nanoseconds of the last packet, whoever sent it
-	retired atomic.Bool        // for what began on it only
-	routed  atomic.Bool        // it was noted as the way to the node that opened it
+	last    atomic.Int64       // time of the last packet in either direction, in Unix nanoseconds
+	retired atomic.Bool        // not used for new connections
+	routed  atomic.Bool        // recorded as the route to the node that opened the tunnel
 	end     sync.Once
 	done    chan struct{} // closed by close
 }
 
-// packetBuffer has room for a packet behind its length.
+// packetBuffer holds a packet and its length prefix.
 type packetBuffer struct {
 	b [2 + MaxPacket]byte
 	n int // bytes in b
@@ -58,7 +57,7 @@ var packetPool = sync.Pool{New: func() any { return new(packetBuffer) }}
 // Network implements net.Addr.
 func (t *tunnel) Network() string { return "tcp" }
 
-// String implements net.Addr: where the other side is.
+// String implements net.Addr. It returns the remote address.
 func (t *tunnel) String() string { return t.remote.String() }
 
 func newTunnel(in *tunnels, conn *tls.Conn, outbound bool) *tunnel {
@@ -70,7 +69,7 @@ func newTunnel(in *tunnels, conn *tls.Conn, outbound bool) *tunnel {
 	return t
 }
 
-// openTunnel connects to an address with the identity that conf has.
+// openTunnel dials addr over TCP and performs the TLS handshake.
 func openTunnel(ctx context.Context, in *tunnels, addr netip.AddrPort, conf *tls.Config) (*tunnel, error) {
 	raw, err := new(net.Dialer).DialContext(ctx, "tcp", addr.String())
 	if err != nil {
@@ -84,8 +83,8 @@ func openTunnel(ctx context.Context, in *tunnels, addr netip.AddrPort, conf *tls
 	return newTunnel(in, conn, true), nil
 }
 
-// tunnelTLS returns the configuration for the TLS of a tunnel, whose records are not for people who wait
-// for their first byte.
+// tunnelTLS returns a copy of conf without dynamic record sizing, since tunnels do not benefit from small initial
+// records.
 func tunnelTLS(conf *tls.Config) *tls.Config {
 	conf = conf.Clone()
 	conf.DynamicRecordSizingDisabled = true
@@ -109,7 +108,7 @@ func (t *tunnel) run() {
 	wg.Wait()
 }
 
-// close ends the tunnel after what waits was written, if that takes no longer than tunnelFlush.
+// close closes the tunnel, allowing up to tunnelFlush to send queued packets.
 func (t *tunnel) close() { t.end.Do(func() { close(t.done) }) }
 
 // send queues a copy of a packet.
@@ -125,7 +124,7 @@ func (t *tunnel) send(b []byte) {
 	}
 }
 
-// write writes what is queued, as much as there is in one record of TLS.
+// write sends queued packets, batching them into TLS records.
 func (t *tunnel) write() {
 	defer t.conn.Close()
 	defer t.close()
@@ -134,7 +133,7 @@ func (t *tunnel) write() {
 		var p *packetBuffer
 		select {
 		case p = <-t.out:
-			_ = t.conn.SetWriteDeadline(time.Now().Add(t.in.patience)) // its failure is that of Write
+			_ = t.conn.SetWriteDeadline(time.Now().Add(t.in.writeTimeout)) // Write reports any failure
 		case <-t.done:
 			_ = t.conn.SetWriteDeadline(time.Now().Add(tunnelFlush))
 			for t.put(w, p) == nil {
@@ -143,7 +142,7 @@ func (t *tunnel) write() {
 					continue
 				default:
 				}
-				_ = w.Flush() // there is nobody to tell
+				_ = w.Flush() // best effort while closing
 				return
 			}
 			return
@@ -174,7 +173,7 @@ func (t *tunnel) put(w *bufio.Writer, p *packetBuffer) error {
 	return err
 }
 
-// read hands on what arrives. Packets of joiners and persons that are not QUIC's are dropped: they are no
+// read delivers incoming packets. It drops non-QUIC packets from joining nodes and admin clients, which are not cluster
 // members.
 func (t *tunnel) read() {
 	defer t.close()
@@ -214,22 +213,22 @@ func (p *packetBuffer) read(r io.Reader) error {
 
 func (t *tunnel) betweenNodes() bool { return t.proto.betweenNodes() }
 
-// tunnels is the socket of the QUIC transport whose packets go through tunnels: packets are for and from
-// a *tunnel. The transport is the only reader.
+// tunnels is a net.PacketConn that multiplexes all tunnels, using *tunnel values as addresses. The QUIC transport is
+// its only reader.
 type tunnels struct {
-	local    net.Addr
-	patience time.Duration      // for the other side of a tunnel to take what was written
-	dropped  func()             // counts packets that found no room
-	arrived  chan *packetBuffer // never closed
-	once     sync.Once
-	closed   chan struct{}
+	local        net.Addr
+	writeTimeout time.Duration
+	dropped      func()             // called when a full queue drops a packet
+	arrived      chan *packetBuffer // never closed
+	once         sync.Once
+	closed       chan struct{}
 }
 
-func newTunnels(local net.Addr, patience time.Duration, dropped func()) *tunnels {
-	return &tunnels{local: local, patience: patience, dropped: dropped, arrived: make(chan *packetBuffer, tunnelQueue), closed: make(chan struct{})}
+func newTunnels(local net.Addr, writeTimeout time.Duration, dropped func()) *tunnels {
+	return &tunnels{local: local, writeTimeout: writeTimeout, dropped: dropped, arrived: make(chan *packetBuffer, tunnelQueue), closed: make(chan struct{})}
 }
 
-// put waits until there is room, which holds the sender up, and reports whether the socket is open.
+// put queues an incoming packet, blocking to apply backpressure. It returns false if the socket is closed.
 func (s *tunnels) put(p *packetBuffer) bool {
 	select {
 	case s.arrived <- p:
@@ -256,7 +255,7 @@ func (s *tunnels) ReadFrom(b []byte) (int, net.Addr, error) {
 func (s *tunnels) WriteTo(b []byte, to net.Addr) (int, error) {
 	t, ok := to.(*tunnel)
 	if !ok || len(b) > MaxPacket {
-		return 0, errors.New("no packet for a tunnel")
+		return 0, errors.New("packet is too large or not addressed to a tunnel")
 	}
 	t.send(b)
 	return len(b), nil
@@ -268,7 +267,8 @@ func (s *tunnels) Close() error {
 	return nil
 }
 
-// SetReadDeadline implements net.PacketConn. The transport sets one to end its reading, for ever.
+// SetReadDeadline implements net.PacketConn. The transport sets a deadline only to shut down, so this closes the
+// socket.
 func (s *tunnels) SetReadDeadline(t time.Time) error {
 	if !t.IsZero() {
 		return s.Close()

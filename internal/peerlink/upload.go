@@ -13,17 +13,17 @@ import (
 // send starts copying the request's body.
 func (x *exchange) send(r *http.Request) {
 	x.hold(r)
-	x.goOn()
+	x.startUpload()
 }
 
-// heard tells the worker that accepted was read, so that it may begin.
-func (x *exchange) heard() {
+// sendConfirm acknowledges the accepted frame, which allows the worker to start.
+func (x *exchange) sendConfirm() {
 	w := frameWriter{w: x.st}
-	w.frame(frameHeard, func(b []byte) []byte { return b })
-	_ = w.flush() // the response has the error
+	w.frame(frameConfirm, func(b []byte) []byte { return b })
+	_ = w.flush() // reading the response reports the error
 }
 
-// hold keeps the request's body for goOn.
+// hold saves the request body for startUpload.
 func (x *exchange) hold(r *http.Request) {
 	if !hasBody(r) {
 		return
@@ -33,8 +33,8 @@ func (x *exchange) hold(r *http.Request) {
 	x.held, x.upload = r, r.Body
 }
 
-// goOn starts copying the body that was held, if the exchange has not ended.
-func (x *exchange) goOn() {
+// startUpload starts sending the saved body, unless the exchange is closed.
+func (x *exchange) startUpload() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if r := x.held; r != nil && x.upload != nil {
@@ -54,7 +54,7 @@ func (x *exchange) copyBody(r *http.Request) {
 	case err == nil:
 		_ = x.st.Close()
 	case errors.As(err, &stopped) && stopped.Remote:
-		// The worker needs no more, or reset both directions: the response tells which.
+		// The worker stopped reading the body or reset the whole stream. Reading the response shows which.
 	default:
 		x.reset(ResetCanceled)
 	}
@@ -70,7 +70,7 @@ func (x *exchange) copyFrames(r *http.Request) error {
 	for total := int64(0); ; {
 		n, err := r.Body.Read(w.room())
 		if total += int64(n); promised >= 0 && (total > promised || err == io.EOF && total < promised) {
-			return errors.New("the request's body has another length than announced")
+			return errors.New("request body length does not match Content-Length")
 		}
 		if werr := w.grow(n); werr != nil {
 			return werr

@@ -209,7 +209,7 @@ func TestWireResponses(t *testing.T) {
 		{"bad status", accepted + frame(frameResponse, "\x40\x64\x00\x00"), "protocol error, peer frame: malformed status"},
 		{"cut off", accepted + response[:len(response)-1], "protocol error, unexpected EOF"},
 		{"short body", accepted + response + frame(frameData, "ab"), "protocol error, unexpected EOF"},
-		{"long body", accepted + response + frame(frameData, "abcd"), "protocol error, peer frame: more data than the response's size"},
+		{"long body", accepted + response + frame(frameData, "abcd"), "protocol error, peer frame: response body exceeds its declared length"},
 		{"cut off in the body", accepted + response + frame(frameData, "abc")[:8], "protocol error, unexpected EOF"},
 		{"response in a body", accepted + response + response, "protocol error, peer frame: frame type 0x04 in a body"},
 		{"frame after the end", accepted + response + frame(frameData, "abc") + frame(frameEnd, "\x00\x00") + frame(frameEnd, "\x00\x00"), "protocol error, peer frame: frame after the end frame"},

@@ -15,35 +15,33 @@ import (
 )
 
 const (
-	// headStart is what UDP has before TCP is tried beside it: a little more than most round trips, and so
-	// much less than the half second for which the membership protocol waits that its check over a stream
-	// succeeds by TCP.
+	// headStart is how long UDP is tried before TCP is tried in parallel. It exceeds most round-trip times, but is far
+	// enough below the membership protocol's 500 ms timeout that a stream probe can succeed over TCP.
 	headStart = 200 * time.Millisecond
 
-	maxHold = time.Minute      // before UDP is tried again, when it failed again and again or went in and out
-	calm    = 10 * time.Minute // on UDP, after which a peer's trouble with it is forgotten
+	maxUDPBackoff = time.Minute      // maximum delay before retrying UDP after repeated failures or flapping
+	pathExpiry    = 10 * time.Minute // how long UDP must work before a peer's failure history is dropped
 )
 
-// path is what is known about the way to the mesh address of a peer that UDP did not reach lately. A peer
-// without a path is reached over UDP.
+// path is the fallback state of a peer that was recently unreachable over UDP. Peers without a path use UDP.
 type path struct {
-	tcp     bool          // UDP does not reach it now
-	tunnel  *tunnel       // the last one; it may have ended
+	tcp     bool          // the peer is currently unreachable over UDP
+	tunnel  *tunnel       // most recent tunnel; may be closed
 	opening bool          // a tunnel is being opened for packets
-	hold    time.Duration // how long it is left to TCP between attempts
-	next    time.Time     // tcp: when UDP is tried next; else when the path is forgotten
+	hold    time.Duration // current backoff between UDP attempts
+	next    time.Time     // time of the next UDP attempt if tcp is set, otherwise when this entry expires
 }
 
-// paths remembers which way leads to whom. It is safe for concurrent use.
+// paths records which peers need the TCP fallback. It is safe for concurrent use.
 type paths struct {
-	first time.Duration // before UDP is tried again for the first time
-	any   atomic.Bool   // there is one over TCP: spares the lock where there is none
+	first time.Duration // initial backoff before retrying UDP
+	any   atomic.Bool   // some peer uses TCP; lookups skip the lock when false
 
 	mu sync.Mutex // guards m
 	m  map[netip.AddrPort]*path
 }
 
-// tunnel returns the tunnel to an address, nil if it has ended, and whether one is needed.
+// tunnel returns the live tunnel to addr, if any, and whether addr needs the TCP fallback.
 func (p *paths) tunnel(addr netip.AddrPort) (t *tunnel, tcp bool) {
 	if !p.any.Load() {
 		return nil, false
@@ -60,8 +58,8 @@ func (p *paths) tunnel(addr netip.AddrPort) (t *tunnel, tcp bool) {
 	return q.tunnel, true
 }
 
-// blocked notes that a tunnel reaches an address and UDP does not. It reports whether that is news.
-func (p *paths) blocked(addr netip.AddrPort, t *tunnel, now time.Time) (news bool) {
+// blocked records that addr is reachable through t but not over UDP. It reports whether the state changed.
+func (p *paths) blocked(addr netip.AddrPort, t *tunnel, now time.Time) (changed bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	q := p.m[addr]
@@ -74,26 +72,25 @@ func (p *paths) blocked(addr netip.AddrPort, t *tunnel, now time.Time) (news boo
 		return false
 	}
 	p.any.Store(true)
-	q.tcp, q.hold = true, min(max(p.first, 2*q.hold), maxHold)
+	q.tcp, q.hold = true, min(max(p.first, 2*q.hold), maxUDPBackoff)
 	q.next = now.Add(q.hold)
 	return true
 }
 
-// open notes that UDP reaches an address. It reports whether that is news.
-func (p *paths) open(addr netip.AddrPort, now time.Time) (news bool) {
+// open records that addr is reachable over UDP. It reports whether the state changed.
+func (p *paths) open(addr netip.AddrPort, now time.Time) (changed bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	q := p.m[addr]
 	if q == nil || !q.tcp {
 		return false
 	}
-	q.tcp, q.next = false, now.Add(calm)
+	q.tcp, q.next = false, now.Add(pathExpiry)
 	p.count()
 	return true
 }
 
-// due returns the addresses at which UDP is to be tried again now, and forgets what is of no use: a path whose
-// trouble is long over.
+// due returns the addresses that are due for a UDP retry, and deletes expired entries.
 func (p *paths) due(now time.Time) (addrs []netip.AddrPort) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -101,7 +98,7 @@ func (p *paths) due(now time.Time) (addrs []netip.AddrPort) {
 		switch {
 		case now.Before(q.next):
 		case q.tcp:
-			q.next = now.Add(maxHold) // while the attempt is under way
+			q.next = now.Add(maxUDPBackoff) // avoids a second attempt while this one runs
 			addrs = append(addrs, addr)
 		default:
 			delete(p.m, addr)
@@ -110,7 +107,7 @@ func (p *paths) due(now time.Time) (addrs []netip.AddrPort) {
 	return addrs
 }
 
-// stillBlocked notes that UDP was tried in vain. If there is no tunnel either, nothing is known any more.
+// stillBlocked records a failed UDP retry. If the tunnel is also down, it deletes the entry.
 func (p *paths) stillBlocked(addr netip.AddrPort, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -123,12 +120,12 @@ func (p *paths) stillBlocked(addr netip.AddrPort, now time.Time) {
 		p.count()
 		return
 	}
-	q.hold = min(2*q.hold, maxHold)
+	q.hold = min(2*q.hold, maxUDPBackoff)
 	q.next = now.Add(q.hold)
 }
 
-// hint has UDP be tried soon at an address, from which a connection came over it. That proves no more: many
-// firewalls let through what answers, and not what asks.
+// hint schedules an early UDP retry after an inbound UDP connection from addr. That connection does not prove that we
+// can dial addr, because many firewalls allow only replies.
 func (p *paths) hint(addr netip.AddrPort, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -137,7 +134,7 @@ func (p *paths) hint(addr netip.AddrPort, now time.Time) {
 	}
 }
 
-// count is for callers that hold mu.
+// count clears p.any if no peer uses TCP. The caller must hold mu.
 func (p *paths) count() {
 	for _, q := range p.m {
 		if q.tcp {
@@ -147,7 +144,8 @@ func (p *paths) count() {
 	p.any.Store(false)
 }
 
-// opening reports whether the caller is to open a tunnel for packets to an address, and must call opened then.
+// opening reports whether the caller should open a tunnel to addr for membership packets. If so, the caller must call
+// opened afterwards.
 func (p *paths) opening(addr netip.AddrPort) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -167,8 +165,7 @@ func (p *paths) opened(addr netip.AddrPort) {
 	}
 }
 
-// connect opens a connection to a node on the way that leads there: over UDP, and where that gets no answer
-// over TCP. It remembers what it finds. rtt is the round trip, 0 if not known.
+// connect dials a node over UDP, falling back to TCP, and remembers which transport worked. rtt is 0 if unknown.
 func (l *Link) connect(ctx context.Context, addr netip.AddrPort, conf *tls.Config, rtt time.Duration) (*quic.Conn, error) {
 	if l.cfg.TCP == nil {
 		return l.connectUDP(ctx, addr, conf)
@@ -177,7 +174,7 @@ func (l *Link) connect(ctx context.Context, addr netip.AddrPort, conf *tls.Confi
 	if _, tcp := l.paths.tunnel(addr); tcp {
 		first, second = overTCP, overUDP
 	}
-	q, on, err := race(ctx, first, second, map[way]attempt{
+	q, on, err := race(ctx, first, second, map[transportKind]attempt{
 		overUDP: func(ctx context.Context) (*quic.Conn, error) { return l.connectUDP(ctx, addr, conf) },
 		overTCP: func(ctx context.Context) (*quic.Conn, error) { return l.connectTCP(ctx, addr, conf) },
 	}, max(headStart, 2*rtt))
@@ -196,8 +193,7 @@ func (l *Link) connectUDP(ctx context.Context, addr netip.AddrPort, conf *tls.Co
 	return l.tr.Dial(ctx, net.UDPAddrFromAddrPort(addr), conf, l.outboundQUIC)
 }
 
-// connectTCP connects on the tunnel to a peer, or on a new one. A tunnel on which nobody answers is not used
-// for anything new.
+// connectTCP dials through the peer's tunnel, opening one if needed. It retires the tunnel if the dial fails.
 func (l *Link) connectTCP(ctx context.Context, addr netip.AddrPort, conf *tls.Config) (*quic.Conn, error) {
 	t, err := l.tunnelTo(ctx, addr)
 	if err != nil {
@@ -210,15 +206,15 @@ func (l *Link) connectTCP(ctx context.Context, addr netip.AddrPort, conf *tls.Co
 	return q, err
 }
 
-// opening is a tunnel that is being opened. Its fields are for reading after done.
+// opening is a tunnel dial in progress. Read its results only after done is closed.
 type opening struct {
 	done   chan struct{} // closed when it is open or has failed
 	tunnel *tunnel
 	err    error
 }
 
-// tunnelTo returns the tunnel to a peer, a new one if there is none. Who wants one at the same time gets the same,
-// which is opened without regard to who gives up meanwhile.
+// tunnelTo returns the tunnel to a peer, opening one if needed. Concurrent callers share one dial, which continues even
+// if they cancel.
 func (l *Link) tunnelTo(ctx context.Context, addr netip.AddrPort) (*tunnel, error) {
 	if t, _ := l.paths.tunnel(addr); t != nil {
 		return t, nil
@@ -228,7 +224,7 @@ func (l *Link) tunnelTo(ctx context.Context, addr netip.AddrPort) (*tunnel, erro
 	if o == nil {
 		o = &opening{done: make(chan struct{})}
 		l.openings[addr] = o
-		if !l.spawn(func() { l.fillOpening(o, addr) }) {
+		if !l.spawn(func() { l.dialPendingTunnel(o, addr) }) {
 			o.err = ErrClosed
 			delete(l.openings, addr)
 			close(o.done)
@@ -243,7 +239,7 @@ func (l *Link) tunnelTo(ctx context.Context, addr netip.AddrPort) (*tunnel, erro
 	}
 }
 
-func (l *Link) fillOpening(o *opening, addr netip.AddrPort) {
+func (l *Link) dialPendingTunnel(o *opening, addr netip.AddrPort) {
 	ctx, cancel := context.WithTimeout(l.life, l.cfg.DialTimeout)
 	defer cancel()
 	o.tunnel, o.err = openTunnel(ctx, l.tunnels, addr, l.cfg.Identity.PeerClientTLS(ALPNControl, "", l.cfg.Allow))
@@ -256,7 +252,7 @@ func (l *Link) fillOpening(o *opening, addr netip.AddrPort) {
 	close(o.done)
 }
 
-// tunnelQUIC is q for connections on a tunnel, where packets are as long as they may be.
+// tunnelQUIC returns a copy of q for tunneled connections, which always use the maximum packet size.
 func tunnelQUIC(q *quic.Config) *quic.Config {
 	q = q.Clone()
 	q.InitialPacketSize, q.DisablePathMTUDiscovery = MaxPacket, true
@@ -269,14 +265,14 @@ func tunnelOf(q *quic.Conn) *tunnel {
 	return t
 }
 
-// useTCP has everything new to a peer go on a tunnel. What runs over UDP may still get through: it ends when not even
-// the answer to a keep-alive comes.
+// useTCP routes new traffic for a peer through t. Existing UDP connections may still work, so they are closed only if a
+// keep-alive goes unanswered.
 func (l *Link) useTCP(addr netip.AddrPort, t *tunnel) {
 	if !l.paths.blocked(addr, t, time.Now()) {
 		return
 	}
 	l.met.fallbacks.Inc()
-	l.log.Info("peer is reached over TCP, since UDP does not get through", "addr", addr.String())
+	l.log.Info("peer is unreachable over UDP, falling back to TCP", "addr", addr.String())
 	for _, c := range l.conns.snapshot() {
 		if c.outbound && c.remote == addr && tunnelOf(c.q) == nil && c.retire() {
 			l.closeIfSilent(c, c.packets(), l.cfg.KeepAlive+suspectGrace)
@@ -284,12 +280,12 @@ func (l *Link) useTCP(addr netip.AddrPort, t *tunnel) {
 	}
 }
 
-// useUDP has everything new to a peer go over UDP again. What runs on tunnels ends there.
+// useUDP routes new traffic for a peer over UDP again. In-flight requests finish on their tunnels.
 func (l *Link) useUDP(addr netip.AddrPort) {
 	if !l.paths.open(addr, time.Now()) {
 		return
 	}
-	l.log.Info("peer is reached over UDP again", "addr", addr.String())
+	l.log.Info("peer is reachable over UDP again", "addr", addr.String())
 	for _, c := range l.conns.snapshot() {
 		if t := tunnelOf(c.q); t != nil && c.outbound && l.leadsTo(t, addr) {
 			c.retired.Store(true)
@@ -297,7 +293,7 @@ func (l *Link) useUDP(addr netip.AddrPort) {
 	}
 }
 
-// leadsTo reports whether a tunnel is one to the node at an address.
+// leadsTo reports whether t is connected to the node at addr.
 func (l *Link) leadsTo(t *tunnel, addr netip.AddrPort) bool {
 	if t.outbound && t.remote == addr {
 		return true
@@ -306,8 +302,8 @@ func (l *Link) leadsTo(t *tunnel, addr netip.AddrPort) bool {
 	return ok && at == addr
 }
 
-// retryUDP tries whether UDP reaches peers again, by a connection over it: nothing else tells whether one gets
-// through. It keeps the connection if there is one.
+// retryUDP dials over UDP the peers whose backoff has expired, since only a real connection proves that UDP works.
+// Successful connections are added to the pool.
 func (l *Link) retryUDP() {
 	for _, addr := range l.paths.due(time.Now()) {
 		l.spawn(func() {
@@ -323,8 +319,8 @@ func (l *Link) retryUDP() {
 	}
 }
 
-// sendTunnel sends a packet of the membership protocol on the tunnel to a peer. If that has ended, a new one is
-// opened for it. It returns false if UDP is the way.
+// sendTunnel sends a membership packet through the peer's tunnel, reopening the tunnel if needed. It returns false if
+// the peer uses UDP.
 func (l *Link) sendTunnel(b []byte, to netip.AddrPort) bool {
 	t, tcp := l.paths.tunnel(to)
 	switch {
@@ -336,7 +332,7 @@ func (l *Link) sendTunnel(b []byte, to netip.AddrPort) bool {
 			defer l.paths.opened(to)
 			t, err := l.tunnelTo(l.life, to)
 			if err != nil {
-				l.log.Debug("no tunnel for packets", "addr", to.String(), "err", err)
+				l.log.Debug("cannot open a tunnel for membership packets", "addr", to.String(), "err", err)
 				return
 			}
 			l.useTCP(to, t)
@@ -348,8 +344,7 @@ func (l *Link) sendTunnel(b []byte, to netip.AddrPort) bool {
 	return tcp
 }
 
-// Over returns what carries what is new to a node: "udp", or "tcp" where UDP does not get through; "" if there
-// is no connection with it.
+// Over returns the transport used for new traffic to a node: "udp", "tcp", or "" if there is no connection.
 func (l *Link) Over(id perigee.NodeID) string {
 	if addr, ok := l.cfg.Addr(id); ok {
 		if _, tcp := l.paths.tunnel(addr); tcp {

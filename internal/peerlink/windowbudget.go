@@ -7,8 +7,8 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// windowBudget bounds how far the receive windows of all connections may grow together. Each grant
-// goes back when its connection ends. It is safe for concurrent use.
+// windowBudget limits the total growth of all connections' receive windows. A connection's share is returned when it
+// closes. It is safe for concurrent use.
 type windowBudget struct {
 	left    atomic.Int64
 	granted sync.Map // *quic.Conn -> *atomic.Int64
@@ -26,7 +26,7 @@ func (b *windowBudget) open(q *quic.Conn) { b.granted.Store(q, new(atomic.Int64)
 func (b *windowBudget) allow(q *quic.Conn, delta uint64) bool {
 	g, ok := b.granted.Load(q)
 	if !ok || delta > maxConnWindow {
-		return false // not registered yet, or no more
+		return false // the connection is not registered, or the increase is too large
 	}
 	if b.left.Add(-int64(delta)) < 0 {
 		b.left.Add(int64(delta))
