@@ -1,18 +1,17 @@
-// Package swarm decides, while a node fetches a blob in slices from several others, which slice to ask of
-// which node next. It is pure: it opens nothing, starts nothing, and is told the time.
+// Package swarm schedules the download of a blob in slices from several nodes. It performs no I/O, starts no goroutines
+// and takes the current time as an argument.
 //
-// Nodes that fetch the same blob at the same time exchange slices. Each has a share of them, which it gets
-// from a node that has all; the shares of the others it takes from them, as they come. So those who have
-// all send little more than one copy, and all lines are busy. Of the nodes of one region each brings some
-// slices from outside, and takes the rest inside: so one copy comes into a region. Shares are rules of
-// politeness, computed by each from what it knows: they hold until the others are slow. A source gets as many requests at once as its answers do not queue up for.
-// What a source is late with is asked of another one, too.
+// Nodes that download the same blob concurrently exchange slices. Each node fetches its own share from a complete
+// source and gets the other shares from its peers, so complete sources upload little more than one copy and all links
+// are used. Nodes in one region also divide the cross-region transfers, so only one copy enters the region. Shares are
+// advisory: each node computes them from its own view and ignores them when its peers are slow. A source's request
+// window grows until its responses start to queue. Late requests are hedged to a second source.
 //
-// There is no tracker, since the plan says who has what, and neither BitTorrent nor IPFS, which would be a second
-// identity and transport.
+// No tracker is needed, because the placement plan lists the replicas. BitTorrent or IPFS would add a second identity
+// system and transport.
 //
-// All of this is about speed alone: each slice is verified by whoever receives it, so that no source need
-// be believed. A source that lies is for the caller to Drop.
+// Scheduling affects only speed. The receiver verifies every slice, so sources need not be trusted. The caller should
+// Drop a source that sends invalid data.
 package swarm
 
 import (
@@ -24,25 +23,25 @@ import (
 )
 
 const (
-	firstWindow = 4 // requests at once
+	firstWindow = 4 // initial number of concurrent requests per source
 	maxWindow   = 32
-	fewQueued   = 2 // requests that wait at a source: fewer, and it gets more
-	manyQueued  = 4 // more, and it gets fewer
+	fewQueued   = 2 // the window grows when fewer requests are queued at the source
+	manyQueued  = 4 // the window shrinks when more are queued
 
-	hedgeAfter  = 150 * time.Millisecond // beyond twice what is usual for a source
-	firstTime   = 500 * time.Millisecond // what a slice takes beyond two round trips, before one came
-	busyPause   = 250 * time.Millisecond
-	patience    = time.Second            // without a slice, after which shares hold no more
-	grace       = 100 * time.Millisecond // for others beyond a quarter of the time that this node's share took
-	maxPerSlice = 2                      // requests for one slice at once
+	hedgeAfter     = 150 * time.Millisecond // a request is hedged after twice the source's average latency plus this
+	initialLatency = 500 * time.Millisecond // latency estimate for a new source, in addition to two round trips
+	busyPause      = 250 * time.Millisecond
+	stallTimeout   = time.Second            // shares are ignored after this long without a slice
+	grace          = 100 * time.Millisecond // time peers get to finish, plus a quarter of the time our share took
+	maxPerSlice    = 2                      // concurrent requests per slice
 )
 
-// Source is a node to ask.
+// Source is a node from which slices can be requested.
 type Source struct {
 	ID       perigee.NodeID
 	Region   perigee.Region
 	RTT      time.Duration // 0 = not known
-	Complete bool          // it says that it has the blob; others Announce what they have
+	Complete bool          // the node has the whole blob; otherwise Announce reports its slices
 }
 
 // Ask is a request for a slice.
@@ -59,14 +58,14 @@ type Swarm struct {
 	left     int
 	sources  map[perigee.NodeID]*source
 	began    time.Time
-	progress time.Time // when the last slice came, at first began
-	own      duty      // this node's share of all slices
-	ours     duty      // and of those of its region
+	progress time.Time     // arrival time of the last slice; initially began
+	own      shareProgress // this node's share of all slices
+	ours     shareProgress // this node's share of the slices that its region must import
 }
 
 type slice struct {
 	here  bool
-	known int // receivers that have it
+	known int // number of sources that have announced the slice
 	asked []asked
 }
 
@@ -77,15 +76,15 @@ type asked struct {
 
 type source struct {
 	Source
-	has    []bool
-	flying int
-	window int
-	least  time.Duration // a slice took; 0 = none came
-	usual  time.Duration // a slice takes
-	paused time.Time
+	has        []bool
+	inFlight   int
+	window     int
+	minLatency time.Duration // 0 until the first slice arrives
+	avgLatency time.Duration // moving average per slice
+	paused     time.Time
 }
 
-// New begins the fetch of a blob of so many slices by a node.
+// New returns the scheduler for a node's download of a blob with count slices.
 func New(self perigee.NodeID, region perigee.Region, count int, now time.Time) *Swarm {
 	return &Swarm{
 		self: self, region: region, slices: make([]slice, count), left: count,
@@ -96,7 +95,7 @@ func New(self perigee.NodeID, region perigee.Region, count int, now time.Time) *
 // Left returns how many slices are missing.
 func (s *Swarm) Left() int { return s.left }
 
-// Progress returns when the last slice came; at first it is the beginning.
+// Progress returns the arrival time of the last slice, or the start time if none has arrived.
 func (s *Swarm) Progress() time.Time { return s.progress }
 
 // Sources returns how many sources there are, and how many of them are complete.
@@ -109,7 +108,7 @@ func (s *Swarm) Sources() (all, complete int) {
 	return len(s.sources), complete
 }
 
-// Here notes a slice that was here before.
+// Here marks slice i as available locally.
 func (s *Swarm) Here(i int) {
 	if !s.slices[i].here {
 		s.slices[i].here = true
@@ -117,7 +116,7 @@ func (s *Swarm) Here(i int) {
 	}
 }
 
-// Join adds a source, or notes that a known one is complete by now. It reports whether it was not known.
+// Join adds a source or updates an existing one. It reports whether the source is new.
 func (s *Swarm) Join(src Source) bool {
 	if old := s.sources[src.ID]; old != nil {
 		old.Complete, old.RTT = old.Complete || src.Complete, src.RTT
@@ -127,12 +126,11 @@ func (s *Swarm) Join(src Source) bool {
 	return true
 }
 
-// Announce notes that a source has a slice. False means that this can't be: there is no such slice, or the
-// source said so before.
+// Announce records that a source has slice i. It returns false if i is out of range or was already announced.
 func (s *Swarm) Announce(id perigee.NodeID, i int) bool {
 	src := s.sources[id]
 	if src == nil {
-		return true // it was dropped meanwhile
+		return true // the source was dropped
 	}
 	if i < 0 || i >= len(s.slices) || src.has[i] {
 		return false
@@ -142,7 +140,7 @@ func (s *Swarm) Announce(id perigee.NodeID, i int) bool {
 	return true
 }
 
-// Drop removes a source; what it was asked for is asked of others.
+// Drop removes a source. Its outstanding requests are rescheduled to other sources.
 func (s *Swarm) Drop(id perigee.NodeID) {
 	src := s.sources[id]
 	if src == nil {
@@ -157,34 +155,33 @@ func (s *Swarm) Drop(id perigee.NodeID) {
 	}
 }
 
-// Arrived notes that a verified slice came, and returns the other requests for it, which are of no use any
-// more.
-func (s *Swarm) Arrived(a Ask, now time.Time) (useless []Ask) {
+// Arrived records a verified slice and returns the other requests for it, which the caller can cancel.
+func (s *Swarm) Arrived(a Ask, now time.Time) (redundant []Ask) {
 	sl := &s.slices[a.Slice]
 	for _, other := range sl.asked {
-		other.from.flying--
+		other.from.inFlight--
 		if other.from.ID == a.From {
-			other.from.answered(now.Sub(other.at))
+			other.from.adjustWindow(now.Sub(other.at))
 		} else {
-			useless = append(useless, Ask{other.from.ID, a.Slice})
+			redundant = append(redundant, Ask{other.from.ID, a.Slice})
 		}
 	}
 	sl.asked = nil
 	s.progress = now
 	s.Here(a.Slice)
-	return useless
+	return redundant
 }
 
-// answered adapts how much a source is asked for at once: the longer answers take than the fastest one
-// did, the more of them wait for one another.
-func (src *source) answered(took time.Duration) {
+// adjustWindow updates a source's request window. It estimates the number of queued requests from the ratio of the
+// minimum latency to the latest one.
+func (src *source) adjustWindow(took time.Duration) {
 	took = max(took, time.Microsecond)
-	if src.least == 0 {
-		src.least, src.usual = took, took
+	if src.minLatency == 0 {
+		src.minLatency, src.avgLatency = took, took
 	}
-	src.least = min(src.least, took)
-	src.usual += (took - src.usual) / 4
-	queued := float64(src.window) * (1 - float64(src.least)/float64(took))
+	src.minLatency = min(src.minLatency, took)
+	src.avgLatency += (took - src.avgLatency) / 4
+	queued := float64(src.window) * (1 - float64(src.minLatency)/float64(took))
 	switch {
 	case queued < fewQueued:
 		src.window = min(src.window+1, maxWindow)
@@ -193,12 +190,12 @@ func (src *source) answered(took time.Duration) {
 	}
 }
 
-// Busy notes that a source takes no more requests for a moment, so that this one is asked later.
+// Busy records that an overloaded source rejected a request. It pauses the source and reschedules the slice.
 func (s *Swarm) Busy(a Ask, now time.Time) {
 	sl := &s.slices[a.Slice]
 	for _, other := range sl.asked {
 		if other.from.ID == a.From {
-			other.from.flying--
+			other.from.inFlight--
 			other.from.window = max(other.from.window/2, 1)
 			other.from.paused = now.Add(busyPause)
 		}
@@ -206,18 +203,18 @@ func (s *Swarm) Busy(a Ask, now time.Time) {
 	sl.asked = slices.DeleteFunc(sl.asked, func(o asked) bool { return o.from.ID == a.From })
 }
 
-// Next returns what to ask now. Call it again after every event, and every now and then.
+// Next returns the requests to send now. Call it after every event and periodically.
 func (s *Swarm) Next(now time.Time) (asks []Ask) {
 	sh := s.shares()
-	s.own.look(s, now, sh.own)
-	s.ours.look(s, now, sh.ours)
-	stuck := now.Sub(s.progress) > patience
-	own, ours := stuck || s.own.over(s, now), stuck || s.ours.over(s, now)
+	s.own.update(s, now, sh.own)
+	s.ours.update(s, now, sh.ours)
+	stuck := now.Sub(s.progress) > stallTimeout
+	own, ours := stuck || s.own.graceExpired(s, now), stuck || s.ours.graceExpired(s, now)
 	may := func(src *source, i int) bool {
 		switch {
 		case src.Region == s.region:
 			return true
-		case sh.whole: // why should it come from far?
+		case sh.whole: // prefer the complete source in this region
 			return stuck
 		case src.Complete:
 			return sh.own(i) || own && (ours || sh.ours(i))
@@ -229,16 +226,16 @@ func (s *Swarm) Next(now time.Time) (asks []Ask) {
 		if src == nil {
 			return asks
 		}
-		src.flying++
+		src.inFlight++
 		s.slices[i].asked = append(s.slices[i].asked, asked{src, now})
 		asks = append(asks, Ask{src.ID, i})
 	}
 }
 
-// duty is the getting of a share.
-type duty struct{ done time.Time } // since when all of it is here; zero = is not yet
+// shareProgress tracks the download of one share of the slices.
+type shareProgress struct{ done time.Time } // when the share was completed; zero until then
 
-func (d *duty) look(s *Swarm, now time.Time, part func(int) bool) {
+func (d *shareProgress) update(s *Swarm, now time.Time, part func(int) bool) {
 	for i := range s.slices {
 		if d.done.IsZero() && part(i) && !s.slices[i].here {
 			return
@@ -249,17 +246,17 @@ func (d *duty) look(s *Swarm, now time.Time, part func(int) bool) {
 	}
 }
 
-// over reports whether the others had their time to get theirs, too.
-func (d *duty) over(s *Swarm, now time.Time) bool {
+// graceExpired reports whether this share is complete and the peers have had enough time to complete theirs.
+func (d *shareProgress) graceExpired(s *Swarm, now time.Time) bool {
 	return !d.done.IsZero() && now.Sub(d.done) > d.done.Sub(s.began)/4+grace
 }
 
-// shares is how the receivers divide the slices, in the order of their regions and names.
+// shares divides the slices among the downloading nodes, ordered by region and name.
 type shares struct {
-	whole bool           // somebody in this node's region has all
-	start int            // where this node begins
-	own   func(int) bool // what it is to get from those who have all
-	ours  func(int) bool // what it is to bring into its region
+	whole bool           // a node in this region has the whole blob
+	start int            // index of this node's first slice
+	own   func(int) bool // slices that this node fetches from complete sources
+	ours  func(int) bool // slices that this node imports into its region
 }
 
 func (s *Swarm) shares() (sh shares) {
@@ -291,11 +288,11 @@ func (s *Swarm) shares() (sh shares) {
 	return sh
 }
 
-// best returns the next request to make: of the source that will answer it first.
+// best picks the next source and slice, preferring the source expected to respond first.
 func (s *Swarm) best(now time.Time, start int, may func(*source, int) bool) (*source, int) {
 	order := make([]*source, 0, len(s.sources))
 	for _, src := range s.sources {
-		if src.flying < src.window && !now.Before(src.paused) {
+		if src.inFlight < src.window && !now.Before(src.paused) {
 			order = append(order, src)
 		}
 	}
@@ -320,7 +317,7 @@ func (s *Swarm) best(now time.Time, start int, may func(*source, int) bool) (*so
 	return nil, 0
 }
 
-// late reports whether a slice was asked of somebody else who is late with it.
+// late reports whether another source's request for the slice is overdue and may be hedged to src.
 func (s *Swarm) late(sl *slice, src *source, now time.Time) bool {
 	if len(sl.asked) == 0 || len(sl.asked) >= maxPerSlice {
 		return false
@@ -329,15 +326,15 @@ func (s *Swarm) late(sl *slice, src *source, now time.Time) bool {
 	return a.from != src && now.Sub(a.at) > 2*a.from.expected()+hedgeAfter
 }
 
-// expected is how long a source takes for a slice.
+// expected estimates the source's latency for one slice.
 func (src *source) expected() time.Duration {
-	if src.usual > 0 {
-		return src.usual
+	if src.avgLatency > 0 {
+		return src.avgLatency
 	}
-	return 2*src.RTT + firstTime
+	return 2*src.RTT + initialLatency
 }
 
 // cost is how long one more request would take.
 func (src *source) cost() time.Duration {
-	return src.RTT + src.expected()*time.Duration(src.flying+1)/time.Duration(src.window)
+	return src.RTT + src.expected()*time.Duration(src.inFlight+1)/time.Duration(src.window)
 }

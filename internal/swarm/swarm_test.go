@@ -273,8 +273,8 @@ func TestBounds(t *testing.T) {
 		}
 	}
 	for _, src := range s.sources {
-		if src.flying > src.window {
-			t.Errorf("%s has %d requests at once, its window is %d", src.ID, src.flying, src.window)
+		if src.inFlight > src.window {
+			t.Errorf("%s has %d requests at once, its window is %d", src.ID, src.inFlight, src.window)
 		}
 	}
 	s.Busy(Ask{"c", 7}, now)
@@ -301,15 +301,15 @@ func TestLate(t *testing.T) {
 	if asks := s.Next(now); !slices.Equal(asks, []Ask{{"b", 0}, {"b", 1}}) {
 		t.Errorf("at first: %v", asks)
 	}
-	if asks := s.Next(now.Add(patience / 2)); len(asks) != 0 {
+	if asks := s.Next(now.Add(stallTimeout / 2)); len(asks) != 0 {
 		t.Errorf("from far, while one near may bring it: %v", asks)
 	}
-	now = now.Add(2 * patience)
+	now = now.Add(2 * stallTimeout)
 	if asks := s.Next(now); !slices.Equal(asks, []Ask{{"c", 0}, {"c", 1}}) {
 		t.Errorf("after a while without an answer: %v", asks)
 	}
-	if useless := s.Arrived(Ask{"c", 1}, now); !slices.Equal(useless, []Ask{{"b", 1}}) || s.Left() != 1 {
-		t.Errorf("useless %v, %d left", useless, s.Left())
+	if redundant := s.Arrived(Ask{"c", 1}, now); !slices.Equal(redundant, []Ask{{"b", 1}}) || s.Left() != 1 {
+		t.Errorf("useless %v, %d left", redundant, s.Left())
 	}
 }
 
