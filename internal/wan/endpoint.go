@@ -12,40 +12,40 @@ import (
 )
 
 const (
-	maxPackets = 16384 // waiting in one socket: more than quic-go's largest window
+	maxPackets = 16384 // queue limit per socket; exceeds quic-go's largest congestion window
 	maxBytes   = 32 << 20
 	minDelay   = 500 * time.Microsecond
 )
 
-// endpoint is a wrapped socket. It embeds the interface and not the socket, so that the methods
-// by which quic-go would write past WriteTo are out of sight.
+// endpoint is a socket with simulated latency. It embeds the interface instead of the concrete socket to hide the
+// methods that would let quic-go bypass WriteTo.
 type endpoint struct {
 	net.PacketConn
 	net    *Network
 	region perigee.Region
 	addrs  []address
 
-	mu     sync.Mutex // guards the fields below, and that the heap's order is that of the WriteTo calls
+	mu     sync.Mutex // guards the fields below and keeps packets in WriteTo order
 	queue  packets
-	bytes  int // in queue
+	bytes  int // total size of the queued packets
 	seq    uint64
-	last   map[address]moment // the latest packet to an address that is not written yet
-	chance *rand.Rand
+	last   map[address]sendTime // send time of the last queued packet per destination
+	rng    *rand.Rand
 	closed bool
 
-	wake chan struct{} // one pending signal: the head of queue changed, or closed; never closed
+	wake chan struct{} // signals run that the queue head changed or the socket closed; never closed
 	done chan struct{} // closed by run when it ends
 }
 
-// moment is when a packet leaves; the order of WriteTo calls decides between equal times.
-type moment struct {
+// sendTime is when a packet is due. seq breaks ties in WriteTo order.
+type sendTime struct {
 	due time.Time
 	seq uint64
 }
 
-// packet waits for its moment.
+// packet is a delayed packet in the queue.
 type packet struct {
-	moment
+	sendTime
 	to     net.Addr
 	key    address
 	region perigee.Region // where the receiver is
@@ -54,25 +54,24 @@ type packet struct {
 
 func newEndpoint(c net.PacketConn, n *Network, region perigee.Region, number uint64) *endpoint {
 	return &endpoint{
-		PacketConn: c, net: n, region: region, addrs: homesOf(c.LocalAddr()),
-		last: map[address]moment{}, chance: rand.New(rand.NewPCG(number, 0)),
+		PacketConn: c, net: n, region: region, addrs: localAddrs(c.LocalAddr()),
+		last: map[address]sendTime{}, rng: rand.New(rand.NewPCG(number, 0)),
 		wake: make(chan struct{}, 1), done: make(chan struct{}),
 	}
 }
 
-// WriteTo sends b after the delay of the way to addr. It reports success for packets that the
-// network then loses.
+// WriteTo sends b after the simulated one-way latency to addr. It succeeds even if the packet is dropped.
 func (e *endpoint) WriteTo(b []byte, addr net.Addr) (int, error) {
 	if addr == nil {
-		return e.PacketConn.WriteTo(b, addr) // whose error says it best
+		return e.PacketConn.WriteTo(b, addr) // let the socket report the error
 	}
 	key := addressOf(addr)
-	way := e.net.path(e.region, key)
+	route := e.net.path(e.region, key)
 	var delay time.Duration
-	if way.known {
-		delay = e.net.rtt(e.region, way.to) / 2
+	if route.known {
+		delay = e.net.rtt(e.region, route.to) / 2
 	}
-	now, err := e.admit(b, addr, key, way, delay)
+	now, err := e.admit(b, addr, key, route, delay)
 	if now {
 		return e.PacketConn.WriteTo(b, addr)
 	}
@@ -82,17 +81,17 @@ func (e *endpoint) WriteTo(b []byte, addr net.Addr) (int, error) {
 	return len(b), nil
 }
 
-// admit decides about a packet: 1. now is true: the caller sends it; 2. the error is set: the
-// socket is closed; 3. neither: it waits in the queue or is lost.
-func (e *endpoint) admit(b []byte, addr net.Addr, key address, way path, delay time.Duration) (now bool, err error) {
+// admit queues or drops a packet, or returns now = true if the caller should send it immediately. It fails only if the
+// socket is closed.
+func (e *endpoint) admit(b []byte, addr net.Addr, key address, route path, delay time.Duration) (now bool, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	switch {
 	case e.closed:
 		return false, &net.OpError{Op: "write", Net: addr.Network(), Source: e.LocalAddr(), Addr: addr, Err: net.ErrClosed}
-	case !way.open:
+	case !route.open:
 		return false, nil
-	case way.loss > 0 && e.chance.Float64() < way.loss:
+	case route.loss > 0 && e.rng.Float64() < route.loss:
 		return false, nil
 	}
 	last, waiting := e.last[key]
@@ -104,9 +103,9 @@ func (e *endpoint) admit(b []byte, addr net.Addr, key address, way path, delay t
 	}
 	due := time.Now().Add(delay)
 	if due.Before(last.due) {
-		due = last.due // the distance shrank: do not overtake
+		due = last.due // preserve packet order when the latency decreases
 	}
-	e.push(packet{moment: moment{due: due}, to: addr, key: key, region: way.to, data: e.net.copyOf(b)})
+	e.push(packet{sendTime: sendTime{due: due}, to: addr, key: key, region: route.to, data: e.net.copyOf(b)})
 	return false, nil
 }
 
@@ -114,7 +113,7 @@ func (e *endpoint) admit(b []byte, addr net.Addr, key address, way path, delay t
 func (e *endpoint) push(p packet) {
 	e.seq++
 	p.seq = e.seq
-	e.last[p.key] = p.moment
+	e.last[p.key] = p.sendTime
 	e.bytes += len(*p.data)
 	heap.Push(&e.queue, p)
 	if e.queue[0].seq == p.seq {
@@ -154,8 +153,8 @@ func (e *endpoint) run() {
 	}
 }
 
-// next takes the first packet if it is due at now, or if the socket is closed. Otherwise its data
-// is nil, and wait says how long until one is due, 0 if none waits.
+// next pops the first packet if it is due or the socket is closed. Otherwise p.data is nil and wait is the time until
+// the next packet is due, or 0 if the queue is empty.
 func (e *endpoint) next(now time.Time) (p packet, wait time.Duration, closed bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -170,7 +169,7 @@ func (e *endpoint) next(now time.Time) (p packet, wait time.Duration, closed boo
 	return p, 0, e.closed
 }
 
-// deliver writes a packet to the socket. Errors are lost, as those of a real network are.
+// deliver writes a packet to the socket. Like a real network, it does not report errors.
 func (e *endpoint) deliver(p packet) {
 	if e.net.isOpen(e.region, p.region) {
 		_, _ = e.PacketConn.WriteTo(*p.data, p.to)
@@ -183,7 +182,7 @@ func (e *endpoint) deliver(p packet) {
 	}
 }
 
-// Close sends what waits, closes the socket and ends the goroutine.
+// Close flushes the queued packets, stops the goroutine and closes the socket.
 func (e *endpoint) Close() error {
 	e.mu.Lock()
 	first := !e.closed

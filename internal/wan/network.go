@@ -9,39 +9,38 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Network is a simulated wide-area network between the wrapped sockets of one process. It is safe
-// for concurrent use. Changes of loss, blocks and cuts hold at once, for packets under way too.
+// Network simulates a wide-area network between the wrapped sockets of one process. It is safe for concurrent use.
+// Changes take effect immediately, and Block and Cut also drop packets in flight.
 type Network struct {
 	rtt func(from, to perigee.Region) time.Duration
 
-	mu      sync.RWMutex // guards the fields below
-	homes   map[address]home
-	loss    map[pair]float64
-	blocked map[pair]bool
-	cut     map[perigee.Region]bool
-	wrapped uint64 // sockets so far: each one's losses follow a sequence of its own
+	mu        sync.RWMutex // guards the fields below
+	locations map[address]location
+	loss      map[pair]float64
+	blocked   map[pair]bool
+	cut       map[perigee.Region]bool
+	wrapped   uint64 // number of sockets wrapped; seeds each socket's packet loss
 
 	buffers sync.Pool // free buffers, as *[]byte
 }
 
-// home says where the socket with an address is.
-type home struct {
+// location is the region and socket to which an address belongs.
+type location struct {
 	region perigee.Region
 	owner  *endpoint
 }
 
-// address is a comparable net.Addr: IP and port where it has them, else its text.
+// address is a comparable net.Addr: the IP and port for UDP, otherwise the string form.
 type address struct {
 	udp  netip.AddrPort
 	text string
 }
 
-// New makes a network in which a packet takes half of rtt(from, to) on its way. rtt returns round
-// trips, as Table.Between does; it is called for every packet, also concurrently. Zero and less
-// mean no delay.
+// New returns a network that delays each packet by half of rtt(from, to). rtt, for example from Table.Between, is
+// called concurrently for every packet. A result of zero or less means no delay.
 func New(rtt func(from, to perigee.Region) time.Duration) *Network {
 	return &Network{
-		rtt: rtt, homes: map[address]home{}, loss: map[pair]float64{}, blocked: map[pair]bool{}, cut: map[perigee.Region]bool{},
+		rtt: rtt, locations: map[address]location{}, loss: map[pair]float64{}, blocked: map[pair]bool{}, cut: map[perigee.Region]bool{},
 		buffers: sync.Pool{New: func() any { b := make([]byte, 0, 2048); return &b }},
 	}
 }
@@ -49,28 +48,26 @@ func New(rtt func(from, to perigee.Region) time.Duration) *Network {
 // Wrap places a socket in a region and returns it with the network's delays on WriteTo. It owns c
 // from then on: closing the result closes c, and ends the goroutine that Wrap started.
 //
-// Packets to addresses that are not of this network pass at once; so do those with a one-way delay
-// under half a millisecond, since a timer would err by more than it adds. All else is accurate to
-// about a millisecond, never early, and in order between two addresses. At most 16,384 packets and
-// 32 MiB wait in a socket; what exceeds that is dropped, as a router does. Close sends what still
-// waits, without its remaining delay: what was sent is under way, and the end of a connection is
-// often said last.
+// Packets to addresses outside the network are sent immediately. So are packets with a one-way delay below 0.5 ms,
+// which is less than the timer error. Other packets are accurate to about 1 ms, never early, and ordered per address
+// pair. Each socket queues at most 16,384 packets and 32 MiB, and drops the excess. Close sends queued packets
+// immediately, because the last one often closes a connection.
 //
-// A socket bound to all addresses is known by its loopback ones.
+// A socket bound to the wildcard address is registered under the loopback addresses.
 func (n *Network) Wrap(c net.PacketConn, region perigee.Region) net.PacketConn {
 	n.mu.Lock()
 	n.wrapped++
 	e := newEndpoint(c, n, region, n.wrapped)
 	for _, a := range e.addrs {
-		n.homes[a] = home{region, e}
+		n.locations[a] = location{region, e}
 	}
 	n.mu.Unlock()
 	go e.run()
 	return e
 }
 
-// SetLoss makes packets between two regions, in both directions, get lost with probability p, from
-// 0 to 1. Which ones is the same each time for the same sockets and the same packets.
+// SetLoss sets the packet loss probability, from 0 to 1, in both directions between two regions. Losses are
+// deterministic for the same sequence of sockets and packets.
 func (n *Network) SetLoss(a, b perigee.Region, p float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -84,18 +81,17 @@ func (n *Network) Block(a, b perigee.Region, blocked bool) {
 	n.blocked[pair{a, b}], n.blocked[pair{b, a}] = blocked, blocked
 }
 
-// Cut stops all packets that wrapped sockets send to a region or in it, to any address, or lets
-// them pass again. What sockets outside the network send into the region still arrives, and gets
-// no answer.
+// Cut isolates a region or reconnects it. All packets that wrapped sockets send to or from an isolated region are
+// dropped. Packets from sockets outside the network still arrive, but get no reply.
 func (n *Network) Cut(region perigee.Region, cut bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.cut[region] = cut
 }
 
-// path is what the network does with a packet.
+// path describes the simulated conditions between a sender and a destination.
 type path struct {
-	known bool // the address is of this network
+	known bool // the destination is a wrapped socket
 	to    perigee.Region
 	open  bool
 	loss  float64
@@ -104,7 +100,7 @@ type path struct {
 func (n *Network) path(from perigee.Region, to address) path {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
-	h, known := n.homes[to]
+	h, known := n.locations[to]
 	if !known {
 		return path{open: !n.cut[from]}
 	}
@@ -118,13 +114,13 @@ func (n *Network) isOpen(from, to perigee.Region) bool {
 	return !n.cut[from] && !n.cut[to] && !n.blocked[pair{from, to}]
 }
 
-// forget removes the addresses of a closed socket, unless a new one has them by now.
+// forget unregisters a closed socket's addresses, unless a new socket has reused them.
 func (n *Network) forget(e *endpoint) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, a := range e.addrs {
-		if n.homes[a].owner == e {
-			delete(n.homes, a)
+		if n.locations[a].owner == e {
+			delete(n.locations, a)
 		}
 	}
 }
@@ -139,8 +135,8 @@ func addressOf(a net.Addr) address {
 	return address{udp: netip.AddrPortFrom(ap.Addr().Unmap().WithZone(""), ap.Port())}
 }
 
-// homesOf returns the addresses that others of this process reach a socket at.
-func homesOf(a net.Addr) []address {
+// localAddrs returns the addresses at which other sockets in this process can reach a socket bound to a.
+func localAddrs(a net.Addr) []address {
 	at := addressOf(a)
 	if !at.udp.IsValid() || !at.udp.Addr().IsUnspecified() {
 		return []address{at}

@@ -353,7 +353,7 @@ func TestSocketBoundToAllAddresses(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if way := w.net.path("fra", addressOf(u)); !way.known || way.to != "syd" {
+				if route := w.net.path("fra", addressOf(u)); !route.known || route.to != "syd" {
 					t.Errorf("%s of a socket bound to %s: not known to be in syd", to, bound)
 				}
 			}
@@ -364,12 +364,12 @@ func TestSocketBoundToAllAddresses(t *testing.T) {
 func TestOtherAddresses(t *testing.T) {
 	n := New(func(_, _ perigee.Region) time.Duration { return 0 })
 	a := &net.UnixAddr{Net: "unixgram", Name: "/a"}
-	n.homes[addressOf(a)] = home{region: "fra"}
-	if way := n.path("wdc", addressOf(&net.UnixAddr{Net: "unixgram", Name: "/a"})); way.to != "fra" {
-		t.Errorf("an equal address is not found: %+v", way)
+	n.locations[addressOf(a)] = location{region: "fra"}
+	if route := n.path("wdc", addressOf(&net.UnixAddr{Net: "unixgram", Name: "/a"})); route.to != "fra" {
+		t.Errorf("an equal address is not found: %+v", route)
 	}
-	if way := n.path("wdc", addressOf(&net.UnixAddr{Net: "unixgram", Name: "/b"})); way.known {
-		t.Errorf("another address is found: %+v", way)
+	if route := n.path("wdc", addressOf(&net.UnixAddr{Net: "unixgram", Name: "/b"})); route.known {
+		t.Errorf("another address is found: %+v", route)
 	}
 }
 

@@ -1,6 +1,6 @@
 package wan
 
-// packets is a heap of packets, the first one due on top, in the order sent where times are equal.
+// packets is a min-heap ordered by due time, then by send order.
 type packets []packet
 
 func (q packets) Len() int { return len(q) }

@@ -1,8 +1,6 @@
-// Package wan puts distance between endpoints that share a machine. Its table has published
-// round-trip times between regions; its network wraps the UDP sockets of one process and delays,
-// loses or blocks what they send to each other, so that a cluster on one laptop behaves like one
-// that spans the world. It serves development and tests; no production path goes through it. It
-// models neither bandwidth nor jitter.
+// Package wan simulates wide-area latency on one machine. Table holds published round-trip times between regions.
+// Network wraps the UDP sockets of one process and delays, drops or blocks their packets, so that a local cluster
+// behaves like a global one. It is used only for development and tests, and models neither bandwidth nor jitter.
 //
 // Network.Wrap starts one goroutine for each wrapped socket, and closing the socket ends it.
 // Nothing is written to disk or added to packets.
@@ -66,9 +64,9 @@ func parseTable(text string) (*Table, error) {
 	return t, nil
 }
 
-// RTT returns the round-trip time from region a at pa to region b at pb: 0.3 ms within a region,
-// else the published figure, else an estimate from the great-circle distance. The published
-// figures of the two directions may differ by some milliseconds.
+// RTT returns the round-trip time from region a at pa to region b at pb. It is 0.3 ms within a region. Between regions
+// it is the published value, which may differ by a few milliseconds per direction, or else an estimate from the
+// great-circle distance.
 func (t *Table) RTT(a, b perigee.Region, pa, pb perigee.Point) time.Duration {
 	if a == b {
 		return sameRegionRTT
@@ -79,8 +77,7 @@ func (t *Table) RTT(a, b perigee.Region, pa, pb perigee.Point) time.Duration {
 	return pa.EstimateRTT(pb)
 }
 
-// Between returns the round-trip times between the regions of a catalogue, as New wants them.
-// Regions that the catalogue does not know are taken to be at 0°N 0°E.
+// Between returns an RTT function for New. Regions missing from the catalogue are placed at 0°N 0°E.
 func (t *Table) Between(regions *perigee.Regions) func(from, to perigee.Region) time.Duration {
 	return func(from, to perigee.Region) time.Duration {
 		a, _ := regions.Lookup(from)
