@@ -4,5 +4,5 @@ package vfs
 
 import "math"
 
-// free can't be told here: a full disk shows by its errors alone.
+// free reports unlimited space on this platform, where only write errors reveal a full disk.
 func free(string) (int64, error) { return math.MaxInt64, nil }

@@ -2,18 +2,18 @@ package vfs
 
 import "sync"
 
-// Lease is a file system that can be taken back from those who use it: after End they read, and change nothing.
+// Lease is a file system whose write access can be revoked. It is read-only after End.
 type Lease struct {
 	FS
 
-	mu    sync.RWMutex // held for reading by each step that changes something; guards ended
+	mu    sync.RWMutex // guards ended; read-locked during every write operation
 	ended error
 }
 
-// NewLease returns fsys until End.
+// NewLease wraps fsys in a Lease.
 func NewLease(fsys FS) *Lease { return &Lease{FS: fsys} }
 
-// End waits for the steps that are under way. Each later one that would change something returns why.
+// End waits for writes in progress and makes all later writes fail with the given error.
 func (l *Lease) End(why error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -1,10 +1,10 @@
-// Package vfs is the file system that a node's durable state goes through: the log of records, the store of
-// bundles, the files that say who the node is. It is small, so that tests can put a disk in its place whose
-// power fails between any two steps, that is full, or that returns errors (package simdisk).
+// Package vfs abstracts the file system for a node's durable state: the record log, the bundle store and the identity
+// files. The interface is small so that tests can simulate power loss, a full disk and I/O errors (see package
+// simdisk).
 //
-// What holds for every FS: the contents of a file last once Sync returned, a name lasts once SyncDir of its
-// directory returned, and Rename replaces at once. Nothing else lasts. Files and directories are for this
-// user only. It starts no goroutine and may be used concurrently.
+// Every FS gives the same guarantees. File contents are durable only after Sync, directory entries are durable only
+// after SyncDir, and Rename is atomic. Files and directories are accessible only to their owner. An FS starts no
+// goroutines and is safe for concurrent use.
 package vfs
 
 import (
@@ -20,27 +20,27 @@ import (
 type FS interface {
 	// Open opens a file for reading.
 	Open(name string) (File, error)
-	// Create opens an empty file for writing, and empties one that exists.
+	// Create creates or truncates a file and opens it for writing.
 	Create(name string) (File, error)
-	// Append opens a file that exists for writing at its end.
+	// Append opens an existing file for appending.
 	Append(name string) (File, error)
-	// Rename replaces newname by oldname at once.
+	// Rename atomically renames oldname, replacing newname if it exists.
 	Rename(oldname, newname string) error
 	// Remove removes a file.
 	Remove(name string) error
-	// MkdirAll makes a directory and its parents, and makes the names last that it had to make.
+	// MkdirAll durably creates a directory and any missing parents.
 	MkdirAll(dir string) error
 	// ReadDir lists a directory, sorted by name.
 	ReadDir(dir string) ([]fs.DirEntry, error)
-	// Stat describes what has the name; links are not followed.
+	// Stat describes the named file without following symbolic links.
 	Stat(name string) (fs.FileInfo, error)
-	// SyncDir makes the names in a directory last: those that came, and the lack of those that went.
+	// SyncDir fsyncs a directory so that creations, renames and deletions in it survive a crash.
 	SyncDir(dir string) error
-	// Free returns how many bytes this user may still write where dir is.
+	// Free returns the bytes available to this user on the file system containing dir.
 	Free(dir string) (int64, error)
 }
 
-// File is an open file. One that was opened for reading can't be written, and the other way round.
+// File is a file that is open for either reading or writing, but not both.
 type File interface {
 	io.Reader
 	io.ReaderAt
@@ -51,7 +51,7 @@ type File interface {
 	Close() error
 }
 
-// SameFile reports whether two descriptions are of one file, whatever its names.
+// SameFile reports whether a and b describe the same underlying file.
 func SameFile(a, b fs.FileInfo) bool {
 	return os.SameFile(a, b) || a.Sys() != nil && a.Sys() == b.Sys()
 }
@@ -68,7 +68,7 @@ func ReadFile(fsys FS, name string, limit int64) ([]byte, error) {
 	defer f.Close()
 	var buf bytes.Buffer
 	if info, err := f.Stat(); err == nil && info.Size() <= limit {
-		buf.Grow(int(info.Size()) + bytes.MinRead) // else a large file is copied several times
+		buf.Grow(int(info.Size()) + bytes.MinRead) // avoids repeated copying of a large file
 	}
 	_, err = buf.ReadFrom(io.LimitReader(f, limit+1))
 	b := buf.Bytes()
@@ -81,10 +81,10 @@ func ReadFile(fsys FS, name string, limit int64) ([]byte, error) {
 	return b, nil
 }
 
-var errTooLarge = errors.New("the file is larger than such a file may be")
+var errTooLarge = errors.New("file exceeds the size limit")
 
-// Replace writes a file so that after a crash either the old or the new content is there, and the new one
-// once it returned. One caller at a time may replace a name.
+// Replace writes a file atomically and durably: a crash leaves either the old or the new content. It must not be called
+// concurrently for the same name.
 func Replace(fsys FS, name string, content []byte) error {
 	temp := name + ".tmp"
 	f, err := fsys.Create(temp)
@@ -100,7 +100,7 @@ func Replace(fsys FS, name string, content []byte) error {
 		err = fsys.Rename(temp, name)
 	}
 	if err != nil {
-		return errors.Join(err, remove(fsys, temp)) // a full disk needs the room
+		return errors.Join(err, remove(fsys, temp)) // free the space in case the disk is full
 	}
 	return fsys.SyncDir(filepath.Dir(name))
 }

@@ -7,15 +7,15 @@ import (
 	"slices"
 )
 
-// sector is what a disk writes whole or not at all.
+// sector is the unit of atomic writes, in bytes.
 const sector = 512
 
-// Crash returns the disk as the next start finds it, by chance within what a real one may leave:
+// Crash returns a random state that a real disk could be in after a power failure:
 //
-//   - of the changes of names in a directory that were not synced, the first ones happened; a rename between
-//     two directories happened in both or in none;
-//   - of the writes to a file that were not synced, each sector is there or not; one that is not reads as it
-//     was before, or as zeros where nothing was; the length is the old one, the new one, or one between.
+//   - A prefix of each directory's unsynced operations is applied. A rename between two directories is applied to both
+//     or neither.
+//   - Each unsynced sector of a file is either written or keeps its old content, which is zeros for a new sector. The
+//     file's length is anywhere between the old and the new length.
 func (d *Disk) Crash(rng *rand.Rand) *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -50,7 +50,7 @@ func (d *Disk) Crash(rng *rand.Rand) *Disk {
 	return after
 }
 
-// crash returns what a file has after the power failed.
+// crash returns the file's content after a power failure.
 func (n *inode) crash(rng *rand.Rand) []byte {
 	old := append(slices.Clone(n.data[:n.keep]), n.lost...)
 	if n.keep == len(n.data) && len(n.lost) == 0 {

@@ -21,7 +21,7 @@ func (i info) Name() string     { return i.name }
 func (i info) Size() int64      { return i.size }
 func (info) ModTime() time.Time { return time.Time{} }
 func (i info) IsDir() bool      { return i.node.dir }
-func (i info) Sys() any         { return i.node } // by which vfs.SameFile tells files apart
+func (i info) Sys() any         { return i.node } // vfs.SameFile compares this value
 
 func (i info) Mode() fs.FileMode {
 	if i.node.dir {

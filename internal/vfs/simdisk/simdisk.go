@@ -1,7 +1,6 @@
-// Package simdisk is a disk in memory whose power can fail before any step. It keeps what was synced apart
-// from what was only written, for the contents of files and for the names in directories, so that a test
-// finds after the cut what a real disk may leave: files whose last writes are there in part, sectors of them
-// in any order, renames that never happened, names without their bytes. It is for tests only.
+// Package simdisk is an in-memory disk for tests that can simulate a power failure before any operation. It tracks
+// synced and unsynced state separately for file contents and directory entries. After a crash, a test sees what a real
+// disk could leave behind: torn or reordered writes, lost renames, and files without their data.
 package simdisk
 
 import (
@@ -22,32 +21,32 @@ import (
 // ErrPower is the error of every step after the power failed.
 var ErrPower = errors.New("power is off")
 
-// Disk is a vfs.FS in memory. Its exported fields are set before it is used, or while nobody uses it.
+// Disk is an in-memory vfs.FS. Set its exported fields only while it is not in use.
 type Disk struct {
-	CutAt int                         // the power fails instead of this step; 0 = never
-	Room  int64                       // bytes that files may have together; 0 = no limit
-	Fail  func(op, name string) error // an error for a step: open, read, create, append, write, sync, truncate, close, rename, remove, mkdir, syncdir
+	CutAt int                         // number of the write operation at which power fails; 0 = never
+	Room  int64                       // capacity in bytes; 0 = unlimited
+	Fail  func(op, name string) error // injects errors for: open, read, create, append, write, sync, truncate, close, rename, remove, mkdir, syncdir
 
-	mu      sync.Mutex // guards what follows, and all inodes
-	steps   int        // changes so far
+	mu      sync.Mutex // guards the fields below and all inodes
+	steps   int        // write operations so far
 	names   map[string]*inode
 	durable map[string]*inode
-	ops     []op // changes of names that are not durable, in order
+	ops     []op // unsynced directory operations, in order
 }
 
-// inode is a file or a directory. Files are written at their end only, so that what is durable of one is a
-// beginning of its data and what was cut off of that.
+// inode is a file or directory. Files can only be appended to or truncated, so the durable content is data[:keep]
+// followed by lost.
 type inode struct {
 	dir  bool
 	data []byte
-	keep int    // so much of data is durable
-	lost []byte // follows data[:keep] in what is durable
+	keep int    // length of the durable prefix of data
+	lost []byte // durable bytes removed by an unsynced truncation
 }
 
-// op is a change of names: each goes away, or becomes the inode.
+// op is an atomic directory operation that links or unlinks each of its names.
 type op struct {
 	names []string
-	nodes []*inode // nil = the name goes
+	nodes []*inode // nil unlinks the name
 }
 
 // New returns an empty disk.
@@ -56,14 +55,14 @@ func New() *Disk {
 	return &Disk{names: map[string]*inode{"/": root}, durable: map[string]*inode{"/": root}}
 }
 
-// Steps returns how many steps there were.
+// Steps returns the number of write operations so far.
 func (d *Disk) Steps() int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.steps
 }
 
-// step counts a change and says whether it may happen. The caller holds mu.
+// step counts a write operation and returns any simulated failure. The caller must hold mu.
 func (d *Disk) step(op, name string) error {
 	d.steps++
 	if d.CutAt > 0 && d.steps >= d.CutAt {
@@ -96,7 +95,7 @@ func (d *Disk) file(op, name string) (*inode, error) {
 	return n, nil
 }
 
-// change applies a change of names to what programs see. The caller holds mu.
+// change applies a directory operation without making it durable. The caller must hold mu.
 func (d *Disk) change(o op) {
 	o.apply(d.names)
 	d.ops = append(d.ops, o)
@@ -263,8 +262,8 @@ func (d *Disk) SyncDir(dir string) error {
 	return nil
 }
 
-// syncDir makes the changes of a directory durable, and those that they rest on: earlier ones of the
-// directories that renames tie to it. The caller holds mu.
+// syncDir makes a directory's operations durable, along with earlier operations in directories linked to it by renames.
+// The caller must hold mu.
 func (d *Disk) syncDir(dir string) {
 	dirs := map[string]bool{dir: true}
 	var wait []op
@@ -331,7 +330,7 @@ func (d *Disk) Files() (list []string) {
 	return list
 }
 
-// Get returns the content of a file; nil = there is none.
+// Get returns a file's content, or nil if it does not exist.
 func (d *Disk) Get(name string) []byte {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -341,7 +340,7 @@ func (d *Disk) Get(name string) []byte {
 	return nil
 }
 
-// Put makes a file have a content that is on the disk for good, and its directories with it.
+// Put durably writes a file and creates its parent directories.
 func (d *Disk) Put(name string, content []byte) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -353,7 +352,7 @@ func (d *Disk) Put(name string, content []byte) {
 	d.names[name], d.durable[name] = n, n
 }
 
-// Flip changes one bit of a file behind everybody's back.
+// Flip inverts one bit of a file to simulate silent corruption.
 func (d *Disk) Flip(name string, bit int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -365,7 +364,7 @@ type handle struct {
 	node   *inode
 	name   string
 	writes bool
-	at     int64 // where Read goes on
+	at     int64 // read offset
 }
 
 // Read implements io.Reader.
