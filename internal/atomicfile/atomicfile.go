@@ -1,9 +1,9 @@
-// Package atomicfile writes a file whole or not at all: into a temporary one beside it, which then takes its name.
-// Whoever reads meanwhile, and whoever comes after a crash, finds the old content or the new. Any number of
-// goroutines and processes may write the same name; the last one wins. Files are for this user only (mode 0600).
+// Package atomicfile writes files atomically by renaming a temporary file in the same directory. Readers see either the
+// old or the new content, even after a crash. Goroutines and processes may write the same file concurrently, and the
+// last writer wins. Files have mode 0600.
 //
-// Package vfs does so for the state that is tested on simulated disks. Of the libraries, google/renameio syncs each
-// file and no folder, and its temporary files can't be told from others.
+// Use package vfs instead for state that is tested on simulated disks. google/renameio does not fit because it syncs
+// every file but never the directory, and its temporary files are not recognizable by name.
 package atomicfile
 
 import (
@@ -13,11 +13,12 @@ import (
 	"path/filepath"
 )
 
-// TempPrefix begins the names of temporary files; the name that the file is to have follows. A process that is killed
-// leaves its own behind, for the owner of the folder to remove.
+// TempPrefix precedes the target's name in temporary file names. A killed process leaves these files behind, and the
+// directory's owner must remove them.
 const TempPrefix = ".tmp-"
 
-// Write replaces a file. That outlives this process at once, and the machine once the system has written its cache.
+// Write atomically replaces a file without syncing. The result survives a process crash, but survives a power failure
+// only once the OS has flushed its cache.
 func Write(name string, content []byte) error {
 	return WriteFunc(name, func(f *os.File) error {
 		_, err := f.Write(content)
@@ -25,20 +26,18 @@ func Write(name string, content []byte) error {
 	})
 }
 
-// WriteFunc replaces a file as Write does, by what write puts into the one that it is given. If write returns an
-// error, so does WriteFunc, and the file stays as it was.
+// WriteFunc is like Write but calls write to produce the content. If write fails, the file is left unchanged.
 func WriteFunc(name string, write func(*os.File) error) error { return put(name, write, os.Rename) }
 
-// WriteSync replaces a file and returns when no loss of power can undo that.
+// WriteSync atomically replaces a file and syncs it, so that the result survives a power failure.
 func WriteSync(name string, content []byte) error { return putSync(name, content, os.Rename) }
 
-// CreateSync makes a new file and returns when it lasts. If there is something with the name, that stays, and the
-// error wraps fs.ErrExist.
+// CreateSync durably creates a new file. If the name exists, it is left unchanged and the error wraps fs.ErrExist.
 func CreateSync(name string, content []byte) error {
 	return putSync(name, content, func(temp, name string) error { return publish(os.Link, temp, name) })
 }
 
-// SyncDir makes the names in a folder last: those that came, and the lack of those that went.
+// SyncDir fsyncs a directory so that creations, renames and deletions in it survive a crash.
 func SyncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {
@@ -69,13 +68,13 @@ func put(name string, write func(*os.File) error, rename func(temp, name string)
 		err = rename(f.Name(), name)
 	}
 	if err != nil {
-		_ = os.Remove(f.Name()) // a full disk needs the room
+		_ = os.Remove(f.Name()) // free the space in case the disk is full
 	}
 	return err
 }
 
-// publish gives a file its name unless that is taken. A hard link does both in one step; where the file system has
-// none, there is a moment between the look and the rename.
+// publish moves temp to name unless name exists. It uses a hard link to do so atomically. On file systems without hard
+// links, there is a race between the check and the rename.
 func publish(link func(from, to string) error, temp, name string) error {
 	err := link(temp, name)
 	if err == nil {
