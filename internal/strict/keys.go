@@ -8,8 +8,8 @@ import (
 
 var textUnmarshaler = reflect.TypeFor[encoding.TextUnmarshaler]()
 
-// Keys lists the paths of all keys that a struct like v takes, in the order of its fields: tables
-// before what is in them, and "[]" behind a list of tables, like "route[]" and "route[].host".
+// Keys lists the TOML key paths of v's struct type in field order. Tables precede their keys, and arrays of tables have
+// the suffix "[]", as in "route[]" and "route[].host".
 func Keys(v any) []string {
 	t := reflect.TypeOf(v)
 	if t.Kind() == reflect.Pointer {
@@ -40,7 +40,7 @@ func appendKeys(keys []string, prefix string, t reflect.Type) []string {
 	return keys
 }
 
-// none is the tag of a field that no file sets.
+// none is the struct tag of a field that is excluded from TOML.
 const none = "-"
 
 // tag returns the name of a field in TOML.
@@ -78,7 +78,7 @@ func field(t reflect.Type, name string) reflect.Type {
 
 func isTable(t reflect.Type) bool { return t.Kind() == reflect.Struct && !isText(t) }
 
-// isText reports whether values of t are written as strings, whatever they are in Go.
+// isText reports whether values of type t are represented as TOML strings.
 func isText(t reflect.Type) bool {
 	return t.Kind() == reflect.String || reflect.PointerTo(t).Implements(textUnmarshaler)
 }

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Problem is one thing wrong with a file, or with a value that may have come from one.
+// Problem is a validation error, with its position in a file if known.
 type Problem struct {
 	File   string // "" = unknown
 	Line   int    // from 1; 0 = unknown
@@ -31,7 +31,7 @@ func (p Problem) Error() string {
 	return b.String()
 }
 
-// Bounds of what an error shows of what somebody else wrote, in bytes.
+// Length limits, in bytes, for user input quoted in errors.
 const (
 	maxKey  = 120
 	maxText = 600
@@ -44,13 +44,13 @@ func shorten(s string, n int) string {
 	return strings.ToValidUTF8(s[:n], "") + "…"
 }
 
-// Problems is a non-empty list of things that are wrong, in the order of the file. It is an error.
+// Problems is an error that holds one or more problems in file order.
 type Problems []Problem
 
-// maxShown bounds the text of an error: who made that many mistakes made one, many times.
+// maxShown limits the problems listed in an error. A longer list is usually one mistake repeated.
 const maxShown = 20
 
-// Add appends a problem of a key.
+// Add appends a problem for the given key.
 func (ps *Problems) Add(key, format string, args ...any) {
 	*ps = append(*ps, Problem{Key: key, Text: fmt.Sprintf(format, args...)})
 }
@@ -63,7 +63,7 @@ func (ps Problems) Err() error {
 	return ps
 }
 
-// Error returns one line for each of the first problems.
+// Error lists up to maxShown problems, one per line.
 func (ps Problems) Error() string {
 	lines := make([]string, 0, maxShown+1)
 	for i, p := range ps {

@@ -1,14 +1,12 @@
-// Package strict decodes the TOML files that people write, function manifests and node settings,
-// and says what is wrong with them in a way that a person can act on: file, line, column, key, and
-// the rule. A key that the target does not have is an error, with a suggestion when it looks like
-// a slip; nothing is ever ignored.
+// Package strict decodes user-written TOML files, such as manifests and node settings, with errors that give the file,
+// line, column, key and violated rule. Unknown keys are always errors, with a suggestion for likely typos.
 //
-// The package knows no rule of any setting. The caller decodes into a struct that already holds
-// the defaults (so a key that is absent keeps its default, and one that is present and empty does
-// not), checks it, and lets Doc.Place add lines to the problems it found.
+// Validating values is the caller's job. The caller decodes into a struct that holds the defaults, so an absent key
+// keeps its default while an empty one overrides it. It then validates the struct and calls Doc.Place to add positions
+// to any problems.
 //
-// It does no I/O beyond ReadFile, starts no goroutine and keeps no state. Input is bounded by
-// MaxBytes, and so are time and memory.
+// The package is stateless and starts no goroutines. Only the Read functions perform I/O. Input size limits bound its
+// time and memory use.
 package strict
 
 import (
@@ -24,10 +22,10 @@ import (
 	"github.com/pelletier/go-toml/v2/unstable"
 )
 
-// MaxBytes is the largest file that Decode and ReadFile take.
+// MaxBytes is the file size limit for Decode and ReadFile.
 const MaxBytes = 64 << 10
 
-// Doc remembers where each key of a decoded file stands. It is immutable.
+// Doc records the position of each key in a decoded file. It is immutable.
 type Doc struct {
 	file  string
 	text  []byte
@@ -46,7 +44,7 @@ func ReadFile(path string) ([]byte, error) {
 		return nil, err
 	}
 	if len(b) > MaxBytes {
-		return nil, fmt.Errorf("read %s: the file has more than %d KiB, the most that is read", path, MaxBytes>>10)
+		return nil, fmt.Errorf("read %s: the file is larger than the limit of %d KiB", path, MaxBytes>>10)
 	}
 	return b, nil
 }
@@ -56,7 +54,7 @@ func ReadFile(path string) ([]byte, error) {
 // error v may be partly filled.
 func Decode(file string, b []byte, v any) (*Doc, error) {
 	if len(b) > MaxBytes {
-		return nil, Problems{{File: file, Text: fmt.Sprintf("the file has more than %d KiB, the most that is read", MaxBytes>>10)}}
+		return nil, Problems{{File: file, Text: fmt.Sprintf("the file is larger than the limit of %d KiB", MaxBytes>>10)}}
 	}
 	doc := &Doc{file: file, text: bytes.Clone(Text(b)), where: map[string]int{}}
 	w := walker{doc: doc, root: reflect.TypeOf(v).Elem(), arrays: map[string]int{}}
@@ -74,7 +72,7 @@ func Decode(file string, b []byte, v any) (*Doc, error) {
 	return doc, nil
 }
 
-// problem turns an error of the TOML library into one of ours.
+// problem converts an error from the TOML library to a Problem.
 func (d *Doc) problem(err error) Problem {
 	p := Problem{File: d.file, Text: strings.TrimPrefix(err.Error(), "toml: ")}
 	var at *toml.DecodeError
@@ -85,8 +83,8 @@ func (d *Doc) problem(err error) Problem {
 	return p
 }
 
-// Place adds file, line and column to problems that have a key, and leaves other errors alone. A
-// key that the file does not have is placed at the nearest table around it, if that is there.
+// Place adds the file, line and column to Problems and returns other errors unchanged. A key that is absent from the
+// file gets the position of its nearest enclosing table, if any.
 func (d *Doc) Place(err error) error {
 	var found Problems
 	if !errors.As(err, &found) {
@@ -103,7 +101,7 @@ func (d *Doc) Place(err error) error {
 	return placed
 }
 
-// Has reports whether the file says anything of a key or of one within it.
+// Has reports whether the file defines key or any key nested under it.
 func (d *Doc) Has(key string) bool {
 	for path := range d.where {
 		if path == key || strings.HasPrefix(path, key+".") {

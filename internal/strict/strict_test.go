@@ -97,7 +97,7 @@ func TestDecodeErrors(t *testing.T) {
 		{"single brackets", "[route]\nhost = 'x'", `f.toml:1:2: route: is not a table: want a list of tables, each under [[route]]`},
 		{"double brackets", "[[limits]]", `f.toml:1:3: limits: is not a list of tables: want a table`},
 		{"table for text", "[name]", `f.toml:1:2: name: is not a table: want text in double quotes`},
-		{"text has no keys", "name.x = 1", `f.toml:1:6: name: has no keys below it: want text in double quotes`},
+		{"text has no keys", "name.x = 1", `f.toml:1:6: name: cannot have nested keys: want text in double quotes`},
 		{"number for text", "name = 5", `f.toml:1:1: name: got a whole number: want text in double quotes`},
 		{"number for unit", "size = 5", `f.toml:1:1: size: got a whole number: want a value with its unit, in double quotes`},
 		{"fraction", "count = 1.5", `f.toml:1:1: count: got a number with a fraction: want a whole number`},
@@ -117,7 +117,7 @@ func TestDecodeErrors(t *testing.T) {
 		{"syntax", "name = 'a", `f.toml:1:9: unterminated literal string`},
 		{"syntax behind unknown", "nmae = 1\n= 5", `f.toml:2:1: invalid character at start of key: U+003D '='`},
 		{"not UTF-8", "name = '\xff'", `f.toml:1:9: invalid UTF-8 character in literal string`},
-		{"too large", strings.Repeat("#", MaxBytes+1), `f.toml: the file has more than 64 KiB, the most that is read`},
+		{"too large", strings.Repeat("#", MaxBytes+1), `f.toml: the file is larger than the limit of 64 KiB`},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -2,10 +2,10 @@ package strict
 
 import "strings"
 
-// Near returns the one of the known words that the given one was probably meant to be: the same
-// but for case or '-' and '_', or at most a third of its letters away. "" means none is near.
+// Near returns the known word that word is most likely a typo of, or "" if there is none. A match differs only in case
+// or in '-' versus '_', or has an edit distance of at most a third of the word's length.
 func Near(word string, known []string) string {
-	const longest = 64 // no word of ours is longer, and the distance is quadratic
+	const longest = 64 // no known word is longer, and edit distance takes quadratic time
 	if len(word) > longest {
 		return ""
 	}
@@ -26,8 +26,7 @@ func Near(word string, known []string) string {
 
 func fold(s string) string { return strings.ToLower(strings.ReplaceAll(s, "-", "_")) }
 
-// distance counts the letters to insert, delete, replace or swap with their neighbour to get from
-// a to b (optimal string alignment).
+// distance returns the edit distance between a and b, counting adjacent transpositions (optimal string alignment).
 func distance(a, b string) int {
 	before, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
 	for j := range last {

@@ -6,9 +6,8 @@ import (
 	"unicode/utf16"
 )
 
-// Text returns what a person saved as UTF-8 and without a byte order mark. Editors of Windows write
-// the mark, and UTF-16 behind it, which no reader of TOML, PEM or JSON expects. Anything without a
-// mark is returned as it is.
+// Text strips a byte order mark and converts UTF-16 to UTF-8. Windows editors write such files, which TOML, PEM and
+// JSON parsers reject. Input without a byte order mark is returned unchanged.
 func Text(b []byte) []byte {
 	var order binary.ByteOrder
 	switch {

@@ -10,13 +10,12 @@ import (
 	"github.com/pelletier/go-toml/v2/unstable"
 )
 
-// walker goes through a file once, next to the type it is decoded into: it notes where each key
-// stands, and finds keys that the type does not have and values of the wrong kind. It never goes
-// deeper into a file than the type does.
+// walker checks a TOML file against its target type in one pass. It records key positions and reports unknown keys and
+// type mismatches. Its recursion is bounded by the depth of the type.
 type walker struct {
 	doc      *Doc
 	root     reflect.Type
-	arrays   map[string]int // path of a [[table]] -> how many there were so far
+	arrays   map[string]int // number of elements seen per [[table]] path
 	problems Problems
 	syntax   error
 }
@@ -31,7 +30,7 @@ func (w *walker) walk() {
 		case unstable.Table, unstable.ArrayTable:
 			table, path = w.header(e)
 		case unstable.KeyValue:
-			if table != nil { // else the header was refused
+			if table != nil { // nil after an invalid table header
 				w.keyValue(table, path, e)
 			}
 		}
@@ -39,7 +38,7 @@ func (w *walker) walk() {
 	w.syntax = p.Error()
 }
 
-// header follows the key of a [table] or [[table]] and returns its type and path; nil if refused.
+// header resolves a [table] or [[table]] header to its type and path. The type is nil if the header is invalid.
 func (w *walker) header(e *unstable.Node) (reflect.Type, string) {
 	t, path, last := w.follow(w.root, "", e.Key())
 	if t == nil {
@@ -47,16 +46,16 @@ func (w *walker) header(e *unstable.Node) (reflect.Type, string) {
 	}
 	if e.Kind == unstable.ArrayTable {
 		if t.Kind() != reflect.Slice || !isTable(t.Elem()) {
-			w.refuse(path, last, "is not a list of tables: want %s", want(t, path))
+			w.addProblem(path, last, "is not a list of tables: want %s", describeType(t, path))
 			return nil, ""
 		}
 		path = fmt.Sprintf("%s[%d]", path, w.arrays[path])
 		w.arrays[path[:strings.LastIndexByte(path, '[')]]++
-		w.note(path, last)
+		w.recordPosition(path, last)
 		return t.Elem(), path
 	}
 	if !isTable(t) && t.Kind() != reflect.Map {
-		w.refuse(path, last, "is not a table: want %s", want(t, path))
+		w.addProblem(path, last, "is not a table: want %s", describeType(t, path))
 		return nil, ""
 	}
 	return t, path
@@ -69,8 +68,8 @@ func (w *walker) keyValue(t reflect.Type, path string, e *unstable.Node) {
 	}
 }
 
-// follow resolves a dotted key. A part that names a list of tables means the last of them so far,
-// as in TOML, unless it is the last part.
+// follow resolves a dotted key. As in TOML, an intermediate part that names an array of tables refers to its latest
+// element.
 func (w *walker) follow(t reflect.Type, path string, key unstable.Iterator) (reflect.Type, string, *unstable.Node) {
 	var part *unstable.Node
 	for key.Next() {
@@ -85,15 +84,15 @@ func (w *walker) follow(t reflect.Type, path string, key unstable.Iterator) (ref
 			return nil, "", nil
 		}
 		t, path = next, join(path, name)
-		w.note(path, part)
+		w.recordPosition(path, part)
 	}
 	return t, path, part
 }
 
-// value compares the kind of a value with its type, and goes into lists and inline tables.
+// value type-checks a value, recursing into arrays and inline tables.
 func (w *walker) value(t reflect.Type, path string, key, v *unstable.Node) {
 	if !fits(t, v.Kind) {
-		w.refuse(path, key, "got %s: want %s", got(v.Kind), want(t, path))
+		w.addProblem(path, key, "got %s: want %s", describeKind(v.Kind), describeType(t, path))
 		return
 	}
 	i := 0
@@ -104,28 +103,28 @@ func (w *walker) value(t reflect.Type, path string, key, v *unstable.Node) {
 			w.keyValue(t, path, child)
 		case v.Kind == unstable.Array && child.Kind != unstable.Comment:
 			elem := fmt.Sprintf("%s[%d]", path, i)
-			w.note(elem, key)
+			w.recordPosition(elem, key)
 			w.value(t.Elem(), elem, key, child)
 			i++
 		}
 	}
 }
 
-func (w *walker) note(path string, at *unstable.Node) {
+func (w *walker) recordPosition(path string, at *unstable.Node) {
 	if _, ok := w.doc.where[path]; !ok {
 		w.doc.where[path] = w.doc.offset(at)
 	}
 }
 
-func (w *walker) refuse(path string, at *unstable.Node, format string, args ...any) {
+func (w *walker) addProblem(path string, at *unstable.Node, format string, args ...any) {
 	line, column := w.doc.position(w.doc.offset(at))
 	w.problems = append(w.problems, Problem{w.doc.file, line, column, path, fmt.Sprintf(format, args...)})
 }
 
-// unknown reports a key that the table does not have, and what was probably meant.
+// unknown reports an unknown key and suggests a correction.
 func (w *walker) unknown(t reflect.Type, path, name string, at *unstable.Node) {
 	if !isTable(t) {
-		w.refuse(path, at, "has no keys below it: want %s", want(t, path))
+		w.addProblem(path, at, "cannot have nested keys: want %s", describeType(t, path))
 		return
 	}
 	place := "at the top level"
@@ -138,18 +137,18 @@ func (w *walker) unknown(t reflect.Type, path, name string, at *unstable.Node) {
 		text += fmt.Sprintf("; did you mean %q?", near)
 	case path != "" && field(w.root, name) != nil:
 		text += "; it belongs at the top of the file, above the first [table]"
-	case w.elsewhere(name) != "":
-		text += fmt.Sprintf("; did you mean %s?", w.elsewhere(name))
+	case w.findInOtherTable(name) != "":
+		text += fmt.Sprintf("; did you mean %s?", w.findInOtherTable(name))
 	default:
 		known := names(t)
 		slices.Sort(known)
 		text += "; known: " + strings.Join(known, ", ")
 	}
-	w.refuse("", at, "%s", text)
+	w.addProblem("", at, "%s", text)
 }
 
-// elsewhere finds a key of this name in another table.
-func (w *walker) elsewhere(name string) string {
+// findInOtherTable returns the path of a key with this name in another table, or "".
+func (w *walker) findInOtherTable(name string) string {
 	for _, key := range Keys(reflect.New(w.root).Interface()) {
 		if _, last, ok := cutLast(key, '.'); ok && last == name {
 			return key
@@ -173,7 +172,7 @@ func join(path, name string) string {
 	return path + "." + name
 }
 
-// quote shortens what somebody wrote to what an error can carry.
+// quote truncates and quotes user input for an error message.
 func quote(s string) string { return strconv.Quote(s[:min(len(s), 80)]) }
 
 func fits(t reflect.Type, k unstable.Kind) bool {
@@ -190,8 +189,8 @@ func fits(t reflect.Type, k unstable.Kind) bool {
 	return k == unstable.Integer
 }
 
-// want says what a key of type t takes.
-func want(t reflect.Type, path string) string {
+// describeType describes the TOML value expected for type t.
+func describeType(t reflect.Type, path string) string {
 	switch {
 	case isText(t) && t.Kind() == reflect.String:
 		return "text in double quotes"
@@ -209,7 +208,7 @@ func want(t reflect.Type, path string) string {
 	return "a whole number"
 }
 
-func got(k unstable.Kind) string {
+func describeKind(k unstable.Kind) string {
 	switch k {
 	case unstable.String:
 		return "text"
