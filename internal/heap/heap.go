@@ -1,4 +1,4 @@
-// Package heap sets how often a node collects garbage.
+// Package heap tunes the garbage collection frequency of a node.
 package heap
 
 import (
@@ -8,19 +8,18 @@ import (
 	"runtime/metrics"
 )
 
-// usual is the percentage that the runtime begins with: the heap may double between two collections.
-const usual = 100
+// defaultPercent is the runtime's default GOGC, which lets the heap double between collections.
+const defaultPercent = 100
 
-// least is how many bytes a node allocates between two collections.
-const least = 16 << 20
+// minGrowth is the minimum number of bytes allocated between collections.
+const minGrowth = 16 << 20
 
-// Settle has the program allocate 16 MiB at least between two collections. The runtime lets a heap double, and a
-// node has a heap of a few megabytes, which a busy gateway fills many times a second. A larger heap doubles as
-// before, so that this costs no more memory than those 16 MiB. If the environment has GOGC, that holds. It is called
-// once.
+// Settle tunes the garbage collector to allow at least 16 MiB of allocation between collections. A node's live heap is
+// only a few megabytes, so a busy gateway would otherwise collect many times per second. Larger heaps keep the default
+// setting, so the memory cost is at most 16 MiB. Settle does nothing if GOGC is set. Call it once.
 func Settle() {
 	if os.Getenv("GOGC") == "" {
-		follow(&floor{bytes: least, percent: usual})
+		adjustGCPercent(&floor{bytes: minGrowth, percent: defaultPercent})
 	}
 }
 
@@ -29,25 +28,27 @@ type floor struct {
 	percent int
 }
 
-// cycle is unreachable as soon as it is made, so that its cleanup runs after the next collection. It has a pointer
-// since the runtime puts small objects without one together, and cleans those up late.
-type cycle struct{ _ *cycle }
+// gcSentinel is allocated and immediately dropped, so that its cleanup runs after the next collection. It contains a
+// pointer because the runtime batches tiny pointer-free objects, which delays their cleanup.
+type gcSentinel struct{ _ *gcSentinel }
 
-// follow adapts the percentage to what is alive, now and after each collection.
-func follow(f *floor) {
+// adjustGCPercent adapts GOGC to the live heap size, now and after every collection.
+func adjustGCPercent(f *floor) {
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	metrics.Read(live)
-	if p := percent(f.bytes, live[0].Value.Uint64()); differ(p, f.percent) {
+	if p := percent(f.bytes, live[0].Value.Uint64()); worthChanging(p, f.percent) {
 		f.percent = p
 		debug.SetGCPercent(p)
 	}
-	runtime.AddCleanup(new(cycle), follow, f)
+	runtime.AddCleanup(new(gcSentinel), adjustGCPercent, f)
 }
 
-// percent returns by how much the heap may grow.
+// percent returns the GOGC value that lets the live heap grow by floor bytes, clamped to between 100 and 1000.
 func percent(floor, live uint64) int {
-	return int(max(usual, min(floor*100/max(live, 1), 10*usual)))
+	return int(max(defaultPercent, min(floor*100/max(live, 1), 10*defaultPercent)))
 }
 
-// differ reports whether a change is worth stopping the world for.
-func differ(a, b int) bool { return max(a, b)*10 > min(a, b)*11 || min(a, b) == usual && a != b }
+// worthChanging reports whether two GOGC values differ enough to justify a stop-the-world pause.
+func worthChanging(a, b int) bool {
+	return max(a, b)*10 > min(a, b)*11 || min(a, b) == defaultPercent && a != b
+}

@@ -30,7 +30,7 @@ var kept []byte
 // begin counts collections before there is a floor, and makes one: it stays as long as the program.
 var begin = sync.OnceValue(func() uint32 {
 	n := collections()
-	follow(&floor{bytes: 64 << 20, percent: usual})
+	adjustGCPercent(&floor{bytes: 64 << 20, percent: defaultPercent})
 	return n
 })
 
@@ -45,7 +45,7 @@ func TestFloor(t *testing.T) {
 	kept = make([]byte, 128<<20)
 	defer func() { kept = nil }()
 	runtime.GC()
-	settle(t, usual)
+	settle(t, defaultPercent)
 }
 
 // settle waits until the percentage is what it should be, as nearly as follow keeps it.
@@ -54,7 +54,7 @@ func settle(t *testing.T, want int) {
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
 		p := debug.SetGCPercent(-1)
 		debug.SetGCPercent(p)
-		if !differ(p, want) {
+		if !worthChanging(p, want) {
 			return
 		}
 		if time.Now().After(deadline) {
