@@ -1,9 +1,8 @@
-// Package zoneinfo gives guests the time zones that the host knows, as the files in which programs look for them:
-// TZif (RFC 9636) below /usr/share/zoneinfo. Go's package time knows no place for them under WASI; package guest
-// tells it.
+// Package zoneinfo exposes the host's time zones to guests as TZif files (RFC 9636) under /usr/share/zoneinfo. Go's
+// time package has no default zone directory under WASI, so package guest configures this one.
 //
-// A file is made when it is opened, from what package time says of the zone, and kept: there are some 600, of a few
-// KiB each. Directories are not listed. The package starts no goroutine and is safe for concurrent use.
+// Each file is generated from the time package on first use and then cached. There are about 600, of a few KiB each.
+// Directories cannot be listed. The package starts no goroutines and is safe for concurrent use.
 package zoneinfo
 
 import (
@@ -21,7 +20,7 @@ import (
 
 const dir = "usr/share/zoneinfo"
 
-// Files returns the files of a function with those of time zones. A file of the function's own comes first.
+// Files adds the time zone files to a function's file system. The function's own files take precedence.
 func Files(own fs.FS) fs.FS { return files{own} }
 
 type files struct{ own fs.FS }
@@ -40,11 +39,11 @@ func (f files) Open(name string) (fs.File, error) {
 	return nil, err
 }
 
-var made sync.Map // name of a zone -> its file
+var cache sync.Map // TZif data by zone name
 
-// load returns the file of a zone; nil = there is none of that name.
+// load returns a zone's TZif data, or nil if the zone is unknown.
 func load(name string) []byte {
-	if b, ok := made.Load(name); ok {
+	if b, ok := cache.Load(name); ok {
 		return b.([]byte)
 	}
 	loc, err := time.LoadLocation(name)
@@ -52,40 +51,40 @@ func load(name string) []byte {
 		return nil
 	}
 	b := encode(loc)
-	made.Store(name, b)
+	cache.Store(name, b)
 	return b
 }
 
-// The years whose changes are in a file. What held at the end of the last goes on.
+// The range of years for which transitions are encoded. The last offset stays in effect afterwards.
 const firstYear, lastYear = 1800, 2100
 
-// kind is what holds between two changes.
-type kind struct {
+// localTimeType is the offset and abbreviation in effect between two transitions.
+type localTimeType struct {
 	offset int // seconds east of UTC
-	summer bool
+	isDST  bool
 	name   string
 }
 
 // encode writes a zone as TZif, version 2.
 func encode(loc *time.Location) []byte {
-	var kinds []kind
+	var kinds []localTimeType
 	var at []int64
 	var which []byte
 	for t := time.Date(firstYear, 1, 1, 0, 0, 0, 0, time.UTC).In(loc); t.Year() <= lastYear; {
 		name, offset := t.Zone()
-		i := slices.Index(kinds, kind{offset, t.IsDST(), name})
+		i := slices.Index(kinds, localTimeType{offset, t.IsDST(), name})
 		if i < 0 {
 			i = len(kinds)
-			kinds = append(kinds, kind{offset, t.IsDST(), name})
+			kinds = append(kinds, localTimeType{offset, t.IsDST(), name})
 		}
-		if len(kinds) > 1 && (len(which) == 0 || int(which[len(which)-1]) != i) { // the first holds before the first change
+		if len(kinds) > 1 && (len(which) == 0 || int(which[len(which)-1]) != i) { // type 0 applies before the first transition
 			at, which = append(at, t.Unix()), append(which, byte(i))
 		}
 		_, end := t.ZoneBounds()
 		if end.IsZero() {
 			break
 		}
-		if !end.After(t) { // so it is on the last day of a leap year
+		if !end.After(t) { // ZoneBounds does not advance on the last day of a leap year
 			end = t.Add(24 * time.Hour)
 		}
 		t = end
@@ -100,21 +99,21 @@ func encode(loc *time.Location) []byte {
 		}
 		types = binary.BigEndian.AppendUint32(types, uint32(int32(k.offset)))
 		types = append(types, 0, byte(i))
-		if k.summer {
+		if k.isDST {
 			types[len(types)-2] = 1
 		}
 	}
-	b := header(0, 1, 1) // what readers of version 1 get: UTC
+	b := header(0, 1, 1) // minimal version 1 block: UTC only
 	b = append(b, 0, 0, 0, 0, 0, 0, 0)
 	b = append(b, header(len(at), len(kinds), len(names))...)
 	for _, t := range at {
 		b = binary.BigEndian.AppendUint64(b, uint64(t))
 	}
 	b = append(append(append(b, which...), types...), names...)
-	return append(b, "\n\n"...) // no rule for the time after the last change
+	return append(b, "\n\n"...) // empty footer: no rule after the last transition
 }
 
-// header begins a block with so many changes, kinds, and bytes of names.
+// header returns a TZif header with the given counts of transitions, time types and abbreviation bytes.
 func header(changes, kinds, names int) []byte {
 	b := append([]byte("TZif2"), make([]byte, 15)...)
 	for _, n := range []int{0, 0, 0, changes, kinds, names} {
