@@ -1,26 +1,25 @@
-// Package handover lets a new process take over from a running one without a moment in which nobody
-// answers: it starts the successor, passes it the sockets, and steers the packets of QUIC.
+// Package handover replaces a running process without downtime. It starts the new process (the successor), passes it
+// the sockets of the old one (the predecessor), and steers QUIC packets between the two.
 //
-// The two talk over a pair of Unix sockets, one line of JSON a word:
+// The processes exchange newline-delimited JSON messages over a Unix socket pair:
 //
 //	predecessor                               successor
-//	offer, with copies of the TCP sockets ──► reads its settings, opens other ports that they name
+//	offer, with copies of the sockets ──────► reads its configuration and opens any new ports
 //	                                      ◄── prepared
-//	gives up what only one may have
-//	go ──────────────────────────────────────► opens it, and becomes ready
-//	                                      ◄── loading, with how far it is, again and again
+//	releases its exclusive resources
+//	go ─────────────────────────────────────► acquires them and starts up
+//	                                      ◄── loading (repeated progress reports)
 //	                                      ◄── ready
-//	ends its own work, and exits (the end of the connection tells)
+//	finishes in-flight work and exits, which closes the connection
 //
-// A successor that can't go on says failed, and why, at any point before ready. The first programs say and hear
-// neither that word nor loading: the offer says whether the predecessor listens, and prepared whether the
-// successor speaks.
+// The successor may send "failed" with a reason at any time before "ready". Early releases support neither "failed" nor
+// "loading", so the predecessor advertises support in its offer and the successor in "prepared".
 //
-// UDP sockets are different: a packet belongs to the process that has its connection. Each process has
-// a socket of its own on the port, and the kernel chooses by the connection id, whose first four bytes
-// are the process's mark (Steer).
+// UDP sockets cannot simply be shared, because each packet must reach the process that owns its connection. Each
+// process has its own socket on the port, and the kernel selects one by the Mark in the first four bytes of the
+// connection ID (see Steer).
 //
-// It knows nothing of what a node does meanwhile, and starts no goroutine but the one that waits for the child.
+// The package is independent of the node's logic. Its only goroutine waits for the child process.
 package handover
 
 import (
@@ -36,42 +35,42 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// envFD tells a successor which descriptor leads to its predecessor.
+// envFD names the environment variable that holds the file descriptor connected to the predecessor.
 const envFD = "PERIGEE_PREDECESSOR_FD"
 
 // MarkSize is the length of a process's mark in its connection ids.
 const MarkSize = 4
 
-// Mark begins all connection ids of a process.
+// Mark is the prefix of all QUIC connection IDs of one process.
 type Mark [MarkSize]byte
 
-// NewMark makes one by chance.
+// NewMark returns a random Mark.
 func NewMark() (m Mark) {
 	_, _ = rand.Read(m[:]) // never fails
 	return m
 }
 
-// Offer is what a predecessor passes on.
+// Offer is the first message from the predecessor to the successor.
 type Offer struct {
-	Mark    Mark   `json:"mark"`    // the predecessor's
-	Own     Mark   `json:"own"`     // the mark that the successor is to use
-	Trouble string `json:"trouble"` // why another successor failed; "" = none did
+	Mark    Mark   `json:"mark"`    // the predecessor's mark
+	Own     Mark   `json:"own"`     // the mark assigned to the successor
+	Trouble string `json:"trouble"` // error of an earlier failed successor, if any
 
-	// Patient says that the predecessor waits for as long as it hears of progress. Those that are not end a
-	// successor that is not ready a minute after go.
+	// Patient means that the predecessor waits as long as the successor reports progress. Older predecessors terminate
+	// a successor that is not ready one minute after "go".
 	Patient bool     `json:"patient,omitempty"`
-	Holds   []string `json:"holds,omitempty"` // names of ports that it gives up before go
+	Holds   []string `json:"holds,omitempty"` // names of the ports that the predecessor releases before "go"
 }
 
-// word is one line between the two.
-type word struct {
+// message is one JSON line of the handover protocol.
+type message struct {
 	Offer   *Offer   `json:"offer,omitempty"`
 	Sockets []string `json:"sockets,omitempty"` // names, in the order of the descriptors
 	Is      string   `json:"is,omitempty"`
-	Tells   bool     `json:"tells,omitempty"` // with prepared: it will say how far it is
-	Done    int      `json:"done,omitempty"`  // with loading: what is loaded,
-	Of      int      `json:"of,omitempty"`    // how much there is to load
-	Why     string   `json:"why,omitempty"`   // with failed
+	Tells   bool     `json:"tells,omitempty"` // in "prepared": the successor will report progress
+	Done    int      `json:"done,omitempty"`  // in "loading": number of functions loaded
+	Of      int      `json:"of,omitempty"`    // in "loading": total number of functions
+	Why     string   `json:"why,omitempty"`   // in "failed": the error text
 }
 
 const (
@@ -82,29 +81,29 @@ const (
 	isFailed   = "failed"
 )
 
-// maxSockets and maxWord bound the first message.
+// maxSockets and maxMessageSize limit the offer message.
 const (
-	maxSockets = 16
-	maxWord    = 4 << 10
+	maxSockets     = 16
+	maxMessageSize = 4 << 10
 )
 
-// line is one end of the pair.
-type line struct {
+// channel is one end of the socket pair between the two processes.
+type channel struct {
 	conn *net.UnixConn
 	dec  *json.Decoder
 }
 
-func newLine(conn *net.UnixConn) *line { return &line{conn, json.NewDecoder(conn)} }
+func newChannel(conn *net.UnixConn) *channel { return &channel{conn, json.NewDecoder(conn)} }
 
-func (l *line) say(w word) error { return json.NewEncoder(l.conn).Encode(w) }
+func (l *channel) send(w message) error { return json.NewEncoder(l.conn).Encode(w) }
 
-// errFailed is what a successor says of itself.
+// errFailed is an error reported by the successor.
 type errFailed string
 
 func (e errFailed) Error() string { return string(e) }
 
-// hear waits for one of some words, at most for d (0 = for ever).
-func (l *line) hear(d time.Duration, is ...string) (w word, err error) {
+// receive waits up to d for a message of one of the given types. A d of 0 means no timeout.
+func (l *channel) receive(d time.Duration, is ...string) (w message, err error) {
 	var until time.Time
 	if d > 0 {
 		until = time.Now().Add(d)
@@ -114,22 +113,22 @@ func (l *line) hear(d time.Duration, is ...string) (w word, err error) {
 	}
 	switch err := l.dec.Decode(&w); {
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return w, fmt.Errorf("it did not say %q within %v: %w", is[0], d, err)
+		return w, fmt.Errorf("no handover message %q within %v: %w", is[0], d, err)
 	case err != nil:
-		return w, fmt.Errorf("it ended before it said %q: %w", is[0], err)
+		return w, fmt.Errorf("connection closed before handover message %q: %w", is[0], err)
 	case w.Is == isFailed:
 		return w, errFailed(w.Why)
 	case !slices.Contains(is, w.Is):
-		return w, fmt.Errorf("it said %q and not %q", w.Is, is[0])
+		return w, fmt.Errorf("unexpected handover message %q, expected %q", w.Is, is[0])
 	}
 	return w, nil
 }
 
-// pair makes the two ends: one for this process, and a file for the child.
-func pair() (*net.UnixConn, *os.File, error) {
+// socketPair returns a connected Unix socket for this process and its other end as a file for the child.
+func socketPair() (*net.UnixConn, *os.File, error) {
 	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
 	if err != nil {
-		return nil, nil, fmt.Errorf("make a pair of sockets: %w", err)
+		return nil, nil, fmt.Errorf("create socket pair: %w", err)
 	}
 	unix.CloseOnExec(fds[0])
 	unix.CloseOnExec(fds[1])

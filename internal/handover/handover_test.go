@@ -35,7 +35,7 @@ func succeed(p *Predecessor, how string) error {
 	}
 	if how == "silent" { // as the first programs were
 		p.Patient = false
-		if err := errors.Join(p.line.say(word{Is: isPrepared}), second(p.line.hear(0, isGo))); err != nil {
+		if err := errors.Join(p.channel.send(message{Is: isPrepared}), second(p.channel.receive(0, isGo))); err != nil {
 			return err
 		}
 	} else if err := p.AwaitGo(); err != nil {
@@ -116,7 +116,7 @@ func TestHandover(t *testing.T) {
 	if want := fmt.Sprintf("%x %x none yet ", offer.Mark, offer.Own); string(b[:n]) != want {
 		t.Errorf("got %q, want %q", b[:n], want)
 	}
-	s.line.conn.Close() // as if this process had ended
+	s.channel.conn.Close() // as if this process had ended
 	if _, err := io.ReadAll(c); err != nil {
 		t.Error(err)
 	}
@@ -129,7 +129,7 @@ func TestHandover(t *testing.T) {
 // TestFailures has successors end too early.
 func TestFailures(t *testing.T) {
 	s, _, _ := start(t, "unprepared")
-	if err := s.AwaitPrepared(10 * time.Second); err == nil || !strings.Contains(err.Error(), "the new process ended") {
+	if err := s.AwaitPrepared(10 * time.Second); err == nil || !strings.Contains(err.Error(), "the new process exited") {
 		t.Errorf("unprepared: %v", err)
 	}
 	s, l, _ := start(t, "unready")
@@ -139,7 +139,7 @@ func TestFailures(t *testing.T) {
 	if err := s.Go(); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.AwaitReady(10*time.Second, 10*time.Second); err == nil || !strings.Contains(err.Error(), "the new process ended") {
+	if err := s.AwaitReady(10*time.Second, 10*time.Second); err == nil || !strings.Contains(err.Error(), "the new process exited") {
 		t.Errorf("unready: %v", err)
 	}
 	go func() {
@@ -175,7 +175,7 @@ func TestPatience(t *testing.T) {
 		want          string // "" = it becomes ready
 	}{
 		"loads":    {1500 * time.Millisecond, time.Nanosecond, ""},
-		"stuck":    {100 * time.Millisecond, time.Minute, "no further within 100ms: 3 of 9"},
+		"stuck":    {100 * time.Millisecond, time.Minute, "no progress within 100ms: 3 of 9"},
 		"silent":   {time.Nanosecond, time.Minute, ""},
 		"gives up": {time.Minute, time.Minute, "my disk is full"},
 	} {

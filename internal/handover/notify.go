@@ -6,14 +6,14 @@ import (
 	"os"
 )
 
-// Notify tells systemd something of this service (sd_notify): "MAINPID=7" before this process ends and
-// leaves another. Without systemd it does nothing.
+// Notify sends an sd_notify message to systemd, such as "MAINPID=7" before this process exits in favor of its
+// successor. It does nothing when not running under systemd.
 func Notify(state string) error {
 	path := os.Getenv("NOTIFY_SOCKET")
 	if path == "" {
 		return nil
 	}
-	if path[0] == '@' { // Linux's namespace without files
+	if path[0] == '@' { // Linux abstract socket namespace
 		path = "\x00" + path[1:]
 	}
 	c, err := net.DialUnix("unixgram", nil, &net.UnixAddr{Name: path, Net: "unixgram"})

@@ -16,49 +16,49 @@ import (
 // Predecessor is the process that this one takes over from.
 type Predecessor struct {
 	Offer
-	line      *line
-	listeners map[string]net.Listener
-	packets   map[string]net.PacketConn
-	went      time.Time // when it said go
+	channel    *channel
+	listeners  map[string]net.Listener
+	packets    map[string]net.PacketConn
+	releasedAt time.Time // when "go" was received
 }
 
-// Inherit returns the process that started this one to take over; nil if none did.
+// Inherit returns the predecessor, or nil if this process was not started by a handover.
 func Inherit() (*Predecessor, error) {
 	v := os.Getenv(envFD)
 	if v == "" {
 		return nil, nil
 	}
-	os.Unsetenv(envFD) // not for the children of this process
+	os.Unsetenv(envFD) // child processes must not inherit it
 	fd, err := strconv.Atoi(v)
 	if err != nil || fd < 3 {
-		return nil, fmt.Errorf("%s=%s is no descriptor", envFD, v)
+		return nil, fmt.Errorf("invalid file descriptor in %s=%s", envFD, v)
 	}
 	unix.CloseOnExec(fd)
 	conn, err := unixConn(os.NewFile(uintptr(fd), "predecessor"))
 	if err != nil {
-		return nil, fmt.Errorf("reach the process before this one: %w", err)
+		return nil, fmt.Errorf("connect to the old process: %w", err)
 	}
-	p := &Predecessor{line: newLine(conn), listeners: map[string]net.Listener{}, packets: map[string]net.PacketConn{}}
-	if err := p.take(conn); err != nil {
+	p := &Predecessor{channel: newChannel(conn), listeners: map[string]net.Listener{}, packets: map[string]net.PacketConn{}}
+	if err := p.readOffer(conn); err != nil {
 		conn.Close()
 		return nil, fmt.Errorf("take over the sockets: %w", err)
 	}
 	return p, nil
 }
 
-// take reads the offer.
-func (p *Predecessor) take(conn *net.UnixConn) error {
-	b, oob := make([]byte, maxWord), make([]byte, unix.CmsgSpace(4*maxSockets))
+// readOffer receives the offer and the socket descriptors sent with it.
+func (p *Predecessor) readOffer(conn *net.UnixConn) error {
+	b, oob := make([]byte, maxMessageSize), make([]byte, unix.CmsgSpace(4*maxSockets))
 	n, oobn, _, _, err := conn.ReadMsgUnix(b, oob)
 	if err != nil {
 		return err
 	}
-	var w word
+	var w message
 	if err := json.Unmarshal(b[:n], &w); err != nil {
 		return err
 	}
 	if w.Offer == nil {
-		return fmt.Errorf("no offer in %q", b[:n])
+		return fmt.Errorf("handover message %q contains no offer", b[:n])
 	}
 	p.Offer = *w.Offer
 	messages, err := unix.ParseSocketControlMessage(oob[:oobn])
@@ -74,18 +74,18 @@ func (p *Predecessor) take(conn *net.UnixConn) error {
 		fds = append(fds, more...)
 	}
 	if len(fds) != len(w.Sockets) {
-		return fmt.Errorf("%d sockets for %d names", len(fds), len(w.Sockets))
+		return fmt.Errorf("received %d sockets for %d names", len(fds), len(w.Sockets))
 	}
 	for i, fd := range fds {
 		unix.CloseOnExec(fd)
-		if err := p.keep(w.Sockets[i], os.NewFile(uintptr(fd), w.Sockets[i])); err != nil {
+		if err := p.adoptSocket(w.Sockets[i], os.NewFile(uintptr(fd), w.Sockets[i])); err != nil {
 			return fmt.Errorf("%s: %w", w.Sockets[i], err)
 		}
 	}
 	return nil
 }
 
-func (p *Predecessor) keep(name string, f *os.File) error {
+func (p *Predecessor) adoptSocket(name string, f *os.File) error {
 	defer f.Close()
 	if l, err := net.FileListener(f); err == nil {
 		p.listeners[name] = l
@@ -96,11 +96,10 @@ func (p *Predecessor) keep(name string, f *os.File) error {
 		return err
 	}
 	p.packets[name] = c
-	return drain(c) // the first releases hand on what is in it
+	return drain(c) // early releases pass the socket without draining it
 }
 
-// Listener returns the listener of a name and gives it away; nil if there is none. It is for a nil
-// Predecessor, too.
+// Listener transfers ownership of the named listener to the caller. It returns nil if there is none or p is nil.
 func (p *Predecessor) Listener(name string) net.Listener {
 	if p == nil {
 		return nil
@@ -120,39 +119,38 @@ func (p *Predecessor) PacketConn(name string) net.PacketConn {
 	return c
 }
 
-// AwaitGo says that this process can use its settings, and waits until it may open what only one process may
-// have.
+// AwaitGo reports that this process has validated its configuration, then waits for the predecessor to release its
+// exclusive resources.
 func (p *Predecessor) AwaitGo() error {
-	if err := p.line.say(word{Is: isPrepared, Tells: true}); err != nil {
+	if err := p.channel.send(message{Is: isPrepared, Tells: true}); err != nil {
 		return err
 	}
-	if _, err := p.line.hear(0, isGo); err != nil {
-		return fmt.Errorf("the process before this one: %w", err)
+	if _, err := p.channel.receive(0, isGo); err != nil {
+		return fmt.Errorf("wait for the old process: %w", err)
 	}
-	p.went = time.Now()
+	p.releasedAt = time.Now()
 	return nil
 }
 
-// SinceGo returns how long this process has had what only one may have.
-func (p *Predecessor) SinceGo() time.Duration { return time.Since(p.went) }
+// SinceGo returns the time since the predecessor released its exclusive resources.
+func (p *Predecessor) SinceGo() time.Duration { return time.Since(p.releasedAt) }
 
-// Loading says how far this process is. A predecessor that does not listen to that is not told.
+// Loading reports startup progress, if the predecessor supports progress messages.
 func (p *Predecessor) Loading(done, of int) error {
 	if !p.Patient {
 		return nil
 	}
-	return p.line.say(word{Is: isLoading, Done: done, Of: of})
+	return p.channel.send(message{Is: isLoading, Done: done, Of: of})
 }
 
-// Failed says why this process can't take over. It is for a nil Predecessor, too, and for one that does not
-// listen any more.
+// Failed tells the predecessor why this process cannot take over. It does nothing if p is nil or disconnected.
 func (p *Predecessor) Failed(err error) {
 	if p != nil {
-		_ = p.line.say(word{Is: isFailed, Why: err.Error()})
+		_ = p.channel.send(message{Is: isFailed, Why: err.Error()})
 	}
 }
 
-// Ready says that this process serves, and closes the sockets that nobody took.
+// Ready closes any unclaimed sockets and tells the predecessor that this process is serving.
 func (p *Predecessor) Ready() error {
 	for _, l := range p.listeners {
 		l.Close()
@@ -160,12 +158,12 @@ func (p *Predecessor) Ready() error {
 	for _, c := range p.packets {
 		c.Close()
 	}
-	return p.line.say(word{Is: isReady})
+	return p.channel.send(message{Is: isReady})
 }
 
-// AwaitEnd returns when the predecessor has ended, or ctx.
+// AwaitEnd blocks until the predecessor exits or ctx is done.
 func (p *Predecessor) AwaitEnd(ctx context.Context) {
-	defer context.AfterFunc(ctx, func() { p.line.conn.Close() })()
-	_, _ = io.Copy(io.Discard, p.line.conn) // it says no more
-	p.line.conn.Close()
+	defer context.AfterFunc(ctx, func() { p.channel.conn.Close() })()
+	_, _ = io.Copy(io.Discard, p.channel.conn) // no more messages are expected; wait for EOF
+	p.channel.conn.Close()
 }

@@ -8,15 +8,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Steering says which packets of a port with two sockets are the second's.
+// Steering describes how to divide a port's packets between its two sockets.
 type Steering struct {
-	Mark        Mark // at the beginning of the connection id
-	MarkedFirst bool // marked packets go to the first socket and all others to the second; else the other way
-	PlainFirst  bool // so do those that are not QUIC's and belong to no connection; else they go to the second
+	Mark        Mark // connection ID prefix to match
+	MarkedFirst bool // matching packets go to the first socket and other QUIC packets to the second; false swaps them
+	PlainFirst  bool // non-QUIC packets go to the first socket instead of the second
 }
 
-// drain drops what came to a second socket before packets were steered. Its process would tell their senders that it
-// knows no such connection.
+// drain discards packets that reached the second socket before steering was set up. The new process would otherwise
+// reset their connections as unknown.
 func drain(second net.PacketConn) error {
 	raw, err := rawOf(second)
 	if err != nil {
@@ -25,14 +25,14 @@ func drain(second net.PacketConn) error {
 	return raw.Read(func(fd uintptr) bool {
 		for {
 			if _, _, err := unix.Recvfrom(int(fd), make([]byte, 1), unix.MSG_DONTWAIT); err != nil {
-				return true // there is no more
+				return true // the socket is empty
 			}
 		}
 	})
 }
 
 func rawOf(c net.PacketConn) (syscall.RawConn, error) {
-	f, ok := c.(filer)
+	f, ok := c.(syscallConner)
 	if !ok {
 		return nil, fmt.Errorf("%T has no descriptor", c)
 	}

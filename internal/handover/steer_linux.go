@@ -12,11 +12,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Sibling opens a second socket on the port of an open one, for a successor. What comes goes on to the
-// first, but for what Steer names.
+// Sibling opens a second socket on first's port for the successor. Packets are divided according to the Steering.
 //
-// Ports are opened for one process alone, so that a second node on them is refused; from here to Alone
-// another socket of the same user could be opened on this one.
+// Ports are normally bound exclusively, so that a second node fails to start on them. Between Sibling and Alone, any
+// process of the same user could bind the port.
 func Sibling(first net.PacketConn, to Steering) (net.PacketConn, error) {
 	raw, err := rawOf(first)
 	if err != nil {
@@ -25,7 +24,7 @@ func Sibling(first net.PacketConn, to Steering) (net.PacketConn, error) {
 	if err := reuse(raw, 1); err != nil {
 		return nil, fmt.Errorf("share the port: %w", err)
 	}
-	// Until it is told otherwise the kernel goes on as after the upgrade before this one, or by chance.
+	// Steer before binding. Otherwise the kernel would use the previous upgrade's filter or pick a socket arbitrarily.
 	_ = Steer(first, to) // fails where the port was never shared
 	lc := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error { return reuse(c, 1) }}
 	second, err := lc.ListenPacket(context.Background(), "udp", first.LocalAddr().String())
@@ -35,14 +34,14 @@ func Sibling(first net.PacketConn, to Steering) (net.PacketConn, error) {
 		}
 	}
 	if err != nil {
-		_ = reuse(raw, 0) // as it was
+		_ = reuse(raw, 0) // restore exclusive use
 		return nil, fmt.Errorf("open the port %s a second time: %w", first.LocalAddr(), err)
 	}
 	return second, nil
 }
 
-// Alone lets no other socket on the port any more. It is for when the other one is closed: the kernel
-// steers between sockets only as long as they let others in.
+// Alone makes the port exclusive again. Call it only after the other socket is closed, because the kernel steers
+// packets only while SO_REUSEPORT is set.
 func Alone(c net.PacketConn) error {
 	raw, err := rawOf(c)
 	if err != nil {
@@ -51,7 +50,7 @@ func Alone(c net.PacketConn) error {
 	return reuse(raw, 0)
 }
 
-// Steer says which packets of a port with two sockets go to which. It may be called on either.
+// Steer installs the filter that divides packets between a port's two sockets. It may be called on either socket.
 func Steer(socket net.PacketConn, to Steering) error {
 	raw, err := rawOf(socket)
 	if err != nil {
@@ -75,7 +74,7 @@ func Steer(socket net.PacketConn, to Steering) error {
 	return nil
 }
 
-// program returns the number of a socket: 0 for the first. A load beyond the end of a packet gives 0.
+// program assembles a BPF program that returns a socket index, 0 for the first. Packets that are too short yield 0.
 func (s Steering) program() ([]bpf.RawInstruction, error) {
 	mark := binary.BigEndian.Uint32(s.Mark[:])
 	marked, other, plain := uint32(1), uint32(0), uint32(1)

@@ -7,13 +7,13 @@ import (
 	"net"
 )
 
-var errSteer = errors.New("this system can't steer the packets of one port to two processes: stop the node and start it again")
+var errSteer = errors.New("zero-downtime upgrades require Linux: stop the node and start it again")
 
-// Sibling is not possible here.
+// Sibling is not supported on this platform.
 func Sibling(net.PacketConn, Steering) (net.PacketConn, error) { return nil, errSteer }
 
-// Steer is not possible here.
+// Steer is not supported on this platform.
 func Steer(net.PacketConn, Steering) error { return errSteer }
 
-// Alone has nothing to do here.
+// Alone does nothing on this platform.
 func Alone(net.PacketConn) error { return nil }

@@ -14,34 +14,34 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// filer is a socket whose descriptor can be had; net's are.
-type filer interface {
+// syscallConner is a socket that exposes its file descriptor, as those of package net do.
+type syscallConner interface {
 	SyscallConn() (syscall.RawConn, error)
 }
 
-// Successor is a process that is to take over. Its methods are for one goroutine, but for Kill.
+// Successor is the new process in a handover. Only Kill may be called concurrently with other methods.
 type Successor struct {
-	Mark Mark // the mark of its connections
+	Mark Mark // prefix of its connection IDs
 
-	cmd  *exec.Cmd
-	line *line
-	done chan struct{} // closed when the process has ended
-	err  error         // why; read after done
-	once sync.Once
+	cmd     *exec.Cmd
+	channel *channel
+	done    chan struct{} // closed when the process exits
+	err     error         // exit error; valid after done is closed
+	once    sync.Once
 
-	tells bool // how far it is
+	reportsProgress bool
 }
 
-// Start starts a program with the arguments and hands it copies of the sockets, by name: listeners of
-// TCP, and UDP sockets that Sibling made. This process keeps its own.
+// Start runs program and passes it duplicates of the named sockets, which are TCP listeners or UDP sockets from
+// Sibling. This process keeps its own descriptors.
 func Start(program string, args []string, offer Offer, sockets map[string]any) (*Successor, error) {
-	conn, child, err := pair()
+	conn, child, err := socketPair()
 	if err != nil {
 		return nil, err
 	}
 	defer child.Close()
 	cmd := exec.Command(program, args...)
-	cmd.Args[0] = os.Args[0] // as people know it, whatever the path
+	cmd.Args[0] = os.Args[0] // keep the process name that operators see
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	cmd.ExtraFiles = []*os.File{child}
 	cmd.Env = append(os.Environ(), envFD+"=3")
@@ -49,7 +49,7 @@ func Start(program string, args []string, offer Offer, sockets map[string]any) (
 		conn.Close()
 		return nil, fmt.Errorf("start %s: %w", program, err)
 	}
-	s := &Successor{Mark: offer.Own, cmd: cmd, line: newLine(conn), done: make(chan struct{})}
+	s := &Successor{Mark: offer.Own, cmd: cmd, channel: newChannel(conn), done: make(chan struct{})}
 	go func() {
 		s.err = cmd.Wait()
 		close(s.done)
@@ -62,11 +62,11 @@ func Start(program string, args []string, offer Offer, sockets map[string]any) (
 }
 
 func sendOffer(conn *net.UnixConn, offer Offer, sockets map[string]any) error {
-	w := word{Offer: &offer}
+	w := message{Offer: &offer}
 	var fds []int
 	var raws []syscall.RawConn
 	for name, s := range sockets {
-		f, ok := s.(filer)
+		f, ok := s.(syscallConner)
 		if !ok {
 			return fmt.Errorf("%s is a %T, which has no descriptor", name, s)
 		}
@@ -80,12 +80,13 @@ func sendOffer(conn *net.UnixConn, offer Offer, sockets map[string]any) error {
 	if err != nil {
 		return err
 	}
-	// Not by exec's own means, which set a descriptor to block: Accept in this process would, too.
+	// Send the descriptors with SCM_RIGHTS. exec.Cmd.ExtraFiles would switch them to blocking mode, which would also
+	// affect Accept in this process.
 	send := func() error {
 		_, _, err := conn.WriteMsgUnix(b, unix.UnixRights(fds...), nil)
 		return err
 	}
-	for _, raw := range raws { // each stays open until the copies are made
+	for _, raw := range raws { // nested Control calls keep every descriptor open until it is sent
 		inner := send
 		send = func() (err error) {
 			cerr := raw.Control(func(fd uintptr) { fds = append([]int{int(fd)}, fds...); err = inner() })
@@ -95,36 +96,36 @@ func sendOffer(conn *net.UnixConn, offer Offer, sockets map[string]any) error {
 	return send()
 }
 
-// PID returns the process's number.
+// PID returns the process ID.
 func (s *Successor) PID() int { return s.cmd.Process.Pid }
 
-// AwaitPrepared waits until it has found that it can use its settings, at most for d.
+// AwaitPrepared waits up to d for the successor to validate its configuration.
 func (s *Successor) AwaitPrepared(d time.Duration) error {
-	w, err := s.hear(d, isPrepared)
-	s.tells = w.Tells
+	w, err := s.receive(d, isPrepared)
+	s.reportsProgress = w.Tells
 	return err
 }
 
-// Tells reports whether it is of a release that tells how far it is. The first ones don't, nor do they take a socket
-// of Unix. It is for a nil Successor, too, and for after AwaitPrepared.
-func (s *Successor) Tells() bool { return s != nil && s.tells }
+// Tells reports whether the successor sends progress messages. Early releases do not, and cannot inherit a Unix socket
+// either. The result is valid after AwaitPrepared, and false for a nil Successor.
+func (s *Successor) Tells() bool { return s != nil && s.reportsProgress }
 
-// Go tells it that what only one process may have is free now.
-func (s *Successor) Go() error { return s.line.say(word{Is: isGo}) }
+// Go tells the successor that the exclusive resources have been released.
+func (s *Successor) Go() error { return s.channel.send(message{Is: isGo}) }
 
-// AwaitReady waits until it could serve: for as long as it gets on, with at most stall from one step to the next.
-// One that does not tell has silent for all.
+// AwaitReady waits until the successor can serve requests, and fails if it makes no progress for stall. For a successor
+// that does not report progress, silent is the total timeout.
 func (s *Successor) AwaitReady(stall, silent time.Duration) error {
-	if !s.tells {
-		_, err := s.hear(silent, isReady)
+	if !s.reportsProgress {
+		_, err := s.receive(silent, isReady)
 		return err
 	}
-	last := word{}
+	last := message{}
 	for moved := time.Now(); ; {
-		w, err := s.hear(max(time.Nanosecond, stall-time.Since(moved)), isReady, isLoading)
+		w, err := s.receive(max(time.Nanosecond, stall-time.Since(moved)), isReady, isLoading)
 		switch {
 		case errors.Is(err, os.ErrDeadlineExceeded):
-			return fmt.Errorf("the new process got no further within %v: %d of %d functions are loaded", stall, last.Done, last.Of)
+			return fmt.Errorf("the new process made no progress within %v: %d of %d functions are loaded", stall, last.Done, last.Of)
 		case err != nil || w.Is == isReady:
 			return err
 		case w.Done != last.Done || w.Of != last.Of:
@@ -133,8 +134,8 @@ func (s *Successor) AwaitReady(stall, silent time.Duration) error {
 	}
 }
 
-func (s *Successor) hear(d time.Duration, is ...string) (word, error) {
-	w, err := s.line.hear(d, is...)
+func (s *Successor) receive(d time.Duration, is ...string) (message, error) {
+	w, err := s.channel.receive(d, is...)
 	var failed errFailed
 	if err == nil || errors.As(err, &failed) {
 		return w, err
@@ -142,29 +143,28 @@ func (s *Successor) hear(d time.Duration, is ...string) (word, error) {
 	select {
 	case <-s.done:
 		if s.err != nil {
-			return w, fmt.Errorf("the new process ended (%w)", s.err)
+			return w, fmt.Errorf("the new process exited (%w)", s.err)
 		}
-		return w, errors.New("the new process ended")
-	case <-time.After(100 * time.Millisecond): // for its end, if that is why
+		return w, errors.New("the new process exited")
+	case <-time.After(100 * time.Millisecond): // allow time to collect the exit status
 		return w, fmt.Errorf("the new process: %w", err)
 	}
 }
 
-// End has a successor that is not to take over end in good order, so that nothing is blamed for its death, and
-// kills it after d.
+// End stops the successor gracefully, so that its exit is not recorded as a crash, and kills it after d.
 func (s *Successor) End(d time.Duration) {
-	_ = s.cmd.Process.Signal(syscall.SIGTERM) // it has ended already, at worst
+	_ = s.cmd.Process.Signal(syscall.SIGTERM) // the process may already have exited
 	late := time.AfterFunc(d, func() { _ = s.cmd.Process.Kill() })
 	defer late.Stop()
 	<-s.done
 	s.Kill()
 }
 
-// Kill ends a successor that failed, and waits until it has. It may be called more than once.
+// Kill kills the successor and waits for it to exit. It is idempotent.
 func (s *Successor) Kill() {
 	s.once.Do(func() {
-		_ = s.cmd.Process.Kill() // it has ended already, at worst
+		_ = s.cmd.Process.Kill() // the process may already have exited
 		<-s.done
-		s.line.conn.Close()
+		s.channel.conn.Close()
 	})
 }
