@@ -1,6 +1,5 @@
-// Package digest computes the BLAKE3 digests that name bundles, records and keys. It is a package
-// of its own, since every package that names things needs it and the vocabulary imports only the
-// standard library.
+// Package digest computes the BLAKE3 digests that identify bundles, records and keys. It is separate from the root
+// package, which imports only the standard library.
 package digest
 
 import (
@@ -17,7 +16,7 @@ func Sum(b []byte) perigee.Digest { return blake3.Sum256(b) }
 // New returns a hash whose Sum is a digest of 32 bytes.
 func New() hash.Hash { return blake3.New() }
 
-// Of returns the digest of what was written to h, which New made.
+// Of returns the digest of the data written to h, which must come from New.
 func Of(h hash.Hash) (d perigee.Digest) {
 	h.Sum(d[:0])
 	return d

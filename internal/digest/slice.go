@@ -12,47 +12,46 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Content can be checked slice by slice against the digest of all of it: BLAKE3 is a tree, and a slice
-// travels with the nodes on its way to the root (the Bao slice format, with one chunk group a slice).
+// BLAKE3 is a Merkle tree, so each slice of a blob can be verified against the digest of the whole. A sealed slice
+// includes its Merkle proof, in the Bao slice format with one chunk group per slice.
 
 const (
-	group = 7 // log2 of the chunks of 1 KiB in a slice
+	group = 7 // log2 of the number of 1 KiB chunks per slice
 
 	// SliceSize is the size of all slices but the last, in bytes.
 	SliceSize = 1 << (10 + group)
 
-	// MaxSealed is the most that a sealed slice has: the slice, the size of the content, and two nodes for
-	// each level of the tallest tree there can be.
+	// MaxSealed is the maximum size of a sealed slice: the data, the content length, and two hashes per tree level.
 	MaxSealed = SliceSize + 8 + 64*(64-10-group)
 )
 
 // ErrSlice is returned for a sealed slice that does not belong to the content.
-var ErrSlice = errors.New("it is not a slice of this content")
+var ErrSlice = errors.New("slice does not match the content digest")
 
-// Slices returns how many slices content of a size has.
+// Slices returns the number of slices in size bytes of content.
 func Slices(size int64) int { return int((size + SliceSize - 1) / SliceSize) }
 
-// Span returns where slice i of content of a size begins, and its length.
+// Span returns the offset and length of slice i in size bytes of content.
 func Span(size int64, i int) (at, length int64) {
 	at = int64(i) * SliceSize
 	return at, min(SliceSize, size-at)
 }
 
-// Tree reads content of a size and returns its digest and the inner nodes of its tree, 64 bytes a slice.
-// It does not notice content that goes on.
+// Tree reads size bytes and returns the inner nodes of their Merkle tree, 64 bytes per slice, and their digest. It does
+// not detect trailing data.
 func Tree(r io.Reader, size int64) ([]byte, perigee.Digest, error) {
-	nodes := make(fixed, bao.EncodedSize(int(size), group, true))
+	nodes := make(fixedBuffer, bao.EncodedSize(int(size), group, true))
 	d, err := bao.Encode(nodes, r, size, group, true)
 	return nodes, d, err
 }
 
-// fixed is a buffer of a known size.
-type fixed []byte
+// fixedBuffer is a fixed-size io.WriterAt.
+type fixedBuffer []byte
 
 // WriteAt implements io.WriterAt.
-func (b fixed) WriteAt(p []byte, at int64) (int, error) { return copy(b[at:], p), nil }
+func (b fixedBuffer) WriteAt(p []byte, at int64) (int, error) { return copy(b[at:], p), nil }
 
-// Seal returns slice i with what proves that it belongs to the content whose tree this is.
+// Seal returns slice i together with its Merkle proof from tree.
 func Seal(slice []byte, tree []byte, i int) ([]byte, error) {
 	var out bytes.Buffer
 	out.Grow(MaxSealed)
@@ -71,7 +70,7 @@ func Unseal(sealed []byte, d perigee.Digest, size int64, i int) ([]byte, error) 
 	}
 	at, length := Span(size, i)
 	slice, _ := bao.VerifySlice(sealed, group, uint64(at), uint64(length), d)
-	if int64(len(slice)) != length { // what it says beside the slice is true of one whose last bytes were zeros and were cut off
+	if int64(len(slice)) != length { // VerifySlice's boolean result wrongly accepts a slice whose trailing zeros were truncated
 		return nil, fmt.Errorf("slice %d: %w", i, ErrSlice)
 	}
 	return slice, nil

@@ -293,11 +293,11 @@ func TestFetchLies(t *testing.T) {
 		words   string
 		outcome string
 	}{
-		"another bundle": {sender(t, whole(t, other), func(b []byte) []byte { return b }), "not a slice", sliceWrong},
-		"a bit flipped":  {sender(t, whole(t, p), func(b []byte) []byte { b[len(b)/2] ^= 1; return b }), "not a slice", sliceWrong},
-		"cut":            {sender(t, whole(t, p), func(b []byte) []byte { return b[:len(b)-100] }), "not a slice", sliceWrong},
-		"longer":         {sender(t, whole(t, p), func(b []byte) []byte { return append(b, make([]byte, 1<<20)...) }), "not a slice", sliceWrong},
-		"nothing":        {member.Says(http.StatusOK, nil), "not a slice", sliceWrong},
+		"another bundle": {sender(t, whole(t, other), func(b []byte) []byte { return b }), "slice does not match", sliceWrong},
+		"a bit flipped":  {sender(t, whole(t, p), func(b []byte) []byte { b[len(b)/2] ^= 1; return b }), "slice does not match", sliceWrong},
+		"cut":            {sender(t, whole(t, p), func(b []byte) []byte { return b[:len(b)-100] }), "slice does not match", sliceWrong},
+		"longer":         {sender(t, whole(t, p), func(b []byte) []byte { return append(b, make([]byte, 1<<20)...) }), "slice does not match", sliceWrong},
+		"nothing":        {member.Says(http.StatusOK, nil), "slice does not match", sliceWrong},
 		"absent":         {member.Says(http.StatusNotFound, []byte("none")), "none", sliceAbsent},
 		"refused":        {member.Says(http.StatusForbidden, []byte("fra-1 may not hold it\n")), "fra-1 may not hold it", sliceRefused},
 		"a long refusal": {member.Says(http.StatusForbidden, bytes.Repeat([]byte("no"), 1<<20)), "nono", sliceRefused},
