@@ -1,6 +1,6 @@
 package wasmbin
 
-// The instructions of bulk memory operations, after opPrefixFC, and what works on their operands.
+// Bulk memory opcodes, which follow opPrefixFC, and the instructions used to split them into chunks.
 const (
 	opMemoryInit = 8
 	opMemoryCopy = 10
@@ -17,13 +17,13 @@ const (
 	pageShift = 16
 )
 
-// bulkMemory is a bulk operation on memory that is done by a function of its own, since it may be long.
+// bulkMemory identifies a bulk memory operation that can run for long, and so is replaced by a chunked helper function.
 type bulkMemory struct {
 	op      byte
 	segment uint32 // the segment that memory.init copies from
 }
 
-// chunked returns the index of the function that does an operation.
+// chunked returns the index of the helper function for an operation, allocating one if needed.
 func (w *rewriter) chunked(b bulkMemory) uint32 {
 	i, ok := w.chunkedBy[b]
 	if !ok {
@@ -53,8 +53,9 @@ func (w *rewriter) largeSegments() {
 	}
 }
 
-// chunkedHelper is the body of (to, from or value, length: i32) -> (): the operation in chunks, each of which
-// is paid before. An operation that does not fit traps before it has changed anything, so it is not divided.
+// chunkedHelper returns the body of a function (dest, source or value, length: i32) -> () that performs the operation
+// in chunks and charges fuel before each one. An out-of-bounds operation is not split, because it must trap before
+// modifying memory.
 func (w *rewriter) chunkedHelper(b bulkMemory) encoder {
 	const to, from, length = 0, 1, 2
 	e := encoder{0, opLoop, emptyType, opBlock, emptyType}
@@ -70,7 +71,7 @@ func (w *rewriter) chunkedHelper(b bulkMemory) encoder {
 			e = append(e, 0)
 		}
 	}
-	unless := func(local uint32, size func()) { // leaves the block if what begins at a local ends beyond size
+	exitIfOutOfBounds := func(local uint32, size func()) { // leaves the block if local + length > size
 		e.op(opLocalGet, local)
 		e = append(e, opI64ExtendU)
 		e.op(opLocalGet, length)
@@ -95,17 +96,17 @@ func (w *rewriter) chunkedHelper(b bulkMemory) encoder {
 	e.constant(opI32Const, bulkChunk)
 	e = append(e, opI32LeU)
 	e.op(opBrIf, 0)
-	unless(to, memory)
+	exitIfOutOfBounds(to, memory)
 	switch b.op {
 	case opMemoryCopy:
-		unless(from, memory)
+		exitIfOutOfBounds(from, memory)
 	case opMemoryInit:
-		unless(from, func() { e.constant(opI64Const, int64(w.large[b.segment])) })
+		exitIfOutOfBounds(from, func() { e.constant(opI64Const, int64(w.large[b.segment])) })
 	}
 	e.constant(opI32Const, bulkChunk)
 	e.op(opCall, w.bulk)
 	move(opI32Sub, length)
-	if b.op == opMemoryCopy { // upwards from behind: what is still to be read must not be written over
+	if b.op == opMemoryCopy { // if dest > source, copy backwards so that unread source bytes are not overwritten
 		e.op(opLocalGet, to)
 		e.op(opLocalGet, from)
 		e = append(e, opI32GtU, opIf, emptyType)

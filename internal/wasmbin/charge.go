@@ -1,88 +1,88 @@
 package wasmbin
 
-// due is what must have been paid when a place is reached. A place is doomed if all ways from it end in a
-// trap: nobody minds who pays for what there.
-type due struct {
-	units  int64
-	doomed bool
+// prepayment is the fuel that must already have been charged when execution reaches a position. If every path from
+// there traps, alwaysTraps is set and the amount is irrelevant.
+type prepayment struct {
+	units       int64
+	alwaysTraps bool
 }
 
-// closing is a block on the way from its end to its beginning.
-type closing struct {
-	label  due // at its label
-	other  due // at the beginning of its else
-	second int // the point that ends the first segment of its else, 0 = it has none
+// blockCharges is the state of an enclosing block during the backward pass.
+type blockCharges struct {
+	label  prepayment // required at the block's label
+	other  prepayment // required at the start of the else branch
+	second int        // index of the point that ends the else branch's first segment; 0 without an else
 }
 
-// charges sets what is paid where. It goes backwards: what must have been paid at the beginning of a segment
-// is its cost and what is due where it goes.
-func (f *metered) charges() {
-	f.closings = f.closings[:0]
-	var next due // at the beginning of the segment after the point
+// placeCharges decides where fuel is charged, in one backward pass. The prepayment at the start of a segment is its own
+// cost plus the prepayment of its successor.
+func (f *funcRewriter) placeCharges() {
+	f.chargeStack = f.chargeStack[:0]
+	var next prepayment // required at the start of the following segment
 	for i := len(f.points) - 1; i >= 0; i-- {
 		p := &f.points[i]
-		top := len(f.closings) - 1
+		top := len(f.chargeStack) - 1
 		switch p.op {
 		case opEnd:
 			switch {
 			case p.last:
-				next = due{}
+				next = prepayment{}
 			case p.loop:
-				f.closings = append(f.closings, closing{})
+				f.chargeStack = append(f.chargeStack, blockCharges{})
 			default:
-				if p.unpaid {
+				if p.notPrepaid {
 					f.points[i+1].charge, next.units = next.units, 0
 				}
-				f.closings = append(f.closings, closing{label: next})
+				f.chargeStack = append(f.chargeStack, blockCharges{label: next})
 			}
 		case opElse:
-			f.closings[top].other, f.closings[top].second = next, i+1
-			next = f.closings[top].label
+			f.chargeStack[top].other, f.chargeStack[top].second = next, i+1
+			next = f.chargeStack[top].label
 		case opBlock:
-			f.closings = f.closings[:top]
+			f.chargeStack = f.chargeStack[:top]
 		case opLoop:
-			f.points[i+1].charge, next = next.units, due{}
-			f.closings = f.closings[:top]
+			f.points[i+1].charge, next = next.units, prepayment{}
+			f.chargeStack = f.chargeStack[:top]
 		case opIf:
-			if b := f.closings[top]; b.second == 0 {
-				next = f.part(b.label, next, i+1)
-			} else if b.other.units < next.units || next.doomed {
-				next = f.part(b.other, next, i+1)
+			if b := f.chargeStack[top]; b.second == 0 {
+				next = f.fork(b.label, next, i+1)
+			} else if b.other.units < next.units || next.alwaysTraps {
+				next = f.fork(b.other, next, i+1)
 			} else {
-				next = f.part(next, b.other, b.second)
+				next = f.fork(next, b.other, b.second)
 			}
-			f.closings = f.closings[:top]
+			f.chargeStack = f.chargeStack[:top]
 		case opBr:
 			next = f.target(p.index)
 		case opBrIf:
-			next = f.part(f.target(p.index), next, i+1)
+			next = f.fork(f.target(p.index), next, i+1)
 		case opBrTable, opReturn:
-			next = due{}
+			next = prepayment{}
 		case opUnreachable:
-			next = due{doomed: true}
+			next = prepayment{alwaysTraps: true}
 		}
-		if !next.doomed {
+		if !next.alwaysTraps {
 			next.units += p.cost
 		}
 	}
 	f.points[0].charge = next.units
 }
 
-// target returns what is due at a label; at those of loops and of the function, nothing is.
-func (f *metered) target(i uint32) due {
-	if at := len(f.closings) - 1 - int(i); at >= 0 {
-		return f.closings[at].label
+// target returns the prepayment required at a label. It is zero for loop labels and the function's label.
+func (f *funcRewriter) target(i uint32) prepayment {
+	if at := len(f.chargeStack) - 1 - int(i); at >= 0 {
+		return f.chargeStack[at].label
 	}
-	return due{}
+	return prepayment{}
 }
 
-// part returns what is due where two ways part. On the one nothing can be paid, so that this is what is due;
-// the difference is paid where the other begins.
-func (f *metered) part(one, other due, at int) due {
+// fork returns the prepayment at a two-way branch. No charge can be inserted on path one, so its amount is prepaid, and
+// the difference is charged at the start of the other path.
+func (f *funcRewriter) fork(one, other prepayment, at int) prepayment {
 	switch {
-	case other.doomed:
+	case other.alwaysTraps:
 		return one
-	case one.doomed:
+	case one.alwaysTraps:
 		return other
 	}
 	f.points[at].charge = other.units - one.units

@@ -28,7 +28,7 @@ func TestChargesEqualCosts(t *testing.T) {
 			size := int(w.u32())
 			next := w.pos + size
 			w.end = next
-			f := metered{rewriter: w}
+			f := funcRewriter{rewriter: w}
 			f.read()
 			for range 30 {
 				cost, charge, trapped := walk(w.points, w.b, rng)

@@ -18,12 +18,12 @@ func (c *checker) codeSection() {
 		at := c.pos
 		size := c.u32()
 		if int64(size) > int64(c.left()) {
-			c.fail(at, "truncated", "a function of %d bytes is claimed and %d are left", size, c.left())
+			c.fail(at, "truncated", "function body declares %d bytes, but only %d remain", size, c.left())
 		}
-		c.hold(at, maxBody, uint64(size))
+		c.checkLimit(at, maxBody, uint64(size))
 		c.end = c.pos + int(size)
 		allLocals += c.body(at, c.types[c.funcs[c.imported+i]])
-		c.hold(at, most, allLocals)
+		c.checkLimit(at, most, allLocals)
 		c.end = sectionEnd
 		c.out.Code += int(size)
 		c.out.LargestBody = max(c.out.LargestBody, int(size))
@@ -31,14 +31,13 @@ func (c *checker) codeSection() {
 	c.bodies = int(n)
 }
 
-// body reads one function: its locals, whose number it returns, then instructions up to the end that
-// closes it.
+// body checks one function body and returns its number of locals.
 func (c *checker) body(at int, t FuncType) uint64 {
 	locals := uint64(len(t.Params))
 	for groups := c.count(maxLocals, 2); groups > 0; groups-- {
 		at := c.pos
 		locals += uint64(c.u32())
-		c.hold(at, maxLocals, locals)
+		c.checkLimit(at, maxLocals, locals)
 		c.valueType()
 	}
 	c.flow.begin(locals)
@@ -51,9 +50,9 @@ func (c *checker) body(at int, t FuncType) uint64 {
 	if c.pos != c.end {
 		c.fail(c.pos, "section", "a function has %d bytes after its end", c.end-c.pos)
 	}
-	c.hold(at, maxWork, c.opened*locals)
+	c.checkLimit(at, maxWork, c.opened*locals)
 	c.steps += c.flow.total() + typeSteps*float64(len(c.types))
-	c.hold(at, maxSteps(len(c.b)), uint64(c.steps))
+	c.checkLimit(at, maxSteps(len(c.b)), uint64(c.steps))
 	return locals
 }
 
@@ -79,12 +78,12 @@ func (c *checker) instruction(at int, op byte, kind imm, locals uint64) {
 		c.blockType()
 		c.flow.open(op)
 		c.opened++
-		c.hold(at, maxNesting, uint64(len(c.flow.blocks)))
+		c.checkLimit(at, maxNesting, uint64(len(c.flow.blocks)))
 	case elseOp:
 		if c.flow.blocks[len(c.flow.blocks)-1].op != opIf {
 			c.fail(at, "block", "an else without its if")
 		}
-		c.flow.otherwise()
+		c.flow.beginElse()
 	case endOp:
 		c.flow.close()
 	case brTable:
@@ -141,9 +140,9 @@ func (c *checker) blockType() {
 	c.pos = at
 	i := c.signed(33)
 	if i < 0 || i >= int64(len(c.types)) {
-		c.fail(at, "index", "type %d of %d", i, len(c.types))
+		c.fail(at, "index", "type index %d is out of range (%d defined)", i, len(c.types))
 	}
-	c.hold(at, maxBlockParams, uint64(len(c.types[i].Params)))
+	c.checkLimit(at, maxBlockParams, uint64(len(c.types[i].Params)))
 }
 
 func (c *checker) needMemory(at int) {
@@ -244,6 +243,6 @@ func (c *checker) vector(at int) {
 func (c *checker) lane(n byte) {
 	at := c.pos
 	if l := c.byte(); l >= n {
-		c.fail(at, "index", "lane %d of %d", l, n)
+		c.fail(at, "index", "lane index %d is out of range (%d lanes)", l, n)
 	}
 }

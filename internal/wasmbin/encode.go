@@ -2,7 +2,7 @@ package wasmbin
 
 import "encoding/binary"
 
-// encoder is bytes in the making.
+// encoder is an output buffer for the WebAssembly binary format.
 type encoder []byte
 
 func (e *encoder) u32(v uint32) { *e = binary.AppendUvarint(*e, uint64(v)) }

@@ -4,9 +4,9 @@ import "fmt"
 
 // Error says why a module is refused.
 type Error struct {
-	Rule   string // short and constant, for programs: "max-locals", "no-threads", "truncated" …
-	Offset int    // where in the file, in bytes
-	Detail string // for people: what was found and what is allowed
+	Rule   string // stable identifier, such as "max-locals", "no-threads" or "truncated"
+	Offset int    // byte offset in the file
+	Detail string // human-readable explanation
 }
 
 // Error returns the rule, the offset and the detail.

@@ -2,56 +2,57 @@ package wasmbin
 
 import "slices"
 
-// flow counts what the control flow of a function costs the compiler, whose passes grow faster than a function: each
-// branch walks up the tree of dominators, each read of a local goes back to where it was set, and each place where ways
-// join is held against the locals that may differ there, once for each loop in a loop. The counts are of steps of these
-// passes, at least as many as they take, and follow from the module alone, so that a module is accepted on all machines
-// or on none: a limit of processor time refused ordinary Go programs on busy ones. The product of blocks and locals
-// would be simpler, and wrong about unoptimised C, which has ten thousand short-lived locals.
+// flow estimates the compile cost of a function's control flow. Several compiler passes are superlinear: each branch
+// walks up the dominator tree, each read of a local searches back for its definition, and each merge point is checked
+// against the locals that may differ, once per level of loop nesting.
+//
+// The estimate is an upper bound that depends only on the module, so every machine reaches the same verdict. A CPU time
+// limit would reject ordinary Go programs on busy machines. Multiplying blocks by locals would be simpler, but
+// overestimates unoptimized C, which can have ten thousand short-lived locals.
 type flow struct {
 	blocks  []frame
 	joins   []join
-	set     []uint32 // for each local the basic block in which it was last set; crosses = it was read in another, too
-	current uint32   // basic block
+	set     []uint32 // per local, the basic block that last set it, or liveAcrossBlocks
+	current uint32   // current basic block
 
-	depth   int64 // how deep the current basic block is in the tree of dominators, at most
-	run     int64 // basic blocks since ways joined
-	loops   int64 // loops that have begun
+	depth   int64 // upper bound on the current block's depth in the dominator tree
+	run     int64 // basic blocks since the last merge point
+	loops   int64 // loops seen so far
 	sets    int64 // instructions that set locals
 	crosses int64 // locals that live in more than one basic block
-	nested  int64 // loops in loops, at most
+	nested  int64 // maximum loop nesting depth
 	steps   float64
 }
 
-// frame is a block that is open.
+// frame is an open block on the control stack.
 type frame struct {
 	op          byte
-	branches    int64 // to its label
-	depth       int64 // where it began
-	least       int64 // the least depth of a branch to its label
-	loops, sets int64 // there were when it began
-	nested      int64 // loops in loops in it, at most
+	branches    int64 // number of branches to the block's label
+	depth       int64 // dominator depth at the start of the block
+	least       int64 // minimum dominator depth of a branch to the label
+	loops, sets int64 // values of flow.loops and flow.sets at the start of the block
+	nested      int64 // maximum loop nesting depth inside the block
 }
 
-// join is a place where ways join.
+// join is a control flow merge point.
 type join struct{ ways, locals int64 }
 
 const (
-	livesOn = 1<<32 - 1 // in flow.set
-	deepest = 1 << 40
+	liveAcrossBlocks = 1<<32 - 1 // marks an entry of flow.set whose local is read in another basic block
+	deepest          = 1 << 40
 
-	// What a step takes, beside one of the innermost loop: it follows pointers, or keeps an entry in memory.
+	// Costs of following a pointer and of storing a liveness entry, relative to one step of the compiler's inner loop.
 	walkSteps = 10
 	liveSteps = 30
 
-	// What each function costs by itself: 25 microseconds, and a look at each type.
+	// Fixed cost per function: 25 microseconds, plus one check per type.
 	functionSteps = 6_000
 	typeSteps     = 5
 
-	loopDepth = 4 // basic blocks that a loop's fuel adds
+	loopDepth = 4 // basic blocks that fuel metering adds to a loop
 )
 
-// begin forgets the last function.
+// begin resets the state for a new function.
 func (f *flow) begin(locals uint64) {
 	set := slices.Grow(f.set[:0], int(locals))[:locals]
 	clear(set)
@@ -72,13 +73,13 @@ func (f *flow) open(op byte) {
 		f.run = 0
 	case opIf:
 		f.depth++
-		f.steps += walkSteps * 2 * float64(f.depth) // an else comes with it, written or not
+		f.steps += walkSteps * 2 * float64(f.depth) // every if has an else branch, even an implicit one
 		f.next()
 	}
 }
 
-// otherwise turns an if into its else.
-func (f *flow) otherwise() {
+// beginElse switches the current if block to its else branch.
+func (f *flow) beginElse() {
 	f.branch(0)
 	top := &f.blocks[len(f.blocks)-1]
 	top.op = opElse
@@ -93,7 +94,7 @@ func (f *flow) branch(label uint32) {
 	f.steps += walkSteps * 2 * float64(f.depth)
 }
 
-// after begins what follows a branch.
+// after starts the basic block that follows a branch.
 func (f *flow) after() {
 	f.depth++
 	f.next()
@@ -105,7 +106,7 @@ func (f *flow) close() {
 	f.blocks = f.blocks[:top]
 	f.steps += walkSteps * float64(b.branches) * float64(b.branches)
 	switch {
-	case top == 0: // nothing follows
+	case top == 0: // end of the function
 	case b.op == opLoop:
 		b.nested++
 		f.joins = append(f.joins, join{b.branches + 1, deepest})
@@ -116,7 +117,7 @@ func (f *flow) close() {
 			f.depth = b.depth + 1
 		}
 		j := join{b.branches + 1, f.sets - b.sets}
-		if f.loops > b.loops { // what passed through a loop is another value until the loop is known to leave it alone
+		if f.loops > b.loops { // the compiler assumes that a loop changes every local until it proves otherwise
 			j.locals = deepest
 		}
 		f.joins = append(f.joins, j)
@@ -132,19 +133,19 @@ func (f *flow) close() {
 func (f *flow) local(op byte, i uint32) {
 	if op == opLocalGet {
 		f.steps += walkSteps*float64(f.run) + 3*float64(f.loops)
-		if f.set[i] != f.current && f.set[i] != livesOn {
-			f.set[i] = livesOn
+		if f.set[i] != f.current && f.set[i] != liveAcrossBlocks {
+			f.set[i] = liveAcrossBlocks
 			f.crosses++
 		}
 		return
 	}
 	f.sets++
-	if f.set[i] != livesOn {
+	if f.set[i] != liveAcrossBlocks {
 		f.set[i] = f.current
 	}
 }
 
-// total returns the steps of a function that has ended.
+// total returns the estimated compile steps of the completed function.
 func (f *flow) total() float64 {
 	joined := 0.0
 	for _, j := range f.joins {

@@ -46,7 +46,7 @@ func (w *rewriter) code() encoder {
 	for i := range int(n) {
 		size := w.u32()
 		w.end = w.pos + int(size)
-		f := metered{rewriter: w, typ: w.types[w.funcs[w.imported+i]], out: body[:0]}
+		f := funcRewriter{rewriter: w, typ: w.types[w.funcs[w.imported+i]], out: body[:0]}
 		f.read()
 		body = f.write()
 		out.u32(uint32(len(body)))
@@ -64,22 +64,22 @@ func (w *rewriter) code() encoder {
 	return out
 }
 
-// flushHelper is the body of (i64) -> (): pay.
+// flushHelper returns the body of a function (i64) -> () that deducts its argument from the fuel.
 func (w *rewriter) flushHelper() encoder {
 	e := encoder{0} // no locals
 	w.pay(&e, func() { e.op(opLocalGet, 0) })
-	w.refillIfNone(&e)
+	w.refillIfExhausted(&e)
 	return append(e, opEnd)
 }
 
-// bulkHelper is the body of (i32) -> (): pay for the length of a bulk operation.
+// bulkHelper returns the body of a function (i32) -> () that charges fuel for the length of a bulk operation.
 func (w *rewriter) bulkHelper() encoder {
 	e := encoder{0}
 	w.payLength(&e, 0)
 	return append(e, opEnd)
 }
 
-// payLength pays for the length of a bulk operation, which is in a local.
+// payLength emits code that charges fuel for the bulk operation length stored in local.
 func (w *rewriter) payLength(e *encoder, local uint32) {
 	w.pay(e, func() {
 		e.op(opLocalGet, local)
@@ -87,10 +87,10 @@ func (w *rewriter) payLength(e *encoder, local uint32) {
 		e.constant(opI64Const, bulkShift)
 		*e = append(*e, opI64ShrU)
 	})
-	w.refillIfNone(e)
+	w.refillIfExhausted(e)
 }
 
-// enterHelper is the body of () -> (), called by a function that finds fuel or depth below zero.
+// enterHelper returns the body of a function () -> () that is called on entry when fuel or stack depth is exhausted.
 func (w *rewriter) enterHelper() encoder {
 	e := encoder{0}
 	e.op(opGlobalGet, w.depth)
@@ -100,14 +100,14 @@ func (w *rewriter) enterHelper() encoder {
 	e.op(opCall, w.deeper)
 	e.op(opGlobalSet, w.depth)
 	e = append(e, opEnd)
-	w.refillIfNone(&e)
+	w.refillIfExhausted(&e)
 	return append(e, opEnd)
 }
 
-// pay takes what amount pushes from the fuel.
+// pay emits code that subtracts the value pushed by amount from the fuel global.
 func (w *rewriter) pay(e *encoder, amount func()) { w.change(e, w.fuel, opI64Sub, amount) }
 
-// change adds to a global, or takes from it, what amount pushes.
+// change emits code that applies op to a global and the value pushed by amount.
 func (w *rewriter) change(e *encoder, global uint32, op byte, amount func()) {
 	e.op(opGlobalGet, global)
 	amount()
@@ -115,7 +115,7 @@ func (w *rewriter) change(e *encoder, global uint32, op byte, amount func()) {
 	e.op(opGlobalSet, global)
 }
 
-func (w *rewriter) refillIfNone(e *encoder) {
+func (w *rewriter) refillIfExhausted(e *encoder) {
 	e.op(opGlobalGet, w.fuel)
 	e.constant(opI64Const, 0)
 	*e = append(*e, opI64LtS, opIf, emptyType)
@@ -125,32 +125,32 @@ func (w *rewriter) refillIfNone(e *encoder) {
 	*e = append(*e, opEnd)
 }
 
-// metered is one function on its way.
-type metered struct {
+// funcRewriter adds fuel and stack metering to one function.
+type funcRewriter struct {
 	*rewriter
 	typ    FuncType
 	out    encoder
-	copied int // up to where the input is in out
+	copied int // input offset up to which code has been copied to out
 
-	size     int    // bytes of its body
-	locals   uint32 // parameters and locals that it had
-	groups   uint32 // how many groups of locals are declared
-	declared []byte // the groups
-	cost     int64  // what all its instructions cost
-	results  int    // how many values all its calls return, beyond the first of each
-	loops    bool   // it has loops
-	calls    bool   // it calls functions that are defined
-	leaves   bool   // it is left by other ways than its end
-	bulks    bool   // it has bulk operations that are done where they stand
-	sum      uint32 // the local with the sum, if it has loops
-	lengths  uint32 // the local for the length of a bulk operation, if it has one
+	size       int    // body size in bytes
+	locals     uint32 // original number of parameters and locals
+	groups     uint32 // how many groups of locals are declared
+	declared   []byte // encoded local declarations
+	cost       int64  // total fuel cost of all instructions
+	results    int    // total results of all calls, excluding the first result of each
+	loops      bool   // contains a loop
+	calls      bool   // may call a non-imported function
+	exitsEarly bool   // contains a return or a branch to the function's label
+	bulks      bool   // contains bulk operations that are metered inline
+	sum        uint32 // local that accumulates fuel in a function with loops
+	lengths    uint32 // scratch local for the length of a bulk operation
 
-	remainders [2]bool   // it has remainders that are computed otherwise: of 32 bits, of 64
-	operands   [2]uint32 // the first of the two locals for theirs
+	remainders [2]bool   // contains i32 and i64 remainders that must be expanded
+	operands   [2]uint32 // first of two scratch locals for i32 and i64 remainder operands
 }
 
-// read reads the function and decides what is paid where. The reader is at its locals, and then behind it.
-func (f *metered) read() {
+// read parses the function, starting at its local declarations, and places its fuel charges.
+func (f *funcRewriter) read() {
 	f.size = f.left()
 	f.locals = uint32(len(f.typ.Params))
 	f.groups = f.u32()
@@ -162,11 +162,11 @@ func (f *metered) read() {
 	f.declared = f.b[at:f.pos]
 	f.copied = f.pos
 	f.cost = f.scan()
-	f.charges()
+	f.placeCharges()
 }
 
 // write appends the function to out and returns it.
-func (f *metered) write() encoder {
+func (f *funcRewriter) write() encoder {
 	added, next := encoder{}, f.locals
 	local := func(n byte, t ValueType) (first uint32) {
 		added = append(added, n, byte(t))
@@ -207,10 +207,10 @@ func (f *metered) write() encoder {
 	return append(f.out, opEnd)
 }
 
-// begin pays for the first instructions, takes from the depth, and sees whether either is used up. It returns
-// how many blocks it opened around the rest. Branches to the function's own label end the innermost, without a
-// change to their index, and so do returns.
-func (f *metered) begin(load int64) (around int) {
+// begin emits the prologue, which charges the initial fuel and stack depth and checks both. It returns the number of
+// wrapper blocks opened around the body. Returns exit the innermost wrapper, as do branches to the function's label,
+// whose indices stay unchanged.
+func (f *funcRewriter) begin(load int64) (around int) {
 	switch first := f.points[0].charge; {
 	case first == 0:
 	case f.loops:
@@ -226,27 +226,27 @@ func (f *metered) begin(load int64) (around int) {
 	case !f.loops && !f.calls && f.cost <= freeLeaf:
 		return 0
 	case f.loops:
-		f.look(opI64LtS)
+		f.compareBudget(opI64LtS)
 		f.out = append(f.out, emptyType)
 		f.out.op(opCall, f.entered)
 		f.out = append(f.out, opEnd)
-		if !f.leaves {
+		if !f.exitsEarly {
 			return 0
 		}
 		f.out = append(f.out, opBlock)
 		f.resultType()
 		return 1
 	}
-	// A function without loops is dear to enter: as in guard, it meets no join.
+	// Entry overhead dominates in a function without loops. As in beginIteration, avoid a merge point on the fast path.
 	f.out = append(f.out, opLoop)
 	f.resultType()
-	f.look(opI64GeS)
+	f.compareBudget(opI64GeS)
 	f.resultType()
 	return 2
 }
 
-// look begins an if that is entered when fuel or depth are below zero.
-func (f *metered) look(op byte) {
+// compareBudget opens an if that uses op to compare the remaining fuel and stack depth with zero.
+func (f *funcRewriter) compareBudget(op byte) {
 	f.out.op(opGlobalGet, f.fuel)
 	if f.calls {
 		f.out.op(opGlobalGet, f.depth)
@@ -257,7 +257,7 @@ func (f *metered) look(op byte) {
 }
 
 // resultType appends the type of a block with the function's results.
-func (f *metered) resultType() {
+func (f *funcRewriter) resultType() {
 	switch r := f.typ.Results; len(r) {
 	case 0:
 		f.out = append(f.out, emptyType)
@@ -268,10 +268,10 @@ func (f *metered) resultType() {
 	}
 }
 
-// emit copies the instructions and puts in what they pay.
-func (f *metered) emit(wrapped bool) {
-	open, shifted := uint32(0), uint32(0) // blocks that are open; the number of the innermost loop that is, 0 = none
-	// label gives a label's index: the body of an innermost loop has become an arm within it.
+// emit copies the function's instructions, inserting fuel charges.
+func (f *funcRewriter) emit(wrapped bool) {
+	open, shifted := uint32(0), uint32(0) // current block depth; depth of the open innermost loop, or 0
+	// label adjusts a label index for the if that now wraps the body of an innermost loop.
 	label := func(i uint32) uint32 {
 		if shifted != 0 && open-i <= shifted && i <= open {
 			return i + 1
@@ -290,16 +290,16 @@ func (f *metered) emit(wrapped bool) {
 		case opLoop:
 			open++
 			f.copyTo(p.next)
-			if f.guard(p); p.inner {
+			if f.beginIteration(p); p.inner {
 				shifted = open
 			}
 		case opEnd:
 			f.copyTo(p.at)
 			if open == 0 {
-				return // its own end comes later
+				return // write emits the function's final end
 			}
 			if open == shifted {
-				f.again()
+				f.endInnerLoop()
 				shifted = 0
 			}
 			open--
@@ -346,9 +346,10 @@ func (f *metered) emit(wrapped bool) {
 	}
 }
 
-// guard begins a turn of a loop. An innermost loop has its body in the first arm of an if: the engine lays
-// out a loop that meets no join on its way, and the flush, by which rest begins the turn again, behind it.
-func (f *metered) guard(p *point) {
+// beginIteration emits the fuel check at the top of a loop. An innermost loop's body goes in the then branch of an if,
+// and the flush in the else branch, which restarts the iteration. The engine then lays out the hot path without a merge
+// point.
+func (f *funcRewriter) beginIteration(p *point) {
 	f.out.op(opLocalGet, f.sum)
 	f.out.constant(opI64Const, flushAt)
 	if p.inner {
@@ -361,23 +362,23 @@ func (f *metered) guard(p *point) {
 	f.out = append(f.out, opEnd)
 }
 
-// again ends the body of an innermost loop.
-func (f *metered) again() {
+// endInnerLoop emits the else branch that flushes the accumulated fuel and restarts the iteration.
+func (f *funcRewriter) endInnerLoop() {
 	f.out = append(f.out, opElse)
 	f.flushSum()
 	f.out.op(opBr, 1)
 	f.out = append(f.out, opEnd)
 }
 
-func (f *metered) flushSum() {
+func (f *funcRewriter) flushSum() {
 	f.out.op(opLocalGet, f.sum)
 	f.out.op(opCall, f.flush)
 	f.out.constant(opI64Const, 0)
 	f.out.op(opLocalSet, f.sum)
 }
 
-// spend adds to what was spent.
-func (f *metered) spend(n int64) {
+// spend emits code that charges n units of fuel.
+func (f *funcRewriter) spend(n int64) {
 	if !f.loops {
 		f.pay(&f.out, func() { f.out.constant(opI64Const, n) })
 		return
@@ -388,8 +389,8 @@ func (f *metered) spend(n int64) {
 	f.out.op(opLocalSet, f.sum)
 }
 
-// copyTo copies the input up to a place.
-func (f *metered) copyTo(at int) {
+// copyTo copies the input to the output up to the given offset.
+func (f *funcRewriter) copyTo(at int) {
 	f.out = append(f.out, f.b[f.copied:at]...)
 	f.copied = at
 }

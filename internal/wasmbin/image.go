@@ -1,7 +1,6 @@
 package wasmbin
 
-// data reads the data section: active segments become the image, and what is left of the section is
-// returned.
+// data moves active data segments into the memory image and returns the remaining data section.
 func (w *rewriter) data() encoder {
 	n := w.enter(secData)
 	var e encoder
@@ -17,7 +16,7 @@ func (w *rewriter) data() encoder {
 			continue
 		}
 		if flags == 2 {
-			w.u32() // the memory; there is one
+			w.u32() // memory index, always 0
 		}
 		offset := w.offset()
 		content := w.bytes(w.u32())
@@ -32,8 +31,7 @@ func (w *rewriter) data() encoder {
 	return e
 }
 
-// offset evaluates where an active segment begins. A global would have to be imported, and there is
-// nothing to import one from.
+// offset evaluates an active segment's offset. global.get is rejected, because the host provides no globals to import.
 func (w *rewriter) offset() uint32 {
 	at := w.pos
 	if op := w.byte(); op != 0x41 {

@@ -1,13 +1,12 @@
-// Package wasmbin reads WebAssembly core modules (version 2.0, with SIMD) without running, compiling
-// or fully validating them. Check decides whether a module is safe to hand to a decoder and a
-// compiler that size their memory by what a module claims; Rewrite makes it meter itself, and
-// takes out what the gateway puts in place by other means.
+// Package wasmbin parses WebAssembly core modules (version 2.0, with SIMD) without running, compiling or fully
+// validating them. Check decides whether a module is safe to pass to a decoder and compiler that allocate memory
+// according to declared sizes. Rewrite adds fuel metering and extracts the initial state, which the gateway installs
+// itself.
 //
-// Check reads the module once, in time proportional to its length and with memory bounded by it:
-// every count is held against the bytes that are left and against the table in limits.go, every
-// instruction is decoded, indices and block structure are verified, and proposals beyond 2.0 are
-// refused by name. It does not check operand types: the compiler's own validator does, in the
-// admission child, where a crash harms nobody.
+// Check makes one pass, in time and memory linear in the module's size. It checks every count against the remaining
+// bytes and the table in limits.go, decodes every instruction, verifies indices and block structure, and rejects
+// proposals newer than 2.0 by name. Operand types are left to the compiler's validator, which runs in a child process
+// where a crash is harmless.
 //
 // A module is bytes, "\0asm" 01 00 00 00, then sections: id(1) size(LEB128) content. Integers are
 // LEB128 with no more bytes than their width needs. The package does no I/O and owns no goroutine.
@@ -15,7 +14,7 @@ package wasmbin
 
 import "fmt"
 
-// Format is what the first eight bytes of a file say it is.
+// Format is the file type indicated by the first eight bytes.
 type Format int
 
 // The formats that Sniff tells apart.
@@ -23,7 +22,7 @@ const (
 	Unknown   Format = iota // not WebAssembly
 	Core                    // a core module, version 1 of the binary format
 	Component               // a component (layer 1)
-	Other                   // WebAssembly of a version or layer that nobody has defined
+	Other                   // WebAssembly with an unknown version or layer
 )
 
 // Sniff reads the preamble of a file.
@@ -94,7 +93,7 @@ func list(types []ValueType) string {
 	return s + ")"
 }
 
-// Kind is what an import or export is.
+// Kind is the kind of an import or export.
 type Kind byte
 
 // The kinds of imports and exports.
@@ -105,7 +104,7 @@ const (
 	Global
 )
 
-// String returns the word of the text format.
+// String returns the kind's keyword in the text format.
 func (k Kind) String() string { return [...]string{"func", "table", "memory", "global"}[k&3] }
 
 // Import is one import. Type is set for functions only.
@@ -128,18 +127,18 @@ type Limits struct {
 	HasMax   bool
 }
 
-// Module is what Check learnt of a module that it accepts.
+// Module describes a module that passed Check.
 type Module struct {
 	Imports []Import
 	Exports []Export
 	Memory  *Limits // imported or defined; nil = none
 	Tables  []Limits
 
-	Types, Functions, Globals, Elements, Data int // how many it defines; Functions without imports
+	Types, Functions, Globals, Elements, Data int // number of definitions; Functions excludes imports
 	Code                                      int // bytes of all function bodies
-	LargestBody                               int // bytes of the largest
+	LargestBody                               int // size of the largest function body in bytes
 	Start                                     bool
-	GrowsTable, GrowsMemory                   bool // contains such an instruction
+	GrowsTable, GrowsMemory                   bool // the code contains table.grow or memory.grow, respectively
 }
 
 // Export returns the export of that name.
@@ -156,7 +155,7 @@ func (m *Module) Export(name string) (Export, bool) {
 // and where. It never panics, whatever the bytes.
 func Check(b []byte) (m *Module, err error) { return check(b, false) }
 
-// CheckPart is Check for a module that is to be linked with others: its constants may be computed.
+// CheckPart is like Check for a module that will be linked with others. It allows extended constant expressions.
 func CheckPart(b []byte) (m *Module, err error) { return check(b, true) }
 
 func check(b []byte, part bool) (m *Module, err error) {

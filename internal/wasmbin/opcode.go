@@ -1,6 +1,6 @@
 package wasmbin
 
-// imm says what follows an opcode.
+// imm is the kind of immediate operand that follows an opcode.
 type imm byte
 
 // The kinds of immediates. bad is the zero value, so that a byte missing from a table is refused.
@@ -42,7 +42,7 @@ const (
 	memLane64
 	prefixFC
 	prefixFD
-	exceptions // refused by name from here on
+	exceptions // this and the following kinds are unsupported proposals
 	tailCalls
 	gc
 	threads

@@ -5,8 +5,8 @@ import (
 	"unicode/utf8"
 )
 
-// reader reads b[pos:end]. What it can't read it reports by fail, which Check recovers: a module has
-// a hundred thousand places to fail, and one place to say so.
+// reader reads b[pos:end]. It reports errors by calling fail, which panics, so that callers need not check every read.
+// Check recovers the panic.
 type reader struct {
 	b        []byte
 	pos, end int
@@ -29,7 +29,7 @@ func (r *reader) byte() byte {
 
 func (r *reader) bytes(n uint32) []byte {
 	if int64(n) > int64(r.left()) {
-		r.fail(r.pos, "truncated", "%d bytes are claimed and %d are left", n, r.left())
+		r.fail(r.pos, "truncated", "expected %d bytes, but only %d remain", n, r.left())
 	}
 	s := r.b[r.pos : r.pos+int(n)]
 	r.pos += int(n)
@@ -81,19 +81,19 @@ func (r *reader) signed(bits int) int64 {
 	}
 }
 
-// count reads how many items follow, each of at least size bytes, and holds it against a limit.
+// count reads a vector length and checks it against l and the remaining input, given a minimum item size.
 func (r *reader) count(l limit, size int) uint32 {
 	at := r.pos
 	n := r.u32()
 	if int64(n)*int64(size) > int64(r.left()) {
-		r.fail(at, "count", "%d %s are claimed and %d bytes are left", n, l.what, r.left())
+		r.fail(at, "count", "%d %s are declared, but only %d bytes remain", n, l.what, r.left())
 	}
-	r.hold(at, l, uint64(n))
+	r.checkLimit(at, l, uint64(n))
 	return n
 }
 
-// hold refuses a number above a limit.
-func (r *reader) hold(at int, l limit, n uint64) {
+// checkLimit fails if n exceeds l.
+func (r *reader) checkLimit(at int, l limit, n uint64) {
 	if n > l.max {
 		r.fail(at, l.rule, "%d %s; at most %d are accepted, since %s", n, l.what, l.max, l.why)
 	}
@@ -103,9 +103,9 @@ func (r *reader) name() string {
 	at := r.pos
 	n := r.u32()
 	if int64(n) > int64(r.left()) {
-		r.fail(at, "truncated", "a name of %d bytes is claimed and %d are left", n, r.left())
+		r.fail(at, "truncated", "name declares %d bytes, but only %d remain", n, r.left())
 	}
-	r.hold(at, maxName, uint64(n))
+	r.checkLimit(at, maxName, uint64(n))
 	s := r.bytes(n)
 	if !utf8.Valid(s) {
 		r.fail(at, "utf8", "a name is not UTF-8")

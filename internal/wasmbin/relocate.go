@@ -1,12 +1,12 @@
 package wasmbin
 
-// Relocation says which indices the things of a module have in another module, of which its code becomes a part.
+// Relocation maps a module's indices to those of the module it is linked into.
 type Relocation struct {
-	Types, Funcs, Tables, Globals []uint32 // the new index of each, imports first
-	Data, Elements                uint32   // what is added to the indices of segments
+	Types, Funcs, Tables, Globals []uint32 // new index for each old index, imports first
+	Data, Elements                uint32   // offsets added to segment indices
 }
 
-// Code appends the functions in the code section of a module that Check accepts to out, with their new indices.
+// Code appends a code section's function bodies to out, relocating their indices. The module must have passed Check.
 func (l *Relocation) Code(out, section []byte) []byte {
 	r := reader{b: section, end: len(section)}
 	e := encoder(out)
@@ -24,7 +24,7 @@ func (l *Relocation) Code(out, section []byte) []byte {
 
 // body copies one function up to the reader's end.
 func (l *Relocation) body(out encoder, r *reader) encoder {
-	from := r.pos // what is copied as it is begins here
+	from := r.pos // start of the pending bytes to copy unchanged
 	for groups := r.u32(); groups > 0; groups-- {
 		r.u32()
 		r.pos++

@@ -1,6 +1,6 @@
 package wasmbin
 
-// The instructions of remainders, and what works on their operands. Those of 64 bits are wide further.
+// Opcodes used to expand remainders. Adding toI64 to an i32 arithmetic opcode gives its i64 form.
 const (
 	opSelect   = 0x1b
 	opI32Ne    = 0x47
@@ -16,10 +16,10 @@ const (
 	toDivision = opI32RemS - opI32DivS
 )
 
-// remainder writes x - x/y*y for a remainder. For signed numbers a y of -1 counts as 1: the result is 0 for both,
-// and the least number can't be divided by -1. The engine (wazero 1.12.0) on arm64 computes a remainder in two
-// steps, and may lose the first where a function has more values than there are registers (wazero#2508).
-func (f *metered) remainder(op byte) {
+// remainder emits x - x/y*y in place of a remainder instruction. On arm64, wazero 1.12.0 computes remainders in two
+// steps and can lose the intermediate result when it spills registers (wazero#2508). A signed divisor of -1 is replaced
+// by 1, which also gives 0 and avoids the overflow trap for the minimum integer.
+func (f *funcRewriter) remainder(op byte) {
 	operand, wide, constant, unequal := f.operands[0], byte(0), byte(opI32Const), byte(opI32Ne)
 	if op >= opI64RemS {
 		operand, wide, constant, unequal = f.operands[1], toI64, opI64Const, opI64Ne

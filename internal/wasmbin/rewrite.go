@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// RewriterVersion changes with what Rewrite makes of a module for a kind of processor, by GOARCH: code compiled
-// from an older result must not be used.
+// RewriterVersion identifies Rewrite's output for a GOARCH. It changes whenever that output does, to invalidate
+// previously compiled code.
 func RewriterVersion(arch string) int {
 	if arch == arm64 {
 		return 6
@@ -20,37 +20,36 @@ func RewriterVersion(arch string) int {
 
 const arm64 = "arm64"
 
-// What a rewritten module imports from HostModule, and exports beyond what it exported before. No guest
-// may use these names itself.
+// Imports and exports that Rewrite adds. Guests may not use these names.
 const (
 	HostModule = "perigee"
-	Refill     = "refill" // (i64) -> i64: takes the fuel that is left, below zero, and returns what there is from now on, above zero
-	Deeper     = "deeper" // (i64) -> i64: takes the depth that is left, below zero, and returns what there is from now on, above or equal to zero
+	Refill     = "refill" // (i64) -> i64: takes the negative remaining fuel and returns a new, positive amount
+	Deeper     = "deeper" // (i64) -> i64: takes the negative remaining depth and returns a new, nonnegative one
 
 	FuelGlobal  = "perigee:fuel"  // mutable i64, 0 at first
-	StartExport = "perigee:start" // what was the start function, which does not start by itself any more
+	StartExport = "perigee:start" // the original start function, which no longer runs automatically
 
 	privatePrefix = "perigee:"
 )
 
-// Chunk is a part of a memory's first content.
+// Chunk is part of a memory's initial content.
 type Chunk struct {
 	Offset uint32
 	Bytes  []byte
 }
 
-// Rewritten is what Rewrite made of a module.
+// Rewritten is the result of Rewrite.
 type Rewritten struct {
-	*Module                  // the module as it was given
-	Wasm            []byte   // the module that meters itself
-	Skeleton        []byte   // the same with bodies that only trap, and the digest of Wasm: what an engine needs of a module whose code it has
-	Image           []Chunk  // what was in active data segments, in order: later chunks may overlap earlier ones. Shares memory with the input
-	State           []string // the exported names of all mutable globals of number types but FuelGlobal, and of the counter of depth
-	Initial         []uint64 // the first values of State, if Wasm does not have them: see RewriteLinked
-	OpaqueGlobals   bool     // it has mutable globals of other types, which no one outside can restore
+	*Module                  // describes the original module
+	Wasm            []byte   // the module with metering added
+	Skeleton        []byte   // Wasm with trapping bodies, plus its digest; enough to load already compiled code
+	Image           []Chunk  // active data segments in order; they may overlap, and they alias the input
+	State           []string // export names of the mutable numeric globals, with the depth counter but not FuelGlobal
+	Initial         []uint64 // initial values of State, if omitted from Wasm (see RewriteLinked)
+	OpaqueGlobals   bool     // has mutable non-numeric globals, which the host cannot restore
 	MutatesTables   bool     // it contains instructions that change tables
 	DropsSegments   bool     // it contains data.drop or elem.drop
-	passiveSegments bool     // it needs its data section
+	passiveSegments bool     // the code refers to data segments, so the data section must stay
 }
 
 // Restorable reports whether memory and State are all that an instance of the module can change.
@@ -58,9 +57,9 @@ func (r *Rewritten) Restorable() bool {
 	return !r.OpaqueGlobals && !r.MutatesTables && !r.DropsSegments
 }
 
-// With returns what RewriteLinked makes of a module that has the functions of r, and all else of other: its data, the
-// first values of its globals, and how much memory it begins with. Wasm is left out. It returns nil if the functions
-// use segments, so that the data is a part of the module.
+// With combines r's code with other's data, initial globals and initial memory size, giving the same result as
+// RewriteLinked but without Wasm. It returns nil if the code refers to data segments, which makes the data part of the
+// module.
 func (r *Rewritten) With(other *Rewritten) *Rewritten {
 	if r.passiveSegments {
 		return nil
@@ -73,33 +72,30 @@ func (r *Rewritten) With(other *Rewritten) *Rewritten {
 
 // Rewrite checks a module and makes it meter itself:
 //
-//   - Fuel. Each instruction costs a unit (cost.go). What is paid is what the path costs that is taken, but
-//     for paths that end in a trap; where it is paid is decided by charge.go: not in each basic block, but at
-//     the beginning of a function and of a turn of a loop, and where ways of different cost part. A function
-//     with loops adds up in a local, and takes that from the global FuelGlobal when it returns, and in a loop
-//     once a thousand units have come together; others take from the global at once. Bulk operations pay for
-//     their length beforehand, those on memory for each MiB of it. Functions that find the global below zero when they begin, and loops when they
-//     pay, call Refill; small functions without loops and calls leave that to who calls them. So between two
-//     calls of Refill a guest runs no longer than what it was given, some thousand units for each call that is
-//     open, and one function body.
-//   - Depth. A function that calls others takes its weight, by the size of its frame, from a counter as
-//     long as it runs; Deeper is called when nothing is left. A trap leaves the counter wrong: it is part of State, its last.
-//   - Image. Active data segments become Image. They are left behind as empty passive segments, which is
-//     what they are to memory.init after instantiation, or dropped if nobody can tell.
+//   - Fuel. Each instruction costs one unit (cost.go), and the total is exact for every path that does not trap.
+//     Charges are placed at function entry, at each loop iteration and where paths of different cost diverge
+//     (charge.go). A function with loops accumulates them in a local, and deducts that from FuelGlobal on return and
+//     every thousand units. Other functions deduct directly. Bulk operations are charged in advance by length, one MiB
+//     at a time for memory. Refill is called if the fuel is negative at function entry or after a loop's deduction;
+//     small functions without loops or calls leave this check to their callers. A guest can therefore overrun its fuel
+//     by at most about a thousand units per active call, plus one function body.
+//   - Depth. A function that calls others subtracts its frame size from a counter while it runs, and calls Deeper when
+//     the counter is exhausted. A trap leaves the counter unbalanced, so it is the last entry of State.
+//   - Image. Active data segments move to Image. They are replaced by empty passive segments, which is how memory.init
+//     sees them after instantiation, or removed if no instruction refers to a segment.
 //   - State. Mutable globals are exported under private names.
 //
-// The start function becomes StartExport and custom sections go. What the module computes, and where it
-// traps, stays the same but for exhaustion. The types of operands are not checked: that is for who compiles
-// the result.
+// The start function is exported as StartExport, and custom sections are removed. Results and traps are unchanged,
+// except when a budget is exhausted. Operand types are left for the compiler to validate.
 func Rewrite(b []byte) (*Rewritten, error) { return RewriteFor(runtime.GOARCH, b) }
 
-// RewriteLinked is Rewrite for a module that was linked from a component. Toolchains put the engine of a language into
-// each program, after it has started, so that programs differ only in their data, in the values of globals and in how
-// much memory they begin with. None of that is in the result: a memory begins with a page, and Initial has the
-// values. So the result is the same for all programs of one engine, and is compiled once.
+// RewriteLinked is like Rewrite for a module linked from a component. Toolchains embed a pre-initialized language
+// engine in each program, so programs differ only in data, global values and initial memory size. RewriteLinked omits
+// all three: memory starts at one page and the global values go to Initial. All programs for one engine thus yield the
+// same module, which is compiled once.
 func RewriteLinked(b []byte) (*Rewritten, error) { return rewrite(runtime.GOARCH, b, true) }
 
-// RewriteFor is Rewrite for the engine on another kind of processor: on arm64 it can't compute remainders.
+// RewriteFor is like Rewrite for the given GOARCH. On arm64 it expands remainders to work around an engine bug.
 func RewriteFor(arch string, b []byte) (*Rewritten, error) { return rewrite(arch, b, false) }
 
 func rewrite(arch string, b []byte, linked bool) (out *Rewritten, err error) {
@@ -113,11 +109,11 @@ func rewrite(arch string, b []byte, linked bool) (out *Rewritten, err error) {
 		}
 	}()
 	if Sniff(b) != Core {
-		_, err := Check(b) // says what it is instead
+		_, err := Check(b) // reports the actual format
 		return nil, err
 	}
 	w := newRewriter(b)
-	w.dividing, w.linked = arch == arm64, linked
+	w.expandRemainders, w.linked = arch == arm64, linked
 	w.write()
 	return &w.result, nil
 }
@@ -128,21 +124,21 @@ type rewriter struct {
 	result  Rewritten
 	content [secTag + 1][2]int // where each section's content begins and ends; 0, 0 = there is none
 
-	// The indices of what is added.
+	// Indices of the added functions, globals and types.
 	refill, deeper, flush, bulk, entered uint32 // functions
 	fuel, depth                          uint32 // globals
 	newTypes                             []FuncType
 	extraTypes                           map[string]uint32     // by signature
-	chunkedOps                           []bulkMemory          // each has a function, after entered
-	chunkedBy                            map[bulkMemory]uint32 // its index
+	chunkedOps                           []bulkMemory          // operations with a helper function, numbered after entered
+	chunkedBy                            map[bulkMemory]uint32 // helper function index per operation
 	large                                map[uint32]uint32     // bytes of the passive segments longer than a chunk
-	dividing                             bool                  // remainders are computed by divisions
+	expandRemainders                     bool                  // remainders are computed by divisions
 	linked                               bool                  // initial values are left out
 
-	// Of the function at hand.
-	points   []point
-	opened   []opened
-	closings []closing
+	// Scratch buffers for the current function.
+	points      []point
+	opened      []opened
+	chargeStack []blockCharges
 }
 
 // newRewriter checks a module.
@@ -178,7 +174,7 @@ func (w *rewriter) enter(id int) uint32 {
 	return w.u32()
 }
 
-// plan gives indices to what is added.
+// plan assigns indices to the added functions and globals.
 func (w *rewriter) plan() {
 	imported, defined := uint32(w.imported), uint32(w.out.Functions)
 	w.refill, w.deeper = imported, imported+1
@@ -192,12 +188,12 @@ func (w *rewriter) plan() {
 	w.fuel, w.depth = uint32(len(w.globals)), uint32(len(w.globals))+1
 	for _, e := range w.out.Exports {
 		if strings.HasPrefix(e.Name, privatePrefix) {
-			w.fail(w.content[secExport][0], "export", "the name %q begins with %q, which is the gateway's own", e.Name, privatePrefix)
+			w.fail(w.content[secExport][0], "export", "the name %q begins with %q, which is reserved for the gateway", e.Name, privatePrefix)
 		}
 	}
 }
 
-// function returns the new index of a function: two imports have come before those that are defined.
+// function returns a function's new index. The two added imports shift all defined functions.
 func (w *rewriter) function(i uint32) uint32 {
 	if i < w.refill {
 		return i
@@ -236,7 +232,7 @@ func (w *rewriter) write() {
 			e.u32(t)
 		}
 	}))
-	out.section(secTable, w.same(secTable))
+	out.section(secTable, w.rawSection(secTable))
 	out.section(secMemory, w.memoryOut())
 	out.section(secGlobal, w.globalsOut())
 	out.section(secExport, w.exportsOut())
@@ -248,13 +244,13 @@ func (w *rewriter) write() {
 	}
 	var functions encoder
 	functions.u32(uint32(w.out.Functions + len(helpers)))
-	bones := slices.Clone(out)
+	skeleton := slices.Clone(out)
 	out.section(secCode, append(slices.Clone(functions), code...))
 	for range w.out.Functions + len(helpers) {
 		functions = append(functions, trap...)
 	}
-	bones.section(secCode, functions)
-	for _, o := range []*encoder{&out, &bones} {
+	skeleton.section(secCode, functions)
+	for _, o := range []*encoder{&out, &skeleton} {
 		if w.result.passiveSegments {
 			o.section(secData, data)
 		}
@@ -263,20 +259,20 @@ func (w *rewriter) write() {
 	whole := sha256.Sum256(out)
 	var digest encoder
 	digest.name("perigee:whole")
-	bones.section(secCustom, append(digest, whole[:]...))
-	w.result.Skeleton = bones
+	skeleton.section(secCustom, append(digest, whole[:]...))
+	w.result.Skeleton = skeleton
 }
 
 // trap is a function body, after its length, without locals: unreachable, end.
 var trap = []byte{3, 0, 0x00, 0x0b}
 
-// same returns a section's content as it is.
-func (w *rewriter) same(id int) encoder { return w.b[w.content[id][0]:w.content[id][1]] }
+// rawSection returns a section's original content.
+func (w *rewriter) rawSection(id int) encoder { return w.b[w.content[id][0]:w.content[id][1]] }
 
-// memoryOut returns the memory, of a linked module with a page at first.
+// memoryOut returns the memory section. A linked module's initial size is reduced to one page.
 func (w *rewriter) memoryOut() encoder {
 	if !w.linked || w.out.Memory == nil || w.out.Memory.Min == 0 {
-		return w.same(secMemory)
+		return w.rawSection(secMemory)
 	}
 	if !w.out.Memory.HasMax {
 		return encoder{1, 0, 1}
@@ -323,7 +319,7 @@ func (w *rewriter) importsOut(refill uint32) encoder {
 	})
 }
 
-// globalsOut also notes which globals are state.
+// globalsOut returns the new global section and records the mutable globals in State.
 func (w *rewriter) globalsOut() encoder {
 	had := w.enter(secGlobal)
 	var e encoder
@@ -358,7 +354,7 @@ func (w *rewriter) globalsOut() encoder {
 	return e
 }
 
-// valueOut reads the constant expression of a number, writes one of 0 of the same type, and returns the value.
+// valueOut replaces a numeric constant expression with zero and returns its original value.
 func (w *rewriter) valueOut(e *encoder) (v uint64) {
 	at := w.pos
 	op := w.byte()
@@ -377,9 +373,9 @@ func (w *rewriter) valueOut(e *encoder) (v uint64) {
 		v = binary.LittleEndian.Uint64(w.bytes(8))
 		*e = append(*e, 0, 0, 0, 0, 0, 0, 0, 0)
 	default:
-		w.fail(at, "const-expr", "the first value of a linked global is instruction 0x%02x; want a number", op)
+		w.fail(at, "const-expr", "a linked global is initialized by instruction 0x%02x; want a numeric constant", op)
 	}
-	*e = append(*e, w.byte()) // its end
+	*e = append(*e, w.byte()) // the end opcode
 	return v
 }
 
@@ -422,7 +418,7 @@ func (w *rewriter) exportsOut() encoder {
 	e.name(FuelGlobal)
 	e.export(Global, w.fuel)
 	if w.out.Start {
-		start := w.enter(secStart) // its only number is not a count
+		start := w.enter(secStart) // the start section holds a function index instead of a count
 		e.name(StartExport)
 		e.export(Func, w.function(start))
 	}

@@ -1,29 +1,29 @@
 package wasmbin
 
-// point is an instruction that branches, is branched to, or is not copied as it is. The instructions after
-// the last point and up to this one, which run together, are its segment.
+// point is a branch, a branch target or an instruction that must be rewritten. Its segment is the straight-line code
+// after the previous point, up to and including this one.
 type point struct {
-	at, next int // where the instruction is, and what follows it
-	op       byte
-	index    uint32 // label or function; of a bulk operation: the function that does it, 0 = none
-	cost     int64  // what the segment's instructions cost
-	charge   int64  // what is paid when the segment begins
-	inner    bool   // a loop without loops in it
-	loop     bool   // an end: of a loop
-	unpaid   bool   // an end: nobody who comes here has paid for what follows
-	last     bool   // an end: of the function
+	at, next   int // offsets of this instruction and the next
+	op         byte
+	index      uint32 // label or function index; for a bulk operation, its helper function or 0
+	cost       int64  // fuel cost of the segment
+	charge     int64  // fuel charged at the start of the segment
+	inner      bool   // starts an innermost loop
+	loop       bool   // ends a loop
+	notPrepaid bool   // ends a block whose branches do not prepay the code after it
+	last       bool   // ends the function
 }
 
-// opened is a block that is open.
+// opened is an entry on the control stack during scan.
 type opened struct {
-	at     int // its point
-	loops  int // how many loops are open, with itself
-	loop   int // the point of the last of them
-	unpaid bool
+	at         int // index of the block's opening point
+	loops      int // loop nesting depth, including this block
+	loop       int // point index of the nearest enclosing loop
+	notPrepaid bool
 }
 
-// scan finds the points of a function and returns what all its instructions cost together.
-func (f *metered) scan() (total int64) {
+// scan collects a function's points and returns its total fuel cost.
+func (f *funcRewriter) scan() (total int64) {
 	f.points, f.opened = f.points[:0], f.opened[:0]
 	cost := int64(0)
 	for {
@@ -44,7 +44,7 @@ func (f *metered) scan() (total int64) {
 }
 
 // step reads one instruction, and returns what it costs and whether it is a point.
-func (f *metered) step(p *point) (cost int64, found bool) {
+func (f *funcRewriter) step(p *point) (cost int64, found bool) {
 	kind := opcodes[p.op]
 	switch kind {
 	case block:
@@ -71,11 +71,11 @@ func (f *metered) step(p *point) (cost int64, found bool) {
 	case callOp:
 		p.index = f.u32()
 		f.calls = f.calls || p.index >= f.refill
-		f.calledFor(f.types[f.funcs[p.index]])
+		f.countResults(f.types[f.funcs[p.index]])
 		return costInstruction + costCall, true
 	case callIndirect:
 		f.calls = true
-		f.calledFor(f.types[f.u32()])
+		f.countResults(f.types[f.u32()])
 		f.u32()
 		return costInstruction + costCall, false
 	case refFunc:
@@ -89,7 +89,7 @@ func (f *metered) step(p *point) (cost int64, found bool) {
 	f.immediates(kind)
 	switch p.op {
 	case opReturn:
-		f.leaves = true
+		f.exitsEarly = true
 		return costInstruction, true
 	case opUnreachable:
 		return costInstruction, true
@@ -98,19 +98,19 @@ func (f *metered) step(p *point) (cost int64, found bool) {
 	case opTableSet:
 		f.result.MutatesTables = true
 	case opI32RemS, opI32RemU:
-		f.remainders[0] = f.dividing
-		return costInstruction, f.dividing
+		f.remainders[0] = f.expandRemainders
+		return costInstruction, f.expandRemainders
 	case opI64RemS, opI64RemU:
-		f.remainders[1] = f.dividing
-		return costInstruction, f.dividing
+		f.remainders[1] = f.expandRemainders
+		return costInstruction, f.expandRemainders
 	}
 	return costInstruction, false
 }
 
-// calledFor notes the results of a call.
-func (f *metered) calledFor(t FuncType) { f.results += max(0, len(t.Results)-1) }
+// countResults records a call's extra results for the frame size estimate.
+func (f *funcRewriter) countResults(t FuncType) { f.results += max(0, len(t.Results)-1) }
 
-func (f *metered) open(p *point) {
+func (f *funcRewriter) open(p *point) {
 	b := opened{at: len(f.points)}
 	if n := len(f.opened); n > 0 {
 		b.loops, b.loop = f.opened[n-1].loops, f.opened[n-1].loop
@@ -126,7 +126,7 @@ func (f *metered) open(p *point) {
 	f.opened = append(f.opened, b)
 }
 
-func (f *metered) close(p *point) {
+func (f *funcRewriter) close(p *point) {
 	top := len(f.opened) - 1
 	if top < 0 {
 		p.last = true
@@ -135,24 +135,24 @@ func (f *metered) close(p *point) {
 	b := f.opened[top]
 	f.opened = f.opened[:top]
 	p.loop = f.points[b.at].op == opLoop
-	p.unpaid = b.unpaid && !p.loop
+	p.notPrepaid = b.notPrepaid && !p.loop
 }
 
-// branch notes a branch to a label, by a table or not. What follows the label is not paid before a branch by
-// a table, which has too many ways, nor in each turn of a loop that is left once.
-func (f *metered) branch(i uint32, table bool) {
+// branch records a branch to label i. The code after the label is not prepaid if the branch is a br_table, which has
+// too many targets, or exits a loop, where it would be charged on every iteration.
+func (f *funcRewriter) branch(i uint32, table bool) {
 	top := len(f.opened) - 1
 	if int(i) > top {
-		f.leaves = true
+		f.exitsEarly = true
 		return
 	}
 	b := &f.opened[top-int(i)]
-	b.unpaid = b.unpaid || table || b.loops < f.opened[top].loops
+	b.notPrepaid = b.notPrepaid || table || b.loops < f.opened[top].loops
 }
 
-// prefixed reads an instruction after 0xfc and reports whether it works on a length. Tables and small segments
-// are done with in no time; what works on memory is left to a function that does it in chunks.
-func (f *metered) prefixed(p *point) bool {
+// prefixed reads a 0xfc instruction and reports whether it is a bulk operation with a length operand. Operations on
+// tables and small segments are fast and stay inline. Other memory operations use a chunked helper.
+func (f *funcRewriter) prefixed(p *point) bool {
 	op := f.u32()
 	switch op {
 	case opMemoryInit:
@@ -191,7 +191,7 @@ func (f *metered) prefixed(p *point) bool {
 	return true
 }
 
-// immediates skips what follows the other instructions.
+// immediates skips the immediate operands of instructions that need no special handling.
 func (r *reader) immediates(kind imm) {
 	switch kind {
 	case local, global, tableIdx:

@@ -18,7 +18,7 @@ const (
 	secTag
 )
 
-// order is the place of each section in a module; equal or falling places are refused.
+// order gives each section's required position. Positions in a module must strictly increase.
 var order = [...]int{
 	secType: 1, secImport: 2, secFunction: 3, secTable: 4, secMemory: 5, secTag: 6, secGlobal: 7,
 	secExport: 8, secStart: 9, secElement: 10, secDataCount: 11, secCode: 12, secData: 13,
@@ -28,22 +28,22 @@ var order = [...]int{
 type checker struct {
 	reader
 	out  Module
-	part bool // it is to be linked with others
+	part bool // the module will be linked with others (CheckPart)
 
 	types     []FuncType
 	funcs     []uint32 // type index of each function, imports first
-	imported  int      // how many of funcs
+	imported  int      // number of imported functions
 	tables    []ValueType
-	globals   []bool // whether each can change
+	globals   []bool // whether each global is mutable
 	elements  int
 	elemItems uint64
-	dataCount int // claimed by its section; -1 = absent
+	dataCount int // value of the data count section; -1 if absent
 	data      int
 	bodies    int
 
-	flow   flow    // the current function's
+	flow   flow    // compile cost estimator for the current function
 	opened uint64  // blocks that the current function has opened so far
-	steps  float64 // what compiling all functions so far takes
+	steps  float64 // estimated compile steps of the functions so far
 }
 
 func (c *checker) sections() {
@@ -54,7 +54,7 @@ func (c *checker) sections() {
 		id := c.byte()
 		size := c.u32()
 		if int64(size) > int64(len(c.b)-c.pos) {
-			c.fail(at, "truncated", "section %d claims %d bytes and %d are left", id, size, len(c.b)-c.pos)
+			c.fail(at, "truncated", "section %d declares %d bytes, but only %d remain", id, size, len(c.b)-c.pos)
 		}
 		c.end = c.pos + int(size)
 		if id == secCustom {
@@ -65,7 +65,7 @@ func (c *checker) sections() {
 				c.fail(at, "section", "section id %d is unknown", id)
 			}
 			if order[id] <= last {
-				c.fail(at, "section", "section %d is out of order or there twice", id)
+				c.fail(at, "section", "section %d is out of order or duplicated", id)
 			}
 			last = order[id]
 			c.section(at, id)
@@ -121,7 +121,7 @@ func (c *checker) section(at int, id byte) {
 	case secDataCount:
 		at := c.pos
 		n := c.u32()
-		c.hold(at, maxData, uint64(n))
+		c.checkLimit(at, maxData, uint64(n))
 		c.dataCount = int(n)
 	case secCode:
 		c.codeSection()
@@ -134,13 +134,13 @@ func (c *checker) section(at int, id byte) {
 	}
 }
 
-// finish checks what needs more than one section.
+// finish runs the checks that span several sections.
 func (c *checker) finish() {
 	if c.bodies != c.out.Functions {
 		c.fail(c.pos, "section", "%d functions are declared and %d have code", c.out.Functions, c.bodies)
 	}
 	if c.dataCount >= 0 && c.dataCount != c.data {
-		c.fail(c.pos, "section", "%d data segments are announced and there are %d", c.dataCount, c.data)
+		c.fail(c.pos, "section", "%d data segments are declared, but %d are present", c.dataCount, c.data)
 	}
 	if !c.out.GrowsTable {
 		return
@@ -152,9 +152,9 @@ func (c *checker) finish() {
 	}
 }
 
-// refuse names a proposal beyond WebAssembly 2.0.
+// refuse rejects a module for using a proposal newer than WebAssembly 2.0.
 func (c *checker) refuse(at int, feature string) {
-	c.fail(at, "no-"+feature, "the module uses the %s proposal, which this gateway does not run; build it without", feature)
+	c.fail(at, "no-"+feature, "the module uses the %s proposal, which is not supported; rebuild with that feature disabled", feature)
 }
 
 func (c *checker) typeSection() {
@@ -214,12 +214,12 @@ func (c *checker) refType() ValueType {
 	return t
 }
 
-// index reads an index into n things.
+// index reads an index and checks that it is below n.
 func (c *checker) index(what string, n int) uint32 {
 	at := c.pos
 	i := c.u32()
 	if int64(i) >= int64(n) {
-		c.fail(at, "index", "%s %d of %d", what, i, n)
+		c.fail(at, "index", "%s index %d is out of range (%d defined)", what, i, n)
 	}
 	return i
 }
@@ -238,7 +238,7 @@ func (c *checker) importSection() {
 			c.imported++
 		case 1:
 			im.Kind = Table
-			c.hold(at, maxTables, uint64(len(c.tables)+1))
+			c.checkLimit(at, maxTables, uint64(len(c.tables)+1))
 			c.table()
 		case 2:
 			im.Kind = Memory
@@ -302,7 +302,7 @@ func (c *checker) table() {
 	t := c.refType()
 	l := c.limits(maxTableSize)
 	c.tables = append(c.tables, t)
-	c.hold(at, maxTables, uint64(len(c.tables)))
+	c.checkLimit(at, maxTables, uint64(len(c.tables)))
 	c.out.Tables = append(c.out.Tables, l)
 }
 
@@ -313,7 +313,7 @@ func (c *checker) memory() {
 	}
 	l := c.limits(maxPages)
 	if l.HasMax {
-		c.hold(at, maxPages, uint64(l.Max))
+		c.checkLimit(at, maxPages, uint64(l.Max))
 	}
 	c.out.Memory = &l
 }
@@ -332,7 +332,7 @@ func (c *checker) limits(m limit) (l Limits) {
 	}
 	at = c.pos
 	l.Min = c.u32()
-	c.hold(at, m, uint64(l.Min))
+	c.checkLimit(at, m, uint64(l.Min))
 	if l.HasMax {
 		if l.Max = c.u32(); l.Max < l.Min {
 			c.fail(at, "type", "the maximum %d is below the minimum %d", l.Max, l.Min)

@@ -14,7 +14,7 @@ func (c *checker) element() {
 			table = c.u32()
 		}
 		if int64(table) >= int64(len(c.tables)) {
-			c.fail(at, "index", "table %d of %d", table, len(c.tables))
+			c.fail(at, "index", "table index %d is out of range (%d defined)", table, len(c.tables))
 		}
 		c.constExpr()
 	}
@@ -29,7 +29,7 @@ func (c *checker) element() {
 	at = c.pos
 	n := c.count(maxElemItems, 1)
 	c.elemItems += uint64(n)
-	c.hold(at, maxElemItems, c.elemItems)
+	c.checkLimit(at, maxElemItems, c.elemItems)
 	for range n {
 		if flags&4 != 0 {
 			c.constExpr()
@@ -59,8 +59,8 @@ func (c *checker) dataSegment() {
 	c.skip(c.u32())
 }
 
-// constExpr reads one constant and its end. Only one instruction is a constant expression in
-// WebAssembly 2.0; what is to be linked may compute with several, since the linker does that.
+// constExpr reads a constant expression. WebAssembly 2.0 allows only one instruction, but modules that will be linked
+// may use arithmetic, which the linker evaluates.
 func (c *checker) constExpr() {
 	c.constant()
 	for c.part && c.left() > 0 && c.b[c.pos] != 0x0b {
@@ -77,7 +77,7 @@ func (c *checker) constExpr() {
 	case 0x41, 0x42, 0x23, 0x6a, 0x6b, 0x6c, 0x7c, 0x7d, 0x7e:
 		c.refuse(at, "extended-const")
 	default:
-		c.fail(at, "const-expr", "0x%02x follows a constant; want its end", op)
+		c.fail(at, "const-expr", "unexpected opcode 0x%02x after a constant; want end", op)
 	}
 }
 
@@ -87,7 +87,7 @@ func (c *checker) constant() {
 	switch op := c.byte(); op {
 	case 0x23: // global.get
 		if i := c.index("global", len(c.globals)); c.globals[i] {
-			c.fail(at, "const-expr", "global %d can change, so it is not constant", i)
+			c.fail(at, "const-expr", "constant expression refers to mutable global %d", i)
 		}
 	case 0x41:
 		c.signed(32)

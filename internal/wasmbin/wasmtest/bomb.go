@@ -2,18 +2,18 @@ package wasmtest
 
 import "math"
 
-// Bomb is a kind of module that costs a careless reader or compiler far more than its size.
+// Bomb is a family of modules that consume far more parser or compiler resources than their size suggests.
 type Bomb struct {
 	Kind  string
-	Rule  string             // the rule by which the structural checker refuses it; "" = it passes, and is for the compiler to bear
-	Sizes []int              // what Wasm is to be called with
-	Wasm  func(n int) []byte // makes the module with n of whatever the kind has too much of
+	Rule  string             // rule under which Check rejects it; "" if it reaches the compiler
+	Sizes []int              // arguments to pass to Wasm
+	Wasm  func(n int) []byte // builds the module with n of the offending item
 }
 
-// endless are counts that no file can hold.
+// endless lists counts far larger than the test files can contain.
 var endless = []int{1 << 14, 1 << 24, math.MaxUint32}
 
-// Bombs returns all kinds.
+// Bombs returns every Bomb.
 func Bombs() []Bomb {
 	return []Bomb{
 		{"claimed-types", "count", endless, claimed(1)},
@@ -98,7 +98,7 @@ func Bombs() []Bomb {
 	}
 }
 
-// claimed makes a section that is nothing but a count.
+// claimed builds a module with one section that declares n items but contains none.
 func claimed(section int) func(n int) []byte {
 	return func(n int) []byte { return Cat(Preamble, Section(section, U(uint64(n)))) }
 }
@@ -107,7 +107,7 @@ func claimedParameters(n int) []byte { return Cat(Preamble, Section(1, 1, 0x60, 
 
 func claimedResults(n int) []byte { return Cat(Preamble, Section(1, 1, 0x60, 0, U(uint64(n)))) }
 
-// declared is a module of one function, up to its code.
+// declared returns the sections before the code section for a module with n functions.
 func declared(n int) []byte {
 	return Cat(Preamble, Section(1, 1, 0x60, 0, 0), Section(3, U(uint64(n)), Repeat(n, 0)), Section(4, 1, 0x70, 0, 1), Section(5, 1, 0, 1))
 }

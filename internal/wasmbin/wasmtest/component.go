@@ -5,22 +5,22 @@ import (
 	"strings"
 )
 
-// HandlerInterface is what components export to answer requests.
+// HandlerInterface is the interface that a component exports to handle HTTP requests.
 const HandlerInterface = "wasi:http/incoming-handler@0.2.0"
 
-// ImportMemory has a module use the memory of another.
+// ImportMemory adds a memory import.
 func (m *Module) ImportMemory(module, name string) {
 	m.imports = append(m.imports, Cat(Name(module), Name(name), 2, 0, 1))
 }
 
-// Component wraps a module into a component, as toolchains do: the module imports the memory "memory" of "env", and
-// functions of interfaces as they are called there ("wasi:http/types@0.2.0", "[method]fields.get"), which are also in
-// uses. What it exports as "handle" answers requests. Another module in the component has the memory, and allocates.
+// Component wraps m in a component as toolchains do. m must import "memory" from "env" and export "handle". uses lists
+// its interface imports, such as {"wasi:http/types@0.2.0", "[method]fields.get"}. A second module in the component
+// provides the memory and the allocator.
 func Component(m *Module, uses ...[2]string) []byte {
 	var memory Module
 	memory.Memory(4, 0)
 	next := memory.Global(64 << 10)
-	memory.Export("cabi_realloc", 0, memory.Func("iiii:i", 0, // the next multiple of 8
+	memory.Export("cabi_realloc", 0, memory.Func("iiii:i", 0, // bump allocator with 8-byte alignment
 		0x23, next, 0x23, next, 0x20, 3, 0x6a, Const(7), 0x6a, Const(-8), 0x71, 0x24, next))
 	const utf8, withMemory, withRealloc = "\x00", "\x03\x00", "\x04\x00"
 
@@ -34,7 +34,7 @@ func Component(m *Module, uses ...[2]string) []byte {
 		Section(1, memory.Bytes()), Section(1, m.Bytes()),
 		Section(2, Vec(Cat(0, 0, 0))), // core instance 0: the memory
 		Section(6, Vec(Cat(0, 2, 1, 0, Name("memory")), Cat(0, 0, 1, 0, Name("cabi_realloc")))),
-		Section(7, Vec(Cat(0x42, 0)))) // the type of all interfaces, which nobody here looks at
+		Section(7, Vec(Cat(0x42, 0)))) // placeholder type for all interfaces
 	var imports, given [][]byte
 	for _, iface := range ifaces {
 		imports = append(imports, Cat(0, Name(iface), 5, 0))
@@ -69,8 +69,8 @@ func Component(m *Module, uses ...[2]string) []byte {
 		Section(11, Vec(Cat(0, Name(HandlerInterface), 5, len(ifaces), 0))))
 }
 
-// AnswerComponent returns a component that answers every request with a text. The code of two with texts of one length is
-// the same.
+// AnswerComponent returns a component that responds to every request with text. Texts of equal length produce identical
+// code.
 func AnswerComponent(text string) []byte {
 	const types, streams, load, result, at = "wasi:http/types@0.2.4", "wasi:io/streams@0.2.0", 0x28, 256, 1024
 	uses := [][2]string{
@@ -85,7 +85,7 @@ func AnswerComponent(text string) []byte {
 	}
 	m.ImportMemory("env", "memory")
 	m.Data(at, text)
-	returned := Cat(Const(result+4), load, 2, 0) // the handle that a function has left
+	returned := Cat(Const(result+4), load, 2, 0) // loads the handle returned by the previous call
 	const response, body, stream = 2, 3, 4
 	m.Export("handle", 0, m.Func("ii:", 3,
 		Call(f[0]), Call(f[1]), 0x21, response,

@@ -1,5 +1,5 @@
-// Package wasmtest builds small WebAssembly modules for tests: guests that behave badly in one chosen
-// way, and files that lie. It checks nothing, on purpose.
+// Package wasmtest builds small WebAssembly modules for tests, including misbehaving guests and malformed files. It
+// deliberately performs no validation.
 package wasmtest
 
 import (
@@ -60,7 +60,7 @@ func Section(id int, parts ...any) []byte {
 	return Cat(id, U(uint64(len(content))), content)
 }
 
-// Vec encodes a count and what it counts.
+// Vec encodes a length-prefixed vector.
 func Vec(items ...[]byte) []byte {
 	out := U(uint64(len(items)))
 	for _, it := range items {
@@ -166,23 +166,22 @@ func (m *Module) Bytes() []byte {
 	return out
 }
 
-// Const is i32.const.
+// Const encodes an i32.const instruction.
 func Const(n int) []byte { return Cat(0x41, S(int64(n))) }
 
-// Const64 is i64.const.
+// Const64 encodes an i64.const instruction.
 func Const64(n int64) []byte { return Cat(0x42, S(n)) }
 
-// Call is call.
+// Call encodes a call instruction.
 func Call(f int) []byte { return Cat(0x10, U(uint64(f))) }
 
 // Loop is a loop without a result around body.
 func Loop(body ...any) []byte { return Cat(0x03, 0x40, Cat(body...), 0x0b) }
 
-// Br is br.
+// Br encodes a br instruction.
 func Br(label int) []byte { return Cat(0x0c, U(uint64(label))) }
 
-// Answer returns an http-wasm handler of 200 bytes that answers every request with a text: the guest
-// for tests that need one which is compiled in no time.
+// Answer returns an http-wasm handler that responds with text. At about 200 bytes, it compiles almost instantly.
 func Answer(text string) []byte {
 	var m Module
 	write := m.Import("http_handler", "write_body", "iii:")
@@ -193,15 +192,14 @@ func Answer(text string) []byte {
 	return m.Bytes()
 }
 
-// Waiting makes an http-wasm handler that waits for a time by poll_oneoff, which takes no processor, and
-// answers with a text then.
+// Waiting returns an http-wasm handler that sleeps for d in poll_oneoff, using no CPU, and then responds with text.
 func Waiting(d time.Duration, text string) *Module {
 	const drop, monotonic, at = 0x1a, "\x01", 512
 	var m Module
 	write := m.Import("http_handler", "write_body", "iii:")
 	poll := m.Import("wasi_snapshot_preview1", "poll_oneoff", "iiii:i")
 	m.Memory(1, 0)
-	// One subscription at 0: what it is called (8 bytes), its kind (0, a clock), at 16 which, at 24 how long.
+	// One subscription at address 0: userdata (8 bytes), type (0 = clock), clock ID at 16 and timeout at 24.
 	m.Data(16, monotonic)
 	m.Data(24, string(binary.LittleEndian.AppendUint64(nil, uint64(d))))
 	m.Data(at, text)
@@ -212,7 +210,7 @@ func Waiting(d time.Duration, text string) *Module {
 	return &m
 }
 
-// Pieces returns an http-wasm handler that answers n times 64 KiB, and waits after each as Waiting does.
+// Pieces returns an http-wasm handler that writes n chunks of 64 KiB and sleeps after each.
 func Pieces(n int, pause time.Duration) []byte {
 	const drop, get, tee, sub, branchIf, monotonic, at = 0x1a, 0x20, 0x22, 0x6b, 0x0d, "\x01", 512
 	var m Module
@@ -232,7 +230,7 @@ func Pieces(n int, pause time.Duration) []byte {
 	return m.Bytes()
 }
 
-// Trap returns an http-wasm handler that is spoilt by every request.
+// Trap returns an http-wasm handler that traps on every request.
 func Trap() []byte {
 	const unreachable = 0x00
 	var m Module

@@ -1,9 +1,8 @@
 package wasmtest
 
-// The bombs below are within all limits of structure. Each is a handler, so that what the compiler takes can
-// also be loaded.
+// The bombs in this file are within the structural limits. Each is a valid handler, so it can be loaded if it compiles.
 
-// inHandler makes a handler with one more function, which nobody calls.
+// inHandler builds a handler with an extra function that is never called.
 func inHandler(build func(m *Module, n int)) func(n int) []byte {
 	return func(n int) []byte {
 		var m Module
@@ -13,14 +12,14 @@ func inHandler(build func(m *Module, n int)) func(n int) []byte {
 	}
 }
 
-// Handler adds the two exports of a handler that answers nothing, and returns the module.
+// Handler adds the two exports of a no-op handler and returns the encoded module.
 func Handler(m *Module) []byte {
 	m.Export("handle_request", 0, m.Func(":I", 0, Const64(0)))
 	m.Export("handle_response", 0, m.Func("ii:", 0))
 	return m.Bytes()
 }
 
-// mostLocals has n locals that are all alive at once.
+// mostLocals adds a function with n simultaneously live locals.
 func mostLocals(m *Module, n int) {
 	var set, get []byte
 	for i := range n {
@@ -88,7 +87,7 @@ func localsThroughBranches(m *Module, n int) {
 	m.Func(":", n, set, Repeat(n, 0x20, 1, 0x0d, 0), Const(0), get, 0x21, 0)
 }
 
-// mostJoins has n places at which each of 1000 locals may come from two ways.
+// mostJoins adds a function with 1000 locals and n two-way merge points.
 func mostJoins(m *Module, n int) {
 	var out []byte
 	for i := range n {
@@ -111,7 +110,7 @@ func calls(m *Module, n int) {
 	m.Func(":", 0, Repeat(n, Call(f)))
 }
 
-// divisions are checked for zero and overflow each.
+// divisions adds n divisions, each of which needs checks for zero and overflow.
 func divisions(m *Module, n int) {
 	m.Func(":", 2, Repeat(n, 0x20, 0, 0x20, 1, 0x6d, 0x1a))
 }
