@@ -1,21 +1,21 @@
-// Package component makes one core module of a WebAssembly component, so that what runs core modules runs
-// components: Link instantiates the component on paper, and joins the core modules that share a memory. Calls
-// between them become direct calls; what stays imported are the functions of the host, with the signatures of
-// the canonical ABI. It runs nothing and does no I/O.
+// Package component statically links a WebAssembly component into one core module, so that a core module engine can run
+// it. Link resolves the component's instantiation and merges its core modules, which must share one memory. Calls
+// between them become direct calls. Only host functions remain as imports, with their canonical ABI signatures. The
+// package executes no guest code and does no I/O.
 //
-// The component model's binary format is read as far as linking needs it; types are counted, not understood. Who
-// implements an imported function knows its type. The file may be hostile: what is read is bounded by its
-// length and by the limits below, each core module is held against those of wasmbin, and so is to be the result.
+// The binary format is parsed only as far as linking requires. Types are mostly skipped, because the host already knows
+// the types of its functions. Input is untrusted: work is bounded by its length and the limits below, and each core
+// module is checked by wasmbin. The caller must check the result too.
 //
-// The result imports "[method]fields.get" and the like from "wasi:http/types" and the like, without versions,
-// and exports:
+// The result imports functions such as "[method]fields.get" from unversioned interfaces such as "wasi:http/types". It
+// exports:
 //
-//	memory            its only memory
-//	handle            the handler of wasi:http/incoming-handler
-//	cabi_post_handle  what is to be called after it, if anything
-//	cabi_realloc      by which host functions allocate what they return, if any does
-//	wizer-initialize  what an engine of a language does before it answers: it reads the program that it is to run
-//	cabi_post_initialize  what is to be called after it, if anything
+//	memory                the only memory
+//	handle                the handler of wasi:http/incoming-handler
+//	cabi_post_handle      the post-return function of handle, if any
+//	cabi_realloc          the allocator for the results of host functions, if needed
+//	wizer-initialize      a language engine's initializer, which loads the program
+//	cabi_post_initialize  the post-return function of the initializer, if any
 package component
 
 import (
@@ -24,8 +24,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasmbin"
 )
 
-// Version changes with what Link makes of a component, also when the host provides more: code that was compiled from an
-// older result is not what would be looked for.
+// Version must change whenever Link's output does, including when the host provides more functions, so that previously
+// compiled code is invalidated.
 const Version = 3
 
 // The exports of a linked module.
@@ -38,32 +38,33 @@ const (
 	PostInitialize = "cabi_post_initialize"
 )
 
-// handler is the interface by which a component answers requests.
+// handler is the interface that a component exports to handle HTTP requests.
 const handler = "wasi:http/incoming-handler"
 
-// The limits. Seen: 70 instances of core modules, 12 levels of shims none deeper than 2, 11,000 items.
+// Limits on a component. The largest observed values are 70 core module instances, 12 shims nested at most 2 deep, and
+// 11,000 items.
 const (
 	maxItems   = 500_000   // defined, imported or exported, in all instances together
 	maxModules = 500       // instances of core modules
-	maxCode    = 128 << 20 // bytes of them
-	maxDepth   = 16        // components within components
+	maxCode    = 128 << 20 // total size of the instantiated core modules in bytes
+	maxDepth   = 16        // component nesting depth
 )
 
-// useWASI2 is what to do with a component for WASI 0.3. Its asynchronous functions, streams and futures are not there.
-const useWASI2 = "this release runs WASI 0.2: build it for that (Rust: the target wasm32-wasip2; componentize-py: a world with wasi:http 0.2, as in examples/wit)"
+// useWASI2 is the remedy for WASI 0.3 components, whose async functions, streams and futures are not supported.
+const useWASI2 = "this release runs WASI 0.2: rebuild for that version (Rust: the target wasm32-wasip2; componentize-py: a world with wasi:http 0.2, as in examples/wit)"
 
-// Linked is a component as one core module.
+// Linked is a component linked into one core module.
 type Linked struct {
 	Module  []byte
-	Missing []string // "interface#function": imports that the host does not provide; who calls one traps
+	Missing []string // imports that the host lacks, as "interface#function"; calling one traps
 }
 
-// Link makes one core module of a component that answers HTTP requests. provided tells which functions the host
-// has; interfaces come without their version. Errors are a *wasmbin.Error.
+// Link links an HTTP handler component into one core module. provided reports whether the host implements a function of
+// an unversioned interface. Errors have type *wasmbin.Error.
 func Link(b []byte, provided func(iface, name string) bool) (out *Linked, err error) {
-	defer recovered(&err)
+	defer recoverError(&err)
 	if wasmbin.Sniff(b) != wasmbin.Component {
-		fail(0, "component", "the file is no component")
+		fail(0, "component", "the file is not a WebAssembly component")
 	}
 	l := &linker{provided: provided, items: maxItems, size: maxCode}
 	root := &scope{linker: l}
@@ -75,17 +76,17 @@ func Link(b []byte, provided func(iface, name string) bool) (out *Linked, err er
 	return l.write(h, post), nil
 }
 
-// initialize is the export by which a component says that it is an engine, as a function of the component itself.
+// initialize is the top-level function export that marks a component as a language engine.
 const initialize = "perigee-initialize"
 
-// findHandler returns the core function that answers requests, and the one to call after it.
+// findHandler returns the core function that handles requests and its post-return function.
 func findHandler(exports map[string]item) (handle, post *def) {
 	var names []string
 	for name, e := range exports {
 		iface, version, _ := strings.Cut(name, "@")
 		switch {
 		case (iface == handler || iface == "wasi:http/handler") && strings.HasPrefix(version, "0.3."):
-			fail(0, "wasi-0.3", "it exports %s; %s", name, useWASI2)
+			fail(0, "wasi-0.3", "the component exports %s; %s", name, useWASI2)
 		case iface == handler && e.exports["handle"].lift != nil:
 			return e.exports["handle"].lift.core, e.exports["handle"].lift.post
 		}
@@ -94,6 +95,6 @@ func findHandler(exports map[string]item) (handle, post *def) {
 	if len(names) == 0 {
 		names = []string{"nothing"}
 	}
-	fail(0, "handler", "a function exports %s@0.2, and this component exports %s", handler, sorted(names))
+	fail(0, "handler", "a function must export %s@0.2, but this component exports %s", handler, sorted(names))
 	return nil, nil
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasmbin"
 )
 
-// constant reads a constant expression of a module, with its end, and returns the one instruction without an end
-// that it is in the result, where nothing but functions is imported. Libraries compute where they begin.
+// constant evaluates a constant expression and returns it as one instruction, without the end opcode. Shared libraries
+// compute their base addresses from imported globals, but the linked module imports only functions.
 func (l *linker) constant(m *module, r *reader) encoder {
 	var stack []encoder
 	for {
@@ -22,7 +22,7 @@ func (l *linker) constant(m *module, r *reader) encoder {
 		case opGlobalGet:
 			d := m.def(wasmbin.Global, arg.u32())
 			if d.in.globals[d.index].value == nil {
-				fail(r.pos, "const-expr", "a constant is a global that has no value yet")
+				fail(r.pos, "const-expr", "a constant expression refers to an uninitialized global")
 			}
 			stack = append(stack, d.in.globals[d.index].value)
 		case 0xd2: // ref.func
@@ -31,7 +31,7 @@ func (l *linker) constant(m *module, r *reader) encoder {
 			stack = append(stack, out)
 		case 0x6a, 0x6b, 0x6c, 0x7c, 0x7d, 0x7e:
 			if len(stack) < 2 {
-				fail(r.pos, "const-expr", "an instruction of a constant expression lacks a value")
+				fail(r.pos, "const-expr", "a constant expression is missing an operand")
 			}
 			n := len(stack) - 2
 			stack = append(stack[:n], compute(c[0], stack[n], stack[n+1]))
@@ -66,11 +66,11 @@ func compute(op byte, a, b encoder) encoder {
 // integer returns the value of an i32.const or i64.const.
 func integer(c encoder) int64 {
 	if c[0] != opI32Const && c[0] != opI64Const {
-		fail(0, "const-expr", "a constant expression computes with what is no integer")
+		fail(0, "const-expr", "a constant expression has a non-integer operand")
 	}
 	u, n := binary.Uvarint(c[1:])
 	if n <= 0 {
-		fail(0, "const-expr", "a constant is no integer")
+		fail(0, "const-expr", "invalid integer constant")
 	}
 	if c[n]&0x40 != 0 && n < 10 {
 		u |= ^uint64(0) << (7 * n)

@@ -9,38 +9,38 @@ import (
 // linker joins core modules.
 type linker struct {
 	provided func(iface, name string) bool
-	items    int // that may still come
-	size     int // bytes of core modules that may
+	items    int // remaining budget of items
+	size     int // remaining budget of core module bytes
 	modules  []*module
 
-	types    map[string]uint32 // the index of each in the result
-	typeList vector
-	imports  vector
-	funcs    vector // the types of those that are defined
-	bodies   vector
-	globals  vector
-	first    uint32 // index of the first function that is defined
-	which    uint32 // the global that says which realloc is meant
-	reallocs []*def
-	missing  []string
+	types           map[string]uint32 // output index per encoded type
+	typeList        vector
+	imports         vector
+	funcs           vector // type indices of the defined functions
+	bodies          vector
+	globals         vector
+	first           uint32 // index of the first function that is defined
+	reallocSelector uint32 // index of the global that selects a realloc
+	reallocs        []*def
+	missing         []string
 
-	initialize     *def // Initialize; nil = it is no engine, or has a program already
-	postInitialize *def // PostInitialize; nil = there is nothing to call
+	initialize     *def // exported as Initialize; nil unless this is an engine without a program
+	postInitialize *def // exported as PostInitialize; may be nil
 }
 
-// spend counts an item.
-func (l *linker) spend() {
+// countItem counts one item against maxItems.
+func (l *linker) countItem() {
 	if l.items--; l.items < 0 {
 		fail(0, "items", "the component has more than %d items", maxItems)
 	}
 }
 
-// write makes the result.
+// write builds the linked module.
 func (l *linker) write(handle, post *def) *Linked {
 	l.types = map[string]uint32{}
-	l.keep(handle, post)
+	l.dropUnusedModules(handle, post)
 	hosts := l.hosts()
-	glue := l.connect(hosts, l.place())
+	glue := l.linkHostFuncs(hosts, l.assignIndices())
 	var tables, memories, elements, data vector
 	for _, m := range l.modules {
 		l.addGlobals(m)
@@ -55,7 +55,7 @@ func (l *linker) write(handle, post *def) *Linked {
 		l.addData(&data, m)
 	}
 	if memories.n != 1 {
-		fail(0, "memories", "its core modules have %d memories; this release links those that share one", memories.n)
+		fail(0, "memories", "the component's core modules have %d memories, but they must share exactly one", memories.n)
 	}
 	for _, f := range glue {
 		l.function(f.typ, f.body)
@@ -81,9 +81,8 @@ func (l *linker) write(handle, post *def) *Linked {
 	return &Linked{Module: out, Missing: l.missing}
 }
 
-// keep drops the modules that nobody could notice: none that is kept uses them, and they change nothing of
-// others. They are stand-ins for what is not there.
-func (l *linker) keep(handle, post *def) {
+// dropUnusedModules removes modules that are unreferenced and have no side effects, such as stubs for missing imports.
+func (l *linker) dropUnusedModules(handle, post *def) {
 	use := func(d *def) {
 		if d != nil && d.in != nil {
 			d.in.used = true
@@ -94,7 +93,7 @@ func (l *linker) keep(handle, post *def) {
 	use(l.initialize)
 	use(l.postInitialize)
 	var kept []*module
-	for _, m := range slices.Backward(l.modules) { // who uses a module comes after it
+	for _, m := range slices.Backward(l.modules) { // a module always precedes its users
 		if !m.used && m.start == nil && len(m.imports[wasmbin.Table])+len(m.imports[wasmbin.Memory]) == 0 {
 			continue
 		}
@@ -111,7 +110,7 @@ func (l *linker) keep(handle, post *def) {
 	l.modules = kept
 }
 
-// hosts returns the functions that are no module's, each once.
+// hosts returns the distinct imported host functions.
 func (l *linker) hosts() (out []*host) {
 	seen := map[*host]bool{}
 	for _, m := range l.modules {
@@ -128,22 +127,22 @@ func (l *linker) hosts() (out []*host) {
 	return out
 }
 
-// place gives indices to what the modules define, and returns how many there are of each kind.
-func (l *linker) place() (had [4]uint32) {
-	had[wasmbin.Func] = l.first
+// assignIndices assigns output indices to each module's definitions and returns the totals per kind.
+func (l *linker) assignIndices() (base [4]uint32) {
+	base[wasmbin.Func] = l.first
 	data, elements := uint32(0), uint32(0)
 	for _, m := range l.modules {
-		m.had, m.data, m.elem = had, data, elements
-		had[wasmbin.Func] += uint32(len(m.funcs))
-		had[wasmbin.Table] += uint32(len(m.tables))
-		had[wasmbin.Global] += uint32(len(m.globals))
+		m.base, m.data, m.elem = base, data, elements
+		base[wasmbin.Func] += uint32(len(m.funcs))
+		base[wasmbin.Table] += uint32(len(m.tables))
+		base[wasmbin.Global] += uint32(len(m.globals))
 		data += m.count(secData)
 		elements += m.count(secElement)
 	}
-	return had
+	return base
 }
 
-// addGlobals copies the globals of a module. Those of the modules before it have their values.
+// addGlobals copies a module's globals. The globals of earlier modules must already be evaluated.
 func (l *linker) addGlobals(m *module) {
 	for i := range m.globals {
 		g := &m.globals[i]
@@ -160,12 +159,12 @@ func (m *module) count(id int) uint32 {
 	return 0
 }
 
-// index returns the index that something has in the result.
+// index returns a definition's index in the linked module.
 func (l *linker) index(kind wasmbin.Kind, d *def) uint32 {
 	if d.host != nil {
 		return d.host.called
 	}
-	return d.in.had[kind] + d.index
+	return d.in.base[kind] + d.index
 }
 
 func (l *linker) typeOf(t []byte) uint32 {
@@ -178,7 +177,7 @@ func (l *linker) typeOf(t []byte) uint32 {
 	return i
 }
 
-// addElements copies the element segments of a module. All of them are in a form that names the table.
+// addElements copies a module's element segments, giving active ones an explicit table index.
 func (l *linker) addElements(out *vector, m *module) {
 	m.each(secElement, func(r *reader) {
 		e := out.add()
@@ -219,7 +218,7 @@ func (l *linker) addData(out *vector, m *module) {
 		e := out.add()
 		flags := r.u32()
 		if flags == 2 {
-			r.u32() // the memory
+			r.u32() // memory index
 		}
 		e.u32(flags & 1)
 		if flags != 1 {
@@ -249,7 +248,7 @@ func (l *linker) addCode(m *module) {
 	}
 }
 
-// indices returns what the indices of a module become; it defines that many of a kind.
+// indices maps a module's imported and defined items of one kind to their output indices.
 func (l *linker) indices(m *module, kind wasmbin.Kind, defined int) []uint32 {
 	out := make([]uint32, len(m.imports[kind])+defined)
 	for i := range out {

@@ -25,51 +25,51 @@ const (
 	sections
 )
 
-// host is a function that a core module imports and no other module has.
+// host is an imported function that no core module defines.
 type host struct {
 	iface, name string
 	realloc     *def
-	absent      bool // who calls it traps
-	missing     bool // … since the host does not have it
+	absent      bool // calls to it trap
+	missing     bool // absent because the host does not provide it
 
-	called uint32 // its index; 0 before that is known
+	called uint32 // function index in the output; 0 until assigned
 	typ    []byte
 }
 
-// def is a function, table, memory or global: of the host, or of a module that defines it.
+// def refers to a host function, or to a function, table, memory or global defined by a module.
 type def struct {
 	host  *host
 	in    *module
-	index uint32 // among those of its kind that the module defines
+	index uint32 // index among the module's definitions of this kind
 }
 
 // module is an instance of a core module.
 type module struct {
 	section [sections]reader
-	types   [][]byte // as they are encoded
+	types   [][]byte // encoded function types
 	imports [4][]*def
-	funcs   []uint32 // the types of those that it defines
+	funcs   []uint32 // type indices of the defined functions
 	tables  [][]byte
 	memory  []byte
 	globals []global
 	start   *def
-	used    bool // another module, or the host, uses something of it
+	used    bool // referenced by another module or by the host
 
-	had  [4]uint32 // how many of each kind come before its own in the result
-	data uint32    // and segments
+	base [4]uint32 // output index of the module's first definition of each kind
+	data uint32    // output index of its first data segment
 	elem uint32
 }
 
 type global struct {
 	typ   []byte
 	init  reader
-	value encoder // without its end
+	value encoder // evaluated initializer, without the end opcode
 }
 
-// instantiate reads a core module that is given its imports, and returns its exports.
+// instantiate parses a core module, resolves its imports from args and returns its exports.
 func (l *linker) instantiate(r reader, args map[string]instance) instance {
 	if l.size -= r.end - r.pos; l.size < 0 || len(l.modules) == maxModules {
-		fail(r.pos, "modules", "its core modules are instantiated more than %d times, or have more than %d MiB together", maxModules, maxCode>>20)
+		fail(r.pos, "modules", "the component has more than %d core module instances, or they exceed %d MiB in total", maxModules, maxCode>>20)
 	}
 	if _, err := wasmbin.CheckPart(r.b[r.pos:r.end]); err != nil {
 		var e *wasmbin.Error
@@ -90,7 +90,7 @@ func (l *linker) instantiate(r reader, args map[string]instance) instance {
 	m.link(args)
 	m.readDefinitions()
 	out := m.exports()
-	if out["_initialize"].def != nil && out[Initialize].def != nil { // toolchains that start an engine drop the first of them
+	if out["_initialize"].def != nil && out[Initialize].def != nil { // toolchains remove _initialize after pre-initialization
 		l.initialize = out[Initialize].def
 	}
 	return out
@@ -111,20 +111,20 @@ func (m *module) readTypes() {
 	m.each(secType, func(r *reader) {
 		from := r.pos
 		r.byte()
-		r.name() // parameters and results are counted bytes, too
+		r.name() // parameter and result lists are length-prefixed bytes, like names
 		r.name()
 		m.types = append(m.types, r.b[from:r.pos])
 	})
 }
 
-// link finds what the module imports.
+// link resolves the module's imports.
 func (m *module) link(args map[string]instance) {
 	m.each(secImport, func(r *reader) {
 		from, name := r.name(), r.name()
 		kind := wasmbin.Kind(r.byte())
 		e, ok := args[from][name]
 		if !ok || e.kind != kind {
-			fail(r.pos, "link", "a core module imports the %s %q of %q, which it is not given", kind, name, from)
+			fail(r.pos, "link", "unresolved import in a core module: %s %q of %q", kind, name, from)
 		}
 		switch kind {
 		case wasmbin.Func:
@@ -166,13 +166,13 @@ func (m *module) readDefinitions() {
 		m.globals = append(m.globals, g)
 	})
 	if r := m.section[secStart]; r.pos < r.end {
-		if start := m.def(wasmbin.Func, r.u32()); !start.is(nothing) {
+		if start := m.def(wasmbin.Func, r.u32()); !start.hasBody(emptyBody) {
 			m.start = start
 		}
 	}
 }
 
-// def returns what an index of the module names.
+// def resolves an index in the module to its definition.
 func (m *module) def(kind wasmbin.Kind, i uint32) *def {
 	if n := uint32(len(m.imports[kind])); i >= n {
 		return &def{in: m, index: i - n}
@@ -189,14 +189,14 @@ func (m *module) exports() instance {
 	return out
 }
 
-// The bodies of functions that only trap, and that do nothing: no locals, unreachable, end.
+// Encoded bodies of a function that only traps and of an empty function.
 var (
-	trap    = []byte{0, opUnreachable, opEnd}
-	nothing = []byte{0, opEnd}
+	trapBody  = []byte{0, opUnreachable, opEnd}
+	emptyBody = []byte{0, opEnd}
 )
 
-// is reports whether a function has that body.
-func (d *def) is(body []byte) bool {
+// hasBody reports whether a function has exactly the given body.
+func (d *def) hasBody(body []byte) bool {
 	if d.host != nil {
 		return false
 	}

@@ -8,12 +8,14 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasmbin"
 )
 
-// Outline returns a component whose functions all trap. What it is linked into has the same imports, exports, globals and
-// first memory as that of b, and costs a fraction of the time. code is a digest of what the functions of the result
-// depend on: two components that share it, and whose outlines are linked into the same but for data, are linked into the
-// same but for data. Two programs of one toolchain do. Errors are a *wasmbin.Error.
+// Outline returns a copy of a component with its function bodies replaced by traps. Linking the outline is much faster
+// than linking b, and gives the same imports, exports, globals and initial memory.
+//
+// code is a digest of everything that determines the linked code. If two components have the same digest and their
+// linked outlines differ only in data, then so do their full linked modules. This is the case for two programs built by
+// one toolchain. Errors have type *wasmbin.Error.
 func Outline(b []byte) (outline []byte, code [sha256.Size]byte, err error) {
-	defer recovered(&err)
+	defer recoverError(&err)
 	o := outliner{sha256.New()}
 	outline = o.copy(reader{b: b, end: len(b)}, false, 0)
 	o.code.Sum(code[:0])
@@ -22,15 +24,15 @@ func Outline(b []byte) (outline []byte, code [sha256.Size]byte, err error) {
 
 type outliner struct{ code hash.Hash }
 
-// note adds a part to the digest, so that no other parts could give the same.
-func (o outliner) note(id byte, b []byte) {
+// hashSection adds a section to the digest, prefixed by its ID and length to keep the encoding unambiguous.
+func (o outliner) hashSection(id byte, b []byte) {
 	e := encoder{id}
 	e.u32(uint32(len(b)))
 	o.code.Write(e)
 	o.code.Write(b)
 }
 
-// copy returns a component, or a core module, as the outline has it.
+// copy returns the outline of a component or core module.
 func (o outliner) copy(r reader, core bool, depth int) encoder {
 	if depth > maxDepth+1 {
 		fail(r.pos, "nesting", "components are nested more than %d deep", maxDepth)
@@ -44,18 +46,18 @@ func (o outliner) copy(r reader, core bool, depth int) encoder {
 		case id == secCustom:
 			continue
 		case !core && (id == sectionModule || id == sectionComponent):
-			o.note(id, nil)
+			o.hashSection(id, nil)
 			content = o.copy(c, id == sectionModule, depth+1)
-			o.note(secCustom, nil) // its end
+			o.hashSection(secCustom, nil) // marks the end of the nested item
 		case core && id == secCode:
-			o.note(id, content)
+			o.hashSection(id, content)
 			content = outlineCode(c)
-		case core && (id == secGlobal || id == secMemory): // their types are in what the outline is linked into
+		case core && (id == secGlobal || id == secMemory): // the linked outline already covers their types
 			n := c.u32()
-			o.note(id, encoder{byte(n), byte(n >> 8), byte(n >> 16), byte(n >> 24)})
+			o.hashSection(id, encoder{byte(n), byte(n >> 8), byte(n >> 16), byte(n >> 24)})
 		case core && (id == secData || id == secDataCount):
 		default:
-			o.note(id, content)
+			o.hashSection(id, content)
 		}
 		out = append(out, id)
 		out.u32(uint32(len(content)))
@@ -64,19 +66,19 @@ func (o outliner) copy(r reader, core bool, depth int) encoder {
 	return out
 }
 
-// The sections of a component that contain others.
+// IDs of the sections that hold nested modules and components.
 const (
 	sectionModule    = 1
 	sectionComponent = 4
 )
 
-// outlineCode returns a code section whose functions trap. Those that Link knows by their bodies keep them.
+// outlineCode replaces function bodies with traps, except for the stub bodies that Link recognizes.
 func outlineCode(r reader) (out encoder) {
 	n := r.count()
 	out.u32(uint32(n))
 	for range n {
 		body := r.bytes(int(r.u32()))
-		if !bytes.Equal(body, trap) && !bytes.Equal(body, nothing) {
+		if !bytes.Equal(body, trapBody) && !bytes.Equal(body, emptyBody) {
 			body = []byte{0, opNop, opUnreachable, opEnd}
 		}
 		out.u32(uint32(len(body)))
@@ -85,8 +87,8 @@ func outlineCode(r reader) (out encoder) {
 	return out
 }
 
-// recovered makes an error of what fail has raised.
-func recovered(err *error) {
+// recoverError converts a panic raised by fail into an error.
+func recoverError(err *error) {
 	switch e := recover().(type) {
 	case nil:
 	case *wasmbin.Error:

@@ -7,8 +7,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasmbin"
 )
 
-// reader reads b[pos:end], a part of the file that begins at base. What it can't read it reports by fail, which
-// Link recovers.
+// reader reads b[pos:end]. It reports errors by calling fail, whose panic Link recovers.
 type reader struct {
 	b        []byte
 	pos, end int
@@ -39,14 +38,14 @@ func (r *reader) u32() uint32 {
 func (r *reader) count() int {
 	n := r.u32()
 	if int64(n) > int64(r.end-r.pos) {
-		fail(r.pos, "count", "%d items are claimed and %d bytes are left", n, r.end-r.pos)
+		fail(r.pos, "count", "%d items are declared, but only %d bytes remain", n, r.end-r.pos)
 	}
 	return int(n)
 }
 
 func (r *reader) bytes(n int) []byte {
 	if n > r.end-r.pos {
-		fail(r.pos, "truncated", "%d bytes are claimed and %d are left", n, r.end-r.pos)
+		fail(r.pos, "truncated", "expected %d bytes, but only %d remain", n, r.end-r.pos)
 	}
 	r.pos += n
 	return r.b[r.pos-n : r.pos]
@@ -60,7 +59,7 @@ func (r *reader) part(n int) reader {
 	return reader{b: r.b, pos: r.pos - n, end: r.pos}
 }
 
-// encoder is bytes in the making.
+// encoder is an output buffer for the WebAssembly binary format.
 type encoder []byte
 
 func (e *encoder) u32(v uint32) { *e = binary.AppendUvarint(*e, uint64(v)) }
@@ -84,7 +83,7 @@ func (v *vector) put(parts ...[]byte) {
 	}
 }
 
-// add counts one more item, which the caller appends to what it returns.
+// add starts a new item and returns the encoder to write it to.
 func (v *vector) add() *encoder {
 	v.n++
 	return &v.items
@@ -102,7 +101,7 @@ func (e *encoder) section(id byte, v vector) {
 	*e = append(append(*e, count...), v.items...)
 }
 
-// number appends a section that is only a number, if there is one.
+// number appends a section that holds one integer, unless n is nil.
 func (e *encoder) number(id byte, n *uint32) {
 	if n != nil {
 		content := binary.AppendUvarint(nil, uint64(*n))

@@ -28,25 +28,25 @@ const (
 	coreInstance = 0x12
 )
 
-// item is what an index of a component names. What it has depends on its sort.
+// item is an entry in one of a component's index spaces. Its sort determines which fields are set.
 type item struct {
 	typ         *typeRef        // a type, or the type of an imported instance
-	iface, name string          // of the host: an interface, and a function or type of it
-	lift        *lifted         // a function of the component's own
+	iface, name string          // for host items, the interface and the function or type name
+	lift        *lifted         // a function defined by the component
 	component   *definition     // a component
-	exports     map[string]item // of an instance that is not the host's
+	exports     map[string]item // exports of a non-host instance
 }
 
-// lifted is a core function as a function of the component.
+// lifted is a core function lifted to a component function, with its optional post-return function.
 type lifted struct{ core, post *def }
 
-// definition is a component that may be instantiated: its bytes, and what they see around them.
+// definition is a nested component's body and its enclosing scope.
 type definition struct {
 	body  reader
 	outer *scope
 }
 
-// instance is what an instance of a core module exports.
+// instance holds the exports of a core module instance.
 type instance map[string]export
 
 type export struct {
@@ -54,11 +54,11 @@ type export struct {
 	def  *def
 }
 
-// scope is a component that is being instantiated: what its indices name so far.
+// scope holds the index spaces of a component during instantiation.
 type scope struct {
 	linker *linker
 	outer  *scope
-	args   map[string]item // nil = the host gives everything
+	args   map[string]item // nil for the root, whose imports come from the host
 
 	items     [sorts][]item
 	core      [4][]*def // by wasmbin.Kind
@@ -87,7 +87,7 @@ func (s *scope) instantiate(r reader, depth int) map[string]item {
 			}
 			c.pos += preamble
 			s.add(sortComponent, item{component: &definition{c, s}})
-		case 0, 3: // names, and types of core modules, which nothing here looks at
+		case 0, 3: // custom and core type sections are not needed for linking
 		default:
 			read := map[byte]func(*reader, int){
 				2: s.coreInstance, 5: s.instance, 6: s.alias, 7: s.types, 8: s.canon, 10: s.imported, 11: s.exported,
@@ -96,7 +96,7 @@ func (s *scope) instantiate(r reader, depth int) map[string]item {
 				fail(at, "section", "section %d of a component is not supported", id)
 			}
 			for n := c.count(); n > 0; n-- {
-				s.linker.spend()
+				s.linker.countItem()
 				read(&c, depth)
 			}
 			if id == 7 {
@@ -112,11 +112,11 @@ func (s *scope) instantiate(r reader, depth int) map[string]item {
 
 func (s *scope) add(sort byte, i item) { s.items[sort] = append(s.items[sort], i) }
 
-// at returns what an index names.
+// at reads an index and returns that element of list, failing if it is out of range.
 func at[T any](r *reader, list []T, what string) T {
 	i := r.u32()
 	if int64(i) >= int64(len(list)) {
-		fail(r.pos, "index", "%s %d of %d", what, i, len(list))
+		fail(r.pos, "index", "%s index %d is out of range (%d defined)", what, i, len(list))
 	}
 	return list[i]
 }
@@ -128,7 +128,7 @@ func (s *scope) item(r *reader) (sort byte, i item) {
 		if kind := r.byte(); kind != coreModule {
 			fail(r.pos, "sort", "a core item of sort 0x%02x is passed between components", kind)
 		}
-		fail(r.pos, "composed", "core modules are passed between components, which this release does not link")
+		fail(r.pos, "composed", "passing core modules between components is not supported")
 	}
 	if sort >= sorts || sort == sortValue {
 		fail(r.pos, "sort", "an item of sort 0x%02x is not supported", sort)
@@ -149,7 +149,7 @@ func externName(r *reader) string {
 	return name
 }
 
-// coreInstance reads an instance of a core module, or one put together of core items.
+// coreInstance reads a core instance, which either instantiates a module or lists its exports inline.
 func (s *scope) coreInstance(r *reader, _ int) {
 	if r.byte() == 0 {
 		module := at(r, s.modules, "core module")
@@ -166,7 +166,7 @@ func (s *scope) coreInstance(r *reader, _ int) {
 	}
 	made := instance{}
 	for n := r.count(); n > 0; n-- {
-		s.linker.spend()
+		s.linker.countItem()
 		name, kind := r.name(), r.byte()
 		if int(kind) >= len(s.core) {
 			fail(r.pos, "sort", "a core instance exports an item of sort 0x%02x", kind)
@@ -176,7 +176,7 @@ func (s *scope) coreInstance(r *reader, _ int) {
 	s.instances = append(s.instances, made)
 }
 
-// instance reads an instance of a component, or one put together of items.
+// instance reads a component instance, which either instantiates a component or lists its exports inline.
 func (s *scope) instance(r *reader, depth int) {
 	if r.byte() == 0 {
 		c := at(r, s.items[sortComponent], "component").component
@@ -186,7 +186,7 @@ func (s *scope) instance(r *reader, depth int) {
 			_, args[name] = s.item(r)
 		}
 		if c == nil {
-			fail(r.pos, "composed", "an imported component is instantiated, which this release does not link")
+			fail(r.pos, "composed", "instantiating an imported component is not supported")
 		}
 		inner := &scope{linker: s.linker, outer: c.outer, args: args}
 		s.add(sortInstance, item{exports: inner.instantiate(c.body, depth+1)})
@@ -194,14 +194,14 @@ func (s *scope) instance(r *reader, depth int) {
 	}
 	exports := map[string]item{}
 	for n := r.count(); n > 0; n-- {
-		s.linker.spend()
+		s.linker.countItem()
 		name := externName(r)
 		_, exports[name] = s.item(r)
 	}
 	s.add(sortInstance, item{exports: exports})
 }
 
-// alias reads another name for an export, or for something of a component around this one.
+// alias reads an alias of an instance export or of an item in an enclosing component.
 func (s *scope) alias(r *reader, _ int) {
 	sort := r.byte()
 	core := byte(0)
@@ -236,7 +236,7 @@ func (s *scope) alias(r *reader, _ int) {
 		from := s
 		for n := r.u32(); n > 0; n-- {
 			if from = from.outer; from == nil {
-				fail(r.pos, "alias", "an alias leads out of the component")
+				fail(r.pos, "alias", "an outer alias refers beyond the root component")
 			}
 		}
 		switch {
@@ -270,7 +270,7 @@ func (s *scope) imported(r *reader, _ int) {
 	if s.args != nil {
 		i, ok := s.args[name]
 		if !ok {
-			fail(r.pos, "import", "a nested component is not given its import %q", name)
+			fail(r.pos, "import", "unresolved import %q in a nested component", name)
 		}
 		s.add(sort, i)
 		return
@@ -290,21 +290,21 @@ func (s *scope) imported(r *reader, _ int) {
 	}
 }
 
-// unversioned cuts the version off an interface's name. Versions of WASI 0.2 only add to those before.
+// unversioned strips the version from an interface name. WASI 0.2.x versions are backward compatible.
 func unversioned(r *reader, name string) string {
 	iface, version, _ := strings.Cut(name, "@")
 	if strings.HasPrefix(iface, "wasi:") && strings.HasPrefix(version, "0.3.") {
-		fail(r.pos, "wasi-0.3", "it imports %s; %s", name, useWASI2)
+		fail(r.pos, "wasi-0.3", "the component imports %s; %s", name, useWASI2)
 	}
 	return iface
 }
 
-// description reads what an import or export is; eq is the type that it equals, if it is one that does.
+// description reads the descriptor of an import or export. eq is set for a type with an equality bound.
 func (s *scope) description(r *reader) (sort byte, eq *item) {
 	sort = r.byte()
 	switch sort {
 	case sortCore:
-		fail(r.pos, "composed", "it imports or exports core modules, which this release does not link")
+		fail(r.pos, "composed", "importing or exporting core modules is not supported")
 	case sortType:
 		if r.byte() == 0 {
 			i := at(r, s.items[sortType], "type")
@@ -318,7 +318,7 @@ func (s *scope) description(r *reader) (sort byte, eq *item) {
 	return sort, nil
 }
 
-// exported reads an export, which is also an item of its own.
+// exported reads an export, which also adds an entry to the index space.
 func (s *scope) exported(r *reader, _ int) {
 	name := externName(r)
 	sort, i := s.item(r)

@@ -81,7 +81,7 @@ type typeReader struct {
 }
 
 func (r *typeReader) definition() shape {
-	r.linker.spend()
+	r.linker.countItem()
 	t := shape{kind: r.byte()}
 	switch t.kind {
 	case typeList, typeOption:
@@ -154,7 +154,8 @@ func (r *typeReader) declaration(funcs map[string]shape) {
 	}
 }
 
-// value reads a primitive type or a type index. Indices are signed, so no index is a single byte in the primitive range.
+// value reads a primitive type or a type index. Indices are signed, so no index is a single byte in the primitive
+// range.
 func (r *typeReader) value() *shape {
 	start := r.pos
 	i := r.u32()
@@ -177,7 +178,7 @@ func (r *typeReader) field() { r.label(); r.value() }
 
 func (r *typeReader) each(read func()) {
 	for range r.count() {
-		r.linker.spend()
+		r.linker.countItem()
 		read()
 	}
 }
