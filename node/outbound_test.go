@@ -98,7 +98,7 @@ func TestNext(t *testing.T) {
 	}{
 		{"front", 200, "end"},
 		{"far", 200, "end"},
-		{"loop", http.StatusLoopDetected, "taken for a loop"},
+		{"loop", http.StatusLoopDetected, "indicates a loop"},
 		{"gone", 404, "nobody"},
 		{"private", 502, `"loopback"`},
 		{"self", 502, `"own-cluster"`},

@@ -12,14 +12,14 @@ import (
 	"github.com/perigee-edge/perigee/internal/origin"
 )
 
-// Dial opens a TCP connection for the function to "host:port", if its manifest lists that as "tcp://host:port". It passes
-// the guard like any other. The caller must close the connection.
+// Dial opens a TCP connection to "host:port" if the manifest lists "tcp://host:port" and the Guard allows the resolved
+// address. The caller must close the connection.
 func (t *Transport) Dial(ctx context.Context, address string) (net.Conn, error) {
 	o, err := origin.OfTCP(address)
 	if err != nil {
 		err = t.deny(shorten(address), "address", err.Error())
 	} else {
-		err = t.listed(o)
+		err = t.checkAllowed(o)
 	}
 	var conn net.Conn
 	if err == nil {
@@ -32,29 +32,28 @@ func (t *Transport) Dial(ctx context.Context, address string) (net.Conn, error) 
 	return &meteredConn{conn, t.egress.metrics}, nil
 }
 
-// meteredConn counts what it receives.
+// meteredConn records received bytes in the metrics.
 type meteredConn struct {
 	net.Conn
 	metrics *Metrics
 }
 
-// Read reads what has arrived.
+// Read implements io.Reader.
 func (c *meteredConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	c.metrics.received.Add(float64(n))
 	return n, err
 }
 
-// CloseWrite tells the other side that nothing more will be written.
+// CloseWrite shuts down the sending side of the connection.
 func (c *meteredConn) CloseWrite() error {
 	return c.Conn.(*countedConn).Conn.(*net.TCPConn).CloseWrite()
 }
 
-// maxAnswers is how many addresses of a name are tried.
-const maxAnswers = 8
+// maxDialAddrs limits how many of a host's addresses are tried.
+const maxDialAddrs = 8
 
-// dial connects to a host. Each address of the host passes the guard, as late as can be: when its socket
-// is about to connect.
+// dial connects to a host. The Guard checks each resolved address immediately before the socket connects.
 func (t *Transport) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, t.egress.limits.DialTime, errDialTime)
 	defer cancel()
@@ -66,7 +65,7 @@ func (t *Transport) dial(ctx context.Context, network, address string) (net.Conn
 	if err != nil {
 		return nil, err
 	}
-	if err := t.place(ctx); err != nil {
+	if err := t.acquireConnSlot(ctx); err != nil {
 		return nil, err
 	}
 	conn, err := t.egress.connect(ctx, network, addrs, port)
@@ -81,14 +80,14 @@ func (t *Transport) dial(ctx context.Context, network, address string) (net.Conn
 	})}, nil
 }
 
-var errDialTime = timeoutError("no connection in time")
+var errDialTime = timeoutError("connection timed out")
 
 type timeoutError string
 
 func (e timeoutError) Error() string { return string(e) }
 func (timeoutError) Timeout() bool   { return true }
 
-// lookup returns the addresses of a host, which may be one itself.
+// lookup resolves a host name or IP literal.
 func (e *Egress) lookup(ctx context.Context, host string) ([]netip.Addr, error) {
 	if a, err := netip.ParseAddr(host); err == nil {
 		return []netip.Addr{a}, nil
@@ -98,13 +97,13 @@ func (e *Egress) lookup(ctx context.Context, host string) ([]netip.Addr, error) 
 		return nil, fmt.Errorf("look up %s: %w", shorten(host), err)
 	}
 	if len(addrs) == 0 {
-		return nil, fmt.Errorf("look up %s: it has no address", shorten(host))
+		return nil, fmt.Errorf("look up %s: no addresses found", shorten(host))
 	}
-	return addrs[:min(len(addrs), maxAnswers)], nil
+	return addrs[:min(len(addrs), maxDialAddrs)], nil
 }
 
-// place takes a place for a connection. When all are taken, idle connections give up theirs.
-func (t *Transport) place(ctx context.Context) error {
+// acquireConnSlot waits for a slot under the function's connection limit, closing idle connections if none is free.
+func (t *Transport) acquireConnSlot(ctx context.Context) error {
 	select {
 	case t.conns <- struct{}{}:
 		return nil
@@ -119,14 +118,14 @@ func (t *Transport) place(ctx context.Context) error {
 	}
 }
 
-// connect tries addresses in turn. Each gets its share of the time that is left. If none is allowed, the
-// error is the guard's; else it is that of the last one that was.
+// connect tries each address in turn, dividing the remaining time among them. It returns the last network error, or the
+// Guard's error if every address was denied.
 func (e *Egress) connect(ctx context.Context, network string, addrs []netip.Addr, port string) (net.Conn, error) {
 	var failed, denied error
 	for i, a := range addrs {
 		d := net.Dialer{
 			Control:  e.guard.control,
-			Deadline: share(ctx, len(addrs)-i),
+			Deadline: attemptDeadline(ctx, len(addrs)-i),
 		}
 		conn, err := d.DialContext(ctx, network, net.JoinHostPort(a.String(), port))
 		if err == nil {
@@ -148,8 +147,8 @@ func (e *Egress) connect(ctx context.Context, network string, addrs []netip.Addr
 	return nil, denied
 }
 
-// share returns when an address must have answered, of those that are left.
-func share(ctx context.Context, left int) time.Time {
+// attemptDeadline returns the deadline for one dial attempt when left addresses remain.
+func attemptDeadline(ctx context.Context, left int) time.Time {
 	end, ok := ctx.Deadline()
 	if !ok || left < 2 {
 		return end
@@ -157,7 +156,7 @@ func share(ctx context.Context, left int) time.Time {
 	return time.Now().Add(max(time.Until(end)/time.Duration(left), time.Second))
 }
 
-// countedConn gives its place back when it is closed.
+// countedConn releases its connection slot when closed.
 type countedConn struct {
 	net.Conn
 	closed func()
@@ -169,8 +168,7 @@ func (c *countedConn) Close() error {
 	return c.Conn.Close()
 }
 
-// Distance measures the way to a host ("name:port"): how long a TCP connection takes to open, without
-// the lookup of its name. The guard judges the address, as for any connection.
+// Distance measures the TCP connect latency to "name:port", excluding the DNS lookup. The Guard applies as usual.
 func (e *Egress) Distance(ctx context.Context, host string) (time.Duration, error) {
 	name, port, err := net.SplitHostPort(host)
 	if err != nil {

@@ -1,15 +1,13 @@
-// Package egress is how anything of a function leaves the node by HTTP: calls that a guest makes
-// (Transport) and the origin or function that it stands before (Origin, Next).
+// Package egress handles a function's outbound traffic: the guest's own requests (Transport) and requests proxied to
+// its upstream origin or function (Next).
 //
-// A request passes two gates. Its URL must be of an origin that the function's manifest lists: nothing is
-// allowed by default. And the address that it connects to must pass the Guard, which decides on the
-// resolved address when the socket connects: public addresses only, unless the operator allows others.
-// Redirects are answers like any other here; whoever follows one makes a new request, which passes the
-// gates again. There is no proxy, and functions share no connections.
+// Two checks prevent server-side request forgery (SSRF). The URL's origin must be listed in the function's manifest,
+// which allows nothing by default. The resolved address must then pass the Guard, which allows only public addresses
+// unless the operator adds others. Redirects are returned like any other response, so following one is a new request
+// that is checked again. No HTTP proxy is used, and functions do not share connections.
 //
-// The package does not know routes, placement or peers: another function of the cluster is reached
-// through Functions. It does not read manifests or settings: internal/origin does. It starts goroutines
-// only for requests to functions (inproc.go), which end with the request, and those of http.Transport.
+// Routing to other functions is delegated to the Functions interface, and parsing of rules to package origin. Apart
+// from those of http.Transport, the only goroutines serve calls to other functions and exit with the request.
 package egress
 
 import (
@@ -27,31 +25,30 @@ import (
 
 // Functions runs other functions of the cluster.
 type Functions interface {
-	// ServeFunction answers a request as the cluster's gateway would for the function of that name:
-	// wherever placement lets it run. The URL has path and query only. An unknown function is
-	// answered with 404. It may panic with http.ErrAbortHandler to cut off a response.
+	// ServeFunction handles a request for the named function as the gateway would, on any node that placement allows.
+	// The URL has only a path and query. An unknown function yields 404. It may panic with http.ErrAbortHandler to
+	// abort the response.
 	ServeFunction(name string, w http.ResponseWriter, r *http.Request)
 }
 
-// Resolver finds the addresses of a host. *net.Resolver is one.
+// Resolver resolves host names. *net.Resolver implements it.
 type Resolver interface {
 	LookupNetIP(ctx context.Context, network, host string) ([]netip.Addr, error)
 }
 
-// Limits bounds what functions have open at once and what one request may take. Zero fields have their
-// defaults.
+// Limits holds the concurrency, time and size limits for outbound requests. A zero field selects its default.
 type Limits struct {
-	Requests     int           // at once, of one function; default 1024
-	NodeRequests int           // at once, of all functions; default 4096
+	Requests     int           // concurrent requests per function; default 1024
+	NodeRequests int           // concurrent requests per node; default 4096
 	Conns        int           // open connections of one function; default 256
-	DialTime     time.Duration // for the name, the connection, and a place among Conns; default 10 s
-	TLSTime      time.Duration // for a TLS handshake; default 10 s
-	HeaderTime   time.Duration // from the end of a request to the head of its response; default 60 s
-	HeaderBytes  int64         // bytes that a response's head may have; default 48 KiB
-	Response     int64         // bytes of a response body; default 1 GiB
+	DialTime     time.Duration // timeout for DNS, waiting for a connection slot and connecting; default 10 s
+	TLSTime      time.Duration // TLS handshake timeout; default 10 s
+	HeaderTime   time.Duration // timeout for response headers after the request is sent; default 60 s
+	HeaderBytes  int64         // maximum size of the response headers; default 48 KiB
+	Response     int64         // maximum size of a response body; default 1 GiB
 }
 
-func (l Limits) fill() Limits {
+func (l Limits) withDefaults() Limits {
 	l.Requests = cmp.Or(l.Requests, 1024)
 	l.NodeRequests = cmp.Or(l.NodeRequests, 4096)
 	l.Conns = cmp.Or(l.Conns, 256)
@@ -63,17 +60,17 @@ func (l Limits) fill() Limits {
 	return l
 }
 
-// Config says what an Egress may reach. It is not changed after New.
+// Config configures an Egress. It must not be modified after New.
 type Config struct {
 	Guard     Guard
 	Functions Functions // nil = no function can be reached
 	Resolver  Resolver  // default net.DefaultResolver
 	Limits    Limits
 	Logger    *slog.Logger // default slog.Default()
-	Metrics   *Metrics     // default: counted, not exported
+	Metrics   *Metrics     // default: unregistered metrics
 }
 
-// Egress makes the transports of a node's functions. Its methods may be called at once.
+// Egress creates the outbound transports for a node's functions. It is safe for concurrent use.
 type Egress struct {
 	guard     Guard
 	functions Functions
@@ -91,7 +88,7 @@ func New(c Config) (*Egress, error) {
 		return nil, errors.New("egress: a limit is negative: use 0 for its default")
 	}
 	e := &Egress{
-		guard: c.Guard, functions: c.Functions, resolver: c.Resolver, limits: l.fill(),
+		guard: c.Guard, functions: c.Functions, resolver: c.Resolver, limits: l.withDefaults(),
 		log: cmp.Or(c.Logger, slog.Default()), metrics: c.Metrics,
 	}
 	if e.resolver == nil {
@@ -104,7 +101,7 @@ func New(c Config) (*Egress, error) {
 	return e, nil
 }
 
-// parseRules reads the entries of a manifest, which was checked when it was signed.
+// parseRules parses a manifest's outbound list, which was already validated at signing time.
 func parseRules(list []string) ([]origin.Rule, error) {
 	rules := make([]origin.Rule, 0, len(list))
 	for _, s := range list {

@@ -2,9 +2,9 @@ package egress
 
 import "net/netip"
 
-// forbidden is the addresses that no function reaches unless the operator allows it, each with the rule
-// that errors name. The first match counts. Sources: the IANA special-purpose registries (RFC 6890 and
-// what followed), and the clouds' documents for what is not in them.
+// forbidden lists the ranges that functions cannot reach unless the operator allows them, with the rule name used in
+// errors. The first match wins. The ranges come from the IANA special-purpose registries (RFC 6890 and its updates) and
+// from cloud providers' documentation.
 var forbidden = [...]struct {
 	prefix netip.Prefix
 	rule   string
@@ -50,13 +50,12 @@ var forbidden = [...]struct {
 	{netip.MustParsePrefix("2001:20::/28"), "orchid"},
 }
 
-// publicV6 is the global unicast addresses. What is outside is not routed in the Internet.
+// publicV6 is the global unicast range. Other IPv6 addresses are not routed on the Internet.
 var publicV6 = netip.MustParsePrefix("2000::/3")
 
-// carriers is the IPv6 addresses that lead to an IPv4 address inside them: where it starts, and what its
-// bytes are xored with. A local NAT64 (64:ff9b:1::/48, RFC 8215) is in the table above instead: where it
-// leads is known to its network only.
-var carriers = [...]struct {
+// ipv4Embeddings lists the IPv6 ranges that embed an IPv4 address, with its byte offset and XOR mask. Local-use NAT64
+// (64:ff9b:1::/48, RFC 8215) is forbidden outright, because its mapping is network-specific.
+var ipv4Embeddings = [...]struct {
 	prefix netip.Prefix
 	at     int
 	xor    byte
@@ -64,5 +63,5 @@ var carriers = [...]struct {
 	{netip.MustParsePrefix("64:ff9b::/96"), 12, 0}, // NAT64, RFC 6052
 	{netip.MustParsePrefix("2002::/16"), 2, 0},     // 6to4, RFC 3056
 	{netip.MustParsePrefix("2001::/32"), 4, 0},     // Teredo, RFC 4380: the server
-	{netip.MustParsePrefix("2001::/32"), 12, 0xff}, // the same: the client, obfuscated
+	{netip.MustParsePrefix("2001::/32"), 12, 0xff}, // Teredo: the client address, obfuscated
 }

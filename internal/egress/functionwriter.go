@@ -5,18 +5,18 @@ import (
 	"strings"
 )
 
-// functionWriter is the response of a function that another one stands before: without what the gateway
-// says about the inner request, and with all trailers in the form that needs no announcement.
+// functionWriter relays the response of an upstream function. It strips the gateway's headers for the inner request,
+// and converts declared trailers to the http.TrailerPrefix form.
 type functionWriter struct {
 	http.ResponseWriter
 	announced []string
 	wrote     bool
 }
 
-// Unwrap is for http.ResponseController: deadlines are those of the response.
+// Unwrap lets http.ResponseController set deadlines on the underlying writer.
 func (w *functionWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// WriteHeader sends the head.
+// WriteHeader implements http.ResponseWriter.
 func (w *functionWriter) WriteHeader(status int) {
 	if h := w.Header(); status >= 200 && !w.wrote {
 		w.wrote = true
@@ -35,7 +35,7 @@ func (w *functionWriter) WriteHeader(status int) {
 	w.ResponseWriter.WriteHeader(status)
 }
 
-// Write sends a part of the body.
+// Write implements http.ResponseWriter.
 func (w *functionWriter) Write(p []byte) (int, error) {
 	if !w.wrote {
 		w.WriteHeader(http.StatusOK)
@@ -43,7 +43,7 @@ func (w *functionWriter) Write(p []byte) (int, error) {
 	return w.ResponseWriter.Write(p)
 }
 
-// FlushError sends what there is on its way.
+// FlushError sends buffered data to the client.
 func (w *functionWriter) FlushError() error {
 	if !w.wrote {
 		w.WriteHeader(http.StatusOK)
@@ -54,7 +54,7 @@ func (w *functionWriter) FlushError() error {
 // Flush is FlushError for http.Flusher.
 func (w *functionWriter) Flush() { _ = w.FlushError() }
 
-// end sets the trailers that were announced.
+// end converts the declared trailers to the http.TrailerPrefix form.
 func (w *functionWriter) end() {
 	if !w.wrote {
 		w.WriteHeader(http.StatusOK)

@@ -8,41 +8,39 @@ import (
 	"github.com/perigee-edge/perigee/internal/origin"
 )
 
-// Guard decides which addresses a function may reach. It looks at the resolved address, at the moment
-// when the socket is about to connect, so that it does not matter how the address was spelled, what a
-// resolver says the next time, or which redirect led there. It is not changed after it was made.
+// Guard decides which addresses a function may reach. It checks the resolved address just before the socket connects,
+// so alternative notations, DNS rebinding and redirects cannot bypass it. It must not be modified after creation.
 type Guard struct {
-	// Allow has addresses that are reachable although they are not public. An entry with a port may
-	// be one of the cluster's own; a range never covers those.
+	// Allow lists non-public addresses that functions may reach. The cluster's own addresses can be allowed only by an
+	// exact address and port, never by a range.
 	Allow []origin.Network
 
-	// Deny has addresses that are not reachable, whatever else is said.
+	// Deny lists blocked addresses. It takes precedence over Allow.
 	Deny []origin.Network
 
-	// Own reports whether an address is one of the cluster's: a node's mesh, gateway or administration.
-	// nil = none is known.
+	// Own reports whether an address is a mesh, gateway or admin endpoint of this cluster. It may be nil.
 	Own func(netip.AddrPort) bool
 }
 
-// DeniedError says that a request may not go where it was to go. Rule is short and constant.
+// DeniedError reports that a policy blocked an outbound request. Rule is a short, stable identifier.
 type DeniedError struct {
 	Rule   string
-	Target string // what was asked for: an origin or an address
+	Target string // the requested origin or address
 	hint   string
 }
 
-// Error names the target, the rule and what can be done.
+// Error returns the target, the rule and a suggested remedy.
 func (e *DeniedError) Error() string {
 	return fmt.Sprintf("outbound to %s is denied: %s: %s", e.Target, e.Rule, e.hint)
 }
 
-// Denied tells this error from failures of the network.
+// Denied distinguishes this error from network failures.
 func (*DeniedError) Denied() bool { return true }
 
 // Check returns nil if a function may connect to an address, or a *DeniedError that names the rule.
 func (g *Guard) Check(a netip.AddrPort) error {
 	if rule := g.rule(a); rule != "" {
-		return &DeniedError{Rule: rule, Target: a.String(), hint: "functions reach public addresses only, and what the operator lists under outbound_allow in node.toml"}
+		return &DeniedError{Rule: rule, Target: a.String(), hint: "functions can reach only public addresses and those listed under outbound_allow in node.toml"}
 	}
 	return nil
 }
@@ -66,11 +64,11 @@ func (g *Guard) rule(a netip.AddrPort) string {
 	if has(g.Allow, a, false) {
 		return ""
 	}
-	return g.special(a)
+	return g.nonPublicRule(a)
 }
 
-// special returns why an address is not a public one, or "".
-func (g *Guard) special(a netip.AddrPort) string {
+// nonPublicRule returns the rule that classifies an address as non-public, or "".
+func (g *Guard) nonPublicRule(a netip.AddrPort) string {
 	addr := a.Addr()
 	for _, f := range forbidden {
 		if f.prefix.Contains(addr) {
@@ -81,12 +79,12 @@ func (g *Guard) special(a netip.AddrPort) string {
 		return ""
 	}
 	carried := false
-	for _, c := range carriers {
+	for _, c := range ipv4Embeddings {
 		if !c.prefix.Contains(addr) {
 			continue
 		}
 		carried = true
-		if rule := g.inner(netip.AddrPortFrom(embedded(addr, c.at, c.xor), a.Port())); rule != "" {
+		if rule := g.embeddedRule(netip.AddrPortFrom(embedded(addr, c.at, c.xor), a.Port())); rule != "" {
 			return rule
 		}
 	}
@@ -96,19 +94,19 @@ func (g *Guard) special(a netip.AddrPort) string {
 	return ""
 }
 
-// inner is rule for an address that another one leads to. What the operator allows is meant for the
-// address itself, so it does not count.
-func (g *Guard) inner(a netip.AddrPort) string {
+// embeddedRule is like rule for an IPv4 address embedded in an IPv6 address. It ignores Allow, whose entries apply only
+// to direct connections.
+func (g *Guard) embeddedRule(a netip.AddrPort) string {
 	switch {
 	case has(g.Deny, a, false):
 		return "outbound_deny"
 	case g.Own != nil && g.Own(a):
 		return "own-cluster"
 	}
-	return g.special(a)
+	return g.nonPublicRule(a)
 }
 
-// embedded returns the IPv4 address that starts at a byte of an IPv6 address.
+// embedded extracts the IPv4 address at the given byte offset of an IPv6 address.
 func embedded(addr netip.Addr, at int, xor byte) netip.Addr {
 	b := addr.As16()
 	return netip.AddrFrom4([4]byte{b[at] ^ xor, b[at+1] ^ xor, b[at+2] ^ xor, b[at+3] ^ xor})
@@ -127,7 +125,7 @@ func has(list []origin.Network, a netip.AddrPort, exact bool) bool {
 func (g *Guard) control(_, address string, _ syscall.RawConn) error {
 	a, err := netip.ParseAddrPort(address)
 	if err != nil {
-		return &DeniedError{Rule: "zone", Target: address, hint: "it is no address and port"}
+		return &DeniedError{Rule: "zone", Target: address, hint: "not a valid IP address and port"}
 	}
 	return g.Check(a)
 }

@@ -19,22 +19,22 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// serveFunction answers a request of one function by another, unless it goes in a circle.
+// serveFunction serves a call from one function to another, limiting the call depth to stop loops.
 func (e *Egress) serveFunction(caller, name string, w http.ResponseWriter, r *http.Request) {
 	depth := perigee.DepthFrom(r.Context())
 	switch {
 	case e.functions == nil:
 		http.Error(w, fmt.Sprintf("Function %q can't be reached from here.", name), http.StatusNotFound)
 	case depth >= perigee.MaxDepth:
-		http.Error(w, fmt.Sprintf("Function %q was not called: %d functions have called one another to get here, which is taken for a loop. Let one of them answer by itself.", name, depth), http.StatusLoopDetected)
+		http.Error(w, fmt.Sprintf("Function %q was not called: the call chain is already %d functions deep, which indicates a loop. Make one of the functions respond without calling another.", name, depth), http.StatusLoopDetected)
 	default:
 		r = r.WithContext(perigee.WithCall(r.Context(), depth+1, caller))
 		e.functions.ServeFunction(name, w, r)
 	}
 }
 
-// errCutOff is the end of a response that a function could not finish.
-var errCutOff = errors.New("the function cut off its response")
+// errResponseAborted means that the called function did not finish its response.
+var errResponseAborted = errors.New("the function aborted its response")
 
 // callFunction is RoundTrip for another function. The function runs in a goroutine that ends with the
 // request; bodies stream both ways.
@@ -80,7 +80,7 @@ func callInProcess(r *http.Request, serve func(http.ResponseWriter, *http.Reques
 	select {
 	case resp := <-w.head:
 		if resp == nil {
-			cancel(errCutOff)
+			cancel(errResponseAborted)
 			return nil, context.Cause(ctx)
 		}
 		resp.Body = &functionBody{pr, cancel}
@@ -92,11 +92,11 @@ func callInProcess(r *http.Request, serve func(http.ResponseWriter, *http.Reques
 	}
 }
 
-// runFunction runs the handler, and returns why its response is not whole.
+// runFunction runs the handler and returns errResponseAborted if it panics.
 func (t *Transport) runFunction(name string, w http.ResponseWriter, r *http.Request) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			err = errCutOff
+			err = errResponseAborted
 			if p != http.ErrAbortHandler {
 				t.egress.log.Error("call of a function panicked", "function", name, "err", p, slog.String("stack", string(debug.Stack())))
 			}
@@ -106,20 +106,19 @@ func (t *Transport) runFunction(name string, w http.ResponseWriter, r *http.Requ
 	return nil
 }
 
-// functionBody is the body of a function's response; closing it ends the function's request.
+// functionBody is the response body of a called function. Closing it cancels the call.
 type functionBody struct {
 	*io.PipeReader
 	cancel context.CancelCauseFunc
 }
 
-// Close ends the request.
+// Close cancels the call.
 func (b *functionBody) Close() error {
 	b.cancel(context.Canceled)
 	return b.PipeReader.Close()
 }
 
-// inproc is the http.ResponseWriter of a request that does not leave the process. Its methods belong to
-// the goroutine of the handler.
+// inproc is the http.ResponseWriter of an in-process call. Only the handler's goroutine may use it, except where noted.
 type inproc struct {
 	header  http.Header
 	request *http.Request
@@ -127,22 +126,22 @@ type inproc struct {
 	once    sync.Once
 	head    chan *http.Response // gets the response, or nil if there is none; capacity 1
 	resp    *http.Response
-	nobody  bool
+	noBody  bool
 
-	sent    atomic.Bool // the head is
-	expired atomic.Bool // nothing may be written
+	sent    atomic.Bool // the headers were delivered
+	expired atomic.Bool // the write deadline has passed
 }
 
-// Header returns the fields of the response.
+// Header implements http.ResponseWriter.
 func (w *inproc) Header() http.Header { return w.header }
 
-// WriteHeader hands the head of the response to the caller. Informational ones are dropped.
+// WriteHeader delivers the status and headers to the caller. It drops 1xx responses.
 func (w *inproc) WriteHeader(status int) {
 	if status < 200 {
 		return
 	}
 	w.once.Do(func() {
-		w.nobody = w.request.Method == http.MethodHead || status == http.StatusNoContent || status == http.StatusNotModified
+		w.noBody = w.request.Method == http.MethodHead || status == http.StatusNoContent || status == http.StatusNotModified
 		w.resp = &http.Response{
 			Status: strconv.Itoa(status) + " " + http.StatusText(status), StatusCode: status,
 			Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
@@ -156,8 +155,8 @@ func (w *inproc) WriteHeader(status int) {
 	})
 }
 
-// SetWriteDeadline ends the function's writing if the time is past, also while its caller does not read, and else allows
-// it again if the response has not begun. Other deadlines are not kept. It may be called by any goroutine.
+// SetWriteDeadline makes writes fail, including blocked ones, if t is in the past. Any other value allows writes again
+// if the response has not started; future deadlines are not enforced. It may be called from any goroutine.
 func (w *inproc) SetWriteDeadline(t time.Time) error {
 	over := isPast(t)
 	if w.expired.Store(over); over && w.sent.Load() {
@@ -166,10 +165,10 @@ func (w *inproc) SetWriteDeadline(t time.Time) error {
 	return nil
 }
 
-// SetReadDeadline ends the function's reading of the request's body if the time is past.
+// SetReadDeadline closes the request body if t is in the past.
 func (w *inproc) SetReadDeadline(t time.Time) error {
 	if isPast(t) {
-		_ = w.request.Body.Close() // closing a pipe ends its reads
+		_ = w.request.Body.Close() // closing a pipe unblocks its readers
 	}
 	return nil
 }
@@ -182,13 +181,13 @@ func (w *inproc) Write(p []byte) (int, error) {
 		return 0, os.ErrDeadlineExceeded
 	}
 	w.WriteHeader(http.StatusOK)
-	if w.nobody {
+	if w.noBody {
 		return 0, http.ErrBodyNotAllowed
 	}
 	return w.pipe.Write(p)
 }
 
-// FlushError hands over the head; nothing else waits.
+// FlushError delivers the headers. The body is unbuffered.
 func (w *inproc) FlushError() error {
 	w.WriteHeader(http.StatusOK)
 	return nil
@@ -197,7 +196,7 @@ func (w *inproc) FlushError() error {
 // Flush is FlushError for http.Flusher.
 func (w *inproc) Flush() { w.WriteHeader(http.StatusOK) }
 
-// end hands over the trailers and the end of the body, or why there is none.
+// end completes the response with its trailers, or aborts it if err is not nil.
 func (w *inproc) end(err error) {
 	if err != nil {
 		w.once.Do(func() { w.head <- nil })

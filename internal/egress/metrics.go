@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Metrics counts what this package does. docs/metrics.md lists them.
+// Metrics holds the outbound traffic metrics, which docs/metrics.md describes.
 type Metrics struct {
 	requests *prometheus.CounterVec
 	inFlight prometheus.Gauge
@@ -41,7 +41,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	return m
 }
 
-// outcome is the label of a request whose response did not come.
+// outcome returns the metric label for a request's error.
 func outcome(err error) string {
 	var denied *DeniedError
 	var limit *LimitError

@@ -14,34 +14,34 @@ import (
 	"github.com/perigee-edge/perigee/internal/origin"
 )
 
-// via is this proxy's entry in a Via field (RFC 9110, section 7.6.3).
+// via is this proxy's entry in the Via header (RFC 9110, section 7.6.3).
 const via = "1.1 perigee"
 
-// Next is the handler that a function stands before. Close ends its idle connections.
+// Next is the handler for a function's upstream, which is an origin or another function.
 type Next struct {
 	http.Handler
-	transport *Transport // nil for a function
+	transport *Transport // nil if the upstream is a function
 }
 
-// Close ends the idle connections.
+// Close closes idle connections.
 func (n *Next) Close() {
 	if n.transport != nil {
 		n.transport.Close()
 	}
 }
 
-// Next returns the handler for an origin or a "fn:<name>" that a manifest has as next.
+// Next returns the handler for a manifest's next key, which is an origin or "fn:<name>".
 func (e *Egress) Next(function, next string) (*Next, error) {
 	rule, err := origin.ParseRule(next)
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("next of %s: %w", function, err)
 	case rule.Below:
-		return nil, fmt.Errorf("next of %s: %q stands for many hosts", function, next)
+		return nil, fmt.Errorf("next of %s: %q must name one host, without a wildcard", function, next)
 	case rule.Scheme == origin.Function:
 		return &Next{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if upgradeOf(r) != nil { // without its fields it would be a request that nobody made
-				http.Error(w, fmt.Sprintf("No WebSocket passes %s: its next is %q, and they pass only to an origin. Give it the origin as next, or give %s a route of its own.", function, next, rule.Host), http.StatusNotImplemented)
+			if upgradeOf(r) != nil { // stripping the upgrade headers would silently change the request
+				http.Error(w, fmt.Sprintf("Function %s cannot proxy WebSockets to %q: WebSockets can be proxied only to an origin. Set next to the origin, or give %s its own route.", function, next, rule.Host), http.StatusNotImplemented)
 				return
 			}
 			out := r.WithContext(r.Context())
@@ -55,17 +55,17 @@ func (e *Egress) Next(function, next string) (*Next, error) {
 	return &Next{Handler: e.reverseProxy(t, rule.Origin), transport: t}, nil
 }
 
-// reverseProxy passes requests on to an origin, and its responses back, as they come. Connections become
-// WebSockets if whoever sends the request takes them (WithUpgrade), and are not upgraded otherwise.
+// reverseProxy returns a streaming proxy to an origin. It upgrades connections to WebSocket only if the request's
+// context comes from WithUpgrade.
 func (e *Egress) reverseProxy(t *Transport, o origin.Origin) http.Handler {
 	p := &httputil.ReverseProxy{
-		Transport: upgrading{t},
+		Transport: upgradeTransport{t},
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.Out.URL.Scheme, r.Out.URL.Host, r.Out.Host = o.Scheme, o.Authority(), ""
-			r.Out.URL.RawQuery = r.In.URL.RawQuery // as it was written, also where Go would read it otherwise
+			r.Out.URL.RawQuery = r.In.URL.RawQuery // keep the query verbatim, including parts that Go cannot parse
 			r.Out.Header.Del("Upgrade")
 			r.Out.Header.Del("Connection")
-			for _, name := range []string{"X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto"} { // the gateway's, which ReverseProxy removes
+			for _, name := range []string{"X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto"} { // set by the gateway, but removed by ReverseProxy
 				if values := r.In.Header[name]; len(values) > 0 {
 					r.Out.Header[name] = values
 				}
@@ -79,10 +79,10 @@ func (e *Egress) reverseProxy(t *Transport, o origin.Origin) http.Handler {
 			resp.Header.Add("Via", via)
 			for name := range resp.Header {
 				if strings.HasPrefix(name, internalPrefix) {
-					delete(resp.Header, name) // the gateway's to say
+					delete(resp.Header, name) // only the gateway may set these headers
 				}
 			}
-			resp.Trailer = nil // not announced: they follow with http.TrailerPrefix, which every writer knows
+			resp.Trailer = nil // send trailers undeclared with http.TrailerPrefix, which every writer supports
 			return nil
 		},
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) { originFailed(w, r, o, err) },
@@ -90,12 +90,12 @@ func (e *Egress) reverseProxy(t *Transport, o origin.Origin) http.Handler {
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.Count(strings.Join(r.Header["Via"], ","), via) >= perigee.MaxDepth {
-			http.Error(w, fmt.Sprintf("The origin %s was not asked: this request has come past it %d times already, which is taken for a loop.", o, perigee.MaxDepth), http.StatusLoopDetected)
+			http.Error(w, fmt.Sprintf("The request was not forwarded to origin %s: it has already passed through Perigee %d times, which indicates a loop.", o, perigee.MaxDepth), http.StatusLoopDetected)
 			return
 		}
-		if !forwards(r) {
+		if !mayForward(r) {
 			w.Header().Set("Allow", "GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS")
-			http.Error(w, fmt.Sprintf("The origin %s was not asked: Max-Forwards says that this gateway is to answer.", o), http.StatusMethodNotAllowed)
+			http.Error(w, fmt.Sprintf("The request was not forwarded to origin %s because Max-Forwards is 0.", o), http.StatusMethodNotAllowed)
 			return
 		}
 		ctx := r.Context()
@@ -104,14 +104,13 @@ func (e *Egress) reverseProxy(t *Transport, o origin.Origin) http.Handler {
 		} else {
 			ctx = context.WithValue(ctx, upgradeKey{}, (*Upgrade)(nil))
 		}
-		// With a server in the context ReverseProxy panics when a body breaks off, as it should:
-		// a response that is not whole must not look so.
+		// ReverseProxy aborts on a truncated body only if the context has a server. Without one, a truncated response
+		// would look complete.
 		p.ServeHTTP(w, r.WithContext(context.WithValue(ctx, http.ServerContextKey, &http.Server{})))
 	})
 }
 
-// maxForwards returns how many proxies may pass a request on, if it says so: TRACE and OPTIONS do, and for
-// other methods the field means nothing (RFC 9110, section 7.6.2).
+// maxForwards parses the Max-Forwards header, which applies only to TRACE and OPTIONS (RFC 9110, section 7.6.2).
 func maxForwards(r *http.Request) (n uint64, ok bool) {
 	if r.Method != http.MethodTrace && r.Method != http.MethodOptions {
 		return 0, false
@@ -120,29 +119,29 @@ func maxForwards(r *http.Request) (n uint64, ok bool) {
 	return n, err == nil
 }
 
-// forwards reports whether a request may be passed on.
-func forwards(r *http.Request) bool {
+// mayForward reports whether Max-Forwards allows forwarding the request.
+func mayForward(r *http.Request) bool {
 	n, ok := maxForwards(r)
 	return !ok || n > 0
 }
 
-// originFailed answers for an origin that did not. What it says goes to clients, so it has the rule and
-// no address.
+// originFailed writes the error response for a failed origin request. Clients see the text, so it names the rule but
+// not the resolved address.
 func originFailed(w http.ResponseWriter, r *http.Request, o origin.Origin, err error) {
 	if errors.Is(context.Cause(r.Context()), context.Canceled) {
-		panic(http.ErrAbortHandler) // nobody waits
+		panic(http.ErrAbortHandler) // the client has disconnected
 	}
-	status, why := http.StatusBadGateway, "no usable response came"
+	status, why := http.StatusBadGateway, "no valid response was received"
 	var denied *DeniedError
 	var limit *LimitError
 	switch {
 	case errors.As(err, &denied):
 		why = fmt.Sprintf("the rule %q of this node forbids its address", denied.Rule)
 	case errors.As(err, &limit):
-		status, why = http.StatusServiceUnavailable, "too many requests to it are open"
+		status, why = http.StatusServiceUnavailable, "too many concurrent outbound requests"
 		w.Header().Set("Retry-After", "1")
 	case timedOut(err):
-		status, why = http.StatusGatewayTimeout, "it did not answer in time"
+		status, why = http.StatusGatewayTimeout, "the request timed out"
 	}
 	http.Error(w, fmt.Sprintf("The origin %s did not answer this request: %s.", o, why), status)
 }

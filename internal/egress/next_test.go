@@ -106,7 +106,7 @@ func TestFunction(t *testing.T) {
 		if b, err := io.ReadAll(resp.Body); string(b) != "half" || !errors.Is(err, io.ErrUnexpectedEOF) {
 			t.Errorf("cut off: %q, %v", b, err)
 		}
-		if _, err := get(t, tr, "http://panic.internal"); !errors.Is(err, errCutOff) {
+		if _, err := get(t, tr, "http://panic.internal"); !errors.Is(err, errResponseAborted) {
 			t.Errorf("panic: %v", err)
 		}
 		if resp, err := get(t, tr, "http://empty.internal"); err != nil || resp.StatusCode != 200 {
@@ -349,8 +349,8 @@ func TestOriginFails(t *testing.T) {
 		{"http://127.0.0.1:" + v.port, 502, `"loopback"`},
 		{"http://a.test:" + v.port, 502, `"loopback"`},
 		{"http://169.254.169.254", 502, `"cloud-metadata"`},
-		{"http://gone.test", 502, "no usable response"},
-		{slowOrigin, 504, "in time"},
+		{"http://gone.test", 502, "no valid response"},
+		{slowOrigin, 504, "timed out"},
 		{"fn:any", 404, `"any"`},
 	} {
 		next, err := e.Next("f", tt.next)
@@ -439,7 +439,7 @@ func TestNextFunctionHasNoWebSockets(t *testing.T) {
 	r.Header.Set("Upgrade", "websocket")
 	rec := httptest.NewRecorder()
 	next.ServeHTTP(rec, r)
-	if rec.Code != http.StatusNotImplemented || !strings.Contains(rec.Body.String(), `No WebSocket passes f: its next is "fn:inner"`) || asked > 0 {
+	if rec.Code != http.StatusNotImplemented || !strings.Contains(rec.Body.String(), `Function f cannot proxy WebSockets to "fn:inner"`) || asked > 0 {
 		t.Errorf("%d %q, the function was asked %d times", rec.Code, rec.Body, asked)
 	}
 	r.Header.Del("Upgrade") // by the guest, who has answered the handshake so

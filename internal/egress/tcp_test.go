@@ -27,7 +27,7 @@ func TestDial(t *testing.T) {
 		t.Errorf("%q, %v", b, err)
 	}
 	for address, want := range map[string]string{
-		"a.test:" + v.port: "loopback", "b.test:" + port: "not-listed", "127.0.0.1:" + port: "not-listed", "a.test": "no port", "a.test:x": "port", "": "no port",
+		"a.test:" + v.port: "loopback", "b.test:" + port: "not-listed", "127.0.0.1:" + port: "not-listed", "a.test": "missing port", "a.test:x": "port", "": "missing port",
 	} {
 		_, err := tr.Dial(t.Context(), address)
 		if denied(t, address, err); err != nil && !strings.Contains(err.Error(), want) {

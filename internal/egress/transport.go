@@ -17,29 +17,29 @@ import (
 	"github.com/perigee-edge/perigee/internal/origin"
 )
 
-// LimitError says that a function has too much open, or that a response is too large.
+// LimitError reports that an outbound concurrency limit or the response size limit was exceeded.
 type LimitError struct{ What string }
 
 // Error names the limit.
 func (e *LimitError) Error() string { return "outbound limit: " + e.What }
 
-// Limited tells this error from failures of the network.
+// Limited distinguishes this error from network failures.
 func (*LimitError) Limited() bool { return true }
 
-// Transport sends the requests of one function, and keeps its connections. It is an http.RoundTripper.
+// Transport is the http.RoundTripper and connection pool of one function.
 type Transport struct {
 	egress   *Egress
 	function string
 	rules    []origin.Rule
 	http     *http.Transport
-	http2    *http.Transport // by HTTP/2 without TLS
+	http2    *http.Transport // for cleartext HTTP/2
 	running  chan struct{}   // holds one token for each request
 	conns    chan struct{}   // holds one token for each connection
 	warned   atomic.Int64    // when a denied request was last logged, in Unix seconds
 }
 
-// Transport returns the transport of a function whose manifest lists these origins under outbound. An
-// entry that can't be read is an error. Close ends its idle connections.
+// Transport returns a transport restricted to the origins in a function's outbound list. It fails if an entry is
+// invalid. Call Close to release idle connections.
 func (e *Egress) Transport(function string, allowed []string) (*Transport, error) {
 	rules, err := parseRules(allowed)
 	if err != nil {
@@ -55,7 +55,7 @@ func (e *Egress) transport(function string, rules []origin.Rule) *Transport {
 		conns:   make(chan struct{}, e.limits.Conns),
 	}
 	t.http = &http.Transport{
-		Proxy:                  nil, // whatever the environment says
+		Proxy:                  nil, // ignore proxy environment variables
 		DialContext:            t.dial,
 		ForceAttemptHTTP2:      true,
 		TLSClientConfig:        &tls.Config{MinVersion: tls.VersionTLS12},
@@ -74,26 +74,24 @@ func (e *Egress) transport(function string, rules []origin.Rule) *Transport {
 	return t
 }
 
-// Close ends the idle connections. Requests that run are not disturbed, and their connections end when
-// they have been idle for a minute.
+// Close closes idle connections. In-flight requests continue, and their connections close after one idle minute.
 func (t *Transport) Close() {
 	t.http.CloseIdleConnections()
 	t.http2.CloseIdleConnections()
 }
 
-// RoundTrip sends a request and returns the head of its response. It follows no redirect. The request ends
-// with its context; the caller must close the response's body. Errors are a *DeniedError, a *LimitError,
-// or of the network.
+// RoundTrip sends a request without following redirects. The request is canceled with its context, and the caller must
+// close the response body. An error is a *DeniedError, a *LimitError or a network error.
 func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) { return t.send(r, nil) }
 
-// send is RoundTrip, with the wish for a WebSocket unless up is nil.
+// send implements RoundTrip. It requests a WebSocket upgrade if up is not nil.
 func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 	o, err := t.target(r)
 	if err != nil {
 		closeBody(r)
 		return nil, t.fail(err)
 	}
-	leave, err := t.enter()
+	release, err := t.acquireRequestSlot()
 	if err != nil {
 		closeBody(r)
 		return nil, t.fail(err)
@@ -102,7 +100,7 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 	var key string
 	out := outgoing(r, o)
 	if up != nil {
-		key = up.ask(out.Header)
+		key = up.addHandshake(out.Header)
 	}
 	if o.Scheme != origin.Function {
 		origin.KeepRawPath(out.URL)
@@ -118,41 +116,41 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 	}
 	if err == nil && resp.StatusCode == http.StatusSwitchingProtocols {
 		if up != nil {
-			if err = up.accept(resp, key, leave, t.egress.metrics); err == nil {
-				leave = func() {} // the connection's to call
+			if err = up.accept(resp, key, release, t.egress.metrics); err == nil {
+				release = func() {} // the upgraded connection now owns the slot
 			}
 		} else {
 			resp.Body.Close()
-			err = errors.New("the origin changed the protocol, which was not asked for")
+			err = errors.New("the origin switched protocols without an upgrade request")
 		}
 	}
 	if err != nil {
-		leave()
+		release()
 		return nil, t.fail(err)
 	}
 	t.egress.metrics.requests.WithLabelValues("ok").Inc()
 	resp.Request = r
-	resp.Body = &body{ReadCloser: resp.Body, left: t.egress.limits.Response, metrics: t.egress.metrics, leave: leave}
+	resp.Body = &body{ReadCloser: resp.Body, left: t.egress.limits.Response, metrics: t.egress.metrics, release: release}
 	return resp, nil
 }
 
-// target returns where a request goes, if the function may go there.
+// target returns the request's origin, or an error if the function may not call it.
 func (t *Transport) target(r *http.Request) (origin.Origin, error) {
 	if r.URL == nil {
 		return origin.Origin{}, errors.New("outbound: the request has no URL")
 	}
 	if r.Method == http.MethodConnect {
-		return origin.Origin{}, t.deny("CONNECT", "method", "tunnels are not for functions")
+		return origin.Origin{}, t.deny("CONNECT", "method", "functions cannot open CONNECT tunnels")
 	}
 	o, err := origin.Of(r.URL)
 	if err != nil {
 		return o, t.deny(shorten(r.URL.Host), "url", err.Error())
 	}
-	return o, t.listed(o)
+	return o, t.checkAllowed(o)
 }
 
-// listed returns an error if the function may not go to an origin.
-func (t *Transport) listed(o origin.Origin) error {
+// checkAllowed returns an error unless the function's outbound list allows o.
+func (t *Transport) checkAllowed(o origin.Origin) error {
 	for _, rule := range t.rules {
 		if rule.Allows(o) {
 			return nil
@@ -165,7 +163,7 @@ func (t *Transport) deny(target, rule, hint string) error {
 	return &DeniedError{Target: target, Rule: rule, hint: hint}
 }
 
-// fail counts a request that got no response, and logs one that was denied, once in ten seconds.
+// fail counts a failed request. It logs denied requests at most once every ten seconds.
 func (t *Transport) fail(err error) error {
 	t.egress.metrics.requests.WithLabelValues(outcome(err)).Inc()
 	var denied *DeniedError
@@ -176,22 +174,22 @@ func (t *Transport) fail(err error) error {
 	if now-last >= 10 && t.warned.CompareAndSwap(last, now) {
 		t.egress.log.Warn("outbound request denied", "function", t.function, "rule", denied.Rule, "target", denied.Target)
 	}
-	return denied // without what the dialer wraps around it
+	return denied // drop the dialer's wrapping
 }
 
-// enter takes a place for a request. leave, which may be called more than once, gives it back.
-func (t *Transport) enter() (leave func(), err error) {
-	for i, places := range []chan struct{}{t.running, t.egress.running} {
+// acquireRequestSlot reserves a slot under the function and node limits. The returned release function is idempotent.
+func (t *Transport) acquireRequestSlot() (release func(), err error) {
+	for i, slots := range []chan struct{}{t.running, t.egress.running} {
 		select {
-		case places <- struct{}{}:
+		case slots <- struct{}{}:
 			continue
 		default:
 		}
 		if i == 0 {
-			return nil, &LimitError{fmt.Sprintf("the function has %d requests open on this node", cap(places))}
+			return nil, &LimitError{fmt.Sprintf("the function has %d requests open on this node", cap(slots))}
 		}
 		<-t.running
-		return nil, &LimitError{"the node's functions have all its outbound requests open"}
+		return nil, &LimitError{"too many concurrent outbound requests on this node"}
 	}
 	t.egress.metrics.inFlight.Inc()
 	return sync.OnceFunc(func() {
@@ -201,8 +199,7 @@ func (t *Transport) enter() (leave func(), err error) {
 	}), nil
 }
 
-// outgoing returns the request as it leaves: to the very host that was compared, with its name, and
-// without fields of a connection or of the gateway.
+// outgoing returns a copy of r addressed to the canonical host that was checked, without hop-by-hop or gateway headers.
 func outgoing(r *http.Request, o origin.Origin) *http.Request {
 	out := r.WithContext(r.Context()) // a shallow copy
 	u := *r.URL
@@ -212,8 +209,7 @@ func outgoing(r *http.Request, o origin.Origin) *http.Request {
 	return out
 }
 
-// hopByHop reports whether a field is about one connection (RFC 9110, section 7.6.1, and what practice
-// adds).
+// hopByHop reports whether a header applies to a single connection, by RFC 9110, section 7.6.1, or common practice.
 func hopByHop(name string) bool {
 	switch name {
 	case "Connection", "Keep-Alive", "Proxy-Connection", "Proxy-Authenticate", "Proxy-Authorization", "Te", "Transfer-Encoding", "Upgrade", "Http2-Settings":
@@ -222,17 +218,17 @@ func hopByHop(name string) bool {
 	return false
 }
 
-// isGRPC reports whether a request is of gRPC, which is spoken over HTTP/2 only: where TLS can't agree on that, it
-// is known before. gRPC-Web is for HTTP/1.
+// isGRPC reports whether a request is gRPC, which requires HTTP/2 and so uses prior knowledge without TLS. It excludes
+// gRPC-Web, which works over HTTP/1.
 func isGRPC(h http.Header) bool {
 	rest, ok := strings.CutPrefix(h.Get("Content-Type"), "application/grpc")
 	return ok && (rest == "" || rest[0] == '+' || rest[0] == ';')
 }
 
-// internalPrefix starts the names of fields that only the gateway sets.
+// internalPrefix is the prefix of headers that only the gateway may set.
 const internalPrefix = "Perigee-"
 
-// endToEnd returns the fields that go on. The values are shared.
+// endToEnd returns the headers to forward. The value slices are shared with h.
 func endToEnd(h http.Header) http.Header {
 	out := make(http.Header, len(h))
 	for name, values := range h {
@@ -245,7 +241,7 @@ func endToEnd(h http.Header) http.Header {
 			delete(out, http.CanonicalHeaderKey(strings.TrimSpace(name)))
 		}
 	}
-	if httpguts.HeaderValuesContainsToken(h["Te"], "trailers") { // which pass, so that this end may say it too
+	if httpguts.HeaderValuesContainsToken(h["Te"], "trailers") { // trailers are relayed, so this hop can accept them too
 		out["Te"] = []string{"trailers"}
 	}
 	return out
@@ -259,15 +255,15 @@ func closeBody(r *http.Request) {
 
 func shorten(s string) string { return s[:min(len(s), 80)] }
 
-// body is the body of a response: bounded, counted, and the end of its request.
+// body is a metered, size-limited response body that releases the request's slot when it is finished.
 type body struct {
 	io.ReadCloser
 	left    int64
 	metrics *Metrics
-	leave   func()
+	release func()
 }
 
-// Read reads the next part.
+// Read implements io.Reader.
 func (b *body) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	b.metrics.received.Add(float64(n))
@@ -275,18 +271,18 @@ func (b *body) Read(p []byte) (int, error) {
 		n, err = 0, &LimitError{"the response body is too large"}
 	}
 	if err != nil {
-		b.leave()
+		b.release()
 	}
 	return n, err
 }
 
-// Close ends the request.
+// Close closes the body and releases the request's slot.
 func (b *body) Close() error {
-	b.leave()
+	b.release()
 	return b.ReadCloser.Close()
 }
 
-// timedOut reports whether an error is one of time.
+// timedOut reports whether err is a timeout.
 func timedOut(err error) bool {
 	var t interface{ Timeout() bool }
 	return errors.Is(err, context.DeadlineExceeded) || errors.As(err, &t) && t.Timeout()

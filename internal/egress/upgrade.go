@@ -12,11 +12,11 @@ import (
 	"sync"
 )
 
-// webSocket is the one protocol that an origin may be asked to go on in.
+// webSocket is the only supported Upgrade protocol.
 const webSocket = "websocket"
 
-// Upgrade is where the connection to an origin waits that has become a WebSocket, for whoever copies its
-// bytes: the function that stands before the origin ends first.
+// Upgrade holds a WebSocket connection to an origin until the caller takes it. The caller relays the traffic after the
+// proxying function has returned.
 type Upgrade struct {
 	mu   sync.Mutex // guards conn
 	conn io.ReadWriteCloser
@@ -24,14 +24,14 @@ type Upgrade struct {
 
 type upgradeKey struct{}
 
-// WithUpgrade returns a context with which a Next passes the wish for a WebSocket on: a request with the field
-// Upgrade. An origin that agrees is answered for with status 101, and its connection is in the Upgrade.
+// WithUpgrade returns a context that lets Next forward a WebSocket upgrade request. If the origin accepts, the response
+// has status 101 and the returned Upgrade holds the connection.
 func WithUpgrade(ctx context.Context) (context.Context, *Upgrade) {
 	u := &Upgrade{}
 	return context.WithValue(ctx, upgradeKey{}, u), u
 }
 
-// Take returns the connection, which the caller must close; nil = there is none.
+// Take returns the connection, or nil if there is none. The caller must close it.
 func (u *Upgrade) Take() io.ReadWriteCloser {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -47,7 +47,7 @@ func (u *Upgrade) has() bool {
 	return u.conn != nil
 }
 
-// upgradeOf returns where the connection is to go, if a request asks for one and its sender takes it.
+// upgradeOf returns the context's Upgrade if r requests a WebSocket, and nil otherwise.
 func upgradeOf(r *http.Request) *Upgrade {
 	u, _ := r.Context().Value(upgradeKey{}).(*Upgrade)
 	if u == nil || !strings.EqualFold(r.Header.Get("Upgrade"), webSocket) {
@@ -56,8 +56,8 @@ func upgradeOf(r *http.Request) *Upgrade {
 	return u
 }
 
-// ask adds the handshake to a request (RFC 6455, section 4.1), and returns its key.
-func (u *Upgrade) ask(h http.Header) (key string) {
+// addHandshake sets the WebSocket handshake headers (RFC 6455, section 4.1) and returns the key.
+func (u *Upgrade) addHandshake(h http.Header) (key string) {
 	var raw [16]byte
 	_, _ = rand.Read(raw[:]) // never fails
 	key = base64.StdEncoding.EncodeToString(raw[:])
@@ -65,46 +65,46 @@ func (u *Upgrade) ask(h http.Header) (key string) {
 	return key
 }
 
-// accept takes the connection of a response with status 101 to the handshake of that key.
-func (u *Upgrade) accept(resp *http.Response, key string, leave func(), m *Metrics) error {
+// accept verifies a 101 response against the handshake key and stores its connection.
+func (u *Upgrade) accept(resp *http.Response, key string, release func(), m *Metrics) error {
 	conn, ok := resp.Body.(io.ReadWriteCloser)
 	sum := sha1.Sum([]byte(key + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"))
 	if !ok || !strings.EqualFold(resp.Header.Get("Upgrade"), webSocket) || resp.Header.Get("Sec-Websocket-Accept") != base64.StdEncoding.EncodeToString(sum[:]) {
 		resp.Body.Close()
-		return errors.New("the origin changed the protocol, but not as it was asked to")
+		return errors.New("the origin sent an invalid WebSocket handshake")
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.conn = &upgraded{conn, leave, m}
+	u.conn = &upgradedConn{conn, release, m}
 	resp.Body = http.NoBody
 	for _, name := range []string{"Connection", "Upgrade", "Sec-Websocket-Accept"} {
 		delete(resp.Header, name)
 	}
-	resp.StatusCode = http.StatusOK // for ReverseProxy, which would take the connection
+	resp.StatusCode = http.StatusOK // ReverseProxy would hijack the connection on 101
 	return nil
 }
 
-// upgraded is a WebSocket to an origin: counted, and the end of its request.
-type upgraded struct {
+// upgradedConn is a metered WebSocket connection to an origin. Closing it releases the request's slot.
+type upgradedConn struct {
 	io.ReadWriteCloser
-	leave   func()
+	release func()
 	metrics *Metrics
 }
 
-// Read reads what the origin sends.
-func (c *upgraded) Read(p []byte) (int, error) {
+// Read implements io.Reader.
+func (c *upgradedConn) Read(p []byte) (int, error) {
 	n, err := c.ReadWriteCloser.Read(p)
 	c.metrics.received.Add(float64(n))
 	return n, err
 }
 
-// Close ends the connection.
-func (c *upgraded) Close() error {
-	c.leave()
+// Close implements io.Closer.
+func (c *upgradedConn) Close() error {
+	c.release()
 	return c.ReadWriteCloser.Close()
 }
 
-// upgradeWriter says that the protocol changes, where ReverseProxy sees a usual answer.
+// upgradeWriter restores the 101 status that Upgrade.accept hid from ReverseProxy.
 type upgradeWriter struct {
 	http.ResponseWriter
 	upgrade *Upgrade
@@ -113,7 +113,7 @@ type upgradeWriter struct {
 // Unwrap is for http.ResponseController.
 func (w *upgradeWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// WriteHeader writes the head.
+// WriteHeader implements http.ResponseWriter.
 func (w *upgradeWriter) WriteHeader(status int) {
 	if status == http.StatusOK && w.upgrade.has() {
 		status = http.StatusSwitchingProtocols
@@ -121,11 +121,11 @@ func (w *upgradeWriter) WriteHeader(status int) {
 	w.ResponseWriter.WriteHeader(status)
 }
 
-// upgrading is the transport of a Next.
-type upgrading struct{ *Transport }
+// upgradeTransport is the WebSocket-aware transport used by Next.
+type upgradeTransport struct{ *Transport }
 
-// RoundTrip sends a request, with the wish for a WebSocket if it has one.
-func (t upgrading) RoundTrip(r *http.Request) (*http.Response, error) {
+// RoundTrip sends a request, with a WebSocket handshake if its context has an Upgrade.
+func (t upgradeTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	u, _ := r.Context().Value(upgradeKey{}).(*Upgrade)
 	return t.send(r, u)
 }

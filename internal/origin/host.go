@@ -9,12 +9,12 @@ import (
 	"golang.org/x/net/idna"
 )
 
-// canonical brings a host into its one form, or says why it has none.
+// canonical validates a host and returns its canonical form.
 func canonical(host string) (string, error) {
 	if strings.ContainsAny(host, ":%") {
 		a, err := netip.ParseAddr(host)
 		if err != nil || a.Zone() != "" {
-			return "", fmt.Errorf("host %.80q is no IPv6 address without a zone", host)
+			return "", fmt.Errorf("invalid host %.80q: expected an IPv6 address without a zone ID", host)
 		}
 		return a.String(), nil
 	}
@@ -22,7 +22,7 @@ func canonical(host string) (string, error) {
 		if c >= 0x80 {
 			ascii, err := idna.Lookup.ToASCII(host)
 			if err != nil {
-				return "", fmt.Errorf("host %.80q is no international host name: %w", host, err)
+				return "", fmt.Errorf("invalid internationalized host name %.80q: %w", host, err)
 			}
 			host = ascii
 			break
@@ -38,8 +38,8 @@ func canonical(host string) (string, error) {
 	return host, nil
 }
 
-// checkName holds a host name against what resolvers take. A name whose last label is a number is
-// refused, since some programs read such a name as an address (127.1, 0x7f000001, 2130706433).
+// checkName validates a DNS name. It rejects a numeric last label, because some programs parse such names as IP
+// addresses (127.1, 0x7f000001, 2130706433).
 func checkName(host string) error {
 	if len(host) == 0 || len(host) > 253 {
 		return errors.New("the host is empty, or longer than 253 bytes")
@@ -57,7 +57,7 @@ func checkName(host string) error {
 		last = label
 	}
 	if strings.Trim(last, "0123456789") == "" || strings.HasPrefix(last, "0x") && strings.Trim(last[2:], "0123456789abcdef") == "" {
-		return fmt.Errorf("host %.80q ends in a number and is no address: write an address as four numbers, 192.0.2.1", host)
+		return fmt.Errorf("host %.80q ends in a number but is not a valid IP address: use dotted decimal, such as 192.0.2.1", host)
 	}
 	return nil
 }

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 )
 
-// Network is an entry of an operator's list of addresses: a range, or one address with or without a port.
+// Network is an entry in an operator's allow or deny list: a CIDR range, or one address with an optional port.
 type Network struct {
 	Prefix netip.Prefix
 	Port   uint16 // 0 = every port
@@ -15,7 +15,7 @@ type Network struct {
 func ParseNetwork(s string) (Network, error) {
 	if p, err := netip.ParsePrefix(s); err == nil {
 		if p.Masked() != p {
-			return Network{}, fmt.Errorf("%.80q has bits behind its length: write %s", s, p.Masked())
+			return Network{}, fmt.Errorf("CIDR range %.80q has host bits set: write %s", s, p.Masked())
 		}
 		if p.Addr().Is4In6() {
 			return Network{}, fmt.Errorf("%.80q: write IPv4 ranges as IPv4", s)
@@ -31,13 +31,13 @@ func ParseNetwork(s string) (Network, error) {
 		}
 	}
 	if err != nil || addr.Zone() != "" || addr != addr.Unmap() || n.Port == 0 && addr.IsUnspecified() {
-		return Network{}, fmt.Errorf(`%.80q is no address: write a range like "10.1.0.0/16", "IP" or "IP:PORT"`, s)
+		return Network{}, fmt.Errorf(`invalid address %.80q: write a range like "10.1.0.0/16", "IP" or "IP:PORT"`, s)
 	}
 	n.Prefix = netip.PrefixFrom(addr, addr.BitLen())
 	return n, nil
 }
 
-// ParseNetworks reads a list. The error names the first entry that is wrong.
+// ParseNetworks parses a list and reports the first invalid entry.
 func ParseNetworks(list []string) ([]Network, error) {
 	out := make([]Network, 0, len(list))
 	for _, s := range list {

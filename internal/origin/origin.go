@@ -1,9 +1,8 @@
-// Package origin reads what manifests and settings say of the world outside a function: the origins that
-// a function may call or stands before (Rule), where a request goes (Of), and the networks of an
-// operator (Network). It brings names into one form, so that what is compared is also what is dialled.
+// Package origin parses outbound destinations: the origins that a function may call or proxy to (Rule), the target of a
+// request (Of), and an operator's network ranges (Network). It canonicalizes host names, so that the name that is
+// checked is also the name that is dialed.
 //
-// It opens no connection, looks up no name and does not know which addresses are forbidden: that is
-// decided on the resolved address, in internal/egress.
+// It opens no connections and resolves no names. Package egress checks the resolved addresses.
 package origin
 
 import (
@@ -21,34 +20,33 @@ import (
 // Function is the scheme of another function of the cluster. Its URLs are http://<name>.internal/.
 const Function = "fn"
 
-// HTTP2 is the scheme of origins that speak HTTP/2 without TLS (h2c), and perhaps nothing else. Their URLs have it too.
+// HTTP2 is the scheme, in both rules and URLs, of origins that use cleartext HTTP/2 (h2c) with prior knowledge.
 const HTTP2 = "h2c"
 
-// TCP is the scheme of servers to which a function speaks a protocol of its own, a database's for one. It has no port of
-// its own either.
+// TCP is the scheme for raw TCP connections, for example to a database. It has no default port.
 const TCP = "tcp"
 
-// overTCP reports whether a scheme is of an origin that is reached without TLS.
-func overTCP(scheme string) bool { return scheme == "http" || scheme == HTTP2 }
+// isCleartextHTTP reports whether scheme is HTTP without TLS.
+func isCleartextHTTP(scheme string) bool { return scheme == "http" || scheme == HTTP2 }
 
 // internalSuffix ends the host names of functions. The name is reserved for private use, so no public
 // origin has it.
 const internalSuffix = ".internal"
 
-// maxText is the longest text that is looked at, in bytes.
+// maxText is the maximum length of a rule, in bytes.
 const maxText = 1024
 
-// Origin is a scheme, a host and a port: what a connection can be opened for.
+// Origin is a connection target: a scheme, a host and a port.
 type Origin struct {
 	Scheme string // "https", "http", HTTP2, TCP, or Function
-	Host   string // canonical: lower case, ASCII, no dot at the end, an address in its usual form; the name of a Function
+	Host   string // function name, canonical IP address, or lowercase ASCII name without a trailing dot
 	Port   uint16 // 0 for a Function
 }
 
-// Rule is an entry of a list of origins that are allowed: one origin, or all hosts below one.
+// Rule is an allowlist entry that matches one origin or all of its subdomains.
 type Rule struct {
 	Origin
-	Below bool // every host that ends in "." + Host, and not Host itself
+	Below bool // match the subdomains of Host, but not Host itself
 }
 
 // ParseRule reads an entry of a manifest: "https://host", "http://host:port", "https://*.host" (one label
@@ -65,8 +63,8 @@ func ParseRule(s string) (Rule, error) {
 	}
 	u, err := url.Parse(s)
 	switch {
-	case err != nil, u.Scheme != "https" && !overTCP(u.Scheme) && u.Scheme != TCP, u.Host == "":
-		return Rule{}, fmt.Errorf(`%.80q is no origin: write "https://host", "http://host:port", "tcp://host:port" or "fn:<name>"`, s)
+	case err != nil, u.Scheme != "https" && !isCleartextHTTP(u.Scheme) && u.Scheme != TCP, u.Host == "":
+		return Rule{}, fmt.Errorf(`invalid origin %.80q: write "https://host", "http://host:port", "tcp://host:port" or "fn:<name>"`, s)
 	case u.Path != "" || u.RawQuery != "" || u.ForceQuery || u.Fragment != "" || strings.HasSuffix(s, "#"):
 		return Rule{}, fmt.Errorf("%.80q has more than scheme, host and port: an origin has no path, not even %q", s, "/")
 	}
@@ -75,14 +73,14 @@ func ParseRule(s string) (Rule, error) {
 		below, u.Host = true, rest
 	}
 	if strings.Contains(u.Host, "*") {
-		return Rule{}, fmt.Errorf(`%.80q: a "*" stands only for the first labels of a host, like "https://*.example.com"`, s)
+		return Rule{}, fmt.Errorf(`%.80q: a "*" is allowed only as the first label of a host, like "https://*.example.com"`, s)
 	}
-	o, err := of(u)
+	o, err := fromURL(u)
 	if err != nil {
 		return Rule{}, fmt.Errorf("%.80q: %w", s, err)
 	}
 	if _, isAddr := netip.ParseAddr(o.Host); below && (isAddr == nil || o.Scheme == Function || !strings.Contains(o.Host, ".")) {
-		return Rule{}, fmt.Errorf(`%.80q: a "*" must stand before a name of two labels or more, like "https://*.example.com"`, s)
+		return Rule{}, fmt.Errorf(`%.80q: a "*" must be followed by a domain of two labels or more, like "https://*.example.com"`, s)
 	}
 	return Rule{Origin: o, Below: below}, nil
 }
@@ -95,19 +93,19 @@ func (r Rule) Allows(o Origin) bool {
 	return o == r.Origin
 }
 
-// Of returns where a request to u goes. Texts that different programs could take for different hosts are
-// errors: user information, zones, addresses in unusual forms.
+// Of returns the origin of u. It rejects URLs whose host is ambiguous between parsers: those with user information, an
+// IPv6 zone or a nonstandard IP address notation.
 func Of(u *url.URL) (Origin, error) {
-	if u.Scheme != "https" && !overTCP(u.Scheme) {
+	if u.Scheme != "https" && !isCleartextHTTP(u.Scheme) {
 		return Origin{}, fmt.Errorf("scheme %.20q: use https or http", u.Scheme)
 	}
-	return of(u)
+	return fromURL(u)
 }
 
-// OfTCP returns where a connection to "host:port" goes.
-func OfTCP(address string) (Origin, error) { return of(&url.URL{Scheme: TCP, Host: address}) }
+// OfTCP returns the TCP origin for "host:port".
+func OfTCP(address string) (Origin, error) { return fromURL(&url.URL{Scheme: TCP, Host: address}) }
 
-func of(u *url.URL) (Origin, error) {
+func fromURL(u *url.URL) (Origin, error) {
 	switch {
 	case u.User != nil:
 		return Origin{}, errors.New("the URL has user information before an @: send it as a header")
@@ -115,10 +113,10 @@ func of(u *url.URL) (Origin, error) {
 		return Origin{}, errors.New("the URL has no host")
 	}
 	o := Origin{Scheme: u.Scheme, Port: 443}
-	if overTCP(u.Scheme) {
+	if isCleartextHTTP(u.Scheme) {
 		o.Port = 80
 	} else if u.Scheme == TCP && u.Port() == "" {
-		return Origin{}, errors.New(`there is no port: write "host:port"`)
+		return Origin{}, errors.New(`missing port: write "host:port"`)
 	}
 	if p := u.Port(); p != "" {
 		n, err := strconv.ParseUint(p, 10, 16)
@@ -127,7 +125,7 @@ func of(u *url.URL) (Origin, error) {
 		}
 		o.Port = uint16(n)
 	} else if strings.HasSuffix(u.Host, ":") {
-		return Origin{}, errors.New("a colon without a port behind it")
+		return Origin{}, errors.New("missing port after the colon")
 	}
 	var err error
 	if o.Host, err = canonical(u.Hostname()); err != nil {
@@ -135,19 +133,18 @@ func of(u *url.URL) (Origin, error) {
 	}
 	name, internal := strings.CutSuffix(o.Host, internalSuffix)
 	switch {
-	case !internal, o.Scheme == TCP: // private networks have such names, and functions don't speak but HTTP
+	case !internal, o.Scheme == TCP: // functions only serve HTTP, so a TCP .internal name is a private host
 		return o, nil
 	case o.Scheme != "http" || o.Port != 80 || perigee.CheckLabel(name) != nil:
-		return Origin{}, fmt.Errorf("host %.80q: another function is http://<name>.internal, without a port", o.Host)
+		return Origin{}, fmt.Errorf("host %.80q: to call another function, use http://<name>.internal, without a port", o.Host)
 	}
 	return Origin{Scheme: Function, Host: name}, nil
 }
 
-// Addr returns host and port as they are dialled.
+// Addr returns the "host:port" to dial.
 func (o Origin) Addr() string { return net.JoinHostPort(o.Host, strconv.Itoa(int(o.Port))) }
 
-// Authority returns host and port as they stand in a URL and in a Host header: without the scheme's own
-// port.
+// Authority returns the host and port for a URL or Host header, omitting the scheme's default port.
 func (o Origin) Authority() string {
 	host := o.Host
 	if strings.Contains(host, ":") {
@@ -156,13 +153,13 @@ func (o Origin) Authority() string {
 	switch {
 	case o.Scheme == Function:
 		return host + internalSuffix
-	case o.Scheme == "https" && o.Port == 443, overTCP(o.Scheme) && o.Port == 80:
+	case o.Scheme == "https" && o.Port == 443, isCleartextHTTP(o.Scheme) && o.Port == 80:
 		return host
 	}
 	return o.Addr()
 }
 
-// String returns the origin as a manifest writes it.
+// String formats the origin in manifest syntax.
 func (o Origin) String() string {
 	if o.Scheme == Function {
 		return Function + ":" + o.Host
@@ -170,7 +167,7 @@ func (o Origin) String() string {
 	return o.Scheme + "://" + o.Authority()
 }
 
-// String returns the rule as a manifest writes it.
+// String formats the rule in manifest syntax.
 func (r Rule) String() string {
 	if r.Below {
 		return r.Scheme + "://*." + r.Authority()
