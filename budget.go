@@ -6,31 +6,31 @@ import (
 	"strconv"
 )
 
-// Budget bounds what a function, or its account, costs in a month. The zero Budget bounds nothing.
+// Budget limits the monthly cost of a function or of its account. The zero Budget sets no limit.
 //
-// It is a key of the manifest, also that of an account: so it is reviewed and rolled back with the code, and a deploy names
-// members that are too old to obey it. Prices stand beside it, since nodes know no tariff.
+// Budgets, including account budgets, are declared in the manifest. They are therefore reviewed and rolled back with
+// the code, and a deploy reports nodes too old to enforce them. Prices are included because nodes have no price list.
 type Budget struct {
-	Amount Amount `toml:"amount" json:"amount"`       // a calendar month, in UTC; "" = there is no budget
+	Amount Amount `toml:"amount" json:"amount"`       // limit per calendar month (UTC); "" = no budget
 	For    string `toml:"for" json:"for,omitempty"`   // BudgetFunction, the default, or BudgetAccount
 	Then   string `toml:"then" json:"then,omitempty"` // BudgetStop, the default, BudgetThrottle or BudgetWarn
 	Price  Prices `toml:"price" json:"price"`
 }
 
-// The values of Budget.For: what counts towards it, and is held to it.
+// Values of Budget.For, which selects the functions that count toward the budget and are limited by it.
 const (
 	BudgetFunction = "function" // this function
-	BudgetAccount  = "account"  // all functions of its account; of several such budgets the lowest holds
+	BudgetAccount  = "account"  // all functions of the account; the lowest account budget applies
 )
 
-// The values of Budget.Then: what becomes of requests when it is spent.
+// Values of Budget.Then, which selects the action when the budget is exhausted.
 const (
-	BudgetStop     = "stop"     // they are refused until the next month
-	BudgetThrottle = "throttle" // from four fifths on, the rest is spread over the whole month
-	BudgetWarn     = "warn"     // nodes say it in their logs
+	BudgetStop     = "stop"     // reject requests until the next month
+	BudgetThrottle = "throttle" // after 80% is spent, spread the remainder over the whole month
+	BudgetWarn     = "warn"     // only log a warning
 )
 
-// Prices are what one of each thing costs, in the currency of the budget.
+// Prices holds the unit prices in the budget's currency.
 type Prices struct {
 	Requests   Amount `toml:"requests" json:"requests,omitempty"`
 	Fuel       Amount `toml:"fuel" json:"fuel,omitempty"`
@@ -39,24 +39,24 @@ type Prices struct {
 	GBOut      Amount `toml:"gb_out" json:"gb_out,omitempty"`
 }
 
-// Amount is a decimal as it was written, like "0.20"; "" = 0.
+// Amount is a decimal number in text form, such as "0.20". The empty string means 0.
 type Amount string
 
 var amount = regexp.MustCompile(`^[0-9]{1,15}(\.[0-9]{1,18})?$`)
 
-// Check reports why a is no amount.
+// Check returns an error if a is not a valid decimal.
 func (a Amount) Check() error {
 	if !amount.MatchString(string(a)) {
-		return fmt.Errorf("%.40q is no amount: use a decimal like \"0.20\"", string(a))
+		return fmt.Errorf("%.40q is not a valid amount: use a decimal like \"0.20\"", string(a))
 	}
 	return nil
 }
 
-// Float returns the number nearest to a; 0 if a is none.
+// Float returns a as a float64, or 0 if a is invalid.
 func (a Amount) Float() float64 {
 	if a.Check() != nil {
 		return 0
 	}
-	f, _ := strconv.ParseFloat(string(a), 64) // its form was checked
+	f, _ := strconv.ParseFloat(string(a), 64) // validated above
 	return f
 }

@@ -2,30 +2,29 @@ package perigee
 
 import "context"
 
-// MaxDepth is how many functions may be called from one another before a call is taken for a loop.
+// MaxDepth limits a chain of function-to-function calls. A deeper call is rejected as a loop.
 const MaxDepth = 8
 
 type callKey struct{}
 
-// call is what is known of the request that a function sends.
+// call describes a request made by a function.
 type call struct {
 	depth    int
 	function string
 }
 
-// WithCall returns a context of a request that a function sends, the n-th in a chain of calls. The request
-// of a client has the depth 0.
+// WithCall marks a request's context as a call by function at depth n. Client requests have depth 0.
 func WithCall(ctx context.Context, n int, function string) context.Context {
 	return context.WithValue(ctx, callKey{}, call{n, function})
 }
 
-// DepthFrom returns how many functions were called from one another to make the request of a context.
+// DepthFrom returns a request's call depth, which is 0 for client requests.
 func DepthFrom(ctx context.Context) int {
 	c, _ := ctx.Value(callKey{}).(call)
 	return c.depth
 }
 
-// CallerFrom returns the function that sends the request of a context; "" if it is a client's.
+// CallerFrom returns the function that made a request, or "" for client requests.
 func CallerFrom(ctx context.Context) string {
 	c, _ := ctx.Value(callKey{}).(call)
 	return c.function

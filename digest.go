@@ -14,13 +14,13 @@ const digestPrefix = "b3:"
 // String returns the digest as "b3:" and 64 hexadecimal digits.
 func (d Digest) String() string { return digestPrefix + hex.EncodeToString(d[:]) }
 
-// Short returns the first 12 hexadecimal digits, for people and for names.
+// Short returns the first 12 hexadecimal digits, for display and identifiers.
 func (d Digest) Short() string { return hex.EncodeToString(d[:6]) }
 
 // IsZero reports whether d is the zero value, which no content has in practice.
 func (d Digest) IsZero() bool { return d == Digest{} }
 
-// ParseDigest reads what String wrote.
+// ParseDigest parses the format produced by Digest.String.
 func ParseDigest(s string) (Digest, error) {
 	var d Digest
 	body, ok := strings.CutPrefix(s, digestPrefix)
@@ -33,10 +33,10 @@ func ParseDigest(s string) (Digest, error) {
 	return d, nil
 }
 
-// MarshalText writes the form of String, so that JSON shows it.
+// MarshalText encodes the digest in the same format as String.
 func (d Digest) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
 
-// UnmarshalText reads the form of String.
+// UnmarshalText parses the format produced by String.
 func (d *Digest) UnmarshalText(b []byte) (err error) {
 	*d, err = ParseDigest(string(b))
 	return err

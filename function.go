@@ -2,35 +2,34 @@ package perigee
 
 import "time"
 
-// Manifest is what the author of a function declares in perigee.toml. Its fields are listed and
-// explained in docs/manifest.md. It becomes part of a signed revision, so that every node can
-// check who asked for what.
+// Manifest is a function's configuration from perigee.toml, documented in docs/manifest.md. It is part of a signed
+// revision, so every node can verify its author.
 type Manifest struct {
 	Name      string            `toml:"name" json:"name"`
-	Account   string            `toml:"account" json:"account,omitempty"`     // who pays for it, in usage and bills; "" = nobody is named
-	Build     string            `toml:"build" json:"build,omitempty"`         // shell command that makes Wasm; run on the author's machine only
-	Wasm      string            `toml:"wasm" json:"wasm"`                     // path of the module, relative to the manifest; that of Source, if there is one
-	Source    string            `toml:"source" json:"source,omitempty"`       // path of a program that an engine runs, in the place of a module; "" = none
-	Warm      string            `toml:"warm" json:"warm,omitempty"`           // path of a request that Source answers while it starts; "" = none
-	Engine    Digest            `toml:"-" json:"engine,omitzero"`             // the engine's; zero = there is none
+	Account   string            `toml:"account" json:"account,omitempty"`     // billing account for usage reports; "" = none
+	Build     string            `toml:"build" json:"build,omitempty"`         // shell command that builds Wasm; run only on the author's machine
+	Wasm      string            `toml:"wasm" json:"wasm"`                     // module path, relative to the manifest; equals Source if that is set
+	Source    string            `toml:"source" json:"source,omitempty"`       // path of a source program to run instead of a module; "" = none
+	Warm      string            `toml:"warm" json:"warm,omitempty"`           // path of a warm-up request sent while Source initializes; "" = none
+	Engine    Digest            `toml:"-" json:"engine,omitzero"`             // digest of the language engine; zero = none
 	Files     string            `toml:"files" json:"files,omitempty"`         // path of the directory of static files; "" = none
-	Fallback  string            `toml:"fallback" json:"fallback,omitempty"`   // one of Files, for paths of pages that no file has; "" = they are not found
-	NotFound  string            `toml:"not_found" json:"not_found,omitempty"` // one of Files, the body of a 404; "" = a line of text
-	Next      string            `toml:"next" json:"next,omitempty"`           // what an http-wasm handler wraps: "files", the default, an origin ("https://host:port") or "fn:<name>"
+	Fallback  string            `toml:"fallback" json:"fallback,omitempty"`   // file served for page paths that match no file; "" = respond with 404
+	NotFound  string            `toml:"not_found" json:"not_found,omitempty"` // file served as the 404 page; "" = plain text
+	Next      string            `toml:"next" json:"next,omitempty"`           // upstream of an http-wasm handler: "files" (default), "https://host:port" or "fn:<name>"
 	Isolation string            `toml:"isolation" json:"isolation,omitempty"` // "request", the default, "image", "fresh" or "shared"
-	Secrets   []string          `toml:"secrets" json:"secrets,omitempty"`     // names of values that the guest gets in its environment
+	Secrets   []string          `toml:"secrets" json:"secrets,omitempty"`     // secrets passed as environment variables
 	Outbound  []string          `toml:"outbound" json:"outbound,omitempty"`   // origins that the guest may call: "https://host", "https://*.host", "fn:<name>"; none = no calls
-	Health    string            `toml:"health" json:"health,omitempty"`       // path that must answer while a new revision is tried; "" = none is asked
+	Health    string            `toml:"health" json:"health,omitempty"`       // health check path for the canary phase; "" = none
 	Receipt   string            `toml:"receipt" json:"receipt,omitempty"`     // "full", "region" or "off"; "" = the node's setting
-	Steer     string            `toml:"steer" json:"steer,omitempty"`         // what clients may ask for: "off", "prefer" (the default) or "force"
+	Steer     string            `toml:"steer" json:"steer,omitempty"`         // how clients may influence routing: "off", "prefer" (default) or "force"
 	Routes    []Route           `toml:"route" json:"routes,omitempty"`        // none = the root of <name>.<cluster domain>
 	Limits    Limits            `toml:"limits" json:"limits"`
 	Placement Policy            `toml:"placement" json:"placement"`
-	Cache     Cache             `toml:"cache" json:"cache,omitzero"` // the zero Cache: every request runs the function
+	Cache     Cache             `toml:"cache" json:"cache,omitzero"` // zero disables response caching
 	Budget    Budget            `toml:"budget" json:"budget,omitzero"`
 	Env       map[string]string `toml:"env" json:"env,omitempty"`
-	State     map[string]Bucket `toml:"state" json:"state,omitempty"` // what the function keeps, by name
-	On        []Trigger         `toml:"on" json:"on,omitempty"`       // what runs the function besides clients
+	State     map[string]Bucket `toml:"state" json:"state,omitempty"` // key-value buckets by name
+	On        []Trigger         `toml:"on" json:"on,omitempty"`       // triggers, such as schedules and queues
 
 	Assets   Assets   `toml:"assets" json:"assets,omitzero"`
 	Include  []string `toml:"include" json:"-"` // files and directories that Source reads with node:fs; bundled with it
@@ -38,64 +37,65 @@ type Manifest struct {
 	Wrangler Wrangler `toml:"wrangler" json:"-"`
 }
 
-// Bucket is keys with values that a function keeps, where it may live. The zero Bucket keeps all for ever.
+// Bucket configures a function's key-value bucket, which is stored where the function's placement allows. The zero
+// Bucket keeps values forever.
 type Bucket struct {
-	TTL     Duration `toml:"ttl" json:"ttl,omitempty"`         // a value goes so long after it was written; 0 = never
+	TTL     Duration `toml:"ttl" json:"ttl,omitempty"`         // time from a write until the value expires; 0 = never
 	History int      `toml:"history" json:"history,omitempty"` // earlier values of a key that stay readable
-	Size    Bytes    `toml:"size" json:"size,omitempty"`       // on the disk, at most; 0 = as long as that has room
+	Size    Bytes    `toml:"size" json:"size,omitempty"`       // disk space limit; 0 = unlimited
 	Store   string   `toml:"store" json:"store,omitempty"`     // StoreNATS; "" = on the nodes
 }
 
-// StoreNATS keeps a bucket in the NATS cluster that the nodes' settings name. Residency ends there.
+// StoreNATS stores a bucket in the external NATS cluster from the node configuration. Residency rules are not enforced
+// there.
 const StoreNATS = "nats"
 
-// Route is a part of the URL space that a function answers: a host and a path prefix.
+// Route is a host and path prefix served by a function.
 type Route struct {
 	Host string `toml:"host" json:"host,omitempty"` // "" = <name>.<cluster domain>
 	Path string `toml:"path" json:"path,omitempty"` // "" = "/"; matches whole path segments, the longest wins
 
-	StripPrefix bool `toml:"strip_prefix" json:"strip_prefix,omitempty"` // the function sees the path without Path; false among the routes that FullRoutes returns
+	StripPrefix bool `toml:"strip_prefix" json:"strip_prefix,omitempty"` // remove Path from the request; always false in FullRoutes
 }
 
-// Limits bounds one request, and all requests of a function on one node together.
+// Limits holds a function's per-request and per-node resource limits.
 type Limits struct {
 	Memory      Bytes    `toml:"memory" json:"memory"`           // linear memory; default DefaultMemory
-	Timeout     Duration `toml:"timeout" json:"timeout"`         // longest time without a byte either way; default DefaultTimeout, 0 = none
-	Fuel        uint64   `toml:"fuel" json:"fuel"`               // instructions of one request; 0 = unlimited
-	Concurrency int      `toml:"concurrency" json:"concurrency"` // requests at once per node; 0 = the node decides
+	Timeout     Duration `toml:"timeout" json:"timeout"`         // idle timeout in both directions; default DefaultTimeout, 0 = none
+	Fuel        uint64   `toml:"fuel" json:"fuel"`               // instructions per request; 0 = unlimited
+	Concurrency int      `toml:"concurrency" json:"concurrency"` // concurrent requests per node; 0 = automatic
 
-	Rate RateLimit `toml:"rate" json:"rate,omitzero"` // requests of one client, on each gateway
+	Rate RateLimit `toml:"rate" json:"rate,omitzero"` // rate limit per client on each gateway
 }
 
-// RateLimit bounds how many requests of one key a gateway takes. The zero RateLimit bounds nothing.
+// RateLimit limits the request rate per key on each gateway. The zero RateLimit sets no limit.
 type RateLimit struct {
-	Key      string   `toml:"key" json:"key,omitempty"`     // "ip", the default: an IPv4 address or an IPv6 network of 64 bits; "header:<name>": the value of a field, where there is one
-	Requests int      `toml:"requests" json:"requests"`     // in each Per; 0 = unlimited
-	Per      Duration `toml:"per" json:"per,omitempty"`     // 0 = a second
-	Burst    int      `toml:"burst" json:"burst,omitempty"` // at once, after a pause; 0 = Requests
+	Key      string   `toml:"key" json:"key,omitempty"`     // "ip" (default; IPv4 address or IPv6 /64), or "header:<name>" to use that header if present
+	Requests int      `toml:"requests" json:"requests"`     // requests allowed per interval; 0 = unlimited
+	Per      Duration `toml:"per" json:"per,omitempty"`     // the interval; default 1 s
+	Burst    int      `toml:"burst" json:"burst,omitempty"` // maximum burst size; default Requests
 }
 
-// Cache has gateways answer requests from what the function answered before, as far as its responses allow it
-// (RFC 9111).
+// Cache configures HTTP response caching on the gateways (RFC 9111).
 type Cache struct {
 	Enabled    bool     `toml:"enabled" json:"enabled,omitempty"`
-	Headers    []string `toml:"headers" json:"headers,omitempty"`       // request fields that the function sees of a request that may be answered so; what it answers depends on them. "*" = all, and on those that its Vary names
+	Headers    []string `toml:"headers" json:"headers,omitempty"`       // headers of cacheable requests that reach the function and form the cache key; "*" passes all and uses Vary
 	Cookies    string   `toml:"cookies" json:"cookies,omitempty"`       // CookiesBypass, the default, CookiesStrip or CookiesPass
-	Heuristics bool     `toml:"heuristics" json:"heuristics,omitempty"` // a Last-Modified without a lifetime counts as one (RFC 9111, section 4.2.2)
+	Heuristics bool     `toml:"heuristics" json:"heuristics,omitempty"` // derive freshness from Last-Modified (RFC 9111, section 4.2.2)
 }
 
-// The values of Cache.Cookies: what becomes of a request with a cookie, and of a response that sets one.
+// Values of Cache.Cookies, which controls requests with Cookie and responses with Set-Cookie.
 const (
-	CookiesBypass = "bypass" // they have nothing to do with the cache
-	CookiesStrip  = "strip"  // the cookie is left out
-	CookiesPass   = "pass"   // it is a field like any other
+	CookiesBypass = "bypass" // bypass the cache
+	CookiesStrip  = "strip"  // remove the header
+	CookiesPass   = "pass"   // treat it like any other header
 )
 
-// MaxPurges is how many purges of a function stay known, the latest. A gateway that may have missed some drops
-// all that it has stored of the function.
+// MaxPurges is the number of recent purges retained per function. A gateway that may have missed some drops all of that
+// function's cached responses.
 const MaxPurges = 256
 
-// Purge is a wish that stored responses are not used any more.
+// Purge is a request to invalidate cached responses.
 type Purge struct {
 	PurgeMatch
 	ID      Digest    `json:"id"` // the digest of its record
@@ -103,22 +103,22 @@ type Purge struct {
 	Created time.Time `json:"created"`
 }
 
-// PurgeMatch says which stored responses are not to be used any more: those for which all that is set fits.
+// PurgeMatch selects the cached responses that match all of its nonempty fields.
 type PurgeMatch struct {
 	Function string `json:"function,omitempty"`
 	Host     string `json:"host,omitempty"`
-	Tag      string `json:"tag,omitempty"` // one that the response carried
+	Tag      string `json:"tag,omitempty"` // a cache tag of the response
 }
 
-// The limits of a manifest that names none.
+// Defaults for omitted manifest keys.
 const (
 	DefaultMemory  = 128 * MiB
 	DefaultTimeout = Duration(30 * time.Second)
 	DefaultCatchUp = Duration(time.Hour)
-	DefaultRetry   = 10 // which takes some four hours
+	DefaultRetry   = 10 // about four hours with backoff
 )
 
-// NoRetry is Trigger.Retry for a message that is sent once: what a manifest means by retry = 0.
+// NoRetry is the Trigger.Retry value that disables retries. A manifest writes it as retry = 0.
 const NoRetry = -1
 
 // Revision is one immutable version of a function: a signed manifest and the digest of a bundle.
@@ -136,13 +136,13 @@ type Revision struct {
 type Function struct {
 	Name      string           `json:"name"`
 	Live      *Revision        `json:"live"`
-	Head      Digest           `json:"head"`                // the pointer record that made Live live; a new one names it as its parent
-	Rollout   string           `json:"rollout,omitempty"`   // "all": the live revision runs everywhere at once; "" = in stages
-	Placement *Policy          `json:"placement,omitempty"` // stands in the place of the manifest's; nil = that of Live's manifest
+	Head      Digest           `json:"head"`                // pointer record that activated Live; parent of the next one
+	Rollout   string           `json:"rollout,omitempty"`   // "all" = on all nodes simultaneously; "" = staged
+	Placement *Policy          `json:"placement,omitempty"` // placement override; nil = use Live's manifest
 	Conflicts []Conflict       `json:"conflicts,omitempty"` // concurrent deploys that lost, until someone deploys again
 	History   []RevisionID     `json:"history"`             // newest first, Live included
-	Kept      []*Revision      `json:"kept,omitempty"`      // not live, but holders keep what they have of them: those that served before, newest first, then those of conflicts
-	Contested []ContestedRoute `json:"contested,omitempty"` // routes that an earlier claim of another function holds
+	Kept      []*Revision      `json:"kept,omitempty"`      // inactive revisions that replicas retain: previous ones, newest first, then conflicts
+	Contested []ContestedRoute `json:"contested,omitempty"` // routes that another function claimed first
 
 	// Timeline lists recent deployments, newest first. Its length varies between nodes, because they
 	// garbage-collect records independently.
@@ -155,7 +155,7 @@ type Deployment struct {
 	At       time.Time
 }
 
-// Policy returns the placement rules that hold for the function now.
+// Policy returns the function's effective placement policy.
 func (fn *Function) Policy() *Policy {
 	if fn.Placement != nil {
 		return fn.Placement
@@ -163,7 +163,7 @@ func (fn *Function) Policy() *Policy {
 	return &fn.Live.Manifest.Placement
 }
 
-// Conflict is a deploy made at the same time as the winning one, on another side of a partition.
+// Conflict is a deploy that lost to a concurrent deploy on the other side of a network partition.
 type Conflict struct {
 	Pointer  Digest     `json:"pointer"`
 	Revision RevisionID `json:"revision,omitempty"` // "" = a removal
@@ -171,26 +171,26 @@ type Conflict struct {
 	Created  time.Time  `json:"created"`
 }
 
-// ContestedRoute is a route that a function asked for and another has.
+// ContestedRoute is a requested route that another function owns.
 type ContestedRoute struct {
 	Route Route  `json:"route"`
 	Owner string `json:"owner"`
 }
 
-// Secret is a value of a function that only the nodes which may run it can read.
+// Secret is an encrypted value that only the nodes allowed to run its function can decrypt.
 type Secret struct {
 	Name    string    `json:"name"`
-	Version uint64    `json:"version"` // rises with each value
+	Version uint64    `json:"version"` // incremented on each update
 	Author  KeyID     `json:"author"`
 	Created time.Time `json:"created"`
-	Sealed  []byte    `json:"-"` // envelope (package identity)
+	Sealed  []byte    `json:"-"` // encrypted envelope (see package identity)
 }
 
-// Home is a node's claim to be where the state of a function is written. Of several the highest number counts, and of
-// equal ones the first name.
+// Home is a node's claim to be the primary for a function's key-value state. The highest Number wins, and ties go to
+// the lowest node name.
 type Home struct {
 	Node    NodeID    `json:"node"`
 	Number  uint64    `json:"number"`
-	Standby NodeID    `json:"standby,omitempty"` // which keeps a copy; "" = none does
+	Standby NodeID    `json:"standby,omitempty"` // the standby replica; "" = none
 	Since   time.Time `json:"since"`
 }

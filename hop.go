@@ -2,32 +2,31 @@ package perigee
 
 import "fmt"
 
-// RefuseCode says why a node did not run a request that a peer sent it. The guest was not started,
-// so the request may be tried elsewhere; RefusedSilent is the exception.
+// RefuseCode is the reason a node did not run a forwarded request. Except with RefusedSilent, the guest never started,
+// so the request can safely be retried on another node.
 type RefuseCode string
 
-// The refuse codes. The first five are the worker's own words; the last two are the sender's
-// conclusion about a worker that said nothing. A silent worker may have run the request, and be dead or cut off
-// since.
+// Refuse codes. The worker sends the first five. The sender assigns the last two when the worker does not reply. After
+// RefusedSilent, the worker may have run the request before it crashed or was partitioned.
 const (
 	RefusedOverloaded  RefuseCode = "overloaded"
 	RefusedDraining    RefuseCode = "draining"
-	RefusedNotHere     RefuseCode = "not-here"    // the revision is not loaded there
-	RefusedNotAllowed  RefuseCode = "not-allowed" // a hard rule forbids it there
+	RefusedNotHere     RefuseCode = "not-here"    // the revision is not loaded on the node
+	RefusedNotAllowed  RefuseCode = "not-allowed" // a hard placement rule excludes the node
 	RefusedDeadline    RefuseCode = "deadline"    // too little time left to start
-	RefusedUnreachable RefuseCode = "unreachable" // no connection, or no "accepted" from a worker that waits to be heard
+	RefusedUnreachable RefuseCode = "unreachable" // no connection, or no reply from a worker that starts only after confirmation
 	RefusedSilent      RefuseCode = "silent"      // connected, but no "accepted" in time
 )
 
-// HopError is the failure of a request sent to another node before that node said that it started
-// it. Any other error of a hop means that the guest may have run.
+// HopError reports that a forwarded request (a hop) failed before the other node accepted it. After any other hop
+// error, the guest may have run.
 type HopError struct {
 	Node NodeID
 	Code RefuseCode
-	Load *Load // what the worker reported with its refusal; nil if nothing
+	Load *Load // load reported with the rejection; may be nil
 	Err  error // the cause, for unreachable; may be nil
 
-	// Limit is what a node that is overloaded ran out of; "" = it did not say.
+	// Limit names the resource that an overloaded node exhausted, if it reported one.
 	Limit string
 }
 

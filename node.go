@@ -6,78 +6,77 @@ import (
 	"time"
 )
 
-// NodeClaims is what a node's certificate says about it. The cluster's CA signs it, so that a
-// node can't lie about where it is.
+// NodeClaims holds the attributes in a node's certificate. The cluster CA signs them, so a node cannot forge its
+// location.
 type NodeClaims struct {
 	ID     NodeID            `json:"id"`
 	Region Region            `json:"region"`
-	Zone   string            `json:"zone,omitempty"` // a part of the region that fails on its own; empty = unknown
+	Zone   string            `json:"zone,omitempty"` // failure domain within the region; empty = unknown
 	Labels map[string]string `json:"labels,omitempty"`
 	Roles  []Role            `json:"roles,omitempty"`
 }
 
-// A Role is a right that a node's certificate carries beyond serving requests.
+// A Role is an additional permission granted by a node's certificate.
 type Role string
 
 // RoleSigner lets a node issue node certificates and record the redemption of tokens.
 const RoleSigner Role = "signer"
 
-// RoleIssuer lets a node order web certificates from a public CA and hand them to the nodes that
-// answer for their hosts.
+// RoleIssuer lets a node order TLS certificates from a public CA and distribute them to the nodes that serve those
+// hosts.
 const RoleIssuer Role = "issuer"
 
 // HasRole reports whether the certificate carries the role.
 func (n NodeClaims) HasRole(r Role) bool { return slices.Contains(n.Roles, r) }
 
-// NodeState is what the membership protocol believes about a node.
+// NodeState is a node's liveness according to the membership protocol.
 type NodeState string
 
 // The states of a node.
 const (
 	NodeAlive   NodeState = "alive"
-	NodeSuspect NodeState = "suspect" // did not answer lately; still routed to if its links work
-	NodeLeft    NodeState = "left"    // said goodbye
-	NodeDead    NodeState = "dead"    // stayed silent
+	NodeSuspect NodeState = "suspect" // missed recent probes; still routed to if its links work
+	NodeLeft    NodeState = "left"    // left gracefully
+	NodeDead    NodeState = "dead"    // declared failed after not responding
 )
 
-// Row is what a node says about itself: one writer, newest (Incarnation, Seq) wins, never stored
-// on disk. It travels signed by the node's key.
+// Row is the status that a node gossips about itself, signed with its key. Only that node writes it, and the highest
+// (Incarnation, Seq) wins. It is never stored on disk.
 type Row struct {
 	Node        NodeID                `json:"node"`
 	Incarnation uint64                `json:"incarnation"` // Unix milliseconds of the node's start
-	Seq         uint64                `json:"seq"`         // rises with every change
-	Addr        netip.AddrPort        `json:"addr"`        // where peers reach its mesh port
+	Seq         uint64                `json:"seq"`         // incremented on every change
+	Addr        netip.AddrPort        `json:"addr"`        // advertised mesh address
 	HTTPS       string                `json:"https,omitempty"`
 	Version     string                `json:"version"`
-	Manifests   uint32                `json:"manifests,omitempty"` // rises with each release whose manifests have new keys: those of this one and before are obeyed; 0 = the first
+	Manifests   uint32                `json:"manifests,omitempty"` // highest supported manifest level; 0 = the first release
 	Draining    bool                  `json:"draining,omitempty"`
-	Full        bool                  `json:"full,omitempty"` // its disk has no room: it serves what it has and takes nothing new
+	Full        bool                  `json:"full,omitempty"` // disk is full: serves its existing bundles but accepts no new ones
 	Revisions   map[RevisionID]Warmth `json:"revisions,omitempty"`
-	Trials      map[RevisionID]Trial  `json:"trials,omitempty"` // revisions that did not pass here (yet)
+	Trials      map[RevisionID]Trial  `json:"trials,omitempty"` // canary state of revisions that have not passed on this node
 	Load        Load                  `json:"load"`
-	ClockOff    Offset                `json:"clock_off,omitempty"` // how far its clock is behind the median of its peers', in steps of 100 ms; negative = ahead
-	Memory      Bytes                 `json:"memory,omitempty"`    // what it has for guests; 0 = not told
-	Near        map[string]uint32     `json:"near,omitempty"`      // round trips to hosts that policies want to be near to, in microseconds
-	Traffic     map[string]Traffic    `json:"traffic,omitempty"`   // by function; the idle are left out, and of many those with the least
-	Optional    map[string][]Optional `json:"optional,omitempty"`  // by function: the holders that demand asks for, as far as this node decides it; best first
-	Sealing     []byte                `json:"sealing,omitempty"`   // X25519 key to which others seal what this node may read
-	Twin        string                `json:"twin,omitempty"`      // address of another machine that speaks with this node's key: one has a copy of the other's data directory
-	Digest      Digest                `json:"digest"`              // the digest of all desired records it holds; equal digests mean equal state
-	Collects    uint8                 `json:"collects,omitempty"`  // by which rules it forgets records without meaning (gossip/ended.go); 0 = those of the first release
+	ClockOff    Offset                `json:"clock_off,omitempty"` // clock lag behind the peers' median, in 100 ms steps; negative = ahead
+	Memory      Bytes                 `json:"memory,omitempty"`    // memory available to guests; 0 = not reported
+	Near        map[string]uint32     `json:"near,omitempty"`      // RTT in microseconds to each host in a near policy
+	Traffic     map[string]Traffic    `json:"traffic,omitempty"`   // by function; omits idle ones and, if there are many, the least busy
+	Optional    map[string][]Optional `json:"optional,omitempty"`  // by function: demand-driven replicas chosen by this node, best first
+	Sealing     []byte                `json:"sealing,omitempty"`   // X25519 public key for encrypting data to this node
+	Twin        string                `json:"twin,omitempty"`      // address of another machine using this node's key, from a copied data directory
+	Digest      Digest                `json:"digest"`              // digest of its desired-state records; equal digests mean equal state
+	Collects    uint8                 `json:"collects,omitempty"`  // version of its record garbage collection rules; 0 = the first release
 }
 
-// Traffic is what a node has to do with a function, lately: it rises within seconds and falls within a
-// minute or so.
+// Traffic is a function's recent load on one node. The values rise within seconds and decay over about a minute.
 type Traffic struct {
-	Asked uint32 `json:"asked" cbor:"1,keyasint,omitempty"` // requests a second of clients that reached this node, wherever they ran; in hundredths
-	Busy  uint32 `json:"busy" cbor:"2,keyasint,omitempty"`  // requests that ran here at once, in hundredths
-	Slots uint32 `json:"slots" cbor:"3,keyasint,omitempty"` // requests of it that this node runs at once without harm; 0 = it does not run it
+	Asked uint32 `json:"asked" cbor:"1,keyasint,omitempty"` // client requests per second entering at this node, in hundredths
+	Busy  uint32 `json:"busy" cbor:"2,keyasint,omitempty"`  // concurrent requests running on this node, in hundredths
+	Slots uint32 `json:"slots" cbor:"3,keyasint,omitempty"` // concurrent request capacity; 0 = the function does not run here
 }
 
-// Optional is a holder of a function that no rule asks for: those who call it do.
+// Optional is a replica added because of traffic, without being required by a placement rule.
 type Optional struct {
 	Node NodeID `json:"node" cbor:"1,keyasint"`
-	Gain uint32 `json:"gain" cbor:"2,keyasint,omitempty"` // what its callers wait less in each second, all together, in milliseconds
+	Gain uint32 `json:"gain" cbor:"2,keyasint,omitempty"` // total client latency saved, in milliseconds per second
 }
 
 // Peer is one node as the View shows it.
@@ -85,20 +84,20 @@ type Peer struct {
 	NodeClaims
 	Row
 	State   NodeState `json:"state"`
-	Expires time.Time `json:"expires"` // end of its certificate
+	Expires time.Time `json:"expires"` // expiry of the node's certificate
 }
 
-// Warmth says how near a node is to answering with a revision.
+// Warmth is how ready a node is to serve a revision.
 type Warmth uint8
 
-// The steps to readiness, in order.
+// Warmth levels, from least to most ready.
 const (
-	Absent Warmth = iota // not here
+	Absent Warmth = iota // the node does not have the bundle
 	Held                 // the bundle is on disk and admitted
 	Warm                 // compiled and loaded
 )
 
-// String returns the step's name.
+// String returns the level's name.
 func (w Warmth) String() string {
 	switch w {
 	case Held:
@@ -109,24 +108,24 @@ func (w Warmth) String() string {
 	return "absent"
 }
 
-// Trial is how the first run of a revision on a node goes.
+// Trial is the canary state of a revision on one node.
 type Trial uint8
 
-// The states of a trial.
+// Canary states.
 const (
-	TrialNone   Trial = iota // it passed, or the node has never heard of it
-	Untried                  // it is here, or about to be, and has not run
-	Trying                   // it runs, and is watched
-	TrialFailed              // it killed the node, or failed its health rule: it does not run here
+	TrialNone   Trial = iota // passed, or unknown to the node
+	Untried                  // stored or being fetched, but not yet run
+	Trying                   // running under observation
+	TrialFailed              // crashed the node or failed its health check, so it is disabled on this node
 )
 
-// Load is what a node reports of its work, in its row and on every response to a peer.
+// Load is the utilization that a node reports in its Row and with every response to a peer.
 type Load struct {
 	InFlight int32 `json:"inflight"` // requests running or queued
-	Slots    int32 `json:"slots"`    // requests it runs at once
+	Slots    int32 `json:"slots"`    // concurrent request capacity
 
-	// Service is what a request takes there, its median in microseconds; 0 = not known. Of a node's row
-	// it is left out: functions differ.
+	// Service is the median request duration in microseconds, or 0 if unknown. It is omitted from the Row because it
+	// varies by function.
 	Service uint32 `json:"service,omitempty"`
 }
 

@@ -1,11 +1,9 @@
-// Package perigee is the vocabulary of an edge-distributed function gateway: what a node, a
-// region, a function and a revision are, what a placement policy says, and the View, an immutable
-// picture of what one node believes about all of them.
+// Package perigee defines the shared types of an edge-distributed function gateway: nodes, regions, functions,
+// revisions, placement policies, and the View, an immutable snapshot of one node's knowledge of the cluster.
 //
-// The package does no I/O, starts no goroutine and holds no lock. Every other package of the
-// project imports it, and it imports only the standard library. Values reachable from a View are
-// shared between goroutines and must not be changed by anyone but the View's writer, which builds
-// new ones instead.
+// The package does no I/O, starts no goroutines and holds no locks. It imports only the standard library, so every
+// other package can depend on it. Values reachable from a View are shared between goroutines and must never be
+// modified; the View's writer builds new ones instead.
 package perigee
 
 import (
@@ -13,8 +11,7 @@ import (
 	"strings"
 )
 
-// Version is the release of this source tree. Builds of a release tag overwrite nothing: the tag
-// and this constant are changed by the same commit.
+// Version is the release version. It is not overridden at build time, so update it in the commit that is tagged.
 const Version = "0.2.0"
 
 // NodeID names a node. It is a DNS label, unique in the cluster, and never reused for another key.
@@ -36,8 +33,8 @@ type RevisionID string
 // MaxLabel is the longest DNS label, in bytes (RFC 1035, section 2.3.4).
 const MaxLabel = 63
 
-// CheckLabel reports, as an error that states the rule, why s is not a DNS label: 1 to 63 of
-// a-z, 0-9 and '-', neither starting nor ending with '-' (RFC 1123, section 2.1, lower case only).
+// CheckLabel returns a descriptive error unless s is a lowercase DNS label: 1 to 63 characters from a-z, 0-9 and '-',
+// not starting or ending with '-' (RFC 1123, section 2.1).
 func CheckLabel(s string) error {
 	switch {
 	case s == "":
@@ -55,8 +52,8 @@ func CheckLabel(s string) error {
 	return nil
 }
 
-// CheckHost reports why s is not a host name a route may claim: labels joined by dots, at most
-// 253 bytes, lower case, without a port or a trailing dot.
+// CheckHost validates a route's host name: lowercase DNS labels joined by dots, at most 253 bytes, without a port or
+// trailing dot.
 func CheckHost(s string) error {
 	if len(s) > 253 {
 		return fmt.Errorf("host name %q has %d characters: use at most 253", s, len(s))
@@ -69,18 +66,18 @@ func CheckHost(s string) error {
 	return nil
 }
 
-// CheckEnvName reports why s can't be the name of a variable of a guest's environment.
+// CheckEnvName validates the name of a guest environment variable.
 func CheckEnvName(s string) error {
 	const maxEnvName = 128
 	for i, r := range s {
 		digit := '0' <= r && r <= '9'
 		letter := 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || r == '_'
 		if !letter && (!digit || i == 0) || i >= maxEnvName {
-			return fmt.Errorf("%.80q is not a name: use letters, digits and '_', and no digit first", s)
+			return fmt.Errorf("%.80q is not a valid name: use letters, digits and '_', and do not start with a digit", s)
 		}
 	}
 	if s == "" {
-		return fmt.Errorf("the name is empty: use letters, digits and '_', and no digit first")
+		return fmt.Errorf("the name is empty: use letters, digits and '_', and do not start with a digit")
 	}
 	return nil
 }

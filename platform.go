@@ -20,7 +20,8 @@ type Lambda struct {
 	HTTP    string `toml:"http"`    // payload format of HTTP events: "2.0" (the default) or "1.0"; "off" = triggers only
 }
 
-// Wrangler controls how the Wrangler configuration beside a manifest is read. It is applied when the program is bundled.
+// Wrangler controls how the Wrangler configuration beside a manifest is read. It is applied when the program is
+// bundled.
 type Wrangler struct {
 	Environment string            `toml:"environment"` // section under "env" to use; "" = the top level
 	Ignore      []string          `toml:"ignore"`      // unsupported bindings and APIs that the program can run without

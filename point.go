@@ -29,8 +29,7 @@ func (p Point) DistanceKm(q Point) float64 {
 	return 2 * earthRadiusKm * math.Asin(math.Sqrt(min(1, h)))
 }
 
-// EstimateRTT guesses the network round trip to q from the distance alone. It serves until the
-// first measurement.
+// EstimateRTT estimates the round-trip time to q from the distance, for use until a measurement is available.
 func (p Point) EstimateRTT(q Point) time.Duration {
 	return time.Duration(lastMileRTTMs*float64(time.Millisecond)) + FibreRTT(p.DistanceKm(q))
 }

@@ -7,47 +7,47 @@ import (
 	"strings"
 )
 
-// Policy says where a function may run and where it should. The zero Policy allows every node.
+// Policy holds a function's placement constraints and preferences. The zero Policy allows every node.
 //
-// A place in a list is a Term: a region, a group of regions, "node:<id>" or "label:<key>=<value>".
-// Residency, Pin, Forbid and Callers are hard: no trigger, hop or failure relaxes them.
+// Each list entry is a Term: a region, a group of regions, "node:<id>" or "label:<key>=<value>". Residency, Pin, Forbid
+// and Callers are hard constraints, which also hold for triggers, forwarding and failover.
 type Policy struct {
-	Residency []string       `toml:"residency" json:"residency,omitempty"` // hard: runs, and its bundle is stored, only here
-	Pin       []string       `toml:"pin" json:"pin,omitempty"`             // hard: runs only here, with a holder in each place named
+	Residency []string       `toml:"residency" json:"residency,omitempty"` // hard: the function runs and its bundle is stored only here
+	Pin       []string       `toml:"pin" json:"pin,omitempty"`             // hard: runs only here, with a replica in each listed location
 	Forbid    []string       `toml:"forbid" json:"forbid,omitempty"`       // hard: never runs here
-	Callers   []CallerRule   `toml:"callers" json:"callers,omitempty"`     // hard: requests from there run only there
+	Callers   []CallerRule   `toml:"callers" json:"callers,omitempty"`     // hard: restricts where requests run by caller location
 	Prefer    []string       `toml:"prefer" json:"prefer,omitempty"`       // soft, ordered: the first entry with capacity, even if slower
-	Near      string         `toml:"near" json:"near,omitempty"`           // soft: what it should be near: "client", the default, "host:<name>:<port>" or "fn:<name>"
-	Warm      map[string]int `toml:"warm" json:"warm,omitempty"`           // holders kept warm, by region or group
-	Survive   string         `toml:"survive" json:"survive,omitempty"`     // what may be lost at once: SurviveNode, the default, SurviveZone or SurviveRegion
-	Max       int            `toml:"max" json:"max,omitempty"`             // holders at most; 0 = as the other fields ask
+	Near      string         `toml:"near" json:"near,omitempty"`           // soft: minimize latency to "client" (default), "host:<name>:<port>" or "fn:<name>"
+	Warm      map[string]int `toml:"warm" json:"warm,omitempty"`           // number of warm replicas per region or group
+	Survive   string         `toml:"survive" json:"survive,omitempty"`     // failure to tolerate: SurviveNode (default), SurviveZone or SurviveRegion
+	Max       int            `toml:"max" json:"max,omitempty"`             // maximum number of replicas; 0 = no explicit limit
 
 	OnUnsatisfiable string `toml:"on_unsatisfiable" json:"on_unsatisfiable,omitempty"` // OnReject, the default, or OnDegrade
 }
 
-// The values of Policy.Survive: with any one of these lost, a holder is left.
+// Values of Policy.Survive. A replica must remain after the loss of any one node, zone or region, respectively.
 const (
 	SurviveNode   = "node"
 	SurviveZone   = "zone"
 	SurviveRegion = "region"
 )
 
-// The values of Policy.OnUnsatisfiable: what happens to a deploy whose policy the cluster can't give now.
+// Values of Policy.OnUnsatisfiable, which applies when the cluster cannot currently satisfy a deploy's policy.
 const (
-	OnReject  = "reject"  // it is refused
-	OnDegrade = "degrade" // Survive and Warm are given as far as possible; all else must be there
+	OnReject  = "reject"  // reject the deploy
+	OnDegrade = "degrade" // treat Survive and Warm as best effort; all other rules must be met
 )
 
-// NearClient is the default of Policy.Near: near to whoever calls.
+// NearClient, the default for Policy.Near, runs the function close to its callers.
 const NearClient = "client"
 
-// A Target is what a function should be near to, besides its callers. At most one field is set.
+// A Target is a host or function that a function should run close to. At most one field is set.
 type Target struct {
 	Host     string // "name:port", reached over TCP
 	Function string
 }
 
-// ParseNear reads Policy.Near. The zero Target means: near to the callers.
+// ParseNear parses Policy.Near. It returns the zero Target for NearClient.
 func ParseNear(s string) (Target, error) {
 	if s == "" || s == NearClient {
 		return Target{}, nil
@@ -73,14 +73,13 @@ func (p Policy) WithHard(h *Policy) Policy {
 	return p
 }
 
-// CallerRule says that requests from one place run only in another.
+// CallerRule restricts requests that come from the From locations to running in the Run locations.
 type CallerRule struct {
 	From []string `toml:"from" json:"from"`
 	Run  []string `toml:"run" json:"run"`
 }
 
-// A Term is one parsed place of a Policy. Exactly one of its fields is set, except that a label
-// has both Label and Value.
+// A Term is a parsed location selector from a Policy. It sets Place, Node, or both Label and Value.
 type Term struct {
 	Place string // a region or a group of regions
 	Node  NodeID
@@ -88,7 +87,7 @@ type Term struct {
 	Value string
 }
 
-// ParseTerm reads a place as it stands in a Policy.
+// ParseTerm parses a location selector from a Policy.
 func ParseTerm(s string) (Term, error) {
 	if id, ok := strings.CutPrefix(s, "node:"); ok {
 		return Term{Node: NodeID(id)}, CheckLabel(id)
@@ -103,7 +102,7 @@ func ParseTerm(s string) (Term, error) {
 	return Term{Place: s}, CheckLabel(s)
 }
 
-// Matches reports whether a node with this identity, in a cluster with these regions, is in the place.
+// Matches reports whether the term selects node n, using regions to resolve groups.
 func (t Term) Matches(n NodeClaims, regions *Regions) bool {
 	switch {
 	case t.Node != "":

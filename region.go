@@ -11,13 +11,13 @@ import (
 	"sync"
 )
 
-// RegionInfo is what the cluster knows about a region.
+// RegionInfo describes a region.
 type RegionInfo struct {
 	Code    Region   `json:"code"`
 	City    string   `json:"city"`
 	Country string   `json:"country"` // ISO 3166-1 alpha-2
 	Point   Point    `json:"point"`
-	Groups  []string `json:"groups"` // names that mean this region among others, for example "eu"
+	Groups  []string `json:"groups"` // groups that contain this region, such as "eu"
 }
 
 // Regions is an immutable catalogue of regions, by code.
@@ -29,8 +29,8 @@ type Regions struct {
 //go:embed regions.csv
 var builtinCSV string
 
-// BuiltinRegions returns the catalogue that every cluster starts with: the places of common
-// metro codes. Groups are continents ("eu" is Europe, the continent, not the European Union; that is "eu27").
+// BuiltinRegions returns the default catalogue of common metro codes. Groups are continents: "eu" is Europe, while the
+// European Union is "eu27".
 var BuiltinRegions = sync.OnceValue(func() *Regions {
 	r := csv.NewReader(strings.NewReader(builtinCSV))
 	r.Comment = '#'
@@ -50,7 +50,7 @@ var BuiltinRegions = sync.OnceValue(func() *Regions {
 	return NewRegions(infos)
 })
 
-// Equal reports whether two catalogues say the same.
+// Equal reports whether two catalogues have the same entries.
 func (c *Regions) Equal(other *Regions) bool {
 	if c == nil || other == nil {
 		return c == other

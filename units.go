@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Bytes is a size in bytes, written by people as a number with a unit of 1024: "128MiB".
+// Bytes is a size in bytes. Its text form uses binary units, as in "128MiB".
 type Bytes int64
 
 // The units of Bytes.
@@ -33,7 +33,7 @@ func (b Bytes) String() string {
 	return "0B"
 }
 
-// MarshalText writes the form of String.
+// MarshalText encodes the size in the same format as String.
 func (b Bytes) MarshalText() ([]byte, error) { return []byte(b.String()), nil }
 
 // UnmarshalText reads a whole number and one of the units B, KiB, MiB and GiB.
@@ -54,16 +54,17 @@ func (b *Bytes) UnmarshalText(text []byte) error {
 	return fmt.Errorf("size %.40q: want a whole number and B, KiB, MiB or GiB, like \"128MiB\"", s)
 }
 
-// Duration is a time.Duration that people write as "30s" or "1m30s"; "0" means none.
+// Duration is a time.Duration with a text form such as "30s" or "1m30s". "0" means none.
 type Duration time.Duration
 
-// String returns the form of time.Duration.
+// String formats d like time.Duration.
 func (d Duration) String() string { return time.Duration(d).String() }
 
-// MarshalText writes the form of String.
+// MarshalText encodes the duration in the same format as String.
 func (d Duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
 
-// UnmarshalText reads the form of time.ParseDuration, or a whole number of days: "30d". Negative durations are refused.
+// UnmarshalText accepts time.ParseDuration syntax or a whole number of days, such as "30d". It rejects negative
+// durations.
 func (d *Duration) UnmarshalText(text []byte) error {
 	s := string(text)
 	if days, ok := strings.CutSuffix(s, "d"); ok {
@@ -79,13 +80,13 @@ func (d *Duration) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Offset is a Duration that may be negative, between two clocks.
+// Offset is the signed difference between two clocks.
 type Offset time.Duration
 
 // MarshalText is the inverse of UnmarshalText.
 func (o Offset) MarshalText() ([]byte, error) { return []byte(time.Duration(o).String()), nil }
 
-// UnmarshalText reads the form of time.ParseDuration.
+// UnmarshalText accepts time.ParseDuration syntax.
 func (o *Offset) UnmarshalText(text []byte) error {
 	v, err := time.ParseDuration(string(text))
 	if err != nil {

@@ -9,31 +9,31 @@ import (
 	"time"
 )
 
-// View is an immutable picture of what this node believes. Package gossip is its one writer and
-// replaces it whole; requests read it with one atomic load. It is two pointers, since the halves
-// change at different speeds: Desired when somebody deploys, Observed many times a second.
+// View is an immutable snapshot of this node's knowledge of the cluster. Only package gossip replaces it, and requests
+// read it with one atomic load. Its halves are separate pointers because Desired changes only on deploys, while
+// Observed changes many times per second.
 type View struct {
 	Desired  *Desired
 	Observed *Observed
 }
 
-// Desired is what people asked for: the fold of all signed records.
+// Desired is the cluster's desired state, computed from all signed records.
 type Desired struct {
 	Cluster   ClusterID
-	Domain    string // functions without a route answer at <name>.<Domain>
+	Domain    string // functions without a route are served at <name>.<Domain>
 	Functions map[string]*Function
 	Regions   *Regions
 	Revoked   map[NodeID]bool
-	Web       map[WebName]*WebEntry         // what nodes share to answer HTTPS
-	Secrets   map[string]map[string]*Secret // by function, whether or not it exists, and name
-	Purges    map[string][]*Purge           // by function, "" = all, the oldest first; at most MaxPurges each
-	Homes     map[string][]*Home            // where state is kept, by function, whether or not it exists; the one that counts first
-	Digest    Digest                        // the digest of the set of records; equal on nodes that hold the same
+	Web       map[WebName]*WebEntry         // shared TLS certificates and keys
+	Secrets   map[string]map[string]*Secret // by function and secret name; the function need not exist
+	Purges    map[string][]*Purge           // by function ("" = all functions), oldest first; at most MaxPurges each
+	Homes     map[string][]*Home            // primary claims by function, winner first; the function need not exist
+	Digest    Digest                        // digest of the record set; equal on nodes that are in sync
 
 	routes map[string][]routeEntry // by host, longest path first
 }
 
-// Observed is what nodes report and what the membership protocol sees.
+// Observed is the cluster's current state, from node status reports and the membership protocol.
 type Observed struct {
 	Self  NodeID
 	Nodes map[NodeID]*Peer // this node included
@@ -88,8 +88,8 @@ func insertByLength(list []routeEntry, e routeEntry) []routeEntry {
 	return list
 }
 
-// Routes returns the routes that fn answers in a cluster with this domain: those of its live
-// manifest with defaults filled in, without the contested ones.
+// Routes returns the routes that fn serves under the cluster domain: its live manifest's routes with defaults applied,
+// minus the contested ones.
 func (fn *Function) Routes(domain string) []Route {
 	var out []Route
 next:
@@ -118,7 +118,7 @@ func (m *Manifest) FullRoutes(domain string) []Route {
 		if r.Path == "" {
 			r.Path = "/"
 		}
-		r.StripPrefix = false // whose a route is does not depend on it
+		r.StripPrefix = false // irrelevant to route ownership
 		out[i] = r
 	}
 	return out
@@ -137,7 +137,7 @@ func (d *Desired) Lookup(host, path string) *Function {
 	return nil
 }
 
-// At returns the functions that answer at host, one for each of its routes.
+// At returns the function of each route on host. A function may appear more than once.
 func (d *Desired) At(host string) iter.Seq[*Function] {
 	return func(yield func(*Function) bool) {
 		for _, e := range d.routes[host] {
@@ -148,8 +148,8 @@ func (d *Desired) At(host string) iter.Seq[*Function] {
 	}
 }
 
-// Hosts returns all hosts at which functions answer, in no order.
+// Hosts returns all hosts that have a route, in unspecified order.
 func (d *Desired) Hosts() iter.Seq[string] { return maps.Keys(d.routes) }
 
-// HasHost reports whether any function answers at host. Certificates are issued only for such hosts.
+// HasHost reports whether host has a route. Certificates are issued only for such hosts.
 func (d *Desired) HasHost(host string) bool { return len(d.routes[host]) > 0 }

@@ -5,38 +5,38 @@ import (
 	"time"
 )
 
-// A WebItem is a kind of thing that nodes share to answer HTTPS.
+// A WebItem is a kind of TLS data that nodes share in order to serve HTTPS.
 type WebItem string
 
-// The items.
+// Kinds of shared TLS data.
 const (
 	WebCertificate WebItem = "certificate" // a chain from a public CA and its key
-	WebAccount     WebItem = "account"     // the account with that CA
+	WebAccount     WebItem = "account"     // the ACME account with that CA
 	WebTickets     WebItem = "tickets"     // keys of TLS session tickets
 	WebOrders      WebItem = "orders"      // when certificates were ordered
 )
 
-// WebName names one of them.
+// WebName identifies an item of shared TLS data.
 type WebName struct {
 	Item WebItem
-	Name string // the host of a certificate or of orders, or "*." and a domain; the URL of an account's CA; of tickets a host, or AllHosts
+	Name string // certificates and orders: host or "*.domain"; account: CA URL; tickets: host or AllHosts
 }
 
-// AllHosts names the ticket keys of the hosts whose TLS may end at every node.
+// AllHosts names the session ticket keys of hosts for which any node may terminate TLS.
 const AllHosts = "*"
 
-// WebEntry is a shared thing. What it is only the nodes can read that it is sealed to.
+// WebEntry is an item of shared TLS data, encrypted to the nodes that may use it.
 type WebEntry struct {
 	WebName
 	Version uint64
 	Expires time.Time // zero = never
 	Created time.Time
 	By      NodeID // the issuer that wrote it
-	Sealed  []byte // an envelope of package identity; not to be changed
+	Sealed  []byte // encrypted envelope (see package identity); must not be modified
 }
 
-// CertificateFor returns the shared certificate for a host (lower case, without a port), or nil: its own,
-// else the one for all names directly below its domain.
+// CertificateFor returns the shared certificate for a lowercase host without a port. It prefers an exact match to a
+// wildcard, and returns nil if there is neither.
 func (d *Desired) CertificateFor(host string) *WebEntry {
 	if e := d.Web[WebName{WebCertificate, host}]; e != nil {
 		return e
@@ -47,8 +47,7 @@ func (d *Desired) CertificateFor(host string) *WebEntry {
 	return nil
 }
 
-// FunctionsAt returns the functions that answer at a host, or, for "*." and a domain, at any host directly
-// below it.
+// FunctionsAt returns the functions routed on a host or, for "*.domain", on any direct subdomain.
 func (d *Desired) FunctionsAt(name string) (list []*Function) {
 	domain, wild := strings.CutPrefix(name, "*.")
 	for host, routes := range d.routes {
@@ -62,7 +61,7 @@ func (d *Desired) FunctionsAt(name string) (list []*Function) {
 	return list
 }
 
-// DirectlyBelow reports whether a host is a domain with one more label in front.
+// DirectlyBelow reports whether host is a direct subdomain of domain.
 func DirectlyBelow(host, domain string) bool {
 	label, rest, ok := strings.Cut(host, ".")
 	return ok && label != "" && rest == domain

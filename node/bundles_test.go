@@ -118,7 +118,7 @@ func TestBundlePeers(t *testing.T) {
 		{"fetch from itself", "POST", "/bundles/fetch/fra-1", frame(goodRecord, pointer), 400, "another node"},
 		{"fetch from a name that is none", "POST", "/bundles/fetch/A_B", frame(goodRecord, pointer), 400, "another node"},
 		{"fetch from nobody", "POST", "/bundles/fetch/nobody", frame(goodRecord, pointer), 409, "nobody"},
-		{"a bundle that is not the one named", "POST", "/bundles", frame(goodRecord, pointer) + strings.Replace(content, "handler", "Handler", 1), 409, "instead"},
+		{"a bundle that is not the one named", "POST", "/bundles", frame(goodRecord, pointer) + strings.Replace(content, "handler", "Handler", 1), 409, "digest mismatch"},
 		{"a new one", "POST", "/bundles/offer", frame(goodRecord, pointer), 200, "send"},
 		{"and its bytes", "POST", "/bundles", frame(goodRecord, pointer) + content, 200, admin.StepAnswered},
 		{"again", "POST", "/bundles/offer", frame(goodRecord, pointer), 200, "have"},

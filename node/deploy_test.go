@@ -94,7 +94,7 @@ func TestDeployRefused(t *testing.T) {
 	}
 
 	wantError(t, "truncated", send(op, fn, bytes.NewReader(whole[:len(whole)/2])), "deploy refused", "nothing was changed", "bundle")
-	wantError(t, "changed", send(op, fn, bytes.NewReader(append([]byte{1}, whole[1:]...))), "nothing was changed", "store bundle", "instead")
+	wantError(t, "changed", send(op, fn, bytes.NewReader(append([]byte{1}, whole[1:]...))), "nothing was changed", "store bundle", "digest mismatch")
 	wantError(t, "the client fails half way", send(op, fn, brokenBody{bytes.NewReader(whole[:600]), errors.New("disk failure")}), "disk failure")
 	notWasm := pack(t, "refused", []byte("#!/bin/sh\necho hello\n"), perigee.Policy{})
 	wantError(t, "not Wasm", send(op, notWasm, notWasm.Open()), "nothing was changed", "admit")

@@ -22,7 +22,7 @@ type Limits struct {
 	Entries int           // number of files and directories; default MaxEntries
 }
 
-// The default limits. Pack has no others.
+// Default limits. Pack always uses these.
 const (
 	MaxWasm    = 64 * perigee.MiB
 	MaxFiles   = 256 * perigee.MiB
@@ -44,12 +44,12 @@ func (l Limits) withDefaults() Limits {
 
 // Sizes of archives that can exist under the default limits.
 const (
-	minArchive = 4 * blockSize // one header, one block, the end
+	minArchive = 4 * blockSize // one header, one data block and the end marker
 	maxArchive = int64(MaxWasm) + int64(MaxFiles) + (MaxEntries+1)*(maxHead+blockSize) + 2*blockSize
 )
 
-// A name that does not fit into a header is in a record of an extended header before it (pax), and these names
-// stand in the two.
+// A path too long for a ustar header is stored in a preceding pax extended header. The two headers use these
+// placeholder names.
 const (
 	extendedName = "pax/path"
 	longName     = "files/long-name"
@@ -60,7 +60,7 @@ const (
 // padded rounds a size up to whole blocks.
 func padded(size int64) int64 { return (size + blockSize - 1) / blockSize * blockSize }
 
-// head returns what stands before the contents of an entry of this name and size: the only form it may have.
+// head returns the canonical header blocks for an entry, including a pax header if the name needs one.
 func head(name string, size int64) ([]byte, error) {
 	if h, err := header(regular, name, size); err == nil {
 		return h[:], nil
@@ -98,7 +98,7 @@ const (
 	extended = 'x'
 )
 
-// header returns the one header that an entry of this type, name and size may have.
+// header returns the canonical ustar header for an entry.
 func header(kind byte, name string, size int64) (h [blockSize]byte, err error) {
 	prefix, base, ok := splitName(name)
 	if !ok {
@@ -108,7 +108,7 @@ func header(kind byte, name string, size int64) (h [blockSize]byte, err error) {
 	copy(h[100:], "0000644\x00"+"0000000\x00"+"0000000\x00") // mode, owner, group
 	copy(h[124:], fmt.Sprintf("%011o\x00", size))
 	copy(h[136:], "00000000000\x00") // time
-	copy(h[148:], "        ")        // checksum, as it is counted
+	copy(h[148:], "        ")        // the checksum is computed with spaces in this field
 	h[156] = kind
 	copy(h[257:], "ustar\x00"+"00")
 	copy(h[329:], "0000000\x00"+"0000000\x00") // device numbers

@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/digest"
 )
 
-// copyVerified copies exactly size bytes that have digest d.
+// copyVerified copies r to w and fails unless the data has the given size and digest.
 func copyVerified(ctx context.Context, w io.Writer, d perigee.Digest, size int64, r io.Reader) error {
 	h := digest.New()
 	n, err := io.Copy(io.MultiWriter(w, h), io.LimitReader(contextReader{ctx, r}, size+1))
@@ -20,16 +20,16 @@ func copyVerified(ctx context.Context, w io.Writer, d perigee.Digest, size int64
 	case err != nil:
 		return err
 	case n > size:
-		return fmt.Errorf("the source has more than the %d bytes announced", size)
+		return fmt.Errorf("the source has more than the expected %d bytes", size)
 	case n < size:
 		return fmt.Errorf("the source ended after %d of %d bytes: %w", n, size, io.ErrUnexpectedEOF)
 	case digest.Of(h) != d:
-		return fmt.Errorf("the source has %s instead", digest.Of(h))
+		return fmt.Errorf("digest mismatch: the source has %s", digest.Of(h))
 	}
 	return nil
 }
 
-// contextReader ends when its context does.
+// contextReader fails reads once its context is done.
 type contextReader struct {
 	ctx context.Context
 	r   io.Reader
@@ -42,15 +42,14 @@ func (c contextReader) Read(p []byte) (int, error) {
 	return c.r.Read(p)
 }
 
-// blobReader verifies a blob while it is read. The last bytes come out only once the digest of all
-// was found right.
+// blobReader verifies a blob while streaming it. It withholds the final bytes unless the digest matches.
 type blobReader struct {
 	r       io.Reader
 	h       hash.Hash
-	left    int64 // bytes to come; the reader may have more or fewer if the blob changed
+	left    int64 // expected remaining bytes
 	want    perigee.Digest
-	corrupt func() error // takes the blob out of the store; returns the error to report
-	err     error        // for ever, once set
+	corrupt func() error // quarantines the blob and returns the error to report
+	err     error        // sticky error
 }
 
 func (b *blobReader) Read(p []byte) (int, error) {
@@ -61,7 +60,7 @@ func (b *blobReader) Read(p []byte) (int, error) {
 	b.h.Write(p[:n])
 	b.left -= int64(n)
 	ended := b.left <= 0 || errors.Is(err, io.EOF)
-	if isRot(err) || ended && digest.Of(b.h) != b.want {
+	if isMediaError(err) || ended && digest.Of(b.h) != b.want {
 		b.err = b.corrupt()
 		return 0, b.err
 	}
@@ -69,5 +68,5 @@ func (b *blobReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// isRot reports whether an error means that the disk lost the data, as against a passing trouble.
-func isRot(err error) bool { return errors.Is(err, syscall.EIO) }
+// isMediaError reports whether err indicates data loss on the disk, as opposed to a transient failure.
+func isMediaError(err error) bool { return errors.Is(err, syscall.EIO) }

@@ -10,12 +10,12 @@ func (c *checker) budget(m *perigee.Manifest) {
 	if err := b.Amount.Check(); err != nil {
 		c.add("budget.amount", "%v", err)
 	} else if b.Amount.Float() == 0 {
-		c.add("budget.amount", "it is 0: use more, or remove the function")
+		c.add("budget.amount", "must be greater than 0: raise it, or remove the function")
 	}
 	c.choice("budget.for", b.For, perigee.BudgetFunction, perigee.BudgetAccount)
 	c.choice("budget.then", b.Then, perigee.BudgetStop, perigee.BudgetThrottle, perigee.BudgetWarn)
 	if b.For == perigee.BudgetAccount && m.Account == "" {
-		c.add("budget.for", `it is for an account, and none is named: add account = "…"`)
+		c.add("budget.for", `an account budget requires an account: add account = "…"`)
 	}
 	sum := 0.0
 	for _, p := range []struct {
@@ -31,6 +31,6 @@ func (c *checker) budget(m *perigee.Manifest) {
 		sum += p.price.Float()
 	}
 	if sum == 0 {
-		c.add("budget.price", `nothing costs anything: add prices of one, like requests = "0.0000002"`)
+		c.add("budget.price", `all prices are zero: add at least one unit price, like requests = "0.0000002"`)
 	}
 }

@@ -19,14 +19,14 @@ import (
 	"github.com/perigee-edge/perigee/schedule"
 )
 
-// Values of the manifest's enumerations that this release obeys as defaults.
+// Default values of the manifest's enumerations.
 const (
 	nextFiles        = "files"
 	isolationRequest = "request"
 	steerPrefer      = "prefer"
 )
 
-// Bounds of a manifest, the same when it is written and when a node reads it.
+// Manifest limits, enforced both by the CLI and by nodes.
 const (
 	wasmPage       = 64 * perigee.KiB
 	maxMemory      = 4 * perigee.GiB
@@ -38,7 +38,7 @@ const (
 	maxPath        = 1024 // bytes, of a file or a route
 	maxRoutes      = 100
 	maxEnv         = 32 * perigee.KiB
-	maxTerms       = 256 // places in one list
+	maxTerms       = 256 // entries in one placement list
 	maxHolders     = 100_000
 	maxCallerRules = 32
 	maxOutbound    = 100
@@ -55,11 +55,11 @@ const (
 	maxBatch       = 1000
 )
 
-// CheckManifest holds a manifest against all rules that need no cluster, and against the names of
-// places if regions is not nil. The error lists everything that is wrong.
+// CheckManifest validates a manifest against all rules that do not depend on cluster state. If regions is not nil, it
+// also checks region and group names. The error lists every problem.
 //
-// The rules are the same for whoever writes a manifest and for a node that reads one out of a
-// signed record. An empty enumeration ("" for steer, say) means its default.
+// The same rules apply to a manifest file and to a manifest in a signed record. An empty enumeration value means its
+// default.
 func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 	c := checker{regions: regions}
 	c.identity(m)
@@ -74,8 +74,8 @@ func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 	return c.problems.Err()
 }
 
-// CheckRecorded holds a manifest in a signed record against the rules by which every node of the cluster judges
-// it, also one of an earlier release, which does not see keys that came later.
+// CheckRecorded validates a manifest from a signed record. It ignores keys that earlier releases do not know, so that
+// every node in a mixed-version cluster reaches the same verdict.
 func CheckRecorded(m *perigee.Manifest) error {
 	old := *m
 	old.Fallback, old.NotFound, old.Source, old.Warm, old.State, old.On = "", "", "", "", nil, nil
@@ -131,46 +131,46 @@ func (c *checker) identity(m *perigee.Manifest) {
 	c.secrets(m)
 }
 
-// warmUp checks the request that a program answers while it starts.
+// warmUp checks the path of the warm-up request.
 func (c *checker) warmUp(m *perigee.Manifest) {
 	if m.Warm == "" {
 		return
 	}
 	if m.Source == "" {
-		c.add("warm", "it is for a program in source: leave it out")
+		c.add("warm", "warm requires source: remove it")
 	} else if err := checkRoutePath(m.Warm); err != nil {
 		c.add("warm", "%v", err)
 	}
 }
 
-// source checks the program that an engine is to run.
+// source checks the keys of a function that is deployed as source code.
 func (c *checker) source(m *perigee.Manifest) {
 	if err := checkPath(m.Source); err != nil {
 		c.add("source", "%v", err)
 	}
 	if m.Wasm != m.Source {
-		c.add("wasm", "source names a program that is no module: leave out one of the two")
+		c.add("wasm", "source and wasm are mutually exclusive: remove one of them")
 	}
 	if m.Isolation == "fresh" || m.Isolation == "shared" {
-		c.add("isolation", "a program in source is started once, and each request continues from there with memory of its own: leave it out")
+		c.add("isolation", "this mode is not available with source, where each request gets its own copy of the initialized program's memory: remove the key")
 	}
 }
 
-// page checks the name of one of the files.
+// page checks a key that names a static file, such as fallback.
 func (c *checker) page(key, name string, m *perigee.Manifest) {
 	switch err := checkPath(name); {
 	case name == "":
 	case m.Files == "" || m.Next != "" && m.Next != nextFiles:
-		c.add(key, `it is one of the files that the function stands before: name their directory in files, and leave next at "files"`)
+		c.add(key, `this key requires static files: name their directory in files, and leave next at "files"`)
 	case err != nil:
 		c.add(key, "%v", err)
 	}
 }
 
-// secrets checks the names of secrets, which become names of the environment.
+// secrets checks the secret names, which become environment variable names.
 func (c *checker) secrets(m *perigee.Manifest) {
 	if len(m.Secrets) > maxSecrets {
-		c.add("secrets", "there are %d: use at most %d", len(m.Secrets), maxSecrets)
+		c.add("secrets", "there are %d secrets: use at most %d", len(m.Secrets), maxSecrets)
 		return
 	}
 	for i, name := range m.Secrets {
@@ -182,12 +182,12 @@ func (c *checker) secrets(m *perigee.Manifest) {
 		case slices.Index(m.Secrets, name) < i:
 			c.add(key, "%q is named twice: remove one", name)
 		case both:
-			c.add(key, "%q is a key of env, too: remove it there, where everybody can read it", name)
+			c.add(key, "%q is also defined in env: remove it there, because env values are not encrypted", name)
 		}
 	}
 }
 
-// next checks what the function stands before: one origin, one function, or the files.
+// next checks the function's upstream, which is an origin, another function or the static files.
 func (c *checker) next(s string) {
 	if s == "" || s == nextFiles {
 		return
@@ -197,14 +197,14 @@ func (c *checker) next(s string) {
 	case err != nil:
 		c.add("next", `%v; or use "files"`, err)
 	case r.Below:
-		c.add("next", "%s stands for many hosts: name one", quote(s))
+		c.add("next", "%s contains a wildcard: name a single host", quote(s))
 	case r.Scheme == origin.TCP:
 		c.add("next", "%s does not speak HTTP: list it under outbound, and connect from the function", quote(s))
 	}
 }
 
-// outbound checks the origins that the function may call. There is no entry for everything, which is what an attacker
-// in a handler wants.
+// outbound checks the origins that the function may call. There is deliberately no allow-all entry, because a
+// compromised handler could abuse it.
 func (c *checker) outbound(list []string) {
 	if len(list) > maxOutbound {
 		c.add("outbound", "there are %d origins: use at most %d, or one with a *", len(list), maxOutbound)
@@ -219,19 +219,19 @@ func (c *checker) outbound(list []string) {
 			continue
 		}
 		if first, dup := seen[r]; dup {
-			c.add(key, "%s is outbound[%d] again: remove one of them", quote(s), first)
+			c.add(key, "%s duplicates outbound[%d]: remove one of them", quote(s), first)
 			continue
 		}
 		seen[r] = i
 	}
 }
 
-// choice refuses a value that is neither empty nor one of those named.
+// choice checks that value is empty or one of the allowed values.
 func (c *checker) choice(key, value string, allowed ...string) {
 	if value == "" || slices.Contains(allowed, value) {
 		return
 	}
-	c.add(key, "%s is not a choice: use %s%s", quote(value), list(allowed), didYouMean(value, allowed))
+	c.add(key, "%s is not a valid value: use %s%s", quote(value), list(allowed), didYouMean(value, allowed))
 }
 
 func (c *checker) routes(routes []perigee.Route) {
@@ -255,7 +255,7 @@ func (c *checker) routes(routes []perigee.Route) {
 		}
 		r.StripPrefix = false
 		if first, dup := seen[r]; dup {
-			c.add(key, "host %q and path %q are those of route[%d]: remove one of them", r.Host, r.Path, first)
+			c.add(key, "host %q and path %q duplicate route[%d]: remove one of them", r.Host, r.Path, first)
 		} else {
 			seen[r] = i
 		}
@@ -280,51 +280,51 @@ func (c *checker) limits(l *perigee.Limits) {
 
 func (c *checker) rate(l *perigee.RateLimit) {
 	if l.Requests < 0 || l.Requests > maxRate {
-		c.add("limits.rate.requests", "%d is out of range: use 1 to %d, or 0 for as many as come", l.Requests, maxRate)
+		c.add("limits.rate.requests", "%d is out of range: use 1 to %d, or 0 for no limit", l.Requests, maxRate)
 	}
 	if l.Requests == 0 && *l != (perigee.RateLimit{}) {
-		c.add("limits.rate.requests", "without it, the other keys of limits.rate mean nothing: say how many, or leave them out")
+		c.add("limits.rate.requests", "required by the other keys of limits.rate: set it, or remove them")
 	}
 	if l.Per < 0 || l.Per > maxRatePer || l.Per > 0 && l.Per < minRatePer {
 		c.add("limits.rate.per", `%s is out of range: use "1s" to "24h"`, l.Per)
 	}
 	if l.Burst < 0 || l.Burst > maxRate {
-		c.add("limits.rate.burst", "%d is out of range: use 1 to %d, or 0 for as many as requests", l.Burst, maxRate)
+		c.add("limits.rate.burst", "%d is out of range: use 1 to %d, or 0 to use the value of requests", l.Burst, maxRate)
 	}
 	name, field := strings.CutPrefix(l.Key, "header:")
 	switch {
 	case l.Key != "" && l.Key != "ip" && !field:
-		c.add("limits.rate.key", `%.80q is not a choice: use "ip", or "header:" and the name of a field`, l.Key)
-	case field && !isFieldName(name):
-		c.add("limits.rate.key", `%.80q is no name of a header field: use at most 64 letters, digits and "-"`, name)
+		c.add("limits.rate.key", `%.80q is not a valid value: use "ip" or "header:<name>"`, l.Key)
+	case field && !isHeaderName(name):
+		c.add("limits.rate.key", `%.80q is not a valid header name: use at most 64 letters, digits and "-"`, name)
 	}
 }
 
-// cache checks what may be answered without the function.
+// cache checks the response cache settings.
 func (c *checker) cache(m *perigee.Cache) {
 	if !m.Enabled && (len(m.Headers) > 0 || m.Cookies != "" || m.Heuristics) {
-		c.add("cache.enabled", "without it, the other keys of cache mean nothing: set it to true, or leave them out")
+		c.add("cache.enabled", "required by the other keys of cache: set it to true, or remove them")
 	}
 	c.choice("cache.cookies", m.Cookies, perigee.CookiesBypass, perigee.CookiesStrip, perigee.CookiesPass)
 	if len(m.Headers) > maxKeyed {
-		c.add("cache.headers", `there are %d: use at most %d, or "*"`, len(m.Headers), maxKeyed)
+		c.add("cache.headers", `there are %d headers: use at most %d, or "*"`, len(m.Headers), maxKeyed)
 		return
 	}
 	for i, name := range m.Headers {
 		key := fmt.Sprintf("cache.headers[%d]", i)
 		switch {
 		case name == "*" && len(m.Headers) > 1:
-			c.add(key, `"*" stands for all: remove the others`)
-		case name != "*" && !isFieldName(name):
-			c.add(key, `%.80q is no name of a header field: use at most 64 letters, digits and "-"`, name)
+			c.add(key, `"*" already matches all headers: remove the others`)
+		case name != "*" && !isHeaderName(name):
+			c.add(key, `%.80q is not a valid header name: use at most 64 letters, digits and "-"`, name)
 		case slices.ContainsFunc(m.Headers[:i], func(s string) bool { return strings.EqualFold(s, name) }):
 			c.add(key, "%q is named twice: remove one", name)
 		}
 	}
 }
 
-// isFieldName reports whether a field of that name gets through a gateway.
-func isFieldName(s string) bool {
+// isHeaderName reports whether s is a header name that gateways forward.
+func isHeaderName(s string) bool {
 	if s == "" || len(s) > 64 {
 		return false
 	}
@@ -361,7 +361,7 @@ func (c *checker) env(env map[string]string) {
 // state checks the buckets.
 func (c *checker) state(all map[string]perigee.Bucket) {
 	if len(all) > maxBuckets {
-		c.add("state", "there are %d buckets: use at most %d, and keys like \"orders/17\" to part what is in one", len(all), maxBuckets)
+		c.add("state", "there are %d buckets: use at most %d, and group data within a bucket with keys like \"orders/17\"", len(all), maxBuckets)
 		return
 	}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
@@ -377,7 +377,7 @@ func (c *checker) state(all map[string]perigee.Bucket) {
 			c.add(key+".history", "%d is out of range: use 0 to %d", b.History, maxHistory)
 		}
 		if b.Size != 0 && b.Size < minBucket {
-			c.add(key+".size", "%s is too small: use %s or more, or leave it out for as much as the disk has", b.Size, minBucket)
+			c.add(key+".size", "%s is too small: use %s or more, or leave it out for no limit", b.Size, minBucket)
 		}
 	}
 }
@@ -398,7 +398,7 @@ func (c *checker) on(m *perigee.Manifest) {
 		id, ok := "", true
 		switch kinds := sources(&t); {
 		case len(kinds) != 1:
-			c.add(key, `it needs one key that says when it runs, and has %d (%s): use cron, queue, state, event or webhook, and an [[on]] for each`, len(kinds), strings.Join(kinds, ", "))
+			c.add(key, `a trigger needs exactly one source, but has %d (%s): use cron, queue, state, event or webhook, and an [[on]] for each`, len(kinds), strings.Join(kinds, ", "))
 			continue
 		case t.Queue != "":
 			id, ok = c.onQueue(key, &t)
@@ -411,14 +411,14 @@ func (c *checker) on(m *perigee.Manifest) {
 			continue
 		}
 		if first, dup := seen[id]; dup {
-			c.add(key, "it runs when on[%d] does: remove one of them", first)
+			c.add(key, "duplicates on[%d]: remove one of them", first)
 		} else {
 			seen[id] = i
 		}
 	}
 }
 
-// sources returns the keys that say what sets a trigger off.
+// sources returns the source keys, such as cron or queue, that are set in a trigger.
 func sources(t *perigee.Trigger) (keys []string) {
 	for _, one := range []struct{ key, value string }{{"cron", t.Cron}, {"queue", t.Queue}, {"state", t.State}, {"event", t.Event}, {"webhook", t.Webhook}} {
 		if one.value != "" {
@@ -428,13 +428,13 @@ func sources(t *perigee.Trigger) (keys []string) {
 	return keys
 }
 
-// onCron checks a schedule. Those with the same id are the same.
+// onCron checks a cron trigger and returns an ID for detecting duplicates.
 func (c *checker) onCron(key string, t *perigee.Trigger) (id string, ok bool) {
 	if t.CatchUp != 0 && (t.CatchUp < minCatchUp || t.CatchUp > maxCatchUp) {
 		c.add(key+".catch_up", "%s is out of range: use %s to %s", t.CatchUp, minCatchUp, maxCatchUp)
 	}
 	if t.Retry != 0 || t.Batch != 0 || t.Key != "" {
-		c.add(key, "retry, batch and key are for messages, and this is a schedule: leave them out; catch_up says how late a run may begin")
+		c.add(key, "retry, batch and key do not apply to cron triggers: remove them; use catch_up to limit how late a run may start")
 	}
 	s, err := schedule.Parse(t)
 	if wrong := (*schedule.KeyError)(nil); errors.As(err, &wrong) {
@@ -444,14 +444,14 @@ func (c *checker) onCron(key string, t *perigee.Trigger) (id string, ok bool) {
 	return s.ID, true
 }
 
-// onQueue checks a queue. A function has one of each name.
+// onQueue checks a queue trigger. Queue names must be unique within a function.
 func (c *checker) onQueue(key string, t *perigee.Trigger) (id string, ok bool) {
 	if err := perigee.CheckLabel(t.Queue); err != nil {
 		c.add(key+".queue", "%v", err)
 	}
 	for _, digest := range strings.Fields(t.Key) {
 		if b, err := hex.DecodeString(strings.TrimPrefix(digest, "sha256:")); err != nil || len(b) != sha256.Size || digest == hex.EncodeToString(b) {
-			c.add(key+".key", "%s is no digest of a key: `perigee queue key` makes both", quote(digest))
+			c.add(key+".key", "%s is not a valid key digest: generate a key and its digest with `perigee queue key`", quote(digest))
 		}
 	}
 	c.onMessages(key, t)
@@ -461,17 +461,17 @@ func (c *checker) onQueue(key string, t *perigee.Trigger) (id string, ok bool) {
 // onMessages checks the keys of a trigger that gets messages.
 func (c *checker) onMessages(key string, t *perigee.Trigger) {
 	if t.Zone != "" || t.CatchUp != 0 {
-		c.add(key, "zone and catch_up are for schedules, and this trigger is none: leave them out")
+		c.add(key, "zone and catch_up apply only to cron triggers: remove them")
 	}
 	if t.Retry < perigee.NoRetry || t.Retry > maxRetry {
 		c.add(key+".retry", "%d is out of range: use 0 to %d, or leave it out for %d", t.Retry, maxRetry, perigee.DefaultRetry)
 	}
 	if t.Batch < 0 || t.Batch > maxBatch {
-		c.add(key+".batch", "%d is out of range: use 1 to %d, or leave it out for a request for each message", t.Batch, maxBatch)
+		c.add(key+".batch", "%d is out of range: use 1 to %d, or leave it out to disable batching", t.Batch, maxBatch)
 	}
 }
 
-// checkPath reports why s is not a path that stays below the manifest's directory.
+// checkPath returns an error unless s is a relative path inside the manifest's directory.
 func checkPath(s string) error {
 	clean := cleanPath(s)
 	switch {
@@ -479,7 +479,7 @@ func checkPath(s string) error {
 		return fmt.Errorf("the path is missing: name a file below the directory of %s", ManifestName)
 	case len(s) > maxPath:
 		return fmt.Errorf("the path has %d bytes: use at most %d", len(s), maxPath)
-	case strings.ContainsFunc(s, isOdd):
+	case strings.ContainsFunc(s, isInvalidPathRune):
 		return fmt.Errorf("path %s contains a backslash or an unprintable character: use '/' and printable ones", quote(s))
 	case !fs.ValidPath(clean) || clean == ".":
 		return fmt.Errorf("path %s: use a relative path below the directory of %s, without '..'", quote(s), ManifestName)
@@ -487,11 +487,11 @@ func checkPath(s string) error {
 	return nil
 }
 
-// cleanPath takes from a path what people add for clarity: "./" before it and "/" behind it.
+// cleanPath removes a leading "./" and a trailing "/".
 func cleanPath(s string) string { return strings.TrimSuffix(strings.TrimPrefix(s, "./"), "/") }
 
-// checkRoutePath reports why s can't be the path of a route. Routes are compared with the decoded
-// path of a request, so '%' stands for itself and is refused to prevent a misunderstanding.
+// checkRoutePath validates a route's path. Routes match the decoded request path, so '%' would be literal and is
+// rejected to avoid confusion.
 func checkRoutePath(s string) error {
 	switch {
 	case len(s) > maxPath:
@@ -501,19 +501,19 @@ func checkRoutePath(s string) error {
 	case strings.Contains(s, "//"):
 		return fmt.Errorf("path %s contains '//': use single slashes", quote(s))
 	case strings.ContainsAny(s, "?#"):
-		return fmt.Errorf("path %s contains '?' or '#': routes match paths only, so end it before that", quote(s))
+		return fmt.Errorf("path %s contains '?' or '#': routes match paths only, so remove the query or fragment", quote(s))
 	case strings.Contains(s, "%"):
-		return fmt.Errorf("path %s contains '%%': write the character itself, not its code", quote(s))
-	case strings.ContainsFunc(s, isOdd):
+		return fmt.Errorf("path %s contains '%%': write the character itself, without percent-encoding", quote(s))
+	case strings.ContainsFunc(s, isInvalidPathRune):
 		return fmt.Errorf("path %s contains a backslash or an unprintable character: use '/' and printable ones", quote(s))
 	}
 	for segment := range strings.SplitSeq(s, "/") {
 		if segment == "." || segment == ".." {
-			return fmt.Errorf("path %s contains a segment %q, which clients resolve before they ask: remove it", quote(s), segment)
+			return fmt.Errorf("path %s contains a segment %q, which clients normalize away: remove it", quote(s), segment)
 		}
 	}
 	return nil
 }
 
-// isOdd reports whether a rune has no place in a path: it is unprintable, or no rune at all.
-func isOdd(r rune) bool { return r == '\\' || r == utf8.RuneError || !unicode.IsPrint(r) }
+// isInvalidPathRune reports whether r is a backslash, unprintable or invalid UTF-8.
+func isInvalidPathRune(r rune) bool { return r == '\\' || r == utf8.RuneError || !unicode.IsPrint(r) }

@@ -1,41 +1,40 @@
-// Package bundle knows what the author of a function hands over: the manifest (perigee.toml), the
-// archive of the Wasm module and its static files, and the store that keeps archives on a node.
+// Package bundle handles a function's deployment artifacts: the manifest (perigee.toml), the archive of its code and
+// static files, and the store that keeps archives on a node.
 //
-// It does not look into the Wasm module, does not know which node should hold what, does not fetch
-// anything, and starts no goroutine. All functions may be called concurrently.
+// It does not inspect Wasm modules, decide placement or use the network. It starts no goroutines, and all functions are
+// safe for concurrent use.
 //
 // # The archive
 //
-// An archive is a POSIX ustar file with one possible form for given contents, so that the same
-// input has the same digest everywhere, and `tar tf` shows it:
+// An archive is a POSIX ustar file, readable with `tar tf`. Its encoding is canonical, so the same input has the same
+// digest on every machine:
 //
 //	perigee/handler.wasm          the module, first
-//	app/<path>                    or in its place the program that an engine runs, sorted as the files
+//	app/<path>                    the source program, instead of a module, sorted by path
 //	files/<path>                  the static files, sorted by the bytes of their path
 //	two blocks of 512 zero bytes
 //
-// Every header is the one that head returns for the name and the size: mode 0644, owner and
-// group 0 without names, time 0, no links, no directories. A name of more than 100 bytes is split at
-// the last '/' that leaves at most 155 bytes before it. One that can't be split so is the path record
-// of an extended header (pax), the only extension; the first release refuses an archive with one.
-// Contents are padded with zero bytes to a multiple of 512. Names are UTF-8, which Pack writes in
-// normal form C, printable, at most 1024 bytes long, without '.', '..', empty segments
-// and backslashes; two names that differ only in case are refused, and so is a name that is both a
-// file and a directory. Read accepts nothing else, so the digest of an archive is a digest of its
-// contents.
+// Headers have mode 0644, owner and group 0 without names, and time 0. There are no link or directory entries. A name
+// longer than 100 bytes is split at the last '/' that leaves a prefix of at most 155 bytes. A name that cannot be split
+// is stored in a pax path record. That is the only extension, and the first release rejects it. Contents are
+// zero-padded to a multiple of 512 bytes.
+//
+// Names are printable UTF-8 of at most 1024 bytes, which Pack normalizes to NFC. They contain no '.', '..', empty
+// segments or backslashes. Two names may not differ only in case, and no name may be both a file and a directory. Read
+// accepts only this form, so an archive's digest identifies its contents.
 //
 // # The store
 //
-//	<dir>/<64 hex digits>        a blob, named by its BLAKE3 digest; complete and on the disk
-//	<dir>/tmp/<64 hex digits>-*  being written; swept when the store is opened
-//	<dir>/partial/<64 hex digits> slices of a blob that is being fetched, in the order of their coming
-//	<dir>/corrupt/<64 hex digits> a blob that no longer had its digest, for the operator to look at
+//	<dir>/<64 hex digits>          a complete, synced blob, named by its BLAKE3 digest
+//	<dir>/tmp/<64 hex digits>-*    a blob being written; removed when the store is opened
+//	<dir>/partial/<64 hex digits>  the slices of an unfinished download, in arrival order
+//	<dir>/corrupt/<64 hex digits>  a blob that failed verification, kept for inspection
 //
-// A blob is written to tmp, synced, renamed, and the directory synced, in this order: after a
-// power cut it is there whole or not at all, and it is there if Put had returned. Blobs are
-// verified each time they are read. One process at a time uses a directory.
+// Put writes a blob to tmp, syncs it, renames it and syncs the directory. After a power failure a blob is therefore
+// either complete or absent, and it is present if Put returned. Blobs are verified on every read. Only one process may
+// use a store at a time.
 //
-// A file in partial is entries: index(4) length(4), little endian, then so many bytes of a sealed slice
-// (package digest), which proves itself. It is not synced: whatever a crash leaves of it, the entries up
-// to the first that is not right are good.
+// A file in partial is a sequence of entries. Each has a 4-byte index and a 4-byte length, both little-endian, followed
+// by a slice and its Merkle proof (see package digest). The file is never synced. After a crash, all entries before the
+// first invalid one are reused.
 package bundle

@@ -6,18 +6,18 @@ import (
 	"strings"
 )
 
-// excluded are names that no bundle has, wherever they are below its files: sites are often made of a folder that
-// people work in, and whatever is in a bundle can be asked for. All others go out, those with a dot too:
-// /.well-known/ is for the public.
+// excluded lists the names omitted from the static files at any depth. Sites are often published from a working
+// directory, and every bundled file can be requested. Other dotfiles are included, because paths such as /.well-known/
+// are meant to be public.
 var excluded = []struct{ why, names string }{
-	{"the history of a repository has all that was ever in it", ".git .hg .svn .bzr .jj CVS"},
-	{"it holds passwords and keys: give the function `secrets`, or `env` for what anybody may read", ".env .env.* .dev.vars .dev.vars.* .netrc .npmrc .pypirc .htpasswd .git-credentials .ssh .gnupg .aws .azure .kube .docker"},
-	{"file managers leave it, with the names of other files", ".DS_Store ._* .AppleDouble .Spotlight-V100 .Trashes __MACOSX Thumbs.db desktop.ini"},
-	{"editors leave it, with settings or earlier text", ".idea .vscode .*.sw[a-p]"},
+	{"version control history contains everything ever committed", ".git .hg .svn .bzr .jj CVS"},
+	{"it may contain passwords and keys: use `secrets` in the manifest, or `env` for values that are not secret", ".env .env.* .dev.vars .dev.vars.* .netrc .npmrc .pypirc .htpasswd .git-credentials .ssh .gnupg .aws .azure .kube .docker"},
+	{"file manager metadata can reveal the names of other files", ".DS_Store ._* .AppleDouble .Spotlight-V100 .Trashes __MACOSX Thumbs.db desktop.ini"},
+	{"editor files can contain settings or earlier versions of the text", ".idea .vscode .*.sw[a-p]"},
 }
 
-// whyExcluded returns why a file or directory of that name is left out; "" = it is not.
-func whyExcluded(name string) string {
+// exclusionReason returns why a file or directory name is excluded, or "" if it is not.
+func exclusionReason(name string) string {
 	for _, e := range excluded {
 		for pattern := range strings.FieldsSeq(e.names) {
 			if ok, _ := path.Match(strings.ToLower(pattern), strings.ToLower(name)); ok {
@@ -28,25 +28,25 @@ func whyExcluded(name string) string {
 	return ""
 }
 
-// leftOut counts what was left out for one reason.
-type leftOut struct {
+// exclusion summarizes the paths excluded for one reason.
+type exclusion struct {
 	why, first string
 	more       int
 }
 
-// note counts a path that is left out.
-func (p *packer) note(at, why string) {
+// recordExclusion records an excluded path.
+func (p *packer) recordExclusion(at, why string) {
 	for i := range p.left {
 		if p.left[i].why == why {
 			p.left[i].more++
 			return
 		}
 	}
-	p.left = append(p.left, leftOut{why: why, first: at})
+	p.left = append(p.left, exclusion{why: why, first: at})
 }
 
-// String tells people.
-func (l leftOut) String() string {
+// String returns the note shown to the user.
+func (l exclusion) String() string {
 	if l.more > 0 {
 		return fmt.Sprintf("%s and %d more like it are left out: %s", l.first, l.more, l.why)
 	}

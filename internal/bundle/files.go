@@ -8,8 +8,8 @@ import (
 	"golang.org/x/text/unicode/norm"
 )
 
-// files is the read-only file system of a bundle. Its files can be read at an offset and seek, as
-// http.FileServerFS needs it; they have no modification time.
+// files is a bundle's read-only file system. Its files support ReadAt and Seek for http.FileServerFS, and have no
+// modification time.
 type files struct {
 	nodes   map[string]*node
 	content io.ReaderAt // the whole archive
@@ -21,7 +21,7 @@ func (f *files) Open(name string) (fs.File, error) {
 		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrInvalid}
 	}
 	n, ok := f.nodes[name]
-	if !ok { // a name can be written in more ways than one; Pack writes the composed one
+	if !ok { // Pack stores names in Unicode NFC, but the request may use another form
 		n, ok = f.nodes[norm.NFC.String(name)]
 	}
 	if !ok {
@@ -33,7 +33,7 @@ func (f *files) Open(name string) (fs.File, error) {
 	return &file{node: n, SectionReader: io.NewSectionReader(f.content, n.offset, n.size)}, nil
 }
 
-// file is an open file: its reading methods are those of the section.
+// file is an open file, backed by a section of the archive.
 type file struct {
 	node *node
 	*io.SectionReader
@@ -72,7 +72,7 @@ func (d *dir) ReadDir(n int) ([]fs.DirEntry, error) {
 	return entries, nil
 }
 
-// info describes a node.
+// info implements fs.FileInfo for a tree node.
 type info struct{ node *node }
 
 func (i info) Name() string     { return i.node.name }

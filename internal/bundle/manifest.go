@@ -13,7 +13,7 @@ import (
 // ManifestName is the name of the file that declares a function.
 const ManifestName = "perigee.toml"
 
-// DefaultManifest returns what an empty manifest means. Name and Wasm have no default.
+// DefaultManifest returns a manifest with the default values. Name and Wasm have no default.
 func DefaultManifest() perigee.Manifest {
 	return perigee.Manifest{
 		Next:      nextFiles,
@@ -40,15 +40,13 @@ func LoadManifestFor(dir string, regions *perigee.Regions) (*perigee.Manifest, e
 	return ParseManifestFor(file, b, regions)
 }
 
-// ParseManifest decodes and checks a manifest. Keys that are left out have their defaults. The
-// file name is only for errors, which name the line, the key and the rule; all that is wrong is
-// reported at once.
+// ParseManifest decodes and validates a manifest, using defaults for omitted keys. The error lists every problem with
+// its line, key and rule. file is used only in error messages.
 func ParseManifest(file string, b []byte) (*perigee.Manifest, error) {
 	return ParseManifestFor(file, b, nil)
 }
 
-// ParseManifestFor is ParseManifest for a cluster with these regions: places that it does not have
-// are refused. With nil regions, names are not checked.
+// ParseManifestFor is like ParseManifest but also rejects unknown regions and groups, unless regions is nil.
 func ParseManifestFor(file string, b []byte, regions *perigee.Regions) (*perigee.Manifest, error) {
 	m, doc, err := DecodeManifest(file, b)
 	if err != nil {
@@ -68,7 +66,7 @@ func DecodeManifest(file string, b []byte) (*perigee.Manifest, *strict.Doc, erro
 		return nil, nil, err
 	}
 	if m.Source != "" && m.Wasm == "" {
-		m.Wasm = m.Source // which nodes of earlier releases want to see in records
+		m.Wasm = m.Source // earlier releases require Wasm to be set in records
 	}
 	for i := range m.On {
 		if t := &m.On[i]; t.Retry == 0 && doc.Has(fmt.Sprintf("on[%d].retry", i)) {
@@ -78,8 +76,8 @@ func DecodeManifest(file string, b []byte) (*perigee.Manifest, *strict.Doc, erro
 	return &m, doc, nil
 }
 
-// ParsePlacement decodes and checks the placement block of a manifest, or of a file that has little else,
-// in a cluster with these regions. The name is the manifest's; "" = the file says none.
+// ParsePlacement decodes and validates the [placement] table of a full or partial manifest. It also returns the
+// function name, or "" if the file has none.
 func ParsePlacement(file string, b []byte, regions *perigee.Regions) (name string, p *perigee.Policy, err error) {
 	m := DefaultManifest()
 	doc, err := strict.Decode(file, b, &m)
@@ -87,7 +85,7 @@ func ParsePlacement(file string, b []byte, regions *perigee.Regions) (name strin
 		return "", nil, err
 	}
 	if !doc.Has("placement") {
-		return "", nil, fmt.Errorf("%s has no [placement]: write one, empty to allow every node", file)
+		return "", nil, fmt.Errorf("%s has no [placement] table: add one, or an empty one to allow every node", file)
 	}
 	if err := CheckPlacement(&m.Placement, regions); err != nil {
 		return "", nil, doc.Place(err)
@@ -95,7 +93,7 @@ func ParsePlacement(file string, b []byte, regions *perigee.Regions) (name strin
 	return m.Name, &m.Placement, nil
 }
 
-// CheckPlacement holds a placement against the rules of manifests, in a cluster with these regions.
+// CheckPlacement validates a placement policy for a cluster with the given regions.
 func CheckPlacement(p *perigee.Policy, regions *perigee.Regions) error {
 	c := checker{regions: regions}
 	c.policy(p)

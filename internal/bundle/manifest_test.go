@@ -89,9 +89,9 @@ func TestParseManifestErrors(t *testing.T) {
 		{head + "[limits]\ntimeout = '-1s'\n", `f.toml:4:11: limits.timeout: duration "-1s": want a number and a unit, like "30s" or "1m30s"`},
 		{head + "[[route]]\nhost = 'a.b'\n[[route]]\nhost = 'A.b'\n", `f.toml:6:1: route[1].host: host name "A.b": "A" contains 'A': use only a-z, 0-9 and '-'`},
 		{head + "[placement]\npin = ['fra',\n 'frq']\n", `f.toml:4:1: placement.pin[1]: this cluster has no region or group "frq" (did you mean "fra"?): perigee region ls lists them, perigee region add adds one`},
-		{head + "env.1A = 'x'\n", `f.toml:3:5: env.1A: "1A" is not a name: use letters, digits and '_', and no digit first`},
-		{head + "steer = 'perfer'\n", `f.toml:3:1: steer: "perfer" is not a choice: use "off", "prefer" or "force" (did you mean "prefer"?)`},
-		{head + "placement.survive = 'regoin'\n", `f.toml:3:11: placement.survive: "regoin" is not a choice: use "node", "zone" or "region" (did you mean "region"?)`},
+		{head + "env.1A = 'x'\n", `f.toml:3:5: env.1A: "1A" is not a valid name: use letters, digits and '_', and do not start with a digit`},
+		{head + "steer = 'perfer'\n", `f.toml:3:1: steer: "perfer" is not a valid value: use "off", "prefer" or "force" (did you mean "prefer"?)`},
+		{head + "placement.survive = 'regoin'\n", `f.toml:3:11: placement.survive: "regoin" is not a valid value: use "node", "zone" or "region" (did you mean "region"?)`},
 	} {
 		_, err := ParseManifestFor("f.toml", []byte(tt.text), perigee.BuiltinRegions())
 		if err == nil || err.Error() != tt.want {

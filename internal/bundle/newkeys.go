@@ -11,8 +11,8 @@ import (
 	"github.com/perigee-edge/perigee/schedule"
 )
 
-// newKeys are the keys of manifests that came after the first release, the latest last. A node of an earlier level
-// would ignore them, and serve something else than its peers.
+// newKeys lists the manifest keys added since the first release, in level order. A node at a lower level would ignore
+// them and behave differently from its peers.
 var newKeys = []struct {
 	level uint32 // rises with each release that adds keys
 	key   string
@@ -55,10 +55,10 @@ const (
 	firstJavaScriptEngine = "b3:c4ab8bb2fed11bd76fbf47e33f61cab89b8f2f87421cf841a7c761c97946054e"
 )
 
-// ManifestLevel is the level of this release. Nodes tell it one another in their rows.
+// ManifestLevel returns this release's manifest level, which nodes advertise in their gossiped status.
 func ManifestLevel() uint32 { return newKeys[len(newKeys)-1].level }
 
-// UnknownKey returns a key that the manifest uses and a node of that level ignores; "" = there is none.
+// UnknownKey returns a key in m that a node at the given level does not support, or "" if there is none.
 func UnknownKey(m *perigee.Manifest, level uint32) string {
 	for _, k := range newKeys {
 		if k.level > level && k.used(m) {
@@ -68,7 +68,7 @@ func UnknownKey(m *perigee.Manifest, level uint32) string {
 	return ""
 }
 
-// ErrUnknownKey refuses a manifest with a key that some nodes ignore.
+// ErrUnknownKey returns the error for a manifest key that the listed nodes do not support.
 func ErrUnknownKey(key string, nodes ...string) error {
 	if key == hostCallEngine {
 		return fmt.Errorf("this release's JavaScript engine cannot run on the earlier release on %s: upgrade there first, or deploy with the earlier release's perigee command", strings.Join(nodes, ", "))

@@ -22,7 +22,7 @@ type Archive struct {
 	Digest perigee.Digest
 	Size   int64    // bytes
 	Wasm   []byte   // the module; part of the archive, not to be changed
-	Notes  []string // what was left out of it and why, for people
+	Notes  []string // user-facing notes about excluded files
 
 	content []byte
 }
@@ -36,13 +36,12 @@ func (a *Archive) WriteTo(w io.Writer) (int64, error) {
 	return int64(n), err
 }
 
-// Pack makes the archive of a function from the files that its manifest names, below the directory
-// of the manifest. The same contents give the same archive, on every machine. Symbolic links,
-// devices, sockets and pipes are refused, never followed or read.
+// Pack builds a function's archive from the files in dir that its manifest names. The output is reproducible across
+// machines. Symbolic links, devices, sockets and pipes are rejected without being followed or read.
 func Pack(dir string, m *perigee.Manifest) (*Archive, error) { return PackSource(dir, m, nil) }
 
-// PackSource is Pack for a function that an engine runs: program has its files by their paths, as the engine reads
-// them. ignore has rules for static files in addition to those of .assetsignore.
+// PackSource is like Pack for a function deployed as source code. program maps paths to the files that the engine
+// reads. ignore adds rules to those in .assetsignore.
 func PackSource(dir string, m *perigee.Manifest, program map[string][]byte, ignore ...string) (*Archive, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -69,16 +68,16 @@ func PackSource(dir string, m *perigee.Manifest, program map[string][]byte, igno
 
 type packer struct {
 	root    *os.Root
-	program map[string][]byte // in the place of a module
+	program map[string][]byte // source files, used instead of a Wasm module
 	ignore  string
 	out     bytes.Buffer
 	wasm    int64 // size of the module
-	left    []leftOut
+	left    []exclusion
 }
 
 // source is a file to be packed.
 type source struct {
-	path string // below the root; "" = it is of the program
+	path string // relative to the root; "" for an entry of packer.program
 	name string // in the archive
 	size int64
 }
@@ -99,7 +98,7 @@ func (p *packer) pack(m *perigee.Manifest) error {
 		if err != nil {
 			return fmt.Errorf("files: %w", err)
 		}
-		if err := hasPages(m, list); err != nil {
+		if err := checkPagesExist(m, list); err != nil {
 			return err
 		}
 		sources = append(sources, list...)
@@ -108,7 +107,7 @@ func (p *packer) pack(m *perigee.Manifest) error {
 	for _, s := range sources {
 		total += maxHead + padded(s.size)
 	}
-	p.out.Grow(int(total) + bytes.MinRead) // Copy wants some room to find the end of a file
+	p.out.Grow(int(total) + bytes.MinRead) // io.Copy needs spare capacity to detect EOF
 	for _, s := range sources {
 		if err := p.write(s); err != nil {
 			return err
@@ -134,13 +133,13 @@ func (p *packer) module(m *perigee.Manifest) ([]source, error) {
 	case info.Size() == 0:
 		return nil, fmt.Errorf("wasm: %s is empty: build it again", at)
 	case info.Size() > int64(MaxWasm):
-		return nil, fmt.Errorf("wasm: %s has %d bytes: the most is %s; build without debug information (for Go: -ldflags='-s -w')", at, info.Size(), MaxWasm)
+		return nil, fmt.Errorf("wasm: %s has %d bytes: the limit is %s; build without debug information (for Go: -ldflags='-s -w')", at, info.Size(), MaxWasm)
 	}
 	p.wasm = info.Size()
 	return []source{{at, wasmEntry, info.Size()}}, nil
 }
 
-// files lists what is below the directory of static files, sorted as the archive needs it.
+// files lists the static files under dir in archive order.
 func (p *packer) files(dir string, assets bool) ([]source, error) {
 	info, err := p.root.Lstat(dir)
 	if err != nil {
@@ -167,9 +166,9 @@ func (p *packer) files(dir string, assets bool) ([]source, error) {
 			return err
 		}
 		ignored := ignore.ignores(strings.TrimPrefix(at, dir+"/"), d.IsDir())
-		if why := whyExcluded(d.Name()); (ignored || why != "") && at != dir {
+		if why := exclusionReason(d.Name()); (ignored || why != "") && at != dir {
 			if !ignored {
-				p.note(at, why)
+				p.recordExclusion(at, why)
 			}
 			if d.IsDir() {
 				return fs.SkipDir
@@ -196,7 +195,7 @@ func (p *packer) files(dir string, assets bool) ([]source, error) {
 	t := newTree(Limits{})
 	for i, s := range list {
 		if i > 0 && s.name == list[i-1].name {
-			return nil, fmt.Errorf("%s and %s are the same name, once with accents as characters of their own: remove one", quote(list[i-1].path), quote(s.path))
+			return nil, fmt.Errorf("%s and %s are the same name after Unicode normalization: remove one", quote(list[i-1].path), quote(s.path))
 		}
 		if err := t.add(s.name[len(filesPrefix):], 0, s.size); err != nil {
 			return nil, fmt.Errorf("%s: %w", quote(s.path), err)
@@ -205,8 +204,8 @@ func (p *packer) files(dir string, assets bool) ([]source, error) {
 	return list, nil
 }
 
-// hasPages checks that the pages which a manifest names are among the files.
-func hasPages(m *perigee.Manifest, list []source) error {
+// checkPagesExist checks that the fallback and not_found pages are among the static files.
+func checkPagesExist(m *perigee.Manifest, list []source) error {
 	for _, page := range []struct{ key, name string }{{"fallback", m.Fallback}, {"not_found", m.NotFound}} {
 		name := filesPrefix + norm.NFC.String(cleanPath(page.name))
 		if page.name != "" && !slices.ContainsFunc(list, func(s source) bool { return s.name == name }) {
@@ -233,7 +232,7 @@ func (p *packer) write(s source) error {
 		return err
 	}
 	defer f.Close()
-	// One byte more than expected shows a file that grew.
+	// Read one extra byte to detect a file that has grown.
 	n, err := io.Copy(&p.out, io.LimitReader(f, s.size+1))
 	if err != nil {
 		return fmt.Errorf("read %s: %w", s.path, err)
@@ -247,7 +246,7 @@ func (p *packer) write(s source) error {
 
 func (p *packer) zeros(n int) { p.out.Write(make([]byte, n)) }
 
-// kindOf names what is not a regular file, for people.
+// kindOf describes a file type for error messages.
 func kindOf(m fs.FileMode) string {
 	switch {
 	case m&fs.ModeSymlink != 0:
@@ -263,5 +262,5 @@ func kindOf(m fs.FileMode) string {
 	case m.IsRegular():
 		return "a file"
 	}
-	return "something special"
+	return "a special file"
 }

@@ -196,7 +196,7 @@ func TestPackRefuses(t *testing.T) {
 		}, "l.wasm is a symbolic link"},
 		{"wasm too large", func(t *testing.T, dir string, _ *perigee.Manifest) {
 			must(t, os.Truncate(filepath.Join(dir, "hello.wasm"), int64(MaxWasm)+1))
-		}, "the most is 64MiB"},
+		}, "the limit is 64MiB"},
 		{"wasm behind a link out", func(t *testing.T, dir string, m *perigee.Manifest) {
 			m.Wasm = "out/hello.wasm"
 			other := t.TempDir()
@@ -246,7 +246,7 @@ func TestPackRefuses(t *testing.T) {
 		}, "more than 32 directories"},
 		{"files too large", func(t *testing.T, dir string, _ *perigee.Manifest) {
 			must(t, os.Truncate(filepath.Join(dir, "public/index.html"), int64(MaxFiles)))
-		}, "more than 256MiB together"},
+		}, "exceeds the limit of 256MiB"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			dir, m := t.TempDir(), siteManifest()
@@ -340,7 +340,7 @@ func TestPackExcludes(t *testing.T) {
 		}
 	}
 	notes := strings.Join(a.Notes, "\n")
-	for _, want := range []string{"public/.env and 3 more like it are left out: it holds passwords", "public/.git and 1 more like it", "public/.DS_Store and 3 more", "public/.a.html.swp is left out: editors"} {
+	for _, want := range []string{"public/.env and 3 more like it are left out: it may contain passwords", "public/.git and 1 more like it", "public/.DS_Store and 3 more", "public/.a.html.swp is left out: editor files"} {
 		if !strings.Contains(notes, want) {
 			t.Errorf("the notes do not say %q:\n%s", want, notes)
 		}

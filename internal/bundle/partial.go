@@ -14,9 +14,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/vfs"
 )
 
-// Partial is a blob of which some slices are here. Each was verified before it was counted, so that they
-// may come from anybody, and go on to others before the blob is complete. They stand in the file as they came, each
-// with its proof: a list of what is where would promise what a power cut took. It is safe for concurrent use.
+// Partial is a partially downloaded blob. Every slice is verified on arrival, so slices can come from any peer and be
+// served to others before the download completes. The file stores them in arrival order with their proofs. It has no
+// separate index, which could refer to data lost in a power failure. A Partial is safe for concurrent use.
 type Partial struct {
 	store *Store
 	want  perigee.Digest
@@ -24,28 +24,28 @@ type Partial struct {
 	name  string
 	read  vfs.File
 
-	mu    sync.Mutex      // guards the fields below
-	write vfs.File        // nil once closed
-	end   int64           // where the written part ends
-	at    map[int]written // where each slice is
-	order []int           // the slices, as they came
-	news  chan struct{}   // closed when a slice comes, and at the end
-	err   error           // why nothing more comes
+	mu      sync.Mutex     // guards the fields below
+	write   vfs.File       // nil once closed
+	end     int64          // offset after the last valid entry
+	at      map[int]extent // location of each slice in the file
+	order   []int          // slice indices in arrival order
+	changed chan struct{}  // closed when a slice arrives or the download stops
+	err     error          // why the download stopped; io.EOF if it completed
 }
 
-// written is a place in the file.
-type written struct {
+// extent is a byte range in the partial file.
+type extent struct {
 	offset int64
 	length int
 }
 
-// entryHead is what stands before each slice in the file: its index and its length, little endian.
+// entryHead is the size of the header before each slice: its index and length, little-endian.
 const entryHead = 8
 
-var errClosed = errors.New("it is not fetched any more")
+var errClosed = errors.New("download was stopped")
 
-// Partial opens the blob that is coming, with the slices of an earlier try that are still good. There is
-// one for a digest at a time. Close it, or Commit it.
+// Partial starts or resumes a blob's download, reusing valid slices from an earlier attempt. Only one Partial per
+// digest can be open. The caller must Close or Commit it.
 func (s *Store) Partial(d perigee.Digest, size int64) (*Partial, error) {
 	p, err := s.partial(d, size)
 	if err != nil {
@@ -56,22 +56,22 @@ func (s *Store) Partial(d perigee.Digest, size int64) (*Partial, error) {
 
 func (s *Store) partial(d perigee.Digest, size int64) (*Partial, error) {
 	if size < minArchive || size > maxArchive {
-		return nil, fmt.Errorf("a size of %d bytes is not that of a bundle: %d to %d", size, minArchive, maxArchive)
+		return nil, fmt.Errorf("invalid bundle size of %d bytes: expected %d to %d", size, minArchive, maxArchive)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.coming[d] != nil {
-		return nil, errors.New("they are coming already")
+	if s.downloads[d] != nil {
+		return nil, errors.New("download already in progress")
 	}
-	p := &Partial{store: s, want: d, size: size, name: s.path(partialDir, name(d)), at: map[int]written{}, news: make(chan struct{})}
+	p := &Partial{store: s, want: d, size: size, name: s.path(partialDir, name(d)), at: map[int]extent{}, changed: make(chan struct{})}
 	if err := p.open(); err != nil {
 		return nil, err
 	}
-	s.coming[d] = p
+	s.downloads[d] = p
 	return p, nil
 }
 
-// open opens the file, and makes it if there is none.
+// open opens or creates the partial file.
 func (p *Partial) open() (err error) {
 	p.write, err = p.store.fs.Append(p.name)
 	if vfs.NotExist(err) {
@@ -93,8 +93,8 @@ func (p *Partial) open() (err error) {
 	return err
 }
 
-// resume finds the slices that are in the file, up to the first that is not whole and right: nothing was
-// synced, so their proofs alone say what they are.
+// resume indexes the slices in the file, stopping at the first truncated or invalid one. The file is never synced, so
+// every proof is verified again.
 func (p *Partial) resume() {
 	for len(p.order) < p.Count() {
 		var head [entryHead]byte
@@ -105,19 +105,19 @@ func (p *Partial) resume() {
 		if length > digest.MaxSealed {
 			return
 		}
-		w := written{p.end + entryHead, length}
+		w := extent{p.end + entryHead, length}
 		if _, known := p.at[i]; known {
 			return
 		}
 		if _, _, err := p.slice(i, w); err != nil {
 			return
 		}
-		p.noteLocked(i, w)
+		p.recordLocked(i, w)
 	}
 }
 
-// noteLocked counts a slice. The caller holds mu, or is the only one who knows p.
-func (p *Partial) noteLocked(i int, w written) {
+// recordLocked adds a slice to the index. The caller must hold mu or have exclusive access to p.
+func (p *Partial) recordLocked(i int, w extent) {
 	p.at[i], p.end = w, w.offset+int64(w.length)
 	p.order = append(p.order, i)
 }
@@ -125,16 +125,15 @@ func (p *Partial) noteLocked(i int, w written) {
 // Count returns how many slices the blob has.
 func (p *Partial) Count() int { return digest.Slices(p.size) }
 
-// After returns the slices that are here beyond the first n, in the order of their coming, and a channel
-// that is closed once there are more. The error says that no more will come.
+// After returns the indices of the slices that arrived after the first n, and a channel that is closed when more
+// arrive. A non-nil error means that the download has stopped.
 func (p *Partial) After(n int) ([]int, <-chan struct{}, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.Clone(p.order[min(n, len(p.order)):]), p.news, p.err
+	return slices.Clone(p.order[min(n, len(p.order)):]), p.changed, p.err
 }
 
-// Add verifies a sealed slice and keeps it. One that is here already changes nothing. The error wraps
-// digest.ErrSlice if it is not what it is said to be.
+// Add verifies and stores a sealed slice, ignoring duplicates. The error wraps digest.ErrSlice if verification fails.
 func (p *Partial) Add(i int, sealed []byte) error {
 	if _, err := digest.Unseal(sealed, p.want, p.size, i); err != nil {
 		return fmt.Errorf("bundle %s: %w", p.want, err)
@@ -149,9 +148,9 @@ func (p *Partial) Add(i int, sealed []byte) error {
 	if _, err := p.write.Write(entry); err != nil {
 		return fmt.Errorf("store a slice of bundle %s: %w", p.want, errors.Join(err, p.write.Truncate(p.end)))
 	}
-	p.noteLocked(i, written{p.end + entryHead, len(sealed)})
-	close(p.news)
-	p.news = make(chan struct{})
+	p.recordLocked(i, extent{p.end + entryHead, len(sealed)})
+	close(p.changed)
+	p.changed = make(chan struct{})
 	return nil
 }
 
@@ -169,7 +168,7 @@ func (p *Partial) sealed(i int) ([]byte, error) {
 }
 
 // slice reads a slice and verifies it.
-func (p *Partial) slice(i int, w written) (content, sealed []byte, err error) {
+func (p *Partial) slice(i int, w extent) (content, sealed []byte, err error) {
 	sealed = make([]byte, w.length)
 	if _, err := p.read.ReadAt(sealed, w.offset); err != nil {
 		return nil, nil, err
@@ -178,24 +177,23 @@ func (p *Partial) slice(i int, w written) (content, sealed []byte, err error) {
 	return content, sealed, err
 }
 
-// Commit makes a blob of the slices, which must all be here, and closes. It returns once the blob would
-// survive a power cut.
+// Commit durably stores the assembled blob and closes p. All slices must be present.
 func (p *Partial) Commit(ctx context.Context) error {
-	err := p.store.Put(ctx, p.want, p.size, &joined{p: p})
+	err := p.store.Put(ctx, p.want, p.size, &sliceReader{p: p})
 	if err == nil {
 		err = p.discard(nil)
 	}
 	return err
 }
 
-// joined reads the slices in their order.
-type joined struct {
+// sliceReader reads a Partial's slices in index order.
+type sliceReader struct {
 	p    *Partial
 	next int
 	rest []byte
 }
 
-func (j *joined) Read(b []byte) (int, error) {
+func (j *sliceReader) Read(b []byte) (int, error) {
 	if len(j.rest) == 0 {
 		if j.next == j.p.Count() {
 			return 0, io.EOF
@@ -208,7 +206,7 @@ func (j *joined) Read(b []byte) (int, error) {
 		}
 		content, _, err := j.p.slice(j.next, w)
 		if err != nil {
-			return 0, errors.Join(err, j.p.discard(err)) // the file is damaged: the next try begins anew
+			return 0, errors.Join(err, j.p.discard(err)) // the file is corrupt, so the next attempt starts over
 		}
 		j.rest = content
 		j.next++
@@ -218,16 +216,16 @@ func (j *joined) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// Close ends the coming of slices. Those that are here stay for the next try. It may be called after Commit.
+// Close stops the download and keeps its slices for the next attempt. It may be called after Commit.
 func (p *Partial) Close() error { return p.finish(errClosed, false) }
 
-// discard closes and removes the file. err is why nothing more comes; nil = all is here.
+// discard closes and removes the file. err is the reason, or nil if the download completed.
 func (p *Partial) discard(err error) error { return p.finish(err, true) }
 
 func (p *Partial) finish(why error, remove bool) (err error) {
 	p.store.mu.Lock()
-	if p.store.coming[p.want] == p {
-		delete(p.store.coming, p.want)
+	if p.store.downloads[p.want] == p {
+		delete(p.store.downloads, p.want)
 	}
 	p.store.mu.Unlock()
 	p.mu.Lock()
@@ -240,22 +238,22 @@ func (p *Partial) finish(why error, remove bool) (err error) {
 	if why == nil {
 		p.err = io.EOF
 	}
-	close(p.news)
+	close(p.changed)
 	if remove {
 		err = errors.Join(err, p.store.fs.Remove(p.name))
 	}
 	return err
 }
 
-// Coming returns the blob of which slices are coming, or nil.
+// Coming returns the download in progress for d, or nil.
 func (s *Store) Coming(d perigee.Digest) *Partial {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.coming[d]
+	return s.downloads[d]
 }
 
-// Slice returns a slice with its proof, of a blob that is here or coming. The error wraps ErrNotFound for
-// one that is not here.
+// Slice returns slice i and its proof from a stored or partially downloaded blob. The error wraps ErrNotFound if the
+// slice is unavailable.
 func (s *Store) Slice(d perigee.Digest, i int) ([]byte, error) {
 	f, size, err := s.open(d)
 	if errors.Is(err, ErrNotFound) {
@@ -280,14 +278,14 @@ func (s *Store) Slice(d perigee.Digest, i int) ([]byte, error) {
 	return sealed, nil
 }
 
-// seal reads a slice of a blob and proves it. What changed on the disk comes out as ErrCorrupt.
+// seal reads a slice of a stored blob and adds its proof. It returns ErrCorrupt if the data on disk has changed.
 func (s *Store) seal(d perigee.Digest, f vfs.File, size int64, i int) ([]byte, error) {
 	if i < 0 || i >= digest.Slices(size) {
 		return nil, ErrNotFound
 	}
-	tree, err := s.trees.of(d, func() ([]byte, error) {
+	tree, err := s.treeCache.of(d, func() ([]byte, error) {
 		tree, got, err := digest.Tree(io.NewSectionReader(f, 0, size), size)
-		if isRot(err) || err == nil && got != d {
+		if isMediaError(err) || err == nil && got != d {
 			err = s.quarantine(d, f)
 		}
 		return tree, err
@@ -297,7 +295,7 @@ func (s *Store) seal(d perigee.Digest, f vfs.File, size int64, i int) ([]byte, e
 	}
 	at, length := digest.Span(size, i)
 	slice := make([]byte, length)
-	if _, err := f.ReadAt(slice, at); isRot(err) || errors.Is(err, io.EOF) {
+	if _, err := f.ReadAt(slice, at); isMediaError(err) || errors.Is(err, io.EOF) {
 		return nil, s.quarantine(d, f)
 	} else if err != nil {
 		return nil, err
@@ -312,21 +310,21 @@ func (s *Store) seal(d perigee.Digest, f vfs.File, size int64, i int) ([]byte, e
 	return sealed, err
 }
 
-// maxTrees is how many trees are kept, of a few KiB each (at most 160).
+// maxTrees is the number of cached Merkle trees. Each is typically a few KiB, and at most 160 KiB.
 const maxTrees = 32
 
-// trees keeps those of the blobs that were asked for last. It is safe for concurrent use.
-type trees struct {
+// treeCache caches the Merkle trees of recently served blobs. It is safe for concurrent use.
+type treeCache struct {
 	mu   sync.Mutex // guards last; held while a tree is computed, which happens once for each blob
-	last []treeOf
+	last []cachedTree
 }
 
-type treeOf struct {
+type cachedTree struct {
 	d    perigee.Digest
 	tree []byte
 }
 
-func (t *trees) of(d perigee.Digest, compute func() ([]byte, error)) ([]byte, error) {
+func (t *treeCache) of(d perigee.Digest, compute func() ([]byte, error)) ([]byte, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, e := range t.last {
@@ -338,27 +336,27 @@ func (t *trees) of(d perigee.Digest, compute func() ([]byte, error)) ([]byte, er
 	if err != nil {
 		return nil, err
 	}
-	t.last = append(t.last, treeOf{d, tree})
+	t.last = append(t.last, cachedTree{d, tree})
 	t.last = t.last[max(0, len(t.last)-maxTrees):]
 	return tree, nil
 }
 
-// Forget removes the slices of tries that ended, but for those of blobs that are needed.
+// Forget removes the files of inactive downloads, except those for which needed returns true.
 func (s *Store) Forget(needed func(perigee.Digest) bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	entries, err := s.fs.ReadDir(s.path(partialDir))
 	if err != nil {
-		return fmt.Errorf("list the slices of bundles: %w", err)
+		return fmt.Errorf("list partial bundle downloads: %w", err)
 	}
 	var errs []error
 	for _, e := range entries {
 		d, err := perigee.ParseDigest("b3:" + e.Name())
-		if err == nil && (s.coming[d] != nil || needed(d)) {
+		if err == nil && (s.downloads[d] != nil || needed(d)) {
 			continue
 		}
 		if err := s.fs.Remove(s.path(partialDir, e.Name())); err != nil {
-			errs = append(errs, fmt.Errorf("remove the slices of bundle %s: %w", e.Name(), err))
+			errs = append(errs, fmt.Errorf("remove partial download of bundle %s: %w", e.Name(), err))
 		}
 	}
 	return errors.Join(errs...)

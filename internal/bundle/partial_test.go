@@ -103,14 +103,14 @@ func TestPartial(t *testing.T) {
 	if got, _, err := p.After(0); err != nil || !slices.Equal(got, order[:2]) {
 		t.Errorf("after a restart %v are here, want %v: %v", got, order[:2], err)
 	}
-	_, news, _ := p.After(2)
+	_, changed, _ := p.After(2)
 	for _, i := range append(order[2:], order[0]) {
 		if err := p.Add(i, all[i]); err != nil {
 			t.Fatal(err)
 		}
 	}
 	select {
-	case <-news:
+	case <-changed:
 	default:
 		t.Error("nobody is told of new slices")
 	}
@@ -145,19 +145,19 @@ func TestPartialRot(t *testing.T) {
 		}
 	}
 	file := filepath.Join(dir, partialDir, name(d))
-	rotten, err := os.ReadFile(file)
+	corrupted, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	rotten[2*entryHead+len(all[0])+99] ^= 1
-	if err := os.WriteFile(file, rotten, 0o600); err != nil {
+	corrupted[2*entryHead+len(all[0])+99] ^= 1
+	if err := os.WriteFile(file, corrupted, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := s.Slice(d, 1); !errors.Is(err, digest.ErrSlice) {
 		t.Errorf("serve a rotten slice: %v", err)
 	}
 	again := open(t, t.TempDir())
-	if err := os.WriteFile(again.path(partialDir, name(d)), rotten, 0o600); err != nil {
+	if err := os.WriteFile(again.path(partialDir, name(d)), corrupted, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	q, err := again.Partial(d, size)

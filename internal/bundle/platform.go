@@ -34,7 +34,7 @@ func (c *checker) platform(m *perigee.Manifest) {
 		return
 	}
 	for i, pattern := range a.RunWorkerFirst {
-		if !strings.HasPrefix(strings.TrimPrefix(pattern, "!"), "/") || len(pattern) > maxPath || strings.ContainsFunc(pattern, isOdd) {
+		if !strings.HasPrefix(strings.TrimPrefix(pattern, "!"), "/") || len(pattern) > maxPath || strings.ContainsFunc(pattern, isInvalidPathRune) {
 			c.add(fmt.Sprintf("assets.run_worker_first[%d]", i), `invalid pattern %s: expected a path such as "/api/*" or "!/api/docs/*"`, quote(pattern))
 		}
 	}

@@ -11,8 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/strict"
 )
 
-// policy checks the form of a placement block and the names in it. Whether its rules contradict
-// each other is for package placement to say.
+// policy checks the syntax and names in a placement table. Package placement detects contradictory rules.
 func (c *checker) policy(p *perigee.Policy) {
 	c.terms("placement.residency", p.Residency)
 	c.terms("placement.pin", p.Pin)
@@ -20,7 +19,7 @@ func (c *checker) policy(p *perigee.Policy) {
 	c.terms("placement.prefer", p.Prefer)
 	c.warm(p.Warm)
 	if p.Max < 0 || p.Max > maxHolders {
-		c.add("placement.max", "%d is out of range: use 1 to %d, or 0 for as many as the other keys ask for", p.Max, maxHolders)
+		c.add("placement.max", "%d is out of range: use 1 to %d, or 0 for no limit", p.Max, maxHolders)
 	}
 	c.callers(p.Callers)
 	if _, err := perigee.ParseNear(p.Near); err != nil {
@@ -30,8 +29,7 @@ func (c *checker) policy(p *perigee.Policy) {
 	c.choice("placement.on_unsatisfiable", p.OnUnsatisfiable, perigee.OnReject, perigee.OnDegrade)
 }
 
-// callers checks the rules about where requests come from. A rule without one of its halves would say
-// nothing, or forbid everything.
+// callers checks the caller rules. An empty from would match nothing, and an empty run would forbid everything.
 func (c *checker) callers(rules []perigee.CallerRule) {
 	if len(rules) > maxCallerRules {
 		c.add("placement.callers", "there are %d rules: use at most %d, or groups that cover several places", len(rules), maxCallerRules)
@@ -40,10 +38,10 @@ func (c *checker) callers(rules []perigee.CallerRule) {
 	for i, r := range rules {
 		key := fmt.Sprintf("placement.callers[%d]", i)
 		if len(r.From) == 0 {
-			c.add(key+".from", "is empty: name the places whose requests this is about")
+			c.add(key+".from", "is empty: list the caller locations to which this rule applies")
 		}
 		if len(r.Run) == 0 {
-			c.add(key+".run", "is empty: name the places where requests from there may run")
+			c.add(key+".run", "is empty: list the locations where matching requests may run")
 		}
 		c.terms(key+".from", r.From)
 		c.terms(key+".run", r.Run)
@@ -87,7 +85,7 @@ func (c *checker) warm(warm map[string]int) {
 	}
 }
 
-// known refuses a region or group that the cluster does not have.
+// known checks that a region or group exists in the cluster.
 func (c *checker) known(key, place string) {
 	if c.regions == nil || c.regions.Known(place) {
 		return
@@ -99,7 +97,7 @@ func (c *checker) known(key, place string) {
 	c.add(key, "this cluster has no region or group %q%s: perigee region ls lists them, perigee region add adds one", place, didYouMean(place, names))
 }
 
-// didYouMean returns a remark about a known word that is near to the given one, or "".
+// didYouMean returns a spelling suggestion for word, or "".
 func didYouMean(word string, known []string) string {
 	if near := strict.Near(word, known); near != "" {
 		return fmt.Sprintf(" (did you mean %q?)", near)
@@ -107,7 +105,7 @@ func didYouMean(word string, known []string) string {
 	return ""
 }
 
-// list writes choices as people read them: "a", "b" or "c".
+// list formats choices as "a", "b" or "c".
 func list(choices []string) string {
 	quoted := make([]string, len(choices))
 	for i, s := range choices {
@@ -120,5 +118,5 @@ func list(choices []string) string {
 	return strings.Join(quoted[:last], ", ") + " or " + quoted[last]
 }
 
-// quote shortens what somebody wrote to what an error can carry.
+// quote truncates and quotes user input for an error message.
 func quote(s string) string { return strconv.Quote(s[:min(len(s), 80)]) }

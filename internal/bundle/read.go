@@ -12,19 +12,18 @@ import (
 	"github.com/perigee-edge/perigee/internal/digest"
 )
 
-// Bundle is an archive that was read and found in order. It is immutable and safe for concurrent
-// use.
+// Bundle is a parsed and validated archive. It is immutable and safe for concurrent use.
 type Bundle struct {
-	Digest perigee.Digest // names the archive
+	Digest perigee.Digest // digest of the archive
 	Size   int64          // bytes of the archive
-	Wasm   []byte         // the module, not looked into; empty if there is a program for an engine in its place
-	Source fs.FS          // the program's files; nil = there is none
+	Wasm   []byte         // the unvalidated module; empty for a source program
+	Source fs.FS          // the source program's files; nil for a Wasm module
 	Files  fs.FS          // read-only; empty, never nil, when the function has none
 }
 
-// Read reads an archive from a source that is not trusted, into memory. It takes only the one form
-// that Pack writes, refuses an archive as soon as it breaks a rule or a limit, and uses memory in
-// proportion to the bytes it got, whatever the headers claim.
+// Read reads an untrusted archive into memory. It accepts only the canonical form that Pack writes, and stops at the
+// first violation of a rule or limit. Memory use is proportional to the bytes received, regardless of the sizes in the
+// headers.
 func Read(r io.Reader, l Limits) (*Bundle, error) {
 	var content bytes.Buffer
 	h := digest.New()
@@ -36,10 +35,10 @@ func Read(r io.Reader, l Limits) (*Bundle, error) {
 	return s.bundle(digest.Of(h), b[blockSize:blockSize+s.wasmSize:blockSize+s.wasmSize], bytes.NewReader(b)), nil
 }
 
-// scanner goes through an archive once, in order.
+// scanner parses an archive in one sequential pass.
 type scanner struct {
 	r        io.Reader
-	wasmSize int64 // bytes of the module, which starts behind the first block; 0 = there is a program in its place
+	wasmSize int64 // size of the module, which follows the first block; 0 for a source program
 	source   *tree // the program
 	tree     *tree // the static files
 	at       int64 // bytes read
@@ -49,7 +48,7 @@ func newScanner(r io.Reader, l Limits) *scanner {
 	return &scanner{r: r, source: newTree(l), tree: newTree(l)}
 }
 
-// bundle returns what was read.
+// bundle returns the scanned archive as a Bundle.
 func (s *scanner) bundle(d perigee.Digest, wasm []byte, content io.ReaderAt) *Bundle {
 	b := &Bundle{Digest: d, Size: s.at, Wasm: wasm, Files: &files{s.tree.nodes, content}}
 	if s.wasmSize == 0 {
@@ -69,7 +68,7 @@ func (s *scanner) scan() error {
 	case name != wasmEntry:
 		return fmt.Errorf("entry %s: the first must be %q, or below %q", quote(name), wasmEntry, sourcePrefix)
 	case size == 0 || size > int64(s.tree.limits.Wasm):
-		return fmt.Errorf("entry %s: %d bytes is not 1 to %s", quote(name), size, s.tree.limits.Wasm)
+		return fmt.Errorf("entry %s: invalid size of %d bytes, expected 1 to %s", quote(name), size, s.tree.limits.Wasm)
 	default:
 		s.wasmSize = size
 		if err := s.content(io.Discard, size); err != nil {
@@ -91,8 +90,8 @@ func (s *scanner) scan() error {
 	return s.end()
 }
 
-// files reads the entries below a directory into a tree, beginning with one whose header was read. It returns the
-// header that comes after them.
+// files adds consecutive entries with the given prefix to t, starting with the header already read. It returns the next
+// header's name and size.
 func (s *scanner) files(t *tree, prefix, name string, size int64) (string, int64, error) {
 	for {
 		path, ok := strings.CutPrefix(name, prefix)
@@ -114,11 +113,10 @@ func (s *scanner) files(t *tree, prefix, name string, size int64) (string, int64
 	}
 }
 
-// errEnd is what header returns for a block of zeros.
+// errEnd is returned by header for the zero block that ends an archive.
 var errEnd = errors.New("end of archive")
 
-// header reads what stands before the contents of an entry, and holds it against the one form that its name and
-// size may have.
+// header reads an entry's header, including any pax header, and checks that it is canonical.
 func (s *scanner) header() (name string, size int64, err error) {
 	name, size, kind, err := s.block()
 	if err != nil || kind == regular {
@@ -142,7 +140,7 @@ func (s *scanner) header() (name string, size int64, err error) {
 	return long, size, err
 }
 
-var errPax = errors.New("there is a pax header that has more than a long path")
+var errPax = errors.New("invalid pax header: only a long path record is allowed")
 
 // block reads one header.
 func (s *scanner) block() (name string, size int64, kind byte, err error) {
@@ -180,7 +178,7 @@ func (s *scanner) block() (name string, size int64, kind byte, err error) {
 func (s *scanner) content(to io.Writer, size int64) error {
 	n, err := io.CopyN(to, s.r, size)
 	if s.at += n; err != nil {
-		return early(err)
+		return truncatedError(err)
 	}
 	var pad [blockSize]byte
 	rest := pad[:padded(size)-size]
@@ -193,19 +191,19 @@ func (s *scanner) content(to io.Writer, size int64) error {
 	return nil
 }
 
-// end reads what must follow the first block of zeros: another one, and nothing.
+// end checks that the first zero block is followed by a second one and then EOF.
 func (s *scanner) end() error {
 	var zeros [blockSize]byte
 	if err := s.full(zeros[:]); err != nil {
 		return err
 	}
 	if zeros != [blockSize]byte{} {
-		return fmt.Errorf("one block of zeros is followed by something else: two and nothing more must end the archive")
+		return fmt.Errorf("invalid end marker: the archive must end with two blocks of zeros")
 	}
 	var one [1]byte
 	switch n, err := io.ReadFull(s.r, one[:]); {
 	case n > 0:
-		return fmt.Errorf("there are bytes behind the end of the archive, at byte %d", s.at)
+		return fmt.Errorf("unexpected data after the end of the archive, at byte %d", s.at)
 	case !errors.Is(err, io.EOF):
 		return err
 	}
@@ -215,13 +213,13 @@ func (s *scanner) end() error {
 func (s *scanner) full(b []byte) error {
 	n, err := io.ReadFull(s.r, b)
 	s.at += int64(n)
-	return early(err)
+	return truncatedError(err)
 }
 
-// early explains the end of the input where more was due.
-func early(err error) error {
+// truncatedError converts an unexpected EOF into a descriptive error.
+func truncatedError(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return fmt.Errorf("the archive is cut off: %w", io.ErrUnexpectedEOF)
+		return fmt.Errorf("the archive is truncated: %w", io.ErrUnexpectedEOF)
 	}
 	return err
 }
@@ -232,7 +230,7 @@ func text(field []byte) string {
 	return string(before)
 }
 
-// entryKind names a type of tar entry, for people.
+// entryKind describes a tar entry type for error messages.
 func entryKind(c byte) string {
 	switch c {
 	case '1':

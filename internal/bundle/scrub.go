@@ -9,10 +9,10 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Scrub reads every blob once, at about rate bytes a second (0 = as fast as it can), so that rot is found
-// before somebody needs the blob. It returns the blobs that had changed, which are out of the store by then:
-// fetch them again. It ends early with ctx.
-func (s *Store) Scrub(ctx context.Context, rate int64) (rotten []perigee.Digest, err error) {
+// Scrub verifies every blob, so that corruption is found before the blob is needed. It reads about rate bytes per
+// second, or without limit if rate is 0, and stops when ctx is done. It returns the corrupt blobs, which have been
+// quarantined and must be fetched again.
+func (s *Store) Scrub(ctx context.Context, rate int64) (corrupted []perigee.Digest, err error) {
 	list, err := s.List()
 	if err != nil {
 		return nil, err
@@ -20,17 +20,17 @@ func (s *Store) Scrub(ctx context.Context, rate int64) (rotten []perigee.Digest,
 	for _, d := range list {
 		switch err := s.scrub(ctx, d, rate); {
 		case errors.Is(err, ErrCorrupt):
-			rotten = append(rotten, d)
+			corrupted = append(corrupted, d)
 		case errors.Is(err, ErrNotFound): // deleted since it was listed
 		case err != nil:
-			return rotten, err
+			return corrupted, err
 		}
 	}
-	return rotten, nil
+	return corrupted, nil
 }
 
-// scrubPart is read at once.
-const scrubPart = 256 << 10
+// scrubChunk is the number of bytes read between pauses.
+const scrubChunk = 256 << 10
 
 func (s *Store) scrub(ctx context.Context, d perigee.Digest, rate int64) error {
 	r, _, err := s.Open(d)
@@ -39,7 +39,7 @@ func (s *Store) scrub(ctx context.Context, d perigee.Digest, rate int64) error {
 	}
 	defer r.Close()
 	for {
-		n, err := io.CopyN(io.Discard, r, scrubPart)
+		n, err := io.CopyN(io.Discard, r, scrubChunk)
 		switch {
 		case errors.Is(err, io.EOF):
 			return nil

@@ -20,12 +20,12 @@ func TestScrub(t *testing.T) {
 	put(t, s, small(1))
 	bad := put(t, s, small(2))
 	put(t, s, small(3))
-	if rotten, err := s.Scrub(t.Context(), 0); err != nil || rotten != nil {
-		t.Errorf("nothing rotted: %v, %v", rotten, err)
+	if corrupted, err := s.Scrub(t.Context(), 0); err != nil || corrupted != nil {
+		t.Errorf("nothing rotted: %v, %v", corrupted, err)
 	}
 	disk.Flip(s.blob(bad), 4000)
-	if rotten, err := s.Scrub(t.Context(), 0); err != nil || !slices.Equal(rotten, []perigee.Digest{bad}) || s.Has(bad) {
-		t.Errorf("scrub found %v, %v, want %s", rotten, err, bad)
+	if corrupted, err := s.Scrub(t.Context(), 0); err != nil || !slices.Equal(corrupted, []perigee.Digest{bad}) || s.Has(bad) {
+		t.Errorf("scrub found %v, %v, want %s", corrupted, err, bad)
 	}
 	if list, err := s.List(); err != nil || len(list) != 2 {
 		t.Errorf("%d blobs left, %v", len(list), err)

@@ -19,32 +19,31 @@ import (
 // ErrNotFound is returned for a blob that the store does not have.
 var ErrNotFound = errors.New("not in the bundle store")
 
-// ErrCorrupt is returned for a blob that no longer has its digest. The store does not have it any
-// more: fetch it again.
-var ErrCorrupt = errors.New("changed on the disk, so it was taken out of the bundle store")
+// ErrCorrupt means that a blob no longer matches its digest. It has been removed from the store and must be fetched
+// again.
+var ErrCorrupt = errors.New("corrupted on disk and removed from the bundle store")
 
 // Store keeps archives in a directory, each under its digest. The layout is in the package comment.
 type Store struct {
-	dir   string
-	fs    vfs.FS
-	mu    sync.Mutex    // held while a blob comes or goes, so that only the damaged one is quarantined
-	temps atomic.Uint64 // files made in tmp
-	trees trees
+	dir       string
+	fs        vfs.FS
+	mu        sync.Mutex    // held while a blob is added or quarantined, so that a fresh copy is never quarantined
+	temps     atomic.Uint64 // counter for unique temporary file names
+	treeCache treeCache
 
-	coming map[perigee.Digest]*Partial // guarded by mu
+	downloads map[perigee.Digest]*Partial // guarded by mu
 }
 
 const (
 	tmpDir     = "tmp"
 	partialDir = "partial"
 	corruptDir = "corrupt"
-	maxCorrupt = 8 // blobs kept for the operator to look at
+	maxCorrupt = 8 // corrupt blobs kept for inspection
 )
 
-// OpenStore opens the store in dir, makes it if it is not there, and removes what a process that
-// died left half written.
+// OpenStore opens or creates the store in dir and removes temporary files left by a crash.
 func OpenStore(fsys vfs.FS, dir string) (*Store, error) {
-	s := &Store{dir: dir, fs: fsys, coming: map[perigee.Digest]*Partial{}}
+	s := &Store{dir: dir, fs: fsys, downloads: map[perigee.Digest]*Partial{}}
 	for _, sub := range []string{tmpDir, partialDir, corruptDir} {
 		if err := fsys.MkdirAll(s.path(sub)); err != nil {
 			return nil, fmt.Errorf("open bundle store %s: %w", dir, err)
@@ -55,14 +54,13 @@ func OpenStore(fsys vfs.FS, dir string) (*Store, error) {
 		return nil, fmt.Errorf("open bundle store %s: %w", dir, err)
 	}
 	for _, e := range left {
-		_ = fsys.Remove(s.path(tmpDir, e.Name())) // else the next start tries again
+		_ = fsys.Remove(s.path(tmpDir, e.Name())) // retried at the next start
 	}
 	return s, nil
 }
 
-// Put stores the blob that r has, if it has this digest and size, and returns once it would
-// survive a power cut. If the store has it already, r is not read. It stops between reads when ctx
-// ends. On error the store is as before.
+// Put durably stores the blob read from r, after verifying its digest and size. If the blob is already stored, r is not
+// read. Cancellation is checked between reads. On error the store is unchanged.
 func (s *Store) Put(ctx context.Context, d perigee.Digest, size int64, r io.Reader) error {
 	if err := s.put(ctx, d, size, r); err != nil {
 		return fmt.Errorf("store bundle %s: %w", d, err)
@@ -72,11 +70,11 @@ func (s *Store) Put(ctx context.Context, d perigee.Digest, size int64, r io.Read
 
 func (s *Store) put(ctx context.Context, d perigee.Digest, size int64, r io.Reader) error {
 	if size < minArchive || size > maxArchive {
-		return fmt.Errorf("a size of %d bytes is not that of a bundle: %d to %d", size, minArchive, maxArchive)
+		return fmt.Errorf("invalid bundle size of %d bytes: expected %d to %d", size, minArchive, maxArchive)
 	}
 	if s.Has(d) {
-		// Another Put may have renamed it and not come to the sync yet.
-		return s.syncNames()
+		// A concurrent Put may have renamed the blob but not yet synced the directory.
+		return s.syncDir()
 	}
 	temp := s.path(tmpDir, fmt.Sprintf("%s-%d", name(d), s.temps.Add(1)))
 	f, err := s.fs.Create(temp)
@@ -98,12 +96,12 @@ func (s *Store) put(ctx context.Context, d perigee.Digest, size int64, r io.Read
 	if err != nil {
 		return errors.Join(err, s.fs.Remove(temp))
 	}
-	return s.syncNames()
+	return s.syncDir()
 }
 
-// Open returns a reader of a blob and its size. The reader verifies: if the blob changed, the last
-// read returns ErrCorrupt in place of the last bytes, so that nobody gets all of it, and the blob
-// is taken out of the store. A reader that is open outlives Delete.
+// Open returns a verifying reader for a blob, and its size. If the blob is corrupt, it is quarantined and the last read
+// returns ErrCorrupt instead of the final bytes, so no caller receives a complete corrupt copy. The reader remains
+// valid after Delete.
 func (s *Store) Open(d perigee.Digest) (io.ReadCloser, int64, error) {
 	f, size, err := s.open(d)
 	if err != nil {
@@ -116,9 +114,8 @@ func (s *Store) Open(d perigee.Digest) (io.ReadCloser, int64, error) {
 	}{b, f}, size, nil
 }
 
-// Load reads a blob as a bundle. The module is in memory; the files stay on the disk, are verified
-// again each time they are read, and can be read after Delete. The disk space of a deleted blob is
-// free once its last Bundle is garbage.
+// Load opens a blob as a Bundle. The module is read into memory. The files stay on disk, are verified on every read and
+// remain readable after Delete. A deleted blob's disk space is freed when its last Bundle is garbage-collected.
 func (s *Store) Load(d perigee.Digest) (*Bundle, error) {
 	f, size, err := s.open(d)
 	if err != nil {
@@ -134,13 +131,13 @@ func (s *Store) Load(d perigee.Digest) (*Bundle, error) {
 
 func (s *Store) load(d perigee.Digest, f vfs.File, size int64) (*Bundle, error) {
 	corrupt := func() error { return s.quarantine(d, f) }
-	h, blocks := digest.New(), new(sums)
+	h, blocks := digest.New(), new(blockSums)
 	r := io.TeeReader(bufio.NewReaderSize(f, int(min(size, 128<<10))), io.MultiWriter(h, blocks))
 	scan := newScanner(r, Limits{})
 	scanErr := scan.scan()
-	// Whether the disk or the author is to blame, only the digest of all of it tells.
+	// Hash the rest too: only the full digest distinguishes disk corruption from a malformed archive.
 	switch _, err := io.Copy(io.Discard, r); {
-	case isRot(err) || isRot(scanErr):
+	case isMediaError(err) || isMediaError(scanErr):
 		return nil, corrupt()
 	case err != nil:
 		return nil, fmt.Errorf("load bundle %s: %w", d, err)
@@ -150,7 +147,7 @@ func (s *Store) load(d perigee.Digest, f vfs.File, size int64) (*Bundle, error) 
 		return nil, fmt.Errorf("load bundle %s: %w", d, scanErr)
 	}
 	blocks.close()
-	content := &guard{r: f, size: size, sums: blocks.done, corrupt: corrupt}
+	content := &checkedReader{r: f, size: size, blockSums: blocks.done, corrupt: corrupt}
 	wasm := make([]byte, scan.wasmSize)
 	if _, err := content.ReadAt(wasm, blockSize); err != nil {
 		return nil, fmt.Errorf("load bundle %s: %w", d, err)
@@ -164,12 +161,12 @@ func (s *Store) Has(d perigee.Digest) bool {
 	return err == nil && info.Mode().IsRegular()
 }
 
-// Delete removes a blob. Removing one that is not there is no error.
+// Delete removes a blob. It succeeds if the blob does not exist.
 func (s *Store) Delete(d perigee.Digest) error {
 	if err := s.fs.Remove(s.blob(d)); err != nil && !vfs.NotExist(err) {
 		return fmt.Errorf("delete bundle %s: %w", d, err)
 	}
-	if err := s.syncNames(); err != nil {
+	if err := s.syncDir(); err != nil {
 		return fmt.Errorf("delete bundle %s: %w", d, err)
 	}
 	return nil
@@ -184,7 +181,7 @@ func (s *Store) List() ([]perigee.Digest, error) {
 	var list []perigee.Digest
 	for _, e := range entries {
 		d, err := perigee.ParseDigest("b3:" + e.Name())
-		if err == nil && e.Name() == name(d) && e.Type().IsRegular() { // else one of the directories, or not ours
+		if err == nil && e.Name() == name(d) && e.Type().IsRegular() { // skip subdirectories and unrelated files
 			list = append(list, d)
 		}
 	}
@@ -207,8 +204,8 @@ func (s *Store) open(d perigee.Digest) (vfs.File, int64, error) {
 	return f, info.Size(), nil
 }
 
-// quarantine takes the blob that f reads out of the store, and returns ErrCorrupt. It keeps the
-// first few for the operator. If the store has another file for d by now, that one stays.
+// quarantine removes the blob open as f from the store and returns ErrCorrupt. Up to maxCorrupt blobs are kept for
+// inspection. If d has since been replaced by another file, that file is left alone.
 func (s *Store) quarantine(d perigee.Digest, f vfs.File) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -216,17 +213,17 @@ func (s *Store) quarantine(d perigee.Digest, f vfs.File) error {
 	bad, statErr := f.Stat()
 	now, nowErr := s.fs.Stat(s.blob(d))
 	if statErr != nil || nowErr != nil || !vfs.SameFile(bad, now) {
-		return err // gone already
+		return err // already removed or replaced
 	}
 	move := func() error { return s.fs.Remove(s.blob(d)) }
 	if kept, readErr := s.fs.ReadDir(s.path(corruptDir)); readErr == nil && len(kept) < maxCorrupt {
 		move = func() error { return s.fs.Rename(s.blob(d), s.path(corruptDir, name(d))) }
 	}
-	return errors.Join(err, move(), s.syncNames())
+	return errors.Join(err, move(), s.syncDir())
 }
 
-// syncNames makes what came to the store and what went last.
-func (s *Store) syncNames() error { return s.fs.SyncDir(s.dir) }
+// syncDir fsyncs the store directory so that renames and deletions survive a crash.
+func (s *Store) syncDir() error { return s.fs.SyncDir(s.dir) }
 
 func (s *Store) path(elem ...string) string {
 	return filepath.Join(append([]string{s.dir}, elem...)...)

@@ -118,9 +118,9 @@ func TestStorePutRefuses(t *testing.T) {
 		{"too few bytes", t.Context(), d, size, bytes.NewReader(b[:len(b)-1]), "ended after", io.ErrUnexpectedEOF},
 		{"too many bytes", t.Context(), d, size, io.MultiReader(bytes.NewReader(b), strings.NewReader("x")), "has more than", nil},
 		{"other size announced", t.Context(), d, size + 1, bytes.NewReader(b), "ended after", io.ErrUnexpectedEOF},
-		{"no size", t.Context(), d, 0, bytes.NewReader(b), "is not that of a bundle", nil},
-		{"negative size", t.Context(), d, -1, bytes.NewReader(b), "is not that of a bundle", nil},
-		{"huge size", t.Context(), d, 1 << 40, bytes.NewReader(b), "is not that of a bundle", nil},
+		{"no size", t.Context(), d, 0, bytes.NewReader(b), "invalid bundle size", nil},
+		{"negative size", t.Context(), d, -1, bytes.NewReader(b), "invalid bundle size", nil},
+		{"huge size", t.Context(), d, 1 << 40, bytes.NewReader(b), "invalid bundle size", nil},
 		{"context ended", ended, d, size, bytes.NewReader(b), "shutdown", shutdown},
 		{"source fails", t.Context(), d, size, io.MultiReader(bytes.NewReader(b[:100]), iotest.ErrReader(broken)), "broken", broken},
 	} {
@@ -224,14 +224,14 @@ func TestStoreNoticesRot(t *testing.T) {
 // TestStoreNoticesRotLater damages a blob after it was loaded.
 func TestStoreNoticesRotLater(t *testing.T) {
 	s := open(t, t.TempDir())
-	big := strings.Repeat("0123456789abcdef", 10*guardBlock/16)
+	big := strings.Repeat("0123456789abcdef", 10*checksumBlock/16)
 	b := archive(module, entry{"files/big", big}, entry{"files/small", "s"})
 	d := put(t, s, b)
 	loaded, err := s.Load(d)
 	if err != nil {
 		t.Fatal(err)
 	}
-	damage(t, s, d, 5*guardBlock+100)
+	damage(t, s, d, 5*checksumBlock+100)
 	f, err := loaded.Files.Open("big")
 	if err != nil {
 		t.Fatal(err)
@@ -292,7 +292,7 @@ func (badSector) ReadAt([]byte, int64) (int, error) {
 
 func TestUnreadableIsRot(t *testing.T) {
 	corrupt := func() error { return ErrCorrupt }
-	g := &guard{r: badSector{}, size: 10, sums: []uint32{0}, corrupt: corrupt}
+	g := &checkedReader{r: badSector{}, size: 10, blockSums: []uint32{0}, corrupt: corrupt}
 	if n, err := g.ReadAt(make([]byte, 10), 0); n != 0 || !errors.Is(err, ErrCorrupt) {
 		t.Errorf("guard: %d, %v", n, err)
 	}
@@ -311,19 +311,19 @@ func TestUnreadableIsRot(t *testing.T) {
 
 // TestGuard compares reads at all kinds of offsets with the source.
 func TestGuard(t *testing.T) {
-	for _, size := range []int{1, guardBlock - 1, guardBlock, guardBlock + 1, 3*guardBlock + 7} {
+	for _, size := range []int{1, checksumBlock - 1, checksumBlock, checksumBlock + 1, 3*checksumBlock + 7} {
 		src := bytes.Repeat([]byte("0123456789"), size/10+1)[:size]
-		var blocks sums
+		var blocks blockSums
 		for rest := src; len(rest) > 0; rest = rest[min(len(rest), 1000):] {
 			blocks.Write(rest[:min(len(rest), 1000)])
 		}
 		blocks.close()
-		g := &guard{r: bytes.NewReader(src), size: int64(size), sums: blocks.done, corrupt: func() error { return ErrCorrupt }}
+		g := &checkedReader{r: bytes.NewReader(src), size: int64(size), blockSums: blocks.done, corrupt: func() error { return ErrCorrupt }}
 		if err := iotest.TestReader(io.NewSectionReader(g, 0, int64(size)), src); err != nil {
 			t.Errorf("size %d: %v", size, err)
 		}
-		for _, at := range []int{0, size / 2, size - 1, guardBlock - 1, guardBlock, size, size + 5} {
-			for _, n := range []int{0, 1, 100, guardBlock, size + 1} {
+		for _, at := range []int{0, size / 2, size - 1, checksumBlock - 1, checksumBlock, size, size + 5} {
+			for _, n := range []int{0, 1, 100, checksumBlock, size + 1} {
 				got, want := make([]byte, n), make([]byte, n)
 				gotN, gotErr := g.ReadAt(got, int64(at))
 				wantN, wantErr := bytes.NewReader(src).ReadAt(want, int64(at))

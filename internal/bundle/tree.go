@@ -11,14 +11,13 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-const maxDepth = 32 // directories above a file
+const maxDepth = 32 // maximum directory nesting
 
-// tree is the directory of an archive's files. It refuses what must not be in one, for the writer
-// and the reader alike.
+// tree is an archive's directory tree. It enforces the same path rules and limits for packing and for reading.
 type tree struct {
 	limits  Limits
 	nodes   map[string]*node  // by path; "." is the root
-	folded  map[string]string // path without case -> path
+	folded  map[string]string // original path by case-folded path
 	last    string            // path added last
 	entries int
 	total   perigee.Bytes
@@ -31,7 +30,7 @@ type node struct {
 	offset   int64 // where the contents begin in the archive
 	size     int64
 	digest   perigee.Digest // the digest of the contents, once they were read
-	children []*node        // what a directory has, sorted by name once the tree is complete
+	children []*node        // directory entries, sorted by name in finish
 }
 
 func newTree(l Limits) *tree {
@@ -42,17 +41,17 @@ func newTree(l Limits) *tree {
 	}
 }
 
-// add puts a file into the tree. Files must come in the order of their paths' bytes.
+// add inserts a file. Paths must be added in bytewise order.
 func (t *tree) add(path string, offset, size int64) error {
 	if err := checkFilePath(path); err != nil {
 		return err
 	}
 	if path <= t.last {
-		return fmt.Errorf("the path is not greater than %s before it: files must be sorted, each once", quote(t.last))
+		return fmt.Errorf("the path does not sort after the preceding %s: files must be sorted and unique", quote(t.last))
 	}
 	t.last = path
 	if t.total += perigee.Bytes(size); t.total > t.limits.Files {
-		return fmt.Errorf("the files have more than %s together, the most that is allowed", t.limits.Files)
+		return fmt.Errorf("the total size of the files exceeds the limit of %s", t.limits.Files)
 	}
 	parent := t.nodes["."]
 	for i, c := range path {
@@ -69,13 +68,13 @@ func (t *tree) add(path string, offset, size int64) error {
 	return err
 }
 
-// enter returns the directory at a path, which it makes if need be.
+// enter returns the directory at path, creating it if needed.
 func (t *tree) enter(parent *node, path string) (*node, error) {
 	switch n := t.nodes[path]; {
 	case n == nil:
 		return t.insert(parent, path, &node{dir: true})
 	case !n.dir:
-		return nil, fmt.Errorf("%s is a file and a directory at once", quote(path))
+		return nil, fmt.Errorf("%s is both a file and a directory", quote(path))
 	default:
 		return n, nil
 	}
@@ -104,15 +103,15 @@ func (t *tree) finish() {
 	t.folded = nil
 }
 
-// checkFilePath reports why a path can't be that of a file in an archive.
+// checkFilePath validates the path of a file in an archive.
 func checkFilePath(s string) error {
 	switch {
 	case len(s) > maxPath:
 		return fmt.Errorf("the path has %d bytes: use at most %d", len(s), maxPath)
-	case !utf8.ValidString(s) || strings.ContainsFunc(s, isOdd):
+	case !utf8.ValidString(s) || strings.ContainsFunc(s, isInvalidPathRune):
 		return fmt.Errorf("the path contains a backslash, an unprintable character or bytes that are not UTF-8: rename it")
 	case !fs.ValidPath(s) || s == ".":
-		return fmt.Errorf("the path is not a plain relative path: no '..', no '.', no empty segment, no '/' before or behind it")
+		return fmt.Errorf("the path is not a plain relative path: it must not have '..', '.', an empty segment, or a leading or trailing '/'")
 	case strings.Count(s, "/") > maxDepth:
 		return fmt.Errorf("the path has more than %d directories: use fewer", maxDepth)
 	}
