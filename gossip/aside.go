@@ -13,14 +13,14 @@ import (
 	"github.com/perigee-edge/perigee/internal/vfs"
 )
 
-// A record is read by every node, so one that breaks its reader would break them all. It is tried where it
-// comes in first: folded, and read as the node reads it (Config.Read), before anybody else hears of it. One
-// that makes the reader panic is set aside: out of the set, so that it is passed on to nobody, and kept in
-// the log and, for a person to look at, in aside/. One that ends the process is told by what the file
-// reading.json says at the next start, see reading. Records are not rolled out in stages like revisions: their harm
-// shows when they are read, not in time, and all nodes of a release read alike.
+// Every node processes every record, so a record that triggers a crash could take down the whole cluster. The first
+// node to receive a record therefore reduces it and passes the result to Config.Read before replicating it. A record
+// that causes a panic is quarantined: it is left out of the set and never replicated, but stays in the log and is
+// copied to aside/ for inspection. A record that kills the process is detected at the next start; see crashMarker.
+// Unlike revisions, records need no staged rollout, because they fail immediately and in the same way on all nodes of a
+// release.
 
-// Aside is a record that is kept without being read.
+// Aside describes a quarantined record, which is stored but not processed.
 type Aside struct {
 	Record perigee.Digest `json:"record"`
 	Why    string         `json:"why"`
@@ -28,8 +28,8 @@ type Aside struct {
 	raw []byte
 }
 
-// add puts entries into the set and folds it. Those that break the reader are found by halves and set aside; the
-// others are returned.
+// add inserts entries, reduces the set and returns the entries that it accepted. Entries that cause a panic are found
+// by bisection and quarantined.
 func (c *Core) add(entries []*entry) (good []*entry) {
 	if len(entries) == 0 {
 		return nil
@@ -40,66 +40,66 @@ func (c *Core) add(entries []*entry) (good []*entry) {
 		for _, e := range entries {
 			c.clock.observe(e.rec.HLC)
 		}
-		c.welcome(entries)
+		c.invalidateObsolete(entries)
 		return entries
 	case len(entries) == 1:
-		c.setAside(entries[0].id, entries[0].raw, fmt.Sprint(why))
+		c.quarantine(entries[0].id, entries[0].raw, fmt.Sprint(why))
 		return nil
 	}
 	half := len(entries) / 2
 	return slices.Concat(c.add(entries[:half]), c.add(entries[half:]))
 }
 
-// tryAdd does so with all or none, and returns what a reader panicked with.
+// tryAdd adds all entries or, if processing panics, adds none and returns the panic value.
 func (c *Core) tryAdd(entries []*entry) (why any) {
-	c.thawFor(entries)
-	fold := c.fold
+	c.unarchiveIfNeeded(entries)
+	fold := c.state
 	defer func() {
 		if why = recover(); why != nil {
-			c.set, c.fold = c.set.without(entries), fold
+			c.set, c.state = c.set.without(entries), fold
 		}
 	}()
 	c.set.add(entries...)
-	c.refold(entries)
+	c.updateState(entries)
 	return nil
 }
 
-func (c *Core) setAside(id perigee.Digest, raw []byte, why string) {
-	if len(c.aside) >= maxRemembered {
-		return // it is asked for again, and tried again
+func (c *Core) quarantine(id perigee.Digest, raw []byte, why string) {
+	if len(c.quarantined) >= maxRemembered {
+		return // the record will be fetched and tried again
 	}
 	a := Aside{id, why, raw}
-	c.aside[id] = a
+	c.quarantined[id] = a
 	c.out.Aside = append(c.out.Aside, a)
 }
 
-// settled reports whether a record that is not in the set need not be fetched.
-func (c *Core) settled(id perigee.Digest) bool {
-	_, aside := c.aside[id]
-	return aside || c.outlived[id] || c.pending.has(id)
+// skipFetch reports whether a missing record is quarantined, obsolete or pending, and so need not be fetched.
+func (c *Core) skipFetch(id perigee.Digest) bool {
+	_, aside := c.quarantined[id]
+	return aside || c.obsolete[id] || c.pending.has(id)
 }
 
-// asideErr refuses what is set aside; nil = it is not.
-func (c *Core) asideErr(id perigee.Digest) *RefusedError {
-	a, ok := c.aside[id]
+// quarantineErr returns an error if the record is quarantined.
+func (c *Core) quarantineErr(id perigee.Digest) *RefusedError {
+	a, ok := c.quarantined[id]
 	if !ok {
 		return nil
 	}
-	return refuse(RuleShape, "reading the record breaks this release, so %s keeps it without effect and passes it on to nobody: sign another, and report this (%s)", c.self, a.Why).of(id)
+	return refuse(RuleShape, "this release crashes when it processes the record, so %s quarantined it and will not apply or replicate it: submit a new record and report this bug (%s)", c.self, a.Why).withRecord(id)
 }
 
-// admits is authority.admits, for records that may break it.
+// admits calls authority.admits and converts a panic into a rejection.
 func admits(auth *authority, e *entry) (err *RefusedError) {
 	defer func() {
 		if r := recover(); r != nil {
-			err = refuse(RuleShape, "reading the record broke the reader: %v", r).of(e.id)
+			err = refuse(RuleShape, "panic while processing the record: %v", r).withRecord(e.id)
 		}
 	}()
 	return auth.admits(e)
 }
 
-// without returns a set without some entries.
-func (s *set) without(bad []*entry) *set {
+// without returns a copy of the set that omits the given entries.
+func (s *recordSet) without(bad []*entry) *recordSet {
 	var rest []*entry
 	for _, e := range s.byID {
 		if !slices.Contains(bad, e) {
@@ -108,47 +108,47 @@ func (s *set) without(bad []*entry) *set {
 	}
 	slices.SortFunc(rest, compareEntries)
 	out := newSet()
-	out.history, out.lately, out.ends = s.history, s.lately, s.ends
-	out.adopt(s.logins)
+	out.history, out.maxPurges, out.collectOrphans = s.history, s.maxPurges, s.collectOrphans
+	out.attachArchive(s.logins)
 	out.add(rest...)
 	return out
 }
 
-// Asides returns the records that are set aside, sorted.
+// Asides returns the quarantined records, sorted by ID.
 func (g *Gossip) Asides() []Aside {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return slices.SortedFunc(maps.Values(g.core.aside), func(a, b Aside) int { return compareDigests(a.Record, b.Record) })
+	return slices.SortedFunc(maps.Values(g.core.quarantined), func(a, b Aside) int { return compareDigests(a.Record, b.Record) })
 }
 
 const (
-	asideDir     = "aside"
-	readingName  = "reading.json"
-	readingMax   = 1 << 20
-	readerDeaths = 2 // deaths while one record was read, after which it is not read any more
+	quarantineDir = "aside"
+	markerName    = "reading.json"
+	maxMarkerSize = 1 << 20
+	maxCrashes    = 2 // a record is quarantined after this many crashes
 )
 
-// reading is what the process is about to read, on disk while it does, so that the next one knows what it may
-// have died of. It is not synced: what it guards against is the death of a process. Batches that were being
-// read at a death are read last by the next start, one by one, and a record that is there at a second
-// death is skipped from then on, by this release. The end of a machine is nobody's doing, and does not count.
-type reading struct {
-	Records []string       `json:"records,omitempty"` // being read
-	Deaths  map[string]int `json:"deaths,omitempty"`  // with them
-	Release string         `json:"release"`           // the release that died
-	Boot    string         `json:"boot"`              // when the machine started; "" = not known: nothing is noted
+// crashMarker is a file that lists the records being processed, so that the next process knows which ones may have
+// caused a crash. It is not fsynced, because it only has to survive a process exit. After a crash, the listed records
+// are processed last and one at a time. This release permanently skips a record that is involved in a second crash. A
+// reboot of the machine does not count as a crash.
+type crashMarker struct {
+	Records []string       `json:"records,omitempty"` // IDs of the records being processed
+	Deaths  map[string]int `json:"deaths,omitempty"`  // crash count by record ID
+	Release string         `json:"release"`           // the release that crashed
+	Boot    string         `json:"boot"`              // the machine's boot ID; empty disables crash tracking
 
 	fs   vfs.FS
 	name string
 }
 
-// openReading reads what the last process left, and counts its death.
-func openReading(fsys vfs.FS, dir, release, boot string) *reading {
-	r := &reading{}
-	name := filepath.Join(dir, readingName)
-	b, err := vfs.ReadFile(fsys, name, readingMax)
+// openCrashMarker loads the previous process's marker and counts a crash for each record that it lists.
+func openCrashMarker(fsys vfs.FS, dir, release, boot string) *crashMarker {
+	r := &crashMarker{}
+	name := filepath.Join(dir, markerName)
+	b, err := vfs.ReadFile(fsys, name, maxMarkerSize)
 	if err != nil || json.Unmarshal(b, r) != nil || r.Release != release {
-		*r = reading{Release: release}
+		*r = crashMarker{Release: release}
 	}
 	r.fs, r.name = fsys, name
 	if r.Deaths == nil {
@@ -159,7 +159,7 @@ func openReading(fsys vfs.FS, dir, release, boot string) *reading {
 			r.Deaths[id]++
 		}
 	} else {
-		maps.DeleteFunc(r.Deaths, func(_ string, n int) bool { return n < readerDeaths })
+		maps.DeleteFunc(r.Deaths, func(_ string, n int) bool { return n < maxCrashes })
 	}
 	r.Records, r.Boot = nil, boot
 	if len(r.Deaths) > 0 {
@@ -168,14 +168,14 @@ func openReading(fsys vfs.FS, dir, release, boot string) *reading {
 	return r
 }
 
-// suspect reports whether the process died with a record; skip, that it is not to be read again.
-func (r *reading) suspect(id perigee.Digest) (suspect, skip bool) {
+// suspect reports whether a record was involved in a crash, and whether it has reached maxCrashes and must be skipped.
+func (r *crashMarker) suspect(id perigee.Digest) (suspect, skip bool) {
 	n := r.Deaths[hex.EncodeToString(id[:])]
-	return n > 0, n >= readerDeaths
+	return n > 0, n >= maxCrashes
 }
 
-// hold takes the suspects out of what the log has.
-func (r *reading) hold(raws [][]byte) (rest, held [][]byte) {
+// splitSuspects separates the records that were involved in a crash from the rest.
+func (r *crashMarker) splitSuspects(raws [][]byte) (rest, held [][]byte) {
 	if len(r.Deaths) == 0 {
 		return raws, nil
 	}
@@ -189,8 +189,8 @@ func (r *reading) hold(raws [][]byte) (rest, held [][]byte) {
 	return rest, held
 }
 
-// begin notes what is about to be read. What can't be noted is read all the same.
-func (r *reading) begin(raws [][]byte) {
+// begin saves the IDs of the records about to be processed. Processing continues even if the marker cannot be written.
+func (r *crashMarker) begin(raws [][]byte) {
 	if r.Boot == "" {
 		return
 	}
@@ -202,8 +202,8 @@ func (r *reading) begin(raws [][]byte) {
 	r.save()
 }
 
-// end notes that the process lives. A record that was read alone is cleared of its death.
-func (r *reading) end() {
+// end clears the marker after successful processing. If a single record was processed, its crash count is reset.
+func (r *crashMarker) end() {
 	if r.Boot == "" {
 		return
 	}
@@ -218,10 +218,10 @@ func (r *reading) end() {
 	r.save()
 }
 
-func (r *reading) save() {
+func (r *crashMarker) save() {
 	b, err := json.Marshal(r)
 	if err != nil {
-		return // texts and numbers: can't fail
+		return // encoding strings and numbers cannot fail
 	}
 	if f, err := r.fs.Create(r.name); err == nil {
 		_, _ = f.Write(b)
@@ -229,28 +229,28 @@ func (r *reading) save() {
 	}
 }
 
-// readSuspects reads what the last process may have died of, one by one.
+// readSuspects processes, one at a time, the records that may have crashed the previous process.
 func (g *Gossip) readSuspects(raws [][]byte) {
 	for _, raw := range raws {
 		id := record.ID(raw)
-		if _, skip := g.disk.reading.suspect(id); skip {
-			g.core.setAside(id, raw, fmt.Sprintf("the node died %d times while it read it", readerDeaths))
+		if _, skip := g.disk.marker.suspect(id); skip {
+			g.core.quarantine(id, raw, fmt.Sprintf("the node crashed %d times while processing the record", maxCrashes))
 			continue
 		}
-		g.disk.reading.begin([][]byte{raw})
-		g.opaque = append(g.opaque, g.core.read(raw)...)
-		g.disk.reading.end()
+		g.disk.marker.begin([][]byte{raw})
+		g.opaque = append(g.opaque, g.core.loadRecord(raw)...)
+		g.disk.marker.end()
 	}
 }
 
-// keepAside tells of a record that was set aside, and keeps it for a person to look at.
-func (g *Gossip) keepAside(a Aside) {
+// saveQuarantined logs a quarantined record and writes it to a file for inspection.
+func (g *Gossip) saveQuarantined(a Aside) {
 	g.metrics.Aside.Inc()
-	dir := filepath.Join(g.conf.Dir, asideDir)
+	dir := filepath.Join(g.conf.Dir, quarantineDir)
 	name := filepath.Join(dir, hex.EncodeToString(a.Record[:])+".rec")
 	err := g.conf.FS.MkdirAll(dir)
 	if err == nil {
 		err = vfs.Replace(g.conf.FS, name, a.raw)
 	}
-	g.logger.Error("record set aside: reading it breaks this release, and it is passed on to nobody", "digest", a.Record, "file", name, "why", a.Why, "err", err)
+	g.logger.Error("record quarantined because it crashes this release; it will not be replicated", "digest", a.Record, "file", name, "why", a.Why, "err", err)
 }

@@ -33,7 +33,7 @@ func TestPoisonedRecord(t *testing.T) {
 	poisonRev, poisonPtr := w.deploy("operator", manifest("poison"))
 	first := nodes[0]
 	_, err := first.Submit(t.Context(), poisonRev, poisonPtr)
-	if RuleOf(err) != RuleShape || !strings.Contains(err.Error(), "passes it on to nobody") {
+	if RuleOf(err) != RuleShape || !strings.Contains(err.Error(), "will not apply or replicate it") {
 		t.Fatalf("the poison was taken: %v", err)
 	}
 	if _, err := first.Submit(t.Context(), poisonRev); RuleOf(err) != RuleShape {

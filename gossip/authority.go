@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// An author is a kind of key.
+// author is the role of a key that signs records.
 type author string
 
 const (
@@ -20,9 +20,9 @@ const (
 	anyNode  author = "node"
 )
 
-// mayWrite is the table of rights: which kind of key may write which kind of record. Within its
-// cell a deploy key is further bound by its scope, and a signer to redemptions of its own tokens.
-// The genesis record is in nobody's cell, since a node gets it with its identity and takes no other.
+// mayWrite reports whether a role may write a kind of record. A deploy key is further limited by its scope, and a
+// signer may only redeem tokens assigned to it. No role may write a genesis record: a node receives that with its
+// identity and accepts no other.
 func mayWrite(a author, k record.Kind) bool {
 	switch k {
 	case record.KindToken, record.KindRevoke, record.KindRegion:
@@ -39,7 +39,7 @@ func mayWrite(a author, k record.Kind) bool {
 	return false
 }
 
-// stamp is a place in the order of records.
+// stamp is a position in the total order of records: the timestamp, with the record ID as a tiebreaker.
 type stamp struct {
 	hlc record.HLC
 	id  perigee.Digest
@@ -55,59 +55,57 @@ func (s stamp) before(e *entry) bool {
 	return s.hlc < e.rec.HLC || s.hlc == e.rec.HLC && compareDigests(s.id, e.id) < 0
 }
 
-// before reports whether e comes before a place in the order.
+// before reports whether e sorts before s.
 func (e *entry) before(s stamp) bool { return stampOf(e) != s && !s.before(e) }
 
-// grant is a right that one redemption gave to a key. The key stands here in full, since people
-// choose their keys, and could choose two of the same short name.
+// grant is the permission that a key received by redeeming a token. It stores the full public key, because users choose
+// their keys and could generate two with the same short ID.
 type grant struct {
 	public  ed25519.PublicKey
 	as      author
 	scope   record.Scope
-	inForce bool // false: the redemption has no effect, for example since the token was used before
+	inForce bool // false if the redemption was ineffective, for example because the token was already used
 }
 
-// authority is what the governing records say together: who may write what. It is the result of
-// replaying them in the order of their clocks, so it does not depend on the order of arrival. It is
-// not changed after newAuthority.
+// authority holds the permissions of all keys. It is built by replaying the authorization records in timestamp order,
+// so it does not depend on arrival order. It is immutable after newAuthority.
 //
-// It answers two questions. admits: may this record be kept? That depends only on records being
-// there, never on their absence, so that nodes which hold the same records agree, whatever came
-// first. And allows: does it have an effect? That depends on revocations as well: a record written
-// after its key was revoked is kept, on all nodes alike, and means nothing.
+// The admits method decides whether a record may be stored. It depends only on the presence of other records, never on
+// their absence, so that nodes converge. The allows method decides whether a record is effective, which also depends on
+// revocations. All nodes store and ignore a record written after its key was revoked.
 type authority struct {
-	genesis  *record.Genesis
-	logins   *loginTable               // came before all others that are not settled; its grants and tokens are not below
-	epoch    uint32                    // the present one
-	grants   map[perigee.KeyID][]grant // in the order of redemption, whether or not in force
-	tokens   map[perigee.KeyID]*tokenEntry
-	nodes    map[perigee.NodeID]ed25519.PublicKey
-	keyEnd   map[perigee.KeyID]stamp
-	nodeEnd  map[perigee.NodeID]stamp
-	verdicts map[perigee.Digest]*RefusedError // why governing records have no effect; nil = it has
+	genesis       *record.Genesis
+	logins        *loginTable               // archived old logins; their grants and tokens are not in the maps below
+	epoch         uint32                    // the current epoch
+	grants        map[perigee.KeyID][]grant // in redemption order, including ineffective grants
+	tokens        map[perigee.KeyID]*tokenEntry
+	nodes         map[perigee.NodeID]ed25519.PublicKey
+	keyRevokedAt  map[perigee.KeyID]stamp
+	nodeRevokedAt map[perigee.NodeID]stamp
+	verdicts      map[perigee.Digest]*RefusedError // why each authorization record is ineffective; nil if effective
 }
 
 type tokenEntry struct {
-	entry    *entry // the token record in force; nil if none is
+	entry    *entry // the effective token record, or nil
 	token    *record.Token
-	all      []*entry // in force or not
+	all      []*entry // all records for this token, effective or not
 	redeemed *entry
 }
 
-// newAuthority replays the governing records, which must be sorted, given the settled ones.
+// newAuthority replays sorted authorization records on top of the archived logins.
 func newAuthority(genesis *record.Genesis, governing []*entry, logins *loginTable) *authority {
 	n := len(governing)
 	a := &authority{
 		genesis: genesis, logins: logins,
-		grants: make(map[perigee.KeyID][]grant, n/2), tokens: make(map[perigee.KeyID]*tokenEntry, n/2), // most are of logins
+		grants: make(map[perigee.KeyID][]grant, n/2), tokens: make(map[perigee.KeyID]*tokenEntry, n/2), // two records per login
 		nodes: map[perigee.NodeID]ed25519.PublicKey{}, verdicts: make(map[perigee.Digest]*RefusedError, n),
-		keyEnd: map[perigee.KeyID]stamp{}, nodeEnd: map[perigee.NodeID]stamp{},
+		keyRevokedAt: map[perigee.KeyID]stamp{}, nodeRevokedAt: map[perigee.NodeID]stamp{},
 	}
 	for _, e := range governing {
 		var verdict *RefusedError
 		switch body := e.body.(type) {
 		case *record.Genesis:
-			a.begin(e, body)
+			a.beginEpoch(e, body)
 		case *record.Token:
 			verdict = a.replayToken(e, body)
 		case *record.Redeem:
@@ -124,7 +122,7 @@ func (a *authority) grant(to perigee.KeyID, g grant) {
 	a.grants[to] = append(slices.Clip(a.grantsOf(to)), g)
 }
 
-// grantsOf returns the rights that redemptions gave to a key.
+// grantsOf returns the permissions that a key received by redeeming tokens.
 func (a *authority) grantsOf(key perigee.KeyID) []grant {
 	if list, ok := a.grants[key]; ok {
 		return list
@@ -132,7 +130,7 @@ func (a *authority) grantsOf(key perigee.KeyID) []grant {
 	return a.logins.grants(key)
 }
 
-// tokenOf returns a token by the name of its key; nil = it is not known.
+// tokenOf returns the token with the given key ID, or nil.
 func (a *authority) tokenOf(key perigee.KeyID) *tokenEntry {
 	if t := a.tokens[key]; t != nil {
 		return t
@@ -140,13 +138,13 @@ func (a *authority) tokenOf(key perigee.KeyID) *tokenEntry {
 	return a.logins.token(key)
 }
 
-// begin replays the start of an epoch: whoever could write can, and no node of the epoch before is one of
-// this, so that its name is free. An operator's key stays one when another began the next epoch.
-func (a *authority) begin(e *entry, g *record.Genesis) {
+// beginEpoch replays a genesis record. Users keep their permissions, including earlier operators. Nodes of the previous
+// epoch cease to be members, which frees their names.
+func (a *authority) beginEpoch(e *entry, g *record.Genesis) {
 	a.epoch = e.rec.Epoch
 	a.grant(record.KeyIDOf(g.Operator), grant{public: g.Operator, as: operator, inForce: true})
 	clear(a.nodes)
-	clear(a.nodeEnd)
+	clear(a.nodeRevokedAt)
 }
 
 func (a *authority) replayToken(e *entry, t *record.Token) *RefusedError {
@@ -160,14 +158,14 @@ func (a *authority) replayToken(e *entry, t *record.Token) *RefusedError {
 		return err
 	}
 	if st.entry != nil {
-		return refuse(RuleUsed, "token %s exists already", e.subject)
+		return refuse(RuleUsed, "token %s already exists", e.subject)
 	}
 	st.entry, st.token = e, t
 	return nil
 }
 
 func (a *authority) replayRedeem(e *entry, r *record.Redeem) *RefusedError {
-	verdict := a.judgeRedeem(e, r)
+	verdict := a.checkRedeem(e, r)
 	st := a.tokenOf(r.Token)
 	if st == nil {
 		return verdict
@@ -179,8 +177,8 @@ func (a *authority) replayRedeem(e *entry, r *record.Redeem) *RefusedError {
 			a.bind(r.Node, r.Public)
 		}
 	}
-	// The key becomes known in any case, so that what it signed can be verified, kept, and shown
-	// to have no effect, on every node alike.
+	// Register the key even if the redemption is ineffective, so that every node can verify and store the key's records
+	// and agree that they have no effect.
 	for _, other := range st.all {
 		if !redeems(e, other) {
 			continue
@@ -200,8 +198,8 @@ func (a *authority) replayRedeem(e *entry, r *record.Redeem) *RefusedError {
 	return verdict
 }
 
-// redeems reports whether a redemption fits a token record, apart from questions of time: it is of the same epoch, its
-// signer is the one that the token names, it has a node name if the token wants one, and the bearer's proof is good.
+// redeems reports whether a redemption matches a token record, ignoring timestamps. The epoch and signer must match, a
+// node name must be present exactly for node tokens, and the bearer's proof must be valid.
 func redeems(e, other *entry) bool {
 	r, t := e.body.(*record.Redeem), other.body.(*record.Token)
 	if other.rec.Epoch != e.rec.Epoch || t.Signer != e.signer.ID || (t.Kind == record.TokenNode) != (r.Node != "") {
@@ -219,23 +217,23 @@ func (a *authority) bind(id perigee.NodeID, key ed25519.PublicKey) {
 	}
 }
 
-// judgeRedeem decides whether a redemption has its effect.
-func (a *authority) judgeRedeem(e *entry, r *record.Redeem) *RefusedError {
+// checkRedeem returns the reason a redemption is ineffective, or nil.
+func (a *authority) checkRedeem(e *entry, r *record.Redeem) *RefusedError {
 	if err := a.admits(e); err != nil {
 		return err
 	}
 	st := a.tokenOf(r.Token)
 	if st.entry == nil {
-		return refuse(RuleRevoked, "token %s was written by a key that had no right to: ask an operator for a new one", r.Token)
+		return refuse(RuleRevoked, "token %s was created by a key without permission to create tokens: ask an operator for a new one", r.Token)
 	}
 	t := st.token
 	if !redeems(e, st.entry) {
-		return refuse(RuleRight, "token %s is redeemed by %s only, as a %s token", r.Token, t.Signer, t.Kind)
+		return refuse(RuleRight, "token %s can only be redeemed by %s, as a %s token", r.Token, t.Signer, t.Kind)
 	}
-	if end, ok := a.nodeEnd[e.signer.ID]; ok && end.before(e) {
-		return refuse(RuleRevoked, "node %s was revoked and redeems no tokens", e.signer.ID)
+	if end, ok := a.nodeRevokedAt[e.signer.ID]; ok && end.before(e) {
+		return refuse(RuleRevoked, "node %s was revoked and cannot redeem tokens", e.signer.ID)
 	}
-	if end, ok := a.keyEnd[r.Token]; ok && end.before(e) {
+	if end, ok := a.keyRevokedAt[r.Token]; ok && end.before(e) {
 		return refuse(RuleRevoked, "token %s was revoked: ask an operator for a new one", r.Token)
 	}
 	if at := e.rec.HLC.Time(); !at.Before(t.ExpiresAt()) {
@@ -263,25 +261,24 @@ func (a *authority) replayRevoke(e *entry, r *record.Revoke) *RefusedError {
 		return err
 	}
 	if r.Key != "" {
-		if _, done := a.keyEnd[r.Key]; !done {
-			a.keyEnd[r.Key] = stampOf(e)
+		if _, done := a.keyRevokedAt[r.Key]; !done {
+			a.keyRevokedAt[r.Key] = stampOf(e)
 		}
 		return nil
 	}
-	if _, done := a.nodeEnd[r.Node]; !done {
-		a.nodeEnd[r.Node] = stampOf(e)
+	if _, done := a.nodeRevokedAt[r.Node]; !done {
+		a.nodeRevokedAt[r.Node] = stampOf(e)
 	}
 	return nil
 }
 
-// admits reports whether the record may be kept: a known key made its signature, and that key was
-// at some time given the right to write such a record. RuleAuthor means that the key is unknown
-// so far, which a record that is still on its way may change. The first success notes in the entry
-// whose signature it is; until then the entry must belong to one goroutine.
+// admits checks whether a record may be stored: it must be signed by a known key that was at some time permitted to
+// write it. RuleAuthor means that the key is unknown, which may change when more records arrive. The first successful
+// check caches the author in the entry; until then, the entry must not be shared between goroutines.
 func (a *authority) admits(e *entry) *RefusedError {
 	switch body := e.body.(type) {
 	case *record.Genesis:
-		return nil // parse took no other than the configured one
+		return nil // parse accepts only the configured genesis record
 	case *record.Redeem:
 		return a.admitsRedeem(e, body)
 	case *record.Web, *record.Home:
@@ -292,18 +289,18 @@ func (a *authority) admits(e *entry) *RefusedError {
 		return refuse(RuleAuthor, "key %s is not known to this cluster: log in with a token, or retry in a few seconds if you just did", e.rec.Key)
 	}
 	for i := 0; e.author == nil && i < len(known); i++ {
-		if e.sealed && sole(known) || e.rec.Verify(known[i].public) == nil {
+		if e.sealed && singleKey(known) || e.rec.Verify(known[i].public) == nil {
 			e.author = known[i].public
 		}
 	}
 	if e.author == nil {
 		return refuse(RuleSignature, "key %s did not sign this %s record, or it was changed since", e.rec.Key, e.rec.Kind)
 	}
-	return may(known, e, false)
+	return checkGrants(known, e, false)
 }
 
-// sole reports whether all grants of a key's name are those of one key.
-func sole(grants []grant) bool {
+// singleKey reports whether all grants have the same public key, that is, whether the key ID has no collision.
+func singleKey(grants []grant) bool {
 	return !slices.ContainsFunc(grants, func(g grant) bool { return !g.public.Equal(grants[0].public) })
 }
 
@@ -313,47 +310,47 @@ func (a *authority) admitsRedeem(e *entry, r *record.Redeem) *RefusedError {
 	}
 	e.author = e.signerKey
 	if !e.signer.HasRole(perigee.RoleSigner) || !mayWrite(signer, e.rec.Kind) {
-		return refuse(RuleRight, "node %s has no signer role and redeems no tokens", e.signer.ID)
+		return refuse(RuleRight, "node %s has no signer role and cannot redeem tokens", e.signer.ID)
 	}
 	st := a.tokenOf(r.Token)
 	if st == nil {
-		return refuse(RuleAuthor, "token %s is not known here, or not yet", r.Token)
+		return refuse(RuleAuthor, "token %s is unknown to this node; it may not have replicated yet", r.Token)
 	}
 	if !slices.ContainsFunc(st.all, func(other *entry) bool { return redeems(e, other) }) {
 		t := st.all[0].body.(*record.Token)
-		return refuse(RuleRight, "the redemption of token %s by node %s for node %q does not fit: it is a %s token, redeemed by %s only, and its bearer must have signed for the key",
+		return refuse(RuleRight, "the redemption of token %s by node %s for node %q is invalid: this %s token can only be redeemed by %s, and the bearer must sign the new key",
 			r.Token, e.signer.ID, r.Node, t.Kind, t.Signer)
 	}
 	return nil
 }
 
-// admitsNode is for what a node writes. Certificates are for those whose own certificate says so; that it has state each
-// may say, of itself only, since the record names nobody else.
+// admitsNode checks a record signed by a node. Publishing certificates requires the issuer role. Any node may write a
+// Home record, which can only declare its own signer to be the primary.
 func (a *authority) admitsNode(e *entry) *RefusedError {
 	if e.author == nil && e.rec.Verify(e.signerKey) != nil {
 		return refuse(RuleSignature, "node %s did not sign this record, or it was changed since", e.signer.ID)
 	}
 	e.author = e.signerKey
 	if !mayWrite(anyNode, e.rec.Kind) && !(e.signer.HasRole(perigee.RoleIssuer) && mayWrite(issuer, e.rec.Kind)) {
-		return refuse(RuleRight, "node %s has no issuer role and shares no certificates", e.signer.ID)
+		return refuse(RuleRight, "node %s has no issuer role and cannot publish certificates", e.signer.ID)
 	}
 	return nil
 }
 
-// allowsNode: a node that was revoked before writes nothing.
+// allowsNode rejects a record that a node wrote after it was revoked.
 func (a *authority) allowsNode(e *entry) *RefusedError {
-	end, ok := a.nodeEnd[e.signer.ID]
+	end, ok := a.nodeRevokedAt[e.signer.ID]
 	if !ok || !end.before(e) {
-		end, ok = a.keyEnd[e.rec.Key]
+		end, ok = a.keyRevokedAt[e.rec.Key]
 	}
 	if ok && end.before(e) {
-		return refuse(RuleRevoked, "node %s was revoked and writes no records", e.signer.ID)
+		return refuse(RuleRevoked, "node %s was revoked and cannot write records", e.signer.ID)
 	}
 	return nil
 }
 
-// allows reports whether a record of a person has its effect. While governing records are replayed,
-// it judges by those before them; other records have the effect that all governing records give them.
+// allows returns the reason a record is ineffective, or nil. During replay it considers only the earlier authorization
+// records; afterwards it considers all of them.
 func (a *authority) allows(e *entry) *RefusedError {
 	if err := a.admits(e); err != nil {
 		return err
@@ -361,18 +358,17 @@ func (a *authority) allows(e *entry) *RefusedError {
 	if e.rec.Kind == record.KindWeb || e.rec.Kind == record.KindHome {
 		return a.allowsNode(e)
 	}
-	if err := may(a.grantsOf(e.rec.Key), e, true); err != nil {
+	if err := checkGrants(a.grantsOf(e.rec.Key), e, true); err != nil {
 		return err
 	}
-	if end, ok := a.keyEnd[e.rec.Key]; ok && end.before(e) {
+	if end, ok := a.keyRevokedAt[e.rec.Key]; ok && end.before(e) {
 		return refuse(RuleRevoked, "key %s was revoked at %s: log in with a new token", e.rec.Key, timeText(end.hlc.Time()))
 	}
 	return nil
 }
 
-// may checks the record against the rights of its author; with inForce, against those only that
-// an effective redemption gave.
-func may(grants []grant, e *entry, inForce bool) *RefusedError {
+// checkGrants checks a record against its author's permissions. If inForce is set, only effective grants count.
+func checkGrants(grants []grant, e *entry, inForce bool) *RefusedError {
 	var err *RefusedError
 	for _, g := range grants {
 		switch {
@@ -384,19 +380,19 @@ func may(grants []grant, e *entry, inForce bool) *RefusedError {
 		case g.as == operator:
 			return nil
 		}
-		if err = g.covers(e); err == nil {
+		if err = g.checkScope(e); err == nil {
 			return nil
 		}
 	}
 	if err == nil {
-		err = refuse(RuleRevoked, "key %s has no rights: the token behind it was void; log in with a new one", e.rec.Key)
+		err = refuse(RuleRevoked, "key %s has no permissions because its token was invalid; log in with a new one", e.rec.Key)
 	}
 	return err
 }
 
-// covers checks the function's name and, for a revision, the hosts of its manifest. Whether a pointer of a
-// key for placements keeps the code, allowsLive checks.
-func (g grant) covers(e *entry) *RefusedError {
+// checkScope checks that the grant covers the function name and, for a revision, the manifest. allowsLive separately
+// checks that a placement-only key leaves the code unchanged.
+func (g grant) checkScope(e *entry) *RefusedError {
 	if p, ok := e.body.(*record.Pointer); g.scope.PlacementOnly && (!ok || p.Revision.IsZero()) {
 		return refuse(RuleScope, "key %s may change where functions run (`perigee placement set`), and nothing else: ask an operator for a wider token", e.rec.Key)
 	}
@@ -442,9 +438,9 @@ func (g grant) coversManifest(key perigee.KeyID, m *perigee.Manifest) *RefusedEr
 	return nil
 }
 
-// allowsLive reports whether the pointer's author may make a revision with this manifest live: its
-// scope must cover what the revision claims, whoever wrote it. keeps says why the pointer changes more
-// than the placement.
+// allowsLive checks that the pointer's author may deploy a revision with this manifest. The author's scope must cover
+// the manifest, regardless of who wrote the revision. keeps returns an error if the pointer changes more than the
+// placement.
 func (a *authority) allowsLive(pointer *entry, m *perigee.Manifest, keeps func() *RefusedError) *RefusedError {
 	var err *RefusedError
 	for _, g := range a.grantsOf(pointer.rec.Key) {
@@ -464,7 +460,7 @@ func (a *authority) allowsLive(pointer *entry, m *perigee.Manifest, keeps func()
 	return err
 }
 
-// placesOnly reports whether all that the author of an entry may write are changes of placement.
+// placesOnly reports whether the entry's author is limited to placement changes.
 func (a *authority) placesOnly(e *entry) bool {
 	only := false
 	for _, g := range a.grantsOf(e.rec.Key) {

@@ -14,11 +14,11 @@ import (
 
 // fold returns what a set of records means after taking them in this order, as nodes do: what is
 // not admitted yet waits.
-func (w *world) fold(raws ...[]byte) (*set, *folded) {
+func (w *world) fold(raws ...[]byte) (*recordSet, *reducedState) {
 	w.t.Helper()
 	s := newSet()
 	s.add(w.geneses()...)
-	auth := newAuthority(w.parser().present().Genesis, s.governing, nil)
+	auth := newAuthority(w.parser().currentEpoch().Genesis, s.authRecords, nil)
 	waiting := w.parsed(raws...)
 	for progress := true; progress; {
 		progress = false
@@ -30,8 +30,8 @@ func (w *world) fold(raws ...[]byte) (*set, *folded) {
 			}
 			progress = true
 			s.add(e)
-			if e.governs() {
-				auth = newAuthority(auth.genesis, s.governing, nil)
+			if e.isAuthRecord() {
+				auth = newAuthority(auth.genesis, s.authRecords, nil)
 			}
 		}
 		waiting = left
@@ -40,15 +40,15 @@ func (w *world) fold(raws ...[]byte) (*set, *folded) {
 }
 
 // collected folds a set and takes out of it what is outlived.
-func collected(s *set, auth *authority) *folded {
+func collected(s *recordSet, auth *authority) *reducedState {
 	f := reduce(s, auth, nil, nil)
-	s.remove(f.outlived)
+	s.remove(f.obsolete)
 	f.desired.Digest = s.tree.root
 	return f
 }
 
 // ruleOf returns by which rule a record of the set has no effect, or is not in it.
-func ruleOf(s *set, f *folded, raw []byte, w *world) Rule {
+func ruleOf(s *recordSet, f *reducedState, raw []byte, w *world) Rule {
 	e := s.byID[record.ID(raw)]
 	if e == nil {
 		e = w.parsed(raw)[0]
@@ -57,7 +57,7 @@ func ruleOf(s *set, f *folded, raw []byte, w *world) Rule {
 		}
 		return "not tried"
 	}
-	if err := (judge{f.auth, f.revision, f.pointer}).verdict(e); err != nil {
+	if err := (validator{f.auth, f.revision, f.pointer}).validate(e); err != nil {
 		return err.Rule
 	}
 	return ""

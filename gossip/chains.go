@@ -13,17 +13,17 @@ import (
 	"github.com/perigee-edge/perigee/internal/identity"
 )
 
-// maxSigners bounds the certificate chains that are remembered. A signer has another every two weeks.
+// maxSigners limits the number of cached certificate chains. A signer gets a new chain every two weeks.
 const maxSigners = 4096
 
-// signers remembers who the certificates in records are of, so that one that stands in thousands of records is verified
-// once. It is safe for concurrent use.
-type signers struct {
-	mu    sync.Mutex            // guards the rest
-	known map[string]nodeSigner // by the first certificate of the chain
+// signerCache caches verified certificate chains, so that a chain used in thousands of records is verified once. It is
+// safe for concurrent use.
+type signerCache struct {
+	mu    sync.Mutex            // guards known
+	known map[string]nodeSigner // keyed by leaf certificate
 }
 
-// nodeSigner is what a chain proves at any moment between two others.
+// nodeSigner is the identity proved by a certificate chain, with its validity period.
 type nodeSigner struct {
 	root       *x509.Certificate
 	chain      [][]byte
@@ -32,8 +32,8 @@ type nodeSigner struct {
 	from, till time.Time
 }
 
-// verify returns who signed with a chain at a moment, as its certificates prove.
-func (s *signers) verify(root *x509.Certificate, cluster perigee.ClusterID, chain [][]byte, at time.Time) (nodeSigner, error) {
+// verify checks that chain was valid at the given time and returns the node that it identifies.
+func (s *signerCache) verify(root *x509.Certificate, cluster perigee.ClusterID, chain [][]byte, at time.Time) (nodeSigner, error) {
 	if len(chain) > 0 {
 		s.mu.Lock()
 		known, ok := s.known[string(chain[0])]
@@ -46,14 +46,14 @@ func (s *signers) verify(root *x509.Certificate, cluster perigee.ClusterID, chai
 	if err != nil {
 		return nodeSigner{}, fmt.Errorf("certificate of the signer: %w", err)
 	}
-	if at.Before(leaf.NotBefore) { // nodes of all releases must keep the same records, and the first one heeds this
-		return nodeSigner{}, fmt.Errorf("certificate of the signer %s begins at %s, after the record's stamp %s: correct that node's clock, and it gets another", claims.ID, timeText(leaf.NotBefore), timeText(at))
+	if at.Before(leaf.NotBefore) { // release 0.1.0 enforces this, and all releases must store the same records
+		return nodeSigner{}, fmt.Errorf("certificate of the signer %s is not valid until %s, which is after the record's timestamp %s: correct that node's clock so that it obtains a new certificate", claims.ID, timeText(leaf.NotBefore), timeText(at))
 	}
 	key, ok := leaf.PublicKey.(ed25519.PublicKey)
 	if !ok {
 		return nodeSigner{}, fmt.Errorf("certificate of the signer has a %T, want an Ed25519 key", leaf.PublicKey)
 	}
-	proved := nodeSigner{root: root, chain: chain, claims: claims, key: key, from: root.NotBefore, till: leaf.NotAfter} // the end of a CA does not count
+	proved := nodeSigner{root: root, chain: chain, claims: claims, key: key, from: root.NotBefore, till: leaf.NotAfter} // CA expiry is ignored
 	for _, der := range chain {
 		cert, err := x509.ParseCertificate(der)
 		if err != nil {

@@ -9,7 +9,7 @@ import (
 // TestSigners: a chain that was verified is remembered for as long as all its certificates hold, and under its own root.
 func TestSigners(t *testing.T) {
 	w := newWorld(t)
-	s := &signers{}
+	s := &signerCache{}
 	chain := w.chain(signerClaims("fra-1"))
 	verify := func(at time.Time) error {
 		signed, err := s.verify(w.root.Cert(), w.cluster, chain, at)

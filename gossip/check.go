@@ -9,12 +9,12 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// check parses records that somebody submits and reports the first reason to refuse one of them. It
-// judges them together with what is stored, so that a revision and its pointer can come together.
+// check parses submitted records and returns the first reason to reject one. It validates them together with the stored
+// records, so a revision and its pointer can be submitted in one batch.
 func (c *Core) check(now time.Time, raws [][]byte) (_ []*entry, err error) {
 	defer func() {
 		if r := recover(); r != nil {
-			err = refuse(RuleShape, "reading the records broke the reader: %v", r)
+			err = refuse(RuleShape, "panic while processing the records: %v", r)
 		}
 	}()
 	var entries, unknown []*entry
@@ -24,7 +24,7 @@ func (c *Core) check(now time.Time, raws [][]byte) (_ []*entry, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if err := c.asideErr(e.id); err != nil {
+		if err := c.quarantineErr(e.id); err != nil {
 			return nil, err
 		}
 		if seen[e.id] {
@@ -37,34 +37,34 @@ func (c *Core) check(now time.Time, raws [][]byte) (_ []*entry, err error) {
 		}
 	}
 	for _, e := range unknown {
-		if err := cmp.Or(c.clock.checkStamp(e, now), c.fold.auth.ended(e)); err != nil {
-			return nil, err.of(e.id)
+		if err := cmp.Or(c.clock.checkStamp(e, now), c.state.auth.checkNotRevoked(e)); err != nil {
+			return nil, err.withRecord(e.id)
 		}
 	}
-	j := c.judgeWith(unknown)
+	j := c.validatorWith(unknown)
 	for _, e := range unknown {
-		if err := j.verdict(e); err != nil {
-			return nil, c.explain(j.auth, e, err).of(e.id)
+		if err := j.validate(e); err != nil {
+			return nil, c.explainEarlyTimestamp(j.auth, e, err).withRecord(e.id)
 		}
-		if err := lockout(j.auth, e); err != nil {
-			return nil, err.of(e.id)
+		if err := checkLockout(j.auth, e); err != nil {
+			return nil, err.withRecord(e.id)
 		}
-		if err := displaces(c.fold.auth, j.auth, e); err != nil {
-			return nil, err.of(e.id)
+		if err := checkDisplacement(c.state.auth, j.auth, e); err != nil {
+			return nil, err.withRecord(e.id)
 		}
 	}
 	return entries, nil
 }
 
-// judgeWith returns a judge that knows some more entries than are stored.
-func (c *Core) judgeWith(more []*entry) judge {
-	c.thawFor(more)
-	f := c.fold
-	j := judge{auth: f.auth, pointer: f.pointer}
-	if slices.ContainsFunc(more, (*entry).governs) {
-		governing := slices.Clone(c.set.governing)
+// validatorWith returns a validator for the stored records plus the given entries.
+func (c *Core) validatorWith(more []*entry) validator {
+	c.unarchiveIfNeeded(more)
+	f := c.state
+	j := validator{auth: f.auth, pointer: f.pointer}
+	if slices.ContainsFunc(more, (*entry).isAuthRecord) {
+		governing := slices.Clone(c.set.authRecords)
 		for _, e := range more {
-			if e.governs() {
+			if e.isAuthRecord() {
 				governing = insertSorted(governing, e)
 			}
 		}
@@ -78,26 +78,26 @@ func (c *Core) judgeWith(more []*entry) judge {
 		return f.revision(function, id)
 	}
 	for _, e := range more {
-		if e.rec.Kind == record.KindRevision && j.verdict(e) == nil {
+		if e.rec.Kind == record.KindRevision && j.validate(e) == nil {
 			beside[e.id] = e
 		}
 	}
 	return j
 }
 
-// explain improves the text for a governing record of a key that is known, but only since a later
-// time: rights to change rights begin with the redemption, by the stamps.
-func (c *Core) explain(auth *authority, e *entry, err *RefusedError) *RefusedError {
-	if !e.governs() || err.Rule != RuleAuthor || len(auth.grantsOf(e.rec.Key)) == 0 {
+// explainEarlyTimestamp replaces the "unknown key" error if an authorization record is timestamped before its key's
+// login. The key is known in that case, and the likely cause is clock skew.
+func (c *Core) explainEarlyTimestamp(auth *authority, e *entry, err *RefusedError) *RefusedError {
+	if !e.isAuthRecord() || err.Rule != RuleAuthor || len(auth.grantsOf(e.rec.Key)) == 0 {
 		return err
 	}
-	return refuse(RuleClock, "the record is stamped %s, before key %s had its right: run the command again; if it says the same, correct the clock of the node that you ask (NTP)",
+	return refuse(RuleClock, "the record is stamped %s, before key %s was authorized: run the command again; if the error persists, correct the clock of the node you are connected to (NTP)",
 		timeText(e.rec.HLC.Time()), e.rec.Key)
 }
 
-// displaces refuses a redemption that is stamped before one that is in force, and would take its
-// place: somebody has had the answer already that the other one worked.
-func displaces(before, after *authority, e *entry) *RefusedError {
+// checkDisplacement rejects a redemption whose earlier timestamp would invalidate an effective redemption, because that
+// one has already been acknowledged to a client.
+func checkDisplacement(before, after *authority, e *entry) *RefusedError {
 	if _, ok := e.body.(*record.Redeem); !ok || before == after {
 		return nil
 	}
@@ -109,16 +109,16 @@ func displaces(before, after *authority, e *entry) *RefusedError {
 	return nil
 }
 
-// confirm reports whether stored entries have their effect. They may not, when another record came
-// in between.
-func (c *Core) confirm(entries []*entry) error {
-	j := judge{c.fold.auth, c.fold.revision, c.fold.pointer}
+// confirmEffective checks that newly stored entries are effective. A conflicting record may have arrived while they
+// were being written.
+func (c *Core) confirmEffective(entries []*entry) error {
+	j := validator{c.state.auth, c.state.revision, c.state.pointer}
 	for _, e := range entries {
-		if err := c.asideErr(e.id); err != nil {
+		if err := c.quarantineErr(e.id); err != nil {
 			return err
 		}
-		if err := j.verdict(e); err != nil {
-			return err.of(e.id).adding(" (the record is stored, without effect: another one came first)")
+		if err := j.validate(e); err != nil {
+			return err.withRecord(e.id).withSuffix(" (the record was stored but has no effect because a conflicting record came first)")
 		}
 	}
 	return nil

@@ -11,30 +11,30 @@ import (
 )
 
 const (
-	// maxAhead is how far the stamp of a record that people submit may be ahead of a node's clock. Clocks kept by NTP
-	// differ by a few milliseconds.
+	// maxAhead is how far the timestamp of a submitted record may be ahead of the node's clock. Clocks synchronized by
+	// NTP differ by a few milliseconds.
 	maxAhead = 500 * time.Millisecond
 
-	// maxFuture is how far ahead of its clock a node takes what its peers have; the rest waits. A clock that was ahead
-	// is mostly so by hours. What it stamped is taken at once, so that whatever people write next comes after it, and
-	// a node whose own clock is behind still hears of revocations. Certificates are renewed when half of their 30 days
-	// are left, so that they hold at such a stamp, too.
+	// maxFuture is how far the timestamp of a replicated record may be ahead of the node's clock; later records are
+	// deferred. A wrong clock is usually off by hours. Accepting its records immediately orders subsequent writes after
+	// them, and lets a node with a slow clock still receive revocations. Certificates are renewed with 15 of their 30
+	// days left, so they remain valid at such timestamps.
 	maxFuture = 7 * 24 * time.Hour
 
-	// MaxClockOff is how far a node's clock may be from the median of its peers' before the node takes no
-	// records but revocations, those of its own included.
+	// MaxClockOff is the maximum offset of a node's clock from the median of its peers. Beyond it, the node rejects all
+	// submissions except revocations, including its own records.
 	MaxClockOff = maxAhead
 
-	maxOffsets = 64              // peers whose clocks are remembered
-	offsetLife = 2 * time.Minute // how long a comparison counts; each peer that one talks to is compared several times in it
+	maxOffsets = 64              // maximum number of peers whose clock offsets are tracked
+	offsetLife = 2 * time.Minute // lifetime of an offset sample; active peers are sampled several times within it
 )
 
-// clock is the hybrid logical clock of this node, and what it knows of the clocks of others.
+// clock is this node's hybrid logical clock. It also tracks the clock offsets of peers.
 type clock struct {
-	began   record.HLC                // the cluster, or its last epoch
-	last    record.HLC                // returned or observed
-	held    record.HLC                // observed, in a record
-	offsets map[perigee.NodeID]offset // at the last exchange
+	began   record.HLC                // start of the current epoch
+	last    record.HLC                // latest timestamp issued or observed
+	held    record.HLC                // latest timestamp observed in a record
+	offsets map[perigee.NodeID]offset // latest sample for each peer
 }
 
 // offset is a peer's clock minus ours.
@@ -43,8 +43,8 @@ type offset struct {
 	at time.Time
 }
 
-// now returns a reading after all that were returned or observed before. Those that were returned while this node's
-// clock was ahead, and that no record has, bind nobody once it is right.
+// now returns a timestamp later than any issued or observed so far. The exception is timestamps that were issued while
+// the wall clock was ahead and never used in a record: they are forgotten once the clock is corrected.
 func (c *clock) now(t time.Time) record.HLC {
 	if ahead(c.last, t) > maxAhead && ahead(c.last, c.held.Time()) > maxAhead {
 		c.last = c.held
@@ -53,23 +53,23 @@ func (c *clock) now(t time.Time) record.HLC {
 	return c.last
 }
 
-// present returns the time, which is not before the cluster began: who founded it may have had a clock that was ahead.
-func (c *clock) present(now time.Time) time.Time {
+// clampToEpoch returns now, or the start of the epoch if that is later. The founding node's clock may have been ahead.
+func (c *clock) clampToEpoch(now time.Time) time.Time {
 	if began := c.began.Time(); now.Before(began) {
 		return began
 	}
 	return now
 }
 
-// observe makes later readings come after the stamp of a record.
+// observe advances the clock so that future timestamps are later than h.
 func (c *clock) observe(h record.HLC) {
 	c.last, c.held = max(c.last, h), max(c.held, h)
 }
 
-// compare notes a peer's clock, which it read between our sending and receiving.
-func (c *clock) compare(peer perigee.NodeID, theirs, sent, received time.Time) {
+// sampleOffset records a peer's clock offset. The peer read its clock between sent and received.
+func (c *clock) sampleOffset(peer perigee.NodeID, theirs, sent, received time.Time) {
 	middle := sent.Add(received.Sub(sent) / 2)
-	slack := received.Sub(sent) / 2 // the reading may be off by this much
+	slack := received.Sub(sent) / 2 // measurement uncertainty
 	by := theirs.Sub(middle)
 	switch {
 	case by > slack:
@@ -88,19 +88,19 @@ func (c *clock) compare(peer perigee.NodeID, theirs, sent, received time.Time) {
 	c.offsets[peer] = offset{by, received}
 }
 
-// forget drops what is known of a peer that is gone.
+// forget drops the clock offset of a departed peer.
 func (c *clock) forget(peer perigee.NodeID) {
 	delete(c.offsets, peer)
 }
 
-// age drops comparisons that are old: a peer that went away with a wrong clock binds nobody.
-func (c *clock) age(now time.Time) {
+// expireOffsets drops old samples, so that a departed peer with a wrong clock stops affecting the median.
+func (c *clock) expireOffsets(now time.Time) {
 	maps.DeleteFunc(c.offsets, func(_ perigee.NodeID, o offset) bool { return now.Sub(o.at).Abs() > offsetLife })
 }
 
-// off returns by how much this node's clock differs from the median of all, its own included:
-// positive when it is slow. With one peer nobody can tell who is wrong, and both are off by the difference.
-func (c *clock) off() time.Duration {
+// skew returns this node's offset from the median of all clocks, including its own. It is positive if this node is
+// behind. With a single peer there is no majority, so both nodes report the full difference.
+func (c *clock) skew() time.Duration {
 	all := []time.Duration{0}
 	for _, o := range c.offsets {
 		all = append(all, o.by)
@@ -113,21 +113,22 @@ func (c *clock) off() time.Duration {
 	case high < 0:
 		return high
 	case len(all) == 2:
-		return low + high // one of them is this node's own
+		return low + high // one of the two is this node's own offset, zero
 	}
 	return 0
 }
 
-// known reports whether off says as much as it can: the clocks of two peers were read, or of all if there are fewer.
-func (c *clock) known(peers int) bool { return len(c.offsets) >= min(2, peers) }
+// hasEnoughSamples reports whether the clocks of two peers were sampled, or of all peers if there are fewer.
+func (c *clock) hasEnoughSamples(peers int) bool { return len(c.offsets) >= min(2, peers) }
 
-// checkStamp refuses a record from the future, and any record but a revocation while this node's own clock is off.
-// A record may always follow those that are here: their stamps are ahead of a clock that was corrected.
+// checkStamp rejects a record with a future timestamp, and any record but a revocation while this node's clock is
+// skewed. A timestamp directly after the latest stored record does not count as future, because stored records can be
+// ahead of a corrected clock.
 func (c *clock) checkStamp(e *entry, now time.Time) *RefusedError {
-	if off := c.off(); off.Abs() > MaxClockOff && e.rec.Kind != record.KindRevoke {
+	if off := c.skew(); off.Abs() > MaxClockOff && e.rec.Kind != record.KindRevoke {
 		if len(c.offsets) == 1 {
 			for peer := range c.offsets {
-				return refuse(RuleClock, "this node's clock shows %s and %s's %s, and nobody can tell which is right: correct the wrong one (NTP), then try again; until then both take nothing but revocations",
+				return refuse(RuleClock, "this node's clock shows %s but the clock of %s shows %s, and there is no third node to decide which is right: correct the wrong one (NTP), then try again; until then both nodes accept only revocations",
 					timeText(now), peer, timeText(now.Add(off)))
 			}
 		}
@@ -135,7 +136,7 @@ func (c *clock) checkStamp(e *entry, now time.Time) *RefusedError {
 			timeText(now), off.Round(time.Millisecond))
 	}
 	if h := e.rec.HLC; ahead(h, now) > maxAhead && ahead(h, c.held.Time()) > time.Millisecond {
-		return refuse(RuleClock, "the record is stamped %s, and this node's clock shows %s: run the command again; if it says the same, correct the clock of the node that you ask (NTP)",
+		return refuse(RuleClock, "the record is stamped %s, and this node's clock shows %s: run the command again; if the error persists, correct the clock of the node you are connected to (NTP)",
 			timeText(h.Time()), timeText(now))
 	}
 	return nil

@@ -21,21 +21,21 @@ func TestBadClock(t *testing.T) {
 		return err
 	}
 	now := time.Now()
-	n.core.clock.compare("a-1", now.Add(3*time.Second), now, now)
-	if err := region("aaa"); RuleOf(err) != RuleClock || !strings.Contains(err.Error(), "and a-1's") {
+	n.core.clock.sampleOffset("a-1", now.Add(3*time.Second), now, now)
+	if err := region("aaa"); RuleOf(err) != RuleClock || !strings.Contains(err.Error(), "the clock of a-1") {
 		t.Errorf("with one peer whose clock differs: %v", err)
 	}
 	n.submit(t, w.sign("operator", nil, &record.Revoke{Node: "x-1"}))
-	n.core.clock.compare("b-1", now.Add(3100*time.Millisecond), now, now)
+	n.core.clock.sampleOffset("b-1", now.Add(3100*time.Millisecond), now, now)
 	if err := region("aaa"); RuleOf(err) != RuleClock || !strings.Contains(err.Error(), "differs from its peers' by 3s") {
 		t.Errorf("with two peers who agree: %v", err)
 	}
-	n.core.clock.compare("a-1", now, now, now)
+	n.core.clock.sampleOffset("a-1", now, now, now)
 	if err := region("aaa"); err != nil {
 		t.Errorf("with one of two peers who is wrong: %v", err)
 	}
 	n.core.clock.forget("a-1")
-	n.core.clock.age(now.Add(offsetLife + time.Second))
+	n.core.clock.expireOffsets(now.Add(offsetLife + time.Second))
 	if err := region("bbb"); err != nil {
 		t.Errorf("when the peer whose clock differed was away for long: %v", err)
 	}

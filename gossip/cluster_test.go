@@ -137,7 +137,7 @@ func TestRows(t *testing.T) {
 		nodes[0].SetRow(func(r *perigee.Row) { r.Load.InFlight = 3 })
 		within(t, time.Second, "load", func() bool { return nodes[2].View().Observed.Nodes["fra-1"].Load.InFlight == 3 })
 		before := nodes[2].View().Observed.Nodes["fra-1"].Seq
-		within(t, beat(3)+2*farSpacing, "an unchanged row is repeated", func() bool { return nodes[2].View().Observed.Nodes["fra-1"].Seq > before })
+		within(t, heartbeatInterval(3)+2*farSpacing, "an unchanged row is repeated", func() bool { return nodes[2].View().Observed.Nodes["fra-1"].Seq > before })
 		if self := nodes[0].View().Observed.Nodes["fra-1"]; self.Load.InFlight != 3 || self.State != perigee.NodeAlive {
 			t.Errorf("the node sees itself as %+v", self)
 		}
@@ -221,7 +221,7 @@ func TestForgotten(t *testing.T) {
 		within(t, 20*time.Second, "all see all", func() bool { return allAlive(nodes...) })
 		nodes[3].stop(t)
 		rest := nodes[:3]
-		wait(t.Context(), shownDead-time.Minute)
+		wait(t.Context(), deadNodeRetention-time.Minute)
 		for _, n := range rest {
 			if got := stateOf(n, nodes[3].self); got != perigee.NodeDead {
 				t.Errorf("%s sees %q after nine minutes, want dead", n.self, got)
@@ -417,7 +417,7 @@ func TestAlone(t *testing.T) {
 			t.Errorf("stored on %v, though the other can't store", ack.Stored)
 		}
 		nodes[1].port.serve(http.HandlerFunc(func(rw http.ResponseWriter, _ *http.Request) { // holds nothing, and says so
-			b, _ := encode(&pushTell{})
+			b, _ := encode(&pushResponse{})
 			_, _ = rw.Write(b)
 		}))
 		rev, ptr = w.deploy("operator", manifest("half"))

@@ -7,29 +7,29 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// worth returns the entries that would not be outlived at once beside what is here.
-func (c *Core) worth(entries []*entry) (list []*entry) {
+// filterObsolete returns the entries that would not be garbage-collected immediately if they were added to the set.
+func (c *Core) filterObsolete(entries []*entry) (list []*entry) {
 	if len(entries) == 0 {
 		return nil
 	}
-	some := &set{history: c.set.history, lately: c.set.lately, ends: c.set.ends, purges: map[string][]*entry{}, homes: map[string][]*entry{}, revisions: map[string][]*entry{}, pointers: map[string][]*entry{}, secrets: map[string][]*entry{}, web: map[perigee.WebName][]*entry{}}
+	some := &recordSet{history: c.set.history, maxPurges: c.set.maxPurges, collectOrphans: c.set.collectOrphans, purges: map[string][]*entry{}, homes: map[string][]*entry{}, revisions: map[string][]*entry{}, pointers: map[string][]*entry{}, secrets: map[string][]*entry{}, web: map[perigee.WebName][]*entry{}}
 	for _, e := range entries {
-		some.with(c.set, e)
+		some.insertWithRelated(c.set, e)
 	}
-	gone := outlivedShared(some, c.fold.auth)
-	if c.set.ends {
-		gone = append(gone, endedShared(some, c.set, c.fold.lineages, c.fold.desired.Functions, c.fold.desired.Domain)...)
+	gone := obsoleteShared(some, c.state.auth)
+	if c.set.collectOrphans {
+		gone = append(gone, orphanedShared(some, c.set, c.state.lineages, c.state.desired.Functions, c.state.desired.Domain)...)
 	}
 	for name := range some.pointers {
-		gone = append(gone, newLineage(name, some, c.fold.auth).outlived...)
+		gone = append(gone, newLineage(name, some, c.state.auth).obsolete...)
 	}
 	list = without(entries, gone)
-	c.note(without(entries, list))
+	c.rememberObsolete(without(entries, list))
 	return list
 }
 
-// with puts an entry into a part of a set, together with what it has to do with.
-func (part *set) with(s *set, e *entry) {
+// insertWithRelated inserts e into a partial set, after copying the records on the same subject from s.
+func (part *recordSet) insertWithRelated(s *recordSet, e *entry) {
 	switch body := e.body.(type) {
 	case *record.Region:
 		if part.regions == nil {
@@ -56,31 +56,31 @@ func (part *set) with(s *set, e *entry) {
 	part.insert(e)
 }
 
-// collect takes what a fold of the set found to be outlived out of it.
-func (c *Core) collect(f *folded) {
-	c.set.remove(f.outlived)
-	c.note(f.outlived)
+// collect removes the records that reduce found to be obsolete from the set.
+func (c *Core) collect(f *reducedState) {
+	c.set.remove(f.obsolete)
+	c.rememberObsolete(f.obsolete)
 	f.desired.Digest = c.set.tree.root
-	c.out.Counts.add(f.outlived)
-	c.collected.add(f.outlived)
-	f.outlived = nil
+	c.out.Counts.add(f.obsolete)
+	c.collected.add(f.obsolete)
+	f.obsolete = nil
 }
 
-// note remembers records that are outlived, so that they are not fetched again and again. It is a help, not
-// a promise: what is forgotten is found to be outlived once more.
-func (c *Core) note(gone []*entry) {
-	if len(c.outlived)+len(gone) > maxRemembered {
-		clear(c.outlived)
+// rememberObsolete caches the IDs of obsolete records to avoid fetching them repeatedly. This is only an optimization:
+// an evicted record is found to be obsolete again.
+func (c *Core) rememberObsolete(gone []*entry) {
+	if len(c.obsolete)+len(gone) > maxRemembered {
+		clear(c.obsolete)
 	}
 	for _, e := range gone[:min(len(gone), maxRemembered)] {
-		c.outlived[e.id] = true
+		c.obsolete[e.id] = true
 	}
 }
 
-// welcome forgets what was outlived if there are new pointers, or revisions that give pointers their effect: they
-// may be in conflict with what outlived it, and name it.
-func (c *Core) welcome(entries []*entry) {
+// invalidateObsolete clears the cache of obsolete IDs when pointers or revisions arrive. A new pointer may be a
+// conflicting head that refers to a collected record, and a new revision may make such a pointer effective.
+func (c *Core) invalidateObsolete(entries []*entry) {
 	if slices.ContainsFunc(entries, func(e *entry) bool { return e.rec.Kind == record.KindPointer || e.rec.Kind == record.KindRevision }) {
-		clear(c.outlived)
+		clear(c.obsolete)
 	}
 }

@@ -24,14 +24,14 @@ type crowd struct {
 	rng     *rand.Rand
 	auth    *authority
 	parsing *parser
-	sets    []*set
+	sets    []*recordSet
 	all     []*entry
 }
 
 func newCrowd(t *testing.T, seed uint64, nodes int) *crowd {
 	c := &crowd{world: newWorld(t), rng: rand.New(rand.NewPCG(seed, 7))}
 	c.parsing = c.world.parser()
-	c.auth = newAuthority(c.parsing.present().Genesis, c.geneses(), nil)
+	c.auth = newAuthority(c.parsing.currentEpoch().Genesis, c.geneses(), nil)
 	for range nodes {
 		c.sets = append(c.sets, c.of(nil))
 	}
@@ -39,9 +39,9 @@ func newCrowd(t *testing.T, seed uint64, nodes int) *crowd {
 }
 
 // of returns a set of some entries, collected.
-func (c *crowd) of(entries []*entry) *set {
+func (c *crowd) of(entries []*entry) *recordSet {
 	s := newSet()
-	s.history, s.lately = keepInTests, keepInTests
+	s.history, s.maxPurges = keepInTests, keepInTests
 	s.add(entries...)
 	collected(s, c.auth)
 	return s
@@ -87,8 +87,8 @@ func (c *crowd) act() {
 }
 
 // compare makes two nodes hold the same.
-func (c *crowd) compare(a, b *set) {
-	for _, to := range []*set{a, b} {
+func (c *crowd) compare(a, b *recordSet) {
+	for _, to := range []*recordSet{a, b} {
 		from := a
 		if to == a {
 			from = b
@@ -102,22 +102,22 @@ func (c *crowd) compare(a, b *set) {
 }
 
 // everything folds all records that ever were, without collecting any.
-func (c *crowd) everything() *folded {
+func (c *crowd) everything() *reducedState {
 	s := newSet()
 	s.add(c.all...)
-	f := &folded{auth: c.auth, lineages: map[string]*lineage{}}
+	f := &reducedState{auth: c.auth, lineages: map[string]*lineage{}}
 	for name := range s.pointers {
-		f.lineages[name] = foldLineage(name, s.revisions[name], s.pointers[name], s.secrets[name], c.auth)
+		f.lineages[name] = reduceLineage(name, s.revisions[name], s.pointers[name], s.secrets[name], c.auth)
 	}
 	domain := c.auth.genesis.Domain
 	f.desired = perigee.NewDesired(perigee.Desired{
-		Cluster: c.cluster, Domain: domain, Functions: contest(f.lineages, domain), Regions: foldRegions(nil, c.auth), Secrets: secretsOf(f.lineages), Purges: foldPurges(s.purges, keepInTests, c.auth),
+		Cluster: c.cluster, Domain: domain, Functions: resolveRouteConflicts(f.lineages, domain), Regions: reduceRegions(nil, c.auth), Secrets: secretsOf(f.lineages), Purges: reducePurges(s.purges, keepInTests, c.auth),
 	})
 	return f
 }
 
 // meant writes down what a fold says, but for the revisions that are only listed.
-func meant(f *folded) string {
+func meant(f *reducedState) string {
 	var s strings.Builder
 	for _, line := range strings.Split(describe(f.desired), "\n")[1:] {
 		before, after, ok := strings.Cut(line, " history ")
@@ -137,7 +137,7 @@ func TestCollected(t *testing.T) {
 	for seed := range uint64(5) {
 		c := newCrowd(t, seed, 4)
 		for _, s := range c.sets {
-			s.ends = seed%2 == 1
+			s.collectOrphans = seed%2 == 1
 		}
 		for range 150 {
 			c.act()
@@ -154,7 +154,7 @@ func TestCollected(t *testing.T) {
 			}
 		}
 		all := c.everything()
-		if c.sets[0].ends {
+		if c.sets[0].collectOrphans {
 			all.desired.Purges = nil
 		}
 		want := meant(all)
@@ -163,7 +163,7 @@ func TestCollected(t *testing.T) {
 				t.Fatalf("seed %d: node %d holds other records than node 0", seed, i)
 			}
 			f := reduce(s, c.auth, nil, nil)
-			if s.ends {
+			if s.collectOrphans {
 				f.desired.Purges = nil // those of a removed function are gone
 			}
 			if got := meant(f); got != want {
@@ -203,7 +203,7 @@ func TestCollectedLate(t *testing.T) {
 	}
 }
 
-func (s *set) entries() []*entry { return slices.Collect(maps.Values(s.byID)) }
+func (s *recordSet) entries() []*entry { return slices.Collect(maps.Values(s.byID)) }
 
 // redeploy deploys a function in the place of what is there.
 func (w *world) redeploy(n *testNode, m perigee.Manifest) [][]byte {
@@ -354,7 +354,7 @@ func TestRevocationsConverge(t *testing.T) {
 				t.Fatalf("seed %d: the nodes do not come to hold the same", seed)
 			}
 			for i, n := range nodes {
-				clear(n.core.outlived) // as time does
+				clear(n.core.obsolete) // as time does
 				exchange(n, nodes[(i+1)%len(nodes)])
 			}
 		}

@@ -15,59 +15,57 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// Core is what one node holds and what it does with it: merging, pushing, comparing and setting
-// aside. It is one pure step function: an event goes in, effects come out. It has no clock, no
-// goroutine, no lock, no disk and no network; chance comes from the source that it was given. Real
-// nodes, the simulator (internal/test/sim/cluster) and tests run this same code, so that a bug is replayed from a seed,
-// which no goroutine for each peer would allow. What carries effects out
-// is the caller's: Gossip's (see rim.go), or the simulator's.
+// Core is the gossip protocol of one node as a pure state machine: Step takes an event and returns effects. It merges,
+// pushes, synchronizes and quarantines records without using a clock, lock, disk or network, and takes randomness from
+// an injected source. Real nodes, the simulator (internal/test/sim/cluster) and tests run this same code, so a bug can
+// be replayed from a seed, which a goroutine per peer would prevent. The caller performs the effects; see driver.go.
 //
-// The caller owes it three answers. Each Call ends in one Answered or Failed, each Batch in one
-// Stored, in any order and at any time; and a Tick comes no later than Effects.Wake.
+// The caller must complete each Call with one Answered or Failed event and each Batch with one Stored event, in any
+// order. It must also deliver a Tick no later than Effects.Wake.
 //
-// It is not safe for concurrent use.
+// A Core is not safe for concurrent use.
 type Core struct {
 	self      perigee.NodeID
 	region    perigee.Region
-	chance    *rand.Rand
-	max       int64 // bytes that the set may have
+	rng       *rand.Rand
+	max       int64 // size limit of the record set in bytes
 	started   bool
 	startedAt time.Time
 
-	parser    *parser
-	geneses   []*entry // what began the epochs, the present one last
-	set       *set
-	fold      *folded
-	pending   *pending
-	aside     map[perigee.Digest]Aside
-	outlived  map[perigee.Digest]bool          // some of those that came and did not stay, see collect.go
-	collected Collected                        // since the start
-	try       func(*perigee.Desired, []string) // see Config.Read
-	clock     *clock
-	rows      rowTable
+	parser      *parser
+	geneses     []*entry // the genesis record of each epoch, oldest first
+	set         *recordSet
+	state       *reducedState
+	pending     *pending
+	quarantined map[perigee.Digest]Aside
+	obsolete    map[perigee.Digest]bool          // cache of garbage-collected record IDs; see gc.go
+	collected   Collected                        // totals since startup
+	try         func(*perigee.Desired, []string) // see Config.Read
+	clock       *clock
+	rows        statusTable
 
 	peers   []Peer
 	boxes   map[perigee.NodeID]*outbox
 	calls   map[uint64]*pendingCall
 	batches map[uint64]*batch
-	storing map[perigee.Digest]*batch // what is on its way to the disk
+	storing map[perigee.Digest]*batch // records being written to disk
 	limits  map[perigee.NodeID]*rate.Limiter
 	number  uint64 // the number of the last call or batch
 
-	submits   []Submit // wait for the one that is being stored
+	submits   []Submit // queued behind the submission that is being stored
 	submitted *Submit
 	deadlines []*replication
 
 	syncing   bool
 	nextSync  time.Time
-	forget    time.Time // when to clear outlived
-	dueCheck  time.Time // when to look at what waits for its time
-	nextRules time.Time // when to look by which rules the others collect
+	forget    time.Time // when to clear the obsolete cache
+	dueCheck  time.Time // when to recheck records with future timestamps
+	nextRules time.Time // when to recheck which garbage collection rules the peers support
 
 	out Effects
 }
 
-// CoreConfig says who the node is and what it trusts.
+// CoreConfig holds the node's identity and trust anchors.
 type CoreConfig struct {
 	Self          perigee.NodeID
 	Region        perigee.Region
@@ -75,31 +73,31 @@ type CoreConfig struct {
 	Root          *x509.Certificate
 	Genesis       []byte
 	CheckManifest func(*perigee.Manifest) error                // see Config
-	Read          func(d *perigee.Desired, functions []string) // see Config; nil = nothing
-	Max           perigee.Bytes                                // what all records may have
-	History       int                                          // revisions of a function that served and stay, equal on all nodes; 0 = 20
+	Read          func(d *perigee.Desired, functions []string) // optional; see Config
+	Max           perigee.Bytes                                // limit on the total size of all records
+	History       int                                          // past revisions kept per function (default 20); must match on all nodes
 	Chance        *rand.Rand
-	// Claims, where set, replaces the check of rows' certificates and signatures. It is for the
-	// simulator alone, where they would be nothing but work.
+	// Claims, if set, replaces certificate and signature verification of node status. Only the simulator uses it, to
+	// save CPU time.
 	Claims func(perigee.NodeID) perigee.NodeClaims
 }
 
-// NewCore returns a core that holds the genesis record alone, and those before it, which it verifies.
+// NewCore verifies the genesis records of all epochs and returns a Core that contains only those records.
 func NewCore(conf CoreConfig) (*Core, error) {
 	p, err := newParser(conf.Genesis, conf.CheckManifest)
 	if err != nil {
 		return nil, err
 	}
-	if p.cluster != conf.Cluster || !p.present().root.Equal(conf.Root) {
-		return nil, fmt.Errorf("genesis record: %w: it does not fit this node's certificate", ErrForeign)
+	if p.cluster != conf.Cluster || !p.currentEpoch().root.Equal(conf.Root) {
+		return nil, fmt.Errorf("genesis record: %w: it does not match this node's certificate", ErrForeign)
 	}
-	geneses, err := p.geneses()
+	geneses, err := p.genesisEntries()
 	if err != nil {
 		return nil, err
 	}
 	c := &Core{
-		self: conf.Self, region: conf.Region, chance: conf.Chance, max: int64(conf.Max),
-		parser: p, geneses: geneses, set: newSet(), pending: newPending(), aside: map[perigee.Digest]Aside{}, outlived: map[perigee.Digest]bool{}, try: conf.Read, clock: &clock{},
+		self: conf.Self, region: conf.Region, rng: conf.Chance, max: int64(conf.Max),
+		parser: p, geneses: geneses, set: newSet(), pending: newPending(), quarantined: map[perigee.Digest]Aside{}, obsolete: map[perigee.Digest]bool{}, try: conf.Read, clock: &clock{},
 		boxes: map[perigee.NodeID]*outbox{}, calls: map[uint64]*pendingCall{}, batches: map[uint64]*batch{},
 		storing: map[perigee.Digest]*batch{}, limits: map[perigee.NodeID]*rate.Limiter{},
 	}
@@ -110,10 +108,10 @@ func NewCore(conf CoreConfig) (*Core, error) {
 	if conf.History > 0 {
 		c.set.history = conf.History
 	}
-	auth := func() *authority { return c.fold.auth }
-	c.rows = rowTable{
-		self: conf.Self, region: conf.Region, auth: auth, verify: verifyRow(conf.Cluster, conf.Root, auth),
-		rows: map[perigee.NodeID]*rowState{}, gone: map[perigee.NodeID]goneRow{},
+	auth := func() *authority { return c.state.auth }
+	c.rows = statusTable{
+		self: conf.Self, region: conf.Region, auth: auth, verify: newStatusVerifier(conf.Cluster, conf.Root, auth),
+		rows: map[perigee.NodeID]*rowState{}, gone: map[perigee.NodeID]statusTombstone{},
 	}
 	if conf.Claims != nil {
 		c.rows.verify = func(_ record.SignedRow, row perigee.Row, _ *rowState, now time.Time) (*rowState, error) {
@@ -123,99 +121,98 @@ func NewCore(conf CoreConfig) (*Core, error) {
 	return c, nil
 }
 
-// Peer is a node that can be called, or an address where one may be.
+// Peer is a known node, or an address at which a node may be listening.
 type Peer struct {
-	ID      perigee.NodeID // "" = not known who is there
-	Region  perigee.Region // "" = not known yet
-	Addr    netip.AddrPort // for those without a row, whose address only membership knows
+	ID      perigee.NodeID // empty if unknown
+	Region  perigee.Region // empty if not yet known
+	Addr    netip.AddrPort // set only if the peer's signed status is not known
 	Suspect bool
 }
 
-// Event is something that happened: one of the types below.
+// Event is an input to Core.Step.
 type Event interface {
 	apply(c *Core, now time.Time)
 }
 
-// Start lets the node call others; Stop takes it back, and every open push fails.
+// Start enables calls to peers. Stop disables them and fails all pending pushes.
 type (
 	Start struct{}
 	Stop  struct{}
 )
 
-// Tick says that time passed.
+// Tick signals that time has passed.
 type Tick struct{}
 
-// Peers replaces the list of those that can be called: the alive ones first, suspects after them.
+// Peers replaces the peer list. Live peers come first, followed by suspects.
 type Peers struct{ List []Peer }
 
-// Joined says that somebody appeared, which is a reason to compare at once.
+// Joined signals that a node joined, which triggers an immediate anti-entropy sync.
 type Joined struct{}
 
-// Asked is a message of a peer; exactly one Reply with the number answers it.
+// Asked delivers a request from a peer. The Core produces exactly one Reply with the same Number.
 type Asked struct {
 	From    perigee.NodeID
 	Number  uint64
 	Message Message
 }
 
-// Answered is the answer to a Call.
+// Answered delivers the response to a Call.
 type Answered struct {
 	Number  uint64
 	Message Message
 }
 
-// Failed says that a Call has no answer.
+// Failed reports that a Call failed.
 type Failed struct {
 	Number uint64
 	Err    error
 }
 
-// Stored says that a Batch is on disk, or why it is not.
+// Stored reports the result of writing a Batch to disk.
 type Stored struct {
 	Number uint64
 	Err    error
 }
 
-// Submit brings records of people and of this node; one Outcome with the number answers it.
+// Submit delivers new records from a user or from this node. The Core produces one Outcome with the same Number.
 type Submit struct {
 	Number  uint64
 	Records [][]byte
 }
 
-// Own brings this node's newly signed row. Where Number is not 0, an Outcome follows when those that
-// were told have answered.
+// Own delivers this node's newly signed status. If Number is not 0, an Outcome follows once all pushes have completed.
 type Own struct {
 	Number uint64
 	Row    *rowState
 	Reach  Reach
 }
 
-// Reach says how far something is passed on.
+// Reach is the scope within which an update is forwarded.
 type Reach uint8
 
-// The reaches.
+// Forwarding scopes.
 const (
-	ReachOne  Reach = iota // not passed on
+	ReachOne  Reach = iota // not forwarded
 	ReachNear              // within the region
 	ReachAll
 )
 
-// Effects is what a step asks of its caller.
+// Effects lists the actions that the caller of Step must perform.
 type Effects struct {
 	Calls    []Call
 	Replies  []Reply
 	Store    []Batch
 	Outcomes []Outcome
-	Desired  bool        // the meaning of the records changed: publish it
-	Observed bool        // rows changed: look at them
-	Outrun   perigee.Row // one of this node that this process did not send: of its former life, or of a copy of it
-	Wake     time.Time   // a Tick is due then; zero = none
-	Aside    []Aside     // records that are kept without being read
+	Desired  bool        // the desired state changed and must be published
+	Observed bool        // the status of some node changed
+	Outrun   perigee.Row // a status in this node's name, sent by an earlier process or a cloned node
+	Wake     time.Time   // when the next Tick is due; zero if none is
+	Aside    []Aside     // newly quarantined records
 	Counts   Counts
-	Refused  []error // why rows were refused, for the log
+	Refused  []error // rejected status updates and sync errors, for logging
 }
 
-// Call is a message to a peer.
+// Call is a request to send to a peer.
 type Call struct {
 	Number  uint64
 	To      Peer
@@ -223,27 +220,27 @@ type Call struct {
 	Timeout time.Duration
 }
 
-// Reply answers an Asked.
+// Reply is the response to an Asked event.
 type Reply struct {
 	Number  uint64
 	Message Message
 	Err     error
 }
 
-// Batch is to be put on disk, all or nothing.
+// Batch is a group of records to write to disk atomically.
 type Batch struct {
 	Number uint64
 	Raws   [][]byte
 }
 
-// Outcome answers a Submit or an Own.
+// Outcome is the result of a Submit or Own event.
 type Outcome struct {
 	Number uint64
-	Err    error          // it was refused, and nothing stored
-	Node   perigee.NodeID // which confirmed that it has it on disk; "" = none in time
+	Err    error          // why the submission was rejected
+	Node   perigee.NodeID // the peer that confirmed a durable copy; empty if none did in time
 }
 
-// Counts is what happened in a step, for metrics.
+// Counts holds the metric increments of one step.
 type Counts struct {
 	Refused               map[Rule]int
 	FromPeers, FromPeople int // records stored
@@ -253,9 +250,9 @@ type Counts struct {
 	Equal, Repaired, SyncFailed     int
 }
 
-// Collected is what was taken out of the set.
+// Collected counts garbage-collected records.
 type Collected struct {
-	Outlived      int // records
+	Outlived      int // number of obsolete records removed
 	OutlivedBytes int64
 }
 
@@ -266,12 +263,12 @@ func (c *Collected) add(list []*entry) {
 	}
 }
 
-// Step takes one event and returns what follows from it.
+// Step processes one event and returns its effects.
 func (c *Core) Step(now time.Time, e Event) Effects {
 	c.out = Effects{}
 	e.apply(c, now)
-	c.due(now)
-	c.out.Wake = c.wake(now)
+	c.runTimers(now)
+	c.out.Wake = c.nextWake(now)
 	return c.out
 }
 
@@ -280,13 +277,13 @@ func (Tick) apply(*Core, time.Time) {}
 func (Start) apply(c *Core, now time.Time) {
 	c.started, c.startedAt = true, now
 	c.nextRules = now.Add(rulesFirst)
-	c.planSync(now)
+	c.scheduleSync(now)
 }
 
 func (Stop) apply(c *Core, now time.Time) {
 	c.started = false
 	c.nextSubmit(now)
-	c.dropBoxes(now)
+	c.failOutboxes(now)
 }
 
 func (e Peers) apply(c *Core, _ time.Time) { c.peers = e.List }
@@ -300,28 +297,28 @@ func (Joined) apply(c *Core, now time.Time) {
 func (e Own) apply(c *Core, now time.Time) {
 	c.rows.rows[c.self] = e.Row
 	c.out.Observed = true
-	c.tellRow(now, e)
+	c.pushOwnStatus(now, e)
 }
 
-// due does what time alone brings.
-func (c *Core) due(now time.Time) {
+// runTimers performs the scheduled work that is due.
+func (c *Core) runTimers(now time.Time) {
 	if !c.started {
 		return
 	}
-	c.expire(now)
+	c.expireReplications(now)
 	c.nextSubmit(now)
 	if c.pending.len() > 0 && !now.Before(c.dueCheck) {
 		c.dueCheck = now.Add(pendingEvery)
-		c.retry(now, c.pending.takeDue(now, c.clock.present(now)))
+		c.retryPending(now, c.pending.takeDue(now, c.clock.clampToEpoch(now)))
 	}
 	if !c.syncing && !now.Before(c.nextSync) {
 		c.sync(now)
 	}
-	c.sendBoxes(now)
+	c.flushOutboxes(now)
 }
 
-// wake returns when the next thing is due.
-func (c *Core) wake(now time.Time) (at time.Time) {
+// nextWake returns the time at which the next scheduled work is due.
+func (c *Core) nextWake(now time.Time) (at time.Time) {
 	if !c.started {
 		return at
 	}
@@ -353,30 +350,30 @@ func (c *Core) wake(now time.Time) (at time.Time) {
 	return at
 }
 
-// pendingCall is a call without its answer.
+// pendingCall is a call that is waiting for its response.
 type pendingCall struct {
 	to   Peer
 	then func(now time.Time, m Message, err error)
 }
 
-// call sends a message; then gets its answer or an error, in a later step.
+// call sends a request. A later step invokes the callback with the response or an error.
 func (c *Core) call(to Peer, m Message, timeout time.Duration, then func(time.Time, Message, error)) {
 	c.number++
 	c.calls[c.number] = &pendingCall{to, then}
 	c.out.Calls = append(c.out.Calls, Call{c.number, to, m, timeout})
 }
 
-func (e Answered) apply(c *Core, now time.Time) { c.answered(now, e.Number, e.Message, nil) }
+func (e Answered) apply(c *Core, now time.Time) { c.completeCall(now, e.Number, e.Message, nil) }
 
-func (e Failed) apply(c *Core, now time.Time) { c.answered(now, e.Number, nil, e.Err) }
+func (e Failed) apply(c *Core, now time.Time) { c.completeCall(now, e.Number, nil, e.Err) }
 
-func (c *Core) answered(now time.Time, number uint64, m Message, err error) {
+func (c *Core) completeCall(now time.Time, number uint64, m Message, err error) {
 	p := c.calls[number]
 	if p == nil {
 		return
 	}
 	delete(c.calls, number)
-	for i := range c.peers { // until the caller's next list says otherwise
+	for i := range c.peers { // this holds until the next Peers event
 		if c.peers[i].ID == p.to.ID && p.to.ID != "" {
 			c.peers[i].Suspect = err != nil
 		}
@@ -384,25 +381,25 @@ func (c *Core) answered(now time.Time, number uint64, m Message, err error) {
 	p.then(now, m, err)
 }
 
-// Root returns the digest of the identities of all records held.
+// Root returns the Merkle root over all record IDs.
 func (c *Core) Root() perigee.Digest { return c.set.tree.root }
 
-// Holds reports whether a record is on this node's disk, as far as the core was told.
+// Holds reports whether a record is known to be on this node's disk.
 func (c *Core) Holds(id perigee.Digest) bool { return c.set.has(id) }
 
-// Desired returns what the records mean.
-func (c *Core) Desired() *perigee.Desired { return c.fold.desired }
+// Desired returns the desired state computed from the records.
+func (c *Core) Desired() *perigee.Desired { return c.state.desired }
 
-// Now returns a reading of the cluster's clock that is after every record seen here.
+// Now returns an HLC timestamp later than that of every record seen by this node.
 func (c *Core) Now(now time.Time) record.HLC { return c.clock.now(now) }
 
-// Heads returns the pointers of a function that nothing replaces yet.
-func (c *Core) Heads(function string) []perigee.Digest { return c.fold.heads(function) }
+// Heads returns the IDs of the function's pointer records that have not been replaced.
+func (c *Core) Heads(function string) []perigee.Digest { return c.state.heads(function) }
 
-// Past returns what a pointer that replaces the heads should name as its past.
-func (c *Core) Past(function string) []perigee.Digest { return c.fold.past(function) }
+// Past returns the ancestor IDs for record.Pointer.Past of a new pointer that replaces all heads.
+func (c *Core) Past(function string) []perigee.Digest { return c.state.past(function) }
 
-// Rows returns what the nodes say about themselves, as far as it was verified.
+// Rows returns the latest verified status of each node.
 func (c *Core) Rows() map[perigee.NodeID]perigee.Row {
 	rows := make(map[perigee.NodeID]perigee.Row, len(c.rows.rows))
 	for id, s := range c.rows.rows {
@@ -411,12 +408,12 @@ func (c *Core) Rows() map[perigee.NodeID]perigee.Row {
 	return rows
 }
 
-// Rights returns who may write, and what, sorted by key.
+// Rights returns all authorized user keys and their permissions, sorted by key.
 func (c *Core) Rights() (all []Person) {
-	keys := slices.AppendSeq(c.fold.auth.logins.keys(true), maps.Keys(c.fold.auth.grants))
+	keys := slices.AppendSeq(c.state.auth.logins.keys(true), maps.Keys(c.state.auth.grants))
 	slices.Sort(keys)
 	for _, id := range slices.Compact(keys) {
-		if p, ok := c.fold.auth.person(id); ok {
+		if p, ok := c.state.auth.person(id); ok {
 			all = append(all, p)
 		}
 	}

@@ -8,56 +8,55 @@ import (
 	"time"
 )
 
-// disk carries out what the core wants stored: records go to the log, and what the core makes of
-// them follows before the next ones are written. Batches that come together share one sync.
+// disk writes the Core's batches to the log. The Core processes the result of each write before the next one starts.
+// Concurrent batches share one fsync (group commit).
 type disk struct {
 	log     *log
-	reading *reading
+	marker  *crashMarker
 	metrics *Metrics
-	opaque  [][]byte // entries of the log that this release can't read; kept for one that can
+	opaque  [][]byte // log entries that this release cannot read, preserved for a release that can
 
 	queueMu sync.Mutex // guards queue
 	queue   []*commit
 
-	commitMu sync.Mutex // held by the one caller that writes for all; guards log and frozen
+	commitMu sync.Mutex // held by the caller that performs the group commit; guards log and frozen
 	frozen   bool
 }
 
-// errFrozen is why nothing is stored any more.
-var errFrozen = errors.New("another process has the state of this node")
+// errFrozen is returned for writes after Freeze.
+var errFrozen = errors.New("another process has taken over this node's state directory")
 
-// Freeze leaves the state on the disk to another process of this node. What is being written then is written
-// in full. Later on this process stores nothing: Submit fails with RuleRestart, and a peer hears that nothing
-// of what it sent is held.
+// Freeze hands the state directory over to another process of this node, after completing any write in progress. From
+// then on this process stores nothing: Submit fails with RuleRestart, and records from peers are not acknowledged.
 func (g *Gossip) Freeze() {
 	g.disk.commitMu.Lock()
 	defer g.disk.commitMu.Unlock()
-	g.disk.endLocked()
+	g.disk.shutdownLocked()
 	g.disk.frozen = true
 }
 
-// end leaves the files as the next start reads them fastest.
-func (d *disk) end() {
+// shutdown compacts the log if that will speed up the next start.
+func (d *disk) shutdown() {
 	d.commitMu.Lock()
 	defer d.commitMu.Unlock()
-	d.endLocked()
+	d.shutdownLocked()
 }
 
-func (d *disk) endLocked() {
-	if !d.frozen && d.log.end() != nil { // all is on disk all the same
+func (d *disk) shutdownLocked() {
+	if !d.frozen && d.log.compactForShutdown() != nil { // no data is lost if compaction fails
 		d.metrics.AppendFails.Inc()
 	}
 }
 
-// commit is a batch on its way to the disk.
+// commit is a batch that is waiting to be written.
 type commit struct {
 	Batch
 	done bool
-	out  Effects // what the step that followed wants done
+	out  Effects // effects of the batch's Stored event
 }
 
-// store writes batches. step is called for each, in order, before anything else is written: a log
-// that is written anew is made from what the core holds. It returns the effects of those steps.
+// store writes batches, calls step for each in order, and returns the effects. The steps run before any further write,
+// because compaction rebuilds the files from the Core's records.
 func (d *disk) store(batches []Batch, step func(Event) Effects) (out []Effects) {
 	var mine []*commit
 	d.queueMu.Lock()
@@ -70,7 +69,7 @@ func (d *disk) store(batches []Batch, step func(Event) Effects) (out []Effects) 
 	d.commitMu.Lock()
 	defer d.commitMu.Unlock()
 	for _, c := range mine {
-		if !c.done { // else the caller before wrote this one too
+		if !c.done { // otherwise an earlier group commit included this batch
 			d.queueMu.Lock()
 			all := d.queue
 			d.queue = nil
@@ -101,43 +100,43 @@ func (d *disk) writeLocked(all []*commit, step func(Event) Effects) {
 		d.metrics.Append.Observe(time.Since(start).Seconds())
 	}
 	if err == nil && len(raws) > 0 {
-		d.reading.begin(raws)
-		defer d.reading.end()
+		d.marker.begin(raws)
+		defer d.marker.end()
 	}
 	for _, c := range all {
 		c.done, c.out = true, step(Stored{c.Number, err})
-		d.log.idle += c.out.Counts.OutlivedBytes
+		d.log.garbage += c.out.Counts.OutlivedBytes
 	}
-	if err := d.log.foldIfLong(); err != nil { // what was appended is on disk all the same
+	if err := d.log.compactIfNeeded(); err != nil { // the appended records are durable even if this fails
 		d.metrics.AppendFails.Inc()
 	}
 }
 
-// kept returns the records of the set, all of which were verified.
-func (c *Core) kept() [][]byte {
-	return append(c.set.logins.raws(), c.keptBeside(c.set.logins)...)
+// verifiedRecords returns all records in the set, encoded.
+func (c *Core) verifiedRecords() [][]byte {
+	return append(c.set.logins.encodedRecords(), c.unarchivedRecords(c.set.logins)...)
 }
 
-// keptBeside returns those that are not in a table of logins.
-func (c *Core) keptBeside(logins *loginTable) (raws [][]byte) {
-	// Governing records first, so that a reader knows authors before their work.
-	for _, e := range c.set.governing {
+// unarchivedRecords returns the encoded records that are not in the given login table.
+func (c *Core) unarchivedRecords(logins *loginTable) (raws [][]byte) {
+	// Authorization records come first, so that a reader knows each key before it sees the key's records.
+	for _, e := range c.set.authRecords {
 		if _, settled := logins.find(e.id); !settled {
 			raws = append(raws, e.raw)
 		}
 	}
 	for _, e := range slices.SortedFunc(maps.Values(c.set.byID), compareEntries) {
-		if !e.governs() {
+		if !e.isAuthRecord() {
 			raws = append(raws, e.raw)
 		}
 	}
 	return raws
 }
 
-// waitingLogged returns the records of the log that have no effect yet.
-func (c *Core) waitingLogged() [][]byte {
+// unappliedRecords returns the records that are in the log but not in the set.
+func (c *Core) unappliedRecords() [][]byte {
 	raws := c.pending.stored()
-	for _, a := range c.aside {
+	for _, a := range c.quarantined {
 		raws = append(raws, a.raw)
 	}
 	for _, b := range c.batches {

@@ -1,85 +1,81 @@
-// Package gossip knows who is there and what they have: it keeps this node's copy of the cluster's
-// shared state, makes it equal to that of the other nodes, and publishes it as a perigee.View. It
-// is the one writer of the View. It decides nothing: where functions run and where requests go is
-// placement's business.
+// Package gossip replicates cluster metadata and node status between nodes and publishes them as a perigee.View. It is
+// the only writer of the View. Package placement, not this one, decides where functions run and where requests go.
 //
-// There are two halves. Desired is what people asked for: a set of signed records, kept
-// on disk by every node, and folded into functions, regions and rights. Observed is what nodes say
-// about themselves, in signed rows that are never on disk, and what the membership protocol
-// (memberlist) and this node's own calls say about who is alive. Membership proves nothing: names,
-// places and addresses come from rows, whose certificates prove them.
+// The View has two parts. Desired is the configuration that users requested. It is a CRDT: a set of signed records that
+// every node stores on disk and reduces to functions, regions and permissions. Observed is the in-memory status of each
+// node. It combines the signed status that a node publishes (a "row", see perigee.Row) with liveness information from
+// SWIM membership (memberlist) and from this node's own calls. Membership data does not authenticate a node, so names,
+// locations and addresses come from rows, which are verified by certificate.
 //
-// # The fold
+// # Reducing records
 //
-// Records are ordered by clock, then by identity. The governing records (genesis, token, redeem,
-// revoke) are replayed in that order and say who may write what; see authority. All others have
-// their effect if the key that signed them had the right to write them and was not revoked before.
-// A record without effect is kept all the same, since what has an effect may change when another
-// record arrives, and nodes that hold the same records must agree, whatever came first.
+// Records are ordered by hybrid logical clock (HLC) timestamp, then by ID. Authorization records (genesis, token,
+// redeem, revoke) are replayed in that order to determine each key's permissions; see authority. Any other record is
+// effective if its key had permission to write it and had not yet been revoked. Ineffective records are stored too,
+// because a later arrival can change which records are effective, and nodes with the same records must agree regardless
+// of arrival order.
 //
-// Of the pointers of a function those that another replaced are dropped (a pointer's parents are
-// those that its author saw); of the rest the latest wins, and the others are conflicts until
-// somebody replaces them all. A route that two functions ask for belongs to the one that has asked
-// for it longer without a break.
+// A pointer record selects a function's live revision. Its parents are the pointers that its author saw and replaced.
+// Pointers that have not been replaced are called heads. The latest head wins, and the others are reported as conflicts
+// until a new pointer replaces them all. If two functions claim the same route, the older uninterrupted claim wins.
 //
-// # Collection
+// # Garbage collection
 //
-// A set of records only grows, but for those that are outlived: nothing that could still come would give them a
-// meaning. What is outlived follows from the set (collect.go), so each node collects by itself, when it takes
-// records in, and refuses what is outlived when it comes again. The log holds it until it is folded. Each pointer
-// names those that it replaced, under a person's signature, so that an old one that comes back after a year is told
-// from a concurrent one. A horizon that every member confirms would wait for one that is dead; tombstones that expire
-// let old records rise.
+// A record is removed only when it is obsolete, meaning that no future record could make it relevant again. This
+// depends only on the record set (gc.go), so each node collects independently as records arrive and rejects obsolete
+// records that are sent again. They remain in the log until it is compacted. Each pointer lists the pointers it
+// replaced, under a user's signature, so a pointer that reappears after a year is not mistaken for a concurrent one. A
+// cutoff confirmed by every member would stall on a dead node, and expiring tombstones would let old records come back.
 //
-// # On disk
+// # Disk format
 //
-// The file state.snap is "PGSNP\x00\x00\x01", a seal of 32 bytes, and entries; the file state.log, which has what
-// came since, is "PGLOG\x00\x00\x01" and entries: length, 4 bytes; CRC32C over the length and the record, 4 bytes;
-// the record (package record). Integers are big-endian. An entry is synced before anybody hears that it is stored.
-// A log that has become long is folded: a new snapshot replaces the old one, then an empty log the old one; what a
-// crash in between leaves in both counts once. The seal is a MAC under a key of this node's own: the entries of a
-// sealed snapshot were verified when they were written, and start without it again. Where most of a state is
-// logins of long ago, state.pack has what the snapshot has, with these packed (logins.go), and a start reads that
-// instead. A snapshot without a good seal, and the log, are verified record by record. Bytes that are no entry are
-// skipped and kept in state.log.bad; what they were comes back from peers. Records that this release can't read
-// stay in the file, also those that break its reader (aside.go; reading.json is for those). The file peers.json
-// has the addresses of the members that were alive last; it is a hint and nothing more.
+// The snapshot, state.snap, consists of "PGSNP\x00\x00\x01", a 32-byte MAC (the seal), and entries. Later records go to
+// state.log, which consists of "PGLOG\x00\x00\x01" and entries. An entry is a 4-byte length, a 4-byte CRC32C of the
+// length and the record, and the record itself (see package record). Integers are big-endian. An entry is fsynced
+// before it is acknowledged. Compaction replaces first the snapshot and then the log; duplicates left by a crash
+// between the two steps are ignored.
 //
-// # On the wire
+// The MAC key is private to the node. Entries of a snapshot with a valid MAC were verified before they were written and
+// are not verified again at startup. The log, and a snapshot with an invalid MAC, are verified record by record. If old
+// logins make up most of the state, startup reads state.pack instead, a copy of the snapshot in which they are
+// compressed (logins.go).
 //
-// Messages are CBOR maps (package record), at most 8 MiB each, posted over the mesh's control
-// connections, which prove both nodes' identities:
+// Corrupt bytes are skipped and saved in state.log.bad, and the lost records are fetched from peers. Records that this
+// release cannot read stay on disk, including those that crash it (see quarantine.go, which uses reading.json). The
+// file peers.json holds the members' last known addresses and is only a hint.
 //
-//	/gossip/sync   my root digest and that of the marks of my rows -> yours, bucket digests where the
-//	               roots differ, your marks where those differ
-//	/gossip/rows   rows, and nodes whose rows I lack -> those
-//	/gossip/ids    bucket numbers -> the identities of their records
-//	/gossip/get    identities -> records
-//	/gossip/push   records and rows -> which of the records are on your disk now
+// # Wire protocol
 //
-// What is new is pushed at once, to everyone in a small cluster, else to a few peers who pass it on
-// once. And once a second each node compares its state with one peer by a hash tree over the
-// identities of the records: a root, 256 buckets, identities, records. The tree has no memory, so it
-// also repairs what a disk lost; version vectors would need counters that survive there. Membership's packets
-// and streams go over the mesh too.
+// Messages are CBOR maps (see package record) of at most 8 MiB. They are posted over the mesh's mutually authenticated
+// control connections:
 //
-// Rows come in two tiers: detail in the region, and a few changes from elsewhere. A hundred nodes that pushed
-// everything to all would move a megabyte a second each. memberlist is used for membership alone, since its broadcasts
-// starve behind its own messages, and its full exchange takes minutes at 1,000 nodes. A change that
-// routing depends on is pushed to all. Load and digests are pushed in the region only, at most 20
-// rows a second of a region together, and cross into another by comparison, where a row is replaced
-// at most every three seconds, in a large cluster less often. Rows that did not change are not pushed. Comparisons are with six
-// peers, which change every hour, so that an idle node has few connections.
+//	/gossip/sync   Merkle root and digest of row versions -> the peer's root, plus its bucket digests
+//	               and row versions if they differ
+//	/gossip/rows   rows, and IDs of nodes whose rows are needed -> the requested rows
+//	/gossip/ids    bucket numbers -> IDs of the records in those buckets
+//	/gossip/get    record IDs -> records
+//	/gossip/push   records and rows -> IDs of the records that the peer now has on disk
 //
-// # The core
+// New data is pushed immediately: to every peer in a small cluster, otherwise to a few peers that forward it once. In
+// addition, each node runs anti-entropy with one peer every second, using a Merkle tree of record IDs with a root and
+// 256 buckets. The tree depends only on the current records, so it also repairs data lost from a disk, whereas version
+// vectors would need durable counters. Membership packets and streams also use the mesh.
 //
-// Core is all of that as one pure step function: events in, effects out. The simulator runs it too.
-// Gossip is the rim around it: calls over the mesh, the log, the clock, membership.
+// Rows are distributed in two tiers, because a hundred nodes that pushed everything to everyone would each transfer a
+// megabyte per second. Changes that affect routing are pushed to all nodes. Load figures and digests are pushed only
+// within the region, at up to 20 rows per second for the whole region. They reach other regions through anti-entropy,
+// which replaces a row at most every three seconds, or less often in a large cluster. Unchanged rows are not pushed.
+// Anti-entropy uses six peers that rotate hourly, so an idle node has few connections. memberlist is used only for
+// membership: its own messages starve user broadcasts, and its full state exchange takes minutes at 1,000 nodes.
+//
+// # Core and driver
+//
+// Core implements the protocol as a pure state machine that turns events into effects. The simulator runs the same
+// code. Gossip drives the Core and supplies the network, the log, the clock and membership.
 //
 // # Goroutines
 //
-// New starts none. Run owns all of them and ends them, except that memberlist lets a probe that is
-// under way run out, which takes a second or so after Run has returned. Events are given to the core by
-// whoever brings them, one at a time; records are stored by the same caller, and callers that come
-// together share one sync.
+// New starts no goroutines. Run owns and stops all of them, except that a memberlist probe in progress may continue for
+// about a second after Run returns. Events are processed one at a time on the goroutine that delivers them. That
+// goroutine also writes any new records, and concurrent writers share one fsync.
 package gossip

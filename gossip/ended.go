@@ -8,48 +8,48 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// What was ended leaves more than what was replaced: the secrets and purges of functions that were removed, and certificates
-// of hosts that nobody serves. Releases before these rules keep all of it. So it is collected only while every node that is
-// known says in its row that it does the same, or they would send it to one another for ever. What it means is the same
-// either way, and a function that somebody else still has live brings its secrets back with it.
+// The rules in this file collect orphaned records: secrets and purges of removed functions, and certificates of hosts
+// that are no longer served. Older releases keep such records and would resend them forever, so the rules apply only
+// while every known node advertises support in its status. The resulting state is the same either way. If a function is
+// still live on another node, its secrets are replicated back along with it.
 
-// ruleOfEnds is what a row says of a node that collects what was ended.
-const ruleOfEnds = 1
+// orphanGCVersion is the value of Row.Collects with which a node advertises that it collects orphaned records.
+const orphanGCVersion = 1
 
 const (
-	rulesFirst = time.Minute         // after the start, when the rows of all are here
-	rulesEvery = 10 * time.Second    // between two looks at what the rows of all nodes say
-	endedGrace = 30 * 24 * time.Hour // an expired certificate is kept for as long
+	rulesFirst       = time.Minute         // delay after startup, to let every node's status arrive
+	rulesEvery       = 10 * time.Second    // interval between checks of the peers' advertised support
+	expiredCertGrace = 30 * 24 * time.Hour // how long an expired certificate is kept
 )
 
-// agreeOnRules has what was ended collected if all nodes do so, and kept if not.
-func (c *Core) agreeOnRules(now time.Time) {
+// negotiateGCRules enables collection of orphaned records if all nodes support it, and disables it otherwise.
+func (c *Core) negotiateGCRules(now time.Time) {
 	if now.Before(c.nextRules) {
 		return
 	}
 	c.nextRules = now.Add(rulesEvery)
 	ends := true
 	for _, s := range c.rows.rows {
-		ends = ends && s.row.Collects >= ruleOfEnds
+		ends = ends && s.row.Collects >= orphanGCVersion
 	}
-	if ends == c.set.ends {
+	if ends == c.set.collectOrphans {
 		return
 	}
-	c.number++ // a batch of nothing, so that the log learns what it holds in vain
+	c.number++ // store an empty batch so that the log learns how many bytes became garbage
 	b := &batch{source: source{logged: true}}
 	c.batches[c.number] = b
 	c.out.Store = append(c.out.Store, Batch{Number: c.number})
 	(&waiter{then: func(_ time.Time, err error) {
 		if err == nil {
-			c.set.ends = ends
-			clear(c.outlived)
-			c.refoldAll(c.fold.auth)
+			c.set.collectOrphans = ends
+			clear(c.obsolete)
+			c.reduceAll(c.state.auth)
 		}
 	}}).join(b)
 }
 
-// removed returns when a function was removed last, if all who say something of it say so.
-func (l *lineage) removed() (at stamp, ok bool) {
+// removedAt returns the function's latest removal. ok is false unless all heads are removals.
+func (l *lineage) removedAt() (at stamp, ok bool) {
 	for _, e := range l.history.heads {
 		if !e.body.(*record.Pointer).Revision.IsZero() {
 			return stamp{}, false
@@ -61,9 +61,9 @@ func (l *lineage) removed() (at stamp, ok bool) {
 	return at, len(l.history.heads) > 0
 }
 
-// ended returns those of the entries that come before the removal of a function.
-func (l *lineage) ended(list []*entry) (gone []*entry) {
-	if at, ok := l.removed(); ok {
+// beforeRemoval returns the entries that were written before the function was removed.
+func (l *lineage) beforeRemoval(list []*entry) (gone []*entry) {
+	if at, ok := l.removedAt(); ok {
 		for _, e := range list {
 			if e.before(at) {
 				gone = append(gone, e)
@@ -73,14 +73,14 @@ func (l *lineage) ended(list []*entry) (gone []*entry) {
 	return gone
 }
 
-// endedShared returns the purges of removed functions, and what has expired of hosts that no function answers for.
-func endedShared(part, s *set, lineages map[string]*lineage, functions map[string]*perigee.Function, domain string) (gone []*entry) {
+// orphanedShared returns the purges of removed functions and the expired TLS records of hosts that no function serves.
+func orphanedShared(part, s *recordSet, lineages map[string]*lineage, functions map[string]*perigee.Function, domain string) (gone []*entry) {
 	for name, list := range part.purges {
 		if l := lineages[name]; l != nil {
-			gone = append(gone, l.ended(list)...)
+			gone = append(gone, l.beforeRemoval(list)...)
 		}
 	}
-	if expired := expired(part.web, latest(s.web)); len(expired) > 0 {
+	if expired := expired(part.web, latestWebStamp(s.web)); len(expired) > 0 {
 		hosts := hostsOf(functions, domain)
 		for _, e := range expired {
 			if name := e.body.(*record.Web).Name; !hosts[name] && name != perigee.AllHosts {
@@ -91,8 +91,8 @@ func endedShared(part, s *set, lineages map[string]*lineage, functions map[strin
 	return gone
 }
 
-// latest returns the stamp of the last record that nodes shared, which proves that its time has come.
-func latest(web map[perigee.WebName][]*entry) (last stamp) {
+// latestWebStamp returns the position of the newest TLS record, which serves as a lower bound on the current time.
+func latestWebStamp(web map[perigee.WebName][]*entry) (last stamp) {
 	for _, list := range web {
 		if e := list[len(list)-1]; last.before(e) {
 			last = stampOf(e)
@@ -101,11 +101,11 @@ func latest(web map[perigee.WebName][]*entry) (last stamp) {
 	return last
 }
 
-// expired returns what nodes shared that was over long before a moment.
+// expired returns the TLS records that expired more than expiredCertGrace before at.
 func expired(web map[perigee.WebName][]*entry, at stamp) (list []*entry) {
 	for _, entries := range web {
 		for _, e := range entries {
-			if end := e.body.(*record.Web).Expires; end > 0 && e.before(at) && at.hlc.Time().Sub(time.Unix(end, 0)) > endedGrace {
+			if end := e.body.(*record.Web).Expires; end > 0 && e.before(at) && at.hlc.Time().Sub(time.Unix(end, 0)) > expiredCertGrace {
 				list = append(list, e)
 			}
 		}
@@ -113,7 +113,7 @@ func expired(web map[perigee.WebName][]*entry, at stamp) (list []*entry) {
 	return list
 }
 
-// hostsOf returns the hosts for which functions answer, and the wildcards that cover them.
+// hostsOf returns the hosts that functions serve, and the wildcards that cover them.
 func hostsOf(functions map[string]*perigee.Function, domain string) map[string]bool {
 	hosts := map[string]bool{}
 	for _, fn := range functions {
@@ -127,8 +127,8 @@ func hostsOf(functions map[string]*perigee.Function, domain string) map[string]b
 	return hosts
 }
 
-// leaving returns lists without some of their entries.
-func leaving[K comparable](lists map[K][]*entry, gone []*entry) map[K][]*entry {
+// withoutEntries returns lists with the given entries removed. It does not modify its arguments.
+func withoutEntries[K comparable](lists map[K][]*entry, gone []*entry) map[K][]*entry {
 	if len(gone) == 0 {
 		return lists
 	}

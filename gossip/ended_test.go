@@ -25,11 +25,11 @@ func (w *world) preview(t *testing.T, n *testNode, name string) {
 func TestEnded(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
-	n.core.set.ends = true
+	n.core.set.collectOrphans = true
 	issuer := []perigee.Role{perigee.RoleIssuer}
 	rev, ptr := w.deploy("operator", manifest("shop", "shop.example.com"))
 	n.submit(t, rev, ptr, w.secret("operator", "shop", "DB", "value"), w.secret("operator", "not-yet", "DB", "value"))
-	over := func(r *record.Web) { r.Expires = time.Now().Add(-2 * endedGrace).Unix() }
+	over := func(r *record.Web) { r.Expires = time.Now().Add(-2 * expiredCertGrace).Unix() }
 	for _, host := range []string{"shop.example.com", "*.example.com", "pr-1.example.org"} {
 		n.submit(t, w.issued("fra-1", host, issuer, over))
 	}
@@ -53,7 +53,7 @@ func TestEnded(t *testing.T) {
 func TestEndedElsewhere(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.node("fra-1", "fra"), w.node("fra-2", "fra")
-	a.core.set.ends, b.core.set.ends = true, true
+	a.core.set.collectOrphans, b.core.set.collectOrphans = true, true
 	rev, ptr := w.deploy("operator", manifest("shop"))
 	both := [][]byte{w.secret("operator", "shop", "DB", "value"), rev, ptr}
 	a.submit(t, both...)
@@ -106,11 +106,11 @@ func TestEndedBesideOld(t *testing.T) {
 		if !hold(5)() {
 			t.Error("the nodes do not hold what the old one holds")
 		}
-		rules(nodes[2], ruleOfEnds)
+		rules(nodes[2], orphanGCVersion)
 		within(t, time.Minute, "all let go of it", hold(0))
 		rules(nodes[2], 0)
 		time.Sleep(rulesFirst)
-		rules(nodes[2], ruleOfEnds)
+		rules(nodes[2], orphanGCVersion)
 		time.Sleep(rulesFirst)
 		if !hold(0)() {
 			t.Error("it is back")

@@ -131,7 +131,7 @@ func TestPast(t *testing.T) {
 	if err != nil || desired.Functions["hello"] == nil {
 		t.Fatalf("%+v, %v", desired, err)
 	}
-	_, found, err := openLog(disk, "/state", sealKey(node), nil)
+	_, found, err := openLog(disk, "/state", snapshotMACKey(node), nil)
 	if err != nil || len(found.sealed) != len(records)+1 || found.damage.any() {
 		t.Errorf("the snapshot has %d records, want %d and the new genesis: %v, %+v", len(found.sealed), len(records), err, found.damage)
 	}

@@ -9,37 +9,37 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Rule names the check that a record failed. Callers choose a status by it; people read the text.
+// Rule identifies the validation check that a record failed. Callers map it to a status code.
 type Rule string
 
 // The rules, in the order in which they are checked.
 const (
 	RuleShape     Rule = "shape"     // not a well-formed record of this cluster
-	RuleEpoch     Rule = "epoch"     // a restore ended the record's epoch
-	RuleClock     Rule = "clock"     // stamped further ahead than clocks may differ, or this node's clock is off
-	RuleAuthor    Rule = "author"    // the key is not known here; it may be in a moment
-	RuleSignature Rule = "signature" // the signature does not fit
+	RuleEpoch     Rule = "epoch"     // the record's epoch was superseded by a restore
+	RuleClock     Rule = "clock"     // the timestamp is in the future, or this node's clock is skewed
+	RuleAuthor    Rule = "author"    // the key is unknown, possibly because it has not replicated yet
+	RuleSignature Rule = "signature" // the signature is invalid
 	RuleRight     Rule = "right"     // the key may not write records of this kind
-	RuleScope     Rule = "scope"     // the key may not touch this function or host
-	RuleRevoked   Rule = "revoked"   // the key or node was revoked before
-	RuleExpired   Rule = "expired"   // the token's life was over
-	RuleUsed      Rule = "used"      // the token or the node's name is taken
-	RuleManifest  Rule = "manifest"  // the manifest breaks a rule of its own
-	RuleReference Rule = "reference" // it names a record that does not exist or does not fit
+	RuleScope     Rule = "scope"     // the function or host is outside the key's scope
+	RuleRevoked   Rule = "revoked"   // the key or node was revoked
+	RuleExpired   Rule = "expired"   // the token has expired
+	RuleUsed      Rule = "used"      // the token or node name was already used
+	RuleManifest  Rule = "manifest"  // the manifest is invalid
+	RuleReference Rule = "reference" // a referenced record is missing or does not match
 	RuleStorage   Rule = "storage"   // the log could not be written, or the state is full
-	RuleRestart   Rule = "restart"   // another process of this node has the state: see Freeze
+	RuleRestart   Rule = "restart"   // another process has taken over the state directory; see Freeze
 )
 
-// RefusedError says that a record was not accepted and why. None of the records submitted together
-// with it were stored, except where the text says so.
+// RefusedError explains why a record was rejected. No record of the same submission was stored, unless the text says
+// otherwise.
 type RefusedError struct {
 	Rule   Rule
 	Record perigee.Digest
-	Text   string // what is wrong and what to do
+	Text   string // the problem and its remedy
 	Err    error  // the cause; may be nil
 }
 
-// Error gives the text, and the cause where there is one.
+// Error returns the text, followed by the cause if there is one.
 func (e *RefusedError) Error() string {
 	if e.Err != nil {
 		return fmt.Sprintf("%s: %v", e.Text, e.Err)
@@ -50,7 +50,7 @@ func (e *RefusedError) Error() string {
 // Unwrap returns the cause.
 func (e *RefusedError) Unwrap() error { return e.Err }
 
-// RuleOf returns the rule by which err refused a record, or "".
+// RuleOf returns the Rule of the RefusedError in err's chain, or "" if there is none.
 func RuleOf(err error) Rule {
 	var r *RefusedError
 	if errors.As(err, &r) {
@@ -66,27 +66,27 @@ func refuse(rule Rule, format string, args ...any) *RefusedError {
 	return &RefusedError{Rule: rule, Text: fmt.Sprintf(format, args...)}
 }
 
-// The methods below return copies, since a refusal may be shared by all readers of an authority.
+// The methods below return copies, because all readers of an authority share its errors.
 
-func (e *RefusedError) because(err error) *RefusedError {
+func (e *RefusedError) withCause(err error) *RefusedError {
 	c := *e
 	c.Err = err
 	return &c
 }
 
-func (e *RefusedError) of(id perigee.Digest) *RefusedError {
+func (e *RefusedError) withRecord(id perigee.Digest) *RefusedError {
 	c := *e
 	c.Record = id
 	return &c
 }
 
-func (e *RefusedError) adding(text string) *RefusedError {
+func (e *RefusedError) withSuffix(text string) *RefusedError {
 	c := *e
 	c.Text += text
 	return &c
 }
 
-// listText shows patterns as people wrote them.
+// listText formats scope patterns for an error message.
 func listText(patterns []string) string { return strings.Join(patterns, ", ") }
 
 func timeText(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05.000 MST") }

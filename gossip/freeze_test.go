@@ -43,7 +43,7 @@ func TestFreeze(t *testing.T) {
 
 func stateLog(t *testing.T, n *testNode) []byte {
 	t.Helper()
-	b, err := readWhole(n.conf.FS, n.log.path())
+	b, err := readSkippingBadBlocks(n.conf.FS, n.log.path())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,7 +95,7 @@ func TestEnd(t *testing.T) {
 		}
 		n.submit(t, raws...)
 		end(n)
-		_, f, err := openLog(n.conf.FS, n.conf.Dir, sealKey(n.conf.Identity.Key()), nil)
+		_, f, err := openLog(n.conf.FS, n.conf.Dir, snapshotMACKey(n.conf.Identity.Key()), nil)
 		if want := 1 + len(raws); err != nil || len(f.sealed) != want || len(f.records) > 0 {
 			t.Errorf("%s left %d records sealed and %d to verify, %v; want %d and 0", name, len(f.sealed), len(f.records), err, want)
 		}

@@ -10,10 +10,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// frees reports whether an entry is to be stored though the state is full. Some make room: removals, and what takes
-// the place of a record of its kind, such as a renewed certificate. The others must never wait for room: revocations,
-// and nodes that join.
-func (s *set) frees(e *entry) bool {
+// mayUseReserve reports whether an entry may be stored even though the state is full. This applies to records that free
+// space (removals, and replacements such as a renewed certificate) and to records that must never be blocked
+// (revocations and node joins).
+func (s *recordSet) mayUseReserve(e *entry) bool {
 	switch body := e.body.(type) {
 	case *record.Revoke:
 		return true
@@ -37,44 +37,44 @@ func (s *set) frees(e *entry) bool {
 	return false
 }
 
-// full refuses what has no room, and says what takes it and what makes some.
-func (c *Core) full() *RefusedError {
-	shares := c.shares()
+// stateFullError returns an error that lists what is using the space and how to free some.
+func (c *Core) stateFullError() *RefusedError {
+	shares := c.spaceByCategory()
 	var parts []string
 	for _, s := range shares {
 		if percent := 100 * s.bytes / max(c.set.bytes, 1); percent > 0 {
 			parts = append(parts, fmt.Sprintf("%s take %d %%", s.what, percent))
 		}
 	}
-	return refuse(RuleStorage, "this cluster's state is full, it has %s at most: %s: %s", perigee.Bytes(c.max), strings.Join(parts, ", "), shares[0].remedy)
+	return refuse(RuleStorage, "this cluster's state is full (the limit is %s): %s: %s", perigee.Bytes(c.max), strings.Join(parts, ", "), shares[0].remedy)
 }
 
-// share is what part of the state one kind of thing takes.
-type share struct {
+// spaceUsage is the space used by one category of records.
+type spaceUsage struct {
 	what   string
 	bytes  int64
 	remedy string
 }
 
-// shares returns what takes the room, the most first.
-func (c *Core) shares() []share {
-	live := share{what: "functions", remedy: "remove functions that are not used (perigee rm), which frees their records at once"}
-	removed := share{what: "removed functions", remedy: "their names stay, so use the names of removed functions again; remove functions that are not used (perigee rm)"}
-	logins := share{what: "tokens and logins", remedy: "they stay for ever: log in once for each person and CI system and keep the key; remove functions that are not used (perigee rm)"}
-	others := share{what: "certificates, regions and purges", remedy: "remove functions that are not used (perigee rm)"}
+// spaceByCategory returns the space used by each category of records, largest first.
+func (c *Core) spaceByCategory() []spaceUsage {
+	live := spaceUsage{what: "functions", remedy: "remove functions that are not used (perigee rm), which frees their records at once"}
+	removed := spaceUsage{what: "removed functions", remedy: "each removed name keeps a record, so reuse the names of removed functions; remove functions that are not used (perigee rm)"}
+	logins := spaceUsage{what: "tokens and logins", remedy: "logins are stored permanently, so log in once per user and CI system and reuse the key; remove functions that are not used (perigee rm)"}
+	others := spaceUsage{what: "certificates, regions and purges", remedy: "remove functions that are not used (perigee rm)"}
 	logins.bytes = c.set.logins.bytes()
 	for _, e := range c.set.byID {
 		to := &others
 		if name := e.function(); name != "" {
-			if to = &removed; c.fold.desired.Functions[name] != nil {
+			if to = &removed; c.state.desired.Functions[name] != nil {
 				to = &live
 			}
-		} else if e.governs() {
+		} else if e.isAuthRecord() {
 			to = &logins
 		}
 		to.bytes += int64(len(e.raw))
 	}
-	all := []share{live, removed, logins, others}
-	slices.SortStableFunc(all, func(a, b share) int { return cmp.Compare(b.bytes, a.bytes) })
+	all := []spaceUsage{live, removed, logins, others}
+	slices.SortStableFunc(all, func(a, b spaceUsage) int { return cmp.Compare(b.bytes, a.bytes) })
 	return all
 }

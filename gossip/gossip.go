@@ -22,48 +22,48 @@ import (
 	"github.com/perigee-edge/perigee/internal/vfs"
 )
 
-// DefaultMaxState bounds the records of a cluster when Config.MaxState is zero.
+// DefaultMaxState limits the total size of a cluster's records when Config.MaxState is zero.
 const DefaultMaxState = 256 * perigee.MiB
 
-// gossipKeySize is that of AES-256.
+// gossipKeySize is the size of an AES-256 key.
 const gossipKeySize = 32
 
-// Config says who this node is and what carries its messages. It is not changed after New.
+// Config holds the node's identity, storage and transport. It must not be modified after New.
 type Config struct {
 	Identity *identity.Node // required
 	Genesis  []byte         // the encoded genesis record of the cluster; required
-	Dir      string         // holds the log and the file of last known peers; made where missing; required
-	FS       vfs.FS         // nil = the real file system
+	Dir      string         // directory for the log and the peer list, created if missing; required
+	FS       vfs.FS         // defaults to the real file system
 	Mesh     Mesh           // required
-	// Peer returns who sent a request to Handler, as the mesh connection proved; required.
+	// Peer returns the authenticated sender of a request to Handler. Required.
 	Peer func(*http.Request) (perigee.NodeClaims, bool)
-	// CheckManifest holds the manifest's own rules. It must judge by the manifest alone, so that all
-	// nodes agree; a revision that it refuses is kept without effect. Required.
+	// CheckManifest validates a manifest. The result must depend only on the manifest, so that all nodes agree. A
+	// revision that fails is stored but has no effect. Required.
 	CheckManifest func(*perigee.Manifest) error
 
-	// Read reads what records mean, as this node will, of the functions that changed. It is called before
-	// anybody else hears of a record: one that makes it panic is set aside. nil = nothing.
+	// Read, if set, is a trial run of the node's processing of the changed functions. It is called before a record is
+	// replicated, and a record that makes it panic is quarantined.
 	Read func(d *perigee.Desired, functions []string)
 
-	// Boot is another text after each start of the machine. With it, a record that ends the process twice is set
-	// aside; "" = it is not.
+	// Boot is an ID that changes whenever the machine boots. If it is set, a record that crashes the process twice is
+	// quarantined.
 	Boot string
 
 	Advertise netip.AddrPort          // where peers reach this node's mesh port; required
-	Seeds     func() []netip.AddrPort // addresses of nodes to join; nil = none. Called every few seconds, by one goroutine, which waits for it
-	GossipKey []byte                  // 32 bytes that all nodes share; it protects liveness only. Required
-	Row       perigee.Row             // what this node says of itself at first; Addr defaults to Advertise
-	Hushed    bool                    // another process of this node said what it has, and still serves that: say nothing before Speak
-	MaxState  perigee.Bytes           // what all records may have; 0 = DefaultMaxState. Equal on all nodes
-	Logger    *slog.Logger            // nil = slog.Default()
-	Metrics   *Metrics                // nil = not exported
+	Seeds     func() []netip.AddrPort // optional addresses to join; called synchronously by one goroutine every few seconds
+	GossipKey []byte                  // 32-byte cluster-wide key that protects only membership traffic; required
+	Row       perigee.Row             // this node's initial status; Addr defaults to Advertise
+	Hushed    bool                    // publish no status until Speak, because the node's previous process is still serving
+	MaxState  perigee.Bytes           // size limit for all records (default DefaultMaxState); must match on all nodes
+	Logger    *slog.Logger            // defaults to slog.Default()
+	Metrics   *Metrics                // if nil, metrics are not exported
 }
 
 // Mesh carries gossip's messages between nodes. Connections are mutually authenticated; packets are not.
 type Mesh interface {
-	// Call posts a message to a node and returns its answer, of at most 16 MiB.
+	// Call posts a request to a node and returns its response, which is limited to 16 MiB.
 	Call(ctx context.Context, to perigee.NodeID, path string, body []byte) ([]byte, error)
-	// CallAddr does so to whichever node of this cluster is at the address.
+	// CallAddr is like Call, but accepts any cluster node that listens at addr.
 	CallAddr(ctx context.Context, addr netip.AddrPort, path string, body []byte) ([]byte, error)
 	// WritePacket sends a packet, which may get lost.
 	WritePacket(b []byte, to netip.AddrPort) error
@@ -75,40 +75,40 @@ type Mesh interface {
 	AcceptStream(ctx context.Context) (net.Conn, error)
 }
 
-// Gossip is this node's part of the cluster's shared state. Its methods are safe for concurrent use.
+// Gossip is this node's replica of the cluster's shared state. Its methods are safe for concurrent use.
 type Gossip struct {
-	core *Core // what it holds and decides; rim.mu guards it
-	rim
+	core *Core // protocol state, guarded by driver.mu
+	driver
 	disk
 	conf    Config
 	self    perigee.NodeID
 	logger  *slog.Logger
-	own     ownRow
+	own     localStatus
 	members memberTable
-	seen    sightings
-	known   int                              // how many peers were alive before this node started
-	seeds   atomic.Pointer[[]netip.AddrPort] // what Config.Seeds returned last
+	seen    knownPeers
+	known   int                              // number of peers that were alive when this node last ran
+	seeds   atomic.Pointer[[]netip.AddrPort] // latest result of Config.Seeds
 
-	joinedNodes atomic.Pointer[roster] // see roster
+	joinedNodes atomic.Pointer[roster] // cached member list
 
-	viewMu   sync.Mutex // one half of the View changes at a time
+	viewMu   sync.Mutex // serializes updates of the View
 	view     atomic.Pointer[perigee.View]
-	folded   atomic.Pointer[folded]
+	reduced  atomic.Pointer[reducedState]
 	watchers watchers
 
-	observePoke chan struct{} // room for one; never closed
+	observePoke chan struct{} // capacity 1; never closed
 	clockKnown  atomic.Bool
-	joined      atomic.Bool // somebody appeared since the observer looked
+	joined      atomic.Bool // a node joined since the last iteration of observeLoop
 	running     atomic.Bool
 
 	listMu sync.Mutex             // keeps Leave from using a list that was shut down
-	list   *memberlist.Memberlist // nil while Run does not run
+	list   *memberlist.Memberlist // nil unless Run is running
 }
 
-// New opens the state of a directory and folds it, so that View answers at once; it starts nothing.
-// It returns ErrForeign when the directory belongs to another cluster.
+// New loads the state directory, so that View is usable immediately. It starts no goroutines. It returns ErrForeign if
+// the directory belongs to another cluster.
 func New(conf Config) (*Gossip, error) {
-	conf, err := conf.fill()
+	conf, err := conf.withDefaults()
 	if err != nil {
 		return nil, fmt.Errorf("set up gossip: %w", err)
 	}
@@ -122,13 +122,13 @@ func New(conf Config) (*Gossip, error) {
 	}
 	g := &Gossip{
 		core: core, self: claims.ID, disk: disk{metrics: conf.Metrics}, conf: conf, logger: conf.Logger.With("node", claims.ID), observePoke: make(chan struct{}, 1),
-		rim: rim{poke: make(chan struct{}, 1), replies: map[uint64]chan<- Reply{}, results: map[uint64]chan<- Outcome{}},
+		driver: driver{poke: make(chan struct{}, 1), replies: map[uint64]chan<- Reply{}, results: map[uint64]chan<- Outcome{}},
 	}
 	g.seeds.Store(&[]netip.AddrPort{})
 	g.members = memberTable{self: g.self, byID: map[perigee.NodeID]*member{}, changed: g.membersChanged}
 	g.own.node, g.own.row, g.own.poke = conf.Identity, conf.Row, make(chan struct{}, 1)
 	g.own.hushed = conf.Hushed
-	g.own.row.Revisions, g.own.row.Collects = maps.Clone(conf.Row.Revisions), ruleOfEnds
+	g.own.row.Revisions, g.own.row.Collects = maps.Clone(conf.Row.Revisions), orphanGCVersion
 	g.own.row.Sealing = conf.Identity.SealingKey()
 	g.own.row.Node, g.own.row.Incarnation, g.own.row.Seq = g.self, uint64(time.Now().UnixMilli()), 0
 
@@ -136,22 +136,22 @@ func New(conf Config) (*Gossip, error) {
 	if err := g.load(conf.FS, conf.Dir, g.logger); err != nil {
 		return nil, fmt.Errorf("set up gossip: %w", err)
 	}
-	g.publishDesired(g.core.fold)
+	g.publishDesired(g.core.state)
 	if g.seen.byID, err = loadPeers(conf.FS, conf.Dir); err != nil {
-		g.logger.Warn("last known peers not read", "err", err)
+		g.logger.Warn("failed to read last known peers", "err", err)
 	}
 	g.known = g.seen.alive()
 	g.observe(time.Now())
 	return g, nil
 }
 
-// fill puts defaults in and checks what has none.
-func (c Config) fill() (Config, error) {
+// withDefaults validates the required fields and fills in defaults for the others.
+func (c Config) withDefaults() (Config, error) {
 	switch {
 	case c.Identity == nil || c.Mesh == nil || c.Peer == nil || c.CheckManifest == nil:
 		return c, errors.New("the config lacks one of Identity, Mesh, Peer and CheckManifest")
 	case c.Dir == "":
-		return c, errors.New("the config names no Dir")
+		return c, errors.New("the config has no Dir")
 	case !c.Advertise.IsValid() || c.Advertise.Port() == 0:
 		return c, fmt.Errorf("the config's Advertise is %s: want an address and a port that peers can reach", c.Advertise)
 	case len(c.GossipKey) != gossipKeySize:
@@ -181,27 +181,27 @@ func (c Config) fill() (Config, error) {
 	return c, nil
 }
 
-// View returns what this node believes now. It costs one atomic load; the value is immutable.
+// View returns this node's current, immutable view of the cluster. It costs one atomic load.
 func (g *Gossip) View() *perigee.View { return g.view.Load() }
 
-// ClockKnown reports whether the View says by how much this node's clock is off. Before the clocks of two peers were
-// read, or of all if there are fewer, it says nothing, although the clock may be wrong.
+// ClockKnown reports whether this node's clock offset in the View is meaningful. That requires samples from two peers,
+// or from all peers if there are fewer.
 func (g *Gossip) ClockKnown() bool { return g.clockKnown.Load() }
 
-// Watch returns a channel that gets a signal after each new View, one at most pending. It is closed
-// when ctx ends.
+// Watch returns a channel that is signaled after each View update. Signals are coalesced. The channel is closed when
+// ctx is done.
 func (g *Gossip) Watch(ctx context.Context) <-chan struct{} { return g.watchers.watch(ctx) }
 
-// Now returns a reading of the cluster's clock that is after every record seen here. Records that
-// are signed for submission here should carry one no earlier.
+// Now returns an HLC timestamp later than that of every record seen by this node. Records submitted to this node should
+// not use an earlier one.
 func (g *Gossip) Now() record.HLC {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.core.Now(time.Now())
 }
 
-// IssueTime dates what a CA certifies. A clock that shows a time before the CA was made is wrong, or was wrong then: that
-// of the records is after both.
+// IssueTime returns the time to use when ca issues a certificate. If the wall clock is earlier than the CA's creation,
+// a clock is or was wrong, so it uses the HLC, which is later than both.
 func (g *Gossip) IssueTime(ca *identity.Authority) time.Time {
 	now := time.Now()
 	if now.Before(ca.Cert().NotBefore) {
@@ -210,9 +210,9 @@ func (g *Gossip) IssueTime(ca *identity.Authority) time.Time {
 	return now
 }
 
-// SetRow changes what this node says about itself. The change function gets a copy and must not
-// keep it; Node, Incarnation, Seq and Digest are gossip's. Peers hear of it within 50 ms when
-// routing depends on it, and within half a second when it is load.
+// SetRow updates this node's status. The change function receives a copy and must not retain it. Changes to Node,
+// Incarnation, Seq and Digest are ignored. Changes that affect routing are sent within 50 ms, and load changes within
+// 500 ms.
 func (g *Gossip) SetRow(change func(*perigee.Row)) {
 	if !g.own.set(change) {
 		return
@@ -224,7 +224,7 @@ func (g *Gossip) SetRow(change func(*perigee.Row)) {
 	}
 }
 
-// Found reports whether the View shows as many other nodes alive as there were when this one was last up.
+// Found reports whether at least as many peers are alive as when this node last ran.
 func (g *Gossip) Found() bool {
 	alive := 0
 	for id, p := range g.observed().Nodes {
@@ -235,22 +235,22 @@ func (g *Gossip) Found() bool {
 	return alive >= g.known
 }
 
-// Speak tells the others what this node has, if Config.Hushed kept it from that.
-func (g *Gossip) Speak() { g.own.speak() }
+// Speak starts publishing this node's status if Config.Hushed was set.
+func (g *Gossip) Speak() { g.own.resumePublishing() }
 
-// Genesis returns the record that began the cluster's present epoch. It must not be changed.
-func (g *Gossip) Genesis() *record.Genesis { return g.core.parser.present().Genesis }
+// Genesis returns the genesis payload of the current epoch. The caller must not modify it.
+func (g *Gossip) Genesis() *record.Genesis { return g.core.parser.currentEpoch().Genesis }
 
-// GenesisRecord returns its encoding. It must not be changed.
-func (g *Gossip) GenesisRecord() []byte { return g.core.parser.present().Raw }
+// GenesisRecord returns the encoded genesis record. The caller must not modify it.
+func (g *Gossip) GenesisRecord() []byte { return g.core.parser.currentEpoch().Raw }
 
-// NodeKey returns the key that a node's name is bound to: by the redemption of its token, by its
-// own redemptions as a signer, or by its row. Names are never bound to another key.
+// NodeKey returns the public key bound to a node name by the node's join, by a redemption it signed, or by its status.
+// A name is never rebound to another key.
 func (g *Gossip) NodeKey(id perigee.NodeID) (ed25519.PublicKey, bool) {
 	if id == g.self {
 		return g.conf.Identity.Key().Public().(ed25519.PublicKey), true
 	}
-	if key := g.folded.Load().auth.nodes[id]; key != nil {
+	if key := g.reduced.Load().auth.nodes[id]; key != nil {
 		return key, true
 	}
 	g.mu.Lock()
@@ -258,17 +258,17 @@ func (g *Gossip) NodeKey(id perigee.NodeID) (ed25519.PublicKey, bool) {
 	return g.core.rows.key(id)
 }
 
-// Governing returns how many records say who may write what. It changes whenever somebody gets or loses a right.
+// Governing returns the number of authorization records. It changes whenever a permission is granted or revoked.
 func (g *Gossip) Governing() int {
-	auth := g.folded.Load().auth
+	auth := g.reduced.Load().auth
 	return len(auth.verdicts) + auth.logins.len()
 }
 
 func (g *Gossip) observed() *perigee.Observed { return g.view.Load().Observed }
 
-// publishDesired replaces the durable half of the View. It is called in order.
-func (g *Gossip) publishDesired(f *folded) {
-	g.folded.Store(f)
+// publishDesired replaces the Desired part of the View. Callers must publish states in order.
+func (g *Gossip) publishDesired(f *reducedState) {
+	g.reduced.Store(f)
 	g.viewMu.Lock()
 	g.view.Store(&perigee.View{Desired: f.desired, Observed: g.observed()})
 	g.viewMu.Unlock()
@@ -290,16 +290,16 @@ func (g *Gossip) membersChanged(joined bool) {
 	}
 }
 
-// Usage is what this node's copy of the state takes.
+// Usage describes the size of this node's copy of the cluster metadata.
 type Usage struct {
 	Records        int           `json:"records"`
 	Bytes          perigee.Bytes `json:"bytes"`
-	Max            perigee.Bytes `json:"max"`       // what Bytes may be before deploys are refused
-	Collected      int           `json:"collected"` // records that later ones made meaningless, since the start
+	Max            perigee.Bytes `json:"max"`       // limit on Bytes, beyond which deploys are rejected
+	Collected      int           `json:"collected"` // records garbage-collected since startup
 	CollectedBytes perigee.Bytes `json:"collected_bytes"`
 }
 
-// Usage returns what the state takes now.
+// Usage returns the current size of the cluster metadata.
 func (g *Gossip) Usage() Usage {
 	g.mu.Lock()
 	defer g.mu.Unlock()

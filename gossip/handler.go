@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-const maxHandlers = 32 // messages worked on at once
+const maxHandlers = 32 // maximum number of concurrent requests
 
 // handler serves the control protocol.
 type handler struct {
@@ -25,18 +25,18 @@ func (g *Gossip) Handler() http.Handler {
 	return &handler{Gossip: g, slots: make(chan struct{}, maxHandlers)}
 }
 
-// ServeHTTP answers one message of a node of the cluster.
+// ServeHTTP handles one gossip request from a cluster node.
 func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	peer, ok := h.conf.Peer(r)
 	switch {
 	case !ok:
 		http.Error(w, "gossip is for nodes of the cluster only", http.StatusForbidden)
 		return
-	case h.folded.Load().desired.Revoked[peer.ID]:
+	case h.reduced.Load().desired.Revoked[peer.ID]:
 		http.Error(w, fmt.Sprintf("node %s was revoked", peer.ID), http.StatusForbidden)
 		return
 	case r.Method != http.MethodPost:
-		http.Error(w, "gossip takes POST", http.StatusMethodNotAllowed)
+		http.Error(w, "gossip requests must use POST", http.StatusMethodNotAllowed)
 		return
 	}
 	select {
@@ -51,14 +51,14 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, fmt.Sprintf("read gossip message: %v", err), http.StatusBadRequest)
 		return
 	}
-	h.members.heard(peer.ID, time.Now())
-	reply, err := h.answer(r.Context(), peer.ID, r.URL.Path, body)
+	h.members.recordContact(peer.ID, time.Now())
+	reply, err := h.handleRequest(r.Context(), peer.ID, r.URL.Path, body)
 	if err != nil {
 		http.Error(w, err.Error(), statusOf(err))
 		return
 	}
 	w.Header().Set("Content-Type", "application/cbor")
-	_, _ = w.Write(reply) // the peer notices a short answer
+	_, _ = w.Write(reply) // the peer detects a truncated response
 }
 
 var errUnknownPath = errors.New("no such gossip message")
@@ -73,16 +73,16 @@ func statusOf(err error) int {
 	return http.StatusBadRequest
 }
 
-// answer handles one message.
-func (g *Gossip) answer(ctx context.Context, peer perigee.NodeID, path string, body []byte) ([]byte, error) {
-	m := newAsk(path)
+// handleRequest decodes a request, passes it to the Core and returns the encoded response.
+func (g *Gossip) handleRequest(ctx context.Context, peer perigee.NodeID, path string, body []byte) ([]byte, error) {
+	m := newRequest(path)
 	if m == nil {
 		return nil, fmt.Errorf("%w: %.80q", errUnknownPath, path)
 	}
 	if err := decode(body, m); err != nil {
 		return nil, err
 	}
-	reply, err := ask(ctx, g, g.replies, func(number uint64) Event { return Asked{peer, number, m} })
+	reply, err := stepAndWait(ctx, g, g.replies, func(number uint64) Event { return Asked{peer, number, m} })
 	if err := cmp.Or(err, reply.Err); err != nil {
 		return nil, err
 	}

@@ -33,8 +33,8 @@ func TestHomes(t *testing.T) {
 		slices.Reverse(raws)
 	}
 	s, f := w.fold(old, tie, again)
-	if len(f.outlived) != 1 || f.outlived[0].id != record.ID(old) {
-		t.Errorf("outlived: %d of %d", len(f.outlived), len(s.homes["cart"]))
+	if len(f.obsolete) != 1 || f.obsolete[0].id != record.ID(old) {
+		t.Errorf("outlived: %d of %d", len(f.obsolete), len(s.homes["cart"]))
 	}
 	if f.desired.Homes["cart"][0].Node != "ams-1" {
 		t.Errorf("home: %v", f.desired.Homes["cart"][0])

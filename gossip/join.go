@@ -14,31 +14,31 @@ import (
 )
 
 const (
-	joinFirst  = 250 * time.Millisecond // between tries while alone, doubled up to
-	joinMost   = 5 * time.Second
-	joinAgain  = 2 * time.Second // between tries to reach somebody lost, while not alone
-	joinAtOnce = 8               // addresses tried at once while alone
+	joinMinBackoff  = 250 * time.Millisecond // initial retry delay while this node has no peers
+	joinMaxBackoff  = 5 * time.Second
+	rejoinInterval  = 2 * time.Second // delay between attempts to reach lost peers once connected
+	joinConcurrency = 8               // addresses tried concurrently while this node has no peers
 )
 
-// joinLoop keeps this node from being alone, and looks for members that were lost: a partition that
-// lasts longer than membership remembers the dead is healed here.
+// joinLoop joins the cluster and keeps trying to reach lost members. This heals partitions that last longer than
+// memberlist remembers dead nodes.
 func (g *Gossip) joinLoop(ctx context.Context, list *memberlist.Memberlist) {
-	delay := joinFirst
+	delay := joinMinBackoff
 	for ctx.Err() == nil {
 		seeds := g.conf.Seeds()
 		g.seeds.Store(&seeds)
 		alone := len(g.members.alive()) <= 1
 		if g.join(ctx, list, alone) || !alone {
-			delay = joinFirst
-			wait(ctx, joinAgain)
+			delay = joinMinBackoff
+			wait(ctx, rejoinInterval)
 			continue
 		}
-		wait(ctx, delay/2+rand.N(delay)) // a hundred nodes that start together do not knock together
-		delay = min(2*delay, joinMost)
+		wait(ctx, delay/2+rand.N(delay)) // jitter spreads out nodes that start together
+		delay = min(2*delay, joinMaxBackoff)
 	}
 }
 
-// join tries lost addresses, all at once, and returns whether one answered.
+// join contacts a random selection of lost addresses concurrently and reports whether any responded.
 func (g *Gossip) join(ctx context.Context, list *memberlist.Memberlist, alone bool) bool {
 	if g.own.hasLeft() {
 		return false
@@ -47,7 +47,7 @@ func (g *Gossip) join(ctx context.Context, list *memberlist.Memberlist, alone bo
 	newRand().Shuffle(len(lost), func(i, j int) { lost[i], lost[j] = lost[j], lost[i] })
 	most := 1
 	if alone {
-		most = joinAtOnce
+		most = joinConcurrency
 	}
 	var wg sync.WaitGroup
 	var joined atomic.Bool
@@ -56,7 +56,7 @@ func (g *Gossip) join(ctx context.Context, list *memberlist.Memberlist, alone bo
 			if _, err := list.Join([]string{addr.String()}); err == nil {
 				joined.Store(true)
 			} else if ctx.Err() == nil {
-				g.logger.Debug("node not joined", "addr", addr, "err", err)
+				g.logger.Debug("failed to join peer", "addr", addr, "err", err)
 			}
 		})
 	}
@@ -64,8 +64,8 @@ func (g *Gossip) join(ctx context.Context, list *memberlist.Memberlist, alone bo
 	return joined.Load()
 }
 
-// lostAddrs returns where nodes were or should be that membership does not list as alive. One that left is among them: it
-// comes back there, perhaps after all others have moved.
+// lostAddrs returns the seed and last known addresses that memberlist does not list as alive. This includes nodes that
+// left a while ago, which may return to their address after all other nodes have moved.
 func (g *Gossip) lostAddrs() []netip.AddrPort {
 	lost := map[netip.AddrPort]bool{}
 	for _, addr := range append(g.seen.addrs(), *g.seeds.Load()...) {

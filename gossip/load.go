@@ -14,108 +14,108 @@ import (
 	"github.com/perigee-edge/perigee/internal/vfs"
 )
 
-// load opens the log and brings the core to where it was. One bad record never keeps a node from
-// starting: what can't be used is reported, kept in the file, and fetched from peers if they have it.
+// load opens the log and restores the Core's state. A bad record never prevents startup: it is logged, kept on disk,
+// and fetched again if a peer has it.
 func (g *Gossip) load(fsys vfs.FS, dir string, logger *slog.Logger) error {
-	l, f, err := openLog(fsys, dir, sealKey(g.conf.Identity.Key()), g.keptOnDisk)
+	l, f, err := openLog(fsys, dir, snapshotMACKey(g.conf.Identity.Key()), g.recordsToPersist)
 	if err != nil {
 		return err
 	}
-	g.log, l.packed = l, g.packed
+	g.log, l.packed = l, g.packedRecords
 	if f.damage.any() {
 		g.metrics.Damage.Add(float64(f.Bytes + f.Torn))
 		logger.Warn("state was damaged on the disk", "stretches", f.Skipped, "bytes", f.Bytes, "torn", f.Torn, "unsealed", f.Unsealed, "kept_in", badName)
 	}
 	if f.Quarantine != nil {
-		logger.Warn("bytes of the state log not kept", "err", f.Quarantine)
+		logger.Warn("failed to save a copy of the corrupt state log bytes", "err", f.Quarantine)
 	}
-	g.disk.reading = openReading(fsys, dir, perigee.Version, g.conf.Boot)
-	sealed, held := g.disk.reading.hold(f.sealed)
-	records, more := g.disk.reading.hold(f.records)
+	g.disk.marker = openCrashMarker(fsys, dir, perigee.Version, g.conf.Boot)
+	sealed, held := g.disk.marker.splitSuspects(f.sealed)
+	records, more := g.disk.marker.splitSuspects(f.records)
 	if g.opaque, err = g.core.load(time.Now(), f.logins, sealed, records); err != nil {
 		return fmt.Errorf("open state in %s: %w", dir, err)
 	}
 	g.readSuspects(append(held, more...))
 	for _, a := range g.core.out.Aside {
-		g.keepAside(a)
+		g.saveQuarantined(a)
 	}
 	if n := len(g.opaque) + g.core.pending.len(); n > 0 {
-		logger.Warn("records of the state log without effect", "unreadable", len(g.opaque), "without_author", g.core.pending.len())
+		logger.Warn("some records in the state log could not be applied", "unreadable", len(g.opaque), "without_author", g.core.pending.len())
 	}
-	l.idle = g.core.out.Counts.OutlivedBytes
-	if err := errors.Join(l.repair(), l.foldIfLong()); err != nil {
+	l.garbage = g.core.out.Counts.OutlivedBytes
+	if err := errors.Join(l.repair(), l.compactIfNeeded()); err != nil {
 		logger.Warn("state log not writable", "err", err)
 	}
 	return nil
 }
 
-// keptOnDisk returns everything that belongs there: what is verified, and what is not.
-func (g *Gossip) keptOnDisk() (verified, others [][]byte) {
+// recordsToPersist returns all records that must stay on disk, split into verified and unverified.
+func (g *Gossip) recordsToPersist() (verified, others [][]byte) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.core.kept(), append(g.core.waitingLogged(), g.opaque...)
+	return g.core.verifiedRecords(), append(g.core.unappliedRecords(), g.opaque...)
 }
 
-// packed returns what is verified, with the settled logins packed.
-func (g *Gossip) packed() (logins *loginTable, rest [][]byte) {
+// packedRecords returns the verified records as a table of archived logins and a list of the rest.
+func (g *Gossip) packedRecords() (logins *loginTable, rest [][]byte) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	logins = g.core.set.settle(g.core.fold.auth)
-	return logins, g.core.keptBeside(logins)
+	logins = g.core.set.archiveLogins(g.core.state.auth)
+	return logins, g.core.unarchivedRecords(logins)
 }
 
-// Load gives the core what the node's disk has, once, before the first step: records that it had verified
-// before it sealed them, and others. It returns those that this release can't read or use, which stay on the
-// disk; an error when the disk is another cluster's.
+// Load initializes the Core with records from disk. Call it once, before the first Step. Records in sealed come from an
+// authenticated snapshot and are not verified again. Load returns the records that this release cannot use, which must
+// stay on disk. It fails if the records belong to another cluster.
 func (c *Core) Load(now time.Time, sealed, others [][]byte) (opaque [][]byte, err error) {
 	return c.load(now, nil, sealed, others)
 }
 
-// load is Load, given the settled logins too.
+// load is like Load, but also takes archived logins.
 func (c *Core) load(now time.Time, logins *loginTable, sealed, others [][]byte) (opaque [][]byte, err error) {
-	entries, opaque, err := c.readAll(sealed, others)
+	entries, opaque, err := c.parseStored(sealed, others)
 	if err != nil {
 		return nil, err
 	}
-	if slices.ContainsFunc(entries, func(e *entry) bool { return !e.sealed && logins.unsettledBy(e) }) {
+	if slices.ContainsFunc(entries, func(e *entry) bool { return !e.sealed && logins.invalidatedBy(e) }) {
 		entries, logins = append(entries, logins.parsed(c.parser)...), nil
 	}
 	c.clock.observe(logins.last())
-	c.set.adopt(logins)
+	c.set.attachArchive(logins)
 	rest, why := c.tryReplay(entries)
 	if why != nil {
 		rest = c.replaySlowly(entries)
 	}
-	return append(opaque, c.leave(now, rest)...), nil
+	return append(opaque, c.deferUnknownAuthors(now, rest)...), nil
 }
 
-// tryReplay replays the log at once, and returns what a reader panicked with.
+// tryReplay replays the whole log in one pass and returns the panic value, if any.
 func (c *Core) tryReplay(entries []*entry) (rest []*entry, why any) {
 	defer func() { why = recover() }()
 	rest, auth := c.replay(entries)
-	c.refoldAll(auth)
+	c.reduceAll(auth)
 	return rest, nil
 }
 
-// refoldAll folds the whole set anew for an authority that stands.
-func (c *Core) refoldAll(auth *authority) {
-	c.fold = &folded{auth: auth}
-	c.refold(nil)
+// reduceAll recomputes the state of every function using the given authority.
+func (c *Core) reduceAll(auth *authority) {
+	c.state = &reducedState{auth: auth}
+	c.updateState(nil)
 }
 
-// replaySlowly replays a log that breaks its reader, and sets aside what does.
+// replaySlowly replays a log incrementally after tryReplay panicked, and quarantines the records that cause the panic.
 func (c *Core) replaySlowly(entries []*entry) (rest []*entry) {
 	history, logins := c.set.history, c.set.logins
-	c.set, c.fold = newSet(), nil
+	c.set, c.state = newSet(), nil
 	c.set.history = history
-	c.set.adopt(logins)
+	c.set.attachArchive(logins)
 	c.set.add(c.geneses...)
-	c.refold(nil)
+	c.updateState(nil)
 	slices.SortFunc(entries, compareEntries)
 	for progress := true; progress; {
 		progress, rest = false, nil
 		for _, e := range entries {
-			if e.governs() && !c.Holds(e.id) && admits(c.fold.auth, e) == nil {
+			if e.isAuthRecord() && !c.Holds(e.id) && admits(c.state.auth, e) == nil {
 				progress = len(c.add([]*entry{e})) > 0 || progress
 			} else if !c.Holds(e.id) {
 				rest = append(rest, e)
@@ -125,7 +125,7 @@ func (c *Core) replaySlowly(entries []*entry) (rest []*entry) {
 	}
 	var admitted []*entry
 	rest = slices.DeleteFunc(rest, func(e *entry) bool {
-		if e.governs() || admits(c.fold.auth, e) != nil {
+		if e.isAuthRecord() || admits(c.state.auth, e) != nil {
 			return false
 		}
 		admitted = append(admitted, e)
@@ -135,19 +135,19 @@ func (c *Core) replaySlowly(entries []*entry) (rest []*entry) {
 	return rest
 }
 
-// read gives the core one more record of the log, and returns it if it can't be used.
-func (c *Core) read(raw []byte) (opaque [][]byte) {
+// loadRecord loads one more record from the log. It returns the record if it is unusable.
+func (c *Core) loadRecord(raw []byte) (opaque [][]byte) {
 	e, err := c.parser.parse(raw)
 	if err != nil || c.Holds(record.ID(raw)) {
 		return [][]byte{raw}
 	}
-	if admits(c.fold.auth, e) != nil {
-		return c.leave(time.Time{}, []*entry{e})
+	if admits(c.state.auth, e) != nil {
+		return c.deferUnknownAuthors(time.Time{}, []*entry{e})
 	}
 	c.add([]*entry{e})
-	if e.governs() { // what its author wrote was left
-		for _, w := range c.pending.takeOrphans() {
-			if admits(c.fold.auth, w.entry) == nil {
+	if e.isAuthRecord() { // pending records may have been waiting for this key
+		for _, w := range c.pending.takeUnknownAuthors() {
+			if admits(c.state.auth, w.entry) == nil {
 				c.add([]*entry{w.entry})
 			} else {
 				c.pending.add(w)
@@ -157,15 +157,15 @@ func (c *Core) read(raw []byte) (opaque [][]byte) {
 	return nil
 }
 
-// readAll parses the records of the disk, each once. Those that this release can't read stay there.
-func (c *Core) readAll(sealed, others [][]byte) (entries []*entry, opaque [][]byte, err error) {
+// parseStored parses and deduplicates records from disk. Unreadable records are returned in opaque.
+func (c *Core) parseStored(sealed, others [][]byte) (entries []*entry, opaque [][]byte, err error) {
 	raws := slices.Concat(sealed, others)
 	seen := make(map[perigee.Digest]bool, len(raws))
 	parsed := make([]*entry, len(raws))
 	parallel(len(raws), func(i int) { parsed[i], _ = c.parser.read(raws[i], i < len(sealed)) })
 	for i, e := range parsed {
 		if e == nil {
-			if c.foreign(raws[i]) {
+			if c.isForeignGenesis(raws[i]) {
 				return nil, nil, ErrForeign
 			}
 			if id := record.ID(raws[i]); !seen[id] {
@@ -178,20 +178,20 @@ func (c *Core) readAll(sealed, others [][]byte) (entries []*entry, opaque [][]by
 	return entries, opaque, nil
 }
 
-// foreign reports whether the record is the genesis of another cluster.
-func (c *Core) foreign(raw []byte) bool {
+// isForeignGenesis reports whether raw is the genesis record of another cluster.
+func (c *Core) isForeignGenesis(raw []byte) bool {
 	rec, err := record.Decode(raw)
 	return err == nil && rec.Kind == record.KindGenesis && !slices.ContainsFunc(c.geneses, func(g *entry) bool { return bytes.Equal(raw, g.raw) })
 }
 
-// replay verifies the records of the log and puts them into the set: those that govern first, until
-// no more of them are admitted, then all others. It returns those that are not admitted, and who may write what.
+// replay verifies entries from the log and adds them to the set. It processes authorization records until no more can
+// be admitted, then all other records. It returns the rejected entries and the resulting authority.
 func (c *Core) replay(entries []*entry) (rest []*entry, auth *authority) {
 	c.set.add(c.geneses...)
 	var sealed, governing, others []*entry
 	for _, e := range entries {
 		switch {
-		case !e.governs():
+		case !e.isAuthRecord():
 			others = append(others, e)
 		case e.sealed:
 			sealed = append(sealed, e)
@@ -201,26 +201,26 @@ func (c *Core) replay(entries []*entry) (rest []*entry, auth *authority) {
 	}
 	slices.SortFunc(sealed, compareEntries)
 	slices.SortFunc(governing, compareEntries)
-	recallProofs(sealed, governing)
-	c.set.add(sealed...) // they were admitted beside one another
-	auth = newAuthority(c.parser.present().Genesis, c.set.governing, c.set.logins)
-	if bad := c.replaySome(auth, sealed); len(bad) > 0 { // another release did
+	markProofsVerified(sealed, governing)
+	c.set.add(sealed...) // these were verified together before the snapshot was written
+	auth = newAuthority(c.parser.currentEpoch().Genesis, c.set.authRecords, c.set.logins)
+	if bad := c.replaySome(auth, sealed); len(bad) > 0 { // a different release accepted these
 		c.set.remove(bad)
 		governing = append(governing, bad...)
-		auth = newAuthority(auth.genesis, c.set.governing, c.set.logins)
+		auth = newAuthority(auth.genesis, c.set.authRecords, c.set.logins)
 	}
 	for progress := true; progress && len(governing) > 0; {
 		before := len(governing)
 		governing = c.replaySome(auth, governing)
 		progress = len(governing) < before
-		auth = newAuthority(auth.genesis, c.set.governing, c.set.logins)
+		auth = newAuthority(auth.genesis, c.set.authRecords, c.set.logins)
 	}
 	return append(governing, c.replaySome(auth, others)...), auth
 }
 
-// recallProofs notes by which token the redemptions of a sealed snapshot were proved, so that no proof is checked again. Where
-// two tokens share a short name, each is.
-func recallProofs(sealed, others []*entry) {
+// markProofsVerified sets the token key of each redemption from an authenticated snapshot, so that its proof is not
+// verified again. Proofs are still verified if two tokens share a key ID.
+func markProofsVerified(sealed, others []*entry) {
 	tokens := make(map[perigee.KeyID]ed25519.PublicKey, len(sealed)/2)
 	for _, e := range slices.Concat(sealed, others) {
 		if t, ok := e.body.(*record.Token); ok {
@@ -238,10 +238,10 @@ func recallProofs(sealed, others []*entry) {
 	}
 }
 
-// leave has records of the log wait that may be admitted later, and returns those that never are.
-func (c *Core) leave(now time.Time, rest []*entry) (opaque [][]byte) {
+// deferUnknownAuthors queues the entries whose author is not known yet, and returns those that can never be admitted.
+func (c *Core) deferUnknownAuthors(now time.Time, rest []*entry) (opaque [][]byte) {
 	for _, e := range rest {
-		if err := admits(c.fold.auth, e); err != nil && err.Rule == RuleAuthor {
+		if err := admits(c.state.auth, e); err != nil && err.Rule == RuleAuthor {
 			c.pending.add(&waiting{entry: e, since: now, stored: true, author: true})
 		} else {
 			opaque = append(opaque, e.raw)

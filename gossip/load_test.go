@@ -126,7 +126,7 @@ func TestRot(t *testing.T) {
 	disk := n.conf.FS.(*simdisk.Disk)
 	known := maps.Clone(n.core.set.byID)
 	log := disk.Get("/state/" + logName)
-	w.must(n.log.fold(nil))
+	w.must(n.log.compact(nil))
 	snap := disk.Get("/state/" + snapName)
 	for i := 0; i < len(log)+len(snap); i += 13 {
 		sim := simdisk.New()
@@ -224,7 +224,7 @@ func TestLostAuthorOnFullDisk(t *testing.T) {
 		t.Fatal("the disk was not asked again")
 	}
 	sim.SetFail(nil)
-	w.must(g.log.fold(nil))
+	w.must(g.log.compact(nil))
 	for _, g := range []*Gossip{g, func() *Gossip { g, err := New(n.conf); w.must(err); return g }()} {
 		if got := describe(g.View().Desired); got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
@@ -293,11 +293,11 @@ func TestSeal(t *testing.T) {
 		name  string
 		key   []byte
 		admit bool
-	}{{"another node's", []byte("x"), false}, {"its own", sealKey(n.conf.Identity.Key()), true}} {
+	}{{"another node's", []byte("x"), false}, {"its own", snapshotMACKey(n.conf.Identity.Key()), true}} {
 		l := &log{key: tt.key}
 		body := appendEntry(appendEntry(appendEntry(nil, w.genesis), rev), forgedRaw)
 		sim := simdisk.New()
-		sim.Put("/state/"+snapName, slices.Concat([]byte(snapMagic), l.seal(body), body))
+		sim.Put("/state/"+snapName, slices.Concat([]byte(snapMagic), l.mac(body), body))
 		conf := n.conf
 		conf.FS, conf.Logger = sim, slog.New(slog.DiscardHandler)
 		g, err := New(conf)
@@ -348,7 +348,7 @@ func BenchmarkStart(b *testing.B) {
 			if _, _, err := n.take(raws); err != nil {
 				b.Fatal(err)
 			}
-			w.must(n.log.fold(nil))
+			w.must(n.log.compact(nil))
 			if !sealed {
 				n.conf.FS.(*simdisk.Disk).Flip("/state/"+snapName, 8*len(snapMagic))
 			}
@@ -383,7 +383,7 @@ func BenchmarkLogins(b *testing.B) {
 	if _, _, err := n.take(raws); err != nil {
 		b.Fatal(err)
 	}
-	w.must(n.log.fold(nil))
+	w.must(n.log.compact(nil))
 	disk := n.conf.FS.(*simdisk.Disk)
 	snap, log := disk.Get("/state/"+snapName), disk.Get("/state/"+logName)
 	n.conf.Logger = slog.New(slog.DiscardHandler)

@@ -17,79 +17,77 @@ import (
 
 const (
 	logName    = "state.log"
-	badName    = "state.log.bad" // bytes that could not be read, for a person to look at
+	badName    = "state.log.bad" // corrupt bytes, saved for inspection
 	logMagic   = "PGLOG\x00\x00\x01"
 	entryHead  = 8       // length and checksum
-	maxBadFile = 1 << 20 // bytes that badName may have
-	maxLogFile = 1 << 40 // no limit but sense: the state has one
+	maxBadFile = 1 << 20 // size limit of the badName file
+	maxLogFile = 1 << 40 // sanity check only; Config.MaxState is the real limit
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// log keeps signed records in two files: a snapshot, which is replaced as a whole, and the log of what came
-// since, which is appended to. What append returned without an error is there after any crash. It is not
-// safe for concurrent use; the writer's lock guards it.
+// log stores signed records in two files: a snapshot that is replaced atomically, and an append-only log of later
+// records. A successful append survives any crash. A log is not safe for concurrent use; disk.commitMu guards it.
 type log struct {
 	fs   vfs.FS
 	dir  string
-	key  []byte // the key of the snapshot's seal
+	key  []byte // MAC key for the snapshot
 	kept func() (verified, others [][]byte)
-	// packed returns what is verified in another form: settled logins, nil for none, and the rest. nil = there is none.
+	// packed, if set, returns the verified records split into archived logins (nil if there are none) and the rest.
 	packed func() (logins *loginTable, rest [][]byte)
 
-	long int64 // see foldLog
-	snap int64 // size of the snapshot
-	base int64 // bytes of the log when it was written last
-	size int64 // bytes of the log that are whole and synced
-	idle int64 // bytes of records in both that are in the set no more
-	wait int64 // size that the log must have before it is folded again, after a failure
-	// dirty is set when the files may hold something beyond or other than that part. The next append
-	// then cuts it off or, where that fails, folds all that is kept into a new snapshot.
+	long    int64 // compaction threshold in bytes; see compactMinBytes
+	snap    int64 // size of the snapshot
+	base    int64 // size of the log after the last compaction
+	size    int64 // size of the intact, fsynced part of the log
+	garbage int64 // bytes of garbage-collected records in both files
+	wait    int64 // raised compaction threshold after a failed compaction
+	// dirty is set when the files may differ from the acknowledged data. The next append then rewrites both files.
 	dirty bool
 	quick bool // the snapshot has a packed copy
 }
 
-// found is what openLog found: records, whole by their checksums, and damage.
-type found struct {
-	logins  *loginTable // like sealed
-	sealed  [][]byte    // this node verified them before it wrote them
-	records [][]byte    // whether they are true is for the caller to verify
+// logContents is the result of openLog: the records with valid checksums, and any corruption.
+type logContents struct {
+	logins  *loginTable // archived logins, already verified
+	sealed  [][]byte    // records from an authenticated snapshot, already verified
+	records [][]byte    // records that the caller must verify
 	damage
 }
 
-// damage is what is wrong with the files.
+// damage describes corruption found in the files.
 type damage struct {
-	Skipped    int   // stretches of bytes in the middle that were no entry
-	Bytes      int64 // in them
-	Torn       int64 // bytes after the last good entry, as a crash while writing leaves them
-	Unsealed   bool  // the snapshot is not as this node wrote it
-	Quarantine error // the bytes could not be kept in state.log.bad
+	Skipped    int   // number of corrupt ranges between valid entries
+	Bytes      int64 // total size of those ranges
+	Torn       int64 // bytes after the last valid entry, typically from a crash during a write
+	Unsealed   bool  // the snapshot's MAC is invalid
+	Quarantine error // error from saving the corrupt bytes to state.log.bad
 }
 
 func (d damage) any() bool { return d.Skipped > 0 || d.Torn > 0 || d.Unsealed }
 
-func (d damage) and(o damage) damage {
+func (d damage) plus(o damage) damage {
 	return damage{d.Skipped + o.Skipped, d.Bytes + o.Bytes, d.Torn + o.Torn, d.Unsealed || o.Unsealed, cmp.Or(d.Quarantine, o.Quarantine)}
 }
 
-// openLog reads the log of a directory, making it where it is missing. key is this node's own secret. kept
-// must return all records that the files shall hold, whenever append is called: those that this node
-// verified, as it did those that are appended, and those that it could not.
-func openLog(fsys vfs.FS, dir string, key []byte, kept func() (verified, others [][]byte)) (*log, found, error) {
-	l := &log{fs: fsys, dir: dir, key: key, kept: kept, long: foldLog}
+// openLog reads the snapshot and log in dir, creating the directory if necessary. key is the node's MAC key. kept may
+// be called during any append and must return all records to preserve, split into verified and unverified. Appended
+// records must already be verified.
+func openLog(fsys vfs.FS, dir string, key []byte, kept func() (verified, others [][]byte)) (*log, logContents, error) {
+	l := &log{fs: fsys, dir: dir, key: key, kept: kept, long: compactMinBytes}
 	if err := fsys.MkdirAll(dir); err != nil {
-		return nil, found{}, fmt.Errorf("make state directory: %w", err)
+		return nil, logContents{}, fmt.Errorf("make state directory: %w", err)
 	}
 	f, badSnap, err := l.readSnapshot()
 	if err != nil {
-		return nil, found{}, err
+		return nil, logContents{}, err
 	}
-	b, err := readWhole(fsys, l.path())
+	b, err := readSkippingBadBlocks(fsys, l.path())
 	if err != nil && !vfs.NotExist(err) {
-		return nil, found{}, fmt.Errorf("read state log: %w", err)
+		return nil, logContents{}, fmt.Errorf("read state log: %w", err)
 	}
 	records, badLog, d := scanLog(b)
-	f.records, f.damage = append(f.records, records...), f.damage.and(d)
+	f.records, f.damage = append(f.records, records...), f.damage.plus(d)
 	l.size, l.base, l.dirty = int64(len(b)), int64(len(logMagic)), err != nil || l.snap == 0 || f.damage.any()
 	if bad := append(badSnap, badLog...); len(bad) > 0 {
 		f.Quarantine = l.quarantine(bad)
@@ -99,11 +97,11 @@ func openLog(fsys vfs.FS, dir string, key []byte, kept func() (verified, others 
 
 func (l *log) path() string { return filepath.Join(l.dir, logName) }
 
-// readBlock is the unit in which a file is read of which the disk has lost a part.
+// readBlock is the block size for reading a file that has unreadable sectors.
 const readBlock = 4096
 
-// readWhole reads a file. What the disk can't read comes as zeros, which are no entry.
-func readWhole(fsys vfs.FS, name string) ([]byte, error) {
+// readSkippingBadBlocks reads a file and fills unreadable blocks with zeros, which never parse as an entry.
+func readSkippingBadBlocks(fsys vfs.FS, name string) ([]byte, error) {
 	b, err := vfs.ReadFile(fsys, name, maxLogFile)
 	if !errors.Is(err, syscall.EIO) {
 		return b, err
@@ -127,21 +125,20 @@ func readWhole(fsys vfs.FS, name string) ([]byte, error) {
 	return b, nil
 }
 
-// scanLog splits the bytes of a log into its entries. Bytes that are no entry are skipped up to the
-// next place where one begins, and returned.
+// scanLog splits a log into entries. It skips corrupt bytes up to the next valid entry and returns them in bad.
 func scanLog(b []byte) (records [][]byte, bad []byte, d damage) {
 	if bytes.HasPrefix(b, []byte(logMagic)) {
 		return scan(b[len(logMagic):])
 	}
 	records, bad, d = scan(b)
 	if len(b) > 0 && d.Skipped == 0 && d.Torn == 0 {
-		d.Skipped = 1 // the magic is missing, and nothing stands in its place
+		d.Skipped = 1 // only the magic number is missing
 	}
 	return records, bad, d
 }
 
 func scan(b []byte) (records [][]byte, bad []byte, d damage) {
-	at, gap := 0, 0 // gap: start of the bytes not understood
+	at, gap := 0, 0 // gap is the start of the current corrupt range
 	for at < len(b) {
 		rec := entryAt(b[at:])
 		if rec == nil {
@@ -164,9 +161,8 @@ func scan(b []byte) (records [][]byte, bad []byte, d damage) {
 	return records, bad, d
 }
 
-// entryAt returns the record that begins at the start of b, or nil. The checksum covers the length,
-// so that a changed length is noticed; the first byte of a record, a CBOR array of nine, spares
-// most checksums while searching.
+// entryAt returns the record of the entry at the start of b, or nil. The checksum also covers the length. Every record
+// starts with 0x89 (a CBOR array of nine), and testing that first avoids most checksums while scanning corrupt data.
 func entryAt(b []byte) []byte {
 	if len(b) <= entryHead || b[entryHead] != 0x89 {
 		return nil
@@ -193,11 +189,11 @@ func appendEntry(b, rec []byte) []byte {
 	return append(append(b, head[:]...), rec...)
 }
 
-// append adds records, all or none, and returns when they are on disk. After an error the log is as
-// before, and a later append may succeed, for example when the disk has room again.
+// append adds all records or none, and returns once they are on disk. After an error the log is unchanged and a later
+// append may succeed, for example when disk space has been freed.
 func (l *log) append(records [][]byte) error {
 	if l.dirty {
-		return l.fold(records)
+		return l.compact(records)
 	}
 	var b []byte
 	for _, rec := range records {
@@ -210,8 +206,8 @@ func (l *log) append(records [][]byte) error {
 	return nil
 }
 
-// write appends bytes and syncs. A file whose sync failed can't be trusted beyond what was synced
-// before, so that part is cut off; when even this fails the next append rewrites the file.
+// write appends b and fsyncs the file. After a failure, only previously synced data can be trusted, so the rest is
+// truncated. If that fails too, the next append rewrites the file.
 func (l *log) write(b []byte) error {
 	f, err := l.fs.Append(l.path())
 	if err != nil {
@@ -232,7 +228,7 @@ func (l *log) write(b []byte) error {
 	return err
 }
 
-// repair brings a damaged file in order without waiting for the next append.
+// repair rewrites damaged files without waiting for the next append.
 func (l *log) repair() error {
 	if !l.dirty {
 		return nil
@@ -240,7 +236,7 @@ func (l *log) repair() error {
 	return l.append(nil)
 }
 
-// quarantine keeps bytes that were no entries, for a person to look at.
+// quarantine saves corrupt bytes for inspection.
 func (l *log) quarantine(bad []byte) error {
 	name := filepath.Join(l.dir, badName)
 	old, err := vfs.ReadFile(l.fs, name, math.MaxInt32)

@@ -140,7 +140,7 @@ func writeUntilCut(sim *simdisk.Disk, all [][]byte) (acked [][]byte) {
 			}
 			acked = append(acked, all[i:i+n]...)
 			i += n
-			if l.foldIfLong() != nil {
+			if l.compactIfNeeded() != nil {
 				return acked
 			}
 		}

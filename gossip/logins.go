@@ -16,33 +16,34 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// People and CI systems log in every day, and their tokens and redemptions stay for ever, since what a key signed
-// is judged by them. After ten years they are nearly all of the state. Those of long ago are settled: what they mean
-// changes only if a record turns up that is as old. So a node keeps them packed, in a tenth of the memory, and decodes
-// one when somebody asks for it. If such an old record comes, all are decoded and judged anew (set.thaw). The snapshot
-// has them whole, for other releases and for the old program after an upgrade that failed.
+// Users and CI systems log in daily, and their tokens and redemptions are kept forever because they are needed to
+// verify the keys' records. After ten years they make up nearly all of the state. The outcome of an old login can
+// change only if an equally old record arrives. A node therefore archives old logins in a compressed table, which takes
+// a tenth of the memory, and decodes them on demand. If such an old record does arrive, all logins are decoded and
+// replayed (see set.unarchive). The snapshot keeps them uncompressed for other releases, such as the old binary after a
+// failed upgrade.
 
 const (
-	loginsSettle = 30 * 24 * time.Hour // before the last governing record: by then all nodes have heard of it, but for those that were off
-	loginsLeast  = 1000                // records; fewer are not worth a table, nor another one
-	loginsKnown  = 10_000              // keys whose rights stay decoded: those that signed what is live, and not all after a list of tokens
+	loginArchiveAge   = 30 * 24 * time.Hour // age relative to the newest authorization record; ample time to replicate
+	minArchiveRecords = 1000                // fewer records do not justify building or rebuilding a table
+	maxCachedGrants   = 10_000              // enough for the authors of live records, without caching every listed token
 )
 
-// loginTable is a set of settled logins. Each is a deploy token and the one redemption that used it, which gave a key
-// its only right at that time. It is not changed after newLoginTable; nil is an empty one.
+// loginTable is an immutable archive of old logins. Each login is a deploy token and its single redemption, which was
+// the key's only grant at the time. A nil table is empty.
 type loginTable struct {
-	until  record.HLC        // the stamp of the last record
-	size   int64             // bytes of the records, as they were signed
-	rows   []byte            // one of loginRow bytes for each record, sorted by identity
-	packed []byte            // the records, see packer
-	named  map[uint64]uint32 // rows by the key that they are about: a token's, or that of who redeemed one
+	until  record.HLC        // timestamp of the newest record
+	size   int64             // uncompressed size of the records
+	rows   []byte            // index with loginRow bytes per record, sorted by record ID
+	packed []byte            // compressed records; see packer
+	named  map[uint64]uint32 // index row by key ID of the token or of the redeeming user
 
-	known sync.Map // grants by key, of those that were asked for
+	known sync.Map // cache of decoded grants by key ID
 	count atomic.Int32
 }
 
-// A row is the identity of a record, the number in the name of the key that it is about, its place in packed, and the
-// row of its counterpart, with the bit loginRedeem if it is a redemption.
+// An index row holds the record ID, the numeric key ID, the offset in packed, and the row number of the login's other
+// record. The loginRedeem bit of the last field marks a redemption.
 const (
 	loginRow    = 32 + 8 + 4 + 4
 	loginRedeem = 1 << 31
@@ -51,7 +52,7 @@ const (
 // login is a token and its redemption.
 type login struct{ token, redeem *entry }
 
-// newLoginTable returns a table of the logins of an old one and of others.
+// newLoginTable returns a table that contains the logins in old and in more.
 func newLoginTable(old *loginTable, more []login) *loginTable {
 	t := &loginTable{until: old.last()}
 	var p packer
@@ -64,14 +65,14 @@ func newLoginTable(old *loginTable, more []login) *loginTable {
 		copy(row[:], e.id[:])
 		binary.BigEndian.PutUint64(row[32:], number)
 		binary.BigEndian.PutUint32(row[40:], p.add(e.raw))
-		binary.BigEndian.PutUint32(row[44:], uint32(len(rows)^1)|flag) // until they are sorted
+		binary.BigEndian.PutUint32(row[44:], uint32(len(rows)^1)|flag) // renumbered after sorting
 		rows = append(rows, row)
 	}
 	for _, l := range append(old.logins(), more...) {
 		add(l.token, 0)
 		add(l.redeem, loginRedeem)
 	}
-	order := make([]int, len(rows)) // sorted to unsorted
+	order := make([]int, len(rows)) // maps a sorted position to the original position
 	for i := range order {
 		order[i] = i
 	}
@@ -92,7 +93,7 @@ func newLoginTable(old *loginTable, more []login) *loginTable {
 	return t
 }
 
-// index makes named from rows.
+// index builds the t.named lookup map from t.rows.
 func (t *loginTable) index() {
 	t.named = make(map[uint64]uint32, t.len())
 	for row := range t.len() {
@@ -136,7 +137,7 @@ func (t *loginTable) counterpart(row int) (other int, isRedeem bool) {
 	return int(n &^ loginRedeem), n&loginRedeem != 0
 }
 
-// record returns a record as it was signed; nil = it is not here.
+// record returns the encoded record with the given ID, or nil.
 func (t *loginTable) record(id perigee.Digest) []byte {
 	if row, ok := t.find(id); ok {
 		return t.raw(row)
@@ -149,15 +150,15 @@ func (t *loginTable) find(id perigee.Digest) (row int, ok bool) {
 	return row, row < t.len() && t.id(row) == id
 }
 
-// knows reports whether a record is about a key.
-func (t *loginTable) knows(key perigee.KeyID) bool {
-	_, _, token := t.about(key, false)
-	_, _, person := t.about(key, true)
+// hasKey reports whether the table contains a token or a redemption for key.
+func (t *loginTable) hasKey(key perigee.KeyID) bool {
+	_, _, token := t.findByKey(key, false)
+	_, _, person := t.findByKey(key, true)
 	return token || person
 }
 
-// about returns the row of the record that is about a key, and that of its counterpart.
-func (t *loginTable) about(key perigee.KeyID, redeem bool) (row, other int, ok bool) {
+// findByKey returns the index row of a key's token or redemption, and the row of the login's other record.
+func (t *loginTable) findByKey(key perigee.KeyID, redeem bool) (row, other int, ok bool) {
 	if t == nil {
 		return 0, 0, false
 	}
@@ -170,7 +171,7 @@ func (t *loginTable) about(key perigee.KeyID, redeem bool) (row, other int, ok b
 	return int(at), other, isRedeem == redeem
 }
 
-// keyNumber returns the number that the short name of a key is.
+// keyNumber parses a key ID as an integer.
 func keyNumber(id perigee.KeyID) (n uint64, ok bool) {
 	var b [8]byte
 	if len(id) != 1+2*len(b) {
@@ -180,12 +181,12 @@ func keyNumber(id perigee.KeyID) (n uint64, ok bool) {
 	return binary.BigEndian.Uint64(b[:]), err == nil && id == perigee.KeyID("k"+hex.EncodeToString(b[:]))
 }
 
-// entry decodes a record, without who signed it.
+// entry decodes a record without filling in its signer.
 func (t *loginTable) entry(row int) *entry {
 	e := &entry{id: t.id(row), raw: t.raw(row), subject: t.subject(row), sealed: true}
 	var err error
-	if e.rec, err = record.DecodeAgain(e.raw); err == nil {
-		e.body, err = e.rec.OpenAgain()
+	if e.rec, err = record.DecodeTrusted(e.raw); err == nil {
+		e.body, err = e.rec.OpenTrusted()
 	}
 	if err != nil {
 		panic(fmt.Sprintf("decode a login that this release packed: %v", err))
@@ -193,9 +194,9 @@ func (t *loginTable) entry(row int) *entry {
 	return e
 }
 
-// token returns a token by the name of its key; nil = it is not here.
+// token returns the token with the given key ID, or nil.
 func (t *loginTable) token(key perigee.KeyID) *tokenEntry {
-	row, other, ok := t.about(key, false)
+	row, other, ok := t.findByKey(key, false)
 	if !ok {
 		return nil
 	}
@@ -203,9 +204,9 @@ func (t *loginTable) token(key perigee.KeyID) *tokenEntry {
 	return &tokenEntry{entry: e, token: e.body.(*record.Token), all: []*entry{e}, redeemed: t.entry(other)}
 }
 
-// grants returns the right that a login gave to a key; nil = none did.
+// grants returns the permission that an archived login granted to key, or nil.
 func (t *loginTable) grants(key perigee.KeyID) []grant {
-	row, token, ok := t.about(key, true)
+	row, token, ok := t.findByKey(key, true)
 	if !ok {
 		return nil
 	}
@@ -216,7 +217,7 @@ func (t *loginTable) grants(key perigee.KeyID) []grant {
 		public: slices.Clone(t.entry(row).body.(*record.Redeem).Public), as: deployer,
 		scope: t.entry(token).body.(*record.Token).Scope, inForce: true,
 	}}
-	if t.count.Add(1) > loginsKnown {
+	if t.count.Add(1) > maxCachedGrants {
 		t.count.Store(0)
 		t.known.Clear()
 	}
@@ -224,7 +225,7 @@ func (t *loginTable) grants(key perigee.KeyID) []grant {
 	return list
 }
 
-// keys returns the names of the keys of all tokens, or of all who redeemed one.
+// keys returns the key IDs of all users if redeem is set, and of all tokens otherwise.
 func (t *loginTable) keys(redeem bool) (ids []perigee.KeyID) {
 	for row := range t.len() {
 		if _, isRedeem := t.counterpart(row); isRedeem == redeem {
@@ -234,7 +235,7 @@ func (t *loginTable) keys(redeem bool) (ids []perigee.KeyID) {
 	return ids
 }
 
-// logins decodes all, the first one first.
+// logins decodes all logins, oldest first.
 func (t *loginTable) logins() []login {
 	list := make([]login, 0, t.len()/2)
 	for row := range t.len() {
@@ -246,20 +247,20 @@ func (t *loginTable) logins() []login {
 	return list
 }
 
-// raws returns all records.
-func (t *loginTable) raws() [][]byte {
+// encodedRecords returns all records, decompressed.
+func (t *loginTable) encodedRecords() [][]byte {
 	list := make([][]byte, t.len())
 	parallel(len(list), func(row int) { list[row] = t.raw(row) })
 	return list
 }
 
-// settle returns the table of a set's settled logins: the present one where few more are.
-func (s *set) settle(auth *authority) *loginTable {
-	if len(s.governing) < loginsLeast {
+// archiveLogins returns a table of the set's old logins. It reuses the current table if there are few to add.
+func (s *recordSet) archiveLogins(auth *authority) *loginTable {
+	if len(s.authRecords) < minArchiveRecords {
 		return s.logins
 	}
-	uses := make(map[perigee.KeyID]int, len(s.governing)/2) // how often each token was redeemed
-	for _, e := range s.governing {
+	uses := make(map[perigee.KeyID]int, len(s.authRecords)/2) // redemption count by token
+	for _, e := range s.authRecords {
 		if r, ok := e.body.(*record.Redeem); ok {
 			uses[r.Token]++
 		}
@@ -270,39 +271,39 @@ func (s *set) settle(auth *authority) *loginTable {
 	}
 	bound := map[member]bool{}
 	about := map[perigee.KeyID]bool{}
-	until := record.HLCAt(s.governing[len(s.governing)-1].rec.HLC.Time().Add(-loginsSettle))
+	until := record.HLCAt(s.authRecords[len(s.authRecords)-1].rec.HLC.Time().Add(-loginArchiveAge))
 	var more []login
-	for _, e := range s.governing {
+	for _, e := range s.authRecords {
 		r, ok := e.body.(*record.Redeem)
 		if !ok || auth.verdicts[e.id] != nil {
 			continue
 		}
 		if by := (member{e.rec.Epoch, e.signer.ID}); !bound[by] {
-			bound[by] = true // it gave the signer its name, which others are judged by
+			bound[by] = true // not archived: the first redemption binds the signer's name to its key
 			continue
 		}
 		t := auth.tokens[r.Token]
 		if e.rec.HLC > until || t == nil || t.redeemed != e || t.token.Kind != record.TokenDeploy || len(t.all) > 1 || uses[r.Token] > 1 ||
-			len(auth.grants[e.subject]) != 1 || about[r.Token] || about[e.subject] || r.Token == e.subject || s.logins.knows(r.Token) || s.logins.knows(e.subject) {
+			len(auth.grants[e.subject]) != 1 || about[r.Token] || about[e.subject] || r.Token == e.subject || s.logins.hasKey(r.Token) || s.logins.hasKey(e.subject) {
 			continue
 		}
 		about[r.Token], about[e.subject] = true, true
 		more = append(more, login{t.entry, e})
 	}
-	if 2*len(more) < max(loginsLeast, s.logins.len()/8) { // so that a login is packed some eight times in its life
+	if 2*len(more) < max(minArchiveRecords, s.logins.len()/8) { // limits repacking to about eight times per login
 		return s.logins
 	}
 	return newLoginTable(s.logins, more)
 }
 
-// adopt puts settled logins into a set that has none.
-func (s *set) adopt(t *loginTable) {
+// attachArchive adds archived logins to a set that has none.
+func (s *recordSet) attachArchive(t *loginTable) {
 	if t == nil {
 		return
 	}
 	s.logins = t
 	s.bytes += t.size
-	ids := make([]perigee.Digest, t.len(), t.len()+t.len()/4) // with room for those that are not settled
+	ids := make([]perigee.Digest, t.len(), t.len()+t.len()/4) // spare capacity for unarchived records
 	for row := range ids {
 		ids[row] = t.id(row)
 	}
@@ -310,39 +311,39 @@ func (s *set) adopt(t *loginTable) {
 	s.tree.rehash(map[int]bool{0: true})
 }
 
-// thaw decodes the settled logins, which are like all others from then on.
-func (s *set) thaw(p *parser) {
+// unarchive decodes the archived logins into ordinary entries.
+func (s *recordSet) unarchive(p *parser) {
 	entries := s.logins.parsed(p)
 	for _, e := range entries {
 		s.byID[e.id] = e
 	}
-	s.governing = append(s.governing, entries...)
-	slices.SortFunc(s.governing, compareEntries)
+	s.authRecords = append(s.authRecords, entries...)
+	slices.SortFunc(s.authRecords, compareEntries)
 	s.logins = nil
 }
 
-// parsed returns all records, as they come from a sealed snapshot.
+// parsed decodes all records and marks them as already verified.
 func (t *loginTable) parsed(p *parser) []*entry {
-	entries, errs, raws := make([]*entry, t.len()), make([]error, t.len()), t.raws()
+	entries, errs, raws := make([]*entry, t.len()), make([]error, t.len()), t.encodedRecords()
 	parallel(len(raws), func(i int) { entries[i], errs[i] = p.read(raws[i], true) })
 	if err := errors.Join(errs...); err != nil {
 		panic(fmt.Sprintf("read logins that this release packed: %v", err))
 	}
-	recallProofs(entries, nil)
+	markProofsVerified(entries, nil)
 	return entries
 }
 
-// thawFor judges all logins anew if one of the entries may change what settled ones mean.
-func (c *Core) thawFor(entries []*entry) {
-	if slices.ContainsFunc(entries, c.set.logins.unsettledBy) {
-		c.set.thaw(c.parser)
-		c.refoldAll(newAuthority(c.parser.present().Genesis, c.set.governing, nil))
+// unarchiveIfNeeded decodes and replays all logins if any entry could change the outcome of an archived one.
+func (c *Core) unarchiveIfNeeded(entries []*entry) {
+	if slices.ContainsFunc(entries, c.set.logins.invalidatedBy) {
+		c.set.unarchive(c.parser)
+		c.reduceAll(newAuthority(c.parser.currentEpoch().Genesis, c.set.authRecords, nil))
 	}
 }
 
-// unsettledBy reports whether an entry that comes now was written before some of the logins.
-func (t *loginTable) unsettledBy(e *entry) bool {
-	if !e.governs() || e.rec.HLC > t.last() {
+// invalidatedBy reports whether e is a new authorization record that predates the newest archived login.
+func (t *loginTable) invalidatedBy(e *entry) bool {
+	if !e.isAuthRecord() || e.rec.HLC > t.last() {
 		return false
 	}
 	_, settled := t.find(e.id)

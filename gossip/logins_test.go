@@ -29,7 +29,7 @@ func TestSettledLogins(t *testing.T) {
 			w.sign("operator", nil, &record.Revoke{Key: keyID("t5")}), w.token("t7", record.TokenDeploy),
 		}
 		var raws [][]byte
-		for i := range loginsLeast/2 + 10 {
+		for i := range minArchiveRecords/2 + 10 {
 			raws = append(raws, login(fmt.Sprint("t", i), fmt.Sprint("p", i), func(tok *record.Token) {
 				if i%3 == 0 {
 					tok.Scope.Functions = []string{fmt.Sprint("shop-", i%7)}
@@ -46,7 +46,7 @@ func TestSettledLogins(t *testing.T) {
 			})
 		_, _, err := n.take(raws)
 		w.must(err)
-		time.Sleep(loginsSettle + 24*time.Hour)
+		time.Sleep(loginArchiveAge + 24*time.Hour)
 		_, _, err = n.take(w.person("third", record.TokenOperator, record.Scope{}))
 		w.must(err)
 		for _, who := range []string{"p3", "p4", "p5"} {
@@ -54,7 +54,7 @@ func TestSettledLogins(t *testing.T) {
 			_, _, err = n.take([][]byte{rev, ptr})
 			w.must(err)
 		}
-		n.end()
+		n.shutdown()
 
 		open := func(files ...string) *testNode {
 			disk := simdisk.New()
@@ -68,7 +68,7 @@ func TestSettledLogins(t *testing.T) {
 			return &again
 		}
 		packed, plain := open(snapName, logName, packName), open(snapName, logName)
-		if got := packed.core.set.logins.len(); got < loginsLeast || plain.core.set.logins != nil {
+		if got := packed.core.set.logins.len(); got < minArchiveRecords || plain.core.set.logins != nil {
 			t.Fatalf("%d records are packed, and %d without the packed copy", got, plain.core.set.logins.len())
 		}
 		compare := func(what string) {
@@ -108,7 +108,7 @@ func TestSettledLogins(t *testing.T) {
 			t.Error("nothing was older than the settled logins, and they were judged anew")
 		}
 
-		w.must(packed.log.fold(nil)) // from the packed records
+		w.must(packed.log.compact(nil)) // from the packed records
 		n = packed
 		packed = open(snapName, logName, packName)
 		compare("after the next start")

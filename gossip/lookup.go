@@ -11,20 +11,20 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// Person is a key that may write, and what.
+// Person is a user's key and its permissions.
 type Person struct {
 	Key    perigee.KeyID     `json:"key"`
 	Public ed25519.PublicKey `json:"public"`
 	Role   record.TokenKind  `json:"role"`  // operator or deploy
-	Scope  record.Scope      `json:"scope"` // what a deploy key may write
+	Scope  record.Scope      `json:"scope"` // restrictions of a deploy key
 }
 
-// Person returns the rights of a key; false when it has none (any more). A key that redeemed several
-// tokens shows the widest role and, as a deploy key, the scope of the last one; each is obeyed.
-func (g *Gossip) Person(id perigee.KeyID) (Person, bool) { return g.folded.Load().auth.person(id) }
+// Person returns the permissions of a user key, or false if it has none. For a key that redeemed several tokens, it
+// returns the highest role and, for a deploy key, the latest scope. All of the key's grants still apply.
+func (g *Gossip) Person(id perigee.KeyID) (Person, bool) { return g.reduced.Load().auth.person(id) }
 
 func (auth *authority) person(id perigee.KeyID) (Person, bool) {
-	if _, ended := auth.keyEnd[id]; ended {
+	if _, ended := auth.keyRevokedAt[id]; ended {
 		return Person{}, false
 	}
 	var p Person
@@ -40,18 +40,18 @@ func (auth *authority) person(id perigee.KeyID) (Person, bool) {
 	return p, p.Key != ""
 }
 
-// TokenState is a token and what became of it.
+// TokenState describes a token and whether it was redeemed or revoked.
 type TokenState struct {
 	Token    record.Token   `json:"token"`
 	Record   perigee.Digest `json:"record"`
-	Redeemed *record.Redeem `json:"redeemed,omitempty"` // nil = not used yet
+	Redeemed *record.Redeem `json:"redeemed,omitempty"` // nil if unused
 	Revoked  bool           `json:"revoked,omitempty"`
-	Former   bool           `json:"former,omitempty"` // a restore ended its epoch: it makes nobody anything any more
+	Former   bool           `json:"former,omitempty"` // the token predates a restore and can no longer be redeemed
 }
 
-// Token returns a token by the name of its key.
+// Token returns the token with the given key ID.
 func (g *Gossip) Token(id perigee.KeyID) (TokenState, bool) {
-	auth := g.folded.Load().auth
+	auth := g.reduced.Load().auth
 	return auth.tokenState(auth.tokenOf(id))
 }
 
@@ -63,14 +63,14 @@ func (auth *authority) tokenState(st *tokenEntry) (TokenState, bool) {
 	if st.redeemed != nil {
 		state.Redeemed = st.redeemed.body.(*record.Redeem)
 	}
-	_, state.Revoked = auth.keyEnd[st.entry.subject]
+	_, state.Revoked = auth.keyRevokedAt[st.entry.subject]
 	state.Former = st.entry.rec.Epoch < auth.epoch
 	return state, true
 }
 
 // Tokens returns all tokens, oldest first.
 func (g *Gossip) Tokens() []TokenState {
-	auth := g.folded.Load().auth
+	auth := g.reduced.Load().auth
 	all := maps.Clone(auth.tokens)
 	for _, id := range auth.logins.keys(false) {
 		if all[id] == nil {
@@ -89,20 +89,20 @@ func (g *Gossip) Tokens() []TokenState {
 	return states
 }
 
-// Clocks is what is known here about wrong clocks.
+// Clocks describes the clock skew that this node has detected.
 type Clocks struct {
-	Off     time.Duration  // how far this node's is behind the median of its peers'; negative = ahead
-	Peer    perigee.NodeID // the only one whose clock was read, so that nobody can tell whose is wrong; "" = there are more
-	Latest  time.Time      // stamp of the last record
-	Waiting int            // records that wait for their time
-	Until   time.Time      // for the first of them
+	Off     time.Duration  // how far this node is behind the median of its peers; negative if ahead
+	Peer    perigee.NodeID // set if only one peer was sampled, in which case either clock may be wrong
+	Latest  time.Time      // timestamp of the newest record
+	Waiting int            // number of records deferred because of future timestamps
+	Until   time.Time      // when the first deferred record becomes acceptable
 }
 
-// Clocks returns what is known here about wrong clocks.
+// Clocks returns clock skew diagnostics.
 func (g *Gossip) Clocks() (c Clocks) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	c.Off, c.Latest = g.core.clock.off(), g.core.clock.held.Time()
+	c.Off, c.Latest = g.core.clock.skew(), g.core.clock.held.Time()
 	if len(g.core.clock.offsets) == 1 {
 		for c.Peer = range g.core.clock.offsets {
 		}
@@ -117,31 +117,30 @@ func (g *Gossip) Clocks() (c Clocks) {
 	return c
 }
 
-// NameKey returns the key to which a node's name belongs in this epoch; nil = nobody joined by it.
-func (g *Gossip) NameKey(id perigee.NodeID) ed25519.PublicKey { return g.folded.Load().auth.nodes[id] }
+// NameKey returns the key bound to a node name in this epoch, or nil if no node has joined with that name.
+func (g *Gossip) NameKey(id perigee.NodeID) ed25519.PublicKey { return g.reduced.Load().auth.nodes[id] }
 
-// Heads returns the pointer records of a function that nothing replaces yet, the winner last;
-// removals are among them. A deploy, rollback or removal that names them all as its parents replaces
-// them all.
-func (g *Gossip) Heads(function string) []perigee.Digest { return g.folded.Load().heads(function) }
+// Heads returns the function's pointer records that have not been replaced, including removals, with the winner last. A
+// deploy, rollback or removal replaces them by listing them as its parents.
+func (g *Gossip) Heads(function string) []perigee.Digest { return g.reduced.Load().heads(function) }
 
-// Past returns what a pointer that replaces all heads of a function should name as its past (record.Pointer), so
-// that what it replaces can be collected.
-func (g *Gossip) Past(function string) []perigee.Digest { return g.folded.Load().past(function) }
+// Past returns the ancestor IDs for record.Pointer.Past of a new pointer that replaces all heads. Listing them allows
+// the ancestors to be garbage-collected.
+func (g *Gossip) Past(function string) []perigee.Digest { return g.reduced.Load().past(function) }
 
-// Revision returns the revision that the record with this identity introduced, live or not; false
-// when it is not known here or has no effect. It must not be changed.
+// Revision returns the revision with the given record ID, whether or not it is live. It returns false if the record is
+// unknown or ineffective. The caller must not modify the result.
 func (g *Gossip) Revision(id perigee.Digest) (*perigee.Revision, bool) {
 	g.mu.Lock()
 	e := g.core.set.byID[id]
 	g.mu.Unlock()
-	if e == nil || g.folded.Load().revision(e.function(), id) == nil {
+	if e == nil || g.reduced.Load().revision(e.function(), id) == nil {
 		return nil, false
 	}
 	return e.revision, true
 }
 
-// Record returns a record as it was signed; false when it is not known here.
+// Record returns the encoded record with the given ID, or false if this node does not have it.
 func (g *Gossip) Record(id perigee.Digest) ([]byte, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -149,9 +148,9 @@ func (g *Gossip) Record(id perigee.Digest) ([]byte, bool) {
 	return raw, raw != nil
 }
 
-// RevisionByID returns a function's revision by its short name, and the identity of its record.
+// RevisionByID looks up a function's revision by its short ID and also returns its record ID.
 func (g *Gossip) RevisionByID(function string, id perigee.RevisionID) (*perigee.Revision, perigee.Digest, bool) {
-	l := g.folded.Load().lineages[function]
+	l := g.reduced.Load().lineages[function]
 	if l == nil {
 		return nil, perigee.Digest{}, false
 	}
@@ -162,21 +161,22 @@ func (g *Gossip) RevisionByID(function string, id perigee.RevisionID) (*perigee.
 	return l.revisions[d].revision, d, true
 }
 
-// Rows returns the rows of all members as they signed them, this node's among them.
+// Rows returns the signed status of every member, including this node.
 func (g *Gossip) Rows() [][]byte {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	var ids []perigee.NodeID
-	for _, m := range g.core.rows.marks() {
-		if key, _ := g.core.rows.key(m.Node); m.Node == g.self || g.core.fold.auth.member(m.Node, key) {
+	for _, m := range g.core.rows.versions() {
+		if key, _ := g.core.rows.key(m.Node); m.Node == g.self || g.core.state.auth.isMember(m.Node, key) {
 			ids = append(ids, m.Node)
 		}
 	}
-	return g.core.rows.raws(ids)
+	return g.core.rows.encoded(ids)
 }
 
-// Member reports whether signed records give a node its place here. False may only mean that they have not come yet.
+// Member reports whether signed records admit the node to the cluster. False may mean that they have not replicated
+// yet.
 func (g *Gossip) Member(id perigee.NodeID) bool {
-	auth := g.folded.Load().auth
+	auth := g.reduced.Load().auth
 	return auth.nodes[id] != nil || len(auth.nodes) == 0
 }

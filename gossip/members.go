@@ -17,12 +17,12 @@ import (
 )
 
 const (
-	metaSize      = 64 // bytes of what a member says about itself
+	metaSize      = 64 // size limit of a member's memberlist metadata
 	conflictEvery = time.Minute
 )
 
-// memberTable is what the membership protocol and this node's own calls say about who is alive. It
-// proves nothing: identity and addresses that matter come from rows.
+// memberTable tracks liveness as seen by memberlist and by this node's own calls. It is not authenticated; trusted
+// identities and addresses come from signed node status.
 type memberTable struct {
 	self    perigee.NodeID
 	changed func(joined bool) // called after a change, without a lock; must not block
@@ -33,10 +33,10 @@ type memberTable struct {
 
 type member struct {
 	addr    netip.AddrPort
-	alive   bool      // the protocol's verdict
-	since   time.Time // when the verdict was given
-	failed  bool      // the last call to it failed, and nothing was heard since
-	contact time.Time // the last exchange with it over an authenticated connection
+	alive   bool      // according to memberlist
+	since   time.Time // when alive last changed
+	failed  bool      // the last call failed and there has been no contact since
+	contact time.Time // time of the last authenticated exchange
 }
 
 func (t *memberTable) update(id perigee.NodeID, f func(*member)) {
@@ -53,8 +53,8 @@ func (t *memberTable) update(id perigee.NodeID, f func(*member)) {
 	f(m)
 }
 
-// heard notes an exchange with a node over an authenticated connection.
-func (t *memberTable) heard(id perigee.NodeID, now time.Time) {
+// recordContact records an exchange with a node over an authenticated connection.
+func (t *memberTable) recordContact(id perigee.NodeID, now time.Time) {
 	recovered := false
 	t.update(id, func(m *member) {
 		recovered = m.failed || !m.alive
@@ -65,9 +65,9 @@ func (t *memberTable) heard(id perigee.NodeID, now time.Time) {
 	}
 }
 
-// silent notes a call that failed, unless the node was heard since the call began: on a connection whose way has
-// died, calls fail long after another way was found.
-func (t *memberTable) silent(id perigee.NodeID, began time.Time) {
+// recordFailure records a failed call, unless there was contact with the node after the call began. Calls on a dead
+// network path can time out long after another path has been established.
+func (t *memberTable) recordFailure(id perigee.NodeID, began time.Time) {
 	news := false
 	t.update(id, func(m *member) {
 		if m.contact.After(began) {
@@ -90,7 +90,7 @@ func (t *memberTable) get(id perigee.NodeID) member {
 	return member{}
 }
 
-// alive returns the nodes that the protocol believes alive, with the addresses it knows.
+// alive returns the addresses of the nodes that memberlist considers alive.
 func (t *memberTable) alive() map[perigee.NodeID]netip.AddrPort {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -103,7 +103,7 @@ func (t *memberTable) alive() map[perigee.NodeID]netip.AddrPort {
 	return alive
 }
 
-// drop forgets nodes that are gone.
+// drop removes the given nodes unless they are alive.
 func (t *memberTable) drop(ids []perigee.NodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -114,25 +114,24 @@ func (t *memberTable) drop(ids []perigee.NodeID) {
 	}
 }
 
-// verdictHold is how long a verdict of death stays a suspicion, in which a living node can contradict.
-// In a small cluster the protocol decides within a second, which is less than a busy machine may need.
-func verdictHold(nodes int) time.Duration {
+// deathGracePeriod returns how long a node that memberlist declared dead remains a suspect, so that it can refute the
+// claim. In a small cluster memberlist decides within a second, which is too fast for a busy machine.
+func deathGracePeriod(nodes int) time.Duration {
 	if nodes >= 32 {
 		return 0
 	}
 	return 2 * time.Second
 }
 
-// liveness decides the state of another node that has a row; "" means that there is no sign of life
-// so far, and nothing to show. The protocol's word counts, but it has no proof of who speaks, and
-// its list may be incomplete after many joins: a node that it holds for dead is only suspected
-// while it is heard from.
+// liveness returns the state of a peer whose status is known, or "" if there has been no sign of life yet. It mostly
+// follows memberlist. However, memberlist does not authenticate senders and may miss nodes after many joins, so a node
+// that it considers dead is only a suspect as long as messages from it keep arriving.
 func liveness(now time.Time, s *rowState, m member, beat, hold time.Duration) perigee.NodeState {
 	recent := func(t, after time.Time, span time.Duration) bool {
 		return !t.IsZero() && t.After(after) && now.Sub(t) < span
 	}
 	switch {
-	case s.row.Seq == lastWord:
+	case s.row.Seq == finalSeq:
 		return perigee.NodeLeft
 	case now.After(s.expires):
 		return perigee.NodeDead
@@ -152,25 +151,25 @@ func liveness(now time.Time, s *rowState, m member, beat, hold time.Duration) pe
 	return perigee.NodeDead
 }
 
-// The methods below are memberlist's delegates. It calls them under its lock: they take no long
-// lock, do no I/O, and call nothing of it.
+// The methods below implement memberlist's delegates. memberlist calls them with its lock held, so they must not block,
+// do I/O or call back into memberlist.
 
-// NotifyJoin notes a member that appeared or came back.
+// NotifyJoin records that a member joined or returned.
 func (t *memberTable) NotifyJoin(n *memberlist.Node) {
-	t.verdict(n, true)
+	t.setAlive(n, true)
 	t.changed(perigee.NodeID(n.Name) != t.self)
 }
 
-// NotifyLeave notes a member that died or left.
+// NotifyLeave records that a member died or left.
 func (t *memberTable) NotifyLeave(n *memberlist.Node) {
-	t.verdict(n, false)
+	t.setAlive(n, false)
 	t.changed(false)
 }
 
-// NotifyUpdate notes a new address.
-func (t *memberTable) NotifyUpdate(n *memberlist.Node) { t.verdict(n, true) }
+// NotifyUpdate records a member's new address.
+func (t *memberTable) NotifyUpdate(n *memberlist.Node) { t.setAlive(n, true) }
 
-func (t *memberTable) verdict(n *memberlist.Node, alive bool) {
+func (t *memberTable) setAlive(n *memberlist.Node, alive bool) {
 	addr, ok := netip.AddrFromSlice(n.Addr)
 	if !ok {
 		return
@@ -183,10 +182,10 @@ func (t *memberTable) verdict(n *memberlist.Node, alive bool) {
 	})
 }
 
-// memberDelegate tells memberlist that members carry no data and decides which it may list.
+// memberDelegate decides which members memberlist may accept. It attaches no application data to memberlist's messages.
 type memberDelegate struct {
 	self   perigee.NodeID
-	peer   func(perigee.NodeID) (p *perigee.Peer, revoked bool) // p is nil while its row is not known
+	peer   func(perigee.NodeID) (p *perigee.Peer, revoked bool) // p is nil until the node's status is known
 	count  func() int
 	logger *slog.Logger
 
@@ -194,10 +193,9 @@ type memberDelegate struct {
 	reported map[perigee.NodeID]time.Time
 }
 
-// NotifyAlive refuses members whose name no node can have, those that were revoked or whose
-// certificate is over, and too many. One whose row is not known yet is only listed: nothing but its
-// row, which a certificate proves, puts it into the View. This node itself is never refused, even when
-// its certificate is over: memberlist can't leave a cluster that it is not listed in.
+// NotifyAlive rejects members that have an invalid name, are revoked, have an expired certificate or exceed the cluster
+// size limit. A member without a verified status is accepted but does not appear in the View. This node always accepts
+// itself, even with an expired certificate, because memberlist cannot leave a cluster in which it is not listed.
 func (d *memberDelegate) NotifyAlive(n *memberlist.Node) error {
 	if n.Name == string(d.self) {
 		return nil
@@ -208,19 +206,20 @@ func (d *memberDelegate) NotifyAlive(n *memberlist.Node) error {
 	p, revoked := d.peer(perigee.NodeID(n.Name))
 	switch {
 	case len(n.Meta) > metaSize:
-		return fmt.Errorf("member %s has %d bytes of meta data", n.Name, len(n.Meta))
+		return fmt.Errorf("member %s has %d bytes of metadata, which exceeds the limit", n.Name, len(n.Meta))
 	case revoked:
 		return fmt.Errorf("member %s was revoked", n.Name)
 	case p != nil && time.Now().After(p.Expires):
-		return fmt.Errorf("the certificate of member %s is over since %s", n.Name, timeText(p.Expires))
+		return fmt.Errorf("certificate of node %s expired at %s", n.Name, timeText(p.Expires))
 	case d.count() >= maxNodes:
 		return errors.New("too many members")
 	}
 	return nil
 }
 
-// NotifyConflict reports two members of one name: a second node, or one that changed its address
-// before the others missed it. It comes with each message about either, and is logged once a minute.
+// NotifyConflict logs that two members have the same name. The cause is a duplicate node, or a node that changed its
+// address before it was declared dead. memberlist calls it for every message about either member, so it logs at most
+// once a minute.
 func (d *memberDelegate) NotifyConflict(existing, other *memberlist.Node) {
 	id, now := perigee.NodeID(existing.Name), time.Now()
 	d.mu.Lock()
@@ -235,10 +234,10 @@ func (d *memberDelegate) NotifyConflict(existing, other *memberlist.Node) {
 	if seen {
 		return
 	}
-	d.logger.Warn("two members have one name", "peer", existing.Name, "addr", existing.Address(), "other", other.Address())
+	d.logger.Warn("two nodes are using the same name", "peer", existing.Name, "addr", existing.Address(), "other", other.Address())
 }
 
-// NodeMeta returns nothing: what a node says of itself is in its signed row.
+// NodeMeta returns nil, because node metadata is sent in the signed status.
 func (*memberDelegate) NodeMeta(int) []byte { return nil }
 
 // NotifyMsg ignores user messages.
@@ -253,8 +252,8 @@ func (*memberDelegate) LocalState(bool) []byte { return nil }
 // MergeRemoteState ignores what members send.
 func (*memberDelegate) MergeRemoteState([]byte, bool) {}
 
-// memberConfig returns the settings of the membership protocol: those for a LAN where they decide
-// how soon a death is noticed, with room for the round trips of a planet.
+// memberConfig returns the memberlist settings: LAN-like failure detection, with timeouts long enough for
+// intercontinental round trips.
 func memberConfig(self perigee.NodeID, key []byte, t *transport, table *memberTable, d *memberDelegate, logger *slog.Logger) *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name = string(self)
@@ -262,26 +261,26 @@ func memberConfig(self perigee.NodeID, key []byte, t *transport, table *memberTa
 	c.SecretKey = key
 	c.ProbeInterval = time.Second
 	c.ProbeTimeout = 500 * time.Millisecond // twice the longest round trip between the published regions
-	// Of fifty nodes, a dead one is out of all views after 3.0 to 4.9 s; with 3 it was 7 to 9 s, with 2
-	// 5 to 10 s. A node with 5 % of a processor, and 10 % loss elsewhere, bring no false death in half
-	// an hour all the same (TestDetect, TestFalseDeaths). Small clusters get the time back by verdictHold.
+	// With a multiplier of 1, a 50-node cluster detects a dead node in 3.0 to 4.9 s, compared with 5 to 10 s for 2 and
+	// 7 to 9 s for 3. A node limited to 5% of a CPU, with 10% packet loss elsewhere, caused no false positive in half
+	// an hour (TestDetect, TestFalseDeaths). Small clusters get extra time from deathGracePeriod.
 	c.SuspicionMult = 1
 	c.SuspicionMaxTimeoutMult = 2
-	c.GossipInterval = 100 * time.Millisecond // nothing is sent when there is no news
+	c.GossipInterval = 100 * time.Millisecond // nothing is sent unless there are updates
 	c.TCPTimeout = 5 * time.Second
-	c.PushPullInterval = 15 * time.Second // the members only, which is little; repairs joins that got lost
+	c.PushPullInterval = 15 * time.Second // exchanges only the small member list; repairs missed joins
 	c.GossipToTheDeadTime = time.Minute
-	c.DeadNodeReclaimTime = time.Second // a node that comes back with another address
+	c.DeadNodeReclaimTime = time.Second // lets a node return with a new address
 	c.EnableCompression = false         // costs more than it saves
-	c.UDPBufferSize = 1200              // fits into every path that QUIC works on
+	c.UDPBufferSize = 1200              // QUIC's minimum datagram size
 	c.DNSConfigPath = ""                // names are never looked up
 	c.Delegate, c.Alive, c.Conflict, c.Events = d, d, d, table
 	c.Logger = golog.New(&memberLog{logger}, "", 0)
 	return c
 }
 
-// memberLog turns memberlist's lines into slog records. Its view of trouble is an observation, not
-// something to act on, so that the level is lower than its own.
+// memberLog forwards memberlist's log lines to slog. It lowers their level, because they need no action from an
+// operator.
 type memberLog struct{ logger *slog.Logger }
 
 func (l *memberLog) Write(b []byte) (int, error) {

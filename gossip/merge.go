@@ -9,16 +9,16 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// source says where records came from and how far they are passed on.
+// source describes where records came from and how far to forward them.
 type source struct {
-	from    perigee.NodeID // "" = this node
-	strange bool           // a peer that no record admits, or that was called by its address alone
-	person  bool           // submitted here
-	logged  bool           // they are in this node's log already
-	reach   Reach
+	from      perigee.NodeID // empty for this node
+	untrusted bool           // the peer is not a known member, or was dialed by address only
+	submitted bool           // the records were submitted to this node
+	logged    bool           // the records are already in this node's log
+	reach     Reach
 }
 
-// batch is a number of records on their way to the disk.
+// batch is a group of records being written to disk.
 type batch struct {
 	entries []*entry
 	bytes   int64
@@ -26,7 +26,7 @@ type batch struct {
 	waiters []*waiter
 }
 
-// waiter is somebody who goes on when all of some batches are stored.
+// waiter runs a callback once all batches that it joined have been written.
 type waiter struct {
 	left int
 	err  error
@@ -40,36 +40,35 @@ func (w *waiter) join(b *batch) {
 	}
 }
 
-// freeingShare is what part of the limit is kept for what a full state must still take, see frees.
-const freeingShare = 16
+// reserveDivisor sets the reserve for essential records to 1/16 of the size limit; see mayUseReserve.
+const reserveDivisor = 16
 
-// take sorts out records that came from elsewhere and stores those that may be stored now. Then is
-// called when that is done; an error means that the disk refused. Records that wait or are refused
-// are counted and left out.
-func (c *Core) take(now time.Time, raws [][]byte, src source, then func(time.Time, error)) {
+// receiveRecords validates records from a peer and stores the acceptable ones, leaving out deferred and rejected
+// records. It then invokes the callback, with an error if storage failed.
+func (c *Core) receiveRecords(now time.Time, raws [][]byte, src source, then func(time.Time, error)) {
 	var entries []*entry
 	var unknown [][]byte
 	for _, raw := range raws {
 		id := record.ID(raw)
 		if b := c.storing[id]; b != nil {
 			entries = append(entries, b.entry(id))
-		} else if !c.Holds(id) && !c.settled(id) {
+		} else if !c.Holds(id) && !c.skipFetch(id) {
 			unknown = append(unknown, raw)
 		}
 	}
 	parsed := c.parseAll(now, unknown)
-	if src.strange && len(c.fold.auth.nodes) > 0 { // a signer that was removed can make itself any node's certificate
+	if src.untrusted && len(c.state.auth.nodes) > 0 { // a removed signer can still forge any node's certificate
 		parsed = slices.DeleteFunc(parsed, func(e *entry) bool { return e.rec.Kind == record.KindWeb || e.rec.Kind == record.KindHome })
 	}
-	c.store(now, append(entries, c.worth(c.sift(now, parsed, false))...), src, then)
+	c.store(now, append(entries, c.filterObsolete(c.admitOrDefer(now, parsed, false))...), src, then)
 }
 
 func (b *batch) entry(id perigee.Digest) *entry {
 	return b.entries[slices.IndexFunc(b.entries, func(e *entry) bool { return e.id == id })]
 }
 
-// store asks for admitted entries to be put on disk, all or none of those that are new. Then is
-// called when all are there.
+// store requests an atomic write of the new entries, which must be admitted. It invokes the callback once all entries
+// are on disk.
 func (c *Core) store(now time.Time, entries []*entry, src source, then func(time.Time, error)) {
 	b := &batch{source: src}
 	w := &waiter{then: then}
@@ -90,15 +89,15 @@ func (c *Core) store(now time.Time, entries []*entry, src source, then func(time
 		used += other.bytes
 	}
 	limit := c.max
-	if !slices.ContainsFunc(b.entries, func(e *entry) bool { return !c.set.frees(e) }) {
-		limit += c.max / freeingShare
+	if !slices.ContainsFunc(b.entries, func(e *entry) bool { return !c.set.mayUseReserve(e) }) {
+		limit += c.max / reserveDivisor
 	}
 	if b.bytes > 0 && used+b.bytes > limit && !src.logged {
 		for _, e := range b.entries {
 			delete(c.storing, e.id)
 		}
-		w.then = func(time.Time, error) {} // the batches that it joined answer for it
-		then(now, c.full())
+		w.then = func(time.Time, error) {} // keep the batches that w joined from invoking the callback again
+		then(now, c.stateFullError())
 		return
 	}
 	if len(b.entries) > 0 {
@@ -126,8 +125,8 @@ func (e Stored) apply(c *Core, now time.Time) {
 		delete(c.storing, e.id)
 	}
 	var err error
-	if e.Err != nil && !b.source.logged { // what the log has already is on disk
-		err = refuse(RuleStorage, "this node can't write its state, and stored nothing; it keeps serving: make room on its disk, or ask another node").because(e.Err)
+	if e.Err != nil && !b.source.logged { // records from the log are already durable
+		err = refuse(RuleStorage, "this node can't write its state, and stored nothing; it keeps serving: make room on its disk, or ask another node").withCause(e.Err)
 	} else {
 		c.merge(now, b)
 	}
@@ -141,31 +140,30 @@ func (e Stored) apply(c *Core, now time.Time) {
 	}
 }
 
-// merge puts stored entries into the set, folds it, passes the entries on, and looks at those that
-// waited for them.
+// merge adds stored entries to the set, forwards them to peers, and retries the records that were waiting for them.
 func (c *Core) merge(now time.Time, b *batch) {
 	good := c.add(b.entries)
-	if b.source.person {
+	if b.source.submitted {
 		c.out.Counts.FromPeople += len(good)
 	} else {
 		c.out.Counts.FromPeers += len(good)
 		c.spread(now, slices.DeleteFunc(slices.Clone(good), func(e *entry) bool { return !c.Holds(e.id) }), nil, b.source)
 	}
-	if slices.ContainsFunc(good, (*entry).governs) {
-		clear(c.outlived) // who may write what decides what is replaced
-		c.retry(now, c.pending.takeOrphans())
+	if slices.ContainsFunc(good, (*entry).isAuthRecord) {
+		clear(c.obsolete) // permission changes affect which records are obsolete
+		c.retryPending(now, c.pending.takeUnknownAuthors())
 	}
 }
 
-// refold folds the set anew, given what was added since the last time. Authority is replayed only
-// when governing records came.
-func (c *Core) refold(fresh []*entry) {
-	old := c.fold
+// updateState recomputes the desired state after entries were added. It rebuilds the authority only if they include
+// authorization records.
+func (c *Core) updateState(fresh []*entry) {
+	old := c.state
 	var auth *authority
-	if old != nil && !slices.ContainsFunc(fresh, (*entry).governs) {
+	if old != nil && !slices.ContainsFunc(fresh, (*entry).isAuthRecord) {
 		auth = old.auth
 	} else {
-		auth = newAuthority(c.parser.present().Genesis, c.set.governing, c.set.logins)
+		auth = newAuthority(c.parser.currentEpoch().Genesis, c.set.authRecords, c.set.logins)
 	}
 	touched := map[string]bool{}
 	for _, e := range fresh {
@@ -173,7 +171,7 @@ func (c *Core) refold(fresh []*entry) {
 	}
 	f := reduce(c.set, auth, old, touched)
 	if c.try != nil {
-		if old == nil || old.lineages == nil { // all is new
+		if old == nil || old.lineages == nil { // treat every function as changed
 			touched = map[string]bool{}
 			for name := range f.desired.Functions {
 				touched[name] = true
@@ -182,12 +180,12 @@ func (c *Core) refold(fresh []*entry) {
 		c.try(f.desired, slices.Sorted(maps.Keys(touched)))
 	}
 	c.collect(f)
-	c.fold = f
+	c.state = f
 	c.out.Desired = true
 }
 
-// retry looks again at records that waited.
-func (c *Core) retry(now time.Time, list []*waiting) {
+// retryPending validates deferred records again and stores those that are now acceptable.
+func (c *Core) retryPending(now time.Time, list []*waiting) {
 	var mine, others []*entry
 	for _, w := range list {
 		if w.stored {
@@ -197,12 +195,13 @@ func (c *Core) retry(now time.Time, list []*waiting) {
 		}
 	}
 	nothing := func(time.Time, error) {}
-	c.store(now, c.sift(now, mine, true), source{logged: true}, nothing)
-	others = c.worth(c.sift(now, others, false))
+	c.store(now, c.admitOrDefer(now, mine, true), source{logged: true}, nothing)
+	others = c.filterObsolete(c.admitOrDefer(now, others, false))
 	c.store(now, others, source{reach: reachOf(len(others))}, nothing)
 }
 
-// reachOf bounds what one node passes on at once: a node that fetches everything tells nobody.
+// reachOf returns the forwarding scope for a batch. Large batches are not forwarded, because they mean that this node
+// is catching up.
 func reachOf(records int) Reach {
 	if records > maxSpread {
 		return ReachOne
@@ -210,10 +209,10 @@ func reachOf(records int) Reach {
 	return ReachAll
 }
 
-// sift returns the entries that may be stored now, and puts those aside whose author or time has
-// not come. stored says that they come from this node's log, where they were admitted before.
-func (c *Core) sift(now time.Time, entries []*entry, stored bool) (admitted []*entry) {
-	auth, present := c.fold.auth, c.clock.present(now)
+// admitOrDefer returns the entries that may be stored now, and defers those with an unknown author or a future
+// timestamp. stored means that the entries come from this node's log and were admitted before.
+func (c *Core) admitOrDefer(now time.Time, entries []*entry, stored bool) (admitted []*entry) {
+	auth, present := c.state.auth, c.clock.clampToEpoch(now)
 	verdicts := make([]*RefusedError, len(entries))
 	parallel(len(entries), func(i int) { verdicts[i] = admits(auth, entries[i]) })
 	for i, e := range entries {
@@ -225,21 +224,21 @@ func (c *Core) sift(now time.Time, entries []*entry, stored bool) (admitted []*e
 		case err.Rule == RuleAuthor:
 			c.pending.add(&waiting{entry: e, since: now, stored: stored, author: true})
 		default:
-			c.refused(err.Rule)
+			c.countRejection(err.Rule)
 			c.pending.refuse(e.id, now)
 		}
 	}
 	return admitted
 }
 
-// parseAll decodes records, without those that are none.
+// parseAll decodes records and drops the malformed ones.
 func (c *Core) parseAll(now time.Time, raws [][]byte) (entries []*entry) {
 	parsed := make([]*entry, len(raws))
 	errs := make([]error, len(raws))
 	parallel(len(raws), func(i int) { parsed[i], errs[i] = c.parser.parse(raws[i]) })
 	for i, e := range parsed {
 		if errs[i] != nil {
-			c.refused(RuleOf(errs[i]))
+			c.countRejection(RuleOf(errs[i]))
 			c.pending.refuse(record.ID(raws[i]), now)
 			continue
 		}
@@ -248,7 +247,7 @@ func (c *Core) parseAll(now time.Time, raws [][]byte) (entries []*entry) {
 	return entries
 }
 
-func (c *Core) refused(rule Rule) {
+func (c *Core) countRejection(rule Rule) {
 	if c.out.Counts.Refused == nil {
 		c.out.Counts.Refused = map[Rule]int{}
 	}

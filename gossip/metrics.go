@@ -2,29 +2,29 @@ package gossip
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// Metrics counts what gossip does. Several Gossips of one process may share one, or have their own.
+// Metrics holds the package's Prometheus metrics. Several Gossip instances may share one Metrics.
 type Metrics struct {
-	Records     *prometheus.CounterVec // stored, by origin: submit, peer
-	Refused     *prometheus.CounterVec // not stored, by rule
-	State       prometheus.Gauge       // bytes of all records held
-	Held        prometheus.Gauge       // records held
-	Collected   prometheus.Counter     // records collected: outlived by others, see collect.go
-	Freed       prometheus.Counter     // bytes of them
-	Waiting     prometheus.Gauge       // records that wait for their author or their time
+	Records     *prometheus.CounterVec // records stored, by origin: submit, peer
+	Refused     *prometheus.CounterVec // records rejected, by rule
+	State       prometheus.Gauge       // total size of stored records in bytes
+	Held        prometheus.Gauge       // number of stored records
+	Collected   prometheus.Counter     // records garbage-collected; see gc.go
+	Freed       prometheus.Counter     // bytes garbage-collected
+	Waiting     prometheus.Gauge       // records deferred for an unknown author or a future timestamp
 	Damage      prometheus.Counter     // bytes of the log that could not be read
-	Aside       prometheus.Counter     // records set aside
-	Append      prometheus.Histogram   // seconds from a batch to its being on disk
+	Aside       prometheus.Counter     // records quarantined
+	Append      prometheus.Histogram   // seconds to write a batch to disk
 	AppendFails prometheus.Counter
-	Step        prometheus.Histogram   // seconds to work on one event
-	Rows        *prometheus.CounterVec // by result: new, refused
+	Step        prometheus.Histogram   // seconds to process one event
+	Rows        *prometheus.CounterVec // status updates received, by result: new, refused
 	Pushes      *prometheus.CounterVec // by result: ok, failed, dropped
 	Syncs       *prometheus.CounterVec // by result: equal, repaired, failed
 	Peers       *prometheus.GaugeVec   // other nodes, by state
-	ClockOff    prometheus.Gauge       // seconds that this node's clock differs from its peers'
+	ClockOff    prometheus.Gauge       // clock offset from the peers in seconds
 }
 
-// NewMetrics makes the metrics and registers them with reg; nil registers nowhere. It panics when
-// they are registered already.
+// NewMetrics creates the metrics and registers them with reg, unless it is nil. It panics if they are already
+// registered.
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	const space, sub = "perigee", "gossip"
 	counter := func(name, help string, labels ...string) *prometheus.CounterVec {
@@ -71,7 +71,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	return m
 }
 
-// count adds what happened in one step of the core.
+// count adds the increments from one Core step.
 func (m *Metrics) count(c Counts) {
 	for rule, n := range c.Refused {
 		m.Refused.WithLabelValues(string(rule)).Add(float64(n))

@@ -11,22 +11,21 @@ import (
 
 const (
 	observeSpacing = 50 * time.Millisecond // at most 20 times a second
-	observeAging   = time.Second           // states change by time alone
+	observeAging   = time.Second           // periodic refresh, because node states also change by timeout
 )
 
-// observe builds the volatile half of the View from rows and membership, and publishes it if
-// anything differs.
+// observe builds the Observed part of the View from node status and membership, and publishes it if it changed.
 func (g *Gossip) observe(now time.Time) {
 	size := len(g.observed().Nodes)
 	g.mu.Lock()
 	states, rows, dropped := g.core.rows.sweep(now, func(s *rowState) perigee.NodeState {
-		return liveness(now, s, g.members.get(s.row.Node), beat(size), verdictHold(size))
+		return liveness(now, s, g.members.get(s.row.Node), heartbeatInterval(size), deathGracePeriod(size))
 	})
 	for _, id := range dropped {
 		g.core.clock.forget(id)
 	}
-	off := g.core.clock.off()
-	known := g.core.clock.known(max(len(g.core.peers), g.known))
+	off := g.core.clock.skew()
+	known := g.core.clock.hasEnoughSamples(max(len(g.core.peers), g.known))
 	g.mu.Unlock()
 	defer g.clockKnown.Store(known)
 	g.metrics.ClockOff.Set(off.Seconds())
@@ -47,17 +46,17 @@ func (g *Gossip) observe(now time.Time) {
 	for _, state := range []perigee.NodeState{perigee.NodeAlive, perigee.NodeSuspect, perigee.NodeLeft, perigee.NodeDead} {
 		g.metrics.Peers.WithLabelValues(string(state)).Set(float64(counts[state]))
 	}
-	same := keepSame(g.observed().Nodes, nodes)
-	g.step(Peers{g.targets(nodes)}) // before readers see it, so that nobody waits for a node that is shown dead
+	same := reuseUnchanged(g.observed().Nodes, nodes)
+	g.step(Peers{g.callablePeers(nodes)}) // update the Core first, so that no caller waits for a node shown as dead
 	if same {
 		return
 	}
 	g.publishObserved(&perigee.Observed{Self: g.self, Nodes: nodes, At: now})
 }
 
-// keepSame puts the old values of unchanged peers into the new map, so that readers can compare
-// pointers, and reports whether nothing changed.
-func keepSame(old, new map[perigee.NodeID]*perigee.Peer) bool {
+// reuseUnchanged copies unchanged peers from old to new, so that readers can compare pointers. It reports whether the
+// maps are equal.
+func reuseUnchanged(old, new map[perigee.NodeID]*perigee.Peer) bool {
 	same := len(old) == len(new)
 	for id, p := range new {
 		if q := old[id]; q != nil && samePeer(p, q) {
@@ -69,8 +68,8 @@ func keepSame(old, new map[perigee.NodeID]*perigee.Peer) bool {
 	return same
 }
 
-// samePeer compares by the row's number: a row with the same number is the same, except for this
-// node's own, which changes before it is signed again.
+// samePeer reports whether p and q are equal. Sequence numbers alone are not enough, because this node's own status
+// changes before it is signed again.
 func samePeer(p, q *perigee.Peer) bool {
 	return p.Incarnation == q.Incarnation && p.Seq == q.Seq && p.State == q.State && p.Expires.Equal(q.Expires) &&
 		p.Load == q.Load && p.Draining == q.Draining && p.Full == q.Full && p.HTTPS == q.HTTPS && p.Addr == q.Addr && p.Version == q.Version && p.Twin == q.Twin && p.ClockOff == q.ClockOff &&
@@ -78,7 +77,7 @@ func samePeer(p, q *perigee.Peer) bool {
 		maps.Equal(p.Near, q.Near) && maps.Equal(p.Traffic, q.Traffic) && maps.EqualFunc(p.Optional, q.Optional, slices.Equal)
 }
 
-// observeLoop rebuilds the observed half when something changed, and once a second.
+// observeLoop rebuilds the Observed part of the View after each change and once a second.
 func (g *Gossip) observeLoop(ctx context.Context) {
 	aging := time.NewTicker(observeAging)
 	defer aging.Stop()
@@ -99,12 +98,12 @@ func (g *Gossip) observeLoop(ctx context.Context) {
 func (g *Gossip) wakeObserver() {
 	select {
 	case g.observePoke <- struct{}{}:
-	default: // it will see this change too
+	default: // a wakeup is already pending
 	}
 }
 
-// sizes returns how many nodes there are, here and in all.
-func (g *Gossip) sizes() (near, all int) {
+// nodeCounts returns the number of nodes in this region and in the cluster.
+func (g *Gossip) nodeCounts() (near, all int) {
 	nodes := g.observed().Nodes
 	for _, p := range nodes {
 		if p.Region == g.core.region {
@@ -114,19 +113,19 @@ func (g *Gossip) sizes() (near, all int) {
 	return near, len(nodes)
 }
 
-// rowLoop signs and spreads this node's own row.
-func (g *Gossip) rowLoop(ctx context.Context) {
+// statusLoop signs and publishes this node's status whenever it is due.
+func (g *Gossip) statusLoop(ctx context.Context) {
 	for !g.own.hasLeft() {
-		if d := g.nextRow(time.Now()); d > 0 {
+		if d := g.untilStatusDue(time.Now()); d > 0 {
 			timer := time.NewTimer(d)
 			select {
 			case <-timer.C:
-			case <-g.own.poke: // perhaps it is due earlier now
+			case <-g.own.poke: // the deadline may have moved forward
 			case <-ctx.Done():
 			}
 			timer.Stop()
 		} else {
-			g.signRow(time.Now())
+			g.publishStatus(time.Now())
 		}
 		if ctx.Err() != nil {
 			return
@@ -134,16 +133,16 @@ func (g *Gossip) rowLoop(ctx context.Context) {
 	}
 }
 
-func (g *Gossip) nextRow(now time.Time) time.Duration {
-	near, all := g.sizes()
-	return g.own.due(now, near, all)
+func (g *Gossip) untilStatusDue(now time.Time) time.Duration {
+	near, all := g.nodeCounts()
+	return g.own.untilDue(now, near, all)
 }
 
-// signRow publishes this node's row as it is now.
-func (g *Gossip) signRow(now time.Time) {
+// publishStatus signs and publishes this node's current status.
+func (g *Gossip) publishStatus(now time.Time) {
 	raw, row, reach, err := g.own.sign(now)
 	if err != nil || len(raw) > maxRowSize {
-		g.logger.Error("own row not published", "bytes", len(raw), "err", err)
+		g.logger.Error("failed to publish this node's status", "bytes", len(raw), "err", err)
 		return
 	}
 	g.step(Own{Row: ownRowState(raw, row, g.conf.Identity, now), Reach: reach})

@@ -7,46 +7,43 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// A record is outlived when those beside it make sure that it can never mean anything again, whatever comes. It
-// is taken out of the set, and not taken in again. Whether it is follows from the set alone: there is no clock,
-// no list of members and no agreement in it. The rule keeps three promises, for any sets A and B and what it
-// leaves of them, C(A):
+// A record is obsolete if the other records guarantee that it can never affect the state again. It is then removed from
+// the set and not accepted again. The decision depends only on the set, not on a clock, a member list or consensus. For
+// record sets A and B, where C(A) is A after garbage collection:
 //
-//	the fold of C(A) means what the fold of A does, but for revisions that are listed no more;
-//	C(A) replaces all pointers that A does;
-//	C(C(A) ∪ B) = C(A ∪ B), where B is what a node holds: who collected early and who collects late end up
-//	with the same.
+//   - C(A) reduces to the same state as A, except that old revisions are no longer listed.
+//   - C(A) replaces every pointer that A replaces.
+//   - C(C(A) ∪ B) = C(A ∪ B) if B is some node's set, so nodes converge no matter when they collect.
 //
-// So a node may be away for any time: what it brings back is refused by those who know better, by the names in
-// the records they have, and what nobody replaced is taken, however old. All of it is for one state of the
-// governing records (authority), which are never outlived; while one of those is on its way, nodes may
-// collect by another judgement, and hold the same again once they have it.
+// A node may therefore be offline for any length of time. Its peers recognize its replaced records by the IDs listed in
+// newer records, and accept its other records however old they are. These guarantees assume the same authorization
+// records, which are never collected. While one of those is replicating, nodes may collect differently; they converge
+// once all have it.
 
-// maxLines bounds the heads, the latest first, whose lines are looked at: who may deploy a function could make
-// thousands, and each line costs a walk through all.
-const maxLines = 16
+// maxGCHeads limits how many of the latest heads have their ancestry examined. Each costs a walk of the whole history,
+// and a user with deploy permission could create thousands.
+const maxGCHeads = 16
 
-// outlived returns the pointers of a function that have no meaning, and the revisions that only those named.
+// obsoleteRecords returns a function's obsolete pointers and the revisions that only they refer to.
 //
-// What is replaced stays where it is
-//   - the last pointer to one of the last revisions (keep of them) that a head replaced, back to a removal, of maxLines heads;
-//   - the only one to name a pointer as replaced, so that this one is known if it comes again;
-//   - where the function's routes changed, or two lines of pointers met: how old a claim to a route is follows
-//     from these, the others of a line repeat what was asked before;
-//   - a removal that no other removal replaced;
-//   - what a pointer of a key that may only place replaced: that this one kept the code is judged by it.
+// A replaced pointer is kept if:
+//   - it is the latest pointer to one of the last keep revisions that one of maxGCHeads heads replaced since a removal;
+//   - it is the only one that lists some other pointer as replaced, which is needed if that pointer reappears;
+//   - it changes the routes or merges two branches, because such pointers determine the age of route claims;
+//   - it is a removal that no other removal replaced; or
+//   - it is the parent of a placement-only key's pointer, and so proves that the code did not change.
 //
-// Before a removal only the names count. The result is the same for what it leaves (idempotence), since a
-// pointer that goes takes no name with it.
-func (h *history) outlived(keep int, revisions []*entry, known map[perigee.Digest]*entry) (gone []*entry) {
-	c := collection{history: h, known: known, removed: map[perigee.Digest]bool{}, pinned: map[perigee.Digest]bool{}}
-	list, floor := c.judged(), c.floor()
+// Pointers before a removal matter only for the IDs they list. Collection is idempotent, because every ID listed by a
+// collected pointer is also listed by a remaining one.
+func (h *history) obsoleteRecords(keep int, revisions []*entry, known map[perigee.Digest]*entry) (gone []*entry) {
+	c := historyGC{history: h, known: known, removed: map[perigee.Digest]bool{}, pinned: map[perigee.Digest]bool{}}
+	list, floor := c.mark(), c.lastRemoval()
 	if len(list) == len(h.heads) && floor.hlc == 0 {
 		return nil // nothing is replaced or removed
 	}
 	last := map[perigee.Digest]bool{}
-	for _, head := range h.heads[max(0, len(h.heads)-maxLines):] {
-		served := c.served(head)
+	for _, head := range h.heads[max(0, len(h.heads)-maxGCHeads):] {
+		served := c.pastDeployments(head)
 		for _, e := range served[:min(keep, len(served))] {
 			last[e.id] = true
 		}
@@ -57,7 +54,7 @@ func (h *history) outlived(keep int, revisions []*entry, known map[perigee.Diges
 	named, wanted, basis := map[perigee.Digest]bool{}, map[perigee.Digest]bool{}, map[perigee.Digest]bool{}
 	for _, e := range list {
 		covered := true
-		for _, id := range names(e) {
+		for _, id := range replacedIDs(e) {
 			covered = covered && named[id]
 			named[id] = true
 		}
@@ -65,7 +62,7 @@ func (h *history) outlived(keep int, revisions []*entry, known map[perigee.Diges
 		switch {
 		case !h.replaced[e.id] || last[e.id] || basis[e.id]:
 		case h.effective[e.id] && !removed && e.body.(*record.Pointer).Revision.IsZero():
-		case covered && (removed || c.repeats(e)):
+		case covered && (removed || c.repeatsRoutes(e)):
 			gone = append(gone, e)
 			continue
 		}
@@ -84,26 +81,26 @@ func (h *history) outlived(keep int, revisions []*entry, known map[perigee.Diges
 		}
 	}
 	for _, e := range revisions {
-		if !wanted[e.id] && e.before(floor) { // else its pointer may be on its way
+		if !wanted[e.id] && e.before(floor) { // a newer revision's pointer may still be replicating
 			gone = append(gone, e)
 		}
 	}
 	return gone
 }
 
-// collection is a history while it is looked through.
-type collection struct {
+// historyGC holds the working state for garbage-collecting one function's history.
+type historyGC struct {
 	*history
-	known   map[perigee.Digest]*entry // revisions with effect
-	removed map[perigee.Digest]bool   // pointers to which all lines from heads lead by way of a removal
-	pinned  map[perigee.Digest]bool   // pointers on which the line of another one rests
+	known   map[perigee.Digest]*entry // effective revisions
+	removed map[perigee.Digest]bool   // pointers reachable from the heads only through a removal
+	pinned  map[perigee.Digest]bool   // pointers needed to keep another pointer's ancestry connected
 }
 
-// judged returns the heads and what they replaced, latest first, and notes what removed and pinned say.
-func (c *collection) judged() (list []*entry) {
+// mark fills in c.removed and c.pinned, and returns the heads and their ancestors, newest first.
+func (c *historyGC) mark() (list []*entry) {
 	for id, e := range c.byID {
 		if !c.replaced[id] && !c.effective[id] {
-			continue // it has no say
+			continue // neither a head nor an ancestor of one
 		}
 		list = append(list, e)
 		c.removed[id] = true
@@ -115,7 +112,7 @@ func (c *collection) judged() (list []*entry) {
 		if c.removed[e.id] {
 			delete(c.removed, e.id)
 			if !c.effective[e.id] || !e.body.(*record.Pointer).Revision.IsZero() {
-				todo = append(todo, c.next(e)...)
+				todo = append(todo, c.allPredecessors(e)...)
 			}
 		}
 	}
@@ -123,27 +120,27 @@ func (c *collection) judged() (list []*entry) {
 	return list
 }
 
-// next returns the pointers before e, those without a revision here, too.
-func (c *collection) next(e *entry) []*entry {
-	list := c.before(e)
+// allPredecessors returns the predecessors of e, including parents whose revision is missing.
+func (c *historyGC) allPredecessors(e *entry) []*entry {
+	list := c.predecessors(e)
 	for _, id := range e.rec.Parents {
-		if c.hollow[id] {
+		if c.dangling[id] {
 			list = append(list, c.byID[id])
 		}
 	}
 	return list
 }
 
-// pin notes which of the pointers before e must stay for the line that comes through e: all where lines meet, and
-// one whose own parent e does not name.
-func (c *collection) pin(e *entry) {
+// pin marks the predecessors that must be kept to preserve e's ancestry: all parents of a merge, and any predecessor
+// whose own parent is not listed in e's Past.
+func (c *historyGC) pin(e *entry) {
 	if len(e.rec.Parents) > 1 {
 		for _, id := range e.rec.Parents {
 			c.pinned[id] = true
 		}
 		return
 	}
-	for _, p := range c.before(e) {
+	for _, p := range c.predecessors(e) {
 		for _, id := range p.rec.Parents {
 			if !slices.Contains(e.body.(*record.Pointer).Past, id) {
 				c.pinned[p.id] = true
@@ -152,8 +149,8 @@ func (c *collection) pin(e *entry) {
 	}
 }
 
-// served returns the last pointer to each revision that a head replaced, latest first and back to a removal.
-func (c *collection) served(head *entry) (list []*entry) {
+// pastDeployments returns the latest pointer to each revision that head replaced since the last removal, newest first.
+func (c *historyGC) pastDeployments(head *entry) (list []*entry) {
 	seen := map[perigee.Digest]bool{head.body.(*record.Pointer).Revision: true}
 	for _, e := range c.replacedBy(head) {
 		if rev := e.body.(*record.Pointer).Revision; !c.removed[e.id] && !seen[rev] {
@@ -164,8 +161,8 @@ func (c *collection) served(head *entry) (list []*entry) {
 	return list
 }
 
-// floor returns the stamp of the last removal.
-func (c *collection) floor() (floor stamp) {
+// lastRemoval returns the position of the latest effective removal.
+func (c *historyGC) lastRemoval() (floor stamp) {
 	for id, e := range c.byID {
 		if c.effective[id] && e.body.(*record.Pointer).Revision.IsZero() && floor.before(e) {
 			floor = stampOf(e)
@@ -174,15 +171,15 @@ func (c *collection) floor() (floor stamp) {
 	return floor
 }
 
-// repeats reports whether a pointer, one of a single line, asks for what the one before it did.
-func (c *collection) repeats(e *entry) bool {
-	before := c.before(e)
+// repeatsRoutes reports whether e is unpinned, has a single parent, and claims the same routes as its predecessor.
+func (c *historyGC) repeatsRoutes(e *entry) bool {
+	before := c.predecessors(e)
 	return len(e.rec.Parents) == 1 && !c.pinned[e.id] && len(before) == 1 &&
 		slices.Equal(c.routes(e), c.routes(before[0])) && c.routes(e) != nil
 }
 
-// routes returns what a pointer asks for; nil = nothing, or it has no effect.
-func (c *collection) routes(e *entry) []perigee.Route {
+// routes returns the routes that a pointer claims, or nil if it is ineffective or removed.
+func (c *historyGC) routes(e *entry) []perigee.Route {
 	rev := c.known[e.body.(*record.Pointer).Revision]
 	if rev == nil || !c.effective[e.id] || c.removed[e.id] {
 		return nil
@@ -190,20 +187,20 @@ func (c *collection) routes(e *entry) []perigee.Route {
 	return rev.revision.Manifest.FullRoutes("")
 }
 
-// outlivedSecrets returns the values that later ones stand in for.
-func outlivedSecrets(list []*entry, auth *authority) []*entry {
+// obsoleteSecrets returns the secret records that were overwritten.
+func obsoleteSecrets(list []*entry, auth *authority) []*entry {
 	return superseded(list, auth, func(e *entry) string { return e.body.(*record.Secret).Name })
 }
 
-// outlivedShared returns what is outlived of the records that belong to no function, or to all: regions, certificates
-// and accounts that were written again, purges, and what a node said of state before it said something else.
-func outlivedShared(s *set, auth *authority) []*entry {
+// obsoleteShared returns the superseded records outside the deployment histories: regions, TLS records, purges and Home
+// records.
+func obsoleteShared(s *recordSet, auth *authority) []*entry {
 	gone := superseded(s.regions, auth, func(e *entry) perigee.Region { return e.body.(*record.Region).Info.Code })
 	for _, list := range s.web {
 		gone = append(gone, superseded(list, auth, func(*entry) struct{} { return struct{}{} })...)
 	}
 	for _, list := range s.purges {
-		gone = append(gone, outlivedPurges(list, s.lately, auth)...)
+		gone = append(gone, obsoletePurges(list, s.maxPurges, auth)...)
 	}
 	for _, list := range s.homes {
 		gone = append(gone, superseded(list, auth, func(e *entry) perigee.NodeID { return e.signer.ID })...)
@@ -211,8 +208,8 @@ func outlivedShared(s *set, auth *authority) []*entry {
 	return gone
 }
 
-// outlivedPurges returns those that were written again, and of the others all but the latest.
-func outlivedPurges(list []*entry, lately int, auth *authority) []*entry {
+// obsoletePurges returns the purges that were repeated later or exceed the retention count.
+func obsoletePurges(list []*entry, lately int, auth *authority) []*entry {
 	gone := superseded(list, auth, func(e *entry) perigee.PurgeMatch { return e.body.(*record.Purge).PurgeMatch })
 	for _, e := range slices.Backward(without(list, gone)) {
 		switch {
@@ -225,7 +222,7 @@ func outlivedPurges(list []*entry, lately int, auth *authority) []*entry {
 	return gone
 }
 
-// superseded returns the entries of a sorted list that come before one with effect of the same key.
+// superseded returns the entries of a sorted list that are followed by an effective entry with the same key.
 func superseded[K comparable](list []*entry, auth *authority, key func(*entry) K) (gone []*entry) {
 	if len(list) < 2 {
 		return nil
@@ -242,7 +239,7 @@ func superseded[K comparable](list []*entry, auth *authority, key func(*entry) K
 	return gone
 }
 
-// without returns a list without some entries.
+// without returns a copy of list that omits the entries in gone.
 func without(list, gone []*entry) []*entry {
 	drop := make(map[*entry]bool, len(gone))
 	for _, e := range gone {

@@ -11,165 +11,167 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// How often this node says something about itself. A change that routing depends on goes out at
-// once and to everybody; others are sampled and told to the region; and an unchanged row is numbered
-// anew now and then, so that nodes which compare see that this one lives.
+// These constants control how often this node publishes its status. Changes that affect routing go to all nodes
+// immediately. Other changes are rate-limited and pushed only within the region. An unchanged status periodically gets
+// a new sequence number, which serves as a heartbeat during anti-entropy.
 const (
-	loudSpacing  = 50 * time.Millisecond
-	quietSpacing = 500 * time.Millisecond
-	quietRows    = 20 // a second of a whole region, at most
-	baseBeat     = 5 * time.Second
-	beatEach     = 3 * time.Second // all nodes together send one row in this time
+	urgentSpacing    = 50 * time.Millisecond
+	routineSpacing   = 500 * time.Millisecond
+	regionUpdateRate = 20 // maximum routine updates per second for a whole region
+	minHeartbeat     = 5 * time.Second
+	heartbeatPerNode = 3 * time.Second // the whole cluster produces one heartbeat per this interval
 
-	twinEchoes = 4               // rows of another process with this node's name, after which it is no former life
-	twinTime   = 2 * time.Minute // without one, after which that process is gone
+	cloneThreshold = 4               // number of conflicting statuses that indicates a cloned node
+	cloneTimeout   = 2 * time.Minute // a clone is considered gone after this long without a conflict
 )
 
-// beat is the time between repetitions of an unchanged row. It grows with the cluster, so that the
-// rows of all nodes together stay cheap to read.
-func beat(nodes int) time.Duration { return max(baseBeat, beatEach*time.Duration(nodes)) }
-
-// quiet is the time between changes that only the region hears of at once.
-func quiet(near int) time.Duration {
-	return max(quietSpacing, time.Second*time.Duration(near)/quietRows)
+// heartbeatInterval returns how often an unchanged status is republished. It grows with the cluster to keep the total
+// verification cost constant.
+func heartbeatInterval(nodes int) time.Duration {
+	return max(minHeartbeat, heartbeatPerNode*time.Duration(nodes))
 }
 
-// ownRow is what this node says about itself.
-type ownRow struct {
+// routineInterval returns the minimum time between updates that are pushed only within the region.
+func routineInterval(near int) time.Duration {
+	return max(routineSpacing, time.Second*time.Duration(near)/regionUpdateRate)
+}
+
+// localStatus holds the status that this node publishes.
+type localStatus struct {
 	node *identity.Node
 
-	mu     sync.Mutex // guards the fields below
-	row    perigee.Row
-	loud   bool // a change waits that routing depends on
-	quiet  bool // another change waits
-	left   bool
-	hushed bool      // the others know it from the process before
-	signed time.Time // the last signature
-	echoes int       // how often it was outrun lately
-	echoed time.Time // the last time
-	poke   chan struct{}
+	mu           sync.Mutex // guards the fields below
+	row          perigee.Row
+	urgent       bool // an unpublished change affects routing
+	routine      bool // some other change is unpublished
+	left         bool
+	hushed       bool      // publishing is suspended; see Config.Hushed
+	signed       time.Time // when the status was last signed
+	conflicts    int       // number of recent conflicting statuses; see supersede
+	lastConflict time.Time // time of the latest conflicting status
+	poke         chan struct{}
 }
 
-// set applies a change of the owner. The fields that gossip fills are put back.
-func (o *ownRow) set(change func(*perigee.Row)) (changed bool) {
+// set applies change to the status, preserving the fields that this package manages.
+func (o *localStatus) set(change func(*perigee.Row)) (changed bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	row := o.row
 	row.Revisions, row.Trials = maps.Clone(row.Revisions), maps.Clone(row.Trials)
 	change(&row)
-	row.Revisions, row.Trials = maps.Clone(row.Revisions), maps.Clone(row.Trials) // the caller may keep its own
+	row.Revisions, row.Trials = maps.Clone(row.Revisions), maps.Clone(row.Trials) // the caller may retain its maps
 	row.Node, row.Incarnation, row.Seq, row.Digest, row.Sealing, row.ClockOff, row.Twin = o.row.Node, o.row.Incarnation, o.row.Seq, o.row.Digest, o.row.Sealing, o.row.ClockOff, o.row.Twin
 	loud := row.Addr != o.row.Addr || row.HTTPS != o.row.HTTPS || row.Version != o.row.Version ||
 		row.Draining != o.row.Draining || row.Full != o.row.Full || !maps.Equal(row.Revisions, o.row.Revisions) || !maps.Equal(row.Trials, o.row.Trials) ||
-		!maps.EqualFunc(row.Optional, o.row.Optional, sameHolders)
+		!maps.EqualFunc(row.Optional, o.row.Optional, sameReplicas)
 	quiet := row.Load != o.row.Load || row.Memory != o.row.Memory || !maps.Equal(row.Near, o.row.Near) || !maps.Equal(row.Traffic, o.row.Traffic) || !maps.EqualFunc(row.Optional, o.row.Optional, slices.Equal)
 	if !loud && !quiet {
 		return false
 	}
 	o.row = row
-	o.loud, o.quiet = o.loud || loud, o.quiet || quiet
+	o.urgent, o.routine = o.urgent || loud, o.routine || quiet
 	o.wakeLocked()
 	return true
 }
 
-// sameHolders reports whether two lists name the same nodes, whatever they gain.
-func sameHolders(a, b []perigee.Optional) bool {
+// sameReplicas reports whether two lists contain the same nodes, ignoring Gain.
+func sameReplicas(a, b []perigee.Optional) bool {
 	return slices.EqualFunc(a, b, func(a, b perigee.Optional) bool { return a.Node == b.Node })
 }
 
-// setDigest notes the digest of the state.
-func (o *ownRow) setDigest(d perigee.Digest) {
+// setDigest updates the advertised digest of the record set.
+func (o *localStatus) setDigest(d perigee.Digest) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.row.Digest != d {
-		o.row.Digest, o.quiet = d, true
+		o.row.Digest, o.routine = d, true
 		o.wakeLocked()
 	}
 }
 
-// setClockOff notes how far this node's clock is behind its peers'.
-func (o *ownRow) setClockOff(off time.Duration) {
+// setClockOff updates the advertised clock offset.
+func (o *localStatus) setClockOff(off time.Duration) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if d := perigee.Offset(off.Round(100 * time.Millisecond)); o.row.ClockOff != d {
-		o.row.ClockOff, o.quiet = d, true
+		o.row.ClockOff, o.routine = d, true
 		o.wakeLocked()
 	}
 }
 
-func (o *ownRow) speak() {
+func (o *localStatus) resumePublishing() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.hushed, o.loud = false, true
+	o.hushed, o.urgent = false, true
 	o.wakeLocked()
 }
 
-// outrun makes later rows newer than one with this node's name that the process did not send. It comes from a former life,
-// whose clock was ahead: there is one or two of them. Or it comes from another machine that runs with a copy of this data
-// directory: that one outruns this node in turn, over and over, until the rows of both say so.
-func (o *ownRow) outrun(other *perigee.Row, now time.Time) {
+// supersede raises the incarnation above that of a status that has this node's name but came from another process. If
+// that was an earlier run whose clock was ahead, this happens once or twice. If it is another machine with a copy of
+// the data directory, the two keep superseding each other until both report the clone in Row.Twin.
+func (o *localStatus) supersede(other *perigee.Row, now time.Time) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if !markOf(other).newer(markOf(&o.row)) {
+	if !versionOf(other).newer(versionOf(&o.row)) {
 		return
 	}
 	o.row.Incarnation, o.row.Seq = other.Incarnation+1, 0
-	if o.echoes, o.echoed = o.echoes+1, now; o.echoes >= twinEchoes {
+	if o.conflicts, o.lastConflict = o.conflicts+1, now; o.conflicts >= cloneThreshold {
 		o.row.Twin = other.Addr.String()
 	}
-	o.quiet, o.loud = true, o.loud || o.echoes <= twinEchoes // all have heard it: the others need not be disturbed more
+	o.routine, o.urgent = true, o.urgent || o.conflicts <= cloneThreshold // stop broadcasting once the clone has been reported
 	o.wakeLocked()
 }
 
-// leave makes the next row the last.
-func (o *ownRow) leave() {
+// leave marks the next status as this node's final one.
+func (o *localStatus) leave() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.left, o.row.Draining = true, true
 }
 
-func (o *ownRow) wakeLocked() {
+func (o *localStatus) wakeLocked() {
 	select {
 	case o.poke <- struct{}{}:
 	default:
 	}
 }
 
-// due returns how long to wait until the row shall be signed again.
-func (o *ownRow) due(now time.Time, near, nodes int) time.Duration {
+// untilDue returns the time until the status must be signed again.
+func (o *localStatus) untilDue(now time.Time, near, nodes int) time.Duration {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	spacing := beat(nodes)
+	spacing := heartbeatInterval(nodes)
 	switch {
 	case o.hushed:
-		return spacing // to look again: speak wakes
-	case o.loud:
-		spacing = loudSpacing
-	case o.quiet:
-		spacing = quiet(near)
+		return spacing // speak wakes the loop earlier
+	case o.urgent:
+		spacing = urgentSpacing
+	case o.routine:
+		spacing = routineInterval(near)
 	}
 	return o.signed.Add(spacing).Sub(now)
 }
 
-// sign numbers and signs the row as it is now, and says how far it goes.
-func (o *ownRow) sign(now time.Time) (raw []byte, row perigee.Row, reach Reach, err error) {
+// sign assigns the next sequence number, signs the status and returns its forwarding scope.
+func (o *localStatus) sign(now time.Time) (raw []byte, row perigee.Row, reach Reach, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.echoes > 0 && now.Sub(o.echoed) > twinTime {
-		o.echoes, o.row.Twin = 0, ""
+	if o.conflicts > 0 && now.Sub(o.lastConflict) > cloneTimeout {
+		o.conflicts, o.row.Twin = 0, ""
 	}
 	row = o.row
 	row.Seq++
 	if o.left {
-		row.Seq = lastWord
+		row.Seq = finalSeq
 	}
 	switch {
-	case o.loud || o.left || o.signed.IsZero():
+	case o.urgent || o.left || o.signed.IsZero():
 		reach = ReachAll
-	case o.quiet:
+	case o.routine:
 		reach = ReachNear
 	}
-	o.loud, o.quiet, o.signed = false, false, now
+	o.urgent, o.routine, o.signed = false, false, now
 	raw, err = record.SignRow(o.node.Key(), o.node.Chain(), row)
 	if err != nil {
 		return nil, row, reach, err
@@ -178,13 +180,13 @@ func (o *ownRow) sign(now time.Time) (raw []byte, row perigee.Row, reach Reach, 
 	return raw, row, reach, nil
 }
 
-func (o *ownRow) get() perigee.Row {
+func (o *localStatus) get() perigee.Row {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.row
 }
 
-func (o *ownRow) hasLeft() bool {
+func (o *localStatus) hasLeft() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.left

@@ -12,22 +12,21 @@ import (
 	"github.com/perigee-edge/perigee/internal/vfs"
 )
 
-// The file state.pack has what state.snap has, in less space and ready for use, so that a start need not read a
-// snapshot that is mostly logins of long ago. It is a help and no more: it counts only for the very snapshot that it was
-// made beside and for the release that made it, whose judgement it rests on. So other releases, older ones too, find
-// all in the snapshot.
+// The file state.pack is a compact, ready-to-use copy of state.snap. It speeds up startup when the snapshot consists
+// mostly of old logins. It is only a cache, valid for one snapshot and for the release that validated its records.
+// Other releases read the snapshot.
 const (
 	packName  = "state.pack"
 	packMagic = "PGPCK\x00\x00\x02"
-	packPiece = 1 << 20 // bytes that one processor reads and seals at a time
+	packPiece = 1 << 20 // size of the chunks that are read and authenticated in parallel
 )
 
-// packHead follows the magic and a seal over the seals of the pieces of the rest.
-type packHead struct {
+// packHeader follows the magic number and a MAC computed over the MACs of all chunks.
+type packHeader struct {
 	Release  [32]byte
-	Snapshot [snapHead]byte // its first bytes, with its own seal
-	Size     int64          // bytes of the snapshot
-	Until    uint64         // these are of the logins
+	Snapshot [snapHead]byte // the snapshot's header, including its MAC
+	Size     int64          // size of the snapshot
+	Until    uint64         // this and the following fields describe the login table
 	Bytes    int64
 	Rows     uint32
 	Packed   uint32
@@ -40,7 +39,7 @@ func releaseName() (name [32]byte) {
 
 func (l *log) packPath() string { return filepath.Join(l.dir, packName) }
 
-// writePacked writes the packed copy of a snapshot that begins with head. Without one the next start takes longer.
+// writePacked writes state.pack for the snapshot with the given header. A failure only slows down the next start.
 func (l *log) writePacked(head []byte, records [][]byte) {
 	l.quick = false
 	if l.packed == nil {
@@ -50,31 +49,31 @@ func (l *log) writePacked(head []byte, records [][]byte) {
 	if logins == nil {
 		return
 	}
-	b, err := binary.Append(make([]byte, snapHead), binary.BigEndian, packHead{
+	b, err := binary.Append(make([]byte, snapHead), binary.BigEndian, packHeader{
 		Release: releaseName(), Snapshot: [snapHead]byte(head), Size: l.snap,
 		Until: uint64(logins.until), Bytes: logins.size, Rows: uint32(len(logins.rows)), Packed: uint32(len(logins.packed)),
 	})
 	if err != nil {
-		return // can't happen: its size is fixed
+		return // unreachable: the header has a fixed size
 	}
 	b = append(append(b, logins.rows...), logins.packed...)
 	for _, rec := range append(rest, records...) {
 		b = appendEntry(b, rec)
 	}
 	copy(b, packMagic)
-	copy(b[len(packMagic):], l.sealPieces(b, func([]byte, int) {}))
+	copy(b[len(packMagic):], l.chunkedMAC(b, func([]byte, int) {}))
 	l.quick = vfs.Replace(l.fs, l.packPath(), b) == nil
 }
 
-// readPacked returns what the snapshot has, if there is a packed copy of it that is whole.
+// readPacked returns the contents of state.pack if it is intact and matches the snapshot.
 func (l *log) readPacked() (logins *loginTable, rest [][]byte) {
 	b := l.readSealedPack()
 	if b == nil {
 		return nil, nil
 	}
-	var h packHead
+	var h packHeader
 	n, err := binary.Decode(b[snapHead:], binary.BigEndian, &h)
-	if err != nil || h.Release != releaseName() || !l.begins(h.Snapshot[:], h.Size) {
+	if err != nil || h.Release != releaseName() || !l.snapshotMatches(h.Snapshot[:], h.Size) {
 		return nil, nil
 	}
 	b = b[snapHead+n:]
@@ -85,7 +84,7 @@ func (l *log) readPacked() (logins *loginTable, rest [][]byte) {
 	return logins, rest
 }
 
-// readSealedPack returns the bytes of the file; nil = they can't be read, or this node did not write them.
+// readSealedPack returns the bytes of state.pack, or nil if the file is unreadable or its MAC is invalid.
 func (l *log) readSealedPack() []byte {
 	f, err := l.fs.Open(l.packPath())
 	if err != nil {
@@ -97,25 +96,25 @@ func (l *log) readSealedPack() []byte {
 		return nil
 	}
 	b := make([]byte, info.Size())
-	read := func(piece []byte, at int) { _, _ = f.ReadAt(piece, int64(at)) } // what is not read breaks the seal
-	if read(b[:snapHead], 0); !bytes.HasPrefix(b, []byte(packMagic)) || !hmac.Equal(b[len(packMagic):snapHead], l.sealPieces(b, read)) {
+	read := func(piece []byte, at int) { _, _ = f.ReadAt(piece, int64(at)) } // a failed read fails the MAC check
+	if read(b[:snapHead], 0); !bytes.HasPrefix(b, []byte(packMagic)) || !hmac.Equal(b[len(packMagic):snapHead], l.chunkedMAC(b, read)) {
 		return nil
 	}
 	return b
 }
 
-// sealPieces returns the seal of a pack. fill gets each piece, and its place, before it is looked at.
-func (l *log) sealPieces(pack []byte, fill func(piece []byte, at int)) []byte {
+// chunkedMAC computes the MAC of a pack file. It calls fill with each chunk and its offset before hashing the chunk.
+func (l *log) chunkedMAC(pack []byte, fill func(piece []byte, at int)) []byte {
 	pieces := slices.Collect(slices.Chunk(pack[snapHead:], packPiece))
 	parallel(len(pieces), func(i int) {
 		fill(pieces[i], snapHead+i*packPiece)
-		pieces[i] = l.seal(pieces[i])
+		pieces[i] = l.mac(pieces[i])
 	})
-	return l.seal(slices.Concat(pieces...))
+	return l.mac(slices.Concat(pieces...))
 }
 
-// begins reports whether the snapshot on the disk has a size and begins with some bytes.
-func (l *log) begins(head []byte, size int64) bool {
+// snapshotMatches reports whether the snapshot on disk has the given header and size.
+func (l *log) snapshotMatches(head []byte, size int64) bool {
 	f, err := l.fs.Open(l.snapPath())
 	if err != nil {
 		return false
@@ -130,8 +129,8 @@ func (l *log) begins(head []byte, size int64) bool {
 	return err == nil && bytes.Equal(got, head)
 }
 
-// packs reports whether a new snapshot would have a packed copy, which this one lacks.
-func (l *log) packs() bool {
+// needsPack reports whether the snapshot lacks a packed copy that compaction would create.
+func (l *log) needsPack() bool {
 	if l.quick || l.packed == nil {
 		return false
 	}

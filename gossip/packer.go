@@ -2,18 +2,19 @@ package gossip
 
 import "encoding/binary"
 
-// packer stores records that are much like one another: most are kept as what differs from an earlier one of the same
-// length. One begins with a number: 0 before a whole record, which follows with its length, else the place of such a
-// one, counted from 1. Then come pairs: how many bytes are equal, how many differ, and these.
+// packer delta-compresses similar records against an earlier record of the same length. Each record starts with a
+// varint. Zero is followed by the length and the full record. Any other value is the base record's offset plus one, and
+// is followed by runs: the number of equal bytes, the number of differing bytes, and the differing bytes.
 type packer struct {
 	out    []byte
-	wholes map[int]int // places by length, the last ones
+	wholes map[int]int // offset of the latest full record of each length
 }
 
-// packGap is how many equal bytes end a stretch of others: fewer cost less as a part of it.
+// packGap is the number of equal bytes that ends a run of differing bytes. Shorter gaps are cheaper to include in the
+// run.
 const packGap = 3
 
-// add stores a record and returns its place.
+// add stores a record and returns its offset.
 func (p *packer) add(raw []byte) (at uint32) {
 	at = uint32(len(p.out))
 	if whole, ok := p.wholes[len(raw)]; ok {
@@ -52,7 +53,7 @@ func appendDiff(b, old, raw []byte) []byte {
 	return b
 }
 
-// unpack returns the record at a place. It must not be changed.
+// unpack returns the record at the given offset. The caller must not modify it.
 func unpack(b []byte, at int) []byte {
 	number := func() int {
 		n, size := binary.Uvarint(b[at:])

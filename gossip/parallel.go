@@ -5,8 +5,8 @@ import (
 	"sync"
 )
 
-// parallel runs f for 0 to n-1 on all processors, and inline when there is little to do. A panic of f is the caller's,
-// who may set aside the record that caused it.
+// parallel calls f for 0 to n-1 on all CPUs, or inline if n is small. It propagates a panic to the caller, which may
+// quarantine the offending record.
 func parallel(n int, f func(i int)) {
 	workers := min(goruntime.GOMAXPROCS(0), n/8)
 	if workers < 2 {

@@ -14,27 +14,27 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// Bounds on what the payload of a record may say, beyond the size of the record itself.
+// Limits on payload fields, in addition to the limit on record size.
 const (
-	maxListed = 64  // roles, labels, scope patterns, groups, certificates of a chain
-	maxText   = 256 // bytes of a name, a pattern, a label
+	maxListed = 64  // maximum number of roles, labels, scope patterns, groups or chain certificates
+	maxText   = 256 // maximum length of a name, pattern or label in bytes
 
 	rolloutAll = "all"
 )
 
-// parser turns encoded records into entries. All of its checks are about one record alone, so that
-// they mean the same on every node and at any time. It is safe for concurrent use.
+// parser decodes records into entries. Its checks depend only on the record, so they give the same result on every node
+// at any time. It is safe for concurrent use.
 type parser struct {
 	cluster perigee.ClusterID
-	epochs  []epoch                       // the present one last
-	check   func(*perigee.Manifest) error // the manifest's own rules
-	signers signers
+	epochs  []epoch                       // oldest first
+	check   func(*perigee.Manifest) error // validates a manifest
+	signers signerCache
 }
 
 // epoch is the time between two restores of the cluster.
 type epoch struct {
 	record.Epoch
-	root *x509.Certificate // the CA of the nodes that lived in it
+	root *x509.Certificate // root CA for the epoch's nodes
 }
 
 // newParser returns the parser of the cluster that a genesis record describes.
@@ -59,11 +59,11 @@ func newParser(genesis []byte, check func(*perigee.Manifest) error) (*parser, er
 	return p, nil
 }
 
-// present returns the epoch in which the cluster lives.
-func (p *parser) present() epoch { return p.epochs[len(p.epochs)-1] }
+// currentEpoch returns the cluster's latest epoch.
+func (p *parser) currentEpoch() epoch { return p.epochs[len(p.epochs)-1] }
 
-// geneses returns the records that began the epochs.
-func (p *parser) geneses() (entries []*entry, err error) {
+// genesisEntries returns the genesis record of each epoch.
+func (p *parser) genesisEntries() (entries []*entry, err error) {
 	for _, ep := range p.epochs {
 		e, err := p.parse(ep.Raw)
 		if err != nil {
@@ -75,29 +75,29 @@ func (p *parser) geneses() (entries []*entry, err error) {
 	return entries, nil
 }
 
-// parse checks the form of one record; signatures of people are checked by authority. A record
-// that makes a checker panic is refused like any other bad one: it must not end every node it reaches.
+// parse decodes a record and checks that it is well formed; authority verifies the signature. A panic during validation
+// becomes a rejection, so that a bad record cannot crash every node it reaches.
 func (p *parser) parse(raw []byte) (*entry, error) { return p.read(raw, false) }
 
-// read is parse for what may come from this node's own snapshot.
+// read is like parse, but uses the fast decoder if the record comes from this node's authenticated snapshot (sealed).
 func (p *parser) read(raw []byte, sealed bool) (e *entry, err error) {
 	id := record.ID(raw)
 	defer func() {
 		if r := recover(); r != nil {
-			e, err = nil, refuse(RuleShape, "reading the record broke the reader: %v", r).of(id)
+			e, err = nil, refuse(RuleShape, "panic while processing the record: %v", r).withRecord(id)
 		}
 	}()
 	decode := record.Decode
 	if sealed {
-		decode = record.DecodeAgain
+		decode = record.DecodeTrusted
 	}
 	rec, err := decode(raw)
 	if err != nil {
-		return nil, refuse(RuleShape, "not a record of this release").because(err).of(id)
+		return nil, refuse(RuleShape, "invalid or unsupported record format").withCause(err).withRecord(id)
 	}
 	e = &entry{id: id, raw: raw, rec: rec, sealed: sealed}
 	if err := p.fill(e); err != nil {
-		return nil, err.of(id)
+		return nil, err.withRecord(id)
 	}
 	return e, nil
 }
@@ -112,11 +112,11 @@ func (p *parser) fill(e *entry) *RefusedError {
 	}
 	open := rec.Open
 	if e.sealed {
-		open = rec.OpenAgain
+		open = rec.OpenTrusted
 	}
 	body, err := open()
 	if err != nil {
-		return refuse(RuleShape, "the record's payload can't be read").because(err)
+		return refuse(RuleShape, "the record's payload can't be read").withCause(err)
 	}
 	e.body = body
 	if rec.Kind != record.KindPointer && len(rec.Parents) > 0 {
@@ -125,16 +125,16 @@ func (p *parser) fill(e *entry) *RefusedError {
 	switch b := body.(type) {
 	case *record.Genesis:
 		if e.id != p.epochs[rec.Epoch-1].ID {
-			return refuse(RuleRight, "a cluster has one genesis record, this is another")
+			return refuse(RuleRight, "the cluster already has a different genesis record")
 		}
 	case *record.Token:
-		e.subject, err = record.KeyIDOf(b.Public), shapeToken(b)
+		e.subject, err = record.KeyIDOf(b.Public), validateToken(b)
 	case *record.Redeem:
 		err = p.fillRedeem(e, b)
 	case *record.Revoke:
-		err = shapeRevoke(b)
+		err = validateRevoke(b)
 	case *record.Region:
-		err = shapeRegion(b)
+		err = validateRegion(b)
 	case *record.Revision:
 		err = p.fillRevision(e, b)
 	case *record.Pointer:
@@ -142,35 +142,35 @@ func (p *parser) fill(e *entry) *RefusedError {
 	case *record.Web:
 		err = p.fillWeb(e, b)
 	case *record.Secret:
-		err = shapeSecret(b)
+		err = validateSecret(b)
 	case *record.Purge:
-		err = shapePurge(b)
+		err = validatePurge(b)
 	case *record.Home:
 		err = p.fillHome(e, b)
 	}
 	if err != nil {
-		return refuse(RuleShape, "the %s record says something impossible", rec.Kind).because(err)
+		return refuse(RuleShape, "invalid %s record", rec.Kind).withCause(err)
 	}
 	return nil
 }
 
-// checkEpoch: after a restore, what an earlier epoch wrote counts as far as the backup goes, but for what was
-// sealed to its nodes, which nobody can open any more, and where they had state.
+// checkEpoch accepts records of an earlier epoch only up to the time of the restored backup. It rejects that epoch's
+// secrets and TLS records, which no current node can decrypt, and its Home records, which refer to former nodes.
 func (p *parser) checkEpoch(rec *record.Record) *RefusedError {
 	if rec.Epoch < 1 || int(rec.Epoch) > len(p.epochs) {
-		return refuse(RuleShape, "the record is of epoch %d, the cluster is in epoch %d", rec.Epoch, len(p.epochs))
+		return refuse(RuleShape, "the record belongs to epoch %d, the cluster is in epoch %d", rec.Epoch, len(p.epochs))
 	}
 	if end := p.epochs[rec.Epoch-1].End; rec.HLC > end {
-		return refuse(RuleEpoch, "the record is of epoch %d and stamped %s, later than the backup of %s from which the cluster was restored",
+		return refuse(RuleEpoch, "the record belongs to epoch %d and stamped %s, later than the backup of %s from which the cluster was restored",
 			rec.Epoch, timeText(rec.HLC.Time()), timeText(end.Time()))
 	}
 	if of := rec.Kind == record.KindSecret || rec.Kind == record.KindWeb || rec.Kind == record.KindHome; of && int(rec.Epoch) < len(p.epochs) {
-		return refuse(RuleEpoch, "the record is of nodes of epoch %d, and the cluster was restored since, without them", rec.Epoch)
+		return refuse(RuleEpoch, "the record refers to nodes of epoch %d, which ceased to be members when the cluster was restored", rec.Epoch)
 	}
 	return nil
 }
 
-func shapeToken(t *record.Token) error {
+func validateToken(t *record.Token) error {
 	switch t.Kind {
 	case record.TokenNode:
 		if err := perigee.CheckLabel(string(t.Region)); err != nil {
@@ -184,7 +184,7 @@ func shapeToken(t *record.Token) error {
 		return fmt.Errorf("token key of %d bytes, want %d", len(t.Public), ed25519.PublicKeySize)
 	}
 	if t.Expires <= 0 {
-		return fmt.Errorf("expires at second %d of the Unix clock, which is long over", t.Expires)
+		return fmt.Errorf("invalid expiry time %d: expected a positive Unix timestamp", t.Expires)
 	}
 	if err := perigee.CheckLabel(string(t.Signer)); err != nil {
 		return fmt.Errorf("signer: %w", err)
@@ -202,7 +202,7 @@ func shapeToken(t *record.Token) error {
 
 func (p *parser) fillRedeem(e *entry, r *record.Redeem) error {
 	if len(r.Public) != ed25519.PublicKeySize || len(r.Proof) != ed25519.SignatureSize || len(r.Chain) > maxListed {
-		return fmt.Errorf("key of %d, proof of %d bytes, chain of %d certificates", len(r.Public), len(r.Proof), len(r.Chain))
+		return fmt.Errorf("invalid key size (%d bytes), proof size (%d bytes) or chain length (%d certificates)", len(r.Public), len(r.Proof), len(r.Chain))
 	}
 	if r.Node != "" {
 		if err := perigee.CheckLabel(string(r.Node)); err != nil {
@@ -213,7 +213,7 @@ func (p *parser) fillRedeem(e *entry, r *record.Redeem) error {
 	return p.fillSigner(e, &r.Chain)
 }
 
-// fillSigner finds out which node signed, as its certificate proves. Records with the same chain share it.
+// fillSigner verifies the certificate chain and stores the signing node in e. Records with equal chains share one copy.
 func (p *parser) fillSigner(e *entry, chain *[][]byte) error {
 	signed, err := p.signers.verify(p.epochs[e.rec.Epoch-1].root, p.cluster, *chain, e.rec.HLC.Time())
 	if err != nil {
@@ -232,7 +232,7 @@ func (p *parser) fillWeb(e *entry, w *record.Web) error {
 		}
 	case perigee.WebAccount:
 		if len(w.Name) > maxText {
-			return fmt.Errorf("a CA with a name of %d bytes", len(w.Name))
+			return fmt.Errorf("CA name is too long (%d bytes)", len(w.Name))
 		}
 	case perigee.WebTickets:
 		if host != perigee.AllHosts {
@@ -244,7 +244,7 @@ func (p *parser) fillWeb(e *entry, w *record.Web) error {
 		return fmt.Errorf("item %.40q: want certificate, orders, account or tickets", w.Item)
 	}
 	if w.Expires < 0 || len(w.Chain) > maxListed {
-		return fmt.Errorf("expires at second %d, chain of %d certificates", w.Expires, len(w.Chain))
+		return fmt.Errorf("invalid expiry time (%d) or chain length (%d certificates)", w.Expires, len(w.Chain))
 	}
 	if _, err := identity.ParseEnvelope(w.Sealed); err != nil {
 		return err
@@ -262,17 +262,17 @@ func (p *parser) fillHome(e *entry, h *record.Home) error {
 		}
 	}
 	if h.Number == 0 || len(h.Chain) > maxListed {
-		return fmt.Errorf("number %d, chain of %d certificates", h.Number, len(h.Chain))
+		return fmt.Errorf("invalid generation number (%d) or chain length (%d certificates)", h.Number, len(h.Chain))
 	}
 	return p.fillSigner(e, &h.Chain)
 }
 
-func shapeRevoke(r *record.Revoke) error {
+func validateRevoke(r *record.Revoke) error {
 	if (r.Node == "") == (r.Key == "") {
-		return fmt.Errorf("node %.80q and key %.80q: want one of them", r.Node, r.Key)
+		return fmt.Errorf("node %.80q and key %.80q: exactly one must be set", r.Node, r.Key)
 	}
 	if len(r.Key) > maxText {
-		return fmt.Errorf("key name of %d bytes", len(r.Key))
+		return fmt.Errorf("key ID is too long (%d bytes)", len(r.Key))
 	}
 	if r.Node != "" {
 		return perigee.CheckLabel(string(r.Node))
@@ -280,7 +280,7 @@ func shapeRevoke(r *record.Revoke) error {
 	return nil
 }
 
-func shapeRegion(r *record.Region) error {
+func validateRegion(r *record.Region) error {
 	info := r.Info
 	if err := perigee.CheckLabel(string(info.Code)); err != nil {
 		return err
@@ -291,7 +291,7 @@ func shapeRegion(r *record.Region) error {
 		}
 	}
 	if len(info.Groups) > maxListed || len(info.City) > maxText || len(info.Country) > maxText {
-		return fmt.Errorf("region %s: a list or a text is too long", info.Code)
+		return fmt.Errorf("region %s: the group list, city or country is too long", info.Code)
 	}
 	// A comparison with NaN is false, so that NaN is refused too.
 	if !(math.Abs(info.Point.Lat) <= 90 && math.Abs(info.Point.Lon) <= 180) {
@@ -305,7 +305,7 @@ func (p *parser) fillRevision(e *entry, r *record.Revision) error {
 		return err
 	}
 	if r.Size < 0 || r.Bundle.IsZero() {
-		return fmt.Errorf("bundle %s of %d bytes", r.Bundle, r.Size)
+		return fmt.Errorf("invalid bundle digest (%s) or size (%d bytes)", r.Bundle, r.Size)
 	}
 	e.broken = p.check(&r.Manifest)
 	e.revision = &perigee.Revision{
@@ -315,7 +315,7 @@ func (p *parser) fillRevision(e *entry, r *record.Revision) error {
 	return nil
 }
 
-// fillPointer holds a placement against the rules of manifests, by one that says nothing else.
+// fillPointer validates a pointer. It checks a placement override by wrapping it in a minimal manifest.
 func (p *parser) fillPointer(e *entry, ptr *record.Pointer) error {
 	if err := perigee.CheckLabel(ptr.Function); err != nil {
 		return err
@@ -324,13 +324,13 @@ func (p *parser) fillPointer(e *entry, ptr *record.Pointer) error {
 		return fmt.Errorf("rollout %.40q: want %q or none", ptr.Rollout, rolloutAll)
 	}
 	if len(ptr.Past) > record.MaxPast {
-		return fmt.Errorf("%d names of earlier pointers: want %d at most", len(ptr.Past), record.MaxPast)
+		return fmt.Errorf("%d ancestor pointers, the limit is %d", len(ptr.Past), record.MaxPast)
 	}
 	if ptr.Placement == nil {
 		return nil
 	}
 	if ptr.Revision.IsZero() {
-		return fmt.Errorf("a removal with a placement")
+		return fmt.Errorf("a removal cannot have a placement")
 	}
 	e.broken = p.check(&perigee.Manifest{
 		Name: ptr.Function, Wasm: "unused.wasm", Placement: *ptr.Placement,
@@ -339,7 +339,7 @@ func (p *parser) fillPointer(e *entry, ptr *record.Pointer) error {
 	return nil
 }
 
-func shapePurge(p *record.Purge) error {
+func validatePurge(p *record.Purge) error {
 	if p.Function != "" {
 		if err := perigee.CheckLabel(p.Function); err != nil {
 			return err
@@ -356,7 +356,7 @@ func shapePurge(p *record.Purge) error {
 	return nil
 }
 
-func shapeSecret(s *record.Secret) error {
+func validateSecret(s *record.Secret) error {
 	if err := perigee.CheckLabel(s.Function); err != nil {
 		return err
 	}

@@ -12,15 +12,15 @@ import (
 	"github.com/perigee-edge/perigee/internal/vfs"
 )
 
-// Records returns all records that this node holds, as they were at one moment, those that say who may
-// write what first. They must not be changed.
+// Records returns a consistent snapshot of all records, with authorization records first. The caller must not modify
+// them.
 func (g *Gossip) Records() [][]byte {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.core.kept()
+	return g.core.verifiedRecords()
 }
 
-// Past is the state of a cluster as a backup has it. It is not safe for concurrent use.
+// Past is the cluster metadata loaded from a backup. It is not safe for concurrent use.
 type Past struct {
 	core    *Core
 	check   func(*perigee.Manifest) error
@@ -28,18 +28,17 @@ type Past struct {
 	until   record.HLC
 }
 
-// OpenPast verifies the records of a backup, all of which a node held as Records returned them, under the
-// genesis that began the epoch. One that a node would not have kept is an error that names it. check is as
-// in Config.
+// OpenPast verifies the records of a backup, as returned by Records, against the genesis record of their epoch. It
+// returns an error naming any record that a node would not have stored. check is the same as Config.CheckManifest.
 func OpenPast(genesis []byte, records [][]byte, check func(*perigee.Manifest) error) (*Past, error) {
-	core, _, err := replayed(genesis, records, check)
+	core, _, err := coreFromRecords(genesis, records, check)
 	if err != nil {
 		return nil, err
 	}
 	p := &Past{core: core, check: check, records: records}
 	for _, raw := range records {
 		if !core.Holds(record.ID(raw)) {
-			return nil, fmt.Errorf("record %s is none that this cluster would keep: it was forged, or is of a later release", record.ID(raw))
+			return nil, fmt.Errorf("record %s is not valid for this cluster: it was forged, or written by a later release", record.ID(raw))
 		}
 	}
 	for _, e := range core.set.byID {
@@ -50,8 +49,8 @@ func OpenPast(genesis []byte, records [][]byte, check func(*perigee.Manifest) er
 	return p, nil
 }
 
-// replayed returns a core that holds records. Those without effect are not in it.
-func replayed(genesis []byte, records [][]byte, check func(*perigee.Manifest) error) (c *Core, opaque [][]byte, err error) {
+// coreFromRecords returns a Core loaded with records, and the records that it could not use.
+func coreFromRecords(genesis []byte, records [][]byte, check func(*perigee.Manifest) error) (c *Core, opaque [][]byte, err error) {
 	epochs, err := record.OpenGenesis(genesis)
 	if err != nil {
 		return nil, nil, err
@@ -69,29 +68,29 @@ func replayed(genesis []byte, records [][]byte, check func(*perigee.Manifest) er
 	return c, opaque, err
 }
 
-// Desired returns what the records mean.
-func (p *Past) Desired() *perigee.Desired { return p.core.fold.desired }
+// Desired returns the desired state at the time of the backup.
+func (p *Past) Desired() *perigee.Desired { return p.core.state.desired }
 
-// Person returns the rights that a key had.
-func (p *Past) Person(id perigee.KeyID) (Person, bool) { return p.core.fold.auth.person(id) }
+// Person returns a user key's permissions at the time of the backup.
+func (p *Past) Person(id perigee.KeyID) (Person, bool) { return p.core.state.auth.person(id) }
 
-// Until returns the stamp of the last record that counts after a restore. Those that a clock stamped more than a week ahead of
-// now do not: other nodes would not take them.
+// Until returns the timestamp of the newest record that a restore keeps. Records more than a week in the future are
+// excluded, because other nodes would not accept them.
 func (p *Past) Until() record.HLC { return p.until }
 
-// Continue writes what of the state counts in the epoch that a genesis begins into the state directory of a
-// node with this key, which has never run, and returns what it means.
+// Continue writes the records that remain valid in the new epoch started by genesis to dir, and returns the resulting
+// desired state. dir and key must belong to a node that has never run.
 func (p *Past) Continue(genesis []byte, fsys vfs.FS, dir string, key ed25519.PrivateKey) (*perigee.Desired, error) {
-	core, _, err := replayed(genesis, p.records, p.check)
+	core, _, err := coreFromRecords(genesis, p.records, p.check)
 	if err != nil {
 		return nil, err
 	}
-	if last := core.parser.present().Genesis; last.Before == nil || last.Until != p.until {
+	if last := core.parser.currentEpoch().Genesis; last.Before == nil || last.Until != p.until {
 		return nil, errors.New("the genesis does not follow the backup's epoch")
 	}
-	l, _, err := openLog(fsys, dir, sealKey(key), func() (verified, others [][]byte) { return core.kept(), nil })
+	l, _, err := openLog(fsys, dir, snapshotMACKey(key), func() (verified, others [][]byte) { return core.verifiedRecords(), nil })
 	if err != nil {
 		return nil, err
 	}
-	return core.fold.desired, l.fold(nil)
+	return core.state.desired, l.compact(nil)
 }

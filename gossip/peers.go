@@ -18,53 +18,53 @@ import (
 
 const (
 	peersName  = "peers.json"
-	maxPeers   = 1024             // members that the file names
-	maxFile    = 256 << 10        // bytes of the file, with room for all of them
-	peersEvery = 10 * time.Second // between two writes of the file, when something changed
-	peersOften = time.Hour        // and when nothing did, so that "last seen" is not older than that after a crash
-	lookEvery  = time.Second      // between two looks at whether anybody answers
-	aloneEvery = time.Hour        // between two lines that say that nobody answers
+	maxPeers   = 1024             // maximum number of members in the file
+	maxFile    = 256 << 10        // file size limit, enough for maxPeers
+	peersEvery = 10 * time.Second // minimum interval between writes of the file
+	peersOften = time.Hour        // maximum interval between writes, so that "last seen" stays recent after a crash
+	lookEvery  = time.Second      // interval between checks of peer states
+	aloneEvery = time.Hour        // interval between warnings that no peer responds
 
-	// settleTime is how long a node that starts may need to find the others; before that it calls none of them dead.
+	// settleTime is the time that a starting node gets to find its peers before it reports missing ones as dead.
 	settleTime = 30 * time.Second
 )
 
-// rowAddr is where a node's row says that it can be reached.
-type rowAddr struct {
+// statusAddr is the mesh address from a node's status.
+type statusAddr struct {
 	addr netip.AddrPort
 	left bool
 }
 
-// sighting is what this node last saw of another.
-type sighting struct {
+// knownPeer is the last known address and state of a peer.
+type knownPeer struct {
 	addr  netip.AddrPort
 	seen  time.Time         // when it was last alive
 	state perigee.NodeState // alive, dead or left
 }
 
-// sightings has one for each node that this one has met and nobody removed. They are kept in a file, so that a node
-// that starts again finds the others, and says of the dead since when they are. They prove nothing.
-type sightings struct {
+// knownPeers tracks every peer that this node has seen and that was not removed. It is saved to a file, so that a
+// restarted node can find its peers and report how long the dead ones have been down. The data is only a hint.
+type knownPeers struct {
 	mu    sync.Mutex // guards the fields below
-	byID  map[perigee.NodeID]sighting
-	began time.Time // when Run began; zero = it does not run yet
+	byID  map[perigee.NodeID]knownPeer
+	began time.Time // when Run started; zero before that
 }
 
-func (s *sightings) get(id perigee.NodeID) sighting {
+func (s *knownPeers) get(id perigee.NodeID) knownPeer {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.byID[id]
 }
 
-// settled reports whether the others had time to be found.
-func (s *sightings) settled(now time.Time) bool {
+// discoveryDone reports whether this node has run long enough to have found its peers.
+func (s *knownPeers) discoveryDone(now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return !s.began.IsZero() && now.Sub(s.began) > settleTime
 }
 
-// addrs returns where the nodes were last.
-func (s *sightings) addrs() (list []netip.AddrPort) {
+// addrs returns the peers' last known addresses.
+func (s *knownPeers) addrs() (list []netip.AddrPort) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, at := range s.byID {
@@ -73,8 +73,8 @@ func (s *sightings) addrs() (list []netip.AddrPort) {
 	return list
 }
 
-// alive counts those that were not gone when they were last seen.
-func (s *sightings) alive() (n int) {
+// alive counts the peers whose last known state is alive.
+func (s *knownPeers) alive() (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, at := range s.byID {
@@ -85,9 +85,10 @@ func (s *sightings) alive() (n int) {
 	return n
 }
 
-// note takes what a View shows. It returns the nodes that died, left or came back, and whether there is anything to write.
-func (s *sightings) note(v *perigee.View, now time.Time) (news []perigee.NodeID, changed bool) {
-	settled := s.settled(now)
+// update copies peer states from a View. It returns the nodes that died, left or returned, and whether the file needs
+// saving.
+func (s *knownPeers) update(v *perigee.View, now time.Time) (news []perigee.NodeID, changed bool) {
+	settled := s.discoveryDone(now)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for id, p := range v.Observed.Nodes {
@@ -95,7 +96,7 @@ func (s *sightings) note(v *perigee.View, now time.Time) (news []perigee.NodeID,
 			continue
 		}
 		old, met := s.byID[id]
-		at := sighting{p.Addr, now, p.State}
+		at := knownPeer{p.Addr, now, p.State}
 		if p.State != perigee.NodeAlive && met {
 			at.seen = old.seen
 		}
@@ -123,26 +124,26 @@ func (s *sightings) note(v *perigee.View, now time.Time) (news []perigee.NodeID,
 	return news, changed
 }
 
-// peersLoop notes where the others are, says in the log who comes and goes, and writes the file.
+// peersLoop tracks peer addresses, logs state changes and saves peers.json.
 func (g *Gossip) peersLoop(ctx context.Context) {
 	g.seen.mu.Lock()
 	g.seen.began = time.Now()
 	g.seen.mu.Unlock()
 	save := func() {
 		if err := savePeers(g.conf.FS, g.conf.Dir, &g.seen); err != nil {
-			g.logger.Warn("last known peers not written", "err", err)
+			g.logger.Warn("failed to save last known peers", "err", err)
 		}
 	}
 	dirty, written, told := false, time.Time{}, time.Time{}
 	for ctx.Err() == nil {
 		wait(ctx, lookEvery)
 		now := time.Now()
-		news, changed := g.seen.note(g.View(), now)
+		news, changed := g.seen.update(g.View(), now)
 		for _, id := range news {
 			g.logState(id)
 		}
-		if known := g.seen.addrs(); len(known) > 0 && g.seen.alive() == 0 && g.seen.settled(now) && now.Sub(told) >= aloneEvery {
-			g.logger.Warn("no other node answers where it was last: start them, or if they have other addresses, name one as peers in node.toml", "addrs", known[:min(len(known), joinAtOnce)])
+		if known := g.seen.addrs(); len(known) > 0 && g.seen.alive() == 0 && g.seen.discoveryDone(now) && now.Sub(told) >= aloneEvery {
+			g.logger.Warn("no other node answers at its last known address: start the other nodes or, if their addresses changed, add one to peers in node.toml", "addrs", known[:min(len(known), joinConcurrency)])
 			told = now
 		}
 		dirty = dirty || changed
@@ -156,7 +157,7 @@ func (g *Gossip) peersLoop(ctx context.Context) {
 	}
 }
 
-// logState dates what happened to a node.
+// logState logs that a peer died, left or returned.
 func (g *Gossip) logState(id perigee.NodeID) {
 	at := g.seen.get(id)
 	switch at.state {
@@ -169,23 +170,23 @@ func (g *Gossip) logState(id perigee.NodeID) {
 	}
 }
 
-// savedPeers is the file of sightings.
+// savedPeers is the format of peers.json.
 type savedPeers struct {
 	Version int                               `json:"version"`
-	At      time.Time                         `json:"at,omitzero"` // when those that are not gone were alive
+	At      time.Time                         `json:"at,omitzero"` // when the live peers were last seen
 	Peers   map[perigee.NodeID]netip.AddrPort `json:"peers"`
-	Gone    map[perigee.NodeID]savedGone      `json:"gone,omitempty"`
+	Gone    map[perigee.NodeID]savedDownPeer  `json:"gone,omitempty"`
 }
 
 // savedGone is a node that died or left.
-type savedGone struct {
+type savedDownPeer struct {
 	Seen time.Time `json:"seen"`
 	Left bool      `json:"left,omitempty"`
 }
 
-// loadPeers reads the file; none is no error.
-func loadPeers(fsys vfs.FS, dir string) (map[perigee.NodeID]sighting, error) {
-	byID := map[perigee.NodeID]sighting{}
+// loadPeers reads peers.json. A missing file is not an error.
+func loadPeers(fsys vfs.FS, dir string) (map[perigee.NodeID]knownPeer, error) {
+	byID := map[perigee.NodeID]knownPeer{}
 	name := filepath.Join(dir, peersName)
 	b, err := vfs.ReadFile(fsys, name, maxFile)
 	if vfs.NotExist(err) {
@@ -202,7 +203,7 @@ func loadPeers(fsys vfs.FS, dir string) (map[perigee.NodeID]sighting, error) {
 		return byID, fmt.Errorf("read last known peers: %s has version %d and %d peers", name, s.Version, len(s.Peers))
 	}
 	for id, addr := range s.Peers {
-		at := sighting{addr, s.At, perigee.NodeAlive}
+		at := knownPeer{addr, s.At, perigee.NodeAlive}
 		if gone, ok := s.Gone[id]; ok {
 			at.seen, at.state = gone.Seen, perigee.NodeDead
 			if gone.Left {
@@ -216,22 +217,22 @@ func loadPeers(fsys vfs.FS, dir string) (map[perigee.NodeID]sighting, error) {
 	return byID, nil
 }
 
-// savePeers replaces the file. Of too many nodes it keeps those that were seen last.
-func savePeers(fsys vfs.FS, dir string, seen *sightings) error {
+// savePeers replaces peers.json, keeping the maxPeers most recently seen nodes.
+func savePeers(fsys vfs.FS, dir string, seen *knownPeers) error {
 	seen.mu.Lock()
 	byID := maps.Clone(seen.byID)
 	seen.mu.Unlock()
 	ids := slices.SortedFunc(maps.Keys(byID), func(a, b perigee.NodeID) int {
 		return cmp.Or(byID[b].seen.Compare(byID[a].seen), cmp.Compare(a, b))
 	})
-	s := savedPeers{Version: 1, Peers: map[perigee.NodeID]netip.AddrPort{}, Gone: map[perigee.NodeID]savedGone{}}
+	s := savedPeers{Version: 1, Peers: map[perigee.NodeID]netip.AddrPort{}, Gone: map[perigee.NodeID]savedDownPeer{}}
 	for _, id := range ids[:min(len(ids), maxPeers)] {
 		at := byID[id]
 		s.Peers[id] = at.addr
 		if at.state == perigee.NodeAlive {
 			s.At = at.seen
 		} else {
-			s.Gone[id] = savedGone{at.seen, at.state == perigee.NodeLeft}
+			s.Gone[id] = savedDownPeer{at.seen, at.state == perigee.NodeLeft}
 		}
 	}
 	b, err := json.MarshalIndent(s, "", "  ")

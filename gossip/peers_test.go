@@ -23,7 +23,7 @@ func TestPeersFile(t *testing.T) {
 		t.Errorf("no file: %v, %v", got, err)
 	}
 	at := time.Date(2026, 1, 31, 12, 0, 0, 0, time.UTC)
-	want := sightings{byID: map[perigee.NodeID]sighting{
+	want := knownPeers{byID: map[perigee.NodeID]knownPeer{
 		"a-1": {addrOf("a-1"), at, perigee.NodeAlive},
 		"b-1": {netip.MustParseAddrPort("[2001:db8::1]:7443"), at.Add(-time.Hour), perigee.NodeDead},
 		"c-1": {addrOf("c-1"), at.Add(-time.Minute), perigee.NodeLeft},
@@ -41,10 +41,10 @@ func TestPeersFile(t *testing.T) {
 	if got, err := loadPeers(sim, "/s"); err != nil || got["a-1"].addr.String() != "192.0.2.1:7443" || got["a-1"].state != perigee.NodeAlive {
 		t.Errorf("the first release's file: %v, %v", got, err)
 	}
-	many := sightings{byID: map[perigee.NodeID]sighting{}}
+	many := knownPeers{byID: map[perigee.NodeID]knownPeer{}}
 	for i := range 2 * maxPeers {
 		id := perigee.NodeID(fmt.Sprintf("node-with-a-name-of-average-length-%d", i))
-		many.byID[id] = sighting{netip.MustParseAddrPort("[2001:db8:1111:2222:3333:4444:5555:6666]:65535"), at, perigee.NodeDead}
+		many.byID[id] = knownPeer{netip.MustParseAddrPort("[2001:db8:1111:2222:3333:4444:5555:6666]:65535"), at, perigee.NodeDead}
 	}
 	if err := savePeers(sim, "/s", &many); err != nil {
 		t.Fatal(err)
@@ -134,7 +134,7 @@ func TestMembers(t *testing.T) {
 			t.Error(err)
 		}
 		victim.stop(t)
-		wait(t.Context(), shownDead+time.Minute) // longer than the View shows it
+		wait(t.Context(), deadNodeRetention+time.Minute) // longer than the View shows it
 		if m := find(first, "syd-1"); m.State != perigee.NodeLeft {
 			t.Errorf("a node that left is %q", m.State)
 		}
@@ -183,7 +183,7 @@ func TestTwin(t *testing.T) {
 			t.Errorf("its twin is at %s", got)
 		}
 		second.stop(t)
-		within(t, twinTime+time.Minute, "one is left", func() bool { return twin() == "" && allAlive(nodes...) })
+		within(t, cloneTimeout+time.Minute, "one is left", func() bool { return twin() == "" && allAlive(nodes...) })
 		stopAll(t, nodes...)
 	})
 }

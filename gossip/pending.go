@@ -9,34 +9,33 @@ import (
 )
 
 const (
-	maxWaiting      = 4096             // records
-	maxWaitingBytes = 16 << 20         // a sixteenth of what the state may have
-	maxWaitingTime  = 10 * time.Minute // for the record of its author to come
-	maxRemembered   = 4096             // refused records whose identity is remembered
+	maxWaiting      = 4096             // maximum number of pending records
+	maxWaitingBytes = 16 << 20         // 1/16 of DefaultMaxState
+	maxWaitingTime  = 10 * time.Minute // how long a record waits for its author's key to arrive
+	maxRemembered   = 4096             // limit for each cache of rejected, obsolete or quarantined record IDs
 )
 
-// pending holds records that can't be stored yet: their author is not known, or they are stamped
-// far ahead of this node's clock. It is bounded; a record that is pushed out comes again when this node
-// compares its state with a peer's. Records that this node had stored before are never pushed out:
-// they wait because the log lost the record of their author.
+// pending holds records that cannot be stored yet because their author is unknown or their timestamp is far in the
+// future. Its size is bounded, and anti-entropy fetches evicted records again. Records from this node's own log, which
+// wait because their author's record was lost, are never evicted.
 type pending struct {
 	waiting map[perigee.Digest]*waiting
 	bytes   int
-	refused map[perigee.Digest]time.Time // recently refused for good
+	refused map[perigee.Digest]time.Time // records recently rejected as invalid
 }
 
 type waiting struct {
 	entry  *entry
 	since  time.Time
-	stored bool // it is in this node's log
-	author bool // it waits for its author; else for its time
+	stored bool // the record is in this node's log
+	author bool // true for an unknown author, false for a future timestamp
 }
 
 func newPending() *pending {
 	return &pending{waiting: map[perigee.Digest]*waiting{}, refused: map[perigee.Digest]time.Time{}}
 }
 
-// add keeps an entry. When there is no room, the one that waits longest makes room.
+// add queues an entry, evicting the oldest ones if the queue is full.
 func (p *pending) add(w *waiting) {
 	if p.waiting[w.entry.id] != nil {
 		return
@@ -68,7 +67,7 @@ func (p *pending) drop(w *waiting) {
 	p.bytes -= len(w.entry.raw)
 }
 
-// has reports whether the record waits, or was refused lately, so that it need not be fetched.
+// has reports whether a record is pending or was recently rejected, and so need not be fetched.
 func (p *pending) has(id perigee.Digest) bool {
 	if p.waiting[id] != nil {
 		return true
@@ -77,8 +76,8 @@ func (p *pending) has(id perigee.Digest) bool {
 	return ok
 }
 
-// takeDue removes and returns the entries whose time has come, and forgets what is too old. present is as the cluster's
-// clock has it.
+// takeDue removes and returns the entries whose timestamps are now acceptable, and drops expired entries. present is
+// the result of clock.clampToEpoch.
 func (p *pending) takeDue(now, present time.Time) (due []*waiting) {
 	for id, at := range p.refused {
 		if now.Sub(at) > maxWaitingTime {
@@ -97,9 +96,9 @@ func (p *pending) takeDue(now, present time.Time) (due []*waiting) {
 	return sortWaiting(due)
 }
 
-// takeOrphans removes and returns the entries that wait for their author, since there is news of
-// authors, and forgets refusals for the same reason.
-func (p *pending) takeOrphans() (orphans []*waiting) {
+// takeUnknownAuthors removes and returns the entries that wait for their author. It is called when permissions change,
+// so it also clears the cache of rejections.
+func (p *pending) takeUnknownAuthors() (orphans []*waiting) {
 	clear(p.refused)
 	for _, w := range p.waiting {
 		if w.author {
@@ -110,20 +109,20 @@ func (p *pending) takeOrphans() (orphans []*waiting) {
 	return sortWaiting(orphans)
 }
 
-// sortWaiting keeps what follows from a map the same each time.
+// sortWaiting sorts entries so that results do not depend on map iteration order.
 func sortWaiting(list []*waiting) []*waiting {
 	slices.SortFunc(list, func(a, b *waiting) int { return compareEntries(a.entry, b.entry) })
 	return list
 }
 
-// refuse remembers a record that broke a rule.
+// refuse remembers that a record was rejected.
 func (p *pending) refuse(id perigee.Digest, now time.Time) {
 	if len(p.refused) < maxRemembered {
 		p.refused[id] = now
 	}
 }
 
-// stored returns the encodings of those that are in this node's log.
+// stored returns the encoded pending records that are in this node's log.
 func (p *pending) stored() (raws [][]byte) {
 	for _, w := range p.waiting {
 		if w.stored {

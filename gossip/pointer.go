@@ -8,51 +8,49 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// history is the pointers of one function as a graph of causes: a pointer's parents are the
-// pointers that its author saw and replaced, and its past are those that they had replaced. That of a lone removal has
-// nothing but its head.
+// history is the causal graph of one function's pointer records. A pointer's parents are the pointers that its author
+// replaced, and its Past lists their ancestors. If the only record is a removal, only heads is set.
 type history struct {
 	byID      map[perigee.Digest]*entry
 	effective map[perigee.Digest]bool
-	replaced  map[perigee.Digest]bool // those that are not here any more, or not yet, among them
-	hollow    map[perigee.Digest]bool // whose revision is not here any more, or not yet
-	heads     []*entry                // effective and not replaced, best last
-	places    map[perigee.Digest]bool // effective, of an author who may only place
+	replaced  map[perigee.Digest]bool // includes IDs of pointers that are not stored here
+	dangling  map[perigee.Digest]bool // pointers whose revision was collected or has not arrived
+	heads     []*entry                // effective, unreplaced pointers, with the winner last
+	places    map[perigee.Digest]bool // effective pointers written by placement-only keys
 	since     map[perigee.Digest]stamp
 }
 
-// newHistory merges the pointers of one function. Those without effect (their author had no right,
-// or the revision is missing or broken) replace nothing themselves, but still link what is above
-// them to what is below: who replaced one of them also saw what it replaced. They must be sorted; hasEffect
-// may ask the history for those before.
+// newHistory builds the graph from a function's sorted pointers. hasEffect may query the history for earlier pointers.
+// An ineffective pointer (unauthorized, or with a missing or invalid revision) replaces nothing itself. It still links
+// its children to its parents, because an author who saw it also saw what it replaced.
 //
-// A pointer whose author may only place (placesOnly) counts as old as what it replaces when heads are
-// compared. Else such a key could bring old code back, by a change of its placement that is stamped now.
+// When heads are compared, a pointer from a placement-only key inherits the timestamp of its parents. Otherwise such a
+// key could bring back old code by changing its placement.
 func newHistory(pointers, revisions []*entry, hasEffect func(*history, *entry) bool, placesOnly func(*entry) bool) *history {
 	h := &history{
 		byID: make(map[perigee.Digest]*entry, len(pointers)), effective: make(map[perigee.Digest]bool, len(pointers)), replaced: map[perigee.Digest]bool{},
-		hollow: map[perigee.Digest]bool{},
-		places: map[perigee.Digest]bool{}, since: make(map[perigee.Digest]stamp, len(pointers)),
+		dangling: map[perigee.Digest]bool{},
+		places:   map[perigee.Digest]bool{}, since: make(map[perigee.Digest]stamp, len(pointers)),
 	}
-	here := map[perigee.Digest]bool{{}: true} // a removal needs none
+	here := map[perigee.Digest]bool{{}: true} // a removal has the zero digest and needs no revision
 	for _, e := range revisions {
 		here[e.id] = true
 	}
 	for _, e := range pointers {
 		h.byID[e.id] = e
 		if !here[e.body.(*record.Pointer).Revision] {
-			h.hollow[e.id] = true
+			h.dangling[e.id] = true
 		}
 		h.effective[e.id] = hasEffect(h, e)
 		h.since[e.id] = stampOf(e)
 		if h.effective[e.id] && placesOnly(e) {
 			h.places[e.id] = true
-			h.since[e.id] = h.sinceParents(e)
+			h.since[e.id] = h.latestParentStamp(e)
 		}
 	}
 	for _, e := range pointers {
 		if h.effective[e.id] && !h.replaced[e.id] {
-			h.ancestors(e, h.replaced)
+			h.markAncestors(e, h.replaced)
 		}
 	}
 	for _, e := range pointers {
@@ -66,8 +64,8 @@ func newHistory(pointers, revisions []*entry, hasEffect func(*history, *entry) b
 	return h
 }
 
-// sinceParents returns when the latest of those that e replaces counts as written.
-func (h *history) sinceParents(e *entry) (latest stamp) {
+// latestParentStamp returns the latest ordering timestamp among e's parents.
+func (h *history) latestParentStamp(e *entry) (latest stamp) {
 	for _, id := range e.rec.Parents {
 		if at, ok := h.since[id]; ok && latest.compare(at) < 0 {
 			latest = at
@@ -76,7 +74,7 @@ func (h *history) sinceParents(e *entry) (latest stamp) {
 	return latest
 }
 
-// pointer returns a pointer of the history that has an effect, or nil.
+// pointer returns the effective pointer with the given ID, or nil.
 func (h *history) pointer(id perigee.Digest) *entry {
 	if win := h.winner(); win != nil && win.id == id {
 		return win
@@ -87,10 +85,10 @@ func (h *history) pointer(id perigee.Digest) *entry {
 	return h.byID[id]
 }
 
-// ancestors marks everything that e replaces, directly or through others. What is marked already
-// has had its own ancestors marked, so that all calls together visit each pointer once.
-func (h *history) ancestors(e *entry, marked map[perigee.Digest]bool) {
-	todo := names(e)
+// markAncestors marks all pointers that e replaces, directly or indirectly. It stops at marked pointers, so repeated
+// calls visit each pointer only once.
+func (h *history) markAncestors(e *entry, marked map[perigee.Digest]bool) {
+	todo := replacedIDs(e)
 	for len(todo) > 0 {
 		id := todo[len(todo)-1]
 		todo = todo[:len(todo)-1]
@@ -99,22 +97,21 @@ func (h *history) ancestors(e *entry, marked map[perigee.Digest]bool) {
 		}
 		marked[id] = true
 		if p := h.byID[id]; p != nil {
-			todo = append(todo, names(p)...)
+			todo = append(todo, replacedIDs(p)...)
 		}
 	}
 }
 
-// names returns the pointers that a pointer names as replaced, nearest first.
-func names(e *entry) []perigee.Digest {
+// replacedIDs returns the IDs that a pointer lists as replaced, nearest first.
+func replacedIDs(e *entry) []perigee.Digest {
 	return slices.Concat(e.rec.Parents, e.body.(*record.Pointer).Past)
 }
 
-// before returns the pointers that e replaced itself, as far as they are here. In the place of one that was
-// collected, which asked for what the one before it did, stands the nearest that is still here. One whose
-// revision is not here says no more than that.
-func (h *history) before(e *entry) (list []*entry) {
+// predecessors returns e's stored parents. If its only parent was collected, it returns the nearest stored ancestor,
+// which claims the same routes. A pointer whose revision is missing is treated as collected.
+func (h *history) predecessors(e *entry) (list []*entry) {
 	for _, id := range e.rec.Parents {
-		if p := h.byID[id]; p != nil && !h.hollow[id] {
+		if p := h.byID[id]; p != nil && !h.dangling[id] {
 			list = append(list, p)
 		}
 	}
@@ -122,18 +119,18 @@ func (h *history) before(e *entry) (list []*entry) {
 		return list
 	}
 	for _, id := range e.body.(*record.Pointer).Past {
-		if p := h.byID[id]; p != nil && !h.hollow[id] {
+		if p := h.byID[id]; p != nil && !h.dangling[id] {
 			return []*entry{p}
 		}
 	}
 	return nil
 }
 
-// past returns what a pointer that replaces the heads should name beyond them: what they name, unless
-// that is too much. Then they stay for the sake of the names, and naming begins anew.
+// past returns the ancestor IDs for a new pointer that replaces the heads. If there are more than record.MaxPast, it
+// returns nil. The list then starts over, and the current heads are kept for the IDs they list.
 func (h *history) past() (ids []perigee.Digest) {
 	for _, e := range slices.Backward(h.heads) {
-		for _, id := range names(e) {
+		for _, id := range replacedIDs(e) {
 			if !slices.Contains(ids, id) {
 				ids = append(ids, id)
 			}
@@ -145,10 +142,10 @@ func (h *history) past() (ids []perigee.Digest) {
 	return ids
 }
 
-// replacedBy returns the pointers with effect that e replaces, directly or through others, latest first.
+// replacedBy returns the effective ancestors of e, newest first.
 func (h *history) replacedBy(e *entry) []*entry {
 	marked := map[perigee.Digest]bool{}
-	h.ancestors(e, marked)
+	h.markAncestors(e, marked)
 	var out []*entry
 	for id := range marked {
 		if h.effective[id] {
@@ -159,8 +156,7 @@ func (h *history) replacedBy(e *entry) []*entry {
 	return out
 }
 
-// winner is the head that serves: the one that counts as the latest, then the greatest identity; nil
-// when no pointer has an effect.
+// winner returns the latest head, breaking ties by record ID, or nil if no pointer is effective.
 func (h *history) winner() *entry {
 	if len(h.heads) == 0 {
 		return nil
@@ -168,10 +164,9 @@ func (h *history) winner() *entry {
 	return h.heads[len(h.heads)-1]
 }
 
-// claimed returns since when the function has asked for something without a break: the oldest
-// pointer from which an unbroken line of pointers that all ask leads to the winner. A function that
-// gives up a route, or is removed, and asks again later has a new claim.
-func (h *history) claimed(asks func(revision perigee.Digest) bool) stamp {
+// claimedSince returns the start of the function's uninterrupted claim to a route: the oldest pointer connected to the
+// winner by pointers that all satisfy asks. Dropping the route or removing the function resets the claim.
+func (h *history) claimedSince(asks func(revision perigee.Digest) bool) stamp {
 	oldest := h.winner()
 	seen := map[perigee.Digest]bool{oldest.id: true}
 	todo := []*entry{oldest}
@@ -181,7 +176,7 @@ func (h *history) claimed(asks func(revision perigee.Digest) bool) stamp {
 		if compareEntries(e, oldest) < 0 {
 			oldest = e
 		}
-		for _, p := range h.before(e) {
+		for _, p := range h.predecessors(e) {
 			if !seen[p.id] && h.effective[p.id] && asks(p.body.(*record.Pointer).Revision) {
 				seen[p.id] = true
 				todo = append(todo, p)

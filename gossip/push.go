@@ -14,24 +14,23 @@ import (
 )
 
 const (
-	pushDelay   = 5 * time.Millisecond // gathers what is written together
-	pushTimeout = 5 * time.Second      // one message, a new connection included
-	fanoutNear  = 4                    // peers of the region that are told, in a larger cluster; see fanout
-	fanoutAll   = 5                    // with at most this many peers, everyone is told at once
-	farChance   = 0.25                 // how often one of another region is told, too
-	maxOutbox   = 4096                 // records that wait for one peer
-	maxSpread   = 64                   // records passed on at once
+	pushDelay   = 5 * time.Millisecond // batches writes that occur close together
+	pushTimeout = 5 * time.Second      // per message, including connection setup
+	fanoutNear  = 4                    // number of same-region peers to push to; see fanout
+	fanoutAll   = 5                    // with at most this many peers, push to all of them
+	farChance   = 0.25                 // probability of also pushing to another region
+	maxOutbox   = 4096                 // maximum records queued per peer
+	maxSpread   = 64                   // largest batch of fetched records that is forwarded
 
-	// What one peer may have this node verify: a fresh node that everyone tells everything stays
-	// below it, and what is above comes later, when states are compared.
-	verifyRate  = 2000 // records and rows a second
+	// Per-peer rate limit on signature verification. It is high enough for a new node that is catching up. Anything
+	// over the limit arrives later through anti-entropy.
+	verifyRate  = 2000 // records and status updates per second
 	verifyBurst = 8192
 )
 
-// fanout chooses whom to tell: everyone in a small cluster, else four of the same region and,
-// one time in four and where everybody shall hear it, one of another. The first of the four is who
-// comes after this node by name, so that whom chance leaves out is told by who comes before. Where a
-// region is small, others take the free places. all says that nobody was left out.
+// fanout chooses the recipients of a push, and reports whether they are all peers. In a larger cluster it picks four
+// peers in the region. The first is this node's successor by name, so every node is reached even if random selection
+// misses it. For ReachAll, peers in other regions fill unused slots, and one more is added with probability farChance.
 func fanout(self perigee.NodeID, peers []Peer, region perigee.Region, reach Reach, chance *rand.Rand) (chosen []Peer, all bool) {
 	if len(peers) <= fanoutAll {
 		return peers, true
@@ -60,7 +59,7 @@ func fanout(self perigee.NodeID, peers []Peer, region perigee.Region, reach Reac
 	return chosen, false
 }
 
-// successor returns the peer of the region that comes after a node in a list sorted by name, or the first.
+// successor returns the next peer by name in the region, wrapping around at the end.
 func successor(self perigee.NodeID, sorted []Peer, region perigee.Region) (next perigee.NodeID) {
 	for _, p := range sorted {
 		if p.Region == region && (next == "" || next < self && p.ID > self) {
@@ -77,9 +76,9 @@ func btoi(b bool) int {
 	return 0
 }
 
-// everywhere adds one peer of each region that has none among the chosen: what begins here should not
-// wait for chance to carry it over.
-func everywhere(chosen, peers []Peer, region perigee.Region, chance *rand.Rand) []Peer {
+// coverAllRegions adds one peer from each region that has none in chosen, so that a new update reaches all regions
+// immediately.
+func coverAllRegions(chosen, peers []Peer, region perigee.Region, chance *rand.Rand) []Peer {
 	has := map[perigee.Region]bool{region: true}
 	for _, p := range chosen {
 		has[p.Region] = true
@@ -94,17 +93,17 @@ func everywhere(chosen, peers []Peer, region perigee.Region, chance *rand.Rand) 
 	return chosen
 }
 
-// pushOrder returns whom to tell at once, and whom to try after them. In a larger cluster nobody
-// counts on a suspect. begins says that this node is the first to tell.
+// pushOrder returns the peers to push to immediately and the fallbacks to try next. Larger clusters leave suspects out
+// of the first group. begins means that the update originates on this node.
 func (c *Core) pushOrder(reach Reach, begins bool) (first, rest []Peer, all bool) {
 	peers := slices.DeleteFunc(slices.Clone(c.peers), func(p Peer) bool { return p.ID == "" })
 	sure := slices.DeleteFunc(slices.Clone(peers), func(p Peer) bool { return p.Suspect })
 	if len(peers) <= fanoutAll || len(sure) <= fanoutAll {
 		sure = peers
 	}
-	first, all = fanout(c.self, sure, c.region, reach, c.chance)
+	first, all = fanout(c.self, sure, c.region, reach, c.rng)
 	if begins && reach == ReachAll && !all {
-		first = everywhere(first, sure, c.region, c.chance)
+		first = coverAllRegions(first, sure, c.region, c.rng)
 	}
 	for _, p := range peers {
 		if len(first)+len(rest) < replicateMost && !slices.Contains(first, p) {
@@ -114,7 +113,7 @@ func (c *Core) pushOrder(reach Reach, begins bool) (first, rest []Peer, all bool
 	return first, rest, all
 }
 
-// spread passes on what is new here.
+// spread forwards new records and status updates to peers.
 func (c *Core) spread(now time.Time, entries []*entry, rows map[perigee.NodeID][]byte, src source) {
 	if src.reach == ReachOne || len(entries)+len(rows) == 0 {
 		return
@@ -122,21 +121,22 @@ func (c *Core) spread(now time.Time, entries []*entry, rows map[perigee.NodeID][
 	first, _, all := c.pushOrder(src.reach, src.from == "")
 	for _, to := range first {
 		if to.ID != src.from {
-			c.push(now, to, entries, rows, further(src.reach, all), nil)
+			c.push(now, to, entries, rows, forwardReach(src.reach, all), nil)
 		}
 	}
 }
 
-// further returns how far receivers pass on what goes to some, or to all.
-func further(reach Reach, all bool) Reach {
+// forwardReach returns the scope in which recipients should forward a push. They need not forward it if it went to all
+// peers.
+func forwardReach(reach Reach, all bool) Reach {
 	if all {
 		return ReachOne
 	}
 	return reach
 }
 
-// tellRow spreads this node's own row. Where somebody waits for it, as many as possible are told.
-func (c *Core) tellRow(now time.Time, e Own) {
+// pushOwnStatus sends this node's status. If the caller waits for an Outcome, the fallback peers receive it too.
+func (c *Core) pushOwnStatus(now time.Time, e Own) {
 	first, rest, all := c.pushOrder(e.Reach, true)
 	rows := map[perigee.NodeID][]byte{c.self: e.Row.raw}
 	if e.Number == 0 {
@@ -144,48 +144,47 @@ func (c *Core) tellRow(now time.Time, e Own) {
 		return
 	}
 	left := len(first) + len(rest)
-	answered := func(time.Time, pushed) {
+	answered := func(time.Time, pushResult) {
 		if left--; left == 0 {
 			c.out.Outcomes = append(c.out.Outcomes, Outcome{Number: e.Number})
 		}
 	}
 	if left == 0 {
 		left = 1
-		answered(now, pushed{})
+		answered(now, pushResult{})
 		return
 	}
 	for _, to := range slices.Concat(first, rest) {
-		c.push(now, to, nil, rows, further(e.Reach, all), answered)
+		c.push(now, to, nil, rows, forwardReach(e.Reach, all), answered)
 	}
 }
 
-// pushed is the answer of one peer to a push.
-type pushed struct {
+// pushResult is one peer's response to a push.
+type pushResult struct {
 	node perigee.NodeID
-	held map[perigee.Digest]bool // what is on its disk
+	held map[perigee.Digest]bool // IDs of the records that the peer has on disk
 	err  error
 }
 
-// outbox is what waits for one peer: one message at a time is under way, and what comes meanwhile
-// goes into the next. It exists while there is something. What does not fit is dropped; comparing
-// states repairs that.
+// outbox queues updates for one peer and exists only while there are any. One message is in flight at a time, and
+// updates that arrive meanwhile go into the next. Overflow is dropped and later repaired by anti-entropy.
 type outbox struct {
 	to      Peer
 	due     time.Time
-	busy    bool // a message is under way
+	busy    bool // a message is in flight
 	records map[perigee.Digest][]byte
 	order   []perigee.Digest
 	rows    map[perigee.NodeID][]byte
 	reach   Reach
-	waiting []func(time.Time, pushed)
+	waiting []func(time.Time, pushResult)
 	held    map[perigee.Digest]bool
 }
 
-// push queues records and rows for one peer. Where answer is not nil, it is called once.
-func (c *Core) push(now time.Time, to Peer, records []*entry, rows map[perigee.NodeID][]byte, reach Reach, answer func(time.Time, pushed)) {
+// push queues records and status updates for one peer. If answer is not nil, it is called exactly once.
+func (c *Core) push(now time.Time, to Peer, records []*entry, rows map[perigee.NodeID][]byte, reach Reach, answer func(time.Time, pushResult)) {
 	if !c.started {
 		if answer != nil {
-			answer(now, pushed{node: to.ID, err: errors.New("gossip does not run")})
+			answer(now, pushResult{node: to.ID, err: errors.New("gossip is not running")})
 		}
 		return
 	}
@@ -214,8 +213,8 @@ func (c *Core) push(now time.Time, to Peer, records []*entry, rows map[perigee.N
 	}
 }
 
-// sendBoxes sends one message from each box whose time has come, and drops empty ones.
-func (c *Core) sendBoxes(now time.Time) {
+// flushOutboxes sends one message from each outbox that is due and removes empty outboxes.
+func (c *Core) flushOutboxes(now time.Time) {
 	for _, id := range slices.Sorted(maps.Keys(c.boxes)) {
 		box := c.boxes[id]
 		if box.busy || now.Before(box.due) {
@@ -227,11 +226,11 @@ func (c *Core) sendBoxes(now time.Time) {
 			continue
 		}
 		box.busy = true
-		c.call(box.to, ask, pushTimeout, func(now time.Time, m Message, err error) { c.boxAnswered(now, box, waiting, m, err) })
+		c.call(box.to, ask, pushTimeout, func(now time.Time, m Message, err error) { c.handlePushResponse(now, box, waiting, m, err) })
 	}
 }
 
-func (c *Core) boxAnswered(now time.Time, box *outbox, waiting []func(time.Time, pushed), m Message, err error) {
+func (c *Core) handlePushResponse(now time.Time, box *outbox, waiting []func(time.Time, pushResult), m Message, err error) {
 	box.busy, box.due = false, now.Add(pushDelay)
 	if err != nil {
 		c.out.Counts.PushesFailed++
@@ -242,7 +241,7 @@ func (c *Core) boxAnswered(now time.Time, box *outbox, waiting []func(time.Time,
 		return
 	}
 	c.out.Counts.PushesOK++
-	ids, _ := unpackDigests(m.(*pushTell).Held)
+	ids, _ := unpackDigests(m.(*pushResponse).Held)
 	for _, id := range ids {
 		box.held[id] = true
 	}
@@ -250,35 +249,34 @@ func (c *Core) boxAnswered(now time.Time, box *outbox, waiting []func(time.Time,
 		held := box.held
 		box.held = map[perigee.Digest]bool{}
 		for _, answer := range waiting {
-			answer(now, pushed{node: box.to.ID, held: held})
+			answer(now, pushResult{node: box.to.ID, held: held})
 		}
 	}
 }
 
-// fail answers everybody who waits for a peer that can't be reached.
-func (box *outbox) fail(now time.Time, waiting []func(time.Time, pushed), err error) {
+// fail reports err to all callbacks that are waiting for an unreachable peer.
+func (box *outbox) fail(now time.Time, waiting []func(time.Time, pushResult), err error) {
 	waiting = append(waiting, box.waiting...)
 	box.waiting = nil
 	for _, answer := range waiting {
-		answer(now, pushed{node: box.to.ID, err: err})
+		answer(now, pushResult{node: box.to.ID, err: err})
 	}
 }
 
-func (c *Core) dropBoxes(now time.Time) {
+func (c *Core) failOutboxes(now time.Time) {
 	boxes := c.boxes
 	c.boxes = map[perigee.NodeID]*outbox{}
 	for _, id := range slices.Sorted(maps.Keys(boxes)) {
-		boxes[id].fail(now, nil, errors.New("gossip does not run"))
+		boxes[id].fail(now, nil, errors.New("gossip is not running"))
 	}
 }
 
-// next takes one message out of the box. Who waits for an answer gets it with the last of the
-// records that were in the box.
-func (box *outbox) next() (ask *pushAsk, waiting []func(time.Time, pushed)) {
+// next dequeues one message. It returns the waiting callbacks with the message that contains the last queued record.
+func (box *outbox) next() (ask *pushRequest, waiting []func(time.Time, pushResult)) {
 	if len(box.order) == 0 && len(box.rows) == 0 && len(box.waiting) == 0 {
 		return nil, nil
 	}
-	ask = &pushAsk{Version: wireVersion, Reach: box.reach}
+	ask = &pushRequest{Version: wireVersion, Reach: box.reach}
 	size := 0
 	for len(box.order) > 0 && len(ask.Records) < maxItems {
 		raw := box.records[box.order[0]]
@@ -302,24 +300,24 @@ func (box *outbox) next() (ask *pushAsk, waiting []func(time.Time, pushed)) {
 	return ask, waiting
 }
 
-// pushed answers a peer's push: what is new is stored and passed on. What is above the peer's rate
-// is left out of the answer, so that the peer knows that it is not stored.
-func (c *Core) pushed(now time.Time, e Asked, ask *pushAsk) {
+// handlePush stores and forwards the new data in a peer's push. A push over the rate limit gets an empty
+// acknowledgment, so the peer knows that nothing was stored.
+func (c *Core) handlePush(now time.Time, e Asked, ask *pushRequest) {
 	if !c.limiter(e.From).AllowN(now, len(ask.Records)+len(ask.Rows)) {
-		c.reply(e.Number, &pushTell{}, nil)
+		c.reply(e.Number, &pushResponse{}, nil)
 		return
 	}
-	c.spread(now, nil, c.takeRows(now, ask.Rows), source{from: e.From, reach: ask.Reach})
-	c.take(now, ask.Records, source{from: e.From, strange: c.fold.auth.nodes[e.From] == nil, reach: ask.Reach}, func(_ time.Time, err error) {
-		c.reply(e.Number, &pushTell{Held: packDigests(c.heldOf(ask.Records))}, err)
+	c.spread(now, nil, c.receiveStatuses(now, ask.Rows), source{from: e.From, reach: ask.Reach})
+	c.receiveRecords(now, ask.Records, source{from: e.From, untrusted: c.state.auth.nodes[e.From] == nil, reach: ask.Reach}, func(_ time.Time, err error) {
+		c.reply(e.Number, &pushResponse{Held: packDigests(c.acknowledgedIDs(ask.Records))}, err)
 	})
 }
 
-// takeRows verifies rows and keeps those that are newer; it returns them.
-func (c *Core) takeRows(now time.Time, raws [][]byte) map[perigee.NodeID][]byte {
+// receiveStatuses verifies status updates, then stores and returns the new ones.
+func (c *Core) receiveStatuses(now time.Time, raws [][]byte) map[perigee.NodeID][]byte {
 	fresh := map[perigee.NodeID][]byte{}
 	for _, raw := range raws {
-		id, kept, err := c.rows.takeOne(raw, now, &c.out.Outrun)
+		id, kept, err := c.rows.receive(raw, now, &c.out.Outrun)
 		switch {
 		case err != nil:
 			c.out.Counts.RowsRefused++
@@ -333,7 +331,7 @@ func (c *Core) takeRows(now time.Time, raws [][]byte) map[perigee.NodeID][]byte 
 	return fresh
 }
 
-// limiter returns the peer's own; peers are nodes with certificates, and few.
+// limiter returns the peer's rate limiter. The map stays small because peers are authenticated nodes.
 func (c *Core) limiter(peer perigee.NodeID) *rate.Limiter {
 	l := c.limits[peer]
 	if l == nil {

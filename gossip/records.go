@@ -11,43 +11,41 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// entry is one record, decoded once. It is changed only by parse and by the first authority that
-// admits it, which both come before it is shared.
+// entry is a decoded record. Only parse and the first authority that admits it modify it, and both do so before it is
+// shared.
 type entry struct {
 	id   perigee.Digest
 	raw  []byte
 	rec  *record.Record
 	body record.Payload
 
-	// The key that made the signature; nil until an authority admitted the record.
+	// author is the signing key. It is nil until an authority admits the record.
 	author ed25519.PublicKey
-	sealed bool // it comes from this node's own snapshot, so that the signature was found good before
+	sealed bool // loaded from this node's authenticated snapshot, so the signature is already verified
 
-	// Of a redemption: who signed it, as its certificate chain proves, and the key of the token,
-	// once the bearer's proof was checked with it.
+	// signer and signerKey identify the signing node, as proved by its certificate chain. For a redemption, tokenKey is
+	// set once the bearer's proof has been verified.
 	signer    perigee.NodeClaims
 	signerKey ed25519.PublicKey
 	tokenKey  ed25519.PublicKey
 
-	subject perigee.KeyID // short name of the public key in a token or a redemption
+	subject perigee.KeyID // ID of the public key in a token or redemption
 
-	// Of a revision: how the View shows it. Of a revision and a pointer: the rule that its manifest or
-	// placement breaks (nil = none). Such a record is kept, since other releases may judge otherwise,
-	// but has no effect.
+	// revision is a revision record as it appears in the View. broken is the validation error of a revision's manifest
+	// or a pointer's placement. An invalid record has no effect, but is stored because other releases may accept it.
 	revision *perigee.Revision
 	broken   error
 }
 
-// compareEntries is the one order of records: by clock, then by identity. It is total, and the
-// same on every node.
+// compareEntries orders records by timestamp, then by ID. The order is total and the same on every node.
 func compareEntries(a, b *entry) int {
 	return cmp.Or(cmp.Compare(a.rec.HLC, b.rec.HLC), compareDigests(a.id, b.id))
 }
 
 func compareDigests(a, b perigee.Digest) int { return bytes.Compare(a[:], b[:]) }
 
-// governs reports whether the record decides what others may write.
-func (e *entry) governs() bool {
+// isAuthRecord reports whether e is an authorization record, which grants or revokes permissions.
+func (e *entry) isAuthRecord() bool {
 	switch e.rec.Kind {
 	case record.KindGenesis, record.KindToken, record.KindRedeem, record.KindRevoke:
 		return true
@@ -55,7 +53,7 @@ func (e *entry) governs() bool {
 	return false
 }
 
-// function returns the name of the function that the record is about; "" = none.
+// function returns the function name of a revision, pointer or secret, and "" for other records.
 func (e *entry) function() string {
 	switch body := e.body.(type) {
 	case *record.Revision:
@@ -68,28 +66,28 @@ func (e *entry) function() string {
 	return ""
 }
 
-// set is the records that this node holds on disk: all that ever came, but for those that are outlived (see
-// collect.go). It is not safe for concurrent use; the writer's lock guards it.
-type set struct {
-	history   int         // revisions of a function that served and stay
-	logins    *loginTable // settled ones, which are in no list below
-	byID      map[perigee.Digest]*entry
-	governing []*entry                     // genesis, token, redeem and revoke records, sorted
-	regions   []*entry                     // sorted
-	revisions map[string][]*entry          // by function, sorted
-	pointers  map[string][]*entry          // by function, sorted
-	secrets   map[string][]*entry          // by function, sorted
-	web       map[perigee.WebName][]*entry // sorted
-	purges    map[string][]*entry          // by function, sorted
-	homes     map[string][]*entry          // by function, sorted
-	lately    int                          // purges of a function that stay
-	ends      bool                         // what was ended is collected, see ended.go
-	tree      tree
-	bytes     int64 // the size of all encoded records
+// recordSet indexes all records that this node has stored and not garbage-collected (see gc.go). It is not safe for
+// concurrent use; driver.mu guards it.
+type recordSet struct {
+	history        int         // number of past revisions to keep per function
+	logins         *loginTable // archived logins, which appear in none of the indexes below
+	byID           map[perigee.Digest]*entry
+	authRecords    []*entry                     // genesis, token, redeem and revoke records, sorted
+	regions        []*entry                     // sorted
+	revisions      map[string][]*entry          // by function, sorted
+	pointers       map[string][]*entry          // by function, sorted
+	secrets        map[string][]*entry          // by function, sorted
+	web            map[perigee.WebName][]*entry // sorted
+	purges         map[string][]*entry          // by function, sorted
+	homes          map[string][]*entry          // by function, sorted
+	maxPurges      int                          // number of purges to keep per function
+	collectOrphans bool                         // enables the rules in gc_orphans.go
+	tree           merkleTree
+	bytes          int64 // the size of all encoded records
 }
 
 // has reports whether a record is in the set.
-func (s *set) has(id perigee.Digest) bool {
+func (s *recordSet) has(id perigee.Digest) bool {
 	if s.byID[id] != nil {
 		return true
 	}
@@ -97,33 +95,33 @@ func (s *set) has(id perigee.Digest) bool {
 	return ok
 }
 
-// raw returns a record as it was signed; nil = it is not in the set.
-func (s *set) raw(id perigee.Digest) []byte {
+// raw returns the encoded record with the given ID, or nil.
+func (s *recordSet) raw(id perigee.Digest) []byte {
 	if e := s.byID[id]; e != nil {
 		return e.raw
 	}
 	return s.logins.record(id)
 }
 
-func (s *set) len() int { return len(s.byID) + s.logins.len() }
+func (s *recordSet) len() int { return len(s.byID) + s.logins.len() }
 
-func newSet() *set {
-	return &set{
-		history: maxHistory, lately: perigee.MaxPurges, purges: map[string][]*entry{}, homes: map[string][]*entry{},
+func newSet() *recordSet {
+	return &recordSet{
+		history: maxHistory, maxPurges: perigee.MaxPurges, purges: map[string][]*entry{}, homes: map[string][]*entry{},
 		byID: map[perigee.Digest]*entry{}, revisions: map[string][]*entry{}, pointers: map[string][]*entry{}, secrets: map[string][]*entry{}, web: map[perigee.WebName][]*entry{}, tree: newTree(),
 	}
 }
 
 // add inserts entries that are not in the set yet; others are ignored.
-func (s *set) add(entries ...*entry) {
-	if len(entries) > len(s.byID) { // at a start: else the map grows many times
+func (s *recordSet) add(entries ...*entry) {
+	if len(entries) > len(s.byID) { // preallocate during startup to avoid repeated map growth
 		byID := make(map[perigee.Digest]*entry, len(s.byID)+len(entries))
 		maps.Copy(byID, s.byID)
 		s.byID = byID
 	}
 	fresh := make([]*entry, 0, len(entries))
 	for _, e := range entries {
-		if s.byID[e.id] != nil || e.governs() && s.logins.record(e.id) != nil {
+		if s.byID[e.id] != nil || e.isAuthRecord() && s.logins.record(e.id) != nil {
 			continue
 		}
 		s.byID[e.id] = e
@@ -135,7 +133,7 @@ func (s *set) add(entries ...*entry) {
 }
 
 // insert puts an entry into the list of its kind.
-func (s *set) insert(e *entry) {
+func (s *recordSet) insert(e *entry) {
 	switch body := e.body.(type) {
 	case *record.Region:
 		s.regions = insertSorted(s.regions, e)
@@ -153,12 +151,12 @@ func (s *set) insert(e *entry) {
 	case *record.Home:
 		s.homes[body.Function] = insertSorted(s.homes[body.Function], e)
 	default:
-		s.governing = insertSorted(s.governing, e)
+		s.authRecords = insertSorted(s.authRecords, e)
 	}
 }
 
-// remove takes entries out that are in the set.
-func (s *set) remove(entries []*entry) {
+// remove deletes entries, all of which must be in the set.
+func (s *recordSet) remove(entries []*entry) {
 	if len(entries) == 0 {
 		return
 	}
@@ -201,7 +199,7 @@ func (s *set) remove(entries []*entry) {
 	s.tree.rehash(touched)
 }
 
-// dropFrom returns a list without some entries; the old one stays as it is.
+// dropFrom returns a copy of list that omits the entries in gone.
 func dropFrom(list []*entry, gone map[*entry]bool) (rest []*entry) {
 	for _, e := range list {
 		if !gone[e] {
@@ -218,8 +216,8 @@ func dropFromMap[K comparable](lists map[K][]*entry, key K, gone map[*entry]bool
 	}
 }
 
-// insertSorted returns a list with e in its place. Most records come in the order of their clocks,
-// so that the place is the end. Lists are shared with readers only through copies that reduce makes.
+// insertSorted inserts e into a sorted list. Most records arrive in timestamp order and are appended. Modifying the
+// list in place is safe, because readers see only the copies that reduce makes.
 func insertSorted(list []*entry, e *entry) []*entry {
 	if n := len(list); n == 0 || compareEntries(list[n-1], e) < 0 {
 		return append(list, e)

@@ -10,33 +10,32 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// maxHistory bounds the revisions that a function lists in the View, and how many of those that served stay
-// in the set: what somebody may want to look at or go back to. A function has some 40 KiB then.
+// maxHistory limits the revisions listed per function in the View, and the past revisions kept for inspection and
+// rollback. At this limit a function's records take about 40 KiB.
 const maxHistory = 20
 
-// folded is what a set of records means. It is immutable, and readers get it by one atomic load.
-type folded struct {
+// reducedState is the state computed from a record set. It is immutable, and readers obtain it with one atomic load.
+type reducedState struct {
 	desired  *perigee.Desired
 	auth     *authority
 	lineages map[string]*lineage // by function, removed ones included
-	outlived []*entry            // entries of the set that have no meaning from now on; not those of lineages that were taken over
+	obsolete []*entry            // entries to garbage-collect, excluding those of reused lineages
 }
 
-// lineage is what the records of one function mean.
+// lineage is the state computed from one function's records.
 type lineage struct {
-	revisions map[perigee.Digest]*entry // those that have an effect
+	revisions map[perigee.Digest]*entry // effective revisions
 	named     map[perigee.RevisionID]perigee.Digest
 	history   *history
 	secrets   map[string]*perigee.Secret
-	fn        *perigee.Function // nil when it is removed or never had a pointer; without contested routes
-	outlived  []*entry          // not among the above
+	fn        *perigee.Function // nil if removed or never deployed; Contested is not filled in
+	obsolete  []*entry          // entries to garbage-collect, excluded from the fields above
 }
 
-// reduce folds a set of records into what this node shows. It is pure: the result depends on the
-// set alone, not on the order in which its records came. Given an earlier result, it takes over the
-// lineages of functions that no record touched since, if the same authority stands.
-func reduce(s *set, auth *authority, old *folded, touched map[string]bool) *folded {
-	f := &folded{auth: auth, lineages: make(map[string]*lineage, len(s.pointers))}
+// reduce computes the desired state from a record set. The result does not depend on the order in which records
+// arrived. If old has the same authority, the lineages of untouched functions are reused.
+func reduce(s *recordSet, auth *authority, old *reducedState, touched map[string]bool) *reducedState {
+	f := &reducedState{auth: auth, lineages: make(map[string]*lineage, len(s.pointers))}
 	if old != nil && old.auth == auth {
 		maps.Copy(f.lineages, old.lineages)
 		for name := range touched {
@@ -55,66 +54,66 @@ func reduce(s *set, auth *authority, old *folded, touched map[string]bool) *fold
 	parallel(len(names), func(i int) { fresh[i] = newLineage(names[i], s, auth) })
 	for i, l := range fresh {
 		f.lineages[names[i]] = l
-		f.outlived = append(f.outlived, l.outlived...)
+		f.obsolete = append(f.obsolete, l.obsolete...)
 	}
-	f.outlived = append(f.outlived, outlivedShared(s, auth)...)
-	functions := contest(f.lineages, auth.genesis.Domain)
+	f.obsolete = append(f.obsolete, obsoleteShared(s, auth)...)
+	functions := resolveRouteConflicts(f.lineages, auth.genesis.Domain)
 	web, purges := s.web, s.purges
-	if s.ends {
-		ended := endedShared(s, s, f.lineages, functions, auth.genesis.Domain)
-		web, purges = leaving(web, ended), leaving(purges, ended)
-		f.outlived = append(f.outlived, ended...)
+	if s.collectOrphans {
+		ended := orphanedShared(s, s, f.lineages, functions, auth.genesis.Domain)
+		web, purges = withoutEntries(web, ended), withoutEntries(purges, ended)
+		f.obsolete = append(f.obsolete, ended...)
 	}
 	f.desired = perigee.NewDesired(perigee.Desired{
 		Cluster: auth.genesis.Cluster, Domain: auth.genesis.Domain, Functions: functions,
-		Regions: foldRegions(s.regions, auth), Revoked: auth.revokedNodes(), Web: foldWeb(web, auth), Purges: foldPurges(purges, s.lately, auth), Secrets: secretsOf(f.lineages),
-		Homes: foldHomes(s.homes, auth), Digest: s.tree.root,
+		Regions: reduceRegions(s.regions, auth), Revoked: auth.revokedNodes(), Web: reduceWeb(web, auth), Purges: reducePurges(purges, s.maxPurges, auth), Secrets: secretsOf(f.lineages),
+		Homes: reduceHomes(s.homes, auth), Digest: s.tree.root,
 	})
 	return f
 }
 
-// newLineage folds the records of one function that are not outlived.
-func newLineage(name string, s *set, auth *authority) *lineage {
+// newLineage computes one function's state and identifies its obsolete records.
+func newLineage(name string, s *recordSet, auth *authority) *lineage {
 	revisions, pointers, secrets := s.revisions[name], s.pointers[name], s.secrets[name]
-	if len(pointers) == 1 && len(revisions)+len(secrets) == 0 { // most names of an old cluster have nothing but their removal
-		if e := pointers[0]; e.body.(*record.Pointer).Revision.IsZero() && (judge{auth: auth}).verdict(e) == nil {
+	if len(pointers) == 1 && len(revisions)+len(secrets) == 0 { // fast path: in an old cluster, most names have only a removal
+		if e := pointers[0]; e.body.(*record.Pointer).Revision.IsZero() && (validator{auth: auth}).validate(e) == nil {
 			return &lineage{history: &history{heads: []*entry{e}}}
 		}
 	}
-	outlived := outlivedSecrets(secrets, auth)
-	l := foldLineage(name, revisions, pointers, secrets, auth)
-	if gone := l.history.outlived(s.history, revisions, l.revisions); len(gone) > 0 {
+	outlived := obsoleteSecrets(secrets, auth)
+	l := reduceLineage(name, revisions, pointers, secrets, auth)
+	if gone := l.history.obsoleteRecords(s.history, revisions, l.revisions); len(gone) > 0 {
 		outlived = append(outlived, gone...)
-		l = foldLineage(name, without(revisions, gone), without(pointers, gone), secrets, auth)
+		l = reduceLineage(name, without(revisions, gone), without(pointers, gone), secrets, auth)
 	}
-	if s.ends {
-		if ended := l.ended(secrets); len(ended) > 0 {
+	if s.collectOrphans {
+		if ended := l.beforeRemoval(secrets); len(ended) > 0 {
 			outlived = append(outlived, ended...)
-			l.secrets = foldSecrets(without(secrets, ended), auth)
+			l.secrets = reduceSecrets(without(secrets, ended), auth)
 		}
 	}
-	l.outlived = outlived
+	l.obsolete = outlived
 	return l
 }
 
-func foldLineage(name string, revisions, pointers, secrets []*entry, auth *authority) *lineage {
+func reduceLineage(name string, revisions, pointers, secrets []*entry, auth *authority) *lineage {
 	l := &lineage{
-		revisions: map[perigee.Digest]*entry{}, named: map[perigee.RevisionID]perigee.Digest{}, secrets: foldSecrets(secrets, auth),
+		revisions: map[perigee.Digest]*entry{}, named: map[perigee.RevisionID]perigee.Digest{}, secrets: reduceSecrets(secrets, auth),
 	}
-	judge := judge{auth: auth, revision: func(_ string, id perigee.Digest) *entry { return l.revisions[id] }}
+	judge := validator{auth: auth, revision: func(_ string, id perigee.Digest) *entry { return l.revisions[id] }}
 	for _, e := range revisions {
-		if judge.verdict(e) != nil {
+		if judge.validate(e) != nil {
 			continue
 		}
 		l.revisions[e.id] = e
-		// Short names collide by chance once in 2^48; the older revision keeps its name.
+		// Short IDs collide with probability 2^-48; the older revision keeps the ID.
 		if _, taken := l.named[e.revision.ID]; !taken {
 			l.named[e.revision.ID] = e.id
 		}
 	}
 	l.history = newHistory(pointers, revisions, func(h *history, e *entry) bool {
 		judge.pointer = func(_ string, id perigee.Digest) *entry { return h.pointer(id) }
-		return judge.verdict(e) == nil
+		return judge.validate(e) == nil
 	}, auth.placesOnly)
 	win := l.history.winner()
 	if win == nil {
@@ -126,7 +125,7 @@ func foldLineage(name string, revisions, pointers, secrets []*entry, auth *autho
 	}
 	l.fn = &perigee.Function{
 		Name: name, Live: live.revision, Head: win.id, Placement: win.body.(*record.Pointer).Placement, Rollout: win.body.(*record.Pointer).Rollout,
-		History: l.list(revisions, live.revision.ID), Kept: l.kept(live), Timeline: l.timeline(),
+		History: l.recentRevisions(revisions, live.revision.ID), Kept: l.retainedRevisions(live), Timeline: l.timeline(),
 	}
 	heads := l.history.heads
 	for _, e := range heads[:len(heads)-1] {
@@ -139,8 +138,8 @@ func foldLineage(name string, revisions, pointers, secrets []*entry, auth *autho
 	return l
 }
 
-// foldSecrets returns the latest value of each secret; nil = there is none.
-func foldSecrets(list []*entry, auth *authority) map[string]*perigee.Secret {
+// reduceSecrets returns the latest value of each secret, or nil if there are none.
+func reduceSecrets(list []*entry, auth *authority) map[string]*perigee.Secret {
 	var out map[string]*perigee.Secret
 	for _, e := range list {
 		if auth.allows(e) != nil {
@@ -169,12 +168,12 @@ func secretsOf(lineages map[string]*lineage) map[string]map[string]*perigee.Secr
 	return out
 }
 
-// maxServed bounds how many revisions that served before are kept beside the live one.
+// maxServed is the number of previously live revisions that replicas retain.
 const maxServed = 2
 
-// kept returns the revisions, apart from the live one, that holders keep what they have of: those that
-// served before it, newest first and back to a removal at most, and those of conflicts.
-func (l *lineage) kept(live *entry) (out []*perigee.Revision) {
+// retainedRevisions returns the revisions that replicas keep besides the live one: its predecessors since the last
+// removal, newest first, and the revisions of conflicting deploys.
+func (l *lineage) retainedRevisions(live *entry) (out []*perigee.Revision) {
 	add := func(pointer *entry) {
 		rev := l.revisions[pointer.body.(*record.Pointer).Revision]
 		if rev != nil && rev != live && !slices.Contains(out, rev.revision) {
@@ -193,8 +192,8 @@ func (l *lineage) kept(live *entry) (out []*perigee.Revision) {
 	return out
 }
 
-// list returns the newest revisions first, the live one always among them.
-func (l *lineage) list(revisions []*entry, live perigee.RevisionID) []perigee.RevisionID {
+// recentRevisions returns up to maxHistory revision IDs, newest first, always including the live one.
+func (l *lineage) recentRevisions(revisions []*entry, live perigee.RevisionID) []perigee.RevisionID {
 	out := make([]perigee.RevisionID, 0, min(len(revisions), maxHistory))
 	for _, e := range slices.Backward(revisions) {
 		if l.revisions[e.id] == nil {
@@ -211,9 +210,9 @@ func (l *lineage) list(revisions []*entry, live perigee.RevisionID) []perigee.Re
 	return out
 }
 
-// contest returns the live functions. A route that several of them ask for belongs to the one whose
-// claim is oldest, and is listed as contested on the others.
-func contest(lineages map[string]*lineage, domain string) map[string]*perigee.Function {
+// resolveRouteConflicts returns the live functions. A route claimed by several functions goes to the oldest claim and
+// is marked as contested on the others.
+func resolveRouteConflicts(lineages map[string]*lineage, domain string) map[string]*perigee.Function {
 	functions := map[string]*perigee.Function{}
 	wanted := map[perigee.Route][]string{}
 	for name, l := range lineages {
@@ -234,7 +233,7 @@ func contest(lineages map[string]*lineage, domain string) map[string]*perigee.Fu
 		owner := oldestClaim(lineages, names, route, domain)
 		for _, name := range names {
 			if name != owner {
-				fn := *functions[name] // the lineage's own stays as it is
+				fn := *functions[name] // copy, because the lineage is immutable
 				fn.Contested = append(slices.Clone(fn.Contested), perigee.ContestedRoute{Route: route, Owner: owner})
 				slices.SortFunc(fn.Contested, func(a, b perigee.ContestedRoute) int {
 					return cmp.Or(cmp.Compare(a.Route.Host, b.Route.Host), cmp.Compare(a.Route.Path, b.Route.Path))
@@ -250,7 +249,7 @@ func oldestClaim(lineages map[string]*lineage, names []string, route perigee.Rou
 	var since stamp
 	for _, name := range names {
 		l := lineages[name]
-		at := l.history.claimed(func(id perigee.Digest) bool {
+		at := l.history.claimedSince(func(id perigee.Digest) bool {
 			rev := l.revisions[id]
 			return rev != nil && slices.Contains(rev.revision.Manifest.FullRoutes(domain), route)
 		})
@@ -261,8 +260,8 @@ func oldestClaim(lineages map[string]*lineage, names []string, route perigee.Rou
 	return owner
 }
 
-// foldRegions applies the region records to the built-in catalogue; the latest of a code wins.
-func foldRegions(list []*entry, auth *authority) *perigee.Regions {
+// reduceRegions applies region records to the built-in catalogue. The latest record for each code wins.
+func reduceRegions(list []*entry, auth *authority) *perigee.Regions {
 	var infos []perigee.RegionInfo
 	for _, e := range list {
 		if auth.allows(e) == nil {
@@ -275,11 +274,11 @@ func foldRegions(list []*entry, auth *authority) *perigee.Regions {
 	return perigee.BuiltinRegions().With(infos...)
 }
 
-// foldPurges returns what is not to be used any more.
-func foldPurges(all map[string][]*entry, lately int, auth *authority) map[string][]*perigee.Purge {
+// reducePurges returns the effective cache purges by function.
+func reducePurges(all map[string][]*entry, lately int, auth *authority) map[string][]*perigee.Purge {
 	out := map[string][]*perigee.Purge{}
 	for function, list := range all {
-		for _, e := range without(list, outlivedPurges(list, lately, auth)) {
+		for _, e := range without(list, obsoletePurges(list, lately, auth)) {
 			if auth.allows(e) == nil {
 				out[function] = append(out[function], &perigee.Purge{
 					PurgeMatch: e.body.(*record.Purge).PurgeMatch, ID: e.id, Author: e.rec.Key, Created: e.rec.HLC.Time().UTC(),
@@ -290,9 +289,10 @@ func foldPurges(all map[string][]*entry, lately int, auth *authority) map[string
 	return out
 }
 
-// foldHomes returns what nodes say last of where they have state; the highest number first, and of equal ones
-// the first name: the time changes when a home says who its standby is.
-func foldHomes(all map[string][]*entry, auth *authority) map[string][]*perigee.Home {
+// reduceHomes returns each node's latest claim to be the primary for a function's storage. Claims are sorted by
+// descending number, then by node name. Timestamps cannot break ties, because they change when a primary announces its
+// standby.
+func reduceHomes(all map[string][]*entry, auth *authority) map[string][]*perigee.Home {
 	out := make(map[string][]*perigee.Home, len(all))
 	for function, list := range all {
 		said := map[perigee.NodeID]bool{}
@@ -311,8 +311,8 @@ func foldHomes(all map[string][]*entry, auth *authority) map[string][]*perigee.H
 	return out
 }
 
-// foldWeb returns what nodes share to answer HTTPS; the latest of each counts.
-func foldWeb(all map[perigee.WebName][]*entry, auth *authority) map[perigee.WebName]*perigee.WebEntry {
+// reduceWeb returns the latest effective version of each shared TLS item.
+func reduceWeb(all map[perigee.WebName][]*entry, auth *authority) map[perigee.WebName]*perigee.WebEntry {
 	out := make(map[perigee.WebName]*perigee.WebEntry, len(all))
 	for name, list := range all {
 		for _, e := range slices.Backward(list) {
@@ -330,24 +330,24 @@ func foldWeb(all map[perigee.WebName][]*entry, auth *authority) map[perigee.WebN
 	return out
 }
 
-// revision returns a function's revision record; nil when it has no effect or is not there.
-func (f *folded) revision(function string, id perigee.Digest) *entry {
+// revision returns a function's revision record, or nil if it is missing or ineffective.
+func (f *reducedState) revision(function string, id perigee.Digest) *entry {
 	if l := f.lineages[function]; l != nil {
 		return l.revisions[id]
 	}
 	return nil
 }
 
-// pointer returns a function's pointer record; nil when it has no effect or is not there.
-func (f *folded) pointer(function string, id perigee.Digest) *entry {
+// pointer returns a function's pointer record, or nil if it is missing or ineffective.
+func (f *reducedState) pointer(function string, id perigee.Digest) *entry {
 	if l := f.lineages[function]; l != nil {
 		return l.history.pointer(id)
 	}
 	return nil
 }
 
-// heads returns the pointers of a function that nothing replaces.
-func (f *folded) heads(function string) (ids []perigee.Digest) {
+// heads returns the IDs of the function's pointers that have not been replaced.
+func (f *reducedState) heads(function string) (ids []perigee.Digest) {
 	if l := f.lineages[function]; l != nil {
 		for _, e := range l.history.heads {
 			ids = append(ids, e.id)
@@ -356,25 +356,25 @@ func (f *folded) heads(function string) (ids []perigee.Digest) {
 	return ids
 }
 
-// past returns what a pointer that replaces the heads of a function should name beyond them.
-func (f *folded) past(function string) []perigee.Digest {
+// past returns the ancestor IDs for a new pointer that replaces the function's heads.
+func (f *reducedState) past(function string) []perigee.Digest {
 	if l := f.lineages[function]; l != nil {
 		return l.history.past()
 	}
 	return nil
 }
 
-// judge decides whether records have an effect, given who may write what, and which revisions and earlier
-// pointers have one. Its functions return nil for what has none or is not there.
-type judge struct {
+// validator decides whether records are effective, given the permissions and the effective revisions and pointers. Its
+// lookup functions return nil for missing or ineffective records.
+type validator struct {
 	auth     *authority
 	revision func(function string, id perigee.Digest) *entry
 	pointer  func(function string, id perigee.Digest) *entry
 }
 
-// verdict says why an admitted record has no effect; nil when it has.
-func (j judge) verdict(e *entry) *RefusedError {
-	if e.governs() {
+// validate returns the reason an admitted record is ineffective, or nil.
+func (j validator) validate(e *entry) *RefusedError {
+	if e.isAuthRecord() {
 		return j.auth.verdicts[e.id]
 	}
 	if err := j.auth.allows(e); err != nil {
@@ -383,20 +383,20 @@ func (j judge) verdict(e *entry) *RefusedError {
 	switch body := e.body.(type) {
 	case *record.Revision:
 		if e.broken != nil {
-			return refuse(RuleManifest, "the manifest of %s breaks a rule", body.Manifest.Name).because(e.broken)
+			return refuse(RuleManifest, "the manifest of %s breaks a rule", body.Manifest.Name).withCause(e.broken)
 		}
 	case *record.Pointer:
 		if e.broken != nil {
-			return refuse(RuleManifest, "the placement for %s breaks a rule", body.Function).because(e.broken)
+			return refuse(RuleManifest, "the placement for %s breaks a rule", body.Function).withCause(e.broken)
 		}
-		return j.judgePointer(e, body)
+		return j.validatePointer(e, body)
 	}
 	return nil
 }
 
-// judgePointer: the revision must have an effect, belong to the function, and claim nothing beyond the
-// scope of the pointer's author.
-func (j judge) judgePointer(e *entry, p *record.Pointer) *RefusedError {
+// validatePointer checks that the revision is effective, belongs to the function and is within the scope of the
+// pointer's author.
+func (j validator) validatePointer(e *entry, p *record.Pointer) *RefusedError {
 	if p.Revision.IsZero() {
 		return nil
 	}
@@ -408,29 +408,29 @@ func (j judge) judgePointer(e *entry, p *record.Pointer) *RefusedError {
 	if p.Placement != nil {
 		m.Placement = *p.Placement
 	}
-	return j.auth.allowsLive(e, &m, func() *RefusedError { return j.keepsCode(e, p) })
+	return j.auth.allowsLive(e, &m, func() *RefusedError { return j.checkPlacementOnly(e, p) })
 }
 
-// keepsCode says why a pointer does more than place the code that is live: it must replace something, and
-// everything that it replaces must be pointers to the same revision, which spreads in the same way. Beyond
-// these it may name as its past only what they name, or it could end pointers that are on their way.
-func (j judge) keepsCode(e *entry, p *record.Pointer) *RefusedError {
+// checkPlacementOnly checks that a pointer changes only the placement. It must have parents, all with the same revision
+// and rollout mode. Its Past may list only IDs that those parents list; otherwise it could cancel deploys that are
+// still replicating.
+func (j validator) checkPlacementOnly(e *entry, p *record.Pointer) *RefusedError {
 	var past []perigee.Digest
 	for _, id := range e.rec.Parents {
 		was := j.pointer(p.Function, id)
 		if was == nil {
-			return refuse(RuleReference, "what the change replaces is not known here: try again in a moment")
+			return refuse(RuleReference, "the deployment that this change replaces has not reached this node: try again in a moment")
 		}
 		if old := was.body.(*record.Pointer); old.Revision != p.Revision || old.Rollout != p.Rollout {
 			return refuse(RuleScope, "key %s may change where %s runs, and not its code: ask an operator for a wider token", e.rec.Key, p.Function)
 		}
-		past = append(past, names(was)...)
+		past = append(past, replacedIDs(was)...)
 	}
 	if slices.ContainsFunc(p.Past, func(id perigee.Digest) bool { return !slices.Contains(past, id) }) {
-		return refuse(RuleScope, "key %s may replace what it placed, and no other pointer of %s: ask an operator for a wider token", e.rec.Key, p.Function)
+		return refuse(RuleScope, "key %s may only replace the deployment of %s whose placement it changes: ask an operator for a wider token", e.rec.Key, p.Function)
 	}
 	if len(e.rec.Parents) == 0 {
-		return refuse(RuleScope, "key %s may change where %s runs, and not make it live: ask an operator for a wider token", e.rec.Key, p.Function)
+		return refuse(RuleScope, "key %s may change where %s runs, but cannot deploy it: ask an operator for a wider token", e.rec.Key, p.Function)
 	}
 	return nil
 }

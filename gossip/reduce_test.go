@@ -112,7 +112,7 @@ func TestStepByStep(t *testing.T) {
 			if _, _, err := g.take([][]byte{raw}); err != nil {
 				t.Fatal(err)
 			}
-			whole := reduce(g.core.set, newAuthority(g.Genesis(), g.core.set.governing, nil), nil, nil)
+			whole := reduce(g.core.set, newAuthority(g.Genesis(), g.core.set.authRecords, nil), nil, nil)
 			if got, want := describe(g.View().Desired), describe(whole.desired); got != want {
 				t.Fatalf("seed %d: step by step\n%s\nat once\n%s", seed, got, want)
 			}
@@ -482,7 +482,7 @@ func TestTree(t *testing.T) {
 		t.Error("the root does not notice a missing record")
 	}
 	for _, e := range entries {
-		if b := bucketOf(e); e.governs() != (b == 0) || b >= buckets {
+		if b := bucketOf(e); e.isAuthRecord() != (b == 0) || b >= buckets {
 			t.Errorf("a %s record is in bucket %d: those that govern have the first to themselves", e.rec.Kind, b)
 		}
 	}
@@ -505,7 +505,7 @@ func BenchmarkReduce(b *testing.B) {
 	w := newWorld(&testing.T{})
 	s := newSet()
 	s.add(w.geneses()...)
-	auth := newAuthority(w.parser().present().Genesis, s.governing, nil)
+	auth := newAuthority(w.parser().currentEpoch().Genesis, s.authRecords, nil)
 	for i := range 10_000 {
 		var parents []perigee.Digest
 		for range 3 {

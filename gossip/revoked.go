@@ -8,29 +8,30 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// This file is about ends: of keys and of nodes. What a key wrote before its end stays, and the stamps say what
-// was before, since records travel for as long as a partition lasts. But a key chooses its stamps. So a node that
-// knows of the end takes nothing new of the key from people, whatever its stamp; only peers may still bring some.
+// This file handles the revocation of keys and nodes. Records written before a revocation stay valid. Timestamps decide
+// which those are, because a partition can delay a record indefinitely. However, an author can backdate a record. A
+// node that knows of a revocation therefore rejects all new submissions from that key, whatever their timestamp, and
+// accepts its records only from peers.
 
-// nodeRevoked reports whether a node lost its place, by name or by key.
+// nodeRevoked reports whether a node was revoked, by name or by key.
 func (a *authority) nodeRevoked(id perigee.NodeID, key ed25519.PublicKey) bool {
-	if _, ok := a.nodeEnd[id]; ok {
+	if _, ok := a.nodeRevokedAt[id]; ok {
 		return true
 	}
-	_, ok := a.keyEnd[record.KeyIDOf(key)]
+	_, ok := a.keyRevokedAt[record.KeyIDOf(key)]
 	return ok && key != nil
 }
 
-// member reports whether a node has a place in the cluster: a redemption that has its effect gave it its name, or it
-// signed one, as the node that founded the cluster did. A certificate alone is not enough, since a signer that was removed
-// can still make some. Before the first redemption there is nobody but the founder, and who has not heard yet.
-func (a *authority) member(id perigee.NodeID, key ed25519.PublicKey) bool {
+// isMember reports whether a node joined through an effective redemption or, like the founding node, signed one. A
+// certificate is not enough, because a removed signer can still issue certificates. Until the first redemption is
+// known, every node passes: either the founder is alone or this node has not synchronized yet.
+func (a *authority) isMember(id perigee.NodeID, key ed25519.PublicKey) bool {
 	return len(a.nodes) == 0 || key == nil || key.Equal(a.nodes[id])
 }
 
 func (a *authority) revokedNodes() map[perigee.NodeID]bool {
 	revoked := map[perigee.NodeID]bool{}
-	for id := range a.nodeEnd {
+	for id := range a.nodeRevokedAt {
 		revoked[id] = true
 	}
 	for id, key := range a.nodes {
@@ -41,17 +42,18 @@ func (a *authority) revokedNodes() map[perigee.NodeID]bool {
 	return revoked
 }
 
-// ended refuses a new record of a key that was revoked, and of a token whose maker was.
-func (a *authority) ended(e *entry) *RefusedError {
-	if e.rec.Epoch != a.epoch { // nodes that were revoked in an earlier epoch are not known any more
-		return refuse(RuleEpoch, "the record is of epoch %d, and the cluster was restored since: run the command again, or log in anew", e.rec.Epoch)
+// checkNotRevoked rejects a submission from a revoked key or node, and the redemption of a token whose creator was
+// revoked.
+func (a *authority) checkNotRevoked(e *entry) *RefusedError {
+	if e.rec.Epoch != a.epoch { // node revocations of earlier epochs are no longer tracked
+		return refuse(RuleEpoch, "the record belongs to epoch %d, and the cluster was restored since: run the command again, or log in again", e.rec.Epoch)
 	}
 	switch {
 	case e.signerKey == nil:
 	case a.nodeRevoked(e.signer.ID, e.signerKey):
-		return refuse(RuleRevoked, "node %s was revoked and writes nothing any more", e.signer.ID)
-	case !a.member(e.signer.ID, e.signerKey):
-		return refuse(RuleRight, "no record of the cluster admits node %s with this key, which writes nothing: join with a token", e.signer.ID)
+		return refuse(RuleRevoked, "node %s was revoked and can no longer write records", e.signer.ID)
+	case !a.isMember(e.signer.ID, e.signerKey):
+		return refuse(RuleRight, "node %s has not joined the cluster with this key and cannot write records: join with a token", e.signer.ID)
 	}
 	key := e.rec.Key
 	if r, ok := e.body.(*record.Redeem); ok {
@@ -63,20 +65,20 @@ func (a *authority) ended(e *entry) *RefusedError {
 		}
 	}
 	if a.revoked(key) {
-		return refuse(RuleRevoked, "key %s was revoked at %s: log in with a new token", key, timeText(a.keyEnd[key].hlc.Time()))
+		return refuse(RuleRevoked, "key %s was revoked at %s: log in with a new token", key, timeText(a.keyRevokedAt[key].hlc.Time()))
 	}
 	return nil
 }
 
 func (a *authority) revoked(key perigee.KeyID) bool {
-	_, ok := a.keyEnd[key]
+	_, ok := a.keyRevokedAt[key]
 	return ok
 }
 
-// lockout refuses revocations after which the cluster could have no operator. The last one's is the plain case.
-// Two operators who each end their own key on two sides of a partition are the other: nobody there sees it. Who ends
-// somebody else's key has one that is left, and of two who end one another the earlier stands on all nodes.
-func lockout(auth *authority, e *entry) *RefusedError {
+// checkLockout rejects revocations that could leave the cluster without an operator. That covers the last operator key
+// and also self-revocation, because two operators could each revoke their own key on opposite sides of a partition.
+// Revoking another key is safe: if two operators revoke each other, the earlier record wins on all nodes.
+func checkLockout(auth *authority, e *entry) *RefusedError {
 	r, ok := e.body.(*record.Revoke)
 	switch {
 	case !ok || r.Key == "":
@@ -84,12 +86,12 @@ func lockout(auth *authority, e *entry) *RefusedError {
 	case !slices.ContainsFunc(auth.operators(), func(key perigee.KeyID) bool { return key != r.Key }):
 		return refuse(RuleRight, "key %s is the last operator key, and without one nothing can be changed any more: create an operator token and redeem it first", r.Key)
 	case r.Key == e.rec.Key:
-		return refuse(RuleRight, "an operator's key can't end itself, or all could at the same moment: have another operator end %s, or log in with a new operator token and do it with that key", r.Key)
+		return refuse(RuleRight, "an operator key cannot revoke itself, because concurrent revocations could leave no operator: have another operator revoke %s, or log in with a new operator token and use that key", r.Key)
 	}
 	return nil
 }
 
-// operators returns the keys that have an operator's rights.
+// operators returns the IDs of the valid operator keys.
 func (a *authority) operators() (keys []perigee.KeyID) {
 	for id, grants := range a.grants {
 		if !a.revoked(id) && slices.ContainsFunc(grants, func(g grant) bool { return g.inForce && g.as == operator }) {
@@ -100,45 +102,45 @@ func (a *authority) operators() (keys []perigee.KeyID) {
 	return keys
 }
 
-// Operators returns the keys that have an operator's rights. There is one at least, unless nodes of the first release let
-// the last ones end themselves on two sides of a partition.
-func (g *Gossip) Operators() []perigee.KeyID { return g.folded.Load().auth.operators() }
+// Operators returns the IDs of the valid operator keys. There is at least one, unless nodes of release 0.1.0 let the
+// last operators revoke themselves during a partition.
+func (g *Gossip) Operators() []perigee.KeyID { return g.reduced.Load().auth.operators() }
 
-// KeyEnded reports whether a person's key had rights and has none any more. One that is not known yet has not ended.
+// KeyEnded reports whether a user key has lost its permissions. It returns false for a key that is not known yet.
 func (g *Gossip) KeyEnded(key ed25519.PublicKey) bool {
-	auth, id := g.folded.Load().auth, record.KeyIDOf(key)
+	auth, id := g.reduced.Load().auth, record.KeyIDOf(key)
 	_, has := auth.person(id)
 	return !has && (auth.revoked(id) || len(auth.grantsOf(id)) > 0)
 }
 
-// Revocations returns the records that ended a node's membership, by its name or by its key, as they are
-// signed; none for a member. Before each come those that gave its author the right, back to the genesis, since the
-// node may have been away when that happened.
+// Revocations returns signed proof that a node was revoked by name or by key, or nil if it was not. The revocation is
+// preceded by the records that authorize its author, back to the genesis record, because the node may have been offline
+// when they were written.
 func (g *Gossip) Revocations(id perigee.NodeID, key ed25519.PublicKey) (records [][]byte) {
-	auth := g.folded.Load().auth
+	auth := g.reduced.Load().auth
 	if !auth.nodeRevoked(id, key) {
 		return nil
 	}
 	g.mu.Lock()
-	at := slices.IndexFunc(g.core.set.governing, func(e *entry) bool {
+	at := slices.IndexFunc(g.core.set.authRecords, func(e *entry) bool {
 		r, ok := e.body.(*record.Revoke)
 		return ok && auth.verdicts[e.id] == nil && (r.Node == id || r.Key != "" && r.Key == record.KeyIDOf(key))
 	})
-	if at < 0 { // auth is of another moment
+	if at < 0 { // the set changed after auth was loaded
 		g.mu.Unlock()
 		return nil
 	}
-	end := g.core.set.governing[at]
+	end := g.core.set.authRecords[at]
 	g.mu.Unlock()
-	for _, e := range append(auth.rightOf(end), end) {
+	for _, e := range append(auth.authorizationChain(end), end) {
 		records = append(records, e.raw)
 	}
 	return records
 }
 
-// rightOf returns the tokens and redemptions to which the author of an operator's record owes the right, the
-// first one first; none where that is an operator whom a genesis names.
-func (a *authority) rightOf(e *entry) (list []*entry) {
+// authorizationChain returns the tokens and redemptions that made e's author an operator, oldest first. It is empty for
+// an operator named in a genesis record.
+func (a *authority) authorizationChain(e *entry) (list []*entry) {
 	for {
 		var token *tokenEntry
 		for _, t := range a.tokens {

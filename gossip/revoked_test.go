@@ -122,7 +122,7 @@ func TestOneOperatorLeft(t *testing.T) {
 	sync()
 	for n, who := range map[*testNode]string{a: "operator", b: "op2"} {
 		_, err := n.Submit(t.Context(), w.sign(who, nil, &record.Revoke{Key: keyID(who)}))
-		if RuleOf(err) != RuleRight || !strings.Contains(err.Error(), "can't end itself") {
+		if RuleOf(err) != RuleRight || !strings.Contains(err.Error(), "cannot revoke itself") {
 			t.Errorf("%s ends itself: %v", who, err)
 		}
 	}
@@ -182,7 +182,7 @@ func TestGhost(t *testing.T) {
 		t.Helper()
 		id, _, err := n.takeRow(row, time.Now())
 		w.must(err)
-		n.members.heard(id, time.Now())
+		n.members.recordContact(id, time.Now())
 		n.observe(time.Now())
 		return n.View().Observed.Nodes[id]
 	}
@@ -199,7 +199,7 @@ func TestGhost(t *testing.T) {
 	}
 	push := func(from perigee.NodeID) bool {
 		t.Helper()
-		reply, err := ask(t.Context(), n.Gossip, n.replies, func(number uint64) Event { return Asked{from, number, NewPush([][]byte{web}, nil, ReachOne)} })
+		reply, err := stepAndWait(t.Context(), n.Gossip, n.replies, func(number uint64) Event { return Asked{from, number, NewPush([][]byte{web}, nil, ReachOne)} })
 		w.must(cmp.Or(err, reply.Err))
 		_, here := n.Record(record.ID(web))
 		return here

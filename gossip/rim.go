@@ -8,25 +8,24 @@ import (
 	"time"
 )
 
-// rim connects the core with the world: it gives it events one at a time and carries out what it
-// asks for.
-type rim struct {
+// driver feeds events to the Core one at a time and performs the resulting I/O.
+type driver struct {
 	mu   sync.Mutex    // guards the core
-	poke chan struct{} // room for one: at changed; never closed
+	poke chan struct{} // signals that the tick time changed; capacity 1, never closed
 
 	stateMu sync.Mutex // guards the fields below
-	at      time.Time  // when the core wants a Tick; zero = never
-	asked   uint64     // number of the last question asked of the core
+	at      time.Time  // when the next Tick is due; zero if none is
+	asked   uint64     // number of the latest request to the Core
 	replies map[uint64]chan<- Reply
 	results map[uint64]chan<- Outcome
-	spawn   func(func(context.Context)) // nil while Run does not run
+	spawn   func(func(context.Context)) // nil unless Run is running
 }
 
-// step gives the core an event and carries out the effects. It returns when what was to be stored is
-// stored; messages to peers are sent by goroutines of their own.
+// step passes an event to the Core and performs the effects. It waits for disk writes, but sends messages
+// asynchronously.
 func (g *Gossip) step(e Event) { g.perform(g.stepCore(e)) }
 
-// stepCore gives the core an event and publishes what it made of it, so that Views come in order.
+// stepCore passes an event to the Core and publishes the new state under the same lock, so that Views appear in order.
 func (g *Gossip) stepCore(e Event) Effects {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -35,7 +34,7 @@ func (g *Gossip) stepCore(e Event) Effects {
 	if out.Desired {
 		g.metrics.Held.Set(float64(g.core.set.len()))
 		g.metrics.State.Set(float64(g.core.set.bytes))
-		g.publishDesired(g.core.fold)
+		g.publishDesired(g.core.state)
 	}
 	g.metrics.Waiting.Set(float64(g.core.pending.len()))
 	g.metrics.Step.Observe(time.Since(start).Seconds())
@@ -45,23 +44,23 @@ func (g *Gossip) stepCore(e Event) Effects {
 func (g *Gossip) perform(out Effects) {
 	g.metrics.count(out.Counts)
 	for _, err := range out.Refused {
-		g.logger.Debug("not taken from a peer", "err", err)
+		g.logger.Debug("peer status rejected or synchronization failed", "err", err)
 	}
 	for _, a := range out.Aside {
-		g.keepAside(a)
+		g.saveQuarantined(a)
 	}
 	if out.Observed {
 		g.wakeObserver()
 	}
 	if out.Outrun.Node != "" {
-		g.own.outrun(&out.Outrun, time.Now())
+		g.own.supersede(&out.Outrun, time.Now())
 	}
 	g.wakeAt(out.Wake)
 	for _, r := range out.Replies {
-		deliver(&g.rim, g.replies, r.Number, r)
+		deliver(&g.driver, g.replies, r.Number, r)
 	}
 	for _, r := range out.Outcomes {
-		deliver(&g.rim, g.results, r.Number, r)
+		deliver(&g.driver, g.results, r.Number, r)
 	}
 	for _, c := range out.Calls {
 		g.send(c)
@@ -73,8 +72,8 @@ func (g *Gossip) perform(out Effects) {
 	}
 }
 
-// deliver hands something to whoever waits for it.
-func deliver[T any](r *rim, waiting map[uint64]chan<- T, number uint64, what T) {
+// deliver sends a result to the caller waiting for that request number, if any.
+func deliver[T any](r *driver, waiting map[uint64]chan<- T, number uint64, what T) {
 	r.stateMu.Lock()
 	ch := waiting[number]
 	delete(waiting, number)
@@ -84,8 +83,8 @@ func deliver[T any](r *rim, waiting map[uint64]chan<- T, number uint64, what T) 
 	}
 }
 
-// ask gives the core a question and waits for what answers it, or until ctx ends.
-func ask[T any](ctx context.Context, g *Gossip, waiting map[uint64]chan<- T, event func(number uint64) Event) (answer T, err error) {
+// stepAndWait passes a numbered event to the Core and waits until its result arrives or ctx is done.
+func stepAndWait[T any](ctx context.Context, g *Gossip, waiting map[uint64]chan<- T, event func(number uint64) Event) (answer T, err error) {
 	ch := make(chan T, 1)
 	g.stateMu.Lock()
 	g.asked++
@@ -117,7 +116,7 @@ func (g *Gossip) wakeAt(t time.Time) {
 	}
 }
 
-// tickLoop gives the core its Ticks.
+// tickLoop delivers Tick events when the Core requests them.
 func (g *Gossip) tickLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		g.stateMu.Lock()
@@ -138,19 +137,19 @@ func (g *Gossip) tickLoop(ctx context.Context) {
 	}
 }
 
-// run lets the rim send messages; a nil spawn takes this back.
-func (g *Gossip) run(spawn func(func(context.Context))) {
+// setSpawner sets the function that starts goroutines for outgoing calls. Passing nil disables outgoing calls.
+func (g *Gossip) setSpawner(spawn func(func(context.Context))) {
 	g.stateMu.Lock()
 	g.spawn = spawn
 	g.stateMu.Unlock()
 }
 
-// send calls a peer, and gives the core the answer.
+// send calls a peer asynchronously and passes the result to the Core.
 func (g *Gossip) send(c Call) {
 	g.stateMu.Lock()
 	defer g.stateMu.Unlock()
 	if g.spawn == nil {
-		go g.step(Failed{c.Number, errors.New("gossip does not run")})
+		go g.step(Failed{c.Number, errors.New("gossip is not running")})
 		return
 	}
 	g.spawn(func(ctx context.Context) {
@@ -163,7 +162,7 @@ func (g *Gossip) send(c Call) {
 	})
 }
 
-// post sends one message to a peer, reads the answer, and notes whether there was one.
+// post sends a request to a peer, decodes the response and updates the peer's liveness.
 func (g *Gossip) post(ctx context.Context, c Call) (Message, error) {
 	body, err := encode(c.Message)
 	if err != nil {
@@ -180,14 +179,14 @@ func (g *Gossip) post(ctx context.Context, c Call) (Message, error) {
 	}
 	switch {
 	case err != nil && ctx.Err() == nil && c.To.ID != "":
-		g.members.silent(c.To.ID, began)
+		g.members.recordFailure(c.To.ID, began)
 	case err == nil && !c.To.Addr.IsValid():
-		g.members.heard(c.To.ID, time.Now())
+		g.members.recordContact(c.To.ID, time.Now())
 	}
 	if err != nil {
 		return nil, fmt.Errorf("call %s of %s: %w", path, c.To.name(), err)
 	}
-	tell := newTell(path)
+	tell := newResponse(path)
 	return tell, decode(reply, tell)
 }
 

@@ -12,52 +12,53 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// Member is a node that belongs to the cluster: the signed records name it, and no operator removed it. It may be dead.
+// Member is a node that joined the cluster and has not been removed. It may be dead.
 type Member struct {
-	// Peer is as the View shows it. Of a node that the View does not show it has the claims, the last address, if it is known
-	// here, and a state: dead, left, or suspect while it may still turn up.
+	// Peer is the node's entry in the View. For a node missing from the View, it holds only the claims, the last known
+	// address and a state: dead, left, or suspect if it may still be discovered.
 	*perigee.Peer
-	Seen time.Time // when this node last knew it alive; zero = never
+	Seen time.Time // when this node last saw it alive; zero if never
 }
 
-// roster is what the redemptions of tokens say about who is a member.
+// roster is the member list derived from token redemptions.
 type roster struct {
-	auth  *authority // what it was made from
-	nodes map[perigee.NodeID]joined
+	auth  *authority // the authority from which the list was built
+	nodes map[perigee.NodeID]rosterEntry
 }
 
-// joined is a node as its token describes it, or, if it came with the cluster, its certificate.
-type joined struct {
+// rosterEntry describes a member using its join token or, for the founding node, its certificate.
+type rosterEntry struct {
 	claims perigee.NodeClaims
 	at     time.Time
 }
 
-// newRoster lists the nodes that effective redemptions name, and those that signed them: the founder has no token.
+// newRoster lists the nodes admitted by effective redemptions. It also lists their signers, because the founding node
+// has no token.
 func newRoster(a *authority) *roster {
-	r := &roster{auth: a, nodes: map[perigee.NodeID]joined{}}
+	r := &roster{auth: a, nodes: map[perigee.NodeID]rosterEntry{}}
 	for _, st := range a.tokens {
 		e := st.redeemed
-		if e == nil || e.rec.Epoch != a.epoch { // no node of an earlier epoch is one of this
+		if e == nil || e.rec.Epoch != a.epoch { // membership does not carry over between epochs
 			continue
 		}
-		if _, ok := r.nodes[e.signer.ID]; !ok && a.stays(e.signer.ID, e.signerKey) {
-			r.nodes[e.signer.ID] = joined{claims: e.signer}
+		if _, ok := r.nodes[e.signer.ID]; !ok && a.isActiveMember(e.signer.ID, e.signerKey) {
+			r.nodes[e.signer.ID] = rosterEntry{claims: e.signer}
 		}
-		if body := e.body.(*record.Redeem); body.Node != "" && a.stays(body.Node, body.Public) {
+		if body := e.body.(*record.Redeem); body.Node != "" && a.isActiveMember(body.Node, body.Public) {
 			t := st.token
-			r.nodes[body.Node] = joined{perigee.NodeClaims{ID: body.Node, Region: t.Region, Zone: t.Zone, Labels: t.Labels, Roles: t.Roles}, e.rec.HLC.Time()}
+			r.nodes[body.Node] = rosterEntry{perigee.NodeClaims{ID: body.Node, Region: t.Region, Zone: t.Zone, Labels: t.Labels, Roles: t.Roles}, e.rec.HLC.Time()}
 		}
 	}
 	return r
 }
 
-// stays reports whether a node is a member and was not removed.
-func (a *authority) stays(id perigee.NodeID, key ed25519.PublicKey) bool {
-	return a.member(id, key) && !a.nodeRevoked(id, key)
+// isActiveMember reports whether a node is a member and has not been revoked.
+func (a *authority) isActiveMember(id perigee.NodeID, key ed25519.PublicKey) bool {
+	return a.isMember(id, key) && !a.nodeRevoked(id, key)
 }
 
-func (g *Gossip) roster() map[perigee.NodeID]joined {
-	auth := g.folded.Load().auth
+func (g *Gossip) roster() map[perigee.NodeID]rosterEntry {
+	auth := g.reduced.Load().auth
 	r := g.joinedNodes.Load()
 	if r == nil || r.auth != auth {
 		r = newRoster(auth)
@@ -66,10 +67,10 @@ func (g *Gossip) roster() map[perigee.NodeID]joined {
 	return r.nodes
 }
 
-// Members returns all members by name, this node among them.
+// Members returns all members, including this node, sorted by name.
 func (g *Gossip) Members() []Member {
 	now, view := time.Now(), g.View()
-	settled := g.seen.settled(now)
+	settled := g.seen.discoveryDone(now)
 	byID := map[perigee.NodeID]Member{}
 	for id, j := range g.roster() {
 		at := g.seen.get(id)
@@ -96,8 +97,9 @@ func (g *Gossip) Members() []Member {
 	return slices.SortedFunc(maps.Values(byID), func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
 }
 
-// Addrs returns where other nodes may be reached: members with a role first, of them those that were alive last, and then
-// whatever else is known. A node whose certificate is over, or that was removed, finds the others by it.
+// Addrs returns the known addresses of other nodes: members with the given role first, each group ordered by most
+// recently seen, and then all other addresses. A removed node, or one with an expired certificate, uses them to contact
+// the cluster.
 func (g *Gossip) Addrs(first perigee.Role) (addrs []netip.AddrPort) {
 	members := g.Members()
 	rank := func(m Member) int {

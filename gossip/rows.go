@@ -18,43 +18,38 @@ import (
 )
 
 const (
-	// lastWord is the Seq of the row by which a node says goodbye. Nothing of the same incarnation
-	// comes after it.
-	lastWord = math.MaxUint64
-	// shownDead is how long a node that died or left stays in the View.
-	shownDead = 10 * time.Minute
-	// farSpacing and farEach, times the number of nodes, are how long a row of another region stays
-	// before a comparison replaces it.
+	// finalSeq is the sequence number with which a node announces that it is leaving. No status of the same incarnation
+	// can follow it.
+	finalSeq = math.MaxUint64
+	// deadNodeRetention is how long a node that died or left stays in the View.
+	deadNodeRetention = 10 * time.Minute
+	// Anti-entropy replaces the status of a node in another region at most once per farSpacing, or per farEach times
+	// the number of nodes if that is longer.
 	farSpacing = 3 * time.Second
 	farEach    = 30 * time.Millisecond
-	// remembered is how long the mark of a dropped row is kept, so that a peer that drops it later
-	// does not bring it back.
-	remembered = 24 * time.Hour
-	// sealingSize is that of an X25519 key.
+	// tombstoneTTL is how long the version of a dropped status is kept, so that a peer that still has the status cannot
+	// bring it back.
+	tombstoneTTL = 24 * time.Hour
+	// sealingSize is the size of an X25519 key.
 	sealingSize = 32
 )
 
-// rowVerifier checks who signed a row and that it says nothing that would hurt a reader. It gets
-// the row held of that node, or nil.
-type rowVerifier func(signed record.SignedRow, row perigee.Row, old *rowState, now time.Time) (*rowState, error)
+// statusVerifier checks the signature and field limits of a node status. old is the node's current status, or nil.
+type statusVerifier func(signed record.SignedRow, row perigee.Row, old *rowState, now time.Time) (*rowState, error)
 
-// rowTable holds the newest row of each node, verified. It is part of the core, and never on disk.
-//
-// There are two tiers. Rows of the same region are pushed on every change. A change that routing
-// depends on is pushed to everybody; all others cross into another region by comparison only, and
-// there a row is replaced at most every three seconds, in a large cluster less often.
-type rowTable struct {
+// statusTable holds the latest verified status (perigee.Row) of each node, in memory only. The package comment
+// describes how status updates propagate within and between regions.
+type statusTable struct {
 	self   perigee.NodeID
 	region perigee.Region
-	verify rowVerifier
+	verify statusVerifier
 	auth   func() *authority
 
 	rows map[perigee.NodeID]*rowState
-	gone map[perigee.NodeID]goneRow
+	gone map[perigee.NodeID]statusTombstone
 }
 
-// rowState is one row with what its signature proved. It is replaced, not changed, except for the
-// times.
+// rowState is a node status together with the verified identity of its signer. Only the time fields are mutable.
 type rowState struct {
 	raw     []byte
 	row     perigee.Row
@@ -63,38 +58,38 @@ type rowState struct {
 	key     ed25519.PublicKey
 	expires time.Time
 
-	taken    time.Time // when it came here
-	advanced time.Time // the last time that a newer row replaced one; zero = never
-	down     time.Time // since when it is dead or left; zero = it is not
+	taken    time.Time // when this node received it
+	advanced time.Time // when a newer status last replaced an older one; zero if never
+	down     time.Time // when the node died or left; zero while it is up
 }
 
-type goneRow struct {
-	mark mark
+type statusTombstone struct {
+	mark statusVersion
 	at   time.Time
 }
 
-// takeOne verifies a row and keeps it if it is newer than what is known. A row of this node from a
-// former life is not kept, but noted in echo.
-func (t *rowTable) takeOne(raw []byte, now time.Time, echo *perigee.Row) (id perigee.NodeID, kept bool, err error) {
+// receive verifies a status and stores it if it is newer than the known one. A status in this node's own name is
+// written to echo instead.
+func (t *statusTable) receive(raw []byte, now time.Time, echo *perigee.Row) (id perigee.NodeID, kept bool, err error) {
 	if len(raw) > maxRowSize {
-		return "", false, fmt.Errorf("row of %d bytes, the limit is %d", len(raw), maxRowSize)
+		return "", false, fmt.Errorf("node status has %d bytes, the limit is %d", len(raw), maxRowSize)
 	}
 	signed, row, err := record.DecodeRow(raw)
 	if err != nil {
 		return "", false, err
 	}
-	m := markOf(&row)
+	m := versionOf(&row)
 	old, stale := t.find(m)
 	if stale {
 		return row.Node, false, nil
 	}
 	s, err := t.verify(signed, row, old, now)
 	if err != nil {
-		return row.Node, false, fmt.Errorf("row of %.80q: %w", row.Node, err)
+		return row.Node, false, fmt.Errorf("status of node %.80q: %w", row.Node, err)
 	}
 	s.raw, s.taken = raw, now
 	if row.Node == t.self {
-		if m.newer(markOf(echo)) {
+		if m.newer(versionOf(echo)) {
 			*echo = row
 		}
 		return row.Node, false, nil
@@ -102,24 +97,24 @@ func (t *rowTable) takeOne(raw []byte, now time.Time, echo *perigee.Row) (id per
 	return row.Node, t.put(s, now), nil
 }
 
-// find returns the row held of a node, and whether m is no newer than what is known of it. The row of somebody else who
-// used the name before it was given to a node counts for nothing.
-func (t *rowTable) find(m mark) (old *rowState, stale bool) {
-	if old = t.rows[m.Node]; old != nil && m.Node != t.self && !t.auth().member(m.Node, old.key) && t.auth().nodes[m.Node] != nil {
+// find returns a node's stored status and reports whether version m is stale. It discards a status signed by a key
+// other than the one that the name has since been bound to.
+func (t *statusTable) find(m statusVersion) (old *rowState, stale bool) {
+	if old = t.rows[m.Node]; old != nil && m.Node != t.self && !t.auth().isMember(m.Node, old.key) && t.auth().nodes[m.Node] != nil {
 		delete(t.rows, m.Node)
 		return nil, false
 	}
 	if old != nil {
-		return old, !m.newer(markOf(&old.row))
+		return old, !m.newer(versionOf(&old.row))
 	}
 	gone, ok := t.gone[m.Node]
 	return nil, ok && !m.newer(gone.mark)
 }
 
-// verifyRow returns what checks rows by certificates and by who may use which name.
-func verifyRow(cluster perigee.ClusterID, root *x509.Certificate, auth func() *authority) rowVerifier {
+// newStatusVerifier returns a verifier that checks certificates, revocations and the binding of names to keys.
+func newStatusVerifier(cluster perigee.ClusterID, root *x509.Certificate, auth func() *authority) statusVerifier {
 	return func(signed record.SignedRow, row perigee.Row, old *rowState, now time.Time) (*rowState, error) {
-		s, err := certify(cluster, root, signed, row, old, now)
+		s, err := identifySigner(cluster, root, signed, row, old, now)
 		if err != nil {
 			return nil, err
 		}
@@ -127,7 +122,7 @@ func verifyRow(cluster perigee.ClusterID, root *x509.Certificate, auth func() *a
 		case now.After(s.expires):
 			return nil, fmt.Errorf("its certificate expired at %s", timeText(s.expires))
 		case s.claims.ID != row.Node:
-			return nil, fmt.Errorf("signed by node %s", s.claims.ID)
+			return nil, fmt.Errorf("signed by a different node, %s", s.claims.ID)
 		case old != nil && !old.key.Equal(s.key):
 			return nil, fmt.Errorf("a second node uses the name with another key: rename one of them")
 		case auth().nodeRevoked(row.Node, s.key):
@@ -139,12 +134,12 @@ func verifyRow(cluster perigee.ClusterID, root *x509.Certificate, auth func() *a
 		if err := signed.VerifyRow(s.key); err != nil {
 			return nil, err
 		}
-		return s, checkRow(&row)
+		return s, validateStatus(&row)
 	}
 }
 
-// certify finds out whose row it is; a chain that was verified before is not verified again.
-func certify(cluster perigee.ClusterID, root *x509.Certificate, signed record.SignedRow, row perigee.Row, old *rowState, now time.Time) (*rowState, error) {
+// identifySigner verifies the certificate chain of a status, reusing the previous result if the chain is unchanged.
+func identifySigner(cluster perigee.ClusterID, root *x509.Certificate, signed record.SignedRow, row perigee.Row, old *rowState, now time.Time) (*rowState, error) {
 	s := &rowState{row: row, chain: signed.Chain}
 	if old != nil && slices.EqualFunc(old.chain, signed.Chain, bytes.Equal) {
 		s.claims, s.key, s.expires = old.claims, old.key, old.expires
@@ -162,70 +157,70 @@ func certify(cluster perigee.ClusterID, root *x509.Certificate, signed record.Si
 	return s, nil
 }
 
-func checkRow(r *perigee.Row) error {
+func validateStatus(r *perigee.Row) error {
 	switch {
 	case !r.Addr.IsValid() || r.Addr.Port() == 0 || r.Addr.Addr().Zone() != "":
-		return fmt.Errorf("address %s is none", r.Addr)
+		return fmt.Errorf("invalid address %s", r.Addr)
 	case len(r.Sealing) != 0 && len(r.Sealing) != sealingSize:
 		return fmt.Errorf("a sealing key of %d bytes, want %d", len(r.Sealing), sealingSize)
 	case len(r.Version) > maxText || len(r.HTTPS) > maxText || len(r.Twin) > maxText:
-		return fmt.Errorf("a text of more than %d bytes", maxText)
+		return fmt.Errorf("version or address is longer than %d bytes", maxText)
 	}
 	for id, w := range r.Revisions {
 		if len(id) > maxText || w > perigee.Warm {
-			return fmt.Errorf("revision %.40q in state %d", id, w)
+			return fmt.Errorf("invalid revision %.40q or load state %d", id, w)
 		}
 	}
 	for id, trial := range r.Trials {
 		if len(id) > maxText || trial > perigee.TrialFailed {
-			return fmt.Errorf("revision %.40q in trial %d", id, trial)
+			return fmt.Errorf("invalid revision %.40q or canary state %d", id, trial)
 		}
 	}
 	return checkDemand(r)
 }
 
-// maxDemand is the most functions, and the most hosts, that a row may speak of.
+// maxDemand limits the number of functions, and of hosts, in a node status.
 const maxDemand = 4096
 
-// maxOptional is the most optional holders of one function that a row may name.
+// maxOptional limits the on-demand replicas per function in a node status.
 const maxOptional = 64
 
-// checkDemand bounds what a row says about functions and hosts.
+// checkDemand validates the traffic, latency and replica fields of a node status.
 func checkDemand(r *perigee.Row) error {
 	if len(r.Near) > maxDemand || len(r.Traffic) > maxDemand || len(r.Optional) > maxDemand {
-		return fmt.Errorf("it speaks of more than %d functions or hosts", maxDemand)
+		return fmt.Errorf("status lists more than %d functions or hosts", maxDemand)
 	}
 	for host := range r.Near {
 		if len(host) > 2*maxText {
-			return fmt.Errorf("host %.40q", host)
+			return fmt.Errorf("host name %.40q is too long", host)
 		}
 	}
 	for name := range r.Traffic {
 		if perigee.CheckLabel(name) != nil {
-			return fmt.Errorf("function %.40q", name)
+			return fmt.Errorf("invalid function name %.40q", name)
 		}
 	}
 	for name, list := range r.Optional {
 		if perigee.CheckLabel(name) != nil || len(list) > maxOptional {
-			return fmt.Errorf("%d optional holders of function %.40q, the limit is %d", len(list), name, maxOptional)
+			return fmt.Errorf("%d on-demand replicas of function %.40q, the limit is %d", len(list), name, maxOptional)
 		}
 		for _, o := range list {
 			if len(o.Node) > maxText {
-				return fmt.Errorf("optional holder %.40q", o.Node)
+				return fmt.Errorf("invalid replica node name %.40q", o.Node)
 			}
 		}
 	}
 	return nil
 }
 
-// put keeps a verified row, unless a newer one came in between.
-func (t *rowTable) put(s *rowState, now time.Time) bool {
+// put stores a verified status unless a newer one is already stored.
+func (t *statusTable) put(s *rowState, now time.Time) bool {
 	old := t.rows[s.row.Node]
 	switch {
 	case old == nil && len(t.rows) >= maxNodes:
 		return false
 	case old == nil:
-	case !markOf(&s.row).newer(markOf(&old.row)):
+	case !versionOf(&s.row).newer(versionOf(&old.row)):
 		return false
 	default:
 		s.advanced, s.down = now, old.down
@@ -234,7 +229,7 @@ func (t *rowTable) put(s *rowState, now time.Time) bool {
 	return true
 }
 
-// ownRowState is this node's own row, as the others see it.
+// ownRowState wraps this node's own status for the status table.
 func ownRowState(raw []byte, row perigee.Row, node *identity.Node, now time.Time) *rowState {
 	return &rowState{
 		raw: raw, row: row, chain: node.Chain(), claims: node.Claims(), expires: node.Expires(),
@@ -242,43 +237,43 @@ func ownRowState(raw []byte, row perigee.Row, node *identity.Node, now time.Time
 	}
 }
 
-// marks returns how far the rows of all nodes are known here, sorted by node.
-func (t *rowTable) marks() []mark {
-	marks := make([]mark, 0, len(t.rows))
+// versions returns the version of each known status, sorted by node.
+func (t *statusTable) versions() []statusVersion {
+	marks := make([]statusVersion, 0, len(t.rows))
 	for _, s := range t.rows {
-		marks = append(marks, markOf(&s.row))
+		marks = append(marks, versionOf(&s.row))
 	}
-	slices.SortFunc(marks, func(a, b mark) int { return cmp.Compare(a.Node, b.Node) })
+	slices.SortFunc(marks, func(a, b statusVersion) int { return cmp.Compare(a.Node, b.Node) })
 	return marks[:min(len(marks), maxNodes)]
 }
 
-// fresh reports whether a row came so lately that its successor may wait, where it is one of another region.
-func (t *rowTable) fresh(s *rowState, region perigee.Region, now time.Time) bool {
+// throttled reports whether a status is from another region and so recent that its next update can wait.
+func (t *statusTable) throttled(s *rowState, region perigee.Region, now time.Time) bool {
 	return s.claims.Region != region && now.Sub(s.taken) < max(farSpacing, farEach*time.Duration(len(t.rows)))
 }
 
-// sum returns a digest of the marks.
-func (t *rowTable) sum() perigee.Digest {
+// versionDigest returns a digest of all status versions.
+func (t *statusTable) versionDigest() perigee.Digest {
 	h := digest.New()
-	for _, m := range t.marks() {
+	for _, m := range t.versions() {
 		fmt.Fprintln(h, m.Node, m.Incarnation, m.Seq)
 	}
 	return digest.Of(h)
 }
 
-// lacks returns the nodes whose rows somebody with these marks knows better, as many as a message
-// may ask for. One of another region that was replaced here a moment ago can wait.
-func (t *rowTable) lacks(theirs []mark, now time.Time) (want []perigee.NodeID) {
+// neededFrom returns the nodes for which a peer has a newer status, up to the message limit. It skips throttled
+// updates.
+func (t *statusTable) neededFrom(theirs []statusVersion, now time.Time) (want []perigee.NodeID) {
 	for _, m := range theirs {
 		have, ok := t.gone[m.Node]
 		s := t.rows[m.Node]
 		if s != nil {
-			have, ok = goneRow{mark: markOf(&s.row)}, true
+			have, ok = statusTombstone{mark: versionOf(&s.row)}, true
 		}
 		if ok && !m.newer(have.mark) || len(want) >= maxItems {
 			continue
 		}
-		if s != nil && t.fresh(s, t.region, now) && m.Seq != lastWord {
+		if s != nil && t.throttled(s, t.region, now) && m.Seq != finalSeq {
 			continue
 		}
 		want = append(want, m.Node)
@@ -286,11 +281,10 @@ func (t *rowTable) lacks(theirs []mark, now time.Time) (want []perigee.NodeID) {
 	return want
 }
 
-// gives returns the rows that somebody of a region with these marks lacks, within the bounds of a
-// message. It does not know when they last heard of a node, so that of another region it gives what
-// did not change for a moment, or what they know nothing of.
-func (t *rowTable) gives(theirs []mark, to perigee.Region, now time.Time) (rows [][]byte) {
-	known := make(map[perigee.NodeID]mark, len(theirs))
+// neededBy returns the statuses that a peer in the given region is missing or has outdated, up to the message limit.
+// The peer's receive times are unknown, so cross-region updates are throttled by this node's own.
+func (t *statusTable) neededBy(theirs []statusVersion, to perigee.Region, now time.Time) (rows [][]byte) {
+	known := make(map[perigee.NodeID]statusVersion, len(theirs))
 	for _, m := range theirs {
 		known[m.Node] = m
 	}
@@ -298,16 +292,16 @@ func (t *rowTable) gives(theirs []mark, to perigee.Region, now time.Time) (rows 
 	for _, id := range slices.Sorted(maps.Keys(t.rows)) {
 		s := t.rows[id]
 		m, ok := known[id]
-		far := t.fresh(s, to, now) && s.row.Seq != lastWord
-		if !ok || markOf(&s.row).newer(m) && !far {
+		far := t.throttled(s, to, now) && s.row.Seq != finalSeq
+		if !ok || versionOf(&s.row).newer(m) && !far {
 			ids = append(ids, id)
 		}
 	}
-	return t.raws(ids)
+	return t.encoded(ids)
 }
 
-// raws returns the encoded rows of some nodes, within the bounds of a message.
-func (t *rowTable) raws(ids []perigee.NodeID) (rows [][]byte) {
+// encoded returns the signed statuses of the given nodes, up to the message limit.
+func (t *statusTable) encoded(ids []perigee.NodeID) (rows [][]byte) {
 	size := 0
 	for _, id := range ids {
 		if s := t.rows[id]; s != nil && len(rows) < maxItems && size+len(s.raw) <= maxBatch {
@@ -318,9 +312,9 @@ func (t *rowTable) raws(ids []perigee.NodeID) (rows [][]byte) {
 	return rows
 }
 
-// sweep calls judge for the row of each other node and drops rows that were down for long, or whose
-// node was revoked. The result of judge is what the View shows; "" shows nothing.
-func (t *rowTable) sweep(now time.Time, judge func(*rowState) perigee.NodeState) (states map[perigee.NodeID]perigee.NodeState, rows map[perigee.NodeID]*rowState, dropped []perigee.NodeID) {
+// sweep calls judge to get each peer's state for the View, where "" omits the peer. It drops the status of nodes that
+// were revoked or have been down for a long time.
+func (t *statusTable) sweep(now time.Time, judge func(*rowState) perigee.NodeState) (states map[perigee.NodeID]perigee.NodeState, rows map[perigee.NodeID]*rowState, dropped []perigee.NodeID) {
 	auth := t.auth()
 	states, rows = map[perigee.NodeID]perigee.NodeState{}, map[perigee.NodeID]*rowState{}
 	for id, s := range t.rows {
@@ -336,37 +330,37 @@ func (t *rowTable) sweep(now time.Time, judge func(*rowState) perigee.NodeState)
 				s.down = now
 			}
 		}
-		if revoked := auth.nodeRevoked(id, s.key); revoked || !s.down.IsZero() && now.Sub(s.down) > shownDead {
+		if revoked := auth.nodeRevoked(id, s.key); revoked || !s.down.IsZero() && now.Sub(s.down) > deadNodeRetention {
 			delete(t.rows, id)
-			t.gone[id] = goneRow{mark: markOf(&s.row), at: now}
+			t.gone[id] = statusTombstone{mark: versionOf(&s.row), at: now}
 			dropped = append(dropped, id)
 			continue
 		}
-		if state != "" && auth.member(id, s.key) { // else the record that admits it may be on its way
+		if state != "" && auth.isMember(id, s.key) { // a non-member's status is kept, since its join may still be replicating
 			states[id], rows[id] = state, s
 		}
 	}
 	for id, g := range t.gone {
-		if now.Sub(g.at) > remembered || len(t.gone) > maxNodes {
+		if now.Sub(g.at) > tombstoneTTL || len(t.gone) > maxNodes {
 			delete(t.gone, id)
 		}
 	}
 	return states, rows, dropped
 }
 
-// key returns the key that signed a node's row.
-func (t *rowTable) key(id perigee.NodeID) (ed25519.PublicKey, bool) {
+// key returns the key that signed a node's status.
+func (t *statusTable) key(id perigee.NodeID) (ed25519.PublicKey, bool) {
 	if s := t.rows[id]; s != nil {
 		return s.key, true
 	}
 	return nil, false
 }
 
-// addrs returns the mesh addresses that the rows name.
-func (t *rowTable) addrs() map[perigee.NodeID]rowAddr {
-	all := make(map[perigee.NodeID]rowAddr, len(t.rows))
+// addrs returns the mesh address that each node advertises.
+func (t *statusTable) addrs() map[perigee.NodeID]statusAddr {
+	all := make(map[perigee.NodeID]statusAddr, len(t.rows))
 	for id, s := range t.rows {
-		all[id] = rowAddr{s.row.Addr, s.row.Seq == lastWord}
+		all[id] = statusAddr{s.row.Addr, s.row.Seq == finalSeq}
 	}
 	return all
 }

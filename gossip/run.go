@@ -17,11 +17,11 @@ import (
 
 const leaveTime = 2 * time.Second
 
-// Run joins the cluster and keeps this node's state like that of the others until ctx ends. It owns
-// all goroutines and returns nil when they have ended. It may be called once.
+// Run joins the cluster and keeps this node synchronized until ctx is done. It returns nil after all its goroutines
+// have exited. It may be called only once.
 func (g *Gossip) Run(ctx context.Context) error {
 	if !g.running.CompareAndSwap(false, true) {
-		return errors.New("run gossip: it runs, or ran, already")
+		return errors.New("run gossip: Run was already called")
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -43,16 +43,16 @@ func (g *Gossip) Run(ctx context.Context) error {
 	g.setList(list)
 	spawn := func(f func(context.Context)) { wg.Go(func() { f(ctx) }) }
 	for _, loop := range []func(context.Context){
-		g.observeLoop, g.rowLoop, g.tickLoop, g.peersLoop, func(ctx context.Context) { g.joinLoop(ctx, list) },
+		g.observeLoop, g.statusLoop, g.tickLoop, g.peersLoop, func(ctx context.Context) { g.joinLoop(ctx, list) },
 	} {
 		spawn(loop)
 	}
-	g.run(spawn)
+	g.setSpawner(spawn)
 	g.step(Start{})
 	<-ctx.Done()
-	g.run(nil)
+	g.setSpawner(nil)
 	g.step(Stop{})
-	g.disk.end()
+	g.disk.shutdown()
 	g.setList(nil)
 	if err := list.Shutdown(); err != nil {
 		return fmt.Errorf("run gossip: stop membership: %w", err)
@@ -66,8 +66,8 @@ func (g *Gossip) setList(list *memberlist.Memberlist) {
 	g.list = list
 }
 
-// Leave tells the others that this node goes, so that they stop sending to it at once. It waits
-// for some of them to hear it, two seconds at most. Run goes on until its context ends.
+// Leave announces that this node is leaving, so that peers stop sending to it immediately. It waits up to two seconds
+// for acknowledgments. Run continues until its context is done.
 func (g *Gossip) Leave(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, leaveTime)
 	defer cancel()
@@ -80,7 +80,7 @@ func (g *Gossip) Leave(ctx context.Context) error {
 	g.wakeObserver()
 	left := make(chan error, 1)
 	go func() { left <- g.leaveList(ctx) }()
-	_, _ = ask(ctx, g, g.results, func(number uint64) Event {
+	_, _ = stepAndWait(ctx, g, g.results, func(number uint64) Event {
 		return Own{Number: number, Row: ownRowState(raw, row, g.conf.Identity, now), Reach: reach}
 	})
 	return <-left
@@ -99,9 +99,9 @@ func (g *Gossip) leaveList(ctx context.Context) error {
 	return nil
 }
 
-// targets returns the peers that can be called: those alive first, then those suspected, by name.
-// Without any, it returns the addresses where one was.
-func (g *Gossip) targets(nodes map[perigee.NodeID]*perigee.Peer) []Peer {
+// callablePeers returns the live peers followed by the suspects, each sorted by name. If there are none, it returns the
+// last known addresses.
+func (g *Gossip) callablePeers(nodes map[perigee.NodeID]*perigee.Peer) []Peer {
 	var alive, suspect []Peer
 	for _, id := range slices.Sorted(maps.Keys(nodes)) {
 		p := Peer{ID: id, Region: nodes[id].Region}
@@ -129,10 +129,10 @@ func (g *Gossip) targets(nodes map[perigee.NodeID]*perigee.Peer) []Peer {
 	return peers
 }
 
-// newRand returns a source of chance for one goroutine.
+// newRand returns a random number generator for use by one goroutine.
 func newRand() *rand.Rand { return rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())) }
 
-// wait returns after d, or when ctx ends.
+// wait sleeps for d or until ctx is done.
 func wait(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

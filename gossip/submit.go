@@ -8,19 +8,17 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Ack says where submitted records are on disk: this node first, then those that confirmed it in time.
+// Ack lists the nodes that stored a submission: this node first, then any peer that confirmed in time.
 type Ack struct {
 	Stored []perigee.NodeID `json:"stored"`
 }
 
-// Submit takes encoded records from people and from this node. It verifies all of them, together
-// with what is known here, and stores all or none; the error is then a *RefusedError that names the
-// rule. It returns when they are on this node's disk and, where another node can be reached within
-// two seconds, on that one's too; an Ack that lists this node alone means that no other confirmed in
-// time. Submitting a record again is fine. It is safe for concurrent use, and works before Run and
-// while the disk of this node has room, until Freeze.
+// Submit validates encoded records against the current state and stores all or none. A rejection is returned as a
+// *RefusedError. Submit returns once the records are on this node's disk and either a peer has stored them too or two
+// seconds have passed; the Ack shows which. It is idempotent and safe for concurrent use. It works before Run, and
+// fails after Freeze or if the disk is full.
 func (g *Gossip) Submit(ctx context.Context, records ...[]byte) (Ack, error) {
-	out, err := ask(ctx, g, g.results, func(number uint64) Event { return Submit{number, records} })
+	out, err := stepAndWait(ctx, g, g.results, func(number uint64) Event { return Submit{number, records} })
 	if err != nil {
 		return Ack{}, fmt.Errorf("submit %d records: %w: they may have been stored", len(records), err)
 	}

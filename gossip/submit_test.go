@@ -137,15 +137,15 @@ func TestSubmitRefuses(t *testing.T) {
 		rule Rule
 		text string
 	}{
-		{"garbage", []byte("garbage"), RuleShape, "not a record"},
+		{"garbage", []byte("garbage"), RuleShape, "unsupported record format"},
 		{"another cluster", other.sign("operator", nil, &record.Revoke{Node: "a-1"}), RuleShape, "belongs to cluster"},
-		{"another epoch", otherEpoch, RuleShape, "is of epoch 2"},
-		{"another genesis", w.sign("operator", nil, &record.Genesis{Cluster: w.cluster}), RuleRight, "one genesis"},
+		{"another epoch", otherEpoch, RuleShape, "belongs to epoch 2"},
+		{"another genesis", w.sign("operator", nil, &record.Genesis{Cluster: w.cluster}), RuleRight, "different genesis"},
 		{"parents of a revision", w.sign("dep", []perigee.Digest{{1}}, &record.Revision{Manifest: manifest("hello"), Bundle: perigee.Digest{1}}), RuleShape, "only pointers have parents"},
 		{"bad name", w.sign("dep", nil, &record.Pointer{Function: "Hello!"}), RuleShape, "use only a-z"},
 		{"region nowhere", w.sign("operator", nil, &record.Region{Info: perigee.RegionInfo{Code: "zrh", Point: perigee.Point{Lat: 91}}}), RuleShape, "nowhere on earth"},
-		{"revoke nothing", w.sign("operator", nil, &record.Revoke{}), RuleShape, "want one of them"},
-		{"revoke both", w.sign("operator", nil, &record.Revoke{Node: "a-1", Key: "k1"}), RuleShape, "want one of them"},
+		{"revoke nothing", w.sign("operator", nil, &record.Revoke{}), RuleShape, "exactly one must be set"},
+		{"revoke both", w.sign("operator", nil, &record.Revoke{Node: "a-1", Key: "k1"}), RuleShape, "exactly one must be set"},
 		{"token of no kind", w.sign("operator", nil, &record.Token{Kind: "king", Public: pub("x"), Signer: "fra-1", Expires: 1 << 33}), RuleShape, "want node, deploy or operator"},
 		{"token with a bad pattern", w.sign("operator", nil, &record.Token{Kind: "deploy", Public: pub("x"), Signer: "fra-1", Expires: 1 << 33, Scope: record.Scope{Hosts: []string{"["}}}), RuleShape, "malformed"},
 		{"the future", future(time.Minute), RuleClock, "and this node's clock shows"},
@@ -378,7 +378,7 @@ func TestClockCompare(t *testing.T) {
 	at := func(ms ...int) *clock {
 		c := &clock{}
 		for i, d := range ms {
-			c.compare(perigee.NodeID(fmt.Sprintf("n%d", i)), now.Add(time.Duration(d)*time.Millisecond), now, now)
+			c.sampleOffset(perigee.NodeID(fmt.Sprintf("n%d", i)), now.Add(time.Duration(d)*time.Millisecond), now, now)
 		}
 		return c
 	}
@@ -390,24 +390,24 @@ func TestClockCompare(t *testing.T) {
 		{[]int{5000, 1, 2}, 1}, {[]int{700, 800, 900}, 700}, {[]int{0, 0, 5000}, 0},
 	}
 	for _, tt := range tests {
-		if got := at(tt.offsets...).off(); got != time.Duration(tt.want)*time.Millisecond {
+		if got := at(tt.offsets...).skew(); got != time.Duration(tt.want)*time.Millisecond {
 			t.Errorf("offsets %v: off by %s, want %d ms", tt.offsets, got, tt.want)
 		}
 	}
 	for clocks, peers := range map[int]int{0: 0, 1: 1, 2: 5} {
 		c := at(make([]int, clocks)...)
-		if !c.known(peers) || peers > 0 && at(make([]int, clocks-1)...).known(peers) {
+		if !c.hasEnoughSamples(peers) || peers > 0 && at(make([]int, clocks-1)...).hasEnoughSamples(peers) {
 			t.Errorf("with %d peers %d clocks are not what it takes to know", peers, clocks)
 		}
 	}
 	c := &clock{}
-	c.compare("a", now.Add(250*time.Millisecond), now, now.Add(600*time.Millisecond)) // within the round trip
-	c.compare("b", now.Add(250*time.Millisecond), now, now.Add(600*time.Millisecond))
-	if off := c.off(); off != 0 {
+	c.sampleOffset("a", now.Add(250*time.Millisecond), now, now.Add(600*time.Millisecond)) // within the round trip
+	c.sampleOffset("b", now.Add(250*time.Millisecond), now, now.Add(600*time.Millisecond))
+	if off := c.skew(); off != 0 {
 		t.Errorf("a reading within the round trip counts as %s off", off)
 	}
 	for i := range 2 * maxOffsets {
-		c.compare(perigee.NodeID(fmt.Sprint(i)), now, now, now)
+		c.sampleOffset(perigee.NodeID(fmt.Sprint(i)), now, now, now)
 	}
 	if len(c.offsets) > maxOffsets {
 		t.Errorf("%d clocks remembered", len(c.offsets))

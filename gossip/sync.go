@@ -15,58 +15,58 @@ import (
 
 const (
 	syncInterval = time.Second
-	callTimeout  = 10 * time.Second       // one message of a comparison
-	askTimeout   = 2 * time.Second        // the first, to a peer who perhaps is not there
-	syncTimeout  = time.Minute            // a whole comparison; a fresh node fetches everything in it, or in several
-	storageRetry = 10 * time.Second       // after the disk refused records
-	forgetEvery  = 10 * time.Second       // what was outlived may come again then: two nodes may have judged by different halves of it
-	pendingEvery = 200 * time.Millisecond // between two looks at the records that wait
+	callTimeout  = 10 * time.Second       // timeout for each request of a sync
+	askTimeout   = 2 * time.Second        // timeout for the first request, since the peer may be down
+	syncTimeout  = time.Minute            // timeout for a whole sync; a new node may need several
+	storageRetry = 10 * time.Second       // delay after a storage error
+	forgetEvery  = 10 * time.Second       // lifetime of the obsolete ID cache; nodes with partial histories can disagree
+	pendingEvery = 200 * time.Millisecond // interval between checks of pending records
 
-	nearChance    = 0.8  // how often a comparison is with a peer of the same region
-	suspectChance = 0.25 // how often a suspect is asked too, where there is one
-	// A node compares with a few peers only, so that their connections live on; a new one costs more
-	// than all messages of a minute. Who they are changes once an hour.
+	nearChance    = 0.8  // probability of syncing with a peer in the same region
+	suspectChance = 0.25 // probability of also syncing with a suspect
+	// A node syncs with only a few peers so that it can reuse connections; a new connection costs more than a minute of
+	// messages. The peers rotate hourly.
 	partnersNear = 4
 	partnersFar  = 2
 	partnersTurn = time.Hour
 )
 
-// planSync sets the time of the next comparison.
-func (c *Core) planSync(now time.Time) {
-	c.nextSync = now.Add(syncInterval*4/5 + time.Duration(c.chance.Int64N(int64(syncInterval*2/5))))
+// scheduleSync sets the time of the next anti-entropy sync, with jitter.
+func (c *Core) scheduleSync(now time.Time) {
+	c.nextSync = now.Add(syncInterval*4/5 + time.Duration(c.rng.Int64N(int64(syncInterval*2/5))))
 }
 
-// sync begins to compare the state with one peer.
+// sync starts a round of anti-entropy.
 func (c *Core) sync(now time.Time) {
-	c.clock.age(now)
-	c.agreeOnRules(now)
+	c.clock.expireOffsets(now)
+	c.negotiateGCRules(now)
 	if !now.Before(c.forget) {
-		clear(c.outlived)
+		clear(c.obsolete)
 		c.forget = now.Add(forgetEvery)
 	}
-	// A suspect may be well: a call is what finds out. Nobody waits for it.
+	// Occasionally probe a suspect, which may be healthy. The round does not wait for the result.
 	suspects := slices.DeleteFunc(slices.Clone(c.peers), func(p Peer) bool { return !p.Suspect })
-	if len(suspects) > 0 && c.chance.Float64() < suspectChance {
-		c.compare(now, suspects[c.chance.IntN(len(suspects))], c.compared)
+	if len(suspects) > 0 && c.rng.Float64() < suspectChance {
+		c.startSync(now, suspects[c.rng.IntN(len(suspects))], c.countSync)
 	}
-	to, ok := c.partner(now)
+	to, ok := c.pickSyncPeer(now)
 	if !ok {
-		c.planSync(now)
+		c.scheduleSync(now)
 		return
 	}
 	c.syncing = true
-	c.compare(now, to, func(now time.Time, peer perigee.NodeID, differed bool, err error) {
+	c.startSync(now, to, func(now time.Time, peer perigee.NodeID, differed bool, err error) {
 		c.syncing = false
-		c.planSync(now)
-		if RuleOf(err) == RuleStorage { // fetching what can't be stored helps nobody
+		c.scheduleSync(now)
+		if RuleOf(err) == RuleStorage { // back off, since fetched records cannot be stored
 			c.nextSync = now.Add(storageRetry)
 		}
-		c.compared(now, peer, differed, err)
+		c.countSync(now, peer, differed, err)
 	})
 }
 
-// compared counts a comparison.
-func (c *Core) compared(_ time.Time, _ perigee.NodeID, differed bool, err error) {
+// countSync records the result of a sync for metrics and logging.
+func (c *Core) countSync(_ time.Time, _ perigee.NodeID, differed bool, err error) {
 	switch {
 	case err != nil:
 		c.out.Counts.SyncFailed++
@@ -78,8 +78,8 @@ func (c *Core) compared(_ time.Time, _ perigee.NodeID, differed bool, err error)
 	}
 }
 
-// partner chooses whom to compare with.
-func (c *Core) partner(now time.Time) (Peer, bool) {
+// pickSyncPeer chooses the peer for the next sync.
+func (c *Core) pickSyncPeer(now time.Time) (Peer, bool) {
 	var near, far []Peer
 	for _, p := range c.peers {
 		if p.Region == c.region && p.ID != "" {
@@ -89,19 +89,19 @@ func (c *Core) partner(now time.Time) (Peer, bool) {
 		}
 	}
 	list := far
-	if len(far) == 0 || len(near) > 0 && c.chance.Float64() < nearChance {
-		list = c.partners(near, partnersNear, now)
+	if len(far) == 0 || len(near) > 0 && c.rng.Float64() < nearChance {
+		list = c.hourlyPartners(near, partnersNear, now)
 	} else {
-		list = c.partners(far, partnersFar, now)
+		list = c.hourlyPartners(far, partnersFar, now)
 	}
 	if len(list) == 0 {
 		return Peer{}, false
 	}
-	return list[c.chance.IntN(len(list))], true
+	return list[c.rng.IntN(len(list))], true
 }
 
-// partners returns the n of a list that this hour brings together with this node, sure ones first.
-func (c *Core) partners(list []Peer, n int, now time.Time) []Peer {
+// hourlyPartners returns this hour's n sync partners from list, preferring peers that are not suspect.
+func (c *Core) hourlyPartners(list []Peer, n int, now time.Time) []Peer {
 	if len(list) <= n {
 		return list
 	}
@@ -120,74 +120,77 @@ func (c *Core) partners(list []Peer, n int, now time.Time) []Peer {
 	return list[:n]
 }
 
-// comparison makes this node and one peer hold the same: it asks what the peer has, fetches what is
-// missing here and sends what is missing there.
-type comparison struct {
+// syncSession is one anti-entropy exchange. It compares Merkle trees with a peer, fetches the records missing locally
+// and sends those that the peer is missing.
+type syncSession struct {
 	*Core
 	to             Peer
 	began          time.Time
-	node           perigee.NodeID // who answered
+	node           perigee.NodeID // the responding node
 	todo           []byte         // buckets that differ
-	after          []byte         // the identity up to which the first of them was compared
+	after          []byte         // last record ID compared in the first bucket of todo
 	missing, extra []perigee.Digest
 	then           func(now time.Time, peer perigee.NodeID, differed bool, err error)
 }
 
-func (c *Core) compare(now time.Time, to Peer, then func(time.Time, perigee.NodeID, bool, error)) {
-	s := &comparison{Core: c, to: to, began: now, then: then}
-	c.call(to, &syncAsk{Version: wireVersion, Root: c.Root(), Rows: c.rows.sum()}, askTimeout, s.told)
+func (c *Core) startSync(now time.Time, to Peer, then func(time.Time, perigee.NodeID, bool, error)) {
+	s := &syncSession{Core: c, to: to, began: now, then: then}
+	c.call(to, &syncRequest{Version: wireVersion, Root: c.Root(), Rows: c.rows.versionDigest()}, askTimeout, s.handleSummary)
 }
 
-func (s *comparison) end(now time.Time, differed bool, err error) { s.then(now, s.node, differed, err) }
+func (s *syncSession) finish(now time.Time, differed bool, err error) {
+	s.then(now, s.node, differed, err)
+}
 
-// told has the answer to the first message. Rows come first: they say who may be trusted with what.
-func (s *comparison) told(now time.Time, m Message, err error) {
+// handleSummary processes the peer's first response. Node statuses are exchanged before records, because they establish
+// the peers' identities.
+func (s *syncSession) handleSummary(now time.Time, m Message, err error) {
 	if err != nil {
-		s.end(now, false, err)
+		s.finish(now, false, err)
 		return
 	}
-	tell := m.(*syncTell)
+	tell := m.(*syncResponse)
 	s.node = tell.Node
-	s.clock.compare(tell.Node, time.UnixMilli(tell.Now), s.began, now)
+	s.clock.sampleOffset(tell.Node, time.UnixMilli(tell.Now), s.began, now)
 	if len(tell.Sums) > 0 && tell.Root != s.Root() {
 		theirs, _ := unpackDigests(tell.Sums)
-		s.todo = s.differing(theirs)
+		s.todo = s.differingBuckets(theirs)
 	}
-	rows := &rowsAsk{Version: wireVersion}
+	rows := &statusRequest{Version: wireVersion}
 	if tell.Marks != nil {
-		rows.Nodes, rows.Rows = s.rows.lacks(tell.Marks, now), s.rows.gives(tell.Marks, s.to.Region, now)
+		rows.Nodes, rows.Rows = s.rows.neededFrom(tell.Marks, now), s.rows.neededBy(tell.Marks, s.to.Region, now)
 	}
 	if len(rows.Nodes)+len(rows.Rows) == 0 {
-		s.buckets(now)
+		s.compareBuckets(now)
 		return
 	}
 	s.call(s.to, rows, callTimeout, func(now time.Time, m Message, err error) {
 		if err != nil {
-			s.end(now, true, err)
+			s.finish(now, true, err)
 			return
 		}
-		s.takeRows(now, m.(*rowsTell).Rows)
-		s.buckets(now)
+		s.receiveStatuses(now, m.(*statusResponse).Rows)
+		s.compareBuckets(now)
 	})
 }
 
-// buckets asks for the identities of the buckets that differ, those of bucket 0 first.
-func (s *comparison) buckets(now time.Time) {
+// compareBuckets requests the record IDs of the differing buckets, starting with bucket 0.
+func (s *syncSession) compareBuckets(now time.Time) {
 	if len(s.todo) == 0 || now.Sub(s.began) > syncTimeout {
-		s.end(now, s.todo != nil, nil)
+		s.finish(now, s.todo != nil, nil)
 		return
 	}
-	s.call(s.to, &idsAsk{Version: wireVersion, Buckets: s.todo, After: s.after}, callTimeout, func(now time.Time, m Message, err error) {
+	s.call(s.to, &idsRequest{Version: wireVersion, Buckets: s.todo, After: s.after}, callTimeout, func(now time.Time, m Message, err error) {
 		if err != nil {
-			s.end(now, true, err)
+			s.finish(now, true, err)
 			return
 		}
-		lists := m.(*idsTell).IDs
+		lists := m.(*idsResponse).IDs
 		if len(lists) == 0 || len(lists) > len(s.todo) {
-			s.end(now, true, fmt.Errorf("compare with %s: asked for %d buckets, got %d", s.node, len(s.todo), len(lists)))
+			s.finish(now, true, fmt.Errorf("sync with %s: asked for %d buckets, got %d", s.node, len(s.todo), len(lists)))
 			return
 		}
-		s.missing, s.extra = nil, nil // over all of these buckets, so that messages are full
+		s.missing, s.extra = nil, nil // accumulated across buckets to fill each message
 		compared := len(lists)
 		for i, packed := range lists {
 			ids, _ := unpackDigests(packed)
@@ -199,20 +202,20 @@ func (s *comparison) buckets(now time.Time) {
 			}
 		}
 		s.todo = s.todo[compared:]
-		s.fetch(now)
+		s.fetchMissing(now)
 	})
 }
 
-// fetch gets what is missing here, those asked for first first.
-func (s *comparison) fetch(now time.Time) {
+// fetchMissing requests the records that this node lacks, in order.
+func (s *syncSession) fetchMissing(now time.Time) {
 	if len(s.missing) == 0 {
-		s.give(now)
+		s.sendExtra(now)
 		return
 	}
 	chunk := s.missing[:min(len(s.missing), maxItems)]
-	s.call(s.to, &getAsk{Version: wireVersion, IDs: packDigests(chunk)}, callTimeout, func(now time.Time, m Message, err error) {
+	s.call(s.to, &getRequest{Version: wireVersion, IDs: packDigests(chunk)}, callTimeout, func(now time.Time, m Message, err error) {
 		if err != nil {
-			s.end(now, true, err)
+			s.finish(now, true, err)
 			return
 		}
 		asked := make(map[perigee.Digest]bool, len(chunk))
@@ -220,72 +223,72 @@ func (s *comparison) fetch(now time.Time) {
 			asked[id] = true
 		}
 		var raws [][]byte
-		for _, raw := range m.(*getTell).Records {
+		for _, raw := range m.(*getResponse).Records {
 			if id := record.ID(raw); asked[id] {
 				delete(asked, id)
 				raws = append(raws, raw)
 			}
 		}
 		if len(raws) == 0 {
-			s.end(now, true, fmt.Errorf("compare with %s: it gives none of %d records that it names", s.node, len(chunk)))
+			s.finish(now, true, fmt.Errorf("sync with %s: peer returned none of the %d records that it listed", s.node, len(chunk)))
 			return
 		}
-		s.missing = append(left(chunk, asked), s.missing[len(chunk):]...)
-		s.take(now, raws, source{from: s.node, strange: s.to.Addr.IsValid() || s.fold.auth.nodes[s.to.ID] == nil, reach: reachOf(len(raws))}, func(now time.Time, err error) {
+		s.missing = append(filterIDs(chunk, asked), s.missing[len(chunk):]...)
+		s.receiveRecords(now, raws, source{from: s.node, untrusted: s.to.Addr.IsValid() || s.state.auth.nodes[s.to.ID] == nil, reach: reachOf(len(raws))}, func(now time.Time, err error) {
 			if err != nil {
-				s.end(now, true, err)
+				s.finish(now, true, err)
 				return
 			}
-			s.fetch(now)
+			s.fetchMissing(now)
 		})
 	})
 }
 
-func left(ids []perigee.Digest, some map[perigee.Digest]bool) []perigee.Digest {
+func filterIDs(ids []perigee.Digest, some map[perigee.Digest]bool) []perigee.Digest {
 	return slices.DeleteFunc(slices.Clone(ids), func(id perigee.Digest) bool { return !some[id] })
 }
 
-// give sends what the peer lacks.
-func (s *comparison) give(now time.Time) {
+// sendExtra pushes the records that the peer lacks.
+func (s *syncSession) sendExtra(now time.Time) {
 	raws := s.encoded(s.extra[:min(len(s.extra), maxItems)])
 	if len(raws) == 0 {
-		s.buckets(now)
+		s.compareBuckets(now)
 		return
 	}
 	s.extra = s.extra[len(raws):]
-	s.call(s.to, &pushAsk{Version: wireVersion, Records: raws}, callTimeout, func(now time.Time, _ Message, err error) {
+	s.call(s.to, &pushRequest{Version: wireVersion, Records: raws}, callTimeout, func(now time.Time, _ Message, err error) {
 		if err != nil {
-			s.end(now, true, err)
+			s.finish(now, true, err)
 			return
 		}
-		s.give(now)
+		s.sendExtra(now)
 	})
 }
 
-// apply answers one message of a peer.
+// apply handles one request from a peer.
 func (e Asked) apply(c *Core, now time.Time) {
 	switch ask := e.Message.(type) {
-	case *syncAsk:
-		tell := &syncTell{Version: wireVersion, Node: c.self, Now: now.UnixMilli(), Root: c.Root()}
+	case *syncRequest:
+		tell := &syncResponse{Version: wireVersion, Node: c.self, Now: now.UnixMilli(), Root: c.Root()}
 		if tell.Root != ask.Root {
 			tell.Sums = c.set.tree.packSums()
 		}
-		if c.rows.sum() != ask.Rows {
-			tell.Marks = c.rows.marks()
+		if c.rows.versionDigest() != ask.Rows {
+			tell.Marks = c.rows.versions()
 		}
 		c.reply(e.Number, tell, nil)
-	case *rowsAsk:
+	case *statusRequest:
 		if c.limiter(e.From).AllowN(now, len(ask.Rows)) {
-			c.takeRows(now, ask.Rows)
+			c.receiveStatuses(now, ask.Rows)
 		}
-		c.reply(e.Number, &rowsTell{Rows: c.rows.raws(ask.Nodes)}, nil)
-	case *idsAsk:
-		c.reply(e.Number, &idsTell{IDs: c.bucketIDs(ask.Buckets, ask.After)}, nil)
-	case *getAsk:
+		c.reply(e.Number, &statusResponse{Rows: c.rows.encoded(ask.Nodes)}, nil)
+	case *idsRequest:
+		c.reply(e.Number, &idsResponse{IDs: c.bucketIDs(ask.Buckets, ask.After)}, nil)
+	case *getRequest:
 		ids, _ := unpackDigests(ask.IDs)
-		c.reply(e.Number, &getTell{Records: c.encoded(ids)}, nil)
-	case *pushAsk:
-		c.pushed(now, e, ask)
+		c.reply(e.Number, &getResponse{Records: c.encoded(ids)}, nil)
+	case *pushRequest:
+		c.handlePush(now, e, ask)
 	}
 }
 
@@ -296,8 +299,8 @@ func (c *Core) reply(number uint64, m Message, err error) {
 	c.out.Replies = append(c.out.Replies, Reply{number, m, err})
 }
 
-// differing returns the numbers of the buckets whose digests are not these.
-func (c *Core) differing(theirs []perigee.Digest) (list []byte) {
+// differingBuckets returns the numbers of the buckets whose digests differ from the peer's.
+func (c *Core) differingBuckets(theirs []perigee.Digest) (list []byte) {
 	for b, sum := range c.set.tree.sums {
 		if b < len(theirs) && sum != theirs[b] {
 			list = append(list, byte(b))
@@ -306,21 +309,21 @@ func (c *Core) differing(theirs []perigee.Digest) (list []byte) {
 	return list
 }
 
-// diff returns what is missing here of a peer's bucket, and what the peer lacks, beyond the identity up to which both were
-// compared. Where the bucket may go on after what fits into a message, last is the identity up to which they are now.
+// diff compares one page of a peer's bucket with the local IDs greater than after. It returns the IDs missing locally
+// and those that the peer lacks. If more pages may follow, last is the cursor for the next one.
 func (c *Core) diff(bucket int, after []byte, theirs []perigee.Digest) (missing, extra []perigee.Digest, last []byte) {
-	mine := beyond(c.set.tree.ids[bucket], after)
+	mine := idsAfter(c.set.tree.ids[bucket], after)
 	if after != nil && len(theirs) > 0 && bytes.Compare(theirs[0][:], after) <= 0 {
-		return nil, nil, nil // an earlier release, which tells of the first only
+		return nil, nil, nil // an older release, which always returns the first page
 	}
 	if end := len(theirs) - 1; len(theirs) >= maxIDs && bytes.Compare(theirs[end][:], after) > 0 {
 		last = theirs[end][:]
-		mine = mine[:len(mine)-len(beyond(mine, last))]
+		mine = mine[:len(mine)-len(idsAfter(mine, last))]
 	}
 	their := make(map[perigee.Digest]bool, len(theirs))
 	for _, id := range theirs {
 		their[id] = true
-		if !c.Holds(id) && !c.settled(id) {
+		if !c.Holds(id) && !c.skipFetch(id) {
 			missing = append(missing, id)
 		}
 	}
@@ -332,8 +335,8 @@ func (c *Core) diff(bucket int, after []byte, theirs []perigee.Digest) (missing,
 	return missing, extra, last
 }
 
-// beyond returns the part of a sorted list that comes after an identity; nil is before all.
-func beyond(ids []perigee.Digest, after []byte) []perigee.Digest {
+// idsAfter returns the sorted IDs that are greater than after, or all of them if after is nil.
+func idsAfter(ids []perigee.Digest, after []byte) []perigee.Digest {
 	at := 0
 	if after != nil {
 		at = sort.Search(len(ids), func(i int) bool { return bytes.Compare(ids[i][:], after) > 0 })
@@ -341,13 +344,14 @@ func beyond(ids []perigee.Digest, after []byte) []perigee.Digest {
 	return ids[at:]
 }
 
-// bucketIDs returns the packed identities of buckets, of the first those after some, as many of these as fit into a message.
+// bucketIDs returns the concatenated record IDs of as many buckets as fit in a message. The cursor after applies to the
+// first bucket only.
 func (c *Core) bucketIDs(numbers []byte, after []byte) (lists [][]byte) {
 	total := 0
 	for i, b := range numbers {
 		ids := c.set.tree.ids[b]
 		if i == 0 {
-			ids = beyond(ids, after)
+			ids = idsAfter(ids, after)
 		}
 		if total += len(ids); total > maxIDs && len(lists) > 0 {
 			break
@@ -357,8 +361,7 @@ func (c *Core) bucketIDs(numbers []byte, after []byte) (lists [][]byte) {
 	return lists
 }
 
-// encoded returns records by identity, in the same order, as many as fit into a message; those not
-// held are left out.
+// encoded returns the requested records in order, up to the message limit. Unknown IDs are skipped.
 func (c *Core) encoded(ids []perigee.Digest) (raws [][]byte) {
 	size := 0
 	for _, id := range ids {
@@ -374,11 +377,10 @@ func (c *Core) encoded(ids []perigee.Digest) (raws [][]byte) {
 	return raws
 }
 
-// heldOf returns the identities of those of the records that are on this node's disk, or need not be, since
-// what outlives them is.
-func (c *Core) heldOf(raws [][]byte) (held []perigee.Digest) {
+// acknowledgedIDs returns the IDs of the given records that are either on disk or obsolete.
+func (c *Core) acknowledgedIDs(raws [][]byte) (held []perigee.Digest) {
 	for _, raw := range raws {
-		if id := record.ID(raw); c.Holds(id) || c.outlived[id] {
+		if id := record.ID(raw); c.Holds(id) || c.obsolete[id] {
 			held = append(held, id)
 		}
 	}

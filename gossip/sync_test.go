@@ -29,11 +29,11 @@ func direct(h *handler) caller {
 		if err != nil {
 			return nil, err
 		}
-		reply, err := h.answer(context.Background(), "syd-1", pathOf(ask), body)
+		reply, err := h.handleRequest(context.Background(), "syd-1", pathOf(ask), body)
 		if err != nil {
 			return nil, err
 		}
-		tell := newTell(pathOf(ask))
+		tell := newResponse(pathOf(ask))
 		return tell, decode(reply, tell)
 	}
 }
@@ -42,7 +42,7 @@ func direct(h *handler) caller {
 func (g *Gossip) compare(call caller) (differed bool, peer perigee.NodeID, err error) {
 	ended := false
 	g.core.out = Effects{}
-	g.core.compare(time.Now(), Peer{ID: "peer"}, func(_ time.Time, p perigee.NodeID, d bool, e error) {
+	g.core.startSync(time.Now(), Peer{ID: "peer"}, func(_ time.Time, p perigee.NodeID, d bool, e error) {
 		ended, differed, peer, err = true, d, p, e
 	})
 	for todo := []Effects{g.core.out}; len(todo) > 0; todo = todo[1:] {
@@ -68,13 +68,13 @@ func (g *Gossip) take(raws [][]byte) (held []perigee.Digest, fresh int, err erro
 	before := len(g.core.set.byID)
 	for chunk := range slices.Chunk(raws, maxItems) {
 		clear(g.core.limits)
-		reply, err := ask(context.Background(), g, g.replies, func(number uint64) Event {
-			return Asked{"syd-1", number, &pushAsk{Version: wireVersion, Records: chunk}}
+		reply, err := stepAndWait(context.Background(), g, g.replies, func(number uint64) Event {
+			return Asked{"syd-1", number, &pushRequest{Version: wireVersion, Records: chunk}}
 		})
 		if err := errors.Join(err, reply.Err); err != nil {
 			return held, 0, err
 		}
-		ids, _ := unpackDigests(reply.Message.(*pushTell).Held)
+		ids, _ := unpackDigests(reply.Message.(*pushResponse).Held)
 		held = append(held, ids...)
 	}
 	return held, len(g.core.set.byID) - before, nil
@@ -83,9 +83,9 @@ func (g *Gossip) take(raws [][]byte) (held []perigee.Digest, fresh int, err erro
 // takeRow gives a node a row.
 func (g *Gossip) takeRow(raw []byte, now time.Time) (id perigee.NodeID, kept bool, err error) {
 	var echo perigee.Row
-	id, kept, err = g.core.rows.takeOne(raw, now, &echo)
+	id, kept, err = g.core.rows.receive(raw, now, &echo)
 	if echo.Node != "" {
-		g.own.outrun(&echo, now)
+		g.own.supersede(&echo, now)
 	}
 	return id, kept, err
 }
@@ -185,13 +185,13 @@ func TestHostilePeer(t *testing.T) {
 	n.submit(t, slices.Concat(w.person("dep", record.TokenDeploy, record.Scope{}))...)
 	stranger, _ := w.deploy("mallory", manifest("evil"))
 	otherRoot := bytes.Repeat([]byte{5}, buckets*32)
-	lie := syncTell{Version: wireVersion, Node: "evil", Sums: otherRoot}
+	lie := syncResponse{Version: wireVersion, Node: "evil", Sums: otherRoot}
 	var many []perigee.Digest
 	for i := range 3000 {
 		many = append(many, perigee.Digest{byte(i), byte(i >> 8), 7})
 	}
-	full := func(ask *idsAsk, list []byte) *idsTell {
-		tell := &idsTell{}
+	full := func(ask *idsRequest, list []byte) *idsResponse {
+		tell := &idsResponse{}
 		for range ask.Buckets {
 			tell.IDs = append(tell.IDs, nil)
 		}
@@ -209,83 +209,83 @@ func TestHostilePeer(t *testing.T) {
 			case pathSync:
 				return &lie, nil
 			case pathIDs:
-				return full(ask.(*idsAsk), packDigests(many)), nil
+				return full(ask.(*idsRequest), packDigests(many)), nil
 			}
-			return &getTell{}, nil
+			return &getResponse{}, nil
 		}, 3, true},
 		{"gives other records than asked for", func(path string, ask Message) (any, error) {
 			switch path {
 			case pathSync:
 				return &lie, nil
 			case pathIDs:
-				return full(ask.(*idsAsk), packDigests(many)), nil
+				return full(ask.(*idsRequest), packDigests(many)), nil
 			}
-			return &getTell{Records: [][]byte{stranger, []byte("x"), w.genesis}}, nil
+			return &getResponse{Records: [][]byte{stranger, []byte("x"), w.genesis}}, nil
 		}, 3, true},
 		{"gives what nobody may write", func(path string, ask Message) (any, error) {
 			switch path {
 			case pathSync:
 				return &lie, nil
 			case pathIDs:
-				return full(ask.(*idsAsk), packDigests([]perigee.Digest{record.ID(stranger), record.ID([]byte("junk"))})), nil
+				return full(ask.(*idsRequest), packDigests([]perigee.Digest{record.ID(stranger), record.ID([]byte("junk"))})), nil
 			}
-			return &getTell{Records: [][]byte{stranger, []byte("junk")}}, nil
+			return &getResponse{Records: [][]byte{stranger, []byte("junk")}}, nil
 		}, 4, false},
 		{"no buckets", func(path string, ask Message) (any, error) {
 			if path == pathSync {
 				return &lie, nil
 			}
-			return &idsTell{}, nil
+			return &idsResponse{}, nil
 		}, 2, true},
 		{"too many buckets", func(path string, ask Message) (any, error) {
 			if path == pathSync {
 				return &lie, nil
 			}
-			return &idsTell{IDs: make([][]byte, buckets+1)}, nil
+			return &idsResponse{IDs: make([][]byte, buckets+1)}, nil
 		}, 2, true},
 		{"more buckets than asked for", func(path string, ask Message) (any, error) {
 			if path == pathSync {
-				return &syncTell{Version: wireVersion, Sums: append(bytes.Repeat([]byte{5}, 32), n.core.set.tree.packSums()[32:]...)}, nil
+				return &syncResponse{Version: wireVersion, Sums: append(bytes.Repeat([]byte{5}, 32), n.core.set.tree.packSums()[32:]...)}, nil
 			}
-			return &idsTell{IDs: make([][]byte, 2)}, nil
+			return &idsResponse{IDs: make([][]byte, 2)}, nil
 		}, 2, true},
 		{"odd identities", func(path string, ask Message) (any, error) {
 			if path == pathSync {
 				return &lie, nil
 			}
-			return full(ask.(*idsAsk), make([]byte, 33)), nil
+			return full(ask.(*idsRequest), make([]byte, 33)), nil
 		}, 2, true},
 		{"too many identities", func(path string, ask Message) (any, error) {
 			if path == pathSync {
 				return &lie, nil
 			}
-			return full(ask.(*idsAsk), make([]byte, 32*(maxIDs+1))), nil
+			return full(ask.(*idsRequest), make([]byte, 32*(maxIDs+1))), nil
 		}, 2, true},
 		{"short digests", func(path string, ask Message) (any, error) {
-			return &syncTell{Version: wireVersion, Sums: otherRoot[1:]}, nil
+			return &syncResponse{Version: wireVersion, Sums: otherRoot[1:]}, nil
 		}, 1, true},
-		{"another version", func(path string, ask Message) (any, error) { return &syncTell{Version: 9}, nil }, 1, true},
+		{"another version", func(path string, ask Message) (any, error) { return &syncResponse{Version: 9}, nil }, 1, true},
 		{"has newer rows of everybody, and gives none", func(path string, ask Message) (any, error) {
-			marks := make([]mark, maxNodes)
+			marks := make([]statusVersion, maxNodes)
 			for i := range marks {
-				marks[i] = mark{Node: perigee.NodeID(fmt.Sprint("n-", i)), Incarnation: 1 << 60}
+				marks[i] = statusVersion{Node: perigee.NodeID(fmt.Sprint("n-", i)), Incarnation: 1 << 60}
 			}
 			if path == pathRows {
-				if got := len(ask.(*rowsAsk).Nodes); got > maxItems {
+				if got := len(ask.(*statusRequest).Nodes); got > maxItems {
 					t.Errorf("asks for %d rows", got)
 				}
-				return &rowsTell{}, nil
+				return &statusResponse{}, nil
 			}
-			return &syncTell{Version: wireVersion, Marks: marks, Root: n.core.Root()}, nil
+			return &syncResponse{Version: wireVersion, Marks: marks, Root: n.core.Root()}, nil
 		}, 2, false},
 		{"more marks than nodes", func(path string, ask Message) (any, error) {
-			return &syncTell{Version: wireVersion, Marks: make([]mark, maxNodes+1)}, nil
+			return &syncResponse{Version: wireVersion, Marks: make([]statusVersion, maxNodes+1)}, nil
 		}, 1, true},
 		{"more rows than asked for", func(path string, ask Message) (any, error) {
 			if path == pathRows {
-				return &rowsTell{Rows: make([][]byte, maxItems+1)}, nil
+				return &statusResponse{Rows: make([][]byte, maxItems+1)}, nil
 			}
-			return &syncTell{Version: wireVersion, Marks: []mark{{Node: "new-1"}}, Root: n.core.Root()}, nil
+			return &syncResponse{Version: wireVersion, Marks: []statusVersion{{Node: "new-1"}}, Root: n.core.Root()}, nil
 		}, 2, true},
 		{"gives up", func(path string, ask Message) (any, error) { return nil, errors.New("refused") }, 1, true},
 	}
@@ -297,7 +297,7 @@ func TestHostilePeer(t *testing.T) {
 				calls++
 				path := pathOf(ask)
 				if path == pathPush {
-					return &pushTell{}, nil // what this node has and the peer pretends to lack
+					return &pushResponse{}, nil // what this node has and the peer pretends to lack
 				}
 				answer, err := tt.answer(path, ask)
 				if err != nil {
@@ -305,7 +305,7 @@ func TestHostilePeer(t *testing.T) {
 				}
 				b, err := record.Marshal(answer)
 				w.must(err)
-				tell := newTell(path)
+				tell := newResponse(path)
 				return tell, decode(b, tell)
 			})
 			if (err != nil) != tt.fails {
@@ -332,12 +332,12 @@ func TestHandler(t *testing.T) {
 	n := w.node("fra-1", "fra", func(c *Config) { c.MaxState = 4 * perigee.KiB })
 	n.submit(t, w.sign("operator", nil, &record.Revoke{Node: "gone-1"}))
 	rev, ptr := w.deploy("operator", manifest("hello"))
-	good, err := encode(&pushAsk{Version: wireVersion, Records: [][]byte{rev, ptr}})
+	good, err := encode(&pushRequest{Version: wireVersion, Records: [][]byte{rev, ptr}})
 	w.must(err)
 	m := manifest("huge")
 	m.Env = map[string]string{"X": strings.Repeat("x", 5<<10)}
 	huge, _ := w.deploy("operator", m)
-	full, err := encode(&pushAsk{Version: wireVersion, Records: [][]byte{huge}})
+	full, err := encode(&pushRequest{Version: wireVersion, Records: [][]byte{huge}})
 	w.must(err)
 	tests := []struct {
 		name   string
@@ -372,7 +372,7 @@ func TestHandler(t *testing.T) {
 			if tt.status != http.StatusOK {
 				return
 			}
-			var tell pushTell
+			var tell pushResponse
 			if err := decode(rec.Body.Bytes(), &tell); err != nil || len(tell.Held) != 64 {
 				t.Errorf("answer %+v, %v, want two records held", tell, err)
 			}
@@ -392,13 +392,13 @@ func TestHandler(t *testing.T) {
 		}
 	})
 	t.Run("too fast", func(t *testing.T) {
-		push := func(peer perigee.NodeID, ask *pushAsk) bool {
+		push := func(peer perigee.NodeID, ask *pushRequest) bool {
 			t.Helper()
 			reply, err := askCore(n.Gossip, peer, ask)
 			w.must(err)
-			return len(reply.(*pushTell).Held) > 0
+			return len(reply.(*pushResponse).Held) > 0
 		}
-		most := &pushAsk{Version: wireVersion, Records: slices.Repeat([][]byte{rev}, maxItems)}
+		most := &pushRequest{Version: wireVersion, Records: slices.Repeat([][]byte{rev}, maxItems)}
 		answered := 0
 		for range 20 {
 			if push("ams-1", most) {
@@ -408,14 +408,14 @@ func TestHandler(t *testing.T) {
 		if answered < verifyBurst/maxItems || answered > verifyBurst/maxItems+2 {
 			t.Errorf("%d messages of %d records are looked at, want about %d", answered, maxItems, verifyBurst/maxItems)
 		}
-		if !push("wdc-1", &pushAsk{Version: wireVersion, Records: [][]byte{rev}}) {
+		if !push("wdc-1", &pushRequest{Version: wireVersion, Records: [][]byte{rev}}) {
 			t.Error("one peer's haste slows another down")
 		}
 	})
 }
 
 func askCore(g *Gossip, peer perigee.NodeID, m Message) (Message, error) {
-	reply, err := ask(context.Background(), g, g.replies, func(number uint64) Event { return Asked{peer, number, m} })
+	reply, err := stepAndWait(context.Background(), g, g.replies, func(number uint64) Event { return Asked{peer, number, m} })
 	return reply.Message, errors.Join(err, reply.Err)
 }
 
@@ -438,35 +438,35 @@ func TestMessageSizes(t *testing.T) {
 	for id := range n.core.rows.rows {
 		nodes = append(nodes, id)
 	}
-	m, err := askCore(n.Gossip, "syd-1", &rowsAsk{Version: wireVersion, Nodes: nodes})
+	m, err := askCore(n.Gossip, "syd-1", &statusRequest{Version: wireVersion, Nodes: nodes})
 	w.must(err)
-	tell := m.(*rowsTell)
-	if b, err := encode(tell); err != nil || decode(b, &rowsTell{}) != nil || len(tell.Rows) == 0 || len(tell.Rows) == 40 {
+	tell := m.(*statusResponse)
+	if b, err := encode(tell); err != nil || decode(b, &statusResponse{}) != nil || len(tell.Rows) == 0 || len(tell.Rows) == 40 {
 		t.Errorf("an answer of %d bytes with %d rows: %v", len(b), len(tell.Rows), err)
 	}
 	for i := range maxNodes + 10 {
 		id := perigee.NodeID(fmt.Sprintf("a-node-with-a-name-that-is-as-long-as-labels-may-be-%011d", i))
-		n.core.rows.rows[id] = &rowState{row: perigee.Row{Node: id, Incarnation: 1 << 60, Seq: lastWord}}
+		n.core.rows.rows[id] = &rowState{row: perigee.Row{Node: id, Incarnation: 1 << 60, Seq: finalSeq}}
 	}
-	m, err = askCore(n.Gossip, "syd-1", &syncAsk{Version: wireVersion})
+	m, err = askCore(n.Gossip, "syd-1", &syncRequest{Version: wireVersion})
 	w.must(err)
-	if b, err := encode(m); err != nil || decode(b, &syncTell{}) != nil || len(b) > maxBatch {
+	if b, err := encode(m); err != nil || decode(b, &syncResponse{}) != nil || len(b) > maxBatch {
 		t.Errorf("a sync answer of %d bytes: %v", len(b), err)
 	}
 	var all []byte
 	for b := range buckets {
 		all = append(all, byte(b))
 	}
-	ids := &idsTell{IDs: h.core.bucketIDs(all, nil)}
-	if b, err := encode(ids); err != nil || decode(b, &idsTell{}) != nil || len(ids.IDs) != buckets {
+	ids := &idsResponse{IDs: h.core.bucketIDs(all, nil)}
+	if b, err := encode(ids); err != nil || decode(b, &idsResponse{}) != nil || len(ids.IDs) != buckets {
 		t.Errorf("an ids answer of %d bytes for %d buckets: %v", len(b), len(ids.IDs), err)
 	}
 	var want []perigee.Digest
 	for _, e := range entries {
 		want = append(want, e.id)
 	}
-	got := &getTell{Records: h.core.encoded(want)}
-	if b, err := encode(got); err != nil || decode(b, &getTell{}) != nil || len(got.Records) < 800 {
+	got := &getResponse{Records: h.core.encoded(want)}
+	if b, err := encode(got); err != nil || decode(b, &getResponse{}) != nil || len(got.Records) < 800 {
 		t.Errorf("a get answer of %d bytes with %d records: %v", len(b), len(got.Records), err)
 	}
 	if got := h.core.encoded([]perigee.Digest{{9, 9, 9}}); len(got) != 0 {
@@ -479,11 +479,11 @@ func FuzzAnswer(f *testing.F) {
 	w := newWorld(&testing.T{})
 	rev, ptr := w.deploy("operator", manifest("hello"))
 	for path, m := range map[string]Message{
-		pathSync: &syncAsk{Version: wireVersion},
-		pathRows: &rowsAsk{Version: wireVersion, Nodes: []perigee.NodeID{"a"}},
-		pathIDs:  &idsAsk{Version: wireVersion, Buckets: []byte{0, 1, 255}},
-		pathGet:  &getAsk{Version: wireVersion, IDs: make([]byte, 64)},
-		pathPush: &pushAsk{Version: wireVersion, Records: [][]byte{rev, ptr}, Rows: [][]byte{{1}}, Reach: ReachAll},
+		pathSync: &syncRequest{Version: wireVersion},
+		pathRows: &statusRequest{Version: wireVersion, Nodes: []perigee.NodeID{"a"}},
+		pathIDs:  &idsRequest{Version: wireVersion, Buckets: []byte{0, 1, 255}},
+		pathGet:  &getRequest{Version: wireVersion, IDs: make([]byte, 64)},
+		pathPush: &pushRequest{Version: wireVersion, Records: [][]byte{rev, ptr}, Rows: [][]byte{{1}}, Reach: ReachAll},
 	} {
 		b, err := encode(m)
 		if err != nil {
@@ -496,7 +496,7 @@ func FuzzAnswer(f *testing.F) {
 		w.t = t
 		w.net = newNetwork()
 		n := w.node("fra-1", "fra")
-		reply, err := handlerOf(n).answer(t.Context(), "syd-1", path, body)
+		reply, err := handlerOf(n).handleRequest(t.Context(), "syd-1", path, body)
 		if err == nil && len(reply) > maxMessage {
 			t.Errorf("an answer of %d bytes", len(reply))
 		}
@@ -512,7 +512,7 @@ func FuzzAnswer(f *testing.F) {
 func FuzzReply(f *testing.F) {
 	w := newWorld(&testing.T{})
 	rev, ptr := w.deploy("operator", manifest("hello"))
-	add := func(tell syncTell, ids idsTell, get getTell) {
+	add := func(tell syncResponse, ids idsResponse, get getResponse) {
 		a, errA := encode(&tell)
 		b, errB := encode(&ids)
 		c, errC := encode(&get)
@@ -521,9 +521,9 @@ func FuzzReply(f *testing.F) {
 		}
 		f.Add(a, b, c)
 	}
-	ids := idsTell{IDs: make([][]byte, buckets)}
+	ids := idsResponse{IDs: make([][]byte, buckets)}
 	ids.IDs[7] = packDigests([]perigee.Digest{record.ID(rev), record.ID(ptr)})
-	add(syncTell{Version: wireVersion, Node: "syd-1", Now: 1, Marks: []mark{{Node: "a", Incarnation: 1, Seq: 2}}}, ids, getTell{Records: [][]byte{rev, ptr}})
+	add(syncResponse{Version: wireVersion, Node: "syd-1", Now: 1, Marks: []statusVersion{{Node: "a", Incarnation: 1, Seq: 2}}}, ids, getResponse{Records: [][]byte{rev, ptr}})
 	f.Fuzz(func(t *testing.T, sync, ids, get []byte) {
 		w := *w
 		w.t = t
@@ -538,9 +538,9 @@ func FuzzReply(f *testing.F) {
 				t.Errorf("asks what can't be encoded: %v", err)
 			}
 			path := pathOf(ask)
-			tell := newTell(path)
+			tell := newResponse(path)
 			err := decode(map[string][]byte{pathSync: sync, pathRows: get, pathIDs: ids, pathGet: get, pathPush: {0xa0}}[path], tell)
-			if s, ok := tell.(*syncTell); ok && len(s.Sums) == 0 {
+			if s, ok := tell.(*syncResponse); ok && len(s.Sums) == 0 {
 				s.Sums = make([]byte, buckets*32) // all buckets differ; as input it would only slow the fuzzer down
 			}
 			return tell, err
@@ -581,7 +581,7 @@ func FuzzParse(f *testing.F) {
 		e.author = pub("operator")
 		s, folded := w.fold(busy(&w)...)
 		s.add(e)
-		auth := newAuthority(folded.auth.genesis, s.governing, nil)
+		auth := newAuthority(folded.auth.genesis, s.authRecords, nil)
 		_ = describe(reduce(s, auth, nil, nil).desired)
 	})
 }

@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	packetQueue = 1024                  // packets that wait for memberlist; more are dropped, as a network would
+	packetQueue = 1024                  // packets buffered for memberlist; overflow is dropped
 	packetSize  = 64 << 10              // the largest datagram
-	maxStreams  = 64                    // streams that members may have open to this node
-	maxDial     = 3 * time.Second       // a handshake across the planet, with a loss
-	retryRead   = 50 * time.Millisecond // so that a socket in trouble does not keep a processor busy
+	maxStreams  = 64                    // maximum number of concurrent inbound streams
+	maxDial     = 3 * time.Second       // allows an intercontinental handshake with one lost packet
+	retryRead   = 50 * time.Millisecond // avoids busy-looping on a failing socket
 )
 
 // transport carries memberlist's packets and streams over the mesh.
@@ -28,13 +28,13 @@ type transport struct {
 	streams   chan net.Conn           // written by acceptStreams only; never closed
 	slots     chan struct{}
 	cancel    context.CancelFunc
-	ctx       context.Context // ends the two readers, and dials, which memberlist gives no context
+	ctx       context.Context // cancels the readers and dials; memberlist passes no context
 	wg        sync.WaitGroup
 }
 
 var _ memberlist.NodeAwareTransport = (*transport)(nil)
 
-// newTransport starts two readers, which Shutdown ends.
+// newTransport starts two reader goroutines, which run until Shutdown.
 func newTransport(ctx context.Context, mesh Mesh, advertise netip.AddrPort, logger *slog.Logger) *transport {
 	t := &transport{
 		mesh: mesh, advertise: advertise, packets: make(chan *memberlist.Packet, packetQueue),
@@ -56,8 +56,7 @@ func (t *transport) WriteTo(b []byte, addr string) (time.Time, error) {
 	return t.WriteToAddress(b, memberlist.Address{Addr: addr})
 }
 
-// WriteToAddress sends a packet. memberlist takes only a *net.OpError of this form as a sign that
-// the other side is the trouble.
+// WriteToAddress sends a packet. memberlist attributes a failure to the peer only if it is a *net.OpError of this form.
 func (t *transport) WriteToAddress(b []byte, to memberlist.Address) (time.Time, error) {
 	addr, err := netip.ParseAddrPort(to.Addr)
 	if err == nil {
@@ -69,7 +68,7 @@ func (t *transport) WriteToAddress(b []byte, to memberlist.Address) (time.Time, 
 	return time.Now(), nil
 }
 
-// PacketCh returns the packets that came in.
+// PacketCh returns the channel of incoming packets.
 func (t *transport) PacketCh() <-chan *memberlist.Packet { return t.packets }
 
 // DialTimeout opens a stream.
@@ -80,7 +79,7 @@ func (t *transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, e
 // DialAddressTimeout opens a stream to whichever node of the cluster is at the address.
 func (t *transport) DialAddressTimeout(to memberlist.Address, timeout time.Duration) (net.Conn, error) {
 	timeout = min(timeout, maxDial)
-	ctx, cancel := context.WithTimeoutCause(t.ctx, timeout, fmt.Errorf("no stream after %s", timeout))
+	ctx, cancel := context.WithTimeoutCause(t.ctx, timeout, fmt.Errorf("opening a stream timed out after %s", timeout))
 	defer cancel()
 	addr, err := netip.ParseAddrPort(to.Addr)
 	if err != nil {
@@ -90,11 +89,11 @@ func (t *transport) DialAddressTimeout(to memberlist.Address, timeout time.Durat
 	if err != nil {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
 	}
-	return t.bound(conn, func() {}), nil
+	return t.closeOnShutdown(conn, func() {}), nil
 }
 
-// bound closes the connection when the transport is shut down, and calls release when it is closed.
-func (t *transport) bound(conn net.Conn, release func()) net.Conn {
+// closeOnShutdown wraps conn so that it closes when the transport shuts down. Closing the wrapper calls release.
+func (t *transport) closeOnShutdown(conn net.Conn, release func()) net.Conn {
 	stop := context.AfterFunc(t.ctx, func() { conn.Close() })
 	return &boundConn{Conn: conn, release: sync.OnceFunc(func() {
 		stop()
@@ -102,10 +101,10 @@ func (t *transport) bound(conn net.Conn, release func()) net.Conn {
 	})}
 }
 
-// StreamCh returns the streams that came in.
+// StreamCh returns the channel of incoming streams.
 func (t *transport) StreamCh() <-chan net.Conn { return t.streams }
 
-// Shutdown ends the readers and waits for them.
+// Shutdown stops the readers and waits for them to exit.
 func (t *transport) Shutdown() error {
 	t.cancel()
 	t.wg.Wait()
@@ -138,7 +137,7 @@ func (t *transport) acceptStreams(logger *slog.Logger) {
 		}
 		select {
 		case t.slots <- struct{}{}:
-			conn = t.bound(conn, func() { <-t.slots })
+			conn = t.closeOnShutdown(conn, func() { <-t.slots })
 		default:
 			conn.Close()
 			continue
@@ -151,12 +150,12 @@ func (t *transport) acceptStreams(logger *slog.Logger) {
 	}
 }
 
-// pause keeps a reader whose socket is in trouble from spinning.
+// pause logs a read error and sleeps briefly to avoid a busy loop.
 func (t *transport) pause(logger *slog.Logger, err error) {
 	if t.ctx.Err() != nil {
 		return
 	}
-	logger.Debug("mesh read", "err", err)
+	logger.Debug("failed to read from the mesh", "err", err)
 	timer := time.NewTimer(retryRead)
 	defer timer.Stop()
 	select {
@@ -165,7 +164,7 @@ func (t *transport) pause(logger *slog.Logger, err error) {
 	}
 }
 
-// boundConn gives back what it holds when it is closed.
+// boundConn is a connection that calls release when it is closed.
 type boundConn struct {
 	net.Conn
 	release func()

@@ -11,18 +11,17 @@ import (
 // buckets is the width of the hash tree. With 60,000 records a bucket has about 240.
 const buckets = 256
 
-// tree is the hash tree that two nodes compare: a root over 256 bucket digests, each over the
-// sorted identities of its records. It depends on the set alone, so it needs no counters that must
-// survive a crash, and notices records that a disk lost. The governing records have bucket 0 to
-// themselves, so that a node that fetches everything learns first who may write what.
-type tree struct {
+// merkleTree summarizes the record set for anti-entropy. The root covers 256 bucket digests, each computed from sorted
+// record IDs. It depends only on the set, so it needs no durable counters and detects records lost from disk. Bucket 0
+// is reserved for authorization records, so that a new node fetches permissions first.
+type merkleTree struct {
 	ids  [buckets][]perigee.Digest // sorted
 	sums [buckets]perigee.Digest
 	root perigee.Digest
 }
 
-func newTree() tree {
-	var t tree
+func newTree() merkleTree {
+	var t merkleTree
 	all := map[int]bool{}
 	for b := range buckets {
 		all[b] = true
@@ -32,14 +31,14 @@ func newTree() tree {
 }
 
 func bucketOf(e *entry) int {
-	if e.governs() {
+	if e.isAuthRecord() {
 		return 0
 	}
 	return 1 + int(binary.BigEndian.Uint16(e.id[:2]))%(buckets-1)
 }
 
-// insert adds identities and returns their buckets, which need a rehash.
-func (t *tree) insert(entries []*entry) map[int]bool {
+// insert adds record IDs and returns the buckets that need rehashing.
+func (t *merkleTree) insert(entries []*entry) map[int]bool {
 	touched := map[int]bool{}
 	var fresh [buckets][]perigee.Digest
 	for _, e := range entries {
@@ -54,7 +53,7 @@ func (t *tree) insert(entries []*entry) map[int]bool {
 	return touched
 }
 
-// mergeSorted adds the digests of one sorted list to another, from the end, so that few cost little.
+// mergeSorted merges one sorted list into another in place. It works backwards, so small additions are cheap.
 func mergeSorted(list, more []perigee.Digest) []perigee.Digest {
 	old := len(list)
 	list = append(list, more...)
@@ -69,8 +68,8 @@ func mergeSorted(list, more []perigee.Digest) []perigee.Digest {
 	return list
 }
 
-// remove takes an identity out and returns its bucket, which needs a rehash.
-func (t *tree) remove(e *entry) int {
+// remove deletes a record ID and returns the bucket that needs rehashing.
+func (t *merkleTree) remove(e *entry) int {
 	b := bucketOf(e)
 	if at, ok := slices.BinarySearchFunc(t.ids[b], e.id, compareDigests); ok {
 		t.ids[b] = slices.Delete(t.ids[b], at, at+1)
@@ -78,7 +77,7 @@ func (t *tree) remove(e *entry) int {
 	return b
 }
 
-func (t *tree) rehash(touched map[int]bool) {
+func (t *merkleTree) rehash(touched map[int]bool) {
 	for b := range touched {
 		t.sums[b] = digest.Sum(packDigests(t.ids[b]))
 	}
@@ -87,8 +86,8 @@ func (t *tree) rehash(touched map[int]bool) {
 	}
 }
 
-// packSums returns the bucket digests as one string of bytes.
-func (t *tree) packSums() []byte { return packDigests(t.sums[:]) }
+// packSums returns the concatenated bucket digests.
+func (t *merkleTree) packSums() []byte { return packDigests(t.sums[:]) }
 
 func packDigests(ds []perigee.Digest) []byte {
 	b := make([]byte, 0, len(ds)*len(perigee.Digest{}))
@@ -98,7 +97,7 @@ func packDigests(ds []perigee.Digest) []byte {
 	return b
 }
 
-// unpackDigests reads what packDigests wrote; ok is false when the length is no multiple of a digest's.
+// unpackDigests reverses packDigests. ok is false if the length is not a multiple of the digest size.
 func unpackDigests(b []byte) (ds []perigee.Digest, ok bool) {
 	const size = len(perigee.Digest{})
 	if len(b)%size != 0 {

@@ -14,10 +14,10 @@ func (g *Gossip) Verify(records ...[]byte) error {
 	return err
 }
 
-// Learn takes records that somebody shows, as it takes those of peers: what they say counts if their authors' keys do, whenever
-// they wrote it. It is safe for concurrent use.
+// Learn imports records as if a peer had pushed them. Unlike Submit, it accepts any record whose key was authorized at
+// the record's timestamp. It is safe for concurrent use.
 func (g *Gossip) Learn(ctx context.Context, records ...[]byte) error {
-	reply, err := ask(ctx, g, g.replies, func(number uint64) Event {
+	reply, err := stepAndWait(ctx, g, g.replies, func(number uint64) Event {
 		return Asked{Number: number, Message: NewPush(records, nil, ReachOne)}
 	})
 	return cmp.Or(err, reply.Err)

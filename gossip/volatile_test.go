@@ -62,7 +62,7 @@ func TestRowChecks(t *testing.T) {
 		kept bool
 		text string // what the error says; "" = none
 	}{
-		{"garbage", []byte{1, 2, 3}, false, "decode row"},
+		{"garbage", []byte{1, 2, 3}, false, "decode node status"},
 		{"too large", big, false, "limit"},
 		{"good", good, true, ""},
 		{"the same again", good, false, ""},
@@ -76,17 +76,17 @@ func TestRowChecks(t *testing.T) {
 			b, err := record.SignRow(key("ams-1"), w.chain(perigee.NodeClaims{ID: "ams-1", Region: "ams"}), perigee.Row{Node: "new-1", Addr: addrOf("new-1")})
 			w.must(err)
 			return b
-		}(), false, "signed by node ams-1"},
+		}(), false, "signed by a different node, ams-1"},
 		{"another cluster", other.row(perigee.NodeClaims{ID: "new-1", Region: "ams"}, "new-1", same), false, "certificate"},
 		{"revoked", w.row(perigee.NodeClaims{ID: "revoked-1", Region: "ams"}, "revoked-1", same), false, "revoked"},
 		{"bound to another key", w.row(perigee.NodeClaims{ID: "bound-1", Region: "ams"}, "thief", same), false, "belongs to another key"},
 		{"bound to its key", w.row(perigee.NodeClaims{ID: "bound-1", Region: "ams"}, "bound-1", same), true, ""},
 		{"no address", w.row(perigee.NodeClaims{ID: "x-1", Region: "ams"}, "x-1", func(r *perigee.Row) { r.Addr = netip.AddrPort{} }), false, "address"},
 		{"an address with a zone", w.row(perigee.NodeClaims{ID: "x-1", Region: "ams"}, "x-1", func(r *perigee.Row) { r.Addr = netip.MustParseAddrPort("[fe80::1%eth0]:1") }), false, "address"},
-		{"a long text", w.row(perigee.NodeClaims{ID: "x-1", Region: "ams"}, "x-1", func(r *perigee.Row) { r.Version = strings.Repeat("x", 300) }), false, "text"},
+		{"a long text", w.row(perigee.NodeClaims{ID: "x-1", Region: "ams"}, "x-1", func(r *perigee.Row) { r.Version = strings.Repeat("x", 300) }), false, "longer than 256 bytes"},
 		{"warmer than warm", w.row(perigee.NodeClaims{ID: "x-1", Region: "ams"}, "x-1", func(r *perigee.Row) {
 			r.Revisions = map[perigee.RevisionID]perigee.Warmth{"a": 9}
-		}), false, "in state 9"},
+		}), false, "load state 9"},
 		{"this node's name, another key", w.row(perigee.NodeClaims{ID: "fra-1", Region: "fra"}, "thief", seq(1<<60, 0)), false, "another key"},
 	}
 	for _, tt := range tests {
@@ -139,7 +139,7 @@ func TestRowChecks(t *testing.T) {
 		if _, kept, err := n.takeRow(raw, time.Now()); kept || err != nil {
 			t.Errorf("kept %v, %v", kept, err)
 		}
-		if _, row, _, err := n.own.sign(time.Now()); err != nil || !markOf(&row).newer(mark{Incarnation: before.Incarnation + 1000, Seq: 7}) {
+		if _, row, _, err := n.own.sign(time.Now()); err != nil || !versionOf(&row).newer(statusVersion{Incarnation: before.Incarnation + 1000, Seq: 7}) {
 			t.Errorf("the next own row is %d/%d, %v", row.Incarnation, row.Seq, err)
 		}
 	})
@@ -167,26 +167,26 @@ func TestGoneRow(t *testing.T) {
 	}
 	start := time.Now()
 	n.core.rows.sweep(start, dead)
-	if states, _, dropped := n.core.rows.sweep(start.Add(shownDead), dead); len(dropped) > 0 || states["syd-1"] != perigee.NodeDead {
+	if states, _, dropped := n.core.rows.sweep(start.Add(deadNodeRetention), dead); len(dropped) > 0 || states["syd-1"] != perigee.NodeDead {
 		t.Fatalf("dropped %v too early", dropped)
 	}
-	if _, _, dropped := n.core.rows.sweep(start.Add(shownDead+time.Second), dead); !slices.Equal(dropped, []perigee.NodeID{"syd-1"}) {
+	if _, _, dropped := n.core.rows.sweep(start.Add(deadNodeRetention+time.Second), dead); !slices.Equal(dropped, []perigee.NodeID{"syd-1"}) {
 		t.Fatalf("dropped %v", dropped)
 	}
 	if offer(raw) {
 		t.Error("a peer brought the row back")
 	}
-	old, newer := mark{Node: "syd-1", Incarnation: 5, Seq: 1}, mark{Node: "syd-1", Incarnation: 6}
-	if want := n.core.rows.lacks([]mark{old}, start); len(want) != 0 {
+	old, newer := statusVersion{Node: "syd-1", Incarnation: 5, Seq: 1}, statusVersion{Node: "syd-1", Incarnation: 6}
+	if want := n.core.rows.neededFrom([]statusVersion{old}, start); len(want) != 0 {
 		t.Errorf("wants the row of %v, which it dropped", want)
 	}
-	if want := n.core.rows.lacks([]mark{newer}, start); len(want) != 1 {
+	if want := n.core.rows.neededFrom([]statusVersion{newer}, start); len(want) != 1 {
 		t.Error("does not want a newer row")
 	}
 	if !offer(w.row(syd, "syd-1", func(r *perigee.Row) { r.Seq++ })) {
 		t.Error("a newer row was not kept")
 	}
-	n.core.rows.sweep(start.Add(shownDead+remembered+time.Minute), dead)
+	n.core.rows.sweep(start.Add(deadNodeRetention+tombstoneTTL+time.Minute), dead)
 	if len(n.core.rows.gone) != 0 {
 		t.Error("the mark of a dropped row is kept for ever")
 	}
@@ -195,10 +195,10 @@ func TestGoneRow(t *testing.T) {
 func TestLiveness(t *testing.T) {
 	now := time.Now()
 	ago := func(d time.Duration) time.Time { return now.Add(-d) }
-	const b, hold = baseBeat, 500 * time.Millisecond
+	const b, hold = minHeartbeat, 500 * time.Millisecond
 	live := rowState{expires: now.Add(time.Hour), row: perigee.Row{Seq: 3}}
 	left, expired, beating, stale := live, live, live, live
-	left.row.Seq = lastWord
+	left.row.Seq = finalSeq
 	expired.expires = ago(time.Second)
 	beating.advanced, stale.advanced = ago(time.Second), ago(time.Minute)
 	tests := []struct {
@@ -276,13 +276,13 @@ func TestOutbox(t *testing.T) {
 	w := newWorld(t)
 	c := w.node("fra-1", "fra").core
 	now := time.Now()
-	var asks []*pushAsk
+	var asks []*pushRequest
 	var fail error
 	// settle lets a second pass in which each message is answered after 100 ms.
 	settle := func() {
 		for end := now.Add(time.Second); now.Before(end); now = now.Add(5 * time.Millisecond) {
 			for _, call := range c.Step(now, Tick{}).Calls {
-				ask, ok := call.Message.(*pushAsk)
+				ask, ok := call.Message.(*pushRequest)
 				if !ok {
 					c.Step(now, Failed{call.Number, errors.New("not in this test")})
 					continue
@@ -296,13 +296,13 @@ func TestOutbox(t *testing.T) {
 				if fail != nil {
 					c.Step(now, Failed{call.Number, fail})
 				} else {
-					c.Step(now, Answered{call.Number, &pushTell{Held: packDigests(held)}})
+					c.Step(now, Answered{call.Number, &pushResponse{Held: packDigests(held)}})
 				}
 			}
 		}
 	}
-	var answers []pushed
-	answer := func(_ time.Time, a pushed) { answers = append(answers, a) }
+	var answers []pushResult
+	answer := func(_ time.Time, a pushResult) { answers = append(answers, a) }
 	c.push(now, Peer{ID: "a"}, nil, nil, ReachOne, answer)
 	if len(answers) != 1 || answers[0].err == nil {
 		t.Error("a push before the start is answered without an error")
@@ -465,7 +465,7 @@ func TestMemberDelegate(t *testing.T) {
 	for range 100 {
 		d.NotifyConflict(&memberlist.Node{Name: "fra-1"}, &memberlist.Node{Name: "fra-1", Port: 1})
 	}
-	if n := strings.Count(logged.String(), "two members have one name"); n != 1 {
+	if n := strings.Count(logged.String(), "two nodes are using the same name"); n != 1 {
 		t.Errorf("a hundred conflicts are logged %d times", n)
 	}
 	for name, ok := range map[string]bool{"fra-1": true, "new-1": true, "": false, "Bad Name": false, "gone-1": false, "old-1": false, "old-self": true} {
@@ -482,7 +482,7 @@ func TestMemberDelegate(t *testing.T) {
 	}
 	table := memberTable{byID: map[perigee.NodeID]*member{}, changed: func(bool) {}}
 	for i := range maxNodes + 10 {
-		table.heard(perigee.NodeID(fmt.Sprintf("n%d", i)), time.Now())
+		table.recordContact(perigee.NodeID(fmt.Sprintf("n%d", i)), time.Now())
 	}
 	if len(table.byID) != maxNodes {
 		t.Errorf("%d members remembered, want %d", len(table.byID), maxNodes)
@@ -494,13 +494,13 @@ func TestLateSilence(t *testing.T) {
 	changes := 0
 	table := memberTable{byID: map[perigee.NodeID]*member{}, changed: func(bool) { changes++ }}
 	began := time.Now()
-	table.heard("a", began.Add(time.Second))
+	table.recordContact("a", began.Add(time.Second))
 	before := changes
-	table.silent("a", began)
+	table.recordFailure("a", began)
 	if table.get("a").failed || changes != before {
 		t.Error("a call that began before the node was heard makes it silent")
 	}
-	table.silent("a", began.Add(2*time.Second))
+	table.recordFailure("a", began.Add(2*time.Second))
 	if !table.get("a").failed || changes != before+1 {
 		t.Error("a call that began after the node was heard does not make it silent")
 	}

@@ -5,13 +5,13 @@ import (
 	"sync"
 )
 
-// watchers are the channels that hear of each new View.
+// watchers holds the channels that are notified of View updates.
 type watchers struct {
 	mu  sync.Mutex // guards set; channels are sent to and closed only under it
 	set map[chan struct{}]bool
 }
 
-// watch returns a channel with room for one signal. It is closed here, when ctx ends.
+// watch returns a channel with capacity 1, which is closed when ctx is done.
 func (w *watchers) watch(ctx context.Context) <-chan struct{} {
 	ch := make(chan struct{}, 1)
 	w.mu.Lock()
@@ -35,7 +35,7 @@ func (w *watchers) signal() {
 	for ch := range w.set {
 		select {
 		case ch <- struct{}{}:
-		default: // one is pending already
+		default: // a signal is already pending
 		}
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// The paths of the control protocol. Each takes a POST with one message and answers with one.
+// Paths of the control protocol. Each accepts a POST with one message and responds with one message.
 const (
 	pathSync = "/gossip/sync"
 	pathRows = "/gossip/rows"
@@ -19,153 +19,154 @@ const (
 
 const (
 	wireVersion = 2
-	// maxMessage bounds any message in either direction; batches are cut at maxBatch, so that one
-	// more record or row still fits.
+	// maxMessage limits the size of requests and responses. Batches stop at maxBatch, which leaves room for one more
+	// record or status.
 	maxMessage = 8 << 20
 	maxBatch   = 4 << 20
-	maxItems   = 1024      // records of one message, and rows
-	maxIDs     = 64 << 10  // identities in one answer: 2 MiB
-	maxNodes   = 4096      // members that a cluster may have
-	maxRowSize = 256 << 10 // bytes of a node's row: MaxRevisions and all else that it may say
+	maxItems   = 1024      // maximum records, and statuses, per message
+	maxIDs     = 64 << 10  // maximum record IDs per response (2 MiB)
+	maxNodes   = 4096      // maximum cluster size
+	maxRowSize = 256 << 10 // size limit of a node status, enough for MaxRevisions and all other fields
 
-	// MaxRevisions is how many revisions a row has room for, beside the most that it says of anything else.
+	// MaxRevisions is the number of revisions that fit in a node status when all other fields are at their limits.
 	MaxRevisions = 14_000
 )
 
-// mark says how far a node's row is known.
-type mark struct {
+// statusVersion identifies one version of a node's status.
+type statusVersion struct {
 	_           struct{} `cbor:",toarray"`
 	Node        perigee.NodeID
 	Incarnation uint64
 	Seq         uint64
 }
 
-func markOf(r *perigee.Row) mark { return mark{Node: r.Node, Incarnation: r.Incarnation, Seq: r.Seq} }
+func versionOf(r *perigee.Row) statusVersion {
+	return statusVersion{Node: r.Node, Incarnation: r.Incarnation, Seq: r.Seq}
+}
 
-// newer reports whether m is about a later row than old.
-func (m mark) newer(old mark) bool {
+// newer reports whether m is a later version than old.
+func (m statusVersion) newer(old statusVersion) bool {
 	return m.Incarnation > old.Incarnation || m.Incarnation == old.Incarnation && m.Seq > old.Seq
 }
 
-// syncAsk opens an exchange: what I have.
-type syncAsk struct {
+// syncRequest starts anti-entropy with digests of the sender's state.
+type syncRequest struct {
 	Version uint8          `json:"v"`
 	Root    perigee.Digest `json:"root"`
-	Rows    perigee.Digest `json:"rows"` // the digest of the marks of all rows
+	Rows    perigee.Digest `json:"rows"` // digest of all status versions
 }
 
-// syncTell answers: what I have that differs.
-type syncTell struct {
-	Version uint8          `json:"v"`
-	Node    perigee.NodeID `json:"node"`
-	Now     int64          `json:"now"` // Unix milliseconds
-	Root    perigee.Digest `json:"root"`
-	Sums    []byte         `json:"sums,omitempty"`  // the 256 bucket digests, when the roots differ
-	Marks   []mark         `json:"marks,omitempty"` // the marks of all rows, when their digests differ
+// syncResponse details the parts of the responder's state whose digests differ.
+type syncResponse struct {
+	Version uint8           `json:"v"`
+	Node    perigee.NodeID  `json:"node"`
+	Now     int64           `json:"now"` // Unix milliseconds
+	Root    perigee.Digest  `json:"root"`
+	Sums    []byte          `json:"sums,omitempty"`  // the 256 bucket digests, when the roots differ
+	Marks   []statusVersion `json:"marks,omitempty"` // all status versions, when their digests differ
 }
 
-// rowsAsk brings rows and asks for those of some nodes.
-type rowsAsk struct {
+// statusRequest delivers node statuses and requests those of the listed nodes.
+type statusRequest struct {
 	Version uint8            `json:"v"`
 	Nodes   []perigee.NodeID `json:"nodes,omitempty"`
 	Rows    [][]byte         `json:"rows,omitempty"`
 }
 
-// rowsTell has some of the rows asked for; the next comparison brings the others.
-type rowsTell struct {
+// statusResponse contains the requested statuses that fit. The next sync fetches the rest.
+type statusResponse struct {
 	Rows [][]byte `json:"rows"`
 }
 
-// idsAsk asks for the identities of the records in some buckets.
-type idsAsk struct {
+// idsRequest requests the record IDs in the given Merkle buckets.
+type idsRequest struct {
 	Version uint8  `json:"v"`
-	Buckets []byte `json:"buckets"`         // their numbers
-	After   []byte `json:"after,omitempty"` // in the first bucket, only identities after this one are asked for
+	Buckets []byte `json:"buckets"`         // bucket numbers
+	After   []byte `json:"after,omitempty"` // pagination cursor for the first bucket
 }
 
-// idsTell has one string of identities per bucket asked for, in that order. It may be shorter than
-// the question, when the rest would not fit. One of maxIDs identities may have more after them.
-type idsTell struct {
+// idsResponse contains the concatenated IDs of each requested bucket, in order. Trailing buckets are omitted if they do
+// not fit. A bucket with maxIDs entries may have further pages.
+type idsResponse struct {
 	IDs [][]byte `json:"ids"`
 }
 
-// getAsk asks for records.
-type getAsk struct {
+// getRequest requests records by ID.
+type getRequest struct {
 	Version uint8  `json:"v"`
 	IDs     []byte `json:"ids"`
 }
 
-// getTell has some of the records asked for; those that did not fit are asked for again.
-type getTell struct {
+// getResponse contains the requested records that fit. The caller requests the rest again.
+type getResponse struct {
 	Records [][]byte `json:"records"`
 }
 
-// pushAsk brings records and rows.
-type pushAsk struct {
+// pushRequest delivers records and node statuses.
+type pushRequest struct {
 	Version uint8    `json:"v"`
 	Records [][]byte `json:"records,omitempty"`
 	Rows    [][]byte `json:"rows,omitempty"`
-	Reach   Reach    `json:"reach,omitempty"` // how far to pass on what is new to you
+	Reach   Reach    `json:"reach,omitempty"` // how far the receiver should forward new data
 }
 
-// pushTell says which of the records are on the receiver's disk now.
-type pushTell struct {
+// pushResponse lists the pushed records that are now on the receiver's disk.
+type pushResponse struct {
 	Held []byte `json:"held"`
 }
 
-// Message is one of the types above.
+// Message is a request or response of the gossip protocol.
 type Message interface {
 	check() error
 }
 
-// pathOf returns where a question is posted.
+// pathOf returns the URL path for a request.
 func pathOf(ask Message) string {
 	switch ask.(type) {
-	case *syncAsk:
+	case *syncRequest:
 		return pathSync
-	case *rowsAsk:
+	case *statusRequest:
 		return pathRows
-	case *idsAsk:
+	case *idsRequest:
 		return pathIDs
-	case *getAsk:
+	case *getRequest:
 		return pathGet
 	}
 	return pathPush
 }
 
-// newAsk and newTell return empty messages of the type that a path takes and answers with; nil when
-// there is no such path.
-func newAsk(path string) Message {
+// newRequest returns an empty request of the type that path accepts, or nil if the path is unknown.
+func newRequest(path string) Message {
 	switch path {
 	case pathSync:
-		return &syncAsk{}
+		return &syncRequest{}
 	case pathRows:
-		return &rowsAsk{}
+		return &statusRequest{}
 	case pathIDs:
-		return &idsAsk{}
+		return &idsRequest{}
 	case pathGet:
-		return &getAsk{}
+		return &getRequest{}
 	case pathPush:
-		return &pushAsk{}
+		return &pushRequest{}
 	}
 	return nil
 }
 
-func newTell(path string) Message {
+func newResponse(path string) Message {
 	switch path {
 	case pathSync:
-		return &syncTell{}
+		return &syncResponse{}
 	case pathRows:
-		return &rowsTell{}
+		return &statusResponse{}
 	case pathIDs:
-		return &idsTell{}
+		return &idsResponse{}
 	case pathGet:
-		return &getTell{}
+		return &getResponse{}
 	}
-	return &pushTell{}
+	return &pushResponse{}
 }
 
-// Size returns the length of a message on the wire, in bytes, without what carries it.
+// Size returns the encoded size of a message in bytes, excluding transport overhead.
 func Size(m Message) int {
 	b, _ := encode(m)
 	return len(b)
@@ -205,47 +206,47 @@ func checkVersion(v uint8) error {
 	return nil
 }
 
-func (m *syncAsk) check() error { return checkVersion(m.Version) }
+func (m *syncRequest) check() error { return checkVersion(m.Version) }
 
-func (m *syncTell) check() error {
+func (m *syncResponse) check() error {
 	if len(m.Marks) > maxNodes {
 		return errTooMany
 	}
 	if n := len(m.Sums); n != 0 && n != buckets*len(perigee.Digest{}) {
-		return fmt.Errorf("%d bytes of bucket digests", n)
+		return fmt.Errorf("invalid bucket digest list of %d bytes", n)
 	}
 	return checkVersion(m.Version)
 }
 
-func (m *rowsAsk) check() error {
+func (m *statusRequest) check() error {
 	if len(m.Nodes) > maxNodes || len(m.Rows) > maxItems {
 		return errTooMany
 	}
 	return checkVersion(m.Version)
 }
 
-func (m *rowsTell) check() error {
+func (m *statusResponse) check() error {
 	if len(m.Rows) > maxItems {
 		return errTooMany
 	}
 	return nil
 }
 
-func (m *idsAsk) check() error {
+func (m *idsRequest) check() error {
 	if len(m.Buckets) > buckets {
 		return errTooMany
 	}
 	return checkVersion(m.Version)
 }
 
-func (m *idsTell) check() error {
+func (m *idsResponse) check() error {
 	if len(m.IDs) > buckets {
 		return errTooMany
 	}
 	total := 0
 	for _, b := range m.IDs {
 		if len(b)%len(perigee.Digest{}) != 0 {
-			return fmt.Errorf("identities of %d bytes", len(b))
+			return fmt.Errorf("invalid record ID list of %d bytes", len(b))
 		}
 		total += len(b) / len(perigee.Digest{})
 	}
@@ -255,9 +256,9 @@ func (m *idsTell) check() error {
 	return nil
 }
 
-func (m *getAsk) check() error {
+func (m *getRequest) check() error {
 	if len(m.IDs)%len(perigee.Digest{}) != 0 {
-		return fmt.Errorf("identities of %d bytes", len(m.IDs))
+		return fmt.Errorf("invalid record ID list of %d bytes", len(m.IDs))
 	}
 	if len(m.IDs)/len(perigee.Digest{}) > maxItems {
 		return errTooMany
@@ -265,31 +266,31 @@ func (m *getAsk) check() error {
 	return checkVersion(m.Version)
 }
 
-func (m *getTell) check() error {
+func (m *getResponse) check() error {
 	if len(m.Records) > maxItems {
 		return errTooMany
 	}
 	return nil
 }
 
-func (m *pushAsk) check() error {
+func (m *pushRequest) check() error {
 	if len(m.Records) > maxItems || len(m.Rows) > maxItems {
 		return errTooMany
 	}
 	if m.Reach > ReachAll {
-		return fmt.Errorf("reach %d", m.Reach)
+		return fmt.Errorf("invalid forwarding scope %d", m.Reach)
 	}
 	return checkVersion(m.Version)
 }
 
-func (m *pushTell) check() error {
+func (m *pushResponse) check() error {
 	if len(m.Held)%len(perigee.Digest{}) != 0 || len(m.Held)/len(perigee.Digest{}) > maxItems {
 		return errTooMany
 	}
 	return nil
 }
 
-// NewPush returns the message that brings records and rows.
+// NewPush returns a push request for the given records and node statuses.
 func NewPush(records, rows [][]byte, reach Reach) Message {
-	return &pushAsk{Version: wireVersion, Records: records, Rows: rows, Reach: reach}
+	return &pushRequest{Version: wireVersion, Records: records, Rows: rows, Reach: reach}
 }

@@ -190,7 +190,7 @@ func (w *world) parser() *parser {
 // geneses returns the genesis records, the present one last.
 func (w *world) geneses() []*entry {
 	w.t.Helper()
-	entries, err := w.parser().geneses()
+	entries, err := w.parser().genesisEntries()
 	w.must(err)
 	return entries
 }

@@ -6,12 +6,11 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// A node starts by reading again what it has read and checked before: in some years a hundred thousand tokens and
-// their redemptions, and the pointers that removed functions. This file reads those in a tenth of the time and without copies. It knows the plain cases, and
-// leaves all others to the general decoder, whose answers are the same (see TestAgain).
+// At startup a node decodes records that it has already validated. After a few years these can include a hundred
+// thousand tokens, redemptions and function removals. The zero-copy decoder in this file reads them ten times faster.
+// It handles the common cases and falls back to the general decoder for the rest. TestAgain checks that both agree.
 
-// cursor reads deterministic CBOR from the front of b. After the first thing that is not as expected, bad is set and
-// what it returns means nothing.
+// cursor reads deterministic CBOR from b. On unexpected input it sets bad, after which all results are meaningless.
 type cursor struct {
 	b   []byte
 	bad bool
@@ -26,7 +25,7 @@ const (
 	cborMap   = 5
 )
 
-// head reads the start of an item of a major type, and returns its value or length.
+// head reads the header of an item of the given major type and returns its value or length.
 func (c *cursor) head(major byte) (n uint64) {
 	if c.bad || len(c.b) == 0 || c.b[0]>>5 != major {
 		c.bad = true
@@ -49,7 +48,7 @@ func (c *cursor) head(major byte) (n uint64) {
 	return n
 }
 
-// string reads a string of bytes or of text, as a part of b.
+// string reads a byte or text string. The result aliases the input.
 func (c *cursor) string(major byte) []byte {
 	n := c.head(major)
 	if n > uint64(len(c.b)) {
@@ -73,8 +72,8 @@ func (c *cursor) digest() (d perigee.Digest) {
 	return d
 }
 
-// list reads an array of at most as many items as such records have.
-func list[T any](c *cursor, item func() T) []T {
+// readList reads an array of at most maxParents items.
+func readList[T any](c *cursor, item func() T) []T {
 	n := c.head(cborArray)
 	if n > maxParents {
 		c.bad = true
@@ -89,15 +88,15 @@ func list[T any](c *cursor, item func() T) []T {
 	return out
 }
 
-// fields reads a map: field reads the value of a key.
+// fields reads a map, calling field to consume the value of each key.
 func (c *cursor) fields(field func(key []byte)) {
 	for n := c.head(cborMap); n > 0 && !c.bad; n-- {
 		field(c.string(cborText))
 	}
 }
 
-// plain reads the envelope of a token, a redemption, a revision or a pointer; nil = it is something else.
-func plain(b []byte) *Record {
+// fastDecode decodes the envelope of a token, redemption, revision or pointer. It returns nil for anything else.
+func fastDecode(b []byte) *Record {
 	c := &cursor{b: b}
 	if c.head(cborArray) != 9 || c.head(cborUint) != Version {
 		return nil
@@ -118,7 +117,7 @@ func plain(b []byte) *Record {
 		return nil
 	}
 	r.Key, r.HLC = perigee.KeyID(c.text()), HLC(c.head(cborUint))
-	r.Parents = list(c, c.digest)
+	r.Parents = readList(c, c.digest)
 	r.Payload, r.Signature = c.bytes(), c.bytes()
 	if c.bad || len(c.b) > 0 || uint64(r.Epoch) != epoch || len(r.Signature) != ed25519.SignatureSize {
 		return nil
@@ -126,8 +125,8 @@ func plain(b []byte) *Record {
 	return r
 }
 
-// OpenAgain is Open for a record of DecodeAgain. The payload keeps the record's bytes.
-func (r *Record) OpenAgain() (Payload, error) {
+// OpenTrusted is a faster Open for a record returned by DecodeTrusted. The payload aliases the record's bytes.
+func (r *Record) OpenTrusted() (Payload, error) {
 	c := &cursor{b: r.Payload}
 	var p Payload
 	switch r.Kind {
@@ -172,11 +171,11 @@ func (c *cursor) scope(s *Scope) {
 	c.fields(func(key []byte) {
 		switch string(key) {
 		case "functions":
-			s.Functions = list(c, c.text)
+			s.Functions = readList(c, c.text)
 		case "hosts":
-			s.Hosts = list(c, c.text)
+			s.Hosts = readList(c, c.text)
 		case "placements":
-			s.Placements = list(c, c.text)
+			s.Placements = readList(c, c.text)
 		default:
 			c.bad = true
 		}
@@ -196,7 +195,7 @@ func (c *cursor) redeem() *Redeem {
 		case "proof":
 			r.Proof = c.bytes()
 		case "chain":
-			r.Chain = list(c, c.bytes)
+			r.Chain = readList(c, c.bytes)
 		default:
 			c.bad = true
 		}
@@ -215,7 +214,7 @@ func (c *cursor) pointer() *Pointer {
 		case "rollout":
 			p.Rollout = c.text()
 		case "past":
-			p.Past = list(c, c.digest)
+			p.Past = readList(c, c.digest)
 		default:
 			c.bad = true
 		}

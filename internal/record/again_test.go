@@ -32,7 +32,7 @@ func TestAgain(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, err := DecodeAgain(b)
+		got, err := DecodeTrusted(b)
 		if err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: decoded again\n%+v, %v\nwant\n%+v", name, got, err, want)
 			continue
@@ -41,15 +41,15 @@ func TestAgain(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if body, err := got.OpenAgain(); err != nil || !reflect.DeepEqual(body, wantBody) {
+		if body, err := got.OpenTrusted(); err != nil || !reflect.DeepEqual(body, wantBody) {
 			t.Errorf("%s: opened again\n%+v, %v\nwant\n%+v", name, body, err, wantBody)
 		}
 		for i := range b {
 			changed := append([]byte{}, b...)
 			changed[i] ^= 0x1f
 			for _, bad := range [][]byte{b[:i], changed} {
-				if r, err := DecodeAgain(bad); err == nil {
-					_, _ = r.OpenAgain()
+				if r, err := DecodeTrusted(bad); err == nil {
+					_, _ = r.OpenTrusted()
 				}
 			}
 		}

@@ -9,18 +9,17 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Epoch is the life of a cluster from its making, or from a restore of a backup, until the next restore.
+// Epoch is the period from a cluster's creation or restore until its next restore.
 type Epoch struct {
-	Number  uint32         // from 1; records carry it
-	ID      perigee.Digest // identity of the genesis record that began it
-	Raw     []byte         // the record itself
+	Number  uint32         // starts at 1 and appears in every record
+	ID      perigee.Digest // ID of the epoch's genesis record
+	Raw     []byte         // the encoded genesis record
 	Genesis *Genesis
-	End     HLC // the last stamp that a record of this epoch may have
+	End     HLC // the latest valid timestamp for records of this epoch
 }
 
-// OpenGenesis decodes a genesis record and checks that the key which it names signed it. It returns the
-// epoch that the record began, after all those before it. The record is trusted for what it says: who gave
-// it, or that its identity is the one expected, is for the caller to know.
+// OpenGenesis decodes a genesis record, verifies its self-signature and returns all epochs, oldest first. The caller
+// must establish that the record is trustworthy, for example by comparing its ID with an expected one.
 func OpenGenesis(encoded []byte) ([]Epoch, error) {
 	var epochs []Epoch
 	for raw, end := encoded, HLC(math.MaxUint64); raw != nil; {
@@ -40,7 +39,7 @@ func OpenGenesis(encoded []byte) ([]Epoch, error) {
 	return epochs, nil
 }
 
-// openEpoch reads one genesis record, of an epoch in which nothing is stamped later than end.
+// openEpoch decodes and verifies the genesis record of an epoch whose last valid timestamp is end.
 func openEpoch(raw []byte, end HLC) (e Epoch, err error) {
 	r, err := Decode(raw)
 	if err != nil {
@@ -53,11 +52,11 @@ func openEpoch(raw []byte, end HLC) (e Epoch, err error) {
 	g, ok := p.(*Genesis)
 	switch {
 	case !ok:
-		return e, fmt.Errorf("it is a %s record", r.Kind)
+		return e, fmt.Errorf("expected a genesis record, got a %s record", r.Kind)
 	case r.Cluster != g.Cluster:
-		return e, errors.New("it names two clusters")
+		return e, errors.New("the envelope and the payload have different cluster IDs")
 	case (g.Before == nil) != (g.Until == 0) || g.Until >= r.HLC || r.HLC > end:
-		return e, errors.New("its epoch and the one before overlap")
+		return e, errors.New("its epoch overlaps the previous epoch")
 	}
 	if err := r.Verify(g.Operator); err != nil {
 		return e, err

@@ -6,11 +6,11 @@ import "time"
 // of Unix milliseconds, then 16 bits that count events within one millisecond.
 type HLC uint64
 
-// HLCAt returns the first reading of the millisecond of t.
+// HLCAt returns the first timestamp in t's millisecond.
 func HLCAt(t time.Time) HLC { return HLC(t.UnixMilli()) << 16 }
 
-// Time returns the physical part.
+// Time returns the wall-clock component.
 func (h HLC) Time() time.Time { return time.UnixMilli(int64(h >> 16)) }
 
-// Next returns the smallest reading after h that is not before now.
+// Next returns the smallest timestamp that is after h and not before now.
 func (h HLC) Next(now time.Time) HLC { return max(h+1, HLCAt(now)) }

@@ -11,7 +11,7 @@ import (
 // Kind names the type of a payload.
 type Kind string
 
-// The kinds. Who may write each is decided by package gossip and listed in docs/security.md.
+// Record kinds. Package gossip enforces who may write each; see docs/security.md.
 const (
 	KindGenesis  Kind = "genesis"
 	KindToken    Kind = "token"
@@ -26,7 +26,7 @@ const (
 	KindHome     Kind = "home"
 )
 
-// Payload is one of the types below.
+// Payload is the content of a record. Each Kind has one payload type.
 type Payload interface{ kind() Kind }
 
 func (k Kind) zero() Payload {
@@ -57,22 +57,22 @@ func (k Kind) zero() Payload {
 	return nil
 }
 
-// Genesis is the first record of a cluster, or of one that was restored, and its root of trust. Tokens carry
-// its digest, so a joining node or person knows that it reached the right cluster.
+// Genesis is the first record of a new or restored cluster, and its root of trust. Tokens contain its digest, so that a
+// joining node or user can authenticate the cluster.
 type Genesis struct {
 	Cluster  perigee.ClusterID `json:"cluster"`
 	Domain   string            `json:"domain"`
-	Operator ed25519.PublicKey `json:"operator"` // the key that signs this record and all operator records
+	Operator ed25519.PublicKey `json:"operator"` // the initial operator key, which signs this record
 	Root     []byte            `json:"root"`     // DER of the CA certificate that node certificates chain to
 	WebRoot  []byte            `json:"web_root"` // DER of the CA certificate for hosts without a public name
 
-	// Of a cluster that was restored from a backup: the genesis record of the epoch before, and the last
-	// stamp of the backup's records. What the epoch before wrote later is void.
+	// Before and Until are set after a restore. Before is the previous epoch's genesis record, and Until is the latest
+	// timestamp in the backup. Later records of the previous epoch are invalid.
 	Before []byte `json:"before,omitempty"`
 	Until  HLC    `json:"until,omitempty"`
 }
 
-// TokenKind says what a token makes of its bearer.
+// TokenKind is the role that a token grants.
 type TokenKind string
 
 // The kinds of token.
@@ -82,12 +82,12 @@ const (
 	TokenOperator TokenKind = "operator"
 )
 
-// Token is the public half of a token, signed by an operator key. The secret half, an Ed25519
-// seed, is only in the line that the operator hands over.
+// Token is the public part of a token, signed by an operator. The secret part, an Ed25519 seed, exists only in the
+// token string that the operator hands out.
 type Token struct {
 	Kind    TokenKind         `json:"kind"`
 	Public  ed25519.PublicKey `json:"public"`
-	Signer  perigee.NodeID    `json:"signer"`  // the node that redeems it, once
+	Signer  perigee.NodeID    `json:"signer"`  // the only node that may redeem the token
 	Expires int64             `json:"expires"` // Unix seconds
 	Region  perigee.Region    `json:"region,omitempty"`
 	Zone    string            `json:"zone,omitempty"`
@@ -96,16 +96,15 @@ type Token struct {
 	Scope   Scope             `json:"scope"`
 }
 
-// ExpiresAt returns the end of the token's life.
+// ExpiresAt returns the token's expiry time.
 func (t *Token) ExpiresAt() time.Time { return time.Unix(t.Expires, 0) }
 
-// Scope bounds what a deploy key may touch. The patterns are those of path.Match; an empty list
-// allows everything.
+// Scope restricts a deploy key. Patterns use path.Match syntax, and an empty list allows everything.
 type Scope struct {
 	Functions  []string `json:"functions,omitempty"`
 	Hosts      []string `json:"hosts,omitempty"`
-	Placements []string `json:"placements,omitempty"` // places, as a manifest writes them
-	// PlacementOnly says that the key changes where functions run, and neither their code nor their secrets.
+	Placements []string `json:"placements,omitempty"` // locations in manifest syntax
+	// PlacementOnly lets the key change where functions run, but not their code or secrets.
 	PlacementOnly bool `json:"placement_only,omitempty"`
 	// Accounts lists the billing accounts that the key's functions must use. See AllowsAccount for an empty list.
 	Accounts []string `json:"accounts,omitempty"`
@@ -130,9 +129,8 @@ func (s Scope) AllowsBudget(account, function string) bool {
 	return s.AllowsFunction(function) || len(s.Accounts) > 0 && matchAny(s.Accounts, account)
 }
 
-// AllowsPlacement reports whether the scope covers where a policy lets a function run: all entries of
-// its residency, or all of its pin, are among the places. It compares names, so that the answer does
-// not change with the catalogue of regions.
+// AllowsPlacement reports whether the scope matches every entry of the policy's residency, or every entry of its pin.
+// It compares names only, so the result does not depend on the region catalogue.
 func (s Scope) AllowsPlacement(p *perigee.Policy) bool {
 	within := func(list []string) bool {
 		for _, place := range list {
@@ -160,24 +158,24 @@ func matchAny(patterns []string, s string) bool {
 	return len(patterns) == 0
 }
 
-// Redeem binds a token to the one key that used it. A signer node writes it; the bearer's proof
-// inside shows that the signer did not choose the key itself.
+// Redeem binds a token to the key that used it. A signer node writes the record. The bearer's proof shows that the
+// signer did not substitute a key of its own.
 type Redeem struct {
-	Token  perigee.KeyID     `json:"token"`          // KeyIDOf the token's public key
-	Public ed25519.PublicKey `json:"public"`         // the new node's or person's key
-	Node   perigee.NodeID    `json:"node,omitempty"` // the new node's name; empty for people
+	Token  perigee.KeyID     `json:"token"`          // ID of the token's public key
+	Public ed25519.PublicKey `json:"public"`         // the new node's or user's key
+	Node   perigee.NodeID    `json:"node,omitempty"` // the new node's name; empty for a user
 	Proof  []byte            `json:"proof"`          // the token key's signature over RedeemMessage
 	Chain  [][]byte          `json:"chain"`          // DER certificates of the signer, leaf first, without the root
 }
 
-// RedeemMessage returns what the bearer of a token signs with the token's key.
+// RedeemMessage returns the message that the bearer signs with the token's key.
 func RedeemMessage(cluster perigee.ClusterID, public ed25519.PublicKey, node perigee.NodeID) []byte {
 	b := append([]byte("perigee redeem v1\x00"), cluster...)
 	b = append(append(b, 0), node...)
 	return append(append(b, 0), public...)
 }
 
-// Revoke ends the life of a node's certificate or of a key. It is for ever.
+// Revoke permanently revokes a node or a key.
 type Revoke struct {
 	Node perigee.NodeID `json:"node,omitempty"`
 	Key  perigee.KeyID  `json:"key,omitempty"`
@@ -195,59 +193,57 @@ type Revision struct {
 	Size     perigee.Bytes    `json:"size"`
 }
 
-// RevisionID returns the name of the revision that the record with this identity introduces.
+// RevisionID returns the short revision ID for a revision record's ID.
 func RevisionID(id perigee.Digest) perigee.RevisionID { return perigee.RevisionID(id.Short()) }
 
-// Pointer makes a revision the live one of a function, or removes the function. The record's
-// parents are the pointers it replaces.
+// Pointer sets a function's live revision or removes the function. The record's parents are the pointers that it
+// replaces.
 type Pointer struct {
 	Function string         `json:"function"`
-	Revision perigee.Digest `json:"revision"` // identity of the revision record; zero = removed
-	// Placement stands in the place of the manifest's, for this pointer only: a rollback keeps the
-	// hard rules of what it replaces, since data must not go back to where it may not be, and a placement changes
-	// without a new bundle. nil = the manifest's. It is no record of its own: every merge would have to decide
-	// whether that came before or after a deploy.
+	Revision perigee.Digest `json:"revision"` // ID of the revision record; zero removes the function
+	// Placement, if set, overrides the manifest's placement for this pointer. It lets placement change without a new
+	// bundle, and lets a rollback keep the current hard rules so that data never returns to a forbidden location. As a
+	// separate record, it would have to be ordered against deploys in every merge.
 	Placement *perigee.Policy `json:"placement,omitempty"`
-	// Rollout is "all" for a revision that is to run everywhere at once; "" = in stages.
+	// Rollout is "all" to deploy to all nodes immediately, or empty for a staged rollout.
 	Rollout string `json:"rollout,omitempty"`
-	// Past names pointers that those among the parents replaced, nearest first, at most MaxPast: as long as
-	// their names are here, the records themselves can go.
+	// Past lists up to MaxPast ancestors of the parents, nearest first. Records listed here can be garbage-collected.
 	Past []perigee.Digest `json:"past,omitempty"`
 }
 
 // MaxPast bounds Pointer.Past.
 const MaxPast = 64
 
-// Web is something that nodes share to answer HTTPS: a certificate with its key, the account that
-// certificates are ordered with, when they were ordered, the keys of session tickets. An issuer node writes it; the latest of an item and name counts.
+// Web is TLS data shared between nodes: a certificate with its key, an ACME account, the history of certificate orders,
+// or session ticket keys. An issuer node writes it. The latest record for each Item and Name wins.
 type Web struct {
 	Item    perigee.WebItem `json:"item"`
-	Name    string          `json:"name"`    // for a certificate and for orders the host, or "*." and a domain; for an account the URL of the CA's directory; for tickets a host, or "*"
-	Version uint64          `json:"version"` // in the context of the envelope, so that it can't stand in for another
+	Name    string          `json:"name"`    // host or wildcard (certificate, orders), directory URL (account), host or "*" (tickets)
+	Version uint64          `json:"version"` // authenticated with the envelope, to prevent substitution
 	Expires int64           `json:"expires"` // Unix seconds; 0 = never
-	Sealed  []byte          `json:"sealed"`  // an envelope of package identity
+	Sealed  []byte          `json:"sealed"`  // an encoded identity.Envelope
 	Chain   [][]byte        `json:"chain"`   // DER certificates of the issuer, leaf first, without the root
 }
 
-// Secret is the value of a secret of a function, sealed by the person who signs to the nodes that may
-// run the function. The latest counts.
+// Secret is the value of a function's secret. The author encrypts it for the nodes that may run the function. The
+// latest record wins.
 type Secret struct {
 	Function string `json:"function"`
 	Name     string `json:"name"`
-	Sealed   []byte `json:"sealed,omitempty"` // envelope (package identity) with the record's HLC as its version; empty = removed
+	Sealed   []byte `json:"sealed,omitempty"` // identity.Envelope whose version is the record's HLC; empty deletes the secret
 }
 
-// Purge ends the use of responses that gateways stored before it came to them. Of the same words the latest
-// counts.
+// Purge invalidates the matching responses that a gateway cached before it received the record. It supersedes earlier
+// purges with the same match.
 type Purge struct {
 	perigee.PurgeMatch
 }
 
-// Home says that the node which signs it is from now on the home of a function's state. The highest number counts.
+// Home declares the signing node to be the primary for a function's key-value storage. The highest Number wins.
 type Home struct {
 	Function string         `json:"function"`
 	Number   uint64         `json:"number"`
-	Standby  perigee.NodeID `json:"standby,omitempty"` // which keeps a copy; "" = none does
+	Standby  perigee.NodeID `json:"standby,omitempty"` // the node that keeps a replica, if any
 	Chain    [][]byte       `json:"chain"`             // DER certificates of the node, leaf first, without the root
 }
 

@@ -1,22 +1,19 @@
-// Package record is the one codec of the cluster's desired state: the envelope in which people and
-// nodes sign what they ask for, and the payloads it may carry. It knows how a record looks and
-// whether its signature fits a key; who may write what, and what the records together mean, is
-// package gossip's business. It does no I/O and starts no goroutine.
+// Package record encodes and decodes the signed records that make up the cluster's desired state. It defines the
+// envelope and the payload types, and verifies signatures. Authorization and the meaning of a set of records belong to
+// package gossip. This package does no I/O and starts no goroutines.
 //
 // # Wire and disk format, version 1
 //
-// A record is one CBOR array (RFC 8949, core deterministic encoding, section 4.2.1), at most
-// MaxSize bytes, with no trailing bytes:
+// A record is one CBOR array (RFC 8949, core deterministic encoding, section 4.2.1) of at most MaxSize bytes, with no
+// trailing bytes:
 //
 //	[version uint, cluster text, epoch uint, kind text, key text, hlc uint,
 //	 parents [bytes 32…], payload bytes, signature bytes 64]
 //
-// The payload is the deterministic CBOR of the kind's type, a map with text keys. Unknown keys of a
-// payload are kept (the bytes travel whole) and not understood. The signature is Ed25519
-// (RFC 8032) over the ASCII text "perigee record v1\x00" and the CBOR array of the first eight
-// elements. The record's identity is the BLAKE3 digest of all of its bytes. A record whose bytes
-// are not the deterministic encoding of what they say is refused, so that one meaning has one
-// identity.
+// The payload is a deterministic CBOR map with text keys, whose type depends on the kind. Unknown keys are ignored but
+// preserved, because records are replicated byte for byte. The signature is Ed25519 (RFC 8032) over the ASCII text
+// "perigee record v1\x00" and the CBOR array of the first eight elements. A record's ID is the BLAKE3 digest of its
+// complete encoding. Non-deterministic encodings are rejected, so that each record has exactly one ID.
 package record
 
 import (
@@ -41,18 +38,18 @@ const MaxSize = 256 << 10
 const (
 	signContext = "perigee record v1\x00"
 	maxParents  = 64
-	signedTail  = 2 + ed25519.SignatureSize // bytes of the signature's encoding, with which a record ends
-	maxPairs    = 64 << 10                  // pairs of a map; a row has a pair per revision that its node holds
+	signedTail  = 2 + ed25519.SignatureSize // encoded size of the trailing signature
+	maxPairs    = 64 << 10                  // maximum map size; a node status has one entry per stored revision
 )
 
-// Record is one signed statement. It is not changed after Sign or Decode.
+// Record is a signed change to the cluster's state. It must not be modified after Sign or Decode.
 type Record struct {
 	_         struct{} `cbor:",toarray"`
 	Version   uint8
 	Cluster   perigee.ClusterID
-	Epoch     uint32 // from 1; rises when a cluster is restored from a backup
+	Epoch     uint32 // starts at 1 and increases with each restore from a backup
 	Kind      Kind
-	Key       perigee.KeyID // who signed
+	Key       perigee.KeyID // the signing key
 	HLC       HLC
 	Parents   []perigee.Digest // pointer records that this one replaces
 	Payload   []byte
@@ -71,11 +68,11 @@ type unsigned struct {
 	Payload []byte
 }
 
-// ErrSignature is returned by Verify when the signature does not fit.
-var ErrSignature = errors.New("signature does not fit the record")
+// ErrSignature is returned by Verify for an invalid signature.
+var ErrSignature = errors.New("invalid record signature")
 
-// Sign makes a record of the payload, in the present epoch of a cluster, and returns it with its encoding.
-// The payload's type decides the kind.
+// Sign creates a signed record and returns it with its encoding. epoch must be the cluster's current epoch. The
+// payload's type determines the kind.
 func Sign(key ed25519.PrivateKey, cluster perigee.ClusterID, epoch uint32, hlc HLC, parents []perigee.Digest, payload Payload) (*Record, []byte, error) {
 	if len(parents) > maxParents {
 		return nil, nil, fmt.Errorf("encode %s record: %d parents, the limit is %d: replace some of them first", payload.kind(), len(parents), maxParents)
@@ -106,7 +103,7 @@ func Sign(key ed25519.PrivateKey, cluster perigee.ClusterID, epoch uint32, hlc H
 	return r, b, nil
 }
 
-// Decode reads one record. It checks the form, not the signature.
+// Decode parses a record and checks its encoding. It does not verify the signature.
 func Decode(b []byte) (*Record, error) {
 	r, err := decode(b)
 	if err != nil {
@@ -118,9 +115,9 @@ func Decode(b []byte) (*Record, error) {
 	return r, nil
 }
 
-// DecodeAgain reads a record that Decode read before, in much less time. The record keeps b.
-func DecodeAgain(b []byte) (*Record, error) {
-	if r := plain(b); r != nil {
+// DecodeTrusted is a faster Decode for bytes that Decode has accepted before. The record aliases b.
+func DecodeTrusted(b []byte) (*Record, error) {
+	if r := fastDecode(b); r != nil {
 		return r, nil
 	}
 	return decode(b)
@@ -141,29 +138,29 @@ func decode(b []byte) (*Record, error) {
 	case r.Version != Version:
 		return nil, fmt.Errorf("decode record: format version %d, this release reads %d: upgrade this node", r.Version, Version)
 	case r.Parents == nil || r.Payload == nil:
-		return nil, errors.New("decode record: null in the place of parents or payload") // would be a second encoding of none
+		return nil, errors.New("decode record: parents and payload must not be null") // null would be a second encoding of an empty value
 	case len(r.Parents) > maxParents:
 		return nil, fmt.Errorf("decode record: %d parents, the limit is %d", len(r.Parents), maxParents)
 	case len(r.Signature) != ed25519.SignatureSize:
 		return nil, fmt.Errorf("decode record: signature of %d bytes, want %d", len(r.Signature), ed25519.SignatureSize)
 	}
 	if tail := b[:len(b)-signedTail]; bytes.HasSuffix(tail, r.Payload) {
-		r.Payload = tail[len(tail)-len(r.Payload):] // without a copy of it
+		r.Payload = tail[len(tail)-len(r.Payload):] // alias b instead of retaining a copy
 	}
 	return &r, nil
 }
 
-// versionOf returns the format version, which is the first element of the array in every format, so
-// that a record of a later format is named as such, whatever follows.
+// versionOf returns the format version, which is the first array element in every version. This lets decode report a
+// newer format without parsing the rest.
 func versionOf(b []byte) (v byte, ok bool) {
-	const array, direct = 4, 24 // CBOR's major type, and the first value that is not in the head itself
+	const array, direct = 4, 24 // CBOR major type of arrays; smallest integer that needs an extra byte
 	if len(b) < 2 || b[0]>>5 != array || b[1] >= direct {
 		return 0, false
 	}
 	return b[1], true
 }
 
-// Verify reports whether pub made the signature.
+// Verify checks that the record was signed by pub.
 func (r *Record) Verify(pub ed25519.PublicKey) error {
 	msg, err := r.signed()
 	if err != nil {
@@ -197,10 +194,10 @@ func (r *Record) signed() ([]byte, error) {
 	return append([]byte(signContext), b...), nil
 }
 
-// ID returns the identity of an encoded record.
+// ID returns the digest that identifies an encoded record.
 func ID(encoded []byte) perigee.Digest { return digest.Sum(encoded) }
 
-// KeyIDOf returns the short name of a public key.
+// KeyIDOf returns the short ID of a public key.
 func KeyIDOf(pub ed25519.PublicKey) perigee.KeyID {
 	d := digest.Sum(pub)
 	return perigee.KeyID("k" + hex.EncodeToString(d[:8]))
@@ -214,7 +211,7 @@ var (
 
 func must[T any](v T, err error) T {
 	if err != nil {
-		panic(err) // options are constants
+		panic(err) // unreachable: the options are constant
 	}
 	return v
 }

@@ -9,11 +9,11 @@ import (
 
 const rowContext = "perigee row v1\x00"
 
-// MaxRow bounds an encoded row.
+// MaxRow is the maximum size of an encoded node status.
 const MaxRow = 1 << 20
 
-// SignedRow is a node's statement about itself, with what a reader needs to check it. Rows are
-// volatile: they travel, but are never written to disk.
+// SignedRow is a node's status (perigee.Row) with its signature and certificate chain. It is gossiped but never written
+// to disk.
 type SignedRow struct {
 	_         struct{} `cbor:",toarray"`
 	Row       []byte   // deterministic CBOR of perigee.Row
@@ -21,43 +21,43 @@ type SignedRow struct {
 	Signature []byte   // Ed25519 by the leaf's key over "perigee row v1\x00" and Row
 }
 
-// SignRow encodes and signs a row.
+// SignRow encodes and signs a node status.
 func SignRow(key ed25519.PrivateKey, chain [][]byte, row perigee.Row) ([]byte, error) {
 	body, err := encMode.Marshal(row)
 	if err != nil {
-		return nil, fmt.Errorf("encode row of %s: %w", row.Node, err)
+		return nil, fmt.Errorf("encode status of node %s: %w", row.Node, err)
 	}
 	if len(row.Revisions) > maxPairs {
-		return nil, fmt.Errorf("encode row of %s: %d revisions, the limit is %d", row.Node, len(row.Revisions), maxPairs)
+		return nil, fmt.Errorf("encode status of node %s: %d revisions, the limit is %d", row.Node, len(row.Revisions), maxPairs)
 	}
 	b, err := encMode.Marshal(SignedRow{Row: body, Chain: chain, Signature: ed25519.Sign(key, append([]byte(rowContext), body...))})
 	if err != nil {
-		return nil, fmt.Errorf("encode row of %s: %w", row.Node, err)
+		return nil, fmt.Errorf("encode status of node %s: %w", row.Node, err)
 	}
 	if len(b) > MaxRow {
-		return nil, fmt.Errorf("encode row of %s: %d bytes, the limit is %d", row.Node, len(b), MaxRow)
+		return nil, fmt.Errorf("encode status of node %s: %d bytes, the limit is %d", row.Node, len(b), MaxRow)
 	}
 	return b, nil
 }
 
-// DecodeRow reads a signed row without checking its signature: the caller verifies Chain first and
-// then calls VerifyRow with the leaf's key.
+// DecodeRow parses a signed node status without verifying it. The caller must verify Chain and then call VerifyRow with
+// the leaf's key.
 func DecodeRow(b []byte) (SignedRow, perigee.Row, error) {
 	var s SignedRow
 	var row perigee.Row
 	if len(b) > MaxRow {
-		return s, row, fmt.Errorf("decode row: %d bytes, the limit is %d", len(b), MaxRow)
+		return s, row, fmt.Errorf("decode node status: %d bytes, the limit is %d", len(b), MaxRow)
 	}
 	if err := decMode.Unmarshal(b, &s); err != nil {
-		return s, row, fmt.Errorf("decode row: %w", err)
+		return s, row, fmt.Errorf("decode node status: %w", err)
 	}
 	if err := payloadMode.Unmarshal(s.Row, &row); err != nil {
-		return s, row, fmt.Errorf("decode row: %w", err)
+		return s, row, fmt.Errorf("decode node status: %w", err)
 	}
 	return s, row, nil
 }
 
-// VerifyRow reports whether pub signed the row.
+// VerifyRow checks that the status was signed by pub.
 func (s SignedRow) VerifyRow(pub ed25519.PublicKey) error {
 	if len(pub) != ed25519.PublicKeySize || !ed25519.Verify(pub, append([]byte(rowContext), s.Row...), s.Signature) {
 		return ErrSignature
@@ -65,8 +65,8 @@ func (s SignedRow) VerifyRow(pub ed25519.PublicKey) error {
 	return nil
 }
 
-// Marshal encodes any value of the cluster's control protocol in the same deterministic CBOR.
+// Marshal encodes a control protocol value as deterministic CBOR.
 func Marshal(v any) ([]byte, error) { return encMode.Marshal(v) }
 
-// Unmarshal decodes what Marshal wrote, within the limits of a payload.
+// Unmarshal decodes CBOR with the same limits as a record payload.
 func Unmarshal(b []byte, v any) error { return payloadMode.Unmarshal(b, v) }
