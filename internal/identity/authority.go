@@ -26,12 +26,12 @@ type Authority struct {
 	key     crypto.Signer
 }
 
-// NewRoot makes the root of a cluster's mesh: what every node certificate chains to.
+// NewRoot creates the cluster's mesh root CA, to which all node certificates chain.
 func NewRoot(cluster perigee.ClusterID, now time.Time) (*Authority, error) {
 	return newRoot(cluster, caMesh, now)
 }
 
-// NewWebRoot makes the CA for hosts that have no public name. Clients of such hosts install it.
+// NewWebRoot creates the CA for hosts without a public name. Their clients must install its certificate.
 func NewWebRoot(cluster perigee.ClusterID, now time.Time) (*Authority, error) {
 	return newRoot(cluster, caWeb, now)
 }
@@ -49,16 +49,15 @@ func newRoot(cluster perigee.ClusterID, kind caKind, now time.Time) (*Authority,
 	return makeCA(&Authority{cluster: cluster, kind: kind}, tmpl, nil)
 }
 
-// NewIntermediate makes a CA below a mesh root that can issue node leafs and nothing else: what
-// signer nodes hold.
+// NewIntermediate creates the intermediate CA that signer nodes hold. It can issue only node certificates.
 func (a *Authority) NewIntermediate(now time.Time) (*Authority, error) {
 	if a.kind != caMesh {
-		return nil, fmt.Errorf("make intermediate CA: a %s can't: only the root of the mesh can", a.kind)
+		return nil, fmt.Errorf("make intermediate CA: the issuer must be the mesh root CA, not a %s", a.kind)
 	}
 	tmpl := caTemplate(a.cluster, caIntermediate, now, IntermediateLifetime)
 	tmpl.MaxPathLenZero = true
 	tmpl.ExtKeyUsage = nodeUsage
-	if err := a.begun(tmpl, now); err != nil {
+	if err := a.clampNotBefore(tmpl, now); err != nil {
 		return nil, fmt.Errorf("make intermediate CA: %w", err)
 	}
 	return makeCA(&Authority{cluster: a.cluster, kind: caIntermediate}, tmpl, a)
@@ -75,7 +74,7 @@ func caTemplate(cluster perigee.ClusterID, kind caKind, now time.Time, life time
 	}
 }
 
-// makeCA gives a its key, and the certificate of tmpl signed by parent, or by itself if parent is nil.
+// makeCA generates a's key and certificate. The certificate is signed by parent, or self-signed if parent is nil.
 func makeCA(a *Authority, tmpl *x509.Certificate, parent *Authority) (*Authority, error) {
 	key, err := newCAKey(a.kind)
 	if err != nil {
@@ -102,18 +101,19 @@ func newCAKey(kind caKind) (crypto.Signer, error) {
 }
 
 func sign(tmpl, issuer *x509.Certificate, pub crypto.PublicKey, signer crypto.Signer) (*x509.Certificate, error) {
-	der, err := x509.CreateCertificate(rand.Reader, tmpl, issuer, pub, signer) // chooses the serial number
+	der, err := x509.CreateCertificate(rand.Reader, tmpl, issuer, pub, signer) // generates the serial number
 	if err != nil {
 		return nil, err
 	}
 	return x509.ParseCertificate(der)
 }
 
-// begun lets a certificate begin no earlier than its issuer. It may end later: see Endless.
-func (a *Authority) begun(tmpl *x509.Certificate, now time.Time) error {
+// clampNotBefore keeps a certificate from becoming valid before its issuer, and fails if the issuer is not valid yet. A
+// certificate may expire after its issuer; see Endless.
+func (a *Authority) clampNotBefore(tmpl *x509.Certificate, now time.Time) error {
 	ca := a.Cert()
 	if now.Before(ca.NotBefore) {
-		return fmt.Errorf("%s was made at %s and it is %s: correct this machine's clock", ca.Subject.CommonName, stamp(ca.NotBefore), stamp(now))
+		return fmt.Errorf("%s is not valid until %s, but the current time is %s: correct this machine's clock", ca.Subject.CommonName, formatTime(ca.NotBefore), formatTime(now))
 	}
 	if tmpl.NotBefore.Before(ca.NotBefore) {
 		tmpl.NotBefore = ca.NotBefore
@@ -127,14 +127,14 @@ func (a *Authority) Cert() *x509.Certificate { return a.chain[0] }
 // Cluster returns the cluster that the CA belongs to.
 func (a *Authority) Cluster() perigee.ClusterID { return a.cluster }
 
-// IssueNode certifies that the holder of pub is the node that the claims describe. The chain has
-// the leaf first and then the intermediate, if a is one; the root is left out.
+// IssueNode issues a node certificate that binds pub to the claims. The chain contains the leaf and any intermediate,
+// but not the root.
 func (a *Authority) IssueNode(cluster perigee.ClusterID, c perigee.NodeClaims, pub ed25519.PublicKey, now time.Time) (chain [][]byte, err error) {
 	switch {
 	case a.kind == caWeb:
-		return nil, errors.New("issue node certificate: a web CA can't: use the CA of the mesh")
+		return nil, errors.New("issue node certificate: a web CA cannot issue node certificates: use the mesh CA")
 	case cluster != a.cluster:
-		return nil, fmt.Errorf("issue node certificate: for cluster %.40q, but the CA is of %s", cluster, a.cluster)
+		return nil, fmt.Errorf("issue node certificate: requested for cluster %.40q, but the CA belongs to %s", cluster, a.cluster)
 	case len(pub) != ed25519.PublicKeySize:
 		return nil, fmt.Errorf("issue node certificate: public key of %d bytes: want an Ed25519 key of %d", len(pub), ed25519.PublicKeySize)
 	}
@@ -159,18 +159,18 @@ func (a *Authority) IssueNode(cluster perigee.ClusterID, c perigee.NodeClaims, p
 		KeyUsage:              x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:           nodeUsage,
 	}
-	if err := a.begun(tmpl, now); err != nil {
+	if err := a.clampNotBefore(tmpl, now); err != nil {
 		return nil, fmt.Errorf("issue node certificate for %s: %w", c.ID, err)
 	}
 	leaf, err := sign(tmpl, a.Cert(), pub, a.key)
 	if err != nil {
 		return nil, fmt.Errorf("issue node certificate for %s: %w", c.ID, err)
 	}
-	return a.below(leaf), nil
+	return a.chainFor(leaf), nil
 }
 
-// below returns the chain of a certificate that a signed, without the root.
-func (a *Authority) below(leaf *x509.Certificate) [][]byte {
+// chainFor returns the chain for a leaf issued by this CA, without the root.
+func (a *Authority) chainFor(leaf *x509.Certificate) [][]byte {
 	chain := [][]byte{leaf.Raw}
 	for _, ca := range a.chain[:len(a.chain)-1] {
 		chain = append(chain, ca.Raw)

@@ -14,8 +14,8 @@ const (
 	maxCACerts = 2 // an intermediate and its root
 )
 
-// Marshal encodes the CA with its key, to store it (see SaveSecret) or to hand it to another
-// signer: PEM of the certificates, own one first and the root last, then the PKCS#8 key.
+// Marshal encodes the CA and its private key for storage (see SaveSecret) or for another signer. The result is PEM: the
+// certificate chain, ending with the root, followed by the PKCS#8 key.
 func (a *Authority) Marshal() ([]byte, error) {
 	key, err := marshalKey(a.key)
 	if err != nil {
@@ -29,9 +29,8 @@ func (a *Authority) Marshal() ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// ParseAuthority reads what Marshal wrote and checks that the parts fit: the key is that of the
-// first certificate, each is signed by the next, the last by itself. Times are not checked, so an
-// expired CA can still be looked at; it can't issue.
+// ParseAuthority decodes the output of Marshal. It checks that the key matches the first certificate and that the chain
+// leads to a self-signed root. It does not check validity periods.
 func ParseAuthority(b []byte) (*Authority, error) {
 	a, err := parseAuthority(b)
 	if err != nil {
@@ -49,7 +48,7 @@ func parseAuthority(b []byte) (*Authority, error) {
 		block, rest := pem.Decode(b)
 		switch {
 		case block == nil:
-			return nil, fmt.Errorf("no PEM block %q at the end: the file is cut short, or is no CA", pemKey)
+			return nil, fmt.Errorf("no PEM block %q at the end: the file is truncated or does not contain a CA", pemKey)
 		case block.Type == pemKey:
 			key, err := parseKey(block.Bytes)
 			if err != nil {
@@ -68,12 +67,12 @@ func parseAuthority(b []byte) (*Authority, error) {
 		b = rest
 	}
 	if len(bytes.TrimSpace(b)) > 0 {
-		return nil, errors.New("data after the key")
+		return nil, errors.New("unexpected data after the key")
 	}
 	return a, a.check()
 }
 
-// check reports why the parts of a do not fit together, and fills in what they say.
+// check verifies the key and chain, and sets the cluster and kind from the certificate.
 func (a *Authority) check() (err error) {
 	if len(a.chain) == 0 {
 		return fmt.Errorf("a key without a certificate: want a PEM block %q before it", pemCert)
@@ -83,12 +82,12 @@ func (a *Authority) check() (err error) {
 	}
 	pub, ok := a.key.Public().(interface{ Equal(crypto.PublicKey) bool })
 	if !ok || !pub.Equal(a.Cert().PublicKey) {
-		return fmt.Errorf("the key is not that of %s", a)
+		return fmt.Errorf("the private key does not match %s", a)
 	}
 	root := a.chain[len(a.chain)-1]
 	if a.kind == caIntermediate {
 		if len(a.chain) != 2 {
-			return fmt.Errorf("%s without its root", a)
+			return fmt.Errorf("the root certificate of %s is missing", a)
 		}
 		if err := checkMeshCA(a.Cert()); err != nil {
 			return err

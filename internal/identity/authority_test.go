@@ -143,9 +143,9 @@ func TestNothingBeginsBeforeItsIssuer(t *testing.T) {
 	}
 	early := ca.NotBefore.Add(-time.Second)
 	_, err = l.signer.IssueNode(l.cluster, claimsFor("n1"), public(key), early)
-	wantError(t, err, "n1", "mesh intermediate CA was made at", "clock")
+	wantError(t, err, "n1", "mesh intermediate CA is not valid until", "clock")
 	_, err = l.root.NewIntermediate(early)
-	wantError(t, err, "make intermediate CA", "mesh CA was made at")
+	wantError(t, err, "make intermediate CA", "mesh CA is not valid until")
 }
 
 func TestIssueNodeRefuses(t *testing.T) {
@@ -168,7 +168,7 @@ func TestIssueNodeRefuses(t *testing.T) {
 		pub     ed25519.PublicKey
 		want    string
 	}{
-		"web CA":          {web, l.cluster, good, pub, "use the CA of the mesh"},
+		"web CA":          {web, l.cluster, good, pub, "use the mesh CA"},
 		"other cluster":   {l.signer, "0123456789abcdef", good, pub, `for cluster "0123456789abcdef"`},
 		"short key":       {l.signer, l.cluster, good, pub[:31], "want an Ed25519 key of 32"},
 		"no key":          {l.signer, l.cluster, good, nil, "public key of 0 bytes"},
@@ -179,7 +179,7 @@ func TestIssueNodeRefuses(t *testing.T) {
 		"no region":       {l.signer, l.cluster, perigee.NodeClaims{ID: "n1"}, pub, "region: the name is empty"},
 		"bad zone":        {l.signer, l.cluster, perigee.NodeClaims{ID: "n1", Region: "fra", Zone: "A"}, pub, "zone"},
 		"bad role":        {l.signer, l.cluster, perigee.NodeClaims{ID: "n1", Region: "fra", Roles: []perigee.Role{"a b"}}, pub, "role"},
-		"role twice":      {l.signer, l.cluster, perigee.NodeClaims{ID: "n1", Region: "fra", Roles: []perigee.Role{"a", "a"}}, pub, `role "a" twice`},
+		"role twice":      {l.signer, l.cluster, perigee.NodeClaims{ID: "n1", Region: "fra", Roles: []perigee.Role{"a", "a"}}, pub, `role "a" appears twice`},
 		"many roles":      {l.signer, l.cluster, perigee.NodeClaims{ID: "n1", Region: "fra", Roles: make([]perigee.Role, maxRoles+1)}, pub, "9 roles, the limit is 8"},
 		"many labels":     {l.signer, l.cluster, perigee.NodeClaims{ID: "n1", Region: "fra", Labels: many}, pub, "17 labels, the limit is 16"},
 		"label key":       {l.signer, l.cluster, perigee.NodeClaims{ID: "n1", Region: "fra", Labels: map[string]string{"a=b": "c"}}, pub, "label key"},
@@ -204,7 +204,7 @@ func TestOnlyMeshRootsMakeIntermediates(t *testing.T) {
 	web := must(NewWebRoot(l.cluster, l.now))(t)
 	for _, a := range []*Authority{l.signer, web} {
 		_, err := a.NewIntermediate(l.now)
-		wantError(t, err, "only the root of the mesh can")
+		wantError(t, err, "must be the mesh root CA")
 	}
 	if c := l.signer.Cert(); !c.IsCA || c.MaxPathLen != 0 || !c.MaxPathLenZero || !slices.Equal(c.ExtKeyUsage, nodeUsage) {
 		t.Errorf("intermediate: CA %v, path length %d, usages %v", c.IsCA, c.MaxPathLen, c.ExtKeyUsage)
@@ -256,21 +256,21 @@ func TestParseAuthorityRefuses(t *testing.T) {
 	wrongAlg := string(encodeCert(must(sign(meshTmpl, meshTmpl, ec.Public(), ec))(t).Raw))
 	wrongWeb := string(encodeCert(must(sign(webTmpl, webTmpl, nodeKey.Public(), nodeKey))(t).Raw))
 	for name, tc := range map[string]struct{ text, want string }{
-		"empty":                    {"", "cut short"},
-		"foreign text":             {"hello\n", "cut short"},
-		"certificate only":         {certOf(l.root), "cut short"},
-		"cut in the key":           {certOf(l.root) + keyOf(l.root)[:60], "cut short"},
+		"empty":                    {"", "truncated"},
+		"foreign text":             {"hello\n", "truncated"},
+		"certificate only":         {certOf(l.root), "truncated"},
+		"cut in the key":           {certOf(l.root) + keyOf(l.root)[:60], "truncated"},
 		"key only":                 {keyOf(l.root), "a key without a certificate"},
-		"other key":                {certOf(l.root) + keyOf(twin.root), "the key is not that of"},
+		"other key":                {certOf(l.root) + keyOf(twin.root), "the private key does not match"},
 		"two keys":                 {certOf(l.root) + keyOf(l.root) + keyOf(l.root), "data after the key"},
 		"text after":               {certOf(l.root) + keyOf(l.root) + "x", "data after the key"},
 		"three certificates":       {certOf(l.signer) + certOf(l.root) + certOf(l.root) + keyOf(l.signer), "unexpected PEM block"},
 		"other block":              {"-----BEGIN X-----\n-----END X-----\n" + certOf(l.root) + keyOf(l.root), `unexpected PEM block "X"`},
-		"intermediate alone":       {certOf(l.signer) + keyOf(l.signer), "without its root"},
+		"intermediate alone":       {certOf(l.signer) + keyOf(l.signer), "intermediate CA is missing"},
 		"root of another cluster":  {certOf(l.signer) + certOf(other.root) + keyOf(l.signer), "not signed by the root beside it"},
 		"root of the same name":    {certOf(l.signer) + certOf(twin.root) + keyOf(l.signer), "not signed by the root beside it"},
 		"root and another":         {certOf(l.root) + certOf(other.root) + keyOf(l.root), "another certificate follows"},
-		"node certificate":         {leaf + string(must(marshalKey(nodeKey))(t)), "is no CA of a cluster"},
+		"node certificate":         {leaf + string(must(marshalKey(nodeKey))(t)), "is not a Perigee cluster CA"},
 		"root that is no CA":       {noCA + keyOf(l.root), "may not sign others"},
 		"mesh root with ECDSA key": {wrongAlg + string(must(marshalKey(ec))(t)), "want an Ed25519 key"},
 		"web root with Ed25519":    {wrongWeb + string(must(marshalKey(nodeKey))(t)), "want an ECDSA P-256 key"},

@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// caKind is the end of a CA's common name.
+// caKind is the type of a CA. It is also the suffix of the CA's common name.
 type caKind string
 
 const (
@@ -26,22 +26,22 @@ func caName(cluster perigee.ClusterID, kind caKind) string {
 	return "Perigee " + string(cluster) + " " + string(kind)
 }
 
-// parseCAName reads what caName wrote.
+// parseCAName extracts the cluster and kind from a CA's common name.
 func parseCAName(cert *x509.Certificate) (perigee.ClusterID, caKind, error) {
 	name := cert.Subject.CommonName
 	rest, ok := strings.CutPrefix(name, "Perigee ")
 	cluster, kind, _ := strings.Cut(rest, " ")
 	if !ok || checkCluster(perigee.ClusterID(cluster)) != nil {
-		return "", "", fmt.Errorf("%.80q is no CA of a cluster", name)
+		return "", "", fmt.Errorf("%.80q is not a Perigee cluster CA", name)
 	}
 	switch k := caKind(kind); k {
 	case caMesh, caIntermediate, caWeb:
 		return perigee.ClusterID(cluster), k, nil
 	}
-	return "", "", fmt.Errorf("%.80q is no CA of a cluster", name)
+	return "", "", fmt.Errorf("%.80q is not a Perigee cluster CA", name)
 }
 
-// checkRoot reports why a certificate can't be the mesh root of a cluster.
+// checkRoot checks that a certificate is a valid mesh root for the cluster.
 func checkRoot(root *x509.Certificate, cluster perigee.ClusterID) error {
 	if err := checkRootForm(root, cluster); err != nil {
 		return err
@@ -52,8 +52,7 @@ func checkRoot(root *x509.Certificate, cluster perigee.ClusterID) error {
 	return nil
 }
 
-// checkRootForm is checkRoot without the signature, which says nothing about a root that the
-// caller already trusts.
+// checkRootForm is like checkRoot but skips the self-signature, which adds nothing for a root that is already trusted.
 func checkRootForm(root *x509.Certificate, cluster perigee.ClusterID) error {
 	if root == nil {
 		return errors.New("no root certificate")
@@ -65,13 +64,13 @@ func checkRootForm(root *x509.Certificate, cluster perigee.ClusterID) error {
 	case kind != caMesh:
 		return fmt.Errorf("%s is not the root of a mesh", root.Subject.CommonName)
 	case got != cluster:
-		return fmt.Errorf("root of cluster %s, want that of %s", got, cluster)
+		return fmt.Errorf("root certificate belongs to cluster %s, expected %s", got, cluster)
 	}
 	return checkMeshCA(root)
 }
 
-// checkMeshCA reports why a certificate may not sign node certificates. crypto/x509 ignores some
-// of this when it verifies a chain.
+// checkMeshCA checks that a certificate may sign node certificates. crypto/x509 omits some of these checks when it
+// verifies a chain.
 func checkMeshCA(ca *x509.Certificate) error {
 	if _, ok := ca.PublicKey.(ed25519.PublicKey); !ok {
 		return fmt.Errorf("CA with an %s key: want an Ed25519 key", keyKind(ca.PublicKey))
@@ -96,4 +95,4 @@ func checkCA(ca *x509.Certificate) error {
 	return nil
 }
 
-func stamp(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05Z") }
+func formatTime(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05Z") }

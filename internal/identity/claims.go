@@ -18,17 +18,16 @@ import (
 const (
 	uriScheme = "perigee"
 
-	maxURI    = 2048 // bytes of the identity URI; keeps a chain well inside QUIC's 16 KiB for handshakes
+	maxURI    = 2048 // identity URI limit in bytes; keeps a chain well within QUIC's 16 KiB handshake limit
 	maxLabels = 16
 	maxRoles  = 8
-	maxValue  = 63 // bytes of a label's key, and of its value
+	maxValue  = 63 // maximum length of a label key or value
 )
 
 var oidSubjectAltName = asn1.ObjectIdentifier{2, 5, 29, 17}
 
-// ClaimsOf reads the cluster and the claims from a node certificate. It is strict: exactly one
-// subject alternative name, a URI in the canonical form of the package comment. It says nothing
-// about who signed the certificate; VerifyNode does.
+// ClaimsOf extracts the cluster and claims from a node certificate. It requires exactly one subject alternative name, a
+// URI in the canonical form described in the package comment. It does not verify the issuer; use VerifyNode for that.
 func ClaimsOf(cert *x509.Certificate) (perigee.ClusterID, perigee.NodeClaims, error) {
 	cluster, claims, err := claimsOf(cert)
 	if err != nil {
@@ -41,11 +40,11 @@ func claimsOf(cert *x509.Certificate) (perigee.ClusterID, perigee.NodeClaims, er
 	var none perigee.NodeClaims
 	switch {
 	case len(cert.URIs) == 0:
-		return "", none, errors.New("no identity URI: this is no node certificate")
+		return "", none, errors.New("no identity URI: this is not a node certificate")
 	case len(cert.URIs) > 1:
 		return "", none, fmt.Errorf("%d URIs: a node has exactly one", len(cert.URIs))
 	case len(cert.DNSNames)+len(cert.EmailAddresses)+len(cert.IPAddresses) > 0:
-		return "", none, errors.New("names beside the identity URI: a node has none")
+		return "", none, errors.New("a node certificate must have no names other than the identity URI")
 	}
 	cluster, claims, err := parseClaims(cert.URIs[0].String())
 	if err != nil {
@@ -63,13 +62,13 @@ func claimsOf(cert *x509.Certificate) (perigee.ClusterID, perigee.NodeClaims, er
 	return cluster, claims, nil
 }
 
-// subjectAltName encodes the extension that has one URI (RFC 5280, section 4.2.1.6).
+// subjectAltName encodes a subject alternative name extension with a single URI (RFC 5280, section 4.2.1.6).
 func subjectAltName(uri string) ([]byte, error) {
 	const tagURI = 6
 	return asn1.Marshal([]asn1.RawValue{{Class: asn1.ClassContextSpecific, Tag: tagURI, Bytes: []byte(uri)}})
 }
 
-// encodeClaims writes the canonical URI of claims that checkClaims accepts.
+// encodeClaims returns the canonical identity URI. The claims must have passed checkClaims.
 func encodeClaims(cluster perigee.ClusterID, c perigee.NodeClaims) string {
 	q := url.Values{"region": {string(c.Region)}}
 	if c.Zone != "" {
@@ -87,7 +86,7 @@ func encodeClaims(cluster perigee.ClusterID, c perigee.NodeClaims) string {
 	return u.String()
 }
 
-// parseClaims reads an identity URI and refuses any form but that of encodeClaims.
+// parseClaims parses an identity URI, which must be in canonical form.
 func parseClaims(s string) (perigee.ClusterID, perigee.NodeClaims, error) {
 	var c perigee.NodeClaims
 	if len(s) > maxURI {
@@ -137,7 +136,7 @@ func fillClaims(c *perigee.NodeClaims, q url.Values) error {
 			for _, v := range values {
 				k, val, _ := strings.Cut(v, "=")
 				if _, twice := c.Labels[k]; twice {
-					return fmt.Errorf("label %.80q twice", k)
+					return fmt.Errorf("label %.80q appears twice", k)
 				}
 				c.Labels[k] = val
 			}
@@ -146,13 +145,13 @@ func fillClaims(c *perigee.NodeClaims, q url.Values) error {
 			return fmt.Errorf("unknown claim %.40q: upgrade this node if a newer one issued the certificate", key)
 		}
 		if len(values) > 1 {
-			return fmt.Errorf("claim %q %d times", key, len(values))
+			return fmt.Errorf("claim %q appears %d times", key, len(values))
 		}
 	}
 	return nil
 }
 
-// checkClaims reports which rule the claims break.
+// checkClaims validates the syntax and size of the claims.
 func checkClaims(cluster perigee.ClusterID, c perigee.NodeClaims) error {
 	if err := checkCluster(cluster); err != nil {
 		return err
@@ -189,7 +188,7 @@ func checkRoles(roles []perigee.Role) error {
 			return fmt.Errorf("role: %w", err)
 		}
 		if slices.Contains(roles[:i], r) {
-			return fmt.Errorf("role %q twice", r)
+			return fmt.Errorf("role %q appears twice", r)
 		}
 	}
 	return nil

@@ -1,54 +1,53 @@
-// Package identity says who is who in a cluster: its certificate authorities, the certificates of
-// nodes with their signed claims, the keys of nodes and people, the tokens that let new ones in,
-// and the TLS configurations that check all of it. It does not decide who may do what (package
-// gossip folds that from signed records), keeps no list of revoked nodes (callers pass a function
-// that knows), dials nothing and starts no goroutine. The only files it touches are secrets, in
-// SaveSecret, LoadSecret and the two functions for keys built on them.
+// Package identity implements authentication within a cluster: certificate authorities, node certificates with signed
+// claims, node and user keys, join tokens, and the TLS configurations that verify them. Authorization belongs to
+// package gossip, and callers supply their own revocation checks. The package opens no connections and starts no
+// goroutines. Only SaveSecret, LoadSecret, SaveKey and LoadKey access files.
 //
 // # Certificates
 //
-// The mesh has a root (Ed25519, path length 1), an intermediate (Ed25519, path length 0) held by
-// signer nodes, and node leafs (Ed25519, 30 days). A leaf is valid from a day before it was
-// issued, since a clock may have been ahead by hours, and not before its issuer. Who checks a node's takes it earlier
-// still. The end of a CA does not count, neither
-// for what it issues nor for who checks it: a CA is a name and a key, and it ends with its epoch.
-// The date is there for others: nodes of release 0.1.0, whose CAs ended after 5 (intermediate) and
-// 10 years, and the clients that install the web CA; for them signers make its next certificate from the same name
-// and key.
+// The mesh uses Ed25519 throughout. It has a root (path length 1), an intermediate held by signer nodes (path length
+// 0), and node certificates that last 30 days. A leaf is backdated by a day, but not beyond its issuer's start, because
+// the issuer's clock may be hours ahead. Node verification also accepts a leaf that is not valid yet.
 //
-// A CA is a trust anchor, a name and a key (RFC 5280, section 6.1), since its key is on no machine: a date would stop
-// all nodes in the same second. Intermediates that somebody signs by hand every few years would lose the cluster of
-// who forgets it; a second root by record would not help nodes of release 0.1.0 and tokens, which know the first.
+// CA expiry is ignored for both issuance and verification. A CA is treated as a trust anchor, consisting of a name and
+// a key (RFC 5280, section 6.1), and lasts until the end of its epoch. The root key is not on any node, so an enforced
+// expiry would stop all nodes at the same moment. Manually renewed intermediates would cause an outage whenever an
+// operator forgot them, and distributing a second root would not help tokens or nodes of release 0.1.0, which know only
+// the first.
 //
-// Which cluster a CA belongs to is in its common name: "Perigee <cluster> mesh CA", "Perigee
-// <cluster> mesh intermediate CA" and, for hosts without a public name, "Perigee <cluster> web CA"
-// (ECDSA P-256, since browsers accept no Ed25519, as are its leafs of 7 days).
+// Expiry dates still matter to nodes of release 0.1.0, whose intermediate and root lasted 5 and 10 years, and to
+// clients that install the web CA. For those clients, signers reissue the web CA certificate with the same name and
+// key.
 //
-// The identity of a node is the one subject alternative name of its leaf, a URI:
+// A CA's common name identifies its cluster: "Perigee <cluster> mesh CA", "Perigee <cluster> mesh intermediate CA" or,
+// for hosts without a public name, "Perigee <cluster> web CA". The web CA and its 7-day certificates use ECDSA P-256,
+// because browsers do not accept Ed25519.
+//
+// A node's identity is a URI, the only subject alternative name in its certificate:
 //
 //	perigee://<cluster>/node/<id>?label=<k>%3D<v>&region=<region>&role=<role>&zone=<zone>
 //
-// The query is sorted by key and then by value and escaped as url.Values.Encode does; region is
-// required, the rest is there when it says something. The bytes of the extension must be exactly the encoding of
-// the claims read from it, so one set of claims has one form. A chain is a list of DER
-// certificates, leaf first, each signed by the next, without the root unless a function says so.
+// The query is sorted by key, then by value, and escaped as by url.Values.Encode. The region is required, and other
+// empty fields are omitted. The extension must match this canonical encoding byte for byte. A chain is a list of DER
+// certificates, leaf first, each signed by the next. It omits the root unless documented otherwise.
 //
 // # Tokens
 //
-// A token is one line: "pgt1_" and unpadded base64url (RFC 4648, section 5) of
+// A token is a single line: "pgt1_" followed by the unpadded base64url encoding (RFC 4648, section 5) of these fields,
+// with sizes in bytes:
 //
 //	version 1 | kind 1 | genesis digest 32 | seed 32 | length 1, signer | count 1, { length 1, address } | CRC-32 4
 //
-// with the CRC (IEEE, big endian) over everything before it. The kind is 1 for a node, 2 for a
-// deploy key, 3 for an operator key. The seed is an Ed25519 seed; only its public key is known to
-// the cluster. The checksum tells a mangled paste from a wrong token; it protects against nothing else.
+// The kind is 1 for a node, 2 for a deploy key and 3 for an operator key. The seed is an Ed25519 seed; the cluster
+// knows only its public key. The CRC (IEEE, big-endian) covers all preceding bytes. It detects copy-and-paste errors
+// and provides no security.
 //
-// # Proof of a token or key
+// # Proof of possession
 //
-// The bearer signs, with the token's key (or a node with its own, to renew), the bytes
-// "perigee join v1\x00", 32 bytes of TLS exporter with the label ExporterLabel and no context, and
-// the BLAKE3 digest of the body it sends. The exporter binds the signature to this connection, so
-// a false server that collects it has nothing to use elsewhere.
+// The bearer of a token signs a message with the token's key; a node that renews its certificate uses its own key. The
+// message consists of "perigee join v1\x00", 32 bytes from the TLS exporter with ExporterLabel and no context, and the
+// BLAKE3 digest of the request body. The exporter binds the signature to the connection, so a rogue server cannot
+// replay it.
 package identity
 
 import (
@@ -61,20 +60,20 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// How long certificates live. A node renews at half of NodeLifetime, and may renew later still.
+// Certificate lifetimes. A node renews after half of NodeLifetime, and can still renew after expiry.
 const (
-	RootLifetime         = 18263 * day // fifty years: only nodes of release 0.1.0 and clients heed the end of a CA
+	RootLifetime         = 18263 * day // fifty years; only web clients and release 0.1.0 enforce CA expiry
 	IntermediateLifetime = RootLifetime
 	NodeLifetime         = 30 * day
 	WebLifetime          = 7 * day
 
 	day = 24 * time.Hour
 
-	leafBackdate = day     // clients whose clocks are right accept a leaf of an issuer whose clock is hours ahead
-	caBackdate   = 2 * day // and a CA is valid before the first leaf it issues
+	leafBackdate = day     // tolerates an issuer whose clock is hours ahead
+	caBackdate   = 2 * day // a CA must be valid before its first backdated leaf
 )
 
-// NewKey makes an Ed25519 key for a node or a person.
+// NewKey generates an Ed25519 key for a node or user.
 func NewKey() (ed25519.PrivateKey, error) {
 	_, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
@@ -83,14 +82,14 @@ func NewKey() (ed25519.PrivateKey, error) {
 	return key, nil
 }
 
-// NewClusterID chooses the name of a new cluster: 16 hexadecimal digits at random.
+// NewClusterID returns a random cluster ID of 16 hexadecimal digits.
 func NewClusterID() perigee.ClusterID {
 	var b [8]byte
-	rand.Read(b[:]) // never fails: crypto/rand ends the program instead
+	rand.Read(b[:]) // crypto/rand.Read never returns an error
 	return perigee.ClusterID(hex.EncodeToString(b[:]))
 }
 
-// checkCluster reports why c is not the name of a cluster.
+// checkCluster validates the format of a cluster ID.
 func checkCluster(c perigee.ClusterID) error {
 	b, err := hex.DecodeString(string(c))
 	if err != nil || len(b) != 8 || hex.EncodeToString(b) != string(c) {

@@ -19,18 +19,17 @@ const (
 	proofContext = "perigee join v1\x00"
 )
 
-// JoinServerTLS returns the configuration for accepting machines and people that have a token but
-// no certificate yet. The chain includes the root as its last element.
+// JoinServerTLS returns the server configuration for nodes and users that have a token but no certificate yet. The
+// server's chain includes the root.
 func (n *Node) JoinServerTLS(alpn string) *tls.Config {
 	c := n.serverTLS([]string{alpn}, func(c *credential) *tls.Certificate { return c.withRoot })
 	c.VerifyConnection = func(cs tls.ConnectionState) error { return checkProtocol(cs, []string{alpn}) }
 	return c
 }
 
-// JoinClientTLS returns the configuration for dialling a cluster whose root is not known yet. The
-// server must be a node whose chain is consistent up to the root it presents; which root that may
-// be is for check to say. check may be nil only when the caller judges PeerRoot before it sends
-// anything of value or believes anything it hears.
+// JoinClientTLS returns the client configuration for a cluster whose root is not known yet. The server must present a
+// valid node chain including a root, and check decides whether to trust that root. If check is nil, the caller must
+// verify PeerRoot before it sends sensitive data or trusts a response.
 func JoinClientTLS(alpn string, check func(root *x509.Certificate) error) *tls.Config {
 	return clientTLS(alpn, func(cs tls.ConnectionState) error {
 		root, err := verifyWithRoot(cs.PeerCertificates)
@@ -85,15 +84,14 @@ func JoinProof(key ed25519.PrivateKey, cs tls.ConnectionState, body []byte) ([]b
 	return ed25519.Sign(key, msg), nil
 }
 
-// CheckJoinProof reports why proof is not what JoinProof made at the other end of this connection,
-// with the private half of pub, for this body.
+// CheckJoinProof verifies that the peer on this connection signed body using JoinProof and the private key for pub.
 func CheckJoinProof(pub ed25519.PublicKey, cs tls.ConnectionState, body, proof []byte) error {
 	msg, err := proofMessage(cs, body)
 	if err != nil {
 		return fmt.Errorf("check join proof: %w", err)
 	}
 	if len(pub) != ed25519.PublicKeySize || !ed25519.Verify(pub, msg, proof) {
-		return errors.New("check join proof: it does not fit the key, this connection and the request")
+		return errors.New("check join proof: the signature does not match the key, connection and request")
 	}
 	return nil
 }

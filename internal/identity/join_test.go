@@ -25,7 +25,7 @@ func TestJoinClientRefuses(t *testing.T) {
 		return c
 	}
 	leaf, inter := n.Chain()[0], n.Chain()[1]
-	self := must(personCertificate(n.Key()))(t).Certificate[0]
+	self := must(userCertificate(n.Key()))(t).Certificate[0]
 	for name, tc := range map[string]struct {
 		server *tls.Config
 		check  func(*x509.Certificate) error
@@ -35,7 +35,7 @@ func TestJoinClientRefuses(t *testing.T) {
 		"without the root":           {answering(leaf, inter), nil, "is not the root of a mesh"},
 		"leaf alone":                 {answering(leaf), nil, "chain of 1"},
 		"a person":                   {answering(self), nil, "chain of 1"},
-		"a person twice":             {answering(self, self), nil, "no CA of a cluster"},
+		"a person twice":             {answering(self, self), nil, "not a Perigee cluster CA"},
 		"too long":                   {answering(leaf, inter, inter, l.root.Cert().Raw), nil, "chain of 4"},
 		"root of another cluster":    {answering(leaf, inter, other.root.Cert().Raw), nil, "belongs to cluster"},
 		"root of an impostor":        {answering(leaf, inter, twin.root.Cert().Raw), nil, "not signed by this cluster's CA"},
@@ -93,14 +93,14 @@ func TestJoinProof(t *testing.T) {
 		body, proof []byte
 		want        string
 	}{
-		"other connection":        {pub, second.server, body, proof, "does not fit"},
-		"other body":              {pub, first.server, []byte("let him in"), proof, "does not fit"},
-		"other key":               {public(n.Key()), first.server, body, proof, "does not fit"},
-		"short key":               {pub[:31], first.server, body, proof, "does not fit"},
-		"no key":                  {nil, first.server, body, proof, "does not fit"},
-		"changed":                 {pub, first.server, body, spoilt, "does not fit"},
-		"cut":                     {pub, first.server, body, proof[:63], "does not fit"},
-		"none":                    {pub, first.server, body, nil, "does not fit"},
+		"other connection":        {pub, second.server, body, proof, "does not match"},
+		"other body":              {pub, first.server, []byte("let him in"), proof, "does not match"},
+		"other key":               {public(n.Key()), first.server, body, proof, "does not match"},
+		"short key":               {pub[:31], first.server, body, proof, "does not match"},
+		"no key":                  {nil, first.server, body, proof, "does not match"},
+		"changed":                 {pub, first.server, body, spoilt, "does not match"},
+		"cut":                     {pub, first.server, body, proof[:63], "does not match"},
+		"none":                    {pub, first.server, body, nil, "does not match"},
 		"before the handshake":    {pub, tls.ConnectionState{}, body, proof, "no complete TLS 1.3 handshake"},
 		"state made by hand only": {pub, tls.ConnectionState{Version: tls.VersionTLS13}, body, proof, "no complete TLS 1.3 handshake"},
 	} {
@@ -126,7 +126,7 @@ func TestProofThroughTheMiddle(t *testing.T) {
 		t.Fatal(err)
 	}
 	err := CheckJoinProof(tok.Key().Public().(ed25519.PublicKey), onward.server, []byte("body"), proof)
-	wantError(t, err, "does not fit")
+	wantError(t, err, "does not match")
 }
 
 // TestTimeIsTheConnections guards against a configuration that remembers when it was made.

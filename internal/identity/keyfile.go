@@ -24,7 +24,8 @@ func SaveKey(path string, key ed25519.PrivateKey) error {
 	return SaveSecret(path, b)
 }
 
-// LoadKey reads what SaveKey wrote, and may have text around it. A file that others can read is refused.
+// LoadKey reads a key written by SaveKey, ignoring text around the PEM block. It rejects a file that other users can
+// access.
 func LoadKey(path string) (ed25519.PrivateKey, error) {
 	b, err := LoadSecret(path)
 	if err != nil {
@@ -63,7 +64,7 @@ func parseKey(der []byte) (crypto.Signer, error) {
 	}
 	signer, ok := key.(crypto.Signer)
 	if !ok {
-		return nil, errors.New("decode key: it can't sign")
+		return nil, errors.New("decode key: not a signing key")
 	}
 	return signer, nil
 }

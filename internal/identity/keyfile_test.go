@@ -162,7 +162,7 @@ func TestLoadKeyRefuses(t *testing.T) {
 		"garbage block": {pem.EncodeToMemory(&pem.Block{Type: pemKey, Bytes: []byte("x")}), "decode key"},
 		"ECDSA":         {ec, "ECDSA P-256 key: want an Ed25519 key"},
 		"RSA":           {rsa, "RSA 2048 bit key: want an Ed25519 key"},
-		"X25519":        {pem.EncodeToMemory(&pem.Block{Type: pemKey, Bytes: x25519}), "it can't sign"},
+		"X25519":        {pem.EncodeToMemory(&pem.Block{Type: pemKey, Bytes: x25519}), "not a signing key"},
 		"huge":          {make([]byte, maxSecret+1), "more than 65536 bytes"},
 	} {
 		t.Run(name, func(t *testing.T) {

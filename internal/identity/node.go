@@ -23,18 +23,17 @@ type Node struct {
 	current atomic.Pointer[credential]
 }
 
-// credential is one certificate of the node, immutable.
+// credential is an immutable node certificate with its chain.
 type credential struct {
 	claims   perigee.NodeClaims
 	leaf     *x509.Certificate
 	chain    [][]byte
-	plain    *tls.Certificate // what peers get, who know the root
-	withRoot *tls.Certificate // what joiners get, who do not
+	plain    *tls.Certificate // without the root, for peers that already trust it
+	withRoot *tls.Certificate // with the root, for joining nodes and admin clients
 }
 
-// NewNode checks that the parts fit: the root is that of the cluster, the chain leads to it, and
-// the key is the leaf's. The age of the leaf is not checked, so that a node which was off for long
-// can start and renew; see Expires.
+// NewNode checks that the root belongs to the cluster, the chain leads to the root, and the key matches the leaf. It
+// accepts an expired leaf, so that a node can start and renew after a long downtime; see Expires.
 func NewNode(cluster perigee.ClusterID, root *x509.Certificate, key ed25519.PrivateKey, chain [][]byte) (*Node, error) {
 	if err := checkRoot(root, cluster); err != nil {
 		return nil, fmt.Errorf("set up node identity: %w", err)
@@ -70,8 +69,8 @@ func (n *Node) credential(chain [][]byte) (*credential, error) {
 	}, nil
 }
 
-// SetChain replaces the certificate by a renewed one: for the same key and the same node name.
-// Region, zone, labels and roles may differ.
+// SetChain installs a renewed certificate. The key and node name must be unchanged; the region, zone, labels and roles
+// may differ.
 func (n *Node) SetChain(chain [][]byte) error {
 	c, err := n.credential(chain)
 	if err != nil {
@@ -96,13 +95,13 @@ func (n *Node) Key() ed25519.PrivateKey { return n.key }
 // Chain returns the certificate chain, leaf first, without the root. It must not be changed.
 func (n *Node) Chain() [][]byte { return n.current.Load().chain }
 
-// Claims returns what the certificate says about the node. Its map and slice must not be changed.
+// Claims returns the claims in the node's certificate. The caller must not modify the labels or roles.
 func (n *Node) Claims() perigee.NodeClaims { return n.current.Load().claims }
 
-// Expires returns the end of the certificate's life, which may be in the past.
+// Expires returns the certificate's expiry time, which may be in the past.
 func (n *Node) Expires() time.Time { return n.current.Load().leaf.NotAfter }
 
-// Begins returns the moment at which the certificate was made, or soon before it, by the clock of its signer.
+// Begins returns the certificate's NotBefore time: its backdated issue time according to the signer's clock.
 func (n *Node) Begins() time.Time { return n.current.Load().leaf.NotBefore }
 
 // String names the node. It does not show the key.

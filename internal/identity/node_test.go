@@ -43,7 +43,7 @@ func TestNewNodeRefuses(t *testing.T) {
 	_, err := NewNode(l.cluster, nil, key, chain)
 	wantError(t, err, "set up node identity", "no root certificate")
 	_, err = NewNode(l.cluster, other.root.Cert(), key, chain)
-	wantError(t, err, "root of cluster "+string(other.cluster))
+	wantError(t, err, "root certificate belongs to cluster "+string(other.cluster))
 	_, err = NewNode(l.cluster, web.Cert(), key, chain)
 	wantError(t, err, "not the root of a mesh")
 	_, err = NewNode(l.cluster, l.root.Cert(), key[:63], chain)

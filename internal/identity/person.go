@@ -13,10 +13,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// AdminServerTLS returns the configuration for accepting people. A person presents a certificate
-// that their own key signed; it says nothing but the key, which PersonKey returns. Whether the key
-// may do anything is for the caller to decide. The server's chain includes the root, for those who
-// have only its digest.
+// AdminServerTLS returns the server configuration for admin clients. A client presents a self-signed certificate that
+// only conveys its key, which PersonKey returns. The caller must authorize that key. The server's chain includes the
+// root, for clients that know only its digest.
 func (n *Node) AdminServerTLS(alpn string) *tls.Config {
 	c := n.serverTLS([]string{alpn}, func(c *credential) *tls.Certificate { return c.withRoot })
 	c.ClientAuth = tls.RequireAnyClientCert // the key is the identity, see PersonKey
@@ -24,20 +23,20 @@ func (n *Node) AdminServerTLS(alpn string) *tls.Config {
 		if err := checkProtocol(cs, []string{alpn}); err != nil {
 			return err
 		}
-		_, err := personKey(cs.PeerCertificates)
+		_, err := parseUserCertificate(cs.PeerCertificates)
 		return err
 	}
 	return c
 }
 
-// PersonClientTLS returns the configuration for a person who dials a node of a cluster they know.
+// PersonClientTLS returns the configuration for an admin client that connects to a known cluster.
 func PersonClientTLS(alpn string, key ed25519.PrivateKey, root *x509.Certificate, cluster perigee.ClusterID) (*tls.Config, error) {
 	if err := checkRoot(root, cluster); err != nil {
-		return nil, fmt.Errorf("set up person's connection: %w", err)
+		return nil, fmt.Errorf("set up admin connection: %w", err)
 	}
-	cert, err := personCertificate(key)
+	cert, err := userCertificate(key)
 	if err != nil {
-		return nil, fmt.Errorf("set up person's connection: %w", err)
+		return nil, fmt.Errorf("set up admin connection: %w", err)
 	}
 	c := clientTLS(alpn, func(cs tls.ConnectionState) error {
 		chain := cs.PeerCertificates
@@ -56,19 +55,19 @@ func PersonClientTLS(alpn string, key ed25519.PrivateKey, root *x509.Certificate
 	return c, nil
 }
 
-// PersonKey returns the key of the person at the other end of a connection that AdminServerTLS
-// checked. It is false before the handshake is complete, and when the other end is a node or nobody.
+// PersonKey returns the user key from a connection accepted with AdminServerTLS. It returns false if the handshake is
+// incomplete or the peer is not an admin client.
 func PersonKey(cs tls.ConnectionState) (ed25519.PublicKey, bool) {
 	if !cs.HandshakeComplete {
 		return nil, false
 	}
-	key, err := personKey(cs.PeerCertificates)
+	key, err := parseUserCertificate(cs.PeerCertificates)
 	return key, err == nil
 }
 
-// personCertificate wraps a key in a certificate. It has no end, since it vouches for nothing: a
-// key ends by being revoked.
-func personCertificate(key ed25519.PrivateKey) (*tls.Certificate, error) {
+// userCertificate wraps a user key in a self-signed certificate. It never expires, because it grants nothing by itself;
+// access is withdrawn by revoking the key.
+func userCertificate(key ed25519.PrivateKey) (*tls.Certificate, error) {
 	if len(key) != ed25519.PrivateKeySize {
 		return nil, fmt.Errorf("key of %d bytes: want an Ed25519 key of %d", len(key), ed25519.PrivateKeySize)
 	}
@@ -76,7 +75,7 @@ func personCertificate(key ed25519.PrivateKey) (*tls.Certificate, error) {
 	tmpl := &x509.Certificate{
 		Subject:     pkix.Name{CommonName: string(record.KeyIDOf(pub))},
 		NotBefore:   time.Unix(0, 0),
-		NotAfter:    noEnd,
+		NotAfter:    noExpiry,
 		KeyUsage:    x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}
@@ -87,11 +86,11 @@ func personCertificate(key ed25519.PrivateKey) (*tls.Certificate, error) {
 	return &tls.Certificate{Certificate: [][]byte{cert.Raw}, PrivateKey: key, Leaf: cert}, nil
 }
 
-// personKey reads a person's certificate. It refuses one with names, so that a person can't pass
-// for a node: PeerClaims trusts any checked certificate that has an identity URI.
-func personKey(certs []*x509.Certificate) (ed25519.PublicKey, error) {
+// parseUserCertificate returns the key from an admin client's certificate. It rejects subject alternative names so that
+// a user cannot impersonate a node, since PeerClaims trusts the identity URI of any accepted certificate.
+func parseUserCertificate(certs []*x509.Certificate) (ed25519.PublicKey, error) {
 	if len(certs) != 1 {
-		return nil, fmt.Errorf("%d client certificates: a person has exactly one", len(certs))
+		return nil, fmt.Errorf("%d client certificates: an admin client must present exactly one", len(certs))
 	}
 	cert := certs[0]
 	key, ok := cert.PublicKey.(ed25519.PublicKey)
@@ -99,7 +98,7 @@ func personKey(certs []*x509.Certificate) (ed25519.PublicKey, error) {
 	case !ok:
 		return nil, fmt.Errorf("client certificate with an %s key: want an Ed25519 key", keyKind(cert.PublicKey))
 	case len(cert.URIs)+len(cert.DNSNames)+len(cert.EmailAddresses)+len(cert.IPAddresses) > 0:
-		return nil, errors.New("client certificate with names: this port is for people's keys, not for nodes")
+		return nil, errors.New("client certificate has subject alternative names: this port is for admin clients, not for nodes")
 	}
 	if err := checkSize(cert.Raw); err != nil {
 		return nil, err

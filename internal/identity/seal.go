@@ -19,25 +19,24 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// Sealing hides a text from all but some nodes, while everybody may carry it: the value of a secret, or
-// a TLS key. An Envelope has the text, encrypted once by a content key that is used for nothing else
-// (AES-256-GCM), and the content key, encrypted to each recipient (HPKE, RFC 9180: X25519, HKDF-SHA256,
-// AES-256-GCM). Both are bound to a SealContext, so that an envelope can't be passed off as another's.
+// Sealing is envelope encryption for secrets and TLS keys: every node can replicate the data, but only the recipients
+// can read it. An Envelope contains the data, encrypted with a single-use content key (AES-256-GCM), and that key,
+// encrypted for each recipient (HPKE, RFC 9180: X25519, HKDF-SHA256, AES-256-GCM). Both are bound to a SealContext, so
+// one envelope cannot be substituted for another.
 //
-// A node's sealing key is derived from the key of its certificate, so that nothing more has to be kept.
-// The public half is in the node's row, which that key signs: whoever passes a row on can't put another
-// key into it.
+// A node's sealing key is derived from its certificate key and needs no separate storage. The public key is published
+// in the node's signed status, so a relaying node cannot replace it.
 //
-// An encoded envelope is the deterministic CBOR of
+// An envelope is encoded as deterministic CBOR:
 //
 //	[version uint, commitment bytes 32, text bytes, [[node text, key bytes 80] …]]
 //
-// The commitment is the BLAKE3 digest of "perigee content key v1\x00" and the content key: a key that
-// somebody hands over later is the one the envelope was made with, or is refused.
+// The commitment is the BLAKE3 digest of "perigee content key v1\x00" and the content key. It lets a recipient verify
+// that a key it receives later is the original one.
 
 // Limits of an envelope.
 const (
-	MaxSealed     = 64 << 10 // bytes of the text
+	MaxSealed     = 64 << 10 // maximum plaintext size in bytes
 	MaxRecipients = 512
 
 	envelopeVersion = 1
@@ -46,19 +45,19 @@ const (
 	gcmOverhead     = 12 + 16
 )
 
-// ErrNotRecipient is returned to a node that an envelope is not sealed to.
+// ErrNotRecipient is returned when an envelope was not encrypted for this node.
 var ErrNotRecipient = errors.New("not sealed to this node")
 
-// SealContext says what a text is. All of it must be the same when the envelope is opened.
+// SealContext is the associated data that identifies an encrypted value. Decryption requires the same context.
 type SealContext struct {
 	_       struct{} `cbor:",toarray"`
 	Cluster perigee.ClusterID
-	Kind    string // what sort of thing: "secret", "tls"
-	Name    string // which one
-	Version uint64 // and which of its values
+	Kind    string // type of value, such as "secret" or "tls"
+	Name    string // name of the value
+	Version uint64 // version of the value
 }
 
-// SecretContext is that of the value of a function's secret.
+// SecretContext returns the SealContext for one version of a function's secret.
 func SecretContext(cluster perigee.ClusterID, function, name string, version uint64) SealContext {
 	return SealContext{Cluster: cluster, Kind: "secret", Name: function + "/" + name, Version: version}
 }
@@ -66,16 +65,16 @@ func SecretContext(cluster perigee.ClusterID, function, name string, version uin
 // Recipient is a node that may open an envelope.
 type Recipient struct {
 	Node perigee.NodeID
-	Key  []byte // what Node.SealingKey returns there, from its row
+	Key  []byte // the node's SealingKey, from its status
 }
 
-// Envelope is a sealed text. It is not changed after Seal or ParseEnvelope.
+// Envelope is a value encrypted for a set of nodes. It must not be modified after Seal or ParseEnvelope.
 type Envelope struct {
 	_          struct{} `cbor:",toarray"`
 	Version    uint8
 	Commitment perigee.Digest
 	Text       []byte // nonce, ciphertext, tag
-	Keys       []Wrap // sorted by node, none twice
+	Keys       []Wrap // sorted by node, without duplicates
 }
 
 // Wrap is the content key of an envelope, encrypted to one node.
@@ -85,7 +84,7 @@ type Wrap struct {
 	Key  []byte
 }
 
-// Seal encrypts a text to the recipients, at least one.
+// Seal encrypts text for one or more recipients.
 func Seal(text []byte, to []Recipient, c SealContext) (*Envelope, error) {
 	switch {
 	case len(text) > MaxSealed:
@@ -116,7 +115,7 @@ func Seal(text []byte, to []Recipient, c SealContext) (*Envelope, error) {
 	return e, nil
 }
 
-// cipher returns the cipher of a content key and the context as bytes.
+// cipher returns the AEAD for a content key, and the encoded context to use as associated data.
 func (c SealContext) cipher(key []byte) (cipher.AEAD, []byte, error) {
 	bound, err := record.Marshal(c)
 	if err != nil {
@@ -130,7 +129,7 @@ func (c SealContext) cipher(key []byte) (cipher.AEAD, []byte, error) {
 	return aead, bound, err
 }
 
-// info binds a wrapped key to its context and to the node it is for.
+// info returns the HPKE info string, which binds a wrapped key to its context and recipient.
 func (c SealContext) info(node perigee.NodeID) ([]byte, error) {
 	bound, err := record.Marshal(c)
 	return append(append([]byte("perigee seal v1\x00"), node...), append([]byte{0}, bound...)...), err
@@ -163,7 +162,7 @@ func compareWraps(a, b Wrap) int { return cmp.Compare(a.Node, b.Node) }
 // Marshal encodes the envelope.
 func (e *Envelope) Marshal() ([]byte, error) { return record.Marshal(e) }
 
-// ParseEnvelope reads what Marshal wrote. It checks the form and bounds, and opens nothing.
+// ParseEnvelope decodes an envelope and checks its structure and limits. It does not decrypt it.
 func ParseEnvelope(b []byte) (*Envelope, error) {
 	const most = MaxSealed + MaxRecipients*(wrapSize+80) + 256
 	if len(b) > most {
@@ -177,7 +176,7 @@ func ParseEnvelope(b []byte) (*Envelope, error) {
 	case e.Version != envelopeVersion:
 		return nil, fmt.Errorf("read envelope: format version %d, this release reads %d", e.Version, envelopeVersion)
 	case len(e.Text) < gcmOverhead || len(e.Text) > MaxSealed+gcmOverhead:
-		return nil, fmt.Errorf("read envelope: a text of %d bytes", len(e.Text))
+		return nil, fmt.Errorf("read envelope: invalid ciphertext size of %d bytes", len(e.Text))
 	case len(e.Keys) == 0 || len(e.Keys) > MaxRecipients:
 		return nil, fmt.Errorf("read envelope: %d recipients: want 1 to %d", len(e.Keys), MaxRecipients)
 	}
@@ -186,7 +185,7 @@ func ParseEnvelope(b []byte) (*Envelope, error) {
 			return nil, fmt.Errorf("read envelope: recipient: %w", err)
 		}
 		if len(w.Key) != wrapSize || i > 0 && e.Keys[i-1].Node >= w.Node {
-			return nil, fmt.Errorf("read envelope: recipient %s: a key of %d bytes, or out of order", w.Node, len(w.Key))
+			return nil, fmt.Errorf("read envelope: recipient %s: invalid key size (%d bytes) or recipients out of order", w.Node, len(w.Key))
 		}
 	}
 	return e, nil
@@ -198,7 +197,7 @@ func (e *Envelope) SealedTo(id perigee.NodeID) bool {
 	return ok
 }
 
-// With returns the envelope with another recipient, whose wrap Node.Rewrap made.
+// With returns a copy of the envelope with an additional recipient. w comes from Node.Rewrap.
 func (e *Envelope) With(w Wrap) *Envelope {
 	more := *e
 	more.Keys = slices.DeleteFunc(slices.Clone(e.Keys), func(old Wrap) bool { return old.Node == w.Node })
@@ -207,14 +206,14 @@ func (e *Envelope) With(w Wrap) *Envelope {
 	return &more
 }
 
-// String says to how many it is sealed. It shows no bytes of the text.
+// String returns the number of recipients and reveals none of the content.
 func (e *Envelope) String() string { return fmt.Sprintf("envelope for %d nodes", len(e.Keys)) }
 
-// SealingKey returns the public key to which others seal what this node may read.
+// SealingKey returns the public key for encrypting envelopes to this node.
 func (n *Node) SealingKey() []byte {
 	k, err := n.sealingKey()
 	if err != nil {
-		panic(err) // a fixed size is derived from a fixed size
+		panic(err) // unreachable: all key sizes are fixed
 	}
 	return k.PublicKey().Bytes()
 }
@@ -227,7 +226,7 @@ func (n *Node) sealingKey() (hpke.PrivateKey, error) {
 	return sealKEM().DeriveKeyPair(seed)
 }
 
-// Unseal opens an envelope that is sealed to this node; for another the error is ErrNotRecipient.
+// Unseal decrypts an envelope. It returns ErrNotRecipient if this node is not a recipient.
 func (n *Node) Unseal(e *Envelope, c SealContext) ([]byte, error) {
 	key, err := n.contentKey(e, c)
 	if err != nil {
@@ -239,13 +238,13 @@ func (n *Node) Unseal(e *Envelope, c SealContext) ([]byte, error) {
 	}
 	text, err := aead.Open(nil, nil, e.Text, bound)
 	if err != nil {
-		return nil, fmt.Errorf("open %s %s: it was changed, or is another's", c.Kind, c.Name)
+		return nil, fmt.Errorf("open %s %s: decryption failed: the ciphertext was modified or belongs to a different value", c.Kind, c.Name)
 	}
 	return text, nil
 }
 
-// Rewrap encrypts the key of an envelope that this node can open to another. Whether that one may
-// read the text is for the caller to know.
+// Rewrap re-encrypts an envelope's content key for another node. The caller must check that the node is allowed to read
+// the content.
 func (n *Node) Rewrap(e *Envelope, c SealContext, to Recipient) (Wrap, error) {
 	key, err := n.contentKey(e, c)
 	if err != nil {
@@ -270,7 +269,7 @@ func (n *Node) contentKey(e *Envelope, c SealContext) ([]byte, error) {
 	}
 	key, err := hpke.Open(private, hpke.HKDFSHA256(), hpke.AES256GCM(), info, e.Keys[at].Key)
 	if err != nil {
-		return nil, fmt.Errorf("open %s %s: the key for %s does not open: it was changed, or is another's", c.Kind, c.Name, id)
+		return nil, fmt.Errorf("open %s %s: cannot decrypt the content key for %s: it was modified or belongs to a different envelope", c.Kind, c.Name, id)
 	}
 	if got := commit(key); subtle.ConstantTimeCompare(got[:], e.Commitment[:]) != 1 {
 		return nil, fmt.Errorf("open %s %s: the key for %s is not the one it was sealed with", c.Kind, c.Name, id)

@@ -10,12 +10,11 @@ import (
 	"github.com/perigee-edge/perigee/internal/atomicfile"
 )
 
-// maxSecret bounds a file of secrets, so that a wrong path costs little.
+// maxSecret limits the size of a secret file, so that a wrong path fails quickly.
 const maxSecret = 64 << 10
 
-// SaveSecret writes b to a new file that only its owner can read (mode 0600). The file appears
-// whole or not at all, also when the machine loses power. An existing file is never overwritten;
-// the error then wraps fs.ErrExist.
+// SaveSecret writes b to a new file with mode 0600. The write is atomic, even across a power loss. If the file exists,
+// it is left unchanged and the error wraps fs.ErrExist.
 func SaveSecret(path string, b []byte) error {
 	if len(b) > maxSecret {
 		return fmt.Errorf("save %s: %d bytes, the limit is %d", path, len(b), maxSecret)
@@ -30,7 +29,7 @@ func SaveSecret(path string, b []byte) error {
 	return nil
 }
 
-// LoadSecret reads a file of at most 64 KiB that nobody but its owner may read or write.
+// LoadSecret reads a file of at most 64 KiB, which must be accessible only to its owner.
 func LoadSecret(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -44,14 +43,14 @@ func LoadSecret(path string) ([]byte, error) {
 	case !info.Mode().IsRegular():
 		return nil, fmt.Errorf("load %s: not a regular file", path)
 	case info.Mode().Perm()&0o077 != 0:
-		return nil, fmt.Errorf("load %s: others than its owner can use it (mode %04o): run: chmod 600 %s", path, info.Mode().Perm(), path)
+		return nil, fmt.Errorf("load %s: the file is accessible to other users (mode %04o): run: chmod 600 %s", path, info.Mode().Perm(), path)
 	}
 	b, err := io.ReadAll(io.LimitReader(f, maxSecret+1))
 	if err != nil {
 		return nil, fmt.Errorf("load secret: %w", err)
 	}
 	if len(b) > maxSecret {
-		return nil, fmt.Errorf("load %s: more than %d bytes: not a file of ours", path, maxSecret)
+		return nil, fmt.Errorf("load %s: more than %d bytes: too large for a key or secret file", path, maxSecret)
 	}
 	return b, nil
 }

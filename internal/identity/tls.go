@@ -11,10 +11,10 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// PeerServerTLS returns the configuration for accepting connections from nodes of this cluster.
-// Clients must offer one of the alpn protocols and present a valid node certificate. Then allow,
-// if not nil, is asked; its error refuses the connection (revocation). It is asked before the
-// client has proved that it has the key, so it must judge the claims and not act on them.
+// PeerServerTLS returns the server configuration for connections from cluster nodes. Clients must offer one of the alpn
+// protocols and present a valid node certificate. If allow is not nil, it can reject the connection, for example for a
+// revoked node. It runs before the client has proved possession of its key, so it must only check the claims and not
+// act on them.
 func (n *Node) PeerServerTLS(alpn []string, allow func(perigee.NodeClaims) error) *tls.Config {
 	c := n.serverTLS(alpn, func(c *credential) *tls.Certificate { return c.plain })
 	c.ClientAuth = tls.RequireAnyClientCert // verified below: identity is a URI, not a host name
@@ -54,9 +54,8 @@ func (n *Node) checkPeer(certs []*x509.Certificate, want perigee.NodeID, allow f
 	return nil
 }
 
-// PeerClaims returns the claims of the node at the other end of a connection that one of this
-// package's configurations checked. It is false before the handshake is complete, and when the
-// other end is a person or nobody.
+// PeerClaims returns the remote node's claims from a connection verified by one of this package's configurations. It
+// returns false if the handshake is incomplete or the peer is not a node.
 func PeerClaims(cs tls.ConnectionState) (perigee.NodeClaims, bool) {
 	if !cs.HandshakeComplete || len(cs.PeerCertificates) == 0 {
 		return perigee.NodeClaims{}, false
@@ -65,7 +64,7 @@ func PeerClaims(cs tls.ConnectionState) (perigee.NodeClaims, bool) {
 	return claims, err == nil
 }
 
-// serverTLS is what all servers share; pick chooses which chain clients see.
+// serverTLS returns the base server configuration. pick selects the chain to present.
 func (n *Node) serverTLS(alpn []string, pick func(*credential) *tls.Certificate) *tls.Config {
 	c := baseTLS(alpn)
 	c.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
@@ -74,8 +73,8 @@ func (n *Node) serverTLS(alpn []string, pick func(*credential) *tls.Certificate)
 	return c
 }
 
-// clientTLS is what all clients share. Go's own verification is off because it wants a host name
-// and the system's roots; check does all of it, on every connection.
+// clientTLS returns the base client configuration. It disables Go's standard verification, which expects a host name
+// and system roots. Instead, check verifies every connection.
 func clientTLS(alpn string, check func(tls.ConnectionState) error) *tls.Config {
 	c := baseTLS([]string{alpn})
 	c.InsecureSkipVerify = true
@@ -99,13 +98,14 @@ func baseTLS(alpn []string) *tls.Config {
 	}
 }
 
-// checkProtocol refuses what crypto/tls lets pass: a client or server that names no protocol.
+// checkProtocol requires a full TLS 1.3 handshake and an expected ALPN protocol. crypto/tls alone accepts a peer that
+// offers no protocol.
 func checkProtocol(cs tls.ConnectionState, alpn []string) error {
 	switch {
 	case cs.Version != tls.VersionTLS13:
 		return fmt.Errorf("TLS version %s, want TLS 1.3", tls.VersionName(cs.Version))
 	case cs.DidResume:
-		return errors.New("resumed TLS session, which this cluster does not have")
+		return errors.New("TLS session resumption is not allowed")
 	case !slices.Contains(alpn, cs.NegotiatedProtocol):
 		return fmt.Errorf("application protocol %.40q, want %q", cs.NegotiatedProtocol, alpn)
 	}

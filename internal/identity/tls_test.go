@@ -272,8 +272,8 @@ func TestAdminRefuses(t *testing.T) {
 		"RSA":               {presenting(rs, nil, rs, nothing), "RSA 2048 bit key: want an Ed25519 key"},
 		"node":              {withNode, "2 client certificates"},
 		"signed by a CA":    {presenting(key, l.signer.Cert(), l.signer.key, nothing), "not signed by its own key"},
-		"claiming a node":   {presenting(key, nil, key, func(c *x509.Certificate) { c.URIs = []*url.URL{must(url.Parse(l.uri("a")))(t)} }), "certificate with names"},
-		"claiming a host":   {presenting(key, nil, key, func(c *x509.Certificate) { c.DNSNames = []string{"a"} }), "certificate with names"},
+		"claiming a node":   {presenting(key, nil, key, func(c *x509.Certificate) { c.URIs = []*url.URL{must(url.Parse(l.uri("a")))(t)} }), "certificate has subject alternative names"},
+		"claiming a host":   {presenting(key, nil, key, func(c *x509.Certificate) { c.DNSNames = []string{"a"} }), "certificate has subject alternative names"},
 		"large certificate": {presenting(key, nil, key, func(c *x509.Certificate) { c.OCSPServer = []string{"http://" + string(make([]byte, maxCert))} }), "the limit is 4096"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -289,7 +289,7 @@ func TestAdminRefuses(t *testing.T) {
 	}
 	other := newLab(t)
 	_, err := PersonClientTLS(alpn, key, other.root.Cert(), l.cluster)
-	wantError(t, err, "root of cluster "+string(other.cluster))
+	wantError(t, err, "root certificate belongs to cluster "+string(other.cluster))
 	_, err = PersonClientTLS(alpn, key, nil, l.cluster)
 	wantError(t, err, "no root certificate")
 	_, err = PersonClientTLS(alpn, key[:10], l.root.Cert(), l.cluster)
@@ -367,7 +367,7 @@ func TestNothingIsKnownBeforeTheHandshake(t *testing.T) {
 	if _, ok := PeerRoot(cs); ok {
 		t.Error("PeerRoot answers")
 	}
-	person := must(personCertificate(must(NewKey())(t)))(t)
+	person := must(userCertificate(must(NewKey())(t)))(t)
 	cs.PeerCertificates = []*x509.Certificate{person.Leaf}
 	if _, ok := PersonKey(cs); ok {
 		t.Error("PersonKey answers")

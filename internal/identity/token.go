@@ -29,38 +29,37 @@ const (
 	tokenHead     = 2 + 32 + 32
 )
 
-// tokenKinds are the kinds by their code, which starts at 1.
+// tokenKinds lists the token kinds in the order of their wire codes, starting at 1.
 var tokenKinds = []record.TokenKind{record.TokenNode, record.TokenDeploy, record.TokenOperator}
 
-// Token is an invitation: with it a machine becomes a node, or a person gets a key. It holds a
-// secret, so printing, logging or encoding one as text shows only what it is for; Line returns the
-// line to hand over.
+// Token is a single-use credential that lets a node join or a user register a key. Printing, logging or marshaling it
+// omits the secret. Use Line to get the full token string.
 type Token struct {
 	Kind    record.TokenKind
-	Genesis perigee.Digest // the digest of the genesis record: which cluster is the right one
+	Genesis perigee.Digest // digest of the genesis record, which authenticates the cluster
 	Seed    [32]byte       // the secret: an Ed25519 seed, see Key
 	Signer  perigee.NodeID // the node that redeems it
-	Addrs   []string       // where to find the cluster: "host:port", at least one, best first
+	Addrs   []string       // one or more host:port addresses of the cluster, in order of preference
 }
 
-// NewToken makes a token with a new secret. The command line calls it, on the operator's machine: no node ever has the
-// secret half of a token, so none can admit others.
+// NewToken creates a token with a random secret. The CLI calls it on the operator's machine, so cluster nodes never see
+// the secret and cannot use it to admit other nodes.
 func NewToken(kind record.TokenKind, genesis perigee.Digest, signer perigee.NodeID, addrs []string) (Token, error) {
 	t := Token{Kind: kind, Genesis: genesis, Signer: signer, Addrs: slices.Clone(addrs)}
-	rand.Read(t.Seed[:]) // never fails: crypto/rand ends the program instead
+	rand.Read(t.Seed[:]) // crypto/rand.Read never returns an error
 	if err := t.check(); err != nil {
 		return Token{}, fmt.Errorf("make token: %w", err)
 	}
 	return t, nil
 }
 
-// check reports which rule the token breaks. Line encodes every token that breaks none.
+// check validates the token's fields. Line can encode any token that passes.
 func (t Token) check() error {
 	if !slices.Contains(tokenKinds, t.Kind) {
 		return fmt.Errorf("kind %.40q: want one of %q", t.Kind, tokenKinds)
 	}
 	if t.Genesis.IsZero() {
-		return errors.New("it names no cluster")
+		return errors.New("missing genesis digest")
 	}
 	if err := perigee.CheckLabel(string(t.Signer)); err != nil {
 		return fmt.Errorf("signer: %w", err)
@@ -76,7 +75,7 @@ func (t Token) check() error {
 	return nil
 }
 
-// checkAddr accepts what another machine can dial.
+// checkAddr checks that s is a host:port address that another machine can dial.
 func checkAddr(s string) error {
 	host, port, err := net.SplitHostPort(s)
 	if err != nil {
@@ -90,13 +89,13 @@ func checkAddr(s string) error {
 		return perigee.CheckHost(host)
 	}
 	if ip.IsUnspecified() || ip.IsMulticast() || ip.Zone() != "" {
-		return errors.New("others can't dial it: want the address they reach this node at")
+		return errors.New("other machines cannot dial this address: use one at which they can reach this node")
 	}
 	return nil
 }
 
-// Line returns the secret line, to be shown once to the person who asked for it. It panics if the
-// fields are not such that NewToken or ParseToken could have made them.
+// Line returns the token string, including the secret. It should be shown only once, to the user who created it. Line
+// panics if the token is invalid.
 func (t Token) Line() string {
 	if err := t.check(); err != nil {
 		panic("identity: line of an invalid token: " + err.Error())
@@ -117,10 +116,10 @@ func appendText(b []byte, s string) []byte { return append(append(b, byte(len(s)
 // Key returns the key that the token's bearer signs with.
 func (t Token) Key() ed25519.PrivateKey { return ed25519.NewKeyFromSeed(t.Seed[:]) }
 
-// ID returns the name under which the cluster knows the token.
+// ID returns the key ID that identifies the token in the cluster.
 func (t Token) ID() perigee.KeyID { return record.KeyIDOf(t.Key().Public().(ed25519.PublicKey)) }
 
-// String says what the token is for. It does not show the secret.
+// String describes the token without revealing the secret.
 func (t Token) String() string {
 	return fmt.Sprintf("%s token %s, redeemed at %s", t.Kind, t.ID(), t.Signer)
 }
@@ -135,18 +134,18 @@ func (t Token) LogValue() slog.Value { return slog.StringValue(t.String()) }
 func (t Token) MarshalText() ([]byte, error) { return []byte(t.String()), nil }
 
 var (
-	errNoToken    = errors.New("read token: this is no token: one starts with \"pgt\"; perigee token create prints it")
+	errNoToken    = errors.New("read token: not a token: tokens start with \"pgt\" and are printed by perigee token create")
 	errMangled    = errors.New("read token: it is truncated or changed: copy the whole line again")
 	errNewerToken = errors.New("read token: a newer release made it: upgrade perigee on this machine")
 )
 
-// ParseToken reads a line. Space around it and in it counts for nothing: mails and terminals break long lines. Its errors tell a text that is no
-// token from one that was damaged on the way and from one of a newer release. They do not repeat
-// the text, which may be secret.
+// ParseToken parses a token string. It ignores whitespace, because email clients and terminals wrap long lines. Its
+// errors distinguish unrelated text, a damaged token and a token from a newer release. They never quote the input,
+// which may be secret.
 func ParseToken(s string) (Token, error) {
 	s = strings.Join(strings.Fields(string(strict.Text([]byte(s)))), "")
 	if !strings.HasPrefix(s, tokenPrefix) {
-		return Token{}, foreignToken(s)
+		return Token{}, prefixError(s)
 	}
 	if len(s) > maxTokenLine {
 		return Token{}, errMangled
@@ -172,7 +171,7 @@ func ParseToken(s string) (Token, error) {
 	return t, nil
 }
 
-// readTail reads the signer and the addresses, and reports whether that used up b.
+// readTail parses the signer and addresses, and reports whether they consumed exactly b.
 func (t *Token) readTail(b []byte) bool {
 	signer, b, ok := cutText(b)
 	if !ok || len(b) == 0 {
@@ -198,8 +197,9 @@ func cutText(b []byte) (s string, rest []byte, ok bool) {
 	return string(b[1:n]), b[n:], true
 }
 
-// foreignToken tells a token with another number in its prefix from other text.
-func foreignToken(s string) error {
+// prefixError returns the error for input without the expected prefix, distinguishing a newer token version from other
+// text.
+func prefixError(s string) error {
 	rest, ok := strings.CutPrefix(s, "pgt")
 	number, _, found := strings.Cut(rest, "_")
 	if n, err := strconv.ParseUint(number, 10, 16); ok && found && err == nil && n > tokenVersion {

@@ -77,7 +77,7 @@ func TestNewTokenRefuses(t *testing.T) {
 		want    string
 	}{
 		"kind":           {"king", perigee.Digest{1}, "a", addrs, `kind "king"`},
-		"no cluster":     {record.TokenNode, perigee.Digest{}, "a", addrs, "names no cluster"},
+		"no cluster":     {record.TokenNode, perigee.Digest{}, "a", addrs, "missing genesis digest"},
 		"no signer":      {record.TokenNode, perigee.Digest{1}, "", addrs, "signer"},
 		"no address":     {record.TokenNode, perigee.Digest{1}, "a", nil, "0 addresses"},
 		"many addresses": {record.TokenNode, perigee.Digest{1}, "a", strings.Split(strings.Repeat("h:1 ", 17)[:67], " "), "17 addresses"},
@@ -88,10 +88,10 @@ func TestNewTokenRefuses(t *testing.T) {
 		"port form":      {record.TokenNode, perigee.Digest{1}, "a", []string{"192.0.2.1:07443"}, "want a port"},
 		"no host":        {record.TokenNode, perigee.Digest{1}, "a", []string{":7443"}, "name is empty"},
 		"host name":      {record.TokenNode, perigee.Digest{1}, "a", []string{"a_b:7443"}, "host name"},
-		"unspecified":    {record.TokenNode, perigee.Digest{1}, "a", []string{"0.0.0.0:7443"}, "others can't dial it"},
-		"unspecified 6":  {record.TokenNode, perigee.Digest{1}, "a", []string{"[::]:7443"}, "others can't dial it"},
-		"multicast":      {record.TokenNode, perigee.Digest{1}, "a", []string{"224.0.0.1:7443"}, "others can't dial it"},
-		"zone":           {record.TokenNode, perigee.Digest{1}, "a", []string{"[fe80::1%eth0]:7443"}, "others can't dial it"},
+		"unspecified":    {record.TokenNode, perigee.Digest{1}, "a", []string{"0.0.0.0:7443"}, "cannot dial this address"},
+		"unspecified 6":  {record.TokenNode, perigee.Digest{1}, "a", []string{"[::]:7443"}, "cannot dial this address"},
+		"multicast":      {record.TokenNode, perigee.Digest{1}, "a", []string{"224.0.0.1:7443"}, "cannot dial this address"},
+		"zone":           {record.TokenNode, perigee.Digest{1}, "a", []string{"[fe80::1%eth0]:7443"}, "cannot dial this address"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := NewToken(tc.kind, tc.genesis, tc.signer, tc.addrs)

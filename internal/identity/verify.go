@@ -11,20 +11,19 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// nodeUsage is what node certificates, and the intermediates above them, are for.
+// nodeUsage is the extended key usage of node certificates and their intermediates.
 var nodeUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth}
 
 const (
-	maxChain = 3       // leaf, intermediate, and the root where a chain includes it
-	maxCert  = 4 << 10 // bytes of one certificate
+	maxChain = 3       // leaf, intermediate and optional root
+	maxCert  = 4 << 10 // maximum certificate size in bytes
 )
 
-// VerifyNode checks the chain of a node and returns its claims and its leaf: every signature up to
-// root, what each certificate may be used for, and that the leaf is a node of this cluster.
+// VerifyNode verifies a node's certificate chain and returns its claims and leaf. It checks all signatures up to root,
+// the key usages and the cluster ID. The caller must check revocation.
 //
-// The leaf must not be over at that time. One that has not begun is good: the clock of its signer was ahead, and must lock
-// nobody out once it is right. So the zero time means that the age of the leaf does not matter (a node may renew at any
-// age). Revocation is for the caller to check.
+// The leaf must not have expired at the given time. A leaf that is not valid yet is accepted, so that a signer whose
+// clock was ahead does not lock nodes out. Passing the zero time therefore skips the expiry check, as renewal requires.
 func VerifyNode(root *x509.Certificate, cluster perigee.ClusterID, chain [][]byte, at time.Time) (perigee.NodeClaims, *x509.Certificate, error) {
 	certs, err := parseChain(chain)
 	if err != nil {
@@ -83,16 +82,16 @@ func checkNode(root *x509.Certificate, cluster perigee.ClusterID, chain []*x509.
 	return claims, nil
 }
 
-// checkLeaf reports why a certificate has not the form of a node's.
+// checkLeaf checks the key type and key usages of a node certificate.
 func checkLeaf(leaf *x509.Certificate) error {
 	if _, ok := leaf.PublicKey.(ed25519.PublicKey); !ok {
 		return fmt.Errorf("its certificate has an %s key: want an Ed25519 key", keyKind(leaf.PublicKey))
 	}
 	switch {
 	case leaf.Version != 3 || leaf.IsCA || leaf.KeyUsage != x509.KeyUsageDigitalSignature:
-		return errors.New("its certificate is not one for signing handshakes only")
+		return errors.New("its certificate must be a leaf whose only key usage is digital signature")
 	case len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) != len(nodeUsage) || !hasUsage(leaf):
-		return errors.New("its certificate is not one for TLS clients and servers both")
+		return errors.New("its certificate must allow exactly TLS client and server authentication")
 	}
 	return nil
 }
@@ -106,7 +105,7 @@ func hasUsage(cert *x509.Certificate) bool {
 	return true
 }
 
-// checkSignatures verifies the chain exactly as presented: no certificate skipped, none to spare.
+// checkSignatures verifies the chain exactly as presented, with no missing or extra certificates.
 func checkSignatures(root *x509.Certificate, chain []*x509.Certificate, at time.Time) error {
 	roots, between := x509.NewCertPool(), x509.NewCertPool()
 	roots.AddCert(Endless(root))
@@ -115,31 +114,32 @@ func checkSignatures(root *x509.Certificate, chain []*x509.Certificate, at time.
 	}
 	built, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: between, CurrentTime: at, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})
 	if err != nil {
-		return explain(err, chain, at)
+		return explainVerifyError(err, chain, at)
 	}
 	want := append(slices.Clone(chain), root)
 	for _, b := range built {
 		if slices.EqualFunc(b, want, (*x509.Certificate).Equal) {
-			return serverUsage(chain[1:])
+			return checkCAUsage(chain[1:])
 		}
 	}
 	return errors.New("its chain has certificates that do not belong to it")
 }
 
-// noEnd is the "no well-defined expiration date" of RFC 5280, section 4.1.2.5.
-var noEnd = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
+// noExpiry is the "no well-defined expiration date" of RFC 5280, section 4.1.2.5.
+var noExpiry = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
 
-// Endless returns a CA for crypto/x509 as if it had no end. Nobody could replace one whose date has
-// passed, as the root's key is not on any node, and a whole cluster would stop in one second. What
-// ends a membership is the leaf, which is short-lived, and the signed records.
+// Endless returns a copy of a CA certificate that crypto/x509 treats as never expiring. No node has the root key to
+// replace an expired CA, so expiry would stop the whole cluster. Membership is limited by short-lived leaf certificates
+// and revocation records instead.
 func Endless(ca *x509.Certificate) *x509.Certificate {
 	c := *ca
-	c.NotAfter = noEnd
+	c.NotAfter = noExpiry
 	return &c
 }
 
-// serverUsage checks the second usage, as x509.Verify is satisfied with one of several.
-func serverUsage(cas []*x509.Certificate) error {
+// checkCAUsage checks that the CAs permit both client and server authentication. x509.Verify accepts any one of the
+// requested usages.
+func checkCAUsage(cas []*x509.Certificate) error {
 	for _, ca := range cas {
 		if len(ca.ExtKeyUsage)+len(ca.UnknownExtKeyUsage) > 0 && !hasUsage(ca) {
 			return fmt.Errorf("%.80q may not sign certificates of nodes", ca.Subject.CommonName)
@@ -148,31 +148,32 @@ func serverUsage(cas []*x509.Certificate) error {
 	return nil
 }
 
-// ErrOtherCA is returned for the certificate of a node whose chain leads to another root than this cluster's.
+// ErrOtherCA is returned for a node certificate that does not chain to this cluster's root.
 var ErrOtherCA = errors.New("its certificate is not signed by this cluster's CA")
 
-// ErrOver is returned for the certificate of a node that has ended by this machine's clock.
-var ErrOver = errors.New("its certificate is over")
+// ErrOver is returned for a node certificate that has expired according to this machine's clock.
+var ErrOver = errors.New("its certificate has expired")
 
-// explain says what to do about a failed verification.
-func explain(err error, chain []*x509.Certificate, at time.Time) error {
+// explainVerifyError converts an x509 verification error into one with a cause and remedy.
+func explainVerifyError(err error, chain []*x509.Certificate, at time.Time) error {
 	var invalid x509.CertificateInvalidError
 	var unknown x509.UnknownAuthorityError
 	switch {
-	case errors.As(err, &invalid) && invalid.Reason == x509.Expired && cutShort(chain) && at.After(chain[0].NotAfter):
-		return fmt.Errorf("its certificate ended at %s with the date of %s, which only release 0.1.0 heeds: upgrade perigee on that machine and on the signers",
-			stamp(chain[0].NotAfter), chain[1].Subject.CommonName)
+	case errors.As(err, &invalid) && invalid.Reason == x509.Expired && expiresWithIssuer(chain) && at.After(chain[0].NotAfter):
+		return fmt.Errorf("its certificate expired at %s together with %s, whose expiry only release 0.1.0 enforces: upgrade perigee on that machine and on the signers",
+			formatTime(chain[0].NotAfter), chain[1].Subject.CommonName)
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-		return fmt.Errorf("%w: that of %.80q is valid from %s to %s and it is %s: check the clocks of both machines; a node whose certificate ran out renews it when it starts",
-			ErrOver, invalid.Cert.Subject.CommonName, stamp(invalid.Cert.NotBefore), stamp(invalid.Cert.NotAfter), stamp(at))
+		return fmt.Errorf("%w: %.80q is valid from %s to %s, but the current time is %s: check the clocks of both machines; a node whose certificate ran out renews it when it starts",
+			ErrOver, invalid.Cert.Subject.CommonName, formatTime(invalid.Cert.NotBefore), formatTime(invalid.Cert.NotAfter), formatTime(at))
 	case errors.As(err, &unknown):
 		return ErrOtherCA
 	}
 	return err
 }
 
-// cutShort reports whether a leaf ends with its issuer: a signer of release 0.1.0 issued it near that end.
-func cutShort(chain []*x509.Certificate) bool {
+// expiresWithIssuer reports whether a leaf expires at the same time as its issuer. Signers of release 0.1.0 capped leaf
+// lifetimes at the issuer's expiry.
+func expiresWithIssuer(chain []*x509.Certificate) bool {
 	return len(chain) > 1 && chain[0].NotAfter.Equal(chain[1].NotAfter)
 }
 

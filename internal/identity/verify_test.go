@@ -40,7 +40,7 @@ func TestVerifyNodeTimes(t *testing.T) {
 		t.Errorf("a certificate of 200 days ago at any time: %v", err)
 	}
 	_, _, err := VerifyNode(l.root.Cert(), l.cluster, old, l.now)
-	wantError(t, err, "that of \"n2\" is valid from")
+	wantError(t, err, "expired: \"n2\" is valid from")
 }
 
 // TestVerifyNodeRefuses runs every case twice: no kind of time may weaken the other checks.
@@ -79,23 +79,23 @@ func TestVerifyNodeRefuses(t *testing.T) {
 		"changed leaf":          {l.root, l, [][]byte{flip(good[0]), good[1]}, "not signed by this cluster's CA"},
 		"changed intermediate":  {l.root, l, [][]byte{good[0], flip(good[1])}, "not signed by this cluster's CA"},
 		"other cluster's node":  {l.root, l, other.issue(claimsFor("n1"), key, 0), "node n1 belongs to cluster " + string(other.cluster)},
-		"other cluster's root":  {other.root, l, good, "root of cluster " + string(other.cluster)},
+		"other cluster's root":  {other.root, l, good, "root certificate belongs to cluster " + string(other.cluster)},
 		"impostor's node":       {l.root, l, twin.issue(claimsFor("n1"), key, 0), "not signed by this cluster's CA"},
 		"impostor's root":       {twin.root, l, good, "not signed by this cluster's CA"},
 		"impostor's in between": {l.root, l, [][]byte{good[0], twin.signer.Cert().Raw}, "not signed by this cluster's CA"},
 		"intermediate as root":  {l.signer, l, good[:1], "is not the root of a mesh"},
 		"ECDSA key":             {l.root, l, l.forge(l.leafTemplate(l.uri("n1")), ecdsaKey(t).Public()), "ECDSA P-256 key: want an Ed25519 key"},
 		"RSA key":               {l.root, l, l.forge(l.leafTemplate(l.uri("n1")), rsaKey(t).Public()), "RSA 2048 bit key: want an Ed25519 key"},
-		"leaf that is a CA":     {l.root, l, spoil(func(c *x509.Certificate) { c.IsCA = true }), "for signing handshakes only"},
-		"leaf that may sign":    {l.root, l, spoil(func(c *x509.Certificate) { c.KeyUsage |= x509.KeyUsageCertSign }), "for signing handshakes only"},
-		"no key usage":          {l.root, l, spoil(func(c *x509.Certificate) { c.KeyUsage = 0 }), "for signing handshakes only"},
-		"client only":           {l.root, l, spoil(func(c *x509.Certificate) { c.ExtKeyUsage = nodeUsage[:1] }), "clients and servers both"},
-		"server only":           {l.root, l, spoil(func(c *x509.Certificate) { c.ExtKeyUsage = nodeUsage[1:] }), "clients and servers both"},
-		"no usage":              {l.root, l, spoil(func(c *x509.Certificate) { c.ExtKeyUsage = nil }), "clients and servers both"},
-		"any usage":             {l.root, l, spoil(func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageAny} }), "clients and servers both"},
+		"leaf that is a CA":     {l.root, l, spoil(func(c *x509.Certificate) { c.IsCA = true }), "only key usage is digital signature"},
+		"leaf that may sign":    {l.root, l, spoil(func(c *x509.Certificate) { c.KeyUsage |= x509.KeyUsageCertSign }), "only key usage is digital signature"},
+		"no key usage":          {l.root, l, spoil(func(c *x509.Certificate) { c.KeyUsage = 0 }), "only key usage is digital signature"},
+		"client only":           {l.root, l, spoil(func(c *x509.Certificate) { c.ExtKeyUsage = nodeUsage[:1] }), "client and server authentication"},
+		"server only":           {l.root, l, spoil(func(c *x509.Certificate) { c.ExtKeyUsage = nodeUsage[1:] }), "client and server authentication"},
+		"no usage":              {l.root, l, spoil(func(c *x509.Certificate) { c.ExtKeyUsage = nil }), "client and server authentication"},
+		"any usage":             {l.root, l, spoil(func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageAny} }), "client and server authentication"},
 		"a third usage": {l.root, l, spoil(func(c *x509.Certificate) {
 			c.ExtKeyUsage = append(slices.Clone(nodeUsage), x509.ExtKeyUsageCodeSigning)
-		}), "clients and servers both"},
+		}), "client and server authentication"},
 		"web certificate's root": {must(NewWebRoot(l.cluster, l.now))(t), l, good, "is not the root of a mesh"},
 	}
 

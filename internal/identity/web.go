@@ -18,9 +18,9 @@ import (
 
 const maxWebNames = 100
 
-// IssueWeb certifies the DNS names of a certificate request, whose key must be ECDSA P-256. The
-// answer is PEM: the leaf, then the intermediate if a is one. Whether the cluster serves these
-// names is for the caller to check. Wildcards and names of other types are refused.
+// IssueWeb issues a certificate for the DNS names in a request, whose key must be ECDSA P-256. It returns the PEM chain
+// without the root. Wildcards and other name types are rejected. The caller must check that the cluster serves the
+// names.
 func (a *Authority) IssueWeb(csr *x509.CertificateRequest, now time.Time) (pemChain []byte, err error) {
 	if err := a.checkRequest(csr); err != nil {
 		return nil, fmt.Errorf("issue web certificate: %w", err)
@@ -36,7 +36,7 @@ func (a *Authority) IssueWeb(csr *x509.CertificateRequest, now time.Time) (pemCh
 	if name := csr.DNSNames[0]; len(name) <= 64 { // the limit of RFC 5280 for a common name
 		tmpl.Subject = pkix.Name{CommonName: name}
 	}
-	if err := a.begun(tmpl, now); err != nil {
+	if err := a.clampNotBefore(tmpl, now); err != nil {
 		return nil, fmt.Errorf("issue web certificate for %s: %w", csr.DNSNames[0], err)
 	}
 	leaf, err := sign(tmpl, a.Cert(), csr.PublicKey, a.key)
@@ -44,19 +44,19 @@ func (a *Authority) IssueWeb(csr *x509.CertificateRequest, now time.Time) (pemCh
 		return nil, fmt.Errorf("issue web certificate for %s: %w", csr.DNSNames[0], err)
 	}
 	var out bytes.Buffer
-	for _, der := range a.below(leaf) {
+	for _, der := range a.chainFor(leaf) {
 		out.Write(encodeCert(der))
 	}
 	return out.Bytes(), nil
 }
 
-// WebRoot returns the certificate of a web CA for clients to install. Where that of Cert ends within
-// ten years, it is another with the same name and key and a later end; what the CA has issued and will
-// issue leads to both. All signers return the same bytes.
+// WebRoot returns the web CA certificate for clients to install. If the original expires within ten years, it is
+// reissued with the same name and key and a later expiry, so all issued certificates chain to both. All signers produce
+// identical bytes.
 func (a *Authority) WebRoot(now time.Time) (*x509.Certificate, error) {
 	cert := a.Cert()
 	if a.kind != caWeb {
-		return nil, fmt.Errorf("renew %s: it is no web CA", a)
+		return nil, fmt.Errorf("renew %s: not a web CA", a)
 	}
 	end := cert.NotAfter
 	for made := cert.NotBefore.Add(caBackdate); end.Before(now.AddDate(10, 0, 0)); {
@@ -69,7 +69,7 @@ func (a *Authority) WebRoot(now time.Time) (*x509.Certificate, error) {
 	serial := digest.Sum(strconv.AppendInt(bytes.Clone(cert.Raw), end.Unix(), 10))
 	tmpl := *cert
 	tmpl.NotAfter, tmpl.SerialNumber = end, new(big.Int).SetBytes(serial[:16])
-	der, err := x509.CreateCertificate(nil, &tmpl, &tmpl, a.key.Public(), a.key) // no chance in it: RFC 6979
+	der, err := x509.CreateCertificate(nil, &tmpl, &tmpl, a.key.Public(), a.key) // deterministic signature (RFC 6979)
 	if err != nil {
 		return nil, fmt.Errorf("renew %s: %w", a, err)
 	}
@@ -78,7 +78,7 @@ func (a *Authority) WebRoot(now time.Time) (*x509.Certificate, error) {
 
 func (a *Authority) checkRequest(csr *x509.CertificateRequest) error {
 	if a.kind != caWeb {
-		return fmt.Errorf("a %s can't: use the web CA", a.kind)
+		return fmt.Errorf("a %s cannot issue web certificates: use the web CA", a.kind)
 	}
 	if k, ok := csr.PublicKey.(*ecdsa.PublicKey); !ok || k.Curve != elliptic.P256() {
 		return fmt.Errorf("request with an %s key: want an ECDSA P-256 key", keyKind(csr.PublicKey))

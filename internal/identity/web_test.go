@@ -83,7 +83,7 @@ func TestIssueWebRefuses(t *testing.T) {
 		})
 	}
 	_, err := web.IssueWeb(request(t, key, good), l.now.Add(-3*day))
-	wantError(t, err, "a.example.com", "web CA was made at")
+	wantError(t, err, "a.example.com", "web CA is not valid until")
 }
 
 // TestWebRootGoesOn lets Go's own client trust the certificate of a web CA of release 0.1.0, which
