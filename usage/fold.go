@@ -11,9 +11,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/atomicfile"
 )
 
-// Fold makes room when more than half of the rows are taken: for each function and region, those that were not used
-// for FoldAfter become one row without a revision and a caller. It returns how many did. It does nothing while another
-// process adds to the rows.
+// Fold compacts the table if it is more than half full. Rows that have been unused for FoldAfter are merged into one
+// row per function and region. It returns the number of merged rows. It does nothing while another process shares the
+// table.
 func (t *Table) Fold(now time.Time) (folded int, err error) {
 	t.disk.Lock()
 	defer t.disk.Unlock()
@@ -35,24 +35,24 @@ func (t *Table) Fold(now time.Time) (folded int, err error) {
 		return 0, nil
 	}
 	if err := t.rebuild(old); err != nil {
-		return 0, fmt.Errorf("fold usage: %w", err)
+		return 0, fmt.Errorf("compact usage table: %w", err)
 	}
 	return len(old), nil
 }
 
-// makeFile gives a table its file. One that somebody else made meanwhile stays as it is.
+// makeFile moves an in-memory table to a new file. It never overwrites a file that was created in the meantime.
 func (t *Table) makeFile() error {
 	if t.settled {
-		return errors.New("another process has the file: what was counted without one is lost")
+		return errors.New("another process owns the usage file: usage counted only in memory is lost")
 	}
 	if _, err := os.Lstat(t.path); !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("make usage file: %s is not to be replaced (%v): what is counted goes there after a restart", t.path, err)
+		return fmt.Errorf("make usage file: refusing to replace %s (%v): restart the node to record usage in that file", t.path, err)
 	}
 	return t.rebuild(nil)
 }
 
-// rebuild has t count on in a new file, in which the rows of old are folded. A process may be killed at any moment of
-// it. Additions go on until the new file is on disk; what they made is carried over at the end. The caller holds disk.
+// rebuild switches t to a new file in which the rows in old are merged. It is crash-safe at every step. Add keeps
+// working while the file is written, and those increments are copied at the end. The caller must hold t.disk.
 func (t *Table) rebuild(old map[Key]bool) error {
 	path := t.path + ".fold"
 	n, err := create(path, t.want-1, t.began)
@@ -61,11 +61,11 @@ func (t *Table) rebuild(old map[Key]bool) error {
 	}
 	carry := func(r *Row) {
 		if r.First.Unix() == 0 {
-			return // nothing was added to it
+			return // the row is empty
 		}
 		k := r.Key
 		if old[k] {
-			k = k.folded()
+			k = k.compacted()
 		}
 		n.Add(k, &r.Counts, r.First)
 		n.Add(k, &Counts{}, r.Last)
@@ -96,13 +96,13 @@ func (t *Table) rebuild(old map[Key]bool) error {
 	return errors.Join(atomicfile.SyncDir(filepath.Dir(t.path)), mem.close())
 }
 
-// folded is the key of the row in which that of k ends.
-func (k Key) folded() Key { return Key{Function: k.Function, Region: k.Region} }
+// compacted returns the key of the row into which Fold merges k.
+func (k Key) compacted() Key { return Key{Function: k.Function, Region: k.Region} }
 
-// minus takes o from c, but for the peak.
+// minus subtracts o from c, leaving PeakPages unchanged.
 func (c *Counts) minus(o Counts) {
-	peak, from := c.PeakPages, o.counted()
-	for i, n := range c.counted() {
+	peak, from := c.PeakPages, o.fields()
+	for i, n := range c.fields() {
 		if n != nil {
 			*n -= *from[i]
 		}

@@ -16,40 +16,42 @@ import (
 	"github.com/perigee-edge/perigee/internal/vfs"
 )
 
-// Keep is how long an hour stays known.
+// Keep is the retention period for hourly usage.
 const Keep = 400 * 24 * time.Hour
 
-// History keeps what was used by the hour: on this node, which it learns from how a Table grows, and on others, whose
-// closed hours it is given. Nothing but one comparison is added to a request's work, and hours survive what the totals do.
-// Closed hours are named by their digests, so who has one offers it to the nodes that should, and nobody has to agree.
+// History stores hourly usage. It derives this node's usage from the growth of a Table, which costs each request one
+// comparison, and it stores completed ("closed") hours received from other nodes. Closed hours are content-addressed,
+// so they can be replicated without consensus.
 //
-// Its folder has a file for each closed hour, in a folder for each node that counted:
+// The directory has one subdirectory per node and one file per closed hour:
 //
-//	open                                  what the table said when the open hour began, and hours without a file yet
-//	fra-1/2026-12-22T16-0f3a…             CSV, packed with gzip; the name ends with a digest of the bytes
+//	open                        totals at the start of the current hour, and closed hours not yet written
+//	fra-1/2026-12-22T16-0f3a…   gzipped CSV; the name ends with a digest of the contents
 //
-// A killed process loses nothing, and a loss of power what the table loses by it. It starts no goroutine.
+// History is as durable as the Table: a killed process loses nothing, and a power failure loses only unsynced counts.
+// It starts no goroutines.
 type History struct {
 	fs    vfs.FS
 	dir   string
 	node  perigee.NodeID
 	table *Table
 
-	mu      sync.Mutex // guards all below
+	mu      sync.Mutex // guards the fields below
 	state   openHour
 	unsaved bool
 }
 
-// openHour is the file "open".
+// openHour is the content of the file named "open".
 type openHour struct {
-	Began  time.Time `json:"began"` // when the table began
-	Hour   time.Time `json:"hour"`
-	Sums   []Used    `json:"sums"`   // the table's when Hour began
-	Closed []packed  `json:"closed"` // may have no file yet
+	Began  time.Time     `json:"began"` // the table's creation time
+	Hour   time.Time     `json:"hour"`
+	Sums   []Used        `json:"sums"`   // the table's totals at the start of Hour
+	Closed []encodedHour `json:"closed"` // closed hours that may not have their own files yet
 }
 
-// packed is a closed hour as its file has it. It is packed once: another release may do it in other bytes.
-type packed struct {
+// encodedHour is the file content of a closed hour. An hour is encoded only once, because another release might produce
+// different bytes and thus a different name.
+type encodedHour struct {
 	Name  string `json:"name"`
 	Bytes []byte `json:"bytes"`
 }
@@ -59,8 +61,9 @@ const (
 	maxOpen  = 64 << 20
 )
 
-// OpenHistory opens the history in dir of what node counts in t, or begins one. With an error, too, it can be used: that
-// says why what was in the open hour is lost, or may be if this process is killed before the next Save.
+// OpenHistory opens or creates the history in dir for the node that records its usage in t. The History is usable even
+// if there is an error. The error means that the current hour's usage was lost, or may be lost if the process is killed
+// before the next Save.
 func OpenHistory(fsys vfs.FS, dir string, node perigee.NodeID, t *Table, now time.Time) (*History, error) {
 	h := &History{fs: fsys, dir: dir, node: node, table: t}
 	err := h.load()
@@ -69,7 +72,7 @@ func OpenHistory(fsys vfs.FS, dir string, node perigee.NodeID, t *Table, now tim
 		h.state = openHour{Began: t.Began(), Hour: hourOf(now), Sums: sums(t.Rows())}
 		failed := h.save(now)
 		h.unsaved, err = failed != nil, errors.Join(err, failed)
-	case !h.state.Began.Equal(t.Began()): // it is another table, and all in it is new
+	case !h.state.Began.Equal(t.Began()): // the table was recreated, so all of its counts are new
 		h.state.Began, h.state.Sums = t.Began(), nil
 	}
 	t.hour.Store(h.state.Hour.Unix())
@@ -85,7 +88,7 @@ func (h *History) load() error {
 		err = unzip(b, &h.state)
 	}
 	if err != nil {
-		return fmt.Errorf("open the history of usage: %w", err)
+		return fmt.Errorf("open usage history: %w", err)
 	}
 	return nil
 }
@@ -95,7 +98,7 @@ func unzip(b []byte, v any) error {
 	if err != nil {
 		return err
 	}
-	text, err := io.ReadAll(io.LimitReader(z, maxOpen)) // to its end, where the checksum is
+	text, err := io.ReadAll(io.LimitReader(z, maxOpen)) // read to EOF so that gzip verifies its checksum
 	if err != nil {
 		return err
 	}
@@ -110,43 +113,43 @@ func sums(rows []Row) []Used {
 	return out
 }
 
-// Save closes hours that have ended and puts them on disk. It is to be called now and then. What could not be written is
-// tried again by the next call.
+// Save closes the hours that have ended and writes them to disk. Call it periodically. A failed write is retried by the
+// next call.
 func (h *History) Save(now time.Time) error { return h.saveHours(now, false) }
 
-// Close is a last Save: it closes the open hour, too. Should this node count on, the hour goes on in another file.
+// Close is like Save, but also closes the current hour. Later usage in the same hour goes to another file.
 func (h *History) Close(now time.Time) error { return h.saveHours(now, true) }
 
 func (h *History) saveHours(now time.Time, early bool) error {
 	if early {
-		h.table.turn(now, true)
+		h.table.rotateHour(now, true)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.turn(now)
+	h.closeHours(now)
 	if !h.unsaved {
 		return nil
 	}
 	if err := h.save(now); err != nil {
-		return fmt.Errorf("save the history of usage: %w", err)
+		return fmt.Errorf("save usage history: %w", err)
 	}
 	h.state.Closed, h.unsaved = nil, false
 	return nil
 }
 
-// turn takes over what the table said when hours ended. The caller holds mu.
-func (h *History) turn(now time.Time) {
-	for _, r := range h.table.readings(now) {
-		for _, hour := range h.grown(&r) {
+// closeHours converts the table's end-of-hour snapshots into closed hours. The caller must hold h.mu.
+func (h *History) closeHours(now time.Time) {
+	for _, r := range h.table.takeSnapshots(now) {
+		for _, hour := range h.hoursSinceBaseline(&r) {
 			name, b := hour.pack()
-			h.state.Closed = append(h.state.Closed, packed{name, b})
+			h.state.Closed = append(h.state.Closed, encodedHour{name, b})
 		}
 		h.state.Hour, h.state.Sums, h.unsaved = hourOf(r.at), sums(r.rows), true
 	}
 }
 
 func (h *History) save(now time.Time) error {
-	if err := h.table.Sync(); err != nil { // it must not say less after a loss of power than the file here
+	if err := h.table.Sync(); err != nil { // after a power loss, the table must not be behind the saved totals
 		return err
 	}
 	if err := h.fs.MkdirAll(filepath.Join(h.dir, string(h.node))); err != nil {
@@ -165,29 +168,29 @@ func (h *History) save(now time.Time) error {
 			return err
 		}
 	}
-	return h.forget(now.Add(-Keep))
+	return h.prune(now.Add(-Keep))
 }
 
-// grown returns the hours of what was added to the table between the last reading and r.
-func (h *History) grown(r *reading) []Hour {
+// hoursSinceBaseline returns the usage between the previous snapshot and r, split by hour.
+func (h *History) hoursSinceBaseline(r *hourSnapshot) []Hour {
 	before := make(map[Key]Counts, len(h.state.Sums))
 	for i := range h.state.Sums {
 		before[h.state.Sums[i].Key] = h.state.Sums[i].Counts
 	}
 	var out []Hour
-	for start, rows := range since(before, r) {
+	for start, rows := range usageSince(before, r) {
 		out = append(out, Hour{Node: h.node, Start: start, Read: r.at, Rows: rows})
 	}
 	slices.SortFunc(out, func(a, b Hour) int { return a.Start.Compare(b.Start) })
 	return out
 }
 
-// Own adds to sums what this node has counted from from on and before to, and returns when the open hour began, which is
-// included.
+// Own adds this node's usage in [from, to) to sums, including the current hour. It returns the start of the current
+// hour.
 func (h *History) Own(sums *Sums, now, from, to time.Time) (open time.Time, err error) {
-	h.mu.Lock() // an hour that is closed meanwhile would be there twice
+	h.mu.Lock() // an hour closed concurrently would be counted twice
 	defer h.mu.Unlock()
-	h.turn(now)
+	h.closeHours(now)
 	names, err := h.Names(h.node, from, to)
 	if err != nil {
 		return open, err
@@ -209,7 +212,7 @@ func (h *History) Own(sums *Sums, now, from, to time.Time) (open time.Time, err 
 		}
 		sums.add(hour, from, to)
 	}
-	for _, hour := range h.grown(&reading{h.state.Hour, now.UTC(), h.table.Rows()}) {
+	for _, hour := range h.hoursSinceBaseline(&hourSnapshot{h.state.Hour, now.UTC(), h.table.Rows()}) {
 		sums.add(&hour, from, to)
 	}
 	return h.state.Hour, nil
@@ -223,7 +226,7 @@ func (h *History) Add(sums *Sums, node perigee.NodeID, names []string) error {
 			return err
 		}
 		hour, err := Unpack(name, b)
-		if err != nil { // another node hands it over again
+		if err != nil { // delete the corrupt file so that a peer sends it again
 			return errors.Join(err, h.fs.Remove(filepath.Join(h.dir, string(node), name)))
 		}
 		sums.add(hour, time.Time{}, time.Time{})
@@ -231,7 +234,7 @@ func (h *History) Add(sums *Sums, node perigee.NodeID, names []string) error {
 	return nil
 }
 
-// Nodes lists whose closed hours are here.
+// Nodes lists the nodes for which hourly usage is stored.
 func (h *History) Nodes() ([]perigee.NodeID, error) {
 	entries, err := h.fs.ReadDir(h.dir)
 	if err != nil && !vfs.NotExist(err) {
@@ -246,8 +249,7 @@ func (h *History) Nodes() ([]perigee.NodeID, error) {
 	return out, nil
 }
 
-// Names lists the closed hours of a node that are here and begin from from on and before to, the earliest first. Where to
-// is zero it is no bound.
+// Names lists a node's closed hours that start in [from, to), oldest first. A zero to means no upper bound.
 func (h *History) Names(node perigee.NodeID, from, to time.Time) ([]string, error) {
 	if err := perigee.CheckLabel(string(node)); err != nil {
 		return nil, fmt.Errorf("node %.60q: %w", node, err)
@@ -282,14 +284,14 @@ func (h *History) Read(node perigee.NodeID, name string) ([]byte, error) {
 	return vfs.ReadFile(h.fs, filepath.Join(h.dir, string(node), name), maxHour)
 }
 
-// Put keeps a closed hour that another node has handed over. One that is here already stays.
+// Put stores a closed hour received from another node. An existing file is left unchanged.
 func (h *History) Put(node perigee.NodeID, name string, b []byte) error {
 	hour, err := Unpack(name, b)
 	if err != nil {
 		return err
 	}
 	if hour.Node != node {
-		return fmt.Errorf("hour %s of node %.60q is said to be of %.60q", name, hour.Node, node)
+		return fmt.Errorf("hourly usage file %s belongs to node %.60q, not to %.60q", name, hour.Node, node)
 	}
 	if err := perigee.CheckLabel(string(node)); err != nil {
 		return fmt.Errorf("node %.60q: %w", node, err)
@@ -311,8 +313,8 @@ func (h *History) put(node perigee.NodeID, name string, b []byte) error {
 	return vfs.Replace(h.fs, path, b)
 }
 
-// forget removes what began before t.
-func (h *History) forget(t time.Time) error {
+// prune deletes the hours that started before t.
+func (h *History) prune(t time.Time) error {
 	nodes, err := h.Nodes()
 	if err != nil {
 		return err

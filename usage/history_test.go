@@ -155,7 +155,7 @@ func TestHistoryOfOthers(t *testing.T) {
 			t.Errorf("%s are taken", what)
 		}
 	}
-	if err := other.forget(next); err != nil {
+	if err := other.prune(next); err != nil {
 		t.Fatal(err)
 	}
 	if got, _ := other.Names("fra-1", time.Time{}, time.Time{}); len(got) != 0 {
@@ -270,7 +270,7 @@ func BenchmarkMonth(b *testing.B) {
 			u.Add(Key{"function-" + strconv.Itoa(i%50), "a1b2c3d4e5f6", "fra", "caller-" + strconv.Itoa(i), "shop"}, &c, now)
 		}
 		now = now.Add(time.Hour)
-		h.turn(now) // what Save does, without its writes to a real disk
+		h.closeHours(now) // what Save does, without its writes to a real disk
 		for _, p := range h.state.Closed {
 			if err := errors.Join(h.fs.MkdirAll("/hours/fra-1"), h.put("fra-1", p.Name, p.Bytes)); err != nil {
 				b.Fatal(err)

@@ -18,16 +18,15 @@ import (
 	"github.com/perigee-edge/perigee/internal/digest"
 )
 
-// Hour is what one node counted in an hour. There are several of one hour if it was stopped, or its clock was
-// put back.
+// Hour is one node's usage during an hour. A restart or a backward clock change can produce several for the same hour.
 type Hour struct {
 	Node  perigee.NodeID
-	Start time.Time // a full hour
-	Read  time.Time // the counts
-	Rows  []Used    // without PeakPages, which is known for a row's whole life only
+	Start time.Time // start of the hour
+	Read  time.Time // when the counters were read
+	Rows  []Used    // PeakPages is zero, because it is tracked only as an all-time maximum
 }
 
-// Used is what was counted for a key in some time.
+// Used is the usage of one key during some period.
 type Used struct {
 	Key
 	Counts
@@ -35,17 +34,17 @@ type Used struct {
 
 const (
 	hourLayout = "2006-01-02T15"
-	maxHour    = 16 << 20 // bytes of a closed hour, unpacked; the most rows that a Table has take half of it, packed a tenth
+	maxHour    = 16 << 20 // uncompressed size limit; a full Table takes half of it, or a tenth compressed
 
-	// MaxUsed is how many rows an hour has before those of one function, region and account become one.
+	// MaxUsed is the number of rows in an hour above which rows are merged by function, region and account.
 	MaxUsed = 1000
 )
 
-// pack returns a closed hour as bytes, and its name: the hour, and a digest of the bytes.
+// pack encodes a closed hour and returns its file name, which consists of the start time and a digest of the content.
 func (h *Hour) pack() (name string, b []byte) {
 	var buf bytes.Buffer
 	z := gzip.NewWriter(&buf)
-	w := csv.NewWriter(z) // neither what it writes nor a buffer can fail
+	w := csv.NewWriter(z) // writes to an in-memory buffer cannot fail
 	_ = w.Write([]string{string(h.Node), h.Start.Format(time.RFC3339), h.Read.Format(time.RFC3339Nano)})
 	head := []string{"function", "revision", "region", "caller", "account"}
 	for _, name := range columnNames {
@@ -57,7 +56,7 @@ func (h *Hour) pack() (name string, b []byte) {
 	for i := range h.Rows {
 		r := &h.Rows[i]
 		cells := []string{r.Function, string(r.Revision), string(r.Region), r.Caller, r.Account}
-		for _, n := range r.counted() {
+		for _, n := range r.fields() {
 			if n != nil {
 				cells = append(cells, strconv.FormatUint(*n, 10))
 			}
@@ -74,18 +73,19 @@ func nameOf(start time.Time, b []byte) string {
 	return start.UTC().Format(hourLayout) + "-" + hex.EncodeToString(sum[:16])
 }
 
-// Unpack reads a closed hour, after it has held it against its name. It leaves out columns that a later release has.
+// Unpack verifies a closed hour against the digest in its name and decodes it. Unknown columns from later releases are
+// ignored.
 func Unpack(name string, b []byte) (*Hour, error) {
 	start, err := startOf(name)
 	if err != nil {
 		return nil, err
 	}
 	if nameOf(start, b) != name {
-		return nil, fmt.Errorf("read hour %s: its bytes have changed", name)
+		return nil, fmt.Errorf("read hourly usage file %s: checksum mismatch", name)
 	}
 	h := &Hour{Start: start}
 	if err := h.read(b); err != nil {
-		return nil, fmt.Errorf("read hour %s: %w", name, err)
+		return nil, fmt.Errorf("read hourly usage file %s: %w", name, err)
 	}
 	return h, nil
 }
@@ -102,7 +102,7 @@ func (h *Hour) read(b []byte) error {
 		return err
 	}
 	if len(about) != 3 {
-		return fmt.Errorf("its first line has %d cells, and not 3", len(about))
+		return fmt.Errorf("first line has %d fields, expected 3", len(about))
 	}
 	h.Node = perigee.NodeID(about[0])
 	if h.Read, err = time.Parse(time.RFC3339Nano, about[2]); err != nil {
@@ -112,7 +112,7 @@ func (h *Hour) read(b []byte) error {
 	if err != nil {
 		return err
 	}
-	at := make([]int, len(head)) // the columns of Counts
+	at := make([]int, len(head)) // maps each CSV column to a counter index
 	for i, name := range head {
 		at[i] = slices.Index(columnNames[:], name)
 	}
@@ -125,10 +125,10 @@ func (h *Hour) read(b []byte) error {
 			return err
 		}
 		if len(cells) != len(head) || len(cells) < 5 {
-			return fmt.Errorf("a row has %d cells, and the head %d", len(cells), len(head))
+			return fmt.Errorf("a row has %d fields, but the header has %d", len(cells), len(head))
 		}
 		row := Used{Key: Key{cells[0], perigee.RevisionID(cells[1]), perigee.Region(cells[2]), cells[3], cells[4]}}
-		counts := row.counted()
+		counts := row.fields()
 		for i := 5; i < len(cells); i++ {
 			if at[i] < 0 || counts[at[i]] == nil {
 				continue
@@ -141,27 +141,28 @@ func (h *Hour) read(b []byte) error {
 	}
 }
 
-// startOf returns the hour that a name of a closed one begins with.
+// startOf parses the start time from the file name of a closed hour.
 func startOf(name string) (time.Time, error) {
 	if len(name) == len(hourLayout)+33 && name[len(hourLayout)] == '-' {
 		if _, err := hex.DecodeString(name[len(hourLayout)+1:]); err == nil && strings.ToLower(name[14:]) == name[14:] {
 			return time.Parse(hourLayout, name[:len(hourLayout)])
 		}
 	}
-	return time.Time{}, fmt.Errorf("%.60q names no hour", name)
+	return time.Time{}, fmt.Errorf("invalid hourly usage file name %.60q", name)
 }
 
-// since returns what was added to the rows between two readings, as the hours in which it was: that of the first
-// reading, or that of a row's last addition where another release counted in between.
-func since(before map[Key]Counts, r *reading) map[time.Time][]Used {
+// usageSince returns each row's increase between two snapshots, grouped by hour. Usage normally belongs to the hour of
+// the first snapshot. If a release without hourly history ran in between, it is assigned to the hour of the row's last
+// update.
+func usageSince(before map[Key]Counts, r *hourSnapshot) map[time.Time][]Used {
 	there := map[Key]bool{}
 	for i := range r.rows {
 		there[r.rows[i].Key] = true
 	}
 	base := map[Key]Counts{}
 	for k, c := range before {
-		if !there[k] { // it was folded
-			k = k.folded()
+		if !there[k] { // Fold merged this row
+			k = k.compacted()
 		}
 		sum := base[k]
 		sum.Plus(&c)
@@ -171,8 +172,8 @@ func since(before map[Key]Counts, r *reading) map[time.Time][]Used {
 	for i := range r.rows {
 		row := &r.rows[i]
 		was, c := base[row.Key], row.Counts
-		if c.below(&was) {
-			// The row was damaged, and dropped. What it says since is known if it began anew.
+		if c.anyLess(&was) {
+			// The row was dropped as corrupt. Its counts are usable only if it was recreated during this period.
 			if row.First.Before(r.hour) {
 				continue
 			}
@@ -189,13 +190,13 @@ func since(before map[Key]Counts, r *reading) map[time.Time][]Used {
 		out[h] = append(out[h], Used{row.Key, c})
 	}
 	for h, rows := range out {
-		out[h] = merged(rows)
+		out[h] = mergeAndSort(rows)
 	}
 	return out
 }
 
-// merged sorts rows, after it has made fewer of too many.
-func merged(rows []Used) []Used {
+// mergeAndSort sorts rows, first merging them if there are more than MaxUsed.
+func mergeAndSort(rows []Used) []Used {
 	if len(rows) > MaxUsed {
 		sums := map[Key]*Counts{}
 		for i := range rows {
@@ -219,10 +220,10 @@ func (k *Key) compare(o *Key) int {
 		cmp.Compare(k.Caller, o.Caller), cmp.Compare(k.Account, o.Account))
 }
 
-// below reports whether a sum of c is less than that of o.
-func (c *Counts) below(o *Counts) bool {
-	from := o.counted()
-	for i, n := range c.counted() {
+// anyLess reports whether any cumulative counter is lower in c than in o.
+func (c *Counts) anyLess(o *Counts) bool {
+	from := o.fields()
+	for i, n := range c.fields() {
 		if n != nil && i != colPeakPages && *n < *from[i] {
 			return true
 		}

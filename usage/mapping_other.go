@@ -4,8 +4,9 @@ package usage
 
 import "os"
 
-// copied has the bytes of a file, which sync writes back: for systems that can't map files.
-type copied struct {
+// bufferedFile is the fallback for systems without mmap. It keeps the file's content in memory and writes it back on
+// sync.
+type bufferedFile struct {
 	heap
 	file *os.File
 }
@@ -15,7 +16,7 @@ func openMapping(path string, size int) (memory, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := copied{newHeap(size), f}
+	m := bufferedFile{newHeap(size), f}
 	if _, err := f.ReadAt(m.data(), 0); err != nil {
 		f.Close()
 		return nil, err
@@ -23,11 +24,11 @@ func openMapping(path string, size int) (memory, error) {
 	return m, nil
 }
 
-func (m copied) sync() error {
+func (m bufferedFile) sync() error {
 	if _, err := m.file.WriteAt(m.data(), 0); err != nil {
 		return err
 	}
 	return m.file.Sync()
 }
 
-func (m copied) close() error { return m.file.Close() }
+func (m bufferedFile) close() error { return m.file.Close() }

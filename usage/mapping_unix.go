@@ -8,7 +8,7 @@ import (
 	"syscall"
 )
 
-// mapping is a file in memory, shared with the system.
+// mapping is a shared memory mapping of a file.
 type mapping struct {
 	file  *os.File
 	bytes []byte
@@ -29,7 +29,7 @@ func openMapping(path string, size int) (memory, error) {
 
 func (m *mapping) data() []byte { return m.bytes }
 
-// sync writes changed pages to disk: the file's and the mapping's are the same.
+// sync flushes dirty pages. fsync suffices, because the file and the mapping share the page cache.
 func (m *mapping) sync() error { return m.file.Sync() }
 
 func (m *mapping) close() error {

@@ -2,16 +2,16 @@ package usage
 
 import "unsafe"
 
-// memory has the bytes of a table's file.
+// memory is the backing storage of a table.
 type memory interface {
 	data() []byte
-	sync() error // puts them on disk
+	sync() error // flushes the data to disk
 	close() error
 }
 
-// heap is memory of this process alone, for a table whose file could not be made yet.
+// heap is in-process storage for a table whose file could not be created yet.
 type heap struct {
-	words []uint64 // what the bytes are of, since slots need 8-byte alignment
+	words []uint64 // uint64 guarantees the 8-byte alignment that slots need
 }
 
 func newHeap(size int) heap { return heap{make([]uint64, size/8)} }

@@ -16,39 +16,38 @@ import (
 )
 
 const (
-	// DefaultRows is how many rows a Table has if Config does not say it: 5 MB.
+	// DefaultRows is the default capacity of a Table, which takes 5 MB.
 	DefaultRows = 10_000
 
-	// FoldAfter is how long a row must be unused to be folded: see Open.
+	// FoldAfter is how long a row must be unused before Table.Fold may merge it.
 	FoldAfter = 30 * 24 * time.Hour
 
 	maxRows = 1 << 20
 )
 
-// Config says what a Table is to be like.
+// Config holds the options for Open.
 type Config struct {
-	Rows int       // at most so many keys have a row of their own; 0 = DefaultRows
-	Now  time.Time // for what is old; zero = the system's time
+	Rows int       // maximum number of distinct keys; defaults to DefaultRows
+	Now  time.Time // current time, used to find stale rows; defaults to time.Now()
 
-	// Shared says that another process still adds to the rows, after Settle: they stay where they are, until Alone.
+	// Shared means that the previous process has called Settle but still updates existing rows. Rows are not moved
+	// until Alone is called.
 	Shared bool
 }
 
-// Opened says what Open found and did.
+// Opened reports the problems that Open found and the repairs that it made.
 type Opened struct {
-	Quarantined string // where a file was moved to that is none of ours, or torn; "" = there was none
-	Why         string // what is wrong with it
+	Quarantined string // new path of an invalid or truncated file that was moved away, if any
+	Why         string // why the file was quarantined
 	Damaged     int    // rows that could not be read and were dropped
-	Folded      int    // rows that were folded
-	Unfolded    error  // why rows were not folded that should have been
-	Unsaved     error  // why there is no file: the table is in memory until a Sync can make one; nil = there is
+	Folded      int    // number of rows merged by compaction
+	Unfolded    error  // why compaction failed, if it did
+	Unsaved     error  // if set, there is no file, and the table stays in memory until Sync can create one
 }
 
-// Open opens the table at path, or makes it. A node must start, so neither a file that can't be used nor a disk
-// without room for one is an error: the former is moved aside, without the latter the table is in memory until a
-// Sync can make it. Both are reported. An error says that cfg is wrong.
-//
-// Rows are folded as Fold does it.
+// Open opens or creates the table at path and compacts it with Fold. It fails only if cfg is invalid, because storage
+// problems must not prevent a node from starting. An invalid file is quarantined. If no file can be created, the table
+// stays in memory until Sync succeeds. Both cases are reported in Opened.
 func Open(path string, cfg Config) (*Table, Opened, error) {
 	cfg.Rows = cmp.Or(cfg.Rows, DefaultRows)
 	if cfg.Rows < 1 || cfg.Rows > maxRows {
@@ -68,13 +67,13 @@ func Open(path string, cfg Config) (*Table, Opened, error) {
 	return t, report, nil
 }
 
-// openFile opens the file of a table, or makes it.
+// openFile opens or creates a table's file.
 func openFile(path string, cfg Config, report *Opened) (*Table, error) {
-	h, err := readHead(path)
-	if errors.Is(err, errForeign) {
+	h, err := readHeader(path)
+	if errors.Is(err, errInvalidFile) {
 		report.Quarantined, report.Why = fmt.Sprintf("%s.bad-%d", path, cfg.Now.Unix()), err.Error()
 		if err := os.Rename(path, report.Quarantined); err != nil {
-			return nil, fmt.Errorf("open usage: put aside what is not ours: %w", err)
+			return nil, fmt.Errorf("open usage: quarantine invalid file: %w", err)
 		}
 		err = fs.ErrNotExist
 	}
@@ -95,14 +94,14 @@ func openFile(path string, cfg Config, report *Opened) (*Table, error) {
 func inMemory(cfg Config) *Table {
 	t := &Table{mem: newHeap(int(fileSize(cfg.Rows + 1))), slots: cfg.Rows + 1, used: 1, began: time.Unix(cfg.Now.Unix(), 0).UTC(), unsaved: true}
 	rest := slotAt(t.mem.data(), 0)
-	rest.take(Key{})
+	rest.claim(Key{})
 	t.rows = map[Key]*slot{{}: rest}
 	return t
 }
 
-var errForeign = errors.New("no usage file of this release")
+var errInvalidFile = errors.New("invalid or unsupported usage file")
 
-func readHead(path string) (h head, err error) {
+func readHeader(path string) (h fileHeader, err error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return h, err
@@ -114,33 +113,33 @@ func readHead(path string) (h head, err error) {
 	}
 	var b [checkedTo + 4]byte
 	if _, err := io.ReadFull(f, b[:]); err != nil {
-		return h, fmt.Errorf("%w: it has %d bytes", errForeign, info.Size())
+		return h, fmt.Errorf("%w: it has %d bytes", errInvalidFile, info.Size())
 	}
 	o := binary.NativeEndian
-	h = head{version: o.Uint32(b[16:]), slot: o.Uint32(b[20:]), slots: o.Uint32(b[24:]), sealed: o.Uint32(b[28:]), began: int64(o.Uint64(b[32:]))}
+	h = fileHeader{version: o.Uint32(b[16:]), slot: o.Uint32(b[20:]), slots: o.Uint32(b[24:]), sealed: o.Uint32(b[28:]), began: int64(o.Uint64(b[32:]))}
 	switch {
 	case string(b[:16]) != magic:
-		return h, fmt.Errorf("%w: it begins with %q", errForeign, b[:16])
+		return h, fmt.Errorf("%w: it begins with %q", errInvalidFile, b[:16])
 	case h.version != version:
-		return h, fmt.Errorf("%w: version %d, and this one knows %d", errForeign, h.version, version)
+		return h, fmt.Errorf("%w: version %d, this release supports %d", errInvalidFile, h.version, version)
 	case o.Uint32(b[checkedTo:]) != crc32.Checksum(b[:checkedTo], castagnoli):
-		return h, fmt.Errorf("%w: its head is damaged", errForeign)
+		return h, fmt.Errorf("%w: its header is damaged", errInvalidFile)
 	case h.slot != slotSize || h.slots < 2 || h.slots > maxRows+1 || info.Size() != fileSize(int(h.slots)):
-		return h, fmt.Errorf("%w: %d bytes with %d rows of %d bytes", errForeign, info.Size(), h.slots, h.slot)
+		return h, fmt.Errorf("%w: %d bytes with %d rows of %d bytes", errInvalidFile, info.Size(), h.slots, h.slot)
 	}
 	return h, nil
 }
 
 func fileSize(slots int) int64 { return headSize + int64(slots)*slotSize }
 
-// create makes an empty table. It appears under its name when it is whole and on disk.
+// create atomically creates the file for an empty table.
 func create(path string, rows int, began time.Time) (*Table, error) {
 	tmp := path + ".new"
 	if err := writeEmpty(tmp, rows+1, began); err != nil {
 		_ = os.Remove(tmp)
 		return nil, fmt.Errorf("make usage file: %w", err)
 	}
-	h, err := readHead(tmp)
+	h, err := readHeader(tmp)
 	if err != nil {
 		return nil, fmt.Errorf("make usage file: %w", err)
 	}
@@ -148,7 +147,7 @@ func create(path string, rows int, began time.Time) (*Table, error) {
 	if err != nil {
 		return nil, fmt.Errorf("make usage file: %w", err)
 	}
-	if err := replace(tmp, path); err != nil {
+	if err := renameDurably(tmp, path); err != nil {
 		_ = t.mem.close()
 		return nil, fmt.Errorf("make usage file: %w", err)
 	}
@@ -162,7 +161,7 @@ func writeEmpty(path string, slots int, began time.Time) error {
 	}
 	defer f.Close()
 	var block [headSize]byte
-	head{version, slotSize, uint32(slots), unsealed, began.Unix()}.write(block[:])
+	fileHeader{version, slotSize, uint32(slots), unsealed, began.Unix()}.write(block[:])
 	for left := fileSize(slots); left > 0; left -= int64(len(block)) {
 		if _, err := f.Write(block[:min(left, int64(len(block)))]); err != nil {
 			return err
@@ -172,30 +171,31 @@ func writeEmpty(path string, slots int, began time.Time) error {
 	return f.Sync()
 }
 
-// load maps a file whose head is good. Rows that another process adds to stay where they are.
-func load(path string, h head, shared bool, report *Opened) (*Table, error) {
+// load maps a file whose header is valid. If shared is set, it does not move rows, because another process still
+// updates them.
+func load(path string, h fileHeader, shared bool, report *Opened) (*Table, error) {
 	mem, err := openMapping(path, int(fileSize(int(h.slots))))
 	if err != nil {
 		return nil, err
 	}
 	t := &Table{mem: mem, rows: map[Key]*slot{}, slots: int(h.slots), began: time.Unix(h.began, 0).UTC()}
 	rest := slotAt(mem.data(), 0)
-	if k, taken, damaged := rest.owner(); !taken || k != (Key{}) || h.sealed == sealed && rest.broken() {
+	if k, taken, damaged := rest.readKey(); !taken || k != (Key{}) || h.sealed == sealed && rest.corrupt() {
 		if damaged || taken {
 			report.Damaged++
 		}
-		rest.take(Key{})
+		rest.claim(Key{})
 	}
 	t.rows[Key{}] = rest
-	// Slots are taken in order; after a loss of power there may be gaps, which later ones fill.
+	// Slots are allocated in order. A power loss can leave gaps, which are filled by moving later rows.
 	t.used = 1
 	for i := 1; i < t.slots; i++ {
 		s := slotAt(mem.data(), i)
-		k, taken, damaged := s.owner()
+		k, taken, damaged := s.readKey()
 		if _, twice := t.rows[k]; taken && twice {
 			taken, damaged = false, true
 		}
-		if h.sealed == sealed && (taken && s.broken() || !taken && s.check != 0) {
+		if h.sealed == sealed && (taken && s.corrupt() || !taken && s.check != 0) {
 			taken, damaged = false, true
 		}
 		if damaged {
@@ -213,8 +213,8 @@ func load(path string, h head, shared bool, report *Opened) (*Table, error) {
 		t.rows[k] = s
 		t.used++
 	}
-	if h.sealed != unsealed { // from here on they change
-		t.writeHead(unsealed)
+	if h.sealed != unsealed { // the row checksums are about to become stale
+		t.writeHeader(unsealed)
 		if err := mem.sync(); err != nil {
 			return nil, errors.Join(err, mem.close())
 		}
@@ -222,8 +222,8 @@ func load(path string, h head, shared bool, report *Opened) (*Table, error) {
 	return t, nil
 }
 
-// move puts a row into a gap before it. Killed in between, the row is there twice, and the later is
-// dropped as damaged by the next load: it is the same.
+// move relocates a row to an earlier free slot. A crash midway leaves two identical rows, and the next load drops the
+// second as damaged.
 func move(from, to *slot, k Key) *slot {
 	to.free()
 	to.key, to.check = from.key, from.check
@@ -235,8 +235,9 @@ func move(from, to *slot, k Key) *slot {
 	return to
 }
 
-// replace gives a file its name for good: what Sync saves later is lost with a name that is not on disk.
-func replace(from, to string) error {
+// renameDurably renames a file and fsyncs its directory. Otherwise a crash could undo the rename and lose data that was
+// synced later.
+func renameDurably(from, to string) error {
 	if err := os.Rename(from, to); err != nil {
 		return err
 	}

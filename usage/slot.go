@@ -17,7 +17,7 @@ const (
 	colSeal  = counters - 1
 )
 
-// slot is a row in the file. It stays where it is, and belongs to one key from the moment it is taken.
+// slot is the on-disk form of a row. Once claimed, it belongs to one key and stays in place while the table is in use.
 type slot struct {
 	used  atomic.Uint32
 	check uint32
@@ -25,24 +25,23 @@ type slot struct {
 	count [counters]atomic.Uint64
 }
 
-// The layout of the file is that of the type.
+// Compile-time checks that slot matches the file layout.
 var (
 	_ [slotSize - unsafe.Sizeof(slot{})]byte
 	_ [unsafe.Sizeof(slot{}) - slotSize]byte
 	_ [colSeal - columns]byte
 )
 
-// slotAt returns a slot of the file's bytes.
+// slotAt returns the i-th slot of the mapped file.
 func slotAt(file []byte, i int) *slot {
 	b := file[headSize+i*slotSize:][:slotSize]
-	return (*slot)(unsafe.Pointer(&b[0])) // mappings begin at a page, and sizes are multiples of 8
+	return (*slot)(unsafe.Pointer(&b[0])) // aligned: mappings start at a page, and sizes are multiples of 8
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// take makes a free slot the key's. A process that dies meanwhile leaves it free. Keys that are too long
-// get none.
-func (s *slot) take(k Key) bool {
+// claim assigns a free slot to k, or returns false if k is too long. A crash midway leaves the slot free.
+func (s *slot) claim(k Key) bool {
 	var b [keySize]byte
 	at := 0
 	for _, part := range []string{k.Function, string(k.Revision), string(k.Region), k.Caller, k.Account} {
@@ -61,8 +60,8 @@ func (s *slot) take(k Key) bool {
 	return true
 }
 
-// owner returns the key of a slot that is taken; damaged says that it can't be read.
-func (s *slot) owner() (k Key, taken, damaged bool) {
+// readKey returns the slot's key and reports whether the slot is in use or corrupt.
+func (s *slot) readKey() (k Key, taken, damaged bool) {
 	switch s.used.Load() {
 	case 0:
 		return k, false, false
@@ -88,13 +87,13 @@ func (s *slot) owner() (k Key, taken, damaged bool) {
 	return Key{parts[0], perigee.RevisionID(parts[1]), perigee.Region(parts[2]), parts[3], parts[4]}, true, false
 }
 
-// free gives the slot back.
+// free marks the slot as unused.
 func (s *slot) free() {
 	s.used.Store(0)
 	s.check = 0
 }
 
-// add adds what is not zero.
+// add atomically adds each nonzero counter of c and updates the row's timestamps.
 func (s *slot) add(c *Counts, now int64) {
 	plus := func(i int, n uint64) {
 		if n != 0 {
@@ -115,14 +114,14 @@ func (s *slot) add(c *Counts, now int64) {
 	plus(colReset, c.Reset)
 	plus(colCold, c.Cold)
 	plus(colStored, c.Stored)
-	s.raise(colPeakPages, c.PeakPages)
-	s.raise(colLast, uint64(max(1, now)))
+	s.storeMax(colPeakPages, c.PeakPages)
+	s.storeMax(colLast, uint64(max(1, now)))
 	if s.count[colFirst].Load() == 0 {
 		s.count[colFirst].CompareAndSwap(0, uint64(max(1, now)))
 	}
 }
 
-func (s *slot) raise(i int, n uint64) {
+func (s *slot) storeMax(i int, n uint64) {
 	for {
 		old := s.count[i].Load()
 		if n <= old || s.count[i].CompareAndSwap(old, n) {
@@ -133,7 +132,7 @@ func (s *slot) raise(i int, n uint64) {
 
 func (s *slot) row(k Key) Row {
 	r := Row{Key: k, Other: k == Key{}}
-	for i, n := range r.counted() {
+	for i, n := range r.fields() {
 		if n != nil {
 			*n = s.count[i].Load()
 		}
@@ -144,8 +143,8 @@ func (s *slot) row(k Key) Row {
 
 func unixTime(seconds uint64) time.Time { return time.Unix(int64(min(seconds, 1<<40)), 0).UTC() }
 
-// sum is the seal that a row should have.
-func (s *slot) sum() uint64 {
+// checksum returns the CRC-32C of the row's key and counters.
+func (s *slot) checksum() uint64 {
 	sum := crc32.Checksum(s.key[:], castagnoli)
 	var b [8]byte
 	for i := range colSeal {
@@ -155,14 +154,15 @@ func (s *slot) sum() uint64 {
 	return uint64(sum)
 }
 
-// seal makes a change on the disk show. The row must not be added to any more.
-func (s *slot) seal() { s.count[colSeal].Store(s.sum()) }
+// seal stores a checksum of the counters so that disk corruption can be detected. The counters must not change
+// afterwards.
+func (s *slot) seal() { s.count[colSeal].Store(s.checksum()) }
 
-// broken reports whether a sealed row changed.
-func (s *slot) broken() bool { return s.count[colSeal].Load() != s.sum() }
+// corrupt reports whether a sealed row no longer matches its checksum.
+func (s *slot) corrupt() bool { return s.count[colSeal].Load() != s.checksum() }
 
-// head is the beginning of the file.
-type head struct {
+// fileHeader is the header of the usage file.
+type fileHeader struct {
 	version, slot, slots, sealed uint32
 	began                        int64
 }
@@ -174,13 +174,13 @@ const (
 	checkedTo = 40
 )
 
-// What a head says of the seals of rows. Any other value stands for seals that can't be trusted.
+// Values of fileHeader.sealed. Any other value means that the row checksums cannot be trusted.
 const (
 	unsealed = 0
 	sealed   = 2
 )
 
-func (h head) write(b []byte) {
+func (h fileHeader) write(b []byte) {
 	copy(b, magic)
 	o := binary.NativeEndian
 	o.PutUint32(b[16:], h.version)

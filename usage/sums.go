@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// Sums adds up hours. The zero Sums is empty.
+// Sums aggregates hourly usage. The zero value is empty.
 type Sums struct {
-	ByHour bool // keeps hours apart
+	ByHour bool // group by hour as well as by key
 
 	rows map[spanKey]*Counts
 }
@@ -18,7 +18,7 @@ type spanKey struct {
 	Key
 }
 
-// Span is what was counted for a key in an hour, or in all that were added up.
+// Span is the usage of one key in one hour, or in all aggregated hours if Hour is zero.
 type Span struct {
 	Hour time.Time `json:"hour,omitzero"`
 	Used

@@ -1,39 +1,37 @@
-// Package usage keeps what functions have used on this node, in totals that outlive the process.
+// Package usage keeps persistent totals of the resources that functions use on this node.
 //
-// There is one row for each function, revision, region that it ran in, caller and account. A History learns from how
-// the rows grow what was used in each hour, here and on other nodes. The package does not measure
-// anything, ask other nodes, or know what a price is. It starts no goroutine: who opens a Table calls
-// Sync now and then, and Close at the end. All methods of a Table may be called at once.
+// A Table has one row (usage record) for each combination of function, revision, region, caller and account. A History
+// derives hourly usage from the table and also stores that of other nodes. The package does not measure usage, contact
+// other nodes or apply prices. It starts no goroutines: the owner of a Table calls Sync periodically and Close at the
+// end. A Table is safe for concurrent use.
 //
-// The rows are in a file that is mapped into memory, and adding to one is a few atomic additions: the
-// pages belong to the system, so that a process killed at any moment loses nothing that it has added.
-// What a loss of power takes is what came after the last Sync. On systems without such mappings the file
-// is written by Sync, and a killed process loses what came after it.
+// The rows live in a memory-mapped file, and an update is a few atomic additions. The kernel owns the pages, so a
+// killed process loses nothing. A power failure loses the updates since the last Sync. On systems without mmap, Sync
+// writes the file, and a killed process also loses those updates.
 //
-// When a process takes over from another, both add to the rows for a while. The old one only adds, from Settle on:
-// the new one makes rows. It folds and seals them once it is told that it is alone.
+// During a process handover, both processes update the file. After Settle, the old process updates only existing rows,
+// and the new one creates rows. The new process compacts and checksums rows only after Alone.
 //
-// The file has a fixed size, and its blocks are written when it is made, so that a full disk is an error
-// then and not a fault later. A table that got no file counts in the memory of its process, and each Sync tries
-// to make the file:
+// The file has a fixed size and is fully allocated at creation, so a full disk causes an error then rather than a
+// memory fault later. A table without a file counts in memory, and each Sync tries to create the file. The layout is:
 //
 //	0     "perigee usage\n\0\0"
-//	16    version (uint32), bytes of a row (uint32), rows (uint32), 2 if the rows are sealed (uint32)
-//	32    when counting began (int64, Unix seconds)
-//	40    CRC-32C of the 40 bytes before (uint32); zeros up to 4096
-//	4096  rows of 512 bytes, so that none spans two sectors of a disk:
-//	        0    used: 1, else 0 (uint32); written last
+//	16    version (uint32), row size (uint32), row count (uint32), 2 if the rows are sealed (uint32)
+//	32    creation time (int64, Unix seconds)
+//	40    CRC-32C of the preceding 40 bytes (uint32); zeros up to 4096
+//	4096  rows of 512 bytes, so that none spans two disk sectors:
+//	        0    1 if in use, otherwise 0 (uint32); written last
 //	        4    CRC-32C of the key (uint32)
-//	        8    key, 264 bytes: function, revision, region, caller, account, each with its length before it (uint8)
-//	        272  30 counters (uint64), see the constants col…; those without a name are zero, but for the last,
-//	             which is the seal: CRC-32C of the row before it
+//	        8    key, 264 bytes: function, revision, region, caller, account, each length-prefixed (uint8)
+//	        272  30 counters (uint64), see the col constants; unused ones are zero, except that the last
+//	             is the seal, a CRC-32C of the key and the other counters
 //
-// Close seals the rows, and the next Open holds each against its seal: one that changed on the disk meanwhile is
-// dropped and reported. A process that is killed leaves rows without seals, which are taken as they are. So are those
-// whose seals are said to be there by 1: release 5b61081 wrote them even while the process after it was counting.
+// Close seals each row by storing its checksum. The next Open drops and reports rows that no longer match. A killed
+// process leaves unsealed rows, which are accepted without this check. A sealed flag of 1 is also ignored, because
+// release 5b61081 set it even while its successor was still updating rows.
 //
-// Numbers are in the byte order of the machine. The first row takes what has no row of its own (see
-// Row.Other). Version 1 is the only one so far.
+// Integers use the machine's byte order. The first row is the overflow row, for keys that have no row of their own (see
+// Row.Other). The only format version is 1.
 package usage
 
 import (
@@ -46,36 +44,36 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Key says whose usage a row has.
+// Key identifies a usage record.
 type Key struct {
 	Function string             `json:"function"`
-	Revision perigee.RevisionID `json:"revision"`          // "" = revisions that were not used for FoldAfter
-	Region   perigee.Region     `json:"region"`            // where it ran
-	Caller   string             `json:"caller"`            // the region where requests came in, or "fn:" and the function that called; "" = nobody, for what is stored, or with Revision ""
-	Account  string             `json:"account,omitempty"` // who pays, by the revision's manifest; "" = it names nobody, or with Revision ""
+	Revision perigee.RevisionID `json:"revision"`          // empty in rows merged by Fold
+	Region   perigee.Region     `json:"region"`            // where the function ran
+	Caller   string             `json:"caller"`            // entry region, or "fn:" plus the calling function; empty for storage and merged rows
+	Account  string             `json:"account,omitempty"` // billing account from the manifest, if any; empty in merged rows
 }
 
-// Counts is what requests used. All but PeakPages are sums. A sum wraps around at 2^64, which for
-// PageMicros is 585 years of 62 MiB.
+// Counts holds resource usage counters. All except PeakPages are cumulative and wrap at 2^64, which for PageMicros
+// equals 62 MiB for 585 years.
 type Counts struct {
-	Requests   uint64 `json:"requests"`     // given to a guest; refused ones are not counted
-	Errors     uint64 `json:"errors"`       // requests that failed by the guest's doing: crashes, limits, bad responses
-	Cut        uint64 `json:"cut"`          // requests ended by the client or a failure of the node
-	Fuel       uint64 `json:"fuel"`         // about one unit an instruction
-	Wall       uint64 `json:"wall_ns"`      // nanoseconds from the instance to the end of the response
+	Requests   uint64 `json:"requests"`     // requests passed to a guest, excluding rejected ones
+	Errors     uint64 `json:"errors"`       // failures caused by the guest: crashes, exceeded limits, invalid responses
+	Cut        uint64 `json:"cut"`          // requests aborted by the client or by a node failure
+	Fuel       uint64 `json:"fuel"`         // roughly one unit per instruction
+	Wall       uint64 `json:"wall_ns"`      // nanoseconds from obtaining an instance to the end of the response
 	Guest      uint64 `json:"guest_ns"`     // nanoseconds in the guest's own code
-	PageMicros uint64 `json:"page_us"`      // pages of 64 KiB of memory times microseconds of Wall
-	PeakPages  uint64 `json:"peak_pages"`   // the most that one request had
-	BytesIn    uint64 `json:"bytes_in"`     // request bodies, as far as they were read
-	BytesOut   uint64 `json:"bytes_out"`    // response bodies
+	PageMicros uint64 `json:"page_us"`      // 64 KiB memory pages multiplied by wall time in microseconds
+	PeakPages  uint64 `json:"peak_pages"`   // the most memory pages used by one request
+	BytesIn    uint64 `json:"bytes_in"`     // request body bytes read
+	BytesOut   uint64 `json:"bytes_out"`    // response body bytes
 	Fresh      uint64 `json:"starts_fresh"` // instances that ran their start functions
-	Image      uint64 `json:"starts_image"` // instances made from an image
-	Reset      uint64 `json:"starts_reset"` // instances that served before and were restored
-	Cold       uint64 `json:"starts_cold"`  // requests for which the revision was loaded first; each is also one of the three above
-	Stored     uint64 `json:"stored_kib_s"` // KiB of stored state times seconds
+	Image      uint64 `json:"starts_image"` // instances created from a memory snapshot
+	Reset      uint64 `json:"starts_reset"` // instances that were reset and reused
+	Cold       uint64 `json:"starts_cold"`  // cold starts; each is also counted in Fresh, Image or Reset
+	Stored     uint64 `json:"stored_kib_s"` // key-value storage in KiB-seconds
 }
 
-// The columns of a row, in the order of the file.
+// Counter indexes, in file order.
 const (
 	colRequests = iota
 	colErrors
@@ -97,24 +95,24 @@ const (
 	columns
 )
 
-// counted returns the columns of c in the order of the file; those that are no counts are nil.
-func (c *Counts) counted() [columns]*uint64 {
+// fields returns pointers to c's counters in file order, with nil for the timestamp columns.
+func (c *Counts) fields() [columns]*uint64 {
 	return [...]*uint64{
 		&c.Requests, &c.Errors, &c.Cut, &c.Fuel, &c.Wall, &c.Guest, &c.PageMicros, &c.PeakPages,
 		&c.BytesIn, &c.BytesOut, &c.Fresh, &c.Image, &c.Reset, &c.Cold, nil, nil, &c.Stored,
 	}
 }
 
-// columnNames are those of the counts in files of hours; the other columns have none.
+// columnNames holds the CSV column names for hourly files. The timestamp columns have no name.
 var columnNames = [columns]string{
 	"requests", "errors", "cut", "fuel", "wall_ns", "guest_ns", "page_us", "peak_pages",
 	"bytes_in", "bytes_out", "starts_fresh", "starts_image", "starts_reset", "starts_cold", "", "", "stored_kib_s",
 }
 
-// Plus adds o to c; the peak is the higher one.
+// Plus adds o to c, keeping the larger PeakPages.
 func (c *Counts) Plus(o *Counts) {
-	peak, from := max(c.PeakPages, o.PeakPages), o.counted()
-	for i, n := range c.counted() {
+	peak, from := max(c.PeakPages, o.PeakPages), o.fields()
+	for i, n := range c.fields() {
 		if n != nil {
 			*n += *from[i]
 		}
@@ -122,45 +120,45 @@ func (c *Counts) Plus(o *Counts) {
 	c.PeakPages = peak
 }
 
-// Row is one row of a Table. Sums of rows are exact when nothing is being added; a single row that is
-// read while requests end may have some columns of a request and not yet the others.
+// Row is one usage record. Its counters are not read atomically as a group, so a row read during an Add may include
+// only part of that request.
 type Row struct {
 	Key
 	Counts
-	First time.Time `json:"first"` // when the first addition was, to the second
+	First time.Time `json:"first"` // time of the first update, in whole seconds
 	Last  time.Time `json:"last"`
-	Other bool      `json:"other,omitempty"` // what came when all rows were taken; Key is zero
+	Other bool      `json:"other,omitempty"` // marks the overflow row, used when the table is full; Key is zero
 }
 
-// Table is a file of rows.
+// Table is a set of usage counters backed by a memory-mapped file.
 type Table struct {
 	path  string
-	want  int // slots that the file is to have
+	want  int // configured number of slots
 	began time.Time
 
-	mu      sync.RWMutex // guards all below; held for reading while counters are added to
+	mu      sync.RWMutex // guards the fields below; counter updates hold the read lock
 	mem     memory
 	rows    map[Key]*slot
-	used    int // slots up to the last that is taken, the first included
+	used    int // index of the next free slot
 	slots   int
 	closed  bool
-	settled bool // another process makes rows
-	alone   bool // no other process adds to the rows, so they may be folded and sealed
+	settled bool // another process has taken over creating rows
+	alone   bool // no other process updates the rows, so they may be compacted and sealed
 	unsaved bool // there is no file yet
 
-	changed atomic.Bool // since the last Sync
+	changed atomic.Bool // modified since the last Sync
 
-	hour atomic.Int64 // the hour that is being counted, in Unix seconds; 0 = nobody asks for hours
-	read []reading    // at the ends of the hours before; guarded by mu
+	hour      atomic.Int64   // start of the current hour in Unix seconds; 0 disables hourly snapshots
+	snapshots []hourSnapshot // end-of-hour snapshots not yet taken by History; guarded by mu
 
-	disk sync.Mutex // held by who saves, folds or closes, and taken before mu: what it works on stays as it is
+	disk sync.Mutex // serializes Sync, Fold and Close, keeping the mapping stable; acquired before mu
 }
 
-// Add adds to the row of k and makes it if there is none. When all rows are taken it adds to the one
-// that is for the rest. After Close it does nothing.
+// Add adds c to the row for k, creating the row if necessary. If the table is full, it uses the overflow row. After
+// Close it does nothing.
 func (t *Table) Add(k Key, c *Counts, now time.Time) {
-	if h := t.hour.Load(); h != 0 && elsewhen(h, now) {
-		t.turn(now, false)
+	if h := t.hour.Load(); h != 0 && outsideHour(h, now) {
+		t.rotateHour(now, false)
 	}
 	t.mu.RLock()
 	s, ok := t.rows[k]
@@ -180,7 +178,7 @@ func (t *Table) Add(k Key, c *Counts, now time.Time) {
 	}
 }
 
-// slotOf returns the slot of k, a new one if there is none, or that for the rest. The caller holds mu.
+// slotOf finds or allocates the slot for k, falling back to the overflow row. The caller must hold t.mu.
 func (t *Table) slotOf(k Key) *slot {
 	if s, ok := t.rows[k]; ok {
 		return s
@@ -189,7 +187,7 @@ func (t *Table) slotOf(k Key) *slot {
 		return t.rows[Key{}]
 	}
 	s := slotAt(t.mem.data(), t.used)
-	if !s.take(k) {
+	if !s.claim(k) {
 		return t.rows[Key{}]
 	}
 	t.rows[k] = s
@@ -197,19 +195,19 @@ func (t *Table) slotOf(k Key) *slot {
 	return s
 }
 
-// Settle leaves the file to another process, which opens it after that. This one only adds to the rows that there are:
-// what has none is added to the one for the rest.
+// Settle prepares the file for a successor process to open. From then on, this process updates only existing rows and
+// counts new keys in the overflow row.
 func (t *Table) Settle() {
 	t.disk.Lock()
 	defer t.disk.Unlock()
-	_ = t.syncLocked() // for a table that has no file yet; Close reports that it got none
+	_ = t.syncLocked() // creates the file if it is missing; Close reports a failure
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.settled, t.alone = true, false
 	t.hour.Store(0)
 }
 
-// Alone says that the process which shared the file has ended.
+// Alone tells the table that the previous process, which shared the file, has exited.
 func (t *Table) Alone() {
 	t.disk.Lock()
 	defer t.disk.Unlock()
@@ -219,11 +217,11 @@ func (t *Table) Alone() {
 		return
 	}
 	t.alone = true
-	t.writeHead(unsealed) // release 5b61081 says at its end that the rows are sealed, and would believe it
+	t.writeHeader(unsealed) // release 5b61081 marks the rows as sealed on exit, and would trust that after a rollback
 	t.changed.Store(true)
 }
 
-// Rows returns all rows, in no order. That for the rest is left out as long as it is empty.
+// Rows returns all rows in unspecified order. It omits the overflow row if that is empty.
 func (t *Table) Rows() []Row {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -240,11 +238,10 @@ func (t *Table) rowsLocked() []Row {
 	return out
 }
 
-// Began returns when counting began: when the file was made.
+// Began returns the table's creation time.
 func (t *Table) Began() time.Time { return t.began }
 
-// Sync puts on disk what was added since the last Sync. It may take as long as the disk does; additions
-// do not wait for it.
+// Sync flushes updates to disk. Add does not wait for the flush.
 func (t *Table) Sync() error {
 	t.disk.Lock()
 	defer t.disk.Unlock()
@@ -266,7 +263,7 @@ func (t *Table) syncLocked() error {
 	return nil
 }
 
-// Close does a last Sync, seals the rows if they are this process's alone, and lets go of the file.
+// Close syncs and closes the file. It also stores row checksums, unless another process shares the file.
 func (t *Table) Close() error {
 	t.disk.Lock()
 	defer t.disk.Unlock()
@@ -284,7 +281,7 @@ func (t *Table) Close() error {
 	return errors.Join(err, t.mem.close())
 }
 
-// seal puts all rows on disk with their seals, and then that they have them.
+// seal writes and syncs the row checksums before marking the header as sealed.
 func (t *Table) seal() error {
 	for _, s := range t.rows {
 		s.seal()
@@ -292,10 +289,10 @@ func (t *Table) seal() error {
 	if err := t.mem.sync(); err != nil {
 		return err
 	}
-	t.writeHead(sealed)
+	t.writeHeader(sealed)
 	return t.mem.sync()
 }
 
-func (t *Table) writeHead(seals uint32) {
-	head{version, slotSize, uint32(t.slots), seals, t.began.Unix()}.write(t.mem.data())
+func (t *Table) writeHeader(seals uint32) {
+	fileHeader{version, slotSize, uint32(t.slots), seals, t.began.Unix()}.write(t.mem.data())
 }

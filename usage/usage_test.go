@@ -176,7 +176,7 @@ func endAsFirstRelease(t *testing.T, u *Table) {
 	for _, s := range u.rows {
 		s.seal()
 	}
-	u.writeHead(1)
+	u.writeHeader(1)
 	if err := u.Close(); err != nil {
 		t.Fatal(err)
 	}
