@@ -9,15 +9,15 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Calls is what is asked of one function in the whole cluster, lately.
+// Calls summarizes one function's recent traffic across the cluster.
 type Calls struct {
-	Rates map[perigee.Region]float64 `json:"rates"` // requests a second, by the region of the node that they reached
-	Busy  float64                    `json:"busy"`  // requests that run at once
-	Slots int                        `json:"slots"` // requests that one holder runs at once without harm; 0 = nobody knows
+	Rates map[perigee.Region]float64 `json:"rates"` // requests per second, by entry region
+	Busy  float64                    `json:"busy"`  // concurrent requests
+	Slots int                        `json:"slots"` // concurrency capacity of one replica; 0 if unknown
 }
 
-// CallsOf sums what the nodes of a View tell about the functions that include picks; nil = all. A function
-// that nobody calls is not in the result.
+// CallsOf sums the traffic that nodes report for the functions selected by include, or for all if include is nil.
+// Functions without traffic are omitted.
 func CallsOf(v *perigee.View, include func(function string) bool) map[string]*Calls {
 	out := map[string]*Calls{}
 	slots := map[string][]int{}
@@ -55,45 +55,44 @@ func (c *Calls) equal(o *Calls) bool {
 }
 
 const (
-	// fillTo is the part of a holder's slots that its share of the calls may take; more and they wait for one
-	// another. Knative's autoscaler has the same target.
-	fillTo = 0.7
+	// targetUtilization is the fraction of a replica's slots that can be busy before requests start to queue. Knative's
+	// autoscaler uses the same target.
+	targetUtilization = 0.7
 
-	// overloadWait is what a request counts as waiting for which there is no room anywhere, besides its way.
+	// overloadWait is the latency penalty for a request that no replica has capacity for.
 	overloadWait = time.Second
 )
 
-// site is a holder as the waiting depends on it.
+// site is a replica's location in the latency model.
 type site struct {
 	id     perigee.NodeID
 	region perigee.Region
-	target time.Duration // the way from there to what near names
+	target time.Duration // round-trip time to the policy's near target
 }
 
-// Waiting returns how long the calls of one second are on their way, all together, with these holders. Of two
-// sets of holders the one with less is better for callers.
+// Waiting returns the total network latency of one second's requests, given these replicas. Lower is better.
 func (c *Calls) Waiting(fn *perigee.Function, holders []perigee.NodeID, v *perigee.View) time.Duration {
-	t := targetIn(fn, v)
+	t := currentTarget(fn, v)
 	var sites []site
 	for _, id := range holders {
 		if p := v.Observed.Nodes[id]; p != nil {
-			sites = append(sites, site{id: id, region: p.Region, target: t.way(p)})
+			sites = append(sites, site{id: id, region: p.Region, target: t.rttFrom(p)})
 		}
 	}
-	return time.Duration(c.waiting(sites, newWays(v.Desired.Regions)) * float64(time.Second))
+	return time.Duration(c.totalLatency(sites, newRTTCache(v.Desired.Regions)) * float64(time.Second))
 }
 
-// ways remembers the ways between regions. It is for one goroutine.
-type ways struct {
+// rttCache caches estimated round-trip times between regions. It is not safe for concurrent use.
+type rttCache struct {
 	catalogue *perigee.Regions
 	rtt       map[[2]perigee.Region]time.Duration
 }
 
-func newWays(catalogue *perigee.Regions) *ways {
-	return &ways{catalogue: catalogue, rtt: map[[2]perigee.Region]time.Duration{}}
+func newRTTCache(catalogue *perigee.Regions) *rttCache {
+	return &rttCache{catalogue: catalogue, rtt: map[[2]perigee.Region]time.Duration{}}
 }
 
-func (w *ways) between(a, b perigee.Region) time.Duration {
+func (w *rttCache) between(a, b perigee.Region) time.Duration {
 	d, ok := w.rtt[[2]perigee.Region{a, b}]
 	if !ok {
 		d = estimateRTT(w.catalogue, a, b)
@@ -102,16 +101,16 @@ func (w *ways) between(a, b perigee.Region) time.Duration {
 	return d
 }
 
-// waiting returns how many seconds the calls of one second are on their way, all together, when each goes to
-// the nearest of these holders that has room: by Little's law, how many are on their way at any moment.
-func (c *Calls) waiting(sites []site, w *ways) float64 {
+// totalLatency returns the summed latency, in seconds, of one second's requests if each goes to the nearest replica
+// with spare capacity. By Little's law, this equals the average number of requests in transit.
+func (c *Calls) totalLatency(sites []site, w *rttCache) float64 {
 	type leg struct {
 		from, to int
-		way      time.Duration
+		rtt      time.Duration
 	}
 	from := slices.Sorted(maps.Keys(c.Rates))
 	total := 0.0
-	left := make([]float64, len(from)) // requests a second that have no holder yet
+	left := make([]float64, len(from)) // requests per second not yet assigned to a replica
 	nearest := make([]time.Duration, len(from))
 	legs := make([]leg, 0, len(from)*len(sites))
 	for i, region := range from {
@@ -128,13 +127,13 @@ func (c *Calls) waiting(sites []site, w *ways) float64 {
 		return 0
 	}
 	slices.SortFunc(legs, func(a, b leg) int {
-		return cmp.Or(cmp.Compare(a.way, b.way), cmp.Compare(a.from, b.from), cmp.Compare(a.to, b.to))
+		return cmp.Or(cmp.Compare(a.rtt, b.rtt), cmp.Compare(a.from, b.from), cmp.Compare(a.to, b.to))
 	})
-	room := make([]float64, len(sites)) // requests a second
+	room := make([]float64, len(sites)) // spare capacity in requests per second
 	for k := range room {
-		room[k] = total // for all of them
+		room[k] = total // unlimited unless the capacity is known
 		if c.Slots > 0 && c.Busy > 0 {
-			room[k] = fillTo * float64(c.Slots) / c.Busy * total
+			room[k] = targetUtilization * float64(c.Slots) / c.Busy * total
 		}
 	}
 	sum := 0.0
@@ -142,7 +141,7 @@ func (c *Calls) waiting(sites []site, w *ways) float64 {
 		n := min(left[l.from], room[l.to])
 		left[l.from] -= n
 		room[l.to] -= n
-		sum += n * l.way.Seconds()
+		sum += n * l.rtt.Seconds()
 	}
 	for i, n := range left {
 		sum += n * (nearest[i] + overloadWait).Seconds()

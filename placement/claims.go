@@ -6,10 +6,10 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// claims returns the optional holders of each function, as the node that decides them says in its row. If
-// several say so, the responsible one counts: of those in service, the first in the order of the function's
-// hash. What a node that died said holds until another takes over.
-func claims(members []member) map[string][]perigee.Optional {
+// advertisedReplicas returns each function's on-demand replicas, as advertised in node status. If several nodes
+// advertise a list, the routable node with the highest rendezvous score wins. A dead node's list applies until another
+// node takes over.
+func advertisedReplicas(members []member) map[string][]perigee.Optional {
 	type claim struct {
 		by   *member
 		list []perigee.Optional
@@ -35,8 +35,7 @@ func claims(members []member) map[string][]perigee.Optional {
 	return out
 }
 
-// outranks reports whether a node comes before another in the order of those that are responsible for a
-// function.
+// outranks reports whether m has priority over other as the function's scaling coordinator.
 func (m *member) outranks(other *member, function uint64) bool {
 	if m.routable != other.routable {
 		return m.routable
@@ -45,8 +44,8 @@ func (m *member) outranks(other *member, function uint64) bool {
 	return a > b || a == b && m.ID < other.ID
 }
 
-// responsible returns the node that decides the optional holders of a function; nil = none is in service.
-func (pl *Planner) responsible(function uint64) (best *member) {
+// coordinator returns the node that chooses a function's on-demand replicas, or nil if no node is routable.
+func (pl *Planner) coordinator(function uint64) (best *member) {
 	for i := range pl.members {
 		if m := &pl.members[i]; m.routable && !m.revoked && (best == nil || m.outranks(best, function)) {
 			best = m
@@ -55,9 +54,8 @@ func (pl *Planner) responsible(function uint64) (best *member) {
 	return best
 }
 
-// moved returns the functions whose optional holders are others now, and whether anything at all is
-// otherwise, be it a gain.
-func (pl *Planner) moved(next *Planner) (others map[string]bool, differ bool) {
+// diffOnDemand returns the functions whose on-demand replicas changed. differ is also true if only a gain changed.
+func (pl *Planner) diffOnDemand(next *Planner) (others map[string]bool, differ bool) {
 	others = map[string]bool{}
 	compare := func(name string, a, b []perigee.Optional) {
 		differ = differ || !slices.Equal(a, b)

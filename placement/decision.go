@@ -9,74 +9,74 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// A holder beyond those that the policy asks for costs memory and disk, so it has to save waiting: the
-// seconds that all calls of one second are on their way, together.
+// An on-demand replica costs memory and disk space, so it must reduce latency. Its gain is the total latency that it
+// saves, in seconds per second of traffic.
 const (
-	enterGain = 0.050 // one that saves so much is added: 50 ms on each of one request a second
-	leaveGain = 0.020 // one that saves less is dropped, if it does for lowFor
+	enterGain = 0.050 // minimum gain to add a replica: 50 ms saved at one request per second
+	leaveGain = 0.020 // a replica is dropped if its gain stays below this for scaleDownDelay
 
-	// Where one takes the place of another, so that there are as many as before, a move is all it costs.
+	// Lower thresholds apply when one replica replaces another, because the only cost is the move.
 	enterMove = 0.020
 	leaveMove = 0.005
 
-	lowFor = time.Minute     // so that a pause of callers costs no holder
-	dwell  = 2 * time.Minute // what was added stays so long
+	scaleDownDelay = time.Minute     // keeps a short pause in traffic from removing a replica
+	minReplicaAge  = 2 * time.Minute // minimum lifetime of an on-demand replica
 
-	movesPerMinute = 12 // changes of one function's optional holders
-	movesAtOnce    = 8  // when load grows suddenly
+	movesPerMinute = 12 // rate limit on changes to one function's on-demand replicas
+	moveBurst      = 8  // burst allowance for sudden load
 
-	// MaxOptional is how many optional holders a function has at most.
+	// MaxOptional is the maximum number of on-demand replicas per function.
 	MaxOptional = 32
 )
 
-// decision is one round for one function.
-type decision struct {
-	*scaled
-	planner *Planner
-	fn      *perigee.Function
-	view    *perigee.View
-	ways    *ways
-	at      *room
-	now     time.Time
-	hasty   bool // no patience and no bound on moves: where things end
-	moves   int
+// scalingRound is one round of autoscaling for one function.
+type scalingRound struct {
+	*scalingState
+	planner   *Planner
+	fn        *perigee.Function
+	view      *perigee.View
+	rtts      *rttCache
+	at        *scratch
+	now       time.Time
+	immediate bool // skip delays and rate limits to compute the steady state
+	moves     int
 
-	open    []site             // one for each region that has a node to give
-	sites   []site             // the holders of the plan as it is now
-	fillers []perigee.Optional // the optional ones that are there so that there are enough
-	waits   float64            // what callers wait with these
+	open    []site             // the best available node in each region
+	sites   []site             // replicas in the current plan
+	fillers []perigee.Optional // replicas that exist only to reach the minimum count
+	latency float64            // total latency with the current plan
 }
 
-func (d *decision) decide() {
+func (d *scalingRound) decide() {
 	d.refill()
-	d.chosen = slices.DeleteFunc(d.chosen, func(c chosen) bool { return !d.seats(c.Node) })
-	d.look()
-	for len(d.chosen) < MaxOptional && d.may() && (d.add() || d.swap()) {
-		d.look()
+	d.chosen = slices.DeleteFunc(d.chosen, func(c onDemandReplica) bool { return !d.canHost(c.Node) })
+	d.evaluate()
+	for len(d.chosen) < MaxOptional && d.mayMove() && (d.add() || d.swap()) {
+		d.evaluate()
 	}
-	for d.may() && d.drop() {
-		d.look()
+	for d.mayMove() && d.drop() {
+		d.evaluate()
 	}
-	d.weigh()
+	d.updateGains()
 }
 
-// refill gives back the moves that time has brought.
-func (d *decision) refill() {
-	d.tokens = min(movesAtOnce, d.tokens+movesPerMinute*d.now.Sub(d.filled).Minutes())
+// refill replenishes the token bucket that limits moves.
+func (d *scalingRound) refill() {
+	d.tokens = min(moveBurst, d.tokens+movesPerMinute*d.now.Sub(d.filled).Minutes())
 	d.filled = d.now
 }
 
-func (d *decision) may() bool { return d.hasty || d.tokens >= 1 }
+func (d *scalingRound) mayMove() bool { return d.immediate || d.tokens >= 1 }
 
-// moved counts a move.
-func (d *decision) moved() bool {
+// recordMove consumes a move token and returns true.
+func (d *scalingRound) recordMove() bool {
 	d.tokens--
 	d.moves++
 	return true
 }
 
-// seats reports whether a node can hold the function.
-func (d *decision) seats(id perigee.NodeID) bool {
+// canHost reports whether a node can host a replica of the function.
+func (d *scalingRound) canHost(id perigee.NodeID) bool {
 	p := d.view.Observed.Nodes[id]
 	if p == nil || d.view.Desired.Revoked[id] || !p.Routable() {
 		return false
@@ -85,63 +85,63 @@ func (d *decision) seats(id perigee.NodeID) bool {
 	return ok
 }
 
-// plan returns the holders that there would be with these optional ones.
-func (d *decision) plan(list []perigee.Optional) *draft {
+// plan returns the plan that would result from the given on-demand replicas.
+func (d *scalingRound) plan(list []perigee.Optional) *draft {
 	return d.planner.draftWith(d.fn, d.at, list)
 }
 
 func sitesOf(dr *draft) []site {
-	out := make([]site, len(dr.holders))
-	for i, h := range dr.holders {
-		out[i] = site{id: h.ID, region: h.Region, target: dr.target.way(h.Peer)}
+	out := make([]site, len(dr.replicas))
+	for i, h := range dr.replicas {
+		out[i] = site{id: h.ID, region: h.Region, target: dr.target.rttFrom(h.Peer)}
 	}
 	return out
 }
 
-// look finds out how things are with the holders that are chosen.
-func (d *decision) look() {
+// evaluate recomputes the plan, its latency and the candidate nodes for the current on-demand replicas.
+func (d *scalingRound) evaluate() {
 	dr := d.plan(d.list())
 	d.sites = sitesOf(dr)
-	d.waits = d.calls.waiting(d.sites, d.ways)
+	d.latency = d.calls.totalLatency(d.sites, d.rtts)
 	d.fillers = d.fillers[:0]
-	filler := map[*seat]bool{}
-	for _, h := range dr.holders {
+	filler := map[*eligibleNode]bool{}
+	for _, h := range dr.replicas {
 		if h.reason == ReasonSpread || h.reason == ReasonWanted || h.reason == ReasonNear || h.reason == ReasonSurvives {
-			filler[h.seat] = true
+			filler[h.eligibleNode] = true
 			d.fillers = append(d.fillers, perigee.Optional{Node: h.ID})
 		}
 	}
-	best := map[int32]*seat{}
-	for i := range dr.seats {
-		s := &dr.seats[i]
+	best := map[int32]*eligibleNode{}
+	for i := range dr.nodes {
+		s := &dr.nodes[i]
 		if s.taken && !filler[s] {
 			continue
 		}
-		if b := best[s.region]; b == nil || d.before(dr, s, b) {
+		if b := best[s.region]; b == nil || d.prefers(dr, s, b) {
 			best[s.region] = s
 		}
 	}
 	d.open = d.open[:0]
 	for _, s := range best {
-		d.open = append(d.open, site{id: s.ID, region: s.Region, target: dr.target.way(s.Peer)})
+		d.open = append(d.open, site{id: s.ID, region: s.Region, target: dr.target.rttFrom(s.Peer)})
 	}
 	slices.SortFunc(d.open, func(a, b site) int { return cmp.Compare(a.region, b.region) })
 }
 
-// before is the order in which a region gives its nodes: one that has the revision already, then the zone that
-// is less used, then the less busy, then by the hash.
-func (d *decision) before(dr *draft, a, b *seat) bool {
+// prefers ranks two nodes in a region. It prefers a node that already has the revision, then the less used zone, the
+// lower load and the higher rendezvous score.
+func (d *scalingRound) prefers(dr *draft, a, b *eligibleNode) bool {
 	rev := d.fn.Live.ID
 	c := cmp.Or(
 		cmp.Compare(b.Revisions[rev], a.Revisions[rev]),
 		cmp.Compare(dr.inZone[a.zone], dr.inZone[b.zone]),
-		cmp.Compare(crowd(a.Peer), crowd(b.Peer)),
+		cmp.Compare(loadLevel(a.Peer), loadLevel(b.Peer)),
 	)
 	return c < 0 || c == 0 && a.precedes(b)
 }
 
-// crowd is how many requests run on a node at once, in powers of two.
-func crowd(p *perigee.Peer) (n int) {
+// loadLevel returns a node's concurrent requests on a log2 scale.
+func loadLevel(p *perigee.Peer) (n int) {
 	sum := uint64(0)
 	for _, t := range p.Traffic {
 		sum += uint64(t.Busy)
@@ -152,14 +152,14 @@ func crowd(p *perigee.Peer) (n int) {
 	return n
 }
 
-// add takes the node that saves most, if that is enough. It comes in the place of holders that are there for
-// the number only, or, where those save something, besides them: then they are chosen, too.
-func (d *decision) add() bool {
+// add adds the replica with the highest gain, if that reaches the threshold. It may displace a replica that exists only
+// to reach the minimum count. If that replica also reduces latency, it is kept as an on-demand replica instead.
+func (d *scalingRound) add() bool {
 	var best []perigee.Optional
 	most, saves := 0.0, 0.0
 	try := func(more ...perigee.Optional) {
 		sites := sitesOf(d.plan(append(d.list(), more...)))
-		gain, grows := d.waits-d.calls.waiting(sites, d.ways), len(sites)-len(d.sites)
+		gain, grows := d.latency-d.calls.totalLatency(sites, d.rtts), len(sites)-len(d.sites)
 		if least := max(enterGain*float64(grows), enterMove); gain >= least && gain-enterGain*float64(grows) > most {
 			best, most, saves = more, gain-enterGain*float64(grows), gain
 		}
@@ -180,22 +180,22 @@ func (d *decision) add() bool {
 	}
 	best[len(best)-1].Gain = millis(saves)
 	for _, o := range best {
-		d.chosen = append(d.chosen, chosen{Optional: o, since: d.now})
+		d.chosen = append(d.chosen, onDemandReplica{Optional: o, since: d.now})
 	}
-	return d.moved()
+	return d.recordMove()
 }
 
-// swap takes a node in the place of another that has been there for a while.
-func (d *decision) swap() bool {
+// swap moves a replica older than minReplicaAge to a better node.
+func (d *scalingRound) swap() bool {
 	at, best, most := -1, site{}, enterMove
 	for i := range d.chosen {
-		if !d.hasty && d.now.Sub(d.chosen[i].since) < dwell {
+		if !d.immediate && d.now.Sub(d.chosen[i].since) < minReplicaAge {
 			continue
 		}
 		for _, s := range d.open {
 			list := d.list()
 			list[i] = perigee.Optional{Node: s.id}
-			if gain := d.waits - d.calls.waiting(sitesOf(d.plan(list)), d.ways); gain >= most && (gain > most || at < 0) {
+			if gain := d.latency - d.calls.totalLatency(sitesOf(d.plan(list)), d.rtts); gain >= most && (gain > most || at < 0) {
 				at, best, most = i, s, gain
 			}
 		}
@@ -203,17 +203,17 @@ func (d *decision) swap() bool {
 	if at < 0 {
 		return false
 	}
-	d.chosen[at] = chosen{Optional: perigee.Optional{Node: best.id, Gain: millis(most)}, since: d.now}
-	return d.moved()
+	d.chosen[at] = onDemandReplica{Optional: perigee.Optional{Node: best.id, Gain: millis(most)}, since: d.now}
+	return d.recordMove()
 }
 
-// drop gives up the holder that saves least, if it has saved too little for a while and those that would
-// remain are warm.
-func (d *decision) drop() bool {
+// drop removes the replica with the lowest gain, if the gain has stayed below the threshold and the remaining replicas
+// are ready.
+func (d *scalingRound) drop() bool {
 	at, least := -1, leaveGain
 	for i := range d.chosen {
 		c := &d.chosen[i]
-		saves, alone := d.without(i)
+		saves, alone := d.removalCost(i)
 		limit := leaveGain
 		if alone {
 			limit = leaveMove
@@ -225,8 +225,8 @@ func (d *decision) drop() bool {
 		if c.low.IsZero() {
 			c.low = d.now
 		}
-		patient := d.now.Sub(c.low) >= lowFor && d.now.Sub(c.since) >= dwell && d.ready(i)
-		if (d.hasty || patient) && saves < least {
+		patient := d.now.Sub(c.low) >= scaleDownDelay && d.now.Sub(c.since) >= minReplicaAge && d.othersReady(i)
+		if (d.immediate || patient) && saves < least {
 			at, least = i, saves
 		}
 	}
@@ -234,19 +234,19 @@ func (d *decision) drop() bool {
 		return false
 	}
 	d.chosen = slices.Delete(d.chosen, at, at+1)
-	return d.moved()
+	return d.recordMove()
 }
 
-// without returns how much longer callers wait without the i-th, and whether another node would take its place
-// for the number.
-func (d *decision) without(i int) (longer float64, another bool) {
+// removalCost returns the added latency without the i-th on-demand replica, and whether another node would replace it
+// to keep the minimum count.
+func (d *scalingRound) removalCost(i int) (longer float64, another bool) {
 	sites := sitesOf(d.plan(slices.Delete(d.list(), i, i+1)))
-	return d.calls.waiting(sites, d.ways) - d.waits, len(sites) == len(d.sites)
+	return d.calls.totalLatency(sites, d.rtts) - d.latency, len(sites) == len(d.sites)
 }
 
-// ready reports whether the other holders have the function: one breaks only what another has made. A node
-// that would become one by that is waited for by the node that is to give it up.
-func (d *decision) ready(i int) bool {
+// othersReady reports whether all replicas but the i-th have the live revision (make before break). If the removal adds
+// a replacement to the plan, the outgoing node itself waits for it.
+func (d *scalingRound) othersReady(i int) bool {
 	for _, s := range d.sites {
 		if s.id != d.chosen[i].Node && d.view.Observed.Nodes[s.id].Revisions[d.fn.Live.ID] == perigee.Absent {
 			return false
@@ -255,10 +255,10 @@ func (d *decision) ready(i int) bool {
 	return true
 }
 
-// weigh notes what each one saves. Small changes are not told.
-func (d *decision) weigh() {
+// updateGains refreshes each replica's advertised gain, ignoring changes of up to 25%.
+func (d *scalingRound) updateGains() {
 	for i := range d.chosen {
-		longer, _ := d.without(i)
+		longer, _ := d.removalCost(i)
 		c, gain := &d.chosen[i], millis(longer)
 		if c.Gain == 0 || math.Abs(float64(gain)-float64(c.Gain)) > 0.25*float64(c.Gain) {
 			c.Gain = gain

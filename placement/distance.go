@@ -8,15 +8,15 @@ import (
 )
 
 const (
-	// sameRegionRTT is the estimate between two machines of one region.
+	// sameRegionRTT is the estimated round-trip time within a region.
 	sameRegionRTT = 300 * time.Microsecond
 
-	// farthestRTT is the estimate when one end's place is unknown: the round trip to the other side
-	// of the earth. Unknown nodes are not preferred by mistake.
+	// farthestRTT is the round-trip time to the other side of the earth. It is used for unknown locations, so that they
+	// are never preferred by mistake.
 	farthestRTT = 302 * time.Millisecond
 )
 
-// estimateRTT guesses the round trip between two regions from their coordinates.
+// estimateRTT estimates the round-trip time between two regions from their coordinates.
 func estimateRTT(regions *perigee.Regions, a, b perigee.Region) time.Duration {
 	if a == b {
 		return sameRegionRTT
@@ -29,11 +29,11 @@ func estimateRTT(regions *perigee.Regions, a, b perigee.Region) time.Duration {
 	return from.Point.EstimateRTT(to.Point)
 }
 
-// estimates remembers the estimates of one request, whose origin does not change: nodes are many and
-// regions few. Two regions that share a slot cost time, nothing else.
+// estimates is a small direct-mapped cache of round-trip times from one request's entry region. It helps because many
+// nodes share a region. A collision only causes recomputation.
 type estimates [32]struct {
 	region perigee.Region
-	rtt    time.Duration // 0 = empty
+	rtt    time.Duration // zero marks an empty slot
 }
 
 func (e *estimates) to(region, origin perigee.Region, regions *perigee.Regions) time.Duration {
@@ -48,7 +48,7 @@ func (e *estimates) to(region, origin perigee.Region, regions *perigee.Regions) 
 	return m.rtt
 }
 
-// milliseconds writes a round trip for people: "91 ms", "2.3 ms".
+// milliseconds formats a duration for display, such as "91 ms" or "2.3 ms".
 func milliseconds(d time.Duration) string {
 	ms := float64(d) / float64(time.Millisecond)
 	if ms < 9.95 {

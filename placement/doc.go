@@ -1,30 +1,24 @@
-// Package placement decides where code runs. PlanFunction chooses the nodes that hold a function,
-// Route chooses the node that serves one request, Allowed says what the hard rules of a policy
-// permit, and Check finds the contradictions in a policy before it is deployed. docs/placement.md
-// explains all of it to people.
+// Package placement decides where functions run. PlanFunction chooses the nodes that keep a replica of a function (its
+// "holders"), Route chooses the node that serves a request, Allowed evaluates a policy's hard rules, and Check finds
+// contradictions in a policy before it is deployed. See docs/placement.md for the user documentation.
 //
-// Everything here is pure: what to decide about comes in as values (a View, facts about peers, the
-// time, a number drawn by chance) and a decision with its reasons goes out. The package keeps no
-// state, starts no goroutine, reads no clock, does no I/O and logs nothing, so every function may
-// be called from any goroutine, equal input gives equal output on every node, and the same code
-// answers "what would happen if".
+// The package is pure. Its inputs are values (a View, measurements of peers, the time, a random number) and its outputs
+// are decisions with their reasons. It has no global state, goroutines, clock, I/O or logging. Its functions are
+// therefore safe for concurrent use, give the same result on every node, and can also run what-if simulations.
 //
-// Three rules hold everywhere:
+// Three invariants apply throughout:
 //
-//   - Hard rules (residency, pin, forbid) are applied first, to every node, and nothing that comes
-//     after, be it a failure, a preference or a client's wish, brings an excluded node back.
-//     What can't be decided for want of knowledge, like membership in a group this node has not
-//     heard of yet, counts as excluded.
-//   - Every choice is a total order that ends in the node's ID.
-//   - A refusal names the rule, the allowed nodes and what is wrong with each, and the nearest node
-//     that the rule excludes.
+//   - Hard rules (residency, pin, forbid) are applied first. No failure, preference or client request
+//     can bring back an excluded node. A node is also excluded if a rule cannot be evaluated, for
+//     example because it names a region group that has not replicated yet.
+//   - Every ranking is a total order, with the node ID as the final tiebreaker.
+//   - A refusal names the rule, why each allowed node cannot serve, and the nearest excluded node.
 //
-// What holds for a while and must not change with every breath has an owner outside that steps it: an
-// Ejection and a Ledger belong to the front, a Scaler, which decides where demand adds holders, to the node.
+// Stateful types are owned and advanced by the caller. The gateway owns each Ejection and Ledger, and the node owns the
+// Scaler, which adds on-demand ("optional") replicas in response to traffic.
 //
-// A decision is made in two steps, and each is meant to be deepened in its place. Rules reduce the
-// members of the cluster to those allowed (policy.go). Then an order is applied: for plans, by
-// place, spread and rendezvous hashing (draft.go); for requests, by class, round-trip time and load
-// (rank.go). Explanations are the same code asked for its reasons: verdict.go and lack.go for plans, refusal.go
-// for requests.
+// A decision has two steps. First, the rules filter the cluster's nodes (policy.go). Then the remaining nodes are
+// ranked: for plans by location, spread and rendezvous hashing (draft.go), and for requests by priority class,
+// round-trip time and load (rank.go). Explanations come from the same code; see verdict.go and shortfall.go for plans,
+// and refusal.go for requests.
 package placement

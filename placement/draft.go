@@ -9,96 +9,96 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// draft is the plan of one function while it is being made.
+// draft is a function's placement plan under construction.
 type draft struct {
 	*Planner
-	*shape
+	*policyNodes
 	fn     *perigee.Function
-	target *target
+	target *nearTarget
 
-	demands  []demand // the shape's, counted again where a disk is full
-	seats    []seat
-	holders  []*holder // in the order in which they were taken
-	inRegion []int32   // how many of them, by member.region
-	inZone   []int32   // and by member.zone
-	capped   bool      // max kept a seat from being taken
-	missed   bool      // an optional holder could not be had
+	requirements []requirement // from the policy, recounted if a node's disk is full
+	nodes        []eligibleNode
+	replicas     []*replica // in order of selection
+	inRegion     []int32    // replica count, indexed by member.region
+	inZone       []int32    // replica count, indexed by member.zone
+	capped       bool       // the max setting prevented adding a replica
+	missed       bool       // an on-demand replica's node was not eligible
 
 	unsatisfied []string
 	relaxed     []string
 }
 
-// seat is a node that is in service and allowed, with its place in the order of choice. There is one for
-// each function and node, so it is small.
-type seat struct {
+// eligibleNode is a routable node that the policy allows, with its ranking keys. It is kept small because there is one
+// per function and node.
+type eligibleNode struct {
 	*member
 	score        uint64
-	index        int32 // among the seats
-	region, zone int32 // those of the member, at hand
-	tier         int32 // the first entry of prefer that it is in; their number if it is in none
-	near         int8  // how far it is from the target of near, in powers of two; 0 = within a millisecond, or no target
+	index        int32 // position in policyNodes.open
+	region, zone int32 // copied from member for speed
+	tier         int32 // index of the first matching prefer entry, or len(prefer) if none matches
+	near         int8  // latency to the near target on a log2 scale; 0 if under 1 ms or there is no target
 	taken        bool
 }
 
-// holder is a seat that was taken.
-type holder struct {
-	*seat
+// replica is an eligible node that was selected for the plan.
+type replica struct {
+	*eligibleNode
 	warm   bool
-	ask    int16 // the number of the demand it was taken for; anyNode or oneNode if there was none
+	ask    int16 // index of the requirement it was selected for, or anyNode or oneNode
 	reason Reason
 	rule   string
-	gain   uint32 // what an optional holder saves
+	gain   uint32 // latency saved by an on-demand replica
 }
 
-// What a holder was taken for besides demands.
+// Values of replica.ask for replicas that were not selected for a requirement.
 const (
-	anyNode = -1 - iota // the best there was
-	oneNode             // this very node
+	anyNode = -1 - iota // selected as the best available node
+	oneNode             // selected by name as an on-demand replica
 )
 
-// room is what drafts use again, one after the other.
-type room struct {
-	seats            []seat
+// scratch holds buffers and caches that successive drafts reuse.
+type scratch struct {
+	nodes            []eligibleNode
 	inRegion, inZone []int32
-	shapes           map[string]*shape  // by policy
-	rulings          map[string]*ruling // by policy
+	evaluated        map[string]*policyNodes    // by policy
+	policies         map[string]*compiledPolicy // by policy
 }
 
-func newDraft(pl *Planner, fn *perigee.Function, at *room) *draft {
+func newDraft(pl *Planner, fn *perigee.Function, at *scratch) *draft {
 	d := &draft{
-		Planner: pl, fn: fn, shape: pl.shapeOf(fn.Policy(), at), target: pl.target(fn),
+		Planner: pl, fn: fn, policyNodes: pl.nodesForPolicy(fn.Policy(), at), target: pl.target(fn),
 		inRegion: cleared(&at.inRegion, pl.regionCount), inZone: cleared(&at.inZone, pl.zoneCount),
 	}
-	d.seats = at.seats[:0]
+	d.nodes = at.nodes[:0]
 	hash := hashName(fn.Name)
-	for i := range d.shape.open {
-		s := d.shape.open[i]
-		if noRoom(s.member, fn) {
+	for i := range d.policyNodes.open {
+		s := d.policyNodes.open[i]
+		if lacksDiskSpace(s.member, fn) {
 			continue
 		}
 		s.score = s.member.score(hash)
 		if d.target != nil {
 			s.near = int8(d.target.bucket(s.member))
 		}
-		d.seats = append(d.seats, s)
+		d.nodes = append(d.nodes, s)
 	}
-	at.seats = d.seats
-	d.demands = d.shape.demands
-	if d.roomless() {
-		d.demands = recount(d.demands, d.seats)
+	at.nodes = d.nodes
+	d.requirements = d.policyNodes.requirements
+	if d.limitedByDisk() {
+		d.requirements = recount(d.requirements, d.nodes)
 	}
 	return d
 }
 
-// roomless reports whether full disks keep nodes from holding the function that may otherwise.
-func (d *draft) roomless() bool { return len(d.seats) < len(d.shape.open) }
+// limitedByDisk reports whether a full disk excludes an otherwise eligible node.
+func (d *draft) limitedByDisk() bool { return len(d.nodes) < len(d.policyNodes.open) }
 
-// noRoom reports whether a node's disk is full: then it keeps what it has, and takes nothing new.
-func noRoom(m *member, fn *perigee.Function) bool {
+// lacksDiskSpace reports whether a node's disk is full and it does not already have the live revision.
+func lacksDiskSpace(m *member, fn *perigee.Function) bool {
 	return m.Full && fn.Live != nil && m.Revisions[fn.Live.ID] == perigee.Absent
 }
 
-// cleared returns n zeros in the room of *s.
+// cleared resizes *s to n zeros, reusing its storage if possible.
 func cleared(s *[]int32, n int) []int32 {
 	if cap(*s) < n {
 		*s = make([]int32, n)
@@ -108,15 +108,15 @@ func cleared(s *[]int32, n int) []int32 {
 	return *s
 }
 
-// seatDemands gives each place that the policy names its holders. Holders that are there already are
-// counted, and warmed, before others are added.
-func (d *draft) seatDemands() {
-	list := d.demands
+// placeRequired selects replicas for each location that the policy requires. Existing replicas are counted, and marked
+// warm, before new ones are added.
+func (d *draft) placeRequired() {
+	list := d.requirements
 	for i := range list {
 		dm := &list[i]
 		have := 0
-		for _, s := range d.holders {
-			if dm.has(s.seat) && (dm.hard() || s.warm || have < dm.n) {
+		for _, s := range d.replicas {
+			if dm.has(s.eligibleNode) && (dm.hard() || s.warm || have < dm.n) {
 				s.warm = s.warm || !dm.hard()
 				have++
 			}
@@ -126,9 +126,9 @@ func (d *draft) seatDemands() {
 			if !dm.hard() {
 				reserve = d.reserve(dm, list[i:])
 			}
-			s := d.take(dm.has, dm.reason, dm.rule, reserve)
+			s := d.placeBest(dm.has, dm.reason, dm.rule, reserve)
 			if s == nil {
-				d.lacks(dm, have)
+				d.reportUnmet(dm, have)
 				break
 			}
 			s.warm, s.ask = !dm.hard(), dm.ask
@@ -136,55 +136,55 @@ func (d *draft) seatDemands() {
 	}
 }
 
-// reserve counts the pins that are still to get a holder and that one in dm's place would not
-// satisfy for sure: max must leave room for them.
-func (d *draft) reserve(dm *demand, rest []demand) (n int) {
+// reserve returns how many replicas must be held back under max for unsatisfied hard requirements that a replica for dm
+// might not satisfy.
+func (d *draft) reserve(dm *requirement, rest []requirement) (n int) {
 	if d.policy.Max == 0 {
 		return 0
 	}
 	for i := range rest {
 		pin := &rest[i]
-		if pin.hard() && pin.open > 0 && !d.covers(pin, dm) && !slices.ContainsFunc(d.holders, func(s *holder) bool { return pin.has(s.seat) }) {
+		if pin.hard() && pin.open > 0 && !d.covers(pin, dm) && !slices.ContainsFunc(d.replicas, func(s *replica) bool { return pin.has(s.eligibleNode) }) {
 			n++
 		}
 	}
 	return n
 }
 
-// covers reports whether all seats of inner are in outer.
-func (d *draft) covers(outer, inner *demand) bool {
-	for i := range d.seats {
-		if s := &d.seats[i]; inner.has(s) && !outer.has(s) {
+// covers reports whether every eligible node that satisfies inner also satisfies outer.
+func (d *draft) covers(outer, inner *requirement) bool {
+	for i := range d.nodes {
+		if s := &d.nodes[i]; inner.has(s) && !outer.has(s) {
 			return false
 		}
 	}
 	return true
 }
 
-// seatOptional adds the holders that demand asks for, in that order, as far as survive and max leave room.
-func (d *draft) seatOptional(list []perigee.Optional) {
+// placeOnDemand adds the on-demand replicas in order, as far as survive and max permit.
+func (d *draft) placeOnDemand(list []perigee.Optional) {
 	for _, o := range list {
-		at, found := slices.BinarySearchFunc(d.seats, o.Node, func(s seat, id perigee.NodeID) int { return cmp.Compare(s.ID, id) })
+		at, found := slices.BinarySearchFunc(d.nodes, o.Node, func(s eligibleNode, id perigee.NodeID) int { return cmp.Compare(s.ID, id) })
 		switch {
 		case !found:
 			d.missed = true
-		case d.seats[at].taken:
-			for _, h := range d.holders {
+		case d.nodes[at].taken:
+			for _, h := range d.replicas {
 				if h.ID == o.Node {
 					h.gain = o.Gain
 				}
 			}
 		default:
-			if h := d.seat(&d.seats[at], ReasonForDemand, "", d.unsurvived(&d.seats[at])); h != nil {
+			if h := d.placeOn(&d.nodes[at], ReasonForDemand, "", d.surviveShortfall(&d.nodes[at])); h != nil {
 				h.ask, h.gain, h.warm = oneNode, o.Gain, true
 			}
 		}
 	}
 }
 
-// unsurvived returns how many holders survive asks for beyond those that there are with one more.
-func (d *draft) unsurvived(with *seat) int {
-	places, taken := d.survivors()
+// surviveShortfall returns how many more replicas the survive setting would require after adding the given node.
+func (d *draft) surviveShortfall(with *eligibleNode) int {
+	places, taken := d.failureDomains()
 	if places == nil {
 		return 0
 	}
@@ -195,42 +195,41 @@ func (d *draft) unsurvived(with *seat) int {
 	return max(0, BaseHolders-have)
 }
 
-// seatBase adds holders until there are BaseHolders, and until they are in as many places as survive
-// wants.
-func (d *draft) seatBase() {
-	places, taken := d.survivors()
+// placeMinimum adds replicas until there are BaseHolders of them and the survive setting is satisfied.
+func (d *draft) placeMinimum() {
+	places, taken := d.failureDomains()
 	for places != nil && distinct(*places) < BaseHolders {
-		s := d.take(func(s *seat) bool { return (*places)[taken(s)] == 0 }, ReasonSurvives, spellSurvive(d.policy.Survive), 0)
+		s := d.placeBest(func(s *eligibleNode) bool { return (*places)[taken(s)] == 0 }, ReasonSurvives, formatSurvive(d.policy.Survive), 0)
 		if s == nil {
-			d.lacksSurvive(distinct(*places))
+			d.reportSurviveUnmet(distinct(*places))
 			break
 		}
 	}
-	for len(d.holders) < BaseHolders {
-		s := d.take(nil, ReasonSpread, "", 0)
+	for len(d.replicas) < BaseHolders {
+		s := d.placeBest(nil, ReasonSpread, "", 0)
 		if s == nil {
 			break
 		}
 		switch n := len(d.policy.Prefer); {
 		case n > 0 && int(s.tier) < n:
-			s.reason, s.rule = ReasonWanted, spell("prefer", d.policy.Prefer)
+			s.reason, s.rule = ReasonWanted, formatList("prefer", d.policy.Prefer)
 		case d.target != nil:
 			s.reason, s.rule = ReasonNear, "near = \""+d.policy.Near+"\""
 		}
 	}
-	if len(d.seats) == 0 && len(d.policy.Pin) == 0 {
-		d.lacksAny()
+	if len(d.nodes) == 0 && len(d.policy.Pin) == 0 {
+		d.reportNoNodes()
 	}
 }
 
-// survivors returns the counts that survive is about, and the place of a seat among them; nil if any
-// two nodes will do.
-func (d *draft) survivors() (counts *[]int32, of func(*seat) int32) {
+// failureDomains returns the replica counts per zone or region, depending on the survive setting, and a function that
+// maps a node to its index in them. Both are nil if any two nodes suffice.
+func (d *draft) failureDomains() (counts *[]int32, of func(*eligibleNode) int32) {
 	switch d.policy.Survive {
 	case perigee.SurviveZone:
-		return &d.inZone, func(s *seat) int32 { return s.zone }
+		return &d.inZone, func(s *eligibleNode) int32 { return s.zone }
 	case perigee.SurviveRegion:
-		return &d.inRegion, func(s *seat) int32 { return s.region }
+		return &d.inRegion, func(s *eligibleNode) int32 { return s.region }
 	}
 	return nil, nil
 }
@@ -244,13 +243,13 @@ func distinct(counts []int32) (n int) {
 	return n
 }
 
-// take makes a holder of the best free seat that fits, nil for any, and returns it; nil if there is
-// none or max, less a reserve, is reached.
-func (d *draft) take(fits func(*seat) bool, reason Reason, rule string, reserve int) *holder {
-	var best *seat
+// placeBest adds a replica on the best unused node for which fits is true; a nil fits accepts any node. It returns nil
+// if there is no such node or the plan has reached max minus reserve.
+func (d *draft) placeBest(fits func(*eligibleNode) bool, reason Reason, rule string, reserve int) *replica {
+	var best *eligibleNode
 	var least uint64
-	for i := range d.seats {
-		s := &d.seats[i]
+	for i := range d.nodes {
+		s := &d.nodes[i]
 		if s.taken || fits != nil && !fits(s) {
 			continue
 		}
@@ -261,46 +260,46 @@ func (d *draft) take(fits func(*seat) bool, reason Reason, rule string, reserve 
 	if best == nil {
 		return nil
 	}
-	return d.seat(best, reason, rule, reserve)
+	return d.placeOn(best, reason, rule, reserve)
 }
 
-// seat makes a holder of a free seat, unless max, less a reserve, is reached.
-func (d *draft) seat(best *seat, reason Reason, rule string, reserve int) *holder {
-	if d.policy.Max > 0 && len(d.holders)+reserve >= d.policy.Max {
+// placeOn adds a replica on the given node, unless the plan has reached max minus reserve.
+func (d *draft) placeOn(best *eligibleNode, reason Reason, rule string, reserve int) *replica {
+	if d.policy.Max > 0 && len(d.replicas)+reserve >= d.policy.Max {
 		d.capped = true
 		return nil
 	}
 	best.taken = true
-	h := &holder{seat: best, ask: anyNode, reason: reason, rule: rule}
-	d.holders = append(d.holders, h)
+	h := &replica{eligibleNode: best, ask: anyNode, reason: reason, rule: rule}
+	d.replicas = append(d.replicas, h)
 	d.inRegion[best.region]++
 	d.inZone[best.zone]++
 	return h
 }
 
-// rank is the order of choice, lowest first: the earlier entry of prefer, the nearer to the target, the
-// less used zone, the less used region. Seats of one rank go by precedes.
-func (d *draft) rank(s *seat) uint64 {
+// rank returns a node's sort key; lower is better. It orders by prefer entry, latency to the near target, replicas in
+// the zone, and replicas in the region. precedes breaks ties.
+func (d *draft) rank(s *eligibleNode) uint64 {
 	return uint64(s.tier)<<48 | uint64(s.near)<<40 | uint64(d.inZone[s.zone])<<20 | uint64(d.inRegion[s.region])
 }
 
-// precedes is total, since IDs differ.
-func (s *seat) precedes(other *seat) bool {
+// precedes orders nodes by rendezvous score, then by ID.
+func (s *eligibleNode) precedes(other *eligibleNode) bool {
 	return s.score > other.score || s.score == other.score && s.ID < other.ID
 }
 
-// plan writes down what was decided.
+// plan converts the draft to a Plan.
 func (d *draft) plan() Plan {
 	p := Plan{
 		Function:    d.fn.Name,
-		Holders:     make([]perigee.NodeID, 0, len(d.holders)),
-		Warm:        make(map[perigee.NodeID]bool, len(d.holders)),
+		Holders:     make([]perigee.NodeID, 0, len(d.replicas)),
+		Warm:        make(map[perigee.NodeID]bool, len(d.replicas)),
 		Unsatisfied: d.unsatisfied,
 		Relaxed:     d.relaxed,
 	}
-	for _, s := range d.holders {
+	for _, s := range d.replicas {
 		if len(d.policy.Warm) == 0 {
-			s.warm = true // no warm block: a holder loads what it admitted
+			s.warm = true // without a warm setting, every replica is kept warm
 		}
 		if s.warm {
 			p.Warm[s.ID] = true
@@ -311,27 +310,27 @@ func (d *draft) plan() Plan {
 	return p
 }
 
-// verdicts says of each node whether it is a holder, and why.
+// verdicts explains for each node why it is or is not a replica.
 func (d *draft) verdicts() []Verdict {
 	out := make([]Verdict, len(d.members))
-	seats := d.seats
+	seats := d.nodes
 	for i := range d.members {
 		m, v := &d.members[i], &out[i]
 		if len(seats) > 0 && seats[0].ID == m.ID { // both are sorted by ID
-			d.seated(v, &seats[0])
+			d.eligibleVerdict(v, &seats[0])
 			seats = seats[1:]
 		} else {
-			*v = d.unseated(m)
+			*v = d.ineligibleVerdict(m)
 		}
 	}
 	return out
 }
 
-func (d *draft) seated(v *Verdict, s *seat) {
+func (d *draft) eligibleVerdict(v *Verdict, s *eligibleNode) {
 	*v = Verdict{Node: s.ID, Region: s.Region, Zone: s.Zone, State: s.State, Chosen: s.taken}
 	switch {
 	case s.taken:
-		h := d.holders[slices.IndexFunc(d.holders, func(h *holder) bool { return h.seat == s })]
+		h := d.replicas[slices.IndexFunc(d.replicas, func(h *replica) bool { return h.eligibleNode == s })]
 		v.Warm, v.Reason, v.Rule, v.Gain = h.warm, h.reason, h.rule, h.gain
 	case d.capped:
 		v.Reason, v.Rule = ReasonOverMax, fmt.Sprintf("max = %d", d.policy.Max)
@@ -340,8 +339,8 @@ func (d *draft) seated(v *Verdict, s *seat) {
 	}
 }
 
-// unseated says why a node can't hold the function.
-func (d *draft) unseated(m *member) Verdict {
+// ineligibleVerdict explains why a node cannot host the function.
+func (d *draft) ineligibleVerdict(m *member) Verdict {
 	v := Verdict{Node: m.ID, Region: m.Region, Zone: m.Zone, State: m.State}
 	ex := d.rules.excludes(m.NodeClaims)
 	switch {
@@ -359,14 +358,14 @@ func (d *draft) unseated(m *member) Verdict {
 	return v
 }
 
-// spellWarm writes one entry of warm as the manifest does.
-func spellWarm(place string, n int) string { return fmt.Sprintf("warm = { %s = %d }", place, n) }
+// formatWarm formats one warm entry in manifest syntax.
+func formatWarm(place string, n int) string { return fmt.Sprintf("warm = { %s = %d }", place, n) }
 
-func spellSurvive(goal string) string { return fmt.Sprintf("survive = %q", goal) }
+func formatSurvive(goal string) string { return fmt.Sprintf("survive = %q", goal) }
 
-// bucket returns how far a round trip is, in powers of two of a millisecond: what is measured again and
-// again must not move holders whenever it trembles.
-func bucket(d time.Duration) (n int) {
+// latencyBucket maps a round-trip time in milliseconds to a log2 scale, so that measurement jitter does not move
+// replicas.
+func latencyBucket(d time.Duration) (n int) {
 	for d >= time.Millisecond {
 		d /= 2
 		n++

@@ -7,19 +7,18 @@ const (
 	longestEjection = 30 * time.Second
 )
 
-// Ejection is whether an entry node sends requests to another node, by how those before ended. A node
-// that is silent or unreachable is ejected: for 1 s, doubled by each further failure up to 30 s. After
-// that one request tries it (half-open); until that one has ended the node stays ejected. Any answer, a
-// refusal too, ends the ejection. The zero Ejection is a node that never failed. Like a Ledger it has no
-// clock and no lock.
+// Ejection is a circuit breaker for requests from an entry node to one peer. An unresponsive peer is ejected for 1 s,
+// doubling with each further failure up to 30 s. After that, a single request probes it (half-open), and it stays
+// ejected until the probe finishes. Any response, even a refusal, clears the ejection. The zero value is a peer that
+// has never failed. The caller provides the time and any locking.
 type Ejection struct {
-	strikes  int       // failures in a row
-	struckAt time.Time // the last of them
+	strikes  int       // consecutive failures
+	struckAt time.Time // time of the last failure
 	until    time.Time
-	trying   bool // one request tries it
+	trying   bool // a probe is in flight
 }
 
-// Until returns for how long the node is offered after the others only (Fact.EjectedUntil).
+// Until returns the time until which the node is ranked behind the others; see Fact.EjectedUntil.
 func (e *Ejection) Until(now time.Time) time.Time {
 	if soon := now.Add(firstEjection); e.trying && e.until.Before(soon) {
 		return soon
@@ -27,9 +26,9 @@ func (e *Ejection) Until(now time.Time) time.Time {
 	return e.until
 }
 
-// Begin asks whether a request may be sent to the node. It may not while another tries it, unless forced:
-// there is no other node. trying says that this is the request that tries it; Tried is then due when it
-// has ended.
+// Begin reports whether a request may be sent to the node. While a probe is in flight this requires force, meaning that
+// no other node is available. If trying is true, this request is the probe, and the caller must call Tried when it
+// finishes.
 func (e *Ejection) Begin(now time.Time, force bool) (trying, ok bool) {
 	switch {
 	case e.trying:
@@ -40,11 +39,11 @@ func (e *Ejection) Begin(now time.Time, force bool) (trying, ok bool) {
 	return e.trying, true
 }
 
-// Tried notes that the request has ended that tried the node.
+// Tried records that the probe request has finished.
 func (e *Ejection) Tried() { e.trying = false }
 
-// Silent notes that a request sent at that time was not accepted. One sent before the last failure was
-// known is part of the same failure.
+// Silent records that the node did not accept a request sent at the given time. Requests sent before the last recorded
+// failure do not count again.
 func (e *Ejection) Silent(sent, now time.Time) {
 	if sent.Before(e.struckAt) {
 		return
@@ -54,10 +53,10 @@ func (e *Ejection) Silent(sent, now time.Time) {
 	e.struckAt, e.trying = now, false
 }
 
-// Lives notes that the node said something.
+// Lives records that the node responded, which clears the ejection.
 func (e *Ejection) Lives() { e.strikes, e.until, e.trying = 0, time.Time{}, false }
 
-// Leaves notes that the node said it is draining: the View will say so too.
+// Leaves briefly ejects a node that reported it is draining, to cover the time until the View shows that.
 func (e *Ejection) Leaves(now time.Time) {
 	e.Lives()
 	e.until = now.Add(firstEjection)

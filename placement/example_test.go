@@ -65,8 +65,8 @@ func ExamplePlanFunction() {
 	}
 	// Output:
 	// holders: [fra-1 syd-1]
-	// fra-1 (kept-warm): holds it warm, warm = { fra = 2 }: warm asks for it
-	// syd-1 (spread): holds it, chosen by spread and hashing
+	// fra-1 (kept-warm): warm replica, warm = { fra = 2 }: required by the warm setting
+	// syd-1 (spread): replica, chosen by spread and hashing
 	// wdc-1 (not-allowed): excluded by forbid = ["na"]
 	// unsatisfied: warm = { fra = 2 }: 1 of the 2 nodes asked for in fra can hold it; start one, or join one with: perigee token create --region fra
 }

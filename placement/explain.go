@@ -10,38 +10,38 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// RouteReport is the choice of nodes for one request, with all that led to it.
+// RouteReport explains the routing decision for one request.
 type RouteReport struct {
 	Function   string         `json:"function"`
 	Entry      perigee.NodeID `json:"entry"`
-	Region     perigee.Region `json:"region"` // where the entry is
-	Caller     perigee.Region `json:"caller"` // where the client counts as being
+	Region     perigee.Region `json:"region"` // the entry node's region
+	Caller     perigee.Region `json:"caller"` // the client's assumed region
 	Candidates []Ranked       `json:"candidates"`
-	Others     []Verdict      `json:"others"`            // the nodes that are no candidates, and why
-	Refusal    *Refusal       `json:"refusal,omitempty"` // nobody serves it
-	Hedge      *Hedge         `json:"hedge,omitempty"`   // a second node that may be asked; nil = none is
-	Changes    []string       `json:"changes"`           // what to change for another answer
+	Others     []Verdict      `json:"others"`            // nodes that are not candidates, with reasons
+	Refusal    *Refusal       `json:"refusal,omitempty"` // set if no node can serve the request
+	Hedge      *Hedge         `json:"hedge,omitempty"`   // target of a hedged request, if any
+	Changes    []string       `json:"changes"`           // suggested changes that would alter the result
 }
 
-// Ranked is a candidate, best first.
+// Ranked is a candidate node in a RouteReport.
 type Ranked struct {
 	Node   perigee.NodeID `json:"node"`
 	Region perigee.Region `json:"region"`
 	Warm   bool           `json:"warm"`
-	Reason Reason         `json:"reason"` // with which the receipt would say that it served; of the first, and of those that may be drawn
+	Reason Reason         `json:"reason"` // the reason that the receipt would show if this node served the request
 	Score  Score          `json:"score"`
 }
 
-// Hedge says that a request which may run twice goes to a second node, too, when the best one has not
-// answered in time; whichever answers first serves. ExplainRoute does not know of it, the entry does.
+// Hedge describes a hedged request. If the best node does not respond in time, a request that is safe to repeat is also
+// sent to a second node, and the first response wins. The entry node fills it in; ExplainRoute does not.
 type Hedge struct {
 	Node   perigee.NodeID   `json:"node"`
 	Region perigee.Region   `json:"region"`
 	After  perigee.Duration `json:"after"`
 }
 
-// ExplainRoute says how Route decides about a request, and why. The first candidate is the best; another
-// serves if it is drawn (its Score has the chance).
+// ExplainRoute reports how Route would handle a request, and why. The first candidate is the best, but others may be
+// selected at random with probability Score.Chance.
 func ExplainRoute(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now time.Time) RouteReport {
 	r := newRequest(&d, v, nil)
 	report := RouteReport{Function: d.Function.Name, Entry: d.Entry, Region: r.origin, Caller: d.Caller, Candidates: []Ranked{}, Others: []Verdict{}, Changes: []string{}}
@@ -53,7 +53,7 @@ func ExplainRoute(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now
 	chance := 0.0
 	for i, c := range got.Candidates {
 		one := Ranked(c)
-		if i > 0 && c.Score.Chance > 0 { // what it would be, if it were drawn
+		if i > 0 && c.Score.Chance > 0 { // find the reason it would have if selected
 			if drawn := Route(d, v, fact, now, chance+c.Score.Chance/2).Candidates[0]; drawn.Node == c.Node {
 				one.Reason = drawn.Reason
 			}
@@ -65,18 +65,18 @@ func ExplainRoute(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now
 	report.Refusal = got.Refusal
 	for id, p := range v.Observed.Nodes {
 		if !listed[id] {
-			report.Others = append(report.Others, r.other(p))
+			report.Others = append(report.Others, r.explainExcluded(p))
 		}
 	}
 	slices.SortFunc(report.Others, func(a, b Verdict) int { return strings.Compare(string(a.Node), string(b.Node)) })
-	report.Changes = r.changes(&report, fact)
+	report.Changes = r.suggestChanges(&report, fact)
 	return report
 }
 
-// other says why a node is no candidate.
-func (r *request) other(p *perigee.Peer) Verdict {
+// explainExcluded explains why a node is not a candidate.
+func (r *request) explainExcluded(p *perigee.Peer) Verdict {
 	out := Verdict{Node: p.ID, Region: p.Region, Zone: p.Zone, State: p.State}
-	switch r.standing(p) {
+	switch r.classify(p) {
 	case gone:
 		if out.Reason = ReasonDown; r.view.Desired.Revoked[p.ID] {
 			out.Reason = ReasonRevoked
@@ -93,8 +93,8 @@ func (r *request) other(p *perigee.Peer) Verdict {
 	return out
 }
 
-// changes says what would lead to another answer: what keeps a nearer node from serving.
-func (r *request) changes(report *RouteReport, fact func(perigee.NodeID) Fact) []string {
+// suggestChanges returns changes that would let a nearer node serve the request.
+func (r *request) suggestChanges(report *RouteReport, fact func(perigee.NodeID) Fact) []string {
 	out := []string{}
 	if len(report.Candidates) == 0 {
 		if n := report.Refusal.Nearest; n != nil {
@@ -108,7 +108,7 @@ func (r *request) changes(report *RouteReport, fact func(perigee.NodeID) Fact) [
 	}
 	type nearer struct {
 		Verdict
-		way time.Duration
+		rtt time.Duration
 	}
 	var excluded []nearer
 	for _, o := range report.Others {
@@ -119,18 +119,18 @@ func (r *request) changes(report *RouteReport, fact func(perigee.NodeID) Fact) [
 		}
 	}
 	slices.SortFunc(excluded, func(a, b nearer) int {
-		return cmp.Or(cmp.Compare(a.way, b.way), strings.Compare(string(a.Node), string(b.Node)))
+		return cmp.Or(cmp.Compare(a.rtt, b.rtt), strings.Compare(string(a.Node), string(b.Node)))
 	})
 	said := map[string]bool{}
 	for _, e := range excluded {
-		saves := milliseconds(best.Score.Way - e.way)
+		saves := milliseconds(best.Score.Way - e.rtt)
 		switch {
 		case e.Reason == ReasonNotAllowed && !said[e.Rule]:
 			said[e.Rule] = true
 			out = append(out, fmt.Sprintf("%s excludes %s in %s, which is %s nearer: change the rule to allow it", e.Rule, e.Node, e.Region, saves))
 		case e.Reason == ReasonNoCopy && !said["copy"]:
 			said["copy"] = true
-			out = append(out, fmt.Sprintf("%s in %s is %s nearer and has no copy: hold one there with warm = { %s = 1 }", e.Node, e.Region, saves, e.Region))
+			out = append(out, fmt.Sprintf("%s in %s is %s nearer and has no copy: add a replica there with warm = { %s = 1 }", e.Node, e.Region, saves, e.Region))
 		}
 	}
 	for _, c := range report.Candidates[1:] {
@@ -139,7 +139,7 @@ func (r *request) changes(report *RouteReport, fact func(perigee.NodeID) Fact) [
 		case r.view.Observed.Nodes[c.Node].Revisions[r.Function.Live.ID] == perigee.Absent:
 			if !said["copy"] {
 				said["copy"] = true
-				out = append(out, fmt.Sprintf("%s in %s is %s nearer and has no copy: hold one there with warm = { %s = 1 }", c.Node, c.Region, milliseconds(best.Score.Way-c.Score.Way), c.Region))
+				out = append(out, fmt.Sprintf("%s in %s is %s nearer and has no copy: add a replica there with warm = { %s = 1 }", c.Node, c.Region, milliseconds(best.Score.Way-c.Score.Way), c.Region))
 			}
 		case c.Score.Start > 0 && !said["cold"]:
 			said["cold"] = true
@@ -149,7 +149,7 @@ func (r *request) changes(report *RouteReport, fact func(perigee.NodeID) Fact) [
 			out = append(out, fmt.Sprintf("%s in %s is nearer and busy, a request waits %s there: add a node in %s", c.Node, c.Region, milliseconds(c.Score.Wait), c.Region))
 		case best.Reason == ReasonPreferred && !said["prefer"]:
 			said["prefer"] = true
-			out = append(out, fmt.Sprintf("%s puts %s before %s in %s, which is %s nearer: change the order", spell("prefer", r.Function.Policy().Prefer), best.Region, c.Node, c.Region, milliseconds(best.Score.Way-c.Score.Way)))
+			out = append(out, fmt.Sprintf("%s puts %s before %s in %s, which is %s nearer: change the order", formatList("prefer", r.Function.Policy().Prefer), best.Region, c.Node, c.Region, milliseconds(best.Score.Way-c.Score.Way)))
 		}
 	}
 	return out

@@ -64,13 +64,13 @@ func TestExplainSaysWhatToChange(t *testing.T) {
 		policy perigee.Policy
 		want   string
 	}{
-		{"fra-1 warm, syd-1, wdc-1 warm", perigee.Policy{}, "syd-1 in syd is 214 ms nearer and has no copy: hold one there with warm = { syd = 1 }"},
+		{"fra-1 warm, syd-1, wdc-1 warm", perigee.Policy{}, "syd-1 in syd is 214 ms nearer and has no copy: add a replica there with warm = { syd = 1 }"},
 		{"fra-1 warm, syd-1 held, wdc-1 held", perigee.Policy{}, ""}, // a start here takes less
 		{"fra-1 warm, syd-1, wdc-1 warm", perigee.Policy{Residency: []string{"eu"}},
 			`residency = ["eu"] excludes syd-1 in syd, which is 250 ms nearer: change the rule to allow it`},
 		{"fra-1 warm, syd-1, wdc-1 warm", perigee.Policy{Prefer: []string{"fra"}},
 			`prefer = ["fra"] puts fra before wdc-1 in wdc, which is 36 ms nearer: change the order` + "\n" +
-				`syd-1 in syd is 250 ms nearer and has no copy: hold one there with warm = { syd = 1 }`},
+				`syd-1 in syd is 250 ms nearer and has no copy: add a replica there with warm = { syd = 1 }`},
 		{"syd-1, syd-2 warm load=800/8, wdc-1 warm", perigee.Policy{Forbid: []string{"node:syd-1"}},
 			`forbid = ["node:syd-1"] excludes syd-1 in syd, which is 214 ms nearer: change the rule to allow it` + "\n" +
 				"syd-2 in syd is nearer and busy, a request waits 991 ms there: add a node in syd"},

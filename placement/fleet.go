@@ -8,106 +8,105 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Fleet is the plans of all functions of one View, without verdicts. It does not change and may be used
-// from any goroutine.
+// Fleet holds the plans of all functions in a View, without verdicts. It is immutable and safe for concurrent use.
 type Fleet struct {
-	desired *perigee.Desired
-	planner *Planner
-	rulings map[string]*ruling  // by policy
-	open    map[*ruling][]int32 // how many seats there are for each of its asks
-	kept    map[string]*kept    // by function
+	desired  *perigee.Desired
+	planner  *Planner
+	policies map[string]*compiledPolicy  // by policy
+	open     map[*compiledPolicy][]int32 // number of eligible nodes for each requirement of a policy
+	plans    map[string]*cachedPlan      // by function
 }
 
-// kept is the plan of one function, with what tells whether a change of the cluster changes it.
-type kept struct {
-	*ruling
+// cachedPlan is a function's plan, with the data needed to decide whether a cluster change invalidates it.
+type cachedPlan struct {
+	*compiledPolicy
 	key   string
 	fn    *perigee.Function
 	plan  Plan
-	takes []take
+	steps []planStep
 	hash  uint64
-	near  bool // it depends on measurements or on another function
-	short bool // something is missing, which any node might bring
-	tight bool // max bounds what is asked for, which makes all steps depend on all nodes
+	near  bool // the plan depends on latency measurements or on another function
+	short bool // the plan is incomplete, so any node change may improve it
+	tight bool // max limits the requirements, so every step depends on all nodes
 }
 
-// take is one step of a draft: which seat was taken, and what for.
-type take struct {
+// planStep records which node one step of a draft selected, and why.
+type planStep struct {
 	region perigee.Region
 	zone   string
 	id     perigee.NodeID
 	tier   int32
 	score  uint64
-	ask    int16 // the number of the ask that the step was for; anyNode or oneNode
-	alone  byte  // the place had to have no holder yet: 'z' a zone, 'r' a region
+	ask    int16 // index of the requirement, or anyNode or oneNode
+	alone  byte  // 'z' or 'r' if the step required a zone or region without replicas
 }
 
 // NewFleet plans all functions of a View.
 func NewFleet(v *perigee.View) *Fleet {
-	f := &Fleet{planner: &Planner{catalogue: v.Desired.Regions}, rulings: map[string]*ruling{}, kept: make(map[string]*kept, len(v.Desired.Functions))}
+	f := &Fleet{planner: &Planner{catalogue: v.Desired.Regions}, policies: map[string]*compiledPolicy{}, plans: make(map[string]*cachedPlan, len(v.Desired.Functions))}
 	return f.Next(v)
 }
 
-// Next plans all functions of a View that follows the one of f. Plans that can't have changed are taken
-// over: the result is the same as NewFleet's, sooner.
+// Next plans all functions of a newer View, reusing the plans that cannot have changed. The result equals that of
+// NewFleet.
 func (f *Fleet) Next(v *perigee.View) *Fleet {
-	next := &Fleet{desired: v.Desired, planner: NewPlanner(v), rulings: f.rulings, kept: maps.Clone(f.kept), open: map[*ruling][]int32{}}
+	next := &Fleet{desired: v.Desired, planner: NewPlanner(v), policies: f.policies, plans: maps.Clone(f.plans), open: map[*compiledPolicy][]int32{}}
 	fresh := !f.planner.catalogue.Equal(next.planner.catalogue)
-	if fresh || len(f.rulings) > 2*len(v.Desired.Functions)+100 {
-		next.rulings = map[string]*ruling{}
+	if fresh || len(f.policies) > 2*len(v.Desired.Functions)+100 {
+		next.policies = map[string]*compiledPolicy{}
 	} else {
-		next.planner.catalogue = f.planner.catalogue // an equal one, which the rulings have
+		next.planner.catalogue = f.planner.catalogue // keep the equal catalogue that cached policies use
 	}
-	changes := f.planner.changes(next.planner)
-	moved, differ := f.planner.moved(next.planner)
+	changes := f.planner.diffNodes(next.planner)
+	moved, differ := f.planner.diffOnDemand(next.planner)
 	if !fresh && len(changes) == 0 && !differ && f.desired == v.Desired {
 		return f
 	}
-	at := &room{rulings: next.rulings}
-	seen := map[*ruling]*effects{}
-	carry := func(name string, fn *perigee.Function, k *kept) {
-		if !fresh && k != nil && k.is(fn) && !moved[name] && !next.planner.bars(k.fn, fn) {
-			e := seen[k.ruling]
+	at := &scratch{policies: next.policies}
+	seen := map[*compiledPolicy]*policyImpact{}
+	carry := func(name string, fn *perigee.Function, k *cachedPlan) {
+		if !fresh && k != nil && k.matches(fn) && !moved[name] && !next.planner.revisionAffectsPlan(k.fn, fn) {
+			e := seen[k.compiledPolicy]
 			if e == nil {
-				e = newEffects(k.ruling, changes, f.open[k.ruling])
-				seen[k.ruling] = e
-				next.open[k.ruling] = e.open
+				e = newPolicyImpact(k.compiledPolicy, changes, f.open[k.compiledPolicy])
+				seen[k.compiledPolicy] = e
+				next.open[k.compiledPolicy] = e.open
 			}
-			if k.holds(e, len(changes)+len(moved)) {
+			if k.stillValid(e, len(changes)+len(moved)) {
 				if k.fn != fn {
-					next.kept[name] = k.renewed(fn)
+					next.plans[name] = k.withFunction(fn)
 				}
 				return
 			}
 		}
-		k = next.planner.keep(fn, at)
-		next.kept[name] = k
-		if next.open[k.ruling] == nil {
-			next.open[k.ruling] = at.shapes[k.key].counts()
+		k = next.planner.newCachedPlan(fn, at)
+		next.plans[name] = k
+		if next.open[k.compiledPolicy] == nil {
+			next.open[k.compiledPolicy] = at.evaluated[k.key].counts()
 		}
 	}
 	if f.desired == v.Desired {
-		for name, k := range f.kept {
+		for name, k := range f.plans {
 			carry(name, k.fn, k)
 		}
 		return next
 	}
 	for name, fn := range v.Desired.Functions {
-		carry(name, fn, f.kept[name])
+		carry(name, fn, f.plans[name])
 	}
-	if len(next.kept) > len(v.Desired.Functions) {
-		maps.DeleteFunc(next.kept, func(name string, _ *kept) bool { return v.Desired.Functions[name] == nil })
+	if len(next.plans) > len(v.Desired.Functions) {
+		maps.DeleteFunc(next.plans, func(name string, _ *cachedPlan) bool { return v.Desired.Functions[name] == nil })
 	}
 	return next
 }
 
-// Plan returns the plan of a function, without verdicts. One that is not in the View, or another by the
-// same name, is planned now. The result is shared and must not be changed.
+// Plan returns a function's plan without verdicts. It computes a new plan if fn is not in the View or differs from the
+// version there. The caller must not modify the result.
 func (f *Fleet) Plan(fn *perigee.Function) Plan {
-	if k := f.kept[fn.Name]; k != nil && k.is(fn) && !f.planner.bars(k.fn, fn) {
+	if k := f.plans[fn.Name]; k != nil && k.matches(fn) && !f.planner.revisionAffectsPlan(k.fn, fn) {
 		return k.plan
 	}
-	return f.planner.draft(fn, &room{}).plan()
+	return f.planner.draft(fn, &scratch{}).plan()
 }
 
 // Explain returns the plan of a function with its verdicts.
@@ -116,33 +115,33 @@ func (f *Fleet) Explain(fn *perigee.Function) Plan { return f.planner.Plan(fn) }
 // Planner returns the planner of the View.
 func (f *Fleet) Planner() *Planner { return f.planner }
 
-func (pl *Planner) keep(fn *perigee.Function, at *room) *kept {
+func (pl *Planner) newCachedPlan(fn *perigee.Function, at *scratch) *cachedPlan {
 	d := pl.draft(fn, at)
 	near := d.policy.Near
-	k := &kept{
-		ruling: d.ruling, key: d.key, fn: fn, plan: d.plan(), takes: make([]take, len(d.holders)), hash: hashName(fn.Name),
+	k := &cachedPlan{
+		compiledPolicy: d.compiledPolicy, key: d.key, fn: fn, plan: d.plan(), steps: make([]planStep, len(d.replicas)), hash: hashName(fn.Name),
 		near:  near != "" && near != perigee.NearClient,
-		short: len(d.unsatisfied)+len(d.relaxed) > 0 || len(d.holders) < BaseHolders && !d.capped || d.roomless() || d.missed,
+		short: len(d.unsatisfied)+len(d.relaxed) > 0 || len(d.replicas) < BaseHolders && !d.capped || d.limitedByDisk() || d.missed,
 		tight: d.policy.Max > 0 && len(d.asks) > 0,
 	}
-	for i, h := range d.holders {
-		t := take{region: h.Region, zone: h.Zone, id: h.ID, tier: h.tier, score: h.score, ask: h.ask}
+	for i, h := range d.replicas {
+		t := planStep{region: h.Region, zone: h.Zone, id: h.ID, tier: h.tier, score: h.score, ask: h.ask}
 		if h.reason == ReasonSurvives {
 			t.alone = d.policy.Survive[0]
 		}
-		k.takes[i] = t
+		k.steps[i] = t
 	}
 	return k
 }
 
-// is reports whether a function is planned as the one that the plan was made for.
-func (k *kept) is(fn *perigee.Function) bool {
+// matches reports whether fn has the name and policy for which the plan was made.
+func (k *cachedPlan) matches(fn *perigee.Function) bool {
 	return k.fn == fn || k.fn.Name == fn.Name && (k.fn.Policy() == fn.Policy() || k.key == policyKey(fn.Policy()))
 }
 
-// bars reports whether the live revision tells two states of a function apart: where a disk is full, only
-// what is there already may stay.
-func (pl *Planner) bars(a, b *perigee.Function) bool {
+// revisionAffectsPlan reports whether a change of live revision requires replanning. It does if some disk is full,
+// because that node can host only the revisions it already has.
+func (pl *Planner) revisionAffectsPlan(a, b *perigee.Function) bool {
 	return pl.full && a != b && live(a) != live(b)
 }
 
@@ -153,27 +152,27 @@ func live(fn *perigee.Function) perigee.RevisionID {
 	return fn.Live.ID
 }
 
-func (k *kept) renewed(fn *perigee.Function) *kept {
+func (k *cachedPlan) withFunction(fn *perigee.Function) *cachedPlan {
 	other := *k
 	other.fn = fn
 	return &other
 }
 
-// change is a node that is otherwise than it was; nil = it was not, or is not, there.
-type change struct{ old, new *member }
+// nodeChange is a node's state before and after a change. old is nil for an added node, and new for a removed one.
+type nodeChange struct{ old, new *member }
 
-// changes lists the nodes that plans see as different.
-func (pl *Planner) changes(next *Planner) (out []change) {
+// diffNodes returns the node changes that can affect plans.
+func (pl *Planner) diffNodes(next *Planner) (out []nodeChange) {
 	old, new := pl.members, next.members
 	for len(old) > 0 || len(new) > 0 {
 		switch {
 		case len(new) == 0 || len(old) > 0 && old[0].ID < new[0].ID:
-			out, old = append(out, change{old: &old[0]}), old[1:]
+			out, old = append(out, nodeChange{old: &old[0]}), old[1:]
 		case len(old) == 0 || new[0].ID < old[0].ID:
-			out, new = append(out, change{new: &new[0]}), new[1:]
+			out, new = append(out, nodeChange{new: &new[0]}), new[1:]
 		default:
-			if !alike(&old[0], &new[0]) {
-				out = append(out, change{&old[0], &new[0]})
+			if !equalForPlanning(&old[0], &new[0]) {
+				out = append(out, nodeChange{&old[0], &new[0]})
 			}
 			old, new = old[1:], new[1:]
 		}
@@ -181,32 +180,32 @@ func (pl *Planner) changes(next *Planner) (out []change) {
 	return out
 }
 
-// alike reports whether plans can't tell two states of a node apart.
-func alike(a, b *member) bool {
+// equalForPlanning reports whether two states of a node are equal in all fields that affect plans.
+func equalForPlanning(a, b *member) bool {
 	return a.Peer == b.Peer && a.revoked == b.revoked ||
 		a.State == b.State && a.routable == b.routable && a.revoked == b.revoked && a.Region == b.Region && a.Zone == b.Zone &&
 			a.Full == b.Full && (!a.Full || maps.Equal(a.Revisions, b.Revisions)) && a.weight == b.weight && maps.Equal(a.Labels, b.Labels) && maps.Equal(a.Near, b.Near)
 }
 
-// effects is what changes mean for all functions with one policy.
-type effects struct {
-	left  []*member // could hold them, and can no more
-	came  []arrived // can hold them from now on
-	asked bool      // an ask is about one of them
-	turn  bool      // the order of the asks, by the number of seats, is another
-	open  []int32   // these numbers
-	full  bool      // the disk of one of them is or was full
+// policyImpact summarizes how node changes affect the functions that share a policy.
+type policyImpact struct {
+	left               []*member   // changed nodes that were eligible before
+	added              []addedNode // changed nodes that are eligible now
+	affectsRequirement bool        // a changed node matches a requirement
+	reordered          bool        // the order in which requirements are processed changed
+	open               []int32     // new number of eligible nodes per requirement
+	full               bool        // a changed node's disk is or was full
 }
 
-// arrived is a node that can hold the functions of a policy from now on.
-type arrived struct {
+// addedNode is a node that became eligible under a policy.
+type addedNode struct {
 	*member
 	tier int32
-	asks []bool // those that it would serve
+	asks []bool // which requirements it satisfies
 }
 
-func newEffects(r *ruling, changes []change, open []int32) *effects {
-	e := &effects{open: slices.Clone(open)}
+func newPolicyImpact(r *compiledPolicy, changes []nodeChange, open []int32) *policyImpact {
+	e := &policyImpact{open: slices.Clone(open)}
 	if e.open == nil {
 		e.open = []int32{}
 	}
@@ -218,7 +217,7 @@ func newEffects(r *ruling, changes []change, open []int32) *effects {
 		for i := range r.asks {
 			if in[i] = r.rules.inAny(r.asks[i].terms, m.NodeClaims); in[i] {
 				e.open[i] += n
-				e.asked = true
+				e.affectsRequirement = true
 			}
 		}
 		return in
@@ -230,15 +229,15 @@ func newEffects(r *ruling, changes []change, open []int32) *effects {
 			e.left = append(e.left, c.old)
 		}
 		if seat(c.new) {
-			e.came = append(e.came, arrived{c.new, r.tier(c.new.NodeClaims), count(c.new, 1)})
+			e.added = append(e.added, addedNode{c.new, r.tier(c.new.NodeClaims), count(c.new, 1)})
 		}
 	}
-	e.turn = !slices.Equal(order(open), order(e.open))
+	e.reordered = !slices.Equal(requirementOrder(open), requirementOrder(e.open))
 	return e
 }
 
-// order returns the order in which asks are served.
-func order(open []int32) []int {
+// requirementOrder returns requirement indexes in processing order, fewest eligible nodes first.
+func requirementOrder(open []int32) []int {
 	out := make([]int, len(open))
 	for i := range out {
 		out[i] = i
@@ -247,9 +246,9 @@ func order(open []int32) []int {
 	return out
 }
 
-// holds reports whether the plan is certainly what it would be if it were made anew.
-func (k *kept) holds(e *effects, changes int) bool {
-	if k.near || k.short && changes > 0 || e.full || e.turn || k.tight && e.asked {
+// stillValid reports whether replanning is certain to produce the same plan.
+func (k *cachedPlan) stillValid(e *policyImpact, changes int) bool {
+	if k.near || k.short && changes > 0 || e.full || e.reordered || k.tight && e.affectsRequirement {
 		return false
 	}
 	for _, m := range e.left {
@@ -257,33 +256,33 @@ func (k *kept) holds(e *effects, changes int) bool {
 			return false
 		}
 	}
-	for i := range e.came {
-		if k.takesIn(&e.came[i]) {
+	for i := range e.added {
+		if k.wouldSelect(&e.added[i]) {
 			return false
 		}
 	}
 	return true
 }
 
-// takesIn reports whether a node that came would have been taken in any step.
-func (k *kept) takesIn(m *arrived) bool {
-	n := take{region: m.Region, zone: m.Zone, id: m.ID, tier: m.tier, score: m.score(k.hash)}
-	for i := range k.takes {
-		if t := &k.takes[i]; (t.ask == anyNode || t.ask >= 0 && m.asks[t.ask]) && k.fits(&n, t, i) && k.before(&n, t, i) {
+// wouldSelect reports whether any step of the plan would have selected the added node.
+func (k *cachedPlan) wouldSelect(m *addedNode) bool {
+	n := planStep{region: m.Region, zone: m.Zone, id: m.ID, tier: m.tier, score: m.score(k.hash)}
+	for i := range k.steps {
+		if t := &k.steps[i]; (t.ask == anyNode || t.ask >= 0 && m.asks[t.ask]) && k.fits(&n, t, i) && k.outranks(&n, t, i) {
 			return true
 		}
 	}
 	return false
 }
 
-// fits reports whether a node could have been taken in the i-th step.
-func (k *kept) fits(n, t *take, i int) bool {
+// fits reports whether a node meets the zone or region constraint of step i.
+func (k *cachedPlan) fits(n, t *planStep, i int) bool {
 	zones, regions := k.counts(n, i)
 	return t.alone == 0 || t.alone == 'z' && zones == 0 || t.alone == 'r' && regions == 0
 }
 
-// before is the order of draft.take for a node and the one that was taken in the i-th step.
-func (k *kept) before(n, t *take, i int) bool {
+// outranks reports whether n ranks above t, the node selected in step i. It must match the order in draft.placeBest.
+func (k *cachedPlan) outranks(n, t *planStep, i int) bool {
 	nz, nr := k.counts(n, i)
 	tz, tr := k.counts(t, i)
 	switch {
@@ -299,10 +298,10 @@ func (k *kept) before(n, t *take, i int) bool {
 	return n.id < t.id
 }
 
-// counts returns how many holders there were before the i-th step in the zone and the region of a node.
-func (k *kept) counts(n *take, i int) (zone, region int) {
-	for j := range k.takes[:i] {
-		if t := &k.takes[j]; t.region == n.region {
+// counts returns the number of replicas in n's zone and region before step i.
+func (k *cachedPlan) counts(n *planStep, i int) (zone, region int) {
+	for j := range k.steps[:i] {
+		if t := &k.steps[j]; t.region == n.region {
 			region++
 			if t.zone == n.zone {
 				zone++

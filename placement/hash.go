@@ -1,9 +1,8 @@
 package placement
 
-// Rendezvous hashing: each function orders all nodes by a hash of both names and takes the first
-// ones. When a node leaves, only the functions it held move; every node computes the same order
-// without asking anybody. The function below is part of the protocol: nodes of different releases
-// must agree, so a test pins its values.
+// Placement uses rendezvous hashing: each function ranks all nodes by a hash of both names. When a node leaves, only
+// its functions move, and every node computes the same order without coordination. The hash is part of the protocol.
+// Different releases must agree on it, so a test pins its values.
 
 const (
 	fnvOffset = 14695981039346656037
@@ -19,8 +18,8 @@ func hashName(name string) uint64 {
 	return h
 }
 
-// score mixes a function's hash with a node's. FNV-1a mixes the last bytes little, and names differ in
-// their last bytes, so each is multiplied before and the finaliser of SplitMix64 follows.
+// score combines the hashes of a function and a node. Names tend to differ in their last bytes, which FNV-1a mixes
+// poorly, so both hashes are multiplied and passed through the SplitMix64 finalizer.
 func score(function, node uint64) uint64 { return mix(function*mixFirst ^ node*mixSecond) }
 
 // The constants of SplitMix64's finaliser.

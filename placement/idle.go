@@ -4,30 +4,30 @@ import "time"
 
 const (
 	idleBin  = time.Minute
-	idleBins = 240 // four hours; what is idle for longer can't be told
+	idleBins = 240 // four hours; longer idle periods are not distinguished
 
-	idleLearned = 10 // idle times until a histogram says something
+	idleMinSamples = 10 // samples needed before the histogram is used
 
-	idleHead, idleTail = 0.05, 0.99 // the parts of all idle times that are shorter
-	idleMargin         = 0.10       // loaded so much earlier, and kept so much longer, as in the paper
+	idleHead, idleTail = 0.05, 0.99 // quantiles that bound the keep-alive window
+	idleMargin         = 0.10       // safety margin on both ends of the window, as in the paper
 
-	// KeepIdle is how long code stays loaded without a request while nothing is known of its idle times, and
-	// at least where it is not unloaded until the next is due.
+	// KeepIdle is how long idle code stays loaded if its idle periods cannot be predicted. It is also the minimum,
+	// unless the code is unloaded early and prewarmed for the next expected request.
 	KeepIdle = 5 * time.Minute
 )
 
-// Idle is the histogram of how long a function was idle on a node between two requests, by the minute. It
-// says how long its code is worth keeping loaded, after Shahrad et al., "Serverless in the Wild" (USENIX ATC
-// 2020). The zero Idle knows nothing. It is not safe for concurrent use.
+// Idle is a histogram, in one-minute bins, of the time between a function's requests on one node. It determines when to
+// keep the code loaded, following Shahrad et al., "Serverless in the Wild" (USENIX ATC 2020). The zero value is empty.
+// It is not safe for concurrent use.
 type Idle struct {
 	bins  [idleBins]uint32
 	n     uint32
-	later uint32 // idle times longer than all bins
+	later uint32 // number of idle periods beyond the last bin
 }
 
-// Add counts n idle times of a length.
+// Add records n idle periods of the given length.
 func (h *Idle) Add(length time.Duration, n uint32) {
-	if h.n >= 1<<20 { // forget, so that a new habit is learned
+	if h.n >= 1<<20 { // decay old samples to adapt to new traffic patterns
 		h.n, h.later = 0, h.later/2
 		for i := range h.bins {
 			h.bins[i] /= 2
@@ -43,11 +43,11 @@ func (h *Idle) Add(length time.Duration, n uint32) {
 	}
 }
 
-// Windows returns when code is to be loaded, both counted from the last request: from, or at once if that is
-// zero, until to. Nineteen of twenty idle times end after from, 99 of 100 before to.
+// Windows returns the interval after the last request during which the code should be loaded. 95% of idle periods are
+// longer than from, and 99% are shorter than to.
 func (h *Idle) Windows() (from, to time.Duration) {
-	if h.n < idleLearned || h.later > h.n/20 {
-		return 0, KeepIdle // too few, or too long to tell
+	if h.n < idleMinSamples || h.later > h.n/20 {
+		return 0, KeepIdle // too few samples, or too many out of range
 	}
 	head, tail, sum := -1, idleBins-1, uint32(0)
 	for i, n := range h.bins {
@@ -63,13 +63,13 @@ func (h *Idle) Windows() (from, to time.Duration) {
 	from = time.Duration((1 - idleMargin) * float64(time.Duration(max(0, head))*idleBin))
 	to = time.Duration((1 + idleMargin) * float64(time.Duration(tail+1)*idleBin))
 	if from == 0 {
-		to = max(to, KeepIdle) // memory for so long is cheaper than one request in a hundred that starts cold
+		to = max(to, KeepIdle) // the memory costs less than cold starts for 1% of requests
 	}
 	return from, to
 }
 
-// Loaded reports whether code is to be loaded that had its last request so long ago, and has run for long
-// enough that requests still on their way have come: grace.
+// Loaded reports whether code should be loaded after being idle for the given time. It always stays loaded for the
+// grace period, so that requests in transit can arrive.
 func (h *Idle) Loaded(idle, grace time.Duration) bool {
 	from, to := h.Windows()
 	return idle < grace || idle >= from && idle < to

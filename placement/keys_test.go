@@ -67,7 +67,7 @@ func TestSurvive(t *testing.T) {
 		{"one region only", "region", "fra-1, fra-2, wdc-1 dead", "fra-1 fra-2",
 			`survive = "region": all allowed nodes in service are in fra, so there is no second region; join one elsewhere with: perigee token create --region <another>, or use survive = "zone"`, perigee.Policy{}},
 		{"max leaves no room", "region", "fra-1, fra-2, wdc-1", "fra-1 fra-2",
-			`survive = "region": max = 2 leaves no room for a holder elsewhere; raise max`, perigee.Policy{Warm: map[string]int{"fra": 2}, Max: 2}},
+			`survive = "region": max = 2 leaves no room for a replica elsewhere; raise max`, perigee.Policy{Warm: map[string]int{"fra": 2}, Max: 2}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			tt.policy.Survive = tt.survive

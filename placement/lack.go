@@ -7,10 +7,10 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// lacks notes that a place did not get what the manifest asks for, why, and what to do.
-func (d *draft) lacks(dm *demand, have int) {
+// reportUnmet records that a location has fewer replicas than required, with the cause and a remedy.
+func (d *draft) reportUnmet(dm *requirement, have int) {
 	if dm.open > have {
-		d.complain(dm.hard(), fmt.Sprintf(
+		d.addProblem(dm.hard(), fmt.Sprintf(
 			"%s: max = %d leaves %d of %d for %s; raise max", dm.rule, d.policy.Max, have, dm.n, dm.text))
 		return
 	}
@@ -18,24 +18,24 @@ func (d *draft) lacks(dm *demand, have int) {
 	full := false
 	for i := range d.members {
 		m := &d.members[i]
-		if d.rules.inAny(dm.terms, m.NodeClaims) && !d.isSeat(m) {
-			v := d.unseated(m)
-			absent, full = append(absent, fmt.Sprintf("%s is %s", m.ID, condition(v))), full || v.Reason == ReasonDiskFull
+		if d.rules.inAny(dm.terms, m.NodeClaims) && !d.isEligible(m) {
+			v := d.ineligibleVerdict(m)
+			absent, full = append(absent, fmt.Sprintf("%s is %s", m.ID, ineligibleReason(v))), full || v.Reason == ReasonDiskFull
 		}
 	}
-	count := fmt.Sprintf("no allowed node %s is in service", where(dm.terms))
+	count := fmt.Sprintf("no allowed node %s is in service", describeLocations(dm.terms))
 	if have > 0 {
-		count = fmt.Sprintf("%d of the %d nodes asked for %s can hold it", have, dm.n, where(dm.terms))
+		count = fmt.Sprintf("%d of the %d nodes asked for %s can hold it", have, dm.n, describeLocations(dm.terms))
 	}
 	remedy := d.remedy(dm.terms[0])
 	if full {
 		remedy = "make room on that disk, or " + remedy
 	}
-	d.complain(dm.hard(), fmt.Sprintf("%s: %s%s; %s", dm.rule, count, inBrackets(absent), remedy))
+	d.addProblem(dm.hard(), fmt.Sprintf("%s: %s%s; %s", dm.rule, count, inBrackets(absent), remedy))
 }
 
-// complain notes what the cluster can't give. What is not hard may be relaxed, if the policy says so.
-func (d *draft) complain(hard bool, what string) {
+// addProblem records a requirement as unsatisfied, or as relaxed if it is soft and the policy allows degrading.
+func (d *draft) addProblem(hard bool, what string) {
 	if !hard && d.policy.OnUnsatisfiable == perigee.OnDegrade {
 		d.relaxed = append(d.relaxed, what)
 		return
@@ -43,40 +43,40 @@ func (d *draft) complain(hard bool, what string) {
 	d.unsatisfied = append(d.unsatisfied, what)
 }
 
-// isSeat reports whether the node can hold the function.
-func (d *draft) isSeat(m *member) bool {
-	return !m.revoked && m.routable && !noRoom(m, d.fn) && d.rules.excludes(m.NodeClaims) == nothing
+// isEligible reports whether the node can host the function.
+func (d *draft) isEligible(m *member) bool {
+	return !m.revoked && m.routable && !lacksDiskSpace(m, d.fn) && d.rules.excludes(m.NodeClaims) == nothing
 }
 
-// lacksSurvive notes that the holders are in fewer places than survive asks for.
-func (d *draft) lacksSurvive(have int) {
-	rule := spellSurvive(d.policy.Survive)
+// reportSurviveUnmet records that the replicas span fewer failure domains than the survive setting requires.
+func (d *draft) reportSurviveUnmet(have int) {
+	rule := formatSurvive(d.policy.Survive)
 	if d.capped {
-		d.complain(false, fmt.Sprintf("%s: max = %d leaves no room for a holder elsewhere; raise max", rule, d.policy.Max))
+		d.addProblem(false, fmt.Sprintf("%s: max = %d leaves no room for a replica elsewhere; raise max", rule, d.policy.Max))
 		return
 	}
 	if have == 0 {
-		return // nobody can hold it at all, which is said elsewhere
+		return // having no replica at all is reported separately
 	}
-	at := d.holders[0]
+	at := d.replicas[0]
 	what, where := "zone", fmt.Sprintf("zone %q of %s", at.Zone, at.Region)
 	fix := fmt.Sprintf("join one in another zone with: perigee token create --region %s --zone <another>", at.Region)
 	if d.policy.Survive == perigee.SurviveRegion {
 		what, where = "region", string(at.Region)
 		fix = "join one elsewhere with: perigee token create --region <another>, or use survive = \"zone\""
 	}
-	d.complain(false, fmt.Sprintf("%s: all allowed nodes in service are in %s, so there is no second %s; %s", rule, where, what, fix))
+	d.addProblem(false, fmt.Sprintf("%s: all allowed nodes in service are in %s, so there is no second %s; %s", rule, where, what, fix))
 }
 
-// lacksAny notes that no node at all can hold the function.
-func (d *draft) lacksAny() {
+// reportNoNodes records that no node can host the function.
+func (d *draft) reportNoNodes() {
 	var down []string
 	for i := range d.members {
-		if v := d.unseated(&d.members[i]); v.Reason == ReasonDown || v.Reason == ReasonDraining || v.Reason == ReasonDiskFull {
-			down = append(down, fmt.Sprintf("%s is %s", v.Node, condition(v)))
+		if v := d.ineligibleVerdict(&d.members[i]); v.Reason == ReasonDown || v.Reason == ReasonDraining || v.Reason == ReasonDiskFull {
+			down = append(down, fmt.Sprintf("%s is %s", v.Node, ineligibleReason(v)))
 		}
 	}
-	rule := strings.Join(d.rules.active(), " and ")
+	rule := strings.Join(d.rules.formatAll(), " and ")
 	switch {
 	case rule == "":
 		rule = "no rule excludes a node, but none is in service"
@@ -88,8 +88,8 @@ func (d *draft) lacksAny() {
 	d.unsatisfied = append(d.unsatisfied, rule+inBrackets(down))
 }
 
-// condition says in a word or two why a node is no seat.
-func condition(v Verdict) string {
+// ineligibleReason briefly describes why a node is not eligible.
+func ineligibleReason(v Verdict) string {
 	if v.Reason == ReasonNotAllowed {
 		return "excluded by " + v.Rule
 	}
@@ -99,7 +99,7 @@ func condition(v Verdict) string {
 	return string(v.Reason)
 }
 
-func where(terms []perigee.Term) string {
+func describeLocations(terms []perigee.Term) string {
 	var out []string
 	for _, t := range terms {
 		switch {
@@ -114,7 +114,7 @@ func where(terms []perigee.Term) string {
 	return strings.Join(out, " or ")
 }
 
-// remedy says how to get a node there.
+// remedy tells the user how to add a node that matches t.
 func (d *draft) remedy(t perigee.Term) string {
 	if t.Node != "" {
 		return "start that node or change the rule"
@@ -129,7 +129,7 @@ func (d *draft) remedy(t perigee.Term) string {
 	return fmt.Sprintf("start one, or join one with: perigee token create --region %s", region)
 }
 
-// inBrackets lists things for people, at most maxSpelled of them.
+// inBrackets formats up to maxListedItems items in parentheses.
 func inBrackets(list []string) string {
 	if len(list) == 0 {
 		return ""
@@ -138,8 +138,8 @@ func inBrackets(list []string) string {
 }
 
 func enumerate(list []string) string {
-	if n := len(list) - maxSpelled; n > 0 {
-		return fmt.Sprintf("%s and %d more", strings.Join(list[:maxSpelled], ", "), n)
+	if n := len(list) - maxListedItems; n > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(list[:maxListedItems], ", "), n)
 	}
 	return strings.Join(list, ", ")
 }

@@ -6,15 +6,14 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Ledger is what an entry node knows of its own requests for one revision on one node, and of what that
-// node said last. It is a value with no clock and no lock: whoever owns it says what happens and when.
-// The zero Ledger is a node never talked to.
+// Ledger tracks an entry node's in-flight requests for one revision on one peer, and the peer's latest load report. The
+// caller provides the time and any locking. The zero value is a peer that has never been contacted.
 type Ledger struct {
-	inFlight   int // requests sent there and not ended
-	unaccepted int // those of them that the node has not said to have taken
-	unreported int // sent there and not part of load
+	inFlight   int // requests sent and not finished
+	unaccepted int // in-flight requests that the peer has not acknowledged
+	unreported int // requests sent that the load report does not include
 	load       perigee.Load
-	at         time.Time // when load came
+	at         time.Time // when the load report arrived
 }
 
 // Sent counts a request to the node.
@@ -24,12 +23,11 @@ func (l *Ledger) Sent() {
 	l.unreported++
 }
 
-// Accepted notes that the node took one of the requests sent.
+// Accepted records that the node acknowledged a request.
 func (l *Ledger) Accepted() { l.unaccepted-- }
 
-// Reported keeps what the node said about its load. A report is as old as the way back is long. What
-// it can't count is what was on its way there then; of that the node has, in the order of sending, not
-// said yet that it took it. The zero Load says nothing.
+// Reported stores the node's load report. The report cannot include requests that were still in transit when it was
+// sent, which are the ones not acknowledged yet. A zero Load is ignored.
 func (l *Ledger) Reported(load perigee.Load, now time.Time) {
 	if load == (perigee.Load{}) {
 		return
@@ -37,7 +35,7 @@ func (l *Ledger) Reported(load perigee.Load, now time.Time) {
 	l.load, l.at, l.unreported = load, now, l.unaccepted
 }
 
-// Ended notes that one of the requests sent is over; accepted says whether Accepted was called for it.
+// Ended records that a request finished. accepted must be true if Accepted was called for it.
 func (l *Ledger) Ended(accepted bool) {
 	l.inFlight--
 	if !accepted {
@@ -46,10 +44,10 @@ func (l *Ledger) Ended(accepted bool) {
 	}
 }
 
-// Idle reports that no request is out.
+// Idle reports whether no requests are in flight.
 func (l *Ledger) Idle() bool { return l.inFlight == 0 }
 
-// Fill tells f what the ledger knows.
+// Fill copies the request counts and the load report into f.
 func (l *Ledger) Fill(f *Fact) {
 	f.InFlight, f.Unreported, f.Load, f.LoadAt = l.inFlight, l.unreported, l.load, l.at
 }

@@ -16,8 +16,8 @@ func TestLedger(t *testing.T) {
 		f := Fact{Measured: true}
 		l.Fill(&f)
 		c := choice{peer: &perigee.Peer{Row: perigee.Row{Load: report(0)}}, warmth: perigee.Warm}
-		var o option
-		c.rate(&f, now, &o)
+		var o rankedNode
+		c.computeScore(&f, now, &o)
 		return o.used
 	}
 	var l Ledger

@@ -7,52 +7,50 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// BaseHolders is how many nodes hold a function whose policy asks for nothing else: two, so that
-// the death of one leaves one.
+// BaseHolders is the default number of replicas. With two, a function survives the loss of one node.
 const BaseHolders = 2
 
-// Plan is where one function should be.
+// Plan lists the nodes that should keep a replica of a function.
 type Plan struct {
 	Function    string                  `json:"function"`
-	Holders     []perigee.NodeID        `json:"holders"`               // these store the bundle; sorted
-	Warm        map[perigee.NodeID]bool `json:"warm"`                  // holders that are to keep the code loaded; never false
+	Holders     []perigee.NodeID        `json:"holders"`               // replicas, which store the bundle; sorted
+	Warm        map[perigee.NodeID]bool `json:"warm"`                  // the set of replicas that keep the code loaded
 	Verdicts    []Verdict               `json:"verdicts"`              // one for each node, sorted by Node
-	Unsatisfied []string                `json:"unsatisfied,omitempty"` // what the policy asks and the cluster can't give: the rule, the cause, what to do
-	Relaxed     []string                `json:"relaxed,omitempty"`     // the same, where the policy says on_unsatisfiable = "degrade"
+	Unsatisfied []string                `json:"unsatisfied,omitempty"` // unmet requirements, each with its rule, cause and remedy
+	Relaxed     []string                `json:"relaxed,omitempty"`     // unmet requirements waived by on_unsatisfiable = "degrade"
 }
 
-// Planner plans the functions of one View. It does not change after NewPlanner and may be used
-// from any goroutine.
+// Planner plans the functions of one View. It is immutable and safe for concurrent use.
 type Planner struct {
 	members     []member // sorted by ID
 	catalogue   *perigee.Regions
-	functions   map[string]*perigee.Function // the functions that near may name; nil = none
+	functions   map[string]*perigee.Function // possible targets of the near setting; may be nil
 	optional    map[string][]perigee.Optional
-	regions     []perigee.Region // by member.region
-	regionCount int              // member.region is below it
-	zoneCount   int              // member.zone is below it
-	full        bool             // the disk of some node is
+	regions     []perigee.Region // indexed by member.region
+	regionCount int              // number of distinct regions
+	zoneCount   int              // number of distinct zones
+	full        bool             // some node's disk is full
 }
 
-// member is a node with numbers in place of the names of its region and zone.
+// member is a node with its region and zone converted to indexes.
 type member struct {
 	*perigee.Peer
 	revoked      bool
 	routable     bool
 	region, zone int
-	weight       int    // how many shares of work it gets, compared with others
+	weight       int    // relative capacity for rendezvous hashing
 	hash         uint64 // the hash of its ID
 }
 
-// maxWeight bounds how many times more functions a large node holds than a small one.
+// maxWeight limits the ratio between the number of functions on the largest and the smallest node.
 const maxWeight = 16
 
-// weightOf gives a node one share for each 4 GiB of memory that it has for guests, one at least.
+// weightOf returns one unit of weight per 4 GiB of guest memory, between 1 and maxWeight.
 func weightOf(p *perigee.Peer) int {
 	return int(max(1, min(maxWeight, p.Memory/(4*perigee.GiB))))
 }
 
-// score is the node's place in the order of a function: the best of as many draws as it has shares.
+// score returns the node's weighted rendezvous score for a function: the highest of m.weight hashes.
 func (m *member) score(function uint64) uint64 {
 	best := score(function, m.hash)
 	for i := 1; i < m.weight; i++ {
@@ -61,15 +59,16 @@ func (m *member) score(function uint64) uint64 {
 	return best
 }
 
-// NewPlanner prepares to plan the functions of v. Revoked nodes get a verdict and hold nothing.
+// NewPlanner returns a Planner for v. Revoked nodes get a verdict but no replicas.
 func NewPlanner(v *perigee.View) *Planner {
 	pl := newPlanner(v.Observed.Nodes, v.Desired.Revoked, v.Desired.Regions)
 	pl.functions = v.Desired.Functions
-	pl.optional = claims(pl.members)
+	pl.optional = advertisedReplicas(pl.members)
 	return pl
 }
 
-// PlanFunction plans one function over nodes, none of which is revoked. NewPlanner is cheaper for many.
+// PlanFunction plans one function over nodes, which must not include revoked ones. To plan many functions, NewPlanner
+// is cheaper.
 func PlanFunction(fn *perigee.Function, nodes map[perigee.NodeID]*perigee.Peer, regions *perigee.Regions) Plan {
 	return newPlanner(nodes, nil, regions).Plan(fn)
 }
@@ -88,8 +87,8 @@ func newPlanner(nodes map[perigee.NodeID]*perigee.Peer, revoked map[perigee.Node
 			Peer:     p,
 			revoked:  revoked[id],
 			routable: p.Routable(),
-			region:   number(regionNumber, p.Region),
-			zone:     number(zoneNumber, zone{p.Region, p.Zone}),
+			region:   intern(regionNumber, p.Region),
+			zone:     intern(zoneNumber, zone{p.Region, p.Zone}),
 			weight:   weightOf(p),
 			hash:     hashName(string(id)),
 		})
@@ -102,8 +101,8 @@ func newPlanner(nodes map[perigee.NodeID]*perigee.Peer, revoked map[perigee.Node
 	return pl
 }
 
-// number returns the number of key, the next free one if it has none.
-func number[K comparable](numbers map[K]int, key K) int {
+// intern returns the index of key, assigning the next one if key is new.
+func intern[K comparable](numbers map[K]int, key K) int {
 	n, ok := numbers[key]
 	if !ok {
 		n = len(numbers)
@@ -112,34 +111,34 @@ func number[K comparable](numbers map[K]int, key K) int {
 	return n
 }
 
-// Plan chooses the holders of fn. docs/placement.md states the rules; in short:
+// Plan chooses the replicas of fn. docs/placement.md has the full rules. In summary:
 //
-//  1. Nodes that a hard rule excludes, that are revoked, draining, left or dead are out. Suspect
-//     nodes are in: a node that misses a few answers keeps what it has.
-//  2. Each pinned place and each run of callers gets a holder, and each place of warm its number of
-//     warm holders, the places with fewest nodes first, since a holder counts for all the places it is in.
-//  3. The optional holders that demand asks for follow (Scaler).
-//  4. Holders are added up to BaseHolders, in two zones or regions if survive says so.
-//  5. max ends all of this; pins are served before warm then, and survive before demand.
+//  1. Nodes are ineligible if a hard rule excludes them or they are revoked, draining, departed or
+//     dead. Suspect nodes stay eligible, so a few missed probes do not move replicas.
+//  2. Each pin entry and caller rule gets one replica, and each warm entry gets its number of warm
+//     replicas. Locations with the fewest nodes go first, since a replica counts for all it is in.
+//  3. The on-demand replicas chosen by the Scaler are added.
+//  4. Replicas are added up to BaseHolders, across two zones or regions if survive requires it.
+//  5. The max setting caps the total. Pins take priority over warm, and survive over on-demand replicas.
 //
-// Among the nodes that would do, the order is: the earlier entry of prefer, the nearer to the target of
-// near, the less used zone, the less used region, the higher rendezvous score, the ID.
+// Suitable nodes are ranked by prefer entry, latency to the near target, fewest replicas in the zone, fewest replicas
+// in the region, rendezvous score, and ID.
 func (pl *Planner) Plan(fn *perigee.Function) Plan {
-	d := pl.draft(fn, &room{})
+	d := pl.draft(fn, &scratch{})
 	p := d.plan()
 	p.Verdicts = d.verdicts()
 	return p
 }
 
-func (pl *Planner) draft(fn *perigee.Function, at *room) *draft {
+func (pl *Planner) draft(fn *perigee.Function, at *scratch) *draft {
 	return pl.draftWith(fn, at, pl.optional[fn.Name])
 }
 
-// draftWith is draft with other optional holders.
-func (pl *Planner) draftWith(fn *perigee.Function, at *room, optional []perigee.Optional) *draft {
+// draftWith is like draft, but uses the given on-demand replicas.
+func (pl *Planner) draftWith(fn *perigee.Function, at *scratch, optional []perigee.Optional) *draft {
 	d := newDraft(pl, fn, at)
-	d.seatDemands()
-	d.seatOptional(optional)
-	d.seatBase()
+	d.placeRequired()
+	d.placeOnDemand(optional)
+	d.placeMinimum()
 	return d
 }

@@ -223,13 +223,13 @@ func TestVerdicts(t *testing.T) {
 		Residency: []string{"eu"}, Pin: []string{"fra", "ams", "mad"}, Forbid: []string{"lon"},
 		Prefer: []string{"ams"}, Warm: map[string]int{"fra": 1},
 	})
-	want := `ams-1: holds it, pin = ["fra", "ams", "mad"]: a pinned place needs a holder
+	want := `ams-1: replica, pin = ["fra", "ams", "mad"]: a pinned place needs a replica
 ams-2: its certificate is revoked
-fra-1: holds it warm, pin = ["fra", "ams", "mad"]: a pinned place needs a holder; it did not answer lately, which alone moves nothing
+fra-1: warm replica, pin = ["fra", "ams", "mad"]: a pinned place needs a replica; the node is suspected to be down, but keeps its replicas until it is declared dead
 fra-2: allowed, but dead
 fra-3: allowed, but draining
 lon-1: excluded by pin = ["fra", "ams", "mad"]
-mad-1: holds it, pin = ["fra", "ams", "mad"]: a pinned place needs a holder
+mad-1: replica, pin = ["fra", "ams", "mad"]: a pinned place needs a replica
 wdc-1: excluded by residency = ["eu"]`
 	if got := texts(p); got != want {
 		t.Errorf("verdicts:\n%s\nwant:\n%s", got, want)
@@ -237,26 +237,26 @@ wdc-1: excluded by residency = ["eu"]`
 
 	v = cluster(t, "ams-1", "fra-1", "fra-2", "wdc-1")
 	p = planOf(v, perigee.Policy{Warm: map[string]int{"wdc": 1}, Prefer: []string{"ams"}})
-	want = `ams-1: holds it, prefer = ["ams"]: first in the order of prefer
-fra-1: allowed, but not needed: enough holders elsewhere
-fra-2: allowed, but not needed: enough holders elsewhere
-wdc-1: holds it warm, warm = { wdc = 1 }: warm asks for it`
+	want = `ams-1: replica, prefer = ["ams"]: first in the order of prefer
+fra-1: allowed, but not needed: enough replicas elsewhere
+fra-2: allowed, but not needed: enough replicas elsewhere
+wdc-1: warm replica, warm = { wdc = 1 }: required by the warm setting`
 	if got := texts(p); got != want {
 		t.Errorf("verdicts:\n%s\nwant:\n%s", got, want)
 	}
 
 	p = planOf(cluster(t, "ams-1", "wdc-1"), perigee.Policy{Max: 1, Pin: []string{"ams"}, Forbid: []string{"syd"}})
-	if got := texts(p); got != `ams-1: holds it warm, pin = ["ams"]: a pinned place needs a holder
+	if got := texts(p); got != `ams-1: warm replica, pin = ["ams"]: a pinned place needs a replica
 wdc-1: excluded by pin = ["ams"]` {
 		t.Errorf("verdicts:\n%s", got)
 	}
 	p = planOf(cluster(t, "ams-1", "ams-2"), perigee.Policy{Max: 1, Prefer: []string{"node:ams-2"}})
 	if got := texts(p); got != `ams-1: allowed, but not needed: max = 1 is reached
-ams-2: holds it warm, prefer = ["node:ams-2"]: first in the order of prefer` {
+ams-2: warm replica, prefer = ["node:ams-2"]: first in the order of prefer` {
 		t.Errorf("verdicts:\n%s", got)
 	}
 	p = planOf(cluster(t, "ams-1"), perigee.Policy{})
-	if got := texts(p); got != "ams-1: holds it warm, chosen by spread and hashing" {
+	if got := texts(p); got != "ams-1: warm replica, chosen by spread and hashing" {
 		t.Errorf("verdicts:\n%s", got)
 	}
 }

@@ -8,27 +8,24 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Allowed reports whether the hard rules of p permit the function on node n. If not, rule is the
-// rule that excludes the node, as the manifest spells it: `pin = ["fra"]`. Being down or busy is
-// none of its business.
+// Allowed reports whether the hard rules of p permit the function on node n, regardless of the node's health or load.
+// If they do not, rule is the excluding rule in manifest syntax, such as `pin = ["fra"]`.
 //
-// What the node at hand can't decide is excluded: a place that regions does not know, or a group
-// when it does not know the region of n. A nil Policy allows every node.
+// A rule that cannot be evaluated excludes the node. That happens if the location is unknown, or if it is a group and
+// n's region is unknown. A nil Policy allows every node.
 //
-// Allowed is about holding the function. Whether a request may run there depends on where it comes
-// from, too: AllowedFrom.
+// Allowed applies to replicas. Use AllowedFrom for requests, which are also subject to caller rules.
 func Allowed(p *perigee.Policy, n perigee.NodeClaims, regions *perigee.Regions) (rule string, ok bool) {
 	r := compile(p, regions, make([]perigee.Term, 0, 8))
 	ex := r.excludes(n)
 	return r.text(ex), ex == nothing
 }
 
-// AllowedFrom is Allowed for a request whose caller is in a region: it obeys the rules of callers as
-// well. A caller in a region that the catalogue lacks may be anywhere, so all rules whose places it
-// can't be told from bind it.
+// AllowedFrom is like Allowed, but also applies the caller rules for a client in the given region. If that region is
+// unknown, every rule that might cover it applies.
 func AllowedFrom(p *perigee.Policy, caller perigee.Region, n perigee.NodeClaims, regions *perigee.Regions) (rule string, ok bool) {
 	r := compile(p, regions, make([]perigee.Term, 0, 8))
-	r.from(caller)
+	r.addCallerRules(caller)
 	ex := r.excludes(n)
 	return r.text(ex), ex == nothing
 }
@@ -42,25 +39,25 @@ const (
 	byPin
 	byForbid
 	byCallers
-	exclusions // how many there are
+	exclusions // number of exclusion values
 )
 
-// rules are the hard rules of a policy, ready to be asked about many nodes.
+// rules holds a policy's hard rules, parsed for repeated evaluation.
 type rules struct {
 	policy                 *perigee.Policy
 	regions                *perigee.Regions
 	residency, pin, forbid []perigee.Term
-	unread                 bool // an entry of forbid can't be read, so there is no telling what it forbids
+	unread                 bool // a forbid entry is malformed, so all nodes are treated as forbidden
 	callers                []callerRule
 }
 
-// callerRule is one rule of callers that binds the request at hand.
+// callerRule is a caller rule that applies to the current request.
 type callerRule struct {
 	number int // its index in the policy
 	run    []perigee.Term
 }
 
-// compile reads the rules of p. Terms are appended to buf, so that a caller can keep them off the heap.
+// compile parses the hard rules of p. Terms are appended to buf, so that the caller can avoid heap allocation.
 func compile(p *perigee.Policy, regions *perigee.Regions, buf []perigee.Term) rules {
 	if p == nil {
 		p = new(perigee.Policy)
@@ -75,19 +72,19 @@ func compile(p *perigee.Policy, regions *perigee.Regions, buf []perigee.Term) ru
 	return r
 }
 
-// from makes the rules those for requests of callers in a region.
-func (r *rules) from(caller perigee.Region) {
+// addCallerRules adds the rules that apply to clients in the given region.
+func (r *rules) addCallerRules(caller perigee.Region) {
 	for i := range r.policy.Callers {
-		if r.binds(&r.policy.Callers[i], caller) {
+		if r.appliesTo(&r.policy.Callers[i], caller) {
 			run, _, _ := parseTerms(r.policy.Callers[i].Run, nil)
 			r.callers = append(r.callers, callerRule{i, run})
 		}
 	}
 }
 
-// binds reports whether a rule is about callers in the region, or may be: its places can't be read, or
-// are not known here. Entries that name nodes or labels are about no caller.
-func (r *rules) binds(c *perigee.CallerRule, caller perigee.Region) bool {
+// appliesTo reports whether a caller rule covers clients in the region. Malformed or unknown locations are assumed to
+// match. Node and label entries never match.
+func (r *rules) appliesTo(c *perigee.CallerRule, caller perigee.Region) bool {
 	for _, s := range c.From {
 		t, err := perigee.ParseTerm(s)
 		switch {
@@ -101,7 +98,7 @@ func (r *rules) binds(c *perigee.CallerRule, caller perigee.Region) bool {
 	return false
 }
 
-// parseTerms reads the entries that can be read and reports whether one can't.
+// parseTerms parses the valid entries and reports whether any was malformed.
 func parseTerms(list []string, buf []perigee.Term) (terms, rest []perigee.Term, unread bool) {
 	start := len(buf)
 	for _, s := range list {
@@ -115,8 +112,8 @@ func parseTerms(list []string, buf []perigee.Term) (terms, rest []perigee.Term, 
 	return buf[start:len(buf):len(buf)], buf, unread
 }
 
-// none reports that no rule can exclude any node.
-func (r *rules) none() bool {
+// empty reports whether there are no hard rules.
+func (r *rules) empty() bool {
 	return len(r.policy.Residency) == 0 && len(r.policy.Pin) == 0 && len(r.policy.Forbid) == 0 && len(r.callers) == 0
 }
 
@@ -138,7 +135,7 @@ func (r *rules) excludes(n perigee.NodeClaims) exclusion {
 	return nothing
 }
 
-// regional reports that the rules can't tell two nodes of one region apart.
+// regional reports whether the rules depend only on a node's region, not on its name or labels.
 func (r *rules) regional() bool {
 	byPlace := func(terms []perigee.Term) bool {
 		return !slices.ContainsFunc(terms, func(t perigee.Term) bool { return t.Place == "" })
@@ -165,9 +162,8 @@ func (r *rules) forbids(n perigee.NodeClaims) bool {
 	return false
 }
 
-// undecidable reports that nobody here can say whether region is in place: the catalogue lacks the
-// place, or it lacks the region and the place is a group. Records of regions may arrive after the
-// functions and nodes that need them.
+// undecidable reports whether the catalogue cannot tell if region is in place: either place is unknown, or it is a
+// group and region is unknown. Region records may arrive after the functions and nodes that use them.
 func (r *rules) undecidable(place string, region perigee.Region) bool {
 	if !r.regions.Known(place) {
 		return true
@@ -180,22 +176,21 @@ func (r *rules) undecidable(place string, region perigee.Region) bool {
 	})
 }
 
-// anyRegion reports whether a region of the catalogue that is in the place passes the test.
+// anyRegion reports whether test is true for any known region in place.
 func (r *rules) anyRegion(place perigee.Term, test func(perigee.Region) bool) bool {
 	return slices.ContainsFunc(r.regions.All(), func(info perigee.RegionInfo) bool {
 		return place.Matches(perigee.NodeClaims{Region: info.Code}, r.regions) && test(info.Code)
 	})
 }
 
-// mayRun reports whether the rules leave room for a node in the region, as far as that can be said
-// without knowing the node: entries that name nodes or labels might match it.
+// mayRun reports whether the rules could allow some node in the region. Node and label entries are assumed to match.
 func (r *rules) mayRun(region perigee.Region) bool {
 	n := perigee.NodeClaims{Region: region}
-	return r.resides(region) && r.mayMatch(r.policy.Pin, r.pin, n) && !r.forbids(n)
+	return r.residencyAllows(region) && r.mayMatch(r.policy.Pin, r.pin, n) && !r.forbids(n)
 }
 
-// anywhere reports whether mayRun holds for any region, callers' rules included.
-func (r *rules) anywhere() bool {
+// mayRunSomewhere reports whether any region satisfies both mayRun and the caller rules.
+func (r *rules) mayRunSomewhere() bool {
 	return slices.ContainsFunc(r.regions.All(), func(info perigee.RegionInfo) bool {
 		n := perigee.NodeClaims{Region: info.Code}
 		for i, c := range r.callers {
@@ -207,8 +202,8 @@ func (r *rules) anywhere() bool {
 	})
 }
 
-// resides is mayRun for residency alone.
-func (r *rules) resides(region perigee.Region) bool {
+// residencyAllows is like mayRun, but checks only the residency rule.
+func (r *rules) residencyAllows(region perigee.Region) bool {
 	return r.mayMatch(r.policy.Residency, r.residency, perigee.NodeClaims{Region: region})
 }
 
@@ -217,42 +212,42 @@ func (r *rules) mayMatch(list []string, terms []perigee.Term, n perigee.NodeClai
 		slices.ContainsFunc(terms, func(t perigee.Term) bool { return t.Place == "" })
 }
 
-// text spells a rule as the manifest does.
+// text formats a rule in manifest syntax.
 func (r *rules) text(ex exclusion) string {
 	switch ex {
 	case byResidency:
-		return spell("residency", r.policy.Residency)
+		return formatList("residency", r.policy.Residency)
 	case byPin:
-		return spell("pin", r.policy.Pin)
+		return formatList("pin", r.policy.Pin)
 	case byForbid:
-		return spell("forbid", r.policy.Forbid)
+		return formatList("forbid", r.policy.Forbid)
 	case byCallers:
 		var list []string
 		for _, c := range r.callers {
-			list = append(list, spellCaller(&r.policy.Callers[c.number]))
+			list = append(list, formatCallerRule(&r.policy.Callers[c.number]))
 		}
 		return "callers = [" + strings.Join(list, ", ") + "]"
 	}
 	return ""
 }
 
-// maxSpelled bounds the entries of a list in a message.
-const maxSpelled = 8
+// maxListedItems limits the number of list entries shown in a message.
+const maxListedItems = 8
 
-// spellCaller writes a rule of callers as the manifest does.
-func spellCaller(c *perigee.CallerRule) string {
-	return "{ " + spell("from", c.From) + ", " + spell("run", c.Run) + " }"
+// formatCallerRule formats a caller rule in manifest syntax.
+func formatCallerRule(c *perigee.CallerRule) string {
+	return "{ " + formatList("from", c.From) + ", " + formatList("run", c.Run) + " }"
 }
 
-// spell writes a list of the manifest: `pin = ["fra", "ams"]`.
-func spell(key string, list []string) string {
+// formatList formats a list in manifest syntax, such as `pin = ["fra", "ams"]`.
+func formatList(key string, list []string) string {
 	var b strings.Builder
 	b.WriteString(key + " = [")
 	for i, s := range list {
 		if i > 0 {
 			b.WriteString(", ")
 		}
-		if i == maxSpelled {
+		if i == maxListedItems {
 			b.WriteString("and " + strconv.Itoa(len(list)-i) + " more")
 			break
 		}
@@ -262,8 +257,8 @@ func spell(key string, list []string) string {
 	return b.String()
 }
 
-// active spells the rules that the policy has.
-func (r *rules) active() []string {
+// formatAll returns each of the policy's hard rules in manifest syntax.
+func (r *rules) formatAll() []string {
 	var out []string
 	if len(r.policy.Residency) > 0 {
 		out = append(out, r.text(byResidency))

@@ -115,7 +115,7 @@ func TestRouteRegret(t *testing.T) {
 			want := s.nearest(entry, warm)
 
 			got := Route(d, s.view, s.from(entry, func(perigee.NodeID) bool { return true }), noon, r.Float64()).Candidates[0]
-			if way := got.Score.Way; way > want+among(want+assumedService) || !got.Warm || way != s.rtt[[2]perigee.NodeID{entry, got.Node}] {
+			if way := got.Score.Way; way > want+latencyTolerance(want+assumedService) || !got.Warm || way != s.rtt[[2]perigee.NodeID{entry, got.Node}] {
 				t.Fatalf("%s: %s to %s is %v; the nearest of %v is %v away", name, entry, got.Node, way, warm, want)
 			}
 			got = Route(d, s.view, nil, noon, r.Float64()).Candidates[0]
@@ -156,7 +156,7 @@ func TestRouteSpillInScenes(t *testing.T) {
 			if !slices.IsSortedFunc(list[1:], func(a, b Candidate) int { return cmp.Compare(takes(a.Node), takes(b.Node)) }) {
 				t.Fatalf("%s: not the soonest first: %+v", name, list)
 			}
-			if takes(got.Node) > takes(best)+among(takes(best)) || takes(got.Node) != got.Score.Total {
+			if takes(got.Node) > takes(best)+latencyTolerance(takes(best)) || takes(got.Node) != got.Score.Total {
 				t.Fatalf("%s: %s takes %v, %s %v", name, got.Node, takes(got.Node), best, takes(best))
 			}
 			if best == entry && s.view.Observed.Nodes[entry].Load.InFlight < 8 && got.Node != entry {

@@ -1,11 +1,10 @@
 package placement
 
-// Reason names why a node serves a request (Candidate), or why it holds a function or does not
-// (Verdict). Receipts carry it, so the names are part of the contract with users; each is
-// explained in docs/placement.md.
+// Reason explains why a node serves a request (Candidate), or why it is or is not a replica (Verdict). The values
+// appear in receipts and are a stable interface. docs/placement.md describes each one.
 type Reason string
 
-// The reasons of Route, as receipts show them.
+// Reasons why Route chose a node, as shown in receipts.
 const (
 	ReasonLocalWarm     Reason = "local-warm"
 	ReasonNearestWarm   Reason = "nearest-warm"
@@ -23,7 +22,7 @@ const (
 	ReasonLastResort    Reason = "last-resort"
 )
 
-// The reasons of PlanFunction for a holder.
+// Reasons why a node is a replica.
 const (
 	ReasonPinned   Reason = "pinned"
 	ReasonKeptWarm Reason = "kept-warm"
@@ -36,7 +35,7 @@ const (
 	ReasonForDemand  Reason = "for-demand"
 )
 
-// The reasons of PlanFunction for a node that is no holder.
+// Reasons why a node is not a replica.
 const (
 	ReasonNotAllowed Reason = "not-allowed"
 	ReasonDown       Reason = "down"
@@ -47,19 +46,18 @@ const (
 	ReasonNotNeeded  Reason = "not-needed"
 )
 
-// ReasonNoCopy is why an allowed node is no candidate for a request.
+// ReasonNoCopy means that an allowed node is not a candidate because it does not have the bundle.
 const ReasonNoCopy Reason = "no-copy"
 
-// Text says the reason in a few words, for tables and explanations. It is empty for a word that is
-// no reason.
+// Text returns a short description of the reason, or "" if it is unknown.
 func (r Reason) Text() string {
 	switch r {
 	case ReasonLocalWarm:
 		return "the node that took the request is warm and allowed"
 	case ReasonNearestWarm:
-		return "the nearest warm node that is allowed and answers, or one as near"
+		return "the nearest allowed warm node that responds, or an equally near one"
 	case ReasonLessLoaded:
-		return "a nearer warm node is busier, and the answer comes sooner from here"
+		return "a nearer warm node is busier, so this node responds sooner"
 	case ReasonPreferred:
 		return "in the first place of prefer that has capacity"
 	case ReasonClientPrefers:
@@ -73,19 +71,19 @@ func (r Reason) Text() string {
 	case ReasonColdFetch:
 		return "no other allowed node has the bundle: this one fetches and starts it"
 	case ReasonColdSooner:
-		return "starting it here takes less than the way to a warm node"
+		return "a cold start here is faster than the round trip to a warm node"
 	case ReasonThrough:
-		return "its way and the way from there to what near names are the shortest together"
+		return "lowest combined latency from the gateway to the node and on to the near target"
 	case ReasonNext:
 		return "the nodes before it refused or did not answer"
 	case ReasonHedge:
-		return "the node before it took longer than 19 of 20 requests do, and this one answered first"
+		return "the first node exceeded the 95th percentile latency, and this node answered the hedged request first"
 	case ReasonLastResort:
-		return "it failed lately, and so did all others that have the bundle"
+		return "all nodes that have the bundle failed recently, including this one"
 	case ReasonPinned:
-		return "a pinned place needs a holder"
+		return "a pinned place needs a replica"
 	case ReasonKeptWarm:
-		return "warm asks for it"
+		return "required by the warm setting"
 	case ReasonWanted:
 		return "first in the order of prefer"
 	case ReasonSpread:
@@ -93,11 +91,11 @@ func (r Reason) Text() string {
 	case ReasonForCallers:
 		return "requests of some callers may run only there"
 	case ReasonSurvives:
-		return "the loss of one such place must leave a holder"
+		return "a replica must survive the loss of one zone or region"
 	case ReasonNear:
-		return "nearest to what the function should be near to"
+		return "closest to the target of the near setting"
 	case ReasonForDemand:
-		return "those who call it wait less"
+		return "reduces latency for its callers"
 	case ReasonNoCopy:
 		return "it has no copy of the bundle"
 	case ReasonNotAllowed:
@@ -113,7 +111,7 @@ func (r Reason) Text() string {
 	case ReasonOverMax:
 		return "max is reached"
 	case ReasonNotNeeded:
-		return "enough holders elsewhere"
+		return "enough replicas elsewhere"
 	}
 	return ""
 }

@@ -10,13 +10,13 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Refusal says why no node serves a request. Its texts are for the client and name no address.
+// Refusal explains why no node can serve a request. Its text is sent to the client and contains no network addresses.
 type Refusal struct {
-	Status  int      `json:"status"`            // 503: allowed, but nobody can now; 403: a forced place is not allowed
-	Cause   Cause    `json:"cause"`             // which of the cases of docs/placement.md it is
-	Rule    string   `json:"rule,omitempty"`    // the rule as the manifest spells it, like `pin = ["fra"]`; "" if no rule excludes a node
-	Nearest *Nearest `json:"nearest,omitempty"` // the nearest node that Rule excludes; nil if it excludes none in service
-	Detail  string   `json:"detail"`            // one sentence with all of it
+	Status  int      `json:"status"`            // 503 if no node is available, 403 if a forced location is not allowed
+	Cause   Cause    `json:"cause"`             // see docs/placement.md
+	Rule    string   `json:"rule,omitempty"`    // the excluding rule in manifest syntax, such as `pin = ["fra"]`, if any
+	Nearest *Nearest `json:"nearest,omitempty"` // the nearest routable node that Rule excludes, if any
+	Detail  string   `json:"detail"`            // the full explanation in one sentence
 }
 
 // Nearest is the nearest node that a rule excludes.
@@ -26,24 +26,23 @@ type Nearest struct {
 	RTT    time.Duration  `json:"rtt"` // from the entry node: measured, or estimated from distance
 }
 
-// Cause tells refusals apart.
+// Cause classifies a Refusal.
 type Cause string
 
-// The causes.
+// Refusal causes, with their HTTP status codes.
 const (
 	CauseNoneAllowed  Cause = "none-allowed"   // 503: no node of the cluster satisfies the hard rules
 	CauseAllowedDown  Cause = "allowed-down"   // 503: the allowed nodes are down or draining
-	CauseAllTried     Cause = "all-tried"      // 503: the allowed nodes in service refused this request or did not answer
-	CauseNoCopy       Cause = "no-copy"        // 503: no node within reach has the bundle yet
-	CauseForceDenied  Cause = "force-denied"   // 403: the hard rules exclude every node of the place the client forced
-	CauseForceUnknown Cause = "force-unknown"  // 403: the place the client forced is none of this cluster's
-	CauseForceEmpty   Cause = "force-no-nodes" // 503: the place the client forced is allowed and has no node
+	CauseAllTried     Cause = "all-tried"      // 503: every available node refused the request or did not respond
+	CauseNoCopy       Cause = "no-copy"        // 503: no reachable node has the bundle yet
+	CauseForceDenied  Cause = "force-denied"   // 403: the hard rules exclude all nodes in the forced location
+	CauseForceUnknown Cause = "force-unknown"  // 403: the forced location is unknown
+	CauseForceEmpty   Cause = "force-no-nodes" // 503: the forced location is allowed but has no nodes
 )
 
-// refusal explains why no node is left. It runs only when there is none, so it looks at all nodes
-// anew and takes its time.
+// refusal explains why there is no candidate. It is off the hot path, so it scans all nodes again.
 func (r *request) refusal(facts func(perigee.NodeID) Fact) *Refusal {
-	c := r.census(facts)
+	c := r.summarize(facts)
 	if r.Steer.Mode == SteerForce {
 		return r.forceRefusal(c)
 	}
@@ -59,18 +58,18 @@ func (r *request) refusal(facts func(perigee.NodeID) Fact) *Refusal {
 	return c.refuse(503, c.cause(), rule, fmt.Sprintf("%s %s only %s", rule, c.verb(), enumerate(c.allowed)))
 }
 
-// forceRefusal does so when the client forced a place: the census counts only the nodes there.
-func (r *request) forceRefusal(c *census) *Refusal {
+// forceRefusal explains a refusal when the client forced a location. c covers only the nodes in that location.
+func (r *request) forceRefusal(c *refusalSummary) *Refusal {
 	place := r.Steer.Place
 	force := fmt.Sprintf("force = %.80q", place)
 	switch {
 	case c.members == 0 && !r.rules.regions.Known(place):
-		return c.refuse(403, CauseForceUnknown, force, fmt.Sprintf("the client forced %.80q, which is no region or group of this cluster", place))
+		return c.refuse(403, CauseForceUnknown, force, fmt.Sprintf("the client forced %.80q, which is not a region or group of this cluster", place))
 	case c.members == 0 && r.rules.anyRegion(r.place, r.rules.mayRun):
 		c.nearest = c.besides
 		return c.refuse(503, CauseForceEmpty, force, fmt.Sprintf("the client forced %s, where this cluster has no node", place))
 	case c.members == 0:
-		c.rules = r.rules.active()
+		c.rules = r.rules.formatAll()
 		fallthrough
 	case len(c.allowed) == 0:
 		rule := strings.Join(c.rules, " and ")
@@ -80,25 +79,25 @@ func (r *request) forceRefusal(c *census) *Refusal {
 	return c.refuse(503, c.cause(), force, fmt.Sprintf("the client forced %s, where only %s may run it", place, enumerate(c.allowed)))
 }
 
-// census is how all nodes stand to a request that none serves.
-type census struct {
-	members   int      // nodes in question: not revoked, and in the place the client forced
-	allowed   []string // those the hard rules allow, nearest first, each with what is wrong with it
-	tried     bool     // one of them was tried
-	idle      bool     // one of them is in service and was not tried: it lacks the bundle
-	rules     []string // the hard rules that exclude the others
-	nearest   *Nearest // the nearest node in service that the rules exclude
-	besides   *Nearest // the nearest in service that the rules allow and the client's force excludes
+// refusalSummary collects the reasons why each node cannot serve a request.
+type refusalSummary struct {
+	members   int      // number of unrevoked nodes, within the forced location if there is one
+	allowed   []string // allowed nodes and why each is unavailable, nearest first
+	tried     bool     // an allowed node was already tried
+	idle      bool     // an allowed node is up and untried, but lacks the bundle
+	rules     []string // the hard rules that exclude some node
+	nearest   *Nearest // the nearest routable node that the rules exclude
+	besides   *Nearest // the nearest routable, allowed node outside the forced location
 	estimates map[perigee.NodeID]bool
 	entry     perigee.NodeID
 }
 
-func (r *request) census(facts func(perigee.NodeID) Fact) *census {
+func (r *request) summarize(facts func(perigee.NodeID) Fact) *refusalSummary {
 	type neighbour struct {
 		*perigee.Peer
 		Nearest
 	}
-	c := &census{estimates: map[perigee.NodeID]bool{}, entry: r.Entry}
+	c := &refusalSummary{estimates: map[perigee.NodeID]bool{}, entry: r.Entry}
 	var all []neighbour
 	for id, p := range r.view.Observed.Nodes {
 		f := facts(id)
@@ -128,7 +127,7 @@ func (r *request) census(facts func(perigee.NodeID) Fact) *census {
 			}
 			continue
 		}
-		c.allowed = append(c.allowed, fmt.Sprintf("%s (%s)", n.ID, c.trouble(r, n.Peer)))
+		c.allowed = append(c.allowed, fmt.Sprintf("%s (%s)", n.ID, c.unavailableReason(r, n.Peer)))
 	}
 	for ex, does := range excluding {
 		if does {
@@ -138,8 +137,8 @@ func (r *request) census(facts func(perigee.NodeID) Fact) *census {
 	return c
 }
 
-// trouble says why an allowed node does not serve, and counts it.
-func (c *census) trouble(r *request, p *perigee.Peer) string {
+// unavailableReason returns why an allowed node cannot serve, and updates c.tried and c.idle.
+func (c *refusalSummary) unavailableReason(r *request, p *perigee.Peer) string {
 	switch {
 	case p.State == perigee.NodeLeft:
 		return "left"
@@ -149,7 +148,7 @@ func (c *census) trouble(r *request, p *perigee.Peer) string {
 		return "draining"
 	case r.Tried[p.ID]:
 		c.tried = true
-		return "refused or silent"
+		return "refused or unresponsive"
 	case r.Rollout.On(r.Function, p) == nil:
 		c.idle = true
 		return "its rollout is " + r.Rollout.Text()
@@ -158,7 +157,7 @@ func (c *census) trouble(r *request, p *perigee.Peer) string {
 	return "no copy of the bundle"
 }
 
-func (c *census) cause() Cause {
+func (c *refusalSummary) cause() Cause {
 	switch {
 	case c.tried:
 		return CauseAllTried
@@ -168,16 +167,16 @@ func (c *census) cause() Cause {
 	return CauseAllowedDown
 }
 
-// verb agrees with the number of rules.
-func (c *census) verb() string {
+// verb returns "allow" or "allows", depending on the number of rules.
+func (c *refusalSummary) verb() string {
 	if len(c.rules) > 1 {
 		return "allow"
 	}
 	return "allows"
 }
 
-// refuse completes the sentence with the nearest excluded node.
-func (c *census) refuse(status int, cause Cause, rule, detail string) *Refusal {
+// refuse builds the Refusal and appends the nearest excluded node to its detail.
+func (c *refusalSummary) refuse(status int, cause Cause, rule, detail string) *Refusal {
 	if n := c.nearest; n != nil {
 		pronoun, away := "it excludes", ""
 		if len(c.rules) > 1 {

@@ -7,23 +7,22 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// request is one call of Route, or many for which Choices were made: the demand with all that is known
-// about it beforehand.
+// request is a Demand with its parsed policy. It serves one call of Route, or all calls of one Choices.
 type request struct {
 	*Demand
 	view   *perigee.View
 	rules  rules
 	prefer []perigee.Term
-	origin perigee.Region // where the entry node is; "" = unknown
-	place  perigee.Term   // what the client asked for
-	target *target        // what near names; nil = nothing that anybody has reached
+	origin perigee.Region // the entry node's region; empty if unknown
+	place  perigee.Term   // the location that the client requested
+	target *nearTarget    // the near target; nil if there is none or its location is unknown
 
 	estimates estimates
 }
 
 func newRequest(d *Demand, v *perigee.View, buf []perigee.Term) request {
 	p := d.Function.Policy()
-	r := request{Demand: d, view: v, target: targetIn(d.Function, v)}
+	r := request{Demand: d, view: v, target: currentTarget(d.Function, v)}
 	r.prefer, buf, _ = parseTerms(p.Prefer, buf)
 	r.rules = compile(p, v.Desired.Regions, buf)
 	if entry := v.Observed.Nodes[d.Entry]; entry != nil {
@@ -33,31 +32,31 @@ func newRequest(d *Demand, v *perigee.View, buf []perigee.Term) request {
 	if caller == "" {
 		caller = r.origin
 	}
-	r.rules.from(caller)
+	r.rules.addCallerRules(caller)
 	if d.Steer.Mode != SteerNone {
 		r.place = perigee.Term{Place: d.Steer.Place}
 	}
 	return r
 }
 
-// standing says how a node stands to the request. From leaving on the hard rules allow the node and
-// its peers can reach it.
-type standing uint8
+// eligibility classifies a node for one request. Values from leaving upwards mean that the node is allowed and
+// reachable.
+type eligibility uint8
 
 const (
-	gone      standing = iota // revoked, left or dead
-	ruledOut                  // a hard rule excludes it
-	leaving                   // draining
-	tried                     // refused this request, or did not answer
-	elsewhere                 // not in the place the client forced
+	gone      eligibility = iota // revoked, left or dead
+	ruledOut                     // a hard rule excludes it
+	leaving                      // draining
+	tried                        // refused this request, or did not answer
+	elsewhere                    // outside the location that the client forced
 	eligible
 )
 
-func (r *request) standing(p *perigee.Peer) standing {
+func (r *request) classify(p *perigee.Peer) eligibility {
 	switch {
 	case r.view.Desired.Revoked[p.ID] || p.State != perigee.NodeAlive && p.State != perigee.NodeSuspect:
 		return gone
-	case !r.rules.none() && r.rules.excludes(p.NodeClaims) != nothing:
+	case !r.rules.empty() && r.rules.excludes(p.NodeClaims) != nothing:
 		return ruledOut
 	case !p.Routable():
 		return leaving
@@ -69,7 +68,7 @@ func (r *request) standing(p *perigee.Peer) standing {
 	return eligible
 }
 
-// inPlace reports whether the node is in the place the client asked for.
+// inPlace reports whether the node is in the location that the client requested.
 func (r *request) inPlace(n perigee.NodeClaims) bool { return r.place.Matches(n, r.rules.regions) }
 
 // retried reports whether the request was tried before.
@@ -82,7 +81,7 @@ func (r *request) retried() bool {
 	return false
 }
 
-// distance is the round trip to a node: measured if it was, else estimated.
+// distance returns the measured round-trip time to a node, or an estimate if there is no measurement.
 func (r *request) distance(p *perigee.Peer, f *Fact) time.Duration {
 	switch {
 	case p.ID == r.Entry:
@@ -93,34 +92,33 @@ func (r *request) distance(p *perigee.Peer, f *Fact) time.Duration {
 	return r.estimates.to(p.Region, r.origin, r.rules.regions)
 }
 
-// choice is a node that may serve the request, with what of its rank does not change from request to
-// request.
+// choice is a candidate node with the ranking inputs that are the same for every request.
 type choice struct {
-	peer     *perigee.Peer
-	warmth   perigee.Warmth
-	tier     int           // the first entry of prefer that it is in; their number if it is in none
-	last     int           // the number of entries of prefer
-	asked    bool          // the client prefers a place
-	there    bool          // and it is in it
-	local    bool          // it is the entry node
-	estimate time.Duration // how long the round trip there may take
-	target   time.Duration // from there to what near names
+	peer          *perigee.Peer
+	warmth        perigee.Warmth
+	tier          int           // index of the first matching prefer entry, or len(prefer) if none matches
+	last          int           // len(prefer)
+	hasPreference bool          // the client prefers a location
+	preferred     bool          // the node is in the client's preferred location
+	local         bool          // the node is the entry node
+	estimate      time.Duration // estimated round-trip time from the entry node
+	target        time.Duration // round-trip time from the node to the near target
 }
 
 func (r *request) choice(p *perigee.Peer, warmth perigee.Warmth) choice {
 	return choice{
 		peer: p, warmth: warmth,
 		tier: tierOf(r.prefer, p.NodeClaims, r.rules.regions), last: len(r.prefer),
-		asked:    r.Steer.Mode == SteerPrefer,
-		there:    r.Steer.Mode == SteerPrefer && r.inPlace(p.NodeClaims),
-		local:    p.ID == r.Entry,
-		estimate: r.distance(p, &Fact{}),
-		target:   r.target.way(p),
+		hasPreference: r.Steer.Mode == SteerPrefer,
+		preferred:     r.Steer.Mode == SteerPrefer && r.inPlace(p.NodeClaims),
+		local:         p.ID == r.Entry,
+		estimate:      r.distance(p, &Fact{}),
+		target:        r.target.rttFrom(p),
 	}
 }
 
-// rate puts together what the rank of a node depends on at the moment.
-func (c *choice) rate(f *Fact, now time.Time, o *option) {
+// computeScore fills o with the node's current score and priority class.
+func (c *choice) computeScore(f *Fact, now time.Time, o *rankedNode) {
 	o.peer = c.peer
 	load := &c.peer.Load
 	if f.Load.Slots > 0 && now.Sub(f.LoadAt) <= LoadTTL || load.Slots == 0 {
@@ -134,7 +132,7 @@ func (c *choice) rate(f *Fact, now time.Time, o *option) {
 
 	s := &o.score
 	s.Service = assumedService
-	if us := cmp.Or(f.Load.Service, load.Service); us > 0 { // an old report of it is better than none
+	if us := cmp.Or(f.Load.Service, load.Service); us > 0 { // a stale service time is better than none
 		s.Service = time.Duration(us) * time.Microsecond
 	}
 	if o.busy() {
@@ -155,9 +153,9 @@ func (c *choice) rate(f *Fact, now time.Time, o *option) {
 	if !o.busy() {
 		tier = c.tier
 	}
-	o.class = classTier * class(tier)
-	if c.asked && (o.busy() || !c.there) {
-		o.class |= classUnasked
+	o.class = classTier * priorityClass(tier)
+	if c.hasPreference && (o.busy() || !c.preferred) {
+		o.class |= classNotPreferred
 	}
 	if c.warmth == perigee.Absent {
 		o.class |= classFetch
@@ -169,8 +167,8 @@ func (c *choice) rate(f *Fact, now time.Time, o *option) {
 	}
 }
 
-// reason says why the first of the options is first. only means that the hard rules left no other.
-func (r *request) reason(options []option, only bool) Reason {
+// reason explains why the first option was selected. only means that the hard rules allow no other node.
+func (r *request) reason(options []rankedNode, only bool) Reason {
 	o := &options[0]
 	switch {
 	case r.Steer.Mode == SteerForce:
@@ -181,7 +179,7 @@ func (r *request) reason(options []option, only bool) Reason {
 		return ReasonLastResort
 	case o.class&classFetch != 0:
 		return ReasonColdFetch
-	case r.Steer.Mode == SteerPrefer && o.class&classUnasked == 0:
+	case r.Steer.Mode == SteerPrefer && o.class&classNotPreferred == 0:
 		return ReasonClientPrefers
 	case tierOf(r.prefer, o.peer.NodeClaims, r.rules.regions) < len(r.prefer) && !o.busy():
 		return ReasonPreferred

@@ -8,37 +8,36 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Rollout says which nodes run the live revision of a function while it is new: first one, then the
-// holders of that one's region, then all. It is computed from the plan and from what the nodes say in
-// their rows, so every node that sees the same comes to the same, and nobody leads. Where the live
-// revision is not to run yet, the one that served before it does.
+// Rollout is the state of a staged rollout of a function's live revision. It is computed from the plan and the nodes'
+// status, so nodes with the same View agree without a leader. Nodes that the rollout has not reached run the previous
+// revision.
 //
-// A node that has a revision for the first time tries it (perigee.Trial), and says how that went. The
-// live revision goes on to
+// A node that receives a new revision runs a canary trial (perigee.Trial) and publishes the result. The revision
+// advances through three stages:
 //
-//  1. one node, the canary: the first of those that try it or have it, else the first holder;
-//  2. the region of nodes it passed on, while none of its holders there still has to try it;
-//  3. everywhere, when it passed on all holders of a region, or in two regions.
+//  1. One canary node: the first that is testing or has the revision, otherwise the first replica.
+//  2. The region in which it passed.
+//  3. All nodes, once it has passed on every replica of one region, or in two regions.
 //
-// It stops when it failed on as many nodes as it passed on, at least one: then it runs nowhere, and the
-// last revision that did not fail serves. A node that fell silent while it tried is waited for, and no
-// other tries meanwhile.
+// The rollout stops if the revision has failed on at least one node, and on at least as many as it has passed on. The
+// latest revision that did not fail then serves everywhere. If a node becomes unresponsive during its trial, the
+// rollout waits for it rather than choosing another canary.
 type Rollout struct {
 	Stage  Stage              `json:"stage"`
 	Live   perigee.RevisionID `json:"live"`
-	Before perigee.RevisionID `json:"before,omitempty"`  // serves where Live does not; "" = nothing does
-	Canary perigee.NodeID     `json:"canary,omitempty"`  // in StageOne
-	Region []perigee.Region   `json:"regions,omitempty"` // in StageRegion
+	Before perigee.RevisionID `json:"before,omitempty"`  // fallback revision for nodes that do not run Live, if any
+	Canary perigee.NodeID     `json:"canary,omitempty"`  // set in StageOne
+	Region []perigee.Region   `json:"regions,omitempty"` // regions that run Live in StageRegion
 	Passed []perigee.NodeID   `json:"passed,omitempty"`
 	Failed []perigee.NodeID   `json:"failed,omitempty"`
 
 	fallback *perigee.Function
 }
 
-// Stage is how far a rollout is.
+// Stage is the progress of a rollout.
 type Stage string
 
-// The stages.
+// Rollout stages.
 const (
 	StageOne     Stage = "one-node"
 	StageRegion  Stage = "one-region"
@@ -49,38 +48,37 @@ const (
 // RolloutAll is the value of Function.Rollout that skips the stages.
 const RolloutAll = "all"
 
-// Rollouts tells how far the rollouts of one View are. It does not change and may be used from any
-// goroutine.
+// Rollouts computes rollout states for one View. It is immutable and safe for concurrent use.
 type Rollouts struct {
-	view *perigee.View
-	said map[perigee.RevisionID][]*perigee.Peer // who says anything of a revision, by ID
+	view      *perigee.View
+	reporters map[perigee.RevisionID][]*perigee.Peer // nodes whose status mentions each revision, sorted by ID
 }
 
-// NewRollouts reads what the nodes of a View say.
+// NewRollouts indexes the revisions and canary results that the nodes in v report.
 func NewRollouts(v *perigee.View) *Rollouts {
-	all := &Rollouts{view: v, said: map[perigee.RevisionID][]*perigee.Peer{}}
+	all := &Rollouts{view: v, reporters: map[perigee.RevisionID][]*perigee.Peer{}}
 	for _, id := range slices.Sorted(maps.Keys(v.Observed.Nodes)) {
 		p := v.Observed.Nodes[id]
 		for rev := range p.Revisions {
-			all.said[rev] = append(all.said[rev], p)
+			all.reporters[rev] = append(all.reporters[rev], p)
 		}
 		for rev := range p.Trials {
 			if _, twice := p.Revisions[rev]; !twice {
-				all.said[rev] = append(all.said[rev], p)
+				all.reporters[rev] = append(all.reporters[rev], p)
 			}
 		}
 	}
 	return all
 }
 
-// Of returns how far the live revision of a function is; nil when it runs everywhere and there is nothing
-// to watch. What the node except says counts for nothing; "" = all count.
+// Of returns the rollout state of a function's live revision, or nil if the rollout is complete or not staged. If
+// except is set, that node's reports are ignored.
 func (all *Rollouts) Of(fn *perigee.Function, plan Plan, except perigee.NodeID) *Rollout {
 	if fn.Rollout == RolloutAll {
 		return nil
 	}
 	r := &Rollout{Live: fn.Live.ID}
-	trying := r.count(all, fn, except)
+	trying := r.tally(all, fn, except)
 	pending := false
 	for _, id := range plan.Holders {
 		pending = pending || !slices.Contains(r.Passed, id)
@@ -89,7 +87,7 @@ func (all *Rollouts) Of(fn *perigee.Function, plan Plan, except perigee.NodeID) 
 		return nil
 	}
 	nodes := all.view.Observed.Nodes
-	r.setBefore(all, fn, except)
+	r.setFallback(all, fn, except)
 	switch {
 	case len(r.Failed) > 0 && len(r.Failed) >= len(r.Passed):
 		r.Stage = StageStopped
@@ -103,10 +101,10 @@ func (all *Rollouts) Of(fn *perigee.Function, plan Plan, except perigee.NodeID) 
 	return r
 }
 
-// count sorts the nodes that the hard rules allow by what they say of the live revision, and returns
-// those that try it, alive or not.
-func (r *Rollout) count(all *Rollouts, fn *perigee.Function, except perigee.NodeID) (trying []*perigee.Peer) {
-	said := all.said[r.Live]
+// tally records on which allowed nodes the live revision passed or failed. It returns the nodes that are still testing
+// it, including dead ones.
+func (r *Rollout) tally(all *Rollouts, fn *perigee.Function, except perigee.NodeID) (trying []*perigee.Peer) {
+	said := all.reporters[r.Live]
 	if len(said) == 0 {
 		return nil
 	}
@@ -118,7 +116,7 @@ func (r *Rollout) count(all *Rollouts, fn *perigee.Function, except perigee.Node
 		switch trial := p.Trials[r.Live]; {
 		case trial == perigee.TrialFailed:
 			r.Failed = append(r.Failed, p.ID)
-		case trial == perigee.Trying && p.State != perigee.NodeLeft && !p.Draining: // one that leaves in good order is not waited for
+		case trial == perigee.Trying && p.State != perigee.NodeLeft && !p.Draining: // do not wait for a node that shuts down gracefully
 			trying = append(trying, p)
 		case trial == perigee.TrialNone && p.Revisions[r.Live] >= perigee.Held:
 			r.Passed = append(r.Passed, p.ID)
@@ -131,7 +129,7 @@ func (r *Rollout) count(all *Rollouts, fn *perigee.Function, except perigee.Node
 	return trying
 }
 
-// complete reports whether the live revision has passed on all holders of a region, or in two.
+// complete reports whether the live revision has passed on all replicas of one region, or in two regions.
 func (r *Rollout) complete(plan Plan, nodes map[perigee.NodeID]*perigee.Peer, trying []*perigee.Peer) bool {
 	if len(r.Region) > 1 {
 		return true
@@ -146,7 +144,7 @@ func (r *Rollout) complete(plan Plan, nodes map[perigee.NodeID]*perigee.Peer, tr
 
 func canary(live perigee.RevisionID, plan Plan, nodes map[perigee.NodeID]*perigee.Peer, trying []*perigee.Peer) perigee.NodeID {
 	if len(trying) > 0 {
-		return trying[0].ID // they are sorted
+		return trying[0].ID // sorted by ID
 	}
 	for _, id := range plan.Holders {
 		if p := nodes[id]; p != nil && p.Revisions[live] >= perigee.Held {
@@ -159,14 +157,14 @@ func canary(live perigee.RevisionID, plan Plan, nodes map[perigee.NodeID]*perige
 	return ""
 }
 
-// setBefore finds the revision that serves where the live one does not: the last that did not fail.
-func (r *Rollout) setBefore(all *Rollouts, fn *perigee.Function, except perigee.NodeID) {
+// setFallback selects the latest earlier revision that did not fail, for nodes that do not run the live one.
+func (r *Rollout) setFallback(all *Rollouts, fn *perigee.Function, except perigee.NodeID) {
 	for _, rev := range fn.Kept {
 		older := Rollout{Live: rev.ID}
-		if older.count(all, fn, except); len(older.Failed) == 0 || len(older.Failed) < len(older.Passed) {
+		if older.tally(all, fn, except); len(older.Failed) == 0 || len(older.Failed) < len(older.Passed) {
 			r.Before = rev.ID
 			f := *fn
-			f.Placement = fn.Policy() // the rules of now hold for what served before, too
+			f.Placement = fn.Policy() // the current policy also applies to the fallback revision
 			f.Live, f.Kept = rev, slices.DeleteFunc(slices.Clone(fn.Kept), func(k *perigee.Revision) bool { return k == rev })
 			r.fallback = &f
 			return
@@ -174,8 +172,8 @@ func (r *Rollout) setBefore(all *Rollouts, fn *perigee.Function, except perigee.
 	}
 }
 
-// On returns the function as a node is to run it: fn itself, or with the revision before in the place
-// of the live one; nil = not at all. A nil Rollout runs fn everywhere.
+// On returns the version of the function that node p should run: fn itself, a copy with the fallback revision, or nil
+// if there is none. A nil Rollout always returns fn.
 func (r *Rollout) On(fn *perigee.Function, p *perigee.Peer) *perigee.Function {
 	if r == nil {
 		return fn
@@ -189,8 +187,8 @@ func (r *Rollout) On(fn *perigee.Function, p *perigee.Peer) *perigee.Function {
 	return r.fallback
 }
 
-// Function returns the function as it serves: with the revision before the live one, where that has
-// stopped and there is one.
+// Function returns the function with its fallback revision if the rollout has stopped and there is one. Otherwise it
+// returns fn.
 func (r *Rollout) Function(fn *perigee.Function) *perigee.Function {
 	if r != nil && r.Stage == StageStopped && r.fallback != nil {
 		return r.fallback
@@ -198,7 +196,7 @@ func (r *Rollout) Function(fn *perigee.Function) *perigee.Function {
 	return fn
 }
 
-// Text says how far it is, for people.
+// Text describes the rollout's progress for display.
 func (r *Rollout) Text() string {
 	if r == nil {
 		return "everywhere"

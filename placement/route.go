@@ -6,87 +6,84 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Demand is one request as Route sees it.
+// Demand describes a request to be routed.
 type Demand struct {
 	Function *perigee.Function
-	Entry    perigee.NodeID // the node that took the request; distances count from it
-	Caller   perigee.Region // where the client is, for the rules of callers; "" = in the region of Entry
+	Entry    perigee.NodeID // the node that received the request; latencies are measured from it
+	Caller   perigee.Region // the client's region, for caller rules; defaults to the region of Entry
 	Steer    Steer
-	Rollout  *Rollout                // which nodes run the live revision; nil = all
-	Tried    map[perigee.NodeID]bool // nodes that refused this request or did not answer; they are not offered again
+	Rollout  *Rollout                // which nodes run the live revision; nil means all
+	Tried    map[perigee.NodeID]bool // nodes to skip because they refused this request or did not respond
 }
 
-// Steer is what the client asked for. Whether clients may is decided by the caller, from the
-// manifest; the zero value asks for nothing.
+// Steer is a client's request to run in a particular location. The caller must check that the manifest permits
+// steering. The zero value means no preference.
 type Steer struct {
 	Mode  SteerMode
 	Place string // a region or a group of regions
 }
 
-// SteerMode says how strongly the client asked for a place.
+// SteerMode specifies whether the client's location is a preference or a requirement.
 type SteerMode string
 
-// The modes, as the word in a manifest's steer key spells them.
+// Steering modes, as written in the manifest's steer key.
 const (
 	SteerNone   SteerMode = ""
-	SteerPrefer SteerMode = "prefer" // there if possible, else elsewhere
-	SteerForce  SteerMode = "force"  // there or not at all
+	SteerPrefer SteerMode = "prefer" // use the location if possible
+	SteerForce  SteerMode = "force"  // use the location or fail
 )
 
-// Fact is what the entry node knows about one node besides the View. The zero Fact is a node never
-// talked to.
+// Fact holds the entry node's local measurements of one peer. The zero value is a peer that has never been contacted.
 type Fact struct {
 	RTT          time.Duration // smoothed round trip from the entry node
-	Measured     bool          // RTT is a measurement; if false, distance is estimated
-	InFlight     int           // requests this entry node has sent there that are not answered yet
-	Unreported   int           // requests sent there that Load does not count
-	Load         perigee.Load  // what it last reported on a response
-	LoadAt       time.Time     // when; a report older than LoadTTL gives way to the View's
-	Penalty      time.Duration // it counts as at least this far away: recent failures
-	Start        time.Duration // what a cold start of the function took lately, here or anywhere; 0 = not known
-	EjectedUntil time.Time     // until then it is offered only after the others that have the bundle
+	Measured     bool          // if false, RTT is ignored and estimated from distance
+	InFlight     int           // unanswered requests from this entry node
+	Unreported   int           // requests sent that Load does not include
+	Load         perigee.Load  // the latest load reported with a response
+	LoadAt       time.Time     // when Load arrived; after LoadTTL, the View's value is used
+	Penalty      time.Duration // lower bound on the node's score, caused by recent failures
+	Start        time.Duration // the function's recent cold start time on any node; 0 if unknown
+	EjectedUntil time.Time     // until this time, the node ranks behind all others that have the bundle
 }
 
-// LoadTTL is the age up to which a load report on a response is believed over the View.
+// LoadTTL is how long a load report from a response takes precedence over the View.
 const LoadTTL = time.Second
 
-// MaxCandidates is the number of candidates a Decision holds at most. A caller that has tried them
-// all gets more by calling Route again with Tried.
+// MaxCandidates is the maximum number of candidates in a Decision. To get more, call Route again with Demand.Tried set.
 const MaxCandidates = 16
 
 // Candidate is a node that may serve the request.
 type Candidate struct {
 	Node   perigee.NodeID
 	Region perigee.Region
-	Warm   bool   // the revision is loaded there; if not, it has a cold start
-	Reason Reason // why it serves, if it does; for the receipt
+	Warm   bool   // the revision is loaded, so there is no cold start
+	Reason Reason // reported in the receipt if this node serves the request
 	Score  Score
 }
 
-// Decision is what Route says. Exactly one of its fields is set.
+// Decision is the result of Route. Exactly one field is set.
 type Decision struct {
-	Candidates []Candidate // best first, none twice, all allowed; at most MaxCandidates
-	Refusal    *Refusal    // nobody may or can serve
+	Candidates []Candidate // distinct allowed nodes, best first; at most MaxCandidates
+	Refusal    *Refusal    // why no node can serve the request
 }
 
-// maxFetchers bounds the nodes without the bundle that one request is offered, over all its tries:
-// each would fetch and start it, which helps once and is a flood if every busy moment does it.
+// maxFetchers limits how many nodes without the bundle are tried for one request, across all attempts. Each would
+// download and start the function, which must not happen cluster-wide on every load spike.
 const maxFetchers = 2
 
-// Route chooses the nodes that may serve the request, best first, or says why there is none. fact
-// tells what the entry node knows of a node; nil means nothing. chance is a number drawn from
-// [0, 1); with equal arguments the decision is equal. docs/placement.md states the rules; in short:
+// Route returns the nodes that may serve a request, best first, or the reason there are none. fact, which may be nil,
+// supplies the entry node's measurements. chance is a random number in [0, 1); the result is otherwise deterministic.
+// docs/placement.md has the full rules. In summary:
 //
-//  1. Out are nodes that a hard rule excludes, that are revoked, draining, left or dead, that were
-//     tried, and, if the client forces a place, those elsewhere.
-//  2. Nodes without the bundle come after those with it: two at most, and only if some node within
-//     reach has it to give. Otherwise, nodes that failed lately (EjectedUntil) come last.
-//  3. The place the client prefers comes first, then the entries of the policy's prefer in order. A
-//     node whose slots are full loses this advantage.
-//  4. The one where the answer is expected soonest comes first (Score). Among those nearly as good one
-//     is drawn.
+//  1. Nodes are skipped if a hard rule excludes them, or if they are revoked, draining, departed, dead,
+//     already tried, or outside a location that the client forced.
+//  2. Nodes without the bundle come last. At most two are included, and only if a reachable node can
+//     supply the bundle. Within each group, recently failed nodes (EjectedUntil) come last.
+//  3. The client's preferred location comes first, followed by the policy's prefer entries in order.
+//     A node without a free slot loses this advantage.
+//  4. The lowest expected latency (Score) wins, with a random choice among nearly equal nodes.
 //
-// It looks at all nodes; Choices are prepared once and looked at many times.
+// Route scans all nodes. Use Choices to avoid repeating that for every request.
 func Route(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now time.Time, chance float64) Decision {
 	var terms [8]perigee.Term
 	r := newRequest(&d, v, terms[:0])
@@ -95,9 +92,9 @@ func Route(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now time.T
 		facts = fact
 	}
 	list, fetch := shortlist{limit: MaxCandidates}, shortlist{limit: maxFetchers}
-	var c counts
+	var c eligibilityCounts
 	for _, p := range v.Observed.Nodes {
-		standing := r.standing(p)
+		standing := r.classify(p)
 		fn := d.Rollout.On(d.Function, p)
 		if fn == nil {
 			fn = d.Function
@@ -109,8 +106,8 @@ func Route(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now time.T
 		}
 		f := facts(p.ID)
 		one := r.choice(p, warmth)
-		var o option
-		one.rate(&f, now, &o)
+		var o rankedNode
+		one.computeScore(&f, now, &o)
 		if warmth == perigee.Absent {
 			fetch.add(&o)
 		} else {
@@ -118,19 +115,19 @@ func Route(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now time.T
 		}
 	}
 	fetch.n = min(fetch.n, c.fetchers())
-	var room [MaxCandidates + maxFetchers]option
+	var room [MaxCandidates + maxFetchers]rankedNode
 	options := append(append(room[:0], list.options()...), fetch.options()...)
 	if len(options) == 0 {
 		return Decision{Refusal: r.refusal(facts)}
 	}
 	out := make([]Candidate, min(len(options), MaxCandidates))
-	r.decide(options, c.only(), chance, out)
+	r.decide(options, c.singleAllowed(), chance, out)
 	return Decision{Candidates: out}
 }
 
-// decide ranks options, at least one and already sorted, and writes them down.
-func (r *request) decide(options []option, only bool, chance float64, out []Candidate) {
-	draw(options, r.Entry, chance)
+// decide selects the first choice from a sorted, non-empty list and writes the candidates to out.
+func (r *request) decide(options []rankedNode, only bool, chance float64, out []Candidate) {
+	pickWeighted(options, r.Entry, chance)
 	for i := range out {
 		o := &options[i]
 		out[i] = Candidate{Node: o.peer.ID, Region: o.peer.Region, Warm: o.score.Start == 0, Reason: ReasonNext, Score: o.score}
@@ -140,14 +137,14 @@ func (r *request) decide(options []option, only bool, chance float64, out []Cand
 	}
 }
 
-// counts is how the nodes stand to a request.
-type counts struct {
+// eligibilityCounts tallies nodes by their eligibility for a request.
+type eligibilityCounts struct {
 	allowed, excluded int
 	fetchersTried     int
-	source            bool // somebody within reach has the bundle
+	source            bool // a reachable node has the bundle
 }
 
-func (c *counts) count(s standing, w perigee.Warmth) standing {
+func (c *eligibilityCounts) count(s eligibility, w perigee.Warmth) eligibility {
 	c.source = c.source || w >= perigee.Held && s >= leaving
 	switch s {
 	case ruledOut:
@@ -163,13 +160,13 @@ func (c *counts) count(s standing, w perigee.Warmth) standing {
 	return s
 }
 
-// fetchers returns how many nodes without the bundle may be offered.
-func (c *counts) fetchers() int {
+// fetchers returns how many nodes without the bundle may become candidates.
+func (c *eligibilityCounts) fetchers() int {
 	if !c.source {
 		return 0
 	}
 	return max(0, maxFetchers-c.fetchersTried)
 }
 
-// only reports that the hard rules left no other node.
-func (c *counts) only() bool { return c.allowed == 1 && c.excluded > 0 }
+// singleAllowed reports whether the hard rules exclude all nodes but one.
+func (c *eligibilityCounts) singleAllowed() bool { return c.allowed == 1 && c.excluded > 0 }

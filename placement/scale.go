@@ -7,66 +7,65 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// lingers is how long a node that is not responsible any more repeats what it decided, so that the one that is
-// can take over.
-const lingers = 30 * time.Second
+// handoverPeriod is how long a former coordinator keeps advertising its replicas, so that its successor can adopt them.
+const handoverPeriod = 30 * time.Second
 
-// Scaler decides the optional holders of the functions that one node is responsible for: those that make
-// callers wait less than they would without. It is greedy facility location: of all regions that have a node
-// to give, the one goes next where a holder saves most, until none saves enough. It keeps what it did when,
-// and is for one goroutine.
+// Scaler chooses the on-demand replicas of the functions that one node coordinates. It uses greedy facility location:
+// it keeps adding a replica in the region where that saves the most latency, until the gain is too small. It remembers
+// when it made each change and is not safe for concurrent use.
 //
-// One node decides for each function, since each hears of other demand: if all planned by themselves, each would hold
-// what the others don't expect. It says what it decided in its row; a record would cost a signature for each change.
+// Each function has a single coordinator, because nodes see slightly different traffic figures and would otherwise
+// disagree about the plan. The coordinator publishes its choices in its node status, which avoids signing a record for
+// every change.
 type Scaler struct {
 	self      perigee.NodeID
-	functions map[string]*scaled
-	ways      *ways
+	functions map[string]*scalingState
+	rtts      *rttCache
 
-	members  []perigee.NodeID // in service, when mine was made
-	desired  *perigee.Desired // what people asked for then
+	members  []perigee.NodeID // routable nodes when s.mine was computed
+	desired  *perigee.Desired // desired state when s.mine was computed
 	mine     map[string]bool
-	existing map[string]bool // functions that others claim, in service or not
+	existing map[string]bool // functions for which another node, dead or alive, advertises replicas
 }
 
-// scaled is one function.
-type scaled struct {
-	chosen []chosen
-	tokens float64 // moves that are allowed now
+// scalingState is the autoscaling state of one function.
+type scalingState struct {
+	chosen []onDemandReplica
+	tokens float64 // token bucket that limits moves
 	filled time.Time
-	lost   time.Time // since when another node is responsible; zero = this one is
+	lost   time.Time // when another node became coordinator; zero while this node is
 
-	rests bool     // nothing was to be done when it was decided last
-	by    *Planner // with this
-	calls *Calls   // and these
+	stable      bool     // the last round left nothing to do
+	lastPlanner *Planner // planner used in the last round
+	calls       *Calls   // traffic used in the last round
 }
 
-// chosen is one optional holder.
-type chosen struct {
+// onDemandReplica is a replica that was added in response to traffic.
+type onDemandReplica struct {
 	perigee.Optional
 	since time.Time
-	low   time.Time // since when it saves too little; zero = it does not
+	low   time.Time // when its gain fell below the threshold; zero while above
 }
 
 // NewScaler returns the Scaler of a node.
 func NewScaler(self perigee.NodeID) *Scaler {
-	return &Scaler{self: self, functions: map[string]*scaled{}}
+	return &Scaler{self: self, functions: map[string]*scalingState{}}
 }
 
-// Step decides anew and returns what the node's row is to say. fleet are the plans of the View. It is meant
-// to be called about once a second.
+// Step runs one scaling round and returns the on-demand replicas to advertise in the node's status. fleet must hold the
+// plans for v. Call it about once a second.
 func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][]perigee.Optional {
 	pl := fleet.planner
 	s.update(v, pl)
 	calls := CallsOf(v, func(name string) bool { return s.mine[name] })
-	at := &room{rulings: map[string]*ruling{}}
+	at := &scratch{policies: map[string]*compiledPolicy{}}
 	for name := range s.mine {
 		f := s.functions[name]
 		if f == nil && calls[name] == nil && !s.existing[name] {
 			continue
 		}
 		if f == nil {
-			f = &scaled{tokens: movesAtOnce, filled: now}
+			f = &scalingState{tokens: moveBurst, filled: now}
 			f.adopt(pl.optional[name], now)
 			s.functions[name] = f
 		}
@@ -75,11 +74,11 @@ func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][
 		if c == nil {
 			c = &Calls{}
 		}
-		d := decision{scaled: f, planner: pl, fn: v.Desired.Functions[name], view: v, ways: s.ways, at: at, now: now}
-		if !f.rests || f.by != pl || !f.calls.equal(c) {
-			f.by, f.calls = pl, c
+		d := scalingRound{scalingState: f, planner: pl, fn: v.Desired.Functions[name], view: v, rtts: s.rtts, at: at, now: now}
+		if !f.stable || f.lastPlanner != pl || !f.calls.equal(c) {
+			f.lastPlanner, f.calls = pl, c
 			d.decide()
-			f.rests = d.moves == 0 && d.may() && !slices.ContainsFunc(f.chosen, func(c chosen) bool { return !c.low.IsZero() || now.Sub(c.since) < dwell })
+			f.stable = d.moves == 0 && d.mayMove() && !slices.ContainsFunc(f.chosen, func(c onDemandReplica) bool { return !c.low.IsZero() || now.Sub(c.since) < minReplicaAge })
 		}
 	}
 	out := map[string][]perigee.Optional{}
@@ -95,7 +94,7 @@ func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][
 			}
 		case f.lost.IsZero():
 			f.lost = now
-		case now.Sub(f.lost) > lingers:
+		case now.Sub(f.lost) > handoverPeriod:
 			delete(s.functions, name)
 			continue
 		}
@@ -106,10 +105,10 @@ func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][
 	return out
 }
 
-// update notes for what this node is responsible now.
+// update recomputes which functions this node coordinates.
 func (s *Scaler) update(v *perigee.View, pl *Planner) {
-	if s.ways == nil || !s.ways.catalogue.Equal(pl.catalogue) {
-		s.ways = newWays(pl.catalogue)
+	if s.rtts == nil || !s.rtts.catalogue.Equal(pl.catalogue) {
+		s.rtts = newRTTCache(pl.catalogue)
 	}
 	var members []perigee.NodeID
 	s.existing = map[string]bool{}
@@ -129,20 +128,20 @@ func (s *Scaler) update(v *perigee.View, pl *Planner) {
 	}
 	s.desired, s.members, s.mine = v.Desired, members, map[string]bool{}
 	for name := range v.Desired.Functions {
-		if m := pl.responsible(hashName(name)); m != nil && m.ID == s.self {
+		if m := pl.coordinator(hashName(name)); m != nil && m.ID == s.self {
 			s.mine[name] = true
 		}
 	}
 }
 
-// adopt goes on from what another has decided.
-func (f *scaled) adopt(list []perigee.Optional, now time.Time) {
+// adopt takes over the replicas that the previous coordinator chose.
+func (f *scalingState) adopt(list []perigee.Optional, now time.Time) {
 	for _, o := range list {
-		f.chosen = append(f.chosen, chosen{Optional: o, since: now})
+		f.chosen = append(f.chosen, onDemandReplica{Optional: o, since: now})
 	}
 }
 
-func (f *scaled) list() []perigee.Optional {
+func (f *scalingState) list() []perigee.Optional {
 	out := make([]perigee.Optional, len(f.chosen))
 	for i := range f.chosen {
 		out[i] = f.chosen[i].Optional

@@ -145,7 +145,7 @@ func TestScalerFollowsTheCalls(t *testing.T) {
 		}
 	}
 	s.calls(nil)
-	s.seconds(int(dwell/time.Second) + 5)
+	s.seconds(int(minReplicaAge/time.Second) + 5)
 	if got := s.optional(); len(got) > 0 {
 		t.Errorf("nobody calls any more: %v", got)
 	}
@@ -155,13 +155,13 @@ func TestScalerFollowsTheCalls(t *testing.T) {
 	s.calls(map[string]float64{"tok": 2})
 	s.seconds(2)
 	s.calls(nil)
-	s.seconds(int(dwell/time.Second) - 10)
+	s.seconds(int(minReplicaAge/time.Second) - 10)
 	if !s.in("tok") {
-		t.Errorf("what came less than %v ago is gone", dwell)
+		t.Errorf("what came less than %v ago is gone", minReplicaAge)
 	}
 	s.seconds(15)
 	if s.in("tok") {
-		t.Errorf("what nobody calls is still there after %v", dwell)
+		t.Errorf("what nobody calls is still there after %v", minReplicaAge)
 	}
 }
 
@@ -231,7 +231,7 @@ func TestScalerBoundsMoves(t *testing.T) {
 	}
 	s.calls(rates)
 	s.second()
-	if got := len(s.optional()); got > movesAtOnce+BaseHolders { // with those that were holders without being chosen
+	if got := len(s.optional()); got > moveBurst+BaseHolders { // with those that were holders without being chosen
 		t.Errorf("%d at once", got)
 	}
 	s.seconds(60)
@@ -259,7 +259,7 @@ func TestScalerBoundsMoves(t *testing.T) {
 					n++
 				}
 			}
-			if n > 2*(movesPerMinute+movesAtOnce) { // a swap changes two
+			if n > 2*(movesPerMinute+moveBurst) { // a swap changes two
 				t.Fatalf("world %d: %d changes in the minute after %v", i, n, at.Sub(noon))
 			}
 		}
@@ -297,7 +297,7 @@ func TestScalerIsTakenOver(t *testing.T) {
 	s.seconds(3)
 	want := s.optional()
 	for range 8 {
-		boss := s.fleet.planner.responsible(hashName("hello"))
+		boss := s.fleet.planner.coordinator(hashName("hello"))
 		if slices.Contains(want, boss.ID) {
 			break
 		}
@@ -311,16 +311,16 @@ func TestScalerIsTakenOver(t *testing.T) {
 		if got := len(s.changes) - moves; got > 0 {
 			t.Fatalf("%s died: %d changes", boss.ID, got)
 		}
-		next := s.fleet.planner.responsible(hashName("hello"))
+		next := s.fleet.planner.coordinator(hashName("hello"))
 		if got := s.view.Observed.Nodes[next.ID].Optional["hello"]; len(got) != len(want) {
 			t.Fatalf("%s took over, and says %v", next.ID, got)
 		}
 		delete(s.scalers, boss.ID) // it starts again, with nothing in its row, and waits at first
 		s.set(boss.ID, func(p *perigee.Peer) { p.State, p.Optional = perigee.NodeAlive, nil })
 		s.fleet = s.fleet.Next(s.view)
-		s.seconds(int(lingers/time.Second) / 2)
+		s.seconds(int(handoverPeriod/time.Second) / 2)
 		s.scalers[boss.ID] = NewScaler(boss.ID)
-		s.seconds(int(lingers/time.Second) + 3)
+		s.seconds(int(handoverPeriod/time.Second) + 3)
 		if got := len(s.changes) - moves; got > 0 {
 			t.Fatalf("%s returned: %d changes", boss.ID, got)
 		}
@@ -328,7 +328,7 @@ func TestScalerIsTakenOver(t *testing.T) {
 			t.Fatalf("%s still says %v", next.ID, p.Optional)
 		}
 		s.set(boss.ID, func(p *perigee.Peer) { p.Draining = true }) // for the next round
-		s.seconds(int(lingers/time.Second) + 3)
+		s.seconds(int(handoverPeriod/time.Second) + 3)
 	}
 }
 
@@ -337,14 +337,14 @@ func TestScalerOverrulesTheDead(t *testing.T) {
 	s := newStage(t, perigee.Policy{}, everywhere...)
 	s.calls(map[string]float64{"syd": 1})
 	s.seconds(3)
-	boss := s.fleet.planner.responsible(hashName("hello"))
+	boss := s.fleet.planner.coordinator(hashName("hello"))
 	s.set(boss.ID, func(p *perigee.Peer) { p.State = perigee.NodeDead })
 	s.calls(nil)
 	s.seconds(3)
 	if !s.in("syd") {
 		t.Errorf("%s died: %v", boss.ID, s.optional())
 	}
-	s.seconds(int(dwell/time.Second) + 5)
+	s.seconds(int(minReplicaAge/time.Second) + 5)
 	if got := s.optional(); len(got) > 0 {
 		t.Errorf("%s died and nobody calls: %v", boss.ID, got)
 	}

@@ -10,51 +10,51 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// shape is what a policy makes of the nodes, the same for all functions that have it: who may hold them
-// and which places ask for holders. It does not change.
-type shape struct {
-	*ruling
-	open    []seat // with tier, and without what depends on the function; sorted by ID
-	demands []demand
+// policyNodes is a policy evaluated against the current nodes: the eligible nodes and the locations that require
+// replicas. It is immutable and shared by functions with equal policies.
+type policyNodes struct {
+	*compiledPolicy
+	open         []eligibleNode // sorted by ID; function-specific fields are unset
+	requirements []requirement
 }
 
-// ruling is a policy, read. It depends on the catalogue of regions and on no node.
-type ruling struct {
-	key    string // policyKey of
+// compiledPolicy is a parsed policy. It depends on the region catalogue but not on the nodes.
+type compiledPolicy struct {
+	key    string // policyKey(policy)
 	policy *perigee.Policy
 	rules  rules
 	prefer []perigee.Term
-	asks   []demand // without seats
+	asks   []requirement // requirements, not yet matched to nodes
 }
 
-// shapeOf returns the shape of a policy, that of another function if it has the same.
-func (pl *Planner) shapeOf(p *perigee.Policy, at *room) *shape {
+// nodesForPolicy evaluates a policy against the nodes, reusing the cached result for an equal policy.
+func (pl *Planner) nodesForPolicy(p *perigee.Policy, at *scratch) *policyNodes {
 	key := policyKey(p)
-	if s := at.shapes[key]; s != nil {
+	if s := at.evaluated[key]; s != nil {
 		return s
 	}
-	if at.shapes == nil {
-		at.shapes = map[string]*shape{}
+	if at.evaluated == nil {
+		at.evaluated = map[string]*policyNodes{}
 	}
-	if at.rulings == nil {
-		at.rulings = map[string]*ruling{}
+	if at.policies == nil {
+		at.policies = map[string]*compiledPolicy{}
 	}
-	r := at.rulings[key]
+	r := at.policies[key]
 	if r == nil {
-		r = &ruling{key: key, policy: p, rules: compile(p, pl.catalogue, nil)}
+		r = &compiledPolicy{key: key, policy: p, rules: compile(p, pl.catalogue, nil)}
 		r.prefer, _, _ = parseTerms(p.Prefer, nil)
-		r.asks = r.rules.demands()
-		at.rulings[key] = r
+		r.asks = r.rules.requirements()
+		at.policies[key] = r
 	}
-	s := pl.newShape(r)
-	at.shapes[key] = s
+	s := pl.newPolicyNodes(r)
+	at.evaluated[key] = s
 	return s
 }
 
-func (pl *Planner) newShape(r *ruling) *shape {
-	s := &shape{ruling: r, demands: slices.Clone(r.asks)}
+func (pl *Planner) newPolicyNodes(r *compiledPolicy) *policyNodes {
+	s := &policyNodes{compiledPolicy: r, requirements: slices.Clone(r.asks)}
 	regional := r.rules.regional() && !slices.ContainsFunc(r.prefer, func(t perigee.Term) bool { return t.Place == "" })
-	standing, tiers := make([]exclusion, len(pl.regions)), make([]int32, len(pl.regions)) // what the rules say that name neither nodes nor labels
+	standing, tiers := make([]exclusion, len(pl.regions)), make([]int32, len(pl.regions)) // per-region results, valid if no rule names a node or label
 	for i, region := range pl.regions {
 		n := perigee.NodeClaims{Region: region}
 		standing[i], tiers[i] = r.rules.excludes(n), r.tier(n)
@@ -69,25 +69,25 @@ func (pl *Planner) newShape(r *ruling) *shape {
 			out, tier = r.rules.excludes(m.NodeClaims), r.tier(m.NodeClaims)
 		}
 		if out == nothing {
-			s.open = append(s.open, seat{member: m, index: int32(len(s.open)), region: int32(m.region), zone: int32(m.zone), tier: tier})
+			s.open = append(s.open, eligibleNode{member: m, index: int32(len(s.open)), region: int32(m.region), zone: int32(m.zone), tier: tier})
 		}
 	}
-	for i := range s.demands {
-		dm := &s.demands[i]
-		dm.seats = make([]bool, len(s.open))
+	for i := range s.requirements {
+		dm := &s.requirements[i]
+		dm.matching = make([]bool, len(s.open))
 		for k := range s.open {
 			if r.rules.inAny(dm.terms, s.open[k].NodeClaims) {
-				dm.seats[k] = true
+				dm.matching[k] = true
 				dm.open++
 			}
 		}
 	}
-	narrowFirst(s.demands)
+	sortNarrowestFirst(s.requirements)
 	return s
 }
 
-// recount returns demands as they are where only these seats are open.
-func recount(list []demand, seats []seat) []demand {
+// recount returns a copy of the requirements, recounted and sorted for the given eligible nodes.
+func recount(list []requirement, seats []eligibleNode) []requirement {
 	out := slices.Clone(list)
 	for i := range out {
 		out[i].open = 0
@@ -97,28 +97,29 @@ func recount(list []demand, seats []seat) []demand {
 			}
 		}
 	}
-	narrowFirst(out)
+	sortNarrowestFirst(out)
 	return out
 }
 
-// narrowFirst sorts demands by how many seats are open for them; among equals pins stand before callers and
-// those before warm.
-func narrowFirst(list []demand) {
-	slices.SortFunc(list, func(a, b demand) int { return cmp.Or(cmp.Compare(a.open, b.open), cmp.Compare(a.ask, b.ask)) })
+// sortNarrowestFirst sorts requirements by their number of eligible nodes. Ties are ordered pin, callers, warm.
+func sortNarrowestFirst(list []requirement) {
+	slices.SortFunc(list, func(a, b requirement) int { return cmp.Or(cmp.Compare(a.open, b.open), cmp.Compare(a.ask, b.ask)) })
 }
 
-// counts returns how many seats there are for each ask, in the order of the manifest.
-func (s *shape) counts() []int32 {
-	out := make([]int32, len(s.demands))
-	for i := range s.demands {
-		out[s.demands[i].ask] = int32(s.demands[i].open)
+// counts returns the number of eligible nodes for each requirement, in manifest order.
+func (s *policyNodes) counts() []int32 {
+	out := make([]int32, len(s.requirements))
+	for i := range s.requirements {
+		out[s.requirements[i].ask] = int32(s.requirements[i].open)
 	}
 	return out
 }
 
-func (r *ruling) tier(n perigee.NodeClaims) int32 { return int32(tierOf(r.prefer, n, r.rules.regions)) }
+func (r *compiledPolicy) tier(n perigee.NodeClaims) int32 {
+	return int32(tierOf(r.prefer, n, r.rules.regions))
+}
 
-// tierOf returns the index of the first entry of prefer that the node is in, or their number.
+// tierOf returns the index of the first prefer entry that matches the node, or len(prefer) if none does.
 func tierOf(prefer []perigee.Term, n perigee.NodeClaims, regions *perigee.Regions) int {
 	for i, t := range prefer {
 		if t.Matches(n, regions) {
@@ -128,7 +129,7 @@ func tierOf(prefer []perigee.Term, n perigee.NodeClaims, regions *perigee.Region
 	return len(prefer)
 }
 
-// policyKey is equal for policies that say the same.
+// policyKey returns a cache key that is the same for equal policies.
 func policyKey(p *perigee.Policy) string {
 	var b strings.Builder
 	list := func(places []string) {
@@ -154,33 +155,32 @@ func policyKey(p *perigee.Policy) string {
 	return b.String()
 }
 
-// demand asks for holders in a place of the manifest: pin and callers for one, warm for n that are
-// kept warm.
-type demand struct {
-	rule   string // as the manifest spells it
-	text   string // the place
-	terms  []perigee.Term
-	reason Reason
-	n      int
-	ask    int16  // its number, in the order of the manifest
-	open   int    // seats in the place
-	seats  []bool // which they are, by seat.index
+// requirement is a number of replicas needed in a location: one for a pin entry or caller rule, and n for a warm entry.
+type requirement struct {
+	rule     string // the rule in manifest syntax
+	text     string // the location, for messages
+	terms    []perigee.Term
+	reason   Reason
+	n        int
+	ask      int16  // index in manifest order
+	open     int    // number of eligible nodes in the location
+	matching []bool // which nodes are in the location, by eligibleNode.index
 }
 
-// has reports whether a seat is in the place.
-func (dm *demand) has(s *seat) bool { return dm.seats[s.index] }
+// has reports whether a node is in the required location.
+func (dm *requirement) has(s *eligibleNode) bool { return dm.matching[s.index] }
 
-// hard reports that the demand is for a holder, warm or not.
-func (dm *demand) hard() bool { return dm.reason != ReasonKeptWarm }
+// hard reports whether the requirement comes from pin or callers rather than warm.
+func (dm *requirement) hard() bool { return dm.reason != ReasonKeptWarm }
 
-// demands lists what pin, callers and warm ask for. Narrow places come first, so that their holders
-// count for the wider ones they lie in; that way no holder more than needed is taken.
-func (r *rules) demands() (list []demand) {
-	add := func(dm demand, places ...string) {
+// requirements lists the replicas that pin, callers and warm require. They are later sorted narrowest first, so that a
+// replica also counts for the wider locations that contain it.
+func (r *rules) requirements() (list []requirement) {
+	add := func(dm requirement, places ...string) {
 		for _, place := range places {
 			t, err := perigee.ParseTerm(place)
 			if err != nil {
-				t = perigee.Term{Place: place} // no node is there
+				t = perigee.Term{Place: place} // matches no node
 			}
 			dm.terms = append(dm.terms, t)
 		}
@@ -188,14 +188,14 @@ func (r *rules) demands() (list []demand) {
 		list = append(list, dm)
 	}
 	for _, place := range r.policy.Pin {
-		add(demand{rule: r.text(byPin), reason: ReasonPinned, n: 1}, place)
+		add(requirement{rule: r.text(byPin), reason: ReasonPinned, n: 1}, place)
 	}
 	for i := range r.policy.Callers {
-		add(demand{rule: "callers = [" + spellCaller(&r.policy.Callers[i]) + "]", reason: ReasonForCallers, n: 1}, r.policy.Callers[i].Run...)
+		add(requirement{rule: "callers = [" + formatCallerRule(&r.policy.Callers[i]) + "]", reason: ReasonForCallers, n: 1}, r.policy.Callers[i].Run...)
 	}
 	for _, place := range slices.Sorted(maps.Keys(r.policy.Warm)) {
 		n := r.policy.Warm[place]
-		add(demand{rule: spellWarm(place, n), reason: ReasonKeptWarm, n: n}, place)
+		add(requirement{rule: formatWarm(place, n), reason: ReasonKeptWarm, n: n}, place)
 	}
 	return list
 }

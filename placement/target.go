@@ -7,16 +7,16 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// target is what the policy's near names, as far as nodes know where that is.
-type target struct {
-	host      string           // nodes measure the way to it themselves
-	regions   []perigee.Region // or: the holders of a function are here
+// nearTarget is the host or function named by a policy's near setting.
+type nearTarget struct {
+	host      string           // a host, to which each node measures its own latency
+	regions   []perigee.Region // for a function, the regions of its replicas
 	catalogue *perigee.Regions
-	rtt       []time.Duration // for plans: to the nearest of them, by number of region
+	rtt       []time.Duration // for planning: latency to the nearest of those regions, by member.region
 }
 
-// target returns what the function should be near to, besides its callers; nil = nothing that is known.
-func (pl *Planner) target(fn *perigee.Function) *target {
+// target resolves the function's near setting. It returns nil if that is unset, unknown or refers to the client.
+func (pl *Planner) target(fn *perigee.Function) *nearTarget {
 	near := fn.Policy().Near
 	if near == "" || near == perigee.NearClient {
 		return nil
@@ -26,7 +26,7 @@ func (pl *Planner) target(fn *perigee.Function) *target {
 		return nil
 	}
 	if t.Host != "" {
-		return &target{host: t.Host, catalogue: pl.catalogue}
+		return &nearTarget{host: t.Host, catalogue: pl.catalogue}
 	}
 	other := pl.functions[t.Function]
 	if other == nil || other.Name == fn.Name {
@@ -35,37 +35,38 @@ func (pl *Planner) target(fn *perigee.Function) *target {
 	return pl.targetOf(pl.regionsOf(other))
 }
 
-// regionsOf returns where a function's holders are planned, whatever that one would be near to: two
-// functions may name each other.
+// regionsOf returns the regions of a function's planned replicas. It ignores any function that fn itself should be
+// near, because two functions may refer to each other.
 func (pl *Planner) regionsOf(fn *perigee.Function) (regions []perigee.Region) {
 	alone := *pl
 	alone.functions = nil
-	for _, s := range alone.draft(fn, &room{}).holders {
+	for _, s := range alone.draft(fn, &scratch{}).replicas {
 		regions = append(regions, s.Region)
 	}
 	return regions
 }
 
-func (pl *Planner) targetOf(regions []perigee.Region) *target {
-	t := &target{regions: regions, catalogue: pl.catalogue}
+func (pl *Planner) targetOf(regions []perigee.Region) *nearTarget {
+	t := &nearTarget{regions: regions, catalogue: pl.catalogue}
 	for _, from := range pl.regions {
 		t.rtt = append(t.rtt, t.nearest(from))
 	}
 	return t
 }
 
-func (t *target) bucket(m *member) int {
+func (t *nearTarget) bucket(m *member) int {
 	if t == nil {
 		return 0
 	}
 	if t.host != "" {
-		return bucket(t.way(m.Peer))
+		return latencyBucket(t.rttFrom(m.Peer))
 	}
-	return bucket(t.rtt[m.region])
+	return latencyBucket(t.rtt[m.region])
 }
 
-// targetIn is target for requests: where the holders of a function are now, not where they should be.
-func targetIn(fn *perigee.Function, v *perigee.View) *target {
+// currentTarget resolves the near setting for routing. It uses a target function's actual replicas rather than its
+// plan.
+func currentTarget(fn *perigee.Function, v *perigee.View) *nearTarget {
 	near := fn.Policy().Near
 	if near == "" || near == perigee.NearClient {
 		return nil
@@ -74,7 +75,7 @@ func targetIn(fn *perigee.Function, v *perigee.View) *target {
 	if err != nil {
 		return nil
 	}
-	t := &target{host: named.Host, catalogue: v.Desired.Regions}
+	t := &nearTarget{host: named.Host, catalogue: v.Desired.Regions}
 	known := false
 	other := v.Desired.Functions[named.Function]
 	for _, p := range v.Observed.Nodes {
@@ -96,8 +97,8 @@ func targetIn(fn *perigee.Function, v *perigee.View) *target {
 	return t
 }
 
-// way returns the round trip from a node to the target. What nobody has measured is as far as can be.
-func (t *target) way(p *perigee.Peer) time.Duration {
+// rttFrom returns the round-trip time from a node to the target, or farthestRTT if it has not been measured.
+func (t *nearTarget) rttFrom(p *perigee.Peer) time.Duration {
 	switch {
 	case t == nil:
 		return 0
@@ -110,8 +111,8 @@ func (t *target) way(p *perigee.Peer) time.Duration {
 	return t.nearest(p.Region)
 }
 
-// nearest returns the round trip from a region to the nearest holder.
-func (t *target) nearest(from perigee.Region) time.Duration {
+// nearest returns the round-trip time from a region to the target's nearest replica.
+func (t *nearTarget) nearest(from perigee.Region) time.Duration {
 	d := farthestRTT
 	for _, to := range t.regions {
 		d = min(d, estimateRTT(t.catalogue, from, to))

@@ -9,29 +9,28 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Terminates reports whether a node may end the TLS of a host, and so hold its key and see what clients
-// send: the residency of every function that answers there allows it. If not, rule is the one that excludes
-// the node. For "*." and a domain it is about all hosts directly below. A host that no function answers at
-// excludes nobody.
+// Terminates reports whether a node may terminate TLS for a host, which gives it the private key and the plaintext. The
+// residency of every function on that host must allow the node; otherwise rule is the excluding rule. A wildcard host
+// covers all direct subdomains. A host without functions excludes no node.
 func Terminates(d *perigee.Desired, host string, n perigee.NodeClaims) (rule string, ok bool) {
 	if strings.HasPrefix(host, "*.") {
 		for _, fn := range d.FunctionsAt(host) {
-			if rule, ok := resident(d, fn, n); !ok {
+			if rule, ok := checkResidency(d, fn, n); !ok {
 				return rule, false
 			}
 		}
 		return "", true
 	}
 	for fn := range d.At(host) {
-		if rule, ok := resident(d, fn, n); !ok {
+		if rule, ok := checkResidency(d, fn, n); !ok {
 			return rule, false
 		}
 	}
 	return "", true
 }
 
-// resident is Allowed by residency alone.
-func resident(d *perigee.Desired, fn *perigee.Function, n perigee.NodeClaims) (rule string, ok bool) {
+// checkResidency is like Allowed, but checks only the residency rule.
+func checkResidency(d *perigee.Desired, fn *perigee.Function, n perigee.NodeClaims) (rule string, ok bool) {
 	list := fn.Policy().Residency
 	if len(list) == 0 {
 		return "", true
@@ -39,12 +38,12 @@ func resident(d *perigee.Desired, fn *perigee.Function, n perigee.NodeClaims) (r
 	return Allowed(&perigee.Policy{Residency: list}, n, d.Regions)
 }
 
-// Terminators returns the gateways in service that may end the TLS of a host, nearest first as seen from a
-// node; that node is not among them. rtt returns the measured way to a node, if there is one.
+// Terminators returns the other routable gateways that may terminate TLS for a host, nearest to from first. rtt returns
+// the measured round-trip time to a node, if there is one.
 func Terminators(v *perigee.View, from perigee.NodeClaims, host string, rtt func(perigee.NodeID) (time.Duration, bool)) []perigee.NodeID {
 	type gateway struct {
 		id  perigee.NodeID
-		way time.Duration
+		rtt time.Duration
 	}
 	var list []gateway
 	for id, p := range v.Observed.Nodes {
@@ -60,7 +59,7 @@ func Terminators(v *perigee.View, from perigee.NodeClaims, host string, rtt func
 		}
 		list = append(list, gateway{id, way})
 	}
-	slices.SortFunc(list, func(a, b gateway) int { return cmp.Or(cmp.Compare(a.way, b.way), cmp.Compare(a.id, b.id)) })
+	slices.SortFunc(list, func(a, b gateway) int { return cmp.Or(cmp.Compare(a.rtt, b.rtt), cmp.Compare(a.id, b.id)) })
 	ids := make([]perigee.NodeID, len(list))
 	for i, g := range list {
 		ids[i] = g.id

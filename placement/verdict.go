@@ -7,20 +7,20 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Verdict says about one node whether it is a holder, and why.
+// Verdict explains why a node is or is not a replica.
 type Verdict struct {
 	Node   perigee.NodeID    `json:"node"`
 	Region perigee.Region    `json:"region"`
 	Zone   string            `json:"zone,omitempty"`
 	State  perigee.NodeState `json:"state"`
-	Chosen bool              `json:"chosen"`         // it is a holder
-	Warm   bool              `json:"warm,omitempty"` // it is to keep the code loaded
+	Chosen bool              `json:"chosen"`         // the node is a replica
+	Warm   bool              `json:"warm,omitempty"` // the node keeps the code loaded
 	Reason Reason            `json:"reason"`
-	Rule   string            `json:"rule,omitempty"` // what in the manifest decided, spelled as there; "" = a default did
-	Gain   uint32            `json:"gain,omitempty"` // what its callers wait less in each second since it is a holder, all together, in milliseconds
+	Rule   string            `json:"rule,omitempty"` // the deciding rule in manifest syntax; empty for a default
+	Gain   uint32            `json:"gain,omitempty"` // total latency saved, in milliseconds per second of traffic
 }
 
-// Text explains the verdict in one line for people.
+// Text explains the verdict in one line.
 func (v Verdict) Text() string {
 	switch v.Reason {
 	case ReasonDown:
@@ -38,19 +38,19 @@ func (v Verdict) Text() string {
 	case ReasonNotNeeded:
 		return "allowed, but not needed: " + v.Reason.Text()
 	}
-	keeps := "holds it"
+	keeps := "replica"
 	if v.Warm {
-		keeps = "holds it warm"
+		keeps = "warm replica"
 	}
 	why := v.Reason.Text()
 	if v.Rule != "" {
 		why = v.Rule + ": " + why
 	}
 	if v.Gain > 0 {
-		why += fmt.Sprintf(", %s in each second", milliseconds(time.Duration(v.Gain)*time.Millisecond))
+		why += fmt.Sprintf(", saving a total of %s per second", milliseconds(time.Duration(v.Gain)*time.Millisecond))
 	}
 	if v.State == perigee.NodeSuspect {
-		why += "; it did not answer lately, which alone moves nothing"
+		why += "; the node is suspected to be down, but keeps its replicas until it is declared dead"
 	}
 	return keeps + ", " + why
 }

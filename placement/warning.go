@@ -7,9 +7,9 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Warnings returns what of a policy changes nothing, with what to do, one sentence each: entries of forbid that
-// other rules exclude already. They are no errors, since an entry may be meant for the day on which the other rule
-// is gone. The policy is one that Check accepts; entries that name nodes or labels can't be judged without the nodes.
+// Warnings returns a message with a remedy for each redundant forbid entry. These are not errors, because an entry may
+// be a safeguard in case another rule is removed. The policy must have passed Check. Node and label entries are not
+// examined.
 func Warnings(p *perigee.Policy, regions *perigee.Regions) []string {
 	c := checker{rules: compile(p, regions, nil), names: true}
 	c.policy = c.rules.policy
@@ -21,8 +21,8 @@ func Warnings(p *perigee.Policy, regions *perigee.Regions) []string {
 		if t.Place == "" {
 			continue
 		}
-		if !others.none() && !others.anyRegion(t, others.mayRun) {
-			out = append(out, fmt.Sprintf("forbid: %q forbids nothing, since nothing of it is left, given %s: remove the entry, or keep it for when that changes", t.Place, strings.Join(others.active(), " and ")))
+		if !others.empty() && !others.anyRegion(t, others.mayRun) {
+			out = append(out, fmt.Sprintf("forbid: %q forbids nothing, since it is already excluded by %s: remove the entry, or keep it for when that changes", t.Place, strings.Join(others.formatAll(), " and ")))
 			continue
 		}
 		for k, wider := range c.rules.forbid {

@@ -11,12 +11,12 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Change is a question: what would happen if this were so?
+// Change is a hypothetical change to the cluster, for WhatIf.
 type Change struct {
-	Lose []string          `json:"lose,omitempty"` // places whose nodes are gone: regions, groups, node:<id>, label:<key>=<value>
+	Lose []string          `json:"lose,omitempty"` // locations that fail: regions, groups, node:<id>, label:<key>=<value>
 	Add  []Added           `json:"add,omitempty"`  // nodes that join
-	Rate float64           `json:"rate,omitempty"` // times the requests there are now; 0 = as now
-	Spec *perigee.Function `json:"spec,omitempty"` // a function that is deployed, in the place of the live one of its name
+	Rate float64           `json:"rate,omitempty"` // traffic multiplier; 0 leaves traffic unchanged
+	Spec *perigee.Function `json:"spec,omitempty"` // a function to deploy, replacing any with the same name
 }
 
 // Added is a number of nodes that join in a region.
@@ -25,43 +25,43 @@ type Added struct {
 	Nodes  int            `json:"nodes"`
 }
 
-// Outcome is the answer.
+// Outcome is the result of WhatIf.
 type Outcome struct {
 	Lost      []perigee.NodeID  `json:"lost"`
 	Added     []perigee.NodeID  `json:"added"`
-	Functions []FunctionOutcome `json:"functions"` // those for which anything changes or is wrong, by name
-	Same      int               `json:"same"`      // how many others there are
+	Functions []FunctionOutcome `json:"functions"` // functions that move or have unmet requirements, sorted by name
+	Same      int               `json:"same"`      // number of unaffected functions
 	Copies    int               `json:"copies"`    // bundles to be copied
 	Bytes     perigee.Bytes     `json:"bytes"`
-	Overload  []string          `json:"overload"` // nodes that would have more to do than they can
+	Overload  []string          `json:"overload"` // nodes whose load would exceed their capacity
 }
 
-// FunctionOutcome is what happens to one function.
+// FunctionOutcome is the effect of a Change on one function.
 type FunctionOutcome struct {
 	Function    string                    `json:"function"`
-	Before      []perigee.NodeID          `json:"before"` // holders; nil = it does not exist yet
+	Before      []perigee.NodeID          `json:"before"` // current replicas; nil for a new function
 	After       []perigee.NodeID          `json:"after"`
-	Copy        perigee.Bytes             `json:"copy"`            // to nodes that have no copy now
-	Calls       *Calls                    `json:"calls,omitempty"` // as they would be; nil = nobody calls it
-	Gains       map[perigee.NodeID]uint32 `json:"gains,omitempty"` // what callers would wait less in each second by a holder for demand, in milliseconds
+	Copy        perigee.Bytes             `json:"copy"`            // bundle bytes to transfer to new replicas
+	Calls       *Calls                    `json:"calls,omitempty"` // projected traffic, or nil
+	Gains       map[perigee.NodeID]uint32 `json:"gains,omitempty"` // latency saved by each on-demand replica, in ms per second of traffic
 	Unsatisfied []string                  `json:"unsatisfied,omitempty"`
 	Relaxed     []string                  `json:"relaxed,omitempty"`
-	Ways        []Way                     `json:"ways"` // by the region of the client
+	Ways        []Way                     `json:"ways"` // latency by client region
 }
 
-// Way is how a function's requests from one region fare. Times are the client's, as far as the map
-// tells: to the nearest gateway and on from there.
+// Way compares the latency for clients in one region before and after a Change. It is estimated from distance and
+// includes the hop to the nearest gateway.
 type Way struct {
 	From    perigee.Region `json:"from"`
-	Now     time.Duration  `json:"now"` // 0 = nobody serves it
+	Now     time.Duration  `json:"now"` // 0 if no node can serve the request
 	RunsNow perigee.Region `json:"runs_now,omitempty"`
 	Then    time.Duration  `json:"then"`
 	Runs    perigee.Region `json:"runs,omitempty"`
-	Refused string         `json:"refused,omitempty"` // why nobody would
+	Refused string         `json:"refused,omitempty"` // why the request would be refused after the change
 }
 
-// WhatIf plans and routes as production does, on the View as it is and as it would be once all holders
-// are warm.
+// WhatIf simulates a change using the production planner and router. It compares the current and the changed View,
+// assuming that all replicas in both are ready.
 func WhatIf(v *perigee.View, c Change) (Outcome, error) {
 	out := Outcome{Lost: []perigee.NodeID{}, Added: []perigee.NodeID{}, Functions: []FunctionOutcome{}, Overload: []string{}}
 	then, err := c.apply(v, &out)
@@ -69,10 +69,10 @@ func WhatIf(v *perigee.View, c Change) (Outcome, error) {
 		return out, err
 	}
 	end := NewPlanner(then)
-	end.foreseeAll(then)
+	end.convergeAll(then)
 	plansNow, plansThen := plansOf(v, NewPlanner(v)), plansOf(then, end)
-	settledNow, settledThen := settle(v, plansNow), settle(then, plansThen)
-	regions, calls := populated(v, then), CallsOf(then, nil)
+	settledNow, settledThen := applyPlans(v, plansNow), applyPlans(then, plansThen)
+	regions, calls := regionsWithNodes(v, then), CallsOf(then, nil)
 	for _, name := range slices.Sorted(maps.Keys(then.Desired.Functions)) {
 		fn := then.Desired.Functions[name]
 		f := FunctionOutcome{Function: name, Calls: calls[name], Gains: gains(end.optional[name], plansThen[name]), After: plansThen[name].Holders, Unsatisfied: plansThen[name].Unsatisfied, Relaxed: plansThen[name].Relaxed}
@@ -94,18 +94,18 @@ func WhatIf(v *perigee.View, c Change) (Outcome, error) {
 		for _, region := range regions {
 			way := Way{From: region}
 			if old != nil {
-				way.Now, way.RunsNow, _ = expect(old, settledNow, region)
+				way.Now, way.RunsNow, _ = simulateRequest(old, settledNow, region)
 			}
-			way.Then, way.Runs, way.Refused = expect(fn, settledThen, region)
+			way.Then, way.Runs, way.Refused = simulateRequest(fn, settledThen, region)
 			f.Ways = append(f.Ways, way)
 		}
 		out.Functions = append(out.Functions, f)
 	}
-	out.Overload = overload(then, plansThen)
+	out.Overload = overloadedNodes(then, plansThen)
 	return out, nil
 }
 
-// gains returns what each holder that demand asks for saves.
+// gains returns the latency saved by each on-demand replica in the plan.
 func gains(list []perigee.Optional, p Plan) map[perigee.NodeID]uint32 {
 	out := map[perigee.NodeID]uint32{}
 	for _, o := range list {
@@ -116,7 +116,7 @@ func gains(list []perigee.Optional, p Plan) map[perigee.NodeID]uint32 {
 	return out
 }
 
-// apply returns the View as it would be.
+// apply returns a copy of the View with the change applied.
 func (c *Change) apply(v *perigee.View, out *Outcome) (*perigee.View, error) {
 	nodes := maps.Clone(v.Observed.Nodes)
 	for _, s := range c.Lose {
@@ -166,7 +166,7 @@ func (c *Change) apply(v *perigee.View, out *Outcome) (*perigee.View, error) {
 	return &perigee.View{Desired: &desired, Observed: &perigee.Observed{Self: v.Observed.Self, Nodes: nodes, At: v.Observed.At}}, nil
 }
 
-// reroute has the clients of nodes that are gone reach the nearest others, and calls be as many as asked.
+// reroute moves the traffic of lost nodes to the nearest remaining gateways and applies the traffic multiplier.
 func (c *Change) reroute(nodes map[perigee.NodeID]*perigee.Peer, desired *perigee.Desired, lost []perigee.NodeID) {
 	v := &perigee.View{Desired: desired, Observed: &perigee.Observed{Nodes: nodes}}
 	give := func(id perigee.NodeID, from map[string]perigee.Traffic, rate float64) {
@@ -198,16 +198,15 @@ func (c *Change) reroute(nodes map[perigee.NodeID]*perigee.Peer, desired *perige
 
 func plansOf(v *perigee.View, pl *Planner) map[string]Plan {
 	plans := make(map[string]Plan, len(v.Desired.Functions))
-	at := &room{}
+	at := &scratch{}
 	for name, fn := range v.Desired.Functions {
 		plans[name] = pl.draft(fn, at).plan()
 	}
 	return plans
 }
 
-// settle returns the View as it would be with all plans carried out: holders are as warm as they should
-// be, and idle.
-func settle(v *perigee.View, plans map[string]Plan) *perigee.View {
+// applyPlans returns a View in which all plans have been carried out and all nodes are idle.
+func applyPlans(v *perigee.View, plans map[string]Plan) *perigee.View {
 	nodes := make(map[perigee.NodeID]*perigee.Peer, len(v.Observed.Nodes))
 	for id, p := range v.Observed.Nodes {
 		q := *p
@@ -227,8 +226,9 @@ func settle(v *perigee.View, plans map[string]Plan) *perigee.View {
 	return &perigee.View{Desired: v.Desired, Observed: &perigee.Observed{Self: v.Observed.Self, Nodes: nodes, At: v.Observed.At}}
 }
 
-// populated lists the regions that have nodes in either View: clients are taken to be there.
-func populated(views ...*perigee.View) (out []perigee.Region) {
+// regionsWithNodes lists the regions that have nodes in any of the Views. WhatIf assumes that clients are in those
+// regions.
+func regionsWithNodes(views ...*perigee.View) (out []perigee.Region) {
 	for _, v := range views {
 		for _, p := range v.Observed.Nodes {
 			if !slices.Contains(out, p.Region) && !v.Desired.Revoked[p.ID] && p.State != perigee.NodeLeft {
@@ -240,8 +240,8 @@ func populated(views ...*perigee.View) (out []perigee.Region) {
 	return out
 }
 
-// Gateway returns the node that a client in a region reaches: the nearest in service. Of those that are
-// as near, the first by name; "" = none.
+// Gateway returns the routable node nearest to clients in a region, and its latency. Ties are broken by name. id is
+// empty if no node is routable.
 func Gateway(v *perigee.View, region perigee.Region) (id perigee.NodeID, away time.Duration) {
 	for _, p := range v.Observed.Nodes {
 		if !p.Routable() || v.Desired.Revoked[p.ID] {
@@ -255,13 +255,13 @@ func Gateway(v *perigee.View, region perigee.Region) (id perigee.NodeID, away ti
 	return id, away
 }
 
-// Away estimates the way between clients in a region and a node.
+// Away estimates the round-trip time between clients in a region and a node.
 func Away(v *perigee.View, region perigee.Region, node *perigee.Peer) time.Duration {
 	return estimateRTT(v.Desired.Regions, region, node.Region)
 }
 
-// expect returns how long a request from a region takes, and where it runs; or why nobody serves it.
-func expect(fn *perigee.Function, v *perigee.View, from perigee.Region) (time.Duration, perigee.Region, string) {
+// simulateRequest returns the latency and serving region of a request from a region, or why it would be refused.
+func simulateRequest(fn *perigee.Function, v *perigee.View, from perigee.Region) (time.Duration, perigee.Region, string) {
 	entry, away := Gateway(v, from)
 	if entry == "" {
 		return 0, "", "no node is in service"
@@ -274,9 +274,9 @@ func expect(fn *perigee.Function, v *perigee.View, from perigee.Region) (time.Du
 	return away + best.Score.Total, best.Region, ""
 }
 
-// overload lists nodes whose functions, shared out evenly among their holders, would need more slots than
-// the node has.
-func overload(v *perigee.View, plans map[string]Plan) []string {
+// overloadedNodes lists the nodes that would run out of slots if each function's load were spread evenly over its
+// replicas.
+func overloadedNodes(v *perigee.View, plans map[string]Plan) []string {
 	busy := map[string]float64{}
 	for _, p := range v.Observed.Nodes {
 		for name, t := range p.Traffic {
