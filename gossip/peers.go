@@ -178,7 +178,7 @@ type savedPeers struct {
 	Gone    map[perigee.NodeID]savedDownPeer  `json:"gone,omitempty"`
 }
 
-// savedGone is a node that died or left.
+// savedDownPeer is a node that died or left.
 type savedDownPeer struct {
 	Seen time.Time `json:"seen"`
 	Left bool      `json:"left,omitempty"`

@@ -147,7 +147,7 @@ func TestDeadlyRecord(t *testing.T) {
 			}
 			continue
 		}
-		if g.View().Desired.Functions["good"] == nil || len(g.Asides()) == 0 || !strings.Contains(g.Asides()[0].Why, "died") {
+		if g.View().Desired.Functions["good"] == nil || len(g.Asides()) == 0 || !strings.Contains(g.Asides()[0].Why, "crashed") {
 			t.Errorf("start %d: functions %v, set aside %v", life, g.View().Desired.Functions, g.Asides())
 		}
 		return
