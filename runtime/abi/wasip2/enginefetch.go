@@ -97,10 +97,10 @@ func fetchAnswered(c *Call, call *hostcall.Call) (any, error) {
 
 // responseHead is the result of http.response.
 type responseHead struct {
-	Status     int      `json:"status"`
-	StatusText string   `json:"statusText"`
-	Headers    []string `json:"headers"`
-	Length     int64    `json:"length"` // of the body as the program reads it; -1 = unknown
+	Status     int         `json:"status"`
+	StatusText string      `json:"statusText"`
+	Headers    [][2]string `json:"headers"`
+	Length     int64       `json:"length"` // of the body as the program reads it; -1 = unknown
 }
 
 // fetchResponse implements http.response(handle). A compressed body is decoded.

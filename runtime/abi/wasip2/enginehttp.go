@@ -2,7 +2,6 @@ package wasip2
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -44,16 +43,29 @@ func requestLength(c *Call, _ *hostcall.Call) (any, error) {
 	return nil, nil
 }
 
-// headerList returns alternating names and values. As in the Fetch standard, each byte of a value is one character.
-func headerList(h http.Header) []string {
-	list := make([]string, 0, 2*len(h))
+// headerList returns each lowercase name with its combined value, as HeaderList in js/web/headers.ts stores them. As
+// in the Fetch standard, each byte of a value is one character.
+func headerList(h http.Header) [][2]string {
+	list := make([][2]string, 0, len(h))
 	for name, values := range h {
-		for _, value := range values {
-			characters := make([]rune, len(value))
-			for i := range characters {
-				characters[i] = rune(value[i])
+		name, separator := strings.ToLower(name), ", "
+		switch name {
+		case "set-cookie":
+			separator = "\n"
+		case "cookie":
+			separator = "; "
+		}
+		var characters []rune
+		for i, value := range values {
+			if i > 0 {
+				characters = append(characters, []rune(separator)...)
 			}
-			list = append(list, strings.ToLower(name), string(characters))
+			for _, b := range []byte(strings.ReplaceAll(value, "\n", " ")) {
+				characters = append(characters, rune(b))
+			}
+		}
+		if len(values) > 0 {
+			list = append(list, [2]string{name, string(characters)})
 		}
 	}
 	return list
@@ -143,7 +155,7 @@ func writeBody(c *Call, call *hostcall.Call) (any, error) {
 		return c.fetchOf(call).write(c, call.Bytes(1))
 	}
 	if c.reply.complete() {
-		return false, nil
+		return c.Phase == abi.Starting, nil
 	}
 	c.writeResponse(call.Bytes(1))
 	return !c.Answer.Left(), nil
@@ -187,6 +199,38 @@ func (c *Call) requestBody() *source {
 	return c.engine.request
 }
 
+// smallBodyWait is how long http.text blocks the program. A small body usually arrives together with its headers.
+const smallBodyWait = time.Millisecond
+
+// requestText implements http.text(), a shortcut for small bodies. It returns the whole request body if one read yields
+// it. Otherwise it consumes nothing and returns null.
+func requestText(c *Call, _ *hostcall.Call) (any, error) {
+	s, length := c.requestBody(), c.Request.ContentLength
+	if length <= 0 || length > chunk {
+		return nil, nil
+	}
+	s.size = int(length)
+	if !c.arrives(s, time.Now().Add(smallBodyWait)) || len(s.buf) != int(length) {
+		return nil, nil
+	}
+	b, err := s.read(c, chunk)
+	return strings.TrimPrefix(string(b), "\ufeff"), err
+}
+
+// arrives waits until a source can be read. Unlike Call.wait it does not flush the response, after which an HTTP/1
+// server may discard the request body.
+func (c *Call) arrives(s *source, deadline time.Time) bool {
+	if e := s.ready(); !e.happened() {
+		c.Await(func() {
+			select {
+			case <-e.done:
+			case <-time.After(time.Until(deadline)):
+			}
+		})
+	}
+	return s.ready().happened()
+}
+
 // bodyReadable implements the event http.readable(handle).
 func bodyReadable(c *Call, call *hostcall.Call) (any, error) {
 	return hostEventOf(c.incoming(call).ready), nil
@@ -222,75 +266,4 @@ func readBody(c *Call, call *hostcall.Call) (any, error) {
 	c.Pay(len(b))
 	c.writeResponse(b)
 	return false, nil
-}
-
-// outliveClient implements http.linger(answered): the program has background work, which continues if the client
-// disconnects. If the response is complete, the client's connection is released now.
-func outliveClient(c *Call, call *hostcall.Call) (any, error) {
-	answered := call.Bool(0) && c.set && c.reply.complete()
-	if !c.config.Lingers {
-		return nil, nil
-	}
-	c.Linger(false)
-	if answered {
-		c.retainRequestBody()
-		c.Linger(true)
-	}
-	return nil, nil
-}
-
-// Background work often reads the request body, which is gone once the client's connection is released. These limit
-// how much of it is kept, and for how long that may delay the response.
-const (
-	retainBytes = 1 << 20
-	retainTime  = time.Second
-)
-
-var errBodyReleased = errors.New("the request body is no longer available: read it before returning the response")
-
-// retainRequestBody replaces the unread part of the request body with a copy in memory.
-func (c *Call) retainRequestBody() {
-	s := c.requestBody()
-	if s.pending == nil && s.err != nil {
-		return
-	}
-	deadline := time.After(retainTime)
-	// Call.wait would flush the response, after which an HTTP/1 server may discard the request body.
-	arrived := func() bool {
-		if e := s.ready(); !e.happened() {
-			c.Await(func() {
-				select {
-				case <-e.done:
-				case <-deadline:
-					deadline = nil
-				}
-			})
-		}
-		return deadline != nil && s.ready().happened()
-	}
-	kept := &source{count: s.count, err: errBodyReleased}
-	for len(kept.buf) <= retainBytes && arrived() {
-		b, err := s.read(c, chunk)
-		if err != nil {
-			kept.err = err
-			break
-		}
-		kept.buf = c.Keep(kept.buf, b)
-	}
-	c.engine.request = kept
-}
-
-// StopReading waits for a pending read of the request body, which the caller has interrupted, and prevents new ones.
-func (c *Call) StopReading() {
-	for _, s := range c.bodies {
-		if !s.client {
-			continue
-		}
-		if s.pending != nil {
-			<-s.pending
-		}
-		if s.err != io.EOF {
-			s.err = errBodyReleased
-		}
-	}
 }

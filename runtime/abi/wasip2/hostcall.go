@@ -21,6 +21,7 @@ var services = []hostcall.Ops{withRequest(requestOps), hostcall.Standard, intl.O
 // requestOps are the operations that act on the HTTP exchange or on the bundle.
 var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 	"http.headers":     requestHeaders,
+	"http.text":        requestText,
 	"http.length":      requestLength,
 	"http.respond":     respond,
 	"http.respondText": respondText,

@@ -1,6 +1,7 @@
 // The transport of a component made by `perigee build`. It uses wasi:http through the engine, which cannot report a
 // failed response body or cancel a request. Request bodies are buffered.
-import type { HeaderList } from '../web/headers.ts';
+import { state } from '../web/define.ts';
+import { Headers, type HeaderList } from '../web/headers.ts';
 import { isSource, readAll, streamSource, toStream, type Source } from '../web/source.ts';
 import { engineFetch, EngineResponse, EngineStream, instance } from './engine.ts';
 import type { Incoming, Outgoing, Transport } from './transport.ts';
@@ -10,7 +11,7 @@ const EngineDecompression = DecompressionStream;
 export const engineTransport: Transport = {
   requestHeaders() {
     const { headers, url } = instance.event!.request;
-    return [...headers, headers.has('host') ? [] : ['host', new URL(url).host]].flat();
+    return new Headers(headers)[state].values.set('host', new URL(url).host);
   },
 
   requestBody: () => streamSource(instance.event!.request.body!),
@@ -33,15 +34,16 @@ function entries(headers: HeaderList): [string, string][] {
 async function send({ method, url, headers, payload, signal, raw }: Outgoing): Promise<Incoming> {
   if (!raw && headers.values.get('accept-encoding')?.includes('gzip')) headers.values.set('accept-encoding', 'gzip');
   const response = await engineFetch(url, { method, headers: entries(headers), body: payload === null ? null : await readAll(payload) });
-  let fields = [...response.headers];
+  const fields = new Headers(response.headers)[state].values;
   let source = response.body && streamSource(response.body);
   if (source && !raw && response.headers.get('content-encoding') === 'gzip' && response.status !== 206) {
     const compressed = source;
     source = streamSource(toStream(() => compressed, EngineStream).pipeThrough(new EngineDecompression('gzip')));
-    fields = fields.filter(([name]) => name !== 'content-encoding' && name !== 'content-length');
+    fields.delete('content-encoding');
+    fields.delete('content-length');
   }
   const body: Source | null = source && { ...source, read: () => unlessAborted(source.read(), signal) };
-  return { status: response.status, statusText: response.statusText, headers: fields.flat(), body };
+  return { status: response.status, statusText: response.statusText, headers: fields, body };
 }
 
 function unlessAborted<T>(promise: Promise<T>, signal: AbortSignal | undefined): Promise<T> {

@@ -1,7 +1,7 @@
 // The transport on Perigee. The host's side is runtime/abi/wasip2/enginehttp.go.
 import { host, prepare, whenReady } from '../host.ts';
 import { textType } from '../web/content.ts';
-import { HeaderList, receivedLengths } from '../web/headers.ts';
+import { HeaderList, receivedLengths, type Entry } from '../web/headers.ts';
 import { ignore, toSource, type Bytes, type Source } from '../web/source.ts';
 import { responseSent } from './background.ts';
 import { logException } from './console.ts';
@@ -15,6 +15,8 @@ const client = 0;
 /** The engine must be given a response too. The host ignores it. */
 const placeholder = new EngineResponse(null);
 
+const requestHeaders = prepare<Entry[]>('http.headers');
+const requestText = prepare<string | null>('http.text');
 const respondText = prepare('http.respondText');
 const textHeaders = `content-type:${textType}\n`;
 
@@ -33,11 +35,12 @@ const requestBody: Source = {
       throw networkError('reading the request body', cause);
     }
   },
+  text: () => requestText(''),
   cancel: ignore,
 };
 
 export const hostTransport: Transport = {
-  requestHeaders: () => host('http.headers'),
+  requestHeaders: () => requestHeaders(''),
   requestBody: () => requestBody,
 
   respond(status, headers, payload) {
@@ -53,7 +56,7 @@ export const hostTransport: Transport = {
 };
 
 async function respondInChunks(status: number, given: HeaderList | undefined, source: Source): Promise<Response> {
-  const headers = new HeaderList(given);
+  const headers = new HeaderList(given?.values);
   if (!given) headers.values.set('content-type', textType);
   // A proxy that transforms a body usually copies the headers of the original, whose length no longer applies.
   if (receivedLengths.has(headers.values.get('content-length'))) headers.values.delete('content-length');

@@ -1,9 +1,10 @@
 // Startup: everything that runs before the snapshot from which each request begins.
 import { hasHost, host } from '../host.ts';
 import { discardTimersSince, lastTimerId, settleTimers, suspendTimers } from '../web/timers.ts';
-import { context, dispatch, type Handler } from './dispatch.ts';
 import { instance } from './engine.ts';
+import { context, type Handler } from './dispatch.ts';
 import { env } from './env.ts';
+import { rehearse } from './rehearsal.ts';
 
 /** Tells the host that a phase has ended, and returns whether the warm-up request may run (wasip2/enginestart.go). */
 const endPhase = (name: string): boolean => !hasHost || host<boolean>('start.phase', name);
@@ -30,16 +31,3 @@ export async function finishStartup(handler: Handler, warm: string): Promise<voi
   if (hasHost) await rehearse();
   suspendTimers();
 }
-
-/** Runs the runtime's own request path. Otherwise each request would compile its regular expressions and fill its caches. */
-async function rehearse(): Promise<void> {
-  const handlers: Handler[] = [
-    (request) => new WebResponse(request.method + request.url),
-    async (request) => WebResponse.json(request.headers.get('host'), { status: 200, headers: { vary: 'accept' } }),
-  ];
-  for (let round = 0; round < 12; round++) {
-    for (const handler of handlers) await dispatch(handler, 'http://localhost/', 'GET');
-  }
-}
-
-const WebResponse = Response; // the program may replace the global

@@ -1,6 +1,6 @@
 // A transport moves HTTP messages between the program and the outside.
 import { hasHost } from '../host.ts';
-import type { HeaderList } from '../web/headers.ts';
+import type { Entry, HeaderList } from '../web/headers.ts';
 import type { Payload, Source } from '../web/source.ts';
 import { engineTransport } from './engine-transport.ts';
 import { hostTransport } from './host-transport.ts';
@@ -18,14 +18,14 @@ export interface Outgoing {
 export interface Incoming {
   status: number;
   statusText: string;
-  /** Alternating lowercase names and values. */
-  headers: string[];
+  /** The values of a HeaderList. */
+  headers: Iterable<Entry>;
   body: Source | null;
 }
 
 export interface Transport {
-  /** Returns the headers of the client's request as alternating lowercase names and values. */
-  requestHeaders(): string[];
+  /** Returns the headers of the client's request as the values of a HeaderList. */
+  requestHeaders(): Iterable<Entry>;
   requestBody(): Source;
   /** Sends the response, and returns the value for the engine's respondWith. Undefined headers stand for plain text. */
   respond(status: number, headers: HeaderList | undefined, payload: Payload): Response | Promise<Response>;

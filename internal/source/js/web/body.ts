@@ -3,7 +3,7 @@ import type { Content } from './content.ts';
 import { state } from './define.ts';
 import type { Headers } from './headers.ts';
 import { parseForm } from './multipart.ts';
-import { decoder, readAll, type Bytes } from './source.ts';
+import { decoder, isSource, readAll, type Bytes } from './source.ts';
 
 export abstract class Body {
   declare [state]: { content: Content | null };
@@ -26,11 +26,11 @@ export abstract class Body {
   }
 
   text(): Promise<string> {
-    return consume(this, (bytes) => decoder.decode(bytes));
+    return consumeText(this, String);
   }
 
   json(): Promise<unknown> {
-    return consume(this, (bytes) => JSON.parse(decoder.decode(bytes)));
+    return consumeText(this, JSON.parse);
   }
 
   blob(): Promise<Blob> {
@@ -44,6 +44,12 @@ export abstract class Body {
 
 async function consume<T>(message: Body, convert: (bytes: Bytes) => T): Promise<T> {
   return convert(await readAll(message[state].content?.take() ?? ''));
+}
+
+async function consumeText<T>(message: Body, convert: (text: string) => T): Promise<T> {
+  const payload = message[state].content?.take() ?? '';
+  if (typeof payload === 'string') return convert((payload[0] === '\ufeff' ? payload.slice(1) : payload).toWellFormed());
+  return convert((isSource(payload) ? payload.text?.() : null) ?? decoder.decode(await readAll(payload)));
 }
 
 /** Returns a copy of a message's content. The message keeps the other copy. */

@@ -1,6 +1,7 @@
 // The body of a request or a response (https://fetch.spec.whatwg.org/#concept-body).
 import { isBytes, viewOf } from '../host.ts';
 import { asyncContext, runInFrame, type Frame } from '../runtime/async-context.ts';
+import { EngineStream } from '../runtime/engine.ts';
 import { encodeMultipart } from './multipart.ts';
 import { isSource, iterableSource, streamSource, tee, toSource, toStream, type Payload } from './source.ts';
 
@@ -14,6 +15,8 @@ export class Content {
   /** Undefined if the program supplied a stream. */
   declare private payload: Payload | undefined;
   declare private exposed: ReadableStream | undefined;
+  /** The value of `body`. */
+  declare private facade: ReadableStream | undefined;
   declare private taken: boolean;
   /** The async context in which a supplied stream is read. */
   declare private frame: Frame;
@@ -30,13 +33,20 @@ export class Content {
     return this.taken || (this.exposed as { _disturbed?: boolean } | undefined)?._disturbed === true;
   }
 
+  /** Middleware reads `body` only to pass it to a new Response, so the stream is created when it is first used. */
   get stream(): ReadableStream {
+    if (this.facade) return this.facade;
+    this.facade = this.exposed ?? (ReadableStream === EngineStream ? this.open() : lazyStream(this));
+    owners.set(this.facade, this);
+    return this.facade;
+  }
+
+  open(): ReadableStream {
     if (!this.exposed) {
       this.exposed = toStream(() => {
         this.taken = true;
         return toSource(this.payload!);
       });
-      owners.set(this.exposed, this);
       if (this.taken) this.exposed.getReader();
     }
     return this.exposed;
@@ -66,6 +76,23 @@ export class Content {
     const copies = isSource(payload) ? tee(payload) : [payload, payload];
     return [new Content(copies[0]), new Content(copies[1])];
   }
+}
+
+type Shell = { content: Content };
+
+const forwardToStream: ProxyHandler<Shell> = {
+  getPrototypeOf: () => ReadableStream.prototype,
+  get: (shell, key) => Reflect.get(shell.content.open(), key),
+  set: (shell, key, value) => Reflect.set(shell.content.open(), key, value),
+  has: (shell, key) => key in shell.content.open(),
+  ownKeys: (shell) => Reflect.ownKeys(shell.content.open()),
+  getOwnPropertyDescriptor: (shell, key) => Reflect.getOwnPropertyDescriptor(shell.content.open(), key),
+  // A proxy may only report a property as non-configurable if its target has it too.
+  defineProperty: (shell, key, property) => Reflect.defineProperty(shell.content.open(), key, property) && Reflect.defineProperty(shell, key, property),
+};
+
+function lazyStream(content: Content): ReadableStream {
+  return new Proxy({ content }, forwardToStream) as unknown as ReadableStream;
 }
 
 export const textType = 'text/plain;charset=UTF-8';

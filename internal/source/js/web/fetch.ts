@@ -93,6 +93,6 @@ function dataResponse(url: string): Response {
   }
   const bytes = new Uint8Array(binary.length);
   for (let i = 0; i < bytes.length; i++) bytes[i] = binary.charCodeAt(i);
-  const headers = receivedHeaders(['content-type', type?.includes('/') ? type : `text/plain${type || ';charset=US-ASCII'}`]);
+  const headers = receivedHeaders([['content-type', type?.includes('/') ? type : `text/plain${type || ';charset=US-ASCII'}`]]);
   return immutableResponse({ status: 200, statusText: 'OK', headers, content: new Content(bytes), url });
 }

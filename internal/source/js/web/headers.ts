@@ -1,23 +1,25 @@
 // Headers (https://fetch.spec.whatwg.org/#headers-class).
 import { state } from './define.ts';
 
-type Entry = [name: string, value: string];
+export type Entry = [name: string, value: string];
 
 /** The fields of a Headers object. Its methods take valid, lowercase names. */
 export class HeaderList {
   /** The combined value of each name. The values of Set-Cookie are separated by line feeds, which no value contains. */
-  values: Map<string, string>;
-  immutable = false;
-  sorted: Entry[] | undefined;
+  declare values: Map<string, string>;
+  declare immutable: boolean;
+  declare sorted: Entry[] | undefined;
 
-  constructor(from?: HeaderList) {
-    this.values = from ? new Map(from.values) : new Map();
+  constructor(values?: Iterable<Entry>) {
+    this.values = new Map(values);
+    this.immutable = false;
+    this.sorted = undefined;
   }
 
   append(name: string, value: string): void {
     const previous = this.values.get(name);
-    const separator = name === 'set-cookie' ? '\n' : name === 'cookie' ? '; ' : ', ';
-    this.values.set(name, previous === undefined ? value : previous + separator + value);
+    if (previous !== undefined) value = previous + (name === 'set-cookie' ? '\n' : name === 'cookie' ? '; ' : ', ') + value;
+    this.values.set(name, value);
   }
 
   entries(): Entry[] {
@@ -46,7 +48,7 @@ export class Headers {
   constructor(init: unknown = undefined) {
     // A subclass may override the iterator, as the read-only headers of Next.js do.
     if (init instanceof Headers && init[state] && init[Symbol.iterator] === Headers.prototype.entries) {
-      this[state] = new HeaderList(init[state]);
+      this[state] = new HeaderList(init[state].values);
       return;
     }
     const list = (this[state] = new HeaderList());
@@ -119,11 +121,10 @@ Object.defineProperty(Headers.prototype, Symbol.iterator, { value: Headers.proto
 /** The Content-Length values of all received messages. See respondInChunks in runtime/host-transport.ts. */
 export const receivedLengths = new Set<string | undefined>();
 
-/** Returns the headers of a received message, given as alternating lowercase names and values. */
-export function receivedHeaders(fields: string[]): Headers {
-  const headers = new Headers();
-  const list = headers[state];
-  for (let i = 0; i < fields.length; i += 2) list.append(fields[i], fields[i + 1]);
+/** Returns the headers of a received message, given as the values of a HeaderList. */
+export function receivedHeaders(fields: Iterable<Entry>): Headers {
+  const headers = Object.create(Headers.prototype) as Headers;
+  const list = (headers[state] = new HeaderList(fields));
   receivedLengths.add(list.values.get('content-length'));
   return headers;
 }
@@ -137,10 +138,21 @@ function mutable(headers: Headers): HeaderList {
 
 export const token = /^[\w!#$%&'*+.^`|~-]+$/;
 
+/** Maps names that were validated before to their lowercase form. Regular expressions are slow in the engine. */
+const knownNames = new Map<unknown, string>();
+
+for (const name of ['Accept', 'Authorization', 'Cache-Control', 'Content-Length', 'Content-Type', 'Cookie', 'Host', 'Location', 'Origin', 'Set-Cookie']) {
+  validName(validName(name));
+}
+
 function validName(name: unknown): string {
+  const known = knownNames.get(name);
+  if (known !== undefined) return known;
   const text = `${name}`;
   if (!token.test(text)) throw new TypeError(`invalid header name ${JSON.stringify(text)}`);
-  return text.toLowerCase();
+  const lower = text.toLowerCase();
+  knownNames.set(text, lower);
+  return lower;
 }
 
 function validValue(value: unknown): string {

@@ -11,6 +11,8 @@ export interface Source {
   /** Returns the next chunk, which the caller must not modify, or null at the end. Calls must not overlap. */
   read(): Promise<Bytes | null>;
   cancel(reason?: unknown): void;
+  /** Returns the whole content as text if it is available at once, and otherwise null. */
+  text?(): string | null;
 }
 
 /** The content of a message. All forms except a Source can be sent more than once. */
