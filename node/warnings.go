@@ -126,5 +126,5 @@ func engineWarnings(v *perigee.View) []string {
 		return nil
 	}
 	slices.Sort(old)
-	return []string{fmt.Sprintf("these functions run on the engine of another release: %s: redeploy them to get this release's engine fixes", strings.Join(old, ", "))}
+	return []string{fmt.Sprintf("these functions run on the engine of another release: %s: redeploy them from their source to get this release's engine and security fixes (see CHANGELOG.md)", strings.Join(old, ", "))}
 }
