@@ -108,6 +108,7 @@ func TestJavaScriptHTTP(t *testing.T) {
 			{"proxy", "", ""},
 			{"proxy", binary, binary},
 			{"upload", "--b\r\nContent-Disposition: form-data; name=f; filename=a\r\n\r\n" + binary + "\r\n--b--", binary},
+			{"text", "\ufeffé\xff", "é\ufffd"},
 			{"gzip", "", "unpacked"},
 			{"many", "", strings.Repeat("unpacked", 40)},
 			{"redirect", "", "kept"},

@@ -66,7 +66,7 @@ func socketWait(c *Call) (any, error) {
 func socketInfo(c *Call) (any, error) {
 	n := resourceOf[*connection](c)
 	if settled, err := n.socket.Settled(); !settled || err != nil {
-		return nil, networkError(err)
+		return nil, NetworkError(err)
 	}
 	remote, err := netip.ParseAddrPort(n.socket.RemoteAddr().String())
 	return struct {
@@ -87,14 +87,14 @@ func socketRead(c *Call) (any, error) {
 		return nil, nil
 	}
 	c.Charge(cipherFuel * size)
-	return n.buffer[:size], networkError(err)
+	return n.buffer[:size], NetworkError(err)
 }
 
 // socketWrite implements socket.write(handle, data) and returns the number of bytes accepted, possibly 0.
 func socketWrite(c *Call) (any, error) {
 	size, err := resourceOf[*connection](c).socket.Write(c.Bytes(1))
 	c.Charge(cipherFuel * size)
-	return size, networkError(err)
+	return size, NetworkError(err)
 }
 
 // socketEnd implements socket.end(handle), which closes the sending half.
@@ -103,8 +103,8 @@ func socketEnd(c *Call) (any, error) {
 	return nil, nil
 }
 
-// networkError adds the POSIX error code on which client libraries base their retries.
-func networkError(err error) error {
+// NetworkError adds the POSIX error code on which client libraries base their retries.
+func NetworkError(err error) error {
 	var (
 		denied  interface{ Denied() bool }
 		limited interface{ Limited() bool }

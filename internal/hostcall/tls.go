@@ -72,7 +72,7 @@ func socketStartTLS(c *Call) (any, error) {
 		return nil, err
 	}
 	if err := n.socket.StartTLS(config); err != nil {
-		return nil, networkError(err)
+		return nil, NetworkError(err)
 	}
 	n.tls = info
 	return nil, nil

@@ -8,6 +8,7 @@ const report = (request, origin) => fetch(`${origin}/gate`).then(async () => fet
 
 const routes = {
   proxy: (request, origin) => fetch(`${origin}/echo`, request),
+  text: async (request) => new Response(await request.text()),
   gzip: (_, origin) => fetch(`${origin}/gzip`),
   redirect: (_, origin) => fetch(`${origin}/redirect`, { headers: { authorization: 'secret', cookie: 'secret', x: 'kept' } }),
   internal: (_, origin) => fetch(`${origin}/internal`).catch((error) => new Response(error.message.split(' may ')[1])),

@@ -55,7 +55,7 @@ func startFetch(c *Call, call *hostcall.Call) (any, error) {
 		return nil, err
 	}
 	if f.sent, err = c.config.Outbound.Send(c.ctx, r); err != nil {
-		return nil, c.tell(err)
+		return nil, hostcall.NetworkError(c.tell(err))
 	}
 	return int(c.put(f)), nil
 }
@@ -111,7 +111,7 @@ func fetchResponse(c *Call, call *hostcall.Call) (any, error) {
 	}
 	resp, err := f.sent.Result()
 	if err != nil {
-		return nil, c.tell(err)
+		return nil, hostcall.NetworkError(c.tell(err))
 	}
 	head := responseHead{Status: resp.StatusCode, StatusText: http.StatusText(resp.StatusCode), Length: -1}
 	if _, text, ok := strings.Cut(resp.Status, " "); ok {

@@ -257,7 +257,7 @@ func readBody(c *Call, call *hostcall.Call) (any, error) {
 	case err == io.EOF:
 		return nil, nil
 	case err != nil:
-		return nil, err
+		return nil, hostcall.NetworkError(err)
 	case !call.Bool(1):
 		return b, nil
 	case c.reply.complete() || c.Answer.Left():

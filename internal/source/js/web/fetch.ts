@@ -51,7 +51,8 @@ function redirect(request: Outgoing, status: number, location: string): void {
   const { values } = request.headers;
   if (target.origin !== current.origin) {
     // These hosts are the function's own buckets and queues, and other functions. A remote server must not reach them.
-    if (/\.internal\.*$/.test(target.hostname)) throw new TypeError(`fetch failed: ${current.host} may not redirect to the internal host ${target.host}`);
+    const internal = target.hostname !== current.hostname && /\.internal\.*$/.test(target.hostname);
+    if (internal) throw new TypeError(`fetch failed: ${current.host} may not redirect to the internal host ${target.host}`);
     for (const name of credentialHeaders) values.delete(name);
   }
   if (status === 303 ? request.method !== 'HEAD' : status < 303 && request.method === 'POST') {

@@ -107,7 +107,7 @@ includeBody(Request.prototype);
 for (const name of optionNames) {
   Object.defineProperty(Request.prototype, name, {
     get(this: Request) {
-      return this[state].options[name];
+      return (this[state]?.options ?? defaults)[name];
     },
     configurable: true,
   });

@@ -6,6 +6,7 @@ export default {
   'Unicode properties': () => matches('aÉ1©✓●コーヒー😀[ǅ', ...['\\p{Emoji}', '\\p{Emoji_Presentation}', '\\p{ExtPict}', '\\p{sc=Kana}', '\\p{scx=Kana}', '\\P{L}', '[^\\P{Lu}]', '[[]\\p{gc=Lt}', '\\p{Nonsense}'].map((source) => [source, 'u'])),
   'set notation': () => matches('aÉ👍🏽🇩🇪', ['[\\p{L}--\\p{ASCII}]', 'v'], ['[\\p{L}&&[a-z]]', 'v'], ['\\p{RGI_Emoji}', 'v']),
   'case folding': () => matches('ÉéЖжKkΣς^', ...['é', '[а-я]', '[a-z]', 'k', '[^é]', 'σ', '\\p{Ll}', '(.)\\1', '[^^a-z]+', '(?<=[^k]).', '\\W', '\\u00e9'].flatMap((source) => [[source, 'i'], [source, 'iu']])),
+  'final sigma': () => ['ΟΔΟΣ ΣΑΣ.', 'Σ', "ΑΣ'Α", 'Aσ', 'İ'].map((text) => text.toLowerCase()),
   'RegExp identity': () => [/a/.constructor === RegExp, /\p{L}/u instanceof RegExp, String(/\p{L}+/u), 'a1b'.split(/\p{N}/u), [...'ab'.matchAll(/(?<x>\p{L})/gu)].map((m) => m.groups.x)],
   'stack traces'() {
     class Custom extends Error {

@@ -19,5 +19,13 @@ export default {
     () => read(ReadableStream.from([1])),
     () => new ReadableStream().pipeTo(new WritableStream(), { signal: AbortSignal.timeout(5) }),
   ),
+  async 'a body is an ordinary stream'() {
+    const response = new Response('a');
+    const { body } = response;
+    body.extra = 1;
+    const readable = streamOf().pipeThrough({ writable: new WritableStream(), readable: body });
+    const reader = ReadableStream.prototype.getReader.call(readable);
+    return [body === response.body, body instanceof ReadableStream, String(body), body.extra, body.locked, text((await reader.read()).value), response.bodyUsed];
+  },
   compression: () => read(streamOf('a', 'b').pipeThrough(new CompressionStream('gzip')).pipeThrough(new DecompressionStream('gzip'))),
 };
