@@ -47,7 +47,8 @@ func lowerAwait(script, sourceMap []byte) (_, _ []byte, err error) {
 	script = emptyAsync.ReplaceAllFunc(script, hideEmptyAsync)
 	imports := bytes.Join(envImport.FindAll(script, -1), nil)
 	// The prefix shares its line with a helper or a comment, so the positions of the program's code stay valid.
-	wrapped := fmt.Sprintf("var perigeeStarted = (async () => {%s\n})();\n%s\n//# sourceMappingURL=data:application/json;base64,%s\n",
+	// With an assignment instead of push, the engine would put the name of the variable into every stack frame.
+	wrapped := fmt.Sprintf("var perigeeStarted = []; perigeeStarted.push((async () => {%s\n})());\n%s\n//# sourceMappingURL=data:application/json;base64,%s\n",
 		envImport.ReplaceAll(script, nil), imports, base64.StdEncoding.EncodeToString(sourceMap))
 	r := esbuild.Transform(wrapped, esbuild.TransformOptions{
 		Target: esbuild.ES2022, Supported: map[string]bool{"async-await": false},
@@ -58,5 +59,5 @@ func lowerAwait(script, sourceMap []byte) (_, _ []byte, err error) {
 	}
 	code := asyncReturn.ReplaceAll(r.Code, []byte("${1}perigeeBindThenable($2)"))
 	code = hiddenEmptyAsync.ReplaceAllFunc(code, restoreEmptyAsync)
-	return append(code, "await perigeeStarted;\n"...), r.Map, nil
+	return append(code, "await perigeeStarted[0];\n"...), r.Map, nil
 }

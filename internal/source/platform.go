@@ -125,7 +125,7 @@ func (p *Platform) checkGlobals(script []byte) (warnings []string, err error) {
 
 // Mentions reports whether the JavaScript of the project or of its packages contains a word.
 func (p *Program) Mentions(word string) bool {
-	return containsWord(programText(p.Files[scriptName]), word)
+	return containsWord(programText(p.bundled), word)
 }
 
 // BindingDeclarations returns the TypeScript declarations of the bindings and handlers, in the namespace Perigee.

@@ -22,6 +22,8 @@ type Program struct {
 	Files  map[string][]byte // by their names for the engine
 	Inputs []string          // the author's files that are in it, absolute
 	Notes  []string          // warnings for the author
+
+	bundled []byte // the script before adaptToEngine
 }
 
 // Names of Program.Files.
@@ -77,7 +79,10 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 			markMain(program.Files[scriptName], name)
 			warnings, err := o.Platform.checkGlobals(program.Files[scriptName])
 			program.Notes = append(program.Notes, warnings...)
-			return program, err
+			if err != nil {
+				return nil, err
+			}
+			return program, program.adaptToEngine()
 		}
 		optional = needed
 	}
@@ -130,16 +135,23 @@ func bundleScript(p *resolver, entry string) (_ *Program, err error) {
 			script = f.Contents
 		}
 	}
-	if script, places, err = lowerAwait(script, places); err != nil {
-		return nil, err
-	}
-	head := unicodeProperties(script)
-	out.Files[scriptName] = append([]byte(head), script...)
-	if out.Files[mapName], err = shift(places, strings.Count(head, "\n")); err != nil {
-		return nil, err
-	}
+	out.Files[scriptName], out.Files[mapName] = script, places
 	out.Inputs, err = inputs(dir, r.Metafile)
 	return out, err
+}
+
+// adaptToEngine rewrites the script for the features that the engine lacks. It has to be the last step, because it may
+// remove the comments that tell the modules of a script apart.
+func (p *Program) adaptToEngine() error {
+	p.bundled = p.Files[scriptName]
+	script, places, err := lowerAwait(p.bundled, p.Files[mapName])
+	if err != nil {
+		return err
+	}
+	head := unicodeProperties(script)
+	p.Files[scriptName] = append([]byte(head), script...)
+	p.Files[mapName], err = shift(places, strings.Count(head, "\n"))
+	return err
 }
 
 // realDir returns the path of a folder without links.

@@ -1,0 +1,23 @@
+package source
+
+import (
+	"strings"
+	"testing"
+)
+
+// Lowering await removes the module comments. The words of embedded modules must still not count as the program's.
+func TestLoweringAddsNoOptionalModules(t *testing.T) {
+	dir := write(t, map[string]string{"app.js": `
+		import { AsyncLocalStorage } from 'node:async_hooks';
+		export default async () => new Response(await new AsyncLocalStorage().getStore());`})
+	p, err := Bundle(dir, "app.js", Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !strings.Contains(string(p.Files[scriptName]), "perigeeBindThenable(x.value)") {
+		t.Error("await was not lowered, or asyncReturn no longer matches esbuild's helper")
+	}
+	if modules := string(p.Files[mapName]); !strings.Contains(modules, `"app.js"`) || strings.Contains(modules, "js/web/streams.ts") {
+		t.Error("the source map should list app.js, and no streams")
+	}
+}
