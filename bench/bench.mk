@@ -124,3 +124,7 @@ bench-http: bin/perigee ## whole requests compared with workerd and wasmtime ser
 	-$(MAKE) bin/wasmtime
 	-npm install --prefix bench --no-save --no-audit --no-fund $(WORKERD)
 	cd bench && go build -o ../bin/http ./http && ../bin/http $(BENCH)
+
+.PHONY: bench-crypto
+bench-crypto: ## time of PBKDF2 and SHA-256 in JavaScript, divided by the time in Node.js (needs node)
+	@go test -run '^$$' -bench '^BenchmarkHostCrypto$$' -benchtime 1x -v ./runtime | $(FIGURES)
