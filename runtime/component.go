@@ -180,7 +180,7 @@ func startComponent(ctx context.Context, q *request) error {
 		q.component = wasip2.NewCall(q.exchange, config)
 		return q.callAll(q.component.Context(ctx), wasmbin.StartExport)
 	}
-	config.Input = sourceArguments
+	config.Input, config.Resolve = sourceArguments, nil // There is no network during startup.
 	if slices.Contains(q.rev.receipt.Report.Imports, wasip2.HostCallImport) {
 		// The JavaScript engine reads the list of its imports from the environment. Programs get theirs from a file.
 		config.Input = "-i /app/init.js " + sourceArguments
@@ -210,8 +210,8 @@ func (q *request) componentConfig() wasip2.Config {
 	}
 	return wasip2.Config{
 		Env: q.rev.env, Files: files, Temp: q.instance.TakeBeside, Outbound: q.outbound, Connect: q.connect, Function: q.instance.Function, Handles: q.rev.handles,
-		MemoryLimit: q.instance.MemoryLimit(),
-		Lingers:     q.lingering != nil, SkipWarmUp: q.rev.skipWarmUp,
+		MemoryLimit: q.instance.MemoryLimit(), Resolve: q.rev.resolve,
+		Lingers: q.lingering != nil, SkipWarmUp: q.rev.skipWarmUp,
 	}
 }
 

@@ -6,8 +6,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"os/exec"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -85,6 +88,58 @@ func TestHostServicesAreMetered(t *testing.T) {
 	defer cancel()
 	if _, usage, err := invoke(t, r, "time", get("/slow").WithContext(ctx)); err == nil || usage.Fuel > wholeOperation {
 		t.Errorf("with a deadline: used %d, %v", usage.Fuel, err)
+	}
+}
+
+// TestConnectionAtStartup checks that a program which waits for DNS and a connection while it starts continues in each
+// request, with a connection of its own.
+func TestConnectionAtStartup(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	go func() {
+		for n := 1; ; n++ {
+			conn, err := l.Accept()
+			if err != nil {
+				return
+			}
+			_, _ = io.WriteString(conn, fmt.Sprint("connection ", n))
+			conn.Close()
+		}
+	}()
+	var down atomic.Bool
+	network := func(spec *runtime.Spec) {
+		spec.Resolve = func(_ context.Context, recordType, name string) ([]string, error) {
+			return map[string][]string{"SRV _db._tcp.test": {"0 0 5432 db.test."}, "IP db.test": {"127.0.0.2"}}[recordType+" "+name], nil
+		}
+		spec.Dial = func(ctx context.Context, address string) (net.Conn, error) {
+			if address != "db.test:5432" || down.Load() {
+				return nil, fmt.Errorf("%s is down", address)
+			}
+			return new(net.Dialer).DialContext(ctx, "tcp", l.Addr().String())
+		}
+	}
+	const prelude = `
+		import dns from 'node:dns/promises';
+		import { createServer } from 'node:http';
+		import { connect } from 'node:net';
+		async function greet() {
+			const [{ name, port }] = await dns.resolveSrv('_db._tcp.test');
+			return String(await connect(port, (await dns.lookup(name)).address).toArray());
+		}`
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	loadJavaScript(t, r, "await", prelude+`const text = await greet(); export default () => new Response(text);`, perigee.Limits{}, network)
+	loadJavaScript(t, r, "listen", prelude+`greet().then((text) => createServer((_, res) => res.end(text)).listen(80));`, perigee.Limits{}, network)
+	for i, id := range []perigee.RevisionID{"await", "await", "listen", "listen"} {
+		if w, _, err := invoke(t, r, id, get("/")); err != nil || w.Body.String() != fmt.Sprint("connection ", i+1) {
+			t.Errorf("request %d to %s: got %q, %v", i+1, id, w.Body, err)
+		}
+	}
+	down.Store(true)
+	if w, _, err := invoke(t, r, "await", get("/")); err == nil && w.Code < 500 {
+		t.Errorf("without the server: got status %d", w.Code)
 	}
 }
 

@@ -15,10 +15,13 @@ import (
 )
 
 // loadJavaScript bundles a program with the JavaScript layer and loads it.
-func loadJavaScript(t testing.TB, r *runtime.Runtime, id perigee.RevisionID, script string, limits perigee.Limits) {
+func loadJavaScript(t testing.TB, r *runtime.Runtime, id perigee.RevisionID, script string, limits perigee.Limits, options ...func(*runtime.Spec)) {
 	t.Helper()
 	spec := javaScriptSpec(t, script, source.Options{})
 	spec.Function, spec.Limits = string(id), limits
+	for _, option := range options {
+		option(&spec)
+	}
 	if err := r.Load(t.Context(), id, spec); err != nil {
 		t.Fatal(err)
 	}

@@ -34,6 +34,7 @@ type Spec struct {
 	Env       map[string]string // the guest's environment
 	Outbound  http.RoundTripper // sends the guest's own requests, and decides where they may go; nil = nowhere
 	Dial      socket.Dialer     // opens the guest's own TCP connections, and decides where to; nil = nowhere
+	Resolve   socket.Resolver   // answers the DNS queries of a Program; nil refuses them
 	Isolation string            // what a request sees of those before: "request" or "" (nothing), "image" (nothing, but all share what it drew at its start), "fresh" (nothing, and the guest is started anew), "shared" (what they left in the same instance)
 }
 
@@ -64,6 +65,7 @@ type revision struct {
 	environ  []string // the same, as WASI has it
 	sender   http.RoundTripper
 	dial     socket.Dialer
+	resolve  socket.Resolver
 	files    fs.FS
 	source   *Program      // what an engine runs; nil = the module is the program
 	timeout  time.Duration // 0 = none
@@ -148,7 +150,7 @@ func (r *Runtime) load(ctx context.Context, id perigee.RevisionID, spec Spec) (*
 	}
 	rev := &revision{
 		id: id, function: spec.Function, receipt: rec, linked: linked, program: programs[rec.Report.ABI],
-		env: spec.Env, environ: environ(spec.Env), files: spec.Files, source: spec.Program, sender: spec.Outbound, dial: spec.Dial,
+		env: spec.Env, environ: environ(spec.Env), files: spec.Files, source: spec.Program, sender: spec.Outbound, dial: spec.Dial, resolve: spec.Resolve,
 		timeout: time.Duration(spec.Limits.Timeout), fuel: spec.Limits.Fuel,
 		most: int32(spec.Limits.Concurrency), comfort: int32(spec.Limits.Concurrency),
 		logger: r.config.Logger.With("function", spec.Function, "revision", id), logRate: abi.NewLogRate(),

@@ -37,6 +37,10 @@ var Standard = Ops{
 	"codec.read":       codecRead,
 	"codec.crc32":      codecCRC32,
 
+	"dns.query":  dnsQuery,
+	"dns.wait":   dnsWait,
+	"dns.result": dnsResult,
+
 	"socket.connect":  socketConnect,
 	"socket.startTLS": socketStartTLS,
 	"socket.info":     socketInfo,

@@ -10,8 +10,8 @@
 // charges fuel in small steps, which also enforces the deadline.
 //
 // A guest is snapshotted after it starts, and the snapshot holds no host state. Keys and the state of hashes and ciphers
-// are therefore byte strings that the guest keeps. Only sockets and compression streams have handles, which are valid
-// for one Session.
+// are therefore byte strings that the guest keeps. Only sockets, DNS queries and compression streams have handles,
+// which are valid for one Session.
 //
 // A Session belongs to the goroutine that runs its guest.
 package hostcall
@@ -38,6 +38,8 @@ type Host struct {
 	Await func(wait func())
 	// Connect starts to connect to "host:port" under the outbound policy. If it is nil, connections are refused.
 	Connect func(address string) *socket.Socket
+	// Resolve answers DNS queries under the outbound policy. If it is nil, queries are refused.
+	Resolve socket.Resolver
 }
 
 // Ops is a table of operations by name. An operation returns nil, a bool, an int, a float64, a string, a []byte, an
@@ -54,6 +56,7 @@ type Session struct {
 	tables    []Ops
 	resources map[int]resource
 	event     Event
+	queries   int   // DNS queries so far
 	used      int64 // bytes that are reserved now
 	taken     int64 // bytes that Host.Take has granted
 }

@@ -28,10 +28,7 @@ func (n *connection) close(s *Session) {
 
 // socketConnect implements socket.connect(host, port). It starts to connect and returns a handle.
 func socketConnect(c *Call) (any, error) {
-	host, port := c.String(0), c.intBetween(1, "the port", 1, 65535)
-	if len(host) > 255 {
-		return nil, Errorf(CodeRange, "the host name is longer than 255 bytes")
-	}
+	host, port := c.hostName(0), c.intBetween(1, "the port", 1, 65535)
 	if c.session.host.Connect == nil {
 		return nil, Errorf("EACCES", "outbound connections are not available")
 	}

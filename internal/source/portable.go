@@ -10,6 +10,7 @@ var hostAPIs = []struct{ module, limitation string }{
 	{"js/compression/install.ts", "CompressionStream and DecompressionStream lack brotli and do not detect truncated input"},
 	{"js/node/zlib/exports.ts", "node:zlib is not available"},
 	{"js/net/connection.ts", "node:net, node:tls and cloudflare:sockets cannot connect"},
+	{"js/node/dns/promises.ts", "node:dns is not available"},
 	{"js/intl/install.ts", "Intl is not available, and the toLocale… methods and localeCompare accept no locale or options"},
 	{"js/intl/normalize.ts", "String.prototype.normalize is not available"},
 }

@@ -9,9 +9,10 @@ import (
 func TestPortableLimitations(t *testing.T) {
 	const everything = `
 		import { createHash } from 'node:crypto';
+		import { lookup } from 'node:dns';
 		import { connect } from 'node:net';
 		import { gzipSync } from 'node:zlib';
-		export default () => [createHash, connect, gzipSync, crypto.DigestStream, CompressionStream, Intl.Collator, ''.normalize('NFC')];`
+		export default () => [createHash, lookup, connect, gzipSync, crypto.DigestStream, CompressionStream, Intl.Collator, ''.normalize('NFC')];`
 	for script, want := range map[string]int{everything: len(hostAPIs), `export default () => new Response('hello');`: 0} {
 		dir := t.TempDir()
 		if err := os.WriteFile(filepath.Join(dir, "app.js"), []byte(script), 0o600); err != nil {

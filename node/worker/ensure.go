@@ -248,6 +248,9 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 		}
 		if spec.Env, spec.Outbound, spec.Dial = env, h.out.guest, h.out.dialer(); b.Source != nil {
 			spec.Program.Files = engine.Files(b.Source, env)
+			if spec.Dial != nil {
+				spec.Resolve = h.out.sender.Resolve
+			}
 		}
 		load := r.start
 		if again {

@@ -20,6 +20,10 @@ import (
 // Denied() bool, Limited() bool or Timeout() bool, which returns true, is told to the guest as such.
 type Dialer func(ctx context.Context, address string) (net.Conn, error)
 
+// Resolver returns the DNS records of the type "IP", "SRV" or "TXT" for a name, or an error like those of a Dialer. An
+// SRV record has the form "priority weight port target".
+type Resolver func(ctx context.Context, recordType, name string) ([]string, error)
+
 // The bounds of one request, and of one socket.
 const (
 	maxOpen  = 32

@@ -30,9 +30,10 @@ type Config struct {
 	Function func(name string) api.Function      // finds what the guest exports
 	Handles  Handles                             // what the guest got before it became an image
 
-	MemoryLimit int64 // of the guest, in bytes
-	Lingers     bool  // the guest may outlive its client
-	SkipWarmUp  bool  // tells a JavaScript program not to serve its warm-up request
+	Resolve     socket.Resolver // answers the DNS queries of an engine; nil refuses them
+	MemoryLimit int64           // of the guest, in bytes
+	Lingers     bool            // the guest may outlive its client
+	SkipWarmUp  bool            // tells a JavaScript program not to serve its warm-up request
 }
 
 // Handles are resources by handle, in the order of their numbers from 1.

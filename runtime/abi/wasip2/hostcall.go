@@ -105,7 +105,7 @@ func withRequest(ops map[string]func(*Call, *hostcall.Call) (any, error)) hostca
 
 func (c *Call) newSession() *hostcall.Session {
 	return hostcall.NewSession(hostcall.Host{
-		Context: c.ctx, MemoryLimit: c.config.MemoryLimit, Await: c.Await, Connect: c.config.Connect,
+		Context: c.ctx, MemoryLimit: c.config.MemoryLimit, Await: c.Await, Connect: c.config.Connect, Resolve: c.config.Resolve,
 		Charge: func(fuel int) {
 			if c.ctx.Err() != nil {
 				c.Fail(context.Cause(c.ctx))

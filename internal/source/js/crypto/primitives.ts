@@ -64,7 +64,8 @@ export class Digest {
   }
 
   sum(): Uint8Array {
-    return host('hash.digest', this.hash, concatBytes(this.#pending), this.#key, this.#state);
+    const rest = this.#pending.length > 1 ? concatBytes(this.#pending) : (this.#pending[0] ?? '');
+    return host('hash.digest', this.hash, rest, this.#key, this.#state);
   }
 
   copy(): Digest {

@@ -1,9 +1,9 @@
 // A TCP connection in the host (internal/hostcall/socket.go). node:net and cloudflare:sockets are built on it.
 import type { HostKey } from '../crypto/primitives.ts';
 import { codedError, host, whenReady } from '../host.ts';
-import { untilRequest } from '../runtime/deferred.ts';
-import { instance } from '../runtime/engine.ts';
+import { inRequest } from '../runtime/deferred.ts';
 import { busyChecks } from '../runtime/idle.ts';
+import { resolvedNames } from './ip.ts';
 
 /** See tlsOptions in internal/hostcall/tls.go. */
 export interface TLSOptions {
@@ -52,13 +52,12 @@ export class Connection {
 
   /** With tls, the handshake follows immediately. */
   constructor(readonly hostname: string, port: number, tls?: TLSOptions) {
-    this.opened = this.#open(port, tls);
+    this.opened = inRequest(() => this.#open(port, tls));
   }
 
   async #open(port: number, tls?: TLSOptions): Promise<ConnectionInfo> {
-    if (!instance.event) await untilRequest();
     this.#checkOpen();
-    this.#handle = host('socket.connect', this.hostname, port);
+    this.#handle = host('socket.connect', resolvedNames.get(this.hostname) ?? this.hostname, port);
     return this.#settle(tls);
   }
 

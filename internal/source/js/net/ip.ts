@@ -1,5 +1,8 @@
 // Recognizes IP addresses as Node.js does.
 
+/** The host name from which node:dns got each address. The outbound policy lists names, so sockets connect by name. */
+export const resolvedNames = new Map<string, string>();
+
 export function isIPv4(text: unknown): boolean {
   const parts = String(text).split('.');
   return parts.length === 4 && parts.every((part) => /^(0|[1-9]\d{0,2})$/.test(part) && Number(part) < 256);

@@ -1,30 +1,25 @@
-// node:dns, the callback form of dns/promises.ts. Database clients import it even when they make no queries.
-import promises, { queries, resolve as resolveAsync } from './dns/promises.ts';
+// node:dns, the callback form of dns/promises.ts.
+import { logException } from '../runtime/console.ts';
+import promises, { queries, setDefaultResultOrder } from './dns/promises.ts';
 
-type Callback = (error: Error | null, ...results: unknown[]) => void;
-
-export function resolve(hostname: string, ...rest: unknown[]): void {
-  resolveAsync(hostname).catch(rest.pop() as Callback);
+function callbackForm(query: (...args: never[]) => Promise<object>) {
+  const run = (...args: unknown[]): void => {
+    const callback = args.pop() as (error: Error | null, ...results: unknown[]) => void;
+    // A single result of lookup() is passed as two arguments, the address and the family.
+    query(...(args as never[])).then((found) => callback(null, ...(Array.isArray(found) ? [found] : Object.values(found))), callback).catch(logException);
+  };
+  return Object.assign(run, { [Symbol.for('nodejs.util.promisify.custom')]: query });
 }
 
-export function lookup(hostname: string, ...rest: unknown[]): void {
-  const callback = rest.pop() as Callback;
-  promises.lookup(hostname, rest[0] as object).then((found) => {
-    if (Array.isArray(found)) callback(null, found);
-    else callback(null, found.address, found.family);
-  }, callback);
-}
-Object.defineProperty(lookup, Symbol.for('nodejs.util.promisify.custom'), { value: promises.lookup });
-
-/** A lookup has at most one result, so every order holds. */
-export function setDefaultResultOrder(): void {}
+const methods = Object.fromEntries(Object.entries(queries).map(([name, query]) => [name, callbackForm(query)]));
+const constants = { ADDRCONFIG: 32, ALL: 16, V4MAPPED: 8, NODATA: 'ENODATA', NOTFOUND: 'ENOTFOUND', NOTIMP: 'ENOTIMP' };
 
 export class Resolver {}
-Object.assign(Resolver.prototype, queries(resolve));
+Object.assign(Resolver.prototype, methods);
 
-export const { resolve4, resolve6, resolveCname, resolveMx, resolveNs, resolveSrv, resolveTxt, reverse } = queries(resolve);
-export const constants = { ADDRCONFIG: 32, ALL: 16, V4MAPPED: 8, NODATA: 'ENODATA', NOTFOUND: 'ENOTFOUND', NOTIMP: 'ENOTIMP' };
+export const lookup = callbackForm(promises.lookup);
+export const { resolve, resolve4, resolve6, resolveCname, resolveMx, resolveNs, resolvePtr, resolveSrv, resolveTxt, reverse } = methods;
 export const { ADDRCONFIG, ALL, V4MAPPED, NODATA, NOTFOUND, NOTIMP } = constants;
-export { promises };
+export { promises, setDefaultResultOrder };
 
-export default { ...constants, ...queries(resolve), Resolver, lookup, promises, setDefaultResultOrder };
+export default { ...constants, ...methods, Resolver, lookup, promises, setDefaultResultOrder };

@@ -103,7 +103,7 @@ export default {
     () => crypto.createCipheriv(...gcm).getAuthTag(),
     () => crypto.createDecipheriv(...gcm, { authTagLength: 16 }).setAuthTag(pattern(4)),
   ),
-  'failed authentication': () => failures('message', () => crypto.createDecipheriv(...gcm).final(), () => crypto.createDecipheriv(...gcm).setAuthTag(pattern(16)).final()),
+  'failed authentication': () => failures('name', () => crypto.createDecipheriv(...gcm).final(), () => crypto.createDecipheriv(...gcm).setAuthTag(pattern(16)).final()),
 };
 
 export const unsupported = {

@@ -71,6 +71,6 @@ export default {
 
 export const unsupported = {
   'a host outside outbound': [() => once(net.connect(port, 'localhost'), 'connect'), /EACCES.*outbound/],
-  'DNS queries': [() => dns.resolveSrv('localhost'), /DNS queries are not supported/],
+  'MX records': [() => dns.resolveMx('localhost'), /type MX are not supported/],
   servers: [() => net.createServer(), /createServer is not supported/],
 };
