@@ -71,5 +71,5 @@ func dnsResult(c *Call) (any, error) {
 	if q.pending() != nil {
 		return nil, nil
 	}
-	return append([]string{}, q.records...), networkError(q.err)
+	return append([]string{}, q.records...), NetworkError(q.err)
 }

@@ -5,15 +5,18 @@ import { instance } from './engine.ts';
 
 /** Starts a network operation at once during a request, or else when the request arrives. */
 export async function inRequest<T>(operation: () => Promise<T>): Promise<T> {
-  if (instance.event) return operation();
-  if (instance.warming) throw new Error('the warm-up request cannot open connections: choose a path for "warm" that needs no database');
-  if (!instance.deferred) console.warn('top-level code opens a connection: each request will open it and run the code that waits for it (docs/databases.md)');
-  await (instance.deferred ??= Promise.withResolvers()).promise;
+  if (!instance.event) await untilRequest();
   try {
     return await operation();
   } catch (error) {
     // The engine does not report a top-level await that fails during a request.
-    console.error(`a connection from top-level code failed: ${error}`);
+    if (!instance.started) console.error(`a connection from top-level code failed: ${error}`);
     throw error;
   }
+}
+
+function untilRequest(): Promise<void> {
+  if (instance.warming) throw new Error('the warm-up request cannot open connections: choose a path for "warm" that needs no database');
+  if (!instance.deferred) console.warn('top-level code opens a connection: each request will open it and run the code that waits for it (docs/databases.md)');
+  return (instance.deferred ??= Promise.withResolvers()).promise;
 }

@@ -34,6 +34,7 @@ let handler: Handler = async (...args) => {
 
 export function setHandler(h: Handler): void {
   handler = h;
+  instance.started = true;
   started.resolve(h);
 }
 

@@ -18,4 +18,6 @@ export const instance: {
   deferred?: PromiseWithResolvers<void>;
   /** Set once the warm-up request has begun. */
   warming?: boolean;
+  /** Set once the program has a handler. */
+  started?: boolean;
 } = { event: undefined };
