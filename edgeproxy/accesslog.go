@@ -13,8 +13,8 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
 )
 
-// accessQueue is how many lines wait for the disk; more are dropped and counted, since a slow disk must not
-// slow clients down.
+// accessQueue is the number of lines that can wait to be written. Further lines are dropped and counted, because a slow
+// disk must not slow down clients.
 const accessQueue = 4096
 
 // accessLog writes a line of JSON per request. docs/accesslog.md explains the fields.
@@ -24,9 +24,9 @@ type accessLog struct {
 	dropped func()
 }
 
-// accessLine is one request. What could be secret is not in it: no header fields but the two below, and no
-// query strings. Of a request that a residency keeps from this node nothing is in it that the client said, nor
-// who it is.
+// accessLine describes one request. To keep secrets out of the log, it omits query strings and all headers except
+// User-Agent and Referer. If a residency rule excludes this node, it also omits those headers, the path and the client
+// address.
 type accessLine struct {
 	Time      string             `json:"time"`
 	ID        string             `json:"id"`
@@ -63,7 +63,7 @@ func newAccessLog(w io.Writer, dropped func()) *accessLog {
 	return &accessLog{w: w, lines: make(chan []byte, accessQueue), dropped: dropped}
 }
 
-// run writes until ctx ends, and then what waits.
+// run writes lines until ctx is canceled, then flushes the queue.
 func (l *accessLog) run(ctx context.Context) error {
 	for {
 		select {
@@ -88,19 +88,19 @@ func (l *accessLog) write(line []byte) {
 	}
 }
 
-// visit notes a request that ended.
-func (l *accessLog) visit(v *visit, took time.Duration) {
+// logRequest queues the log line for a finished request.
+func (l *accessLog) logRequest(v *requestState, took time.Duration) {
 	r := v.in
 	line := accessLine{
 		Time: v.began.UTC().Format("2006-01-02T15:04:05.000Z07:00"), ID: v.facts.id, Trace: v.trace.id(),
 		Method: r.Method, Scheme: v.facts.proto, Host: shorten(v.host), Protocol: r.Proto,
-		Status: v.answer.status, Sent: v.answer.wire, Millis: millis(took), Entry: v.proxy.cfg.Self,
+		Status: v.response.status, Sent: v.response.wire, Millis: millis(took), Entry: v.proxy.cfg.Self,
 		Node: v.receipt.Node, Region: v.receipt.Region, Revision: v.receipt.Revision, Start: v.receipt.Start, Reason: v.receipt.Reason,
 		Cache: v.cached, Tries: v.tries, HopMillis: millis(v.receipt.Hop), Fuel: v.receipt.Fuel,
 	}
-	if v.outer == "" {
-		line.Client, line.Path = v.facts.client, bounded(r.URL.EscapedPath(), maxLogged)
-		line.Agent, line.Referer = bounded(r.Header.Get("User-Agent"), maxLogged), withoutQuery(r.Header.Get("Referer"))
+	if v.excludedBy == "" {
+		line.Client, line.Path = v.facts.client, truncateBytes(r.URL.EscapedPath(), maxLogged)
+		line.Agent, line.Referer = truncateBytes(r.Header.Get("User-Agent"), maxLogged), withoutQuery(r.Header.Get("Referer"))
 	}
 	if by, passed := conn.SessionOf(r.Context()).PassedFrom(); passed {
 		line.Via = by.ID
@@ -118,11 +118,11 @@ func (l *accessLog) visit(v *visit, took time.Duration) {
 		line.Function = v.fn.Name
 	}
 	if v.err != nil {
-		line.Error = bounded(v.err.Error(), maxLogged)
+		line.Error = truncateBytes(v.err.Error(), maxLogged)
 	}
 	b, err := json.Marshal(&line)
 	if err != nil {
-		return // strings and numbers: can't fail
+		return // encoding strings and numbers cannot fail
 	}
 	select {
 	case l.lines <- append(b, '\n'):
@@ -131,14 +131,14 @@ func (l *accessLog) visit(v *visit, took time.Duration) {
 	}
 }
 
-// maxLogged bounds what of a client's text is written, in bytes.
+// maxLogged is the maximum length of a client-supplied value in the log, in bytes.
 const maxLogged = 1024
 
-func bounded(s string, most int) string { return s[:min(len(s), most)] }
+func truncateBytes(s string, most int) string { return s[:min(len(s), most)] }
 
 func millis(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 
-// withoutQuery takes from a URL what could be secret.
+// withoutQuery removes the parts of a URL that may contain secrets: user info, query and fragment.
 func withoutQuery(s string) string {
 	if s == "" {
 		return ""
@@ -148,5 +148,5 @@ func withoutQuery(s string) string {
 		return ""
 	}
 	u.User, u.RawQuery, u.Fragment = nil, "", ""
-	return bounded(u.String(), maxLogged)
+	return truncateBytes(u.String(), maxLogged)
 }

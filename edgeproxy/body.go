@@ -12,63 +12,63 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
 )
 
-// maxReplay is how much of a request's body is kept, so that it can be sent to another node.
+// maxReplay is the number of request body bytes buffered for a retry on another node.
 const maxReplay = 64 << 10
 
-// body is the body of a client's request. Each try reads it through a view of its own, from the
-// start: what earlier tries have read is kept as long as it is small.
+// body is a replayable request body. Each attempt reads it from the start through its own bodyView. Data read by
+// earlier attempts is buffered up to maxReplay.
 type body struct {
 	src     io.Reader // the server's body, which the server closes
-	stall   *stall
-	budget  *conn.FrameBudget // the connection's; nil = none is taken
-	chunked bool              // its length was not said
-	trailer http.Header       // filled by src at its end; shared with the requests made from this one
+	stall   *stallGuard
+	budget  *conn.FrameBudget // the connection's HTTP/2 frame budget, or nil
+	chunked bool              // the length is unknown
+	trailer http.Header       // filled when src reaches EOF; shared with derived requests
 
 	size atomic.Int64 // bytes read from src
-	keep atomic.Bool  // until the response begins
+	keep atomic.Bool  // buffer for retries; cleared when the response begins
 	fail atomic.Pointer[error]
 
-	first func() // called before the first read of src; nil = nothing is to be done
+	first func() // optional; called before the first read of src
 
-	rate int64 // bytes a second that the client must send before the response begins; negative = any
+	rate int64 // minimum bytes per second until the response begins; negative disables the check
 
 	mu     sync.Mutex // held while src is read; guards the rest
 	waited time.Duration
-	kept   []byte // what was read from src, unless gone
+	kept   []byte // replay buffer; nil once it has been discarded
 	ended  bool
 }
 
-// bodyState says whether a body can be sent once more.
+// bodyState determines whether a body can be replayed.
 type bodyState uint8
 
 const (
-	bodyUntouched bodyState = iota // nothing was read, or there is none
-	bodyKept                       // all that was read is kept
-	bodyGone                       // too much was read
-	bodyFailed                     // the client did not send it whole
+	bodyUntouched bodyState = iota // nothing was read, or there is no body
+	bodyKept                       // everything read so far is buffered
+	bodyGone                       // the body outgrew the replay buffer
+	bodyFailed                     // the upload stalled or was cut short
 )
 
-// Of a body that nobody wanted so much is read, so that the connection can be used again: net/http would close it
-// without a word, or take the rest for the next request. When each such connection was closed, 52 of 33,860 POSTs
-// failed. Chunks may be a byte each, which costs much more to read.
+// An unread request body is drained up to these sizes so that the connection can be reused. Otherwise net/http would
+// close the connection without notice, or parse the rest as the next request. Closing every such connection made 52 of
+// 33,860 POSTs fail. The limit for chunked bodies is lower because one-byte chunks are expensive to read.
 const (
 	maxUnread       = 256 << 10
 	maxUnreadChunks = 16 << 10
 )
 
 var (
-	errBodyGone = errors.New("the request's body was sent already and is too large to keep")
-	errBodyLeft = errors.New("the request is over")
+	errBodyGone = errors.New("the request body was already sent and is too large to replay")
+	errBodyLeft = errors.New("the request has finished")
 )
 
-func newBody(r *http.Request, s *stall, rate int64) *body {
+func newBody(r *http.Request, s *stallGuard, rate int64) *body {
 	cleanTrailer(r.Trailer)
 	b := &body{src: r.Body, stall: s, chunked: r.ContentLength < 0, trailer: r.Trailer, rate: rate}
 	b.keep.Store(true)
 	return b
 }
 
-// state may be called while another goroutine still reads for a try that failed.
+// state may be called while the goroutine of a failed attempt is still reading.
 func (b *body) state() bodyState {
 	switch {
 	case b == nil:
@@ -83,7 +83,7 @@ func (b *body) state() bodyState {
 	return bodyGone
 }
 
-// err returns why the client did not send the body whole, or nil.
+// err returns the error that interrupted the upload, or nil.
 func (b *body) err() error {
 	if b == nil {
 		return nil
@@ -94,16 +94,16 @@ func (b *body) err() error {
 	return nil
 }
 
-// settled says that no other try follows, so that nothing more needs to be kept.
-func (b *body) settled() {
+// stopBuffering is called once no more retries are possible.
+func (b *body) stopBuffering() {
 	if b != nil {
 		b.keep.Store(false)
-		b.stall.relax()
+		b.stall.resetReadDeadline()
 	}
 }
 
-// view returns a reader of the whole body, and one for nobody if b is nil. Closing it ends its reads,
-// but not the body.
+// view returns a reader that starts at the beginning of the body, or http.NoBody if b is nil. Closing the reader does
+// not close the body.
 func (b *body) view() io.ReadCloser {
 	if b == nil {
 		return http.NoBody
@@ -111,14 +111,14 @@ func (b *body) view() io.ReadCloser {
 	return &bodyView{body: b}
 }
 
-// bodyView is the body as one try reads it.
+// bodyView reads the body for a single attempt.
 type bodyView struct {
 	body   *body
 	off    int64 // guarded by body.mu
 	closed atomic.Bool
 }
 
-// Read waits until a Read of another view has ended.
+// Read blocks while another view is reading.
 func (v *bodyView) Read(p []byte) (int, error) {
 	b := v.body
 	b.mu.Lock()
@@ -138,7 +138,7 @@ func (v *bodyView) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close lets a Read of another view go on once the one under way has ended.
+// Close makes future reads of this view fail. It does not interrupt a Read in progress.
 func (v *bodyView) Close() error {
 	v.closed.Store(true)
 	return nil
@@ -156,7 +156,7 @@ func (b *body) readLocked(p []byte) (int, error) {
 		b.first = nil
 	}
 	began := time.Now()
-	if !b.stall.beforeRead(b.size.Load() == 0, b.patience()) {
+	if !b.stall.beforeRead(b.size.Load() == 0, b.readTimeout()) {
 		return 0, os.ErrDeadlineExceeded
 	}
 	n, err := b.src.Read(p)
@@ -173,7 +173,7 @@ func (b *body) readLocked(p []byte) (int, error) {
 		b.ended = true
 		b.stall.bodyEnded()
 		cleanTrailer(b.trailer)
-	case errors.Is(err, os.ErrDeadlineExceeded) && !timely: // no fault of the client's
+	case errors.Is(err, os.ErrDeadlineExceeded) && !timely: // we aborted the read, so the client is not at fault
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		err = errBodyStalled
 		b.fail.Store(&err)
@@ -184,9 +184,10 @@ func (b *body) readLocked(p []byte) (int, error) {
 	return n, err
 }
 
-// patience returns how long the next bytes may be waited for: a client that sends a byte now and then would
-// hold a function for ever. Once the response has begun the two may be talking, at whatever pace.
-func (b *body) patience() time.Duration {
+// readTimeout returns how long the next read may take. It enforces the minimum rate, because a client that trickles
+// bytes could otherwise occupy a function forever. The rate no longer applies once the response has begun, since the
+// exchange may be interactive.
+func (b *body) readTimeout() time.Duration {
 	if b.rate < 0 || !b.keep.Load() {
 		return b.stall.limit
 	}
@@ -194,8 +195,7 @@ func (b *body) patience() time.Duration {
 	return max(0, b.stall.limit+earned-b.waited)
 }
 
-// drain reads the rest of the body for nobody, and reports whether it came to its end. Whoever else reads
-// gets an error from now on.
+// drain discards the rest of the body and reports whether it reached EOF. Other readers get an error from now on.
 func (b *body) drain() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -210,13 +210,13 @@ func (b *body) drain() bool {
 	return b.ended
 }
 
-// awaitRead waits until no Read is under way.
+// awaitRead waits until no Read is in progress.
 func (b *body) awaitRead() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 }
 
-// atEnd reports whether the body was read to its end. It does not wait for a Read under way.
+// atEnd reports whether the body was read to EOF. It does not wait for a Read in progress.
 func (b *body) atEnd() bool {
 	if b == nil {
 		return true

@@ -12,7 +12,7 @@ import (
 )
 
 func bodyOf(src io.Reader) *body {
-	return newBody(&http.Request{Body: io.NopCloser(src)}, &stall{}, -1)
+	return newBody(&http.Request{Body: io.NopCloser(src)}, &stallGuard{}, -1)
 }
 
 func TestBodyReplay(t *testing.T) {
@@ -60,7 +60,7 @@ func TestBodySettledKeepsNoMore(t *testing.T) {
 	b := bodyOf(strings.NewReader("hello"))
 	v := b.view()
 	_, _ = io.CopyN(io.Discard, v, 2)
-	b.settled()
+	b.stopBuffering()
 	rest, err := io.ReadAll(v)
 	if string(rest) != "llo" || err != nil || b.kept != nil {
 		t.Errorf("got %q, %v, kept %q", rest, err, b.kept)
@@ -122,7 +122,7 @@ func TestNoBody(t *testing.T) {
 	equal(t, "state", b.state(), bodyUntouched)
 	equal(t, "at the end", b.atEnd(), true)
 	equal(t, "view", b.view() == http.NoBody, true)
-	b.settled()
+	b.stopBuffering()
 	if b.err() != nil {
 		t.Error(b.err())
 	}
@@ -132,7 +132,7 @@ func TestBodyTrailer(t *testing.T) {
 	trailer := http.Header{"X-Sum": nil, "Perigee-Region": nil, "Authorization": nil}
 	src := &trailing{r: strings.NewReader("x"), h: trailer}
 	r := &http.Request{Body: io.NopCloser(src), Trailer: trailer}
-	b := newBody(r, &stall{}, -1)
+	b := newBody(r, &stallGuard{}, -1)
 	if len(trailer) != 1 {
 		t.Errorf("announced: %v", trailer)
 	}

@@ -22,47 +22,47 @@ import (
 )
 
 const (
-	maxCached    = 10_000          // certificates in memory
-	issueTimeout = 8 * time.Second // for a signer of the cluster's CA to answer; a client's own handshake ends after headerTimeout
-	tidyEvery    = 24 * time.Hour  // between two searches for expired certificates
-	leaveEvery   = 2 * time.Second // keys are deleted so soon after the policy that forbids them here
-	restTime     = time.Second     // a host that got no certificate waits so long: clients try again at once
-	maxResting   = 1000            // hosts that wait; beyond, they are asked for again
-	askRate      = 50              // a second
-	askBurst     = 200
+	maxCached              = 10_000          // certificates in memory
+	issueTimeout           = 8 * time.Second // for the cluster CA to sign; the handshake itself times out after headerTimeout
+	cleanupInterval        = 24 * time.Hour  // how often expired certificates are deleted
+	residencyCheckInterval = 2 * time.Second // how soon keys are deleted after a policy excludes this node
+	issueBackoff           = time.Second     // delay after a failed issuance, because clients retry immediately
+	maxBackoffHosts        = 1000            // further hosts are retried without backoff
+	askRate                = 50              // ACME challenge lookups per second
+	askBurst               = 200
 )
 
-// certs are the web certificates of this node: got at the first handshake for a host that the View
-// has, kept on disk, and renewed at a handshake in the last third of their life.
+// certs manages this node's web certificates. A certificate is issued at the first handshake for a host in the View,
+// stored on disk, and renewed during a handshake in the last third of its lifetime.
 //
-// certmagic would get them at a handshake by itself, but it hands the outcome to all who wait for the
-// same name in the whole process, and nodes in one process need not be of one cluster. So the first
-// certificate of a host is got here, and certmagic finds it in its cache.
+// certmagic could issue certificates on demand, but it shares the result with every caller in the process that waits
+// for the same name, and nodes in one process may belong to different clusters. We therefore obtain a host's first
+// certificate here and put it in certmagic's cache.
 type certs struct {
-	cfg   *Config
-	mine  func(host string) bool // its TLS may end here
-	log   *slog.Logger
-	store *certStorage
+	cfg          *Config
+	mayTerminate func(host string) bool // reports whether this node may terminate TLS for host
+	log          *slog.Logger
+	store        *certStorage
 
-	ctx   context.Context // Run's, set by start: handshakes of certmagic's have no other
+	ctx   context.Context // the context of Run, set by start; used for certmagic's handshakes
 	cache *certmagic.Cache
 	magic *certmagic.Config
-	first singleflight.Group // hosts that get their first certificate
-	asks  *rate.Limiter      // for challenges
+	first singleflight.Group // deduplicates the first issuance for each host
+	asks  *rate.Limiter      // limits ACME challenge lookups
 
 	nameless atomic.Pointer[defaultHost]
 
-	mu      sync.Mutex           // guards resting
-	resting map[string]time.Time // hosts that got no certificate lately, and until when none is asked for
+	mu           sync.Mutex           // guards backoffUntil
+	backoffUntil map[string]time.Time // earliest retry for each host whose issuance failed
 }
 
-var errResting = errors.New("there was no certificate a moment ago")
+var errIssueBackoff = errors.New("certificate issuance failed recently; waiting before the next attempt")
 
 func newCerts(cfg *Config, mine func(host string) bool) *certs {
-	return &certs{cfg: cfg, mine: mine, log: cfg.Logger, store: newCertStorage(cfg.CertDir), asks: rate.NewLimiter(askRate, askBurst), resting: map[string]time.Time{}}
+	return &certs{cfg: cfg, mayTerminate: mine, log: cfg.Logger, store: newCertStorage(cfg.CertDir), asks: rate.NewLimiter(askRate, askBurst), backoffUntil: map[string]time.Time{}}
 }
 
-// start starts certmagic's cache. stop ends it.
+// start starts certmagic's cache. The caller must call stop.
 func (c *certs) start(ctx context.Context) {
 	c.ctx = ctx
 	c.cache = certmagic.NewCache(certmagic.CacheOptions{
@@ -77,19 +77,19 @@ func (c *certs) start(ctx context.Context) {
 		DisableStorageCheck: true,
 		DisableARI:          true,
 		OCSP:                certmagic.OCSPConfig{DisableStapling: true},
-		Logger:              zap.NewNop(), // what matters is logged here
+		Logger:              zap.NewNop(), // this package logs the relevant events
 	})
 }
 
 func (c *certs) stop() { c.cache.Stop() }
 
-// tidy deletes expired certificates once a day until ctx ends.
-func (c *certs) tidy(ctx context.Context) error {
-	tick := time.NewTicker(tidyEvery)
+// deleteExpired deletes expired certificates once a day until ctx ends.
+func (c *certs) deleteExpired(ctx context.Context) error {
+	tick := time.NewTicker(cleanupInterval)
 	defer tick.Stop()
 	for {
 		err := certmagic.CleanStorage(ctx, c.store, certmagic.CleanStorageOptions{
-			ExpiredCerts: true, ExpiredCertGracePeriod: tidyEvery, Interval: tidyEvery, Logger: zap.NewNop(),
+			ExpiredCerts: true, ExpiredCertGracePeriod: cleanupInterval, Interval: cleanupInterval, Logger: zap.NewNop(),
 		})
 		if err != nil && ctx.Err() == nil {
 			c.log.Warn("delete expired certificates", "err", err)
@@ -102,8 +102,8 @@ func (c *certs) tidy(ctx context.Context) error {
 	}
 }
 
-// get is the GetCertificate of the TLS configuration. Names that no function answers, and those whose
-// TLS may not end here, are refused with the alert unrecognized_name before anything else is done.
+// get implements tls.Config.GetCertificate. It first rejects unknown hosts, and hosts whose TLS this node may not
+// terminate, with an unrecognized_name alert.
 func (c *certs) get(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	name := canonicalHost(hello.ServerName)
 	if name == "" {
@@ -116,7 +116,7 @@ func (c *certs) get(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		c.cfg.Metrics.certs.WithLabelValues("unknown-host").Inc()
 		return nil, nil
 	}
-	if !c.mine(name) {
+	if !c.mayTerminate(name) {
 		c.cfg.Metrics.certs.WithLabelValues("outside").Inc()
 		return nil, nil
 	}
@@ -128,35 +128,36 @@ func (c *certs) get(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 			return cert, nil
 		}
 	}
-	if c.rests(name, time.Now()) {
-		return nil, errResting
+	if c.inBackoff(name, time.Now()) {
+		return nil, errIssueBackoff
 	}
 	cert, err := c.find(name, hello)
 	if err != nil {
-		c.rest(name, time.Now())
+		c.startBackoff(name, time.Now())
 		c.log.Warn("no certificate", "host", name, "err", err)
 		return nil, err
 	}
 	return cert, nil
 }
 
-// defaultHost is the host whose certificate those get who name none, like health checks and old clients.
+// defaultHost is the host whose certificate is served to clients without SNI, such as health checks and old clients.
 type defaultHost struct {
 	of   *perigee.Desired
-	name string // "" = there is none
+	name string // empty if no host qualifies
 }
 
-// defaultHost returns that host: the one of the settings, or else the first by name. nginx and Envoy have one too.
+// defaultHost returns the host for clients without SNI: the configured one, or else the first in alphabetical order.
+// nginx and Envoy have a similar default.
 func (c *certs) defaultHost() string {
 	d := c.cfg.View().Desired
 	if last := c.nameless.Load(); last != nil && last.of == d {
 		return last.name
 	}
 	name := c.cfg.DefaultHost
-	if !d.HasHost(name) || !c.mine(name) {
+	if !d.HasHost(name) || !c.mayTerminate(name) {
 		name = ""
 		for host := range d.Hosts() {
-			if (name == "" || host < name) && c.mine(host) {
+			if (name == "" || host < name) && c.mayTerminate(host) {
 				name = host
 			}
 		}
@@ -165,9 +166,10 @@ func (c *certs) defaultHost() string {
 	return name
 }
 
-// answersFor reports whether a connection that was opened for a host may carry requests for another one, as browsers
-// assume that see a certificate which is good for both (RFC 9113, section 9.1.1). Who named none has said nothing.
-func (c *certs) answersFor(opened, host string) bool {
+// canCoalesce reports whether a connection opened for one host may carry requests for another. Browsers assume that it
+// may if the certificate covers both (RFC 9113, section 9.1.1). A connection without SNI may carry requests for any
+// host.
+func (c *certs) canCoalesce(opened, host string) bool {
 	if opened == "" || opened == host {
 		return true
 	}
@@ -178,7 +180,7 @@ func (c *certs) answersFor(opened, host string) bool {
 	return cert != nil && cert.Leaf != nil && cert.Leaf.VerifyHostname(host) == nil
 }
 
-// challenge answers a CA that validates by a handshake. The order may be at another node.
+// challenge responds to a tls-alpn-01 challenge. Another node may have placed the order.
 func (c *certs) challenge(hello *tls.ClientHelloInfo, name string) (*tls.Certificate, error) {
 	for _, ch := range c.challenges(hello.Context(), name) {
 		if ch.Type == acme.TypeTLS {
@@ -188,7 +190,7 @@ func (c *certs) challenge(hello *tls.ClientHelloInfo, name string) (*tls.Certifi
 	return nil, nil
 }
 
-// challenges asks for the open challenges about a host, at a bounded rate: strangers may cause it.
+// challenges returns the pending ACME challenges for a host. It is rate limited because any client can trigger it.
 func (c *certs) challenges(ctx context.Context, host string) []acme.Challenge {
 	if c.cfg.Challenges == nil || !c.asks.Allow() {
 		return nil
@@ -197,7 +199,7 @@ func (c *certs) challenges(ctx context.Context, host string) []acme.Challenge {
 }
 
 func (c *certs) find(name string, hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-	// Not the handshake's context: others may wait for the same certificate.
+	// Do not use the handshake's context, because other handshakes may wait for the same certificate.
 	ctx, cancel := context.WithTimeout(c.ctx, issueTimeout)
 	defer cancel()
 	if !c.cached(name) {
@@ -210,8 +212,8 @@ func (c *certs) find(name string, hello *tls.ClientHelloInfo) (*tls.Certificate,
 
 func (c *certs) cached(name string) bool { return len(c.cache.AllMatchingCertificates(name)) > 0 }
 
-// obtain brings the certificate of a host into the cache, from the disk or else from the signer. One
-// that can't be read is got again.
+// obtain loads a host's certificate into the cache, from disk or else from the CA. An unreadable certificate is
+// reissued.
 func (c *certs) obtain(ctx context.Context, name string) error {
 	if c.cached(name) {
 		return nil
@@ -234,16 +236,16 @@ func (c *certs) obtain(ctx context.Context, name string) error {
 	return err
 }
 
-// leave deletes the keys of hosts whose TLS may not end here any more, within some seconds of the policy that
-// says so, until ctx ends.
-func (c *certs) leave(ctx context.Context) error {
-	tick := time.NewTicker(leaveEvery)
+// enforceResidency deletes the keys of hosts whose TLS this node may no longer terminate, within seconds of a policy
+// change. It runs until ctx is canceled.
+func (c *certs) enforceResidency(ctx context.Context) error {
+	tick := time.NewTicker(residencyCheckInterval)
 	defer tick.Stop()
 	var seen *perigee.Desired
 	for {
 		if now := c.cfg.View().Desired; now != seen {
 			seen = now
-			c.dropOutside(ctx)
+			c.deleteExcluded(ctx)
 		}
 		select {
 		case <-ctx.Done():
@@ -253,50 +255,50 @@ func (c *certs) leave(ctx context.Context) error {
 	}
 }
 
-func (c *certs) dropOutside(ctx context.Context) {
+func (c *certs) deleteExcluded(ctx context.Context) {
 	sites, err := c.store.List(ctx, certmagic.StorageKeys.CertsPrefix(c.IssuerKey()), false)
 	if err != nil {
-		return // there are none
+		return // no certificates are stored
 	}
 	for _, site := range sites {
 		host := path.Base(site)
-		if c.mine(host) {
+		if c.mayTerminate(host) {
 			continue
 		}
 		c.cache.RemoveManaged([]certmagic.SubjectIssuer{{Subject: host}})
 		if err := c.store.Delete(ctx, site); err != nil {
-			c.log.Warn("delete a web certificate that a residency excludes from here", "host", host, "err", err)
+			c.log.Warn("cannot delete the web certificate of a host whose residency excludes this node", "host", host, "err", err)
 			continue
 		}
-		c.log.Info("web certificate deleted: a residency excludes it from here", "host", host)
+		c.log.Info("web certificate deleted: the host's residency excludes this node", "host", host)
 	}
 }
 
-// rests reports whether a host got no certificate a moment ago. Clients try again at once, the
-// signer need not.
-func (c *certs) rests(name string, now time.Time) bool {
+// inBackoff reports whether issuance for a host failed recently. The backoff protects the CA from clients that retry
+// immediately.
+func (c *certs) inBackoff(name string, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return now.Before(c.resting[name])
+	return now.Before(c.backoffUntil[name])
 }
 
-func (c *certs) rest(name string, now time.Time) {
+func (c *certs) startBackoff(name string, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.resting) >= maxResting {
-		maps.DeleteFunc(c.resting, func(_ string, until time.Time) bool { return !now.Before(until) })
+	if len(c.backoffUntil) >= maxBackoffHosts {
+		maps.DeleteFunc(c.backoffUntil, func(_ string, until time.Time) bool { return !now.Before(until) })
 	}
-	if len(c.resting) < maxResting {
-		c.resting[name] = now.Add(restTime)
+	if len(c.backoffUntil) < maxBackoffHosts {
+		c.backoffUntil[name] = now.Add(issueBackoff)
 	}
 }
 
-// allow is asked by certmagic before it loads, gets or renews a certificate.
+// allow is called by certmagic before it loads, obtains or renews a certificate.
 func (c *certs) allow(_ context.Context, host string) error {
 	if !c.cfg.View().Desired.HasHost(host) {
-		return fmt.Errorf("no function answers at %s", host)
+		return fmt.Errorf("no function is routed at %s", host)
 	}
-	if !c.mine(host) {
+	if !c.mayTerminate(host) {
 		return fmt.Errorf("the residency of %s excludes this node", host)
 	}
 	return nil

@@ -11,8 +11,8 @@ import (
 	"github.com/caddyserver/certmagic"
 )
 
-// certStorage is certmagic's storage in files that are checked when they are read, with locks in memory: one process owns the directory,
-// and lock files that a crash left would hold up the next start.
+// certStorage is certmagic's file storage with checksums and in-memory locks. Only one process uses the directory, and
+// lock files left by a crash would delay the next start.
 type certStorage struct {
 	certmagic.FileStorage
 
@@ -24,13 +24,13 @@ func newCertStorage(dir string) *certStorage {
 	return &certStorage{FileStorage: certmagic.FileStorage{Path: dir}, locks: map[string]chan struct{}{}}
 }
 
-// Store implements certmagic.Storage: the value with its SHA-256 before it.
+// Store implements certmagic.Storage. It prefixes the value with its SHA-256.
 func (s *certStorage) Store(ctx context.Context, key string, value []byte) error {
 	sum := sha256.Sum256(value)
 	return s.FileStorage.Store(ctx, key, append(sum[:], value...))
 }
 
-// Load implements certmagic.Storage. What changed on the disk is not there any more: it is made anew.
+// Load implements certmagic.Storage. A corrupt file is reported as missing, so that it is recreated.
 func (s *certStorage) Load(ctx context.Context, key string) ([]byte, error) {
 	b, err := s.FileStorage.Load(ctx, key)
 	if err != nil {
@@ -41,11 +41,11 @@ func (s *certStorage) Load(ctx context.Context, key string) ([]byte, error) {
 			return b[sha256.Size:], nil
 		}
 	}
-	_ = s.FileStorage.Delete(ctx, key) // else it is found again
-	return nil, fmt.Errorf("load %s: it changed on the disk: %w", key, fs.ErrNotExist)
+	_ = s.FileStorage.Delete(ctx, key) // otherwise certmagic would find the corrupt file again
+	return nil, fmt.Errorf("load %s: checksum mismatch: %w", key, fs.ErrNotExist)
 }
 
-// Lock waits until nobody has the lock of that name, or ctx ends.
+// Lock acquires the named lock, waiting until it is free or ctx is canceled.
 func (s *certStorage) Lock(ctx context.Context, name string) error {
 	for {
 		s.mu.Lock()
@@ -64,7 +64,7 @@ func (s *certStorage) Lock(ctx context.Context, name string) error {
 	}
 }
 
-// TryLock takes the lock if nobody has it.
+// TryLock acquires the named lock if it is free.
 func (s *certStorage) TryLock(_ context.Context, name string) (bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -75,7 +75,7 @@ func (s *certStorage) TryLock(_ context.Context, name string) (bool, error) {
 	return true, nil
 }
 
-// Unlock gives the lock back.
+// Unlock releases the named lock.
 func (s *certStorage) Unlock(_ context.Context, name string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

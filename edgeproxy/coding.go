@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// coding is a content coding (RFC 9110, section 8.4.1) that this gateway can apply. Of those that a client
-// likes alike, the highest is taken.
+// coding is a content coding (RFC 9110, section 8.4.1) that the gateway supports. If a client weights several equally,
+// the highest value wins.
 type coding int
 
 const (
@@ -21,10 +21,10 @@ const (
 // String returns the name in Content-Encoding.
 func (c coding) String() string { return [...]string{"identity", "gzip", "br", "zstd"}[c] }
 
-// accepted returns what the lines of Accept-Encoding ask for (RFC 9110, section 12.5.3): the coding of the
-// highest weight. Without a field, and if none is allowed or identity is liked better, it is identity.
-func accepted(lines []string) coding {
-	weights := [codings]float64{-1, -1, -1, -1} // -1 = not named
+// negotiateCoding returns the coding with the highest weight in Accept-Encoding (RFC 9110, section 12.5.3). It returns
+// identity if the header is missing, allows no supported coding, or prefers identity.
+func negotiateCoding(lines []string) coding {
+	weights := [codings]float64{-1, -1, -1, -1} // -1 if not listed
 	others := -1.0
 	for _, line := range lines {
 		for part := range strings.SplitSeq(line, ",") {
@@ -56,7 +56,7 @@ func accepted(lines []string) coding {
 	return best
 }
 
-// compressible reports whether bodies of a Content-Type become notably shorter: text in its many forms.
+// compressible reports whether a Content-Type benefits from compression.
 func compressible(contentType string) bool {
 	kind, _, _ := strings.Cut(contentType, ";")
 	kind = strings.ToLower(strings.TrimSpace(kind))
@@ -78,8 +78,8 @@ func compressible(contentType string) bool {
 	return false
 }
 
-// mayTransform reports whether the head of a response lets its body be encoded (RFC 9110, section 7.7):
-// nobody forbids it, it was not done before, it is whole, and no digest of it is in the head.
+// mayTransform reports whether the response headers permit compression (RFC 9110, section 7.7). The response must not
+// be marked no-transform, already encoded, partial, or covered by a digest.
 func mayTransform(h http.Header) bool {
 	for _, name := range []string{"Content-Encoding", "Content-Range", "Content-Digest", "Repr-Digest", "Digest", "Content-Md5"} {
 		if len(h[name]) > 0 {
@@ -89,14 +89,14 @@ func mayTransform(h http.Header) bool {
 	return !hasElement(h["Cache-Control"], "no-transform")
 }
 
-// vary says that the response depends on Accept-Encoding. The values are not changed: they may be shared.
+// vary adds Accept-Encoding to the Vary header. It copies the existing values because they may be shared.
 func vary(h http.Header) {
 	if lines := h["Vary"]; !hasElement(lines, "*") && !hasElement(lines, "accept-encoding") {
 		h["Vary"] = append(slices.Clip(lines), "Accept-Encoding")
 	}
 }
 
-// hasElement reports whether a list has an element, whatever the case of its letters.
+// hasElement reports whether a comma-separated header contains element, ignoring case.
 func hasElement(lines []string, element string) bool {
 	for _, line := range lines {
 		for part := range strings.SplitSeq(line, ",") {
@@ -108,8 +108,8 @@ func hasElement(lines []string, element string) bool {
 	return false
 }
 
-// weakETag makes an entity tag weak, since what it names has other bytes once it is encoded (RFC 9110,
-// section 8.8.3.3).
+// weakETag marks the ETag as weak, because compression changes the bytes that it identifies (RFC 9110, section
+// 8.8.3.3).
 func weakETag(h http.Header) {
 	if tag := h["Etag"]; len(tag) == 1 && strings.HasPrefix(tag[0], `"`) {
 		h["Etag"] = []string{"W/" + tag[0]}

@@ -9,28 +9,28 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/cache"
 )
 
-// ran is what is known of the run now.
-func (v *visit) ran() ran { return ran{v.receipt, v.timing, v.where, v.tries} }
+// runInfo returns the current details of the function's execution.
+func (v *requestState) runInfo() runInfo { return runInfo{v.receipt, v.timing, v.where, v.tries} }
 
-// takeRan has the client told where the function ran for another request.
-func (v *visit) takeRan(r ran) {
+// copyRunInfo copies the execution details of a cache fill into this request's receipt.
+func (v *requestState) copyRunInfo(r runInfo) {
 	mine := v.receipt
 	v.receipt = r.receipt
 	v.receipt.Via, v.receipt.Entry, v.receipt.ID = mine.Via, mine.Entry, mine.ID
 	v.timing, v.where, v.tries = r.timing, r.where, r.tries
 }
 
-// follow waits for a fetch that another client leads, and returns an entry if there is one for this client, too.
-func (v *visit) follow(ctx context.Context, f *fetch, q *question) (*cache.Entry, error) {
+// followFill waits for a fill that another client started. It returns the resulting entry if this request can use it.
+func (v *requestState) followFill(ctx context.Context, f *cacheFill, q *cacheLookup) (*cache.Entry, error) {
 	defer f.leave()
-	timer := time.NewTimer(patience)
+	timer := time.NewTimer(collapseTimeout)
 	defer timer.Stop()
 	select {
 	case <-f.settled:
 	case <-timer.C:
 		return nil, nil
 	case <-ctx.Done():
-		return nil, v.blame(ctx, context.Cause(ctx))
+		return nil, v.rootCause(ctx, context.Cause(ctx))
 	}
 	now := time.Now()
 	if e := f.entry; e != nil && !f.lone && (f.instead && e.Matches(q.header) || e.Shared(q.header, q.asks, now)) {
@@ -39,16 +39,16 @@ func (v *visit) follow(ctx context.Context, f *fetch, q *question) (*cache.Entry
 	return nil, nil
 }
 
-// lead passes the response to a fetch on to the client as it comes.
-func (v *visit) lead(ctx context.Context, f *fetch, plan *cache.Plan) error {
+// leadFill streams the response of a fill to the client that started it.
+func (v *requestState) leadFill(ctx context.Context, f *cacheFill, plan *cache.Plan) error {
 	defer f.leave()
-	gone := func() error { return v.blame(ctx, context.Cause(ctx)) }
+	gone := func() error { return v.rootCause(ctx, context.Cause(ctx)) }
 	for head := false; !head; {
 		select {
 		case h := <-f.hints:
-			maps.Copy(v.answer.Header(), h.header)
-			v.answer.WriteHeader(h.status)
-			clear(v.answer.Header())
+			maps.Copy(v.response.Header(), h.header)
+			v.response.WriteHeader(h.status)
+			clear(v.response.Header())
 		case <-f.headed:
 			head = true
 		case <-ctx.Done():
@@ -62,54 +62,54 @@ func (v *visit) lead(ctx context.Context, f *fetch, plan *cache.Plan) error {
 			return gone()
 		}
 	}
-	v.takeRan(f.ran)
+	v.copyRunInfo(f.ran)
 	s := cache.Status{Forward: plan.Why, Stored: f.pending != nil, Detail: f.why}
 	select {
 	case <-f.settled:
 		switch {
 		case f.entry != nil && f.instead:
 			s.Status, s.Stored = f.status, false
-			return v.serveStored(f.entry, cacheStale, s)
+			return v.serveCached(f.entry, cacheStale, s)
 		case f.entry != nil && f.pending == nil:
 			s.Status = f.status
-			return v.serveStored(f.entry, cacheChecked, s)
+			return v.serveCached(f.entry, cacheChecked, s)
 		case f.entry != nil:
-			return v.serveStored(f.entry, cacheMiss, s)
+			return v.serveCached(f.entry, cacheMiss, s)
 		}
 	default:
 	}
 	if f.status == 0 {
-		v.tellCache(cacheMiss, s)
-		v.busy = f.visit.busy
+		v.setCacheStatus(cacheMiss, s)
+		v.busy = f.state.busy
 		return f.failure()
 	}
 	if f.pending != nil {
 		s.TTL, s.HasTTL = f.pending.Left(time.Now()), true
 	}
-	v.tellCache(cacheMiss, s)
+	v.setCacheStatus(cacheMiss, s)
 	return v.stream(ctx, f)
 }
 
-// failure returns why there is no response.
-func (f *fetch) failure() error {
+// failure returns the error of a fill that produced no response.
+func (f *cacheFill) failure() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if errors.Is(f.err, errClientGone) { // the cache ended the fetch
+	if errors.Is(f.err, errClientGone) { // the cache canceled the fill, not the client
 		return errLost
 	}
 	return f.err
 }
 
-// stream writes the response as it comes.
-func (v *visit) stream(ctx context.Context, f *fetch) error {
-	h := v.answer.Header()
+// stream copies the response of a fill to the client as it arrives.
+func (v *requestState) stream(ctx context.Context, f *cacheFill) error {
+	h := v.response.Header()
 	maps.Copy(h, f.head)
-	v.answer.WriteHeader(f.status)
-	if v.answer.bad != nil {
-		return v.answer.bad
+	v.response.WriteHeader(f.status)
+	if v.response.headerErr != nil {
+		return v.response.headerErr
 	}
-	if v.answer.promised < 0 && !v.answer.bodiless {
-		if v.answer.FlushError() != nil {
+	if v.response.contentLength < 0 && !v.response.bodiless {
+		if v.response.FlushError() != nil {
 			return errClientGone
 		}
 	}
@@ -123,16 +123,16 @@ func (v *visit) stream(ctx context.Context, f *fetch) error {
 			maps.Copy(h, f.trailer)
 			last := f.last
 			f.mu.Unlock()
-			v.takeRan(last)
+			v.copyRunInfo(last)
 			return nil
 		case err != nil:
-			return v.blame(ctx, err)
+			return v.rootCause(ctx, err)
 		}
-		if _, err := v.answer.Write(part); err != nil {
+		if _, err := v.response.Write(part); err != nil {
 			return errClientGone
 		}
-		if v.answer.promised > v.answer.sent {
-			if v.answer.FlushError() != nil {
+		if v.response.contentLength > v.response.sent {
+			if v.response.FlushError() != nil {
 				return errClientGone
 			}
 		}

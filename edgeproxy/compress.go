@@ -11,17 +11,16 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// minEncoded is the shortest body that is encoded, in bytes: a shorter one fits into a packet or two anyway.
+// minEncoded is the minimum body size for compression, in bytes. Shorter bodies fit in a packet or two anyway.
 const minEncoded = 1024
 
-// encodersMemory bounds the memory of the encoders in use. When it is taken, responses go as they are.
+// encodersMemory limits the memory of active encoders. At the limit, responses are sent uncompressed.
 const encodersMemory = 64 << 20
 
-// What an encoder holds, measured after 20 MB of text and rounded up.
+// encoderSize is the memory use of each encoder, measured after 20 MB of text and rounded up.
 var encoderSize = [codings]int64{codingGzip: 1280 << 10, codingBrotli: 2560 << 10, codingZstd: 768 << 10}
 
-// encoders compress the bodies of responses. They are kept for the next response, and left to the garbage
-// collector when none comes.
+// encoders is a pool of response compressors. Unused ones are garbage collected.
 type encoders struct {
 	inUse atomic.Int64 // bytes
 	most  int64
@@ -30,15 +29,15 @@ type encoders struct {
 
 func newEncoders() *encoders { return &encoders{most: encodersMemory} }
 
-// bodyEncoder is what the three libraries have in common.
+// bodyEncoder is the common interface of the gzip, Brotli and zstd writers.
 type bodyEncoder interface {
 	io.WriteCloser
 	Flush() error
 	Reset(io.Writer)
 }
 
-// take returns an encoder that writes to w; nil = there is no memory for one. give takes it back.
-func (e *encoders) take(c coding, w io.Writer) bodyEncoder {
+// acquire returns an encoder that writes to w, or nil if the memory limit is reached. The caller must release it.
+func (e *encoders) acquire(c coding, w io.Writer) bodyEncoder {
 	if e.inUse.Add(encoderSize[c]) > e.most {
 		e.inUse.Add(-encoderSize[c])
 		return nil
@@ -48,47 +47,47 @@ func (e *encoders) take(c coding, w io.Writer) bodyEncoder {
 		return enc
 	}
 	switch c {
-	case codingZstd: // a window that every client takes (RFC 9659), and no goroutines
+	case codingZstd: // use a window that all clients support (RFC 9659), and no extra goroutines
 		enc, _ := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
-			zstd.WithWindowSize(128<<10), zstd.WithLowerEncoderMem(true)) // fails for options that contradict only
+			zstd.WithWindowSize(128<<10), zstd.WithLowerEncoderMem(true)) // fails only for invalid options
 		return enc
 	case codingBrotli:
 		return brotli.NewWriterOptions(w, brotli.WriterOptions{Quality: 3, LGWin: 17})
 	}
-	enc, _ := gzip.NewWriterLevel(w, 3) // fails for a wrong level only
+	enc, _ := gzip.NewWriterLevel(w, 3) // fails only for an invalid level
 	return enc
 }
 
-// give takes an encoder back, whatever state it is in.
-func (e *encoders) give(c coding, enc bodyEncoder) {
+// release resets an encoder and returns it to the pool.
+func (e *encoders) release(c coding, enc bodyEncoder) {
 	enc.Reset(io.Discard)
 	e.pools[c].Put(enc)
 	e.inUse.Add(-encoderSize[c])
 }
 
-// encode chooses the coding of a response by its head, and changes that to fit. Bodies leave this gateway
-// encoded and reach it as they are: between nodes nothing is.
-func (a *answer) encode(status int, h http.Header) {
+// encode chooses a content coding for the response and updates the headers. Only the entry gateway compresses; nodes do
+// not compress traffic between each other.
+func (a *responseWriter) encode(status int, h http.Header) {
 	if a.encoders == nil || status == http.StatusNoContent || status == http.StatusPartialContent {
 		return
 	}
 	if status == http.StatusNotModified {
-		a.keepWeak(h)
+		a.keepWeakETag(h)
 		return
 	}
-	if a.promised >= 0 && a.promised < minEncoded {
+	if a.contentLength >= 0 && a.contentLength < minEncoded {
 		return
 	}
 	if kind := h["Content-Type"]; len(kind) != 1 || !compressible(kind[0]) || !mayTransform(h) {
 		return
 	}
 	vary(h)
-	c := accepted(a.asked["Accept-Encoding"])
-	if c == codingIdentity || len(a.asked["Range"]) > 0 || hasElement(a.asked["Cache-Control"], "no-transform") {
+	c := negotiateCoding(a.requestHeader["Accept-Encoding"])
+	if c == codingIdentity || len(a.requestHeader["Range"]) > 0 || hasElement(a.requestHeader["Cache-Control"], "no-transform") {
 		return
 	}
 	if !a.head {
-		if a.encoder = a.encoders.take(c, wire{a}); a.encoder == nil {
+		if a.encoder = a.encoders.acquire(c, wireWriter{a}); a.encoder == nil {
 			a.metrics.encode("none")
 			return
 		}
@@ -97,25 +96,25 @@ func (a *answer) encode(status int, h http.Header) {
 	}
 	h["Content-Encoding"] = []string{c.String()}
 	delete(h, "Content-Length")
-	delete(h, "Accept-Ranges") // ranges of what: the function has never seen these bytes
+	delete(h, "Accept-Ranges") // the function cannot serve ranges of the compressed bytes
 	weakETag(h)
 }
 
-// keepWeak gives a 304 the entity tag that the client has, if that was made weak here: caches compare the two.
-func (a *answer) keepWeak(h http.Header) {
-	if tag := h["Etag"]; len(tag) == 1 && hasElement(a.asked["If-None-Match"], "W/"+tag[0]) {
+// keepWeakETag weakens the ETag of a 304 if the client holds the weak form, because caches compare the two.
+func (a *responseWriter) keepWeakETag(h http.Header) {
+	if tag := h["Etag"]; len(tag) == 1 && hasElement(a.requestHeader["If-None-Match"], "W/"+tag[0]) {
 		vary(h)
 		weakETag(h)
 	}
 }
 
-// wire is where an encoder writes.
-type wire struct{ a *answer }
+// wireWriter writes encoder output to the client.
+type wireWriter struct{ a *responseWriter }
 
-func (w wire) Write(p []byte) (int, error) { return w.a.writePieces(p) }
+func (w wireWriter) Write(p []byte) (int, error) { return w.a.writeChunks(p) }
 
-// endBody writes what the encoder still holds.
-func (a *answer) endBody() error {
+// endBody flushes and releases the encoder.
+func (a *responseWriter) endBody() error {
 	if a.encoder == nil {
 		return nil
 	}
@@ -124,10 +123,10 @@ func (a *answer) endBody() error {
 	return err
 }
 
-// dropEncoder gives the encoder back; what it holds is lost.
-func (a *answer) dropEncoder() {
+// dropEncoder releases the encoder and discards its buffered data.
+func (a *responseWriter) dropEncoder() {
 	if a.encoder != nil {
-		a.encoders.give(a.coding, a.encoder)
+		a.encoders.release(a.coding, a.encoder)
 		a.encoder = nil
 	}
 }

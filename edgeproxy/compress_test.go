@@ -41,11 +41,11 @@ func TestAccepted(t *testing.T) {
 		",,":                           codingIdentity,
 		"gzip\nbr;q=0.1":               codingGzip,
 	} {
-		if got := accepted(strings.Split(in, "\n")); got != want {
+		if got := negotiateCoding(strings.Split(in, "\n")); got != want {
 			t.Errorf("%q: %v, want %v", in, got, want)
 		}
 	}
-	equal(t, "no field", accepted(nil), codingIdentity)
+	equal(t, "no field", negotiateCoding(nil), codingIdentity)
 }
 
 func TestCompressible(t *testing.T) {
@@ -221,13 +221,13 @@ func TestCompressionMemory(t *testing.T) {
 	p.encoders.most = encoderSize[codingZstd]
 	rec, _ := send(p, asking("GET", "zstd"))
 	equal(t, "while there is some", rec.Header().Get("Content-Encoding"), "zstd")
-	held := p.encoders.take(codingZstd, io.Discard)
+	held := p.encoders.acquire(codingZstd, io.Discard)
 	rec, _ = send(p, asking("GET", "zstd"))
 	if rec.Header().Get("Content-Encoding") != "" || rec.Body.String() != text {
 		t.Errorf("without memory: %v", rec.Header())
 	}
 	equal(t, "counted", counter(t, p, "perigee_edgeproxy_encoded_responses_total", "none"), 1)
-	p.encoders.give(codingZstd, held)
+	p.encoders.release(codingZstd, held)
 	equal(t, "given back", p.encoders.inUse.Load(), 0)
 }
 

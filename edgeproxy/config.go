@@ -23,49 +23,48 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// Config says what a Proxy serves and whom it asks. It is not changed after New.
+// Config configures a Proxy. It must not be modified after New.
 type Config struct {
 	Self   perigee.NodeID
 	Region perigee.Region
-	View   func() *perigee.View // what this node believes; called once per request and TLS handshake
+	View   func() *perigee.View // returns this node's view of the cluster; called once per request and TLS handshake
 	Local  Local
 	Hops   Hops
 
-	// Client returns the country of a client's address and the region that it counts as; what is not
-	// known is empty. nil = nothing is known.
+	// Client returns the country and region of a client address. Unknown values are empty. It may be nil.
 	Client func(netip.Addr, *perigee.Regions) (country string, region perigee.Region)
 
-	// NearerGateway is what clients are told for which another gateway is much nearer: "off" (default), "hint" (by
-	// Alt-Svc) or "redirect" (besides, programs that lose nothing by it are sent there, 307).
+	// NearerGateway controls how clients are directed to a much nearer gateway: "off" (the default), "hint" (with
+	// Alt-Svc), or "redirect" (also with a 307 where that is safe).
 	NearerGateway  string
-	Gateways       *gateways.Chooser         // knows which gateways are near to whom; required unless "off"
-	GatewayDomains map[perigee.NodeID]string // by gateway: functions answer at <label>.<domain> there alone; required for "redirect"
+	Gateways       *gateways.Chooser         // finds gateways near a client; required unless "off"
+	GatewayDomains map[perigee.NodeID]string // <label>.<domain> reaches only that gateway; required for "redirect"
 
-	// Measured is told the round trip of each client's connection when it ends, unless there is a load
-	// balancer between. nil = nobody wants to know.
+	// Measured is called with the round-trip time of each client connection when it closes, unless it came through a
+	// load balancer. It may be nil.
 	Measured func(client netip.Addr, rtt time.Duration)
 
-	// Rollout returns how far a function of the View is whose live revision does not run everywhere
-	// yet; nil = it does. A nil func means that all do.
+	// Rollout returns the progress of a function's rollout, or nil if its live revision runs everywhere. If the field
+	// is nil, all rollouts count as complete.
 	Rollout func(*perigee.View, *perigee.Function) *placement.Rollout
 
-	// LoadOf returns the load that a peer reported last with a response, once its body was read.
-	// nil = only what RoundTrip returns is known.
+	// LoadOf returns the load that a peer reported at the end of a response, after the body has been read. If it is
+	// nil, only the load returned by RoundTrip is used.
 	LoadOf func(*http.Response) (perigee.Load, bool)
 
-	// WithAccepted returns a context for RoundTrip, which then calls f as soon as the worker has accepted
-	// the request. nil = that is known only when the head of the response is there.
+	// WithAccepted returns a context that makes RoundTrip call f as soon as the worker accepts the request. If it is
+	// nil, acceptance is known only when the response header arrives.
 	WithAccepted func(ctx context.Context, f func(perigee.Load)) context.Context
 
-	// WithPatience returns a context for a RoundTrip to the only node that is left: it waits for a slow one for as long
-	// as the request may take. nil = the next try would be a refusal.
+	// WithPatience returns a context that makes RoundTrip wait for a slow node until the request's deadline. It is used
+	// for the last candidate, where giving up would fail the request. It may be nil.
 	WithPatience func(context.Context) context.Context
 
-	// WarmUp starts a function of the View here in the background. It is called, often, when a request
-	// went elsewhere only because the function is cold here; it must return at once. nil = not done.
+	// WarmUp loads a function on this node in the background. It is called whenever a request is forwarded only because
+	// the function is cold here, and must not block. It may be nil.
 	WarmUp func(*perigee.Function)
-	// Peer returns the authenticated node that sent a hop. If set, hops that name another node as
-	// their entry are refused. nil = the entry a hop names is believed.
+	// Peer returns the authenticated sender of a hop. Hops that claim a different entry node are rejected. If it is
+	// nil, the claim is trusted.
 	Peer func(*http.Request) (perigee.NodeClaims, bool)
 
 	HTTPS   string       // TCP address for HTTPS, opened by New; "" = off
@@ -73,67 +72,66 @@ type Config struct {
 	OnHTTPS net.Listener // used instead of HTTPS; the Proxy closes it
 	OnHTTP  net.Listener // used instead of HTTP; the Proxy closes it
 
-	// OnHTTP3 is the UDP socket for HTTP/3, on the address of HTTPS or one that is forwarded alike: its
-	// port is told to clients (Alt-Svc). The Proxy closes it. nil = no HTTP/3.
+	// OnHTTP3 is the UDP socket for HTTP/3. Clients must be able to reach it at the same address as HTTPS, because
+	// Alt-Svc advertises only its port. The Proxy closes it. If it is nil, HTTP/3 is disabled.
 	OnHTTP3 net.PacketConn
 
-	// Mark begins the connection ids of HTTP/3: processes that share the port need marks of their own.
+	// Mark is the prefix of QUIC connection IDs. Processes that share a port need different prefixes.
 	Mark [4]byte
 
-	// ResetKey lets clients of HTTP/3 notice at once that an earlier run of this node is gone. nil = a random
-	// one, with which they wait until their connection times out.
+	// ResetKey is the QUIC stateless reset key, which lets clients detect immediately that the node has restarted. If
+	// it is nil, they wait until their connection times out.
 	ResetKey *[32]byte
 
 	ProxyProtocol []netip.Prefix // load balancers that must begin each connection with a PROXY header
-	Trusted       []netip.Prefix // proxies whose X-Forwarded-For and X-Forwarded-Proto are believed
+	Trusted       []netip.Prefix // proxies whose X-Forwarded-For and X-Forwarded-Proto are trusted
 
-	RedirectHTTP bool   // requests over HTTP are sent to https, but those that came to a trusted proxy by it
-	DefaultHost  string // whose certificate clients get that name no host; "" = that of the first by name
+	RedirectHTTP bool   // redirect HTTP to HTTPS, unless a trusted proxy received the request over HTTPS
+	DefaultHost  string // host whose certificate is served without SNI; default: the first in alphabetical order
 
-	// SignWeb has a certificate request (DER, an ECDSA P-256 key, one DNS name that the View has)
-	// signed by the cluster's web CA and returns the chain as PEM, leaf first. It must honour ctx.
-	// Required for HTTPS.
+	// SignWeb signs a certificate request with the cluster's web CA and returns the PEM chain, leaf first. The request
+	// is DER with an ECDSA P-256 key and one DNS name from the View. It must honor ctx, and is required for HTTPS.
 	SignWeb func(ctx context.Context, csrDER []byte) (chainPEM []byte, err error)
-	// Shared returns the certificate that the cluster's nodes share for a host that the View has; nil = none,
-	// so that one of the cluster's own CA answers. nil = there are none.
+	// Shared returns the cluster-wide certificate for a host. If it is nil or returns nil, the cluster's own CA issues
+	// one.
 	Shared func(host string) *tls.Certificate
 
-	// TicketKeys returns the keys of session tickets that the cluster's nodes share for a host that the View
-	// has, newest first; none = this process's own. nil = there are none.
+	// TicketKeys returns the cluster-wide session ticket keys for a host, newest first. If it is nil or returns no
+	// keys, the process uses its own.
 	TicketKeys func(host string) [][32]byte
 
-	// Challenges returns what a public CA may ask about a host that the View has. nil = nothing.
+	// Challenges returns the pending ACME challenges for a host. It may be nil.
 	Challenges func(ctx context.Context, host string) []acme.Challenge
 
-	// Messages answers who sends a message to a queue of a function from outside. It returns nil if nobody may, and nil
-	// itself = there are no queues.
+	// Messages handles a request from an external sender to a function's queue. It returns nil if the queue does not
+	// accept external senders. The field may be nil if there are no queues.
 	Messages func(r *http.Request, function, queue string) *http.Response
 
-	WebRoot *x509.Certificate // what chains must lead to; nil = not checked
+	WebRoot *x509.Certificate // root that issued chains must verify against; nil skips the check
 	CertDir string            // holds the web certificates and their keys; required for HTTPS
 
-	Receipt string // for functions that name none: "full", "region" or "off"; default "region", or "full" if Dev
-	Steer   string // the most that any function may let clients choose: "off", "prefer" or "force"; default "force"
-	Dev     bool   // a developer's machine
+	Receipt string // default receipt level: "full", "region" or "off"; if empty, "region", or "full" with Dev
+	Steer   string // highest steering level that functions may allow: "off", "prefer" or "force" (the default)
+	Dev     bool   // development mode
 
-	StallTimeout time.Duration // longest pause of a client while it sends or takes a body; default 60 s
+	StallTimeout time.Duration // longest pause while a client sends or reads a body; default 60 s
 	IdleTimeout  time.Duration // how long a connection may wait for a request; default 2 min
 
-	// MinBodyRate is how fast a request's body must come while its response has not begun, in bytes a
-	// second, after StallTimeout was waited for it in all; default 128, negative = as slow as it likes.
+	// MinBodyRate is the minimum upload rate in bytes per second. It applies until the response begins, after a grace
+	// period of StallTimeout. The default is 128, and a negative value disables the check.
 	MinBodyRate int64
 
-	MaxConns      int // open connections of clients; default 20,000
-	MaxConnsPerIP int // what one client may have open: an IPv4 address, or an IPv6 network of 64 bits; default 500
+	MaxConns      int // limit on open client connections; default 20,000
+	MaxConnsPerIP int // limit per IPv4 address or IPv6 /64; default 500
 
-	Spans       Spans   // gets the spans of sampled traces; nil = nobody
-	TraceSample float64 // part of the requests without a trace of their own that begin a sampled one, 0 to 1
+	Spans       Spans   // receives the spans of sampled traces; may be nil
+	TraceSample float64 // fraction of requests without a trace context that are sampled, 0 to 1
 
-	DisableCompression bool // bodies go as functions wrote them, also to clients that ask for zstd, br or gzip
+	DisableCompression bool // never compress responses, even if the client accepts zstd, br or gzip
 
-	CacheSize int64 // bytes of stored responses, of functions that allow it; default 64 MiB, negative = none are stored
+	CacheSize int64 // size of the response cache in bytes; default 64 MiB, negative disables it
 
-	AccessLog io.Writer // gets a line of JSON per request, one Write each; nil = none
+	AccessLog io.Writer // receives one JSON line per request, in a single Write; may be nil
 
 	Logger  *slog.Logger // nil = slog.Default()
 	Metrics *Metrics     // nil = not registered anywhere
@@ -151,16 +149,15 @@ const (
 
 // Local runs functions on this node.
 type Local interface {
-	// Invoke runs revision rev of fn, loading it first if need be. ctx carries the deadline, which
-	// includes the function's own limit. The response is written to w, which may be a [Reporter], an [Accepter]
-	// and a [Lone].
-	// The outcomes are:
+	// Invoke runs revision rev of fn, loading it first if necessary. The deadline of ctx includes the function's
+	// timeout. The response is written to w, which may implement [Reporter], [Accepter] and [Lone]. The possible errors
+	// are:
 	//
 	//  1. nil: w has the whole response.
 	//  2. *perigee.HopError (overloaded, not-here, draining): the guest was not started, nothing was
 	//     written to w, and r.Body was not read. Node may be empty.
-	//  3. *GuestError: the guest ran and failed. If the response had begun it is cut off, else the
-	//     client gets the status that the fault stands for.
+	//  3. *GuestError: the guest ran and failed. If the response had begun it is aborted. Otherwise the
+	//     client gets the status that corresponds to the fault.
 	//  4. ctx's error: the deadline passed (504) or the client went away.
 	//  5. any other error: this node failed (500).
 	Invoke(ctx context.Context, fn *perigee.Function, rev perigee.RevisionID, w http.ResponseWriter, r *http.Request) (Result, error)
@@ -171,48 +168,48 @@ type Local interface {
 
 // Hops sends requests to other nodes.
 type Hops interface {
-	// RoundTrip sends r to a node. A *perigee.HopError means that the guest was not started; after
-	// any other error it may have run. r.Body must not be read before the worker accepted. The load
-	// is the one that came with the acceptance.
+	// RoundTrip sends r to a node and returns the load that the node reported on accepting it. A *perigee.HopError
+	// means that the guest was not started; after any other error it may have run. r.Body must not be read until the
+	// worker has accepted the request.
 	RoundTrip(ctx context.Context, to perigee.NodeID, r *http.Request) (*http.Response, perigee.Load, error)
 
 	// RTT returns the smoothed round-trip time of a live connection.
 	RTT(perigee.NodeID) (time.Duration, bool)
 }
 
-// Result is what is known of a run besides its response.
+// Result holds metadata about one invocation.
 type Result struct {
 	Start string // StartWarm, StartImage or StartCold; "" = not known
 	Fuel  uint64 // instructions used; 0 = not measured
 
-	// Partial says that the guest runs on, so that Fuel is not the last word. It is for what is
-	// reported before Invoke returns.
+	// Partial means that the guest is still running, so Fuel is not final. It is set in results reported before Invoke
+	// returns.
 	Partial bool
-	// StartTook is how long the cold start took; 0 = there was none, or it is not known.
+	// StartTook is the duration of the cold start, or 0 if there was none or it is unknown.
 	StartTook time.Duration
 }
 
 // The values of Result.Start.
 const (
-	StartWarm  = "warm"  // the revision was loaded
-	StartImage = "image" // a new instance from a prepared image
+	StartWarm  = "warm"  // the revision was already loaded
+	StartImage = "image" // a new instance was created from a snapshot
 	StartCold  = "cold"  // the revision was loaded for this request
 )
 
-// Reporter is implemented by the response writers that Local.Invoke gets. What is reported before
-// the head of the response is written appears in the receipt.
+// Reporter is implemented by the response writers passed to Local.Invoke. A result reported before the response header
+// is written appears in the receipt.
 type Reporter interface{ Report(Result) }
 
-// Accepter is implemented by the response writers of requests from other nodes. Accept says that the guest
-// is about to start, or that a cold start begins: the sender waits for it for a few hundred milliseconds
-// only. A *perigee.HopError after it is told as well, but later. It may be called more than once.
+// Accepter is implemented by the response writers of requests from other nodes. Accept tells the sender that the guest
+// or its cold start is about to begin. The sender waits only a few hundred milliseconds for this. A *perigee.HopError
+// returned after Accept still reaches the sender, but later. Accept may be called more than once.
 type Accepter interface{ Accept() }
 
-// Lone is implemented by the response writers that Local.Invoke gets. Alone reports whether no other node can take the
-// request, so that it may wait for its turn longer than it would take to ask one.
+// Lone is implemented by the response writers passed to Local.Invoke. Alone reports whether this node is the last
+// candidate for the request, in which case the request may be queued for longer than a retry elsewhere would take.
 type Lone interface{ Alone() bool }
 
-func (cfg *Config) fill() error {
+func (cfg *Config) applyDefaults() error {
 	switch {
 	case cfg.Self == "" || cfg.Region == "":
 		return fmt.Errorf("edgeproxy: node %q in region %q: both are required", cfg.Self, cfg.Region)
@@ -225,9 +222,9 @@ func (cfg *Config) fill() error {
 	case !(cfg.TraceSample >= 0 && cfg.TraceSample <= 1):
 		return fmt.Errorf("edgeproxy: trace sample %v: want 0 to 1", cfg.TraceSample)
 	case cfg.MaxConns < 0 || cfg.MaxConnsPerIP < 0:
-		return errors.New("edgeproxy: bounds of connections can't be negative")
+		return errors.New("edgeproxy: connection limits can't be negative")
 	case cfg.OnHTTP3 != nil && cfg.HTTPS == "" && cfg.OnHTTPS == nil:
-		return errors.New("edgeproxy: HTTP/3 needs HTTPS: clients learn of it there")
+		return errors.New("edgeproxy: HTTP/3 needs HTTPS, where it is advertised to clients")
 	}
 	if cfg.Receipt == "" {
 		cfg.Receipt = ReceiptRegion
@@ -239,7 +236,7 @@ func (cfg *Config) fill() error {
 	if !slices.Contains(steerLevels, cfg.Steer) {
 		return fmt.Errorf("edgeproxy: steer %q: want one of %q", cfg.Steer, steerLevels)
 	}
-	if err := cfg.fillNearer(); err != nil {
+	if err := cfg.applyNearerDefaults(); err != nil {
 		return err
 	}
 	if !validLevel(cfg.Receipt) {

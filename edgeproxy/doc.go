@@ -1,81 +1,78 @@
-// Package edgeproxy is the way from a client's socket to a response. It listens for HTTPS and plain
-// HTTP, gets certificates, finds the function that answers a host and path, asks package placement
-// where it should run, and runs it there: here, through [Local], or on another node, through
-// [Hops]. The other half of a hop, the worker's, is here too ([Proxy.HopHandler]).
+// Package edgeproxy is Perigee's HTTP gateway. It listens for HTTPS and plain HTTP, obtains certificates, finds the
+// function for a host and path, and asks package placement where to run it. The function then runs on this node through
+// [Local], or on another node through [Hops]. A request forwarded to another node is called a hop, and
+// [Proxy.HopHandler] serves it on the receiving node, the worker.
 //
-// It does not decide where functions may or should run, load or run guests, speak to peers, or
-// store anything but web certificates and, in memory, the responses that package cache lets it store. What it believes about the cluster is the View, read once per
-// request; the only other knowledge is one small table of facts about peers (peers.go).
+// Placement decisions, guest execution and the transport between nodes belong to other packages. This package stores
+// only web certificates and an in-memory response cache. It knows the cluster through the View, which it reads once per
+// request, and a small table of peer statistics (peers.go).
 //
-// # A request
+// # Request lifecycle
 //
-//  1. serve.go: the host is brought into its canonical form, the function looked up in the View;
-//     headers that only nodes may set are dropped, what the client says about steering is read.
-//     A function that lets responses be stored is asked only for what is not: cached.go, and fetch.go, by which
-//     the rest of this happens once for all who want the same.
-//  2. placement.Route: candidates, best first, or a refusal that names its rule.
-//  3. forward.go: the first candidate is tried. Refused before the guest started, or failed in a way
-//     that may be repeated (retry.go has the one table), the next is.
-//  4. hop.go, on the worker: all is checked again with the worker's own View, then Local runs it. A
-//     hop is never sent on.
-//  5. answer.go: headers of the response are cleaned, the receipt is added, the body streams.
+//  1. serve.go canonicalizes the host, looks up the function, strips reserved headers and reads steering options.
+//     With caching, cachelookup.go serves hits and cachefill.go collapses concurrent misses into one request.
+//  2. placement.Route returns the candidate nodes, best first, or a refusal that names the responsible rule.
+//  3. forward.go tries the candidates in order. retry.go decides whether a failure may be retried.
+//  4. On the worker, hop.go repeats all checks against the worker's View and calls Local. A hop is never
+//     forwarded again.
+//  5. responsewriter.go strips reserved headers, adds the receipt and streams the body.
 //
-// Whoever writes a guest's response into an [http.ResponseWriter] of this package may find it also
-// implements [Reporter].
+// The response writers that this package passes to Local also implement [Reporter].
 //
-// Every response carries a receipt, unless it is switched off; errors too. The exceptions are the
-// answers that net/http gives by itself to heads it can't read or that are too large.
+// Unless receipts are disabled, every response carries one, including errors. The exceptions are net/http's own
+// responses to malformed or oversized request headers.
 //
 // # Goroutines
 //
-// [Proxy.Run] owns the goroutines of the listeners, their connections and the certificate cache, and
-// returns when they have ended. A connection of HTTP/2 has one that sends (conn/batchwriter.go). [Proxy.ServeHTTP] starts one for a hedge (hedge.go), which has ended before it
-// returns, and one for each fetch of the cache (fetch.go), which may go on after it and ends before Run; the hop handler starts none.
+// [Proxy.Run] owns the goroutines of the listeners, their connections and the certificate cache, and waits for them to
+// exit. Each HTTP/2 connection has a writer goroutine (conn/batchwriter.go). [Proxy.ServeHTTP] starts a goroutine for a
+// hedged request (hedge.go) and waits for it. It also starts one for each cache fill (cachefill.go), which may outlive
+// the request but not Run. The hop handler starts none.
 //
 // # Hop metadata
 //
-// A request to a peer is the client's request with these header fields added; clients can't set them,
-// since the front drops every field that starts with "Perigee-". Each occurs at most once.
+// A hop is the client's request with the following headers added, each at most once. Clients cannot forge them, because
+// the gateway strips all request headers that start with "Perigee-".
 //
 //	Perigee-Hop-Function   name of the function
 //	Perigee-Hop-Revision   revision to run
-//	Perigee-Hop-Entry      node that took the client's request
-//	Perigee-Hop-Region     its region
-//	Perigee-Hop-Client     the client's IP address
-//	Perigee-Hop-Country    the country in which that address is; absent = not known
-//	Perigee-Hop-Caller     the region that the client counts as; absent = that of the entry node
-//	Perigee-Hop-Proto      "https" or "http": what the client spoke
-//	Perigee-Hop-Version    "HTTP/1.1", "HTTP/2.0" or "HTTP/3.0", likewise; absent = not known
-//	Perigee-Hop-Id         the request's id, 16 hexadecimal digits
-//	Perigee-Hop-Timeout    milliseconds left; absent = no limit
-//	Perigee-Hop-Path       nodes the request has passed, joined by ","
-//	Perigee-Hop-Cold       "1": run it even if the revision must be loaded first
-//	Perigee-Hop-Alone      "1": no other node can take the request, so that it may wait longer for its turn
-//	Perigee-Hop-Depth      how many functions called one another to make this request; absent = a client did
-//	Perigee-Hop-From       the function that made it; with Depth
-//	Perigee-Hop-Upgrade    "websocket": the client asks for it; what it sends then is the body of the request
-//	Perigee-Hop-Trigger    what made the request in the place of a client, like "cron"; absent = nothing did
+//	Perigee-Hop-Entry      node that received the client's request
+//	Perigee-Hop-Region     region of the entry node
+//	Perigee-Hop-Client     client IP address
+//	Perigee-Hop-Country    client country; absent if unknown
+//	Perigee-Hop-Caller     client region; defaults to the region of the entry node
+//	Perigee-Hop-Proto      scheme that the client used: "https" or "http"
+//	Perigee-Hop-Version    "HTTP/1.1", "HTTP/2.0" or "HTTP/3.0"; absent if unknown
+//	Perigee-Hop-Id         request ID, 16 hexadecimal digits
+//	Perigee-Hop-Timeout    remaining milliseconds; absent if unlimited
+//	Perigee-Hop-Path       comma-separated nodes that the request has visited
+//	Perigee-Hop-Cold       "1" if a cold start is acceptable
+//	Perigee-Hop-Alone      "1" if this is the last candidate, so the request may be queued for longer
+//	Perigee-Hop-Depth      depth of nested function calls; absent for client requests
+//	Perigee-Hop-From       calling function; sent with Depth
+//	Perigee-Hop-Upgrade    "websocket" if requested; the request body then carries the client's frames
+//	Perigee-Hop-Trigger    kind of trigger, such as "cron"; absent for other requests
 //
-// The host is the request's own. The response of a peer carries, for the entry node only:
+// The Host header is unchanged. The worker's response carries these headers for the entry node only:
 //
 //	Perigee-Hop-Start      "warm", "image" or "cold"
-//	Perigee-Hop-Fuel       instructions used, with ";partial" if the guest runs on; absent = not measured
-//	Perigee-Hop-Run        microseconds that passed on the worker until the head of the response was there
-//	Perigee-Hop-Refused    a perigee.RefuseCode: refused after accepted, but before the guest started
-//	Perigee-Hop-Fault      a Fault: the guest failed before it responded; or "internal": the node did
-//	Perigee-Hop-Detail     what happened, for people; with Fault
-//	Perigee-Hop-Upgrade    "websocket": it was agreed to (status 200), and the body is what the origin sends
-//	Perigee-Hop-Limit      the limit that was run into, if Fault does not say it; with Refused or Fault
+//	Perigee-Hop-Fuel       instructions used, with ";partial" if the guest is still running; absent if not measured
+//	Perigee-Hop-Run        microseconds on the worker until the response header was written
+//	Perigee-Hop-Refused    a perigee.RefuseCode, if rejected after acceptance but before the guest started
+//	Perigee-Hop-Fault      a Fault if the guest failed before responding, or "internal" if the node failed
+//	Perigee-Hop-Detail     human-readable description; sent with Fault
+//	Perigee-Hop-Upgrade    "websocket" if accepted (status 200); the body then carries the origin's frames
+//	Perigee-Hop-Limit      the exceeded limit, unless Fault implies it; sent with Refused or Fault
 //
-// and, from the function to the entry node's cache, Perigee-CDN-Cache-Control.
+// The function's Perigee-CDN-Cache-Control header is also forwarded to the entry node's cache.
 //
-// After a response whose head has a fuel that is partial, and that has no Content-Length, a trailer field
-// Perigee-Hop-Fuel has the last word.
+// If the fuel in the header is partial and the response has no Content-Length, a Perigee-Hop-Fuel trailer carries the
+// final value.
 //
-// # Connections that are passed on
+// # TLS passthrough
 //
-// The TLS of a host ends only at nodes that its residency allows (placement.Terminates). Another node reads
-// the ClientHello, and passes the connection, still encrypted, on to the nearest of those: a POST to it with
-// the host, and with Perigee-Hop-Pass, the client's address and port, as the only field. Its body is what the
-// client sends, that of its response what goes back. Nothing is passed on twice.
+// Only nodes within a host's residency may terminate its TLS (placement.Terminates). Any other node reads the
+// ClientHello and tunnels the encrypted connection to the nearest permitted node. The tunnel is a POST for that host
+// whose only header, Perigee-Hop-Pass, holds the client's address and port. The request and response bodies carry the
+// two directions. A connection is never passed through twice.
 package edgeproxy

@@ -7,29 +7,29 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// Wish is what a client asks for: regions or groups, "" = nothing.
+// Wish holds a client's steering options. Each is a region, a region group, or empty.
 type Wish struct{ Prefer, Force string }
 
-// Explain says what this node would do with a request of fn that reached it now, whose client is in a
-// region ("" = in this node's): the same choice, by the same facts. An error means that the request would
-// be refused because of what the client asks for; it says so as the client would be told.
+// Explain reports how this node would route a request for fn right now, using the same logic and data as a real
+// request. caller is the client's region and defaults to this node's. If the steering options would be rejected, the
+// error has the message that the client would get.
 func (p *Proxy) Explain(fn *perigee.Function, caller perigee.Region, asks Wish) (placement.RouteReport, error) {
-	steer, pr := steering(wish{asks.Prefer, asks.Force}, fn, p.cfg.Steer)
+	steer, pr := steering(steerRequest{asks.Prefer, asks.Force}, fn, p.cfg.Steer)
 	if pr != nil {
-		return placement.RouteReport{}, refusedWish{pr}
+		return placement.RouteReport{}, steeringError{pr}
 	}
 	now := time.Now()
 	view := p.cfg.View()
-	v := &visit{proxy: p, fn: fn, view: view, rollout: p.rollout(view, fn), route: p.routes.of(fn, view.Desired.Functions)}
+	v := &requestState{proxy: p, fn: fn, view: view, rollout: p.rollout(view, fn), route: p.routes.of(fn, view.Desired.Functions)}
 	d := placement.Demand{Function: fn, Entry: p.cfg.Self, Caller: caller, Steer: steer, Rollout: v.rollout}
-	report := placement.ExplainRoute(d, view, func(id perigee.NodeID) placement.Fact { return v.fact(id, now) }, now)
+	report := placement.ExplainRoute(d, view, func(id perigee.NodeID) placement.Fact { return v.nodeFacts(id, now) }, now)
 	report.Hedge = v.hedgeOf(report.Candidates, now)
 	return report, nil
 }
 
-// hedgeOf says when and where a second copy of a request goes that the best candidate serves; nil = nowhere.
-func (v *visit) hedgeOf(list []placement.Ranked, now time.Time) *placement.Hedge {
-	unusual, known := v.route.unusual()
+// hedgeOf returns when and where a request to the best candidate would be hedged, or nil if it would not be.
+func (v *requestState) hedgeOf(list []placement.Ranked, now time.Time) *placement.Hedge {
+	unusual, known := v.route.hedgeDelay()
 	if !known || len(list) < 2 || list[0].Node == v.proxy.cfg.Self {
 		return nil
 	}
@@ -37,13 +37,13 @@ func (v *visit) hedgeOf(list []placement.Ranked, now time.Time) *placement.Hedge
 	for i, c := range list[1:] {
 		others[i] = placement.Candidate(c)
 	}
-	to := v.spare(others, now)
+	to := v.idleCandidate(others, now)
 	if to == nil {
 		return nil
 	}
 	return &placement.Hedge{Node: to.Node, Region: to.Region, After: perigee.Duration(list[0].Score.Way + unusual)}
 }
 
-type refusedWish struct{ *problem }
+type steeringError struct{ *problem }
 
-func (e refusedWish) Error() string { return e.what + " " + e.hint }
+func (e steeringError) Error() string { return e.what + " " + e.hint }

@@ -16,13 +16,13 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// forward tries candidates until one has answered, and returns nil then. Otherwise it returns why
-// the last try failed, or the refusal if there was nobody to try.
-func (v *visit) forward(ctx context.Context) error {
+// forward tries candidate nodes until one responds. Otherwise it returns the error of the last attempt, or the
+// placement refusal if there was no candidate.
+func (v *requestState) forward(ctx context.Context) error {
 	v.route = v.proxy.routes.of(v.fn, v.view.Desired.Functions)
-	v.route.asked()
+	v.route.countRequest()
 	demand := v.demand()
-	excluded := false // a node refused by a hard rule
+	excluded := false // a node rejected the request under a hard placement rule
 	var lost error
 	for {
 		now := time.Now()
@@ -32,8 +32,8 @@ func (v *visit) forward(ctx context.Context) error {
 			candidates = v.choices[:v.choose(now, chance, v.choices[:])]
 		}
 		if len(candidates) == 0 {
-			d := placement.Route(demand, v.view, func(id perigee.NodeID) placement.Fact { return v.fact(id, now) }, now, chance)
-			if d.Refusal != nil && excluded && lost == nil && v.renew(ctx) {
+			d := placement.Route(demand, v.view, func(id perigee.NodeID) placement.Fact { return v.nodeFacts(id, now) }, now, chance)
+			if d.Refusal != nil && excluded && lost == nil && v.awaitViewUpdate(ctx) {
 				demand, excluded = v.demand(), false
 				continue
 			}
@@ -42,21 +42,21 @@ func (v *visit) forward(ctx context.Context) error {
 			}
 			candidates = d.Candidates
 		}
-		v.warmNear(candidates)
+		v.warmUpLocally(candidates)
 		node, err := v.tryFirst(ctx, candidates, now)
 		if err == nil {
 			return nil
 		}
-		err = v.blame(ctx, err)
-		if !mayRetry(attempt{err, v.tries, v.answer.started(), isIdempotent(v.in), v.body.state()}) {
+		err = v.rootCause(ctx, err)
+		if !mayRetry(attempt{err, v.tries, v.response.started(), isIdempotent(v.in), v.body.state()}) {
 			return err
 		}
-		if !isRefused(err) && !v.route.retry() {
+		if !isRefused(err) && !v.route.allowRetry() {
 			v.proxy.metrics.unretried.Inc()
 			return err
 		}
 		if errors.Is(err, errLost) {
-			lost = err // should nobody else take it: it may have run, so it was not refused
+			lost = err // the function may have run, so report this rather than a later refusal
 		}
 		if hop := (*perigee.HopError)(nil); errors.As(err, &hop) {
 			switch hop.Code {
@@ -66,8 +66,8 @@ func (v *visit) forward(ctx context.Context) error {
 				excluded = true
 			}
 		}
-		v.answer.reset()
-		v.unexpect()
+		v.response.reset()
+		v.resetReceipt()
 		v.proxy.metrics.retries.Inc()
 		if demand.Tried == nil {
 			demand.Tried = map[perigee.NodeID]bool{}
@@ -76,23 +76,23 @@ func (v *visit) forward(ctx context.Context) error {
 	}
 }
 
-// demand is what the router is asked.
-func (v *visit) demand() placement.Demand {
+// demand returns the input for placement.Route.
+func (v *requestState) demand() placement.Demand {
 	return placement.Demand{Function: v.fn, Entry: v.proxy.cfg.Self, Caller: v.facts.region, Steer: v.steer, Rollout: v.rollout, Tried: v.unsuitableNodes()}
 }
 
-// blame returns the error that counts, if a try failed: what the client did, or the deadline, goes
-// before what followed from it on the way.
-func (v *visit) blame(ctx context.Context, err error) error {
+// rootCause returns the underlying cause of a failed attempt. Client errors and timeouts take precedence over the
+// errors that they cause downstream.
+func (v *requestState) rootCause(ctx context.Context, err error) error {
 	gone := v.in.Context().Err() != nil
-	if gone && v.stall.readEnded() { // by this side, which the server takes for a client that left
-		if v.paused(ctx, err) {
+	if gone && v.stall.readEnded() { // we aborted the read, which net/http treats as a disconnect
+		if v.timedOutOnBody(ctx, err) {
 			return errBodyStalled
 		}
 		return err
 	}
 	if gone && v.body != nil && v.stall.read != nil {
-		// The server cancels a request whose body stalls before it says so to the reader.
+		// When a body stalls, net/http cancels the request before Read returns the error.
 		v.stall.abandon(lingering)
 		v.body.awaitRead()
 	}
@@ -101,7 +101,7 @@ func (v *visit) blame(ctx context.Context, err error) error {
 		return v.body.err()
 	case gone:
 		return errClientGone
-	case v.paused(ctx, err):
+	case v.timedOutOnBody(ctx, err):
 		return errBodyStalled
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
@@ -111,19 +111,19 @@ func (v *visit) blame(ctx context.Context, err error) error {
 	return err
 }
 
-// paused reports whether limits.timeout ended a try while the rest of the client's body was waited for.
-func (v *visit) paused(ctx context.Context, err error) bool {
-	return v.body != nil && v.stall.awaited() && (limitOf(err, nil) == LimitTimeout || limitOf(context.Cause(ctx), nil) == LimitTimeout)
+// timedOutOnBody reports whether limits.timeout expired while the attempt was waiting for the request body.
+func (v *requestState) timedOutOnBody(ctx context.Context, err error) bool {
+	return v.body != nil && v.stall.waitingForBody() && (limitOf(err, nil) == LimitTimeout || limitOf(context.Cause(ctx), nil) == LimitTimeout)
 }
 
-// tryFirst tries the first candidate that does not wait for another request to try it.
-func (v *visit) tryFirst(ctx context.Context, candidates []placement.Candidate, now time.Time) (perigee.NodeID, error) {
+// tryFirst sends the request to the first candidate, skipping nodes that another request is probing after an ejection.
+func (v *requestState) tryFirst(ctx context.Context, candidates []placement.Candidate, now time.Time) (perigee.NodeID, error) {
 	v.tries++
 	v.alone = len(candidates) == 1 || v.tries == maxTries
 	for i := range candidates {
 		c := &candidates[i]
 		if c.Node == v.proxy.cfg.Self {
-			return c.Node, v.runHere(ctx, c)
+			return c.Node, v.runLocal(ctx, c)
 		}
 		last := i == len(candidates)-1
 		tr, ok := v.proxy.peers.begin(c.Node, v.revision(c.Node), v.view.Observed.Nodes, now, last)
@@ -131,14 +131,14 @@ func (v *visit) tryFirst(ctx context.Context, candidates []placement.Candidate, 
 			candidates[i+1].Reason = placement.ReasonNext
 			continue
 		}
-		return v.runThere(ctx, c, &tr, candidates[i+1:])
+		return v.runRemote(ctx, c, &tr, candidates[i+1:])
 	}
-	return "", errors.New("no candidate") // Route returns one or a refusal
+	return "", errors.New("no candidate") // unreachable: Route returns a candidate or a refusal
 }
 
-// warmNear has this node start the function in the background when a request goes elsewhere only because
-// it is cold here: serve far now, warm near. It must have the bundle: who is to have it, the plan says.
-func (v *visit) warmNear(candidates []placement.Candidate) {
+// warmUpLocally loads the function in the background if the request is forwarded only because the function is cold on
+// this node. The node must already have the bundle, since only the placement plan distributes bundles.
+func (v *requestState) warmUpLocally(candidates []placement.Candidate) {
 	self := v.view.Observed.Nodes[v.proxy.cfg.Self]
 	if v.proxy.cfg.WarmUp == nil || self == nil || candidates[0].Node == self.ID || !candidates[0].Warm {
 		return
@@ -153,8 +153,8 @@ func (v *visit) warmNear(candidates []placement.Candidate) {
 	}
 }
 
-// fact is what Route is told about a node.
-func (v *visit) fact(id perigee.NodeID, now time.Time) (f placement.Fact) {
+// nodeFacts returns the load and latency of a node for placement.Route.
+func (v *requestState) nodeFacts(id perigee.NodeID, now time.Time) (f placement.Fact) {
 	rev := v.revision(id)
 	f.Start = v.route.startTime()
 	if id == v.proxy.cfg.Self {
@@ -166,8 +166,8 @@ func (v *visit) fact(id perigee.NodeID, now time.Time) (f placement.Fact) {
 	return f
 }
 
-// revision returns what a node runs of the function.
-func (v *visit) revision(id perigee.NodeID) perigee.RevisionID {
+// revision returns the revision of the function that a node runs.
+func (v *requestState) revision(id perigee.NodeID) perigee.RevisionID {
 	if p := v.view.Observed.Nodes[id]; v.rollout != nil && p != nil {
 		if fn := v.rollout.On(v.fn, p); fn != nil {
 			return fn.Live.ID
@@ -176,8 +176,8 @@ func (v *visit) revision(id perigee.NodeID) perigee.RevisionID {
 	return v.fn.Live.ID
 }
 
-// expect fills in the receipt for a try that may succeed.
-func (v *visit) expect(c *placement.Candidate) {
+// prepareReceipt fills in the receipt on the assumption that the attempt succeeds.
+func (v *requestState) prepareReceipt(c *placement.Candidate) {
 	v.receipt.Region, v.receipt.Node, v.receipt.Revision = c.Region, c.Node, v.revision(c.Node)
 	v.receipt.Reason, v.receipt.Hop, v.receipt.Fuel, v.receipt.Partial = string(c.Reason), 0, 0, false
 	v.receipt.Start = StartCold
@@ -186,16 +186,16 @@ func (v *visit) expect(c *placement.Candidate) {
 	}
 }
 
-// unexpect takes back what expect said: the guest was not started.
-func (v *visit) unexpect() {
+// resetReceipt undoes prepareReceipt when the guest was not started.
+func (v *requestState) resetReceipt() {
 	v.timing = timing{}
 	v.receipt = Receipt{Entry: v.receipt.Entry, Reason: ReasonRefused, ID: v.receipt.ID}
 	v.where = ranNowhere
 }
 
-// runHere runs the function on this node.
-func (v *visit) runHere(ctx context.Context, c *placement.Candidate) error {
-	v.expect(c)
+// runLocal runs the function on this node.
+func (v *requestState) runLocal(ctx context.Context, c *placement.Candidate) error {
+	v.prepareReceipt(c)
 	v.where = ranHere
 	out := v.out
 	if v.tries > 1 {
@@ -204,54 +204,54 @@ func (v *visit) runHere(ctx context.Context, c *placement.Candidate) error {
 		dropInternal(out.Header)
 	}
 	v.timing = timing{handed: time.Now()}
-	view := v.sending()
+	view := v.attemptBody()
 	defer view.Close()
 	out.Body = view
-	v.facts.dress(out.Header, v.proxy.cfg.Region, v.in.Host)
-	span := v.child("run", SpanInternal, out.Header)
-	result, err := v.proxy.cfg.Local.Invoke(ctx, v.fn, v.revision(c.Node), &v.answer, out)
-	v.endChild(span, c.Node, err)
+	v.facts.addGuestHeaders(out.Header, v.proxy.cfg.Region, v.in.Host)
+	span := v.startChildSpan("run", SpanInternal, out.Header)
+	result, err := v.proxy.cfg.Local.Invoke(ctx, v.fn, v.revision(c.Node), &v.response, out)
+	v.endChildSpan(span, c.Node, err)
 	var hop *perigee.HopError
 	if errors.As(err, &hop) {
-		v.unexpect()
+		v.resetReceipt()
 	} else {
 		v.report(result)
-		v.learn(result.Start, result.StartTook)
+		v.recordColdStart(result.Start, result.StartTook)
 	}
 	return err
 }
 
-// learn notes what a cold start took.
-func (v *visit) learn(start string, took time.Duration) {
+// recordColdStart records the duration of a start if it was cold.
+func (v *requestState) recordColdStart(start string, took time.Duration) {
 	if start == StartCold && took > 0 {
-		v.route.started(took)
+		v.route.recordColdStart(took)
 	}
 }
 
-// runThere has a peer run the function, or one of the others if that one answers first. It returns which.
-// If it is the only candidate, a cold start is better than a refusal.
-func (v *visit) runThere(ctx context.Context, c *placement.Candidate, tr *trip, others []placement.Candidate) (perigee.NodeID, error) {
-	v.early = &early{answer: &v.answer}
-	f := v.flight(ctx, c, tr, v.alone || !c.Warm)
-	v.expect(c)
+// runRemote runs the function on a peer, possibly hedged with one of the others, and returns the node that handled it.
+// The last candidate is allowed a cold start, which is better than a rejection.
+func (v *requestState) runRemote(ctx context.Context, c *placement.Candidate, tr *peerRequest, others []placement.Candidate) (perigee.NodeID, error) {
+	v.early = &earlyHintsRelay{answer: &v.response}
+	f := v.newHopAttempt(ctx, c, tr, v.alone || !c.Warm)
+	v.prepareReceipt(c)
 	v.where = ranHop
-	f = v.fly(ctx, f, others)
+	f = v.sendHedged(ctx, f, others)
 	defer f.end()
 	if f.err != nil {
 		err := v.hopFailed(ctx, f.err, f.trip)
-		v.endChild(f.span, f.to.Node, err)
+		v.endChildSpan(f.span, f.to.Node, err)
 		return f.to.Node, err
 	}
 	if f.to != c {
 		f.to.Reason = placement.ReasonHedge
-		v.expect(f.to)
+		v.prepareReceipt(f.to)
 	}
-	f.trip.taken(f.load, time.Now())
+	f.trip.ensureAccepted(f.load, time.Now())
 	v.receipt.Hop, v.timing = time.Since(f.sent), timing{handed: f.sent}
 	v.readRun(f.resp.Header)
-	v.route.stayed(v.receipt.Hop - f.to.Score.Way)
+	v.route.recordLatency(v.receipt.Hop - f.to.Score.Way)
 	if f.resp.Header.Get(hopStart) == StartCold {
-		v.learn(StartCold, v.receipt.Hop-f.to.Score.Way-f.to.Score.Service)
+		v.recordColdStart(StartCold, v.receipt.Hop-f.to.Score.Way-f.to.Score.Service)
 	}
 	err := v.relay(f.to.Node, f.resp, f.trip)
 	if v.proxy.cfg.LoadOf != nil {
@@ -261,14 +261,14 @@ func (v *visit) runThere(ctx context.Context, c *placement.Candidate, tr *trip, 
 	}
 	f.trip.report(f.load, time.Now())
 	v.proxy.metrics.hops.WithLabelValues(hopOutcome(err)).Inc()
-	v.endChild(f.span, f.to.Node, err)
+	v.endChildSpan(f.span, f.to.Node, err)
 	return f.to.Node, err
 }
 
-// flight prepares a request to a peer.
-func (v *visit) flight(ctx context.Context, c *placement.Candidate, tr *trip, cold bool) *flight {
+// newHopAttempt prepares a request to a peer.
+func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate, tr *peerRequest, cold bool) *hopAttempt {
 	cfg := &v.proxy.cfg
-	f := &flight{to: c, trip: tr}
+	f := &hopAttempt{to: c, trip: tr}
 	ctx, f.cancel = context.WithCancelCause(ctx)
 	meta := hopMeta{
 		facts: v.facts, function: v.fn.Name, revision: v.revision(c.Node), entry: cfg.Self,
@@ -280,59 +280,59 @@ func (v *visit) flight(ctx context.Context, c *placement.Candidate, tr *trip, co
 	if deadline, ok := v.deadline(ctx); ok {
 		meta.timeout = max(time.Millisecond, time.Until(deadline))
 	}
-	ctx = timeless{ctx} // the worker is told in meta
+	ctx = noDeadlineContext{ctx} // meta carries the timeout to the worker
 	if cfg.WithAccepted != nil {
-		ctx = cfg.WithAccepted(ctx, func(l perigee.Load) { tr.took(l, time.Now()) })
+		ctx = cfg.WithAccepted(ctx, func(l perigee.Load) { tr.markAccepted(l, time.Now()) })
 	}
 	if v.alone && cfg.WithPatience != nil {
 		ctx = cfg.WithPatience(ctx)
 	}
-	f.out = v.out.WithContext(v.early.of(ctx, f))
+	f.out = v.out.WithContext(v.early.contextFor(ctx, f))
 	f.out.Header = v.out.Header.Clone()
-	dropInternal(f.out.Header) // an earlier try here may have left some
-	f.out.Body = v.sending()
+	dropInternal(f.out.Header) // an earlier local attempt may have added internal headers
+	f.out.Body = v.attemptBody()
 	meta.put(f.out.Header)
-	f.span = v.child("hop", SpanClient, f.out.Header)
+	f.span = v.startChildSpan("hop", SpanClient, f.out.Header)
 	return f
 }
 
-// fly sends a request, hedged if it may be.
-func (v *visit) fly(ctx context.Context, f *flight, others []placement.Candidate) *flight {
+// sendHedged sends the request, hedges it if allowed, and returns the winning attempt.
+func (v *requestState) sendHedged(ctx context.Context, f *hopAttempt, others []placement.Candidate) *hopAttempt {
 	now := time.Now()
-	second := v.second(others, now)
-	unusual, known := v.route.unusual()
+	second := v.hedgeCandidate(others, now)
+	unusual, known := v.route.hedgeDelay()
 	if second == nil || !known {
-		f.fly(v.proxy.cfg.Hops)
+		f.send(v.proxy.cfg.Hops)
 		return f
 	}
-	winner, loser := race(v.proxy.cfg.Hops, f, f.to.Score.Way+unusual, func() *flight {
+	winner, loser := raceWithHedge(v.proxy.cfg.Hops, f, f.to.Score.Way+unusual, func() *hopAttempt {
 		tr, ok := v.proxy.peers.begin(second.Node, v.revision(second.Node), v.view.Observed.Nodes, time.Now(), false)
 		if !ok {
 			return nil
 		}
-		if !v.route.hedge() {
+		if !v.route.allowHedge() {
 			tr.done()
 			return nil
 		}
 		v.proxy.metrics.hedges.Inc()
-		return v.flight(ctx, second, &tr, false)
+		return v.newHopAttempt(ctx, second, &tr, false)
 	})
 	if loser != nil {
-		loser.outrun(v.proxy.metrics)
+		loser.discard(v.proxy.metrics)
 	}
 	return winner
 }
 
-// sending returns what the client sends, for one try.
-func (v *visit) sending() io.ReadCloser {
+// attemptBody returns the request body for one attempt.
+func (v *requestState) attemptBody() io.ReadCloser {
 	if v.up != nil {
 		return v.up.reader()
 	}
 	return v.body.view()
 }
 
-// deadline returns when the head of the response must have come, if nothing passes before.
-func (v *visit) deadline(ctx context.Context) (time.Time, bool) {
+// deadline returns the deadline for the response header, assuming no further activity.
+func (v *requestState) deadline(ctx context.Context) (time.Time, bool) {
 	if v.up != nil {
 		return v.up.until, true
 	}
@@ -340,12 +340,12 @@ func (v *visit) deadline(ctx context.Context) (time.Time, bool) {
 }
 
 // hopFailed handles a hop without a response.
-func (v *visit) hopFailed(ctx context.Context, err error, tr *trip) error {
+func (v *requestState) hopFailed(ctx context.Context, err error, tr *peerRequest) error {
 	var hop *perigee.HopError
 	switch {
-	case ctx.Err() != nil: // says nothing about the peer
+	case ctx.Err() != nil: // not the peer's fault
 		err = context.Cause(ctx)
-	case v.body.err() != nil: // nor does this
+	case v.body.err() != nil: // not the peer's fault either
 		err = v.body.err()
 	case errors.As(err, &hop):
 		tr.refused(hop, time.Now())
@@ -354,13 +354,13 @@ func (v *visit) hopFailed(ctx context.Context, err error, tr *trip) error {
 		err = fmt.Errorf("%w: %v", errLost, err)
 	}
 	if hop != nil {
-		v.unexpect()
+		v.resetReceipt()
 	}
 	v.proxy.metrics.hops.WithLabelValues(hopOutcome(err)).Inc()
 	return err
 }
 
-// hopOutcome is the label of a hop in the metrics.
+// hopOutcome returns the metric label for the result of a hop.
 func hopOutcome(err error) string {
 	var (
 		hop   *perigee.HopError
@@ -380,13 +380,13 @@ func hopOutcome(err error) string {
 }
 
 // relay passes a peer's response to the client.
-func (v *visit) relay(node perigee.NodeID, resp *http.Response, tr *trip) error {
+func (v *requestState) relay(node perigee.NodeID, resp *http.Response, tr *peerRequest) error {
 	defer resp.Body.Close()
 	if err := v.readHopHeader(node, resp.Header); err != nil {
 		var hop *perigee.HopError
 		if errors.As(err, &hop) {
 			tr.refused(hop, time.Now())
-			v.unexpect()
+			v.resetReceipt()
 		} else {
 			tr.answered()
 		}
@@ -394,13 +394,13 @@ func (v *visit) relay(node perigee.NodeID, resp *http.Response, tr *trip) error 
 	}
 	tr.answered()
 	announceTrailer(resp)
-	copyHeader(v.answer.Header(), resp)
+	copyHeader(v.response.Header(), resp)
 	if v.up != nil && resp.StatusCode == http.StatusOK && resp.Header.Get(hopUpgrade) == webSocket {
 		resp.StatusCode = http.StatusSwitchingProtocols
 	}
-	v.answer.WriteHeader(resp.StatusCode)
-	if v.answer.bad != nil {
-		return v.answer.bad
+	v.response.WriteHeader(resp.StatusCode)
+	if v.response.headerErr != nil {
+		return v.response.headerErr
 	}
 	if err := v.copyBody(resp); err != nil {
 		if errors.Is(err, errLost) && v.body.err() == nil {
@@ -409,23 +409,23 @@ func (v *visit) relay(node perigee.NodeID, resp *http.Response, tr *trip) error 
 		return err
 	}
 	v.readFuel(resp.Trailer)
-	sendTrailer(v.answer.Header(), resp)
+	sendTrailer(v.response.Header(), resp)
 	return nil
 }
 
-// readFuel reads what a worker says of the fuel, in the head or in the trailer.
-func (v *visit) readFuel(h http.Header) {
+// readFuel reads the fuel that a worker reports in a header or trailer.
+func (v *requestState) readFuel(h http.Header) {
 	number, partial := strings.CutSuffix(h.Get(hopFuel), ";"+paramPartial)
 	if fuel, err := strconv.ParseUint(number, 10, 64); err == nil {
 		v.report(Result{Fuel: fuel, Partial: partial})
 	}
 }
 
-// readHopHeader reads what a worker says to the entry node, and not to the client.
-func (v *visit) readHopHeader(node perigee.NodeID, h http.Header) error {
+// readHopHeader reads the hop metadata of a worker's response, and returns the error that it reports, if any.
+func (v *requestState) readHopHeader(node perigee.NodeID, h http.Header) error {
 	if code := perigee.RefuseCode(h.Get(hopRefused)); code != "" {
 		if !isRefuseCode(code) {
-			code = perigee.RefusedNotHere // a later release has a code that this one does not know
+			code = perigee.RefusedNotHere // unknown code from a newer release
 		}
 		return &perigee.HopError{Node: node, Code: code, Limit: h.Get(hopLimit)}
 	}

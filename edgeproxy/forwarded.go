@@ -8,11 +8,10 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
 )
 
-// forwarded returns who sent a request that came from a trusted proxy, and by which scheme, as the
-// proxy says. It goes through X-Forwarded-For from the right, where the nearest proxy has written, and
-// takes the first address that is not a trusted proxy itself: what stands left of it anybody may have
-// written. Forwarded (RFC 7239) is not read, since a proxy that sets one of the two passes on the
-// other as its client wrote it.
+// forwarded returns the client address and scheme that a trusted proxy reports. It scans X-Forwarded-For from the right
+// and takes the first address that is not a trusted proxy, because anything further left can be forged. The Forwarded
+// header (RFC 7239) is ignored: a proxy that sets one of the two headers passes the other through from the client
+// unchecked.
 func forwarded(h http.Header, peer netip.Addr, trusted []netip.Prefix) (client netip.Addr, proto string) {
 	client = peer
 	lines := h[headerFor]
@@ -36,10 +35,10 @@ func forwarded(h http.Header, peer netip.Addr, trusted []netip.Prefix) (client n
 	return client, lastProto(h)
 }
 
-// mayHide reports whether what comes after a request of HTTP/1 may be of its body, and not the next request, for the proxy that sent it: one
-// that went by a Content-Length where we went by the chunks, which net/http does not tell. Then the connection ends with the response (RFC
-// 9112, section 6.1), so that no client has its requests answered as another's.
-func (p *Proxy) mayHide(r *http.Request, s *conn.Session) bool {
+// risksSmuggling reports whether a trusted proxy may disagree with us about where an HTTP/1 request ends. The proxy
+// might have used a Content-Length, which net/http hides when the request is chunked. Such connections are closed after
+// the response (RFC 9112, section 6.1) to prevent request smuggling.
+func (p *Proxy) risksSmuggling(r *http.Request, s *conn.Session) bool {
 	return len(r.TransferEncoding) > 0 && conn.Within(p.cfg.Trusted, s.Remote(r).IP)
 }
 
@@ -52,7 +51,7 @@ func parseForwarded(s string) (netip.Addr, bool) {
 	return ap.Addr().Unmap().WithZone(""), err == nil
 }
 
-// lastProto returns the scheme that the nearest proxy names; "" = none.
+// lastProto returns the scheme that the nearest proxy reports, or "".
 func lastProto(h http.Header) string {
 	lines := h[headerProto]
 	if len(lines) == 0 {

@@ -2,16 +2,16 @@ package edgeproxy
 
 import "encoding/binary"
 
-// frames follows a stream of WebSocket frames (RFC 6455, section 5.2) as far as is needed to know where one
-// ends. The zero value is at the begin of a stream.
-type frames struct {
+// frameTracker finds frame boundaries in a WebSocket stream (RFC 6455, section 5.2). The zero value is at the start of
+// a stream.
+type frameTracker struct {
 	head [14]byte
-	have int    // bytes of a header that is not complete
-	left uint64 // bytes of its payload that are still to come
+	have int    // bytes received of an incomplete frame header
+	left uint64 // payload bytes remaining in the current frame
 }
 
-// pass takes bytes up to the end of a frame, and returns how many.
-func (f *frames) pass(p []byte) (n int) {
+// advance consumes p up to the end of the current frame and returns the number of bytes consumed.
+func (f *frameTracker) advance(p []byte) (n int) {
 	for n < len(p) {
 		if f.left == 0 {
 			f.head[f.have] = p[n]
@@ -30,10 +30,10 @@ func (f *frames) pass(p []byte) (n int) {
 	return n
 }
 
-// between reports whether the last frame is complete.
-func (f *frames) between() bool { return f.have == 0 && f.left == 0 }
+// atBoundary reports whether the last frame is complete.
+func (f *frameTracker) atBoundary() bool { return f.have == 0 && f.left == 0 }
 
-// headSize returns how long a header is that begins like this.
+// headSize returns the length of the frame header that starts with b.
 func headSize(b []byte) int {
 	if len(b) < 2 {
 		return 2

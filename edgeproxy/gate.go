@@ -5,16 +5,16 @@ import (
 	"sync"
 )
 
-// gate counts what is under way, so that a drain can wait for it.
-type gate struct {
+// drainGate counts operations in progress so that a drain can wait for them.
+type drainGate struct {
 	mu     sync.Mutex // guards all below
 	n      int
 	closed bool
 	empty  chan struct{} // made by close; closed when n is 0
 }
 
-// enter counts one more, unless the gate is closed.
-func (g *gate) enter() bool {
+// enter registers an operation. It returns false if the gate is closed.
+func (g *drainGate) enter() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.closed {
@@ -24,7 +24,7 @@ func (g *gate) enter() bool {
 	return true
 }
 
-func (g *gate) leave() {
+func (g *drainGate) leave() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.n--; g.closed && g.n == 0 {
@@ -32,8 +32,8 @@ func (g *gate) leave() {
 	}
 }
 
-// close lets nobody in any more. It may be called more than once.
-func (g *gate) close() {
+// close rejects new operations. It may be called more than once.
+func (g *drainGate) close() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.closed {
@@ -45,8 +45,8 @@ func (g *gate) close() {
 	}
 }
 
-// wait waits, after close, until all have left.
-func (g *gate) wait(ctx context.Context) error {
+// wait blocks until all operations have finished. It must be called after close.
+func (g *drainGate) wait(ctx context.Context) error {
 	select {
 	case <-g.empty:
 		return nil

@@ -18,28 +18,28 @@ import (
 	"github.com/perigee-edge/perigee/internal/handover"
 )
 
-// The limits of HTTP/3 that are not those of listen.go.
+// HTTP/3 limits, in addition to those in listen.go.
 const (
-	uniStreams     = 8               // per connection: control, two of QPACK, and some that mean nothing
-	handshakeTime  = 5 * time.Second // without a packet; twice that in all
-	handshakeRate  = 500             // a second; beyond, clients must prove their address first (Retry)
-	drainLinger    = time.Second     // for clients to notice that a connection ends, before it does
-	quicPacketSize = 1200            // bytes of the first packets: what every path carries
+	uniStreams     = 8               // per connection: one control stream, two for QPACK, and spares for reserved types
+	handshakeTime  = 5 * time.Second // idle timeout of a handshake; the total timeout is twice this
+	handshakeRate  = 500             // per second; above this, clients must validate their address (Retry)
+	drainLinger    = time.Second     // time for clients to notice a drain before their connection closes
+	quicPacketSize = 1200            // initial packet size, which every network path supports
 )
 
-// h3 serves HTTP/3 on one UDP socket. It accepts connections and streams by itself, where quic-go's
-// server would wait for ever for the head of a request, and run as many as come.
+// h3 serves HTTP/3 on one UDP socket. It accepts connections and streams itself, because quic-go's server has no
+// request header timeout and no limit on running handlers.
 //
-// A drain refuses each new request with H3_REQUEST_REJECTED, which tells the client that it may repeat
-// it on another connection. There is no GOAWAY: quic-go gives its caller either the streams or the control stream.
+// While draining, it rejects new requests with H3_REQUEST_REJECTED, which lets clients retry on another connection. It
+// cannot send GOAWAY, because quic-go exposes either the request streams or the control stream, but not both.
 type h3 struct {
 	p         *Proxy
 	socket    net.PacketConn
 	shakes    *conn.Handshakes
 	transport *quic.Transport
 	server    *http3.Server
-	headTime  time.Duration // for the head of a request
-	shakeTime time.Duration // for a handshake without a packet
+	headTime  time.Duration // request header timeout
+	shakeTime time.Duration // handshake idle timeout
 
 	draining  chan struct{} // closed by drain
 	drainOnce sync.Once
@@ -50,12 +50,12 @@ type h3 struct {
 func newH3(p *Proxy, socket net.PacketConn) *h3 {
 	shake := rate.NewLimiter(handshakeRate, handshakeRate)
 	h := &h3{p: p, socket: socket, shakes: conn.NewHandshakes(), headTime: headerTimeout, shakeTime: handshakeTime, draining: make(chan struct{}), running: make(chan struct{})}
-	h.conns.Add(1) // the loop of run, which adds the others
+	h.conns.Add(1) // for the accept loop in run
 	h.transport = &quic.Transport{
 		Conn: socket, ConnectionIDGenerator: handover.Mark(p.cfg.Mark), StatelessResetKey: (*quic.StatelessResetKey)(p.cfg.ResetKey),
 		VerifySourceAddress: func(a net.Addr) bool { return h.shakes.Crowded(conn.AddrOf(a)) || !shake.Allow() },
 		ConnContext: func(ctx context.Context, client *quic.ClientInfo) (context.Context, error) {
-			if p.connLimiter.Full() { // the address may not be proven yet, so it is not counted
+			if p.connLimiter.Full() { // the address may be spoofed, so do not count it yet
 				return nil, errors.New("too many connections")
 			}
 			ctx, err := h.shakes.Begin(ctx, client)
@@ -68,7 +68,7 @@ func newH3(p *Proxy, socket net.PacketConn) *h3 {
 	h.server = &http3.Server{
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if s, ok := w.(interface{ SetReadDeadline(time.Time) error }); ok {
-				_ = s.SetReadDeadline(time.Time{}) // the deadline was for the head; never fails
+				_ = s.SetReadDeadline(time.Time{}) // clear the header deadline; never fails
 			}
 			p.ServeHTTP(w, r)
 		}),
@@ -76,7 +76,7 @@ func newH3(p *Proxy, socket net.PacketConn) *h3 {
 		IdleTimeout:    p.cfg.IdleTimeout,
 		ConnContext: func(ctx context.Context, c *quic.Conn) context.Context {
 			ctx, _ = conn.WithSession(ctx, func() {
-				_ = c.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeExcessiveLoad), "too many requests given up")
+				_ = c.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeExcessiveLoad), "too many canceled requests")
 			})
 			return ctx
 		},
@@ -86,21 +86,21 @@ func newH3(p *Proxy, socket net.PacketConn) *h3 {
 
 func (h *h3) quicConfig() *quic.Config {
 	return &quic.Config{
-		HandshakeIdleTimeout: h.shakeTime, MaxIdleTimeout: h.p.cfg.IdleTimeout + closeWait, // an idle WebSocket is told to go first
+		HandshakeIdleTimeout: h.shakeTime, MaxIdleTimeout: h.p.cfg.IdleTimeout + closeWait, // leave time to close idle WebSockets cleanly
 		MaxIncomingStreams: maxStreams, MaxIncomingUniStreams: uniStreams,
 		InitialStreamReceiveWindow: streamWindow, MaxStreamReceiveWindow: streamWindow,
 		InitialConnectionReceiveWindow: connWindow, MaxConnectionReceiveWindow: connWindow,
 		InitialPacketSize: quicPacketSize,
-		Allow0RTT:         false, // what is sent in it can be sent again by anybody who saw it
+		Allow0RTT:         false, // 0-RTT data can be replayed by an attacker
 	}
 }
 
-// run serves until ctx ends, and cuts off what is under way then.
+// run serves until ctx is canceled, then aborts any requests in progress.
 func (h *h3) run(ctx context.Context) error {
 	defer close(h.running)
 	defer h.socket.Close()
 	defer h.conns.Wait()
-	defer h.transport.Close() // reports what closing the socket reports
+	defer h.transport.Close() // its only error comes from closing the socket
 	l, err := h.transport.Listen(h.p.withTickets(&tls.Config{
 		MinVersion: tls.VersionTLS13, NextProtos: []string{http3.NextProtoH3}, GetCertificate: h.p.certs.get,
 	}), h.quicConfig())
@@ -109,12 +109,12 @@ func (h *h3) run(ctx context.Context) error {
 	}
 	accepting, stop := context.WithCancel(ctx)
 	defer stop()
-	defer context.AfterFunc(accepting, func() { _ = l.Close() })() // handshakes under way are refused; connections go on
+	defer context.AfterFunc(accepting, func() { _ = l.Close() })() // rejects pending handshakes but keeps connections
 	h.conns.Go(func() {
 		select {
 		case <-h.draining:
 			for late := time.Now().Add(drainLinger); h.shakes.UnderWay() && time.Now().Before(late); {
-				pause(accepting, 10*time.Millisecond) // new ones go to a successor; those that have begun may end here
+				pause(accepting, 10*time.Millisecond) // let pending handshakes finish; new ones go to the successor
 			}
 			stop()
 		case <-accepting.Done():
@@ -144,7 +144,7 @@ func (h *h3) accept(ctx, accepting context.Context, l *quic.Listener) error {
 	}
 }
 
-// drain tells connections to go, and waits until they have, or ctx ends.
+// drain closes connections gracefully and waits until they are gone or ctx is canceled.
 func (h *h3) drain(ctx context.Context) error {
 	h.drainOnce.Do(func() { close(h.draining) })
 	gone := make(chan struct{})
@@ -159,7 +159,7 @@ func (h *h3) drain(ctx context.Context) error {
 	}
 }
 
-// admit serves a connection within the bounds. Its client has proven its address.
+// admit serves a connection if the connection limits allow it. The client's address has been validated.
 func (h *h3) admit(ctx context.Context, c *quic.Conn) {
 	limiter, client := h.p.connLimiter, conn.ClientOf(conn.AddrOf(c.RemoteAddr()))
 	if limiter.Enter() {
@@ -170,7 +170,7 @@ func (h *h3) admit(ctx context.Context, c *quic.Conn) {
 			limiter.Leave()
 			return
 		}
-		limiter.Leave() // before its client hears
+		limiter.Leave() // release the slot before the client is notified
 		h.p.refused.Crowded(client, limiter.PerClient)
 	} else {
 		h.p.refused.Full(limiter.Most)
@@ -204,7 +204,7 @@ func (h *h3) serve(ctx context.Context, conn *quic.Conn) {
 		if err != nil {
 			break
 		}
-		if h.isDraining() || !take(slots) {
+		if h.isDraining() || !tryAcquire(slots) {
 			s.ReleaseStreamCredit()
 			s.CancelRead(quic.StreamErrorCode(http3.ErrCodeRequestRejected))
 			s.CancelWrite(quic.StreamErrorCode(http3.ErrCodeRequestRejected))
@@ -218,21 +218,21 @@ func (h *h3) serve(ctx context.Context, conn *quic.Conn) {
 	}
 }
 
-// endDrained ends a connection of a draining node when no request is under way.
+// endDrained waits for a drain, then closes the connection once it has no requests in progress.
 func (h *h3) endDrained(ctx context.Context, conn *quic.Conn, raw *http3.RawServerConn, slots chan struct{}, drained func()) {
 	select {
 	case <-conn.Context().Done():
 		return
 	case <-h.draining:
 	}
-	for range cap(slots) { // once all are taken, none is in use
+	for range cap(slots) { // acquiring every slot waits for all requests
 		select {
 		case slots <- struct{}{}:
 		case <-conn.Context().Done():
 			return
 		}
 	}
-	linger := time.NewTimer(drainLinger + 3*conn.ConnectionStats().SmoothedRTT) // the end of the last answer is on its way
+	linger := time.NewTimer(drainLinger + 3*conn.ConnectionStats().SmoothedRTT) // the last response may still be in transit
 	defer linger.Stop()
 	select {
 	case <-linger.C:
@@ -241,8 +241,9 @@ func (h *h3) endDrained(ctx context.Context, conn *quic.Conn, raw *http3.RawServ
 	case <-ctx.Done():
 	}
 	drained()
-	// What the client asks at this moment was not begun, and may be asked again. To others the code means no error.
-	_ = raw.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeRequestRejected), "the node goes")
+	// This code tells the client that a request it has just sent was not started and can be retried. Idle clients do
+	// not treat it as an error.
+	_ = raw.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeRequestRejected), "node is shutting down")
 }
 
 func (h *h3) isDraining() bool {
@@ -254,7 +255,7 @@ func (h *h3) isDraining() bool {
 	}
 }
 
-func take(slots chan struct{}) bool {
+func tryAcquire(slots chan struct{}) bool {
 	select {
 	case slots <- struct{}{}:
 		return true

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/net/http/httpguts"
 )
 
-// internalPrefix starts the header fields that only nodes set.
+// internalPrefix is the prefix of headers that only nodes may set.
 const internalPrefix = "Perigee-"
 
 // The request header fields that a client may use for steering.
@@ -18,29 +18,28 @@ const (
 	headerForce  = "Perigee-Force-Region"
 )
 
-// The request header fields that a guest sees besides the client's own.
+// Request headers that the gateway adds for the guest.
 const (
-	headerRegion        = "Perigee-Region"         // where it runs
+	headerRegion        = "Perigee-Region"         // region in which the function runs
 	headerClientCountry = "Perigee-Client-Country" // ISO 3166-1 alpha-2; absent where it is not known
-	headerClientRegion  = "Perigee-Client-Region"  // the region that the client counts as; absent where it is not known
+	headerClientRegion  = "Perigee-Client-Region"  // the client's region; absent if unknown
 	headerFor           = "X-Forwarded-For"
 	headerProto         = "X-Forwarded-Proto"
 	headerHost          = "X-Forwarded-Host"
 )
 
-// The fields of those that others need, too.
+// Gateway-added request headers that other packages also use.
 const (
-	HeaderEntryRegion = "Perigee-Entry-Region" // where the client's request came in
+	HeaderEntryRegion = "Perigee-Entry-Region" // region of the gateway that received the request
 	HeaderRequestID   = "Perigee-Request-Id"
-	HeaderTrigger     = "Perigee-Trigger" // what sends the request, if no client does: see perigee.TriggerFrom
+	HeaderTrigger     = "Perigee-Trigger" // kind of trigger that sent the request; see perigee.TriggerFrom
 )
 
 // HeaderService describes a call through a service binding. Functions may send it to each other. Gateways strip it
 // from client requests, so clients cannot call RPC methods.
 const HeaderService = "X-Perigee-Service"
 
-// hopByHop reports whether a field is about one connection (RFC 9110, section 7.6.1, and what
-// practice adds).
+// hopByHop reports whether a header applies only to one connection (RFC 9110, section 7.6.1, plus common extensions).
 func hopByHop(name string) bool {
 	switch name {
 	case "Connection", "Keep-Alive", "Proxy-Connection", "Proxy-Authenticate", "Proxy-Authorization",
@@ -50,9 +49,9 @@ func hopByHop(name string) bool {
 	return false
 }
 
-// dropFromClient reports whether a field of a client's request goes no further: those about the
-// connection, those that only we may set, those that say who the client is, and "Proxy", which CGI programs
-// take for their proxy setting; also where it has that name only for who takes "X_Y" or "X.Y" for "X-Y".
+// dropFromClient reports whether a header must be stripped from client requests. That includes hop-by-hop headers,
+// reserved headers, headers that identify the client, and "Proxy", which CGI programs mistake for their proxy setting.
+// It also catches spellings such as "X_Y" and "X.Y", which some programs treat as "X-Y".
 func dropFromClient(name string) bool {
 	if strings.ContainsAny(name, "_.") {
 		name = http.CanonicalHeaderKey(strings.NewReplacer("_", "-", ".", "-").Replace(name))
@@ -80,15 +79,15 @@ func dropFromClient(name string) bool {
 	return hopByHop(name)
 }
 
-// What a client may send of header fields: how many, and how many bytes with its path. nginx takes 32 KiB, Envoy
-// 60. The mesh has limits of its own, and what a client does must not look like a failure of the mesh.
+// Limits on the number of request headers and on their total size, including the path. nginx allows 32 KiB and Envoy 60
+// KiB. The mesh has its own limits, and an oversized client request must not look like a mesh failure.
 const (
 	maxFields = 128
 	maxHeader = 48 << 10
 )
 
-// checkFields returns why the head of a request is too large; "" = it is not.
-func checkFields(r *http.Request) string {
+// checkHeaderLimits describes the header limit that a request exceeds, or returns "".
+func checkHeaderLimits(r *http.Request) string {
 	n, size := 0, len(r.Host)+len(r.RequestURI)
 	for name, values := range r.Header {
 		for _, v := range values {
@@ -104,27 +103,27 @@ func checkFields(r *http.Request) string {
 	return ""
 }
 
-// fromClient returns the fields of a client's request that go on. The values are shared.
-func fromClient(h http.Header) http.Header {
-	out := make(http.Header, len(h)+6) // dress adds as many, mostly
+// forwardableHeaders returns the client headers that are passed to the function. The value slices are shared with h.
+func forwardableHeaders(h http.Header) http.Header {
+	out := make(http.Header, len(h)+6) // leave room for addGuestHeaders
 	for name, values := range h {
 		if name != "" && !dropFromClient(name) {
 			out[name] = values
 		}
 	}
-	dropNamed(out, h["Connection"])
+	dropConnectionHeaders(out, h["Connection"])
 	if takesTrailers(h["Te"]) {
 		out["Te"] = []string{"trailers"}
 	}
 	return out
 }
 
-// takesTrailers reports whether a client says in a TE field that it wants trailers. The field is about one connection,
-// but they pass this gateway, so that it may say the same of itself (RFC 9110, section 10.1.4); gRPC servers insist.
+// takesTrailers reports whether a TE header accepts trailers. TE is hop-by-hop, but the gateway forwards trailers and
+// so may repeat it (RFC 9110, section 10.1.4). gRPC servers require it.
 func takesTrailers(lines []string) bool { return httpguts.HeaderValuesContainsToken(lines, "trailers") }
 
-// dropNamed deletes the fields that a Connection field names.
-func dropNamed(h http.Header, connection []string) {
+// dropConnectionHeaders deletes the headers listed in a Connection header.
+func dropConnectionHeaders(h http.Header, connection []string) {
 	for _, line := range connection {
 		for name := range strings.SplitSeq(line, ",") {
 			if name = textproto.TrimString(name); name != "" {
@@ -134,10 +133,10 @@ func dropNamed(h http.Header, connection []string) {
 	}
 }
 
-// cleanResponse deletes the fields of a guest's or a peer's response that are not theirs to set.
+// cleanResponse strips hop-by-hop and reserved headers from the response of a guest or peer.
 func cleanResponse(h http.Header) {
 	if connection, ok := h["Connection"]; ok {
-		dropNamed(h, connection)
+		dropConnectionHeaders(h, connection)
 	}
 	for name := range h {
 		if hopByHop(name) || strings.HasPrefix(name, internalPrefix) {
@@ -167,8 +166,7 @@ func setOrDelete(h http.Header, name string, values []string) {
 	h[name] = values
 }
 
-// cleanTrailerKeys deletes the trailer fields of a response that were set after its head and must
-// not be sent.
+// cleanTrailerKeys deletes forbidden response trailers that were set with http.TrailerPrefix.
 func cleanTrailerKeys(h http.Header) {
 	for name := range h {
 		if t, ok := strings.CutPrefix(name, http.TrailerPrefix); ok && !trailerAllowed(t) {
@@ -177,8 +175,7 @@ func cleanTrailerKeys(h http.Header) {
 	}
 }
 
-// cleanTrailer deletes the trailer fields of a request that a guest could take for header fields of
-// ours, and those that must not be trailers.
+// cleanTrailer deletes request trailers that are forbidden or that a guest could mistake for gateway headers.
 func cleanTrailer(h http.Header) {
 	for name := range h {
 		if !trailerAllowed(name) {
@@ -187,8 +184,8 @@ func cleanTrailer(h http.Header) {
 	}
 }
 
-// trailerAllowed reports whether a field may be in a trailer (RFC 9110, section 6.5.1): none that
-// frames, routes or authenticates, and none that is dropped from a header.
+// trailerAllowed reports whether a field may appear in a trailer (RFC 9110, section 6.5.1). It excludes fields for
+// framing, routing and authentication, and those stripped from client headers.
 func trailerAllowed(name string) bool {
 	switch name {
 	case "", "Content-Length", "Content-Encoding", "Content-Type", "Content-Range", "Host", "Authorization", "Cookie", "Set-Cookie":

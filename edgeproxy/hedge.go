@@ -12,17 +12,17 @@ import (
 )
 
 const (
-	hedgeShare   = 0.03 // second copies for each request of a function that is sent to another node
-	mostHedges   = 10   // saved up at most
-	hedgeLearned = 100  // answers until it is known what is unusually long
+	hedgeShare     = 0.03 // hedge budget earned per forwarded request
+	maxHedgeBudget = 10   // maximum accumulated budget
+	hedgeLearned   = 100  // latency samples needed before hedging starts
 )
 
-// A hedge is a second copy of a request, sent to the next node when the first takes longer than 19 of 20
-// do (Dean and Barroso, "The Tail at Scale", 2013). Who answers first serves; the other is given up. Requests fill
-// the budget for it (hedgeShare), so that hedging ends where everything is slow.
+// A hedge is a second copy of a request, sent to the next node when the first exceeds the 95th percentile of latency
+// (Dean and Barroso, "The Tail at Scale", 2013). The first response wins and the other attempt is canceled. A budget
+// (hedgeShare) stops hedging when every request is slow.
 
-// mayHedge reports whether a request may run twice at the same time: it changes nothing, or its client says
-// that the function recognises repetitions. There must be no body to be sent twice.
+// mayHedge reports whether a request may run twice concurrently. It must have no body, and either a safe method or an
+// Idempotency-Key.
 func mayHedge(r *http.Request, body *body) bool {
 	switch {
 	case body != nil:
@@ -33,14 +33,14 @@ func mayHedge(r *http.Request, body *body) bool {
 	return r.Header.Get("Idempotency-Key") != ""
 }
 
-// stays is what requests of a function take on other nodes, the way left out: the time that 19 of 20 do not
-// exceed. Each moves it by a part of itself, up by nineteen times as much as down.
-type stays struct {
+// latencyEstimator tracks the 95th percentile of a function's latency on other nodes, excluding network time. Each
+// sample moves the estimate by a small fraction, with upward steps 19 times as large as downward ones.
+type latencyEstimator struct {
 	n   int
 	p95 time.Duration
 }
 
-func (s *stays) add(took time.Duration) {
+func (s *latencyEstimator) add(took time.Duration) {
 	took = max(took, time.Microsecond)
 	step := s.p95/256 + 1
 	switch {
@@ -54,23 +54,23 @@ func (s *stays) add(took time.Duration) {
 	s.n++
 }
 
-// stayed counts an answer of another node.
-func (r *route) stayed(took time.Duration) {
+// recordLatency records the latency of a response from another node and adds to the hedge budget.
+func (r *route) recordLatency(took time.Duration) {
 	r.mu.Lock()
-	r.stays.add(took)
-	r.hedges = min(mostHedges, r.hedges+hedgeShare)
+	r.latency.add(took)
+	r.hedges = min(maxHedgeBudget, r.hedges+hedgeShare)
 	r.mu.Unlock()
 }
 
-// unusual returns the time on a node after which a request is hedged; false = not known yet.
-func (r *route) unusual() (time.Duration, bool) {
+// hedgeDelay returns the processing time after which a request is hedged, or false if there are too few samples.
+func (r *route) hedgeDelay() (time.Duration, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.stays.p95, r.stays.n >= hedgeLearned
+	return r.latency.p95, r.latency.n >= hedgeLearned
 }
 
-// hedge takes one of the hedges that are allowed; false = there is none.
-func (r *route) hedge() bool {
+// allowHedge takes one hedge from the budget. It returns false if the budget is exhausted.
+func (r *route) allowHedge() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.hedges < 1 {
@@ -80,30 +80,30 @@ func (r *route) hedge() bool {
 	return true
 }
 
-// second returns the candidate that a request may be hedged with: the next that is warm, has a free slot,
-// and did not fail lately. When all are busy, one request more helps none.
-func (v *visit) second(others []placement.Candidate, now time.Time) *placement.Candidate {
+// hedgeCandidate returns the node for a hedged request, or nil if the request must not be hedged.
+func (v *requestState) hedgeCandidate(others []placement.Candidate, now time.Time) *placement.Candidate {
 	if v.up != nil || !mayHedge(v.in, v.body) {
 		return nil
 	}
-	return v.spare(others, now)
+	return v.idleCandidate(others, now)
 }
 
-// spare is second for a request that may run twice.
-func (v *visit) spare(others []placement.Candidate, now time.Time) *placement.Candidate {
+// idleCandidate returns the first peer that is warm, has a free slot and has not failed recently. Hedging to a busy
+// node would only add load.
+func (v *requestState) idleCandidate(others []placement.Candidate, now time.Time) *placement.Candidate {
 	for i := range others {
 		c := &others[i]
-		if c.Node != v.proxy.cfg.Self && c.Warm && c.Score.Wait == 0 && !v.fact(c.Node, now).EjectedUntil.After(now) {
+		if c.Node != v.proxy.cfg.Self && c.Warm && c.Score.Wait == 0 && !v.nodeFacts(c.Node, now).EjectedUntil.After(now) {
 			return c
 		}
 	}
 	return nil
 }
 
-// flight is one request sent to one node, up to the head of the response.
-type flight struct {
+// hopAttempt is one request to one node, until its response header arrives.
+type hopAttempt struct {
 	to     *placement.Candidate
-	trip   *trip
+	trip   *peerRequest
 	out    *http.Request
 	cancel context.CancelCauseFunc
 	sent   time.Time
@@ -113,14 +113,14 @@ type flight struct {
 	span   *Span // nil = not traced
 }
 
-// fly sends the request and waits for the head of the response.
-func (f *flight) fly(hops Hops) {
+// send sends the request and waits for the response header.
+func (f *hopAttempt) send(hops Hops) {
 	f.sent = time.Now()
 	f.resp, f.load, f.err = hops.RoundTrip(f.out.Context(), f.to.Node, f.out)
 }
 
-// outrun ends a flight that another has won: nobody needs its response, if it has one.
-func (f *flight) outrun(m *Metrics) {
+// discard cleans up an attempt that lost a hedge race, and drops its response.
+func (f *hopAttempt) discard(m *Metrics) {
 	outcome := "outrun"
 	var hop *perigee.HopError
 	switch {
@@ -134,23 +134,24 @@ func (f *flight) outrun(m *Metrics) {
 	f.end()
 }
 
-// end releases what the flight holds.
-func (f *flight) end() {
-	_ = f.out.Body.Close() // a view of the body, which has its own errors
-	f.cancel(errOutrun)
+// end releases the attempt's resources.
+func (f *hopAttempt) end() {
+	_ = f.out.Body.Close() // the underlying body tracks its own errors
+	f.cancel(errHedgeLost)
 	f.trip.done()
 }
 
-var errOutrun = errors.New("another node answered first")
+var errHedgeLost = errors.New("another node answered first")
 
-// race sends first, and after the time what second returns; nil = nothing. It returns the one that has a
-// response, else first, and the other, which is over then; nil = there was none.
-func race(hops Hops, first *flight, after time.Duration, second func() *flight) (winner, loser *flight) {
+// raceWithHedge sends first and, after the delay, the attempt returned by second unless that is nil. The winner is the
+// first attempt to get a response, or first if both fail. The loser has finished on return, and is nil if no hedge was
+// sent.
+func raceWithHedge(hops Hops, first *hopAttempt, after time.Duration, second func() *hopAttempt) (winner, loser *hopAttempt) {
 	var (
 		mu    sync.Mutex // guards won, over and late until ended is closed
-		won   *flight
-		over  bool // first is
-		late  *flight
+		won   *hopAttempt
+		over  bool // the first attempt has finished
+		late  *hopAttempt
 		ended = make(chan struct{})
 	)
 	timer := time.AfterFunc(after, func() {
@@ -163,21 +164,21 @@ func race(hops Hops, first *flight, after time.Duration, second func() *flight) 
 		if late == nil {
 			return
 		}
-		late.fly(hops)
+		late.send(hops)
 		mu.Lock()
 		defer mu.Unlock()
 		if won == nil && late.err == nil {
 			won = late
-			first.cancel(errOutrun)
+			first.cancel(errHedgeLost)
 		}
 	})
-	first.fly(hops)
+	first.send(hops)
 	mu.Lock()
 	over = true
 	if won == nil && first.err == nil {
 		won = first
 		if late != nil {
-			late.cancel(errOutrun)
+			late.cancel(errHedgeLost)
 		}
 	}
 	mu.Unlock()

@@ -17,16 +17,16 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// hopResponder is what the response writer of a hop can do besides.
+// hopResponder is the response writer of a hop, with the methods of the mesh protocol.
 type hopResponder interface {
 	http.ResponseWriter
-	Accept(perigee.Load)                             // says that the guest is about to start; before the first Write
-	Refuse(perigee.RefuseCode, perigee.Load, string) // says that it is not, and what there is not enough of; nothing may follow
-	SetLoad(perigee.Load)                            // goes with the end of the response
+	Accept(perigee.Load)                             // signals that the guest is about to start; call before Write
+	Refuse(perigee.RefuseCode, perigee.Load, string) // rejects the hop and names the exhausted limit; must be the last call
+	SetLoad(perigee.Load)                            // sets the load reported at the end of the response
 }
 
-// leastTime is the time that must be left for a start to be worth it.
-const leastTime = 2 * time.Millisecond
+// minTimeToStart is the minimum remaining time for which starting a guest is worthwhile.
+const minTimeToStart = 2 * time.Millisecond
 
 // HopHandler serves requests that other nodes send here. Its response writers must have the methods
 // Accept, Refuse and SetLoad of package peerlink's Responder.
@@ -35,7 +35,7 @@ func (p *Proxy) HopHandler() http.Handler { return http.HandlerFunc(p.serveHop) 
 func (p *Proxy) serveHop(w http.ResponseWriter, r *http.Request) {
 	hw, ok := w.(hopResponder)
 	if !ok {
-		http.Error(w, "hops come over the mesh only", http.StatusInternalServerError)
+		http.Error(w, "forwarded requests are accepted only over the mesh", http.StatusInternalServerError)
 		return
 	}
 	if len(r.Header[hopPass]) > 0 {
@@ -74,42 +74,42 @@ func (p *Proxy) refuseHop(w hopResponder, code perigee.RefuseCode, load perigee.
 	w.Refuse(code, load, limit)
 }
 
-// mayRun checks a hop with what this node believes itself. It returns the function, or why not.
+// mayRun validates a hop against this node's View. It returns the function or a refusal code.
 func (p *Proxy) mayRun(r *http.Request, m *hopMeta, load perigee.Load) (*perigee.Function, perigee.RefuseCode) {
 	v := p.cfg.View()
 	if p.cfg.Peer != nil {
 		if from, ok := p.cfg.Peer(r); !ok || from.ID != m.entry || from.Region != m.entryRegion {
-			p.log.Warn("hop names another entry than its sender", "peer", from.ID, "entry", m.entry, "region", m.entryRegion)
+			p.log.Warn("rejected a forwarded request whose entry node does not match its sender", "peer", from.ID, "entry", m.entry, "region", m.entryRegion)
 			return nil, perigee.RefusedNotAllowed
 		}
 	}
 	self, fn := v.Observed.Nodes[p.cfg.Self], v.Desired.Functions[m.function]
 	switch {
 	case m.entry == p.cfg.Self, len(m.path) != 1, slices.Contains(m.path, p.cfg.Self):
-		p.log.Warn("hop goes in a circle, or further than one node", "entry", m.entry, "function", m.function)
+		p.log.Warn("rejected a request that looped or was forwarded more than once", "entry", m.entry, "function", m.function)
 		return nil, perigee.RefusedNotAllowed
 	case p.draining.Load() || self != nil && self.Draining:
 		return nil, perigee.RefusedDraining
-	case self == nil, fn == nil: // the rules are not known, so nothing is allowed
+	case self == nil, fn == nil: // reject, because the placement rules are unknown
 		return nil, perigee.RefusedNotHere
 	}
 	if _, ok := placement.AllowedFrom(fn.Policy(), m.region, self.NodeClaims, v.Desired.Regions); !ok {
 		return nil, perigee.RefusedNotAllowed
 	}
-	mine := p.rollout(v, fn).On(fn, self) // nil = this node runs none of it for now
+	mine := p.rollout(v, fn).On(fn, self) // nil if this node currently runs no revision
 	loaded := load.Slots > 0 || self.Revisions[m.revision] == perigee.Warm
 	switch {
 	case !slices.Contains(fn.History, m.revision) && fn.Live.ID != m.revision:
 		return nil, perigee.RefusedNotHere
 	case !loaded && !m.cold, !loaded && (mine == nil || mine.Live.ID != m.revision):
 		return nil, perigee.RefusedNotHere
-	case m.timeout > 0 && m.timeout < leastTime:
+	case m.timeout > 0 && m.timeout < minTimeToStart:
 		return nil, perigee.RefusedDeadline
 	}
 	return fn, ""
 }
 
-// The outcomes of a hop that was accepted; a code of refusal is one too.
+// Outcomes of an accepted hop. Refusal codes are also used as outcomes.
 const (
 	hopServed   = "ok"
 	hopFaulted  = "fault"
@@ -121,19 +121,19 @@ const (
 // runHop runs a function for a peer and returns the outcome.
 func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee.Function) string {
 	ctx := r.Context()
-	w := &hopAnswer{w: hw, began: time.Now(), load: func() perigee.Load { return p.cfg.Local.Load(m.revision) }, alone: m.alone, tunnels: &p.tunnels}
+	w := &hopResponseWriter{w: hw, began: time.Now(), load: func() perigee.Load { return p.cfg.Local.Load(m.revision) }, alone: m.alone, tunnels: &p.tunnels}
 	switch {
 	case m.upgrade != "":
-		ctx, w.lift, w.tunnel.end = untilHead(ctx, cmp.Or(m.timeout, headWait))
+		ctx, w.lift, w.tunnel.end = withHandshakeTimeout(ctx, cmp.Or(m.timeout, headWait))
 		defer w.tunnel.end(nil)
 		defer p.tunnels.remove(&w.tunnel)
 	case m.timeout > 0:
 		var cancel func()
-		w.silence, cancel = withSilence(ctx, m.timeout, max(m.timeout, time.Duration(fn.Live.Manifest.Limits.Timeout)))
+		w.idle, cancel = withIdleTimeout(ctx, m.timeout, max(m.timeout, time.Duration(fn.Live.Manifest.Limits.Timeout)))
 		defer cancel()
-		ctx = w.silence
+		ctx = w.idle
 		if r.Body != nil && r.Body != http.NoBody {
-			r.Body = heard{r.Body, w.silence}
+			r.Body = progressBody{r.Body, w.idle}
 		}
 	}
 	if m.depth > 0 {
@@ -144,7 +144,7 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 	if m.upgrade != "" {
 		r.Header["Upgrade"] = []string{m.upgrade}
 	}
-	m.dress(r.Header, p.cfg.Region, r.Host)
+	m.addGuestHeaders(r.Header, p.cfg.Region, r.Host)
 	if r.RemoteAddr = ""; m.client != "" {
 		r.RemoteAddr = net.JoinHostPort(m.client, "0")
 	}
@@ -157,10 +157,10 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 	if err == nil {
 		w.WriteHeader(http.StatusOK)
 		cleanTrailerKeys(w.Header())
-		if w.owed && !w.sized {
+		if w.fuelPending && !w.sized {
 			w.Header()[http.TrailerPrefix+hopFuel] = []string{strconv.FormatUint(result.Fuel, 10)}
 		}
-		if err = w.bad; err == nil {
+		if err = w.headerErr; err == nil {
 			return hopServed
 		}
 	}
@@ -171,13 +171,13 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 }
 
 // answerFailure tells the entry node why there is no response.
-func (p *Proxy) answerFailure(ctx context.Context, w *hopAnswer, m *hopMeta, err error) string {
+func (p *Proxy) answerFailure(ctx context.Context, w *hopResponseWriter, m *hopMeta, err error) string {
 	var (
 		hop   *perigee.HopError
 		guest *GuestError
 	)
 	clear(w.Header())
-	w.bad = nil
+	w.headerErr = nil
 	tell := func(status int, name, value string) {
 		w.extra[name] = []string{value}
 		w.WriteHeader(status)
@@ -209,38 +209,38 @@ func (p *Proxy) answerFailure(ctx context.Context, w *hopAnswer, m *hopMeta, err
 	case errors.Is(err, context.Canceled), ctx.Err() != nil:
 		return hopGivenUp
 	}
-	p.log.Warn("run function for a peer", "function", m.function, "peer", m.entry, "id", m.id, "err", err)
+	p.log.Warn("cannot run function for a peer", "function", m.function, "peer", m.entry, "id", m.id, "err", err)
 	tell(http.StatusInternalServerError, hopFault, faultInternal)
 	return hopInternal
 }
 
-// hopAnswer is the response to an entry node as Local sees it. Headers are cleaned at the entry
-// node; here only those are added and dropped that are between nodes.
-type hopAnswer struct {
-	w      hopResponder
-	began  time.Time
-	load   func() perigee.Load // says how busy this node is now
-	result Result
-	detail string
-	extra  http.Header
-	bad    error // why the writer's head was refused
-	hints  int   // informational responses that were sent
-	wrote  bool
-	sized  bool
-	owed   bool // the fuel in the head is not the last word
+// hopResponseWriter is the response writer that Local gets for a hop. It handles only node-to-node headers; the entry
+// node sanitizes the rest.
+type hopResponseWriter struct {
+	w           hopResponder
+	began       time.Time
+	load        func() perigee.Load // returns this node's current load
+	result      Result
+	detail      string
+	extra       http.Header
+	headerErr   error // set if the status was invalid
+	hints       int   // number of Early Hints responses sent
+	wrote       bool
+	sized       bool
+	fuelPending bool // the fuel in the header is not final
 
-	silence  *silence // nil = the function may take as long as it likes
-	accepted bool     // or refused
-	alone    bool     // no other node can take the request
+	idle     *idleContext // nil if there is no timeout
+	accepted bool         // Accept or Refuse has been called
+	alone    bool         // no other node can take the request
 
-	lift    func() bool // nil = the client did not ask for another protocol
+	lift    func() bool // stops the handshake timeout; nil unless a WebSocket was requested
 	changed bool        // the protocol has changed
 	tunnel  tunnel
 	tunnels *tunnels
 }
 
 // Accept implements Accepter.
-func (a *hopAnswer) Accept() {
+func (a *hopResponseWriter) Accept() {
 	if !a.accepted {
 		a.accepted = true
 		a.w.Accept(a.load())
@@ -248,32 +248,33 @@ func (a *hopAnswer) Accept() {
 }
 
 // Alone implements Lone.
-func (a *hopAnswer) Alone() bool { return a.alone }
+func (a *hopResponseWriter) Alone() bool { return a.alone }
 
 // Report implements Reporter.
-func (a *hopAnswer) Report(r Result) { a.result = r }
+func (a *hopResponseWriter) Report(r Result) { a.result = r }
 
 // Header returns the header fields of the response.
-func (a *hopAnswer) Header() http.Header { return a.w.Header() }
+func (a *hopResponseWriter) Header() http.Header { return a.w.Header() }
 
-// WriteHeader writes the head. Of informational responses only Early Hints (RFC 8297) go on.
-func (a *hopAnswer) WriteHeader(status int) {
-	if status == http.StatusEarlyHints && !a.wrote && a.bad == nil && a.hints < maxHints {
+// WriteHeader sends the response header. Informational responses are dropped, except for Early Hints (RFC 8297) and a
+// requested upgrade.
+func (a *hopResponseWriter) WriteHeader(status int) {
+	if status == http.StatusEarlyHints && !a.wrote && a.headerErr == nil && a.hints < maxHints {
 		a.hints++
 		a.Accept()
 		dropInternal(a.w.Header())
 		a.w.WriteHeader(status)
 		return
 	}
-	if status == http.StatusSwitchingProtocols && a.lift != nil && !a.wrote && a.bad == nil {
+	if status == http.StatusSwitchingProtocols && a.lift != nil && !a.wrote && a.headerErr == nil {
 		a.changeProtocol()
-		status = http.StatusOK // as extended CONNECT is answered
+		status = http.StatusOK // hops signal an upgrade like extended CONNECT does
 	}
-	if a.wrote || a.bad != nil || status >= 100 && status < 200 {
+	if a.wrote || a.headerErr != nil || status >= 100 && status < 200 {
 		return
 	}
 	if status < 200 || status > 599 {
-		a.bad = errBadStatus
+		a.headerErr = errBadStatus
 		return
 	}
 	a.Accept()
@@ -287,7 +288,7 @@ func (a *hopAnswer) WriteHeader(status int) {
 	}
 	if a.result.Fuel > 0 || a.result.Partial {
 		fuel := strconv.FormatUint(a.result.Fuel, 10)
-		if a.owed = a.result.Partial; a.owed {
+		if a.fuelPending = a.result.Partial; a.fuelPending {
 			fuel += ";" + paramPartial
 		}
 		h[hopFuel] = []string{fuel}
@@ -311,8 +312,8 @@ func (a *hopAnswer) WriteHeader(status int) {
 	}
 }
 
-// changeProtocol has the bytes that follow the head go both ways.
-func (a *hopAnswer) changeProtocol() {
+// changeProtocol turns the response into a bidirectional tunnel.
+func (a *hopResponseWriter) changeProtocol() {
 	a.changed = true
 	a.lift()
 	a.tunnel.send = func(p []byte) (int, error) {
@@ -324,17 +325,17 @@ func (a *hopAnswer) changeProtocol() {
 	}
 }
 
-// Write writes a part of the body. Without a Content-Length it goes on at once.
-func (a *hopAnswer) Write(p []byte) (int, error) {
+// Write writes body data. It flushes immediately if the response has no Content-Length.
+func (a *hopResponseWriter) Write(p []byte) (int, error) {
 	a.WriteHeader(http.StatusOK)
 	switch {
-	case a.bad != nil:
-		return 0, a.bad
+	case a.headerErr != nil:
+		return 0, a.headerErr
 	case a.changed:
 		return a.tunnel.Write(p)
 	}
-	n, err := inPieces(p, func(piece []byte) (int, error) {
-		defer a.silence.moved()
+	n, err := writeInChunks(p, func(piece []byte) (int, error) {
+		defer a.idle.markActive()
 		return a.w.Write(piece)
 	})
 	if err == nil && !a.sized {
@@ -344,18 +345,18 @@ func (a *hopAnswer) Write(p []byte) (int, error) {
 }
 
 // Flush sends what was written so far.
-func (a *hopAnswer) Flush() { _ = a.FlushError() } // the next Write has the error
+func (a *hopResponseWriter) Flush() { _ = a.FlushError() } // the next Write reports any error
 
-// FlushError sends what was written so far, the head at least.
-func (a *hopAnswer) FlushError() error {
+// FlushError sends the header and any buffered data.
+func (a *hopResponseWriter) FlushError() error {
 	a.WriteHeader(http.StatusOK)
-	if a.bad != nil || a.changed { // then each Write flushes
-		return a.bad
+	if a.headerErr != nil || a.changed { // tunnels flush on every Write
+		return a.headerErr
 	}
 	return a.flush()
 }
 
-func (a *hopAnswer) flush() error {
+func (a *hopResponseWriter) flush() error {
 	switch f := a.w.(type) {
 	case interface{ FlushError() error }:
 		return f.FlushError()
@@ -365,21 +366,21 @@ func (a *hopAnswer) flush() error {
 	return nil
 }
 
-// heard is a body whose coming ends a silence.
-type heard struct {
+// progressBody is a request body that resets the idle timeout whenever data arrives.
+type progressBody struct {
 	io.ReadCloser
-	silence *silence
+	silence *idleContext
 }
 
-func (h heard) Read(p []byte) (int, error) {
+func (h progressBody) Read(p []byte) (int, error) {
 	n, err := h.ReadCloser.Read(p)
 	if n > 0 {
-		h.silence.moved()
+		h.silence.markActive()
 	}
 	return n, err
 }
 
-// printable makes a text fit for a header field.
+// printable sanitizes and truncates s for use as a header value.
 func printable(s string) string {
 	s = strings.Map(func(c rune) rune {
 		if c < 0x20 || c > 0x7e {

@@ -35,35 +35,35 @@ const (
 
 	hopStart   = "Perigee-Hop-Start"
 	hopFuel    = "Perigee-Hop-Fuel"
-	hopRun     = "Perigee-Hop-Run" // microseconds until the head of the response was there
+	hopRun     = "Perigee-Hop-Run" // microseconds until the response header was written
 	hopRefused = "Perigee-Hop-Refused"
 	hopFault   = "Perigee-Hop-Fault"
 	hopDetail  = "Perigee-Hop-Detail"
 	hopLimit   = "Perigee-Hop-Limit"
 )
 
-// faultInternal is a hop's fault that is the worker's, not the guest's.
+// faultInternal means that the worker node failed, rather than the guest.
 const faultInternal = "internal"
 
 const (
-	maxHopPath   = 8   // nodes; a request passes two
-	maxHopDetail = 512 // bytes of what people are told of a failure
+	maxHopPath   = 8   // nodes in a hop's path; a request normally visits two
+	maxHopDetail = 512 // maximum length of a failure description, in bytes
 	idDigits     = 16  // 64 bits
 )
 
-// facts is what is known about a client's request wherever it runs.
+// facts is the request metadata that is available on whichever node runs the function.
 type facts struct {
 	id          string
 	entryRegion perigee.Region
 	client      string         // IP address; "" = not known
 	country     string         // where the client is: ISO 3166-1 alpha-2; "" = not known
-	region      perigee.Region // the region that the client counts as; "" = that of the entry
+	region      perigee.Region // the client's region; defaults to the entry region
 	proto       string         // "https" or "http"
 	version     string         // "HTTP/1.1" and the like, as http.Request.Proto
 	trigger     string         // perigee.TriggerFrom
 }
 
-// hopMeta is what the entry node tells the worker besides the request.
+// hopMeta is the metadata that the entry node sends to the worker with a request.
 type hopMeta struct {
 	facts
 	function string
@@ -72,7 +72,7 @@ type hopMeta struct {
 	timeout  time.Duration // 0 = none
 	path     []perigee.NodeID
 	cold     bool
-	alone    bool   // no other node can take it
+	alone    bool   // the worker is the last candidate
 	depth    int    // see perigee.DepthFrom
 	caller   string // see perigee.CallerFrom
 	upgrade  string // webSocket, or "" = none
@@ -80,7 +80,7 @@ type hopMeta struct {
 
 // put adds the metadata to the header of a hop. Fields of an earlier hop are replaced.
 func (m *hopMeta) put(h http.Header) {
-	values := make([]string, 0, 17) // one array for all
+	values := make([]string, 0, 17) // one allocation for all values
 	set := func(name, value string) {
 		values = append(values, value)
 		h[name] = values[len(values)-1 : len(values) : len(values)]
@@ -141,7 +141,7 @@ func (m *hopMeta) put(h http.Header) {
 	set(hopPath, strings.Join(path, ","))
 }
 
-// parseHop reads the metadata of a hop. It is strict: nodes write it, so what is odd is wrong.
+// parseHop parses hop metadata. It is strict, because only nodes generate these headers.
 func parseHop(h http.Header) (hopMeta, error) {
 	var m hopMeta
 	p := hopParser{h: h}
@@ -153,11 +153,11 @@ func parseHop(h http.Header) (hopMeta, error) {
 	m.client = p.one(hopClient, false)
 	if m.client != "" {
 		if _, err := netip.ParseAddr(m.client); err != nil {
-			p.fail(hopClient, "is no IP address")
+			p.fail(hopClient, "is not an IP address")
 		}
 	}
 	if m.country = p.one(hopCountry, false); m.country != "" && !isCountry(m.country) {
-		p.fail(hopCountry, "is no country")
+		p.fail(hopCountry, "is not a country code")
 	}
 	if m.region = perigee.Region(p.label(hopCaller, false)); m.region == "" {
 		m.region = m.entryRegion
@@ -167,20 +167,20 @@ func parseHop(h http.Header) (hopMeta, error) {
 	}
 	if m.version = p.one(hopVersion, false); m.version != "" {
 		if _, _, ok := http.ParseHTTPVersion(m.version); !ok {
-			p.fail(hopVersion, "is no version of HTTP")
+			p.fail(hopVersion, "is not an HTTP version")
 		}
 	}
 	if t := p.one(hopTimeout, false); t != "" {
 		ms, err := strconv.ParseUint(t, 10, 40)
 		if err != nil || ms == 0 {
-			p.fail(hopTimeout, "is no number of milliseconds")
+			p.fail(hopTimeout, "is not a positive number of milliseconds")
 		}
 		m.timeout = time.Duration(ms) * time.Millisecond
 	}
 	m.cold, m.alone = p.flag(hopCold), p.flag(hopAlone)
 	if d := p.one(hopDepth, false); d != "" {
 		if m.depth = int(d[0] - '0'); len(d) != 1 || m.depth < 1 || m.depth > perigee.MaxDepth {
-			p.fail(hopDepth, "is no number of calls")
+			p.fail(hopDepth, "is not a valid call depth")
 		}
 	}
 	m.caller = p.label(hopFrom, false)
@@ -196,7 +196,7 @@ func isCountry(s string) bool {
 	return len(s) == 2 && s[0] >= 'A' && s[0] <= 'Z' && s[1] >= 'A' && s[1] <= 'Z'
 }
 
-// hopParser keeps the first error.
+// hopParser parses hop headers and remembers the first error.
 type hopParser struct {
 	h   http.Header
 	err error
@@ -204,7 +204,7 @@ type hopParser struct {
 
 func (p *hopParser) fail(name, why string) {
 	if p.err == nil {
-		p.err = fmt.Errorf("hop field %s %s: %.80q", name, why, p.h[name])
+		p.err = fmt.Errorf("hop header %s %s: %.80q", name, why, p.h[name])
 	}
 }
 
@@ -237,7 +237,7 @@ func (p *hopParser) flag(name string) bool {
 func (p *hopParser) label(name string, required bool) string {
 	s := p.one(name, required)
 	if s != "" && perigee.CheckLabel(s) != nil {
-		p.fail(name, "is no name")
+		p.fail(name, "is not a valid name")
 	}
 	return s
 }
@@ -246,7 +246,7 @@ func (p *hopParser) hex(name string, most int) string {
 	s := p.one(name, true)
 	for i := range len(s) {
 		if c := s[i]; !isDigit(c) && (c < 'a' || c > 'f') {
-			p.fail(name, "has other characters than 0-9 and a-f")
+			p.fail(name, "is not lowercase hexadecimal")
 			break
 		}
 	}
@@ -264,7 +264,7 @@ func (p *hopParser) path(name string) []perigee.NodeID {
 	var out []perigee.NodeID
 	for id := range strings.SplitSeq(s, ",") {
 		if perigee.CheckLabel(id) != nil || len(out) == maxHopPath {
-			p.fail(name, "is no list of at most 8 nodes")
+			p.fail(name, "is not a list of at most 8 nodes")
 			return nil
 		}
 		out = append(out, perigee.NodeID(id))
@@ -272,7 +272,7 @@ func (p *hopParser) path(name string) []perigee.NodeID {
 	return out
 }
 
-// dropInternal deletes all fields that start with our prefix.
+// dropInternal deletes all headers that start with internalPrefix.
 func dropInternal(h http.Header) {
 	for name := range h {
 		if strings.HasPrefix(name, internalPrefix) {
@@ -281,9 +281,9 @@ func dropInternal(h http.Header) {
 	}
 }
 
-// dress adds to a request what its guest may know about the client and the way.
-func (f *facts) dress(h http.Header, region perigee.Region, host string) {
-	values := make([]string, 0, 9) // one array for all
+// addGuestHeaders adds the headers that tell the guest about the client and the request's route.
+func (f *facts) addGuestHeaders(h http.Header, region perigee.Region, host string) {
+	values := make([]string, 0, 9) // one allocation for all values
 	set := func(name, value string) {
 		values = append(values, value)
 		h[name] = values[len(values)-1 : len(values) : len(values)]

@@ -7,11 +7,10 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-var errNoHost = errors.New("the request names no host")
+var errNoHost = errors.New("the request has no host")
 
-// canonicalHost brings a Host header field or a server name into the form that routes have: lower
-// case, without a port or a trailing dot. It does not check the labels; what is in no route is
-// found by no lookup.
+// canonicalHost converts a Host header or SNI name to the form used in routes: lower case, without a port or trailing
+// dot. It does not validate labels, since an invalid name matches no route.
 func canonicalHost(s string) string {
 	if i := strings.LastIndexByte(s, ':'); i >= 0 && strings.IndexByte(s[i:], ']') < 0 && allDigits(s[i+1:]) {
 		s = s[:i]
@@ -34,7 +33,7 @@ func allDigits(s string) bool {
 	return true
 }
 
-// lowerASCII leaves other letters alone: no two different names may become one.
+// lowerASCII lowercases only ASCII letters, so that distinct names cannot collide.
 func lowerASCII(s string) string {
 	b := []byte(s)
 	for i, c := range b {
@@ -45,8 +44,8 @@ func lowerASCII(s string) string {
 	return string(b)
 }
 
-// checkHost reports why a canonical host that no function answers is not even a host name. IPv6
-// addresses pass, since clients send them for good reason.
+// checkHost validates a canonical host that matched no route. It accepts IPv6 literals, which are legitimate in a Host
+// header.
 func checkHost(host string) error {
 	if host == "" {
 		return errNoHost

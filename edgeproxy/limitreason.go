@@ -10,27 +10,25 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// The limits that can end a request, or keep it from being started: the values of the key limit in
-// receipts. docs/placement.md explains them.
+// Limits that can abort or reject a request. They are the values of the limit key in receipts; see docs/placement.md.
 const (
 	LimitTimeout     = "timeout"     // limits.timeout
 	LimitFuel        = "fuel"        // limits.fuel
 	LimitMemory      = "memory"      // limits.memory
-	LimitDepth       = "depth"       // how deeply a guest's calls may be nested
-	LimitResponse    = "response"    // the node's limit on responses, and those on their headers
+	LimitDepth       = "depth"       // call stack depth of a guest
+	LimitResponse    = "response"    // the node's limits on response and header size
 	LimitConcurrency = "concurrency" // limits.concurrency
 	LimitNodeMemory  = "node-memory" // the node's memory for all guests together
 	LimitRate        = "rate"        // limits.rate
 
-	LimitNodeProcessor = "node-processor" // guests that compute on the node at once: its adaptive limit
+	LimitNodeProcessor = "node-processor" // the node's adaptive limit on guests using the CPU concurrently
 )
 
 func limits() []string {
 	return []string{LimitTimeout, LimitFuel, LimitMemory, LimitDepth, LimitResponse, LimitConcurrency, LimitNodeMemory, LimitRate, LimitNodeProcessor}
 }
 
-// limitOf returns the limit that a request failed for; "" = none. busy is the last refusal of a node that
-// was overloaded, if there was one.
+// limitOf returns the limit that made a request fail, or "". busy is the last rejection by an overloaded node, if any.
 func limitOf(err error, busy *perigee.HopError) string {
 	var (
 		guest *GuestError
@@ -52,12 +50,12 @@ func limitOf(err error, busy *perigee.HopError) string {
 		return guest.Limit
 	case errors.As(err, &no):
 		if no.Cause == placement.CauseAllTried && busy != nil {
-			return capacity(busy)
+			return exhaustedLimit(busy)
 		}
 	case errors.As(err, &hop):
 		switch hop.Code {
 		case perigee.RefusedOverloaded:
-			return capacity(hop)
+			return exhaustedLimit(hop)
 		case perigee.RefusedDeadline:
 			return LimitTimeout
 		}
@@ -67,31 +65,31 @@ func limitOf(err error, busy *perigee.HopError) string {
 	return ""
 }
 
-// capacity returns what a node that refused ran out of. One that says nothing has compared its load with
-// its slots.
-func capacity(e *perigee.HopError) string {
+// exhaustedLimit returns the limit that made an overloaded node reject a request. The default is the function's
+// concurrency.
+func exhaustedLimit(e *perigee.HopError) string {
 	if e.Limit == LimitNodeMemory || e.Limit == LimitNodeProcessor {
 		return e.Limit
 	}
 	return LimitConcurrency
 }
 
-// explain adds to a refusal which limit it is for, and what to change.
+// explain adds the exceeded limit and a remedy to an error response.
 func (pr *problem) explain(limit string, fn *perigee.Function) {
 	switch limit {
 	case LimitConcurrency:
-		pr.hint = "Try again in a moment. As many requests run as limits.concurrency allows on a node: raise it, or add a node that may run it."
+		pr.hint = "Try again in a moment. The function has reached limits.concurrency: raise it, or add a node that may run the function."
 		if n := fn.Live.Manifest.Limits.Concurrency; n > 0 && pr.rule == "" {
 			pr.rule = fmt.Sprintf("concurrency = %d", n)
 		}
 	case LimitNodeMemory:
-		pr.hint = "Try again in a moment. The memory that a node has for functions is taken: lower limits.memory, or add memory or a node."
+		pr.hint = "Try again in a moment. The node has no memory left for functions: lower limits.memory, or add memory or a node."
 	case LimitNodeProcessor:
-		pr.hint = "Try again in a moment. The processors have more to compute than they can: let the function do less, or add a node that may run it."
+		pr.hint = "Try again in a moment. The node's CPUs are overloaded: reduce the function's CPU use, or add a node that may run it."
 	}
 }
 
-// knownLimit reports whether a word of another node is a limit of this release.
+// knownLimit reports whether this release knows a limit name reported by another node.
 func knownLimit(s string) bool {
 	for _, l := range limits() {
 		if s == l {

@@ -17,25 +17,24 @@ import (
 	_ "github.com/perigee-edge/perigee/edgeproxy/xconnect" // WebSockets over HTTP/2
 )
 
-// The limits of connections. Bodies and responses have no limit of time or size here: they may
-// stream for ever, but must move (stall.go).
+// Connection limits. Bodies have no size or duration limit here, as long as they make progress (stall.go).
 const (
-	readHeader    = 256 << 10        // bytes read of a request's head; beyond maxHeader only to refuse it
-	headerTimeout = 10 * time.Second // TLS handshakes too
+	readHeader    = 256 << 10        // request header bytes read; above maxHeader so that we can send our own error
+	headerTimeout = 10 * time.Second // also applies to TLS handshakes
 	maxStreams    = 100              // per connection (h2)
-	streamWindow  = 256 << 10        // bytes a client may send ahead of the guest (h2)
-	frameSize     = 16 << 10         // the longest frame that a client may send (h2), which is the least that it may be
-	connWindow    = 1 << 20          // bytes of all requests of a connection that are ahead of their guests: four streams' worth
-	pingAfter     = 30 * time.Second // a connection (h2) that is silent for so long is asked whether it lives
-	pingTimeout   = 15 * time.Second // for the answer; then the connection is closed
-	altSvcAge     = 24 * time.Hour   // how long clients remember that there is HTTP/3
+	streamWindow  = 256 << 10        // flow control window per stream
+	frameSize     = 16 << 10         // maximum HTTP/2 frame size; the lowest value that the protocol allows
+	connWindow    = 1 << 20          // flow control window per connection
+	pingAfter     = 30 * time.Second // idle time before an HTTP/2 connection is pinged
+	pingTimeout   = 15 * time.Second // the connection is closed if a ping is not acknowledged in this time
+	altSvcAge     = 24 * time.Hour   // how long clients cache the HTTP/3 advertisement
 )
 
 func (p *Proxy) newServer(withTLS bool) *http.Server {
 	var protocols http.Protocols
 	protocols.SetHTTP1(true)
 	protocols.SetHTTP2(true)
-	protocols.SetUnencryptedHTTP2(!withTLS) // as load balancers speak it, without an upgrade
+	protocols.SetUnencryptedHTTP2(!withTLS) // h2c with prior knowledge, as load balancers use it
 	server := &http.Server{
 		Handler:           p,
 		Protocols:         &protocols,
@@ -57,28 +56,28 @@ func (p *Proxy) newServer(withTLS bool) *http.Server {
 			s.By, s.Passed = passedBy(s.Conn)
 			return ctx
 		},
-		DisableGeneralOptionsHandler: true, // "OPTIONS *" gets an answer with a receipt too
+		DisableGeneralOptionsHandler: true, // handle "OPTIONS *" ourselves, so that it gets a receipt
 		ErrorLog:                     slog.NewLogLogger(p.log.Handler(), slog.LevelDebug),
 	}
-	p.takeToll(server)
+	p.enforceFrameBudget(server)
 	if !withTLS {
-		server.Handler, server.ConnState = plainFront{p}, conn.WatchReplies
+		server.Handler, server.ConnState = plainHTTPHandler{p}, conn.WatchReplies
 	} else {
 		server.TLSConfig = p.withTickets(&tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: p.certs.get, NextProtos: []string{"h2", "http/1.1", acme.Protocol}})
 	}
 	return server
 }
 
-// takeToll has the clients of HTTP/2 pay for frames.
-func (p *Proxy) takeToll(server *http.Server) {
-	//lint:ignore SA1019 http.Server lets nobody see the frames
+// enforceFrameBudget protects the server against HTTP/2 frame floods; see conn.FrameBudget.
+func (p *Proxy) enforceFrameBudget(server *http.Server) {
+	//lint:ignore SA1019 http.Server does not expose frames
 	h2 := &http2.Server{}
 	//lint:ignore SA1019 as above
 	if err := http2.ConfigureServer(server, h2); err != nil {
-		panic(err) // it would be about the TLS configuration, and there is none yet
+		panic(err) // only an invalid TLS configuration fails, and none is set yet
 	}
 	serve := func(s *http.Server, c net.Conn, h http.Handler, prefaced bool) {
-		ctx := h.(interface{ BaseContext() context.Context }).BaseContext() // as x/net's own function does
+		ctx := h.(interface{ BaseContext() context.Context }).BaseContext() // as in http2.ConfigureServer
 		paying := conn.NewBudgetConn(c, p.cfg.StallTimeout, &conn.SessionOf(ctx).Budget, p.metrics.flooded.Inc, prefaced)
 		//lint:ignore SA1019 as above
 		h2.ServeConn(paying, &http2.ServeConnOpts{Context: ctx, Handler: h, BaseConfig: s, SawClientPreface: prefaced})

@@ -333,7 +333,7 @@ func TestSignerFailures(t *testing.T) {
 	addr, _ := p.Addrs()
 	fails := func(what string) {
 		t.Helper()
-		eventually(t, "the host rests no more", func() bool { return !p.certs.rests(testHost, time.Now()) })
+		eventually(t, "the host rests no more", func() bool { return !p.certs.inBackoff(testHost, time.Now()) })
 		began := time.Now()
 		conn, err := tls.Dial("tcp", addr.String(), &tls.Config{ServerName: testHost, RootCAs: ca.pool()})
 		if err == nil {
@@ -357,19 +357,19 @@ func TestSignerFailures(t *testing.T) {
 	if _, err := tls.Dial("tcp", addr.String(), &tls.Config{ServerName: testHost, RootCAs: ca.pool()}); err == nil || ca.signed.Load() != 2 {
 		t.Errorf("the signer is asked again at once: %d, %v", ca.signed.Load(), err)
 	}
-	eventually(t, "the host rests no more", func() bool { return !p.certs.rests(testHost, time.Now()) })
+	eventually(t, "the host rests no more", func() bool { return !p.certs.inBackoff(testHost, time.Now()) })
 	get(t, client(t, p, ca, true), "https://"+testHost+"/") // and then it works
 	equal(t, "counted", counter(t, p, "perigee_edgeproxy_certificates_total", "failed"), 3)
 }
 
 func TestRestingHostsAreBounded(t *testing.T) {
 	c, now := newCerts(&Config{}, func(string) bool { return true }), time.Unix(1000, 0)
-	for i := range 3 * maxResting {
-		c.rest(fmt.Sprint(i), now)
+	for i := range 3 * maxBackoffHosts {
+		c.startBackoff(fmt.Sprint(i), now)
 	}
-	equal(t, "hosts", len(c.resting), maxResting)
-	c.rest("late", now.Add(2*restTime))
-	equal(t, "hosts, later", len(c.resting), 1)
+	equal(t, "hosts", len(c.backoffUntil), maxBackoffHosts)
+	c.startBackoff("late", now.Add(2*issueBackoff))
+	equal(t, "hosts, later", len(c.backoffUntil), 1)
 }
 
 func TestCertStorageLocks(t *testing.T) {

@@ -9,9 +9,9 @@ import (
 // precedes the queue name.
 const messagePath = "/.well-known/perigee/queue/"
 
-// answerMessage handles a request from an external sender to a queue. It returns false if the function should
+// serveQueueMessage handles a request from an external sender to a queue. It returns false if the function should
 // handle the request instead.
-func (v *visit) answerMessage() bool {
+func (v *requestState) serveQueueMessage() bool {
 	_, name, ok := strings.Cut(v.in.URL.Path, messagePath)
 	if !ok || v.proxy.cfg.Messages == nil {
 		return false
@@ -26,9 +26,9 @@ func (v *visit) answerMessage() bool {
 	defer resp.Body.Close()
 	v.receipt.Reason = ""
 	for name, values := range resp.Header {
-		v.answer.Header()[name] = values
+		v.response.Header()[name] = values
 	}
-	v.answer.WriteHeader(resp.StatusCode)
-	_, _ = io.Copy(&v.answer, resp.Body) // the client may have disconnected
+	v.response.WriteHeader(resp.StatusCode)
+	_, _ = io.Copy(&v.response, resp.Body) // the client may have disconnected
 	return true
 }

@@ -32,7 +32,7 @@ type Metrics struct {
 	cached       *prometheus.CounterVec
 	cachedBytes  prometheus.Gauge
 
-	done [len(statusClasses)][len(startLabels)]prometheus.Counter // requests, looked up once
+	done [len(statusClasses)][len(startLabels)]prometheus.Counter // children of requests, cached to avoid label lookups
 	time [len(wheres)]prometheus.Observer
 }
 
@@ -47,7 +47,7 @@ const (
 	ranNowhere = iota
 	ranHere
 	ranHop
-	ranCache // it did not: the response was stored
+	ranCache // served from the cache without running the function
 )
 
 // NewMetrics makes the metrics and registers them. It panics if reg has them already.

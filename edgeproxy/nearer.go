@@ -22,30 +22,30 @@ const (
 	nearerRedirect = "redirect"
 )
 
-var nearerLevels = []string{nearerOff, nearerHint, nearerRedirect} // each does what those before it do
+var nearerLevels = []string{nearerOff, nearerHint, nearerRedirect} // each level includes the previous ones
 
 // ReasonNearer is the reason on responses that send a client to a nearer gateway.
 const ReasonNearer = "nearer-gateway"
 
 const (
-	hintAge   = 10 * time.Minute // how long clients remember a nearer gateway, which may go away
-	smallBody = 64 << 10         // bytes that a client may send twice
+	hintAge   = 10 * time.Minute // how long clients cache a hint; short because the gateway may go down
+	smallBody = 64 << 10         // largest body that a redirect may force a client to resend
 )
 
-// Nearer is what this node tells a client for which another gateway is much nearer.
+// Nearer describes how this node directs a client to a much nearer gateway.
 type Nearer struct {
 	Node     perigee.NodeID   `json:"node,omitempty"` // the nearer gateway; "" = there is none
 	Region   perigee.Region   `json:"region,omitempty"`
-	Here     perigee.Duration `json:"here,omitempty"`     // about, between the client and this node
-	There    perigee.Duration `json:"there,omitempty"`    // and that gateway
-	AltSvc   string           `json:"alt_svc,omitempty"`  // what clients hear over HTTP/1 and 2; "" = nothing
-	Location string           `json:"location,omitempty"` // where those are sent who lose nothing by it (307); "" = nowhere
-	Not      string           `json:"not,omitempty"`      // why they are told nothing, or are not sent
+	Here     perigee.Duration `json:"here,omitempty"`     // approximate RTT between the client and this node
+	There    perigee.Duration `json:"there,omitempty"`    // approximate RTT between the client and the nearer gateway
+	AltSvc   string           `json:"alt_svc,omitempty"`  // Alt-Svc header sent over HTTP/1 and HTTP/2, if any
+	Location string           `json:"location,omitempty"` // target of the 307 redirect, if any
+	Not      string           `json:"not,omitempty"`      // why there is no hint or no redirect
 }
 
-// nearer returns what the client is told: of a nearer gateway, as far as the operator wants it, and where to
-// send the request instead of serving it here. hint says that the field Alt-Svc is of use.
-func (v *visit) nearer(client netip.Addr, hint bool) (n Nearer) {
+// nearer determines the hint and redirect for a client, as far as Config.NearerGateway allows them. The hint argument
+// says whether the response can carry Alt-Svc.
+func (v *requestState) nearer(client netip.Addr, hint bool) (n Nearer) {
 	p := v.proxy
 	switch {
 	case p.cfg.NearerGateway == nearerOff:
@@ -71,16 +71,16 @@ func (v *visit) nearer(client netip.Addr, hint bool) (n Nearer) {
 		n.Not = `nearer_gateway = "hint"`
 		return n
 	}
-	if n.Not = mustStay(v.in); n.Not != "" {
+	if n.Not = redirectBlocker(v.in); n.Not != "" {
 		return n
 	}
-	if p.sentHere(v.host) {
-		n.Not = "the host is a gateway's own: whoever asks for it was sent there"
+	if p.isGatewayHost(v.host) {
+		n.Not = "the host is specific to one gateway, so the request is not redirected again"
 		return n
 	}
-	o, err := p.cfg.Gateways.Nearer(v.view, v.host, client, v.elsewhere)
+	o, err := p.cfg.Gateways.Nearer(v.view, v.host, client, v.canRedirectTo)
 	if err != nil {
-		n.Not = "no gateway there has a host of its own at which the function answers (gateway_domains, and a route)"
+		n.Not = "no nearer gateway serves the function at its own domain (this needs gateway_domains and a route)"
 		return n
 	}
 	n.Node, n.Region, n.Here, n.There = o.ID, o.Region, perigee.Duration(o.Here), perigee.Duration(o.There)
@@ -88,11 +88,12 @@ func (v *visit) nearer(client netip.Addr, hint bool) (n Nearer) {
 	return n
 }
 
-// sendOn tells the client of a nearer gateway, and sends it there; false = the request is served here.
-func (v *visit) sendOn(client netip.Addr) bool {
-	n := v.nearer(client, v.answer.altSvc != "")
+// redirectToNearer advertises a nearer gateway and redirects to it if possible. It returns false if the request should
+// be served here.
+func (v *requestState) redirectToNearer(client netip.Addr) bool {
+	n := v.nearer(client, v.response.altSvc != "")
 	if n.AltSvc != "" {
-		v.answer.altSvc = n.AltSvc
+		v.response.altSvc = n.AltSvc
 	}
 	if n.Location == "" {
 		return false
@@ -100,21 +101,21 @@ func (v *visit) sendOn(client netip.Addr) bool {
 	v.receipt.Reason = ReasonNearer
 	v.refuse(&problem{
 		status: http.StatusTemporaryRedirect, cause: ReasonNearer, location: n.Location,
-		what: "A gateway that is much nearer to you answers this.", hint: "Ask it, with the same method and body: " + n.Location,
+		what: "A gateway much nearer to you can serve this request.", hint: "Repeat the request with the same method and body at: " + n.Location,
 	})
 	return true
 }
 
-// ExplainNearer says what this node tells a client that asks here for a URL over HTTP/1 or 2, without
-// credentials and for the first time.
+// ExplainNearer returns the hint and redirect that a client would get for its first HTTP/1 or HTTP/2 request for u,
+// without credentials.
 func (p *Proxy) ExplainNearer(fn *perigee.Function, u *url.URL, client netip.Addr) Nearer {
-	v := &visit{proxy: p, view: p.cfg.View(), fn: fn, host: canonicalHost(u.Host), in: &http.Request{Method: http.MethodGet, URL: u}}
+	v := &requestState{proxy: p, view: p.cfg.View(), fn: fn, host: canonicalHost(u.Host), in: &http.Request{Method: http.MethodGet, URL: u}}
 	v.facts.proto = u.Scheme
 	return v.nearer(client, true)
 }
 
-// hint is the field that offers a gateway for this host, and this node after it; "" without HTTP/3, over which
-// such offers are taken. A client that goes there asks for the same host, and gets the same certificate.
+// hint returns an Alt-Svc value that lists the offered gateway, followed by this node. It returns "" if HTTP/3 is
+// disabled, because clients follow hints only for HTTP/3. The host name and certificate stay the same.
 func (p *Proxy) hint(o gateways.Offer) string {
 	if p.altSvc == "" {
 		return ""
@@ -122,11 +123,10 @@ func (p *Proxy) hint(o gateways.Offer) string {
 	return fmt.Sprintf(`h3="%s"; ma=%d, %s`, o.Addr, int(hintAge.Seconds()), p.altSvc)
 }
 
-// mustStay says why a request can't be sent to another host without harm; "" = it can. Browsers keep cookies,
-// origin and what the address bar says by the hint; programs drop credentials on the way to another host. A
-// body that is on its way would be sent twice (RFC 9110, section 15.4.8 keeps method and body); one that waits for
-// 100 (Continue) would not.
-func mustStay(r *http.Request) string {
+// redirectBlocker returns why a request cannot safely be redirected to another host, or "". Browsers get only the hint,
+// which preserves their cookies, origin and address bar. Other clients drop credentials on cross-host redirects. A
+// large body would be uploaded twice (RFC 9110, section 15.4.8), unless the client is waiting for 100 Continue.
+func redirectBlocker(r *http.Request) string {
 	switch r.Method {
 	case http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete:
 	default:
@@ -134,17 +134,17 @@ func mustStay(r *http.Request) string {
 	}
 	for _, name := range []string{"Authorization", "Cookie", "Origin", "Sec-Fetch-Mode", "Upgrade"} {
 		if len(r.Header[name]) > 0 {
-			return "it has the field " + name
+			return "it has the header " + name
 		}
 	}
 	if (r.ContentLength < 0 || r.ContentLength > smallBody) && r.Header.Get("Expect") == "" {
-		return "its body is on its way"
+		return "its body is already being uploaded"
 	}
 	return ""
 }
 
-// sentHere reports whether a host is a gateway's own: whoever asks for it was sent there, and is not sent on.
-func (p *Proxy) sentHere(host string) bool {
+// isGatewayHost reports whether a host is specific to one gateway. Requests for it are not redirected again.
+func (p *Proxy) isGatewayHost(host string) bool {
 	_, domain, _ := strings.Cut(host, ".")
 	for _, d := range p.cfg.GatewayDomains {
 		if domain == d {
@@ -154,9 +154,9 @@ func (p *Proxy) sentHere(host string) bool {
 	return false
 }
 
-// elsewhere reports whether a gateway has a host of its own at which the same function answers.
-func (v *visit) elsewhere(g gateways.Gateway) bool {
-	own := v.proxy.ownHost(v.host, g.ID)
+// canRedirectTo reports whether g serves the same function at its gateway-specific host.
+func (v *requestState) canRedirectTo(g gateways.Gateway) bool {
+	own := v.proxy.gatewayHost(v.host, g.ID)
 	if own == "" {
 		return false
 	}
@@ -168,9 +168,9 @@ func (v *visit) elsewhere(g gateways.Gateway) bool {
 	return ok
 }
 
-// ownHost is the host at which a gateway alone is reached that stands for another: its first label below the
-// gateway's domain; "" = there is none.
-func (p *Proxy) ownHost(host string, id perigee.NodeID) string {
+// gatewayHost returns the gateway-specific form of host, which is its first label followed by the gateway's domain. It
+// returns "" if the gateway has no domain.
+func (p *Proxy) gatewayHost(host string, id perigee.NodeID) string {
 	domain, ok := p.cfg.GatewayDomains[id]
 	if !ok {
 		return ""
@@ -180,14 +180,14 @@ func (p *Proxy) ownHost(host string, id perigee.NodeID) string {
 }
 
 func (p *Proxy) location(host, uri string, g gateways.Gateway) string {
-	own := p.ownHost(host, g.ID)
+	own := p.gatewayHost(host, g.ID)
 	if port := g.Addr.Port(); port != 443 {
 		own = fmt.Sprintf("%s:%d", own, port)
 	}
 	return "https://" + own + uri
 }
 
-func (cfg *Config) fillNearer() error {
+func (cfg *Config) applyNearerDefaults() error {
 	if cfg.NearerGateway == "" {
 		cfg.NearerGateway = nearerOff
 	}
@@ -195,7 +195,7 @@ func (cfg *Config) fillNearer() error {
 	case !slices.Contains(nearerLevels, cfg.NearerGateway):
 		return fmt.Errorf("edgeproxy: nearer gateway %q: want one of %q", cfg.NearerGateway, nearerLevels)
 	case cfg.NearerGateway != nearerOff && cfg.Gateways == nil:
-		return errors.New("edgeproxy: a nearer gateway needs Gateways, which chooses it")
+		return errors.New("edgeproxy: NearerGateway requires Gateways")
 	case cfg.NearerGateway == nearerRedirect && len(cfg.GatewayDomains) == 0:
 		return errors.New("edgeproxy: redirects need GatewayDomains: gateways without a domain of their own can't be told apart")
 	}

@@ -17,27 +17,27 @@ import (
 )
 
 const (
-	passTries   = 3                // gateways, before the client is refused; the last may take as long as a handshake
-	passSilence = 30 * time.Minute // without a byte either way; the other end has limits of its own, and closes
-	drainQuiet  = 5 * time.Second  // the same while this node drains
-	passLinger  = time.Second      // for a client to take note of the end
-	passChunk   = 32 << 10         // bytes that are read at a time
+	passTries        = 3                // gateways to try; the last may take up to the handshake timeout
+	passIdleTimeout  = 30 * time.Minute // a backstop, since the terminating gateway has its own timeouts
+	drainIdleTimeout = 5 * time.Second  // idle timeout while this node drains
+	passLinger       = time.Second      // time for a client to notice the close
+	passChunk        = 32 << 10         // read buffer size
 )
 
-// The outcomes of a connection that was to be passed on.
+// Outcomes of a TLS passthrough.
 const (
 	passedOn    = "ok"
-	passNowhere = "no-gateway" // none that may end its TLS took it
-	passBroken  = "broken"     // lost on the way
-	passSilent  = "silent"     // nothing came for too long
+	passNowhere = "no-gateway" // no permitted gateway accepted the connection
+	passBroken  = "broken"     // the link to the other gateway failed
+	passSilent  = "silent"     // idle timeout
 )
 
-// terminates reports whether this node may end the TLS of a host, and the rule if not.
+// terminates reports whether this node may terminate TLS for a host. If not, it returns the rule that forbids it.
 func (p *Proxy) terminates(v *perigee.View, host string) (rule string, ok bool) {
 	return placement.Terminates(v.Desired, host, p.claims(v))
 }
 
-// claims are what this node's certificate says.
+// claims returns the claims in this node's certificate.
 func (p *Proxy) claims(v *perigee.View) perigee.NodeClaims {
 	if self := v.Observed.Nodes[p.cfg.Self]; self != nil {
 		return self.NodeClaims
@@ -45,9 +45,9 @@ func (p *Proxy) claims(v *perigee.View) perigee.NodeClaims {
 	return perigee.NodeClaims{ID: p.cfg.Self, Region: p.cfg.Region}
 }
 
-// passes passes a connection on if the TLS of the host may not end here, and returns when it is over. What
-// was read of it already goes first.
-func (p *Proxy) passes(conn net.Conn, host string, read []byte) bool {
+// passThroughIfExcluded tunnels a connection to another gateway if this node may not terminate TLS for host. In that
+// case it returns true once the connection has closed. read holds the bytes already consumed, which are sent first.
+func (p *Proxy) passThroughIfExcluded(conn net.Conn, host string, read []byte) bool {
 	v := p.cfg.View()
 	if _, ok := p.terminates(v, host); ok {
 		return false
@@ -56,20 +56,21 @@ func (p *Proxy) passes(conn net.Conn, host string, read []byte) bool {
 	outcome := passNowhere
 	if p.passing.enter() {
 		defer p.passing.leave()
-		outcome = p.pass(v, conn, host, read)
+		outcome = p.passThrough(v, conn, host, read)
 	}
 	p.metrics.passed.WithLabelValues(outcome).Inc()
 	p.log.LogAttrs(p.life, slog.LevelDebug, "connection passed on", slog.String("host", host), slog.String("outcome", outcome))
 	return true
 }
 
-// pass finds the nearest gateway that takes the connection. Until one has, no byte of it has left.
-func (p *Proxy) pass(v *perigee.View, conn net.Conn, host string, read []byte) (outcome string) {
+// passThrough tunnels a connection to the nearest gateway that accepts it. No client data is sent before a gateway has
+// accepted.
+func (p *Proxy) passThrough(v *perigee.View, conn net.Conn, host string, read []byte) (outcome string) {
 	ctx, cancel := context.WithCancel(p.life)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	x := &passage{conn: conn, first: read}
-	x.moved()
+	x := &passthroughBody{conn: conn, first: read}
+	x.markActive()
 	gateways := placement.Terminators(v, p.claims(v), host, p.cfg.Hops.RTT)
 	gateways = gateways[:min(len(gateways), passTries)]
 	for i, id := range gateways {
@@ -85,7 +86,7 @@ func (p *Proxy) pass(v *perigee.View, conn net.Conn, host string, read []byte) (
 		resp, _, err := p.cfg.Hops.RoundTrip(ctx, id, r)
 		late.Stop()
 		if errors.As(err, new(*perigee.HopError)) {
-			p.log.Debug("gateway does not take a connection", "peer", id, "host", host, "err", err)
+			p.log.Debug("gateway rejected a passthrough connection", "peer", id, "host", host, "err", err)
 			continue
 		}
 		if err != nil {
@@ -96,30 +97,31 @@ func (p *Proxy) pass(v *perigee.View, conn net.Conn, host string, read []byte) (
 		return p.relay(x, resp.Body, cancel)
 	}
 	_ = conn.SetWriteDeadline(time.Now().Add(passLinger))
-	_, _ = conn.Write(alertInternal) // a client that is gone is told nothing
+	_, _ = conn.Write(alertInternal) // the client may have disconnected
 	return passNowhere
 }
 
-// alertInternal is the TLS record (RFC 8446, section 6) that ends a handshake with internal_error: this
-// node can say nothing that is signed for the host.
+// alertInternal is a TLS internal_error alert (RFC 8446, section 6). Without the host's key, this node cannot send a
+// more helpful error.
 var alertInternal = []byte{21, 3, 3, 0, 2, 2, 80}
 
-// relay copies what comes back until the connection ends. What goes there, the mesh reads from x.
-func (p *Proxy) relay(x *passage, back io.ReadCloser, cancel context.CancelFunc) string {
+// relay copies data from the other gateway to the client until the connection closes. The mesh handles the opposite
+// direction by reading from x.
+func (p *Proxy) relay(x *passthroughBody, back io.ReadCloser, cancel context.CancelFunc) string {
 	defer back.Close()
 	done := make(chan struct{})
 	defer close(done)
-	go p.watch(x, cancel, done)
+	go p.cancelWhenIdle(x, cancel, done)
 	buf := make([]byte, passChunk)
 	for {
 		n, err := back.Read(buf)
 		if n > 0 {
-			x.moved()
+			x.markActive()
 			_ = x.conn.SetWriteDeadline(time.Now().Add(p.cfg.StallTimeout))
 			if _, werr := x.conn.Write(buf[:n]); werr != nil {
 				return passedOn // the client left
 			}
-			x.moved()
+			x.markActive()
 		}
 		switch {
 		case err == io.EOF:
@@ -135,8 +137,8 @@ func (p *Proxy) relay(x *passage, back io.ReadCloser, cancel context.CancelFunc)
 	}
 }
 
-// watch ends a connection on which nothing moves.
-func (p *Proxy) watch(x *passage, cancel context.CancelFunc, done <-chan struct{}) {
+// cancelWhenIdle cancels a passthrough connection when its idle timeout expires.
+func (p *Proxy) cancelWhenIdle(x *passthroughBody, cancel context.CancelFunc, done <-chan struct{}) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for {
@@ -144,9 +146,9 @@ func (p *Proxy) watch(x *passage, cancel context.CancelFunc, done <-chan struct{
 		case <-done:
 			return
 		case now := <-tick.C:
-			limit := passSilence
+			limit := passIdleTimeout
 			if p.draining.Load() {
-				limit = drainQuiet
+				limit = drainIdleTimeout
 			}
 			if now.Sub(time.Unix(0, x.last.Load())) > limit {
 				x.silent.Store(true)
@@ -157,37 +159,37 @@ func (p *Proxy) watch(x *passage, cancel context.CancelFunc, done <-chan struct{
 	}
 }
 
-// passage is a client's connection as the body of a request: what the client sends.
-type passage struct {
+// passthroughBody presents the data from a client connection as a request body.
+type passthroughBody struct {
 	conn   net.Conn
-	first  []byte       // was read already
-	last   atomic.Int64 // when a byte last moved, in nanoseconds of Unix time
-	ended  atomic.Bool  // the client sends no more
-	silent atomic.Bool  // ended by watch
+	first  []byte       // bytes consumed while reading the ClientHello
+	last   atomic.Int64 // time of the last activity, in Unix nanoseconds
+	ended  atomic.Bool  // the client has stopped sending
+	silent atomic.Bool  // the idle timeout expired
 }
 
-func (x *passage) moved() { x.last.Store(time.Now().UnixNano()) }
+func (x *passthroughBody) markActive() { x.last.Store(time.Now().UnixNano()) }
 
 // Read returns what the client sends.
-func (x *passage) Read(b []byte) (int, error) {
+func (x *passthroughBody) Read(b []byte) (int, error) {
 	if len(x.first) > 0 {
 		n := copy(b, x.first)
 		x.first = x.first[n:]
 		return n, nil
 	}
 	n, err := x.conn.Read(b)
-	if x.moved(); err != nil {
+	if x.markActive(); err != nil {
 		x.ended.Store(true)
 	}
 	return n, err
 }
 
-// Close ends reading: the other end needs no more. What comes back goes on.
-func (x *passage) Close() error { return x.conn.SetReadDeadline(time.Unix(1, 0)) }
+// Close stops reading from the client. Writing to it continues.
+func (x *passthroughBody) Close() error { return x.conn.SetReadDeadline(time.Unix(1, 0)) }
 
-// finish tells the client that nothing more comes, and gives it a moment to close too: what it sends
-// into a closed socket would make the system drop what it has not read yet.
-func (x *passage) finish() {
+// finish half-closes the connection and briefly waits for the client to close too. Data arriving at a closed socket
+// would cause a reset, and the client would lose any unread data.
+func (x *passthroughBody) finish() {
 	if c := conn.HalfOf(x.conn); c == nil || c.CloseWrite() != nil {
 		return
 	}

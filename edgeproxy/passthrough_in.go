@@ -14,8 +14,8 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
 )
 
-// passedListener gives the server of HTTPS the connections that other gateways passed on to this one. They
-// reach TLS at once: what was passed on is never passed on again.
+// passedListener hands passthrough connections from other gateways to the HTTPS server. They bypass SNI routing, so
+// they are never passed through again.
 type passedListener struct {
 	addr  net.Addr
 	conns chan net.Conn // never closed
@@ -39,22 +39,22 @@ func (l *passedListener) Accept() (net.Conn, error) {
 	}
 }
 
-// Close ends Accept. Connections go on.
+// Close stops Accept. Open connections are not affected.
 func (l *passedListener) Close() error { l.stop(); return nil }
 
-// Addr returns that of HTTPS.
+// Addr returns the address of the HTTPS listener.
 func (l *passedListener) Addr() net.Addr { return l.addr }
 
-// servePass takes a connection that another gateway passes on, and returns when it is over. The sender may
-// see none of what it carries, and this node must be one that may.
+// servePass serves a passthrough connection until it closes. The sending gateway is outside the host's residency, and
+// this node must be inside it.
 func (p *Proxy) servePass(w hopResponder, r *http.Request) {
-	from, client, code := p.mayTake(r)
+	from, client, code := p.admitPassthrough(r)
 	if code != "" {
 		p.metrics.taken.WithLabelValues(string(code)).Inc()
 		w.Refuse(code, perigee.Load{}, "")
 		return
 	}
-	defer p.hops.leave() // mayTake entered
+	defer p.hops.leave() // entered by admitPassthrough
 	c := newPassedConn(w, r.Body, client, p.passed.addr, from)
 	front := &conn.Conn{Conn: c, Limiter: p.connLimiter, Refused: p.refused, Life: p.life}
 	if !front.Count(client.Addr()) {
@@ -85,10 +85,10 @@ func (p *Proxy) servePass(w hopResponder, r *http.Request) {
 	}
 }
 
-// mayTake checks a connection with what this node believes itself. It returns the node that passes it on
-// and its client, or why not. If the code is empty, the caller must leave the gate of hops, and the limiter
-// has counted a connection.
-func (p *Proxy) mayTake(r *http.Request) (from perigee.NodeClaims, client netip.AddrPort, code perigee.RefuseCode) {
+// admitPassthrough validates a passthrough connection against this node's View. It returns the sending node and the
+// client address, or a refusal code. On success, the connection has been counted in p.connLimiter and the caller must
+// call p.hops.leave.
+func (p *Proxy) admitPassthrough(r *http.Request) (from perigee.NodeClaims, client netip.AddrPort, code perigee.RefuseCode) {
 	v := p.cfg.View()
 	if p.cfg.Peer != nil {
 		from, _ = p.cfg.Peer(r)
@@ -101,7 +101,7 @@ func (p *Proxy) mayTake(r *http.Request) (from perigee.NodeClaims, client netip.
 	_, mine := p.terminates(v, host)
 	switch {
 	case from.ID == "" || from.ID == p.cfg.Self || !client.IsValid() || !mine:
-		p.log.Warn("connection passed on that may not be", "peer", from.ID, "host", shorten(host))
+		p.log.Warn("rejected a passthrough connection that is not allowed", "peer", from.ID, "host", shorten(host))
 		return from, client, perigee.RefusedNotAllowed
 	case p.passed == nil || !v.Desired.HasHost(host):
 		return from, client, perigee.RefusedNotHere
@@ -117,10 +117,9 @@ func (p *Proxy) mayTake(r *http.Request) (from perigee.NodeClaims, client netip.
 	return from, client, ""
 }
 
-// passedConn is a connection that another gateway passes on: a net.Conn over a request's body and its
-// response.
+// passedConn is a passthrough connection: a net.Conn that reads from a request body and writes to its response.
 type passedConn struct {
-	net.Conn // the near end of a pipe: what the client sent, with the deadlines of reading
+	net.Conn // read end of a pipe, which provides read deadlines
 	far      net.Conn
 	w        hopResponder
 	body     io.ReadCloser
@@ -138,9 +137,9 @@ func newPassedConn(w hopResponder, body io.ReadCloser, client netip.AddrPort, lo
 	return c
 }
 
-// pump moves what the client sends to where Read finds it, until either ends.
+// pump copies the request body into the pipe until either is closed.
 func (c *passedConn) pump() {
-	_, _ = io.Copy(c.far, c.body) // a connection that breaks ends like one that is closed: TLS tells them apart
+	_, _ = io.Copy(c.far, c.body) // errors look like EOF here, but TLS detects truncation
 	c.far.Close()
 }
 
@@ -153,11 +152,11 @@ func (c *passedConn) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// Close ends the connection. What was written still reaches the client.
+// Close closes the connection. Data already written still reaches the client.
 func (c *passedConn) Close() error {
 	c.once.Do(func() {
 		close(c.closed)
-		_ = c.Conn.Close() // those of a pipe never fail
+		_ = c.Conn.Close() // closing a pipe never fails
 		_ = c.body.Close()
 	})
 	return nil

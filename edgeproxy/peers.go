@@ -11,38 +11,37 @@ import (
 )
 
 const (
-	missPenalty = time.Second            // for a revision that the node says it does not run
-	missFor     = 2 * time.Second        // by then the View knows better
-	lostPenalty = 100 * time.Millisecond // for a request that was lost after the node had taken it
+	missPenalty = time.Second            // routing penalty when a node reports that it lacks the revision
+	missFor     = 2 * time.Second        // duration of missPenalty; long enough for the View to catch up
+	lostPenalty = 100 * time.Millisecond // routing penalty when a request fails after acceptance
 	maxPenalty  = 2 * time.Second        // so that a node that has recovered is tried again within seconds
-	penaltyHalf = 2 * time.Second        // half-life
-	busyPenalty = 50 * time.Millisecond  // for a refusal that did not say how busy the node is
+	penaltyHalf = 2 * time.Second        // half-life of a penalty
+	busyPenalty = 50 * time.Millisecond  // routing penalty for an overload rejection without a load report
 
-	maxRevisions = 256 // facts per peer
+	maxRevisions = 256 // revisions tracked per peer
 )
 
-// peers is the table of what this node knows about others besides the View: what it has sent them,
-// what they said last, and how they failed. It keeps no node that the View has dropped. All of it
-// is about requests, so it belongs to the front and nobody else reads it.
+// peers holds routing statistics that are not in the View: requests in flight to each peer, its last reported load, and
+// its failures. Nodes that leave the View are removed. Only the gateway uses this table.
 type peers struct {
 	mu    sync.Mutex // serialises changes of the map
 	table atomic.Pointer[map[perigee.NodeID]*peer]
 }
 
-// peer is what is known about one node.
+// peer holds the routing statistics of one node.
 type peer struct {
 	mu        sync.Mutex // guards all below
 	ejection  placement.Ejection
 	revisions map[perigee.RevisionID]*peerRevision
 }
 
-// peerRevision is what is known about one revision on one node. Penalties are here and not with the
-// node, so that a function that crashes in the middle of responses harms no other.
+// peerRevision holds the statistics of one revision on one node. Penalties are per revision, so that a function that
+// crashes in mid-response does not affect others.
 type peerRevision struct {
 	ledger      placement.Ledger
 	penalty     time.Duration // as of penaltyAt; it decays
 	penaltyAt   time.Time
-	missedUntil time.Time // it said that it does not run this
+	missedUntil time.Time // when missPenalty expires
 }
 
 func newPeers() *peers {
@@ -51,7 +50,7 @@ func newPeers() *peers {
 	return t
 }
 
-// fact fills in what the table knows about a revision on a node.
+// fact fills f with the statistics of a revision on a node.
 func (t *peers) fact(f *placement.Fact, id perigee.NodeID, rev perigee.RevisionID, now time.Time) {
 	p := (*t.table.Load())[id]
 	if p == nil {
@@ -84,8 +83,8 @@ func (r *peerRevision) addPenalty(d time.Duration, now time.Time) {
 	r.penalty, r.penaltyAt = min(maxPenalty, r.penaltyNow(now)+d), now
 }
 
-// get returns the entry of a node, and makes one if there is none. known is the View's nodes: when
-// an entry is added, those that the View has dropped go.
+// get returns the entry for a node, creating it if necessary. Creating an entry also removes those of nodes that are
+// not in known.
 func (t *peers) get(id perigee.NodeID, known map[perigee.NodeID]*perigee.Peer) *peer {
 	if p := (*t.table.Load())[id]; p != nil {
 		return p
@@ -103,8 +102,8 @@ func (t *peers) get(id perigee.NodeID, known map[perigee.NodeID]*perigee.Peer) *
 	return p
 }
 
-// revisionLocked returns the facts about a revision. When there are too many, those go that nothing
-// is in flight for.
+// revisionLocked returns the statistics of a revision. If the table is full, it evicts revisions with no requests in
+// flight.
 func (p *peer) revisionLocked(rev perigee.RevisionID) *peerRevision {
 	r := p.revisions[rev]
 	if r == nil {
@@ -117,32 +116,33 @@ func (p *peer) revisionLocked(rev perigee.RevisionID) *peerRevision {
 	return r
 }
 
-// trip is one request sent to a node. Its methods are for one goroutine; done must be called once.
-type trip struct {
+// peerRequest tracks one request in a peer's statistics. It is not safe for concurrent use, and done must be called
+// exactly once.
+type peerRequest struct {
 	peer     *peer
 	rev      *peerRevision
 	began    time.Time
-	trying   bool // it tries a node whose ejection is over
+	trying   bool // the request probes a node whose ejection has expired
 	accepted bool // guarded by peer.mu
 }
 
-// begin counts a request to a node. It returns false, and counts nothing, if the node's ejection has
-// just ended and another request is trying it; with force it does not.
-func (t *peers) begin(id perigee.NodeID, rev perigee.RevisionID, known map[perigee.NodeID]*perigee.Peer, now time.Time, force bool) (trip, bool) {
+// begin starts tracking a request to a node. Unless force is set, it returns false if another request is already
+// probing the node after an ejection.
+func (t *peers) begin(id perigee.NodeID, rev perigee.RevisionID, known map[perigee.NodeID]*perigee.Peer, now time.Time, force bool) (peerRequest, bool) {
 	p := t.get(id, known)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	trying, ok := p.ejection.Begin(now, force)
 	if !ok {
-		return trip{}, false
+		return peerRequest{}, false
 	}
-	tr := trip{peer: p, rev: p.revisionLocked(rev), began: now, trying: trying}
+	tr := peerRequest{peer: p, rev: p.revisionLocked(rev), began: now, trying: trying}
 	tr.rev.ledger.Sent()
 	return tr, true
 }
 
-// took notes that the node accepted the request, with the load it had then.
-func (tr *trip) took(l perigee.Load, now time.Time) {
+// markAccepted records that the node accepted the request, and its load at that time.
+func (tr *peerRequest) markAccepted(l perigee.Load, now time.Time) {
 	tr.peer.mu.Lock()
 	defer tr.peer.mu.Unlock()
 	if !tr.accepted {
@@ -153,33 +153,33 @@ func (tr *trip) took(l perigee.Load, now time.Time) {
 	tr.peer.ejection.Lives()
 }
 
-// taken is took where nothing said so at once: the head of the response is there.
-func (tr *trip) taken(l perigee.Load, now time.Time) {
+// ensureAccepted is called when the response header arrives. It records the acceptance if that has not happened yet.
+func (tr *peerRequest) ensureAccepted(l perigee.Load, now time.Time) {
 	tr.peer.mu.Lock()
 	said := tr.accepted
 	tr.peer.mu.Unlock()
 	if !said {
-		tr.took(l, now)
+		tr.markAccepted(l, now)
 	}
 }
 
-// report keeps what the node said about its load; the zero Load says nothing.
-func (tr *trip) report(l perigee.Load, now time.Time) {
+// report records the node's reported load. A zero Load is ignored.
+func (tr *peerRequest) report(l perigee.Load, now time.Time) {
 	tr.peer.mu.Lock()
 	tr.rev.ledger.Reported(l, now)
 	tr.peer.mu.Unlock()
 }
 
-// answered notes that the node lives.
-func (tr *trip) answered() {
+// answered records that the node responded, and clears its penalties.
+func (tr *peerRequest) answered() {
 	tr.peer.mu.Lock()
 	tr.peer.ejection.Lives()
 	tr.rev.penalty, tr.rev.missedUntil = 0, time.Time{}
 	tr.peer.mu.Unlock()
 }
 
-// refused notes that the node did not take the request.
-func (tr *trip) refused(e *perigee.HopError, now time.Time) {
+// refused records that the node rejected the request or could not be reached.
+func (tr *peerRequest) refused(e *perigee.HopError, now time.Time) {
 	if e.Load != nil {
 		tr.report(*e.Load, now)
 	}
@@ -204,15 +204,15 @@ func (tr *trip) refused(e *perigee.HopError, now time.Time) {
 	}
 }
 
-// lost notes that the request failed after the node had taken it.
-func (tr *trip) lost(now time.Time) {
+// lost records that the request failed after the node accepted it.
+func (tr *peerRequest) lost(now time.Time) {
 	tr.peer.mu.Lock()
 	tr.rev.addPenalty(lostPenalty, now)
 	tr.peer.mu.Unlock()
 }
 
-// done ends the trip.
-func (tr *trip) done() {
+// done stops tracking the request.
+func (tr *peerRequest) done() {
 	tr.peer.mu.Lock()
 	tr.rev.ledger.Ended(tr.accepted)
 	if tr.trying {

@@ -54,7 +54,7 @@ func TestPeersEjection(t *testing.T) {
 
 func TestPeersFailuresAtOnceAreOne(t *testing.T) {
 	p, now := newPeers(), time.Unix(1000, 0)
-	var trips []trip
+	var trips []peerRequest
 	for range 20 {
 		tr, _ := p.begin("fra-1", testRev, peersKnown, now, false)
 		trips = append(trips, tr)

@@ -24,7 +24,7 @@ func TestCallersByPlace(t *testing.T) {
 			t.Error(err)
 		}
 		seen = http.Header{}
-		m.dress(seen, "fra", testHost)
+		m.addGuestHeaders(seen, "fra", testHost)
 		return answers("from Frankfurt")(r)
 	})
 	p := newProxy(t, w, "wdc-1", local, hops, func(cfg *Config) {

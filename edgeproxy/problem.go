@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// problemJSON is the body of a problem for programs.
+// problemJSON is the JSON body of an error response.
 type problemJSON struct {
 	Status  int    `json:"status"`
 	Error   string `json:"error"`
@@ -17,7 +17,7 @@ type problemJSON struct {
 	Request string `json:"request"`
 }
 
-// write puts the problem into h and returns its body.
+// write sets the headers of the error response in h and returns its body.
 func (pr *problem) write(h http.Header, accept []string, id string) []byte {
 	h.Set("Cache-Control", "no-store")
 	h.Set("X-Content-Type-Options", "nosniff")
@@ -33,7 +33,7 @@ func (pr *problem) write(h http.Header, accept []string, id string) []byte {
 	var body []byte
 	if prefersJSON(accept) {
 		h.Set("Content-Type", "application/json")
-		body, _ = json.Marshal(problemJSON{pr.status, pr.what, pr.rule, pr.hint, id}) // strings and a number: can't fail
+		body, _ = json.Marshal(problemJSON{pr.status, pr.what, pr.rule, pr.hint, id}) // encoding these types cannot fail
 		body = append(body, '\n')
 	} else {
 		h.Set("Content-Type", "text/plain; charset=utf-8")
@@ -43,9 +43,9 @@ func (pr *problem) write(h http.Header, accept []string, id string) []byte {
 	return body
 }
 
-// letRead lets a page of another origin see an answer of the gateway's own: there is nothing of its users in it, and
-// without these fields a script can't tell "come again in a second" from a network that is down.
-func letRead(h http.Header, origin string) {
+// addCORSHeaders lets cross-origin scripts read a gateway error. Such responses contain no user data, and without CORS
+// headers a script could not tell a retryable error from a network failure.
+func addCORSHeaders(h http.Header, origin string) {
 	if origin == "" {
 		return
 	}
@@ -94,7 +94,7 @@ func prefersJSON(accept []string) bool {
 	return jsonQ > 0 && jsonQ >= textQ
 }
 
-// quality reads the q parameter of a media range; 1 without one, 0 for one that can't be read.
+// quality parses the q parameter of a media range. It returns 1 if q is missing and 0 if it is invalid.
 func quality(params string) float64 {
 	for p := range strings.SplitSeq(params, ";") {
 		k, v, _ := strings.Cut(strings.TrimSpace(p), "=")

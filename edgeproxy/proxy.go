@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
 )
 
-// Proxy is the front of one node, and the worker's half of its hops. It is safe for concurrent use.
+// Proxy serves a node's client requests and the requests that other nodes forward to it. It is safe for concurrent use.
 type Proxy struct {
 	cfg     Config
 	log     *slog.Logger
@@ -26,40 +26,40 @@ type Proxy struct {
 	buffers *buffers
 
 	rates       *rates
-	encoders    *encoders // nil = bodies go as they are
-	cached      *cached   // nil = no response is stored
+	encoders    *encoders      // nil if compression is disabled
+	cached      *responseCache // nil if caching is disabled
 	connLimiter *conn.Limiter
 	refused     *conn.Refusals
 	listeners   []listener
 	h3          *h3        // nil = no HTTP/3
-	altSvc      string     // tells clients of it; "" = no HTTP/3
+	altSvc      string     // Alt-Svc value that advertises HTTP/3, if enabled
 	certs       *certs     // nil = no HTTPS
-	access      *accessLog // nil = none
+	access      *accessLog // nil if access logging is disabled
 
 	sniRouter *sniRouter      // nil = no HTTPS
 	passed    *passedListener // connections that other gateways passed on; nil = no HTTPS
-	life      context.Context // ends with Run, and what is passed on with it
+	life      context.Context // canceled when Run returns, which closes passthrough connections
 	end       context.CancelFunc
 
-	front    gate // requests of clients
-	hops     gate // requests of peers
-	passing  gate // connections of clients that are passed on
-	fetches  gate // requests of the cache
+	front    drainGate // client requests
+	hops     drainGate // requests from peers
+	passing  drainGate // outgoing passthrough connections
+	fetches  drainGate // cache fills
 	tunnels  tunnels
 	draining atomic.Bool
 }
 
-// listener is one socket with the server that will answer on it.
+// listener pairs a socket with its HTTP server.
 type listener struct {
 	net.Listener
 	server *http.Server
 	tls    bool
 }
 
-// New opens the listeners and makes a Proxy. Nothing is served by them until Run; ServeHTTP and the
-// hop handler work at once. Whoever does not call Run calls Close.
+// New opens the listeners and returns a Proxy. The listeners are not served until Run is called, but ServeHTTP and the
+// hop handler work immediately. The caller must call either Run or Close.
 func New(cfg Config) (*Proxy, error) {
-	if err := cfg.fill(); err != nil {
+	if err := cfg.applyDefaults(); err != nil {
 		return nil, err
 	}
 	p := &Proxy{cfg: cfg, log: cfg.Logger, metrics: cfg.Metrics, peers: newPeers(), routes: newRoutes(), rates: newRates(), buffers: newBuffers()}
@@ -67,7 +67,7 @@ func New(cfg Config) (*Proxy, error) {
 		p.encoders = newEncoders()
 	}
 	if cfg.CacheSize > 0 {
-		p.cached = newCached(cfg.CacheSize)
+		p.cached = newResponseCache(cfg.CacheSize)
 	}
 	p.refused = conn.NewRefusals(p.log, p.metrics.refusedConns.Inc)
 	p.life, p.end = context.WithCancel(context.Background())
@@ -112,7 +112,7 @@ func New(cfg Config) (*Proxy, error) {
 	return p, nil
 }
 
-// Addrs returns where clients are served; nil = not.
+// Addrs returns the listener addresses. An address is nil if that listener is disabled.
 func (p *Proxy) Addrs() (https, http net.Addr) {
 	for _, l := range p.listeners {
 		if l.tls {
@@ -132,26 +132,26 @@ func (p *Proxy) Close() error {
 
 func (p *Proxy) closeListeners() {
 	for _, l := range p.listeners {
-		_ = l.Close() // closed twice at worst
+		_ = l.Close() // may already be closed
 	}
 	if p.cfg.OnHTTP3 != nil {
 		_ = p.cfg.OnHTTP3.Close()
 	}
 }
 
-// endTime is how long Run waits, at its end, for handlers whose requests were canceled.
-const endTime = 5 * time.Second
+// handlerExitTimeout is how long Run waits at shutdown for canceled handlers to return.
+const handlerExitTimeout = 5 * time.Second
 
-// Run serves the listeners until ctx ends, and cuts off what is under way then: Drain comes before.
-// It is called once. An error means that a listener failed, or that a handler did not end.
+// Run serves the listeners until ctx is canceled, then aborts any requests in progress. Call Drain first for a graceful
+// shutdown. Run may be called only once. It returns an error if a listener fails or a handler does not exit.
 func (p *Proxy) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	group, failed := errgroup.WithContext(ctx)
 	if p.certs != nil {
 		p.certs.start(ctx)
-		group.Go(func() error { return p.certs.tidy(failed) })
-		group.Go(func() error { return p.certs.leave(failed) })
+		group.Go(func() error { return p.certs.deleteExpired(failed) })
+		group.Go(func() error { return p.certs.enforceResidency(failed) })
 	}
 	defer context.AfterFunc(ctx, p.end)()
 	for _, l := range p.listeners {
@@ -165,7 +165,7 @@ func (p *Proxy) Run(ctx context.Context) error {
 		writing, written := context.WithCancel(context.Background())
 		var last sync.WaitGroup
 		last.Go(func() { _ = p.access.run(writing) })
-		defer func() { written(); last.Wait() }() // after the last request
+		defer func() { written(); last.Wait() }() // flush the log after the last request
 	}
 	if p.h3 != nil {
 		group.Go(func() error { return p.h3.run(failed) })
@@ -173,10 +173,10 @@ func (p *Proxy) Run(ctx context.Context) error {
 	group.Go(func() error {
 		<-failed.Done()
 		for _, l := range p.listeners {
-			_ = l.server.Close() // reports what Serve reports
+			_ = l.server.Close() // Serve reports the same errors
 		}
 		for _, l := range p.listeners {
-			_ = l.Close() // closed twice at worst
+			_ = l.Close() // may already be closed
 		}
 		return nil
 	})
@@ -192,7 +192,7 @@ func (p *Proxy) Run(ctx context.Context) error {
 	return errors.Join(err, p.awaitHandlers())
 }
 
-// pause waits, unless ctx ends before.
+// pause sleeps for d or until ctx is canceled.
 func pause(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -203,7 +203,7 @@ func pause(ctx context.Context, d time.Duration) {
 }
 
 func (p *Proxy) awaitHandlers() error {
-	ctx, cancel := context.WithTimeoutCause(context.Background(), endTime, errors.New("requests did not end after they were canceled"))
+	ctx, cancel := context.WithTimeoutCause(context.Background(), handlerExitTimeout, errors.New("requests did not end after they were canceled"))
 	defer cancel()
 	p.front.close()
 	p.hops.close()
@@ -211,9 +211,9 @@ func (p *Proxy) awaitHandlers() error {
 	return errors.Join(p.front.wait(ctx), p.hops.wait(ctx), p.fetches.wait(ctx))
 }
 
-// Drain ends service without cutting anything off: hops are refused, listeners close (those of a
-// successor on the same sockets go on), connections are told to go, and it waits for what is under way
-// until ctx ends. An error means that something was, at that time. Run goes on until its own context ends.
+// Drain shuts down gracefully. It rejects new hops, closes the listeners, asks clients to disconnect and waits for
+// requests in progress. A successor process that shares the sockets keeps serving them. Drain returns an error if ctx
+// is canceled before all requests finish. Run continues until its own context is canceled.
 func (p *Proxy) Drain(ctx context.Context) error {
 	p.draining.Store(true)
 	p.tunnels.goAway()
@@ -224,26 +224,26 @@ func (p *Proxy) Drain(ctx context.Context) error {
 	}
 	for _, l := range p.listeners {
 		if l.tls {
-			p.sniRouter.retire()
+			p.sniRouter.stopAccepting()
 			continue
 		}
-		_ = l.Close() // closed twice at worst
+		_ = l.Close() // may already be closed
 	}
-	// A server that shuts down closes the connections of HTTP/1 on which nothing is asked just then, while
-	// their clients may be asking. Those that are in use hear it with an answer first.
+	// Shutdown closes idle HTTP/1 connections, which races with clients sending their next request. Wait so that active
+	// clients first get a response with "Connection: close".
 	if !p.connLimiter.Empty() {
 		pause(ctx, drainLinger)
 	}
 	for _, l := range p.listeners {
 		group.Go(func() error {
-			if err := l.server.Shutdown(ctx); !errors.Is(err, net.ErrClosed) { // which it reports of the listener, at its end
+			if err := l.server.Shutdown(ctx); !errors.Is(err, net.ErrClosed) { // the listener was closed above
 				return err
 			}
 			return nil
 		})
 	}
 	err := group.Wait()
-	p.front.close() // only now: connections that are ending may bring a last request
+	p.front.close() // not earlier, because a closing connection may deliver one last request
 	p.passing.close()
 	if err == nil {
 		err = errors.Join(p.front.wait(ctx), p.hops.wait(ctx), p.passing.wait(ctx))

@@ -7,21 +7,21 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// A purge is a record, since a gateway that is away would miss a message.
+// Purges are replicated records rather than messages, so that a gateway that was offline does not miss them.
 
-// ObeyPurges drops what must not be stored here any more: what was purged, and what is of functions that are gone or
-// may not run here. Each request does so before it uses what is stored; whoever knows that the View has changed calls it, so
-// that nothing stays because nobody asks.
+// ObeyPurges drops cached responses that were purged, or whose function was deleted or may no longer run here. Every
+// request calls it before using the cache. Also call it when the View changes, so that entries are dropped even without
+// traffic.
 func (p *Proxy) ObeyPurges() {
-	if p.cached != nil && p.cached.follows.Load() != p.cfg.View().Desired {
-		p.cached.obey(p)
+	if p.cached != nil && p.cached.lastDesired.Load() != p.cfg.View().Desired {
+		p.cached.applyPurges(p)
 	}
 }
 
-func (c *cached) obey(p *Proxy) {
-	c.obeying.Lock()
-	defer c.obeying.Unlock()
-	v := p.cfg.View() // the latest, also if this request has an earlier one
+func (c *responseCache) applyPurges(p *Proxy) {
+	c.purgeMu.Lock()
+	defer c.purgeMu.Unlock()
+	v := p.cfg.View() // use the latest View, even if the request has an older one
 	d, self, now := v.Desired, p.claims(v), time.Now()
 	for function := range c.store.Functions() {
 		fn := d.Functions[function]
@@ -34,17 +34,17 @@ func (c *cached) obey(p *Proxy) {
 	}
 	obeyed := map[perigee.Digest]bool{}
 	for function, list := range d.Purges {
-		missed := len(list) >= perigee.MaxPurges && !c.obeyed[list[0].ID]
-		if missed { // some may have come and gone
+		missed := len(list) >= perigee.MaxPurges && !c.applied[list[0].ID]
+		if missed { // purges may have left the list before we saw them
 			c.store.Purge(perigee.PurgeMatch{Function: function}, now)
 		}
 		for _, purge := range list {
-			if !missed && !c.obeyed[purge.ID] {
+			if !missed && !c.applied[purge.ID] {
 				c.store.Purge(purge.PurgeMatch, now)
 			}
 			obeyed[purge.ID] = true
 		}
 	}
-	c.obeyed = obeyed
-	c.follows.Store(d)
+	c.applied = obeyed
+	c.lastDesired.Store(d)
 }

@@ -16,18 +16,18 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
 )
 
-// The bounds of the table of rates: 65,536 keys of all functions, some 4 MB.
+// The rate limit table holds 65,536 keys across all functions, which takes about 4 MB.
 const (
 	rateShards = 16
 	rateKeys   = 4096 // in each shard
-	rateSample = 8    // keys looked at when one must go
+	rateSample = 8    // keys sampled for each eviction
 )
 
-// rates counts the requests of each key of each function that limits them, by the generic cell rate
-// algorithm (ITU-T I.371): a key is a single time, the theoretical arrival time of its next request. A
-// key whose time has passed is as good as unknown. It is safe for concurrent use.
+// rates enforces rate limits with the generic cell rate algorithm (GCRA, ITU-T I.371). For each key it stores only the
+// theoretical arrival time of the next request. A key whose time has passed is equivalent to a new key. It is safe for
+// concurrent use.
 type rates struct {
-	seed   maphash.Seed // keys can't be chosen to collide
+	seed   maphash.Seed // prevents deliberate hash collisions
 	began  time.Time
 	shards [rateShards]rateShard
 }
@@ -45,9 +45,9 @@ func newRates() *rates {
 	return r
 }
 
-// quota is a limit in the form that counting needs.
+// quota holds the GCRA parameters of a rate limit.
 type quota struct {
-	every time.Duration // one request
+	every time.Duration // interval between requests at the sustained rate
 	burst int64
 }
 
@@ -62,11 +62,11 @@ func quotaOf(l *perigee.RateLimit) quota {
 	return quota{max(1, per/time.Duration(l.Requests)), int64(burst)}
 }
 
-// window is how long a quota that is used up takes to be whole again.
+// window returns how long an exhausted quota takes to refill.
 func (q quota) window() time.Duration { return q.every * time.Duration(q.burst) }
 
-// take counts a request of a key. wait is above 0 if it is one too many, and then how long until the next
-// is not; left is how many may follow at once, and whole when all of them may.
+// take counts a request for a key. If the request exceeds the limit, wait is the time until the next one is allowed.
+// left is the remaining burst, and whole is the time until the quota is fully refilled.
 func (r *rates) take(key uint64, q quota, now time.Time) (wait time.Duration, left int64, whole time.Duration) {
 	at := now.Sub(r.began)
 	s := &r.shards[key%rateShards]
@@ -78,16 +78,16 @@ func (r *rates) take(key uint64, q quota, now time.Time) (wait time.Duration, le
 		return wait, 0, due - at
 	}
 	if !known && len(s.due) >= rateKeys {
-		s.forget()
+		s.evict()
 	}
 	due += q.every
 	s.due[key] = due
 	return 0, int64((q.window() - (due - at)) / q.every), due - at
 }
 
-// forget drops the key of a sample that loses least: the one whose quota is whole first. Whoever sends from
-// many addresses can't so get rid of what is known of one that has used up its quota.
-func (s *rateShard) forget() {
+// evict samples some keys and drops the one closest to a full quota. An attacker with many addresses therefore cannot
+// evict a key that has exhausted its quota.
+func (s *rateShard) evict() {
 	var first uint64
 	n := 0
 	for key, due := range s.due {
@@ -101,14 +101,15 @@ func (s *rateShard) forget() {
 	delete(s.due, first)
 }
 
-// rateKeyHeader begins the key of a limit that goes by a header field.
+// rateKeyHeader is the prefix of rate limit keys that refer to a request header.
 const rateKeyHeader = "header:"
 
-// rateKey returns what a request counts as: the value of the field that the limit names, else the client.
-func (v *visit) rateKey(l *perigee.RateLimit) uint64 {
+// rateKey returns the rate limit key of a request: a hash of the configured header if present, or else of the client
+// address.
+func (v *requestState) rateKey(l *perigee.RateLimit) uint64 {
 	var h maphash.Hash
 	h.SetSeed(v.proxy.rates.seed)
-	_, _ = h.WriteString(v.fn.Name) // never fails, like the others
+	_, _ = h.WriteString(v.fn.Name) // writes to a hash never fail
 	if name, ok := strings.CutPrefix(l.Key, rateKeyHeader); ok {
 		if lines := v.in.Header[textproto.CanonicalMIMEHeaderKey(name)]; len(lines) > 0 {
 			for _, line := range lines {
@@ -125,29 +126,29 @@ func (v *visit) rateKey(l *perigee.RateLimit) uint64 {
 	return h.Sum64()
 }
 
-// limitRate counts the request if its function limits how many there may be, and refuses it if it is one too
-// many. What is left is said in the fields of draft-ietf-httpapi-ratelimit-headers.
-func (v *visit) limitRate() *problem {
+// limitRate applies the function's rate limit, if any. It reports the remaining quota in the headers defined by
+// draft-ietf-httpapi-ratelimit-headers.
+func (v *requestState) limitRate() *problem {
 	l := &v.fn.Live.Manifest.Limits.Rate
 	if l.Requests == 0 {
 		return nil
 	}
 	q := quotaOf(l)
 	wait, left, whole := v.proxy.rates.take(v.rateKey(l), q, v.began)
-	v.answer.ratePolicy = `"perigee";q=` + strconv.FormatInt(q.burst, 10) + ";w=" + wholeSeconds(q.window())
-	v.answer.rate = `"perigee";r=` + strconv.FormatInt(left, 10) + ";t=" + wholeSeconds(whole)
+	v.response.ratePolicy = `"perigee";q=` + strconv.FormatInt(q.burst, 10) + ";w=" + wholeSeconds(q.window())
+	v.response.rate = `"perigee";r=` + strconv.FormatInt(left, 10) + ";t=" + wholeSeconds(whole)
 	if wait <= 0 {
 		return nil
 	}
 	v.receipt.Limit = LimitRate
 	return &problem{
 		status: http.StatusTooManyRequests, after: wait, cause: "rate",
-		what: "Too many requests of this client.", rule: fmt.Sprintf("limits.rate: %d per %v, %d at once", l.Requests, q.every*time.Duration(l.Requests), q.burst),
-		hint: "Wait as long as Retry-After says, and send fewer.",
+		what: "Too many requests from this client.", rule: fmt.Sprintf("limits.rate: %d per %v, %d at once", l.Requests, q.every*time.Duration(l.Requests), q.burst),
+		hint: "Wait for the time in Retry-After, and reduce your request rate.",
 	}
 }
 
-// wholeSeconds rounds up.
+// wholeSeconds formats d in seconds, rounded up.
 func wholeSeconds(d time.Duration) string {
 	return strconv.FormatInt(int64((d+time.Second-1)/time.Second), 10)
 }

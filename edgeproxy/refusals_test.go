@@ -80,7 +80,7 @@ func TestRefusalsAreTold(t *testing.T) {
 	}{
 		"no PROXY header": {func(c *Config) { c.ProxyProtocol = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")} }, named, 0, "proxy_protocol"},
 		"too many of one": {func(c *Config) { c.MaxConnsPerIP = 1 }, named, 1, "max_connections_per_ip"},
-		"too many":        {func(c *Config) { c.MaxConns = 1 }, named, 1, "max_connections,"},
+		"too many":        {func(c *Config) { c.MaxConns = 1 }, named, 1, "max_connections or"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var log logged

@@ -12,7 +12,7 @@ import (
 	"sync"
 )
 
-// buffers are for copying bodies. They hold nothing between uses.
+// buffers is a pool of scratch buffers for copying bodies.
 type buffers struct{ pool sync.Pool }
 
 const bufferSize = 32 << 10
@@ -24,8 +24,8 @@ func newBuffers() *buffers {
 func (b *buffers) get() *[bufferSize]byte  { return b.pool.Get().(*[bufferSize]byte) }
 func (b *buffers) put(p *[bufferSize]byte) { b.pool.Put(p) }
 
-// copyHeader takes over the header of a peer's response. There is one Content-Length, and it is the
-// one that the body is held to.
+// copyHeader copies a peer's response headers. It sets Content-Length from resp.ContentLength, so that there is a
+// single value that matches the body.
 func copyHeader(h http.Header, resp *http.Response) {
 	maps.Copy(h, resp.Header)
 	delete(h, "Content-Length")
@@ -34,14 +34,14 @@ func copyHeader(h http.Header, resp *http.Response) {
 	}
 }
 
-// copyBody passes on the body of a peer's response as it comes. A read that did not fill the buffer
-// means that no more has arrived yet, so what there is goes out at once.
-func (v *visit) copyBody(resp *http.Response) error {
-	if v.answer.bodiless {
+// copyBody streams a peer's response body to the client. It flushes after a short read, which means that no more data
+// has arrived yet.
+func (v *requestState) copyBody(resp *http.Response) error {
+	if v.response.bodiless {
 		return nil
 	}
-	if v.answer.promised < 0 {
-		if err := v.answer.FlushError(); err != nil {
+	if v.response.contentLength < 0 {
+		if err := v.response.FlushError(); err != nil {
 			return errClientGone
 		}
 	}
@@ -50,33 +50,32 @@ func (v *visit) copyBody(resp *http.Response) error {
 	for {
 		n, err := resp.Body.Read(buf[:])
 		if n > 0 {
-			if _, werr := v.answer.Write(buf[:n]); werr != nil {
+			if _, werr := v.response.Write(buf[:n]); werr != nil {
 				if errors.Is(werr, errTooLong) {
 					return errLost
 				}
 				return errClientGone
 			}
-			if n < bufferSize && v.answer.promised > v.answer.sent {
-				if werr := v.answer.FlushError(); werr != nil {
+			if n < bufferSize && v.response.contentLength > v.response.sent {
+				if werr := v.response.FlushError(); werr != nil {
 					return errClientGone
 				}
 			}
 		}
 		switch {
-		case err == io.EOF && v.answer.short():
+		case err == io.EOF && v.response.truncated():
 			return errLost
 		case err == io.EOF:
 			return nil
 		case v.out.Context().Err() != nil:
 			return context.Cause(v.out.Context())
 		case err != nil:
-			return fmt.Errorf("%w whole: %v", errLost, err)
+			return fmt.Errorf("%w in full: %v", errLost, err)
 		}
 	}
 }
 
-// announceTrailer names the trailer fields that the peer announced; WriteHeader drops those that may
-// not be sent.
+// announceTrailer lists the peer's announced trailers in the Trailer header. WriteHeader removes forbidden names.
 func announceTrailer(resp *http.Response) {
 	setOrDelete(resp.Header, "Trailer", slices.Sorted(maps.Keys(resp.Trailer)))
 }

@@ -8,28 +8,27 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// maxTries bounds the nodes that one request is sent to. Three that are silent have cost its client a second by then,
-// and the fourth may take as long as the request.
+// maxTries limits the number of nodes tried for one request. Three unresponsive nodes delay the client by about a
+// second, and the fourth may use all of the remaining time.
 const maxTries = 4
 
-// errLost says that a node failed after it had taken a request: its guest may have run.
+// errLost means that a node failed after accepting a request, so the guest may have run.
 var errLost = errors.New("the node was lost before it answered")
 
-// attempt is a try that failed, with all that decides whether another may follow.
+// attempt describes a failed attempt for the retry decision.
 type attempt struct {
 	err        error
-	tries      int  // made so far, this one included
-	started    bool // the client has the head of a response
-	idempotent bool // to run twice is to run once
+	tries      int  // attempts so far, including this one
+	started    bool // the response header was sent to the client
+	idempotent bool // the request is safe to repeat
 	body       bodyState
 }
 
-// mayRetry is the one place that decides whether a request that failed on one node may be sent to
-// the next. The guest must not have been started, or starting it again must do no harm; what was
-// sent must be there to be sent again; and a failure that would be the same elsewhere is final.
+// mayRetry decides whether a failed request may be sent to the next node. The guest must not have started, unless the
+// request is idempotent, and the body must be replayable. Failures that would recur on any node are final.
 //
-// A node that fell silent may have run the request, since its word "accepted" may have been lost. So a worker begins one
-// with a body only when it knows that the word was heard, and a POST can still be repeated after a silence.
+// An unresponsive node may have run the request, because its acceptance may have been lost. A worker therefore starts a
+// request with a body only once it knows that its acceptance arrived, which keeps such a POST safe to retry.
 func mayRetry(a attempt) bool {
 	var (
 		guest *GuestError
@@ -54,14 +53,14 @@ func mayRetry(a attempt) bool {
 	return false
 }
 
-// isSilent reports whether a node said nothing: it may have started the request, and its word that it did was lost.
+// isSilent reports whether a node did not respond. It may still have started the request if its acceptance was lost.
 func isSilent(err error) bool {
 	hop := (*perigee.HopError)(nil)
 	return errors.As(err, &hop) && hop.Code == perigee.RefusedSilent
 }
 
-// isRefused reports whether a node said itself that it did not start a request. Trying the next costs no
-// more than a word, so it is not one of the retries that are budgeted; maxTries bounds it.
+// isRefused reports whether a node explicitly rejected a request without starting it. Such rejections are cheap, so the
+// next attempt does not use the retry budget and is limited only by maxTries.
 func isRefused(err error) bool {
 	hop := (*perigee.HopError)(nil)
 	if !errors.As(err, &hop) {
@@ -74,8 +73,7 @@ func isRefused(err error) bool {
 	return false
 }
 
-// isIdempotent reports whether a request may run twice: by its method (RFC 9110, section 9.2.2), or
-// because its client says that the function recognises repetitions.
+// isIdempotent reports whether a request has an idempotent method (RFC 9110, section 9.2.2) or an Idempotency-Key.
 func isIdempotent(r *http.Request) bool {
 	switch r.Method {
 	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace, http.MethodPut, http.MethodDelete:

@@ -11,38 +11,37 @@ import (
 )
 
 const (
-	routeAge   = time.Second           // choices are sorted by distance anew after this time
-	routeEvery = 50 * time.Millisecond // and in a large cluster at most this often when the View changes
-	routeSmall = 64                    // nodes of a cluster in which they are made anew with each View
+	routeAge   = time.Second           // maximum age of cached routing choices
+	routeEvery = 50 * time.Millisecond // minimum interval between rebuilds for node status changes in a large cluster
+	routeSmall = 64                    // clusters up to this size rebuild on every View change
 
-	// Retries are a tenth of the requests at most, so that where all fails the load grows by no more (Google's Site
-	// Reliability Engineering, chapter 21, has the same).
-	retryShare   = 0.1
-	firstRetries = 100  // retries of a function before it has had any request
-	mostRetries  = 1000 // saved up at most
+	// Retries are limited to a tenth of requests, so that an outage adds at most 10% load (see Google's Site
+	// Reliability Engineering, chapter 21).
+	retryShare     = 0.1
+	firstRetries   = 100  // initial retry budget of a function
+	maxRetryBudget = 1000 // maximum accumulated budget
 )
 
-// routes keeps what is prepared for each function. It is a cache: whatever it lacks is made again from
-// the View.
+// routes caches routing state for each function. Missing entries are rebuilt from the View.
 type routes struct {
 	mu    sync.Mutex // serialises changes of the map
 	table atomic.Pointer[map[string]*route]
 }
 
-// route is what this entry node knows of one function's requests.
+// route is this node's routing state for one function.
 type route struct {
-	prepared atomic.Pointer[prepared]
-	requests atomic.Uint64 // how many asked for it here
+	prepared atomic.Pointer[cachedChoices]
+	requests atomic.Uint64 // requests routed by this node
 
 	mu      sync.Mutex // guards the fields below
-	retries float64    // how many are allowed now
-	hedges  float64    // how many are allowed now
-	stays   stays
-	start   time.Duration // what cold starts took: a slow average of the longer ones
+	retries float64    // remaining retry budget
+	hedges  float64    // remaining hedge budget
+	latency latencyEstimator
+	start   time.Duration // moving average of cold start time, biased towards slow starts
 }
 
-// prepared is the choice of nodes that was made from one View.
-type prepared struct {
+// cachedChoices holds the candidate nodes computed from one View.
+type cachedChoices struct {
 	fn       *perigee.Function
 	desired  *perigee.Desired
 	observed *perigee.Observed
@@ -56,8 +55,8 @@ func newRoutes() *routes {
 	return t
 }
 
-// of returns the entry of a function, and makes one if there is none. When one is added, those that the
-// View has dropped go.
+// of returns the entry for a function, creating it if necessary. Creating an entry also removes those of functions that
+// are not in known.
 func (t *routes) of(fn *perigee.Function, known map[string]*perigee.Function) *route {
 	if r := (*t.table.Load())[fn.Name]; r != nil {
 		return r
@@ -80,8 +79,8 @@ func (t *routes) of(fn *perigee.Function, known map[string]*perigee.Function) *r
 	return r
 }
 
-// Asked returns how many requests for each function this node was asked to have answered since it started, by
-// clients and by functions here. A function that was gone in between begins anew.
+// Asked returns the number of requests that this node has routed to each function since it started, from clients and
+// from local functions. The count may restart if a function is deleted and redeployed.
 func (p *Proxy) Asked() iter.Seq2[string, uint64] {
 	return func(yield func(string, uint64) bool) {
 		for name, r := range *p.routes.table.Load() {
@@ -92,23 +91,23 @@ func (p *Proxy) Asked() iter.Seq2[string, uint64] {
 	}
 }
 
-// fresh reports whether the choices still hold.
-func (p *prepared) fresh(fn *perigee.Function, v *perigee.View, now time.Time) bool {
+// fresh reports whether the cached choices are still valid.
+func (p *cachedChoices) fresh(fn *perigee.Function, v *perigee.View, now time.Time) bool {
 	age := now.Sub(p.at)
 	return p.fn == fn && p.desired == v.Desired && age < routeAge &&
 		(p.observed == v.Observed || age < routeEvery && len(v.Observed.Nodes) > routeSmall)
 }
 
-// asked counts a request.
-func (r *route) asked() {
+// countRequest counts a request and adds to the retry budget.
+func (r *route) countRequest() {
 	r.requests.Add(1)
 	r.mu.Lock()
-	r.retries = min(mostRetries, r.retries+retryShare)
+	r.retries = min(maxRetryBudget, r.retries+retryShare)
 	r.mu.Unlock()
 }
 
-// retry takes one of the retries that are allowed; false = there is none.
-func (r *route) retry() bool {
+// allowRetry takes one retry from the budget. It returns false if the budget is exhausted.
+func (r *route) allowRetry() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.retries < 1 {
@@ -118,8 +117,8 @@ func (r *route) retry() bool {
 	return true
 }
 
-// started learns from a cold start. A long one counts at once, a short one slowly.
-func (r *route) started(took time.Duration) {
+// recordColdStart updates the cold start estimate, which rises quickly and falls slowly.
+func (r *route) recordColdStart(took time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if took > r.start {
@@ -135,17 +134,18 @@ func (r *route) startTime() time.Duration {
 	return r.start
 }
 
-// choose is placement's choice for a request that is tried for the first time, whose client asks for
-// nothing, whose function is not being rolled out, and is where this node is, as far as a rule of callers asks. It returns the number of candidates; 0 = Route has to look at all nodes.
-func (v *visit) choose(now time.Time, chance float64, out []placement.Candidate) int {
+// choose is the fast path for routing a first attempt, using cached choices. It does not apply to steered requests,
+// during a rollout, or to clients from other regions if the function has a callers rule. It returns the number of
+// candidates written to out, or 0 if the caller must use placement.Route.
+func (v *requestState) choose(now time.Time, chance float64, out []placement.Candidate) int {
 	elsewhere := v.facts.region != "" && v.facts.region != v.proxy.cfg.Region
 	if v.steer.Mode != placement.SteerNone || v.rollout != nil || elsewhere && len(v.fn.Policy().Callers) > 0 {
 		return 0
 	}
 	p := v.route.prepared.Load()
 	if p == nil || !p.fresh(v.fn, v.view, now) {
-		fact := func(id perigee.NodeID) placement.Fact { return v.fact(id, now) }
-		p = &prepared{
+		fact := func(id perigee.NodeID) placement.Fact { return v.nodeFacts(id, now) }
+		p = &cachedChoices{
 			fn: v.fn, desired: v.view.Desired, observed: v.view.Observed, at: now,
 			choices: placement.NewChoices(v.fn, v.proxy.cfg.Self, "", v.view, fact, now),
 		}
@@ -154,7 +154,7 @@ func (v *visit) choose(now time.Time, chance float64, out []placement.Candidate)
 	var room [placement.MaxCandidates]placement.Fact
 	facts := room[:p.choices.Len()]
 	for i := range facts {
-		facts[i] = v.fact(p.choices.Node(i), now)
+		facts[i] = v.nodeFacts(p.choices.Node(i), now)
 	}
 	return p.choices.Pick(facts, now, chance, out)
 }

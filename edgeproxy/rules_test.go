@@ -89,8 +89,8 @@ func TestProblemOf(t *testing.T) {
 		{&GuestError{Kind: "new-kind"}, 502, "bad-response", "not valid HTTP"},
 		{hop(perigee.RefusedOverloaded), 503, "overloaded", "busy"},
 		{hop(perigee.RefusedDraining), 503, "draining", "shutting down"},
-		{hop(perigee.RefusedNotHere), 503, "not-here", "does not run it"},
-		{hop(perigee.RefusedNotAllowed), 503, "not-allowed", "does not run it"},
+		{hop(perigee.RefusedNotHere), 503, "not-here", "no longer runs it"},
+		{hop(perigee.RefusedNotAllowed), 503, "not-allowed", "no longer runs it"},
 		{hop(perigee.RefusedUnreachable), 503, "unreachable", "do not answer"},
 		{hop(perigee.RefusedSilent), 503, "silent", "do not answer"},
 		{hop(perigee.RefusedDeadline), 504, "deadline", "Too little time"},
@@ -99,7 +99,7 @@ func TestProblemOf(t *testing.T) {
 		{context.Canceled, statusGone, "client-gone", ""},
 		{errClientGone, statusGone, "client-gone", ""},
 		{errBodyStalled, 408, "body-stalled", "stopped arriving"},
-		{errBodyBroken, 400, "body-broken", "before its end"},
+		{errBodyBroken, 400, "body-broken", "was truncated"},
 		{errors.New("disk on fire"), 500, "internal", "request id"},
 		{&refusedError{&placement.Refusal{Status: 503, Cause: placement.CauseNoneAllowed, Rule: `pin = ["fra"]`, Detail: "Nobody."}}, 503, "none-allowed", `Rule: pin = ["fra"]`},
 		{&refusedError{&placement.Refusal{Status: 403, Cause: placement.CauseForceDenied, Detail: "No."}}, 403, "force-denied", "another region"},
@@ -152,19 +152,19 @@ func TestTakeWish(t *testing.T) {
 	for _, c := range []struct {
 		prefer, force string // headers
 		query         string
-		want          wish
+		want          steerRequest
 		rest          string
 	}{
-		{"", "", "", wish{}, ""},
-		{"", "", "a=1&b=%20&&c", wish{}, "a=1&b=%20&&c"},
-		{"", "", "perigee-prefer=fra", wish{prefer: "fra"}, ""},
-		{"", "", "a=1&perigee-prefer=fra&b=2", wish{prefer: "fra"}, "a=1&b=2"},
-		{"", "", "a=1&&perigee-force=syd&&b=2", wish{force: "syd"}, "a=1&&&b=2"},
-		{"", "", "perigee%2Dforce=f%72a&x=%zz", wish{force: "fra"}, "x=%zz"},
-		{"", "", "perigee-prefer=fra&perigee-prefer=syd", wish{prefer: "fra"}, ""},
-		{"", "", "xperigee-prefer=fra&perigee-preferx=fra", wish{}, "xperigee-prefer=fra&perigee-preferx=fra"},
-		{"ams", "lhr", "perigee-prefer=fra&perigee-force=syd&k=v", wish{"ams", "lhr"}, "k=v"},
-		{"", "", "perigee-prefer", wish{}, ""},
+		{"", "", "", steerRequest{}, ""},
+		{"", "", "a=1&b=%20&&c", steerRequest{}, "a=1&b=%20&&c"},
+		{"", "", "perigee-prefer=fra", steerRequest{prefer: "fra"}, ""},
+		{"", "", "a=1&perigee-prefer=fra&b=2", steerRequest{prefer: "fra"}, "a=1&b=2"},
+		{"", "", "a=1&&perigee-force=syd&&b=2", steerRequest{force: "syd"}, "a=1&&&b=2"},
+		{"", "", "perigee%2Dforce=f%72a&x=%zz", steerRequest{force: "fra"}, "x=%zz"},
+		{"", "", "perigee-prefer=fra&perigee-prefer=syd", steerRequest{prefer: "fra"}, ""},
+		{"", "", "xperigee-prefer=fra&perigee-preferx=fra", steerRequest{}, "xperigee-prefer=fra&perigee-preferx=fra"},
+		{"ams", "lhr", "perigee-prefer=fra&perigee-force=syd&k=v", steerRequest{"ams", "lhr"}, "k=v"},
+		{"", "", "perigee-prefer", steerRequest{}, ""},
 	} {
 		h := http.Header{}
 		if c.prefer != "" {
@@ -173,7 +173,7 @@ func TestTakeWish(t *testing.T) {
 		if c.force != "" {
 			h.Set(headerForce, c.force)
 		}
-		got, rest := takeWish(h, c.query)
+		got, rest := extractSteering(h, c.query)
 		if got != c.want || rest != c.rest {
 			t.Errorf("%q: got %+v and %q", c.query, got, rest)
 		}
@@ -183,9 +183,9 @@ func TestTakeWish(t *testing.T) {
 func FuzzTakeWish(f *testing.F) {
 	f.Add("a=1&perigee%2dforce=x&&b")
 	f.Fuzz(func(t *testing.T, query string) {
-		_, rest := takeWish(http.Header{}, query)
-		again, same := takeWish(http.Header{}, rest)
-		if again != (wish{}) || same != rest {
+		_, rest := extractSteering(http.Header{}, query)
+		again, same := extractSteering(http.Header{}, rest)
+		if again != (steerRequest{}) || same != rest {
 			t.Fatalf("%q: left %q, which is still steering", query, rest)
 		}
 		before, _ := url.ParseQuery(query)
@@ -202,21 +202,21 @@ func TestSteering(t *testing.T) {
 	fn := &perigee.Function{Name: "hello", Live: &perigee.Revision{}}
 	for _, c := range []struct {
 		allowed string
-		w       wish
+		w       steerRequest
 		want    placement.Steer
 		status  int
 	}{
-		{"", wish{}, placement.Steer{}, 0},
-		{"", wish{prefer: "fra"}, placement.Steer{Mode: placement.SteerPrefer, Place: "fra"}, 0},
-		{"prefer", wish{prefer: "fra"}, placement.Steer{Mode: placement.SteerPrefer, Place: "fra"}, 0},
-		{"off", wish{prefer: "fra"}, placement.Steer{}, 0},
-		{"", wish{prefer: "no place"}, placement.Steer{}, 0},
-		{"", wish{force: "fra"}, placement.Steer{}, 403},
-		{"off", wish{force: "fra"}, placement.Steer{}, 403},
-		{"force", wish{force: "fra"}, placement.Steer{Mode: placement.SteerForce, Place: "fra"}, 0},
-		{"force", wish{prefer: "syd", force: "fra"}, placement.Steer{Mode: placement.SteerForce, Place: "fra"}, 0},
-		{"force", wish{prefer: "syd"}, placement.Steer{Mode: placement.SteerPrefer, Place: "syd"}, 0},
-		{"force", wish{force: "NO PLACE"}, placement.Steer{}, 400},
+		{"", steerRequest{}, placement.Steer{}, 0},
+		{"", steerRequest{prefer: "fra"}, placement.Steer{Mode: placement.SteerPrefer, Place: "fra"}, 0},
+		{"prefer", steerRequest{prefer: "fra"}, placement.Steer{Mode: placement.SteerPrefer, Place: "fra"}, 0},
+		{"off", steerRequest{prefer: "fra"}, placement.Steer{}, 0},
+		{"", steerRequest{prefer: "no place"}, placement.Steer{}, 0},
+		{"", steerRequest{force: "fra"}, placement.Steer{}, 403},
+		{"off", steerRequest{force: "fra"}, placement.Steer{}, 403},
+		{"force", steerRequest{force: "fra"}, placement.Steer{Mode: placement.SteerForce, Place: "fra"}, 0},
+		{"force", steerRequest{prefer: "syd", force: "fra"}, placement.Steer{Mode: placement.SteerForce, Place: "fra"}, 0},
+		{"force", steerRequest{prefer: "syd"}, placement.Steer{Mode: placement.SteerPrefer, Place: "syd"}, 0},
+		{"force", steerRequest{force: "NO PLACE"}, placement.Steer{}, 400},
 	} {
 		fn.Live.Manifest.Steer = c.allowed
 		got, pr := steering(c.w, fn, steerForce)
@@ -237,12 +237,12 @@ func TestSteering(t *testing.T) {
 func TestSteeringCap(t *testing.T) {
 	fn := &perigee.Function{Name: "f", Live: &perigee.Revision{Manifest: perigee.Manifest{Steer: steerForce}}}
 	for most, want := range map[string]placement.SteerMode{steerForce: placement.SteerForce, steerPrefer: "", steerOff: ""} {
-		if got, pr := steering(wish{force: "fra"}, fn, most); got.Mode != want || (pr == nil) != (want != "") {
+		if got, pr := steering(steerRequest{force: "fra"}, fn, most); got.Mode != want || (pr == nil) != (want != "") {
 			t.Errorf("function allows force, operator %s: %+v, %+v", most, got, pr)
 		}
 	}
 	fn.Live.Manifest.Steer = ""
-	if got, _ := steering(wish{prefer: "fra"}, fn, steerOff); got.Mode != "" {
+	if got, _ := steering(steerRequest{prefer: "fra"}, fn, steerOff); got.Mode != "" {
 		t.Errorf("operator allows nothing: %+v", got)
 	}
 }
@@ -262,7 +262,7 @@ func TestFromClient(t *testing.T) {
 	} {
 		in[name] = []string{"forged"}
 	}
-	got := fromClient(in)
+	got := forwardableHeaders(in)
 	var names []string
 	for name := range got {
 		names = append(names, name)

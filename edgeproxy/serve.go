@@ -23,65 +23,65 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// visit is one request of a client from its head to the end of its response.
-type visit struct {
-	proxy   *Proxy
-	session *conn.Session // nil = not known
-	began   time.Time
-	in      *http.Request // as it came; not changed
-	out     *http.Request // as it goes on; nil until it is known where to
-	outRoom http.Request  // what out points to
-	facts   facts
-	trace   trace
-	host    string // canonical
-	outer   string // the residency that keeps what clients say from this node; "" = none does
+// requestState holds the state of one client request until its response is complete.
+type requestState struct {
+	proxy      *Proxy
+	session    *conn.Session // the client connection; nil if unknown
+	began      time.Time
+	in         *http.Request // the original request; never modified
+	out        *http.Request // the request to forward; nil until it has been routed
+	outRoom    http.Request  // storage for out, to avoid an allocation
+	facts      facts
+	trace      trace
+	host       string // see canonicalHost
+	excludedBy string // residency rule that forbids this node to see the request, if any
 
 	target  *Target // nil if the function is found by its route
 	view    *perigee.View
-	fn      *perigee.Function  // nil = not known
-	rollout *placement.Rollout // how far fn is rolled out; nil = its live revision runs everywhere
-	route   *route             // what is known of requests for fn; set by forward
+	fn      *perigee.Function  // nil until a function is found
+	rollout *placement.Rollout // nil unless a rollout of fn is in progress
+	route   *route             // routing state of fn; set by forward
 	steer   placement.Steer
-	body    *body    // nil = none
-	up      *upgrade // nil = the client does not ask for another protocol
-	toTLS   bool     // without TLS it is sent to where there is
-	unread  bool     // the server would not read what the handler leaves of it: see leaveBody
+	body    *body    // nil if the request has no body
+	up      *upgrade // nil unless the client requested a WebSocket
+	toTLS   bool     // redirect plain HTTP to HTTPS
+	unread  bool     // net/http will not drain the body; see discardUnreadBody
 
-	answer  answer
-	stall   stall
-	receipt Receipt
-	timing  timing
-	early   *early // passes on what another node says early
-	cached  string // what the cache did; "" = it was not asked
-	level   string // how much the receipt says
-	where   int
-	tries   int
-	alone   bool                          // nobody is left to try besides the candidate at hand
-	choices [maxTries]placement.Candidate // room for what forward tries
-	busy    *perigee.HopError             // the last refusal of a node that was overloaded
-	owed    bool                          // the receipt in the head is not the last word
-	err     error                         // why there was no response of a guest; nil if there was
+	response       responseWriter
+	stall          stallGuard
+	receipt        Receipt
+	timing         timing
+	early          *earlyHintsRelay
+	cached         string // cache result; empty if the cache was not consulted
+	level          string // receipt level
+	where          int
+	tries          int
+	alone          bool                          // the current candidate is the last
+	choices        [maxTries]placement.Candidate // storage for the candidates in forward
+	busy           *perigee.HopError             // the last refusal of a node that was overloaded
+	receiptPending bool                          // the receipt in the header is not final
+	err            error                         // why the request failed, or nil
 }
 
-// ServeHTTP answers a client. It panics with http.ErrAbortHandler to cut off a response that can't
-// be finished, as net/http's servers expect.
+// ServeHTTP handles a client request. It panics with http.ErrAbortHandler to abort a response that cannot be completed,
+// as net/http expects.
 func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	growStack(false) // before a function that needs much
+	growStack(false) // must precede calls with large stack frames
 	p.serveClient(w, r, false, nil)
 }
 
-// plainFront answers clients of the listener without TLS.
-type plainFront struct{ *Proxy }
+// plainHTTPHandler serves the plain HTTP listener.
+type plainHTTPHandler struct{ *Proxy }
 
-// ServeHTTP is Proxy's, for requests that may have to come again over https.
-func (p plainFront) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+// ServeHTTP is like Proxy.ServeHTTP, but redirects to HTTPS if so configured.
+func (p plainHTTPHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	growStack(false)
 	p.serveClient(w, r, p.cfg.RedirectHTTP, nil)
 }
 
-func (p *Proxy) serveClient(w http.ResponseWriter, r *http.Request, toTLS bool, target *Target) *visit {
+func (p *Proxy) serveClient(w http.ResponseWriter, r *http.Request, toTLS bool, target *Target) *requestState {
 	r, up := upgradeOf(w, r)
-	v := &visit{proxy: p, session: conn.SessionOf(r.Context()), began: time.Now(), in: r, up: up, level: p.cfg.Receipt, view: p.cfg.View(), toTLS: toTLS, target: target}
+	v := &requestState{proxy: p, session: conn.SessionOf(r.Context()), began: time.Now(), in: r, up: up, level: p.cfg.Receipt, view: p.cfg.View(), toTLS: toTLS, target: target}
 	v.session.GiveWay(r, v.began)
 	v.facts = facts{id: newID(), entryRegion: p.cfg.Region, version: r.Proto, trigger: perigee.TriggerFrom(r.Context())}
 	client, proto := p.clientOf(r, v.session)
@@ -91,18 +91,18 @@ func (p *Proxy) serveClient(w http.ResponseWriter, r *http.Request, toTLS bool, 
 	if passed {
 		near = by.Region
 	}
-	v.facts.country, v.facts.region = p.placeOf(client.IP, near, v.view.Desired.Regions)
+	v.facts.country, v.facts.region = p.locateClient(client.IP, near, v.view.Desired.Regions)
 	if target != nil && target.Caller != "" {
 		v.facts.region = target.Caller
 	}
 	v.receipt = Receipt{Via: by.Region, Entry: p.cfg.Region, Reason: ReasonRefused, ID: v.facts.id}
 	v.stall.init(w, r.ProtoMajor, p.cfg.StallTimeout, v.session)
-	v.answer = answer{w: w, head: r.Method == http.MethodHead, of: v, stall: &v.stall, encoders: p.encoders, asked: r.Header, metrics: p.metrics}
+	v.response = responseWriter{w: w, head: r.Method == http.MethodHead, request: v, stall: &v.stall, encoders: p.encoders, requestHeader: r.Header, metrics: p.metrics}
 	if r.TLS != nil && r.ProtoMajor < 3 && p.altSvc != "" && !passed && !p.draining.Load() && v.session.First() {
-		v.answer.altSvc = p.altSvc
+		v.response.altSvc = p.altSvc
 	}
-	v.answer.last = r.ProtoMajor == 1 && (p.draining.Load() || p.mayHide(r, v.session))
-	if _, has := r.Header[headerTrace]; has || p.access != nil || p.cfg.Spans != nil { // else nobody would see it
+	v.response.last = r.ProtoMajor == 1 && (p.draining.Load() || p.risksSmuggling(r, v.session))
+	if _, has := r.Header[headerTrace]; has || p.access != nil || p.cfg.Spans != nil { // skip tracing if nothing uses it
 		v.trace = traceOf(r.Header)
 		v.sample()
 	}
@@ -111,29 +111,29 @@ func (p *Proxy) serveClient(w http.ResponseWriter, r *http.Request, toTLS bool, 
 		v.body.budget = v.session.BudgetOf(r)
 		if d, ok := w.(interface{ EnableFullDuplex() error }); ok {
 			v.unread = r.ProtoMajor == 1
-			_ = d.EnableFullDuplex() // HTTP/1 only; elsewhere it is so anyway
+			_ = d.EnableFullDuplex() // HTTP/2 and HTTP/3 are always full duplex
 		}
 	}
 	if up != nil {
 		up.budget = v.session.BudgetOf(r)
-		v.answer.up, v.answer.tunnels = up, &p.tunnels
+		v.response.up, v.response.tunnels = up, &p.tunnels
 	}
 	p.metrics.inFlight.Inc()
 	defer v.end()
-	v.answerClient(w, client.IP)
-	v.leaveBody(w)
+	v.handle(w, client.IP)
+	v.discardUnreadBody(w)
 	return v
 }
 
-// answerClient answers, or refuses to.
-func (v *visit) answerClient(w http.ResponseWriter, client netip.Addr) {
+// handle dispatches the request or responds with an error.
+func (v *requestState) handle(w http.ResponseWriter, client netip.Addr) {
 	p, r := v.proxy, v.in
 	v.host = canonicalHost(r.Host)
-	v.outer = v.excludingResidency(v.view)
+	v.excludedBy = v.excludingResidency(v.view)
 	if !p.front.enter() {
 		v.refuse(&problem{
 			status: http.StatusServiceUnavailable, after: time.Second, cause: "draining",
-			what: "This node is shutting down.", hint: "Try again: other nodes answer.",
+			what: "This node is shutting down.", hint: "Try again: other nodes can serve the request.",
 		})
 		return
 	}
@@ -144,60 +144,60 @@ func (v *visit) answerClient(w http.ResponseWriter, client netip.Addr) {
 	}
 	if r.Method == http.MethodOptions && r.URL.Path == "*" {
 		v.receipt.Reason = ""
-		v.answer.Header().Set("Allow", methods)
-		v.answer.WriteHeader(http.StatusNoContent)
+		v.response.Header().Set("Allow", methods)
+		v.response.WriteHeader(http.StatusNoContent)
 		return
 	}
-	if v.answerChallenge() {
+	if v.serveChallenge() {
 		return
 	}
-	if pr := v.receive(); pr != nil {
+	if pr := v.validateAndRoute(); pr != nil {
 		if pr.malformed() {
 			defer v.session.Wasted(conn.MalformedCost)
 		}
 		v.refuse(pr)
 		return
 	}
-	if v.answerMessage() {
+	if v.serveQueueMessage() {
 		return
 	}
-	if !v.sendOn(client) {
+	if !v.redirectToNearer(client) {
 		v.serve(w)
 	}
 }
 
-// methods are those that functions are asked with.
+// methods is the value of the Allow header in the gateway's own responses.
 const methods = "GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS, TRACE"
 
-// receive checks the request and finds its function.
-func (v *visit) receive() *problem {
+// validateAndRoute checks the request and finds its function.
+func (v *requestState) validateAndRoute() *problem {
 	r := v.in
-	if r.TLS != nil && !v.proxy.certs.answersFor(canonicalHost(r.TLS.ServerName), v.host) {
+	if r.TLS != nil && !v.proxy.certs.canCoalesce(canonicalHost(r.TLS.ServerName), v.host) {
 		return &problem{
 			status: http.StatusMisdirectedRequest, cause: "misdirected",
 			what: fmt.Sprintf("The request is for the host %q, but the connection was opened for %q.", shorten(v.host), r.TLS.ServerName),
-			hint: "Open a connection of its own for each host.",
+			hint: "Open a separate connection for each host.",
 		}
 	}
-	if v.outer != "" {
-		return v.proxy.outside(r, v.host, v.outer)
+	if v.excludedBy != "" {
+		return v.proxy.residencyProblem(r, v.host, v.excludedBy)
 	}
 	if r.Method == http.MethodConnect && len(r.Header[headerProtocol]) > 0 || r.ProtoMajor == 3 && r.Proto != "HTTP/3.0" {
 		return &problem{
 			status: http.StatusNotImplemented, cause: "protocol",
-			what: "The protocol that CONNECT asks for is not served here.", hint: "WebSocket is.",
+			what: "The protocol requested with CONNECT is not supported.", hint: "Only WebSocket is supported.",
 		}
 	}
 	if r.Method == http.MethodConnect {
 		return &problem{
 			status: http.StatusMethodNotAllowed, cause: "method", allow: methods,
-			what: "The method CONNECT is not served here.", hint: "Use another method.",
+			what: "The CONNECT method is not supported.", hint: "Use another method.",
 		}
 	}
-	if why := checkFields(r); why != "" {
+	if why := checkHeaderLimits(r); why != "" {
 		return &problem{
 			status: http.StatusRequestHeaderFieldsTooLarge, cause: "header", what: "The request has " + why + ".",
-			hint: "Send less, and if a browser did, delete its cookies for this site.",
+			hint: "Send fewer or smaller headers. In a browser, delete the cookies for this site.",
 		}
 	}
 	path := r.URL.Path
@@ -210,7 +210,7 @@ func (v *visit) receive() *problem {
 	v.fn = v.lookup(path)
 	if v.fn == nil {
 		if err := checkHost(v.host); err != nil {
-			return &problem{status: http.StatusBadRequest, cause: "host", what: "The Host header is no host name: " + err.Error() + "."}
+			return &problem{status: http.StatusBadRequest, cause: "host", what: "The Host header is invalid: " + err.Error() + "."}
 		}
 		return &problem{
 			status: http.StatusNotFound, cause: "unknown",
@@ -220,7 +220,7 @@ func (v *visit) receive() *problem {
 	}
 	if v.toTLS && v.facts.proto == "http" {
 		return &problem{
-			status: http.StatusPermanentRedirect, cause: "plain", location: v.proxy.overTLS(r, v.host),
+			status: http.StatusPermanentRedirect, cause: "plain", location: v.proxy.httpsURL(r, v.host),
 			what: fmt.Sprintf("%q is served over https.", shorten(v.host)),
 		}
 	}
@@ -229,38 +229,38 @@ func (v *visit) receive() *problem {
 }
 
 // bind assigns the request to a function and applies the function's receipt level.
-func (v *visit) bind(fn *perigee.Function) {
-	v.take(v.view, fn)
+func (v *requestState) bind(fn *perigee.Function) {
+	v.setFunction(v.view, fn)
 	if level := v.fn.Live.Manifest.Receipt; validLevel(level) {
 		v.level = level
 	}
 }
 
-// take has the request served by a function as it is in a view.
-func (v *visit) take(view *perigee.View, fn *perigee.Function) {
+// setFunction sets the View and the function that serve the request, taking any rollout into account.
+func (v *requestState) setFunction(view *perigee.View, fn *perigee.Function) {
 	v.view, v.fn, v.rollout = view, fn, v.proxy.rollout(view, fn)
 	if serving := v.rollout.Function(fn); serving != fn {
 		v.fn, v.rollout = serving, nil
 	}
 }
 
-// outside refuses a request that came without TLS, or with that of another time, for a host whose plaintext
-// this node may not see.
-func (p *Proxy) outside(r *http.Request, host, rule string) *problem {
+// residencyProblem rejects a request for a host whose plaintext this node may not see. The request came over plain
+// HTTP, or over a TLS connection opened before the policy changed.
+func (p *Proxy) residencyProblem(r *http.Request, host, rule string) *problem {
 	pr := &problem{
 		status: http.StatusMisdirectedRequest, cause: "residency", rule: rule,
 		what: fmt.Sprintf("This node, in %s, may not see requests for %q.", p.cfg.Region, shorten(host)),
-		hint: "Use https: such connections are passed on, still encrypted.",
+		hint: "Use https: encrypted connections are passed through to a permitted node.",
 	}
 	if r.TLS == nil {
-		pr.status, pr.location = http.StatusPermanentRedirect, p.overTLS(r, host)
+		pr.status, pr.location = http.StatusPermanentRedirect, p.httpsURL(r, host)
 	}
 	return pr
 }
 
-// overTLS returns the URL of a request as it is over https: on the usual port, unless the client named that of http,
-// so that no port is another one outside.
-func (p *Proxy) overTLS(r *http.Request, host string) string {
+// httpsURL returns the HTTPS URL for a request. It uses the default port unless the client addressed our HTTP port
+// explicitly, which shows that ports are not being remapped.
+func (p *Proxy) httpsURL(r *http.Request, host string) string {
 	https, plain := p.Addrs()
 	if said := portOf(r.Host); said != "" && https != nil && plain != nil && said == portOf(plain.String()) {
 		host += ":" + portOf(https.String())
@@ -268,12 +268,12 @@ func (p *Proxy) overTLS(r *http.Request, host string) string {
 	return "https://" + host + r.URL.RequestURI()
 }
 
-// challengePath is where a public CA asks for a file (http-01).
+// challengePath is the path prefix of ACME http-01 challenges.
 const challengePath = "/.well-known/acme-challenge/"
 
-// answerChallenge answers a public CA that validates by a file, if an order for the host is under way in
-// the cluster; else a function may answer.
-func (v *visit) answerChallenge() bool {
+// serveChallenge responds to an http-01 challenge if the cluster has a matching order. Otherwise it returns false, and
+// a function may handle the request.
+func (v *requestState) serveChallenge() bool {
 	c, host := v.proxy.certs, canonicalHost(v.in.Host)
 	token, ok := strings.CutPrefix(v.in.URL.Path, challengePath)
 	if !ok || c == nil || v.in.Method != http.MethodGet || !v.view.Desired.HasHost(host) {
@@ -282,16 +282,16 @@ func (v *visit) answerChallenge() bool {
 	for _, ch := range c.challenges(v.in.Context(), host) {
 		if ch.Type == acme.TypeHTTP && ch.Token == token {
 			v.host, v.receipt.Reason = host, ""
-			v.answer.Header().Set("Content-Type", "application/octet-stream")
-			v.answer.Header().Set("Content-Length", strconv.Itoa(len(ch.KeyProof)))
-			_, _ = v.answer.Write([]byte(ch.KeyProof)) // a CA that is gone is told nothing
+			v.response.Header().Set("Content-Type", "application/octet-stream")
+			v.response.Header().Set("Content-Length", strconv.Itoa(len(ch.KeyProof)))
+			_, _ = v.response.Write([]byte(ch.KeyProof)) // the CA may have disconnected
 			return true
 		}
 	}
 	return false
 }
 
-// rollout returns how far a function is whose live revision does not run everywhere yet.
+// rollout returns the progress of a function's rollout, or nil if none is in progress.
 func (p *Proxy) rollout(v *perigee.View, fn *perigee.Function) *placement.Rollout {
 	if p.cfg.Rollout == nil {
 		return nil
@@ -299,8 +299,8 @@ func (p *Proxy) rollout(v *perigee.View, fn *perigee.Function) *placement.Rollou
 	return p.cfg.Rollout(v, fn)
 }
 
-// serve finds out where the request is to run, and has it run there.
-func (v *visit) serve(w http.ResponseWriter) {
+// serve applies timeouts and steering, runs the function and completes the response.
+func (v *requestState) serve(w http.ResponseWriter) {
 	r := v.in
 	ctx, cancel := r.Context(), context.CancelFunc(func() {})
 	limit := time.Duration(v.fn.Live.Manifest.Limits.Timeout)
@@ -309,18 +309,18 @@ func (v *visit) serve(w http.ResponseWriter) {
 		var end context.CancelCauseFunc
 		v.up.until = v.began.Add(cmp.Or(limit, headWait))
 		v.up.limit = v.proxy.cfg.IdleTimeout
-		if r.ProtoMajor < 3 { // where the connection itself ends then
+		if r.ProtoMajor < 3 { // a QUIC connection cannot outlast IdleTimeout
 			v.up.limit = max(v.up.limit, cmp.Or(limit, noLimit))
 		}
-		ctx, v.up.lift, end = untilHead(ctx, time.Until(v.up.until))
+		ctx, v.up.lift, end = withHandshakeTimeout(ctx, time.Until(v.up.until))
 		v.up.tunnel.end, cancel = end, func() { end(nil) }
 	case limit > 0:
-		v.stall.silence, cancel = withSilence(ctx, limit-time.Since(v.began), limit)
-		ctx = v.stall.silence
+		v.stall.idle, cancel = withIdleTimeout(ctx, limit-time.Since(v.began), limit)
+		ctx = v.stall.idle
 	}
 	defer cancel()
 
-	asked, query := takeWish(r.Header, r.URL.RawQuery)
+	asked, query := extractSteering(r.Header, r.URL.RawQuery)
 	var pr *problem
 	if v.steer, pr = steering(asked, v.fn, v.proxy.cfg.Steer); pr != nil {
 		v.refuse(pr)
@@ -330,7 +330,7 @@ func (v *visit) serve(w http.ResponseWriter) {
 		v.outRoom = *r.WithContext(ctx)
 	}
 	v.out = &v.outRoom
-	v.out.Header = fromClient(r.Header)
+	v.out.Header = forwardableHeaders(r.Header)
 	if v.out.Header[HeaderService] != nil && perigee.DepthFrom(r.Context()) == 0 {
 		delete(v.out.Header, HeaderService)
 	}
@@ -341,13 +341,13 @@ func (v *visit) serve(w http.ResponseWriter) {
 		v.out.RequestURI = v.out.URL.RequestURI()
 	}
 	if v.up != nil {
-		v.up.dress(v.out)
+		v.up.addUpgradeHeaders(v.out)
 	}
 	if v.body != nil && strings.EqualFold(r.Header.Get("Expect"), expectContinue) {
 		v.out.Header["Expect"] = []string{expectContinue}
-		if r.ProtoMajor == 3 { // net/http says it at the first read; quic-go leaves it to handlers
-			e := &expecting{ResponseWriter: w, header: http.Header{}}
-			v.answer.w, v.body.first = e, e.goOn
+		if r.ProtoMajor == 3 { // net/http sends 100 Continue on the first read, but quic-go does not
+			e := &continueWriter{ResponseWriter: w, header: http.Header{}}
+			v.response.w, v.body.first = e, e.sendContinue
 		}
 	}
 	if v.proxy.cached != nil && v.fn.Live.Manifest.Cache.Enabled {
@@ -359,63 +359,63 @@ func (v *visit) serve(w http.ResponseWriter) {
 		v.finish()
 		return
 	}
-	if v.answer.started() {
-		v.cutOff()
+	if v.response.started() {
+		v.abort()
 	}
 	problem := problemOf(v.err, v.fn)
 	v.receipt.Limit = limitOf(v.err, v.busy)
 	problem.explain(v.receipt.Limit, v.fn)
 	if problem.status == http.StatusInternalServerError {
-		v.proxy.log.Warn("run function", "function", v.fn.Name, "id", v.facts.id, "err", v.err)
+		v.proxy.log.Warn("cannot run function", "function", v.fn.Name, "id", v.facts.id, "err", v.err)
 	}
 	v.refuse(&problem)
 }
 
-// finish ends a response that is complete, as far as its writer knows.
-func (v *visit) finish() {
-	v.answer.WriteHeader(http.StatusOK)
-	cleanTrailerKeys(v.answer.Header())
-	if v.owed && v.answer.status != http.StatusSwitchingProtocols && v.answer.promised < 0 && !v.answer.bodiless {
-		v.answer.Header()[http.TrailerPrefix+ReceiptHeader] = []string{v.receipt.Format(v.level)}
+// finish completes the response after the function succeeded, and checks that the response is valid.
+func (v *requestState) finish() {
+	v.response.WriteHeader(http.StatusOK)
+	cleanTrailerKeys(v.response.Header())
+	if v.receiptPending && v.response.status != http.StatusSwitchingProtocols && v.response.contentLength < 0 && !v.response.bodiless {
+		v.response.Header()[http.TrailerPrefix+ReceiptHeader] = []string{v.receipt.Format(v.level)}
 	}
 	switch {
-	case v.answer.bad != nil:
-		v.err = v.answer.bad
+	case v.response.headerErr != nil:
+		v.err = v.response.headerErr
 		problem := problemOf(v.err, v.fn)
 		v.refuse(&problem)
-	case v.answer.short():
+	case v.response.truncated():
 		v.err = errLost
-		v.cutOff()
-	case v.answer.endBody() != nil:
+		v.abort()
+	case v.response.endBody() != nil:
 		v.err = errClientGone
-		v.cutOff()
+		v.abort()
 	}
 }
 
-// cutOff ends a response that can't be finished, so that its client sees it: it panics, as net/http's servers expect.
-// For HTTP/1.0 the end of the connection may be that of the body, so there it must be no good one.
-func (v *visit) cutOff() {
+// abort terminates an incomplete response in a way that the client can detect, by panicking as net/http expects.
+// HTTP/1.0 connections are reset, because a clean close could be mistaken for the end of the body.
+func (v *requestState) abort() {
 	if !v.in.ProtoAtLeast(1, 1) {
-		conn.Reset(v.answer.w)
+		conn.Reset(v.response.w)
 	}
 	panic(http.ErrAbortHandler)
 }
 
-// refuse answers with a problem. Clients that are gone get nothing.
-func (v *visit) refuse(pr *problem) {
+// refuse sends an error response, unless the client has disconnected.
+func (v *requestState) refuse(pr *problem) {
 	if v.err == nil {
 		v.err = causeError(pr.cause)
 	}
 	v.proxy.metrics.refusals.WithLabelValues(pr.cause).Inc()
 	if pr.status == statusGone {
-		v.answer.status = statusGone
+		v.response.status = statusGone
 		panic(http.ErrAbortHandler)
 	}
-	v.answer.reset()
-	body := pr.write(v.answer.Header(), v.in.Header["Accept"], v.facts.id)
-	letRead(v.answer.Header(), v.in.Header.Get("Origin"))
-	v.answer.WriteHeader(pr.status)
-	_, _ = v.answer.Write(body) // a client that is gone is told nothing
+	v.response.reset()
+	body := pr.write(v.response.Header(), v.in.Header["Accept"], v.facts.id)
+	addCORSHeaders(v.response.Header(), v.in.Header.Get("Origin"))
+	v.response.WriteHeader(pr.status)
+	_, _ = v.response.Write(body) // the client may have disconnected
 }
 
 // causeError is the cause of a refusal in the log.
@@ -423,69 +423,70 @@ type causeError string
 
 func (e causeError) Error() string { return string(e) }
 
-// report takes what Local or a peer knows of a run besides its response.
-func (v *visit) report(r Result) {
+// report adds execution metadata from Local or a peer to the receipt.
+func (v *requestState) report(r Result) {
 	if r.Start != "" {
 		v.receipt.Start = r.Start
 	}
 	v.receipt.Fuel, v.receipt.Partial = max(v.receipt.Fuel, r.Fuel), r.Partial
 }
 
-// formatReceipt is called when the head of the response is written.
-func (v *visit) formatReceipt() string {
-	v.owed = v.level == ReceiptFull && v.receipt.Partial
+// formatReceipt returns the receipt for the response header and notes whether a trailer must update it.
+func (v *requestState) formatReceipt() string {
+	v.receiptPending = v.level == ReceiptFull && v.receipt.Partial
 	return v.receipt.Format(v.level)
 }
 
-// leaveBody ends what is left unread of a body over HTTP/1, which is in the way of the connection's next
-// request. net/http would read it after the response, start to watch the connection at its end, and take
-// that for an error when it reads the next request; and were the rest late, it would take it for that request.
-func (v *visit) leaveBody(w http.ResponseWriter) {
+// discardUnreadBody drains the rest of an HTTP/1 request body, or marks the connection for closing. If net/http drained
+// it after the response, it would start a background read at EOF that conflicts with reading the next request. It could
+// also parse late body data as that request.
+func (v *requestState) discardUnreadBody(w http.ResponseWriter) {
 	if !v.unread || v.body.atEnd() {
 		return
 	}
 	v.stall.abandon(lateBody)
-	if v.body.state() == bodyUntouched && v.in.Header.Get("Expect") != "" || !v.body.drain() { // none comes that was not asked for
+	if v.body.state() == bodyUntouched && v.in.Header.Get("Expect") != "" || !v.body.drain() { // the client sends no body without a 100 Continue
 		closeAfter(w)
 		v.session.Linger()
 	}
 }
 
-// closeAfter ends a connection of HTTP/1 with this response, and says so in it if its head has not left.
+// closeAfter closes an HTTP/1 connection after this response. It adds "Connection: close" if the header has not been
+// sent yet.
 func closeAfter(w http.ResponseWriter) {
 	var one [1]byte
-	_, _ = http.MaxBytesReader(w, io.NopCloser(bytes.NewReader(one[:])), 0).Read(one[:]) // is always too large
+	_, _ = http.MaxBytesReader(w, io.NopCloser(bytes.NewReader(one[:])), 0).Read(one[:]) // exceeding the limit triggers the close
 }
 
-// end is called last, also if the handler panics.
-func (v *visit) end() {
+// end releases resources and records metrics and logs. It runs even if the handler panics.
+func (v *requestState) end() {
 	if v.up != nil {
-		v.proxy.endTunnel(v.up) // from here on nobody else writes
+		v.proxy.endTunnel(v.up) // no other goroutine writes after this
 	}
 	if !v.body.atEnd() {
 		v.stall.abandon(lingering)
 	}
-	v.answer.dropEncoder()
-	v.stall.armWrite() // for what the server writes after this
+	v.response.dropEncoder()
+	v.stall.armWrite() // covers net/http's final flush
 	p, took := v.proxy, time.Since(v.began)
 	v.session.Ended(v.in, v.began.Add(took))
-	if v.answer.status == 0 { // a panic on its way to the server
-		v.answer.status = http.StatusInternalServerError
+	if v.response.status == 0 { // the handler is panicking
+		v.response.status = http.StatusInternalServerError
 	}
-	if v.up != nil && v.answer.status == http.StatusSwitchingProtocols {
-		took = v.up.took(v.began) // what follows the head is another connection's time
+	if v.up != nil && v.response.status == http.StatusSwitchingProtocols {
+		took = v.up.took(v.began) // count only the handshake, not the WebSocket's lifetime
 	}
 	p.metrics.inFlight.Dec()
 	if v.in.ProtoMajor > 1 && v.in.Context().Err() != nil {
 		v.session.Wasted(1)
 	}
-	p.metrics.request(v.answer.status, v.receipt.Start, v.where, took)
+	p.metrics.request(v.response.status, v.receipt.Start, v.where, took)
 	if v.cached != "" {
 		p.metrics.cached.WithLabelValues(v.cached).Inc()
 	}
-	v.record(took)
+	v.recordSpan(took)
 	if p.access != nil {
-		p.access.visit(v, took)
+		p.access.logRequest(v, took)
 	}
 	ctx := v.in.Context()
 	if !p.log.Enabled(ctx, slog.LevelDebug) {
@@ -494,7 +495,7 @@ func (v *visit) end() {
 	attrs := []slog.Attr{
 		slog.String("id", v.facts.id), slog.String("method", v.in.Method), slog.String("host", v.host),
 		slog.String("country", v.facts.country), slog.String("from", string(v.facts.region)),
-		slog.Int("status", v.answer.status), slog.Int64("bytes", v.answer.wire), slog.Duration("dur", took),
+		slog.Int("status", v.response.status), slog.Int64("bytes", v.response.wire), slog.Duration("dur", took),
 		slog.Int("tries", v.tries), slog.String("reason", v.receipt.Reason),
 	}
 	if v.fn != nil {
@@ -509,12 +510,11 @@ func (v *visit) end() {
 	p.log.LogAttrs(ctx, slog.LevelDebug, "request", attrs...)
 }
 
-// newID returns a new request id. Ids are for logs and people: nobody may rely on their being
-// unpredictable.
+// newID returns a new request ID. IDs are for logs and debugging, and are not guaranteed to be unpredictable.
 func newID() string {
 	var raw [idDigits / 2]byte
 	binary.BigEndian.PutUint64(raw[:], rand.Uint64())
-	raw[0] = 10<<4 + raw[0]%(6<<4) // a letter first: else structured fields would have some ids in quotes
+	raw[0] = 10<<4 + raw[0]%(6<<4) // start with a letter, so that the ID needs no quotes in the receipt
 	return hex.EncodeToString(raw[:])
 }
 
@@ -537,13 +537,13 @@ func (p *Proxy) clientOf(r *http.Request, s *conn.Session) (_ *conn.Remote, prot
 	return a, proto
 }
 
-// regionUnknown is the region of clients that may be anywhere. No catalogue has it, so that all rules
-// about callers bind them.
+// regionUnknown is the region of clients that cannot be located. It is in no region catalog, so every callers rule
+// applies to them.
 const regionUnknown perigee.Region = "unknown"
 
-// placeOf returns a client's country, "" if it is not known, and the region that it counts as. Whoever
-// comes from a machine of ours or a private network is near: where the node is that the client reached.
-func (p *Proxy) placeOf(client netip.Addr, near perigee.Region, regions *perigee.Regions) (country string, region perigee.Region) {
+// locateClient returns a client's country, if known, and its region. Clients with a loopback or private address are
+// assigned to near, the region of the node that they connected to.
+func (p *Proxy) locateClient(client netip.Addr, near perigee.Region, regions *perigee.Regions) (country string, region perigee.Region) {
 	if p.cfg.Client == nil || !client.IsValid() {
 		return "", near
 	}
@@ -557,8 +557,7 @@ func (p *Proxy) placeOf(client netip.Addr, near perigee.Region, regions *perigee
 	return country, regionUnknown
 }
 
-// cleanURL returns the URL in the form of an ordinary request: a path, and a query without the
-// steering.
+// cleanURL returns u in origin form (path and query only), with the given query.
 func cleanURL(u *url.URL, query string) *url.URL {
 	if u.Scheme == "" && u.Host == "" && u.User == nil && u.Opaque == "" && query == u.RawQuery && u.Path != "" {
 		return u
@@ -571,7 +570,7 @@ func cleanURL(u *url.URL, query string) *url.URL {
 	return &c
 }
 
-// shorten bounds what of a client's text is sent back.
+// shorten truncates client-supplied text that is echoed in a response.
 func shorten(s string) string {
 	if len(s) <= 200 {
 		return s

@@ -90,8 +90,8 @@ func TestRefusedRequests(t *testing.T) {
 	}{
 		{"unknown host", func(r *http.Request) { r.Host = "other.example.com" }, 404, `No function answers at "other.example.com/"`},
 		{"IP address", func(r *http.Request) { r.Host = "[::1]:80" }, 404, "No function"},
-		{"no host", func(r *http.Request) { r.Host = "" }, 400, "names no host"},
-		{"bad host", func(r *http.Request) { r.Host = "a_b.example.com" }, 400, "no host name"},
+		{"no host", func(r *http.Request) { r.Host = "" }, 400, "has no host"},
+		{"bad host", func(r *http.Request) { r.Host = "a_b.example.com" }, 400, "Host header is invalid"},
 		{"other server name", func(r *http.Request) { r.TLS = &tls.ConnectionState{ServerName: "other.example.com"} }, 421, "opened for \"other.example.com\""},
 		{"CONNECT", func(r *http.Request) { r.Method = "CONNECT" }, 405, "CONNECT"},
 		{"odd path", func(r *http.Request) { r.URL.Path = "*" }, 400, "slash"},

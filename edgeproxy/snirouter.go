@@ -10,20 +10,20 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
 )
 
-// sniRouter is the listener of HTTPS. Before a connection gets a server, its ClientHello is read: those for
-// hosts whose TLS may not end here are passed on (passthrough.go), and never reach this node's TLS.
+// sniRouter is the HTTPS listener. It reads each connection's ClientHello before handing the connection to the server.
+// If this node may not terminate TLS for the host, the connection is passed through instead (passthrough.go).
 //
-// Accept starts a goroutine for accepting and one for each connection until it has a server, or is passed
-// on and over. Close ends the first, and the others that still wait for a hello; wait waits for all.
+// Accept starts an accept loop, and one goroutine per connection that runs until the handoff or the end of the
+// passthrough. Close stops the loop and the goroutines still waiting for a ClientHello. wg tracks all of them.
 type sniRouter struct {
 	net.Listener
 	p     *Proxy
-	limit time.Duration // for the hello
+	limit time.Duration // timeout for the ClientHello
 
 	start  sync.Once
 	routed chan net.Conn // never closed
-	gone   atomic.Bool   // nobody is accepted any more
-	failed chan error    // why accepting ended; never closed
+	gone   atomic.Bool   // accepting has stopped
+	failed chan error    // errors from the underlying Accept; never closed
 	ctx    context.Context
 	stop   context.CancelFunc
 	wg     sync.WaitGroup
@@ -35,7 +35,7 @@ func newSNIRouter(l net.Listener, p *Proxy) *sniRouter {
 	return s
 }
 
-// Accept returns the next connection whose TLS ends here.
+// Accept returns the next connection whose TLS this node terminates.
 func (s *sniRouter) Accept() (net.Conn, error) {
 	s.start.Do(func() { s.wg.Go(s.accept) })
 	select {
@@ -57,7 +57,7 @@ func (s *sniRouter) accept() {
 		case s.gone.Load():
 			return
 		default:
-			select { // until the server has heard of it, and has waited if it likes to
+			select { // block until the server takes the error, so that its backoff applies
 			case s.failed <- err:
 			case <-s.ctx.Done():
 				return
@@ -67,7 +67,7 @@ func (s *sniRouter) accept() {
 }
 
 func (s *sniRouter) route(c net.Conn) {
-	c.RemoteAddr() // a load balancer's PROXY header comes before the hello
+	c.RemoteAddr() // consumes the PROXY header, which precedes the ClientHello
 	_ = c.SetReadDeadline(time.Now().Add(s.limit))
 	watch := context.AfterFunc(s.ctx, func() { c.Close() })
 	host, read, ok, err := conn.ReadHello(c)
@@ -76,23 +76,23 @@ func (s *sniRouter) route(c net.Conn) {
 		return
 	}
 	_ = c.SetReadDeadline(time.Time{})
-	if ok && s.p.passes(c, canonicalHost(host), read) {
+	if ok && s.p.passThroughIfExcluded(c, canonicalHost(host), read) {
 		return
 	}
-	select { // what is no hello, crypto/tls knows how to answer
+	select { // crypto/tls also handles input that is not a ClientHello
 	case s.routed <- &conn.Peeked{Conn: c, First: read}:
 	case <-s.ctx.Done():
 		c.Close()
 	}
 }
 
-// retire ends accepting. Accept goes on returning those whose hello comes before Close.
-func (s *sniRouter) retire() {
+// stopAccepting closes the socket. Accept still returns pending connections whose ClientHello arrives before Close.
+func (s *sniRouter) stopAccepting() {
 	s.gone.Store(true)
-	_ = s.Listener.Close() // Close reports it
+	_ = s.Listener.Close() // Close reports any error
 }
 
-// Close ends accepting. Connections that are passed on go on.
+// Close stops accepting connections. Passthrough connections stay open.
 func (s *sniRouter) Close() error {
 	s.gone.Store(true)
 	s.stop()

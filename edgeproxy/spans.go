@@ -11,25 +11,25 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Spans gets what was traced. Record must not block.
+// Spans receives finished spans. Record must not block.
 type Spans interface{ Record(Span) }
 
-// Span is one part of a request, in the terms of OpenTelemetry.
+// Span is an OpenTelemetry span.
 type Span struct {
 	Trace      [16]byte
 	ID, Parent [8]byte // Parent is zero at the beginning of a trace
-	Remote     bool    // the parent is of another process
+	Remote     bool    // the parent span belongs to another process
 	Name       string
 	Kind       SpanKind
 	Start, End time.Time
-	Failed     string // why; "" = it did not
+	Failed     string // error message; empty on success
 	Attributes []slog.Attr
 }
 
-// SpanKind says on which side of a call a span was.
+// SpanKind is the role of a span in a call.
 type SpanKind int
 
-// The kinds.
+// Span kinds, as defined by OpenTelemetry.
 const (
 	SpanInternal SpanKind = iota
 	SpanServer
@@ -37,22 +37,23 @@ const (
 )
 
 func newSpanID() (id [8]byte) {
-	binary.BigEndian.PutUint64(id[:], rand.Uint64()|1) // not all zero
+	binary.BigEndian.PutUint64(id[:], rand.Uint64()|1) // an all-zero ID is invalid
 	return id
 }
 
-// sample marks some of the traces that begin here. Those that a client began are its own to mark.
-func (v *visit) sample() {
+// sample makes the sampling decision for a new trace. Traces started by a client keep the client's decision.
+func (v *requestState) sample() {
 	if v.proxy.cfg.Spans != nil && !v.trace.follows && rand.Float64() < v.proxy.cfg.TraceSample {
 		v.trace.flags = 1
 	}
 }
 
-// traced reports whether spans of the request are wanted.
-func (v *visit) traced() bool { return v.proxy.cfg.Spans != nil && v.trace.flags&1 != 0 }
+// traced reports whether spans are recorded for the request.
+func (v *requestState) traced() bool { return v.proxy.cfg.Spans != nil && v.trace.flags&1 != 0 }
 
-// child begins a span below that of the visit, whose side is told by the header; nil = none is wanted.
-func (v *visit) child(name string, kind SpanKind, h http.Header) *Span {
+// startChildSpan starts a child of the request's span and propagates it in h. It returns nil if the request is not
+// traced.
+func (v *requestState) startChildSpan(name string, kind SpanKind, h http.Header) *Span {
 	if !v.traced() {
 		return nil
 	}
@@ -63,8 +64,8 @@ func (v *visit) child(name string, kind SpanKind, h http.Header) *Span {
 	return s
 }
 
-// endChild ends a span of child.
-func (v *visit) endChild(s *Span, node perigee.NodeID, err error) {
+// endChildSpan records a span returned by startChildSpan.
+func (v *requestState) endChildSpan(s *Span, node perigee.NodeID, err error) {
 	if s == nil {
 		return
 	}
@@ -76,8 +77,8 @@ func (v *visit) endChild(s *Span, node perigee.NodeID, err error) {
 	v.proxy.cfg.Spans.Record(*s)
 }
 
-// record ends the span of the visit itself.
-func (v *visit) record(took time.Duration) {
+// recordSpan records the span for the whole request.
+func (v *requestState) recordSpan(took time.Duration) {
 	if !v.traced() {
 		return
 	}
@@ -87,12 +88,12 @@ func (v *visit) record(took time.Duration) {
 		Attributes: []slog.Attr{
 			slog.String("http.request.method", v.in.Method), slog.String("url.scheme", v.facts.proto), slog.String("server.address", shorten(v.host)),
 			slog.String("network.protocol.version", strings.TrimPrefix(v.in.Proto, "HTTP/")),
-			slog.Int("http.response.status_code", v.answer.status), slog.String("perigee.request", v.facts.id),
+			slog.Int("http.response.status_code", v.response.status), slog.String("perigee.request", v.facts.id),
 			slog.String("perigee.reason", v.receipt.Reason), slog.Int("perigee.tries", v.tries),
 		},
 	}
-	if v.outer == "" {
-		s.Attributes = append(s.Attributes, slog.String("url.path", bounded(v.in.URL.EscapedPath(), maxLogged)))
+	if v.excludedBy == "" {
+		s.Attributes = append(s.Attributes, slog.String("url.path", truncateBytes(v.in.URL.EscapedPath(), maxLogged)))
 	}
 	if v.fn != nil {
 		s.Name += " " + v.fn.Name
@@ -102,13 +103,13 @@ func (v *visit) record(took time.Duration) {
 		s.Attributes = append(s.Attributes, slog.String("perigee.node", string(v.receipt.Node)), slog.String("perigee.region", string(v.receipt.Region)),
 			slog.String("perigee.revision", string(v.receipt.Revision)), slog.String("perigee.start", v.receipt.Start))
 	}
-	if v.err != nil && v.answer.status >= http.StatusInternalServerError {
+	if v.err != nil && v.response.status >= http.StatusInternalServerError {
 		s.Failed = v.err.Error()
 	}
 	v.proxy.cfg.Spans.Record(s)
 }
 
-// hopSpan begins the worker's part of a traced request, and tells the guest; nil = none is wanted.
+// hopSpan starts the worker's span and propagates it to the guest in h. It returns nil if the request is not traced.
 func (p *Proxy) hopSpan(h http.Header, function string) *Span {
 	var t trace
 	if lines := h[headerTrace]; p.cfg.Spans == nil || len(lines) != 1 || !t.parse(lines[0]) || t.flags&1 == 0 {
@@ -119,7 +120,7 @@ func (p *Proxy) hopSpan(h http.Header, function string) *Span {
 	return &Span{Trace: t.traceID, ID: t.spanID, Parent: t.parent, Remote: true, Name: "run " + function, Kind: SpanServer, Start: time.Now()}
 }
 
-// endHopSpan ends a span of hopSpan.
+// endHopSpan records a span returned by hopSpan.
 func (p *Proxy) endHopSpan(s *Span, m *hopMeta, outcome string) {
 	if s == nil {
 		return

@@ -1,13 +1,12 @@
 package edgeproxy
 
-// requestStack is what a request needs of its goroutine's stack, and a little more.
+// requestStack is the stack space that a request needs, with some margin.
 const requestStack = 12 << 10
 
-// growStack makes room on the stack of the goroutine that HTTP/2 and HTTP/3 start for each request. Such a stack
-// begins small, and the runtime doubles it whenever it is full: it copies it and mends every frame on it, which was
-// a fifth of the processor time of a request that costs little. One frame of that size has it do so once, while
-// there is little to copy: a function makes room for its whole frame when it is called. All callers say false, so
-// that nothing clears that room.
+// growStack grows the stack of the goroutine that HTTP/2 and HTTP/3 start for each request. The runtime doubles a full
+// stack by copying it and adjusting every frame, which took a fifth of the CPU time of a cheap request. Calling a
+// function with one large frame grows the stack once, while there is little to copy. All callers pass false, so the
+// space is never zeroed.
 //
 //go:noinline
 func growStack(use bool) (sum byte) {

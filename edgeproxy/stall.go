@@ -10,51 +10,50 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
 )
 
-// Of a body that nobody wanted the rest may still come for lateBody before the end of the response leaves;
-// then the connection is to end (HTTP/1), and the server reads on for lingering, so that a client that still
-// sends finds the response and no reset.
+// The gateway waits up to lateBody for the rest of an unread HTTP/1 request body before finishing the response. After
+// that it closes the connection, but keeps reading for lingering so that a client that is still uploading gets the
+// response instead of a reset.
 const (
 	lateBody  = 20 * time.Millisecond
 	lingering = time.Second
 )
 
-// h2Buffer is what net/http holds back of a response over HTTP/2 before a Write can block.
+// h2Buffer is the number of HTTP/2 response bytes that net/http buffers before a Write can block.
 const h2Buffer = 4 << 10
 
-// stall bounds how long a client may make no progress while it sends or takes a body. It moves the
-// deadlines of the connection (h1) or stream (h2) ahead of each read and write, so that a transfer
-// may take as long as it likes as long as it moves. Writers without deadlines, as in tests, are
-// left alone.
+// stallGuard limits how long a client may stall while sending or reading a body. It extends the deadline of the
+// connection (HTTP/1) or stream (HTTP/2) before each read and write, so a transfer can take any time as long as it
+// makes progress. It has no effect on writers without deadlines, as in tests.
 //
-// A passed deadline hurts an h1 connection only if it writes then, so the deadline is moved late, and
-// left where it is. It ends an h2 stream at once, so there it stands only while a write may block.
-type stall struct {
+// On HTTP/1, an expired deadline matters only during a write, so it is extended lazily and never cleared. On HTTP/2 it
+// resets the stream immediately, so it is set only while a write may block.
+type stallGuard struct {
 	limit time.Duration
 	h1    bool
 	read  interface{ SetReadDeadline(time.Time) error }
 	write interface{ SetWriteDeadline(time.Time) error }
 
-	silence *silence // hears of each step; nil = nobody does
+	idle *idleContext // notified of progress; may be nil
 
-	// armedWrite says when the write deadline was moved; zero = it is not armed. It is of one goroutine, the one that
-	// writes the response, and over HTTP/1 the connection's: the next request finds it where this one left it.
+	// armedWrite is when the write deadline was last extended, or zero if none is set. Only the goroutine that writes
+	// the response uses it. On HTTP/1 it belongs to the connection and carries over to the next request.
 	armedWrite *time.Time
 	ownWrite   time.Time
 	held       int // bytes written since the last flush
 
-	expired atomic.Bool // who answers has no time left to write: no deadline is moved
-	writing atomic.Bool // a write may block
+	expired atomic.Bool // writes were aborted, so the deadline must not be extended
+	writing atomic.Bool // a write is in progress
 
-	mu        sync.Mutex // guards the read side: bodies are read by whoever sends them on
+	mu        sync.Mutex // guards the read state, because other goroutines may read the body
 	armedRead time.Time
 	hurried   bool // the read deadline is nearer than limit
 	over      bool
-	reading   bool // a read may block
-	unread    bool // who answers has no time left to read: none begins
-	cut       bool // a read had waited when that was said
+	reading   bool // a read is in progress
+	unread    bool // reads were aborted by endRead
+	cut       bool // endRead interrupted a read in progress
 }
 
-func (s *stall) init(w http.ResponseWriter, protoMajor int, limit time.Duration, of *conn.Session) {
+func (s *stallGuard) init(w http.ResponseWriter, protoMajor int, limit time.Duration, of *conn.Session) {
 	s.limit, s.h1, s.armedWrite = limit, protoMajor == 1, &s.ownWrite
 	if s.h1 && of != nil {
 		s.armedWrite = &of.ArmedWrite
@@ -65,7 +64,7 @@ func (s *stall) init(w http.ResponseWriter, protoMajor int, limit time.Duration,
 
 // beforeWrite is called before n bytes are written, and before a flush with n = h2Buffer. After an error nothing may
 // be written.
-func (s *stall) beforeWrite(n int) error {
+func (s *stallGuard) beforeWrite(n int) error {
 	s.writing.Store(true)
 	if s.held += n; s.h1 || s.held >= h2Buffer {
 		s.armWrite()
@@ -77,21 +76,20 @@ func (s *stall) beforeWrite(n int) error {
 	return nil
 }
 
-// expire ends the write under way, and lets none begin until it is called with false. It may be called by any
-// goroutine.
-func (s *stall) expire(yes bool) {
+// expire aborts the write in progress and rejects new writes until it is called with false. Any goroutine may call it.
+func (s *stallGuard) expire(yes bool) {
 	s.expired.Store(yes)
 	if yes && s.write != nil && s.writing.Load() {
 		_ = s.write.SetWriteDeadline(past) // fails on closed connections
 	}
 }
 
-// past is a deadline that is over.
+// past is a deadline that has already expired.
 var past = time.Unix(1, 0)
 
 // afterWrite is called after each write, and after a flush with flushed = true.
-func (s *stall) afterWrite(flushed bool) {
-	s.silence.moved()
+func (s *stallGuard) afterWrite(flushed bool) {
+	s.idle.markActive()
 	s.writing.Store(false)
 	if flushed {
 		s.held = 0
@@ -102,22 +100,21 @@ func (s *stall) afterWrite(flushed bool) {
 	}
 }
 
-// armWrite moves the write deadline. It saves most calls: the bound is between 3/4 of the limit and
-// the limit.
-func (s *stall) armWrite() {
+// armWrite extends the write deadline. It skips most updates to save time, so the effective timeout is between 3/4 of
+// the limit and the full limit.
+func (s *stallGuard) armWrite() {
 	if s.write == nil || s.expired.Load() {
 		return
 	}
 	if now := time.Now(); now.Sub(*s.armedWrite) > s.limit/4 {
 		*s.armedWrite = now
-		_ = s.write.SetWriteDeadline(now.Add(s.limit)) // fails on closed connections, where Write will
+		_ = s.write.SetWriteDeadline(now.Add(s.limit)) // on failure, Write fails too
 	}
 }
 
-// beforeRead moves the read deadline in the same way, and no further than patience. The first read over
-// HTTP/1 may write: it asks for a body that the client holds back (100 Continue), and the connection's
-// write deadline may be one of an earlier request. It returns false if nothing may be read any more.
-func (s *stall) beforeRead(first bool, patience time.Duration) bool {
+// beforeRead extends the read deadline like armWrite, but by at most patience. The first HTTP/1 read may write a 100
+// Continue, so it also renews the write deadline left by an earlier request. It returns false if reads were aborted.
+func (s *stallGuard) beforeRead(first bool, patience time.Duration) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.unread || s.read == nil {
@@ -126,19 +123,19 @@ func (s *stall) beforeRead(first bool, patience time.Duration) bool {
 	s.reading = true
 	now := time.Now()
 	if first && s.h1 && s.write != nil && !s.over {
-		_ = s.write.SetWriteDeadline(now.Add(s.limit)) // fails on closed connections, where Read will
+		_ = s.write.SetWriteDeadline(now.Add(s.limit)) // on failure, Read fails too
 	}
 	if !s.over && (now.Sub(s.armedRead) > s.limit/4 || patience < s.limit) {
 		s.armedRead, s.hurried = now, patience < s.limit
-		_ = s.read.SetReadDeadline(now.Add(min(s.limit, patience))) // fails on closed connections, where Read will
+		_ = s.read.SetReadDeadline(now.Add(min(s.limit, patience))) // on failure, Read fails too
 	}
 	return true
 }
 
 // afterRead is called after each read of n bytes, and returns false if endRead ended it.
-func (s *stall) afterRead(n int) bool {
+func (s *stallGuard) afterRead(n int) bool {
 	if n > 0 {
-		s.silence.moved()
+		s.idle.markActive()
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -146,18 +143,18 @@ func (s *stall) afterRead(n int) bool {
 	return !s.unread
 }
 
-// endRead ends the read under way, and lets none begin. It may be called by any goroutine.
-func (s *stall) endRead() {
+// endRead aborts the read in progress and rejects new reads. Any goroutine may call it.
+func (s *stallGuard) endRead() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.unread, s.cut = true, s.cut || s.reading
-	if s.reading && !s.over { // else the server, which reads on in the background, would take it for a client that left
+	if s.reading && !s.over { // otherwise net/http's background read would treat the deadline as a disconnect
 		_ = s.read.SetReadDeadline(past) // fails on closed connections
 	}
 }
 
-// relax gives a read under way the whole limit.
-func (s *stall) relax() {
+// resetReadDeadline restores the full timeout if the minimum rate had shortened it.
+func (s *stallGuard) resetReadDeadline() {
 	if s.read == nil {
 		return
 	}
@@ -171,22 +168,22 @@ func (s *stall) relax() {
 }
 
 // readEnded reports whether endRead was called.
-func (s *stall) readEnded() bool {
+func (s *stallGuard) readEnded() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.unread
 }
 
-// awaited reports whether all that the client has sent was read, and more is waited for.
-func (s *stall) awaited() bool {
+// waitingForBody reports whether a read is waiting for the client, or was waiting when reads were aborted.
+func (s *stallGuard) waitingForBody() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.reading || s.cut
 }
 
-// bodyEnded takes the read deadline away: the server reads on in the background, to notice a client
-// that goes away, and would take a passed deadline for that.
-func (s *stall) bodyEnded() {
+// bodyEnded clears the read deadline. net/http keeps reading in the background to detect disconnects, and would mistake
+// an expired deadline for one.
+func (s *stallGuard) bodyEnded() {
 	if s.read == nil {
 		return
 	}
@@ -198,8 +195,8 @@ func (s *stall) bodyEnded() {
 	}
 }
 
-// abandon bounds the reading of a body that the handler leaves unread.
-func (s *stall) abandon(after time.Duration) {
+// abandon sets a final read deadline for a body that the handler left unread.
+func (s *stallGuard) abandon(after time.Duration) {
 	if s.read == nil {
 		return
 	}

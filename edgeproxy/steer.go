@@ -18,12 +18,12 @@ const (
 	queryForce  = "perigee-force"
 )
 
-// wish is what a client asks for. Header fields go before query parameters; force goes before prefer.
-type wish struct{ prefer, force string }
+// steerRequest holds a client's steering options. Headers override query parameters, and force overrides prefer.
+type steerRequest struct{ prefer, force string }
 
-// takeWish reads what the client asks for and returns the query without it.
-func takeWish(h http.Header, query string) (wish, string) {
-	var w wish
+// extractSteering reads the steering options and returns the query without them.
+func extractSteering(h http.Header, query string) (steerRequest, string) {
+	var w steerRequest
 	if strings.Contains(query, "perigee") || strings.IndexByte(query, '%') >= 0 {
 		query = w.takeQuery(query)
 	}
@@ -36,8 +36,8 @@ func takeWish(h http.Header, query string) (wish, string) {
 	return w, query
 }
 
-// takeQuery keeps the parameters that are not ours as they are, byte for byte.
-func (w *wish) takeQuery(query string) string {
+// takeQuery extracts the steering parameters and returns the rest of the query byte for byte.
+func (w *steerRequest) takeQuery(query string) string {
 	var rest []string
 	found := false
 	for part := range strings.SplitSeq(query, "&") {
@@ -73,11 +73,11 @@ const (
 	steerForce  = "force"
 )
 
-var steerLevels = []string{steerOff, steerPrefer, steerForce} // each allows what those before it do
+var steerLevels = []string{steerOff, steerPrefer, steerForce} // each level includes the previous ones
 
-// steering turns a wish into a demand, as far as the function and the operator (most) allow it. A
-// preference that is not allowed, or names no place, is ignored; a client that forces is told.
-func steering(w wish, fn *perigee.Function, most string) (placement.Steer, *problem) {
+// steering checks steering options against the levels allowed by the function and by the operator (most). A forbidden
+// or invalid preference is ignored, but a forbidden or invalid forced region is an error.
+func steering(w steerRequest, fn *perigee.Function, most string) (placement.Steer, *problem) {
 	allowed := cmp.Or(fn.Live.Manifest.Steer, steerPrefer)
 	if slices.Index(steerLevels, most) < slices.Index(steerLevels, allowed) {
 		allowed = most
@@ -88,13 +88,13 @@ func steering(w wish, fn *perigee.Function, most string) (placement.Steer, *prob
 			status: http.StatusForbidden, cause: "steer",
 			what: "The function \"" + fn.Name + "\" does not let clients force a region.",
 			rule: "steer = \"" + allowed + "\"",
-			hint: "Ask without " + headerForce + " and " + queryForce + "; its owner, and the node's operator, may set steer = \"force\".",
+			hint: "Retry without " + headerForce + " and " + queryForce + ". To allow them, both the manifest and node.toml need steer = \"force\".",
 		}
 	case w.force != "":
 		if err := perigee.CheckLabel(w.force); err != nil {
 			return placement.Steer{}, &problem{
 				status: http.StatusBadRequest, cause: "steer",
-				what: "The region that the request forces is no region name.",
+				what: "The forced region is not a valid region name.",
 				hint: err.Error(),
 			}
 		}

@@ -29,14 +29,14 @@ type Target struct {
 func (p *Proxy) ServeFunction(w http.ResponseWriter, r *http.Request, t Target) (overloaded bool) {
 	growStack(false)
 	v := p.serveClient(w, r, false, &t)
-	return v.err != nil && v.busy != nil && v.answer.status == http.StatusServiceUnavailable
+	return v.err != nil && v.busy != nil && v.response.status == http.StatusServiceUnavailable
 }
 
 // isTrigger reports whether a trigger addressed the request to its function.
-func (v *visit) isTrigger() bool { return v.target != nil && v.facts.trigger != "" }
+func (v *requestState) isTrigger() bool { return v.target != nil && v.facts.trigger != "" }
 
 // lookup returns the function that handles the request, or nil.
-func (v *visit) lookup(path string) *perigee.Function {
+func (v *requestState) lookup(path string) *perigee.Function {
 	if v.target != nil {
 		return v.view.Desired.Functions[v.target.Function]
 	}
@@ -44,7 +44,7 @@ func (v *visit) lookup(path string) *perigee.Function {
 }
 
 // excludingResidency returns the residency rule that forbids this node to see the request, or "".
-func (v *visit) excludingResidency(view *perigee.View) (rule string) {
+func (v *requestState) excludingResidency(view *perigee.View) (rule string) {
 	if !v.isTrigger() {
 		rule, _ = v.proxy.terminates(view, v.host)
 	} else if fn := view.Desired.Functions[v.target.Function]; fn != nil {
@@ -55,7 +55,7 @@ func (v *visit) excludingResidency(view *perigee.View) (rule string) {
 
 // serveTrigger runs a trigger request. It rejects with 503 only, which schedules and queues retry without
 // counting an attempt.
-func (v *visit) serveTrigger(w http.ResponseWriter) {
+func (v *requestState) serveTrigger(w http.ResponseWriter) {
 	fn := v.lookup("")
 	switch {
 	case fn == nil:
@@ -63,9 +63,9 @@ func (v *visit) serveTrigger(w http.ResponseWriter) {
 			status: http.StatusServiceUnavailable, cause: "unknown", after: time.Second,
 			what: fmt.Sprintf("The function %q is not deployed.", v.target.Function),
 		})
-	case v.outer != "":
+	case v.excludedBy != "":
 		v.refuse(&problem{
-			status: http.StatusServiceUnavailable, cause: "residency", rule: v.outer,
+			status: http.StatusServiceUnavailable, cause: "residency", rule: v.excludedBy,
 			what: fmt.Sprintf("This node, in %s, may not see requests for %q.", v.proxy.cfg.Region, fn.Name),
 			hint: "Send the request through a node that the function's residency allows.",
 		})
@@ -76,7 +76,7 @@ func (v *visit) serveTrigger(w http.ResponseWriter) {
 }
 
 // unsuitableNodes returns the nodes that run a revision which the target does not accept, or nil.
-func (v *visit) unsuitableNodes() map[perigee.NodeID]bool {
+func (v *requestState) unsuitableNodes() map[perigee.NodeID]bool {
 	if v.target == nil || v.target.Accepts == nil || v.rollout == nil && v.target.Accepts(&v.fn.Live.Manifest) {
 		return nil
 	}

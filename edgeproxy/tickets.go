@@ -5,11 +5,11 @@ import (
 	"sync"
 )
 
-// maxTicketConfigs bounds the configurations that are kept; one is made anew in a moment.
+// maxTicketConfigs limits the number of cached TLS configurations, which are cheap to recreate.
 const maxTicketConfigs = 1024
 
-// ticketConfigs are one TLS configuration for each set of keys of session tickets that the cluster shares, so
-// that a client's session goes on at whatever node it meets next.
+// ticketConfigs caches a TLS configuration for each set of cluster-wide session ticket keys, so that clients can resume
+// a session on any node.
 type ticketConfigs struct {
 	base *tls.Config
 	keys func(host string) [][32]byte
@@ -18,7 +18,7 @@ type ticketConfigs struct {
 	byKeys map[[32]byte]*tls.Config
 }
 
-// withTickets has handshakes use the shared keys. Tickets never carry early data (0-RTT) here.
+// withTickets configures base to use the shared ticket keys. Tickets never allow early data (0-RTT).
 func (p *Proxy) withTickets(base *tls.Config) *tls.Config {
 	if p.cfg.TicketKeys == nil {
 		return base
@@ -28,7 +28,7 @@ func (p *Proxy) withTickets(base *tls.Config) *tls.Config {
 	return base
 }
 
-// forClient is the GetConfigForClient of a TLS configuration: nil means that one itself.
+// forClient implements tls.Config.GetConfigForClient. It returns nil to keep the base configuration.
 func (t *ticketConfigs) forClient(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	keys := t.keys(canonicalHost(hello.ServerName))
 	if len(keys) == 0 {

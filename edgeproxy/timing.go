@@ -8,18 +8,18 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/sfv"
 )
 
-// headerTiming is the field in which browsers' tools look for what took how long (W3C Server Timing).
+// headerTiming is the W3C Server Timing header, which browser developer tools display.
 const headerTiming = "Server-Timing"
 
-// timing says what the time until the head of a response went to. Like the receipt at its full level it is for
-// developers and operators: a stranger would learn from it how a function works.
+// timing breaks down the time until the response header. It is sent only at the full receipt level, because it could
+// reveal how a function works.
 type timing struct {
-	handed time.Time     // when the try that answers was begun; zero = there was none
-	run    time.Duration // on the node that ran the function, until its head was there; 0 = not known
+	handed time.Time     // start of the final attempt; zero if there was none
+	run    time.Duration // time on the worker until the response header; 0 if unknown
 }
 
-// formatTiming is called when the head of the response is written; "" = the client is not told.
-func (v *visit) formatTiming() string {
+// formatTiming returns the Server-Timing value for the response, or "" to omit it.
+func (v *requestState) formatTiming() string {
 	if v.level != ReceiptFull {
 		return ""
 	}
@@ -42,8 +42,8 @@ func (v *visit) formatTiming() string {
 	return string(b)
 }
 
-// readRun reads how long a worker says that the function took until its head was there.
-func (v *visit) readRun(h http.Header) {
+// readRun reads the worker's processing time from its response header.
+func (v *requestState) readRun(h http.Header) {
 	if us, err := strconv.ParseUint(h.Get(hopRun), 10, 40); err == nil {
 		v.timing.run = time.Duration(us) * time.Microsecond
 	}

@@ -13,17 +13,17 @@ const (
 	headerTraceState = "Tracestate"
 )
 
-// trace is the place of a request in a trace.
+// trace is the trace context of a request.
 type trace struct {
 	traceID [16]byte
-	spanID  [8]byte // this gateway's part
-	parent  [8]byte // the client's part, if follows
+	spanID  [8]byte // this gateway's span
+	parent  [8]byte // the client's span, if follows is set
 	flags   byte
-	follows bool // a trace that the client began
+	follows bool // the client started the trace
 }
 
-// traceOf reads the client's trace context, or begins a trace if there is none that is valid (W3C Trace
-// Context, level 1, section 3.2). A new trace is not marked as sampled: nobody has asked for that.
+// traceOf parses the client's trace context, or starts an unsampled trace if it is missing or invalid (W3C Trace
+// Context, level 1, section 3.2).
 func traceOf(h http.Header) (t trace) {
 	for i := range t.spanID {
 		t.spanID[i] = byte(rand.Uint32())
@@ -35,11 +35,11 @@ func traceOf(h http.Header) (t trace) {
 	for i := range t.traceID {
 		t.traceID[i] = byte(rand.Uint32())
 	}
-	t.traceID[0] |= 1 // not all zero
+	t.traceID[0] |= 1 // an all-zero ID is invalid
 	return t
 }
 
-// parse reads a field of version 00, or of a later one, which may be longer.
+// parse parses a traceparent header of version 00 or later. Later versions may have extra fields.
 func (t *trace) parse(s string) bool {
 	const size = len("00-") + 32 + 1 + 16 + 1 + 2
 	if len(s) < size || s[2] != '-' || s[35] != '-' || s[52] != '-' || strings.ToLower(s[:size]) != s[:size] {
@@ -61,7 +61,7 @@ func (t *trace) parse(s string) bool {
 	if !ok {
 		return false
 	}
-	t.traceID, t.parent, t.flags = id, parent, flags&1 // the others mean nothing here
+	t.traceID, t.parent, t.flags = id, parent, flags&1 // keep only the sampled flag
 	return true
 }
 
@@ -71,10 +71,10 @@ func hexByte(s string) (byte, bool) {
 	return b[0], err == nil
 }
 
-// id returns the name of the whole trace.
+// id returns the trace ID in hexadecimal.
 func (t *trace) id() string { return hex.EncodeToString(t.traceID[:]) }
 
-// put tells whoever answers the request where it stands. The state of a trace that is not followed goes.
+// put writes the traceparent header. For a new trace, it also drops the client's tracestate.
 func (t *trace) put(h http.Header) {
 	h[headerTrace] = []string{"00-" + t.id() + "-" + hex.EncodeToString(t.spanID[:]) + "-" + hex.EncodeToString([]byte{t.flags})}
 	if !t.follows {

@@ -7,37 +7,36 @@ import (
 	"time"
 )
 
-// closeWait is how long a WebSocket may take to end after it was told to.
+// closeWait is how long a WebSocket has to complete the closing handshake.
 const closeWait = 5 * time.Second
 
-// goingAway is a close frame of a server with status 1001: it goes away.
+// goingAway is a server close frame with status 1001 (Going Away).
 var goingAway = []byte{0x88, 2, 1001 >> 8, 1001 & 0xff}
 
-var errWentAway = errors.New("the WebSocket did not end after it was told to")
+var errWentAway = errors.New("the WebSocket closing handshake timed out")
 
-// tunnel is the way from an origin to a client after their connection became a WebSocket. The bytes pass as
-// they are; between two frames, goAway can put the server's word that it goes. The client answers that on the
-// other way, and the origin ends.
+// tunnel carries WebSocket data unchanged from an origin to a client. goAway can insert a close frame between two
+// frames. The client's reply then reaches the origin, which closes the connection.
 type tunnel struct {
 	send func(p []byte) (int, error) // writes and flushes; called with mu held
-	end  context.CancelCauseFunc     // ends the request
+	end  context.CancelCauseFunc     // cancels the request
 
 	mu     sync.Mutex // guards the rest
-	frames frames
+	frames frameTracker
 	away   bool // a close frame is to be sent
-	said   bool // it was, or the tunnel is over: nothing may follow
+	closed bool // the close frame was sent or the tunnel has finished; nothing more may be written
 }
 
-// Write passes on what the origin sends.
+// Write forwards data from the origin.
 func (t *tunnel) Write(p []byte) (n int, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for end := 0; n < len(p); {
-		if t.said {
-			return len(p), nil // too late
+		if t.closed {
+			return len(p), nil // discard data after the close frame
 		}
 		for end < len(p) {
-			if end += t.frames.pass(p[end:]); t.away && t.frames.between() {
+			if end += t.frames.advance(p[end:]); t.away && t.frames.atBoundary() {
 				break
 			}
 		}
@@ -45,45 +44,44 @@ func (t *tunnel) Write(p []byte) (n int, err error) {
 		if n += k; err != nil {
 			return n, err
 		}
-		if t.away && t.frames.between() {
-			t.sayLocked()
+		if t.away && t.frames.atBoundary() {
+			t.sendCloseLocked()
 		}
 	}
 	return n, nil
 }
 
-// goAway tells the client that the server goes, as soon as no frame is under way. The tunnel is ended if it
-// does not end by itself then.
+// goAway sends a close frame at the next frame boundary, and aborts the tunnel if it is still open after closeWait.
 func (t *tunnel) goAway() {
 	time.AfterFunc(closeWait, func() { t.end(errWentAway) })
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.away = true
-	if !t.said && t.frames.between() {
-		t.sayLocked()
+	if !t.closed && t.frames.atBoundary() {
+		t.sendCloseLocked()
 	}
 }
 
-func (t *tunnel) sayLocked() {
-	t.said = true
-	_, _ = t.send(goingAway) // a client that is gone is told nothing
+func (t *tunnel) sendCloseLocked() {
+	t.closed = true
+	_, _ = t.send(goingAway) // the client may have disconnected
 }
 
-// over says that nothing may be sent any more.
-func (t *tunnel) over() {
+// markClosed prevents further writes.
+func (t *tunnel) markClosed() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.said = true
+	t.closed = true
 }
 
-// tunnels are those that are open, so that a drain can end them.
+// tunnels tracks the open tunnels so that a drain can close them.
 type tunnels struct {
 	mu   sync.Mutex // guards the rest
 	open map[*tunnel]bool
 	away bool
 }
 
-// add is called when a tunnel begins.
+// add registers a new tunnel.
 func (s *tunnels) add(t *tunnel) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -96,20 +94,20 @@ func (s *tunnels) add(t *tunnel) {
 	}
 }
 
-// remove is called when it is over.
+// remove unregisters a finished tunnel.
 func (s *tunnels) remove(t *tunnel) {
-	t.over()
+	t.markClosed()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.open, t)
 }
 
-// goAway tells all that are open, and those that are opened from now on.
+// goAway sends a close frame on all current and future tunnels.
 func (s *tunnels) goAway() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.away = true
 	for t := range s.open {
-		go t.goAway() // a client that takes nothing holds up nobody else
+		go t.goAway() // a stalled client must not block the others
 	}
 }

@@ -18,42 +18,42 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
 )
 
-// webSocket is the one protocol that a client may go on in.
+// webSocket is the only supported upgrade protocol.
 const webSocket = "websocket"
 
-// headerProtocol is where net/http has the protocol of an extended CONNECT over HTTP/2.
+// headerProtocol is the pseudo-header in which net/http exposes the protocol of an HTTP/2 extended CONNECT.
 const headerProtocol = ":protocol"
 
-// upgrade is a client's request to go on in WebSocket: by Upgrade over HTTP/1 (RFC 6455), by extended CONNECT
-// over HTTP/2 and 3 (RFC 8441, 9220). From here to the origin all three are one: a GET with the field Upgrade,
-// whose answer is 101, and then bytes both ways. The function has ended by then: an instance for each open tab would
-// cost megabytes. httputil.ReverseProxy does this over HTTP/1 only.
+// upgrade is a client's WebSocket request, made with Upgrade over HTTP/1 (RFC 6455) or with extended CONNECT over
+// HTTP/2 and HTTP/3 (RFC 8441, RFC 9220). All three are normalized to a GET with an Upgrade header, followed by a 101
+// response and a bidirectional stream. The function has exited by then, because an instance per connection would cost
+// megabytes. httputil.ReverseProxy is not used because it supports upgrades only over HTTP/1.
 type upgrade struct {
 	key    string // Sec-WebSocket-Key; "" = extended CONNECT, which has none
 	src    io.Reader
-	budget *conn.FrameBudget // the connection's; nil = none is taken
-	conn   net.Conn          // HTTP/1, when it is open
+	budget *conn.FrameBudget // the connection's HTTP/2 frame budget, or nil
+	conn   net.Conn          // the hijacked HTTP/1 connection, once open
 	opened chan struct{}     // closed when src may be read
-	over   chan struct{}     // closed at the end
+	over   chan struct{}     // closed when the request finishes
 	tunnel tunnel
-	limit  time.Duration // longest silence of both sides: limits.timeout, if that is longer than for other connections
-	until  time.Time     // when the head of the response must have come
-	idle   *time.Timer   // nil until it is open
+	limit  time.Duration // idle timeout: the longer of limits.timeout and the connection idle timeout
+	until  time.Time     // deadline for the response header
+	idle   *time.Timer   // nil until the WebSocket is open
 
-	lift     func() bool                 // takes the function's time limit away
-	view     atomic.Pointer[upgradeView] // what the last try sees
+	lift     func() bool                 // stops the handshake timeout
+	view     atomic.Pointer[upgradeView] // reader of the latest attempt
 	received atomic.Int64
-	began    time.Time // when it was open
+	began    time.Time // when the WebSocket opened
 }
 
-// headWait is how long the answer to a handshake may take if the function has no limit of its own.
+// headWait is the WebSocket handshake timeout for functions that have no timeout.
 const headWait = time.Minute
 
 // noLimit is longer than any process runs.
 const noLimit = 1000 * 24 * time.Hour
 
-// upgradeOf reads a client's wish to change the protocol. It returns the request in the one form, and nil if
-// there is no such wish, or none that can be fulfilled: servers may ignore it.
+// upgradeOf detects a WebSocket handshake and returns the normalized request. The upgrade is nil if none was requested
+// or it is unsupported, since servers may ignore Upgrade.
 func upgradeOf(w http.ResponseWriter, r *http.Request) (*http.Request, *upgrade) {
 	if r.Method != http.MethodConnect && (r.Method != http.MethodGet || r.ProtoMajor != 1 || len(r.Header["Upgrade"]) == 0) {
 		return r, nil
@@ -64,7 +64,7 @@ func upgradeOf(w http.ResponseWriter, r *http.Request) (*http.Request, *upgrade)
 	case r.Method == http.MethodConnect && r.ProtoMajor == 2 && len(r.Header[headerProtocol]) == 1:
 		protocol = r.Header[headerProtocol][0]
 	case r.Method == http.MethodConnect && r.ProtoMajor == 3:
-		protocol = r.Proto // quic-go has it there
+		protocol = r.Proto // quic-go stores :protocol in Proto
 	case r.ProtoMajor == 1 && r.ProtoMinor > 0 && hasElement(r.Header["Connection"], "upgrade") && r.ContentLength == 0:
 		_, ok := w.(http.Hijacker)
 		u.key = r.Header.Get("Sec-Websocket-Key")
@@ -87,17 +87,16 @@ func upgradeOf(w http.ResponseWriter, r *http.Request) (*http.Request, *upgrade)
 	return &c, u
 }
 
-// dress makes a request to go on one that asks for the protocol.
-func (u *upgrade) dress(out *http.Request) {
+// addUpgradeHeaders turns an outgoing request into a WebSocket upgrade request.
+func (u *upgrade) addUpgradeHeaders(out *http.Request) {
 	for _, name := range []string{"Sec-Websocket-Key", "Content-Length"} {
-		delete(out.Header, name) // each connection has its own
+		delete(out.Header, name) // specific to the client's connection
 	}
 	out.Header["Upgrade"] = []string{webSocket}
 	out.ContentLength = -1
 }
 
-// open tells the client that the protocol changes, with the header fields of w, and returns where to write
-// from then on.
+// open sends the handshake response with the headers of w, and returns the writer for WebSocket data.
 func (u *upgrade) open(w http.ResponseWriter) (http.ResponseWriter, error) {
 	u.began = time.Now()
 	h := w.Header()
@@ -114,7 +113,7 @@ func (u *upgrade) open(w http.ResponseWriter) (http.ResponseWriter, error) {
 		return w, fmt.Errorf("take over the connection: %w", err)
 	}
 	u.conn, u.src = conn, buffered.Reader
-	_ = conn.SetDeadline(time.Time{}) // fails on closed connections, where Write will
+	_ = conn.SetDeadline(time.Time{}) // on failure, Write fails too
 	var head bytes.Buffer
 	sum := sha1.Sum([]byte(u.key + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11")) // RFC 6455, section 1.3
 	fmt.Fprintf(&head, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Accept: %s\r\nDate: %s\r\n",
@@ -128,7 +127,7 @@ func (u *upgrade) open(w http.ResponseWriter) (http.ResponseWriter, error) {
 	return &hijacked{conn, h}, err
 }
 
-// hijacked writes to a connection that net/http has given away.
+// hijacked is a response writer for a hijacked connection.
 type hijacked struct {
 	net.Conn
 	header http.Header
@@ -137,35 +136,35 @@ type hijacked struct {
 // Header returns the fields that were sent.
 func (h *hijacked) Header() http.Header { return h.header }
 
-// WriteHeader does nothing: the head was written.
+// WriteHeader does nothing, because the header has already been sent.
 func (h *hijacked) WriteHeader(int) {}
 
 // took returns how long the handshake took.
 func (u *upgrade) took(since time.Time) time.Duration { return u.began.Sub(since) }
 
-// moved notes that bytes came or went.
-func (u *upgrade) moved() { u.idle.Reset(u.limit) }
+// markActive resets the idle timeout.
+func (u *upgrade) markActive() { u.idle.Reset(u.limit) }
 
-// close ends the connection of a tunnel (HTTP/1; streams end with their handler).
+// close stops the idle timer and closes a hijacked HTTP/1 connection. Streams close when their handler returns.
 func (u *upgrade) close() {
 	close(u.over)
 	if u.idle != nil {
 		u.idle.Stop()
 	}
 	if u.conn != nil {
-		_ = u.conn.Close() // closed by the client at worst
+		_ = u.conn.Close() // the client may have closed it already
 	}
 }
 
-// reader returns what the client sends, for one try. It blocks until the protocol has changed, so that a try
-// that fails has read nothing.
+// reader returns the client's data stream for one attempt. Reads block until the upgrade succeeds, so a failed attempt
+// consumes nothing.
 func (u *upgrade) reader() io.ReadCloser {
 	v := &upgradeView{u: u, closed: make(chan struct{})}
 	u.view.Store(v)
 	return v
 }
 
-// endTunnel is called at the end of a request that asked for another protocol.
+// endTunnel cleans up after a WebSocket request.
 func (p *Proxy) endTunnel(u *upgrade) {
 	p.tunnels.remove(&u.tunnel)
 	if u.idle != nil {
@@ -174,14 +173,14 @@ func (p *Proxy) endTunnel(u *upgrade) {
 	u.close()
 }
 
-// upgradeView is the client's bytes as one try reads them.
+// upgradeView reads the client's WebSocket data for a single attempt.
 type upgradeView struct {
 	u      *upgrade
 	once   sync.Once
 	closed chan struct{}
 }
 
-// Read waits for bytes of the client.
+// Read waits for the upgrade to complete, then reads from the client.
 func (v *upgradeView) Read(p []byte) (int, error) {
 	select {
 	case <-v.u.opened:
@@ -195,25 +194,25 @@ func (v *upgradeView) Read(p []byte) (int, error) {
 		return 0, io.EOF
 	default:
 	}
-	if v.u.view.Load() != v { // this try has failed, and does not know yet
+	if v.u.view.Load() != v { // a later attempt has replaced this one
 		return 0, http.ErrBodyReadAfterClose
 	}
 	n, err := v.u.src.Read(p)
 	v.u.budget.Refund(n)
 	v.u.received.Add(int64(n))
-	v.u.moved()
+	v.u.markActive()
 	return n, err
 }
 
-// Close ends waiting, and not a Read under way.
+// Close unblocks a Read that is waiting for the upgrade, but not one that is reading from the client.
 func (v *upgradeView) Close() error {
 	v.once.Do(func() { close(v.closed) })
 	return nil
 }
 
-// untilHead returns a context that is cancelled after a time, as if that were its deadline, unless lift is
-// called before: the protocol changed, and a limit on a request's time is none on a connection's.
-func untilHead(ctx context.Context, limit time.Duration) (_ context.Context, lift func() bool, cancel context.CancelCauseFunc) {
+// withHandshakeTimeout returns a context that is canceled with context.DeadlineExceeded after limit. Call lift after a
+// successful upgrade, because the request timeout does not apply to the open connection.
+func withHandshakeTimeout(ctx context.Context, limit time.Duration) (_ context.Context, lift func() bool, cancel context.CancelCauseFunc) {
 	ctx, cancel = context.WithCancelCause(ctx)
 	timer := time.AfterFunc(limit, func() { cancel(context.DeadlineExceeded) })
 	return ctx, timer.Stop, cancel

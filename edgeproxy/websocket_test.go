@@ -43,7 +43,7 @@ const opText, opClose = 1, 8
 
 // readFrame reads a frame.
 func readFrame(r io.Reader) (op byte, payload string, err error) {
-	var f frames
+	var f frameTracker
 	for f.have < headSize(f.head[:f.have]) {
 		if _, err := io.ReadFull(r, f.head[f.have:f.have+1]); err != nil {
 			return 0, "", err
@@ -358,12 +358,12 @@ func TestFrames(t *testing.T) {
 		}
 	}
 	for _, step := range []int{1, 2, 3, 7, 1000, len(stream)} {
-		var f frames
+		var f frameTracker
 		for at := 0; at < len(stream); {
 			part := stream[at:min(len(stream), at+step)]
-			n := f.pass(part)
-			if at += n; n == 0 || n < len(part) && !ends[at] || f.between() != ends[at] {
-				t.Fatalf("step %d: stops after %d bytes, between frames: %v", step, at, f.between())
+			n := f.advance(part)
+			if at += n; n == 0 || n < len(part) && !ends[at] || f.atBoundary() != ends[at] {
+				t.Fatalf("step %d: stops after %d bytes, between frames: %v", step, at, f.atBoundary())
 			}
 		}
 	}

@@ -1,7 +1,6 @@
-// Package acme gets web certificates from a public CA by ACME (RFC 8555). It makes an account, carries out
-// one order at a time for each name, and holds the challenges of the orders under way, so that whoever
-// asks a node of the cluster for one can be answered. It does not decide when a certificate is wanted,
-// keep it, or renew it. It starts no goroutine.
+// Package acme obtains web certificates from a public CA using ACME (RFC 8555). It registers an account, runs one order
+// at a time per name, and tracks pending challenges so that any node in the cluster can respond to them. The caller
+// decides when to order and renew certificates, and stores them. The package starts no goroutines.
 package acme
 
 import (
@@ -26,37 +25,37 @@ import (
 	rfc8555 "github.com/mholt/acmez/v3/acme"
 )
 
-// Protocol is what a CA that validates by tls-alpn-01 (RFC 8737) offers in its handshake, and nothing else.
+// Protocol is the only ALPN protocol that a CA offers in a tls-alpn-01 handshake (RFC 8737).
 const Protocol = acmez.ACMETLS1Protocol
 
-// Config names the CA. It is not changed after New. All of it but the last two lines can be handed on to
-// another issuer; it is a secret then.
+// Config identifies the CA. It must not be modified after New. Its JSON form can be passed to another issuing node, and
+// must be kept secret.
 type Config struct {
 	Directory string `json:"directory"`       // URL; required
-	Email     string `json:"email,omitempty"` // names the owner to the CA; "" = nobody
-	EABKey    string `json:"-"`               // id of the key of an account that the CA knows already; "" = none
-	EABMAC    string `json:"-"`               // the account's key there, base64url; needed once
-	Roots     []byte `json:"roots,omitempty"` // PEM of what the CA's own certificate leads to; nil = the system's
+	Email     string `json:"email,omitempty"` // optional contact address
+	EABKey    string `json:"-"`               // key ID for external account binding, if any
+	EABMAC    string `json:"-"`               // MAC key for external account binding, base64url; needed only to register
+	Roots     []byte `json:"roots,omitempty"` // PEM roots for the CA's TLS certificate; default: the system roots
 	DNS       *DNS   `json:"dns,omitempty"`   // nil = no dns-01, and no wildcards
 
-	Agent  string       `json:"-"` // names this program to the CA
+	Agent  string       `json:"-"` // User-Agent sent to the CA
 	Logger *slog.Logger `json:"-"` // nil = slog.Default()
 }
 
-// Client orders from one CA. It is safe for concurrent use.
+// Client orders certificates from one CA. It is safe for concurrent use.
 type Client struct {
 	cfg   Config
-	proto acmez.Client  // proves names by this cluster's answers
-	byDNS *acmez.Client // and this one by records in their zone; nil = it can't
+	proto acmez.Client  // solves http-01 and tls-alpn-01
+	byDNS *acmez.Client // solves dns-01; nil if not configured
 
 	mu   sync.Mutex // guards open
 	open map[string][]Challenge
 }
 
-// Config returns what the client was made with.
+// Config returns the client's configuration.
 func (c *Client) Config() Config { return c.cfg }
 
-// Challenge is a CA's question about a host, with its answer.
+// Challenge is a pending ACME challenge and its response.
 type Challenge struct {
 	Type     string `json:"type"` // "http-01" or "tls-alpn-01"
 	Host     string `json:"host"`
@@ -64,7 +63,7 @@ type Challenge struct {
 	KeyProof string `json:"proof"` // the key authorization
 }
 
-// The challenges that any node answers.
+// Challenge types that any node can respond to.
 const (
 	TypeHTTP = rfc8555.ChallengeTypeHTTP01
 	TypeTLS  = rfc8555.ChallengeTypeTLSALPN01
@@ -73,7 +72,7 @@ const (
 // httpTimeout is for one request to the CA.
 const httpTimeout = 30 * time.Second
 
-// New makes a client. Nothing is asked yet.
+// New returns a client without contacting the CA.
 func New(cfg Config) (*Client, error) {
 	if cfg.Directory == "" {
 		return nil, errors.New("acme: the URL of the CA's directory is missing")
@@ -84,13 +83,13 @@ func New(cfg Config) (*Client, error) {
 	var roots *x509.CertPool
 	if cfg.Roots != nil {
 		if roots = x509.NewCertPool(); !roots.AppendCertsFromPEM(cfg.Roots) {
-			return nil, errors.New("acme: the file of the CA's roots has no certificate in PEM: one in DER becomes PEM by `openssl x509 -inform der -in FILE -out ca.pem`")
+			return nil, errors.New("acme: the CA roots file contains no PEM certificate; convert a DER file with `openssl x509 -inform der -in FILE -out ca.pem`")
 		}
 	}
 	c := &Client{cfg: cfg, open: map[string][]Challenge{}}
 	c.proto.Client = &rfc8555.Client{
 		Directory: cfg.Directory, UserAgent: cfg.Agent, PollTimeout: time.Minute,
-		HTTPClient: &http.Client{Timeout: httpTimeout, Transport: listener{&http.Transport{
+		HTTPClient: &http.Client{Timeout: httpTimeout, Transport: retryAfterTransport{&http.Transport{
 			Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: roots}, IdleConnTimeout: time.Minute,
 		}}},
 	}
@@ -101,12 +100,12 @@ func New(cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// Account is what orders are made with. It is a secret.
+// Account holds the credentials of an ACME account. It must be kept secret.
 type Account struct {
 	URL  string `json:"url"`
 	Key  []byte `json:"key"`            // PKCS #8
-	Next []byte `json:"next,omitempty"` // PKCS #8; a key that the CA may have been told of instead
-	CA   Config `json:"ca"`             // what it is an account of
+	Next []byte `json:"next,omitempty"` // PKCS #8; the new key of a rollover, which the CA may already have
+	CA   Config `json:"ca"`             // the CA that the account belongs to
 }
 
 // Register makes a new account with the CA.
@@ -124,15 +123,15 @@ func (c *Client) Register(ctx context.Context) (*Account, error) {
 			return nil, fmt.Errorf("bind the new account at %s to key %s: %w", c.cfg.Directory, c.cfg.EABKey, err)
 		}
 	}
-	ctx, patience := withPatience(ctx)
+	ctx, patience := withRetryHint(ctx)
 	if a, err = c.proto.NewAccount(ctx, a); err != nil {
-		return nil, patience.tell(fmt.Errorf("make an account at %s: %w", c.cfg.Directory, err))
+		return nil, patience.wrap(fmt.Errorf("create an account at %s: %w", c.cfg.Directory, err))
 	}
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	return &Account{URL: a.Location, Key: der, CA: c.cfg}, err
 }
 
-// WithNext returns the account with a new key to change to, which is to be kept before ChangeKey.
+// WithNext returns a copy of the account with a new key in Next. Store it before calling ChangeKey.
 func (a *Account) WithNext() (*Account, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -143,11 +142,11 @@ func (a *Account) WithNext() (*Account, error) {
 	return &next, err
 }
 
-// ErrAccountLost is a CA's answer that it does not have the account, or not with this key, or has ended it.
+// ErrAccountLost means that the CA does not recognize the account or its key, or has deactivated it.
 var ErrAccountLost = errors.New("the account can't be used any more")
 
-// ChangeKey has the CA know the account by its next key and no other (RFC 8555, section 7.3.5), also if it was told so
-// before. The errors are ErrAccountLost and those that may pass.
+// ChangeKey rolls the account over to its next key (RFC 8555, section 7.3.5). It is idempotent. Errors other than
+// ErrAccountLost may be temporary.
 func (c *Client) ChangeKey(ctx context.Context, a *Account) (*Account, error) {
 	account, err := a.open(a.Key)
 	if err != nil {
@@ -164,7 +163,7 @@ func (c *Client) ChangeKey(ctx context.Context, a *Account) (*Account, error) {
 	}
 	known, lookup := c.proto.GetAccount(ctx, rfc8555.Account{PrivateKey: next.PrivateKey})
 	if lookup == nil && known.Location == a.URL {
-		return changed, nil // told by somebody who could not say so any more
+		return changed, nil // an earlier rollover succeeded but was not recorded
 	}
 	err = fmt.Errorf("change the key of account %s: %w", a.URL, err)
 	var unknown rfc8555.Problem
@@ -174,14 +173,14 @@ func (c *Client) ChangeKey(ctx context.Context, a *Account) (*Account, error) {
 	return nil, err
 }
 
-// Refused reports whether an error is a CA's answer that it does not do this, or not with this account's key.
+// Refused reports whether the CA rejected an operation as unsupported, malformed or unauthorized.
 func Refused(err error) bool {
 	var p rfc8555.Problem
 	return errors.As(err, &p) && (p.Status == http.StatusNotImplemented ||
 		slices.Contains([]string{rfc8555.ProblemTypeAccountDoesNotExist, rfc8555.ProblemTypeUnauthorized, rfc8555.ProblemTypeMalformed}, p.Type))
 }
 
-// open returns the account with one of its keys.
+// open returns the account in the ACME library's form, using the given key.
 func (a *Account) open(der []byte) (rfc8555.Account, error) {
 	key, err := x509.ParsePKCS8PrivateKey(der)
 	if err != nil {
@@ -198,7 +197,7 @@ func (a *Account) open(der []byte) (rfc8555.Account, error) {
 type Certificate struct {
 	Chain []byte `json:"chain"`
 	Key   []byte `json:"key"`
-	From  string `json:"from,omitempty"` // URL of the directory of the CA that it was ordered from; "" = it was not
+	From  string `json:"from,omitempty"` // directory URL of the issuing CA; empty if not obtained through ACME
 }
 
 // Parse checks that key and chain belong together and are for a name, which may be a wildcard.
@@ -215,8 +214,8 @@ func (c *Certificate) Parse(name string) (*tls.Certificate, error) {
 	return &cert, nil
 }
 
-// Order gets a certificate for a name. replaces is the one before it, if this CA issued one: another would refuse.
-// Among the errors are ErrAccountLost and Later.
+// Order obtains a certificate for a name. replaces is the previous certificate, and must be nil unless the same CA
+// issued it. Errors include ErrAccountLost and *Later.
 func (c *Client) Order(ctx context.Context, a *Account, name string, replaces *x509.Certificate) (*Certificate, error) {
 	account, err := a.open(a.Key)
 	if err != nil {
@@ -235,14 +234,14 @@ func (c *Client) Order(ctx context.Context, a *Account, name string, replaces *x
 		return nil, err
 	}
 	params.Replaces = replaces
-	ctx, patience := withPatience(ctx)
+	ctx, patience := withRetryHint(ctx)
 	chains, err := c.obtain(ctx, name, params)
 	if err != nil {
 		err = fmt.Errorf("order a certificate for %s at %s: %w", name, c.cfg.Directory, err)
-		if refusedItself(err) && c.lost(ctx, account) {
+		if isOrderError(err) && c.isAccountLost(ctx, account) {
 			return nil, fmt.Errorf("%w: %w", ErrAccountLost, err)
 		}
-		return nil, patience.tell(err)
+		return nil, patience.wrap(err)
 	}
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
@@ -253,31 +252,31 @@ func (c *Client) Order(ctx context.Context, a *Account, name string, replaces *x
 	return got, err
 }
 
-// obtain proves a name in the ways that there are. Whether a name server that takes updates has the zone of a name
-// shows when it is asked for one; names outside it are proven as if there were none. Wildcards have the one way only.
+// obtain tries dns-01 first if it is configured. The name may turn out to be outside the DNS server's zones, so it
+// falls back to the other challenge types. Wildcards require dns-01.
 func (c *Client) obtain(ctx context.Context, name string, params acmez.OrderParameters) ([]rfc8555.Certificate, error) {
 	if c.byDNS == nil {
 		return c.proto.ObtainCertificate(ctx, params)
 	}
 	chains, err := c.byDNS.ObtainCertificate(ctx, params)
-	if err == nil || refusedItself(err) || ctx.Err() != nil || strings.HasPrefix(name, "*.") {
+	if err == nil || isOrderError(err) || ctx.Err() != nil || strings.HasPrefix(name, "*.") {
 		return chains, err
 	}
 	chains, other := c.proto.ObtainCertificate(ctx, params)
 	if other != nil {
-		return nil, fmt.Errorf("%w; and by acme_dns: %w", other, err)
+		return nil, fmt.Errorf("%w; acme_dns also failed: %w", other, err)
 	}
 	return chains, nil
 }
 
-// refusedItself reports whether an error is a CA's answer to the order, and not about the proof of its name.
-func refusedItself(err error) bool {
+// isOrderError reports whether the CA rejected the order itself, as opposed to failing a challenge.
+func isOrderError(err error) bool {
 	var p rfc8555.Problem
 	return errors.As(err, &p) && p.Resource == nil
 }
 
-// lost asks a CA that refused an order whether the account is to blame.
-func (c *Client) lost(ctx context.Context, a rfc8555.Account) bool {
+// isAccountLost checks with the CA whether the account is no longer usable.
+func (c *Client) isAccountLost(ctx context.Context, a rfc8555.Account) bool {
 	known, err := c.proto.GetAccount(ctx, rfc8555.Account{PrivateKey: a.PrivateKey})
 	if err == nil {
 		return known.Status != rfc8555.StatusValid || known.Location != a.Location
@@ -286,38 +285,38 @@ func (c *Client) lost(ctx context.Context, a rfc8555.Account) bool {
 	return errors.As(err, &p) && (p.Type == rfc8555.ProblemTypeAccountDoesNotExist || p.Type == rfc8555.ProblemTypeUnauthorized)
 }
 
-// RenewAt asks the CA when a certificate should be replaced (RFC 9773), and when to ask again. A CA that
-// does not say leaves it at the last third of the certificate's life.
+// RenewAt asks the CA when to renew a certificate and when to check again (RFC 9773). The default is to renew after two
+// thirds of its lifetime.
 func (c *Client) RenewAt(ctx context.Context, leaf *x509.Certificate) (at, again time.Time) {
 	info, err := c.proto.GetRenewalInfo(ctx, leaf)
 	if err != nil || info.SelectedTime.IsZero() {
-		return LastThird(leaf), time.Now().Add(askAgain)
+		return LastThird(leaf), time.Now().Add(renewalPollInterval)
 	}
-	again = time.Now().Add(askAgain)
+	again = time.Now().Add(renewalPollInterval)
 	if info.RetryAfter != nil {
-		again = within(*info.RetryAfter, time.Now())
+		again = clampRetryTime(*info.RetryAfter, time.Now())
 	}
 	return info.SelectedTime, again
 }
 
-const askAgain = 6 * time.Hour // the CA is asked so often when to renew, if it does not say
+const renewalPollInterval = 6 * time.Hour // used if the CA sends no Retry-After
 
 // LastThird returns when two thirds of a certificate's life are over.
 func LastThird(leaf *x509.Certificate) time.Time {
 	return leaf.NotAfter.Add(-leaf.NotAfter.Sub(leaf.NotBefore) / 3)
 }
 
-// Challenges returns the questions about a host that are open.
+// Challenges returns the pending challenges for a host.
 func (c *Client) Challenges(host string) []Challenge {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.Clone(c.open[host])
 }
 
-// solver keeps the challenges of orders.
+// solver implements acmez.Solver by recording challenges in the Client.
 type solver struct{ c *Client }
 
-// Present notes a challenge before the CA is told that it may ask.
+// Present records a challenge before the CA is asked to validate it.
 func (s solver) Present(_ context.Context, ch rfc8555.Challenge) error {
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
@@ -326,7 +325,7 @@ func (s solver) Present(_ context.Context, ch rfc8555.Challenge) error {
 	return nil
 }
 
-// CleanUp forgets it.
+// CleanUp removes a finished challenge.
 func (s solver) CleanUp(_ context.Context, ch rfc8555.Challenge) error {
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
@@ -345,8 +344,8 @@ func (ch Challenge) HandshakeCert() (*tls.Certificate, error) {
 	})
 }
 
-// Pack encodes an account or a certificate, to be sealed.
+// Pack serializes an account or certificate for encryption.
 func Pack(v any) ([]byte, error) { return json.Marshal(v) }
 
-// Unpack decodes what Pack made.
+// Unpack decodes the output of Pack.
 func Unpack(b []byte, v any) error { return json.Unmarshal(b, v) }

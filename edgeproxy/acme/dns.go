@@ -8,18 +8,18 @@ import (
 	"go.uber.org/zap"
 )
 
-// DNS is a name server that takes updates (RFC 2136), signed by a key (TSIG, RFC 8945): what BIND, Knot,
-// PowerDNS and many hosted zones offer.
+// DNS configures a name server that accepts dynamic updates (RFC 2136) signed with TSIG (RFC 8945). BIND, Knot,
+// PowerDNS and many DNS providers support them.
 type DNS struct {
 	Server    string // "HOST:PORT"
 	KeyName   string
 	Algorithm string   // for example "hmac-sha256"
 	Key       string   // base64
-	Resolvers []string // asked whether an update has arrived, "HOST:PORT"; empty = the zone's own servers
+	Resolvers []string // "HOST:PORT" of servers for propagation checks; default: the authoritative servers
 }
 
 const (
-	propagation = 2 * time.Minute // longest until an update has reached the zone's servers
+	propagation = 2 * time.Minute // timeout for an update to reach the zone's servers
 	recordTTL   = time.Minute
 )
 

@@ -8,60 +8,60 @@ import (
 	"time"
 )
 
-// How soon and how late a CA is asked again that says when: one that says "at once" would be asked without end.
+// Bounds for a CA's Retry-After. The minimum prevents a busy loop if the CA asks for an immediate retry.
 const (
 	soonest = time.Minute
 	latest  = 24 * time.Hour
 )
 
-// Later is an error of a CA that also says when to come back, as it does beyond its limits.
+// Later is an error from a CA that includes a retry time, typically because of a rate limit.
 type Later struct {
-	At  time.Time // within a day
+	At  time.Time // when to retry; at most a day ahead
 	Err error
 }
 
 func (e *Later) Error() string {
-	return fmt.Sprintf("%v (the CA wants no other try before %s)", e.Err, e.At.UTC().Format(time.DateTime+" MST"))
+	return fmt.Sprintf("%v (the CA asks not to retry before %s)", e.Err, e.At.UTC().Format(time.DateTime+" MST"))
 }
 
 func (e *Later) Unwrap() error { return e.Err }
 
-// within brings a time into what is reasonable.
-func within(at, now time.Time) time.Time {
+// clampRetryTime limits at to between soonest and latest from now.
+func clampRetryTime(at, now time.Time) time.Time {
 	return now.Add(min(max(at.Sub(now), soonest), latest))
 }
 
-// patience is what the CA says during one order about when to come back.
-type patience struct{ at time.Time }
+// retryHint holds the last Retry-After time received during an order.
+type retryHint struct{ at time.Time }
 
-type patienceKey struct{}
+type retryHintKey struct{}
 
-func withPatience(ctx context.Context) (context.Context, *patience) {
-	p := &patience{}
-	return context.WithValue(ctx, patienceKey{}, p), p
+func withRetryHint(ctx context.Context) (context.Context, *retryHint) {
+	p := &retryHint{}
+	return context.WithValue(ctx, retryHintKey{}, p), p
 }
 
-// tell adds to an error when to come back, if the CA said so.
-func (p *patience) tell(err error) error {
+// wrap wraps err in a *Later if the CA sent a retry time.
+func (p *retryHint) wrap(err error) error {
 	if err == nil || p.at.IsZero() {
 		return err
 	}
 	return &Later{p.at, err}
 }
 
-// listener notes the Retry-After of refusals, which the protocol's client drops.
-type listener struct{ http.RoundTripper }
+// retryAfterTransport captures the Retry-After header of error responses, which the ACME library discards.
+type retryAfterTransport struct{ http.RoundTripper }
 
-func (l listener) RoundTrip(r *http.Request) (*http.Response, error) {
+func (l retryAfterTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	resp, err := l.RoundTripper.RoundTrip(r)
-	if p, ok := r.Context().Value(patienceKey{}).(*patience); ok && err == nil && resp.StatusCode >= 400 {
+	if p, ok := r.Context().Value(retryHintKey{}).(*retryHint); ok && err == nil && resp.StatusCode >= 400 {
 		now := time.Now()
 		if said := resp.Header.Get("Retry-After"); said == "" {
 			p.at = time.Time{}
 		} else if seconds, err := strconv.ParseUint(said, 10, 31); err == nil {
-			p.at = within(now.Add(time.Duration(seconds)*time.Second), now)
+			p.at = clampRetryTime(now.Add(time.Duration(seconds)*time.Second), now)
 		} else if at, err := http.ParseTime(said); err == nil {
-			p.at = within(at, now)
+			p.at = clampRetryTime(at, now)
 		}
 	}
 	return resp, err

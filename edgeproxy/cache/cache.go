@@ -1,13 +1,13 @@
-// Package cache remembers responses for whoever asks next: the rules of a shared HTTP cache (RFC 9111, with
-// RFC 5861, 9211 and 9213), and a store in memory that is bounded by bytes.
+// Package cache implements the rules of a shared HTTP cache (RFC 9111, with RFC 5861, 9211 and 9213) and a size-limited
+// in-memory store.
 //
-// It decides from the heads of requests and responses and the time that it is given; it sends nothing, waits for
-// nothing, reads no clock, and knows no functions but as parts of a key. Of what the standard leaves open, it stores no
-// parts and no responses to POST, doesn't sort Accept-Language, and compares If-Modified-Since with Last-Modified alone.
-// Package edgeproxy asks it, has the functions run, and waits for those whose answer several clients want.
+// Decisions depend only on headers and a time supplied by the caller. The package does no I/O and reads no clock;
+// package edgeproxy runs functions and collapses concurrent requests. Where the standard allows a choice, the cache
+// stores neither partial responses nor responses to POST, does not sort Accept-Language, and compares If-Modified-Since
+// only with Last-Modified.
 //
-// A Cache is safe for concurrent use. Entries are not changed once they are stored. The eviction (W-TinyLFU, of
-// the library otter) runs in short goroutines of the library's own; nothing has to be closed.
+// A Cache is safe for concurrent use, and stored entries are immutable. Eviction (W-TinyLFU, from the otter library)
+// runs in short-lived goroutines, so a Cache does not need to be closed.
 package cache
 
 import (
@@ -21,52 +21,52 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Key says what a request is for, before its Vary fields. Whatever of a request reaches a function and is not in
-// the key, or selects a variant, lets one client choose what others get. So a function sees only the fields that its
-// manifest names, as with CloudFront: a list of dangerous ones would never be complete.
+// Key is the primary cache key, which excludes Vary headers. Any input that reaches a function without being part of
+// the key or the variant allows cache poisoning. As with CloudFront, a function therefore sees only the headers listed
+// in its manifest, since a denylist could never be complete.
 type Key struct {
 	Function string
-	Revision perigee.RevisionID // a deploy begins with nothing stored
+	Revision perigee.RevisionID // each revision starts with an empty cache
 	Scheme   string
-	Host     string // canonical
+	Host     string // lower case, without port or trailing dot
 	Port     string // as the client sent it; "" = none
 	Target   string // path and query, as the client sent them
 }
 
-// resource is all that is stored for a key. It is not changed: a new one replaces it.
+// resource holds all variants for a key. It is immutable and is replaced on update.
 type resource struct {
 	variants []*Entry // newest first
 	alone    time.Time
 }
 
 const (
-	maxVariants = 64               // responses of one key; the oldest go
-	perEntry    = 512              // bytes that an entry takes besides its fields and body, about
-	aloneFor    = 30 * time.Second // after a response that can't be shared, clients don't wait for one another for so long
+	maxVariants    = 64               // per key; the oldest are evicted
+	perEntry       = 512              // approximate overhead of an entry, in bytes
+	noCollapseTime = 30 * time.Second // how long request collapsing is disabled after an uncacheable response
 )
 
 // Cache is the store of one gateway.
 type Cache struct {
-	store *otter.Cache[Key, *resource]
-	most  int64
+	store    *otter.Cache[Key, *resource]
+	maxBytes int64
 
-	mu      sync.RWMutex // held to read while something is stored, and to write the marks
-	purged  marks[perigee.PurgeMatch]
-	changed marks[Key] // by requests with unsafe methods
+	mu      sync.RWMutex // read-locked while storing, write-locked to record an invalidation
+	purged  invalidations[perigee.PurgeMatch]
+	changed invalidations[Key] // invalidations caused by unsafe methods
 }
 
-// New makes a Cache that holds at most so many bytes, with the overhead of each entry counted in.
+// New returns a Cache limited to the given size, including per-entry overhead.
 func New(bytes int64) *Cache {
-	return &Cache{most: bytes, store: otter.Must(&otter.Options[Key, *resource]{
+	return &Cache{maxBytes: bytes, store: otter.Must(&otter.Options[Key, *resource]{
 		MaximumWeight: uint64(bytes),
 		Weigher:       func(k Key, r *resource) uint32 { return r.weight(&k) },
 	})}
 }
 
 // MaxBody is the longest body that is stored, in bytes.
-func (c *Cache) MaxBody() int64 { return c.most / 8 }
+func (c *Cache) MaxBody() int64 { return c.maxBytes / 8 }
 
-// Size returns how many bytes are stored, about.
+// Size returns the approximate size of the cache in bytes.
 func (c *Cache) Size() int64 { return int64(c.store.WeightedSize()) }
 
 func (r *resource) weight(k *Key) uint32 {
@@ -91,15 +91,15 @@ func (c *Cache) find(k Key, h http.Header) (*Entry, *resource) {
 	return nil, r
 }
 
-// Store keeps an entry, and reports whether it did: what was purged or changed since the function was asked
-// is not kept.
+// Store adds an entry and reports whether it did. It rejects entries that are too large, or that were purged or
+// invalidated after their request was sent.
 func (c *Cache) Store(k Key, e *Entry) bool {
-	if int64(e.size) > c.most/4 {
+	if int64(e.size) > c.maxBytes/4 {
 		return false
 	}
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	if c.purged.after(e.asked, e.matches(k)...) || c.changed.after(e.asked, k) {
+	if c.purged.after(e.asked, e.purgeKeys(k)...) || c.changed.after(e.asked, k) {
 		return false
 	}
 	c.store.Compute(k, func(old *resource, _ bool) (*resource, otter.ComputeOp) {
@@ -132,11 +132,10 @@ func (c *Cache) Drop(k Key, e *Entry) {
 	})
 }
 
-// Alone notes that the response to a key can't be shared, so that for a while those who ask for it don't wait
-// for one another.
+// Alone marks a key as uncacheable, which temporarily disables request collapsing for it.
 func (c *Cache) Alone(k Key, now time.Time) {
 	c.store.Compute(k, func(old *resource, _ bool) (*resource, otter.ComputeOp) {
-		r := &resource{alone: now.Add(aloneFor)}
+		r := &resource{alone: now.Add(noCollapseTime)}
 		if old != nil {
 			r.variants = old.variants
 		}
@@ -144,8 +143,8 @@ func (c *Cache) Alone(k Key, now time.Time) {
 	})
 }
 
-// Changed drops what is stored for a key: its resource was asked to change (RFC 9111, section 4.4). What was
-// asked for before that and comes later is not stored.
+// Changed invalidates a key after an unsafe request (RFC 9111, section 4.4). Responses to requests already in flight
+// will not be stored.
 func (c *Cache) Changed(k Key, now time.Time) {
 	c.mu.Lock()
 	c.changed.set(k, now)
@@ -153,7 +152,7 @@ func (c *Cache) Changed(k Key, now time.Time) {
 	c.store.Invalidate(k)
 }
 
-// Functions returns the functions of which something is stored.
+// Functions returns the names of the functions that have cached responses.
 func (c *Cache) Functions() map[string]bool {
 	names := map[string]bool{}
 	for k := range c.store.Keys() {
@@ -162,7 +161,7 @@ func (c *Cache) Functions() map[string]bool {
 	return names
 }
 
-// Purge drops what matches. What was asked for before that and comes later is not stored.
+// Purge drops the matching entries. Matching responses to requests already in flight will not be stored.
 func (c *Cache) Purge(m perigee.PurgeMatch, now time.Time) {
 	c.mu.Lock()
 	c.purged.set(m, now)
@@ -177,17 +176,17 @@ func (c *Cache) Purge(m perigee.PurgeMatch, now time.Time) {
 	}
 }
 
-// marks are the times at which things ended. They are bounded: when there are too many, all are forgotten, and
-// everything counts as having ended when the latest of them did.
-type marks[K comparable] struct {
+// invalidations records when keys were invalidated. When the map is full, it is cleared and every key counts as
+// invalidated at the latest recorded time.
+type invalidations[K comparable] struct {
 	at  map[K]time.Time
 	all time.Time
 }
 
-const maxMarks = 8192
+const maxInvalidations = 8192
 
-func (m *marks[K]) set(k K, now time.Time) {
-	if len(m.at) >= maxMarks {
+func (m *invalidations[K]) set(k K, now time.Time) {
+	if len(m.at) >= maxInvalidations {
 		for _, t := range m.at {
 			if t.After(m.all) {
 				m.all = t
@@ -201,8 +200,8 @@ func (m *marks[K]) set(k K, now time.Time) {
 	m.at[k] = now
 }
 
-// after reports whether one of the keys ended at that time or later.
-func (m *marks[K]) after(asked time.Time, keys ...K) bool {
+// after reports whether any of the keys was invalidated at or after the given time.
+func (m *invalidations[K]) after(asked time.Time, keys ...K) bool {
 	if !m.all.IsZero() && !asked.After(m.all) {
 		return true
 	}

@@ -10,23 +10,23 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/sfv"
 )
 
-// The targeted fields (RFC 9213) that this cache obeys in place of Cache-Control and Expires, the first that
-// is there and valid. TargetedField is for this gateway alone and goes no further.
+// Targeted cache control headers (RFC 9213). The first one that is present and valid overrides Cache-Control and
+// Expires. TargetedField applies only to this gateway and is not sent to clients.
 const (
 	TargetedField         = "Perigee-Cdn-Cache-Control"
 	targetedForCDNs       = "Cdn-Cache-Control"
 	fieldControl          = "Cache-Control"
-	maxDelta              = math.MaxInt32 // seconds; longer times are as good as this (RFC 9111, section 1.2.2)
-	notSaid         delta = -1
+	maxDelta              = math.MaxInt32 // seconds; larger values are clamped (RFC 9111, section 1.2.2)
+	unset           delta = -1
 )
 
-// delta is a time in seconds; notSaid = the directive is absent.
+// delta is a directive's value in seconds, or unset if the directive is absent.
 type delta int64
 
-func (d delta) said() bool          { return d != notSaid }
+func (d delta) isSet() bool         { return d != unset }
 func (d delta) time() time.Duration { return time.Duration(d) * time.Second }
 
-// Control is what the directives of a request or response say.
+// Control holds the parsed cache directives of a request or response.
 type Control struct {
 	NoStore, NoCache, Private, Public                             bool
 	MustRevalidate, ProxyRevalidate, MustUnderstand, OnlyIfCached bool
@@ -36,12 +36,12 @@ type Control struct {
 	targeted bool
 }
 
-// nothingSaid has no directive.
-func nothingSaid() Control {
-	return Control{MaxAge: notSaid, SharedMaxAge: notSaid, StaleWhileRevalidate: notSaid, StaleIfError: notSaid, MinFresh: notSaid, MaxStale: notSaid}
+// emptyControl returns a Control with no directives.
+func emptyControl() Control {
+	return Control{MaxAge: unset, SharedMaxAge: unset, StaleWhileRevalidate: unset, StaleIfError: unset, MinFresh: unset, MaxStale: unset}
 }
 
-// controlOf returns what the directives of a response say to this cache.
+// controlOf returns the response directives that apply to this cache.
 func controlOf(h http.Header) Control {
 	for _, name := range [...]string{TargetedField, targetedForCDNs} {
 		if lines := h[name]; len(lines) > 0 {
@@ -53,13 +53,13 @@ func controlOf(h http.Header) Control {
 	return ParseControl(h[fieldControl])
 }
 
-// parseTargeted reads a targeted field. One that is not valid, or empty, counts as absent.
+// parseTargeted parses a targeted cache control header. An empty or invalid header is treated as absent.
 func parseTargeted(s string) (Control, bool) {
 	d, err := sfv.ParseDictionary(s)
 	if err != nil || len(d) == 0 {
 		return Control{}, false
 	}
-	c := nothingSaid()
+	c := emptyControl()
 	for name, item := range d {
 		value := ""
 		switch item.Kind {
@@ -71,7 +71,7 @@ func parseTargeted(s string) (Control, bool) {
 			value = item.Text
 		}
 		if _, isNumber := c.number(name); isNumber && item.Kind != sfv.Number {
-			continue // a value of the wrong type says nothing
+			continue // ignore values of the wrong type
 		}
 		c.set(name, value)
 	}
@@ -79,10 +79,10 @@ func parseTargeted(s string) (Control, bool) {
 	return c, true
 }
 
-// ParseControl reads lines of Cache-Control. It is lenient, since all caches are: what it can't read it skips,
-// and of a time that is no number it takes the strictest meaning. Of directives that occur twice the first counts.
+// ParseControl parses Cache-Control headers. Like other caches, it is lenient: it skips malformed directives and treats
+// an invalid duration as zero. If a directive is repeated, the first occurrence wins.
 func ParseControl(lines []string) Control {
-	c := nothingSaid()
+	c := emptyControl()
 	seen := map[string]bool{}
 	for _, line := range lines {
 		for line != "" {
@@ -126,7 +126,7 @@ func directive(line string) (name, value, rest string) {
 	return name, value, line[min(i+1, len(line)):]
 }
 
-// number returns where the time of a directive is kept.
+// number returns the field that holds a numeric directive.
 func (c *Control) number(name string) (*delta, bool) {
 	switch name {
 	case "max-age":
@@ -156,9 +156,9 @@ func (c *Control) set(name, value string) {
 	switch name {
 	case "no-store":
 		c.NoStore = true
-	case "no-cache": // also for some fields only: all is checked then
+	case "no-cache": // revalidate the whole response, even if header names are listed
 		c.NoCache = true
-	case "private": // nothing is stored then, as with no-store
+	case "private": // store nothing, even if header names are listed
 		c.Private = true
 	case "public":
 		c.Public = true
@@ -173,7 +173,7 @@ func (c *Control) set(name, value string) {
 	}
 }
 
-// parseDelta reads a number of seconds; what is none is 0.
+// parseDelta parses a number of seconds. It returns 0 for invalid input.
 func parseDelta(s string) delta {
 	if s == "" {
 		return 0
@@ -190,7 +190,7 @@ func parseDelta(s string) delta {
 	return delta(n)
 }
 
-// strict reports whether a stale response must not be used, whatever else is said.
-func (c *Control) strict() bool {
-	return c.MustRevalidate || c.ProxyRevalidate || c.NoCache || c.SharedMaxAge.said()
+// forbidsStale reports whether the response must never be served stale, regardless of other directives.
+func (c *Control) forbidsStale() bool {
+	return c.MustRevalidate || c.ProxyRevalidate || c.NoCache || c.SharedMaxAge.isSet()
 }

@@ -10,29 +10,28 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Entry is one stored response.
+// Entry is a cached response.
 type Entry struct {
 	Status int
-	Header http.Header // not to be changed
-	Body   []byte      // not to be changed either
+	Header http.Header // read-only
+	Body   []byte      // read-only
 
 	vary     []selector // sorted
 	tags     []string
 	control  Control
-	asked    time.Time     // when the function was
-	age      time.Duration // at that time, as far as is known
+	asked    time.Time     // when the request was sent to the function
+	age      time.Duration // estimated age at that time
 	lifetime time.Duration
-	size     int // bytes, about
+	size     int // approximate size in bytes
 }
 
-// selector is a request field that a response depends on.
+// selector is a request header value on which a response varies.
 type selector struct{ name, value string }
 
-// FieldTags is the response field in which a function names what its response was made of, for purges. Clients
-// don't get it.
+// FieldTags is the response header in which a function lists tags for purging. It is not sent to clients.
 const FieldTags = "Cache-Tag"
 
-// Bounds of what one response may name; the rest is ignored.
+// Limits on the tags of one response. Tags beyond them are ignored.
 const (
 	maxTags = 64
 	maxTag  = 256 // bytes
@@ -41,13 +40,13 @@ const (
 // Age returns how old the response is.
 func (e *Entry) Age(now time.Time) time.Duration { return e.age + max(0, now.Sub(e.asked)) }
 
-// Left returns how long the response stays fresh; negative = it is stale since.
+// Left returns the remaining freshness lifetime, which is negative for a stale response.
 func (e *Entry) Left(now time.Time) time.Duration { return e.lifetime - e.Age(now) }
 
 // Matches reports whether a request with this header selects the variant.
 func (e *Entry) Matches(h http.Header) bool {
 	for _, s := range e.vary {
-		if selecting(s.name, h[s.name]) != s.value {
+		if normalizeHeader(s.name, h[s.name]) != s.value {
 			return false
 		}
 	}
@@ -56,14 +55,14 @@ func (e *Entry) Matches(h http.Header) bool {
 
 func (e *Entry) sameVariant(o *Entry) bool { return slices.Equal(e.vary, o.vary) }
 
-// selecting brings the lines of a field into one form: list elements without the space around them, on one line.
-// The case of languages means nothing.
-func selecting(name string, lines []string) string {
+// normalizeHeader joins header values into one comma-separated list without surrounding spaces. Accept-Language is also
+// lowercased.
+func normalizeHeader(name string, lines []string) string {
 	if len(lines) == 0 {
-		return "\x00" // not the same as an empty line
+		return "\x00" // distinguishes a missing header from an empty one
 	}
 	if name == "Accept-Language" {
-		return strings.ToLower(selecting("", lines))
+		return strings.ToLower(normalizeHeader("", lines))
 	}
 	if len(lines) == 1 && strings.IndexByte(lines[0], ',') < 0 {
 		return strings.Trim(lines[0], " \t")
@@ -77,8 +76,7 @@ func selecting(name string, lines []string) string {
 	return strings.Join(parts, ",")
 }
 
-// Validators adds to the header of a request what has the function compare the entry with what it has now,
-// and reports whether there is anything to compare.
+// Validators adds conditional headers to h for revalidating the entry. It reports whether the entry has any validator.
 func (e *Entry) Validators(h http.Header) bool {
 	tag, date := e.Header["Etag"], e.Header["Last-Modified"]
 	if len(tag) > 0 {
@@ -90,15 +88,15 @@ func (e *Entry) Validators(h http.Header) bool {
 	return len(tag)+len(date) > 0
 }
 
-// MayReplaceError reports whether the entry may be used in place of an error (RFC 5861, section 4), as the
-// response or this request allows it.
+// MayReplaceError reports whether stale-if-error in the response or the request allows serving the entry (RFC 5861,
+// section 4).
 func (e *Entry) MayReplaceError(asks Control, now time.Time) bool {
-	if e.control.strict() {
+	if e.control.forbidsStale() {
 		return false
 	}
 	over := -e.Left(now)
-	return e.control.StaleIfError.said() && over <= e.control.StaleIfError.time() ||
-		asks.StaleIfError.said() && over <= asks.StaleIfError.time()
+	return e.control.StaleIfError.isSet() && over <= e.control.StaleIfError.time() ||
+		asks.StaleIfError.isSet() && over <= asks.StaleIfError.time()
 }
 
 // tagsOf reads the tags of a response.
@@ -114,8 +112,8 @@ func tagsOf(h http.Header) (tags []string) {
 	return tags
 }
 
-// matches returns all purges that would end the entry.
-func (e *Entry) matches(k Key) (list []perigee.PurgeMatch) {
+// purgeKeys returns every purge pattern that matches the entry.
+func (e *Entry) purgeKeys(k Key) (list []perigee.PurgeMatch) {
 	for _, function := range [...]string{"", k.Function} {
 		for _, host := range [...]string{"", k.Host} {
 			list = append(list, perigee.PurgeMatch{Function: function, Host: host})
@@ -127,9 +125,9 @@ func (e *Entry) matches(k Key) (list []perigee.PurgeMatch) {
 	return list
 }
 
-func (e *Entry) matched(k Key, m perigee.PurgeMatch) bool { return slices.Contains(e.matches(k), m) }
+func (e *Entry) matched(k Key, m perigee.PurgeMatch) bool { return slices.Contains(e.purgeKeys(k), m) }
 
-// WriteHead puts the entry's header into that of a response.
+// WriteHead copies the entry's headers to h and sets Age.
 func (e *Entry) WriteHead(h http.Header, now time.Time) {
 	for name, values := range e.Header {
 		h[name] = values[:len(values):len(values)]

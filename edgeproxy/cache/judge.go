@@ -10,20 +10,20 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Rules are what a function says about its responses besides their heads.
+// Rules holds the cache settings from a function's manifest.
 type Rules struct {
 	Cookies    string   // as in perigee.Cache
 	Heuristics bool     // a Last-Modified alone makes a response fresh for a tenth of its age
-	Keyed      []string // request fields on which every response depends, in canonical form
+	Keyed      []string // canonical names of request headers on which every response varies
 }
 
-// Exchange is a request that was sent to a function, and the head of its response.
+// Exchange holds the headers of a request to a function and of its response.
 type Exchange struct {
 	Request  http.Header // as the function saw it
 	Status   int
 	Response http.Header
-	Asked    time.Time // when the function was
-	Answered time.Time // when the head was there
+	Asked    time.Time // when the request was sent
+	Answered time.Time // when the response header arrived
 }
 
 // Heuristic freshness (RFC 9111, section 4.2.2).
@@ -32,8 +32,8 @@ const (
 	heuristicMost = 24 * time.Hour
 )
 
-// Judge decides whether the response to a GET may be stored (RFC 9111, section 3), and returns an entry
-// without a body, or why not.
+// Judge decides whether the response to a GET is cacheable (RFC 9111, section 3). It returns either an entry without a
+// body or the reason for not caching.
 func (r *Rules) Judge(x Exchange) (*Entry, string) {
 	h, c := x.Response, controlOf(x.Response)
 	vary, any := variesBy(h, r.Keyed)
@@ -50,7 +50,7 @@ func (r *Rules) Judge(x Exchange) (*Entry, string) {
 		return nil, "vary"
 	case len(h["Set-Cookie"]) > 0 && r.Cookies == perigee.CookiesBypass:
 		return nil, "set-cookie"
-	case len(x.Request["Authorization"]) > 0 && !c.Public && !c.SharedMaxAge.said() && !c.MustRevalidate:
+	case len(x.Request["Authorization"]) > 0 && !c.Public && !c.SharedMaxAge.isSet() && !c.MustRevalidate:
 		return nil, "authorization"
 	case len(h["Trailer"]) > 0:
 		return nil, "trailer"
@@ -69,7 +69,7 @@ func (r *Rules) Judge(x Exchange) (*Entry, string) {
 		}
 	}
 	e.age = initialAge(h, x)
-	if (e.lifetime <= e.age || c.NoCache) && !e.Validators(http.Header{}) && !c.StaleWhileRevalidate.said() && !c.StaleIfError.said() {
+	if (e.lifetime <= e.age || c.NoCache) && !e.Validators(http.Header{}) && !c.StaleWhileRevalidate.isSet() && !c.StaleIfError.isSet() {
 		return nil, "stale"
 	}
 	if _, ok := e.Header["Date"]; !ok {
@@ -79,18 +79,19 @@ func (r *Rules) Judge(x Exchange) (*Entry, string) {
 	return e, ""
 }
 
-// WithBody completes an entry of Judge.
+// WithBody sets the body of an entry returned by Judge.
 func (e *Entry) WithBody(body []byte) *Entry {
 	e.Body = body
 	e.size += cap(body)
 	return e
 }
 
-// Freshen returns the entry as a 304 says it is now (RFC 9111, section 4.3.4), and whether it may stay stored.
+// Freshen returns the entry updated by a 304 response (RFC 9111, section 4.3.4), and reports whether it is still
+// cacheable.
 func (r *Rules) Freshen(e *Entry, x Exchange) (*Entry, bool) {
 	h := maps.Clone(e.Header)
 	for name, values := range storedHeader(x.Response) {
-		if !ofTheBody(name) {
+		if !describesBody(name) {
 			h[name] = values
 		}
 	}
@@ -107,8 +108,8 @@ func (r *Rules) Freshen(e *Entry, x Exchange) (*Entry, bool) {
 	return &Entry{Status: e.Status, Header: h, Body: e.Body, asked: x.Asked, age: initialAge(h, x)}, false
 }
 
-// ofTheBody reports whether a field describes stored bytes, which a 304 does not change.
-func ofTheBody(name string) bool {
+// describesBody reports whether a header describes the stored body, so that a 304 must not update it.
+func describesBody(name string) bool {
 	switch name {
 	case "Content-Length", "Content-Encoding", "Content-Range", "Content-Md5", "Content-Digest", "Repr-Digest", "Etag":
 		return true
@@ -116,7 +117,7 @@ func ofTheBody(name string) bool {
 	return false
 }
 
-// storedHeader returns the fields of a response that are kept. The caller has dropped those about the connection.
+// storedHeader returns the response headers to cache. The caller has already removed hop-by-hop headers.
 func storedHeader(h http.Header) http.Header {
 	out := make(http.Header, len(h)+1)
 	for name, values := range h {
@@ -131,7 +132,7 @@ func storedHeader(h http.Header) http.Header {
 	return out
 }
 
-// variesBy returns the request fields that a response depends on, sorted; any = also on what no field says.
+// variesBy returns the sorted names of the request headers on which a response varies. any is true for "Vary: *".
 func variesBy(h http.Header, keyed []string) (names []string, any bool) {
 	names = slices.Clone(keyed)
 	for _, line := range h["Vary"] {
@@ -152,12 +153,12 @@ func variesBy(h http.Header, keyed []string) (names []string, any bool) {
 func selectors(names []string, request http.Header) []selector {
 	list := make([]selector, len(names))
 	for i, name := range names {
-		list[i] = selector{name, selecting(name, request[name])}
+		list[i] = selector{name, normalizeHeader(name, request[name])}
 	}
 	return list
 }
 
-// understood reports whether the status has no rules of caching that this cache does not obey.
+// understood reports whether this cache implements all caching rules for a status, as must-understand requires.
 func understood(status int) bool {
 	switch status {
 	case 200, 203, 204, 300, 301, 302, 303, 307, 308, 400, 401, 403, 404, 405, 410, 414, 421, 451, 500, 501, 502, 503, 504:
@@ -166,19 +167,19 @@ func understood(status int) bool {
 	return false
 }
 
-// lifetime returns how long a response is fresh by what it says itself (RFC 9111, section 4.2.1).
+// lifetime returns the explicit freshness lifetime of a response (RFC 9111, section 4.2.1).
 func lifetime(h http.Header, c Control, answered time.Time) (d time.Duration, explicit bool) {
 	switch expires := h["Expires"]; {
-	case c.SharedMaxAge.said():
+	case c.SharedMaxAge.isSet():
 		return c.SharedMaxAge.time(), true
-	case c.MaxAge.said():
+	case c.MaxAge.isSet():
 		return c.MaxAge.time(), true
 	case c.targeted || len(expires) == 0:
 		return 0, false
 	default:
 		at, err := http.ParseTime(expires[0])
 		if err != nil || len(expires) > 1 {
-			return 0, true // as if it had passed
+			return 0, true // an invalid Expires means already expired
 		}
 		return max(0, at.Sub(dateOf(h, answered))), true
 	}
@@ -195,7 +196,7 @@ func (r *Rules) heuristic(h http.Header, c Control, x Exchange) time.Duration {
 	return min(dateOf(h, x.Answered).Sub(changed)/heuristicPart, heuristicMost)
 }
 
-// heuristicStatus reports whether a status is one that is fresh without saying so (RFC 9110, section 15.1).
+// heuristicStatus reports whether a status is heuristically cacheable (RFC 9110, section 15.1).
 func heuristicStatus(status int) bool {
 	switch status {
 	case 200, 203, 204, 300, 301, 308, 404, 405, 410, 414, 501:
@@ -204,7 +205,7 @@ func heuristicStatus(status int) bool {
 	return false
 }
 
-// dateOf returns when a response says that it was made; without a valid date, when it came.
+// dateOf returns the Date of a response, or its arrival time if the header is missing or invalid.
 func dateOf(h http.Header, answered time.Time) time.Time {
 	if t, err := http.ParseTime(h.Get("Date")); err == nil {
 		return t
@@ -212,8 +213,8 @@ func dateOf(h http.Header, answered time.Time) time.Time {
 	return answered
 }
 
-// initialAge returns the age of a response when the function was asked (RFC 9111, section 4.2.3). An Age that
-// is no number counts as the longest: somebody else's cache says something, and it can't be told what.
+// initialAge returns the age of a response at the time of the request (RFC 9111, section 4.2.3). An invalid Age counts
+// as the maximum, because an upstream cache has held the response for an unknown time.
 func initialAge(h http.Header, x Exchange) time.Duration {
 	age := time.Duration(0)
 	if lines := h["Age"]; len(lines) > 0 {

@@ -6,28 +6,28 @@ import (
 	"time"
 )
 
-// Use says what is to be done with a request.
+// Use is the action to take for a request.
 type Use uint8
 
-// The uses.
+// Actions for a request.
 const (
-	Ask    Use = iota // the function: nothing is stored that could be used
-	Serve             // the entry
-	Renew             // serve the entry, and ask the function in the background whether it still holds
-	Check             // ask the function whether the entry still holds
-	Refuse            // the client wants what is stored or nothing (504)
+	Ask    Use = iota // call the function, because no entry is usable
+	Serve             // serve the entry
+	Renew             // serve the entry and revalidate it in the background
+	Check             // revalidate the entry first
+	Refuse            // respond with 504, because an only-if-cached request missed
 )
 
-// Plan is what a Cache says about a request.
+// Plan is the result of a cache lookup.
 type Plan struct {
 	Use   Use
 	Entry *Entry // nil with Ask and Refuse
 	Why   string // for Ask and Check: the value of fwd in Cache-Status
-	Alone bool   // responses to this can't be shared, so nobody should wait for another's
-	Group string // with the key: those whose requests select the same variant, as far as is known
+	Alone bool   // do not collapse requests, because a recent response was uncacheable
+	Group string // requests with the same key and group probably select the same variant
 }
 
-// Plan says how to answer a GET or HEAD with this header, and these directives of its Cache-Control.
+// Plan decides how to serve a GET or HEAD request with the given headers and Cache-Control directives.
 func (c *Cache) Plan(k Key, h http.Header, asks Control, now time.Time) Plan {
 	e, r := c.find(k, h)
 	p := Plan{Use: Ask, Why: "uri-miss"}
@@ -39,7 +39,7 @@ func (c *Cache) Plan(k Key, h http.Header, asks Control, now time.Time) Plan {
 	}
 	switch {
 	case e == nil:
-	case !e.control.NoCache && !asks.NoCache && e.serves(asks, now):
+	case !e.control.NoCache && !asks.NoCache && e.satisfies(asks, now):
 		p.Use, p.Entry, p.Why = Serve, e, ""
 	default:
 		p.Use, p.Entry, p.Why = Check, e, "stale"
@@ -50,8 +50,8 @@ func (c *Cache) Plan(k Key, h http.Header, asks Control, now time.Time) Plan {
 				p.Why = "stale"
 			}
 		}
-		if over >= 0 && !asks.Impatient() && !e.control.strict() &&
-			e.control.StaleWhileRevalidate.said() && over <= e.control.StaleWhileRevalidate.time() {
+		if over >= 0 && !asks.Impatient() && !e.control.forbidsStale() &&
+			e.control.StaleWhileRevalidate.isSet() && over <= e.control.StaleWhileRevalidate.time() {
 			p.Use = Renew
 		}
 	}
@@ -61,36 +61,36 @@ func (c *Cache) Plan(k Key, h http.Header, asks Control, now time.Time) Plan {
 	return p
 }
 
-// Shared reports whether an entry that was fetched for somebody answers another request, too, that came meanwhile.
+// Shared reports whether an entry fetched for one request also satisfies another, concurrent request.
 func (e *Entry) Shared(h http.Header, asks Control, now time.Time) bool {
-	return e.Matches(h) && !e.control.NoCache && e.serves(asks, now)
+	return e.Matches(h) && !e.control.NoCache && e.satisfies(asks, now)
 }
 
-// Impatient reports whether a request sets bounds on the age of what it is answered with.
-func (c *Control) Impatient() bool { return c.NoCache || c.MaxAge.said() || c.MinFresh.said() }
+// Impatient reports whether a request restricts the age of the response.
+func (c *Control) Impatient() bool { return c.NoCache || c.MaxAge.isSet() || c.MinFresh.isSet() }
 
-// serves reports whether an entry answers a request as it is (RFC 9111, sections 4.2 and 5.2.1).
-func (e *Entry) serves(asks Control, now time.Time) bool {
+// satisfies reports whether an entry can serve a request without revalidation (RFC 9111, sections 4.2 and 5.2.1).
+func (e *Entry) satisfies(asks Control, now time.Time) bool {
 	left := e.Left(now)
 	switch {
-	case asks.MaxAge.said() && e.Age(now) > asks.MaxAge.time():
+	case asks.MaxAge.isSet() && e.Age(now) > asks.MaxAge.time():
 		return false
-	case asks.MinFresh.said() && left < asks.MinFresh.time():
+	case asks.MinFresh.isSet() && left < asks.MinFresh.time():
 		return false
 	case left > 0:
 		return true
 	}
-	return asks.MaxStale.said() && !e.control.strict() && -left <= asks.MaxStale.time()
+	return asks.MaxStale.isSet() && !e.control.forbidsStale() && -left <= asks.MaxStale.time()
 }
 
-// group tells requests apart by the fields that the last response depended on.
+// group returns a key made of the request headers on which the latest response varied.
 func (r *resource) group(h http.Header) string {
 	if len(r.variants) == 0 || len(r.variants[0].vary) == 0 {
 		return ""
 	}
 	var b strings.Builder
 	for _, s := range r.variants[0].vary {
-		b.WriteString(selecting(s.name, h[s.name]))
+		b.WriteString(normalizeHeader(s.name, h[s.name]))
 		b.WriteByte(0)
 	}
 	return b.String()

@@ -5,17 +5,17 @@ import (
 	"time"
 )
 
-// FieldStatus is the response field in which caches say what they did (RFC 9211).
+// FieldStatus is the name of the Cache-Status response header (RFC 9211).
 const FieldStatus = "Cache-Status"
 
-// name is how this cache calls itself there.
+// name identifies this cache in Cache-Status.
 const name = "perigee"
 
-// Status says what was done with a request.
+// Status describes how the cache handled a request.
 type Status struct {
 	Hit       bool
-	Forward   string // why the function was asked; "" = it was not
-	Status    int    // what the function answered with, if the client got another; 0 = the same
+	Forward   string // why the request was forwarded to the function, if it was
+	Status    int    // the function's status if it differs from the client's, otherwise 0
 	TTL       time.Duration
 	HasTTL    bool
 	Stored    bool
@@ -23,7 +23,7 @@ type Status struct {
 	Detail    string // a token; "" = none
 }
 
-// String returns the value of the field.
+// String returns the Cache-Status header value.
 func (s Status) String() string {
 	b := []byte(name)
 	if s.Hit {

@@ -6,33 +6,34 @@ import (
 	"time"
 )
 
-// batchMost is how many bytes wait for a connection besides those that are being sent.
-const batchMost = 32 << 10
+// maxBatch is the number of bytes that can be queued while another batch is being sent.
+const maxBatch = 32 << 10
 
-// batchKept is how large buffers may be that an idle connection keeps: what net/http writes at once of most responses.
-const batchKept = 4 << 10
+// maxIdleBuffer is the buffer capacity that an idle connection keeps. It matches the usual size of a write from
+// net/http.
+const maxIdleBuffer = 4 << 10
 
-// batchWriter sends what is written to a connection, in the order of its writing: all that was written while the last
-// piece was sent goes as the next one. Responses that are ready at the same time so share a TLS record and a system
-// call, which cost more than they do. One that is alone is sent at once.
+// batchWriter coalesces writes to a connection, preserving their order. Everything written while one batch is being
+// sent forms the next batch. Concurrent responses thus share a TLS record and a system call, which dominate their cost.
+// A lone write is sent immediately.
 //
-// Write and Close may be called by several goroutines. A failure is told by the next Write.
+// Write and Close are safe for concurrent use. A send error is reported by the next Write.
 type batchWriter struct {
 	to    net.Conn
-	limit time.Duration // for a piece
+	limit time.Duration // write timeout for one batch
 
 	mu      sync.Mutex // guards the rest
-	work    sync.Cond  // run waits here until something is to be written, or nothing more will be
-	room    sync.Cond  // Write waits here for room
+	work    sync.Cond  // wakes run when data is queued or the writer is closed
+	room    sync.Cond  // wakes Write when the queue has space
 	waiting []byte
 	err     error
 	closed  bool
 
-	armed time.Time     // when run moved the deadline of to
-	done  chan struct{} // closed by run at its end
+	armed time.Time     // when the write deadline was last extended
+	done  chan struct{} // closed when run exits
 }
 
-// newBatchWriter starts the goroutine that sends. Whoever calls it calls Close.
+// newBatchWriter starts the sending goroutine. The caller must call Close.
 func newBatchWriter(to net.Conn, limit time.Duration) *batchWriter {
 	g := &batchWriter{to: to, limit: limit, done: make(chan struct{})}
 	g.work.L, g.room.L = &g.mu, &g.mu
@@ -40,12 +41,12 @@ func newBatchWriter(to net.Conn, limit time.Duration) *batchWriter {
 	return g
 }
 
-// Write takes p to be sent. It blocks while too much waits.
+// Write queues p for sending. It blocks while the queue is full.
 func (g *batchWriter) Write(p []byte) (n int, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for {
-		for len(g.waiting) >= batchMost && g.err == nil && !g.closed {
+		for len(g.waiting) >= maxBatch && g.err == nil && !g.closed {
 			g.room.Wait()
 		}
 		switch {
@@ -54,7 +55,7 @@ func (g *batchWriter) Write(p []byte) (n int, err error) {
 		case g.closed:
 			return n, net.ErrClosed
 		}
-		part := p[n:min(len(p), n+batchMost-len(g.waiting))]
+		part := p[n:min(len(p), n+maxBatch-len(g.waiting))]
 		g.waiting = append(g.waiting, part...)
 		g.work.Signal()
 		if n += len(part); n == len(p) {
@@ -71,8 +72,8 @@ func (g *batchWriter) run() {
 	defer g.mu.Unlock()
 	for {
 		for len(g.waiting) == 0 && g.err == nil && !g.closed {
-			if cap(sending)+cap(g.waiting) > batchKept {
-				sending, g.waiting = nil, nil // a connection on which nothing happens holds little
+			if cap(sending)+cap(g.waiting) > maxIdleBuffer {
+				sending, g.waiting = nil, nil // free large buffers while idle
 			}
 			g.work.Wait()
 		}
@@ -91,17 +92,18 @@ func (g *batchWriter) run() {
 	}
 }
 
-// send moves the deadline late: the bound is between 3/4 of the limit and the limit.
+// send writes a batch. It extends the deadline lazily, so the effective timeout is between 3/4 of the limit and the
+// full limit.
 func (g *batchWriter) send(p []byte) error {
 	if now := time.Now(); now.Sub(g.armed) > g.limit/4 {
 		g.armed = now
-		_ = g.to.SetWriteDeadline(now.Add(g.limit)) // fails on closed connections, where Write will
+		_ = g.to.SetWriteDeadline(now.Add(g.limit)) // on failure, Write fails too
 	}
 	_, err := g.to.Write(p)
 	return err
 }
 
-// fail drops what waits: nobody is to have it.
+// fail discards queued data and makes future writes return err.
 func (g *batchWriter) fail(err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -112,7 +114,7 @@ func (g *batchWriter) fail(err error) {
 	g.room.Broadcast()
 }
 
-// Close returns when what waits was sent, or could not be; after fail at once.
+// Close waits until the queued data is sent or sending fails. After fail, it returns immediately.
 func (g *batchWriter) Close() error {
 	g.mu.Lock()
 	g.closed = true

@@ -56,7 +56,7 @@ func TestGatherHoldsLittle(t *testing.T) {
 		if !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("write: %v", err)
 		}
-		equal(t, "bytes held", n <= 2*batchMost, true)
+		equal(t, "bytes held", n <= 2*maxBatch, true)
 		equal(t, "wait", time.Since(began), time.Minute)
 	})
 }

@@ -15,29 +15,29 @@ import (
 	"github.com/pires/go-proxyproto"
 )
 
-// filePause is how long no connection is taken when there is no file for one.
+// filePause is how long Accept sleeps when the process is out of file descriptors.
 const filePause = 100 * time.Millisecond
 
-// proxyTime is for the PROXY header of a load balancer, which sends it at once.
+// proxyTime is the timeout for a PROXY header, which load balancers send immediately.
 const proxyTime = 5 * time.Second
 
-// Listener accepts the connections of clients over TCP: it counts them, and takes the address of
-// those that come through a load balancer from the PROXY header (versions 1 and 2) that this must send.
+// Listener accepts TCP connections from clients and enforces connection limits. For connections from a load balancer,
+// it reads the client address from a mandatory PROXY header (version 1 or 2).
 type Listener struct {
 	net.Listener
 	Limiter *Limiter
 	Refused *Refusals
 	Measure func(client netip.Addr, rtt time.Duration)
-	Proxies []netip.Prefix  // those that send the header, and must
-	Life    context.Context // connections that linger end with it
+	Proxies []netip.Prefix  // load balancers, which must send a PROXY header
+	Life    context.Context // canceling it closes lingering connections
 }
 
-// Accept returns the next connection within the bounds. Others are closed without an answer.
+// Accept returns the next connection. Connections over the limits are closed without a response.
 func (l *Listener) Accept() (net.Conn, error) {
 	for {
 		conn, err := l.Listener.Accept()
 		if isOutOfFiles(err) {
-			l.Refused.noFiles(err)
+			l.Refused.outOfFiles(err)
 			time.Sleep(filePause)
 			continue
 		}
@@ -62,25 +62,25 @@ func (l *Listener) Accept() (net.Conn, error) {
 	}
 }
 
-// Conn is a connection that is counted.
+// Conn is a client connection that counts towards the connection limits.
 type Conn struct {
 	net.Conn
 	Limiter *Limiter
 	Refused *Refusals
-	Measure func(client netip.Addr, rtt time.Duration) // nil = nobody wants to know
+	Measure func(client netip.Addr, rtt time.Duration) // optional; receives the RTT on Close
 	behind  bool                                       // its client is behind a load balancer
-	ask     sync.Once                                  // for that client's address, which is read from the connection
-	Life    context.Context                            // Close does not linger longer
-	linger  atomic.Bool                                // the client has its answer, and still sends
+	ask     sync.Once                                  // counts the connection once the PROXY header is read
+	Life    context.Context                            // canceling it stops a lingering Close
+	linger  atomic.Bool                                // the client is still uploading after the response
 	reply   reply
 
 	mu      sync.Mutex // guards the rest
 	host    netip.Prefix
-	counted bool // as one of host's
+	counted bool // counted towards the limit for host
 	over    bool
 }
 
-// Of returns what a server's connection is made of; nil = something else.
+// Of returns the Conn underlying c, or nil if there is none.
 func Of(c net.Conn) *Conn {
 	if t, ok := c.(*tls.Conn); ok {
 		c = t.NetConn()
@@ -92,8 +92,8 @@ func Of(c net.Conn) *Conn {
 	return f
 }
 
-// RemoteAddr returns the client's address. net/http asks for it first, on a goroutine of the
-// connection's own: for a client behind a load balancer it is read here, and the connection counted.
+// RemoteAddr returns the client's address. Behind a load balancer, the first call reads the PROXY header and counts the
+// connection. That may block, but net/http makes the call on the connection's own goroutine.
 func (c *Conn) RemoteAddr() net.Addr {
 	addr := c.Conn.RemoteAddr()
 	if c.behind {
@@ -102,15 +102,15 @@ func (c *Conn) RemoteAddr() net.Addr {
 	return addr
 }
 
-// Read reads what the client sends, after the PROXY header. net/http reads a single byte while a handler runs, to
-// notice a client that goes.
+// Read reads client data after any PROXY header. A one-byte read is the background read with which net/http detects
+// disconnects while a handler runs.
 func (c *Conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if err == io.EOF && len(b) == 1 {
 		err = c.halfClosed()
 	}
 	if c.behind && errors.Is(err, proxyproto.ErrNoProxyProtocol) {
-		c.Refused.headless(c.Conn.RemoteAddr())
+		c.Refused.missingProxyHeader(c.Conn.RemoteAddr())
 	}
 	return n, err
 }
@@ -118,7 +118,8 @@ func (c *Conn) Read(b []byte) (int, error) {
 // Write sends to the client.
 func (c *Conn) Write(b []byte) (int, error) { return c.reply.write(c.Conn, b) }
 
-// Count counts the connection as one of its client, or closes it and returns false.
+// Count counts the connection towards its client's limit. If the limit is reached, it closes the connection and returns
+// false.
 func (c *Conn) Count(a netip.Addr) bool {
 	c.mu.Lock()
 	if !c.over {
@@ -134,8 +135,8 @@ func (c *Conn) Count(a netip.Addr) bool {
 	return counted
 }
 
-// Close ends the connection, and its being counted. A client that is still sending has time to find its answer,
-// unless Close is called again.
+// Close closes the connection and releases its slot. If the client is still uploading, Close first lingers so that the
+// client can read the response. A second call closes immediately.
 func (c *Conn) Close() error {
 	if c.linger.Swap(false) {
 		linger(c.Life, c.Conn)
@@ -155,11 +156,11 @@ func (c *Conn) Close() error {
 	return c.Conn.Close()
 }
 
-// Reset ends the connection of a response over HTTP/1 with a reset, and without TLS's word that all was sent.
+// Reset aborts an HTTP/1 connection with a TCP reset and no TLS close_notify.
 func Reset(w http.ResponseWriter) {
 	conn, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
-		return // a writer of tests, or the connection has ended
+		return // a test writer, or a closed connection
 	}
 	if t, ok := conn.(*tls.Conn); ok {
 		conn = t.NetConn()
@@ -170,7 +171,7 @@ func Reset(w http.ResponseWriter) {
 	_ = conn.Close()
 }
 
-// innermost returns what a client's connection is made of.
+// innermost removes all wrappers from a client connection.
 func innermost(c net.Conn) net.Conn {
 	for {
 		switch outer := c.(type) {

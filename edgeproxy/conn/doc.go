@@ -1,7 +1,7 @@
-// Package conn has what lies between a client's socket and the requests on it: it bounds how many connections there
-// are and how many handshakes are under way, takes the client's address from a load balancer's PROXY header, reads
-// which host a ClientHello names, has clients of HTTP/2 pay for frames, and ends connections so that the client finds its
-// answer. It knows no functions, routes or nodes; package edgeproxy serves the requests.
+// Package conn manages client connections below the level of requests. It limits connections and handshakes, parses
+// PROXY headers, reads the SNI name from a ClientHello, defends against HTTP/2 frame floods, and closes connections
+// without losing the last response. Package edgeproxy routes and serves the requests.
 //
-// A connection of HTTP/2 has a goroutine that sends (batchwriter.go), which ends with it. No other is started.
+// The only goroutine that it starts is the writer of each HTTP/2 connection (batchwriter.go), which exits when the
+// connection closes.
 package conn

@@ -17,7 +17,7 @@ func openFiles() uint64 {
 	return uint64(l.Cur)
 }
 
-// isBroken reports whether a connection broke, which the system says once.
+// isBroken reports whether a socket has a pending error. Reading SO_ERROR clears it.
 func isBroken(fd uintptr) bool {
 	why, err := syscall.GetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_ERROR)
 	return err != nil || why != 0

@@ -11,29 +11,28 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// A client of HTTP/2 sends an empty frame in 10 ns, and net/http reads it in 2 µs. A bound for each kind of frame would
-// miss the next attack's. So a client pays for each frame that it sends, and gets that back with what is answered: a
-// request has a few frames around it, and so has what is sent. One that has us read frames for nothing (pings,
-// settings, resets, windows, empty or unknown frames) has soon spent what it had. The unit is an eighth of a frame's
-// price, since small parts of a body may come faster than a function reads them; what it has read is paid back by the
-// byte.
+// An HTTP/2 client can send an empty frame in 10 ns, but net/http needs 2 µs to read it. Separate limits per frame type
+// would miss new attacks, so every frame is charged to one budget per connection. Responses refund enough to cover the
+// frames that normally accompany them. A client that floods us with pings, settings, resets, window updates, or empty
+// or unknown frames soon exhausts the budget. Small DATA frames cost only an eighth as much, because they may arrive
+// faster than a function reads them, and each body byte read is refunded.
 const (
 	framePrice   = 8
-	partPrice    = 1 // for a part of a body of less than smallPart bytes; larger ones are free
+	partPrice    = 1 // cost of a DATA frame shorter than smallPart; larger ones are free
 	budgetBurst  = 300 * framePrice
-	budgetRate   = 50 * framePrice  // a second
-	answerRefund = 16 * framePrice  // back, for the head of a response
-	dataRefund   = 4 * framePrice   // back, for a part of its body: the client moves two windows
-	budgetMost   = 16 * budgetBurst // what a client can have saved: it moves windows later
+	budgetRate   = 50 * framePrice  // refill per second
+	answerRefund = 16 * framePrice  // refund for sending a HEADERS frame
+	dataRefund   = 4 * framePrice   // refund for sending a DATA frame, which causes two window updates
+	maxBudget    = 16 * budgetBurst // maximum balance; large because window updates arrive late
 	smallPart    = 1 << 10
 )
 
-var errBudget = errors.New("too many frames for what was asked: enhance your calm")
+var errBudget = errors.New("too many HTTP/2 frames for the number of requests: enhance your calm")
 
-// FrameBudget is what a connection has left to spend.
+// FrameBudget is a token bucket that limits the frames an HTTP/2 client may send.
 type FrameBudget struct {
 	left  atomic.Int64
-	since time.Time // when the last of the rate was taken; of who calls pay
+	since time.Time // time of the last refill; used only by the goroutine that calls spend
 }
 
 func (t *FrameBudget) init(now time.Time) {
@@ -41,7 +40,7 @@ func (t *FrameBudget) init(now time.Time) {
 	t.since = now
 }
 
-// spend takes n, and reports whether there was as much.
+// spend deducts n and reports whether the budget covered it.
 func (t *FrameBudget) spend(n int64) bool {
 	if t.left.Add(-n) >= 0 {
 		return true
@@ -52,29 +51,30 @@ func (t *FrameBudget) spend(n int64) bool {
 	return t.left.Load() >= 0
 }
 
-// Refund gives n back, up to a bound. nil pays nothing.
+// Refund adds n to the budget unless it is full. It does nothing on a nil receiver.
 func (t *FrameBudget) Refund(n int) {
-	if t != nil && n > 0 && t.left.Load() < budgetMost {
+	if t != nil && n > 0 && t.left.Load() < maxBudget {
 		t.left.Add(int64(n))
 	}
 }
 
-// budgetConn is a connection of HTTP/2 whose client pays.
+// budgetConn is an HTTP/2 connection that enforces a FrameBudget.
 type budgetConn struct {
 	net.Conn
 	out           *batchWriter
 	budget        *FrameBudget
-	read, written frameWalk
-	ended         func() // called when the client had spent all
+	read, written frameScanner
+	ended         func() // called when the budget is exhausted
 }
 
-// budgetTLS is a budgetConn whose server is told about its TLS.
+// budgetTLS is a budgetConn that exposes its TLS state.
 type budgetTLS struct{ *budgetConn }
 
-// ConnectionState is what the server asks for.
+// ConnectionState returns the TLS state for the HTTP/2 server.
 func (c budgetTLS) ConnectionState() tls.ConnectionState { return c.Conn.(*tls.Conn).ConnectionState() }
 
-// NewBudgetConn returns a connection of HTTP/2 whose client pays for frames out of t, and calls ended if it can't. prefaced says that the client's preface was read already.
+// NewBudgetConn wraps an HTTP/2 connection so that incoming frames are charged to t. It calls ended when the budget is
+// exhausted. prefaced means that the client preface has already been read.
 func NewBudgetConn(c net.Conn, stall time.Duration, t *FrameBudget, ended func(), prefaced bool) net.Conn {
 	t.init(time.Now())
 	paying := &budgetConn{Conn: c, out: newBatchWriter(c, stall), budget: t, ended: ended}
@@ -87,11 +87,11 @@ func NewBudgetConn(c net.Conn, stall time.Duration, t *FrameBudget, ended func()
 	return paying
 }
 
-// Read reads what the client sends, until it has not paid for it.
+// Read charges for incoming frames and fails once the budget is exhausted.
 func (c *budgetConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	var due int64
-	c.read.walk(p[:n], func(f http2.FrameHeader) { due += price(f) })
+	c.read.walk(p[:n], func(f http2.FrameHeader) { due += frameCost(f) })
 	if due > 0 && !c.budget.spend(due) {
 		c.ended()
 		c.out.fail(errBudget)
@@ -100,7 +100,7 @@ func (c *budgetConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Write refunds what an answer is worth.
+// Write sends p and refunds budget for the response frames in it.
 func (c *budgetConn) Write(p []byte) (int, error) {
 	var back int
 	c.written.walk(p, func(f http2.FrameHeader) {
@@ -115,36 +115,36 @@ func (c *budgetConn) Write(p []byte) (int, error) {
 	return c.out.Write(p)
 }
 
-// SetWriteDeadline does nothing: batchWriter has its own.
+// SetWriteDeadline does nothing, because batchWriter manages the deadline.
 func (c *budgetConn) SetWriteDeadline(time.Time) error { return nil }
 
-// Close sends what was written, and ends the connection.
+// Close flushes queued data and closes the connection.
 func (c *budgetConn) Close() error {
 	_ = c.out.Close() // never fails
 	return c.Conn.Close()
 }
 
-// price is what reading a frame costs.
-func price(f http2.FrameHeader) int64 {
+// frameCost returns the budget charged for an incoming frame.
+func frameCost(f http2.FrameHeader) int64 {
 	switch {
 	case f.Type == http2.FrameData && f.Length < smallPart:
 		return partPrice
 	case f.Type == http2.FrameData:
 		return 0
 	case f.Type == http2.FrameSettings:
-		return framePrice * (1 + int64(f.Length/6)) // each of which may move all windows
+		return framePrice * (1 + int64(f.Length/6)) // each setting may resize every stream's window
 	}
 	return framePrice
 }
 
-// frameWalk finds the headers of frames in a stream of HTTP/2 (RFC 9113, section 4.1).
-type frameWalk struct {
+// frameScanner finds the frame headers in an HTTP/2 byte stream (RFC 9113, section 4.1).
+type frameScanner struct {
 	head [9]byte
 	have int
 	skip int // bytes until the next header
 }
 
-func (w *frameWalk) walk(p []byte, each func(http2.FrameHeader)) {
+func (w *frameScanner) walk(p []byte, each func(http2.FrameHeader)) {
 	for len(p) > 0 {
 		if n := min(w.skip, len(p)); n > 0 {
 			w.skip -= n

@@ -17,7 +17,7 @@ func TestTollComesBack(t *testing.T) {
 	for range 100 {
 		l.Refund(budgetBurst)
 	}
-	equal(t, "a hoard", l.left.Load() > budgetMost+budgetBurst, false)
+	equal(t, "a hoard", l.left.Load() > maxBudget+budgetBurst, false)
 	(*FrameBudget)(nil).Refund(1)
 }
 
@@ -25,7 +25,7 @@ func TestTollComesBack(t *testing.T) {
 func TestFrameWalk(t *testing.T) {
 	stream := "\x00\x00\x02\x00\x01\x00\x00\x00\x01ab" + "\x00\x00\x00\x04\x00\x00\x00\x00\x00" + "\x00\x00\x08\x06\x00\x00\x00\x00\x0012345678"
 	for size := 1; size <= len(stream); size++ {
-		var w frameWalk
+		var w frameScanner
 		var kinds []http2.FrameType
 		for at := 0; at < len(stream); at += size {
 			w.walk([]byte(stream[at:min(len(stream), at+size)]), func(f http2.FrameHeader) { kinds = append(kinds, f.Type) })

@@ -9,22 +9,22 @@ import (
 	"github.com/pires/go-proxyproto"
 )
 
-// A client that closes its half of a connection after a request may wait for the answer (nc, socat, old versions of
-// wget; RFC 9112, section 9.6), or be gone: TCP says the same of both. net/http takes all for gone. Here the difference
-// is found out: the first letter of the response, which is always the H of HTTP, leaves early. Who waits reads on; where
-// nobody is, the system answers with a reset.
+// A client that half-closes its connection after a request may still be waiting for the response (nc, socat, old
+// versions of wget; RFC 9112, section 9.6), or it may be gone. TCP does not distinguish the two, and net/http assumes a
+// disconnect. To find out, we send the first byte of the response early. A waiting client keeps reading, whereas a
+// closed socket replies with a reset.
 
-// firstLetter is what is known of a response over HTTP/1 before there is one.
+// firstLetter is the first byte of every HTTP/1 response.
 var firstLetter = []byte{'H'}
 
-// reply is the response that a connection without TLS owes its client.
+// reply tracks the pending response on a plain HTTP connection.
 type reply struct {
-	mu    sync.Mutex // guards the rest, and writing
-	owed  bool       // nothing of it has left but the first letter, if that has
-	begun bool       // the first letter has left
+	mu    sync.Mutex // guards the fields below and serializes writes
+	owed  bool       // the server has not started writing the response
+	begun bool       // firstLetter was sent early
 }
 
-// WatchReplies has a server of plain HTTP say when a connection owes a response.
+// WatchReplies is an http.Server.ConnState hook that tracks when a plain HTTP connection awaits a response.
 func WatchReplies(c net.Conn, s http.ConnState) {
 	if f, ok := c.(*Conn); ok && (s == http.StateActive || s == http.StateIdle) {
 		f.reply.mu.Lock()
@@ -33,7 +33,7 @@ func WatchReplies(c net.Conn, s http.ConnState) {
 	}
 }
 
-// write writes b but for what has left of it.
+// write writes b, skipping the first byte if it was sent early.
 func (r *reply) write(c net.Conn, b []byte) (int, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -46,7 +46,7 @@ func (r *reply) write(c net.Conn, b []byte) (int, error) {
 	return n + skip, err
 }
 
-// begin sends the first letter, if nothing has left yet, and reports whether it did.
+// begin sends firstLetter if the response has not started, and reports whether it did.
 func (r *reply) begin(c net.Conn) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -58,8 +58,8 @@ func (r *reply) begin(c net.Conn) bool {
 	return r.begun
 }
 
-// halfClosed is called when a client sends no more while its request is served. It returns when the connection is broken,
-// or when the server no longer wants to know, with what Read is to return.
+// halfClosed handles an EOF that arrives while a request is being served. It blocks until the connection breaks or the
+// server cancels the read, and returns the error for Read.
 func (c *Conn) halfClosed() error {
 	tcp, ok := innermost(c.Conn).(*net.TCPConn)
 	if !ok || !c.reply.begin(c.Conn) {
@@ -70,15 +70,15 @@ func (c *Conn) halfClosed() error {
 		return err
 	}
 	if err := raw.Read(isBroken); err != nil {
-		return err // the deadline that the server sets when it has answered
+		return err // the server sets a deadline to cancel the read after responding
 	}
 	return io.ErrUnexpectedEOF
 }
 
-// HalfCloser is a connection whose two directions end by themselves.
+// HalfCloser is a connection whose write side can be closed separately.
 type HalfCloser interface{ CloseWrite() error }
 
-// HalfOf returns what closes one direction of a client's connection; nil = nothing does.
+// HalfOf returns the HalfCloser underlying c, or nil if there is none.
 func HalfOf(c net.Conn) HalfCloser {
 	for {
 		switch in := c.(type) {

@@ -9,37 +9,37 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// The most handshakes of QUIC that may be under way. Each holds some 50 KiB until it is done, or for handshakeTime after
-// the last packet of its client, which need not be more than one.
+// Limits on concurrent QUIC handshakes. A single packet can start one, and it then holds about 50 KiB until it
+// completes or times out.
 const (
-	unprovenMost     = 128 // handshakes of clients that have not proven their address: beyond, they must (Retry)
-	unprovenPerHost  = 32  // the same for one client's address, which may be somebody else's
-	handshakeMost    = 512 // handshakes of clients that have proven it: beyond, they are refused
+	maxUnproven      = 128 // from unvalidated addresses; above this, clients get a Retry
+	unprovenPerHost  = 32  // the same limit per source address, which may be spoofed
+	maxHandshakes    = 512 // from validated addresses; above this, clients are rejected
 	handshakePerHost = 64
 )
 
-var errHandshakes = errors.New("too many handshakes are under way")
+var errHandshakes = errors.New("too many handshakes in progress")
 
-// Handshakes counts those that are under way on one socket. Strangers can say any address, so what they begin takes
-// nothing from those who have proven theirs: each kind has bounds of its own. It is safe for concurrent use.
+// Handshakes counts the QUIC handshakes in progress on one socket. Validated and unvalidated addresses have separate
+// limits, so spoofed packets cannot crowd out real clients. It is safe for concurrent use.
 type Handshakes struct {
 	Unproven, Proven *Limiter
 }
 
 // NewHandshakes returns the counts for one socket.
 func NewHandshakes() *Handshakes {
-	return &Handshakes{NewLimiter(unprovenMost, unprovenPerHost), NewLimiter(handshakeMost, handshakePerHost)}
+	return &Handshakes{NewLimiter(maxUnproven, unprovenPerHost), NewLimiter(maxHandshakes, handshakePerHost)}
 }
 
 // Crowded reports whether a client must prove its address before another handshake begins.
 func (h *Handshakes) Crowded(client netip.Addr) bool { return !h.Unproven.Room(ClientOf(client)) }
 
-// UnderWay reports whether there are any.
+// UnderWay reports whether any handshake is in progress.
 func (h *Handshakes) UnderWay() bool { return !h.Unproven.Empty() || !h.Proven.Empty() }
 
 type handshakeKey struct{}
 
-// Begin counts a handshake until its context ends, or that is told to Finished.
+// Begin counts a handshake until the returned context is canceled or passed to Finished.
 func (h *Handshakes) Begin(ctx context.Context, client *quic.ClientInfo) (context.Context, error) {
 	kind, host := h.Unproven, ClientOf(AddrOf(client.RemoteAddr))
 	if client.AddrVerified {
@@ -60,5 +60,5 @@ func (h *Handshakes) Begin(ctx context.Context, client *quic.ClientInfo) (contex
 	return context.WithValue(ctx, handshakeKey{}, over), nil
 }
 
-// Finished is told of the context of each connection whose handshake is done.
+// Finished marks the handshake of the connection with this context as complete.
 func (h *Handshakes) Finished(ctx context.Context) { ctx.Value(handshakeKey{}).(func())() }

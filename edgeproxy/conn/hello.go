@@ -6,18 +6,17 @@ import (
 	"net"
 )
 
-// maxHello bounds what is read of a connection to find its ClientHello, in bytes. The largest hellos have
-// post-quantum keys, some KiB; crypto/tls takes up to 64 KiB.
+// maxHello is the maximum number of bytes read for a ClientHello, the same as in crypto/tls. Even hellos with
+// post-quantum keys take only a few KiB.
 const maxHello = 64 << 10
 
 var (
-	errHello     = errors.New("the hello is read") // ends a handshake there
-	errLongHello = errors.New("the hello does not end")
+	errHello     = errors.New("ClientHello received") // aborts the handshake early
+	errLongHello = errors.New("ClientHello is too large")
 )
 
-// ReadHello reads a connection up to the end of its ClientHello, in however many records and segments it
-// comes, and returns the host that it names, and all bytes read. ok is false if these
-// bytes are no ClientHello; err is that of reading. Nothing is written.
+// ReadHello reads a ClientHello, which may span several records and segments, and returns its SNI name and all bytes
+// consumed. ok is false if the data is not a ClientHello, and err is any read error. It writes nothing.
 func ReadHello(conn net.Conn) (host string, read []byte, ok bool, err error) {
 	r := &helloConn{Conn: conn}
 	srv := tls.Server(r, &tls.Config{GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) {
@@ -28,7 +27,7 @@ func ReadHello(conn net.Conn) (host string, read []byte, ok bool, err error) {
 	return host, r.read, ok, r.err
 }
 
-// helloConn remembers what is read, up to a bound, and swallows what is written.
+// helloConn records up to maxHello bytes of input and discards writes.
 type helloConn struct {
 	net.Conn
 	read []byte
@@ -50,7 +49,7 @@ func (c *helloConn) Read(p []byte) (int, error) {
 
 func (c *helloConn) Write(p []byte) (int, error) { return len(p), nil }
 
-// Peeked is a connection of which the first bytes were read already.
+// Peeked is a connection that replays bytes already read from it.
 type Peeked struct {
 	net.Conn
 	First []byte

@@ -6,38 +6,36 @@ import (
 	"sync"
 )
 
-// The bits of an address that stand for one client: a whole IPv4 address, and of IPv6 the network that
-// one customer gets.
+// Prefix lengths that identify one client: a full IPv4 address, or the IPv6 network typically assigned to one customer.
 const (
 	clientBits4 = 32
 	clientBits6 = 64
 )
 
-// Limiter counts the open connections of clients, over TCP and QUIC together, and refuses those beyond
-// its bounds. It is safe for concurrent use.
+// Limiter limits open client connections across TCP and QUIC. It is safe for concurrent use.
 type Limiter struct {
-	Most      int // in all
-	PerClient int // connections of one client
+	Most      int // maximum connections in total
+	PerClient int // maximum connections per client
 
 	mu       sync.Mutex // guards the rest
 	total    int
 	byClient map[netip.Prefix]int
 }
 
-// NewLimiter returns a Limiter for as many connections in all, and of one client.
+// NewLimiter returns a Limiter with the given total and per-client limits.
 func NewLimiter(most, perClient int) *Limiter {
 	return &Limiter{Most: most, PerClient: perClient, byClient: map[netip.Prefix]int{}}
 }
 
-// reservedFiles is how many open files a node keeps for what is not a client's connection: its state, bundles and logs,
-// the admin socket, other nodes, and origins of functions.
+// reservedFiles is the number of file descriptors reserved for state, bundles, logs, the admin socket, peers and
+// origins.
 const reservedFiles = 512
 
-// Openable returns how many of most connections this process may have.
+// Openable lowers a connection limit to fit the process's file descriptor limit.
 func Openable(most int) int { return connsFor(openFiles(), most) }
 
-// connsFor returns how many of most connections a process may have that can open so many files; 0 = not known. At least
-// half are kept where there are few.
+// connsFor lowers a connection limit to fit the given number of file descriptors, which is 0 if unknown. At most half
+// of the descriptors are reserved.
 func connsFor(files uint64, most int) int {
 	if files == 0 {
 		return most
@@ -45,17 +43,17 @@ func connsFor(files uint64, most int) int {
 	return int(min(uint64(most), max(1, files-min(files/2, reservedFiles))))
 }
 
-// ClientOf returns what is counted as one client; the zero prefix for no address.
+// ClientOf returns the prefix that identifies a client, or the zero prefix for an invalid address.
 func ClientOf(a netip.Addr) netip.Prefix {
 	bits := clientBits4
 	if a = a.Unmap().WithZone(""); a.Is6() {
 		bits = clientBits6
 	}
-	p, _ := a.Prefix(bits) // fails for no address only
+	p, _ := a.Prefix(bits) // bits is always in range
 	return p
 }
 
-// Enter counts a connection that has no client yet.
+// Enter takes a slot from the total limit and reports whether one was free.
 func (c *Limiter) Enter() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -66,14 +64,14 @@ func (c *Limiter) Enter() bool {
 	return true
 }
 
-// Leave ends what Enter counted.
+// Leave releases a slot taken by Enter.
 func (c *Limiter) Leave() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.total--
 }
 
-// Empty reports whether there is none.
+// Empty reports whether no connections are open.
 func (c *Limiter) Empty() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -87,14 +85,15 @@ func (c *Limiter) Full() bool {
 	return c.total >= c.Most
 }
 
-// Room reports whether neither Enter nor EnterClient would refuse.
+// Room reports whether both Enter and EnterClient would succeed.
 func (c *Limiter) Room(client netip.Prefix) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.total < c.Most && c.byClient[client] < c.PerClient
 }
 
-// EnterClient counts a connection of a client. Those without an address count as one.
+// EnterClient takes a slot from a client's limit and reports whether one was free. Clients without an address share one
+// limit.
 func (c *Limiter) EnterClient(client netip.Prefix) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -105,7 +104,7 @@ func (c *Limiter) EnterClient(client netip.Prefix) bool {
 	return true
 }
 
-// LeaveClient ends what EnterClient counted.
+// LeaveClient releases a slot taken by EnterClient.
 func (c *Limiter) LeaveClient(client netip.Prefix) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -114,7 +113,7 @@ func (c *Limiter) LeaveClient(client netip.Prefix) {
 	}
 }
 
-// AddrOf returns the IP address of a socket's end; the zero Addr for others.
+// AddrOf returns the IP of a TCP or UDP address, and the zero Addr for other types.
 func AddrOf(a net.Addr) netip.Addr {
 	var ap netip.AddrPort
 	switch a := a.(type) {

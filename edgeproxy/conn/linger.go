@@ -6,18 +6,19 @@ import (
 	"time"
 )
 
-// Clients of HTTP/1 may send a whole body before they look for the answer, which came long ago. Were the connection
-// closed with bytes unread, they would find a reset instead of it (RFC 9112, section 9.6). nginx has the same times.
+// An HTTP/1 client may upload its entire body before it reads an early response. Closing the connection with unread
+// data would send a reset, and the client would lose the response (RFC 9112, section 9.6). These timeouts match nginx's
+// lingering close.
 const (
-	LingerTime  = 30 * time.Second // in all
-	LingerPause = 5 * time.Second  // without a byte
+	LingerTime  = 30 * time.Second // total timeout
+	LingerPause = 5 * time.Second  // idle timeout
 )
 
-// linger tells a client that nothing more comes, and reads on for nobody until it has closed the connection, sends
-// nothing for long, or ctx ends. It leaves the closing to the caller.
+// linger half-closes c and discards input until the client closes, a timeout expires or ctx is canceled. The caller
+// must close c.
 func linger(ctx context.Context, c net.Conn) {
 	if half, ok := c.(interface{ CloseWrite() error }); ok {
-		_ = half.CloseWrite() // fails on closed connections, where Read will
+		_ = half.CloseWrite() // on failure, Read fails too
 	}
 	defer context.AfterFunc(ctx, func() { c.Close() })()
 	into := make([]byte, 32<<10)
@@ -26,7 +27,7 @@ func linger(ctx context.Context, c net.Conn) {
 		if until.After(end) {
 			until = end
 		}
-		_ = c.SetReadDeadline(until) // as above
+		_ = c.SetReadDeadline(until) // on failure, Read fails too
 		if _, err := c.Read(into); err != nil {
 			return
 		}

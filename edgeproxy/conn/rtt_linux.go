@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// tcpRTT returns the smoothed round trip of a TCP connection, as the system measures it; 0 = not known.
+// tcpRTT returns the kernel's smoothed round-trip time for a TCP connection, or 0 if it is unknown.
 func tcpRTT(c net.Conn) time.Duration {
 	t, ok := c.(*net.TCPConn)
 	if !ok {

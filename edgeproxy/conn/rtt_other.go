@@ -7,5 +7,5 @@ import (
 	"time"
 )
 
-// tcpRTT is not known here.
+// tcpRTT returns 0, because the round-trip time is not available on this platform.
 func tcpRTT(net.Conn) time.Duration { return 0 }

@@ -13,60 +13,59 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// A client may give up requests that it made, but not make them in order to give them up: more than
-// goneBurst at once, or goneRate a second, end its connection. A browser gives up a page's requests
-// when its reader leaves, which are 100 at most on one connection.
+// To stop rapid reset attacks, a connection is closed if its client cancels more than cancelBurst requests in a burst
+// or cancelRate per second. A browser that leaves a page cancels at most 100 requests on one connection.
 const (
-	goneBurst = 200
-	goneRate  = 20
+	cancelBurst = 200
+	cancelRate  = 20
 )
 
-// MalformedCost is how many given up requests one counts as whose form is refused: it costs its client little, and us to
-// read it.
+// MalformedCost is the number of canceled requests that one malformed request counts as. Such requests are cheap to
+// send but expensive to read.
 const MalformedCost = 10
 
-// thinkTime is how long a client at some distance needs to send its next request after a response.
+// thinkTime is the minimum time that a remote client needs to send its next request after a response.
 const thinkTime = time.Millisecond
 
 // Session is one connection of a client, which may carry many requests.
 type Session struct {
-	end    func() // ends the connection, whatever is under way
-	Conn   *Conn  // nil = none over TCP
+	end    func() // closes the connection immediately
+	Conn   *Conn  // nil unless the connection uses TCP
 	gone   *rate.Limiter
 	used   atomic.Bool
-	Budget FrameBudget // HTTP/2
+	Budget FrameBudget // HTTP/2 only
 
-	ArmedWrite time.Time // HTTP/1: when the write deadline was moved; of the request under way
+	ArmedWrite time.Time // HTTP/1: when the write deadline was last extended; owned by the current request
 	answered   time.Time // HTTP/1: when the last request ended
 	from       atomic.Pointer[Remote]
 
-	Passed bool               // by another gateway, over the mesh
-	By     perigee.NodeClaims // which
+	Passed bool               // another gateway passed the connection through
+	By     perigee.NodeClaims // the gateway that passed it through
 }
 
 type sessionKey struct{}
 
-// WithSession returns a context for the requests of a connection, which end ends.
+// WithSession creates a Session and adds it to the context. The end function must close the connection.
 func WithSession(ctx context.Context, end func()) (context.Context, *Session) {
-	s := &Session{end: end, gone: rate.NewLimiter(goneRate, goneBurst)}
+	s := &Session{end: end, gone: rate.NewLimiter(cancelRate, cancelBurst)}
 	return context.WithValue(ctx, sessionKey{}, s), s
 }
 
-// SessionOf returns the connection of a request; nil = not known, as in tests. The methods below may be called on
-// nil.
+// SessionOf returns the Session of a request, or nil if there is none, as in tests. All Session methods accept a nil
+// receiver.
 func SessionOf(ctx context.Context) *Session {
 	s, _ := ctx.Value(sessionKey{}).(*Session)
 	return s
 }
 
-// Remote is where a connection comes from.
+// Remote is a parsed client address.
 type Remote struct {
-	said string     // as the server says it; "" = not from there
-	IP   netip.Addr // not valid = not known
+	said string     // the http.Request.RemoteAddr that was parsed, if any
+	IP   netip.Addr // invalid if unknown
 	Text string     // ip as text; "" = not known
 }
 
-// Remote reads the address of a request, which is mostly that of the request before.
+// Remote returns the parsed remote address of a request. It caches the result for the connection's next request.
 func (s *Session) Remote(r *http.Request) *Remote {
 	if s != nil {
 		if a := s.from.Load(); a != nil && a.said == r.RemoteAddr {
@@ -92,45 +91,45 @@ func (s *Session) PassedFrom() (by perigee.NodeClaims, passed bool) {
 	return s.By, s.Passed
 }
 
-// First reports whether this is the first request: what is said of the server as a whole need not be said again.
+// First reports whether this is the connection's first request. Server-wide headers such as Alt-Svc need to be sent
+// only once.
 func (s *Session) First() bool {
 	return s == nil || !s.used.Load() && s.used.CompareAndSwap(false, true)
 }
 
-// GiveWay lets others run before a request of HTTP/1 that came right after a response. A client on the same machine has
-// its next request there before the response is written to the end, so that the connection's goroutines never wait for
-// the network: they hand the processor to each other, for the 10 ms after which Go's runtime takes it away, while
-// requests of other connections wait that came long before. With HTTP/2 it would gain nothing, and cost a tenth of the
-// rate.
+// GiveWay yields the CPU before an HTTP/1 request that immediately follows a response. A local client can send requests
+// so quickly that the connection's goroutines never block on the network. They would then starve other connections
+// until the Go scheduler preempts them after 10 ms. For HTTP/2, yielding has no benefit and costs a tenth of the
+// throughput.
 func (s *Session) GiveWay(r *http.Request, now time.Time) {
 	if s != nil && r.ProtoMajor == 1 && now.Sub(s.answered) < thinkTime {
 		runtime.Gosched()
 	}
 }
 
-// Ended is told when each request ends.
+// Ended records the time at which a request finished.
 func (s *Session) Ended(r *http.Request, now time.Time) {
 	if s != nil && r.ProtoMajor == 1 {
 		s.answered = now
 	}
 }
 
-// Wasted is told of each request that its client gave up, and with MalformedCost of each that was refused for its
-// form.
+// Wasted counts n canceled requests, or MalformedCost for a malformed one. It closes the connection if there are too
+// many.
 func (s *Session) Wasted(n int) {
 	if s != nil && !s.gone.AllowN(time.Now(), n) {
 		s.end()
 	}
 }
 
-// Linger has the connection read on when the server closes it, for a client that still sends.
+// Linger enables a lingering close for a client that is still uploading.
 func (s *Session) Linger() {
 	if s != nil && s.Conn != nil {
 		s.Conn.linger.Store(true)
 	}
 }
 
-// BudgetOf returns what the client of a request pays; nil = nothing.
+// BudgetOf returns the frame budget of an HTTP/2 request's connection, and nil for other protocols.
 func (s *Session) BudgetOf(r *http.Request) *FrameBudget {
 	if s == nil || r.ProtoMajor != 2 {
 		return nil

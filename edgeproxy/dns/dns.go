@@ -1,14 +1,14 @@
-// Package dns answers for the cluster's zones: it tells a client the addresses of the gateways that
-// are best for it. Any node may answer; what it says follows from the View, so that a node that
-// drains or dies is no longer named once the others know, and a function is found once it is live.
+// Package dns is an authoritative name server that resolves the cluster's hosts to the best gateways for each client.
+// Any node can run it. Answers are derived from the View, so they omit draining or failed nodes and include a function
+// as soon as it is live.
 //
-// A client is where its address is, as EDNS Client Subnet (RFC 7871) or else its resolver's address
-// says. It gets the gateways of the nearest region, and those of others that are about as near; see
-// package gateways. A gateway outside the residency of a host is never named for it.
+// Clients are located by EDNS Client Subnet (RFC 7871), or else by their resolver's address. They get the gateways of
+// the nearest region and of regions that are about as near; see package gateways. Gateways outside a host's residency
+// are never returned.
 //
-// The server is authoritative (RFC 1034, RFC 2308), refuses everything outside its zones, recursion
-// and transfers, answers ANY in short (RFC 8482), and limits the rate of a client's network, since
-// UDP sources can be forged. It keeps nothing and signs nothing (no DNSSEC).
+// The server follows RFC 1034 and RFC 2308. It refuses recursion, zone transfers and names outside its zones, and gives
+// minimal responses to ANY (RFC 8482). It limits the response rate per network because UDP sources can be spoofed. It
+// stores nothing and does not support DNSSEC.
 //
 // Run owns all goroutines.
 package dns
@@ -30,32 +30,32 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Config says what a Server answers for. It is not changed after New.
+// Config configures a Server. It must not be modified after New.
 type Config struct {
-	View func() *perigee.View // what this node believes; called once per question
-	// Choose returns the addresses of the gateways for a client at a host, best first; none = no gateway that may
-	// serve it is in service.
+	View func() *perigee.View // returns this node's view of the cluster; called once per query
+	// Choose returns the gateway addresses for a host and client, best first. The result is empty if no permitted
+	// gateway is available.
 	Choose  func(v *perigee.View, host string, client netip.Addr) []netip.Addr
 	Listen  string       // UDP and TCP address; required
 	Zones   []string     // lower-case names, such as "fn.example.com"; at least one
 	Servers []string     // names of the zones' name servers, as the parent zone delegates to them; at least one
-	Rate    int          // answers a second for the clients of one network over UDP; 0 = 200
+	Rate    int          // UDP responses per second for each client network; default 200
 	Logger  *slog.Logger // nil = slog.Default()
 	Metrics *Metrics     // nil = not exported
 }
 
 const (
-	ttl         = 20 * time.Second // how long addresses count: a client follows a failure about so fast
-	negativeTTL = 5 * time.Second  // how long a name does not exist: it may be deployed any moment
-	zoneTTL     = time.Hour        // how long SOA and NS count
+	ttl         = 20 * time.Second // TTL of address records, which determines the failover time
+	negativeTTL = 5 * time.Second  // short, because a missing name may be deployed at any moment
+	zoneTTL     = time.Hour        // TTL of SOA and NS records
 
-	defaultRate = 200             // answers a second for one network; resolvers keep each for ttl
-	maxUDP      = 1232            // bytes of an answer over UDP (DNS flag day 2020)
-	maxTCP      = 256             // connections at once
-	tcpTime     = 5 * time.Second // for a question, an answer, and between two of them
+	defaultRate = 200             // responses per second per network; resolvers cache each for ttl
+	maxUDP      = 1232            // maximum UDP response size (DNS Flag Day 2020)
+	maxTCP      = 256             // concurrent TCP connections
+	tcpTime     = 5 * time.Second // read, write and idle timeout
 )
 
-// Server answers questions. Its methods are safe for concurrent use.
+// Server is a DNS server. Its methods are safe for concurrent use.
 type Server struct {
 	conf   Config
 	udp    net.PacketConn
@@ -65,7 +65,7 @@ type Server struct {
 	logger *slog.Logger
 }
 
-// New opens the sockets; it starts nothing.
+// New opens the sockets. Call Run to serve them.
 func New(conf Config) (*Server, error) {
 	if conf.View == nil || conf.Choose == nil || len(conf.Zones) == 0 || len(conf.Servers) == 0 {
 		return nil, errors.New("set up DNS: View, Choose, Zones and Servers are required")
@@ -81,7 +81,7 @@ func New(conf Config) (*Server, error) {
 	}
 	s := &Server{conf: conf, limit: newLimiter(conf.Rate), logger: conf.Logger}
 	var err error
-	for range 10 { // with port 0, the one that UDP gets may be taken for TCP
+	for range 10 { // with port 0, the chosen UDP port may already be in use for TCP
 		if err = s.listen(); err == nil || !strings.HasSuffix(conf.Listen, ":0") {
 			break
 		}
@@ -108,11 +108,11 @@ func (s *Server) Addr() string { return s.udp.LocalAddr().String() }
 // Close closes the sockets of a Server that does not run.
 func (s *Server) Close() { s.udp.Close(); s.tcp.Close() }
 
-// Run answers until ctx ends.
+// Run serves queries until ctx is canceled.
 func (s *Server) Run(ctx context.Context) error {
 	servers := []*dns.Server{
 		{PacketConn: s.udp, Handler: dns.HandlerFunc(s.serveUDP), UDPSize: maxUDP, MsgAcceptFunc: accept},
-		{Listener: &capped{s.tcp, make(chan struct{}, maxTCP)}, Handler: dns.HandlerFunc(s.serveTCP), ReadTimeout: tcpTime, WriteTimeout: tcpTime,
+		{Listener: &cappedListener{s.tcp, make(chan struct{}, maxTCP)}, Handler: dns.HandlerFunc(s.serveTCP), ReadTimeout: tcpTime, WriteTimeout: tcpTime,
 			IdleTimeout: func() time.Duration { return tcpTime }, MaxTCPQueries: 100, MsgAcceptFunc: accept},
 	}
 	errs := make(chan error, len(servers))
@@ -126,7 +126,7 @@ func (s *Server) Run(ctx context.Context) error {
 	pending := len(servers)
 	select {
 	case <-ctx.Done():
-	case err = <-errs: // one never started, or failed
+	case err = <-errs: // a server failed or could not start
 		pending--
 	}
 	if err == nil {
@@ -142,13 +142,12 @@ func (s *Server) Run(ctx context.Context) error {
 		}
 	}
 	if err != nil && ctx.Err() == nil {
-		return fmt.Errorf("answer DNS: %w", err)
+		return fmt.Errorf("serve DNS: %w", err)
 	}
 	return nil
 }
 
-// accept lets every question through to reply, which knows how to refuse, and drops answers, so that
-// two servers never talk to each other.
+// accept admits every query, because reply does the validation. It drops responses to prevent loops between servers.
 func accept(h dns.Header) dns.MsgAcceptAction {
 	const response = 1 << 15
 	if h.Bits&response != 0 {
@@ -190,7 +189,7 @@ func (s *Server) write(w dns.ResponseWriter, m *dns.Msg, result string) {
 	}
 }
 
-// label names the outcome in the metrics.
+// label returns the metric label for a response.
 func label(m *dns.Msg) string {
 	switch {
 	case m.Rcode == dns.RcodeSuccess && len(m.Answer) > 0:
@@ -213,13 +212,13 @@ func addrOf(a net.Addr) netip.Addr {
 	return ap.Addr().Unmap().WithZone("")
 }
 
-// capped is a listener with a bounded number of open connections; more wait in the kernel.
-type capped struct {
+// cappedListener is a listener with a bounded number of open connections; more wait in the kernel.
+type cappedListener struct {
 	net.Listener
 	room chan struct{} // has one value for each open connection; never closed
 }
 
-func (l *capped) Accept() (net.Conn, error) {
+func (l *cappedListener) Accept() (net.Conn, error) {
 	l.room <- struct{}{}
 	c, err := l.Listener.Accept()
 	if err != nil {
@@ -250,15 +249,15 @@ func (s *Server) zoneOf(name string) string {
 	return best
 }
 
-// ancestors is the names that have a host below them, such as "b.example" for "a.b.example": they
-// exist without records.
+// ancestors holds the parent names of all hosts, such as "b.example" for "a.b.example". These empty non-terminals exist
+// but have no records.
 type ancestors struct {
 	of    *perigee.Desired
 	names map[string]bool
 }
 
-// exists reports whether some host is below the name. The answer is made once for each new state.
-func (s *Server) exists(d *perigee.Desired, name string) bool {
+// hasDescendant reports whether any host is a subdomain of name. The index is rebuilt when the desired state changes.
+func (s *Server) hasDescendant(d *perigee.Desired, name string) bool {
 	a := s.below.Load()
 	if a == nil || a.of != d {
 		a = &ancestors{d, map[string]bool{}}

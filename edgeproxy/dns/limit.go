@@ -7,33 +7,32 @@ import (
 	"time"
 )
 
-// verdict says what a question gets.
+// verdict is the rate limiter's decision for a query.
 type verdict uint8
 
 const (
-	full verdict = iota // an answer
-	slip                // an empty one that says "ask over TCP"
-	drop                // none
+	full verdict = iota // respond normally
+	slip                // send a truncated response, so that the client retries over TCP
+	drop                // do not respond
 )
 
-// networks is how many networks are told apart; those that share a place share a rate.
+// networks is the number of rate limit buckets. Networks that hash to the same bucket share its limit.
 const networks = 1 << 14
 
-// limiter bounds the answers to each network (a /24 or /48) over UDP, where a victim's address can be
-// written as the source. Every second question above the rate is told to come over TCP, so that a
-// real client behind an attacked address gets its answer (known as response rate limiting). It takes
-// a fixed amount of memory and is safe for concurrent use.
+// limiter implements response rate limiting for each /24 or /48 network, because attackers can spoof a victim's address
+// over UDP. Every second query over the limit gets a truncated response, so that real clients in that network can retry
+// over TCP. It uses a fixed amount of memory and is safe for concurrent use.
 type limiter struct {
 	rate    float64
 	seed    maphash.Seed
-	mu      [64]sync.Mutex // one for each 64th of buckets
+	mu      [64]sync.Mutex // striped locks for buckets
 	buckets [networks]bucket
 }
 
 type bucket struct {
-	left float64 // answers that may be given now, at most one second's
+	left float64 // available tokens, up to one second's worth
 	at   time.Time
-	over uint32 // questions above the rate
+	over uint32 // queries over the limit
 }
 
 func newLimiter(rate int) *limiter { return &limiter{rate: float64(rate), seed: maphash.MakeSeed()} }

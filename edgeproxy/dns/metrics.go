@@ -2,12 +2,12 @@ package dns
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// Metrics counts what a Server does.
+// Metrics holds the counters of a Server.
 type Metrics struct {
 	Answers *prometheus.CounterVec // by result
 }
 
-// NewMetrics registers the metrics; a nil registry keeps them apart.
+// NewMetrics creates the metrics and registers them unless reg is nil.
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m := &Metrics{Answers: prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "perigee_edgeproxy_dns_answers_total",

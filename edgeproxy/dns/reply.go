@@ -10,7 +10,7 @@ import (
 	"github.com/miekg/dns"
 )
 
-// reply makes the answer to a message from a client or its resolver.
+// reply builds the response to a query.
 func (s *Server) reply(req *dns.Msg, from netip.Addr) *dns.Msg {
 	m := new(dns.Msg)
 	if len(req.Question) != 1 {
@@ -39,7 +39,7 @@ func (s *Server) reply(req *dns.Msg, from netip.Addr) *dns.Msg {
 	return m
 }
 
-// fail turns the answer into an error, which is about nothing in our zones.
+// fail turns m into a non-authoritative error response.
 func fail(m *dns.Msg, rcode int) *dns.Msg {
 	m.Rcode = rcode
 	m.Authoritative = false
@@ -80,14 +80,14 @@ func (s *Server) answer(m *dns.Msg, q dns.Question, name, zone string, from neti
 		for _, a := range list {
 			address(a, ttl)
 		}
-		if len(list) == 0 { // the host exists; resolvers may go on with what they had (RFC 8767)
+		if len(list) == 0 { // the host exists, so let resolvers serve stale data (RFC 8767)
 			m.Rcode = dns.RcodeServerFailure
 		}
-	case server && !host: // whoever answers is one; of the others the zone above has the addresses
+	case server && !host: // return our own address; the parent zone has glue for the other servers
 		if self := view.Observed.Nodes[view.Observed.Self]; self != nil {
 			address(self.Addr.Addr().Unmap(), ttl)
 		}
-	case !host && name != zone && !s.exists(view.Desired, name):
+	case !host && name != zone && !s.hasDescendant(view.Desired, name):
 		m.Rcode = dns.RcodeNameError
 	}
 	if len(m.Answer) == 0 && m.Rcode != dns.RcodeServerFailure {
@@ -95,7 +95,7 @@ func (s *Server) answer(m *dns.Msg, q dns.Question, name, zone string, from neti
 	}
 }
 
-// scope is how much of an address the choice depends on: clients of one such network get one answer.
+// scope returns the prefix length of the client networks that share an answer.
 func scope(a netip.Addr) uint8 {
 	if a.Unmap().Is4() {
 		return 24
@@ -103,7 +103,7 @@ func scope(a netip.Addr) uint8 {
 	return 48
 }
 
-// soa is the zone's. Nobody may transfer it, so its serial never changes.
+// soa returns the zone's SOA record. The serial is constant because zone transfers are not supported.
 func (s *Server) soa(zone, owner string) *dns.SOA {
 	return &dns.SOA{
 		Hdr: dns.RR_Header{Name: owner, Rrtype: dns.TypeSOA, Class: dns.ClassINET, Ttl: uint32(zoneTTL / time.Second)},
@@ -112,8 +112,8 @@ func (s *Server) soa(zone, owner string) *dns.SOA {
 	}
 }
 
-// readEDNS reads the options of a question and prepares those of its answer. It returns the client's
-// network, if the question names one; the scope is filled in later.
+// readEDNS parses the EDNS options of a query and adds the matching options to the response. It returns the client
+// subnet, if any, whose scope the caller fills in.
 func readEDNS(req, m *dns.Msg) (*dns.EDNS0_SUBNET, int) {
 	opt := req.IsEdns0()
 	if opt == nil {
@@ -131,7 +131,7 @@ func readEDNS(req, m *dns.Msg) (*dns.EDNS0_SUBNET, int) {
 		if !validSubnet(in) {
 			return nil, dns.RcodeFormatError
 		}
-		if in.SourceNetmask == 0 { // the client wants to stay unknown
+		if in.SourceNetmask == 0 { // the client opted out of sharing its subnet
 			continue
 		}
 		out := &dns.EDNS0_SUBNET{Code: dns.EDNS0SUBNET, Family: in.Family, SourceNetmask: in.SourceNetmask, Address: in.Address}
@@ -141,7 +141,7 @@ func readEDNS(req, m *dns.Msg) (*dns.EDNS0_SUBNET, int) {
 	return nil, dns.RcodeSuccess
 }
 
-// validSubnet holds an option against RFC 7871, section 7.1.2.
+// validSubnet validates a client subnet option according to RFC 7871, section 7.1.2.
 func validSubnet(o *dns.EDNS0_SUBNET) bool {
 	addr, ok := netip.AddrFromSlice(o.Address)
 	if !ok || o.SourceScope != 0 {

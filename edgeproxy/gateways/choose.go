@@ -1,9 +1,8 @@
-// Package gateways says which gateways are best for a client: those of the nearest region that may serve the
-// host and are in service, by measured round trips where there are some, else by places on the map. DNS names
-// them, and a gateway that a client reached although another is much nearer tells it of that one. It sends
-// nothing and starts nothing.
+// Package gateways selects the best gateways for a client: the nearest ones that are available and may serve the host.
+// It uses measured round-trip times where possible, and geographic distance otherwise. The results are used for DNS
+// answers and for directing clients to a nearer gateway. The package does no I/O and starts no goroutines.
 //
-// Clients take any of the addresses that DNS gives them, so those must be about equally near.
+// Clients may pick any address in a DNS answer, so all returned gateways must be about equally near.
 package gateways
 
 import (
@@ -21,12 +20,12 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// Config says what a Chooser knows of clients. It is not changed after New.
+// Config configures a Chooser. It must not be modified after New.
 type Config struct {
-	Self   perigee.NodeID             // clients that nobody knows the place of are taken to be here
-	Locate func(netip.Addr) geo.Place // where a client is
-	// Measured returns the round trips between the client's network and regions whose gateways have measured
-	// it. They count before distances on the map. nil = none are known.
+	Self   perigee.NodeID             // clients with an unknown location are assumed to be near this node
+	Locate func(netip.Addr) geo.Place // returns a client's location
+	// Measured returns the measured round-trip times between the client's network and each region. They take precedence
+	// over geographic estimates. It may be nil.
 	Measured func(netip.Addr) map[perigee.Region]time.Duration
 }
 
@@ -52,25 +51,25 @@ type Gateway struct {
 }
 
 const (
-	most      = 3                     // gateways at once
-	closeBy   = 10 * time.Millisecond // farther than the nearest gateway, or
-	closeByOf = 0.25                  // this part of its distance: still as good
+	maxGateways = 3                     // gateways per result
+	closeBy     = 10 * time.Millisecond // extra RTT that still counts as equally near
+	closeByOf   = 0.25                  // the same tolerance as a fraction of the best RTT; the larger applies
 )
 
-// Addrs returns the addresses of the gateways for a client at host, best first: those of the nearest
-// region, and others within 10 ms or a quarter of its distance, three at most; in one region by
-// chance, so that they share the work. A client whose place is not known is taken to be here. It
-// returns none when no gateway that may serve the host is in service.
+// Addrs returns up to three gateway addresses for a host and client, best first. They are from the nearest region and
+// from regions within 10 ms or 25% of its round-trip time. Gateways within a region are shuffled to spread the load. A
+// client with an unknown location is assumed to be near this node. The result is empty if no permitted gateway is
+// available.
 func (c *Chooser) Addrs(v *perigee.View, host string, client netip.Addr) []netip.Addr {
 	var out []netip.Addr
-	for _, g := range best(c.ways(v, host, c.conf.Locate(client), c.conf.Measured(client)), nil) {
+	for _, g := range best(c.regionsByRTT(v, host, c.conf.Locate(client), c.conf.Measured(client)), nil) {
 		out = append(out, g.Addr.Addr())
 	}
 	return out
 }
 
-// ways returns the regions with gateways that may serve the host, the nearest to the client first.
-func (c *Chooser) ways(v *perigee.View, host string, place geo.Place, measured map[perigee.Region]time.Duration) []area {
+// regionsByRTT returns the regions with gateways that may serve the host, the nearest to the client first.
+func (c *Chooser) regionsByRTT(v *perigee.View, host string, place geo.Place, measured map[perigee.Region]time.Duration) []area {
 	serving := c.serving(v, host)
 	list := make([]area, len(serving))
 	at, known := c.point(v, place)
@@ -80,14 +79,15 @@ func (c *Chooser) ways(v *perigee.View, host string, place geo.Place, measured m
 		}
 		list[i] = a
 	}
-	correct(list, measured)
+	applyMeasurements(list, measured)
 	slices.SortFunc(list, func(a, b area) int { return cmp.Or(cmp.Compare(a.rtt, b.rtt), cmp.Compare(a.region, b.region)) })
 	return list
 }
 
-// correct puts what was measured in the place of estimates. What is not measured keeps its estimate, and
-// what all measurements have above theirs: the last mile, which is the same wherever the other end is.
-func correct(list []area, measured map[perigee.Region]time.Duration) {
+// applyMeasurements replaces RTT estimates with measurements. The remaining estimates are raised by the smallest excess
+// of a measurement over its estimate. That approximates the client's last-mile latency, which is the same for every
+// region.
+func applyMeasurements(list []area, measured map[perigee.Region]time.Duration) {
 	more := time.Duration(math.MaxInt64)
 	for _, a := range list {
 		if rtt, ok := measured[a.region]; ok {
@@ -95,7 +95,7 @@ func correct(list []area, measured map[perigee.Region]time.Duration) {
 		}
 	}
 	if more == math.MaxInt64 {
-		return // nothing is
+		return // no measurements
 	}
 	for i := range list {
 		a := &list[i]
@@ -107,11 +107,11 @@ func correct(list []area, measured map[perigee.Region]time.Duration) {
 	}
 }
 
-// maxHosts bounds the hosts whose gateways are remembered for one View.
+// maxHosts limits the number of hosts cached for one View.
 const maxHosts = 10_000
 
-// areas remembers, for one View, the gateways of the hosts that were asked for: to look at all nodes again
-// takes longer than all else in an answer. With the next View it is empty.
+// areas caches the gateways of each host for one View, because scanning all nodes would dominate the cost of a DNS
+// query.
 type areas struct {
 	view *perigee.View
 
@@ -158,7 +158,7 @@ func gateways(v *perigee.View, host string) (list []area) {
 	return list
 }
 
-// best draws from a sorted list, of what is usable (nil = all), and leaves out second gateways of one address.
+// best picks gateways with distinct addresses from regions sorted by RTT. The optional usable function filters them.
 func best(list []area, usable func(Gateway) bool) []Gateway {
 	var out []Gateway
 	for _, a := range list {
@@ -170,8 +170,8 @@ func best(list []area, usable func(Gateway) bool) []Gateway {
 		if usable != nil {
 			here = slices.DeleteFunc(slices.Clone(here), func(g Gateway) bool { return !usable(g) })
 		}
-		for _, i := range draw(len(here)) {
-			if len(out) == most {
+		for _, i := range randomIndexes(len(here)) {
+			if len(out) == maxGateways {
 				return out
 			}
 			g := here[i]
@@ -183,13 +183,13 @@ func best(list []area, usable func(Gateway) bool) []Gateway {
 	return out
 }
 
-// draw returns some of the numbers below n, in an order of chance: all, if they are few, else enough for an
-// answer, twice over since two gateways may have one address.
-func draw(n int) []int {
-	if n <= 2*most {
+// randomIndexes returns distinct random indexes below n. It returns up to twice as many as a result needs, because
+// gateways may share an address.
+func randomIndexes(n int) []int {
+	if n <= 2*maxGateways {
 		return rand.Perm(n)
 	}
-	out := make([]int, 0, 2*most)
+	out := make([]int, 0, 2*maxGateways)
 	for len(out) < cap(out) {
 		if i := rand.IntN(n); !slices.Contains(out, i) {
 			out = append(out, i)
@@ -201,12 +201,12 @@ func draw(n int) []int {
 // area is the gateways of one region.
 type area struct {
 	region   perigee.Region
-	place    *perigee.Point // nil = nobody knows
+	place    *perigee.Point // nil if the region's location is unknown
 	gateways []Gateway
-	rtt      time.Duration // from the client at hand
+	rtt      time.Duration // round-trip time to the current client
 }
 
-// point returns where a client is taken to be.
+// point returns the client's coordinates, or this node's if they are unknown.
 func (c *Chooser) point(v *perigee.View, place geo.Place) (perigee.Point, bool) {
 	if place.Point != nil {
 		return *place.Point, true
@@ -219,8 +219,7 @@ func (c *Chooser) point(v *perigee.View, place geo.Place) (perigee.Point, bool) 
 	return r.Point, ok
 }
 
-// serves reports whether a node takes clients' requests for a host, and its address. It must be one that
-// may end their TLS.
+// serves returns a node's address and reports whether it is an available gateway that may terminate TLS for host.
 func serves(v *perigee.View, p *perigee.Peer, host string) (netip.AddrPort, bool) {
 	if p.HTTPS == "" || !p.Routable() || v.Desired.Revoked[p.ID] {
 		return netip.AddrPort{}, false
@@ -231,11 +230,10 @@ func serves(v *perigee.View, p *perigee.Peer, host string) (netip.AddrPort, bool
 	return address(p)
 }
 
-// httpsPort is that of clients to whom no other is told.
+// httpsPort is the default HTTPS port.
 const httpsPort = 443
 
-// address is where clients reach a node: the address that it serves HTTPS at, or, when that is all
-// of the machine's, the one at which other nodes reach it.
+// address returns a node's HTTPS address. If the node listens on all interfaces, its mesh IP address is used.
 func address(p *perigee.Peer) (netip.AddrPort, bool) {
 	addr, port := p.Addr.Addr(), uint16(httpsPort)
 	if a, err := netip.ParseAddrPort(p.HTTPS); err == nil {

@@ -8,25 +8,25 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// slots is how many addresses a cache remembers: clients ask again and again.
+// slots is the number of addresses in the lookup cache.
 const slots = 4096
 
-// cache remembers where addresses are. Each address has one slot, which it takes from whoever was
-// there. It is safe for concurrent use.
+// cache is a direct-mapped cache of lookups, in which a collision replaces the older entry. It is safe for concurrent
+// use.
 type cache struct {
 	seed  maphash.Seed
-	slots [slots]atomic.Pointer[found]
+	slots [slots]atomic.Pointer[cacheEntry]
 }
 
-type found struct {
+type cacheEntry struct {
 	addr  netip.Addr
 	place Place
 	since uint64 // see Locator.changes
 
-	regions *perigee.Regions // the catalogue that region is of; nil = none was asked for
+	regions *perigee.Regions // the catalog used to compute region; nil if not computed
 	region  perigee.Region
 }
 
-func (c *cache) slot(addr netip.Addr) *atomic.Pointer[found] {
+func (c *cache) slot(addr netip.Addr) *atomic.Pointer[cacheEntry] {
 	return &c.slots[maphash.Comparable(c.seed, addr)%slots]
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// The table of countries by address is IPtoASN's (iptoasn.com), as a file in MaxMind's format; it is in the
-// public domain (Open Data Commons PDDL 1.0). It says where networks are registered.
+// fallbackGz is the IP-to-country table from IPtoASN (iptoasn.com) in MaxMind's format. It is in the public domain
+// (Open Data Commons PDDL 1.0) and lists the country in which each network is registered.
 //
 //go:embed fallback.mmdb.gz
 var fallbackGz []byte
@@ -31,7 +31,7 @@ var fallback table
 
 type table struct {
 	once sync.Once
-	db   flat
+	db   flatDatabase
 }
 
 func (t *table) locate(addr netip.Addr) Place {
@@ -44,7 +44,7 @@ func (t *table) locate(addr netip.Addr) Place {
 			panic(fmt.Sprintf("geo: embedded table of countries: %v", err)) // embedded at build time
 		}
 	})
-	p, _ := t.db.find(addr) // what is embedded is not damaged: TestFallback
+	p, _ := t.db.find(addr) // TestFallback verifies the embedded data
 	return p
 }
 
@@ -56,28 +56,28 @@ func gunzip(b []byte) ([]byte, error) {
 	return io.ReadAll(z)
 }
 
-// land is what the table says about a country.
-type land struct {
+// countryInfo holds a country's coordinates and region groups.
+type countryInfo struct {
 	point  perigee.Point
 	groups []string
 }
 
-// countries is the table, by code.
-var countries = sync.OnceValue(func() map[string]land {
+// countries returns the contents of countries.csv by country code.
+var countries = sync.OnceValue(func() map[string]countryInfo {
 	r := csv.NewReader(strings.NewReader(countriesCSV))
 	r.Comment = '#'
 	rows, err := r.ReadAll()
 	if err != nil {
 		panic(fmt.Sprintf("geo: countries.csv: %v", err)) // embedded at build time
 	}
-	table := make(map[string]land, len(rows))
+	table := make(map[string]countryInfo, len(rows))
 	for _, row := range rows[1:] {
 		lat, errLat := strconv.ParseFloat(row[1], 64)
 		lon, errLon := strconv.ParseFloat(row[2], 64)
 		if errLat != nil || errLon != nil {
 			panic("geo: bad coordinates of " + row[0])
 		}
-		table[row[0]] = land{perigee.Point{Lat: lat, Lon: lon}, strings.Fields(row[3])}
+		table[row[0]] = countryInfo{perigee.Point{Lat: lat, Lon: lon}, strings.Fields(row[3])}
 	}
 	return table
 })

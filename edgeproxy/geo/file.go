@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// maxFile bounds what a database may take of memory. The largest known today have 130 MB.
+// maxFile limits the size of a database, which is loaded into memory. The largest known ones are about 130 MB.
 const maxFile = 512 << 20
 
 // database finds addresses in one open file.
@@ -26,44 +26,43 @@ type database interface {
 	find(netip.Addr) (Place, error)
 }
 
-// file is a path and what was last read from it. refresh is for one goroutine at a time, locate for
-// any number.
+// file is a database file and its last loaded contents. locate is safe for concurrent use, but refresh is not.
 type file struct {
 	path   string
 	logger *slog.Logger
-	seen   stamp
-	open   atomic.Value // database
+	seen   fileStamp
+	open   atomic.Value // holds a databaseValue
 }
 
-// stamp tells two states of a file apart.
-type stamp struct {
+// fileStamp is the metadata used to detect that a file has changed.
+type fileStamp struct {
 	modified time.Time
 	size     int64
 	missing  bool
 }
 
 func (f *file) locate(addr netip.Addr) Place {
-	db, ok := f.open.Load().(holder)
+	db, ok := f.open.Load().(databaseValue)
 	if !ok {
 		return Place{}
 	}
 	p, err := db.find(addr)
 	if err != nil {
-		return Place{} // damaged here; elsewhere it may be right
+		return Place{} // this record is corrupt, but others may be intact
 	}
 	return p
 }
 
-// holder lets different databases be stored in one atomic.Value.
-type holder struct{ database }
+// databaseValue lets different databases be stored in one atomic.Value.
+type databaseValue struct{ database }
 
-// refresh reads the file if it has changed since it was read last. A file that changes under the
-// reader's hands is read again next time. It returns whether another database serves now.
+// refresh reloads the file if it has changed, and reports whether it loaded a new database. A file that changes during
+// the read is reloaded on the next call.
 func (f *file) refresh() bool {
 	info, err := os.Stat(f.path)
-	now := stamp{missing: errors.Is(err, fs.ErrNotExist)}
+	now := fileStamp{missing: errors.Is(err, fs.ErrNotExist)}
 	if err == nil {
-		now = stamp{modified: info.ModTime(), size: info.Size()}
+		now = fileStamp{modified: info.ModTime(), size: info.Size()}
 	}
 	if now == f.seen {
 		return false
@@ -71,17 +70,17 @@ func (f *file) refresh() bool {
 	f.seen = now
 	db, built, err := readDatabase(f.path, now.size)
 	if err != nil {
-		f.logger.Warn("geographic database not used: the one before serves on, or the table of countries", "path", f.path, "err", err)
+		f.logger.Warn("geographic database not used: falling back to its previous version or the built-in country table", "path", f.path, "err", err)
 		return false
 	}
-	f.open.Store(holder{db})
+	f.open.Store(databaseValue{db})
 	f.logger.Info("geographic database in use", "path", f.path, "built", built.UTC().Format(time.DateOnly))
 	return true
 }
 
 func readDatabase(path string, size int64) (database, time.Time, error) {
 	if size > maxFile {
-		return nil, time.Time{}, fmt.Errorf("read database %s: it has %d MiB: at most %d are read", path, size>>20, maxFile>>20)
+		return nil, time.Time{}, fmt.Errorf("read database %s: size of %d MiB exceeds the limit of %d MiB", path, size>>20, maxFile>>20)
 	}
 	raw, err := os.ReadFile(path)
 	if err != nil {
@@ -94,19 +93,20 @@ func readDatabase(path string, size int64) (database, time.Time, error) {
 	return db, built, nil
 }
 
-// openDatabase finds out what fields a database has, whatever it says of its type, and reads a part of it, since the
-// reader does not look at the whole when it opens one. A file that was cut off has lost its end, which is read first.
+// openDatabase detects a database's schema from its contents, regardless of its declared type. It also checks a sample
+// of records, because the reader does not validate them on opening. Truncation is always detected, since the metadata
+// is at the end of the file.
 func openDatabase(raw []byte) (database, time.Time, error) {
 	r, err := maxminddb.OpenBytes(raw)
 	if err != nil {
 		return nil, time.Time{}, err
 	}
-	kinds := []database{flat{r}}
-	if g, err := geoip2.OpenBytes(raw); err == nil { // it opens the types that it knows
+	kinds := []database{flatDatabase{r}}
+	if g, err := geoip2.OpenBytes(raw); err == nil { // succeeds only for known database types
 		if _, err := g.City(netip.IPv6Loopback()); err == nil {
-			kinds = []database{city{g}, flat{r}}
+			kinds = []database{city{g}, flatDatabase{r}}
 		} else if _, err := g.Country(netip.IPv6Loopback()); err == nil {
-			kinds = []database{country{g}, flat{r}}
+			kinds = []database{country{g}, flatDatabase{r}}
 		}
 	}
 	for _, db := range kinds {
@@ -118,10 +118,10 @@ func openDatabase(raw []byte) (database, time.Time, error) {
 			return db, r.Metadata.BuildTime(), nil
 		}
 	}
-	return nil, time.Time{}, fmt.Errorf("it is a database of type %q: want one of cities or countries, with MaxMind's fields or with country_code", r.Metadata.DatabaseType)
+	return nil, time.Time{}, fmt.Errorf("unsupported database of type %q: expected a city or country database with MaxMind's fields or with country_code", r.Metadata.DatabaseType)
 }
 
-// maxSample is how many networks of a database are read before it serves.
+// maxSample is the number of networks checked before a database is used.
 const maxSample = 20_000
 
 // sample reads the first networks of a database, and reports whether it knows a country for one of them.
@@ -169,8 +169,8 @@ func (db country) find(addr netip.Addr) (Place, error) {
 	return Place{Country: rec.Country.ISOCode}, nil
 }
 
-// flat reads databases whose fields are at the top.
-type flat struct{ r *maxminddb.Reader }
+// flatDatabase reads databases with top-level country_code, latitude and longitude fields.
+type flatDatabase struct{ r *maxminddb.Reader }
 
 type flatRecord struct {
 	Country string   `maxminddb:"country_code"`
@@ -178,7 +178,7 @@ type flatRecord struct {
 	Lon     *float64 `maxminddb:"longitude"`
 }
 
-func (db flat) find(addr netip.Addr) (Place, error) {
+func (db flatDatabase) find(addr netip.Addr) (Place, error) {
 	var rec flatRecord
 	if err := db.r.Lookup(addr).Decode(&rec); err != nil {
 		return Place{}, err
@@ -190,7 +190,7 @@ func (db flat) find(addr netip.Addr) (Place, error) {
 	return p, nil
 }
 
-// point returns coordinates that are on the earth; nil for others.
+// point returns the coordinates as a Point, or nil if they are out of range.
 func point(lat, lon float64) *perigee.Point {
 	if !(lat >= -90 && lat <= 90 && lon >= -180 && lon <= 180) {
 		return nil

@@ -1,13 +1,12 @@
-// Package geo says where an address is: in which country, and about where on the earth.
+// Package geo maps IP addresses to countries and approximate coordinates.
 //
-// It asks the operator's databases first, in their order, and the embedded table of countries when
-// none of them knows. A database is a file in MaxMind's format (MMDB 2.0) with MaxMind's fields
-// (GeoIP2, GeoLite2, DB-IP) or with flat ones (country_code, latitude, longitude). It is read into
-// memory whole, since a mapped file that somebody shortens would end the process, and replaced as a
-// whole when the file changes; a file that can't be used is refused while the old one serves.
+// It queries the configured databases in order, then falls back to an embedded country table. A database is an MMDB 2.0
+// file with either MaxMind's schema (GeoIP2, GeoLite2, DB-IP) or flat fields (country_code, latitude, longitude). Files
+// are read into memory, because truncating a memory-mapped file would crash the process. A changed file is reloaded; if
+// it is invalid, the previous version stays in use.
 //
-// Addresses are not people: a database is wrong for a few in a hundred, the embedded table, which
-// says where an address is registered, more often. The package decides nothing and sends nothing.
+// Geolocation is approximate. Databases are wrong for a few percent of addresses, and the embedded table, which lists
+// where addresses are registered, is wrong more often. The package makes no routing decisions and no network requests.
 package geo
 
 import (
@@ -21,10 +20,10 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Config says which databases a Locator asks. It is not changed after New.
+// Config configures a Locator. It must not be modified after New.
 type Config struct {
-	Databases []string      // paths, asked in this order; none = only the embedded table
-	Every     time.Duration // between looks at the files; 0 = 10 s
+	Databases []string      // file paths in lookup order; if empty, only the embedded table is used
+	Every     time.Duration // interval between checks for changed files; default 10 s
 	Logger    *slog.Logger  // nil = slog.Default()
 }
 
@@ -32,28 +31,28 @@ const defaultEvery = 10 * time.Second
 
 // Sources of a Place.
 const (
-	SourceDatabase = "database" // one of the operator's
+	SourceDatabase = "database" // a configured database
 	SourceCountry  = "country"  // the middle of a country
 )
 
-// Place is where an address is. The zero Place is nowhere known.
+// Place is the location of an address. The zero value means unknown.
 type Place struct {
 	Country  string         // ISO 3166-1 alpha-2, upper case; "" = not known
 	Point    *perigee.Point // nil = not known; must not be changed
-	RadiusKm float64        // how far off Point may be, as the database says; 0 = not said
-	Source   string         // what knows the Point
+	RadiusKm float64        // accuracy radius reported by the database; 0 if unknown
+	Source   string         // origin of Point: SourceDatabase or SourceCountry
 }
 
-// Locator finds places. Its methods are safe for concurrent use.
+// Locator looks up the location of IP addresses. Its methods are safe for concurrent use.
 type Locator struct {
 	every   time.Duration
 	files   []*file
-	changes atomic.Uint64 // how often a file was replaced
+	changes atomic.Uint64 // number of reloads; invalidates the cache
 	cache   cache
 }
 
-// New reads the databases. One that can't be read is reported, and tried again while Run runs: a
-// node without it still knows countries. It starts nothing.
+// New loads the databases and starts no goroutines. An unreadable database is logged and retried by Run; country
+// lookups work without it.
 func New(conf Config) *Locator {
 	if conf.Every == 0 {
 		conf.Every = defaultEvery
@@ -70,7 +69,7 @@ func New(conf Config) *Locator {
 	return l
 }
 
-// Run looks at the files until ctx ends and takes those that changed.
+// Run reloads changed database files until ctx is canceled.
 func (l *Locator) Run(ctx context.Context) error {
 	if len(l.files) == 0 {
 		<-ctx.Done()
@@ -92,8 +91,8 @@ func (l *Locator) Run(ctx context.Context) error {
 	}
 }
 
-// Locate returns where an address is. Private and other special addresses are nowhere, unless a
-// database of the operator's lists them.
+// Locate returns the location of an address. Private and other special addresses are unknown unless a configured
+// database lists them.
 func (l *Locator) Locate(addr netip.Addr) Place {
 	addr = addr.Unmap().WithZone("")
 	if !addr.IsValid() {
@@ -104,12 +103,11 @@ func (l *Locator) Locate(addr netip.Addr) Place {
 		return f.place
 	}
 	p := l.find(addr)
-	slot.Store(&found{addr: addr, place: p, since: since})
+	slot.Store(&cacheEntry{addr: addr, place: p, since: since})
 	return p
 }
 
-// Client returns the country of an address, and the region of the catalogue that it counts as; see
-// Place.Region. What is not known is empty.
+// Client returns the country and region of an address; see Place.Region. Unknown values are empty.
 func (l *Locator) Client(addr netip.Addr, regions *perigee.Regions) (country string, region perigee.Region) {
 	p := l.Locate(addr)
 	slot, since := l.cache.slot(addr), l.changes.Load()
@@ -118,11 +116,11 @@ func (l *Locator) Client(addr netip.Addr, regions *perigee.Regions) (country str
 		return f.place.Country, f.region
 	}
 	region, _ = p.Region(regions)
-	slot.Store(&found{addr, p, since, regions, region})
+	slot.Store(&cacheEntry{addr, p, since, regions, region})
 	return p.Country, region
 }
 
-// find asks the databases.
+// find looks up an address without using the cache.
 func (l *Locator) find(addr netip.Addr) (p Place) {
 	for _, f := range l.files {
 		p = p.merge(f.locate(addr))
@@ -139,7 +137,7 @@ func (l *Locator) find(addr netip.Addr) (p Place) {
 	return p
 }
 
-// merge fills in what p lacks.
+// merge fills the missing fields of p from q.
 func (p Place) merge(q Place) Place {
 	if p.Country == "" {
 		p.Country = q.Country
@@ -150,7 +148,7 @@ func (p Place) merge(q Place) Place {
 	return p
 }
 
-// public reports whether the table of countries may know the address.
+// public reports whether an address is publicly routable, and so may be in the embedded table.
 func public(addr netip.Addr) bool { return addr.IsGlobalUnicast() && !addr.IsPrivate() }
 
 // Groups returns the names of groups of regions that the country belongs to, such as "eu" and

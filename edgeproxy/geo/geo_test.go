@@ -186,7 +186,7 @@ func TestReload(t *testing.T) {
 			t.Errorf("without the file: %+v, %s", got, log)
 		}
 		step("the file appears", renamed(good), SourceDatabase, "in use")
-		step("one of networks' owners", renamed(asn), SourceDatabase, "want one of cities or countries")
+		step("one of networks' owners", renamed(asn), SourceDatabase, "expected a city or country database")
 		step("half of one", renamed(good[:len(good)/2]), SourceDatabase, "not used")
 		step("a good one again", renamed(good), SourceDatabase, "in use")
 		step("cut in place", func() error { return os.Truncate(path, 100) }, SourceDatabase, "not used")

@@ -6,11 +6,10 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Region returns the region of a catalogue that a place counts as: the nearest one in the same
-// country; without one there, the nearest in a country of the same groups. So a rule about a group holds for
-// clients exactly as far as it holds for their country: whoever is in Tangier is nearest to
-// Madrid, and still not in Europe. It returns false where the place is not known, or the catalogue
-// has no such region.
+// Region assigns a location to the nearest region in the same country, or else to the nearest region in a country with
+// the same groups. A rule about a group therefore applies to a client exactly when it applies to the client's country:
+// a client in Tangier is nearest to Madrid but is not in Europe. It returns false if the location is unknown or no
+// region qualifies.
 func (p Place) Region(regions *perigee.Regions) (perigee.Region, bool) {
 	home, known := countries()[p.Country]
 	if !known || p.Point == nil {

@@ -1,7 +1,7 @@
-// Package measured remembers how far clients are, by their networks: round trips as TCP and QUIC measure
-// them anyway. A network is an IPv4 /24 or an IPv6 /48, as in DNS (RFC 7871). The table is bounded and
-// forgets by the 2Q rule (Johnson and Shasha, VLDB 1994): a flood of networks that come once pushes out others
-// like them, not those that come often. It sends nothing and starts nothing.
+// Package measured tracks round-trip times to client networks, using the measurements that TCP and QUIC already make. A
+// network is an IPv4 /24 or an IPv6 /48, as in DNS (RFC 7871). The table has a fixed size and uses 2Q eviction (Johnson
+// and Shasha, VLDB 1994), so a flood of one-time networks does not evict frequent ones. The package does no I/O and
+// starts no goroutines.
 package measured
 
 import (
@@ -13,14 +13,14 @@ import (
 )
 
 const (
-	maxNetworks = 4096             // the table is of fixed size, and keeps those that come again (2Q)
-	least       = 3                // measurements before a figure counts
-	lasts       = 6 * time.Hour    // without a new one
-	weight      = 0.25             // how much a new measurement counts
-	longest     = 10 * time.Second // anything above was measured during some outage
+	maxNetworks = 4096             // capacity of the table
+	minSamples  = 3                // samples needed before an RTT is reported
+	maxAge      = 6 * time.Hour    // an entry expires after this long without a sample
+	weight      = 0.25             // weight of a new sample in the moving average
+	maxRTT      = 10 * time.Second // larger samples indicate an outage and are ignored
 )
 
-// Table is the round trips to clients' networks from one node. It is safe for concurrent use.
+// Table holds the round-trip times from one node to client networks. It is safe for concurrent use.
 type Table struct {
 	mu   sync.Mutex // guards nets
 	nets *lru.TwoQueueCache[netip.Prefix, entry]
@@ -35,14 +35,13 @@ type entry struct {
 // New makes an empty table.
 func New() *Table {
 	nets, err := lru.New2Q[netip.Prefix, entry](maxNetworks)
-	if err != nil { // it fails for a wrong size only
+	if err != nil { // only an invalid size fails
 		panic(err)
 	}
 	return &Table{nets: nets}
 }
 
-// Network returns the network that a client counts as part of; false for an address that says nothing of a
-// client's place.
+// Network returns the network of a client. It returns false for addresses that are not public.
 func Network(a netip.Addr) (netip.Prefix, bool) {
 	a = a.Unmap().WithZone("")
 	if !a.IsGlobalUnicast() || a.IsPrivate() {
@@ -56,16 +55,16 @@ func Network(a netip.Addr) (netip.Prefix, bool) {
 	return p, err == nil
 }
 
-// Observe takes a measurement of one connection.
+// Observe records the round-trip time of one connection.
 func (t *Table) Observe(client netip.Addr, rtt time.Duration, now time.Time) {
 	n, ok := Network(client)
-	if !ok || rtt <= 0 || rtt > longest {
+	if !ok || rtt <= 0 || rtt > maxRTT {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e, known := t.nets.Get(n)
-	if known && now.Sub(e.last) <= lasts {
+	if known && now.Sub(e.last) <= maxAge {
 		e.rtt += time.Duration(weight * float64(rtt-e.rtt))
 	} else {
 		e = entry{rtt: rtt}
@@ -74,13 +73,13 @@ func (t *Table) Observe(client netip.Addr, rtt time.Duration, now time.Time) {
 	t.nets.Add(n, e)
 }
 
-// Figures returns what is known well enough, in microseconds by network.
+// Figures returns the round-trip time in microseconds for each network with enough recent samples.
 func (t *Table) Figures(now time.Time) map[netip.Prefix]uint32 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	out := map[netip.Prefix]uint32{}
 	for _, p := range t.nets.Keys() {
-		if e, _ := t.nets.Peek(p); e.count >= least && now.Sub(e.last) <= lasts {
+		if e, _ := t.nets.Peek(p); e.count >= minSamples && now.Sub(e.last) <= maxAge {
 			out[p] = uint32(max(1, e.rtt.Microseconds()))
 		}
 	}

@@ -22,21 +22,21 @@ func TestTable(t *testing.T) {
 		t.Errorf("20, 20, 40 ms: %v", f)
 	}
 	for _, a := range []string{"10.1.2.3", "127.0.0.1", "fe80::1", "0.0.0.0"} {
-		for range least {
+		for range minSamples {
 			tab.Observe(addr(a), time.Millisecond, now)
 		}
 	}
-	for range least {
+	for range minSamples {
 		tab.Observe(addr("2001:db8:1:2::1"), time.Millisecond, now)
 		tab.Observe(addr("203.0.113.1"), time.Minute, now)
 	}
 	if f := tab.Figures(now); len(f) != 2 || f[netip.MustParsePrefix("2001:db8:1::/48")] != 1000 {
 		t.Errorf("networks: %v", f)
 	}
-	if f := tab.Figures(now.Add(lasts + 1)); len(f) != 0 {
+	if f := tab.Figures(now.Add(maxAge + 1)); len(f) != 0 {
 		t.Errorf("long after: %v", f)
 	}
-	tab.Observe(addr("198.51.100.7"), 90*time.Millisecond, now.Add(lasts+1))
+	tab.Observe(addr("198.51.100.7"), 90*time.Millisecond, now.Add(maxAge+1))
 	if e, _ := tab.nets.Peek(net); e.rtt != 90*time.Millisecond || e.count != 1 {
 		t.Errorf("a network that comes back: %+v", e)
 	}

@@ -1,8 +1,7 @@
-// Package otlp sends the spans of requests to a collector, by OpenTelemetry's protocol over HTTP (OTLP). What is
-// a span is the business of package edgeproxy; here is the queue, which is bounded: a collector that is slow or
-// away loses spans, and no request waits.
+// Package otlp exports the spans from package edgeproxy to an OpenTelemetry collector, using OTLP over HTTP. Its queue
+// is bounded: if the collector is slow or down, spans are dropped and requests are never delayed.
 //
-// [Exporter.Run] owns the goroutine that sends.
+// [Exporter.Run] owns the sending goroutine.
 package otlp
 
 import (
@@ -27,17 +26,17 @@ import (
 // Config says where spans go. Endpoint is required.
 type Config struct {
 	Endpoint string         // URL of the collector, "http://127.0.0.1:4318/v1/traces"
-	Node     perigee.NodeID // whose spans these are
+	Node     perigee.NodeID // the node that produces the spans
 	Region   perigee.Region
-	Every    time.Duration // longest wait of a span; default 5 s
+	Every    time.Duration // maximum batching delay; default 5 s
 	Logger   *slog.Logger  // nil = slog.Default()
 }
 
 const (
-	queued   = 4096             // spans that wait; more are dropped
-	sendTime = 10 * time.Second // for one request to the collector
-	lastTime = 3 * time.Second  // for what waits at the end
-	complain = time.Minute      // between lines about a collector that is away
+	queued          = 4096             // queue capacity; further spans are dropped
+	sendTime        = 10 * time.Second // timeout for one export request
+	shutdownTimeout = 3 * time.Second  // timeout for the final flush
+	logInterval     = time.Minute      // minimum time between warnings about failed exports
 )
 
 // Exporter is an edgeproxy.Spans. It is safe for concurrent use.
@@ -60,16 +59,16 @@ func New(cfg Config) (*Exporter, error) {
 	return &Exporter{cfg: cfg}, nil
 }
 
-// Run sends until ctx ends, and then what waits, for three seconds at most.
+// Run exports spans until ctx is canceled, then flushes the queue for up to three seconds.
 func (e *Exporter) Run(ctx context.Context) error {
 	client, err := otlptracehttp.New(ctx, otlptracehttp.WithEndpointURL(e.cfg.Endpoint), otlptracehttp.WithTimeout(sendTime), otlptracehttp.WithCompression(otlptracehttp.GzipCompression))
 	if err != nil {
 		return fmt.Errorf("send traces to %s: %w", e.cfg.Endpoint, err)
 	}
 	provider := sdktrace.NewTracerProvider(
-		sdktrace.WithBatcher(&complaining{SpanExporter: client, log: e.cfg.Logger}, sdktrace.WithMaxQueueSize(queued), sdktrace.WithBatchTimeout(e.cfg.Every), sdktrace.WithExportTimeout(sendTime)),
-		sdktrace.WithSampler(sdktrace.AlwaysSample()), // whoever calls Record has decided
-		sdktrace.WithIDGenerator(given{}),
+		sdktrace.WithBatcher(&loggingExporter{SpanExporter: client, log: e.cfg.Logger}, sdktrace.WithMaxQueueSize(queued), sdktrace.WithBatchTimeout(e.cfg.Every), sdktrace.WithExportTimeout(sendTime)),
+		sdktrace.WithSampler(sdktrace.AlwaysSample()), // the caller of Record has already sampled
+		sdktrace.WithIDGenerator(presetIDs{}),
 		sdktrace.WithResource(resource.NewSchemaless(
 			attribute.String("service.name", "perigee"), attribute.String("service.version", perigee.Version),
 			attribute.String("service.instance.id", string(e.cfg.Node)), attribute.String("perigee.region", string(e.cfg.Region)),
@@ -79,9 +78,9 @@ func (e *Exporter) Run(ctx context.Context) error {
 	e.tracer.Store(&t)
 	<-ctx.Done()
 	e.tracer.Store(nil)
-	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastTime)
+	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
 	defer cancel()
-	_ = provider.Shutdown(last) // a collector that is away was complained about
+	_ = provider.Shutdown(last) // export failures are already logged
 	return nil
 }
 
@@ -119,32 +118,32 @@ func attributes(list []slog.Attr) []attribute.KeyValue {
 
 type spanKey struct{}
 
-// given returns the ids that the span has already: they were told to others when it began.
-type given struct{}
+// presetIDs is an ID generator that returns a span's existing IDs, which were propagated when the span started.
+type presetIDs struct{}
 
 // NewIDs implements sdktrace.IDGenerator.
-func (given) NewIDs(ctx context.Context) (trace.TraceID, trace.SpanID) {
+func (presetIDs) NewIDs(ctx context.Context) (trace.TraceID, trace.SpanID) {
 	s := ctx.Value(spanKey{}).(*edgeproxy.Span)
 	return s.Trace, s.ID
 }
 
 // NewSpanID implements sdktrace.IDGenerator.
-func (given) NewSpanID(ctx context.Context, _ trace.TraceID) trace.SpanID {
+func (presetIDs) NewSpanID(ctx context.Context, _ trace.TraceID) trace.SpanID {
 	return ctx.Value(spanKey{}).(*edgeproxy.Span).ID
 }
 
-// complaining logs failures, now and then. It is called by one goroutine.
-type complaining struct {
+// loggingExporter logs export failures at most once per logInterval. It is not safe for concurrent use.
+type loggingExporter struct {
 	sdktrace.SpanExporter
 	log  *slog.Logger
 	last time.Time
 }
 
 // ExportSpans implements sdktrace.SpanExporter.
-func (c *complaining) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlySpan) error {
-	if err := c.SpanExporter.ExportSpans(ctx, spans); err != nil && time.Since(c.last) > complain {
+func (c *loggingExporter) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlySpan) error {
+	if err := c.SpanExporter.ExportSpans(ctx, spans); err != nil && time.Since(c.last) > logInterval {
 		c.last = time.Now()
-		c.log.Warn("traces were lost: the collector did not take them", "err", err)
+		c.log.Warn("traces were lost: export to the collector failed", "err", err)
 	}
 	return nil
 }

@@ -1,5 +1,5 @@
-// Package sfv reads and writes the part of Structured Field Values (RFC 9651) that the fields of a gateway
-// need: dictionaries of tokens, strings, numbers and booleans. It knows no field, and starts no goroutine.
+// Package sfv parses and serializes the subset of Structured Field Values (RFC 9651) that the gateway needs:
+// dictionaries of tokens, strings, numbers and booleans. It is independent of any particular header.
 package sfv
 
 import (
@@ -67,7 +67,7 @@ func isTokenChar(c byte) bool {
 
 // Item is one value of a dictionary. The zero Item is the boolean true.
 type Item struct {
-	Text    string  // what a token or string says
+	Text    string  // the value of a token or string
 	Number  float64 // the value of an integer or decimal
 	Kind    Kind
 	Partial bool // it has the parameter "partial"
@@ -76,7 +76,7 @@ type Item struct {
 // Kind is the type of an Item.
 type Kind uint8
 
-// The kinds.
+// Item types.
 const (
 	True Kind = iota
 	False
@@ -92,8 +92,8 @@ const (
 // partial is the one parameter that is not dropped.
 const partial = "partial"
 
-// ParseDictionary reads a dictionary of at most 4,096 bytes and 64 members. Parameters but "partial" are read and
-// dropped. Inner lists, byte sequences, dates and display strings are refused, since no field of ours has them.
+// ParseDictionary parses a dictionary of at most 4,096 bytes and 64 members. It ignores all parameters except
+// "partial". It rejects inner lists, byte sequences, dates and display strings, which our headers never use.
 func ParseDictionary(s string) (map[string]Item, error) {
 	if len(s) > maxDictionary {
 		return nil, fmt.Errorf("%d bytes, the limit is %d", len(s), maxDictionary)
@@ -122,16 +122,16 @@ func ParseDictionary(s string) (map[string]Item, error) {
 			break
 		}
 		if !p.take(',') {
-			return nil, fmt.Errorf("%.20q where a comma should be", p.s)
+			return nil, fmt.Errorf("expected a comma, found %.20q", p.s)
 		}
 		if p.s = strings.TrimLeft(p.s, " \t"); p.s == "" {
-			return nil, errors.New("it ends with a comma")
+			return nil, errors.New("trailing comma")
 		}
 	}
 	return d, nil
 }
 
-// parser holds what is not read yet.
+// parser holds the remaining input.
 type parser struct{ s string }
 
 func (p *parser) take(c byte) bool {
@@ -142,7 +142,7 @@ func (p *parser) take(c byte) bool {
 	return true
 }
 
-// span takes the longest prefix of characters that pass.
+// span consumes the longest prefix whose bytes satisfy pass.
 func (p *parser) span(pass func(byte) bool) string {
 	n := 0
 	for n < len(p.s) && pass(p.s[n]) {
@@ -155,7 +155,7 @@ func (p *parser) span(pass func(byte) bool) string {
 
 func (p *parser) key() (string, error) {
 	if p.s == "" || !(p.s[0] >= 'a' && p.s[0] <= 'z') && p.s[0] != '*' {
-		return "", fmt.Errorf("%.20q where a key should be", p.s)
+		return "", fmt.Errorf("expected a key, found %.20q", p.s)
 	}
 	return p.span(func(c byte) bool {
 		return c >= 'a' && c <= 'z' || isDigit(c) || c == '_' || c == '-' || c == '.' || c == '*'
@@ -192,7 +192,7 @@ func (p *parser) item() (Item, error) {
 	case isAlpha(p.s[0]) || p.s[0] == '*':
 		return Item{Kind: Text, Text: p.span(isTokenChar)}, nil
 	}
-	return Item{}, fmt.Errorf("%.20q is no token, string, number or boolean", p.s)
+	return Item{}, fmt.Errorf("%.20q is not a token, string, number or boolean", p.s)
 }
 
 func (p *parser) quoted() (Item, error) {
@@ -213,7 +213,7 @@ func (p *parser) quoted() (Item, error) {
 			b.WriteByte(c)
 		}
 	}
-	return Item{}, errors.New("a string has no end")
+	return Item{}, errors.New("unterminated string")
 }
 
 func (p *parser) number() (Item, error) {
@@ -228,7 +228,7 @@ func (p *parser) number() (Item, error) {
 	if p.take('.') {
 		fraction = p.span(isDigit)
 		if len(whole) > 12 || fraction == "" || len(fraction) > 3 {
-			return Item{}, errors.New("a decimal needs at most 12 digits before the point and 1 to 3 behind it")
+			return Item{}, errors.New("a decimal needs at most 12 digits before the point and 1 to 3 after it")
 		}
 		fraction = "." + fraction
 	}
@@ -238,7 +238,7 @@ func (p *parser) number() (Item, error) {
 
 func (p *parser) boolean() (Item, error) {
 	if len(p.s) < 2 || p.s[1] != '0' && p.s[1] != '1' {
-		return Item{}, errors.New("a boolean is ?0 or ?1")
+		return Item{}, errors.New("a boolean must be ?0 or ?1")
 	}
 	kind := True
 	if p.s[1] == '0' {

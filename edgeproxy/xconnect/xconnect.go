@@ -1,8 +1,7 @@
-// Package xconnect has net/http's server of HTTP/2 take extended CONNECT (RFC 8441), by which browsers open
-// WebSockets there. net/http reads that from GODEBUG, and only when it is initialised itself (Go issue 71128).
-// Packages whose imports are ready are initialised in the order of their paths (The Go Programming Language
-// Specification, "Program initialization"), so this one, which needs only os, comes before net/http in any
-// program that imports it.
+// Package xconnect enables extended CONNECT (RFC 8441) in net/http's HTTP/2 server, which browsers use to open
+// WebSockets. net/http reads the setting from GODEBUG only during its initialization (Go issue 71128). Packages whose
+// imports are ready are initialized in import path order (The Go Programming Language Specification, "Program
+// initialization"), so this package, which has almost no dependencies, runs before net/http.
 package xconnect
 
 import (
@@ -12,7 +11,7 @@ import (
 
 const setting = "http2xconnect="
 
-// Set says that GODEBUG has the setting, which an operator may have given otherwise.
+// Set reports whether extended CONNECT is enabled. An operator can disable it in GODEBUG.
 var Set = set()
 
 func set() bool {

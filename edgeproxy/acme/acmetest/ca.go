@@ -1,6 +1,6 @@
-// Package acmetest has what tests of certificates talk to: a CA that speaks as much of ACME (RFC 8555) as a client needs, and a
-// DNS zone that takes signed updates (RFC 2136, RFC 8945). Both live in the test's process, on loopback. The CA checks every
-// signature against the account's key; it rejects no nonces and has no limits: Pebble does (make test-acme).
+// Package acmetest provides a minimal ACME CA (RFC 8555) and a DNS zone that accepts signed updates (RFC 2136, RFC
+// 8945). Both run in the test process on loopback. The CA verifies every signature but does not check nonces or enforce
+// its own rate limits. Tests against Pebble cover those (make test-acme).
 package acmetest
 
 import (
@@ -25,15 +25,16 @@ import (
 	"time"
 )
 
-// CA signs for whoever answers its challenges. Its fields are set before the first request.
+// CA is a test ACME server. Set its fields before the first request.
 type CA struct {
 	Types []string                              // challenges that it offers; default http-01 and tls-alpn-01
-	Ask   func(name, kind, token string) error  // validates a challenge; nil = all are answered right
-	Edit  func(*x509.Certificate)               // changes what is about to be signed; may be nil
-	Key   func(asked any) (certified any)       // replaces the key that is certified; nil = the one asked for
-	Limit func(name string) (retryAfter string) // refuses orders, with when to come back; "" = takes them; may be nil
+	Ask   func(name, kind, token string) error  // validates a challenge; nil accepts all
+	Edit  func(*x509.Certificate)               // optionally modifies a certificate before signing
+	Key   func(asked any) (certified any)       // optionally replaces the certified key
+	Limit func(name string) (retryAfter string) // optionally rejects an order by returning a Retry-After value
 
-	// Renewal says when certificates are to be renewed (RFC 9773), and what Retry-After has. nil = it does not.
+	// Renewal returns the renewal window (RFC 9773) and a Retry-After value. If it is nil, the CA offers no renewal
+	// information.
 	Renewal func() (from, to time.Time, retryAfter string)
 
 	t    testing.TB
@@ -43,7 +44,7 @@ type CA struct {
 
 	mu       sync.Mutex                  // guards the rest
 	accounts map[string]*ecdsa.PublicKey // by URL
-	made     int                         // accounts
+	made     int                         // number of accounts created
 	ended    map[string]bool             // accounts that are deactivated, by URL
 	orders   []*order
 }
@@ -79,7 +80,7 @@ func NewCA(t testing.TB) *CA {
 	return ca
 }
 
-// Directory is the URL that a client is told.
+// Directory returns the ACME directory URL.
 func (ca *CA) Directory() string { return ca.http.URL + "/dir" }
 
 // Orders returns how many orders there were for a name.
@@ -94,7 +95,7 @@ func (ca *CA) Orders(name string) (n int) {
 	return n
 }
 
-// Replaced returns how many of them named the certificate that they were to replace.
+// Replaced returns how many orders for a name specified a certificate to replace.
 func (ca *CA) Replaced(name string) (n int) {
 	ca.mu.Lock()
 	defer ca.mu.Unlock()
@@ -116,7 +117,7 @@ func (ca *CA) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if ca.Renewal != nil {
 			dir["renewalInfo"] = at("/renewal")
 		}
-		answer(w, http.StatusOK, dir)
+		writeJSON(w, http.StatusOK, dir)
 		return
 	case "/nonce":
 		return
@@ -124,14 +125,14 @@ func (ca *CA) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if strings.HasPrefix(r.URL.Path, "/renewal/") {
 		from, to, retryAfter := ca.Renewal()
 		w.Header().Set("Retry-After", retryAfter)
-		answer(w, http.StatusOK, map[string]any{"suggestedWindow": map[string]time.Time{"start": from, "end": to}})
+		writeJSON(w, http.StatusOK, map[string]any{"suggestedWindow": map[string]time.Time{"start": from, "end": to}})
 		return
 	}
 	var m message
 	var from string
 	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 1<<20)).Decode(&m)
 	if err == nil {
-		from, err = ca.author(&m, at(""))
+		from, err = ca.authenticate(&m, at(""))
 	}
 	if err != nil {
 		kind := "unauthorized"
@@ -145,29 +146,29 @@ func (ca *CA) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case r.URL.Path == "/account":
 		w.Header().Set("Location", from)
-		answer(w, http.StatusCreated, map[string]string{"status": "valid"})
+		writeJSON(w, http.StatusCreated, map[string]string{"status": "valid"})
 	case r.URL.Path == "/key":
 		if err = ca.changeKey(from, m.payload); err == nil {
-			answer(w, http.StatusOK, map[string]string{"status": "valid"})
+			writeJSON(w, http.StatusOK, map[string]string{"status": "valid"})
 		}
 	case r.URL.Path == "/order":
 		err = ca.newOrder(w, from, m.payload)
 	default:
-		err = ca.aboutOrder(w, strings.Trim(what, "/"), rest, from, m.payload)
+		err = ca.serveOrderResource(w, strings.Trim(what, "/"), rest, from, m.payload)
 	}
 	if err != nil {
 		problem(w, http.StatusForbidden, "unauthorized", err)
 	}
 }
 
-func answer(w http.ResponseWriter, status int, v any) {
+func writeJSON(w http.ResponseWriter, status int, v any) {
 	send(w, status, "application/json", v)
 }
 
 func send(w http.ResponseWriter, status int, kind string, v any) {
 	w.Header().Set("Content-Type", kind)
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(v) // a client that is gone
+	_ = json.NewEncoder(w).Encode(v) // the client may have disconnected
 }
 
 func problem(w http.ResponseWriter, status int, kind string, err error) {
@@ -185,9 +186,9 @@ type header struct {
 	JWK *struct{ X, Y string }
 }
 
-// author checks a message's signature, and returns the account's URL. A key that comes for the first time makes an account,
-// unless the client wants none.
-func (ca *CA) author(m *message, base string) (url string, err error) {
+// authenticate verifies a message's signature and returns the account URL. An unknown key creates an account unless
+// onlyReturnExisting is set.
+func (ca *CA) authenticate(m *message, base string) (url string, err error) {
 	head, err := m.open()
 	if err != nil {
 		return "", err
@@ -227,7 +228,7 @@ func (ca *CA) author(m *message, base string) (url string, err error) {
 
 var errNoAccount = errors.New("there is no such account")
 
-// changeKey gives an account the key that signs the message within (RFC 8555, section 7.3.5).
+// changeKey replaces an account's key with the one that signed the inner JWS (RFC 8555, section 7.3.5).
 func (ca *CA) changeKey(account string, payload []byte) error {
 	var m message
 	if err := json.Unmarshal(payload, &m); err != nil {
@@ -235,7 +236,7 @@ func (ca *CA) changeKey(account string, payload []byte) error {
 	}
 	head, err := m.open()
 	if err != nil || head.JWK == nil {
-		return fmt.Errorf("a message within that has no key (%v)", err)
+		return fmt.Errorf("the inner JWS has no key (%v)", err)
 	}
 	key, err := head.key()
 	if err == nil {
@@ -264,21 +265,21 @@ func (ca *CA) changeKey(account string, payload []byte) error {
 	return nil
 }
 
-// Accounts returns how many were made.
+// Accounts returns the number of accounts created.
 func (ca *CA) Accounts() int {
 	ca.mu.Lock()
 	defer ca.mu.Unlock()
 	return ca.made
 }
 
-// Forget loses all accounts.
+// Forget deletes all accounts.
 func (ca *CA) Forget() {
 	ca.mu.Lock()
 	defer ca.mu.Unlock()
 	clear(ca.accounts)
 }
 
-// Deactivate ends all accounts: their keys are known, and refused.
+// Deactivate deactivates all accounts, so that their keys are recognized but rejected.
 func (ca *CA) Deactivate() {
 	ca.mu.Lock()
 	defer ca.mu.Unlock()
@@ -314,7 +315,7 @@ func (m *message) verify(key *ecdsa.PublicKey) error {
 	}
 	sum := sha256.Sum256([]byte(m.Protected + "." + m.Payload))
 	if !ecdsa.Verify(key, sum[:], new(big.Int).SetBytes(sig[:32]), new(big.Int).SetBytes(sig[32:])) {
-		return errors.New("the signature is not of the account's key")
+		return errors.New("the signature does not match the account's key")
 	}
 	return nil
 }
@@ -325,11 +326,11 @@ func (ca *CA) newOrder(w http.ResponseWriter, account string, payload []byte) er
 		Replaces    string // RFC 9773, section 5
 	}
 	if err := json.Unmarshal(payload, &in); err != nil || len(in.Identifiers) != 1 {
-		return errors.New("an order has one name here")
+		return errors.New("an order must have exactly one identifier")
 	}
 	issuer, _, _ := strings.Cut(in.Replaces, ".")
 	if in.Replaces != "" && issuer != base64.RawURLEncoding.EncodeToString(ca.cert.SubjectKeyId) {
-		return fmt.Errorf("%s, which is to be replaced, is of another CA", in.Replaces)
+		return fmt.Errorf("replaced certificate %s was issued by another CA", in.Replaces)
 	}
 	if ca.Limit != nil {
 		if after := ca.Limit(in.Identifiers[0].Value); after != "" {
@@ -344,12 +345,12 @@ func (ca *CA) newOrder(w http.ResponseWriter, account string, payload []byte) er
 	ca.orders = append(ca.orders, o)
 	n := len(ca.orders) - 1
 	w.Header().Set("Location", fmt.Sprintf("%s/order/%d", ca.http.URL, n))
-	answer(w, http.StatusCreated, ca.shown(n))
+	writeJSON(w, http.StatusCreated, ca.orderObject(n))
 	return nil
 }
 
-// shown is an order as its account sees it. ca.mu is held.
-func (ca *CA) shown(n int) map[string]any {
+// orderObject returns the ACME representation of an order. The caller must hold ca.mu.
+func (ca *CA) orderObject(n int) map[string]any {
 	at := func(what string) string { return fmt.Sprintf("%s/%s/%d", ca.http.URL, what, n) }
 	o := ca.orders[n]
 	return map[string]any{
@@ -358,8 +359,8 @@ func (ca *CA) shown(n int) map[string]any {
 	}
 }
 
-// aboutOrder serves what belongs to one order.
-func (ca *CA) aboutOrder(w http.ResponseWriter, what, number, account string, payload []byte) error {
+// serveOrderResource serves an order's authorization, challenge, finalize and certificate URLs.
+func (ca *CA) serveOrderResource(w http.ResponseWriter, what, number, account string, payload []byte) error {
 	var n int
 	_, err := fmt.Sscan(number, &n)
 	ca.mu.Lock()
@@ -371,20 +372,20 @@ func (ca *CA) aboutOrder(w http.ResponseWriter, what, number, account string, pa
 	kind, isChallenge := strings.CutPrefix(what, "challenge/")
 	switch {
 	case what == "authz":
-		answer(w, http.StatusOK, ca.authz(n))
+		writeJSON(w, http.StatusOK, ca.authz(n))
 	case isChallenge:
 		ca.validate(o, kind, fmt.Sprintf("token-%d", n))
-		answer(w, http.StatusOK, map[string]any{"type": kind, "status": "processing"})
+		writeJSON(w, http.StatusOK, map[string]any{"type": kind, "status": "processing"})
 	case what == "finalize":
 		if err := ca.sign(o, payload); err != nil {
 			return err
 		}
-		answer(w, http.StatusOK, ca.shown(n))
+		writeJSON(w, http.StatusOK, ca.orderObject(n))
 	case what == "chain":
 		w.Header().Set("Content-Type", "application/pem-certificate-chain")
 		_, _ = w.Write(o.chain)
 	default:
-		answer(w, http.StatusOK, ca.shown(n))
+		writeJSON(w, http.StatusOK, ca.orderObject(n))
 	}
 	return nil
 }
@@ -403,7 +404,7 @@ func (ca *CA) authz(n int) map[string]any {
 	return map[string]any{"status": status, "identifier": map[string]string{"type": "dns", "value": strings.TrimPrefix(o.name, "*.")}, "challenges": list, "wildcard": strings.HasPrefix(o.name, "*.")}
 }
 
-// validate asks in the background, as CAs do. ca.mu is held, and not while it asks.
+// validate checks a challenge in the background, as real CAs do. The caller must hold ca.mu; the check runs without it.
 func (ca *CA) validate(o *order, kind, token string) {
 	if o.status != "pending" {
 		return
@@ -437,7 +438,7 @@ func (ca *CA) sign(o *order, payload []byte) error {
 	case o.status != "ready":
 		return fmt.Errorf("the order is %s", o.status)
 	case len(csr.DNSNames) != 1 || csr.DNSNames[0] != o.name:
-		return fmt.Errorf("%v was ordered as %s", csr.DNSNames, o.name)
+		return fmt.Errorf("CSR names %v do not match the order for %s", csr.DNSNames, o.name)
 	}
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 64))
 	if err != nil {

@@ -11,13 +11,13 @@ import (
 	"github.com/miekg/dns"
 )
 
-// Zone is a name server for one zone. All names in it lead to one address; TXT records come and go by updates that are
-// signed with its key, and by nothing else.
+// Zone is a name server for one zone in which every name resolves to the same address. TXT records change only through
+// updates signed with its key.
 type Zone struct {
 	Name  string // fully qualified, for example "shop.example."
-	Key   string // as acme_dns_key has it: NAME:ALGORITHM:SECRET
+	Key   string // in the format of acme_dns_key: NAME:ALGORITHM:SECRET
 	Addr  string // where it listens
-	Leads net.IP // where all names lead
+	Leads net.IP // the address in all A records
 
 	mu      sync.Mutex // guards the rest
 	txt     []*dns.TXT
@@ -27,7 +27,7 @@ type Zone struct {
 
 const zoneTTL = 1
 
-// NewZone serves a zone until the test ends, on an address of loopback, for example "127.0.0.1:0".
+// NewZone serves a zone on a loopback address, such as "127.0.0.1:0", until the test ends.
 func NewZone(t testing.TB, name, addr string, leads net.IP) *Zone {
 	t.Helper()
 	udp, err := net.ListenPacket("udp", addr)
@@ -42,7 +42,7 @@ func NewZone(t testing.TB, name, addr string, leads net.IP) *Zone {
 	z := &Zone{Name: dns.Fqdn(name), Key: keyName + ":hmac-sha256:" + secret, Addr: udp.LocalAddr().String(), Leads: leads}
 	for _, s := range []*dns.Server{{PacketConn: udp}, {Listener: tcp}} {
 		s.Handler, s.TsigSecret = z, map[string]string{keyName: secret}
-		s.MsgAcceptFunc = func(dns.Header) dns.MsgAcceptAction { return dns.MsgAccept } // the default takes no updates
+		s.MsgAcceptFunc = func(dns.Header) dns.MsgAcceptAction { return dns.MsgAccept } // the default rejects updates
 		started := make(chan struct{})
 		s.NotifyStartedFunc = func() { close(started) }
 		ended := make(chan struct{})
@@ -59,7 +59,7 @@ func NewZone(t testing.TB, name, addr string, leads net.IP) *Zone {
 	return z
 }
 
-// Updates returns how many updates were taken and refused, and how many records they left.
+// Updates returns the numbers of accepted updates, rejected updates and remaining TXT records.
 func (z *Zone) Updates() (taken, refused, left int) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
@@ -83,7 +83,7 @@ func (z *Zone) ServeDNS(w dns.ResponseWriter, q *dns.Msg) {
 	default:
 		z.answer(r, q.Question[0])
 	}
-	_ = w.WriteMsg(r) // a client that is gone
+	_ = w.WriteMsg(r) // the client may have disconnected
 }
 
 func (z *Zone) update(q *dns.Msg, signed bool) (rcode int) {

@@ -13,11 +13,10 @@ import (
 	"github.com/caddyserver/certmagic"
 )
 
-// maxChain bounds what a signer returns, in bytes.
+// maxChain is the maximum size of an issued certificate chain, in bytes.
 const maxChain = 64 << 10
 
-// IssuerKey names the cluster's web CA in the paths of the storage, so that certificates of another
-// CA are not found.
+// IssuerKey identifies the cluster's web CA in storage paths, so that certificates from another CA are not reused.
 func (c *certs) IssuerKey() string {
 	if c.cfg.WebRoot == nil {
 		return "cluster"
@@ -25,27 +24,27 @@ func (c *certs) IssuerKey() string {
 	return fmt.Sprintf("cluster-%x", c.cfg.WebRoot.SubjectKeyId)
 }
 
-// Issue has a certificate request signed by the cluster. Failures are final for certmagic, which
-// would try a renewal again for days; the next handshake does so too.
+// Issue asks the cluster to sign a certificate request. It marks failures as permanent, because certmagic would
+// otherwise retry for days, and the next handshake retries anyway.
 func (c *certs) Issue(ctx context.Context, csr *x509.CertificateRequest) (*certmagic.IssuedCertificate, error) {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, issueTimeout)
 	defer cancel()
-	defer context.AfterFunc(c.ctx, cancel)() // renewals in the background end with Run
+	defer context.AfterFunc(c.ctx, cancel)() // cancel background renewals when Run returns
 	chain, err := c.cfg.SignWeb(ctx, csr.Raw)
 	if err == nil {
 		err = c.checkChain(chain, csr)
 	}
 	if err != nil {
 		c.cfg.Metrics.certs.WithLabelValues("failed").Inc()
-		return nil, certmagic.ErrNoRetry{Err: fmt.Errorf("have the certificate of %q signed: %w", csr.DNSNames, err)}
+		return nil, certmagic.ErrNoRetry{Err: fmt.Errorf("issue certificate for %q: %w", csr.DNSNames, err)}
 	}
 	c.cfg.Metrics.certs.WithLabelValues("issued").Inc()
 	c.log.Info("certificate issued", "host", csr.DNSNames[0], "dur", time.Since(began))
 	return &certmagic.IssuedCertificate{Certificate: chain}, nil
 }
 
-// checkChain checks that a chain is what was asked for, so that nothing else is stored.
+// checkChain verifies that a chain matches the request and the cluster's root before it is stored.
 func (c *certs) checkChain(chain []byte, csr *x509.CertificateRequest) error {
 	if len(chain) > maxChain {
 		return fmt.Errorf("the chain has %d bytes, the limit is %d", len(chain), maxChain)

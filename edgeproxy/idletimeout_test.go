@@ -16,11 +16,11 @@ import (
 func TestSilence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
-		s, cancel := withSilence(t.Context(), time.Second, 2*time.Second)
+		s, cancel := withIdleTimeout(t.Context(), time.Second, 2*time.Second)
 		defer cancel()
 		time.Sleep(900 * time.Millisecond)
 		for range 10 {
-			s.moved()
+			s.markActive()
 			time.Sleep(1900 * time.Millisecond)
 		}
 		if end, ok := s.Deadline(); !ok || time.Until(end) != 100*time.Millisecond || s.Err() != nil {
@@ -31,7 +31,7 @@ func TestSilence(t *testing.T) {
 		if cause := context.Cause(s); !errors.Is(cause, context.DeadlineExceeded) {
 			t.Errorf("cause %v", cause)
 		}
-		s, cancel = withSilence(t.Context(), time.Second, 2*time.Second)
+		s, cancel = withIdleTimeout(t.Context(), time.Second, 2*time.Second)
 		defer cancel()
 		began = time.Now()
 		<-s.Done()

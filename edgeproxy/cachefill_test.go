@@ -205,7 +205,7 @@ func TestCacheDoesNotSerialise(t *testing.T) {
 		leader := start(p, "/")
 		synctest.Wait()
 		follower := start(p, "/")
-		time.Sleep(patience - time.Millisecond)
+		time.Sleep(collapseTimeout - time.Millisecond)
 		equal(t, "runs within its patience", guest.runs(), 1)
 		time.Sleep(2 * time.Millisecond)
 		synctest.Wait()
@@ -339,7 +339,7 @@ func TestCacheBounds(t *testing.T) {
 func TestLongResponsesLeaveRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, _ := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=60")
-		p.cached = newCached(4 << 20)
+		p.cached = newResponseCache(4 << 20)
 		long := strings.Repeat("x", int(p.cached.store.MaxBody())-4096)
 		var all sync.WaitGroup
 		all.Add(5)

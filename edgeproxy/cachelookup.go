@@ -1,0 +1,286 @@
+package edgeproxy
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/edgeproxy/cache"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// responseCache holds a gateway's cached responses and the cache fills in progress.
+type responseCache struct {
+	store *cache.Cache
+
+	recording    atomic.Int64 // bytes buffered by fills in progress
+	maxRecording int64        // limit for recording
+
+	mu      sync.Mutex // guards the rest
+	fetches map[fillKey]*cacheFill
+
+	lastDesired atomic.Pointer[perigee.Desired] // the state whose purges were last applied, or nil
+	purgeMu     sync.Mutex                      // held while purges are applied; guards applied
+	applied     map[perigee.Digest]bool         // IDs of the purges already applied
+}
+
+func newResponseCache(size int64) *responseCache {
+	return &responseCache{store: cache.New(size), maxRecording: size / 4, fetches: map[fillKey]*cacheFill{}}
+}
+
+// Cache lookup results, as shown in metrics and the access log.
+const (
+	cacheHit       = "hit"
+	cacheStale     = "stale"     // served although stale
+	cacheChecked   = "checked"   // served after revalidation
+	cacheCollapsed = "collapsed" // shared the response to a concurrent request
+	cacheMiss      = "miss"
+	cacheBypass    = "bypass"
+	cacheRefused   = "refused" // only-if-cached request that missed
+)
+
+// collapseTimeout is how long a request waits to share the response to an identical request.
+const collapseTimeout = 5 * time.Second
+
+// cacheLookup is a request in the normalized form in which the cache and the function see it.
+type cacheLookup struct {
+	key     cache.Key
+	header  http.Header
+	asks    cache.Control
+	rules   cache.Rules
+	facts   facts
+	whole   bool // all client headers are forwarded to the function
+	allowed bool // the function may run here for this client
+}
+
+// conditionalHeaders lists the headers of conditional and range requests.
+var conditionalHeaders = [...]string{"If-None-Match", "If-Modified-Since", "If-Match", "If-Unmodified-Since", "If-Range", "Range"}
+
+func isConditional(h http.Header) bool {
+	for _, name := range conditionalHeaders {
+		if len(h[name]) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// throughCache serves the request from the cache, and calls the function on a miss. It returns the same errors as
+// forward.
+func (v *requestState) throughCache(ctx context.Context) error {
+	v.proxy.ObeyPurges()
+	q := v.newCacheLookup()
+	if why := v.bypassReason(q); why != "" {
+		return v.bypassCache(ctx, q, cacheBypass, cache.Status{Forward: "bypass", Detail: why})
+	}
+	if r := v.in; r.Method != http.MethodGet && r.Method != http.MethodHead || v.body != nil || v.up != nil {
+		return v.bypassCache(ctx, q, cacheBypass, cache.Status{Forward: "method"})
+	}
+	c, now := v.proxy.cached, time.Now()
+	plan := c.store.Plan(q.key, q.header, q.asks, now)
+	switch plan.Use {
+	case cache.Serve:
+		return v.serveCached(plan.Entry, cacheHit, cache.Status{Hit: true})
+	case cache.Renew:
+		v.joinFill(q, &plan, true)
+		return v.serveCached(plan.Entry, cacheStale, cache.Status{Hit: true})
+	case cache.Refuse:
+		v.cached = cacheRefused
+		return errOnlyIfCached
+	}
+	if v.in.Method == http.MethodHead || len(v.in.Header["Range"]) > 0 {
+		return v.bypassCache(ctx, q, cacheMiss, cache.Status{Forward: plan.Why})
+	}
+	f, leads := v.joinFill(q, &plan, false)
+	if !leads {
+		if e, err := v.followFill(ctx, f, q); e != nil || err != nil {
+			if err != nil {
+				return err
+			}
+			v.copyRunInfo(f.ran)
+			return v.serveCached(e, cacheCollapsed, cache.Status{Forward: plan.Why, Collapsed: true})
+		}
+		plan.Alone = true
+		f, _ = v.joinFill(q, &plan, false)
+	}
+	return v.leadFill(ctx, f, &plan)
+}
+
+// errOnlyIfCached is returned when a request with "Cache-Control: only-if-cached" misses the cache.
+var errOnlyIfCached = errors.New("no cached response for an only-if-cached request")
+
+func isSafe(method string) bool {
+	switch method {
+	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:
+		return true
+	}
+	return false
+}
+
+// newCacheLookup reduces the request to the parts that the function may see. Hidden parts cannot influence a response
+// that is shared with other clients.
+func (v *requestState) newCacheLookup() *cacheLookup {
+	m := &v.fn.Live.Manifest.Cache
+	q := &cacheLookup{
+		key: cache.Key{
+			Function: v.fn.Name, Revision: v.fn.Live.ID, Scheme: v.facts.proto, Host: v.host, Port: portOf(v.in.Host), Target: v.out.URL.RequestURI(),
+		},
+		asks:  cache.ParseControl(v.in.Header["Cache-Control"]),
+		rules: cache.Rules{Cookies: m.Cookies, Heuristics: m.Heuristics},
+		facts: v.facts, whole: slices.Contains(m.Headers, "*"),
+	}
+	if q.rules.Cookies == "" {
+		q.rules.Cookies = perigee.CookiesBypass
+	}
+	q.facts.version = "HTTP/1.1"
+	keyed := func(name string) bool { return q.whole || slices.Contains(q.rules.Keyed, name) }
+	if q.whole {
+		q.header = maps.Clone(v.out.Header)
+		for _, name := range conditionalHeaders {
+			delete(q.header, name)
+		}
+	} else {
+		q.header = http.Header{}
+		for _, name := range m.Headers {
+			name = http.CanonicalHeaderKey(name)
+			q.rules.Keyed = append(q.rules.Keyed, name)
+			if lines := v.out.Header[name]; len(lines) > 0 {
+				q.header[name] = lines
+			}
+		}
+		if !keyed(headerFor) {
+			q.facts.client = ""
+		}
+		if !keyed(headerClientCountry) {
+			q.facts.country = ""
+		}
+	}
+	switch {
+	case len(v.fn.Policy().Callers) > 0:
+		if !slices.Contains(q.rules.Keyed, headerClientRegion) {
+			q.rules.Keyed = append(q.rules.Keyed, headerClientRegion)
+		}
+	case !keyed(headerClientRegion):
+		q.facts.region = v.proxy.cfg.Region
+	}
+	if q.rules.Cookies == perigee.CookiesStrip {
+		delete(q.header, "Cookie")
+	}
+	q.facts.addGuestHeaders(q.header, "", q.host())
+	_, q.allowed = placement.AllowedFrom(v.fn.Policy(), v.facts.region, v.proxy.claims(v.view), v.view.Desired.Regions)
+	return q
+}
+
+// host returns the Host header to send to the function.
+func (q *cacheLookup) host() string {
+	if q.key.Port != "" {
+		return q.key.Host + ":" + q.key.Port
+	}
+	return q.key.Host
+}
+
+// bypassReason returns why the request must bypass the cache, or "" if it can use the cache.
+func (v *requestState) bypassReason(q *cacheLookup) string {
+	in := v.in.Header
+	switch {
+	case !q.allowed: // responses are cached only where the function may run
+		return "placement"
+	case v.steer.Mode == placement.SteerForce:
+		return "steer"
+	case len(in["Authorization"]) > 0 && len(q.header["Authorization"]) == 0:
+		return "authorization"
+	case len(in["Cookie"]) > 0 && q.rules.Cookies == perigee.CookiesBypass && !slices.Contains(q.rules.Keyed, "Cookie"):
+		return "cookie"
+	case q.asks.NoStore:
+		return "no-store"
+	}
+	return ""
+}
+
+// bypassCache forwards the request directly to the function. A successful request with an unsafe method still
+// invalidates the affected cache entries (RFC 9111, section 4.4).
+func (v *requestState) bypassCache(ctx context.Context, q *cacheLookup, result string, s cache.Status) error {
+	v.setCacheStatus(result, s)
+	err := v.forward(ctx)
+	if err == nil && !isSafe(v.in.Method) && v.response.status < 400 {
+		v.invalidateCache(q)
+	}
+	return err
+}
+
+// setCacheStatus records the cache result for the Cache-Status header and the access log.
+func (v *requestState) setCacheStatus(result string, s cache.Status) {
+	v.cached = result
+	v.response.onHeader = func(_ int, h http.Header) {
+		h[cache.FieldStatus] = append(slices.Clip(h[cache.FieldStatus]), s.String())
+		delete(h, cache.FieldTags)
+	}
+}
+
+// invalidateCache drops the cached responses for the URL of an unsafe request, and for same-origin URLs in the Location
+// and Content-Location headers of its response.
+func (v *requestState) invalidateCache(q *cacheLookup) {
+	c, now := v.proxy.cached, time.Now()
+	c.store.Changed(q.key, now)
+	for _, name := range [...]string{"Location", "Content-Location"} {
+		said := v.response.Header().Get(name)
+		if said == "" {
+			continue
+		}
+		if u, err := v.out.URL.Parse(said); err == nil && (u.Host == "" || canonicalHost(u.Host) == q.key.Host && portOf(u.Host) == q.key.Port && u.Scheme == q.key.Scheme) {
+			k := q.key
+			k.Target = u.RequestURI()
+			c.store.Changed(k, now)
+		}
+	}
+}
+
+// serveCached responds with a cache entry.
+func (v *requestState) serveCached(e *cache.Entry, result string, s cache.Status) error {
+	now := time.Now()
+	s.TTL, s.HasTTL = e.Left(now), true
+	v.setCacheStatus(result, s)
+	if s.Hit {
+		cfg := &v.proxy.cfg
+		v.where = ranCache
+		v.receipt.Region, v.receipt.Node, v.receipt.Revision, v.receipt.Reason = cfg.Region, cfg.Self, v.fn.Live.ID, ReasonCached
+	}
+	h := v.response.Header()
+	e.WriteHead(h, now)
+	if e.Status == http.StatusOK && isConditional(v.in.Header) {
+		if _, ok := h["Content-Type"]; !ok {
+			h["Content-Type"] = nil // disable content type sniffing
+		}
+		modified, _ := http.ParseTime(h.Get("Last-Modified")) // zero if missing or invalid
+		r := v.in
+		if said := r.Header.Get("Range"); said != "" && !strings.HasPrefix(said, "bytes=") { // ignore unknown range units
+			r = r.Clone(r.Context())
+			r.Header.Del("Range")
+		}
+		http.ServeContent(&v.response, r, "", modified, bytes.NewReader(e.Body))
+		return nil
+	}
+	h["Content-Length"] = []string{strconv.Itoa(len(e.Body))}
+	v.response.WriteHeader(e.Status)
+	if _, err := v.response.Write(e.Body); err != nil && v.response.headerErr == nil {
+		return errClientGone
+	}
+	return nil
+}
+
+// portOf returns the port in a Host header, or "".
+func portOf(host string) string {
+	if i := strings.LastIndexByte(host, ':'); i >= 0 && strings.IndexByte(host[i:], ']') < 0 && allDigits(host[i+1:]) {
+		return host[i+1:]
+	}
+	return ""
+}

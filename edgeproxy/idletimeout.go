@@ -1,0 +1,71 @@
+package edgeproxy
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+)
+
+// idleContext is a request context that is canceled when no request or response data has been transferred for
+// limits.timeout. It stops a guest that computes, waits or hangs for too long. As in nginx, Caddy and Envoy, it does
+// not interrupt an active download, upload or event stream; a phone may need 30 s for 15 MB. An endless stream stops
+// when the client disconnects or limits.fuel runs out.
+type idleContext struct {
+	context.Context
+	limit time.Duration
+	began time.Time
+	until atomic.Int64 // the deadline, in nanoseconds after began
+	timer *time.Timer
+	end   context.CancelCauseFunc
+}
+
+// withIdleTimeout returns a context whose idle timeout is first initially, and limit after any activity. The caller
+// must call cancel.
+func withIdleTimeout(ctx context.Context, first, limit time.Duration) (s *idleContext, cancel func()) {
+	s = &idleContext{limit: limit, began: time.Now()}
+	s.until.Store(int64(first))
+	s.Context, s.end = context.WithCancelCause(ctx)
+	s.timer = time.AfterFunc(time.Hour, s.checkDeadline) // must not fire before s.timer is assigned
+	s.timer.Reset(first)
+	return s, func() {
+		s.timer.Stop()
+		s.end(nil)
+	}
+}
+
+// checkDeadline cancels the context if the deadline has passed, and otherwise rearms the timer.
+func (s *idleContext) checkDeadline() {
+	if left := time.Until(s.deadline()); left > 0 {
+		s.timer.Reset(left)
+		return
+	}
+	s.end(context.DeadlineExceeded)
+}
+
+// markActive resets the idle timeout. It may be called on a nil receiver.
+func (s *idleContext) markActive() {
+	if s != nil {
+		s.until.Store(int64(time.Since(s.began) + s.limit))
+	}
+}
+
+func (s *idleContext) deadline() time.Time { return s.began.Add(time.Duration(s.until.Load())) }
+
+// Deadline returns the time at which the context expires if there is no further activity.
+func (s *idleContext) Deadline() (time.Time, bool) { return s.deadline(), true }
+
+// noDeadlineContext hides a sliding deadline from code that would treat it as fixed.
+type noDeadlineContext struct{ context.Context }
+
+// Deadline reports that there is no deadline.
+func (noDeadlineContext) Deadline() (time.Time, bool) { return time.Time{}, false }
+
+// writeInChunks splits a large write so that a slow client's progress keeps resetting the timeouts.
+func writeInChunks(p []byte, write func([]byte) (int, error)) (n int, err error) {
+	for {
+		wrote, err := write(p[n:min(len(p), n+writeChunkSize)])
+		if n += wrote; err != nil || n >= len(p) {
+			return n, err
+		}
+	}
+}

@@ -1,0 +1,92 @@
+package edgeproxy
+
+import (
+	"context"
+	"maps"
+	"net/http"
+	"net/http/httptrace"
+	"net/textproto"
+	"sync"
+)
+
+// earlyHintsRelay forwards informational responses from other nodes to the client until the final response arrives. For
+// a hedged request, it forwards only those of the node that sends one first.
+type earlyHintsRelay struct {
+	mu     sync.Mutex // guards the rest
+	answer *responseWriter
+	heard  *hopAttempt
+}
+
+// contextFor returns a context that relays the informational responses of an attempt.
+func (e *earlyHintsRelay) contextFor(ctx context.Context, f *hopAttempt) context.Context {
+	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{Got1xxResponse: func(status int, h textproto.MIMEHeader) error {
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		if e.heard != nil && e.heard != f {
+			return nil
+		}
+		e.heard = f
+		out := e.answer.Header()
+		maps.Copy(out, h)
+		e.answer.WriteHeader(status)
+		clear(out)
+		return nil
+	}})
+}
+
+const expectContinue = "100-continue"
+
+// continueWriter implements "Expect: 100-continue" (RFC 9110, section 10.1.1) for HTTP/3. Another goroutine may read
+// the body and trigger the 100 response, so the handler's headers are kept separate until they are written.
+type continueWriter struct {
+	http.ResponseWriter
+	header http.Header // the handler's headers, until they are written
+
+	mu    sync.Mutex // guards begun and the writing of headers
+	begun bool
+}
+
+// sendContinue tells the client to send the body.
+func (e *continueWriter) sendContinue() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if !e.begun {
+		e.ResponseWriter.WriteHeader(http.StatusContinue)
+	}
+}
+
+// Header returns the header fields of the response.
+func (e *continueWriter) Header() http.Header {
+	if e.begun { // only this goroutine sets begun
+		return e.ResponseWriter.Header()
+	}
+	return e.header
+}
+
+// WriteHeader sends an informational or final response header.
+func (e *continueWriter) WriteHeader(status int) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.begun {
+		return
+	}
+	h := e.ResponseWriter.Header()
+	maps.Copy(h, e.header)
+	e.begun = status >= http.StatusOK
+	e.ResponseWriter.WriteHeader(status)
+	if !e.begun {
+		clear(h)
+	}
+}
+
+// Write writes a part of the body.
+func (e *continueWriter) Write(p []byte) (int, error) {
+	e.WriteHeader(http.StatusOK)
+	return e.ResponseWriter.Write(p)
+}
+
+// Flush sends what was written so far.
+func (e *continueWriter) Flush() {
+	e.WriteHeader(http.StatusOK)
+	e.ResponseWriter.(http.Flusher).Flush() // all quic-go response writers implement Flusher
+}

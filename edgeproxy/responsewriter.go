@@ -1,0 +1,275 @@
+package edgeproxy
+
+import (
+	"errors"
+	"io"
+	"net/http"
+	"slices"
+	"strconv"
+	"time"
+)
+
+// responseWriter wraps the http.ResponseWriter of a client. It adds the receipt, strips reserved headers, extends the
+// write deadline, and flushes bodies of unknown length. It is not safe for concurrent use.
+type responseWriter struct {
+	w    http.ResponseWriter
+	head bool // the request's method is HEAD
+
+	request *requestState
+	stall   *stallGuard
+	altSvc  string // value of the Alt-Svc header, if any
+
+	onHeader func(status int, h http.Header) // optional; called before reserved headers are stripped
+
+	rate, ratePolicy string // values of the RateLimit and RateLimit-Policy headers, if any
+
+	last bool // close the HTTP/1 connection after this response
+
+	up      *upgrade // nil unless the client requested a WebSocket
+	tunnels *tunnels
+
+	encoders      *encoders // nil if compression is disabled
+	requestHeader http.Header
+	metrics       *Metrics
+	coding        coding
+	encoder       bodyEncoder // nil if this response is not compressed
+
+	hints         int   // number of Early Hints responses sent
+	status        int   // 0 until the header is written
+	bodiless      bool  // the response has no body: HEAD, 204, 304
+	contentLength int64 // -1 if unknown
+	sent          int64 // body bytes written, before compression
+	wire          int64 // body bytes written, after compression
+	headerErr     error // set if the status or headers were invalid
+}
+
+// maxHints limits the informational responses per request, because clients accept only a few.
+const maxHints = 4
+
+var (
+	errBadStatus   = &GuestError{Kind: FaultBad, Detail: "its status is not between 200 and 599"}
+	errBadLength   = &GuestError{Kind: FaultBad, Detail: "its Content-Length is not a number"}
+	errNotSwitched = errors.New("the function responded to a WebSocket handshake without upgrading")
+	errTooLong     = errors.New("the response is longer than its Content-Length")
+)
+
+// Header returns the header fields of the response.
+func (a *responseWriter) Header() http.Header { return a.w.Header() }
+
+// WriteHeader sends the response header. Informational responses are dropped, except for Early Hints (RFC 8297) and a
+// requested upgrade.
+func (a *responseWriter) WriteHeader(status int) {
+	if status == http.StatusEarlyHints && a.status == 0 && a.headerErr == nil && a.hints < maxHints {
+		a.hints++
+		cleanResponse(a.w.Header())
+		a.w.WriteHeader(status)
+		return
+	}
+	if a.status != 0 || a.headerErr != nil || status >= 100 && status < 200 && !a.isUpgrade(status) {
+		return
+	}
+	h := a.w.Header()
+	if a.onHeader != nil {
+		a.onHeader(status, h)
+	}
+	cleanResponse(h)
+	if a.isUpgrade(status) {
+		a.changeProtocol(h)
+		return
+	}
+	if a.headerErr = a.checkHead(status, h); a.headerErr != nil {
+		return
+	}
+	if announced, ok := h["Trailer"]; ok {
+		setOrDelete(h, "Trailer", allowedTrailers(announced))
+	}
+	if _, ok := h["Content-Type"]; !ok {
+		h["Content-Type"] = nil // disable content type sniffing
+	}
+	a.encode(status, h)
+	if s := a.request.formatReceipt(); s != "" {
+		h[ReceiptHeader] = []string{s}
+	}
+	if s := a.request.formatTiming(); s != "" {
+		h[headerTiming] = append(slices.Clip(h[headerTiming]), s)
+	}
+	if a.altSvc != "" {
+		h["Alt-Svc"] = []string{a.altSvc}
+	}
+	if a.rate != "" {
+		h["Ratelimit"] = append(slices.Clip(h["Ratelimit"]), a.rate)
+		h["Ratelimit-Policy"] = append(slices.Clip(h["Ratelimit-Policy"]), a.ratePolicy)
+	}
+	if a.last {
+		h["Connection"] = []string{"close"}
+	}
+	a.status = status
+	a.w.WriteHeader(status)
+	a.request.body.stopBuffering()
+}
+
+// isUpgrade reports whether status accepts the protocol upgrade that the client requested.
+func (a *responseWriter) isUpgrade(status int) bool {
+	return status == http.StatusSwitchingProtocols && a.up != nil
+}
+
+// changeProtocol completes the WebSocket handshake and opens the tunnel.
+func (a *responseWriter) changeProtocol(h http.Header) {
+	if s := a.request.formatReceipt(); s != "" {
+		h[ReceiptHeader] = []string{s}
+	}
+	u := a.up
+	a.status, a.contentLength = http.StatusSwitchingProtocols, -1
+	u.tunnel.send = func(p []byte) (int, error) {
+		n, err := a.writeChunks(p)
+		if err == nil {
+			err = a.flush()
+		}
+		return n, err
+	}
+	a.metrics.webSockets.Inc()
+	u.idle = time.AfterFunc(u.limit, u.tunnel.goAway)
+	u.lift()
+	u.tunnel.mu.Lock() // a concurrent shutdown may already try to send a close frame
+	if a.w, a.headerErr = u.open(a.w); a.headerErr == nil {
+		a.headerErr = a.flush()
+	}
+	u.tunnel.mu.Unlock()
+	a.tunnels.add(&u.tunnel)
+	a.request.body.stopBuffering()
+}
+
+// checkHead rejects an invalid status or Content-Length, which net/http would send unchecked or panic on.
+func (a *responseWriter) checkHead(status int, h http.Header) error {
+	if status < 200 || status > 599 {
+		return errBadStatus
+	}
+	if a.up != nil && a.up.key == "" && status < 300 {
+		return errNotSwitched // a 2xx response to an extended CONNECT would signal a successful upgrade
+	}
+	noBody := status == http.StatusNoContent || status == http.StatusNotModified
+	a.contentLength = -1
+	if v, ok := h["Content-Length"]; ok {
+		n, err := strconv.ParseUint(v[0], 10, 63)
+		if err != nil || len(v) > 1 {
+			return errBadLength
+		}
+		a.contentLength = int64(n)
+	}
+	if status == http.StatusNoContent {
+		delete(h, "Content-Length")
+	}
+	a.bodiless = a.head || noBody
+	return nil
+}
+
+// Write writes body data. It flushes immediately if the response has no Content-Length.
+func (a *responseWriter) Write(p []byte) (int, error) {
+	a.WriteHeader(http.StatusOK)
+	switch {
+	case a.headerErr != nil:
+		return 0, a.headerErr
+	case a.bodiless:
+		return len(p), nil
+	case a.status == http.StatusSwitchingProtocols:
+		n, err := a.up.tunnel.Write(p)
+		a.sent += int64(n)
+		a.up.markActive()
+		return n, err
+	case a.contentLength >= 0 && a.sent+int64(len(p)) > a.contentLength:
+		return 0, errTooLong
+	}
+	to := io.Writer(wireWriter{a})
+	if a.encoder != nil {
+		to = a.encoder
+	}
+	n, err := to.Write(p)
+	a.sent += int64(n)
+	if err == nil && a.contentLength < 0 {
+		err = a.flush()
+	}
+	return n, err
+}
+
+// writeChunkSize is the number of bytes that a slow client must read within the stall timeout.
+const writeChunkSize = 64 << 10
+
+// writeChunks writes p in chunks and extends the write deadline before each one.
+func (a *responseWriter) writeChunks(p []byte) (int, error) {
+	return writeInChunks(p, func(piece []byte) (int, error) {
+		if err := a.stall.beforeWrite(len(piece)); err != nil {
+			return 0, err
+		}
+		n, err := a.w.Write(piece)
+		a.stall.afterWrite(false)
+		a.wire += int64(n)
+		return n, err
+	})
+}
+
+// Flush sends what was written so far.
+func (a *responseWriter) Flush() { _ = a.FlushError() } // the next Write reports any error
+
+// FlushError sends the header and any buffered data.
+func (a *responseWriter) FlushError() error {
+	a.WriteHeader(http.StatusOK)
+	if a.headerErr != nil || a.status == http.StatusSwitchingProtocols { // tunnels flush on every Write
+		return a.headerErr
+	}
+	return a.flush()
+}
+
+func (a *responseWriter) flush() error {
+	if a.encoder != nil && a.sent > 0 {
+		if err := a.encoder.Flush(); err != nil {
+			return err
+		}
+	}
+	if err := a.stall.beforeWrite(h2Buffer); err != nil {
+		return err
+	}
+	defer a.stall.afterWrite(true)
+	switch f := a.w.(type) {
+	case interface{ FlushError() error }:
+		return f.FlushError()
+	case http.Flusher:
+		f.Flush()
+	}
+	return nil
+}
+
+// SetReadDeadline aborts all reads of the request body if t is in the past. It ignores other deadlines, which the
+// gateway manages itself. Like SetWriteDeadline, it supports http.ResponseController and may be called from any
+// goroutine.
+func (a *responseWriter) SetReadDeadline(t time.Time) error {
+	if isPast(t) {
+		a.stall.endRead()
+	}
+	return nil
+}
+
+// SetWriteDeadline aborts writes if t is in the past. Any other value allows writes again.
+func (a *responseWriter) SetWriteDeadline(t time.Time) error {
+	a.stall.expire(isPast(t))
+	return nil
+}
+
+func isPast(t time.Time) bool { return !t.IsZero() && !t.After(time.Now()) }
+
+// Report implements Reporter.
+func (a *responseWriter) Report(r Result) { a.request.report(r) }
+
+// Alone implements Lone.
+func (a *responseWriter) Alone() bool { return a.request.alone }
+
+// started reports whether the response header has been written.
+func (a *responseWriter) started() bool { return a.status != 0 }
+
+// reset discards headers that were set but not yet written.
+func (a *responseWriter) reset() {
+	clear(a.w.Header())
+	a.headerErr = nil
+}
+
+// truncated reports whether the body is shorter than its Content-Length.
+func (a *responseWriter) truncated() bool { return !a.bodiless && a.contentLength > a.sent }
