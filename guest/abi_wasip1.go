@@ -8,9 +8,9 @@ import (
 	"unsafe"
 )
 
-// The imports of the http-wasm handler ABI that a Go handler needs, and the one by which Perigee tells of a
-// whole request at once. Functions that return text write nothing if it is longer than limit; the result is
-// its length either way.
+// These are the http-wasm handler ABI imports that a Go handler needs, plus Perigee's request_head, which returns the
+// request line and headers in one call. Functions that return a string always return its length, but write nothing if
+// it exceeds limit.
 
 //go:wasmimport perigee_handler request_head
 //go:noescape
@@ -61,7 +61,7 @@ func setURI(p unsafe.Pointer, size uint32)
 //go:wasmimport http_handler get_status_code
 func getStatusCode() uint32
 
-// The messages that a call can be about, and the fields after their bodies.
+// Values of the kind argument, which selects the request, the response or their trailers.
 const (
 	kindRequest         = 0
 	kindResponse        = 1
@@ -69,18 +69,18 @@ const (
 	kindResponseTrailer = 3
 )
 
-// The features of the host that a module turns on.
+// Host features that a module can enable.
 const (
 	featureBufferResponse = 2
 	featureTrailers       = 4
 )
 
-// scratch takes texts from the host. A module runs on one thread, and every user copies out of it before
-// anything else can run.
+// scratch receives strings from the host. Sharing it is safe because a module is single-threaded and every caller
+// copies the data out immediately.
 var scratch = make([]byte, 4<<10)
 
-// take calls get, with a larger scratch if the text did not fit, and returns what it left there.
-func take(get func(buf unsafe.Pointer, limit uint32) uint32) []byte {
+// readHostString calls get with the scratch buffer, growing it if necessary, and returns the bytes written.
+func readHostString(get func(buf unsafe.Pointer, limit uint32) uint32) []byte {
 	n := get(unsafe.Pointer(unsafe.SliceData(scratch)), uint32(len(scratch)))
 	if int(n) > len(scratch) {
 		scratch = make([]byte, n)
@@ -89,16 +89,16 @@ func take(get func(buf unsafe.Pointer, limit uint32) uint32) []byte {
 	return scratch[:n]
 }
 
-// readFields returns the fields of a kind, but of a request's header: exchange.read has those.
+// readFields returns the headers or trailers of the given kind. Request headers are read by exchange.read instead.
 func readFields(kind uint32) http.Header {
-	names := string(take(func(buf unsafe.Pointer, limit uint32) uint32 { return uint32(getHeaderNames(kind, buf, limit)) }))
+	names := string(readHostString(func(buf unsafe.Pointer, limit uint32) uint32 { return uint32(getHeaderNames(kind, buf, limit)) }))
 	h := http.Header{}
 	for name := range strings.SplitSeq(strings.TrimSuffix(names, "\x00"), "\x00") {
 		if name == "" {
-			continue // there are none
+			continue // the list is empty
 		}
 		count := 0
-		values := string(take(func(buf unsafe.Pointer, limit uint32) uint32 {
+		values := string(readHostString(func(buf unsafe.Pointer, limit uint32) uint32 {
 			n := getHeaderValues(kind, stringPointer(name), uint32(len(name)), buf, limit)
 			count = int(n >> 32)
 			return uint32(n)
@@ -112,7 +112,7 @@ func readFields(kind uint32) http.Header {
 	return h
 }
 
-// writeField replaces the values of a field.
+// writeField replaces the values of a header or trailer.
 func writeField(kind uint32, name string, values []string) {
 	for i, value := range values {
 		if i == 0 {
@@ -125,15 +125,15 @@ func writeField(kind uint32, name string, values []string) {
 
 func stringPointer(s string) unsafe.Pointer { return unsafe.Pointer(unsafe.StringData(s)) }
 
-// hostExchange is one whose request comes from the host, and whose response goes there.
+// hostExchange returns an exchange that reads from and writes to the host.
 func hostExchange() *exchange {
 	trailer := http.Header{}
 	return newExchange(&hostSink{}, &requestBody{trailer: trailer}, trailer)
 }
 
-// hostSink is the response on its way to the host.
+// hostSink sends a response to the host.
 type hostSink struct {
-	replace bool // there is a response of the next handler, which this one takes the place of
+	replace bool // overwrite the buffered response of the next handler
 }
 
 func (s *hostSink) head(status int) {
@@ -145,7 +145,7 @@ func (s *hostSink) head(status int) {
 		}
 		writeBody(kindResponse, nil, 0)
 	}
-	if s.replace || status != http.StatusOK { // the host begins with 200
+	if s.replace || status != http.StatusOK { // the host's default is 200
 		setStatusCode(uint32(status))
 	}
 }
@@ -165,7 +165,7 @@ func (*hostSink) trailer(h http.Header) {
 
 // requestBody reads the request body as it arrives.
 type requestBody struct {
-	trailer       http.Header // the request's; filled at the end
+	trailer       http.Header // request trailers; filled at EOF
 	ended, closed bool
 }
 

@@ -8,8 +8,8 @@ import (
 	"github.com/perigee-edge/perigee/guest/internal/host"
 )
 
-// requestContext is the context of a request, with its deadline if that can be told. Few handlers ask it
-// anything, so what answers is made when one does.
+// requestContext is a request's context, with its deadline if the host provides one. Few handlers use it, so the
+// underlying context is created lazily.
 type requestContext struct {
 	mu     sync.Mutex // guards all below
 	inner  context.Context
@@ -17,8 +17,8 @@ type requestContext struct {
 	ended  bool
 }
 
-// ask returns the context that knows.
-func (c *requestContext) ask() context.Context {
+// resolve returns the underlying context, creating it on first use.
+func (c *requestContext) resolve() context.Context {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.inner != nil {
@@ -44,14 +44,14 @@ func (c *requestContext) end() {
 	}
 }
 
-// Deadline is the end of the function's time for the request.
-func (c *requestContext) Deadline() (time.Time, bool) { return c.ask().Deadline() }
+// Deadline returns the time at which the request times out.
+func (c *requestContext) Deadline() (time.Time, bool) { return c.resolve().Deadline() }
 
-// Done is closed when the handler has returned, or the time is over.
-func (c *requestContext) Done() <-chan struct{} { return c.ask().Done() }
+// Done is closed when the handler returns or the deadline passes.
+func (c *requestContext) Done() <-chan struct{} { return c.resolve().Done() }
 
-// Err says which of the two it was.
-func (c *requestContext) Err() error { return c.ask().Err() }
+// Err reports why Done was closed.
+func (c *requestContext) Err() error { return c.resolve().Err() }
 
-// Value returns nothing of use: a request has no values of its own.
-func (c *requestContext) Value(key any) any { return c.ask().Value(key) }
+// Value implements context.Context. A request has no values of its own.
+func (c *requestContext) Value(key any) any { return c.resolve().Value(key) }

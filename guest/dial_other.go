@@ -7,8 +7,8 @@ import (
 	"net"
 )
 
-// Dial opens a TCP connection. In a function it leads to what the manifest lists under outbound as "tcp://host:port";
-// compiled for the machine itself, Dial is that of a net.Dialer.
+// Dial opens a TCP connection. In a function, the manifest must list the address under outbound as "tcp://host:port".
+// In a native build, Dial uses a net.Dialer.
 func Dial(ctx context.Context, network, address string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, network, address)
 }

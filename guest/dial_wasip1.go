@@ -10,7 +10,7 @@ import (
 	"unsafe"
 )
 
-// The imports by which a module opens connections; runtime/abi/wasip1/sock.go describes them.
+// Host imports for TCP connections, documented in runtime/abi/wasip1/sock.go.
 
 //go:wasmimport perigee_tcp connect
 //go:noescape
@@ -20,10 +20,10 @@ func tcpConnect(address unsafe.Pointer, size uint32, fd unsafe.Pointer) uint32
 //go:noescape
 func tcpConnected(fd uint32, text unsafe.Pointer, limit uint32, size unsafe.Pointer) uint32
 
-// Dial opens a TCP connection to "host:port", which the function's manifest lists under outbound as "tcp://host:port".
-// The gateway finds the host's address. It has the form that clients of databases take: pgx as DialFunc, go-redis as
-// Dialer. While the connection is waited for, other goroutines go on. It ends with the request, and no other request
-// ever gets it. Compiled for the machine itself, Dial is that of a net.Dialer.
+// Dial opens a TCP connection to "host:port", which the manifest must list under outbound as "tcp://host:port". The
+// gateway resolves the host name. The signature matches the hooks of database clients, such as DialFunc in pgx and
+// Dialer in go-redis. Other goroutines keep running while it connects. The connection closes when the request ends and
+// is never shared with another request. In a native build, Dial uses a net.Dialer.
 func Dial(ctx context.Context, network, address string) (net.Conn, error) {
 	c, err := dial(ctx, network, address)
 	if err != nil {
@@ -34,7 +34,7 @@ func Dial(ctx context.Context, network, address string) (net.Conn, error) {
 
 func dial(ctx context.Context, network, address string) (net.Conn, error) {
 	if network != "tcp" && network != "tcp4" && network != "tcp6" {
-		return nil, errors.New("functions have TCP only")
+		return nil, errors.New("functions support only TCP")
 	}
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -44,7 +44,7 @@ func dial(ctx context.Context, network, address string) (net.Conn, error) {
 		return nil, syscall.Errno(e)
 	}
 	f := os.NewFile(uintptr(fd), address)
-	defer f.Close() // what follows has its own reference
+	defer f.Close() // net.FileConn keeps its own reference
 	c, err := net.FileConn(f)
 	if err != nil {
 		return nil, err
@@ -57,7 +57,7 @@ func dial(ctx context.Context, network, address string) (net.Conn, error) {
 	return conn{tcp, peer(address)}, nil
 }
 
-// connected waits until there is a connection, or will be none.
+// connected waits until the connection is established or fails.
 func connected(ctx context.Context, c *net.TCPConn, fd uint32) error {
 	raw, err := c.SyscallConn()
 	if err != nil {
@@ -84,7 +84,7 @@ func connected(ctx context.Context, c *net.TCPConn, fd uint32) error {
 	return &connectError{e, string(why[:n])}
 }
 
-// connectError is the gateway's word for why there is no connection.
+// connectError is a connection failure with the gateway's explanation.
 type connectError struct {
 	syscall.Errno
 	text string
@@ -92,19 +92,19 @@ type connectError struct {
 
 func (e *connectError) Error() string { return e.text }
 
-// Unwrap makes errors.Is find the number.
+// Unwrap returns the errno, for errors.Is.
 func (e *connectError) Unwrap() error { return e.Errno }
 
-// conn is a connection that knows where it leads, for those who connect there again.
+// conn remembers the dialed address, because some clients use RemoteAddr to reconnect.
 type conn struct {
 	*net.TCPConn
 	peer peer
 }
 
-// RemoteAddr returns what Dial was given.
+// RemoteAddr returns the address passed to Dial.
 func (c conn) RemoteAddr() net.Addr { return c.peer }
 
-// peer is "host:port".
+// peer is a net.Addr of the form "host:port".
 type peer string
 
 func (peer) Network() string  { return "tcp" }

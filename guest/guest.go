@@ -21,28 +21,24 @@
 //
 //	GOOS=wasip1 GOARCH=wasm go build -buildmode=c-shared -o hello.wasm .
 //
-// Call Serve in an init function: in a module built with -buildmode=c-shared only init functions
-// run, main never does. Each request gets the state that the init functions left behind, so what
-// they prepare (templates, routes, tables) is ready for every request, and what one request changes
-// no other request sees.
+// Call Serve from an init function, because main never runs in a module built with -buildmode=c-shared. Every request
+// starts from the state left by the init functions. Templates, routes and tables prepared there are ready for each
+// request, and changes made by one request are invisible to others.
 //
-// The handler is a usual one: the request has method, URL, Host, headers, RemoteAddr, protocol and a
-// body that is read as it arrives; the response is sent in pieces as it is written, and at once with
-// http.Flusher. A panic ends the request; its message and stack are in the function's log, as is all
-// that the handler writes to standard output and standard error. Environment variables are those of
-// [env] in perigee.toml, and the files of the bundle are at "/", read-only. Files can be made in /tmp, in memory: each
-// request finds it empty.
+// Handlers work as in net/http. The request has a method, URL, Host, headers, RemoteAddr, protocol and a streaming
+// body. The response is streamed, and http.Flusher sends buffered data immediately. A panic aborts the request. Its
+// message and stack trace go to the function's log, as do standard output and standard error. Environment variables
+// come from [env] in perigee.toml, and the bundle's files are mounted read-only at "/". /tmp is writable, held in
+// memory, and empty at the start of each request.
 //
-// Trailers work as net/http documents them, in both directions: r.Trailer has the client's after the body
-// was read to its end, and those of the response are announced in the header Trailer or set with
-// http.TrailerPrefix.
+// Trailers work in both directions, as documented by net/http. r.Trailer is filled once the body has been read to EOF.
+// Response trailers are announced in the Trailer header or set with http.TrailerPrefix.
 //
-// Besides Serve there are Middleware, for a function before an origin; WarmUp, for what is to be done once
-// and be there for every request; WaitUntil, for work after the response; and Rand, a random generator of the request's own; and
-// Dial, for databases. The package guest/outbound lets a function make requests of its own.
+// Use [Middleware] to run in front of an origin, [WarmUp] for one-time initialization, [WaitUntil] for work after the
+// response, [Rand] for a per-request random generator, and [Dial] for database connections. Import guest/outbound to
+// make HTTP requests.
 //
-// The package speaks the http-wasm handler ABI, but for the head of a request, which it asks for at once
-// (perigee_handler.request_head), and imports nothing but the standard library. It exports perigee_warm_up
-// besides, which the gateway calls before it makes the image that requests start from. It owns one
-// goroutine per request in a Middleware, and none else.
+// The package depends only on the standard library. It uses the http-wasm handler ABI, except that it reads the request
+// line and headers with one call to perigee_handler.request_head. It also exports perigee_warm_up, which the gateway
+// calls before taking the snapshot that requests start from. Only Middleware starts a goroutine, one per request.
 package guest

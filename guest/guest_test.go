@@ -98,21 +98,21 @@ func TestResponse(t *testing.T) {
 
 func TestRequest(t *testing.T) {
 	body := io.NopCloser(strings.NewReader("body"))
-	rest := list("Host", "h.test", "X-Forwarded-For", "::1", "X-Forwarded-Proto", "https", "X-Forwarded-Proto", "http", "X-Many", "1", "X-Many", "2", "X-Empty", "")
+	rest := encodeStrings("Host", "h.test", "X-Forwarded-For", "::1", "X-Forwarded-Proto", "https", "X-Forwarded-Proto", "http", "X-Many", "1", "X-Many", "2", "X-Empty", "")
 	for name, tc := range map[string]struct {
 		method, header string
 		length         int64
 	}{
 		"GET":                 {"GET", "", 0},
-		"GET with a body":     {"GET", list("Content-Length", "4"), 4},
-		"POST":                {"POST", list("Content-Length", "4"), 4},
-		"POST without a body": {"POST", list("Content-Length", "0"), 0},
-		"POST, chunked":       {"POST", list("Transfer-Encoding", "chunked"), -1},
+		"GET with a body":     {"GET", encodeStrings("Content-Length", "4"), 4},
+		"POST":                {"POST", encodeStrings("Content-Length", "4"), 4},
+		"POST without a body": {"POST", encodeStrings("Content-Length", "0"), 0},
+		"POST, chunked":       {"POST", encodeStrings("Transfer-Encoding", "chunked"), -1},
 		"POST, who knows":     {"POST", "", -1},
-		"a bad length":        {"PUT", list("Content-Length", "four"), -1},
+		"a bad length":        {"PUT", encodeStrings("Content-Length", "four"), -1},
 	} {
 		x := newExchange(&record{}, body, http.Header{})
-		if err := x.read(list(tc.method, "/a%20b?c=d", "HTTP/2.0", "[::1]:80") + tc.header + rest); err != nil {
+		if err := x.read(encodeStrings(tc.method, "/a%20b?c=d", "HTTP/2.0", "[::1]:80") + tc.header + rest); err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
@@ -125,22 +125,22 @@ func TestRequest(t *testing.T) {
 		}
 		want := http.Header{"X-Forwarded-For": {"::1"}, "X-Forwarded-Proto": {"https", "http"}, "X-Many": {"1", "2"}, "X-Empty": {""}}
 		if strings.Contains(tc.header, "Content-Length") {
-			_, length, _ := next(tc.header)
+			_, length, _ := nextString(tc.header)
 			want["Content-Length"] = []string{length[4:]}
 		}
 		if !reflect.DeepEqual(r.Header, want) {
 			t.Errorf("%s: header %q", name, r.Header)
 		}
 	}
-	many := list("GET", "/", "HTTP/1.1", "")
+	many := encodeStrings("GET", "/", "HTTP/1.1", "")
 	for i := range 40 {
-		many += list(fmt.Sprint("X-", i), fmt.Sprint(i))
+		many += encodeStrings(fmt.Sprint("X-", i), fmt.Sprint(i))
 	}
 	x := newExchange(&record{}, body, nil)
 	if err := x.read(many); err != nil || len(x.request.Header) != 40 || x.request.Header.Get("X-39") != "39" || x.request.Header.Get("X-7") != "7" {
 		t.Errorf("many fields: %v, %q", err, x.request.Header)
 	}
-	for _, bad := range []string{"", list("GET"), list("GET", "no uri", "HTTP/1.1", ""), list("GET", "/", "HTTP/1.1", "", "Name"), list("GET", "/", "HTTP/1.1", "", "Name") + "\xff\xff\xff\xff"} {
+	for _, bad := range []string{"", encodeStrings("GET"), encodeStrings("GET", "no uri", "HTTP/1.1", ""), encodeStrings("GET", "/", "HTTP/1.1", "", "Name"), encodeStrings("GET", "/", "HTTP/1.1", "", "Name") + "\xff\xff\xff\xff"} {
 		if newExchange(&record{}, body, nil).read(bad) == nil {
 			t.Errorf("%q was taken", bad)
 		}

@@ -7,13 +7,12 @@ import (
 	"unsafe"
 )
 
-// passing is the request that a middleware has in hand, of which a module has one at a time; nil if the
-// function is no middleware.
-var passing *pass
+// currentCall is the request that the middleware is handling, or nil. A module handles one request at a time.
+var currentCall *middlewareCall
 
-// pass is a request on its way through a middleware. The middleware runs in a goroutine of its own, which
-// rests while the host runs the next handler; one of the two is waiting for the other at any time.
-type pass struct {
+// middlewareCall is one request passing through a middleware. The middleware runs in its own goroutine, which blocks
+// while the host runs the next handler. Only one of the two runs at any time.
+type middlewareCall struct {
 	response *response
 	original http.Header
 	method   string
@@ -22,31 +21,31 @@ type pass struct {
 	body     io.ReadCloser
 
 	asked  bool
-	step   chan bool // true: the next handler is wanted; false: the middleware has returned
-	failed chan bool // the next handler has run; true: it failed
-	end    func()    // ends the request's context
+	step   chan bool // true when the middleware calls next, false when it returns
+	failed chan bool // receives whether the next handler failed
+	end    func()    // cancels the request's context
 }
 
-// begin runs the middleware until it returns or wants the next handler.
-func begin(x *exchange) uint64 {
+// startMiddleware runs the middleware until it returns or calls the next handler.
+func startMiddleware(x *exchange) uint64 {
 	w, r := &x.response, x.request
-	p := &pass{
+	p := &middlewareCall{
 		response: w, original: r.Header.Clone(), method: r.Method, uri: r.RequestURI, host: r.Host, body: r.Body,
 		step: make(chan bool), failed: make(chan bool), end: x.ctx.end,
 	}
-	passing = p
+	currentCall = p
 	go func() {
 		defer func() {
 			if v := recover(); v != nil {
 				if v != http.ErrAbortHandler || !p.asked {
 					panic(v)
 				}
-				p.step <- false // the next handler was cut off, and so is this response
+				p.step <- false // the next handler aborted, which also aborts this response
 			}
 		}()
 		served.ServeHTTP(w, r)
 		w.finish()
-		goOn()
+		runDeferred()
 		p.step <- false
 	}()
 	if <-p.step {
@@ -56,16 +55,16 @@ func begin(x *exchange) uint64 {
 	return 0
 }
 
-// resume lets the middleware go on after the next handler.
-func (p *pass) resume(failed bool) {
+// resume continues the middleware after the next handler has run.
+func (p *middlewareCall) resume(failed bool) {
 	p.failed <- failed
 	<-p.step
 	p.finish()
 }
 
-func (p *pass) finish() {
+func (p *middlewareCall) finish() {
 	p.end()
-	passing = nil
+	currentCall = nil
 }
 
 // nextHandler is the next handler as the middleware sees it.
@@ -74,7 +73,7 @@ type nextHandler struct{}
 // ServeHTTP hands the request to the host's next handler. It panics with http.ErrAbortHandler when the
 // response could not be finished.
 func (nextHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	p := passing
+	p := currentCall
 	switch {
 	case p == nil:
 		panic("guest: next was called outside of a request")
@@ -93,7 +92,7 @@ func (nextHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	} else {
 		enableFeatures(featureBufferResponse)
 	}
-	p.tell(r)
+	p.applyRequestChanges(r)
 	p.step <- true
 	if <-p.failed {
 		panic(http.ErrAbortHandler)
@@ -104,8 +103,8 @@ func (nextHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// tell makes the host's request what the middleware has made of it.
-func (p *pass) tell(r *http.Request) {
+// applyRequestChanges copies the middleware's changes to the host's request.
+func (p *middlewareCall) applyRequestChanges(r *http.Request) {
 	if r.Method != p.method {
 		setMethod(stringPointer(r.Method), uint32(len(r.Method)))
 	}
@@ -147,7 +146,7 @@ func (p *pass) tell(r *http.Request) {
 	}
 }
 
-// replay writes the response that the host has kept. All of it is read first: the first write replaces
+// replay copies the host's buffered response to w. It reads the whole response first, because the first write replaces
 // it.
 func replay(w http.ResponseWriter) {
 	var body []byte

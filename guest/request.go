@@ -10,37 +10,37 @@ import (
 	"strings"
 )
 
-// exchange is a request as the handler sees it, and its response. One is made before the module's image
-// is, with room for an ordinary request, so that the first request after it fills instead of allocates.
+// exchange holds a request and its response. One is allocated before the module's snapshot is taken, with enough space
+// for a typical request, so that the request needs few allocations.
 type exchange struct {
-	head     []byte // room for the host's text
+	head     []byte // buffer for request_head
 	ctx      requestContext
-	request  *http.Request // has ctx
+	request  *http.Request // uses ctx as its context
 	url      url.URL
-	header   http.Header // the request's
-	facts    [len(factNames)]string
-	values   [16]string // the values of other fields
+	header   http.Header // request headers
+	facts    [len(gatewayHeaders)]string
+	values   [16]string // storage for the values of other headers
 	body     io.ReadCloser
-	trailer  http.Header // what body finds at its end
+	trailer  http.Header // filled when body reaches EOF
 	response response
 }
 
-// factNames are the fields that the gateway adds to each request. They are in the header of an exchange
-// from the beginning, since putting them there is dear.
-var factNames = [...]string{"Perigee-Client-Country", "Perigee-Client-Region", "Perigee-Entry-Region", "Perigee-Region", "Perigee-Request-Id", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto"}
+// gatewayHeaders lists the headers that the gateway adds to each request. They are inserted into the header map in
+// advance, because map insertions are expensive.
+var gatewayHeaders = [...]string{"Perigee-Client-Country", "Perigee-Client-Region", "Perigee-Entry-Region", "Perigee-Region", "Perigee-Request-Id", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto"}
 
 func newExchange(out sink, body io.ReadCloser, trailer http.Header) *exchange {
 	x := &exchange{head: make([]byte, 2<<10), header: make(http.Header, 24), body: body, trailer: trailer}
 	x.request = (&http.Request{}).WithContext(&x.ctx)
-	for i, name := range factNames {
+	for i, name := range gatewayHeaders {
 		x.header[name] = x.facts[i : i+1 : i+1]
 	}
 	x.response.init(out)
 	return x
 }
 
-// fact returns the place of a name in factNames; -1 = none.
-func fact(name string) int {
+// gatewayHeaderIndex returns the index of name in gatewayHeaders, or -1.
+func gatewayHeaderIndex(name string) int {
 	switch name {
 	case "Perigee-Client-Country":
 		return 0
@@ -62,17 +62,17 @@ func fact(name string) int {
 	return -1
 }
 
-// errHead means that the host's text of a request is not as it should be.
-var errHead = errors.New("read request: its head is cut")
+// errHead means that the result of request_head is malformed.
+var errHead = errors.New("read request: truncated header data")
 
-// read makes the request what the host says of it in a list of texts, each behind its length: method, URI,
-// protocol, source address, and then name and value of the fields, those of one name together. The request
-// keeps parts of the list. Its body is read only if it says that it has one.
+// read fills in the request from a list of length-prefixed strings: method, URI, protocol, source address, then header
+// names and values, grouped by name. The request keeps references into the list. It gets a body only if its method or
+// headers indicate one.
 func (x *exchange) read(list string) error {
 	r := x.request
 	for _, to := range [...]*string{&r.Method, &r.RequestURI, &r.Proto, &r.RemoteAddr} {
 		var ok bool
-		if *to, list, ok = next(list); !ok {
+		if *to, list, ok = nextString(list); !ok {
 			return errHead
 		}
 	}
@@ -100,14 +100,14 @@ func (x *exchange) read(list string) error {
 	return nil
 }
 
-// readFields fills the header, and returns the fields that say how long the body is. Host is not in the
-// header, as in net/http.
+// readFields fills the header map and returns Content-Length and Transfer-Encoding. As in net/http, Host is not in the
+// map.
 func (x *exchange) readFields(list string) (length, coding string, err error) {
-	var seen [len(factNames)]bool
+	var seen [len(gatewayHeaders)]bool
 	last, used := "", 0
 	for len(list) > 0 {
-		name, rest, named := next(list)
-		value, rest, valued := next(rest)
+		name, rest, named := nextString(list)
+		value, rest, valued := nextString(rest)
 		if list = rest; !named || !valued {
 			return "", "", errHead
 		}
@@ -116,7 +116,7 @@ func (x *exchange) readFields(list string) (length, coding string, err error) {
 			continue
 		}
 		last = name
-		if i := fact(name); i >= 0 {
+		if i := gatewayHeaderIndex(name); i >= 0 {
 			x.facts[i], seen[i] = value, true
 			continue
 		}
@@ -137,7 +137,7 @@ func (x *exchange) readFields(list string) (length, coding string, err error) {
 		x.header[name] = x.values[used : used+1 : used+1]
 		used++
 	}
-	for i, name := range factNames {
+	for i, name := range gatewayHeaders {
 		if !seen[i] {
 			delete(x.header, name)
 		}
@@ -145,8 +145,8 @@ func (x *exchange) readFields(list string) (length, coding string, err error) {
 	return length, coding, nil
 }
 
-// next takes the first text off a list. It returns false for a list that is cut.
-func next(list string) (text, rest string, ok bool) {
+// nextString removes the first length-prefixed string from list. It returns false if the list is truncated.
+func nextString(list string) (text, rest string, ok bool) {
 	if len(list) < 4 {
 		return "", "", false
 	}
@@ -157,8 +157,8 @@ func next(list string) (text, rest string, ok bool) {
 	return list[4:end], list[end:], true
 }
 
-// readURI is url.ParseRequestURI for what nearly all URIs are: a path of characters that stand for
-// themselves, and perhaps a query. It reports whether it was one.
+// readURI is a fast path for url.ParseRequestURI that handles a path and optional query without escapes. It returns
+// false for any other URI.
 func readURI(u *url.URL, s string) bool {
 	if s == "" || s[0] != '/' {
 		return false
@@ -180,7 +180,7 @@ func readURI(u *url.URL, s string) bool {
 	return true
 }
 
-// uriPlain are the bytes that need no escape, in paths and queries.
+// uriPlain marks the bytes that need no escaping in paths and queries.
 var uriPlain = func() (plain [256]bool) {
 	for _, c := range []byte("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_.~/=&$+,:;@") {
 		plain[c] = true
@@ -188,7 +188,7 @@ var uriPlain = func() (plain [256]bool) {
 	return plain
 }()
 
-// bodyLength returns what net/http's server would: the length, 0 for no body, -1 for unknown.
+// bodyLength returns the ContentLength that net/http's server would set: 0 for no body and -1 if unknown.
 func bodyLength(method, length, coding string) int64 {
 	if length != "" {
 		if n, err := strconv.ParseInt(strings.TrimSpace(length), 10, 64); err == nil && n >= 0 {
@@ -200,13 +200,13 @@ func bodyLength(method, length, coding string) int64 {
 		return -1
 	}
 	switch method {
-	case http.MethodPost, http.MethodPut, http.MethodPatch: // hosts that hide Transfer-Encoding
+	case http.MethodPost, http.MethodPut, http.MethodPatch: // some hosts hide Transfer-Encoding
 		return -1
 	}
 	return 0
 }
 
-// first returns the first of the values of a field, as http.Header's Get does for canonical names.
+// first returns the first header value, or "", like http.Header.Get.
 func first(values []string) string {
 	if len(values) == 0 {
 		return ""

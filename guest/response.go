@@ -10,50 +10,49 @@ import (
 
 // sink is where a response goes: the host, or a test.
 type sink interface {
-	// head is called once, before the first body, and then field for each of its fields. The type of the
-	// content may come as a field later, just before the first body.
+	// head is called once, before body, and is followed by a call to field for each header. A sniffed Content-Type may
+	// be added later, just before the first call to body.
 	head(status int)
 	field(name string, values []string)
-	// body takes the next piece; an empty one asks the host to send what it has.
+	// body writes a chunk of the body. An empty chunk flushes.
 	body(p []byte)
-	// trailer is called last, if there are any.
+	// trailer is called last, and only if there are trailers.
 	trailer(h http.Header)
 }
 
-// bufferSize is how much of a response is gathered before the host is called: calls are cheap, but a
-// template writes many small pieces.
+// bufferSize is the number of response bytes buffered before calling the host. Host calls are cheap, but templates make
+// many small writes.
 const bufferSize = 4 << 10
 
-// response is the handler's http.ResponseWriter. It behaves as net/http's does; what it leaves to
-// the host are lengths and the Date.
+// response is the handler's http.ResponseWriter. It behaves like net/http's, but leaves Content-Length and Date to the
+// host.
 type response struct {
 	out    sink
-	header http.Header // the handler's
-	status int         // 0 = not written yet
-	typed  bool        // the content has a type, or an encoding that hides it
+	header http.Header
+	status int  // 0 = not written yet
+	typed  bool // Content-Type or Content-Encoding is set, so do not sniff
 	buf    []byte
 
 	trailers []string // announced in the header Trailer
 
-	begun  bool // out has some of the body, or will have none
-	passed bool // the next handler has answered instead
+	begun  bool // body data or a flush has been sent to out
+	passed bool // the next handler sent the response
 }
 
 func (w *response) init(out sink) {
 	w.out, w.header = out, make(http.Header, 8)
-	w.header["Made"] = nil // a map takes its memory with the first
+	w.header["Made"] = nil // the first insertion makes the map allocate its storage
 	delete(w.header, "Made")
 }
 
-// spare is a buffer that no response has: nearly always the one of a module, which has one request at a
-// time.
+// spare is a free response buffer. One is enough, because a module handles one request at a time.
 var spare []byte
 
 // Header returns the headers that the first WriteHeader or Write sends. Trailers are set in it as
 // net/http documents: announced in the header Trailer, or with http.TrailerPrefix.
 func (w *response) Header() http.Header { return w.header }
 
-// WriteHeader fixes status and headers. Informational codes are ignored: the ABI can't carry them.
+// WriteHeader sends the status and headers. It ignores informational codes, which the ABI does not support.
 func (w *response) WriteHeader(status int) {
 	if status < 100 || status > 999 {
 		panic(fmt.Sprintf("guest: invalid status code %d: use 200 to 599", status))
@@ -79,7 +78,7 @@ func (w *response) WriteHeader(status int) {
 	}
 }
 
-// Write sends p as the next part of the body, perhaps later: see Flush.
+// Write appends p to the body. The data may be buffered until Flush.
 func (w *response) Write(p []byte) (int, error) {
 	if w.passed {
 		return 0, errPassed
@@ -107,7 +106,7 @@ func (w *response) Write(p []byte) (int, error) {
 // WriteString is Write for strings.
 func (w *response) WriteString(s string) (int, error) { return w.Write([]byte(s)) }
 
-// Flush sends what was written so far on its way to the client.
+// Flush sends buffered data to the client.
 func (w *response) Flush() {
 	if w.passed {
 		return
@@ -124,7 +123,7 @@ func (w *response) FlushError() error {
 	return nil
 }
 
-// finish sends the rest after the handler has returned.
+// finish sends buffered data and trailers after the handler has returned.
 func (w *response) finish() {
 	if w.passed {
 		return
@@ -156,8 +155,8 @@ func (w *response) finish() {
 	}
 }
 
-// errPassed is the error of a write to a response that the next handler has sent.
-var errPassed = errors.New("guest: the next handler has answered this request")
+// errPassed is returned by Write after the next handler has sent the response.
+var errPassed = errors.New("guest: the next handler has already sent the response")
 
 func (w *response) drain() {
 	if len(w.buf) == 0 {
@@ -167,7 +166,7 @@ func (w *response) drain() {
 	w.buf = w.buf[:0]
 }
 
-// send hands a piece of the body on. From the first one a missing Content-Type is guessed.
+// send passes a body chunk to the sink. A missing Content-Type is sniffed from the first chunk.
 func (w *response) send(piece []byte) {
 	if !w.begun && !w.typed && len(piece) > 0 {
 		w.out.field("Content-Type", []string{contentType(piece)})

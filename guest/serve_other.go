@@ -14,12 +14,12 @@ import (
 	"time"
 )
 
-// Serve makes h answer the function's requests; nil means http.DefaultServeMux. Call it once, in an
-// init function. Compiled for wasip1 it returns at once and the gateway calls h for each request.
+// Serve registers h as the function's handler; nil means http.DefaultServeMux. Call it once, from an init function. In
+// a wasip1 build, it returns immediately and the gateway calls h for each request.
 //
-// Compiled for the machine itself, it helps during development: under `go test` it returns at once,
-// so that tests can call the handler with net/http/httptest; in a program (`go run .`) it serves h
-// on PERIGEE_LISTEN, or 127.0.0.1:8080, until the program is stopped.
+// Native builds are for development. Under `go test`, Serve returns immediately so that tests can call the handler with
+// net/http/httptest. Under `go run .`, it serves h on PERIGEE_LISTEN (default 127.0.0.1:8080) until the program is
+// stopped.
 func Serve(h http.Handler) {
 	if testing.Testing() {
 		return
@@ -38,8 +38,8 @@ func Serve(h http.Handler) {
 	os.Exit(1)
 }
 
-// Middleware makes a function that stands before what its manifest has as next. Compiled for the machine
-// itself, next is the origin in PERIGEE_NEXT ("http://127.0.0.1:3000"), or answers 404; see Serve.
+// Middleware registers a handler that runs in front of the manifest's next target. In a native build, next proxies to
+// the origin in PERIGEE_NEXT, such as "http://127.0.0.1:3000", or responds with 404 if that is unset. See Serve.
 func Middleware(m func(next http.Handler) http.Handler) {
 	next := http.NotFoundHandler()
 	if s := os.Getenv("PERIGEE_NEXT"); s != "" {
@@ -53,10 +53,10 @@ func Middleware(m func(next http.Handler) http.Handler) {
 	Serve(m(next))
 }
 
-// WaitUntil keeps a function's request alive until f has returned. Outside of the gateway it runs f at once, in a
+// WaitUntil keeps a function's request alive until f returns. In a native build, it starts f immediately in a
 // goroutine.
 func WaitUntil(f func()) { go f() }
 
-// Rand returns a random generator with a fresh seed. In a function it is the request's own. The generator is not for
-// several goroutines at once.
+// Rand returns a freshly seeded random generator. In a function, each request has its own. The generator is not safe
+// for concurrent use.
 func Rand() *rand.Rand { return newRand() }

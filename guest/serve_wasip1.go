@@ -6,22 +6,21 @@ import (
 	"unsafe"
 )
 
-// served is the one handler of this module. It is set by an init function and never changed after;
-// the exported functions below have no other way to find it.
+// served is the module's handler, set once during initialization. It is global because the WebAssembly exports have no
+// other way to reach it.
 var served http.Handler
 
-// wraps says that served calls the next handler.
+// wraps is true if served is a middleware.
 var wraps bool
 
-// ready is the exchange for the first request after the module's image was made; nil = it was taken.
+// ready is the exchange preallocated for the first request after the snapshot. It is nil once used.
 var ready *exchange
 
-// generator is what Rand returns; nil = this request has not asked yet.
+// generator is nil until the current request calls Rand.
 var generator *rand.Rand
 
-// Serve makes h answer the function's requests; nil means http.DefaultServeMux. Call it once, in an
-// init function. It returns at once. Compiled for the machine itself rather than for wasip1, it
-// serves h on a local port instead.
+// Serve registers h as the function's handler and returns immediately; nil means http.DefaultServeMux. Call it once,
+// from an init function. In a native build, it serves h on a local port instead.
 func Serve(h http.Handler) {
 	if served != nil {
 		panic("guest: Serve or Middleware was called twice: a function has one handler; use an http.ServeMux")
@@ -32,23 +31,22 @@ func Serve(h http.Handler) {
 	served = h
 }
 
-// Middleware makes a function that stands before what its manifest has as next: an origin, the files of the
-// bundle, or another function. m is an ordinary middleware: it returns a handler that calls next, or
-// answers itself. Call Middleware once, in an init function, in place of Serve.
+// Middleware registers a handler that runs in front of the manifest's next target: an origin, the bundle's files or
+// another function. m is an ordinary middleware, whose handler either responds itself or calls next, at most once. Call
+// Middleware once from an init function, instead of Serve.
 //
-// What the handler changes in the request before it calls next (method, URL, headers, body) next sees, and
-// headers that it has set in the response are added to those of next. Given the handler's own
-// ResponseWriter, next streams its response past the module, and nothing can be added after. Given another
-// one (httptest.ResponseRecorder, or a writer that changes what it is given), next's response is kept
-// whole, at most 16 MiB, and written to that one. The handler may call next once.
+// next sees the handler's changes to the method, URL, headers and body. Response headers set beforehand are added to
+// those of next. If next is given the handler's own ResponseWriter, its response streams directly to the client and
+// nothing can be appended. If it is given another writer, such as an httptest.ResponseRecorder, the response is
+// buffered (up to 16 MiB) and then copied to that writer.
 func Middleware(m func(next http.Handler) http.Handler) {
 	Serve(m(nextHandler{}))
 	wraps = true
 }
 
-// Rand returns the random generator of this request, with a seed of its own. The functions of math/rand and
-// math/rand/v2 have one too, but on gateways of the first release, where they give the same numbers in each request.
-// The generator is not for several goroutines at once.
+// Rand returns a random generator seeded for this request. The top-level functions of math/rand and math/rand/v2 are
+// also seeded per request, except on gateways of the first release, where every request gets the same numbers. The
+// generator is not safe for concurrent use.
 func Rand() *rand.Rand {
 	if generator == nil {
 		generator = newRand()
@@ -56,8 +54,8 @@ func Rand() *rand.Rand {
 	return generator
 }
 
-// handleRequest is called by the host for each request. Its result 0 means that the response is
-// complete and no other handler is to run, 1 that the next one is.
+// handleRequest is called by the host for each request. It returns 0 if the response is complete, or 1 to run the next
+// handler.
 //
 //go:wasmexport handle_request
 func handleRequest() uint64 {
@@ -74,15 +72,15 @@ func handleRequest() uint64 {
 		x.head = make([]byte, n)
 		n = requestHead(unsafe.Pointer(unsafe.SliceData(x.head)), n)
 	}
-	if err := x.read(unsafe.String(unsafe.SliceData(x.head), n)); err != nil { // nothing else is written to it
+	if err := x.read(unsafe.String(unsafe.SliceData(x.head), n)); err != nil { // x.head is never modified again
 		panic(err)
 	}
 	if wraps {
-		return begin(x)
+		return startMiddleware(x)
 	}
 	served.ServeHTTP(&x.response, x.request)
 	x.response.finish()
-	goOn()
+	runDeferred()
 	x.ctx.end()
 	return 0
 }
@@ -91,22 +89,22 @@ func handleRequest() uint64 {
 //
 //go:wasmexport handle_response
 func handleResponse(reqCtx, isError uint32) {
-	if passing != nil {
-		passing.resume(isError != 0)
+	if currentCall != nil {
+		currentCall.resume(isError != 0)
 	}
 }
 
-// warmUp is called by the gateway after all init functions, before it makes the image.
+// warmUp is called by the gateway after all init functions and before it takes the snapshot.
 //
 //go:wasmexport perigee_warm_up
 func warmUp() {
 	runHooks()
-	rehearse()
+	warmRequestPath()
 	ready = hostExchange()
 }
 
-// beginAlone is called in its place if there will be no image, but this one request: what rehearse does would cost more than
-// it saves.
+// beginWithoutSnapshot is called instead of warmUp when the instance serves a single request without a snapshot. It
+// skips warmRequestPath, which would cost more than it saves.
 //
 //go:wasmexport perigee_begin
-func beginAlone() { runHooks() }
+func beginWithoutSnapshot() { runHooks() }

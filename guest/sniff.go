@@ -2,20 +2,20 @@ package guest
 
 import "net/http"
 
-// sniffed is how many bytes a type is guessed from.
+// sniffed is the number of bytes used to detect a content type.
 const sniffed = 512
 
-// contentType is http.DetectContentType, which is dear, with a short way for plain text.
+// contentType adds a fast path for plain text to http.DetectContentType, which is expensive.
 func contentType(b []byte) string {
-	if plain(b[:min(len(b), sniffed)]) {
+	if isPlainText(b[:min(len(b), sniffed)]) {
 		return "text/plain; charset=utf-8"
 	}
 	return http.DetectContentType(b)
 }
 
-// plain reports whether b is printable ASCII and does not begin like a format that can be (HTML, XML, PDF,
-// PostScript, and those whose magic begins with letters; https://mimesniff.spec.whatwg.org).
-func plain(b []byte) bool {
+// isPlainText reports whether b is printable ASCII and cannot start with the signature of another format, such as HTML,
+// XML, PDF or PostScript (https://mimesniff.spec.whatwg.org).
+func isPlainText(b []byte) bool {
 	for len(b) > 0 && textKind[b[0]] == space {
 		b = b[1:]
 	}
@@ -30,12 +30,12 @@ func plain(b []byte) bool {
 	return true
 }
 
-// The kinds of bytes.
+// Byte classes in textKind.
 const (
 	binary = iota
 	space
 	printed
-	magic // printed, and some format begins with it
+	magic // printable, but also the first byte of a file signature
 )
 
 var textKind = func() (kinds [256]byte) {

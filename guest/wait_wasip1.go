@@ -1,28 +1,29 @@
 package guest
 
-// waitUntil has the request go on if its client leaves; with 1 the response is complete besides.
+// waitUntil tells the host to keep the request running if the client disconnects. If answered is 1, it also completes
+// the response.
 //
 //go:wasmimport perigee_handler wait_until
 func waitUntil(answered uint32)
 
-// waiting are the functions that WaitUntil was given in this request.
+// waiting holds the functions passed to WaitUntil during this request.
 var waiting []func()
 
-// runWaiting is set by WaitUntil: a module that does not call it does not import waitUntil, which gateways of the first
-// release lack.
+// runWaiting is set by WaitUntil. The indirection keeps other modules from importing wait_until, which gateways of the
+// first release lack.
 var runWaiting func()
 
-// WaitUntil has f run after the response has been sent, and keeps the request alive until it has returned: the client does
-// not wait for it. From the call on the request does not end with its client either, so that a webhook whose sender hangs up
-// is worked on to its end. There is limits.timeout for that, from the end of the response or from when the client left; it
-// counts in the function's usage like all of the request. The functions run in the order of the calls. Call WaitUntil in the
-// handler's goroutine.
+// WaitUntil schedules f to run after the response has been sent, and keeps the request alive until f returns. The
+// client does not wait for it. After this call, a client disconnect no longer cancels the request, so a webhook is
+// fully processed even if its sender hangs up. The work must finish within limits.timeout of the end of the response or
+// the disconnect, and counts towards the function's usage. Functions run in the order in which they were added. Call
+// WaitUntil from the handler's goroutine.
 func WaitUntil(f func()) {
 	if runWaiting == nil {
 		waitUntil(0)
 		runWaiting = func() {
 			waitUntil(1)
-			for len(waiting) > 0 { // they may add to it
+			for len(waiting) > 0 { // the functions may call WaitUntil again
 				f := waiting[0]
 				waiting = waiting[1:]
 				f()
@@ -33,8 +34,8 @@ func WaitUntil(f func()) {
 	waiting = append(waiting, f)
 }
 
-// goOn runs what waits for the end of the response.
-func goOn() {
+// runDeferred runs the functions passed to WaitUntil.
+func runDeferred() {
 	if runWaiting != nil {
 		runWaiting()
 	}

@@ -8,16 +8,16 @@ import (
 	"unsafe"
 )
 
-// hooks is what WarmUp was given, in order. It is set by init functions.
+// hooks holds the functions that init functions passed to WarmUp, in order.
 var hooks []func()
 
-// WarmUp has f run once before the function's first request: the gateway then makes the image that every
-// request starts from. What f leaves behind (caches, compiled expressions and templates, a first use of
-// encoding/json) is there for every request. Call WarmUp in init functions; hooks run in the order of
-// these calls, after all init functions. There is no request, and outbound calls fail. A hook that panics
-// ends the module: the gateway then starts it anew for each request.
+// WarmUp registers f to run once, before the gateway takes the snapshot that every request starts from. Anything that f
+// prepares, such as caches, compiled regular expressions, templates or encoding/json's type information, is then
+// available to all requests. Call WarmUp from init functions. Hooks run in registration order after all init functions.
+// They run outside any request, so outbound calls fail. If a hook panics, the module exits and the gateway starts it
+// from scratch for each request.
 //
-// Outside of the gateway, Serve runs the hooks before it serves.
+// In a native build, Serve runs the hooks before it starts serving.
 func WarmUp(f func()) { hooks = append(hooks, f) }
 
 func runHooks() {
@@ -27,18 +27,17 @@ func runHooks() {
 	hooks = nil
 }
 
-// warmRounds is how many made-up requests the package passes through itself. The first one makes the Go
-// heap take spans for the sizes of a request's objects; more than a few bring nothing.
+// warmRounds is the number of synthetic warm-up requests. The first makes the Go heap allocate spans for a request's
+// objects, and more than a few have no further benefit.
 const warmRounds = 4
 
-// rehearse passes made-up requests through the package's own path, with a handler of its own: the user's
-// sees none of it, since it could have effects. This, and reading a request's head in one call, took a request from
-// 84,000 units of fuel to 25,000.
-func rehearse() {
+// warmRequestPath runs synthetic requests through this package. It does not call the user's handler, which could have
+// side effects. Together with request_head, this reduces the cost of a request from 84,000 units of fuel to 25,000.
+func warmRequestPath() {
 	os.Getenv("PATH") // the first use copies the environment
 	for range warmRounds {
 		x := newExchange(noSink{}, http.NoBody, nil)
-		if err := x.read(madeUp()); err != nil {
+		if err := x.read(syntheticRequest()); err != nil {
 			panic(err)
 		}
 		fmt.Fprintf(&x.response, "%s %s\n", x.request.Method, x.request.URL.Path)
@@ -46,18 +45,18 @@ func rehearse() {
 		x.response.finish()
 		x.ctx.end()
 	}
-	stock()
+	primeHeap()
 }
 
-// stock leaves the Go heap with a fresh span for each size of small objects, with and without pointers. A
-// span with pointers costs the image a frame, so larger sizes have none. The heap's next objects of that size are then made in a few instructions; taking a span from the heap is thousands,
-// of which each request would pay for those that happened to be full when the image was made.
-func stock() {
+// primeHeap gives each small size class of the Go heap a fresh span, with and without pointers. Allocating from a span
+// takes a few instructions, but obtaining a span takes thousands, and every request would pay that for each span that
+// was full in the snapshot. Larger size classes are skipped because each span with pointers enlarges the snapshot.
+func primeHeap() {
 	for size := 8; size <= 512; size += 16 - size%16 {
-		for range spanBytes / size { // at most what is left of the span at hand
+		for range spanBytes / size { // enough to fill the current span
 			stocked = make([]byte, size)
 			if uintptr(unsafe.Pointer(unsafe.SliceData(stocked)))%spanBytes == 0 {
-				break // the first of a span
+				break // this object starts a new span
 			}
 		}
 		for range spanBytes / size {
@@ -70,24 +69,24 @@ func stock() {
 	stocked, stockedPointers = nil, nil
 }
 
-// spanBytes is the size of a span of small objects, in which they lie from its beginning.
+// spanBytes is the size and alignment of a heap span for small objects.
 const spanBytes = 8 << 10
 
-// What stock makes goes here, so that it is made on the heap.
+// primeHeap assigns to these variables to force heap allocation.
 var (
 	stocked         []byte
 	stockedPointers []*byte
 )
 
-// madeUp is a request that nobody sent.
-func madeUp() string {
-	return list("GET", "/made/up?query=1", "HTTP/1.1", "192.0.2.1:1",
+// syntheticRequest returns an encoded request for warming up.
+func syntheticRequest() string {
+	return encodeStrings("GET", "/made/up?query=1", "HTTP/1.1", "192.0.2.1:1",
 		"Accept", "*/*", "Accept-Encoding", "gzip", "Host", "made-up.invalid", "Perigee-Client-Country", "XX", "Perigee-Client-Region", "here", "Perigee-Entry-Region", "here", "Perigee-Region", "here",
 		"Perigee-Request-Id", "0123456789abcdef", "User-Agent", "nobody", "X-Forwarded-For", "192.0.2.1", "X-Forwarded-Host", "made-up.invalid", "X-Forwarded-Proto", "https")
 }
 
-// list joins texts as the host does.
-func list(texts ...string) string {
+// encodeStrings encodes length-prefixed strings in the host's format.
+func encodeStrings(texts ...string) string {
 	var b []byte
 	for _, s := range texts {
 		b = append(b, byte(len(s)), byte(len(s)>>8), byte(len(s)>>16), byte(len(s)>>24))
@@ -96,7 +95,7 @@ func list(texts ...string) string {
 	return string(b)
 }
 
-// noSink takes a response for nobody.
+// noSink discards a response.
 type noSink struct{}
 
 func (noSink) head(int)               {}

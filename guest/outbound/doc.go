@@ -1,19 +1,17 @@
-// Package outbound lets a Perigee function make HTTP requests with net/http as it is. Import it for its
-// effect:
+// Package outbound lets a Perigee function make HTTP requests with net/http. Import it for its side effect:
 //
 //	import _ "github.com/perigee-edge/perigee/guest/outbound"
 //
-// In a module it makes the gateway the sender behind http.DefaultTransport, and so behind http.Get,
-// http.DefaultClient and every http.Client without a Transport of its own; and the context of the function's
-// requests gets their deadline. Compiled for the machine itself it changes nothing: net/http connects as
-// always.
+// In a WebAssembly module, it replaces http.DefaultTransport with one that sends requests through the gateway. This
+// covers http.Get, http.DefaultClient and any http.Client without its own Transport. It also gives the contexts of
+// incoming requests their deadline. In a native build, it has no effect.
 //
-// A function may reach the origins that its manifest lists under outbound, "fn:<name>" among them, which is
-// http://<name>.internal/. Others are an error that says what to list. Bodies stream in both directions.
-// While the module waits for the network nothing else in it runs, since it has one thread: send several
-// requests from goroutines and each still waits for its turn. The deadline of a request's context is
-// handed to the gateway, which ends the wait; a cancellation is noticed between two waits.
+// A function can reach only the origins listed under outbound in its manifest. The entry "fn:<name>" allows
+// http://<name>.internal/. Other requests fail with an error that names the missing entry. Bodies stream in both
+// directions. A module is single-threaded and blocks while it waits for the network, so requests from several
+// goroutines run one after another. The gateway enforces the deadline of a request's context, but cancellation is
+// detected only between blocking calls.
 //
-// It is a package of its own because it makes a module 2.9 MB larger (net/http's own client comes with
-// http.DefaultTransport), and needs the import module perigee_http, which other hosts don't have.
+// This is a separate package because net/http's client adds 2.9 MB to a module, and because it needs the perigee_http
+// imports, which other hosts lack.
 package outbound

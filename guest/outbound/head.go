@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// formatHead writes the head of a request in the form of perigee_http. hasBody says that a body follows.
+// formatHead encodes the request line and headers for perigee_http, and reports whether a body follows.
 func formatHead(r *http.Request) (head string, hasBody bool, err error) {
 	if r.URL == nil {
 		return "", false, fmt.Errorf("outbound: the request has no URL")
@@ -48,7 +48,7 @@ func formatHead(r *http.Request) (head string, hasBody bool, err error) {
 	return b.String(), hasBody, nil
 }
 
-// parseResponse reads the head of a response.
+// parseResponse parses the status line and headers returned by the host.
 func parseResponse(head string, r *http.Request) (*http.Response, error) {
 	line, fields, _ := strings.Cut(head, "\n")
 	code, proto, _ := strings.Cut(line, " ")
@@ -68,7 +68,7 @@ func parseResponse(head string, r *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// parseFields adds fields to a header.
+// parseFields adds "name: value" lines to h.
 func parseFields(text string, h http.Header) {
 	for line := range strings.Lines(text) {
 		name, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), ":")

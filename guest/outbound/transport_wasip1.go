@@ -60,8 +60,7 @@ func init() {
 // transport is the http.RoundTripper of a function: the host sends its requests.
 type transport struct{}
 
-// RoundTrip sends a request and waits for the head of its response. While it waits nothing else runs in
-// the module, which has one thread.
+// RoundTrip sends a request and waits for the response header. It blocks the whole module, which is single-threaded.
 func (transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Body != nil {
 		defer r.Body.Close()
@@ -102,14 +101,14 @@ func (b *responseBody) exchange(r *http.Request, hasBody bool) (*http.Response, 
 	return resp, nil
 }
 
-// exchangeWhole is host.Exchange.
+// exchangeWhole implements host.Exchange.
 func exchangeWhole(ctx context.Context, head string, body []byte) (string, []byte, error) {
 	b, err := begin(ctx, head, len(body) > 0)
 	if err != nil {
 		return "", nil, err
 	}
 	defer b.Close()
-	if len(body) > 0 && httpWrite(b.handle, unsafe.Pointer(unsafe.SliceData(body)), uint32(len(body))) >= 0 { // else the response says why
+	if len(body) > 0 && httpWrite(b.handle, unsafe.Pointer(unsafe.SliceData(body)), uint32(len(body))) >= 0 { // b.head reports a write error
 		httpFinish(b.handle)
 	}
 	if head, err = b.head(); err != nil {
@@ -124,7 +123,7 @@ func exchangeWhole(ctx context.Context, head string, body []byte) (string, []byt
 	return head, body, err
 }
 
-// begin sends the head of a request.
+// begin sends the request line and headers.
 func begin(ctx context.Context, head string, hasBody bool) (*responseBody, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -144,7 +143,7 @@ func begin(ctx context.Context, head string, hasBody bool) (*responseBody, error
 	return &responseBody{ctx: ctx, handle: uint32(handle)}, nil
 }
 
-// head waits for that of the response.
+// head waits for the response's status line and headers.
 func (b *responseBody) head() (string, error) {
 	code := int32(0)
 	head := text(func(buf unsafe.Pointer, limit uint32) uint32 {
@@ -160,8 +159,8 @@ func (b *responseBody) head() (string, error) {
 	return head, nil
 }
 
-// send sends a body. A receiver that does not want the rest has answered, or its error comes with the
-// response.
+// send streams a request body. It ignores write errors, because either the server has responded early or reading the
+// response will report the error.
 func (b *responseBody) send(body io.Reader) error {
 	buf := make([]byte, 16<<10)
 	for {
@@ -184,14 +183,14 @@ func (b *responseBody) send(body io.Reader) error {
 
 // responseBody is the body of a response as it arrives.
 type responseBody struct {
-	ctx      context.Context // the request's, which the body is a part of
+	ctx      context.Context // the request's context
 	handle   uint32
 	response *http.Response
-	ended    error // what Read returns from now on
+	ended    error // sticky error returned by Read
 	closed   bool
 }
 
-// Read reads the next part.
+// Read implements io.Reader.
 func (b *responseBody) Read(p []byte) (int, error) {
 	switch {
 	case b.closed:
@@ -210,7 +209,7 @@ func (b *responseBody) Read(p []byte) (int, error) {
 		return int(n), nil
 	case n < 0:
 		b.ended = hostError(n)
-	case b.response == nil: // nobody wants trailers
+	case b.response == nil: // exchangeWhole does not use trailers
 		b.ended = io.EOF
 	default:
 		b.ended = io.EOF
@@ -220,7 +219,7 @@ func (b *responseBody) Read(p []byte) (int, error) {
 	return 0, b.ended
 }
 
-// Close ends the exchange.
+// Close releases the request on the host.
 func (b *responseBody) Close() error {
 	if !b.closed {
 		b.closed = true
@@ -229,7 +228,7 @@ func (b *responseBody) Close() error {
 	return nil
 }
 
-// hostError is the error that the host has noted.
+// hostError returns the host's last error.
 func hostError(code int32) error {
 	msg := text(httpError)
 	if code == errorTime {
@@ -238,25 +237,25 @@ func hostError(code int32) error {
 	return errors.New(msg)
 }
 
-// timeoutError is an exchange that took too long.
+// timeoutError reports that an outbound request timed out.
 type timeoutError string
 
 func (e timeoutError) Error() string { return string(e) }
 
-// Timeout tells this error from others, as in net.Error.
+// Timeout implements net.Error.
 func (timeoutError) Timeout() bool { return true }
 
-// Temporary completes net.Error.
+// Temporary implements net.Error.
 func (timeoutError) Temporary() bool { return true }
 
 // Unwrap makes errors.Is find context.DeadlineExceeded.
 func (timeoutError) Unwrap() error { return context.DeadlineExceeded }
 
-// scratch takes texts from the host. A module runs on one thread and every user copies out of it before
-// anything else can run.
+// scratch receives strings from the host. Sharing it is safe because a module is single-threaded and every caller
+// copies the data out immediately.
 var scratch = make([]byte, 4<<10)
 
-// text calls get, with a larger buffer if the text did not fit.
+// text reads a string from the host with get, growing the scratch buffer if necessary.
 func text(get func(buf unsafe.Pointer, limit uint32) uint32) string {
 	n := get(unsafe.Pointer(unsafe.SliceData(scratch)), uint32(len(scratch)))
 	if int(n) > len(scratch) {

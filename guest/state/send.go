@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/guest/internal/host"
 )
 
-// send sends a request about a key, with some lines of fields, and returns its answer, or why there is none.
+// send sends a request for a key and converts error statuses to errors. fields holds extra "name: value" header lines.
 func (b Bucket) send(ctx context.Context, method, key, query, fields string, value []byte) (head string, body []byte, err error) {
 	if key == "" && query == "" {
 		return "", nil, fmt.Errorf("state %s: the key is empty", b)
@@ -22,7 +22,7 @@ func (b Bucket) send(ctx context.Context, method, key, query, fields string, val
 	if host.Exchange != nil {
 		head, body, err = host.Exchange(ctx, method+" "+u.String()+"\n"+fields, value)
 	} else {
-		head, body, err = byClient(ctx, method, u.String(), fields, value)
+		head, body, err = sendWithClient(ctx, method, u.String(), fields, value)
 	}
 	code, _, _ := strings.Cut(head, " ")
 	switch status, _ := strconv.Atoi(code); {
@@ -38,8 +38,8 @@ func (b Bucket) send(ctx context.Context, method, key, query, fields string, val
 	return head, body, nil
 }
 
-// byClient stands in for the host outside of a gateway, where a function's tests answer by http.DefaultTransport.
-func byClient(ctx context.Context, method, address, fields string, value []byte) (head string, body []byte, err error) {
+// sendWithClient replaces host.Exchange in native builds, where tests can mock http.DefaultTransport.
+func sendWithClient(ctx context.Context, method, address, fields string, value []byte) (head string, body []byte, err error) {
 	r, err := http.NewRequestWithContext(ctx, method, address, bytes.NewReader(value))
 	if err != nil {
 		return "", nil, err

@@ -1,4 +1,4 @@
-// Package host connects the packages of this module without making one need the other.
+// Package host lets the guest packages share host functions without importing each other.
 package host
 
 import (
@@ -6,16 +6,17 @@ import (
 	"strings"
 )
 
-// Deadline returns the nanoseconds until the request that is being answered ends, or a negative number
-// if it has no limit. nil = the module does not import what could tell. Set by an init function.
+// Deadline returns the nanoseconds until the current request times out, or a negative number if it has no timeout. It
+// is nil unless package outbound sets it during initialization.
 var Deadline func() int64
 
-// Exchange sends a request with a whole body, and returns the response with all of its own. Heads are text, as the host
-// has them: a first line, then "name: value" lines, those of the response in lower case. It spares a guest net/http's
-// client, which takes several times as long as the host needs for a value. nil = there is no host. Set by an init function.
+// Exchange sends a request and returns the response, both with complete bodies. A head is in the host's text format: a
+// start line followed by "name: value" lines, with lower-case names in responses. It bypasses net/http's client, which
+// takes several times as long as a key-value lookup on the host. It is set during initialization, and is nil in native
+// builds.
 var Exchange func(ctx context.Context, head string, body []byte) (string, []byte, error)
 
-// Field returns the value of a field in such a head; "" = it has none.
+// Field returns the value of a header in a head returned by Exchange, or "".
 func Field(head, name string) string {
 	_, rest, _ := strings.Cut(head, "\n"+name+": ")
 	value, _, _ := strings.Cut(rest, "\n")
