@@ -1,13 +1,14 @@
-// Exchange rates of the European Central Bank as JSON: GET /USD, GET /USD?amount=12.50. It runs in the EU only, and asks one origin.
+// Serves the European Central Bank's exchange rates as JSON: GET /USD or GET /USD?amount=12.50. The function runs only
+// in Europe and calls a single origin.
 type Env = { RATES: string };
 
 export default {
   async fetch(request: Request, env: Env): Promise<Response> {
     const url = new URL(request.url);
     const currency = url.pathname.slice(1).toUpperCase();
-    if (!/^[A-Z]{3}$/.test(currency)) return problem(404, 'ask for a currency, as in /USD');
+    if (!/^[A-Z]{3}$/.test(currency)) return problem(404, 'specify a currency, such as /USD');
     const amount = Number(url.searchParams.get('amount') ?? 1);
-    if (!Number.isFinite(amount)) return problem(400, 'amount is a number');
+    if (!Number.isFinite(amount)) return problem(400, 'amount must be a number');
 
     const upstream = await fetch(env.RATES);
     if (!upstream.ok) return problem(502, `the bank answered with ${upstream.status}`);

@@ -1,5 +1,5 @@
-// A component without a toolchain of components: GET /items, and /echo, which sends a body back as it comes. The
-// functions below are those of wasi:http as the canonical ABI has them; `wit-bindgen c` would write them for you.
+// A WebAssembly component without generated bindings. It serves GET /items, and /echo, which streams the request body
+// back. The imports below are wasi:http in the canonical ABI; `wit-bindgen c` can generate them for you.
 #include <stdint.h>
 #include <stdlib.h>
 #include <string.h>
@@ -10,9 +10,9 @@
 
 typedef int32_t handle_t;
 typedef struct { char *at; size_t len; } text_t;
-typedef struct { uint32_t failed; union { handle_t handle; text_t text; }; } result_t; // of most functions that may fail
+typedef struct { uint32_t failed; union { handle_t handle; text_t text; }; } result_t; // result of most fallible functions
 
-FROM(TYPES, "[method]incoming-request.path-with-query") void request_path(handle_t, result_t *); // failed: there is one
+FROM(TYPES, "[method]incoming-request.path-with-query") void request_path(handle_t, result_t *); // returns an option: failed is 1 if there is a path
 FROM(TYPES, "[method]incoming-request.consume") void request_body(handle_t, result_t *);
 FROM(TYPES, "[method]incoming-body.stream") void body_stream(handle_t, result_t *);
 FROM(TYPES, "[constructor]fields") handle_t new_fields(void);
@@ -27,7 +27,7 @@ FROM(STREAMS, "[method]input-stream.blocking-read") void stream_read(handle_t, i
 FROM(STREAMS, "[method]output-stream.blocking-write-and-flush") void stream_write(handle_t, const char *, size_t, result_t *);
 FROM(STREAMS, "[resource-drop]output-stream") void drop_output(handle_t);
 
-// cabi_realloc gives the host room for what it returns.
+// cabi_realloc lets the host allocate memory for return values.
 __attribute__((export_name("cabi_realloc"))) void *cabi_realloc(void *old, size_t had, size_t align, size_t size) {
 	return realloc(old, size);
 }
@@ -61,7 +61,7 @@ static void echo(handle_t request, handle_t out) {
 	handle_t in = result.handle, body = begin(out, 200, "text/plain");
 	body_write(body, &result);
 	handle_t stream = result.handle;
-	while (stream_read(in, 4096, &result), !result.failed) { // as much as one call writes
+	while (stream_read(in, 4096, &result), !result.failed) { // one write is limited to 4096 bytes
 		text_t part = result.text;
 		stream_write(stream, part.at, part.len, &result);
 		free(part.at);

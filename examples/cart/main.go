@@ -1,8 +1,8 @@
-// Command cart is a shopping cart: a page, and an API that keeps what is in each visitor's cart.
+// Command cart is a shopping cart with a web page and an API that stores each visitor's items.
 //
 //	GET  /         the page
-//	GET  /cart     what is in the cart
-//	POST /cart     put {"item": "tea", "count": 2} into it; a count below 0 takes out
+//	GET  /cart     list the items
+//	POST /cart     add {"item": "tea", "count": 2}; a negative count removes items
 package main
 
 import (
@@ -19,12 +19,12 @@ import (
 //go:embed page.html
 var page []byte
 
-// carts has a cart for each visitor, by the text in the visitor's cookie.
+// carts stores one cart per visitor, keyed by the visitor's cookie.
 const carts = state.Bucket("carts")
 
 func init() { guest.Serve(handler()) }
 
-func main() {} // init does it: main does not run in a function
+func main() {} // main does not run in a function; init registers the handler
 
 func handler() http.Handler {
 	mux := http.NewServeMux()
@@ -38,7 +38,7 @@ func handler() http.Handler {
 	return mux
 }
 
-// visitor returns who asks, and gives new ones a cookie.
+// visitor returns the visitor's ID, and sets a cookie for new visitors.
 func visitor(w http.ResponseWriter, r *http.Request) string {
 	if c, err := r.Cookie("visitor"); err == nil && c.Value != "" {
 		return c.Value
@@ -57,24 +57,24 @@ func show(w http.ResponseWriter, r *http.Request) {
 }
 
 func change(w http.ResponseWriter, r *http.Request) {
-	var wish struct {
+	var update struct {
 		Item  string `json:"item"`
 		Count int    `json:"count"`
 	}
-	if err := json.NewDecoder(r.Body).Decode(&wish); err != nil || wish.Item == "" {
+	if err := json.NewDecoder(r.Body).Decode(&update); err != nil || update.Item == "" {
 		http.Error(w, `send {"item": "tea", "count": 1}`, http.StatusBadRequest)
 		return
 	}
 	var cart []byte
-	err := carts.Update(r.Context(), visitor(w, r), func(old []byte) (_ []byte, err error) { // also if two tabs do it at once
+	err := carts.Update(r.Context(), visitor(w, r), func(old []byte) (_ []byte, err error) { // safe for concurrent updates
 		items := map[string]int{}
 		if old != nil {
 			if err := json.Unmarshal(old, &items); err != nil {
 				return nil, err
 			}
 		}
-		if items[wish.Item] += wish.Count; items[wish.Item] <= 0 {
-			delete(items, wish.Item)
+		if items[update.Item] += update.Count; items[update.Item] <= 0 {
+			delete(items, update.Item)
 		}
 		cart, err = json.Marshal(items)
 		return cart, err

@@ -1,6 +1,5 @@
-// Command cgi is a Perigee function that knows nothing of Perigee: an ordinary program of Go's
-// net/http/cgi, as any web server of the last thirty years could run it. Each request starts it anew.
-// Try it without a gateway:
+// Command cgi is a standard CGI program, written with net/http/cgi, that runs unchanged as a Perigee function. It is
+// started for each request. To try it without a gateway:
 //
 //	REQUEST_METHOD=GET SERVER_PROTOCOL=HTTP/1.1 REQUEST_URI=/ go run .
 package main
@@ -24,13 +23,13 @@ func main() {
 	}
 }
 
-// hello answers with the greeting of the environment, the client's address and the path.
+// hello responds with the GREETING variable, the client's address and the path.
 func hello(w http.ResponseWriter, r *http.Request) {
 	greeting := cmp.Or(os.Getenv("GREETING"), "hello")
 	fmt.Fprintf(w, "%s, %s, from %s at %s\n", greeting, os.Getenv("REMOTE_ADDR"), os.Getenv("SERVER_SOFTWARE"), r.URL.Path)
 }
 
-// number sends the body back, each line with its number, as the lines come.
+// number streams the request body back with line numbers.
 func number(w http.ResponseWriter, r *http.Request) {
 	in := bufio.NewReader(r.Body)
 	for n := 1; ; n++ {

@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/guest"
 )
 
-// What the addresses say is read once, when the function starts. Each request connects for itself.
+// The connection URLs are parsed once, at startup. Each request opens its own connections.
 var (
 	database = postgres(os.Getenv("DATABASE_URL"))
 	counts   = valkey(os.Getenv("VALKEY_URL"))
@@ -37,7 +37,7 @@ func postgres(url string) *pgx.ConnConfig {
 		log.Fatal("DATABASE_URL: ", err)
 	}
 	c.DialFunc = guest.Dial
-	c.LookupFunc = func(_ context.Context, host string) ([]string, error) { return []string{host}, nil } // the gateway looks it up
+	c.LookupFunc = func(_ context.Context, host string) ([]string, error) { return []string{host}, nil } // the gateway resolves the name
 	return c
 }
 
@@ -56,7 +56,7 @@ func valkey(url string) *redis.Options {
 	return o
 }
 
-// list answers with all notes.
+// list responds with all notes.
 func list(w http.ResponseWriter, r *http.Request) {
 	cache := redis.NewClient(counts)
 	defer cache.Close()
@@ -83,7 +83,7 @@ func list(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// add keeps the body of the request as a note.
+// add stores the request body as a note.
 func add(w http.ResponseWriter, r *http.Request) {
 	text, err := io.ReadAll(r.Body)
 	if err != nil {

@@ -47,12 +47,12 @@ func main() {} // main does not run in a function
 func only(trigger string, h func(context.Context, *http.Request) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Perigee-Trigger") != trigger {
-			http.Error(w, "only a trigger may ask for this", http.StatusForbidden)
+			http.Error(w, "this path accepts only trigger requests", http.StatusForbidden)
 			return
 		}
 		if err := h(r.Context(), r); err != nil {
 			log.Print(err)
-			http.Error(w, "later", http.StatusServiceUnavailable) // the trigger retries
+			http.Error(w, "try again later", http.StatusServiceUnavailable) // the trigger retries
 		}
 	}
 }
@@ -62,7 +62,7 @@ func take(w http.ResponseWriter, r *http.Request) {
 	resp, err := http.Post("http://notes.queue.internal/", r.Header.Get("Content-Type"), io.LimitReader(r.Body, 10_000))
 	if err != nil {
 		log.Print(err)
-		http.Error(w, "the note was not taken: send it again", http.StatusServiceUnavailable)
+		http.Error(w, "the note was not queued: send it again", http.StatusServiceUnavailable)
 		return
 	}
 	defer resp.Body.Close()

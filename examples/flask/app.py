@@ -12,5 +12,5 @@ def page():
 
 @app.post('/guests')
 def add():
-    GUESTS.append(request.get_json()['name'])  # for this request alone: the next one begins with the two above
+    GUESTS.append(request.get_json()['name'])  # not persistent: each request starts with the original list
     return jsonify(GUESTS), 201

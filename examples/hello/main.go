@@ -1,5 +1,5 @@
-// Command hello greets, and says where it ran. It is the smallest Perigee function: deploy it with
-// `perigee deploy`, or try it without a gateway with `go run .`.
+// Command hello is a minimal Perigee function that responds with a greeting and its region. Deploy it with `perigee
+// deploy`, or try it without a gateway with `go run .`.
 package main
 
 import (
@@ -15,9 +15,9 @@ func init() {
 	guest.Serve(http.HandlerFunc(hello))
 }
 
-func main() {} // init does it: main does not run in a function
+func main() {} // main does not run in a function; init registers the handler
 
-// hello answers with the greeting of the environment, the path, and the region the gateway names.
+// hello responds with the GREETING variable, the region and the path.
 func hello(w http.ResponseWriter, r *http.Request) {
 	greeting := cmp.Or(os.Getenv("GREETING"), "hello")
 	region := cmp.Or(r.Header.Get("Perigee-Region"), "nowhere in particular")

@@ -1,4 +1,4 @@
-// A small shop: GET /items, POST /items, and /echo, which sends a body back as it comes.
+// A small shop: GET /items, POST /items, and /echo, which streams the request body back.
 const items = [{ id: 1, name: 'lamp' }, { id: 2, name: 'vase' }];
 
 addEventListener('fetch', (event) => event.respondWith(answer(event.request)));
@@ -17,11 +17,11 @@ async function answer(request) {
   return Response.json({ error: `no ${pathname} here` }, { status: 404 });
 }
 
-// add answers as if it kept the item: each request starts with the two above.
+// add does not store the item, because each request starts with the original list.
 async function add(request) {
   const { name } = await request.json().catch(() => ({}));
   if (typeof name !== 'string') {
-    return Response.json({ error: 'an item has a name' }, { status: 400 });
+    return Response.json({ error: 'an item must have a name' }, { status: 400 });
   }
   const item = { id: items.length + 1, name };
   return Response.json(item, { status: 201, headers: { location: `/items/${item.id}` } });

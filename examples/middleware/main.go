@@ -1,5 +1,5 @@
-// Command middleware protects an origin from the edge: requests without a known key are answered here, the
-// others are passed on without it. Bodies stream past the module in both directions.
+// Command middleware protects an origin with API keys. It rejects requests without a valid key at the edge, and
+// forwards the others with the key removed. Bodies stream in both directions without passing through the module.
 package main
 
 import (
@@ -15,10 +15,10 @@ import (
 
 func init() { guest.Middleware(protect) }
 
-func main() {} // init does it: main does not run in a function
+func main() {} // main does not run in a function; init registers the handler
 
-// protect asks for the header X-Api-Key. KEYS has the SHA-256 of each key that is good, in hexadecimal,
-// since the manifest is no secret.
+// protect requires a valid X-Api-Key header. KEYS lists the hexadecimal SHA-256 hashes of the keys, because the
+// manifest is not secret.
 func protect(origin http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !known(r.Header.Get("X-Api-Key")) {

@@ -1,4 +1,4 @@
-"""A small shop: GET /items, POST /items, and /echo, which sends a body back as it comes."""
+"""A small shop: GET /items, POST /items, and /echo, which streams the request body back."""
 import json
 from urllib.parse import parse_qs, urlsplit
 
@@ -29,17 +29,17 @@ class IncomingHandler(exports.IncomingHandler):
 
 
 def add(text: bytes):
-    """Answers as if it kept the item: each request starts with the two above."""
+    """Does not store the item, because each request starts with the original list."""
     try:
         name = json.loads(text)["name"]
     except (ValueError, KeyError, TypeError):
-        return 400, {"error": "an item has a name"}
+        return 400, {"error": "an item must have a name"}
     item = {"id": len(ITEMS) + 1, "name": name}
     return 201, item, ("location", f"/items/{item['id']}".encode())
 
 
 def body(request: IncomingRequest):
-    """Yields what the client sends, as it comes."""
+    """Yields chunks of the request body as they arrive."""
     with request.consume() as incoming, incoming.stream() as stream:
         while True:
             try:
@@ -61,6 +61,6 @@ def send(out: ResponseOutparam, status: int, headers, parts):
     ResponseOutparam.set(out, Ok(response))
     with outgoing.write() as stream:
         for part in parts:
-            for i in range(0, len(part), 4096):  # as much as one call takes
+            for i in range(0, len(part), 4096):  # one write is limited to 4096 bytes
                 stream.blocking_write_and_flush(part[i:i + 4096])
     OutgoingBody.finish(outgoing, None)

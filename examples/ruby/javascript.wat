@@ -1,4 +1,4 @@
-;; What the package imports of JavaScript. Nothing here calls it.
+;; Stubs for the JavaScript imports of the Ruby package. This example never calls them.
 (module
   (func (export "rb_wasm_throw_prohibit_rewind_exception") (param i32 i32) unreachable)
   (func (export "eval-js: func(code: string) -> variant { success(handle<js-abi-value>), failure(handle<js-abi-value>) }") (param i32 i32 i32) unreachable)

@@ -1,4 +1,4 @@
-;; Makes a CGI program of the library that the package has: starts Ruby, then files/app.rb. Strings end with a zero.
+;; Turns the Ruby library into a CGI program that runs files/app.rb. Strings are NUL-terminated.
 (module
   (import "ruby" "memory" (memory 1))
   (import "ruby" "_initialize" (func $initialize))
@@ -16,7 +16,7 @@
     (call $initialize)
     (local.set $text (call $room (i32.const 11)))
     (memory.init $arguments (local.get $text) (i32.const 0) (i32.const 11))
-    (local.set $list (call $room (i32.const 16))) ;; an address and a length for each
+    (local.set $list (call $room (i32.const 16))) ;; a pointer and a length for each argument
     (i32.store (local.get $list) (local.get $text))
     (i32.store offset=4 (local.get $list) (i32.const 5))
     (i32.store offset=8 (local.get $list) (i32.add (local.get $text) (i32.const 5)))

@@ -1,5 +1,5 @@
-// Command stream sends server-sent events: the time of the region that it runs in, once a second, until
-// the client leaves or ten have been sent. Try it with `curl -N`.
+// Command stream sends the current time as a server-sent event once a second, until it has sent ten or the client
+// disconnects. Try it with `curl -N`.
 package main
 
 import (
@@ -13,7 +13,7 @@ import (
 
 func init() { guest.Serve(http.HandlerFunc(events)) }
 
-func main() {} // init does it: main does not run in a function
+func main() {} // main does not run in a function; init registers the handler
 
 // every is the time between two events.
 var every = time.Second
@@ -27,7 +27,7 @@ func events(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	for i := range n {
 		if i > 0 {
-			time.Sleep(every) // takes no processor, and costs no fuel
+			time.Sleep(every) // sleeping uses no CPU time or fuel
 		}
 		fmt.Fprintf(w, "id: %d\nevent: time\ndata: %s\n\n", i, time.Now().UTC().Format(time.TimeOnly))
 		if http.NewResponseController(w).Flush() != nil || r.Context().Err() != nil {

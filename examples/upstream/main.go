@@ -1,5 +1,5 @@
-// Command upstream is a JSON API that calls another one: GET /OWNER/REPOSITORY tells what GitHub knows of
-// a repository, in fewer words. It may reach that origin only because its manifest lists it.
+// Command upstream is a JSON API that calls another API. GET /OWNER/REPOSITORY returns a summary of a GitHub
+// repository. The manifest must list that origin under outbound.
 package main
 
 import (
@@ -21,15 +21,15 @@ import (
 func init() {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{owner}/{repository}", repository)
-	guest.WarmUp(func() { // encoding/json learns the types before the first request
+	guest.WarmUp(func() { // fill encoding/json's type cache before the first request
 		_, _ = summary([]byte(`{"full_name": "a/b", "stargazers_count": 1}`))
 	})
 	guest.Serve(mux)
 }
 
-func main() {} // init does it: main does not run in a function
+func main() {} // main does not run in a function; init registers the handler
 
-// found is what the upstream says, as far as it is wanted.
+// found holds the fields that we use from GitHub's response.
 type found struct {
 	Name     string `json:"full_name"`
 	About    string `json:"description"`
@@ -45,7 +45,7 @@ func repository(w http.ResponseWriter, r *http.Request) {
 		body, err = summary(body)
 	}
 	if err != nil {
-		log.Print(err) // for the author: clients need not know where this function asks
+		log.Print(err) // log the details instead of revealing the upstream to clients
 		status := http.StatusBadGateway
 		if errors.Is(err, errUnknown) {
 			status = http.StatusNotFound
@@ -59,7 +59,7 @@ func repository(w http.ResponseWriter, r *http.Request) {
 
 var errUnknown = errors.New("no such repository")
 
-// ask returns the upstream's answer.
+// ask fetches a repository's JSON from GitHub.
 func ask(ctx context.Context, owner, name string) (json.RawMessage, error) {
 	u := cmp.Or(os.Getenv("API"), "https://api.github.com") + "/repos/" + url.PathEscape(owner) + "/" + url.PathEscape(name)
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u, nil)
@@ -84,7 +84,7 @@ func ask(ctx context.Context, owner, name string) (json.RawMessage, error) {
 	return body, err
 }
 
-// summary keeps what is wanted.
+// summary reduces GitHub's response to the fields that we use.
 func summary(body []byte) ([]byte, error) {
 	var f found
 	if err := json.Unmarshal(body, &f); err != nil {

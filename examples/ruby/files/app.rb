@@ -1,4 +1,4 @@
-# A CGI program: the request is in the environment and on standard input. Each request starts Ruby anew.
+# A CGI program: the request is in the environment and on standard input. Ruby restarts for each request.
 require 'json'
 
 print "Content-Type: application/json\r\n\r\n"

@@ -1,4 +1,4 @@
-//! A small shop: GET /items, POST /items, and /echo, which sends a body back as it comes.
+//! A small shop: GET /items, POST /items, and /echo, which streams the request body back.
 use serde_json::{json, Value};
 use wasi::exports::http::incoming_handler::Guest;
 use wasi::http::types::{
@@ -29,7 +29,7 @@ impl Guest for Shop {
     }
 }
 
-/// Answers as if it kept the item: each request starts with the two above.
+/// Does not store the item, because each request starts with the original list.
 fn add(request: &IncomingRequest, out: ResponseOutparam) {
     let mut text = Vec::new();
     read(request, &mut |part| text.extend_from_slice(part));
@@ -41,11 +41,11 @@ fn add(request: &IncomingRequest, out: ResponseOutparam) {
             let item = json!({"id": id, "name": item["name"]}).to_string();
             send(out, 201, &headers, |write| write(item.as_bytes()))
         }
-        _ => answer(out, 400, json!({"error": "an item has a name"})),
+        _ => answer(out, 400, json!({"error": "an item must have a name"})),
     }
 }
 
-/// Gives what the client sends to `each`, as it comes.
+/// Calls `each` for every chunk of the request body as it arrives.
 fn read(request: &IncomingRequest, each: &mut dyn FnMut(&[u8])) {
     let body = request.consume().unwrap();
     let stream = body.stream().unwrap();
@@ -59,7 +59,7 @@ fn answer(out: ResponseOutparam, status: u16, value: Value) {
     send(out, status, &[("content-type", b"application/json")], |write| write(text.as_bytes()))
 }
 
-/// Sends what `body` writes with the function that it is given.
+/// Sends a response. `body` receives a callback for writing the response body.
 fn send(out: ResponseOutparam, status: u16, headers: &[(&str, &[u8])], body: impl FnOnce(&mut dyn FnMut(&[u8]))) {
     let fields = Fields::new();
     for (name, value) in headers {
@@ -72,7 +72,7 @@ fn send(out: ResponseOutparam, status: u16, headers: &[(&str, &[u8])], body: imp
     let stream = outgoing.write().unwrap();
     body(&mut |part| {
         for part in part.chunks(4096) {
-            stream.blocking_write_and_flush(part).unwrap(); // as much as one call takes
+            stream.blocking_write_and_flush(part).unwrap(); // one write is limited to 4096 bytes
         }
     });
     drop(stream);

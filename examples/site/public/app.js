@@ -1,5 +1,5 @@
-// Draws the page that the path names. The links lead to paths that no file has: the manifest's fallback
-// answers them with index.html, also when somebody opens or reloads one.
+// Renders the page for the current path. The links are client-side routes with no matching file. When one is opened
+// directly or reloaded, the manifest's fallback serves index.html.
 const main = document.querySelector("main");
 
 function draw() {

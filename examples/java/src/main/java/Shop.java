@@ -8,7 +8,7 @@ public class Shop {
         System.out.println("{\"path\":\"" + environment("PATH_INFO") + "\",\"sent\":" + drain() + "}");
     }
 
-    /** Reads standard input to its end, and returns how much there was. System.in can't. */
+    /** Reads standard input to EOF and returns its length. System.in does not work under TeaVM. */
     static int drain() {
         byte[] part = new byte[65536];
         int[] read = new int[1];
@@ -21,7 +21,7 @@ public class Shop {
         return sum;
     }
 
-    /** Returns a variable, or "". System.getenv knows none here. */
+    /** Returns an environment variable, or "". System.getenv does not work under TeaVM. */
     static String environment(String name) {
         int[] sizes = new int[2];
         environSizesGet(Address.ofData(sizes), Address.ofData(sizes).add(4));
