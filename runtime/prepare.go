@@ -16,12 +16,18 @@ import (
 // prepareTime bounds the start of a guest that is to become an image.
 const prepareTime = 5 * time.Second
 
+// programPrepareTime replaces prepareTime for an engine, which may have to parse megabytes of a framework on a busy node.
+const programPrepareTime = 30 * time.Second
+
 // prepare lets a guest start, without a request, and makes an image of it: from then on instances begin
 // where it ended. It is an improvement only. A guest whose start fails, leaves files open, or changes
 // what can't be copied, is started for each request as it would be without. An engine needs the image: it reads its
 // program once.
 func (r *Runtime) prepare(ctx context.Context, rev *revision) error {
 	limit := prepareTime
+	if rev.source != nil {
+		limit = programPrepareTime
+	}
 	if rev.timeout > 0 {
 		limit = min(limit, rev.timeout)
 	}

@@ -2,10 +2,12 @@ package source
 
 import (
 	"embed"
+	"encoding/json"
 	"fmt"
 	"io/fs"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 
 	esbuild "github.com/evanw/esbuild/pkg/api"
@@ -59,7 +61,26 @@ func builtin(file string, kind esbuild.ResolveKind) esbuild.OnResolveResult {
 	return esbuild.OnResolveResult{Path: file, Namespace: namespace, SideEffects: esbuild.SideEffectsFalse}
 }
 
-var defaultExport = regexp.MustCompile(`(?m)^export (=|default|\* as default|\{[^}]*\bdefault\s*[,}])`)
+var starExport = regexp.MustCompile(`(?m)^export \* from '(.*)'`)
+
+// exportNames lists the exports of an embedded TypeScript module.
+func exportNames(file string) []string {
+	module, _ := embedded.ReadFile(file)
+	r := esbuild.Build(esbuild.BuildOptions{
+		Stdin:  &esbuild.StdinOptions{Contents: string(module), Loader: esbuild.LoaderTS},
+		Format: esbuild.FormatESModule, Metafile: true, LogLevel: esbuild.LogLevelSilent,
+	})
+	var meta struct {
+		Outputs map[string]struct{ Exports []string }
+	}
+	_ = json.Unmarshal([]byte(r.Metafile), &meta) // errors are reported when the module itself is loaded
+	names := meta.Outputs["stdin.js"].Exports
+	for _, m := range starExport.FindAllStringSubmatch(string(module), -1) {
+		names = append(names, exportNames(path.Join(path.Dir(file), m[1]))...)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
 
 // setupEmbedded resolves perigee:PATH, cloudflare:NAME and relative imports between embedded modules.
 func setupEmbedded(b esbuild.PluginBuild) {
@@ -98,12 +119,10 @@ func setupEmbedded(b esbuild.PluginBuild) {
 		return esbuild.OnLoadResult{Contents: &text, Loader: loader}, err
 	})
 	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: importNamespace}, func(a esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
-		content, err := embedded.ReadFile(a.Path)
-		text := fmt.Sprintf("export * from %s;\n", quote("perigee:"+a.Path))
-		if defaultExport.Match(content) {
-			text += fmt.Sprintf("export { default } from %s;\n", quote("perigee:"+a.Path))
-		}
-		return esbuild.OnLoadResult{Contents: &text, Loader: esbuild.LoaderJS}, err
+		// The exports are listed because esbuild forgets to initialize a module that is reached through "export *"
+		// and is also required. The star covers the modules that use "export =".
+		text := fmt.Sprintf("export { %s } from %s;\nexport * from %[2]s;\n", strings.Join(exportNames(a.Path), ", "), quote("perigee:"+a.Path))
+		return esbuild.OnLoadResult{Contents: &text, Loader: esbuild.LoaderJS}, nil
 	})
 	// As in Node.js, require() of a built-in module returns its default export.
 	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: requireNamespace}, func(a esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {

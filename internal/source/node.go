@@ -68,7 +68,7 @@ func generateModule(b esbuild.PluginBuild, name string, generate func() (string,
 	})
 	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: name}, func(esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
 		text, err := generate()
-		return esbuild.OnLoadResult{Contents: &text}, err
+		return esbuild.OnLoadResult{Contents: &text, ResolveDir: b.InitialOptions.AbsWorkingDir}, err
 	})
 }
 

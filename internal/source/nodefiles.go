@@ -1,12 +1,14 @@
 package source
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
+	"regexp"
 	"strings"
 )
 
@@ -25,49 +27,85 @@ func (p *resolver) guestPath(file string) string {
 	return path.Join("/", filepath.ToSlash(rel))
 }
 
-// includedModule returns the module that holds the files of Options.Include, and records them as inputs. Hidden files
-// such as .env are left out unless they are listed themselves.
-func (p *resolver) includedModule() (string, error) {
-	files, size := map[string]includedFile{}, int64(0)
-	p.included = nil
-	add := func(file string) error {
-		if err := p.inside(file); err != nil {
-			return err
-		}
-		info, err := os.Stat(file)
-		if err != nil {
-			return err
-		}
-		if !info.Mode().IsRegular() {
-			return fmt.Errorf("%s is not a regular file: if it is a link to a folder, include that folder instead", file)
-		}
-		if size += info.Size(); size > maxIncludedBytes {
-			return fmt.Errorf(`the included files exceed %d MiB: in perigee.toml, serve static files with "files" and list only the others in "include"`, maxIncludedBytes>>20)
-		}
-		content, err := os.ReadFile(file)
-		files[p.guestPath(file)] = includedFile{content, info.ModTime().UnixMilli()}
-		p.included = append(p.included, file)
-		return err
-	}
-	for _, name := range p.include {
-		top := filepath.Join(p.dir, name)
+// listIncluded expands Options.Include to files. Hidden files such as .env are left out unless they are listed themselves.
+func listIncluded(dir string, names []string) (files []string, err error) {
+	for _, name := range names {
+		top := filepath.Join(dir, name)
 		err := filepath.WalkDir(top, func(file string, e fs.DirEntry, err error) error {
 			if err != nil {
 				return err
 			}
 			hidden := file != top && strings.HasPrefix(e.Name(), ".") && e.Name() != ".well-known"
-			switch {
-			case hidden && e.IsDir():
+			if hidden && e.IsDir() {
 				return fs.SkipDir
-			case hidden || e.IsDir():
-				return nil
 			}
-			return add(file)
+			if !hidden && !e.IsDir() {
+				files = append(files, file)
+			}
+			return nil
 		})
 		if err != nil {
-			return "", fmt.Errorf("include %s: %w", name, err)
+			return nil, fmt.Errorf("include %s: %w", name, err)
 		}
+	}
+	return files, nil
+}
+
+// filesModule returns the module that holds the contents of the included files.
+func (p *resolver) filesModule() (string, error) {
+	files, size := map[string]includedFile{}, int64(0)
+	for _, file := range p.included {
+		if err := p.inside(file); err != nil {
+			return "", err
+		}
+		info, err := os.Stat(file)
+		if err != nil {
+			return "", err
+		}
+		if !info.Mode().IsRegular() {
+			return "", fmt.Errorf("cannot include %s, which is not a regular file: if it is a link to a folder, include that folder instead", file)
+		}
+		if size += info.Size(); size > maxIncludedBytes {
+			return "", fmt.Errorf(`the included files exceed %d MiB: in perigee.toml, serve static files with "files" and list only the others in "include"`, maxIncludedBytes>>20)
+		}
+		content, err := os.ReadFile(file)
+		if err != nil {
+			return "", err
+		}
+		files[p.guestPath(file)] = includedFile{content, info.ModTime().UnixMilli()}
 	}
 	text, err := json.Marshal(files)
 	return "export default " + string(text), err
+}
+
+var (
+	// viewEngines are the packages that Express requires by the extension of a template.
+	viewEngines = []string{"ejs", "hbs", "hjs", "jade", "pug", "twig"}
+
+	moduleFile = regexp.MustCompile(`\.([cm]?js|json)$`)
+	// assetFolder matches folders whose scripts are meant for browsers, and might not bundle.
+	assetFolder = regexp.MustCompile(`/(assets|browser|client|public|static|templates|views|www)/`)
+)
+
+// loadersModule returns the table of the modules that a Node.js program can require by a computed name: the included
+// modules, as used by plugin loaders, and the view engines that the project depends on.
+func (p *resolver) loadersModule() (string, error) {
+	text := "export default new Map([\n"
+	add := func(name, module string) {
+		text += fmt.Sprintf("[%s, () => require(%s)],\n", quote(name), quote(module))
+	}
+	for _, file := range p.included {
+		if name := p.guestPath(file); moduleFile.MatchString(name) && !assetFolder.MatchString(name) {
+			add(name, "."+name)
+		}
+	}
+	var project struct{ Dependencies map[string]any }
+	content, _ := os.ReadFile(filepath.Join(p.dir, "package.json"))           // it is optional
+	_ = json.Unmarshal(bytes.TrimPrefix(content, []byte("\ufeff")), &project) // esbuild reports syntax errors
+	for _, name := range viewEngines {
+		if project.Dependencies[name] != nil {
+			add(name, name)
+		}
+	}
+	return text + "]);", nil
 }

@@ -39,9 +39,12 @@ const failingNamespace = "failing"
 func (p *resolver) setupNodeProject(b esbuild.PluginBuild) {
 	if o := b.InitialOptions; p.node {
 		o.Platform, o.Conditions, o.MainFields = esbuild.PlatformNode, []string{}, []string{"main", "module"}
-		o.KeepNames = true // Node.js programs are not written to be bundled, and rely on the names of their classes.
+		o.KeepNames = true                    // Node.js programs are not written to be bundled, and rely on the names of their classes.
+		o.Supported["dynamic-import"] = false // An import() of a computed name goes through require too.
+		o.Inject = append(o.Inject, "perigee:js/node/internal/require.ts")
 	}
-	generateModule(b, "perigee-files", p.includedModule)
+	generateModule(b, "perigee-files", p.filesModule)
+	generateModule(b, "perigee-modules", p.loadersModule)
 	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: "file"}, p.loadWithLocation)
 	b.OnLoad(esbuild.OnLoadOptions{Filter: `\.node$`, Namespace: "file"}, func(a esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
 		return failingModule("ERR_DLOPEN_DISABLED", filepath.Base(a.Path)+" is a native addon, which is not supported: use a package written in JavaScript"), nil

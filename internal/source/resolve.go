@@ -16,8 +16,7 @@ type resolver struct {
 	platform *Platform
 	deno     *denoResolver
 	node     bool     // whether packages resolve to their builds for Node.js
-	include  []string // Options.Include
-	included []string // the files that were embedded for node:fs
+	included []string // the files of Options.Include
 }
 
 func (p *resolver) setup(b esbuild.PluginBuild) {

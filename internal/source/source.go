@@ -62,7 +62,11 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &resolver{dir: dir, root: root, platform: &o.Platform, deno: deno, include: o.Include, node: o.Platform.Node || isNodeEntry(filepath.Join(dir, name))}
+	included, err := listIncluded(dir, o.Include)
+	if err != nil {
+		return nil, err
+	}
+	p := &resolver{dir: dir, root: root, platform: &o.Platform, deno: deno, included: included, node: o.Platform.Node || isNodeEntry(filepath.Join(dir, name))}
 	optional := o.Platform.modulePaths()
 	for {
 		program, err := bundleScript(p, entryModule(name, optional, o))

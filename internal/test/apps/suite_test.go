@@ -95,6 +95,9 @@ func (s *suite) startNode(t *testing.T) {
 	})
 }
 
+// deepFrames matches a stack trace in the log. Its group is the first three frames.
+var deepFrames = regexp.MustCompile(`((?:.*    at .*\n){3})(?:.*    at .*\n)+`)
+
 func (s *suite) compare(t *testing.T, a *app) {
 	a.prepare(t, s)
 	requests, want := s.record(t, a)
@@ -122,7 +125,7 @@ func (s *suite) compare(t *testing.T, a *app) {
 	}
 	if t.Failed() {
 		out, _ := s.perigee(s.nodeDir, "logs", a.name).CombinedOutput() // an error is part of the output
-		t.Logf("function log:\n%s", tail(string(out)))
+		t.Logf("function log:\n%s", tail(deepFrames.ReplaceAllString(string(out), "$1")))
 	}
 	// Removing the function frees its memory and stops its triggers, which would reach the next app's mock.
 	if out, err := s.perigee(s.nodeDir, "rm", a.name).CombinedOutput(); err != nil {

@@ -1,5 +1,6 @@
 // node:timers, and the globals setImmediate and clearImmediate.
 //perigee:provides setImmediate clearImmediate
+import '../web/timeout.ts';
 import promises from './timers/promises.ts';
 
 const { setTimeout, clearTimeout, setInterval, clearInterval } = globalThis;

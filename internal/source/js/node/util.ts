@@ -68,6 +68,16 @@ function debuglog(section: string, onFirstUse?: (log: AnyFunction) => void): Any
   return log;
 }
 
+function getCallSites(frameCount = 10): object[] {
+  const { prepareStackTrace } = Error;
+  const trace = { stack: [] as NodeJS.CallSite[] };
+  Error.prepareStackTrace = (_, sites) => sites;
+  Error.captureStackTrace(trace, getCallSites);
+  const sites = trace.stack.slice(0, frameCount);
+  Error.prepareStackTrace = prepareStackTrace;
+  return sites.map((site) => ({ functionName: site.getFunctionName() ?? '', scriptName: site.getFileName(), lineNumber: site.getLineNumber(), columnNumber: site.getColumnNumber() }));
+}
+
 /** The log is not a terminal, so text is styled only if the caller turns that check off. */
 function styleText(styles: string | string[], text: string, options?: { validateStream?: boolean }): string {
   return [styles].flat().reduceRight((styled, style) => {
@@ -95,7 +105,7 @@ const legacy = {
 
 export = {
   ...legacy,
-  ...unsupported('util', ['MIMEParams', 'MIMEType', 'getCallSites', 'getSystemErrorMap', 'getSystemErrorName', 'parseArgs', 'parseEnv']),
+  ...unsupported('util', ['MIMEParams', 'MIMEType', 'getSystemErrorMap', 'getSystemErrorName', 'parseArgs', 'parseEnv']),
   TextDecoder,
   TextEncoder,
   aborted: (signal: AbortSignal) => new Promise<void>((resolve) => (signal.aborted ? resolve() : signal.addEventListener('abort', () => resolve()))),
@@ -105,6 +115,7 @@ export = {
   deprecate,
   format,
   formatWithOptions,
+  getCallSites,
   inherits,
   inspect,
   // The package is loaded on first use because it requires this module.

@@ -6,6 +6,8 @@ import { clearTimer, createTimer, schedule, type Callback, type Timer } from './
 class Timeout {
   readonly #timer: Timer;
   #closed = false;
+  /** Next.js overwrites this field of Node.js so that timers from one task run together. Here they always do. */
+  _idleStart = 0;
 
   constructor(timer: Timer) {
     this.#timer = timer;

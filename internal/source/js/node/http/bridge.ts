@@ -28,7 +28,7 @@ export function serveRequest(target: RequestListener | Server, request: Request,
   const res = new (server?.options.ServerResponse ?? ServerResponse)(req);
   res.assignSocket(socket);
 
-  const response = writeResponse(res, socket, request.method);
+  const response = writeResponse(res, socket);
   ctx.waitUntil(new Promise((closed) => res.once('close', closed)).then(keepAliveUntilIdle)); // Loggers do their work in the last events.
   res.once('finish', () => process.nextTick(close, res));
   socket.once('close', () => {
@@ -59,7 +59,7 @@ function readRequest(req: IncomingMessage, request: Request): void {
 }
 
 /** Resolves when res is first written to. A body that is written in one piece does not need a stream. */
-function writeResponse(res: ServerResponse, socket: Socket, method: string): Promise<Response> {
+function writeResponse(res: ServerResponse, socket: Socket): Promise<Response> {
   const { promise, resolve, reject } = Promise.withResolvers<Response>();
   let controller: ReadableStreamDefaultController<Uint8Array> | undefined;
 
@@ -73,9 +73,8 @@ function writeResponse(res: ServerResponse, socket: Socket, method: string): Pro
     socket.touch();
     if (!res._headerSent) {
       res._headerSent = true;
-      const hasBody = method !== 'HEAD' && ![204, 205, 304].includes(res.statusCode);
       const init = { status: res.statusCode, headers: headerPairs(res), encodeBody: 'manual' }; // The app compresses its own body.
-      resolve(new Response(!hasBody ? null : last ? (chunk as BodyInit) : openStream(), init));
+      resolve(new Response(!res._hasBody ? null : last ? (chunk as BodyInit) : openStream(), init));
     }
     if (!controller) return true;
     if (chunk.length) controller.enqueue(chunk);

@@ -69,6 +69,14 @@ function parseArguments(args: unknown[]): Options {
   return options;
 }
 
+/** Gives a failure of fetch the code that Node.js would report. Clients decide by the code whether to retry. */
+function socketError(cause: Error): Error {
+  if ('code' in cause) return cause;
+  const codes = { EACCES: /denied|not allowed|outbound/i, ECONNREFUSED: /refused/i, ENOTFOUND: /no such host|DNS/i, ETIMEDOUT: /timeout|timed out/i };
+  const [code] = Object.entries(codes).find(([, message]) => message.test(cause.message)) ?? ['ECONNRESET'];
+  return Object.assign(codedError(code, cause.message), { cause });
+}
+
 /** An outgoing request. It is sent, with a Content-Length, when its body has ended. */
 export class ClientRequest extends OutgoingMessage {
   override socket: Socket;
@@ -121,7 +129,7 @@ export class ClientRequest extends OutgoingMessage {
     if (last) {
       this.#fetch().then(
         (response) => process.nextTick(() => this.#respond(response)), // so that a listener's exception is not swallowed
-        (cause) => this.destroy(Object.assign(codedError(typeof cause.code === 'string' ? cause.code : (cause.cause?.code ?? 'ECONNRESET'), cause.message), { cause })),
+        (cause) => this.destroy(socketError(cause)),
       );
     }
     return true;

@@ -11,9 +11,11 @@ export class ServerResponse extends OutgoingMessage {
   statusMessage?: string;
   sendDate = true;
   _headerSent = false;
+  _hasBody: boolean;
 
   constructor(public req: IncomingMessage) {
     super();
+    this._hasBody = req.method !== 'HEAD';
   }
 
   writeHead(status: number, reason?: string | HeaderList, headers?: HeaderList): this {
@@ -23,6 +25,7 @@ export class ServerResponse extends OutgoingMessage {
     else headers ??= reason;
     if (headers) setHeaderList(this, headers);
     this.statusCode = Math.trunc(status);
+    if ([204, 205, 304].includes(this.statusCode)) this._hasBody = false;
     this.statusMessage ||= reasonPhrases[this.statusCode] ?? 'unknown';
     this._header = `HTTP/1.1 ${this.statusCode} ${this.statusMessage}\r\n\r\n`;
     return this;
@@ -54,7 +57,7 @@ export class ServerResponse extends OutgoingMessage {
     const socket = this.socket as unknown as Writable | null;
     if (!this._headerSent) socket?.write(this._header);
     this._headerSent = true;
-    if (chunk.length) socket?.write(Buffer.from(chunk));
+    if (chunk.length && this._hasBody) socket?.write(Buffer.from(chunk));
     return true;
   }
 }

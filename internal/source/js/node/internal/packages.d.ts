@@ -42,3 +42,9 @@ declare module '*/npm/statuses.js' {
   const reasonPhrases: Record<number, string | undefined>;
   export default reasonPhrases;
 }
+
+/** A function that loads each module that may be required by a computed name (see nodefiles.go). */
+declare module 'perigee-modules:' {
+  const loaders: Map<string, () => unknown>;
+  export default loaders;
+}
