@@ -12,6 +12,8 @@ var Standard = Ops{
 	"kdf.pbkdf2": kdfPBKDF2,
 	"kdf.hkdf":   kdfHKDF,
 	"kdf.scrypt": kdfScrypt,
+	"kdf.bcrypt": kdfBcrypt,
+	"kdf.argon2": kdfArgon2,
 
 	"cipher.blocks": cipherBlocks,
 	"cipher.xor":    cipherXOR,
@@ -48,4 +50,9 @@ var Standard = Ops{
 	"socket.read":     socketRead,
 	"socket.write":    socketWrite,
 	"socket.end":      socketEnd,
+
+	"tls.open":    tlsOpen,
+	"tls.decrypt": tlsDecrypt,
+	"tls.encrypt": tlsEncrypt,
+	"tls.info":    tlsStreamInfo,
 }

@@ -128,6 +128,7 @@ func validCalls(g *guest) [][]any {
 		{"hash.update", "sha512", "data", nil, g.must("hash.update", "sha512", "data")},
 		{"kdf.pbkdf2", "sha1", "password", "salt", 2, 30}, {"kdf.hkdf", "sha256", key, "salt", "info", 40},
 		{"kdf.scrypt", "password", "salt", 4, 2, 2, 16},
+		{"kdf.bcrypt", "password", iv, 4}, {"kdf.argon2", "argon2i", "password", iv, 1, 8, 1, 16},
 		{"cipher.blocks", "cbc", key, iv, digest, false, false}, {"cipher.blocks", "ecb", key, "", "data", true, true},
 		{"cipher.xor", "ctr", key, iv, "data", 3, 8}, {"cipher.xor", modeChaCha, key, iv[:12], "data", 3},
 		{"cipher.seal", modeChaCha, key, iv[:12], "data", "more", 16},

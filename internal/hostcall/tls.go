@@ -22,6 +22,8 @@ type tlsOptions struct {
 	MaxVersion string   `json:"maxVersion"`
 	Insecure   bool     `json:"insecure"` // report a failed verification in tlsInfo instead of failing
 	AnyName    bool     `json:"anyName"`  // the guest checks the server's name itself
+
+	SystemRoots bool `json:"systemRoots"` // trust the operating system's roots in addition to CA
 }
 
 // tlsInfo describes a completed handshake.
@@ -89,7 +91,13 @@ func (c *Call) tlsConfig(o tlsOptions, info *tlsInfo) (*tls.Config, error) {
 	}
 	var roots *x509.CertPool
 	if o.CA != nil {
-		if roots = x509.NewCertPool(); !roots.AppendCertsFromPEM(trimPEM([]byte(*o.CA))) {
+		roots = x509.NewCertPool()
+		if o.SystemRoots {
+			if system, err := x509.SystemCertPool(); err == nil {
+				roots = system
+			}
+		}
+		if !roots.AppendCertsFromPEM(trimPEM([]byte(*o.CA))) {
 			return nil, Errorf("ERR_OSSL_PEM_NO_START_LINE", "the TLS option ca contains no certificate in PEM format")
 		}
 	}

@@ -1,0 +1,65 @@
+package hostcall
+
+import (
+	"slices"
+
+	"golang.org/x/crypto/argon2"
+	//lint:ignore SA1019 bcrypt is defined in terms of Blowfish.
+	"golang.org/x/crypto/blowfish"
+)
+
+const (
+	maxBcryptCost     = 18
+	maxBcryptPassword = 72
+	bcryptSaltSize    = 16
+	bcryptFuel        = 50_000 // per round
+
+	// maxArgon2Work limits memory in KiB times passes. Argon2 cannot be interrupted, and this much takes about 0.5 s.
+	maxArgon2Work = 512 << 10
+	argon2Fuel    = 1000 // per KiB and pass
+)
+
+// kdfBcrypt implements kdf.bcrypt(password, salt, cost) and returns the 23 bytes of the hash. Package bcrypt cannot be
+// interrupted and does not accept a salt.
+func kdfBcrypt(c *Call) (any, error) {
+	password, salt, cost := c.Bytes(0), c.Bytes(1), c.intBetween(2, "the bcrypt cost", 4, maxBcryptCost)
+	if len(password) > maxBcryptPassword || len(salt) != bcryptSaltSize {
+		return nil, Errorf(CodeRange, "bcrypt needs a password of at most %d bytes and a salt of %d bytes", maxBcryptPassword, bcryptSaltSize)
+	}
+	key := slices.Concat(password, []byte{0})
+	cipher, err := blowfish.NewSaltedCipher(key, salt)
+	if err != nil {
+		return nil, err
+	}
+	for range 1 << cost {
+		c.Charge(bcryptFuel)
+		blowfish.ExpandKey(key, cipher)
+		blowfish.ExpandKey(salt, cipher)
+	}
+	hash := []byte("OrpheanBeholderScryDoubt")
+	for block := range slices.Chunk(hash, blowfish.BlockSize) {
+		for range 64 {
+			cipher.Encrypt(block, block)
+		}
+	}
+	return hash[:len(hash)-1], nil
+}
+
+// kdfArgon2 implements kdf.argon2("argon2i" or "argon2id", password, salt, passes, memory in KiB, lanes, length).
+func kdfArgon2(c *Call) (any, error) {
+	derive := argon2.IDKey
+	if variant := c.String(0); variant == "argon2i" {
+		derive = argon2.Key
+	} else if variant != "argon2id" {
+		return nil, Errorf(CodeUnsupported, "the variant %.20q is not supported: use argon2id or argon2i", variant)
+	}
+	lanes := c.intBetween(5, "the Argon2 parallelism", 1, 16)
+	memory := c.intBetween(4, "the Argon2 memory cost", 8*lanes, maxArgon2Work)
+	passes := c.intBetween(3, "the Argon2 time cost", 1, min(64, maxArgon2Work/memory))
+	length := c.intBetween(6, "the hash length", 4, 1024)
+	if err := c.Reserve(memory << 10); err != nil {
+		return nil, err
+	}
+	c.Charge(argon2Fuel * memory * passes)
+	return derive(c.kdfInput(1), c.kdfInput(2), uint32(passes), uint32(memory), uint8(lanes), uint32(length)), nil
+}

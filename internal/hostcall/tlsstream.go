@@ -1,0 +1,139 @@
+package hostcall
+
+import (
+	"bytes"
+	"crypto/tls"
+	"errors"
+	"io"
+	"iter"
+	"net"
+	"time"
+)
+
+// tlsStream is a TLS client without a network connection. The guest transports the encrypted bytes itself, as Python's
+// ssl module and asyncio expect. Package tls blocks while it waits for input, so it runs in a coroutine.
+type tlsStream struct {
+	conn        *tls.Conn
+	wire        memoryConn
+	resume      func() (struct{}, bool)
+	stop        func()
+	plaintext   bytes.Buffer
+	info        tlsInfo
+	established bool
+	err         error // why the coroutine ended; io.EOF after close_notify
+	memory      int64
+}
+
+// memoryConn is the transport of a tlsStream. It implements the methods that a tls.Conn calls on its own.
+type memoryConn struct {
+	net.Conn
+	incoming, outgoing bytes.Buffer
+	yield              func(struct{}) bool
+}
+
+func (m *memoryConn) Read(b []byte) (int, error) {
+	for m.incoming.Len() == 0 {
+		if !m.yield(struct{}{}) {
+			return 0, net.ErrClosed
+		}
+	}
+	return m.incoming.Read(b)
+}
+
+func (m *memoryConn) Write(b []byte) (int, error)      { return m.outgoing.Write(b) }
+func (m *memoryConn) SetWriteDeadline(time.Time) error { return nil }
+
+// tlsOpen implements tls.open(tlsOptions). It starts the handshake and returns a handle.
+func tlsOpen(c *Call) (any, error) {
+	var o tlsOptions
+	c.JSON(0, &o)
+	size := len(c.args[0].payload)
+	c.Charge(handshakeFuel + parseFuel*size)
+	t := &tlsStream{memory: int64(tlsMemory + 4*chunkSize + 4*size)}
+	config, err := c.tlsConfig(o, &t.info)
+	if err != nil {
+		return nil, err
+	}
+	if err := c.session.Reserve(t.memory); err != nil {
+		return nil, err
+	}
+	t.conn = tls.Client(&t.wire, config)
+	t.resume, t.stop = iter.Pull(t.receive)
+	t.resume()
+	return c.session.add(t)
+}
+
+// receive runs the handshake and then decrypts the input until the stream ends.
+func (t *tlsStream) receive(yield func(struct{}) bool) {
+	t.wire.yield = yield
+	t.err = t.conn.Handshake()
+	t.established = t.err == nil
+	for buffer := make([]byte, readSize); t.err == nil; {
+		var n int
+		n, t.err = t.conn.Read(buffer)
+		t.plaintext.Write(buffer[:n])
+	}
+}
+
+func (t *tlsStream) close(s *Session) {
+	t.stop()
+	s.Release(t.memory)
+}
+
+// tlsInput returns the stream and the data of a call. Its limits bound the buffers of the stream.
+func (c *Call) tlsInput() (*tlsStream, []byte) {
+	t, data := resourceOf[*tlsStream](c), c.Bytes(1)
+	if len(data) > chunkSize {
+		c.reject(CodeRange, "%s takes at most %d bytes at a time", c.name, chunkSize)
+	}
+	c.Charge(cipherFuel * len(data))
+	return t, data
+}
+
+// tlsDecrypt implements tls.decrypt(handle, bytes from the server). It returns plaintext, possibly none, or null after
+// the server's close_notify. An error or the end is only reported once all earlier plaintext has been returned.
+func tlsDecrypt(c *Call) (any, error) {
+	t, data := c.tlsInput()
+	if t.wire.outgoing.Len() > chunkSize {
+		return nil, Errorf(CodeRange, "the TLS stream has unsent output")
+	}
+	if !t.established {
+		c.Charge(parseFuel * len(data))
+	}
+	if t.err == nil {
+		t.wire.incoming.Write(data)
+		t.resume()
+	}
+	switch {
+	case t.plaintext.Len() > 0 || t.err == nil:
+		return t.plaintext.Next(t.plaintext.Len()), nil
+	case t.established && errors.Is(t.err, io.EOF):
+		return nil, nil
+	}
+	return nil, t.err
+}
+
+// tlsEncrypt implements tls.encrypt(handle, plaintext, send close_notify). It returns all bytes that are due to the
+// server, including handshake messages.
+func tlsEncrypt(c *Call) (_ any, err error) {
+	t, data := c.tlsInput()
+	if !t.established && (len(data) > 0 || c.Bool(2)) {
+		return nil, errors.New("the TLS handshake is not complete")
+	}
+	if len(data) > 0 {
+		_, err = t.conn.Write(data)
+	}
+	if err == nil && c.Bool(2) {
+		err = t.conn.CloseWrite()
+	}
+	return t.wire.outgoing.Next(t.wire.outgoing.Len()), err
+}
+
+// tlsStreamInfo implements tls.info(handle). It returns a tlsInfo, or null while the handshake is in progress.
+func tlsStreamInfo(c *Call) (any, error) {
+	t := resourceOf[*tlsStream](c)
+	if !t.established {
+		return nil, t.err
+	}
+	return t.info, nil
+}
