@@ -2,7 +2,7 @@
 // time package has no default zone directory under WASI, so package guest configures this one.
 //
 // Each file is generated from the time package on first use and then cached. There are about 600, of a few KiB each.
-// Directories cannot be listed. The package starts no goroutines and is safe for concurrent use.
+// The package starts no goroutines and is safe for concurrent use.
 package zoneinfo
 
 import (
@@ -35,6 +35,9 @@ func (f files) Open(name string) (fs.File, error) {
 		if b := load(zone); b != nil {
 			return &zoneFile{Reader: bytes.NewReader(b), name: path.Base(zone)}, nil
 		}
+	}
+	if isDirectory(name) {
+		return listing().Open(name)
 	}
 	return nil, err
 }

@@ -40,7 +40,7 @@ func TestZones(t *testing.T) {
 			t.Errorf("%s: %q, %v", name, b, err)
 		}
 	}
-	for _, name := range []string{"usr/share/zoneinfo/Local", "usr/share/zoneinfo/Europe", "usr/share/zoneinfo/Europe/Atlantis", "usr/share/zoneinfo/../../etc/passwd", "etc/passwd"} {
+	for _, name := range []string{"usr/share/zoneinfo/Local", "usr/share/zoneinfo/Europe/Atlantis", "usr/share/zoneinfo/../../etc/passwd", "etc/passwd"} {
 		if _, err := files.Open(name); !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrInvalid) {
 			t.Errorf("%s: %v", name, err)
 		}

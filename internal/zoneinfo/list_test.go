@@ -1,0 +1,23 @@
+package zoneinfo
+
+import (
+	"io/fs"
+	"slices"
+	"testing"
+	"testing/fstest"
+)
+
+func TestListedZonesOpen(t *testing.T) {
+	files := Files(fstest.MapFS{})
+	var zones []string
+	err := fs.WalkDir(files, dir, func(name string, entry fs.DirEntry, err error) error {
+		if err == nil && !entry.IsDir() {
+			zones = append(zones, name)
+			_, err = fs.ReadFile(files, name)
+		}
+		return err
+	})
+	if err != nil || !slices.Contains(zones, dir+"/America/Argentina/Salta") {
+		t.Errorf("%d zones, %v", len(zones), err)
+	}
+}
