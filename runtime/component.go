@@ -181,6 +181,7 @@ func startComponent(ctx context.Context, q *request) error {
 		return q.callAll(q.component.Context(ctx), wasmbin.StartExport)
 	}
 	config.Input, config.Resolve = sourceArguments, nil // There is no network during startup.
+	config.StartFiles = nil
 	if slices.Contains(q.rev.receipt.Report.Imports, wasip2.HostCallImport) {
 		// The JavaScript engine reads the list of its imports from the environment. Programs get theirs from a file.
 		config.Input = "-i /app/init.js " + sourceArguments
@@ -192,6 +193,9 @@ func startComponent(ctx context.Context, q *request) error {
 
 func keepHandles(q *request) (err error) {
 	q.rev.lingers = q.component.Startup().Lingers
+	if q.rev.source != nil {
+		q.rev.startFiles = q.component.TakeStartFiles()
+	}
 	q.rev.handles, err = q.component.Handles()
 	return err
 }
@@ -205,13 +209,15 @@ func serveComponent(ctx context.Context, q *request, _ http.Handler) error {
 
 func (q *request) componentConfig() wasip2.Config {
 	files := q.rev.files
+	var modified time.Time
 	if q.rev.source != nil {
-		files = withSource{files, q.rev.source.Files}
+		files, modified = withSource{files, q.rev.source.Files}, q.rev.source.Modified
 	}
 	return wasip2.Config{
 		Env: q.rev.env, Files: files, Temp: q.instance.TakeBeside, Outbound: q.outbound, Connect: q.connect, Function: q.instance.Function, Handles: q.rev.handles,
 		MemoryLimit: q.instance.MemoryLimit(), Resolve: q.rev.resolve,
 		Lingers: q.lingering != nil, SkipWarmUp: q.rev.skipWarmUp,
+		StartFiles: q.rev.startFiles, Modified: modified,
 	}
 }
 

@@ -79,6 +79,8 @@ type revision struct {
 	skipWarmUp bool   // its warm-up request draws random values
 	warning    string // see Runtime.StartWarning
 
+	startFiles *wasip2.StartFiles // the files in the image of a program
+
 	flow     overload.Flow // guarded by the limiter
 	inFlight atomic.Int32
 	refs     atomic.Int32 // 1 while loaded, and 1 for each request; the last closes the module
@@ -171,6 +173,9 @@ func (r *Runtime) load(ctx context.Context, id perigee.RevisionID, spec Spec) (*
 		// An interpreter has large frames. With this allowance, the JavaScript engine reaches its own recursion limit first
 		// and throws an exception that the program can catch.
 		options.ExtraDepth = wasmbin.MaxDepth
+		if slices.Contains(rec.Report.Imports, wasip2.HostExchangeImport) {
+			options.ExtraDepth = 8 * wasmbin.MaxDepth // CPython's evaluation loop is one very large function.
+		}
 	}
 	switch spec.Isolation {
 	case "fresh":

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/wasmbin"
@@ -20,6 +21,7 @@ type Program struct {
 	Engine    perigee.Digest                        // the component's
 	Component func(context.Context) ([]byte, error) // the engine, where it does not run yet
 	Places    func(line string) string              // makes of a line that it prints what its author understands; nil = nothing else
+	Modified  time.Time                             // the modification time of its files, from which web frameworks derive ETags
 }
 
 // AdmitProgram is Admit for a function that an engine runs.

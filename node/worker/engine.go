@@ -27,7 +27,7 @@ func (r *Replicator) program(rev *perigee.Revision, b *bundle.Bundle) *runtime.P
 	d := rev.Manifest.Engine
 	return &runtime.Program{
 		Engine: d, Component: func(ctx context.Context) ([]byte, error) { return r.engine(ctx, d) },
-		Files: b.Source, Places: engine.Places(b.Source),
+		Files: b.Source, Places: engine.Places(b.Source), Modified: rev.Created,
 	}
 }
 

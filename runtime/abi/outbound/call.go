@@ -95,6 +95,9 @@ func (c *Call) begin(ctx context.Context, cancel context.CancelFunc, r *http.Req
 	return x
 }
 
+// errStarting is an error and not a trap, so that top-level code can fall back to a default.
+var errStarting = errors.New("a function cannot send requests while it starts: move the call from top-level code into the handler")
+
 // Sent is a request that another ABI has sent for the guest.
 type Sent struct {
 	Done   <-chan struct{}                // closed when there is a response, or an error
@@ -105,6 +108,9 @@ type Sent struct {
 // Send is the way for other ABIs: it sends a request within the limits and the rules of this one. Its body is closed
 // when it ends, and Read has to return then. What Code says of an error holds for that of the result too.
 func (c *Call) Send(ctx context.Context, r *http.Request) (*Sent, error) {
+	if c.Phase == abi.Starting {
+		return nil, errStarting
+	}
 	if err := c.maySend(); err != nil {
 		if err == (notAllowed{}) {
 			err = notAllowed{r.URL.Scheme + "://" + r.URL.Host}

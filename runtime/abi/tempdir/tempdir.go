@@ -34,12 +34,13 @@ type Dir struct {
 
 // Node is a file or a directory in memory.
 type Node struct {
-	entries map[string]*Node // nil = it is a file
-	chunks  map[int64][]byte // by number; none where nothing was written
-	size    int64
-	changed time.Time
-	opens   int
-	gone    bool // it has no name any more, and lives until it is closed
+	entries  map[string]*Node // nil = it is a file
+	chunks   map[int64][]byte // by number; none where nothing was written
+	size     int64
+	changed  time.Time
+	opens    int
+	original *Node // the node of which this is a copy, or nil
+	gone     bool  // it has no name any more, and lives until it is closed
 }
 
 // Beside returns an empty directory for a guest that has some files, or nil if those have one of its name. take takes
@@ -53,6 +54,9 @@ func Beside(files fs.FS, take func(bytes int64) bool) *Dir {
 
 // Size returns how many bytes a file has.
 func (n *Node) Size() int64 { return n.size }
+
+// SetModTime sets the modification time.
+func (n *Node) SetModTime(t time.Time) { n.changed = t }
 
 // NewDir returns a directory that has no name yet.
 func NewDir() *Node { return &Node{entries: map[string]*Node{}, changed: time.Now()} }
@@ -89,10 +93,15 @@ func (t *Dir) Find(name string) (*Node, error) {
 
 // Add makes a file or a directory at a path where nothing is.
 func (t *Dir) Add(name string, n *Node) error {
+	if _, err := t.Find(name); err == nil {
+		return syscall.EEXIST
+	}
 	parent, err := t.Find(path.Dir(name))
 	switch {
 	case err != nil:
 		return err
+	case parent.entries == nil:
+		return syscall.ENOTDIR
 	case parent.gone:
 		return syscall.ENOENT
 	case t.nodes < t.paid:
@@ -187,13 +196,18 @@ func (t *Dir) Resize(n *Node, size int64) error {
 		return syscall.EFBIG
 	}
 	if size < n.size {
-		if last := n.chunks[size/chunkSize]; last != nil {
-			clear(last[size%chunkSize:])
+		if last := size / chunkSize; n.chunks[last] != nil && size%chunkSize > 0 {
+			if !t.makeWritable(n, last) {
+				return syscall.ENOSPC
+			}
+			clear(n.chunks[last][size%chunkSize:])
 		}
 		for i := range n.chunks {
 			if i*chunkSize >= size {
+				if n.owns(i) {
+					t.spare++
+				}
 				delete(n.chunks, i)
-				t.spare++
 			}
 		}
 	}
@@ -211,19 +225,11 @@ func (t *Dir) Write(n *Node, b []byte, at int64) (written int, err error) {
 	}
 	for written < len(b) {
 		i, from := (at+int64(written))/chunkSize, (at+int64(written))%chunkSize
-		if n.chunks[i] == nil {
-			if t.spare > 0 {
-				t.spare--
-			} else if !t.take(chunkSize) {
-				if written == 0 {
-					return 0, syscall.ENOSPC
-				}
-				break
+		if !t.makeWritable(n, i) {
+			if written == 0 {
+				return 0, syscall.ENOSPC
 			}
-			if n.chunks == nil {
-				n.chunks = map[int64][]byte{}
-			}
-			n.chunks[i] = make([]byte, chunkSize)
+			break
 		}
 		written += copy(n.chunks[i][from:], b[written:])
 	}

@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/tetratelabs/wazero/api"
 	"github.com/tetratelabs/wazero/sys"
@@ -34,6 +35,9 @@ type Config struct {
 	MemoryLimit int64           // of the guest, in bytes
 	Lingers     bool            // the guest may outlive its client
 	SkipWarmUp  bool            // tells a JavaScript program not to serve its warm-up request
+
+	StartFiles *StartFiles // the files that a program created or opened while it started; nil means none
+	Modified   time.Time   // the modification time of files that have none
 }
 
 // Handles are resources by handle, in the order of their numbers from 1.
@@ -53,6 +57,7 @@ type Call struct {
 	refusal error         // it said this instead
 
 	hostCalls *hostCalls // nil until the first host call
+	tempKnown bool       // temp has been initialized
 
 	engine     engineExchange
 	startup    Startup
@@ -68,7 +73,11 @@ const maxHandles = 10_000
 
 // NewCall returns the state of a request.
 func NewCall(x *abi.Exchange, c Config) *Call {
-	return &Call{Exchange: x, config: c, handles: slices.Clone(c.Handles)}
+	call := &Call{Exchange: x, config: c, handles: slices.Clone(c.Handles)}
+	if c.StartFiles != nil {
+		c.StartFiles.restore(call)
+	}
+	return call
 }
 
 type key struct{}

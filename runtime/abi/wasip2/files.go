@@ -120,8 +120,14 @@ var fileFunctions = []function{
 		}
 		c.fileResult(p[2], err)
 	}},
-	{"[method]descriptor.set-times", "iiIiiIii:", func(c *Call, p []uint64) { c.fileResult(p[7], syscall.ENOTSUP) }},
-	{"[method]descriptor.set-times-at", "iiiiiIiiIii:", func(c *Call, p []uint64) { c.fileResult(p[10], syscall.ENOTSUP) }},
+	{"[method]descriptor.set-times", "iiIiiIii:", func(c *Call, p []uint64) { c.fileResult(p[7], c.setModified(get[*descriptor](c, p[0]).path, p[4:7])) }},
+	{"[method]descriptor.set-times-at", "iiiiiIiiIii:", func(c *Call, p []uint64) {
+		name, err := c.resolve(p[0], p[2], p[3])
+		if err == nil {
+			err = c.setModified(name, p[7:10])
+		}
+		c.fileResult(p[10], err)
+	}},
 	{"[method]descriptor.create-directory-at", "iiii:", changing(func(t *tempdir.Dir, name string) error { return t.Add(name, tempdir.NewDir()) })},
 	{"[method]descriptor.remove-directory-at", "iiii:", changing((*tempdir.Dir).Remove)},
 	{"[method]descriptor.unlink-file-at", "iiii:", changing((*tempdir.Dir).Remove)},
@@ -185,9 +191,9 @@ func kindOf(mode fs.FileMode) byte {
 
 // tmp returns the directory in which the guest may make files; nil if there is none, since the bundle has its own.
 func (c *Call) tmp() *tempdir.Dir {
-	if c.config.Temp != nil {
+	if c.config.Temp != nil && !c.tempKnown {
 		c.temp = tempdir.Beside(c.config.Files, c.config.Temp)
-		c.config.Temp = nil
+		c.tempKnown = true
 	}
 	return c.temp
 }
@@ -202,6 +208,23 @@ func (c *Call) stat(name string) (fs.FileInfo, error) {
 		return nil, err
 	}
 	return tempdir.Named(n, name), nil
+}
+
+// setModified applies a new-timestamp (case, seconds, nanoseconds) to a file in /tmp. Access times are not stored.
+func (c *Call) setModified(name string, timestamp []uint64) error {
+	const now, given = 1, 2
+	if !c.tmp().Has(name) {
+		return syscall.EROFS
+	}
+	n, err := c.tmp().Find(name)
+	switch {
+	case err != nil:
+	case timestamp[0] == now:
+		n.SetModTime(time.Now())
+	case timestamp[0] == given:
+		n.SetModTime(time.Unix(int64(timestamp[1]), int64(timestamp[2])))
+	}
+	return err
 }
 
 func getDirectories(c *Call, p []uint64) {
@@ -305,10 +328,14 @@ func (c *Call) putStat(p uint64, name string, err error) {
 	c.put8(p+8, kindOf(info.Mode()))
 	c.put64(p+16, 1) // links
 	c.put64(p+24, uint64(info.Size()))
+	modified := info.ModTime()
+	if !modified.After(time.Unix(0, 0)) {
+		modified = c.config.Modified
+	}
 	for _, at := range []uint64{32, 56, 80} { // read, changed, status changed
-		if c.put8(p+at, 0); info.ModTime().After(time.Unix(0, 0)) {
+		if c.put8(p+at, 0); modified.After(time.Unix(0, 0)) {
 			c.put8(p+at, 1)
-			c.putTime(p+at+8, info.ModTime())
+			c.putTime(p+at+8, modified)
 		}
 	}
 }
@@ -367,15 +394,25 @@ func (c *Call) writeStream(handle, result uint64, at int64) {
 
 // file is the content of a file from a place on, as a stream.
 type file struct {
-	io.Reader
-	close io.Closer // nil = there is nothing to close
+	io.Reader // nil until the first read if the stream comes from StartFiles
+	source    descriptor
+	offset    uint64
+	close     io.Closer // nil = there is nothing to close
 }
 
 func (f *file) ready() event { return event{} }
 
-func (f *file) read(_ *Call, n int) ([]byte, error) {
+func (f *file) read(c *Call, n int) ([]byte, error) {
+	if f.Reader == nil {
+		opened, err := c.openFrom(&f.source, f.offset)
+		if err != nil {
+			return nil, err
+		}
+		*f = *opened
+	}
 	b := make([]byte, n)
 	n, err := f.Read(b)
+	f.offset += uint64(n)
 	if n > 0 {
 		err = nil
 	}
@@ -395,7 +432,7 @@ func (c *Call) openFrom(d *descriptor, offset uint64) (*file, error) {
 	case d.info.IsDir():
 		return nil, syscall.EISDIR
 	case d.node != nil:
-		return &file{Reader: io.NewSectionReader(tempdir.Named(d.node, d.path), at, math.MaxInt64-at)}, nil
+		return &file{Reader: io.NewSectionReader(tempdir.Named(d.node, d.path), at, math.MaxInt64-at), source: *d, offset: offset}, nil
 	}
 	f, err := c.config.Files.Open(d.path)
 	if err != nil {
@@ -410,7 +447,7 @@ func (c *Call) openFrom(d *descriptor, offset uint64) (*file, error) {
 		f.Close()
 		return nil, err
 	}
-	return &file{f, f}, nil
+	return &file{Reader: f, source: *d, offset: offset, close: f}, nil
 }
 
 func readViaStream(c *Call, p []uint64) {

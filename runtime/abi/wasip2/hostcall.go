@@ -38,6 +38,7 @@ var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 	"http.close":       closeFetch,
 	"start.lingers":    declareLinger,
 	"start.phase":      endStartPhase,
+	"sockets.changed":  socketsChanged,
 }
 
 // The engine exchanges frames with the host through one fixed buffer in its memory, the window. Most calls consist of

@@ -84,7 +84,7 @@ var interfaces = map[string][]function{
 	"wasi:keyvalue/atomics": atomicsFunctions,
 	"wasi:keyvalue/batch":   batchFunctions,
 
-	hostCallInterface: {{"call", "iii:i", hostCall}},
+	hostCallInterface: {{"call", "iii:i", hostCall}, {"exchange", "iii:", hostExchange}},
 
 	"wasi:http/types":            httpFunctions,
 	"wasi:http/outgoing-handler": {{"handle", "iiii:", handle}},
