@@ -70,10 +70,18 @@ func (p *Project) detectEntry() error {
 	if p.entry == "" {
 		return pkg.checkFramework()
 	}
-	if p.Manifest.Include == nil {
-		p.Manifest.Include = slices.DeleteFunc([]string{"views", "templates", "public", "static"}, func(name string) bool { return !isDir(p.Dir, name) })
+	if pkg.dependsOn("@nestjs/core") && filepath.Ext(p.entry) == ".ts" && p.Manifest.Build == "" {
+		return fmt.Errorf("NestJS needs decorator metadata, which only its own compiler emits: %s", buildAdvice)
 	}
+	p.includeByDefault("views", "templates", "public", "static", "index.html")
 	return nil
+}
+
+// includeByDefault makes the existing ones of some paths readable by the program, unless the manifest has its own list.
+func (p *Project) includeByDefault(paths ...string) {
+	if p.Manifest.Include == nil {
+		p.Manifest.Include = slices.DeleteFunc(paths, func(path string) bool { return !exists(p.Dir, path) })
+	}
 }
 
 // scriptArguments returns the arguments of a script's last command that may name its entry point.

@@ -179,6 +179,9 @@ func (p *Project) detect(file string, hasManifest bool) error {
 			return err
 		}
 	}
+	if source.IsJavaScript(p.entry) {
+		p.detectVercelFunction()
+	}
 	if source.IsSupabaseFunctions(filepath.Dir(p.realDir)) {
 		p.warn("Supabase verifies a JWT before it runs a function, and Perigee does not: check the Authorization header in your code")
 	}

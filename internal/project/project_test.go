@@ -107,6 +107,10 @@ func TestProjects(t *testing.T) {
 			"vendor/jsr.io/@std/x/1.2.0_meta.json": `{"exports": {"./sub": "./s.ts"}}`, "vendor/jsr.io/@std/x/2.0.0_meta.json": "{}", "vendor/jsr.io/@std/x/1.2.0/s.ts": "export const a = 'from-jsr'",
 			"node_modules/p/package.json": `{"version": "2.0.0"}`, "node_modules/.deno/p@1.1.0/node_modules/p/package.json": `{"version": "1.1.0"}`, "node_modules/.deno/p@1.1.0/node_modules/p/index.js": "export const b = 'from-npm'",
 		}, "", []string{"from-jsr", "from-npm"}},
+		"deno URL imports": {files{ // as `deno install --vendor` stores them
+			"main.ts": "export * from 'https://a.example/latest'", "vendor/manifest.json": `{"modules": {"https://a.example/latest": {"headers": {"location": "/Pkg@1.0/mod?target=deno"}}}}`,
+			"vendor/a.example/#pkg@1.0_cf56a/#mod_a2028.ts": "export * from './Dep.ts'", "vendor/a.example/#pkg@1.0_cf56a/#dep_23c73.ts": "export const a = 'from-url'",
+		}, "", []string{"from-url"}},
 		"supabase":              {files{"supabase/functions/f/index.ts": "export * from '../_shared/a.ts'", "supabase/functions/_shared/a.ts": "export const a = 'from-shared'"}, "supabase/functions/f", []string{"from-shared", "verifies a JWT"}},
 		"vercel without public": {files{"api/a.js": worker, "api/_lib.js": "syntax error", "index.html": "", "package.json": "{}", ".vercelignore": "notes", "notes": ""}, "", []string{"files[index.html]"}},
 		"vercel builds":         {files{"vercel.json": `{"builds": [{"src": "a.js", "use": "@vercel/node"}, {"src": "p/**", "use": "@vercel/static"}]}`, "a.js": worker, "p/d/a.css": "", "lib/b.js": ""}, "", []string{"files[p/d/a.css]"}},
@@ -148,6 +152,7 @@ func TestRejectedProjects(t *testing.T) {
 		"index.js uses HTMLRewriter":      {"index.js": "export default () => new HTMLRewriter"},
 		"index.js uses WebSocketPair":     {"index.js": "export default () => new WebSocketPair()"},
 		"outside of the project's folder": {"package.json": "{}", "index.js": "import '../a.js'", "../a.js": "", "../package.json": `{"workspaces": ["other"]}`},
+		"decorator metadata":              {"package.json": `{"dependencies": {"@nestjs/core": "1"}}`, "src/main.ts": ""},
 		"deno install":                    {"main.ts": "import 'jsr:@std/x'"},
 		"version 2.0.0 is installed":      {"main.ts": "import 'npm:p@1'", "node_modules/p/package.json": `{"version": "2.0.0"}`},
 		"Cloudflare adapter":              {"package.json": `{"dependencies": {"next": "1"}}`},

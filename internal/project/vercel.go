@@ -98,6 +98,8 @@ func (p *Project) detectVercel() error {
 		}
 		p.setVariable(name, value)
 	}
+	p.setVariable("VERCEL", "1")
+	p.includeByDefault("views", "templates")
 	for _, cron := range c.Crons {
 		t := perigee.Trigger{Cron: cron.Schedule}
 		t.Path, _, _ = strings.Cut(cron.Path, "?")
@@ -109,7 +111,25 @@ func (p *Project) detectVercel() error {
 	return nil
 }
 
-var edgeRuntime = regexp.MustCompile(`\bruntime\s*[:=]\s*['"](experimental-)?edge`)
+const maxFunctionSource = 64 << 10
+
+// nodeListener matches a default export whose second parameter is a Node.js response.
+var nodeListener = regexp.MustCompile(`\bVercelResponse\b|(export\s+default|module\.exports\s*=)\s*(async\s*)?(function\s*\w*\s*)?\([^,()]+,\s*res(ponse)?\b`)
+
+// detectVercelFunction configures an entry point that is a single Vercel function. Its second parameter is a response
+// or a context, where other programs expect env.
+func (p *Project) detectVercelFunction() {
+	text, _ := os.ReadFile(filepath.Join(p.Dir, p.entry)) // the bundler reports the error
+	isEdge := edgeRuntime.Match(text)
+	isBundle := len(text) > maxFunctionSource // in which the patterns may match a dependency
+	if !isBundle && (isEdge || nodeListener.Match(text)) {
+		file := filepath.ToSlash(filepath.Clean(p.entry))
+		p.config.Vercel = map[string]any{"app": file}
+		p.platform = source.Platform{Functions: []string{file}, Modules: []string{"vercel"}, Node: !isEdge}
+	}
+}
+
+var edgeRuntime = regexp.MustCompile(`export\s+const\s+(config\b[^}]*\bruntime\s*:|runtime\s*=)\s*['"](experimental-)?edge`)
 
 func (p *Project) isEdgeFunction(file string) bool {
 	text, _ := os.ReadFile(filepath.Join(p.Dir, file)) // the bundler reports the error

@@ -18,7 +18,7 @@ import (
 
 // denoMembers are replaced in every program. The Deno global itself only exists in Deno projects, because packages
 // use it to choose their implementation.
-var denoMembers = strings.Fields("serve env cron openKv upgradeWebSocket")
+var denoMembers = strings.Fields("serve env cron openKv upgradeWebSocket errors readFile readFileSync readTextFile readTextFileSync")
 
 // denoResolver resolves import maps and npm:, jsr: and URL imports to files that Deno or npm installed in the project.
 type denoResolver struct {

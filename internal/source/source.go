@@ -68,6 +68,9 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 	}
 	p := &resolver{dir: dir, root: root, platform: &o.Platform, deno: deno, included: included, node: o.Platform.Node || isNodeEntry(filepath.Join(dir, name))}
 	optional := o.Platform.modulePaths()
+	if deno.isProject {
+		optional = append(optional, "js/platform/deno-files.ts")
+	}
 	for {
 		program, err := bundleScript(p, entryModule(name, optional, o))
 		if err != nil {

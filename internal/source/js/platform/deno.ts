@@ -81,7 +81,6 @@ export const deno = {
   ...unsupported('upgradeWebSocket', 'functions cannot be WebSocket servers, so use server-sent events'),
   ...unsupported('listen listenTls serveHttp', 'use Deno.serve'),
   ...unsupported('connect connectTls startTls', 'use node:net or node:tls'),
-  ...unsupported('open openSync stat statSync lstat lstatSync readDir readFile readFileSync readTextFile readTextFileSync', 'use node:fs, or files in perigee.toml'),
   ...unsupported('writeFile writeTextFile mkdir remove Command exit', 'a function has no disk or processes'),
 };
 

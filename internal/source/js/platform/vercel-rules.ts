@@ -56,9 +56,10 @@ function leadingGroup(text: string): string {
   throw new SyntaxError(`unbalanced parentheses in the pattern ${text}`);
 }
 
-export function compile({ source, src, methods, has = [], missing = [] }: Pattern): Matcher {
+/** A trailing slash is significant, except in the matchers of middleware. */
+export function compile({ source, src, methods, has = [], missing = [] }: Pattern, ignoreTrailingSlash = false): Matcher {
   if ([...has, ...missing].some((c) => typeof c.value === 'object')) throw new TypeError(`the conditions of ${source ?? src} must have strings as their values`);
-  const path = source === undefined ? new RegExp(`^(?:${src})$`, 'i') : new RegExp(`^${sourceToRegExp(source)}/?$`);
+  const path = source === undefined ? new RegExp(`^(?:${src})$`, 'i') : new RegExp(`^${sourceToRegExp(source)}${ignoreTrailingSlash ? '/?' : ''}$`);
   return (request, url) => {
     const match = path.exec(url.pathname);
     if (!match || (methods && !methods.includes(request.method)) || missing.some((c) => test(c, request, url))) return undefined;
@@ -81,11 +82,8 @@ function test({ type, key = '', value }: Condition, request: Request, url: URL):
 
 /** Replaces :name, $name and $1 in a destination. */
 export function substitute(template: string, captures: Captures): string {
-  const text = template.replace(/(\/?)(?::([A-Za-z_]\w*)[*+]?|\$(\d+|\w+))/g, (whole, slash, name, group) => {
-    if (!Object.hasOwn(captures, name ?? group)) return whole;
-    const value = captures[name ?? group];
-    return value === undefined ? '' : slash + value;
-  });
+  const text = template.replace(/:([A-Za-z_]\w*)[*+]?|\$(\d+|\w+)/g, (whole, name, group) =>
+    Object.hasOwn(captures, name ?? group) ? (captures[name ?? group] ?? '') : whole);
   return template[0] === '/' ? text.replace(/^\/*/, '/') : text; // a capture must not turn a path into //host
 }
 

@@ -121,7 +121,7 @@ function middlewareStep(module: Program): Step {
   const middleware = (module.default ?? module.middleware) as (request: Request, ctx: object) => ReturnType<Step>;
   if (typeof middleware !== 'function') throw new TypeError(`${routing.middleware} must export a function as its default`);
   const { matcher = '/(.*)' } = (module.config ?? {}) as { matcher?: string | (string | Pattern)[] };
-  const matchers = [matcher].flat().map((m) => compile(typeof m === 'string' ? { source: m } : m));
+  const matchers = [matcher].flat().map((m) => compile(typeof m === 'string' ? { source: m } : m, true));
   return async (exchange) => {
     if (!matchers.some((match) => match(exchange.request, exchange.url))) return undefined;
     const response = await middleware(new Request(exchange.url, exchange.request.clone()), context);
