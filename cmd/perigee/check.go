@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/project"
+	"github.com/perigee-edge/perigee/internal/pyproject"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -110,6 +111,8 @@ func check(ctx context.Context, admit []string, path string) checked {
 	c := checked{Path: path, inspect: func(wasm []byte) (runtime.Report, error) { return runtime.Inspect(ctx, admit, wasm) }}
 	info, err := os.Stat(path)
 	switch {
+	case err != nil && pyproject.IsReference(path):
+		c.project(path)
 	case err != nil:
 		c.fail(err)
 	case info.IsDir() || project.IsSourceFile(path):

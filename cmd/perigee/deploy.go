@@ -29,7 +29,7 @@ func newDeploy(t *target) *cobra.Command {
 	var until string
 	var timeout time.Duration
 	var opt node.DeployOptions
-	var noBuild bool
+	var noBuild, dry bool
 	var name string
 	c := &cobra.Command{
 		Use: "deploy [DIR|FILE]", Short: "Deploy a directory or source file", Args: atMost(1),
@@ -43,6 +43,8 @@ func newDeploy(t *target) *cobra.Command {
 			"instead.",
 		Example: "  perigee deploy\n" +
 			"  perigee deploy app.ts\n" +
+			"  perigee deploy main:app                      # a Python module and its application\n" +
+			"  perigee deploy --dry-run\n" +
 			"  perigee deploy hello/ --no-build --wait 5m\n" +
 			"  perigee deploy --name shop-staging\n" +
 			"  perigee deploy --wait fra                    # wait only for Frankfurt\n" +
@@ -55,6 +57,9 @@ func newDeploy(t *target) *cobra.Command {
 			}
 			if err := checkOptions(&opt); err != nil {
 				return err
+			}
+			if dry {
+				return dryRun(t, cmd, dir, name, !noBuild)
 			}
 			if _, err := loadProject(dir, nil); err != nil && name == "" { // needs no cluster
 				return err
@@ -113,12 +118,18 @@ func newDeploy(t *target) *cobra.Command {
 	optionFlags(c, &opt)
 	f.StringVar(&name, "name", "", "deploy under this `NAME` instead of the manifest's")
 	f.BoolVar(&noBuild, "no-build", false, "skip the manifest's build command")
+	f.BoolVar(&dry, "dry-run", false, "build the function and list the files that would be sent, without contacting a cluster")
 	return c
 }
 
 // pack loads, builds, packs and checks a function on the author's machine. If the project could be loaded, it is
 // returned even with an error.
 func pack(ctx context.Context, path string, o project.Options, build bool, stderr io.Writer) (*project.Project, *bundle.Archive, error) {
+	return packWith(ctx, path, o, build, stderr, func(program *source.Program) error { return compilePython(ctx, program, o.Dev, stderr) })
+}
+
+// packWith is pack with a custom last step for a source program, which may be nil.
+func packWith(ctx context.Context, path string, o project.Options, build bool, stderr io.Writer, finish func(*source.Program) error) (*project.Project, *bundle.Archive, error) {
 	p, err := project.Load(path, o)
 	if err != nil {
 		return nil, nil, err
@@ -131,7 +142,7 @@ func pack(ctx context.Context, path string, o project.Options, build bool, stder
 			return nil, nil, err
 		}
 	}
-	archive, err := p.Pack(func(program *source.Program) error { return compilePython(ctx, program) })
+	archive, err := p.PackContext(ctx, stderr, finish)
 	if err != nil {
 		return p, nil, err
 	}

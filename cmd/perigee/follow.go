@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/digest"
 	"github.com/perigee-edge/perigee/internal/project"
+	"github.com/perigee-edge/perigee/internal/pyproject"
 	"github.com/perigee-edge/perigee/internal/source"
 )
 
@@ -40,7 +41,7 @@ func (d *dev) follow(ctx context.Context) error {
 	quiet := time.NewTimer(time.Hour) // fires when changes have ended for a moment
 	quiet.Stop()
 	pause := quietTime
-	if source.Is(d.dir) {
+	if source.Is(d.dir) || source.IsPython(d.project.Manifest.Source) {
 		pause = quietSource
 	}
 	look := time.NewTicker(time.Second)
@@ -141,7 +142,7 @@ func watchTree(w *fsnotify.Watcher, path string) error {
 		switch {
 		case err != nil || !e.IsDir():
 			return nil // gone again, or watched already
-		case ignored(path):
+		case ignored(path) || pyproject.IsEnvironment(path):
 			return filepath.SkipDir
 		}
 		return w.Add(path)
@@ -152,5 +153,5 @@ func watchTree(w *fsnotify.Watcher, path string) error {
 // are ignored too, because installing one also changes the package list.
 func ignored(path string) bool {
 	name := filepath.Base(path)
-	return name == "node_modules" || name == "__pycache__" || strings.HasSuffix(name, ".wasm") || strings.HasSuffix(name, "~") || (strings.HasPrefix(name, ".") && name != "." && name != "..")
+	return name == "node_modules" || name == "__pycache__" || strings.HasSuffix(name, ".wasm") || strings.HasSuffix(name, "~") || (strings.HasPrefix(name, ".") && name != "." && name != ".." && name != ".perigeeignore")
 }

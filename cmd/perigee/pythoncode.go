@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"log/slog"
 	"maps"
 	"net/http"
@@ -23,11 +24,13 @@ import (
 // compileBatch is the number of source bytes per batch, which takes up to about a second to compile.
 const compileBatch = 256 << 10
 
-// compilePython adds bytecode for a program's packages, which makes it start several times faster. The engine
-// compiles them in a separate sandbox, and the results are cached.
-func compilePython(ctx context.Context, p *source.Program) error {
-	packages := p.PythonPackages()
-	if len(packages) == 0 {
+// compilePython adds bytecode for a program's modules, which makes it start several times faster. The engine
+// compiles them in a separate sandbox, and the results are cached. In dev, the project's own modules are skipped, so
+// that saving a file does not start the compiler.
+func compilePython(ctx context.Context, p *source.Program, dev bool, progress io.Writer) error {
+	modules := p.PythonModules()
+	maps.DeleteFunc(modules, func(_ string, m source.PythonModule) bool { return dev && m.Own })
+	if len(modules) == 0 {
 		return nil
 	}
 	e, err := engine.Python()
@@ -45,39 +48,40 @@ func compilePython(ctx context.Context, p *source.Program) error {
 	file := func(name string) string {
 		h := digest.New()
 		fmt.Fprintf(h, "%s\n%s\n", e.Digest, name)
-		h.Write(p.Files["source/"+name])
+		h.Write(modules[name].Source)
 		return filepath.Join(kept, fmt.Sprintf("%x", h.Sum(nil)))
 	}
 	var missing []string
-	for _, name := range slices.Sorted(maps.Keys(packages)) {
+	for _, name := range slices.Sorted(maps.Keys(modules)) {
 		code, err := os.ReadFile(file(name))
 		if err != nil {
 			missing = append(missing, name)
 		} else if len(code) > 0 { // an empty file marks source that did not compile
-			p.Files[packages[name]] = code
+			p.Files[modules[name].Bytecode] = code
 		}
 	}
 	if len(missing) == 0 {
 		return nil
 	}
+	fmt.Fprintf(progress, "compiling Python modules to bytecode: %d of %d\n", len(missing), len(modules))
 	c, err := startCompiler(ctx, cache, e)
 	if err != nil {
-		return fmt.Errorf("compile packages of Python: %w", err)
+		return fmt.Errorf("compile Python modules: %w", err)
 	}
 	defer c.Close(context.WithoutCancel(ctx))
 	for len(missing) > 0 {
 		batch, size := map[string][]byte{}, 0
 		for len(missing) > 0 && size < compileBatch {
-			text := p.Files["source/"+missing[0]]
+			text := modules[missing[0]].Source
 			batch[missing[0]], size, missing = text, size+len(text), missing[1:]
 		}
 		code, err := compileWith(ctx, c, batch)
 		if err != nil {
-			return fmt.Errorf("compile packages of Python: %w", err)
+			return fmt.Errorf("compile Python modules: %w", err)
 		}
 		for name := range batch {
 			if len(code[name]) > 0 {
-				p.Files[packages[name]] = code[name]
+				p.Files[modules[name].Bytecode] = code[name]
 			}
 			if err := atomicfile.Write(file(name), code[name]); err != nil {
 				return err

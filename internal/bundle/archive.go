@@ -19,7 +19,7 @@ const (
 type Limits struct {
 	Wasm    perigee.Bytes // size of the module; default MaxWasm
 	Files   perigee.Bytes // size of all files together; default MaxFiles
-	Entries int           // number of files and directories; default MaxEntries
+	Entries int           // number of files and directories; default MaxEntries, or MaxProgramEntries for a program
 }
 
 // Default limits. Pack always uses these.

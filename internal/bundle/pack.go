@@ -88,6 +88,9 @@ func (p *packer) pack(m *perigee.Manifest) error {
 	for _, name := range slices.Sorted(maps.Keys(p.program)) {
 		sources = append(sources, source{name: sourcePrefix + name, size: int64(len(p.program[name]))})
 	}
+	if err := checkProgram(m, sources); err != nil {
+		return err
+	}
 	if len(sources) == 0 {
 		if sources, err = p.module(m); err != nil {
 			return err
@@ -114,6 +117,9 @@ func (p *packer) pack(m *perigee.Manifest) error {
 		}
 	}
 	p.zeros(2 * blockSize)
+	if size := int64(p.out.Len()); size > maxArchive {
+		return fmt.Errorf("the program and the static files have %d MiB together, and the limit is %d MiB: remove files, or list the static files in .perigeeignore so that they are sent only once", size>>20, maxArchive>>20)
+	}
 	return nil
 }
 

@@ -45,7 +45,7 @@ type scanner struct {
 }
 
 func newScanner(r io.Reader, l Limits) *scanner {
-	return &scanner{r: r, source: newTree(l), tree: newTree(l)}
+	return &scanner{r: r, source: newProgramTree(l), tree: newTree(l)}
 }
 
 // bundle returns the scanned archive as a Bundle.

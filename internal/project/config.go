@@ -166,15 +166,21 @@ func (p *Project) bindManifest() {
 	}
 }
 
-// bundlerPlatform returns the bundler's options, with the modules and data that the configuration needs.
-func (p *Project) bundlerPlatform() source.Platform {
-	m, platform, config := p.Manifest, p.platform, p.config
+// completeConfig returns the program's configuration with the values from the manifest.
+func (p *Project) completeConfig() runtimeConfig {
+	m, config := p.Manifest, p.config
 	config.Name = m.Name
 	if len(m.Routes) > 0 && !m.Routes[0].StripPrefix {
 		config.RoutePrefix = strings.TrimSuffix(m.Routes[0].Path, "/")
 	}
 	config.Lambda.Handler, config.Lambda.HTTP = m.Lambda.Handler, m.Lambda.HTTP
 	config.Lambda.Timeout, config.Lambda.Memory = time.Duration(m.Limits.Timeout).Milliseconds(), int(m.Limits.Memory/perigee.MiB)
+	return config
+}
+
+// bundlerPlatform returns the bundler's options, with the modules and data that the configuration needs.
+func (p *Project) bundlerPlatform() source.Platform {
+	m, platform, config := p.Manifest, p.platform, p.completeConfig()
 	for _, b := range config.Bindings {
 		platform.Modules = append(platform.Modules, bindingTypes[b.Type].module)
 	}

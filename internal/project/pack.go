@@ -2,8 +2,10 @@ package project
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -19,11 +21,16 @@ const buildAdvice = "build the project first, for example with `npm run build`, 
 // Pack makes the archive of a project that has been built. It may complete the manifest. finish, if it is not nil,
 // can add files to a source program.
 func (p *Project) Pack(finish func(*source.Program) error) (*bundle.Archive, error) {
+	return p.PackContext(context.Background(), io.Discard, finish)
+}
+
+// PackContext is like Pack, but it can be canceled and reports slow steps to progress.
+func (p *Project) PackContext(ctx context.Context, progress io.Writer, finish func(*source.Program) error) (*bundle.Archive, error) {
 	m := p.Manifest
 	if m.Source == "" {
 		return bundle.Pack(p.Dir, m)
 	}
-	program, err := p.bundle()
+	program, err := p.bundle(ctx, progress)
 	if err == nil && finish != nil {
 		err = finish(program)
 	}
@@ -45,9 +52,12 @@ func (p *Project) Pack(finish func(*source.Program) error) (*bundle.Archive, err
 	return archive, nil
 }
 
-func (p *Project) bundle() (*source.Program, error) {
+func (p *Project) bundle(ctx context.Context, progress io.Writer) (*source.Program, error) {
+	if source.IsPython(p.entry) {
+		return p.bundlePython(ctx, progress)
+	}
 	m := p.Manifest
-	if p.entry != "" && !exists(p.Dir, p.entry) && !source.IsPython(p.entry) {
+	if p.entry != "" && !exists(p.Dir, p.entry) {
 		return nil, fmt.Errorf("the entry point %s does not exist: %s", filepath.Join(p.Dir, p.entry), buildAdvice)
 	}
 	o := source.Options{Warm: m.Warm, Include: m.Include, Platform: p.bundlerPlatform()}

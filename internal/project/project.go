@@ -3,7 +3,7 @@
 // configuration completes the manifest, and keys in perigee.toml take precedence.
 //
 // Bindings and routing tables are compiled into the program (see js/platform in package source), so nodes need no
-// knowledge of other platforms' files. The package runs no other program and starts no goroutine.
+// knowledge of other platforms' files. Loading runs no other program, but packing a Python project may run uv or pip.
 package project
 
 import (
@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/engine"
+	"github.com/perigee-edge/perigee/internal/pyproject"
 	"github.com/perigee-edge/perigee/internal/source"
 	"github.com/perigee-edge/perigee/internal/strict"
 	"github.com/perigee-edge/perigee/internal/wrangler"
@@ -30,9 +31,12 @@ type Project struct {
 	Unnamed  bool     // no configuration names the function, so the name comes from its file or directory
 	Inputs   []string // after Pack: the files that were bundled into the program
 
+	Omitted map[string]string // after Pack: why each file of a Python project was left out
+
 	options     Options
 	realDir     string // Dir, absolute and without symbolic links
 	entry       string // the program, relative to Dir; "" = none, or platform.Functions
+	attribute   string // the Python application in entry; "" = detect it
 	files       string // the static files, relative to Dir; "" = none
 	ignoreFiles string // rules in addition to .assetsignore
 	platform    source.Platform
@@ -52,6 +56,9 @@ type Options struct {
 func Load(path string, o Options) (*Project, error) {
 	if err := perigee.CheckLabel(o.Name); o.Name != "" && err != nil {
 		return nil, fmt.Errorf("--name: %w", err)
+	}
+	if found := exists(path); found && source.IsPython(path) && !isDir(path) || !found && pyproject.IsReference(path) {
+		return loadPython(path, o)
 	}
 	if !IsSourceFile(path) {
 		return load(path, "", o)
@@ -127,7 +134,7 @@ func load(dir, file string, o Options) (*Project, error) {
 	}
 	if p.entry == "" && p.platform.Functions == nil {
 		if readErr != nil {
-			return nil, fmt.Errorf("no %s in %s: write one (name and wasm are enough), or name a source file or the directory of a Workers, Vercel, Lambda, Deno or Node.js project: %w", bundle.ManifestName, dir, readErr)
+			return nil, fmt.Errorf("no %s in %s: write one (name and wasm are enough), or name a source file or the directory of a Workers, Vercel, Lambda, Deno, Node.js or Python project: %w", bundle.ManifestName, dir, readErr)
 		}
 	} else if err := p.complete(file, named); err != nil {
 		return nil, err
@@ -152,6 +159,9 @@ func load(dir, file string, o Options) (*Project, error) {
 
 // detect applies the configuration of the platform that the project was written for.
 func (p *Project) detect(file string, hasManifest bool) error {
+	if err := p.resolveReference(); err != nil {
+		return err
+	}
 	if source.IsPython(cmp.Or(p.entry, file)) {
 		p.entry = cmp.Or(p.entry, file)
 		return nil
@@ -171,7 +181,7 @@ func (p *Project) detect(file string, hasManifest bool) error {
 		}
 	}
 	p.entry = cmp.Or(p.entry, file)
-	for _, detect := range []func() error{p.detectLambda, p.detectVercel, p.detectEntry} {
+	for _, detect := range []func() error{p.detectLambda, p.detectPythonProject, p.detectVercel, p.detectEntry, p.detectPython} {
 		if p.entry != "" || p.platform.Functions != nil {
 			break
 		}
@@ -203,7 +213,7 @@ func (p *Project) complete(file string, sourceNamed bool) error {
 	}
 	if p.Unnamed = m.Name == ""; p.Unnamed && p.options.Name == "" {
 		name := strings.TrimSuffix(filepath.Base(file), filepath.Ext(file))
-		if file == "" || name == "app" || name == "index" || name == "main" {
+		if file == "" || name == "app" || name == "index" || name == "main" || source.IsPython(file) && filepath.Dir(file) != "." {
 			name = filepath.Base(p.realDir)
 		}
 		if m.Name = label(name); perigee.CheckLabel(m.Name) != nil {

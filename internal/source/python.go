@@ -1,168 +1,87 @@
 package source
 
 import (
-	"archive/zip"
-	"bytes"
+	"context"
 	_ "embed"
 	"encoding/json"
-	"fmt"
-	"io/fs"
-	"os"
-	"path"
+	"maps"
 	"path/filepath"
-	"regexp"
-	"slices"
 	"strings"
+
+	"github.com/perigee-edge/perigee/internal/pyproject"
 )
 
-//go:embed python/runtime.py
-var runtimePy []byte
-
-// IsPython reports whether a file is in Python, by its name.
+// IsPython reports whether a file name has the extension of Python source.
 func IsPython(file string) bool { return filepath.Ext(file) == ".py" }
 
-// pythonProgram is what program.json says to runtime.py.
-type pythonProgram struct {
-	File     string   `json:"file"`
-	Warm     string   `json:"warm,omitempty"`
-	Compiled []string `json:"compiled,omitempty"` // modules in machine code, which are left out
+// PythonSourceDir is the prefix of the project's files and packages in Program.Files.
+const PythonSourceDir = "source/"
+
+// PythonProgram makes a program from a collected project. settings are additional keys for program.json, which
+// configures the Python runtime.
+func PythonProgram(entry string, c *pyproject.Contents, settings map[string]any) (*Program, error) {
+	// The runtime uses the omitted modules to explain a failed import.
+	omitted := maps.Clone(c.Omitted)
+	maps.DeleteFunc(omitted, func(name, _ string) bool { return !IsPython(name) })
+	config := map[string]any{"file": entry, "module": c.Module, "path": c.Path, "compiled": append([]string{}, c.Native...), "omitted": omitted}
+	maps.Copy(config, settings)
+	text, err := json.Marshal(config)
+	if err != nil {
+		return nil, err
+	}
+	p := &Program{Files: pythonRuntime(), Notes: c.Warnings}
+	p.Files["program.json"] = text
+	for name, content := range c.Files {
+		p.Files[PythonSourceDir+name] = content
+	}
+	return p, nil
 }
 
-// pythonDirs are the folders that are taken whole: packages, and what Flask reads.
-var pythonDirs = []string{libDir, "templates", "static"}
-
-const libDir = "lib"
-
-// bundlePython takes a file, those of the project's own modules that it imports, and pythonDirs.
+// bundlePython bundles a Python project that has no manifest.
 func bundlePython(dir, file string, o Options) (*Program, error) {
-	root, err := os.OpenRoot(dir)
+	contents, err := pyproject.Collect(context.Background(), pyproject.Config{Dir: dir, Entry: file, Include: o.Include})
 	if err != nil {
 		return nil, err
 	}
-	defer root.Close()
-	p := &pythonBundle{files: root.FS(), out: map[string][]byte{}, about: pythonProgram{File: file, Warm: o.Warm}}
-	if err := p.module(file); err != nil {
-		return nil, err
-	}
-	for _, name := range pythonDirs {
-		if err := p.tree(p.files, name, name == libDir); err != nil {
-			return nil, fmt.Errorf("%s: %w", name, err)
-		}
-	}
-	about, err := json.Marshal(p.about)
-	if err != nil {
-		return nil, err
-	}
-	r := &Program{Files: map[string][]byte{"runtime.py": runtimePy, "program.json": about}}
-	for name, b := range p.out {
-		r.Files["source/"+name] = b
-	}
-	return r, nil
-}
-
-type pythonBundle struct {
-	files fs.FS // the project
-	out   map[string][]byte
-	about pythonProgram
-}
-
-// imported finds the names of modules in a source, each in one of the groups.
-var imported = regexp.MustCompile(`(?m)^[ \t]*(?:from[ \t]+(\w+)[\w.]*[ \t]+import\b|import[ \t]+(\w[\w., \t]*))`)
-
-// module takes a file, and the modules beside the program that it imports.
-func (p *pythonBundle) module(name string) error {
-	if p.out[name] != nil {
-		return nil
-	}
-	b, err := fs.ReadFile(p.files, name)
-	if err != nil {
-		return err
-	}
-	p.out[name] = b
-	for _, m := range imported.FindAllSubmatch(b, -1) {
-		for item := range strings.SplitSeq(string(m[1])+string(m[2]), ",") {
-			module := strings.FieldsFunc(item, func(r rune) bool { return r == '.' || r == ' ' || r == '\t' })
-			if len(module) == 0 || slices.Contains(pythonDirs, module[0]) {
-				continue
-			}
-			if info, err := fs.Stat(p.files, module[0]+".py"); err == nil && info.Mode().IsRegular() {
-				err = p.module(module[0] + ".py")
-				if err != nil {
-					return err
-				}
-			} else if info, err := fs.Stat(p.files, module[0]); err == nil && info.IsDir() {
-				if err := p.tree(p.files, module[0], false); err != nil {
-					return err
-				}
-			}
-		}
-	}
-	return nil
-}
-
-// tree takes what is in a folder, if that is there. In packages that were installed, their names are below the folder.
-func (p *pythonBundle) tree(files fs.FS, dir string, packages bool) error {
-	if _, err := fs.Stat(files, dir); err != nil {
-		return nil
-	}
-	return fs.WalkDir(files, dir, func(at string, e fs.DirEntry, err error) error {
-		switch name := e.Name(); {
-		case err != nil:
-			return err
-		case e.IsDir() && at != dir && (name == "__pycache__" || name[0] == '.' || at == libDir+"/bin"):
-			return fs.SkipDir
-		case !e.Type().IsRegular() || name[0] == '.' || useless(at):
-			return nil
-		case packages && path.Ext(name) == ".whl":
-			return p.wheel(files, at)
-		case packages && slices.Contains([]string{".so", ".pyd", ".dylib"}, path.Ext(name)):
-			module, _, _ := strings.Cut(strings.TrimPrefix(at, dir+"/"), ".")
-			p.about.Compiled = append(p.about.Compiled, strings.ReplaceAll(module, "/", "."))
-			return nil
-		}
-		b, err := fs.ReadFile(files, at)
-		if packages && dir == "." {
-			at = libDir + "/" + at
-		}
-		p.out[at] = b
-		return err
-	})
-}
-
-// wheel takes what is in a package that was not installed.
-func (p *pythonBundle) wheel(files fs.FS, name string) error {
-	b, err := fs.ReadFile(files, name)
-	if err != nil {
-		return err
-	}
-	r, err := zip.NewReader(bytes.NewReader(b), int64(len(b)))
-	if err != nil {
-		return fmt.Errorf("%s: %w", name, err)
-	}
-	return p.tree(r, ".", true)
-}
-
-// useless reports whether a file of a package is for tools alone: types, and lists of what was installed.
-func useless(name string) bool {
-	return path.Ext(name) == ".pyi" || strings.HasSuffix(path.Dir(name), ".dist-info") && path.Base(name) != "METADATA" && path.Base(name) != "entry_points.txt"
+	return PythonProgram(file, contents, map[string]any{"warm": o.Warm})
 }
 
 //go:embed python/compile.py
 var compilePy []byte
 
-// PythonCompiler returns a program that compiles others: it answers a JSON object of texts with one of their code.
+// PythonCompiler returns a program that receives a JSON object of source texts and responds with their bytecode.
 func PythonCompiler() map[string][]byte {
-	return map[string][]byte{"runtime.py": runtimePy, "program.json": []byte(`{"file":"compile.py"}`), "source/compile.py": compilePy}
+	files := pythonRuntime()
+	files["program.json"], files[PythonSourceDir+"compile.py"] = []byte(`{"file":"compile.py"}`), compilePy
+	return files
 }
 
-// PythonPackages returns the sources of a program's packages by the names that errors show, and where the program looks
-// for the code of each.
-func (p *Program) PythonPackages() map[string]string {
-	out := map[string]string{}
-	for name := range p.Files {
-		if short, ok := strings.CutPrefix(name, "source/"); ok && strings.HasPrefix(short, libDir+"/") && IsPython(short) {
-			out[short] = "compiled/" + short + "c"
+// PythonModule is a source file that can be compiled ahead of time.
+type PythonModule struct {
+	Source   []byte
+	Bytecode string // the key of Program.Files at which the runtime looks for the result
+	Own      bool   // it belongs to the project, and not to a package or to the runtime
+}
+
+// smallPythonProgram is the amount of source, in bytes, that a node compiles faster than the compiler can be started.
+const smallPythonProgram = 64 << 10
+
+// PythonModules returns the modules that are worth compiling, by their file names in tracebacks.
+func (p *Program) PythonModules() map[string]PythonModule {
+	modules, size := map[string]PythonModule{}, 0
+	for file, content := range p.Files {
+		if !IsPython(file) {
+			continue
+		}
+		if name, ok := strings.CutPrefix(file, PythonSourceDir); ok {
+			modules[name] = PythonModule{content, "compiled/" + name + "c", !strings.HasPrefix(name, pyproject.LibDir+"/")}
+			size += len(content)
+		} else if name, ok := strings.CutPrefix(file, "runtime/"); ok {
+			modules["<perigee>/"+name] = PythonModule{content, "compiled/.perigee/" + name + "c", false}
 		}
 	}
-	return out
+	if size <= smallPythonProgram {
+		return nil
+	}
+	return modules
 }

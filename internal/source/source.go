@@ -1,8 +1,8 @@
 // Package source bundles a JavaScript, TypeScript or Python file and its imports into the program that an engine runs
 // (see package engine). For JavaScript, the program is one script and its source map. Bundling happens on the author's
-// machine and starts no other program.
+// machine. Package pyproject collects the files of a Python program.
 //
-// A bundle contains no file from outside the project (see Root), even through a symbolic link. It contains no
+// A JavaScript bundle contains no file from outside the project (see Root), even through a symbolic link. It contains no
 // absolute paths, and the source map does not include the original text.
 package source
 

@@ -1,0 +1,89 @@
+package main
+
+import (
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/project"
+	"github.com/perigee-edge/perigee/internal/source"
+)
+
+// bundleListing is the result of deploy --dry-run.
+type bundleListing struct {
+	Function string            `json:"function"`
+	Size     perigee.Bytes     `json:"size"`
+	Files    []listedFile      `json:"files"`
+	Omitted  map[string]string `json:"omitted,omitempty"` // the reason for each path
+}
+
+type listedFile struct {
+	Kind string        `json:"kind"` // module, program, runtime or static
+	Path string        `json:"path"`
+	Size perigee.Bytes `json:"size"`
+}
+
+// dryRun builds and packs a function and lists the bundle. It skips Python's bytecode, which needs the engine.
+func dryRun(t *target, cmd *cobra.Command, path, name string, build bool) error {
+	ctx, stderr := cmd.Context(), cmd.ErrOrStderr()
+	p, archive, err := packWith(ctx, path, project.Options{Name: name}, build, stderr, nil)
+	if err != nil {
+		return err
+	}
+	listing := bundleListing{Function: p.Manifest.Name, Size: perigee.Bytes(archive.Size), Omitted: p.Omitted}
+	if err := listing.addArchive(p.Manifest, archive); err != nil {
+		return err
+	}
+	out := newTable("KIND", "SIZE", "PATH")
+	for _, f := range listing.Files {
+		out.row(f.Kind, size(f.Size), f.Path)
+	}
+	if err := t.print(cmd, listing, out); err != nil || t.json {
+		return err
+	}
+	for _, file := range slices.Sorted(maps.Keys(p.Omitted)) {
+		fmt.Fprintf(stderr, "left out: %s (%s)\n", file, p.Omitted[file])
+	}
+	fmt.Fprintf(stderr, "%s: the bundle has %s; nothing was deployed\n", listing.Function, size(listing.Size))
+	return nil
+}
+
+// addArchive reads the archive as a node would, so the listing shows its real contents.
+func (l *bundleListing) addArchive(m *perigee.Manifest, archive *bundle.Archive) error {
+	b, err := bundle.Read(archive.Open(), bundle.Limits{})
+	if err != nil {
+		return err
+	}
+	if b.Source == nil {
+		l.Files = append(l.Files, listedFile{"module", m.Wasm, perigee.Bytes(len(b.Wasm))})
+	} else if err := l.addTree("program", b.Source); err != nil {
+		return err
+	}
+	for i, f := range l.Files {
+		if name, ok := strings.CutPrefix(f.Path, source.PythonSourceDir); ok && b.Source != nil {
+			l.Files[i].Path = name
+		} else if source.IsPython(m.Source) {
+			l.Files[i].Kind = "runtime"
+		}
+	}
+	return l.addTree("static", b.Files)
+}
+
+func (l *bundleListing) addTree(kind string, files fs.FS) error {
+	return fs.WalkDir(files, ".", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		info, err := entry.Info()
+		if err == nil {
+			l.Files = append(l.Files, listedFile{kind, name, perigee.Bytes(info.Size())})
+		}
+		return err
+	})
+}

@@ -1,0 +1,64 @@
+// Package gitignore matches paths against rules in the syntax of .gitignore. It is pure.
+package gitignore
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/bmatcuk/doublestar/v4"
+)
+
+// Rules is a list of rules, in which the last match decides. The rules of nested files can be appended.
+type Rules []rule
+
+type rule struct {
+	prefix, pattern  string
+	negated, dirOnly bool
+}
+
+// Parse reads the text of an ignore file. Its rules apply to paths that start with prefix, which is empty or ends with
+// a slash. If a pattern is invalid, Parse returns the other rules and an error that names file.
+func Parse(file, prefix, text string) (rules Rules, err error) {
+	literalBraces := strings.NewReplacer("{", `\{`, "}", `\}`)
+	for i, line := range strings.Split(text, "\n") {
+		line = strings.TrimRight(line, " \t\r")
+		if line == "" || line[0] == '#' {
+			continue
+		}
+		r := rule{prefix: prefix}
+		line, r.negated = strings.CutPrefix(line, "!")
+		line, r.dirOnly = strings.CutSuffix(line, "/")
+		if !strings.Contains(line, "/") {
+			line = "**/" + line
+		}
+		if strings.HasSuffix(line, "/**") {
+			line += "/*" // the contents, but not the directory itself
+		}
+		if r.pattern = literalBraces.Replace(strings.TrimPrefix(line, "/")); doublestar.ValidatePattern(r.pattern) {
+			rules = append(rules, r)
+		} else if err == nil {
+			err = fmt.Errorf("%s:%d: invalid pattern: use the syntax of .gitignore", file, i+1)
+		}
+	}
+	return rules, err
+}
+
+// Match reports whether a path is ignored, and whether any rule matched it. It does not test the path's parents.
+func (rules Rules) Match(path string, isDir bool) (ignored, matched bool) {
+	for _, r := range rules {
+		if name, below := strings.CutPrefix(path, r.prefix); below && (isDir || !r.dirOnly) && doublestar.MatchUnvalidated(r.pattern, name) {
+			ignored, matched = !r.negated, true
+		}
+	}
+	return ignored, matched
+}
+
+// Below returns the rules whose patterns start with a directory. The rules must have been parsed without a prefix.
+func (rules Rules) Below(dir string) (below Rules) {
+	for _, r := range rules {
+		if strings.HasPrefix(r.pattern, dir+"/") {
+			below = append(below, r)
+		}
+	}
+	return below
+}

@@ -1,0 +1,99 @@
+package project
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"path/filepath"
+
+	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/pyproject"
+	"github.com/perigee-edge/perigee/internal/source"
+)
+
+// pythonEngine describes the embedded Python engine to the installer.
+var pythonEngine = pyproject.Engine{
+	Python: "3.14",
+}
+
+// loadPython loads the project of a Python file, or of a module:attribute reference in the working directory.
+func loadPython(path string, o Options) (p *Project, err error) {
+	dir, file, attribute := filepath.Dir(path), filepath.Base(path), ""
+	if !exists(path) {
+		dir = "."
+		if file, attribute, err = pyproject.Resolve(dir, path); err != nil {
+			return nil, err
+		}
+		path = file
+	}
+	// A dotted name is relative to the working directory. For a file, the project is found from its location.
+	if attribute == "" || !filepath.IsLocal(file) {
+		real, err := realPath(filepath.Dir(path))
+		if err != nil {
+			return nil, err
+		}
+		if root := pyproject.Root(real); root != real || attribute != "" {
+			dir = root
+			file, _ = filepath.Rel(root, filepath.Join(real, filepath.Base(path))) // root is at or above real
+		}
+	}
+	if p, err = load(dir, file, o); err != nil {
+		return nil, err
+	}
+	if filepath.Clean(p.entry) != file {
+		return nil, fmt.Errorf("%s declares the function %s, which is not in %s: write source = %q there, or move the file to a folder of its own", filepath.Join(dir, bundle.ManifestName), p.Manifest.Name, file, file)
+	}
+	p.attribute = cmp.Or(attribute, p.attribute)
+	return p, nil
+}
+
+// resolveReference replaces a source of the form module:attribute with its file, which nodes use to select the engine.
+func (p *Project) resolveReference() (err error) {
+	m := p.Manifest
+	if !pyproject.IsReference(m.Source) || exists(p.Dir, m.Source) {
+		return nil
+	}
+	if p.entry, p.attribute, err = pyproject.Resolve(p.Dir, m.Source); err != nil {
+		return fmt.Errorf("source: %w", err)
+	}
+	if m.Wasm == m.Source {
+		m.Wasm = p.entry
+	}
+	m.Source = p.entry
+	return nil
+}
+
+// detectPythonProject runs before JavaScript is detected, because a Python project may have scripts for its front end.
+func (p *Project) detectPythonProject() error {
+	if !pyproject.IsProject(p.Dir) {
+		return nil
+	}
+	return p.detectPython()
+}
+
+func (p *Project) detectPython() error {
+	p.entry, p.attribute = pyproject.Detect(p.Dir)
+	return nil
+}
+
+func (p *Project) bundlePython(ctx context.Context, progress io.Writer) (*source.Program, error) {
+	m, entry := p.Manifest, filepath.ToSlash(filepath.Clean(p.entry))
+	contents, err := pyproject.Collect(ctx, pyproject.Config{Dir: p.realDir, Entry: entry, Include: m.Include, Engine: pythonEngine, Progress: progress})
+	if err != nil {
+		return nil, err
+	}
+	p.Omitted = contents.Omitted
+	config := p.completeConfig()
+	settings := map[string]any{
+		"name": m.Name, "warm": m.Warm, "timeout": config.Lambda.Timeout, "memory": config.Lambda.Memory,
+		"lambda": config.Lambda,
+	}
+	if p.attribute != "" {
+		settings["attribute"] = p.attribute
+	}
+	if len(config.Triggers) > 0 {
+		settings["triggers"] = config.Triggers
+	}
+	return source.PythonProgram(entry, contents, settings)
+}

@@ -1,0 +1,132 @@
+package pyproject
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+var (
+	// reference is the notation of gunicorn and uvicorn, such as shop.wsgi:application or app:create_app().
+	reference = regexp.MustCompile(`^([\pL\w./-]+):([\pL_][\pL\w.]*(?:\(.*\))?)$`)
+
+	serverCommand    = regexp.MustCompile(`(?m)^(?:web:|CMD|ENTRYPOINT|entrypoint:).*\b(?:gunicorn|uvicorn|hypercorn|daphne|granian|waitress-serve)\b(.*)`)
+	commandArgument  = regexp.MustCompile(`[\w./:-]+(?:\(.*\))?`)
+	conventionalApps = []string{"wsgi.py", "asgi.py", "app.py", "main.py", "application.py", "server.py", "lambda_function.py", "function_app.py", "handler.py", "index.py"}
+)
+
+// IsReference reports whether text has the form module:attribute or file.py:attribute.
+func IsReference(text string) bool { return reference.MatchString(text) }
+
+// Resolve returns the file, relative to dir, and the attribute that a reference names.
+func Resolve(dir, text string) (file, attribute string, err error) {
+	module, attribute, _ := strings.Cut(text, ":")
+	candidates := []string{module}
+	if path.Ext(module) != ".py" {
+		stem := strings.ReplaceAll(strings.TrimPrefix(module, "./"), ".", "/")
+		candidates = []string{stem + "/__init__.py", stem + ".py", "src/" + stem + "/__init__.py", "src/" + stem + ".py"}
+	}
+	for _, file := range candidates {
+		if exists(dir, file) {
+			return path.Clean(file), attribute, nil
+		}
+	}
+	return "", "", fmt.Errorf("cannot find the module of %q in %s: expected one of %s", text, dir, strings.Join(candidates, ", "))
+}
+
+// IsProject reports whether a directory has a file that marks the top of a Python project.
+func IsProject(dir string) bool {
+	return exists(dir, requirementsFile) || exists(dir, projectFile) || exists(dir, "manage.py")
+}
+
+// Root returns the project directory for a module in the absolute directory dir. It differs from dir if the module is
+// part of a package or lies in a conventional source directory.
+func Root(dir string) string {
+	for !IsProject(dir) && !exists(dir, "perigee.toml") && !exists(dir, ".git") && (!exists(dir, LibDir) || exists(dir, LibDir, "__init__.py")) {
+		parent := filepath.Dir(dir)
+		isSourceDir := slices.Contains([]string{"src", "app", "api"}, filepath.Base(dir)) && IsProject(parent)
+		if isSharedDir(parent) || !isSourceDir && !exists(dir, "__init__.py") {
+			break
+		}
+		dir = parent
+	}
+	return dir
+}
+
+// Detect finds the entry point of a project from its server command or from conventional file names. It returns an
+// empty file if there is none.
+func Detect(dir string) (file, attribute string) {
+	for _, name := range []string{"Procfile", "Dockerfile", "app.yaml"} {
+		text, _ := os.ReadFile(filepath.Join(dir, name)) // optional
+		command := serverCommand.FindSubmatch(text)
+		if command == nil {
+			continue
+		}
+		arguments := commandArgument.FindAllString(string(command[1]), -1)
+		for _, argument := range arguments {
+			if file, attribute, err := Resolve(dir, argument); err == nil && IsReference(argument) {
+				if slices.Contains(arguments, "--factory") || slices.Contains(arguments, "--call") {
+					attribute += "()"
+				}
+				return file, attribute
+			}
+		}
+	}
+	prefixes := []string{""}
+	if IsProject(dir) {
+		prefixes = []string{"", "app/", "src/", "api/", "src/*/", "*/"}
+	}
+	for _, prefix := range prefixes {
+		for _, name := range conventionalApps {
+			if files := glob(dir, prefix+name); len(files) == 1 && !within(files[0], LibDir) {
+				return files[0], ""
+			}
+		}
+	}
+	return "", ""
+}
+
+// glob returns the matching paths, relative to dir. Special characters in dir have no effect.
+func glob(dir, pattern string) []string {
+	names, _ := fs.Glob(os.DirFS(dir), pattern) // the patterns are valid constants
+	return names
+}
+
+// locateModule chooses the main module's name and the search path. The name must be the one that the project's own
+// imports use. Otherwise Python would run the module twice, and routes would be added to the wrong copy of the app.
+func (c *collector) locateModule() {
+	root := path.Dir(c.Entry)
+	for root != "." && exists(c.Dir, root, "__init__.py") {
+		root = path.Dir(root)
+	}
+	// A directory without __init__.py is a namespace package if the main module imports from it.
+	for dir := root; dir != "."; dir = path.Dir(dir) {
+		name := regexp.QuoteMeta(path.Base(dir))
+		pattern := `(from|import)\s+` + name + `[.\s]`
+		if dir == path.Dir(c.Entry) {
+			pattern += `|from\s+\.`
+		}
+		hasNamesake := exists(c.Dir, dir, path.Base(dir))
+		if !hasNamesake && regexp.MustCompile(`(?m)^\s*(`+pattern+`)`).Match(c.Files[c.Entry]) {
+			root = path.Dir(dir)
+		}
+	}
+	module := strings.TrimSuffix(strings.TrimPrefix(c.Entry, root+"/"), ".py")
+	c.Module = strings.ReplaceAll(strings.TrimSuffix(module, "/__init__"), "/", ".")
+	for _, dir := range []string{root, ".", "src", LibDir, path.Dir(c.Entry)} {
+		if dir == LibDir || exists(c.Dir, dir) {
+			c.addToPath(dir)
+		}
+	}
+}
+
+func (c *collector) addToPath(dir string) {
+	if !slices.Contains(c.Path, dir) {
+		c.Path = append(c.Path, dir)
+	}
+}

@@ -1,0 +1,136 @@
+// Package pyproject collects the files of a Python project and of its dependencies on the author's machine.
+//
+// Python programs import modules and open files by computed names, so the whole project is collected, except for
+// ignored files and credentials. Dependencies come from lib, from a virtual environment, or from uv or pip, which this
+// package runs to install them into the user's cache directory. It never writes to the project.
+package pyproject
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// LibDir is the directory of Contents.Files that holds the dependencies.
+const LibDir = "lib"
+
+// Config describes a project.
+type Config struct {
+	Dir      string   // absolute and without symbolic links
+	Entry    string   // the main module's file, relative to Dir, with slashes
+	Include  []string // files and directories to collect even if an ignore file lists them
+	Engine   Engine
+	Progress io.Writer // receives a line before packages are installed; nil = none
+}
+
+// Engine describes the interpreter that will run the project.
+type Engine struct {
+	Python                 string   // such as "3.14"
+	Pydantic, PydanticCore string   // the latest supported versions; "" = do not check
+	Native                 []string // top-level packages whose native modules the engine replaces
+}
+
+// Contents is a collected project. All paths are relative to the project and use slashes.
+type Contents struct {
+	Files    map[string][]byte
+	Module   string            // the dotted name of the main module
+	Path     []string          // the module search path
+	Native   []string          // dotted names of the native modules that were left out
+	Omitted  map[string]string // the reason for each file or directory that was left out
+	Warnings []string
+}
+
+type collector struct {
+	Config
+	Contents
+	size int64 // of all files so far
+}
+
+// Collect reads a project and its dependencies, and installs the dependencies first if necessary.
+func Collect(ctx context.Context, config Config) (*Contents, error) {
+	if _, err := os.Stat(filepath.Join(config.Dir, config.Entry)); err != nil {
+		return nil, fmt.Errorf("read the entry point: %w", err)
+	}
+	c := &collector{Config: config, Contents: Contents{Files: map[string][]byte{}, Omitted: map[string]string{}}}
+	if err := c.addProject(); err != nil {
+		return nil, err
+	}
+	if _, ok := c.Files[c.Entry]; !ok {
+		return nil, fmt.Errorf("the entry point %s cannot be bundled: it must be a regular file inside the project", c.Entry)
+	}
+	c.locateModule()
+	if err := c.addDependencies(ctx); err != nil {
+		return nil, err
+	}
+	c.warnAboutOmissions()
+	return &c.Contents, nil
+}
+
+// Reasons for leaving out a file.
+const (
+	reasonGit       = "listed in .gitignore"
+	reasonIgnored   = "listed in .perigeeignore"
+	reasonSecret    = "may contain credentials"
+	reasonNodeData  = "data of a Perigee node"
+	reasonTooling   = "used only by development tools"
+	reasonLink      = "link that is broken, circular or leaves the project"
+	reasonSpecial   = "not a regular file"
+	reasonNative    = "native code"
+	reasonSharedDir = "the app is directly in a home or temporary directory"
+)
+
+// omissionAdvice lists the reasons that get a warning, because the app may behave differently without the files.
+var omissionAdvice = []struct{ reason, advice string }{
+	{reasonGit, "add a file to include in perigee.toml if the app needs it, or to .perigeeignore to silence this warning"},
+	{reasonSecret, "the app cannot read these files, so pass their values with secrets or [env] in perigee.toml"},
+	{reasonLink, "copy the target into the project if the app needs it"},
+	{reasonSharedDir, "move the app to its own directory to deploy all of its files"},
+}
+
+const maxListedFiles = 12
+
+func (c *collector) warnAboutOmissions() {
+	for _, o := range omissionAdvice {
+		names := slices.DeleteFunc(slices.Sorted(maps.Keys(c.Omitted)), func(name string) bool { return c.Omitted[name] != o.reason })
+		if more := len(names) - maxListedFiles; more > 0 {
+			names = append(names[:maxListedFiles], fmt.Sprintf("and %d more (see deploy --dry-run)", more))
+		}
+		if len(names) > 0 {
+			c.warn("left out (%s): %s; %s", o.reason, strings.Join(names, ", "), o.advice)
+		}
+	}
+	if len(c.Native) > 0 {
+		slices.Sort(c.Native)
+		c.Native = slices.Compact(c.Native)
+		c.warn("native modules are left out, so their packages work only if they have a pure Python fallback: %s", strings.Join(c.Native, ", "))
+	}
+}
+
+func (c *collector) warn(format string, args ...any) {
+	c.Warnings = append(c.Warnings, fmt.Sprintf(format, args...))
+}
+
+// matchesAny reports whether a file name matches one of the lower-case patterns, ignoring case.
+func matchesAny(patterns []string, name string) bool {
+	name = strings.ToLower(name)
+	return slices.ContainsFunc(patterns, func(pattern string) bool {
+		ok, _ := path.Match(pattern, name) // the patterns are valid constants
+		return ok
+	})
+}
+
+func exists(elem ...string) bool {
+	_, err := os.Stat(filepath.Join(elem...))
+	return err == nil
+}
+
+// within reports whether a slash-separated path is dir or lies below it.
+func within(name, dir string) bool {
+	return dir == "." || name == dir || strings.HasPrefix(name, dir+"/")
+}

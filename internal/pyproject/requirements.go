@@ -1,0 +1,186 @@
+package pyproject
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/pelletier/go-toml/v2"
+
+	"github.com/perigee-edge/perigee/internal/strict"
+)
+
+const (
+	requirementsFile = "requirements.txt"
+	projectFile      = "pyproject.toml"
+)
+
+// requirements are the dependencies that a project declares.
+type requirements struct {
+	dir, file string   // file is "" if there are none
+	lines     []string // requirement specifiers
+	locked    []string // name==version, from a lock file
+	needsUV   bool     // the project names package sources that pip would ignore
+	inputs    []byte   // the text of all files that were read, for the cache key
+}
+
+var (
+	nestedFile = regexp.MustCompile(`^(-r|--requirement|-c|--constraint)[\s=]*(\S+)`)
+
+	// unconditional matches a requirement that has a name and no environment marker.
+	unconditional = regexp.MustCompile(`^([A-Za-z0-9][\w.-]*)(?:$|[\s\[(<>=!~@][^;]*$)`)
+
+	errUnsupportedDeclaration = errors.New("cannot install the dependencies from this file: install them into .venv, or export them to requirements.txt")
+)
+
+// readRequirements reads the declarations in a directory. After an error, the result holds those read so far.
+func readRequirements(dir string) (r *requirements, err error) {
+	r = &requirements{dir: dir}
+	switch {
+	case exists(dir, requirementsFile):
+		r.file = requirementsFile
+		err = r.readList(filepath.Join(dir, r.file), true, nil)
+	case exists(dir, projectFile):
+		r.file = projectFile
+		err = r.readProject()
+	}
+	if err != nil {
+		return r, fmt.Errorf("%s: %w", r.file, err)
+	}
+	if len(r.lines) == 0 && !r.needsUV {
+		r.file = ""
+	}
+	return r, nil
+}
+
+func (r *requirements) read(file string) ([]byte, error) {
+	text, err := strict.ReadForeign(file)
+	r.inputs = append(r.inputs, text...)
+	return strict.Text(text), err
+}
+
+// readList reads a requirements file, or a constraints file if required is false, and the files that it refers to.
+func (r *requirements) readList(file string, required bool, parents []string) error {
+	if slices.Contains(parents, file) {
+		return fmt.Errorf("%s includes itself", file)
+	}
+	text, err := r.read(file)
+	if err != nil {
+		return err
+	}
+	for line := range strings.Lines(string(text)) {
+		line = strings.TrimSpace(line)
+		if match := nestedFile.FindStringSubmatch(line); match != nil && !strings.Contains(line, "://") {
+			nested := match[2]
+			if !filepath.IsAbs(nested) {
+				nested = filepath.Join(filepath.Dir(file), nested)
+			}
+			if err := r.readList(nested, strings.Contains(match[1], "-r"), append(parents, file)); err != nil {
+				return err
+			}
+		} else if required && line != "" && line[0] != '#' {
+			r.lines = append(r.lines, line)
+		}
+	}
+	return nil
+}
+
+func (r *requirements) readTOML(name string, v any) error {
+	text, err := r.read(filepath.Join(r.dir, name))
+	if err != nil {
+		return err
+	}
+	return toml.Unmarshal(text, v)
+}
+
+func (r *requirements) readProject() error {
+	var config struct {
+		Project struct{ Dependencies, Dynamic []string }
+		Tool    struct {
+			UV     map[string]any
+			Poetry struct {
+				Dependencies map[string]any
+				Source       []any
+			}
+			PDM struct{ Source []any }
+		}
+	}
+	if err := r.readTOML(projectFile, &config); err != nil {
+		return err
+	}
+	r.lines = config.Project.Dependencies
+	if err := r.readLock(); err != nil {
+		return err
+	}
+	// Ignoring a private source would install a public package of the same name.
+	tool := config.Tool
+	if len(tool.Poetry.Source)+len(tool.PDM.Source) > 0 {
+		return errUnsupportedDeclaration
+	}
+	if delete(tool.Poetry.Dependencies, "python"); len(tool.Poetry.Dependencies) > 0 {
+		return r.addPoetry(tool.Poetry.Dependencies)
+	}
+	r.needsUV = slices.Contains(config.Project.Dynamic, "dependencies") || exists(r.dir, "uv.toml") ||
+		slices.ContainsFunc([]string{"sources", "index", "index-url", "extra-index-url", "find-links", "pip"}, func(key string) bool { return tool.UV[key] != nil })
+	return nil
+}
+
+// addPoetry adds the dependencies from Poetry's own table. Their versions come from the lock file.
+func (r *requirements) addPoetry(dependencies map[string]any) error {
+	for _, name := range slices.Sorted(maps.Keys(dependencies)) {
+		details, _ := dependencies[name].(map[string]any)
+		if _, isList := dependencies[name].([]any); isList || len(r.locked) == 0 || details != nil && details["version"] == nil {
+			return errUnsupportedDeclaration
+		}
+		if details["optional"] == true {
+			continue
+		}
+		marker := ""
+		if text, ok := details["markers"].(string); ok {
+			marker = "; " + text
+		}
+		r.lines = append(r.lines, name+marker)
+		extras, _ := details["extras"].([]any)
+		for _, extra := range extras {
+			r.lines = append(r.lines, fmt.Sprintf("%s[%v]%s", name, extra, marker))
+		}
+	}
+	return nil
+}
+
+// readLock reads the versions in a lock file. If a package has several, the last one is for the newest Python.
+func (r *requirements) readLock() error {
+	for _, name := range []string{"uv.lock", "poetry.lock", "pdm.lock"} {
+		if !exists(r.dir, name) {
+			continue
+		}
+		var lock struct {
+			Package []struct{ Name, Version string }
+		}
+		if err := r.readTOML(name, &lock); err != nil {
+			return fmt.Errorf("%s: %w", name, err)
+		}
+		for i, p := range lock.Package {
+			if isLast := i+1 == len(lock.Package) || lock.Package[i+1].Name != p.Name; isLast && p.Version != "" {
+				r.locked = append(r.locked, p.Name+"=="+p.Version)
+			}
+		}
+		break
+	}
+	return nil
+}
+
+// missingFrom lists the declared packages that are not installed, or returns "".
+func (r *requirements) missingFrom(installed versions) string {
+	var missing []string
+	for _, line := range r.lines {
+		if match := unconditional.FindStringSubmatch(line); match != nil && installed[normalize(match[1])] == "" {
+			missing = append(missing, match[1])
+		}
+	}
+	return strings.Join(missing, ", ")
+}
