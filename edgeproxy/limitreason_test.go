@@ -33,21 +33,21 @@ func TestLimitsDoc(t *testing.T) {
 	}
 }
 
-// TestLimitsOfClientsDoc holds the first table of docs/limits.md against what is in force.
+// TestLimitsOfClientsDoc compares the client limits in docs/limits.md with the code.
 func TestLimitsOfClientsDoc(t *testing.T) {
 	b, err := os.ReadFile("../docs/limits.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for what, limit := range map[string]string{
-		"path and header fields of a request":                fmt.Sprintf("%d KiB, %d fields", maxHeader>>10, maxFields),
-		"TLS handshake, and the head of a request":           fmt.Sprintf("%.0f s each", headerTimeout.Seconds()),
-		"connection without a request":                       fmt.Sprintf("%.0f min", defaultIdle.Minutes()),
-		"client that still sends after its answer (HTTP/1)":  fmt.Sprintf("%.0f s, %.0f s without a byte", conn.LingerTime.Seconds(), conn.LingerPause.Seconds()),
-		"connections of clients":                             fmt.Sprintf("%d,000, of one address %d", defaultConns/1000, defaultConnsPerIP),
-		"requests at once on a connection (HTTP/2 and 3)":    fmt.Sprint(maxStreams),
-		"slow bodies of requests, until the response begins": fmt.Sprintf("%d B a second, after a minute", defaultRate),
-		"functions that call one another":                    fmt.Sprintf("%d deep", perigee.MaxDepth),
+		"Request path and headers":                          fmt.Sprintf("%d KiB, %d headers", maxHeader>>10, maxFields),
+		"TLS handshake, and reading request headers":        fmt.Sprintf("%.0f s each", headerTimeout.Seconds()),
+		"Idle connection":                                   fmt.Sprintf("%.0f min", defaultIdle.Minutes()),
+		"Upload that continues after the response (HTTP/1)": fmt.Sprintf("%.0f s, %.0f s without a byte", conn.LingerTime.Seconds(), conn.LingerPause.Seconds()),
+		"Client connections":                                fmt.Sprintf("%d,000 in total, %d per address", defaultConns/1000, defaultConnsPerIP),
+		"Concurrent requests per connection (HTTP/2 and 3)": fmt.Sprint(maxStreams),
+		"Minimum upload rate until the response starts":     fmt.Sprintf("%d B a second, after a minute", defaultRate),
+		"Nested calls between functions":                    fmt.Sprintf("%d deep", perigee.MaxDepth),
 	} {
 		if row := "| " + what + " | " + limit + " |"; !strings.Contains(string(b), row) {
 			t.Errorf("there is no row %q", row)

@@ -24,7 +24,7 @@ func TestDoc(t *testing.T) {
 	}
 	const head = "name = 'a'\nwasm = 'a.wasm'\n"
 	var keys []string
-	for _, row := range regexp.MustCompile("(?m)^\\| `([a-z_.\\[\\]]+)` \\| ([^|]+) \\| [^|]+ \\| [^|]*\\|$").FindAllStringSubmatch(string(doc), -1) {
+	for _, row := range regexp.MustCompile("(?m)^\\| `([a-z_.\\[\\]]+)` \\| ([^|]+) \\| [^|]+ \\| [^|]+ \\|$").FindAllStringSubmatch(string(doc), -1) {
 		key, value := row[1], strings.Trim(row[2], "`")
 		keys = append(keys, key)
 		switch {
@@ -82,11 +82,15 @@ func fieldIndex(t reflect.Type, tag string) []int {
 	panic("no key " + tag)
 }
 
-// TestDocExamples checks the manifests that the page shows.
+// TestDocExamples validates the manifests in the reference and the guides.
 func TestDocExamples(t *testing.T) {
-	doc, err := os.ReadFile("../../docs/manifest.md")
-	if err != nil {
-		t.Fatal(err)
+	var doc []byte
+	for _, page := range []string{"manifest", "deploying", "outbound", "static-sites"} {
+		text, err := os.ReadFile("../../docs/" + page + ".md")
+		if err != nil {
+			t.Fatal(err)
+		}
+		doc = append(doc, text...)
 	}
 	examples := regexp.MustCompile("(?s)```toml\n(.*?)```").FindAllSubmatch(doc, -1)
 	if len(examples) < 3 {
@@ -94,11 +98,11 @@ func TestDocExamples(t *testing.T) {
 	}
 	for _, e := range examples {
 		text := e[1]
-		if !strings.Contains(string(text), "wasm") { // a part of one
+		if !strings.HasPrefix(string(text), "name ") { // a fragment
 			text = append([]byte("name = \"a\"\nwasm = \"a.wasm\"\n"), text...)
 		}
-		if _, err := ParseManifestFor("docs/manifest.md", text, perigee.BuiltinRegions()); err != nil {
-			t.Error(err)
+		if _, err := ParseManifestFor("perigee.toml", text, perigee.BuiltinRegions()); err != nil {
+			t.Errorf("%v in:\n%s", err, text)
 		}
 	}
 }
