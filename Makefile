@@ -101,7 +101,8 @@ lint: ## run gofmt, go vet and staticcheck
 .PHONY: lint-python
 lint-python: bin/lint/bin/mypy ## lint Python files and type-check those that are not tests (needs python3)
 	bin/lint/bin/ruff check
-	bin/lint/bin/ruff check --show-files | awk '/\.py$$/ && !/\/(internal\/test|testdata)\//' | xargs -r -n 1 bin/lint/bin/mypy --strict --cache-dir bin/lint/mypy
+	bin/lint/bin/ruff check --show-files | awk '/\.py$$/ && !/\/(internal\/test|internal\/source\/python|testdata)\//' | xargs -r -n 1 bin/lint/bin/mypy --strict --cache-dir bin/lint/mypy
+	bin/lint/bin/mypy --strict --cache-dir bin/lint/mypy internal/source/python
 
 bin/lint/bin/mypy:
 	python3 -m venv bin/lint

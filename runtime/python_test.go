@@ -97,10 +97,10 @@ def app(environ, start_response):
 		}
 	}
 	for script, want := range map[string]string{
-		"\nimport absent":   "pip install --target lib absent",
-		"import fastapi":    "fastapi needs parts in machine code",
+		"\nimport absent":   "absent is not in the bundle",
+		"import tkinter":    "standard library that is not available",
 		"\n\nx = 1 +":       `File "app.py", line 3`,
-		"x = 1":             "nothing that answers",
+		"x = 1":             "has no entry point",
 		"\n\nNone.anything": "File \"app.py\", line 3, in <module>\n    None.anything",
 	} {
 		if err := start(script); err == nil || !strings.Contains(err.Error(), want) {

@@ -1,9 +1,31 @@
 package source
 
-import _ "embed"
+import (
+	"embed"
+	"io/fs"
+	"strings"
+)
 
-//go:embed python/runtime.py
-var runtimePy []byte
+//go:embed python/runtime.py python/perigee/*.py all:python/_perigee
+var pythonRuntimeFiles embed.FS
 
-// pythonRuntime returns a new map with the files of the Python runtime.
-func pythonRuntime() map[string][]byte { return map[string][]byte{"runtime.py": runtimePy} }
+// pythonRuntime returns the files that every Python bundle contains, by their names in the bundle: runtime.py, which
+// the engine runs, and the packages that it imports.
+func pythonRuntime() map[string][]byte {
+	files := map[string][]byte{}
+	err := fs.WalkDir(pythonRuntimeFiles, "python", func(file string, _ fs.DirEntry, err error) error {
+		if err != nil || !strings.HasSuffix(file, ".py") {
+			return err
+		}
+		name := strings.TrimPrefix(file, "python/")
+		if name != "runtime.py" {
+			name = "runtime/" + name
+		}
+		files[name], err = pythonRuntimeFiles.ReadFile(file)
+		return err
+	})
+	if err != nil {
+		panic(err) // embedded files are always readable
+	}
+	return files
+}

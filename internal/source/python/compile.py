@@ -1,9 +1,11 @@
-"""Compiles Python for this engine: texts by their names become code by the same names. What is no Python is left out."""
+"""Compiles source files to bytecode for this engine. Files with syntax errors are left out of the response."""
 import base64
 import marshal
 
+from perigee import Request
 
-def handler(request):
+
+def handler(request: Request) -> dict[str, str]:
     compiled = {}
     for name, text in request.json().items():
         try:

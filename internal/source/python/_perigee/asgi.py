@@ -1,0 +1,142 @@
+"""An ASGI 3 server with the HTTP and lifespan protocols. Where the specification leaves a choice, it behaves like uvicorn."""
+import asyncio
+import contextlib
+import socket
+from collections.abc import Callable, Iterator
+from typing import Any
+from urllib.parse import unquote
+
+from . import background, eventloop, outbound, wasi
+from .exchange import Exchange
+
+Message = dict[str, Any]
+App = Callable[..., Any]
+
+
+class Server:
+    """Runs the lifespan once, before the snapshot.
+
+    There is no network at that time, and a snapshot cannot hold connections. A lifespan that tries to use the network
+    therefore runs around each request instead.
+    """
+
+    def __init__(self, app: App) -> None:
+        self.app, self.runner = app, background.Runner()
+        lifespan = Lifespan(app)
+        with record_network_use() as attempts:
+            try:
+                self.runner.run(lifespan.startup())
+                if attempts:
+                    self.runner.run(lifespan.shutdown())
+            except Exception:
+                if not attempts:
+                    raise
+        self.shared = None if attempts else lifespan
+        if attempts:
+            self.runner.cancel_tasks()
+            print('The ASGI lifespan uses the network, so it runs for each request.')
+
+    def serve(self, exchange: Exchange) -> None:
+        if self.shared:
+            self.runner.serve(exchange, Connection(exchange).run(self.app, self.shared.state))
+        elif exchange.outparam:  # A warm-up request has no network either.
+            lifespan = Lifespan(self.app)
+            self.runner.run(lifespan.startup())
+            try:
+                self.runner.serve(exchange, Connection(exchange).run(self.app, lifespan.state))
+            finally:
+                self.runner.run(lifespan.shutdown())
+
+
+@contextlib.contextmanager
+def record_network_use() -> Iterator[list[str]]:
+    attempts: list[str] = []
+
+    def recording(function: App) -> App:
+        def call(*args: object, **options: object) -> Any:
+            attempts.append(function.__name__)
+            return function(*args, **options)
+        return call
+
+    with contextlib.ExitStack() as restore:
+        for owner, name in (socket, 'getaddrinfo'), (socket.socket, '__init__'), (outbound.Call, '__init__'):
+            restore.callback(setattr, owner, name, getattr(owner, name))
+            setattr(owner, name, recording(getattr(owner, name)))
+        yield attempts
+
+
+class Lifespan:
+    def __init__(self, app: App) -> None:
+        self.app = app
+        self.state: Message = {}
+        self.events: asyncio.Queue[Message] = asyncio.Queue()
+        self.replies: asyncio.Queue[Message] = asyncio.Queue()
+
+    async def run(self) -> None:
+        scope = {'type': 'lifespan', 'asgi': {'version': '3.0', 'spec_version': '2.0'}, 'state': self.state}
+        with contextlib.suppress(Exception):  # By the specification, an exception means that the app has no lifespan.
+            await self.app(scope, self.events.get, self.replies.put)
+
+    async def startup(self) -> None:
+        self.task = asyncio.create_task(self.run())
+        self.task.add_done_callback(lambda _: self.replies.put_nowait({'type': 'ended'}))
+        await self.notify('startup')
+
+    async def shutdown(self) -> None:
+        if not self.task.done():
+            await self.notify('shutdown')
+
+    async def notify(self, phase: str) -> None:
+        self.events.put_nowait({'type': f'lifespan.{phase}'})
+        reply = await self.replies.get()
+        if reply['type'].endswith('.failed'):
+            raise RuntimeError(f'lifespan {phase} failed: {reply.get("message", "")}')
+
+
+class Connection:
+    """The scope, receive and send of one request."""
+
+    def __init__(self, exchange: Exchange) -> None:
+        self.exchange = exchange
+        self.more_body = True
+        self.reading = False  # whether the host may be waiting for more of the request body
+        self.closed = asyncio.Event()
+
+    async def run(self, app: App, state: Message) -> None:
+        x = self.exchange
+        prefix, client = x.prefix, x.client
+        await app({
+            'type': 'http', 'asgi': {'version': '3.0', 'spec_version': '2.4'}, 'http_version': '1.1', 'method': x.method, 'scheme': x.scheme,
+            'root_path': unquote(prefix), 'path': unquote(prefix + x.path), 'raw_path': (prefix + x.path).encode(),
+            'query_string': x.query.encode(), 'headers': wasi.encode_headers(x.headers_with_host()),
+            'client': (client, 0) if client else None, 'server': x.server, 'state': state.copy(),
+        }, self.receive, self.send)
+        if not x.finished:
+            raise RuntimeError('the ASGI application returned without completing its response')
+
+    async def receive(self) -> Message:
+        if self.more_body and not self.closed.is_set():
+            self.reading = True
+            try:
+                body = await eventloop.complete(self.exchange.body.next_chunk())
+                self.more_body, self.reading = bool(body), False
+                return {'type': 'http.request', 'body': body, 'more_body': self.more_body}
+            except ConnectionError:
+                self.closed.set()
+        await self.closed.wait()
+        return {'type': 'http.disconnect'}
+
+    async def send(self, message: Message) -> None:
+        x = self.exchange
+        if message['type'] == 'http.response.start' and not x.status:
+            x.begin(message['status'], wasi.decode_headers(message.get('headers', ())))
+        elif message['type'] == 'http.response.body' and x.status and not x.finished:
+            x.write(message.get('body', b''))
+            if not message.get('more_body'):
+                x.finish()
+                self.closed.set()
+                # Starlette raises an exception after it has sent the 500, and the host must see the traceback first.
+                if x.status != 500 and not self.reading:
+                    x.release_client()
+        else:
+            raise RuntimeError(f'unexpected ASGI message {message["type"]!r}')

@@ -1,0 +1,136 @@
+"""Imports the program and selects the adapter for its entry point."""
+import ast
+import contextlib
+import importlib
+import inspect
+import operator
+import os
+import sys
+from types import ModuleType
+from typing import Any
+
+from . import simple, wsgi
+from .exchange import Handler
+from .program import ROOT, settings
+
+# Libraries import the modules on the right on first use, which every request would have to repeat.
+LAZY_IMPORTS = {
+    'anyio': ['anyio._backends._asyncio', 'anyio.to_thread'],
+    'asyncio': ['concurrent.futures.thread'],
+    'httpx': ['httpcore', 'certifi'],
+    'httpx2': ['httpcore2'],
+    'requests': ['netrc'],
+    'werkzeug': ['encodings.idna'],
+}
+
+
+def load() -> Handler:
+    file = settings['file']
+    folders = settings.get('path') or ['.', 'src', 'lib', os.path.dirname(file)]
+    sys.path += filter(os.path.isdir, dict.fromkeys(os.path.normpath(f'{ROOT}/{folder}') for folder in folders))
+    try:
+        handler = load_handler(file, settings.get('attribute') or settings.get('lambda', {}).get('handler', ''))
+        preload()
+    except ModuleNotFoundError as e:
+        e.add_note(explain_missing(e.name or ''))
+        raise
+    return handler
+
+
+def load_handler(file: str, attribute: str) -> Handler:
+    with open(file, 'rb') as f:
+        source = f.read()
+    if 'FUNCTION_TARGET' in os.environ or b'functions_framework' in source:
+        from .platforms import google
+        if target := google.find_target(source, file, attribute):
+            return google.adapt(file, target, adapt)
+    if os.path.exists(os.path.join(os.path.dirname(file), 'function.json')) and os.path.exists('host.json'):
+        from .platforms import azure
+        return azure.adapt(azure.functions_in_folders())
+    module = importlib.import_module(settings.get('module') or file.removesuffix('.py').replace('/', '.'))
+    name = attribute or find_attribute(module)
+    return adapt(evaluate(module, name), name)
+
+
+def find_attribute(module: ModuleType) -> str:
+    names = [name for name in ('app', 'application', 'lambda_handler', 'handler')
+             if callable(value := getattr(module, name, None)) or is_azure_app(value)]
+    # Powertools calls its router app, but the decorators are on the handler.
+    if len(names) > 1 and names[0] == 'app' and parameters(module.app)[:1] == ['event']:
+        del names[0]
+    names += [f'{name}()' for name in ('create_app', 'make_app') if callable(getattr(module, name, None))]
+    if not names:
+        raise TypeError(f'{settings["file"]} has no entry point: define app or application (WSGI, ASGI or Azure Functions), create_app(), '
+                        'lambda_handler(event, context) or handler(request), or set source to "module:attribute"')
+    return names[0]
+
+
+def evaluate(module: ModuleType, attribute: str) -> Any:
+    """Resolves a dotted name or, as gunicorn does, a call of a factory with literal arguments."""
+    node = ast.parse(attribute, mode='eval').body
+    if not isinstance(node, ast.Call):
+        return operator.attrgetter(attribute)(module)
+    factory = operator.attrgetter(ast.unparse(node.func))(module)
+    return factory(*map(ast.literal_eval, node.args), **{str(k.arg): ast.literal_eval(k.value) for k in node.keywords})
+
+
+def is_azure_app(value: object) -> bool:
+    return any(cls.__module__.startswith('azure.functions.') for cls in type(value).__mro__)
+
+
+def parameters(function: Any, required: bool = False) -> list[str]:
+    """Returns the names of the positional parameters."""
+    try:
+        found = inspect.signature(function, annotation_format=importlib.import_module('annotationlib').Format.FORWARDREF)
+    except (TypeError, ValueError):
+        return []
+    return [p.name for p in found.parameters.values() if p.kind < p.VAR_POSITIONAL and (p.default is p.empty or not required)]
+
+
+def adapt(app: Any, name: str = 'app') -> Handler:
+    """Chooses the interface from the name and the signature of the entry point."""
+    if is_azure_app(app):
+        from .platforms import azure
+        return azure.adapt(azure.functions_of_app(app))
+    if not callable(app):
+        raise TypeError(f'the entry point {name} is not callable: its type is {type(app).__name__}')
+    names, count = [p.strip('_') for p in parameters(app)], len(parameters(app, required=True))
+    is_application = name in ('app', 'application') or name.endswith(')')
+    is_async = inspect.iscoroutinefunction(app) or inspect.iscoroutinefunction(type(app).__call__)
+    if names[:1] == ['environ'] or names[1:2] == ['start_response']:
+        return wsgi.adapt(app)
+    if names[1:2] in (['context'], ['ctx']) and (count == 2 or names[0] == 'event') or name == 'lambda_handler' or (
+            not is_application and (count == 2 and inspect.isfunction(app) or settings.get('lambda', {}).get('handler'))):
+        from .platforms import aws
+        return aws.adapt(app)
+    if not is_application and not count and name.startswith(('create_', 'make_', 'get_')):
+        return adapt(app())
+    if not is_application and (count == 1 or name == 'handler' and not count):
+        return simple.adapt(app)
+    if is_async or count == 3:
+        from . import asgi
+        return asgi.Server(app).serve
+    return wsgi.adapt(app)
+
+
+def preload() -> None:
+    if 'django.core.handlers.base' in sys.modules:
+        from .platforms import django
+        django.preload()
+    for library, names in LAZY_IMPORTS.items():
+        for name in names if library in sys.modules else ():
+            with contextlib.suppress(ImportError):
+                importlib.import_module(name)
+
+
+def explain_missing(name: str) -> str:
+    """Never suggests a package to install: anyone can publish one under the name of a missing module."""
+    if name in settings.get('compiled', ()):
+        return f'{name} is a native module, which cannot run in a function. Use a pure Python alternative (docs/python.md).'
+    for file, reason in (settings.get('omitted') or {}).items():
+        if f'/{file}'.endswith(f'/{name.replace(".", "/")}.py'):
+            return f'{file} was left out of the bundle: {reason}'
+    if name.partition('.')[0] in sys.stdlib_module_names:
+        return f'{name} is a part of the standard library that is not available in a function (docs/python.md).'
+    return (f'{name} is not in the bundle. If it is your own module, check .gitignore and .perigeeignore. If it belongs to a dependency, '
+            'declare that dependency in requirements.txt or pyproject.toml. `perigee deploy --dry-run` lists the bundled files.')

@@ -1,0 +1,116 @@
+"""Outgoing HTTP requests. The host checks the manifest's outbound list, pools connections and verifies TLS."""
+import contextlib
+import errno
+import socket
+import sys
+from typing import Any
+
+from componentize_py_types import Err
+from wit_world.imports import outgoing_handler, types
+
+from . import wasi
+
+METHODS = {name.upper(): getattr(types, 'Method_' + name) for name in 'Get Head Post Put Delete Connect Options Trace Patch'.split()}
+
+
+class ConnectError(ConnectionError):
+    """The request was not sent."""
+
+
+class Refused(ConnectError, ConnectionRefusedError):
+    pass
+
+
+class ConnectTimeout(ConnectError, TimeoutError):
+    pass
+
+
+class UnknownHost(ConnectError, socket.gaierror):
+    pass
+
+
+def authority(host: str, port: int, tls: bool) -> str:
+    name = f'[{host}]' if ':' in host and not host.startswith('[') else host
+    return name if port == (443 if tls else 80) else f'{name}:{port}'
+
+
+def is_host_header(header: str, host: str, port: int, tls: bool) -> bool:
+    """Reports whether a Host header names the server itself. wasi:http cannot send any other."""
+    return header.lower().removesuffix(':443' if tls else ':80') == authority(host.lower(), port, tls)
+
+
+class Call:
+    """One request. Write its body, wait for the response, and then read status, headers and body."""
+    status: int
+    headers: wasi.Headers
+
+    def __init__(self, method: str, tls: bool, host: str, target: str, headers: wasi.Headers, connect_timeout: float | None = None) -> None:
+        self.origin = f'{"https" if tls else "http"}://{host}'
+        self.method, self.body = method, wasi.Body(None)
+        self.upload: Any = None
+        self.stream: Any = None
+        request = types.OutgoingRequest(wasi.to_fields(headers))
+        options = types.RequestOptions()
+        if connect_timeout is not None:
+            options.set_connect_timeout(wasi.nanoseconds(connect_timeout))
+        if any(name.lower() in ('content-length', 'transfer-encoding') for name, _ in headers):
+            self.upload = request.body()
+            self.stream = self.upload.write()
+        try:
+            request.set_method(METHODS[method]() if method in METHODS else types.Method_Other(method))
+            request.set_scheme(types.Scheme_Https() if tls else types.Scheme_Http())
+            request.set_authority(host)
+            request.set_path_with_query(target)
+            self.future = outgoing_handler.handle(request, options)
+        except Err as e:
+            self.close()
+            request = options = None  # The traceback must not keep resources, because a snapshot cannot.
+            raise self.error(e.value) from None
+
+    def write(self, data: bytes) -> wasi.Operation[None]:
+        with contextlib.suppress(Err):  # The request has failed or was answered early, which response reports.
+            yield from wasi.write(self.stream, data)
+
+    def response(self) -> wasi.Operation[None]:
+        if self.upload:
+            self.stream = None
+            types.OutgoingBody.finish(self.upload, None)
+        while not (result := self.future.get()):
+            yield self.future.subscribe()
+        if isinstance(result.value, Err):
+            raise self.error(result.value.value)
+        response = result.value.value
+        self.status, self.body = response.status(), wasi.Body(response)
+        self.headers = [(name, value.decode('latin-1')) for name, value in response.headers().entries()]
+
+    def close(self) -> None:
+        """Cancels the request if it is still in progress."""
+        self.body.close()
+        self.stream = self.upload = self.future = None
+
+    def error(self, code: object) -> OSError:
+        """Converts a wasi:http error code. The message omits the path and the query, which may contain secrets."""
+        name = type(code).__name__.removeprefix('ErrorCode_') if code else 'InvalidRequest'
+        detail = getattr(code, 'value', None)
+        words = ''.join(' ' + c.lower() if c.isupper() else c for c in name).strip()
+        message = f'{self.method} {self.origin}: {detail if isinstance(detail, str) else words}'
+        if name.startswith('Tls') and (ssl := sys.modules.get('ssl')):
+            kind: type[OSError] = ssl.SSLCertVerificationError if name == 'TlsCertificateError' else ssl.SSLError
+            return kind(ssl.SSL_ERROR_SSL, message)
+        match name:
+            case 'HttpRequestDenied':
+                return ConnectError(f'{message}: check that outbound in perigee.toml lists "{self.origin}"')
+            case 'ConnectionRefused':
+                return Refused(errno.ECONNREFUSED, message)
+            case 'ConnectionTimeout':
+                return ConnectTimeout(message)
+            case 'DnsError':
+                return UnknownHost(message)
+            case 'ConnectionTerminated':
+                return ConnectionResetError(errno.ECONNRESET, message)
+        return TimeoutError(message) if name.endswith('Timeout') else ConnectError(message) if not self.future else ConnectionError(message)
+
+
+def failed_to_connect(error: BaseException) -> bool:
+    ssl = sys.modules.get('ssl')
+    return isinstance(error, (ConnectError, ssl.SSLError) if ssl else ConnectError)

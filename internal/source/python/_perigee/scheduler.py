@@ -1,0 +1,159 @@
+"""Runs threads on the engine's single stack.
+
+Starting a thread queues a job. The job runs when other code blocks, on top of that code's stack frames, or after the
+response. A job that blocks runs further jobs and the event loop that started it. The code below it cannot resume until
+it returns, so a job that waits for that code is stopped.
+"""
+import contextlib
+import contextvars
+import math
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from typing import Any, NoReturn
+
+# How many seconds a sleeping thread may hold up code that is ready to continue.
+GRACE = 10
+DAEMON_GRACE = 1
+
+LIMITATION = 'threads run one at a time in a function and cannot take turns (docs/python.md)'
+sleep = time.sleep
+
+
+class Deadlock(RuntimeError):
+    """Nothing can end a wait of the main thread."""
+
+
+class Stopped(BaseException):
+    """Unwinds a job. It is idle if it was waiting without a timeout."""
+
+    def __init__(self, idle: bool) -> None:
+        self.idle = idle
+
+
+class Job:
+    def __init__(self, thread: threading.Thread, run: Callable[[], object], due: Callable[[], float] = lambda: -math.inf) -> None:
+        self.thread, self.run = thread, run
+        self.due = due  # returns the monotonic time from which the job may run
+
+
+class Wait:
+    """Blocked code that has started a job."""
+
+    def __init__(self, done: Callable[[], object], deadline: float = math.inf, loop: Any = None) -> None:
+        self.done, self.deadline, self.loop = done, deadline, loop
+
+    def ready_at(self) -> float:
+        if self.done():
+            self.deadline = min(self.deadline, time.monotonic())
+        return self.deadline
+
+
+pending: list[Job] = []
+waits: list[Wait] = []
+
+
+@contextlib.contextmanager
+def switch_to(thread: threading.Thread, loop: Any = None) -> Iterator[None]:
+    """Changes the current thread and its running event loop."""
+    active, previous = vars(threading)['_active'], threading.current_thread()
+    with contextlib.ExitStack() as restore:
+        if asyncio := sys.modules.get('asyncio'):
+            running = asyncio._get_running_loop()
+            if running and (task := asyncio.current_task()):
+                asyncio._leave_task(running, task)
+                restore.callback(asyncio._enter_task, running, task)
+            asyncio._set_running_loop(loop)
+            restore.callback(asyncio._set_running_loop, running)
+        active[threading.get_ident()] = thread
+        restore.callback(active.__setitem__, threading.get_ident(), previous)
+        yield
+
+
+def next_job() -> Job | None:
+    now = time.monotonic()
+    return next((job for job in pending if job.due() <= now), None)
+
+
+def next_due() -> float:
+    return min((job.due() for job in pending), default=math.inf)
+
+
+def run(job: Job, wait: Wait, quiet: bool = False) -> bool:
+    """Runs a job and reports whether it was stopped while idle."""
+    pending.remove(job)
+    waits.append(wait)
+    try:
+        with switch_to(job.thread):
+            contextvars.Context().run(job.run)
+    except Stopped as stop:
+        if not (stop.idle and quiet):
+            print(f'Thread {job.thread.name!r} was stopped while it waited: {LIMITATION}', file=sys.stderr)
+        return stop.idle
+    finally:
+        waits.pop()
+    return False
+
+
+def run_from_loop(loop: Any) -> float:
+    """Runs one job between two iterations of an event loop, and returns the time until which the loop may wait."""
+    if loop._stopping or not (job := next_job()):
+        return next_due()
+    run(job, Wait(lambda: loop._stopping, loop=loop), quiet=job.thread.daemon)
+    return -math.inf
+
+
+def wait_until(done: Callable[[], object], timeout: float | None = None, start_jobs: bool = True) -> bool:
+    """Does other work until done() is true or the timeout has passed, and returns done()."""
+    deadline = math.inf if timeout is None else time.monotonic() + timeout
+    while not done():
+        if start_jobs and (job := next_job()):
+            run(job, Wait(done, deadline))
+        else:
+            idle(min(deadline, next_due()) if start_jobs else deadline)
+        if time.monotonic() >= deadline:
+            break
+    return bool(done())
+
+
+def idle(deadline: float) -> None:
+    for wait in reversed(waits):
+        if wait.loop and wait.loop.step_deadline is None and wait.loop.has_work():
+            wait.loop.step(deadline)
+            return
+    if deadline == math.inf:
+        deadlock()
+    grace = DAEMON_GRACE if threading.current_thread().daemon else GRACE
+    if any(deadline > wait.ready_at() + grace for wait in waits):
+        raise Stopped(idle=False)
+    sleep(max(0, deadline - time.monotonic()))
+
+
+def deadlock() -> NoReturn:
+    if waits:
+        raise Stopped(idle=True)
+    raise Deadlock(f'deadlock: no task or thread is left that could end this wait; {LIMITATION}')
+
+
+def drain() -> None:
+    """Runs the remaining jobs after the response."""
+    while (due := next_due()) < math.inf:
+        if job := next_job():
+            run(job, Wait(lambda: False), quiet=True)
+        else:
+            sleep(max(0, due - time.monotonic()))
+
+
+def finish_startup() -> None:
+    """Runs the jobs that top-level code has queued. Workers that wait for input start again in each request."""
+    workers = []
+    while job := next_job():
+        attributes = vars(job.thread).copy()  # Thread.run deletes its target.
+        grace = 0 if job.thread.daemon else GRACE - DAEMON_GRACE  # The start has a time limit, so all count as daemons.
+        if run(job, Wait(lambda: True, time.monotonic() - grace), quiet=True):
+            vars(job.thread).update(attributes)
+            workers.append(job)
+    for job in pending:
+        print(f'Timer {job.thread.name!r} was started by top-level code and will not fire: use a cron trigger', file=sys.stderr)
+    pending[:] = workers

@@ -1,0 +1,86 @@
+"""Starts the program and serves its requests."""
+import gc
+import json
+import os
+import sys
+import time
+from collections.abc import Callable
+from typing import Any
+
+from . import clients, entry, hooks, host, scheduler, simple, stdlib, threads
+from .exchange import Exchange, Handler, flush_logs, log_exception
+from .program import ROOT, settings
+
+# The interpreter specializes bytecode after it has run several times.
+WARM_UP_ROUNDS = 16
+WARM_UP_SECONDS = 0.5
+
+
+def start() -> Callable[[Any, Any], None]:
+    """Loads the program and returns the function that the engine calls for each request."""
+    try:
+        handler = load()
+    except BaseException:
+        log_exception()
+        flush_logs()
+        os._exit(1)
+    kept = []  # Discarding the instance is faster than dropping the request's resources one by one.
+
+    def handle(request: Any, outparam: Any) -> None:
+        stdlib.before_request()
+        kept.append(exchange := Exchange(request, outparam))
+        serve(handler, exchange)
+    return handle
+
+
+def load() -> Handler:
+    with open('/app/env.json') as f:
+        os.environ.clear()
+        os.environ.update(json.load(f))
+    os.chdir(ROOT)
+    sys.argv[:] = [settings['file']]
+    install_patches()
+    handler = entry.load()
+    scheduler.finish_startup()
+    warm_up(simple.adapt(lambda request: ''), '/')
+    if settings.get('warm'):
+        warm_up(handler, settings['warm'])
+        scheduler.finish_startup()
+    if host.available:
+        host.call('start.lingers')
+    flush_logs()  # Buffered output would be repeated by every request.
+    stdlib.before_snapshot()
+    gc.collect()
+    gc.freeze()  # Collections during a request skip the objects in the snapshot.
+    return handler
+
+
+def install_patches() -> None:
+    stdlib.install()
+    threads.install()
+    clients.install()
+    hooks.on_import('asyncio', '_perigee.eventloop:install')
+    # Without DEBUG, Django prints nothing for an uncaught exception, and the host would not count it as an error.
+    hooks.on_import('django.core.signals', lambda m: m.got_request_exception.connect(lambda **_: log_exception(), weak=False))
+
+
+def warm_up(handler: Handler, target: str) -> None:
+    deadline = time.monotonic() + WARM_UP_SECONDS
+    for _ in range(WARM_UP_ROUNDS):
+        handler(Exchange(target=target))
+        if time.monotonic() > deadline:
+            break
+
+
+def serve(handler: Handler, exchange: Exchange) -> None:
+    try:
+        handler(exchange)
+    except BaseException:
+        log_exception()
+        # A response that has begun stays unfinished, so that the client sees that it is incomplete.
+        if not exchange.status:
+            exchange.respond(500)
+    if scheduler.pending:
+        exchange.release_client()
+        scheduler.drain()
+    flush_logs()
