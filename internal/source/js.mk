@@ -11,7 +11,7 @@ lint-js: $(JSTOOLS)/.package-lock.json ## lint JavaScript and TypeScript, and ty
 	$(JSTOOLS)/.bin/tsc --project internal/source
 
 .PHONY: test-apps
-test-apps: bin/perigee ## compare JavaScript apps with workerd, Node.js and Deno (needs Node.js 24); QUICK=1 for a subset, APP=NAME for one
+test-apps: bin/perigee ## compare apps with workerd, Node.js, Deno and CPython (needs Node.js 24 and python3); QUICK=1 for a subset, APP=NAME for one
 	PERIGEE_APPS=$(CURDIR)/bin/perigee PERIGEE_APPS_QUICK=$(QUICK) go test -count=1 -timeout 2h -run '^TestApps$$$(if $(APP),/^$(APP))' $(if $(V),-v) ./internal/test/apps
 
 .PHONY: js-modules

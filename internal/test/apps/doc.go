@@ -1,5 +1,6 @@
-// Package apps is the differential test suite for JavaScript. Each app runs first on a reference runtime (workerd,
-// Node.js or Deno) and then on a Perigee node. Both get the same requests over TCP, and the responses must be equal.
+// Package apps is the differential test suite for JavaScript and Python. Each app runs first on a reference runtime
+// (workerd, Node.js, Deno or CPython) and then on a Perigee node.
+// Both get the same requests over TCP, and the responses must be equal.
 //
 //	make test-apps                 # all apps
 //	make test-apps QUICK=1         # the apps with quick = true
@@ -11,6 +12,8 @@
 //   - Each [[request]] in app.toml is sent in order, with a cookie jar.
 //   - If the app has no entry, its *.probes.js files are the program. Each exports an object of named functions, whose
 //     results are compared as JSON. See tools/probes.mjs.
+//
+// The reference for Python is PERIGEE_APPS_PYTHON, python3.14 or python3. Apps outside the quick subset need 3.12 or later.
 //
 // Every app can call the origin server in tools/mock.mjs, whose URL is in the environment variable MOCK.
 //

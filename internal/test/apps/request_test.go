@@ -31,7 +31,7 @@ type request struct {
 	Poll     bool              `toml:"poll"`     // repeat the request until Status and Contains hold
 
 	name        string
-	perigeeOnly bool // a probe of an unsupported API
+	perigeeOnly bool // there is no reference response to compare with
 }
 
 var comparedHeaders = []string{"content-type", "location", "set-cookie"}

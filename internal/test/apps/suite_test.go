@@ -135,6 +135,12 @@ func (s *suite) compare(t *testing.T, a *app) {
 
 // record runs the app on its reference runtime, and returns its requests and probes with their responses.
 func (s *suite) record(t *testing.T, a *app) (requests []request, responses []string) {
+	if a.Reference == "none" {
+		for i := range a.Requests {
+			a.Requests[i].perigeeOnly = true
+		}
+		return a.Requests, nil
+	}
 	for _, backend := range s.startBackends(t, a) {
 		defer backend.stop()
 	}
@@ -179,13 +185,15 @@ func (s *suite) referenceCommand(t *testing.T, a *app) *exec.Cmd {
 		return command(a.projectDir(), nil, "node", s.tool("workerd.mjs"), string(options))
 	case "node":
 		return command(a.projectDir(), env, "node", s.tool("node.mjs"), a.Entry)
+	case "cpython":
+		return s.cpythonCommand(t, a, env)
 	case "deno":
 		dir := filepath.Join(s.dir, "deno")
 		install(t, "tools/deno", dir, "")
 		env = append(env, "DENO_DIR="+filepath.Join(dir, "cache"), "DENO_SERVE_ADDRESS=tcp:"+s.reference)
 		return command(a.projectDir(), env, filepath.Join(dir, "node_modules/.bin/deno"), "run", "--allow-env", "--allow-read=.", "--allow-net=127.0.0.1", a.Entry)
 	}
-	t.Fatalf("invalid reference %q: expected workerd, node or deno", a.Reference)
+	t.Fatalf("invalid reference %q: expected workerd, node, deno, cpython or none", a.Reference)
 	return nil
 }
 

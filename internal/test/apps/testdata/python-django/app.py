@@ -1,0 +1,43 @@
+"""Django under ASGI, and under WSGI with ?wsgi. Both switch between synchronous and asynchronous code in asgiref."""
+import asyncio
+
+from asgiref.sync import async_to_sync, sync_to_async
+from asgiref.wsgi import WsgiToAsgi
+from django.conf import settings
+from django.core.asgi import get_asgi_application
+from django.core.wsgi import get_wsgi_application
+from django.db import connection
+from django.http import JsonResponse
+from django.urls import path
+
+settings.configure(
+    SECRET_KEY='for tests', ALLOWED_HOSTS=['*'], ROOT_URLCONF=__name__, SESSION_ENGINE='django.contrib.sessions.backends.signed_cookies',
+    MIDDLEWARE=['django.contrib.sessions.middleware.SessionMiddleware', f'{__name__}.synchronous_middleware'],
+    DATABASES={'default': {'ENGINE': 'django.db.backends.sqlite3', 'NAME': ':memory:'}},
+)
+
+
+def synchronous_middleware(get_response):
+    return lambda request: get_response(request)
+
+
+def query():
+    with connection.cursor() as cursor:
+        return cursor.execute('select 6 * 7').fetchone()
+
+
+def count(request):
+    request.session['n'] = request.session.get('n', 0) + 1
+    return JsonResponse({'n': request.session['n'], 'row': query(), 'form': request.POST, 'slept': async_to_sync(asyncio.sleep)(0.01, True)})
+
+
+async def gather(request):
+    return JsonResponse({'rows': await asyncio.gather(sync_to_async(query)(), sync_to_async(query)()), 'url': request.build_absolute_uri()})
+
+
+urlpatterns = [path('count', count), path('gather', gather), path('error', lambda request: 1 / 0)]
+asgi, wsgi = get_asgi_application(), WsgiToAsgi(get_wsgi_application())
+
+
+async def application(scope, receive, send):
+    await (wsgi if scope.get('query_string') == b'wsgi' else asgi)(scope, receive, send)
