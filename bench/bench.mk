@@ -81,6 +81,10 @@ bench-cluster: bin/perigee ## convergence and lost writes in simulated and real 
 bench-scale: ## node startup time with many functions and ten years of history
 	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 60m -run '^(TestStart|TestAdmittedBusy)$$' -v ./node | $(FIGURES)
 
+.PHONY: bench-python-pages
+bench-python-pages: ## request times of Flask, Django and FastAPI compared with CPython (needs Node.js 24 and Python 3.12 or later)
+	PERIGEE_FIGURES=1 $(MAKE) -s test-apps APP=python-page V=1 | sed -n -e 's/^FIGURE //p' -e '/FAIL/p'
+
 .PHONY: bench-components
 bench-components: bin/perigee bin/wasmtime ## components compared with wasmtime serve (needs wrk, npm and make toolchains)
 	cd bench && go build -o ../bin/components ./components && PATH=$$PATH:$(CURDIR)/bin/python/bin ../bin/components $(BENCH)

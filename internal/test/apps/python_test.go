@@ -16,16 +16,23 @@ func referencePython() string {
 	return cmp.Or(os.Getenv("PERIGEE_APPS_PYTHON"), sameVersion, "python3")
 }
 
-// cpythonCommand serves an app on CPython. The packages are installed outside the project, so that the deploy has to
-// resolve the app's requirements itself.
-func (s *suite) cpythonCommand(t *testing.T, a *app, env []string) *exec.Cmd {
+// preparePython installs the packages for the reference. They stay outside the project, so that the deploy has to
+// resolve the app's requirements itself. A build command finds the interpreter in $PYTHON and them in $PACKAGES.
+func (s *suite) preparePython(t *testing.T, a *app) {
 	path := []string{s.pipInstall(t, "servers", s.tool("requirements.txt"))}
-	if file := filepath.Join(a.projectDir(), "requirements.txt"); exists(file) {
+	file, err := filepath.Abs(filepath.Join("testdata", a.name, a.Project, "requirements.txt"))
+	check(t, err)
+	if exists(file) {
 		path = append([]string{s.pipInstall(t, a.name, file)}, path...)
 	}
+	t.Setenv("PYTHON", referencePython())
+	t.Setenv("PACKAGES", strings.Join(path, string(os.PathListSeparator)))
+}
+
+func (s *suite) cpythonCommand(a *app, env []string) *exec.Cmd {
 	host, port, _ := net.SplitHostPort(s.reference)
 	env = append(env,
-		"PYTHONPATH="+strings.Join(path, string(os.PathListSeparator)), "PYTHONPYCACHEPREFIX="+filepath.Join(s.dir, "python", "bytecode"),
+		"PYTHONPATH="+os.Getenv("PACKAGES"), "PYTHONPYCACHEPREFIX="+filepath.Join(s.dir, "python", "bytecode"),
 		"GUNICORN_CMD_ARGS=--timeout 0 --bind "+s.reference, "UVICORN_HOST="+host, "UVICORN_PORT="+port,
 		"REQUESTS_CA_BUNDLE="+filepath.Join(os.Getenv("CERTIFICATES"), "public-ca.pem"))
 	return command(a.projectDir(), env, append([]string{referencePython(), "-m"}, strings.Fields(a.Serve)...)...)

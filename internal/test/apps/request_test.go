@@ -29,6 +29,7 @@ type request struct {
 	Ignore   []string          `toml:"ignore"`   // headers of comparedHeaders not to compare
 	Mask     []string          `toml:"mask"`     // regular expressions for text that varies, such as timestamps
 	Poll     bool              `toml:"poll"`     // repeat the request until Status and Contains hold
+	Figure   string            `toml:"figure"`   // the name under which benchmarks report its latency
 
 	name        string
 	perigeeOnly bool // there is no reference response to compare with

@@ -99,6 +99,9 @@ func (s *suite) startNode(t *testing.T) {
 var deepFrames = regexp.MustCompile(`((?:.*    at .*\n){3})(?:.*    at .*\n)+`)
 
 func (s *suite) compare(t *testing.T, a *app) {
+	if a.Reference == "cpython" {
+		s.preparePython(t, a)
+	}
 	a.prepare(t, s)
 	requests, want := s.record(t, a)
 
@@ -121,6 +124,7 @@ func (s *suite) compare(t *testing.T, a *app) {
 			if !r.perigeeOnly && got != want[i] {
 				t.Error(difference(want[i], got))
 			}
+			c.printLatency(t, r, "perigee")
 		})
 	}
 	if t.Failed() {
@@ -157,6 +161,7 @@ func (s *suite) record(t *testing.T, a *app) (requests []request, responses []st
 		if responses[i], err = c.observe(r); err != nil {
 			t.Errorf("%s fails on %s: %v", cmp.Or(r.name, r.Path), a.Reference, err)
 		}
+		c.printLatency(t, r, a.Reference)
 	}
 	if t.Failed() {
 		t.Logf("%s log:\n%s", a.Reference, tail(readFile(t, reference.log)))
@@ -186,7 +191,7 @@ func (s *suite) referenceCommand(t *testing.T, a *app) *exec.Cmd {
 	case "node":
 		return command(a.projectDir(), env, "node", s.tool("node.mjs"), a.Entry)
 	case "cpython":
-		return s.cpythonCommand(t, a, env)
+		return s.cpythonCommand(a, env)
 	case "deno":
 		dir := filepath.Join(s.dir, "deno")
 		install(t, "tools/deno", dir, "")

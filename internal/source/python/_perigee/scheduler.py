@@ -109,7 +109,7 @@ def wait_until(done: Callable[[], object], timeout: float | None = None, start_j
     deadline = math.inf if timeout is None else time.monotonic() + timeout
     while not done():
         if start_jobs and (job := next_job()):
-            run(job, Wait(done, deadline))
+            run(job, Wait(done, deadline), quiet=job.thread.daemon)
         else:
             idle(min(deadline, next_due()) if start_jobs else deadline)
         if time.monotonic() >= deadline:
