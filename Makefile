@@ -151,16 +151,13 @@ engine: ## rebuild the JavaScript engine in internal/engine from its locked pack
 	cd bin/engine && npm ci --ignore-scripts --no-audit --no-fund && node build.mjs ../../examples/wit/http.wit ../../internal/engine
 	go test -count=1 ./internal/engine
 
-bin/engine/componentize: # componentize-py bundles every package of its environment, so it gets an empty one
-	python3 -m venv --without-pip bin/engine/python
-	python3 -m pip install -q --no-deps --target $@ $(filter componentize-py%,$(COMPONENTS))
-
 .PHONY: python-engine
-python-engine: bin/engine/componentize ## build the Python engine, bin/perigee-python.wasm.zst (needs python3, pip and zstd)
-	mkdir -p bin/engine/wit && cp examples/wit/http.wit internal/engine/python/engine.wit bin/engine/wit
-	VIRTUAL_ENV=$(CURDIR)/bin/engine/python PYTHONPATH=$< PYTHONHASHSEED=0 bin/engine/python/bin/python -c 'import componentize_py; componentize_py.script()' \
-		-q -d bin/engine/wit -w program componentize -p internal/engine/python boot -o bin/engine/python.wasm
-	zstd -q -f -19 bin/engine/python.wasm -o bin/perigee-python.wasm.zst
+python-engine: ## copy the embedded Python engine to bin/perigee-python.wasm.zst, for use with PERIGEE_PYTHON
+	mkdir -p bin && cp internal/engine/python.wasm.zst bin/perigee-python.wasm.zst
+
+.PHONY: new-python-engine
+new-python-engine: ## build a Python engine from source in bin/engine/python (needs make toolchains, rust-src, curl and zstd)
+	mkdir -p bin/engine/python && cd bin/engine/python && ../../../internal/engine/python/build.sh
 
 .PHONY: clean
 clean: ## remove build outputs

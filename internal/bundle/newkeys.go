@@ -38,7 +38,10 @@ var newKeys = []struct {
 		return slices.ContainsFunc(slices.Collect(maps.Values(m.State)), func(b perigee.Bucket) bool { return b.Store != "" })
 	}},
 	{4, hostCallEngine, func(m *perigee.Manifest) bool {
-		return !m.Engine.IsZero() && !strings.HasSuffix(m.Source, ".py") && m.Engine.String() != firstJavaScriptEngine
+		if strings.HasSuffix(m.Source, ".py") {
+			return m.Engine.String() == hostCallPythonEngine
+		}
+		return !m.Engine.IsZero() && m.Engine.String() != firstJavaScriptEngine
 	}},
 	{4, "on[].cron with a shorthand such as @daily or */24", func(m *perigee.Manifest) bool {
 		return slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return schedule.Expand(t.Cron) != t.Cron })
@@ -49,10 +52,12 @@ var newKeys = []struct {
 	{4, "assets", func(m *perigee.Manifest) bool { return !m.Assets.IsZero() }},
 }
 
-// Every JavaScript engine after the first imports the host call, which nodes below level 4 do not provide.
+// Every JavaScript engine after the first imports the host call, which nodes below level 4 do not provide. So does
+// the embedded Python engine. Earlier Python engines were built by their users and have no common digest.
 const (
 	hostCallEngine        = "engine"
 	firstJavaScriptEngine = "b3:c4ab8bb2fed11bd76fbf47e33f61cab89b8f2f87421cf841a7c761c97946054e"
+	hostCallPythonEngine  = "b3:7976241ed7b495a06eb71d2ddffe2d3507dcf25d1d3c9d1ef6c0a116f509b406"
 )
 
 // ManifestLevel returns this release's manifest level, which nodes advertise in their gossiped status.
@@ -71,7 +76,7 @@ func UnknownKey(m *perigee.Manifest, level uint32) string {
 // ErrUnknownKey returns the error for a manifest key that the listed nodes do not support.
 func ErrUnknownKey(key string, nodes ...string) error {
 	if key == hostCallEngine {
-		return fmt.Errorf("this release's JavaScript engine cannot run on the earlier release on %s: upgrade there first, or deploy with the earlier release's perigee command", strings.Join(nodes, ", "))
+		return fmt.Errorf("this release's JavaScript or Python engine cannot run on the earlier release on %s: upgrade there first, or deploy with the earlier release's perigee command", strings.Join(nodes, ", "))
 	}
 	return fmt.Errorf("the key %s of its manifest is not known to the earlier release that runs on %s: upgrade there first, or leave the key out", key, strings.Join(nodes, ", "))
 }

@@ -17,9 +17,13 @@ func TestUnknownKey(t *testing.T) {
 	}
 }
 
-// TestEngineLevel checks that only JavaScript engines with the host call wait for all nodes to be upgraded.
+// TestEngineLevel checks that only engines with the host call wait for all nodes to be upgraded.
 func TestEngineLevel(t *testing.T) {
 	first, err := perigee.ParseDigest(firstJavaScriptEngine)
+	if err != nil {
+		t.Fatal(err)
+	}
+	python, err := perigee.ParseDigest(hostCallPythonEngine)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,6 +33,7 @@ func TestEngineLevel(t *testing.T) {
 		want   string
 	}{
 		{"app.ts", first, ""},
+		{"app.py", python, hostCallEngine},
 		{"app.py", perigee.Digest{1}, ""},
 		{"app.ts", perigee.Digest{1}, hostCallEngine},
 	} {

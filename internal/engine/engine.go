@@ -2,8 +2,8 @@
 // a program when it is initialized (see runtime.Program). A revision pins its engine by digest and keeps it until the
 // function is deployed again.
 //
-// The JavaScript engine is embedded. `make engine` builds it with recipe/build.mjs, and patches.go changes it when it is
-// unpacked. The Python engine is a file beside the executable, built by `make python-engine`. This package runs nothing
+// Both engines are embedded. `make engine` builds the JavaScript engine with recipe/build.mjs, and patches.go changes it
+// when it is unpacked. `make new-python-engine` builds the Python engine with python/build.sh. This package runs nothing
 // and starts no goroutines.
 package engine
 
@@ -52,9 +52,9 @@ func must(d perigee.Digest, err error) perigee.Digest {
 }
 
 // engines are those in the program.
-var engines = []*Engine{JavaScript}
+var engines = []*Engine{JavaScript, EmbeddedPython}
 
-// Find returns the engine that has a digest, if it is in the program or beside it; else nil.
+// Find returns the engine with a digest if it is embedded or selected by PythonVariable, and otherwise nil.
 func Find(d perigee.Digest) *Engine {
 	for _, e := range engines {
 		if e.Digest == d {

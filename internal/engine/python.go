@@ -2,69 +2,69 @@ package engine
 
 import (
 	_ "embed"
-	"errors"
 	"fmt"
-	"io/fs"
 	"os"
-	"path/filepath"
 	"sync"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/digest"
 )
 
-// Where Python's engine is: a file of the release beside the program, or the one that a variable names. It has 30 MB, 8
-// packed, which most machines never need; JavaScript's has a quarter of that and is in the program. It holds the
-// interpreter and the standard library alone. What stands around a program (internal/source/python/runtime.py) comes with
-// each bundle, so that mending it needs no new engine and no compilation.
+// PythonVariable is the environment variable that selects a Python engine file instead of the embedded one.
+const PythonVariable = "PERIGEE_PYTHON"
+
+// The Python engine contains the native module of one version of pydantic-core. It also serves the earlier patch
+// releases of that version.
 const (
-	PythonFile     = "perigee-python.wasm.zst"
-	PythonVariable = "PERIGEE_PYTHON"
+	PydanticCore = "2.50.5"
+	Pydantic     = "2.14.4" // the release of pydantic that requires PydanticCore
 )
 
-// pythonVersion is that of componentize-py.
-const pythonVersion = "0.25.1"
-
-// PythonNotices is Notices for the engine of Python.
+// PythonNotices is Notices for the Python engine.
 //
 //go:embed python/NOTICES
 var PythonNotices string
 
-var python struct {
-	sync.Mutex
-	engine *Engine
+//go:embed python.wasm.zst
+var python []byte
+
+// EmbeddedPython is CPython from componentize-py, with its standard library and a few native modules. The runtime around
+// a program (internal/source/python) is part of each bundle, so changing it needs no new engine and no compilation.
+var EmbeddedPython = &Engine{
+	Language: "Python", Version: "0.25.1", Size: 37196787, packed: python,
+	Digest: must(perigee.ParseDigest("b3:7976241ed7b495a06eb71d2ddffe2d3507dcf25d1d3c9d1ef6c0a116f509b406")),
 }
 
-// Python returns the engine of Python: CPython, as componentize-py has it, with boot.py. It is read once; where it is
-// not there yet, it is looked for again.
+// pythonFiles caches the engines that PythonVariable has selected, by path.
+var pythonFiles sync.Map
+
+// Python returns the engine for new deploys of Python functions: the file that PythonVariable names, or EmbeddedPython.
 func Python() (*Engine, error) {
-	python.Lock()
-	defer python.Unlock()
-	if python.engine != nil {
-		return python.engine, nil
-	}
 	path := os.Getenv(PythonVariable)
 	if path == "" {
-		self, err := os.Executable()
-		if err != nil {
-			return nil, fmt.Errorf("find Python's engine beside this program: %w", err)
-		}
-		path = filepath.Join(filepath.Dir(self), PythonFile)
+		return EmbeddedPython, nil
 	}
-	packed, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("functions in Python need an engine, and there is no %s: put %s of the release there, make it with `make python-engine` in the sources, or name it as %s",
-			path, PythonFile, PythonVariable)
+	if e, ok := pythonFiles.Load(path); ok {
+		return e.(*Engine), nil
 	}
+	e, err := readPython(path)
 	if err != nil {
-		return nil, fmt.Errorf("read Python's engine: %w", err)
+		return nil, fmt.Errorf("%s=%s: %w; unset the variable to use the built-in engine", PythonVariable, path, err)
 	}
-	e := &Engine{Language: "Python", Version: pythonVersion, packed: packed}
+	pythonFiles.Store(path, e)
+	return e, nil
+}
+
+func readPython(path string) (*Engine, error) {
+	packed, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	e := &Engine{Language: EmbeddedPython.Language, Version: EmbeddedPython.Version, packed: packed}
 	b, err := e.Component()
 	if err != nil {
-		return nil, fmt.Errorf("%s is damaged, get it again: %w", path, err)
+		return nil, err
 	}
 	e.Digest, e.Size = digest.Sum(b), perigee.Bytes(len(b))
-	python.engine = e
 	return e, nil
 }

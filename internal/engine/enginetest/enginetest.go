@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee/internal/engine"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // CodeDir returns a compilation cache that is shared by all tests and kept between runs, because compiling an engine
@@ -28,20 +29,13 @@ func CodeDir(t testing.TB) string {
 	return dir
 }
 
-// Python returns the engine of Python that `make python-engine` made. Tests are skipped where it is not there.
+// Python returns the Python engine. Compiling it takes a minute, so the test counts as long.
 func Python(t testing.TB) *engine.Engine {
 	t.Helper()
-	dir, err := os.Getwd() // go test runs in the folder of the package
-	for ; err == nil && dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
-			t.Setenv(engine.PythonVariable, filepath.Join(dir, "bin", engine.PythonFile))
-			break
-		}
-	}
+	need.Long(t)
 	e, err := engine.Python()
 	if err != nil {
-		t.Log(err)
-		t.Skip("needs the Python engine: run `make python-engine`")
+		t.Fatal(err)
 	}
 	return e
 }
