@@ -1,28 +1,58 @@
-"""Corrections to the engine's standard library."""
-import random
+"""Makes the standard library, and the native modules of a few packages, behave as they do on Linux."""
+import importlib
+import importlib.machinery
+import importlib.metadata
+import sys
+from types import ModuleType
 from typing import Any
 
-DRAWS = 'random', 'getrandbits', 'getstate', 'setstate', 'seed'
-GENERATOR = vars(random)['_inst']
+from .. import hooks, host
+from . import kdf, posix, seeds, strftime
+from .seeds import before_request, before_snapshot
+
+__all__ = ['before_request', 'before_snapshot', 'install']
+
+# Native modules and the modules of this package that replace them. They are loaded on first use.
+REPLACEMENTS = {
+    '_ssl': '.tls',
+    'argon2.low_level': '.argon2',
+    'bcrypt._bcrypt': '.bcrypt',
+    'cryptography.hazmat.bindings._rust': '.cryptography',
+    'cryptography.hazmat.bindings.openssl.binding': '.cryptography.binding',
+}
 
 
-def seeding(name: str) -> Any:
-    def draw(self: Any, *args: object, **options: object) -> Any:
-        if self.__class__ == Unseeded:
-            self.__class__ = random.Random
-            self.seed()
-        return getattr(random.Random, name)(self, *args, **options)
-    return draw
+class Replacements:
+    """Imports the modules in REPLACEMENTS."""
+
+    def find_spec(self: Any, name: str, path: object = None, target: object = None) -> importlib.machinery.ModuleSpec | None:
+        return importlib.machinery.ModuleSpec(name, self) if name in REPLACEMENTS else None
+
+    def create_module(self, spec: object) -> None:
+        return None
+
+    def exec_module(self, module: ModuleType) -> None:
+        sys.modules[module.__name__] = importlib.import_module(REPLACEMENTS[module.__name__], __name__)
 
 
-Unseeded = type('Unseeded', (random.Random,), {name: seeding(name) for name in DRAWS})
+def match_pydantic_core(package: ModuleType) -> None:
+    """Lets the engine's pydantic-core serve earlier patch releases too. pydantic itself demands one exact version."""
+    installed, linked = importlib.metadata.version('pydantic_core'), package.__version__
+    series, _, patch = linked.rpartition('.')
+    if installed not in (f'{series}.{earlier}' for earlier in range(int(patch) + 1)):
+        raise ImportError(f'pydantic-core {installed} is installed, but this engine supports {series}.0 to {linked}: install a matching pydantic')
+    vars(package)['__version__'] = installed
 
 
-def before_snapshot() -> None:
-    """Makes the first draw of each request seed the generator. Otherwise all requests would draw the same numbers."""
-    GENERATOR.__class__ = Unseeded
-    for name in DRAWS:
-        setattr(random, name, getattr(GENERATOR, name))
-
-
-install = before_request = before_snapshot
+def install() -> None:
+    """Runs before the program is imported."""
+    seeds.install()
+    strftime.install()
+    posix.install()
+    hooks.on_import('sqlite3.dbapi2', '_perigee.stdlib.sqlite:patch')
+    if host.available:
+        kdf.install()
+        sys.meta_path.insert(0, Replacements())
+        hooks.on_import('pydantic_core', match_pydantic_core)
+        # argon2-cffi restricts its parameters under WebAssembly, but here the host computes the hash.
+        hooks.on_import('argon2._utils', lambda module: setattr(module, '_is_wasm', lambda: False))

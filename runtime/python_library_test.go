@@ -1,0 +1,76 @@
+package runtime_test
+
+import (
+	"context"
+	"encoding/json"
+	"encoding/pem"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/engine"
+	"github.com/perigee-edge/perigee/internal/engine/enginetest"
+	"github.com/perigee-edge/perigee/internal/source"
+	"github.com/perigee-edge/perigee/internal/zoneinfo"
+	"github.com/perigee-edge/perigee/runtime"
+)
+
+// TestPythonLibrary runs the checks in testdata/library. Each runs twice, because the first request must leave no trace
+// and must not share random values with the second.
+func TestPythonLibrary(t *testing.T) {
+	e := enginetest.Python(t)
+	echo := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		_, _ = w.Write(body)
+	}))
+	defer echo.Close()
+	_, port, _ := net.SplitHostPort(echo.Listener.Addr().String())
+	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: echo.Certificate().Raw})
+
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, os.DirFS("testdata/library")); err != nil {
+		t.Fatal(err)
+	}
+	p, err := source.Bundle(dir, "app.py", source.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	if err := r.Load(t.Context(), "py", runtime.Spec{
+		Function: "py", Digest: e.Digest, Limits: perigee.Limits{Memory: perigee.DefaultMemory},
+		Files: zoneinfo.Files(engine.InMemory(nil)),
+		Dial: func(ctx context.Context, address string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "tcp", address)
+		},
+		Program: &runtime.Program{
+			Engine: e.Digest, Component: func(context.Context) ([]byte, error) { return e.Component() },
+			Files:    engine.Files(engine.InMemory(p.Files), map[string]string{"PORT": port, "CA": string(ca)}),
+			Modified: time.Now().Add(-time.Hour),
+		},
+	}); err != nil {
+		t.Fatal(err)
+	}
+	for _, check := range []string{"draws", "start_files", "files", "imports", "dates", "recursion", "compression", "passwords", "tls", "tls_verification"} {
+		t.Run(check, func(t *testing.T) {
+			seen := map[any]bool{}
+			for range 2 {
+				w, _, err := invoke(t, r, "py", get("/"+check))
+				var values []any
+				if err != nil || w.Code != http.StatusOK || json.Unmarshal(w.Body.Bytes(), &values) != nil {
+					t.Fatalf("status %d, %v\n%s", w.Code, err, w.Body)
+				}
+				for i, v := range values {
+					if seen[v] {
+						t.Errorf("random value %d repeats: %v", i, v)
+					}
+					seen[v] = true
+				}
+			}
+		})
+	}
+}
