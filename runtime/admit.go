@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime/debug"
 	"strings"
 	"time"
 
@@ -22,9 +23,9 @@ import (
 const (
 	maxModule = 64 << 20 // bytes of a module
 
-	childMemory = instrumented << 30  // bytes resident; what the parent watches
-	childData   = childMemory * 5 / 4 // bytes of private writable memory; what the child sets itself
-	childOutput = 1 << 20             // bytes that the parent reads of it
+	childMemory = instrumented * 1152 << 20 // bytes resident; what the parent watches
+	childData   = childMemory * 5 / 4       // bytes of private writable memory; what the child sets itself
+	childOutput = 1 << 20                   // bytes that the parent reads of it
 
 	// processorSpent is what the child says when its processor time is over.
 	processorSpent = "SIGXCPU: processor time is spent"
@@ -94,6 +95,9 @@ func (r *Runtime) admitted(ctx context.Context, d perigee.Digest, wasm []byte) (
 			r.keepLinked(rec, linked)
 			return rec, nil
 		}
+	}
+	if len(wasm) > maxModule/4 {
+		debug.FreeOSMemory() // Linking leaves several copies behind, and the child needs the memory.
 	}
 	start := time.Now()
 	rec, err = r.compileInChild(ctx, module, wasm)

@@ -65,6 +65,7 @@ func admit(wasm []byte, dir string) (verdict, error) {
 	if errors.As(refused(err), &no) {
 		return verdict{Refused: no}, nil
 	}
+	module = &wasmbin.Rewritten{Wasm: module.Wasm, Skeleton: module.Skeleton} // Release the input and its data segments.
 	start := time.Now()
 	if err := sandbox.Compile(context.Background(), dir, module); err != nil {
 		return verdict{Refused: &ErrRefused{Rule: "compile", Detail: err.Error()}}, nil
