@@ -17,6 +17,7 @@ do_open = urllib.request.AbstractHTTPHandler.do_open
 
 def install() -> None:
     hooks.replace(http.client.HTTPConnection, connect=connect)
+    hooks.replace(http.client.HTTPResponse, fp=None)  # Its finalizer reads fp even if makefile has failed.
     hooks.replace(http.client, HTTPSConnection=HTTPSConnection)
     hooks.replace(urllib.request.AbstractHTTPHandler, do_open=open_url)
     hooks.replace(urllib.request, HTTPSHandler=HTTPSHandler)
