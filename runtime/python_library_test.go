@@ -2,6 +2,8 @@ package runtime_test
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"encoding/pem"
 	"io"
@@ -9,6 +11,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"strconv"
 	"testing"
 	"time"
 
@@ -24,13 +27,21 @@ import (
 // and must not share random values with the second.
 func TestPythonLibrary(t *testing.T) {
 	e := enginetest.Python(t)
-	echo := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	echo := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
+		w.Header().Set("Client-Certificates", strconv.Itoa(len(r.TLS.PeerCertificates)))
 		_, _ = w.Write(body)
 	}))
+	echo.TLS = &tls.Config{ClientAuth: tls.RequestClientCert}
+	echo.StartTLS()
 	defer echo.Close()
 	_, port, _ := net.SplitHostPort(echo.Listener.Addr().String())
 	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: echo.Certificate().Raw})
+	der, err := x509.MarshalPKCS8PrivateKey(echo.TLS.Certificates[0].PrivateKey)
+	if err != nil {
+		t.Fatal(err)
+	}
+	key := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
 
 	dir := t.TempDir()
 	if err := os.CopyFS(dir, os.DirFS("testdata/library")); err != nil {
@@ -49,13 +60,13 @@ func TestPythonLibrary(t *testing.T) {
 		},
 		Program: &runtime.Program{
 			Engine: e.Digest, Component: func(context.Context) ([]byte, error) { return e.Component() },
-			Files:    engine.Files(engine.InMemory(p.Files), map[string]string{"PORT": port, "CA": string(ca)}),
+			Files:    engine.Files(engine.InMemory(p.Files), map[string]string{"PORT": port, "CA": string(ca), "KEY": string(key)}),
 			Modified: time.Now().Add(-time.Hour),
 		},
 	}); err != nil {
 		t.Fatal(err)
 	}
-	for _, check := range []string{"draws", "start_files", "files", "imports", "dates", "recursion", "compression", "passwords", "tls", "tls_verification"} {
+	for _, check := range []string{"draws", "start_files", "files", "imports", "dates", "recursion", "compression", "passwords", "tls", "tls_asyncio", "tls_verification"} {
 		t.Run(check, func(t *testing.T) {
 			seen := map[any]bool{}
 			for range 2 {

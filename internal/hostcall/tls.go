@@ -23,7 +23,8 @@ type tlsOptions struct {
 	Insecure   bool     `json:"insecure"` // report a failed verification in tlsInfo instead of failing
 	AnyName    bool     `json:"anyName"`  // the guest checks the server's name itself
 
-	SystemRoots bool `json:"systemRoots"` // trust the operating system's roots in addition to CA
+	SystemRoots bool     `json:"systemRoots"` // trust the operating system's roots in addition to CA
+	Ciphers     []uint16 `json:"ciphers"`     // the IANA numbers of the allowed TLS 1.2 suites; by default, those of package tls
 }
 
 // tlsInfo describes a completed handshake.
@@ -106,7 +107,7 @@ func (c *Call) tlsConfig(o tlsOptions, info *tlsInfo) (*tls.Config, error) {
 		return nil, err
 	}
 	return &tls.Config{
-		ServerName: o.ServerName, NextProtos: o.ALPN, MinVersion: max(minVersion, tls.VersionTLS12), MaxVersion: maxVersion,
+		ServerName: o.ServerName, NextProtos: o.ALPN, MinVersion: max(minVersion, tls.VersionTLS12), MaxVersion: maxVersion, CipherSuites: o.Ciphers,
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return client, nil },
 		// VerifyConnection replaces the standard verification, so that the guest learns the result in every case.
 		InsecureSkipVerify: true,

@@ -1,4 +1,5 @@
 """Checks of Python's standard library, one per path. They all pass on CPython under Linux too."""
+import asyncio
 import bz2
 import datetime
 import functools
@@ -30,6 +31,7 @@ LOG = open(FOLDER / 'log', 'a', buffering=1)
 LOG.write('start\n')
 SOURCE = open(__file__, 'rb', buffering=0)
 SOURCE.read(3)
+BUNDLED = sqlite3.connect(pathlib.Path(__file__).with_name('data.db'))
 DATABASE = sqlite3.connect(FOLDER / 'db')
 DATABASE.executescript('create table t(a); insert into t values (1)')
 with raises(OSError):
@@ -51,6 +53,7 @@ def start_files():
 
 
 def files():
+    equal(BUNDLED.execute('select a from t').fetchall(), [(7,)])
     zipfile.ZipFile(io.BytesIO(), 'w').write(__file__)
     copy = shutil.copy2(__file__, FOLDER)
     equal(os.path.getmtime(copy), os.path.getmtime(__file__))
@@ -63,7 +66,7 @@ def files():
 
 
 def imports():
-    for name in 'asyncio concurrent.futures.process ftplib getpass imaplib multiprocessing.pool pdb smtplib tarfile unittest.mock'.split():
+    for name in 'concurrent.futures.process ftplib getpass imaplib multiprocessing.pool pdb smtplib tarfile unittest.mock'.split():
         importlib.import_module(name)
     assert socket.gethostname()
 
@@ -123,9 +126,25 @@ def tls():
         conn.sendall(b'POST / HTTP/1.0\r\nContent-Length: %d\r\n\r\n%b' % (len(body), body))
         assert conn.makefile('rb').read().endswith(body)
     context.maximum_version = ssl.TLSVersion.TLSv1_2
+    raises(ssl.SSLError, context.set_ciphers, 'HIGH:!ALL')
+    context.set_ciphers('ECDHE+AESGCM:!AES128:!aNULL')
     with context.wrap_socket(socket.socket(), server_hostname='127.0.0.1') as conn:
         conn.connect(('127.0.0.1', int(os.environ['PORT'])))
-        equal(conn.version(), 'TLSv1.2')
+        equal(conn.cipher()[1:], ('TLSv1.2', 256))
+
+
+def tls_asyncio():
+    context = ssl.create_default_context(cadata=os.environ['CA'])
+    (FOLDER / 'client.pem').write_text(os.environ['KEY'] + os.environ['CA'])
+    context.load_cert_chain(FOLDER / 'client.pem')
+
+    async def fetch():
+        reader, writer = await asyncio.open_connection('127.0.0.1', os.environ['PORT'], ssl=context)
+        writer.write(b'POST / HTTP/1.0\r\nContent-Length: 0\r\n\r\n')
+        assert b'Client-Certificates: 1' in await reader.read()
+        writer.close()
+        await writer.wait_closed()
+    asyncio.run(fetch())
 
 
 def tls_verification():

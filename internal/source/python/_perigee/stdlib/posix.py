@@ -26,6 +26,8 @@ def gethostbyaddr(address: str) -> tuple[str, list[str], list[str]]:
 
 
 def install() -> None:
+    if os.environ.get('TZ', '').lstrip(':').removeprefix('Etc/') not in ('', 'UTC', 'UTC0', 'GMT'):
+        print('TZ has no effect, because local time is always UTC: use zoneinfo.ZoneInfo', file=sys.stderr)
     os.environ.setdefault('HOME', '/tmp')
     vars(os).update(dict.fromkeys(('getuid', 'geteuid', 'getgid', 'getegid'), lambda: NOBODY), chmod=chmod, fchmod=chmod, umask=umask)
     vars(socket).update(gethostname=lambda: 'localhost', gethostbyaddr=gethostbyaddr)

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import Any, NoReturn, Self
 
 from .. import host
+from . import tls_ciphers
 from .tls_stream import *  # noqa: F403
 from .tls_stream import MemoryBIO, SocketTransport, SSLError, Stream, protocol_error
 
@@ -105,6 +106,7 @@ class _SSLContext:
     _check_hostname = _system_roots = False
     _authorities = _certificate = ''
     _key: object = None
+    _ciphers = list(tls_ciphers.SUITES)
     _alpn: tuple[str, ...] = ()
 
     def __new__(cls, protocol: int) -> Self:
@@ -156,8 +158,9 @@ class _SSLContext:
             raise protocol_error('PEM_LIB', str(e)) from None
 
     def set_ciphers(self, ciphers: str) -> None:
-        if ciphers != _DEFAULT_CIPHERS:
-            raise protocol_error('NO_CIPHER_MATCH', 'the node selects the cipher suites: remove the ciphers option')
+        if not (selected := tls_ciphers.select(ciphers)):
+            raise protocol_error('NO_CIPHER_MATCH', 'No cipher can be selected: use ECDHE with AES-GCM or ChaCha20, at security level 2 or lower')
+        self._ciphers = selected
 
     def set_ecdh_curve(self, name: str) -> NoReturn:
         raise protocol_error('UNKNOWN_GROUP', 'the node selects the key exchange: remove the call to set_ecdh_curve')
@@ -171,7 +174,8 @@ class _SSLContext:
     def perigee_customized(self) -> bool:
         """Reports whether the context verifies or authenticates differently from the node's HTTP client."""
         verifies = self.verify_mode != CERT_NONE and self._system_roots and not self.verify_flags & VERIFY_CRL_CHECK_LEAF
-        return not verifies or bool(self._authorities or self._certificate) or len(self._versions()) < len(VERSIONS)
+        restricted = len(self._versions()) < len(VERSIONS) or len(self._ciphers) < len(tls_ciphers.SUITES)
+        return not verifies or restricted or bool(self._authorities or self._certificate)
 
     def _versions(self) -> list[str]:
         low, high = (PROTO_TLSv1_3 if v == PROTO_MAXIMUM_SUPPORTED else v for v in (self.minimum_version, self.maximum_version))
@@ -189,7 +193,7 @@ class _SSLContext:
             'serverName': server_hostname or '0.0.0.0',  # An IP address is not sent to the server.
             'anyName': not (self.check_hostname and server_hostname), 'insecure': self.verify_mode == CERT_NONE,
             'ca': self._authorities or None, 'systemRoots': self._system_roots, 'cert': self._certificate, 'key': self._key,
-            'alpn': self._alpn, 'minVersion': versions[0], 'maxVersion': versions[-1],
+            'alpn': self._alpn, 'minVersion': versions[0], 'maxVersion': versions[-1], 'ciphers': self._ciphers,
         }
 
     def _wrap_socket(self, sock: Any, server_side: bool, server_hostname: str | None = None, **_: object) -> Stream:

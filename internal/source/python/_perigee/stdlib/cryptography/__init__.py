@@ -38,7 +38,10 @@ openssl = namespace(
     ),
     hashes=namespace('hashes', Hash=hashes.Hash, hash_supported=hashes.supported),
     hmac=namespace('hmac', HMAC=hashes.HMAC),
-    kdf=namespace('kdf', PBKDF2HMAC=hashes.PBKDF2HMAC, HKDF=hashes.HKDF, Scrypt=hashes.Scrypt, derive_pbkdf2_hmac=hashes.derive_pbkdf2),
+    kdf=namespace(
+        'kdf', PBKDF2HMAC=hashes.PBKDF2HMAC, HKDF=hashes.HKDF, Scrypt=hashes.Scrypt,
+        derive_pbkdf2_hmac=hashes.derive_pbkdf2, derive_scrypt=hashes.derive_scrypt,
+    ),
     keys=namespace(
         'keys', load_pem_private_key=keys.load_pem_private_key, load_der_private_key=keys.load_der_private_key,
         load_pem_public_key=keys.load_pem_public_key, load_der_public_key=keys.load_der_public_key,

@@ -106,7 +106,7 @@ class BlockContext(Buffered):
             output = bytes(call('cipher.xor', 'ctr', self._key, self._iv, data, self._offset, 8 * BLOCK))
             self._offset += len(data)
             return output
-        output = call('cipher.blocks', self._mode, self._key, self._iv, data, self._encrypt, False)
+        output = bytes(call('cipher.blocks', self._mode, self._key, self._iv, data, self._encrypt, False))
         if self._mode == 'cbc':
             self._iv = (output if self._encrypt else data)[-BLOCK:]
         return output

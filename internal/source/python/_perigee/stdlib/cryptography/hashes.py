@@ -94,3 +94,7 @@ class Scrypt(KDF):
 
 def derive_pbkdf2(key_material: bytes, algorithm: Any, salt: bytes, iterations: int, length: int) -> bytes:
     return PBKDF2HMAC(algorithm, length, salt, iterations).derive(key_material)
+
+
+def derive_scrypt(key_material: bytes, salt: bytes, n: int, r: int, p: int, max_mem: int, length: int) -> bytes:
+    return Scrypt(salt, length, n, r, p).derive(key_material)
