@@ -43,12 +43,26 @@ func Pack(dir string, m *perigee.Manifest) (*Archive, error) { return PackSource
 // PackSource is like Pack for a function deployed as source code. program maps paths to the files that the engine
 // reads. ignore adds rules to those in .assetsignore.
 func PackSource(dir string, m *perigee.Manifest, program map[string][]byte, ignore ...string) (*Archive, error) {
+	p := packer{program: program, ignore: strings.Join(ignore, "\n")}
+	return p.archive(dir, m)
+}
+
+// PackModule is like Pack for a module that is in memory. ignore adds rules to those in .assetsignore.
+func PackModule(dir string, m *perigee.Manifest, wasm []byte, ignore string) (*Archive, error) {
+	if len(wasm) > int(MaxWasm) {
+		return nil, fmt.Errorf("pack %s: the module has %d bytes, and the limit is %s: remove dependencies or embedded files", m.Name, len(wasm), MaxWasm)
+	}
+	p := packer{built: wasm, ignore: ignore}
+	return p.archive(dir, m)
+}
+
+func (p *packer) archive(dir string, m *perigee.Manifest) (*Archive, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return nil, fmt.Errorf("pack %s: %w", m.Name, err)
 	}
 	defer root.Close()
-	p := packer{root: root, program: program, ignore: strings.Join(ignore, "\n")}
+	p.root = root
 	if err := p.pack(m); err != nil {
 		return nil, fmt.Errorf("pack %s: %w", m.Name, err)
 	}
@@ -69,6 +83,7 @@ func PackSource(dir string, m *perigee.Manifest, program map[string][]byte, igno
 type packer struct {
 	root    *os.Root
 	program map[string][]byte // source files, used instead of a Wasm module
+	built   []byte            // the module, used instead of its file
 	ignore  string
 	out     bytes.Buffer
 	wasm    int64 // size of the module
@@ -77,7 +92,7 @@ type packer struct {
 
 // source is a file to be packed.
 type source struct {
-	path string // relative to the root; "" for an entry of packer.program
+	path string // relative to the root; "" for packer.built or an entry of packer.program
 	name string // in the archive
 	size int64
 }
@@ -125,6 +140,10 @@ func (p *packer) pack(m *perigee.Manifest) error {
 
 // module finds the Wasm file.
 func (p *packer) module(m *perigee.Manifest) ([]source, error) {
+	if p.built != nil {
+		p.wasm = int64(len(p.built))
+		return []source{{name: wasmEntry, size: p.wasm}}, nil
+	}
 	at := cleanPath(m.Wasm)
 	info, err := p.root.Lstat(at)
 	switch {
@@ -229,7 +248,11 @@ func (p *packer) write(s source) error {
 	}
 	p.out.Write(h)
 	if s.path == "" {
-		p.out.Write(p.program[strings.TrimPrefix(s.name, sourcePrefix)])
+		content := p.built
+		if s.name != wasmEntry {
+			content = p.program[strings.TrimPrefix(s.name, sourcePrefix)]
+		}
+		p.out.Write(content)
 		p.zeros(int(padded(s.size) - s.size))
 		return nil
 	}

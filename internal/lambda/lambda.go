@@ -7,8 +7,6 @@ import (
 	"encoding/json"
 	"net/http"
 	"time"
-
-	"github.com/perigee-edge/perigee"
 )
 
 // Options describe the function and the route that a request matched.
@@ -43,9 +41,9 @@ type object = map[string]any
 // Event returns the event for a request and its body, as JSON.
 func Event(r *http.Request, body []byte, o Options, now time.Time) ([]byte, error) {
 	switch r.Header.Get(headerTrigger) {
-	case perigee.TriggerCron:
+	case triggerCron:
 		return json.Marshal(scheduledEvent(r, o))
-	case perigee.TriggerQueue:
+	case triggerQueue:
 		return sqsEvent(r, body, o, now)
 	}
 	if o.Version == "1.0" {
@@ -57,9 +55,9 @@ func Event(r *http.Request, body []byte, o Options, now time.Time) ([]byte, erro
 // Respond returns the response for the JSON result of a handler that received the event of r.
 func Respond(r *http.Request, result []byte, o Options) (Response, error) {
 	switch r.Header.Get(headerTrigger) {
-	case perigee.TriggerCron:
+	case triggerCron:
 		return Response{Status: http.StatusOK}, nil
-	case perigee.TriggerQueue:
+	case triggerQueue:
 		return sqsResponse(r, result)
 	}
 	return httpResponse(result, o)

@@ -10,17 +10,15 @@ import (
 	"strconv"
 	"time"
 	"unicode/utf8"
-
-	"github.com/perigee-edge/perigee/queue"
 )
 
 // isBatch reports whether a queue's request has a list of messages in its body, instead of being one message.
 func isBatch(r *http.Request) bool { return r.Header.Get("Ce-Id") == "" }
 
 func sqsEvent(r *http.Request, body []byte, o Options, now time.Time) (event []byte, err error) {
-	messages := []*queue.Message{{ID: unescape(r.Header.Get("Ce-Id")), Header: r.Header, Body: body}}
+	messages := []*message{{ID: unescape(r.Header.Get("Ce-Id")), Header: r.Header, Body: body}}
 	if isBatch(r) {
-		if messages, err = queue.ParseBatch(body); err != nil {
+		if messages, err = parseBatch(body); err != nil {
 			return nil, err
 		}
 	}

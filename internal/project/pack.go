@@ -28,7 +28,7 @@ func (p *Project) Pack(finish func(*source.Program) error) (*bundle.Archive, err
 func (p *Project) PackContext(ctx context.Context, progress io.Writer, finish func(*source.Program) error) (*bundle.Archive, error) {
 	m := p.Manifest
 	if m.Source == "" {
-		return bundle.Pack(p.Dir, m)
+		return p.packModule(ctx, progress)
 	}
 	program, err := p.bundle(ctx, progress)
 	if err == nil && finish != nil {

@@ -3,7 +3,7 @@
 // configuration completes the manifest, and keys in perigee.toml take precedence.
 //
 // Bindings and routing tables are compiled into the program (see js/platform in package source), so nodes need no
-// knowledge of other platforms' files. Loading runs no other program, but packing a Python project may run uv or pip.
+// knowledge of other platforms' files. Loading runs no other program, but packing may run uv, pip or go.
 package project
 
 import (
@@ -63,6 +63,9 @@ func Load(path string, o Options) (*Project, error) {
 	if !IsSourceFile(path) {
 		return load(path, "", o)
 	}
+	if isGo(path) {
+		return loadGo(path, o)
+	}
 	dir, file := filepath.Dir(path), filepath.Base(path)
 	if exists(dir, bundle.ManifestName) {
 		p, err := load(dir, file, o)
@@ -83,7 +86,7 @@ func Load(path string, o Options) (*Project, error) {
 }
 
 // IsSourceFile reports whether a path names a source file. A directory may also have a name such as next.js.
-func IsSourceFile(path string) bool { return source.Is(path) && !isDir(path) }
+func IsSourceFile(path string) bool { return (source.Is(path) || isGo(path)) && !isDir(path) }
 
 // IsSharedConfig reports whether a path names a Wrangler configuration or the manifest beside one. Such a file is
 // only meaningful together with its directory.
@@ -134,7 +137,7 @@ func load(dir, file string, o Options) (*Project, error) {
 	}
 	if p.entry == "" && p.platform.Functions == nil {
 		if readErr != nil {
-			return nil, fmt.Errorf("no %s in %s: write one (name and wasm are enough), or name a source file or the directory of a Workers, Vercel, Lambda, Deno, Node.js or Python project: %w", bundle.ManifestName, dir, readErr)
+			return nil, fmt.Errorf("no %s in %s: write one (name and wasm are enough), or name a source file or the directory of a Workers, Vercel, Lambda, Deno, Node.js, Python or Go project: %w", bundle.ManifestName, dir, readErr)
 		}
 	} else if err := p.complete(file, named); err != nil {
 		return nil, err
@@ -162,8 +165,8 @@ func (p *Project) detect(file string, hasManifest bool) error {
 	if err := p.resolveReference(); err != nil {
 		return err
 	}
-	if source.IsPython(cmp.Or(p.entry, file)) {
-		p.entry = cmp.Or(p.entry, file)
+	if entry := cmp.Or(p.entry, file); source.IsPython(entry) || isGo(entry) {
+		p.entry = entry
 		return nil
 	}
 	if wrangler.Find(p.Dir) != "" {
@@ -181,7 +184,7 @@ func (p *Project) detect(file string, hasManifest bool) error {
 		}
 	}
 	p.entry = cmp.Or(p.entry, file)
-	for _, detect := range []func() error{p.detectLambda, p.detectPythonProject, p.detectVercel, p.detectEntry, p.detectPython} {
+	for _, detect := range []func() error{p.detectLambda, p.detectGo, p.detectPythonProject, p.detectVercel, p.detectEntry, p.detectPython} {
 		if p.entry != "" || p.platform.Functions != nil {
 			break
 		}
@@ -201,8 +204,11 @@ func (p *Project) detect(file string, hasManifest bool) error {
 // complete fills in the manifest of a source program. sourceNamed says that perigee.toml names the entry point.
 func (p *Project) complete(file string, sourceNamed bool) error {
 	m := p.Manifest
+	if isGo(p.entry) {
+		return p.completeGo()
+	}
 	if p.entry != "" && !source.Is(p.entry) && filepath.Ext(p.entry) != "" {
-		return fmt.Errorf("source: %s is not JavaScript, TypeScript or Python: for a WebAssembly module, use the key wasm", p.entry)
+		return fmt.Errorf("source: %s is not JavaScript, TypeScript, Python or Go: for a WebAssembly module, use the key wasm", p.entry)
 	}
 	if !sourceNamed {
 		m.Source = manifestPath(p.entry, "index.js")

@@ -1,0 +1,218 @@
+// Package gobuild compiles a Go program with an ordinary main function into a function's module. It runs the go
+// command on the author's machine, and changes neither the project nor the Go installation.
+//
+// A build overlay adds an adapter to the program (see the directory overlay) and hooks to a few exported functions of
+// the standard library (see hooks). The adapter runs main until it starts an HTTP server or asks the AWS Lambda runtime
+// API for an event, and then passes the function's requests to it.
+package gobuild
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"go/version"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Config describes a build.
+type Config struct {
+	Dir      string   // the go command's working directory
+	Package  string   // the main package, as an import path or as a path that starts with a dot
+	Flags    []string // additional build flags
+	Function string   // the function's name in Lambda events
+
+	Queues map[string]string // the queue names in SQS events, by the path of their trigger
+
+	// LambdaHTTP is the payload format of Lambda's HTTP events, or "off". If it is empty, it is inferred from the event
+	// types that the program uses.
+	LambdaHTTP string
+}
+
+// Module is a compiled program.
+type Module struct {
+	Wasm    []byte
+	Adapted bool // false if the program registers its handler with the guest package
+	Lambda  bool // the program imports the Lambda runtime
+}
+
+// Alternative is the advice for a program that cannot be adapted.
+const Alternative = `add these two lines to the program instead, and build it with -buildmode=c-shared (see docs/go.md):
+	import "` + guestPath + `"
+	func init() { guest.Serve(yourHandler) }`
+
+const (
+	minimumGo  = "go1.26" // the guest package's language version
+	guestPath  = "github.com/perigee-edge/perigee/guest"
+	lambdaPath = "github.com/aws/aws-lambda-go/lambda"
+)
+
+type builder struct {
+	Config
+	work     string // a temporary directory
+	goroot   string
+	version  string
+	env      []string
+	packages []goPackage       // dependencies first, the main package last
+	overlay  map[string][]byte // by absolute path
+}
+
+// goPackage is part of the output of go list.
+type goPackage struct {
+	Dir, ImportPath, Name string
+	GoFiles               []string
+	Module                struct{ Main bool }
+}
+
+var callsGuest = regexp.MustCompile(`\bguest\.(Serve|Middleware)\(`)
+
+// Build compiles a program.
+func Build(ctx context.Context, config Config) (*Module, error) {
+	work, err := os.MkdirTemp("", "perigee-go-")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(work)
+	b := &builder{Config: config, work: work, env: []string{"GOOS=wasip1", "GOARCH=wasm", "CGO_ENABLED=0"}, overlay: map[string][]byte{}}
+	if err := b.findToolchain(ctx); err != nil {
+		return nil, err
+	}
+	if err := b.listPackages(ctx); err != nil {
+		return nil, err
+	}
+	source, err := b.ownSource()
+	if err != nil {
+		return nil, err
+	}
+	m := &Module{Adapted: !b.imports(guestPath) || !callsGuest.Match(source), Lambda: b.imports(lambdaPath)}
+	if m.Adapted {
+		if err := b.addHooks(); err != nil {
+			return nil, fmt.Errorf("cannot adapt a main function with %s: %w; use %s, or %s", b.version, err, minimumGo, Alternative)
+		}
+		if err := b.addAdapter(source); err != nil {
+			return nil, err
+		}
+	}
+	if m.Wasm, err = b.compile(ctx); err != nil {
+		return nil, err
+	}
+	if m.Adapted && !m.Lambda && !bytes.Contains(m.Wasm, []byte(serveSymbol)) {
+		return nil, fmt.Errorf("%s neither starts a net/http server nor calls lambda.Start: %s", b.mainPackage().ImportPath, Alternative)
+	}
+	return m, nil
+}
+
+func (b *builder) run(ctx context.Context, args ...string) ([]byte, error) {
+	program := "go"
+	if b.goroot != "" {
+		program = filepath.Join(b.goroot, "bin", "go")
+	}
+	var stderr bytes.Buffer
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Dir, cmd.Stderr, cmd.WaitDelay = b.Dir, &stderr, time.Second
+	cmd.Env = append(cmd.Environ(), b.env...)
+	out, err := cmd.Output()
+	switch {
+	case ctx.Err() != nil:
+		return nil, ctx.Err()
+	case errors.Is(err, exec.ErrNotFound):
+		return nil, fmt.Errorf("building a Go program needs the go command: install %s or later", minimumGo)
+	case err != nil:
+		return nil, fmt.Errorf("go %s for wasip1 in %s: %v\n%s", args[0], b.Dir, err, bytes.TrimSpace(stderr.Bytes()))
+	}
+	return out, nil
+}
+
+// findToolchain pins the toolchain that the go command selects for the project.
+func (b *builder) findToolchain(ctx context.Context) error {
+	out, err := b.run(ctx, "env", "-json", "GOROOT", "GOVERSION", "GOMODCACHE")
+	if err != nil {
+		return err
+	}
+	var env struct{ GOROOT, GOVERSION, GOMODCACHE string }
+	if err := json.Unmarshal(out, &env); err != nil {
+		return fmt.Errorf("read the output of go env: %w", err)
+	}
+	b.goroot, b.version = env.GOROOT, env.GOVERSION
+	if version.IsValid(b.version) && version.Compare(b.version, minimumGo) < 0 {
+		return fmt.Errorf("%s is too old to build a function: install %s or later, or set GOTOOLCHAIN=%[2]s.0", b.version, minimumGo)
+	}
+	// Overlays do not apply to paths in the module cache, which is where downloaded toolchains are.
+	if strings.HasPrefix(b.goroot, env.GOMODCACHE+string(filepath.Separator)) {
+		b.goroot = filepath.Join(b.work, "goroot")
+		err = os.Symlink(env.GOROOT, b.goroot)
+	}
+	b.env = append(b.env, "GOROOT="+b.goroot, "GOTOOLCHAIN=local")
+	return err
+}
+
+func (b *builder) listPackages(ctx context.Context) error {
+	out, err := b.run(ctx, slices.Concat([]string{"list", "-deps", "-buildvcs=false", "-json=Dir,ImportPath,Name,GoFiles,Module"}, b.Flags, []string{"--", b.Package})...)
+	if err != nil {
+		return err
+	}
+	for decoder := json.NewDecoder(bytes.NewReader(out)); decoder.More(); {
+		var p goPackage
+		if err := decoder.Decode(&p); err != nil {
+			return fmt.Errorf("read the output of go list: %w", err)
+		}
+		b.packages = append(b.packages, p)
+	}
+	if len(b.packages) == 0 || b.mainPackage().Name != "main" || !b.mainPackage().Module.Main {
+		return fmt.Errorf("%s is not a main package of the module in %s: set source in perigee.toml to the file with func main", b.Package, b.Dir)
+	}
+	return nil
+}
+
+func (b *builder) mainPackage() goPackage { return b.packages[len(b.packages)-1] }
+
+func (b *builder) imports(path string) bool {
+	return slices.ContainsFunc(b.packages, func(p goPackage) bool { return p.ImportPath == path })
+}
+
+// ownSource returns the concatenated source of the program without its dependencies.
+func (b *builder) ownSource() (source []byte, err error) {
+	for _, p := range b.packages {
+		if !p.Module.Main || strings.HasPrefix(p.ImportPath, guestPath) {
+			continue
+		}
+		for _, name := range p.GoFiles {
+			text, err := os.ReadFile(filepath.Join(p.Dir, name))
+			if err != nil {
+				return nil, err
+			}
+			source = append(source, text...)
+		}
+	}
+	return source, nil
+}
+
+func (b *builder) compile(ctx context.Context) ([]byte, error) {
+	replace := map[string]string{}
+	for path, content := range b.overlay {
+		replace[path] = filepath.Join(b.work, fmt.Sprintf("%d-%s", len(replace), filepath.Base(path)))
+		if err := os.WriteFile(replace[path], content, 0o600); err != nil {
+			return nil, err
+		}
+	}
+	overlay, wasm := filepath.Join(b.work, "overlay.json"), filepath.Join(b.work, "main.wasm")
+	text, _ := json.Marshal(map[string]any{"Replace": replace}) // strings cannot fail
+	if err := os.WriteFile(overlay, text, 0o600); err != nil {
+		return nil, err
+	}
+	args := []string{"build", "-buildmode=c-shared", "-trimpath", "-buildvcs=false", "-overlay", overlay, "-o", wasm}
+	if _, err := b.run(ctx, slices.Concat(args, b.Flags, []string{"--", b.Package})...); err != nil {
+		if version.Lang(b.version) != minimumGo {
+			err = fmt.Errorf("%w\nthe adapter for main functions is tested with %s; if the error is not in your code, use that version, or %s", err, minimumGo, Alternative)
+		}
+		return nil, err
+	}
+	return os.ReadFile(wasm)
+}

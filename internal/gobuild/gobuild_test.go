@@ -1,0 +1,71 @@
+package gobuild
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// TestRun in package project builds and runs whole programs.
+
+func TestHooksMatchInstalledGo(t *testing.T) {
+	b := &builder{work: t.TempDir(), overlay: map[string][]byte{}}
+	if err := b.findToolchain(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if err := b.addHooks(); err != nil {
+		t.Errorf("update hooks for %s: %v", b.version, err)
+	}
+}
+
+func TestMovedFunctionIsReported(t *testing.T) {
+	b := &builder{goroot: "/go", overlay: map[string][]byte{"/go/src/net/dial.go": []byte("package net")}}
+	if err := b.addHooks(); err == nil || !strings.Contains(err.Error(), "does not declare DialContext") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestUnadapted(t *testing.T) {
+	module := func(symbols, ldflags string) []byte {
+		return []byte(symbols + infoStart + "path\texample.com/cmd/web\nbuild\t-ldflags=\"" + ldflags + "\"\nbuild\t-tags=prod\n" + infoEnd)
+	}
+	for symbols, want := range map[string]bool{
+		serveSymbol: true, lambdaPath + ".Start": true, "main.main": false,
+		serveSymbol + " handle_request": false, serveSymbol + " net/http/cgi.Serve": false,
+	} {
+		if config, got := Unadapted(module(symbols, "-s")); got != want || got && config.Package != "example.com/cmd/web" {
+			t.Errorf("%s: got %+v, %t", symbols, config, got)
+		}
+	}
+	for ldflags, kept := range map[string]bool{"-s -w -X main.v=1": true, "-X 'main.v=a b'": true, "-s -o other": false} {
+		config, _ := Unadapted(module(serveSymbol, ldflags))
+		if slices.Contains(config.Flags, "-ldflags="+ldflags) != kept || !slices.Contains(config.Flags, "-tags=prod") {
+			t.Errorf("%s: got %q", ldflags, config.Flags)
+		}
+	}
+}
+
+func TestInferLambdaHTTP(t *testing.T) {
+	for source, want := range map[string]string{
+		"r events.APIGatewayProxyRequest": "1.0", "httpadapter.New(mux)": "1.0", "httpadapter.NewV2(mux)": "2.0",
+		"r events.LambdaFunctionURLRequest": "2.0", "e events.SQSEvent": "off", "e json.RawMessage": "2.0",
+	} {
+		if got := inferLambdaHTTP([]byte(source)); got != want {
+			t.Errorf("%s: got %s, want %s", source, got, want)
+		}
+	}
+}
+
+func TestFindMainSkipsGenerators(t *testing.T) {
+	dir := t.TempDir()
+	for name, text := range map[string]string{"gen.go": "//go:build ignore\nfunc main() {}", "routes.go": "", "server.go": "func main() {}"} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := FindMain(dir); !slices.Equal(got, []string{"server.go"}) {
+		t.Errorf("got %v", got)
+	}
+}
