@@ -35,6 +35,7 @@ type lambdaRoute struct {
 type target struct {
 	File   string `json:"file"`
 	Export string `json:"export"`
+	Module string `json:"module,omitempty"` // the name by which Python imports File
 }
 
 const sqsBatch = 10 // Lambda's default
@@ -83,17 +84,22 @@ func (p *Project) detectLambda() error {
 }
 
 // addFunction adds the code of a handler such as "src/app.handler" and applies its settings.
-func (s *lambdaStack) addFunction(runtime, handler string, timeoutSeconds, memoryMB int, variables ...document) (target, error) {
-	if runtime != "" && !strings.HasPrefix(runtime, "nodejs") {
-		return target{}, fmt.Errorf("the runtime %s is not supported: expected Node.js", runtime)
+func (s *lambdaStack) addFunction(runtime, codeDir, handler string, timeoutSeconds, memoryMB int, variables ...document) (target, error) {
+	var to target
+	var err error
+	switch {
+	case runtime == "" || strings.HasPrefix(runtime, "nodejs"):
+		to, err = s.addNodeHandler(path.Join(codeDir, handler))
+	case strings.HasPrefix(runtime, "python"):
+		to, err = s.addPythonHandler(codeDir, handler)
+	default:
+		err = fmt.Errorf("the runtime %s is not supported: expected Node.js or Python", runtime)
 	}
-	export := path.Ext(handler)
-	file := filepath.ToSlash(s.findScript(strings.TrimSuffix(handler, export)))
-	if file == "" || export == "" {
-		return target{}, fmt.Errorf("the file of the handler %q does not exist: %s", handler, buildAdvice)
+	if err != nil {
+		return target{}, err
 	}
-	if !slices.Contains(s.platform.Functions, file) {
-		s.platform.Functions = append(s.platform.Functions, file)
+	if s.importRoot != "" && s.platform.Functions != nil {
+		return target{}, errors.New("the functions use both Node.js and Python: deploy them separately")
 	}
 	if limits := s.Manifest.Limits; limits.Timeout == perigee.DefaultTimeout && time.Duration(timeoutSeconds)*time.Second > time.Duration(limits.Timeout) ||
 		limits.Memory == perigee.DefaultMemory && perigee.Bytes(memoryMB)*perigee.MiB > limits.Memory {
@@ -117,7 +123,19 @@ func (s *lambdaStack) addFunction(runtime, handler string, timeoutSeconds, memor
 			s.variables[name] = value
 		}
 	}
-	return target{file, export[1:]}, nil
+	return to, nil
+}
+
+func (s *lambdaStack) addNodeHandler(handler string) (target, error) {
+	export := path.Ext(handler)
+	file := filepath.ToSlash(s.findScript(strings.TrimSuffix(handler, export)))
+	if file == "" || export == "" {
+		return target{}, fmt.Errorf("the file of the handler %q does not exist: %s", handler, buildAdvice)
+	}
+	if !slices.Contains(s.platform.Functions, file) {
+		s.platform.Functions = append(s.platform.Functions, file)
+	}
+	return target{File: file, Export: export[1:]}, nil
 }
 
 // addRoute adds an HTTP route. An empty path is the default route.

@@ -37,6 +37,7 @@ type Project struct {
 	realDir     string // Dir, absolute and without symbolic links
 	entry       string // the program, relative to Dir; "" = none, or platform.Functions
 	attribute   string // the Python application in entry; "" = detect it
+	importRoot  string // the code directory of the Python handlers in a Lambda template
 	files       string // the static files, relative to Dir; "" = none
 	ignoreFiles string // rules in addition to .assetsignore
 	platform    source.Platform

@@ -76,6 +76,9 @@ func TestProjects(t *testing.T) {
 			".dev.vars":    "TOKEN=local-value", "src/index.ts": worker,
 		}, "src/index.ts", []string{`"name":"shop-1"`, `"env":{"A":"1","B":"2","J":"[1]"}`, `"user-data":{}`, `0 1 * * 1-5/2,0`, `"retry":-1,"batch":10`, "fn:mailer", "eu27",
 			"limits is ignored", ".dev.vars sets TOKEN", "!local-value", `"USER_DATA": Perigee.KVNamespace`, `"JOBS": Perigee.Queue`}},
+		"python reference":         {files{"perigee.toml": "source = 'shop.web:api'", "src/shop/web.py": "", ".env": ""}, "", []string{`"source":"src/shop/web.py"`, "credentials): .env"}},
+		"python file in a package": {files{"manage.py": "", "site1/__init__.py": "", "site1/wsgi.py": ""}, "site1/wsgi.py", []string{`"source":"site1/wsgi.py"`, `"name":"my-app"`}},
+		"python with a front end":  {files{"requirements.txt": "", "app.py": "", "src/index.js": ""}, "", []string{`"source":"app.py"`}},
 		"wrangler environment": {files{
 			"wrangler.toml": "name = 'a'\nmain = 'a.js'\nvars.TOP = '1'\nai.binding = 'AI'\n[env.test]\ndefine.MODE = '\"from-define\"'",
 			"perigee.toml":  "wrangler.environment = 'test'", "a.js": "import q from './q.sql'; export default () => MODE + q", "q.sql": "select 42",
@@ -139,6 +142,9 @@ func TestRejectedProjects(t *testing.T) {
 		return files{"a.js": "", "template.yaml": "Resources: {F: {Type: 'AWS::Serverless::Function', Properties: {Handler: a.h, " + properties + "}}}"}
 	}
 	for want, project := range map[string]files{
+		"cannot find the module":          {"perigee.toml": "source = 'shop:app'"},
+		"use pydantic==":                  {"app.py": "", "lib/pydantic_core-2.1.0.dist-info/METADATA": ""},
+		"several Go programs":             {"go.mod": "", "cmd/a/main.go": "func main() {}", "cmd/b/main.go": "func main() {}"},
 		"DB needs D1":                     wrangler(`"d1_databases": [{"binding": "DB"}]`),
 		"ROOM needs Durable Objects":      wrangler(`"durable_objects": {"bindings": [{"name": "ROOM"}]}`),
 		"NEW needs future_product":        wrangler(`"future_product": [{"binding": "NEW"}]`),

@@ -5,16 +5,22 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"path"
 	"path/filepath"
+	"strings"
 
 	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/engine"
 	"github.com/perigee-edge/perigee/internal/pyproject"
 	"github.com/perigee-edge/perigee/internal/source"
 )
 
 // pythonEngine describes the embedded Python engine to the installer.
 var pythonEngine = pyproject.Engine{
-	Python: "3.14",
+	Python:       "3.14",
+	Pydantic:     engine.Pydantic,
+	PydanticCore: engine.PydanticCore,
+	Native:       []string{"pydantic_core", "bcrypt", "cryptography", "_argon2_cffi_bindings"},
 }
 
 // loadPython loads the project of a Python file, or of a module:attribute reference in the working directory.
@@ -79,7 +85,9 @@ func (p *Project) detectPython() error {
 
 func (p *Project) bundlePython(ctx context.Context, progress io.Writer) (*source.Program, error) {
 	m, entry := p.Manifest, filepath.ToSlash(filepath.Clean(p.entry))
-	contents, err := pyproject.Collect(ctx, pyproject.Config{Dir: p.realDir, Entry: entry, Include: m.Include, Engine: pythonEngine, Progress: progress})
+	contents, err := pyproject.Collect(ctx, pyproject.Config{
+		Dir: p.realDir, Entry: entry, ImportRoot: p.importRoot, Include: m.Include, Engine: pythonEngine, Progress: progress,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -96,4 +104,21 @@ func (p *Project) bundlePython(ctx context.Context, progress io.Writer) (*source
 		settings["triggers"] = config.Triggers
 	}
 	return source.PythonProgram(entry, contents, settings)
+}
+
+// addPythonHandler adds a handler such as "orders/api.create", which is relative to codeDir. All handlers must have the
+// same codeDir, because they share one interpreter, in which modules with equal names would replace each other.
+func (p *Project) addPythonHandler(codeDir, handler string) (target, error) {
+	codeDir, export := path.Clean(codeDir), path.Ext(handler)
+	if export == "" || !filepath.IsLocal(codeDir) {
+		return target{}, fmt.Errorf("invalid handler %q in %s: expected module.function in a directory of the project", handler, codeDir)
+	}
+	if p.importRoot != "" && p.importRoot != codeDir {
+		return target{}, fmt.Errorf("the Python functions have different code directories, %s and %s: deploy them separately", p.importRoot, codeDir)
+	}
+	module := strings.ReplaceAll(path.Clean(strings.TrimSuffix(handler, export)), "/", ".")
+	file, _, err := pyproject.Resolve(filepath.Join(p.Dir, codeDir), module)
+	file = path.Join(codeDir, file)
+	p.entry, p.importRoot = cmp.Or(p.entry, file), codeDir
+	return target{File: file, Export: export[1:], Module: module}, err
 }

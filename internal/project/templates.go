@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"path"
 	"strings"
 )
 
@@ -32,7 +31,7 @@ func (s *lambdaStack) applySAM(root document) error {
 
 func (s *lambdaStack) addSAMFunction(name string, function, globals document) error {
 	get := func(key string) document { return function.get(key).or(globals.get(key)) }
-	to, err := s.addFunction(get("Runtime").text(), path.Join(get("CodeUri").text(), get("Handler").text()), get("Timeout").number(), get("MemorySize").number(),
+	to, err := s.addFunction(get("Runtime").text(), get("CodeUri").text(), get("Handler").text(), get("Timeout").number(), get("MemorySize").number(),
 		globals.get("Environment", "Variables"), function.get("Environment", "Variables"))
 	if err != nil {
 		return err
@@ -78,7 +77,7 @@ func (s *lambdaStack) applyServerless(root document) error {
 	for _, name := range root.get("functions").keys() {
 		function := root.get("functions", name)
 		get := func(key string) document { return function.get(key).or(provider.get(key)) }
-		to, err := s.addFunction(get("runtime").text(), get("handler").text(), get("timeout").number(), get("memorySize").number(), provider.get("environment"), function.get("environment"))
+		to, err := s.addFunction(get("runtime").text(), "", get("handler").text(), get("timeout").number(), get("memorySize").number(), provider.get("environment"), function.get("environment"))
 		if url := function.get("url"); url.value != nil && url.text() != "false" {
 			err = cmp.Or(err, s.checkGateway(url), s.addRoute(to, "2.0", "", ""))
 		}

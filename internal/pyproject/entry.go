@@ -1,6 +1,7 @@
 package pyproject
 
 import (
+	"cmp"
 	"fmt"
 	"io/fs"
 	"os"
@@ -116,6 +117,7 @@ func (c *collector) locateModule() {
 			root = path.Dir(dir)
 		}
 	}
+	root = cmp.Or(c.ImportRoot, root)
 	module := strings.TrimSuffix(strings.TrimPrefix(c.Entry, root+"/"), ".py")
 	c.Module = strings.ReplaceAll(strings.TrimSuffix(module, "/__init__"), "/", ".")
 	for _, dir := range []string{root, ".", "src", LibDir, path.Dir(c.Entry)} {

@@ -96,6 +96,10 @@ func (tool installer) install(ctx context.Context, r *requirements, python, targ
 	// Prefer wheels for the engine's Python version. Older releases and source distributions have none, so the second
 	// attempt uses the local interpreter. Its native code is left out of the bundle in either case.
 	attempts := [][]string{{"--python-version", python, "--only-binary", ":all:"}, nil}
+	if tool[0] != "uv" {
+		// Some releases of pip check Requires-Python against their own interpreter despite --python-version.
+		attempts[0] = append(attempts[0], "--ignore-requires-python")
+	}
 	if python == "" {
 		attempts = attempts[1:]
 	}

@@ -22,11 +22,12 @@ const LibDir = "lib"
 
 // Config describes a project.
 type Config struct {
-	Dir      string   // absolute and without symbolic links
-	Entry    string   // the main module's file, relative to Dir, with slashes
-	Include  []string // files and directories to collect even if an ignore file lists them
-	Engine   Engine
-	Progress io.Writer // receives a line before packages are installed; nil = none
+	Dir        string   // absolute and without symbolic links
+	Entry      string   // the main module's file, relative to Dir, with slashes
+	ImportRoot string   // the directory from which Entry is imported, relative to Dir; "" = infer it
+	Include    []string // files and directories to collect even if an ignore file lists them
+	Engine     Engine
+	Progress   io.Writer // receives a line before packages are installed; nil = none
 }
 
 // Engine describes the interpreter that will run the project.

@@ -38,6 +38,9 @@ def load() -> Handler:
 
 
 def load_handler(file: str, attribute: str) -> Handler:
+    if 'routes' in settings.get('lambda', {}):
+        from .platforms import apigateway
+        return apigateway.adapt(settings['lambda']['routes'])
     with open(file, 'rb') as f:
         source = f.read()
     if 'FUNCTION_TARGET' in os.environ or b'functions_framework' in source:

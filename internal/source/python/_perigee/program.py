@@ -1,4 +1,4 @@
-"""The settings that the bundler wrote to program.json (pythonProgram in Go)."""
+"""The settings that the bundler wrote to program.json (source.PythonProgram in Go)."""
 import json
 from typing import Any
 

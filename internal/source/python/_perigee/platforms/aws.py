@@ -43,11 +43,15 @@ class LambdaContext:
         sys.stdout.write(str(message))
 
 
-def adapt(handler: Callable[..., Any]) -> Handler:
+def prepare(handler: Callable[..., Any]) -> None:
     if inspect.iscoroutinefunction(handler):
         raise TypeError('a Lambda handler cannot be async: call asyncio.run from an ordinary function')
     # Handlers rely on Lambda having configured the root logger.
     logging.basicConfig(stream=sys.stdout, format='[%(levelname)s] %(message)s')
+
+
+def adapt(handler: Callable[..., Any]) -> Handler:
+    prepare(handler)
 
     def serve(exchange: Exchange) -> None:
         if config.get('http') == 'off' and not exchange.header('perigee-trigger'):
@@ -61,24 +65,25 @@ def reject(exchange: Exchange, status: int, message: str) -> None:
     exchange.respond(status, [('content-type', 'application/json')], json.dumps({'message': message}).encode())
 
 
-def queue_name(exchange: Exchange) -> str:
-    """Finds the queue by the request's path, which may have a route's prefix, or by its source if queues share a path."""
-    source = exchange.header('ce-source').rpartition('/')[2]
-    queues = [t for t in settings.get('triggers', ()) if t['kind'] == 'queue' and unquote(exchange.path).rstrip('/').endswith(t['path'].rstrip('/'))]
-    return str(max(queues, key=lambda t: (t['id'] == source, len(t['path'])))['name']) if queues else ''
+def find_trigger(exchange: Exchange) -> dict[str, Any]:
+    """Finds a trigger by the request's path, which may have a route's prefix, or by its source if triggers share a path."""
+    kind, source = exchange.header('perigee-trigger'), exchange.header('ce-source').rpartition('/')[2]
+    found = [t for t in settings.get('triggers', ()) if t['kind'] == kind and unquote(exchange.path).rstrip('/').endswith(t['path'].rstrip('/'))]
+    return max(found, key=lambda t: (t['id'] == source, len(t['path']))) if found else {}
 
 
-def invoke(handler: Callable[..., Any], exchange: Exchange) -> None:
+def invoke(handler: Callable[..., Any], exchange: Exchange, **route: object) -> None:
     triggered, stream = exchange.header('perigee-trigger'), io.BytesIO()
     while chunk := exchange.body.read(65536):
         stream.write(chunk)
         if stream.tell() > MAX_PAYLOAD and not triggered:
             return reject(exchange, 413, 'Request Entity Too Large')
+    trigger = find_trigger(exchange)
     call = {
-        'function': config.get('name'), 'version': config.get('http'), 'queue': queue_name(exchange),
-        'method': exchange.method, 'url': exchange.url, 'headers': exchange.headers_with_host(),
+        'function': config.get('name'), 'version': config.get('http'), 'queue': trigger.get('name'),
+        'method': exchange.method, 'url': exchange.url, 'headers': exchange.headers_with_host(), **route,
     }
-    result = handler(json.loads(host.call('lambda.event', call, stream.getvalue())), LambdaContext(exchange))
+    result = handler(json.loads(trigger.get('input') or host.call('lambda.event', call, stream.getvalue())), LambdaContext(exchange))
     line, _, body = host.call('lambda.response', call, json.dumps(result, default=to_json).encode()).partition(b'\n')
     head = json.loads(line)
     exchange.respond(head['status'], [(name, value.encode().decode('latin-1')) for name, value in head['headers']], body)
