@@ -97,6 +97,10 @@ bench-source: bin/perigee ## JavaScript and Python compared with workerd and gun
 	-[ -e bin/source/lib ] || python3 -m pip install -q --target bin/source/lib flask==3.1.3 gunicorn==23.0.0
 	go run ./internal/source/bench bin/perigee bin/source
 
+.PHONY: bench-python-dev
+bench-python-dev: bin/perigee ## time from saving a FastAPI app to its new response (needs uv or pip)
+	@go run ./internal/source/bench bin/perigee bin/source fastapi
+
 .PHONY: bench-routing
 bench-routing: bin/perigee ## forwarding latency, failover and overload (Linux, root)
 	$(call benchmark,lab) -only rtt,kill

@@ -27,7 +27,7 @@ import (
 
 func main() {
 	if len(os.Args) < 3 {
-		fmt.Fprintln(os.Stderr, "usage: bench PERIGEE PACKAGES [start] [deploy] [hono] [python]  (PACKAGES has node_modules)")
+		fmt.Fprintln(os.Stderr, "usage: bench PERIGEE PACKAGES [start] [deploy] [hono] [python] [fastapi]  (PACKAGES has node_modules)")
 		os.Exit(2)
 	}
 	if err := run(os.Args[1], os.Args[2], os.Args[3:]); err != nil {
@@ -57,7 +57,7 @@ func run(perigee, packages string, only []string) (err error) {
 	for _, f := range []struct {
 		name string
 		take func() error
-	}{{"start", b.starts}, {"deploy", b.deploys}, {"hono", b.hono}, {"python", b.python}} {
+	}{{"start", b.starts}, {"deploy", b.deploys}, {"hono", b.hono}, {"python", b.python}, {"fastapi", b.fastAPI}} {
 		if len(only) > 0 && !slices.Contains(only, f.name) {
 			continue
 		}

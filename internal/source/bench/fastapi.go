@@ -1,0 +1,52 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+const fastAPIApp = `from fastapi import FastAPI
+from pydantic import BaseModel
+
+app = FastAPI()
+
+class Item(BaseModel):
+    name: str
+    price: float
+
+@app.post('/items')
+def create(item: Item) -> Item:
+    return item
+
+@app.get('/')
+def version():
+    return %d
+`
+
+// fastAPI measures the median time from saving a FastAPI app to its new response.
+func (b *bench) fastAPI() error {
+	save := func(version int) string { return b.write("api/main.py", fmt.Sprintf(fastAPIApp, version)) }
+	b.write("api/requirements.txt", "fastapi==0.163.2\n")
+	s, err := b.dev(save(0))
+	if err != nil {
+		return err
+	}
+	defer s.end()
+	if err := until(s.page, "0", time.Minute); err != nil {
+		return err
+	}
+	var took []time.Duration
+	for version := 1; version <= 5; version++ {
+		time.Sleep(300 * time.Millisecond)
+		start := time.Now()
+		save(version)
+		if err := until(s.page, fmt.Sprint(version), time.Minute); err != nil {
+			return err
+		}
+		took = append(took, time.Since(start))
+	}
+	slices.Sort(took)
+	figure("fastapi_save_to_answer_ms", float64(took[len(took)/2].Milliseconds()), 0)
+	return nil
+}
