@@ -110,9 +110,11 @@ def adapt(app: Any, name: str = 'app') -> Handler:
         return adapt(app())
     if not is_application and (count == 1 or name == 'handler' and not count):
         return simple.adapt(app)
-    if is_async or count == 3:
+    if is_async and count in (0, 3) or names[:1] == ['scope'] and count == 3:
         from . import asgi
         return asgi.Server(app).serve
+    if count not in (0, 2) or is_async:
+        raise TypeError(f'{name}({", ".join(names)}) is not a WSGI or ASGI 3 application, a Lambda handler or handler(request)')
     return wsgi.adapt(app)
 
 

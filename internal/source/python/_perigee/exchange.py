@@ -7,7 +7,7 @@ from typing import Any
 from componentize_py_types import Ok
 from wit_world.imports import types
 
-from . import host, wasi
+from . import host, scheduler, wasi
 
 MAX_BLOCKING_WRITE = 4096  # The limit of blocking-write-and-flush in wasi:io.
 
@@ -95,7 +95,7 @@ class Exchange:
     def release_client(self) -> None:
         """Delivers a finished response now, so that the client does not wait for background work."""
         if self.finished and self.outparam and host.available and not self.released:
-            self.released = True
+            self.released = scheduler.responded = True
             flush_logs()
             host.call('http.linger', True)
 

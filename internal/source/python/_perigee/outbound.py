@@ -41,7 +41,7 @@ def is_host_header(header: str, host: str, port: int, tls: bool) -> bool:
 
 class Call:
     """One request. Write its body, wait for the response, and then read status, headers and body."""
-    status: int
+    status = 0  # 0 until the response has arrived
     headers: wasi.Headers
 
     def __init__(self, method: str, tls: bool, host: str, target: str, headers: wasi.Headers, connect_timeout: float | None = None) -> None:

@@ -13,7 +13,8 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any, NoReturn
 
-# How many seconds a sleeping thread may hold up code that is ready to continue.
+# How many seconds a sleeping thread may hold up code that is ready to continue. After the response, only daemon
+# threads are limited, to GRACE, because many of them loop forever.
 GRACE = 10
 DAEMON_GRACE = 1
 
@@ -52,6 +53,7 @@ class Wait:
 
 pending: list[Job] = []
 waits: list[Wait] = []
+responded = False  # whether the client has its response
 
 
 @contextlib.contextmanager
@@ -71,13 +73,13 @@ def switch_to(thread: threading.Thread, loop: Any = None) -> Iterator[None]:
         yield
 
 
-def next_job() -> Job | None:
+def next_job(allowed: Callable[[Job], bool] = bool) -> Job | None:
     now = time.monotonic()
-    return next((job for job in pending if job.due() <= now), None)
+    return next((job for job in pending if allowed(job) and job.due() <= now), None)
 
 
-def next_due() -> float:
-    return min((job.due() for job in pending), default=math.inf)
+def next_due(allowed: Callable[[Job], bool] = bool) -> float:
+    return min((job.due() for job in pending if allowed(job)), default=math.inf)
 
 
 def run(job: Job, wait: Wait, quiet: bool = False) -> bool:
@@ -104,29 +106,32 @@ def run_from_loop(loop: Any) -> float:
     return -math.inf
 
 
-def wait_until(done: Callable[[], object], timeout: float | None = None, start_jobs: bool = True) -> bool:
-    """Does other work until done() is true or the timeout has passed, and returns done()."""
+def wait_until(done: Callable[[], object], timeout: float | None = None, allowed: Callable[[Job], bool] = bool) -> bool:
+    """Runs allowed jobs and event loops until done() is true or the timeout has passed, and returns done()."""
     deadline = math.inf if timeout is None else time.monotonic() + timeout
     while not done():
-        if start_jobs and (job := next_job()):
+        if job := next_job(allowed):
             run(job, Wait(done, deadline), quiet=job.thread.daemon)
         else:
-            idle(min(deadline, next_due()) if start_jobs else deadline)
+            idle(min(deadline, next_due(allowed)), untimed=timeout is None)
         if time.monotonic() >= deadline:
             break
     return bool(done())
 
 
-def idle(deadline: float) -> None:
+def idle(deadline: float, untimed: bool) -> None:
     for wait in reversed(waits):
         if wait.loop and wait.loop.step_deadline is None and wait.loop.has_work():
             wait.loop.step(deadline)
             return
     if deadline == math.inf:
         deadlock()
-    grace = DAEMON_GRACE if threading.current_thread().daemon else GRACE
+    if threading.current_thread().daemon:
+        grace: float = GRACE if responded else DAEMON_GRACE
+    else:
+        grace = math.inf if responded else GRACE
     if any(deadline > wait.ready_at() + grace for wait in waits):
-        raise Stopped(idle=False)
+        raise Stopped(idle=untimed)
     sleep(max(0, deadline - time.monotonic()))
 
 
@@ -140,7 +145,7 @@ def drain() -> None:
     """Runs the remaining jobs after the response."""
     while (due := next_due()) < math.inf:
         if job := next_job():
-            run(job, Wait(lambda: False), quiet=True)
+            run(job, Wait(lambda: True), quiet=True)
         else:
             sleep(max(0, due - time.monotonic()))
 

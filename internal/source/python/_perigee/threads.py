@@ -25,10 +25,17 @@ def install() -> None:
 
 def sleep(seconds: float, /) -> None:
     if seconds >= 0 and (scheduler.pending or scheduler.waits):
-        # A sleeping thread may hold a lock that the next one needs.
-        scheduler.wait_until(lambda: False, seconds, start_jobs=not scheduler.waits)
+        scheduler.wait_until(lambda: False, seconds, may_run_during_sleep)
     else:
         scheduler.sleep(seconds)
+
+
+def may_run_during_sleep(job: scheduler.Job) -> bool:
+    """A sleeping thread may hold a lock that its peers need, but a periodic thread must not starve the pools.
+
+    Pool threads are never started, so they have no ident.
+    """
+    return not scheduler.waits or (job.thread.ident is None and threading.current_thread().ident is not None)
 
 
 class Waiter:

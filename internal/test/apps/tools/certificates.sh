@@ -3,7 +3,7 @@
 # runtimes trust public-ca.pem as a system root. An app must name private-ca.pem itself.
 set -eu
 mkdir -p "$1" && cd "$1"
-[ ! -e client.pem ] || exit 0
+[ ! -e client.pem ] || ! openssl x509 -in private-ca.pem -noout -text | grep -q 'Key Usage' || exit 0
 
 create() {
 	name=$1
@@ -14,8 +14,9 @@ issue() {
 	create "$1" -CA "$2.pem" -CAkey "$2.key" -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:localhost,IP:127.0.0.1
 }
 
-create public-ca
-create private-ca
+# Python 3.13 and later reject a CA without a key usage.
+create public-ca -addext keyUsage=keyCertSign
+create private-ca -addext keyUsage=keyCertSign
 issue public public-ca
 issue private private-ca
 issue client private-ca

@@ -60,7 +60,8 @@ class Transport(asyncio.Transport):
         except OSError as e:
             if outbound.failed_to_connect(e):
                 e.strerror = e.strerror or str(e)
-                self.protocol.set_exception(self.module.ClientConnectorError(self.request.connection_key, e))
+                kind = {'SSLCertVerificationError': 'Certificate', 'SSLError': 'SSL'}.get(type(e).__name__, '')
+                self.protocol.set_exception(getattr(self.module, f'ClientConnector{kind}Error')(self.request.connection_key, e))
         finally:
             self.close()  # The protocol reports an incomplete response itself.
 

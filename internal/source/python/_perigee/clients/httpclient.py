@@ -73,7 +73,10 @@ class Reader(io.RawIOBase):
         return True
 
     def readinto(self, buffer: Any) -> int:
-        self.rest = self.rest or memoryview(wasi.block(self.response.next_chunk(), self._sock.timeout))
+        try:
+            self.rest = self.rest or memoryview(wasi.block(self.response.next_chunk(), self._sock.timeout))
+        except ConnectionResetError as e:
+            raise (http.client.IncompleteRead(b'') if self.response.call.status else http.client.RemoteDisconnected(str(e))) from e
         size = min(len(buffer), len(self.rest))
         buffer[:size], self.rest = self.rest[:size], self.rest[size:]
         return size

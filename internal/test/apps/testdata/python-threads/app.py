@@ -85,6 +85,25 @@ def tasks(_):
     return asyncio.run(main())
 
 
+def periodic(_):
+    """Monitoring libraries start such a thread. The pool's tasks share a lock, which they hold while they sleep."""
+    lock = threading.Lock()
+
+    def flush():
+        while True:
+            time.sleep(60)
+
+    def throttled(n):
+        with lock:
+            time.sleep(0.01)
+            return n
+
+    async def main():
+        threading.Thread(target=flush, daemon=True).start()
+        return await asyncio.gather(*(asyncio.to_thread(throttled, n) for n in range(3)))
+    return asyncio.run(main())
+
+
 def outbound(_):
     return [json.loads(fetch('/echo', iter([b'a' * 400_000, b'b'])))['md5'], json.loads(fetch('/redirect'))['url'], fetch('/note/none'),
             fetch('/stall?ms=20'), fetch('/slow?ms=20000', timeout=0.2), fetch('/stall?ms=20000', timeout=0.2)]
