@@ -19,47 +19,47 @@ import (
 	"github.com/perigee-edge/perigee/internal/digest"
 )
 
-// The limits of the admission child.
+// Limits of the admission child, the process that compiles a module.
 const (
-	maxModule = 64 << 20 // bytes of a module
+	maxModule = 64 << 20 // maximum module size in bytes
 
-	childMemory = instrumented * 1152 << 20 // bytes resident; what the parent watches
-	childData   = childMemory * 5 / 4       // bytes of private writable memory; what the child sets itself
-	childOutput = 1 << 20                   // bytes that the parent reads of it
+	childMemory = instrumented * 1152 << 20 // resident bytes, enforced by the parent
+	childData   = childMemory * 5 / 4       // bytes of private writable memory, set by the child as an rlimit
+	childOutput = 1 << 20                   // bytes of standard output that the parent keeps
 
-	// processorSpent is what the child says when its processor time is over.
-	processorSpent = "SIGXCPU: processor time is spent"
+	// cpuLimitMessage is printed by the child when it reaches its CPU time limit.
+	cpuLimitMessage = "SIGXCPU: processor time is spent"
 
-	// wallPerCPU is how much longer than its processor time the child may take: it runs at low
-	// priority on a machine that has other work.
+	// wallPerCPU is the ratio of the child's wall-clock limit to its CPU time limit. The child runs at low priority on
+	// a machine that has other work.
 	wallPerCPU = 10
 )
 
-// ErrUnfinished means that this node gave up compiling a module, since that took too much time or memory here.
-// It says nothing about the module, whose cost internal/wasmbin bounds: a slow machine is to try again.
+// ErrUnfinished means that this node aborted a compilation because it took too much time or memory. The module is not
+// at fault, since internal/wasmbin bounds its cost, so the caller should retry.
 var ErrUnfinished = errors.New("compilation was not finished on this node")
 
-// childCPU is the processor time after which the child is taken for stuck: many times what a module of that
-// many bytes takes on a slow machine.
+// childCPU returns the CPU time after which the child is considered stuck. It is many times longer than a slow machine
+// needs for a module of that size.
 func childCPU(size int) time.Duration {
 	return instrumented * (3*time.Minute + time.Duration(size>>20)*20*time.Second)
 }
 
-// Admit decides whether a module can be a function here: it is checked, and compiled in a child
-// process. The compiled code is kept for Load. d names the bundle in logs; receipts are by the
-// module's own digest, so bundles with the same module compile once, and a module that was admitted
-// before is not compiled again. Errors: an *ErrRefused, or what went wrong on this node, as ErrUnfinished. One child
-// runs at a time; others wait.
+// Admit validates a module, compiles it in a child process and caches the code for Load. The digest d only identifies
+// the bundle in logs. The cache is keyed by the module's own digest, so a module is compiled once even if several
+// bundles contain it. Only one child runs at a time, and other calls wait.
+//
+// The error is an *ErrRefused if the module is invalid, or a local failure such as ErrUnfinished.
 func (r *Runtime) Admit(ctx context.Context, d perigee.Digest, wasm []byte) (Report, error) {
-	rec, err := r.admitted(ctx, d, wasm)
+	rec, err := r.ensureCompiled(ctx, d, wasm)
 	if err != nil {
 		return Report{}, fmt.Errorf("admit %s: %w", d.Short(), err)
 	}
 	return rec.Report, nil
 }
 
-// admitted returns the receipt of a module, after making it if need be.
-func (r *Runtime) admitted(ctx context.Context, d perigee.Digest, wasm []byte) (receipt, error) {
+// ensureCompiled returns a module's compilation receipt, compiling the module first if necessary.
+func (r *Runtime) ensureCompiled(ctx context.Context, d perigee.Digest, wasm []byte) (receipt, error) {
 	if len(wasm) > maxModule {
 		return receipt{}, &ErrRefused{Rule: "max-module", Detail: fmt.Sprintf("the module has %d bytes; at most %d are accepted", len(wasm), maxModule)}
 	}
@@ -71,28 +71,28 @@ func (r *Runtime) admitted(ctx context.Context, d perigee.Digest, wasm []byte) (
 	case r.admitting <- struct{}{}:
 		defer func() { <-r.admitting }()
 	case <-ctx.Done():
-		return receipt{}, fmt.Errorf("wait for other admissions: %w", context.Cause(ctx))
+		return receipt{}, fmt.Errorf("wait for other compilations: %w", context.Cause(ctx))
 	}
 	unlock, err := lockAdmission(ctx, r.config.Dir)
 	if err != nil {
 		return receipt{}, err
 	}
 	defer unlock()
-	rec, err := r.readReceipt(module) // another may have made it meanwhile
+	rec, err := r.readReceipt(module) // another caller may have compiled it while we waited
 	if err == nil {
 		return rec, nil
 	}
 	if !errors.Is(err, os.ErrNotExist) {
-		r.config.Logger.Warn("compiled code is made again", "digest", d, "err", err)
+		r.config.Logger.Warn("cached code is unusable, recompiling", "digest", d, "err", err)
 	}
-	rep, linked, err := check(wasm, &r.engines) // cheap: it spares most bad modules a process
+	rep, linked, err := check(wasm, &r.engines) // cheap, and rejects most invalid modules without starting a process
 	if err != nil {
 		r.config.Metrics.admit("refused", 0)
 		return receipt{}, err
 	}
 	if linked != nil {
-		if rec, ok := r.adopt(module, rep, linked); ok {
-			r.keepLinked(rec, linked)
+		if rec, ok := r.reuseCompiledCode(module, rep, linked); ok {
+			r.storeLinked(rec, linked)
 			return rec, nil
 		}
 	}
@@ -109,7 +109,7 @@ func (r *Runtime) admitted(ctx context.Context, d perigee.Digest, wasm []byte) (
 		r.config.Metrics.admit("failed", time.Since(start))
 	default:
 		if linked != nil {
-			r.keepLinked(rec, linked)
+			r.storeLinked(rec, linked)
 		}
 		r.config.Metrics.admit("accepted", time.Since(start))
 		r.config.Logger.Info("module admitted", "digest", d, "dur", time.Since(start))
@@ -117,21 +117,21 @@ func (r *Runtime) admitted(ctx context.Context, d perigee.Digest, wasm []byte) (
 	return rec, err
 }
 
-// verdict is what the child prints.
-type verdict struct {
+// admissionResult is the result that the admission child prints as JSON.
+type admissionResult struct {
 	Engine  string         `json:"engine"`
-	Module  perigee.Digest `json:"module"` // its skeleton
+	Module  perigee.Digest `json:"module"` // digest of the skeleton (the module without its function bodies)
 	Report  *Report        `json:"report,omitempty"`
 	Refused *ErrRefused    `json:"refused,omitempty"`
 	Compile int64          `json:"compile_ms"`
 }
 
-// compileInChild runs the child on a module and takes over what it made. Nothing of a child that
-// fails is kept.
+// compileInChild compiles a module in a child process and moves the code into the cache. If the child fails, its output
+// is discarded.
 func (r *Runtime) compileInChild(ctx context.Context, module perigee.Digest, wasm []byte) (receipt, error) {
 	staging, err := os.MkdirTemp(r.config.Dir, stagingPrefix)
 	if err != nil {
-		return receipt{}, fmt.Errorf("make room for the child: %w", err)
+		return receipt{}, fmt.Errorf("create staging directory: %w", err)
 	}
 	defer os.RemoveAll(staging)
 	v, err := r.runChild(ctx, staging, wasm)
@@ -142,11 +142,11 @@ func (r *Runtime) compileInChild(ctx context.Context, module perigee.Digest, was
 		return receipt{}, v.Refused
 	}
 	if v.Engine != engineID(r.codeID) || v.Report == nil {
-		return receipt{}, fmt.Errorf("the admission child has engine %s and this process has %s: restart the node after an upgrade", v.Engine, engineID(r.codeID))
+		return receipt{}, fmt.Errorf("the compiler process has engine %s and this process has %s: restart the node after an upgrade", v.Engine, engineID(r.codeID))
 	}
 	made, err := filepath.Glob(filepath.Join(staging, r.codeID, "*"))
 	if err != nil || len(made) != 1 {
-		return receipt{}, fmt.Errorf("the admission child left %d files of compiled code; want 1", len(made))
+		return receipt{}, fmt.Errorf("the compiler process produced %d files of compiled code; want 1", len(made))
 	}
 	rec := receipt{
 		Module: module, Engine: v.Engine, Linker: component.Version, Entry: r.codeID + "/" + filepath.Base(made[0]),
@@ -155,12 +155,12 @@ func (r *Runtime) compileInChild(ctx context.Context, module perigee.Digest, was
 	if rec.Code, rec.Size, err = digestFile(made[0]); err != nil {
 		return receipt{}, err
 	}
-	target := r.codeName(rec)
+	target := r.codePath(rec)
 	if err := os.Rename(made[0], target); err != nil {
-		return receipt{}, fmt.Errorf("keep compiled code: %w", err)
+		return receipt{}, fmt.Errorf("store compiled code: %w", err)
 	}
 	if err := atomicfile.SyncDir(filepath.Dir(target)); err != nil {
-		return receipt{}, fmt.Errorf("keep compiled code: %w", err)
+		return receipt{}, fmt.Errorf("store compiled code: %w", err)
 	}
 	rec.Report.Compiled, rec.Report.Compile = rec.Size, v.Compile
 	if err := r.writeReceipt(rec); err != nil {
@@ -170,14 +170,14 @@ func (r *Runtime) compileInChild(ctx context.Context, module perigee.Digest, was
 	return rec, nil
 }
 
-// Why a child is ended.
+// Reasons for killing the child.
 var (
 	errChildMemory = errors.New("memory")
 	errChildWall   = errors.New("wall time")
 )
 
-// runChild runs the child and returns what it printed. A child that dies over the module refuses it.
-func (r *Runtime) runChild(ctx context.Context, staging string, wasm []byte) (verdict, error) {
+// runChild runs the child and returns its result. A module that crashes the compiler is rejected.
+func (r *Runtime) runChild(ctx context.Context, staging string, wasm []byte) (admissionResult, error) {
 	cpu := childCPU(len(wasm))
 	run, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -186,41 +186,41 @@ func (r *Runtime) runChild(ctx context.Context, staging string, wasm []byte) (ve
 
 	argv := append(append([]string{}, r.config.Admit...), staging)
 	cmd := exec.CommandContext(run, argv[0], argv[1:]...)
-	cmd.Env = []string{childEnv} // nothing of ours
+	cmd.Env = []string{childEnv} // do not inherit the node's environment
 	cmd.Stdin = bytes.NewReader(wasm)
-	out, problems := &capped{left: childOutput}, &capped{left: 4 << 10}
+	out, problems := &limitedBuffer{left: childOutput}, &limitedBuffer{left: 4 << 10}
 	cmd.Stdout, cmd.Stderr = out, problems
 	cmd.WaitDelay = time.Second
 	setGroup(cmd)
 	start := time.Now()
 	if err := cmd.Start(); err != nil {
-		return verdict{}, fmt.Errorf("start the admission child: %w", err)
+		return admissionResult{}, fmt.Errorf("start compiler process: %w", err)
 	}
 	stop := watchMemory(cmd.Process.Pid, childMemory, func() { cancel(errChildMemory) })
 	err := cmd.Wait()
 	stop()
 
-	var v verdict
+	var v admissionResult
 	if err == nil {
 		if err := json.Unmarshal(out.b.Bytes(), &v); err != nil {
-			return v, fmt.Errorf("read what the admission child found: %w", err)
+			return v, fmt.Errorf("decode compiler process output: %w", err)
 		}
 		return v, nil
 	}
-	said := problems.b.String()
+	output := problems.b.String()
 	used := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
 	switch cause := context.Cause(run); {
-	case cause == errChildMemory, strings.Contains(said, "out of memory"), strings.Contains(said, "cannot allocate memory"):
+	case cause == errChildMemory, strings.Contains(output, "out of memory"), strings.Contains(output, "cannot allocate memory"):
 		return v, fmt.Errorf("%w: it needed more than %d MiB of memory; try again", ErrUnfinished, childMemory>>20)
-	case cause == errChildWall, strings.Contains(said, processorSpent), used > cpu*9/10: // the kernel counts coarsely
-		return v, fmt.Errorf("%w: %v of processor time in %v were not enough; try again when the machine is less busy",
+	case cause == errChildWall, strings.Contains(output, cpuLimitMessage), used > cpu*9/10: // CPU accounting is coarse
+		return v, fmt.Errorf("%w: timed out after %v of CPU time in %v; try again when the machine is less busy",
 			ErrUnfinished, used.Round(time.Millisecond), time.Since(start).Round(time.Second))
 	case ctx.Err() != nil:
 		return v, context.Cause(ctx)
-	case cmd.ProcessState.ExitCode() < 0: // by a signal that is not ours
-		return v, fmt.Errorf("the admission child was ended from outside: %w", err)
+	case cmd.ProcessState.ExitCode() < 0: // by a signal that this process did not send
+		return v, fmt.Errorf("the compiler process was killed externally: %w", err)
 	}
-	return v, &ErrRefused{Rule: "compile", Detail: fmt.Sprintf("the compiler failed (%v): %s", err, firstLine(said))}
+	return v, &ErrRefused{Rule: "compile", Detail: fmt.Sprintf("the compiler failed (%v): %s", err, firstLine(output))}
 }
 
 func firstLine(s string) string {
@@ -228,13 +228,13 @@ func firstLine(s string) string {
 	return line
 }
 
-// capped keeps the first bytes that are written to it.
-type capped struct {
+// limitedBuffer keeps a limited number of bytes and discards the rest.
+type limitedBuffer struct {
 	b    bytes.Buffer
 	left int
 }
 
-func (c *capped) Write(p []byte) (int, error) {
+func (c *limitedBuffer) Write(p []byte) (int, error) {
 	keep := min(len(p), c.left)
 	c.left -= keep
 	c.b.Write(p[:keep])

@@ -214,12 +214,12 @@ func TestChildDies(t *testing.T) {
 		words   string
 		refused bool
 	}{
-		"not there":    {noChild, "start the admission child", false},
+		"not there":    {noChild, "start compiler process", false},
 		"exits 1":      {[]string{"/bin/sh", "-c", "echo bang >&2; exit 1"}, "the compiler failed (exit status 1): bang", true},
-		"is killed":    {[]string{"/bin/sh", "-c", "kill -9 $$"}, "ended from outside: signal: killed", false},
+		"is killed":    {[]string{"/bin/sh", "-c", "kill -9 $$"}, "killed externally: signal: killed", false},
 		"has no room":  {[]string{"/bin/sh", "-c", "echo fatal error: runtime: out of memory >&2; exit 2"}, "compilation was not finished on this node: it needed more than", false},
-		"is stuck":     {[]string{"/bin/sh", "-c", "echo SIGXCPU: processor time is spent >&2; exit 1"}, "were not enough; try again", false},
-		"says nothing": {[]string{"/bin/true"}, "read what the admission child found", false},
+		"is stuck":     {[]string{"/bin/sh", "-c", "echo SIGXCPU: processor time is spent >&2; exit 1"}, "try again when the machine is less busy", false},
+		"says nothing": {[]string{"/bin/true"}, "decode compiler process output", false},
 		"is another":   {[]string{"/bin/sh", "-c", `echo '{"engine":"wazero-9","report":{}}'`}, "restart the node after an upgrade", false},
 	} {
 		dir := t.TempDir()

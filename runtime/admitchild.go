@@ -16,10 +16,10 @@ import (
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
-// AdmitMain is the main function of the admission child: the hidden subcommand "admit" of the program.
-// Its only argument is a directory, which must be empty or new. It reads a module from stdin, limits
-// itself, checks the module, compiles it into the directory and prints a verdict as JSON. Exit code 0
-// means that there is a verdict, 1 that something else failed, 2 wrong usage.
+// AdmitMain implements the hidden "admit" subcommand, which the node runs as a child process. Its only argument is a
+// directory that is empty or does not exist. It reads a module from stdin, sets its own resource limits, validates the
+// module, compiles it into the directory and prints the result as JSON. The exit code is 0 if it printed a result, 2
+// for a usage error and 1 for other failures.
 func AdmitMain(stdin io.Reader, stdout, stderr io.Writer, args []string) int {
 	if len(args) != 1 {
 		fmt.Fprintln(stderr, "usage: perigee admit DIR < MODULE  (run by the node; use perigee check)")
@@ -34,10 +34,10 @@ func AdmitMain(stdin io.Reader, stdout, stderr io.Writer, args []string) int {
 		return 1
 	}
 	if err := limitSelf(childData, childCPU(len(wasm))); err != nil {
-		fmt.Fprintf(stderr, "limit the admission child: %v\n", err)
+		fmt.Fprintf(stderr, "set compiler resource limits: %v\n", err)
 		return 1
 	}
-	debug.SetMemoryLimit(childMemory * 3 / 4) // collect harder before the limit ends it
+	debug.SetMemoryLimit(childMemory * 3 / 4) // collect garbage more often near the hard limit
 	v, err := admit(wasm, args[0])
 	if err == nil {
 		err = json.NewEncoder(stdout).Encode(v)
@@ -50,30 +50,30 @@ func AdmitMain(stdin io.Reader, stdout, stderr io.Writer, args []string) int {
 }
 
 // admit checks a module and compiles it into a directory.
-func admit(wasm []byte, dir string) (verdict, error) {
+func admit(wasm []byte, dir string) (admissionResult, error) {
 	report, module, err := check(wasm, &engines{})
 	var no *ErrRefused
 	if errors.As(err, &no) {
-		return verdict{Refused: no}, nil
+		return admissionResult{Refused: no}, nil
 	}
 	if err != nil {
-		return verdict{}, err
+		return admissionResult{}, err
 	}
 	if module == nil {
 		module, err = wasmbin.Rewrite(wasm)
 	}
 	if errors.As(refused(err), &no) {
-		return verdict{Refused: no}, nil
+		return admissionResult{Refused: no}, nil
 	}
 	module = &wasmbin.Rewritten{Wasm: module.Wasm, Skeleton: module.Skeleton} // Release the input and its data segments.
 	start := time.Now()
 	if err := sandbox.Compile(context.Background(), dir, module); err != nil {
-		return verdict{Refused: &ErrRefused{Rule: "compile", Detail: err.Error()}}, nil
+		return admissionResult{Refused: &ErrRefused{Rule: "compile", Detail: err.Error()}}, nil
 	}
 	took := time.Since(start)
 	made, err := os.ReadDir(dir)
 	if err != nil || len(made) != 1 {
-		return verdict{}, fmt.Errorf("the engine left %d directories in %s; this processor may not be supported", len(made), filepath.Base(dir))
+		return admissionResult{}, fmt.Errorf("the engine left %d directories in %s; this processor may not be supported", len(made), filepath.Base(dir))
 	}
-	return verdict{Engine: engineID(made[0].Name()), Module: digest.Sum(module.Skeleton), Report: &report, Compile: took.Milliseconds()}, nil
+	return admissionResult{Engine: engineID(made[0].Name()), Module: digest.Sum(module.Skeleton), Report: &report, Compile: took.Milliseconds()}, nil
 }

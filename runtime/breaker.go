@@ -15,35 +15,34 @@ import (
 	"github.com/perigee-edge/perigee/internal/atomicfile"
 )
 
-// ErrQuarantined means that this node died while it loaded the module, more than once. The module is
-// not loaded here for a while; other nodes decide for themselves.
+// ErrQuarantined means that this node crashed more than once while loading the module and will not load it for a while.
+// The quarantine does not affect other nodes.
 var ErrQuarantined = errors.New("module is quarantined on this node")
 
 const (
-	quarantineDeaths = 2                // deaths while loading that quarantine a module
-	quarantineTime   = 30 * time.Minute // after which it is tried once more
+	quarantineCrashes = 2                // crashes during loading that quarantine a module
+	quarantineTime    = 30 * time.Minute // delay before the next attempt
 )
 
-// breaker remembers on disk which modules were being loaded when the process died, so that a module
-// that kills the node does not kill it at every start. One file per module, there only while it is
-// being loaded or has deaths to its name.
+// breaker prevents crash loops by recording on disk which modules were being loaded when the process died. A module has
+// a file only while it is being loaded or has recorded crashes.
 type breaker struct {
 	dir string
-	mu  sync.Mutex // one writer of the files
+	mu  sync.Mutex // serializes writes to the files
 }
 
-// suspicion is the content of such a file.
-type suspicion struct {
+// crashRecord is the content of a module's breaker file.
+type crashRecord struct {
 	Loading bool      `json:"loading"`
 	Deaths  int       `json:"deaths"`
-	Last    time.Time `json:"last"` // of the last death
+	Last    time.Time `json:"last"` // time of the last crash
 }
 
-// count counts the loads that previous processes did not live to end. Nobody may be loading.
+// count records a crash for each load that a previous process left unfinished. No load may be in progress.
 func (b *breaker) count() error {
 	files, err := os.ReadDir(b.dir)
 	if err != nil {
-		return fmt.Errorf("count deaths while loading: %w", err)
+		return fmt.Errorf("read module crash records: %w", err)
 	}
 	for _, f := range files {
 		if strings.HasPrefix(f.Name(), atomicfile.TempPrefix) {
@@ -68,42 +67,42 @@ func (b *breaker) begin(module perigee.Digest) error {
 	defer b.mu.Unlock()
 	name := receiptName(module)
 	s := b.read(name)
-	if wait := quarantineTime - time.Since(s.Last); s.Deaths >= quarantineDeaths && wait > 0 {
-		return fmt.Errorf("%w: the node died %d times while loading it; it is tried again in %v, or at once after %s is removed",
+	if wait := quarantineTime - time.Since(s.Last); s.Deaths >= quarantineCrashes && wait > 0 {
+		return fmt.Errorf("%w: the node crashed %d times while loading it; wait %v or remove %s to retry",
 			ErrQuarantined, s.Deaths, wait.Round(time.Second), filepath.Join(b.dir, name))
 	}
 	s.Loading = true
 	err := b.write(name, s)
 	if errors.Is(err, syscall.ENOSPC) && s.Deaths == 0 {
-		return nil // a node whose disk is full goes on serving what harmed nobody so far
+		return nil // a full disk must not block a module that has never caused a crash
 	}
 	return err
 }
 
-// end notes that the process is alive after loading: the module is not to blame for anything.
+// end clears a module's crash record, because the process has survived loading it.
 func (b *breaker) end(module perigee.Digest) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	_ = os.Remove(filepath.Join(b.dir, receiptName(module)))
 }
 
-// read returns what is known; a file that can't be read says nothing.
-func (b *breaker) read(name string) (s suspicion) {
+// read returns a crash record, or the zero value if the file is unreadable.
+func (b *breaker) read(name string) (s crashRecord) {
 	if content, err := os.ReadFile(filepath.Join(b.dir, name)); err == nil {
 		_ = json.Unmarshal(content, &s)
 	}
 	return s
 }
 
-// write replaces a file whole or not at all. It does not sync: what it guards against is the death of a process,
-// which the system's cache outlives, and each load of a start would wait for the disk.
-func (b *breaker) write(name string, s suspicion) error {
+// write replaces a file atomically. It skips fsync, which would slow down every load, because the page cache survives a
+// process crash.
+func (b *breaker) write(name string, s crashRecord) error {
 	content, err := json.Marshal(s)
 	if err == nil {
 		err = atomicfile.Write(filepath.Join(b.dir, name), content)
 	}
 	if err != nil {
-		return fmt.Errorf("note that a module is being loaded: %w", err)
+		return fmt.Errorf("write module crash record: %w", err)
 	}
 	return nil
 }

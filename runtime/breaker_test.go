@@ -22,7 +22,7 @@ func TestBreaker(t *testing.T) {
 		}
 		return b
 	}
-	for death := range quarantineDeaths {
+	for death := range quarantineCrashes {
 		b := start()
 		if err := b.begin(good); err != nil {
 			t.Fatal(err)
@@ -36,7 +36,7 @@ func TestBreaker(t *testing.T) {
 	b := start()
 	err := b.begin(bad)
 	if !errors.Is(err, ErrQuarantined) || !strings.Contains(err.Error(), "2 times") {
-		t.Errorf("after %d deaths: %v", quarantineDeaths, err)
+		t.Errorf("after %d deaths: %v", quarantineCrashes, err)
 	}
 	if err := b.begin(good); err != nil {
 		t.Errorf("the other module: %v", err)

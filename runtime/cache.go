@@ -16,17 +16,17 @@ import (
 	"github.com/perigee-edge/perigee/internal/digest"
 )
 
-// cached is what the cache has of one module.
-type cached struct {
+// cacheEntry describes the cached files of one module.
+type cacheEntry struct {
 	receipt receipt
-	files   []string // of code, module and receipt
+	files   []string // paths of the receipt, code and module files
 	size    perigee.Bytes
 	used    time.Time
 }
 
-// evict removes what no receipt of this engine names, and then what was not used for longest, until the
-// files are within Config.CodeCache. Modules that are loaded here stay, and so does the one that was made
-// just now, to be loaded. The caller holds the lock of admissions, so nobody is adding.
+// evict removes files that no current receipt refers to, then the least recently used modules until the cache fits in
+// Config.CodeCache. It keeps loaded modules and made, which is about to be loaded. The caller must hold the admission
+// lock, so that no entries are added concurrently.
 func (r *Runtime) evict(made perigee.Digest) {
 	entries, orphans := r.cacheEntries()
 	var errs []error
@@ -34,14 +34,14 @@ func (r *Runtime) evict(made perigee.Digest) {
 		errs = append(errs, os.Remove(name))
 	}
 	total := perigee.Bytes(0)
-	uses := map[string]int{} // modules that differ in data alone have one file of code
+	uses := map[string]int{} // modules that differ only in their data share a code file
 	for _, e := range entries {
 		total += e.size
 		for _, name := range e.files {
 			uses[name]++
 		}
 	}
-	slices.SortFunc(entries, func(a, b cached) int { return a.used.Compare(b.used) })
+	slices.SortFunc(entries, func(a, b cacheEntry) int { return a.used.Compare(b.used) })
 	loaded := r.loadedModules()
 	loaded[made] = true
 	for _, e := range entries {
@@ -52,7 +52,7 @@ func (r *Runtime) evict(made perigee.Digest) {
 			continue
 		}
 		total -= e.size
-		for _, name := range e.files { // the receipt first: without it the rest is an orphan
+		for _, name := range e.files { // the receipt goes first, so an interruption leaves only orphans
 			if uses[name]--; uses[name] == 0 {
 				errs = append(errs, os.Remove(name))
 			}
@@ -64,19 +64,19 @@ func (r *Runtime) evict(made perigee.Digest) {
 	}
 }
 
-// cacheEntries lists what receipts name, and the files that none names. A file that is being written is
-// neither: revisions are loaded, and their skeletons kept, while others are admitted.
-func (r *Runtime) cacheEntries() (entries []cached, orphans []string) {
+// cacheEntries lists the cached modules and the orphaned files. It skips files that are still being written, because
+// one revision may store its skeleton while another is being admitted.
+func (r *Runtime) cacheEntries() (entries []cacheEntry, orphans []string) {
 	named := map[string]bool{}
 	receipts, _ := filepath.Glob(filepath.Join(r.config.Dir, receiptDir, "*.json"))
 	for _, name := range receipts {
-		e := cached{files: []string{name}}
+		e := cacheEntry{files: []string{name}}
 		b, err := os.ReadFile(name)
 		if err != nil || json.Unmarshal(b, &e.receipt) != nil || e.receipt.Engine != engineID(r.codeID) || !filepath.IsLocal(e.receipt.Entry) {
 			orphans = append(orphans, name)
 			continue
 		}
-		e.files = append(e.files, r.codeName(e.receipt), r.moduleName(e.receipt), r.linkedName(e.receipt))
+		e.files = append(e.files, r.codePath(e.receipt), r.skeletonPath(e.receipt), r.linkedPath(e.receipt))
 		e.files = slices.DeleteFunc(e.files, func(file string) bool {
 			named[file] = true
 			info, err := os.Stat(file)
@@ -102,8 +102,8 @@ func (r *Runtime) cacheEntries() (entries []cached, orphans []string) {
 	return entries, orphans
 }
 
-// beingWritten tells whether this or another process may yet give a file its name: a write takes moments, and only a
-// crash leaves its file behind.
+// beingWritten reports whether d is a recent temporary file that a process may still rename. Writes are quick, so older
+// temporary files were left by a crash.
 func beingWritten(d fs.DirEntry) bool {
 	if !strings.HasPrefix(d.Name(), atomicfile.TempPrefix) {
 		return false
@@ -122,51 +122,50 @@ func (r *Runtime) loadedModules() map[perigee.Digest]bool {
 	return out
 }
 
-// codeName is the file of compiled code that a receipt names.
-func (r *Runtime) codeName(rec receipt) string {
+// codePath returns the path of a receipt's compiled code.
+func (r *Runtime) codePath(rec receipt) string {
 	return filepath.Join(r.config.Dir, codeDir, filepath.FromSlash(rec.Entry))
 }
 
-// checkCode reports code that is missing or cut. It is asked before the engine maps the code and after: of
-// code that is missing the engine says nothing, but compiles the skeleton and stores that.
+// checkCode returns an error if the compiled code is missing or truncated. Call it before and after mapping the code:
+// on a cache miss, wazero silently compiles and stores the skeleton instead.
 func (r *Runtime) checkCode(rec receipt) error {
-	if info, err := os.Stat(r.codeName(rec)); err != nil || info.Size() != int64(rec.Size) {
-		return fmt.Errorf("compiled code %s is missing or cut", rec.Entry)
+	if info, err := os.Stat(r.codePath(rec)); err != nil || info.Size() != int64(rec.Size) {
+		return fmt.Errorf("compiled code %s is missing or truncated", rec.Entry)
 	}
 	return nil
 }
 
-// moduleName is where the skeleton of a receipt's module is kept.
-func (r *Runtime) moduleName(rec receipt) string {
+// skeletonPath returns the path of a module's skeleton.
+func (r *Runtime) skeletonPath(rec receipt) string {
 	return filepath.Join(r.config.Dir, moduleDir, fileName(rec.Module)+".wasm")
 }
 
-// keepModule stores the skeleton of a module, by which the engine finds the code again, and notes that it is
-// used.
-func (r *Runtime) keepModule(rec receipt, wasm []byte) error {
+// storeSkeleton stores a module's skeleton, which is wazero's cache key, and marks the module as recently used.
+func (r *Runtime) storeSkeleton(rec receipt, wasm []byte) error {
 	if digest.Sum(wasm) != rec.Skeleton {
 		return errors.New("the rewritten module is not the one that was compiled: restart the node after an upgrade")
 	}
 	now := time.Now()
-	_ = os.Chtimes(filepath.Join(r.config.Dir, receiptDir, receiptName(rec.Module)), now, now) // only evict looks
-	if info, err := os.Stat(r.moduleName(rec)); err == nil && info.Size() == int64(len(wasm)) {
+	_ = os.Chtimes(filepath.Join(r.config.Dir, receiptDir, receiptName(rec.Module)), now, now) // only affects eviction order
+	if info, err := os.Stat(r.skeletonPath(rec)); err == nil && info.Size() == int64(len(wasm)) {
 		return nil
 	}
-	if err := atomicfile.WriteSync(r.moduleName(rec), wasm); err != nil {
-		return fmt.Errorf("keep the skeleton of a module: %w", err)
+	if err := atomicfile.WriteSync(r.skeletonPath(rec), wasm); err != nil {
+		return fmt.Errorf("store module skeleton: %w", err)
 	}
 	return nil
 }
 
-// keptModule reads it again.
-func (r *Runtime) keptModule(rec receipt) ([]byte, error) {
-	wasm, err := os.ReadFile(r.moduleName(rec))
+// readSkeleton reads and verifies a stored skeleton.
+func (r *Runtime) readSkeleton(rec receipt) ([]byte, error) {
+	wasm, err := os.ReadFile(r.skeletonPath(rec))
 	if err != nil {
 		return nil, err
 	}
 	if digest.Sum(wasm) != rec.Skeleton {
-		_ = os.Remove(r.moduleName(rec))
-		return nil, fmt.Errorf("the skeleton %s is damaged", filepath.Base(r.moduleName(rec)))
+		_ = os.Remove(r.skeletonPath(rec))
+		return nil, fmt.Errorf("the skeleton %s is damaged", filepath.Base(r.skeletonPath(rec)))
 	}
 	return wasm, nil
 }

@@ -21,12 +21,12 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
 )
 
-// ErrRefused says why a module can't be a function. It is the author's to fix: the same module is
-// refused everywhere.
+// ErrRefused explains why a module cannot run as a function. Every node rejects the same module, so its author has to
+// fix it.
 type ErrRefused struct {
-	Rule   string // short and constant: a rule of internal/wasmbin, "abi", "imports", "max-module", "memory", "compile"
-	Offset int    // where in the module, in bytes; 0 when the rule is about all of it
-	Detail string // what was found, and what is allowed or to be done
+	Rule   string // stable identifier: a rule of internal/wasmbin, "abi", "imports", "max-module", "memory" or "compile"
+	Offset int    // byte offset in the module, or 0 if the rule applies to the whole module
+	Detail string // the problem and how to fix it
 }
 
 // Error returns the rule, the offset if there is one, and the detail.
@@ -37,32 +37,32 @@ func (e *ErrRefused) Error() string {
 	return fmt.Sprintf("module refused: %s: %s", e.Rule, e.Detail)
 }
 
-// The ABIs, as Report.ABI has them.
+// Values of Report.ABI.
 const (
-	ABIHTTPWasm  = "http-wasm" // a handler
-	ABICGI       = "cgi"       // a WASI command, which answers as a program of CGI/1.1
-	ABIComponent = "wasi-http" // a component of wasi:http 0.2
+	ABIHTTPWasm  = "http-wasm" // an http-wasm handler
+	ABICGI       = "cgi"       // a WASI command that speaks CGI/1.1
+	ABIComponent = "wasi-http" // a wasi:http 0.2 component
 )
 
-// Report is what is known of a module that may become a function.
+// Report describes a module that has passed validation.
 type Report struct {
 	ABI       string        `json:"abi"`
 	Imports   []string      `json:"imports"` // "module.name", sorted
 	MemoryMin perigee.Bytes `json:"memory_min"`
-	MemoryMax perigee.Bytes `json:"memory_max"` // 4 GiB when the module does not say
-	Size      perigee.Bytes `json:"size"`       // of the module
-	Code      perigee.Bytes `json:"code"`       // of its functions
+	MemoryMax perigee.Bytes `json:"memory_max"` // 4 GiB if the module declares no maximum
+	Size      perigee.Bytes `json:"size"`       // size of the whole module
+	Code      perigee.Bytes `json:"code"`       // size of the function bodies
 	Functions int           `json:"functions"`
-	Compiled  perigee.Bytes `json:"compiled"`   // of the machine code; 0 if it was not compiled
-	Compile   int64         `json:"compile_ms"` // how long that took
+	Compiled  perigee.Bytes `json:"compiled"`   // size of the machine code, or 0 if not compiled
+	Compile   int64         `json:"compile_ms"` // compilation time in milliseconds
 	Warnings  []string      `json:"warnings,omitempty"`
 }
 
 const pageBytes = 64 << 10
 
-// Check reads a module without compiling or running it, and returns what it is or an *ErrRefused. It
-// is safe on any bytes, and takes time in proportion to them. Of a component it does not read the code, of which Admit
-// would refuse only what is broken: the report's Code is 0.
+// Check validates a module without compiling or running it, and returns a report or an *ErrRefused. It is safe on
+// untrusted input and runs in linear time. For a component it skips the function bodies, which Admit rejects only if
+// they are malformed, and Report.Code is 0.
 func Check(wasm []byte) (Report, error) {
 	core, component, err := wasm, wasmbin.Sniff(wasm) == wasmbin.Component, error(nil)
 	if component {
@@ -81,7 +81,7 @@ func Check(wasm []byte) (Report, error) {
 	return report(m, component, wasm)
 }
 
-// check also reads the code, and returns how a component runs; nil for others.
+// check is like Check, but also validates a component's code and returns its linked form (nil for core modules).
 func check(wasm []byte, known *engines) (Report, *wasmbin.Rewritten, error) {
 	if wasmbin.Sniff(wasm) != wasmbin.Component {
 		rep, err := Check(wasm)
@@ -95,7 +95,7 @@ func check(wasm []byte, known *engines) (Report, *wasmbin.Rewritten, error) {
 	return rep, linked, err
 }
 
-// report says what a module is, which a component may have been linked into.
+// report describes m, which is a core module or the result of linking a component.
 func report(m *wasmbin.Module, component bool, wasm []byte) (rep Report, err error) {
 	rep = Report{
 		Size:      perigee.Bytes(len(wasm)),
@@ -125,13 +125,12 @@ func report(m *wasmbin.Module, component bool, wasm []byte) (rep Report, err err
 	return rep, nil
 }
 
-// Inspect decides about a module as a node would, without one: it also compiles it in a child process and
-// keeps nothing. admit is the command of the child (Config.Admit). Errors: an *ErrRefused, or what went
-// wrong on this machine.
+// Inspect validates and compiles a module as a node would, then discards the code. admit is the command line of the
+// child process (see Config.Admit). The error is an *ErrRefused or a local failure.
 func Inspect(ctx context.Context, admit []string, wasm []byte) (_ Report, err error) {
 	dir, err := os.MkdirTemp("", "perigee-check-")
 	if err != nil {
-		return Report{}, fmt.Errorf("make room for the compiler: %w", err)
+		return Report{}, fmt.Errorf("create compilation directory: %w", err)
 	}
 	defer os.RemoveAll(dir)
 	r, err := New(Config{Dir: dir, Admit: admit, Logger: slog.New(slog.DiscardHandler)})
@@ -139,14 +138,14 @@ func Inspect(ctx context.Context, admit []string, wasm []byte) (_ Report, err er
 		return Report{}, err
 	}
 	defer func() { err = errors.Join(err, r.Close(ctx)) }()
-	rec, err := r.admitted(ctx, digest.Sum(wasm), wasm)
+	rec, err := r.ensureCompiled(ctx, digest.Sum(wasm), wasm)
 	return rec.Report, err
 }
 
-// supported ends every message about an ABI.
+// supported is appended to errors about an unsupported ABI.
 const supported = "this release runs components of wasi:http 0.2, http-wasm handlers, which are core modules that export memory, handle_request and handle_response (Go programs become one with the package guest), and WASI commands as CGI programs"
 
-// refused makes the error of the structural checker one of ours.
+// refused converts a wasmbin validation error to an *ErrRefused.
 func refused(err error) error {
 	var e *wasmbin.Error
 	if !errors.As(err, &e) {
@@ -159,7 +158,7 @@ func refused(err error) error {
 	return &ErrRefused{Rule: e.Rule, Offset: e.Offset, Detail: e.Detail}
 }
 
-// abiOf tells what a module is.
+// abiOf detects a module's ABI from its exports and imports.
 func abiOf(m *wasmbin.Module) (string, error) {
 	no := func(format string, args ...any) (string, error) {
 		return "", &ErrRefused{Rule: "abi", Detail: fmt.Sprintf(format, args...)}
@@ -190,7 +189,7 @@ func abiOf(m *wasmbin.Module) (string, error) {
 	}
 	for _, known := range []struct{ prefix, what string }{
 		{"fastly_", "a Fastly Compute program"},
-		{"wasi:http", "the core module of a component, which has to be made of it (wasm-tools component new)"},
+		{"wasi:http", "the core module of a component (convert it with wasm-tools component new)"},
 		{"proxy_", "a proxy-wasm filter"},
 		{"extism:", "an Extism plug-in"},
 		{"wapc", "a waPC guest"},
@@ -214,7 +213,7 @@ func abiOf(m *wasmbin.Module) (string, error) {
 	return no("found a module without a known entry point; %s", supported)
 }
 
-// checkImports refuses what the host does not have. All misses are named at once.
+// checkImports rejects imports that the host does not provide, and reports them in one error.
 func checkImports(m *wasmbin.Module, abi string) error {
 	known := map[string]map[string]string{wasip1.Module: wasip1.Signatures(), wasip1.TCP: wasip1.TCPSignatures(), outbound.Module: outbound.Signatures()}
 	if abi == ABIHTTPWasm {
@@ -237,25 +236,25 @@ func checkImports(m *wasmbin.Module, abi string) error {
 			misses = append(misses, fmt.Sprintf("%s %s is not provided", im.Kind, name))
 		case im.Kind != wasmbin.Func:
 			misses = append(misses, fmt.Sprintf("%s is imported as a %s and is a func", name, im.Kind))
-		case letters(im.Type.Params)+":"+letters(im.Type.Results) != sig:
+		case signatureLetters(im.Type.Params)+":"+signatureLetters(im.Type.Results) != sig:
 			misses = append(misses, fmt.Sprintf("%s is imported with the wrong signature %s", name, im.Type))
 		}
 	}
 	if len(misses) == 0 {
 		return nil
 	}
-	return &ErrRefused{Rule: "imports", Detail: some(misses) + "; guests may import functions of " + strings.Join(slices.Sorted(maps.Keys(known)), ", ")}
+	return &ErrRefused{Rule: "imports", Detail: summarizeList(misses) + "; guests may import functions of " + strings.Join(slices.Sorted(maps.Keys(known)), ", ")}
 }
 
-// some names the first of a list.
-func some(list []string) string {
+// summarizeList joins the first five items of a list and counts the rest.
+func summarizeList(list []string) string {
 	if n := len(list); n > 5 {
 		return strings.Join(list[:5], "; ") + fmt.Sprintf(" and %d more", n-5)
 	}
 	return strings.Join(list, "; ")
 }
 
-func letters(types []wasmbin.ValueType) string {
+func signatureLetters(types []wasmbin.ValueType) string {
 	s := make([]byte, len(types))
 	for i, t := range types {
 		switch t {
@@ -270,29 +269,29 @@ func letters(types []wasmbin.ValueType) string {
 	return string(s)
 }
 
-// drawing are Go packages that make something of random bytes, or of the time, in their init functions.
-var drawing = []string{
+// randomInitPackages lists Go packages whose init functions read random bytes or the time.
+var randomInitPackages = []string{
 	"github.com/oklog/ulid/v2", "github.com/rs/xid", "github.com/sirupsen/logrus",
 	"go.mongodb.org/mongo-driver/bson/primitive", "go.mongodb.org/mongo-driver/v2/bson",
 }
 
-// warnings says what an author may not expect.
+// warnings describes behavior of the module that may surprise its author.
 func warnings(m *wasmbin.Module, abi string, wasm []byte) (out []string) {
-	for _, name := range drawing {
+	for _, name := range randomInitPackages {
 		if abi != ABICGI && bytes.Contains(wasm, []byte(name+".init")) {
-			out = append(out, name+" takes random bytes or the time when the guest starts, so the guest starts anew for each request, in milliseconds: with isolation = \"image\" it does not, and what the package made of them is the same for all requests, ids too")
+			out = append(out, name+" reads random bytes or the time during startup, so the guest restarts for each request, which takes milliseconds; isolation = \"image\" avoids this, but all requests then share the derived values, including IDs")
 		}
 	}
 	for _, im := range m.Imports {
-		if im.Module == wasip1.Module && im.Name == "sock_accept" && !goModule(m) {
-			return append(out, "it imports sock_accept, and nobody can connect to a function: calls will fail")
+		if im.Module == wasip1.Module && im.Name == "sock_accept" && !isGoModule(m) {
+			return append(out, "the module imports sock_accept, which always fails because functions cannot accept connections")
 		}
 	}
 	return out
 }
 
-// goModule recognises Go's runtime, which imports the socket functions whether they are used or not.
-func goModule(m *wasmbin.Module) bool {
+// isGoModule recognises Go's runtime, which imports the socket functions whether they are used or not.
+func isGoModule(m *wasmbin.Module) bool {
 	for _, e := range m.Exports {
 		if e.Name == "_initialize" {
 			for _, im := range m.Imports {

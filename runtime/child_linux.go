@@ -13,17 +13,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// setGroup gives the child a process group of its own, by which limitSelf finds all its threads.
+// setGroup puts the child in its own process group, so that limitSelf can lower the priority of all its threads.
 func setGroup(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} }
 
-// limitSelf lowers the limits and the priority of this process, for good. RLIMIT_AS is left alone: Go
-// reserves far more addresses than it uses.
+// limitSelf permanently lowers this process's resource limits and priority. It does not set RLIMIT_AS, because Go
+// reserves far more address space than it uses.
 func limitSelf(data uint64, cpu time.Duration) error {
 	spent := make(chan os.Signal, 1)
-	signal.Notify(spent, unix.SIGXCPU) // without this Go ignores it
+	signal.Notify(spent, unix.SIGXCPU) // Go ignores SIGXCPU by default
 	go func() {
 		<-spent
-		fmt.Fprintln(os.Stderr, processorSpent)
+		fmt.Fprintln(os.Stderr, cpuLimitMessage)
 		os.Exit(1)
 	}()
 	seconds := uint64((cpu + time.Second - 1) / time.Second)
@@ -39,15 +39,15 @@ func limitSelf(data uint64, cpu time.Duration) error {
 			return fmt.Errorf("setrlimit %d: %w", l.what, err)
 		}
 	}
-	// A thread's priority is its own on Linux, but a group means all threads of its members.
+	// Linux priorities are per thread, but PRIO_PGRP applies to every thread in the group.
 	if unix.Getpgrp() == unix.Getpid() {
 		_ = unix.Setpriority(unix.PRIO_PGRP, 0, 10)
 	}
 	return nil
 }
 
-// watchMemory calls over once if the process has more than most bytes resident. The function that it
-// returns ends the watch and waits for it.
+// watchMemory calls over once if the process's resident memory exceeds the limit, in bytes. The returned function stops
+// the watcher and waits for it to exit.
 func watchMemory(pid int, most int64, over func()) (stop func()) {
 	quit, done := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -62,7 +62,7 @@ func watchMemory(pid int, most int64, over func()) (stop func()) {
 			}
 			b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/statm")
 			if err != nil {
-				return // it has ended
+				return // the process has exited
 			}
 			fields := bytes.Fields(b)
 			if len(fields) < 2 {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Other systems than Linux bound the child by wall time only: they run `perigee dev`, not clusters.
+// Outside Linux, the child only has a wall-clock limit. These systems run `perigee dev`, not production clusters.
 
 func setGroup(*exec.Cmd) {}
 

@@ -23,29 +23,29 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
 )
 
-// rewrite returns a module as it runs. What a component is linked into is kept, since that takes half a second for
-// the engine of a language, and a node may have many of them.
+// rewrite returns the instrumented form of a module. Linked components are cached on disk, because linking a language
+// engine takes half a second and a node may have many such components.
 func (r *Runtime) rewrite(rec receipt, wasm []byte) (*wasmbin.Rewritten, error) {
 	if rec.Report.ABI != ABIComponent {
 		return wasmbin.Rewrite(wasm)
 	}
-	if linked, err := r.keptLinked(rec); err == nil {
+	if linked, err := r.readLinked(rec); err == nil {
 		return linked, nil
 	}
 	linked, err := r.engines.rewrite(wasm)
 	if err == nil {
-		r.keepLinked(rec, linked)
+		r.storeLinked(rec, linked)
 	}
 	return linked, err
 }
 
-// linkedName is where that is kept: a digest, and what it is of.
-func (r *Runtime) linkedName(rec receipt) string {
+// linkedPath returns the path of a cached linked component. The file holds a checksum followed by gob data.
+func (r *Runtime) linkedPath(rec receipt) string {
 	return filepath.Join(r.config.Dir, moduleDir, fileName(rec.Module)+".linked")
 }
 
-// keepLinked stores what a component runs as, without its code, which is compiled. It is an improvement only.
-func (r *Runtime) keepLinked(rec receipt, linked *wasmbin.Rewritten) {
+// storeLinked caches a linked component without its code, which is already compiled. Failures are only logged.
+func (r *Runtime) storeLinked(rec receipt, linked *wasmbin.Rewritten) {
 	content := *linked
 	content.Wasm = nil
 	var b bytes.Buffer
@@ -54,44 +54,44 @@ func (r *Runtime) keepLinked(rec receipt, linked *wasmbin.Rewritten) {
 	if err == nil {
 		sum := digest.Sum(b.Bytes()[len(perigee.Digest{}):])
 		copy(b.Bytes(), sum[:])
-		err = atomicfile.Write(r.linkedName(rec), b.Bytes())
+		err = atomicfile.Write(r.linkedPath(rec), b.Bytes())
 	}
 	if err != nil {
-		r.config.Logger.Warn("a component will be linked again", "digest", rec.Module, "err", err)
+		r.config.Logger.Warn("failed to cache linked component", "digest", rec.Module, "err", err)
 	}
 }
 
-// keptLinked reads it again.
-func (r *Runtime) keptLinked(rec receipt) (*wasmbin.Rewritten, error) {
-	b, err := os.ReadFile(r.linkedName(rec))
+// readLinked reads and verifies a cached linked component.
+func (r *Runtime) readLinked(rec receipt) (*wasmbin.Rewritten, error) {
+	b, err := os.ReadFile(r.linkedPath(rec))
 	if err != nil {
 		return nil, err
 	}
 	var sum perigee.Digest
 	if n := copy(sum[:], b); n < len(sum) || digest.Sum(b[n:]) != sum {
-		return nil, errors.New("it changed on the disk")
+		return nil, errors.New("checksum mismatch")
 	}
 	linked := &wasmbin.Rewritten{}
 	if err := gob.NewDecoder(bytes.NewReader(b[len(sum):])).Decode(linked); err != nil {
 		return nil, err
 	}
 	if digest.Sum(linked.Skeleton) != rec.Skeleton {
-		return nil, errors.New("it is of another version")
+		return nil, errors.New("linked component is from a different version")
 	}
 	return linked, nil
 }
 
-// engines has what components were rewritten into, without their data, for others that differ in that alone: programs of
-// one toolchain. Its key is a digest of all the rest. The zero value is empty.
+// engines caches rewritten components without their data segments, keyed by a digest of the remaining content. Programs
+// built by the same toolchain differ only in their data and share an entry. The zero value is ready to use.
 type engines struct {
 	mu    sync.Mutex // guards known
 	known map[[sha256.Size]byte]*wasmbin.Rewritten
 }
 
-// maxEngines bounds them. One takes about a MiB.
+// maxEngines limits the number of cached engines. Each takes about 1 MiB.
 const maxEngines = 16
 
-// rewrite returns a component as it runs: as one module, without Wasm if its engine is known.
+// rewrite links and instruments a component. If its engine is cached, the result's Wasm field is nil.
 func (e *engines) rewrite(wasm []byte) (*wasmbin.Rewritten, error) {
 	core, code, err := outline(wasm)
 	if err != nil {
@@ -126,7 +126,7 @@ func (e *engines) rewrite(wasm []byte) (*wasmbin.Rewritten, error) {
 	return whole, nil
 }
 
-// outline links a component whose functions all trap: see component.Outline.
+// outline links a component with its function bodies replaced by traps. See component.Outline.
 func outline(wasm []byte) (core []byte, code [sha256.Size]byte, err error) {
 	b, code, err := component.Outline(wasm)
 	if err == nil {
@@ -135,7 +135,7 @@ func outline(wasm []byte) (core []byte, code [sha256.Size]byte, err error) {
 	return core, code, err
 }
 
-// link makes one core module of a component.
+// link converts a component to a single core module.
 func link(wasm []byte) ([]byte, error) {
 	linked, err := component.Link(wasm, wasip2.Provided)
 	if err != nil {
@@ -148,14 +148,14 @@ func link(wasm []byte) ([]byte, error) {
 		}
 	}
 	if len(misses) > 0 {
-		return nil, &ErrRefused{Rule: "imports", Detail: fmt.Sprintf("the component needs %s, which this release does not provide; components may import wasi:http 0.2 and what belongs to it (docs/languages.md)", some(misses))}
+		return nil, &ErrRefused{Rule: "imports", Detail: fmt.Sprintf("the component needs %s, which this release does not provide; components may import wasi:http 0.2 and related WASI interfaces (docs/languages.md)", summarizeList(misses))}
 	}
 	return linked.Module, nil
 }
 
-// adopt admits a component whose engine was compiled for another: two programs of one toolchain differ in their data
-// alone. It returns false if there is none.
-func (r *Runtime) adopt(module perigee.Digest, rep Report, linked *wasmbin.Rewritten) (receipt, bool) {
+// reuseCompiledCode admits a component by reusing the compiled code of one that differs only in its data. It returns
+// false if the cache has no such component.
+func (r *Runtime) reuseCompiledCode(module perigee.Digest, rep Report, linked *wasmbin.Rewritten) (receipt, bool) {
 	skeleton := digest.Sum(linked.Skeleton)
 	entries, _ := r.cacheEntries()
 	for _, e := range entries {
@@ -173,7 +173,7 @@ func (r *Runtime) adopt(module perigee.Digest, rep Report, linked *wasmbin.Rewri
 	return receipt{}, false
 }
 
-// startComponent runs what comes before the first request of a component.
+// startComponent runs a component's initialization functions.
 func startComponent(ctx context.Context, q *request) error {
 	config := q.componentConfig()
 	if q.rev.source == nil {
@@ -211,7 +211,7 @@ func (q *request) componentConfig() wasip2.Config {
 	files := q.rev.files
 	var modified time.Time
 	if q.rev.source != nil {
-		files, modified = withSource{files, q.rev.source.Files}, q.rev.source.Modified
+		files, modified = sourceFS{files, q.rev.source.Files}, q.rev.source.Modified
 	}
 	return wasip2.Config{
 		Env: q.rev.env, Files: files, Temp: q.instance.TakeBeside, Outbound: q.outbound, Connect: q.connect, Function: q.instance.Function, Handles: q.rev.handles,
@@ -221,7 +221,7 @@ func (q *request) componentConfig() wasip2.Config {
 	}
 }
 
-// closeComponent waits for what a component has begun to read. A client that still sends is not waited for.
+// closeComponent interrupts any read of the request body and waits for the component's pending reads.
 func (q *request) closeComponent() {
 	if q.component == nil {
 		return

@@ -8,14 +8,13 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
-// goSeeds are the places, in the memory of a Go guest that has started, of the generators of Go's runtime: what the
-// functions of math/rand draw from. An image holds them as they were, so each request gets others; else all would
-// throw the same dice.
+// goSeeds holds the addresses of the Go runtime's random number generators, which math/rand uses, in a guest's memory
+// image. They are reseeded for each request. Otherwise, all requests would get the same random numbers.
 type goSeeds []uint32
 
-// A generator is a State of Go's internal/chacha8rand, the same since Go 1.22 and that of rand.ChaCha8: a block of 32
-// numbers, the seed it was made of, the number that comes next, how many of the block count, and which block of the
-// seed it is, in steps of 4.
+// Field offsets in internal/chacha8rand.State, which is unchanged since Go 1.22 and also backs rand.ChaCha8. It holds a
+// block of 32 numbers, the seed, the index of the next number, the count of valid numbers, and a block counter that
+// advances in steps of 4.
 const (
 	seedAt    = 32 * 8
 	nextAt    = seedAt + abi.SeedBytes
@@ -26,9 +25,9 @@ const (
 
 var le = binary.LittleEndian
 
-// findGoSeeds looks for the generators. seed is where the runtime had its first random bytes written, which is right
-// before the first of them; the others are among the variables before it. Nothing is found in other guests, or if a
-// release of Go changes its runtime.
+// findGoSeeds locates the generators. seed is the address that received the runtime's first random bytes. One generator
+// directly follows it, and the others are at lower addresses. The result is nil if the guest is not a Go program or
+// uses a Go release with a different layout.
 func findGoSeeds(memory []byte, seed uint32) (found goSeeds) {
 	first := int(seed) + abi.SeedBytes
 	if seed == 0 || first+stateSize > len(memory) || !isGenerator(memory[first:]) {
@@ -45,7 +44,7 @@ func findGoSeeds(memory []byte, seed uint32) (found goSeeds) {
 	return found
 }
 
-// isGenerator reports whether a generator begins here: whether the numbers are what the seed makes.
+// isGenerator reports whether b starts with a generator state, by recomputing the block from its seed.
 func isGenerator(b []byte) bool {
 	next, count, block := le.Uint32(b[nextAt:]), le.Uint32(b[countAt:]), le.Uint32(b[blockAt:])
 	if next > count || block%4 != 0 || block > 12 || count != 32 && (count != 28 || block != 12) {
@@ -64,8 +63,8 @@ func isGenerator(b []byte) bool {
 	return true
 }
 
-// renew gives the generators new seeds.
-func (s goSeeds) renew(memory []byte) {
+// reseed gives the generators new seeds.
+func (s goSeeds) reseed(memory []byte) {
 	for _, at := range s {
 		b := memory[at:][:stateSize]
 		seed := b[seedAt:nextAt]

@@ -2,9 +2,8 @@
 
 package runtime
 
-// instrumented is how much slower and larger than usual this program is.
+// instrumented scales the admission child's time and memory limits. It is larger in race builds.
 const instrumented = 1
 
-// childEnv is the environment of the admission child: nothing of ours, and no more processors than
-// help it.
+// childEnv is the admission child's entire environment. More CPUs would not speed up compilation.
 const childEnv = "GOMAXPROCS=2"

@@ -2,8 +2,8 @@
 
 package runtime
 
-// instrumented is how much slower and larger a program is that looks for data races.
+// instrumented scales the admission child's time and memory limits for the race detector's overhead.
 const instrumented = 10
 
-// childEnv keeps such a child from waiting a second for late reports when it has ended.
+// childEnv disables the race detector's one-second delay when the admission child exits.
 const childEnv = "GORACE=atexit_sleep_ms=0"

@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
-// GuestError is a failure that is the guest's doing: the request failed, the node is fine, and another
-// node would see the same.
+// GuestError is a request failure caused by the guest. The node is healthy, and the request would fail in the same way
+// on another node.
 type GuestError = abi.GuestError
 
 // The kinds of a GuestError.
@@ -27,33 +27,33 @@ const (
 	GuestFuel             = abi.Fuel
 )
 
-// How the instance of a request was made.
+// Values of Usage.Start.
 const (
-	StartFresh  = "fresh"  // from compiled code, and the guest's start functions ran
-	StartImage  = "image"  // from compiled code and an image of a guest that had started
-	StartReset  = "reset"  // it served others before, and was restored from the image
-	StartShared = "shared" // it served others before, and what they left is there
+	StartFresh  = "fresh"  // a new instance that ran the guest's start functions
+	StartImage  = "image"  // a new instance created from a memory image of the initialized guest
+	StartReset  = "reset"  // a reused instance, restored from the image
+	StartShared = "shared" // a reused instance that keeps the state of earlier requests
 )
 
-// Overload says what there was not enough of. It is an ErrOverloaded.
+// Overload identifies the exhausted resource. It matches ErrOverloaded.
 type Overload struct {
 	Limit  string // LimitConcurrency, LimitNodeMemory or LimitNodeProcessor
 	Detail string
 }
 
-// Metered is implemented by response writers that want to know what a request has used while it runs.
+// Metered is implemented by response writers that track a request's resource usage while it runs.
 type Metered interface {
-	// Meter is called once, before the guest runs. The function says what was used so far; it may be
-	// called by the writer's methods, and after Invoke, but by no other goroutine.
+	// Meter is called once before the guest runs, with a function that returns the usage so far. That function may be
+	// called from the writer's methods and after Invoke returns, but not from other goroutines.
 	Meter(func() Usage)
 }
 
-// The limits whose names a GuestError's Kind or an Overload does not say otherwise.
+// Values of GuestError.Limit and Overload.Limit.
 const (
-	LimitDepth         = abi.LimitDepth      // GuestError.Limit
+	LimitDepth         = abi.LimitDepth      // maximum call depth; only in GuestError
 	LimitConcurrency   = "concurrency"       // limits.concurrency of the function
-	LimitNodeMemory    = abi.LimitNodeMemory // the node's memory for guests; also GuestError.Limit, if deep calls or bodies that are kept needed it
-	LimitNodeProcessor = "node-processor"    // guests that compute on the node: its adaptive limit
+	LimitNodeMemory    = abi.LimitNodeMemory // the node's guest memory budget; in GuestError if deep calls or buffered bodies exhaust it
+	LimitNodeProcessor = "node-processor"    // the node's adaptive limit on guests that use the CPU concurrently
 )
 
 // Error returns the limit and the detail.
@@ -62,42 +62,42 @@ func (e *Overload) Error() string { return ErrOverloaded.Error() + ": " + e.Deta
 // Is reports whether target is ErrOverloaded.
 func (e *Overload) Is(target error) bool { return target == ErrOverloaded }
 
-// Usage is what one request used. It is filled as far as the request came.
+// Usage is the resource usage of one request. For a failed request, it covers the work up to the failure.
 type Usage struct {
-	Start       string        // how the instance was made: StartFresh, StartImage, StartReset or StartShared
-	Wall        time.Duration // from the making of the instance to the end of the response
+	Start       string        // StartFresh, StartImage, StartReset or StartShared
+	Wall        time.Duration // from instance creation to the end of the response
 	Init        time.Duration // the part of Wall before the guest saw the request
-	Guest       time.Duration // the part of Wall in which it did not wait in the host's functions, or for its turn to compute
-	Fuel        uint64        // what the guest computed, about one unit an instruction; the same for the same work
-	MemoryPages int           // linear memory at its end, in pages of 64 KiB; it never shrinks
-	Sent        bool          // response headers have left: the caller can't answer with an error page any more
-	BytesIn     int64         // of the request body, as far as it was read
-	BytesOut    int64         // of the response body, as the guest wrote it
-	Final       bool          // the guest has ended: only Wall goes on, until the response has left
-	Exception   string        // the exception that the guest logged and answered with status 500; "" = none
+	Guest       time.Duration // Wall minus time blocked in host functions or waiting for the CPU
+	Fuel        uint64        // deterministic measure of computation, about one unit per instruction
+	MemoryPages int           // final (and peak) size of linear memory in 64 KiB pages
+	Sent        bool          // the response headers were sent, so it is too late for an error page
+	BytesIn     int64         // request body bytes read
+	BytesOut    int64         // response body bytes written by the guest
+	Final       bool          // the guest has returned; only Wall still grows until the response is sent
+	Exception   string        // the logged exception behind a 500 response, or ""
 }
 
-// errDeadline is the cause of a request's end at its function's timeout.
+// errDeadline is the context cause when a request exceeds its function's timeout.
 var errDeadline = errors.New("limits.timeout")
 
-// Invoke lets an instance of a revision that no other request has touched answer one request through w. next is the handler that
-// the guest may call on; nil answers 404. The request itself is not changed. Headers are written to w
-// only when they are valid and final; Usage.Sent says whether they were.
+// Invoke serves one request with an isolated instance of a revision. The guest may pass the request on to next; a nil
+// next responds with 404. req is not modified. Headers are written to w only once they are valid and final, which
+// Usage.Sent reports.
 //
 // Outcomes:
 //  1. nil: the response is complete. A guest that asked for it may still run: see Lingering.
 //  2. ErrNotLoaded or ErrOverloaded: the guest was not started, nothing was written; another node may
 //     be tried.
-//  3. a *GuestError: the guest misbehaved. Unless Sent, the caller answers with an error; if Sent, it
-//     must abort the response.
-//  4. another error: the client or the caller ended the request (the cause of ctx), or the connection
-//     failed. What holds for 3 about Sent holds here.
+//  3. a *GuestError: the guest failed. The caller must send an error response or, if Usage.Sent is true,
+//     abort the response.
+//  4. any other error: the request was canceled (the error wraps the cause of ctx) or the connection
+//     failed. The caller handles Usage.Sent as in case 3.
 //
-// A panic of next is passed on. When the function's timeout ends a request whose client is slow, the
-// deadlines of its connection are moved to the past, where w allows it, so that Invoke returns.
+// A panic in next propagates to the caller. On a timeout, Invoke expires the connection's deadlines, if w supports
+// that, so that a slow client cannot block it.
 func (r *Runtime) Invoke(ctx context.Context, id perigee.RevisionID, w http.ResponseWriter, req *http.Request, next http.Handler) (usage Usage, err error) {
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.DeadlineExceeded) {
-		return usage, fmt.Errorf("invoke %s: %w", id, cause) // the client left, and a guest that is stopped costs a new instance
+		return usage, fmt.Errorf("invoke %s: %w", id, cause) // already canceled; interrupting a guest would waste its instance
 	}
 	rev, err := r.acquire(id)
 	if err != nil {
@@ -117,20 +117,20 @@ func (r *Runtime) Invoke(ctx context.Context, id perigee.RevisionID, w http.Resp
 		defer cancel()
 	}
 	q := newRequest(r, rev, i, w, req)
-	q.computes = r.limit != nil
+	q.holdsCPU = r.limit != nil
 	if m, ok := w.(Metered); ok {
 		m.Meter(q.usage)
 	}
 	r.config.Metrics.inFlight.Inc()
-	end := unblock(ctx, w, q.exchange.Answer)
+	end := interruptIOOnCancel(ctx, w, q.exchange.Answer)
 	defer func() { end(err == nil) }()
 	if rev.lingers {
-		return q.serveOn(ctx, next)
+		return q.serveDetached(ctx, next)
 	}
 	return q.serve(ctx, next)
 }
 
-// serve lets the guest answer, and gives back all that the request held.
+// serve runs the guest and then releases the request's resources.
 func (q *request) serve(ctx context.Context, next http.Handler) (usage Usage, err error) {
 	r, rev := q.runtime, q.rev
 	defer r.release(rev)
@@ -150,7 +150,7 @@ func (q *request) serve(ctx context.Context, next http.Handler) (usage Usage, er
 	return usage, nil
 }
 
-// acquire finds a revision and counts a request for it.
+// acquire looks up a revision and reserves one of its concurrency slots.
 func (r *Runtime) acquire(id perigee.RevisionID) (*revision, error) {
 	r.mu.RLock()
 	rev, ok := r.revs[id]
@@ -158,10 +158,10 @@ func (r *Runtime) acquire(id perigee.RevisionID) (*revision, error) {
 		r.mu.RUnlock()
 		return nil, fmt.Errorf("invoke %s: %w", id, ErrNotLoaded)
 	}
-	if rev.inFlight.Add(1) > rev.most {
+	if rev.inFlight.Add(1) > rev.maxConcurrent {
 		rev.inFlight.Add(-1)
 		r.mu.RUnlock()
-		return nil, r.refused(rev, &Overload{Limit: LimitConcurrency, Detail: fmt.Sprintf("%d requests are running", rev.most)})
+		return nil, r.refused(rev, &Overload{Limit: LimitConcurrency, Detail: fmt.Sprintf("%d requests are running", rev.maxConcurrent)})
 	}
 	rev.refs.Add(1)
 	r.active.Add(1)
@@ -170,7 +170,7 @@ func (r *Runtime) acquire(id perigee.RevisionID) (*revision, error) {
 	return rev, nil
 }
 
-// begin returns an instance for a request that may compute now, after waking its revision if need be.
+// begin waits for the CPU limiter and returns an instance, waking the revision if necessary.
 func (r *Runtime) begin(ctx context.Context, rev *revision, w http.ResponseWriter, req *http.Request) (i *sandbox.Instance, err error) {
 	if r.limit != nil {
 		if err := r.limit.enter(ctx, &rev.flow, w); err != nil {
@@ -183,7 +183,7 @@ func (r *Runtime) begin(ctx context.Context, rev *revision, w http.ResponseWrite
 		}()
 	}
 	if rev.asleep.Load() {
-		if err := r.accept(ctx, rev, w, req); err != nil { // what follows takes a while
+		if err := r.accept(ctx, rev, w, req); err != nil { // acknowledge first, because waking is slow
 			return nil, err
 		}
 		if err := r.wake(ctx, rev); err != nil {
@@ -207,7 +207,7 @@ func (r *Runtime) release(rev *revision) {
 	r.active.Done()
 }
 
-// refused counts a request that was not started.
+// refused records the metrics for a rejected request and wraps its error.
 func (r *Runtime) refused(rev *revision, err error) error {
 	if full := (*Overload)(nil); errors.As(err, &full) {
 		r.config.Metrics.invocations.WithLabelValues("overloaded").Inc()
@@ -216,15 +216,15 @@ func (r *Runtime) refused(rev *revision, err error) error {
 	return fmt.Errorf("invoke %s: %w", rev.function, err)
 }
 
-// unblock arranges that reads from and writes to the client end when ctx does: a guest that waits in
-// one sees no deadline of its own. The function that it returns ends the arrangement, and allows writing again if the
-// response is complete, or nothing was sent yet, so that the caller can answer with an error.
-func unblock(ctx context.Context, w http.ResponseWriter, a *abi.Answer) (end func(complete bool)) {
+// interruptIOOnCancel interrupts client I/O when ctx is done, because a guest blocked in I/O cannot notice its
+// deadline. The returned function stops watching ctx. It also clears the write deadline if the response is complete or
+// has not started, so that the caller can still send an error.
+func interruptIOOnCancel(ctx context.Context, w http.ResponseWriter, a *abi.Answer) (end func(complete bool)) {
 	c := http.NewResponseController(w)
 	done := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
 		defer close(done)
-		_ = c.SetReadDeadline(time.Unix(1, 0)) // not every writer can
+		_ = c.SetReadDeadline(time.Unix(1, 0)) // not all writers support deadlines
 		_ = c.SetWriteDeadline(time.Unix(1, 0))
 	})
 	return func(complete bool) {

@@ -12,15 +12,16 @@ import (
 	"github.com/perigee-edge/perigee/runtime/overload"
 )
 
-// mostPerProcessor bounds the adaptive limit: guests at once for each processor, waiting ones left out.
-const mostPerProcessor = 32
+// maxGuestsPerCPU is the upper bound of the adaptive limit, in running guests per CPU. Guests blocked on I/O do not
+// count.
+const maxGuestsPerCPU = 32
 
-// crowdedFor is how long Stats says that a revision is full after one of its requests had to wait. Entry
-// nodes believe a report for as long.
-const crowdedFor = time.Second
+// saturationWindow is how long Stats reports a revision as saturated after one of its requests was queued. Entry nodes
+// trust a load report for the same duration.
+const saturationWindow = time.Second
 
-// limiter bounds the guests that compute at once; package overload says how. Those that wait for something
-// outside do not count. It is safe for concurrent use.
+// limiter limits how many guests use the CPU concurrently; see package overload. Guests blocked on I/O do not count. It
+// is safe for concurrent use.
 type limiter struct {
 	metrics *Metrics
 
@@ -30,11 +31,11 @@ type limiter struct {
 
 func newLimiter(m *Metrics) *limiter {
 	n := goruntime.GOMAXPROCS(0)
-	return &limiter{metrics: m, core: overload.New(n, mostPerProcessor*n)}
+	return &limiter{metrics: m, core: overload.New(n, maxGuestsPerCPU*n)}
 }
 
-// enter waits for a place among the guests that compute, for a short time if another node can take the request.
-// Errors: an *Overload, or the cause of ctx.
+// enter waits for a CPU slot. The wait is short if another node can serve the request. The error is an *Overload or the
+// cause of ctx.
 func (l *limiter) enter(ctx context.Context, f *overload.Flow, to http.ResponseWriter) error {
 	began := time.Now()
 	lone, ok := to.(Lone)
@@ -50,7 +51,7 @@ func (l *limiter) enter(ctx context.Context, f *overload.Flow, to http.ResponseW
 	busy, waiting := l.core.Busy(), l.core.Waiting()
 	l.unlock()
 	defer func() { l.metrics.queueSeconds.Observe(time.Since(began).Seconds()) }()
-	if a, ok := to.(Accepter); ok && alone { // who sent it would not wait as long for a word
+	if a, ok := to.(Accepter); ok && alone { // acknowledge now, or the forwarding node would time out
 		a.Accept()
 	}
 	patience := time.NewTimer(w.Patience)
@@ -65,7 +66,7 @@ func (l *limiter) enter(ctx context.Context, f *overload.Flow, to http.ResponseW
 	gone := l.core.GiveUp(w)
 	l.unlock()
 	switch {
-	case !gone: // it was decided at the same moment
+	case !gone: // the decision raced with the timeout
 		return l.verdict(<-decided, busy, waiting)
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
@@ -77,22 +78,22 @@ func (l *limiter) verdict(admitted bool, busy, waiting int) error {
 	if admitted {
 		return nil
 	}
-	return &Overload{Limit: LimitNodeProcessor, Detail: fmt.Sprintf("%d requests computed on this node and %d waited", busy, waiting)}
+	return &Overload{Limit: LimitNodeProcessor, Detail: fmt.Sprintf("%d requests are running on this node and %d are queued", busy, waiting)}
 }
 
-// exit ends what enter allowed.
+// exit releases the slot acquired by enter.
 func (l *limiter) exit(f *overload.Flow, computed, delayed time.Duration) {
 	l.mu.Lock()
 	l.core.Exit(f, computed, delayed, time.Now())
 	l.unlock()
 }
 
-// outside runs what waits for something outside.
-func (l *limiter) outside(f *overload.Flow, wait func()) {
+// awaitIO releases the request's CPU slot while wait blocks on I/O.
+func (l *limiter) awaitIO(f *overload.Flow, wait func()) {
 	l.mu.Lock()
 	l.core.Pause(f, time.Now())
 	l.unlock()
-	defer func() { // also if it ends the guest's call
+	defer func() { // wait may panic to abort the guest
 		l.mu.Lock()
 		l.core.Resume(f)
 		l.unlock()
@@ -100,43 +101,42 @@ func (l *limiter) outside(f *overload.Flow, wait func()) {
 	wait()
 }
 
-// unlock shows the core's numbers and unlocks mu.
+// unlock updates the gauges and unlocks mu.
 func (l *limiter) unlock() {
 	l.metrics.computing.Set(float64(l.core.Busy()))
 	l.metrics.limit.Set(float64(l.core.Limit()))
 	l.mu.Unlock()
 }
 
-// crowded reports whether a request of the flow had to wait lately, and how many of it compute.
+// crowded returns the flow's number of running requests and whether one was queued recently.
 func (l *limiter) crowded(f *overload.Flow) (busy int, yes bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return f.Crowded(crowdedFor, time.Now())
+	return f.Crowded(saturationWindow, time.Now())
 }
 
-// Accepter is implemented by response writers that want to know when a request is sure to be worked on.
+// Accepter is implemented by response writers that need to know when this node commits to serving a request.
 type Accepter interface {
-	// Accept is called before the guest runs, maybe more than once. After it Invoke returns an
-	// ErrOverloaded or ErrNotLoaded only if this node turns out to lack the memory or the code. For a
-	// request with a body it may take a while; if the request's context has ended then, the guest does not run.
+	// Accept is called one or more times before the guest runs. Afterwards, Invoke returns ErrOverloaded or
+	// ErrNotLoaded only if the node turns out to lack the memory or the compiled code. Accept may block for a request
+	// with a body. If the request is canceled in the meantime, the guest does not run.
 	Accept()
 }
 
-// Lone is implemented by response writers of requests that perhaps no other node can take.
+// Lone is implemented by response writers that know whether a request can fail over to another node.
 type Lone interface {
-	// Alone reports whether none can, so that the request may wait longer than it takes to ask another.
+	// Alone reports whether only this node can serve the request, in which case it may be queued for longer.
 	Alone() bool
 }
 
-// accept tells who sent a request that it is sure to be worked on, and returns why it is not, if the sender gave
-// it up meanwhile.
+// accept acknowledges a request to its sender. It returns an error if the sender has canceled the request.
 func (r *Runtime) accept(ctx context.Context, rev *revision, w http.ResponseWriter, req *http.Request) error {
 	a, ok := w.(Accepter)
 	switch {
 	case !ok:
 		return nil
 	case r.limit != nil && req.Body != nil && req.Body != http.NoBody:
-		r.limit.outside(&rev.flow, a.Accept)
+		r.limit.awaitIO(&rev.flow, a.Accept)
 	default:
 		a.Accept()
 	}

@@ -10,24 +10,24 @@ import (
 	"time"
 )
 
-// Lingering is implemented by response writers that want to know what a guest used after Invoke had returned.
+// Lingering is implemented by response writers that account for background work done after Invoke returns.
 type Lingering interface {
-	// Rest is called when the guest has ended, with all that it used and why it failed, by a goroutine of the runtime.
+	// Rest is called from a runtime goroutine when the guest finishes, with its total usage and its error.
 	Rest(Usage, error)
 }
 
-// lingering is what a request has whose guest may go on without its client: after the response is complete, and when
-// the client leaves. It then has limits.timeout more. The code asks for it and not the manifest, since the code knows
-// what must not stop.
+// lingering is the state of a guest that may keep running after its response is complete or its client disconnects. The
+// guest then gets another limits.timeout. This is requested in code rather than in the manifest, because only the code
+// knows which work must not be interrupted.
 type lingering struct {
-	stays    atomic.Bool // the guest has asked for it
-	alone    func()      // begins its last time
+	stays    atomic.Bool // the guest has asked to outlive its client
+	alone    func()      // starts the timeout for background work
 	until    atomic.Pointer[time.Time]
-	answered chan Usage // gets what was used until the response was complete; capacity 1
+	answered chan Usage // receives the usage when the response is complete; capacity 1
 }
 
-// serveOn is serve in a goroutine of its own, which may outlive the call: it returns when the response is complete.
-func (q *request) serveOn(ctx context.Context, next http.Handler) (Usage, error) {
+// serveDetached runs serve in a goroutine and returns when the response is complete. The goroutine may keep running.
+func (q *request) serveDetached(ctx context.Context, next http.Handler) (Usage, error) {
 	own, end := context.WithCancelCause(context.WithoutCancel(ctx))
 	l := &lingering{answered: make(chan Usage, 1)}
 	l.alone = sync.OnceFunc(func() {
@@ -51,7 +51,7 @@ func (q *request) serveOn(ctx context.Context, next http.Handler) (Usage, error)
 	type result struct {
 		usage  Usage
 		err    error
-		failed any // what next panicked with
+		failed any // the panic value of next
 	}
 	ended := make(chan result, 1)
 	go func() {
@@ -62,7 +62,7 @@ func (q *request) serveOn(ctx context.Context, next http.Handler) (Usage, error)
 			end(nil)
 			ended <- res
 		}()
-		res.usage, res.err = q.serve(outliving{own, ctx, l}, next)
+		res.usage, res.err = q.serve(detachedContext{own, ctx, l}, next)
 	}()
 	select {
 	case res := <-ended:
@@ -87,25 +87,25 @@ func (q *request) serveOn(ctx context.Context, next http.Handler) (Usage, error)
 	}
 }
 
-// outliving is the context of a guest that may outlive its client's, which has the deadline as long as it lasts.
-type outliving struct {
+// detachedContext is the context of a guest that may outlive its client.
+type detachedContext struct {
 	context.Context
 	client context.Context
 	of     *lingering
 }
 
-// Deadline returns when the guest ends.
-func (o outliving) Deadline() (time.Time, bool) {
+// Deadline returns the client's deadline until background work starts, and the background deadline afterwards.
+func (o detachedContext) Deadline() (time.Time, bool) {
 	if last := o.of.until.Load(); last != nil {
 		return *last, !last.IsZero()
 	}
 	return o.client.Deadline()
 }
 
-// linger has the guest go on without its client, at once if the response is complete.
+// linger lets the guest outlive its client. If answered is true, it also finishes the response and detaches the guest.
 func (q *request) linger(answered bool) {
 	l, x := q.lingering, q.exchange
-	if l == nil { // the guest starts
+	if l == nil { // still initializing
 		return
 	}
 	l.stays.Store(true)
@@ -122,6 +122,6 @@ func (q *request) linger(answered bool) {
 	l.alone()
 	select {
 	case l.answered <- q.usage():
-	default: // it was said before
+	default: // already reported
 	}
 }

@@ -4,7 +4,7 @@ package runtime
 
 import "context"
 
-// dirLock does nothing where there are no such locks: there a directory belongs to one Runtime.
+// dirLock is a no-op on systems without flock, where Runtimes must not share a directory.
 type dirLock struct{}
 
 func lockDir(string) (dirLock, bool, error) { return dirLock{}, true, nil }

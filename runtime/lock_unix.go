@@ -13,12 +13,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// dirLock is held by every Runtime on a directory, in whatever process. The system gives it up when a
-// process dies.
+// dirLock is a file lock held by every Runtime that uses a directory. The OS releases it when a process dies.
 type dirLock struct{ f *os.File }
 
-// lockDir takes the lock and reports whether nobody else had a share of it: whoever is alone may clean
-// up what a dead process left, before it lets others in. Those wait for that here.
+// lockDir locks dir and reports whether it got the lock exclusively. If so, the caller may clean up after crashed
+// processes before it calls share. Other callers block until then.
 func lockDir(dir string) (l dirLock, alone bool, err error) {
 	if l.f, err = os.OpenFile(filepath.Join(dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600); err != nil {
 		return l, false, fmt.Errorf("lock the code cache: %w", err)
@@ -32,7 +31,7 @@ func lockDir(dir string) (l dirLock, alone bool, err error) {
 	return l, false, nil
 }
 
-// share lets others in.
+// share takes the lock in shared mode, downgrading an exclusive lock.
 func (l dirLock) share() error {
 	if err := unix.Flock(int(l.f.Fd()), unix.LOCK_SH); err != nil {
 		return fmt.Errorf("lock the code cache: %w", err)
@@ -46,7 +45,7 @@ func (l dirLock) unlock() error { return l.f.Close() }
 func lockAdmission(ctx context.Context, dir string) (unlock func(), err error) {
 	f, err := os.OpenFile(filepath.Join(dir, "admit.lock"), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("lock admissions: %w", err)
+		return nil, fmt.Errorf("acquire compilation lock: %w", err)
 	}
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
@@ -55,7 +54,7 @@ func lockAdmission(ctx context.Context, dir string) (unlock func(), err error) {
 		case <-tick.C:
 		case <-ctx.Done():
 			_ = f.Close()
-			return nil, fmt.Errorf("wait for other admissions: %w", context.Cause(ctx))
+			return nil, fmt.Errorf("wait for other compilations: %w", context.Cause(ctx))
 		}
 	}
 	return func() { _ = f.Close() }, nil

@@ -13,16 +13,15 @@ import (
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
-// prepareTime bounds the start of a guest that is to become an image.
+// prepareTime limits the initialization of a guest before its memory image is taken.
 const prepareTime = 5 * time.Second
 
 // programPrepareTime replaces prepareTime for an engine, which may have to parse megabytes of a framework on a busy node.
 const programPrepareTime = 30 * time.Second
 
-// prepare lets a guest start, without a request, and makes an image of it: from then on instances begin
-// where it ended. It is an improvement only. A guest whose start fails, leaves files open, or changes
-// what can't be copied, is started for each request as it would be without. An engine needs the image: it reads its
-// program once.
+// prepare initializes a guest without a request and takes a memory image, from which later instances start. For modules
+// this is an optimization: if initialization fails, leaves files open or changes state that an image cannot capture, it
+// is repeated for each request. Language engines require the image, because they read their program only once.
 func (r *Runtime) prepare(ctx context.Context, rev *revision) error {
 	limit := prepareTime
 	if rev.source != nil {
@@ -34,24 +33,24 @@ func (r *Runtime) prepare(ctx context.Context, rev *revision) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	err := rev.module.Prepare(ctx, func(ctx context.Context, i *sandbox.Instance) error {
-		q := newRequest(r, rev, i, nobody{}, &http.Request{Method: http.MethodGet, URL: &url.URL{Path: "/"}})
+		q := newRequest(r, rev, i, discardWriter{}, &http.Request{Method: http.MethodGet, URL: &url.URL{Path: "/"}})
 		defer q.close()
-		q.prepares = true
-		var said []string
+		q.preparing = true
+		var output []string
 		if rev.source != nil {
-			q.hear(&said)
+			q.captureOutput(&output)
 		}
 		ctx = q.bind(ctx)
 		if err := rev.program.start(ctx, q); err != nil {
 			if rev.source != nil {
-				err = q.unstarted(q.diagnose(ctx, err, "while it started"), said)
+				err = q.startupError(q.diagnose(ctx, err, "during startup"), output)
 			}
 			return err
 		}
 		if !q.system.Pristine() || q.exchange.Err() != nil {
-			return errors.New("it left files open")
+			return errors.New("guest left files open during startup")
 		}
-		if err := q.unrelated(); err != nil {
+		if err := q.checkStartupRandomness(); err != nil {
 			return err
 		}
 		if rev.program.keep != nil {
@@ -59,56 +58,56 @@ func (r *Runtime) prepare(ctx context.Context, rev *revision) error {
 		}
 		return nil
 	})
-	if errors.Is(err, errDrawn) {
-		rev.logger.Warn("guest starts anew for each request, which takes milliseconds", "err", err)
+	if errors.Is(err, errStartupRandomness) {
+		rev.logger.Warn("guest restarts for each request, which takes milliseconds", "err", err)
 	} else if err != nil {
-		rev.logger.Debug("guest starts anew for each request", "err", err)
+		rev.logger.Debug("guest restarts for each request", "err", err)
 	}
 	return err
 }
 
-// errDrawn says why there is no image of a guest: what its libraries made of what it took would be the same in all
-// requests, and it would be ids, keys and seeds.
-var errDrawn = errors.New("while it started it took random bytes or the time of day; isolation = \"image\" has all requests share what it made of them")
+// errStartupRandomness prevents taking an image, because all requests would share any IDs, keys and seeds that the
+// guest derived from random bytes or the time during startup.
+var errStartupRandomness = errors.New("guest read random bytes or the time during startup; set isolation = \"image\" if all requests may share the derived values")
 
-// unrelated sees to it that requests which continue from the guest as it is have no random numbers in common, or
-// returns errDrawn.
-func (q *request) unrelated() error {
-	if q.rev.repeats {
+// checkStartupRandomness ensures that requests restored from the guest's current state will not share random numbers.
+// It returns errStartupRandomness if that is impossible.
+func (q *request) checkStartupRandomness() error {
+	if q.rev.sharesRandomness {
 		return nil
 	}
 	if q.rev.source != nil {
-		return q.checkProgramDraws()
+		return q.checkProgramRandomness()
 	}
 	d := q.exchange.Draws
 	if d.Seed != 0 {
 		q.rev.seeds = findGoSeeds(q.memory(), d.Seed)
 	}
 	if d.Others > 0 || d.Seed != 0 && q.rev.seeds == nil {
-		return errDrawn
+		return errStartupRandomness
 	}
 	return nil
 }
 
-// errWarmUpDrawn means that a program has to be started again, without its warm-up request.
-var errWarmUpDrawn = errors.New("warm is ignored because its request draws random values, which all requests would share: choose a path that draws none")
+// errWarmUpRandomness means that a program has to be started again, without its warm-up request.
+var errWarmUpRandomness = errors.New("warm is ignored because its request draws random values, which all requests would share: choose a path that draws none")
 
-const topLevelDrawn = "top-level code draws random values, which all requests share: generate ids and keys inside the handler"
+const topLevelRandomnessWarning = "top-level code draws random values, which all requests share: generate ids and keys inside the handler"
 
-// checkProgramDraws looks for random values in the image of a program. Libraries seed their id generators on first use,
+// checkProgramRandomness looks for random values in the image of a program. Libraries seed their id generators on first use,
 // so the image must not contain a warm-up request that drew any. Top-level code cannot be left out, and starting an
 // engine for each request would take too long, so values drawn there only cause a warning.
-func (q *request) checkProgramDraws() error {
+func (q *request) checkProgramRandomness() error {
 	startup := q.component.Startup()
 	if startup.RandomWarmUp {
-		return errWarmUpDrawn
+		return errWarmUpRandomness
 	}
 	var warnings []string
 	if q.rev.skipWarmUp {
-		warnings = append(warnings, errWarmUpDrawn.Error())
+		warnings = append(warnings, errWarmUpRandomness.Error())
 	}
 	if startup.RandomTopLevel {
-		warnings = append(warnings, topLevelDrawn)
+		warnings = append(warnings, topLevelRandomnessWarning)
 	}
 	if warnings != nil {
 		q.rev.warning = strings.Join(warnings, "; ") + `, or accept shared values with isolation = "image"`
@@ -127,9 +126,9 @@ func (r *Runtime) StartWarning(id perigee.RevisionID) string {
 	return ""
 }
 
-// nobody is the client of a guest that starts.
-type nobody struct{}
+// discardWriter is the response writer during initialization, when there is no client.
+type discardWriter struct{}
 
-func (nobody) Header() http.Header         { return http.Header{} }
-func (nobody) Write(p []byte) (int, error) { return len(p), nil }
-func (nobody) WriteHeader(int)             {}
+func (discardWriter) Header() http.Header         { return http.Header{} }
+func (discardWriter) Write(p []byte) (int, error) { return len(p), nil }
+func (discardWriter) WriteHeader(int)             {}

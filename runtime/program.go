@@ -12,28 +12,27 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
 )
 
-// program is how the host talks to the guests of one ABI.
+// program holds the hooks that run the guests of one ABI.
 type program struct {
-	// start runs, in a new instance, what comes before the first request. What it leaves is kept as an
-	// image, if that is possible, and not run again.
+	// start initializes a new instance. If the result can be saved as an image, it runs only once.
 	start func(ctx context.Context, q *request) error
-	// serve lets the guest answer.
+	// serve handles a request.
 	serve func(ctx context.Context, q *request, next http.Handler) error
-	// keep remembers, of a guest that becomes an image, what is not in its memory; nil = there is nothing.
+	// keep saves the host-side state that belongs with the guest's image. It may be nil.
 	keep func(q *request) error
-	// system changes what the guest sees of a machine; nil = nothing is changed.
+	// system adjusts the guest's WASI configuration. It may be nil.
 	system func(q *request, c *wasip1.Config)
 }
 
-// programs are the ABIs by their names in a Report.
+// programs is keyed by Report.ABI.
 var programs = map[string]program{
 	ABIHTTPWasm:  {start: startHandler, serve: serveHandler, keep: keepFeatures},
 	ABICGI:       {start: startCommand, serve: serveCommand, system: commandSystem},
 	ABIComponent: {start: startComponent, serve: serveComponent, keep: keepHandles},
 }
 
-// The exports by which a guest prepares, after its start, for its first request: warmUp for all that will continue from
-// there, and begin, if it has that, for one alone.
+// Optional exports that run after a guest's start functions. warmUp prepares an image that many requests will use.
+// begin, if exported, replaces it for an instance that starts without an image.
 const (
 	warmUp = "perigee_warm_up"
 	begin  = "perigee_begin"
@@ -43,7 +42,7 @@ func startHandler(ctx context.Context, q *request) error {
 	call := httpwasm.NewCall(q.exchange)
 	ctx = q.outbound.Context(ctx)
 	last := warmUp
-	if !q.prepares && q.instance.Function(begin) != nil {
+	if !q.preparing && q.instance.Function(begin) != nil {
 		last = begin
 	}
 	if err := q.callAll(call.Context(ctx), wasmbin.StartExport, "_initialize", "_start", last); err != nil {
@@ -64,14 +63,14 @@ func serveHandler(ctx context.Context, q *request, next http.Handler) error {
 	return call.Serve(q.outbound.Context(call.Context(ctx)), q.instance.Function, next)
 }
 
-// startCommand keeps a command as it is before its main function, which is the whole of a request.
+// startCommand runs only the module's start section, because a command's main function handles the request.
 func startCommand(ctx context.Context, q *request) error { return q.callAll(ctx, wasmbin.StartExport) }
 
 func serveCommand(ctx context.Context, q *request, _ http.Handler) error {
 	return q.command.Serve(q.outbound.Context(ctx), q.instance.Function(cgi.Start))
 }
 
-// commandSystem gives a command its request.
+// commandSystem passes the request to a CGI command through its environment and standard streams.
 func commandSystem(q *request, c *wasip1.Config) {
 	q.command = cgi.New(q.exchange)
 	q.idle = q.command.Idle
@@ -81,7 +80,7 @@ func commandSystem(q *request, c *wasip1.Config) {
 	c.Stderr = q.command.Stderr()
 }
 
-// awaitReader is a reader that may wait for the world outside.
+// awaitReader releases the guest's CPU slot during each read.
 type awaitReader struct {
 	exchange *abi.Exchange
 	in       io.Reader
@@ -92,7 +91,7 @@ func (r awaitReader) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
-// awaitWriter is a writer that may.
+// awaitWriter releases the guest's CPU slot during each write.
 type awaitWriter struct {
 	exchange *abi.Exchange
 	out      io.Writer
@@ -103,7 +102,7 @@ func (w awaitWriter) Write(p []byte) (n int, err error) {
 	return n, err
 }
 
-// callAll calls those functions that the guest exports, in order.
+// callAll calls the named exports in order, skipping those that do not exist.
 func (q *request) callAll(ctx context.Context, names ...string) error {
 	for _, name := range names {
 		if f := q.instance.Function(name); f != nil {

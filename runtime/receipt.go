@@ -21,7 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasmbin"
 )
 
-// The names in Config.Dir.
+// Subdirectories of Config.Dir.
 const (
 	codeDir       = "code"
 	moduleDir     = "modules"
@@ -30,36 +30,36 @@ const (
 	stagingPrefix = "admit-"
 )
 
-// receipt is the outcome of an admission: that this machine, with this engine, has compiled this
-// module, and what file that made. It is named for the digest of the module as it was given.
+// receipt records that this machine compiled a module, with which engine and into which file. Its file name is the
+// digest of the original module.
 type receipt struct {
 	Module   perigee.Digest `json:"module"`
-	Skeleton perigee.Digest `json:"skeleton"`         // of the module as it runs, which has its digest
-	Engine   string         `json:"engine"`           // version, architecture, system, processor features, rewriter
-	Linker   int            `json:"linker,omitempty"` // version of what made one module of a component
-	Entry    string         `json:"entry"`            // file below code/, with slashes
-	Code     perigee.Digest `json:"code"`             // of that file
-	Size     perigee.Bytes  `json:"size"`             // of that file
+	Skeleton perigee.Digest `json:"skeleton"`         // digest of the rewritten module's skeleton
+	Engine   string         `json:"engine"`           // wazero version, architecture, OS, CPU features and rewriter version
+	Linker   int            `json:"linker,omitempty"` // version of the component linker
+	Entry    string         `json:"entry"`            // slash-separated path under code/
+	Code     perigee.Digest `json:"code"`             // digest of the Entry file
+	Size     perigee.Bytes  `json:"size"`             // size of the Entry file
 	Report   Report         `json:"report"`
 	Made     time.Time      `json:"made"`
-	Sum      perigee.Digest `json:"sum"` // of all above, as JSON with a sum of zeros
+	Sum      perigee.Digest `json:"sum"` // checksum of the receipt's JSON with Sum zeroed
 }
 
-// sum returns what Sum is to be.
+// sum computes the receipt's checksum.
 func (rec receipt) sum() perigee.Digest {
 	rec.Sum = perigee.Digest{}
 	b, err := json.Marshal(rec)
 	if err != nil {
-		return perigee.Digest{} // numbers and texts: can't fail
+		return perigee.Digest{} // unreachable: numbers and strings always encode
 	}
 	return digest.Sum(b)
 }
 
-// engineID names all that compiled code depends on. Code moved to another kind of processor must not
-// be used, though it may run.
+// engineID identifies everything that compiled code depends on. Code compiled for a different CPU model must not be
+// used, even if it appears to run.
 func engineID(codeID string) string { return codeID + "+" + processorID() }
 
-// processorID names the processor and the rewriter; a start asks for it once for each revision.
+// processorID hashes the CPU features and the rewriter version. It is cached because every load needs it.
 var processorID = sync.OnceValue(func() string {
 	h := digest.New()
 	fmt.Fprintf(h, "%v %v %s rewriter %d", cpu.X86, cpu.ARM64, goruntime.GOARCH, wasmbin.RewriterVersion(goruntime.GOARCH))
@@ -70,8 +70,7 @@ func fileName(d perigee.Digest) string { return hex.EncodeToString(d[:]) }
 
 func receiptName(d perigee.Digest) string { return fileName(d) + ".json" }
 
-// readReceipt returns the receipt of a module if there is one for this engine and the code that it
-// names is there, whole and unchanged. Otherwise it says why not.
+// readReceipt returns a module's receipt after verifying that it matches this engine and that its code is intact.
 func (r *Runtime) readReceipt(module perigee.Digest) (receipt, error) {
 	var rec receipt
 	b, err := os.ReadFile(filepath.Join(r.config.Dir, receiptDir, receiptName(module)))
@@ -83,17 +82,17 @@ func (r *Runtime) readReceipt(module perigee.Digest) (receipt, error) {
 	}
 	switch {
 	case rec.Sum != rec.sum():
-		return rec, errors.New("read receipt: it changed on the disk")
+		return rec, errors.New("read receipt: checksum mismatch")
 	case rec.Module != module:
-		return rec, errors.New("read receipt: it is of another module")
+		return rec, errors.New("read receipt: module digest mismatch")
 	case rec.Engine != engineID(r.codeID):
 		return rec, fmt.Errorf("read receipt: made by engine %s, this is %s", rec.Engine, engineID(r.codeID))
 	case rec.Report.ABI == ABIComponent && rec.Linker != component.Version:
-		return rec, errors.New("read receipt: the component would be linked otherwise")
+		return rec, errors.New("read receipt: linker version mismatch")
 	case !filepath.IsLocal(rec.Entry):
-		return rec, errors.New("read receipt: its entry is not a local name")
+		return rec, errors.New("read receipt: entry path is outside the cache")
 	}
-	got, size, err := digestFile(r.codeName(rec))
+	got, size, err := digestFile(r.codePath(rec))
 	if err != nil {
 		return rec, err
 	}
@@ -103,7 +102,7 @@ func (r *Runtime) readReceipt(module perigee.Digest) (receipt, error) {
 	return rec, nil
 }
 
-// writeReceipt stores a receipt, whole or not at all.
+// writeReceipt stores a receipt atomically.
 func (r *Runtime) writeReceipt(rec receipt) error {
 	rec.Sum = rec.sum()
 	b, err := json.MarshalIndent(rec, "", "\t")

@@ -22,7 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
-// request is one request's use of an instance.
+// request holds the state of one invocation.
 type request struct {
 	runtime   *Runtime
 	rev       *revision
@@ -30,30 +30,30 @@ type request struct {
 	exchange  *abi.Exchange
 	system    *wasip1.System
 	outbound  *outbound.Call
-	sockets   *socket.Set  // nil = it has opened none
-	command   *cgi.Call    // of a command
-	component *wasip2.Call // of a component
+	sockets   *socket.Set  // nil until the guest opens a socket
+	command   *cgi.Call    // set for CGI commands
+	component *wasip2.Call // set for components
 	writer    http.ResponseWriter
-	idle      func()          // sends what the guest has written so far
-	ctx       context.Context // of the guest's calls, for host functions that are not given one
+	idle      func()          // flushes the response written so far
+	ctx       context.Context // the guest's context, for host functions that do not receive one
 	started   time.Time
-	init      time.Duration // until the guest saw the request
-	bytesIn   atomic.Int64  // of the body; the handler that a guest wraps may read it from elsewhere
-	dropped   atomic.Int64  // bytes of log
-	features  uint32        // of http-wasm, that the guest enabled when it started
-	prepares  bool          // there is no request: the guest becomes an image
-	computes  bool          // it counts with the node's limiter
-	served    bool          // the guest has ended and left a response
-	clean     bool          // the response has left, and nothing went wrong
-	last      *Usage        // when the instance is another's
-	lingering *lingering    // nil = it ends with its client
+	init      time.Duration // time until the guest received the request
+	bytesIn   atomic.Int64  // request body bytes; the next handler may read from another goroutine
+	dropped   atomic.Int64  // log bytes dropped
+	features  uint32        // http-wasm features enabled during startup
+	preparing bool          // the guest is being initialized for an image, without a request
+	holdsCPU  bool          // the request holds a slot in the CPU limiter
+	served    bool          // the guest has returned with a response
+	clean     bool          // the request finished without a guest error, so the instance is reusable
+	last      *Usage        // final usage, set when the instance is released
+	lingering *lingering    // nil if the guest cannot outlive its client
 }
 
 func newRequest(r *Runtime, rev *revision, i *sandbox.Instance, w http.ResponseWriter, req *http.Request) *request {
 	q := &request{runtime: r, rev: rev, instance: i, writer: w, features: rev.features, started: time.Now()}
 	in := *req
 	if in.Body != nil && in.Body != http.NoBody {
-		in.Body = counted{in.Body, &q.bytesIn}
+		in.Body = countingBody{in.Body, &q.bytesIn}
 	}
 	q.exchange = &abi.Exchange{
 		Request: &in,
@@ -90,13 +90,13 @@ func newRequest(r *Runtime, rev *revision, i *sandbox.Instance, w http.ResponseW
 	return q
 }
 
-// counted counts what is read of a body.
-type counted struct {
+// countingBody counts the bytes read from a body.
+type countingBody struct {
 	io.ReadCloser
 	bytes *atomic.Int64
 }
 
-func (c counted) Read(p []byte) (int, error) {
+func (c countingBody) Read(p []byte) (int, error) {
 	n, err := c.ReadCloser.Read(p)
 	c.bytes.Add(int64(n))
 	return n, err
@@ -108,19 +108,19 @@ func (q *request) bind(ctx context.Context) context.Context {
 	return q.ctx
 }
 
-// run lets the guest answer, in an instance that is started first if it is new.
+// run serves the request, initializing the instance first if it is new.
 func (q *request) run(ctx context.Context, next http.Handler) error {
 	ctx = q.bind(q.instance.Begin(ctx, q.rev.fuel))
 	i := q.instance
 	if err := i.Start(ctx); err != nil {
-		return q.diagnose(ctx, err, "while it started")
+		return q.diagnose(ctx, err, "during startup")
 	}
 	if q.rev.module.Started() && !(i.Used() && i.Shared()) {
-		q.rev.seeds.renew(q.memory())
+		q.rev.seeds.reseed(q.memory())
 	}
 	if !i.Used() && !q.rev.module.Started() {
 		if err := q.rev.program.start(ctx, q); err != nil {
-			return q.diagnose(ctx, err, "while it started")
+			return q.diagnose(ctx, err, "during startup")
 		}
 	}
 	q.init = time.Since(q.started)
@@ -132,11 +132,11 @@ func (q *request) run(ctx context.Context, next http.Handler) error {
 		return q.diagnose(ctx, err, "")
 	}
 	q.served = true
-	q.rest()
+	q.releaseCPU()
 	i.Yield() // Finish waits for the receiver, which may be another guest that needs the turn
 	err = q.exchange.Answer.Finish()
 	var guest *GuestError
-	q.clean = !errors.As(err, &guest) // a client that left says nothing about the instance
+	q.clean = !errors.As(err, &guest) // a client disconnect does not prevent reuse
 	if err != nil {
 		q.exchange.Note(err)
 		return q.diagnose(ctx, err, "")
@@ -144,10 +144,10 @@ func (q *request) run(ctx context.Context, next http.Handler) error {
 	return nil
 }
 
-// await runs f, in which the guest waits for the world outside.
+// await releases the guest's CPU slot while f blocks on I/O.
 func (q *request) await(f func()) {
-	if q.computes {
-		q.runtime.limit.outside(&q.rev.flow, func() { q.instance.Await(q.ctx, f) })
+	if q.holdsCPU {
+		q.runtime.limit.awaitIO(&q.rev.flow, func() { q.instance.Await(q.ctx, f) })
 		return
 	}
 	q.instance.Await(q.ctx, f)
@@ -160,19 +160,19 @@ func (q *request) memory() []byte {
 	return b
 }
 
-// charge has the guest pay for what the host did for it.
+// charge deducts fuel for bytes that a host function processed.
 func (q *request) charge(bytes int) { q.instance.Charge(q.ctx, bytes) }
 
-// rest gives back the request's place among those that compute.
-func (q *request) rest() {
-	if q.computes {
-		q.computes = false
+// releaseCPU releases the request's slot in the CPU limiter.
+func (q *request) releaseCPU() {
+	if q.holdsCPU {
+		q.holdsCPU = false
 		q.runtime.limit.exit(&q.rev.flow, time.Since(q.started)-q.instance.Waited(), q.instance.Delayed())
 	}
 }
 
-// how says how the instance was made.
-func (q *request) how() string {
+// startKind returns the value of Usage.Start.
+func (q *request) startKind() string {
 	switch {
 	case q.instance.Used() && q.instance.Shared():
 		return StartShared
@@ -184,20 +184,20 @@ func (q *request) how() string {
 	return StartFresh
 }
 
-// usage returns what was used so far.
+// usage returns the request's resource usage so far.
 func (q *request) usage() Usage {
 	if q.last != nil {
 		return *q.last
 	}
 	wall := time.Since(q.started)
 	return Usage{
-		Start: q.how(), Wall: wall, Init: q.init, Guest: wall - q.instance.Waited(), Fuel: q.instance.Fuel(),
+		Start: q.startKind(), Wall: wall, Init: q.init, Guest: wall - q.instance.Waited(), Fuel: q.instance.Fuel(),
 		MemoryPages: int(q.instance.MemorySize() / pageBytes), Sent: q.exchange.Answer.Sent(),
 		BytesIn: q.bytesIn.Load(), BytesOut: q.exchange.Answer.Bytes(), Final: q.served, Exception: q.exchange.Exception(),
 	}
 }
 
-// close gives up what the request held besides its instance.
+// close releases all resources of the request except its instance.
 func (q *request) close() {
 	q.outbound.Close()
 	q.closeComponent()
@@ -208,9 +208,9 @@ func (q *request) close() {
 	}
 }
 
-// end gives the instance to the next request, and keeps what this one used.
+// end records the final usage and releases the instance.
 func (q *request) end() Usage {
-	q.rest()
+	q.releaseCPU()
 	q.close()
 	u := q.usage()
 	q.last = &u
@@ -218,8 +218,8 @@ func (q *request) end() Usage {
 	return u
 }
 
-// sleep is how a guest waits. What it has written so far leaves first, so that events reach the client
-// when they happen; the end of the request ends the sleep.
+// sleep blocks until d has elapsed, wake fires or the request is canceled. It flushes the response first, so that
+// streamed events reach the client promptly.
 func (q *request) sleep(d time.Duration, wake <-chan struct{}) {
 	x := q.exchange
 	x.Await(func() {
@@ -235,7 +235,7 @@ func (q *request) sleep(d time.Duration, wake <-chan struct{}) {
 	})
 }
 
-// connectBytes is what a guest pays for a connection, as if that were bytes.
+// connectBytes is the fuel cost of opening a connection, expressed as bytes transferred.
 const connectBytes = 16 << 10
 
 // connect opens a connection for the guest.
@@ -246,7 +246,7 @@ func (q *request) connect(address string) *socket.Socket {
 	}
 	switch {
 	case q.exchange.Phase == abi.Starting:
-		return q.sockets.Failed(errors.New("a function can't connect while it starts, since what is there then is copied for each request: connect while it answers one"))
+		return q.sockets.Failed(errors.New("a function cannot connect while it starts, because its startup state is copied for each request: connect in the request handler"))
 	case q.rev.dial == nil:
 		return q.sockets.Failed(notListedError(address))
 	}
@@ -263,15 +263,14 @@ func (address notListedError) Error() string {
 // Denied distinguishes the error from network failures.
 func (notListedError) Denied() bool { return true }
 
-// check ends the guest's call when its request is over.
+// check aborts the guest if its request was canceled or has timed out.
 func (q *request) check() {
 	if q.ctx.Err() != nil {
 		q.exchange.Fail(context.Cause(q.ctx))
 	}
 }
 
-// diagnose turns how a request ended into the error that the caller of Invoke sees. err is what the
-// engine returned; what ended the request otherwise is noted in the exchange.
+// diagnose builds the error that Invoke returns from wazero's error, err, and any error recorded in the exchange.
 func (q *request) diagnose(ctx context.Context, err error, when string) error {
 	noted := q.exchange.Err()
 	var guest *GuestError
@@ -287,10 +286,10 @@ func (q *request) diagnose(ctx context.Context, err error, when string) error {
 	if noted != nil {
 		return noted
 	}
-	q.exchange.Log.Close() // its last line may say why
+	q.exchange.Log.Close() // flush the last line, which may explain the crash
 	guest = &GuestError{Kind: GuestTrap}
 	denied := q.instance.Denied()
-	var told *GuestError // by its ABI
+	var told *GuestError // reported by the ABI
 	var exit *sys.ExitError
 	switch {
 	case errors.As(err, &told):
@@ -299,15 +298,15 @@ func (q *request) diagnose(ctx context.Context, err error, when string) error {
 		}
 		guest.Detail = told.Detail
 	case errors.Is(err, sandbox.ErrFuel):
-		return &GuestError{Kind: GuestFuel, Detail: fmt.Sprintf("it used more than limits.fuel = %d", q.rev.fuel)}
+		return &GuestError{Kind: GuestFuel, Detail: fmt.Sprintf("exceeded limits.fuel = %d", q.rev.fuel)}
 	case errors.Is(err, sandbox.ErrTooDeep):
 		return &GuestError{Kind: GuestTrap, Limit: LimitDepth, Detail: "stack overflow: " + sandbox.ErrTooDeep.Error()}
 	case errors.Is(err, sandbox.ErrStack):
 		return &GuestError{Kind: GuestMemory, Limit: LimitNodeMemory, Detail: sandbox.ErrStack.Error()}
 	case errors.As(err, &exit) && exit.ExitCode() == 0:
-		guest.Kind, guest.Detail = GuestNoResponse, "it exited with code 0 before it answered"
+		guest.Kind, guest.Detail = GuestNoResponse, "exited with code 0 before responding"
 	case errors.As(err, &exit):
-		guest.Detail = fmt.Sprintf("it exited with code %d", exit.ExitCode())
+		guest.Detail = fmt.Sprintf("exited with code %d", exit.ExitCode())
 	default:
 		guest.Detail, _, _ = strings.Cut(err.Error(), "\n")
 		guest.Detail = strings.TrimSuffix(guest.Detail, " (recovered by wazero)")
@@ -315,7 +314,7 @@ func (q *request) diagnose(ctx context.Context, err error, when string) error {
 	if denied != "" {
 		guest.Kind, guest.Detail = GuestMemory, denied+"; then: "+guest.Detail
 	}
-	for _, more := range []string{when, crash(q.exchange.Log)} {
+	for _, more := range []string{when, crashDetail(q.exchange.Log)} {
 		if more != "" {
 			guest.Detail += " " + more
 		}
@@ -323,8 +322,8 @@ func (q *request) diagnose(ctx context.Context, err error, when string) error {
 	return guest
 }
 
-// crash is what the guest said in its log of why it crashed.
-func crash(l *abi.Log) string {
+// crashDetail returns the crash message from the guest's log in parentheses, or "".
+func crashDetail(l *abi.Log) string {
 	if s := l.Crash(); s != "" {
 		return "(" + s[:min(len(s), 200)] + ")"
 	}

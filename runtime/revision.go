@@ -23,58 +23,62 @@ import (
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
-// Spec is what Load needs to know of a revision.
+// Spec describes a revision to Load.
 type Spec struct {
-	Function  string            // its name, for logs
-	Wasm      []byte            // the module; not kept
-	Program   *Program          // what an engine runs, in the place of Wasm; nil = there is none
-	Digest    perigee.Digest    // of the bundle, for logs
-	Files     fs.FS             // read-only at "/" for the guest; nil = none. Used by many requests at once
-	Limits    perigee.Limits    // zero Memory means the default; zero Timeout, Fuel and Concurrency none
-	Env       map[string]string // the guest's environment
-	Outbound  http.RoundTripper // sends the guest's own requests, and decides where they may go; nil = nowhere
-	Dial      socket.Dialer     // opens the guest's own TCP connections, and decides where to; nil = nowhere
-	Resolve   socket.Resolver   // answers the DNS queries of a Program; nil refuses them
-	Isolation string            // what a request sees of those before: "request" or "" (nothing), "image" (nothing, but all share what it drew at its start), "fresh" (nothing, and the guest is started anew), "shared" (what they left in the same instance)
+	Function string            // function name, for logs
+	Wasm     []byte            // the module; not retained
+	Program  *Program          // source code for a language engine; replaces Wasm if set
+	Digest   perigee.Digest    // bundle digest, for logs
+	Files    fs.FS             // optional files, mounted read-only at "/" and read concurrently
+	Limits   perigee.Limits    // zero Memory means the default; zero Timeout, Fuel and Concurrency mean unlimited
+	Env      map[string]string // the guest's environment
+	Outbound http.RoundTripper // authorizes and sends outbound requests; nil denies them
+	Dial     socket.Dialer     // authorizes and opens TCP connections; nil denies them
+	Resolve  socket.Resolver   // answers the DNS queries of a Program; nil refuses them
+
+	// Isolation controls which state requests share. With "request" or "", they share nothing. With "image", they share
+	// only random values generated during startup. With "fresh", the guest is restarted for each request. With
+	// "shared", instances are reused without being reset.
+	Isolation string
 }
 
-// Line is a line that a guest logged or printed, fit for a terminal.
+// Line is a line of guest output, sanitized for display in a terminal.
 type Line struct {
 	Time     time.Time
 	Level    slog.Level
 	Function string
 	Revision perigee.RevisionID
-	Request  string // id; "" = the guest was starting
+	Request  string // request ID, or "" during startup
 	Text     string
 }
 
 // revision is a loaded revision. It is asleep while its compiled code is not mapped.
 type revision struct {
-	id       perigee.RevisionID
-	function string
-	program  program
-	features uint32         // of http-wasm, that the guest enabled when it became an image
-	handles  wasip2.Handles // of a component, that it had then
-	module   *sandbox.Module
-	lingers  bool    // the guest may go on without its client
-	repeats  bool    // what the guest drew while it started may be the same in all requests
-	seeds    goSeeds // of the image
-	receipt  receipt
-	linked   *wasmbin.Rewritten // the engine, ready to compile; nil = it is to be found
-	env      map[string]string
-	environ  []string // the same, as WASI has it
-	sender   http.RoundTripper
-	dial     socket.Dialer
-	resolve  socket.Resolver
-	files    fs.FS
-	source   *Program      // what an engine runs; nil = the module is the program
-	timeout  time.Duration // 0 = none
-	fuel     uint64        // 0 = no limit
-	most     int32         // requests at once
-	comfort  int32         // requests at once that it is good for, as Stats tells
-	logger   *slog.Logger
-	logRate  *abi.LogRate
-	keep     func(abi.Line) // nil = nobody keeps lines
+	id               perigee.RevisionID
+	function         string
+	program          program
+	features         uint32         // http-wasm features enabled in the image
+	handles          wasip2.Handles // component resources open in the image
+	module           *sandbox.Module
+	lingers          bool    // the guest may outlive its client
+	sharesRandomness bool    // requests may share random values from startup
+	seeds            goSeeds // Go's random number generators in the image
+	receipt          receipt
+	linked           *wasmbin.Rewritten // the linked language engine, or nil if not read yet
+	env              map[string]string
+	environ          []string // env as NAME=value strings
+	sender           http.RoundTripper
+	dial             socket.Dialer
+	resolve          socket.Resolver
+	files            fs.FS
+	source           *Program      // nil unless the module is a language engine
+	timeout          time.Duration // 0 = none
+	fuel             uint64        // 0 = no limit
+	maxConcurrent    int32         // limit on concurrent requests
+	reportedSlots    int32         // capacity reported by Stats, in concurrent requests
+	logger           *slog.Logger
+	logRate          *abi.LogRate
+	keep             func(abi.Line) // receives guest log lines; may be nil
 
 	skipWarmUp bool   // its warm-up request draws random values
 	warning    string // see Runtime.StartWarning
@@ -84,19 +88,19 @@ type revision struct {
 	flow     overload.Flow // guarded by the limiter
 	inFlight atomic.Int32
 	refs     atomic.Int32 // 1 while loaded, and 1 for each request; the last closes the module
-	last     atomic.Int64 // when a request came last, Unix nanoseconds
+	last     atomic.Int64 // time of the last request in Unix nanoseconds
 
-	waking sync.Mutex // held by who changes asleep
+	waking sync.Mutex // serializes changes to asleep
 	asleep atomic.Bool
 }
 
-// maxInFlight is how many requests at once a revision without limits.concurrency may have. What really
-// bounds them is memory; this bounds what a request costs besides.
+// maxInFlight limits concurrent requests when limits.concurrency is unset. The memory budget is usually reached first;
+// this limit bounds the remaining per-request overhead.
 const maxInFlight = 10_000
 
-// Load makes a revision ready: it maps the compiled code, after making it with Admit where it is
-// missing, damaged or of another engine, and starts the guest. Loading a loaded revision does nothing.
-// Errors: an *ErrRefused, ErrQuarantined, or what went wrong on this node.
+// Load maps a revision's compiled code and initializes the guest. It first compiles the module if the cached code is
+// missing, corrupt or from another engine version. Loading a loaded revision does nothing. The error is an *ErrRefused,
+// ErrQuarantined or a local failure.
 func (r *Runtime) Load(ctx context.Context, id perigee.RevisionID, spec Spec) error {
 	if r.has(id) {
 		return nil
@@ -104,8 +108,8 @@ func (r *Runtime) Load(ctx context.Context, id perigee.RevisionID, spec Spec) er
 	return r.put(ctx, id, spec, false)
 }
 
-// Reload is Load, except that it loads a loaded revision anew, for another environment, and puts it in
-// the place of the old one. Requests that run end as they would have.
+// Reload is like Load, but replaces a loaded revision, for example to change its environment. In-flight requests are
+// not affected.
 func (r *Runtime) Reload(ctx context.Context, id perigee.RevisionID, spec Spec) error {
 	return r.put(ctx, id, spec, true)
 }
@@ -137,7 +141,7 @@ func (r *Runtime) put(ctx context.Context, id perigee.RevisionID, spec Spec, rep
 	return nil
 }
 
-// load makes the revision.
+// load builds and initializes a revision without registering it.
 func (r *Runtime) load(ctx context.Context, id perigee.RevisionID, spec Spec) (*revision, error) {
 	rec, linked, err := r.moduleOf(ctx, &spec)
 	if err != nil {
@@ -148,13 +152,13 @@ func (r *Runtime) load(ctx context.Context, id perigee.RevisionID, spec Spec) (*
 			Detail: fmt.Sprintf("the module starts with %s of memory and limits.memory is %s; raise it", rec.Report.MemoryMin, spec.Limits.Memory)}
 	}
 	if rec.Report.ABI == ABIComponent && spec.Isolation == "shared" {
-		return nil, &ErrRefused{Rule: "isolation", Detail: `the function is a component, whose instances answer one request each; leave out isolation = "shared"`}
+		return nil, &ErrRefused{Rule: "isolation", Detail: `the function is a component, whose instances serve one request each; remove isolation = "shared"`}
 	}
 	rev := &revision{
 		id: id, function: spec.Function, receipt: rec, linked: linked, program: programs[rec.Report.ABI],
 		env: spec.Env, environ: environ(spec.Env), files: spec.Files, source: spec.Program, sender: spec.Outbound, dial: spec.Dial, resolve: spec.Resolve,
 		timeout: time.Duration(spec.Limits.Timeout), fuel: spec.Limits.Fuel,
-		most: int32(spec.Limits.Concurrency), comfort: int32(spec.Limits.Concurrency),
+		maxConcurrent: int32(spec.Limits.Concurrency), reportedSlots: int32(spec.Limits.Concurrency),
 		logger: r.config.Logger.With("function", spec.Function, "revision", id), logRate: abi.NewLogRate(),
 	}
 	if r.config.Lines != nil {
@@ -162,8 +166,8 @@ func (r *Runtime) load(ctx context.Context, id perigee.RevisionID, spec Spec) (*
 			r.config.Lines(Line{l.Time, l.Level, spec.Function, id, l.Request, l.Text})
 		}
 	}
-	if rev.most == 0 {
-		rev.most, rev.comfort = maxInFlight, int32(r.config.Slots)
+	if rev.maxConcurrent == 0 {
+		rev.maxConcurrent, rev.reportedSlots = maxInFlight, int32(r.config.Slots)
 	}
 	rev.lingers = slices.Contains(rec.Report.Imports, httpwasm.Extension+"."+httpwasm.WaitUntil)
 	rev.refs.Store(1)
@@ -183,15 +187,15 @@ func (r *Runtime) load(ctx context.Context, id perigee.RevisionID, spec Spec) (*
 	case "shared":
 		options.Isolation = sandbox.Shared
 	case "image":
-		rev.repeats = true
+		rev.sharesRandomness = true
 	}
 	return rev, r.startUp(ctx, rev, spec.Wasm, options)
 }
 
-// startUp maps the code of a revision and starts the guest. A module that brings the process down here is
-// remembered.
+// startUp maps a revision's code and initializes the guest. If the process crashes meanwhile, the breaker attributes
+// the crash to the module.
 func (r *Runtime) startUp(ctx context.Context, rev *revision, wasm []byte, o sandbox.Options) error {
-	done, err := queue(ctx, r.loading)
+	done, err := acquireSemaphore(ctx, r.loading)
 	if err != nil {
 		return err
 	}
@@ -203,8 +207,8 @@ func (r *Runtime) startUp(ctx context.Context, rev *revision, wasm []byte, o san
 	if err := r.mapCode(ctx, rev, wasm, o); err != nil {
 		return err
 	}
-	err = r.prepare(ctx, rev) // others may be woken meanwhile
-	if errors.Is(err, errWarmUpDrawn) {
+	err = r.prepare(ctx, rev) // does not block other revisions from waking
+	if errors.Is(err, errWarmUpRandomness) {
 		rev.skipWarmUp = true
 		err = r.prepare(ctx, rev)
 	}
@@ -215,10 +219,10 @@ func (r *Runtime) startUp(ctx context.Context, rev *revision, wasm []byte, o san
 	return nil
 }
 
-// mapCode makes the module of a revision. It never compiles in this process: the engine compiles silently
-// what it does not find, so what it will look for has been verified by admitted.
+// mapCode creates a revision's sandbox module from cached code. wazero silently compiles on a cache miss, which must
+// not happen in this process, so ensureCompiled must have verified the cache entry.
 func (r *Runtime) mapCode(ctx context.Context, rev *revision, wasm []byte, o sandbox.Options) error {
-	done, err := queue(ctx, r.mapping)
+	done, err := acquireSemaphore(ctx, r.mapping)
 	if err != nil {
 		return err
 	}
@@ -226,20 +230,20 @@ func (r *Runtime) mapCode(ctx context.Context, rev *revision, wasm []byte, o san
 	start := time.Now()
 	module := rev.linked
 	if module == nil {
-		if module, err = r.rewrite(rev.receipt, wasm); err != nil { // as the child did: the engine finds its code by this
+		if module, err = r.rewrite(rev.receipt, wasm); err != nil { // reproduces the child's cache key
 			return refused(err)
 		}
 	}
 	if rev.source != nil {
-		rev.linked = module // for the next program
+		rev.linked = module // reused by other programs on this engine
 	}
-	if err := r.keepModule(rev.receipt, module.Skeleton); err != nil {
+	if err := r.storeSkeleton(rev.receipt, module.Skeleton); err != nil {
 		return err
 	}
 	if rev.module, err = r.engine.Load(ctx, module, o); err != nil {
 		return err
 	}
-	if err := r.checkCode(rev.receipt); err != nil { // it went meanwhile, and what was mapped only traps
+	if err := r.checkCode(rev.receipt); err != nil { // if the file was just removed, the mapped code only traps
 		rev.module.Close()
 		return err
 	}
@@ -247,8 +251,8 @@ func (r *Runtime) mapCode(ctx context.Context, rev *revision, wasm []byte, o san
 	return nil
 }
 
-// queue waits for the only place.
-func queue(ctx context.Context, place chan struct{}) (done func(), err error) {
+// acquireSemaphore acquires a semaphore and returns a function that releases it.
+func acquireSemaphore(ctx context.Context, place chan struct{}) (done func(), err error) {
 	select {
 	case place <- struct{}{}:
 		return func() { <-place }, nil
@@ -264,7 +268,7 @@ func (r *Runtime) has(id perigee.RevisionID) bool {
 	return ok
 }
 
-// environ returns the environment as a guest gets it.
+// environ converts env to sorted NAME=value strings.
 func environ(env map[string]string) []string {
 	out := make([]string, 0, len(env))
 	for _, k := range slices.Sorted(maps.Keys(env)) {
@@ -273,7 +277,7 @@ func environ(env map[string]string) []string {
 	return out
 }
 
-// Unload forgets a revision. Requests that run end as they would have.
+// Unload removes a revision. In-flight requests are not affected.
 func (r *Runtime) Unload(id perigee.RevisionID) {
 	r.mu.Lock()
 	rev, ok := r.revs[id]
@@ -286,7 +290,7 @@ func (r *Runtime) Unload(id perigee.RevisionID) {
 	}
 }
 
-// unref gives up one reference.
+// unref releases a reference and closes the module if it was the last one.
 func (rev *revision) unref() {
 	if rev.refs.Add(-1) == 0 && rev.module != nil {
 		rev.module.Close()

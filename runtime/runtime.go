@@ -1,39 +1,34 @@
-// Package runtime runs one function, safely, now: it admits modules, keeps their compiled code, and
-// answers each request as a fresh instance would. It knows no peers and no routes, and it is the only
-// importer of wazero, the engine.
+// Package runtime validates, compiles and runs WebAssembly functions, isolating each request from the others. It knows
+// nothing about peers or routes. Only this package and its subpackages import wazero.
 //
-// A module's way: Check says offline what a file is. Admit reads it in full (internal/wasmbin) and
-// compiles it in a child process with limits on memory and time, since a compiler is the easiest thing
-// to bring down; the outcome is a receipt. Load verifies that the compiled code is the one the receipt
-// names and maps it. Invoke lets an instance answer one request.
+// Check validates a module offline. Admit validates it fully (see internal/wasmbin) and compiles it in a child process
+// with memory and time limits, because the compiler is the easiest part to crash. The result is recorded in a receipt.
+// Load verifies the compiled code against the receipt and maps it. Invoke serves one request.
 //
-// The code that runs is not the author's own but rewritten (wasmbin.Rewrite), so that it meters itself.
-// Package sandbox runs it: it keeps each guest as it was after its start, and gives every request an
-// instance that no other has touched, in microseconds. What a guest read while it started is frozen in
-// that image: its environment, the time, the seeds that it drew; what it asks for later is fresh. A guest
-// that can't be continued from an image is started for each request.
+// Modules are instrumented for fuel metering (wasmbin.Rewrite). Package sandbox takes a memory image of each guest
+// after initialization and restores it for every request, in microseconds. Values read during initialization, such as
+// the environment, the time and random seeds, are frozen in the image; later reads return fresh values. A guest that
+// cannot be restored from an image is initialized for each request.
 //
-// A revision whose code is not needed for a while sleeps when others need the room: its code is unmapped,
-// and mapped again from the cache for its next request.
+// When mapped code exceeds its budget, idle revisions sleep: their code is unmapped until their next request.
 //
-// What a guest may use is bounded: memory by its limit and by the node's budget, time by its deadline,
-// what it computes by its fuel, the response and the log by bytes, requests at once by a number. Who breaks
-// a bound gets a *GuestError and the node goes on. Guests see the functions of their ABI and of WASI
-// preview 1, real clocks, their environment, the files of their bundle, and nothing else of the machine.
+// Memory (per instance and per node), time, fuel, response size, log output and concurrency are limited. A guest that
+// exceeds a limit fails with a *GuestError without affecting the node. Guests can access only the functions of their
+// ABI and of WASI, real clocks, their environment and their bundle's files.
 //
-// Config.Dir holds, all 0700 and owned by this package:
+// This package owns Config.Dir, which has mode 0700 and contains:
 //
 //	code/wazero-<version>-<arch>-<os>/<key>   compiled code, written by wazero in the child
-//	modules/<digest of the module>.wasm       the rewritten module, to find the code by
-//	modules/<digest of the module>.linked     the image of a component, and the rest of how it runs
+//	modules/<digest of the module>.wasm       the module without function bodies (skeleton), used as cache key
+//	modules/<digest of the module>.linked     a linked component's data and metadata
 //	receipts/<digest of the module>           JSON, see receipt
 //	loading/<digest of the module>            JSON, see breaker
-//	admit-*                                   what a running child writes; removed by New and Admit
+//	admit-*                                   staging directories of running children; removed by New and Admit
 //	lock, admit.lock                          held by the Runtimes that use the directory
 //
-// Compiled code is trusted: it is never taken from outside, and never loaded without the digest that
-// was recorded when the child wrote it. New starts nothing. Admit owns its child process and the
-// goroutines that watch it, Invoke those of its instance; both end before it returns.
+// Compiled code is trusted, so it is never accepted from another machine and is always verified against the digest
+// recorded at compilation. New starts no goroutines. Admit waits for its child process and goroutines before it
+// returns. So does Invoke, unless the guest continues in the background (see Lingering).
 package runtime
 
 import (
@@ -57,21 +52,21 @@ import (
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
-// Config is what a Runtime needs. Only Dir has no default.
+// Config configures a Runtime. Only Dir is required.
 type Config struct {
-	Dir          string        // code cache, receipts; made if it is missing
+	Dir          string        // directory for compiled code and receipts; created if missing
 	Admit        []string      // argv of the admission child; default: this program with the argument "admit"
-	MemoryBudget perigee.Bytes // guest memory of all requests together, and of images; default 1 GiB
-	CodeMemory   perigee.Bytes // compiled code that is mapped; beyond it revisions that are not used sleep; default 1 GiB
-	CodeCache    perigee.Bytes // files of compiled code in Dir; beyond it those that were not used for longest go; default 8 GiB
-	MaxResponse  perigee.Bytes // bytes of one response body, streamed; default 1 GiB
-	MaxBuffer    perigee.Bytes // bytes of one body that a guest asks to have kept whole; default 16 MiB
-	Slots        int           // requests at once that Stats says a function without limits.concurrency is good for; default 16 per processor
-	Lines        func(Line)    // is given each line that a guest logs, besides Logger; it must return soon. nil = nobody
+	MemoryBudget perigee.Bytes // total memory for instances and images; default 1 GiB
+	CodeMemory   perigee.Bytes // limit on mapped code, above which idle revisions are unmapped; default 1 GiB
+	CodeCache    perigee.Bytes // limit on cached code in Dir, with LRU eviction; default 8 GiB
+	MaxResponse  perigee.Bytes // maximum size of a streamed response body; default 1 GiB
+	MaxBuffer    perigee.Bytes // maximum size of a buffered body; default 16 MiB
+	Slots        int           // capacity that Stats reports when limits.concurrency is unset; default 16 per CPU
+	Lines        func(Line)    // optionally receives guest log lines in addition to Logger; must not block
 	Logger       *slog.Logger  // default slog.Default()
 	Metrics      *Metrics      // default: counted, not exported
-	DisableReuse bool          // each request gets a new instance: slower and always right, to look for faults
-	DisableLimit bool          // guests compute as many at once as come: what the adaptive limit is compared with
+	DisableReuse bool          // creates a new instance for each request, for debugging
+	DisableLimit bool          // turns off the adaptive CPU limit, for benchmarks
 }
 
 func (c *Config) fill() error {
@@ -81,7 +76,7 @@ func (c *Config) fill() error {
 	if len(c.Admit) == 0 {
 		self, err := os.Executable()
 		if err != nil {
-			return fmt.Errorf("runtime: find this program, to run it as the admission child: %w", err)
+			return fmt.Errorf("runtime: locate executable for the compiler process: %w", err)
 		}
 		c.Admit = []string{self, "admit"}
 	}
@@ -98,43 +93,42 @@ func (c *Config) fill() error {
 	return nil
 }
 
-// The header limits of every message: what one hop to another node can carry.
+// Header limits for all messages, chosen so that a message can be forwarded to another node.
 const (
 	maxHeaders     = 200
 	maxHeaderBytes = 48 << 10
 )
 
-// The errors that callers branch on. Both mean that the guest was not started.
+// Sentinel errors of Invoke. Both mean that the guest was not started.
 var (
 	ErrNotLoaded  = errors.New("revision is not loaded")
 	ErrOverloaded = errors.New("no capacity")
 )
 
-// Runtime holds the loaded revisions of a node. Its methods may be called at once.
+// Runtime holds the loaded revisions of a node. It is safe for concurrent use.
 type Runtime struct {
 	config Config
 	limits abi.Limits
 	engine *sandbox.Engine
-	limit  *limiter // nil = none
+	limit  *limiter // nil with Config.DisableLimit
 	codeID string   // name of the engine's directory under code/: version, architecture, system
 	lock   dirLock
 
 	breaker   breaker
 	engines   engines
-	admitting chan struct{} // holds one token: one child at a time
-	loading   chan struct{} // holds one token: one revision is loaded and started at a time
-	mapping   chan struct{} // holds one token: one module is read into memory at a time
+	admitting chan struct{} // semaphore: one admission child at a time
+	loading   chan struct{} // semaphore: one revision is loaded and initialized at a time
+	mapping   chan struct{} // semaphore: one module is read into memory at a time
 
 	mu     sync.RWMutex // guards revs and closed
 	revs   map[perigee.RevisionID]*revision
 	closed bool
-	active sync.WaitGroup // requests that run; Add under mu
+	active sync.WaitGroup // in-flight requests; call Add with mu held
 }
 
-// New opens the directory and starts the engine. Several Runtimes, in one process or in several, may
-// share a directory: a module is compiled once for all. The first to open it reads what dead processes
-// left: compiled code stays valid, half-made code and that of other engines is removed, and a module
-// that was being loaded is counted (see breaker).
+// New opens the cache directory and starts wazero. Several Runtimes, in one or more processes, may share a directory
+// and its compiled code. The first to open it removes incomplete code and code from other engine versions, and records
+// a crash for any module whose load was interrupted (see breaker).
 func New(c Config) (*Runtime, error) {
 	if err := c.fill(); err != nil {
 		return nil, err
@@ -170,12 +164,12 @@ func New(c Config) (*Runtime, error) {
 		err = lock.share()
 	}
 	if err != nil {
-		return nil, errors.Join(err, r.shut(context.Background()))
+		return nil, errors.Join(err, r.closeEngine(context.Background()))
 	}
 	return r, nil
 }
 
-// open starts the engine, after cleaning the directory if this Runtime is alone on it.
+// open starts wazero. It first cleans the directory if no other Runtime is using it.
 func (r *Runtime) open(alone bool) (err error) {
 	code := filepath.Join(r.config.Dir, codeDir)
 	if r.codeID, err = engineDir(r.config.Dir); err != nil {
@@ -201,7 +195,7 @@ func (r *Runtime) open(alone bool) (err error) {
 	return errors.Join(wasip1.Instantiate(ctx, r.engine.Wasm()), httpwasm.Instantiate(ctx, r.engine.Wasm()), outbound.Instantiate(ctx, r.engine.Wasm()), wasip2.Instantiate(ctx, r.engine.Wasm()))
 }
 
-// removeStale removes what dead children have left, and the code of other engines.
+// removeStale removes abandoned staging directories and code from other engine versions.
 func removeStale(dir, codeID string) error {
 	stale, err := filepath.Glob(filepath.Join(dir, stagingPrefix+"*"))
 	if err != nil {
@@ -222,8 +216,8 @@ func removeStale(dir, codeID string) error {
 	return err
 }
 
-// engineDir returns the name of the directory in which this version of the engine keeps compiled code,
-// which it tells only by making it.
+// engineDir returns the name of wazero's version-specific cache directory. wazero has no API for the name, so it is
+// read from a temporary cache.
 func engineDir(dir string) (name string, err error) {
 	probe, err := os.MkdirTemp(dir, stagingPrefix)
 	if err != nil {
@@ -252,8 +246,8 @@ func (r *Runtime) Loaded() []perigee.RevisionID {
 	return ids
 }
 
-// Stats returns how busy a revision is; false if it is not loaded. While its requests have to wait for the
-// processors, it is good for as many as compute.
+// Stats returns a revision's load, or false if it is not loaded. While requests are queuing for the CPU, the reported
+// capacity is reduced to the number of running requests.
 func (r *Runtime) Stats(id perigee.RevisionID) (perigee.Load, bool) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -261,7 +255,7 @@ func (r *Runtime) Stats(id perigee.RevisionID) (perigee.Load, bool) {
 	if !ok {
 		return perigee.Load{}, false
 	}
-	load := perigee.Load{InFlight: rev.inFlight.Load(), Slots: rev.comfort}
+	load := perigee.Load{InFlight: rev.inFlight.Load(), Slots: rev.reportedSlots}
 	if r.limit != nil {
 		if busy, yes := r.limit.crowded(&rev.flow); yes {
 			load.Slots = min(load.Slots, int32(max(1, busy)))
@@ -270,7 +264,7 @@ func (r *Runtime) Stats(id perigee.RevisionID) (perigee.Load, bool) {
 	return load, true
 }
 
-// Close refuses new requests, waits for those that run until ctx ends, and closes the engine.
+// Close rejects new requests, waits for in-flight requests until ctx is done, and closes the engine.
 func (r *Runtime) Close(ctx context.Context) error {
 	r.mu.Lock()
 	r.closed = true
@@ -289,11 +283,11 @@ func (r *Runtime) Close(ctx context.Context) error {
 	case <-ctx.Done():
 		return fmt.Errorf("close runtime: requests are still running: %w", context.Cause(ctx))
 	}
-	return r.shut(ctx)
+	return r.closeEngine(ctx)
 }
 
-// shut gives up what open took, as far as it came.
-func (r *Runtime) shut(ctx context.Context) (err error) {
+// closeEngine closes the engine and unlocks the directory. It is safe to call after open has failed.
+func (r *Runtime) closeEngine(ctx context.Context) (err error) {
 	if r.engine != nil {
 		err = r.engine.Close(ctx)
 	}

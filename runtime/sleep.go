@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// sleepIdle puts the revisions to sleep that were not used for the longest time, until the mapped code of
-// all is within its budget. One that is in use stays awake, and so does the one used last.
+// sleepIdle unmaps the least recently used revisions until the mapped code fits its budget. It skips revisions in use
+// and the most recently used one.
 func (r *Runtime) sleepIdle() {
 	r.mu.RLock()
 	var awake []*revision
@@ -39,14 +39,14 @@ func (r *Runtime) sleepIdle() {
 	}
 }
 
-// sleep gives up the code of a revision that nobody uses, and reports whether it could.
+// sleep unmaps a revision's code if the revision is idle, and reports whether it did.
 func (r *Runtime) sleep(rev *revision) bool {
 	if !rev.waking.TryLock() {
 		return false
 	}
 	defer rev.waking.Unlock()
 	r.mu.Lock()
-	idle := rev.refs.Load() == 1 && r.revs[rev.id] == rev // acquire needs mu, and sees asleep from here on
+	idle := rev.refs.Load() == 1 && r.revs[rev.id] == rev // acquire takes mu, so later requests will see asleep
 	if idle {
 		rev.asleep.Store(true)
 		rev.refs.Add(1) // Unload must not close it meanwhile
@@ -61,8 +61,8 @@ func (r *Runtime) sleep(rev *revision) bool {
 	return idle
 }
 
-// wake maps the code of a sleeping revision again, of which the caller has a reference. Errors:
-// ErrNotLoaded if the cache does not have it any more; the revision is unloaded then.
+// wake remaps a sleeping revision's code. The caller must hold a reference. If the code is no longer cached, wake
+// unloads the revision and returns ErrNotLoaded.
 func (r *Runtime) wake(ctx context.Context, rev *revision) error {
 	rev.waking.Lock()
 	defer rev.waking.Unlock()
@@ -70,24 +70,24 @@ func (r *Runtime) wake(ctx context.Context, rev *revision) error {
 		return nil
 	}
 	start := time.Now()
-	done, err := queue(ctx, r.mapping)
+	done, err := acquireSemaphore(ctx, r.mapping)
 	if err != nil {
 		return err
 	}
 	defer done()
-	if err := r.mapAgain(ctx, rev); err != nil {
+	if err := r.remapCode(ctx, rev); err != nil {
 		r.Unload(rev.id)
-		rev.logger.Warn("compiled code can't be mapped again", "err", err)
-		return fmt.Errorf("map the code again: %w", ErrNotLoaded)
+		rev.logger.Warn("failed to remap compiled code", "err", err)
+		return fmt.Errorf("remap compiled code: %w", ErrNotLoaded)
 	}
 	rev.asleep.Store(false)
 	r.config.Metrics.loadSeconds.Observe(time.Since(start).Seconds())
 	return nil
 }
 
-// mapAgain maps the code and verifies meanwhile that it is what was compiled: mapping does not run it.
-func (r *Runtime) mapAgain(ctx context.Context, rev *revision) error {
-	wasm, err := r.keptModule(rev.receipt)
+// remapCode maps the code and verifies its digest concurrently, which is safe because mapping does not run it.
+func (r *Runtime) remapCode(ctx context.Context, rev *revision) error {
+	wasm, err := r.readSkeleton(rev.receipt)
 	if err != nil {
 		return err
 	}

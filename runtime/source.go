@@ -14,13 +14,13 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
-// Program is what an engine runs. An engine is a component that reads the program when it is initialized. What it is
-// then is kept as an image, as of any other guest.
+// Program is source code that a language engine runs. The engine is a component that reads the program during
+// initialization. Its memory is then saved as an image, like that of any other guest.
 type Program struct {
-	Files     fs.FS                                 // source.js and what it needs
-	Engine    perigee.Digest                        // the component's
-	Component func(context.Context) ([]byte, error) // the engine, where it does not run yet
-	Places    func(line string) string              // makes of a line that it prints what its author understands; nil = nothing else
+	Files     fs.FS                                 // source.js and its supporting files
+	Engine    perigee.Digest                        // digest of the engine component
+	Component func(context.Context) ([]byte, error) // fetches the engine if it is not loaded yet
+	Places    func(line string) string              // applies the source map to a log line; may be nil
 	Modified  time.Time                             // the modification time of its files, from which web frameworks derive ETags
 }
 
@@ -32,17 +32,17 @@ func (r *Runtime) AdmitProgram(ctx context.Context, d perigee.Digest, p *Program
 	return nil
 }
 
-// sourceDir is where the engine finds the program, and sourceArguments the line by which it is told.
+// sourceDir is the program's mount point in the guest, and sourceArguments is the engine's command line.
 const (
 	sourceDir       = "app"
 	sourceArguments = "--strip-path-prefix /app/ /app/source.js"
 )
 
-// withSource is a file system with a program in sourceDir.
-type withSource struct{ files, source fs.FS }
+// sourceFS is a file system with a program in sourceDir.
+type sourceFS struct{ files, source fs.FS }
 
 // Open implements fs.FS.
-func (f withSource) Open(name string) (fs.File, error) {
+func (f sourceFS) Open(name string) (fs.File, error) {
 	if name == sourceDir || name == "." && f.files == nil {
 		return f.source.Open(".")
 	}
@@ -55,34 +55,35 @@ func (f withSource) Open(name string) (fs.File, error) {
 	return f.files.Open(name)
 }
 
-// hear has what a program prints while it starts added to said.
-func (q *request) hear(said *[]string) {
+// captureOutput appends the program's startup log lines to output.
+func (q *request) captureOutput(output *[]string) {
 	q.exchange.Log.Tag("", func(l abi.Line) {
-		*said = append(*said, l.Text)
+		*output = append(*output, l.Text)
 		if q.rev.keep != nil {
 			q.rev.keep(l)
 		}
 	})
 }
 
-// unstarted is the error of a program that did not start: what it printed says more than where the engine was.
-func (q *request) unstarted(err error, said []string) error {
+// startupError builds the error for a program that failed to start. It prefers the program's output, which is more
+// useful than the engine's trap.
+func (q *request) startupError(err error, output []string) error {
 	var guest *GuestError
 	if !errors.As(err, &guest) {
 		return err
 	}
 	detail := guest.Detail
-	if again := slices.IndexFunc(said, func(line string) bool { return strings.HasPrefix(line, "Additionally, some promises") }); again > 0 {
-		said = said[:again] // the same, as the engine tells it of the module
+	if again := slices.IndexFunc(output, func(line string) bool { return strings.HasPrefix(line, "Additionally, some promises") }); again > 0 {
+		output = output[:again] // the engine repeats the error as an unhandled rejection
 	}
-	if len(said) > 0 {
-		detail = strings.Join(said, "\n")
+	if len(output) > 0 {
+		detail = strings.Join(output, "\n")
 	}
 	return &ErrRefused{Rule: "start", Detail: detail}
 }
 
-// moduleOf returns the receipt of the module that a revision runs, and an engine as it runs, if that is at hand: where
-// it runs another program already, nothing needs to be read and verified again.
+// moduleOf returns the receipt of a revision's module. If another program already runs on the same language engine, it
+// also returns the linked engine, which avoids reading and verifying it again.
 func (r *Runtime) moduleOf(ctx context.Context, spec *Spec) (rec receipt, linked *wasmbin.Rewritten, err error) {
 	if p := spec.Program; p != nil {
 		if rev := r.running(p.Engine); rev != nil {
@@ -92,11 +93,11 @@ func (r *Runtime) moduleOf(ctx context.Context, spec *Spec) (rec receipt, linked
 			return rec, nil, err
 		}
 	}
-	rec, err = r.admitted(ctx, spec.Digest, spec.Wasm)
+	rec, err = r.ensureCompiled(ctx, spec.Digest, spec.Wasm)
 	return rec, nil, err
 }
 
-// running returns a revision that runs on an engine, awake; nil = there is none.
+// running returns an awake revision that uses the given engine, or nil.
 func (r *Runtime) running(engine perigee.Digest) *revision {
 	r.mu.RLock()
 	defer r.mu.RUnlock()

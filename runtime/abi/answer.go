@@ -6,46 +6,45 @@ import (
 	"strconv"
 )
 
-// holdBytes is how much of a body waits for more before the first byte leaves: a response that ends
-// within it gets a Content-Length.
+// holdBytes is how much of a body is buffered before the headers are sent. A response that fits gets a Content-Length.
 const holdBytes = 32 << 10
 
-// Answer is the response of an exchange. The guest, and the handler it wraps, fill it; it passes on
-// what is valid. Nothing reaches the client before the headers are known to be good.
+// Answer is the response of an exchange, written by the guest or the next handler. Nothing is sent to the client until
+// the headers have been validated.
 type Answer struct {
 	w      http.ResponseWriter
 	method string
 	limits Limits
 
-	status  int
-	header  Fields
-	trailer Fields
-	body    []byte // not sent yet
-	whole   bool   // keep the body until Finish
-	taken   int64  // bytes of body from the guest
-	length  int64  // Content-Length as sent; -1 = none
-	sent    bool   // the headers have left
-	waits   bool   // there is body that was not flushed
-	alone   bool   // the guest goes on without the client
-	left    bool   // nothing is sent any more, and nobody minds
-	dropped []string
+	status    int
+	header    Fields
+	trailer   Fields
+	body      []byte // not sent yet
+	whole     bool   // buffer the whole body until Finish
+	taken     int64  // body bytes written so far
+	length    int64  // Content-Length as sent; -1 = none
+	sent      bool   // the headers were sent
+	unflushed bool   // some body data has not been flushed
+	alone     bool   // the guest may outlive the client
+	left      bool   // further writes are silently discarded
+	dropped   []string
 
-	// Guess has a response without a Content-Type get the one that net/http guesses from the beginning of its body.
+	// Guess enables content sniffing with http.DetectContentType for responses without a Content-Type.
 	Guess bool
 
-	// Take takes memory for a body that is kept whole, and reports whether there is so much. nil = there is.
+	// Take reserves memory for a buffered body and reports whether it succeeded. If nil, there is no budget.
 	Take func(bytes int64) bool
 }
 
-// NewAnswer returns the answer to a request of that method, which leaves through w.
+// NewAnswer returns a response that writes to w, for a request with the given method.
 func NewAnswer(w http.ResponseWriter, method string, l Limits) *Answer {
 	return &Answer{w: w, method: method, limits: l, status: http.StatusOK, length: -1, header: NewFields(nil, l), trailer: NewFields(nil, l)}
 }
 
-// Sent reports whether the headers have left, so that no other response can be sent instead.
+// Sent reports whether the headers were sent, after which the response cannot be replaced.
 func (a *Answer) Sent() bool { return a.sent }
 
-// Bytes returns how much body the answer has had.
+// Bytes returns the number of body bytes written.
 func (a *Answer) Bytes() int64 { return a.taken }
 
 // Header returns the headers to be sent.
@@ -66,21 +65,21 @@ func (a *Answer) SetStatus(code int) error {
 	return nil
 }
 
-// Keep makes the answer keep the whole body until Finish, so that it can be read and replaced.
+// Keep buffers the whole body until Finish, so that it can be read and replaced.
 func (a *Answer) Keep() {
 	if !a.sent {
 		a.whole = true
 	}
 }
 
-// Body returns the body so far, of an answer that keeps it.
+// Body returns the buffered body. See Keep.
 func (a *Answer) Body() []byte { return a.body }
 
-// ResetBody drops the body so far, of an answer that keeps it.
+// ResetBody discards the buffered body. See Keep.
 func (a *Answer) ResetBody() { a.body, a.taken = a.body[:0], 0 }
 
-// Write adds to the body what the guest wrote. Errors are a *GuestError for what the guest did, others for the
-// client's connection.
+// Write appends guest output to the body. It returns a *GuestError if the guest is at fault, and other errors if the
+// client connection failed.
 func (a *Answer) Write(p []byte) error {
 	if a.taken+int64(len(p)) > a.limits.Response {
 		return &GuestError{Kind: ResponseTooLarge, Detail: fmt.Sprintf("more than %d bytes of body", a.limits.Response)}
@@ -88,16 +87,16 @@ func (a *Answer) Write(p []byte) error {
 	return a.add(p)
 }
 
-// Alone has the guest go on when the client does not take the answer: what is left of it is dropped.
+// Alone lets the guest continue if the client disconnects. The rest of the response is then discarded.
 func (a *Answer) Alone() { a.alone = true }
 
-// Leave ends the answer, which is complete. What the guest still writes is dropped.
-func (a *Answer) Leave() { a.left, a.waits = true, false }
+// Leave marks the response as complete. Further writes are discarded.
+func (a *Answer) Leave() { a.left, a.unflushed = true, false }
 
 // Left reports whether further writes are dropped, because the answer is complete or the client has gone.
 func (a *Answer) Left() bool { return a.left }
 
-// add adds to the body, whoever wrote it.
+// add appends to the body without checking Limits.Response.
 func (a *Answer) add(p []byte) error {
 	if a.left {
 		return nil
@@ -107,13 +106,13 @@ func (a *Answer) add(p []byte) error {
 	case a.bodyless():
 		return nil
 	case len(p) > 0:
-		a.waits = true
+		a.unflushed = true
 	}
 	switch {
 	case a.whole && int64(len(a.body)+len(p)) > a.limits.Buffer:
 		return &GuestError{Kind: ResponseTooLarge, Detail: fmt.Sprintf("more than %d bytes of body while response buffering is on", a.limits.Buffer)}
 	case a.whole, !a.sent && len(a.body)+len(p) <= holdBytes:
-		body, err := keep(a.body, p, a.Take)
+		body, err := appendBuffered(a.body, p, a.Take)
 		if err == nil {
 			a.body = body
 		}
@@ -125,23 +124,23 @@ func (a *Answer) add(p []byte) error {
 	return a.send(p)
 }
 
-// Waits reports whether there is body that the client may not have yet, and that Flush would send.
-func (a *Answer) Waits() bool { return a.waits && !a.whole }
+// Waits reports whether Flush has body data to send.
+func (a *Answer) Waits() bool { return a.unflushed && !a.whole }
 
-// Flush sends what there is on its way to the client.
+// Flush sends the headers and pending body data to the client.
 func (a *Answer) Flush() error {
 	if a.whole || a.left {
 		return nil
 	}
-	a.waits = false
+	a.unflushed = false
 	if err := a.drain(nil); err != nil {
 		return err
 	}
-	_ = http.NewResponseController(a.w).Flush() // not every writer can
+	_ = http.NewResponseController(a.w).Flush() // not all writers support flushing
 	return nil
 }
 
-// Finish sends the rest.
+// Finish sends the rest of the response, including its trailers.
 func (a *Answer) Finish() error {
 	if a.left {
 		return nil
@@ -156,13 +155,13 @@ func (a *Answer) Finish() error {
 		return err
 	}
 	if a.length >= 0 && a.taken != a.length && !a.bodyless() {
-		return &GuestError{Kind: BadResponse, Detail: fmt.Sprintf("%d bytes of body after Content-Length %d", a.taken, a.length)}
+		return &GuestError{Kind: BadResponse, Detail: fmt.Sprintf("body of %d bytes does not match Content-Length %d", a.taken, a.length)}
 	}
 	if a.trailer.Len() == 0 {
 		return nil
 	}
-	_ = http.NewResponseController(a.w).Flush() // trailers follow chunks, not a length
-	for name, values := range a.clean(a.trailer.h, forbiddenTrailer) {
+	_ = http.NewResponseController(a.w).Flush() // forces chunked encoding, which trailers require
+	for name, values := range a.sanitize(a.trailer.h, forbiddenTrailer) {
 		a.w.Header()[http.TrailerPrefix+name] = values
 	}
 	return nil
@@ -176,7 +175,7 @@ func (a *Answer) bodyless() bool {
 	return a.method == http.MethodHead || a.status == http.StatusSwitchingProtocols || a.status == http.StatusNoContent || a.status == http.StatusNotModified
 }
 
-// drain sends the body that waits, after the headers. next is what comes after it.
+// drain sends the headers and the buffered body. next is the data that will follow, used for content sniffing.
 func (a *Answer) drain(next []byte) error {
 	start := a.body
 	if len(start) == 0 {
@@ -195,7 +194,7 @@ func (a *Answer) send(p []byte) error {
 		return nil
 	}
 	if a.length >= 0 && a.taken > a.length {
-		return &GuestError{Kind: BadResponse, Detail: fmt.Sprintf("more body than Content-Length %d", a.length)}
+		return &GuestError{Kind: BadResponse, Detail: fmt.Sprintf("body is longer than Content-Length %d", a.length)}
 	}
 	if _, err := a.w.Write(p); err != nil && a.alone {
 		a.Leave()
@@ -205,29 +204,29 @@ func (a *Answer) send(p []byte) error {
 	return nil
 }
 
-// hint sends the headers so far as Early Hints (RFC 8297).
-func (a *Answer) hint() {
+// sendEarlyHints sends the headers so far as Early Hints (RFC 8297).
+func (a *Answer) sendEarlyHints() {
 	out := a.w.Header()
-	for name, values := range a.clean(a.header.h, forbiddenHeader) {
+	for name, values := range a.sanitize(a.header.h, forbiddenHeader) {
 		out[name] = values
 	}
 	a.w.WriteHeader(http.StatusEarlyHints)
 	clear(out)
 }
 
-// commit sends the headers, once. total is the length of the body if it is known, else -1; start is how it begins.
+// commit sends the headers once. total is the body length, or -1 if unknown. start is the beginning of the body.
 func (a *Answer) commit(total int64, start []byte) error {
 	if a.sent {
 		return nil
 	}
-	declared := a.declared()
+	declared := a.declaredLength()
 	out := a.w.Header()
-	for name, values := range a.clean(a.header.h, forbiddenHeader) {
+	for name, values := range a.sanitize(a.header.h, forbiddenHeader) {
 		out[name] = values
 	}
 	switch {
 	case a.status == http.StatusNoContent:
-	case a.bodyless() && total <= 0: // what GET would have had, if the guest says it
+	case a.bodyless() && total <= 0: // keep the length that the guest declared for the equivalent GET
 		a.length = declared
 	case total >= 0:
 		a.length = total
@@ -245,8 +244,8 @@ func (a *Answer) commit(total int64, start []byte) error {
 	return nil
 }
 
-// declared returns the Content-Length that the guest gave, if it is one number; else -1.
-func (a *Answer) declared() int64 {
+// declaredLength returns the Content-Length set by the guest, or -1 if it is missing or invalid.
+func (a *Answer) declaredLength() int64 {
 	v := a.header.Values("Content-Length")
 	if len(v) != 1 {
 		return -1

@@ -1,16 +1,16 @@
 package abi
 
-// Draws is what a guest has taken while it started that is different each time: random bytes, and the time of day,
-// which old generators are seeded with.
+// Draws records a guest's nondeterministic reads during startup: random bytes, and the wall clock, which older
+// generators use as a seed.
 type Draws struct {
-	Seed   uint32 // where the first random bytes went, if they were SeedBytes; 0 = they were not, or there were none
-	Others int    // what it took besides
+	Seed   uint32 // destination address of the first random read if it was SeedBytes long, otherwise 0
+	Others int    // number of other random or clock reads
 }
 
-// SeedBytes is how many bytes Go's runtime takes for its own generators, before all else.
+// SeedBytes is the number of random bytes that Go's runtime reads first to seed its generators.
 const SeedBytes = 32
 
-// Random notes n random bytes at ptr.
+// Random records that n random bytes were written at ptr.
 func (d *Draws) Random(ptr, n uint32) {
 	if *d == (Draws{}) && n == SeedBytes && ptr != 0 {
 		d.Seed = ptr
@@ -19,5 +19,5 @@ func (d *Draws) Random(ptr, n uint32) {
 	d.Others++
 }
 
-// Time notes a look at the time of day.
+// Time records a read of the wall clock.
 func (d *Draws) Time() { d.Others++ }

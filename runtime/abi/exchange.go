@@ -1,13 +1,11 @@
-// Package abi holds what the guest ABIs share: one request on its way through a guest (Exchange), the
-// response as the guest says it and as it leaves (Answer), the guest's log (Log), and the typed errors
-// of misbehaving guests (GuestError).
+// Package abi defines the types shared by the guest ABIs: the request state (Exchange), the response (Answer), the
+// guest's log (Log) and guest failures (GuestError).
 //
-// This is the guest's boundary. What a guest says is bounded here in bytes and counts, and cleaned here
-// of what only the gateway may say: lengths, hop-by-hop headers, the Perigee-* names. The packages
-// below this one (httpwasm, wasip1) know one ABI each and call these types; package runtime makes an
-// Exchange for each request.
+// It is a trust boundary. It limits the size of guest output and strips headers that only the gateway may set:
+// Content-Length, hop-by-hop headers and Perigee-* headers. The subpackages implement the individual ABIs with these
+// types, and package runtime creates an Exchange for each request.
 //
-// The package owns no goroutine. All types belong to the goroutine that runs the request.
+// The package starts no goroutines. Its types must be used from the goroutine that runs the request.
 package abi
 
 import (
@@ -18,15 +16,15 @@ import (
 	"github.com/tetratelabs/wazero/api"
 )
 
-// Limits bounds what one exchange may hold or send. All fields are needed.
+// Limits holds the size limits of an exchange. All fields are required.
 type Limits struct {
 	Response    int64 // bytes of a response body
-	Buffer      int64 // bytes of a body that is kept whole, for guests that ask to see it
-	Headers     int   // header fields of a message
-	HeaderBytes int   // bytes of their names and values
+	Buffer      int64 // bytes of a fully buffered body
+	Headers     int   // number of headers per message
+	HeaderBytes int   // total bytes of header names and values
 }
 
-// Phase is how far an exchange has come.
+// Phase is the current stage of an exchange.
 type Phase int
 
 // The phases, in order.
@@ -36,7 +34,7 @@ const (
 	Responding              // the next handler has run, the guest sees the response
 )
 
-// Exchange is one request on its way through a guest.
+// Exchange is the state of one request and its response while a guest handles it.
 type Exchange struct {
 	Request *http.Request // a copy that the guest may change before the next handler sees it
 	Answer  *Answer
@@ -44,89 +42,88 @@ type Exchange struct {
 	Limits  Limits
 	Phase   Phase
 	Draws   Draws
-	Await   func(f func()) // runs f, in which a host function waits for the world outside
+	Await   func(f func()) // releases the guest's CPU slot while f blocks on I/O
 
-	// Linger has the guest go on without its client; answered = the response is complete. Only guests that import the
-	// function for it call it. nil = it ends with the client.
+	// Linger lets the guest outlive its client. answered means that the response is complete. Only guests that import
+	// the corresponding host function call it. If nil, the guest stops when its client disconnects.
 	Linger func(answered bool)
 
-	// Charge has the guest pay for bytes that a host function moved for it, in the guest's turn. nil = it pays nothing.
+	// Charge deducts fuel for bytes that a host function processed. It must be called outside Await, and may be nil.
 	Charge func(bytes int)
-	// Take takes memory for what is kept of the exchange, and reports whether there is so much. nil = there is.
+	// Take reserves memory for host-side buffers and reports whether it succeeded. If nil, there is no budget.
 	Take func(bytes int64) bool
 
-	err error // why it was ended
+	err error // the first error passed to Note
 }
 
-// errEnded unwinds a guest's call. The cause is in the exchange.
-var errEnded = errors.New("exchange ended")
+// errAborted is the panic value that unwinds a guest call. Exchange.Err returns the actual cause.
+var errAborted = errors.New("exchange ended")
 
-// Note records why the exchange ends. The first cause is kept.
+// Note records the error that aborts the exchange. Only the first error is kept.
 func (x *Exchange) Note(err error) {
 	if x.err == nil {
 		x.err = err
 	}
 }
 
-// Fail is Note for host functions: it ends the guest's call and does not return.
+// Fail records err and aborts the guest call from a host function. It does not return.
 func (x *Exchange) Fail(err error) {
 	x.Note(err)
-	panic(errEnded)
+	panic(errAborted)
 }
 
-// Trap is Fail for a guest that breaks the rules of its ABI.
+// Trap calls Fail with an error for an ABI violation.
 func (x *Exchange) Trap(format string, args ...any) {
 	x.Fail(&GuestError{Kind: Trap, Detail: fmt.Sprintf(format, args...)})
 }
 
-// Must is Fail when there is an error.
+// Must calls Fail if err is not nil.
 func (x *Exchange) Must(err error) {
 	if err != nil {
 		x.Fail(err)
 	}
 }
 
-// Err returns why the exchange ended, if it was not the engine that ended it.
+// Err returns the error recorded by Note. Errors from wazero are not included.
 func (x *Exchange) Err() error { return x.err }
 
-// Read returns n bytes of the guest's memory, for which it pays. They are valid until the guest runs again.
+// Read returns n bytes of guest memory and charges fuel for them. The slice is valid until the guest runs again.
 func (x *Exchange) Read(mod api.Module, ptr, n uint32) []byte {
 	b := x.Room(mod, ptr, n)
 	x.Pay(len(b))
 	return b
 }
 
-// Pay is Charge, if there is one.
+// Pay calls Charge if it is set.
 func (x *Exchange) Pay(bytes int) {
 	if x.Charge != nil {
 		x.Charge(bytes)
 	}
 }
 
-// Keep adds p to a body that is kept whole. A large one takes memory.
+// Keep appends p to a buffered body. Large bodies count against the memory budget.
 func (x *Exchange) Keep(body, p []byte) []byte {
-	body, err := keep(body, p, x.Take)
+	body, err := appendBuffered(body, p, x.Take)
 	x.Must(err)
 	return body
 }
 
-// Room is Read for what may be filled in part: the guest pays for what is.
+// Room is like Read, but charges no fuel. The caller uses Pay for the part of the buffer that it fills.
 func (x *Exchange) Room(mod api.Module, ptr, n uint32) []byte {
 	if n == 0 {
 		return nil
 	}
 	b, ok := mod.Memory().Read(ptr, n)
 	if !ok {
-		x.Trap("a call names %d bytes at %d, and the memory has %d", n, ptr, mod.Memory().Size())
+		x.Trap("host call argument out of bounds: %d bytes at offset %d, memory size %d", n, ptr, mod.Memory().Size())
 	}
 	return b
 }
 
-// ReadString returns a copy of n bytes of the guest's memory, of which it accepts at most what the
-// limit on header bytes allows.
+// ReadString copies a string from guest memory. It aborts the guest if n exceeds Limits.HeaderBytes.
 func (x *Exchange) ReadString(mod api.Module, ptr, n uint32) string {
 	if int64(n) > int64(x.Limits.HeaderBytes) {
-		x.Fail(&GuestError{Kind: ResponseTooLarge, Detail: fmt.Sprintf("a text of %d bytes; at most %d", n, x.Limits.HeaderBytes)})
+		x.Fail(&GuestError{Kind: ResponseTooLarge, Detail: fmt.Sprintf("string of %d bytes exceeds the limit of %d", n, x.Limits.HeaderBytes)})
 	}
 	return string(x.Read(mod, ptr, n))
 }

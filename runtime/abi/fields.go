@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Fields is a header or trailer that a guest may change: http.Header with limits.
+// Fields is an http.Header with size limits, for headers or trailers that a guest may modify.
 type Fields struct {
 	h      http.Header
 	limits Limits
@@ -28,10 +28,10 @@ func NewFields(h http.Header, l Limits) Fields {
 	return f
 }
 
-// Map returns the fields. Who changes them directly is not bound by the limits.
+// Map returns the underlying header. Modifying it bypasses the limits.
 func (f *Fields) Map() http.Header { return f.h }
 
-// Len returns how many names there are.
+// Len returns the number of distinct header names.
 func (f *Fields) Len() int { return len(f.h) }
 
 // Names returns the names, sorted.
@@ -75,7 +75,7 @@ func (f *Fields) Remove(name string) {
 	delete(f.h, name)
 }
 
-// hopByHop are the headers of one connection (RFC 9110, section 7.6.1, and what is used like them).
+// hopByHop lists connection-specific headers: those of RFC 9110, section 7.6.1, and similar ones.
 var hopByHop = []string{"Connection", "Keep-Alive", "Proxy-Connection", "Proxy-Authenticate", "Proxy-Authorization", "Te", "Trailer", "Transfer-Encoding", "Upgrade"}
 
 // reserved is the prefix of names that only the gateway sets.
@@ -88,7 +88,7 @@ func forbiddenHeader(name string) bool {
 	return slices.Contains(hopByHop, name) || name == "Content-Length" || strings.HasPrefix(name, reserved) && name != cacheControl
 }
 
-// forbiddenTrailer also covers what receivers act on before the body (RFC 9110, section 6.5.1).
+// forbiddenTrailer also rejects headers that recipients need before the body (RFC 9110, section 6.5.1).
 func forbiddenTrailer(name string) bool {
 	switch name {
 	case "Host", "Content-Type", "Content-Encoding", "Content-Range", "Set-Cookie", "Cache-Control", cacheControl, "Expires", "Location", "Vary", "Date", "Authorization", "Www-Authenticate":
@@ -97,9 +97,9 @@ func forbiddenTrailer(name string) bool {
 	return forbiddenHeader(name)
 }
 
-// clean returns the fields that may leave: with valid names and values, and none that are forbidden
-// or named in Connection. What is dropped is noted, but for lengths, which are dropped always.
-func (a *Answer) clean(h http.Header, forbidden func(string) bool) http.Header {
+// sanitize returns h without headers that are invalid, forbidden or listed in Connection. It records the dropped names,
+// except Content-Length, which is always dropped.
+func (a *Answer) sanitize(h http.Header, forbidden func(string) bool) http.Header {
 	var listed []string
 	for _, v := range h["Connection"] {
 		for name := range strings.SplitSeq(v, ",") {
@@ -126,10 +126,10 @@ func (a *Answer) clean(h http.Header, forbidden func(string) bool) http.Header {
 	return out
 }
 
-// lineBreaks turns what would end a header line into spaces, as net/http does.
+// lineBreaks replaces CR and LF with spaces, as net/http does.
 var lineBreaks = strings.NewReplacer("\r", " ", "\n", " ")
 
-// Token reports whether s is a field name (RFC 9110, section 5.6.2).
+// Token reports whether s is a valid HTTP token, such as a header name (RFC 9110, section 5.6.2).
 func Token(s string) bool {
 	for _, c := range []byte(s) {
 		letter := c|0x20 >= 'a' && c|0x20 <= 'z'
@@ -140,7 +140,7 @@ func Token(s string) bool {
 	return s != ""
 }
 
-// printable reports whether s is a field value: no control characters but tab.
+// printable reports whether s is a valid header value, with no control characters except tab.
 func printable(s string) bool {
 	for _, c := range []byte(s) {
 		if (c < 0x20 && c != '\t') || c == 0x7f {

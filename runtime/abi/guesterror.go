@@ -1,31 +1,31 @@
 package abi
 
-// Kind says in which way a guest misbehaved.
+// Kind classifies a guest failure.
 type Kind string
 
 // The kinds of a GuestError.
 const (
-	Trap             Kind = "trap"               // it crashed, or broke the rules of its ABI
-	Deadline         Kind = "deadline"           // it ran longer than limits.timeout
-	NoResponse       Kind = "no-response"        // it exited before it answered
+	Trap             Kind = "trap"               // crashed or violated its ABI
+	Deadline         Kind = "deadline"           // exceeded limits.timeout
+	NoResponse       Kind = "no-response"        // exited without responding
 	ResponseTooLarge Kind = "response-too-large" // body or headers above the limits
-	Memory           Kind = "memory"             // it wanted more than limits.memory and then failed
-	Fuel             Kind = "fuel"               // it computed more than limits.fuel
-	BadResponse      Kind = "bad-response"       // what it answered is not HTTP
+	Memory           Kind = "memory"             // failed after being denied memory
+	Fuel             Kind = "fuel"               // exceeded limits.fuel
+	BadResponse      Kind = "bad-response"       // produced an invalid HTTP response
 )
 
-// LimitDepth is how deeply a guest's calls may be nested. Who exceeds it crashes.
+// LimitDepth names the limit on call depth. A guest that exceeds it traps.
 const LimitDepth = "depth"
 
-// LimitNodeMemory is the memory that all guests of the node have together.
+// LimitNodeMemory names the memory budget shared by all guests on a node.
 const LimitNodeMemory = "node-memory"
 
-// GuestError is a failure that is the guest's doing. The node is fine, and another node would see the
-// same.
+// GuestError is a failure caused by the guest. The node is healthy, and the request would fail in the same way on
+// another node.
 type GuestError struct {
 	Kind   Kind
 	Detail string // for the function's author
-	Limit  string // the limit that it ran into, where Kind does not say it: LimitDepth, LimitNodeMemory; "" = none
+	Limit  string // the exceeded limit if Kind does not imply it: LimitDepth, LimitNodeMemory or ""
 }
 
 // Error returns the kind and the detail.

@@ -13,54 +13,54 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// The caps on what a guest can log. A function has a rate of its own, so that one that floods does
-// not silence the others.
+// Limits on guest logging. Each function has its own rate limit, so a noisy function cannot suppress the logs of
+// others.
 const (
 	maxLogLine    = 4 << 10  // bytes; longer lines are cut
-	maxLogRequest = 64 << 10 // bytes a request
+	maxLogRequest = 64 << 10 // bytes per request
 	logRate       = rate.Limit(256 << 10)
 	logBurst      = 1 << 20
 )
 
-// LogRate is the rate, in bytes, that all requests of a function share, and what went above it. It is
-// safe for concurrent use.
+// LogRate limits the log bytes per second of all requests to a function and counts dropped lines. It is safe for
+// concurrent use.
 type LogRate struct {
 	limit *rate.Limiter
-	lost  atomic.Int64 // lines that were dropped and not yet spoken of
+	lost  atomic.Int64 // dropped lines that have not been reported yet
 }
 
-// NewLogRate returns the rate of a function.
+// NewLogRate returns a log rate limiter for one function.
 func NewLogRate() *LogRate { return &LogRate{limit: rate.NewLimiter(logRate, logBurst)} }
 
-// RequestID is the header field in which the gateway tells the guest the request's id.
+// RequestID is the header that passes the request ID from the gateway to the guest.
 const RequestID = "Perigee-Request-Id"
 
-// Line is one line that a guest logged or printed, fit for a terminal.
+// Line is a line of guest output, sanitized for display in a terminal.
 type Line struct {
 	Time    time.Time
 	Level   slog.Level
-	Request string // id; "" = the guest was starting
+	Request string // request ID, or "" during startup
 	Text    string
 }
 
-// Log takes what one request's guest logs and prints. Lines above the caps are counted, not kept.
+// Log collects a guest's output during one request. Lines over the limits are counted and dropped.
 type Log struct {
 	out     *slog.Logger
 	rate    *LogRate
 	request string
-	keep    func(Line) // nil = nobody
+	keep    func(Line) // may be nil
 	left    int
-	Dropped *atomic.Int64 // bytes; shared with who wants to know
+	Dropped *atomic.Int64 // counter of dropped bytes, shared with the caller
 
-	Translate func(string) string // makes of a line what people are to read; nil = nothing else
+	Translate func(string) string // rewrites each line, for example with a source map; may be nil
 
 	partial map[slog.Level][]byte // unfinished lines of the two streams
-	last    string                // the last line that looks like the reason of a crash
+	last    string                // the last line that looks like a crash message
 
 	exception string // see noteException
 }
 
-// NewLog returns the log of one request. limiter is the function's.
+// NewLog returns the log of one request. rate is shared by all requests to the function.
 func NewLog(out *slog.Logger, rate *LogRate, dropped *atomic.Int64) *Log {
 	return &Log{out: out, rate: rate, left: maxLogRequest, Dropped: dropped, partial: map[slog.Level][]byte{}}
 }
@@ -68,8 +68,8 @@ func NewLog(out *slog.Logger, rate *LogRate, dropped *atomic.Int64) *Log {
 // Tag gives the lines the request's id, and also hands them to keep unless it is nil.
 func (l *Log) Tag(request string, keep func(Line)) { l.request, l.keep = request, keep }
 
-// Enabled reports whether messages of a level are kept at all. Who keeps lines gets those of level INFO
-// and above, whatever the node's own log is set to.
+// Enabled reports whether messages of a level are logged. The callback passed to Tag receives INFO and above,
+// regardless of the node's log level.
 func (l *Log) Enabled(level slog.Level) bool {
 	return l.keep != nil && level >= slog.LevelInfo || l.out.Enabled(context.Background(), level)
 }
@@ -108,13 +108,13 @@ func (l *Log) write(now time.Time, level slog.Level, text string) {
 	}
 }
 
-// tellLost says how many lines of the function were dropped, as soon as the rate has room for that.
-func (l *Log) tellLost() {
+// reportDropped logs the number of dropped lines, if the rate limit allows it.
+func (l *Log) reportDropped() {
 	n := l.rate.lost.Swap(0)
 	if n == 0 {
 		return
 	}
-	text := fmt.Sprintf("dropped %d lines: a request may log %d KiB, and all of a function %d KiB a second", n, maxLogRequest>>10, int(logRate)>>10)
+	text := fmt.Sprintf("dropped %d lines: the log limits are %d KiB per request and %d KiB per second per function", n, maxLogRequest>>10, int(logRate)>>10)
 	now := time.Now()
 	if !l.rate.limit.AllowN(now, len(text)) {
 		l.rate.lost.Add(n)
@@ -126,7 +126,7 @@ func (l *Log) tellLost() {
 // Stream returns a writer for standard output or standard error, which logs whole lines at a level.
 func (l *Log) Stream(level slog.Level) *Stream { return &Stream{log: l, level: level} }
 
-// Close logs what is left of unfinished lines, and how many were dropped.
+// Close flushes unterminated lines and reports dropped lines.
 func (l *Log) Close() {
 	for level, b := range l.partial {
 		if len(b) > 0 {
@@ -134,10 +134,10 @@ func (l *Log) Close() {
 		}
 	}
 	clear(l.partial)
-	l.tellLost()
+	l.reportDropped()
 }
 
-// Crash returns the line in which the guest said why it crashed, or "".
+// Crash returns the guest's crash message, or "".
 func (l *Log) Crash() string { return l.last }
 
 // Stream is one of a guest's output streams.
@@ -146,8 +146,7 @@ type Stream struct {
 	level slog.Level
 }
 
-// Write takes the next bytes of the stream. It never fails: a guest must not depend on who reads its
-// log.
+// Write logs each complete line. It never fails, so that logging cannot affect the guest.
 func (s *Stream) Write(p []byte) (int, error) {
 	n := len(p)
 	rest := s.log.partial[s.level]
@@ -166,7 +165,7 @@ func (s *Stream) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-// printableText cuts a line to size and replaces what could disturb a terminal or forge other lines.
+// printableText truncates a line and replaces control characters, which could corrupt a terminal or forge log lines.
 func printableText(b []byte) string {
 	b = bytes.TrimRight(b[:min(len(b), maxLogLine)], "\r\n")
 	clean := true

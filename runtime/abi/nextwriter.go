@@ -6,24 +6,23 @@ import (
 	"time"
 )
 
-// NextWriter is the answer as the handler sees it that a guest wraps.
+// NextWriter is the http.ResponseWriter for the next handler when a guest acts as middleware.
 type NextWriter struct {
 	answer *Answer
 	wrote  bool
 	err    error
 }
 
-// Next returns the answer as an http.ResponseWriter.
+// Next returns a writer through which the next handler writes this response.
 func (a *Answer) Next() *NextWriter { return &NextWriter{answer: a} }
 
 // Header returns the headers to be sent.
 func (w *NextWriter) Header() http.Header { return w.answer.header.Map() }
 
-// WriteHeader sets the status, the first time it is called with a final one. The handler, and not the guest,
-// may say that the protocol changes.
+// WriteHeader records the first final status. Unlike the guest, the next handler may send 101 Switching Protocols.
 func (w *NextWriter) WriteHeader(status int) {
 	if status == http.StatusEarlyHints && !w.wrote && !w.answer.sent {
-		w.answer.hint()
+		w.answer.sendEarlyHints()
 		return
 	}
 	if w.wrote || status < 200 && status != http.StatusSwitchingProtocols {
@@ -37,11 +36,10 @@ func (w *NextWriter) WriteHeader(status int) {
 	}
 }
 
-// Kept reports whether the guest gets the whole body before the client does, and may put another in its place.
+// Kept reports whether the body is buffered so that the guest can read or replace it.
 func (w *NextWriter) Kept() bool { return w.answer.whole }
 
-// Write adds to the body. It goes past the guest, and may be as large as it is: the limit on responses is for
-// what guests write.
+// Write appends to the body. The response size limit does not apply, because it covers only guest output.
 func (w *NextWriter) Write(p []byte) (int, error) {
 	w.WriteHeader(http.StatusOK)
 	if w.err == nil {
@@ -53,7 +51,7 @@ func (w *NextWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// FlushError sends what there is on its way, for http.ResponseController.
+// FlushError flushes the response, for http.ResponseController.
 func (w *NextWriter) FlushError() error {
 	w.WriteHeader(http.StatusOK)
 	if w.err == nil {
@@ -65,7 +63,7 @@ func (w *NextWriter) FlushError() error {
 // Flush is FlushError for http.Flusher.
 func (w *NextWriter) Flush() { _ = w.FlushError() }
 
-// SetReadDeadline and SetWriteDeadline are those of the response, for http.ResponseController.
+// SetReadDeadline sets the deadline on the underlying writer, for http.ResponseController.
 func (w *NextWriter) SetReadDeadline(t time.Time) error {
 	return http.NewResponseController(w.answer.w).SetReadDeadline(t)
 }
@@ -75,7 +73,7 @@ func (w *NextWriter) SetWriteDeadline(t time.Time) error {
 	return http.NewResponseController(w.answer.w).SetWriteDeadline(t)
 }
 
-// Close takes the trailers that the handler left among its headers, and returns what went wrong.
+// Close moves the handler's trailers out of the header map and returns any write error.
 func (w *NextWriter) Close() error {
 	h := w.answer.header.Map()
 	for name, values := range h {

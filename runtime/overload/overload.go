@@ -1,25 +1,23 @@
-// Package overload decides which requests a busy node works on: how many compute at once, which of those
-// that wait comes next, and which are refused, soon enough that another node can take them.
+// Package overload implements admission control for a busy node. It limits how many requests use the CPU concurrently,
+// orders the queued ones, and sheds load early enough for another node to take over.
 //
-// How many is Gradient2 of Netflix's concurrency-limits (limit := limit x gradient + room), with one
-// difference: there the gradient, the share of a latency that is not queueing, is guessed from how latency
-// changes. A guest's time is known exactly: computing, waiting for a processor, or waiting for the world
-// outside. So the gradient is computing / (computing + waiting for a processor), and neither a mix of fast
-// and slow functions nor a slow origin looks like overload. Who waits for the world is not counted at all.
+// The limit follows Gradient2 from Netflix's concurrency-limits: limit = limit × gradient + headroom. Gradient2
+// estimates the gradient, the fraction of latency that is not queueing, from latency trends. Here it is measured
+// directly as CPU time / (CPU time + time waiting for a CPU), so neither a mix of fast and slow functions nor a slow
+// origin looks like overload. Requests blocked on I/O are not counted.
 //
-// Who waits is "adaptive LIFO" with "controlled delay" (Ben Maurer, Fail at Scale, ACM Queue 13/8, 2015,
-// after CoDel): up to Patience, the oldest first, while the queue gets empty now and then; if it has not
-// been empty for as long, the newest first, and no longer than Target. Each function is a flow with a
-// queue of its own, as in FQ-CoDel (RFC 8290): the flow with the fewest at work comes next, the longest
-// queue loses its oldest when all are too long, and a flow below its share of the limit need not wait.
+// Queues use adaptive LIFO with controlled delay (Ben Maurer, Fail at Scale, ACM Queue 13/8, 2015, based on CoDel).
+// Normally a queue is FIFO with a timeout of Patience. A standing queue, one that has not been empty for Patience, is
+// LIFO with a timeout of Target. As in FQ-CoDel (RFC 8290), each function is a flow with its own queue. The flow with
+// the fewest running requests goes next, and a flow below its fair share need not wait. When too many requests are
+// queued, the oldest request in the longest queue is rejected.
 //
-// Refusing early is for requests that another node can take. Those that nobody else can may wait up to Burst: a page
-// that asks for a hundred things gets them. In a queue that stays the oldest that can still be in time comes next, and
-// now and then the very oldest, so that where more comes than can be done most answers are in time, and nobody
-// starves among clients that ask again and again. A queue that has stayed for Burst is none, and they are refused early too.
+// Requests that no other node can serve may wait up to Burst, so that a page with a hundred subresources still loads.
+// In a standing queue of such requests, the oldest one that can still finish on time goes next, and occasionally the
+// oldest overall. This keeps most responses timely without starving any client. A queue that has not been empty for
+// Burst indicates sustained overload, and these requests are then rejected early too.
 //
-// All is pure: no clock, no lock, no goroutine. Whoever owns a Limiter calls it from one place at a time
-// and says what time it is.
+// The package uses no clock, lock or goroutine. Callers must serialize access to a Limiter and pass in the time.
 package overload
 
 import (
@@ -27,84 +25,83 @@ import (
 	"time"
 )
 
-// The queue's times.
+// Queue timeouts.
 const (
-	Patience = 150 * time.Millisecond // longest wait: the sender counts on an answer within 300 ms, the way included
-	Target   = 5 * time.Millisecond   // longest wait in a queue that stays
-	Burst    = 10 * time.Second       // longest wait of a request that nobody else can take
+	Patience = 150 * time.Millisecond // the default; the forwarding node expects a reply within 300 ms, including network latency
+	Target   = 5 * time.Millisecond   // applies in a standing queue
+	Burst    = 10 * time.Second       // applies to requests that no other node can serve
 )
 
-// What the limit is made of. The numbers are those of concurrency-limits, but for the window.
+// Parameters of the adaptive limit. Except for the window, the values come from concurrency-limits.
 const (
-	room      = 4   // requests that wait inside, so that a processor which gets free has work
-	smoothing = 0.2 // of a step
+	headroom  = 4   // extra admitted requests, so that a free CPU always has work
+	smoothing = 0.2 // fraction of each adjustment that is applied
 	window    = 50 * time.Millisecond
-	samples   = 10 // of a window at least
+	samples   = 10 // minimum number of requests per window
 
-	timely = 500 * time.Millisecond // a request that waited for longer is hardly answered in time
-	// One of so many that start is the one that waited longest. With the newest first alone, some of 32 clients that
-	// ask again and again waited for seconds (p99 4 s instead of 0.2), for little more in time (91 % instead of 85).
+	timely = 500 * time.Millisecond // requests queued for longer are unlikely to finish on time
+	// One in this many admissions takes the oldest request. With 32 closed-loop clients, pure LIFO raised the p99
+	// latency from 0.2 s to 4 s, and the share of timely responses only from 85% to 91%.
 	oldest = 16
 
-	waitersPer = 64 // requests that wait, for each that computes
-	overshoot  = 2  // times the limit, for flows below their share
+	waitersPerSlot = 64 // maximum queued requests per slot
+	overshoot      = 2  // factor by which flows below their fair share may exceed the limit
 )
 
-// Limiter is the limit and the queues of a node. The zero value is not ready: see New.
+// Limiter holds a node's concurrency limit and queues. Create one with New.
 type Limiter struct {
 	limit       float64
 	least, most float64
-	busy        int     // requests that compute, or wait for a processor
+	busy        int     // admitted requests that are not blocked on I/O
 	waiting     int     // requests in queues
-	flows       []*Flow // those with requests
+	flows       []*Flow // flows with running or queued requests
 
-	// The window at hand.
+	// The current sampling window.
 	began             time.Time
 	ended             int
 	computed, delayed time.Duration
 	reached           bool // busy was at the limit
 }
 
-// Flow is the requests of one function. The zero value is ready. It belongs to one Limiter.
+// Flow tracks the requests of one function in one Limiter. The zero value is ready to use.
 type Flow struct {
 	busy    int
 	queue   []*Waiter // the oldest first
-	emptied time.Time // when somebody last came to an empty queue
-	crowded time.Time // when one of it waited last
-	started int       // from a queue that stays
+	emptied time.Time // when a request last found the queue empty
+	crowded time.Time // when a request was last queued
+	started int       // requests admitted from a standing queue
 }
 
-// Waiter is a request that waits.
+// Waiter is a queued request.
 type Waiter struct {
-	Patience time.Duration // after it the owner calls GiveUp
+	Patience time.Duration // timeout after which the caller must call GiveUp
 
-	// Decide is called once with whether the request may start, unless GiveUp is called first. Who called
-	// Enter sets it before any other call of the Limiter.
+	// Decide is called once to admit or reject the request, unless GiveUp is called first. The caller of Enter must set
+	// it before any other call to the Limiter.
 	Decide func(admitted bool)
 
-	flow  *Flow
-	came  time.Time
-	alone bool
+	flow     *Flow
+	queuedAt time.Time
+	alone    bool
 }
 
-// New returns a limiter whose limit is never below least nor above most, and starts in the former's
-// neighbourhood.
+// New returns a limiter whose limit starts near least and stays between least and most.
 func New(least, most int) *Limiter {
-	return &Limiter{limit: float64(min(most, 2*least+room)), least: float64(least), most: float64(most)}
+	return &Limiter{limit: float64(min(most, 2*least+headroom)), least: float64(least), most: float64(most)}
 }
 
-// Limit returns how many requests may compute at once.
+// Limit returns how many requests may run concurrently.
 func (l *Limiter) Limit() int { return int(l.limit) }
 
-// Busy returns how many requests compute.
+// Busy returns the number of running requests.
 func (l *Limiter) Busy() int { return l.busy }
 
-// Waiting returns how many requests wait.
+// Waiting returns the number of queued requests.
 func (l *Limiter) Waiting() int { return l.waiting }
 
-// Enter asks for a request; alone says that no other node can take it. Outcomes:
-//  1. nil: it may start now; Exit is due when it has ended.
-//  2. a Waiter: a later call of this Limiter's methods decides.
+// Enter requests a slot. alone means that no other node can serve the request. If the result is nil, the request may
+// start now and must call Exit when it finishes. Otherwise it is queued, and a later call to the Limiter admits or
+// rejects it.
 func (l *Limiter) Enter(f *Flow, alone bool, now time.Time) *Waiter {
 	l.join(f)
 	if len(f.queue) == 0 {
@@ -113,10 +110,10 @@ func (l *Limiter) Enter(f *Flow, alone bool, now time.Time) *Waiter {
 			return nil
 		}
 	}
-	if l.waiting >= waitersPer*l.Limit() {
+	if l.waiting >= waitersPerSlot*l.Limit() {
 		l.shed()
 	}
-	w := &Waiter{flow: f, Patience: Patience, came: now, alone: alone}
+	w := &Waiter{flow: f, Patience: Patience, queuedAt: now, alone: alone}
 	switch {
 	case alone && now.Sub(f.emptied) <= Burst:
 		w.Patience = Burst
@@ -129,7 +126,7 @@ func (l *Limiter) Enter(f *Flow, alone bool, now time.Time) *Waiter {
 	return w
 }
 
-// GiveUp takes a waiter back, and reports whether it still waited.
+// GiveUp removes a waiter from its queue and reports whether it was still queued.
 func (l *Limiter) GiveUp(w *Waiter) bool {
 	i := slices.Index(w.flow.queue, w)
 	if i < 0 {
@@ -140,8 +137,8 @@ func (l *Limiter) GiveUp(w *Waiter) bool {
 	return true
 }
 
-// Exit ends a request that was admitted. computed is for how long it computed, delayed for how long it
-// waited for a processor meanwhile.
+// Exit releases an admitted request's slot. computed is its CPU time, and delayed is the time it waited for a CPU after
+// admission.
 func (l *Limiter) Exit(f *Flow, computed, delayed time.Duration, now time.Time) {
 	l.ended++
 	l.computed += computed
@@ -150,7 +147,7 @@ func (l *Limiter) Exit(f *Flow, computed, delayed time.Duration, now time.Time) 
 	l.Pause(f, now)
 }
 
-// Pause says that a request of a flow waits for the world outside: it does not count until Resume.
+// Pause releases the slot of a request that blocks on I/O, until Resume.
 func (l *Limiter) Pause(f *Flow, now time.Time) {
 	l.busy--
 	f.busy--
@@ -158,21 +155,21 @@ func (l *Limiter) Pause(f *Flow, now time.Time) {
 	l.admit(now)
 }
 
-// Resume says that it computes again. It does not wait: what has begun goes before what has not.
+// Resume reclaims a slot without queueing, because started requests have priority over new ones.
 func (l *Limiter) Resume(f *Flow) {
 	l.join(f)
 	l.start(f)
 }
 
-// Crowded reports whether a request of the flow had to wait in the time before now, and how many compute.
+// Crowded returns the flow's number of running requests and whether one was queued within the given duration.
 func (f *Flow) Crowded(within time.Duration, now time.Time) (busy int, crowded bool) {
 	return f.busy, now.Sub(f.crowded) <= within
 }
 
-// standing reports whether the queue has not been empty for long.
+// standing reports whether the queue has been nonempty for longer than Patience.
 func (f *Flow) standing(now time.Time) bool { return now.Sub(f.emptied) > Patience }
 
-// free reports whether a flow may start one more.
+// free reports whether a flow may start another request.
 func (l *Limiter) free(f *Flow) bool {
 	limit := l.Limit()
 	switch {
@@ -181,7 +178,7 @@ func (l *Limiter) free(f *Flow) bool {
 	case l.busy >= overshoot*limit:
 		return false
 	}
-	return f.busy < max(1, limit/len(l.flows)) // else a neighbour that computes for long would keep it out
+	return f.busy < max(1, limit/len(l.flows)) // prevents starvation by another flow's long requests
 }
 
 func (l *Limiter) start(f *Flow) {
@@ -192,14 +189,14 @@ func (l *Limiter) start(f *Flow) {
 	}
 }
 
-// admit starts those that may start now.
+// admit starts queued requests while slots are available.
 func (l *Limiter) admit(now time.Time) {
 	for l.waiting > 0 {
 		f := l.next()
 		if !l.free(f) {
 			return
 		}
-		i := f.turn(now)
+		i := f.nextIndex(now)
 		w := f.queue[i]
 		l.remove(f, i)
 		l.start(f)
@@ -207,23 +204,23 @@ func (l *Limiter) admit(now time.Time) {
 	}
 }
 
-// turn returns whose turn it is in a queue.
-func (f *Flow) turn(now time.Time) int {
+// nextIndex returns the index of the next request to admit.
+func (f *Flow) nextIndex(now time.Time) int {
 	newest := len(f.queue) - 1
 	switch {
 	case !f.standing(now):
 		return 0
 	case !f.queue[newest].alone:
-		return newest // the others will hardly be in time
+		return newest // older requests are unlikely to finish on time
 	}
 	if f.started++; f.started%oldest == 0 {
 		return 0
 	}
-	i := slices.IndexFunc(f.queue, func(w *Waiter) bool { return now.Sub(w.came) <= timely })
-	return max(0, i) // none is: the oldest
+	i := slices.IndexFunc(f.queue, func(w *Waiter) bool { return now.Sub(w.queuedAt) <= timely })
+	return max(0, i) // if all are late, take the oldest
 }
 
-// next returns the flow whose turn it is: of those with a queue the one with the fewest at work.
+// next returns the flow with the fewest running requests among those with a nonempty queue.
 func (l *Limiter) next() (best *Flow) {
 	for _, f := range l.flows {
 		if len(f.queue) > 0 && (best == nil || f.busy < best.busy) {
@@ -233,7 +230,7 @@ func (l *Limiter) next() (best *Flow) {
 	return best
 }
 
-// shed refuses the oldest of the longest queue.
+// shed rejects the oldest request in the longest queue.
 func (l *Limiter) shed() {
 	f := slices.MaxFunc(l.flows, func(a, b *Flow) int { return len(a.queue) - len(b.queue) })
 	w := f.queue[0]
@@ -253,7 +250,7 @@ func (l *Limiter) join(f *Flow) {
 	}
 }
 
-// leave forgets a flow without requests.
+// leave removes a flow if it has no requests.
 func (l *Limiter) leave(f *Flow) {
 	if f.busy == 0 && len(f.queue) == 0 {
 		if i := slices.Index(l.flows, f); i >= 0 {
@@ -262,14 +259,14 @@ func (l *Limiter) leave(f *Flow) {
 	}
 }
 
-// adapt moves the limit at the end of a window. Where it was not reached nothing is learned.
+// adapt adjusts the limit at the end of a window. A window that never reached the limit leaves it unchanged.
 func (l *Limiter) adapt(now time.Time) {
 	if l.ended < samples || now.Sub(l.began) < window {
 		return
 	}
 	if all := l.computed + l.delayed; l.reached && all > 0 {
 		gradient := float64(l.computed) / float64(all)
-		l.limit += smoothing * (l.limit*gradient + room - l.limit)
+		l.limit += smoothing * (l.limit*gradient + headroom - l.limit)
 		l.limit = min(l.most, max(l.least, l.limit))
 	}
 	l.began, l.ended, l.computed, l.delayed, l.reached = now, 0, 0, 0, false

@@ -178,11 +178,11 @@ func TestLongestQueueIsShed(t *testing.T) {
 	first := enter(l, greedy, at(0))
 	second := enter(l, greedy, at(0))
 	mine := enter(l, modest, at(0))
-	for l.Waiting() < waitersPer*l.Limit() {
+	for l.Waiting() < waitersPerSlot*l.Limit() {
 		enter(l, greedy, at(0))
 	}
 	newest := enter(l, greedy, at(0))
-	if !first.is(false) || len(second.said)+len(mine.said)+len(newest.said) > 0 || l.Waiting() != waitersPer*l.Limit() {
+	if !first.is(false) || len(second.said)+len(mine.said)+len(newest.said) > 0 || l.Waiting() != waitersPerSlot*l.Limit() {
 		t.Errorf("shed %v, %v, %v, %v; %d wait", first.said, second.said, mine.said, newest.said, l.Waiting())
 	}
 }
@@ -206,7 +206,7 @@ func TestLimit(t *testing.T) {
 		}
 	}
 	l := New(processors, 32*processors)
-	if settle(l, processors); l.Limit() < processors+1 || l.Limit() > processors+room {
+	if settle(l, processors); l.Limit() < processors+1 || l.Limit() > processors+headroom {
 		t.Errorf("limit %d for %d processors", l.Limit(), processors)
 	}
 	if settle(l, 0.1); l.Limit() != processors {

@@ -11,15 +11,15 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasmbin"
 )
 
-// ErrStack ends the call of a guest whose nested calls need more memory than the node has for guests.
-var ErrStack = errors.New("its calls are nested deeply, and the node's memory budget, or the share of it that one function may have, is taken")
+// ErrStack aborts a guest whose call stack does not fit in the memory budget.
+var ErrStack = errors.New("cannot grow the call stack: the node's memory budget, or this function's share of it, is exhausted")
 
-// smallStack is what the stack of a guest may take without being counted.
+// smallStack is the stack size up to which a stack does not count against the memory budget.
 const smallStack = 256 << 10
 
-// deeper is called by a guest whose depth is used up; left is what it has, below zero. The engine makes a stack
-// twice as long when it is full, in Go's heap, so what is counted is twice what there is.
-func (i *Instance) deeper(left int64) int64 {
+// growDepth is called when a guest has used up its call depth allowance; left is the negative balance. wazero doubles a
+// full stack on the Go heap, so twice the current size is reserved.
+func (i *Instance) growDepth(left int64) int64 {
 	more := int64(wasmbin.DepthPortion)
 	more *= max(1, (more-1-left)/more)
 	if i.depth += more; i.depth > wasmbin.MaxDepth+i.module.options.ExtraDepth {
@@ -29,7 +29,7 @@ func (i *Instance) deeper(left int64) int64 {
 	for _, f := range i.calls {
 		need += 2 * stackBytes(f)
 	}
-	need += (more - wasmbin.DepthPortion) << 10 // one frame that is larger than a portion
+	need += (more - wasmbin.DepthPortion) << 10 // allow for a single frame larger than DepthPortion
 	if more := need - i.stack; more > 0 && need > smallStack {
 		if !i.module.budget.take(more) {
 			panic(ErrStack)
@@ -39,8 +39,8 @@ func (i *Instance) deeper(left int64) int64 {
 	return left + more
 }
 
-// stackBytes returns how long the stack of a function is, of which the engine does not tell. It is found by its
-// name in the engine's type; where that is another, deep calls are bounded by MaxDepth only.
+// stackBytes returns the size of a function's stack. wazero does not expose it, so it is read by reflection. If wazero
+// renames the field, only MaxDepth limits deep calls.
 func stackBytes(f api.Function) int64 {
 	if v := reflect.Indirect(reflect.ValueOf(f)); v.Kind() == reflect.Struct {
 		if s := v.FieldByName("stack"); s.Kind() == reflect.Slice {
@@ -50,8 +50,8 @@ func stackBytes(f api.Function) int64 {
 	return 0
 }
 
-// Take takes bytes of the memory for guests, for what the host keeps in Go's heap for this user, until End. It
-// reports whether there are so many.
+// Take reserves part of the memory budget until End, for data that the host holds on the Go heap for this request. It
+// reports whether enough memory was available.
 func (i *Instance) Take(bytes int64) bool {
 	if !i.module.budget.take(bytes) {
 		return false
@@ -60,7 +60,7 @@ func (i *Instance) Take(bytes int64) bool {
 	return true
 }
 
-// TakeBeside is Take for what counts as the guest's own memory, whose limit bounds both.
+// TakeBeside is like Take, but the bytes also count against the guest's own memory limit.
 func (i *Instance) TakeBeside(bytes int64) bool {
 	m := i.memory
 	if m.size+m.beside+bytes > m.limit || !i.Take(bytes) {
@@ -70,22 +70,22 @@ func (i *Instance) TakeBeside(bytes int64) bool {
 	return true
 }
 
-// dropStacks forgets the stacks that deep calls have left, and what Take has taken.
+// dropStacks releases grown stacks and the memory reserved by Take.
 func (i *Instance) dropStacks() {
 	if i.stack > 0 {
 		clear(i.calls)
 	}
 	if heap := i.stack + i.kept; heap > 0 {
-		i.module.budget.giveLater(heap)
+		i.module.budget.releaseAfterGC(heap)
 		i.stack, i.kept, i.memory.beside = 0, 0, 0
 	}
 }
 
-// collectAfter is how long the memory of stacks waits, so that it is collected for many at once.
+// collectAfter delays garbage collection, so that one cycle frees the stacks of many requests.
 const collectAfter = 500 * time.Millisecond
 
-// giveLater gives back n bytes of Go's heap that nobody refers to any more, once the system has them.
-func (b *budget) giveLater(n int64) {
+// releaseAfterGC returns n bytes of unreferenced Go heap to the budget after they have been released to the OS.
+func (b *budget) releaseAfterGC(n int64) {
 	node := b.of
 	node.mu.Lock()
 	defer node.mu.Unlock()

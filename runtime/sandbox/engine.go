@@ -1,21 +1,19 @@
-// Package sandbox runs compiled modules so that no user of an instance sees what another left behind. It
-// knows nothing of requests, functions or hosts' calls: that is for package runtime, its caller.
+// Package sandbox runs compiled modules so that no state leaks from one use of an instance to the next. HTTP and host
+// APIs are the responsibility of its caller, package runtime.
 //
-// The code of a Module is not the author's own but rewritten (wasmbin.Rewrite): it pays in fuel for what it
-// computes. When that is used up it asks for more, which is when the end of its context ends it, its limit
-// of fuel too, and others get the processor. Nothing else can interrupt machine code, and Go's collector
-// waits for it.
+// Modules are instrumented (wasmbin.Rewrite) to consume fuel as they run. When a guest needs more fuel, the host checks
+// its context and fuel limit and yields the CPU. These are the only points at which machine code can be interrupted,
+// and Go's garbage collector has to wait for them too.
 //
-// A Module starts the guest once (Prepare) and keeps its memory and globals as an image. An Instance maps
-// the image copy-on-write. After use the kernel tells which frames of its memory were written to; those and
-// the globals are restored (End), and the instance waits in the module's pool for the next. It is dropped
-// instead after any failure, when its memory grew much, and for modules that change what can't be restored:
-// tables, opaque globals, segments. A new instance from the image is always right, and the oracle in tests.
+// Module.Prepare initializes the guest once and saves its memory and globals as an image, which each Instance maps
+// copy-on-write. Instance.End asks the kernel for the dirty pages, restores them and the globals, and returns the
+// instance to a pool. The instance is discarded instead if it failed, grew too much, or can modify state that cannot be
+// restored (tables, opaque globals or segments). Tests compare restored instances with new ones.
 //
-// All memory of guests, images included, comes out of one budget, of which one module may have all but a
-// quarter. What is idle gives way to what is needed.
+// All guest memory, including images, comes from one budget, of which a module may use three quarters. Idle instances
+// are evicted when memory is needed.
 //
-// The package owns no goroutine but timers of pools that have idle instances.
+// The package starts no goroutines apart from timers that release idle memory.
 package sandbox
 
 import (
@@ -35,32 +33,31 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasmbin"
 )
 
-// Config is what an Engine needs. Only Memory has no default.
+// Config configures an Engine. Only Memory is required.
 type Config struct {
-	Cache  string            // directory of compiled code, where Load finds what Compile left; "" = Load compiles
+	Cache  string            // directory written by Compile; if empty, Load compiles in this process
 	Memory int64             // bytes of all instances and images together
-	Turns  int               // guests that compute for long at once; default one less than processors, at least 1
-	Taken  func(delta int64) // called with each change of what is taken of Memory; default nothing
+	Turns  int               // long-running guests that may run concurrently; default GOMAXPROCS-1, at least 1
+	Taken  func(delta int64) // optional callback for each change in reserved memory
 	Logger *slog.Logger      // default slog.Default()
 
-	DisableReuse bool // no instance serves twice: what is always right, to compare with
+	DisableReuse bool // never reuse instances, as a baseline for comparison
 }
 
-// Engine holds modules. Its methods may be called at once.
+// Engine holds loaded modules. It is safe for concurrent use.
 type Engine struct {
 	wasm   wazero.Runtime
 	cache  wazero.CompilationCache // nil = none
 	budget *budget
-	turns  *turns
+	turns  *scheduler
 
-	tracker *tracker // nil where instances are not used again
+	tracker *tracker // nil if instances cannot be reset
 
 	mu      sync.Mutex // guards modules
 	modules map[*Module]struct{}
 }
 
-// New starts an engine, with the host module that rewritten guests import. Other host modules are to be
-// instantiated in Wasm.
+// New creates an engine with the metering host module. Instantiate other host modules in Engine.Wasm.
 func New(ctx context.Context, c Config) (_ *Engine, err error) {
 	if c.Turns == 0 {
 		c.Turns = max(1, goruntime.GOMAXPROCS(0)-1)
@@ -72,7 +69,7 @@ func New(ctx context.Context, c Config) (_ *Engine, err error) {
 		c.Logger = slog.Default()
 	}
 	e := &Engine{
-		turns:   &turns{free: c.Turns},
+		turns:   &scheduler{free: c.Turns},
 		modules: map[*Module]struct{}{},
 	}
 	e.budget = newBudget(c.Memory, c.Taken, e.dropIdle)
@@ -89,16 +86,16 @@ func New(ctx context.Context, c Config) (_ *Engine, err error) {
 	e.wasm = wazero.NewRuntimeWithConfig(ctx, engineConfig(e.cache))
 	if !c.DisableReuse {
 		if e.tracker, err = openTracker(); err != nil {
-			c.Logger.Warn("instances are not used again: each request makes one from its image", "err", err)
+			c.Logger.Warn("instance reuse is unavailable: each request creates a new instance", "err", err)
 		}
 	}
 	return e, instantiateMeter(ctx, e.wasm)
 }
 
-// Wasm returns the engine proper, for host modules.
+// Wasm returns the underlying wazero runtime.
 func (e *Engine) Wasm() wazero.Runtime { return e.wasm }
 
-// Close ends the engine. No instance may be in use.
+// Close releases the engine. No instance may be in use.
 func (e *Engine) Close(ctx context.Context) (err error) {
 	if e.tracker != nil {
 		e.tracker.close()
@@ -112,8 +109,8 @@ func (e *Engine) Close(ctx context.Context) (err error) {
 	return err
 }
 
-// dropIdle drops idle instances until their memory is enough, beginning with the modules that were not used for the
-// longest time. If all of them are too little, none is dropped: others would be cold, and nobody helped.
+// dropIdle evicts idle instances, least recently used module first, until need bytes are free. If evicting all of them
+// would not be enough, it evicts none, to avoid pointless cold starts.
 func (e *Engine) dropIdle(need int64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -138,8 +135,7 @@ func (e *Engine) dropIdle(need int64) {
 	}
 }
 
-// engineConfig is what decides how code is compiled. Compile and New agree on it, else New would not find
-// what Compile made.
+// engineConfig returns the compiler settings. Compile and New must use the same settings to share cache entries.
 func engineConfig(cache wazero.CompilationCache) wazero.RuntimeConfig {
 	c := wazero.NewRuntimeConfig().
 		WithCoreFeatures(api.CoreFeaturesV2).
@@ -150,25 +146,24 @@ func engineConfig(cache wazero.CompilationCache) wazero.RuntimeConfig {
 	return c
 }
 
-// Compile compiles a module into a cache directory, which is empty or new, so that Load finds the code by
-// the module's skeleton. It can take very long and much memory on bad modules: it is for processes with
-// limits.
+// Compile compiles a module into an empty or new cache directory, keyed by its skeleton so that Load finds it. A
+// malicious module can make this very expensive, so call it only in a process with resource limits.
 func Compile(ctx context.Context, dir string, w *wasmbin.Rewritten) error {
 	whole, err := compile(ctx, dir, w.Wasm)
 	if err != nil {
 		return err
 	}
-	bones, err := compile(ctx, filepath.Join(dir, "bones"), w.Skeleton)
+	skeleton, err := compile(ctx, filepath.Join(dir, "bones"), w.Skeleton)
 	if err != nil {
 		return err
 	}
-	if err := os.Rename(whole, filepath.Join(filepath.Dir(whole), filepath.Base(bones))); err != nil {
-		return fmt.Errorf("name compiled code for its skeleton: %w", err)
+	if err := os.Rename(whole, filepath.Join(filepath.Dir(whole), filepath.Base(skeleton))); err != nil {
+		return fmt.Errorf("rename compiled code to its cache key: %w", err)
 	}
 	return os.RemoveAll(filepath.Join(dir, "bones"))
 }
 
-// compile returns the only file that compiling a module makes below an empty directory.
+// compile compiles a module into an empty directory and returns the path of the resulting file.
 func compile(ctx context.Context, dir string, wasm []byte) (string, error) {
 	cache, err := wazero.NewCompilationCacheWithDir(dir)
 	if err != nil {
@@ -190,8 +185,7 @@ func compile(ctx context.Context, dir string, wasm []byte) (string, error) {
 	return made[0], nil
 }
 
-// MakeCache makes the folder in a directory in which this version of the engine keeps compiled code; its
-// name tells version, architecture and system.
+// MakeCache creates wazero's cache subdirectory in dir. Its name contains the wazero version, architecture and OS.
 func MakeCache(dir string) error {
 	cache, err := wazero.NewCompilationCacheWithDir(dir)
 	if err != nil {

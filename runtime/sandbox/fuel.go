@@ -12,26 +12,26 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasmbin"
 )
 
-// grant is the fuel that a guest gets at a time: some hundred microseconds. The collector, the network
-// and the deadline wait for a guest no longer than it takes to use that up.
+// grant is the fuel added by each refill, enough for a few hundred microseconds. It bounds how long a guest can delay
+// garbage collection, network I/O and its own timeout.
 const grant = 250_000
 
-// firstGrant is what it gets to begin with, for which it needs no turn.
+// firstGrant is the initial fuel, which a guest may use without waiting for the scheduler.
 const firstGrant = 150_000
 
-// Why a guest's call was ended here. The end of the call's context is the other reason: its cause.
+// Errors that abort a guest call. A canceled call fails with its context's cause instead.
 var (
-	ErrTooDeep = errors.New("its calls are nested too deeply")
-	ErrFuel    = errors.New("its fuel is used up")
+	ErrTooDeep = errors.New("calls are nested too deeply")
+	ErrFuel    = errors.New("fuel limit exceeded")
 )
 
 type key struct{}
 
-// running returns the instance that a guest's call belongs to.
-func running(ctx context.Context) *Instance { return ctx.Value(key{}).(*Instance) }
+// instanceFrom returns the instance that a guest's call belongs to.
+func instanceFrom(ctx context.Context) *Instance { return ctx.Value(key{}).(*Instance) }
 
-// refill is called by a guest whose fuel is used up; left is what it has, below zero. It ends the call of a
-// guest whose time or fuel is over, and lets others have the processor.
+// refill is called when a guest runs out of fuel; left is the negative balance. It aborts a guest that has exceeded its
+// deadline or fuel limit, and otherwise yields the CPU to other guests.
 func (i *Instance) refill(ctx context.Context, left int64) int64 {
 	if ctx.Err() != nil {
 		panic(context.Cause(ctx))
@@ -59,29 +59,29 @@ func (i *Instance) refill(ctx context.Context, left int64) int64 {
 	return more
 }
 
-// hostBytes is how many bytes a host function moves or makes for a unit of fuel. It is what bulk operations pay.
-const hostBytes = 8
+// bytesPerFuel is the number of bytes that a host function processes per unit of fuel, the same rate as for bulk memory
+// operations.
+const bytesPerFuel = 8
 
-// Charge has the guest pay for what a host function has done for it, by the bytes. Like any look at the fuel it may
-// wait for a turn, and end the guest's call.
+// Charge deducts fuel for bytes that a host function processed. Like any refill, it may wait for the scheduler or abort
+// the guest.
 func (i *Instance) Charge(ctx context.Context, bytes int) {
-	i.hosted += bytes
-	left := int64(i.fuel.Get()) - int64(i.hosted/hostBytes)
-	i.hosted %= hostBytes
+	i.unchargedBytes += bytes
+	left := int64(i.fuel.Get()) - int64(i.unchargedBytes/bytesPerFuel)
+	i.unchargedBytes %= bytesPerFuel
 	if left < 0 {
 		left = i.refill(ctx, left)
 	}
 	i.fuel.Set(uint64(left))
 }
 
-// Await runs f, in which a host function waits for something: others may compute meanwhile, and the time
-// does not count as the guest's.
+// Await runs the blocking function f. Other guests may run meanwhile, and the time does not count as guest time.
 func (i *Instance) Await(ctx context.Context, f func()) {
 	start := time.Now()
 	had := i.turn
 	i.release()
 	func() {
-		defer func() { i.waited += time.Since(start) }() // also if f ends the guest's call
+		defer func() { i.waited += time.Since(start) }() // f may panic to abort the guest
 		f()
 	}()
 	if had {
@@ -96,13 +96,13 @@ func (i *Instance) Await(ctx context.Context, f func()) {
 // Yield gives up the guest's turn to compute. Call it after the guest has returned, before waiting for anything.
 func (i *Instance) Yield() { i.release() }
 
-// delay counts time in which the guest waited for its turn.
+// delay records time spent waiting for the scheduler.
 func (i *Instance) delay(d time.Duration) {
 	i.waited += d
 	i.delayed += d
 }
 
-// release gives the turn back, if there is one.
+// release returns the guest's time slice to the scheduler, if it holds one.
 func (i *Instance) release() {
 	if i.turn {
 		i.turn = false
@@ -110,16 +110,16 @@ func (i *Instance) release() {
 	}
 }
 
-// Fuel returns what the guest has used since Begin.
+// Fuel returns the fuel consumed since Begin.
 func (i *Instance) Fuel() uint64 {
-	if i.fuel == nil { // it ended before there was an instance
+	if i.fuel == nil { // the module was never instantiated
 		return uint64(i.granted)
 	}
 	return uint64(i.granted - int64(i.fuel.Get()))
 }
 
-// CheckFuel returns ErrFuel if the guest has used more than its limit. It is for after a call: guests notice
-// only from time to time that they have used up what they were given.
+// CheckFuel returns ErrFuel if the guest has exceeded its limit. Use it after a call, because guests check their fuel
+// only periodically.
 func (i *Instance) CheckFuel() error {
 	if i.limit > 0 && i.Fuel() > uint64(i.limit) {
 		return ErrFuel
@@ -132,10 +132,10 @@ func instantiateMeter(ctx context.Context, r wazero.Runtime) error {
 	i64 := []api.ValueType{api.ValueTypeI64}
 	b := r.NewHostModuleBuilder(wasmbin.HostModule)
 	b.NewFunctionBuilder().WithGoFunction(api.GoFunc(func(ctx context.Context, stack []uint64) {
-		stack[0] = uint64(running(ctx).refill(ctx, int64(stack[0])))
+		stack[0] = uint64(instanceFrom(ctx).refill(ctx, int64(stack[0])))
 	}), i64, i64).Export(wasmbin.Refill)
 	b.NewFunctionBuilder().WithGoFunction(api.GoFunc(func(ctx context.Context, stack []uint64) {
-		stack[0] = uint64(running(ctx).deeper(int64(stack[0])))
+		stack[0] = uint64(instanceFrom(ctx).growDepth(int64(stack[0])))
 	}), i64, i64).Export(wasmbin.Deeper)
 	if _, err := b.Instantiate(ctx); err != nil {
 		return fmt.Errorf("instantiate %s: %w", wasmbin.HostModule, err)

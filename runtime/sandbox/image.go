@@ -6,24 +6,23 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasmbin"
 )
 
-// frame is the grain in which images and resets look for what is zero. The system's pages may be larger.
+// frame is the granularity at which zeroed memory is detected. OS pages may be larger.
 const frame = 4 << 10
 
-// pageBytes is the grain of linear memories, and of what is mapped: no system has larger pages.
+// pageBytes is the WebAssembly page size. It is also used for mappings, since no supported OS has larger pages.
 const pageBytes = 64 << 10
 
-// image is what the memory of a new instance holds, and the rest of what makes it new. It does not
-// change. Instances share what they do not write to.
+// image is an immutable snapshot of an instance's memory and globals. Instances share its pages copy-on-write.
 type image struct {
 	size     int64  // bytes of the memory, a multiple of a page
-	resident int64  // bytes up to the end of the last page that is not all zero: what the content holds
-	zero     []bool // of the frames of the content
+	resident int64  // bytes stored in content, up to the end of the last nonzero page
+	zero     []bool // whether each frame of content is all zeros
 	content
-	ready   bool     // the guest has started
-	globals []uint64 // in the order of Module.state; nil = as the module has them
+	ready   bool     // the image was taken after initialization
+	globals []uint64 // ordered like Module.state; nil means the module's initial values
 }
 
-// rawImage is what a module's data segments make.
+// rawImage builds an image from a module's data segments.
 func rawImage(m *wasmbin.Rewritten) (*image, error) {
 	img := &image{globals: m.Initial}
 	if m.Memory != nil {
@@ -51,7 +50,7 @@ func rawImage(m *wasmbin.Rewritten) (*image, error) {
 	return img, img.seal()
 }
 
-// readyImage is a copy of a memory.
+// readyImage builds an image from an initialized guest's memory.
 func readyImage(memory []byte) (*image, error) {
 	img := &image{size: int64(len(memory)), ready: true}
 	for at := img.size; at > 0 && img.resident == 0; at -= pageBytes {
@@ -78,12 +77,11 @@ func readyImage(memory []byte) (*image, error) {
 
 func pageUp(n int64) int64 { return (n + pageBytes - 1) / pageBytes * pageBytes }
 
-// restore makes the frames of b, which begins at a place of the image, what they are in the image.
-// Behind its end is nothing.
+// restore resets b to the image's content at offset at. Memory beyond the end of the image is zeroed.
 func (img *image) restore(b []byte, at int64) {
 	for n := int64(0); n < int64(len(b)); n += frame {
 		if f := b[n : n+frame]; at+n >= img.resident || img.zero[(at+n)/frame] {
-			if !allZero(f) { // it may be the kernel's frame of zeros, which stays so
+			if !allZero(f) { // writing to the kernel's shared zero page would allocate a copy
 				clear(f)
 			}
 		} else {

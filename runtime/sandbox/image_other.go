@@ -19,7 +19,7 @@ func (img *image) seal() error { return nil }
 
 func (c *content) close() {}
 
-// load puts an image at the beginning of a space that was just reserved.
+// load copies an image to the start of a newly reserved address range.
 func (s *space) load(img *image) error {
 	b, err := s.grow(img.resident)
 	copy(b, img.view)

@@ -11,36 +11,36 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasmbin"
 )
 
-// Instance is an instance of a module and its memory. It works for one user at a time: Get, Begin, Start,
-// calls, End. All methods are for the goroutine of that user.
+// Instance is a module instance and its memory. It serves one caller at a time, from one goroutine, in this order:
+// Module.Get, Begin, Start, guest calls, End.
 type Instance struct {
 	module *Module
-	image  *image // what it was made from
+	image  *image // the image from which it was created
 	memory *memory
 	mod    api.Module // nil until Start
 	fuel   api.MutableGlobal
 	state  []api.MutableGlobal
-	calls  map[string]api.Function // made once, since each has a stack
-	depth  int64                   // that the guest was given for its calls
-	stack  int64                   // bytes of the budget that its stacks have taken
-	kept   int64                   // bytes of the budget that Take has taken
-	used   bool                    // it served others before
-	idle   time.Time               // since when it has no user
+	calls  map[string]api.Function // cached, because each function allocates a stack
+	depth  int64                   // call depth granted so far
+	stack  int64                   // bytes reserved for stacks
+	kept   int64                   // bytes reserved by Take
+	used   bool                    // the instance is being reused
+	idle   time.Time               // when the instance entered the pool
 
-	// Of the user at hand.
-	limit   int64         // of fuel; 0 = none
-	granted int64         // fuel that the guest was given
-	hosted  int           // bytes of host functions' work that are less than a unit of fuel
-	turn    bool          // it has a turn to compute
-	turns   int           // that it had
-	waited  time.Duration // in host functions and for turns
-	delayed time.Duration // the part of it for turns
+	// State of the current request.
+	limit          int64         // fuel limit, or 0 for unlimited
+	granted        int64         // total fuel granted
+	unchargedBytes int           // bytes passed to Charge that do not add up to a unit of fuel yet
+	turn           bool          // the guest holds a time slice
+	turns          int           // time slices received so far
+	waited         time.Duration // time blocked in host functions or the scheduler
+	delayed        time.Duration // the part of waited spent in the scheduler
 }
 
-// Begin binds the instance to a user, and returns the context for its calls. fuel is the most that the
-// guest may use, 0 = no limit.
+// Begin resets the per-request state and returns the context for guest calls. fuel is the fuel limit, or 0 for
+// unlimited.
 func (i *Instance) Begin(ctx context.Context, fuel uint64) context.Context {
-	i.limit, i.granted, i.waited, i.delayed, i.turns, i.hosted = int64(min(fuel, 1<<62)), 0, 0, 0, 0, 0
+	i.limit, i.granted, i.waited, i.delayed, i.turns, i.unchargedBytes = int64(min(fuel, 1<<62)), 0, 0, 0, 0, 0
 	i.memory.denied = ""
 	if i.mod != nil {
 		i.begin()
@@ -48,7 +48,7 @@ func (i *Instance) Begin(ctx context.Context, fuel uint64) context.Context {
 	return context.WithValue(ctx, key{}, i)
 }
 
-// begin gives the guest its first fuel.
+// begin grants the initial fuel.
 func (i *Instance) begin() {
 	i.granted = firstGrant
 	if i.limit > 0 {
@@ -57,8 +57,8 @@ func (i *Instance) begin() {
 	i.fuel.Set(uint64(i.granted))
 }
 
-// Start makes a new instance ready for calls; others are. Unless the module is prepared, what start
-// functions it has are still to be called.
+// Start instantiates a new instance and does nothing for a reused one. Unless the module was prepared, the caller must
+// then call the guest's start functions.
 func (i *Instance) Start(ctx context.Context) error {
 	if i.mod != nil {
 		return nil
@@ -95,10 +95,10 @@ func (i *Instance) Function(name string) api.Function {
 	return f
 }
 
-// Used reports whether the instance served others before.
+// Used reports whether the instance has served an earlier request.
 func (i *Instance) Used() bool { return i.used }
 
-// Shared reports whether it is used again as it is.
+// Shared reports whether the instance is reused without being reset.
 func (i *Instance) Shared() bool { return i.module.options.Isolation == Shared }
 
 // Memory returns the linear memory that the guest exports; nil if it does not.
@@ -113,34 +113,34 @@ func (i *Instance) MemoryLimit() int64 { return i.memory.limit }
 // Denied says why the guest was denied memory; "" if it was not.
 func (i *Instance) Denied() string { return i.memory.denied }
 
-// Waited returns for how long the guest has not computed since Begin, though a call was running.
+// Waited returns the time since Begin that the guest was blocked in host functions or waiting for a CPU.
 func (i *Instance) Waited() time.Duration { return i.waited }
 
-// Delayed returns the part of Waited in which the guest waited for its turn to compute.
+// Delayed returns the part of Waited spent waiting for a CPU.
 func (i *Instance) Delayed() time.Duration { return i.delayed }
 
-// End gives the instance to the next user, restored if need be, or drops it. clean means that the last
-// call has returned, and that nothing outside memory and globals was changed.
+// End returns the instance to the pool, resetting it if necessary, or discards it. clean means that the last call
+// returned normally and changed nothing but memory and globals.
 func (i *Instance) End(clean bool) {
 	i.release()
 	i.dropStacks()
 	m := i.module
 	if i.mod != nil {
-		m.notePeak(i.memory.size)
+		m.updatePeak(i.memory.size)
 	}
-	if clean && i.mod != nil && !i.mod.IsClosed() && i.renew() {
-		i.memory.settle(m.peak.Load())
+	if clean && i.mod != nil && !i.mod.IsClosed() && i.recycle() {
+		i.memory.trimReservation(m.peak.Load())
 		m.pool.put(i)
 		return
 	}
 	i.drop()
 }
 
-// renew makes the instance ready for the next user, and reports whether that was possible.
-func (i *Instance) renew() bool {
+// recycle prepares the instance for reuse and reports whether that was possible.
+func (i *Instance) recycle() bool {
 	switch m := i.module; m.options.Isolation {
 	case Shared:
-		i.state[len(i.state)-1].Set(wasmbin.DepthPortion) // so that deep calls ask again, and are counted
+		i.state[len(i.state)-1].Set(wasmbin.DepthPortion) // so that the next request's stack growth is counted too
 		i.depth = wasmbin.DepthPortion
 		return true
 	case Request:
@@ -157,15 +157,14 @@ func (i *Instance) setState() {
 	i.depth = wasmbin.DepthPortion
 }
 
-// keptGrowth is how many bytes a memory may have grown in use and be restored: they stay with the
-// instance.
-const keptGrowth = 16 << 20
+// maxReusableGrowth is the maximum memory growth, in bytes, of a reusable instance. The extra pages stay allocated.
+const maxReusableGrowth = 16 << 20
 
-// restore makes the instance what it was before its user, and reports whether that was possible. Only
-// memory and globals can be restored; who changed more, or grew much, is to be dropped.
+// restore resets memory and globals to the image and reports whether it succeeded. If not, the caller must discard the
+// instance.
 func (i *Instance) restore(t *tracker) bool {
 	grown := i.memory.size - i.image.size
-	if t == nil || !i.image.ready || grown > keptGrowth {
+	if t == nil || !i.image.ready || grown > maxReusableGrowth {
 		return false
 	}
 	b, err := i.memory.space.grow(i.memory.size)
@@ -179,9 +178,9 @@ func (i *Instance) restore(t *tracker) bool {
 	return true
 }
 
-// shrink gives the guest's memory the image's size again. The engine has no function for it. Its memory
-// has an exported field with the bytes, and tells the compiled code of a new size when it grows; so it is
-// made a page too small, and grows by that. Where that does not work the instance is dropped.
+// shrink reduces the guest's memory to the size of the image, for which wazero has no API. Compiled code only learns a
+// new size when memory grows, so shrink truncates wazero's Buffer field to one page less and then grows it by a page.
+// If this fails, the instance is discarded.
 func (i *Instance) shrink() bool {
 	page := i.image.size - pageBytes
 	memory := reflect.Indirect(reflect.ValueOf(i.mod.Memory()))
@@ -197,7 +196,7 @@ func (i *Instance) shrink() bool {
 	return ok && int64(i.mod.Memory().Size()) == i.image.size && i.memory.size == i.image.size
 }
 
-// drop gives everything back.
+// drop closes the instance and releases its memory.
 func (i *Instance) drop() {
 	if i.mod != nil {
 		_ = i.mod.Close(context.Background())

@@ -7,32 +7,31 @@ import (
 	"github.com/tetratelabs/wazero/experimental"
 )
 
-// budget is the memory that all guests of a node may have together, or of that the share of one module.
+// budget tracks the guest memory available to a node, or one module's share of it.
 type budget struct {
 	size  int64
-	of    *budget           // whose share it is; nil = it is the node's
+	of    *budget           // the parent budget, or nil for the node's budget
 	taken func(delta int64) // called with each change
 
-	dropIdle func(need int64) // gives back so much, or all, of what is kept without need
+	dropIdle func(need int64) // evicts idle instances to make need bytes available
 
 	mu   sync.Mutex // guards free and dead
 	free int64
-	dead map[*budget]int64 // taken by what is to be collected, by share; of the node's only
+	dead map[*budget]int64 // bytes per share awaiting garbage collection; only in the node's budget
 }
 
 func newBudget(size int64, taken func(delta int64), dropIdle func(need int64)) *budget {
 	return &budget{size: size, taken: taken, dropIdle: dropIdle, free: size, dead: map[*budget]int64{}}
 }
 
-// share is what one module may have: all but a quarter, so that who takes what it can get leaves the
-// others some.
+// share returns a budget for one module. It is three quarters of b, so that no module can starve the others.
 func (b *budget) share(dropIdle func(need int64)) *budget {
 	s := newBudget(b.size-b.size/4, func(int64) {}, dropIdle)
 	s.of = b
 	return s
 }
 
-// take takes n bytes, or nothing. What is idle gives way if need be.
+// take reserves n bytes, evicting idle instances if necessary, and reports whether it succeeded.
 func (b *budget) take(n int64) bool {
 	if !b.try(n) {
 		b.dropIdle(n)
@@ -78,21 +77,21 @@ func (b *budget) give(n int64) {
 	}
 }
 
-// memory is the linear memory of one instance: an address range of its limit, of which what the guest
-// has grown to is accessible. It never moves. It belongs to the request and not to the engine, which
-// would free it while host functions still hold it.
+// memory is the linear memory of one instance. It reserves address space up to its limit and makes pages accessible as
+// the guest grows, so it never moves. The request owns it, because wazero would free it while host functions are still
+// using it.
 type memory struct {
 	space  space
 	limit  int64
-	size   int64   // what the guest has
-	taken  int64   // of the budget; at least what the guest has had
-	most   int64   // what it has had
-	beside int64   // bytes that TakeBeside has taken, which count as the guest's
-	budget *budget // of the module
+	size   int64   // current size in bytes
+	taken  int64   // bytes reserved from the budget; at least the peak size
+	most   int64   // peak size in bytes
+	beside int64   // bytes reserved by TakeBeside, which count against limit
+	budget *budget // the module's budget
 	denied string  // why the guest was denied growth; "" if it never was
 }
 
-// newMemory reserves addresses for limit bytes, of which the budget has already given taken.
+// newMemory reserves limit bytes of address space. The caller has already reserved taken bytes from b.
 func newMemory(limit, taken int64, b *budget) (*memory, error) {
 	s, err := reserve(limit)
 	return &memory{space: s, limit: limit, taken: taken, budget: b}, err
@@ -105,27 +104,27 @@ func (m *memory) Allocate(uint64, uint64) experimental.LinearMemory { return m }
 func (m *memory) Reallocate(size uint64) []byte {
 	n := int64(size)
 	if n > m.limit-m.beside {
-		m.denied = fmt.Sprintf("it asked for %d KiB of memory and limits.memory is %d KiB", n>>10, m.limit>>10)
+		m.denied = fmt.Sprintf("requested %d KiB of memory, but limits.memory is %d KiB", n>>10, m.limit>>10)
 		return nil
 	}
 	if more := n - m.taken; more > 0 {
 		if !m.budget.take(more) {
-			m.denied = fmt.Sprintf("it asked for %d KiB of memory and %v", n>>10, ErrMemory)
+			m.denied = fmt.Sprintf("requested %d KiB of memory, but %v", n>>10, ErrMemory)
 			return nil
 		}
 		m.taken = n
 	}
 	b, err := m.space.grow(n)
 	if err != nil {
-		m.denied = fmt.Sprintf("it asked for %d KiB of memory and the system has none: %v", n>>10, err)
+		m.denied = fmt.Sprintf("requested %d KiB of memory, but allocation failed: %v", n>>10, err)
 		return nil
 	}
 	m.size, m.most = n, max(m.most, n)
 	return b
 }
 
-// settle gives back what was reserved and is above need, and was never used.
-func (m *memory) settle(need int64) {
+// trimReservation returns reserved memory that exceeds both need and the peak size to the budget.
+func (m *memory) trimReservation(need int64) {
 	if spare := m.taken - max(m.most, need); spare > 0 {
 		m.taken -= spare
 		m.budget.give(spare)
@@ -135,7 +134,7 @@ func (m *memory) settle(need int64) {
 // Free does nothing: see release.
 func (m *memory) Free() {}
 
-// release returns everything. The instance must not run any more.
+// release unmaps the memory and returns it to the budget. The instance must not run afterwards.
 func (m *memory) release() {
 	m.space.release()
 	m.budget.give(m.taken)

@@ -13,47 +13,47 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasmbin"
 )
 
-// Isolation says what one user of an instance may see of those before.
+// Isolation controls whether a request can see the state left by earlier requests.
 type Isolation int
 
-// The ways to keep users apart.
+// Isolation modes.
 const (
-	Request Isolation = iota // nothing: instances are restored to their image
-	Fresh                    // nothing: instances are made anew, from the module and not from an image
-	Shared                   // everything: instances are used again as they are
+	Request Isolation = iota // instances are reset to their image after each request
+	Fresh                    // each request initializes a new instance
+	Shared                   // instances are reused without being reset
 )
 
 // Options says how a module is run.
 type Options struct {
-	Memory     int64 // most bytes of linear memory; 0 = 4 GiB
+	Memory     int64 // limit on linear memory in bytes; default 4 GiB
 	Isolation  Isolation
 	ExtraDepth int64 // allowance for nested calls beyond wasmbin.MaxDepth, in the same units
 }
 
-// The errors that callers branch on.
+// Sentinel errors.
 var (
-	ErrMemory  = errors.New("the node's memory budget, or the share of it that one function may have, is taken")
-	ErrNoImage = errors.New("the guest changes what an image does not hold")
+	ErrMemory  = errors.New("the node's memory budget, or this function's share of it, is exhausted")
+	ErrNoImage = errors.New("guest state cannot be captured in a memory image")
 )
 
-// Module is a compiled module and its instances. Its methods may be called at once, but for Prepare,
-// Sleep, Wake and Close, which are for one caller while no instance is in use.
+// Module is a compiled module and its instances. It is safe for concurrent use, except that Prepare, Sleep, Wake and
+// Close require exclusive access with no instance in use.
 type Module struct {
 	engine  *Engine
-	budget  *budget // its share of the engine's
+	budget  *budget // the module's share of the engine's budget
 	options Options
 	code    wazero.CompiledModule // nil while it sleeps
 	initial int64                 // bytes of memory that the guest starts with
-	state   []string              // the exported names of the module's globals that can change
+	state   []string              // export names of the mutable globals
 
-	restorable bool   // memory and state are all that can change
-	image      *image // what a new instance begins with
+	restorable bool   // memory and globals are the only mutable state
+	image      *image // initial state of new instances
 	pool       pool
-	peak       atomic.Int64 // memory that instances need: what the next one reserves
+	peak       atomic.Int64 // recent peak memory use, reserved for each new instance
 }
 
-// Load maps the code of a rewritten module, which must be in the cache: the engine knows the module by its
-// skeleton, and from that it would make code that only traps. Without a cache it compiles the module.
+// Load maps the code of a rewritten module. The code must be in the cache: wazero looks it up by the skeleton, and on a
+// miss would compile the skeleton's trapping stubs. If the engine has no cache, Load compiles the full module.
 func (e *Engine) Load(ctx context.Context, w *wasmbin.Rewritten, o Options) (*Module, error) {
 	if o.Memory == 0 {
 		o.Memory = 4 << 30
@@ -90,9 +90,9 @@ func (e *Engine) Load(ctx context.Context, w *wasmbin.Rewritten, o Options) (*Mo
 	return m, nil
 }
 
-// Prepare makes an instance, lets start run in it, and makes an image of what that leaves: from then on
-// instances begin there. It is an improvement only: after an error, which is start's own, ErrMemory or
-// ErrNoImage, the module is as it was, and each of its instances is to be started by who uses it.
+// Prepare runs start in a new instance and saves the result as the image for later instances. It returns start's error,
+// ErrMemory or ErrNoImage. After an error the module is still usable, but callers must initialize each instance
+// themselves.
 func (m *Module) Prepare(ctx context.Context, start func(ctx context.Context, i *Instance) error) error {
 	if !m.restorable || m.options.Isolation == Fresh {
 		return ErrNoImage
@@ -128,18 +128,17 @@ func (m *Module) Prepare(ctx context.Context, start func(ctx context.Context, i 
 	for _, g := range i.state {
 		img.globals = append(img.globals, g.Get())
 	}
-	img.globals[len(img.globals)-1] = wasmbin.DepthPortion // the last is the depth, which each instance asks for anew
+	img.globals[len(img.globals)-1] = wasmbin.DepthPortion // reset the depth allowance, which is the last global
 	m.dropImage()
 	m.image = img
 	m.peak.Store(max(m.peak.Load(), img.size))
 	return nil
 }
 
-// Started reports whether instances begin where Prepare left the guest.
+// Started reports whether Prepare has succeeded, so that new instances are already initialized.
 func (m *Module) Started() bool { return m.image.ready }
 
-// Get returns an instance that waits in the pool, or makes one. It is not started yet if it is new.
-// Errors: ErrMemory, or what the system says.
+// Get returns a pooled instance or a new one that still needs Start. It fails with ErrMemory or an OS error.
 func (m *Module) Get() (*Instance, error) {
 	if i := m.pool.get(); i != nil {
 		i.used = true
@@ -161,14 +160,14 @@ func (m *Module) Get() (*Instance, error) {
 	}
 	if memory.Reallocate(uint64(m.initial)) == nil && m.initial > 0 {
 		memory.release()
-		return nil, fmt.Errorf("take %d KiB of memory: %s", m.initial>>10, memory.denied)
+		return nil, fmt.Errorf("allocate %d KiB of memory: %s", m.initial>>10, memory.denied)
 	}
 	return i, nil
 }
 
-// notePeak has the reservation follow what instances needed: up at once, and down by a sixteenth of the way, so
-// that one large request does not make the module small.
-func (m *Module) notePeak(size int64) {
+// updatePeak updates the reservation for new instances. It rises immediately and decays by a sixteenth of the
+// difference, so that one large request does not permanently reduce the module's concurrency.
+func (m *Module) updatePeak(size int64) {
 	for {
 		old := m.peak.Load()
 		if size == old || m.peak.CompareAndSwap(old, max(size, old-(old-size)/16/pageBytes*pageBytes-pageBytes)) {
@@ -177,7 +176,7 @@ func (m *Module) notePeak(size int64) {
 	}
 }
 
-// Sleep gives up the compiled code and the idle instances, and keeps the image.
+// Sleep releases the compiled code and idle instances but keeps the image.
 func (m *Module) Sleep() {
 	m.pool.empty()
 	if m.code != nil {
@@ -194,7 +193,7 @@ func (m *Module) Wake(ctx context.Context, wasm []byte) (err error) {
 	return nil
 }
 
-// Close gives up everything.
+// Close releases the module's code, instances and image.
 func (m *Module) Close() {
 	m.engine.mu.Lock()
 	delete(m.engine.modules, m)
@@ -209,12 +208,12 @@ func (m *Module) dropImage() {
 	m.budget.give(m.image.resident)
 }
 
-// moduleConfig is for instances that have no name and start by themselves nowhere.
+// moduleConfig configures an anonymous instance whose start functions do not run automatically.
 func moduleConfig() wazero.ModuleConfig {
-	return wazero.NewModuleConfig().WithName("").WithStartFunctions().WithRandSource(rand.Reader) // the default is dear to make
+	return wazero.NewModuleConfig().WithName("").WithStartFunctions().WithRandSource(rand.Reader) // the default source is slow to create
 }
 
-// globals finds the globals of an instance that can change.
+// globals returns an instance's mutable globals.
 func (m *Module) globals(mod api.Module) []api.MutableGlobal {
 	out := make([]api.MutableGlobal, len(m.state))
 	for i, name := range m.state {

@@ -6,14 +6,13 @@ import (
 	"time"
 )
 
-// idleTime is how long an instance is kept for a user that does not come.
+// idleTime is how long an unused instance stays in the pool.
 const idleTime = 10 * time.Second
 
-// pool holds the restored instances of a module. It grows with what is given to it, by as many users as
-// there were at once, and shrinks when they are not needed.
+// pool holds a module's reusable instances. It grows to the peak concurrency and shrinks as instances stay idle.
 type pool struct {
 	mu        sync.Mutex
-	instances []*Instance // the last used is last
+	instances []*Instance // most recently used last
 	timer     *time.Timer
 	closed    bool
 }
@@ -32,7 +31,7 @@ func (p *pool) get() *Instance {
 	return s
 }
 
-// put keeps a restored instance.
+// put adds a reusable instance to the pool.
 func (p *pool) put(s *Instance) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -47,7 +46,7 @@ func (p *pool) put(s *Instance) {
 	}
 }
 
-// shrink drops the instances that nobody has needed for a while.
+// shrink discards instances that have been unused for idleTime.
 func (p *pool) shrink() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -58,7 +57,7 @@ func (p *pool) shrink() {
 	}
 }
 
-// dropUntil drops the instances that have been idle since a time or longer.
+// dropUntil discards instances that became idle at or before t.
 func (p *pool) dropUntil(t time.Time) {
 	p.instances = slices.DeleteFunc(p.instances, func(s *Instance) bool {
 		old := !s.idle.After(t)
@@ -69,7 +68,7 @@ func (p *pool) dropUntil(t time.Time) {
 	})
 }
 
-// size returns the memory of the instances.
+// size returns the bytes reserved by pooled instances.
 func (p *pool) size() (n int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -79,7 +78,7 @@ func (p *pool) size() (n int64) {
 	return n
 }
 
-// used returns when the last of the instances came here.
+// used returns when the newest instance entered the pool.
 func (p *pool) used() (t time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -96,7 +95,7 @@ func (p *pool) empty() {
 	p.dropUntil(time.Now())
 }
 
-// close drops all instances, also those to come.
+// close discards all instances, including those that are returned later.
 func (p *pool) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -11,15 +11,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The ioctl PAGEMAP_SCAN of /proc/self/pagemap, Linux 6.7 and later (linux/fs.h): it lists the ranges of
-// frames of certain kinds.
+// Constants for the PAGEMAP_SCAN ioctl on /proc/self/pagemap (Linux 6.7 and later, linux/fs.h), which lists page ranges
+// by category.
 const (
 	pagemapScan = 0xc0606610
 
-	frameFile    = 1 << 2 // unchanged: the file's own
+	frameFile    = 1 << 2 // file-backed, and therefore unmodified
 	framePresent = 1 << 3
 	frameSwapped = 1 << 4
-	frameZero    = 1 << 5 // the kernel's frame of zeros
+	frameZero    = 1 << 5 // the kernel's shared zero page
 )
 
 type scanArgs struct {
@@ -29,11 +29,11 @@ type scanArgs struct {
 
 type frameRange struct {
 	start, end uint64
-	_          uint64 // the kinds
+	_          uint64 // page categories
 }
 
-// scan is what the kernel reads and writes during one call. It lives on the heap and never on a stack,
-// which the Go runtime may move while the kernel has an address in it.
+// scan holds the arguments and results of one ioctl. It must be on the heap, because Go may move a stack while the
+// kernel holds a pointer into it.
 type scan struct {
 	args   scanArgs
 	ranges [128]frameRange
@@ -43,14 +43,14 @@ type scan struct {
 // (Documentation/admin-guide/mm/pagemap.rst).
 const (
 	entryBytes   = 8
-	entryFile    = 1 << 61 // the file's own, or shared
+	entryFile    = 1 << 61 // file-backed or shared
 	entrySwapped = 1 << 62
 	entryPresent = 1 << 63
 )
 
-// tracker finds the frames of a memory that were written to: the kernel gave the process its own copy.
+// tracker finds dirty pages, which the kernel has copied on write.
 type tracker struct {
-	page    int64 // bytes of one of the system's
+	page    int64 // OS page size in bytes
 	pagemap *os.File
 	fd      uintptr
 	written func(start uint64, size int64, found func(from, to int64)) error
@@ -58,7 +58,7 @@ type tracker struct {
 	reads   sync.Pool // of *[]byte, for entries
 }
 
-// openTracker returns an error where the system can't do this.
+// openTracker returns an error if the system does not support dirty page tracking.
 func openTracker() (*tracker, error) {
 	f, err := os.Open("/proc/self/pagemap")
 	if err != nil {
@@ -85,8 +85,7 @@ func openTracker() (*tracker, error) {
 
 func (t *tracker) close() { _ = t.pagemap.Close() }
 
-// restore makes a memory what it was when the image was loaded into it, and what has grown behind the
-// image zero.
+// restore resets the dirty pages of b to the image, and zeroes those beyond its end.
 func (t *tracker) restore(b []byte, img *image) error {
 	if len(b) == 0 {
 		return nil
@@ -96,8 +95,8 @@ func (t *tracker) restore(b []byte, img *image) error {
 	})
 }
 
-// scan calls found for each range of frames that are private, present or swapped out, by their
-// distance from the start. The kernel may stop anywhere, so the walk goes on from there.
+// scan calls found with the offsets of each range of private pages, whether resident or swapped out. The kernel may
+// stop a scan early, so the loop resumes from that position.
 func (t *tracker) scan(start uint64, size int64, found func(from, to int64)) error {
 	sc := t.scans.Get().(*scan)
 	defer t.scans.Put(sc)
@@ -111,29 +110,29 @@ func (t *tracker) scan(start uint64, size int64, found func(from, to int64)) err
 		}
 		n, _, errno := unix.Syscall(unix.SYS_IOCTL, t.fd, pagemapScan, uintptr(unsafe.Pointer(&sc.args)))
 		if errno != 0 {
-			return fmt.Errorf("find written frames: %w", errno)
+			return fmt.Errorf("find dirty pages: %w", errno)
 		}
 		for _, r := range sc.ranges[:n] {
 			found(int64(r.start-start), int64(r.end-start))
 		}
 		if sc.args.walkEnd <= at {
-			return errors.New("find written frames: the walk does not advance")
+			return errors.New("find dirty pages: scan made no progress")
 		}
 		at = sc.args.walkEnd
 	}
 	return nil
 }
 
-// read is scan for kernels that can't. It also finds frames of zeros that were only read, which does no
-// harm but costs.
+// read is the fallback for kernels without PAGEMAP_SCAN. It also reports zero pages that were only read, which is
+// harmless but slower.
 func (t *tracker) read(start uint64, size int64, found func(from, to int64)) error {
 	buf := *t.reads.Get().(*[]byte)
 	defer t.reads.Put(&buf)
-	from := int64(-1) // of the range at hand
+	from := int64(-1) // start of the current range
 	for at := int64(0); at < size; {
 		entries := buf[:min(int64(len(buf)), (size-at)/t.page*entryBytes)]
 		if _, err := t.pagemap.ReadAt(entries, (int64(start)+at)/t.page*entryBytes); err != nil {
-			return fmt.Errorf("find written frames: %w", err)
+			return fmt.Errorf("find dirty pages: %w", err)
 		}
 		for ; len(entries) > 0; entries, at = entries[entryBytes:], at+t.page {
 			e := binary.NativeEndian.Uint64(entries)

@@ -4,11 +4,11 @@ package sandbox
 
 import "errors"
 
-// tracker is not available: instances are not used again.
+// tracker is a stub. Without dirty page tracking, instances cannot be reset.
 type tracker struct{}
 
 func openTracker() (*tracker, error) {
-	return nil, errors.New("this system does not tell which memory was written to")
+	return nil, errors.New("dirty page tracking is not supported on this system")
 }
 
 func (*tracker) close() {}

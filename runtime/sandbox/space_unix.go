@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// space is a range of addresses that becomes memory as it grows.
+// space is a reserved address range whose pages become accessible as it grows.
 type space struct {
 	all  []byte
 	size int64
@@ -17,7 +17,7 @@ type space struct {
 func reserve(limit int64) (space, error) {
 	b, err := unix.Mmap(-1, 0, int(limit), unix.PROT_NONE, unix.MAP_PRIVATE|unix.MAP_ANON|unix.MAP_NORESERVE)
 	if err != nil {
-		return space{}, fmt.Errorf("reserve %d bytes of addresses: %w", limit, err)
+		return space{}, fmt.Errorf("reserve %d bytes of address space: %w", limit, err)
 	}
 	return space{all: b}, nil
 }

@@ -7,25 +7,24 @@ import (
 	"sync"
 )
 
-// turns lets a bounded number of guests compute at once, so that the collector and the network have
-// processors of their own. A guest needs a turn once it has used up its first grant of fuel: short calls
-// never wait. A turn lasts for one grant. Of those that wait the one that had the fewest turns comes first
-// (least attained service), but every fourth turn is for who has waited longest, so that nobody waits for
-// ever. If they came in the order of their asking, a neighbour of sixteen endless loops would wait for 6.7 ms.
-type turns struct {
+// scheduler limits how many guests run concurrently, leaving CPU capacity for the garbage collector and network I/O. A
+// turn is a time slice that lasts for one grant of fuel. The first grant needs no turn, so short calls never wait. The
+// waiter with the fewest turns so far goes first (least attained service), but every fourth turn goes to the oldest
+// waiter to prevent starvation. In FIFO order, a guest competing with 16 infinite loops would wait 6.7 ms.
+type scheduler struct {
 	mu      sync.Mutex
 	free    int
-	waiting []waiter // the longest first
-	served  int      // turns given to who waited
+	waiting []waiter // oldest first
+	served  int      // turns granted to waiters
 }
 
 type waiter struct {
-	had  int           // turns so far
-	come chan struct{} // closed when its turn has come
+	had     int           // turns so far
+	granted chan struct{} // closed when its turn has come
 }
 
-// take waits for a turn, of a guest that had so many. It returns false when ctx ends first.
-func (t *turns) take(ctx context.Context, had int) bool {
+// take waits for a turn. had is the guest's number of turns so far. It returns false if ctx is done first.
+func (t *scheduler) take(ctx context.Context, had int) bool {
 	t.mu.Lock()
 	if t.free > 0 {
 		t.free--
@@ -35,9 +34,9 @@ func (t *turns) take(ctx context.Context, had int) bool {
 	return t.wait(ctx, had)
 }
 
-// pass gives the turn to the next and waits for another. Where nobody waits it is kept, but goroutines get
-// the processor.
-func (t *turns) pass(ctx context.Context, had int) bool {
+// pass yields the turn and waits for another. If no guest is waiting, it keeps the turn and only yields to other
+// goroutines.
+func (t *scheduler) pass(ctx context.Context, had int) bool {
 	t.mu.Lock()
 	if len(t.waiting) == 0 {
 		t.mu.Unlock()
@@ -48,8 +47,8 @@ func (t *turns) pass(ctx context.Context, had int) bool {
 	return t.wait(ctx, had)
 }
 
-// give gives a turn back.
-func (t *turns) give() {
+// give releases a turn.
+func (t *scheduler) give() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.waiting) == 0 {
@@ -59,8 +58,8 @@ func (t *turns) give() {
 	t.next()
 }
 
-// next hands a turn to one that waits. The caller holds mu.
-func (t *turns) next() {
+// next grants a turn to a waiter. The caller holds mu.
+func (t *scheduler) next() {
 	first := 0
 	if t.served++; t.served%4 != 0 {
 		for i, w := range t.waiting {
@@ -69,27 +68,27 @@ func (t *turns) next() {
 			}
 		}
 	}
-	close(t.waiting[first].come)
+	close(t.waiting[first].granted)
 	t.waiting = slices.Delete(t.waiting, first, first+1)
 }
 
 // wait joins the queue. The caller holds mu, which is released.
-func (t *turns) wait(ctx context.Context, had int) bool {
-	come := make(chan struct{})
-	t.waiting = append(t.waiting, waiter{had, come})
+func (t *scheduler) wait(ctx context.Context, had int) bool {
+	granted := make(chan struct{})
+	t.waiting = append(t.waiting, waiter{had, granted})
 	t.mu.Unlock()
 	select {
-	case <-come:
+	case <-granted:
 		return true
 	case <-ctx.Done():
 	}
 	t.mu.Lock()
-	if i := slices.IndexFunc(t.waiting, func(w waiter) bool { return w.come == come }); i >= 0 {
+	if i := slices.IndexFunc(t.waiting, func(w waiter) bool { return w.granted == granted }); i >= 0 {
 		t.waiting = slices.Delete(t.waiting, i, i+1)
 		t.mu.Unlock()
 		return false
 	}
 	t.mu.Unlock()
-	t.give() // it came at the same moment
+	t.give() // the turn was granted just as ctx was canceled
 	return false
 }

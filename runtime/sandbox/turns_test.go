@@ -12,7 +12,7 @@ import (
 // lost.
 func TestTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		turns := &turns{free: 1}
+		turns := &scheduler{free: 1}
 		if !turns.take(t.Context(), 0) {
 			t.Fatal("the first turn is free")
 		}
@@ -51,7 +51,7 @@ func TestTurns(t *testing.T) {
 // TestTurnsOfTheShort checks that guests that had few turns come first, and that the others come too.
 func TestTurnsOfTheShort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		turns := &turns{}
+		turns := &scheduler{}
 		var order []int
 		for _, had := range []int{9, 8, 0, 3, 3, 1, 7} {
 			go func() {

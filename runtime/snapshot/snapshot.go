@@ -1,8 +1,8 @@
-// Package snapshot makes an ordinary component of an engine and a program, which any host of wasi:http runs: it starts
-// the engine with the program, and writes memory and globals back into the engine's core module. That is what Wizer
-// does. It runs on the author's machine, in wazero's interpreter, so that nothing is compiled for one start.
+// Package snapshot combines a language engine and a program into a standard component for any wasi:http host. Like
+// Wizer, it initializes the engine and writes the resulting memory and globals back into its core module. It runs on
+// the developer's machine and uses wazero's interpreter, to avoid compiling code that runs only once.
 //
-// What is in the component is what the program knew then: it is started with an empty environment.
+// The program is initialized with an empty environment, and any values that it reads then are frozen in the component.
 package snapshot
 
 import (
@@ -23,20 +23,20 @@ import (
 )
 
 const (
-	arguments = "--strip-path-prefix /app/ /app/source.js" // as package runtime gives them
+	arguments = "--strip-path-prefix /app/ /app/source.js" // must match package runtime
 	page      = 64 << 10
-	gap       = 64 // zeros between two pieces of data that cost less than a segment
+	gap       = 64 // shorter runs of zeros are cheaper than starting a new data segment
 )
 
-// Take returns the component. program has source.js and what it imports; what it prints goes to out.
+// Take builds the component. program contains source.js and its imports. Startup output is written to out.
 func Take(ctx context.Context, engine []byte, program fs.FS, out io.Writer) (component []byte, err error) {
 	defer func() {
-		if r := recover(); r != nil { // the reader ran over the end
+		if r := recover(); r != nil { // the parser panics on truncated or unsupported input
 			err = fmt.Errorf("the engine can't be read: %v", r)
 		}
 	}()
 	outer := split(engine)
-	at := 0 // the largest core module is the engine proper
+	at := 0 // the largest core module is the engine itself
 	for i, s := range outer {
 		if s.id == 1 && (outer[at].id != 1 || len(s.body) > len(outer[at].body)) {
 			at = i
@@ -47,7 +47,7 @@ func Take(ctx context.Context, engine []byte, program fs.FS, out io.Writer) (com
 	if err != nil {
 		return nil, err
 	}
-	outer[at].body = m.with(memory, globals)
+	outer[at].body = m.withState(memory, globals)
 	return join(engine[:8], outer), nil
 }
 
@@ -89,25 +89,25 @@ func (r *reader) number() int {
 	return int(n)
 }
 
-// The sections that matter here.
+// WebAssembly section IDs.
 const (
 	custom, imports, memories, globals, exports, code, data, dataCount = 0, 2, 5, 6, 7, 10, 11, 12
 )
 
 // module is the engine's core module.
 type module struct {
-	head       []byte
-	sections   []section
-	globals    []global
-	functions  int // imported
-	others     int // globals imported
-	initialize int // the function that must not run again
+	head            []byte
+	sections        []section
+	globals         []global
+	functions       int // number of imported functions
+	importedGlobals int // number of imported globals
+	initialize      int // index of _initialize, which must not run again
 }
 
 type global struct {
 	kind    byte
 	mutable bool
-	first   []byte // its constant expression, with its end
+	first   []byte // initializer expression, including the end opcode
 }
 
 func readModule(b []byte) *module {
@@ -125,9 +125,9 @@ func readModule(b []byte) *module {
 					m.functions++
 				case 3:
 					r.bytes(2)
-					m.others++
+					m.importedGlobals++
 				default:
-					panic("it imports a memory or a table")
+					panic("imported memories and tables are not supported")
 				}
 			}
 		case globals:
@@ -135,7 +135,7 @@ func readModule(b []byte) *module {
 				g := global{kind: r.byte(), mutable: r.byte() == 1}
 				from := r.b
 				switch r.byte() {
-				case 0x41, 0x42, 0x23, 0xd2: // numbers of variable length
+				case 0x41, 0x42, 0x23, 0xd2: // instructions with a LEB128 operand
 					for r.byte() >= 0x80 {
 					}
 				case 0x43:
@@ -165,7 +165,7 @@ func readModule(b []byte) *module {
 func (m *module) start(ctx context.Context, program fs.FS, out io.Writer) ([]byte, []uint64, error) {
 	rt := wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfigInterpreter())
 	defer rt.Close(ctx)
-	compiled, err := rt.CompileModule(ctx, m.open())
+	compiled, err := rt.CompileModule(ctx, m.withExportedGlobals())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -200,8 +200,8 @@ func (m *module) start(ctx context.Context, program fs.FS, out io.Writer) ([]byt
 
 func globalName(i int) string { return fmt.Sprint("snapshot:", i) }
 
-// open returns the module with its mutable globals exported, to read them.
-func (m *module) open() []byte {
+// withExportedGlobals returns the module with its mutable globals exported, to read them.
+func (m *module) withExportedGlobals() []byte {
 	list := slices.Clone(m.sections)
 	for i, s := range list {
 		if s.id != exports {
@@ -214,7 +214,7 @@ func (m *module) open() []byte {
 			if g.mutable {
 				name := globalName(at)
 				items = append(append(binary.AppendUvarint(items, uint64(len(name))), name...), 3)
-				items = binary.AppendUvarint(items, uint64(m.others+at))
+				items = binary.AppendUvarint(items, uint64(m.importedGlobals+at))
 				n++
 			}
 		}
@@ -223,8 +223,8 @@ func (m *module) open() []byte {
 	return join(m.head, list)
 }
 
-// instantiateHosts makes what the engine imports besides WASI preview 1. A program that starts may ask for the time and
-// for random numbers, and for nothing else of them.
+// instantiateHosts provides the engine's imports other than WASI preview 1. During startup, only the clock and random
+// number functions may be called.
 func instantiateHosts(ctx context.Context, rt wazero.Runtime, functions []api.FunctionDefinition) error {
 	hosts := map[string]wazero.HostModuleBuilder{}
 	for _, f := range functions {
@@ -237,7 +237,7 @@ func instantiateHosts(ctx context.Context, rt wazero.Runtime, functions []api.Fu
 		}
 		hosts[from].NewFunctionBuilder().WithGoFunction(api.GoFunc(func(_ context.Context, stack []uint64) {
 			if name != "now" && !strings.HasPrefix(name, "get-random-u64") {
-				panic(fmt.Errorf("%s of %s is for requests", name, from))
+				panic(fmt.Errorf("%s of %s cannot be called during startup", name, from))
 			}
 			stack[0] = uint64(time.Now().UnixNano())
 		}), f.ParamTypes(), f.ResultTypes()).Export(name)
@@ -250,15 +250,15 @@ func instantiateHosts(ctx context.Context, rt wazero.Runtime, functions []api.Fu
 	return nil
 }
 
-// with returns the module that begins with this memory and these values.
-func (m *module) with(memory []byte, values []uint64) []byte {
-	segments, n := pieces(memory)
+// withState encodes the module with the given initial memory and global values.
+func (m *module) withState(memory []byte, values []uint64) []byte {
+	segments, n := dataSegments(memory)
 	var list []section
 	for _, s := range m.sections {
 		r := reader{s.body}
 		switch s.id {
 		case custom:
-			continue // names
+			continue // drop debug names
 		case memories:
 			r.number()
 			flags := r.byte()
@@ -267,7 +267,7 @@ func (m *module) with(memory []byte, values []uint64) []byte {
 		case globals:
 			s.body = m.globalsWith(values)
 		case code:
-			s.body = without(r, m.initialize-m.functions)
+			s.body = stubFunction(r, m.initialize-m.functions)
 		case data:
 			s.body = append(binary.AppendUvarint(nil, uint64(n)), segments...)
 		case dataCount:
@@ -288,9 +288,9 @@ func (m *module) globalsWith(values []uint64) []byte {
 		b = append(b, g.kind, 1)
 		switch v := values[i]; g.kind {
 		case api.ValueTypeI32:
-			b = signed(append(b, 0x41), int64(int32(v)))
+			b = appendSLEB128(append(b, 0x41), int64(int32(v)))
 		case api.ValueTypeI64:
-			b = signed(append(b, 0x42), int64(v))
+			b = appendSLEB128(append(b, 0x42), int64(v))
 		case api.ValueTypeF32:
 			b = binary.LittleEndian.AppendUint32(append(b, 0x43), uint32(v))
 		case api.ValueTypeF64:
@@ -301,13 +301,13 @@ func (m *module) globalsWith(values []uint64) []byte {
 	return b
 }
 
-// without returns the code section with one function that does nothing.
-func without(r reader, nothing int) []byte {
+// stubFunction returns the code section with the body of one function replaced by a no-op.
+func stubFunction(r reader, index int) []byte {
 	n := r.number()
 	b := binary.AppendUvarint(nil, uint64(n))
 	for i := range n {
 		body := r.bytes(r.number())
-		if i == nothing {
+		if i == index {
 			body = []byte{0, 0x0b}
 		}
 		b = append(binary.AppendUvarint(b, uint64(len(body))), body...)
@@ -315,8 +315,8 @@ func without(r reader, nothing int) []byte {
 	return b
 }
 
-// pieces returns the memory as data segments, and their number.
-func pieces(memory []byte) (b []byte, n int) {
+// dataSegments encodes memory as data segments and returns them with their count.
+func dataSegments(memory []byte) (b []byte, n int) {
 	for i := 0; i < len(memory); {
 		if memory[i] == 0 {
 			i++
@@ -328,7 +328,7 @@ func pieces(memory []byte) (b []byte, n int) {
 				end = at + 1
 			}
 		}
-		b = append(signed(append(b, 0, 0x41), int64(int32(i))), 0x0b)
+		b = append(appendSLEB128(append(b, 0, 0x41), int64(int32(i))), 0x0b)
 		b = append(binary.AppendUvarint(b, uint64(end-i)), memory[i:end]...)
 		n++
 		i = end
@@ -336,8 +336,8 @@ func pieces(memory []byte) (b []byte, n int) {
 	return b, n
 }
 
-// signed appends a number as instructions have it.
-func signed(b []byte, v int64) []byte {
+// appendSLEB128 appends v in signed LEB128 encoding.
+func appendSLEB128(b []byte, v int64) []byte {
 	for {
 		c := byte(v & 0x7f)
 		v >>= 7

@@ -1,18 +1,15 @@
-// Package cgi lets a WASI command answer a request as a program of CGI/1.1 (RFC 3875): the request is in
-// its environment, its body on standard input, and the response is what it prints. Standard error goes to
-// the function's log.
+// Package cgi runs a WASI command as a CGI/1.1 program (RFC 3875). The program reads the request from its environment
+// and standard input and writes the response to standard output. Standard error goes to the function's log.
 //
-// Both bodies stream. What the program has printed is held back a little, since a short response gets a
-// Content-Length, and leaves when there is more, or when the program waits: for input, or in a sleep
-// (Idle). Redirects are left to the client also where the RFC lets the server follow them ("local
-// redirect"): what a path leads to is decided by the gateway's routes, which a function does not know,
-// and a client that sees the new path can act on it, keep it, and ends loops.
+// Both bodies are streamed. Output is buffered so that short responses get a Content-Length, and is flushed when the
+// buffer fills or the program reads or sleeps (see Call.Idle). Local redirects are sent to the client instead of being
+// followed, because a function does not know the gateway's routes, and the client can cache redirects and detect loops.
 //
-// There are no "non-parsed header" programs, no command line made from the query (section 4.4, of which
-// nothing good has come), and no PATH_TRANSLATED, since no path is one of the machine's.
+// Non-parsed header scripts and the unsafe command line derived from the query (section 4.4) are not supported.
+// PATH_TRANSLATED is unset, because request paths do not map to host files.
 //
-// The package knows nothing of WASI's functions: it gives the values for them (Env, Stdin, Stdout,
-// Stderr) and calls "_start" (Serve). It owns no goroutine.
+// The package does not implement WASI. It only supplies the environment and streams and calls "_start". It starts no
+// goroutines.
 package cgi
 
 import (
@@ -29,15 +26,14 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
-// Start is the export that a program is.
+// Start is the name of a command's entry point.
 const Start = "_start"
 
-// Call is one request and the state that the ABI keeps for it. It belongs to the goroutine that runs the
-// guest.
+// Call holds the CGI state of one request. It must be used from the goroutine that runs the guest.
 type Call struct {
 	*abi.Exchange
 	head   header
-	unsent bool // there is something that Idle would send
+	unsent bool // Idle has output to flush
 	stderr stderr
 }
 
@@ -46,17 +42,17 @@ func New(x *abi.Exchange) *Call {
 	return &Call{Exchange: x, head: header{answer: x.Answer, limit: x.Limits.HeaderBytes + 4*x.Limits.Headers}, stderr: stderr{log: x.Log.Stream(slog.LevelWarn)}}
 }
 
-// Stdin returns the body of the request. A read first sends what the guest has written: the client may
-// wait for it before it sends more. What goes wrong on the way from the client ends the guest's call.
+// Stdin returns the request body. Each read first flushes the response, because the client may wait for it before
+// sending more. A read error aborts the guest.
 func (c *Call) Stdin() io.Reader { return stdin{c} }
 
-// Stdout returns where the guest writes its response to. What is wrong with it ends the guest's call.
+// Stdout returns the writer for the CGI response. Invalid output aborts the guest.
 func (c *Call) Stdout() io.Writer { return stdout{c} }
 
-// Stderr returns where the guest writes its log to.
+// Stderr returns the writer for the guest's log.
 func (c *Call) Stderr() io.Writer { return &c.stderr }
 
-// Idle is to be called when the guest begins to wait: what it has written so far leaves.
+// Idle flushes the response. Call it before the guest blocks.
 func (c *Call) Idle() {
 	if c.unsent {
 		c.unsent = false
@@ -96,7 +92,7 @@ func (w stdout) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-// stderr keeps the last line, which often says why a program ends.
+// stderr logs output and remembers the last line, which often explains why a program exited.
 type stderr struct {
 	log   io.Writer
 	line  []byte
@@ -120,13 +116,11 @@ func (w *stderr) Write(p []byte) (int, error) {
 	return w.log.Write(p)
 }
 
-// Serve lets the program answer: it calls "_start" and judges how that ended. The answer is complete,
-// but for Finish, when it returns nil.
+// Serve calls "_start" and checks the outcome. If it returns nil, the caller completes the response with Answer.Finish.
 //
-// Errors are the engine's, what the exchange has recorded, or a *abi.GuestError that is not recorded, for
-// a program that ended but did not answer: with code 0 before it wrote anything (NoResponse) or within
-// the header (BadResponse), or with another code at any time (Trap). In the last case the answer may look
-// complete: it is not to be trusted, and has to be replaced by an error, or cut if it has left in part.
+// Besides errors from wazero and the exchange, it returns a *abi.GuestError, not recorded in the exchange, if the
+// program exits without output (NoResponse), in the middle of its headers (BadResponse) or with a nonzero code (Trap).
+// After a nonzero exit, the caller must replace or abort the response even if it looks complete.
 func (c *Call) Serve(ctx context.Context, start api.Function) error {
 	c.Phase = abi.Requesting
 	_, err := start.Call(ctx)
@@ -136,18 +130,18 @@ func (c *Call) Serve(ctx context.Context, start api.Function) error {
 	}
 	switch {
 	case exit != nil && exit.ExitCode() != 0:
-		return &abi.GuestError{Kind: abi.Trap, Detail: fmt.Sprintf("it exited with code %d", exit.ExitCode()) + c.said()}
+		return &abi.GuestError{Kind: abi.Trap, Detail: fmt.Sprintf("exited with code %d", exit.ExitCode()) + c.lastOutput()}
 	case c.head.done:
 		return nil
 	case c.head.size == 0:
-		return &abi.GuestError{Kind: abi.NoResponse, Detail: "it ended and wrote nothing; a response begins with a header, like \"Content-Type: text/plain\", and an empty line" + c.said()}
+		return &abi.GuestError{Kind: abi.NoResponse, Detail: "the program exited and wrote nothing; a response begins with a header, like \"Content-Type: text/plain\", and an empty line" + c.lastOutput()}
 	}
-	return &abi.GuestError{Kind: abi.BadResponse, Detail: "it ended within the header of its response; an empty line ends a header" + c.said()}
+	return &abi.GuestError{Kind: abi.BadResponse, Detail: "the program exited before the empty line that terminates its response headers" + c.lastOutput()}
 }
 
-// said is what the program said last.
-func (c *Call) said() string {
-	c.Log.Close() // the last line may have no end
+// lastOutput formats the program's crash message or last line of standard error for an error message.
+func (c *Call) lastOutput() string {
+	c.Log.Close() // flush an unterminated last line
 	if crash := c.Log.Crash(); crash != "" {
 		return fmt.Sprintf(" (%s)", crash[:min(len(crash), maxLast)])
 	}

@@ -160,11 +160,11 @@ func TestProgram(t *testing.T) {
 			kind, detail     string
 		}{
 			{"/exit", ok, "0", 200, "", "hi"},
-			{"/exit", ok, "3", 502, "trap", `it exited with code 3 ("it could not go on")`},
-			{"/exit", "", "3", 502, "trap", `it exited with code 3 ("it could not go on")`},
-			{"/exit", "", "0", 502, "no-response", `it ended and wrote nothing`},
-			{"/exit", "Content-Type: text/plain\n", "0", 502, "bad-response", `it ended within the header`},
-			{"/panic", "", "", 502, "trap", `it exited with code 2 (panic: as asked`},
+			{"/exit", ok, "3", 502, "trap", `exited with code 3 ("it could not go on")`},
+			{"/exit", "", "3", 502, "trap", `exited with code 3 ("it could not go on")`},
+			{"/exit", "", "0", 502, "no-response", `exited and wrote nothing`},
+			{"/exit", "Content-Type: text/plain\n", "0", 502, "bad-response", `exited before the empty line`},
+			{"/panic", "", "", 502, "trap", `exited with code 2 (panic: as asked`},
 			{"/forever", "X-Y: z\n", "", 502, "response-too-large", "headers"},
 			{"/forever", "X", "", 502, "response-too-large", "headers of more than"},
 			{"/raw", "HTTP/1.1 200 OK\r\n\r\n", "", 502, "bad-response", `line "HTTP/1.1 200 OK" of the header`},

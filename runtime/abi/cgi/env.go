@@ -11,31 +11,29 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// metaVariables are the names that only a request gives a value to, besides those that begin with HTTP_.
+// metaVariables lists the CGI variables that are set from the request, apart from HTTP_*.
 var metaVariables = []string{
 	"AUTH_TYPE", "CONTENT_LENGTH", "CONTENT_TYPE", "GATEWAY_INTERFACE", "HTTPS", "PATH_INFO", "PATH_TRANSLATED", "QUERY_STRING",
 	"REMOTE_ADDR", "REMOTE_HOST", "REMOTE_IDENT", "REMOTE_PORT", "REMOTE_USER", "REQUEST_METHOD", "REQUEST_URI", "SCRIPT_NAME",
 	"SERVER_NAME", "SERVER_PORT", "SERVER_PROTOCOL", "SERVER_SOFTWARE",
 }
 
-// Reserved reports whether a name of the environment is a meta-variable, which a function's own
-// environment can't set: a program could not tell it from what the request says.
+// Reserved reports whether name is a CGI meta-variable. A function's environment cannot set these, because the program
+// would mistake them for request data.
 func Reserved(name string) bool {
 	return strings.HasPrefix(name, "HTTP_") || slices.Contains(metaVariables, name)
 }
 
-// Env returns the environment of the program, NAME=value: base, the function's own, sorted and without
-// what is reserved, and then the meta-variables of the request (RFC 3875, section 4.1).
+// Env returns the program's environment as NAME=value strings: the unreserved variables of base in sorted order,
+// followed by the request's meta-variables (RFC 3875, section 4.1).
 //
-// All header fields are there as HTTP_*, several of a name joined, with these exceptions. Content-Type
-// and Content-Length have variables of their own. Proxy is left out, since programs take HTTP_PROXY for
-// their own setting ("httpoxy"). So are names of other characters than letters, digits and '-':
-// X_Forwarded_For would pose as X-Forwarded-For. Authorization is passed on, though the RFC says that a
-// server should keep it: that is meant for a server that checks it, and for an environment that other
-// users of a machine can read; here the program has to check it, and nobody else sees its memory.
+// Headers become HTTP_* variables, with repeated values joined. Content-Type and Content-Length have their own
+// variables. Proxy is omitted, because programs treat HTTP_PROXY as configuration (httpoxy). Names with characters
+// other than letters, digits and '-' are omitted, so that X_Forwarded_For cannot spoof X-Forwarded-For. Authorization
+// is included despite the RFC's advice, because the program has to check it and no other user can read its environment.
 //
-// CONTENT_LENGTH is absent if the length is not known; the body is then what standard input has until its
-// end. A value with a zero byte, which only PATH_INFO can have, ends before it.
+// If the body length is unknown, CONTENT_LENGTH is unset and the program reads until EOF. PATH_INFO, the only value
+// that can contain a NUL byte, is truncated there.
 func (c *Call) Env(base map[string]string) []string {
 	r := c.Request
 	env := make([]string, 0, len(base)+len(r.Header)+20)
@@ -46,10 +44,10 @@ func (c *Call) Env(base map[string]string) []string {
 	}
 	set := func(name, value string) { env = append(env, name+"="+value) }
 	secure := r.TLS != nil
-	if p := r.Header.Get("X-Forwarded-Proto"); p != "" { // the gateway's own, where a client's TLS ended
+	if p := r.Header.Get("X-Forwarded-Proto"); p != "" { // set by the gateway that terminated TLS
 		secure = p == "https"
 	}
-	host, port := authority(r.Host, secure)
+	host, port := splitHost(r.Host, secure)
 	pathInfo, _, _ := strings.Cut(r.URL.Path, "\x00")
 	set("GATEWAY_INTERFACE", "CGI/1.1")
 	set("SERVER_SOFTWARE", "Perigee/"+perigee.Version)
@@ -61,7 +59,7 @@ func (c *Call) Env(base map[string]string) []string {
 	set("SCRIPT_NAME", "")
 	set("PATH_INFO", pathInfo)
 	set("QUERY_STRING", r.URL.RawQuery)
-	addr, remotePort := remote(r.RemoteAddr)
+	addr, remotePort := splitRemoteAddr(r.RemoteAddr)
 	set("REMOTE_ADDR", addr)
 	set("REMOTE_HOST", addr)
 	if remotePort != "" {
@@ -80,7 +78,7 @@ func (c *Call) Env(base map[string]string) []string {
 		set("HTTP_HOST", r.Host)
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.Header)) {
-		if v, ok := variable(name); ok {
+		if v, ok := headerVariable(name); ok {
 			separator := ", "
 			if v == "HTTP_COOKIE" {
 				separator = "; "
@@ -91,8 +89,8 @@ func (c *Call) Env(base map[string]string) []string {
 	return env
 }
 
-// variable is the name of a header field in the environment, if it has one.
-func variable(field string) (string, bool) {
+// headerVariable returns the environment variable for a header, or false if the header is omitted.
+func headerVariable(field string) (string, bool) {
 	b := make([]byte, 0, len("HTTP_")+len(field))
 	b = append(b, "HTTP_"...)
 	for _, c := range []byte(field) {
@@ -114,8 +112,8 @@ func variable(field string) (string, bool) {
 	}
 }
 
-// authority splits a Host field. The port is the scheme's if the field has none.
-func authority(host string, secure bool) (name, port string) {
+// splitHost splits a Host header, using the scheme's default port if it has none.
+func splitHost(host string, secure bool) (name, port string) {
 	port = "80"
 	if secure {
 		port = "443"
@@ -133,8 +131,8 @@ func authority(host string, secure bool) (name, port string) {
 	return name, port
 }
 
-// remote splits a client's address, which has the port 0 when that is not known.
-func remote(addr string) (host, port string) {
+// splitRemoteAddr splits a client address. Port 0 means unknown and is returned as "".
+func splitRemoteAddr(addr string) (host, port string) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return addr, ""
@@ -142,7 +140,7 @@ func remote(addr string) (host, port string) {
 	if port == "0" {
 		port = ""
 	}
-	host, _, _ = strings.Cut(host, "%") // a zone is the host's business
+	host, _, _ = strings.Cut(host, "%") // an IPv6 zone is meaningless to the guest
 	return host, port
 }
 
@@ -152,7 +150,7 @@ func requestURI(r *http.Request) string {
 	return u.RequestURI()
 }
 
-// protocol and method fill in what requests made by hand leave out.
+// protocol and method supply defaults for requests that were constructed in code.
 func protocol(p string) string {
 	if p == "" {
 		return "HTTP/1.1"

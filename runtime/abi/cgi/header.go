@@ -9,17 +9,17 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
-// header reads the header of a response as it comes, line by line (RFC 3875, section 6): fields, each on
-// one line that ends with LF or CRLF, and an empty line.
+// header incrementally parses CGI response headers (RFC 3875, section 6). Each header is one line ending in LF or CRLF,
+// and an empty line terminates the headers.
 type header struct {
 	answer *abi.Answer
-	limit  int // bytes of all lines
+	limit  int // maximum total size in bytes
 
-	line []byte // the part of a line that has come
+	line []byte // the incomplete current line
 	size int
 	done bool
 
-	status, location, contentType bool // they have come
+	status, location, contentType bool // whether each of these headers has been seen
 }
 
 // feed takes the next bytes and returns how many belong to the header.
@@ -51,64 +51,64 @@ func (h *header) feed(p []byte) (n int, err error) {
 	return n, nil
 }
 
-// field takes one field.
+// field parses one header line.
 func (h *header) field(line string) error {
 	name, value, ok := strings.Cut(line, ":")
 	if !ok || !abi.Token(name) {
-		return bad("line %.80q of the header is not \"Name: value\"", line)
+		return badResponse("line %.80q of the header is not \"Name: value\"", line)
 	}
 	name, value = http.CanonicalHeaderKey(name), strings.Trim(value, " \t")
 	switch {
 	case name == "Status":
 		if h.status {
-			return bad("the header has two fields %s", name)
+			return badResponse("duplicate %s header", name)
 		}
 		h.status = true
 		return h.setStatus(value)
 	case name == "Location":
 		if h.location || value == "" {
-			return bad("the header has two fields %s, or one that is empty", name)
+			return badResponse("duplicate or empty %s header", name)
 		}
 		h.location = true
 	case name == "Content-Type":
 		if h.contentType {
-			return bad("the header has two fields %s", name)
+			return badResponse("duplicate %s header", name)
 		}
 		h.contentType = true
-	case strings.HasPrefix(name, "X-Cgi-"): // for the server, if it knows them
+	case strings.HasPrefix(name, "X-Cgi-"): // CGI extension headers are addressed to the server
 		return nil
 	}
 	return h.answer.Header().Add(name, value)
 }
 
-// setStatus takes the value of Status: three digits, and a reason that nobody needs.
+// setStatus parses the three-digit code of a Status header and ignores the reason phrase.
 func (h *header) setStatus(value string) error {
 	code, _, _ := strings.Cut(value, " ")
 	if len(code) != 3 {
-		return bad("Status %.80q; use three digits and a text", value)
+		return badResponse("invalid Status %.80q; use three digits and a reason phrase", value)
 	}
 	n := 0
 	for _, c := range []byte(code) {
 		if c < '0' || c > '9' {
-			return bad("Status %.80q; use three digits and a text", value)
+			return badResponse("invalid Status %.80q; use three digits and a reason phrase", value)
 		}
 		n = 10*n + int(c-'0')
 	}
 	return h.answer.SetStatus(n)
 }
 
-// end checks what has to be there.
+// end checks that a required header is present and sets the default status of a redirect.
 func (h *header) end() error {
 	h.done, h.line = true, nil
 	switch {
 	case h.location && !h.status:
 		return h.answer.SetStatus(http.StatusFound)
 	case !h.location && !h.status && !h.contentType:
-		return bad("the header has none of Content-Type, Location and Status")
+		return badResponse("the response needs a Content-Type, Location or Status header")
 	}
 	return nil
 }
 
-func bad(format string, args ...any) error {
+func badResponse(format string, args ...any) error {
 	return &abi.GuestError{Kind: abi.BadResponse, Detail: fmt.Sprintf(format, args...)}
 }

@@ -1,4 +1,4 @@
-// Package hostmodule makes the modules from which guests import functions of the host.
+// Package hostmodule builds the wazero modules from which guests import host functions.
 package hostmodule
 
 import (
@@ -10,8 +10,8 @@ import (
 	"github.com/tetratelabs/wazero/api"
 )
 
-// Function is one of a module. Its signature is written as "iiI:i" for (i32, i32, i64) -> i32. When it is called its
-// arguments are on the stack, and its result replaces the first.
+// Function is a host function. The signature "iiI:i" means (i32, i32, i64) -> i32. It receives its arguments on the
+// stack and overwrites the first with its result.
 type Function interface {
 	Import() (name, signature string, call api.GoModuleFunc)
 }
@@ -26,7 +26,7 @@ func Signatures[F Function](functions []F) map[string]string {
 	return out
 }
 
-// Instantiate makes a module in a runtime. Once is enough for all guests.
+// Instantiate registers a host module, which all guests in r share.
 func Instantiate[F Function](ctx context.Context, r wazero.Runtime, module string, functions []F) error {
 	b := r.NewHostModuleBuilder(module)
 	for _, f := range functions {
@@ -34,7 +34,7 @@ func Instantiate[F Function](ctx context.Context, r wazero.Runtime, module strin
 		params, results, _ := strings.Cut(signature, ":")
 		b.NewFunctionBuilder().WithGoModuleFunction(api.GoModuleFunc(func(ctx context.Context, mod api.Module, stack []uint64) {
 			for i := range params {
-				if params[i] == 'i' { // what is above it is not the guest's
+				if params[i] == 'i' { // the upper 32 bits are undefined
 					stack[i] = uint64(uint32(stack[i]))
 				}
 			}

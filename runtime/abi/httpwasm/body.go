@@ -20,9 +20,9 @@ const (
 
 const eof = 1 << 32
 
-// readBody reads the next part of a body, as much as there is at once. It returns eof<<32 | length.
+// readBody reads the next available part of a body. It returns eof<<32 | length.
 func (c *Call) readBody(mod api.Module, s []uint64) {
-	c.begun("read_body")
+	c.requireRequest("read_body")
 	kind, ptr, limit := uint32(s[0]), uint32(s[1]), uint32(s[2])
 	if limit == 0 {
 		c.Trap("read_body with a limit of 0")
@@ -57,7 +57,7 @@ func (c *Call) readRequestBody(buf []byte) uint64 {
 		var n int
 		var err error
 		c.Await(func() {
-			if c.Answer.Waits() { // the client may wait for it before it sends more
+			if c.Answer.Waits() { // the client may wait for this output before sending more
 				c.Must(c.Answer.Flush())
 			}
 			n, err = c.Request.Body.Read(buf)
@@ -80,20 +80,20 @@ func (c *Call) readRequestBody(buf []byte) uint64 {
 	}
 }
 
-// writeBody adds to a body. The first call in handle_response replaces what the next handler wrote.
-// An empty write to the response asks that what there is be sent.
+// writeBody appends to a body. The first call in handle_response replaces the next handler's output. An empty write to
+// the response flushes it.
 func (c *Call) writeBody(mod api.Module, s []uint64) {
 	kind, p := uint32(s[0]), c.Read(mod, uint32(s[1]), uint32(s[2]))
 	switch kind {
 	case requestBody:
-		c.beforeNext("write the request body")
+		c.requireMutableRequest("write the request body")
 		c.replaced = true
 		if int64(len(c.newRequest)+len(p)) > c.Limits.Buffer {
-			c.Fail(&abi.GuestError{Kind: abi.Trap, Detail: fmt.Sprintf("a request body of more than %d bytes", c.Limits.Buffer)})
+			c.Fail(&abi.GuestError{Kind: abi.Trap, Detail: fmt.Sprintf("request body exceeds %d bytes", c.Limits.Buffer)})
 		}
 		c.newRequest = c.Keep(c.newRequest, p)
 	case responseBody:
-		c.mayAnswer("write the response body")
+		c.requireMutableResponse("write the response body")
 		if c.Phase == abi.Responding && !c.rewritten {
 			c.rewritten = true
 			c.Answer.ResetBody()
@@ -110,8 +110,8 @@ func (c *Call) writeBody(mod api.Module, s []uint64) {
 	}
 }
 
-// nextBody gives the next handler the body: what the guest wrote, or what it buffered and the rest, or
-// what it left.
+// nextBody sets the request body for the next handler. It is the guest's replacement if there is one, and otherwise any
+// buffered data followed by the unread remainder.
 func (c *Call) nextBody(r *http.Request) {
 	switch {
 	case c.replaced:

@@ -1,16 +1,13 @@
-// Package httpwasm is the host side of the http-wasm handler ABI: nineteen functions in the import module
-// "http_handler" by which a guest reads a request, changes it, lets the next handler run and reads or
-// writes the response (https://http-wasm.io/http-handler-abi).
+// Package httpwasm implements the host side of the http-wasm handler ABI (https://http-wasm.io/http-handler-abi). The
+// 19 functions of the "http_handler" module let a guest read and modify the request and the response.
 //
-// A second import module, "perigee_handler", has one function that tells of a whole request at once
-// (request_head): it saves a guest that wants all of it a dozen calls.
+// The "perigee_handler" module adds extensions, such as reading all request metadata in one call. See Extension.
 //
-// A guest exports memory, handle_request () -> i64 and handle_response (i32, i32). The low half of
-// what handle_request returns says whether the next handler is to run; the high half is handed to
-// handle_response afterwards, in the same instance.
+// A guest exports memory, handle_request () -> i64 and handle_response (i32, i32). The low 32 bits of handle_request's
+// result say whether to run the next handler. The high 32 bits are then passed to handle_response in the same instance.
 //
-// The functions find their request in the context of the call (Call.Context), so one instance of the
-// host module serves all guests. The package owns no goroutine.
+// Host functions get their request from the context (see Call.Context), so all guests share one host module instance.
+// The package starts no goroutines.
 package httpwasm
 
 import (
@@ -23,7 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
-// The names of the ABI.
+// The ABI's import module and required exports.
 const (
 	Module         = "http_handler"
 	HandleRequest  = "handle_request"
@@ -39,7 +36,7 @@ const (
 	supported = bufferRequest | bufferResponse | trailers
 )
 
-// Call is one request and the state that the ABI keeps for it.
+// Call holds the http-wasm state of one request.
 type Call struct {
 	*abi.Exchange
 	features uint32
@@ -49,13 +46,13 @@ type Call struct {
 	headerCopied   bool
 	trailerCopied  bool
 
-	text        []byte // room for the request's head
+	text        []byte // buffer reused by requestHead
 	bodyRead    int64  // how much of the request body the guest has read
-	readRequest []byte // what the guest has read of the request body, while that is buffered
-	newRequest  []byte // what it wrote in its place
-	replaced    bool   // it did write
-	rewritten   bool   // it wrote the response body after next
-	read        int    // how much of the kept response body it has read
+	readRequest []byte // request body read so far, if buffering is enabled
+	newRequest  []byte // replacement request body written by the guest
+	replaced    bool   // the guest has replaced the request body
+	rewritten   bool   // the guest has replaced the next handler's response body
+	read        int    // read offset in the buffered response body
 }
 
 // NewCall returns the state of a request.
@@ -63,8 +60,8 @@ func NewCall(x *abi.Exchange) *Call { return &Call{Exchange: x} }
 
 type key struct{}
 
-// Context returns a context by which the host functions find the call. It is needed from the
-// instantiation on, since a guest may enable features when it starts.
+// Context returns a context that carries c to the host functions. Use it for instantiation too, because a guest may
+// enable features during startup.
 func (c *Call) Context(ctx context.Context) context.Context {
 	return context.WithValue(ctx, key{}, c)
 }
@@ -72,15 +69,15 @@ func (c *Call) Context(ctx context.Context) context.Context {
 // Features returns the features that the guest has enabled.
 func (c *Call) Features() uint32 { return c.features }
 
-// SetFeatures enables features that the guest had enabled before it was made an image.
+// SetFeatures restores the features that were enabled when the guest's image was taken.
 func (c *Call) SetFeatures(f uint32) { c.features = f }
 
-// Serve lets an instance, whose exports are found by export, answer the request: it calls handle_request, next if the guest says so, and
-// then handle_response. The answer is complete, but for Finish, when it returns nil. Errors are the
-// engine's, or what the exchange has recorded.
+// Serve calls handle_request and, if the guest asks for it, next and handle_response. export looks up the instance's
+// functions. If Serve returns nil, the caller completes the response with Answer.Finish. Errors come from wazero or are
+// recorded in the exchange.
 func (c *Call) Serve(ctx context.Context, export func(name string) api.Function, next http.Handler) error {
 	c.Phase = abi.Requesting
-	c.Answer.Guess = true // until the guest asks for a whole request, as package guest does, which guesses by itself
+	c.Answer.Guess = true // request_head turns this off, because package guest does its own sniffing
 	results, err := export(HandleRequest).Call(ctx)
 	if err != nil {
 		return err
@@ -100,7 +97,7 @@ func (c *Call) Serve(ctx context.Context, export func(name string) api.Function,
 	}
 	_, err = export(HandleResponse).Call(ctx, results[0]>>32, isError)
 	if failed != nil {
-		panic(failed) // it was the next handler's
+		panic(failed) // propagate the next handler's panic
 	}
 	return err
 }

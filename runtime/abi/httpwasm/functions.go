@@ -15,7 +15,7 @@ type function struct {
 	run       func(c *Call, mod api.Module, stack []uint64)
 }
 
-// Import makes the function one of a host module.
+// Import implements hostmodule.Function.
 func (f function) Import() (name, signature string, call api.GoModuleFunc) {
 	return f.name, f.sig, func(ctx context.Context, mod api.Module, stack []uint64) {
 		c := ctx.Value(key{}).(*Call)
@@ -55,7 +55,7 @@ var modules = map[string][]function{Module: functions, Extension: extension}
 // signature written as "iii:I" for (i32, i32, i32) -> i64.
 func Signatures(module string) map[string]string { return hostmodule.Signatures(modules[module]) }
 
-// Instantiate makes the host modules in a runtime. Once is enough for all guests.
+// Instantiate registers the host modules, which all guests in r share.
 func Instantiate(ctx context.Context, r wazero.Runtime) error {
 	for name, functions := range modules {
 		if err := hostmodule.Instantiate(ctx, r, name, functions); err != nil {

@@ -6,12 +6,14 @@ import (
 	"github.com/tetratelabs/wazero/api"
 )
 
-// Extension is the import module of what Perigee adds to the ABI:
+// Extension is the import module for Perigee's additions to the ABI:
 //
-//	request_head (ptr, limit: i32) -> i32   see requestHead; it traps before there is a request
-//	wait_until   (answered: i32) -> ()      from now on the request does not end when its client leaves; with 1 the response is
-//	                                        complete: it is sent to its end, and what the guest writes after it is dropped. The
-//	                                        guest may then work for limits.timeout
+//	request_head (ptr, limit: i32) -> i32
+//	wait_until (answered: i32) -> ()
+//
+// request_head returns the request line and headers (see requestHead), and traps during startup. wait_until keeps the
+// guest running if its client disconnects. If answered is 1, it also finishes the response and discards later writes.
+// The guest may then run for another limits.timeout.
 const Extension = "perigee_handler"
 
 var extension = []function{
@@ -19,25 +21,23 @@ var extension = []function{
 	{WaitUntil, "i:", (*Call).waitUntil},
 }
 
-// WaitUntil is the function of Extension by which a guest goes on without its client.
+// WaitUntil names the Extension function that lets a guest outlive its client.
 const WaitUntil = "wait_until"
 
-// waitUntil has the request go on if its client leaves, and with 1 says that the response is complete: the client gets its
-// end, and the guest may still work.
+// waitUntil implements wait_until. See Extension.
 func (c *Call) waitUntil(_ api.Module, s []uint64) {
-	c.begun(WaitUntil)
+	c.requireRequest(WaitUntil)
 	if c.Linger != nil {
 		c.Linger(uint32(s[0]) == 1)
 	}
 }
 
-// requestHead writes what the other functions tell of a request piece by piece, all but its body and
-// trailers, if it is not longer than limit, and returns its length either way. It is a list of texts, each
-// behind its length (4 bytes, little-endian): method, URI (path and query), protocol, source address, and then a name and
-// a value for each value of each field, sorted by name, with names like Content-Type. The host is the field Host, and how a
-// body is delimited is told by Content-Length or Transfer-Encoding.
+// requestHead encodes the request without its body and trailers. It always returns the length, but writes the data only
+// if it fits in limit. The encoding is a list of strings, each prefixed with a 4-byte little-endian length: method, URI
+// (path and query), protocol, source address, and then a name and value for each header value, sorted by canonical
+// name. The headers include Host and, for a body, Content-Length or Transfer-Encoding.
 func (c *Call) requestHead(mod api.Module, s []uint64) {
-	c.begun("request_head")
+	c.requireRequest("request_head")
 	c.Answer.Guess = false
 	b := c.text[:0]
 	for _, part := range [...]string{c.Request.Method, c.uri(), c.Request.Proto, c.Request.RemoteAddr} {

@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
-// The kinds of fields.
+// Values of the ABI's header kind parameter.
 const (
 	requestHeader = iota
 	responseHeader
@@ -19,35 +19,35 @@ const (
 	responseTrailer
 )
 
-// fields returns a kind of fields to be changed. The request's are copied first: they belong to the
-// caller.
+// fields returns the headers or trailers of the given kind for modification. Those of the request are copied first,
+// because the caller owns them.
 func (c *Call) fields(kind uint64, what string) *abi.Fields {
 	switch uint32(kind) {
 	case requestHeader:
-		c.beforeNext(what + " of the request")
+		c.requireMutableRequest(what + " of the request")
 		if !c.headerCopied {
 			c.headerCopied, c.requestHeader = true, abi.NewFields(c.Request.Header, c.Limits)
 		}
 		return &c.requestHeader
 	case responseHeader:
-		c.mayAnswer(what)
+		c.requireMutableResponse(what)
 		return c.Answer.Header()
 	case requestTrailer:
-		c.beforeNext(what + " of the request")
+		c.requireMutableRequest(what + " of the request")
 		if !c.trailerCopied {
 			c.trailerCopied, c.requestTrailer = true, abi.NewFields(c.Request.Trailer, c.Limits)
 		}
 		return &c.requestTrailer
 	case responseTrailer:
-		c.mayAnswer(what)
+		c.requireMutableResponse(what)
 		return c.Answer.Trailer()
 	}
 	c.Trap("header kind %d is unknown; use 0 to 3", uint32(kind))
 	return nil
 }
 
-// values returns the values of a kind of fields. The request's header includes what net/http keeps
-// elsewhere: the host, and how its body is delimited.
+// values returns the values of a header or trailer. Request headers include Host, Content-Length and Transfer-Encoding,
+// which net/http stores separately.
 func (c *Call) values(kind uint64, name string) []string {
 	switch uint32(kind) {
 	case requestHeader:
@@ -81,7 +81,7 @@ func (c *Call) requestValues(name string) []string {
 	return r.Header[name]
 }
 
-// bodyExpected reports whether a request without a body says so by a Content-Length of 0.
+// bodyExpected reports whether an empty request with this method carries Content-Length: 0.
 func bodyExpected(method string) bool {
 	return method == http.MethodPost || method == http.MethodPut || method == http.MethodPatch
 }
@@ -133,7 +133,7 @@ func (c *Call) replyList(mod api.Module, ptr, limit uint64, list []string) uint6
 }
 
 func (c *Call) getHeaderNames(mod api.Module, s []uint64) {
-	c.begun("get_header_names")
+	c.requireRequest("get_header_names")
 	names := c.names(s[0])
 	for i, name := range names {
 		names[i] = strings.ToLower(name)
@@ -142,7 +142,7 @@ func (c *Call) getHeaderNames(mod api.Module, s []uint64) {
 }
 
 func (c *Call) getHeaderValues(mod api.Module, s []uint64) {
-	c.begun("get_header_values")
+	c.requireRequest("get_header_values")
 	name := c.fieldName(mod, s[1], s[2])
 	s[0] = c.replyList(mod, s[3], s[4], c.values(s[0], name))
 }

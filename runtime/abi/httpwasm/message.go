@@ -17,22 +17,22 @@ func (c *Call) reply(mod api.Module, ptr, limit uint64, b string) uint64 {
 	return uint64(len(b))
 }
 
-// begun refuses calls about a request before there is one.
-func (c *Call) begun(what string) {
+// requireRequest traps if the guest is still starting and has no request.
+func (c *Call) requireRequest(what string) {
 	if c.Phase == abi.Starting {
 		c.Trap("%s was called in a start function: there is no request yet", what)
 	}
 }
 
-// beforeNext refuses changes that would come too late for the next handler.
-func (c *Call) beforeNext(what string) {
-	c.begun(what)
+// requireMutableRequest traps if it is too late to modify the request because the next handler has run.
+func (c *Call) requireMutableRequest(what string) {
+	c.requireRequest(what)
 	if c.Phase == abi.Responding {
 		c.Trap("can't %s after the next handler has run", what)
 	}
 }
 
-// enableFeatures turns features on and returns those that the host has.
+// enableFeatures enables features and returns all features that the host supports.
 func (c *Call) enableFeatures(_ api.Module, s []uint64) {
 	c.features |= uint32(s[0]) & supported
 	if c.features&bufferResponse != 0 && c.Phase != abi.Responding {
@@ -44,7 +44,7 @@ func (c *Call) enableFeatures(_ api.Module, s []uint64) {
 // getConfig returns nothing: Perigee configures guests by their environment.
 func (c *Call) getConfig(mod api.Module, s []uint64) { s[0] = 0 }
 
-// level translates the ABI's levels, -1 debug to 2 error; others have no message.
+// level converts an ABI log level, from -1 (debug) to 2 (error). It returns false for other values.
 func level(n uint64) (slog.Level, bool) {
 	l := int32(n)
 	return slog.Level(l) * 4, l >= -1 && l <= 2
@@ -65,12 +65,12 @@ func (c *Call) log(mod api.Module, s []uint64) {
 }
 
 func (c *Call) getMethod(mod api.Module, s []uint64) {
-	c.begun("get_method")
+	c.requireRequest("get_method")
 	s[0] = c.reply(mod, s[0], s[1], c.Request.Method)
 }
 
 func (c *Call) setMethod(mod api.Module, s []uint64) {
-	c.beforeNext("set the method")
+	c.requireMutableRequest("set the method")
 	method := c.ReadString(mod, uint32(s[0]), uint32(s[1]))
 	if !abi.Token(method) {
 		c.Trap("method %.40q is not a token", method)
@@ -79,7 +79,7 @@ func (c *Call) setMethod(mod api.Module, s []uint64) {
 }
 
 func (c *Call) getURI(mod api.Module, s []uint64) {
-	c.begun("get_uri")
+	c.requireRequest("get_uri")
 	s[0] = c.reply(mod, s[0], s[1], c.uri())
 }
 
@@ -91,7 +91,7 @@ func (c *Call) uri() string {
 }
 
 func (c *Call) setURI(mod api.Module, s []uint64) {
-	c.beforeNext("set the URI")
+	c.requireMutableRequest("set the URI")
 	uri := c.ReadString(mod, uint32(s[0]), uint32(s[1]))
 	if uri == "" {
 		uri = "/"
@@ -104,28 +104,28 @@ func (c *Call) setURI(mod api.Module, s []uint64) {
 }
 
 func (c *Call) getProtocolVersion(mod api.Module, s []uint64) {
-	c.begun("get_protocol_version")
+	c.requireRequest("get_protocol_version")
 	s[0] = c.reply(mod, s[0], s[1], c.Request.Proto)
 }
 
 func (c *Call) getSourceAddr(mod api.Module, s []uint64) {
-	c.begun("get_source_addr")
+	c.requireRequest("get_source_addr")
 	s[0] = c.reply(mod, s[0], s[1], c.Request.RemoteAddr)
 }
 
 func (c *Call) getStatusCode(_ api.Module, s []uint64) {
-	c.begun("get_status_code")
+	c.requireRequest("get_status_code")
 	s[0] = uint64(c.Answer.Status())
 }
 
 func (c *Call) setStatusCode(_ api.Module, s []uint64) {
-	c.mayAnswer("set the status")
+	c.requireMutableResponse("set the status")
 	c.Must(c.Answer.SetStatus(int(uint32(s[0]))))
 }
 
-// mayAnswer refuses changes to a response that the next handler has sent.
-func (c *Call) mayAnswer(what string) {
-	c.begun(what)
+// requireMutableResponse traps if the next handler has already sent the response.
+func (c *Call) requireMutableResponse(what string) {
+	c.requireRequest(what)
 	if c.Phase == abi.Responding && c.features&bufferResponse == 0 {
 		c.Trap("can't %s after the next handler has run without the feature buffer-response", what)
 	}

@@ -10,53 +10,51 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
-// Sender sends the requests of one function. It decides where they may go. An error that has a method
-// Denied() bool or Limited() bool, or Timeout() bool, which returns true, is told to the guest as such.
-// RoundTrip must end with the request's context.
+// Sender authorizes and sends a function's outbound requests. If an error's Denied, Limited or Timeout method returns
+// true, the guest receives the matching error code. RoundTrip must return when the request's context is done.
 type Sender = http.RoundTripper
 
-// Limits bounds the exchanges of one request. NewCall sets 16, 1,000 and 1 GiB.
+// Limits restricts the outbound requests of one invocation. NewCall sets them to 16, 1,000 and 1 GiB.
 type Limits struct {
-	Open  int   // at once
-	Total int   // together
-	Bytes int64 // of all bodies together, in both directions
+	Open  int   // concurrent requests
+	Total int   // total requests
+	Bytes int64 // total body bytes in both directions
 }
 
 func defaultLimits() Limits { return Limits{Open: 16, Total: 1000, Bytes: 1 << 30} }
 
 // The errors that functions return to the guest.
 const (
-	Denied    = -1 // the function may not go there; the text says why
-	Malformed = -2 // the head of the request is not valid
-	Limited   = -3 // too much is open, or was sent
-	Failed    = -4 // the network, or the other side
-	TimedOut  = -5 // the exchange's own timeout, or one of the host's
+	Denied    = -1 // the destination is not allowed
+	Malformed = -2 // the request line or headers are invalid
+	Limited   = -3 // a request or byte limit was exceeded
+	Failed    = -4 // network or server failure
+	TimedOut  = -5 // a guest or host timeout expired
 )
 
-// Call is one request and what it has sent. It belongs to the goroutine that runs the guest.
+// Call tracks the outbound requests of one invocation. It must be used from the goroutine that runs the guest.
 type Call struct {
 	*abi.Exchange
 	Limits Limits
 
 	sender    Sender
 	exchanges map[uint32]*exchange
-	sent      uint32 // exchanges so far; the last handle
+	sent      uint32 // number of requests started, which is also the latest handle
 	bytes     int64
 	last      string // text of the last error
 }
 
-// NewCall returns the state of a request of a function that sends through s. With nil every request is
-// denied, and the text says how to change that.
+// NewCall returns a Call that sends through s. If s is nil, every request is denied with advice on how to allow it.
 func NewCall(x *abi.Exchange, s Sender) *Call {
 	return &Call{Exchange: x, Limits: defaultLimits(), sender: s}
 }
 
 type key struct{}
 
-// Context returns a context by which the host functions find the call.
+// Context returns a context that carries c to the host functions.
 func (c *Call) Context(ctx context.Context) context.Context { return context.WithValue(ctx, key{}, c) }
 
-// Close ends what is open and waits for its goroutines. The call can't be used after it.
+// Close cancels open requests and waits for their goroutines. The Call must not be used afterwards.
 func (c *Call) Close() {
 	for handle := range c.exchanges {
 		c.end(handle)
@@ -69,22 +67,22 @@ func (c *Call) end(handle uint32) {
 	x.close()
 }
 
-// maySend returns why the guest can't send one more request, if it can't.
+// maySend returns an error if the guest may not send another request.
 func (c *Call) maySend() error {
 	switch {
 	case c.Phase == abi.Starting:
-		c.Trap("it sent a request in a start function: there is none yet to which that belongs")
+		c.Trap("cannot send a request in a start function: move the call into the handler")
 	case c.sender == nil:
 		return notAllowed{}
 	case len(c.exchanges) >= c.Limits.Open:
-		return errLimit(fmt.Sprintf("%d exchanges are open: close some", len(c.exchanges)))
+		return errLimit(fmt.Sprintf("%d outbound requests are open: close some", len(c.exchanges)))
 	case int(c.sent) >= c.Limits.Total:
-		return errLimit(fmt.Sprintf("one request makes at most %d exchanges", c.Limits.Total))
+		return errLimit(fmt.Sprintf("at most %d outbound requests are allowed per invocation", c.Limits.Total))
 	}
 	return nil
 }
 
-// begin starts an exchange, whose handle is c.sent then.
+// begin starts an outbound request and leaves its handle in c.sent.
 func (c *Call) begin(ctx context.Context, cancel context.CancelFunc, r *http.Request, body *io.PipeWriter) *exchange {
 	if c.exchanges == nil {
 		c.exchanges = map[uint32]*exchange{}
@@ -98,15 +96,15 @@ func (c *Call) begin(ctx context.Context, cancel context.CancelFunc, r *http.Req
 // errStarting is an error and not a trap, so that top-level code can fall back to a default.
 var errStarting = errors.New("a function cannot send requests while it starts: move the call from top-level code into the handler")
 
-// Sent is a request that another ABI has sent for the guest.
+// Sent is an outbound request started by Send.
 type Sent struct {
 	Done   <-chan struct{}                // closed when there is a response, or an error
-	Result func() (*http.Response, error) // for after that
-	Close  func()                         // ends it, and waits for its goroutine
+	Result func() (*http.Response, error) // valid after Done is closed
+	Close  func()                         // cancels the request and waits for its goroutine
 }
 
-// Send is the way for other ABIs: it sends a request within the limits and the rules of this one. Its body is closed
-// when it ends, and Read has to return then. What Code says of an error holds for that of the result too.
+// Send lets other ABIs send a request under this package's limits and rules. Closing the request body must unblock its
+// Read method. Use Code to classify errors from both Send and Sent.Result.
 func (c *Call) Send(ctx context.Context, r *http.Request) (*Sent, error) {
 	if c.Phase == abi.Starting {
 		return nil, errStarting
@@ -127,7 +125,7 @@ func (c *Call) Send(ctx context.Context, r *http.Request) (*Sent, error) {
 	}}, nil
 }
 
-// notAllowed is the denial of a function whose manifest lists no origin.
+// notAllowed is the error for a function whose manifest allows no outbound origins.
 type notAllowed struct{ origin string }
 
 func (n notAllowed) Error() string {
@@ -139,19 +137,19 @@ func (n notAllowed) Error() string {
 }
 func (notAllowed) Denied() bool { return true }
 
-// errLimit is a limit of this package.
+// errLimit reports that one of the Limits was exceeded.
 type errLimit string
 
 func (e errLimit) Error() string { return "outbound limit: " + string(e) }
 func (errLimit) Limited() bool   { return true }
 
-// code notes an error for the guest and returns its number.
+// code saves an error's message for the guest and returns its error code.
 func (c *Call) code(err error) int32 {
 	c.last = err.Error()
 	return Code(err)
 }
 
-// Code returns the number by which guests know an error: Denied, Limited, TimedOut or Failed.
+// Code returns the guest-visible code of an error: Denied, Limited, TimedOut or Failed.
 func Code(err error) int32 {
 	var d interface{ Denied() bool }
 	var l interface{ Limited() bool }
@@ -167,7 +165,7 @@ func Code(err error) int32 {
 	return Failed
 }
 
-// Count adds to the bytes of all bodies.
+// Count adds n to the body bytes transferred and fails if they exceed Limits.Bytes.
 func (c *Call) Count(n int) error {
 	if c.bytes += int64(n); c.bytes > c.Limits.Bytes {
 		return errLimit(fmt.Sprintf("more than %d bytes in one request", c.Limits.Bytes))
@@ -175,18 +173,18 @@ func (c *Call) Count(n int) error {
 	return nil
 }
 
-// exchange is one request of the guest and its response.
+// exchange is one outbound request and its response.
 type exchange struct {
 	cancel context.CancelFunc
-	stop   func() bool    // ends the watch that ends body with the context
-	input  io.Closer      // the request's body, for the network; nil = none
-	body   *io.PipeWriter // its other end, where write leads to; nil = there is none, or it has ended
+	stop   func() bool    // unregisters the callback that closes the body on cancellation
+	input  io.Closer      // the request body that the transport reads, or nil
+	body   *io.PipeWriter // write end of the request body; nil if absent or finished
 	done   chan struct{}  // closed when the goroutine has ended; resp and err are set then
 
 	resp  *http.Response
 	err   error
-	head  string // of the response; "" = not asked for yet
-	ended bool   // its body was read to the end
+	head  string // formatted status line and headers, set on first use
+	ended bool   // the response body was read to EOF
 }
 
 // start sends a request in a goroutine.
@@ -203,7 +201,7 @@ func start(ctx context.Context, cancel context.CancelFunc, s Sender, r *http.Req
 		defer close(x.done)
 		x.resp, x.err = s.RoundTrip(r)
 		if x.err != nil && r.Body != nil {
-			r.Body.Close() // ends a write that waits
+			r.Body.Close() // unblocks a pending write
 		}
 	}()
 	return x

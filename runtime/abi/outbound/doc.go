@@ -1,46 +1,45 @@
-// Package outbound is the host side of perigee_http: nine functions in the import module "perigee_http" by
-// which a guest of any language makes HTTP requests. This comment is for authors of guests, too.
+// Package outbound implements the "perigee_http" import module, through which guests in any language make HTTP
+// requests. This comment is also the reference for guest authors.
 //
-//	send     (head, head_len, flags: i32, timeout: i64) -> i32   starts an exchange: its handle, from 1, or an error
-//	write    (handle, ptr, len: i32) -> i32                      sends a part of the request's body: len, or an error
-//	finish   (handle: i32) -> i32                                ends the request's body: 0, or an error
-//	head     (handle, ptr, limit: i32) -> i32                    waits for the response: length of its head, or an error
-//	read     (handle, ptr, limit: i32) -> i32                    the next part of its body: length, 0 at the end, or an error
-//	trailers (handle, ptr, limit: i32) -> i32                    after the end: length of the trailers
-//	close    (handle: i32)                                       ends the exchange
-//	error    (ptr, limit: i32) -> i32                            length of the text of the last error
-//	deadline () -> i64                                           nanoseconds until the request ends; -1 = no limit
+//	send     (head, head_len, flags: i32, timeout: i64) -> i32   starts a request; returns a positive handle or an error
+//	write    (handle, ptr, len: i32) -> i32      writes request body data; returns len or an error
+//	finish   (handle: i32) -> i32                closes the request body; returns 0 or an error
+//	head     (handle, ptr, limit: i32) -> i32    waits for the response head; returns its length or an error
+//	read     (handle, ptr, limit: i32) -> i32    reads response body data; returns its length, 0 at EOF, or an error
+//	trailers (handle, ptr, limit: i32) -> i32    reads the trailers after EOF; returns their length
+//	close    (handle: i32)                       cancels the request and releases the handle
+//	error    (ptr, limit: i32) -> i32            reads the last error message; returns its length
+//	deadline () -> i64                           returns nanoseconds until the invocation times out, or -1 if unlimited
 //
-// head, trailers and error write their text if it is not longer than limit, and return its length either
-// way. The head of a request is lines that end in "\n":
+// head, trailers and error always return the length, but write their text only if it fits in limit. A request head
+// consists of lines terminated by "\n":
 //
 //	GET https://api.example.com/path?query
 //	accept: application/json
 //	content-length: 5
 //
-// a method, one space and an absolute URL; then fields, each a name, ":" and a value around which spaces
-// and tabs don't count. The head of a response is the status, one space, the protocol ("200 HTTP/2.0") and
-// then fields in the same form with names in lower case; trailers are only fields. Bit 0 of flags says that
-// a body follows, by write and finish; content-length says how long it is, if it is known, else it is sent in
-// chunks. host, connection, transfer-encoding and trailer are ignored: the host is always the URL's. timeout is for
-// the whole exchange, in nanoseconds; 0 or less = as long as the request lasts. Redirects are answers like any other.
-// Another function of the cluster is http://<name>.internal/.
+// The first line is a method, one space and an absolute URL. Each header is a name, ":" and a value, with spaces and
+// tabs around the value ignored. A response head starts with the status and protocol ("200 HTTP/2.0"), followed by
+// headers with lowercase names. Trailers have the same format without the first line.
 //
-// Errors are negative, and error says more, for a log:
+// Bit 0 of flags means that a body follows through write and finish. Without content-length, the body is chunked. The
+// host, connection, transfer-encoding and trailer headers are ignored; the host always comes from the URL. timeout
+// covers the request and response, in nanoseconds. If it is not positive, only the invocation's deadline applies.
+// Redirects are not followed. Other functions in the cluster are at http://<name>.internal/.
 //
-//	-1  denied: the manifest does not list the origin under outbound, or its address is not one that functions may reach
-//	-2  the head is not valid
-//	-3  too much: exchanges (16 open, 1,000 in one request), bytes (1 GiB in one request), or requests and connections of
-//	    the function
-//	-4  the network or the other side failed
-//	-5  it took too long
+// Error codes are negative, and the error function returns a message for logging:
 //
-// Calls that wait (write, finish, head, read) end with the guest's request, which then ends the guest. A handle
-// that is not open, a limit of 0 for read and calls out of their order trap. The host closes what is open when
-// the request ends.
+//	-1  denied: the origin is not listed under outbound in the manifest, or its address is blocked
+//	-2  invalid request head
+//	-3  limit exceeded: 16 open requests, 1,000 requests or 1 GiB per invocation, or the function's
+//	    request and connection limits
+//	-4  network or server failure
+//	-5  timeout
 //
-// The functions find their request in the context of the call (Call.Context), so one instance of the host
-// module serves all guests. Each exchange has one goroutine, which ends before Call.Close returns. What a
-// guest says is bounded here; where it may go, and how much it has open on the node, is decided by the
-// Sender.
+// If the invocation is canceled, blocking calls (write, finish, head and read) abort the guest. An invalid handle, a
+// read with a limit of 0 and calls in the wrong order trap. The host closes open handles when the invocation finishes.
+//
+// Host functions get their state from the context (see Call.Context), so all guests share one host module instance.
+// Each outbound request has a goroutine, which exits before Call.Close returns. This package enforces per-invocation
+// limits, and the Sender enforces allowed destinations and per-node limits.
 package outbound

@@ -27,7 +27,7 @@ type function struct {
 	run       func(c *Call, ctx context.Context, mod api.Module, stack []uint64)
 }
 
-// Import makes the function one of a host module.
+// Import implements hostmodule.Function.
 func (f function) Import() (name, signature string, call api.GoModuleFunc) {
 	return f.name, f.sig, func(ctx context.Context, mod api.Module, stack []uint64) {
 		c := ctx.Value(key{}).(*Call)
@@ -54,7 +54,7 @@ var functions = []function{
 // as "iiiI:i" for (i32, i32, i32, i64) -> i32.
 func Signatures() map[string]string { return hostmodule.Signatures(functions) }
 
-// Instantiate makes the host module in a runtime. Once is enough for all guests.
+// Instantiate registers the host module, which all guests in r share.
 func Instantiate(ctx context.Context, r wazero.Runtime) error {
 	return hostmodule.Instantiate(ctx, r, Module, functions)
 }
@@ -93,17 +93,17 @@ func (c *Call) open(ctx context.Context, text string, hasBody bool, timeout int6
 	return c.sent, 0
 }
 
-// exchange finds what a handle names.
+// exchange looks up a handle and traps if it is not open.
 func (c *Call) exchange(what string, handle uint64) *exchange {
 	x := c.exchanges[uint32(handle)]
 	if x == nil {
-		c.Trap("%s names the exchange %d, which is not open", what, uint32(handle))
+		c.Trap("%s called with handle %d, which is not open", what, uint32(handle))
 	}
 	return x
 }
 
-// over ends the guest if its request has ended meanwhile.
-func (c *Call) over(ctx context.Context) {
+// abortIfCanceled aborts the guest if its request was canceled or has timed out.
+func (c *Call) abortIfCanceled(ctx context.Context) {
 	if ctx.Err() != nil {
 		c.Fail(context.Cause(ctx))
 	}
@@ -118,7 +118,7 @@ func (c *Call) write(ctx context.Context, mod api.Module, s []uint64) {
 	err := c.Count(len(p))
 	if err == nil {
 		c.Await(func() { _, err = x.body.Write(p) })
-		c.over(ctx)
+		c.abortIfCanceled(ctx)
 	}
 	if s[0] = uint64(len(p)); err != nil {
 		s[0] = api.EncodeI32(c.code(fmt.Errorf("send the request's body: %w", err)))
@@ -136,13 +136,13 @@ func (c *Call) finish(_ context.Context, _ api.Module, s []uint64) {
 
 func (c *Call) head(ctx context.Context, mod api.Module, s []uint64) {
 	x := c.exchange("head", s[0])
-	if a := c.Answer; a != nil && a.Waits() { // the client need not wait for this
+	if a := c.Answer; a != nil && a.Waits() { // flush to the client before blocking
 		c.Must(a.Flush())
 	}
-	c.Await(func() { // ctx is the exchange's ancestor, so that its end is the end of this
+	c.Await(func() { // canceling ctx also cancels the exchange, which closes done
 		<-x.done
 	})
-	c.over(ctx)
+	c.abortIfCanceled(ctx)
 	if x.err != nil {
 		s[0] = api.EncodeI32(c.code(x.err))
 		return
@@ -169,10 +169,10 @@ func (c *Call) read(ctx context.Context, mod api.Module, s []uint64) {
 			n, err = x.resp.Body.Read(buf)
 		}
 	})
-	c.over(ctx)
+	c.abortIfCanceled(ctx)
 	c.Pay(n)
 	if n > 0 {
-		err = nil // it comes again
+		err = nil // the next read returns the error again
 	}
 	if err == nil {
 		err = c.Count(n)

@@ -16,68 +16,68 @@ import (
 	"time"
 )
 
-// Dialer connects to "host:port", or returns why that is not possible or not allowed. An error that has a method
-// Denied() bool, Limited() bool or Timeout() bool, which returns true, is told to the guest as such.
+// Dialer authorizes and opens a connection to "host:port". If an error's Denied, Limited or Timeout method returns
+// true, the guest receives the matching error code.
 type Dialer func(ctx context.Context, address string) (net.Conn, error)
 
 // Resolver returns the DNS records of the type "IP", "SRV" or "TXT" for a name, or an error like those of a Dialer. An
 // SRV record has the form "priority weight port target".
 type Resolver func(ctx context.Context, recordType, name string) ([]string, error)
 
-// The bounds of one request, and of one socket.
+// Per-request and per-socket limits.
 const (
-	maxOpen  = 32
-	maxTotal = 1000
-	buffer   = 32 << 10    // bytes that wait, in each direction
-	parting  = time.Second // for what was written before the end
+	maxOpen      = 32
+	maxTotal     = 1000
+	buffer       = 32 << 10    // bytes buffered in each direction
+	closeTimeout = time.Second // time allowed for sending buffered data after Close
 )
 
-// Memory is what an open socket takes of a node's memory, in bytes.
+// Memory is the number of bytes reserved for each open socket.
 const Memory = 2 * buffer
 
-// ErrAgain says that there is nothing to read, or no room to write, until the wake channel says so.
-var ErrAgain = errors.New("not now")
+// ErrAgain means that a read or write would block. Retry after the Wake channel fires.
+var ErrAgain = errors.New("operation would block")
 
 // LimitError says that a request has too many connections.
 type LimitError string
 
 func (e LimitError) Error() string { return "connection limit: " + string(e) }
 
-// Limited tells this error from failures of the network.
+// Limited distinguishes this error from network failures.
 func (LimitError) Limited() bool { return true }
 
-// Set is the sockets of one request. Its methods are for the goroutine that runs the guest.
+// Set holds the sockets of one request. It must be used from the goroutine that runs the guest.
 type Set struct {
-	dial  Dialer
-	take  func(bytes int64) bool
-	wake  chan struct{} // holds a token after something has changed
-	open  map[*Socket]struct{}
-	most  int // the highest number of sockets open at once, for which memory was taken
-	total int
-	ended sync.WaitGroup
+	dial     Dialer
+	take     func(bytes int64) bool
+	wake     chan struct{} // signaled when a socket's state changes
+	open     map[*Socket]struct{}
+	peakOpen int // the highest number of sockets open at once, for which memory was taken
+	total    int
+	ended    sync.WaitGroup
 }
 
-// NewSet returns an empty set. take takes memory until the end of the request, and reports whether there is so much.
+// NewSet returns an empty set. take reserves memory for the rest of the request and reports whether it succeeded.
 func NewSet(dial Dialer, take func(bytes int64) bool) *Set {
 	return &Set{dial: dial, take: take, wake: make(chan struct{}, 1), open: map[*Socket]struct{}{}}
 }
 
-// Open begins to connect. What comes of it is the socket's to tell.
+// Open starts connecting in the background. Socket.Settled reports the result.
 func (t *Set) Open(ctx context.Context, address string) *Socket {
 	switch {
 	case len(t.open) == maxOpen:
 		return t.Failed(LimitError(fmt.Sprintf("%d are open in this request: close some", maxOpen)))
 	case t.total == maxTotal:
-		return t.Failed(LimitError(fmt.Sprintf("one request opens at most %d", maxTotal)))
-	case len(t.open) == t.most && !t.take(Memory):
-		return t.Failed(LimitError("the node has no memory for one more"))
+		return t.Failed(LimitError(fmt.Sprintf("at most %d connections are allowed per request", maxTotal)))
+	case len(t.open) == t.peakOpen && !t.take(Memory):
+		return t.Failed(LimitError("the node has no memory for another connection"))
 	}
 	s := &Socket{set: t}
 	s.changed.L = &s.mu
 	ctx, s.cancel = context.WithCancel(ctx)
 	t.open[s] = struct{}{}
 	t.total++
-	t.most = max(t.most, len(t.open))
+	t.peakOpen = max(t.peakOpen, len(t.open))
 	t.ended.Go(func() { s.run(ctx, address) })
 	return s
 }
@@ -87,7 +87,7 @@ func (t *Set) Failed(err error) *Socket {
 	return &Socket{set: t, settled: true, err: err, closed: true}
 }
 
-// Close ends all sockets, and waits for their goroutines.
+// Close closes all sockets and waits for their goroutines.
 func (t *Set) Close() {
 	for s := range t.open {
 		s.Close()
@@ -95,7 +95,7 @@ func (t *Set) Close() {
 	t.ended.Wait()
 }
 
-// signal says that something has changed.
+// signal notifies the guest of a state change without blocking.
 func (t *Set) signal() {
 	select {
 	case t.wake <- struct{}{}:
@@ -103,20 +103,20 @@ func (t *Set) signal() {
 	}
 }
 
-// Socket is one connection. Its methods are for the goroutine that runs the guest.
+// Socket is one connection. It must be used from the goroutine that runs the guest.
 type Socket struct {
 	set    *Set
-	cancel context.CancelFunc // gives up connecting
+	cancel context.CancelFunc // cancels the dial
 
-	mu      sync.Mutex // guards what follows
-	changed sync.Cond  // for the goroutines: what they wait for may be there
+	mu      sync.Mutex // guards the fields below
+	changed sync.Cond  // wakes the send and receive goroutines
 	conn    net.Conn   // nil = not connected
-	settled bool       // it is connected, or err says why not
+	settled bool       // the connection attempt has succeeded, or has failed with err
 	err     error
-	in, out []byte // arrived and not read; written and not sent
-	inErr   error  // what follows in
-	outErr  error  // why nothing can be written any more
-	shut    bool   // nothing more will be written
+	in, out []byte // receive and send buffers
+	inErr   error  // returned by Read once in is drained
+	outErr  error  // the error from the last send
+	shut    bool   // CloseWrite was called
 	closed  bool
 	room    []byte // the backing array of out
 
@@ -131,7 +131,7 @@ func (s *Socket) run(ctx context.Context, address string) {
 	s.conn, s.err, s.settled = conn, err, err != nil || s.upgrade == nil
 	plain := s.upgrade == nil
 	if s.closed && err == nil {
-		s.hurry()
+		s.setCloseDeadlines()
 	}
 	s.mu.Unlock()
 	s.set.signal()
@@ -155,7 +155,7 @@ func (s *Socket) transfer(conn net.Conn) {
 	sender.Wait()
 }
 
-// receive takes what arrives, a buffer at a time.
+// receive fills the receive buffer each time the guest has drained it.
 func (s *Socket) receive(conn net.Conn) {
 	room := make([]byte, buffer)
 	for {
@@ -181,7 +181,7 @@ func (s *Socket) receive(conn net.Conn) {
 	}
 }
 
-// send sends what was written, until there will be no more.
+// send drains the send buffer until the socket is shut down or switches to TLS.
 func (s *Socket) send(conn net.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -209,10 +209,10 @@ func (s *Socket) send(conn net.Conn) {
 	}
 }
 
-// Wake returns a channel that holds a token after any socket of the request has changed.
+// Wake returns a channel that is signaled when any socket of the request changes state.
 func (s *Socket) Wake() <-chan struct{} { return s.set.wake }
 
-// Settled reports whether connecting has ended, and how.
+// Settled reports whether the connection attempt has finished, and returns its error.
 func (s *Socket) Settled() (bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -229,14 +229,14 @@ func (s *Socket) RemoteAddr() net.Addr {
 	return s.conn.RemoteAddr()
 }
 
-// Readable returns how many bytes can be read. ready without any means that there is an end or an error to read.
+// Readable returns the number of buffered bytes. If it is 0 and ready is true, Read returns EOF or an error.
 func (s *Socket) Readable() (bytes int, ready bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.in), len(s.in) > 0 || s.inErr != nil || s.err != nil
 }
 
-// Writable returns how many bytes can be written. ready without any means that there is an error to be seen.
+// Writable returns the free buffer space. If it is 0 and ready is true, Write returns an error.
 func (s *Socket) Writable() (bytes int, ready bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -249,7 +249,7 @@ func (s *Socket) Writable() (bytes int, ready bool) {
 	return buffer, true
 }
 
-// Read reads what has arrived. Errors are ErrAgain, io.EOF, or the network's.
+// Read returns buffered data, or fails with ErrAgain, io.EOF or a network error.
 func (s *Socket) Read(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -268,7 +268,7 @@ func (s *Socket) Read(p []byte) (int, error) {
 	return 0, ErrAgain
 }
 
-// Write takes as much of p as there is room for. Errors are ErrAgain, or the network's.
+// Write buffers as much of p as fits, or fails with ErrAgain or a network error.
 func (s *Socket) Write(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -299,7 +299,7 @@ func (s *Socket) CloseWrite() {
 	s.changed.Broadcast()
 }
 
-// Close ends the connection. It does not wait: what was written has a second to leave.
+// Close closes the connection without blocking. Buffered data has one second to be sent.
 func (s *Socket) Close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -310,13 +310,13 @@ func (s *Socket) Close() {
 	delete(s.set.open, s)
 	s.cancel()
 	if s.conn != nil {
-		s.hurry()
+		s.setCloseDeadlines()
 	}
 	s.changed.Broadcast()
 }
 
-// hurry ends what waits for the other side.
-func (s *Socket) hurry() {
+// setCloseDeadlines interrupts a pending read and limits the time for a pending write.
+func (s *Socket) setCloseDeadlines() {
 	_ = s.conn.SetReadDeadline(time.Unix(1, 0))
-	_ = s.conn.SetWriteDeadline(time.Now().Add(parting))
+	_ = s.conn.SetWriteDeadline(time.Now().Add(closeTimeout))
 }

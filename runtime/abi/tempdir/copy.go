@@ -11,7 +11,7 @@ func (c Copies) Dir(t *Dir, take func(bytes int64) bool) *Dir {
 	if t == nil {
 		return nil
 	}
-	return &Dir{root: c.Node(t.root), nodes: t.nodes, paid: t.nodes, take: take}
+	return &Dir{root: c.Node(t.root), nodes: t.nodes, reservedNodes: t.nodes, take: take}
 }
 
 // Node returns the copy of a file, or of a directory with its contents.

@@ -1,5 +1,5 @@
-// Package tempdir is a directory in memory, in which a guest may make files for the time of one request. It knows no ABI.
-// Its errors are those of package syscall. The package owns no goroutine.
+// Package tempdir implements a guest's in-memory /tmp directory, which lasts for one request. It is independent of the
+// ABI, returns syscall errors and starts no goroutines.
 package tempdir
 
 import (
@@ -14,37 +14,37 @@ import (
 	"time"
 )
 
-// Root is where the directory is, as fs.FS knows it.
+// Root is the directory's path in fs.FS form.
 const Root = "tmp"
 
-// chunkSize is the grain in which files take memory.
+// chunkSize is the unit in which file memory is allocated.
 const chunkSize = 64 << 10
 
-// chunkNodes is how many files and directories cost a chunk besides what is in them.
+// chunkNodes is the number of files and directories whose metadata is charged as one chunk.
 const chunkNodes = 64
 
-// Dir is a directory and all that is in it. A nil Dir has nothing.
+// Dir is an in-memory directory tree. A nil Dir contains no paths.
 type Dir struct {
-	root  *Node
-	nodes int
-	paid  int                    // nodes that have cost memory
-	take  func(bytes int64) bool // takes memory for the rest of the request, and reports whether there is so much
-	spare int                    // chunks that were taken, and are not used any more
+	root          *Node
+	nodes         int
+	reservedNodes int                    // number of nodes for which memory is reserved
+	take          func(bytes int64) bool // reserves memory for the rest of the request, if available
+	spare         int                    // reserved chunks that are free for reuse
 }
 
 // Node is a file or a directory in memory.
 type Node struct {
-	entries  map[string]*Node // nil = it is a file
-	chunks   map[int64][]byte // by number; none where nothing was written
+	entries  map[string]*Node // nil for a regular file
+	chunks   map[int64][]byte // keyed by chunk index; holes have no entry
 	size     int64
 	changed  time.Time
 	opens    int
 	original *Node // the node of which this is a copy, or nil
-	gone     bool  // it has no name any more, and lives until it is closed
+	unlinked bool  // unlinked, but kept until it is closed
 }
 
-// Beside returns an empty directory for a guest that has some files, or nil if those have one of its name. take takes
-// memory for the rest of the request, and reports whether there is so much.
+// Beside returns an empty /tmp to mount alongside files, or nil if files already has a tmp entry. take reserves memory
+// for the rest of the request and reports whether it succeeded.
 func Beside(files fs.FS, take func(bytes int64) bool) *Dir {
 	if _, err := fs.Stat(files, Root); !errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -58,21 +58,21 @@ func (n *Node) Size() int64 { return n.size }
 // SetModTime sets the modification time.
 func (n *Node) SetModTime(t time.Time) { n.changed = t }
 
-// NewDir returns a directory that has no name yet.
+// NewDir returns an empty directory node to pass to Dir.Add.
 func NewDir() *Node { return &Node{entries: map[string]*Node{}, changed: time.Now()} }
 
-// Entry returns the directory as an entry of the one that it is in.
+// Entry returns the entry for /tmp in a listing of the root directory.
 func (t *Dir) Entry() fs.DirEntry { return Named(t.root, Root) }
 
 // Used reports whether anything is in the directory.
 func (t *Dir) Used() bool { return t != nil && t.nodes > 0 }
 
-// Has reports whether a path is in the directory, or is it.
+// Has reports whether a path is Root or lies below it.
 func (t *Dir) Has(name string) bool {
 	return t != nil && (name == Root || strings.HasPrefix(name, Root+"/"))
 }
 
-// Find returns what is at a path.
+// Find returns the node at a path.
 func (t *Dir) Find(name string) (*Node, error) {
 	n := t.root
 	for rest := strings.TrimPrefix(name, Root); rest != ""; {
@@ -91,7 +91,7 @@ func (t *Dir) Find(name string) (*Node, error) {
 	return n, nil
 }
 
-// Add makes a file or a directory at a path where nothing is.
+// Add inserts a file or directory at a path that must not exist yet.
 func (t *Dir) Add(name string, n *Node) error {
 	if _, err := t.Find(name); err == nil {
 		return syscall.EEXIST
@@ -102,13 +102,13 @@ func (t *Dir) Add(name string, n *Node) error {
 		return err
 	case parent.entries == nil:
 		return syscall.ENOTDIR
-	case parent.gone:
+	case parent.unlinked:
 		return syscall.ENOENT
-	case t.nodes < t.paid:
+	case t.nodes < t.reservedNodes:
 	case !t.take(chunkSize):
 		return syscall.ENOSPC
 	default:
-		t.paid += chunkNodes
+		t.reservedNodes += chunkNodes
 	}
 	t.nodes++
 	n.changed = time.Now()
@@ -116,7 +116,7 @@ func (t *Dir) Add(name string, n *Node) error {
 	return nil
 }
 
-// Remove takes the name of a file or an empty directory away.
+// Remove unlinks a file or an empty directory.
 func (t *Dir) Remove(name string) error {
 	n, err := t.Find(name)
 	switch {
@@ -129,19 +129,19 @@ func (t *Dir) Remove(name string) error {
 	}
 	t.drop(name)
 	t.nodes--
-	n.gone = true
-	t.settle(n)
+	n.unlinked = true
+	t.freeIfUnused(n)
 	return nil
 }
 
-// drop forgets a name.
+// drop deletes an entry from its parent directory.
 func (t *Dir) drop(name string) {
 	parent, _ := t.Find(path.Dir(name))
 	delete(parent.entries, path.Base(name))
 	parent.changed = time.Now()
 }
 
-// Rename gives what is at a path another one, in place of what may be there.
+// Rename moves a file or directory, replacing any existing destination.
 func (t *Dir) Rename(from, to string) error {
 	n, err := t.Find(from)
 	if err != nil {
@@ -174,23 +174,23 @@ func (t *Dir) Rename(from, to string) error {
 	return nil
 }
 
-// Open notes that a file is in use: it lives until Close, whatever becomes of its name.
+// Open keeps a file's content alive until Close, even if the file is unlinked.
 func (t *Dir) Open(n *Node) { n.opens++ }
 
-// Close ends a use of a file.
+// Close releases the reference taken by Open.
 func (t *Dir) Close(n *Node) {
 	n.opens--
-	t.settle(n)
+	t.freeIfUnused(n)
 }
 
-// settle gives back the memory of a file that nobody can reach.
-func (t *Dir) settle(n *Node) {
-	if n.gone && n.opens == 0 {
+// freeIfUnused frees a file's memory once it is unlinked and closed.
+func (t *Dir) freeIfUnused(n *Node) {
+	if n.unlinked && n.opens == 0 {
 		t.Resize(n, 0)
 	}
 }
 
-// Resize cuts a file or lengthens it by zeros.
+// Resize truncates a file or extends it with zeros.
 func (t *Dir) Resize(n *Node, size int64) error {
 	if size > MaxFile {
 		return syscall.EFBIG
@@ -215,10 +215,10 @@ func (t *Dir) Resize(n *Node, size int64) error {
 	return nil
 }
 
-// MaxFile bounds a file: no guest has more memory.
+// MaxFile is the maximum file size, which equals the largest possible guest memory.
 const MaxFile = 4 << 30
 
-// Write writes b at an offset. It writes a part if there is no memory for more.
+// Write writes b at an offset. The write is short if memory runs out.
 func (t *Dir) Write(n *Node, b []byte, at int64) (written int, err error) {
 	if at > MaxFile-int64(len(b)) {
 		return 0, syscall.EFBIG
@@ -237,13 +237,13 @@ func (t *Dir) Write(n *Node, b []byte, at int64) (written int, err error) {
 	return written, nil
 }
 
-// File is a node with its name, as package fs has it. What it says of the size is true at any time.
+// File adapts a named node to the io/fs interfaces. It always reports the node's current size.
 type File struct {
 	*Node
 	name string
 }
 
-// Named returns a node by its name.
+// Named returns a File for a node with the given name.
 func Named(n *Node, name string) File { return File{n, path.Base(name)} }
 
 func (f File) Name() string               { return f.name }
@@ -254,7 +254,7 @@ func (f File) Type() fs.FileMode          { return f.Mode().Type() }
 func (f File) Info() (fs.FileInfo, error) { return f, nil }
 func (f File) Stat() (fs.FileInfo, error) { return f, nil }
 func (f File) Close() error               { return nil }
-func (f File) Read([]byte) (int, error)   { return 0, fs.ErrInvalid } // offsets are the descriptors'
+func (f File) Read([]byte) (int, error)   { return 0, fs.ErrInvalid } // use ReadAt; descriptors track the offset
 
 func (f File) Mode() fs.FileMode {
 	if f.IsDir() {

@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/tempdir"
 )
 
-// kind says what a descriptor is of.
+// kind is the type of a descriptor.
 type kind uint8
 
 const (
@@ -23,8 +23,8 @@ const (
 	tcp
 )
 
-// descriptor is one entry of the table of open files. What it reads of a file is found by its own
-// offset, so nothing is kept in the host's file but what that needs.
+// descriptor is an entry in the file descriptor table. It tracks its own offset instead of relying on the position of
+// the underlying file.
 type descriptor struct {
 	kind       kind
 	preopen    bool
@@ -32,12 +32,12 @@ type descriptor struct {
 	rights     uint64
 	inheriting uint64
 
-	path   string // of a file or directory, as fs.FS knows it
+	path   string // path in fs.FS form
 	file   fs.File
 	info   fs.FileInfo
-	temp   *tempdir.Node // what file is of, if it can be written
-	offset int64         // of the next fd_read
-	pos    int64         // where the host's file stands, if it has only that
+	temp   *tempdir.Node // set for writable files in /tmp
+	offset int64         // offset of the next fd_read
+	pos    int64         // position of the underlying file, if it lacks ReadAt
 
 	socket *socket.Socket // a TCP connection
 }
@@ -46,14 +46,14 @@ func (d *descriptor) stream() bool {
 	return d.kind == stdin || d.kind == stdout || d.kind == stderr || d.kind == tcp
 }
 
-// seekable reports whether a file can be read in any order.
+// seekable reports whether a file supports random access.
 func (d *descriptor) seekable() bool {
 	_, at := d.file.(io.ReaderAt)
 	_, seek := d.file.(io.Seeker)
 	return d.kind == file && (at || seek)
 }
 
-// readAt reads once.
+// readAt performs a single read at offset, which may be short.
 func (d *descriptor) readAt(b []byte, offset int64) (int, errno) {
 	if offset >= d.info.Size() {
 		return 0, success
@@ -84,7 +84,7 @@ func (d *descriptor) readAt(b []byte, offset int64) (int, errno) {
 	return 0, errnoOf(err)
 }
 
-// at returns the descriptor of a number, or nil.
+// at returns the descriptor for fd, or nil.
 func (s *System) at(fd uint64) *descriptor {
 	if n := uint64(uint32(fd)); n < uint64(len(s.fds)) {
 		return s.fds[n]
@@ -92,7 +92,7 @@ func (s *System) at(fd uint64) *descriptor {
 	return s.sockets[uint32(fd)]
 }
 
-// need returns the descriptor of a number that has all of some rights.
+// need returns the descriptor for fd if it has all the given rights.
 func (s *System) need(fd, rights uint64) (*descriptor, errno) {
 	d := s.at(fd)
 	switch {
@@ -104,8 +104,8 @@ func (s *System) need(fd, rights uint64) (*descriptor, errno) {
 	return d, success
 }
 
-// vacant returns the lowest number that is free.
-func (s *System) vacant() (int, errno) {
+// lowestFreeFD returns the lowest unused descriptor number.
+func (s *System) lowestFreeFD() (int, errno) {
 	for i, d := range s.fds {
 		if d == nil {
 			return i, success
@@ -118,7 +118,7 @@ func (s *System) vacant() (int, errno) {
 	return len(s.fds) - 1, success
 }
 
-// release closes the descriptor of a number.
+// release closes fd.
 func (s *System) release(fd uint32) {
 	if d := s.sockets[fd]; d != nil {
 		d.socket.Close()
@@ -126,7 +126,7 @@ func (s *System) release(fd uint32) {
 		return
 	}
 	if f := s.fds[fd].file; f != nil {
-		_ = f.Close() // it was only read
+		_ = f.Close() // there are no writes to flush
 	}
 	if n := s.fds[fd].temp; n != nil {
 		s.temp.Close(n)
@@ -139,7 +139,7 @@ const (
 	typeUnknown   = 0
 	typeDirectory = 3
 	typeRegular   = 4
-	typeSocket    = 6 // a stream's
+	typeSocket    = 6 // stream socket
 	typeSymlink   = 7
 )
 
@@ -155,14 +155,14 @@ func typeOf(mode fs.FileMode) byte {
 	return typeUnknown
 }
 
-// inode numbers a file by its path, so that it is the same for each node, request and way to ask.
+// inode derives an inode number from a path, so that it is stable across nodes, requests and system calls.
 func inode(path string) uint64 {
 	h := fnv.New64a()
 	_, _ = io.WriteString(h, path)
-	return h.Sum64() | 1 // 0 would mean an entry that is gone
+	return h.Sum64() | 1 // 0 would mark a deleted entry
 }
 
-// device is the one that all files are on.
+// device is the device ID of all files.
 const device = 1
 
 // putFilestat writes a filestat record.
@@ -171,13 +171,13 @@ func putFilestat(b []byte, path string, info fs.FileInfo) {
 	le.PutUint64(b, device)
 	le.PutUint64(b[8:], inode(path))
 	b[16] = typeOf(info.Mode())
-	le.PutUint64(b[24:], 1) // links
+	le.PutUint64(b[24:], 1) // link count
 	le.PutUint64(b[32:], uint64(info.Size()))
 	var t uint64
 	if m := info.ModTime(); m.After(time.Unix(0, 0)) {
 		t = uint64(m.UnixNano())
 	}
-	for _, at := range []int{40, 48, 56} { // read, changed, status changed
+	for _, at := range []int{40, 48, 56} { // atime, mtime, ctime
 		le.PutUint64(b[at:], t)
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/tetratelabs/wazero/api"
 )
 
-// entry is one of a directory.
+// entry is a directory entry.
 type entry struct {
 	name string
 	ino  uint64
@@ -19,9 +19,9 @@ type entry struct {
 
 const direntSize = 24
 
-// fdReaddir (fd, buf, len, cookie, result) writes entries from a position on, as many as fit and the
-// beginning of the next; a buffer that is not full says that there are no more. The cookie of an entry is
-// its index: files don't change, so it stays valid.
+// fdReaddir (fd, buf, len, cookie, result) fills the buffer with entries starting at cookie, truncating the last one if
+// necessary. A partly filled buffer signals the end. A cookie is an entry's index, which is stable for read-only
+// directories.
 func fdReaddir(s *System, m api.Memory, p []uint64) errno {
 	d := s.at(p[0])
 	switch {
@@ -55,10 +55,9 @@ func fdReaddir(s *System, m api.Memory, p []uint64) errno {
 	return success
 }
 
-// list returns the entries of a directory. They are kept, so that each directory costs its memory once
-// for a request, however often it is read.
+// list returns a directory's entries. Read-only listings are cached, so each is allocated once per request.
 func (s *System) list(dir string) ([]entry, errno) {
-	s.needTemp()
+	s.initTemp()
 	if s.temp.Has(dir) {
 		found, err := s.temp.List(dir)
 		return entries(dir, found), errnoOf(err)
@@ -66,7 +65,7 @@ func (s *System) list(dir string) ([]entry, errno) {
 	if l, ok := s.listings[dir]; ok {
 		return l, success
 	}
-	if e := s.use(); e != success {
+	if e := s.countLookup(); e != success {
 		return nil, e
 	}
 	found, err := fs.ReadDir(s.config.Files, dir)
@@ -84,7 +83,7 @@ func (s *System) list(dir string) ([]entry, errno) {
 	return l, success
 }
 
-// entries returns what a guest sees of a directory, sorted.
+// entries returns a sorted listing that starts with "." and "..".
 func entries(dir string, found []fs.DirEntry) []entry {
 	parent := path.Dir(dir)
 	l := make([]entry, 0, len(found)+2)

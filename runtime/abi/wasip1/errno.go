@@ -6,10 +6,10 @@ import (
 	"syscall"
 )
 
-// errno is the result of almost every function.
+// errno is a WASI error code.
 type errno uint32
 
-// The numbers that are used here.
+// The error codes that this package returns.
 const (
 	success     errno = 0
 	acces       errno = 2

@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/tempdir"
 )
 
-// The sizes of records.
+// Sizes of WASI structures in bytes.
 const (
 	fdstatSize   = 24
 	filestatSize = 64
@@ -26,7 +26,7 @@ const (
 	flagsAll = flagSync<<1 - 1
 )
 
-// fdClose (fd).
+// fdClose implements fd_close(fd).
 func fdClose(s *System, _ api.Memory, p []uint64) errno {
 	if s.at(p[0]) == nil {
 		return badf
@@ -35,8 +35,8 @@ func fdClose(s *System, _ api.Memory, p []uint64) errno {
 	return success
 }
 
-// fdRenumber (from, to): to is closed, and from gets its number. The directory "/" keeps its own: it is
-// by number that C libraries know it. So do sockets, whose numbers are never used again.
+// fdRenumber (from, to) closes to and moves from to that number. It rejects "/", which C libraries track by number, and
+// sockets, whose numbers are never reused.
 func fdRenumber(s *System, _ api.Memory, p []uint64) errno {
 	from, to := s.at(p[0]), s.at(p[1])
 	switch {
@@ -52,7 +52,7 @@ func fdRenumber(s *System, _ api.Memory, p []uint64) errno {
 	return success
 }
 
-// fdPrestatGet (fd, result) is by which a program finds the directories it was given.
+// fdPrestatGet (fd, result) lets a program discover its preopened directories.
 func fdPrestatGet(s *System, m api.Memory, p []uint64) errno {
 	if d := s.at(p[0]); d == nil || !d.preopen {
 		return badf
@@ -68,7 +68,7 @@ func fdPrestatGet(s *System, m api.Memory, p []uint64) errno {
 
 const rootName = "/"
 
-// fdPrestatDirName (fd, path, len).
+// fdPrestatDirName implements fd_prestat_dir_name(fd, path, len).
 func fdPrestatDirName(s *System, m api.Memory, p []uint64) errno {
 	if d := s.at(p[0]); d == nil || !d.preopen {
 		return badf
@@ -84,7 +84,7 @@ func fdPrestatDirName(s *System, m api.Memory, p []uint64) errno {
 	return success
 }
 
-// fdFdstatGet (fd, result).
+// fdFdstatGet implements fd_fdstat_get(fd, result).
 func fdFdstatGet(s *System, m api.Memory, p []uint64) errno {
 	d := s.at(p[0])
 	if d == nil {
@@ -109,8 +109,8 @@ func fdFdstatGet(s *System, m api.Memory, p []uint64) errno {
 	return success
 }
 
-// fdFdstatSetFlags (fd, flags). Go's runtime makes its standard streams non-blocking when it starts.
-// For those that is accepted and has no effect: reads wait all the same.
+// fdFdstatSetFlags (fd, flags) sets descriptor flags. Go's runtime makes the standard streams nonblocking at startup.
+// This succeeds but has no effect, and reads still block.
 func fdFdstatSetFlags(s *System, _ api.Memory, p []uint64) errno {
 	d, e := s.need(p[0], rightSetFlags)
 	flags := uint32(p[1])
@@ -125,7 +125,7 @@ func fdFdstatSetFlags(s *System, _ api.Memory, p []uint64) errno {
 	case d.stream():
 		return success
 	case flags&^(flagAppend|flagNonblock) != uint32(d.flags)&^(flagAppend|flagNonblock):
-		return notsup // as fcntl, which does not change how a file is synchronised
+		return notsup // like fcntl, this cannot change the sync flags
 	}
 	d.flags = uint16(flags)
 	return success
@@ -144,7 +144,7 @@ func fdFdstatSetRights(s *System, _ api.Memory, p []uint64) errno {
 	return success
 }
 
-// fdFilestatGet (fd, result).
+// fdFilestatGet implements fd_filestat_get(fd, result).
 func fdFilestatGet(s *System, m api.Memory, p []uint64) errno {
 	d, e := s.need(p[0], rightStat)
 	if e != success {
@@ -173,7 +173,7 @@ func fdFilestatGet(s *System, m api.Memory, p []uint64) errno {
 	return success
 }
 
-// fdSeek (fd, delta, whence, result).
+// fdSeek implements fd_seek(fd, delta, whence, result).
 func fdSeek(s *System, m api.Memory, p []uint64) errno {
 	const set, current, end = 0, 1, 2
 	delta, whence := int64(p[1]), uint32(p[2])
@@ -200,7 +200,7 @@ func fdSeek(s *System, m api.Memory, p []uint64) errno {
 	default:
 		return inval
 	}
-	if base+delta < 0 { // also where the sum is too large
+	if base+delta < 0 { // also catches overflow
 		return inval
 	}
 	if e := putOffset(m, p[3], base+delta); e != success {
@@ -210,7 +210,7 @@ func fdSeek(s *System, m api.Memory, p []uint64) errno {
 	return success
 }
 
-// fdTell (fd, result).
+// fdTell implements fd_tell(fd, result).
 func fdTell(s *System, m api.Memory, p []uint64) errno {
 	d := s.at(p[0])
 	switch {
@@ -233,7 +233,7 @@ func putOffset(m api.Memory, ptr uint64, offset int64) errno {
 	return success
 }
 
-// fdAdvise (fd, offset, len, advice): there is nothing to be done about it.
+// fdAdvise (fd, offset, len, advice) validates its arguments and ignores the advice.
 func fdAdvise(s *System, _ api.Memory, p []uint64) errno {
 	const last = 5 // noreuse
 	d := s.at(p[0])
@@ -250,7 +250,7 @@ func fdAdvise(s *System, _ api.Memory, p []uint64) errno {
 	return success
 }
 
-// fdAllocate (fd, offset, len) lengthens a file. Its memory is taken when it is written.
+// fdAllocate (fd, offset, len) extends a file. Memory is only reserved when data is written.
 func fdAllocate(s *System, _ api.Memory, p []uint64) errno {
 	d := s.at(p[0])
 	switch {
@@ -266,10 +266,10 @@ func fdAllocate(s *System, _ api.Memory, p []uint64) errno {
 	return errnoOf(s.temp.Resize(d.temp, max(d.temp.Size(), int64(p[1]+p[2]))))
 }
 
-// fdDatasync (fd): what can't be changed is always stored.
+// fdDatasync (fd) only validates fd, because nothing is written to disk.
 func fdDatasync(s *System, _ api.Memory, p []uint64) errno { return s.sync(p[0], rightDatasync) }
 
-// fdSync (fd).
+// fdSync implements fd_sync(fd).
 func fdSync(s *System, _ api.Memory, p []uint64) errno { return s.sync(p[0], rightSync) }
 
 func (s *System) sync(fd, right uint64) errno {
@@ -285,7 +285,7 @@ func (s *System) sync(fd, right uint64) errno {
 	return success
 }
 
-// fdFilestatSetSize (fd, size).
+// fdFilestatSetSize implements fd_filestat_set_size(fd, size).
 func fdFilestatSetSize(s *System, _ api.Memory, p []uint64) errno {
 	d := s.at(p[0])
 	switch {
@@ -301,7 +301,7 @@ func fdFilestatSetSize(s *System, _ api.Memory, p []uint64) errno {
 	return errnoOf(s.temp.Resize(d.temp, int64(p[1])))
 }
 
-// fdFilestatSetTimes (fd, read, changed, flags).
+// fdFilestatSetTimes implements fd_filestat_set_times(fd, atime, mtime, flags).
 func fdFilestatSetTimes(s *System, _ api.Memory, p []uint64) errno {
 	d := s.at(p[0])
 	switch {
@@ -314,12 +314,12 @@ func fdFilestatSetTimes(s *System, _ api.Memory, p []uint64) errno {
 	case d.rights&rightSetTimes == 0:
 		return notcapable
 	case d.temp != nil:
-		return success // its times are those of its content
+		return success // ignored: timestamps follow content changes
 	}
 	return rofs
 }
 
-// validTimes reports whether fstflags say at most one new value for each time.
+// validTimes reports whether fstflags specify at most one new value for each timestamp.
 func validTimes(flags uint64) bool {
 	const read, readNow, changed, changedNow = 1, 2, 4, 8
 	f := uint32(flags)

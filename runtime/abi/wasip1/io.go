@@ -8,7 +8,7 @@ import (
 	"github.com/tetratelabs/wazero/api"
 )
 
-// The bounds of one read or write. What is left is for the next call, as POSIX allows.
+// Limits of a single read or write. Larger transfers are short, as POSIX allows.
 const (
 	maxIovecs   = 1024 // IOV_MAX of Linux
 	maxTransfer = 1 << 20
@@ -19,11 +19,10 @@ const (
 type iovecs struct {
 	m    api.Memory
 	list []byte
-	left int // bytes that may be moved yet
+	left int // bytes remaining of maxTransfer
 }
 
-// vectors checks the arguments that reads and writes share: a list of buffers and where the number of
-// bytes is to be written.
+// vectors validates the iovec list and result pointer of a read or write.
 func vectors(m api.Memory, ptr, count, result uint64) (iovecs, errno) {
 	if uint32(count) > maxIovecs {
 		return iovecs{}, inval
@@ -53,7 +52,7 @@ func (v *iovecs) next() ([]byte, errno) {
 	return nil, success
 }
 
-// fdWrite (fd, iovs, count, result).
+// fdWrite implements fd_write(fd, iovs, count, result).
 func fdWrite(s *System, m api.Memory, p []uint64) errno {
 	var to io.Writer
 	switch d := s.at(p[0]); {
@@ -122,7 +121,7 @@ func (s *System) writeTemp(d *descriptor, m api.Memory, iovs, count, result uint
 	return written, e
 }
 
-// fdPwrite (fd, iovs, count, offset, result).
+// fdPwrite implements fd_pwrite(fd, iovs, count, offset, result).
 func fdPwrite(s *System, m api.Memory, p []uint64) errno {
 	d := s.at(p[0])
 	switch {
@@ -139,7 +138,7 @@ func fdPwrite(s *System, m api.Memory, p []uint64) errno {
 	return e
 }
 
-// fdRead (fd, iovs, count, result).
+// fdRead implements fd_read(fd, iovs, count, result).
 func fdRead(s *System, m api.Memory, p []uint64) errno {
 	d := s.at(p[0])
 	switch {
@@ -156,7 +155,7 @@ func fdRead(s *System, m api.Memory, p []uint64) errno {
 	return e
 }
 
-// fdPread (fd, iovs, count, offset, result).
+// fdPread implements fd_pread(fd, iovs, count, offset, result).
 func fdPread(s *System, m api.Memory, p []uint64) errno {
 	d := s.at(p[0])
 	switch {
@@ -205,7 +204,7 @@ func (d *descriptor) readVectors(m api.Memory, iovs, count, result uint64, offse
 // emptyReads is how often a reader may return nothing before that is an error.
 const emptyReads = 100
 
-// readStdin reads what there is, into one buffer: to fill others it might have to wait.
+// readStdin reads into the first buffer only, because filling the others could block.
 func (s *System) readStdin(m api.Memory, p []uint64) errno {
 	v, e := vectors(m, p[1], p[2], p[3])
 	if e != success {

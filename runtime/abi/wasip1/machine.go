@@ -10,10 +10,10 @@ import (
 	"github.com/tetratelabs/wazero/sys"
 )
 
-// argsGet (argv, buf): a pointer for each argument, and the arguments, each ended by a zero byte.
+// argsGet (argv, buf) writes NUL-terminated arguments to buf and pointers to them to argv.
 func argsGet(s *System, m api.Memory, p []uint64) errno { return s.putStrings(m, s.config.Args, p) }
 
-// argsSizesGet (result count, result size).
+// argsSizesGet implements args_sizes_get(result count, result size).
 func argsSizesGet(s *System, m api.Memory, p []uint64) errno { return putSizes(m, s.config.Args, p) }
 
 // environGet is argsGet for the environment.
@@ -47,15 +47,15 @@ func (s *System) putStrings(m api.Memory, list []string, p []uint64) errno {
 	return success
 }
 
-// The clocks. What a guest has used of a processor is not known to the host in time, so the clocks of
-// that are not supported; C libraries use the monotonic clock in their place.
+// Clock IDs. CPU-time clocks are unsupported, because the host has no up-to-date value for them. C libraries fall back
+// to the monotonic clock.
 const (
 	realtime  = 0
 	monotonic = 1
 )
 
-// epoch is when the monotonic clock was nearly 0. It is the same for all: a guest that is continued from
-// an image with another System must not see the time go back.
+// epoch is the origin of the monotonic clock. It is process-wide, so that time never goes backwards for a guest
+// restored from an image.
 var epoch = time.Now().Add(-time.Second)
 
 func now(clock uint32) (ns int64, ok bool) {
@@ -79,7 +79,7 @@ func clockResGet(_ *System, m api.Memory, p []uint64) errno {
 	return success
 }
 
-// clockTimeGet (id, precision, result). It is always as precise as it can be.
+// clockTimeGet (id, precision, result) reads a clock and ignores the requested precision.
 func clockTimeGet(s *System, m api.Memory, p []uint64) errno {
 	t, ok := now(uint32(p[0]))
 	if !ok {
@@ -94,10 +94,10 @@ func clockTimeGet(s *System, m api.Memory, p []uint64) errno {
 	return success
 }
 
-// randomChunk is how much is made between two looks at whether the request is over.
+// randomChunk is the number of random bytes generated between cancellation checks.
 const randomChunk = 64 << 10
 
-// randomGet (buf, len) is fresh for each call.
+// randomGet (buf, len) fills the buffer from crypto/rand.
 func randomGet(s *System, m api.Memory, p []uint64) errno {
 	b, ok := m.Read(uint32(p[0]), uint32(p[1]))
 	if !ok {
@@ -115,7 +115,7 @@ func randomGet(s *System, m api.Memory, p []uint64) errno {
 	return success
 }
 
-// schedYield lets others run.
+// schedYield yields to other goroutines.
 func schedYield(*System, api.Memory, []uint64) errno {
 	goruntime.Gosched()
 	return success

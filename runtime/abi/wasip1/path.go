@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/tempdir"
 )
 
-// lookupFollow is the lookupflag that a symbolic link at the end of a path is to be followed.
+// lookupFollow is the lookup flag for following a symbolic link in the last path component.
 const lookupFollow = 1
 
 // The oflags.
@@ -21,7 +21,7 @@ const (
 	openAll = openTruncate<<1 - 1
 )
 
-// pathOpen (fd, lookupflags, path, len, oflags, rights, inheriting, fdflags, result).
+// pathOpen implements path_open(fd, lookupflags, path, len, oflags, rights, inheriting, fdflags, result).
 func pathOpen(s *System, m api.Memory, p []uint64) errno {
 	follow, oflags, flags := p[1]&lookupFollow != 0, uint32(p[4]), uint32(p[7])
 	rights, inheriting := p[5]&rightsAll, p[6]&rightsAll
@@ -50,7 +50,7 @@ func pathOpen(s *System, m api.Memory, p []uint64) errno {
 	if _, ok := m.Read(uint32(p[8]), 4); !ok {
 		return fault
 	}
-	fd, e := s.vacant()
+	fd, e := s.lowestFreeFD()
 	if e != success {
 		return e
 	}
@@ -70,7 +70,7 @@ func pathOpen(s *System, m api.Memory, p []uint64) errno {
 	return success
 }
 
-// openTemp opens a file of /tmp, or makes it.
+// openTemp opens or creates a file in /tmp.
 func (s *System) openTemp(m api.Memory, result uint64, fd int, t target, oflags uint32, rights uint64, flags uint16) errno {
 	if t.info == nil {
 		n := &tempdir.Node{}
@@ -81,7 +81,7 @@ func (s *System) openTemp(m api.Memory, result uint64, fd int, t target, oflags 
 	}
 	f := t.info.(tempdir.File)
 	if oflags&openTruncate != 0 {
-		_ = s.temp.Resize(f.Node, 0) // that always works
+		_ = s.temp.Resize(f.Node, 0) // truncating to zero cannot fail
 	}
 	s.temp.Open(f.Node)
 	s.fds[fd] = &descriptor{kind: file, path: t.path, info: f, file: f, temp: f.Node, flags: flags, rights: rights & tempRights}
@@ -89,7 +89,7 @@ func (s *System) openTemp(m api.Memory, result uint64, fd int, t target, oflags 
 	return success
 }
 
-// openable says whether what a path leads to can be opened in a way.
+// openable checks whether t can be opened with the given flags and rights.
 func openable(t target, oflags uint32, rights uint64, writable bool) errno {
 	switch {
 	case t.info == nil && oflags&openCreate == 0, t.info == nil && t.slash:
@@ -116,9 +116,9 @@ func openable(t target, oflags uint32, rights uint64, writable bool) errno {
 	return success
 }
 
-// pathFilestatGet (fd, lookupflags, path, len, result).
+// pathFilestatGet implements path_filestat_get(fd, lookupflags, path, len, result).
 func pathFilestatGet(s *System, m api.Memory, p []uint64) errno {
-	t, e := s.existing(m, p[0], rightPathStat, p[2], p[3], p[1]&lookupFollow != 0)
+	t, e := s.resolveExisting(m, p[0], rightPathStat, p[2], p[3], p[1]&lookupFollow != 0)
 	if e != success {
 		return e
 	}
@@ -130,8 +130,8 @@ func pathFilestatGet(s *System, m api.Memory, p []uint64) errno {
 	return success
 }
 
-// existing is resolve for what has to exist.
-func (s *System) existing(m api.Memory, fd, right, ptr, n uint64, follow bool) (target, errno) {
+// resolveExisting is like resolve, but fails if the file does not exist.
+func (s *System) resolveExisting(m api.Memory, fd, right, ptr, n uint64, follow bool) (target, errno) {
 	t, e := s.resolve(m, fd, right, ptr, n, follow)
 	if e == success && t.info == nil {
 		e = noent
@@ -139,9 +139,9 @@ func (s *System) existing(m api.Memory, fd, right, ptr, n uint64, follow bool) (
 	return t, e
 }
 
-// pathReadlink (fd, path, len, buf, len, result). What does not fit is cut off.
+// pathReadlink (fd, path, len, buf, len, result) reads a link's target, truncated to fit the buffer.
 func pathReadlink(s *System, m api.Memory, p []uint64) errno {
-	t, e := s.existing(m, p[0], rightReadlink, p[1], p[2], false)
+	t, e := s.resolveExisting(m, p[0], rightReadlink, p[1], p[2], false)
 	switch {
 	case e != success:
 		return e
@@ -160,17 +160,16 @@ func pathReadlink(s *System, m api.Memory, p []uint64) errno {
 	return success
 }
 
-// The rest changes the files of /tmp, and would change others: about those the functions say what is wrong with their
-// arguments before they say that nothing can be changed.
+// The functions below can only modify /tmp. For other paths, argument errors take precedence over EROFS.
 
-// pathCreateDirectory (fd, path, len).
+// pathCreateDirectory implements path_create_directory(fd, path, len).
 func pathCreateDirectory(s *System, m api.Memory, p []uint64) errno {
 	return s.make(m, p[0], rightCreateDirectory, p[1], p[2], func(name string) errno {
 		return errnoOf(s.temp.Add(name, tempdir.NewDir()))
 	})
 }
 
-// make is for what makes a new name; add makes it in /tmp.
+// make checks that a path is in /tmp and does not exist, then calls add to create it.
 func (s *System) make(m api.Memory, fd, right, ptr, n uint64, add func(name string) errno) errno {
 	t, e := s.resolve(m, fd, right, ptr, n, false)
 	switch {
@@ -184,34 +183,34 @@ func (s *System) make(m api.Memory, fd, right, ptr, n uint64, add func(name stri
 	return rofs
 }
 
-// linkless is make's add for links, which /tmp has none of.
-func linkless(string) errno { return notsup }
+// rejectLink is the callback for creating links, which /tmp does not support.
+func rejectLink(string) errno { return notsup }
 
-// pathFilestatSetTimes (fd, lookupflags, path, len, read, changed, fstflags).
+// pathFilestatSetTimes implements path_filestat_set_times(fd, lookupflags, path, len, atime, mtime, fstflags).
 func pathFilestatSetTimes(s *System, m api.Memory, p []uint64) errno {
-	t, e := s.existing(m, p[0], rightPathSetTimes, p[2], p[3], p[1]&lookupFollow != 0)
+	t, e := s.resolveExisting(m, p[0], rightPathSetTimes, p[2], p[3], p[1]&lookupFollow != 0)
 	switch {
 	case e != success:
 		return e
 	case !validTimes(p[6]):
 		return inval
 	case s.temp.Has(t.path):
-		return success // its times are those of its content
+		return success // ignored: timestamps follow content changes
 	}
 	return rofs
 }
 
-// pathLink (old fd, lookupflags, old path, len, new fd, new path, len).
+// pathLink implements path_link(old fd, lookupflags, old path, len, new fd, new path, len).
 func pathLink(s *System, m api.Memory, p []uint64) errno {
-	if _, e := s.existing(m, p[0], rightLinkSource, p[2], p[3], p[1]&lookupFollow != 0); e != success {
+	if _, e := s.resolveExisting(m, p[0], rightLinkSource, p[2], p[3], p[1]&lookupFollow != 0); e != success {
 		return e
 	}
-	return s.make(m, p[4], rightLinkTarget, p[5], p[6], linkless)
+	return s.make(m, p[4], rightLinkTarget, p[5], p[6], rejectLink)
 }
 
-// pathRemoveDirectory (fd, path, len).
+// pathRemoveDirectory implements path_remove_directory(fd, path, len).
 func pathRemoveDirectory(s *System, m api.Memory, p []uint64) errno {
-	t, e := s.existing(m, p[0], rightRemoveDirectory, p[1], p[2], false)
+	t, e := s.resolveExisting(m, p[0], rightRemoveDirectory, p[1], p[2], false)
 	switch {
 	case e != success:
 		return e
@@ -223,9 +222,9 @@ func pathRemoveDirectory(s *System, m api.Memory, p []uint64) errno {
 	return rofs
 }
 
-// pathRename (old fd, old path, len, new fd, new path, len).
+// pathRename implements path_rename(old fd, old path, len, new fd, new path, len).
 func pathRename(s *System, m api.Memory, p []uint64) errno {
-	from, e := s.existing(m, p[0], rightRenameSource, p[1], p[2], false)
+	from, e := s.resolveExisting(m, p[0], rightRenameSource, p[1], p[2], false)
 	if e != success {
 		return e
 	}
@@ -239,7 +238,7 @@ func pathRename(s *System, m api.Memory, p []uint64) errno {
 	return rofs
 }
 
-// pathSymlink (text, len, fd, path, len).
+// pathSymlink implements path_symlink(text, len, fd, path, len).
 func pathSymlink(s *System, m api.Memory, p []uint64) errno {
 	text, ok := m.Read(uint32(p[0]), uint32(p[1]))
 	switch {
@@ -248,12 +247,12 @@ func pathSymlink(s *System, m api.Memory, p []uint64) errno {
 	case len(text) == 0:
 		return noent
 	}
-	return s.make(m, p[2], rightSymlink, p[3], p[4], linkless)
+	return s.make(m, p[2], rightSymlink, p[3], p[4], rejectLink)
 }
 
-// pathUnlinkFile (fd, path, len).
+// pathUnlinkFile implements path_unlink_file(fd, path, len).
 func pathUnlinkFile(s *System, m api.Memory, p []uint64) errno {
-	t, e := s.existing(m, p[0], rightUnlink, p[1], p[2], false)
+	t, e := s.resolveExisting(m, p[0], rightUnlink, p[1], p[2], false)
 	switch {
 	case e != success:
 		return e

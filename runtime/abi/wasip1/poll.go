@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/socket"
 )
 
-// The records of poll_oneoff.
+// Structure sizes and limits of poll_oneoff.
 const (
 	subscriptionSize = 48
 	eventSize        = 32
@@ -23,11 +23,11 @@ const (
 	eventWrite
 )
 
-// pollOneoff (in, out, nsubscriptions, result nevents) waits until one of the subscriptions has
-// happened, and writes an event for each that has.
+// pollOneoff (in, out, nsubscriptions, result nevents) waits until a subscription is ready and writes an event for each
+// ready one.
 //
-// Descriptors other than sockets are always ready, as POSIX has it for files: the host does not know what a client
-// will send, so a read of standard input may still wait. It ends with the request, as all do.
+// Descriptors other than sockets are always ready, like regular files in POSIX. A read from standard input may
+// therefore still block until the client sends data or the request is canceled.
 func pollOneoff(s *System, m api.Memory, p []uint64) errno {
 	n := uint32(p[2])
 	if n == 0 || n > maxSubscriptions {
@@ -81,9 +81,9 @@ func pollOneoff(s *System, m api.Memory, p []uint64) errno {
 	return success
 }
 
-// await waits until a subscription to a socket has happened, and at most that long. It returns how long it was.
+// await blocks until a subscribed socket is ready or the timeout expires. It returns the elapsed nanoseconds.
 func (s *System) await(in []byte, most, start int64, wake <-chan struct{}) (waited int64) {
-	for waited < most && !s.arrived(in) {
+	for waited < most && !s.anySocketReady(in) {
 		s.config.Sleep(time.Duration(most-waited), wake)
 		s.check()
 		t, _ := now(monotonic)
@@ -92,8 +92,8 @@ func (s *System) await(in []byte, most, start int64, wake <-chan struct{}) (wait
 	return waited
 }
 
-// arrived reports whether a socket among the subscriptions is ready.
-func (s *System) arrived(in []byte) bool {
+// anySocketReady reports whether a socket among the subscriptions is ready.
+func (s *System) anySocketReady(in []byte) bool {
 	for ; len(in) > 0; in = in[subscriptionSize:] {
 		if in[8] != eventClock && s.pending(in) == nil {
 			return true
@@ -102,7 +102,7 @@ func (s *System) arrived(in []byte) bool {
 	return false
 }
 
-// pending returns the socket of a subscription that has not happened yet, or nil.
+// pending returns a subscription's socket if it is not ready yet, and nil otherwise.
 func (s *System) pending(sub []byte) *socket.Socket {
 	d := s.at(uint64(le.Uint32(sub[16:])))
 	if d == nil || d.kind != tcp {
@@ -120,10 +120,10 @@ func (s *System) pending(sub []byte) *socket.Socket {
 	return d.socket
 }
 
-// times is what the clocks showed when the guest began to wait.
+// times holds the clock readings at the start of a poll.
 type times [monotonic + 1]int64
 
-// until returns how many nanoseconds a subscription to a clock has to wait: 0 if it is not valid.
+// until returns the nanoseconds until a clock subscription fires, or 0 if it is invalid.
 func (t *times) until(sub []byte) (int64, errno) {
 	const absolute = 1
 	clock, timeout, flags := le.Uint32(sub[16:]), le.Uint64(sub[24:]), le.Uint16(sub[40:])
@@ -137,7 +137,7 @@ func (t *times) until(sub []byte) (int64, errno) {
 	return left, success
 }
 
-// event writes the event of a subscription, if it has happened after a wait.
+// event writes a subscription's event if it is ready, and reports whether it did.
 func (s *System) event(out, sub []byte, start *times, waited int64) bool {
 	var e errno
 	var bytes uint64
@@ -165,7 +165,7 @@ func (s *System) event(out, sub []byte, start *times, waited int64) bool {
 			bytes = maxTransfer
 		}
 	default:
-		return false // the guest let the two lists overlap
+		return false // only possible if the guest's input and output lists overlap
 	}
 	clear(out)
 	le.PutUint64(out, user)
@@ -175,7 +175,7 @@ func (s *System) event(out, sub []byte, start *times, waited int64) bool {
 	return true
 }
 
-// readable returns how many bytes a descriptor has: for a stream at least one, since that is not known.
+// readable returns the number of bytes available. For standard input the number is unknown, and it returns 1.
 func (s *System) readable(fd uint64) (uint64, errno) {
 	d, e := s.need(fd, rightPoll)
 	switch {

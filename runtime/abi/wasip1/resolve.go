@@ -12,24 +12,24 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/tempdir"
 )
 
-// The bounds of paths, as Linux has them.
+// Path limits, matching Linux.
 const (
 	maxPath  = 4096
 	maxName  = 255
 	maxLinks = 40
 )
 
-// target is what a path leads to.
+// target is a resolved path.
 type target struct {
-	path  string      // as fs.FS knows it
-	info  fs.FileInfo // nil: there is nothing, but its directory exists
+	path  string      // path in fs.FS form
+	info  fs.FileInfo // nil if only the parent directory exists
 	slash bool        // the path demands a directory
 }
 
-// resolve finds what a path in the guest's memory leads to, from a directory that has the right. A
-// symbolic link at its end is followed only if that is asked for. It never leaves the directory.
+// resolve resolves a path in guest memory relative to the directory fd, which must have the given right. It follows a
+// final symbolic link only if follow is true. The result never escapes the directory.
 func (s *System) resolve(m api.Memory, fd, right, ptr, n uint64, follow bool) (target, errno) {
-	s.needTemp()
+	s.initTemp()
 	d := s.at(fd)
 	switch {
 	case d == nil:
@@ -49,7 +49,7 @@ func (s *System) resolve(m api.Memory, fd, right, ptr, n uint64, follow bool) (t
 	}
 	if t.info == nil {
 		if t.info, e = s.stat(t.path); e == noent {
-			return t, s.parent(t.path)
+			return t, s.checkParent(t.path)
 		}
 	}
 	if e == success && t.slash && !t.info.IsDir() {
@@ -58,7 +58,7 @@ func (s *System) resolve(m api.Memory, fd, right, ptr, n uint64, follow bool) (t
 	return t, e
 }
 
-// pathArg reads a path and checks what needs no files for it.
+// pathArg reads a path from guest memory and validates its syntax.
 func pathArg(m api.Memory, ptr, n uint64) (string, errno) {
 	if uint32(n) > maxPath {
 		return "", nametoolong
@@ -79,8 +79,7 @@ func pathArg(m api.Memory, ptr, n uint64) (string, errno) {
 	return string(b), success
 }
 
-// walk goes along a path, name by name. Without symbolic links only ".." needs a look at the files
-// before the end.
+// walk resolves a path one component at a time. If the file system has no symbolic links, only ".." requires a lookup.
 func (s *System) walk(t *target, base, rest string, follow bool) errno {
 	links := 0
 	depth := 0
@@ -147,8 +146,8 @@ func (s *System) walk(t *target, base, rest string, follow bool) errno {
 	return success
 }
 
-// parent says why there is nothing at a path: success if its directory exists.
-func (s *System) parent(name string) errno {
+// checkParent checks the parent of a missing path. It returns success if the parent is an existing directory.
+func (s *System) checkParent(name string) errno {
 	for result := success; name != "."; result = noent {
 		name = path.Dir(name)
 		info, e := s.stat(name)
@@ -170,14 +169,14 @@ func (s *System) needDir(name string) errno {
 	if e == success && !info.IsDir() {
 		e = notdir
 	}
-	if e == noent && s.parent(name) == notdir {
+	if e == noent && s.checkParent(name) == notdir {
 		e = notdir
 	}
 	return e
 }
 
-// use counts one use of the files.
-func (s *System) use() errno {
+// countLookup counts a file system access against maxLookups.
+func (s *System) countLookup() errno {
 	if s.config.Files == nil {
 		return noent
 	}
@@ -196,7 +195,7 @@ func (s *System) stat(name string) (fs.FileInfo, errno) {
 		}
 		return tempdir.Named(n, name), success
 	}
-	if e := s.use(); e != success {
+	if e := s.countLookup(); e != success {
 		return nil, e
 	}
 	info, err := fs.Stat(s.config.Files, name)
@@ -207,7 +206,7 @@ func (s *System) lstat(name string) (fs.FileInfo, errno) {
 	if s.temp.Has(name) {
 		return s.stat(name)
 	}
-	if e := s.use(); e != success {
+	if e := s.countLookup(); e != success {
 		return nil, e
 	}
 	info, err := s.links.Lstat(name)
@@ -218,7 +217,7 @@ func (s *System) readlink(name string) (string, errno) {
 	if s.links == nil {
 		return "", inval
 	}
-	if e := s.use(); e != success {
+	if e := s.countLookup(); e != success {
 		return "", e
 	}
 	to, err := s.links.ReadLink(name)

@@ -1,6 +1,6 @@
 package wasip1
 
-// The rights of a descriptor, by the function that needs them.
+// WASI descriptor rights, named after the operations that they permit.
 const (
 	rightDatasync uint64 = 1 << iota
 	rightRead
@@ -36,9 +36,8 @@ const (
 	rightsAll = rightAccept<<1 - 1
 )
 
-// What applies to each kind of descriptor. A directory has the rights to change what is in it, though
-// nothing can be changed: the answer is then that the file system is read-only, not that the program
-// lacks a capability.
+// Rights for each kind of descriptor. Read-only directories also get modification rights, so that a write fails with
+// EROFS instead of ENOTCAPABLE.
 const (
 	streamRights = rightSetFlags | rightStat | rightPoll
 	socketRights = streamRights | rightRead | rightWrite | rightShutdown

@@ -11,34 +11,35 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/socket"
 )
 
-// TCP is the import module by which a guest opens sockets, which WASI preview 1 has no function for. This comment is for
-// authors of guests, too. Results are WASI's error numbers.
+// TCP is the import module for opening sockets, which WASI preview 1 cannot do. This comment is also the reference for
+// guest authors. Both functions return a WASI error code.
 //
-//	connect   (address, len, fd: i32) -> i32         begins to connect to "host:port", and writes the number of a descriptor at fd
-//	connected (fd, text, limit, len: i32) -> i32     0: there is a connection; 6 (again): not yet; else why there will be none,
-//	                                                 which it also writes at text if that is not longer than limit, and the
-//	                                                 length at len
+//	connect   (address, len, fd: i32) -> i32
+//	connected (fd, text, limit, len: i32) -> i32
 //
-// The rest is WASI's: poll_oneoff says when the descriptor can be written, which is when connected knows, and when it can be
-// read; fd_read, fd_write, sock_recv, sock_send, sock_shutdown, fd_close. The descriptor begins as non-blocking
-// (fd_fdstat_set_flags changes that). In Go, net.FileConn makes a net.Conn of it, which is what guest.Dial does.
+// connect starts connecting to "host:port" and stores the new descriptor at fd. connected returns 0 once the connection
+// is established, and 6 (again) while it is in progress. On failure it stores the length of the error message at len,
+// writes the message to text if it fits in limit, and returns one of these codes:
 //
-//	 2  denied: the manifest does not list it, or its address is not one that functions may reach
-//	14  the network or the other side refused, or the module has not started yet
-//	33  too many connections: 32 are open in this request, 1,000 were, or 256 are open in the function on this node
-//	73  it took too long
+//	 2  denied: the manifest does not list the destination, or its address is blocked
+//	14  the connection failed, or the module is still starting
+//	33  too many connections: 32 open or 1,000 total per request, or 256 open per function and node
+//	73  timeout
+//
+// The descriptor works with poll_oneoff, fd_read, fd_write, sock_recv, sock_send, sock_shutdown and fd_close. It
+// becomes writable when the connection attempt finishes. It is nonblocking unless changed with fd_fdstat_set_flags. In
+// Go, guest.Dial wraps it with net.FileConn.
 const TCP = "perigee_tcp"
 
-var connecting = []function{
+var tcpFunctions = []function{
 	{"connect", "iii:i", tcpConnect},
 	{"connected", "iiii:i", tcpConnected},
 }
 
-// maxAddress is longer than a host name and a port can be.
+// maxAddress exceeds the length of any valid "host:port".
 const maxAddress = 300
 
-// tcpConnect (address, len, result fd) begins to connect to "host:port". What comes of it, connected tells: once the
-// socket can be written.
+// tcpConnect (address, len, result fd) implements connect. See TCP.
 func tcpConnect(s *System, m api.Memory, p []uint64) errno {
 	if uint32(p[1]) > maxAddress {
 		return nametoolong
@@ -54,8 +55,9 @@ func tcpConnect(s *System, m api.Memory, p []uint64) errno {
 	return success
 }
 
-// addSocket gives a socket a number that no other has had. In an instance that is shared a guest may still hold one of an
-// earlier request, and must not find another connection behind it. So numbers begin anywhere, where no file's are.
+// addSocket assigns a descriptor number to a socket. A shared instance may still hold a number from an earlier request,
+// which must not refer to a different connection. Numbers therefore start at a random value above the range used for
+// files.
 func (s *System) addSocket(c *socket.Socket) uint32 {
 	if s.sockets == nil {
 		s.sockets = map[uint32]*descriptor{}
@@ -66,8 +68,7 @@ func (s *System) addSocket(c *socket.Socket) uint32 {
 	return s.lastSock
 }
 
-// tcpConnected (fd, text, limit, result len) returns success when there is a connection, again while there is none yet,
-// or why there will be none. Then it also writes that as a text, if it is not longer than limit, and its length.
+// tcpConnected (fd, text, limit, result len) implements connected. See TCP.
 func tcpConnected(s *System, m api.Memory, p []uint64) errno {
 	d, e := s.socket(p[0])
 	if e != success {
@@ -94,7 +95,7 @@ func tcpConnected(s *System, m api.Memory, p []uint64) errno {
 	return connectErrno(err)
 }
 
-// connectErrno says in a number why there is no connection.
+// connectErrno converts a dial error to a WASI error code.
 func connectErrno(err error) errno {
 	var d interface{ Denied() bool }
 	var l interface{ Limited() bool }
@@ -110,7 +111,7 @@ func connectErrno(err error) errno {
 	return connrefused
 }
 
-// socket returns the descriptor of a number that is a socket.
+// socket returns the descriptor for fd, which must be a socket.
 func (s *System) socket(fd uint64) (*descriptor, errno) {
 	switch d := s.at(fd); {
 	case d == nil:
@@ -122,17 +123,17 @@ func (s *System) socket(fd uint64) (*descriptor, errno) {
 	}
 }
 
-// receive reads what has arrived, into one buffer.
+// receive reads available socket data into the first buffer.
 func (s *System) receive(d *descriptor, m api.Memory, iovs, count, result uint64) errno {
 	return s.transfer(d, m, iovs, count, result, d.socket.Read)
 }
 
-// send writes what there is room for, from one buffer.
+// send writes as much of the first buffer as the socket accepts.
 func (s *System) send(d *descriptor, m api.Memory, iovs, count, result uint64) errno {
 	return s.transfer(d, m, iovs, count, result, d.socket.Write)
 }
 
-// transfer reads or writes once, and waits for that if the guest made the socket a blocking one.
+// transfer performs one read or write. It waits only if the socket is in blocking mode.
 func (s *System) transfer(d *descriptor, m api.Memory, iovs, count, result uint64, move func([]byte) (int, error)) errno {
 	v, e := vectors(m, iovs, count, result)
 	if e != success {
@@ -161,7 +162,7 @@ func (s *System) transfer(d *descriptor, m api.Memory, iovs, count, result uint6
 	return connreset
 }
 
-// sockAccept (fd, flags, result fd): no socket listens.
+// sockAccept (fd, flags, result fd) always fails, because guests cannot listen.
 func sockAccept(s *System, _ api.Memory, p []uint64) errno {
 	if _, e := s.socket(p[0]); e != success {
 		return e
@@ -198,7 +199,7 @@ func sockSend(s *System, m api.Memory, p []uint64) errno {
 	return s.send(d, m, p[1], p[2], p[4])
 }
 
-// sockShutdown (fd, how): what arrives after the end of reading is not read, so only that of writing is told.
+// sockShutdown (fd, how) shuts down the write side. Shutting down the read side needs no action.
 func sockShutdown(s *System, _ api.Memory, p []uint64) errno {
 	const read, write = 1, 2
 	d, e := s.socket(p[0])

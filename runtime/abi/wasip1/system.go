@@ -11,35 +11,35 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/tempdir"
 )
 
-// Config says what one request's guest sees of a machine.
+// Config describes a guest's WASI environment for one request.
 type Config struct {
 	Args   []string  // the first is the program's name
 	Env    []string  // NAME=value
-	Files  fs.FS     // read-only at "/"; nil: there is no directory at all
-	Stdin  io.Reader // nil: at its end. A read may wait; it has to end with the request
-	Stdout io.Writer // nil: discarded. It must not keep what it is given
+	Files  fs.FS     // mounted read-only at "/"; nil means no file system
+	Stdin  io.Reader // nil means EOF; a blocked read must return when the request is canceled
+	Stdout io.Writer // nil: discarded. Write must not retain its argument
 	Stderr io.Writer // nil: discarded
 
-	// Sleep waits, for as long as it is told or until something is on wake, which may be nil. It is given each wait of
-	// the guest and should end it when the request is over, by a panic that unwinds the guest. nil: nothing but time counts.
+	// Sleep blocks for d or until wake, which may be nil, fires. It implements all guest sleeps and should panic to
+	// unwind the guest when the request is canceled. The default ignores cancellation.
 	Sleep func(d time.Duration, wake <-chan struct{})
 
-	// Connect begins to connect to "host:port". The socket is closed with its descriptor, and with the System. nil: a guest
-	// can open none.
+	// Connect starts connecting to "host:port". The socket is closed with its descriptor or the System. If nil, sockets
+	// are unavailable.
 	Connect func(address string) *socket.Socket
 
-	// Check is called at the beginning of each function and between the parts of long ones. It unwinds
-	// the guest by a panic when the request is over. nil: nothing is checked.
+	// Check is called before each host function and periodically during long ones. It panics to unwind the guest when
+	// the request is canceled. It may be nil.
 	Check func()
 
-	// Charge has the guest pay for bytes that were made or moved for it. nil: it pays nothing.
+	// Charge deducts fuel for bytes that a host function processed. It may be nil.
 	Charge func(bytes int)
 
-	// Temp takes memory for files that the guest makes in /tmp, until the end of the request, and reports whether there is
-	// so much. nil: it can make none. Nor can it where Files have a /tmp.
+	// Temp reserves memory for files in /tmp until the request finishes, and reports whether it succeeded. There is no
+	// writable /tmp if Temp is nil or Files contains a tmp entry.
 	Temp func(bytes int64) bool
 
-	// Random and Clock are told where the guest gets random bytes, and that it looks at the time of day. nil: nobody is.
+	// Random and Clock are optional callbacks for when the guest reads random bytes or the wall clock.
 	Random func(ptr, n uint32)
 	Clock  func()
 
@@ -49,34 +49,33 @@ type Config struct {
 
 const (
 	defaultOpens = 1024
-	maxLookups   = 10_000 // looks at Files by one request: each costs the host work, and a listing memory
+	maxLookups   = 10_000 // accesses to Files per request, which cost host CPU and memory
 	standard     = 4      // descriptors: three streams and the directory "/"
 )
 
-// System is the machine as the guest of one request sees it. It serves one request at a time and is not
-// safe for concurrent use.
+// System holds a guest's WASI state. It serves one request at a time and is not safe for concurrent use.
 type System struct {
 	config   Config
-	fds      []*descriptor // by number; nil where none is open
-	lookups  int           // of maxLookups
+	fds      []*descriptor // indexed by descriptor number; nil if closed
+	lookups  int           // counted against maxLookups
 	links    fs.ReadLinkFS // Files, if it has symbolic links
 	listings map[string][]entry
-	temp     *tempdir.Dir           // nil = there is none
-	sockets  map[uint32]*descriptor // by number
+	temp     *tempdir.Dir           // nil without a writable /tmp
+	sockets  map[uint32]*descriptor // keyed by descriptor number
 	lastSock uint32
 
 	first [standard]descriptor
 	table [2 * standard]*descriptor
 }
 
-// New returns a system at its beginning.
+// New returns a System with only the standard descriptors open.
 func New(c Config) *System {
 	s := new(System)
 	s.Reset(c)
 	return s
 }
 
-// Reset closes what the guest opened and makes the system what New makes, for the next request.
+// Reset closes all descriptors and reinitializes s for the next request.
 func (s *System) Reset(c Config) {
 	s.Close()
 	c.Args, c.Env = cStrings(c.Args), cStrings(c.Env)
@@ -95,7 +94,7 @@ func (s *System) Reset(c Config) {
 	if c.Clock == nil {
 		c.Clock = func() {}
 	}
-	*s = System{config: c, first: beginning(c.Files != nil)}
+	*s = System{config: c, first: initialDescriptors(c.Files != nil)}
 	s.links, _ = c.Files.(fs.ReadLinkFS)
 	s.fds = s.table[:0]
 	for i := range s.first {
@@ -112,16 +111,16 @@ func sleep(d time.Duration, wake <-chan struct{}) {
 	}
 }
 
-// needTemp makes /tmp when files are first looked for.
-func (s *System) needTemp() {
+// initTemp creates /tmp on the first file system access.
+func (s *System) initTemp() {
 	if s.config.Temp != nil && s.config.Files != nil {
 		s.temp = tempdir.Beside(s.config.Files, s.config.Temp)
 		s.config.Temp = nil
 	}
 }
 
-// beginning is the table of descriptors that a guest starts with.
-func beginning(files bool) [standard]descriptor {
+// initialDescriptors is the table of descriptors that a guest starts with.
+func initialDescriptors(files bool) [standard]descriptor {
 	t := [standard]descriptor{
 		{kind: stdin, rights: streamRights | rightRead},
 		{kind: stdout, rights: streamRights | rightWrite},
@@ -133,7 +132,7 @@ func beginning(files bool) [standard]descriptor {
 	return t
 }
 
-// Close closes what the guest opened. The guest must not run any more.
+// Close closes the guest's files and sockets. The guest must not run afterwards.
 func (s *System) Close() {
 	for i, d := range s.fds {
 		if d != nil && d.file != nil {
@@ -147,13 +146,13 @@ func (s *System) Close() {
 	}
 }
 
-// Pristine reports whether descriptors and /tmp are what they were at the beginning, so that a guest which
-// has started can be continued with another System.
+// Pristine reports whether the descriptors and /tmp are in their initial state, so that an image of the guest can run
+// with another System.
 func (s *System) Pristine() bool {
 	if s.temp.Used() || len(s.sockets) > 0 {
 		return false
 	}
-	want := beginning(s.config.Files != nil)
+	want := initialDescriptors(s.config.Files != nil)
 	n := 0
 	for i, d := range s.fds {
 		switch {
@@ -172,8 +171,8 @@ func (s *System) Pristine() bool {
 
 type key struct{}
 
-// Context returns a context by which the functions find the system. Calls of the guest, and its
-// instantiation if it has start functions, need it.
+// Context returns a context that carries s to the host functions. Use it for all guest calls, including an
+// instantiation that runs start functions.
 func (s *System) Context(ctx context.Context) context.Context {
 	return context.WithValue(ctx, key{}, s)
 }
@@ -185,8 +184,7 @@ func (s *System) check() {
 	}
 }
 
-// cStrings returns the strings that can be given to a guest, which finds their ends by a zero byte: one
-// that holds such a byte is left out.
+// cStrings omits strings that contain a NUL byte, because guests receive them as C strings.
 func cStrings(list []string) []string {
 	for i, text := range list {
 		if strings.IndexByte(text, 0) < 0 {

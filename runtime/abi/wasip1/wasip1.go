@@ -1,19 +1,17 @@
-// Package wasip1 is the host side of WASI preview 1, all 46 functions of the snapshot: arguments,
-// environment, standard streams, read-only files, clocks, randomness. Nothing can be written but the standard
-// streams, files in /tmp, which are in memory and end with the request, and sockets. Those are opened by an import
-// module of our own, since the snapshot has no function for it: see sock.go.
+// Package wasip1 implements all 46 host functions of WASI preview 1: arguments, environment, standard streams, files,
+// clocks and randomness. Guests can write only to the standard streams, sockets and an in-memory /tmp that lasts for
+// one request. Sockets are opened through an extension; see TCP.
 //
-// What a guest sees is a System, one for each request. The functions find it by the context of the
-// guest's call (System.Context), so one instance of the host module serves all guests, and nothing of a
-// request stays in an instance: wazero's own WASI fixes arguments, streams and open files when a module
-// is instantiated, and proc_exit closes the module, while instances here are used again. A call costs 15 ns more.
+// Each request has its own System, which host functions get from the context (see System.Context) at a cost of 15 ns
+// per call. All guests thus share one host module, and instances hold no request state. wazero's WASI implementation
+// would prevent instance reuse: it fixes arguments, streams and files at instantiation, and its proc_exit closes the
+// module.
 //
-// The guest is not trusted. Pointers and lengths are checked against its memory, work and open files are
-// bounded, and paths never leave "/": not by "..", nor by an absolute path, nor by a symbolic link.
+// Guests are untrusted. Pointers and lengths are bounds-checked, work and open files are limited, and no path can
+// escape "/" through "..", an absolute path or a symbolic link.
 //
-// Answers follow the description of the snapshot, and POSIX where it is silent:
-// https://github.com/WebAssembly/WASI/blob/snapshot-01/phases/snapshot/docs.md. Numbers in memory are
-// little-endian. The package owns no goroutine.
+// Behavior follows https://github.com/WebAssembly/WASI/blob/snapshot-01/phases/snapshot/docs.md, and POSIX where that
+// leaves it unspecified. Integers in memory are little-endian. The package starts no goroutines.
 package wasip1
 
 import (
@@ -39,14 +37,14 @@ type function struct {
 	run       func(s *System, m api.Memory, p []uint64) errno
 }
 
-// Import makes the function one of a host module.
+// Import implements hostmodule.Function.
 func (f function) Import() (name, signature string, call api.GoModuleFunc) {
 	return f.name, f.sig, func(ctx context.Context, mod api.Module, stack []uint64) {
 		s := ctx.Value(key{}).(*System)
 		s.check()
 		m := mod.Memory()
-		if reflect.ValueOf(m).IsNil() { // the guest has none: no pointer is valid
-			m = nowhere{}
+		if reflect.ValueOf(m).IsNil() { // the guest has no memory, so every pointer is invalid
+			m = noMemory{}
 		}
 		stack[0] = uint64(f.run(s, m, stack))
 	}
@@ -106,16 +104,16 @@ var functions = []function{
 func Signatures() map[string]string { return hostmodule.Signatures(functions) }
 
 // TCPSignatures is Signatures for the import module TCP.
-func TCPSignatures() map[string]string { return hostmodule.Signatures(connecting) }
+func TCPSignatures() map[string]string { return hostmodule.Signatures(tcpFunctions) }
 
-// Instantiate makes the host modules in a runtime. Once is enough for all guests.
+// Instantiate registers the host modules, which all guests in r share.
 func Instantiate(ctx context.Context, r wazero.Runtime) error {
-	return errors.Join(hostmodule.Instantiate(ctx, r, Module, functions), hostmodule.Instantiate(ctx, r, TCP, connecting))
+	return errors.Join(hostmodule.Instantiate(ctx, r, Module, functions), hostmodule.Instantiate(ctx, r, TCP, tcpFunctions))
 }
 
-// nowhere is the memory of a guest that has none. Of an api.Memory it has what is used here.
-type nowhere struct{ api.Memory }
+// noMemory stands in when a guest has no memory. It implements only the methods that this package calls.
+type noMemory struct{ api.Memory }
 
-func (nowhere) Read(uint32, uint32) ([]byte, bool) { return nil, false }
-func (nowhere) WriteUint32Le(uint32, uint32) bool  { return false }
-func (nowhere) WriteUint64Le(uint32, uint64) bool  { return false }
+func (noMemory) Read(uint32, uint32) ([]byte, bool) { return nil, false }
+func (noMemory) WriteUint32Le(uint32, uint32) bool  { return false }
+func (noMemory) WriteUint64Le(uint32, uint64) bool  { return false }

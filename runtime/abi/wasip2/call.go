@@ -20,19 +20,19 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/tempdir"
 )
 
-// Config is what a guest sees besides its request.
+// Config describes a component's WASI environment for one request.
 type Config struct {
-	Env      map[string]string                   // its environment, and what wasi:config has
-	Input    string                              // its standard input
+	Env      map[string]string                   // environment variables, also exposed through wasi:config
+	Input    string                              // standard input
 	Files    fs.FS                               // read-only at "/"; nil = none
-	Temp     func(bytes int64) bool              // takes memory for files in /tmp, and reports whether there is so much; nil = there is no /tmp
-	Outbound *outbound.Call                      // sends its requests
-	Connect  func(address string) *socket.Socket // begins to connect to "host:port"; nil = nowhere
-	Function func(name string) api.Function      // finds what the guest exports
-	Handles  Handles                             // what the guest got before it became an image
+	Temp     func(bytes int64) bool              // reserves memory for files in /tmp, if available; nil disables /tmp
+	Outbound *outbound.Call                      // sends outbound HTTP requests
+	Connect  func(address string) *socket.Socket // starts connecting to "host:port"; nil disables sockets
+	Function func(name string) api.Function      // looks up a guest export
+	Handles  Handles                             // resources that were open when the image was taken
 
 	Resolve     socket.Resolver // answers the DNS queries of an engine; nil refuses them
-	MemoryLimit int64           // of the guest, in bytes
+	MemoryLimit int64           // the guest's memory limit in bytes
 	Lingers     bool            // the guest may outlive its client
 	SkipWarmUp  bool            // tells a JavaScript program not to serve its warm-up request
 
@@ -40,21 +40,21 @@ type Config struct {
 	Modified   time.Time   // the modification time of files that have none
 }
 
-// Handles are resources by handle, in the order of their numbers from 1.
+// Handles is a resource table. Handle n is at index n-1.
 type Handles []any
 
-// Call is one request and the state that the ABI keeps for it. It belongs to the goroutine that runs the guest.
+// Call holds the WASI 0.2 state of one request. It must be used from the goroutine that runs the guest.
 type Call struct {
 	*abi.Exchange
 	config  Config
 	handles Handles
-	free    []uint32 // of handles
+	free    []uint32 // handles available for reuse
 	bodies  []*source
 	temp    *tempdir.Dir  // /tmp; see tmp
-	set     bool          // the guest has said what it answers
-	names   []string      // hosts that the guest has looked up; see names
-	reply   *outgoingBody // of that; nil = it has no body
-	refusal error         // it said this instead
+	set     bool          // the guest has set its response
+	names   []string      // host names that the guest has resolved; see placeholderBase
+	reply   *outgoingBody // the response body, or nil
+	refusal error         // the error code that the guest set instead of a response
 
 	hostCalls *hostCalls // nil until the first host call
 	tempKnown bool       // temp has been initialized
@@ -63,12 +63,12 @@ type Call struct {
 	startup    Startup
 	drewRandom bool // in the current phase of startup
 
-	// Of the host function that runs.
+	// Arguments of the current host function call.
 	ctx context.Context
 	mod api.Module
 }
 
-// maxHandles bounds the resources of a request. Seen: 40.
+// maxHandles limits the open resources per request. Real guests have been observed to use about 40.
 const maxHandles = 10_000
 
 // NewCall returns the state of a request.
@@ -82,26 +82,26 @@ func NewCall(x *abi.Exchange, c Config) *Call {
 
 type key struct{}
 
-// Context returns a context by which the host functions find the call.
+// Context returns a context that carries c to the host functions.
 func (c *Call) Context(ctx context.Context) context.Context { return context.WithValue(ctx, key{}, c) }
 
-// Handles returns the resources of a guest that has started, if other requests can continue with them: standard
-// streams, files, what has no state.
+// Handles returns the resources of an initialized guest, for its image. It fails unless all are stateless, such as
+// standard streams and read-only files.
 func (c *Call) Handles() (Handles, error) {
 	if c.temp.Used() {
-		return nil, errors.New("it has files in /tmp from its start")
+		return nil, errors.New("guest created files in /tmp during startup")
 	}
 	for i, r := range c.handles {
 		switch r.(type) {
 		case nil, stdio, *descriptor, network:
 		default:
-			return nil, fmt.Errorf("it holds a resource from its start (%T with the handle %d)", r, i+1)
+			return nil, fmt.Errorf("guest left a resource open during startup (%T, handle %d)", r, i+1)
 		}
 	}
 	return slices.Clone(c.handles), nil
 }
 
-// Serve lets the guest answer. The answer is complete, but for Finish, when it returns nil.
+// Serve calls the guest's handler. If it returns nil, the caller completes the response with Answer.Finish.
 func (c *Call) Serve(ctx context.Context) error {
 	c.Phase = abi.Requesting
 	request, out := c.put(&incomingRequest{}), c.put(outparam{})
@@ -111,29 +111,29 @@ func (c *Call) Serve(ctx context.Context) error {
 	}
 	var exit *sys.ExitError
 	if errors.As(err, &exit) && exit.ExitCode() == 0 && c.set && c.reply.complete() {
-		err = nil // it had nothing more to do
+		err = nil // a clean exit after a complete response is a success
 	}
 	switch {
 	case err != nil:
 		return err
 	case c.refusal != nil:
-		return &abi.GuestError{Kind: abi.BadResponse, Detail: "it answered with an error instead of a response: " + c.refusal.Error()}
+		return &abi.GuestError{Kind: abi.BadResponse, Detail: "the handler returned an error instead of a response: " + c.refusal.Error()}
 	case !c.set:
-		return &abi.GuestError{Kind: abi.NoResponse, Detail: "it returned and had not called response-outparam.set"}
+		return &abi.GuestError{Kind: abi.NoResponse, Detail: "the handler returned without calling response-outparam.set"}
 	case !c.reply.complete() && strings.Contains(c.Exception(), abi.StalledEventLoop):
 		return &abi.GuestError{Kind: abi.NoResponse, Detail: "its handler waits for a promise that can never be settled"}
 	case !c.reply.complete():
-		return &abi.GuestError{Kind: abi.BadResponse, Detail: "it returned and had not finished the body of its response (outgoing-body.finish)"}
+		return &abi.GuestError{Kind: abi.BadResponse, Detail: "the handler returned without finishing the response body (outgoing-body.finish)"}
 	}
 	return nil
 }
 
-// Reading reports whether the request's body is being read, for which the client may take its time.
+// Reading reports whether a read of the request body is waiting for the client.
 func (c *Call) Reading() bool {
 	return slices.ContainsFunc(c.bodies, func(s *source) bool { return s.client && s.waits() })
 }
 
-// Close closes files, and waits for what still reads. What it reads from has to be ended before.
+// Close closes files and waits for pending reads. The caller must interrupt those reads first.
 func (c *Call) Close() {
 	if c.hostCalls != nil {
 		c.hostCalls.session.Close()
@@ -150,7 +150,7 @@ func (c *Call) Close() {
 	}
 }
 
-// put returns the handle of a new resource.
+// put adds a resource to the table and returns its handle.
 func (c *Call) put(r any) uint64 {
 	if n := len(c.free); n > 0 {
 		h := c.free[n-1]
@@ -159,7 +159,7 @@ func (c *Call) put(r any) uint64 {
 		return uint64(h)
 	}
 	if len(c.handles) == maxHandles {
-		c.Trap("it holds %d resources of the host and asks for more", maxHandles)
+		c.Trap("exceeded the limit of %d open resources", maxHandles)
 	}
 	c.handles = append(c.handles, r)
 	return uint64(len(c.handles))
@@ -173,12 +173,12 @@ func get[T any](c *Call, handle uint64) T {
 	}
 	t, ok := r.(T)
 	if !ok {
-		c.Trap("the handle %d is of a %T and is used as a %v", handle, r, reflect.TypeFor[T]())
+		c.Trap("handle %d has type %T, expected %v", handle, r, reflect.TypeFor[T]())
 	}
 	return t
 }
 
-// take is get for a resource that the guest gives away.
+// take is like get, but takes ownership of the resource and frees its handle.
 func take[T any](c *Call, handle uint64) T {
 	t := get[T](c, handle)
 	c.handles[handle-1] = nil
@@ -186,11 +186,11 @@ func take[T any](c *Call, handle uint64) T {
 	return t
 }
 
-// dropped is a resource that ends something when the guest drops it.
-type dropped interface{ drop(c *Call) }
+// dropper is implemented by resources that need cleanup when the guest drops them.
+type dropper interface{ drop(c *Call) }
 
 func drop(c *Call, p []uint64) {
-	if r, ok := take[any](c, p[0]).(dropped); ok {
+	if r, ok := take[any](c, p[0]).(dropper); ok {
 		r.drop(c)
 	}
 }

@@ -55,7 +55,7 @@ func startFetch(c *Call, call *hostcall.Call) (any, error) {
 		return nil, err
 	}
 	if f.sent, err = c.config.Outbound.Send(c.ctx, r); err != nil {
-		return nil, hostcall.NetworkError(c.tell(err))
+		return nil, hostcall.NetworkError(c.logOutboundError(err))
 	}
 	return int(c.put(f)), nil
 }
@@ -80,7 +80,7 @@ func uploadWritable(c *Call, call *hostcall.Call) (any, error) {
 }
 
 func (f *engineFetch) write(c *Call, b []byte) (more bool, err error) {
-	if len(b) > chunk || !f.upload.ready().happened() {
+	if len(b) > chunk || !f.upload.ready().isReady() {
 		return false, errChunkSize
 	}
 	if err = f.upload.write(c, b); err == io.EOF {
@@ -106,12 +106,12 @@ type responseHead struct {
 // fetchResponse implements http.response(handle). A compressed body is decoded.
 func fetchResponse(c *Call, call *hostcall.Call) (any, error) {
 	f := c.fetchOf(call)
-	if f.body != nil || !(event{done: f.sent.Done}).happened() {
+	if f.body != nil || !(event{done: f.sent.Done}).isReady() {
 		return nil, errors.New("the response has not arrived or was already taken")
 	}
 	resp, err := f.sent.Result()
 	if err != nil {
-		return nil, hostcall.NetworkError(c.tell(err))
+		return nil, hostcall.NetworkError(c.logOutboundError(err))
 	}
 	head := responseHead{Status: resp.StatusCode, StatusText: http.StatusText(resp.StatusCode), Length: -1}
 	if _, text, ok := strings.Cut(resp.Status, " "); ok {

@@ -78,7 +78,7 @@ func addHeaders(to *abi.Fields, lines string) error {
 		if !abi.Token(name) || strings.ContainsAny(value, "\r\x00") {
 			return &abi.GuestError{Kind: abi.BadResponse, Detail: fmt.Sprintf("invalid header %.40q", name)}
 		}
-		if connectionField(name) {
+		if isConnectionHeader(name) {
 			continue
 		}
 		if !strings.ContainsFunc(value, func(r rune) bool { return r > unicode.MaxLatin1 }) {
@@ -220,7 +220,7 @@ func requestText(c *Call, _ *hostcall.Call) (any, error) {
 // arrives waits until a source can be read. Unlike Call.wait it does not flush the response, after which an HTTP/1
 // server may discard the request body.
 func (c *Call) arrives(s *source, deadline time.Time) bool {
-	if e := s.ready(); !e.happened() {
+	if e := s.ready(); !e.isReady() {
 		c.Await(func() {
 			select {
 			case <-e.done:
@@ -228,7 +228,7 @@ func (c *Call) arrives(s *source, deadline time.Time) bool {
 			}
 		})
 	}
-	return s.ready().happened()
+	return s.ready().isReady()
 }
 
 // bodyReadable implements the event http.readable(handle).
@@ -238,7 +238,7 @@ func bodyReadable(c *Call, call *hostcall.Call) (any, error) {
 
 func hostEventOf(p pollable) hostcall.Event {
 	return func() <-chan struct{} {
-		if e := p(); !e.happened() {
+		if e := p(); !e.isReady() {
 			return e.done
 		}
 		return nil
@@ -249,7 +249,7 @@ func hostEventOf(p pollable) hostcall.Event {
 // has to wait. With relay, the chunk goes to the client without entering the guest's memory, and the result is false.
 func readBody(c *Call, call *hostcall.Call) (any, error) {
 	s := c.incoming(call)
-	if !s.ready().happened() {
+	if !s.ready().isReady() {
 		return false, nil
 	}
 	b, err := s.read(c, chunk)

@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/tempdir"
 )
 
-// fileErrors are the codes of wasi:filesystem for the errors that occur, the first that fits.
+// fileErrors maps errors to wasi:filesystem error codes. The first match wins.
 var fileErrors = []struct {
 	err  error
 	code byte
@@ -24,7 +24,7 @@ var fileErrors = []struct {
 	{fs.ErrPermission, 31}, {syscall.EROFS, 33}, {fs.ErrInvalid, 12},
 }
 
-// fileErrorOf returns the code of an error, and whether it is one of files.
+// fileErrorOf returns the wasi:filesystem code for err and whether err is a known file system error.
 func fileErrorOf(err error) (code byte, ok bool) {
 	for _, e := range fileErrors {
 		if errors.Is(err, e.err) {
@@ -41,7 +41,7 @@ func (c *Call) fileResult(p uint64, err error) {
 	}
 }
 
-// fileError writes an error. Where it stands depends on the type of the result that the function would have had.
+// fileError writes an error result at p. The payload offset, at, depends on the alignment of the success type.
 func (c *Call) fileError(p, at uint64, err error) {
 	code, _ := fileErrorOf(err)
 	c.put8(p, 1)
@@ -128,9 +128,9 @@ var fileFunctions = []function{
 		}
 		c.fileResult(p[10], err)
 	}},
-	{"[method]descriptor.create-directory-at", "iiii:", changing(func(t *tempdir.Dir, name string) error { return t.Add(name, tempdir.NewDir()) })},
-	{"[method]descriptor.remove-directory-at", "iiii:", changing((*tempdir.Dir).Remove)},
-	{"[method]descriptor.unlink-file-at", "iiii:", changing((*tempdir.Dir).Remove)},
+	{"[method]descriptor.create-directory-at", "iiii:", tempDirOperation(func(t *tempdir.Dir, name string) error { return t.Add(name, tempdir.NewDir()) })},
+	{"[method]descriptor.remove-directory-at", "iiii:", tempDirOperation((*tempdir.Dir).Remove)},
+	{"[method]descriptor.unlink-file-at", "iiii:", tempDirOperation((*tempdir.Dir).Remove)},
 	{"[method]descriptor.rename-at", "iiiiiii:", func(c *Call, p []uint64) {
 		from, err := c.resolve(p[0], p[1], p[2])
 		to, err2 := c.resolve(p[3], p[4], p[5])
@@ -145,8 +145,9 @@ var fileFunctions = []function{
 	{"[method]descriptor.symlink-at", "iiiiii:", func(c *Call, p []uint64) { c.fileResult(p[5], syscall.ENOTSUP) }},
 }
 
-// changing is a function (directory, path) that changes something in /tmp, if it is there.
-func changing(apply func(t *tempdir.Dir, name string) error) func(c *Call, p []uint64) {
+// tempDirOperation builds a host function (directory, path) that calls apply for paths in /tmp and returns EROFS for
+// others.
+func tempDirOperation(apply func(t *tempdir.Dir, name string) error) func(c *Call, p []uint64) {
 	return func(c *Call, p []uint64) {
 		name, err := c.resolve(p[0], p[1], p[2])
 		if err == nil {
@@ -158,12 +159,12 @@ func changing(apply func(t *tempdir.Dir, name string) error) func(c *Call, p []u
 	}
 }
 
-// descriptor is an open file or directory. It has no state unless it is of /tmp, so a guest may keep it from its start:
-// what is read of it is opened for that.
+// descriptor is an open file or directory. Outside /tmp it is stateless, because the file is reopened for each read or
+// stream, so it can be saved with an image.
 type descriptor struct {
-	path string // as fs.FS knows it
+	path string // path in fs.FS form
 	info fs.FileInfo
-	node *tempdir.Node // of a file in /tmp
+	node *tempdir.Node // set for files in /tmp
 }
 
 func (d *descriptor) drop(c *Call) {
@@ -189,7 +190,7 @@ func kindOf(mode fs.FileMode) byte {
 	return typeUnknown
 }
 
-// tmp returns the directory in which the guest may make files; nil if there is none, since the bundle has its own.
+// tmp returns the writable /tmp directory, or nil if it is disabled or the bundle contains its own.
 func (c *Call) tmp() *tempdir.Dir {
 	if c.config.Temp != nil && !c.tempKnown {
 		c.temp = tempdir.Beside(c.config.Files, c.config.Temp)
@@ -198,7 +199,7 @@ func (c *Call) tmp() *tempdir.Dir {
 	return c.temp
 }
 
-// stat says what is at a path.
+// stat returns information about a file in the bundle or /tmp.
 func (c *Call) stat(name string) (fs.FileInfo, error) {
 	if !c.tmp().Has(name) {
 		return fs.Stat(c.config.Files, name)
@@ -239,7 +240,7 @@ func getDirectories(c *Call, p []uint64) {
 	putList(c, at+4, "/")
 }
 
-// resolve returns the path that a guest names, from a directory of its. It can't leave the files.
+// resolve joins a guest path to a directory handle. The result cannot escape the guest's file system.
 func (c *Call) resolve(dir, p, n uint64) (string, error) {
 	d, name := get[*descriptor](c, dir), c.text(p, n)
 	full := path.Join(d.path, name)
@@ -254,7 +255,7 @@ func (c *Call) resolve(dir, p, n uint64) (string, error) {
 	return full, nil
 }
 
-// The flags of open-at that matter here, and those of descriptors.
+// Supported open flags and descriptor flags.
 const (
 	openCreate    = 1
 	openDirectory = 2
@@ -326,13 +327,13 @@ func (c *Call) putStat(p uint64, name string, err error) {
 	}
 	c.put8(p, 0)
 	c.put8(p+8, kindOf(info.Mode()))
-	c.put64(p+16, 1) // links
+	c.put64(p+16, 1) // link count
 	c.put64(p+24, uint64(info.Size()))
 	modified := info.ModTime()
 	if !modified.After(time.Unix(0, 0)) {
 		modified = c.config.Modified
 	}
-	for _, at := range []uint64{32, 56, 80} { // read, changed, status changed
+	for _, at := range []uint64{32, 56, 80} { // atime, mtime, ctime
 		if c.put8(p+at, 0); modified.After(time.Unix(0, 0)) {
 			c.put8(p+at, 1)
 			c.putTime(p+at+8, modified)
@@ -340,7 +341,7 @@ func (c *Call) putStat(p uint64, name string, err error) {
 	}
 }
 
-// putHash writes what tells files apart: their path.
+// putHash writes a file's metadata hash, which is derived from its path.
 func (c *Call) putHash(p uint64, name string, err error) {
 	if err == nil {
 		_, err = c.stat(name)
@@ -360,7 +361,7 @@ func (c *Call) putHash(p uint64, name string, err error) {
 // writer is an output-stream to a file in /tmp.
 type writer struct {
 	node *tempdir.Node
-	at   int64 // atEnd = always there
+	at   int64 // write offset, or atEnd to append
 }
 
 const atEnd = -1
@@ -392,7 +393,7 @@ func (c *Call) writeStream(handle, result uint64, at int64) {
 	c.putHandle(result, &writer{d.node, at})
 }
 
-// file is the content of a file from a place on, as a stream.
+// file is an input-stream that reads a file from an offset.
 type file struct {
 	io.Reader // nil until the first read if the stream comes from StartFiles
 	source    descriptor
@@ -421,7 +422,7 @@ func (f *file) read(c *Call, n int) ([]byte, error) {
 
 func (f *file) drop(*Call) {
 	if f.close != nil {
-		_ = f.close.Close() // it was only read
+		_ = f.close.Close() // there are no writes to flush
 	}
 }
 
@@ -459,7 +460,7 @@ func readViaStream(c *Call, p []uint64) {
 	c.putHandle(p[2], f)
 }
 
-// readAt (file, length, offset) returns bytes, and whether they end the file.
+// readAt (file, length, offset) returns the data and an EOF flag.
 func readAt(c *Call, p []uint64) {
 	f, err := c.openFrom(get[*descriptor](c, p[0]), p[2])
 	var b []byte
@@ -480,7 +481,7 @@ func readAt(c *Call, p []uint64) {
 	c.put8(p[3]+12, end)
 }
 
-// entries is what is left to tell of a directory.
+// entries holds the remaining entries of a directory-entry-stream.
 type entries struct{ list []fs.DirEntry }
 
 func readDirectory(c *Call, p []uint64) {

@@ -11,7 +11,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
-// httpFunctions are those of wasi:http/types. A result that can be an error-code has its value at 8, others at 4.
+// httpFunctions implements wasi:http/types. A result's payload is at offset 8 if it can be an error-code, and otherwise
+// at offset 4.
 var httpFunctions = slices.Concat(fieldsFunctions, incomingFunctions, outgoingFunctions, optionsFunctions, []function{
 	{"http-error-code", "ii:", func(c *Call, p []uint64) {
 		c.put8(p[1], 1)
@@ -24,7 +25,7 @@ var incomingFunctions = []function{
 	{"[method]incoming-request.path-with-query", "ii:", func(c *Call, p []uint64) { c.putOption(p[1], uri(c.Request)) }},
 	{"[method]incoming-request.scheme", "ii:", func(c *Call, p []uint64) {
 		secure := c.Request.TLS != nil
-		if proto := c.Request.Header.Get("X-Forwarded-Proto"); proto != "" { // the gateway's own, where a client's TLS ended
+		if proto := c.Request.Header.Get("X-Forwarded-Proto"); proto != "" { // set by the gateway that terminated TLS
 			secure = proto == "https"
 		}
 		c.put8(p[1], 1)
@@ -83,14 +84,14 @@ var incomingFunctions = []function{
 
 type incomingRequest struct{ consumed bool }
 
-// outparam is where the guest puts its answer.
+// outparam is the response-outparam resource, through which the guest sets its response.
 type outparam struct{}
 
-// requestHeader returns what came with a request, as far as guests of wasi:http see it.
+// requestHeader returns the request headers that are visible to a wasi:http guest.
 func requestHeader(r *http.Request) http.Header {
 	h := make(http.Header, len(r.Header)+1)
 	for name, values := range r.Header {
-		if !connectionField(name) {
+		if !isConnectionHeader(name) {
 			h[name] = values
 		}
 	}
@@ -109,7 +110,7 @@ func uri(r *http.Request) string {
 	return u.RequestURI()
 }
 
-// methods are the cases of the variant method, but for its last, which is a text.
+// methods lists the cases of the method variant, except the final other(string).
 var methods = []string{"GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH"}
 
 func (c *Call) putMethod(p uint64, method string) {
@@ -121,7 +122,7 @@ func (c *Call) putMethod(p uint64, method string) {
 	c.put8(p, byte(i))
 }
 
-// putOption writes a text, or nothing for an empty one.
+// putOption writes an option<string>, using none for the empty string.
 func (c *Call) putOption(p uint64, s string) {
 	if c.put8(p, 0); s != "" {
 		c.put8(p, 1)
@@ -129,11 +130,11 @@ func (c *Call) putOption(p uint64, s string) {
 	}
 }
 
-// incomingBody is the body of the guest's request, or of a response that it has asked for.
+// incomingBody is the body of the incoming request or of the response to an outbound request.
 type incomingBody struct {
 	source  *source
 	trailer func() http.Header
-	close   func() // ends the exchange that it is of; nil = none
+	close   func() // closes the outbound request; may be nil
 	opened  bool
 }
 
@@ -143,10 +144,10 @@ func (b *incomingBody) drop(c *Call) {
 	}
 }
 
-// drained is the event that a body has ended. What the guest has not read of it is lost.
+// drained discards unread data and returns an event that is ready at the end of the body.
 func (b *incomingBody) drained() event {
 	for {
-		if e := b.source.ready(); !e.happened() {
+		if e := b.source.ready(); !e.isReady() {
 			return e
 		}
 		if b.source.err != nil {
@@ -163,10 +164,11 @@ type futureTrailers struct {
 
 func (f *futureTrailers) drop(c *Call) { f.body.drop(c) }
 
-// getTrailers returns an option, of a result which is an error the second time, of a result, of an option.
+// getTrailers returns option<result<result<option<trailers>, error-code>>>. The outer result is an error if the
+// trailers were already retrieved.
 func getTrailers(c *Call, p []uint64) {
 	f, at := get[*futureTrailers](c, p[0]), p[1]
-	if !f.body.drained().happened() {
+	if !f.body.drained().isReady() {
 		c.put8(at, 0)
 		return
 	}
@@ -196,15 +198,15 @@ type fields struct {
 	fixed bool
 }
 
-// The errors of those who change fields.
+// Cases of the header-error variant.
 const (
 	invalidSyntax = iota
 	forbidden
 	immutable
 )
 
-// connectionField reports whether a field is about a connection, or where a request goes to, which is told otherwise.
-func connectionField(name string) bool {
+// isConnectionHeader reports whether name is Host or a hop-by-hop header, which guests cannot set.
+func isConnectionHeader(name string) bool {
 	switch http.CanonicalHeaderKey(name) {
 	case "Connection", "Host", "Http2-Settings", "Keep-Alive", "Proxy-Authenticate", "Proxy-Authorization", "Proxy-Connection", "Transfer-Encoding", "Upgrade":
 		return true
@@ -212,7 +214,7 @@ func connectionField(name string) bool {
 	return false
 }
 
-// change applies a function to fields, of which name is one, and writes the result, whose error stands at that place.
+// change validates a header modification, calls apply and writes the result. at is the offset of the error payload.
 func (c *Call) change(f *fields, name string, values []string, result, at uint64, apply func() error) bool {
 	code := -1
 	switch {
@@ -220,7 +222,7 @@ func (c *Call) change(f *fields, name string, values []string, result, at uint64
 		code = immutable
 	case !abi.Token(name), slices.ContainsFunc(values, func(v string) bool { return strings.ContainsAny(v, "\r\n\x00") }):
 		code = invalidSyntax
-	case connectionField(name):
+	case isConnectionHeader(name):
 		code = forbidden
 	}
 	if code >= 0 {

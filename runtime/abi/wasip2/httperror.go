@@ -15,7 +15,7 @@ import (
 // httpError is a case of wasi:http's variant error-code.
 type httpError byte
 
-// The cases that the host tells.
+// Error codes that the host returns.
 const (
 	codeDNS             = 1
 	codeRefused         = 6
@@ -31,7 +31,7 @@ const (
 	codeInternal        = 38
 )
 
-// httpErrors are their names, for the log.
+// httpErrors holds the name of each error code, for logging.
 var httpErrors = [...]string{
 	"DNS-timeout", "DNS-error", "destination-not-found", "destination-unavailable", "destination-IP-prohibited",
 	"destination-IP-unroutable", "connection-refused", "connection-terminated", "connection-timeout",
@@ -53,7 +53,7 @@ func (e httpError) Error() string {
 	return fmt.Sprintf("error-code %d", byte(e))
 }
 
-// errorCode returns how wasi:http calls an error.
+// errorCode converts a Go error to a wasi:http error code.
 func errorCode(err error) httpError {
 	var told httpError
 	var name *net.DNSError
@@ -84,8 +84,8 @@ func errorCode(err error) httpError {
 	return codeInternal
 }
 
-// tell logs an error of a request that the guest has sent, since the code says little of it, and returns it.
-func (c *Call) tell(err error) error {
+// logOutboundError logs and returns an outbound request's error, because the guest only receives a code.
+func (c *Call) logOutboundError(err error) error {
 	c.Log.Line(slog.LevelWarn, []byte("outbound: "+err.Error()))
 	return err
 }
@@ -94,7 +94,7 @@ func (c *Call) tell(err error) error {
 func (c *Call) putError(p uint64, err error) {
 	code := errorCode(err)
 	c.put8(p, byte(code))
-	c.put8(p+8, 0) // an option, or nothing
+	c.put8(p+8, 0) // none, for cases with an optional payload
 	switch code {
 	case codeDNS:
 		c.put8(p+20, 0)

@@ -16,26 +16,26 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
 )
 
-// bucket is one of the function's state, by its name. What a guest does with it becomes requests to
-// http://<bucket>.state.internal/<key>, so that what holds for those holds here.
+// bucket is the name of a key-value bucket. Operations become requests to http://<bucket>.state.internal/<key>, so they
+// have the same semantics and limits as the HTTP API.
 type bucket string
 
 var storeFunctions = []function{
 	{"open", "iii:", openBucket},
 	{"[method]bucket.get", "iiii:", func(c *Call, p []uint64) {
-		v, err := c.ask(get[bucket](c, p[0]).request(http.MethodGet, c.text(p[1], p[2]), nil))
+		v, err := c.storeRoundTrip(get[bucket](c, p[0]).request(http.MethodGet, c.text(p[1], p[2]), nil))
 		c.putStored(p[3], v, err)
 	}},
 	{"[method]bucket.set", "iiiiii:", func(c *Call, p []uint64) {
-		_, err := c.ask(get[bucket](c, p[0]).request(http.MethodPut, c.text(p[1], p[2]), c.Read(c.mod, uint32(p[3]), uint32(p[4]))))
+		_, err := c.storeRoundTrip(get[bucket](c, p[0]).request(http.MethodPut, c.text(p[1], p[2]), c.Read(c.mod, uint32(p[3]), uint32(p[4]))))
 		c.storeResult(p[5], 4, err)
 	}},
 	{"[method]bucket.delete", "iiii:", func(c *Call, p []uint64) {
-		_, err := c.ask(get[bucket](c, p[0]).request(http.MethodDelete, c.text(p[1], p[2]), nil))
+		_, err := c.storeRoundTrip(get[bucket](c, p[0]).request(http.MethodDelete, c.text(p[1], p[2]), nil))
 		c.storeResult(p[3], 4, err)
 	}},
 	{"[method]bucket.exists", "iiii:", func(c *Call, p []uint64) {
-		v, err := c.ask(get[bucket](c, p[0]).request(http.MethodHead, c.text(p[1], p[2]), nil))
+		v, err := c.storeRoundTrip(get[bucket](c, p[0]).request(http.MethodHead, c.text(p[1], p[2]), nil))
 		if !c.storeResult(p[3], 4, err) {
 			return
 		}
@@ -65,26 +65,26 @@ var batchFunctions = []function{
 	{"[spin]get-many", "iiii:", getMany(putPairWithOption)}, // the linker chooses by the imported type
 	{"set-many", "iiii:", func(c *Call, p []uint64) {
 		b := get[bucket](c, p[0])
-		c.storeResult(p[3], 4, c.askMany(p[2], func(i uint64) (*http.Request, error) {
+		c.storeResult(p[3], 4, c.storeBatch(p[2], func(i uint64) (*http.Request, error) {
 			at := p[1] + 16*i
 			return b.request(http.MethodPut, c.textAt(at), c.Read(c.mod, uint32(c.get32(at+8)), uint32(c.get32(at+12))))
-		}, func(uint64, *stored) {}))
+		}, func(uint64, *storedValue) {}))
 	}},
 	{"delete-many", "iiii:", func(c *Call, p []uint64) {
 		b := get[bucket](c, p[0])
-		c.storeResult(p[3], 4, c.askMany(p[2], func(i uint64) (*http.Request, error) {
+		c.storeResult(p[3], 4, c.storeBatch(p[2], func(i uint64) (*http.Request, error) {
 			return b.request(http.MethodDelete, c.textAt(p[1]+8*i), nil)
-		}, func(uint64, *stored) {}))
+		}, func(uint64, *storedValue) {}))
 	}},
 }
 
-// The errors of wasi:keyvalue that are used here. The second has a text.
+// Cases of the wasi:keyvalue error variant. otherError carries a message.
 const (
 	noSuchStore = 0
 	otherError  = 2
 )
 
-// storeResult writes whether a function succeeded, and returns that. An error goes to the place at.
+// storeResult writes a result's discriminant and any error, whose payload offset is at. It reports whether err is nil.
 func (c *Call) storeResult(p, at uint64, err error) bool {
 	if err == nil {
 		c.put8(p, 0)
@@ -96,8 +96,8 @@ func (c *Call) storeResult(p, at uint64, err error) bool {
 	return false
 }
 
-// putStored writes the result of a function that returns a value, if there is one.
-func (c *Call) putStored(p uint64, v *stored, err error) {
+// putStored writes a result that contains an optional value.
+func (c *Call) putStored(p uint64, v *storedValue, err error) {
 	if !c.storeResult(p, 4, err) {
 		return
 	}
@@ -107,30 +107,30 @@ func (c *Call) putStored(p uint64, v *stored, err error) {
 	}
 }
 
-// textAt reads a text whose place and length are in the guest's memory.
+// textAt reads the string whose pointer and length are stored at p.
 func (c *Call) textAt(p uint64) string { return c.text(c.get32(p), c.get32(p+4)) }
 
-// stored is the value of a key, and what changes with it.
-type stored struct {
+// storedValue is a value and its ETag.
+type storedValue struct {
 	data []byte
 	etag string
 }
 
-// refusal is an answer that is no success.
-type refusal struct {
+// storeError is an error response from the key-value store.
+type storeError struct {
 	status int
 	text   string
 }
 
-func (r *refusal) Error() string { return r.text }
+func (r *storeError) Error() string { return r.text }
 
-// refused reports whether an error is a refusal with that status.
-func refused(err error, status int) bool {
-	var r *refusal
+// hasStatus reports whether err is a storeError with the given HTTP status.
+func hasStatus(err error, status int) bool {
+	var r *storeError
 	return errors.As(err, &r) && r.status == status
 }
 
-// request makes a request about a key.
+// request builds the HTTP request for an operation on a key.
 func (b bucket) request(method, key string, value []byte) (*http.Request, error) {
 	if key == "" {
 		return nil, errors.New("the key is empty")
@@ -144,7 +144,7 @@ func (b bucket) request(method, key string, value []byte) (*http.Request, error)
 	return r, nil
 }
 
-// list makes a request for the keys from a place on.
+// list builds a request that lists keys starting at the cursor from.
 func (b bucket) list(from string) *http.Request {
 	u := &url.URL{Scheme: "http", Host: string(b) + ".state.internal", Path: "/"}
 	if from != "" {
@@ -153,7 +153,7 @@ func (b bucket) list(from string) *http.Request {
 	return &http.Request{Method: http.MethodGet, URL: u, Header: http.Header{}}
 }
 
-// begin sends a request, if there is one.
+// begin sends r unless err is set.
 func (c *Call) begin(r *http.Request, err error) (*outbound.Sent, error) {
 	if err == nil {
 		err = c.config.Outbound.Count(int(r.ContentLength))
@@ -164,16 +164,16 @@ func (c *Call) begin(r *http.Request, err error) (*outbound.Sent, error) {
 	return c.config.Outbound.Send(c.ctx, r)
 }
 
-// ask is begin, and waits for the answer; nil = the key has no value.
-func (c *Call) ask(r *http.Request, err error) (*stored, error) {
+// storeRoundTrip sends r and waits for the response. It returns nil if the key does not exist.
+func (c *Call) storeRoundTrip(r *http.Request, err error) (*storedValue, error) {
 	sent, err := c.begin(r, err)
 	if err != nil {
 		return nil, err
 	}
-	return c.answer(sent)
+	return c.awaitStoreResponse(sent)
 }
 
-func (c *Call) answer(sent *outbound.Sent) (*stored, error) {
+func (c *Call) awaitStoreResponse(sent *outbound.Sent) (*storedValue, error) {
 	c.wait(func() event { return event{done: sent.Done} })
 	resp, err := sent.Result()
 	var body []byte
@@ -192,16 +192,16 @@ func (c *Call) answer(sent *outbound.Sent) (*stored, error) {
 	case resp.StatusCode == http.StatusNotFound:
 		return nil, nil
 	case resp.StatusCode/100 != 2:
-		return nil, &refusal{resp.StatusCode, strings.TrimSpace(string(body))}
+		return nil, &storeError{resp.StatusCode, strings.TrimSpace(string(body))}
 	}
-	return &stored{body, resp.Header.Get("Etag")}, nil
+	return &storedValue{body, resp.Header.Get("Etag")}, nil
 }
 
-// atOnce is how many requests of a batch are on their way at the same time: half of what outbound.Limits allows.
-const atOnce = 8
+// batchConcurrency is the number of concurrent requests in a batch, half of outbound.Limits.Open.
+const batchConcurrency = 8
 
-// askMany sends n requests, and hands the answers on in their order. It ends with the first error.
-func (c *Call) askMany(n uint64, request func(i uint64) (*http.Request, error), each func(i uint64, v *stored)) error {
+// storeBatch sends n requests and passes the responses to each in order. It stops at the first error.
+func (c *Call) storeBatch(n uint64, request func(i uint64) (*http.Request, error), each func(i uint64, v *storedValue)) error {
 	var open []*outbound.Sent
 	defer func() {
 		if len(open) > 0 {
@@ -213,14 +213,14 @@ func (c *Call) askMany(n uint64, request func(i uint64) (*http.Request, error), 
 		}
 	}()
 	for i, next := uint64(0), uint64(0); i < n; i++ {
-		for ; next < min(n, i+atOnce); next++ {
+		for ; next < min(n, i+batchConcurrency); next++ {
 			sent, err := c.begin(request(next))
 			if err != nil {
 				return err
 			}
 			open = append(open, sent)
 		}
-		v, err := c.answer(open[0])
+		v, err := c.awaitStoreResponse(open[0])
 		if err != nil {
 			return err
 		}
@@ -230,7 +230,8 @@ func (c *Call) askMany(n uint64, request func(i uint64) (*http.Request, error), 
 	return nil
 }
 
-// openBucket (name, result). Whoever sends for the function knows its buckets: their home is not asked.
+// openBucket (name, result) opens a bucket. The local transport checks the name without contacting the bucket's
+// primary.
 func openBucket(c *Call, p []uint64) {
 	b, result := bucket(c.text(p[0], p[1])), p[2]
 	err := perigee.CheckLabel(string(b))
@@ -238,12 +239,12 @@ func openBucket(c *Call, p []uint64) {
 	if !missing {
 		r := b.list("")
 		r.Method = http.MethodOptions
-		_, err = c.ask(r, nil)
-		missing = refused(err, http.StatusBadRequest) || outbound.Code(err) == outbound.Denied
+		_, err = c.storeRoundTrip(r, nil)
+		missing = hasStatus(err, http.StatusBadRequest) || outbound.Code(err) == outbound.Denied
 	}
 	if missing {
 		c.Log.Line(slog.LevelWarn, fmt.Appendf(nil, "wasi:keyvalue: there is no bucket %.80q: write [state.NAME] in perigee.toml, and open NAME", b))
-		c.refuse(result, noSuchStore)
+		c.putResourceError(result, noSuchStore)
 		return
 	}
 	if c.storeResult(result, 4, err) {
@@ -251,14 +252,14 @@ func openBucket(c *Call, p []uint64) {
 	}
 }
 
-// listKeys (bucket, an option of a cursor, result) returns a page of keys, and an option of a cursor.
+// listKeys (bucket, optional cursor, result) returns a page of keys and an optional cursor for the next page.
 func listKeys(c *Call, p []uint64) {
 	b, result := get[bucket](c, p[0]), p[4]
 	var page struct {
 		Keys []struct{ Key string }
 		Next string
 	}
-	v, err := c.ask(b.list(c.option(p[1:])), nil)
+	v, err := c.storeRoundTrip(b.list(c.option(p[1:])), nil)
 	if err == nil {
 		err = json.Unmarshal(v.data, &page)
 	}
@@ -278,7 +279,7 @@ func increment(c *Call, p []uint64) {
 	if err == nil {
 		r.URL.RawQuery = "add=" + strconv.FormatInt(int64(p[3]), 10)
 	}
-	v, err := c.ask(r, err)
+	v, err := c.storeRoundTrip(r, err)
 	sum := int64(0)
 	if err == nil {
 		sum, err = strconv.ParseInt(string(v.data), 10, 64)
@@ -288,22 +289,22 @@ func increment(c *Call, p []uint64) {
 	}
 }
 
-// cas is a key that is to be changed unless somebody else does.
+// cas is a pending compare-and-swap operation.
 type cas struct {
 	bucket bucket
 	key    string
-	old    *stored // what it has; nil = nothing
+	old    *storedValue // the value that was read, or nil if the key did not exist
 }
 
 func (c *Call) newCAS(b bucket, key string) (*cas, error) {
-	old, err := c.ask(b.request(http.MethodGet, key, nil))
+	old, err := c.storeRoundTrip(b.request(http.MethodGet, key, nil))
 	if old != nil {
 		old.data = c.Keep(nil, old.data)
 	}
 	return &cas{b, key, old}, err
 }
 
-// swap (cas, value, result) writes a value. Where somebody else was faster, the guest gets another cas to try again.
+// swap (cas, value, result) writes a value if the key is unchanged. On a conflict, it returns a new cas for a retry.
 func swap(c *Call, p []uint64) {
 	s, result := take[*cas](c, p[0]), p[3]
 	r, err := s.bucket.request(http.MethodPut, s.key, c.Read(c.mod, uint32(p[1]), uint32(p[2])))
@@ -314,7 +315,7 @@ func swap(c *Call, p []uint64) {
 	default:
 		r.Header.Set("If-Match", s.old.etag)
 	}
-	if _, err = c.ask(r, err); refused(err, http.StatusPreconditionFailed) {
+	if _, err = c.storeRoundTrip(r, err); hasStatus(err, http.StatusPreconditionFailed) {
 		if s, err = c.newCAS(s.bucket, s.key); err == nil {
 			c.put8(result, 1)
 			c.put8(result+4, 1)
@@ -327,7 +328,7 @@ func swap(c *Call, p []uint64) {
 }
 
 // getMany returns an implementation of get-many (bucket, keys, result). put writes one 20-byte element of the result.
-func getMany(put func(c *Call, to uint64, key string, v *stored)) func(*Call, []uint64) {
+func getMany(put func(c *Call, to uint64, key string, v *storedValue)) func(*Call, []uint64) {
 	return func(c *Call, p []uint64) {
 		b, keys, n, result := get[bucket](c, p[0]), p[1], p[2], p[3]
 		if most := c.config.Outbound.Limits.Total; n > uint64(most) {
@@ -335,9 +336,9 @@ func getMany(put func(c *Call, to uint64, key string, v *stored)) func(*Call, []
 			return
 		}
 		at := c.allocate(20*int(n), 4)
-		err := c.askMany(n, func(i uint64) (*http.Request, error) {
+		err := c.storeBatch(n, func(i uint64) (*http.Request, error) {
 			return b.request(http.MethodGet, c.textAt(keys+8*i), nil)
-		}, func(i uint64, v *stored) { put(c, at+20*i, c.textAt(keys+8*i), v) })
+		}, func(i uint64, v *storedValue) { put(c, at+20*i, c.textAt(keys+8*i), v) })
 		if c.storeResult(result, 4, err) {
 			c.put32(result+4, at)
 			c.put32(result+8, n)
@@ -346,7 +347,7 @@ func getMany(put func(c *Call, to uint64, key string, v *stored)) func(*Call, []
 }
 
 // putOptionalPair writes option<tuple<string, list<u8>>>, as the upstream interface defines it.
-func putOptionalPair(c *Call, to uint64, key string, v *stored) {
+func putOptionalPair(c *Call, to uint64, key string, v *storedValue) {
 	if c.put8(to, 0); v != nil {
 		c.put8(to, 1)
 		putList(c, to+4, key)
@@ -355,7 +356,7 @@ func putOptionalPair(c *Call, to uint64, key string, v *stored) {
 }
 
 // putPairWithOption writes tuple<string, option<list<u8>>>, as Spin defines it.
-func putPairWithOption(c *Call, to uint64, key string, v *stored) {
+func putPairWithOption(c *Call, to uint64, key string, v *storedValue) {
 	putList(c, to, key)
 	if c.put8(to+8, 0); v != nil {
 		c.put8(to+8, 1)

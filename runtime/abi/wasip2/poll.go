@@ -11,22 +11,22 @@ var pollFunctions = []function{
 	{"[method]pollable.block", "i:", func(c *Call, p []uint64) { c.wait(get[pollable](c, p[0])) }},
 	{"[method]pollable.ready", "i:i", func(c *Call, p []uint64) {
 		e := get[pollable](c, p[0])()
-		if p[0] = 0; e.happened() {
+		if p[0] = 0; e.isReady() {
 			p[0] = 1
 		}
 	}},
 	{"[resource-drop]pollable", "i:", drop},
 }
 
-// event is what one can wait for: the closing of a channel, or a time. With neither it has happened. wake only tells
-// when it is worth to ask the pollable again.
+// event becomes ready when done is closed or the time at is reached. The zero value is ready. An event with wake is
+// never ready itself: the channel signals when to query the pollable again.
 type event struct {
 	done <-chan struct{}
 	at   time.Time
 	wake <-chan struct{}
 }
 
-func (e event) happened() bool {
+func (e event) isReady() bool {
 	if e.wake != nil {
 		return false
 	}
@@ -41,14 +41,14 @@ func (e event) happened() bool {
 	}
 }
 
-// pollable returns the event that it waits for next, and begins what leads to it.
+// pollable returns the next event to wait for and starts any I/O needed to trigger it.
 type pollable func() event
 
-// poll waits until at least one of a list has happened, and returns the places of those that have.
+// poll implements wasi:io/poll.poll.
 func poll(c *Call, p []uint64) {
 	n := uint32(p[1])
 	if n == 0 || n > maxHandles {
-		c.Trap("it polls %d pollables", n)
+		c.Trap("invalid number of pollables: %d", n)
 	}
 	list := make([]pollable, n)
 	for i := range list {
@@ -61,12 +61,12 @@ func poll(c *Call, p []uint64) {
 	}
 }
 
-// wait returns the places of those that have happened, of which there is at least one.
+// wait blocks until at least one pollable is ready and returns the indexes of the ready ones.
 func (c *Call) wait(list ...pollable) (ready []int) {
 	for {
 		events := make([]event, len(list))
 		for i, p := range list {
-			if events[i] = p(); events[i].happened() {
+			if events[i] = p(); events[i].isReady() {
 				ready = append(ready, i)
 			}
 		}
@@ -77,7 +77,7 @@ func (c *Call) wait(list ...pollable) (ready []int) {
 	}
 }
 
-// sleep waits for the first of some events. What the guest has written leaves before.
+// sleep flushes the response and blocks until one of the events fires.
 func (c *Call) sleep(events []event) {
 	var first time.Time
 	cases := []reflect.SelectCase{{Dir: reflect.SelectRecv, Chan: reflect.ValueOf(c.ctx.Done())}}
@@ -104,7 +104,7 @@ func (c *Call) sleep(events []event) {
 	}
 }
 
-// idle sends what the guest has written so far.
+// idle flushes the response written so far.
 func (c *Call) idle() {
 	if c.set && (c.Answer.Waits() || c.engine.flushHead && !c.Answer.Sent()) {
 		c.Await(func() { c.Must(c.Answer.Flush()) })

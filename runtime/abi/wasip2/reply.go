@@ -54,34 +54,34 @@ var outgoingFunctions = slices.Concat(requestFunctions, []function{
 	{"[resource-drop]outgoing-body", "i:", drop},
 })
 
-// view returns fields that can't be changed through it.
+// view returns a read-only view of f.
 func (f *fields) view() *fields { return &fields{Fields: f.Fields, fixed: true} }
 
 type outgoingResponse struct {
 	header *fields
 	status uint64
-	body   *outgoingBody // nil = not asked for
+	body   *outgoingBody // nil until the guest requests the body
 }
 
-// outgoingBody is the body of the guest's answer, or of a request that it sends.
+// outgoingBody is the body of the guest's response or of an outbound request.
 type outgoingBody struct {
 	sink    sink
 	opened  bool
-	wrote   bool // something
-	ended   bool // by finish: all is there
-	dropped bool // instead
+	wrote   bool // at least one byte was written
+	ended   bool // finish was called
+	dropped bool // dropped without calling finish
 	trailer http.Header
 }
 
-// sink is where a body goes.
+// sink is the destination of an outgoing body.
 type sink interface {
 	output
 	finish(c *Call)
 	abort()
 }
 
-// complete reports whether nothing is missing. A guest may return without a word on a body that has nothing: that is how
-// the JavaScript engine answers when a handler fails.
+// complete reports whether the body was fully written. An untouched body counts as complete, because the JavaScript
+// engine leaves it that way when a handler fails.
 func (b *outgoingBody) complete() bool { return b == nil || b.ended || !b.wrote && !b.dropped }
 
 func (b *outgoingBody) drop(*Call) {
@@ -89,7 +89,7 @@ func (b *outgoingBody) drop(*Call) {
 	b.sink.abort()
 }
 
-// replySink takes the body of a response. What comes before the response is set waits.
+// replySink receives a response body. It buffers data written before the response is set.
 type replySink struct {
 	call  *Call
 	body  *outgoingBody
@@ -128,7 +128,7 @@ func (s *replySink) finish(c *Call) {
 
 func (s *replySink) abort() {}
 
-// setResponse (outparam, a result of a response or an error-code).
+// setResponse implements response-outparam.set (outparam, result<outgoing-response, error-code>).
 func setResponse(c *Call, p []uint64) {
 	take[outparam](c, p[0])
 	if c.engine.responded {
@@ -148,7 +148,7 @@ func setResponse(c *Call, p []uint64) {
 	}
 	s, ok := r.body.sink.(*replySink)
 	if !ok {
-		c.Fail(&abi.GuestError{Kind: abi.Trap, Detail: fmt.Sprintf("its response has a body of %T", r.body.sink)})
+		c.Fail(&abi.GuestError{Kind: abi.Trap, Detail: fmt.Sprintf("invalid response body type %T", r.body.sink)})
 	}
 	if len(s.early) > 0 {
 		early := s.early

@@ -87,7 +87,7 @@ var requestFunctions = []function{
 	{"[resource-drop]future-incoming-response", "i:", drop},
 }
 
-// set gives a value its place if it is valid, and returns the result of a function that says no more.
+// set stores value if it is valid, and returns the result discriminant: 0 for ok or 1 for error.
 func set(to *string, value string, valid bool) uint64 {
 	if !valid {
 		return 1
@@ -96,7 +96,7 @@ func set(to *string, value string, valid bool) uint64 {
 	return 0
 }
 
-// option returns a text that may not be given, from three arguments.
+// option decodes an option<string> from three flattened arguments. It returns "" for none.
 func (c *Call) option(p []uint64) string {
 	if p[0] == 0 {
 		return ""
@@ -104,14 +104,14 @@ func (c *Call) option(p []uint64) string {
 	return c.text(p[1], p[2])
 }
 
-// schemes are the cases of the variant scheme, but for its last, which is a text.
+// schemes lists the cases of the scheme variant, except the final other(string).
 var schemes = []string{"http", "https"}
 
 type outgoingRequest struct {
 	header                          *fields
 	method, scheme, authority, path string
-	body                            *outgoingBody // nil = not asked for
-	pipe                            *pipe         // its sink
+	body                            *outgoingBody // nil until the guest requests the body
+	pipe                            *pipe         // the sink of body
 }
 
 // options are the timeouts of a request; 0 = none.
@@ -146,7 +146,7 @@ func timeout(name string, of func(o *options) *time.Duration) []function {
 	}
 }
 
-// handle (request, an option of options) sends a request and returns its future, or an error.
+// handle (request, optional options) sends a request and returns a future for the response, or an error.
 func handle(c *Call, p []uint64) {
 	r, o := take[*outgoingRequest](c, p[0]), options{}
 	if p[1] != 0 {
@@ -164,9 +164,9 @@ func handle(c *Call, p []uint64) {
 
 type futureResponse struct {
 	sent *outbound.Sent
-	ctx  context.Context // of the exchange
-	stop func(error)     // ends it, with a reason
-	idle time.Duration   // that its body may be silent; 0 = no limit
+	ctx  context.Context // the outbound request's context
+	stop func(error)     // cancels ctx with a cause
+	idle time.Duration   // idle timeout for the response body, or 0 for none
 	told bool
 }
 
@@ -176,7 +176,7 @@ func (f *futureResponse) drop(c *Call) {
 	}
 }
 
-// reason returns why the host ended an exchange, if it did, and else its error.
+// reason returns the timeout code if the host canceled the request, and err otherwise.
 func (f *futureResponse) reason(err error) error {
 	var told httpError
 	if errors.As(context.Cause(f.ctx), &told) {
@@ -198,7 +198,7 @@ func (c *Call) send(r *outgoingRequest, o options) (*futureResponse, error) {
 	if r.pipe != nil {
 		r.pipe.attach(out)
 	}
-	if o.connect > 0 { // only a new connection takes time
+	if o.connect > 0 { // only matters for new connections
 		timer := (*time.Timer)(nil)
 		ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 			GetConn: func(string) { timer = time.AfterFunc(o.connect, func() { stop(httpError(codeConnectTimeout)) }) },
@@ -208,7 +208,7 @@ func (c *Call) send(r *outgoingRequest, o options) (*futureResponse, error) {
 	sent, err := c.config.Outbound.Send(ctx, out)
 	if err != nil {
 		stop(err)
-		return nil, c.tell(err)
+		return nil, c.logOutboundError(err)
 	}
 	if o.firstByte > 0 {
 		timer := time.AfterFunc(o.connect+o.firstByte, func() { stop(httpError(codeResponseTimeout)) })
@@ -220,10 +220,11 @@ func (c *Call) send(r *outgoingRequest, o options) (*futureResponse, error) {
 	return &futureResponse{sent: sent, ctx: ctx, stop: stop, idle: o.betweenBytes}, nil
 }
 
-// getResponse returns an option, of a result which is an error the second time, of a result.
+// getResponse returns option<result<result<incoming-response, error-code>>>. The outer result is an error if the
+// response was already retrieved.
 func getResponse(c *Call, p []uint64) {
 	f, at := get[*futureResponse](c, p[0]), p[1]
-	if !(event{done: f.sent.Done}).happened() {
+	if !(event{done: f.sent.Done}).isReady() {
 		c.put8(at, 0)
 		return
 	}
@@ -237,7 +238,7 @@ func getResponse(c *Call, p []uint64) {
 	resp, err := f.sent.Result()
 	if err != nil {
 		c.put8(at+16, 1)
-		c.putError(at+24, c.tell(f.reason(err)))
+		c.putError(at+24, c.logOutboundError(f.reason(err)))
 		c.Await(f.sent.Close)
 		return
 	}
@@ -270,7 +271,7 @@ func consumeResponse(c *Call, p []uint64) {
 	r.consumed = true
 	in := io.Reader(r.Body)
 	if r.future.idle > 0 {
-		in = impatient{in, r.future}
+		in = idleTimeoutReader{in, r.future}
 	}
 	s := c.body(in, false, c.config.Outbound.Count)
 	s.ended = r.future.sent.Close // a guest with a garbage collector may never drop the body
@@ -280,13 +281,13 @@ func consumeResponse(c *Call, p []uint64) {
 	})
 }
 
-// impatient ends an exchange that is silent for too long.
-type impatient struct {
+// idleTimeoutReader cancels an outbound request if a read exceeds the between-bytes timeout.
+type idleTimeoutReader struct {
 	io.Reader
 	future *futureResponse
 }
 
-func (r impatient) Read(p []byte) (int, error) {
+func (r idleTimeoutReader) Read(p []byte) (int, error) {
 	timer := time.AfterFunc(r.future.idle, func() { r.future.stop(httpError(codeReadTimeout)) })
 	defer timer.Stop()
 	n, err := r.Reader.Read(p)
@@ -296,20 +297,20 @@ func (r impatient) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// pipe carries the body of a request from the guest to the network. Before that asks for it, it holds much, so that
-// the guest may write before it sends.
+// pipe carries a request body from the guest to the transport. Its buffer is large until the request is sent, so that a
+// guest can write the whole body first.
 type pipe struct {
 	body *outgoingBody
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	buf     []byte
 	most    int
 	sending bool
-	end     error         // after buf; io.EOF = that is all
-	changed chan struct{} // closed and made anew with each change
+	end     error         // returned once buf is drained; io.EOF for a complete body
+	changed chan struct{} // closed and replaced on each change
 }
 
-// attach makes it the body of a request.
+// attach sets the pipe as the body of r.
 func (b *pipe) attach(r *http.Request) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -321,7 +322,7 @@ func (b *pipe) attach(r *http.Request) {
 	r.Trailer = b.body.trailer
 	if b.end == io.EOF {
 		r.ContentLength = int64(len(b.buf))
-	} else if names := r.Header["Trailer"]; len(names) > 0 { // their values come with the end
+	} else if names := r.Header["Trailer"]; len(names) > 0 { // trailer values are set when the body finishes
 		r.Trailer = http.Header{}
 		for _, name := range names {
 			r.Trailer[http.CanonicalHeaderKey(name)] = nil
@@ -333,8 +334,8 @@ func (b *pipe) attach(r *http.Request) {
 	}
 }
 
-// tellLocked wakes who waits for a change. The caller holds mu.
-func (b *pipe) tellLocked() {
+// notifyLocked wakes all waiters. The caller holds mu.
+func (b *pipe) notifyLocked() {
 	close(b.changed)
 	b.changed = make(chan struct{})
 }
@@ -358,14 +359,14 @@ func (b *pipe) write(c *Call, p []byte) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.end != nil {
-		return io.EOF // nobody reads it any more
+		return io.EOF // the transport has stopped reading
 	}
 	if b.sending {
 		b.buf = append(b.buf, p...)
 	} else {
 		b.buf = c.Keep(b.buf, p)
 	}
-	b.tellLocked()
+	b.notifyLocked()
 	return c.config.Outbound.Count(len(p))
 }
 
@@ -378,17 +379,17 @@ func (b *pipe) stop(err error) {
 	defer b.mu.Unlock()
 	if b.end == nil {
 		b.end = err
-		b.tellLocked()
+		b.notifyLocked()
 	}
 }
 
-// Read is for the network.
+// Read is called by the HTTP transport.
 func (b *pipe) Read(p []byte) (int, error) {
 	for {
 		b.mu.Lock()
 		if n := copy(p, b.buf); n > 0 {
 			b.buf = b.buf[n:]
-			b.tellLocked()
+			b.notifyLocked()
 			b.mu.Unlock()
 			return n, nil
 		}

@@ -28,15 +28,15 @@ const (
 	permanentResolverFailure = 20
 )
 
-// names is where the addresses begin that stand for names. Guests look a name up and connect to its address; a manifest
-// lists names, and which address a connection gets is decided when it is made. So a name gets an address that is the
-// request's own, and nothing is looked up for a guest that only asks. The range is for benchmarks, and nobody's (RFC 2544).
-var names = netip.MustParseAddr("198.18.0.0")
+// placeholderBase is the start of the placeholder addresses returned by name lookups. Guests connect by IP address, but
+// the manifest allows host names. Each name therefore gets a per-request placeholder, and the real DNS lookup happens
+// only on connect. The range is reserved for benchmarking (RFC 2544).
+var placeholderBase = netip.MustParseAddr("198.18.0.0")
 
-// maxNames bounds the names of a request.
+// maxNames limits the name lookups per request.
 const maxNames = 250
 
-// addresses is what was found for a name, not yet taken.
+// addresses holds the unread results of a name lookup.
 type addresses []netip.Addr
 
 var lookupFunctions = []function{
@@ -46,11 +46,11 @@ var lookupFunctions = []function{
 		addr, err := netip.ParseAddr(name)
 		if err != nil {
 			if len(c.names) == maxNames {
-				c.refuse(p[3], permanentResolverFailure)
+				c.putResourceError(p[3], permanentResolverFailure)
 				return
 			}
 			c.names = append(c.names, name)
-			b := names.As4()
+			b := placeholderBase.As4()
 			b[3] = byte(len(c.names))
 			addr = netip.AddrFrom4(b)
 		}
@@ -74,7 +74,7 @@ var lookupFunctions = []function{
 	{"[resource-drop]resolve-address-stream", "i:", drop},
 }
 
-// putAddress writes an ip-address: its kind, and its bytes, which are numbers of 16 bits for IPv6.
+// putAddress writes an ip-address variant. IPv6 addresses consist of eight 16-bit integers.
 func (c *Call) putAddress(kind, at uint64, a netip.Addr) {
 	if a.Is4() {
 		c.put8(kind, 0)
@@ -93,7 +93,7 @@ func (c *Call) putAddress(kind, at uint64, a netip.Addr) {
 type tcpSocket struct {
 	family uint64
 	peer   netip.AddrPort
-	socket *socket.Socket // nil = it was told to connect nowhere yet
+	socket *socket.Socket // nil before start-connect
 }
 
 func (s *tcpSocket) drop(*Call) {
@@ -102,7 +102,7 @@ func (s *tcpSocket) drop(*Call) {
 	}
 }
 
-// ready tells when connecting has ended.
+// ready returns an event for the completion of the connection attempt.
 func (s *tcpSocket) ready() event {
 	if s.socket == nil {
 		return event{}
@@ -145,14 +145,14 @@ var tcpFunctions = []function{
 	{"[method]tcp-socket.is-listening", "i:i", func(_ *Call, p []uint64) { p[0] = 0 }},
 	{"[resource-drop]tcp-socket", "i:", drop},
 
-	// Nobody connects to a function.
+	// Functions cannot accept connections.
 	{"[method]tcp-socket.start-bind", "iiiiiiiiiiiiiii:", unsupported(1)},
 	{"[method]tcp-socket.finish-bind", "ii:", unsupported(1)},
 	{"[method]tcp-socket.start-listen", "ii:", unsupported(1)},
 	{"[method]tcp-socket.finish-listen", "ii:", unsupported(1)},
 	{"[method]tcp-socket.accept", "ii:", unsupported(4)},
 
-	// How the network is used is the gateway's matter, so wishes are heard and have no effect.
+	// The gateway controls socket options, so setters succeed without effect.
 	{"[method]tcp-socket.set-listen-backlog-size", "iIi:", none},
 	{"[method]tcp-socket.set-keep-alive-enabled", "iii:", none},
 	{"[method]tcp-socket.set-keep-alive-idle-time", "iIi:", none},
@@ -170,7 +170,7 @@ var tcpFunctions = []function{
 	{"[method]tcp-socket.send-buffer-size", "ii:", unsupported(8)},
 }
 
-// unsupported refuses. at is where the error stands in the result.
+// unsupported returns a host function that fails with not-supported. at is the offset of the error payload.
 func unsupported(at uint64) func(*Call, []uint64) {
 	return func(c *Call, p []uint64) { c.failCode(p[len(p)-1], at, notSupported) }
 }
@@ -195,13 +195,13 @@ func (c *Call) putPeer(p uint64, a netip.AddrPort) {
 
 func createTCPSocket(c *Call, p []uint64) {
 	if c.config.Connect == nil {
-		c.refuse(p[1], accessDenied)
+		c.putResourceError(p[1], accessDenied)
 		return
 	}
 	c.putHandle(p[1], &tcpSocket{family: p[0] & 1})
 }
 
-// startConnect (socket, network, kind of address, port, and the rest of it, result).
+// startConnect (socket, network, address family, port, address fields, result).
 func startConnect(c *Call, p []uint64) {
 	s, result := get[*tcpSocket](c, p[0]), p[14]
 	get[network](c, p[1])
@@ -224,13 +224,13 @@ func startConnect(c *Call, p []uint64) {
 		c.failCode(result, 1, invalidArgument)
 		return
 	}
-	s.socket = c.config.Connect(c.addressed(s.peer))
+	s.socket = c.config.Connect(c.dialAddress(s.peer))
 	c.put8(result, 0)
 }
 
-// addressed returns "host:port" for an address, which may stand for a name.
-func (c *Call) addressed(a netip.AddrPort) string {
-	first, b := names.As4(), a.Addr().Unmap()
+// dialAddress returns "host:port" for a, translating a placeholder address back to its host name.
+func (c *Call) dialAddress(a netip.AddrPort) string {
+	first, b := placeholderBase.As4(), a.Addr().Unmap()
 	if b.Is4() {
 		if b := b.As4(); [3]byte(b[:3]) == [3]byte(first[:3]) && b[3] > 0 && int(b[3]) <= len(c.names) {
 			return net.JoinHostPort(c.names[b[3]-1], strconv.Itoa(int(a.Port())))
@@ -251,7 +251,7 @@ func finishConnect(c *Call, p []uint64) {
 		c.failCode(result, 4, wouldBlock)
 		return
 	case err != nil:
-		c.Log.Line(slog.LevelWarn, []byte(err.Error())) // a number says little
+		c.Log.Line(slog.LevelWarn, []byte(err.Error())) // the guest only receives a code
 		c.failCode(result, 4, connectCode(err))
 		return
 	}
@@ -260,7 +260,7 @@ func finishConnect(c *Call, p []uint64) {
 	c.put32(result+8, c.put(tcpOutput{s.socket}))
 }
 
-// connectCode says in a number why there is no connection.
+// connectCode converts a dial error to a wasi:sockets error code.
 func connectCode(err error) byte {
 	switch outbound.Code(err) {
 	case outbound.Denied:
@@ -302,7 +302,7 @@ func (s tcpOutput) ready() event {
 	return event{}
 }
 
-// room is what is free. Where nothing can be written any more there is some, for the error to be seen.
+// room returns the free buffer space. A failed socket reports space, so that the guest writes and sees the error.
 func (s tcpOutput) room() int {
 	n, ready := s.socket.Writable()
 	if ready && n == 0 {
@@ -317,7 +317,7 @@ func (s tcpOutput) write(_ *Call, b []byte) error {
 	}
 	n, err := s.socket.Write(b)
 	if err == nil && n < len(b) {
-		return io.ErrShortWrite // the guest was told of the room
+		return io.ErrShortWrite // the guest wrote more than check-write permitted
 	}
 	return err
 }

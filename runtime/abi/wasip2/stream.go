@@ -33,25 +33,25 @@ var streamFunctions = []function{
 	{"[resource-drop]output-stream", "i:", drop},
 }
 
-// chunk is the most that is moved at once.
+// chunk is the maximum number of bytes in one transfer.
 const chunk = 64 << 10
 
 // input is an input-stream.
 type input interface {
-	ready() event // when there is something to read, or its end
-	// read returns up to n bytes of what is there. At the end the error is io.EOF.
+	ready() event // ready when data or EOF is available
+	// read returns up to n available bytes, or io.EOF at the end.
 	read(c *Call, n int) ([]byte, error)
 }
 
 // output is an output-stream.
 type output interface {
-	ready() event // when there is room
+	ready() event // ready when buffer space is available
 	room() int    // how much may be written now
 	write(c *Call, b []byte) error
 }
 
-// failed writes the error of a stream: that it is closed, or what went wrong.
-func (c *Call) failed(p uint64, at uint64, err error) {
+// putStreamError writes a stream-error: closed for io.EOF, and last-operation-failed otherwise.
+func (c *Call) putStreamError(p uint64, at uint64, err error) {
 	c.put8(p, 1)
 	if errors.Is(err, io.EOF) {
 		c.put8(p+at, 1)
@@ -61,7 +61,7 @@ func (c *Call) failed(p uint64, at uint64, err error) {
 	c.put32(p+at+4, c.put(err))
 }
 
-// take reads from a stream for a guest that waits, or does not.
+// take reads up to n bytes from a stream. It blocks only if wait is true.
 func (c *Call) take(stream, n uint64, wait bool) ([]byte, error) {
 	in := get[input](c, stream)
 	if n == 0 {
@@ -69,7 +69,7 @@ func (c *Call) take(stream, n uint64, wait bool) ([]byte, error) {
 	}
 	if wait {
 		c.wait(in.ready)
-	} else if !in.ready().happened() {
+	} else if !in.ready().isReady() {
 		return nil, nil
 	}
 	return in.read(c, int(min(n, chunk)))
@@ -78,7 +78,7 @@ func (c *Call) take(stream, n uint64, wait bool) ([]byte, error) {
 func read(c *Call, p []uint64, wait bool) {
 	b, err := c.take(p[0], p[1], wait)
 	if err != nil {
-		c.failed(p[2], 4, err)
+		c.putStreamError(p[2], 4, err)
 		return
 	}
 	c.put8(p[2], 0)
@@ -88,7 +88,7 @@ func read(c *Call, p []uint64, wait bool) {
 func skip(c *Call, p []uint64, wait bool) {
 	b, err := c.take(p[0], p[1], wait)
 	if err != nil {
-		c.failed(p[2], 8, err)
+		c.putStreamError(p[2], 8, err)
 		return
 	}
 	c.put8(p[2], 0)
@@ -100,23 +100,23 @@ func checkWrite(c *Call, p []uint64) {
 	c.put64(p[1]+8, uint64(get[output](c, p[0]).room()))
 }
 
-// write writes to a stream all that the guest gives.
+// write writes all of b to a stream.
 func (c *Call) write(stream, result uint64, b []byte, wait bool) {
 	out := get[output](c, stream)
 	for wait && len(b) > out.room() {
 		n := out.room()
 		if err := out.write(c, b[:n]); err != nil {
-			c.failed(result, 4, err)
+			c.putStreamError(result, 4, err)
 			return
 		}
 		b = b[n:]
 		c.wait(out.ready)
 	}
 	if len(b) > out.room() {
-		c.Trap("it writes %d bytes to a stream that has room for %d", len(b), out.room())
+		c.Trap("write of %d bytes exceeds the stream's capacity of %d", len(b), out.room())
 	}
 	if err := out.write(c, b); err != nil {
-		c.failed(result, 4, err)
+		c.putStreamError(result, 4, err)
 		return
 	}
 	c.put8(result, 0)
@@ -132,14 +132,14 @@ func splice(c *Call, p []uint64, wait bool) {
 		err = out.write(c, b)
 	}
 	if err != nil {
-		c.failed(p[3], 8, err)
+		c.putStreamError(p[3], 8, err)
 		return
 	}
 	c.put8(p[3], 0)
 	c.put64(p[3]+8, uint64(len(b)))
 }
 
-// stdio is a standard stream. Its state is the call's, so a guest may keep it from its start.
+// stdio is a standard stream. Its state is in the Call, so its handle can be saved with an image.
 type stdio int
 
 const (
@@ -170,16 +170,16 @@ func (s stdio) write(c *Call, b []byte) error {
 	return err
 }
 
-// source is an input-stream that may have to wait. It reads ahead when the guest waits for it.
+// source adapts a blocking reader to an input-stream. It reads in the background when the guest polls it.
 type source struct {
 	in      io.Reader
-	client  bool              // it is the body of the request
-	count   func(n int) error // is told what was read
+	client  bool              // this is the incoming request's body
+	count   func(n int) error // accounts for the bytes read
 	ended   func()            // is called when the guest has read to the end; may be nil
-	buf     []byte            // read, and not taken
-	err     error             // what came after it
-	size    int               // of the next read
-	pending chan struct{}     // closed when the read ends that is under way, after which buf and err are valid; nil = none is
+	buf     []byte            // data that the guest has not consumed yet
+	err     error             // returned once buf is drained
+	size    int               // buffer size for the next read
+	pending chan struct{}     // closed once the background read has set buf and err; nil if idle
 }
 
 // body returns the stream of a body.
@@ -215,7 +215,7 @@ func (s *source) ready() event {
 
 // waits reports whether a read is under way.
 func (s *source) waits() bool {
-	return s.pending != nil && !event{done: s.pending}.happened()
+	return s.pending != nil && !event{done: s.pending}.isReady()
 }
 
 func (s *source) read(_ *Call, n int) ([]byte, error) {

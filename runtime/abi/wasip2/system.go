@@ -61,8 +61,8 @@ func logLine(c *Call, p []uint64) {
 	c.Log.Line(level[p[0]], text)
 }
 
-// epoch is when the monotonic clock was nearly 0. It is the same for all, so that the time of a guest that is
-// continued from an image does not go back.
+// epoch is the origin of the monotonic clock. It is process-wide, so that time never goes backwards for a guest
+// restored from an image.
 var epoch = time.Now().Add(-time.Second)
 
 var monotonicFunctions = []function{
@@ -74,7 +74,7 @@ var monotonicFunctions = []function{
 
 func duration(ns uint64) time.Duration { return time.Duration(min(ns, math.MaxInt64)) }
 
-// timer returns a pollable for a time from now on.
+// timer returns the handle of a pollable that becomes ready after d.
 func (c *Call) timer(d time.Duration) uint64 {
 	if p := c.hostEvent(); p != nil {
 		return c.put(p)
@@ -96,12 +96,12 @@ func (c *Call) putTime(p uint64, t time.Time) {
 	c.put32(p+8, uint64(t.Nanosecond()))
 }
 
-// randomFunctions are the same for all interfaces: nobody needs worse numbers.
+// randomFunctions implements both the secure and the insecure interface with crypto/rand.
 func randomFunctions(bytes, number string) []function {
 	return []function{
 		{bytes, "Ii:", func(c *Call, p []uint64) {
 			if p[0] > maxRandom {
-				c.Trap("it asks for %d random bytes at once; at most %d are given", p[0], maxRandom)
+				c.Trap("requested %d random bytes; the limit per call is %d", p[0], maxRandom)
 			}
 			b := make([]byte, p[0])
 			_, _ = rand.Read(b) // it never fails
@@ -129,10 +129,10 @@ func insecureSeed(c *Call, p []uint64) {
 	c.put64(p[0]+8, random())
 }
 
-func noUDP(c *Call, p []uint64) { c.refuse(p[1], notSupported) }
+func noUDP(c *Call, p []uint64) { c.putResourceError(p[1], notSupported) }
 
-// refuse writes an error for a function that would return a resource.
-func (c *Call) refuse(p uint64, code byte) {
+// putResourceError writes an error for a function that would return a resource.
+func (c *Call) putResourceError(p uint64, code byte) {
 	c.put8(p, 1)
 	c.put8(p+4, code)
 }

@@ -1,17 +1,16 @@
-// Package wasip2 is the host side of WASI 0.2 for components that answer HTTP requests: wasi:http, io, cli, clocks,
-// random, filesystem (the bundle's files, and a /tmp), sockets, keyvalue, config and logging. Package internal/component links a
-// component into a core module that imports these functions with the signatures of the canonical ABI:
+// Package wasip2 implements the host side of WASI 0.2 for HTTP components: wasi:http, io, cli, clocks, random,
+// filesystem (the bundle and /tmp), sockets, keyvalue, config and logging. Package internal/component links a component
+// into a core module that imports these functions through the canonical ABI:
 // https://github.com/WebAssembly/component-model/blob/main/design/mvp/CanonicalABI.md
 //
-// Any 0.2.x will do: later versions add functions to those before. There is no UDP: the function that would open a socket
-// returns an error, and those that need an open one are not provided, since nobody can call them (Absent).
+// All 0.2.x versions are accepted, because later ones only add functions. UDP is unsupported: creating a socket fails,
+// so the functions that need one are unreachable and omitted (see Absent).
 //
-// What a guest says is bounded by abi.Limits, and by the number of its resources. A Call is one request, and has its
-// resources by handle. Handles that a guest got while it started are in its image, so they are the same for each
-// request that continues from there (Handles).
+// A Call holds the resource table of one request. The table's size is limited, and guest output is subject to
+// abi.Limits. Handles opened during startup are part of the guest's image and are valid in every request (see Handles).
 //
-// Functions that wait do so for all that the guest has subscribed to, and let its answer leave meanwhile. Each body
-// that the guest has asked for, and is not there yet, has a goroutine, which ends before Call.Close returns.
+// Blocking functions flush the response before they wait for the guest's subscriptions. Each pending body read has a
+// goroutine, which exits before Call.Close returns.
 package wasip2
 
 import (
@@ -24,14 +23,14 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/hostmodule"
 )
 
-// function is one import. Its arguments are on the stack, and its result replaces the first; where the canonical ABI
-// returns more than a number, the last argument says where to.
+// function is a host function. It receives its arguments on the stack and overwrites the first with its result. For
+// larger results, the last argument is a return pointer.
 type function struct {
 	name, sig string // signature: "iiI:i" is (i32, i32, i64) -> i32
 	run       func(c *Call, p []uint64)
 }
 
-// Import makes the function one of a host module.
+// Import implements hostmodule.Function.
 func (f function) Import() (name, signature string, call api.GoModuleFunc) {
 	return f.name, f.sig, func(ctx context.Context, mod api.Module, stack []uint64) {
 		c := ctx.Value(key{}).(*Call)
@@ -90,8 +89,8 @@ var interfaces = map[string][]function{
 	"wasi:http/outgoing-handler": {{"handle", "iiii:", handle}},
 }
 
-// Signatures returns the functions that a guest may import from an interface, each with its signature written as
-// "iiI:i" for (i32, i32, i64) -> i32; nil for interfaces that there are not.
+// Signatures returns the signatures of an interface's functions, or nil if the interface is unknown. "iiI:i" means
+// (i32, i32, i64) -> i32.
 func Signatures(iface string) map[string]string {
 	if interfaces[iface] == nil {
 		return nil
@@ -102,13 +101,13 @@ func Signatures(iface string) map[string]string {
 // Provided reports whether the host has a function.
 func Provided(iface, name string) bool { return Signatures(iface)[name] != "" }
 
-// Absent reports whether an interface is known, and has functions that are not provided since nobody can call them:
-// they need what can't be had.
+// Absent reports whether missing functions of an interface are tolerated, because they require a resource that guests
+// cannot obtain.
 func Absent(iface string) bool {
 	return strings.HasPrefix(iface, "wasi:sockets/")
 }
 
-// Instantiate makes the host modules in a runtime. Once is enough for all guests.
+// Instantiate registers the host modules, which all guests in r share.
 func Instantiate(ctx context.Context, r wazero.Runtime) error {
 	for iface, functions := range interfaces {
 		if err := hostmodule.Instantiate(ctx, r, iface, functions); err != nil {
