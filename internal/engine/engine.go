@@ -20,10 +20,10 @@ import (
 // Engine runs the programs of a language.
 type Engine struct {
 	Language string
-	Version  string         // the release of the toolchain that makes it
-	Digest   perigee.Digest // the component's
-	Size     perigee.Bytes  // the component's
-	packed   []byte         // with zstd
+	Version  string         // version of the toolchain that built the engine
+	Digest   perigee.Digest // digest of the component
+	Size     perigee.Bytes  // size of the component
+	packed   []byte         // the zstd-compressed component
 	patches  []patch        // applied after unpacking
 }
 
@@ -38,7 +38,7 @@ var portableDelta []byte
 //go:embed NOTICES
 var Notices string
 
-// JavaScript runs JavaScript: SpiderMonkey, as StarlingMonkey of componentize-js has it.
+// JavaScript is the SpiderMonkey-based StarlingMonkey engine from componentize-js.
 var JavaScript = &Engine{
 	Language: "JavaScript", Version: "0.23.0", Size: 10587292, packed: javascript, patches: javaScriptPatches,
 	Digest: must(perigee.ParseDigest("b3:b5a406810243eb7ef779948233b069658bfdd903726a8dc9d3201be92ceb832c")),
@@ -67,7 +67,7 @@ func Find(d perigee.Digest) *Engine {
 	return nil
 }
 
-// For returns the engine of this release that runs a file of source.
+// For returns this release's engine for a source file.
 func For(file string) (*Engine, error) {
 	if path.Ext(file) == ".py" {
 		return Python()

@@ -11,25 +11,25 @@ import (
 	"sync"
 )
 
-// mapName is the file of a program by which places in its script are those of its author: a source map, revision 3.
+// mapName is the name of a program's source map (revision 3).
 const mapName = "source.js.map"
 
-// Places returns a function that translates, in a line that a program printed, places in its script into those of its
-// author. What has no map stays as it is. The map is read when it is first needed.
+// Places returns a function that rewrites positions in a log line from the bundled script to the original source files.
+// Unmapped positions are unchanged. The source map is loaded on first use.
 func Places(source fs.FS) func(line string) string {
-	read := sync.OnceValue(func() *places {
+	read := sync.OnceValue(func() *sourceMap {
 		b, err := fs.ReadFile(source, mapName)
 		if err != nil {
-			return &places{}
+			return &sourceMap{}
 		}
-		return readPlaces(b)
+		return parseSourceMap(b)
 	})
 	return func(line string) string {
 		if !strings.Contains(line, scriptName) {
 			return line
 		}
 		if line = read().translate(line); strings.Contains(line, " perigee:") || strings.Contains(line, " (perigee:") {
-			return "" // what stands around the program
+			return "" // hide stack frames of Perigee's own JavaScript layer
 		}
 		if strings.HasPrefix(line, "perigee:") {
 			_, line, _ = strings.Cut(line, " ")
@@ -40,31 +40,31 @@ func Places(source fs.FS) func(line string) string {
 
 const scriptName = "source.js"
 
-// places are those of a script, by its lines.
-type places struct {
+// sourceMap holds the mappings for each line of the bundled script.
+type sourceMap struct {
 	sources []string
-	lines   [][]place
+	lines   [][]mapping
 }
 
-// place says where the code comes from that begins at a column. All count from 0.
-type place struct{ at, source, line, column int }
+// mapping maps the generated column at to a source position. All values are zero-based.
+type mapping struct{ at, source, line, column int }
 
-// readPlaces decodes a source map. One that is damaged gives what came before the damage.
-func readPlaces(b []byte) *places {
+// parseSourceMap decodes a source map, skipping any malformed parts.
+func parseSourceMap(b []byte) *sourceMap {
 	var m struct {
 		Sources  []string `json:"sources"`
 		Mappings string   `json:"mappings"`
 	}
 	if json.Unmarshal(b, &m) != nil {
-		return &places{}
+		return &sourceMap{}
 	}
-	p := &places{sources: m.Sources}
-	var now place
+	p := &sourceMap{sources: m.Sources}
+	var now mapping
 	for line := range strings.SplitSeq(m.Mappings, ";") {
-		var list []place
+		var list []mapping
 		now.at = 0
 		for segment := range strings.SplitSeq(line, ",") {
-			d := numbers(segment)
+			d := decodeVLQ(segment)
 			if len(d) == 0 {
 				continue
 			}
@@ -83,8 +83,8 @@ func readPlaces(b []byte) *places {
 
 const base64 = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
 
-// numbers decodes a segment: numbers of 5 bits a digit, the least first, each with its sign in the lowest bit.
-func numbers(s string) (out []int) {
+// decodeVLQ decodes a base64 VLQ segment: 5 bits per digit, least significant first, with the sign in the lowest bit.
+func decodeVLQ(s string) (out []int) {
 	n, shift := 0, 0
 	for i := range len(s) {
 		digit := strings.IndexByte(base64, s[i])
@@ -107,7 +107,7 @@ func numbers(s string) (out []int) {
 
 var inScript = regexp.MustCompile(`(?:\./)?` + regexp.QuoteMeta(scriptName) + `:(\d+):(\d+)`)
 
-func (p *places) translate(text string) string {
+func (p *sourceMap) translate(text string) string {
 	return inScript.ReplaceAllStringFunc(text, func(s string) string {
 		m := inScript.FindStringSubmatch(s)
 		line, _ := strconv.Atoi(m[1])
@@ -116,7 +116,7 @@ func (p *places) translate(text string) string {
 			return s
 		}
 		list := p.lines[line-1]
-		i, exact := slices.BinarySearchFunc(list, column-1, func(x place, at int) int { return x.at - at })
+		i, exact := slices.BinarySearchFunc(list, column-1, func(x mapping, at int) int { return x.at - at })
 		if !exact {
 			i--
 		}

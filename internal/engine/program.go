@@ -9,11 +9,11 @@ import (
 	"time"
 )
 
-// envName is the module by which a program in JavaScript gets its environment: `import env from "./env.js"`. It is
-// made where the program starts, since it may have secrets.
+// envName is the module that exports a JavaScript program's environment: `import env from "./env.js"`. It is generated
+// on the node instead of being bundled, because it may contain secrets.
 const (
 	envName  = "env.js"
-	jsonName = "env.json" // the same for other languages
+	jsonName = "env.json" // the environment for other languages
 )
 
 // The JavaScript engine runs initScript before the program, in a separate global that has its low-level bindings. The
@@ -24,16 +24,16 @@ const (
 contentGlobal.perigeeHost = { memory, address: realloc(0, 0, 8, 65536), call };`
 )
 
-// Files returns the files of a program as an engine reads them.
+// Files adds the generated environment and initialization files to a program's files.
 func Files(source fs.FS, env map[string]string) fs.FS {
 	b, err := json.Marshal(env)
 	if err != nil || env == nil {
-		b = []byte("{}") // a map of texts can't fail
+		b = []byte("{}") // env is nil; a string map always encodes
 	}
 	return program{source, b}
 }
 
-// InMemory returns files by their names, all in one folder, as a file system.
+// InMemory returns a read-only file system with the given files.
 func InMemory(files map[string][]byte) fs.FS {
 	all := fstest.MapFS{}
 	for name, b := range files {
@@ -60,7 +60,7 @@ func (p program) Open(name string) (fs.File, error) {
 	return p.FS.Open(name)
 }
 
-// envFile is one of them, and its own description.
+// envFile is a generated file. It implements both fs.File and fs.FileInfo.
 type envFile struct {
 	*bytes.Reader
 	name string

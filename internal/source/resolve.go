@@ -38,7 +38,7 @@ func (p *resolver) setup(b esbuild.PluginBuild) {
 func (p *resolver) inside(path string) error {
 	real, err := filepath.EvalSymlinks(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // a package does without it in browsers
+		return nil // the package disables this file for browsers
 	}
 	if err != nil {
 		return err

@@ -19,8 +19,8 @@ import (
 
 // Program is the input of an engine.
 type Program struct {
-	Files  map[string][]byte // by their names for the engine
-	Inputs []string          // the author's files that are in it, absolute
+	Files  map[string][]byte // keyed by the path that the engine opens
+	Inputs []string          // absolute paths of the bundled source files
 	Notes  []string          // warnings for the author
 
 	bundled []byte // the script before adaptToEngine
@@ -32,10 +32,10 @@ const (
 	mapName    = "source.js.map"
 )
 
-// Is reports whether a file is one that Bundle takes, by its name.
+// Is reports whether Bundle supports a file's extension.
 func Is(file string) bool { return IsPython(file) || IsJavaScript(file) }
 
-// IsJavaScript reports whether it is one of JavaScript or TypeScript.
+// IsJavaScript reports whether a file has a JavaScript or TypeScript extension.
 func IsJavaScript(file string) bool {
 	return slices.Contains([]string{".js", ".mjs", ".cjs", ".jsx", ".ts", ".mts", ".cts", ".tsx"}, filepath.Ext(file))
 }
@@ -47,7 +47,7 @@ type Options struct {
 	Platform Platform
 }
 
-// Bundle makes the program of a file in a project's folder. Errors name the author's file, line and column.
+// Bundle builds the program whose entry point is file in the project directory dir. Errors include source positions.
 func Bundle(dir, file string, o Options) (*Program, error) {
 	dir, err := realDir(dir)
 	if err != nil {
@@ -161,7 +161,7 @@ func (p *Program) adaptToEngine() error {
 	return err
 }
 
-// realDir returns the path of a folder without links.
+// realDir returns the absolute path of dir with symbolic links resolved.
 func realDir(dir string) (string, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
@@ -171,7 +171,7 @@ func realDir(dir string) (string, error) {
 }
 
 func quote(s string) string {
-	b, _ := json.Marshal(s) // a text can't fail
+	b, _ := json.Marshal(s) // strings always encode
 	return string(b)
 }
 
@@ -179,7 +179,7 @@ func messages(list []esbuild.Message, kind esbuild.MessageKind) string {
 	return strings.TrimRight(strings.Join(esbuild.FormatMessages(list, esbuild.FormatMessagesOptions{Kind: kind}), ""), "\n")
 }
 
-// shift moves the places in a source map down by a number of lines, and drops the fields that are not needed.
+// shift moves a source map's mappings down by a number of lines and drops unused fields.
 func shift(b []byte, lines int) ([]byte, error) {
 	var m struct {
 		Version  int      `json:"version"`
@@ -198,7 +198,7 @@ func shift(b []byte, lines int) ([]byte, error) {
 func inputs(dir, metafile string) (out []string, err error) {
 	var m struct{ Inputs map[string]any }
 	if err := json.Unmarshal([]byte(metafile), &m); err != nil {
-		return nil, fmt.Errorf("read what was bundled: %w", err)
+		return nil, fmt.Errorf("parse esbuild metafile: %w", err)
 	}
 	for name := range m.Inputs {
 		if !strings.Contains(name, ":") {

@@ -1,5 +1,5 @@
-// Command bench prints figures of functions that are given as source, as "name value" lines: `make bench-source`, which
-// installs what it needs. docs/bench.md says what they mean.
+// Command bench measures JavaScript and Python functions and prints "name value" lines, which docs/bench.md explains.
+// Run it with `make bench-source`, which installs its dependencies.
 package main
 
 import (
@@ -36,7 +36,7 @@ func main() {
 	}
 }
 
-// bench is where the figures are taken.
+// bench holds the paths shared by all benchmarks.
 type bench struct {
 	perigee, packages, dir string
 	cache                  string // the folder for compiled code
@@ -83,7 +83,7 @@ var (
 	tryLine  = regexp.MustCompile(`https://[a-z0-9-]+\.localhost:(\d+)`)
 )
 
-// dev starts a session, and returns when it says where to look.
+// dev starts `perigee dev` and waits until it has printed its URLs.
 func (b *bench) dev(args ...string) (*session, error) {
 	s := &session{cmd: exec.Command(b.perigee, append([]string{"dev", "--port", "0"}, args...)...), said: &strings.Builder{}}
 	s.cmd.Env = append(os.Environ(), "PERIGEE_HOME="+filepath.Join(b.dir, "home"), "XDG_CACHE_HOME="+b.cache)
@@ -116,7 +116,7 @@ func (s *session) end() {
 	_ = s.cmd.Wait()
 }
 
-// until asks for a page until it holds a text.
+// until polls a URL until the response body equals want.
 func until(url, want string, limit time.Duration) error {
 	last := ""
 	for end := time.Now().Add(limit); time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
@@ -142,7 +142,7 @@ func (b *bench) write(name, text string) string {
 	return file
 }
 
-// starts measures a machine that never saw the engine, one that did, and saves.
+// starts measures startup with a cold and a warm code cache, and the reload time after a file is saved.
 func (b *bench) starts() error {
 	b.cache = filepath.Join(b.dir, "cache")
 	word := func(s string) { b.write("two/word.ts", fmt.Sprintf("export const word: string = %q\n", s)) }
@@ -181,7 +181,7 @@ func (b *bench) starts() error {
 	return nil
 }
 
-// deploys measures the second function of a cluster of three nodes.
+// deploys measures deploying a second function to a three-node cluster.
 func (b *bench) deploys() error {
 	s, err := b.dev("--regions", "fra,wdc,syd", b.write("one.ts", "export default () => new Response('one')\n"))
 	if err != nil {
@@ -211,7 +211,7 @@ func (b *bench) deploys() error {
 	return errors.New("the second function does not answer")
 }
 
-// clientFor reaches every host at one port of this machine, over HTTP/1.1.
+// clientFor returns an HTTP/1.1 client that sends all requests to a loopback port.
 func clientFor(port string, conns int) *http.Client {
 	return &http.Client{Transport: &http.Transport{
 		MaxConnsPerHost: conns, MaxIdleConnsPerHost: conns, TLSNextProto: map[string]func(string, *tls.Conn) http.RoundTripper{},
@@ -236,7 +236,7 @@ const config :Workerd.Config = (
 );
 `
 
-// hono measures requests a second beside workerd, by turns.
+// hono compares a Hono app's request rate on Perigee and workerd in alternating runs.
 func (b *bench) hono() error {
 	workerd := filepath.Join(b.packages, "node_modules", ".bin", "workerd")
 	if _, err := os.Stat(workerd); err != nil {
@@ -284,7 +284,7 @@ func (b *bench) hono() error {
 	return nil
 }
 
-// load asks over 8 connections for three seconds, and returns how many were answered.
+// load sends requests over 8 connections for three seconds and returns the number of responses.
 func load(c *http.Client, url string) (int64, error) {
 	var n atomic.Int64
 	var wg sync.WaitGroup
