@@ -7,8 +7,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// randomInitPackages returns a guest that calls a function of WASI when it starts, and answers with what that wrote.
-func randomInitPackages(name, sig string, args ...any) []byte {
+// startupCaller returns a guest that calls a function of WASI when it starts, and answers with what that wrote.
+func startupCaller(name, sig string, args ...any) []byte {
 	var m Module
 	write := m.Import("http_handler", "write_body", "iii:")
 	draw := m.Import("wasi_snapshot_preview1", name, sig)
@@ -22,10 +22,10 @@ func randomInitPackages(name, sig string, args ...any) []byte {
 // that it may repeat.
 func TestRequestsAreUnrelated(t *testing.T) {
 	r := open(t, runtime.Config{})
-	random := randomInitPackages("random_get", "ii:i", Const(0), Const(8))
-	seeded := randomInitPackages("random_get", "ii:i", Const(0), Const(32)) // as Go's runtime, which this is not
-	clock := randomInitPackages("clock_time_get", "iIi:i", Const(0), Const64(0), Const(0))
-	uptime := randomInitPackages("clock_time_get", "iIi:i", Const(1), Const64(0), Const(0)) // tells nothing from nothing
+	random := startupCaller("random_get", "ii:i", Const(0), Const(8))
+	seeded := startupCaller("random_get", "ii:i", Const(0), Const(32)) // as Go's runtime, which this is not
+	clock := startupCaller("clock_time_get", "iIi:i", Const(0), Const64(0), Const(0))
+	uptime := startupCaller("clock_time_get", "iIi:i", Const(1), Const64(0), Const(0)) // tells nothing from nothing
 	for _, c := range []struct {
 		name, isolation string
 		wasm            []byte
