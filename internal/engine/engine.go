@@ -33,7 +33,7 @@ var javascript []byte
 //go:embed portable.wasm.zst
 var portableDelta []byte
 
-// Notices says what is in the engines, under which licences, and where its source is.
+// Notices lists the third-party code in the engines, with its licences and source locations.
 //
 //go:embed NOTICES
 var Notices string
@@ -51,7 +51,7 @@ func must(d perigee.Digest, err error) perigee.Digest {
 	return d
 }
 
-// engines are those in the program.
+// engines lists the embedded engines.
 var engines = []*Engine{JavaScript, EmbeddedPython}
 
 // Find returns the engine with a digest if it is embedded or selected by PythonVariable, and otherwise nil.
@@ -75,7 +75,7 @@ func For(file string) (*Engine, error) {
 	return JavaScript, nil
 }
 
-// Component returns the engine as a component.
+// Component returns the decompressed and patched WebAssembly component.
 func (e *Engine) Component() ([]byte, error) {
 	b, err := e.unpack(e.packed)
 	if err != nil {
