@@ -116,7 +116,7 @@ func hostile() map[string]struct {
 		"status 100":             {calling("http_handler", "set_status_code", "i:", false, 100), "bad-response", "status 100"},
 		"status 600":             {calling("http_handler", "set_status_code", "i:", false, 600), "bad-response", "status 600"},
 		"status -1":              {calling("http_handler", "set_status_code", "i:", false, -1), "bad-response", "status"},
-		"write outside memory":   {calling("http_handler", "get_uri", "ii:i", false, 65536, 100), "trap", "at 65536"},
+		"write outside memory":   {calling("http_handler", "get_uri", "ii:i", false, 65536, 100), "trap", "out of bounds"},
 		"read outside memory":    {calling("http_handler", "write_body", "iii:", false, 1, -1, -1), "trap", "4294967295 bytes"},
 		"header kind":            {calling("http_handler", "get_header_names", "iii:I", false, 4, 0, 100), "trap", "header kind 4"},
 		"body kind":              {calling("http_handler", "write_body", "iii:", false, 2, 0, 1), "trap", "body kind 2"},
