@@ -79,7 +79,7 @@ func (n *Node) meshAdmin() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		pub, ok := peerlink.PersonFrom(r.Context())
 		if !ok {
-			fail(w, http.StatusUnauthorized, errors.New("this needs a key: run `perigee login TOKEN` first"))
+			fail(w, http.StatusUnauthorized, errors.New("authentication required: run `perigee login TOKEN` first"))
 			return
 		}
 		id := record.KeyIDOf(pub)
@@ -230,7 +230,7 @@ func (n *Node) serveLogs(w http.ResponseWriter, r *http.Request) {
 		fail(w, http.StatusBadRequest, err)
 		return
 	case n.View().Desired.Functions[q.Function] == nil:
-		fail(w, http.StatusNotFound, fmt.Errorf("no function %q: `perigee ls` lists the ones there are", q.Function))
+		fail(w, http.StatusNotFound, fmt.Errorf("no function %q: `perigee ls` lists all functions", q.Function))
 		return
 	case q.Node != "" && n.View().Observed.Nodes[q.Node] == nil:
 		fail(w, http.StatusNotFound, fmt.Errorf("there is no node %q: `perigee node ls` lists them", q.Node))

@@ -280,7 +280,7 @@ func TestAdminKeys(t *testing.T) {
 	member.WantErr(t, "no node", err, "no node of cluster", "no-port")
 	for _, ttl := range []time.Duration{-time.Second, time.Millisecond, 30*24*time.Hour + 1} {
 		_, err := op.CreateToken(ctx, admin.TokenSpec{Kind: record.TokenNode, Region: "wdc", TTL: ttl})
-		member.WantErr(t, "life", err, "create token: life of")
+		member.WantErr(t, "life", err, "create token: invalid lifetime")
 	}
 	if ack, err := op.AddRegion(ctx, perigee.RegionInfo{Code: "moon", City: "Luna", Country: "XX"}); err != nil || len(ack.Stored) == 0 {
 		t.Errorf("%+v, %v", ack, err)
@@ -325,7 +325,7 @@ func TestPortsTaken(t *testing.T) {
 		cfg := singleConfig(t, dir)
 		set(&cfg)
 		_, err := New(cfg)
-		member.WantErr(t, key, err, key+" in node.toml", "another program has this port", "ss -lntup")
+		member.WantErr(t, key, err, key+" in node.toml", "another program is using this port", "ss -lntup")
 		if n, err := New(singleConfig(t, dir)); err != nil {
 			t.Errorf("%s: after it was mended: %v", key, err)
 		} else {

@@ -25,7 +25,7 @@ func (n *Node) certRoutes(mux *http.ServeMux) {
 func (n *Node) operator(r *http.Request, what string) error {
 	if pub, ok := peerlink.PersonFrom(r.Context()); ok {
 		if p, known := n.gossip.Person(record.KeyIDOf(pub)); !known || p.Role != record.TokenOperator {
-			return &gossip.RefusedError{Rule: gossip.RuleRight, Text: what + ": this needs an operator key"}
+			return &gossip.RefusedError{Rule: gossip.RuleRight, Text: what + ": an operator key is required"}
 		}
 	}
 	return nil

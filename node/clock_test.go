@@ -17,9 +17,9 @@ func TestClockWorries(t *testing.T) {
 	}{
 		{gossip.Clocks{Off: 200 * time.Millisecond, Latest: now}, ""},
 		{gossip.Clocks{Off: -3 * time.Hour}, "3h0m0s ahead of its peers'"},
-		{gossip.Clocks{Off: time.Minute, Peer: "fra-2"}, "1m0s behind fra-2's, and nobody can tell"},
+		{gossip.Clocks{Off: time.Minute, Peer: "fra-2"}, "1m0s behind fra-2's, and two nodes cannot determine"},
 		{gossip.Clocks{Latest: now.Add(2 * time.Hour)}, "2h0m0s ahead of this node's clock"},
-		{gossip.Clocks{Waiting: 3, Until: now.Add(time.Hour)}, "3 records wait"},
+		{gossip.Clocks{Waiting: 3, Until: now.Add(time.Hour)}, "3 records are deferred"},
 	} {
 		got := clockWorries(c.clocks, now)
 		if c.want == "" && got != nil || c.want != "" && (len(got) != 1 || !strings.Contains(got[0], c.want)) {

@@ -92,7 +92,7 @@ const (
 
 func (c Config) fill() (Config, error) {
 	if c.Dir == "" {
-		return c, errors.New("node: Dir is empty: name the data directory")
+		return c, errors.New("node: Dir is empty: set it to the data directory")
 	}
 	if c.DrainTimeout < 0 {
 		return c, fmt.Errorf("node: DrainTimeout is %v: want 0 or more", c.DrainTimeout)

@@ -8,7 +8,8 @@ import (
 )
 
 // errContainer is why nobody can take over from this process.
-var errContainer = errors.New("this node's container ends with this process, so no other can take over: start the container anew, with the other image or settings; the other nodes serve meanwhile")
+var errContainer = errors.New("cannot upgrade in place, because the container stops when this process exits: restart " +
+	"the container with the new image or settings; the other nodes keep serving")
 
 // smallInits are programs that run as the first process of a container and end with the one that they started.
 var smallInits = []string{"tini", "docker-init", "dumb-init", "catatonit"}

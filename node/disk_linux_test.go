@@ -99,7 +99,7 @@ func TestDiskFull(t *testing.T) {
 	fillTo(1 << 20)
 	member.Wait(t, time.Minute, "the row says full", full)
 	refused("a deploy", "fra-1", "disk-full")
-	member.WantErr(t, "an offer", s.rep.Room(&perigee.Revision{Size: 100}), "no room", "disk_reserve", "make room")
+	member.WantErr(t, "an offer", s.rep.Room(&perigee.Revision{Size: 100}), "not enough disk space", "disk_reserve", "free some space")
 	w := httptest.NewRecorder()
 	s.healthHandler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/readyz", nil))
 	if w.Code != http.StatusOK || !strings.Contains(w.Body.String(), "disk full") {

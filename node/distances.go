@@ -117,7 +117,7 @@ func (d *distances) of(ctx context.Context, id perigee.NodeID) (figures map[neti
 		err = json.Unmarshal(b, &figures)
 	}
 	if err != nil {
-		d.log.Debug("ask a gateway for its distances", "peer", id, "err", err)
+		d.log.Debug("failed to fetch client latencies from a gateway", "peer", id, "err", err)
 		return nil
 	}
 	return figures

@@ -35,7 +35,8 @@ func (n *Node) endWorries(v *perigee.View, now time.Time) (out []string) {
 			}
 		}
 		if len(old) > 0 {
-			out = append(out, fmt.Sprintf("nodes that will be out of the cluster on %s, the date of its CA, which the first release heeds: upgrade %s", end.Format(time.DateOnly), strings.Join(old, ", ")))
+			out = append(out, fmt.Sprintf("the cluster's CA expires on %s, and nodes of version 0.1.0 will then lose "+
+				"their connections: upgrade %s", end.Format(time.DateOnly), strings.Join(old, ", ")))
 		}
 	}
 	web, err := n.m.WebRoot()
@@ -44,7 +45,9 @@ func (n *Node) endWorries(v *perigee.View, now time.Time) (out []string) {
 	}
 	for host := range v.Desired.Hosts() {
 		if v.Desired.CertificateFor(host) == nil {
-			return append(out, fmt.Sprintf("the certificate of the cluster's own CA that clients of %s and other hosts installed ends on %s: have them install the next one, which `perigee cert ca` prints; both are good until then", host, web.NotAfter.Format(time.DateOnly)))
+			return append(out, fmt.Sprintf("the cluster's CA certificate, which clients of %s and other hosts have "+
+				"installed, expires on %s: have them install its successor, which `perigee cert ca` prints; both "+
+				"are valid until then", host, web.NotAfter.Format(time.DateOnly)))
 		}
 	}
 	return out

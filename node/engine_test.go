@@ -89,11 +89,11 @@ func TestOtherEngine(t *testing.T) {
 		defer body.Close()
 		return f.Operator().DeployWith(t.Context(), opt, &m, archive.Digest, perigee.Bytes(archive.Size), body, nil)
 	}
-	if _, err := deploy(node.DeployOptions{}); err == nil || !strings.Contains(err.Error(), "no node which is up has") {
+	if _, err := deploy(node.DeployOptions{}); err == nil || !strings.Contains(err.Error(), "no running node has") {
 		t.Fatalf("without the engine: %v", err)
 	}
 	wrong := func() ([]byte, error) { return other[:len(other)-1], nil }
-	if _, err := deploy(node.DeployOptions{Engine: wrong}); err == nil || !strings.Contains(err.Error(), "send the engine") {
+	if _, err := deploy(node.DeployOptions{Engine: wrong}); err == nil || !strings.Contains(err.Error(), "upload the language engine") {
 		t.Fatalf("with another: %v", err)
 	}
 	d, err := deploy(node.DeployOptions{Engine: func() ([]byte, error) { return other, nil }})

@@ -64,11 +64,11 @@ func (n *Node) serveExplain(r *http.Request) (any, error) {
 func (n *Node) askExplain(ctx context.Context, id perigee.NodeID, q url.Values) (out admin.RouteExplanation, err error) {
 	resp, err := control.Get(ctx, n.link.Control(id), "/explain?"+q.Encode())
 	if err != nil {
-		return out, fmt.Errorf("ask %s, which a client there reaches: %w", id, err)
+		return out, fmt.Errorf("query entry node %s: %w", id, err)
 	}
 	defer resp.Body.Close()
 	if err := json.NewDecoder(io.LimitReader(resp.Body, control.MaxAnswer)).Decode(&out); err != nil {
-		return out, fmt.Errorf("ask %s, which a client there reaches: read its answer: %w", id, err)
+		return out, fmt.Errorf("query entry node %s: read response: %w", id, err)
 	}
 	return out, nil
 }
@@ -96,7 +96,7 @@ func (n *Node) explainHere(ctx context.Context, q url.Values) (out admin.RouteEx
 	}
 	u, err := url.Parse(text)
 	if err != nil || u.Hostname() == "" {
-		return out, fmt.Errorf("%q is no URL: use one like https://hello.example.com/path", q.Get("url"))
+		return out, fmt.Errorf("invalid URL %q: use one like https://hello.example.com/path", q.Get("url"))
 	}
 	path := u.Path
 	if path == "" {
@@ -104,13 +104,14 @@ func (n *Node) explainHere(ctx context.Context, q url.Values) (out admin.RouteEx
 	}
 	fn := n.View().Desired.Lookup(strings.ToLower(u.Hostname()), path)
 	if fn == nil {
-		return out, fmt.Errorf("no function answers at %s%s: `perigee ls` shows the routes", u.Hostname(), path)
+		return out, fmt.Errorf("no function serves %s%s: `perigee ls` shows the routes", u.Hostname(), path)
 	}
 	v, host := n.View(), strings.ToLower(u.Hostname())
 	if rule, ok := placement.Terminates(v.Desired, host, n.Claims()); !ok {
 		to := placement.Terminators(v, n.Claims(), host, n.link.RTT)
 		if len(to) == 0 || q.Has(passedKey) {
-			return out, fmt.Errorf("%s may not see what is said to %s (%s), and no gateway that may is in service: start one there", n.ID(), host, rule)
+			return out, fmt.Errorf("%s may not terminate TLS for %s (%s), and no permitted gateway is in service: "+
+				"start one in a permitted region", n.ID(), host, rule)
 		}
 		q.Set(passedKey, "")
 		out, err = n.askExplain(ctx, to[0], q)
@@ -144,7 +145,7 @@ func (n *Node) whereIs(v *perigee.View, text string) (place, error) {
 	if addr, err := netip.ParseAddr(text); err == nil {
 		region, ok := n.locator.Locate(addr).Region(v.Desired.Regions)
 		if !ok {
-			return place{}, fmt.Errorf("from: nobody knows where %s is: name a region", text)
+			return place{}, fmt.Errorf("from: the location of %s is unknown: specify a region", text)
 		}
 		return place{region: region, client: addr.String()}, nil
 	}
@@ -162,14 +163,15 @@ func (n *Node) whereIs(v *perigee.View, text string) (place, error) {
 			return place{}, fmt.Errorf("from: %s is a group of regions: name one of them, %s for example", text, info.Code)
 		}
 	}
-	return place{}, fmt.Errorf("from: %q is no region, city of one, address or node:<id>: `perigee region ls` lists the regions", text)
+	return place{}, fmt.Errorf("from: %q is not a region, a region's city, an IP address or node:<id>: `perigee "+
+		"region ls` lists the regions", text)
 }
 
 // whatIf answers POST /v1/what-if.
 func (n *Node) whatIf(r *http.Request) (any, error) {
 	var ask admin.WhatIf
 	if err := json.NewDecoder(http.MaxBytesReader(nil, r.Body, maxManifest)).Decode(&ask); err != nil {
-		return nil, fmt.Errorf("read the question: %w", err)
+		return nil, fmt.Errorf("read request: %w", err)
 	}
 	v := n.View()
 	c := placement.Change{Lose: ask.Lose, Add: ask.Add, Rate: ask.Rate}

@@ -105,14 +105,14 @@ func (r *readiness) end() {
 // starting says what a start still waits for.
 func (n *Node) starting(v *perigee.View) error {
 	if n.seeds.Joined() && !n.knowsItself() {
-		return errors.New("the cluster's state has not arrived yet")
+		return errors.New("cluster metadata has not arrived yet")
 	}
 	if time.Since(n.readiness.began) < startGrace {
 		switch {
 		case n.cfg.Predecessor == nil && !agrees(v):
-			return errors.New("no other node has the same state yet")
+			return errors.New("cluster metadata is not in sync with any other node yet")
 		case n.cfg.Predecessor != nil && !n.gossip.Found(): // the state is what it was; requests are for others, too
-			return errors.New("not all other nodes are found yet")
+			return errors.New("some nodes have not been discovered yet")
 		}
 	}
 	if done, of, missing := n.loaded(v); missing != nil {

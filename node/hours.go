@@ -18,7 +18,7 @@ import (
 func (n *Node) wireBilling(mux *http.ServeMux) {
 	kept, err := usage.OpenHistory(n.files, n.cfg.Dir.Path("hours"), n.ID(), n.usage, time.Now())
 	if err != nil {
-		n.log.Warn("usage of the open hour is lost, or may be if this process is killed soon", "err", err)
+		n.log.Warn("usage for the current hour is lost, or may be lost if this process is killed soon", "err", err)
 	}
 	n.hours = &billing.Hours{Self: n.ID(), Kept: kept, Members: n.gossip.Members, To: n.link.Control, Log: n.log}
 	n.hours.Control(mux, n.errand)
@@ -57,7 +57,7 @@ func (n *Node) countStored(ctx context.Context) error {
 		case now := <-tick.C:
 			kept, err := n.state.Kept("")
 			if err != nil {
-				n.log.Warn("count what functions keep", "err", err)
+				n.log.Warn("failed to measure bucket storage", "err", err)
 			}
 			n.addStored(kept, now.Sub(last), now)
 			last = now

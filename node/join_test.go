@@ -61,7 +61,7 @@ func TestJoinElsewhere(t *testing.T) {
 	}
 	member.Wait(t, time.Minute, "wdc has left", func() bool { return s.View().Observed.Nodes["wdc-1"].State == perigee.NodeLeft })
 	_, err = join.Join(ctx, joiner(t, token))
-	member.WantErr(t, "its signer is down", err, "only wdc-1", "not up")
+	member.WantErr(t, "its signer is down", err, "only signer wdc-1", "is down")
 }
 
 // TestForeignState: the state of another cluster is not taken for this one's.

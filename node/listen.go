@@ -29,7 +29,7 @@ func ListenMeshTCP(socket net.PacketConn) (net.Listener, error) {
 	}
 	l, err := net.Listen("tcp", socket.LocalAddr().String())
 	if err != nil {
-		return nil, fmt.Errorf("listen on tcp %s, beside the mesh's UDP port: %w", socket.LocalAddr(), hint(err))
+		return nil, fmt.Errorf("listen on tcp %s (the mesh's fallback port): %w", socket.LocalAddr(), hint(err))
 	}
 	return l, nil
 }
@@ -57,7 +57,7 @@ func (n *Node) listen() (err error) {
 	if n.meshTCP == nil && n.noTCP == "" { // last, since most clusters do without, and others may have that port by the settings
 		if n.meshTCP, err = ListenMeshTCP(n.cfg.Socket); err != nil {
 			n.noTCP = err.Error()
-			n.log.Info("the mesh has no TCP port: peers that UDP does not reach are not reached", "err", err)
+			n.log.Info("the mesh has no TCP port: peers can only be reached over UDP", "err", err)
 		}
 	}
 	if n.cfg.DisableHTTP3 || n.cfg.OnHTTPS == nil || n.cfg.OnHTTP3 != nil {
@@ -90,9 +90,11 @@ func (n *Node) listenHTTP3() (err error) {
 func hint(err error) error {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
-		return fmt.Errorf("%w: another program has this port; `ss -lntup` shows which; stop it or set another port in node.toml", err)
+		return fmt.Errorf("%w: another program is using this port; `ss -lntup` shows which; stop it or set another "+
+			"port in node.toml", err)
 	case errors.Is(err, fs.ErrPermission):
-		return fmt.Errorf("%w: ports below 1024 need the right CAP_NET_BIND_SERVICE (the systemd unit gives it); or set a higher port in node.toml", err)
+		return fmt.Errorf("%w: ports below 1024 need the capability CAP_NET_BIND_SERVICE (the systemd unit grants "+
+			"it); or set a higher port in node.toml", err)
 	}
 	return err
 }

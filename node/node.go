@@ -158,7 +158,7 @@ func New(cfg Config) (_ *Node, err error) {
 	n.log = n.cfg.Logger.With("node", n.ID())
 	for name, done := range n.m.Rotten {
 		n.rotten.Add(1)
-		n.log.Warn("file had rotted on the disk", "file", name, "done", done)
+		n.log.Warn("found a corrupt file on disk", "file", name, "done", done)
 	}
 	n.disk = worker.NewDisk(vfs.OS{}, string(n.cfg.Dir), n.cfg.DiskReserve, n.log)
 	if err := n.listen(); err != nil {
@@ -290,7 +290,8 @@ func (n *Node) wireMesh(members http.Handler, server *join.Server) error {
 		Boot: bootID(), Peer: control.PeerOf, Logger: n.log, Metrics: gossip.NewMetrics(n.registry),
 	})
 	if errors.Is(err, gossip.ErrForeign) {
-		return fmt.Errorf("data directory %s: %w: its folder state/ does not belong with its certificate; restore both from one backup, or start with an empty directory", n.cfg.Dir, err)
+		return fmt.Errorf("data directory %s: %w: its state/ directory does not match its certificate; restore both "+
+			"from one backup, or start with an empty directory", n.cfg.Dir, err)
 	}
 	return err
 }
@@ -446,7 +447,7 @@ func (n *Node) Close() {
 		}
 		if n.usage != nil {
 			if err := n.usage.Close(); err != nil {
-				n.log.Warn("close the usage file", "err", err)
+				n.log.Warn("failed to close the usage file", "err", err)
 			}
 		}
 		if n.admin != nil {
@@ -478,6 +479,6 @@ func (n *Node) closeRuntime() {
 	ctx, cancel := context.WithTimeout(context.Background(), closeTime)
 	defer cancel()
 	if err := n.runtime.Close(ctx); err != nil {
-		n.log.Warn("close the runtime", "err", err)
+		n.log.Warn("failed to close the runtime", "err", err)
 	}
 }

@@ -38,9 +38,9 @@ func (n *Node) watchAddress(ctx context.Context) error {
 		if refused {
 			continue
 		}
-		n.log.Warn("this machine has another address, which a new process tells the peers", "from", n.advertised.String(), "to", now.String())
+		n.log.Warn("this machine's address changed; starting a new process to announce it", "from", n.advertised.String(), "to", now.String())
 		if err := n.Upgrade(ctx, ""); err != nil {
-			n.log.Error("peers do not hear of the new address: restart the node", "err", err)
+			n.log.Error("failed to announce the new address: restart the node", "err", err)
 			refused = errors.Is(err, errContainer) // now and later
 		}
 		control.Pause(ctx, addressAgain)

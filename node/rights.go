@@ -44,7 +44,7 @@ func (n *Node) admitted(open string, h http.Handler) http.Handler {
 		c, _ := control.PeerOf(r)
 		member := func() bool { return n.gossip.Member(c.ID) }
 		if !member() && (open == "" || !strings.HasPrefix(r.URL.Path, open)) && !control.Await(r.Context(), n.gossip, deploy.AuthorWait, member) {
-			http.Error(w, fmt.Sprintf("no record of the cluster admits node %s: join with a token", c.ID), http.StatusForbidden)
+			http.Error(w, fmt.Sprintf("node %s has no membership record in this cluster: join with a token", c.ID), http.StatusForbidden)
 			return
 		}
 		h.ServeHTTP(w, r)

@@ -106,8 +106,8 @@ func TestFirstRouteIsAsked(t *testing.T) {
 		{"an answer", "shop", wasmtest.Answer("one"), "GET https://shop.localhost/: 200", ""},
 		{"the answer of a component", "parts", wasmtest.AnswerComponent("one"), "GET https://parts.localhost/: 200", ""},
 		{"an error of its own", "shop", status500.Bytes(), "GET https://shop.localhost/: 500", ""},
-		{"a crash", "shop", wasmtest.Trap(), "", "nothing was changed: fra-1 asked it, and it failed: GET https://shop.localhost/: guest: trap"},
-		{"a crash of the first revision", "hook", wasmtest.Trap(), "nothing to go back to", ""},
+		{"a crash", "shop", wasmtest.Trap(), "", "nothing was changed: the probe on fra-1 failed: GET https://shop.localhost/: guest: trap"},
+		{"a crash of the first revision", "hook", wasmtest.Trap(), "no earlier revision", ""},
 	} {
 		before, _, _ := f.Operator().Function(t.Context(), c.function)
 		d, events, err := deployAs(t.Context(), f.Operator(), pack(t, c.function, c.wasm, perigee.Policy{}))

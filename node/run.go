@@ -41,7 +41,7 @@ func end(parts []part) {
 // ErrRemoved or ErrSuperseded. It is called once.
 func (n *Node) Run(ctx context.Context) error {
 	if n.ran.Swap(true) {
-		return errors.New("run node: it runs, or ran, already")
+		return errors.New("run node: Run was already called")
 	}
 	defer n.Close()
 	failed, fail := context.WithCancelCause(context.Background())
@@ -141,7 +141,7 @@ func (n *Node) drain(ctx context.Context) {
 	n.handOver(ctx)
 	n.handOnState(ctx)
 	if err := n.proxy.Drain(ctx); err != nil {
-		n.log.Warn("requests were cut off at the end of the drain", "err", err)
+		n.log.Warn("drain timed out; in-flight requests were aborted", "err", err)
 	}
 	n.leaveHours(ctx)
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.goodbye())
@@ -239,7 +239,8 @@ func (n *Node) follow(ctx context.Context) error {
 // on two sides of a partition. The earlier has it, everywhere.
 func (n *Node) checkName() error {
 	if key := n.gossip.NameKey(n.ID()); key != nil && !key.Equal(n.m.Key()) {
-		return fmt.Errorf("another machine joined as %s at the same moment and has the name: delete this data directory and join again with a new token and another id", n.ID())
+		return fmt.Errorf("another machine joined as %s at the same time and owns the name: delete this data "+
+			"directory and join again with a new token and another id", n.ID())
 	}
 	return nil
 }

@@ -29,19 +29,19 @@ func (n *Node) scrub(ctx context.Context) {
 	began := time.Now()
 	damaged, err := n.gossip.Scrub()
 	if err != nil {
-		n.log.Warn("state not scrubbed", "err", err)
+		n.log.Warn("failed to scrub cluster metadata", "err", err)
 	}
 	if damaged {
 		n.rotten.Add(1)
-		n.log.Warn("state had rotted on the disk, and was written anew")
+		n.log.Warn("cluster metadata was corrupt on disk and has been rewritten")
 	}
 	rotten, err := n.store.Scrub(ctx, scrubRate)
 	if err != nil && ctx.Err() == nil {
-		n.log.Warn("bundles not scrubbed", "err", err)
+		n.log.Warn("failed to scrub bundles", "err", err)
 	}
 	for _, d := range rotten {
 		n.rotten.Add(1)
-		n.log.Warn("bundle had rotted on the disk, and is fetched again where it is needed", "digest", d)
+		n.log.Warn("bundle was corrupt on disk and will be downloaded again if needed", "digest", d)
 	}
 	n.log.Info("disk scrubbed", "rotten", len(rotten), "dur", time.Since(began))
 }

@@ -25,7 +25,7 @@ func (n *Node) wireState(mux *http.ServeMux) {
 // replaceProcess has the same program take over, as in an upgrade.
 func (n *Node) replaceProcess() {
 	if err := n.Upgrade(context.Background(), ""); err != nil {
-		n.log.Error("state can't be used until the node is restarted", "err", err)
+		n.log.Error("buckets are unavailable until the node is restarted", "err", err)
 	}
 }
 

@@ -134,7 +134,7 @@ func (n *Node) serveStateExport(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	if err != nil { // the reader must not take what it has for whole
-		n.log.Warn("export state", "function", function, "peer", node, "err", err)
+		n.log.Warn("failed to export a bucket", "function", function, "peer", node, "err", err)
 		panic(http.ErrAbortHandler)
 	}
 }

@@ -66,7 +66,7 @@ func (u *upgradeState) taken() error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.after && !u.told {
-		return errors.New("the process before this one has not heard yet that this one serves")
+		return errors.New("the previous process has not been notified of the takeover yet")
 	}
 	return nil
 }
@@ -99,7 +99,7 @@ func (u *upgradeState) begin() error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.after {
-		return errors.New("upgrade: the process before this one still ends its last requests: try again in a moment")
+		return errors.New("upgrade: the previous process is still finishing its requests: try again in a moment")
 	}
 	u.failed = ""
 	return nil
@@ -126,7 +126,7 @@ func (n *Node) Upgrade(ctx context.Context, program string) error {
 		program = n.cfg.Command[0]
 	}
 	if !filepath.IsAbs(program) {
-		return fmt.Errorf("upgrade: %s: give the whole path of the program", program)
+		return fmt.Errorf("upgrade: %s: the path of the program must be absolute", program)
 	}
 	err := n.upgrade.begin()
 	for until := time.Now().Add(afterTime); err != nil && time.Now().Before(until) && ctx.Err() == nil; err = n.upgrade.begin() {
@@ -142,9 +142,9 @@ func (n *Node) Upgrade(ctx context.Context, program string) error {
 	case n.upgrades <- program:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("upgrade: another upgrade is under way, or the node stops: %w", context.Cause(ctx))
+		return fmt.Errorf("upgrade: another upgrade is in progress, or the node is stopping: %w", context.Cause(ctx))
 	case <-time.After(checkTime):
-		return errors.New("upgrade: another upgrade is under way, or the node stops")
+		return errors.New("upgrade: another upgrade is in progress, or the node is stopping")
 	}
 }
 
@@ -185,7 +185,7 @@ func (n *Node) passOn(ctx context.Context, program string, inner []part) (over b
 	n.log.Info("upgrading", "program", program)
 	s, siblings, err := n.startSuccessor(ctx, program, "")
 	if err != nil {
-		n.log.Warn("upgrade failed, this process goes on", "err", err)
+		n.log.Warn("upgrade failed, this process keeps serving", "err", err)
 		n.upgrade.set(err.Error())
 		return false
 	}
@@ -207,7 +207,7 @@ func (n *Node) passOn(ctx context.Context, program string, inner []part) (over b
 			control.Pause(ctx, returnPause)
 		}
 		for s, siblings, err = n.startSuccessor(ctx, ownProgram(n.cfg.Command[0]), trouble); err != nil; s, siblings, err = n.startSuccessor(ctx, ownProgram(n.cfg.Command[0]), trouble) {
-			n.log.Error("the old program does not start again; requests are still served", "err", err)
+			n.log.Error("the old program failed to restart; requests are still served", "err", err)
 			if control.Pause(ctx, returnPause); ctx.Err() != nil {
 				return n.endAlone(ctx)
 			}
@@ -218,15 +218,15 @@ func (n *Node) passOn(ctx context.Context, program string, inner []part) (over b
 			continue
 		}
 		if err := handover.Steer(c, handover.Steering{Mark: n.mark, MarkedFirst: true}); err != nil {
-			n.log.Error("steer packets to the new process", "err", err)
+			n.log.Error("failed to steer packets to the new process", "err", err)
 		}
 	}
 	closeAll(siblings)
 	n.link.Moved()
 	if err := handover.Notify(fmt.Sprintf("MAINPID=%d", s.PID())); err != nil {
-		n.log.Warn("tell the service manager of the new process", "err", err)
+		n.log.Warn("failed to notify the service manager of the new process", "err", err)
 	}
-	n.log.Info("the new process serves", "pid", s.PID())
+	n.log.Info("the new process is serving", "pid", s.PID())
 	return true
 }
 
@@ -324,7 +324,7 @@ func (n *Node) install(ctx context.Context, s *handover.Successor) error {
 
 // endAlone ends a frozen process that has no successor.
 func (n *Node) endAlone(ctx context.Context) bool {
-	n.log.Warn("stopped amid an upgrade", "err", context.Cause(ctx))
+	n.log.Warn("stopped during an upgrade", "err", context.Cause(ctx))
 	return true
 }
 
@@ -335,7 +335,7 @@ func (n *Node) finish(ctx context.Context, health []part) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.cfg.DrainTimeout)
 	defer cancel()
 	if err := n.proxy.Drain(ctx); err != nil {
-		n.log.Warn("requests were cut off at the end of the drain", "err", err)
+		n.log.Warn("drain timed out; in-flight requests were aborted", "err", err)
 	}
 	n.log.Info("drained", "dur", time.Since(began))
 }
@@ -409,7 +409,7 @@ func (n *Node) awaitTurn(ctx, failed context.Context) bool {
 			_ = p.Loading(done, of) // one that is gone needs no word
 		}
 		if !p.Patient && p.SinceGo() > impatientTime {
-			n.log.Warn("this process takes over before all is loaded: the one before it waits for a minute only", "err", err)
+			n.log.Warn("taking over before all functions are loaded, because the previous process waits only one minute", "err", err)
 			n.readiness.end()
 			return true
 		}
@@ -433,7 +433,7 @@ func (n *Node) tellPredecessor(start func(string, func(context.Context) error) p
 	n.admin.SetUnlinkOnClose(true)
 	return []part{start("predecessor", func(ctx context.Context) error {
 		if err := p.Ready(); err != nil {
-			n.log.Warn("the process before this one does not hear", "err", err)
+			n.log.Warn("failed to notify the previous process", "err", err)
 		}
 		n.upgrade.setTold()
 		p.AwaitEnd(ctx)
@@ -443,7 +443,7 @@ func (n *Node) tellPredecessor(start func(string, func(context.Context) error) p
 				continue
 			}
 			if err := handover.Alone(c); err != nil {
-				n.log.Warn("keep the port for this process alone", "addr", c.LocalAddr().String(), "err", err)
+				n.log.Warn("failed to disable port sharing", "addr", c.LocalAddr().String(), "err", err)
 			}
 		}
 		return nil

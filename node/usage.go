@@ -32,13 +32,14 @@ func (n *Node) openUsage() (err error) {
 		return err
 	}
 	if found.Quarantined != "" {
-		n.log.Warn("usage file put aside, counting begins anew", "file", found.Quarantined, "err", found.Why)
+		n.log.Warn("corrupt usage file quarantined; counters restart from zero", "file", found.Quarantined, "err", found.Why)
 	}
 	if found.Damaged > 0 {
 		n.log.Warn("usage rows are damaged and were dropped", "rows", found.Damaged)
 	}
 	if found.Unsaved != nil {
-		n.log.Error("there is no usage file: counts are in memory until it can be made, and a stop before that loses them", "err", found.Unsaved)
+		n.log.Error("cannot create the usage file: counters stay in memory until it can be created, and are lost if "+
+			"the node stops first", "err", found.Unsaved)
 	}
 	n.logFolded(found.Folded, found.Unfolded)
 	return nil
@@ -46,10 +47,10 @@ func (n *Node) openUsage() (err error) {
 
 func (n *Node) logFolded(rows int, err error) {
 	if err != nil {
-		n.log.Warn("usage of old revisions was not folded", "err", err)
+		n.log.Warn("failed to aggregate the usage of old revisions", "err", err)
 	}
 	if rows > 0 {
-		n.log.Info("usage of old revisions was folded", "rows", rows)
+		n.log.Info("aggregated the usage of old revisions", "rows", rows)
 	}
 }
 
@@ -72,7 +73,7 @@ func (n *Node) keepUsage(ctx context.Context) error {
 				n.logFolded(n.usage.Fold(now))
 			}
 			if err := n.usage.Sync(); err != nil {
-				n.log.Warn("save usage", "err", err)
+				n.log.Warn("failed to save usage", "err", err)
 			}
 		}
 	}
@@ -117,7 +118,7 @@ func (n *Node) fetchUsage(ctx context.Context, p *perigee.Peer, function string)
 	}
 	defer resp.Body.Close()
 	if err := json.NewDecoder(io.LimitReader(resp.Body, control.MaxAnswer)).Decode(&u); err != nil {
-		return u, fmt.Errorf("read its answer: %w", err)
+		return u, fmt.Errorf("read response: %w", err)
 	}
 	return u, nil
 }

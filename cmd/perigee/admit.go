@@ -27,7 +27,7 @@ func newAdmit() *cobra.Command {
 func admitCommand() ([]string, error) {
 	exe, err := os.Executable()
 	if err != nil {
-		return nil, fmt.Errorf("find this program, to run the admission child: %w", err)
+		return nil, fmt.Errorf("locate the perigee executable to run the compiler process: %w", err)
 	}
 	return []string{exe, "admit"}, nil
 }

@@ -76,7 +76,8 @@ func newBill(t *target) *cobra.Command {
 				return err
 			}
 			for _, what := range b.Unpriced {
-				fmt.Fprintf(cmd.ErrOrStderr(), "no price: %s is not in the bill; give the tariff a price without regions, or one for it\n", what)
+				fmt.Fprintf(cmd.ErrOrStderr(), "no price: %s is not in the bill; add a price for it to the tariff, or "+
+					"a price without regions", what)
 			}
 			return printMissing(cmd.ErrOrStderr(), report)
 		},
@@ -101,7 +102,7 @@ func parseMonth(s string) (time.Time, error) {
 
 func printBill(b *bill.Bill, w io.Writer) error {
 	out := newTable("ACCOUNT", "FUNCTION", "REGION", "OF", "QUANTITY", "PRICE", b.Currency)
-	out.none = "nothing was used in " + b.From.Format("January 2006")
+	out.none = "no usage in " + b.From.Format("January 2006")
 	for i := range b.Lines {
 		l := &b.Lines[i]
 		out.row(cmp.Or(l.Account, "-"), l.Function, string(l.Region), l.Of, l.Quantity.Round(3), cmp.Or(l.Tier, l.Price.String()), l.Cost.Round(6))
@@ -115,7 +116,7 @@ func printBill(b *bill.Bill, w io.Writer) error {
 // printMissing lists the nodes that did not report their usage.
 func printMissing(w io.Writer, r *billing.Report) error {
 	for _, node := range slices.Sorted(maps.Keys(r.Missing)) {
-		if _, err := fmt.Fprintf(w, "missing: %s: %s; of what it counted only the hours are known that others have copies of\n", node, r.Missing[node]); err != nil {
+		if _, err := fmt.Fprintf(w, "missing: %s: %s; only the hours that it replicated to other nodes are included\n", node, r.Missing[node]); err != nil {
 			return err
 		}
 	}

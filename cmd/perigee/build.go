@@ -43,7 +43,7 @@ func newBuild(t *target) *cobra.Command {
 				File string        `json:"file"`
 				Size perigee.Bytes `json:"size"`
 			}{out, perigee.Bytes(len(wasm))}
-			return t.say(cmd, made, "made %s (%s)\n", out, size(made.Size))
+			return t.say(cmd, made, "built %s (%s)\n", out, size(made.Size))
 		},
 	}
 	c.Flags().StringVarP(&out, "output", "o", "", "write to this `FILE`; default: the name of the source with .wasm")

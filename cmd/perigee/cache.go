@@ -25,9 +25,9 @@ func newCachePurge(t *target) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			switch m.Host = strings.TrimSuffix(strings.ToLower(m.Host), "."); {
 			case m == perigee.PurgeMatch{}:
-				return usagef("name what to drop: --tag, --host or --function")
+				return usagef("specify what to purge: --tag, --host or --function")
 			case strings.Contains(m.Tag, ","):
-				return usagef("--tag %q: a tag has no commas; purge one at a time", m.Tag)
+				return usagef("--tag %q: a tag cannot contain commas; purge one at a time", m.Tag)
 			}
 			p, err := t.signer(cmd.Context())
 			if err != nil {
@@ -42,7 +42,7 @@ func newCachePurge(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return t.say(cmd, ack, "purged; recorded on %s, other gateways drop it within seconds\n", joined(ack.Stored))
+			return t.say(cmd, ack, "purged; recorded on %s, other gateways apply the purge within seconds\n", joined(ack.Stored))
 		},
 	}
 	c.Flags().StringVar(&m.Tag, "tag", "", "purge responses whose Cache-Tag header contains this `TAG`")

@@ -63,9 +63,9 @@ func certState(c *node.CertStatus) string {
 		return "being ordered by " + string(c.Issuer)
 	case c.Error != "":
 		s := c.Issuer
-		return fmt.Sprintf("%s failed: %s; next try %s", s, c.Error, c.Next.Local().Format(time.TimeOnly))
+		return fmt.Sprintf("%s failed: %s; next attempt %s", s, c.Error, c.Next.Local().Format(time.TimeOnly))
 	case c.From == "public" && !c.Here:
-		return "shared by " + string(c.By) + ", not with the node asked"
+		return "shared by " + string(c.By) + ", not available on the queried node"
 	case c.From == "public":
 		return "shared by " + string(c.By)
 	}
@@ -84,7 +84,7 @@ func newCertRenew(t *target) *cobra.Command {
 			if err := p.RenewCert(cmd.Context(), args[0]); err != nil {
 				return err
 			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s: ordering; `perigee cert ls` says how far it is\n", args[0])
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s: ordering; `perigee cert ls` shows the progress\n", args[0])
 			return err
 		},
 	}
@@ -114,7 +114,8 @@ func newCertImport(t *target) *cobra.Command {
 				return fmt.Errorf("%s: %w", strings.Join(args[1:], ", "), err)
 			}
 			if issuer := missingIssuer(chain); issuer != "" {
-				fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s has no certificate of its issuer, %q: clients that know only root CAs can't verify it; import the file with the whole chain (fullchain.pem)\n", args[1], issuer)
+				fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s lacks the certificate of its issuer, %q: clients that "+
+					"know only root CAs can't verify it; import the file with the whole chain (fullchain.pem)\n", args[1], issuer)
 			}
 			in := node.CertImport{Host: args[0]}
 			if in.Chain, in.Key, err = encode(chain, key); err != nil {
@@ -127,7 +128,7 @@ func newCertImport(t *target) *cobra.Command {
 			if err := p.ImportCert(cmd.Context(), in); err != nil {
 				return err
 			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s: shared with the nodes that answer for it\n", args[0])
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s: shared with the nodes that serve it\n", args[0])
 			return err
 		},
 	}

@@ -81,11 +81,11 @@ func TestCertFiles(t *testing.T) {
 		"no certificate":              {[]string{key}, "no certificate"},
 		"an encrypted key":            {[]string{cert(leaf), block("ENCRYPTED PRIVATE KEY", pkcs8)}, "openssl pkey -in file"},
 		"an old encrypted key":        {[]string{cert(leaf), block("EC PRIVATE KEY", sec1, "DEK-Info")}, "openssl pkey -in file"},
-		"a request":                   {[]string{block("CERTIFICATE REQUEST", nil)}, "what the CA answered"},
+		"a request":                   {[]string{block("CERTIFICATE REQUEST", nil)}, "that the CA issued"},
 		"PKCS #12":                    {[]string{"\x30\x03\x02\x01\x03"}, "openssl pkcs12 -in file"},
 		"PKCS #7":                     {[]string{"\x30\x0b\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07\x02"}, "openssl pkcs7 -print_certs -inform der -in file"},
 		"PKCS #7 as PEM":              {[]string{block("PKCS7", nil)}, "openssl pkcs7 -print_certs -in file"},
-		"a text":                      {[]string{"hello"}, "want a text with a line"},
+		"a text":                      {[]string{"hello"}, "expected a PEM file with a line"},
 	} {
 		var files certFiles
 		var err error

@@ -30,15 +30,17 @@ func (f *certFiles) add(name string, b []byte) error {
 	for ; block != nil; block, rest = pem.Decode(rest) {
 		switch kind := block.Type; {
 		case kind == "ENCRYPTED PRIVATE KEY" || block.Headers["DEK-Info"] != "":
-			return fmt.Errorf("%s: the key is encrypted: write it without its password by `openssl pkey -in %s -out key.pem`, and import key.pem", name, name)
+			return fmt.Errorf("%s: the key is encrypted: remove its password with `openssl pkey -in %s -out key.pem`, "+
+				"and import key.pem", name, name)
 		case kind == "CERTIFICATE" || strings.HasSuffix(kind, "PRIVATE KEY"):
 			if err := f.addDER(name, block.Bytes); err != nil {
 				return err
 			}
 		case strings.HasSuffix(kind, "CERTIFICATE REQUEST"):
-			return fmt.Errorf("%s is a request for a certificate: want what the CA answered to it", name)
+			return fmt.Errorf("%s is a certificate signing request: import the certificate that the CA issued for it", name)
 		case kind == "PKCS7":
-			return fmt.Errorf("%s holds certificates as PKCS #7: take them out by `openssl pkcs7 -print_certs -in %s -out chain.pem`, and import chain.pem", name, name)
+			return fmt.Errorf("%s holds certificates as PKCS #7: extract them with `openssl pkcs7 -print_certs -in %s "+
+				"-out chain.pem`, and import chain.pem", name, name)
 		} // ignore other blocks, such as EC parameters
 	}
 	return nil
@@ -68,13 +70,16 @@ func (f *certFiles) addDER(name string, der []byte) error {
 	var outer asn1.RawValue
 	switch _, err := asn1.Unmarshal(der, &outer); {
 	case err != nil || outer.Tag != asn1.TagSequence:
-		return fmt.Errorf("%s holds neither a certificate nor a key: want a text with a line \"-----BEGIN CERTIFICATE-----\" or \"-----BEGIN PRIVATE KEY-----\"", name)
+		return fmt.Errorf("%s holds neither a certificate nor a key: expected a PEM file with a line \"-----BEGIN "+
+			"CERTIFICATE-----\" or \"-----BEGIN PRIVATE KEY-----\"", name)
 	case bytes.HasPrefix(outer.Bytes, []byte{2, 1, 3}): // the version of PKCS #12
-		return fmt.Errorf("%s is a PKCS #12 file (.pfx, .p12): take out what is in it by `openssl pkcs12 -in %s -nodes -out all.pem`, and import all.pem as CHAIN and as KEY", name, name)
+		return fmt.Errorf("%s is a PKCS #12 file (.pfx, .p12): extract its contents with `openssl pkcs12 -in %s "+
+			"-nodes -out all.pem`, and import all.pem as CHAIN and as KEY", name, name)
 	case bytes.HasPrefix(outer.Bytes, []byte{6, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 7, 2}): // signed data of PKCS #7
-		return fmt.Errorf("%s holds certificates as PKCS #7 (.p7b): take them out by `openssl pkcs7 -print_certs -inform der -in %s -out chain.pem`, and import chain.pem", name, name)
+		return fmt.Errorf("%s holds certificates as PKCS #7 (.p7b): extract them with `openssl pkcs7 -print_certs "+
+			"-inform der -in %s -out chain.pem`, and import chain.pem", name, name)
 	}
-	return fmt.Errorf("%s: what is in it is neither a certificate nor a key of a kind that TLS has", name)
+	return fmt.Errorf("%s contains neither a certificate nor a key of a type that TLS supports", name)
 }
 
 // pair returns a private key and its certificate chain, leaf first.
@@ -83,7 +88,7 @@ func (f *certFiles) pair() (chain []*x509.Certificate, key crypto.Signer, err er
 		return nil, nil, errors.New("the files hold no certificate")
 	}
 	if len(f.keys) == 0 {
-		return nil, nil, errors.New("the files hold no private key: want the one that the certificate was asked for with")
+		return nil, nil, errors.New("the files hold no private key: provide the key that was used to request the certificate")
 	}
 	rest := slices.Clone(f.certs)
 	take := func(is func(*x509.Certificate) bool) bool {
@@ -101,7 +106,8 @@ func (f *certFiles) pair() (chain []*x509.Certificate, key crypto.Signer, err er
 		}
 	}
 	if chain == nil {
-		return nil, nil, fmt.Errorf("the private key belongs to none of the %d certificates, the first of which is for %s: want the one that it was asked for with", len(f.certs), f.certs[0].Subject)
+		return nil, nil, fmt.Errorf("the private key belongs to none of the %d certificates, the first of which is "+
+			"for %s: provide the key that was used to request the certificate", len(f.certs), f.certs[0].Subject)
 	}
 	for take(func(c *x509.Certificate) bool { return chain[len(chain)-1].CheckSignatureFrom(c) == nil }) {
 	}

@@ -102,7 +102,7 @@ func importedModules(imports []string) string {
 	}
 	var out []string
 	for _, module := range slices.Sorted(maps.Keys(count)) {
-		out = append(out, fmt.Sprintf("%d of %s", count[module], module))
+		out = append(out, fmt.Sprintf("%d from %s", count[module], module))
 	}
 	return strings.Join(out, ", ")
 }
@@ -124,7 +124,7 @@ func check(ctx context.Context, admit []string, path string) checked {
 	case strings.EqualFold(filepath.Ext(path), ".toml"):
 		c.manifestFile(path)
 	case info.Size() > int64(bundle.MaxWasm):
-		c.fail(fmt.Errorf("%s has %d bytes: a module has at most %s", path, info.Size(), bundle.MaxWasm))
+		c.fail(fmt.Errorf("%s has %d bytes: the limit for a module is %s", path, info.Size(), bundle.MaxWasm))
 	default:
 		if b, err := os.ReadFile(path); err != nil {
 			c.fail(err)

@@ -31,10 +31,11 @@ func newClusterInit(t *target) *cobra.Command {
 		Args:    exactly(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if region == "" {
-				return usagef("--region is missing: say where this machine is, for example --region fra")
+				return usagef("--region is missing: specify this machine's region, for example --region fra")
 			}
 			if _, ok := perigee.BuiltinRegions().Lookup(perigee.Region(region)); !ok {
-				return fmt.Errorf("there is no region %q: `perigee region ls --builtin` lists those that a cluster can start with; it can add others later", region)
+				return fmt.Errorf("there is no region %q: `perigee region ls --builtin` lists the regions available "+
+					"to a new cluster; you can add others later", region)
 			}
 			m := newClusterFiles(dir, region)
 			if _, err := set.parse(m.Config); err != nil {
@@ -97,7 +98,7 @@ func (m *clusterFiles) begin(files ...string) error {
 	}
 	for _, path := range files {
 		if exists(path) {
-			return fmt.Errorf("%s is there already: use another --dir, or remove it to start over", path)
+			return fmt.Errorf("%s already exists: use another --dir, or remove it to start over", path)
 		}
 	}
 	return nil
@@ -120,11 +121,11 @@ func (m *clusterFiles) report(t *target, cmd *cobra.Command) error {
 		return printJSON(cmd.OutOrStdout(), m)
 	}
 	w := cmd.OutOrStdout()
-	fmt.Fprintf(w, "cluster %s made; this machine is its first node, %s in %s\n\n", m.Cluster, m.Node, m.Region)
+	fmt.Fprintf(w, "cluster %s created; this machine is its first node, %s in %s\n\n", m.Cluster, m.Node, m.Region)
 	out := &table{}
 	out.row("  "+m.Config, "this node's settings")
-	out.row("  "+m.OperatorKey, "signs what an operator asks for: whoever has it owns the cluster")
-	out.row("  "+m.Root, "the root CA: only its key can sign another CA for nodes")
+	out.row("  "+m.OperatorKey, "the operator key: grants full control of the cluster")
+	out.row("  "+m.Root, "the root CA: needed to sign a new intermediate CA")
 	out.row("  "+m.Data, "the node's own key, certificate and state")
 	if err := out.write(w); err != nil {
 		return err

@@ -39,7 +39,7 @@ func home() (string, error) {
 	}
 	dir, err := os.UserConfigDir()
 	if err != nil {
-		return "", fmt.Errorf("find a place for contexts: %w: set PERIGEE_HOME", err)
+		return "", fmt.Errorf("locate the configuration directory: %w: set PERIGEE_HOME", err)
 	}
 	return filepath.Join(dir, "perigee"), nil
 }
@@ -114,7 +114,7 @@ func loadContext(name string) (c clusterContext, err error) {
 	}
 	b, err := os.ReadFile(filepath.Join(dir, contextFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		return c, fmt.Errorf("there is no context %q: `perigee context ls` lists them, `perigee login TOKEN` makes one", name)
+		return c, fmt.Errorf("there is no context %q: `perigee context ls` lists them, `perigee login TOKEN` creates one", name)
 	}
 	if err == nil {
 		err = json.Unmarshal(strict.Text(b), &c)
@@ -167,7 +167,7 @@ func newContextLs(t *target) *cobra.Command {
 				return err
 			}
 			out := newTable("CURRENT", "NAME", "CLUSTER", "ROLE", "NODES")
-			out.none = "no contexts: `perigee login TOKEN` makes one"
+			out.none = "no contexts: `perigee login TOKEN` creates one"
 			for _, c := range list {
 				mark, nodes := "", strings.Join(c.Addrs, " ")
 				if c.Current {
@@ -231,9 +231,9 @@ func newContextUse(t *target) *cobra.Command {
 func precedenceNote() string {
 	switch {
 	case os.Getenv(contextEnv) != "":
-		return fmt.Sprintf(" (but %s=%s goes first)", contextEnv, os.Getenv(contextEnv))
+		return fmt.Sprintf(" (but %s=%s takes precedence)", contextEnv, os.Getenv(contextEnv))
 	case exists(localConfig):
-		return fmt.Sprintf(" (but in this directory %s goes first)", localConfig)
+		return fmt.Sprintf(" (but in this directory %s takes precedence)", localConfig)
 	}
 	return ""
 }

@@ -190,11 +190,11 @@ func deployAndWait(ctx context.Context, p *node.Person, opt node.DeployOptions, 
 			if e.Failed {
 				warning = "warning: "
 			}
-			show.step("%sasked on %s: %s", warning, e.Node, e.Detail)
+			show.step("%sprobed on %s: %s", warning, e.Node, e.Detail)
 		case node.StepCopied:
 			show.step("copied to %s", e.Node)
 		case node.StepWaiting:
-			show.step("%s can't take it now: %s", e.Node, e.Detail)
+			show.step("%s cannot accept the bundle now: %s", e.Node, e.Detail)
 		}
 	})
 	if err != nil {
@@ -251,7 +251,7 @@ func warmth(s *node.FunctionStatus) string {
 	}
 	text := fmt.Sprintf("%d of %d", warm, wanted)
 	if cold > 0 {
-		text += fmt.Sprintf(", held cold on %d more", cold)
+		text += fmt.Sprintf(", stored but not loaded on %d more", cold)
 	}
 	if len(missing) > 0 {
 		text += ": waiting for " + strings.Join(missing, ", ")
@@ -273,14 +273,14 @@ func reportDeploy(t *target, cmd *cobra.Command, d node.Deployed, s *node.Functi
 		w := cmd.OutOrStdout()
 		how := "is live, warm on " + warmth(s)
 		if stopped(s, d.Revision) {
-			how = "is recorded and does not serve"
+			how = "is recorded but is not serving"
 		}
 		fmt.Fprintf(w, "%s: revision %s %s\n", s.Name, d.Revision, how)
 		for _, u := range s.URLs {
 			fmt.Fprintf(w, "  %s\n", u)
 		}
 		if s.Placement != nil {
-			fmt.Fprintf(w, "its placement stays as it was set apart from the manifest: perigee placement show %s\n", s.Name)
+			fmt.Fprintf(w, "its placement override stays in effect: perigee placement show %s\n", s.Name)
 		}
 		if len(s.URLs) > 0 {
 			fmt.Fprintf(w, "try it from here: perigee invoke %s\n", s.Name)
@@ -290,9 +290,11 @@ func reportDeploy(t *target, cmd *cobra.Command, d node.Deployed, s *node.Functi
 	if s.Live.ID != d.Revision {
 		amiss = append(amiss, fmt.Sprintf("revision %s of key %s was deployed at the same time and won: deploy again to replace it", s.Live.ID, s.Live.Author))
 	} else if stopped(s, d.Revision) {
-		amiss = append(amiss, fmt.Sprintf("the rollout %s; `perigee logs %s` says more; deploy it again when that is mended, or have it run all the same by `perigee promote %s %s --rollout all`", s.Rollout.Text(), s.Name, s.Name, d.Revision))
+		amiss = append(amiss, fmt.Sprintf("the rollout %s; `perigee logs %s` has details; fix the problem and deploy "+
+			"again, or run it anyway with `perigee promote %s %s --rollout all`", s.Rollout.Text(), s.Name, s.Name, d.Revision))
 	} else if !wait.over(s) && wait.limit > 0 {
-		amiss = append(amiss, fmt.Sprintf("not warm %s after %v (%s): it goes on by itself, and `perigee show %s` says how far it is", wait, wait.limit, warmth(s), s.Name))
+		amiss = append(amiss, fmt.Sprintf("not warm %s after %v (%s): the rollout continues in the background, and "+
+			"`perigee show %s` shows the progress", wait, wait.limit, warmth(s), s.Name))
 	}
 	for _, r := range s.Contested {
 		amiss = append(amiss, fmt.Sprintf("%s%s belongs to function %s, which claimed it first: choose another host or path", r.Route.Host, r.Route.Path, r.Owner))

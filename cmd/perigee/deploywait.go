@@ -32,7 +32,7 @@ func parseWait(s string, limit time.Duration) (deployWait, error) {
 		return deployWait{limit: d}, nil
 	}
 	if err := perigee.CheckLabel(s); err != nil {
-		return deployWait{}, usagef("--wait %q: use all, a region or group, a number of nodes, or a time like 5m", s)
+		return deployWait{}, usagef("--wait %q: use all, a region or group, a number of nodes, or a duration like 5m", s)
 	}
 	return deployWait{place: s, limit: limit}, nil
 }

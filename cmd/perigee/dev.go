@@ -359,7 +359,7 @@ func (d *dev) announce() error {
 	if a.Try != "" {
 		fmt.Fprintf(d.stdout, "try it:  %s\n", a.Try)
 	}
-	_, err := fmt.Fprintf(d.stdout, "look:    perigee --context %s node ls\nstop:    Ctrl-C\n", devContext)
+	_, err := fmt.Fprintf(d.stdout, "inspect: perigee --context %s node ls\nstop:    Ctrl-C\n", devContext)
 	return err
 }
 

@@ -52,7 +52,7 @@ func loadState(ctx context.Context, p *node.Person, file string) error {
 		}
 		resp, err := p.Bucket(ctx, k.Function, k.Bucket, r)
 		if err != nil {
-			return fmt.Errorf("bring back %q of %s from %s: %w", k.Key, k.Function, file, err)
+			return fmt.Errorf("restore %q of %s from %s: %w", k.Key, k.Function, file, err)
 		}
 		resp.Body.Close()
 	}

@@ -69,9 +69,9 @@ func missingRecords(host string, gateways, found []netip.Addr) string {
 	}
 	var b strings.Builder
 	if len(found) == 0 {
-		fmt.Fprintf(&b, "%s does not exist in the DNS yet; add there:\n", host)
+		fmt.Fprintf(&b, "%s does not exist in DNS yet; add these records:\n", host)
 	} else {
-		fmt.Fprintf(&b, "%s leads to %v, which is not this cluster; replace that in the DNS by:\n", host, found)
+		fmt.Fprintf(&b, "%s resolves to %v, which is not this cluster; replace its DNS records with:\n", host, found)
 	}
 	for _, a := range gateways {
 		kind := "A   "

@@ -20,8 +20,8 @@ func TestMissingRecords(t *testing.T) {
 		found []netip.Addr
 		want  string
 	}{
-		{nil, "a.example.com does not exist in the DNS yet; add there:\n  a.example.com.  A     203.0.113.7\n  a.example.com.  AAAA  2001:db8::7\n"},
-		{addrs("192.0.2.1"), "a.example.com leads to [192.0.2.1], which is not this cluster; replace that in the DNS by:\n  a.example.com.  A     203.0.113.7\n  a.example.com.  AAAA  2001:db8::7\n"},
+		{nil, "a.example.com does not exist in DNS yet; add these records:\n  a.example.com.  A     203.0.113.7\n  a.example.com.  AAAA  2001:db8::7\n"},
+		{addrs("192.0.2.1"), "a.example.com resolves to [192.0.2.1], which is not this cluster; replace its DNS records with:\n  a.example.com.  A     203.0.113.7\n  a.example.com.  AAAA  2001:db8::7\n"},
 		{addrs("192.0.2.1", "203.0.113.7"), ""},
 	} {
 		if got := missingRecords("a.example.com", gateways, c.found); got != c.want {

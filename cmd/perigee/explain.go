@@ -41,7 +41,7 @@ func newExplainPlacement(t *target) *cobra.Command {
 			}
 			for _, name := range slices.Sorted(maps.Keys(s.Live.Manifest.State)) {
 				if s.Live.Manifest.State[name].Store == perigee.StoreNATS {
-					fmt.Fprintf(cmd.OutOrStdout(), "\nBucket %s is in the operator's NATS cluster, for which none of these rules hold.\n", name)
+					fmt.Fprintf(cmd.OutOrStdout(), "\nBucket %s is in the operator's NATS cluster, where these rules do not apply.\n", name)
 				}
 			}
 			if !s.Live.Manifest.KeepsState() {
@@ -61,13 +61,14 @@ func explainState(cmd *cobra.Command, p *node.Person, function string) error {
 	h, ok := s.Homes[function]
 	switch {
 	case !ok:
-		_, err = fmt.Fprintf(cmd.OutOrStdout(), "\nWhat it keeps has no home yet: deploy it again.\n")
+		_, err = fmt.Fprintf(cmd.OutOrStdout(), "\nIts buckets have no primary yet: deploy it again.\n")
 	case h.Trouble != "":
-		_, err = fmt.Fprintf(cmd.OutOrStdout(), "\nWhat it keeps: %s.\n", h.Trouble)
+		_, err = fmt.Fprintf(cmd.OutOrStdout(), "\nIts buckets: %s.\n", h.Trouble)
 	case h.Standby == "":
-		_, err = fmt.Fprintf(cmd.OutOrStdout(), "\nWhat it keeps is on %s only: no other node that is up may have it.\n", h.Node)
+		_, err = fmt.Fprintf(cmd.OutOrStdout(), "\nIts buckets are on %s only: no other running node may store them.\n", h.Node)
 	default:
-		_, err = fmt.Fprintf(cmd.OutOrStdout(), "\nWhat it keeps is written on %s, which took its first deploy or was given it since, and copied to %s, an allowed node as far from it as can be.\n", h.Node, h.Standby)
+		_, err = fmt.Fprintf(cmd.OutOrStdout(), "\nIts buckets have their primary on %s, chosen at the first deploy "+
+			"or by a later move, and their standby on %s, the most distant allowed node.\n", h.Node, h.Standby)
 	}
 	return err
 }
@@ -76,7 +77,7 @@ func explainPlacement(cmd *cobra.Command, s *node.FunctionStatus) error {
 	w := cmd.OutOrStdout()
 	rules := formatPolicy(s.Policy())
 	if len(rules) == 0 {
-		rules = []string{"no [placement]: any node may hold it, two do"}
+		rules = []string{"no [placement]: two replicas, on any nodes"}
 	}
 	fmt.Fprintf(w, "%s, revision %s, %s\n  %s\n\n", s.Name, s.Live.ID, s.Live.Size, strings.Join(rules, "\n  "))
 	is := map[perigee.NodeID]perigee.Warmth{}
@@ -105,7 +106,8 @@ func explainPlacement(cmd *cobra.Command, s *node.FunctionStatus) error {
 		fmt.Fprintf(w, "\nCalled %s.\n", formatCalls(s.Calls))
 	}
 	for _, o := range s.Offers[:min(len(s.Offers), 3)] {
-		fmt.Fprintf(w, "One more holder, %s in %s, would save callers %d ms of waiting in each second; from %d on demand adds one.\n", o.Node, o.Region, o.Gain, placement.EnterGain)
+		fmt.Fprintf(w, "One more replica, %s in %s, would save callers %d ms of total latency per second; autoscaling "+
+			"adds one at %d ms or more.\n", o.Node, o.Region, o.Gain, placement.EnterGain)
 	}
 	for _, u := range s.Plan.Unsatisfied {
 		fmt.Fprintf(w, "\nmissing: %s\n", u)
@@ -131,9 +133,9 @@ func formatCalls(c *placement.Calls) string {
 		out = append(out, fmt.Sprintf("%.2f%s from %s", c.Rates[r], times, r))
 	}
 	if len(out) == 0 {
-		out = append(out, "by nobody just now")
+		out = append(out, "by no clients at the moment")
 	}
-	return strings.Join(out, ", ") + fmt.Sprintf("; %.1f requests run at once", c.Busy)
+	return strings.Join(out, ", ") + fmt.Sprintf("; %.1f concurrent requests", c.Busy)
 }
 
 func newExplainRoute(t *target) *cobra.Command {
@@ -182,7 +184,7 @@ func explainRoute(cmd *cobra.Command, e *node.RouteExplanation) error {
 		fmt.Fprint(w, formatNearer(e.Nearer))
 	}
 	if r := e.Refusal; r != nil {
-		fmt.Fprintf(w, "%s answers %d: %s\n", e.Function, r.Status, r.Detail)
+		fmt.Fprintf(w, "%s responds with %d: %s\n", e.Function, r.Status, r.Detail)
 	} else {
 		best := e.Candidates[0]
 		fmt.Fprintf(w, "%s runs on %s in %s: %s (%s).\n\n", e.Function, best.Node, best.Region, best.Reason.Text(), best.Reason)
@@ -202,11 +204,12 @@ func explainRoute(cmd *cobra.Command, e *node.RouteExplanation) error {
 			return err
 		}
 		if h := e.Hedge; h != nil {
-			fmt.Fprintf(w, "\nA request without a body that may run twice is sent to %s too if %s has not answered after %s (hedge; at most 3 of 100).\n", h.Node, best.Node, shortMillis(time.Duration(h.After)))
+			fmt.Fprintf(w, "\nAn idempotent request without a body is also sent to %s if %s has not responded after "+
+				"%s (hedge; at most 3 of 100).\n", h.Node, best.Node, shortMillis(time.Duration(h.After)))
 		}
 	}
 	if len(e.Others) > 0 {
-		fmt.Fprintln(w, "\nNot asked:")
+		fmt.Fprintln(w, "\nNot considered:")
 		out := &table{}
 		for _, o := range e.Others {
 			out.row("  "+string(o.Node), string(o.Region), o.Text())
@@ -216,7 +219,7 @@ func explainRoute(cmd *cobra.Command, e *node.RouteExplanation) error {
 		}
 	}
 	if len(e.Changes) > 0 {
-		fmt.Fprintln(w, "\nFor another answer:")
+		fmt.Fprintln(w, "\nTo change the result:")
 		for _, c := range e.Changes {
 			fmt.Fprintln(w, "  "+c)
 		}
@@ -230,14 +233,14 @@ func formatNearer(n *edgeproxy.Nearer) string {
 		return ""
 	}
 	var s strings.Builder
-	fmt.Fprintf(&s, "%s in %s is much nearer to it: %s, not %s.\n", n.Node, n.Region, shortMillis(time.Duration(n.There)), shortMillis(time.Duration(n.Here)))
+	fmt.Fprintf(&s, "%s in %s is much nearer to the client: %s instead of %s.\n", n.Node, n.Region, shortMillis(time.Duration(n.There)), shortMillis(time.Duration(n.Here)))
 	if n.AltSvc != "" {
-		fmt.Fprintf(&s, "  A browser hears of it (Alt-Svc: %s).\n", n.AltSvc)
+		fmt.Fprintf(&s, "  It is advertised to browsers (Alt-Svc: %s).\n", n.AltSvc)
 	}
 	if n.Location != "" {
-		fmt.Fprintf(&s, "  A program without credentials is sent there: 307 to %s\n", n.Location)
+		fmt.Fprintf(&s, "  API clients without credentials are redirected: 307 to %s\n", n.Location)
 	} else {
-		fmt.Fprintf(&s, "  Nobody is sent there: %s.\n", n.Not)
+		fmt.Fprintf(&s, "  Clients are not redirected: %s.\n", n.Not)
 	}
 	return s.String()
 }
@@ -342,7 +345,7 @@ func printOutcome(cmd *cobra.Command, o *placement.Outcome) error {
 	if len(o.Added) > 0 {
 		fmt.Fprintf(w, "Added: %s\n", joined(o.Added))
 	}
-	fmt.Fprintf(w, "%d functions stay as they are, %d change; %d bundles are copied, %s\n", o.Same, len(o.Functions), o.Copies, o.Bytes)
+	fmt.Fprintf(w, "Functions: %d unchanged, %d changed. Bundles to copy: %d (%s)\n", o.Same, len(o.Functions), o.Copies, o.Bytes)
 	for _, f := range o.Functions {
 		fmt.Fprintf(w, "\n%s: %s -> %s", f.Function, formatReplicas(f.Before), formatReplicas(f.After))
 		if f.Copy > 0 {
@@ -354,7 +357,7 @@ func printOutcome(cmd *cobra.Command, o *placement.Outcome) error {
 		}
 		for _, id := range f.After {
 			if gain := f.Gains[id]; gain > 0 {
-				fmt.Fprintf(w, "  %s saves its callers %d ms of waiting in each second\n", id, gain)
+				fmt.Fprintf(w, "  %s saves its callers %d ms of total latency per second\n", id, gain)
 			}
 		}
 		out := newTable("  CLIENTS IN", "NOW", "IN", "THEN", "IN")
@@ -376,7 +379,7 @@ func printOutcome(cmd *cobra.Command, o *placement.Outcome) error {
 		}
 	}
 	for _, s := range o.Overload {
-		fmt.Fprintf(w, "\ntoo much: %s\n", s)
+		fmt.Fprintf(w, "\noverloaded: %s\n", s)
 	}
 	return nil
 }

@@ -24,7 +24,7 @@ func newLs(t *target) *cobra.Command {
 				return err
 			}
 			out := newTable("FUNCTION", "REVISION", "WARM", "AGE", "URL")
-			out.none = "no functions: `perigee deploy DIR` makes one"
+			out.none = "no functions: `perigee deploy DIR` creates one"
 			for _, f := range list {
 				out.row(f.Name, string(f.Live.ID), warmth(&f), age(f.Live.Created), strings.Join(f.URLs, " "))
 			}
@@ -55,7 +55,7 @@ func newShow(t *target) *cobra.Command {
 				fmt.Fprintf(w, "  %s\n", u)
 			}
 			if f.Placement != nil {
-				fmt.Fprintln(w, "its placement was set apart from the manifest")
+				fmt.Fprintln(w, "a placement override is in effect")
 			}
 			if err := printRevisions(cmd, f); err != nil {
 				return err

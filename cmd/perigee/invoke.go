@@ -125,7 +125,7 @@ func (t *target) invoke(cmd *cobra.Command, p *node.Person, function string, r *
 			return truncatedError(perigee.Bytes(n), err)
 		}
 		if last := resp.Trailer.Get(edgeproxy.ReceiptHeader); last != "" {
-			fmt.Fprintf(cmd.ErrOrStderr(), "receipt at the end: %s\n", last)
+			fmt.Fprintf(cmd.ErrOrStderr(), "final receipt: %s\n", last)
 		}
 	}
 	if resp.StatusCode >= 400 {
@@ -135,5 +135,6 @@ func (t *target) invoke(cmd *cobra.Command, p *node.Person, function string, r *
 }
 
 func truncatedError(after perigee.Bytes, err error) error {
-	return fmt.Errorf("the response was cut off after %s: %w: the function failed on the way, or answered more than max_response in node.toml allows; the log of the node that ran it says which", size(after), err)
+	return fmt.Errorf("the response was cut off after %s: %w: the function failed while responding or exceeded "+
+		"max_response in node.toml; the log of the node that ran it says which", size(after), err)
 }

@@ -42,7 +42,7 @@ func newKeyCreate(t *target) *cobra.Command {
 				return printJSON(cmd.OutOrStdout(), map[string]any{"token": token.Line(), "id": token.ID(), "signer": token.Signer, "scope": spec.Scope, "use": "perigee login TOKEN"})
 			}
 			fmt.Fprintln(cmd.OutOrStdout(), token.Line())
-			fmt.Fprintf(cmd.ErrOrStderr(), "works once, for %s, while %s is up; use it with: perigee login TOKEN\n", span(spec.TTL), token.Signer)
+			fmt.Fprintf(cmd.ErrOrStderr(), "single use, valid for %s while %s is up; use it with: perigee login TOKEN\n", span(spec.TTL), token.Signer)
 			return nil
 		},
 	}

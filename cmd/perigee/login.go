@@ -45,7 +45,8 @@ func newLogin(t *target) *cobra.Command {
 				return err
 			}
 			if err := saveContext(name, in); err != nil {
-				return fmt.Errorf("the token is used up, but its key could not be stored: %w: mend that and ask for another token", err)
+				return fmt.Errorf("the token is used up, but its key could not be stored: %w: fix the problem and ask "+
+					"for another token", err)
 			}
 			if err := useContext(name); err != nil {
 				return err
@@ -81,11 +82,12 @@ func checkContextName(name string, token identity.Token) error {
 		return usageError{err}
 	}
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
-		return fmt.Errorf("make a place for the key: %w: set PERIGEE_HOME to a directory that you may write to", err)
+		return fmt.Errorf("create the directory for the key: %w: set PERIGEE_HOME to a directory that you may write to", err)
 	}
 	c, err := loadContext(name)
 	if err == nil && record.ID(c.Genesis) != token.Genesis {
-		return fmt.Errorf("context %s is of another cluster, %s, and its key would be lost: choose another name with --name", name, c.Cluster)
+		return fmt.Errorf("context %s belongs to another cluster, %s, and its key would be lost: choose another name "+
+			"with --name", name, c.Cluster)
 	}
 	return nil // the context is missing, unreadable or for the same cluster
 }

@@ -24,7 +24,7 @@ func newLogs(t *target) *cobra.Command {
 		Example: "  perigee logs hello --since 10m\n  perigee logs hello -f --node fra-1",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if since < 0 {
-				return usagef("--since %v: want a time that has passed, like 10m", since)
+				return usagef("--since %v: expected a positive duration, like 10m", since)
 			}
 			p, err := t.residentClient(cmd.Context(), args[0])
 			if err != nil {
@@ -72,7 +72,7 @@ func printLogEvent(out, notes io.Writer, e *node.LogEvent, asJSON bool) (err err
 	case e.Missed > 0:
 		_, err = fmt.Fprintf(notes, "%d older lines are not shown: use --since or --node\n", e.Missed)
 	case e.Error != "":
-		_, err = fmt.Fprintf(notes, "%s: its lines are missing: %s\n", e.Node, e.Error)
+		_, err = fmt.Fprintf(notes, "%s: logs unavailable: %s\n", e.Node, e.Error)
 	}
 	return err
 }

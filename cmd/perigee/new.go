@@ -30,7 +30,7 @@ var languages = map[string]string{
 	"rust":   "needs cargo and `rustup target add wasm32-wasip2`",
 	"js":     "JavaScript, needs nothing",
 	"ts":     "TypeScript, needs nothing",
-	"python": "needs the engine of Python, a file of the release",
+	"python": "needs the Python engine, which ships with each release",
 	"site":   "static files, needs nothing",
 }
 
@@ -66,7 +66,7 @@ func newNew(t *target) *cobra.Command {
 			dir := filepath.Clean(args[0])
 			name := filepath.Base(dir)
 			if err := perigee.CheckLabel(name); err != nil {
-				return fmt.Errorf("the folder's name becomes the function's and a part of its host: %w", err)
+				return fmt.Errorf("the directory name is used as the function name and in its host name: %w", err)
 			}
 			if err := checkEmptyDir(dir); err != nil {
 				return err
@@ -96,7 +96,7 @@ func newNew(t *target) *cobra.Command {
 			if t.json {
 				return printJSON(cmd.OutOrStdout(), n)
 			}
-			fmt.Fprintf(cmd.OutOrStdout(), "made %s: %s\nnext:\n", dir, strings.Join(files, " "))
+			fmt.Fprintf(cmd.OutOrStdout(), "created %s: %s\nnext:\n", dir, strings.Join(files, " "))
 			return next.write(cmd.OutOrStdout())
 		},
 	}
@@ -113,7 +113,7 @@ func checkEmptyDir(dir string) error {
 	case err != nil:
 		return err
 	}
-	return fmt.Errorf("%s has files already: choose another name, or an empty folder", dir)
+	return fmt.Errorf("%s is not empty: choose another name or an empty directory", dir)
 }
 
 // guestDir holds a new Go project's copy of the guest module. With it, the project builds offline and on other machines,

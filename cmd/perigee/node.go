@@ -104,7 +104,7 @@ func newNodeDrain(t *target) *cobra.Command {
 			if err := p.Drain(cmd.Context()); err != nil {
 				return err
 			}
-			return t.say(cmd, map[string]bool{"draining": true}, "draining; it takes traffic again after a restart\n")
+			return t.say(cmd, map[string]bool{"draining": true}, "draining; the node accepts traffic again after a restart\n")
 		},
 	}
 }
@@ -138,8 +138,10 @@ func newNodeRm(t *target) *cobra.Command {
 				return err
 			}
 			if slices.ContainsFunc(nodes, func(n node.NodeStatus) bool { return string(n.ID) == args[0] && n.HasRole(perigee.RoleSigner) }) {
-				fmt.Fprintln(cmd.ErrOrStderr(), "it was a signer, and its disk has the cluster's CAs: whoever has it can read the signed records and make certificates for hosts\n"+
-					"that have none of a public CA; if it may be in wrong hands, `perigee backup` and `perigee restore` make new CAs")
+				fmt.Fprintln(cmd.ErrOrStderr(), "the node was a signer, so its disk holds the cluster's CA keys: "+
+					"anyone with that disk can read the signed records and issue\ncertificates for hosts that do "+
+					"not use a public CA; if it may be compromised, `perigee backup` and `perigee restore` create "+
+					"new CAs")
 			}
 			return t.say(cmd, ack, "%s removed; recorded on %s\nits name can't be used again; stop it and delete its data directory\n", args[0], joined(ack.Stored))
 		},
@@ -156,7 +158,9 @@ func checkNotPrimary(ctx context.Context, p *node.Person, id perigee.NodeID) err
 	}
 	for function, h := range s.Homes {
 		if h.Node == id {
-			return fmt.Errorf("%s is the home of the state of %s: hand it on with `perigee state move %s NODE`, or, if %s is gone for good, make the copy count with `perigee state promote %s`; --lose-state removes it all the same",
+			return fmt.Errorf("%s is the primary for the buckets of %s: move them with `perigee state move %s NODE`, "+
+				"or, if %s is permanently lost, fail over to the standby with `perigee state promote %s`; "+
+				"--lose-state removes the node anyway",
 				id, function, function, id, function)
 		}
 	}
@@ -178,11 +182,13 @@ func checkRemovable(id perigee.NodeID, nodes []node.NodeStatus) error {
 	case gone == nil:
 		return fmt.Errorf("there is no node %q: `perigee node ls` lists them", id)
 	case gone.Self:
-		return fmt.Errorf("%s is the node that was asked to do it: ask another one, with --context, or on another machine", id)
+		return fmt.Errorf("node %s cannot remove itself: run this command on another node, or select one with --context", id)
 	case signers == 0 && gone.State == perigee.NodeDead && gone.HasRole(perigee.RoleSigner):
-		return errors.New("it is dead, and no signer is up, without which nobody can join and no certificate is renewed: bring it or another signer back (docs/operations.md, \"All signers are lost\"), then remove it")
+		return errors.New("the node is dead and no signer is up, so nodes cannot join or renew certificates: bring it " +
+			"or another signer back (docs/operations.md, \"All signers are lost\"), then remove it")
 	case signers == 0 && gone.HasRole(perigee.RoleSigner):
-		return errors.New("it is the only signer, and without one nobody can join and no certificate is renewed: first join another with `perigee token create --region REGION --signer yes`")
+		return errors.New("the node is the only signer, and without a signer nodes cannot join or renew certificates: " +
+			"first join another with `perigee token create --region REGION --signer yes`")
 	}
 	return nil
 }

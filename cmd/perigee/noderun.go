@@ -46,7 +46,8 @@ func newNodeRun(t *target) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			path := t.configPath()
 			if !exists(path) && join == "" {
-				return fmt.Errorf("there is no %s: make a cluster with `perigee cluster init`, or join one with `perigee node run --join TOKEN`", path)
+				return fmt.Errorf("there is no %s: create a cluster with `perigee cluster init`, or join one with "+
+					"`perigee node run --join TOKEN`", path)
 			}
 			cfg, fresh, err := set.load(path, cmd.ErrOrStderr())
 			if err != nil {
@@ -155,7 +156,7 @@ func (r *runner) noteUnusedToken(join string, err error) error {
 	if join == "" || r.dir().Member() {
 		return err
 	}
-	return fmt.Errorf("nothing was joined, the token is still good: %w", err)
+	return fmt.Errorf("did not join, the token is still valid: %w", err)
 }
 
 // open opens the mesh socket and joins the cluster if necessary. The join uses this socket because the cluster
@@ -163,7 +164,8 @@ func (r *runner) noteUnusedToken(join string, err error) error {
 func (r *runner) open(ctx context.Context, join string) (err error) {
 	member := r.dir().Member()
 	if !member && join == "" {
-		return fmt.Errorf("data directory %s belongs to no cluster: make one with `perigee cluster init`, or join one with --join TOKEN", r.dir())
+		return fmt.Errorf("data directory %s belongs to no cluster: create one with `perigee cluster init`, or join "+
+			"one with --join TOKEN", r.dir())
 	}
 	var token identity.Token
 	if join != "" {
@@ -196,7 +198,7 @@ func (r *runner) open(ctx context.Context, join string) (err error) {
 	}
 	tcp, terr := node.ListenMeshTCP(r.socket)
 	if terr != nil {
-		r.log.Info("the join goes over UDP only", "err", terr)
+		r.log.Info("joining over UDP only", "err", terr)
 	} else if tcp != nil {
 		defer tcp.Close() // the node reopens it according to its configuration
 	}
@@ -216,7 +218,8 @@ func (r *runner) sameCluster(token identity.Token) error {
 		return err
 	}
 	if token.Genesis != record.ID(genesis) {
-		return fmt.Errorf("data directory %s belongs to another cluster than the token: use another data_dir to join that one as well, or remove this one to leave its cluster for ever", r.dir())
+		return fmt.Errorf("data directory %s belongs to a different cluster than the token: use another data_dir to "+
+			"join that cluster as well, or delete this directory to leave its cluster permanently", r.dir())
 	}
 	return nil
 }
@@ -226,10 +229,10 @@ func (r *runner) explainListenError(ctx context.Context, err error) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	if s, serr := node.NewSocketClient(node.SocketPath(socketOf(r.path, r.cfg))).Status(ctx); serr == nil {
-		return fmt.Errorf("%s of this data directory runs already: `perigee status` asks it", s.Node)
+		return fmt.Errorf("%s is already running with this data directory: see `perigee status`", s.Node)
 	}
 	if !r.dir().Member() {
-		return fmt.Errorf("nothing was joined, the token is still good: --listen: %w", err)
+		return fmt.Errorf("did not join, the token is still valid: --listen: %w", err)
 	}
 	return err
 }
@@ -243,7 +246,7 @@ func (r *runner) checkPorts() error {
 		}
 		l, err := net.Listen("tcp", addr)
 		if err != nil {
-			return fmt.Errorf("nothing was joined, the token is still good: %s = %q (--%s): %w%s", k.key, addr, k.flag, err, listenHint(err))
+			return fmt.Errorf("did not join, the token is still valid: %s = %q (--%s): %w%s", k.key, addr, k.flag, err, listenHint(err))
 		}
 		l.Close()
 	}
@@ -254,9 +257,10 @@ func (r *runner) checkPorts() error {
 func listenHint(err error) string {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
-		return ": another program has the port (`ss -lntup` shows which): stop it, or choose another port"
+		return ": another program is using the port (`ss -lntup` shows which): stop it, or choose another port"
 	case errors.Is(err, fs.ErrPermission):
-		return ": a port below 1024 needs the right CAP_NET_BIND_SERVICE, which the systemd unit gives: or choose a higher port"
+		return ": a port below 1024 needs the capability CAP_NET_BIND_SERVICE, which the systemd unit grants; or " +
+			"choose a higher port"
 	}
 	return ""
 }

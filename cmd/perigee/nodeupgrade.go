@@ -50,7 +50,7 @@ func newNodeUpgrade(t *target) *cobra.Command {
 			c := node.NewSocketClient(node.SocketPath(socketOf(path, cfg)))
 			before, err := c.Status(cmd.Context())
 			if err != nil {
-				return fmt.Errorf("the node of %s does not answer: %s: %w", path, socketHint(err, node.Dir(dataDir(path, cfg))), err)
+				return fmt.Errorf("the node configured in %s is not responding: %s: %w", path, socketHint(err, node.Dir(dataDir(path, cfg))), err)
 			}
 			s, err := upgrade(cmd.Context(), c, before, program, cmd.ErrOrStderr())
 			if err != nil {
@@ -79,7 +79,7 @@ func upgrade(ctx context.Context, c *node.Client, before node.Status, program st
 		now, err := c.Status(ctx)
 		switch {
 		case err != nil && time.Since(heard) > upgradeTimeout:
-			return before, fmt.Errorf("upgrade: the node does not say how it goes since %v: its log has more: %w", upgradeTimeout, err)
+			return before, fmt.Errorf("upgrade: the node has reported no progress for %v: see its log: %w", upgradeTimeout, err)
 		case err != nil: // neither process listens for a moment
 			continue
 		case now.Ready && now.Upgrade != "":
@@ -90,7 +90,7 @@ func upgrade(ctx context.Context, c *node.Client, before node.Status, program st
 		heard = time.Now()
 		if now.Why != "" && time.Since(told) > upgradeProgressInterval {
 			told = time.Now()
-			fmt.Fprintln(news, "the new process starts:", now.Why)
+			fmt.Fprintln(news, "the new process is starting:", now.Why)
 		}
 	}
 }
@@ -139,6 +139,6 @@ func upgradeOnSignal(ctx context.Context, n *node.Node, log *slog.Logger) (stop 
 	}()
 	return func() {
 		signal.Stop(asked)
-		cancel(errors.New("the node stops"))
+		cancel(errors.New("the node is stopping"))
 	}
 }

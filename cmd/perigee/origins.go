@@ -56,7 +56,8 @@ func checkOrigin(cluster perigee.ClusterID, name, path string) error {
 	if err != nil || known[originKey(cluster, name)] == abs {
 		return err
 	}
-	return fmt.Errorf("there is a function %s already, which this machine did not deploy from %s: replace it with --name %s, or choose another name", name, path, name)
+	return fmt.Errorf("function %s already exists, and this machine did not deploy it from %s: replace it with --name "+
+		"%s, or choose another name", name, path, name)
 }
 
 // noteOrigin keeps that a function came from a file.

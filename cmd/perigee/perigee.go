@@ -169,7 +169,7 @@ func atMost(n int) cobra.PositionalArgs {
 
 func tooMany(n int, args []string) error {
 	if len(args) > n {
-		return usagef("%q is one argument too many", args[n])
+		return usagef("unexpected argument %q", args[n])
 	}
 	return nil
 }

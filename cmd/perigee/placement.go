@@ -36,13 +36,13 @@ func newPlacementShow(t *target) *cobra.Command {
 
 // policyText formats a function's placement as TOML, with a comment that gives its source.
 func policyText(fn *perigee.Function) string {
-	source := "of the manifest of revision " + string(fn.Live.ID)
+	source := "from the manifest of revision " + string(fn.Live.ID)
 	if fn.Placement != nil {
-		source = "set apart from the manifest, whose placement is back with: perigee placement set " + fn.Name + " --manifest"
+		source = "placement override; to return to the manifest's placement: perigee placement set " + fn.Name + " --manifest"
 	}
 	lines := formatPolicy(fn.Policy())
 	if len(lines) == 0 {
-		lines = []string{"# no rule: any node may hold it, two do"}
+		lines = []string{"# no rules: two replicas, on any nodes"}
 	}
 	return "[placement] # " + source + "\n" + strings.Join(lines, "\n") + "\n"
 }

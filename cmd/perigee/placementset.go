@@ -106,9 +106,9 @@ func (ch *placementChange) check() error {
 	}
 	switch {
 	case ways == 0:
-		return usagef("nothing to set: give keys like --residency eu, or --file, or --manifest")
+		return usagef("nothing to set: use flags like --residency eu, or --file, or --manifest")
 	case ways > 1:
-		return usagef("give keys like --residency eu, or --file, or --manifest: each says the whole of what is to be")
+		return usagef("use only one of: flags like --residency eu, --file, or --manifest")
 	}
 	for _, rule := range ch.callers {
 		from, run, ok := strings.Cut(rule, "=")
@@ -316,7 +316,7 @@ func reportPlacement(t *target, cmd *cobra.Command, d node.Placed, s *node.Funct
 	} else {
 		w := cmd.OutOrStdout()
 		if !d.Changed {
-			fmt.Fprintf(w, "%s: this placement holds already\n", s.Name)
+			fmt.Fprintf(w, "%s: this placement is already in effect\n", s.Name)
 			return nil
 		}
 		if d.Brought != "" {
@@ -328,10 +328,12 @@ func reportPlacement(t *target, cmd *cobra.Command, d node.Placed, s *node.Funct
 		fmt.Fprintf(w, "%s: placement changed, revision %s stays live, warm on %s; stored on %s\n", s.Name, s.Live.ID, warmth(s), joined(d.Stored))
 	}
 	if d.Changed && wait.limit > 0 && !wait.over(s) {
-		return fmt.Errorf("%s: not warm %s after %v (%s): it goes on by itself, and `perigee show %s` says how far it is", s.Name, wait, wait.limit, warmth(s), s.Name)
+		return fmt.Errorf("%s: not warm %s after %v (%s): the change continues in the background, and `perigee show "+
+			"%s` shows the progress", s.Name, wait, wait.limit, warmth(s), s.Name)
 	}
 	if len(left) > 0 && wait.limit > 0 {
-		return errors.New(s.Name + ": " + joined(left) + " may not hold it any more and still does: see its log; requests do not go there")
+		return errors.New(s.Name + ": " + joined(left) + " still holds the function although it is no longer allowed " +
+			"to: see its log; no requests are routed there")
 	}
 	return nil
 }

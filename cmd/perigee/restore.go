@@ -186,6 +186,7 @@ func (m *restoredCluster) report(t *target, cmd *cobra.Command) error {
 		function, name, _ := strings.Cut(s, "/")
 		fmt.Fprintf(w, "set again, once the node runs: perigee secret set %s %s\n", function, name)
 	}
-	_, err := fmt.Fprintf(w, "back up %s now, then take it off this machine; never start a node of the old epoch again: delete its data directory\nnext: %s\n", filepath.Base(m.Root), m.Next)
+	_, err := fmt.Fprintf(w, "back up %s now, then remove it from this machine; never start a node of the old epoch "+
+		"again: delete its data directory\nnext: %s\n", filepath.Base(m.Root), m.Next)
 	return err
 }

@@ -93,7 +93,7 @@ func switchRevision(t *target, cmd *cobra.Command, name string, opt *node.Deploy
 		return err
 	}
 	if !d.Changed {
-		return t.say(cmd, d, "%s: revision %s is live already, and nothing is in conflict with it\n", name, d.Revision)
+		return t.say(cmd, d, "%s: revision %s is live already, and there are no conflicts\n", name, d.Revision)
 	}
 	return t.say(cmd, d, "%s: revision %s is live; stored on %s\n", name, d.Revision, joined(d.Stored))
 }
@@ -119,7 +119,7 @@ func printRevisions(cmd *cobra.Command, f *node.FunctionStatus) error {
 		fmt.Fprintf(w, "conflict: key %s %s %s ago, at the same time as the live one\n", c.Author, what, age(c.Created))
 	}
 	if len(f.Conflicts) > 0 {
-		fmt.Fprintf(w, "settle it with `perigee promote %s REVISION`, or deploy again\n", f.Name)
+		fmt.Fprintf(w, "resolve the conflict with `perigee promote %s REVISION`, or deploy again\n", f.Name)
 	}
 	for _, r := range f.Contested {
 		fmt.Fprintf(w, "contested: %s%s belongs to function %s, which claimed it first\n", r.Route.Host, r.Route.Path, r.Owner)

@@ -58,7 +58,7 @@ func newSecretSet(t *target) *cobra.Command {
 			return t.say(cmd, struct {
 				node.Ack
 				Sealed []perigee.NodeID `json:"sealed_to"`
-			}{ack, to}, "%s of %s is set, for %s to read; stored on %s\n", name, args[0], joined(to), joined(ack.Stored))
+			}{ack, to}, "%s of %s is set, readable by %s; stored on %s\n", name, args[0], joined(to), joined(ack.Stored))
 		},
 	}
 	c.Flags().StringVar(&dir, "dir", "", "read the placement rules from the manifest in this `DIR`")
@@ -108,7 +108,7 @@ func readSecret(cmd *cobra.Command, name string) ([]byte, error) {
 	}
 	switch {
 	case len(value) == 0:
-		return nil, fmt.Errorf("the value of %s is empty: give it on standard input", name)
+		return nil, fmt.Errorf("the value of %s is empty: provide it on standard input", name)
 	case len(value) > identity.MaxSealed:
 		return nil, fmt.Errorf("the value of %s has more than %d bytes", name, identity.MaxSealed)
 	case bytes.IndexByte(value, 0) >= 0:
@@ -131,7 +131,7 @@ func newSecretLs(t *target) *cobra.Command {
 				return err
 			}
 			out := newTable("SECRET", "AGE", "KEY", "USED", "SEALED TO")
-			out.none = fmt.Sprintf("no secrets: `perigee secret set %s NAME` makes one", args[0])
+			out.none = fmt.Sprintf("no secrets: `perigee secret set %s NAME` creates one", args[0])
 			for _, s := range list {
 				used := "no"
 				if s.Used {
@@ -168,7 +168,7 @@ func newSecretRm(t *target) *cobra.Command {
 					return t.say(cmd, ack, "%s of %s removed; recorded on %s\n", args[1], args[0], joined(ack.Stored))
 				}
 			}
-			return fmt.Errorf("%s has no secret %q: `perigee secret ls %s` lists those it has", args[0], args[1], args[0])
+			return fmt.Errorf("%s has no secret %q: `perigee secret ls %s` lists its secrets", args[0], args[1], args[0])
 		},
 	}
 }

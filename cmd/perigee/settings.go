@@ -56,7 +56,7 @@ func (s *settings) text(path string) []byte {
 		data = configs.Default().DataDir
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "# Settings of this node. Every key with its default and its reason: configs/node.toml of Perigee's sources.\ndata_dir = %q\n", data)
+	fmt.Fprintf(&b, "# Settings of this node. See docs/config.md for all settings and their defaults.\ndata_dir = %q\n", data)
 	for i, k := range settingKeys {
 		if s.flags.Changed(k.flag) {
 			fmt.Fprintf(&b, "%s = %q\n", k.key, s.values[i])
@@ -77,7 +77,7 @@ func (s *settings) load(path string, warn io.Writer) (cfg configs.Node, fresh bo
 	}
 	for i, k := range settingKeys {
 		if has := *k.of(&cfg); s.flags.Changed(k.flag) && has != s.values[i] {
-			fmt.Fprintf(warn, "--%s %s is not used: %s is there and says %s = %q: change it there\n", k.flag, s.values[i], path, k.key, has)
+			fmt.Fprintf(warn, "--%s %s is ignored: %s already exists and sets %s = %q: change it there\n", k.flag, s.values[i], path, k.key, has)
 		}
 	}
 	return cfg, false, nil

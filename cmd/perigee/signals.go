@@ -29,9 +29,10 @@ func onSignals(ctx context.Context, log *slog.Logger) (stop func()) {
 		for ending := ctx.Done(); ; {
 			select {
 			case <-hangUp:
-				log.Info("SIGHUP (hang-up): the node goes on; `perigee node upgrade` or SIGUSR2 has its settings read again, SIGTERM ends it")
+				log.Info("ignoring SIGHUP: use `perigee node upgrade` or SIGUSR2 to reload the settings, or SIGTERM " +
+					"to stop the node")
 			case <-ending:
-				log.Info("the node ends", "cause", context.Cause(ctx))
+				log.Info("shutting down", "cause", context.Cause(ctx))
 				ending = nil
 			case <-done:
 				return

@@ -87,7 +87,7 @@ func (t *target) listKeys(cmd *cobra.Command, args []string) error {
 		prefix = args[2]
 	}
 	out, all := newTable("KEY", "SIZE", "AGE", "ETAG"), []state.Listed{}
-	out.none = "no such keys"
+	out.none = "no matching keys"
 	for from := ""; ; {
 		q := url.Values{"prefix": {prefix}}
 		if from != "" {

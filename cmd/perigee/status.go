@@ -37,17 +37,17 @@ func newStatus(t *target) *cobra.Command {
 			out.row("domain", s.Domain)
 			out.row("nodes", fmt.Sprintf("%d alive of %d, %s", s.Alive, s.Nodes, count(s.Signers, "signer")))
 			out.row("functions", fmt.Sprint(s.Functions))
-			out.row("state", fmt.Sprintf("%s, the same on %d of %d alive", s.State.Short(), s.Agree, s.Alive))
+			out.row("state", fmt.Sprintf("%s (cluster metadata), in sync on %d of %d alive", s.State.Short(), s.Agree, s.Alive))
 			out.row("records", fmt.Sprintf("%d, %.1f of %.0f MiB", s.Records.Records, mib(s.Records.Bytes), mib(s.Records.Max)))
 			out.row("version", s.Version)
 			if s.Disk != "" {
 				out.row("disk", s.Disk)
 			}
 			if s.Rotten > 0 {
-				out.row("rot", count(s.Rotten, "file")+" had changed on the disk since the start, and were repaired or are fetched again: replace the disk")
+				out.row("rot", count(s.Rotten, "file")+" found corrupt since startup and repaired or downloaded again: replace the disk")
 			}
 			for _, w := range s.Worries {
-				out.row("look at", w)
+				out.row("warning", w)
 			}
 			return t.print(cmd, s, out)
 		},

@@ -42,7 +42,9 @@ func (t *target) person(ctx context.Context) (p *node.Person, err error) {
 func (t *target) signer(ctx context.Context) (*node.Person, error) {
 	p, err := t.person(ctx)
 	if err == nil && p.Key == nil {
-		return nil, fmt.Errorf("this changes the cluster and must be signed, but there is no %s beside the node's settings: give one with --key, or go where it is, or log in with `perigee login TOKEN` and use --context", operatorKey)
+		return nil, fmt.Errorf("this changes the cluster and must be signed, but there is no %s beside the node's "+
+			"settings: specify one with --key, run the command on the machine that has it, or log in with `perigee "+
+			"login TOKEN` and use --context", operatorKey)
 	}
 	return p, err
 }
@@ -100,7 +102,8 @@ func (t *target) connect(ctx context.Context) (*node.Person, func(), error) {
 	if _, err := loadContext(devContext); err == nil {
 		return nil, nil, fmt.Errorf("no cluster is selected: to use the cluster of `perigee dev`, add --context %s or set %s=%[1]s", devContext, contextEnv)
 	}
-	return nil, nil, fmt.Errorf("no cluster to talk to: there is no %s here and no context: log in with `perigee login TOKEN`, start one with `perigee dev`, or make one with `perigee cluster init`", localConfig)
+	return nil, nil, fmt.Errorf("no cluster is selected: there is no %s here and no context: log in with `perigee "+
+		"login TOKEN`, start one with `perigee dev`, or create one with `perigee cluster init`", localConfig)
 }
 
 // fromConfig talks to the node of this machine over its admin socket.
@@ -112,7 +115,7 @@ func (t *target) fromConfig(ctx context.Context, path string) (*node.Person, fun
 	client := node.NewSocketClient(node.SocketPath(socketOf(path, cfg)))
 	s, err := client.Status(ctx)
 	if err != nil {
-		return nil, nil, fmt.Errorf("the node of %s does not answer: %s: %w", path, socketHint(err, node.Dir(dataDir(path, cfg))), err)
+		return nil, nil, fmt.Errorf("the node configured in %s is not responding: %s: %w", path, socketHint(err, node.Dir(dataDir(path, cfg))), err)
 	}
 	keyPath := t.key
 	if keyPath == "" {
@@ -133,11 +136,12 @@ func (t *target) fromConfig(ctx context.Context, path string) (*node.Person, fun
 func socketHint(err error, dir node.Dir) string {
 	switch {
 	case errors.Is(err, fs.ErrPermission):
-		return "its socket may be opened only by the user that it runs as: become that user, or root"
+		return "only the user that runs the node can open its socket: run this command as that user or as root"
 	case !dir.Member():
-		return fmt.Sprintf("its data directory %s belongs to no cluster yet: make one with `perigee cluster init`, or join one with `perigee node run --join TOKEN`", dir)
+		return fmt.Sprintf("its data directory %s belongs to no cluster yet: create one with `perigee cluster init`, "+
+			"or join one with `perigee node run --join TOKEN`", dir)
 	}
-	return "start it with `perigee node run`, or name another cluster with --context"
+	return "start it with `perigee node run`, or select another cluster with --context"
 }
 
 // fromContext connects to a cluster's mesh port with a saved login.

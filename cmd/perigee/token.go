@@ -60,7 +60,7 @@ func newTokenCreate(t *target) *cobra.Command {
 				return printJSON(cmd.OutOrStdout(), map[string]any{"token": token.Line(), "id": token.ID(), "signer": token.Signer, "kind": spec.Kind, "ttl": perigee.Duration(ttl), "use": use})
 			}
 			fmt.Fprintln(cmd.OutOrStdout(), token.Line())
-			fmt.Fprintf(cmd.ErrOrStderr(), "works once, for %s, while %s is up; use it with: %s\n", span(ttl), token.Signer, use)
+			fmt.Fprintf(cmd.ErrOrStderr(), "single use, valid for %s while %s is up; use it with: %s\n", span(ttl), token.Signer, use)
 			return nil
 		},
 	}
@@ -90,9 +90,9 @@ func checkTokenFlags(f *pflag.FlagSet, role, signer string, ttl time.Duration) e
 	case role != string(record.TokenNode) && role != string(record.TokenDeploy) && role != string(record.TokenOperator):
 		return usagef("--role %q: use node, deploy or operator", role)
 	case role == string(record.TokenNode) && !f.Changed("region"):
-		return usagef("--region is missing: the token says where the new node is; for people use --role deploy")
+		return usagef("--region is missing: a node token needs the new node's region; for a user, specify --role deploy")
 	case ttl <= 0:
-		return usagef("--ttl %v: use a time like 30m", ttl)
+		return usagef("--ttl %v: use a positive duration like 30m", ttl)
 	case signer != "auto" && signer != "yes" && signer != "no":
 		return usagef("--signer %q: use yes, no or auto", signer)
 	}
@@ -103,7 +103,7 @@ func checkTokenFlags(f *pflag.FlagSet, role, signer string, ttl time.Duration) e
 			of = record.TokenDeploy
 		}
 		if f.Changed(flag) && role != string(of) {
-			return usagef("--%s goes with --role %s, not with --role %s", flag, of, role)
+			return usagef("--%s requires --role %s, not --role %s", flag, of, role)
 		}
 	}
 	return nil
@@ -120,7 +120,8 @@ func nodeToken(cmd *cobra.Command, p *node.Person, spec *node.TokenSpec, signer 
 		known = known || r.Code == spec.Region
 	}
 	if !known {
-		return fmt.Errorf("this cluster has no region %q: `perigee region ls` lists those it has, `perigee region add %s --at LAT,LON` adds it", spec.Region, spec.Region)
+		return fmt.Errorf("this cluster has no region %q: `perigee region ls` lists its regions, `perigee region add "+
+			"%s --at LAT,LON` adds it", spec.Region, spec.Region)
 	}
 	if signer == "auto" {
 		if signer, err = autoSigner(cmd.Context(), p); err != nil {
@@ -169,9 +170,9 @@ func newTokenLs(t *target) *cobra.Command {
 				return err
 			}
 			out := newTable("TOKEN", "KIND", "REGION", "SIGNER", "STATE")
-			out.none = "no tokens: `perigee token create` makes one"
+			out.none = "no tokens: `perigee token create` creates one"
 			for _, k := range tokens {
-				state := "open until " + k.Expires.Local().Format(time.DateTime)
+				state := "valid until " + k.Expires.Local().Format(time.DateTime)
 				switch {
 				case k.Revoked:
 					state = "revoked"
@@ -230,9 +231,9 @@ func checkRevocable(id string, tokens []node.TokenStatus) error {
 			return nil
 		case string(k.ID) != id:
 		case k.Redeemed != "" && k.Kind == record.TokenNode:
-			return fmt.Errorf("token %s is used up: the node it made is removed with `perigee node rm %s`", id, k.Redeemed)
+			return fmt.Errorf("token %s was already used: remove its node with `perigee node rm %s`", id, k.Redeemed)
 		case k.Redeemed != "":
-			return fmt.Errorf("token %s is used up: the key it made is ended with `perigee key revoke %s`", id, k.Redeemed)
+			return fmt.Errorf("token %s was already used: revoke its key with `perigee key revoke %s`", id, k.Redeemed)
 		default:
 			return nil
 		}

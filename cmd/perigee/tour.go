@@ -33,7 +33,7 @@ func tour(ctx context.Context, f *devcluster.Cluster, dir string, stdout, stderr
 	if err := t.deploy(ctx, m, archive, show); err != nil {
 		return err
 	}
-	fmt.Fprintf(stdout, "\n%s without placement rules: two holders, each request goes to the nearest\n\n", m.Name)
+	fmt.Fprintf(stdout, "\n%s without placement rules: two replicas, each request goes to the nearest\n\n", m.Name)
 	t.table(ctx, "")
 
 	pinned := f.Members()[0]
@@ -41,7 +41,7 @@ func tour(ctx context.Context, f *devcluster.Cluster, dir string, stdout, stderr
 	if err := t.deploy(ctx, m, archive, show); err != nil {
 		return err
 	}
-	fmt.Fprintf(stdout, "\n%s with placement.pin = [%q]: runs only there, whoever asks\n\n", m.Name, pinned.Region())
+	fmt.Fprintf(stdout, "\n%s with placement.pin = [%q]: runs only there, for all clients\n\n", m.Name, pinned.Region())
 	t.table(ctx, pinned.Region())
 
 	fmt.Fprintf(stdout, "\n%s (%s) is stopped\n\n", pinned.ID(), pinned.Region())
@@ -59,7 +59,7 @@ func tour(ctx context.Context, f *devcluster.Cluster, dir string, stdout, stderr
 	}
 	t.awaitRecovery(ctx, f.Members()[len(f.Members())-1], pinned.Region())
 	if len(t.broken) > 0 {
-		return fmt.Errorf("not as promised:\n  %s", strings.Join(t.broken, "\n  "))
+		return fmt.Errorf("unexpected results:\n  %s", strings.Join(t.broken, "\n  "))
 	}
 	return nil
 }
@@ -91,7 +91,7 @@ func (t *tourRunner) deploy(ctx context.Context, m *perigee.Manifest, archive *b
 	if _, s, err := deployAndWait(ctx, t.f.Operator(), node.DeployOptions{Rollout: placement.RolloutAll}, m, archive, deployWait{limit: time.Minute}, show); err != nil {
 		return err
 	} else if !s.Ready() {
-		return fmt.Errorf("%s is not warm on its holders after a minute: %s", m.Name, warmth(s))
+		return fmt.Errorf("%s is not warm on its replicas after a minute: %s", m.Name, warmth(s))
 	}
 	// Wait for the deploy to reach the other gateways.
 	return t.f.Settle(ctx)
@@ -163,7 +163,7 @@ func (t *tourRunner) awaitRecovery(ctx context.Context, from *devcluster.Member,
 			return
 		}
 		if time.Now().After(deadline) || ctx.Err() != nil {
-			t.failf("from %s: %s does not answer again: %v", from.Region(), pinned, errors.Join(err, ctx.Err()))
+			t.failf("from %s: %s did not recover: %v", from.Region(), pinned, errors.Join(err, ctx.Err()))
 			return
 		}
 		time.Sleep(100 * time.Millisecond)

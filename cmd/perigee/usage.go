@@ -72,7 +72,7 @@ func printPeriodUsage(t *target, cmd *cobra.Command, p *node.Person, function, m
 		return err
 	}
 	out := newTable("HOUR (UTC)", "ACCOUNT", "FUNCTION", "REVISION", "REGION", "CALLER", "REQUESTS", "ERRORS", "FUEL", "GIB-SECONDS", "IN", "OUT")
-	out.none = "nothing was used in that time"
+	out.none = "no usage in that period"
 	number := func(n uint64) string { return strconv.FormatUint(n, 10) }
 	for i := range report.Rows {
 		r := &report.Rows[i]
@@ -91,7 +91,7 @@ func printPeriodUsage(t *target, cmd *cobra.Command, p *node.Person, function, m
 
 func printUsage(w io.Writer, u *node.Usage) error {
 	out := newTable("FUNCTION", "REVISION", "REGION", "CALLER", "REQUESTS", "ERRORS", "FUEL", "GUEST TIME", "GIB-SECONDS", "IN", "OUT")
-	out.none = "nothing was used yet"
+	out.none = "no usage yet"
 	number := func(n uint64) string { return strconv.FormatUint(n, 10) }
 	for i := range u.Rows {
 		r := &u.Rows[i]
@@ -117,7 +117,7 @@ func printUsage(w io.Writer, u *node.Usage) error {
 	var since time.Time
 	for _, n := range u.Nodes {
 		if n.Missing != "" {
-			fmt.Fprintf(w, "missing: %s in %s: %s; what it counted is not in these sums\n", n.Node, n.Region, n.Missing)
+			fmt.Fprintf(w, "missing: %s in %s: %s; its usage is not included in these totals\n", n.Node, n.Region, n.Missing)
 			continue
 		}
 		answered++

@@ -92,9 +92,9 @@ func (c *Client) Function(ctx context.Context, name string) (s *FunctionStatus, 
 	if resp.StatusCode == http.StatusNotFound {
 		var e APIError
 		if err := json.NewDecoder(resp.Body).Decode(&e); err != nil {
-			return nil, old, fmt.Errorf("ask %s for function %s: %w", c.name, name, err)
+			return nil, old, fmt.Errorf("query %s for function %s: %w", c.name, name, err)
 		}
-		return nil, Replaced{e.Heads, e.Past}, fmt.Errorf("%w: %s: `perigee ls` lists the ones there are", ErrNotFound, name)
+		return nil, Replaced{e.Heads, e.Past}, fmt.Errorf("%w: %s: `perigee ls` lists all functions", ErrNotFound, name)
 	}
 	s = new(FunctionStatus)
 	if err := c.decode(resp, s); err != nil {
@@ -161,7 +161,7 @@ func (c *Client) Deploy(ctx context.Context, revision, pointer []byte, bundle io
 	for lines.Scan() {
 		var e DeployEvent
 		if err := json.Unmarshal(lines.Bytes(), &e); err != nil {
-			return e, fmt.Errorf("deploy through %s: read its answer: %w", c.name, err)
+			return e, fmt.Errorf("deploy through %s: read response: %w", c.name, err)
 		}
 		switch {
 		case e.Output != "":
@@ -178,7 +178,8 @@ func (c *Client) Deploy(ctx context.Context, revision, pointer []byte, bundle io
 	if err == nil {
 		err = io.ErrUnexpectedEOF
 	}
-	return DeployEvent{}, fmt.Errorf("deploy through %s: the answer ended early: %w; run the deploy again: it continues where this one stopped", c.name, err)
+	return DeployEvent{}, fmt.Errorf("deploy through %s: the response ended early: %w; run the deploy again: it "+
+		"continues where this one stopped", c.name, err)
 }
 
 // bringEngine sends an engine if no node has it. The records are those of the deploy that needs it.
@@ -196,7 +197,7 @@ func (c *Client) bringEngine(ctx context.Context, d perigee.Digest, engine func(
 		return err
 	}
 	if err := c.post(ctx, fmt.Sprintf("/v1/engines?size=%d", len(b)), io.MultiReader(&head, bytes.NewReader(b)), nil); err != nil {
-		return fmt.Errorf("send the engine that it runs on: %w", err)
+		return fmt.Errorf("upload the language engine: %w", err)
 	}
 	return nil
 }
@@ -284,7 +285,7 @@ func (c *Client) Logs(ctx context.Context, function string, q LogsQuery, event f
 		}
 		var e LogEvent
 		if err := json.Unmarshal(in.Bytes(), &e); err != nil {
-			return fmt.Errorf("logs through %s: read its answer: %w", c.name, err)
+			return fmt.Errorf("logs through %s: read response: %w", c.name, err)
 		}
 		whole = whole || e.CaughtUp
 		if err := event(e); err != nil {
@@ -292,7 +293,7 @@ func (c *Client) Logs(ctx context.Context, function string, q LogsQuery, event f
 		}
 	}
 	if err := in.Err(); err != nil || q.Follow || !whole {
-		return fmt.Errorf("logs through %s: the answer ended: %w", c.name, cmp.Or(ctx.Err(), err, io.ErrUnexpectedEOF))
+		return fmt.Errorf("logs through %s: the stream ended: %w", c.name, cmp.Or(ctx.Err(), err, io.ErrUnexpectedEOF))
 	}
 	return nil
 }
@@ -350,7 +351,7 @@ func (c *Client) do(ctx context.Context, method, path string, body io.Reader) (*
 	}
 	resp, err := c.rt.RoundTrip(r)
 	if err != nil {
-		return nil, fmt.Errorf("ask %s: %w", c.name, err)
+		return nil, fmt.Errorf("request to %s: %w", c.name, err)
 	}
 	return resp, nil
 }
@@ -360,7 +361,7 @@ func (c *Client) decode(resp *http.Response, out any) error {
 		return c.failure(resp)
 	}
 	if err := json.NewDecoder(resp.Body).Decode(out); err != nil {
-		return fmt.Errorf("ask %s: read its answer: %w", c.name, err)
+		return fmt.Errorf("request to %s: read response: %w", c.name, err)
 	}
 	return nil
 }
@@ -371,7 +372,7 @@ func (c *Client) failure(resp *http.Response) error {
 	if json.Unmarshal(b, &e) == nil && e.Error != "" {
 		return errors.New(e.Error)
 	}
-	return fmt.Errorf("ask %s: %s: %s", c.name, resp.Status, strings.TrimSpace(string(b)))
+	return fmt.Errorf("request to %s: %s: %s", c.name, resp.Status, strings.TrimSpace(string(b)))
 }
 
 // SetPath sets a path that is escaped, and keeps how it is escaped.

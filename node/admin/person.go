@@ -61,7 +61,7 @@ func Dial(ctx context.Context, addrs []string, key ed25519.PrivateKey, genesis [
 	if err != nil {
 		return nil, nil, err
 	}
-	errs := []error{fmt.Errorf("no node of cluster %s answers", p.Cluster)}
+	errs := []error{fmt.Errorf("no node of cluster %s is reachable", p.Cluster)}
 	for _, addr := range addrs {
 		dctx, cancel := context.WithTimeout(ctx, dialTime)
 		c, err := peerlink.Dial(dctx, addr, conf)
@@ -98,7 +98,7 @@ func (p *Person) CreateToken(ctx context.Context, spec TokenSpec) (t identity.To
 		spec.TTL = defaultTTL
 	}
 	if spec.TTL < time.Second || spec.TTL > maxTTL {
-		return t, fmt.Errorf("create token: life of %v: use between 1s and %v", spec.TTL, maxTTL)
+		return t, fmt.Errorf("create token: invalid lifetime %v: use between 1s and %v", spec.TTL, maxTTL)
 	}
 	if err := p.checkAccountScope(ctx, spec.Scope.Accounts); err != nil {
 		return t, fmt.Errorf("create token: %w", err)
@@ -269,7 +269,8 @@ func (o DeployOptions) Apart(m *perigee.Manifest, live *FunctionStatus) (*perige
 	}
 	apart := keptApart(live.Function, &m.Placement)
 	if apart != nil && o.Placement != PlacementKeep && !sameJSON(&live.Live.Manifest.Placement, &m.Placement) {
-		return nil, errors.New("its placement was set apart from the manifest, whose own has changed: choose with --placement keep or --placement manifest (`perigee placement show " + m.Name + "` says what holds)")
+		return nil, errors.New("the function has a placement override, and the manifest's placement has changed: " +
+			"choose with --placement keep or --placement manifest (`perigee placement show " + m.Name + "` prints the current rules)")
 	}
 	return apart, nil
 }
@@ -299,7 +300,7 @@ func (p *Person) Promote(ctx context.Context, name string, id perigee.RevisionID
 	}
 	at := slices.IndexFunc(fn.Revisions, func(r RevisionStatus) bool { return r.ID == id })
 	if at < 0 {
-		return Deployed{}, fmt.Errorf("%s has no revision %s: `perigee show %s` lists those it has", name, id, name)
+		return Deployed{}, fmt.Errorf("%s has no revision %s: `perigee show %s` lists its revisions", name, id, name)
 	}
 	rev := &fn.Revisions[at]
 	ptr := &record.Pointer{Function: name, Revision: rev.Record, Rollout: opt.Rollout, Past: old.Past}
@@ -312,7 +313,8 @@ func (p *Person) Promote(ctx context.Context, name string, id perigee.RevisionID
 	case id == fn.Live.ID && len(old.Heads) == 1 && sameJSON(fn.Placement, ptr.Placement) && fn.Function.Rollout == ptr.Rollout:
 		return Deployed{Revision: id}, nil
 	case len(rev.Nodes) == 0:
-		return Deployed{}, fmt.Errorf("no node that is up has the bundle of revision %s any more: deploy it again from its sources", id)
+		return Deployed{}, fmt.Errorf("no running node has the bundle of revision %s any more: deploy it again from "+
+			"its sources", id)
 	}
 	ack, err := p.write(ctx, old.Heads, ptr)
 	return Deployed{Revision: id, Stored: ack.Stored, Changed: true}, err
@@ -329,7 +331,7 @@ func (p *Person) Rollback(ctx context.Context, name string, opt DeployOptions) (
 			return p.Promote(ctx, name, r.ID, opt)
 		}
 	}
-	return Deployed{}, fmt.Errorf("revision %s is the first of %s that served: there is nothing to go back to", fn.Live.ID, name)
+	return Deployed{}, fmt.Errorf("revision %s is the first revision of %s: there is nothing to roll back to", fn.Live.ID, name)
 }
 
 // sameJSON compares what two values say; absent and empty are the same.

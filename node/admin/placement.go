@@ -21,7 +21,8 @@ func (p *Person) SetPlacement(ctx context.Context, name string, policy *perigee.
 		return Placed{}, fmt.Errorf("change the placement of %s: nothing was changed: revision %s is live, not %s: see `perigee show %s`", name, fn.Live.ID, expect, name)
 	}
 	if len(old.Heads) > 1 {
-		return Placed{}, fmt.Errorf("change the placement of %s: nothing was changed: people changed it at the same time: settle that first with `perigee promote %s REVISION`", name, name)
+		return Placed{}, fmt.Errorf("change the placement of %s: nothing was changed: concurrent changes conflict: "+
+			"resolve the conflict first with `perigee promote %s REVISION`", name, name)
 	}
 	if sameJSON(fn.Placement, policy) || fn.Placement == nil && sameJSON(fn.Policy(), policy) {
 		return Placed{}, nil

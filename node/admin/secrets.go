@@ -66,14 +66,15 @@ func (p *Person) recipients(rows [][]byte, policy *perigee.Policy, regions *peri
 		}
 		key, ok := leaf.PublicKey.(ed25519.PublicKey)
 		if !ok || signed.VerifyRow(key) != nil || claims.ID != row.Node {
-			return nil, fmt.Errorf("the row of %.80q is not signed by it: ask another node", row.Node)
+			return nil, fmt.Errorf("the status of node %.80q is not signed by that node: connect to another node", row.Node)
 		}
 		if _, ok := placement.Allowed(policy, claims, regions); ok && len(row.Sealing) > 0 && len(to) < identity.MaxRecipients {
 			to = append(to, identity.Recipient{Node: claims.ID, Key: row.Sealing})
 		}
 	}
 	if len(to) == 0 {
-		return nil, errors.New("no node that is up may run the function, so nobody could open the value: start one, or change the placement")
+		return nil, errors.New("no running node is allowed to run the function, so none could decrypt the secret: " +
+			"start one, or change the placement")
 	}
 	return to, nil
 }

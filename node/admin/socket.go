@@ -30,7 +30,8 @@ func ListenSocket(path string) (*Socket, error) {
 	default:
 		if c, err := net.DialTimeout("unix", path, time.Second); err == nil {
 			c.Close()
-			return nil, fmt.Errorf("admin socket %s: another program answers there: stop it, or set another admin_socket in node.toml", path)
+			return nil, fmt.Errorf("admin socket %s: another program is listening on it: stop it, or set another "+
+				"admin_socket in node.toml", path)
 		}
 		if err := os.Remove(path); err != nil {
 			return nil, fmt.Errorf("admin socket: %w", err)
@@ -100,7 +101,8 @@ func CheckSocket(path string) error {
 }
 
 func errNoSocket(path string) error {
-	return fmt.Errorf("admin socket %s: a file that is no socket is there: remove it, or set another admin_socket in node.toml", path)
+	return fmt.Errorf("admin socket %s: the file exists and is not a socket: remove it, or set another admin_socket "+
+		"in node.toml", path)
 }
 
 // socketPathLimit is the longest path of a unix socket that all systems take.

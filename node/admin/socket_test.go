@@ -21,7 +21,7 @@ func TestSocket(t *testing.T) {
 		t.Errorf("%v, %v", info.Mode(), err)
 	}
 	_, err = ListenSocket(path)
-	member.WantErr(t, "a socket that answers", err, "another program answers")
+	member.WantErr(t, "a socket that answers", err, "another program is listening")
 	l.SetUnlinkOnClose(false)
 	l.Close()
 	if l, err = ListenSocket(path); err != nil {
@@ -33,7 +33,7 @@ func TestSocket(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = ListenSocket(path)
-	member.WantErr(t, "a file", err, "no socket", "admin_socket")
+	member.WantErr(t, "a file", err, "not a socket", "admin_socket")
 	if b, err := os.ReadFile(path); err != nil || string(b) != "precious" {
 		t.Errorf("the file is %q, %v", b, err)
 	}

@@ -82,7 +82,7 @@ func (c *Client) Bucket(ctx context.Context, function, bucket string, r *http.Re
 	}
 	resp, err := c.rt.RoundTrip(out)
 	if err != nil {
-		return nil, fmt.Errorf("ask %s: %w", c.name, err)
+		return nil, fmt.Errorf("request to %s: %w", c.name, err)
 	}
 	if resp.StatusCode < 300 {
 		return resp, nil

@@ -17,7 +17,7 @@ func PeerOf(r *http.Request) (perigee.NodeClaims, bool) { return peerlink.PeerFr
 func MembersOnly(h http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if _, ok := PeerOf(r); !ok {
-			http.Error(w, "only nodes may ask this", http.StatusForbidden)
+			http.Error(w, "only cluster nodes may make this request", http.StatusForbidden)
 			return
 		}
 		h(w, r)

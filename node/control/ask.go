@@ -27,7 +27,7 @@ const (
 // Askable says whether a node may answer a question about what is on it; else why not.
 func Askable(p *perigee.Peer) error {
 	if p.State != perigee.NodeAlive && p.State != perigee.NodeSuspect {
-		return fmt.Errorf("it is %s", p.State)
+		return fmt.Errorf("node is %s", p.State)
 	}
 	return nil
 }
@@ -52,7 +52,7 @@ func AskAll(ctx context.Context, members []gossip.Member, only perigee.NodeID, a
 		tokens <- struct{}{}
 		all.Go(func() {
 			defer func() { <-tokens }()
-			ctx, cancel := context.WithTimeoutCause(ctx, AskTime, fmt.Errorf("no answer within %v", AskTime))
+			ctx, cancel := context.WithTimeoutCause(ctx, AskTime, fmt.Errorf("no response within %v", AskTime))
 			defer cancel()
 			if err := ask(ctx, p); err != nil {
 				if ctx.Err() != nil {
@@ -81,7 +81,7 @@ func Get(ctx context.Context, to http.RoundTripper, path string) (*http.Response
 	if resp.StatusCode != http.StatusOK {
 		defer resp.Body.Close()
 		if resp.StatusCode == http.StatusNotFound {
-			return nil, errors.New("it runs a release that can't tell")
+			return nil, errors.New("the node's version does not support this request")
 		}
 		b, _ := io.ReadAll(io.LimitReader(resp.Body, 200))
 		return nil, fmt.Errorf("%s: %s", resp.Status, b)
@@ -115,7 +115,7 @@ func Post(ctx context.Context, to http.RoundTripper, path string, body []byte) (
 	case err != nil:
 		return nil, err
 	case len(b) > MaxAnswer:
-		return nil, fmt.Errorf("%s answered with more than %d bytes", path, MaxAnswer)
+		return nil, fmt.Errorf("the response to %s exceeds %d bytes", path, MaxAnswer)
 	case resp.StatusCode/100 != 2:
 		return nil, fmt.Errorf("%s: %s: %.200s", path, resp.Status, b)
 	}

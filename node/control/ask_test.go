@@ -33,7 +33,7 @@ func TestAskAllNamesWhoIsAsked(t *testing.T) {
 		<-ctx.Done()
 		return ctx.Err()
 	}, func(_ *perigee.Peer, err error) { said = err })
-	if err != nil || said == nil || !strings.Contains(said.Error(), "no answer within") {
+	if err != nil || said == nil || !strings.Contains(said.Error(), "no response within") {
 		t.Errorf("a node that is silent: %v, %v", said, err)
 	}
 }

@@ -69,7 +69,7 @@ func (d *Deployer) serveTake(w http.ResponseWriter, r *http.Request) {
 func (d *Deployer) serveFetch(w http.ResponseWriter, r *http.Request) {
 	from := perigee.NodeID(r.PathValue("node"))
 	if from == d.self || perigee.CheckLabel(string(from)) != nil {
-		http.Error(w, "fetch from another node", http.StatusBadRequest)
+		http.Error(w, "invalid source node: expected the ID of another node", http.StatusBadRequest)
 		return
 	}
 	if fn, _, ok := d.arriving(w, r); ok {

@@ -83,7 +83,7 @@ func New(cfg Config) *Deployer {
 // Deploy runs one deploy and tells progress of each step.
 func (d *Deployer) Deploy(ctx context.Context, revision, pointer []byte, archive io.Reader, progress func(admin.DeployEvent)) (last admin.DeployEvent, err error) {
 	defer func() { d.metrics.deployed(err) }()
-	ctx, cancel := context.WithTimeoutCause(ctx, Timeout, fmt.Errorf("it took longer than %v", Timeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, Timeout, fmt.Errorf("timed out after %v", Timeout))
 	defer cancel()
 	select {
 	case d.places <- struct{}{}:
@@ -102,7 +102,7 @@ func (d *Deployer) Deploy(ctx context.Context, revision, pointer []byte, archive
 	d.spread(ctx, fn, plan, first, progress, revision, pointer)
 	d.awaitNews(ctx, fn, first, perigee.Warm)
 	if err := d.foundState(ctx, fn, first); err != nil {
-		return last, fmt.Errorf("deploy %s: nothing was changed: find a home for its state: %w", fn.Name, control.OrRestarts(ctx, err))
+		return last, fmt.Errorf("deploy %s: nothing was changed: choose a primary for its buckets: %w", fn.Name, control.OrRestarts(ctx, err))
 	}
 	ack, err := d.record(ctx, fn, first, revision, pointer)
 	if err != nil {
@@ -174,7 +174,7 @@ func (d *Deployer) candidate(ctx context.Context, revision, pointer []byte) (*pe
 		return nil, fmt.Errorf("the pointer record: %w", err)
 	}
 	if ptr.Function != p.Manifest.Name || ptr.Revision != record.ID(revision) {
-		return nil, errors.New("the pointer record does not name the revision that came with it")
+		return nil, errors.New("the pointer record does not refer to the submitted revision")
 	}
 	fn := &perigee.Function{
 		Name: p.Manifest.Name, Head: record.ID(pointer), Placement: ptr.Placement, Rollout: ptr.Rollout,
@@ -188,7 +188,7 @@ func (d *Deployer) candidate(ctx context.Context, revision, pointer []byte) (*pe
 		return nil, err
 	}
 	if p.Size <= 0 || p.Size > MaxArchive {
-		return nil, fmt.Errorf("its bundle of %d bytes: want 1 to %d", p.Size, MaxArchive)
+		return nil, fmt.Errorf("invalid bundle size of %d bytes: expected 1 to %d", p.Size, MaxArchive)
 	}
 	return fn, nil
 }
@@ -216,7 +216,7 @@ func open[P record.Payload](b []byte) (*record.Record, P, error) {
 	}
 	want, ok := p.(P)
 	if !ok {
-		return nil, none, fmt.Errorf("found a %s record in its place", r.Kind)
+		return nil, none, fmt.Errorf("unexpected %s record", r.Kind)
 	}
 	return r, want, nil
 }
@@ -229,7 +229,8 @@ func (d *Deployer) checkHeads(fn *perigee.Function, pointer []byte) error {
 	}
 	for _, head := range d.gossip.Heads(fn.Name) {
 		if head != record.ID(pointer) && !slices.Contains(r.Parents, head) {
-			return fmt.Errorf("somebody else changed %s meanwhile: see `perigee show %s`, then try again to replace that", fn.Name, fn.Name)
+			return fmt.Errorf("somebody else changed %s in the meantime: see `perigee show %s`, then try again to "+
+				"overwrite that change", fn.Name, fn.Name)
 		}
 	}
 	return nil
@@ -254,7 +255,7 @@ func (d *Deployer) place(ctx context.Context, fn *perigee.Function, plan placeme
 			}
 			return d.self, nil
 		}
-		errs = append(errs, fmt.Errorf("%s does not take the bundle: %w", d.self, err))
+		errs = append(errs, fmt.Errorf("%s rejected the bundle: %w", d.self, err))
 		progress(admin.DeployEvent{Step: admin.StepWaiting, Node: d.self, Revision: fn.Live.ID, Detail: err.Error()})
 	}
 	// This node does not keep the bundle: what arrives goes straight on to one that does.
@@ -267,7 +268,7 @@ func (d *Deployer) place(ctx context.Context, fn *perigee.Function, plan placeme
 			return "", context.Cause(ctx)
 		}
 		if err != nil {
-			errs = append(errs, fmt.Errorf("%s does not take the bundle: %w", to, err))
+			errs = append(errs, fmt.Errorf("%s rejected the bundle: %w", to, err))
 			progress(admin.DeployEvent{Step: admin.StepWaiting, Node: to, Revision: fn.Live.ID, Detail: err.Error()})
 			continue
 		}
@@ -277,7 +278,7 @@ func (d *Deployer) place(ctx context.Context, fn *perigee.Function, plan placeme
 		}
 		answer, err := d.post(ctx, to, "/bundles", rest, records...)
 		if err != nil {
-			return "", fmt.Errorf("hand the bundle to %s: %w", to, err) // it was read: there is nothing to give to another
+			return "", fmt.Errorf("send the bundle to %s: %w", to, err) // it was read: there is nothing to give to another
 		}
 		admitted.Node = to
 		progress(admitted)
@@ -291,7 +292,7 @@ func (d *Deployer) place(ctx context.Context, fn *perigee.Function, plan placeme
 
 // offer asks a holder whether it takes a bundle, and whether the bytes are to be sent.
 func (d *Deployer) offer(ctx context.Context, to perigee.NodeID, records ...[]byte) (send bool, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, offerTimeout, fmt.Errorf("no answer within %v", offerTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, offerTimeout, fmt.Errorf("no response within %v", offerTimeout))
 	defer cancel()
 	var head bytes.Buffer
 	if err := admin.WriteFrames(&head, records...); err != nil {
@@ -319,7 +320,7 @@ func (d *Deployer) spread(ctx context.Context, fn *perigee.Function, plan placem
 		case ctx.Err() != nil:
 			return
 		}
-		d.log.Warn("copy a new bundle", "function", fn.Name, "peer", id, "err", err)
+		d.log.Warn("failed to copy a new bundle to a second replica", "function", fn.Name, "peer", id, "err", err)
 		progress(admin.DeployEvent{Step: admin.StepWaiting, Node: id, Revision: fn.Live.ID, Detail: err.Error()})
 	}
 }
@@ -346,7 +347,7 @@ func (d *Deployer) record(ctx context.Context, fn *perigee.Function, first perig
 		return gossip.Ack{}, err
 	}
 	if p := d.gossip.View().Observed.Nodes[first]; p == nil || p.State == perigee.NodeDead || p.State == perigee.NodeLeft {
-		return gossip.Ack{}, fmt.Errorf("%s, which has the bundle, is gone: try again", first)
+		return gossip.Ack{}, fmt.Errorf("%s, which has the bundle, is down: try again", first)
 	}
 	return d.gossip.Submit(context.WithoutCancel(ctx), revision, pointer)
 }

@@ -25,7 +25,7 @@ func (d *Deployer) TakeEngine(ctx context.Context, size int64, in io.Reader) err
 		return err
 	}
 	if fn.Live.Manifest.Engine.IsZero() {
-		return errors.New("the revision names no engine")
+		return errors.New("the revision does not specify an engine")
 	}
 	return d.rep.TakeEngine(ctx, fn.Live.Manifest.Engine, size, in)
 }

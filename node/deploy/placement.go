@@ -23,7 +23,7 @@ import (
 
 // move puts a pointer with another placement in force.
 func (d *Deployer) move(ctx context.Context, pointer []byte) (out admin.Placed, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, Timeout, fmt.Errorf("it took longer than %v", Timeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, Timeout, fmt.Errorf("timed out after %v", Timeout))
 	defer cancel()
 	_, ptr, err := open[*record.Pointer](pointer)
 	if err != nil {
@@ -96,13 +96,13 @@ func (d *Deployer) bringTo(ctx context.Context, fn *perigee.Function, plan place
 func (d *Deployer) relay(ctx context.Context, fn *perigee.Function, pointer []byte) (out admin.Placed, err error) {
 	holders := d.rep.Holders(fn.Live.ID)
 	if len(holders) == 0 {
-		return out, errors.New("no node that is up has its bundle: deploy it again from its sources")
+		return out, errors.New("no running node has its bundle: deploy it again from its sources")
 	}
 	ctx, done := control.Outlasting(ctx)
 	defer done()
 	answer, err := control.Post(ctx, d.control(holders[0]), "/placement", pointer)
 	if err != nil {
-		return out, fmt.Errorf("have %s, which has the bundle, do it: %w", holders[0], err)
+		return out, fmt.Errorf("forward the change to %s, which has the bundle: %w", holders[0], err)
 	}
 	return out, json.Unmarshal(answer, &out)
 }
@@ -126,7 +126,7 @@ func (d *Deployer) ServeNodePlacement(w http.ResponseWriter, r *http.Request) {
 	_, ptr, err := open[*record.Pointer](pointer)
 	if err == nil {
 		if live := d.gossip.View().Desired.Functions[ptr.Function]; live == nil || !d.store.Has(live.Live.Bundle) {
-			err = errors.New("its bundle is not here any more: try again")
+			err = errors.New("this node no longer has the bundle: try again")
 		}
 	}
 	var out admin.Placed

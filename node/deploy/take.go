@@ -80,11 +80,12 @@ func (d *Deployer) answerOf(ctx context.Context, fn *perigee.Function) (*admin.D
 	answer, bad, asked, err := d.rep.Answered(ctx, fn.Live.ID)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("%s asked it, and it failed: %w: mend it, name a path that it can answer as `health` in its manifest, or have it run all the same with --rollout all", d.self, err)
+		return nil, fmt.Errorf("the probe on %s failed: %w: fix the function, set `health` in its manifest to a path "+
+			"that it can serve, or deploy it anyway with --rollout all", d.self, err)
 	case !asked:
 		return nil, nil
 	case answer == "":
-		answer, bad = fmt.Sprintf("no answer within %v", most), true
+		answer, bad = fmt.Sprintf("no response within %v", most), true
 	}
 	return &admin.DeployEvent{Step: admin.StepAnswered, Node: d.self, Revision: fn.Live.ID, Detail: answer, Failed: bad}, nil
 }
@@ -111,7 +112,7 @@ func (d *Deployer) arrive(fn *perigee.Function, bring func() error) error {
 // stalled says in plain words that a sender sent nothing for too long.
 func stalled(err error) error {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		return fmt.Errorf("the sender stopped sending: %w", err)
+		return fmt.Errorf("upload stalled: %w", err)
 	}
 	return err
 }

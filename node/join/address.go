@@ -52,7 +52,7 @@ func parseAdvertise(s string, host netip.Addr) (netip.AddrPort, error) {
 	a = netip.AddrPortFrom(a.Addr().Unmap(), a.Port())
 	switch ip := a.Addr(); {
 	case a.Port() == 0:
-		return bad("port 0 is none")
+		return bad("the port must not be 0")
 	case ip.IsUnspecified(), ip.IsMulticast(), ip.Zone() != "":
 		return bad("no other machine can reach that address")
 	}

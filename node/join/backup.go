@@ -105,7 +105,7 @@ func (b *Backup) head(h *backup.Head) (ed25519.PublicKey, error) {
 		return nil, err
 	}
 	if claims.ID != h.Node {
-		return nil, fmt.Errorf("it says that %s wrote it, with the certificate of %s", h.Node, claims.ID)
+		return nil, fmt.Errorf("the backup names %s as its author but contains the certificate of %s", h.Node, claims.ID)
 	}
 	b.Cluster, b.Epoch, b.Node, b.Made, b.genesis = now.Genesis.Cluster, now.Number, h.Node, h.Made.Time().UTC(), h.Genesis
 	key, _ := leaf.PublicKey.(ed25519.PublicKey) // VerifyNode wants no other

@@ -45,7 +45,7 @@ func Create(cfg FoundConfig, now time.Time) (*Founded, error) {
 	}
 	operator, err := identity.NewKey()
 	if err != nil {
-		return nil, fmt.Errorf("make a cluster: %w", err)
+		return nil, fmt.Errorf("create cluster: %w", err)
 	}
 	c := newCluster{id: identity.NewClusterID(), epoch: 1, operator: operator}
 	return cfg.create(&c, perigee.BuiltinRegions(), now, func(*newCluster) error { return nil })
@@ -64,11 +64,11 @@ func (cfg FoundConfig) create(c *newCluster, regions *perigee.Regions, now time.
 		return nil, err
 	}
 	if err := c.make(cfg, now); err != nil {
-		return nil, fmt.Errorf("make a cluster: %w", err)
+		return nil, fmt.Errorf("create cluster: %w", err)
 	}
 	rootPEM, err := c.root.Marshal()
 	if err != nil {
-		return nil, fmt.Errorf("make a cluster: %w", err)
+		return nil, fmt.Errorf("create cluster: %w", err)
 	}
 	if err := os.MkdirAll(string(cfg.Dir), 0o700); err != nil {
 		return nil, err

@@ -118,7 +118,7 @@ func (d Dir) Lock() (unlock func(), err error) {
 	}
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		f.Close()
-		return nil, fmt.Errorf("lock %s: another node runs with this data directory: stop it first", path)
+		return nil, fmt.Errorf("lock %s: another node is using this data directory: stop it first", path)
 	}
 	return func() { f.Close() }, nil
 }
@@ -208,11 +208,12 @@ func (d Dir) SaveChain(chain [][]byte) error {
 
 // What to do about a file that can't be used, for people.
 const (
-	remedyNone   = "make a cluster with `perigee cluster init`, or join one with `perigee node run --join TOKEN`"
+	remedyNone   = "create a cluster with `perigee cluster init`, or join one with `perigee node run --join TOKEN`"
 	remedyRejoin = "restore the file from a backup of this machine, or delete the data directory and join again with a new token and another id"
 	remedyCA     = "restore signer.pem and web.pem from a backup of this machine, or from another signer's data directory"
 	remedyGossip = "copy the file from another node's data directory"
-	remedySeeds  = "without it the node looks for the peers it knew last, and needs advertise in node.toml if its address is translated"
+	remedySeeds  = "without this file the node contacts its last known peers, and needs advertise in node.toml if it " +
+		"is behind NAT"
 )
 
 // Load reads what fill wrote. Errors name the file and what to do about it.
@@ -236,7 +237,7 @@ func (d Dir) Load() (*Membership, SeedFile, error) {
 			m.Rotten[name] = "restored from its copy"
 		}
 		if err != nil && f.names[0] == fileSeeds { // only hints are in it
-			m.Rotten[fileSeeds], err = "put aside: "+remedySeeds, os.Rename(path, path+badSuffix)
+			m.Rotten[fileSeeds], err = "quarantined: "+remedySeeds, os.Rename(path, path+badSuffix)
 		}
 		switch {
 		case err == nil:
@@ -282,7 +283,7 @@ func (m *Membership) readIdentity(d Dir) error {
 		return err
 	}
 	if m.Identity, err = identity.NewNode(m.Genesis.Cluster, root, key, chain); err != nil {
-		return fmt.Errorf("%s, %s and %s do not belong together: %w", fileKey, fileChain, fileGenesis, err)
+		return fmt.Errorf("%s, %s and %s do not match: %w", fileKey, fileChain, fileGenesis, err)
 	}
 	return nil
 }
@@ -307,7 +308,7 @@ func (m *Membership) readAuthorities(d Dir) (err error) {
 		return err
 	}
 	if (m.Signer == nil) != (m.Web == nil) {
-		return fmt.Errorf("of %s and %s only one is there, and a signer needs both", fileSigner, fileWeb)
+		return fmt.Errorf("only one of %s and %s exists, and a signer needs both", fileSigner, fileWeb)
 	}
 	return nil
 }
@@ -326,7 +327,7 @@ func (d Dir) loadChain() ([][]byte, error) {
 		chain = append(chain, block.Bytes)
 	}
 	if len(chain) == 0 {
-		return nil, fmt.Errorf("read %s: no certificate in it", d.Path(fileChain))
+		return nil, fmt.Errorf("read %s: no certificate found", d.Path(fileChain))
 	}
 	return chain, nil
 }
@@ -345,7 +346,7 @@ func loadAuthority(path string, cluster perigee.ClusterID) (*identity.Authority,
 		return nil, fmt.Errorf("read %s: %w", path, err)
 	}
 	if a.Cluster() != cluster {
-		return nil, fmt.Errorf("read %s: it is of cluster %s, and this node of %s", path, a.Cluster(), cluster)
+		return nil, fmt.Errorf("read %s: the CA belongs to cluster %s, but this node belongs to %s", path, a.Cluster(), cluster)
 	}
 	return a, nil
 }
@@ -362,7 +363,7 @@ func (f *SeedFile) read(path string) error {
 	b, whole := digest.CutLine(b)
 	if err := record.Unmarshal(b, f); err != nil || !whole {
 		*f = SeedFile{}
-		return fmt.Errorf("read %s: it changed on the disk", path)
+		return fmt.Errorf("read %s: the file is corrupt", path)
 	}
 	return nil
 }

@@ -41,11 +41,11 @@ func laterEpoch(ctx context.Context, addr string, known perigee.Digest, trusted 
 	before := slices.IndexFunc(epochs, func(e record.Epoch) bool { return e.ID == known })
 	switch {
 	case before < 0 || before == len(epochs)-1:
-		return e, fmt.Errorf("it is of cluster %s, and its epoch does not follow the one that is known", now.Genesis.Cluster)
+		return e, fmt.Errorf("the node belongs to cluster %s, and its epoch does not follow the known epoch", now.Genesis.Cluster)
 	case !trusted(now.Genesis.Operator):
-		return e, fmt.Errorf("its epoch was begun by key %s, which is no operator's that is known", record.KeyIDOf(now.Genesis.Operator))
+		return e, fmt.Errorf("the node's epoch was started by key %s, which is not a known operator key", record.KeyIDOf(now.Genesis.Operator))
 	case shown == nil || !slices.Equal(shown.Raw, now.Genesis.Root):
-		return e, errors.New("its certificate is not of the epoch that it shows")
+		return e, errors.New("the node's certificate does not belong to the epoch that it claims")
 	}
 	return now, nil
 }
@@ -61,7 +61,8 @@ func Follow(ctx context.Context, addrs []string, genesis []byte) ([]byte, error)
 		return nil, err
 	}
 	known := epochs[len(epochs)-1]
-	errs := []error{fmt.Errorf("no node of cluster %s answers in epoch %d, or in a later one that its operator began: log in again if another did", known.Genesis.Cluster, known.Number)}
+	errs := []error{fmt.Errorf("no node of cluster %s is reachable in epoch %d or in a later epoch started by the "+
+		"same operator: if another operator restored the cluster, log in again", known.Genesis.Cluster, known.Number)}
 	for _, addr := range addrs {
 		actx, cancel := context.WithTimeout(ctx, followTime)
 		e, err := laterEpoch(actx, addr, known.ID, func(key ed25519.PublicKey) bool { return key.Equal(known.Genesis.Operator) })

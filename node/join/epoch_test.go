@@ -27,7 +27,7 @@ func TestLaterEpoch(t *testing.T) {
 		want    string // a part of the error; "" = there is none
 	}{
 		"an operator's word": {s.m.GenesisDigest, true, ""},
-		"a stranger's word":  {s.m.GenesisDigest, false, "is no operator's that is known"},
+		"a stranger's word":  {s.m.GenesisDigest, false, "is not a known operator key"},
 		"of another cluster": {perigee.Digest{1}, true, "does not follow"},
 		"for a node of it":   {again.m.GenesisDigest, true, "does not follow"},
 	} {

@@ -47,7 +47,8 @@ type JoinConfig struct {
 func Join(ctx context.Context, cfg JoinConfig) (perigee.NodeClaims, error) {
 	var none perigee.NodeClaims
 	if cfg.Token.Kind != record.TokenNode {
-		return none, fmt.Errorf("join: this is a %s token, for people: use it with `perigee login`; `perigee token create --region …` makes one for a node", cfg.Token.Kind)
+		return none, fmt.Errorf("join: this is a %s token, for users: use it with `perigee login`; `perigee token "+
+			"create --region …` creates one for a node", cfg.Token.Kind)
 	}
 	key, unlock, err := cfg.Dir.reserve()
 	if err != nil {
@@ -80,7 +81,7 @@ func Join(ctx context.Context, cfg JoinConfig) (perigee.NodeClaims, error) {
 }
 
 // errSlow is returned when packets come through, but answers come too late.
-var errSlow = errors.New("packets come through, but answers come too late: this machine or the cluster's node has too much to do")
+var errSlow = errors.New("the node is reachable but responds too slowly: this machine or the cluster's node is overloaded")
 
 // once tries to join: with the same key and token it may be tried again.
 func (cfg JoinConfig) once(ctx context.Context, key ed25519.PrivateKey) (*Membership, joinReply, error) {
@@ -130,7 +131,7 @@ func (s *joinSession) join(ctx context.Context, cfg JoinConfig, key ed25519.Priv
 		}
 		if said == nil { // the connection is gone
 			if again := s.reconnect(ctx); again != nil {
-				return nil, reply, fmt.Errorf("%w (and then: %w)", err, again)
+				return nil, reply, fmt.Errorf("%w (reconnect failed: %w)", err, again)
 			}
 		}
 	}
@@ -140,21 +141,21 @@ func (s *joinSession) join(ctx context.Context, cfg JoinConfig, key ed25519.Priv
 func (s *joinSession) membership(key ed25519.PrivateKey, reply joinReply) (*Membership, error) {
 	me, err := identity.NewNode(s.genesis.Cluster, s.root, key, reply.Chain)
 	if err != nil {
-		return nil, fmt.Errorf("the certificate that came back: %w", err)
+		return nil, fmt.Errorf("invalid certificate in the join response: %w", err)
 	}
 	m := &Membership{Identity: me, GossipKey: reply.GossipKey}
 	m.begun(s.epoch)
 	if len(reply.GossipKey) != gossipKeySize {
-		return nil, fmt.Errorf("the gossip key that came back has %d bytes, want %d", len(reply.GossipKey), gossipKeySize)
+		return nil, fmt.Errorf("the gossip key in the join response has %d bytes, want %d", len(reply.GossipKey), gossipKeySize)
 	}
 	if len(reply.Signer) == 0 {
 		return m, nil
 	}
 	if m.Signer, err = identity.ParseAuthority(reply.Signer); err != nil {
-		return nil, fmt.Errorf("the CA that came back: %w", err)
+		return nil, fmt.Errorf("invalid CA in the join response: %w", err)
 	}
 	if m.Web, err = identity.ParseAuthority(reply.Web); err != nil {
-		return nil, fmt.Errorf("the web CA that came back: %w", err)
+		return nil, fmt.Errorf("invalid web CA in the join response: %w", err)
 	}
 	return m, nil
 }
@@ -163,7 +164,7 @@ func (s *joinSession) membership(key ed25519.PrivateKey, reply joinReply) (*Memb
 func (d Dir) saveSeeds(socket net.PacketConn, reply joinReply) error {
 	advertised, err := netip.ParseAddrPort(reply.Advertise)
 	if err != nil {
-		return fmt.Errorf("the cluster answered with a bad address: %w", err)
+		return fmt.Errorf("invalid address in the join response: %w", err)
 	}
 	local, err := localAddr(socket)
 	if err != nil {

@@ -66,9 +66,9 @@ func TestJoinRefused(t *testing.T) {
 			set   func(*JoinConfig)
 			words []string
 		}{
-			"a token for people":            {token: deployToken, words: []string{"for people", "perigee login"}},
+			"a token for people":            {token: deployToken, words: []string{"for users", "perigee login"}},
 			"one that says it is not":       {token: disguised, words: []string{"this is a deploy token"}},
-			"of another cluster":            {token: made(record.TokenNode, other.m.GenesisDigest), words: []string{"another cluster", "create a token there"}},
+			"of another cluster":            {token: made(record.TokenNode, other.m.GenesisDigest), words: []string{"different cluster", "create a token there"}},
 			"unknown here":                  {token: made(record.TokenNode, genesis), words: []string{"does not know this token"}},
 			"revoked":                       {token: revoked, words: []string{"was revoked"}},
 			"without an address":            {token: noAddr, words: []string{"no address"}},
@@ -78,8 +78,8 @@ func TestJoinRefused(t *testing.T) {
 			"an address that is everywhere": {token: good, set: func(c *JoinConfig) { c.Advertise = "0.0.0.0:7443" }, words: []string{"no other machine"}},
 			"port 0":                        {token: good, set: func(c *JoinConfig) { c.Advertise = ":0" }, words: []string{"port 0"}},
 			"a port that does not answer": {token: good, set: func(c *JoinConfig) { c.Advertise = closed.LocalAddr().String() },
-				words: []string{closed.LocalAddr().String(), "does not answer from fra-1 (fra)", "--advertise", "the token is still good"}},
-			"a directory of a member": {token: good, set: func(c *JoinConfig) { c.Dir = other.dir }, words: []string{"another node runs"}},
+				words: []string{closed.LocalAddr().String(), "is not reachable from fra-1 (fra)", "--advertise", "the token is still valid"}},
+			"a directory of a member": {token: good, set: func(c *JoinConfig) { c.Dir = other.dir }, words: []string{"another node is using"}},
 		} {
 			t.Run(what, func(t *testing.T) {
 				t.Parallel()
@@ -147,7 +147,7 @@ func TestJoinAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, _, err = cfg.Dir.reserve()
-	member.WantErr(t, "two joins in one directory", err, "another node runs")
+	member.WantErr(t, "two joins in one directory", err, "another node is using")
 	open := func() *joinSession {
 		session, err := openJoin(ctx, token, func(ctx context.Context, addr string, conf *tls.Config) (*peerlink.Client, error) {
 			return peerlink.DialOn(ctx, cfg.Socket, nil, addr, conf)
@@ -180,7 +180,7 @@ func TestJoinAgain(t *testing.T) {
 	err = session.postSigned(ctx, "/join", token.Key(), nil, req, &stolen)
 	member.WantErr(t, "with one proof only", err, "does not hold the key")
 	err = session.postSigned(ctx, "/join", thief, key, req, &stolen)
-	member.WantErr(t, "without the token", err, "does not fit the token")
+	member.WantErr(t, "without the token", err, "does not match the token")
 	if len(stolen.Chain)+len(stolen.Signer)+len(stolen.GossipKey) > 0 {
 		t.Errorf("the thief got %+v", stolen)
 	}
@@ -190,7 +190,7 @@ func TestJoinAgain(t *testing.T) {
 	renamed := cfg
 	renamed.ID = "wdc-9"
 	_, err = Join(ctx, renamed)
-	member.WantErr(t, "again, under another name", err, "made this machine wdc-1 already")
+	member.WantErr(t, "again, under another name", err, "already registered this machine as wdc-1")
 
 	claims, err := Join(ctx, cfg)
 	if err != nil || claims.ID != "wdc-1" || !claims.HasRole(perigee.RoleSigner) {
@@ -324,10 +324,10 @@ func TestReachOthers(t *testing.T) {
 		{nil, yes, yes, ""},
 		{nil, no, yes, ""},
 		{nil, silent, silent, ""},
-		{nil, no, no, "does not answer from syd-1 (syd), wdc-1 (wdc):"},
-		{nil, no, silent, "does not answer from syd-1 (syd):"},
-		{errBlocked, yes, no, "does not answer from fra-1 (fra), wdc-1 (wdc):"},
-		{errBlocked, yes, yes, "does not answer from fra-1 (fra):"},
+		{nil, no, no, "is not reachable from syd-1 (syd), wdc-1 (wdc):"},
+		{nil, no, silent, "is not reachable from syd-1 (syd):"},
+		{errBlocked, yes, no, "is not reachable from fra-1 (fra), wdc-1 (wdc):"},
+		{errBlocked, yes, yes, "is not reachable from fra-1 (fra):"},
 	} {
 		r := reacher{
 			self: view.Observed.Nodes["fra-1"].NodeClaims, view: func() *perigee.View { return view },
@@ -337,7 +337,7 @@ func TestReachOthers(t *testing.T) {
 			},
 		}
 		if err := r.check(t.Context(), addr); c.words != "" {
-			member.WantErr(t, c.words, err, c.words, addr.String(), "the token is still good")
+			member.WantErr(t, c.words, err, c.words, addr.String(), "the token is still valid")
 			var e *refused
 			if errors.As(err, &e); e.deaf != (c.here != nil) {
 				t.Errorf("%s: deaf is %v, though this node heard from it, %v", c.words, e.deaf, c.here == nil)
@@ -358,7 +358,7 @@ func TestJoinSlow(t *testing.T) {
 	line := &badLine{PacketConn: cfg.Socket}
 	cfg.Socket = line
 	line.deaf.Store(true)
-	if _, err := Join(t.Context(), cfg); err == nil || errors.Is(err, errSlow) || !strings.Contains(err.Error(), "does not answer") {
+	if _, err := Join(t.Context(), cfg); err == nil || errors.Is(err, errSlow) || !strings.Contains(err.Error(), "is not reachable") {
 		t.Errorf("a closed port: %v", err)
 	}
 	line.deaf.Store(false)
@@ -445,8 +445,8 @@ func TestDirErrors(t *testing.T) {
 		{fileGossip, "", []string{"gossip.key", "copy the file from another node"}},
 		{fileGossip, "abcd", []string{"gossip.key", "32 bytes"}},
 		{fileSigner, "junk", []string{"signer.pem", "restore"}},
-		{fileSigner, "", []string{"signer.pem", "only one is there"}},
-		{fileWeb, "", []string{"web.pem", "only one is there"}},
+		{fileSigner, "", []string{"signer.pem", "only one of"}},
+		{fileWeb, "", []string{"web.pem", "only one of"}},
 	} {
 		path := s.dir.Path(c.file)
 		was, readErr := os.ReadFile(path)
@@ -494,7 +494,7 @@ func TestDirErrors(t *testing.T) {
 		}
 	}
 	for name, words := range map[string][]string{
-		fileGenesis: {"do not belong together"}, fileChain: {"do not belong together"}, fileKey: {"do not belong together"},
+		fileGenesis: {"do not match"}, fileChain: {"do not match"}, fileKey: {"do not match"},
 		fileSigner: {"signer.pem", "cluster"},
 	} {
 		back := swap(name)
@@ -505,9 +505,9 @@ func TestDirErrors(t *testing.T) {
 	}
 	s = open(t, s.dir, s.operator) // all is as it was
 	_, err = s.dir.Lock()
-	member.WantErr(t, "a second node on one directory", err, "another node runs with this data directory")
+	member.WantErr(t, "a second node on one directory", err, "another node is using this data directory")
 	_, err = Create(FoundConfig{Dir: s.dir, Region: "fra"}, time.Now())
-	member.WantErr(t, "found while it runs", err, "another node runs")
+	member.WantErr(t, "found while it runs", err, "another node is using")
 	s.Close()
 	_, err = Create(FoundConfig{Dir: s.dir, Region: "fra"}, time.Now())
 	member.WantErr(t, "found where there is one", err, "already belongs to a cluster")

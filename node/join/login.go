@@ -26,7 +26,8 @@ type LoggedIn struct {
 // Login redeems a deploy or operator token for a new key.
 func Login(ctx context.Context, token identity.Token) (*LoggedIn, error) {
 	if token.Kind == record.TokenNode {
-		return nil, errors.New("login: this token is for a node: use it with `perigee node run --join`; `perigee token create --role deploy` makes one for people")
+		return nil, errors.New("login: this token is for a node: use it with `perigee node run --join`; `perigee " +
+			"token create --role deploy` creates one for a user")
 	}
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
@@ -73,7 +74,7 @@ func (s *joinSession) login(ctx context.Context, key ed25519.PrivateKey) (reply 
 			return reply, err
 		}
 		if again := s.reconnect(ctx); again != nil {
-			return reply, fmt.Errorf("%w (and then: %w)", err, again)
+			return reply, fmt.Errorf("%w (reconnect failed: %w)", err, again)
 		}
 	}
 }

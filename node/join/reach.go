@@ -73,7 +73,9 @@ func (c *reacher) check(ctx context.Context, addr netip.AddrPort) error {
 	return &refused{
 		status: http.StatusConflict, deaf: err != nil,
 		text: fmt.Sprintf(
-			"udp %s does not answer from %s: open that port for UDP in the new node's firewall, or for TCP where UDP is dropped on the way, or say with --advertise IP:PORT where it is reachable; the token is still good",
+			"udp %s is not reachable from %s: open that port for UDP in the new node's firewall (or for TCP if "+
+				"the network drops UDP), or specify a reachable address with --advertise IP:PORT; the token is "+
+				"still valid",
 			addr, strings.Join(blocked, ", ")),
 	}
 }
@@ -95,7 +97,7 @@ func (c *reacher) others() []*perigee.Peer {
 }
 
 // errBlocked is the answer of a member that tried and did not reach the address.
-var errBlocked = errors.New("not reached")
+var errBlocked = errors.New("address is unreachable")
 
 func (c *reacher) ask(ctx context.Context, id perigee.NodeID, addr netip.AddrPort) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee/reach", strings.NewReader(addr.String()))
@@ -129,7 +131,7 @@ func (c *reacher) handler() http.Handler {
 		case err != nil:
 			http.Error(w, err.Error(), http.StatusBadRequest)
 		case !c.limit.Allow():
-			http.Error(w, "too many addresses to try", http.StatusTooManyRequests)
+			http.Error(w, "too many reachability checks", http.StatusTooManyRequests)
 		default:
 			ctx, cancel := context.WithTimeout(r.Context(), reachTime)
 			defer cancel()

@@ -37,7 +37,8 @@ func (s *Server) join(r *http.Request, raw []byte) (any, error) {
 	desired := s.gossip.View().Desired
 	switch {
 	case again && (t.Redeemed.Node != req.ID || desired.Revoked[req.ID]):
-		return nil, refuse(http.StatusConflict, "this token made this machine %s, which can't be changed: create another with `perigee token create`", t.Redeemed.Node)
+		return nil, refuse(http.StatusConflict, "this token already registered this machine as %s, and the ID cannot "+
+			"be changed: create another token with `perigee token create`", t.Redeemed.Node)
 	case !again:
 		if err := s.checkFree(req.ID); err != nil {
 			return nil, err
@@ -131,19 +132,20 @@ func (s *Server) login(r *http.Request, raw []byte) (any, error) {
 // this connection, and that it binds the token to this key and name for good.
 func (s *Server) checkBearer(t gossip.TokenState, p proofs, public []byte, id perigee.NodeID, redeem []byte) error {
 	if len(public) != ed25519.PublicKeySize {
-		return refuse(http.StatusBadRequest, "bad public key")
+		return refuse(http.StatusBadRequest, "invalid public key")
 	}
 	if !s.bearers.Allow() {
 		return refuse(http.StatusTooManyRequests, "too many machines are joining at once: try again in a few seconds")
 	}
 	if err := identity.CheckJoinProof(t.Token.Public, p.conn, p.body, p.proof); err != nil {
-		return refuse(http.StatusForbidden, "the proof does not fit the token: it may be cut or changed; copy the whole line")
+		return refuse(http.StatusForbidden, "the proof does not match the token: the token may be truncated or "+
+			"altered; copy the whole line")
 	}
 	if err := identity.CheckJoinProof(public, p.conn, p.body, p.owner); err != nil {
-		return refuse(http.StatusForbidden, "the sender does not hold the key that the token is to become")
+		return refuse(http.StatusForbidden, "the sender does not hold the key that it is registering")
 	}
 	if !ed25519.Verify(t.Token.Public, record.RedeemMessage(s.m.Genesis.Cluster, public, id), redeem) {
-		return refuse(http.StatusForbidden, "the token's signature does not fit the new key")
+		return refuse(http.StatusForbidden, "the token's signature does not match the new key")
 	}
 	return nil
 }

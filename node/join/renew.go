@@ -52,7 +52,7 @@ func (r *Renewer) look(ctx context.Context) time.Duration {
 	}
 	if err := r.Renew(ctx); err != nil {
 		if ctx.Err() == nil {
-			r.log.Warn("renew this node's certificate", "err", err, "expires", r.m.Identity.Expires())
+			r.log.Warn("failed to renew this node's certificate", "err", err, "expires", r.m.Identity.Expires())
 		}
 		if left < 0 {
 			return expiredRetry
@@ -82,7 +82,7 @@ func (r *Renewer) Renew(ctx context.Context) error {
 func (r *Renewer) use(chain [][]byte) error {
 	fresh, err := identity.NewNode(r.m.Genesis.Cluster, r.m.Identity.Root(), r.m.Identity.Key(), chain)
 	if err != nil {
-		return fmt.Errorf("the certificate that came back: %w", err)
+		return fmt.Errorf("invalid renewed certificate: %w", err)
 	}
 	was := r.m.Identity
 	younger := fresh.Expires().After(was.Expires())
@@ -91,11 +91,12 @@ func (r *Renewer) use(chain [][]byte) error {
 	}
 	switch {
 	case fresh.Claims().ID != was.Claims().ID:
-		return fmt.Errorf("the certificate that came back names node %s", fresh.Claims().ID)
+		return fmt.Errorf("the renewed certificate is for node %s", fresh.Claims().ID)
 	case !younger && fresh.Expires().Equal(r.m.MeshEnd()):
-		return fmt.Errorf("the certificate that came back ends on %s, the date of the cluster's CA, which only signers of the first release heed: upgrade that signer", fresh.Expires().Format(time.DateOnly))
+		return fmt.Errorf("the renewed certificate expires on %s together with the cluster's CA, a limit that only "+
+			"signers of version 0.1.0 apply: upgrade that signer", fresh.Expires().Format(time.DateOnly))
 	case !younger:
-		return errors.New("the certificate that came back is no younger than the old one")
+		return errors.New("the renewed certificate is not newer than the current one")
 	}
 	if err := r.dir.SaveChain(chain); err != nil {
 		return err
@@ -113,7 +114,7 @@ func (r *Renewer) issue(ctx context.Context) error {
 		}
 		return r.use(chain)
 	}
-	errs := []error{errors.New("no signer renewed it")}
+	errs := []error{errors.New("no signer renewed the certificate")}
 	for i, addr := range r.addrs() {
 		if i == renewMost {
 			break
@@ -128,7 +129,7 @@ func (r *Renewer) issue(ctx context.Context) error {
 		errs = append(errs, fmt.Errorf("%s: %w", addr, err))
 	}
 	if len(errs) == 1 {
-		errs = append(errs, errors.New("none is known: `perigee node ls` shows who is one"))
+		errs = append(errs, errors.New("no signer is known: `perigee node ls` shows the roles"))
 	}
 	return errors.Join(errs...)
 }

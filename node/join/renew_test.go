@@ -34,9 +34,9 @@ func TestRenewRefusesLies(t *testing.T) {
 	}{
 		"another name": {issue(other, s.m.Key(), time.Now().Add(time.Minute)), "names node other"},
 		"another key":  {issue(s.m.Identity.Claims(), stranger.Public().(ed25519.PublicKey), time.Now().Add(time.Minute)), "another key"},
-		"older":        {issue(s.m.Identity.Claims(), s.m.Key(), time.Now().Add(-time.Minute)), "no younger"},
-		"junk":         {[][]byte{{1}}, "came back"},
-		"nothing":      {nil, "came back"},
+		"older":        {issue(s.m.Identity.Claims(), s.m.Key(), time.Now().Add(-time.Minute)), "not newer"},
+		"junk":         {[][]byte{{1}}, "invalid renewed certificate"},
+		"nothing":      {nil, "invalid renewed certificate"},
 	} {
 		member.WantErr(t, what, s.renewer.use(c.chain), c.words)
 	}
@@ -51,9 +51,9 @@ func TestRenewRefusesLies(t *testing.T) {
 	}
 	s.m.Signer = nil
 	s.renewer.addrs = func() []string { return []string{"no-port"} }
-	member.WantErr(t, "no signer", s.renewer.Renew(t.Context()), "no signer renewed it", "no-port")
+	member.WantErr(t, "no signer", s.renewer.Renew(t.Context()), "no signer renewed the certificate", "no-port")
 	s.renewer.addrs = func() []string { return nil }
-	member.WantErr(t, "no signer is known", s.renewer.Renew(t.Context()), "none is known")
+	member.WantErr(t, "no signer is known", s.renewer.Renew(t.Context()), "no signer is known")
 }
 
 // TestRenewFromFuture: a node made its certificate while its clock was ahead. Once it is right, it makes another, unless

@@ -36,7 +36,7 @@ func (s *Server) renewed(old [][]byte, prove func(ed25519.PublicKey) error) ([][
 		return nil, refuse(http.StatusForbidden, "renew: the certificate's key is not Ed25519")
 	}
 	if err := prove(pub); err != nil {
-		return nil, refuse(http.StatusForbidden, "renew: the proof does not fit the certificate's key")
+		return nil, refuse(http.StatusForbidden, "renew: the proof does not match the certificate's key")
 	}
 	if s.gossip.View().Desired.Revoked[claims.ID] {
 		return nil, refuse(http.StatusForbidden, "renew: node %s was removed from the cluster: join again with a token and another id", claims.ID)

@@ -90,7 +90,7 @@ func (s *RevocationCheck) Run(ctx context.Context, g *gossip.Gossip) error {
 			return err
 		}
 		if err != nil && ctx.Err() == nil {
-			s.log.Debug("ask why peers refuse this node", "err", err)
+			s.log.Debug("failed to find out why peers reject this node", "err", err)
 			s.mu.Lock()
 			s.why = err
 			s.mu.Unlock()
@@ -107,18 +107,22 @@ func (s *RevocationCheck) Worries(now time.Time) []string {
 		return nil
 	}
 	if s.over {
-		return []string{fmt.Sprintf("this node's clock shows %s, by which the certificates of all peers are over, so it talks to none: correct it (NTP); if it is right, start a signer, and they renew them", now.UTC().Format(time.RFC3339))}
+		return []string{fmt.Sprintf("this node's clock shows %s, at which time all peer certificates have expired, so "+
+			"it cannot connect to any peer: correct the clock (NTP); if it is right, start a signer so that the "+
+			"peers can renew their certificates", now.UTC().Format(time.RFC3339))}
 	}
 	if s.why == nil {
 		return nil
 	}
-	return []string{fmt.Sprintf("all peers refuse this node since %s, and none proves that it was removed: look for it in `perigee node ls` on another node; if it is not there, or the cluster was restored from a backup, delete this node's data directory and join again (%v)",
+	return []string{fmt.Sprintf("all peers have rejected this node since %s, but none has proof that it was removed: "+
+		"look for it in `perigee node ls` on another node; if it is not there, or the cluster was restored from a "+
+		"backup, delete this node's data directory and join again (%v)",
 		s.since.UTC().Format(time.RFC3339), s.why)}
 }
 
 // learn asks nodes until one answers, and stores what it shows. Without an error, that proves that this node was removed.
 func (s *RevocationCheck) learn(ctx context.Context) error {
-	errs := []error{errors.New("nobody answered")}
+	errs := []error{errors.New("no peer responded")}
 	for i, addr := range s.addrs() {
 		if i == standingMost {
 			break
@@ -133,7 +137,8 @@ func (s *RevocationCheck) learn(ctx context.Context) error {
 			if err = s.gossip.Learn(ctx, reply.Records...); err == nil && s.gossip.View().Desired.Revoked[s.m.Identity.Claims().ID] {
 				return nil
 			}
-			err = cmp.Or(err, errors.New("it says that this node was removed, by a key that is no operator's here"))
+			err = cmp.Or(err, errors.New("the peer reports that this node was removed, but the removal is not signed "+
+				"by a known operator key"))
 		}
 		errs = append(errs, fmt.Errorf("%s: %w", addr, err))
 	}
@@ -164,7 +169,7 @@ func (s *RevocationCheck) successor(ctx context.Context, addr string, other erro
 	if err != nil {
 		return fmt.Errorf("%w; %w", other, err)
 	}
-	return fmt.Errorf("%w: it is in epoch %d, and this node is of epoch %d", ErrSuperseded, now.Number, s.m.Epoch)
+	return fmt.Errorf("%w: the cluster is in epoch %d, and this node is in epoch %d", ErrSuperseded, now.Number, s.m.Epoch)
 }
 
 // standing shows the owner of a certificate, of any age, the records that ended its membership.
@@ -175,15 +180,15 @@ func (s *Server) standing(r *http.Request, raw []byte) (any, error) {
 		return nil, err
 	}
 	if !s.renewals.Allow() {
-		return nil, refuse(http.StatusTooManyRequests, "too many nodes ask at once: try again in a few seconds")
+		return nil, refuse(http.StatusTooManyRequests, "too many membership checks: try again in a few seconds")
 	}
 	claims, leaf, err := identity.VerifyNode(s.m.Identity.Root(), s.m.Genesis.Cluster, req.Chain, time.Time{})
 	if err != nil {
-		return nil, refuse(http.StatusForbidden, "standing: %v", err)
+		return nil, refuse(http.StatusForbidden, "membership check: %v", err)
 	}
 	key, ok := leaf.PublicKey.(ed25519.PublicKey)
 	if !ok || identity.CheckJoinProof(key, p.conn, p.body, p.proof) != nil {
-		return nil, refuse(http.StatusForbidden, "standing: the proof does not fit the certificate's key")
+		return nil, refuse(http.StatusForbidden, "membership check: the proof does not match the certificate's key")
 	}
 	return standingReply{Records: s.gossip.Revocations(claims.ID, key)}, nil
 }

@@ -131,7 +131,7 @@ func (s *Server) explain(err error) *refused {
 	case errors.As(err, &rule):
 		return refuse(http.StatusConflict, "%s", rule.Text)
 	}
-	return refuse(http.StatusInternalServerError, "%s could not do it; its log says why", s.self)
+	return refuse(http.StatusInternalServerError, "internal error on %s: see its log", s.self)
 }
 
 // level is that of the log line: what strangers can cause at will is no news.
@@ -164,7 +164,8 @@ func (s *Server) token(ctx context.Context, id perigee.KeyID, public []byte, wan
 	case t.Token.Signer != s.self:
 		p := s.gossip.View().Observed.Nodes[t.Token.Signer]
 		if p == nil || p.State != perigee.NodeAlive && p.State != perigee.NodeSuspect {
-			return t, again, refuse(http.StatusServiceUnavailable, "only %s, for which this token was made, may redeem it, and it is not up: start it, or create a token for another", t.Token.Signer)
+			return t, again, refuse(http.StatusServiceUnavailable, "only signer %s may redeem this token, and it is "+
+				"down: start it, or create a token for another signer", t.Token.Signer)
 		}
 		return t, again, &refused{
 			status: http.StatusMisdirectedRequest, text: fmt.Sprintf("only %s may redeem this token", t.Token.Signer),
@@ -179,7 +180,8 @@ func (s *Server) token(ctx context.Context, id perigee.KeyID, public []byte, wan
 // known returns a token's state, and waits a moment for a token that has just been made elsewhere.
 func (s *Server) known(ctx context.Context, id perigee.KeyID) (t gossip.TokenState, err error) {
 	if !control.Await(ctx, s.gossip, tokenWait, func() (ok bool) { t, ok = s.gossip.Token(id); return ok && !t.Former }) {
-		return t, refuse(http.StatusForbidden, "the cluster does not know this token: it may be of another cluster, or not have reached %s yet: try again, or create another", s.self)
+		return t, refuse(http.StatusForbidden, "the cluster does not know this token: it may belong to another "+
+			"cluster, or not have reached %s yet: try again, or create another", s.self)
 	}
 	return t, nil
 }
@@ -200,7 +202,7 @@ func (s *Server) name(r *http.Request, body []byte) (any, error) {
 		return nil, err
 	case t.Redeemed != nil && bytes.Equal(t.Redeemed.Public, req.Public):
 		if reply.ID = t.Redeemed.Node; req.Want != "" && req.Want != reply.ID {
-			return nil, refuse(http.StatusConflict, "this token made this machine %s already: leave id out, or set it to that", reply.ID)
+			return nil, refuse(http.StatusConflict, "this token already registered this machine as %s: omit id, or set it to that name", reply.ID)
 		}
 		return reply, nil
 	case req.Want != "":
@@ -231,7 +233,8 @@ func (s *Server) checkFree(id perigee.NodeID) error {
 	}
 	if s.taken(id) {
 		return &refused{status: http.StatusConflict, taken: true, text: fmt.Sprintf(
-			"the cluster has or had a node %q, and a name is bound to one key for ever: set another id in node.toml, or leave it out", id)}
+			"the cluster has or had a node %q, and a name is bound to one key permanently: set another id in "+
+				"node.toml, or leave it out", id)}
 	}
 	return nil
 }
@@ -253,7 +256,7 @@ func opened(r *http.Request, raw []byte, req any) (p proofs, err error) {
 	}
 	conn, ok := peerlink.TLSFrom(r.Context())
 	if !ok {
-		return p, refuse(http.StatusBadRequest, "this needs a connection of its own")
+		return p, refuse(http.StatusBadRequest, "this request requires a dedicated connection")
 	}
 	return proofs{env.Body, env.Proof, env.Owner, conn}, nil
 }

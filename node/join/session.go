@@ -90,7 +90,8 @@ func (s *joinSession) connect(ctx context.Context, addr string) error {
 		return nil
 	}))
 	if err != nil {
-		return fmt.Errorf("no answer on its mesh port: check the address and that a firewall lets UDP through, or TCP on the same port: %w", err)
+		return fmt.Errorf("no response on the node's mesh port: check the address and that a firewall lets UDP "+
+			"through, or TCP on the same port: %w", err)
 	}
 	s.client, s.addr = c, addr
 	b, err := s.get(ctx, "/genesis")
@@ -120,10 +121,11 @@ func (s *joinSession) check(b []byte, shown *x509.Certificate) error {
 	now := epochs[len(epochs)-1]
 	g := now.Genesis
 	if now.ID != s.token.Genesis {
-		return fmt.Errorf("this node belongs to another cluster (%s) than the token: check the address, or create a token there", g.Cluster)
+		return fmt.Errorf("this node belongs to a different cluster (%s) than the token: check the address, or create "+
+			"a token there", g.Cluster)
 	}
 	if shown == nil || !bytes.Equal(shown.Raw, g.Root) {
-		return errors.New("this node's certificate is not of the token's cluster: somebody may be in between")
+		return errors.New("this node's certificate does not belong to the token's cluster: the connection may be intercepted")
 	}
 	s.epoch, s.genesis, s.root = now, g, shown
 	return nil
@@ -147,7 +149,7 @@ func (s *joinSession) get(ctx context.Context, path string) ([]byte, error) {
 	defer resp.Body.Close()
 	b, err := io.ReadAll(io.LimitReader(resp.Body, maxJoinBody))
 	if err == nil && resp.StatusCode != http.StatusOK {
-		err = fmt.Errorf("it answered %s with %s", path, resp.Status)
+		err = fmt.Errorf("request for %s returned %s", path, resp.Status)
 	}
 	return b, err
 }
@@ -168,7 +170,7 @@ func (s *joinSession) postSigned(ctx context.Context, path string, key, owner ed
 	// nobody in between can relay them, and the next ones go over a connection of its own.
 	s.client.Close()
 	if err := s.connect(ctx, said.Dial); err != nil {
-		return fmt.Errorf("the token is redeemed at %s: %w", said.Dial, err)
+		return fmt.Errorf("redeem the token at %s: %w", said.Dial, err)
 	}
 	return s.sendSigned(ctx, path, key, owner, b, reply)
 }
@@ -209,7 +211,7 @@ func (s *joinSession) post(ctx context.Context, path string, body, reply any) er
 	}
 	var e joinError
 	if err := record.Unmarshal(b, &e); err != nil || e.Error == "" {
-		e.Error, e.Again = "the cluster answered "+resp.Status, resp.StatusCode == http.StatusServiceUnavailable
+		e.Error, e.Again = "the cluster responded with "+resp.Status, resp.StatusCode == http.StatusServiceUnavailable
 	}
 	return &answerError{e}
 }

@@ -95,7 +95,7 @@ func (l *Logs) ownLogs(ctx context.Context, q Query, emit func([]admin.LogEvent)
 	if q.follow {
 		if l.followers.Add(1) > maxFollowers {
 			l.followers.Add(-1)
-			return fmt.Errorf("%d others follow logs on this node: try again later", maxFollowers)
+			return fmt.Errorf("%d clients are already following logs on this node: try again later", maxFollowers)
 		}
 		defer l.followers.Add(-1)
 	}
@@ -198,7 +198,7 @@ func (l *Logs) readLogs(ctx context.Context, p *perigee.Peer, q Query, emit func
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silent := time.AfterFunc(logSilence, func() { cancel(fmt.Errorf("it has been silent for %v", logSilence)) })
+	silent := time.AfterFunc(logSilence, func() { cancel(fmt.Errorf("no data received for %v", logSilence)) })
 	defer silent.Stop()
 	resp, err := control.Get(ctx, l.control(p.ID), q.path())
 	if err != nil {
@@ -221,7 +221,7 @@ func (l *Logs) readLogs(ctx context.Context, p *perigee.Peer, q Query, emit func
 		}
 		var e admin.LogEvent
 		if err := json.Unmarshal(in.Bytes(), &e); err != nil {
-			return fmt.Errorf("read its answer: %w", err)
+			return fmt.Errorf("read response: %w", err)
 		}
 		if e.Error != "" {
 			return errors.New(e.Error)
@@ -239,9 +239,9 @@ func (l *Logs) readLogs(ctx context.Context, p *perigee.Peer, q Query, emit func
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case err != nil:
-		return fmt.Errorf("read its answer: %w", err)
+		return fmt.Errorf("read response: %w", err)
 	case q.follow:
-		return errors.New("it ended its answer")
+		return errors.New("the node closed the log stream")
 	}
 	return nil
 }

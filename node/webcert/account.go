@@ -47,7 +47,7 @@ func (s *Issuer) register(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.log.Info("account made with the public CA", "url", a.URL)
+	s.log.Info("ACME account created", "url", a.URL)
 	return s.shareSeen(ctx, s.accountName(), time.Time{}, a)
 }
 
@@ -102,7 +102,7 @@ func (s *Issuer) rekey(ctx context.Context) error {
 	if err := s.shareSeen(ctx, s.accountName(), time.Time{}, a); err != nil {
 		return err
 	}
-	s.log.Info("the account with the public CA has another key", "url", a.URL)
+	s.log.Info("ACME account key rotated", "url", a.URL)
 	return nil
 }
 
@@ -110,7 +110,7 @@ func (s *Issuer) rekey(ctx context.Context) error {
 func (s *Issuer) changeKey(ctx context.Context, a *acme.Account) (*acme.Account, error) {
 	changed, err := s.client.Load().ChangeKey(ctx, a)
 	if errors.Is(err, acme.ErrAccountLost) {
-		s.log.Warn("another account is made with the public CA", "err", err)
+		s.log.Warn("ACME account lost; creating a new one", "err", err)
 		return s.client.Load().Register(ctx)
 	}
 	return changed, err
@@ -141,7 +141,7 @@ func (s *Issuer) adopt(view *perigee.View) {
 		}
 	}
 	if err != nil {
-		s.log.Warn("take over the public CA from another issuer", "err", err)
+		s.log.Warn("failed to adopt another issuer's ACME settings", "err", err)
 	}
 }
 

@@ -54,7 +54,7 @@ func (w *Certs) Update(all map[perigee.WebName]*perigee.WebEntry) {
 		}
 		cert, imported, err := w.openCert(e)
 		if err != nil {
-			w.log.Warn("open a shared certificate", "host", name.Name, "err", err)
+			w.log.Warn("failed to decrypt a shared certificate", "host", name.Name, "err", err)
 		}
 		now[name] = &openCert{e, cert, imported}
 	}
@@ -141,7 +141,8 @@ func (w *Certs) Worries(now time.Time) (out []string) {
 			continue
 		}
 		if ids := strays(w.view(), o.entry); len(ids) > 0 {
-			out = append(out, fmt.Sprintf("the key of the certificate of %s is with %v, which may not have it any more: unless `perigee cert ls` shows that another is being ordered, import one", name.Name, ids))
+			out = append(out, fmt.Sprintf("the private key for %s is known to %v, which may no longer hold it: import "+
+				"a new certificate unless `perigee cert ls` shows that one is being ordered", name.Name, ids))
 		}
 		if o.cert == nil {
 			continue
@@ -150,9 +151,10 @@ func (w *Certs) Worries(now time.Time) (out []string) {
 		left := o.cert.Leaf.NotAfter.Sub(now)
 		switch {
 		case o.imported && left < min(importedExpiring, life/4):
-			out = append(out, fmt.Sprintf("the certificate that was imported for %s ends in %v: import the next with `perigee cert import`", name.Name, left.Round(time.Hour)))
+			out = append(out, fmt.Sprintf("the imported certificate for %s expires in %v: import a new one with "+
+				"`perigee cert import`", name.Name, left.Round(time.Hour)))
 		case left < min(expiring, life/6):
-			out = append(out, fmt.Sprintf("the certificate of %s ends in %v: see `perigee cert ls`", name.Name, left.Round(time.Hour)))
+			out = append(out, fmt.Sprintf("the certificate of %s expires in %v: see `perigee cert ls`", name.Name, left.Round(time.Hour)))
 		}
 	}
 	return out

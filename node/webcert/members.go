@@ -149,7 +149,7 @@ func (s *Issuer) renewNow(name string) error {
 	defer s.mu.Unlock()
 	o := s.orders[name]
 	if o == nil {
-		return fmt.Errorf("renew %s: no function answers there by a public name: `perigee cert ls` lists those that do", name)
+		return fmt.Errorf("renew %s: no function serves a public host with this name: `perigee cert ls` lists the hosts", name)
 	}
 	o.forced, o.Next = true, time.Time{}
 	select {
@@ -167,10 +167,10 @@ func (s *Issuer) importCert(ctx context.Context, in *admin.CertImport) error {
 		return fmt.Errorf("import a certificate for %s: %w", in.Host, err)
 	}
 	if !time.Now().Before(cert.Leaf.NotAfter) {
-		return fmt.Errorf("import a certificate for %s: it ended at %v", in.Host, cert.Leaf.NotAfter)
+		return fmt.Errorf("import a certificate for %s: it expired at %v", in.Host, cert.Leaf.NotAfter)
 	}
 	if len(s.gossip.View().Desired.FunctionsAt(in.Host)) == 0 {
-		return fmt.Errorf("import a certificate for %s: no function answers there: deploy it first", in.Host)
+		return fmt.Errorf("import a certificate for %s: no function serves this host: deploy one first", in.Host)
 	}
 	return s.share(ctx, perigee.WebName{Item: perigee.WebCertificate, Name: in.Host}, cert.Leaf.NotAfter, c)
 }

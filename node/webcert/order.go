@@ -38,7 +38,7 @@ func (s *Issuer) dueLocked(o *order, e *perigee.WebEntry, now time.Time) time.Du
 		return min(o.renew.Sub(now), o.asked.Sub(now))
 	}
 	if o.made = lastDay(o.made, now); len(o.made) >= orderDaily {
-		o.Error = fmt.Sprintf("%d orders in a day: waiting", len(o.made))
+		o.Error = fmt.Sprintf("reached the limit of %d orders in a day: waiting", len(o.made))
 		o.Next, o.forced = o.made[0].Add(orderSpan), false
 		return o.Next.Sub(now)
 	}
@@ -67,7 +67,7 @@ func (s *Issuer) try(ctx context.Context, name string, o *order, f func(context.
 		if wait := (*acme.Later)(nil); errors.As(err, &wait) {
 			o.Next = latest(o.Next, wait.At)
 		}
-		s.log.Warn("the public CA gave nothing; the cluster's own goes on", "host", name, "err", err, "dur", time.Until(o.Next).Round(time.Second))
+		s.log.Warn("ACME request failed; the cluster's own CA remains the fallback", "host", name, "err", err, "dur", time.Until(o.Next).Round(time.Second))
 	}
 	s.mu.Unlock()
 	select {
@@ -77,7 +77,7 @@ func (s *Issuer) try(ctx context.Context, name string, o *order, f func(context.
 }
 
 // errBusy: another issuer orders this, or there is no account yet.
-var errBusy = errors.New("another issuer is at it")
+var errBusy = errors.New("waiting for another issuer")
 
 // orderIfDue asks whether a certificate is to be replaced, and orders one if so, or if there is none.
 func (s *Issuer) orderIfDue(ctx context.Context, name string, o *order, e *perigee.WebEntry) error {
@@ -90,7 +90,7 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *order, e *perig
 			}
 		}
 		if old == nil && time.Now().Before(e.Expires) {
-			return fmt.Errorf("the certificate that %s shares is not sealed to this node", e.By)
+			return fmt.Errorf("the certificate shared by %s is not encrypted for this node", e.By)
 		}
 	}
 	s.mu.Lock()
@@ -142,12 +142,12 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *order, e *perig
 		s.uncount(ctx, name, o, counted, asked)
 		now := s.gossip.View().Desired.Web[s.accountName()]
 		if now != nil && now.Version != shared.Version || account.Next != nil && acme.Refused(err) {
-			return fmt.Errorf("%w: the account gets another key: %w", errBusy, err)
+			return fmt.Errorf("%w: the account key is being rotated: %w", errBusy, err)
 		}
 		if errors.Is(err, acme.ErrAccountLost) {
-			s.log.Warn("another account is made with the public CA", "err", err)
+			s.log.Warn("ACME account lost; creating a new one", "err", err)
 			s.lost.Store(shared.Version)
-			return fmt.Errorf("%w: there is to be another account: %w", errBusy, err)
+			return fmt.Errorf("%w: the account is being replaced: %w", errBusy, err)
 		}
 		return err
 	}
@@ -158,7 +158,7 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *order, e *perig
 	if err := s.share(ctx, perigee.WebName{Item: perigee.WebCertificate, Name: name}, parsed.Leaf.NotAfter, cert); err != nil {
 		return err
 	}
-	s.log.Info("certificate from the public CA", "host", name, "dur", time.Since(began))
+	s.log.Info("obtained a certificate from the public CA", "host", name, "dur", time.Since(began))
 	return nil
 }
 
@@ -173,7 +173,7 @@ func (s *Issuer) count(ctx context.Context, name string, o *order) (at time.Time
 	var shared orderTimes
 	if e := s.gossip.View().Desired.Web[item]; e != nil {
 		if _, err := unseal(s.identity, e, &shared); err != nil {
-			return at, fmt.Errorf("read when %s was ordered: %w", name, err)
+			return at, fmt.Errorf("read the order history of %s: %w", name, err)
 		}
 	}
 	now := time.Now()
@@ -199,7 +199,7 @@ func (s *Issuer) uncount(ctx context.Context, name string, o *order, at time.Tim
 	made := slices.Clone(o.made)
 	s.mu.Unlock()
 	if err := s.share(ctx, perigee.WebName{Item: perigee.WebOrders, Name: name}, time.Now().Add(orderSpan), &orderTimes{made}); err != nil {
-		s.log.Debug("an order that failed stays counted", "host", name, "err", err)
+		s.log.Debug("a failed order still counts toward the daily limit", "host", name, "err", err)
 	}
 }
 

@@ -154,10 +154,10 @@ func (s *Issuer) handOn(ctx context.Context, view *perigee.View) {
 		if err == nil && ok {
 			err = s.share(ctx, name, e.Expires, v)
 			if err == nil {
-				s.log.Info("handed on to new nodes", "item", string(name.Item), "host", name.Name)
+				s.log.Info("shared with new nodes", "item", string(name.Item), "host", name.Name)
 				continue
 			}
 		}
-		s.log.Warn("hand on to new nodes", "item", string(name.Item), "host", name.Name, "err", err)
+		s.log.Warn("failed to share with new nodes", "item", string(name.Item), "host", name.Name, "err", err)
 	}
 }

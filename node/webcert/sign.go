@@ -93,10 +93,10 @@ func (s *Signer) issue(der []byte, node perigee.NodeClaims) ([]byte, error) {
 	desired := s.gossip.View().Desired
 	for _, name := range csr.DNSNames {
 		if !desired.HasHost(name) {
-			return nil, fmt.Errorf("no function answers at %q", name)
+			return nil, fmt.Errorf("no function serves %q", name)
 		}
 		if rule, ok := placement.Terminates(desired, name, node); !ok {
-			return nil, fmt.Errorf("%s excludes %s: it may have no key for %q", rule, node.ID, name)
+			return nil, fmt.Errorf("%s excludes %s: it may not hold a key for %q", rule, node.ID, name)
 		}
 	}
 	return s.ca.IssueWeb(csr, s.gossip.IssueTime(s.ca))
@@ -125,7 +125,7 @@ func (s *Signer) Handler() http.Handler {
 			http.Error(w, "this node is not a signer", http.StatusForbidden)
 			return
 		case !s.limit.Allow():
-			http.Error(w, "too many certificates at once: try again", http.StatusTooManyRequests)
+			http.Error(w, "too many certificate requests: try again", http.StatusTooManyRequests)
 			return
 		}
 		from, _ := control.PeerOf(r) // without claims, every residency excludes it

@@ -42,8 +42,8 @@ func TestWebSign(t *testing.T) {
 		words  string
 	}{
 		"right":           {string(good), 200, "BEGIN CERTIFICATE"},
-		"unknown host":    {string(request("other.localhost")), 403, "no function answers"},
-		"one of them":     {string(request("site.localhost", "other.localhost")), 403, "no function answers"},
+		"unknown host":    {string(request("other.localhost")), 403, "no function serves"},
+		"one of them":     {string(request("site.localhost", "other.localhost")), 403, "no function serves"},
 		"no name":         {string(request()), 403, "no DNS name"},
 		"junk":            {"junk", 403, ""},
 		"changed":         {string(good[:len(good)-1]) + "x", 403, ""},

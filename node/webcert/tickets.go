@@ -57,7 +57,7 @@ func (s *Issuer) rotateTickets(ctx context.Context, view *perigee.View, now time
 		}
 		s.turned[scope] = now // for the View to follow, and not at once again should it fail
 		if err := s.share(ctx, name, now.Add(ticketLife), s.turn(view, old)); err != nil {
-			s.log.Warn("share keys of session tickets", "host", scope, "err", err)
+			s.log.Warn("failed to share session ticket keys", "host", scope, "err", err)
 			again = ticketPause
 		}
 	}
@@ -122,7 +122,7 @@ func (t *Tickets) Update(d *perigee.Desired) {
 		var sealed ticketKeys
 		ok, err := unseal(t.identity, e, &sealed)
 		if err != nil {
-			t.log.Warn("open the keys of session tickets", "host", name.Name, "err", err)
+			t.log.Warn("failed to decrypt session ticket keys", "host", name.Name, "err", err)
 		}
 		if !ok || err != nil || slices.ContainsFunc(sealed.Keys, func(k []byte) bool { return len(k) != 32 }) {
 			continue

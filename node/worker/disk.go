@@ -20,11 +20,12 @@ const (
 	DefaultReserve = 64 * perigee.MiB // see Config.DiskReserve
 	bigTime        = 10 * time.Minute // how long a node counts as full for a bundle that does not fit
 	diskProbeFile  = ".room"          // written and removed to see whether there is room
-	diskRemedy     = "make room there (`perigee rm` of what is not needed, old files, a larger disk); it takes new ones again by itself"
+	diskRemedy     = "free some space (remove unused functions with `perigee rm`, delete old files or enlarge the " +
+		"disk); the node then recovers automatically"
 )
 
 // errNoRoom is returned for a bundle that this node has no room for.
-var errNoRoom = errors.New("no room on the disk")
+var errNoRoom = errors.New("not enough disk space")
 
 // Disk is what this node knows of the room on its disk. A node is full when less than the reserve is free,
 // when a bundle that was to come lately did not fit, or when a write found no room, whatever the system
@@ -105,9 +106,9 @@ func (d *Disk) Look() {
 		return
 	}
 	if why != "" {
-		d.log.Error("disk full: this node serves what it has, and takes no new bundles", "dir", d.dir, "err", why)
+		d.log.Error("disk full: this node keeps serving but accepts no new bundles", "dir", d.dir, "err", why)
 	} else {
-		d.log.Info("disk has room again", "dir", d.dir, "free", rough(perigee.Bytes(free)).String())
+		d.log.Info("disk is no longer full", "dir", d.dir, "free", rough(perigee.Bytes(free)).String())
 	}
 	d.told(why != "")
 }
@@ -120,15 +121,16 @@ func (d *Disk) reason(was bool) string {
 		least += d.reserve / 8
 	}
 	if d.bad == nil && d.free < least {
-		return fmt.Sprintf("%s free where data_dir is, and the last %s are for the cluster's records (disk_reserve)", rough(d.free), d.reserve)
+		return fmt.Sprintf("%s free in data_dir, and %s is reserved for cluster metadata (disk_reserve)", rough(d.free), d.reserve)
 	}
 	if d.bad == nil && d.big > 0 && time.Since(d.came) < bigTime && d.free < d.reserve+d.big {
-		return fmt.Sprintf("%s free where data_dir is: a bundle of %s does not fit beside the %s for the cluster's records (disk_reserve)", rough(d.free), rough(d.big), d.reserve)
+		return fmt.Sprintf("%s free in data_dir: a bundle of %s does not fit, because %s is reserved for cluster "+
+			"metadata (disk_reserve)", rough(d.free), rough(d.big), d.reserve)
 	}
 	d.big = 0
 	if d.refused.Load() {
 		if err := d.probe(); err != nil {
-			return fmt.Sprintf("a write found no room where data_dir is, though %s are free: %v", rough(d.free), err)
+			return fmt.Sprintf("a write in data_dir ran out of space although %s is free: %v", rough(d.free), err)
 		}
 		d.refused.Store(false)
 	}
@@ -167,7 +169,8 @@ func (d *Disk) room(size perigee.Bytes) error {
 	case d.bad == nil && d.free < size+d.reserve:
 		d.big, d.came = max(d.big, size), time.Now()
 		d.wake()
-		return fmt.Errorf("%w: the bundle has %s, %s are free where data_dir is, and the last %s are for the cluster's records (disk_reserve): %s", errNoRoom, rough(size), rough(d.free), d.reserve, diskRemedy)
+		return fmt.Errorf("%w: the bundle needs %s, %s is free in data_dir, and %s is reserved for cluster metadata "+
+			"(disk_reserve): %s", errNoRoom, rough(size), rough(d.free), d.reserve, diskRemedy)
 	}
 	return nil
 }
@@ -178,9 +181,9 @@ func (d *Disk) Trouble() string {
 	defer d.mu.Unlock()
 	switch {
 	case d.why != "":
-		return "full: " + d.why + "; the node serves what it has, and takes no new bundles: " + diskRemedy
+		return "full: " + d.why + "; the node keeps serving but accepts no new bundles: " + diskRemedy
 	case d.bad != nil:
-		return "not known: " + d.bad.Error()
+		return "free space unknown: " + d.bad.Error()
 	}
 	return ""
 }

@@ -41,7 +41,7 @@ func (r *Replicator) engine(ctx context.Context, d perigee.Digest) ([]byte, erro
 				defer r.work.Done()
 				defer r.Use(d)()
 				if err := r.store.Put(r.life, d, int64(len(b)), bytes.NewReader(b)); err != nil {
-					r.log.Warn("keep an engine for after an upgrade", "language", e.Language, "digest", d, "err", err)
+					r.log.Warn("failed to store an engine for use after an upgrade", "language", e.Language, "digest", d, "err", err)
 				}
 			}()
 		}
@@ -97,7 +97,7 @@ func (r *Replicator) TakeEngine(ctx context.Context, d perigee.Digest, size int6
 func (r *Replicator) fetchEngine(ctx context.Context, d perigee.Digest) error {
 	err := r.askEngine(func(id perigee.NodeID) error { return r.fetchEngineFrom(ctx, d, id) })
 	if err != nil {
-		return fmt.Errorf("it runs on an engine that no node which is up has, %s: deploy it again: %w", d.Short(), err)
+		return fmt.Errorf("no running node has engine %s: deploy the function again: %w", d.Short(), err)
 	}
 	return nil
 }

@@ -102,7 +102,7 @@ func (r *Replicator) warmUp(rev *perigee.Revision) {
 			delete(r.trying, rev.ID)
 			r.mu.Unlock()
 			if err != nil && !errors.Is(err, errStopping) {
-				r.log.Debug("warm up for a function's callers", "function", rev.Manifest.Name, "revision", rev.ID, "err", err)
+				r.log.Debug("background warm-up failed", "function", rev.Manifest.Name, "revision", rev.ID, "err", err)
 			}
 		})
 	}
@@ -266,7 +266,7 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 	defer r.mu.Unlock()
 	if r.warmth(rev.ID) < to || again { // not if it became warm while it was admitted
 		r.here.set(rev.ID, h)
-		r.log.Info("revision here", "function", name, "revision", rev.ID, "warmth", to.String(), "dur", time.Since(start))
+		r.log.Info("revision available", "function", name, "revision", rev.ID, "warmth", to.String(), "dur", time.Since(start))
 	}
 	if to == perigee.Warm && r.trials.asks(rev.ID) && !r.ended {
 		r.work.Go(func() { r.probe(rev, h) })

@@ -50,7 +50,7 @@ const (
 )
 
 var (
-	errSliceStalled = fmt.Errorf("nothing came for %v", stallSlice)
+	errSliceStalled = fmt.Errorf("no data received for %v", stallSlice)
 	errSliceUseless = errors.New("another node was faster")
 )
 
@@ -167,9 +167,9 @@ func (f *fetching) hopeless(now time.Time) error {
 	case complete == 0 && len(f.errs) > 0 && (all == 0 || idle > stallSlice):
 		return f.trouble()
 	case all == 0:
-		return errors.New("no node that is up says that it has it")
+		return errors.New("no running node advertises the bundle")
 	case idle > stallFetch:
-		return errors.Join(fmt.Errorf("no slice came for %v", stallFetch), f.trouble())
+		return errors.Join(fmt.Errorf("no slice received for %v", stallFetch), f.trouble())
 	}
 	return nil
 }
@@ -261,8 +261,8 @@ func (f *fetching) follow(id perigee.NodeID) {
 }
 
 var (
-	errNotComing = errors.New("it does not fetch it")
-	errFalseList = errors.New("it says that it has what can't be")
+	errNotComing = errors.New("the peer is not downloading this bundle")
+	errFalseList = errors.New("the peer sent an invalid slice list")
 )
 
 func (f *fetching) readList(id perigee.NodeID) error {
@@ -327,7 +327,7 @@ func (f *fetching) settle(a swarm.Ask, outcome string, err error) {
 		f.fatal = err
 	case sliceWrong:
 		f.r.distrust(a.From, now)
-		f.r.log.Warn("a node sent a wrong slice of a bundle, and is not asked again for a while", "function", f.rev.Manifest.Name, "peer", a.From, "err", err)
+		f.r.log.Warn("peer sent a corrupt bundle slice and is temporarily banned", "function", f.rev.Manifest.Name, "peer", a.From, "err", err)
 		f.drop(a.From, err, distrustTime)
 	default:
 		f.drop(a.From, err, stallSlice)

@@ -99,7 +99,7 @@ func (s *site) serve(w http.ResponseWriter, r *http.Request, asked string) {
 		s.missing(w, r)
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
 		w.Header().Set("Allow", "GET, HEAD")
-		http.Error(w, "405 a file is there to be read", http.StatusMethodNotAllowed)
+		http.Error(w, "405 method not allowed", http.StatusMethodNotAllowed)
 	case asked != "" && folder != strings.HasSuffix(asked, "/"):
 		redirect(w, r, asked, folder)
 	default:

@@ -136,9 +136,9 @@ func TestSitePaths(t *testing.T) {
 		{"GET", "/nothing", 404, "404 page not found\n"},
 		{"GET", "/../../a.wasm", 404, "404 page not found\n"},
 		{"POST", "/nothing", 404, "404 page not found\n"},
-		{"POST", "/", 405, "405 a file is there to be read\n"},
-		{"PUT", "/dir/", 405, "405 a file is there to be read\n"},
-		{"OPTIONS", "/dir", 405, "405 a file is there to be read\n"},
+		{"POST", "/", 405, "405 method not allowed\n"},
+		{"PUT", "/dir/", 405, "405 method not allowed\n"},
+		{"OPTIONS", "/dir", 405, "405 method not allowed\n"},
 	} {
 		resp := askSite(s, tt.method, tt.path)
 		got := bodyOf(t, resp)

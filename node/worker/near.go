@@ -97,7 +97,7 @@ func (n *Near) measure(ctx context.Context, host string) (us uint32, ok bool) {
 	for range nearTries {
 		d, err := n.egress.Distance(ctx, host)
 		if err != nil {
-			n.log.Debug("measure the way to a host", "host", host, "err", err)
+			n.log.Debug("failed to measure latency to a host", "host", host, "err", err)
 			continue
 		}
 		best, ok = min(best, d), true

@@ -44,7 +44,7 @@ func (r *Replicator) Expect(fn *perigee.Function) error {
 	if first, again := r.coming[id]; again {
 		before = first.before
 	} else if len(r.coming) >= maxComing {
-		return fmt.Errorf("%d deploys are under way on %s, the limit is %d: try again in a few minutes", len(r.coming), r.self().ID, maxComing)
+		return fmt.Errorf("%d deploys are in progress on %s, the limit is %d: try again in a few minutes", len(r.coming), r.self().ID, maxComing)
 	}
 	r.coming[id] = arrival{fn, before, time.Now().Add(arrivalGrace)}
 	return nil
@@ -196,7 +196,7 @@ func (r *Replicator) sweepLocked(view *perigee.View, aims map[perigee.RevisionID
 	}
 	list, err := r.store.List()
 	if err != nil {
-		r.log.Warn("list bundles", "err", err)
+		r.log.Warn("failed to list bundles", "err", err)
 		return
 	}
 	r.dirty, r.swept = settling, now
@@ -205,14 +205,14 @@ func (r *Replicator) sweepLocked(view *perigee.View, aims map[perigee.RevisionID
 			continue
 		}
 		if err := r.store.Delete(d); err != nil {
-			r.log.Warn("delete bundle", "digest", d, "err", err)
+			r.log.Warn("failed to delete a bundle", "digest", d, "err", err)
 			r.dirty = true
 			continue
 		}
 		r.log.Info("bundle deleted", "digest", d)
 	}
 	if err := r.store.Forget(func(d perigee.Digest) bool { return needed[d] || r.using[d] > 0 }); err != nil {
-		r.log.Warn("forget bundles that did not come", "err", err)
+		r.log.Warn("failed to delete incomplete downloads", "err", err)
 		r.dirty = true
 	}
 }

@@ -419,7 +419,7 @@ func (r *Replicator) try(rev *perigee.Revision, to perigee.Warmth, now time.Time
 		default: // the next round tells of this, too
 		}
 		if err != nil && !errors.Is(err, errStopping) {
-			r.log.Warn("can't hold a revision yet", "function", rev.Manifest.Name, "revision", rev.ID, "err", err)
+			r.log.Warn("failed to replicate a revision; will retry", "function", rev.Manifest.Name, "revision", rev.ID, "err", err)
 		}
 	})
 }
@@ -480,7 +480,8 @@ func (r *Replicator) RowWorry() []string {
 	if r.untold <= 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("%s has %d revisions more than the %d that it can tell of: other nodes don't find the oldest here when somebody goes back to them: remove functions that are not used (perigee rm), or add nodes",
+	return []string{fmt.Sprintf("%s has %d revisions more than the %d that it can advertise, so other nodes cannot "+
+		"find the oldest ones here for a rollback: remove unused functions (perigee rm), or add nodes",
 		r.self().ID, r.untold, gossip.MaxRevisions)}
 }
 

@@ -151,7 +151,7 @@ func TestArrivals(t *testing.T) {
 	if err := s.rep.Expect(&perigee.Function{Live: &perigee.Revision{ID: "0"}}); err != nil {
 		t.Errorf("one that is known: %v", err)
 	}
-	if err := s.rep.Expect(&perigee.Function{Name: "a", Live: rev}); err == nil || !strings.Contains(err.Error(), "under way") {
+	if err := s.rep.Expect(&perigee.Function{Name: "a", Live: rev}); err == nil || !strings.Contains(err.Error(), "in progress") {
 		t.Errorf("one too many: %v", err)
 	}
 }
@@ -245,7 +245,7 @@ func TestRestart(t *testing.T) {
 	s.open()
 	s.step(time.Now())
 	s.want("rotted", rev.ID, perigee.Absent)
-	if err := s.rep.LastError(rev.ID); err == nil || !strings.Contains(err.Error(), "no node that is up") {
+	if err := s.rep.LastError(rev.ID); err == nil || !strings.Contains(err.Error(), "no running node") {
 		t.Errorf("rotted, and nobody else has it: %v", err)
 	}
 	s.serveFrom(map[perigee.NodeID]member.Peer{"x": honest(t, p)})

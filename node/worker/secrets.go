@@ -87,7 +87,7 @@ func (s *Secrets) Leave(d *perigee.Desired) {
 		}
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.log.Warn("delete keys of secrets that a rule excludes from here", "err", err)
+		s.log.Warn("failed to delete the keys of secrets that are no longer allowed on this node", "err", err)
 	}
 }
 
@@ -198,7 +198,7 @@ func (s *Secrets) keep(file string, version uint64, wrap []byte) {
 		err = atomicfile.Write(file, append([]byte(strconv.FormatUint(version, 10)+"\n"), wrap...))
 	}
 	if err != nil {
-		s.log.Warn("key of a secret not kept: another node must hand it over again when this one starts", "file", file, "err", err)
+		s.log.Warn("failed to store a secret's key: it must be fetched from another node again after a restart", "file", file, "err", err)
 	}
 }
 
@@ -216,7 +216,8 @@ func (s *Secrets) ask(ctx context.Context, function string, e *perigee.Secret, e
 			rest = append(rest, p.ID)
 		}
 	}
-	errs := []error{errors.New("it was sealed to other nodes, and none that can open it answers: set it again, or start one of them")}
+	errs := []error{errors.New("the secret is encrypted for other nodes, and none of them responds: set it again, or " +
+		"start one of them")}
 	for _, id := range append(first, rest...) {
 		wrap, err := s.askOne(ctx, id, function, e)
 		if err == nil {
@@ -260,7 +261,7 @@ func (s *Secrets) Serve(w http.ResponseWriter, r *http.Request) {
 	}
 	wrap, err := s.handOver(peer, r.PathValue("function"), r.PathValue("name"), r.PathValue("version"))
 	if err != nil {
-		s.log.Warn("secret not handed over", "peer", peer.ID, "function", r.PathValue("function"), "err", err)
+		s.log.Warn("refused to share a secret's key", "peer", peer.ID, "function", r.PathValue("function"), "err", err)
 		http.Error(w, err.Error(), http.StatusForbidden)
 		return
 	}
@@ -272,7 +273,7 @@ func (s *Secrets) handOver(peer perigee.NodeClaims, function, name, version stri
 	fn, e := v.Desired.Functions[function], v.Desired.Secrets[function][name]
 	switch {
 	case fn == nil || e == nil || strconv.FormatUint(e.Version, 10) != version:
-		return none, errors.New("no such function or secret here, or another version of it")
+		return none, errors.New("function, secret or secret version not found on this node")
 	case v.Desired.Revoked[peer.ID]:
 		return none, fmt.Errorf("%s was removed from the cluster", peer.ID)
 	}

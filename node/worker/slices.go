@@ -83,7 +83,7 @@ func (r *Replicator) sendable(w http.ResponseWriter, req *http.Request) (rev *pe
 		return nil, nil, false
 	}
 	if !r.sends.begin(peer.ID) {
-		http.Error(w, "too many slices are on their way: ask again in a moment", http.StatusServiceUnavailable)
+		http.Error(w, "too many slice transfers in progress: try again in a moment", http.StatusServiceUnavailable)
 		return nil, nil, false
 	}
 	return rev, func() { r.sends.end(peer.ID) }, true
@@ -98,13 +98,13 @@ func (r *Replicator) ServeSlice(w http.ResponseWriter, req *http.Request) {
 	defer done()
 	i, err := strconv.Atoi(req.PathValue("slice"))
 	if err != nil {
-		http.Error(w, "a slice has a number", http.StatusBadRequest)
+		http.Error(w, "invalid slice number", http.StatusBadRequest)
 		return
 	}
 	sealed, err := r.store.Slice(rev.Bundle, i)
 	if err != nil {
 		if errors.Is(err, bundle.ErrCorrupt) {
-			r.log.Warn("serve a bundle", "function", rev.Manifest.Name, "err", err)
+			r.log.Warn("failed to serve a bundle", "function", rev.Manifest.Name, "err", err)
 		}
 		http.Error(w, err.Error(), http.StatusNotFound)
 		return
@@ -124,7 +124,7 @@ func (r *Replicator) ServeList(w http.ResponseWriter, req *http.Request) {
 	defer done()
 	p := r.store.Coming(rev.Bundle)
 	if p == nil {
-		http.Error(w, "it is not coming here", http.StatusNotFound)
+		http.Error(w, "this node is not downloading the bundle", http.StatusNotFound)
 		return
 	}
 	conn := http.NewResponseController(w)
@@ -174,6 +174,6 @@ func (r *Replicator) ServeEngine(w http.ResponseWriter, req *http.Request) {
 		return
 	}
 	if _, err := io.Copy(w, in); err != nil {
-		r.log.Warn("send an engine", "digest", want, "err", err)
+		r.log.Warn("failed to send an engine", "digest", want, "err", err)
 	}
 }

@@ -77,11 +77,11 @@ func (tr *trial) faults() string {
 func OpenTrials(dir string, soak time.Duration, log *slog.Logger) (*Trials, error) {
 	t := &Trials{dir: dir, soak: soak, log: log, told: func() {}, byRev: map[perigee.RevisionID]*trial{}}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("open the trials of revisions: %w", err)
+		return nil, fmt.Errorf("open canary state: %w", err)
 	}
 	files, err := os.ReadDir(dir)
 	if err != nil {
-		return nil, fmt.Errorf("open the trials of revisions: %w", err)
+		return nil, fmt.Errorf("open canary state: %w", err)
 	}
 	for _, f := range files {
 		id := perigee.RevisionID(f.Name())
@@ -101,11 +101,11 @@ func OpenTrials(dir string, soak time.Duration, log *slog.Logger) (*Trials, erro
 		}
 		tr.State = perigee.Untried
 		if tr.Deaths++; tr.Deaths >= trialDeaths {
-			tr.State, tr.Reason = perigee.TrialFailed, fmt.Sprintf("the node died %d times while it tried it", tr.Deaths)
+			tr.State, tr.Reason = perigee.TrialFailed, fmt.Sprintf("the node crashed %d times during the revision's canary run", tr.Deaths)
 			log.Error("revision quarantined", "revision", id, "err", tr.Reason)
 		}
 		if err := t.save(id, tr); err != nil { // a node must start; what can't be noted is not tried, see begin
-			log.Warn("note the death of a node that tried a revision", "revision", id, "err", err)
+			log.Warn("failed to record a crash during a canary run", "revision", id, "err", err)
 		}
 	}
 	return t, nil
@@ -162,13 +162,13 @@ func (t *Trials) loaded(id perigee.RevisionID, err error) {
 	if err != nil {
 		tr.State = perigee.Untried
 		if err := t.put(id, tr); err != nil {
-			t.log.Warn("note that a trial was put off", "revision", id, "err", err)
+			t.log.Warn("failed to record a postponed canary run", "revision", id, "err", err)
 		}
 	}
 }
 
 // errFailedTrial is returned for a revision that failed on this node.
-var errFailedTrial = errors.New("it failed on this node")
+var errFailedTrial = errors.New("the revision failed on this node")
 
 // note counts a request that a revision answered, or spoilt.
 func (t *Trials) note(id perigee.RevisionID, bad bool) {
@@ -209,7 +209,7 @@ func (t *Trials) probed(id perigee.RevisionID, got probeResult) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if got.bad && !fails {
-		got.text += "; it goes live all the same, since there is nothing to go back to"
+		got.text += "; it goes live anyway, because there is no earlier revision"
 	}
 	if tr != nil && tr.probing() {
 		tr.result = got
@@ -252,7 +252,7 @@ func (t *Trials) settle(now time.Time) {
 		}
 		tr.State, tr.Deaths = perigee.TrialNone, 0
 		if err := t.put(id, tr); err != nil {
-			t.log.Warn("note that a revision passed", "revision", id, "err", err)
+			t.log.Warn("failed to record a successful canary run", "revision", id, "err", err)
 		}
 		changed = true
 		t.log.Info("revision passed", "revision", id)
@@ -276,7 +276,7 @@ func (t *Trials) fail(id perigee.RevisionID, why string) {
 	}
 	tr.State, tr.Reason = perigee.TrialFailed, why
 	if err := t.put(id, tr); err != nil {
-		t.log.Warn("note that a revision failed", "revision", id, "err", err)
+		t.log.Warn("failed to record a failed canary run", "revision", id, "err", err)
 	}
 	t.mu.Unlock()
 	t.log.Error("revision quarantined", "revision", id, "err", why)
@@ -293,7 +293,7 @@ func (t *Trials) Rest() {
 		if tr.State == perigee.Trying {
 			tr.State = perigee.Untried
 			if err := t.put(id, tr); err != nil {
-				t.log.Warn("note that a trial was broken off", "revision", id, "err", err)
+				t.log.Warn("failed to record an interrupted canary run", "revision", id, "err", err)
 			}
 		}
 	}
@@ -307,7 +307,7 @@ func (t *Trials) forget(known func(perigee.RevisionID) bool) {
 		if !known(id) && !t.rested {
 			delete(t.byRev, id)
 			if err := os.Remove(filepath.Join(t.dir, string(id))); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				t.log.Warn("forget the trial of a revision", "revision", id, "err", err)
+				t.log.Warn("failed to delete a revision's canary state", "revision", id, "err", err)
 			}
 		}
 	}
@@ -356,7 +356,7 @@ func (t *Trials) save(id perigee.RevisionID, tr *trial) error {
 		return err
 	}
 	if err := atomicfile.Write(filepath.Join(t.dir, string(id)), digest.WithLine(b)); err != nil {
-		return fmt.Errorf("note the trial of revision %s: %w", id, err)
+		return fmt.Errorf("save the canary state of revision %s: %w", id, err)
 	}
 	return nil
 }

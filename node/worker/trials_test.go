@@ -67,7 +67,7 @@ func TestTrialEnds(t *testing.T) {
 			wantState(t, tr, "r", tt.want)
 		})
 	}
-	t.Run("nothing to go back to", func(t *testing.T) {
+	t.Run("no earlier revision", func(t *testing.T) {
 		tr := trialsIn(t, t.TempDir())
 		if err := tr.begin("r", true, false, false); err != nil {
 			t.Fatal(err)
@@ -138,7 +138,7 @@ func TestTrialDeaths(t *testing.T) {
 	tr.mustBegin(t, "bad")
 	tr = trialsIn(t, dir)
 	wantState(t, tr, "bad", perigee.TrialFailed)
-	if err := tr.begin("bad", false, false, false); !errors.Is(err, errFailedTrial) || !strings.Contains(err.Error(), "died 2 times") {
+	if err := tr.begin("bad", false, false, false); !errors.Is(err, errFailedTrial) || !strings.Contains(err.Error(), "crashed 2 times") {
 		t.Errorf("begin: %v", err)
 	}
 	if err := tr.begin("bad", false, false, true); err != nil {

@@ -24,7 +24,7 @@ func TestNAT(t *testing.T) {
 	cone, err := s.lab.NodeWith("cone", "mad", lab.NodeConfig{NAT: lab.NATCone})
 	s.must(err)
 	join := []string{"node", "run", "--join", token, "--https", "", "--http", "", "--advertise", cone.Addr().String() + ":7443"}
-	if _, err := cone.Exec(t.Context(), join...); err == nil || !strings.Contains(err.Error(), "does not answer from") || !strings.Contains(err.Error(), "the token is still good") {
+	if _, err := cone.Exec(t.Context(), join...); err == nil || !strings.Contains(err.Error(), "is not reachable from") || !strings.Contains(err.Error(), "the token is still valid") {
 		t.Errorf("a node that nobody can reach: %v", err)
 	}
 
