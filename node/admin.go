@@ -23,48 +23,47 @@ import (
 )
 
 const (
-	maxManifest = 256 << 10 // bytes of JSON: four times what a manifest may have as TOML
-	maxRecords  = 64        // in one request
+	maxManifest = 256 << 10 // bytes of JSON, four times the limit for TOML
+	maxRecords  = 64        // per request
 )
 
-// adminHandler serves the administration API. Over the mesh every caller needs a key that the
-// cluster knows; over the socket the file's permissions decide. It is made before the parts of the node that it
-// asks are, so handlers reach them through n.
+// adminHandler serves the admin API. Callers on the mesh need a key that the cluster knows. On the Unix socket, file
+// permissions control access. The handler is created before the node's components, so it accesses them through n.
 func (n *Node) adminHandler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /v1/status", reply(func(*http.Request) (any, error) { return n.status(), nil }))
-	mux.HandleFunc("GET /v1/nodes", reply(func(*http.Request) (any, error) { return n.nodes(), nil }))
-	mux.HandleFunc("GET /v1/functions", reply(func(*http.Request) (any, error) { return n.functions(), nil }))
+	mux.HandleFunc("GET /v1/status", jsonHandler(func(*http.Request) (any, error) { return n.status(), nil }))
+	mux.HandleFunc("GET /v1/nodes", jsonHandler(func(*http.Request) (any, error) { return n.nodes(), nil }))
+	mux.HandleFunc("GET /v1/functions", jsonHandler(func(*http.Request) (any, error) { return n.functions(), nil }))
 	mux.HandleFunc("GET /v1/functions/{name}", n.serveFunction)
-	mux.HandleFunc("GET /v1/regions", reply(func(*http.Request) (any, error) { return n.View().Desired.Regions.All(), nil }))
-	mux.HandleFunc("GET /v1/rows", reply(func(*http.Request) (any, error) { return n.gossip.Rows(), nil }))
-	mux.HandleFunc("GET /v1/functions/{name}/secrets", reply(func(r *http.Request) (any, error) { return n.secretStatus(r.PathValue("name")), nil }))
-	mux.HandleFunc("GET /v1/tokens", reply(func(*http.Request) (any, error) { return n.tokens(), nil }))
-	mux.HandleFunc("GET /v1/usage", reply(n.serveUsage))
-	mux.HandleFunc("GET /v1/usage/hours", reply(n.serveHours))
-	mux.HandleFunc("GET /v1/budgets", reply(n.serveBudgets))
+	mux.HandleFunc("GET /v1/regions", jsonHandler(func(*http.Request) (any, error) { return n.View().Desired.Regions.All(), nil }))
+	mux.HandleFunc("GET /v1/rows", jsonHandler(func(*http.Request) (any, error) { return n.gossip.Rows(), nil }))
+	mux.HandleFunc("GET /v1/functions/{name}/secrets", jsonHandler(func(r *http.Request) (any, error) { return n.secretStatus(r.PathValue("name")), nil }))
+	mux.HandleFunc("GET /v1/tokens", jsonHandler(func(*http.Request) (any, error) { return n.tokens(), nil }))
+	mux.HandleFunc("GET /v1/usage", jsonHandler(n.serveUsage))
+	mux.HandleFunc("GET /v1/usage/hours", jsonHandler(n.serveHours))
+	mux.HandleFunc("GET /v1/budgets", jsonHandler(n.serveBudgets))
 	mux.HandleFunc("GET /v1/functions/{function}/logs", n.serveLogs)
-	mux.HandleFunc("POST /v1/plan", reply(n.plan))
-	mux.HandleFunc("GET /v1/explain/route", reply(n.serveExplain))
-	mux.HandleFunc("POST /v1/what-if", reply(n.whatIf))
-	mux.Handle("POST /v1/records", n.errand(reply(n.submit)))
-	mux.Handle("POST /v1/deploy", n.errand(http.HandlerFunc(n.serveDeploy)))
-	mux.HandleFunc("GET /v1/engines/{digest}", reply(func(r *http.Request) (any, error) {
+	mux.HandleFunc("POST /v1/plan", jsonHandler(n.plan))
+	mux.HandleFunc("GET /v1/explain/route", jsonHandler(n.serveExplain))
+	mux.HandleFunc("POST /v1/what-if", jsonHandler(n.whatIf))
+	mux.Handle("POST /v1/records", n.trackWrite(jsonHandler(n.submit)))
+	mux.Handle("POST /v1/deploy", n.trackWrite(http.HandlerFunc(n.serveDeploy)))
+	mux.HandleFunc("GET /v1/engines/{digest}", jsonHandler(func(r *http.Request) (any, error) {
 		d, err := perigee.ParseDigest(r.PathValue("digest"))
 		return err == nil && n.rep.HasEngine(r.Context(), d), err
 	}))
-	mux.Handle("POST /v1/engines", n.errand(http.HandlerFunc(n.serveEngine)))
-	mux.Handle("POST /v1/placement", n.errand(reply(func(r *http.Request) (any, error) { return n.deployer.ServePlacement(r) })))
+	mux.Handle("POST /v1/engines", n.trackWrite(http.HandlerFunc(n.serveEngine)))
+	mux.Handle("POST /v1/placement", n.trackWrite(jsonHandler(func(r *http.Request) (any, error) { return n.deployer.ServePlacement(r) })))
 	mux.HandleFunc("GET /v1/backup", n.serveBackup)
-	mux.HandleFunc("POST /v1/drain", reply(n.serveDrain))
-	mux.HandleFunc("POST /v1/upgrade", reply(n.serveUpgrade))
+	mux.HandleFunc("POST /v1/drain", jsonHandler(n.serveDrain))
+	mux.HandleFunc("POST /v1/upgrade", jsonHandler(n.serveUpgrade))
 	n.certRoutes(mux)
 	n.stateRoutes(mux)
-	mux.HandleFunc("GET /v1/cron", reply(n.serveCron))
-	mux.HandleFunc("GET /v1/queue", reply(n.serveQueues))
+	mux.HandleFunc("GET /v1/cron", jsonHandler(n.serveCron))
+	mux.HandleFunc("GET /v1/queue", jsonHandler(n.serveQueues))
 	mux.HandleFunc("/v1/queue/{function}/{line}", n.serveQueue)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// Not through the mux, which would clean the function's own path.
+		// Bypass the mux, which would normalize the function's path.
 		if rest, ok := strings.CutPrefix(r.URL.EscapedPath(), admin.InvokePath); ok {
 			n.serveInvoke(w, r, rest)
 			return
@@ -73,7 +72,7 @@ func (n *Node) adminHandler() http.Handler {
 	})
 }
 
-// meshAdmin is adminHandler for callers that come over the mesh port.
+// meshAdmin wraps adminHandler with authentication for callers on the mesh port.
 func (n *Node) meshAdmin() http.Handler {
 	inner := n.adminHandler()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -83,24 +82,26 @@ func (n *Node) meshAdmin() http.Handler {
 			return
 		}
 		id := record.KeyIDOf(pub)
-		if !n.knowsPerson(r.Context(), id) {
-			fail(w, http.StatusForbidden, noRights(id))
+		if !n.awaitUserKey(r.Context(), id) {
+			fail(w, http.StatusForbidden, unknownKeyError(id))
 			return
 		}
 		inner.ServeHTTP(w, r)
 	})
 }
 
-// knowsPerson waits a moment for a key that has just logged in at another node.
-func (n *Node) knowsPerson(ctx context.Context, id perigee.KeyID) bool {
+// awaitUserKey reports whether a user's key is known. It waits briefly, in case the user just logged in at another
+// node.
+func (n *Node) awaitUserKey(ctx context.Context, id perigee.KeyID) bool {
 	return control.Await(ctx, n.gossip, deploy.AuthorWait, func() bool {
 		_, known := n.gossip.Person(id)
 		return known
 	})
 }
 
-// reply answers with the JSON of what f returns. The request's body, which f may read, must keep coming.
-func reply(f func(*http.Request) (any, error)) http.HandlerFunc {
+// jsonHandler returns a handler that responds with the result of f as JSON. Reading the request body times out if the
+// client stalls.
+func jsonHandler(f func(*http.Request) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		in := *r
 		in.Body = io.NopCloser(control.PacedReader(w, r, time.Now().Add(control.StallTime)))
@@ -113,7 +114,7 @@ func reply(f func(*http.Request) (any, error)) http.HandlerFunc {
 	}
 }
 
-// statusOf chooses the status of an error: the client's fault, its lack of rights, or the moment's.
+// statusOf maps an error to an HTTP status code.
 func statusOf(err error) int {
 	switch gossip.RuleOf(err) {
 	case gossip.RuleShape, gossip.RuleManifest:
@@ -180,13 +181,13 @@ func (n *Node) serveDeploy(w http.ResponseWriter, r *http.Request) {
 		fail(w, http.StatusBadRequest, fmt.Errorf("read the pointer: %w", err))
 		return
 	}
-	// The answer is sent while the bundle is read.
+	// Progress events are streamed while the bundle is still being uploaded.
 	conn := http.NewResponseController(w)
-	_ = conn.EnableFullDuplex() // elsewhere than in HTTP/1 it is so anyway
+	_ = conn.EnableFullDuplex() // only needed for HTTP/1
 	w.Header().Set("Content-Type", "application/x-ndjson")
 	enc := json.NewEncoder(w)
 	send := func(e admin.DeployEvent) {
-		_ = enc.Encode(e) // a client that is gone ends the request's context
+		_ = enc.Encode(e) // a disconnect cancels the request's context
 		_ = conn.Flush()
 	}
 	last, err := n.deployer.Deploy(r.Context(), revision, pointer, body, send)
@@ -194,14 +195,15 @@ func (n *Node) serveDeploy(w http.ResponseWriter, r *http.Request) {
 		last = admin.DeployEvent{Error: err.Error(), Output: deploy.StartOutput(err)}
 	}
 	send(last)
-	// net/http wants the rest of a body read before a handler that spoke meanwhile returns. A client
-	// whose bundle was here already, or was refused, is still sending it.
+	// In full-duplex mode, net/http requires the handler to consume the request body. The client is still uploading if
+	// the bundle was rejected or already stored.
 	if r.ProtoMajor == 1 {
 		_, _ = io.Copy(io.Discard, io.LimitReader(body, int64(deploy.MaxArchive)))
 	}
 }
 
-// serveEngine is POST /v1/engines?size=BYTES: the records of a deploy, and the engine that no node has for it.
+// serveEngine handles POST /v1/engines?size=BYTES. The body contains a deploy's records followed by its language
+// engine.
 func (n *Node) serveEngine(w http.ResponseWriter, r *http.Request) {
 	size, err := strconv.ParseInt(r.URL.Query().Get("size"), 10, 64)
 	if err == nil {
@@ -215,14 +217,14 @@ func (n *Node) serveEngine(w http.ResponseWriter, r *http.Request) {
 }
 
 func (n *Node) serveDrain(r *http.Request) (any, error) {
-	if err := n.operator(r, "drain"); err != nil {
+	if err := n.requireOperator(r, "drain"); err != nil {
 		return nil, err
 	}
 	n.setDraining()
 	return struct{}{}, nil
 }
 
-// serveLogs is GET /v1/functions/{function}/logs: the lines of all nodes, or of one.
+// serveLogs handles GET /v1/functions/{function}/logs.
 func (n *Node) serveLogs(w http.ResponseWriter, r *http.Request) {
 	q, err := logs.ParseQuery(r)
 	switch {

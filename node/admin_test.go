@@ -422,7 +422,7 @@ func TestStarting(t *testing.T) {
 		for j := range c.others {
 			v.Observed.Nodes[perigee.NodeID(fmt.Sprint(j))] = &c.others[j]
 		}
-		if got := agrees(v); got != c.want {
+		if got := metadataInSync(v); got != c.want {
 			t.Errorf("case %d: %v", i, got)
 		}
 	}

@@ -14,10 +14,9 @@ import (
 	"github.com/perigee-edge/perigee/node/webcert"
 )
 
-// This file is the face of the package for programs that use it: names whose things are in packages below this
-// one. Documentation is there.
+// This file re-exports names from the subpackages, where they are documented.
 
-// These types are those of package admin.
+// Aliases for the types of package admin.
 type (
 	Ack              = admin.Ack
 	CertImport       = admin.CertImport
@@ -48,7 +47,7 @@ type (
 	WhatIf           = admin.WhatIf
 )
 
-// These constants are those of package admin.
+// Aliases for the constants of package admin.
 const (
 	NoRevision        = admin.NoRevision
 	PlacementKeep     = admin.PlacementKeep
@@ -64,7 +63,7 @@ const (
 	StepWaiting       = admin.StepWaiting
 )
 
-// These types are those of package join.
+// Aliases for the types of package join.
 type (
 	Backup        = join.Backup
 	Dir           = join.Dir
@@ -76,59 +75,59 @@ type (
 	Restored      = join.Restored
 )
 
-// DefaultDomain is that of package join.
+// DefaultDomain is [join.DefaultDomain].
 const DefaultDomain = join.DefaultDomain
 
 // ErrSuperseded is returned by Run when the cluster was restored from a backup, without this node.
 var ErrSuperseded = join.ErrSuperseded
 
-// Follow is that of package join.
+// Follow calls [join.Follow].
 func Follow(ctx context.Context, addrs []string, genesis []byte) ([]byte, error) {
 	return join.Follow(ctx, addrs, genesis)
 }
 
-// Found makes a new cluster with one node, this directory's, and starts nothing.
+// Found creates a cluster and writes the data directory of its first node. It does not start the node.
 func Found(cfg FoundConfig) (*Founded, error) { return join.Create(cfg, time.Now()) }
 
-// Join is that of package join.
+// Join calls [join.Join].
 func Join(ctx context.Context, cfg JoinConfig) (perigee.NodeClaims, error) {
 	return join.Join(ctx, cfg)
 }
 
-// Login is that of package join.
+// Login calls [join.Login].
 func Login(ctx context.Context, token identity.Token) (*LoggedIn, error) {
 	return join.Login(ctx, token)
 }
 
-// ReadBackup is that of package join.
+// ReadBackup calls [join.ReadBackup].
 func ReadBackup(r io.Reader) (*Backup, error) { return join.ReadBackup(r) }
 
-// Restore is that of package join.
+// Restore calls [join.Restore].
 func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 	return join.Restore(ctx, cfg)
 }
 
-// IsPublicHost is that of package webcert.
+// IsPublicHost calls [webcert.IsPublicHost].
 func IsPublicHost(host string) bool { return webcert.IsPublicHost(host) }
 
-// ErrNotFound is that of package admin.
+// ErrNotFound is [admin.ErrNotFound].
 var ErrNotFound = admin.ErrNotFound
 
-// Dial is that of package admin.
+// Dial calls [admin.Dial].
 func Dial(ctx context.Context, addrs []string, key ed25519.PrivateKey, genesis []byte) (p *Person, close func(), err error) {
 	return admin.Dial(ctx, addrs, key, genesis)
 }
 
-// NewClient is that of package admin.
+// NewClient calls [admin.NewClient].
 func NewClient(rt http.RoundTripper, name string) *Client { return admin.NewClient(rt, name) }
 
-// NewPerson is that of package admin.
+// NewPerson calls [admin.NewPerson].
 func NewPerson(c *Client, key ed25519.PrivateKey, genesis []byte) (*Person, error) {
 	return admin.NewPerson(c, key, genesis)
 }
 
-// NewSocketClient is that of package admin.
+// NewSocketClient calls [admin.NewSocketClient].
 func NewSocketClient(path string) *Client { return admin.NewSocketClient(path) }
 
-// SocketPath is that of package admin.
+// SocketPath calls [admin.SocketPath].
 func SocketPath(path string) string { return admin.SocketPath(path) }

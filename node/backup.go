@@ -12,7 +12,7 @@ import (
 
 // serveBackup streams a backup. On failure it aborts the response, and the client detects the truncation.
 func (n *Node) serveBackup(w http.ResponseWriter, r *http.Request) {
-	if err := n.operator(r, "back up"); err != nil {
+	if err := n.requireOperator(r, "back up"); err != nil {
 		fail(w, statusOf(err), err)
 		return
 	}

@@ -15,14 +15,14 @@ import (
 )
 
 func (n *Node) certRoutes(mux *http.ServeMux) {
-	mux.HandleFunc("GET /v1/certs", reply(func(r *http.Request) (any, error) { return n.issuer.Status(r.Context(), n.webCerts), nil }))
-	mux.HandleFunc("GET /v1/certs/ca", reply(n.serveWebCA))
-	mux.HandleFunc("POST /v1/certs/renew", reply(n.serveCertRenew))
-	mux.Handle("POST /v1/certs/import", n.errand(reply(n.serveCertImport)))
+	mux.HandleFunc("GET /v1/certs", jsonHandler(func(r *http.Request) (any, error) { return n.issuer.Status(r.Context(), n.webCerts), nil }))
+	mux.HandleFunc("GET /v1/certs/ca", jsonHandler(n.serveWebCA))
+	mux.HandleFunc("POST /v1/certs/renew", jsonHandler(n.serveCertRenew))
+	mux.Handle("POST /v1/certs/import", n.trackWrite(jsonHandler(n.serveCertImport)))
 }
 
-// operator refuses everybody but operators and the admin socket.
-func (n *Node) operator(r *http.Request, what string) error {
+// requireOperator returns an error unless the request uses an operator key or the admin socket.
+func (n *Node) requireOperator(r *http.Request, what string) error {
 	if pub, ok := peerlink.PersonFrom(r.Context()); ok {
 		if p, known := n.gossip.Person(record.KeyIDOf(pub)); !known || p.Role != record.TokenOperator {
 			return &gossip.RefusedError{Rule: gossip.RuleRight, Text: what + ": an operator key is required"}
@@ -32,14 +32,14 @@ func (n *Node) operator(r *http.Request, what string) error {
 }
 
 func (n *Node) serveCertRenew(r *http.Request) (any, error) {
-	if err := n.operator(r, "renew a certificate"); err != nil {
+	if err := n.requireOperator(r, "renew a certificate"); err != nil {
 		return nil, err
 	}
 	return struct{}{}, n.issuer.Renew(r.Context(), r.URL.Query().Get("name"))
 }
 
 func (n *Node) serveCertImport(r *http.Request) (any, error) {
-	if err := n.operator(r, "import a certificate"); err != nil {
+	if err := n.requireOperator(r, "import a certificate"); err != nil {
 		return nil, err
 	}
 	var in admin.CertImport
@@ -49,7 +49,7 @@ func (n *Node) serveCertImport(r *http.Request) (any, error) {
 	return struct{}{}, n.issuer.Import(r.Context(), &in)
 }
 
-// serveWebCA is GET /v1/certs/ca.
+// serveWebCA handles GET /v1/certs/ca.
 func (n *Node) serveWebCA(r *http.Request) (any, error) {
 	der, err := n.webSigner.ClientRoot(r.Context())
 	if err != nil {

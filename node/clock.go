@@ -7,8 +7,8 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 )
 
-// clockWorries says which clock is wrong, and what one that was ahead has left in the state.
-func clockWorries(c gossip.Clocks, now time.Time) (out []string) {
+// clockWarnings returns warnings about clock skew and about records with timestamps in the future.
+func clockWarnings(c gossip.Clocks, now time.Time) (out []string) {
 	if c.Off.Abs() > gossip.MaxClockOff {
 		way := "behind"
 		if c.Off < 0 {

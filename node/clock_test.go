@@ -21,7 +21,7 @@ func TestClockWorries(t *testing.T) {
 		{gossip.Clocks{Latest: now.Add(2 * time.Hour)}, "2h0m0s ahead of this node's clock"},
 		{gossip.Clocks{Waiting: 3, Until: now.Add(time.Hour)}, "3 records are deferred"},
 	} {
-		got := clockWorries(c.clocks, now)
+		got := clockWarnings(c.clocks, now)
 		if c.want == "" && got != nil || c.want != "" && (len(got) != 1 || !strings.Contains(got[0], c.want)) {
 			t.Errorf("%+v: %q, want %q", c.clocks, got, c.want)
 		}

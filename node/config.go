@@ -18,13 +18,12 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// Config says what a node is and where it listens. Zero values mean the defaults named. It is not
-// changed after New.
+// Config configures a node. Zero values select the documented defaults. It must not be modified after New.
 type Config struct {
-	Dir       join.Dir // data directory, made by Found or Join; required
+	Dir       join.Dir // data directory, created by Found or Join; required
 	Listen    string   // UDP address of the mesh; default "0.0.0.0:7443"
-	Peers     []string // "HOST:PORT" each, of nodes to look for besides those that this one knows
-	Advertise string   // "IP:PORT" or ":PORT" where peers reach the mesh port; default: as it was at the join, else detected
+	Peers     []string // additional peers to contact, each "HOST:PORT"
+	Advertise string   // public mesh address, "IP:PORT" or ":PORT"; default: from the join, or detected
 
 	HTTPS        string // TCP address for clients; "" = off
 	DisableHTTP3 bool   // default: HTTP/3 on the UDP port of HTTPS
@@ -33,54 +32,54 @@ type Config struct {
 	Admin string // TCP address of /livez, /readyz and /metrics; "" = off
 
 	AdminSocket string   // path; default <Dir>/admin.sock
-	CodeDir     string   // compiled code; default <Dir>/code. Nodes of one process may share it
-	Admit       []string // command of the admission child, argv; default: this program with the argument "admit"
+	CodeDir     string   // compiled code cache, which nodes in one process may share; default <Dir>/code
+	Admit       []string // argv of the compiler process; default: this program with the argument "admit"
 
-	MemoryBudget perigee.Bytes // for all guests together; default: half of the machine
+	MemoryBudget perigee.Bytes // total for all guests; default: half of the machine's memory
 	DiskReserve  perigee.Bytes // free bytes below which the disk counts as full; default 64 MiB
-	MaxResponse  perigee.Bytes // bytes of one response; default: runtime's
-	GeoDatabases []string      // databases of clients' places, asked in this order
+	MaxResponse  perigee.Bytes // maximum response size; default: set by package runtime
+	GeoDatabases []string      // IP geolocation databases, in lookup order
 	DNS          string        // UDP and TCP address; "" = off
 	DNSZones     []string      // default: the cluster's domain
 	DNSServers   []string      // names in the zones' NS records; required with DNS
 
-	NearerGateway  string                    // what clients hear of a much nearer gateway: "off" (default), "hint" or "redirect"
-	GatewayDomains map[perigee.NodeID]string // domains at which one gateway alone is reached; required with "redirect"
+	NearerGateway  string                    // how to point clients to a much nearer gateway: "off" (default), "hint" or "redirect"
+	GatewayDomains map[perigee.NodeID]string // a domain for each individual gateway; required with "redirect"
 
-	OutboundAllow []string // addresses that functions may reach although they are not public: ranges, IP or IP:PORT
-	OutboundDeny  []string // addresses that functions may not reach; stronger than OutboundAllow
+	OutboundAllow []string // non-public addresses that functions may connect to: ranges, IP or IP:PORT
+	OutboundDeny  []string // addresses that functions must not connect to; overrides OutboundAllow
 
-	NATS state.NATS // where buckets with store = "nats" are; default: nowhere
+	NATS state.NATS // external cluster for buckets with store = "nats"; default: none
 
-	MaxConns      int            // open connections of clients; default: edgeproxy's
-	MaxConnsPerIP int            // open connections of one client; default: edgeproxy's
-	MinBodyRate   int64          // bytes a second that a request's body must come with; default: edgeproxy's, negative = any
-	TraceEndpoint string         // URL of a collector of OpenTelemetry traces; "" = none
-	TraceSample   float64        // part of the requests without a trace that begin a sampled one, 0 to 1
-	CacheSize     int64          // bytes of stored responses; default: edgeproxy's, negative = none
-	NoCompression bool           // bodies go as functions wrote them
-	ACME          acme.Config    // the public CA for web certificates; without a Directory: none, the cluster's own CA does
-	AccessLog     io.Writer      // gets a line of JSON per request; nil = none
+	MaxConns      int            // limit on open client connections; default: set by edgeproxy
+	MaxConnsPerIP int            // limit on open connections per client; default: set by edgeproxy
+	MinBodyRate   int64          // minimum upload rate in bytes/s; default: set by edgeproxy; negative = no minimum
+	TraceEndpoint string         // URL of an OpenTelemetry collector; "" = off
+	TraceSample   float64        // fraction of untraced requests that start a sampled trace, 0 to 1
+	CacheSize     int64          // response cache size in bytes; default: set by edgeproxy; negative = off
+	NoCompression bool           // disables response compression
+	ACME          acme.Config    // public CA for web certificates; without a Directory, the cluster's CA is used
+	AccessLog     io.Writer      // receives one JSON line per request; nil = off
 	ProxyProtocol []netip.Prefix // load balancers that begin each TCP connection with a PROXY header
-	Trusted       []netip.Prefix // proxies whose X-Forwarded-For and X-Forwarded-Proto are believed
+	Trusted       []netip.Prefix // proxies whose X-Forwarded-For and X-Forwarded-Proto headers are trusted
 
-	RedirectHTTP bool   // requests without TLS are sent to https
-	DefaultHost  string // whose certificate clients get that name no host; "" = that of the first by name
+	RedirectHTTP bool   // redirects plain HTTP requests to HTTPS
+	DefaultHost  string // certificate for clients without SNI; "" = the alphabetically first host
 
-	Trial        time.Duration // how long a new revision is watched before it goes on to more nodes; default 2 s
-	DrainTimeout time.Duration // for running requests at a stop; default 30 s
-	Receipt      string        // for functions that name none: "full", "region" (default) or "off"
-	Steer        string        // the most that any function may let its clients choose: "off", "prefer" or "force" (default)
+	Trial        time.Duration // duration of a new revision's canary run; default 2 s
+	DrainTimeout time.Duration // time for in-flight requests to finish at shutdown; default 30 s
+	Receipt      string        // default receipt level for functions: "full", "region" (default) or "off"
+	Steer        string        // highest steering level that functions may allow: "off", "prefer" or "force" (default)
 
-	// Command is the argv that starts this node again, which an upgrade needs; none: no upgrades. With
-	// "--check" after it, it says whether it would start.
+	// Command is the argv that starts this node. In-place upgrades are disabled if it is empty. With "--check"
+	// appended, the command must report whether the node would start.
 	Command     []string
 	Predecessor *handover.Predecessor // the process to take over from; nil = none
 
-	Socket  net.PacketConn // mesh socket made by the caller instead of Listen; the node closes it, also when New fails
-	OnHTTPS net.Listener   // listener made by the caller instead of HTTPS; likewise
-	OnHTTP  net.Listener   // listener made by the caller instead of HTTP; likewise
-	OnHTTP3 net.PacketConn // socket made by the caller for HTTP/3; likewise
+	Socket  net.PacketConn // open mesh socket to use instead of Listen; the node closes it, even if New fails
+	OnHTTPS net.Listener   // open listener to use instead of HTTPS; closed like Socket
+	OnHTTP  net.Listener   // open listener to use instead of HTTP; closed like Socket
+	OnHTTP3 net.PacketConn // open socket to use for HTTP/3; closed like Socket
 
 	Logger *slog.Logger // nil = slog.Default()
 }
@@ -90,7 +89,7 @@ const (
 	defaultDrain  = 30 * time.Second
 )
 
-func (c Config) fill() (Config, error) {
+func (c Config) withDefaults() (Config, error) {
 	if c.Dir == "" {
 		return c, errors.New("node: Dir is empty: set it to the data directory")
 	}
@@ -107,7 +106,7 @@ func (c Config) fill() (Config, error) {
 		c.CodeDir = c.Dir.Path("code")
 	}
 	if c.MemoryBudget == 0 {
-		c.MemoryBudget = machineMemory() / 2 // 0 where it can't be told: runtime's default
+		c.MemoryBudget = machineMemory() / 2 // 0 if unknown, which selects the runtime's default
 	}
 	if c.DiskReserve < 0 {
 		return c, fmt.Errorf("node: DiskReserve is %s: want 0 or more", c.DiskReserve)

@@ -7,21 +7,20 @@ import (
 	"strings"
 )
 
-// errContainer is why nobody can take over from this process.
+// errContainer is returned for an in-place upgrade of a container's main process.
 var errContainer = errors.New("cannot upgrade in place, because the container stops when this process exits: restart " +
 	"the container with the new image or settings; the other nodes keep serving")
 
-// smallInits are programs that run as the first process of a container and end with the one that they started.
-var smallInits = []string{"tini", "docker-init", "dumb-init", "catatonit"}
+// containerInits lists the container init programs that exit when their child exits.
+var containerInits = []string{"tini", "docker-init", "dumb-init", "catatonit"}
 
-// endsContainer reports whether the end of a process, which has a number and a parent, is that of its container. first
-// is the name of the container's first process.
-func endsContainer(pid, parent int, first string) bool {
-	return pid == 1 || parent == 1 && slices.Contains(smallInits, first)
+// isContainerMain reports whether the container stops when the given process exits. first is the name of PID 1.
+func isContainerMain(pid, parent int, first string) bool {
+	return pid == 1 || parent == 1 && slices.Contains(containerInits, first)
 }
 
-// firstProcess returns the name of the process with the number 1; "" where it can't be told.
-func firstProcess() string {
+// initProcessName returns the name of PID 1, or "" if it is unknown.
+func initProcessName() string {
 	b, _ := os.ReadFile("/proc/1/comm")
 	return strings.TrimSpace(string(b))
 }

@@ -19,13 +19,12 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// serveExplain is GET /v1/explain/route: what would happen to a request for a URL whose client is
-// somewhere. Only the node that the client reaches knows how far others are from it and what they said
-// last, so that one is asked.
+// serveExplain handles GET /v1/explain/route, which explains how a request from a given location would be routed. It
+// queries the client's entry node, because only that node has the relevant latency and load measurements.
 func (n *Node) serveExplain(r *http.Request) (any, error) {
 	q := r.URL.Query()
 	v := n.View()
-	from, err := n.whereIs(v, q.Get("from"))
+	from, err := n.parseClientLocation(v, q.Get("from"))
 	if err != nil {
 		return nil, err
 	}
@@ -43,7 +42,7 @@ func (n *Node) serveExplain(r *http.Request) (any, error) {
 			return nil, fmt.Errorf("no node is in service")
 		}
 		if self := v.Observed.Nodes[n.ID()]; self.Region == v.Observed.Nodes[id].Region && self.Routable() {
-			id = n.ID() // as near, and nobody needs to be asked
+			id = n.ID() // equally near, and saves a request
 		}
 		entry, away = id, perigee.Duration(d)
 	}
@@ -52,16 +51,16 @@ func (n *Node) serveExplain(r *http.Request) (any, error) {
 	out := admin.RouteExplanation{From: q.Get("from"), Client: from.region, Away: away}
 	var at admin.RouteExplanation
 	if entry == n.ID() {
-		at, err = n.explainHere(r.Context(), q)
+		at, err = n.explainLocal(r.Context(), q)
 	} else {
-		at, err = n.askExplain(r.Context(), entry, q)
+		at, err = n.explainRemote(r.Context(), entry, q)
 	}
 	out.Passed, out.Nearer, out.RouteReport = at.Passed, at.Nearer, at.RouteReport
 	return out, err
 }
 
-// askExplain asks the node that a connection reaches.
-func (n *Node) askExplain(ctx context.Context, id perigee.NodeID, q url.Values) (out admin.RouteExplanation, err error) {
+// explainRemote requests a route explanation from the entry node.
+func (n *Node) explainRemote(ctx context.Context, id perigee.NodeID, q url.Values) (out admin.RouteExplanation, err error) {
 	resp, err := control.Get(ctx, n.link.Control(id), "/explain?"+q.Encode())
 	if err != nil {
 		return out, fmt.Errorf("query entry node %s: %w", id, err)
@@ -73,10 +72,10 @@ func (n *Node) askExplain(ctx context.Context, id perigee.NodeID, q url.Values) 
 	return out, nil
 }
 
-// serveNodeExplain is GET /explain on the control connection: what happens to a connection that reaches
-// this node, of which only the choice and the passing on are told.
+// serveNodeExplain handles GET /explain on the control connection. The response covers only this node's routing
+// decision and any TLS passthrough.
 func (n *Node) serveNodeExplain(w http.ResponseWriter, r *http.Request) {
-	out, err := n.explainHere(r.Context(), r.URL.Query())
+	out, err := n.explainLocal(r.Context(), r.URL.Query())
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return
@@ -84,12 +83,12 @@ func (n *Node) serveNodeExplain(w http.ResponseWriter, r *http.Request) {
 	control.WriteJSON(w, http.StatusOK, out)
 }
 
-// passedKey marks a question of a node that passes a connection on: it is not passed on again.
+// passedKey is the query parameter that marks an already forwarded request, which must not be forwarded again.
 const passedKey = "passed"
 
-// explainHere explains the choice for the function that answers a URL here. If this node may not see what
-// is said to the host, the one that it passes the connection on to is asked.
-func (n *Node) explainHere(ctx context.Context, q url.Values) (out admin.RouteExplanation, err error) {
+// explainLocal explains how this node would route a URL. If this node may not terminate TLS for the host, it queries
+// the gateway that it would pass the connection to.
+func (n *Node) explainLocal(ctx context.Context, q url.Values) (out admin.RouteExplanation, err error) {
 	text := q.Get("url")
 	if !strings.Contains(text, "://") {
 		text = "https://" + text
@@ -114,7 +113,7 @@ func (n *Node) explainHere(ctx context.Context, q url.Values) (out admin.RouteEx
 				"start one in a permitted region", n.ID(), host, rule)
 		}
 		q.Set(passedKey, "")
-		out, err = n.askExplain(ctx, to[0], q)
+		out, err = n.explainRemote(ctx, to[0], q)
 		out.Passed = &admin.Passing{Node: n.ID(), Region: n.Claims().Region, Rule: rule}
 		return out, err
 	}
@@ -126,48 +125,49 @@ func (n *Node) explainHere(ctx context.Context, q url.Values) (out admin.RouteEx
 	return out, err
 }
 
-// place is where a client is.
-type place struct {
+// clientLocation is the location of a client.
+type clientLocation struct {
 	region perigee.Region
 	node   perigee.NodeID // "" = the nearest gateway
-	client string         // address; "" = not known
+	client string         // IP address; "" = unknown
 }
 
-// whereIs reads where a client is: a region, node:<id> for one that reached that node, or an IP address.
-func (n *Node) whereIs(v *perigee.View, text string) (place, error) {
+// parseClientLocation parses a client location: a region, an IP address, or node:<id> for a client connected to that
+// node.
+func (n *Node) parseClientLocation(v *perigee.View, text string) (clientLocation, error) {
 	if id, ok := strings.CutPrefix(text, "node:"); ok {
 		p, err := n.peer(v, perigee.NodeID(id))
 		if err != nil {
-			return place{}, fmt.Errorf("from: %w", err)
+			return clientLocation{}, fmt.Errorf("from: %w", err)
 		}
-		return place{region: p.Region, node: p.ID}, nil
+		return clientLocation{region: p.Region, node: p.ID}, nil
 	}
 	if addr, err := netip.ParseAddr(text); err == nil {
 		region, ok := n.locator.Locate(addr).Region(v.Desired.Regions)
 		if !ok {
-			return place{}, fmt.Errorf("from: the location of %s is unknown: specify a region", text)
+			return clientLocation{}, fmt.Errorf("from: the location of %s is unknown: specify a region", text)
 		}
-		return place{region: region, client: addr.String()}, nil
+		return clientLocation{region: region, client: addr.String()}, nil
 	}
 	if text == "" {
-		return place{region: n.Claims().Region}, nil
+		return clientLocation{region: n.Claims().Region}, nil
 	}
 	if _, ok := v.Desired.Regions.Lookup(perigee.Region(text)); ok {
-		return place{region: perigee.Region(text)}, nil
+		return clientLocation{region: perigee.Region(text)}, nil
 	}
 	for _, info := range v.Desired.Regions.All() {
 		if strings.EqualFold(info.City, text) {
-			return place{region: info.Code}, nil
+			return clientLocation{region: info.Code}, nil
 		}
 		if slices.Contains(info.Groups, text) {
-			return place{}, fmt.Errorf("from: %s is a group of regions: name one of them, %s for example", text, info.Code)
+			return clientLocation{}, fmt.Errorf("from: %s is a group of regions: name one of them, %s for example", text, info.Code)
 		}
 	}
-	return place{}, fmt.Errorf("from: %q is not a region, a region's city, an IP address or node:<id>: `perigee "+
+	return clientLocation{}, fmt.Errorf("from: %q is not a region, a region's city, an IP address or node:<id>: `perigee "+
 		"region ls` lists the regions", text)
 }
 
-// whatIf answers POST /v1/what-if.
+// whatIf handles POST /v1/what-if.
 func (n *Node) whatIf(r *http.Request) (any, error) {
 	var ask admin.WhatIf
 	if err := json.NewDecoder(http.MaxBytesReader(nil, r.Body, maxManifest)).Decode(&ask); err != nil {
@@ -188,7 +188,7 @@ func (n *Node) whatIf(r *http.Request) (any, error) {
 			return nil, err
 		}
 		c.Spec = &perigee.Function{Name: m.Name, Live: &perigee.Revision{Manifest: *m}}
-		if live := v.Desired.Functions[m.Name]; live != nil { // the code stays what it is
+		if live := v.Desired.Functions[m.Name]; live != nil { // assume that the bundle is unchanged
 			rev := *live.Live
 			rev.Manifest = *m
 			c.Spec = &perigee.Function{Name: m.Name, Live: &rev}

@@ -55,7 +55,7 @@ func TestFrozen(t *testing.T) {
 
 	underway, ended := make(chan struct{}), make(chan error, 1)
 	answer := httptest.NewRecorder()
-	go s.errand(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	go s.trackWrite(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		close(underway)
 		<-r.Context().Done()
 		ended <- control.OrRestarts(r.Context(), r.Context().Err())
@@ -85,7 +85,7 @@ func TestFrozen(t *testing.T) {
 		}
 	}
 	late := httptest.NewRecorder()
-	s.errand(http.NotFoundHandler()).ServeHTTP(late, httptest.NewRequest("POST", "/", nil))
+	s.trackWrite(http.NotFoundHandler()).ServeHTTP(late, httptest.NewRequest("POST", "/", nil))
 	if late.Code != http.StatusServiceUnavailable || !strings.Contains(late.Body.String(), control.ErrRestarts.Error()) {
 		t.Errorf("a new request: %d %s", late.Code, late.Body)
 	}
@@ -107,7 +107,7 @@ func TestJoinAmidRestart(t *testing.T) {
 	s := newSingle(t)
 	stop := s.run()
 	cfg := joiner(t, s.token(admin.TokenSpec{Kind: record.TokenNode, Region: "wdc"}))
-	s.errands.Stop(t.Context())
+	s.pendingWrites.Stop(t.Context())
 	member.Wait(t, time.Minute, "joining while it restarts is refused for that", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -136,7 +136,7 @@ func TestEndsContainer(t *testing.T) {
 		first       string
 		want        bool
 	}{{1, 0, "perigee", true}, {7, 1, "tini", true}, {7, 1, "docker-init", true}, {7, 1, "systemd", false}, {7, 5, "tini", false}, {7, 1, "", false}} {
-		if got := endsContainer(c.pid, c.parent, c.first); got != c.want {
+		if got := isContainerMain(c.pid, c.parent, c.first); got != c.want {
 			t.Errorf("process %d of %d below %q: %v", c.pid, c.parent, c.first, got)
 		}
 	}

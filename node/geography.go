@@ -8,11 +8,11 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/geo"
 )
 
-// wireGeography makes what knows where clients are, and what sends them to the nearest gateway.
+// wireGeography sets up client geolocation, gateway selection and the DNS server.
 func (n *Node) wireGeography() (err error) {
-	n.distances = newDistances(n)
+	n.distances = newClientLatencies(n)
 	n.locator = geo.New(geo.Config{Databases: n.cfg.GeoDatabases, Logger: n.log})
-	n.gateways = gateways.New(gateways.Config{Self: n.ID(), Locate: n.locator.Locate, Measured: n.distances.regions})
+	n.gateways = gateways.New(gateways.Config{Self: n.ID(), Locate: n.locator.Locate, Measured: n.distances.byRegion})
 	metrics := dns.NewMetrics(n.registry)
 	if n.cfg.DNS == "" {
 		return nil
@@ -25,12 +25,12 @@ func (n *Node) wireGeography() (err error) {
 		View: n.View, Choose: n.gateways.Addrs, Listen: n.cfg.DNS, Zones: zones, Servers: n.cfg.DNSServers, Logger: n.log, Metrics: metrics,
 	})
 	if err != nil {
-		return fmt.Errorf("%w (dns in node.toml)", hint(err))
+		return fmt.Errorf("%w (dns in node.toml)", withListenAdvice(err))
 	}
 	return nil
 }
 
-// DNSAddr returns where the node answers DNS; "" = nowhere.
+// DNSAddr returns the address of the DNS server, or "" if it is disabled.
 func (n *Node) DNSAddr() string {
 	if n.dns == nil {
 		return ""

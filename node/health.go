@@ -15,19 +15,19 @@ import (
 )
 
 const (
-	scrapeTime = 10 * time.Second // Prometheus waits no longer by default
-	maxScrapes = 4                // at once
+	scrapeTime = 10 * time.Second // the default scrape timeout of Prometheus
+	maxScrapes = 4                // concurrent scrapes
 
-	// startGrace is how long a node that was a member before waits for another to compare its state
-	// with. After that it serves what it knows: the others may be down.
+	// startGrace is how long a restarted node waits to compare its cluster metadata with a peer. After that it serves
+	// from its own copy, because all peers may be down.
 	startGrace = 5 * time.Second
 )
 
-// healthHandler serves what monitoring asks for, on the admin listener:
+// healthHandler serves the monitoring endpoints on the admin listener:
 //
-//	/livez    200 while the process works
-//	/readyz   200 while the node should get traffic, else 503 and the reason; with a line on a full disk
-//	/metrics  Prometheus metrics; docs/metrics.md lists them
+//	/livez    200 while the process is running
+//	/readyz   200 if the node should receive traffic, otherwise 503 and the reason; also mentions a full disk
+//	/metrics  Prometheus metrics, listed in docs/metrics.md
 func (n *Node) healthHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
@@ -37,7 +37,7 @@ func (n *Node) healthHandler() http.Handler {
 			return
 		}
 		fmt.Fprintln(w, "ok")
-		if trouble := n.disk.Trouble(); trouble != "" { // it goes on serving
+		if trouble := n.disk.Trouble(); trouble != "" { // a node with a full disk is still ready
 			fmt.Fprintln(w, "disk", trouble)
 		}
 	})
@@ -47,11 +47,11 @@ func (n *Node) healthHandler() http.Handler {
 	return mux
 }
 
-// readiness remembers what of a node's readiness does not follow from the View.
+// readiness holds the readiness state that cannot be derived from the View.
 type readiness struct {
-	mu       sync.Mutex // guards all below
-	began    time.Time  // when Run began; zero = it does not run yet
-	up       bool       // it was warm for all that the plan wanted: the start is over
+	mu       sync.Mutex // guards the fields below
+	began    time.Time  // when Run was called; zero before that
+	up       bool       // startup is complete
 	draining bool
 }
 
@@ -67,11 +67,11 @@ func (r *readiness) drain() {
 	r.draining = true
 }
 
-// ready says, as an error, why the node should not get traffic.
+// ready returns an error if the node should not receive traffic.
 //
-// It must be warm for all that the plan wants of it once, at its start. A deploy later on does not
-// make it unready: the new revision is warm somewhere before anybody knows it, and requests go
-// there. Nor does a revision that can't be loaded here: the others would suffer for it.
+// The node must load all its planned functions once, at startup. Later deploys do not affect readiness, because a new
+// revision is warm on some node before it goes live and requests are routed there. A revision that fails to load does
+// not affect readiness either, since that would take the node's other functions out of service.
 func (n *Node) ready() error {
 	v := n.View()
 	n.readiness.mu.Lock()
@@ -88,44 +88,43 @@ func (n *Node) ready() error {
 	case r.up:
 		return nil
 	}
-	if err := n.starting(v); err != nil {
+	if err := n.checkStartup(v); err != nil {
 		return err
 	}
 	n.readiness.up = true
 	return nil
 }
 
-// end notes that the start is over, whatever is missing.
-func (r *readiness) end() {
+// finishStartup marks startup as complete, even if some functions are not loaded.
+func (r *readiness) finishStartup() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.up = true
 }
 
-// starting says what a start still waits for.
-func (n *Node) starting(v *perigee.View) error {
-	if n.seeds.Joined() && !n.knowsItself() {
+// checkStartup returns an error that describes the unfinished startup step, if there is one.
+func (n *Node) checkStartup(v *perigee.View) error {
+	if n.seeds.Joined() && !n.hasMembershipRecord() {
 		return errors.New("cluster metadata has not arrived yet")
 	}
 	if time.Since(n.readiness.began) < startGrace {
 		switch {
-		case n.cfg.Predecessor == nil && !agrees(v):
+		case n.cfg.Predecessor == nil && !metadataInSync(v):
 			return errors.New("cluster metadata is not in sync with any other node yet")
-		case n.cfg.Predecessor != nil && !n.gossip.Found(): // the state is what it was; requests are for others, too
+		case n.cfg.Predecessor != nil && !n.gossip.Found(): // metadata is current, but forwarding needs the peers
 			return errors.New("some nodes have not been discovered yet")
 		}
 	}
-	if done, of, missing := n.loaded(v); missing != nil {
+	if done, of, missing := n.countLoaded(v); missing != nil {
 		return fmt.Errorf("%d of %d functions are loaded: %w", done, of, missing)
 	}
 	return nil
 }
 
-// loaded returns how many of the functions that this node is to have are as warm as the plan wants them, and what is
-// wrong with another one.
-func (n *Node) loaded(v *perigee.View) (done, of int, missing error) {
+// countLoaded counts the planned functions that are ready on this node. The error names one that is not.
+func (n *Node) countLoaded(v *perigee.View) (done, of int, missing error) {
 	plans := n.plans.At(v)
-	var shown map[perigee.RevisionID]perigee.Warmth // in the View, by which requests are routed
+	var shown map[perigee.RevisionID]perigee.Warmth // taken from the View, which routing uses
 	if self := v.Observed.Nodes[n.ID()]; self != nil {
 		shown = self.Revisions
 	}
@@ -147,11 +146,11 @@ func (n *Node) loaded(v *perigee.View) (done, of int, missing error) {
 	return done, of, missing
 }
 
-// knowsItself reports whether the record by which this node joined is here.
-func (n *Node) knowsItself() bool { return n.gossip.NameKey(n.ID()) != nil }
+// hasMembershipRecord reports whether this node has received its own membership record.
+func (n *Node) hasMembershipRecord() bool { return n.gossip.NameKey(n.ID()) != nil }
 
-// agrees reports whether another node has the same state, or there is no other.
-func agrees(v *perigee.View) bool {
+// metadataInSync reports whether some peer has the same cluster metadata, or there are no peers.
+func metadataInSync(v *perigee.View) bool {
 	alone := true
 	for id, p := range v.Observed.Nodes {
 		if id == v.Observed.Self {

@@ -9,10 +9,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/peerlink"
 )
 
-// hops is the mesh as edgeproxy sees it.
-type hops struct{ link *peerlink.Link }
+// meshForwarder adapts the mesh link for edgeproxy, which uses it to forward requests.
+type meshForwarder struct{ link *peerlink.Link }
 
-func (h hops) RoundTrip(_ context.Context, to perigee.NodeID, r *http.Request) (*http.Response, perigee.Load, error) {
+func (h meshForwarder) RoundTrip(_ context.Context, to perigee.NodeID, r *http.Request) (*http.Response, perigee.Load, error) {
 	resp, err := h.link.RoundTripHop(to, r)
 	if err != nil {
 		return nil, perigee.Load{}, err
@@ -21,4 +21,4 @@ func (h hops) RoundTrip(_ context.Context, to perigee.NodeID, r *http.Request) (
 	return resp, load, nil
 }
 
-func (h hops) RTT(id perigee.NodeID) (time.Duration, bool) { return h.link.RTT(id) }
+func (h meshForwarder) RTT(id perigee.NodeID) (time.Duration, bool) { return h.link.RTT(id) }

@@ -14,8 +14,8 @@ import (
 	"github.com/perigee-edge/perigee/node/cron"
 )
 
-// serveInvoke runs a request through this node's gateway, as if it had come from a client for the
-// function's first route. rest is the request's path after InvokePath, as it was escaped.
+// serveInvoke sends a request through this node's gateway as if a client had requested the function's first route. rest
+// is the escaped path after InvokePath.
 func (n *Node) serveInvoke(w http.ResponseWriter, r *http.Request, rest string) {
 	escaped, path, found := strings.Cut(rest, "/")
 	name, err := url.PathUnescape(escaped)

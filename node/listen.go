@@ -16,26 +16,25 @@ import (
 func ListenMesh(addr string) (net.PacketConn, error) {
 	c, err := net.ListenPacket("udp", addr)
 	if err != nil {
-		return nil, fmt.Errorf("listen on udp %s (listen in node.toml): %w", addr, hint(err))
+		return nil, fmt.Errorf("listen on udp %s (listen in node.toml): %w", addr, withListenAdvice(err))
 	}
 	return c, nil
 }
 
-// ListenMeshTCP opens the TCP port of the number that a mesh socket has, for peers that UDP does not reach. It
-// returns nil if the socket is not one of the system's: what simulates a network has no TCP.
+// ListenMeshTCP listens on the TCP port with the same number as the mesh socket, for peers that cannot use UDP. It
+// returns nil for a simulated socket, because simulated networks have no TCP.
 func ListenMeshTCP(socket net.PacketConn) (net.Listener, error) {
 	if _, ok := socket.(*net.UDPConn); !ok {
 		return nil, nil
 	}
 	l, err := net.Listen("tcp", socket.LocalAddr().String())
 	if err != nil {
-		return nil, fmt.Errorf("listen on tcp %s (the mesh's fallback port): %w", socket.LocalAddr(), hint(err))
+		return nil, fmt.Errorf("listen on tcp %s (the mesh's fallback port): %w", socket.LocalAddr(), withListenAdvice(err))
 	}
 	return l, nil
 }
 
-// listen opens the ports of clients and peers that are not open yet, so that a taken one is said before anything
-// runs.
+// listen opens the remaining client and mesh ports, so that port conflicts are reported before anything starts.
 func (n *Node) listen() (err error) {
 	if n.cfg.Socket == nil {
 		if n.cfg.Socket, err = ListenMesh(n.cfg.Listen); err != nil {
@@ -51,10 +50,10 @@ func (n *Node) listen() (err error) {
 			continue
 		}
 		if *l.on, err = net.Listen("tcp", l.addr); err != nil {
-			return fmt.Errorf("listen on %s (%s in node.toml): %w", l.addr, l.key, hint(err))
+			return fmt.Errorf("listen on %s (%s in node.toml): %w", l.addr, l.key, withListenAdvice(err))
 		}
 	}
-	if n.meshTCP == nil && n.noTCP == "" { // last, since most clusters do without, and others may have that port by the settings
+	if n.meshTCP == nil && n.noTCP == "" { // opened last: it is optional, and a configured listener may need the port
 		if n.meshTCP, err = ListenMeshTCP(n.cfg.Socket); err != nil {
 			n.noTCP = err.Error()
 			n.log.Info("the mesh has no TCP port: peers can only be reached over UDP", "err", err)
@@ -66,8 +65,8 @@ func (n *Node) listen() (err error) {
 	return n.listenHTTP3()
 }
 
-// listenHTTP3 opens the UDP port of the HTTPS listener. Where the system chose that one, it may have
-// chosen a number that is taken for UDP: then it chooses again.
+// listenHTTP3 opens the UDP port that matches the HTTPS listener. If the operating system chose the TCP port and that
+// number is in use for UDP, it retries with a new port.
 func (n *Node) listenHTTP3() (err error) {
 	_, port, _ := net.SplitHostPort(n.cfg.HTTPS)
 	for range 10 {
@@ -83,11 +82,11 @@ func (n *Node) listenHTTP3() (err error) {
 		}
 	}
 	n.cfg.OnHTTP3 = nil
-	return fmt.Errorf("listen on udp %s (http3 in node.toml): %w", n.cfg.HTTPS, hint(err))
+	return fmt.Errorf("listen on udp %s (http3 in node.toml): %w", n.cfg.HTTPS, withListenAdvice(err))
 }
 
-// hint adds what to do to the errors that a first start meets most.
-func hint(err error) error {
+// withListenAdvice adds advice to common listen errors.
+func withListenAdvice(err error) error {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
 		return fmt.Errorf("%w: another program is using this port; `ss -lntup` shows which; stop it or set another "+
@@ -100,16 +99,15 @@ func hint(err error) error {
 }
 
 const (
-	headTime = 10 * time.Second // for the head of a request
-	stopTime = 2 * time.Second  // for handlers to end after their requests were canceled
-	maxHead  = 64 << 10         // bytes of it
+	headerTimeout  = 10 * time.Second // timeout for reading request headers
+	stopTime       = 2 * time.Second  // time for handlers to return after their requests are canceled
+	maxHeaderBytes = 64 << 10         // maximum size of request headers in bytes
 )
 
-// serve runs an HTTP server on l until ctx ends. Requests end with ctx; it returns when their
-// handlers have.
+// serve runs an HTTP server on l. When ctx is canceled, it cancels all requests and waits for their handlers.
 func serve(ctx context.Context, l net.Listener, h http.Handler) error {
 	var running sync.WaitGroup
-	var mu sync.Mutex // guards ended, so that running is not waited for before it is added to
+	var mu sync.Mutex // guards ended, so that running.Add cannot race with running.Wait
 	ended := false
 	enter := func() bool {
 		mu.Lock()
@@ -129,9 +127,9 @@ func serve(ctx context.Context, l net.Listener, h http.Handler) error {
 			h.ServeHTTP(w, r)
 		}),
 		BaseContext:       func(net.Listener) context.Context { return ctx },
-		ReadHeaderTimeout: headTime,
+		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       time.Minute,
-		MaxHeaderBytes:    maxHead,
+		MaxHeaderBytes:    maxHeaderBytes,
 	}
 	stopped := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
@@ -139,7 +137,7 @@ func serve(ctx context.Context, l net.Listener, h http.Handler) error {
 		last, cancel := context.WithTimeout(context.Background(), stopTime)
 		defer cancel()
 		if s.Shutdown(last) != nil {
-			s.Close() // ends reads and writes that wait for a client
+			s.Close() // interrupts reads and writes that are blocked on a client
 		}
 	})
 	err := s.Serve(l)

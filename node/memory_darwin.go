@@ -6,7 +6,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// machineMemory returns how much memory this machine has; 0 = it can't be told.
+// machineMemory returns the machine's total memory, or 0 if it is unknown.
 func machineMemory() perigee.Bytes {
 	n, err := unix.SysctlUint64("hw.memsize")
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// machineMemory returns how much memory this machine has; 0 = it can't be told.
+// machineMemory returns the machine's total memory, or 0 if it is unknown.
 func machineMemory() perigee.Bytes {
 	var info unix.Sysinfo_t
 	if err := unix.Sysinfo(&info); err != nil {

@@ -6,8 +6,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// newMetrics makes and registers the metrics of a node that are no counts. expires tells the end of the node's certificate, and
-// webLeft the seconds until the first of the shared web certificates ends, disk what room there is.
+// newMetrics registers the node's gauges. expires returns the expiry time of the node certificate, webLeft the seconds
+// until the first shared web certificate expires, and disk the free disk space.
 func newMetrics(reg prometheus.Registerer, expires func() time.Time, webLeft func() float64, disk func() (free float64, full bool)) {
 	reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "perigee_node_certificate_left_seconds",

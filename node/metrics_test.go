@@ -81,7 +81,7 @@ func TestMetricsDoc(t *testing.T) {
 	dns.NewMetrics(&reg)
 	egress.NewMetrics(&reg)
 	newMetrics(&reg, time.Now, func() float64 { return 0 }, func() (float64, bool) { return 0, false })
-	newEndMetrics(&reg, time.Now())
+	newCAExpiryMetrics(&reg, time.Now())
 	join.NewMetrics(&reg)
 	worker.NewMetrics(&reg)
 	deploy.NewMetrics(&reg)

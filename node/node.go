@@ -1,13 +1,12 @@
-// Package node is one machine of the fleet: it wires the parts together, starts and stops them in order, has a new
-// process take over, and answers administration and monitoring.
+// Package node runs one member of a cluster. It connects the components, starts and stops them in order, performs
+// in-place upgrades, and serves the admin and monitoring APIs.
 //
-// The parts are elsewhere. Below this package: join makes machines members, worker has and runs functions, deploy takes
-// them, webcert has certificates for their hosts, logs keeps what they log, billing what they cost; admin is what commands
-// and nodes say to one another, and control how nodes do. edgeproxy serves clients, placement decides where anything runs,
-// and gossip keeps the cluster's state.
+// The components are in subpackages: join manages membership, worker replicates and runs functions, deploy handles
+// deploys, webcert manages TLS certificates, logs buffers function logs, and billing tracks costs. Package admin
+// defines the admin API, and control has helpers for requests between nodes. Outside this directory, edgeproxy serves
+// clients, placement decides where functions run, and gossip replicates the cluster metadata.
 //
-// Nodes are ordinary values: several can run in one process. New starts nothing; Run owns every goroutine and returns
-// when all have ended.
+// Several nodes can run in one process. New starts nothing. Run owns every goroutine and returns when all have exited.
 package node
 
 import (
@@ -65,7 +64,7 @@ import (
 // ErrRemoved is returned by New and Run when an operator has removed this node from the cluster.
 var ErrRemoved = errors.New("this node was removed from the cluster: delete its data directory, or join again as another node")
 
-// Node is one machine. Make it with New, then call Run once, or Close.
+// Node is one member of a cluster. Create it with New, then call either Run (once) or Close.
 type Node struct {
 	cfg      Config
 	log      *slog.Logger
@@ -74,11 +73,11 @@ type Node struct {
 	seeds    join.SeedFile
 	disk     *worker.Disk
 	store    *bundle.Store
-	files    *vfs.Lease // below the data directory, for state and bundles
+	files    *vfs.Lease // revocable access to the metadata and bundle files
 
 	link       *peerlink.Link
 	meshTCP    net.Listener // the mesh port over TCP; nil = none
-	noTCP      string       // why there is none; "" = there is one, or is not to be
+	noTCP      string       // why meshTCP could not be opened; "" if it is open or not needed
 	membership *join.RevocationCheck
 	gossip     *gossip.Gossip
 	runtime    *runtime.Runtime
@@ -86,7 +85,7 @@ type Node struct {
 	proxy      *edgeproxy.Proxy
 	locator    *geo.Locator
 
-	distances *distances
+	distances *clientLatencies
 	gateways  *gateways.Chooser
 	dns       *dns.Server // nil = off
 	plans     *worker.Plans
@@ -105,14 +104,14 @@ type Node struct {
 	webSigner *webcert.Signer
 	webCerts  *webcert.Certs
 	tickets   *webcert.Tickets
-	traces    *otlp.Exporter // nil = none are sent
+	traces    *otlp.Exporter // nil = tracing is off
 
-	usage   *usage.Table
-	hours   *billing.Hours
-	budgets *billing.Budgets
-	lines   *logs.Lines
-	logs    *logs.Logs
-	rotten  atomic.Int32 // files that a scrub found changed
+	usage        *usage.Table
+	hours        *billing.Hours
+	budgets      *billing.Budgets
+	lines        *logs.Lines
+	logs         *logs.Logs
+	corruptFiles atomic.Int32 // number of corrupt files found since startup
 
 	admin     *admin.Socket // unix socket
 	health    net.Listener  // nil = off
@@ -120,32 +119,32 @@ type Node struct {
 
 	advertised netip.AddrPort // where peers reach the mesh port
 
-	mark     handover.Mark // marks this process's QUIC connections
-	upgrades chan string   // programs that are to take over; Run takes them
-	upgrade  upgradeState
-	errands  *control.Errands // requests of peers and people that change something; an upgrade ends them
-	frozen   atomic.Bool      // another process has the directory; what runs here ends
+	mark          handover.Mark // marks this process's QUIC connections
+	upgrades      chan string   // paths of programs to upgrade to; read by Run
+	upgrade       upgradeState
+	pendingWrites *control.Errands // in-flight write requests; an upgrade cancels them
+	frozen        atomic.Bool      // the data directory has been handed over to a new process
 
 	ran    atomic.Bool
 	closed sync.Once
-	unlock func() // lets go of the data directory
+	unlock func() // releases the lock on the data directory
 }
 
-// New opens the data directory and the sockets, and wires the parts. Nothing runs yet.
+// New opens the data directory and the sockets and creates the components. It does not start them.
 func New(cfg Config) (_ *Node, err error) {
-	n := &Node{cfg: cfg, registry: prometheus.NewRegistry(), mark: handover.NewMark(), upgrades: make(chan string), errands: control.NewErrands()}
+	n := &Node{cfg: cfg, registry: prometheus.NewRegistry(), mark: handover.NewMark(), upgrades: make(chan string), pendingWrites: control.NewErrands()}
 	defer func() {
 		if err != nil {
 			n.Close()
 		}
 	}()
-	if n.cfg, err = cfg.fill(); err != nil {
+	if n.cfg, err = cfg.withDefaults(); err != nil {
 		return nil, err
 	}
 	n.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	n.log = n.cfg.Logger
 	if n.cfg.Predecessor != nil {
-		if err := n.prepare(n.cfg.Predecessor); err != nil {
+		if err := n.prepareTakeover(n.cfg.Predecessor); err != nil {
 			return nil, err
 		}
 	}
@@ -157,7 +156,7 @@ func New(cfg Config) (_ *Node, err error) {
 	}
 	n.log = n.cfg.Logger.With("node", n.ID())
 	for name, done := range n.m.Rotten {
-		n.rotten.Add(1)
+		n.corruptFiles.Add(1)
 		n.log.Warn("found a corrupt file on disk", "file", name, "done", done)
 	}
 	n.disk = worker.NewDisk(vfs.OS{}, string(n.cfg.Dir), n.cfg.DiskReserve, n.log)
@@ -179,8 +178,8 @@ func New(cfg Config) (_ *Node, err error) {
 	return n, nil
 }
 
-// wire makes the parts and connects them: arrows point from the part that asks to the part asked.
-// Parts that need one another find it through n, since nothing runs before all are there.
+// wire creates and connects the components. Components that depend on each other use n to break the cycle, which is
+// safe because none runs until all exist.
 func (n *Node) wire() error {
 	n.files = vfs.NewLease(vfs.Watch(vfs.OS{}, n.disk.Note))
 	var err error
@@ -199,7 +198,7 @@ func (n *Node) wire() error {
 		return err
 	}
 	newUsageMetrics(n.registry, n.usage)
-	newEndMetrics(n.registry, n.m.CAEnd())
+	newCAExpiryMetrics(n.registry, n.m.CAEnd())
 	if err := n.wireEgress(); err != nil {
 		return err
 	}
@@ -207,7 +206,7 @@ func (n *Node) wire() error {
 	mux := http.NewServeMux()
 	server := join.NewServer(n.m, join.NewMetrics(n.registry), n.log)
 	trials := make(chan error, 1)
-	go func() { // a file for each revision, while the records are read
+	go func() { // reads one file per revision, in parallel with loading the records
 		var err error
 		n.trials, err = worker.OpenTrials(n.cfg.Dir.Path("trials"), n.cfg.Trial, n.log)
 		trials <- err
@@ -239,9 +238,9 @@ func (n *Node) wire() error {
 	web := webcert.Config{Identity: n.m.Identity, Epoch: n.m.Epoch, CA: n.m.Web, Gossip: n.gossip, Control: n.link.Control, Logger: n.log}
 	n.webSigner = webcert.NewSigner(web, n.rep.Nearest)
 	mux.Handle("/gossip/", n.gossip.Handler())
-	mux.Handle("/bundles", n.deployer.BundleHandler(n.errand))
-	mux.Handle("/bundles/", n.deployer.BundleHandler(n.errand))
-	mux.Handle("POST /placement", n.errand(control.MembersOnly(n.deployer.ServeNodePlacement)))
+	mux.Handle("/bundles", n.deployer.BundleHandler(n.trackWrite))
+	mux.Handle("/bundles/", n.deployer.BundleHandler(n.trackWrite))
+	mux.Handle("POST /placement", n.trackWrite(control.MembersOnly(n.deployer.ServeNodePlacement)))
 	mux.HandleFunc("POST /secrets/{function}/{name}/{version}", n.secrets.Serve)
 	mux.Handle("POST /reach", server.ReachHandler())
 	mux.Handle("POST /web/sign", n.webSigner.Handler())
@@ -249,7 +248,7 @@ func (n *Node) wire() error {
 	if err := n.wireCerts(web); err != nil {
 		return err
 	}
-	n.issuer.Handle(mux, n.errand)
+	n.issuer.Handle(mux, n.trackWrite)
 	mux.Handle("GET /explain", control.MembersOnly(n.serveNodeExplain))
 	mux.Handle("GET /usage", control.MembersOnly(n.serveNodeUsage))
 	mux.Handle("GET /logs/{function}", control.MembersOnly(n.logs.ServeNodeLogs))
@@ -257,23 +256,23 @@ func (n *Node) wire() error {
 		return err
 	}
 	mux.Handle("GET /distances", control.MembersOnly(n.distances.serve))
-	return n.wireFront()
+	return n.wireGateway()
 }
 
-// dialTimeout is for a handshake with another node. A request that meets a node which died a moment
-// ago waits so long before it goes to the next: it is to be answered within two seconds.
+// dialTimeout limits the handshake with a peer. A request that is forwarded to a crashed node waits this long before
+// failing over, and should still be served within two seconds.
 const dialTimeout = 1500 * time.Millisecond
 
-// wireMesh makes the link and gossip, which rest on each other.
+// wireMesh creates the mesh link and the gossip service, which depend on each other.
 func (n *Node) wireMesh(members http.Handler, server *join.Server) error {
 	var err error
 	if n.advertised, err = n.seeds.Address(n.cfg.Socket, n.cfg.Advertise); err != nil {
 		return err
 	}
 	n.link, err = peerlink.New(peerlink.Config{
-		Socket: n.cfg.Socket, TCP: n.meshTCP, Identity: n.m.Identity, Allow: n.allow, AllowKey: n.allowKey, Addr: n.addr,
-		Hops:    n.admitted("", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.proxy.HopHandler().ServeHTTP(w, r) })),
-		Control: n.unlessFrozen(n.admitted("/gossip/", members)), Join: server.Handler(n.errands), Admin: n.unlessFrozen(n.meshAdmin()), Mark: n.mark,
+		Socket: n.cfg.Socket, TCP: n.meshTCP, Identity: n.m.Identity, Allow: n.allowPeer, AllowKey: n.allowKey, Addr: n.addr,
+		Hops:    n.requireMember("", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.proxy.HopHandler().ServeHTTP(w, r) })),
+		Control: n.unlessFrozen(n.requireMember("/gossip/", members)), Join: server.Handler(n.pendingWrites), Admin: n.unlessFrozen(n.meshAdmin()), Mark: n.mark,
 		DialTimeout: dialTimeout, StatelessResetKey: n.resetKey(""), Logger: n.log, Metrics: peerlink.NewMetrics(n.registry),
 	})
 	if err != nil {
@@ -286,7 +285,7 @@ func (n *Node) wireMesh(members http.Handler, server *join.Server) error {
 		Advertise: n.advertised, Seeds: join.Contacts(n.cfg.Peers, n.seeds.Seeds, n.View),
 		Hushed:        n.cfg.Predecessor != nil,
 		Row:           perigee.Row{Version: perigee.Version, Manifests: bundle.ManifestLevel(), HTTPS: n.HTTPSAddr(), Memory: n.cfg.MemoryBudget},
-		CheckManifest: func(m *perigee.Manifest) error { return bundle.CheckRecorded(m) }, Read: n.readRecords,
+		CheckManifest: func(m *perigee.Manifest) error { return bundle.CheckRecorded(m) }, Read: n.dryRunRecords,
 		Boot: bootID(), Peer: control.PeerOf, Logger: n.log, Metrics: gossip.NewMetrics(n.registry),
 	})
 	if errors.Is(err, gossip.ErrForeign) {
@@ -296,14 +295,14 @@ func (n *Node) wireMesh(members http.Handler, server *join.Server) error {
 	return err
 }
 
-// resetKey is derived from the node's key, which outlives a crash: it lets peers and clients notice at once that a
-// node which died is back. Each use has a key of its own.
+// resetKey derives a QUIC stateless reset key from the node key, with a separate key for each use. Because the key
+// survives a crash, peers and clients notice a restart immediately.
 func (n *Node) resetKey(use string) *[32]byte {
 	key := [32]byte(digest.Sum(append([]byte("perigee stateless reset v1"+use+"\x00"), n.m.Identity.Key().Seed()...)))
 	return &key
 }
 
-func (n *Node) wireFront() error {
+func (n *Node) wireGateway() error {
 	webRoot, err := n.m.WebRoot()
 	if err != nil {
 		return err
@@ -320,7 +319,7 @@ func (n *Node) wireFront() error {
 	local := worker.NewLocal(n.rep, n.usage, n.budgets, n.lines.Crashed)
 	n.proxy, err = edgeproxy.New(edgeproxy.Config{
 		Self: me.ID, Region: me.Region, View: n.View, Rollout: n.rollouts.Of, Local: n.gate(local), WarmUp: local.WarmUp,
-		Hops: hops{n.link}, LoadOf: peerlink.LoadOf, WithAccepted: peerlink.WithAccepted,
+		Hops: meshForwarder{n.link}, LoadOf: peerlink.LoadOf, WithAccepted: peerlink.WithAccepted,
 		WithPatience: peerlink.WithPatience, Peer: control.PeerOf, Client: n.locator.Client,
 		Measured: n.distances.observe, NearerGateway: n.cfg.NearerGateway, Gateways: n.gateways,
 		GatewayDomains: n.cfg.GatewayDomains, OnHTTPS: n.cfg.OnHTTPS, OnHTTP: n.cfg.OnHTTP, OnHTTP3: n.cfg.OnHTTP3,
@@ -335,7 +334,7 @@ func (n *Node) wireFront() error {
 	return err
 }
 
-// wireCerts makes what shares web certificates.
+// wireCerts sets up the issuing and sharing of web certificates.
 func (n *Node) wireCerts(cfg webcert.Config) (err error) {
 	n.webCerts = webcert.NewCerts(cfg)
 	n.webCerts.Update(n.View().Desired.Web)
@@ -352,17 +351,17 @@ func (n *Node) wireCerts(cfg webcert.Config) (err error) {
 	return nil
 }
 
-// allow refuses connections with nodes that were removed.
-func (n *Node) allow(c perigee.NodeClaims) error {
+// allowPeer rejects connections with removed nodes.
+func (n *Node) allowPeer(c perigee.NodeClaims) error {
 	if n.View().Desired.Revoked[c.ID] {
 		return fmt.Errorf("node %s was removed from the cluster", c.ID)
 	}
 	return nil
 }
 
-// readRecords reads functions as this node will, before anybody else hears of their records: one that breaks the
-// planner or the router must break one node at most.
-func (n *Node) readRecords(d *perigee.Desired, functions []string) {
+// dryRunRecords runs the planner and the router on changed functions before their records are gossiped. A record that
+// crashes either one then affects at most one node.
+func (n *Node) dryRunRecords(d *perigee.Desired, functions []string) {
 	o := &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{n.ID(): {NodeClaims: n.Claims(), State: perigee.NodeAlive}}}
 	v := &perigee.View{Desired: d, Observed: o}
 	planner, rollouts := placement.NewPlanner(v), placement.NewRollouts(v)
@@ -378,7 +377,7 @@ func (n *Node) readRecords(d *perigee.Desired, functions []string) {
 	}
 }
 
-// bootID tells one start of the machine from another; "" where it can't be told.
+// bootID returns the kernel's boot ID, or "" if it is unavailable.
 func bootID() string {
 	b, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	return strings.TrimSpace(string(b))
@@ -392,25 +391,25 @@ func (n *Node) addr(id perigee.NodeID) (netip.AddrPort, bool) {
 	return p.Addr, true
 }
 
-// View returns what this node believes now.
+// View returns this node's current view of the cluster.
 func (n *Node) View() *perigee.View { return n.gossip.View() }
 
 // ID returns the node's name.
 func (n *Node) ID() perigee.NodeID { return n.m.Identity.Claims().ID }
 
-// Claims returns what the node's certificate says.
+// Claims returns the claims in the node's certificate.
 func (n *Node) Claims() perigee.NodeClaims { return n.m.Identity.Claims() }
 
-// Handler returns the node's gateway: what its HTTPS listener serves.
+// Handler returns the gateway handler that the HTTPS listener serves.
 func (n *Node) Handler() http.Handler { return n.proxy }
 
 // Client returns a client of this node's admin socket. It works while the node runs.
 func (n *Node) Client() *admin.Client { return admin.NewSocketClient(n.cfg.AdminSocket) }
 
-// Genesis returns the cluster's first record, decoded and as it is signed.
+// Genesis returns the cluster's first record in decoded and in signed form.
 func (n *Node) Genesis() (*record.Genesis, []byte) { return n.m.Genesis, n.m.GenesisRecord }
 
-// HTTPSAddr returns where the node serves HTTPS; "" = nowhere.
+// HTTPSAddr returns the address of the HTTPS listener, or "" if it is disabled.
 func (n *Node) HTTPSAddr() string {
 	if n.cfg.OnHTTPS == nil {
 		return ""
@@ -418,7 +417,7 @@ func (n *Node) HTTPSAddr() string {
 	return n.cfg.OnHTTPS.Addr().String()
 }
 
-// HTTPAddr returns where the node serves HTTP without TLS; "" = nowhere.
+// HTTPAddr returns the address of the plain HTTP listener, or "" if it is disabled.
 func (n *Node) HTTPAddr() string {
 	if n.cfg.OnHTTP == nil {
 		return ""
@@ -426,8 +425,8 @@ func (n *Node) HTTPAddr() string {
 	return n.cfg.OnHTTP.Addr().String()
 }
 
-// Close lets go of what New opened. It is for nodes that are not run: Run does it at its end. It may
-// be called more than once.
+// Close releases the resources that New opened. Run calls it on return, so it is only needed for a node that was never
+// run. It may be called more than once.
 func (n *Node) Close() {
 	n.closed.Do(func() {
 		if n.rep != nil {
@@ -472,7 +471,7 @@ func (n *Node) Close() {
 	})
 }
 
-// closeTime is for guests that still run when everything else has stopped.
+// closeTime is how long Close waits for guests that are still running.
 const closeTime = 5 * time.Second
 
 func (n *Node) closeRuntime() {

@@ -10,9 +10,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/origin"
 )
 
-// wireEgress makes the way out for functions, under the operator's rules.
+// wireEgress sets up outbound networking for functions, subject to the operator's allow and deny lists.
 func (n *Node) wireEgress() (err error) {
-	guard := egress.Guard{Own: n.ownAddress}
+	guard := egress.Guard{Own: n.isClusterAddress}
 	if guard.Allow, err = origin.ParseNetworks(n.cfg.OutboundAllow); err != nil {
 		return fmt.Errorf("outbound_allow: %w", err)
 	}
@@ -20,16 +20,16 @@ func (n *Node) wireEgress() (err error) {
 		return fmt.Errorf("outbound_deny: %w", err)
 	}
 	n.egress, err = egress.New(egress.Config{
-		Guard: guard, Functions: functions{n}, Logger: n.log, Metrics: egress.NewMetrics(n.registry),
+		Guard: guard, Functions: functionInvoker{n}, Logger: n.log, Metrics: egress.NewMetrics(n.registry),
 	})
 	return err
 }
 
-// ownAddress reports whether an address is a port of the mesh, of clients or of administration on this
-// machine or on another of the cluster. All nodes are taken to use the ports that any of them uses.
-func (n *Node) ownAddress(a netip.AddrPort) bool {
+// isClusterAddress reports whether an address is a mesh, client or admin port of any node in the cluster. A port that
+// one node uses is assumed to be used by all.
+func (n *Node) isClusterAddress(a netip.AddrPort) bool {
 	port, host := false, a.Addr().IsLoopback() || a.Addr().IsUnspecified() || localAddress(a.Addr())
-	for _, own := range n.listening() {
+	for _, own := range n.listenAddrs() {
 		port = port || own.Port() == a.Port()
 		host = host || own.Addr().Unmap() == a.Addr()
 	}
@@ -44,8 +44,8 @@ func (n *Node) ownAddress(a netip.AddrPort) bool {
 	return port && host
 }
 
-// listening returns the addresses of this node's sockets.
-func (n *Node) listening() (out []netip.AddrPort) {
+// listenAddrs returns the addresses of this node's sockets.
+func (n *Node) listenAddrs() (out []netip.AddrPort) {
 	var all []net.Addr
 	for _, l := range []net.Listener{n.health, n.cfg.OnHTTPS, n.cfg.OnHTTP} {
 		if l != nil {
@@ -64,7 +64,7 @@ func (n *Node) listening() (out []netip.AddrPort) {
 func localAddress(a netip.Addr) bool {
 	all, err := net.InterfaceAddrs()
 	if err != nil {
-		return true // the machine can't tell, so any may be
+		return true // fail closed: any address might be local
 	}
 	for _, one := range all {
 		if p, err := netip.ParsePrefix(one.String()); err == nil && p.Addr().Unmap() == a {
@@ -74,10 +74,10 @@ func localAddress(a netip.Addr) bool {
 	return false
 }
 
-// functions is the cluster's functions as egress sees them.
-type functions struct{ n *Node }
+// functionInvoker lets package egress call other functions in the cluster.
+type functionInvoker struct{ n *Node }
 
-// ServeFunction answers through this node's gateway.
-func (f functions) ServeFunction(name string, w http.ResponseWriter, r *http.Request) {
+// ServeFunction serves a request through this node's gateway.
+func (f functionInvoker) ServeFunction(name string, w http.ResponseWriter, r *http.Request) {
 	f.n.serveAs(w, r, name, r.URL.EscapedPath())
 }

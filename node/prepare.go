@@ -11,10 +11,10 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
-// prepare takes the sockets of the process before this one, and makes sure that this one can use its settings
-// while the other still has everything: a port that is taken or a file that can't be read ends this process, and
-// the other goes on. It returns when the data directory is free.
-func (n *Node) prepare(before *handover.Predecessor) error {
+// prepareTakeover inherits the previous process's sockets and validates the settings while that process is still fully
+// running. If a port is in use or a file is unreadable, this process exits and the old one continues. It returns once
+// the old process has released the data directory.
+func (n *Node) prepareTakeover(before *handover.Predecessor) error {
 	n.inherit(before)
 	if err := n.cfg.CheckFiles(); err != nil {
 		return err
@@ -28,8 +28,8 @@ func (n *Node) prepare(before *handover.Predecessor) error {
 	return before.AwaitGo()
 }
 
-// CheckFiles reads the files that the settings name. An error names the key in node.toml. A node starts without some
-// of them, too; an upgrade must not lose what works.
+// CheckFiles checks that the files named in the settings are readable. Errors name the key in node.toml. A node can
+// start without some of these files, but an upgrade must not disable a working feature.
 func (c Config) CheckFiles() error {
 	for _, path := range c.GeoDatabases {
 		f, err := os.Open(path)
@@ -46,10 +46,10 @@ func (c Config) CheckFiles() error {
 	return admin.CheckSocket(c.AdminSocket)
 }
 
-// checkDNS tries the port for DNS, which the process before this one keeps until this one has the directory. One that
-// does not say what it keeps is believed to keep this one.
+// checkDNS checks that the DNS port is free, unless the previous process holds it until the handover. An older version
+// that does not report its ports is assumed to hold it.
 func (n *Node) checkDNS(before *handover.Predecessor) error {
-	if n.cfg.DNS == "" || !before.Patient || slices.Contains(before.Holds, n.named(portDNS, n.cfg.DNS)) {
+	if n.cfg.DNS == "" || !before.Patient || slices.Contains(before.Holds, n.socketName(portDNS, n.cfg.DNS)) {
 		return nil
 	}
 	c, err := net.ListenPacket("udp", n.cfg.DNS)
@@ -60,5 +60,5 @@ func (n *Node) checkDNS(before *handover.Predecessor) error {
 			return l.Close()
 		}
 	}
-	return fmt.Errorf("listen on %s (dns in node.toml): %w", n.cfg.DNS, hint(err))
+	return fmt.Errorf("listen on %s (dns in node.toml): %w", n.cfg.DNS, withListenAdvice(err))
 }

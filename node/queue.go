@@ -51,7 +51,7 @@ func (n *Node) serveQueues(r *http.Request) (any, error) {
 // queues asks the primary of a function's state for its queues, because this node may not be allowed to read the
 // messages.
 func (n *Node) queues(ctx context.Context, fn *perigee.Function) (list []queue.Status) {
-	if !slices.ContainsFunc(n.triggers(n.View(), fn).Declared(), func(t triggerset.Trigger) bool { return t.QueueName != "" }) && !n.homeAlive(fn.Name) {
+	if !slices.ContainsFunc(n.triggers(n.View(), fn).Declared(), func(t triggerset.Trigger) bool { return t.QueueName != "" }) && !n.primaryAlive(fn.Name) {
 		return nil
 	}
 	if h, err := state.Home(n.View(), fn.Name); err == nil && h.Node != n.ID() {
@@ -64,9 +64,9 @@ func (n *Node) queues(ctx context.Context, fn *perigee.Function) (list []queue.S
 	return n.queue.List(ctx, fn) // reports the error in Status.Trouble
 }
 
-// homeAlive reports whether the function has state on a reachable node, where the messages of removed
+// primaryAlive reports whether the function has state on a reachable node, where the messages of removed
 // triggers may still wait.
-func (n *Node) homeAlive(function string) bool {
+func (n *Node) primaryAlive(function string) bool {
 	v := n.View()
 	h, err := state.Home(v, function)
 	return err == nil && v.Observed.Nodes[h.Node] != nil && v.Observed.Nodes[h.Node].State == perigee.NodeAlive

@@ -10,13 +10,13 @@ import (
 )
 
 const (
-	addressEvery = 3 * time.Second // between two looks at this machine's addresses
-	addressAgain = time.Minute     // between attempts to tell a new one
+	addressEvery = 3 * time.Second // interval between checks of the local addresses
+	addressAgain = time.Minute     // delay before retrying to announce a new address
 )
 
-// watchAddress looks whether this machine lost the address where peers reach this node, as when it gets
-// another lease. Then a new process of the same program takes over, which tells the new one: peers keep the
-// name and the work. It does so for addresses that the node found by itself and no box translates.
+// watchAddress detects that the machine has lost its advertised address, for example after a new DHCP lease. It then
+// starts an in-place upgrade to the same program, which announces the new address. The node keeps its ID and its
+// functions. This applies only to automatically detected addresses without NAT.
 func (n *Node) watchAddress(ctx context.Context) error {
 	if !join.IsOwn(n.advertised.Addr()) {
 		return nil
@@ -29,9 +29,9 @@ func (n *Node) watchAddress(ctx context.Context) error {
 		}
 		now, err := n.seeds.Address(n.cfg.Socket, n.cfg.Advertise)
 		if err != nil || !join.IsOwn(now.Addr()) || now.Addr().IsLoopback() {
-			continue // it has none for the moment
+			continue // no usable address at the moment
 		}
-		if now != last { // one that stays is not there for a moment only
+		if now != last { // wait until the address is stable for two checks
 			last, refused = now, false
 			continue
 		}
@@ -41,7 +41,7 @@ func (n *Node) watchAddress(ctx context.Context) error {
 		n.log.Warn("this machine's address changed; starting a new process to announce it", "from", n.advertised.String(), "to", now.String())
 		if err := n.Upgrade(ctx, ""); err != nil {
 			n.log.Error("failed to announce the new address: restart the node", "err", err)
-			refused = errors.Is(err, errContainer) // now and later
+			refused = errors.Is(err, errContainer) // retrying would not help
 		}
 		control.Pause(ctx, addressAgain)
 	}

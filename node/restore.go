@@ -22,7 +22,7 @@ const restoreTime = 24 * time.Hour
 
 // wireRestore lets the first node of a restored cluster send backup data to the others.
 func (n *Node) wireRestore(peers *http.ServeMux) {
-	peers.Handle("PUT /v1/restore/{function}/{item}", n.errand(control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
+	peers.Handle("PUT /v1/restore/{function}/{item}", n.trackWrite(control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
 		if peer, _ := control.PeerOf(r); !peer.HasRole(perigee.RoleSigner) {
 			fail(w, http.StatusForbidden, errors.New("only a signer node may send data from a backup"))
 			return
@@ -95,14 +95,14 @@ func (n *Node) awaitsBundle(v *perigee.View, rev *perigee.Revision) bool {
 }
 
 func (n *Node) serveRestoreNeeds(r *http.Request) (any, error) {
-	if err := n.operator(r, "restore"); err != nil {
+	if err := n.requireOperator(r, "restore"); err != nil {
 		return nil, err
 	}
 	return n.restoreNeeds(n.View()), nil
 }
 
 func (n *Node) serveRestore(w http.ResponseWriter, r *http.Request) {
-	if err := n.operator(r, "restore"); err != nil {
+	if err := n.requireOperator(r, "restore"); err != nil {
 		fail(w, statusOf(err), err)
 		return
 	}

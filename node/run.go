@@ -14,31 +14,31 @@ import (
 )
 
 const (
-	spreadWord   = 500 * time.Millisecond // time for peers to see that this node drains
-	handoverTime = 10 * time.Second       // for others to take over what only this node has
-	leaveTime    = 2 * time.Second        // for peers to hear goodbye
-	leaveAlone   = 200 * time.Millisecond // the same, when all others are going too
-	reportEvery  = time.Second
-	trafficEvery = 10 * time.Second       // unless it changes much: it changes all the time, and nobody routes by it
-	lastWord     = 300 * time.Millisecond // for a removed node to hear of it before its connections are cut
+	drainNoticeDelay = 500 * time.Millisecond // time for peers to learn that this node is draining
+	handoverTime     = 10 * time.Second       // time for peers to take over data that only this node has
+	leaveTime        = 2 * time.Second        // time for peers to receive the leave message
+	leaveAlone       = 200 * time.Millisecond // replaces leaveTime when all peers are also leaving
+	reportEvery      = time.Second
+	trafficEvery     = 10 * time.Second       // interval between traffic reports, except after a spike; routing does not use them
+	disconnectDelay  = 300 * time.Millisecond // time for a removed node to learn of its removal before it is disconnected
 )
 
-// part is one running component and the way to stop it.
-type part struct {
+// runningComponent is a handle for stopping a running component.
+type runningComponent struct {
 	stop context.CancelFunc
-	done chan struct{} // closed when it has ended
+	done chan struct{} // closed when the component has stopped
 }
 
-// end stops parts, one after the other.
-func end(parts []part) {
+// stopComponents stops the components in order, waiting for each.
+func stopComponents(parts []runningComponent) {
 	for _, p := range parts {
 		p.stop()
 		<-p.done
 	}
 }
 
-// Run runs the node until ctx ends, then drains and stops. An error means that a part failed, or is
-// ErrRemoved or ErrSuperseded. It is called once.
+// Run runs the node until ctx is canceled, then drains and stops it. It returns ErrRemoved, ErrSuperseded or the error
+// of a failed component. It may be called only once.
 func (n *Node) Run(ctx context.Context) error {
 	if n.ran.Swap(true) {
 		return errors.New("run node: Run was already called")
@@ -46,9 +46,9 @@ func (n *Node) Run(ctx context.Context) error {
 	defer n.Close()
 	failed, fail := context.WithCancelCause(context.Background())
 	defer fail(nil)
-	start := func(name string, run func(context.Context) error) part {
+	start := func(name string, run func(context.Context) error) runningComponent {
 		ctx, cancel := context.WithCancel(context.Background())
-		p := part{cancel, make(chan struct{})}
+		p := runningComponent{cancel, make(chan struct{})}
 		go func() {
 			defer close(p.done)
 			if err := run(ctx); err != nil && ctx.Err() == nil {
@@ -57,14 +57,14 @@ func (n *Node) Run(ctx context.Context) error {
 		}()
 		return p
 	}
-	// Started in the order in which each needs the one before.
+	// Start the components in dependency order.
 	link := start("mesh", n.link.Run)
 	gossip := start("gossip", n.gossip.Run)
-	follow := start("membership", n.follow)
+	follow := start("membership", n.watchView)
 	renew := start("renew", n.renewer.Run)
 	replicate := start("replicate", n.rep.Run)
 	admin := start("admin", func(ctx context.Context) error { return serve(ctx, n.admin, n.unlessFrozen(n.adminHandler())) })
-	keep := start("usage", n.keepUsage)
+	keep := start("usage", n.persistUsage)
 	bill := start("billing", n.runBilling)
 	scrub := start("scrub", n.scrubLoop)
 	disk := start("disk", n.disk.Run)
@@ -73,42 +73,42 @@ func (n *Node) Run(ctx context.Context) error {
 	places := start("geo", n.locator.Run)
 	issue := start("issuer", n.issuer.Run)
 	state := start("state", n.state.Run)
-	// Stopped in the other order; monitoring hears until the end why the node is not ready.
-	inner := []part{
+	// Components stop in reverse order. The health endpoint stops last so that it can report why the node is not ready.
+	inner := []runningComponent{
 		start("restore", n.runRestore),
 		start("address", n.watchAddress),
 		start("membership", func(ctx context.Context) error { return n.membership.Run(ctx, n.gossip) }),
 		scale, near, disk, scrub, bill, keep, state, issue, replicate, renew, follow, gossip,
 	}
-	var dns []part
-	if n.dns != nil { // it goes last: others hear from it that this node drains
+	var dns []runningComponent
+	if n.dns != nil { // DNS stops late so that its responses reflect the drain
 		dns = append(dns, start("dns", n.dns.Run))
 	}
 	if n.dns != nil || n.cfg.NearerGateway != "" && n.cfg.NearerGateway != "off" {
 		dns = append(dns, start("distances", n.distances.run))
 	}
 	n.readiness.start(time.Now())
-	if !n.awaitTurn(ctx, failed) { // the process before this one serves on
-		end(slices.Concat([]part{places, admin}, inner, []part{link}, dns))
+	if !n.awaitTakeover(ctx, failed) { // the previous process keeps serving
+		stopComponents(slices.Concat([]runningComponent{places, admin}, inner, []runningComponent{link}, dns))
 		return context.Cause(failed)
 	}
-	outer := []part{start("cron", n.cron.Run), start("queue", n.queue.Run), start("events", n.events.Run), start("edgeproxy", n.proxy.Run), places}
+	outer := []runningComponent{start("cron", n.cron.Run), start("queue", n.queue.Run), start("events", n.events.Run), start("edgeproxy", n.proxy.Run), places}
 	if n.traces != nil {
 		outer = append(outer, start("traces", n.traces.Run)) // stopped after the last request
 	}
-	var health []part
+	var health []runningComponent
 	if n.health != nil {
 		health = append(health, start("health", func(ctx context.Context) error { return serve(ctx, n.health, n.healthHandler()) }))
 	}
 	n.log.Info("node running", "region", n.Claims().Region, "cluster", n.m.Genesis.Cluster, "https", n.HTTPSAddr(), "mesh", n.cfg.Socket.LocalAddr().String())
-	parts := slices.Concat(outer, []part{admin}, inner, []part{link}, dns, n.tellPredecessor(start), health)
+	parts := slices.Concat(outer, []runningComponent{admin}, inner, []runningComponent{link}, dns, n.notifyPredecessor(start), health)
 
 	for running := true; running; {
 		select {
 		case program := <-n.upgrades:
-			if over := n.passOn(ctx, program, slices.Concat(inner, dns)); over {
+			if over := n.runUpgrade(ctx, program, slices.Concat(inner, dns)); over {
 				running = false
-				n.finish(ctx, health)
+				n.drainAfterUpgrade(ctx, health)
 			}
 		case <-ctx.Done():
 			running = false
@@ -116,11 +116,11 @@ func (n *Node) Run(ctx context.Context) error {
 		case <-failed.Done():
 			running = false
 			if cause := context.Cause(failed); errors.Is(cause, ErrRemoved) || errors.Is(cause, join.ErrSuperseded) {
-				n.drain(context.Background()) // clients that are here get their answers
+				n.drain(context.Background()) // finish in-flight requests
 			}
 		}
 	}
-	end(parts)
+	stopComponents(parts)
 	if failed.Err() != nil {
 		return context.Cause(failed)
 	}
@@ -128,23 +128,23 @@ func (n *Node) Run(ctx context.Context) error {
 	return nil
 }
 
-// drain ends service in the order that costs no request: first nobody sends new ones and others take
-// over what only this node has, then the running ones end, then the cluster hears goodbye while the
-// links still stand. It stops early when ctx ends.
+// drain shuts the node down without losing requests. First, peers stop sending new requests and take over data that
+// only this node has. Then in-flight requests finish. Finally the node announces its departure while the mesh is still
+// connected. It returns early if ctx is canceled.
 func (n *Node) drain(ctx context.Context) {
 	began := time.Now()
-	n.setDraining() // gateways choose others, load balancers see /readyz
+	n.setDraining() // gateways route elsewhere, and /readyz fails
 	n.log.Info("draining", "timeout", n.cfg.DrainTimeout)
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.DrainTimeout)
 	defer cancel()
-	control.Pause(ctx, spreadWord)
-	n.handOver(ctx)
-	n.handOnState(ctx)
+	control.Pause(ctx, drainNoticeDelay)
+	n.awaitReplicas(ctx)
+	n.movePrimaries(ctx)
 	if err := n.proxy.Drain(ctx); err != nil {
 		n.log.Warn("drain timed out; in-flight requests were aborted", "err", err)
 	}
-	n.leaveHours(ctx)
-	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.goodbye())
+	n.replicateUsageOnExit(ctx)
+	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.leaveTimeout())
 	defer cancel()
 	if err := n.gossip.Leave(last); err != nil {
 		n.log.Debug("leave", "err", err)
@@ -152,8 +152,8 @@ func (n *Node) drain(ctx context.Context) {
 	n.log.Info("drained", "dur", time.Since(began))
 }
 
-// goodbye returns how long to wait for peers to hear it.
-func (n *Node) goodbye() time.Duration {
+// leaveTimeout returns how long to wait for peers to receive the leave message.
+func (n *Node) leaveTimeout() time.Duration {
 	if n.View().Desired.Revoked[n.ID()] {
 		return leaveAlone
 	}
@@ -165,16 +165,16 @@ func (n *Node) goodbye() time.Duration {
 	return leaveAlone
 }
 
-// handOver waits until each live revision that is here is also where it is planned now, if anywhere.
-func (n *Node) handOver(ctx context.Context) {
+// awaitReplicas waits until the live revisions on this node have been copied to their new replicas.
+func (n *Node) awaitReplicas(ctx context.Context) {
 	if n.View().Desired.Revoked[n.ID()] {
-		return // nobody takes anything from this node any more
+		return // peers no longer accept connections from this node
 	}
 	ctx, cancel := context.WithTimeout(ctx, min(handoverTime, n.cfg.DrainTimeout/2))
 	defer cancel()
 	changed := n.gossip.Watch(ctx)
 	for n.rep.NeededHere(n.View()) && ctx.Err() == nil {
-		<-changed // closed when ctx ends
+		<-changed // closed when ctx is canceled
 	}
 }
 
@@ -183,14 +183,14 @@ func (n *Node) setDraining() {
 	n.gossip.SetRow(func(r *perigee.Row) { r.Draining = true })
 }
 
-// follow reacts to what the View says about this node and its peers, and reports its load.
-func (n *Node) follow(ctx context.Context) error {
+// watchView applies changes of the View to this node and publishes the node's load.
+func (n *Node) watchView(ctx context.Context) error {
 	changed := n.gossip.Watch(ctx)
 	tick := time.NewTicker(reportEvery)
 	defer tick.Stop()
 	desired, governing := n.View().Desired, n.gossip.Governing()
 	var told time.Time
-	cut := time.NewTimer(0) // a removal may have come before this began
+	cut := time.NewTimer(0) // fires immediately, in case a node was removed before startup
 	defer cut.Stop()
 	for {
 		select {
@@ -222,9 +222,9 @@ func (n *Node) follow(ctx context.Context) error {
 		n.tickets.Update(desired)
 		n.secrets.Leave(desired)
 		n.proxy.ObeyPurges()
-		if now := n.gossip.Governing(); now != governing { // somebody may have been removed or revoked
+		if now := n.gossip.Governing(); now != governing { // a node may have been removed or a key revoked
 			governing = now
-			cut.Reset(lastWord) // new connections are refused from now on
+			cut.Reset(disconnectDelay) // new connections are refused from now on
 		}
 		if desired.Revoked[n.ID()] {
 			return ErrRemoved
@@ -235,8 +235,8 @@ func (n *Node) follow(ctx context.Context) error {
 	}
 }
 
-// checkName notices that another machine got this one's name: two that joined at the same moment,
-// on two sides of a partition. The earlier has it, everywhere.
+// checkName returns an error if this node's ID belongs to another machine. That happens when two machines join with the
+// same ID on different sides of a partition. The earlier join wins on all nodes.
 func (n *Node) checkName() error {
 	if key := n.gossip.NameKey(n.ID()); key != nil && !key.Equal(n.m.Key()) {
 		return fmt.Errorf("another machine joined as %s at the same time and owns the name: delete this data "+
@@ -245,7 +245,7 @@ func (n *Node) checkName() error {
 	return nil
 }
 
-// load sums what the runtime does.
+// load returns the total load of all loaded revisions.
 func (n *Node) load() (sum perigee.Load) {
 	for _, id := range n.runtime.Loaded() {
 		if l, ok := n.runtime.Stats(id); ok {

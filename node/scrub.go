@@ -8,13 +8,13 @@ import (
 )
 
 const (
-	scrubFirst = 10 * time.Minute // after a start
-	scrubEvery = 24 * time.Hour   // from one reading to the next
-	scrubRate  = 8 << 20          // bytes of bundles a second
+	scrubFirst = 10 * time.Minute // delay after startup
+	scrubEvery = 24 * time.Hour   // interval between scrubs
+	scrubRate  = 8 << 20          // bundle bytes read per second
 )
 
-// scrubLoop reads now and then what rests on the disk. State that rotted is written anew from memory; a
-// bundle that rotted is out of the store, and the replicator fetches it from a peer in its next round.
+// scrubLoop periodically verifies the files on disk. Corrupt cluster metadata is rewritten from memory. A corrupt
+// bundle is removed from the store, and the replicator downloads it again in its next round.
 func (n *Node) scrubLoop(ctx context.Context) error {
 	for wait := scrubFirst; ; wait = scrubEvery {
 		control.Pause(ctx, wait)
@@ -32,7 +32,7 @@ func (n *Node) scrub(ctx context.Context) {
 		n.log.Warn("failed to scrub cluster metadata", "err", err)
 	}
 	if damaged {
-		n.rotten.Add(1)
+		n.corruptFiles.Add(1)
 		n.log.Warn("cluster metadata was corrupt on disk and has been rewritten")
 	}
 	rotten, err := n.store.Scrub(ctx, scrubRate)
@@ -40,7 +40,7 @@ func (n *Node) scrub(ctx context.Context) {
 		n.log.Warn("failed to scrub bundles", "err", err)
 	}
 	for _, d := range rotten {
-		n.rotten.Add(1)
+		n.corruptFiles.Add(1)
 		n.log.Warn("bundle was corrupt on disk and will be downloaded again if needed", "digest", d)
 	}
 	n.log.Info("disk scrubbed", "rotten", len(rotten), "dur", time.Since(began))

@@ -10,8 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// wireState makes this node's part in the state of functions. Nothing runs, and no file is made, until a function
-// has some.
+// wireState sets up key-value storage. Nothing runs and no file is created until a function has a bucket.
 func (n *Node) wireState(mux *http.ServeMux) {
 	n.state = state.New(state.Config{
 		Dir: n.cfg.Dir.Path("buckets"), Socket: n.cfg.Dir.Path("state.sock"), Self: n.Claims(), View: n.View,
@@ -22,14 +21,14 @@ func (n *Node) wireState(mux *http.ServeMux) {
 	n.wireRestore(mux)
 }
 
-// replaceProcess has the same program take over, as in an upgrade.
+// replaceProcess restarts the node through an in-place upgrade to the same program.
 func (n *Node) replaceProcess() {
 	if err := n.Upgrade(context.Background(), ""); err != nil {
 		n.log.Error("buckets are unavailable until the node is restarted", "err", err)
 	}
 }
 
-// claimState writes the record that this node is the home of a function's state.
+// claimState writes the record that makes this node the primary for a function's buckets.
 func (n *Node) claimState(ctx context.Context, function string, number uint64, standby perigee.NodeID) error {
 	_, b, err := record.Sign(n.m.Identity.Key(), n.m.Genesis.Cluster, n.m.Epoch, n.gossip.Now(), nil,
 		&record.Home{Function: function, Number: number, Standby: standby, Chain: n.m.Identity.Chain()})
@@ -40,8 +39,8 @@ func (n *Node) claimState(ctx context.Context, function string, number uint64, s
 	return err
 }
 
-// handOnState has other nodes be the home of what this one is, before it stops.
-func (n *Node) handOnState(ctx context.Context) {
+// movePrimaries moves this node's primary buckets to other nodes before shutdown.
+func (n *Node) movePrimaries(ctx context.Context) {
 	if n.View().Desired.Revoked[n.ID()] {
 		return
 	}

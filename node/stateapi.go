@@ -18,20 +18,20 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// bucketTime is for a value to come.
+// bucketTime is the timeout for uploading a value.
 const bucketTime = 5 * time.Minute
 
 func (n *Node) stateRoutes(mux *http.ServeMux) {
-	mux.HandleFunc("GET /v1/state", reply(n.serveState))
+	mux.HandleFunc("GET /v1/state", jsonHandler(n.serveState))
 	mux.HandleFunc("/v1/state/{function}/{bucket}", n.serveBucket)
 	mux.HandleFunc("GET /v1/state-export/{function}/{node}/{id}", n.serveStateExport)
-	mux.HandleFunc("POST /v1/state-move/{function}", reply(n.serveStateMove))
-	mux.HandleFunc("POST /v1/state-promote/{function}", reply(n.serveStatePromote))
-	mux.HandleFunc("GET /v1/restore", reply(n.serveRestoreNeeds))
-	mux.Handle("PUT /v1/restore/{function}/{item}", n.errand(http.HandlerFunc(n.serveRestore)))
+	mux.HandleFunc("POST /v1/state-move/{function}", jsonHandler(n.serveStateMove))
+	mux.HandleFunc("POST /v1/state-promote/{function}", jsonHandler(n.serveStatePromote))
+	mux.HandleFunc("GET /v1/restore", jsonHandler(n.serveRestoreNeeds))
+	mux.Handle("PUT /v1/restore/{function}/{item}", n.trackWrite(http.HandlerFunc(n.serveRestore)))
 }
 
-// serveState asks all nodes what they keep.
+// serveState lists the buckets on all nodes.
 func (n *Node) serveState(r *http.Request) (any, error) {
 	function, may := r.URL.Query().Get("function"), n.mayRead(r)
 	out := admin.State{Buckets: []state.Kept{}, Homes: map[string]admin.StateHome{}, Missing: map[perigee.NodeID]string{}}
@@ -50,7 +50,7 @@ func (n *Node) serveState(r *http.Request) (any, error) {
 	}
 	var mu sync.Mutex // guards out
 	err := control.AskAll(r.Context(), n.gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
-		list, err := n.kept(ctx, p.ID, function)
+		list, err := n.listNodeBuckets(ctx, p.ID, function)
 		mu.Lock()
 		defer mu.Unlock()
 		for _, k := range list {
@@ -78,7 +78,7 @@ func (n *Node) serveState(r *http.Request) (any, error) {
 	return out, err
 }
 
-func (n *Node) kept(ctx context.Context, id perigee.NodeID, function string) (list []state.Kept, err error) {
+func (n *Node) listNodeBuckets(ctx context.Context, id perigee.NodeID, function string) (list []state.Kept, err error) {
 	if id == n.ID() {
 		return n.state.Kept(function)
 	}
@@ -89,7 +89,7 @@ func (n *Node) kept(ctx context.Context, id perigee.NodeID, function string) (li
 	return list, json.Unmarshal(b, &list)
 }
 
-// serveBucket passes on a request about a bucket, whose URL is in the query, as that of a guest.
+// serveBucket performs a bucket request as if the function had made it. The request URI is in the query string.
 func (n *Node) serveBucket(w http.ResponseWriter, r *http.Request) {
 	function := r.PathValue("function")
 	if err := n.mayRead(r)(function); err != nil {
@@ -103,13 +103,13 @@ func (n *Node) serveBucket(w http.ResponseWriter, r *http.Request) {
 	}
 	in := r.WithContext(r.Context())
 	in.URL, in.Body = u, io.NopCloser(control.PacedReader(w, r, time.Now().Add(bucketTime)))
-	resp, _ := n.state.Do(function, r.PathValue("bucket"), in) // which tells the error
+	resp, _ := n.state.Do(function, r.PathValue("bucket"), in) // the response describes any error
 	defer resp.Body.Close()
 	for k, v := range resp.Header {
 		w.Header()[k] = v
 	}
 	w.WriteHeader(resp.StatusCode)
-	_, _ = io.Copy(control.PacedWriter(w), resp.Body) // whoever asked notices
+	_, _ = io.Copy(control.PacedWriter(w), resp.Body) // the client detects a truncated body
 }
 
 func (n *Node) serveStateExport(w http.ResponseWriter, r *http.Request) {
@@ -133,13 +133,13 @@ func (n *Node) serveStateExport(w http.ResponseWriter, r *http.Request) {
 			_, err = io.Copy(out, resp.Body)
 		}
 	}
-	if err != nil { // the reader must not take what it has for whole
+	if err != nil { // the client must not mistake a partial export for a complete one
 		n.log.Warn("failed to export a bucket", "function", function, "peer", node, "err", err)
 		panic(http.ErrAbortHandler)
 	}
 }
 
-// serveStateMove has the home of a function's state hand it on.
+// serveStateMove asks the primary of a function's buckets to move them to another node.
 func (n *Node) serveStateMove(r *http.Request) (any, error) {
 	function, to := r.PathValue("function"), perigee.NodeID(r.URL.Query().Get("to"))
 	if err := n.mayRead(r)(function); err != nil {
@@ -156,7 +156,7 @@ func (n *Node) serveStateMove(r *http.Request) (any, error) {
 	return struct{}{}, err
 }
 
-// serveStatePromote makes a node with a copy the home.
+// serveStatePromote promotes a node that has a copy of a function's buckets to primary.
 func (n *Node) serveStatePromote(r *http.Request) (any, error) {
 	function, at, force := r.PathValue("function"), perigee.NodeID(r.URL.Query().Get("at")), r.URL.Query().Get("force")
 	if err := n.mayRead(r)(function); err != nil {

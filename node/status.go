@@ -23,10 +23,10 @@ func (n *Node) status() admin.Status {
 	s := admin.Status{
 		Node: me.ID, Region: me.Region, Cluster: v.Desired.Cluster, Epoch: n.m.Epoch, Domain: v.Desired.Domain,
 		Version: perigee.Version, Manifests: bundle.ManifestLevel(), Functions: len(v.Desired.Functions),
-		State: v.Desired.Digest, Disk: n.disk.Trouble(), Rotten: int(n.rotten.Load()), Genesis: n.m.GenesisDigest,
+		State: v.Desired.Digest, Disk: n.disk.Trouble(), Rotten: int(n.corruptFiles.Load()), Genesis: n.m.GenesisDigest,
 		Record: n.m.GenesisRecord, Now: n.gossip.Now(),
 	}
-	if err := cmp.Or(n.ready(), n.upgrade.taken()); err != nil {
+	if err := cmp.Or(n.ready(), n.upgrade.checkNotified()); err != nil {
 		s.Why = err.Error()
 	}
 	s.Ready, s.Records = s.Why == "", n.gossip.Usage()

@@ -20,27 +20,28 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-// An upgrade starts a second process, and only one has the state: the old one gives it up before the new one opens it.
-// tableflip knows no such hand-over, a supervisor would be one more process to upgrade, and SO_REUSEPORT for TCP resets
-// connections that wait.
+// An in-place upgrade starts a second process. Only one process may own the data directory, so the old process releases
+// it before the new one opens it. The usual alternatives do not fit: tableflip has no such handover step, a supervisor
+// would be another process to upgrade, and SO_REUSEPORT resets queued TCP connections.
 
 const (
-	checkTime    = 30 * time.Second // for a program to say that it would start
-	preparedTime = 30 * time.Second // for it to open what its settings name
-	// For it to be warm for all that it is to serve, a process has loadStall from one function to the next: a new
-	// engine compiles each again, and the machine may be busy. One that does not tell how far it is has silentTime.
-	loadStall  = 5 * time.Minute
-	silentTime = 15 * time.Minute
-	// impatientTime is when this process takes over from one that ends it a minute after go, whatever is warm.
-	impatientTime = 45 * time.Second
-	endTime       = 5 * time.Second  // for a successor that failed to end in good order
-	afterTime     = 10 * time.Second // for the process before this one to end its last requests
-	returnPause   = time.Second      // between attempts to bring the old program back
-	errandTime    = 5 * time.Second  // for peers and people to hear that the node restarts
-	maxComplaint  = 2 << 10          // bytes of a program's last words
+	checkTime    = 30 * time.Second // timeout for running the new program with --check
+	preparedTime = 30 * time.Second // timeout for the new process to open its ports and files
+	// The new process has loadStall to load each function, because a new engine must recompile it and the machine may
+	// be busy. An older version that does not report progress has legacyReadyTimeout in total.
+	loadStall          = 5 * time.Minute
+	legacyReadyTimeout = 15 * time.Minute
+	// legacyTakeoverTime is when this process takes over, even with functions still unloaded, if the previous process
+	// is an older version that kills its successor after one minute.
+	legacyTakeoverTime     = 45 * time.Second
+	successorExitTimeout   = 5 * time.Second  // time for a failed successor to exit gracefully
+	predecessorExitTimeout = 10 * time.Second // time for the previous process to finish its last requests
+	rollbackRetryDelay     = time.Second      // delay between attempts to restart the old program
+	pendingWriteTimeout    = 5 * time.Second  // time for pending writes to respond that the node is restarting
+	maxErrorOutput         = 2 << 10          // bytes of a failed program's output to report
 )
 
-// The names of the sockets that are handed on.
+// Names of the sockets that are passed to the new process.
 const (
 	socketMesh   = "listen"
 	socketTCP    = "listen tcp"
@@ -49,23 +50,23 @@ const (
 	socketHTTP   = "http"
 	socketHealth = "admin_http"
 	socketAdmin  = "admin_socket"
-	portDNS      = "dns" // is not handed on
+	portDNS      = "dns" // not passed on
 )
 
-// upgradeState is what people are told of upgrades.
+// upgradeState is the upgrade progress that the status API reports.
 type upgradeState struct {
-	mu     sync.Mutex // guards all below
-	failed string     // why the last one failed
-	after  bool       // the process before this one has not ended yet
-	told   bool       // it has heard that this one serves, and does not start its program again
+	mu          sync.Mutex // guards the fields below
+	failed      string     // why the last upgrade failed
+	overlapping bool       // the previous process has not exited yet
+	notified    bool       // the previous process knows of the takeover and will not roll back
 }
 
-// taken returns an error until the process before this one knows that this one serves. Until then it would start the
-// old program again if this one ended.
-func (u *upgradeState) taken() error {
+// checkNotified returns an error until the previous process has been notified of the takeover. Until then, it would
+// restart the old program if this process exited.
+func (u *upgradeState) checkNotified() error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.after && !u.told {
+	if u.overlapping && !u.notified {
 		return errors.New("the previous process has not been notified of the takeover yet")
 	}
 	return nil
@@ -77,35 +78,36 @@ func (u *upgradeState) failure() string {
 	return u.failed
 }
 
-func (u *upgradeState) set(failed string) {
+func (u *upgradeState) setFailure(failed string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.failed = failed
 }
 
-func (u *upgradeState) setTold() {
+func (u *upgradeState) setNotified() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.told = true
+	u.notified = true
 }
 
-func (u *upgradeState) setAfter(after bool) {
+func (u *upgradeState) setOverlapping(after bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.after = after
+	u.overlapping = after
 }
 
 func (u *upgradeState) begin() error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.after {
+	if u.overlapping {
 		return errors.New("upgrade: the previous process is still finishing its requests: try again in a moment")
 	}
 	u.failed = ""
 	return nil
 }
 
-// serveUpgrade is for the socket only: who names a program that runs here has this machine.
+// serveUpgrade is restricted to the admin socket, because choosing the program to run gives full control of the
+// machine.
 func (n *Node) serveUpgrade(r *http.Request) (any, error) {
 	if _, far := peerlink.PersonFrom(r.Context()); far {
 		return nil, errRemoteUpgrade
@@ -113,13 +115,13 @@ func (n *Node) serveUpgrade(r *http.Request) (any, error) {
 	return struct{}{}, n.Upgrade(r.Context(), r.URL.Query().Get("program"))
 }
 
-// Upgrade has a program take this node over without a moment in which nobody answers, and returns when
-// that begins: Status says how it ends. "" stands for the node's own program, as it is on the disk now.
+// Upgrade replaces this process with the given program without downtime. It returns when the upgrade has started, and
+// Status reports the result. If program is "", the file currently at the node's own path is used.
 func (n *Node) Upgrade(ctx context.Context, program string) error {
 	if len(n.cfg.Command) == 0 {
 		return errors.New("upgrade: this node was not started by `perigee node run`")
 	}
-	if endsContainer(os.Getpid(), os.Getppid(), firstProcess()) {
+	if isContainerMain(os.Getpid(), os.Getppid(), initProcessName()) {
 		return fmt.Errorf("upgrade: %w", errContainer)
 	}
 	if program == "" {
@@ -129,7 +131,7 @@ func (n *Node) Upgrade(ctx context.Context, program string) error {
 		return fmt.Errorf("upgrade: %s: the path of the program must be absolute", program)
 	}
 	err := n.upgrade.begin()
-	for until := time.Now().Add(afterTime); err != nil && time.Now().Before(until) && ctx.Err() == nil; err = n.upgrade.begin() {
+	for until := time.Now().Add(predecessorExitTimeout); err != nil && time.Now().Before(until) && ctx.Err() == nil; err = n.upgrade.begin() {
 		control.Pause(ctx, 50*time.Millisecond)
 	}
 	if err != nil {
@@ -148,7 +150,7 @@ func (n *Node) Upgrade(ctx context.Context, program string) error {
 	}
 }
 
-// checkProgram asks a program whether it would start with this node's settings and data.
+// checkProgram runs a program with --check to verify that it would start with this node's settings and data.
 func (n *Node) checkProgram(ctx context.Context, program string) error {
 	ctx, cancel := context.WithTimeout(ctx, checkTime)
 	defer cancel()
@@ -158,13 +160,13 @@ func (n *Node) checkProgram(ctx context.Context, program string) error {
 	if err == nil {
 		return nil
 	}
-	if says := bytes.TrimSpace(out[:min(len(out), maxComplaint)]); len(says) > 0 {
+	if says := bytes.TrimSpace(out[:min(len(out), maxErrorOutput)]); len(says) > 0 {
 		err = fmt.Errorf("%w: %s", err, says)
 	}
 	return fmt.Errorf("upgrade: %s would not start, so nothing was changed: %w", program, err)
 }
 
-// unlessFrozen keeps requests of peers and people from what another process has now.
+// unlessFrozen rejects requests once the data directory has been handed over to a new process.
 func (n *Node) unlessFrozen(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if n.frozen.Load() {
@@ -175,41 +177,41 @@ func (n *Node) unlessFrozen(h http.Handler) http.Handler {
 	})
 }
 
-// passOn has a program take over. It reports whether this process is to end: its successor serves, or
-// ctx ended. If not, all is as before.
+// runUpgrade hands the node over to a new process. It reports whether this process should exit, because the successor
+// is serving or ctx was canceled. If it returns false, nothing has changed.
 //
-// Only one process may have the data directory. So this one stops everything but what serves requests,
-// which goes on with the View of that moment, until the successor is ready. One that fails then is
-// followed by this process's own program, again and again.
-func (n *Node) passOn(ctx context.Context, program string, inner []part) (over bool) {
+// Only one process may own the data directory. This process therefore stops everything except request handling, which
+// continues with a frozen View until the successor is ready. If the successor fails after that point, the old program
+// is restarted until it succeeds.
+func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningComponent) (over bool) {
 	n.log.Info("upgrading", "program", program)
 	s, siblings, err := n.startSuccessor(ctx, program, "")
 	if err != nil {
 		n.log.Warn("upgrade failed, this process keeps serving", "err", err)
-		n.upgrade.set(err.Error())
+		n.upgrade.setFailure(err.Error())
 		return false
 	}
 	n.freeze(inner, s)
 	trouble := ""
 	for {
-		if err = n.install(ctx, s); err == nil {
+		if err = n.activateSuccessor(ctx, s); err == nil {
 			break
 		}
-		s.End(endTime)
-		n.closeSiblings(siblings)
+		s.End(successorExitTimeout)
+		n.closeSharedSockets(siblings)
 		n.log.Error("the new process failed; requests are still served", "pid", s.PID(), "err", err)
 		if ctx.Err() != nil {
-			return n.endAlone(ctx)
+			return n.exitWithoutSuccessor(ctx)
 		}
 		if trouble == "" {
 			trouble = fmt.Sprintf("%s did not take over: %v", program, err)
 		} else {
-			control.Pause(ctx, returnPause)
+			control.Pause(ctx, rollbackRetryDelay)
 		}
 		for s, siblings, err = n.startSuccessor(ctx, ownProgram(n.cfg.Command[0]), trouble); err != nil; s, siblings, err = n.startSuccessor(ctx, ownProgram(n.cfg.Command[0]), trouble) {
 			n.log.Error("the old program failed to restart; requests are still served", "err", err)
-			if control.Pause(ctx, returnPause); ctx.Err() != nil {
-				return n.endAlone(ctx)
+			if control.Pause(ctx, rollbackRetryDelay); ctx.Err() != nil {
+				return n.exitWithoutSuccessor(ctx)
 			}
 		}
 	}
@@ -230,7 +232,7 @@ func (n *Node) passOn(ctx context.Context, program string, inner []part) (over b
 	return true
 }
 
-// ownProgram is what this process runs, even if its file was replaced meanwhile.
+// ownProgram returns a path to the running executable that works even if the file has been replaced.
 func ownProgram(path string) string {
 	const self = "/proc/self/exe"
 	if _, err := os.Stat(self); err == nil {
@@ -241,22 +243,22 @@ func ownProgram(path string) string {
 
 // startSuccessor starts a program, with copies of the sockets, and waits until it has read its settings.
 func (n *Node) startSuccessor(ctx context.Context, program, trouble string) (_ *handover.Successor, siblings []net.PacketConn, err error) {
-	offer := handover.Offer{Mark: n.mark, Own: handover.NewMark(), Trouble: trouble, Patient: true, Holds: []string{n.named(portDNS, n.cfg.DNS)}}
+	offer := handover.Offer{Mark: n.mark, Own: handover.NewMark(), Trouble: trouble, Patient: true, Holds: []string{n.socketName(portDNS, n.cfg.DNS)}}
 	sockets := map[string]any{}
 	defer func() {
 		if err != nil {
-			n.closeSiblings(siblings)
+			n.closeSharedSockets(siblings)
 		}
 	}()
-	for _, l := range n.handedOn() {
+	for _, l := range n.inheritableListeners() {
 		if l.on != nil {
 			sockets[l.name] = l.on
 		}
 	}
 	if !n.admin.Closed() {
-		sockets[n.named(socketAdmin, n.cfg.AdminSocket)] = n.admin
+		sockets[n.socketName(socketAdmin, n.cfg.AdminSocket)] = n.admin
 	}
-	for name, c := range map[string]net.PacketConn{n.named(socketMesh, n.cfg.Listen): n.cfg.Socket, n.named(socketHTTP3, n.cfg.HTTPS): n.cfg.OnHTTP3} {
+	for name, c := range map[string]net.PacketConn{n.socketName(socketMesh, n.cfg.Listen): n.cfg.Socket, n.socketName(socketHTTP3, n.cfg.HTTPS): n.cfg.OnHTTP3} {
 		if c == nil {
 			continue
 		}
@@ -277,8 +279,8 @@ func (n *Node) startSuccessor(ctx context.Context, program, trouble string) (_ *
 	return s, siblings, err
 }
 
-// closeSiblings ends the sharing of ports with a successor that failed.
-func (n *Node) closeSiblings(siblings []net.PacketConn) {
+// closeSharedSockets stops sharing ports with a failed successor.
+func (n *Node) closeSharedSockets(siblings []net.PacketConn) {
 	closeAll(siblings)
 	for _, c := range []net.PacketConn{n.cfg.Socket, n.cfg.OnHTTP3} {
 		if c != nil {
@@ -293,15 +295,15 @@ func closeAll(conns []net.PacketConn) {
 	}
 }
 
-// freeze stops everything but what serves requests, and lets go of the directory: whoever writes into it from
-// then on fails, however long ago it began.
-func (n *Node) freeze(inner []part, heir *handover.Successor) {
+// freeze stops everything except request handling and releases the data directory. All later writes to the directory
+// fail, including those of operations that started earlier.
+func (n *Node) freeze(inner []runningComponent, heir *handover.Successor) {
 	n.frozen.Store(true)
-	n.admin.GiveUp(heir.Tells()) // the first releases don't know this socket
-	ctx, cancel := context.WithTimeout(context.Background(), errandTime)
+	n.admin.GiveUp(heir.Tells()) // older versions do not inherit the admin socket
+	ctx, cancel := context.WithTimeout(context.Background(), pendingWriteTimeout)
 	defer cancel()
-	n.errands.Stop(ctx)
-	end(inner)
+	n.pendingWrites.Stop(ctx)
+	stopComponents(inner)
 	n.gossip.Freeze()
 	n.trials.Rest()
 	n.files.End(control.ErrRestarts)
@@ -310,27 +312,27 @@ func (n *Node) freeze(inner []part, heir *handover.Successor) {
 	n.unlock()
 }
 
-// install lets a successor open the directory, and waits until it is ready.
-func (n *Node) install(ctx context.Context, s *handover.Successor) error {
-	defer context.AfterFunc(ctx, func() { s.End(endTime) })()
-	if err := handover.Steer(n.cfg.Socket, handover.Steering{Mark: s.Mark}); err != nil { // it is the member from now on
+// activateSuccessor lets a successor open the directory, and waits until it is ready.
+func (n *Node) activateSuccessor(ctx context.Context, s *handover.Successor) error {
+	defer context.AfterFunc(ctx, func() { s.End(successorExitTimeout) })()
+	if err := handover.Steer(n.cfg.Socket, handover.Steering{Mark: s.Mark}); err != nil { // the successor is now the member
 		return err
 	}
 	if err := s.Go(); err != nil {
 		return err
 	}
-	return s.AwaitReady(loadStall, silentTime)
+	return s.AwaitReady(loadStall, legacyReadyTimeout)
 }
 
-// endAlone ends a frozen process that has no successor.
-func (n *Node) endAlone(ctx context.Context) bool {
+// exitWithoutSuccessor logs that a frozen process is exiting without a successor.
+func (n *Node) exitWithoutSuccessor(ctx context.Context) bool {
 	n.log.Warn("stopped during an upgrade", "err", context.Cause(ctx))
 	return true
 }
 
-// finish ends what this process still serves when another has taken over.
-func (n *Node) finish(ctx context.Context, health []part) {
-	end(health)
+// drainAfterUpgrade drains this process's in-flight requests after the successor has taken over.
+func (n *Node) drainAfterUpgrade(ctx context.Context, health []runningComponent) {
+	stopComponents(health)
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.cfg.DrainTimeout)
 	defer cancel()
@@ -340,53 +342,53 @@ func (n *Node) finish(ctx context.Context, health []part) {
 	n.log.Info("drained", "dur", time.Since(began))
 }
 
-// handedOnSocket is a listener of TCP under the name of its setting and that one's value: a successor
-// with another value opens its own.
-type handedOnSocket struct {
+// inheritableListener is a TCP listener that is passed to the successor. Its name includes the configured address, so a
+// successor with a different address opens its own listener.
+type inheritableListener struct {
 	name string
 	on   net.Listener
 	take *net.Listener
 }
 
-func (n *Node) named(key, addr string) string { return key + " " + addr }
+func (n *Node) socketName(key, addr string) string { return key + " " + addr }
 
-func (n *Node) handedOn() []handedOnSocket {
-	return []handedOnSocket{
-		{n.named(socketTCP, n.cfg.Listen), n.meshTCP, &n.meshTCP},
-		{n.named(socketHTTPS, n.cfg.HTTPS), n.cfg.OnHTTPS, &n.cfg.OnHTTPS},
-		{n.named(socketHTTP, n.cfg.HTTP), n.cfg.OnHTTP, &n.cfg.OnHTTP},
-		{n.named(socketHealth, n.cfg.Admin), n.health, &n.health},
+func (n *Node) inheritableListeners() []inheritableListener {
+	return []inheritableListener{
+		{n.socketName(socketTCP, n.cfg.Listen), n.meshTCP, &n.meshTCP},
+		{n.socketName(socketHTTPS, n.cfg.HTTPS), n.cfg.OnHTTPS, &n.cfg.OnHTTPS},
+		{n.socketName(socketHTTP, n.cfg.HTTP), n.cfg.OnHTTP, &n.cfg.OnHTTP},
+		{n.socketName(socketHealth, n.cfg.Admin), n.health, &n.health},
 	}
 }
 
-// inherit takes the sockets of the process before this one.
+// inherit adopts the sockets of the previous process.
 func (n *Node) inherit(p *handover.Predecessor) {
 	n.mark = p.Own
-	n.upgrade.failed, n.upgrade.after = p.Trouble, true
-	for _, l := range n.handedOn() {
+	n.upgrade.failed, n.upgrade.overlapping = p.Trouble, true
+	for _, l := range n.inheritableListeners() {
 		if on := p.Listener(l.name); on != nil {
 			*l.take = on
 		}
 	}
-	if _, err := os.Lstat(n.cfg.AdminSocket); err == nil { // else somebody deleted the file
-		if on, ok := p.Listener(n.named(socketAdmin, n.cfg.AdminSocket)).(*net.UnixListener); ok {
+	if _, err := os.Lstat(n.cfg.AdminSocket); err == nil { // otherwise the socket file was deleted
+		if on, ok := p.Listener(n.socketName(socketAdmin, n.cfg.AdminSocket)).(*net.UnixListener); ok {
 			n.admin = admin.NewSocket(on)
 		}
 	}
-	if c := p.PacketConn(n.named(socketMesh, n.cfg.Listen)); c != nil {
+	if c := p.PacketConn(n.socketName(socketMesh, n.cfg.Listen)); c != nil {
 		n.cfg.Socket = c
 	}
 	if n.cfg.DisableHTTP3 {
 		return
 	}
-	if c := p.PacketConn(n.named(socketHTTP3, n.cfg.HTTPS)); c != nil {
+	if c := p.PacketConn(n.socketName(socketHTTP3, n.cfg.HTTPS)); c != nil {
 		n.cfg.OnHTTP3 = c
 	}
 }
 
-// awaitTurn waits, where another process still serves, until this one is ready to, and tells that one how far it is.
-// It reports whether this one is to serve.
-func (n *Node) awaitTurn(ctx, failed context.Context) bool {
+// awaitTakeover waits during an upgrade until this process is ready, and reports progress to the previous process. It
+// returns whether this process should start serving.
+func (n *Node) awaitTakeover(ctx, failed context.Context) bool {
 	p := n.cfg.Predecessor
 	if p == nil {
 		return true
@@ -405,12 +407,12 @@ func (n *Node) awaitTurn(ctx, failed context.Context) bool {
 		}
 		if time.Since(told) > time.Second {
 			told = time.Now()
-			done, of, _ := n.loaded(n.View())
-			_ = p.Loading(done, of) // one that is gone needs no word
+			done, of, _ := n.countLoaded(n.View())
+			_ = p.Loading(done, of) // the previous process may have exited
 		}
-		if !p.Patient && p.SinceGo() > impatientTime {
+		if !p.Patient && p.SinceGo() > legacyTakeoverTime {
 			n.log.Warn("taking over before all functions are loaded, because the previous process waits only one minute", "err", err)
-			n.readiness.end()
+			n.readiness.finishStartup()
 			return true
 		}
 		select {
@@ -423,21 +425,21 @@ func (n *Node) awaitTurn(ctx, failed context.Context) bool {
 	}
 }
 
-// tellPredecessor has the process before this one end, and notes when it has.
-func (n *Node) tellPredecessor(start func(string, func(context.Context) error) part) []part {
+// notifyPredecessor tells the previous process to exit and records when it has.
+func (n *Node) notifyPredecessor(start func(string, func(context.Context) error) runningComponent) []runningComponent {
 	p := n.cfg.Predecessor
 	if p == nil {
 		return nil
 	}
 	n.gossip.Speak()
 	n.admin.SetUnlinkOnClose(true)
-	return []part{start("predecessor", func(ctx context.Context) error {
+	return []runningComponent{start("predecessor", func(ctx context.Context) error {
 		if err := p.Ready(); err != nil {
 			n.log.Warn("failed to notify the previous process", "err", err)
 		}
-		n.upgrade.setTold()
+		n.upgrade.setNotified()
 		p.AwaitEnd(ctx)
-		n.upgrade.setAfter(false)
+		n.upgrade.setOverlapping(false)
 		for _, c := range []net.PacketConn{n.cfg.Socket, n.cfg.OnHTTP3} {
 			if c == nil || ctx.Err() != nil {
 				continue
@@ -450,7 +452,7 @@ func (n *Node) tellPredecessor(start func(string, func(context.Context) error) p
 	})}
 }
 
-// Command returns the argv by which this process started, with the path of its program.
+// Command returns this process's argv, with the full path of the executable.
 func Command() []string {
 	path, err := os.Executable()
 	if err != nil {

@@ -21,11 +21,11 @@ import (
 )
 
 const (
-	syncUsage = 10 * time.Second // how much of the counting a loss of power takes at most
-	foldUsage = time.Hour        // between looks for rows that are old; a fold writes 5 MB
+	syncUsage = 10 * time.Second // the most usage data that a power failure can lose
+	foldUsage = time.Hour        // interval between aggregations of old records; each writes 5 MB
 )
 
-// openUsage opens the table of what functions have used here.
+// openUsage opens this node's usage counters.
 func (n *Node) openUsage() (err error) {
 	var found usage.Opened
 	if n.usage, found, err = usage.Open(n.cfg.Dir.Path("usage"), usage.Config{Shared: n.cfg.Predecessor != nil}); err != nil {
@@ -41,11 +41,11 @@ func (n *Node) openUsage() (err error) {
 		n.log.Error("cannot create the usage file: counters stay in memory until it can be created, and are lost if "+
 			"the node stops first", "err", found.Unsaved)
 	}
-	n.logFolded(found.Folded, found.Unfolded)
+	n.logAggregation(found.Folded, found.Unfolded)
 	return nil
 }
 
-func (n *Node) logFolded(rows int, err error) {
+func (n *Node) logAggregation(rows int, err error) {
 	if err != nil {
 		n.log.Warn("failed to aggregate the usage of old revisions", "err", err)
 	}
@@ -54,8 +54,8 @@ func (n *Node) logFolded(rows int, err error) {
 	}
 }
 
-// keepUsage puts the table on disk now and then, and folds it, until ctx ends.
-func (n *Node) keepUsage(ctx context.Context) error {
+// persistUsage periodically syncs the usage counters to disk and aggregates old records, until ctx is canceled.
+func (n *Node) persistUsage(ctx context.Context) error {
 	tick := time.NewTicker(syncUsage)
 	defer tick.Stop()
 	alone, folded := false, time.Time{}
@@ -70,7 +70,7 @@ func (n *Node) keepUsage(ctx context.Context) error {
 			}
 			if alone && now.Sub(folded) >= foldUsage {
 				folded = now
-				n.logFolded(n.usage.Fold(now))
+				n.logAggregation(n.usage.Fold(now))
 			}
 			if err := n.usage.Sync(); err != nil {
 				n.log.Warn("failed to save usage", "err", err)
@@ -79,21 +79,21 @@ func (n *Node) keepUsage(ctx context.Context) error {
 	}
 }
 
-// overlaps reports whether the process before this one still serves.
+// overlaps reports whether the previous process is still serving requests.
 func (u *upgradeState) overlaps() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.after
+	return u.overlapping
 }
 
-// nodeUsage is what one node tells another.
+// nodeUsage is one node's response to a usage query.
 type nodeUsage struct {
 	Since time.Time   `json:"since"`
 	At    time.Time   `json:"at"`
 	Rows  []usage.Row `json:"rows"`
 }
 
-func (n *Node) ownUsage(function string) nodeUsage {
+func (n *Node) localUsage(function string) nodeUsage {
 	u := nodeUsage{Since: n.usage.Began(), At: time.Now().UTC(), Rows: n.usage.Rows()}
 	if function != "" {
 		u.Rows = slices.DeleteFunc(u.Rows, func(r usage.Row) bool { return r.Function != function })
@@ -101,16 +101,16 @@ func (n *Node) ownUsage(function string) nodeUsage {
 	return u
 }
 
-// serveNodeUsage is GET /usage on the control connection: nodeUsage, of one function if the query names
-// it.
+// serveNodeUsage handles GET /usage on the control connection. It returns a nodeUsage, optionally for a single
+// function.
 func (n *Node) serveNodeUsage(w http.ResponseWriter, r *http.Request) {
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(control.StallTime)) // a mesh stream has one
-	control.WriteJSON(w, http.StatusOK, n.ownUsage(r.URL.Query().Get("function")))
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(control.StallTime)) // mesh streams support deadlines
+	control.WriteJSON(w, http.StatusOK, n.localUsage(r.URL.Query().Get("function")))
 }
 
 func (n *Node) fetchUsage(ctx context.Context, p *perigee.Peer, function string) (u nodeUsage, err error) {
 	if p.ID == n.ID() {
-		return n.ownUsage(function), nil
+		return n.localUsage(function), nil
 	}
 	resp, err := control.Get(ctx, n.link.Control(p.ID), "/usage?"+url.Values{"function": {function}}.Encode())
 	if err != nil {
@@ -123,7 +123,7 @@ func (n *Node) fetchUsage(ctx context.Context, p *perigee.Peer, function string)
 	return u, nil
 }
 
-// serveUsage is GET /v1/usage: what functions used, on all nodes together.
+// serveUsage handles GET /v1/usage, which sums the usage of all nodes.
 func (n *Node) serveUsage(r *http.Request) (any, error) {
 	function, may := r.URL.Query().Get("function"), n.mayRead(r)
 	if function != "" {

@@ -18,10 +18,10 @@ func (n *Node) warnings(v *perigee.View, now time.Time) []string {
 		operatorWarning(n.gossip.Operators()),
 		n.memberWarnings(now),
 		n.outageWarnings(v),
-		clockWorries(n.gossip.Clocks(), now),
+		clockWarnings(n.gossip.Clocks(), now),
 		n.membership.Worries(now),
 		n.webCerts.Worries(now),
-		n.endWorries(v, now),
+		n.caExpiryWarnings(v, now),
 		n.tcpWarning(v),
 		n.queue.Worries(),
 		n.quarantineWarnings(),
@@ -77,7 +77,7 @@ func (n *Node) memberWarnings(now time.Time) (out []string) {
 	return append(out, dead...)
 }
 
-// lastSeen says when and where a member was last alive, as far as it is known.
+// lastSeen describes when and at which address a member was last seen, if that is known.
 func lastSeen(m gossip.Member, now time.Time) string {
 	if m.Seen.IsZero() {
 		return ""

@@ -48,7 +48,7 @@ func newBill(t *target) *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("read tariff: %w", err)
 			}
-			if _, err := bill.ParseTariff(tariff, text); err != nil { // needs no cluster
+			if _, err := bill.ParseTariff(tariff, text); err != nil { // fail early, before connecting to the cluster
 				return err
 			}
 			p, err := t.person(cmd.Context())

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -19,8 +20,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// checked is the verdict on one file or directory.
-type checked struct {
+// checkResult is the result of checking one file or directory.
+type checkResult struct {
 	Path     string          `json:"path"`
 	OK       bool            `json:"ok"`
 	Problems []string        `json:"problems,omitempty"`
@@ -42,7 +43,7 @@ func newCheck(t *target) *cobra.Command {
 			if len(args) == 0 {
 				args = []string{"."}
 			}
-			all := []checked{}
+			all := []checkResult{}
 			admit, err := admitCommand()
 			if err != nil {
 				return err
@@ -66,8 +67,8 @@ func newCheck(t *target) *cobra.Command {
 	}
 }
 
-// print adds a row for each problem, or one for the acceptance, and one for each warning.
-func (c checked) print(out *table) {
+// print adds a row for each problem and warning, and an "accepted" row if there are no problems.
+func (c checkResult) print(out *table) {
 	lines := []string{"accepted"}
 	if c.Report != nil {
 		r := c.Report
@@ -107,8 +108,8 @@ func importedModules(imports []string) string {
 	return strings.Join(out, ", ")
 }
 
-func check(ctx context.Context, admit []string, path string) checked {
-	c := checked{Path: path, inspect: func(wasm []byte) (runtime.Report, error) { return runtime.Inspect(ctx, admit, wasm) }}
+func check(ctx context.Context, admit []string, path string) checkResult {
+	c := checkResult{Path: path, inspect: func(wasm []byte) (runtime.Report, error) { return runtime.Inspect(ctx, admit, wasm) }}
 	info, err := os.Stat(path)
 	switch {
 	case err != nil && pyproject.IsReference(path):
@@ -136,7 +137,7 @@ func check(ctx context.Context, admit []string, path string) checked {
 	return c
 }
 
-func (c *checked) project(path string) {
+func (c *checkResult) project(path string) {
 	p, err := project.Load(path, project.Options{})
 	if err != nil {
 		c.fail(err)
@@ -158,7 +159,7 @@ func (c *checked) project(path string) {
 	}
 }
 
-func (c *checked) manifestFile(path string) {
+func (c *checkResult) manifestFile(path string) {
 	b, err := os.ReadFile(path)
 	if err != nil {
 		c.fail(err)
@@ -172,7 +173,7 @@ func (c *checked) manifestFile(path string) {
 	c.manifest(m)
 }
 
-func (c *checked) manifest(m *perigee.Manifest) {
+func (c *checkResult) manifest(m *perigee.Manifest) {
 	if err := placement.Check(m.Name, &m.Placement, nil); err != nil {
 		c.fail(placementError("", err))
 	} else if err := placement.Check(m.Name, &m.Placement, perigee.BuiltinRegions()); err != nil {
@@ -186,17 +187,29 @@ func (c *checked) manifest(m *perigee.Manifest) {
 	}
 }
 
-func (c *checked) module(wasm []byte) {
+func (c *checkResult) module(wasm []byte) {
 	report, err := c.inspect(wasm)
 	if err != nil {
-		c.Problems = append(c.Problems, strings.TrimPrefix(err.Error(), "module refused: "))
+		c.Problems = append(c.Problems, moduleProblem(err))
 		return
 	}
 	c.Report = &report
 	c.Warnings = append(c.Warnings, report.Warnings...)
 }
 
+// moduleProblem describes why a module failed inspection. The report already labels each problem as refused.
+func moduleProblem(err error) string {
+	var refused *runtime.ErrRefused
+	switch {
+	case !errors.As(err, &refused):
+		return err.Error()
+	case refused.Offset > 0:
+		return fmt.Sprintf("%s at offset %d: %s", refused.Rule, refused.Offset, refused.Detail)
+	}
+	return refused.Rule + ": " + refused.Detail
+}
+
 // fail records each line of an error as a problem.
-func (c *checked) fail(err error) {
+func (c *checkResult) fail(err error) {
 	c.Problems = append(c.Problems, strings.Split(err.Error(), "\n")...)
 }

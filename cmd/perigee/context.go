@@ -154,7 +154,7 @@ type listedContext struct {
 	Cluster perigee.ClusterID `json:"cluster,omitempty"`
 	Role    string            `json:"role,omitempty"`
 	Addrs   []string          `json:"addrs"`
-	Error   string            `json:"error,omitempty"` // why it can't be used
+	Error   string            `json:"error,omitempty"` // why the context is unusable
 }
 
 func newContextLs(t *target) *cobra.Command {

@@ -61,7 +61,7 @@ func newDeploy(t *target) *cobra.Command {
 			if dry {
 				return dryRun(t, cmd, dir, name, !noBuild)
 			}
-			if _, err := loadProject(dir, nil); err != nil && name == "" { // needs no cluster
+			if _, err := loadProject(dir, nil); err != nil && name == "" { // fail early, before connecting to the cluster
 				return err
 			}
 			p, err := t.signer(ctx)
@@ -73,8 +73,8 @@ func newDeploy(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if nameless(dir) && name == "" && live != nil {
-				if err := checkOrigin(p.Cluster, m.Name, dir); err != nil {
+			if namedAfterFile(dir) && name == "" && live != nil {
+				if err := checkDeploySource(p.Cluster, m.Name, dir); err != nil {
 					return err
 				}
 			}
@@ -100,8 +100,8 @@ func newDeploy(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if nameless(dir) {
-				if err := noteOrigin(p.Cluster, m.Name, dir); err != nil {
+			if namedAfterFile(dir) {
+				if err := recordDeploySource(p.Cluster, m.Name, dir); err != nil {
 					return err
 				}
 			}
@@ -214,7 +214,7 @@ func deployAndWait(ctx context.Context, p *node.Person, opt node.DeployOptions, 
 			return d, s, nil
 		}
 		live, waited := s.Live.ID == d.Revision, time.Since(start)
-		if live && (wait.over(s) || waited >= wait.limit) || waited >= max(wait.limit, settleTime) {
+		if live && (wait.satisfied(s) || waited >= wait.limit) || waited >= max(wait.limit, settleTime) {
 			return d, s, nil
 		}
 		show.pending("warm on %s", warmth(s))
@@ -292,7 +292,7 @@ func reportDeploy(t *target, cmd *cobra.Command, d node.Deployed, s *node.Functi
 	} else if stopped(s, d.Revision) {
 		amiss = append(amiss, fmt.Sprintf("the rollout %s; `perigee logs %s` has details; fix the problem and deploy "+
 			"again, or run it anyway with `perigee promote %s %s --rollout all`", s.Rollout.Text(), s.Name, s.Name, d.Revision))
-	} else if !wait.over(s) && wait.limit > 0 {
+	} else if !wait.satisfied(s) && wait.limit > 0 {
 		amiss = append(amiss, fmt.Sprintf("not warm %s after %v (%s): the rollout continues in the background, and "+
 			"`perigee show %s` shows the progress", wait, wait.limit, warmth(s), s.Name))
 	}

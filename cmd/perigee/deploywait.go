@@ -37,8 +37,8 @@ func parseWait(s string, limit time.Duration) (deployWait, error) {
 	return deployWait{place: s, limit: limit}, nil
 }
 
-// over reports whether the selected replicas are ready.
-func (w deployWait) over(s *node.FunctionStatus) bool {
+// satisfied reports whether the selected replicas are ready.
+func (w deployWait) satisfied(s *node.FunctionStatus) bool {
 	planned, warm := w.holders(s)
 	if w.count > 0 {
 		return warm >= w.count

@@ -31,8 +31,8 @@ import (
 // dev is one session of `perigee dev`.
 type dev struct {
 	t          *target
-	dir        string // function to deploy and follow; "" = none
-	name       string // its name, when its manifest could last be read
+	dir        string // function to deploy and watch; "" = none
+	name       string // function name from the last valid manifest
 	regions    []string
 	port       int
 	allow      []string // outbound_allow of the nodes
@@ -43,7 +43,7 @@ type dev struct {
 	stdout, stderr io.Writer
 	fleet          *devcluster.Cluster
 	ca             string // path of the certificate that clients must trust
-	front          *front // serves the function's page; nil = there is no function
+	front          *front // local HTTP proxy for the function; nil if there is no function
 	announced      bool   // the addresses have been printed
 	tried          bool   // the example request has been printed
 
@@ -75,14 +75,14 @@ func newDev(t *target) *cobra.Command {
 				d.dir = "."
 			}
 			if d.dir != "" && !exists(filepath.Join(d.dir, bundle.ManifestName)) && !d.tour && !cmd.Flags().Changed("regions") {
-				d.regions = d.regions[:1] // a change is answered sooner
+				d.regions = d.regions[:1] // a single node reloads faster
 			}
 			if err := d.check(); err != nil {
 				return err
 			}
 			err := d.run(cmd.Context())
 			if cmd.Context().Err() != nil && !d.once && errors.Is(err, context.Canceled) {
-				return nil // a session is ended by Ctrl-C, at whatever point
+				return nil // Ctrl-C is the normal way to exit
 			}
 			return err
 		},
@@ -249,7 +249,7 @@ func (d *dev) publish() (withdraw func(), err error) {
 		return nil, err
 	}
 	withdraw = func() {
-		if c, err := loadContext(devContext); err == nil && c.Cluster == g.Cluster { // not another session's
+		if c, err := loadContext(devContext); err == nil && c.Cluster == g.Cluster { // leave another session's context alone
 			os.RemoveAll(dir)
 		}
 	}
@@ -323,8 +323,8 @@ type announced struct {
 	Nodes   []announcedNode `json:"nodes"`
 	Context string          `json:"context"`
 	CA      string          `json:"ca"`             // certificate that clients must trust
-	Try     string          `json:"try,omitempty"`  // a command that works
-	Page    string          `json:"page,omitempty"` // the function, without TLS
+	Try     string          `json:"try,omitempty"`  // example curl command
+	Page    string          `json:"page,omitempty"` // plain HTTP URL of the function
 }
 
 type announcedNode struct {
@@ -363,7 +363,7 @@ func (d *dev) announce() error {
 	return err
 }
 
-// curl is a command that reaches a function through the first node; "" while there is none.
+// curl returns an example command that calls a function through the first node, or "" if none is deployed.
 func (d *dev) curl() string {
 	m := d.fleet.Members()[0]
 	_, port, err := net.SplitHostPort(m.HTTPS())

@@ -24,23 +24,23 @@ type front struct {
 	fleet   *devcluster.Cluster
 	stderr  io.Writer
 	address string
-	node    http.RoundTripper // to the first node
+	node    http.RoundTripper // transport to the first node
 
-	mu      sync.Mutex // guards the fields below
-	name    string     // the function's
-	renamed func()     // stops following the log of the previous name
-	problem string     // the error of the last deploy; "" = none
-	said    map[string][]string
-	order   []string // keys of said, the oldest first
-	news    chan struct{}
+	mu       sync.Mutex // guards the fields below
+	name     string     // function name
+	renamed  func()     // stops following the log of the previous name
+	problem  string     // the error of the last deploy; "" = none
+	logLines map[string][]string
+	order    []string // request IDs with buffered logs, oldest first
+	news     chan struct{}
 }
 
 // frontPort is tried first; if it is in use, a free port is chosen.
 const frontPort = "127.0.0.1:8080"
 
-// startFront listens. It ends with ctx.
+// startFront starts the local HTTP proxy, which runs until ctx is canceled.
 func startFront(ctx context.Context, f *devcluster.Cluster, any bool, name string, stderr io.Writer) (*front, error) {
-	fr := &front{fleet: f, name: name, renamed: func() {}, stderr: stderr, node: f.Client(f.Members()[0]).Transport, said: map[string][]string{}, news: make(chan struct{})}
+	fr := &front{fleet: f, name: name, renamed: func() {}, stderr: stderr, node: f.Client(f.Members()[0]).Transport, logLines: map[string][]string{}, news: make(chan struct{})}
 	l, err := net.Listen("tcp", frontPort)
 	if err != nil || any {
 		if err == nil {
@@ -53,14 +53,14 @@ func startFront(ctx context.Context, f *devcluster.Cluster, any bool, name strin
 	fr.address = fmt.Sprintf("http://localhost:%d", l.Addr().(*net.TCPAddr).Port)
 	server := &http.Server{Handler: fr, ReadHeaderTimeout: time.Minute, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)}
 	context.AfterFunc(ctx, func() { server.Close() })
-	go func() { _ = server.Serve(l) }() // it ends with ctx
+	go func() { _ = server.Serve(l) }() // returns when ctx is canceled
 	go fr.listen(ctx)
 	return fr, nil
 }
 
 // follow sets the function to serve.
 func (f *front) follow(name string) {
-	if f == nil { // a tour has none
+	if f == nil { // --tour runs without the proxy
 		return
 	}
 	f.mu.Lock()
@@ -73,7 +73,7 @@ func (f *front) follow(name string) {
 
 // live records the result of the last deploy.
 func (f *front) live(err error) {
-	if f == nil { // a tour has none
+	if f == nil { // --tour runs without the proxy
 		return
 	}
 	f.mu.Lock()
@@ -83,7 +83,7 @@ func (f *front) live(err error) {
 	}
 }
 
-// receiptID is the request's id in a receipt.
+// receiptID matches the request ID in a receipt.
 var receiptID = regexp.MustCompile(`\bid=([0-9a-f]+)`)
 
 // ServeHTTP passes a request to the first node.
@@ -106,7 +106,7 @@ func (f *front) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		showProblem(w, r, "the function has no route")
 		return
 	}
-	pages := source.IsPython(fn.Live.Manifest.Source) // frameworks answer errors with pages that don't say which
+	pages := source.IsPython(fn.Live.Manifest.Source) // Python frameworks hide exceptions behind generic error pages
 	local, public := "http://"+r.Host, "https://"+routes[0].Host
 	proxy := httputil.ReverseProxy{
 		Transport: f.node, FlushInterval: -1, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
@@ -157,7 +157,7 @@ func showProblem(w http.ResponseWriter, r *http.Request, text string) {
 
 // listen prints the function's log and keeps the lines of recent requests.
 func (f *front) listen(ctx context.Context) {
-	var last time.Time // when the last printed line was logged: who asks again gets it again
+	var last time.Time // time of the last printed line, to skip duplicates after reconnecting
 	for attempt := 0; ctx.Err() == nil; attempt++ {
 		ctx, cancel := context.WithCancel(ctx)
 		since := last
@@ -182,19 +182,19 @@ func (f *front) listen(ctx context.Context) {
 	}
 }
 
-const keptRequests = 100 // whose lines are kept
+const keptRequests = 100 // number of requests whose log lines are buffered
 
 func (f *front) keep(request, line string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if _, known := f.said[request]; !known {
+	if _, known := f.logLines[request]; !known {
 		f.order = append(f.order, request)
 		if len(f.order) > keptRequests {
-			delete(f.said, f.order[0])
+			delete(f.logLines, f.order[0])
 			f.order = f.order[1:]
 		}
 	}
-	f.said[request] = append(f.said[request], line)
+	f.logLines[request] = append(f.logLines[request], line)
 	close(f.news)
 	f.news = make(chan struct{})
 }
@@ -205,7 +205,7 @@ func (f *front) linesOf(ctx context.Context, request string) []string {
 	defer cancel()
 	for {
 		f.mu.Lock()
-		lines, news := f.said[request], f.news
+		lines, news := f.logLines[request], f.news
 		f.mu.Unlock()
 		if len(lines) > 0 {
 			return lines

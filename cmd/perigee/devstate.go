@@ -16,19 +16,20 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// devKey is a key of any function, in the file that outlives a session: a line of JSON.
+// devKey is one JSON line in the --keep file: a key with its function and bucket.
 type devKey struct {
 	Function string `json:"function"`
 	Bucket   string `json:"bucket"`
 	state.Exported
 }
 
-// ofSession reports whether a bucket says what ran and was told in a session: what was missed between two of them stays so.
-func ofSession(bucket string) bool {
+// tracksTriggerProgress reports whether a bucket tracks trigger progress. Such buckets are not saved, so events missed
+// between dev sessions are not replayed.
+func tracksTriggerProgress(bucket string) bool {
 	return bucket == state.Schedules || bucket == state.Events || bucket == state.Webhooks
 }
 
-// loadState writes what an earlier session kept. What belongs to functions that are not there stays out.
+// loadState restores the keys saved by an earlier session, skipping functions that are not deployed.
 func loadState(ctx context.Context, p *node.Person, file string) error {
 	f, err := os.Open(file)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -46,7 +47,7 @@ func loadState(ctx context.Context, p *node.Person, file string) error {
 			return fmt.Errorf("read %s: %w", file, err)
 		}
 		r := keyRequest(http.MethodPut, k.Key, "", bytes.NewReader(k.Data()))
-		r.Header.Set(state.HeaderQuiet, "1") // it is not new
+		r.Header.Set(state.HeaderQuiet, "1") // do not fire state triggers
 		if k.Type != "" {
 			r.Header.Set("Content-Type", k.Type)
 		}
@@ -58,7 +59,7 @@ func loadState(ctx context.Context, p *node.Person, file string) error {
 	}
 }
 
-// saveState writes what all functions keep into a file, in the place of what it had.
+// saveState writes the buckets of all functions to a file, replacing its content.
 func saveState(ctx context.Context, p *node.Person, file string) error {
 	s, err := p.State(ctx, "")
 	if err != nil {
@@ -67,7 +68,7 @@ func saveState(ctx context.Context, p *node.Person, file string) error {
 	return atomicfile.WriteFunc(file, func(f *os.File) error {
 		out := json.NewEncoder(f)
 		for _, b := range s.Buckets {
-			if b.Role != state.KeptHome || ofSession(b.Bucket) {
+			if b.Role != state.KeptHome || tracksTriggerProgress(b.Bucket) {
 				continue
 			}
 			lines, err := p.ExportBucket(ctx, b)

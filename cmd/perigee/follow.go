@@ -27,7 +27,7 @@ const quietTime = 200 * time.Millisecond
 // quietSource is quietTime for a source file. Bundling is fast, so an early attempt costs little.
 const quietSource = 30 * time.Millisecond
 
-// follow deploys again when a file of the function changes, until ctx ends.
+// follow redeploys the function whenever one of its files changes, until ctx is canceled.
 func (d *dev) follow(ctx context.Context) error {
 	w, err := fsnotify.NewWatcher()
 	if err != nil {
@@ -37,8 +37,8 @@ func (d *dev) follow(ctx context.Context) error {
 	if err := watchTree(w, d.project.Dir); err != nil {
 		return fmt.Errorf("watch %s: %w", d.dir, err)
 	}
-	seen, changed := contents{}, map[string]bool{}
-	quiet := time.NewTimer(time.Hour) // fires when changes have ended for a moment
+	seen, changed := fileDigests{}, map[string]bool{}
+	quiet := time.NewTimer(time.Hour) // debounces file events
 	quiet.Stop()
 	pause := quietTime
 	if source.Is(d.dir) || source.IsPython(d.project.Manifest.Source) {
@@ -68,7 +68,7 @@ func (d *dev) follow(ctx context.Context) error {
 		case err := <-w.Errors:
 			fmt.Fprintf(d.stderr, "watch %s: %v\n", d.dir, err)
 		case <-quiet.C:
-			news := seen.news(changed)
+			news := seen.changedFiles(changed)
 			clear(changed)
 			if len(news) > 0 {
 				fmt.Fprintf(d.stderr, "\n%s changed\n", strings.Join(news, ", "))
@@ -112,14 +112,14 @@ func (d *dev) isBuildOutput(path string) bool {
 	})
 }
 
-// contents holds the digests of changed files. Without it, a build that rewrites a file with the same content would
+// fileDigests holds the digests of changed files. Without it, a build that rewrites a file with the same content would
 // trigger the next build.
-type contents map[string]perigee.Digest
+type fileDigests map[string]perigee.Digest
 
-// news returns the names of the files whose content has changed, abbreviated after three.
-func (c contents) news(files map[string]bool) (names []string) {
+// changedFiles returns the names of the files whose content has changed, abbreviated after three.
+func (c fileDigests) changedFiles(files map[string]bool) (names []string) {
 	for _, file := range slices.Sorted(maps.Keys(files)) {
-		var sum perigee.Digest // zero: it is gone, or a directory
+		var sum perigee.Digest // zero for a deleted file or a directory
 		if b, err := os.ReadFile(file); err == nil {
 			sum = digest.Sum(b)
 		}
@@ -141,7 +141,7 @@ func watchTree(w *fsnotify.Watcher, path string) error {
 	return filepath.WalkDir(path, func(path string, e fs.DirEntry, err error) error {
 		switch {
 		case err != nil || !e.IsDir():
-			return nil // gone again, or watched already
+			return nil // deleted in the meantime, or watched through its directory
 		case ignored(path) || pyproject.IsEnvironment(path):
 			return filepath.SkipDir
 		}

@@ -34,8 +34,8 @@ var languages = map[string]string{
 	"site":   "static files, needs nothing",
 }
 
-// staticSiteModule is the module of a static site. It exports a memory and two functions. handle_request returns 1, which
-// passes the request to the file server, and handle_response does nothing.
+// staticSiteModule is the module of a static site. It exports a memory and two functions. handle_request returns 1,
+// which passes the request to the file server, and handle_response does nothing.
 const staticSiteModule = "\x00asm\x01\x00\x00\x00" +
 	"\x01\x0a\x02\x60\x00\x01\x7e\x60\x02\x7f\x7f\x00" + // types: () -> i64, (i32, i32) -> ()
 	"\x03\x03\x02\x00\x01" + // functions
@@ -116,8 +116,8 @@ func checkEmptyDir(dir string) error {
 	return fmt.Errorf("%s is not empty: choose another name or an empty directory", dir)
 }
 
-// guestDir holds a new Go project's copy of the guest module. With it, the project builds offline and on other machines,
-// against the version that matches this binary.
+// guestDir holds a new Go project's copy of the guest module. With it, the project builds offline and on other
+// machines, against the version that matches this binary.
 const guestDir = "third_party/perigee-guest"
 
 func copyGuestModule(project string) error {

@@ -55,7 +55,7 @@ func newNodeLs(t *target) *cobra.Command {
 				if !n.Addr.IsValid() {
 					addr = ""
 				}
-				if n.Version == "" { // nothing but its name is known
+				if n.Version == "" { // only the node's ID is known
 					clock = ""
 				}
 				warm := 0

@@ -288,7 +288,7 @@ func (r *runner) config() node.Config {
 		Dir: r.dir(), Socket: r.socket, Peers: r.cfg.Peers, Advertise: r.cfg.Advertise, HTTPS: r.cfg.HTTPS, HTTP: r.cfg.HTTP, Admin: r.cfg.AdminHTTP,
 		AdminSocket: node.SocketPath(socketOf(r.path, r.cfg)), Admit: r.admit, MemoryBudget: r.cfg.Memory, MaxResponse: r.cfg.MaxResponse,
 		DiskReserve: r.cfg.DiskReserve, Trial: time.Duration(r.cfg.TrialTime), DrainTimeout: time.Duration(r.cfg.DrainTimeout), OutboundAllow: r.cfg.OutboundAllow, OutboundDeny: r.cfg.OutboundDeny,
-		GeoDatabases: besideAll(r.path, r.cfg.GeoDatabases), DNS: r.cfg.DNS, DNSZones: r.cfg.DNSZones, DNSServers: r.cfg.DNSServers,
+		GeoDatabases: resolvePaths(r.path, r.cfg.GeoDatabases), DNS: r.cfg.DNS, DNSZones: r.cfg.DNSZones, DNSServers: r.cfg.DNSServers,
 		NearerGateway: r.cfg.NearerGateway, GatewayDomains: configs.Domains(r.cfg.GatewayDomains),
 		DisableHTTP3: !r.cfg.HTTP3, MaxConns: r.cfg.MaxConnections, MaxConnsPerIP: r.cfg.MaxConnectionsPerIP, MinBodyRate: minBodyRate(r.cfg), CacheSize: cacheSize(r.cfg), NoCompression: !r.cfg.Compress,
 		TraceEndpoint: r.cfg.TraceEndpoint, TraceSample: traceSample(r.cfg),
@@ -301,10 +301,10 @@ func (r *runner) config() node.Config {
 func (r *runner) nats() (c state.NATS) {
 	c.Servers = r.cfg.NATSServers
 	if r.cfg.NATSCredentials != "" {
-		c.Credentials = beside(r.path, r.cfg.NATSCredentials)
+		c.Credentials = resolvePath(r.path, r.cfg.NATSCredentials)
 	}
 	if r.cfg.NATSCA != "" {
-		c.CA = beside(r.path, r.cfg.NATSCA)
+		c.CA = resolvePath(r.path, r.cfg.NATSCA)
 	}
 	return c
 }

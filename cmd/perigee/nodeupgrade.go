@@ -95,7 +95,7 @@ func upgrade(ctx context.Context, c *node.Client, before node.Status, program st
 	}
 }
 
-// inherit finds the process to take over from.
+// inherit connects to the previous process if this one was started by an upgrade.
 func (r *runner) inherit() (err error) {
 	r.before, err = handover.Inherit()
 	return err
@@ -103,7 +103,7 @@ func (r *runner) inherit() (err error) {
 
 // check reports whether the node could start with its configuration. It does not disturb a running node.
 func (r *runner) check(t *target, cmd *cobra.Command) error {
-	lacks := !exists(beside(r.path, r.cfg.AccessLog))
+	lacks := !exists(resolvePath(r.path, r.cfg.AccessLog))
 	if err := r.prepare(); err != nil {
 		return err
 	}

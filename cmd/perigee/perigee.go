@@ -81,7 +81,8 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	return 1
 }
 
-// formatError prefixes an error with the command path. It does not repeat the command's name if the error starts with it.
+// formatError prefixes an error with the command path. It does not repeat the command's name if the error starts with
+// it.
 func formatError(cmd *cobra.Command, err error) string {
 	text := err.Error()
 	if p := cmd.Parent(); p == cmd.Root() && (strings.HasPrefix(text, cmd.Name()+" ") || strings.HasPrefix(text, cmd.Name()+":")) {
@@ -118,7 +119,7 @@ func newRoot(t *target) *cobra.Command {
 	return root
 }
 
-// addCompletion adds cobra's completion command, whose own errors would not count as wrong usage.
+// addCompletion adds cobra's completion command and makes its argument errors usage errors.
 func addCompletion(root *cobra.Command) {
 	root.InitDefaultCompletionCmd()
 	c, _, err := root.Find([]string{"completion"})
@@ -132,7 +133,7 @@ func addCompletion(root *cobra.Command) {
 	}
 }
 
-// newHelp is cobra's help command, except that an unknown command is wrong usage.
+// newHelp is like cobra's help command, but an unknown command is a usage error.
 func newHelp() *cobra.Command {
 	return &cobra.Command{
 		Use: "help [COMMAND]", Short: "Show help for a command",
@@ -143,7 +144,7 @@ func newHelp() *cobra.Command {
 				return usageError{err}
 			}
 			if len(rest) > 0 {
-				return unknown(about, rest[0])
+				return unknownCommand(about, rest[0])
 			}
 			about.InitDefaultHelpFlag()
 			about.InitDefaultVersionFlag()
@@ -152,7 +153,7 @@ func newHelp() *cobra.Command {
 	}
 }
 
-// exactly is cobra.ExactArgs with an error that counts as wrong usage and says what is missing.
+// exactly is like cobra.ExactArgs, but returns a usage error that names the missing argument.
 func exactly(names ...string) cobra.PositionalArgs {
 	return func(_ *cobra.Command, args []string) error {
 		if len(args) < len(names) {
@@ -189,14 +190,14 @@ func group(use, short string, subs ...*cobra.Command) *cobra.Command {
 
 func onlyCommands(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 {
-		return unknown(cmd, args[0])
+		return unknownCommand(cmd, args[0])
 	}
 	return nil
 }
 
 func help(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 
-func unknown(group *cobra.Command, word string) error {
+func unknownCommand(group *cobra.Command, word string) error {
 	near := ""
 	if s := group.SuggestionsFor(word); len(s) > 0 {
 		near = fmt.Sprintf(" (did you mean %q?)", s[0])

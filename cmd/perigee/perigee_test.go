@@ -237,14 +237,14 @@ func TestInterrupted(t *testing.T) {
 // TestNews checks that a file which is written again as it was starts no build.
 func TestNews(t *testing.T) {
 	t.Chdir(t.TempDir())
-	seen := contents{}
+	seen := fileDigests{}
 	look := func(want string, files ...string) {
 		t.Helper()
 		changed := map[string]bool{}
 		for _, f := range files {
 			changed[f] = true
 		}
-		if got := strings.Join(seen.news(changed), " "); got != want {
+		if got := strings.Join(seen.changedFiles(changed), " "); got != want {
 			t.Errorf("%v: news %q, want %q", files, got, want)
 		}
 	}

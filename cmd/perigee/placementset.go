@@ -28,7 +28,7 @@ type placementChange struct {
 	keys     perigee.Policy
 	callers  []string
 	warm     []string
-	given    []string // the keys that were given
+	given    []string // placement keys set by flags
 
 	dryRun  bool
 	expect  string
@@ -275,7 +275,7 @@ func awaitPlacement(ctx context.Context, p *node.Person, name string, before per
 			return nil, err
 		}
 		waited := time.Since(start)
-		if s.Head != before && (wait.over(s) && len(leaving(s)) == 0 || waited >= wait.limit) || waited >= max(wait.limit, settleTime) {
+		if s.Head != before && (wait.satisfied(s) && len(excludedReplicas(s)) == 0 || waited >= wait.limit) || waited >= max(wait.limit, settleTime) {
 			return s, nil
 		}
 		show.pending("warm on %s", warmth(s))
@@ -287,8 +287,8 @@ func awaitPlacement(ctx context.Context, p *node.Person, name string, before per
 	}
 }
 
-// leaving lists the nodes that still have the function although its hard rules exclude them.
-func leaving(s *node.FunctionStatus) (ids []perigee.NodeID) {
+// excludedReplicas lists the nodes that still have the function although its hard rules exclude them.
+func excludedReplicas(s *node.FunctionStatus) (ids []perigee.NodeID) {
 	has := map[perigee.NodeID]bool{}
 	for _, h := range s.Holders {
 		has[h.Node] = h.Warmth > perigee.Absent && (h.State == perigee.NodeAlive || h.State == perigee.NodeSuspect)
@@ -303,7 +303,7 @@ func leaving(s *node.FunctionStatus) (ids []perigee.NodeID) {
 
 // reportPlacement prints the result. It returns an error if the change did not complete in time.
 func reportPlacement(t *target, cmd *cobra.Command, d node.Placed, s *node.FunctionStatus, changes *table, wait deployWait) error {
-	left := leaving(s)
+	left := excludedReplicas(s)
 	if t.json {
 		if err := printJSON(cmd.OutOrStdout(), struct {
 			node.Placed
@@ -327,7 +327,7 @@ func reportPlacement(t *target, cmd *cobra.Command, d node.Placed, s *node.Funct
 		}
 		fmt.Fprintf(w, "%s: placement changed, revision %s stays live, warm on %s; stored on %s\n", s.Name, s.Live.ID, warmth(s), joined(d.Stored))
 	}
-	if d.Changed && wait.limit > 0 && !wait.over(s) {
+	if d.Changed && wait.limit > 0 && !wait.satisfied(s) {
 		return fmt.Errorf("%s: not warm %s after %v (%s): the change continues in the background, and `perigee show "+
 			"%s` shows the progress", s.Name, wait, wait.limit, warmth(s), s.Name)
 	}

@@ -15,7 +15,7 @@ func projectDir(path string) string {
 	return path
 }
 
-// loadProject returns the manifest of the function at a path, for a cluster with these regions; nil = any.
+// loadProject returns the manifest of the function at path. If regions is nil, any region name is accepted.
 func loadProject(path string, regions *perigee.Regions) (*perigee.Manifest, error) {
 	return loadNamed(path, "", regions)
 }

@@ -22,7 +22,7 @@ func shutdownSignals() []os.Signal {
 // send SIGHUP to reload a configuration, so the log message explains how to do that.
 func onSignals(ctx context.Context, log *slog.Logger) (stop func()) {
 	hangUp := make(chan os.Signal, 1)
-	signal.Reset(syscall.SIGHUP) // main catches it
+	signal.Reset(syscall.SIGHUP) // undo the handler that main installed
 	signal.Notify(hangUp, syscall.SIGHUP)
 	done := make(chan struct{})
 	go func() {

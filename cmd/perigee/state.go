@@ -216,7 +216,7 @@ func newStateExport(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if id == "" { // beside a bucket in NATS, the one that it replaced may still be there
+			if id == "" { // a NATS bucket may coexist with the local bucket that it replaced
 				if i := slices.IndexFunc(s.Buckets, func(k state.Kept) bool { return k.Bucket == args[1] && k.Role == state.KeptNATS }); i >= 0 {
 					id = s.Buckets[i].ID
 				}
@@ -260,7 +260,7 @@ func newStateMove(t *target) *cobra.Command {
 	}
 }
 
-// moveState moves the state of a function, and shows how far the copy is.
+// moveState moves a function's buckets and shows the progress.
 func moveState(ctx context.Context, p *node.Person, function string, to perigee.NodeID, show *progress) error {
 	defer show.end()
 	done := make(chan error, 1)

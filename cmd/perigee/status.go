@@ -44,7 +44,7 @@ func newStatus(t *target) *cobra.Command {
 				out.row("disk", s.Disk)
 			}
 			if s.Rotten > 0 {
-				out.row("rot", count(s.Rotten, "file")+" found corrupt since startup and repaired or downloaded again: replace the disk")
+				out.row("corruption", count(s.Rotten, "file")+" found corrupt since startup and repaired or downloaded again: replace the disk")
 			}
 			for _, w := range s.Worries {
 				out.row("warning", w)

@@ -198,26 +198,26 @@ func loadKey(path string) (ed25519.PrivateKey, error) {
 }
 
 // dataDir returns the node's data directory. A relative path is resolved against the configuration file.
-func dataDir(config string, cfg configs.Node) string { return beside(config, cfg.DataDir) }
+func dataDir(config string, cfg configs.Node) string { return resolvePath(config, cfg.DataDir) }
 
 func socketOf(config string, cfg configs.Node) string {
 	if cfg.AdminSocket != "" {
-		return beside(config, cfg.AdminSocket)
+		return resolvePath(config, cfg.AdminSocket)
 	}
 	return node.Dir(dataDir(config, cfg)).Socket()
 }
 
-func beside(file, path string) string {
+func resolvePath(file, path string) string {
 	if filepath.IsAbs(path) {
 		return path
 	}
 	return filepath.Join(filepath.Dir(file), path)
 }
 
-func besideAll(file string, paths []string) []string {
+func resolvePaths(file string, paths []string) []string {
 	out := make([]string, len(paths))
 	for i, path := range paths {
-		out[i] = beside(file, path)
+		out[i] = resolvePath(file, path)
 	}
 	return out
 }

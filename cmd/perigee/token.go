@@ -75,7 +75,7 @@ func newTokenCreate(t *target) *cobra.Command {
 	return c
 }
 
-// scopeFlags adds the flags that narrow a deploy key.
+// scopeFlags adds the flags that restrict a deploy key.
 func scopeFlags(f *pflag.FlagSet, scope *record.Scope) {
 	f.StringSliceVar(&scope.Functions, "functions", nil, "allow only functions that match this `PATTERN`, like shop-* (default: all)")
 	f.StringSliceVar(&scope.Hosts, "hosts", nil, "allow only routes whose host matches this `PATTERN` (default: all)")
@@ -84,7 +84,7 @@ func scopeFlags(f *pflag.FlagSet, scope *record.Scope) {
 	f.BoolVar(&scope.PlacementOnly, "placement-only", false, "allow only placement changes, not changes to code or secrets")
 }
 
-// checkTokenFlags refuses flags that do not go together.
+// checkTokenFlags rejects invalid flag values and combinations.
 func checkTokenFlags(f *pflag.FlagSet, role, signer string, ttl time.Duration) error {
 	switch {
 	case role != string(record.TokenNode) && role != string(record.TokenDeploy) && role != string(record.TokenOperator):

@@ -79,8 +79,8 @@ func (t *tourRunner) close() {
 	}
 }
 
-// answer is the outcome of one request.
-type answer struct {
+// tourResponse is the outcome of one request.
+type tourResponse struct {
 	status  int
 	body    string
 	receipt edgeproxy.Receipt
@@ -97,8 +97,8 @@ func (t *tourRunner) deploy(ctx context.Context, m *perigee.Manifest, archive *b
 	return t.f.Settle(ctx)
 }
 
-// table invokes the function over HTTPS from each region and prints a row for each. want is the
-// only region it may run in; "" means the nearest holder.
+// table invokes the function over HTTPS from each region and prints a row for each. want is the region where it must
+// run, or "" for the nearest replica.
 func (t *tourRunner) table(ctx context.Context, want perigee.Region) {
 	out := newTable("ENTRY", "RAN ON", "START", "TIME", "WHY")
 	for _, m := range t.f.Members() {
@@ -106,7 +106,7 @@ func (t *tourRunner) table(ctx context.Context, want perigee.Region) {
 		if promise == "" {
 			promise = t.nearest(m)
 		}
-		t.get(ctx, m) // opens connections and makes certificates
+		t.get(ctx, m) // warm up connections and certificates
 		a, err := t.best(ctx, m, 5)
 		if err != nil {
 			t.failf("from %s: %v", m.Region(), err)
@@ -171,7 +171,7 @@ func (t *tourRunner) awaitRecovery(ctx context.Context, from *devcluster.Member,
 }
 
 // best returns the fastest of n requests, which shows network latency without scheduling noise.
-func (t *tourRunner) best(ctx context.Context, m *devcluster.Member, n int) (best answer, err error) {
+func (t *tourRunner) best(ctx context.Context, m *devcluster.Member, n int) (best tourResponse, err error) {
 	for i := range n {
 		a, err := t.get(ctx, m)
 		if err != nil {
@@ -184,7 +184,7 @@ func (t *tourRunner) best(ctx context.Context, m *devcluster.Member, n int) (bes
 	return best, nil
 }
 
-func (t *tourRunner) get(ctx context.Context, m *devcluster.Member) (a answer, err error) {
+func (t *tourRunner) get(ctx context.Context, m *devcluster.Member) (a tourResponse, err error) {
 	fn := m.View().Desired.Functions[t.fn]
 	if fn == nil {
 		return a, fmt.Errorf("function %s is not known on %s", t.fn, m.ID())
@@ -209,7 +209,7 @@ func (t *tourRunner) get(ctx context.Context, m *devcluster.Member) (a answer, e
 	if err != nil {
 		return a, err
 	}
-	a = answer{status: resp.StatusCode, body: string(b), took: time.Since(start)}
+	a = tourResponse{status: resp.StatusCode, body: string(b), took: time.Since(start)}
 	a.receipt, err = edgeproxy.ParseReceipt(resp.Header.Get(edgeproxy.ReceiptHeader))
 	return a, err
 }

@@ -58,7 +58,7 @@ func (m *Member) View() *perigee.View { return m.Node().View() }
 // Client returns a client of the node's admin socket.
 func (m *Member) Client() *node.Client { return m.Node().Client() }
 
-// Genesis returns the cluster's first record, decoded and as it is signed.
+// Genesis returns the cluster's first record in decoded and in signed form.
 func (m *Member) Genesis() (*record.Genesis, []byte) { return m.Node().Genesis() }
 
 // Running reports whether the node runs.

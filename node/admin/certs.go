@@ -10,28 +10,28 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// CertStatus is how a host is served over HTTPS.
+// CertStatus describes the TLS certificate of a host.
 type CertStatus struct {
-	Host    string         `json:"host"`              // or "*." and a domain
+	Host    string         `json:"host"`              // host name or wildcard
 	From    string         `json:"from"`              // "public" (a shared certificate) or "cluster" (the cluster's own CA)
-	Expires time.Time      `json:"expires,omitzero"`  // end of a shared certificate
+	Expires time.Time      `json:"expires,omitzero"`  // expiry of a shared certificate
 	Created time.Time      `json:"created,omitzero"`  // when it was shared
 	By      perigee.NodeID `json:"by,omitempty"`      // the issuer that shared it
-	Issuer  perigee.NodeID `json:"issuer,omitempty"`  // the one responsible now; empty = none, or no CA is configured there
-	Here    bool           `json:"here"`              // the node asked has its key
-	Running bool           `json:"running,omitempty"` // an order is under way
+	Issuer  perigee.NodeID `json:"issuer,omitempty"`  // the responsible issuer; empty if there is none or it has no CA configured
+	Here    bool           `json:"here"`              // the queried node has the private key
+	Running bool           `json:"running,omitempty"` // an order is in progress
 	Error   string         `json:"error,omitempty"`   // why the last order failed
-	Next    time.Time      `json:"next,omitzero"`     // when the next may begin
+	Next    time.Time      `json:"next,omitzero"`     // earliest time of the next attempt
 }
 
-// CertImport is a certificate from elsewhere, as PEM.
+// CertImport is an externally issued certificate and its key in PEM format.
 type CertImport struct {
 	Host  string `json:"host"`
 	Chain []byte `json:"chain"`
 	Key   []byte `json:"key"`
 }
 
-// WebCA is the cluster's own CA, which certifies hosts that have no certificate of a public one.
+// WebCA is the cluster's own CA, which is used for hosts without a public certificate.
 type WebCA struct {
 	Certificate string    `json:"certificate"` // PEM, for clients to install
 	Expires     time.Time `json:"expires"`
@@ -42,12 +42,12 @@ func (c *Client) Certs(ctx context.Context) (s []CertStatus, err error) {
 	return s, c.get(ctx, "/v1/certs", &s)
 }
 
-// RenewCert has the certificate of a host, or of "*." and a domain, ordered anew.
+// RenewCert orders a new certificate for a host or wildcard name.
 func (c *Client) RenewCert(ctx context.Context, name string) error {
 	return c.post(ctx, "/v1/certs/renew?name="+url.QueryEscape(name), nil, nil)
 }
 
-// ImportCert shares a certificate from elsewhere.
+// ImportCert distributes an externally issued certificate to the cluster.
 func (c *Client) ImportCert(ctx context.Context, in CertImport) error {
 	b, err := json.Marshal(in)
 	if err != nil {

@@ -21,20 +21,20 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// Client asks a node's administration API. It is safe for concurrent use.
+// Client is a client of a node's admin API. It is safe for concurrent use.
 type Client struct {
 	rt   http.RoundTripper
-	name string // for error texts
+	name string // identifies the node in errors
 }
 
-// NewClient returns a client that sends its requests through rt; name says to whom, for error texts.
+// NewClient returns a client that sends requests through rt. name identifies the node in errors.
 func NewClient(rt http.RoundTripper, name string) *Client { return &Client{rt: rt, name: name} }
 
 // NewSocketClient returns a client of the node that serves the admin socket at path.
 func NewSocketClient(path string) *Client {
 	return NewClient(&http.Transport{
 		DialContext:       func(ctx context.Context, _, _ string) (net.Conn, error) { return dialSocket(ctx, path) },
-		DisableKeepAlives: true, // a connection costs little, and a client has no end at which to close it
+		DisableKeepAlives: true, // connections are cheap, and Client has no Close method
 	}, path)
 }
 
@@ -56,12 +56,12 @@ func (c *Client) Functions(ctx context.Context) (s []FunctionStatus, err error) 
 	return s, c.get(ctx, "/v1/functions", &s)
 }
 
-// Regions lists the catalogue.
+// Regions lists the cluster's regions.
 func (c *Client) Regions(ctx context.Context) (s []perigee.RegionInfo, err error) {
 	return s, c.get(ctx, "/v1/regions", &s)
 }
 
-// Rows returns what the nodes signed about themselves, for those who trust no node to repeat it.
+// Rows returns the signed status of each node, so that the caller can verify it without trusting the queried node.
 func (c *Client) Rows(ctx context.Context) (rows [][]byte, err error) {
 	return rows, c.get(ctx, "/v1/rows", &rows)
 }
@@ -76,13 +76,13 @@ func (c *Client) Tokens(ctx context.Context) (s []TokenStatus, err error) {
 	return s, c.get(ctx, "/v1/tokens", &s)
 }
 
-// Replaced is what a new pointer record of a function must name: as its parents, and as its past.
+// Replaced lists the records that a function's next pointer record supersedes: its parents and their ancestors.
 type Replaced struct {
 	Heads, Past []perigee.Digest
 }
 
-// Function returns one function, and what a pointer that replaces it must name. For a name that is free the
-// error is ErrNotFound, and the first deploy must name an earlier removal.
+// Function returns a function and the records that its next pointer must supersede. If the function does not exist, the
+// error is ErrNotFound, and old lists any earlier removal that a new deploy must supersede.
 func (c *Client) Function(ctx context.Context, name string) (s *FunctionStatus, old Replaced, err error) {
 	resp, err := c.do(ctx, http.MethodGet, "/v1/functions/"+url.PathEscape(name), nil)
 	if err != nil {
@@ -103,7 +103,7 @@ func (c *Client) Function(ctx context.Context, name string) (s *FunctionStatus, 
 	return s, Replaced{s.Heads, s.Past}, nil
 }
 
-// Plan asks where a function with this manifest would run.
+// Plan returns the placement that a function with this manifest would get.
 func (c *Client) Plan(ctx context.Context, m *perigee.Manifest) (p placement.Plan, err error) {
 	b, err := json.Marshal(m)
 	if err != nil {
@@ -112,15 +112,15 @@ func (c *Client) Plan(ctx context.Context, m *perigee.Manifest) (p placement.Pla
 	return p, c.post(ctx, "/v1/plan", bytes.NewReader(b), &p)
 }
 
-// ExplainRoute asks what would happen to a request for a URL whose client is somewhere: a region, a city
-// of one, an IP address or node:<id>; "" = in the region of the node asked. at is the node that it reaches; "" = the
-// nearest one.
+// ExplainRoute explains how a request for a URL would be routed. from is the client's location: a region, its city, an
+// IP address or node:<id>. It defaults to the queried node's region. at is the node that the client connects to, and
+// defaults to the nearest one.
 func (c *Client) ExplainRoute(ctx context.Context, address, from, at, prefer, force string) (e RouteExplanation, err error) {
 	q := url.Values{"url": {address}, "from": {from}, "at": {at}, "prefer": {prefer}, "force": {force}}
 	return e, c.get(ctx, "/v1/explain/route?"+q.Encode(), &e)
 }
 
-// WhatIf asks what would happen.
+// WhatIf simulates a change to the cluster.
 func (c *Client) WhatIf(ctx context.Context, ask WhatIf) (o placement.Outcome, err error) {
 	b, err := json.Marshal(ask)
 	if err != nil {
@@ -129,7 +129,7 @@ func (c *Client) WhatIf(ctx context.Context, ask WhatIf) (o placement.Outcome, e
 	return o, c.post(ctx, "/v1/what-if", bytes.NewReader(b), &o)
 }
 
-// Submit hands signed records to the cluster.
+// Submit sends signed records to the cluster.
 func (c *Client) Submit(ctx context.Context, records ...[]byte) (a Ack, err error) {
 	var body bytes.Buffer
 	if err := WriteFrames(&body, records...); err != nil {
@@ -138,7 +138,7 @@ func (c *Client) Submit(ctx context.Context, records ...[]byte) (a Ack, err erro
 	return a, c.post(ctx, "/v1/records", &body, &a)
 }
 
-// maxLine bounds one line of a deploy's answer.
+// maxLine is the maximum length of a line in a deploy response.
 const maxLine = 1 << 20
 
 // Deploy sends a revision, the pointer that makes it live, and its bundle. Each step is reported to
@@ -154,7 +154,7 @@ func (c *Client) Deploy(ctx context.Context, revision, pointer []byte, bundle io
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return DeployEvent{}, c.failure(resp)
+		return DeployEvent{}, c.responseError(resp)
 	}
 	lines := bufio.NewScanner(resp.Body)
 	lines.Buffer(nil, maxLine)
@@ -182,10 +182,10 @@ func (c *Client) Deploy(ctx context.Context, revision, pointer []byte, bundle io
 		"continues where this one stopped", c.name, err)
 }
 
-// bringEngine sends an engine if no node has it. The records are those of the deploy that needs it.
-func (c *Client) bringEngine(ctx context.Context, d perigee.Digest, engine func() ([]byte, error), revision, pointer []byte) error {
+// uploadEngine uploads a language engine unless a node already has it. The deploy's records authorize the upload.
+func (c *Client) uploadEngine(ctx context.Context, d perigee.Digest, engine func() ([]byte, error), revision, pointer []byte) error {
 	var there bool
-	if err := c.get(ctx, "/v1/engines/"+d.String(), &there); err != nil || there { // a node that can't tell can't take one
+	if err := c.get(ctx, "/v1/engines/"+d.String(), &there); err != nil || there { // older nodes cannot accept engines
 		return nil
 	}
 	b, err := engine()
@@ -202,16 +202,16 @@ func (c *Client) bringEngine(ctx context.Context, d perigee.Digest, engine func(
 	return nil
 }
 
-// Place hands over the pointer record that changes a function's placement.
+// Place submits a pointer record that changes a function's placement.
 func (c *Client) Place(ctx context.Context, pointer []byte) (p Placed, err error) {
 	return p, c.post(ctx, "/v1/placement", bytes.NewReader(pointer), &p)
 }
 
-// InvokePath is the path of the API below which functions are.
+// InvokePath is the API path prefix for invoking functions.
 const InvokePath = "/v1/invoke/"
 
-// Invoke sends a request to a function through the node, without DNS or a public certificate. The
-// path and query of r are those within the function's first route.
+// Invoke sends a request to a function through the node, without needing DNS or a public certificate. The path of r is
+// relative to the function's first route.
 func (c *Client) Invoke(ctx context.Context, name string, r *http.Request) (*http.Response, error) {
 	out := r.Clone(ctx)
 	out.URL.Scheme, out.URL.Host, out.RequestURI = "http", "perigee", ""
@@ -225,15 +225,17 @@ func (c *Client) Invoke(ctx context.Context, name string, r *http.Request) (*htt
 	return resp, nil
 }
 
-// Usage asks what functions used on all nodes; "" = all functions.
+// Usage returns the cluster-wide usage of a function, or of all functions if function is "".
 func (c *Client) Usage(ctx context.Context, function string) (u Usage, err error) {
 	return u, c.get(ctx, "/v1/usage?"+url.Values{"function": {function}}.Encode(), &u)
 }
 
-// MaxLogEvent bounds one: a line of text has 4 KiB, and JSON may make six bytes of each.
+// MaxLogEvent is the maximum size of an encoded LogEvent. A line has up to 4 KiB, and JSON escaping can make it six
+// times larger.
 const MaxLogEvent = 64 << 10
 
-// Hours asks what functions used from from on and before to, on all nodes, also on those that are gone; "" = all functions.
+// Hours returns the usage in the interval [from, to), including that of nodes that are down or removed. If function is
+// "", it covers all functions.
 func (c *Client) Hours(ctx context.Context, function string, from, to time.Time, byHour bool) (*billing.Report, error) {
 	q := url.Values{
 		"function": {function}, "from": {from.Format(time.RFC3339)}, "to": {to.Format(time.RFC3339)},
@@ -243,20 +245,20 @@ func (c *Client) Hours(ctx context.Context, function string, from, to time.Time,
 	return r, c.get(ctx, "/v1/usage/hours?"+q.Encode(), r)
 }
 
-// Budgets asks how much of each budget is spent.
+// Budgets returns the spending of each budget.
 func (c *Client) Budgets(ctx context.Context) (states []billing.State, err error) {
 	return states, c.get(ctx, "/v1/budgets", &states)
 }
 
-// LogsQuery says which lines Logs is to give.
+// LogsQuery selects log lines.
 type LogsQuery struct {
-	Since  time.Time      // zero = all that are kept
-	Node   perigee.NodeID // "" = of all nodes
-	Follow bool           // go on with what comes, until ctx ends
+	Since  time.Time      // zero = all buffered lines
+	Node   perigee.NodeID // "" = all nodes
+	Follow bool           // stream new lines until the context is canceled
 }
 
-// Logs gives the lines of a function's guests to event, oldest first, and what is missing. It ends when
-// event returns an error, which it returns.
+// Logs calls event for each log line of a function, oldest first, and for each gap. If event returns an error, Logs
+// stops and returns it.
 func (c *Client) Logs(ctx context.Context, function string, q LogsQuery, event func(LogEvent) error) error {
 	v := url.Values{}
 	if !q.Since.IsZero() {
@@ -274,14 +276,14 @@ func (c *Client) Logs(ctx context.Context, function string, q LogsQuery, event f
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return c.failure(resp)
+		return c.responseError(resp)
 	}
 	whole := false
 	in := bufio.NewScanner(resp.Body)
 	in.Buffer(nil, MaxLogEvent)
 	for in.Scan() {
 		if len(in.Bytes()) == 0 {
-			continue // a sign of life
+			continue // heartbeat
 		}
 		var e LogEvent
 		if err := json.Unmarshal(in.Bytes(), &e); err != nil {
@@ -298,8 +300,7 @@ func (c *Client) Logs(ctx context.Context, function string, q LogsQuery, event f
 	return nil
 }
 
-// Backup returns a backup of the cluster as it comes. Only its own end says that it is whole: give it to
-// ReadBackup.
+// Backup streams a backup of the cluster. Pass it to ReadBackup to verify that it is complete.
 func (c *Client) Backup(ctx context.Context) (io.ReadCloser, error) {
 	resp, err := c.do(ctx, http.MethodGet, "/v1/backup", nil)
 	if err != nil {
@@ -307,7 +308,7 @@ func (c *Client) Backup(ctx context.Context) (io.ReadCloser, error) {
 	}
 	if resp.StatusCode != http.StatusOK {
 		defer resp.Body.Close()
-		return nil, c.failure(resp)
+		return nil, c.responseError(resp)
 	}
 	return resp.Body, nil
 }
@@ -317,8 +318,8 @@ func (c *Client) Drain(ctx context.Context) error {
 	return c.post(ctx, "/v1/drain", nil, nil)
 }
 
-// Upgrade has a program on the node's machine take over from it, and returns once that was started; ""
-// stands for the node's own, as it is on the disk now.
+// Upgrade starts an in-place upgrade to a program on the node's machine and returns without waiting for the result. If
+// program is "", the file currently at the node's own path is used.
 func (c *Client) Upgrade(ctx context.Context, program string) error {
 	return c.post(ctx, "/v1/upgrade?program="+url.QueryEscape(program), nil, nil)
 }
@@ -358,7 +359,7 @@ func (c *Client) do(ctx context.Context, method, path string, body io.Reader) (*
 
 func (c *Client) decode(resp *http.Response, out any) error {
 	if resp.StatusCode != http.StatusOK {
-		return c.failure(resp)
+		return c.responseError(resp)
 	}
 	if err := json.NewDecoder(resp.Body).Decode(out); err != nil {
 		return fmt.Errorf("request to %s: read response: %w", c.name, err)
@@ -366,7 +367,7 @@ func (c *Client) decode(resp *http.Response, out any) error {
 	return nil
 }
 
-func (c *Client) failure(resp *http.Response) error {
+func (c *Client) responseError(resp *http.Response) error {
 	b, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10))
 	var e APIError
 	if json.Unmarshal(b, &e) == nil && e.Error != "" {
@@ -375,7 +376,7 @@ func (c *Client) failure(resp *http.Response) error {
 	return fmt.Errorf("request to %s: %s: %s", c.name, resp.Status, strings.TrimSpace(string(b)))
 }
 
-// SetPath sets a path that is escaped, and keeps how it is escaped.
+// SetPath sets the path of u from an escaped path, preserving its exact escaping.
 func SetPath(u *url.URL, escaped string) (err error) {
 	u.RawPath = escaped
 	u.Path, err = url.PathUnescape(escaped)

@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee/node/cron"
 )
 
-// Schedules lists the schedules of a function, with what ran last; "" = of all functions.
+// Schedules lists a function's schedules and their last runs. If function is "", it covers all functions.
 func (c *Client) Schedules(ctx context.Context, function string) (list []cron.Status, err error) {
 	resp, err := c.do(ctx, http.MethodGet, "/v1/cron?"+url.Values{"function": {function}}.Encode(), nil)
 	if err != nil {
@@ -16,7 +16,7 @@ func (c *Client) Schedules(ctx context.Context, function string) (list []cron.St
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode == http.StatusNotFound {
-		return nil, nil // an earlier release, which has none
+		return nil, nil // older versions have no schedules
 	}
 	return list, c.decode(resp, &list)
 }

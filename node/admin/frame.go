@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// A record frame is a big-endian uint32 length and that many bytes.
+// writeFrame writes b prefixed with its length as a big-endian uint32.
 
 func writeFrame(w io.Writer, b []byte) error {
 	var head [4]byte
@@ -20,7 +20,7 @@ func writeFrame(w io.Writer, b []byte) error {
 	return err
 }
 
-// WriteFrames writes records, each after its length.
+// WriteFrames writes length-prefixed records.
 func WriteFrames(w io.Writer, records ...[]byte) error {
 	for _, b := range records {
 		if err := writeFrame(w, b); err != nil {
@@ -30,7 +30,7 @@ func WriteFrames(w io.Writer, records ...[]byte) error {
 	return nil
 }
 
-// ReadFrame reads the next record; io.EOF = there is none.
+// ReadFrame reads the next record. It returns io.EOF at the end of the input.
 func ReadFrame(r io.Reader) ([]byte, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -47,7 +47,7 @@ func ReadFrame(r io.Reader) ([]byte, error) {
 	return b, nil
 }
 
-// ReadFrames reads frames until the end, at most limit of them.
+// ReadFrames reads all remaining records. More than limit records are an error.
 func ReadFrames(r io.Reader, limit int) ([][]byte, error) {
 	var out [][]byte
 	for {

@@ -22,21 +22,21 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// dialTime is how long one node is given to answer.
+// dialTime is the connection timeout for each node.
 const dialTime = 4 * time.Second
 
-// Person acts on a cluster with a key: it signs records, which never leaves the person's side, and
-// hands them to a node. It is safe for concurrent use.
+// Person is an admin client that acts with a user's key. It signs records locally, so the key is never sent to a node.
+// It is safe for concurrent use.
 type Person struct {
 	*Client
 	Key     ed25519.PrivateKey
 	Cluster perigee.ClusterID
-	Epoch   uint32 // the epoch that Genesis began, and for which the person signs
+	Epoch   uint32 // the epoch that Genesis started; records are signed for it
 	Genesis perigee.Digest
 	Root    *x509.Certificate // certificate of the CA that certifies nodes
 }
 
-// NewPerson returns somebody who acts through c; genesis is the cluster's first record.
+// NewPerson returns a signing client that uses c. genesis is the cluster's first record.
 func NewPerson(c *Client, key ed25519.PrivateKey, genesis []byte) (*Person, error) {
 	epochs, err := record.OpenGenesis(genesis)
 	if err != nil {
@@ -50,8 +50,8 @@ func NewPerson(c *Client, key ed25519.PrivateKey, genesis []byte) (*Person, erro
 	return &Person{Client: c, Key: key, Cluster: now.Genesis.Cluster, Epoch: now.Number, Genesis: now.ID, Root: root}, nil
 }
 
-// Dial connects to one of a cluster's nodes over the mesh port, with a person's key. Each address is
-// given a few seconds; the first that answers is used until close is called.
+// Dial connects to a cluster over the mesh port with a user's key. It tries each address for a few seconds and uses the
+// first that responds until close is called.
 func Dial(ctx context.Context, addrs []string, key ed25519.PrivateKey, genesis []byte) (p *Person, close func(), err error) {
 	p, err = NewPerson(nil, key, genesis)
 	if err != nil {
@@ -76,7 +76,7 @@ func Dial(ctx context.Context, addrs []string, key ed25519.PrivateKey, genesis [
 	return nil, nil, errors.Join(errs...)
 }
 
-// TokenSpec says what a token makes of its bearer.
+// TokenSpec describes the node or user that a token admits.
 type TokenSpec struct {
 	Kind   record.TokenKind
 	TTL    time.Duration // 0 = one hour
@@ -92,7 +92,7 @@ const (
 	maxTTL     = 30 * 24 * time.Hour
 )
 
-// CreateToken makes a token, tells the cluster its public half, and returns the whole.
+// CreateToken generates a token, registers its public key with the cluster, and returns the token with its secret.
 func (p *Person) CreateToken(ctx context.Context, spec TokenSpec) (t identity.Token, err error) {
 	if spec.TTL == 0 {
 		spec.TTL = defaultTTL
@@ -107,7 +107,7 @@ func (p *Person) CreateToken(ctx context.Context, spec TokenSpec) (t identity.To
 	if err != nil {
 		return t, err
 	}
-	signer, addrs, err := p.signer(ctx, status)
+	signer, addrs, err := p.chooseSigner(ctx, status)
 	if err != nil {
 		return t, err
 	}
@@ -147,8 +147,8 @@ func (p *Person) checkAccountScope(ctx context.Context, patterns []string) error
 	return err
 }
 
-// signer chooses the node that will redeem a token: the one asked if it can, else any that is up.
-func (p *Person) signer(ctx context.Context, s Status) (id perigee.NodeID, addrs []string, err error) {
+// chooseSigner chooses the signer that will redeem a token, preferring the connected node.
+func (p *Person) chooseSigner(ctx context.Context, s Status) (id perigee.NodeID, addrs []string, err error) {
 	nodes, err := p.Nodes(ctx)
 	if err != nil {
 		return "", nil, err
@@ -178,25 +178,27 @@ func (p *Person) signer(ctx context.Context, s Status) (id perigee.NodeID, addrs
 type Deployed struct {
 	Revision perigee.RevisionID `json:"revision"`
 	Stored   []perigee.NodeID   `json:"stored,omitempty"` // nodes with the records on disk
-	Changed  bool               `json:"changed"`          // false: this very revision was live already
+	Changed  bool               `json:"changed"`          // false if this revision was already live
 }
 
 // DeployOptions change how a deploy is made.
 type DeployOptions struct {
-	// If is the revision that must be live now, NoRevision that none is; "" = whatever is.
+	// If makes the deploy conditional on this revision being live. NoRevision requires that the function does not
+	// exist, and "" sets no condition.
 	If perigee.RevisionID
-	// Placement says whose placement counts where one was set apart from the manifest: PlacementKeep for
-	// the one that holds now, or PlacementManifest for the manifest's. "" is PlacementKeep where a revision
-	// becomes live again, and for a deploy whose manifest says of placement what the live one's does; a
-	// deploy with another refuses to choose.
+	// Placement decides what happens to a placement override: PlacementKeep retains the current placement, and
+	// PlacementManifest uses the manifest's. The empty value means PlacementKeep for promotions, rollbacks and deploys
+	// that leave the manifest's placement unchanged. Other deploys then fail and ask for an explicit choice.
 	Placement string
-	// Rollout is placement.RolloutAll to skip the stages; "" = one node, a region, all.
+	// Rollout is placement.RolloutAll to skip the staged rollout. The default stages are one node, one region and all
+	// nodes.
 	Rollout string
-	// Engine returns the engine that the manifest names, which is sent if no node has it; nil = one has.
+	// Engine returns the manifest's language engine, which is uploaded if no node has it. If Engine is nil, a node must
+	// already have it.
 	Engine func() ([]byte, error)
 }
 
-// NoRevision is the value of DeployOptions.If that wants a function's name to be free.
+// NoRevision is the value of DeployOptions.If that requires the function not to exist.
 const NoRevision perigee.RevisionID = "none"
 
 // The values of DeployOptions.Placement.
@@ -210,8 +212,8 @@ func (p *Person) Deploy(ctx context.Context, m *perigee.Manifest, bundle perigee
 	return p.DeployWith(ctx, DeployOptions{}, m, bundle, size, archive, progress)
 }
 
-// DeployWith makes a manifest and its bundle the live revision of the function it names. Nothing is
-// sent when they are live already.
+// DeployWith deploys a manifest and its bundle as the function's live revision. Nothing is uploaded if they are already
+// live.
 func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.Manifest, digest perigee.Digest, size perigee.Bytes, archive io.Reader, progress func(DeployEvent)) (Deployed, error) {
 	live, old, err := p.Function(ctx, m.Name)
 	if err != nil && !errors.Is(err, ErrNotFound) {
@@ -230,7 +232,7 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 	if err != nil {
 		return Deployed{}, err
 	}
-	if key := bundle.UnknownKey(m, status.Manifests); key != "" { // it would not even check the others
+	if key := bundle.UnknownKey(m, status.Manifests); key != "" { // an older node would skip this check
 		return Deployed{}, fmt.Errorf("deploy %s: nothing was changed: %w", m.Name, bundle.ErrUnknownKey(key, string(status.Node)))
 	}
 	rev, revBytes, err := record.Sign(p.Key, p.Cluster, p.Epoch, status.Now, nil, &record.Revision{Manifest: *m, Bundle: digest, Size: size})
@@ -244,7 +246,7 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 		return Deployed{}, err
 	}
 	if opt.Engine != nil {
-		if err := p.Client.bringEngine(ctx, m.Engine, opt.Engine, revBytes, ptrBytes); err != nil {
+		if err := p.Client.uploadEngine(ctx, m.Engine, opt.Engine, revBytes, ptrBytes); err != nil {
 			return Deployed{}, fmt.Errorf("deploy %s: nothing was changed: %w", m.Name, err)
 		}
 	}
@@ -252,10 +254,9 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 	return Deployed{Revision: last.Revision, Stored: last.Stored, Changed: true}, err
 }
 
-// Apart holds the function against what the person expects of it, and returns the placement that stays
-// apart from the manifest that is deployed; nil = the manifest's holds. live is the function as it is; nil
-// = there is none. Whoever changes the function between this look and the deploy is found by the node,
-// since the new pointer does not name theirs.
+// Apart checks the If condition and returns the placement override that remains in effect after deploying m, or nil if
+// the manifest's placement applies. live is nil for a new function. The node detects any change made after this check,
+// because the new pointer record does not list it as a parent.
 func (o DeployOptions) Apart(m *perigee.Manifest, live *FunctionStatus) (*perigee.Policy, error) {
 	id := NoRevision
 	if live != nil {
@@ -267,7 +268,7 @@ func (o DeployOptions) Apart(m *perigee.Manifest, live *FunctionStatus) (*perige
 	if live == nil || live.Placement == nil || o.Placement == PlacementManifest {
 		return nil, nil
 	}
-	apart := keptApart(live.Function, &m.Placement)
+	apart := retainedOverride(live.Function, &m.Placement)
 	if apart != nil && o.Placement != PlacementKeep && !sameJSON(&live.Live.Manifest.Placement, &m.Placement) {
 		return nil, errors.New("the function has a placement override, and the manifest's placement has changed: " +
 			"choose with --placement keep or --placement manifest (`perigee placement show " + m.Name + "` prints the current rules)")
@@ -275,10 +276,10 @@ func (o DeployOptions) Apart(m *perigee.Manifest, live *FunctionStatus) (*perige
 	return apart, nil
 }
 
-// keptApart returns the placement that stays in force when a manifest with the policy next becomes live;
-// nil = that of the manifest. A placement that a person set apart stays whole. Else the hard rules of now
-// stay, which may have outlived the manifest that they came with.
-func keptApart(fn *perigee.Function, next *perigee.Policy) *perigee.Policy {
+// retainedOverride returns the placement override to retain when a manifest with policy next goes live, or nil if none
+// is needed. An override set by a user is retained in full. Otherwise only the current hard rules are retained, even if
+// they came from an earlier manifest.
+func retainedOverride(fn *perigee.Function, next *perigee.Policy) *perigee.Policy {
 	kept := next.WithHard(fn.Policy())
 	if fn.Placement != nil {
 		if outlived := fn.Live.Manifest.Placement.WithHard(fn.Placement); !sameJSON(&outlived, fn.Placement) {
@@ -291,8 +292,7 @@ func keptApart(fn *perigee.Function, next *perigee.Policy) *perigee.Policy {
 	return &kept
 }
 
-// Promote makes a revision that the cluster knows the live one, in the place of all that is live or in
-// conflict.
+// Promote makes an existing revision live, replacing the live revision and resolving any conflicts.
 func (p *Person) Promote(ctx context.Context, name string, id perigee.RevisionID, opt DeployOptions) (Deployed, error) {
 	fn, old, err := p.Function(ctx, name)
 	if err != nil {
@@ -305,7 +305,7 @@ func (p *Person) Promote(ctx context.Context, name string, id perigee.RevisionID
 	rev := &fn.Revisions[at]
 	ptr := &record.Pointer{Function: name, Revision: rev.Record, Rollout: opt.Rollout, Past: old.Past}
 	if opt.Placement != PlacementManifest {
-		ptr.Placement = keptApart(fn.Function, &rev.Placement)
+		ptr.Placement = retainedOverride(fn.Function, &rev.Placement)
 	}
 	switch {
 	case opt.If != "" && opt.If != fn.Live.ID:
@@ -316,7 +316,7 @@ func (p *Person) Promote(ctx context.Context, name string, id perigee.RevisionID
 		return Deployed{}, fmt.Errorf("no running node has the bundle of revision %s any more: deploy it again from "+
 			"its sources", id)
 	}
-	ack, err := p.write(ctx, old.Heads, ptr)
+	ack, err := p.signAndSubmit(ctx, old.Heads, ptr)
 	return Deployed{Revision: id, Stored: ack.Stored, Changed: true}, err
 }
 
@@ -334,38 +334,38 @@ func (p *Person) Rollback(ctx context.Context, name string, opt DeployOptions) (
 	return Deployed{}, fmt.Errorf("revision %s is the first revision of %s: there is nothing to roll back to", fn.Live.ID, name)
 }
 
-// sameJSON compares what two values say; absent and empty are the same.
+// sameJSON reports whether two values have the same JSON encoding, which treats absent and empty fields as equal.
 func sameJSON(a, b any) bool {
 	x, errA := json.Marshal(a)
 	y, errB := json.Marshal(b)
 	return errA == nil && errB == nil && bytes.Equal(x, y)
 }
 
-// Remove removes a function; its bundles are let go of everywhere.
+// Remove removes a function. All nodes then delete its bundles.
 func (p *Person) Remove(ctx context.Context, name string) (Ack, error) {
 	_, old, err := p.Function(ctx, name)
 	if err != nil {
 		return Ack{}, err
 	}
-	return p.write(ctx, old.Heads, &record.Pointer{Function: name, Past: old.Past})
+	return p.signAndSubmit(ctx, old.Heads, &record.Pointer{Function: name, Past: old.Past})
 }
 
-// Revoke ends a node's membership or a key's rights, for ever.
+// Revoke permanently removes a node or revokes a key.
 func (p *Person) Revoke(ctx context.Context, r record.Revoke) (Ack, error) {
-	return p.write(ctx, nil, &r)
+	return p.signAndSubmit(ctx, nil, &r)
 }
 
-// Purge has all gateways drop what they have stored that matches.
+// Purge removes matching responses from the caches of all gateways.
 func (p *Person) Purge(ctx context.Context, m perigee.PurgeMatch) (Ack, error) {
-	return p.write(ctx, nil, &record.Purge{PurgeMatch: m})
+	return p.signAndSubmit(ctx, nil, &record.Purge{PurgeMatch: m})
 }
 
 // AddRegion adds a region to the catalogue, or replaces one.
 func (p *Person) AddRegion(ctx context.Context, info perigee.RegionInfo) (Ack, error) {
-	return p.write(ctx, nil, &record.Region{Info: info})
+	return p.signAndSubmit(ctx, nil, &record.Region{Info: info})
 }
 
-func (p *Person) write(ctx context.Context, parents []perigee.Digest, payload record.Payload) (Ack, error) {
+func (p *Person) signAndSubmit(ctx context.Context, parents []perigee.Digest, payload record.Payload) (Ack, error) {
 	s, err := p.Status(ctx)
 	if err != nil {
 		return Ack{}, err

@@ -9,9 +9,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// SetPlacement makes a placement the one that a function obeys from now on, whatever revision of it is
-// deployed later; nil = that of the live revision's manifest again. The code stays what it is. With
-// expect it does so only if that revision is live.
+// SetPlacement sets a placement override, which also applies to later deploys. A nil policy restores the live
+// manifest's placement. The code is unchanged. If expect is set, that revision must be live.
 func (p *Person) SetPlacement(ctx context.Context, name string, policy *perigee.Policy, expect perigee.RevisionID) (Placed, error) {
 	fn, old, err := p.Function(ctx, name)
 	if err != nil {

@@ -13,7 +13,7 @@ func queuePath(function, line string, q url.Values) string {
 	return "/v1/queue/" + url.PathEscape(function) + "/" + url.PathEscape(line) + "?" + q.Encode()
 }
 
-// Queues lists the queues of a function; "" = of all functions.
+// Queues lists the queues of a function, or of all functions if function is "".
 func (c *Client) Queues(ctx context.Context, function string) (list []queue.Status, err error) {
 	resp, err := c.do(ctx, http.MethodGet, "/v1/queue?"+url.Values{"function": {function}}.Encode(), nil)
 	if err != nil {
@@ -23,7 +23,8 @@ func (c *Client) Queues(ctx context.Context, function string) (list []queue.Stat
 	return list, c.decode(resp, &list)
 }
 
-// PeekQueue returns the first messages that wait in a line (perigee.Trigger.Line, or queue.Dead of it).
+// PeekQueue returns the oldest messages in a queue. line is the queue name from perigee.Trigger.Line, or its
+// dead-letter queue from queue.Dead.
 func (c *Client) PeekQueue(ctx context.Context, function, line string, limit int) (list []queue.Waiting, err error) {
 	resp, err := c.do(ctx, http.MethodGet, queuePath(function, line, url.Values{"limit": {strconv.Itoa(limit)}}), nil)
 	if err != nil {
@@ -33,8 +34,8 @@ func (c *Client) PeekQueue(ctx context.Context, function, line string, limit int
 	return list, c.decode(resp, &list)
 }
 
-// ChangeQueue has dead messages of a line wait again (do = "retry"), or removes messages of one ("purge"), and returns how
-// many: those with the ids, or all if there are none.
+// ChangeQueue requeues dead-lettered messages (do = "retry") or deletes messages (do = "purge") and returns their
+// number. If ids is empty, it applies to all messages.
 func (c *Client) ChangeQueue(ctx context.Context, do, function, line string, ids []string) (int, error) {
 	var out queue.Changed
 	err := c.post(ctx, queuePath(function, line, url.Values{"do": {do}, "id": ids}), nil, &out)

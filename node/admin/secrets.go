@@ -13,8 +13,8 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// SetSecret gives a secret of a function a value, sealed to the nodes that the policy allows. The nodes'
-// places and keys are taken from what they signed themselves, with certificates of the cluster's CA.
+// SetSecret encrypts a secret for the nodes that the policy allows and stores it. Node locations and keys come from
+// each node's signed status, which is verified against the cluster's CA.
 func (p *Person) SetSecret(ctx context.Context, function, name string, value []byte, policy *perigee.Policy) (Ack, []perigee.NodeID, error) {
 	regions, err := p.Regions(ctx)
 	if err != nil {
@@ -53,7 +53,7 @@ func (p *Person) SetSecret(ctx context.Context, function, name string, value []b
 	return ack, ids, err
 }
 
-// recipients returns the nodes that a policy allows, as their own signatures prove.
+// recipients verifies the signed node statuses and returns the nodes that the policy allows.
 func (p *Person) recipients(rows [][]byte, policy *perigee.Policy, regions *perigee.Regions, now time.Time) (to []identity.Recipient, err error) {
 	for _, raw := range rows {
 		signed, row, err := record.DecodeRow(raw)
@@ -62,7 +62,7 @@ func (p *Person) recipients(rows [][]byte, policy *perigee.Policy, regions *peri
 		}
 		claims, leaf, err := identity.VerifyNode(p.Root, p.Cluster, signed.Chain, now)
 		if err != nil {
-			continue // its certificate ended; it can't serve either
+			continue // a node with an expired certificate cannot serve either
 		}
 		key, ok := leaf.PublicKey.(ed25519.PublicKey)
 		if !ok || signed.VerifyRow(key) != nil || claims.ID != row.Node {
@@ -79,7 +79,7 @@ func (p *Person) recipients(rows [][]byte, policy *perigee.Policy, regions *peri
 	return to, nil
 }
 
-// RemoveSecret takes a secret's value away.
+// RemoveSecret deletes a secret.
 func (p *Person) RemoveSecret(ctx context.Context, function, name string) (Ack, error) {
-	return p.write(ctx, nil, &record.Secret{Function: function, Name: name})
+	return p.signAndSubmit(ctx, nil, &record.Secret{Function: function, Name: name})
 }

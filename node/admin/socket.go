@@ -17,8 +17,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/digest"
 )
 
-// ListenSocket makes the admin socket, for this user only. A socket that nobody answers is left
-// over from a crash and replaced; any other file is left alone.
+// ListenSocket creates the admin socket, accessible only to the current user. It replaces a stale socket left by a
+// crash, but no other kind of file.
 func ListenSocket(path string) (*Socket, error) {
 	info, err := os.Lstat(path)
 	switch {
@@ -26,7 +26,7 @@ func ListenSocket(path string) (*Socket, error) {
 	case err != nil:
 		return nil, fmt.Errorf("admin socket: %w", err)
 	case info.Mode().Type() != fs.ModeSocket:
-		return nil, errNoSocket(path)
+		return nil, errNotSocket(path)
 	default:
 		if c, err := net.DialTimeout("unix", path, time.Second); err == nil {
 			c.Close()
@@ -48,33 +48,34 @@ func ListenSocket(path string) (*Socket, error) {
 	return NewSocket(l), nil
 }
 
-// Socket is the admin socket: a listener that can be given up for another process, while what came by it goes on.
+// Socket is the admin socket's listener. It can be handed over to another process without interrupting accepted
+// connections.
 type Socket struct {
 	*net.UnixListener
-	given, closed atomic.Bool // closed: the next process makes a socket of its own
+	given, closed atomic.Bool // closed means that the next process creates its own socket
 	once          sync.Once
 	over          chan struct{} // closed by Close
 }
 
-// NewSocket returns the socket of a listener.
+// NewSocket wraps a Unix listener.
 func NewSocket(l *net.UnixListener) *Socket {
 	return &Socket{UnixListener: l, over: make(chan struct{})}
 }
 
-// GiveUp takes nobody more. With heir another process has the listener, too: who comes waits for that one. Without one
-// the next process makes a file of its own.
+// GiveUp stops accepting connections. If heir is true, the next process has inherited the listener and new connections
+// queue for it. Otherwise that process creates a new socket file.
 func (l *Socket) GiveUp(heir bool) {
 	l.given.Store(true)
 	if heir {
 		l.SetUnlinkOnClose(false)
-		_ = l.SetDeadline(time.Now()) // ends Accept
+		_ = l.SetDeadline(time.Now()) // unblocks Accept
 		return
 	}
 	l.closed.Store(true)
 	l.UnixListener.Close()
 }
 
-// Accept implements net.Listener. Once the listener was given up, it waits for Close.
+// Accept implements net.Listener. After GiveUp, it blocks until Close.
 func (l *Socket) Accept() (net.Conn, error) {
 	c, err := l.UnixListener.Accept()
 	if err != nil && l.given.Load() {
@@ -89,27 +90,27 @@ func (l *Socket) Close() error {
 	return l.UnixListener.Close()
 }
 
-// Closed reports whether it was given up without an heir.
+// Closed reports whether GiveUp closed the listener because no process inherited it.
 func (l *Socket) Closed() bool { return l.closed.Load() }
 
-// CheckSocket returns an error if a file that is no socket has the place of the admin socket.
+// CheckSocket returns an error if path exists and is not a socket.
 func CheckSocket(path string) error {
 	if info, err := os.Lstat(path); err == nil && info.Mode().Type() != fs.ModeSocket {
-		return errNoSocket(path)
+		return errNotSocket(path)
 	}
 	return nil
 }
 
-func errNoSocket(path string) error {
+func errNotSocket(path string) error {
 	return fmt.Errorf("admin socket %s: the file exists and is not a socket: remove it, or set another admin_socket "+
 		"in node.toml", path)
 }
 
-// socketPathLimit is the longest path of a unix socket that all systems take.
+// socketPathLimit is the longest Unix socket path that all supported systems accept.
 const socketPathLimit = 100
 
-// SocketPath returns path, or, where it is too long for a unix socket, a short one in the system's
-// directory for temporary files that follows from it.
+// SocketPath returns path if it is short enough for a Unix socket. Otherwise it derives a short path in the temporary
+// directory from it.
 func SocketPath(path string) string {
 	abs, err := filepath.Abs(path)
 	if err != nil || len(abs) <= socketPathLimit {
@@ -119,8 +120,8 @@ func SocketPath(path string) string {
 	return filepath.Join(os.TempDir(), "perigee-"+hex.EncodeToString(name[:6])+".sock")
 }
 
-// dialSocket connects to an admin socket. In a directory where everybody may write, somebody else
-// could wait for what this user has to say.
+// dialSocket connects to an admin socket after checking its owner. In a world-writable directory, another user could
+// have created the socket to intercept requests.
 func dialSocket(ctx context.Context, path string) (net.Conn, error) {
 	info, err := os.Stat(path)
 	if err != nil {

@@ -17,21 +17,21 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// State is the buckets of functions on all nodes.
+// State lists the key-value buckets on all nodes.
 type State struct {
 	Buckets []state.Kept              `json:"buckets"`
 	Homes   map[string]StateHome      `json:"homes"`          // by function
-	Missing map[perigee.NodeID]string `json:"missing"`        // nodes that did not answer, and why
-	NATS    string                    `json:"nats,omitempty"` // why buckets in the operator's NATS have no size here
+	Missing map[perigee.NodeID]string `json:"missing"`        // errors of the nodes that did not respond
+	NATS    string                    `json:"nats,omitempty"` // why the sizes of external NATS buckets are unavailable
 }
 
-// StateHome is where the state of a function is written.
+// StateHome describes the primary of a function's buckets.
 type StateHome struct {
 	perigee.Home
-	Trouble string `json:"trouble,omitempty"` // why it can't be used; "" = it can, as far as the node asked knows
+	Trouble string `json:"trouble,omitempty"` // why the buckets are unavailable; "" if no problem is known
 }
 
-// State lists the buckets of a function on all nodes; "" = of all functions.
+// State lists the buckets of a function on all nodes. If function is "", it covers all functions.
 func (c *Client) State(ctx context.Context, function string) (s State, err error) {
 	resp, err := c.do(ctx, http.MethodGet, "/v1/state?"+url.Values{"function": {function}}.Encode(), nil)
 	if err != nil {
@@ -39,7 +39,7 @@ func (c *Client) State(ctx context.Context, function string) (s State, err error
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode == http.StatusNotFound {
-		return s, nil // an earlier release, which keeps none
+		return s, nil // older versions have no buckets
 	}
 	return s, c.decode(resp, &s)
 }
@@ -72,8 +72,8 @@ func (c *Client) StateNodes(ctx context.Context, function string) (ids []perigee
 	return ids, nil
 }
 
-// Bucket sends a request about a bucket of a function, as a guest does: r.URL is the key and the query. An answer that is
-// no success is an error.
+// Bucket sends a request to a function's bucket using the guest protocol, in which r.URL holds the key and the query.
+// An unsuccessful status is returned as an error.
 func (c *Client) Bucket(ctx context.Context, function, bucket string, r *http.Request) (*http.Response, error) {
 	out := r.Clone(ctx)
 	out.URL = &url.URL{
@@ -96,7 +96,7 @@ func (c *Client) Bucket(ctx context.Context, function, bucket string, r *http.Re
 	return nil, errors.New(cmp.Or(strings.TrimSpace(string(text)), resp.Status))
 }
 
-// ExportBucket returns all of a bucket on a node, a line of JSON (state.Exported) for each key.
+// ExportBucket streams one node's copy of a bucket, with one JSON line (state.Exported) per key.
 func (c *Client) ExportBucket(ctx context.Context, k state.Kept) (io.ReadCloser, error) {
 	resp, err := c.do(ctx, http.MethodGet, "/v1/state-export/"+url.PathEscape(k.Function)+"/"+url.PathEscape(string(k.Node))+"/"+url.PathEscape(k.ID), nil)
 	if err != nil {
@@ -104,17 +104,18 @@ func (c *Client) ExportBucket(ctx context.Context, k state.Kept) (io.ReadCloser,
 	}
 	if resp.StatusCode != http.StatusOK {
 		defer resp.Body.Close()
-		return nil, c.failure(resp)
+		return nil, c.responseError(resp)
 	}
 	return resp.Body, nil
 }
 
-// MoveState has another node be the home of a function's state.
+// MoveState moves the primary of a function's buckets to another node.
 func (c *Client) MoveState(ctx context.Context, function string, to perigee.NodeID) error {
 	return c.post(ctx, "/v1/state-move/"+url.PathEscape(function)+"?to="+url.QueryEscape(string(to)), nil, new(struct{}))
 }
 
-// PromoteState makes a copy of a function's state count; at = "" is the standby's. force does so while the home is there.
+// PromoteState fails a function's buckets over to the copy on node at, or to the standby if at is "". force allows this
+// while the primary is still up.
 func (c *Client) PromoteState(ctx context.Context, function string, at perigee.NodeID, force bool) error {
 	q := url.Values{"at": {string(at)}}
 	if force {

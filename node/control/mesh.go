@@ -10,10 +10,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/peerlink"
 )
 
-// Mesh is the mesh as gossip sees it.
+// Mesh adapts a peerlink.Link to gossip.Mesh.
 type Mesh struct {
 	Link  *peerlink.Link
-	Ended func(error) // sees how calls end
+	Ended func(error) // called with the result of each call
 }
 
 // Call implements gossip.Mesh.

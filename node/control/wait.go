@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 )
 
-// Pause waits, unless ctx ends before.
+// Pause sleeps for d or until ctx is canceled.
 func Pause(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -23,7 +23,7 @@ func Await(ctx context.Context, g *gossip.Gossip, limit time.Duration, f func() 
 	defer cancel()
 	changed := g.Watch(ctx)
 	for !f() {
-		<-changed // closed when ctx ends
+		<-changed // closed when ctx is canceled
 		if ctx.Err() != nil {
 			return f()
 		}

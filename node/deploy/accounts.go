@@ -17,13 +17,13 @@ import (
 func (d *Deployer) CheckAccounts(records ...[]byte) error {
 	manifests := map[perigee.Digest]*perigee.Manifest{}
 	for _, raw := range records {
-		if _, rev, err := open[*record.Revision](raw); err == nil {
+		if _, rev, err := decodeRecord[*record.Revision](raw); err == nil {
 			manifests[record.ID(raw)] = &rev.Manifest
 		}
 	}
 	desired := d.gossip.View().Desired
 	for _, raw := range records {
-		rec, ptr, err := open[*record.Pointer](raw)
+		rec, ptr, err := decodeRecord[*record.Pointer](raw)
 		if err != nil || ptr.Revision.IsZero() {
 			continue
 		}

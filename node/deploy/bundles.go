@@ -10,38 +10,38 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-// BundleHandler serves bundles to peers and takes those of deploys and moves, on the control connection.
-// All but the GETs begin with the record frames of the revision and of the pointer that is to be in force:
+// BundleHandler serves and receives bundles on the control connection. Each POST body starts with the record frames of
+// the revision and its pointer:
 //
-//	GET  /bundles/{function}/{revision}/slices/{slice}  a sealed slice of the archive (package digest)
-//	GET  /bundles/{function}/{revision}/slices          the slices that are here so far, and others as they
-//	                                                    come: their numbers, of 4 bytes, big endian
-//	GET  /bundles/engines/{digest}        an engine that runs functions which are given as source
-//	POST /bundles/offer                   would this node take it? -> "send", or "have": its bytes are here
-//	POST /bundles                         and the archive, unless it is here: store, admit, load, and ask the
-//	                                      function something -> the DeployEvent of its answer, if it was asked
-//	POST /bundles/fetch/{node}            fetch it from that node, admit
+//	GET  /bundles/{function}/{revision}/slices/{slice}  one slice of the archive with its proof (package digest)
+//	GET  /bundles/{function}/{revision}/slices          a stream of available slice numbers (big-endian uint32)
+//	GET  /bundles/engines/{digest}  a language engine
+//	POST /bundles/offer             offer a bundle -> "send", or "have" if it is already stored
+//	POST /bundles                   store the archive that follows (unless already stored), then compile, load and
+//	                                probe the function -> the probe's DeployEvent, if there was a probe
+//	POST /bundles/fetch/{node}      download the bundle from that node and compile it
 //
-// Both sides apply the hard rules: a node outside a function's residency neither asks nor is served.
+// Both sides enforce the hard placement rules, so a node outside a function's residency neither requests nor receives
+// its bundle.
 func (d *Deployer) BundleHandler(errand func(http.Handler) http.Handler) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /bundles/{function}/{revision}/slices/{slice}", d.rep.ServeSlice)
 	mux.HandleFunc("GET /bundles/{function}/{revision}/slices", d.rep.ServeList)
 	mux.HandleFunc("GET /bundles/engines/{digest}", d.rep.ServeEngine)
 	mux.HandleFunc("POST /bundles/offer", d.serveOffer)
-	mux.Handle("POST /bundles", errand(http.HandlerFunc(d.serveTake)))
+	mux.Handle("POST /bundles", errand(http.HandlerFunc(d.serveUpload)))
 	mux.Handle("POST /bundles/fetch/{node}", errand(http.HandlerFunc(d.serveFetch)))
 	return mux
 }
 
-// the answers to an offer
+// Responses to an offer.
 const (
 	offerSend = "send"
 	offerHave = "have"
 )
 
 func (d *Deployer) serveOffer(w http.ResponseWriter, r *http.Request) {
-	fn, _, ok := d.arriving(w, r)
+	fn, _, ok := d.readBundleRequest(w, r)
 	if !ok {
 		return
 	}
@@ -52,12 +52,12 @@ func (d *Deployer) serveOffer(w http.ResponseWriter, r *http.Request) {
 	io.WriteString(w, answer)
 }
 
-func (d *Deployer) serveTake(w http.ResponseWriter, r *http.Request) {
-	fn, archive, ok := d.arriving(w, r)
+func (d *Deployer) serveUpload(w http.ResponseWriter, r *http.Request) {
+	fn, archive, ok := d.readBundleRequest(w, r)
 	if !ok {
 		return
 	}
-	answered, err := d.take(r.Context(), fn, archive)
+	answered, err := d.receiveBundle(r.Context(), fn, archive)
 	if err != nil || answered == nil {
 		setStartOutput(w.Header(), err)
 		control.Done(w, control.OrRestarts(r.Context(), err))
@@ -72,14 +72,14 @@ func (d *Deployer) serveFetch(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "invalid source node: expected the ID of another node", http.StatusBadRequest)
 		return
 	}
-	if fn, _, ok := d.arriving(w, r); ok {
+	if fn, _, ok := d.readBundleRequest(w, r); ok {
 		control.Done(w, control.OrRestarts(r.Context(), d.copyFrom(r.Context(), fn, from)))
 	}
 }
 
-// arriving reads the frames that a request begins with. It returns the rest of the body, or answers
-// why this node does not take it.
-func (d *Deployer) arriving(w http.ResponseWriter, r *http.Request) (*perigee.Function, io.Reader, bool) {
+// readBundleRequest reads and verifies the record frames at the start of a request and returns the rest of the body. If
+// this node cannot accept the bundle, it writes an error response and returns false.
+func (d *Deployer) readBundleRequest(w http.ResponseWriter, r *http.Request) (*perigee.Function, io.Reader, bool) {
 	body := control.PacedReader(w, r, time.Now().Add(Timeout))
 	var records [2][]byte
 	for i := range records {
@@ -89,7 +89,7 @@ func (d *Deployer) arriving(w http.ResponseWriter, r *http.Request) (*perigee.Fu
 			return nil, nil, false
 		}
 	}
-	fn, err := d.eligible(r.Context(), records[0], records[1])
+	fn, err := d.checkEligible(r.Context(), records[0], records[1])
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return nil, nil, false

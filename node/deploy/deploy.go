@@ -1,5 +1,5 @@
-// Package deploy takes deploys and changes of placement: on the node that a person asks, and on those that get the bundle
-// from it. It writes the records that make a revision live. What a holder does with a bundle is package worker's business.
+// Package deploy handles deploys and placement changes, both on the node that the user connects to and on the replicas
+// that receive the bundle. It writes the records that make a revision live. Package worker loads and runs the bundle.
 package deploy
 
 import (
@@ -27,13 +27,13 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// Deployer takes deploys. A deploy walks one way: verify the signed records, plan, stream the bundle
-// to an eligible holder (this node only if it is one), which admits and loads it; copy it to a second
-// holder; then, and only then, write the records. Nobody sees a revision that is not warm somewhere. One that crashes at its
-// first question is not recorded, since each recorded one takes the place of an older one to go back to.
+// Deployer performs deploys in these steps: verify the signed records, plan the placement, stream the bundle to an
+// eligible replica that compiles and loads it, copy it to a second replica, and write the records. A revision therefore
+// becomes visible only after it is warm on some node.
 //
-// A deploy that ends before its records are written leaves nothing to see: what holders have of it
-// they let go of later, and a new try finds it there.
+// A revision that crashes on its probe is not recorded, because it would displace an older revision that is kept for
+// rollbacks. An interrupted deploy has no visible effect. Replicas keep its bundle for a while so that a retry can
+// reuse it.
 type Deployer struct {
 	self    perigee.NodeID
 	claims  perigee.NodeClaims
@@ -45,22 +45,22 @@ type Deployer struct {
 	metrics *Metrics
 	log     *slog.Logger
 
-	places chan struct{} // one for each deploy that may be under way here
-	commit sync.Mutex    // one deploy is recorded at a time: of two of a function, the second is told
+	slots  chan struct{} // semaphore for concurrent deploys
+	commit sync.Mutex    // serializes commits so that the second of two concurrent deploys detects the conflict
 }
 
 const (
-	Timeout      = worker.DeployTime
-	AuthorWait   = 2 * time.Second // for the record that makes a key known, when somebody has just logged in
-	maxDeploys   = 16              // at once
-	offerTimeout = 5 * time.Second // a holder that died a moment ago is silent
-	newsTime     = 5 * time.Second // for the news that a holder is warm
+	Timeout       = worker.DeployTime
+	AuthorWait    = 2 * time.Second // time for the key of a user who just logged in to propagate
+	maxDeploys    = 16              // concurrent deploys
+	offerTimeout  = 5 * time.Second // a replica that just crashed never responds
+	gossipTimeout = 5 * time.Second // time for gossip to report that a replica is warm
 
-	// What a bundle may have at most: the limits of package bundle and room for headers.
+	// MaxArchive is the maximum archive size: the limits of package bundle plus room for headers.
 	MaxArchive = bundle.MaxWasm + bundle.MaxFiles + 32*perigee.MiB
 )
 
-// Config says with what a deployer works.
+// Config holds the dependencies of a Deployer.
 type Config struct {
 	Self    perigee.NodeClaims
 	Gossip  *gossip.Gossip
@@ -72,22 +72,22 @@ type Config struct {
 	Logger  *slog.Logger
 }
 
-// New returns a deployer, which starts nothing by itself.
+// New returns a Deployer. It starts no goroutines.
 func New(cfg Config) *Deployer {
 	return &Deployer{
 		self: cfg.Self.ID, claims: cfg.Self, gossip: cfg.Gossip, store: cfg.Store, rep: cfg.Worker, state: cfg.State,
-		control: cfg.Control, metrics: cfg.Metrics, log: cfg.Logger, places: make(chan struct{}, maxDeploys),
+		control: cfg.Control, metrics: cfg.Metrics, log: cfg.Logger, slots: make(chan struct{}, maxDeploys),
 	}
 }
 
-// Deploy runs one deploy and tells progress of each step.
+// Deploy performs one deploy and calls progress after each step.
 func (d *Deployer) Deploy(ctx context.Context, revision, pointer []byte, archive io.Reader, progress func(admin.DeployEvent)) (last admin.DeployEvent, err error) {
 	defer func() { d.metrics.deployed(err) }()
 	ctx, cancel := context.WithTimeoutCause(ctx, Timeout, fmt.Errorf("timed out after %v", Timeout))
 	defer cancel()
 	select {
-	case d.places <- struct{}{}:
-		defer func() { <-d.places }()
+	case d.slots <- struct{}{}:
+		defer func() { <-d.slots }()
 	case <-ctx.Done():
 		return last, context.Cause(ctx)
 	}
@@ -95,16 +95,16 @@ func (d *Deployer) Deploy(ctx context.Context, revision, pointer []byte, archive
 	if err != nil {
 		return last, fmt.Errorf("deploy%s: nothing was changed: %w", nameOf(fn), control.OrRestarts(ctx, err))
 	}
-	first, err := d.place(ctx, fn, plan, archive, progress, revision, pointer)
+	first, err := d.deliverBundle(ctx, fn, plan, archive, progress, revision, pointer)
 	if err != nil {
 		return last, fmt.Errorf("deploy %s: nothing was changed: %w", fn.Name, control.OrRestarts(ctx, err))
 	}
-	d.spread(ctx, fn, plan, first, progress, revision, pointer)
-	d.awaitNews(ctx, fn, first, perigee.Warm)
-	if err := d.foundState(ctx, fn, first); err != nil {
+	d.copyToSecondReplica(ctx, fn, plan, first, progress, revision, pointer)
+	d.awaitReplicaState(ctx, fn, first, perigee.Warm)
+	if err := d.assignPrimary(ctx, fn, first); err != nil {
 		return last, fmt.Errorf("deploy %s: nothing was changed: choose a primary for its buckets: %w", fn.Name, control.OrRestarts(ctx, err))
 	}
-	ack, err := d.record(ctx, fn, first, revision, pointer)
+	ack, err := d.commitRecords(ctx, fn, first, revision, pointer)
 	if err != nil {
 		return last, fmt.Errorf("deploy %s: nothing was changed: %w", fn.Name, control.OrRestarts(ctx, err))
 	}
@@ -112,10 +112,10 @@ func (d *Deployer) Deploy(ctx context.Context, revision, pointer []byte, archive
 	return admin.DeployEvent{Step: admin.StepRecorded, Revision: fn.Live.ID, Stored: ack.Stored, Done: true}, nil
 }
 
-// prepare checks all that can be checked before a byte of the bundle is read, and plans. With an error
-// the function is nil if not even its name is known.
+// prepare runs all checks that do not need the bundle and plans the placement. On error, fn is nil if the records could
+// not be verified.
 func (d *Deployer) prepare(ctx context.Context, revision, pointer []byte) (fn *perigee.Function, plan placement.Plan, err error) {
-	fn, err = d.candidate(ctx, revision, pointer)
+	fn, err = d.proposedFunction(ctx, revision, pointer)
 	if err != nil {
 		return nil, plan, err
 	}
@@ -139,7 +139,7 @@ func (d *Deployer) prepare(ctx context.Context, revision, pointer []byte) (fn *p
 	return fn, plan, nil
 }
 
-// nameOf is a function's name for an error, after a space; "" = it is not known.
+// nameOf returns a space and the function's name for use in an error, or "" if fn is nil.
 func nameOf(fn *perigee.Function) string {
 	if fn == nil {
 		return ""
@@ -147,8 +147,8 @@ func nameOf(fn *perigee.Function) string {
 	return " " + fn.Name
 }
 
-// samePlacement reports whether a function is live with the same placement. Then a new revision
-// changes nothing about where it runs, and a repair need not wait until a lost region is back.
+// samePlacement reports whether a deploy leaves the live placement unchanged. Such a deploy is allowed even if the
+// placement cannot be fully satisfied, so that a fix can ship during a regional outage.
 func samePlacement(live, fn *perigee.Function) bool {
 	if live == nil {
 		return false
@@ -158,18 +158,18 @@ func samePlacement(live, fn *perigee.Function) bool {
 	return errWas == nil && errIs == nil && bytes.Equal(was, is)
 }
 
-// candidate returns the function as it would be with the signed pointer in force, which must make this
-// revision live. It checks the records' signatures, their author's rights, the manifest and the
-// placement, as every node will.
-func (d *Deployer) candidate(ctx context.Context, revision, pointer []byte) (*perigee.Function, error) {
+// proposedFunction returns the function as it would be after applying the pointer, which must refer to the given
+// revision. It checks the signatures, the author's permissions, the manifest and the placement, as every other node
+// will.
+func (d *Deployer) proposedFunction(ctx context.Context, revision, pointer []byte) (*perigee.Function, error) {
 	if err := d.verify(ctx, revision, pointer); err != nil {
 		return nil, err
 	}
-	r, p, err := open[*record.Revision](revision)
+	r, p, err := decodeRecord[*record.Revision](revision)
 	if err != nil {
 		return nil, err
 	}
-	_, ptr, err := open[*record.Pointer](pointer)
+	_, ptr, err := decodeRecord[*record.Pointer](pointer)
 	if err != nil {
 		return nil, fmt.Errorf("the pointer record: %w", err)
 	}
@@ -193,8 +193,7 @@ func (d *Deployer) candidate(ctx context.Context, revision, pointer []byte) (*pe
 	return fn, nil
 }
 
-// verify has gossip verify records. An author that it does not know yet may become known in a
-// moment: somebody who has just logged in at another node.
+// verify verifies records. If the author is unknown, it waits briefly, in case the user just logged in at another node.
 func (d *Deployer) verify(ctx context.Context, records ...[]byte) (err error) {
 	control.Await(ctx, d.gossip, AuthorWait, func() bool {
 		err = d.gossip.Verify(records...)
@@ -203,8 +202,8 @@ func (d *Deployer) verify(ctx context.Context, records ...[]byte) (err error) {
 	return err
 }
 
-// open decodes a record that must have a payload of one kind.
-func open[P record.Payload](b []byte) (*record.Record, P, error) {
+// decodeRecord decodes a record whose payload must have type P.
+func decodeRecord[P record.Payload](b []byte) (*record.Record, P, error) {
 	var none P
 	r, err := record.Decode(b)
 	if err != nil {
@@ -221,9 +220,9 @@ func open[P record.Payload](b []byte) (*record.Record, P, error) {
 	return r, want, nil
 }
 
-// checkHeads requires that the pointer replaces what is live now.
+// checkHeads returns an error unless the pointer supersedes all current pointers of the function.
 func (d *Deployer) checkHeads(fn *perigee.Function, pointer []byte) error {
-	r, _, err := open[*record.Pointer](pointer)
+	r, _, err := decodeRecord[*record.Pointer](pointer)
 	if err != nil {
 		return err
 	}
@@ -236,16 +235,16 @@ func (d *Deployer) checkHeads(fn *perigee.Function, pointer []byte) error {
 	return nil
 }
 
-// place brings the archive to a planned holder: this node if it is one, else the nearest that takes
-// it, which gets the records, too. It returns that node.
-func (d *Deployer) place(ctx context.Context, fn *perigee.Function, plan placement.Plan, archive io.Reader, progress func(admin.DeployEvent), records ...[]byte) (perigee.NodeID, error) {
+// deliverBundle delivers the archive to a planned replica and returns its ID. It prefers this node, and otherwise sends
+// the archive and the records to the nearest replica that accepts them.
+func (d *Deployer) deliverBundle(ctx context.Context, fn *perigee.Function, plan placement.Plan, archive io.Reader, progress func(admin.DeployEvent), records ...[]byte) (perigee.NodeID, error) {
 	admitted := admin.DeployEvent{Step: admin.StepAdmitted, Node: d.self, Revision: fn.Live.ID}
 	var errs []error
 	plan.Holders = d.firstHolders(fn, plan.Holders)
 	if slices.Contains(plan.Holders, d.self) {
 		err := d.rep.Room(fn.Live)
 		if err == nil {
-			answered, err := d.take(ctx, fn, archive)
+			answered, err := d.receiveBundle(ctx, fn, archive)
 			if err != nil {
 				return "", err
 			}
@@ -258,7 +257,7 @@ func (d *Deployer) place(ctx context.Context, fn *perigee.Function, plan placeme
 		errs = append(errs, fmt.Errorf("%s rejected the bundle: %w", d.self, err))
 		progress(admin.DeployEvent{Step: admin.StepWaiting, Node: d.self, Revision: fn.Live.ID, Detail: err.Error()})
 	}
-	// This node does not keep the bundle: what arrives goes straight on to one that does.
+	// This node does not store the bundle, so the upload is streamed directly to a replica.
 	for _, to := range d.rep.Nearest(plan.Holders) {
 		if to == d.self {
 			continue
@@ -278,11 +277,11 @@ func (d *Deployer) place(ctx context.Context, fn *perigee.Function, plan placeme
 		}
 		answer, err := d.post(ctx, to, "/bundles", rest, records...)
 		if err != nil {
-			return "", fmt.Errorf("send the bundle to %s: %w", to, err) // it was read: there is nothing to give to another
+			return "", fmt.Errorf("send the bundle to %s: %w", to, err) // the upload is consumed, so no retry is possible
 		}
 		admitted.Node = to
 		progress(admitted)
-		if e := (admin.DeployEvent{}); json.Unmarshal(answer, &e) == nil { // nodes of earlier releases say nothing
+		if e := (admin.DeployEvent{}); json.Unmarshal(answer, &e) == nil { // older versions send no probe result
 			progress(e)
 		}
 		return to, nil
@@ -290,7 +289,7 @@ func (d *Deployer) place(ctx context.Context, fn *perigee.Function, plan placeme
 	return "", errors.Join(errs...)
 }
 
-// offer asks a holder whether it takes a bundle, and whether the bytes are to be sent.
+// offer asks a replica to accept a bundle and reports whether it needs the archive.
 func (d *Deployer) offer(ctx context.Context, to perigee.NodeID, records ...[]byte) (send bool, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, offerTimeout, fmt.Errorf("no response within %v", offerTimeout))
 	defer cancel()
@@ -302,9 +301,9 @@ func (d *Deployer) offer(ctx context.Context, to perigee.NodeID, records ...[]by
 	return string(answer) == offerSend, err
 }
 
-// spread copies the bundle to a second holder, so that the death of the first loses nothing. It is
-// not an error when none can be had: the replication of the others goes on for ever.
-func (d *Deployer) spread(ctx context.Context, fn *perigee.Function, plan placement.Plan, first perigee.NodeID, progress func(admin.DeployEvent), records ...[]byte) {
+// copyToSecondReplica copies the bundle to a second replica so that it survives the loss of the first. Failure is not
+// an error, because background replication keeps retrying.
+func (d *Deployer) copyToSecondReplica(ctx context.Context, fn *perigee.Function, plan placement.Plan, first perigee.NodeID, progress func(admin.DeployEvent), records ...[]byte) {
 	for _, id := range d.rep.Nearest(plan.Holders) {
 		if id == first || id == d.self {
 			continue
@@ -325,19 +324,19 @@ func (d *Deployer) spread(ctx context.Context, fn *perigee.Function, plan placem
 	}
 }
 
-// awaitNews waits until this node has heard that the holder is so warm, and then until all have.
-func (d *Deployer) awaitNews(ctx context.Context, fn *perigee.Function, holder perigee.NodeID, to perigee.Warmth) {
-	control.Await(ctx, d.gossip, newsTime, func() bool {
+// awaitReplicaState waits until gossip shows that a replica has reached the given state, then gives other nodes time to
+// learn it too.
+func (d *Deployer) awaitReplicaState(ctx context.Context, fn *perigee.Function, holder perigee.NodeID, to perigee.Warmth) {
+	control.Await(ctx, d.gossip, gossipTimeout, func() bool {
 		p := d.gossip.View().Observed.Nodes[holder]
 		return p != nil && p.Revisions[fn.Live.ID] >= to
 	})
 	control.Pause(ctx, worker.HeadStart)
 }
 
-// record writes the records: the moment at which the deploy happens. What was true when it began is
-// looked at again, since a bundle may travel for minutes. From here on it does not matter whether
-// the client waits.
-func (d *Deployer) record(ctx context.Context, fn *perigee.Function, first perigee.NodeID, revision, pointer []byte) (gossip.Ack, error) {
+// commitRecords commits the deploy by writing its records. It repeats the initial checks, because an upload can take
+// minutes. Once the write starts, it completes even if the client disconnects.
+func (d *Deployer) commitRecords(ctx context.Context, fn *perigee.Function, first perigee.NodeID, revision, pointer []byte) (gossip.Ack, error) {
 	d.commit.Lock()
 	defer d.commit.Unlock()
 	if ctx.Err() != nil {
@@ -352,7 +351,7 @@ func (d *Deployer) record(ctx context.Context, fn *perigee.Function, first perig
 	return d.gossip.Submit(context.WithoutCancel(ctx), revision, pointer)
 }
 
-// post sends a revision, its pointer, and what follows them, to a peer. It returns what that says, which is short.
+// post sends the records followed by rest to a peer and returns the short response body.
 func (d *Deployer) post(ctx context.Context, to perigee.NodeID, path string, rest io.Reader, records ...[]byte) ([]byte, error) {
 	var head bytes.Buffer
 	if err := admin.WriteFrames(&head, records...); err != nil {
@@ -373,7 +372,7 @@ func (d *Deployer) post(ctx context.Context, to perigee.NodeID, path string, res
 	return io.ReadAll(io.LimitReader(resp.Body, control.MaxAnswer))
 }
 
-// CheckManifest holds a manifest against all rules, in a cluster with these regions.
+// CheckManifest validates a manifest, including its placement, against the given regions.
 func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 	if err := bundle.CheckManifest(m, regions); err != nil {
 		return err
@@ -381,7 +380,7 @@ func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 	return placement.Check(m.Name, &m.Placement, regions)
 }
 
-// checkKeys refuses a manifest with a key that a node which may serve ignores.
+// checkKeys rejects a manifest with a key that an older running node would ignore.
 func checkKeys(m *perigee.Manifest, v *perigee.View) error {
 	key, old := "", []string(nil)
 	for _, p := range v.Observed.ByID() {

@@ -9,8 +9,8 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
-// TakeEngine stores the engine that a deploy names and no node has. in has the records of the deploy, which comes next,
-// and then the engine.
+// TakeEngine stores the language engine for an upcoming deploy. in contains the deploy's records followed by the
+// engine.
 func (d *Deployer) TakeEngine(ctx context.Context, size int64, in io.Reader) error {
 	revision, err := admin.ReadFrame(in)
 	if err != nil {
@@ -20,7 +20,7 @@ func (d *Deployer) TakeEngine(ctx context.Context, size int64, in io.Reader) err
 	if err != nil {
 		return fmt.Errorf("read the pointer: %w", err)
 	}
-	fn, err := d.candidate(ctx, revision, pointer)
+	fn, err := d.proposedFunction(ctx, revision, pointer)
 	if err != nil {
 		return err
 	}

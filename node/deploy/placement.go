@@ -15,17 +15,16 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// This file changes where a function runs, without a new bundle: a signed pointer to the revision that
-// is live, with other rules. The way is that of a deploy without its bundle: verify, plan, and where no
-// holder of the new plan has the bundle yet, bring it to one first: were the record first, the function would be down
-// until a node had compiled it. Then the record is written, and whoever the new hard rules exclude stops at once, without
-// a time of grace, and lets go of all it has.
+// This file implements placement changes. A change is a signed pointer to the live revision with new rules, and is
+// verified and planned like a deploy. If no replica in the new plan has the bundle, it is copied to one first.
+// Otherwise the function would be unavailable until a node had compiled it. Once the record is written, nodes that the
+// new hard rules exclude stop serving the function immediately and delete its data.
 
-// move puts a pointer with another placement in force.
-func (d *Deployer) move(ctx context.Context, pointer []byte) (out admin.Placed, err error) {
+// changePlacement applies a pointer record that changes a function's placement.
+func (d *Deployer) changePlacement(ctx context.Context, pointer []byte) (out admin.Placed, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, Timeout, fmt.Errorf("timed out after %v", Timeout))
 	defer cancel()
-	_, ptr, err := open[*record.Pointer](pointer)
+	_, ptr, err := decodeRecord[*record.Pointer](pointer)
 	if err != nil {
 		return out, fmt.Errorf("change a placement: the pointer record: %w", err)
 	}
@@ -46,17 +45,17 @@ func (d *Deployer) move(ctx context.Context, pointer []byte) (out admin.Placed, 
 	if err != nil {
 		return out, err
 	}
-	first := d.holderOf(fn, plan)
+	first := d.warmestReplica(fn, plan)
 	if first == "" {
 		if !d.store.Has(fn.Live.Bundle) {
-			return d.relay(ctx, fn, pointer)
+			return d.forwardPlacement(ctx, fn, pointer)
 		}
-		if first, err = d.bringTo(ctx, fn, plan, revision, pointer); err != nil {
+		if first, err = d.sendStoredBundle(ctx, fn, plan, revision, pointer); err != nil {
 			return out, err
 		}
 		out.Brought = first
 	}
-	ack, err := d.record(ctx, fn, first, revision, pointer)
+	ack, err := d.commitRecords(ctx, fn, first, revision, pointer)
 	if err != nil {
 		return out, err
 	}
@@ -65,8 +64,8 @@ func (d *Deployer) move(ctx context.Context, pointer []byte) (out admin.Placed, 
 	return out, nil
 }
 
-// holderOf returns a planned holder that has the bundle, the warmest; "" = there is none.
-func (d *Deployer) holderOf(fn *perigee.Function, plan placement.Plan) (best perigee.NodeID) {
+// warmestReplica returns the warmest planned replica that has the bundle, or "" if there is none.
+func (d *Deployer) warmestReplica(fn *perigee.Function, plan placement.Plan) (best perigee.NodeID) {
 	nodes, most := d.gossip.View().Observed.Nodes, perigee.Absent
 	for _, id := range plan.Holders {
 		if p := nodes[id]; p != nil && p.Routable() && p.Revisions[fn.Live.ID] > most {
@@ -76,24 +75,24 @@ func (d *Deployer) holderOf(fn *perigee.Function, plan placement.Plan) (best per
 	return best
 }
 
-// bringTo sends the bundle from here to a planned holder.
-func (d *Deployer) bringTo(ctx context.Context, fn *perigee.Function, plan placement.Plan, records ...[]byte) (perigee.NodeID, error) {
+// sendStoredBundle sends this node's copy of the bundle to a planned replica.
+func (d *Deployer) sendStoredBundle(ctx context.Context, fn *perigee.Function, plan placement.Plan, records ...[]byte) (perigee.NodeID, error) {
 	defer d.rep.Use(fn.Live.Bundle)()
 	archive, _, err := d.store.Open(fn.Live.Bundle)
 	if err != nil {
 		return "", err
 	}
 	defer archive.Close()
-	first, err := d.place(ctx, fn, plan, archive, func(admin.DeployEvent) {}, records...)
+	first, err := d.deliverBundle(ctx, fn, plan, archive, func(admin.DeployEvent) {}, records...)
 	if err != nil {
 		return "", err
 	}
-	d.awaitNews(ctx, fn, first, perigee.Held)
+	d.awaitReplicaState(ctx, fn, first, perigee.Held)
 	return first, nil
 }
 
-// relay has the nearest node that has the bundle do it.
-func (d *Deployer) relay(ctx context.Context, fn *perigee.Function, pointer []byte) (out admin.Placed, err error) {
+// forwardPlacement forwards a placement change to the nearest node that has the bundle.
+func (d *Deployer) forwardPlacement(ctx context.Context, fn *perigee.Function, pointer []byte) (out admin.Placed, err error) {
 	holders := d.rep.Holders(fn.Live.ID)
 	if len(holders) == 0 {
 		return out, errors.New("no running node has its bundle: deploy it again from its sources")
@@ -107,23 +106,24 @@ func (d *Deployer) relay(ctx context.Context, fn *perigee.Function, pointer []by
 	return out, json.Unmarshal(answer, &out)
 }
 
-// ServePlacement is POST /v1/placement: the body is the pointer record.
+// ServePlacement handles POST /v1/placement. The body is the pointer record.
 func (d *Deployer) ServePlacement(r *http.Request) (any, error) {
 	pointer, err := io.ReadAll(io.LimitReader(r.Body, record.MaxSize+1))
 	if err != nil {
 		return nil, fmt.Errorf("read the pointer: %w", err)
 	}
-	return d.move(r.Context(), pointer)
+	return d.changePlacement(r.Context(), pointer)
 }
 
-// ServeNodePlacement is POST /placement on the control connection, of a node that does not have the bundle.
+// ServeNodePlacement handles POST /placement on the control connection: a placement change forwarded by a node that
+// lacks the bundle.
 func (d *Deployer) ServeNodePlacement(w http.ResponseWriter, r *http.Request) {
 	pointer, err := io.ReadAll(io.LimitReader(r.Body, record.MaxSize+1))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	_, ptr, err := open[*record.Pointer](pointer)
+	_, ptr, err := decodeRecord[*record.Pointer](pointer)
 	if err == nil {
 		if live := d.gossip.View().Desired.Functions[ptr.Function]; live == nil || !d.store.Has(live.Live.Bundle) {
 			err = errors.New("this node no longer has the bundle: try again")
@@ -131,7 +131,7 @@ func (d *Deployer) ServeNodePlacement(w http.ResponseWriter, r *http.Request) {
 	}
 	var out admin.Placed
 	if err == nil {
-		out, err = d.move(r.Context(), pointer)
+		out, err = d.changePlacement(r.Context(), pointer)
 	}
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusConflict)

@@ -10,9 +10,9 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// foundState makes a node the home of a function's state, unless it has one. State that is still in a backup gets no
+// assignPrimary makes a node the home of a function's state, unless it has one. State that is still in a backup gets no
 // home, because empty buckets would take its place.
-func (d *Deployer) foundState(ctx context.Context, fn *perigee.Function, home perigee.NodeID) error {
+func (d *Deployer) assignPrimary(ctx context.Context, fn *perigee.Function, home perigee.NodeID) error {
 	if v := d.gossip.View(); !d.state.NeedsHome(&fn.Live.Manifest) || len(v.Desired.Homes[fn.Name]) > 0 || state.AwaitsRestore(v, fn.Name) {
 		return nil
 	}
@@ -22,7 +22,7 @@ func (d *Deployer) foundState(ctx context.Context, fn *perigee.Function, home pe
 	if _, err := control.Post(ctx, d.control(home), "/state/found/"+fn.Name, nil); err != nil {
 		return err
 	}
-	control.Await(ctx, d.gossip, newsTime, func() bool { return len(d.gossip.View().Desired.Homes[fn.Name]) > 0 })
+	control.Await(ctx, d.gossip, gossipTimeout, func() bool { return len(d.gossip.View().Desired.Homes[fn.Name]) > 0 })
 	return nil
 }
 
@@ -35,7 +35,7 @@ func (d *Deployer) prepareState(ctx context.Context, fn *perigee.Function) error
 	if state.Allows(v, fn.Name, d.claims) != nil {
 		return nil // the current placement rules hold until the deploy is recorded
 	}
-	return d.foundState(ctx, fn, d.self)
+	return d.assignPrimary(ctx, fn, d.self)
 }
 
 // firstHolders returns the nodes that may receive a new revision first and run its health check. If the function has

@@ -7,22 +7,22 @@ import (
 	"slices"
 )
 
-// Address finds the address where peers reach a node's mesh port: what the setting advertise says, else
-// what the cluster saw at the join if that still holds, else this machine's own address. It holds while the
-// port is the same, and, if the address was the machine's own then, while it has that.
+// Address returns the mesh address to advertise. In order of preference, this is the advertise setting, the address
+// that the cluster observed during the join, or a local address. The observed address is used only if the local port is
+// unchanged and, if it was a local address, the machine still has it.
 func (f *SeedFile) Address(socket net.PacketConn, advertise string) (netip.AddrPort, error) {
 	local, err := localAddr(socket)
 	if err != nil {
 		return local, err
 	}
 	if advertise != "" {
-		return parseAdvertise(advertise, own(local))
+		return parseAdvertise(advertise, localIP(local))
 	}
 	a, err := netip.ParseAddrPort(f.Advertise)
 	if err == nil && f.Local == local.Port() && (!f.Own || IsOwn(a.Addr())) {
 		return a, nil
 	}
-	return netip.AddrPortFrom(own(local), local.Port()), nil
+	return netip.AddrPortFrom(localIP(local), local.Port()), nil
 }
 
 func localAddr(c net.PacketConn) (netip.AddrPort, error) {
@@ -33,7 +33,7 @@ func localAddr(c net.PacketConn) (netip.AddrPort, error) {
 	return netip.AddrPortFrom(a.Addr().Unmap().WithZone(""), a.Port()), nil
 }
 
-// parseAdvertise reads "IP:PORT" or ":PORT", where a missing IP is host.
+// parseAdvertise parses "IP:PORT" or ":PORT". The IP defaults to host.
 func parseAdvertise(s string, host netip.Addr) (netip.AddrPort, error) {
 	bad := func(why string) (netip.AddrPort, error) {
 		return netip.AddrPort{}, fmt.Errorf("advertise = %.80q: %s: want IP:PORT or :PORT, where other nodes reach this one", s, why)
@@ -59,9 +59,9 @@ func parseAdvertise(s string, host netip.Addr) (netip.AddrPort, error) {
 	return a, nil
 }
 
-// own returns the address of a socket, or for one that listens everywhere the first address of this
-// machine that others may reach, IPv4 before IPv6.
-func own(local netip.AddrPort) netip.Addr {
+// localIP returns a socket's IP address. For a wildcard address, it returns the machine's first routable address,
+// preferring IPv4.
+func localIP(local netip.AddrPort) netip.Addr {
 	if !local.Addr().IsUnspecified() {
 		return local.Addr()
 	}

@@ -19,16 +19,17 @@ import (
 // Backup describes the contents of a verified backup.
 type Backup struct {
 	Cluster   perigee.ClusterID `json:"cluster"`
-	Epoch     uint32            `json:"epoch"` // the cluster's, when the backup was made
+	Epoch     uint32            `json:"epoch"` // the cluster's epoch at the time of the backup
 	Node      perigee.NodeID    `json:"node"`  // the node that wrote it
 	Made      time.Time         `json:"made"`
 	Records   int               `json:"records"`
 	Functions int               `json:"functions"`
 	Bundles   int               `json:"bundles"`
 	Bytes     int64             `json:"bytes"` // bytes of the bundles
-	// Missing are the live functions without their bundle: that node may not hold it, or nobody had it.
+	// Missing lists the live functions whose bundle is not in the backup, because the node may not store it or could
+	// not get it.
 	Missing []string `json:"missing"`
-	// Stateless are the functions that keep state which is not in it, for the same reasons.
+	// Stateless lists the functions whose buckets are not in the backup, for the same reasons.
 	Stateless []string `json:"stateless,omitempty"`
 
 	genesis []byte
@@ -46,21 +47,21 @@ func (b *Backup) HasState(function string) bool { return b.state[function] }
 // SameHead checks that a file that is being read again is still this backup, and returns the key that signed it.
 func (b *Backup) SameHead(h *backup.Head) (ed25519.PublicKey, error) {
 	var again Backup
-	key, err := again.head(h)
+	key, err := again.verifyHeader(h)
 	if err == nil && (again.Cluster != b.Cluster || again.Node != b.Node || !again.Made.Equal(b.Made)) {
 		err = errors.New("the backup file was replaced while it was being restored")
 	}
 	return key, err
 }
 
-// ReadBackup reads a backup to its end and verifies all of it: its digests, who wrote it, each record, each
-// bundle. It keeps the records in memory, and no bundles.
+// ReadBackup reads a whole backup and verifies its digests, author, records and bundles. Only the records are kept in
+// memory.
 func ReadBackup(r io.Reader) (*Backup, error) {
 	b := &Backup{Missing: []string{}}
 	var records [][]byte
 	bundles, kept := map[perigee.Digest]bool{}, map[string]bool{}
 	err := backup.Read(r, backup.Handler{
-		Head:   b.head,
+		Head:   b.verifyHeader,
 		Record: func(raw []byte) error { records = append(records, raw); return nil },
 		Bundle: func(d perigee.Digest, size int64, _ io.Reader) error {
 			bundles[d], b.Bytes = true, b.Bytes+size
@@ -88,8 +89,8 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 	return b, nil
 }
 
-// head checks who wrote a backup, and returns the key of that node.
-func (b *Backup) head(h *backup.Head) (ed25519.PublicKey, error) {
+// verifyHeader verifies a backup's header and returns the key of the node that wrote it.
+func (b *Backup) verifyHeader(h *backup.Head) (ed25519.PublicKey, error) {
 	epochs, err := record.OpenGenesis(h.Genesis)
 	if err != nil {
 		return nil, err
@@ -99,7 +100,7 @@ func (b *Backup) head(h *backup.Head) (ed25519.PublicKey, error) {
 	if err != nil {
 		return nil, fmt.Errorf("genesis record: root certificate: %w", err)
 	}
-	// Of any age: where no signer is left, certificates end, and a backup is what helps.
+	// Accept expired certificates. They expire when all signers are lost, which is exactly when a backup is needed.
 	claims, leaf, err := identity.VerifyNode(root, now.Genesis.Cluster, h.Chain, time.Time{})
 	if err != nil {
 		return nil, err
@@ -108,6 +109,6 @@ func (b *Backup) head(h *backup.Head) (ed25519.PublicKey, error) {
 		return nil, fmt.Errorf("the backup names %s as its author but contains the certificate of %s", h.Node, claims.ID)
 	}
 	b.Cluster, b.Epoch, b.Node, b.Made, b.genesis = now.Genesis.Cluster, now.Number, h.Node, h.Made.Time().UTC(), h.Genesis
-	key, _ := leaf.PublicKey.(ed25519.PublicKey) // VerifyNode wants no other
+	key, _ := leaf.PublicKey.(ed25519.PublicKey) // VerifyNode accepts only Ed25519 keys
 	return key, nil
 }

@@ -12,21 +12,21 @@ import (
 )
 
 const (
-	lookupEvery = 30 * time.Second // a name of the setting peers
-	lookupTime  = 2 * time.Second  // for all of them
+	lookupEvery = 30 * time.Second // interval between DNS lookups of the configured peers
+	lookupTime  = 2 * time.Second  // timeout for all lookups together
 )
 
-// contacts finds addresses at which other nodes may be: those that the setting peers names, and those of the join. One
-// goroutine uses it.
+// contacts lists candidate peer addresses from the peers setting and from the join response. It is not safe for
+// concurrent use.
 type contacts struct {
 	names  []string // "HOST:PORT"
 	join   []seed
-	knows  func(seed) bool // whether the seed's node has another address since, or was removed
+	knows  func(seed) bool // reports whether a seed is obsolete because its node is known or removed
 	found  []netip.AddrPort
-	lookup time.Time // the last one
+	lookup time.Time // time of the last DNS lookup
 }
 
-// addrs returns them. It may take the time of a look-up in DNS.
+// addrs returns the candidate addresses. It may block on DNS lookups.
 func (c *contacts) addrs() []netip.AddrPort {
 	if len(c.names) > 0 && time.Since(c.lookup) >= lookupEvery {
 		c.lookup = time.Now()
@@ -43,7 +43,7 @@ func (c *contacts) addrs() []netip.AddrPort {
 	return list
 }
 
-// resolve returns the addresses behind names, as far as they have any.
+// resolve resolves HOST:PORT names and skips those that fail.
 func resolve(names []string) (found []netip.AddrPort) {
 	ctx, cancel := context.WithTimeout(context.Background(), lookupTime)
 	defer cancel()
@@ -51,11 +51,11 @@ func resolve(names []string) (found []netip.AddrPort) {
 		host, text, err := net.SplitHostPort(name)
 		port, perr := strconv.ParseUint(text, 10, 16)
 		if err != nil || perr != nil {
-			continue // configs has checked it
+			continue // already validated by package configs
 		}
 		ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 		if err != nil {
-			continue // the next look-up may know it
+			continue // retried at the next lookup
 		}
 		for _, ip := range ips {
 			found = append(found, netip.AddrPortFrom(ip.Unmap(), uint16(port)))
@@ -64,7 +64,8 @@ func resolve(names []string) (found []netip.AddrPort) {
 	return found
 }
 
-// Contacts returns a function that lists them: those of the setting peers, and those of a join. One goroutine may call it.
+// Contacts returns a function that lists candidate peer addresses from the peers setting and the join seeds. The
+// function is not safe for concurrent use.
 func Contacts(peers []string, join []seed, view func() *perigee.View) func() []netip.AddrPort {
 	c := &contacts{names: peers, join: join, knows: func(s seed) bool {
 		v := view()

@@ -26,7 +26,7 @@ func TestContacts(t *testing.T) {
 
 // TestDenied: who may not use a data directory hears whose it is.
 func TestDenied(t *testing.T) {
-	err := denied(&fs.PathError{Op: "open", Path: filepath.Join(t.TempDir(), "data", "node.key"), Err: syscall.EACCES})
+	err := explainPermissionError(&fs.PathError{Op: "open", Path: filepath.Join(t.TempDir(), "data", "node.key"), Err: syscall.EACCES})
 	if !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), "belongs to") || !strings.Contains(err.Error(), "run it as that user") {
 		t.Error(err)
 	}

@@ -10,23 +10,23 @@ import (
 	"github.com/perigee-edge/perigee/internal/digest"
 )
 
-// The small files that say who a node is can't be fetched from anybody, and a node must not end because a bit
-// of one flipped. So each has a copy in copies/: the BLAKE3 digest of its content, 32 bytes, and the content.
-// A file that is good by its own check is what holds, whatever the copy says, which then follows: people
-// may replace files. One that is not comes back from its copy.
+// A node's identity files cannot be fetched from peers, and a flipped bit must not disable the node. Each file
+// therefore has a backup in copies/, consisting of a 32-byte BLAKE3 digest followed by the content. A valid original
+// always wins and refreshes its backup, so operators can replace files. An invalid original is restored from its
+// backup.
 
 const (
 	dirCopies = "copies"
-	badSuffix = ".bad"  // ends the name of a file that was replaced by its copy
-	maxCopy   = 1 << 20 // bytes; the files have a few thousand
+	badSuffix = ".bad"  // appended to the name of a corrupt file
+	maxCopy   = 1 << 20 // bytes; real files have a few KiB
 )
 
-// readTwice reads files that belong together, and once more with their copies in their places if the
-// first time fails. It returns the names of those that came back.
-func (d Dir) readTwice(names []string, read func() error) (restored []string, err error) {
+// readOrRestore calls read for a group of related files. If that fails, it restores them from their backups and tries
+// again. It returns the names of the restored files.
+func (d Dir) readOrRestore(names []string, read func() error) (restored []string, err error) {
 	if err = read(); err == nil {
 		for _, name := range names {
-			d.keepCopy(name)
+			d.updateCopy(name)
 		}
 		return nil, nil
 	}
@@ -38,7 +38,7 @@ func (d Dir) readTwice(names []string, read func() error) (restored []string, er
 			continue
 		}
 		if statErr == nil {
-			_ = atomicfile.WriteSync(d.Path(name+badSuffix), is) // for a person to look at
+			_ = atomicfile.WriteSync(d.Path(name+badSuffix), is) // kept for diagnosis
 			undo = append(undo, func() { _ = atomicfile.WriteSync(d.Path(name), is) })
 		} else {
 			undo = append(undo, func() { _ = os.Remove(d.Path(name)) })
@@ -58,9 +58,8 @@ func (d Dir) readTwice(names []string, read func() error) (restored []string, er
 	return nil, err
 }
 
-// keepCopy makes the copy of a file what the file is. A copy that can't be written is missing when it
-// is needed, and no reason not to start.
-func (d Dir) keepCopy(name string) {
+// updateCopy updates the backup of a file. Errors are ignored, because a missing backup should not prevent startup.
+func (d Dir) updateCopy(name string) {
 	b, err := os.ReadFile(d.Path(name))
 	if err != nil {
 		_ = os.Remove(filepath.Join(d.Path(dirCopies), name))
@@ -75,7 +74,7 @@ func (d Dir) keepCopy(name string) {
 	}
 }
 
-// readCopy returns the content of a copy that is whole.
+// readCopy returns the content of a backup if its digest is correct.
 func (d Dir) readCopy(name string) (content []byte, ok bool) {
 	b, err := os.ReadFile(filepath.Join(d.Path(dirCopies), name))
 	sum := digest.Sum(nil)

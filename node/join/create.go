@@ -12,30 +12,30 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// FoundConfig says what the first node of a new cluster is.
+// FoundConfig describes the first node of a new cluster.
 type FoundConfig struct {
 	Dir    Dir
 	ID     perigee.NodeID // "" = <region>-1
 	Region perigee.Region
 	Zone   string
 	Labels map[string]string
-	Domain string // functions answer at <name>.<Domain>; "" = "perigee.internal"
+	Domain string // functions are served at <name>.<Domain>; "" = "perigee.internal"
 }
 
-// Founded is what the operator must keep.
+// Founded describes a new cluster, including the keys that the operator must store.
 type Founded struct {
 	Cluster  perigee.ClusterID
-	Epoch    uint32 // the cluster's: 1, and one more after each restore
+	Epoch    uint32 // starts at 1 and is incremented by each restore
 	Node     perigee.NodeID
 	Genesis  []byte
 	Operator ed25519.PrivateKey
-	Root     []byte // PEM of the root CA: certificate and key; needed again only to make an intermediate
+	Root     []byte // root CA certificate and key in PEM; only needed to issue a new intermediate CA
 }
 
-// DefaultDomain is the domain of a cluster that has none of its own: a name that public DNS never has.
+// DefaultDomain is the default cluster domain. It never exists in public DNS.
 const DefaultDomain = "perigee.internal"
 
-// Create makes a new cluster with one node, this directory's, and starts nothing.
+// Create creates a cluster and writes the data directory of its first node. It does not start the node.
 func Create(cfg FoundConfig, now time.Time) (*Founded, error) {
 	if cfg.Domain == "" {
 		cfg.Domain = DefaultDomain
@@ -51,8 +51,8 @@ func Create(cfg FoundConfig, now time.Time) (*Founded, error) {
 	return cfg.create(&c, perigee.BuiltinRegions(), now, func(*newCluster) error { return nil })
 }
 
-// create makes a cluster of what c says, or a new epoch of it, and writes its first node's directory. fill puts
-// into the directory, before it counts as a member's, what the node is to start with.
+// create creates the cluster or new epoch described by c and writes the first node's data directory. fill adds initial
+// data before the directory is marked as complete.
 func (cfg FoundConfig) create(c *newCluster, regions *perigee.Regions, now time.Time, fill func(*newCluster) error) (*Founded, error) {
 	if cfg.ID == "" {
 		cfg.ID = perigee.NodeID(cfg.Region) + "-1"
@@ -90,18 +90,18 @@ func (cfg FoundConfig) create(c *newCluster, regions *perigee.Regions, now time.
 	return &Founded{Cluster: c.id, Epoch: c.epoch, Node: cfg.ID, Genesis: c.first.GenesisRecord, Operator: c.operator, Root: rootPEM}, nil
 }
 
-// newCluster is a cluster, or a new epoch of one, before anything of it is on a disk.
+// newCluster holds a new cluster or epoch before it is written to disk.
 type newCluster struct {
 	id       perigee.ClusterID
 	epoch    uint32
-	before   []byte     // the genesis record of the epoch before; nil = there was none
-	until    record.HLC // and its last stamp
+	before   []byte     // genesis record of the previous epoch, if any
+	until    record.HLC // last timestamp of the previous epoch
 	operator ed25519.PrivateKey
 	root     *identity.Authority
-	first    *Membership // says who the first node is
+	first    *Membership // identity of the first node
 }
 
-// make makes the CAs, the first node's keys and the genesis record.
+// make generates the CAs, the first node's keys and the genesis record.
 func (c *newCluster) make(cfg FoundConfig, now time.Time) (err error) {
 	if c.root, err = identity.NewRoot(c.id, now); err != nil {
 		return err

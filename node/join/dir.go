@@ -24,26 +24,37 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// Dir is a node's data directory. A node owns it alone.
+// Dir is a node's data directory, which only that node may use.
 //
-//	node.key     the node's Ed25519 key           signer.pem  the intermediate CA (signer nodes)
-//	node.pem     its certificate chain            web.pem     the CA of hosts without a public name (signer nodes)
-//	genesis.rec  the cluster's first record       seeds.rec   what the join told: addresses for the first start
-//	gossip.key   key of the membership packets    lock        held by the process that uses the directory
-//	state/  signed records    bundles/  archives    code/  compiled code    web/  hosts' certificates    admin.sock
-//	copies/  second copies of the files above (copies.go)    trials/  first runs of revisions (package worker)
-//	usage   what functions used here (package usage)    hours/  the same by the hour, and other nodes' (usage.History)
-//	   buckets/  what functions keep here (package state)
+//	node.key     the node's Ed25519 key
+//	node.pem     its certificate chain
+//	signer.pem   the intermediate CA (signers only)
+//	web.pem      the CA for hosts without a public certificate (signers only)
+//	genesis.rec  the cluster's first record
+//	seeds.rec    peer addresses from the join, for the first start
+//	gossip.key   the encryption key for membership packets
+//	copies/      backups of the files above (copies.go)
+//	lock         locked by the process that uses the directory
+//	admin.sock   the admin socket
+//	state/       cluster metadata (signed records)
+//	bundles/     function archives
+//	code/        compiled code
+//	web/         host certificates
+//	trials/      canary state of revisions (package worker)
+//	usage        usage counters (package usage)
+//	hours/       hourly usage of this node and its peers (usage.History)
+//	buckets/     key-value data (package state)
 //
-// Damage is repaired where it is found: the small files from copies/, records from memory or peers (what was unreadable
-// stays in state.log.bad), bundles from peers (the first eight bad ones stay in bundles/corrupt/), hours from the other
-// nodes that have them. Code, certificates of hosts and trials are made again. With a bad head of usage, counting begins anew
-// beside usage.bad-<time>.
+// Corruption is repaired when it is detected. Identity files are restored from copies/. Records are restored from
+// memory or peers, and unreadable data is kept in state.log.bad. Bundles are downloaded again, and the first eight
+// corrupt ones are kept in bundles/corrupt/. Hourly usage is fetched from peers. Compiled code, host certificates and
+// canary state are regenerated. A usage file with a corrupt header is renamed to usage.bad-<time>, and counting
+// restarts.
 type Dir string
 
 const gossipKeySize = 32
 
-// file names inside a Dir
+// File names in a Dir.
 const (
 	fileKey     = "node.key"
 	fileChain   = "node.pem"
@@ -58,31 +69,31 @@ const (
 
 func (d Dir) Path(name string) string { return filepath.Join(string(d), name) }
 
-// Socket returns the path of the admin socket that a node with this directory serves by default.
+// Socket returns the default path of the admin socket.
 func (d Dir) Socket() string { return d.Path(fileSocket) }
 
-// Member reports whether the directory belongs to a node of a cluster, or may do so: load says why it
-// can't be read.
+// Member reports whether the directory belongs to a cluster member. It also returns true for an unreadable directory,
+// so that Load can report the error.
 func (d Dir) Member() bool {
 	_, err := os.Stat(d.Path(fileGenesis))
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// Usable reports why this process may not read or write a directory that is there.
+// Usable returns an error if the directory exists but this process cannot read or write it.
 func (d Dir) Usable() error {
 	if _, err := os.Stat(string(d)); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	unlisted, err := os.CreateTemp(string(d), ".tmp-*")
 	if err != nil {
-		return fmt.Errorf("data directory %s: %w", d, denied(err))
+		return fmt.Errorf("data directory %s: %w", d, explainPermissionError(err))
 	}
 	unlisted.Close()
 	return os.Remove(unlisted.Name())
 }
 
-// denied adds to an error of rights whose the file is.
-func denied(err error) error {
+// explainPermissionError adds the file's owner to a permission error.
+func explainPermissionError(err error) error {
 	var at *fs.PathError
 	if !errors.Is(err, fs.ErrPermission) || !errors.As(err, &at) {
 		return err
@@ -109,7 +120,7 @@ func userName(id int) string {
 	return "user " + strconv.Itoa(id)
 }
 
-// Lock makes sure that one process uses the directory.
+// Lock takes an exclusive lock on the directory.
 func (d Dir) Lock() (unlock func(), err error) {
 	path := d.Path(fileLock)
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
@@ -123,7 +134,7 @@ func (d Dir) Lock() (unlock func(), err error) {
 	return func() { f.Close() }, nil
 }
 
-// Check reads the files of a member and says who it is; it changes nothing.
+// Check validates the identity files and returns the node's claims.
 func (d Dir) Check() (perigee.NodeClaims, error) {
 	m, _, err := d.Load()
 	if err != nil {
@@ -132,16 +143,16 @@ func (d Dir) Check() (perigee.NodeClaims, error) {
 	return m.Identity.Claims(), nil
 }
 
-// Membership is everything a directory says about who the node is.
+// Membership is the node identity stored in a data directory.
 type Membership struct {
 	GenesisRecord []byte
 	Genesis       *record.Genesis
 	GenesisDigest perigee.Digest
-	Epoch         uint32 // the epoch that the genesis began
+	Epoch         uint32 // the epoch that the genesis record started
 	Identity      *identity.Node
 	GossipKey     []byte
-	Signer, Web   *identity.Authority // both, or nil: this node is no signer
-	Rotten        map[string]string   // files that had changed on the disk, and what was done about it
+	Signer, Web   *identity.Authority // both nil unless this node is a signer
+	Rotten        map[string]string   // corrupt files and how each was handled
 }
 
 // Key returns the node's public key.
@@ -153,8 +164,8 @@ func (d Dir) errMember() error {
 	return fmt.Errorf("data directory %s already belongs to a cluster: use another data_dir, or remove this one to start over", d)
 }
 
-// Fill writes the files of a new member; the caller has locked the directory. The genesis comes
-// last: a directory with one is complete.
+// Fill writes the files of a new member. The caller must hold the lock. The genesis record is written last and marks
+// the directory as complete.
 func (d Dir) Fill(m *Membership) error {
 	if d.Member() {
 		return d.errMember()
@@ -186,8 +197,7 @@ func (d Dir) Fill(m *Membership) error {
 	return atomicfile.WriteSync(d.Path(fileGenesis), m.GenesisRecord)
 }
 
-// saveKey writes the node's key, unless it is there. A key without a genesis is left over from a join
-// that was interrupted.
+// saveKey writes the node's key unless it is already stored. It replaces a different key left by an interrupted join.
 func (d Dir) saveKey(key ed25519.PrivateKey) error {
 	if old, err := identity.LoadKey(d.Path(fileKey)); err == nil && old.Equal(key) {
 		return nil
@@ -206,7 +216,7 @@ func (d Dir) SaveChain(chain [][]byte) error {
 	return atomicfile.WriteSync(d.Path(fileChain), out)
 }
 
-// What to do about a file that can't be used, for people.
+// Advice for errors about unusable files.
 const (
 	remedyNone   = "create a cluster with `perigee cluster init`, or join one with `perigee node run --join TOKEN`"
 	remedyRejoin = "restore the file from a backup of this machine, or delete the data directory and join again with a new token and another id"
@@ -216,7 +226,7 @@ const (
 		"is behind NAT"
 )
 
-// Load reads what fill wrote. Errors name the file and what to do about it.
+// Load reads the files that Fill wrote. Errors name the file and suggest a fix.
 func (d Dir) Load() (*Membership, SeedFile, error) {
 	m := Membership{Rotten: map[string]string{}}
 	var seeds SeedFile
@@ -232,17 +242,17 @@ func (d Dir) Load() (*Membership, SeedFile, error) {
 		{[]string{fileSeeds}, remedySeeds, seeds.read},
 	} {
 		path := d.Path(f.names[0])
-		restored, err := d.readTwice(f.names, func() error { return f.read(path) })
+		restored, err := d.readOrRestore(f.names, func() error { return f.read(path) })
 		for _, name := range restored {
 			m.Rotten[name] = "restored from its copy"
 		}
-		if err != nil && f.names[0] == fileSeeds { // only hints are in it
+		if err != nil && f.names[0] == fileSeeds { // the file is optional
 			m.Rotten[fileSeeds], err = "quarantined: "+remedySeeds, os.Rename(path, path+badSuffix)
 		}
 		switch {
 		case err == nil:
 		case errors.Is(err, fs.ErrPermission):
-			return nil, seeds, fmt.Errorf("data directory %s: %w", d, denied(err))
+			return nil, seeds, fmt.Errorf("data directory %s: %w", d, explainPermissionError(err))
 		case f.names[0] == fileGenesis && errors.Is(err, fs.ErrNotExist):
 			return nil, seeds, fmt.Errorf("data directory %s belongs to no cluster: %s", d, remedyNone)
 		default:
@@ -260,12 +270,12 @@ func (m *Membership) readGenesis(path string) (err error) {
 	if err != nil {
 		return fmt.Errorf("read %s: %w", path, err)
 	}
-	m.begun(epochs[len(epochs)-1])
+	m.setEpoch(epochs[len(epochs)-1])
 	return nil
 }
 
-// begun notes the epoch of the cluster in which the node lives.
-func (m *Membership) begun(e record.Epoch) {
+// setEpoch sets the node's current epoch.
+func (m *Membership) setEpoch(e record.Epoch) {
 	m.GenesisRecord, m.Genesis, m.GenesisDigest, m.Epoch = e.Raw, e.Genesis, e.ID, e.Number
 }
 
@@ -332,7 +342,7 @@ func (d Dir) loadChain() ([][]byte, error) {
 	return chain, nil
 }
 
-// loadAuthority reads a CA; nil = there is no file.
+// loadAuthority reads a CA. It returns nil if the file does not exist.
 func loadAuthority(path string, cluster perigee.ClusterID) (*identity.Authority, error) {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -351,7 +361,7 @@ func loadAuthority(path string, cluster perigee.ClusterID) (*identity.Authority,
 	return a, nil
 }
 
-// read reads what the join left for the first start; no file is no error.
+// read loads the seed file. A missing file is not an error.
 func (f *SeedFile) read(path string) error {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -15,10 +15,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// laterEpoch asks the node at an address in which epoch its cluster lives, and returns that if it comes after
-// the one which a known genesis record began, by the word of an operator whom the caller trusts. The node must
-// show that it is of that epoch itself.
-func laterEpoch(ctx context.Context, addr string, known perigee.Digest, trusted func(ed25519.PublicKey) bool) (e record.Epoch, err error) {
+// fetchLaterEpoch fetches the current epoch from the node at addr. The epoch must follow the one with the known genesis
+// record and must have been started by a trusted operator. The node's certificate must belong to that epoch.
+func fetchLaterEpoch(ctx context.Context, addr string, known perigee.Digest, trusted func(ed25519.PublicKey) bool) (e record.Epoch, err error) {
 	var shown *x509.Certificate
 	c, err := peerlink.Dial(ctx, addr, identity.JoinClientTLS(peerlink.ALPNJoin, func(root *x509.Certificate) error {
 		shown = root
@@ -50,11 +49,11 @@ func laterEpoch(ctx context.Context, addr string, known perigee.Digest, trusted 
 	return now, nil
 }
 
-// followTime is how long one node is given to answer.
+// followTime is the connection timeout for each node.
 const followTime = 4 * time.Second
 
-// Follow returns the genesis record of the epoch in which the cluster of a genesis record lives now, after it was
-// restored from a backup by the same operator: whom the known record names.
+// Follow returns the current genesis record of a cluster that was restored from a backup. The restore must have been
+// made by the operator named in the given, older genesis record.
 func Follow(ctx context.Context, addrs []string, genesis []byte) ([]byte, error) {
 	epochs, err := record.OpenGenesis(genesis)
 	if err != nil {
@@ -65,7 +64,7 @@ func Follow(ctx context.Context, addrs []string, genesis []byte) ([]byte, error)
 		"same operator: if another operator restored the cluster, log in again", known.Genesis.Cluster, known.Number)}
 	for _, addr := range addrs {
 		actx, cancel := context.WithTimeout(ctx, followTime)
-		e, err := laterEpoch(actx, addr, known.ID, func(key ed25519.PublicKey) bool { return key.Equal(known.Genesis.Operator) })
+		e, err := fetchLaterEpoch(actx, addr, known.ID, func(key ed25519.PublicKey) bool { return key.Equal(known.Genesis.Operator) })
 		cancel()
 		if err == nil {
 			return e.Raw, nil

@@ -32,7 +32,7 @@ func TestLaterEpoch(t *testing.T) {
 		"for a node of it":   {again.m.GenesisDigest, true, "does not follow"},
 	} {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		e, err := laterEpoch(ctx, again.Addr.String(), c.known, func(key ed25519.PublicKey) bool { return c.trusted && key.Equal(s.operator.Public()) })
+		e, err := fetchLaterEpoch(ctx, again.Addr.String(), c.known, func(key ed25519.PublicKey) bool { return c.trusted && key.Equal(s.operator.Public()) })
 		cancel()
 		if c.want != "" {
 			member.WantErr(t, name, err, c.want)

@@ -1,7 +1,6 @@
-// Package join is how a machine becomes a member of a cluster and stays one: the data directory that says who it is, the
-// first node of a cluster, the join protocol on both sides, the renewal of certificates, and what a node that was removed
-// hears of it. It does not run the node, and it keeps no state of the cluster: gossip does. The join protocol is in
-// wire.go, the files are in dir.go.
+// Package join manages cluster membership: the node's identity files, cluster creation, both sides of the join
+// protocol, certificate renewal, and detecting that a node was removed. It neither runs the node nor stores cluster
+// metadata. The protocol is described in wire.go and the data directory in dir.go.
 package join
 
 import (
@@ -26,24 +25,23 @@ import (
 )
 
 const (
-	joinTimeout = time.Minute
-	joinTries   = 4
-	crowdWait   = time.Second // at most 1.5 times this between tries while the seed is busy
+	joinTimeout    = time.Minute
+	joinTries      = 4
+	busyRetryDelay = time.Second // retry delay while the seed is busy; up to 1.5 times as long with jitter
 )
 
-// JoinConfig says how a machine becomes a member.
+// JoinConfig configures Join.
 type JoinConfig struct {
 	Dir       Dir
 	Token     identity.Token
 	ID        perigee.NodeID // "" = the cluster chooses
 	Socket    net.PacketConn // the mesh socket: the cluster dials back to it
-	TCP       net.Listener   // the listener of ListenMeshTCP, where UDP does not get through; nil = UDP only
-	Advertise string         // "IP:PORT", ":PORT" or "" = as the cluster sees it
+	TCP       net.Listener   // fallback listener from ListenMeshTCP; nil = UDP only
+	Advertise string         // "IP:PORT" or ":PORT"; "" = the address that the cluster observes
 }
 
-// Join redeems a node token and writes the data directory. It starts nothing. The node's key is in
-// the directory before the token is used, so that a join that was interrupted can be repeated with
-// the same token.
+// Join redeems a node token and writes the data directory. It does not start the node. The node's key is saved before
+// the token is used, so an interrupted join can be retried with the same token.
 func Join(ctx context.Context, cfg JoinConfig) (perigee.NodeClaims, error) {
 	var none perigee.NodeClaims
 	if cfg.Token.Kind != record.TokenNode {
@@ -59,12 +57,12 @@ func Join(ctx context.Context, cfg JoinConfig) (perigee.NodeClaims, error) {
 	defer cancel()
 	var m *Membership
 	var reply joinReply
-	for { // many machines may join at once: who comes when the seed is busy, or restarts, waits a moment
-		m, reply, err = cfg.once(ctx, key)
-		if !errors.Is(err, peerlink.ErrBusy) && !errors.Is(err, errSlow) && !askAgain(err) {
+	for { // retry while the seed is restarting or busy with other joins
+		m, reply, err = cfg.attempt(ctx, key)
+		if !errors.Is(err, peerlink.ErrBusy) && !errors.Is(err, errSlow) && !shouldRetry(err) {
 			break
 		}
-		if control.Pause(ctx, crowdWait/2+rand.N(crowdWait)); ctx.Err() != nil {
+		if control.Pause(ctx, busyRetryDelay/2+rand.N(busyRetryDelay)); ctx.Err() != nil {
 			break
 		}
 	}
@@ -80,11 +78,11 @@ func Join(ctx context.Context, cfg JoinConfig) (perigee.NodeClaims, error) {
 	return m.Identity.Claims(), nil
 }
 
-// errSlow is returned when packets come through, but answers come too late.
+// errSlow is returned when a node is reachable but its responses time out.
 var errSlow = errors.New("the node is reachable but responds too slowly: this machine or the cluster's node is overloaded")
 
-// once tries to join: with the same key and token it may be tried again.
-func (cfg JoinConfig) once(ctx context.Context, key ed25519.PrivateKey) (*Membership, joinReply, error) {
+// attempt makes one attempt to join. It is safe to retry with the same key and token.
+func (cfg JoinConfig) attempt(ctx context.Context, key ed25519.PrivateKey) (*Membership, joinReply, error) {
 	s, err := openJoin(ctx, cfg.Token, func(ctx context.Context, addr string, conf *tls.Config) (*peerlink.Client, error) {
 		return peerlink.DialOn(ctx, cfg.Socket, cfg.TCP, addr, conf)
 	})
@@ -93,15 +91,15 @@ func (cfg JoinConfig) once(ctx context.Context, key ed25519.PrivateKey) (*Member
 	}
 	defer s.close()
 	m, reply, err := s.join(ctx, cfg, key)
-	var said *answerError
+	var said *serverError
 	if errors.As(err, &said) && said.Deaf && s.client.Probed() {
 		err = fmt.Errorf("%w: %w", errSlow, err)
 	}
 	return m, reply, err
 }
 
-// join asks for a name and becomes the node with that name. A name that another machine takes
-// meanwhile is replaced, unless it was asked for; an answer that gets lost is asked for again.
+// join requests a node ID and joins with it. If another machine takes an automatically assigned ID first, it requests a
+// new one. It retries if a response is lost.
 func (s *joinSession) join(ctx context.Context, cfg JoinConfig, key ed25519.PrivateKey) (*Membership, joinReply, error) {
 	pub := key.Public().(ed25519.PublicKey)
 	if cfg.Advertise == "" && s.client.OverTCP() {
@@ -125,7 +123,7 @@ func (s *joinSession) join(ctx context.Context, cfg JoinConfig, key ed25519.Priv
 			m, err := s.membership(key, reply)
 			return m, reply, err
 		}
-		var said *answerError
+		var said *serverError
 		if try == joinTries || ctx.Err() != nil || errors.As(err, &said) && (!said.Taken || cfg.ID != "") {
 			return nil, reply, err
 		}
@@ -137,14 +135,14 @@ func (s *joinSession) join(ctx context.Context, cfg JoinConfig, key ed25519.Priv
 	}
 }
 
-// membership checks what came back.
+// membership validates a join response and returns the new identity.
 func (s *joinSession) membership(key ed25519.PrivateKey, reply joinReply) (*Membership, error) {
 	me, err := identity.NewNode(s.genesis.Cluster, s.root, key, reply.Chain)
 	if err != nil {
 		return nil, fmt.Errorf("invalid certificate in the join response: %w", err)
 	}
 	m := &Membership{Identity: me, GossipKey: reply.GossipKey}
-	m.begun(s.epoch)
+	m.setEpoch(s.epoch)
 	if len(reply.GossipKey) != gossipKeySize {
 		return nil, fmt.Errorf("the gossip key in the join response has %d bytes, want %d", len(reply.GossipKey), gossipKeySize)
 	}
@@ -160,7 +158,7 @@ func (s *joinSession) membership(key ed25519.PrivateKey, reply joinReply) (*Memb
 	return m, nil
 }
 
-// saveSeeds keeps what the join told, for the first start.
+// saveSeeds stores the addresses from the join response for the first start.
 func (d Dir) saveSeeds(socket net.PacketConn, reply joinReply) error {
 	advertised, err := netip.ParseAddrPort(reply.Advertise)
 	if err != nil {
@@ -177,8 +175,7 @@ func (d Dir) saveSeeds(socket net.PacketConn, reply joinReply) error {
 	return atomicfile.WriteSync(d.Path(fileSeeds), digest.WithLine(b))
 }
 
-// reserve makes the directory this process's own and returns the key of the node that it is to hold:
-// that of a join which was interrupted, if there is one.
+// reserve creates and locks the directory and returns the node's key, reusing the key of an interrupted join.
 func (d Dir) reserve() (key ed25519.PrivateKey, unlock func(), err error) {
 	if err := os.MkdirAll(string(d), 0o700); err != nil {
 		return nil, nil, err

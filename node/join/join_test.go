@@ -285,7 +285,7 @@ func TestStrangersCostLittle(t *testing.T) {
 	for range 3 * joinBurst {
 		var reply joinReply
 		err := session.postSigned(t.Context(), "/join", junk.Key(), junk.Key(), joinRequest{Token: record.KeyIDOf(used.Key().Public().(ed25519.PublicKey)), ID: "x"}, &reply)
-		var said *answerError
+		var said *serverError
 		if !errors.As(err, &said) {
 			t.Fatal(err)
 		}
@@ -329,7 +329,7 @@ func TestReachOthers(t *testing.T) {
 		{errBlocked, yes, no, "is not reachable from fra-1 (fra), wdc-1 (wdc):"},
 		{errBlocked, yes, yes, "is not reachable from fra-1 (fra):"},
 	} {
-		r := reacher{
+		r := reachabilityChecker{
 			self: view.Observed.Nodes["fra-1"].NodeClaims, view: func() *perigee.View { return view },
 			reach: func(context.Context, netip.AddrPort) error { return c.here },
 			control: func(id perigee.NodeID) http.RoundTripper {
@@ -338,9 +338,9 @@ func TestReachOthers(t *testing.T) {
 		}
 		if err := r.check(t.Context(), addr); c.words != "" {
 			member.WantErr(t, c.words, err, c.words, addr.String(), "the token is still valid")
-			var e *refused
-			if errors.As(err, &e); e.deaf != (c.here != nil) {
-				t.Errorf("%s: deaf is %v, though this node heard from it, %v", c.words, e.deaf, c.here == nil)
+			var e *requestError
+			if errors.As(err, &e); e.unreachable != (c.here != nil) {
+				t.Errorf("%s: deaf is %v, though this node heard from it, %v", c.words, e.unreachable, c.here == nil)
 			}
 		} else if err != nil {
 			t.Errorf("%v", err)
@@ -396,7 +396,7 @@ func TestReach(t *testing.T) {
 	t.Parallel()
 	s := first(t)
 	s.Start()
-	h := newReacher(s.m.Identity.Claims(), s.View, s.Link).handler()
+	h := newReachabilityChecker(s.m.Identity.Claims(), s.View, s.Link).handler()
 	try := func(addr string) int {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, httptest.NewRequest("POST", "/reach", strings.NewReader(addr)))

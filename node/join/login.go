@@ -13,10 +13,10 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-// LoggedIn is what a person got for a token.
+// LoggedIn holds the credentials that a user receives for a token.
 type LoggedIn struct {
 	Cluster perigee.ClusterID
-	Genesis []byte // the record
+	Genesis []byte // the signed genesis record
 	Key     ed25519.PrivateKey
 	ID      perigee.KeyID
 	Role    record.TokenKind
@@ -36,8 +36,8 @@ func Login(ctx context.Context, token identity.Token) (*LoggedIn, error) {
 		return nil, fmt.Errorf("login: %w", err)
 	}
 	in, err := loginWith(ctx, token, key)
-	for askAgain(err) && ctx.Err() == nil {
-		control.Pause(ctx, crowdWait)
+	for shouldRetry(err) && ctx.Err() == nil {
+		control.Pause(ctx, busyRetryDelay)
 		in, err = loginWith(ctx, token, key)
 	}
 	if err != nil {
@@ -46,7 +46,7 @@ func Login(ctx context.Context, token identity.Token) (*LoggedIn, error) {
 	return in, nil
 }
 
-// loginWith tries to make key one of the cluster's. With the same key and token it may be tried again.
+// loginWith makes one attempt to register key with the cluster. It is safe to retry with the same key and token.
 func loginWith(ctx context.Context, token identity.Token, key ed25519.PrivateKey) (*LoggedIn, error) {
 	s, err := openJoin(ctx, token, peerlink.Dial)
 	if err != nil {
@@ -60,7 +60,7 @@ func loginWith(ctx context.Context, token identity.Token, key ed25519.PrivateKey
 	return &LoggedIn{Cluster: s.genesis.Cluster, Genesis: s.epoch.Raw, Key: key, ID: reply.Key, Role: token.Kind, Addrs: reply.Addrs}, nil
 }
 
-// login makes key one of the cluster's. An answer that gets lost is asked for again.
+// login registers key with the cluster. It retries if the response is lost.
 func (s *joinSession) login(ctx context.Context, key ed25519.PrivateKey) (reply loginReply, err error) {
 	pub := key.Public().(ed25519.PublicKey)
 	req := loginRequest{
@@ -69,7 +69,7 @@ func (s *joinSession) login(ctx context.Context, key ed25519.PrivateKey) (reply 
 	}
 	for try := 1; ; try++ {
 		err = s.postSigned(ctx, "/login", s.token.Key(), key, req, &reply)
-		var said *answerError
+		var said *serverError
 		if err == nil || try == joinTries || ctx.Err() != nil || errors.As(err, &said) {
 			return reply, err
 		}

@@ -7,10 +7,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Metrics counts what a Server is asked.
+// Metrics counts the requests to a Server.
 type Metrics struct{ joins *prometheus.CounterVec }
 
-// NewMetrics makes the metrics and registers them.
+// NewMetrics creates and registers the metrics.
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m := &Metrics{prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "perigee_node_joins_total",
@@ -22,10 +22,10 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	return m
 }
 
-// joined counts an answer of the join server.
-func (m *Metrics) joined(request string, err error) {
+// countRequest counts one request by type and outcome.
+func (m *Metrics) countRequest(request string, err error) {
 	result := "ok"
-	var no *refused
+	var no *requestError
 	switch {
 	case errors.As(err, &no) && no.status != http.StatusInternalServerError:
 		result = "refused"

@@ -18,40 +18,40 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-// reacher tries whether members of the cluster reach an address that a joining node says is its own.
-// This node alone can't tell: behind NAT, the way back to a node that it has just talked to may be
-// open although others find it closed. So others are asked, too, over the control connection:
+// reachabilityChecker checks that cluster members can reach a joining node's address. A check from this node alone is
+// not enough, because a NAT may admit only the host that the joining node has just contacted. Other members are
+// therefore asked over the control connection:
 //
-//	POST /reach    an address "IP:PORT" -> 204, or 409 and why not
-type reacher struct {
+//	POST /reach    "IP:PORT" -> 204, or 409 and the reason
+type reachabilityChecker struct {
 	self    perigee.NodeClaims
 	view    func() *perigee.View
-	reach   func(context.Context, netip.AddrPort) error // from here
+	reach   func(context.Context, netip.AddrPort) error // probes an address from this node
 	control func(perigee.NodeID) http.RoundTripper
-	limit   *rate.Limiter // bounds what other members ask
+	limit   *rate.Limiter // rate limit for requests from peers
 }
 
 const (
-	reachOthers = 2               // members that try, too
-	reachTime   = 5 * time.Second // for one member's try
-	reachRate   = 5               // a second
+	reachOthers = 2               // number of peers that also probe the address
+	reachTime   = 5 * time.Second // timeout per probe
+	reachRate   = 5               // requests per second
 	reachBurst  = 20
 )
 
-func newReacher(self perigee.NodeClaims, view func() *perigee.View, link *peerlink.Link) *reacher {
-	return &reacher{self: self, view: view, reach: link.Reach, control: link.Control, limit: rate.NewLimiter(reachRate, reachBurst)}
+func newReachabilityChecker(self perigee.NodeClaims, view func() *perigee.View, link *peerlink.Link) *reachabilityChecker {
+	return &reachabilityChecker{self: self, view: view, reach: link.Reach, control: link.Control, limit: rate.NewLimiter(reachRate, reachBurst)}
 }
 
-// check requires that this node and, of the others that it asks, at least one reach the address.
-// Others that do not answer are not counted.
-func (c *reacher) check(ctx context.Context, addr netip.AddrPort) error {
+// check returns an error unless this node and at least one of the queried peers can reach the address. Peers that do
+// not respond are ignored.
+func (c *reachabilityChecker) check(ctx context.Context, addr netip.AddrPort) error {
 	ctx, cancel := context.WithTimeout(ctx, reachTime)
 	defer cancel()
-	others := c.others()
+	others := c.choosePeers()
 	failed := make([]error, len(others))
 	var wg sync.WaitGroup
 	for i, p := range others {
-		wg.Go(func() { failed[i] = c.ask(ctx, p.ID, addr) })
+		wg.Go(func() { failed[i] = c.probeFromPeer(ctx, p.ID, addr) })
 	}
 	err := c.reach(ctx, addr)
 	wg.Wait()
@@ -70,8 +70,8 @@ func (c *reacher) check(ctx context.Context, addr netip.AddrPort) error {
 	} else if len(blocked) == 0 || reached > 0 {
 		return nil
 	}
-	return &refused{
-		status: http.StatusConflict, deaf: err != nil,
+	return &requestError{
+		status: http.StatusConflict, unreachable: err != nil,
 		text: fmt.Sprintf(
 			"udp %s is not reachable from %s: open that port for UDP in the new node's firewall (or for TCP if "+
 				"the network drops UDP), or specify a reachable address with --advertise IP:PORT; the token is "+
@@ -80,8 +80,8 @@ func (c *reacher) check(ctx context.Context, addr netip.AddrPort) error {
 	}
 }
 
-// others chooses members to ask, those in other regions first.
-func (c *reacher) others() []*perigee.Peer {
+// choosePeers chooses the peers to query, preferring other regions.
+func (c *reachabilityChecker) choosePeers() []*perigee.Peer {
 	var far, near []*perigee.Peer
 	for _, p := range c.view().Observed.ByID() {
 		switch {
@@ -96,10 +96,10 @@ func (c *reacher) others() []*perigee.Peer {
 	return all[:min(len(all), reachOthers)]
 }
 
-// errBlocked is the answer of a member that tried and did not reach the address.
+// errBlocked means that a peer probed the address and could not reach it.
 var errBlocked = errors.New("address is unreachable")
 
-func (c *reacher) ask(ctx context.Context, id perigee.NodeID, addr netip.AddrPort) error {
+func (c *reachabilityChecker) probeFromPeer(ctx context.Context, id perigee.NodeID, addr netip.AddrPort) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee/reach", strings.NewReader(addr.String()))
 	if err != nil {
 		return err
@@ -118,8 +118,8 @@ func (c *reacher) ask(ctx context.Context, id perigee.NodeID, addr netip.AddrPor
 	return errors.New(control.ErrorText(resp.Body))
 }
 
-// handler does for other members what ask asks.
-func (c *reacher) handler() http.Handler {
+// handler handles POST /reach.
+func (c *reachabilityChecker) handler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		text, err := io.ReadAll(io.LimitReader(control.PacedReader(w, r, time.Now().Add(control.StallTime)), 100))
 		if err != nil {

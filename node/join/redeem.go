@@ -14,20 +14,20 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// This file is what a Server does with a token: it makes of its bearer a node or a person.
+// This file implements the server side of redeeming node and user tokens.
 
-// maxSeeds bounds the members that are named to a new one.
+// maxSeeds limits the number of peer addresses sent to a new member.
 const maxSeeds = 32
 
-// join makes a machine a node.
+// join handles POST /join, which admits a new node.
 func (s *Server) join(r *http.Request, raw []byte) (any, error) {
 	var req joinRequest
-	p, err := opened(r, raw, &req)
+	p, err := decodeSigned(r, raw, &req)
 	if err != nil {
 		return nil, err
 	}
 	ctx := r.Context()
-	t, again, err := s.token(ctx, req.Token, req.Public, isNode)
+	t, again, err := s.checkToken(ctx, req.Token, req.Public, isNodeToken)
 	if err != nil {
 		return nil, err
 	}
@@ -52,14 +52,14 @@ func (s *Server) join(r *http.Request, raw []byte) (any, error) {
 		return nil, err
 	}
 	claims := perigee.NodeClaims{ID: req.ID, Region: t.Token.Region, Zone: t.Token.Zone, Labels: t.Token.Labels, Roles: t.Token.Roles}
-	reply, err := s.admission(claims, req.Public, advertise)
+	reply, err := s.newJoinReply(claims, req.Public, advertise)
 	if err != nil {
 		return nil, err
 	}
 	if !again {
 		err := s.redeem(ctx, &record.Redeem{Token: req.Token, Public: req.Public, Node: req.ID, Proof: req.Redeem})
 		if gossip.RuleOf(err) == gossip.RuleUsed {
-			err = cmp.Or(s.checkFree(req.ID), err) // another machine got the name a moment before
+			err = cmp.Or(s.checkFree(req.ID), err) // another machine may have just taken the ID
 		}
 		if err != nil {
 			return nil, err
@@ -69,8 +69,8 @@ func (s *Server) join(r *http.Request, raw []byte) (any, error) {
 	return reply, nil
 }
 
-// admission makes what a new member gets: certificate, secrets, members to talk to.
-func (s *Server) admission(claims perigee.NodeClaims, public []byte, advertise netip.AddrPort) (reply joinReply, err error) {
+// newJoinReply builds the join response with the new node's certificate, shared keys and seed addresses.
+func (s *Server) newJoinReply(claims perigee.NodeClaims, public []byte, advertise netip.AddrPort) (reply joinReply, err error) {
 	reply = joinReply{GossipKey: s.m.GossipKey, Advertise: advertise.String()}
 	if reply.Chain, err = s.m.Signer.IssueNode(s.m.Genesis.Cluster, claims, public, s.gossip.IssueTime(s.m.Signer)); err != nil {
 		return reply, err
@@ -101,14 +101,14 @@ func (s *Server) members() (out []*perigee.Peer) {
 	return out
 }
 
-// login makes a key one of the cluster's.
+// login handles POST /login, which registers a user's key.
 func (s *Server) login(r *http.Request, raw []byte) (any, error) {
 	var req loginRequest
-	p, err := opened(r, raw, &req)
+	p, err := decodeSigned(r, raw, &req)
 	if err != nil {
 		return nil, err
 	}
-	t, again, err := s.token(r.Context(), req.Token, req.Public, isPerson)
+	t, again, err := s.checkToken(r.Context(), req.Token, req.Public, isUserToken)
 	if err != nil {
 		return nil, err
 	}
@@ -128,8 +128,8 @@ func (s *Server) login(r *http.Request, raw []byte) (any, error) {
 	return reply, nil
 }
 
-// checkBearer requires that the sender holds the token's seed and the key it is to become, now and on
-// this connection, and that it binds the token to this key and name for good.
+// checkBearer verifies that the sender on this connection holds both the token's secret and the new key, and that the
+// token has signed a permanent binding to that key and node ID.
 func (s *Server) checkBearer(t gossip.TokenState, p proofs, public []byte, id perigee.NodeID, redeem []byte) error {
 	if len(public) != ed25519.PublicKeySize {
 		return refuse(http.StatusBadRequest, "invalid public key")
@@ -150,8 +150,8 @@ func (s *Server) checkBearer(t gossip.TokenState, p proofs, public []byte, id pe
 	return nil
 }
 
-// redeem records, on disk here and on another node where there is one, whom a token became. It ends
-// what it has begun, though the client may be gone.
+// redeem records a token's redemption on this node and, if there is one, on a peer. The write completes even if the
+// client disconnects.
 func (s *Server) redeem(ctx context.Context, p *record.Redeem) error {
 	p.Chain = s.m.Identity.Chain()
 	_, b, err := record.Sign(s.m.Identity.Key(), s.m.Genesis.Cluster, s.m.Epoch, s.gossip.Now(), nil, p)

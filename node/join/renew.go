@@ -13,41 +13,41 @@ import (
 )
 
 const (
-	renewEvery   = time.Minute     // how often the certificate's age is looked at
-	renewRetry   = time.Minute     // after a failure
-	expiredRetry = 5 * time.Second // and when the certificate has expired: no peer talks to this node
-	renewAsk     = 8 * time.Second // for one signer
-	renewMost    = 16              // signers asked in one round
+	renewEvery      = time.Minute     // interval between expiry checks
+	renewRetry      = time.Minute     // retry delay after a failure
+	expiredRetry    = 5 * time.Second // retry delay once the certificate has expired and peers reject this node
+	renewTimeout    = 8 * time.Second // timeout per signer
+	maxRenewSigners = 16              // signers tried per round
 )
 
-// Renewer keeps this node's certificate young. A signer renews its own; any other node asks the
-// signers it knows, over the join protocol, which works with a certificate of any age.
+// Renewer renews this node's certificate. A signer renews its own. Other nodes ask a signer over the join protocol,
+// which accepts expired certificates.
 type Renewer struct {
 	dir   Dir
 	m     *Membership
 	join  *Server
-	wrote func() time.Time // stamp of the last record here
+	wrote func() time.Time // returns the timestamp of the latest record
 	addrs func() []string  // lists nodes, signers first
 	log   *slog.Logger
 }
 
 func (r *Renewer) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
-		control.Pause(ctx, r.look(ctx))
+		control.Pause(ctx, r.renewIfDue(ctx))
 	}
 	return nil
 }
 
-// NewRenewer returns a renewer for a member. Only a signer needs the server; wrote returns the stamp of the last record
-// here, and addrs lists nodes, signers first.
+// NewRenewer returns a Renewer. Only a signer needs the join server. wrote returns the timestamp of the latest record,
+// and addrs lists node addresses with signers first.
 func NewRenewer(dir Dir, m *Membership, join *Server, wrote func() time.Time, addrs func() []string, log *slog.Logger) *Renewer {
 	return &Renewer{dir: dir, m: m, join: join, wrote: wrote, addrs: addrs, log: log}
 }
 
-// look renews the certificate if it is time, and returns when to look again.
-func (r *Renewer) look(ctx context.Context) time.Duration {
+// renewIfDue renews the certificate if it is due and returns the delay until the next check.
+func (r *Renewer) renewIfDue(ctx context.Context) time.Duration {
 	left := time.Until(r.m.Identity.Expires())
-	if left >= identity.NodeLifetime/2 && !r.fromFuture(time.Now()) {
+	if left >= identity.NodeLifetime/2 && !r.issuedInFuture(time.Now()) {
 		return renewEvery
 	}
 	if err := r.Renew(ctx); err != nil {
@@ -62,14 +62,15 @@ func (r *Renewer) look(ctx context.Context) time.Duration {
 	return renewEvery
 }
 
-// fromFuture reports whether the certificate was made by a clock that was ahead. Peers take it, but nothing that is signed
-// with it now. If the records are from then, too, the clock here is behind, or what is signed is stamped after them.
-func (r *Renewer) fromFuture(now time.Time) bool {
+// issuedInFuture reports whether the certificate was issued by a clock that was ahead. Peers accept such a certificate
+// but reject records that are signed before it becomes valid. If the latest record is also in the future, no renewal is
+// needed: either the local clock is behind, or new records get later timestamps anyway.
+func (r *Renewer) issuedInFuture(now time.Time) bool {
 	begins := r.m.Identity.Begins()
 	return begins.After(now) && r.wrote().Before(begins)
 }
 
-// Renew gets a new certificate and puts it into use.
+// Renew obtains and installs a new certificate.
 func (r *Renewer) Renew(ctx context.Context) error {
 	if err := r.issue(ctx); err != nil {
 		return err
@@ -78,15 +79,15 @@ func (r *Renewer) Renew(ctx context.Context) error {
 	return nil
 }
 
-// use puts a certificate into use once it is on the disk.
-func (r *Renewer) use(chain [][]byte) error {
+// install validates a certificate, saves it to disk and then activates it.
+func (r *Renewer) install(chain [][]byte) error {
 	fresh, err := identity.NewNode(r.m.Genesis.Cluster, r.m.Identity.Root(), r.m.Identity.Key(), chain)
 	if err != nil {
 		return fmt.Errorf("invalid renewed certificate: %w", err)
 	}
 	was := r.m.Identity
 	younger := fresh.Expires().After(was.Expires())
-	if was.Begins().After(time.Now()) { // by a clock that was ahead
+	if was.Begins().After(time.Now()) { // issued by a clock that was ahead
 		younger = fresh.Begins().Before(was.Begins())
 	}
 	switch {
@@ -104,24 +105,24 @@ func (r *Renewer) use(chain [][]byte) error {
 	return r.m.Identity.SetChain(chain)
 }
 
-// issue uses the first good certificate that a signer issues.
+// issue tries the signers in turn and installs the first valid certificate.
 func (r *Renewer) issue(ctx context.Context) error {
 	old := r.m.Identity.Chain()
 	if r.m.Signer != nil {
-		chain, err := r.join.renewed(old, func(ed25519.PublicKey) error { return nil })
+		chain, err := r.join.reissue(old, func(ed25519.PublicKey) error { return nil })
 		if err != nil {
 			return err
 		}
-		return r.use(chain)
+		return r.install(chain)
 	}
 	errs := []error{errors.New("no signer renewed the certificate")}
 	for i, addr := range r.addrs() {
-		if i == renewMost {
+		if i == maxRenewSigners {
 			break
 		}
-		chain, err := r.ask(ctx, addr, old)
+		chain, err := r.requestRenewal(ctx, addr, old)
 		if err == nil {
-			err = r.use(chain)
+			err = r.install(chain)
 		}
 		if err == nil {
 			return nil
@@ -134,8 +135,8 @@ func (r *Renewer) issue(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-func (r *Renewer) ask(ctx context.Context, addr string, old [][]byte) ([][]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, renewAsk)
+func (r *Renewer) requestRenewal(ctx context.Context, addr string, old [][]byte) ([][]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
 	s, err := openRenewal(ctx, r.m.Identity.Root(), addr)
 	if err != nil {

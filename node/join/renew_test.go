@@ -38,12 +38,12 @@ func TestRenewRefusesLies(t *testing.T) {
 		"junk":         {[][]byte{{1}}, "invalid renewed certificate"},
 		"nothing":      {nil, "invalid renewed certificate"},
 	} {
-		member.WantErr(t, what, s.renewer.use(c.chain), c.words)
+		member.WantErr(t, what, s.renewer.install(c.chain), c.words)
 	}
 	if m, _, err := s.dir.Load(); err != nil || !m.Identity.Expires().Equal(before) || !s.m.Identity.Expires().Equal(before) {
 		t.Errorf("the certificate changed: %v", err)
 	}
-	if err := s.renewer.use(issue(s.m.Identity.Claims(), s.m.Key(), time.Now().Add(time.Minute))); err != nil || !s.m.Identity.Expires().After(before) {
+	if err := s.renewer.install(issue(s.m.Identity.Claims(), s.m.Key(), time.Now().Add(time.Minute))); err != nil || !s.m.Identity.Expires().After(before) {
 		t.Errorf("the right one: %v", err)
 	}
 	if s.renewer.join.renewals.Tokens() < joinBurst {
@@ -64,16 +64,16 @@ func TestRenewFromFuture(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.renewer.use(chain); err != nil {
+	if err := s.renewer.install(chain); err != nil {
 		t.Fatal(err)
 	}
 	wrote := s.renewer.wrote
 	s.renewer.wrote = func() time.Time { return time.Now().AddDate(2, 0, 0) }
-	if s.renewer.look(t.Context()); !s.m.Identity.Begins().After(time.Now()) {
+	if s.renewer.renewIfDue(t.Context()); !s.m.Identity.Begins().After(time.Now()) {
 		t.Error("it was renewed by a clock that is behind the records")
 	}
 	s.renewer.wrote = wrote
-	if s.renewer.look(t.Context()); s.m.Identity.Begins().After(time.Now()) {
+	if s.renewer.renewIfDue(t.Context()); s.m.Identity.Begins().After(time.Now()) {
 		t.Errorf("it still begins at %v", s.m.Identity.Begins())
 	}
 }

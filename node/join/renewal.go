@@ -8,10 +8,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/identity"
 )
 
-// renew serves a node that is not this one.
+// renew handles a peer's POST /renew.
 func (s *Server) renew(r *http.Request, raw []byte) (any, error) {
 	var req renewRequest
-	p, err := opened(r, raw, &req)
+	p, err := decodeSigned(r, raw, &req)
 	if err != nil {
 		return nil, err
 	}
@@ -21,12 +21,12 @@ func (s *Server) renew(r *http.Request, raw []byte) (any, error) {
 	if !s.renewals.Allow() {
 		return nil, refuse(http.StatusTooManyRequests, "too many certificates are being renewed at once: try again in a few seconds")
 	}
-	chain, err := s.renewed(req.Chain, func(pub ed25519.PublicKey) error { return identity.CheckJoinProof(pub, p.conn, p.body, p.proof) })
+	chain, err := s.reissue(req.Chain, func(pub ed25519.PublicKey) error { return identity.CheckJoinProof(pub, p.conn, p.body, p.proof) })
 	return renewReply{Chain: chain}, err
 }
 
-// renewed issues a new certificate with the claims and the key of an old one, of any age.
-func (s *Server) renewed(old [][]byte, prove func(ed25519.PublicKey) error) ([][]byte, error) {
+// reissue issues a certificate with the claims and key of an old one, which may have expired.
+func (s *Server) reissue(old [][]byte, prove func(ed25519.PublicKey) error) ([][]byte, error) {
 	claims, leaf, err := identity.VerifyNode(s.m.Identity.Root(), s.m.Genesis.Cluster, old, time.Time{})
 	if err != nil {
 		return nil, refuse(http.StatusForbidden, "renew: %v", err)

@@ -20,9 +20,9 @@ import (
 
 // RestoreConfig names the backup to restore and describes the first node.
 type RestoreConfig struct {
-	FoundConfig                    // says who the first node is; the domain stays that of the cluster
-	Operator    ed25519.PrivateKey // an operator's key that was in force when the backup was made
-	Backup      io.ReadSeeker      // is read twice: verified, then used
+	FoundConfig                    // describes the first node; the domain comes from the backup
+	Operator    ed25519.PrivateKey // an operator key that was valid at the time of the backup
+	Backup      io.ReadSeeker      // read twice: once to verify it and once to restore it
 }
 
 // Restored is a cluster in a new epoch.
@@ -66,12 +66,12 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 	cfg.Domain = past.Domain
 	out := &Restored{Backup: b, Missing: []string{}, Unset: []string{}}
 	c := newCluster{id: b.Cluster, epoch: b.Epoch + 1, before: b.genesis, until: b.past.Until(), operator: cfg.Operator}
-	out.Founded, err = cfg.create(&c, past.Regions, time.Now(), func(c *newCluster) error { return cfg.fill(ctx, c, out) })
+	out.Founded, err = cfg.create(&c, past.Regions, time.Now(), func(c *newCluster) error { return cfg.writeData(ctx, c, out) })
 	return out, err
 }
 
-// fill writes the state, and the bundles that the node may hold.
-func (cfg RestoreConfig) fill(ctx context.Context, c *newCluster, out *Restored) error {
+// writeData writes the cluster metadata and the bundles that the node may store.
+func (cfg RestoreConfig) writeData(ctx context.Context, c *newCluster, out *Restored) error {
 	now, err := out.Backup.past.Continue(c.first.GenesisRecord, vfs.OS{}, cfg.Dir.Path("state"), c.first.Identity.Key())
 	if err != nil {
 		return err

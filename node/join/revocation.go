@@ -18,40 +18,39 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-// ErrSuperseded says that the cluster was restored from a backup, without this node.
+// ErrSuperseded means that the cluster was restored from a backup and this node belongs to the old epoch.
 var ErrSuperseded = errors.New("the cluster was restored from a backup: delete this node's data directory, and join again")
 
 const (
-	standingEvery = 5 * time.Second  // between two questions
-	standingMost  = 8                // nodes asked in one round
-	refusedLong   = 20 * time.Second // before people are told: a peer may not know yet that this node joined
+	revocationCheckInterval = 5 * time.Second  // minimum interval between checks
+	maxRevocationPeers      = 8                // peers queried per round
+	rejectionWarningDelay   = 20 * time.Second // delay before warning, since a peer may not know yet that this node joined
 )
 
-// RevocationCheck finds out why peers refuse this node. A node that was removed while it was cut off can't hear of
-// it from gossip, since nobody takes a connection of it any more; so it asks over the join protocol, which
-// takes anybody, and stores the signed record that it is shown. That record is the proof: a peer that only
-// says so ends nobody. One whose cluster was restored from a backup meanwhile is shown the record that began
-// the new epoch.
+// RevocationCheck finds out why peers reject this node. A node that was removed during a partition cannot learn of it
+// through gossip, because peers reject its connections. It therefore asks over the join protocol, which is open to
+// anyone, and stores the signed removal record. A peer's claim without that record has no effect. If the cluster was
+// restored from a backup, the proof is the new epoch's genesis record.
 type RevocationCheck struct {
 	m      *Membership
 	gossip *gossip.Gossip
-	addrs  func() []string // lists nodes that may know
+	addrs  func() []string // lists the peers to query
 	log    *slog.Logger
 
-	refused chan struct{} // one place: a peer refused this node
+	refused chan struct{} // capacity 1; signals that a peer rejected this node
 
-	mu    sync.Mutex // guards the fields below
-	since time.Time  // when the first refusal came after the last call that a peer answered; zero = they take one another
-	why   error      // what asking them brought
-	over  bool       // it is this node that refuses them, since their certificates are over by its clock
+	mu           sync.Mutex // guards the fields below
+	since        time.Time  // first rejection since the last successful call; zero if there is none
+	why          error      // result of the last check
+	peersExpired bool       // by this node's clock, the peers' certificates have expired
 }
 
-// NewRevocationCheck returns a check for a member; addrs lists nodes that may know.
+// NewRevocationCheck returns a RevocationCheck that queries the peers listed by addrs.
 func NewRevocationCheck(m *Membership, addrs func() []string, log *slog.Logger) *RevocationCheck {
 	return &RevocationCheck{m: m, addrs: addrs, log: log, refused: make(chan struct{}, 1)}
 }
 
-// NoteCall looks at how a call to a peer ended. It does not block.
+// NoteCall records the result of a call to a peer. It does not block.
 func (s *RevocationCheck) NoteCall(err error) {
 	refused := errors.Is(err, peerlink.ErrIdentityRefused) || errors.Is(err, identity.ErrOtherCA)
 	over := errors.Is(err, identity.ErrOver)
@@ -59,7 +58,7 @@ func (s *RevocationCheck) NoteCall(err error) {
 		return
 	}
 	s.mu.Lock()
-	s.over = over
+	s.peersExpired = over
 	switch {
 	case err == nil:
 		s.since, s.why = time.Time{}, nil
@@ -76,7 +75,7 @@ func (s *RevocationCheck) NoteCall(err error) {
 	}
 }
 
-// Run asks after refusals until ctx ends. Its error is ErrSuperseded.
+// Run queries peers after each rejection, until ctx is canceled. The only error that it returns is ErrSuperseded.
 func (s *RevocationCheck) Run(ctx context.Context, g *gossip.Gossip) error {
 	s.gossip = g
 	for {
@@ -85,7 +84,7 @@ func (s *RevocationCheck) Run(ctx context.Context, g *gossip.Gossip) error {
 			return nil
 		case <-s.refused:
 		}
-		err := s.learn(ctx)
+		err := s.fetchRevocation(ctx)
 		if errors.Is(err, ErrSuperseded) {
 			return err
 		}
@@ -95,18 +94,19 @@ func (s *RevocationCheck) Run(ctx context.Context, g *gossip.Gossip) error {
 			s.why = err
 			s.mu.Unlock()
 		}
-		control.Pause(ctx, standingEvery)
+		control.Pause(ctx, revocationCheckInterval)
 	}
 }
 
-// Worries says that all peers refuse this node, and that none proved why, or that it refuses them.
+// Worries returns a warning if all peers reject this node without proof of its removal, or if this node rejects all
+// peers.
 func (s *RevocationCheck) Worries(now time.Time) []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.since.IsZero() || now.Sub(s.since) < refusedLong {
+	if s.since.IsZero() || now.Sub(s.since) < rejectionWarningDelay {
 		return nil
 	}
-	if s.over {
+	if s.peersExpired {
 		return []string{fmt.Sprintf("this node's clock shows %s, at which time all peer certificates have expired, so "+
 			"it cannot connect to any peer: correct the clock (NTP); if it is right, start a signer so that the "+
 			"peers can renew their certificates", now.UTC().Format(time.RFC3339))}
@@ -120,14 +120,15 @@ func (s *RevocationCheck) Worries(now time.Time) []string {
 		s.since.UTC().Format(time.RFC3339), s.why)}
 }
 
-// learn asks nodes until one answers, and stores what it shows. Without an error, that proves that this node was removed.
-func (s *RevocationCheck) learn(ctx context.Context) error {
+// fetchRevocation queries peers until one responds and stores the records that it returns. A nil error means that they
+// prove this node's removal.
+func (s *RevocationCheck) fetchRevocation(ctx context.Context) error {
 	errs := []error{errors.New("no peer responded")}
 	for i, addr := range s.addrs() {
-		if i == standingMost {
+		if i == maxRevocationPeers {
 			break
 		}
-		reply, err := s.ask(ctx, addr)
+		reply, err := s.queryPeer(ctx, addr)
 		switch {
 		case errors.Is(err, ErrSuperseded):
 			return err
@@ -145,24 +146,24 @@ func (s *RevocationCheck) learn(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-func (s *RevocationCheck) ask(ctx context.Context, addr string) (reply standingReply, err error) {
-	ctx, cancel := context.WithTimeout(ctx, renewAsk)
+func (s *RevocationCheck) queryPeer(ctx context.Context, addr string) (reply membershipReply, err error) {
+	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
 	session, err := openRenewal(ctx, s.m.Identity.Root(), addr)
 	if errors.Is(err, identity.ErrOtherCA) {
-		err = s.successor(ctx, addr, err)
+		err = s.checkSuperseded(ctx, addr, err)
 	}
 	if err != nil {
 		return reply, err
 	}
 	defer session.close()
-	return reply, session.postSigned(ctx, "/standing", s.m.Identity.Key(), nil, standingRequest{Chain: s.m.Identity.Chain()}, &reply)
+	return reply, session.postSigned(ctx, "/standing", s.m.Identity.Key(), nil, membershipRequest{Chain: s.m.Identity.Chain()}, &reply)
 }
 
-// successor returns ErrSuperseded if the node at the address is of a later epoch of this node's cluster, which
-// an operator began, and other otherwise.
-func (s *RevocationCheck) successor(ctx context.Context, addr string, other error) error {
-	now, err := laterEpoch(ctx, addr, s.m.GenesisDigest, func(key ed25519.PublicKey) bool {
+// checkSuperseded returns ErrSuperseded if the node at addr belongs to a later epoch of this cluster that a known
+// operator started. Otherwise it wraps the error other.
+func (s *RevocationCheck) checkSuperseded(ctx context.Context, addr string, other error) error {
+	now, err := fetchLaterEpoch(ctx, addr, s.m.GenesisDigest, func(key ed25519.PublicKey) bool {
 		p, ok := s.gossip.Person(record.KeyIDOf(key))
 		return ok && p.Role == record.TokenOperator
 	})
@@ -172,10 +173,10 @@ func (s *RevocationCheck) successor(ctx context.Context, addr string, other erro
 	return fmt.Errorf("%w: the cluster is in epoch %d, and this node is in epoch %d", ErrSuperseded, now.Number, s.m.Epoch)
 }
 
-// standing shows the owner of a certificate, of any age, the records that ended its membership.
-func (s *Server) standing(r *http.Request, raw []byte) (any, error) {
-	var req standingRequest
-	p, err := opened(r, raw, &req)
+// checkMembership returns the records that removed the requesting node, whose certificate may have expired.
+func (s *Server) checkMembership(r *http.Request, raw []byte) (any, error) {
+	var req membershipRequest
+	p, err := decodeSigned(r, raw, &req)
 	if err != nil {
 		return nil, err
 	}
@@ -190,5 +191,5 @@ func (s *Server) standing(r *http.Request, raw []byte) (any, error) {
 	if !ok || identity.CheckJoinProof(key, p.conn, p.body, p.proof) != nil {
 		return nil, refuse(http.StatusForbidden, "membership check: the proof does not match the certificate's key")
 	}
-	return standingReply{Records: s.gossip.Revocations(claims.ID, key)}, nil
+	return membershipReply{Records: s.gossip.Revocations(claims.ID, key)}, nil
 }

@@ -20,31 +20,30 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-// Server answers machines and people that are not members yet. Every answer but the genesis and
-// a name needs proofs that the bearer holds a token's key and the one that it is to become, or a
-// certificate's key. Nothing of a token is used up before all checks are passed, and gossip sees to
-// it that a token is used and a name given once.
+// Server serves the join protocol to machines and users that are not yet members. Except for /genesis and /name, a
+// request must prove possession of a token and the new key, or of a certificate's key. A token is consumed only after
+// all checks pass. Package gossip ensures that each token and node ID is used only once.
 type Server struct {
 	self    perigee.NodeID
 	m       *Membership
 	gossip  *gossip.Gossip
-	reach   *reacher
+	reach   *reachabilityChecker
 	metrics *Metrics
 	log     *slog.Logger
 
-	// Signatures checked a second, so that strangers cost little. What can be refused without is, and
-	// those who have a token don't wait for those who have none.
+	// These limit signature checks, which bounds the cost of unauthenticated requests. Cheaper checks run first. The
+	// limiters are separate so that clients without a token cannot delay those that have one.
 	bearers, renewals *rate.Limiter
 }
 
 const (
 	joinRate  = 50
 	joinBurst = 100
-	tokenWait = 2 * time.Second // for the record of a token that was made a moment ago
-	maxNames  = 10_000          // tried to find a free one
+	tokenWait = 2 * time.Second // time for a new token's record to propagate
+	maxNames  = 10_000          // candidates tried when choosing a node ID
 )
 
-// NewServer returns a server that is to be connected.
+// NewServer returns a Server. Call Connect before using it.
 func NewServer(m *Membership, metrics *Metrics, log *slog.Logger) *Server {
 	return &Server{
 		self: m.Identity.Claims().ID, m: m, metrics: metrics, log: log,
@@ -52,12 +51,12 @@ func NewServer(m *Membership, metrics *Metrics, log *slog.Logger) *Server {
 	}
 }
 
-// Connect gives the server what is made after it. It answers nobody before.
+// Connect supplies the dependencies that are created after the server. It must be called before serving requests.
 func (s *Server) Connect(g *gossip.Gossip, link *peerlink.Link) {
-	s.gossip, s.reach = g, newReacher(s.m.Identity.Claims(), g.View, link)
+	s.gossip, s.reach = g, newReachabilityChecker(s.m.Identity.Claims(), g.View, link)
 }
 
-// ReachHandler answers POST /reach on the control connection: whether this node reaches an address.
+// ReachHandler handles POST /reach on the control connection, which tests whether this node can reach an address.
 func (s *Server) ReachHandler() http.Handler { return s.reach.handler() }
 
 // Handler serves the join protocol.
@@ -65,33 +64,33 @@ func (s *Server) Handler(e *control.Errands) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /genesis", func(w http.ResponseWriter, _ *http.Request) { w.Write(s.m.GenesisRecord) })
 	errand := func(kind string, f func(r *http.Request, body []byte) (any, error)) {
-		mux.Handle("POST /"+kind, e.Handler(s.answer(kind, f), s.answer(kind, func(*http.Request, []byte) (any, error) { return nil, control.ErrRestarts }).ServeHTTP))
+		mux.Handle("POST /"+kind, e.Handler(s.cborHandler(kind, f), s.cborHandler(kind, func(*http.Request, []byte) (any, error) { return nil, control.ErrRestarts }).ServeHTTP))
 	}
-	errand("name", s.name)
+	errand("name", s.assignName)
 	errand("join", s.join)
 	errand("login", s.login)
 	errand("renew", s.renew)
-	errand("standing", s.standing)
+	errand("standing", s.checkMembership)
 	return mux
 }
 
-// refused is an answer with a status and what the client may do next.
-type refused struct {
-	status int
-	text   string
-	dial   string // ask there
-	taken  bool   // choose another name
-	deaf   bool   // this node did not hear from the machine's address
-	again  bool   // ask again in a moment
+// requestError is an error response with a status code and retry hints for the client.
+type requestError struct {
+	status      int
+	text        string
+	dial        string // retry at this address
+	taken       bool   // the node ID is taken; choose another
+	unreachable bool   // the queried node could not reach the joining machine
+	again       bool   // retry shortly with the same token
 }
 
-func (e *refused) Error() string { return e.text }
+func (e *requestError) Error() string { return e.text }
 
-func refuse(status int, format string, args ...any) *refused {
-	return &refused{status: status, text: fmt.Sprintf(format, args...)}
+func refuse(status int, format string, args ...any) *requestError {
+	return &requestError{status: status, text: fmt.Sprintf(format, args...)}
 }
 
-func (s *Server) answer(kind string, f func(r *http.Request, body []byte) (any, error)) http.Handler {
+func (s *Server) cborHandler(kind string, f func(r *http.Request, body []byte) (any, error)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(http.MaxBytesReader(w, io.NopCloser(control.PacedReader(w, r, time.Now().Add(control.StallTime))), maxJoinBody))
 		if err != nil {
@@ -102,12 +101,12 @@ func (s *Server) answer(kind string, f func(r *http.Request, body []byte) (any, 
 			reply, err = f(r, body)
 			err = control.OrRestarts(r.Context(), err)
 		}
-		s.metrics.joined(kind, err)
+		s.metrics.countRequest(kind, err)
 		status := http.StatusOK
 		if err != nil {
-			e := s.explain(err)
+			e := s.toRequestError(err)
 			s.log.Log(r.Context(), e.level(), "join refused", "path", r.URL.Path, "from", r.RemoteAddr, "err", err)
-			status, reply = e.status, joinError{Error: e.text, Dial: e.dial, Taken: e.taken, Deaf: e.deaf, Again: e.again}
+			status, reply = e.status, joinError{Error: e.text, Dial: e.dial, Taken: e.taken, Deaf: e.unreachable, Again: e.again}
 		}
 		b, err := record.Marshal(reply)
 		if err != nil {
@@ -119,13 +118,13 @@ func (s *Server) answer(kind string, f func(r *http.Request, body []byte) (any, 
 	})
 }
 
-// explain turns any error into an answer. What went wrong inside is for this node's log.
-func (s *Server) explain(err error) *refused {
-	var e *refused
+// toRequestError converts an error to a response. Details of internal errors are only logged.
+func (s *Server) toRequestError(err error) *requestError {
+	var e *requestError
 	var rule *gossip.RefusedError
 	switch {
 	case errors.Is(err, control.ErrRestarts):
-		return &refused{status: http.StatusServiceUnavailable, text: control.ErrRestarts.Error(), again: true}
+		return &requestError{status: http.StatusServiceUnavailable, text: control.ErrRestarts.Error(), again: true}
 	case errors.As(err, &e):
 		return e
 	case errors.As(err, &rule):
@@ -134,8 +133,8 @@ func (s *Server) explain(err error) *refused {
 	return refuse(http.StatusInternalServerError, "internal error on %s: see its log", s.self)
 }
 
-// level is that of the log line: what strangers can cause at will is no news.
-func (e *refused) level() slog.Level {
+// level returns the log level for the error. Errors that anyone can trigger are logged at debug level.
+func (e *requestError) level() slog.Level {
 	switch e.status {
 	case http.StatusBadRequest, http.StatusMisdirectedRequest, http.StatusTooManyRequests:
 		return slog.LevelDebug
@@ -145,9 +144,10 @@ func (e *refused) level() slog.Level {
 	return slog.LevelInfo
 }
 
-// token returns the state of a token that the owner of public may redeem here now, or did.
-func (s *Server) token(ctx context.Context, id perigee.KeyID, public []byte, want func(record.TokenKind) bool) (t gossip.TokenState, again bool, err error) {
-	t, err = s.known(ctx, id)
+// checkToken returns a token's state if the key public may redeem it on this node. again reports that the same key has
+// already redeemed it.
+func (s *Server) checkToken(ctx context.Context, id perigee.KeyID, public []byte, want func(record.TokenKind) bool) (t gossip.TokenState, again bool, err error) {
+	t, err = s.awaitToken(ctx, id)
 	if err != nil {
 		return t, false, err
 	}
@@ -167,7 +167,7 @@ func (s *Server) token(ctx context.Context, id perigee.KeyID, public []byte, wan
 			return t, again, refuse(http.StatusServiceUnavailable, "only signer %s may redeem this token, and it is "+
 				"down: start it, or create a token for another signer", t.Token.Signer)
 		}
-		return t, again, &refused{
+		return t, again, &requestError{
 			status: http.StatusMisdirectedRequest, text: fmt.Sprintf("only %s may redeem this token", t.Token.Signer),
 			dial: p.Addr.String(),
 		}
@@ -177,8 +177,8 @@ func (s *Server) token(ctx context.Context, id perigee.KeyID, public []byte, wan
 	return t, again, nil
 }
 
-// known returns a token's state, and waits a moment for a token that has just been made elsewhere.
-func (s *Server) known(ctx context.Context, id perigee.KeyID) (t gossip.TokenState, err error) {
+// awaitToken returns a token's state. It waits briefly, in case the token was just created on another node.
+func (s *Server) awaitToken(ctx context.Context, id perigee.KeyID) (t gossip.TokenState, err error) {
 	if !control.Await(ctx, s.gossip, tokenWait, func() (ok bool) { t, ok = s.gossip.Token(id); return ok && !t.Former }) {
 		return t, refuse(http.StatusForbidden, "the cluster does not know this token: it may belong to another "+
 			"cluster, or not have reached %s yet: try again, or create another", s.self)
@@ -186,19 +186,19 @@ func (s *Server) known(ctx context.Context, id perigee.KeyID) (t gossip.TokenSta
 	return t, nil
 }
 
-func (s *Server) name(r *http.Request, body []byte) (any, error) {
+func (s *Server) assignName(r *http.Request, body []byte) (any, error) {
 	var req nameRequest
 	if err := record.Unmarshal(body, &req); err != nil {
 		return nil, refuse(http.StatusBadRequest, "bad request: %v", err)
 	}
-	t, err := s.known(r.Context(), req.Token)
+	t, err := s.awaitToken(r.Context(), req.Token)
 	if err != nil {
 		return nil, err
 	}
 	reply := nameReply{ID: req.Want, Region: t.Token.Region}
 	switch {
 	case t.Token.Kind != record.TokenNode:
-		_, _, err := s.token(r.Context(), req.Token, nil, isNode)
+		_, _, err := s.checkToken(r.Context(), req.Token, nil, isNodeToken)
 		return nil, err
 	case t.Redeemed != nil && bytes.Equal(t.Redeemed.Public, req.Public):
 		if reply.ID = t.Redeemed.Node; req.Want != "" && req.Want != reply.ID {
@@ -217,9 +217,11 @@ func (s *Server) name(r *http.Request, body []byte) (any, error) {
 	return nil, refuse(http.StatusConflict, "%s-1 to %s-%d are taken: set an id in node.toml", t.Token.Region, t.Token.Region, maxNames)
 }
 
-func isNode(k record.TokenKind) bool { return k == record.TokenNode }
+func isNodeToken(k record.TokenKind) bool { return k == record.TokenNode }
 
-func isPerson(k record.TokenKind) bool { return k == record.TokenDeploy || k == record.TokenOperator }
+func isUserToken(k record.TokenKind) bool {
+	return k == record.TokenDeploy || k == record.TokenOperator
+}
 
 func (s *Server) taken(id perigee.NodeID) bool {
 	v := s.gossip.View()
@@ -232,22 +234,22 @@ func (s *Server) checkFree(id perigee.NodeID) error {
 		return refuse(http.StatusBadRequest, "node id: %v", err)
 	}
 	if s.taken(id) {
-		return &refused{status: http.StatusConflict, taken: true, text: fmt.Sprintf(
+		return &requestError{status: http.StatusConflict, taken: true, text: fmt.Sprintf(
 			"the cluster has or had a node %q, and a name is bound to one key permanently: set another id in "+
 				"node.toml, or leave it out", id)}
 	}
 	return nil
 }
 
-// proofs are what a signed request proves, and on which connection.
+// proofs holds a request's signatures and the TLS connection that they are bound to.
 type proofs struct {
 	body, proof, owner []byte
 	conn               tls.ConnectionState
 }
 
-// opened decodes a signed request into req and returns what its proofs cover.
-func opened(r *http.Request, raw []byte, req any) (p proofs, err error) {
-	var env signed
+// decodeSigned decodes a signed request into req and returns its unverified proofs.
+func decodeSigned(r *http.Request, raw []byte, req any) (p proofs, err error) {
+	var env signedRequest
 	if err := record.Unmarshal(raw, &env); err != nil {
 		return p, refuse(http.StatusBadRequest, "bad request: %v", err)
 	}

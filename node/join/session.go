@@ -19,32 +19,31 @@ import (
 )
 
 const (
-	connectTimeout = 8 * time.Second // for one address
-	maxJoinBody    = 256 << 10       // bytes of a question or an answer
+	connectTimeout = 8 * time.Second // per address
+	maxJoinBody    = 256 << 10       // maximum size of a request or response in bytes
 )
 
-// joinSession is a connection to a node of the cluster that a token names, or, without a token, of
-// the cluster whose root is known.
+// joinSession is a join protocol connection to a cluster that is identified by a token or by its root certificate.
 type joinSession struct {
 	token   identity.Token
 	dial    dialFunc
 	addr    string // address of the node that is connected
 	client  *peerlink.Client
-	epoch   record.Epoch // the cluster's present one
+	epoch   record.Epoch // the cluster's current epoch
 	genesis *record.Genesis
 	root    *x509.Certificate
 }
 
 type dialFunc func(ctx context.Context, addr string, conf *tls.Config) (*peerlink.Client, error)
 
-// answerError is what the other side said, as opposed to a failure to hear it.
-type answerError struct{ joinError }
+// serverError is an error response from the server, as opposed to a transport error.
+type serverError struct{ joinError }
 
-func (e *answerError) Error() string { return e.joinError.Error }
+func (e *serverError) Error() string { return e.joinError.Error }
 
-// askAgain reports whether the other side can answer in a moment: its node restarts.
-func askAgain(err error) bool {
-	var said *answerError
+// shouldRetry reports whether the request should be retried because the server is restarting.
+func shouldRetry(err error) bool {
+	var said *serverError
 	return errors.As(err, &said) && said.Again
 }
 
@@ -79,8 +78,8 @@ func openRenewal(ctx context.Context, root *x509.Certificate, addr string) (*joi
 	return &joinSession{client: c, addr: addr, root: root}, nil
 }
 
-// connect dials addr and requires that it shows the genesis whose digest is in the token and a
-// certificate that chains to that genesis. Nothing of the token is sent before.
+// connect dials addr and verifies that the genesis record matches the token's digest and that the server's certificate
+// chains to its root. No part of the token is sent before that.
 func (s *joinSession) connect(ctx context.Context, addr string) error {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
@@ -101,13 +100,13 @@ func (s *joinSession) connect(ctx context.Context, addr string) error {
 	if err != nil {
 		c.Close()
 	}
-	if errors.Is(err, context.DeadlineExceeded) { // it is there
+	if errors.Is(err, context.DeadlineExceeded) { // reachable, but slow
 		err = fmt.Errorf("%w: %w", errSlow, err)
 	}
 	return err
 }
 
-// reconnect connects again where it was, after a connection was lost.
+// reconnect replaces a lost connection with a new one to the same address.
 func (s *joinSession) reconnect(ctx context.Context) error {
 	s.client.Close()
 	return s.connect(ctx, s.addr)
@@ -162,12 +161,12 @@ func (s *joinSession) postSigned(ctx context.Context, path string, key, owner ed
 		return err
 	}
 	err = s.sendSigned(ctx, path, key, owner, b, reply)
-	var said *answerError
+	var said *serverError
 	if !errors.As(err, &said) || said.Dial == "" {
 		return err
 	}
-	// Only the node that a token names may redeem it; the proofs are bound to a connection, so that
-	// nobody in between can relay them, and the next ones go over a connection of its own.
+	// Only the signer named in the token may redeem it. Proofs are bound to the connection to prevent relaying, so
+	// connect to that signer directly.
 	s.client.Close()
 	if err := s.connect(ctx, said.Dial); err != nil {
 		return fmt.Errorf("redeem the token at %s: %w", said.Dial, err)
@@ -176,7 +175,7 @@ func (s *joinSession) postSigned(ctx context.Context, path string, key, owner ed
 }
 
 func (s *joinSession) sendSigned(ctx context.Context, path string, key, owner ed25519.PrivateKey, body []byte, reply any) (err error) {
-	env := signed{Body: body}
+	env := signedRequest{Body: body}
 	if env.Proof, err = identity.JoinProof(key, s.client.TLS(), body); err != nil {
 		return err
 	}
@@ -188,7 +187,7 @@ func (s *joinSession) sendSigned(ctx context.Context, path string, key, owner ed
 	return s.post(ctx, path, env, reply)
 }
 
-// post posts one request. What the other side refuses is an *answerError.
+// post sends one request. An error response is returned as a *serverError.
 func (s *joinSession) post(ctx context.Context, path string, body, reply any) error {
 	b, err := record.Marshal(body)
 	if err != nil {
@@ -213,5 +212,5 @@ func (s *joinSession) post(ctx context.Context, path string, body, reply any) er
 	if err := record.Unmarshal(b, &e); err != nil || e.Error == "" {
 		e.Error, e.Again = "the cluster responded with "+resp.Status, resp.StatusCode == http.StatusServiceUnavailable
 	}
-	return &answerError{e}
+	return &serverError{e}
 }

@@ -4,23 +4,22 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// The join protocol: CBOR bodies over ALPN perigee-join/1, where the server shows its certificates
-// and the client none. What the client may do follows from the proofs in the body, bound to the
-// connection (identity.JoinProof).
+// The join protocol uses CBOR bodies over ALPN perigee-join/1. Only the server presents a certificate. The client
+// authenticates with proofs in the body, which are bound to the connection (identity.JoinProof).
 //
-//	GET  /genesis      the genesis record; its digest is in the token
-//	POST /name         nameRequest -> nameReply: which node id the cluster has free
-//	POST /join         joinRequest, signed -> joinReply: a token becomes a node
-//	POST /login        loginRequest, signed -> loginReply: a token becomes a person's key
-//	POST /renew        renewRequest, signed -> renewReply: a node's certificate, at any age
+//	GET  /genesis  the genesis record, whose digest is in the token
+//	POST /name     nameRequest -> nameReply: choose an unused node ID
+//	POST /join     signed joinRequest -> joinReply: redeem a node token
+//	POST /login    signed loginRequest -> loginReply: redeem a user token
+//	POST /renew    signed renewRequest -> renewReply: renew a node certificate, even if it has expired
 //
-// A join or login whose answer got lost is repeated with the same key: that key gets the same answer
-// again, and no other key does.
+// If the response to a join or login is lost, the client retries with the same key. Only that key can repeat the
+// request.
 
 type nameRequest struct {
 	Token  perigee.KeyID  `json:"token"`
 	Want   perigee.NodeID `json:"want"`   // "" = the cluster chooses <region>-<n>
-	Public []byte         `json:"public"` // the node's key: one that used the token before keeps its name
+	Public []byte         `json:"public"` // the node's key; a retry with the same key gets the same ID
 }
 
 type nameReply struct {
@@ -33,7 +32,7 @@ type joinRequest struct {
 	ID        perigee.NodeID `json:"id"`
 	Public    []byte         `json:"public"`    // the node's key
 	Redeem    []byte         `json:"redeem"`    // the token key's signature over record.RedeemMessage
-	Advertise string         `json:"advertise"` // where the cluster reaches the node's mesh port; host empty = as seen from here
+	Advertise string         `json:"advertise"` // the node's mesh address; an empty host means the observed IP
 }
 
 type seed struct {
@@ -46,61 +45,61 @@ type joinReply struct {
 	GossipKey []byte   `json:"gossip_key"`
 	Advertise string   `json:"advertise"` // the address that the cluster reached
 	Seeds     []seed   `json:"seeds"`
-	Signer    []byte   `json:"signer,omitempty"` // the intermediate CA, for nodes with the role
+	Signer    []byte   `json:"signer,omitempty"` // the intermediate CA, for signers only
 	Web       []byte   `json:"web,omitempty"`
 }
 
 type loginRequest struct {
 	Token  perigee.KeyID `json:"token"`
-	Public []byte        `json:"public"` // the person's key
+	Public []byte        `json:"public"` // the user's key
 	Redeem []byte        `json:"redeem"`
 }
 
 type loginReply struct {
 	Key   perigee.KeyID `json:"key"`
 	Role  string        `json:"role"`
-	Addrs []string      `json:"addrs"` // nodes to talk to
+	Addrs []string      `json:"addrs"` // node addresses to connect to
 }
 
 type renewRequest struct {
-	Chain [][]byte `json:"chain"` // the certificate to renew, of any age
+	Chain [][]byte `json:"chain"` // the certificate to renew, which may have expired
 }
 
-// standingRequest asks whether the cluster has removed the node with a certificate.
-type standingRequest struct {
-	Chain [][]byte `json:"chain"` // its certificate, of any age
+// membershipRequest asks whether the sender was removed from the cluster.
+type membershipRequest struct {
+	Chain [][]byte `json:"chain"` // the sender's certificate, which may have expired
 }
 
-type standingReply struct {
-	Records [][]byte `json:"records"` // the records that removed the node; none = it is a member
+type membershipReply struct {
+	Records [][]byte `json:"records"` // the removal records; empty if the node is still a member
 }
 
 type renewReply struct {
 	Chain [][]byte `json:"chain"`
 }
 
-// signed is a request with the proofs that its sender holds keys: identity.JoinProof over Body.
-type signed struct {
+// signedRequest wraps a request with proofs of key possession (identity.JoinProof over Body).
+type signedRequest struct {
 	Body  []byte `json:"body"`
-	Proof []byte `json:"proof"`           // by the token's key, or by that of the certificate to renew
-	Owner []byte `json:"owner,omitempty"` // by the key that the token becomes
+	Proof []byte `json:"proof"`           // signed by the token's key or the certificate's key
+	Owner []byte `json:"owner,omitempty"` // signed by the key being registered
 }
 
 type joinError struct {
 	Error string `json:"error"`
-	Dial  string `json:"dial,omitempty"`  // ask the node at this address instead
-	Taken bool   `json:"taken,omitempty"` // the node id is: choose another
-	Deaf  bool   `json:"deaf,omitempty"`  // the node that was asked did not hear from the machine's address
-	Again bool   `json:"again,omitempty"` // ask again in a moment, with the same token
+	Dial  string `json:"dial,omitempty"`  // retry at this address
+	Taken bool   `json:"taken,omitempty"` // the node ID is taken; choose another
+	Deaf  bool   `json:"deaf,omitempty"`  // the queried node could not reach the joining machine
+	Again bool   `json:"again,omitempty"` // retry shortly with the same token
 }
 
-// SeedFile is what a join leaves for the node's first start: seeds.rec in its directory.
+// SeedFile is the content of seeds.rec, which a join writes for the node's first start.
 type SeedFile struct {
 	Advertise string `json:"advertise"`
-	Local     uint16 `json:"local"` // port of the mesh socket then; Advertise holds while it is the same
-	Own       bool   `json:"own"`   // the address was one of the machine's own, not one that is translated
+	Local     uint16 `json:"local"` // local mesh port during the join; Advertise is valid only for this port
+	Own       bool   `json:"own"`   // Advertise was a local address, without NAT
 	Seeds     []seed `json:"seeds"`
 }
 
-// Joined reports whether the node came by a token, rather than found the cluster.
+// Joined reports whether the node joined with a token rather than creating the cluster.
 func (f *SeedFile) Joined() bool { return f.Advertise != "" }

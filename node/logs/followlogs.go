@@ -11,30 +11,30 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-// logFeed is what one follower is sent: what the nodes have kept in one order, and from then on what
-// comes, as it comes.
+// logFeed is the log stream for one client. It sends the buffered lines of all nodes in time order, then new lines as
+// they arrive.
 type logFeed struct {
 	emit func([]admin.LogEvent) error
 	stop context.CancelFunc
 
-	mu      sync.Mutex // guards all below, and emit
-	backlog *merger    // nil = it was sent
-	waiting map[perigee.NodeID]bool
-	since   map[perigee.NodeID]time.Time // time of the last line of a node, to go on after
-	named   map[perigee.NodeID]bool      // as one that does not answer
+	mu       sync.Mutex // guards the fields below and calls to emit
+	backlog  *merger    // nil once it has been sent
+	waiting  map[perigee.NodeID]bool
+	since    map[perigee.NodeID]time.Time // time of each node's last line, for resuming
+	reported map[perigee.NodeID]bool      // nodes already reported as unavailable
 }
 
-// followLogs sends the function's lines on all nodes, or on one, until ctx ends or the reader is gone. A
-// node that stops answering is named, and followed again when it is back.
+// followLogs streams a function's logs from one or all nodes until ctx is canceled or the client disconnects. It
+// reports nodes that stop responding and reconnects to them.
 func (l *Logs) followLogs(ctx context.Context, q Query, only perigee.NodeID, emit func([]admin.LogEvent) error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	f := &logFeed{
 		emit: emit, stop: cancel, backlog: &merger{},
-		waiting: map[perigee.NodeID]bool{}, since: map[perigee.NodeID]time.Time{}, named: map[perigee.NodeID]bool{},
+		waiting: map[perigee.NodeID]bool{}, since: map[perigee.NodeID]time.Time{}, reported: map[perigee.NodeID]bool{},
 	}
 	ended := make(chan perigee.NodeID)
-	followed := map[perigee.NodeID]bool{} // and not ended
+	followed := map[perigee.NodeID]bool{} // nodes with an active stream
 	var all sync.WaitGroup
 	defer func() {
 		cancel()
@@ -51,13 +51,13 @@ func (l *Logs) followLogs(ctx context.Context, q Query, only perigee.NodeID, emi
 			switch {
 			case only != "" && p.ID != only, followed[p.ID]:
 			case err != nil:
-				f.ended(p.ID, err)
+				f.streamClosed(p.ID, err)
 			default:
 				followed[p.ID] = true
-				own := f.begin(p.ID, q)
+				own := f.queryFor(p.ID, q)
 				all.Go(func() {
-					if err := l.readLogs(ctx, p, own, f.take); ctx.Err() == nil {
-						f.ended(p.ID, err)
+					if err := l.readLogs(ctx, p, own, f.forward); ctx.Err() == nil {
+						f.streamClosed(p.ID, err)
 					}
 					ended <- p.ID
 				})
@@ -65,7 +65,7 @@ func (l *Logs) followLogs(ctx context.Context, q Query, only perigee.NodeID, emi
 		}
 	}
 	look()
-	patience := time.NewTimer(control.AskTime) // for the slowest to send what it has kept
+	patience := time.NewTimer(control.AskTime) // limits the wait for the slowest node's backlog
 	defer patience.Stop()
 	tick := time.NewTicker(logRedial)
 	defer tick.Stop()
@@ -76,16 +76,16 @@ func (l *Logs) followLogs(ctx context.Context, q Query, only perigee.NodeID, emi
 		case id := <-ended:
 			delete(followed, id)
 		case <-patience.C:
-			f.release()
+			f.flushBacklog()
 		case <-tick.C:
 			look()
-			f.beat()
+			f.heartbeat()
 		}
 	}
 }
 
-// begin returns the question for a node: what came after its last line.
-func (f *logFeed) begin(id perigee.NodeID, q Query) Query {
+// queryFor returns the query for a node, resuming after its last line.
+func (f *logFeed) queryFor(id perigee.NodeID, q Query) Query {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if last, ok := f.since[id]; ok {
@@ -96,12 +96,12 @@ func (f *logFeed) begin(id perigee.NodeID, q Query) Query {
 	return q
 }
 
-// take passes events of a node on.
-func (f *logFeed) take(events []admin.LogEvent) error {
+// forward forwards a node's events to the client.
+func (f *logFeed) forward(events []admin.LogEvent) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, e := range events {
-		delete(f.named, e.Node)
+		delete(f.reported, e.Node)
 		if e.Line != nil && e.Line.Time.After(f.since[e.Node]) {
 			f.since[e.Node] = e.Line.Time
 		}
@@ -114,33 +114,32 @@ func (f *logFeed) take(events []admin.LogEvent) error {
 	}
 	f.backlog.add(events)
 	if len(f.waiting) == 0 {
-		return f.releaseLocked()
+		return f.flushBacklogLocked()
 	}
 	return nil
 }
 
-// ended is called when a node has nothing more to send, or can't be asked. It is named once, until
-// something comes from it again.
-func (f *logFeed) ended(id perigee.NodeID, err error) {
+// streamClosed is called when a node's stream closes or fails. Each outage is reported only once.
+func (f *logFeed) streamClosed(id perigee.NodeID, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if delete(f.waiting, id); len(f.waiting) == 0 {
-		_ = f.releaseLocked()
+		_ = f.flushBacklogLocked()
 	}
-	if err != nil && !f.named[id] {
-		f.named[id] = true
+	if err != nil && !f.reported[id] {
+		f.reported[id] = true
 		_ = f.sendLocked([]admin.LogEvent{{Node: id, Error: err.Error()}})
 	}
 }
 
-// release sends what has been kept so far, and waits for nobody any more.
-func (f *logFeed) release() {
+// flushBacklog sends the backlog without waiting for the remaining nodes.
+func (f *logFeed) flushBacklog() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	_ = f.releaseLocked()
+	_ = f.flushBacklogLocked()
 }
 
-func (f *logFeed) releaseLocked() error {
+func (f *logFeed) flushBacklogLocked() error {
 	if f.backlog == nil {
 		return nil
 	}
@@ -149,14 +148,14 @@ func (f *logFeed) releaseLocked() error {
 	return f.sendLocked(events)
 }
 
-// beat is a sign of life.
-func (f *logFeed) beat() {
+// heartbeat sends a heartbeat.
+func (f *logFeed) heartbeat() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	_ = f.sendLocked(nil)
 }
 
-// sendLocked sends events to the reader. One that is gone ends everything.
+// sendLocked sends events to the client. A write error stops the feed.
 func (f *logFeed) sendLocked(events []admin.LogEvent) error {
 	err := f.emit(events)
 	if err != nil {

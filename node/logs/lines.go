@@ -11,37 +11,37 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// What a node keeps of guests' lines.
+// Limits of the log buffers.
 const (
-	keepLines = 1000      // lines of a function
-	keepBytes = 256 << 10 // bytes of a function's lines
-	keepAll   = 16 << 20  // bytes of all functions' lines together
-	lineCost  = 160       // bytes of a line besides its text
+	keepLines = 1000      // lines per function
+	keepBytes = 256 << 10 // bytes per function
+	keepAll   = 16 << 20  // bytes for all functions
+	lineCost  = 160       // overhead per line in bytes
 )
 
-// Lines holds the last lines that the guests of each function logged on this node, in memory only. When
-// all functions together have too many, the one that has been silent for longest loses its lines.
+// Lines buffers the latest log lines of each function in memory. When the total limit is exceeded, the lines of the
+// function that logged least recently are evicted.
 type Lines struct {
-	mu    sync.Mutex // guards all below, and the rings
+	mu    sync.Mutex // guards the fields below and the rings
 	rings map[string]*ring
 	bytes int
-	clock uint64 // counts lines, to know which ring has been silent for longest
+	clock uint64 // line counter that orders the rings for eviction
 	limit int    // bytes of all lines together
 }
 
-// ring is the last lines of one function. Each line has a number; first is that of the oldest one here.
+// ring holds one function's latest lines. first is the sequence number of the oldest one.
 type ring struct {
 	list    []runtime.Line
 	first   uint64
 	bytes   int
 	last    uint64        // lines.clock at the last line
-	wake    chan struct{} // closed at the next line; nil = nobody waits
-	readers int           // how many follow it; with one it is not forgotten
+	wake    chan struct{} // closed when a line is added; nil if no reader is waiting
+	readers int           // a ring with readers is not deleted
 }
 
 func NewLines() *Lines { return &Lines{rings: map[string]*ring{}, limit: keepAll} }
 
-// Keep takes a line.
+// Keep adds a line to its function's buffer.
 func (l *Lines) Keep(line runtime.Line) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -66,7 +66,7 @@ func (l *Lines) Keep(line runtime.Line) {
 
 func cost(line *runtime.Line) int { return lineCost + len(line.Text) }
 
-// Crashed keeps why a guest failed.
+// Crashed logs the reason a guest failed.
 func (l *Lines) Crashed(function string, rev perigee.RevisionID, request string, err *runtime.GuestError) {
 	text := "request failed: " + string(err.Kind)
 	if err.Detail != "" {
@@ -75,7 +75,7 @@ func (l *Lines) Crashed(function string, rev perigee.RevisionID, request string,
 	l.Keep(runtime.Line{Time: time.Now(), Level: slog.LevelError, Function: function, Revision: rev, Request: request, Text: printableLine(text)})
 }
 
-// printableLine makes a text of the runtime's fit for a terminal.
+// printableLine truncates s and replaces its non-printable characters.
 func printableLine(s string) string {
 	return strings.Map(func(c rune) rune {
 		if !unicode.IsPrint(c) {
@@ -106,7 +106,7 @@ func (l *Lines) dropLocked(r *ring, n int) {
 	r.first += uint64(n)
 }
 
-// evictLocked drops all lines of the function that has been silent for longest.
+// evictLocked drops all lines of the function that logged least recently.
 func (l *Lines) evictLocked() {
 	name, oldest := "", (*ring)(nil)
 	for n, r := range l.rings {
@@ -115,17 +115,17 @@ func (l *Lines) evictLocked() {
 		}
 	}
 	l.dropLocked(oldest, len(oldest.list))
-	l.forgetLocked(name, oldest)
+	l.deleteIfUnusedLocked(name, oldest)
 }
 
-// forgetLocked forgets a ring that holds nothing and that nobody follows.
-func (l *Lines) forgetLocked(name string, r *ring) {
+// deleteIfUnusedLocked deletes a ring that has no lines and no readers.
+func (l *Lines) deleteIfUnusedLocked(name string, r *ring) {
 	if len(r.list) == 0 && r.readers == 0 {
 		delete(l.rings, name)
 	}
 }
 
-// reader reads the lines of one function, at its own pace. It is for one goroutine.
+// reader is a cursor over one function's lines. It is not safe for concurrent use.
 type reader struct {
 	lines    *Lines
 	function string
@@ -149,8 +149,8 @@ func (l *Lines) open(function string, since time.Time) *reader {
 	return &reader{l, function, r, next}
 }
 
-// read returns up to most lines, how many were dropped before them because this reader was too slow, and,
-// if there is no line, a channel that is closed when there is.
+// read returns the next batch of lines and the number that were dropped before this reader saw them. If no line is
+// available, wake is closed when one arrives.
 func (r *reader) read(most int) (list []runtime.Line, missed uint64, wake <-chan struct{}) {
 	r.lines.mu.Lock()
 	defer r.lines.mu.Unlock()
@@ -173,5 +173,5 @@ func (r *reader) close() {
 	r.lines.mu.Lock()
 	defer r.lines.mu.Unlock()
 	r.ring.readers--
-	r.lines.forgetLocked(r.function, r.ring)
+	r.lines.deleteIfUnusedLocked(r.function, r.ring)
 }

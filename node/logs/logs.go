@@ -1,6 +1,5 @@
-// Package logs keeps the last lines that guests logged on a node, in memory, and gives a reader those of all nodes in one
-// order, or as they come. It writes no file, since a residency may keep the lines in a region, and it does not know who
-// may read.
+// Package logs buffers recent function logs in memory and merges or streams them across nodes. It writes no files,
+// because residency rules may restrict where logs are stored. Callers are responsible for authorization.
 package logs
 
 import (
@@ -25,31 +24,30 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// Guests' lines stay on the node where they were written. GET /logs/{function} on the control connection
-// gives them to another node, which passes them on to who asked and keeps nothing:
+// Logs are stored only on the node that produced them. Peers read them with GET /logs/{function} on the control
+// connection and forward them to the client:
 //
-//	?since=<Unix nanoseconds>&follow=1   lines of LogEvent: those that are kept, then "caught up", then,
-//	                                     with follow, new ones as they come
+//	?since=<Unix nanoseconds>&follow=1
 //
-// While there is no new line an empty one is sent now and then, so that both sides notice when the other
-// is gone.
+// The response has one LogEvent per line: the buffered lines, a CaughtUp event and, with follow, new lines. Empty lines
+// serve as heartbeats so that both sides detect a lost connection.
 
 const (
-	logBatch     = 200              // lines that are sent at a time
-	logBeat      = time.Second      // between two signs of life
-	logSilence   = 5 * time.Second  // without one: the node is gone
-	logStall     = 10 * time.Second // how long a reader may take for a batch; lines that are dropped meanwhile are counted
-	logRedial    = time.Second      // between two looks for nodes that are not followed
-	maxFollowers = 100              // on one node
-	maxMerged    = 20_000           // lines of one answer, the newest
+	logBatch          = 200              // lines per batch
+	heartbeatInterval = time.Second      // heartbeat interval
+	peerIdleTimeout   = 5 * time.Second  // idle timeout after which a node is considered down
+	logStall          = 10 * time.Second // write timeout per batch; lines dropped in the meantime are counted
+	logRedial         = time.Second      // interval between reconnection attempts
+	maxFollowers      = 100              // per node
+	maxMerged         = 20_000           // lines per response; older ones are dropped
 )
 
-// Query is which lines are asked for.
+// Query selects log lines.
 type Query struct {
 	Function string
-	since    time.Time // zero = all that are kept
+	since    time.Time // zero = all buffered lines
 	follow   bool
-	Node     perigee.NodeID // "" = of all; for people only
+	Node     perigee.NodeID // "" = all nodes; used only by the admin API
 }
 
 func (q Query) path() string {
@@ -75,7 +73,7 @@ func ParseQuery(r *http.Request) (q Query, err error) {
 	return q, perigee.CheckLabel(q.Function)
 }
 
-// Logs are the lines of guests on all nodes: those that are kept here, and those that others give.
+// Logs reads function logs from this node and its peers.
 type Logs struct {
 	lines     *Lines
 	followers atomic.Int32
@@ -84,14 +82,14 @@ type Logs struct {
 	control   func(perigee.NodeID) http.RoundTripper
 }
 
-// New returns the logs of a node that keeps these lines.
+// New returns a Logs that uses kept as the local buffer.
 func New(kept *Lines, self perigee.NodeClaims, g *gossip.Gossip, control func(perigee.NodeID) http.RoundTripper) *Logs {
 	return &Logs{lines: kept, self: self, gossip: g, control: control}
 }
 
-// ownLogs sends this node's lines to emit, until there are no more, ctx ends, or emit fails. An event
-// without anything is a sign of life.
-func (l *Logs) ownLogs(ctx context.Context, q Query, emit func([]admin.LogEvent) error) error {
+// localLogs sends this node's lines to emit until they are exhausted, ctx is canceled or emit fails. An empty batch is
+// a heartbeat.
+func (l *Logs) localLogs(ctx context.Context, q Query, emit func([]admin.LogEvent) error) error {
 	if q.follow {
 		if l.followers.Add(1) > maxFollowers {
 			l.followers.Add(-1)
@@ -101,7 +99,7 @@ func (l *Logs) ownLogs(ctx context.Context, q Query, emit func([]admin.LogEvent)
 	}
 	r := l.lines.open(q.Function, q.since)
 	defer r.close()
-	beat := time.NewTicker(logBeat)
+	beat := time.NewTicker(heartbeatInterval)
 	defer beat.Stop()
 	behind := true
 	for {
@@ -161,7 +159,7 @@ func newLogWriter(w http.ResponseWriter) *logWriter {
 }
 
 func (l *logWriter) write(events []admin.LogEvent) error {
-	_ = l.conn.SetWriteDeadline(time.Now().Add(logStall)) // where it can't be set, the connection's own limits hold
+	_ = l.conn.SetWriteDeadline(time.Now().Add(logStall)) // if unsupported, the connection's timeouts apply
 	for i := range events {
 		if err := l.enc.Encode(&events[i]); err != nil {
 			return err
@@ -178,7 +176,7 @@ func (l *logWriter) write(events []admin.LogEvent) error {
 	return l.conn.Flush()
 }
 
-// ServeNodeLogs is GET /logs/{function} on the control connection.
+// ServeNodeLogs handles GET /logs/{function} on the control connection.
 func (l *Logs) ServeNodeLogs(w http.ResponseWriter, r *http.Request) {
 	q, err := ParseQuery(r)
 	if err != nil {
@@ -186,19 +184,19 @@ func (l *Logs) ServeNodeLogs(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	out := newLogWriter(w)
-	if err := l.ownLogs(r.Context(), q, out.write); err != nil {
-		_ = out.write([]admin.LogEvent{{Node: l.self.ID, Error: err.Error()}}) // a reader that is gone needs no reason
+	if err := l.localLogs(r.Context(), q, out.write); err != nil {
+		_ = out.write([]admin.LogEvent{{Node: l.self.ID, Error: err.Error()}}) // the client may have disconnected
 	}
 }
 
-// readLogs is ownLogs for any member.
+// readLogs sends the lines of any member, local or remote, to emit.
 func (l *Logs) readLogs(ctx context.Context, p *perigee.Peer, q Query, emit func([]admin.LogEvent) error) error {
 	if p.ID == l.self.ID {
-		return l.ownLogs(ctx, q, emit)
+		return l.localLogs(ctx, q, emit)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silent := time.AfterFunc(logSilence, func() { cancel(fmt.Errorf("no data received for %v", logSilence)) })
+	silent := time.AfterFunc(peerIdleTimeout, func() { cancel(fmt.Errorf("no data received for %v", peerIdleTimeout)) })
 	defer silent.Stop()
 	resp, err := control.Get(ctx, l.control(p.ID), q.path())
 	if err != nil {
@@ -215,7 +213,7 @@ func (l *Logs) readLogs(ctx context.Context, p *perigee.Peer, q Query, emit func
 	in := bufio.NewScanner(body)
 	in.Buffer(nil, admin.MaxLogEvent)
 	for in.Scan() {
-		silent.Reset(logSilence)
+		silent.Reset(peerIdleTimeout)
 		if len(in.Bytes()) == 0 {
 			continue
 		}
@@ -229,11 +227,11 @@ func (l *Logs) readLogs(ctx context.Context, p *perigee.Peer, q Query, emit func
 		if e.Node = p.ID; e.Line != nil {
 			e.Line.Node, e.Line.Region, e.Line.Function = p.ID, p.Region, q.Function
 		}
-		silent.Stop() // while the reader takes its time
+		silent.Stop() // a slow client must not trigger the peer's idle timeout
 		if err := emit([]admin.LogEvent{e}); err != nil {
 			return err
 		}
-		silent.Reset(logSilence)
+		silent.Reset(peerIdleTimeout)
 	}
 	switch err := in.Err(); {
 	case ctx.Err() != nil:
@@ -246,11 +244,10 @@ func (l *Logs) readLogs(ctx context.Context, p *perigee.Peer, q Query, emit func
 	return nil
 }
 
-// maxKeptLogs bounds what a node says: JSON may make six bytes of each.
+// maxKeptLogs limits the size of a peer's backlog. JSON escaping can make text six times larger.
 const maxKeptLogs = 6*keepBytes + keepLines*512
 
-// mergedLogs returns what is kept of the function's lines, by time, and after them which nodes did not
-// answer.
+// mergedLogs returns a function's buffered lines in time order, followed by errors for the nodes that did not respond.
 func (l *Logs) mergedLogs(ctx context.Context, q Query, only perigee.NodeID) []admin.LogEvent {
 	var mu sync.Mutex // guards m and rest
 	var m merger
@@ -273,11 +270,11 @@ func (l *Logs) mergedLogs(ctx context.Context, q Query, only perigee.NodeID) []a
 	return append(append(m.sorted(), rest...), admin.LogEvent{CaughtUp: true})
 }
 
-// merger brings the events of several nodes into one order.
+// merger merges the events of several nodes in time order.
 type merger struct {
 	lines  []admin.LogEvent
 	others []admin.LogEvent
-	cut    uint64 // lines that were too many
+	cut    uint64 // lines dropped because of maxMerged
 }
 
 func (m *merger) add(events []admin.LogEvent) {
@@ -302,7 +299,7 @@ func (m *merger) trim() {
 	}
 }
 
-// sorted returns the lines, oldest first, after what is to be said of lines that are missing.
+// sorted returns the notices about missing lines followed by the lines, oldest first.
 func (m *merger) sorted() []admin.LogEvent {
 	m.trim()
 	if m.cut > 0 {
@@ -311,12 +308,12 @@ func (m *merger) sorted() []admin.LogEvent {
 	return append(m.others, m.lines...)
 }
 
-// Serve answers with the lines of all nodes, or of the one that the query names.
+// Serve writes the logs that q selects to the response.
 func (l *Logs) Serve(w http.ResponseWriter, r *http.Request, q Query) {
 	out := newLogWriter(w)
 	if q.follow {
 		l.followLogs(r.Context(), q, q.Node, out.write)
 		return
 	}
-	_ = out.write(l.mergedLogs(r.Context(), q, q.Node)) // a reader that is gone needs nothing
+	_ = out.write(l.mergedLogs(r.Context(), q, q.Node)) // the client may have disconnected
 }

@@ -21,7 +21,7 @@ func TestSlowReader(t *testing.T) {
 		s.lines.Keep(line("f", i, "x"))
 	}
 	got, missed, first := 0, uint64(0), true
-	err := s.ownLogs(t.Context(), Query{Function: "f", follow: true}, func(events []admin.LogEvent) error {
+	err := s.localLogs(t.Context(), Query{Function: "f", follow: true}, func(events []admin.LogEvent) error {
 		for _, e := range events {
 			missed += e.Missed
 			if e.Line != nil {
@@ -50,11 +50,11 @@ func TestSlowReader(t *testing.T) {
 func TestFollowersAreBounded(t *testing.T) {
 	s := alone()
 	s.followers.Store(maxFollowers)
-	err := s.ownLogs(t.Context(), Query{Function: "f", follow: true}, func([]admin.LogEvent) error { return nil })
+	err := s.localLogs(t.Context(), Query{Function: "f", follow: true}, func([]admin.LogEvent) error { return nil })
 	if err == nil || !strings.Contains(err.Error(), "try again later") || s.followers.Load() != maxFollowers {
 		t.Errorf("%v, %d followers", err, s.followers.Load())
 	}
-	if err := s.ownLogs(t.Context(), Query{Function: "f"}, func([]admin.LogEvent) error { return nil }); err != nil {
+	if err := s.localLogs(t.Context(), Query{Function: "f"}, func([]admin.LogEvent) error { return nil }); err != nil {
 		t.Errorf("one that does not follow: %v", err)
 	}
 }
@@ -66,7 +66,7 @@ func TestFollowEnds(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	beats := 0
-	err := s.ownLogs(ctx, Query{Function: "f", follow: true}, func(events []admin.LogEvent) error {
+	err := s.localLogs(ctx, Query{Function: "f", follow: true}, func(events []admin.LogEvent) error {
 		if len(events) == 0 {
 			beats++
 			cancel()

@@ -15,27 +15,27 @@ func (s *Issuer) accountName() perigee.WebName {
 	return perigee.WebName{Item: perigee.WebAccount, Name: s.directory()}
 }
 
-// hasAccount reports whether the cluster has an account with the CA that the CA knows too.
+// hasAccount reports whether the cluster has an ACME account that the CA has not rejected.
 func (s *Issuer) hasAccount(view *perigee.View) bool {
 	e := view.Desired.Web[s.accountName()]
 	return e != nil && e.Version != s.lost.Load()
 }
 
-// account returns the cluster's account with the CA, as it was shared last.
+// account returns the latest shared version of the ACME account.
 func (s *Issuer) account() (*acme.Account, *perigee.WebEntry, error) {
 	view := s.gossip.View()
 	e := view.Desired.Web[s.accountName()]
 	if !s.hasAccount(view) {
-		return nil, nil, errBusy // the issuer responsible for it makes it
+		return nil, nil, errBusy // the responsible issuer will create the account
 	}
 	a := &acme.Account{}
 	if ok, err := unseal(s.identity, e, a); err != nil || ok {
 		return a, e, err
 	}
-	return nil, nil, errBusy // another hands it on
+	return nil, nil, errBusy // another issuer will share the account with this node
 }
 
-// register makes the cluster's account, unless another issuer did meanwhile.
+// register creates the ACME account unless another issuer already has.
 func (s *Issuer) register(ctx context.Context) error {
 	if s.orderedElsewhere(ctx, s.directory()) {
 		return errBusy
@@ -48,11 +48,11 @@ func (s *Issuer) register(ctx context.Context) error {
 		return err
 	}
 	s.log.Info("ACME account created", "url", a.URL)
-	return s.shareSeen(ctx, s.accountName(), time.Time{}, a)
+	return s.shareAndWait(ctx, s.accountName(), time.Time{}, a)
 }
 
-// rekeyDue reports whether this issuer is to give the account another key: a node that was removed knows the one it has,
-// or somebody began to and did not end it.
+// rekeyDue reports whether this issuer should rotate the account key, because a removed node knows it or an earlier
+// rotation was interrupted.
 func (s *Issuer) rekeyDue(view *perigee.View) bool {
 	e := view.Desired.Web[s.accountName()]
 	if !s.hasAccount(view) || s.directory() == "" {
@@ -61,16 +61,17 @@ func (s *Issuer) rekeyDue(view *perigee.View) bool {
 	if s.opened == nil || s.opened.Version != e.Version || s.opened.By != e.By {
 		var a acme.Account
 		ok, err := unseal(s.identity, e, &a)
-		s.opened, s.halfway = e, ok && err == nil && a.Next != nil
+		s.opened, s.rekeyPending = e, ok && err == nil && a.Next != nil
 	}
-	if !s.halfway && !leaked(view, e) {
+	if !s.rekeyPending && !leaked(view, e) {
 		return false
 	}
 	env, err := identity.ParseEnvelope(e.Sealed)
-	return err == nil && giver(view, e.Name, env) == s.self()
+	return err == nil && resharingIssuer(view, e.Name, env) == s.self()
 }
 
-// rekey gives the account another key. That is shared before the CA hears of it, so that it is not lost with this node.
+// rekey rotates the account key. The new key is shared with the cluster before it is sent to the CA, so that it
+// survives the loss of this node.
 func (s *Issuer) rekey(ctx context.Context) error {
 	if s.orderedElsewhere(ctx, s.directory()) {
 		return errBusy
@@ -88,7 +89,7 @@ func (s *Issuer) rekey(ctx context.Context) error {
 			return err
 		}
 	}
-	if known { // and so is the next one, if there was one
+	if known { // any pending key is compromised too
 		if a, err = a.WithNext(); err != nil {
 			return err
 		}
@@ -99,14 +100,14 @@ func (s *Issuer) rekey(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := s.shareSeen(ctx, s.accountName(), time.Time{}, a); err != nil {
+	if err := s.shareAndWait(ctx, s.accountName(), time.Time{}, a); err != nil {
 		return err
 	}
 	s.log.Info("ACME account key rotated", "url", a.URL)
 	return nil
 }
 
-// changeKey has the CA know the account by its next key. Where that can't be any more, there is another account.
+// changeKey switches the account to its pending key at the CA. If the account is lost, it registers a new one.
 func (s *Issuer) changeKey(ctx context.Context, a *acme.Account) (*acme.Account, error) {
 	changed, err := s.client.Load().ChangeKey(ctx, a)
 	if errors.Is(err, acme.ErrAccountLost) {
@@ -116,9 +117,9 @@ func (s *Issuer) changeKey(ctx context.Context, a *acme.Account) (*acme.Account,
 	return changed, err
 }
 
-// adopt takes over the CA that another issuer has shared the account of, if this node's settings have none: one
-// node's are enough.
-func (s *Issuer) adopt(view *perigee.View) {
+// adoptSharedCA uses the ACME settings of a shared account if this node has none, so that only one node needs to be
+// configured.
+func (s *Issuer) adoptSharedCA(view *perigee.View) {
 	if s.own {
 		return
 	}
@@ -145,7 +146,7 @@ func (s *Issuer) adopt(view *perigee.View) {
 	}
 }
 
-// directory returns the URL of the CA's directory; "" = no CA is known.
+// directory returns the ACME directory URL, or "" if no CA is configured.
 func (s *Issuer) directory() string {
 	if c := s.client.Load(); c != nil {
 		return c.Config().Directory
@@ -153,6 +154,6 @@ func (s *Issuer) directory() string {
 	return ""
 }
 
-// rank is this node's place among the issuers: they take turns to make the account, since not all may know
-// a CA.
+// rank returns this node's position among the issuers. They take turns creating the account, because some may have no
+// CA configured.
 func (s *Issuer) rank(view *perigee.View) int { return max(0, slices.Index(issuers(view), s.self())) }

@@ -15,53 +15,53 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// Certs are the certificates of the View that are sealed to this node, opened. update is called when
-// the View changes, by one goroutine; the rest is safe for concurrent use.
+// Certs holds the shared certificates that this node can decrypt. A single goroutine calls Update when the View
+// changes. The other methods are safe for concurrent use.
 type Certs struct {
 	identity *identity.Node
 	view     func() *perigee.View
 	log      *slog.Logger
-	open     atomic.Pointer[map[perigee.WebName]*openCert]
+	open     atomic.Pointer[map[perigee.WebName]*decryptedCert]
 }
 
-type openCert struct {
+type decryptedCert struct {
 	entry    *perigee.WebEntry
-	cert     *tls.Certificate // nil = not for this node, or unusable
-	imported bool             // a person imported it
+	cert     *tls.Certificate // nil if invalid or not encrypted for this node
+	imported bool             // imported by an operator
 }
 
-// NewCerts returns certificates, none of which is open yet.
+// NewCerts returns an empty certificate set.
 func NewCerts(cfg Config) *Certs {
 	w := &Certs{identity: cfg.Identity, view: cfg.Gossip.View, log: cfg.Logger}
-	w.open.Store(&map[perigee.WebName]*openCert{})
+	w.open.Store(&map[perigee.WebName]*decryptedCert{})
 	return w
 }
 
-// Update opens what is new.
+// Update decrypts new and changed certificates.
 func (w *Certs) Update(all map[perigee.WebName]*perigee.WebEntry) {
 	before := *w.open.Load()
-	now := make(map[perigee.WebName]*openCert, len(all))
+	now := make(map[perigee.WebName]*decryptedCert, len(all))
 	for name, e := range all {
 		if name.Item != perigee.WebCertificate {
 			continue
 		}
 		if _, ok := placement.Terminates(w.view().Desired, name.Name, w.identity.Claims()); !ok {
-			continue // it may have been sealed to this node before a residency excluded it
+			continue // it may have been shared before a residency rule excluded this node
 		}
 		if old := before[name]; old != nil && old.entry.Version == e.Version && old.entry.By == e.By {
 			now[name] = old
 			continue
 		}
-		cert, imported, err := w.openCert(e)
+		cert, imported, err := w.decrypt(e)
 		if err != nil {
 			w.log.Warn("failed to decrypt a shared certificate", "host", name.Name, "err", err)
 		}
-		now[name] = &openCert{e, cert, imported}
+		now[name] = &decryptedCert{e, cert, imported}
 	}
 	w.open.Store(&now)
 }
 
-func (w *Certs) openCert(e *perigee.WebEntry) (cert *tls.Certificate, imported bool, err error) {
+func (w *Certs) decrypt(e *perigee.WebEntry) (cert *tls.Certificate, imported bool, err error) {
 	var c acme.Certificate
 	if ok, err := unseal(w.identity, e, &c); !ok || err != nil {
 		return nil, false, err
@@ -83,7 +83,7 @@ func (w *Certs) ForHost(host string) *tls.Certificate {
 	return o.cert
 }
 
-// unseal opens an entry into v; ok is false if it is not sealed to this node.
+// unseal decrypts an entry into v. ok is false if the entry is not encrypted for this node.
 func unseal(self *identity.Node, e *perigee.WebEntry, v any) (ok bool, err error) {
 	env, err := identity.ParseEnvelope(e.Sealed)
 	if err != nil {
@@ -103,8 +103,8 @@ func sealContext(self *identity.Node, name perigee.WebName, version uint64) iden
 	return identity.SealContext{Cluster: self.Cluster(), Kind: "web-" + string(name.Item), Name: name.Name, Version: version}
 }
 
-// IsPublicHost reports whether a public CA could certify a host: special names (RFC 6761, RFC 6762, ICANN's
-// .internal) and those without a dot are nobody's.
+// IsPublicHost reports whether a public CA could issue a certificate for a host. This excludes single-label names and
+// special-use domains (RFC 6761, RFC 6762 and .internal).
 func IsPublicHost(host string) bool {
 	at := strings.LastIndexByte(host, '.')
 	if at < 0 {
@@ -117,7 +117,7 @@ func IsPublicHost(host string) bool {
 	return true
 }
 
-// Left returns the seconds until the first certificate ends.
+// Left returns the seconds until the first certificate expires.
 func (w *Certs) Left(now time.Time) float64 {
 	least := math.Inf(1)
 	for name, o := range *w.open.Load() {
@@ -128,19 +128,20 @@ func (w *Certs) Left(now time.Time) float64 {
 	return least
 }
 
-// expiring is how close to its end a certificate is worth an alarm: its renewal has failed for long.
+// expiring is the remaining lifetime that triggers a warning. By then, renewal has been failing for a long time.
 const expiring = 7 * 24 * time.Hour
 
-// importedExpiring is the same for one that a person imported, and has to replace. A public CA would have done so before.
+// importedExpiring is the warning threshold for imported certificates, which must be replaced manually. A configured
+// public CA would already have replaced them.
 const importedExpiring = 3 * expiring
 
-// Worries returns the shared certificates that end soon, or have ended, as lines for people.
+// Worries returns warnings about shared certificates that are expiring, expired or known to an excluded node.
 func (w *Certs) Worries(now time.Time) (out []string) {
 	for name, o := range *w.open.Load() {
 		if len(w.view().Desired.FunctionsAt(name.Name)) == 0 {
 			continue
 		}
-		if ids := strays(w.view(), o.entry); len(ids) > 0 {
+		if ids := excludedRecipients(w.view(), o.entry); len(ids) > 0 {
 			out = append(out, fmt.Sprintf("the private key for %s is known to %v, which may no longer hold it: import "+
 				"a new certificate unless `perigee cert ls` shows that one is being ordered", name.Name, ids))
 		}

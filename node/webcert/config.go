@@ -1,6 +1,6 @@
-// Package webcert gives nodes the certificates with which they answer HTTPS: from a public CA, ordered by one node and sealed
-// to those that may have them, and from the cluster's own CA for hosts without a public name; and the keys of session
-// tickets. It does not serve clients: edgeproxy asks it for what it needs. How an order goes is package acme's business.
+// Package webcert manages HTTPS certificates and TLS session ticket keys. One node orders each certificate from a
+// public CA and encrypts it for the nodes that may use it. Hosts without a public name use the cluster's own CA.
+// Package edgeproxy serves the certificates to clients, and package acme implements the ACME protocol.
 package webcert
 
 import (
@@ -12,11 +12,11 @@ import (
 	"github.com/perigee-edge/perigee/internal/identity"
 )
 
-// Config is what the parts of this package have in common.
+// Config holds the dependencies shared by the types in this package.
 type Config struct {
 	Identity *identity.Node
-	Epoch    uint32              // the cluster's
-	CA       *identity.Authority // for hosts without a public name; nil = this node is no signer
+	Epoch    uint32              // the cluster's current epoch
+	CA       *identity.Authority // CA for hosts without a public name; nil unless this node is a signer
 	Gossip   *gossip.Gossip
 	Control  func(perigee.NodeID) http.RoundTripper // the control connection to a member
 	Logger   *slog.Logger

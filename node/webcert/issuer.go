@@ -19,66 +19,67 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// Issuer orders web certificates from a public CA, and seals them to the nodes that answer for their
-// hosts. Of the nodes with this role, each name has one that is responsible for it while it is up, by
-// rendezvous hashing; it orders only for hosts that functions answer at, so that no client can cause an
-// order. In a partition each side may order: one certificate too many. It orders by acmez (edgeproxy/acme), since
-// certmagic wants a storage with locks, and this one converges instead. When a node may no longer have a key, a new one
-// is ordered: sealing the old one again would keep it from nobody who had it.
+// Issuer orders certificates from a public CA and encrypts them for the nodes that serve their hosts. Rendezvous
+// hashing assigns each name to one running issuer. Only the hosts of deployed functions are ordered, so clients cannot
+// trigger orders. During a partition, each side may order its own certificate.
 //
-// Control paths on the mesh, for members:
+// Orders use acmez (edgeproxy/acme), because certmagic needs storage with locks and the cluster's storage is eventually
+// consistent. When a node may no longer have a private key, a new certificate is ordered, since re-encrypting the old
+// key would not take it away from that node.
 //
-//	GET /web/challenges?host=H   the open challenges about a host
-//	GET /web/orders              what this node knows of its orders, by name
-//	POST /web/renew?name=N       order N anew, if this node is responsible
+// Peers can call these endpoints on the control connection:
+//
+//	GET  /web/challenges?host=H  the pending challenges for a host
+//	GET  /web/orders             the state of this node's orders, by name
+//	POST /web/renew?name=N       renew N now, if this node is responsible for it
 type Issuer struct {
 	identity *identity.Node
-	epoch    uint32 // the cluster's
+	epoch    uint32 // the cluster's current epoch
 	gossip   *gossip.Gossip
 	control  func(perigee.NodeID) http.RoundTripper
 	fetch    func(ctx context.Context, from perigee.NodeID, path string) ([]byte, error)
 	log      *slog.Logger
-	client   atomic.Pointer[acme.Client] // nil = no CA is known: certificates are only handed on
-	own      bool                        // the CA is one of this node's settings
-	lost     atomic.Uint64               // version of the account that the CA knows no more; 0 = of none
+	client   atomic.Pointer[acme.Client] // nil if no CA is known; existing certificates are still shared
+	own      bool                        // the CA is configured in this node's own settings
+	lost     atomic.Uint64               // account version that the CA no longer recognizes; 0 = none
 
-	// Of run's goroutine:
-	opened  *perigee.WebEntry    // the account that was looked into
-	halfway bool                 // and whether it has a key to change to
-	wanted  time.Time            // since when there is no account, though one is needed
-	turned  map[string]time.Time // when ticket keys were made last, by scope
+	// Used only by the goroutine that calls Run:
+	opened       *perigee.WebEntry    // the most recently decrypted account
+	rekeyPending bool                 // that account has an unfinished key rotation
+	wanted       time.Time            // since when a required account has been missing
+	lastRotation map[string]time.Time // last ticket key rotation, by scope
 
-	slots chan struct{} // for orders
+	slots chan struct{} // semaphore for concurrent orders
 	wg    sync.WaitGroup
-	wake  chan struct{} // asks for a look
+	wake  chan struct{} // triggers an immediate check
 
-	mu     sync.Mutex // guards orders and what they point to
+	mu     sync.Mutex // guards orders and its values
 	orders map[string]*order
 }
 
 const (
-	issuerEvery  = 10 * time.Second // between looks at the clock
-	issuerStart  = 2 * time.Second  // for the View to fill after a start
-	issuerClock  = time.Minute      // at most, for clocks of peers to be read
-	orderTime    = 4 * time.Minute  // for one order, with what the CA asks meanwhile
-	orderMost    = 4                // at once
-	orderDaily   = 10               // certificates of one name in orderSpan: a CA's limits are near this
-	orderSpan    = 24 * time.Hour
-	busyWait     = time.Second
-	accountTurn  = 3 * time.Second // for each issuer in turn
-	firstBackoff = 30 * time.Second
-	lastBackoff  = 2 * time.Hour
-	issuerAsk    = time.Second // for one other issuer
+	issuerEvery         = 10 * time.Second // interval between checks for due work
+	issuerStart         = 2 * time.Second  // startup delay that lets the View fill
+	issuerClock         = time.Minute      // maximum wait for clock offset measurements
+	orderTime           = 4 * time.Minute  // timeout per order, including challenges
+	maxConcurrentOrders = 4                // concurrent orders
+	orderDaily          = 10               // certificates per name in orderSpan, close to typical CA rate limits
+	orderSpan           = 24 * time.Hour
+	busyWait            = time.Second
+	accountTurn         = 3 * time.Second // each issuer's turn to create the account
+	firstBackoff        = 30 * time.Second
+	lastBackoff         = 2 * time.Hour
+	issuerTimeout       = time.Second // timeout for querying another issuer
 )
 
-// NewIssuer returns an issuer that orders with a client; nil = no CA is one of the settings.
+// NewIssuer returns an Issuer. client is nil if this node has no CA configured.
 func NewIssuer(cfg Config, client *acme.Client) *Issuer {
 	s := &Issuer{
 		identity: cfg.Identity, epoch: cfg.Epoch, gossip: cfg.Gossip, control: cfg.Control, own: client != nil, log: cfg.Logger,
 		fetch: func(ctx context.Context, from perigee.NodeID, path string) ([]byte, error) {
 			return control.Fetch(ctx, cfg.Control(from), path)
 		},
-		orders: map[string]*order{}, turned: map[string]time.Time{}, slots: make(chan struct{}, orderMost), wake: make(chan struct{}, 1),
+		orders: map[string]*order{}, lastRotation: map[string]time.Time{}, slots: make(chan struct{}, maxConcurrentOrders), wake: make(chan struct{}, 1),
 	}
 	s.client.Store(client)
 	return s
@@ -86,7 +87,7 @@ func NewIssuer(cfg Config, client *acme.Client) *Issuer {
 
 func (s *Issuer) self() perigee.NodeID { return s.identity.Claims().ID }
 
-// Run orders and hands on until ctx ends.
+// Run orders and distributes certificates until ctx is canceled.
 func (s *Issuer) Run(ctx context.Context) error {
 	if !s.identity.Claims().HasRole(perigee.RoleIssuer) {
 		<-ctx.Done()
@@ -99,7 +100,7 @@ func (s *Issuer) Run(ctx context.Context) error {
 	tick := time.NewTicker(issuerEvery)
 	defer tick.Stop()
 	for ctx.Err() == nil {
-		again := s.look(ctx, time.Now())
+		again := s.startDueWork(ctx, time.Now())
 		timer := time.NewTimer(again)
 		select {
 		case <-ctx.Done():
@@ -113,8 +114,8 @@ func (s *Issuer) Run(ctx context.Context) error {
 	return nil
 }
 
-// awaitClock waits until this node knows whether its clock is right: a wrong one sees the end of what is good. If
-// its peers are away, it begins after a minute.
+// awaitClock waits up to a minute for this node's clock to be compared with its peers. A wrong clock would make valid
+// certificates look expired.
 func (s *Issuer) awaitClock(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, issuerClock)
 	defer cancel()
@@ -123,11 +124,11 @@ func (s *Issuer) awaitClock(ctx context.Context) {
 	}
 }
 
-// look begins what is due, and returns when to look again at the latest.
-func (s *Issuer) look(ctx context.Context, now time.Time) time.Duration {
+// startDueWork starts all work that is due and returns the maximum delay until the next check.
+func (s *Issuer) startDueWork(ctx context.Context, now time.Time) time.Duration {
 	again := issuerEvery
 	view := s.gossip.View()
-	s.adopt(view)
+	s.adoptSharedCA(view)
 	begin := func(name string, e *perigee.WebEntry, f func(ctx context.Context, o *order) error) {
 		s.mu.Lock()
 		o := s.orders[name]
@@ -136,7 +137,7 @@ func (s *Issuer) look(ctx context.Context, now time.Time) time.Duration {
 			s.orders[name] = o
 		}
 		if e != nil && leaked(view, e) {
-			o.version = 0 // what is known of when to renew it no longer counts
+			o.version = 0 // discard the cached renewal time
 		}
 		wait := s.dueLocked(o, e, now)
 		s.mu.Unlock()
@@ -144,7 +145,7 @@ func (s *Issuer) look(ctx context.Context, now time.Time) time.Duration {
 			again = min(again, wait)
 			return
 		}
-		s.wg.Go(func() { s.try(ctx, name, o, f) })
+		s.wg.Go(func() { s.attempt(ctx, name, o, f) })
 	}
 	names := s.names(view)
 	switch {
@@ -167,11 +168,11 @@ func (s *Issuer) look(ctx context.Context, now time.Time) time.Duration {
 		begin(name, e, func(ctx context.Context, o *order) error { return s.orderIfDue(ctx, name, o, e) })
 	}
 	again = min(again, s.rotateTickets(ctx, view, time.Now()))
-	s.handOn(ctx, view)
+	s.reshare(ctx, view)
 	return max(again, 50*time.Millisecond)
 }
 
-// names are those that want a certificate from the CA.
+// names returns the names that need a certificate from the public CA.
 func (s *Issuer) names(view *perigee.View) (names []string) {
 	client := s.client.Load()
 	if client == nil {
@@ -197,8 +198,8 @@ func (s *Issuer) names(view *perigee.View) (names []string) {
 	return names
 }
 
-// issuers are the nodes with the role that are up and whose clocks are right: another would renew what is
-// good, and nobody takes what it shares.
+// issuers returns the running issuers whose clocks are correct. An issuer with a wrong clock would renew valid
+// certificates, and peers would reject its records.
 func issuers(view *perigee.View) (ids []perigee.NodeID) {
 	for id, p := range view.Observed.Nodes {
 		up := p.State == perigee.NodeAlive || p.State == perigee.NodeSuspect
@@ -211,14 +212,14 @@ func issuers(view *perigee.View) (ids []perigee.NodeID) {
 	return ids
 }
 
-// responsible returns the issuer that looks after a name; "" = none is up that may: whoever orders a
-// certificate holds its key, so it must be within the residency of the functions behind the name.
+// responsible returns the issuer assigned to a name, or "" if no eligible one is up. An issuer holds the private key,
+// so it must be inside the residency of the functions served at that name.
 func (s *Issuer) responsible(view *perigee.View, name string) perigee.NodeID {
-	return responsibleOf(view, name, issuers(view))
+	return chooseIssuer(view, name, issuers(view))
 }
 
-// responsibleOf is responsible among some issuers.
-func responsibleOf(view *perigee.View, name string, ids []perigee.NodeID) (best perigee.NodeID) {
+// chooseIssuer chooses the issuer for a name from the given candidates.
+func chooseIssuer(view *perigee.View, name string, ids []perigee.NodeID) (best perigee.NodeID) {
 	var most uint64
 	for _, id := range ids {
 		if _, ok := placement.Terminates(view.Desired, name, view.Observed.Nodes[id].NodeClaims); !ok {
@@ -233,16 +234,16 @@ func responsibleOf(view *perigee.View, name string, ids []perigee.NodeID) (best 
 	return best
 }
 
-// mix spreads the bits of a hash whose inputs are alike (the finalizer of MurmurHash3).
+// mix applies the MurmurHash3 finalizer, which spreads the hashes of similar inputs.
 func mix(v uint64) uint64 {
 	v = (v ^ v>>33) * 0xff51afd7ed558ccd
 	v = (v ^ v>>33) * 0xc4ceb9fe1a85ec53
 	return v ^ v>>33
 }
 
-// ask asks all other issuers at once, and returns the answers of those that answer in time.
-func (s *Issuer) ask(ctx context.Context, path string) (answers [][]byte) {
-	ctx, cancel := context.WithTimeout(ctx, issuerAsk)
+// queryIssuers queries all other issuers concurrently and returns the responses that arrive in time.
+func (s *Issuer) queryIssuers(ctx context.Context, path string) (answers [][]byte) {
+	ctx, cancel := context.WithTimeout(ctx, issuerTimeout)
 	defer cancel()
 	var mu sync.Mutex // guards answers
 	var wg sync.WaitGroup
@@ -253,7 +254,7 @@ func (s *Issuer) ask(ctx context.Context, path string) (answers [][]byte) {
 		wg.Go(func() {
 			b, err := s.fetch(ctx, id, path)
 			if err != nil {
-				return // it is asked for what it may know
+				return // best effort
 			}
 			mu.Lock()
 			defer mu.Unlock()

@@ -18,16 +18,17 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-// MaxImport bounds a certificate that comes as JSON.
+// MaxImport is the maximum size of a JSON certificate import.
 const MaxImport = 64 << 10
 
-// Handle adds what members ask of an issuer. errand counts requests that change something.
+// Handle registers the issuer's endpoints for peers. errand wraps the handlers that write, so that an upgrade can
+// cancel them.
 func (s *Issuer) Handle(mux *http.ServeMux, errand func(http.Handler) http.Handler) {
 	mux.Handle("GET /web/challenges", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
-		control.WriteJSON(w, http.StatusOK, s.challengesHere(r.URL.Query().Get("host")))
+		control.WriteJSON(w, http.StatusOK, s.localChallenges(r.URL.Query().Get("host")))
 	}))
 	mux.Handle("GET /web/orders", control.MembersOnly(func(w http.ResponseWriter, _ *http.Request) {
-		control.WriteJSON(w, http.StatusOK, s.known())
+		control.WriteJSON(w, http.StatusOK, s.orderSnapshot())
 	}))
 	mux.Handle("POST /web/renew", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
 		control.Done(w, s.renewNow(r.URL.Query().Get("name")))
@@ -42,11 +43,11 @@ func (s *Issuer) Handle(mux *http.ServeMux, errand func(http.Handler) http.Handl
 	})))
 }
 
-// Status tells of every host that functions answer at; certs are those that this node has.
+// Status returns the certificate status of every function host. certs holds this node's certificates.
 func (s *Issuer) Status(ctx context.Context, certs *Certs) []admin.CertStatus {
 	view := s.gossip.View()
-	orders := s.known()
-	for _, b := range s.ask(ctx, "/web/orders") {
+	orders := s.orderSnapshot()
+	for _, b := range s.queryIssuers(ctx, "/web/orders") {
 		var theirs map[string]order
 		if json.Unmarshal(b, &theirs) == nil {
 			for name, o := range theirs {
@@ -75,16 +76,16 @@ func (s *Issuer) Status(ctx context.Context, certs *Certs) []admin.CertStatus {
 	return list
 }
 
-// Renew orders a certificate anew, wherever the issuer is that is responsible for it.
+// Renew asks the responsible issuer to order a new certificate.
 func (s *Issuer) Renew(ctx context.Context, name string) error {
 	to := s.responsible(s.gossip.View(), name)
 	if to == s.self() {
 		return s.renewNow(name)
 	}
-	return s.tell(ctx, to, "/web/renew?name="+url.QueryEscape(name), nil)
+	return s.forward(ctx, to, "/web/renew?name="+url.QueryEscape(name), nil)
 }
 
-// Import shares a certificate from elsewhere, through the issuer that is responsible for its host.
+// Import distributes an externally issued certificate through the responsible issuer.
 func (s *Issuer) Import(ctx context.Context, in *admin.CertImport) error {
 	to := s.responsible(s.gossip.View(), in.Host)
 	if to == s.self() {
@@ -94,11 +95,11 @@ func (s *Issuer) Import(ctx context.Context, in *admin.CertImport) error {
 	if err != nil {
 		return err
 	}
-	return s.tell(ctx, to, "/web/import", b)
+	return s.forward(ctx, to, "/web/import", b)
 }
 
-// tell has the issuer that is responsible for a name do something.
-func (s *Issuer) tell(ctx context.Context, to perigee.NodeID, path string, body []byte) error {
+// forward forwards a request to the responsible issuer.
+func (s *Issuer) forward(ctx context.Context, to perigee.NodeID, path string, body []byte) error {
 	if to == "" {
 		return errors.New("no node with the role issuer is up: start one (`perigee node ls` shows the roles)")
 	}
@@ -108,12 +109,12 @@ func (s *Issuer) tell(ctx context.Context, to perigee.NodeID, path string, body 
 	return err
 }
 
-// Challenges returns the open challenges about a host, wherever the order is.
+// Challenges returns the pending ACME challenges for a host from any issuer.
 func (s *Issuer) Challenges(ctx context.Context, host string) []acme.Challenge {
-	if here := s.challengesHere(host); len(here) > 0 {
+	if here := s.localChallenges(host); len(here) > 0 {
 		return here
 	}
-	for _, b := range s.ask(ctx, "/web/challenges?host="+url.QueryEscape(host)) {
+	for _, b := range s.queryIssuers(ctx, "/web/challenges?host="+url.QueryEscape(host)) {
 		var there []acme.Challenge
 		if json.Unmarshal(b, &there) == nil && len(there) > 0 {
 			return there
@@ -122,15 +123,15 @@ func (s *Issuer) Challenges(ctx context.Context, host string) []acme.Challenge {
 	return nil
 }
 
-func (s *Issuer) challengesHere(host string) []acme.Challenge {
+func (s *Issuer) localChallenges(host string) []acme.Challenge {
 	if c := s.client.Load(); c != nil {
 		return c.Challenges(host)
 	}
 	return nil
 }
 
-// known returns what this node knows of its orders.
-func (s *Issuer) known() map[string]order {
+// orderSnapshot returns a snapshot of this node's orders.
+func (s *Issuer) orderSnapshot() map[string]order {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	out := make(map[string]order, len(s.orders))
@@ -140,7 +141,7 @@ func (s *Issuer) known() map[string]order {
 	return out
 }
 
-// renewNow orders a certificate anew at once.
+// renewNow schedules an immediate renewal on this node.
 func (s *Issuer) renewNow(name string) error {
 	if s.client.Load() == nil {
 		return fmt.Errorf("renew %s: no public CA is configured on %s, which is responsible for it: see acme_email in node.toml", name, s.self())
@@ -159,7 +160,7 @@ func (s *Issuer) renewNow(name string) error {
 	return nil
 }
 
-// importCert shares a certificate that somebody brought.
+// importCert validates and distributes an imported certificate.
 func (s *Issuer) importCert(ctx context.Context, in *admin.CertImport) error {
 	c := &acme.Certificate{Chain: in.Chain, Key: in.Key}
 	cert, err := c.Parse(in.Host)

@@ -13,21 +13,21 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 )
 
-// order is what is known of a name that this node is responsible for.
+// order is the ordering state of a name that this node is responsible for.
 type order struct {
 	Running bool      `json:"running,omitempty"`
-	Error   string    `json:"error,omitempty"` // why the last try failed
-	Next    time.Time `json:"next,omitzero"`   // no try before this
+	Error   string    `json:"error,omitempty"` // why the last attempt failed
+	Next    time.Time `json:"next,omitzero"`   // earliest time of the next attempt
 
 	fails   int
-	made    []time.Time // orders of the last day, without those that failed
-	forced  bool        // somebody wants another certificate, until there is one
-	version uint64      // version of the certificate that renew is about
-	renew   time.Time   // when that one is to be replaced
-	asked   time.Time   // when the CA is to be asked again
+	made    []time.Time // times of the orders in the last day, excluding failures
+	forced  bool        // an operator requested a renewal that has not succeeded yet
+	version uint64      // certificate version that renew applies to
+	renew   time.Time   // when to renew the certificate
+	asked   time.Time   // when to refresh the CA's renewal information
 }
 
-// dueLocked returns how long an order is to wait, 0 if it is to begin now. It then counts as running.
+// dueLocked returns the time until an order is due. If it returns 0, it has marked the order as running.
 func (s *Issuer) dueLocked(o *order, e *perigee.WebEntry, now time.Time) time.Duration {
 	switch {
 	case o.Running:
@@ -46,8 +46,8 @@ func (s *Issuer) dueLocked(o *order, e *perigee.WebEntry, now time.Time) time.Du
 	return 0
 }
 
-// try does what is due, and notes how it went.
-func (s *Issuer) try(ctx context.Context, name string, o *order, f func(context.Context, *order) error) {
+// attempt runs one attempt and records its result.
+func (s *Issuer) attempt(ctx context.Context, name string, o *order, f func(context.Context, *order) error) {
 	ctx, cancel := context.WithTimeout(ctx, orderTime)
 	defer cancel()
 	err := f(ctx, o)
@@ -59,7 +59,7 @@ func (s *Issuer) try(ctx context.Context, name string, o *order, f func(context.
 	case errors.Is(err, errBusy):
 		o.Next = time.Now().Add(busyWait)
 		if account := s.orders[s.directory()]; account != nil && account.Error != "" {
-			o.Error = account.Error // what it waits for
+			o.Error = account.Error // the order is blocked by the account
 		}
 	case ctx.Err() == nil || errors.Is(ctx.Err(), context.DeadlineExceeded):
 		o.fails++
@@ -76,10 +76,10 @@ func (s *Issuer) try(ctx context.Context, name string, o *order, f func(context.
 	}
 }
 
-// errBusy: another issuer orders this, or there is no account yet.
+// errBusy means that another issuer is ordering the certificate or that the account is not ready.
 var errBusy = errors.New("waiting for another issuer")
 
-// orderIfDue asks whether a certificate is to be replaced, and orders one if so, or if there is none.
+// orderIfDue orders a certificate if there is none or the current one is due for renewal.
 func (s *Issuer) orderIfDue(ctx context.Context, name string, o *order, e *perigee.WebEntry) error {
 	var c acme.Certificate
 	var old *x509.Certificate
@@ -99,7 +99,7 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *order, e *perig
 	s.mu.Unlock()
 	if old != nil && !forced {
 		renew, again := s.client.Load().RenewAt(ctx, old)
-		renew = latest(renew, settled(e.Created, old))
+		renew = latest(renew, earliestRenewal(e.Created, old))
 		s.mu.Lock()
 		o.version, o.renew, o.asked = e.Version, renew, again
 		s.mu.Unlock()
@@ -126,10 +126,10 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *order, e *perig
 	s.mu.Lock()
 	if change := s.orders[s.directory()]; change != nil && change.Running {
 		s.mu.Unlock()
-		return errBusy // the CA may know the account by another key any moment
+		return errBusy // the account key may be rotated at any moment
 	}
 	s.mu.Unlock()
-	counted, err := s.count(ctx, name, o)
+	counted, err := s.recordOrder(ctx, name, o)
 	if err != nil {
 		return err
 	}
@@ -139,7 +139,7 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *order, e *perig
 	}
 	cert, err := s.client.Load().Order(ctx, account, name, replaces)
 	if err != nil {
-		s.uncount(ctx, name, o, counted, asked)
+		s.refundOrder(ctx, name, o, counted, asked)
 		now := s.gossip.View().Desired.Web[s.accountName()]
 		if now != nil && now.Version != shared.Version || account.Next != nil && acme.Refused(err) {
 			return fmt.Errorf("%w: the account key is being rotated: %w", errBusy, err)
@@ -162,13 +162,14 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *order, e *perig
 	return nil
 }
 
-// orderTimes is when a certificate was ordered in the last day, so that a limit on that holds whoever orders.
+// orderTimes is a name's order history for the last day. It is shared so that the daily limit applies across issuers.
 type orderTimes struct {
 	Made []time.Time `json:"made"`
 }
 
-// count notes an order before it is made, unless there were too many in a day: then it is due when dueLocked says so.
-func (s *Issuer) count(ctx context.Context, name string, o *order) (at time.Time, err error) {
+// recordOrder records an order before it is placed. If the daily limit is reached, the order waits until dueLocked
+// allows it.
+func (s *Issuer) recordOrder(ctx context.Context, name string, o *order) (at time.Time, err error) {
 	item := perigee.WebName{Item: perigee.WebOrders, Name: name}
 	var shared orderTimes
 	if e := s.gossip.View().Desired.Web[item]; e != nil {
@@ -178,7 +179,7 @@ func (s *Issuer) count(ctx context.Context, name string, o *order) (at time.Time
 	}
 	now := time.Now()
 	s.mu.Lock()
-	o.made = lastDay(append(o.made, shared.Made...), now) // the View may not have what this node noted last
+	o.made = lastDay(append(o.made, shared.Made...), now) // the View may lag behind this node's last write
 	if len(o.made) >= orderDaily {
 		s.mu.Unlock()
 		return at, errBusy
@@ -189,10 +190,10 @@ func (s *Issuer) count(ctx context.Context, name string, o *order) (at time.Time
 	return now, s.share(ctx, item, now.Add(orderSpan), &orderTimes{made})
 }
 
-// uncount takes an order back that failed: it cost the CA no certificate, and what is to wait does so by itself. Who
-// asked for it still wants it.
-func (s *Issuer) uncount(ctx context.Context, name string, o *order, at time.Time, asked bool) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), issuerAsk)
+// refundOrder removes a failed order from the daily count, because no certificate was issued and backoff already limits
+// retries. A requested renewal stays pending.
+func (s *Issuer) refundOrder(ctx context.Context, name string, o *order, at time.Time, asked bool) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), issuerTimeout)
 	defer cancel()
 	s.mu.Lock()
 	o.made, o.forced = slices.DeleteFunc(o.made, at.Equal), o.forced || asked
@@ -203,22 +204,22 @@ func (s *Issuer) uncount(ctx context.Context, name string, o *order, at time.Tim
 	}
 }
 
-// lastDay returns the times of the last day, each once, in order.
+// lastDay returns the times within the last day, sorted and deduplicated.
 func lastDay(made []time.Time, now time.Time) []time.Time {
 	made = slices.DeleteFunc(made, func(at time.Time) bool { return now.Sub(at) > orderSpan })
 	slices.SortFunc(made, time.Time.Compare)
 	return slices.CompactFunc(made, time.Time.Equal)
 }
 
-// settled returns until when a certificate that was shared a moment ago is left alone, whatever the CA and this node's
-// clock say: a wrong clock sees the end of each new one as near as that of the one before.
-func settled(shared time.Time, leaf *x509.Certificate) time.Time {
+// earliestRenewal returns the earliest time at which a newly shared certificate may be renewed. This prevents a renewal
+// loop when a wrong clock makes every new certificate look almost expired.
+func earliestRenewal(shared time.Time, leaf *x509.Certificate) time.Time {
 	return shared.Add(min(leaf.NotAfter.Sub(leaf.NotBefore)/6, 24*time.Hour))
 }
 
-// orderedElsewhere asks the other issuers whether they are at one of these.
+// orderedElsewhere reports whether another issuer is ordering any of the names.
 func (s *Issuer) orderedElsewhere(ctx context.Context, names ...string) bool {
-	for _, o := range s.ask(ctx, "/web/orders") {
+	for _, o := range s.queryIssuers(ctx, "/web/orders") {
 		var all map[string]order
 		if json.Unmarshal(o, &all) == nil && slices.ContainsFunc(names, func(name string) bool { return all[name].Running }) {
 			return true

@@ -217,7 +217,7 @@ func TestRemovedNodeHasNoKey(t *testing.T) {
 	host := name + ".shop.example"
 	before, old := s.shared(host, 0, "fra-1", "wdc-1")
 	member.Wait(t, time.Minute, "the issuer knows when to renew it", func() bool {
-		o := s.issuer.known()[host]
+		o := s.issuer.orderSnapshot()[host]
 		return !o.Running && o.version == before.Version
 	})
 	if got := s.webCerts.Worries(time.Now()); got != nil {
@@ -356,7 +356,7 @@ func TestFailedOrders(t *testing.T) {
 	failed := func(times int) (o order) {
 		t.Helper()
 		member.Wait(t, time.Minute, "the order fails", func() bool {
-			o = s.issuer.known()[host]
+			o = s.issuer.orderSnapshot()[host]
 			return o.fails == times && !o.Running
 		})
 		return o

@@ -12,14 +12,14 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// share seals something to the nodes that may have it, and writes it into the state.
+// share encrypts v for the nodes that may have it and writes it to the cluster metadata.
 func (s *Issuer) share(ctx context.Context, name perigee.WebName, expires time.Time, v any) error {
 	_, err := s.put(ctx, name, expires, v)
 	return err
 }
 
-// shareSeen shares something, and returns when the View has it.
-func (s *Issuer) shareSeen(ctx context.Context, name perigee.WebName, expires time.Time, v any) error {
+// shareAndWait is like share, but waits until the entry appears in the View.
+func (s *Issuer) shareAndWait(ctx context.Context, name perigee.WebName, expires time.Time, v any) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	changed := s.gossip.Watch(ctx)
@@ -37,7 +37,7 @@ func (s *Issuer) shareSeen(ctx context.Context, name perigee.WebName, expires ti
 	return err
 }
 
-// put is share. It returns the version.
+// put implements share and returns the entry's version.
 func (s *Issuer) put(ctx context.Context, name perigee.WebName, expires time.Time, v any) (version uint64, err error) {
 	text, err := acme.Pack(v)
 	if err != nil {
@@ -62,8 +62,8 @@ func (s *Issuer) put(ctx context.Context, name perigee.WebName, expires time.Tim
 	return p.Version, err
 }
 
-// recipients are the nodes that may have something: issuers what they order with; and certificates and ticket keys all
-// nodes that the residency of the functions behind its name allows, and no others.
+// recipients returns the nodes that may decrypt an entry. Accounts and order histories go to issuers. Certificates and
+// ticket keys go to the nodes inside the residency of the functions served at the name.
 func (s *Issuer) recipients(view *perigee.View, name perigee.WebName) (out []identity.Recipient) {
 	for id, p := range view.Observed.Nodes {
 		if len(p.Sealing) == 0 || view.Desired.Revoked[id] {
@@ -72,10 +72,10 @@ func (s *Issuer) recipients(view *perigee.View, name perigee.WebName) (out []ide
 		if id != s.self() && (p.State == perigee.NodeDead || p.State == perigee.NodeLeft) {
 			continue
 		}
-		if ofIssuers(name.Item) && !p.HasRole(perigee.RoleIssuer) {
+		if issuersOnly(name.Item) && !p.HasRole(perigee.RoleIssuer) {
 			continue
 		}
-		if !ofIssuers(name.Item) {
+		if !issuersOnly(name.Item) {
 			if _, ok := placement.Terminates(view.Desired, name.Name, p.NodeClaims); !ok {
 				continue
 			}
@@ -85,17 +85,17 @@ func (s *Issuer) recipients(view *perigee.View, name perigee.WebName) (out []ide
 	return out
 }
 
-// ofIssuers reports whether an item is for issuers, wherever they are, and nobody else.
-func ofIssuers(item perigee.WebItem) bool {
+// issuersOnly reports whether an item is shared only with issuers, regardless of their region.
+func issuersOnly(item perigee.WebItem) bool {
 	return item == perigee.WebAccount || item == perigee.WebOrders
 }
 
-// strays are the nodes that something is sealed to and that may not have it any more: they were removed, or a residency
-// came, or became narrower, after it was shared. What they know can't be taken back, so another key is needed.
-func strays(view *perigee.View, e *perigee.WebEntry) (ids []perigee.NodeID) {
+// excludedRecipients returns the recipients of an entry that may no longer have it, because they were removed or a
+// residency rule now excludes them. They already know the key, so it must be replaced.
+func excludedRecipients(view *perigee.View, e *perigee.WebEntry) (ids []perigee.NodeID) {
 	env, err := identity.ParseEnvelope(e.Sealed)
 	if err != nil || e.Item == perigee.WebOrders {
-		return nil // gossip takes none of those in, or it is no secret
+		return nil // gossip rejects invalid envelopes, and order histories are not secret
 	}
 	for _, w := range env.Keys {
 		gone := view.Desired.Revoked[w.Node]
@@ -110,24 +110,26 @@ func strays(view *perigee.View, e *perigee.WebEntry) (ids []perigee.NodeID) {
 	return ids
 }
 
-// leaked reports whether something is known where it may not be.
-func leaked(view *perigee.View, e *perigee.WebEntry) bool { return len(strays(view, e)) > 0 }
-
-// giver returns the issuer that hands something on: of those that can open it. The one responsible for its name may
-// have come, or come back, after it was sealed.
-func giver(view *perigee.View, name string, env *identity.Envelope) perigee.NodeID {
-	return responsibleOf(view, name, slices.DeleteFunc(issuers(view), func(id perigee.NodeID) bool { return !env.SealedTo(id) }))
+// leaked reports whether an entry is known to a node that may no longer have it.
+func leaked(view *perigee.View, e *perigee.WebEntry) bool {
+	return len(excludedRecipients(view, e)) > 0
 }
 
-// owed are the things that this issuer is to seal to nodes that came later. What a node knows that may not know it gets another key
-// first, where there is a CA: sealed again, nothing would say any more that it must.
-func (s *Issuer) owed(view *perigee.View) (list []*perigee.WebEntry) {
+// resharingIssuer chooses the issuer that re-encrypts an entry from among those that can decrypt it. The issuer
+// responsible for the name may have joined or returned after the entry was encrypted.
+func resharingIssuer(view *perigee.View, name string, env *identity.Envelope) perigee.NodeID {
+	return chooseIssuer(view, name, slices.DeleteFunc(issuers(view), func(id perigee.NodeID) bool { return !env.SealedTo(id) }))
+}
+
+// entriesToReshare returns the entries that this issuer must re-encrypt for new nodes. If a CA is configured, leaked
+// entries are skipped until their key is replaced, because re-encrypting them would erase the evidence of the leak.
+func (s *Issuer) entriesToReshare(view *perigee.View) (list []*perigee.WebEntry) {
 	for name, e := range view.Desired.Web {
 		if !e.Expires.IsZero() && time.Now().After(e.Expires) || s.client.Load() != nil && leaked(view, e) {
 			continue
 		}
 		env, err := identity.ParseEnvelope(e.Sealed)
-		if err != nil || giver(view, name.Name, env) != s.self() {
+		if err != nil || resharingIssuer(view, name.Name, env) != s.self() {
 			continue
 		}
 		if slices.ContainsFunc(s.recipients(view, name), func(r identity.Recipient) bool { return !env.SealedTo(r.Node) }) {
@@ -137,9 +139,9 @@ func (s *Issuer) owed(view *perigee.View) (list []*perigee.WebEntry) {
 	return list
 }
 
-// handOn seals what is shared already to nodes that came later.
-func (s *Issuer) handOn(ctx context.Context, view *perigee.View) {
-	for _, e := range s.owed(view) {
+// reshare re-encrypts existing entries for new nodes.
+func (s *Issuer) reshare(ctx context.Context, view *perigee.View) {
+	for _, e := range s.entriesToReshare(view) {
 		name := e.WebName
 		var v any = &acme.Certificate{}
 		switch name.Item {

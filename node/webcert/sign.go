@@ -18,25 +18,25 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// Signer has certificates for hosts without a public name signed: by this node if it is a signer,
-// else by asking one over the control connection:
+// Signer obtains certificates from the cluster's own CA. A signer node issues them locally. Other nodes ask a signer
+// over the control connection:
 //
 //	POST /web/sign    a certificate request (DER) -> the chain (PEM)
 //	POST /web/ca      -> the certificate of the cluster's web CA, for clients (DER)
 type Signer struct {
 	identity *identity.Node
-	ca       *identity.Authority // nil = this node is no signer
+	ca       *identity.Authority // nil unless this node is a signer
 	gossip   *gossip.Gossip
 	control  func(perigee.NodeID) http.RoundTripper
 	nearest  func([]perigee.NodeID) []perigee.NodeID
-	limit    *rate.Limiter // bounds what others ask
+	limit    *rate.Limiter // rate limit for requests from peers
 }
 
 const (
-	maxCSR   = 16 << 10
-	signTime = 2500 * time.Millisecond // for one signer; a TLS handshake waits
-	signMost = 3                       // signers asked
-	signRate = 20                      // a second
+	maxCSR     = 16 << 10
+	signTime   = 2500 * time.Millisecond // timeout per signer; short because a TLS handshake is waiting
+	maxSigners = 3                       // maximum number of signers to try
+	signRate   = 20                      // requests per second
 )
 
 // NewSigner returns a signer; nearest sorts nodes by their distance.
@@ -55,7 +55,7 @@ func (s *Signer) Sign(ctx context.Context, csr []byte) ([]byte, error) {
 	return s.fromSigner(ctx, "/web/sign", csr)
 }
 
-// fromSigner returns what the first of the nearest signers answers.
+// fromSigner tries the nearest signers in order and returns the first successful response.
 func (s *Signer) fromSigner(ctx context.Context, path string, body []byte) ([]byte, error) {
 	var signers []perigee.NodeID
 	for id, p := range s.gossip.View().Observed.Nodes {
@@ -67,8 +67,8 @@ func (s *Signer) fromSigner(ctx context.Context, path string, body []byte) ([]by
 		return nil, errors.New("no signer node is up: start one (`perigee node ls` shows the roles)")
 	}
 	var errs []error
-	for _, id := range s.nearest(signers)[:min(len(signers), signMost)] {
-		reply, err := s.ask(ctx, id, path, body)
+	for _, id := range s.nearest(signers)[:min(len(signers), maxSigners)] {
+		reply, err := s.request(ctx, id, path, body)
 		if err == nil {
 			return reply, nil
 		}
@@ -77,14 +77,14 @@ func (s *Signer) fromSigner(ctx context.Context, path string, body []byte) ([]by
 	return nil, errors.Join(errs...)
 }
 
-func (s *Signer) ask(ctx context.Context, id perigee.NodeID, path string, body []byte) ([]byte, error) {
+func (s *Signer) request(ctx context.Context, id perigee.NodeID, path string, body []byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, signTime)
 	defer cancel()
 	return control.Post(ctx, s.control(id), path, body)
 }
 
-// issue signs only for hosts that a function answers at, and for nodes that may end their TLS. The rest of
-// the request is checked by the CA.
+// issue signs a certificate request if all its hosts belong to functions and the node may terminate TLS for them. The
+// CA validates the rest of the request.
 func (s *Signer) issue(der []byte, node perigee.NodeClaims) ([]byte, error) {
 	csr, err := x509.ParseCertificateRequest(der)
 	if err != nil {
@@ -102,7 +102,7 @@ func (s *Signer) issue(der []byte, node perigee.NodeClaims) ([]byte, error) {
 	return s.ca.IssueWeb(csr, s.gossip.IssueTime(s.ca))
 }
 
-// ClientRoot returns the certificate of the web CA for clients, as this node or another signer makes it.
+// ClientRoot returns the web CA certificate that clients should install, fetching it from a signer if necessary.
 func (s *Signer) ClientRoot(ctx context.Context) ([]byte, error) {
 	if s.ca == nil {
 		return s.fromSigner(ctx, "/web/ca", nil)
@@ -128,7 +128,7 @@ func (s *Signer) Handler() http.Handler {
 			http.Error(w, "too many certificate requests: try again", http.StatusTooManyRequests)
 			return
 		}
-		from, _ := control.PeerOf(r) // without claims, every residency excludes it
+		from, _ := control.PeerOf(r) // empty claims fail every residency rule
 		chain, err := s.issue(der, from)
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusForbidden)
@@ -138,7 +138,7 @@ func (s *Signer) Handler() http.Handler {
 	})
 }
 
-// ServeRoot answers POST /web/ca of other nodes.
+// ServeRoot handles POST /web/ca on the control connection.
 func (s *Signer) ServeRoot(w http.ResponseWriter, r *http.Request) {
 	if s.ca == nil {
 		http.Error(w, "this node is not a signer", http.StatusForbidden)

@@ -14,22 +14,22 @@ import (
 )
 
 const (
-	ticketEvery = 12 * time.Hour // the first key makes tickets for so long
-	ticketKeep  = 3              // keys: a session can go on for one to one and a half days
-	ticketLife  = 36 * time.Hour // a record that nobody replaces ends then, and each node has keys of its own
+	ticketEvery = 12 * time.Hour // key rotation interval
+	ticketKeep  = 3              // keys retained, so a session can be resumed for 24 to 36 hours
+	ticketLife  = 36 * time.Hour // if the keys are not rotated by then, each node falls back to local keys
 	ticketPause = 5 * time.Second
 )
 
-// ticketKeys are the keys of the session tickets of some hosts, newest first: the first makes tickets, all
-// read them. Whoever has them can read what was sent under TLS 1.2 with such a ticket, and nothing of what was
-// sent under TLS 1.3; so they go where the hosts' TLS may end, and nowhere else. They are drawn, and not derived from a
-// secret of the cluster: whoever got that later could derive them again. Those that a removed node had are dropped.
+// ticketKeys holds TLS session ticket keys, newest first. The first key encrypts new tickets, and all keys can decrypt.
+// They can expose TLS 1.2 traffic (but not TLS 1.3), so they are shared only with nodes that may terminate TLS for the
+// hosts. For forward secrecy, they are random rather than derived from a cluster secret. Keys known to a removed node
+// are discarded.
 type ticketKeys struct {
 	Keys [][]byte `json:"keys"` // each has 32 bytes
 }
 
-// ticketScope returns whose keys a host uses: its own if a residency keeps some nodes from it, else those of
-// all such hosts.
+// ticketScope returns the name of a host's key set. A host with a residency rule has its own keys, and all other hosts
+// share one set.
 func ticketScope(d *perigee.Desired, host string) string {
 	for fn := range d.At(host) {
 		if len(fn.Policy().Residency) > 0 {
@@ -39,8 +39,8 @@ func ticketScope(d *perigee.Desired, host string) string {
 	return perigee.AllHosts
 }
 
-// rotateTickets makes the keys that are missing or due, of the names that this issuer looks after, and returns
-// when to look again at the latest.
+// rotateTickets creates or rotates the ticket keys that this issuer is responsible for. It returns the maximum delay
+// until the next check.
 func (s *Issuer) rotateTickets(ctx context.Context, view *perigee.View, now time.Time) time.Duration {
 	again := issuerEvery
 	seen := map[string]bool{}
@@ -52,11 +52,11 @@ func (s *Issuer) rotateTickets(ctx context.Context, view *perigee.View, now time
 		seen[scope] = true
 		name := perigee.WebName{Item: perigee.WebTickets, Name: scope}
 		old := view.Desired.Web[name]
-		if old != nil && !leaked(view, old) && now.Before(old.Created.Add(ticketEvery)) || now.Before(s.turned[scope].Add(ticketPause)) {
+		if old != nil && !leaked(view, old) && now.Before(old.Created.Add(ticketEvery)) || now.Before(s.lastRotation[scope].Add(ticketPause)) {
 			continue
 		}
-		s.turned[scope] = now // for the View to follow, and not at once again should it fail
-		if err := s.share(ctx, name, now.Add(ticketLife), s.turn(view, old)); err != nil {
+		s.lastRotation[scope] = now // lets the View catch up, and delays the retry after a failure
+		if err := s.share(ctx, name, now.Add(ticketLife), s.nextTicketKeys(view, old)); err != nil {
 			s.log.Warn("failed to share session ticket keys", "host", scope, "err", err)
 			again = ticketPause
 		}
@@ -64,9 +64,8 @@ func (s *Issuer) rotateTickets(ctx context.Context, view *perigee.View, now time
 	return again
 }
 
-// turn returns keys with a new one in front of those that were in use, unless these are known where they may
-// not be.
-func (s *Issuer) turn(view *perigee.View, old *perigee.WebEntry) *ticketKeys {
+// nextTicketKeys returns a new key followed by the previous keys, which are omitted if they have leaked.
+func (s *Issuer) nextTicketKeys(view *perigee.View, old *perigee.WebEntry) *ticketKeys {
 	var keys ticketKeys
 	if old != nil && !leaked(view, old) {
 		if ok, err := unseal(s.identity, old, &keys); !ok || err != nil {
@@ -79,35 +78,35 @@ func (s *Issuer) turn(view *perigee.View, old *perigee.WebEntry) *ticketKeys {
 	return &keys
 }
 
-// rotated returns keys with a new one in front, without those that are too old.
+// rotated prepends a key and drops the oldest ones.
 func rotated(keys [][]byte, fresh []byte) [][]byte {
 	return append([][]byte{fresh}, keys[:min(len(keys), ticketKeep-1)]...)
 }
 
-// Tickets are the keys of session tickets that are sealed to this node, opened. update is called when the
-// View changes, by one goroutine; ForHost is safe for concurrent use.
+// Tickets holds the session ticket keys that this node can decrypt. A single goroutine calls Update when the View
+// changes. ForHost is safe for concurrent use.
 type Tickets struct {
 	identity *identity.Node
 	view     func() *perigee.View
 	log      *slog.Logger
-	open     atomic.Pointer[map[string]openTickets] // by scope
+	open     atomic.Pointer[map[string]decryptedTickets] // by scope
 }
 
-type openTickets struct {
+type decryptedTickets struct {
 	entry *perigee.WebEntry
 	keys  [][32]byte
 }
 
-// NewTickets returns keys, none of which is open yet.
+// NewTickets returns an empty key set.
 func NewTickets(cfg Config) *Tickets {
 	t := &Tickets{identity: cfg.Identity, view: cfg.Gossip.View, log: cfg.Logger}
-	t.open.Store(&map[string]openTickets{})
+	t.open.Store(&map[string]decryptedTickets{})
 	return t
 }
 
-// Update opens what is new, and forgets what this node may not have any more.
+// Update decrypts new keys and drops those that this node may no longer have.
 func (t *Tickets) Update(d *perigee.Desired) {
-	before, now := *t.open.Load(), map[string]openTickets{}
+	before, now := *t.open.Load(), map[string]decryptedTickets{}
 	for name, e := range d.Web {
 		if name.Item != perigee.WebTickets {
 			continue
@@ -127,7 +126,7 @@ func (t *Tickets) Update(d *perigee.Desired) {
 		if !ok || err != nil || slices.ContainsFunc(sealed.Keys, func(k []byte) bool { return len(k) != 32 }) {
 			continue
 		}
-		o := openTickets{entry: e}
+		o := decryptedTickets{entry: e}
 		for _, k := range sealed.Keys {
 			o.keys = append(o.keys, [32]byte(k))
 		}
@@ -136,7 +135,7 @@ func (t *Tickets) Update(d *perigee.Desired) {
 	t.open.Store(&now)
 }
 
-// ForHost returns the keys for a host that functions answer at, newest first; nil = this node has none.
+// ForHost returns the ticket keys for a function's host, newest first, or nil if this node has none.
 func (t *Tickets) ForHost(host string) [][32]byte {
 	d := t.view().Desired
 	if !d.HasHost(host) {

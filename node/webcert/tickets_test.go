@@ -31,7 +31,7 @@ func TestTicketsEnd(t *testing.T) {
 	v := issuerView(nil, &perigee.Function{Name: "a", Live: &perigee.Revision{Manifest: perigee.Manifest{Name: "a", Routes: []perigee.Route{{Host: "a.fn.example", Path: "/"}}}}})
 	k := &Tickets{view: func() *perigee.View { return v }}
 	set := func(left time.Duration) {
-		k.open.Store(&map[string]openTickets{perigee.AllHosts: {&perigee.WebEntry{Expires: time.Now().Add(left)}, [][32]byte{{1}}}})
+		k.open.Store(&map[string]decryptedTickets{perigee.AllHosts: {&perigee.WebEntry{Expires: time.Now().Add(left)}, [][32]byte{{1}}}})
 	}
 	set(time.Hour)
 	if len(k.ForHost("a.fn.example")) != 1 || k.ForHost("b.fn.example") != nil {
@@ -120,7 +120,7 @@ func TestOwed(t *testing.T) {
 		d.Web, d.Revoked = map[perigee.WebName]*perigee.WebEntry{known.WebName: known}, map[perigee.NodeID]bool{c.removed: true}
 		v.Desired = perigee.NewDesired(d)
 		s.issuer.client.Store(c.client)
-		if got := len(s.issuer.owed(v)); got != c.want {
+		if got := len(s.issuer.entriesToReshare(v)); got != c.want {
 			t.Errorf("%s was removed: %d things to hand on, want %d", c.removed, got, c.want)
 		}
 	}
@@ -138,7 +138,7 @@ func TestGiver(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := giver(v, name, env); got != "i-fra-1" {
+		if got := resharingIssuer(v, name, env); got != "i-fra-1" {
 			t.Errorf("%s is sealed to an issuer that is up, and %q hands it on", name, got)
 		}
 	}

@@ -14,32 +14,32 @@ import (
 	"github.com/perigee-edge/perigee/usage"
 )
 
-// bill counts one request, once, in the table of what functions have used. What a request used while its
-// response was leaving is added afterwards.
-type bill struct {
-	mu      sync.Mutex // guards what charge changes: a guest may outlive its response
+// requestUsage records one request in the usage table exactly once. Resources used after that point are added as
+// increments.
+type requestUsage struct {
+	mu      sync.Mutex // guards the fields that charge updates; a guest may outlive its response
 	table   *usage.Table
 	key     usage.Key
 	cold    bool
 	counted bool
 	failed  bool          // the request was counted as an error
-	charged runtime.Usage // so far
+	charged runtime.Usage // usage recorded so far
 
 	spending *billing.Spending // nil = the function has no budget
 }
 
-// add counts a part of what the request used.
-func (b *bill) add(c *usage.Counts, now time.Time) {
+// add adds counts to the usage table and the budget.
+func (b *requestUsage) add(c *usage.Counts, now time.Time) {
 	b.table.Add(b.key, c, now)
 	b.spending.Add(c)
 }
 
-// charge counts the request, if that was not done, and adds what it used since.
-func (b *bill) charge(u runtime.Usage, outcome usage.Counts) {
+// charge counts the request on the first call and adds the usage since the previous call.
+func (b *requestUsage) charge(u runtime.Usage, outcome usage.Counts) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.counted && u.Wall < b.charged.Wall {
-		return // the guest has ended since
+		return // a later reading has already been recorded
 	}
 	c := outcome
 	failed := c.Errors > 0 || u.Exception != ""
@@ -77,31 +77,31 @@ func pageMicros(u runtime.Usage) uint64 {
 	return uint64(u.MemoryPages) * uint64(u.Wall/time.Microsecond)
 }
 
-// metered is the response writer that a guest's response leaves through. It counts the request before
-// the last byte is handed on, so that who has the whole response finds it counted; and it reports the
-// fuel for the receipt when the head leaves.
-type metered struct {
+// meteredWriter is the ResponseWriter that meters a guest's response. It records the request before writing the last
+// byte, so a client that has the whole response also sees it in the usage. It reports the fuel for the receipt when the
+// headers are written.
+type meteredWriter struct {
 	http.ResponseWriter
-	bill
+	requestUsage
 	result edgeproxy.Result
 	head   bool                 // the request's method is HEAD
 	meter  func() runtime.Usage // nil = the guest was not started
-	status int                  // 0 = the head was not written
+	status int                  // 0 until the headers are written
 	wrote  bool
 	ended  bool
-	left   int64 // bytes until the Content-Length; below 0 = it has none
+	left   int64 // bytes remaining of Content-Length; negative if unknown
 
-	upgrade *egress.Upgrade // nil = the client did not ask for another protocol
+	upgrade *egress.Upgrade // nil unless the client requested a protocol upgrade
 }
 
 // Meter implements runtime.Metered.
-func (m *metered) Meter(f func() runtime.Usage) { m.meter = f }
+func (m *meteredWriter) Meter(f func() runtime.Usage) { m.meter = f }
 
 // Accept implements runtime.Accepter.
-func (m *metered) Accept() { accept(m.ResponseWriter) }
+func (m *meteredWriter) Accept() { accept(m.ResponseWriter) }
 
 // Alone implements runtime.Lone.
-func (m *metered) Alone() bool {
+func (m *meteredWriter) Alone() bool {
 	l, ok := m.ResponseWriter.(edgeproxy.Lone)
 	return ok && l.Alone()
 }
@@ -113,10 +113,10 @@ func accept(w http.ResponseWriter) {
 }
 
 // Unwrap is for http.ResponseController.
-func (m *metered) Unwrap() http.ResponseWriter { return m.ResponseWriter }
+func (m *meteredWriter) Unwrap() http.ResponseWriter { return m.ResponseWriter }
 
-// WriteHeader writes the head.
-func (m *metered) WriteHeader(status int) {
+// WriteHeader implements http.ResponseWriter.
+func (m *meteredWriter) WriteHeader(status int) {
 	if !m.wrote && status != http.StatusEarlyHints {
 		m.wrote, m.status = true, status
 		m.begin(status)
@@ -124,7 +124,7 @@ func (m *metered) WriteHeader(status int) {
 	m.ResponseWriter.WriteHeader(status)
 }
 
-func (m *metered) begin(status int) {
+func (m *meteredWriter) begin(status int) {
 	m.left = -1
 	if n, err := strconv.ParseInt(m.Header().Get("Content-Length"), 10, 64); err == nil {
 		m.left = n
@@ -141,8 +141,8 @@ func (m *metered) begin(status int) {
 	}
 }
 
-// Write writes a part of the body.
-func (m *metered) Write(p []byte) (int, error) {
+// Write implements http.ResponseWriter.
+func (m *meteredWriter) Write(p []byte) (int, error) {
 	if m.left >= 0 {
 		if m.left -= int64(len(p)); m.left <= 0 && !m.counted {
 			m.charge(m.meter(), usage.Counts{})
@@ -151,8 +151,8 @@ func (m *metered) Write(p []byte) (int, error) {
 	return m.ResponseWriter.Write(p)
 }
 
-// end counts what is left when the guest and its response have ended.
-func (m *metered) end(u runtime.Usage, err error) {
+// end records the remaining usage after the guest and its response have finished.
+func (m *meteredWriter) end(u runtime.Usage, err error) {
 	m.ended = true
 	var outcome usage.Counts
 	if guest := (*runtime.GuestError)(nil); errors.As(err, &guest) {
@@ -166,7 +166,7 @@ func (m *metered) end(u runtime.Usage, err error) {
 }
 
 // Rest implements runtime.Lingering.
-func (m *metered) Rest(u runtime.Usage, err error) {
+func (m *meteredWriter) Rest(u runtime.Usage, err error) {
 	var outcome usage.Counts
 	if guest := (*runtime.GuestError)(nil); errors.As(err, &guest) {
 		outcome.Errors = 1
@@ -174,8 +174,8 @@ func (m *metered) Rest(u runtime.Usage, err error) {
 	m.charge(u, outcome)
 }
 
-// lost is end for a handler that panicked.
-func (m *metered) lost() {
+// finishAfterPanic records the usage of a request whose handler panicked.
+func (m *meteredWriter) finishAfterPanic() {
 	if !m.ended && m.meter != nil {
 		m.end(m.meter(), errors.New("panic"))
 	}

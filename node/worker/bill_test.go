@@ -78,7 +78,7 @@ func TestCountedBeforeTheLastByte(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			table := testTable(t)
 			o := &observed{ResponseRecorder: httptest.NewRecorder(), table: table}
-			m := &metered{ResponseWriter: o, bill: bill{table: table, key: key, cold: true}, head: c.head, result: edgeproxy.Result{Start: edgeproxy.StartCold}}
+			m := &meteredWriter{ResponseWriter: o, requestUsage: requestUsage{table: table, key: key, cold: true}, head: c.head, result: edgeproxy.Result{Start: edgeproxy.StartCold}}
 			used := runtime.Usage{Start: runtime.StartImage, Fuel: 10, Wall: time.Millisecond, Guest: time.Microsecond, MemoryPages: 3, BytesIn: 5, BytesOut: 2, Final: c.final}
 			m.Meter(func() runtime.Usage { return used })
 			if c.length != "" {
@@ -90,7 +90,7 @@ func TestCountedBeforeTheLastByte(t *testing.T) {
 			}
 			used = runtime.Usage{Start: runtime.StartImage, Fuel: 42, Wall: 3 * time.Millisecond, Guest: 2 * time.Microsecond, MemoryPages: 4, BytesIn: 6, BytesOut: 4, Final: true}
 			m.end(used, nil)
-			m.lost()
+			m.finishAfterPanic()
 			if len(o.seen) != len(c.seen) {
 				t.Fatalf("saw %v, want %v", o.seen, c.seen)
 			}
@@ -114,22 +114,22 @@ func TestCountedBeforeTheLastByte(t *testing.T) {
 
 func TestOutcomesAreCounted(t *testing.T) {
 	for name, c := range map[string]struct {
-		do   func(m *metered)
+		do   func(m *meteredWriter)
 		want usage.Counts
 	}{
-		"refused": {func(m *metered) { m.end(runtime.Usage{}, runtime.ErrNotLoaded) }, usage.Counts{}},
-		"guest": {func(m *metered) {
+		"refused": {func(m *meteredWriter) { m.end(runtime.Usage{}, runtime.ErrNotLoaded) }, usage.Counts{}},
+		"guest": {func(m *meteredWriter) {
 			m.Meter(nothingUsed)
 			m.end(runtime.Usage{Fuel: 7, Start: runtime.StartFresh}, &runtime.GuestError{Kind: runtime.GuestTrap})
 		}, usage.Counts{Requests: 1, Errors: 1, Fuel: 7, Fresh: 1}},
-		"client": {func(m *metered) {
+		"client": {func(m *meteredWriter) {
 			m.Meter(nothingUsed)
 			m.end(runtime.Usage{Fuel: 7, Start: runtime.StartReset}, context.Canceled)
 		}, usage.Counts{Requests: 1, Cut: 1, Fuel: 7, Reset: 1}},
-		"panic": {func(m *metered) {
+		"panic": {func(m *meteredWriter) {
 			m.Meter(func() runtime.Usage { return runtime.Usage{Fuel: 9} })
 		}, usage.Counts{Requests: 1, Cut: 1, Fuel: 9}},
-		"failed in the middle": {func(m *metered) {
+		"failed in the middle": {func(m *meteredWriter) {
 			m.Meter(func() runtime.Usage { return runtime.Usage{Fuel: 1, Final: true} })
 			m.Header().Set("Content-Length", "2")
 			m.WriteHeader(http.StatusOK)
@@ -137,9 +137,9 @@ func TestOutcomesAreCounted(t *testing.T) {
 		}, usage.Counts{Requests: 1, Cut: 1, Fuel: 3}},
 	} {
 		table := testTable(t)
-		m := &metered{ResponseWriter: httptest.NewRecorder(), bill: bill{table: table, key: usage.Key{Function: "f"}}}
+		m := &meteredWriter{ResponseWriter: httptest.NewRecorder(), requestUsage: requestUsage{table: table, key: usage.Key{Function: "f"}}}
 		c.do(m)
-		m.lost()
+		m.finishAfterPanic()
 		var got usage.Counts
 		for _, r := range table.Rows() {
 			got.Plus(&r.Counts)
@@ -165,7 +165,7 @@ func BenchmarkMetered(b *testing.B) {
 	body := []byte("hi")
 	b.ReportAllocs()
 	for b.Loop() {
-		m := &metered{ResponseWriter: w, bill: bill{table: table, key: key}}
+		m := &meteredWriter{ResponseWriter: w, requestUsage: requestUsage{table: table, key: key}}
 		m.Meter(func() runtime.Usage { return used })
 		m.WriteHeader(http.StatusOK)
 		_, _ = m.Write(body)
@@ -183,7 +183,7 @@ func (w *blackHole) Write(p []byte) (int, error) { return len(p), nil }
 
 func TestExceptionCountsAsOneError(t *testing.T) {
 	table := testTable(t)
-	m := &metered{ResponseWriter: httptest.NewRecorder(), bill: bill{table: table, key: usage.Key{Function: "f", Revision: "a1"}}}
+	m := &meteredWriter{ResponseWriter: httptest.NewRecorder(), requestUsage: requestUsage{table: table, key: usage.Key{Function: "f", Revision: "a1"}}}
 	used := runtime.Usage{Exception: "Error: broken", Final: true}
 	m.Meter(func() runtime.Usage { return used })
 	m.Header().Set("Content-Length", "0")

@@ -15,57 +15,56 @@ import (
 )
 
 const (
-	diskEvery      = time.Second      // between two looks at the disk
-	diskProbe      = 64 << 10         // bytes that fit again, before a disk that refused some counts as usable
-	DefaultReserve = 64 * perigee.MiB // see Config.DiskReserve
-	bigTime        = 10 * time.Minute // how long a node counts as full for a bundle that does not fit
-	diskProbeFile  = ".room"          // written and removed to see whether there is room
-	diskRemedy     = "free some space (remove unused functions with `perigee rm`, delete old files or enlarge the " +
+	diskEvery        = time.Second      // interval between disk checks
+	diskProbe        = 64 << 10         // size of the test write that must succeed after an out-of-space error
+	DefaultReserve   = 64 * perigee.MiB // default for node.Config.DiskReserve
+	oversizeFullTime = 10 * time.Minute // how long the disk counts as full after a bundle did not fit
+	diskProbeFile    = ".room"          // temporary file for the test write
+	diskRemedy       = "free some space (remove unused functions with `perigee rm`, delete old files or enlarge the " +
 		"disk); the node then recovers automatically"
 )
 
-// errNoRoom is returned for a bundle that this node has no room for.
+// errNoRoom is returned when there is not enough disk space for a bundle.
 var errNoRoom = errors.New("not enough disk space")
 
-// Disk is what this node knows of the room on its disk. A node is full when less than the reserve is free,
-// when a bundle that was to come lately did not fit, or when a write found no room, whatever the system
-// says is free: files may be used up, or a quota. Then
-// it serves what it has and takes no new bundle; the reserve is for the cluster's records, which are small
-// and by which people make room. It looks again each second, and recovers by itself.
+// Disk monitors free disk space. The disk counts as full if less than the reserve is free, if a bundle recently did not
+// fit, or if a write ran out of space, which can also be caused by inode or quota limits. A full node keeps serving but
+// accepts no new bundles. The reserve is for cluster metadata, so that operators can still remove functions. The disk
+// is checked every second and recovers automatically.
 type Disk struct {
-	dir     string
-	reserve perigee.Bytes
-	log     *slog.Logger
-	told    func(full bool) // called after a change
+	dir      string
+	reserve  perigee.Bytes
+	log      *slog.Logger
+	onChange func(full bool) // called after a change
 
-	refused atomic.Bool   // a write found no room since the last look
-	poke    chan struct{} // room for one: look at once
+	refused atomic.Bool   // a write ran out of space since the last check
+	poke    chan struct{} // capacity 1; triggers an immediate check
 
-	mu   sync.Mutex // guards what follows
+	mu   sync.Mutex // guards the fields below
 	fs   vfs.FS
 	free perigee.Bytes
-	why  string        // it is full; "" = it is not
-	bad  error         // why the last look failed; nil = it did not
-	big  perigee.Bytes // a bundle that did not fit
-	came time.Time     // when it was to come
+	why  string        // why the disk is full; "" if it is not
+	bad  error         // error of the last check
+	big  perigee.Bytes // size of a bundle that did not fit
+	came time.Time     // when that bundle was rejected
 }
 
-// NewDisk returns what is known of the disk with a directory. The last bytes, so many as reserve says, are for records.
+// NewDisk returns a monitor for the disk that contains dir. It keeps reserve bytes free for cluster metadata.
 func NewDisk(fsys vfs.FS, dir string, reserve perigee.Bytes, log *slog.Logger) *Disk {
-	return &Disk{dir: dir, reserve: reserve, log: log, fs: fsys, told: func(bool) {}, poke: make(chan struct{}, 1)}
+	return &Disk{dir: dir, reserve: reserve, log: log, fs: fsys, onChange: func(bool) {}, poke: make(chan struct{}, 1)}
 }
 
-// Notify has told called after each change from full to not full, and back.
-func (d *Disk) Notify(told func(full bool)) { d.told = told }
+// Notify sets the callback for when the disk becomes full or recovers.
+func (d *Disk) Notify(told func(full bool)) { d.onChange = told }
 
-// Through has the disk looked at through another file system than the machine's, for tests.
+// Through wraps the monitored file system. It is intended for tests.
 func (d *Disk) Through(over func(vfs.FS) vfs.FS) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.fs = over(d.fs)
 }
 
-// Note hears of a write that found no room.
+// Note records that a write ran out of space.
 func (d *Disk) Note(error) {
 	d.refused.Store(true)
 	d.wake()
@@ -78,7 +77,7 @@ func (d *Disk) wake() {
 	}
 }
 
-// Run looks at the disk until ctx ends.
+// Run checks the disk periodically until ctx is canceled.
 func (d *Disk) Run(ctx context.Context) error {
 	tick := time.NewTicker(diskEvery)
 	defer tick.Stop()
@@ -93,13 +92,13 @@ func (d *Disk) Run(ctx context.Context) error {
 	}
 }
 
-// Look finds out whether the disk is full, and tells when that changed.
+// Look checks whether the disk is full and reports any change.
 func (d *Disk) Look() {
 	d.mu.Lock()
 	free, err := d.fs.Free(d.dir)
 	was := d.why
 	d.free, d.bad = perigee.Bytes(free), err
-	d.why = d.reason(was != "")
+	d.why = d.fullReason(was != "")
 	why := d.why
 	d.mu.Unlock()
 	if (why == "") == (was == "") {
@@ -108,44 +107,44 @@ func (d *Disk) Look() {
 	if why != "" {
 		d.log.Error("disk full: this node keeps serving but accepts no new bundles", "dir", d.dir, "err", why)
 	} else {
-		d.log.Info("disk is no longer full", "dir", d.dir, "free", rough(perigee.Bytes(free)).String())
+		d.log.Info("disk is no longer full", "dir", d.dir, "free", roundSize(perigee.Bytes(free)).String())
 	}
-	d.told(why != "")
+	d.onChange(why != "")
 }
 
-// reason says why the disk is full. One that was needs an eighth more than the reserve, so that it does
-// not change its mind all the time; mu is held.
-func (d *Disk) reason(was bool) string {
+// fullReason returns why the disk is full, or "". To avoid flapping, a full disk needs an eighth more than the reserve
+// to recover. The caller holds mu.
+func (d *Disk) fullReason(was bool) string {
 	least := d.reserve
 	if was {
 		least += d.reserve / 8
 	}
 	if d.bad == nil && d.free < least {
-		return fmt.Sprintf("%s free in data_dir, and %s is reserved for cluster metadata (disk_reserve)", rough(d.free), d.reserve)
+		return fmt.Sprintf("%s free in data_dir, and %s is reserved for cluster metadata (disk_reserve)", roundSize(d.free), d.reserve)
 	}
-	if d.bad == nil && d.big > 0 && time.Since(d.came) < bigTime && d.free < d.reserve+d.big {
+	if d.bad == nil && d.big > 0 && time.Since(d.came) < oversizeFullTime && d.free < d.reserve+d.big {
 		return fmt.Sprintf("%s free in data_dir: a bundle of %s does not fit, because %s is reserved for cluster "+
-			"metadata (disk_reserve)", rough(d.free), rough(d.big), d.reserve)
+			"metadata (disk_reserve)", roundSize(d.free), roundSize(d.big), d.reserve)
 	}
 	d.big = 0
 	if d.refused.Load() {
 		if err := d.probe(); err != nil {
-			return fmt.Sprintf("a write in data_dir ran out of space although %s is free: %v", rough(d.free), err)
+			return fmt.Sprintf("a write in data_dir ran out of space although %s is free: %v", roundSize(d.free), err)
 		}
 		d.refused.Store(false)
 	}
 	return ""
 }
 
-// rough returns an amount in whole units, as people read it.
-func rough(b perigee.Bytes) perigee.Bytes {
+// roundSize rounds a size down to whole MiB or KiB for display.
+func roundSize(b perigee.Bytes) perigee.Bytes {
 	if b > perigee.MiB {
 		return b - b%perigee.MiB
 	}
 	return b - b%perigee.KiB
 }
 
-// probe writes a little and takes it away again.
+// probe writes and deletes a small test file.
 func (d *Disk) probe() error {
 	name := filepath.Join(d.dir, diskProbeFile)
 	f, err := d.fs.Create(name)
@@ -159,8 +158,8 @@ func (d *Disk) probe() error {
 	return err
 }
 
-// room returns an error, which says what to do, unless a new bundle of this size has its place.
-func (d *Disk) room(size perigee.Bytes) error {
+// checkSpace returns an error with advice if a new bundle of this size does not fit.
+func (d *Disk) checkSpace(size perigee.Bytes) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {
@@ -170,12 +169,12 @@ func (d *Disk) room(size perigee.Bytes) error {
 		d.big, d.came = max(d.big, size), time.Now()
 		d.wake()
 		return fmt.Errorf("%w: the bundle needs %s, %s is free in data_dir, and %s is reserved for cluster metadata "+
-			"(disk_reserve): %s", errNoRoom, rough(size), rough(d.free), d.reserve, diskRemedy)
+			"(disk_reserve): %s", errNoRoom, roundSize(size), roundSize(d.free), d.reserve, diskRemedy)
 	}
 	return nil
 }
 
-// Trouble says what an operator should know of the disk; "" = nothing.
+// Trouble describes a disk problem for the operator, or returns "".
 func (d *Disk) Trouble() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -188,14 +187,14 @@ func (d *Disk) Trouble() string {
 	return ""
 }
 
-// State returns what metrics show: the bytes that are free, and whether the disk is full.
+// State returns the free bytes and whether the disk is full, for metrics.
 func (d *Disk) State() (free float64, full bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return float64(d.free), d.why != ""
 }
 
-// Full says why there is no room; nil = there is some.
+// Full returns an error if the disk is full.
 func (d *Disk) Full() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -15,11 +15,11 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// Engines run functions that are given as source (package engine). Those that functions here run on are in the bundle
-// store, under their own digest: after an upgrade the program has others, and who needs an earlier one gets it from a
-// peer. Any member may: engines are public.
+// Language engines run functions that are deployed as source code (see package engine). Engines in use are saved in the
+// bundle store under their digest, because an upgraded binary may embed different ones. A node that needs an older
+// engine downloads it from a peer. Engines are public, so any member may do so.
 
-// program returns what an engine is to run of a revision; nil = its bundle has a module.
+// program returns a revision's source program, or nil if the bundle contains a Wasm module.
 func (r *Replicator) program(rev *perigee.Revision, b *bundle.Bundle) *runtime.Program {
 	if b.Source == nil {
 		return nil
@@ -36,7 +36,7 @@ func (r *Replicator) engine(ctx context.Context, d perigee.Digest) ([]byte, erro
 	defer r.Use(d)()
 	if e := engine.Find(d); e != nil {
 		b, err := e.Component()
-		if err == nil && !r.store.Has(d) && r.enter() {
+		if err == nil && !r.store.Has(d) && r.beginWork() {
 			go func() {
 				defer r.work.Done()
 				defer r.Use(d)()
@@ -60,8 +60,8 @@ func (r *Replicator) engine(ctx context.Context, d perigee.Digest) ([]byte, erro
 	return io.ReadAll(in)
 }
 
-// keepEngine puts an engine that is in the program or beside it into the store, for peers that have neither.
-func (r *Replicator) keepEngine(ctx context.Context, d perigee.Digest) error {
+// storeEngine copies an embedded or locally installed engine into the store so that peers can download it.
+func (r *Replicator) storeEngine(ctx context.Context, d perigee.Digest) error {
 	e := engine.Find(d)
 	if e == nil || r.store.Has(d) {
 		return nil
@@ -75,7 +75,7 @@ func (r *Replicator) keepEngine(ctx context.Context, d perigee.Digest) error {
 
 // HasEngine reports whether an engine is on this node, or on another that is up.
 func (r *Replicator) HasEngine(ctx context.Context, d perigee.Digest) bool {
-	return engine.Find(d) != nil || r.store.Has(d) || r.askEngine(func(id perigee.NodeID) error {
+	return engine.Find(d) != nil || r.store.Has(d) || r.tryPeers(func(id perigee.NodeID) error {
 		resp, err := r.requestEngine(ctx, http.MethodHead, d, id)
 		if err == nil {
 			resp.Body.Close()
@@ -84,9 +84,9 @@ func (r *Replicator) HasEngine(ctx context.Context, d perigee.Digest) bool {
 	}) == nil
 }
 
-// TakeEngine stores an engine for a deploy that comes next.
+// TakeEngine stores an engine for an upcoming deploy.
 func (r *Replicator) TakeEngine(ctx context.Context, d perigee.Digest, size int64, in io.Reader) error {
-	if err := r.disk.room(perigee.Bytes(size)); err != nil {
+	if err := r.disk.checkSpace(perigee.Bytes(size)); err != nil {
 		return err
 	}
 	time.AfterFunc(DeployTime, r.Use(d))
@@ -95,15 +95,15 @@ func (r *Replicator) TakeEngine(ctx context.Context, d perigee.Digest, size int6
 
 // fetchEngine gets an engine from the nearest peer that has it.
 func (r *Replicator) fetchEngine(ctx context.Context, d perigee.Digest) error {
-	err := r.askEngine(func(id perigee.NodeID) error { return r.fetchEngineFrom(ctx, d, id) })
+	err := r.tryPeers(func(id perigee.NodeID) error { return r.fetchEngineFrom(ctx, d, id) })
 	if err != nil {
 		return fmt.Errorf("no running node has engine %s: deploy the function again: %w", d.Short(), err)
 	}
 	return nil
 }
 
-// askEngine asks the others, the nearest first, until one has no error.
-func (r *Replicator) askEngine(ask func(perigee.NodeID) error) error {
+// tryPeers calls ask for each running peer, nearest first, until one call succeeds.
+func (r *Replicator) tryPeers(ask func(perigee.NodeID) error) error {
 	var peers []perigee.NodeID
 	for id, p := range r.gossip.View().Observed.Nodes {
 		if id != r.self().ID && p.State == perigee.NodeAlive {

@@ -17,43 +17,43 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// errStopping is returned for work that the end of the node ends.
+// errStopping is returned for work that is canceled by shutdown.
 var errStopping = errors.New("the node is stopping")
 
 const (
 	// DeployTime is how long a deploy may take.
 	DeployTime = 10 * time.Minute
 
-	// The records must not overtake the news that a holder is warm, or gateways would know a live
-	// revision that nobody has. The news is sent first, the same ways; HeadStart is for Views to be
-	// rebuilt, which happens up to 20 times a second.
+	// HeadStart is the delay between announcing a warm replica and writing a deploy's records. If the records arrived
+	// first, gateways would see a live revision with no replica. Both travel over the same connections, so the delay
+	// only has to cover rebuilding the View, which happens up to 20 times per second.
 	HeadStart = 100 * time.Millisecond
 
-	// The time that fetching a revision's bundle may take: for the connection, and for its bytes. Compiling
-	// and loading it take what they take: package runtime ends what is stuck.
+	// The download timeout for a bundle is workTime plus timePerMiB for each MiB. Package runtime has its own limits
+	// for compiling and loading.
 	workTime   = 3 * time.Minute
 	timePerMiB = time.Second
 
-	firstRetry  = time.Second // after a failure, doubled with each up to
+	firstRetry  = time.Second // initial backoff, doubled after each failure up to maxRetry
 	maxRetry    = time.Minute
-	slowRetry   = 16 * time.Minute // the same for what this node was too slow to compile
-	refuseRetry = 10 * time.Minute // what was refused is refused again, until this node is upgraded
+	slowRetry   = 16 * time.Minute // maximum backoff after compilation timed out
+	refuseRetry = 10 * time.Minute // a rejected module stays invalid until this node is upgraded
 )
 
-// Ensure brings a revision to a warmth here: fetch, verify, admit, load. from is a node that is known
-// to have the bundle; "" = ask those that say so. Concurrent calls share the work, which goes on when
-// one of them gives up.
+// Ensure downloads, verifies, compiles and loads a revision as needed to reach the given state. from is a node known to
+// have the bundle, or "" to use the nodes that advertise it. Concurrent calls share the work, which continues if a
+// caller gives up.
 func (r *Replicator) Ensure(ctx context.Context, rev *perigee.Revision, to perigee.Warmth, from perigee.NodeID) error {
 	if r.warmth(rev.ID) >= to {
 		return nil
 	}
 	done := r.flight.DoChan(string(rev.ID)+" "+to.String(), func() (any, error) {
-		if !r.enter() {
+		if !r.beginWork() {
 			return nil, errStopping
 		}
 		defer r.work.Done()
-		defer r.tell() // who waits for it may send requests at once
-		return nil, r.bring(rev, to, from, r.urgent)
+		defer r.publishStatus() // callers may route requests here immediately
+		return nil, r.replicate(rev, to, from, r.urgent)
 	})
 	select {
 	case res := <-done:
@@ -63,9 +63,8 @@ func (r *Replicator) Ensure(ctx context.Context, rev *perigee.Revision, to perig
 	}
 }
 
-// demand makes a live revision warm for a request. A failure is remembered, so that requests for what
-// can't be had cost little.
-func (r *Replicator) demand(ctx context.Context, rev *perigee.Revision) error {
+// loadOnDemand loads a live revision for a waiting request. Failures are cached so that repeated requests fail cheaply.
+func (r *Replicator) loadOnDemand(ctx context.Context, rev *perigee.Revision) error {
 	view := r.gossip.View()
 	if rule, ok := placement.Allowed(policyOf(view, rev), r.self(), view.Desired.Regions); !ok {
 		return errors.New(rule)
@@ -81,14 +80,14 @@ func (r *Replicator) demand(ctx context.Context, rev *perigee.Revision) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if h := r.have(rev.ID); h != nil {
+	if h := r.lookup(rev.ID); h != nil {
 		h.rescue = time.Now().Add(rescueTime)
 	}
 	return nil
 }
 
-// WarmUp makes a live revision warm in the background, for the requests that come next. It returns at
-// once and does nothing while that is under way, failed a moment ago, or is not allowed here.
+// warmUp loads a live revision in the background. It does nothing if a load is in progress, recently failed or is not
+// allowed on this node.
 func (r *Replicator) warmUp(rev *perigee.Revision) {
 	r.mu.Lock()
 	busy := r.ended || r.trying[rev.ID] || time.Now().Before(r.failed[rev.ID].next)
@@ -97,7 +96,7 @@ func (r *Replicator) warmUp(rev *perigee.Revision) {
 		r.work.Go(func() {
 			ctx, cancel := context.WithTimeout(r.life, workTime)
 			defer cancel()
-			err := r.demand(ctx, rev)
+			err := r.loadOnDemand(ctx, rev)
 			r.mu.Lock()
 			delete(r.trying, rev.ID)
 			r.mu.Unlock()
@@ -109,21 +108,21 @@ func (r *Replicator) warmUp(rev *perigee.Revision) {
 	r.mu.Unlock()
 }
 
-// unloaded notes that the runtime has let go of a revision by itself, which stays held.
-func (r *Replicator) unloaded(h *holding) {
-	defer r.tell()
+// markUnloaded records that the runtime has evicted a revision. The bundle remains stored.
+func (r *Replicator) markUnloaded(h *localRevision) {
+	defer r.publishStatus()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.have(h.rev.ID) == h && h.warmth == perigee.Warm {
-		held := &holding{rev: h.rev, warmth: perigee.Held, rescue: h.rescue, unwanted: h.unwanted}
+	if r.lookup(h.rev.ID) == h && h.warmth == perigee.Warm {
+		held := &localRevision{rev: h.rev, warmth: perigee.Held, rescue: h.rescue, unwanted: h.unwanted}
 		held.used.Store(h.used.Load())
 		r.here.set(h.rev.ID, held)
 		h.out.close()
 	}
 }
 
-// enter counts one more piece of work, unless the replicator has stopped.
-func (r *Replicator) enter() bool {
+// beginWork registers a background task. It returns false if the replicator has stopped.
+func (r *Replicator) beginWork() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.ended {
@@ -132,7 +131,7 @@ func (r *Replicator) enter() bool {
 	return !r.ended
 }
 
-// Use keeps a bundle from being swept until the returned function is called.
+// Use protects a bundle from garbage collection until release is called.
 func (r *Replicator) Use(d perigee.Digest) (release func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -146,13 +145,15 @@ func (r *Replicator) Use(d perigee.Digest) (release func()) {
 	}
 }
 
-// bring does the work of ensure, when one of the places is free.
-func (r *Replicator) bring(rev *perigee.Revision, to perigee.Warmth, from perigee.NodeID, places chan struct{}) error {
+// replicate does the work of Ensure after acquiring a slot in the semaphore places.
+func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from perigee.NodeID, places chan struct{}) error {
 	defer r.Use(rev.Bundle)()
 	view := r.gossip.View()
 	fn := view.Desired.Functions[rev.Manifest.Name]
-	proven := func() bool { return fn != nil && fn.Live.ID == rev.ID && r.rollouts.proven(view, fn, r.self().ID) }
-	if err := r.trials.expect(rev.ID, proven); err != nil {
+	proven := func() bool {
+		return fn != nil && fn.Live.ID == rev.ID && r.rollouts.passedElsewhere(view, fn, r.self().ID)
+	}
+	if err := r.trials.register(rev.ID, proven); err != nil {
 		return err
 	}
 	select {
@@ -162,13 +163,13 @@ func (r *Replicator) bring(rev *perigee.Revision, to perigee.Warmth, from perige
 		return errStopping
 	}
 	err := r.fetchAndLoad(rev, to, from)
-	if errors.Is(err, bundle.ErrCorrupt) { // it rotted on the disk, and is not in the store any more
+	if errors.Is(err, bundle.ErrCorrupt) { // the store has removed the corrupt copy
 		err = r.fetchAndLoad(rev, to, from)
 	}
 	if r.life.Err() != nil {
 		return errStopping
 	}
-	r.note(rev.ID, err)
+	r.recordAttempt(rev.ID, err)
 	return err
 }
 
@@ -181,8 +182,8 @@ func (r *Replicator) fetchAndLoad(rev *perigee.Revision, to perigee.Warmth, from
 	return r.load(r.life, rev, to)
 }
 
-// note remembers how an attempt went.
-func (r *Replicator) note(id perigee.RevisionID, err error) {
+// recordAttempt records the result of an attempt and updates the backoff.
+func (r *Replicator) recordAttempt(id perigee.RevisionID, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err == nil {
@@ -201,18 +202,18 @@ func (r *Replicator) note(id perigee.RevisionID, err error) {
 	r.failed[id] = failure{err: err, tries: f.tries + 1, next: time.Now().Add(wait)}
 }
 
-// LastError returns why a revision could not be brought here when it was last tried, or nil.
+// LastError returns the error of the last attempt to download or load a revision, or nil.
 func (r *Replicator) LastError(id perigee.RevisionID) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.failed[id].err
 }
 
-// load admits a revision whose bundle is in the store, and loads it if it is to be warm.
+// load compiles a stored revision and, if the target state is Warm, loads it.
 func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee.Warmth) error {
 	name := rev.Manifest.Name
-	values := versions(r.gossip.View().Desired, &rev.Manifest)
-	old := r.have(rev.ID)
+	values := secretVersions(r.gossip.View().Desired, &rev.Manifest)
+	old := r.lookup(rev.ID)
 	again := old != nil && old.warmth == perigee.Warm && to == perigee.Warm && old.values != values // its secrets have changed
 	if r.warmth(rev.ID) >= to && !again {
 		return nil // only its bundle was missing
@@ -226,21 +227,21 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 		Function: name, Digest: rev.Bundle, Wasm: b.Wasm, Program: r.program(rev, b), Files: zoneinfo.Files(b.Files),
 		Limits: rev.Manifest.Limits, Isolation: rev.Manifest.Isolation,
 	}
-	if state, _ := r.trials.state(rev.ID); to == perigee.Held || state != perigee.TrialNone { // else loading it is enough
+	if state, _ := r.trials.state(rev.ID); to == perigee.Held || state != perigee.TrialNone { // otherwise loading compiles it
 		if err := r.admit(ctx, &spec); err != nil {
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
 		}
 	}
-	h := &holding{rev: rev, warmth: to, values: values}
+	h := &localRevision{rev: rev, warmth: to, values: values}
 	h.used.Store(start.UnixNano())
 	if old != nil && old.warmth == perigee.Held && to == perigee.Warm && old.used.Load() > 0 {
-		h.used.Store(old.used.Load()) // it may be loaded before a request comes
+		h.used.Store(old.used.Load()) // this may be a predictive load with no request yet
 	}
 	if to == perigee.Warm {
-		if h.out, err = r.newOutlets(rev, b); err != nil {
+		if h.out, err = r.newGuestTransports(rev, b); err != nil {
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
 		}
-		asking, cancel := context.WithTimeout(ctx, workTime) // other nodes may have to hand over keys
+		asking, cancel := context.WithTimeout(ctx, workTime) // secret keys may have to be fetched from peers
 		env, err := r.secrets.env(asking, &rev.Manifest)
 		cancel()
 		if err != nil {
@@ -264,17 +265,17 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.warmth(rev.ID) < to || again { // not if it became warm while it was admitted
+	if r.warmth(rev.ID) < to || again { // a concurrent call may have loaded it in the meantime
 		r.here.set(rev.ID, h)
 		r.log.Info("revision available", "function", name, "revision", rev.ID, "warmth", to.String(), "dur", time.Since(start))
 	}
-	if to == perigee.Warm && r.trials.asks(rev.ID) && !r.ended {
+	if to == perigee.Warm && r.trials.probePending(rev.ID) && !r.ended {
 		r.work.Go(func() { r.probe(rev, h) })
 	}
 	return nil
 }
 
-// admit has the module of a revision compiled, or the engine that it runs on.
+// admit compiles a revision's module or language engine.
 func (r *Replicator) admit(ctx context.Context, spec *runtime.Spec) error {
 	if spec.Program != nil {
 		return r.runtime.AdmitProgram(ctx, spec.Digest, spec.Program)
@@ -283,18 +284,18 @@ func (r *Replicator) admit(ctx context.Context, spec *runtime.Spec) error {
 	return err
 }
 
-// start loads a revision, under trial if it is the first time. That it is tried is on disk, and on its
-// way to the other nodes, before its code can do anything.
+// start loads a revision, as a canary run if it is the first time. The canary run is saved to disk and announced to
+// peers before any of the revision's code executes.
 func (r *Replicator) start(ctx context.Context, rev *perigee.Revision, spec runtime.Spec) error {
 	fn := r.gossip.View().Desired.Functions[rev.Manifest.Name]
 	first := fn == nil || fn.Live.ID == rev.ID && len(fn.Kept) == 0
 	forced := fn != nil && fn.Live.ID == rev.ID && fn.Rollout == placement.RolloutAll
-	ask := rev.Manifest.Health != "" || fn == nil || fn.Live.ID != rev.ID // what is live has answered where it was deployed
+	ask := rev.Manifest.Health != "" || fn == nil || fn.Live.ID != rev.ID // a live revision was probed during its deploy
 	if err := r.trials.begin(rev.ID, first, ask, forced); err != nil {
 		return err
 	}
 	if state, _ := r.trials.state(rev.ID); state == perigee.Trying && len(r.gossip.View().Observed.Nodes) > 1 {
-		r.tell()
+		r.publishStatus()
 		control.Pause(ctx, HeadStart)
 	}
 	err := r.runtime.Load(ctx, rev.ID, spec)
@@ -305,15 +306,15 @@ func (r *Replicator) start(ctx context.Context, rev *perigee.Revision, spec runt
 	return err
 }
 
-// Room returns an error, which says what to do, unless a revision's bundle is here or has its place.
+// Room returns an error with advice if a revision's bundle is not stored and does not fit on disk.
 func (r *Replicator) Room(rev *perigee.Revision) error {
 	if r.store.Has(rev.Bundle) {
 		return nil
 	}
-	return r.disk.room(rev.Size)
+	return r.disk.checkSpace(rev.Size)
 }
 
-// Holders lists the other nodes that say they have a revision, nearest first.
+// Holders lists the peers that advertise a revision, nearest first.
 func (r *Replicator) Holders(id perigee.RevisionID) []perigee.NodeID {
 	var out []perigee.NodeID
 	self := r.self().ID

@@ -23,29 +23,29 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// This file is the receiver's side of bundles, which come from several nodes at once, slice by slice.
-// Package swarm decides what is asked of whom.
+// This file downloads bundles in slices from several peers in parallel. Package swarm decides which slice to request
+// from which peer.
 
 const (
-	maxHolders   = 8                      // nodes with all of a bundle that are asked for it
-	maxReceivers = 32                     // nodes that fetch it, too
-	lookAgain    = 300 * time.Millisecond // between two looks at who has the bundle
-	fetchTick    = 50 * time.Millisecond  // between two rounds when nothing comes
-	stallSlice   = 10 * time.Second       // without a byte
-	stallFetch   = 30 * time.Second       // without a slice
-	distrustTime = 10 * time.Minute       // for a node whose slice was wrong
+	maxHolders   = 8                      // sources that have the complete bundle
+	maxReceivers = 32                     // sources that are still downloading it
+	lookAgain    = 300 * time.Millisecond // interval between searches for sources
+	fetchTick    = 50 * time.Millisecond  // scheduling interval while no data arrives
+	stallSlice   = 10 * time.Second       // idle timeout for one slice
+	stallFetch   = 30 * time.Second       // idle timeout for the whole download
+	banDuration  = 10 * time.Minute       // ban duration for a peer that sent a corrupt slice
 )
 
 // The outcomes of a request for a slice.
 const (
 	sliceOK      = "ok"
-	sliceWrong   = "wrong"   // other bytes than those of the slice
-	sliceAbsent  = "absent"  // the node does not have it, though it said so
-	sliceBusy    = "busy"    // the node sends too many already
-	sliceRefused = "refused" // by a rule
-	sliceStalled = "stalled" // nothing came for too long
-	sliceFailed  = "failed"  // on the way
-	sliceLost    = "lost"    // it could not be written here
+	sliceWrong   = "wrong"   // the data failed verification
+	sliceAbsent  = "absent"  // the peer advertised the slice but does not have it
+	sliceBusy    = "busy"    // the peer has reached its transfer limit
+	sliceRefused = "refused" // denied by a placement rule
+	sliceStalled = "stalled" // idle timeout
+	sliceFailed  = "failed"  // transport error
+	sliceLost    = "lost"    // the local write failed
 	sliceUseless = "useless" // another node was faster
 )
 
@@ -54,12 +54,12 @@ var (
 	errSliceUseless = errors.New("another node was faster")
 )
 
-// fetching is the fetch of one bundle. Its fields belong to the goroutine of run; the others hand it what
-// happened through events.
-type fetching struct {
+// download is the state of one bundle download. Only the goroutine in run accesses its fields. Other goroutines send it
+// events.
+type download struct {
 	r     *Replicator
 	rev   *perigee.Revision
-	from  perigee.NodeID // has it, before it says so; "" = nobody
+	from  perigee.NodeID // optional source that may not advertise the bundle yet
 	into  *bundle.Partial
 	swarm *swarm.Swarm
 
@@ -67,13 +67,13 @@ type fetching struct {
 	events  chan func()
 	work    sync.WaitGroup
 	cancels map[swarm.Ask]context.CancelCauseFunc
-	later   map[perigee.NodeID]time.Time // when a node that was dropped may be asked again
-	errs    map[perigee.NodeID]error     // what was wrong with each last
-	gave    map[perigee.NodeID]int       // slices that came from each
+	later   map[perigee.NodeID]time.Time // when each dropped source may be retried
+	errs    map[perigee.NodeID]error     // last error of each source
+	gave    map[perigee.NodeID]int       // slices received from each source
 	fatal   error
 }
 
-// Fetch brings a bundle that is not here. Calls for the same bundle share the work.
+// Fetch downloads a bundle unless it is already stored. Concurrent calls for the same bundle share the download.
 func (r *Replicator) Fetch(ctx context.Context, rev *perigee.Revision, from perigee.NodeID) error {
 	if r.store.Has(rev.Bundle) {
 		return nil
@@ -106,7 +106,7 @@ func (r *Replicator) fetchSlices(ctx context.Context, rev *perigee.Revision, fro
 	}
 	defer into.Close()
 	self := r.self()
-	f := &fetching{
+	f := &download{
 		r: r, rev: rev, from: from, into: into, swarm: swarm.New(self.ID, self.Region, into.Count(), time.Now()),
 		events: make(chan func(), 64), cancels: map[swarm.Ask]context.CancelCauseFunc{},
 		later: map[perigee.NodeID]time.Time{}, errs: map[perigee.NodeID]error{}, gave: map[perigee.NodeID]int{},
@@ -126,8 +126,8 @@ func (r *Replicator) fetchSlices(ctx context.Context, rev *perigee.Revision, fro
 	return nil
 }
 
-// run asks for slices until all are here.
-func (f *fetching) run(ctx context.Context) error {
+// run requests slices until the bundle is complete.
+func (f *download) run(ctx context.Context) error {
 	var cancel context.CancelFunc
 	f.ctx, cancel = context.WithCancel(ctx)
 	defer f.work.Wait()
@@ -139,17 +139,17 @@ func (f *fetching) run(ctx context.Context) error {
 		now := time.Now()
 		if now.Sub(looked) > lookAgain {
 			looked = now
-			f.look(now)
+			f.findSources(now)
 		}
-		if err := f.hopeless(now); err != nil {
+		if err := f.checkProgress(now); err != nil {
 			return err
 		}
 		for _, a := range f.swarm.Next(now) {
-			f.ask(a)
+			f.startRequest(a)
 		}
 		select {
 		case <-ctx.Done():
-			return errors.Join(context.Cause(ctx), f.trouble())
+			return errors.Join(context.Cause(ctx), f.sourceErrors())
 		case event := <-f.events:
 			event()
 		case <-tick.C:
@@ -158,24 +158,24 @@ func (f *fetching) run(ctx context.Context) error {
 	return nil
 }
 
-// hopeless returns why no slice will come any more, or nil.
-func (f *fetching) hopeless(now time.Time) error {
+// checkProgress returns an error if the download can no longer make progress.
+func (f *download) checkProgress(now time.Time) error {
 	all, complete := f.swarm.Sources()
 	switch idle := now.Sub(f.swarm.Progress()); {
 	case f.fatal != nil:
 		return f.fatal
 	case complete == 0 && len(f.errs) > 0 && (all == 0 || idle > stallSlice):
-		return f.trouble()
+		return f.sourceErrors()
 	case all == 0:
 		return errors.New("no running node advertises the bundle")
 	case idle > stallFetch:
-		return errors.Join(fmt.Errorf("no slice received for %v", stallFetch), f.trouble())
+		return errors.Join(fmt.Errorf("no slice received for %v", stallFetch), f.sourceErrors())
 	}
 	return nil
 }
 
-// trouble says what was wrong with the nodes that were asked.
-func (f *fetching) trouble() error {
+// sourceErrors combines the errors of all sources.
+func (f *download) sourceErrors() error {
 	var errs []error
 	for id, err := range f.errs {
 		errs = append(errs, fmt.Errorf("from %s: %w", id, err))
@@ -184,16 +184,15 @@ func (f *fetching) trouble() error {
 	return errors.Join(errs...)
 }
 
-// look finds nodes to ask: those that say they have the revision, and those that are to get it as this
-// one is.
-func (f *fetching) look(now time.Time) {
+// findSources adds sources: peers that advertise the revision and planned replicas that are also downloading it.
+func (f *download) findSources(now time.Time) {
 	view := f.r.gossip.View()
 	holders := f.r.Holders(f.rev.ID)
 	if f.from != "" && !slices.Contains(holders, f.from) {
 		holders = append([]perigee.NodeID{f.from}, holders...)
 	}
 	for _, id := range holders[:min(len(holders), maxHolders)] {
-		f.join(id, true, now)
+		f.addSource(id, true, now)
 	}
 	fn := view.Desired.Functions[f.rev.Manifest.Name]
 	if fn == nil || fn.Live.ID != f.rev.ID {
@@ -205,12 +204,12 @@ func (f *fetching) look(now time.Time) {
 	})
 	others = f.r.Nearest(others)
 	for _, id := range others[:min(len(others), maxReceivers)] {
-		f.join(id, false, now)
+		f.addSource(id, false, now)
 	}
 }
 
-func (f *fetching) join(id perigee.NodeID, complete bool, now time.Time) {
-	if now.Before(f.later[id]) || f.r.distrusted(id, now) {
+func (f *download) addSource(id perigee.NodeID, complete bool, now time.Time) {
+	if now.Before(f.later[id]) || f.r.isBanned(id, now) {
 		return
 	}
 	src := swarm.Source{ID: id, Complete: complete}
@@ -219,26 +218,26 @@ func (f *fetching) join(id perigee.NodeID, complete bool, now time.Time) {
 		src.Region = p.Region
 	}
 	if f.swarm.Join(src) && !complete {
-		f.work.Go(func() { f.follow(id) })
+		f.work.Go(func() { f.watchSource(id) })
 	}
 }
 
-// drop asks a node no more, for a while.
-func (f *fetching) drop(id perigee.NodeID, err error, pause time.Duration) {
+// dropSource stops using a source for the given duration.
+func (f *download) dropSource(id perigee.NodeID, err error, pause time.Duration) {
 	f.swarm.Drop(id)
 	f.later[id] = time.Now().Add(pause)
 	f.errs[id] = err
 }
 
-// tell hands an event to run.
-func (f *fetching) tell(event func()) {
+// sendEvent sends an event to the goroutine in run.
+func (f *download) sendEvent(event func()) {
 	select {
 	case f.events <- event:
 	case <-f.ctx.Done():
 	}
 }
 
-func (f *fetching) get(ctx context.Context, from perigee.NodeID, path string) (*http.Response, error) {
+func (f *download) get(ctx context.Context, from perigee.NodeID, path string) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://perigee/bundles/"+f.rev.Manifest.Name+"/"+string(f.rev.ID)+path, nil)
 	if err != nil {
 		return nil, err
@@ -246,12 +245,12 @@ func (f *fetching) get(ctx context.Context, from perigee.NodeID, path string) (*
 	return f.r.control(from).RoundTrip(req)
 }
 
-// follow reads what a receiver says it has, until it has all.
-func (f *fetching) follow(id perigee.NodeID) {
+// watchSource tracks the slices of a peer that is still downloading the bundle.
+func (f *download) watchSource(id perigee.NodeID) {
 	err := f.readList(id)
 	if err != nil && f.ctx.Err() == nil {
-		f.tell(func() {
-			if _, complete := f.swarm.Sources(); complete > 0 || !errors.Is(err, errNotComing) {
+		f.sendEvent(func() {
+			if _, complete := f.swarm.Sources(); complete > 0 || !errors.Is(err, errNotDownloading) {
 				f.errs[id] = err
 			}
 			f.swarm.Drop(id)
@@ -261,11 +260,11 @@ func (f *fetching) follow(id perigee.NodeID) {
 }
 
 var (
-	errNotComing = errors.New("the peer is not downloading this bundle")
-	errFalseList = errors.New("the peer sent an invalid slice list")
+	errNotDownloading   = errors.New("the peer is not downloading this bundle")
+	errInvalidSliceList = errors.New("the peer sent an invalid slice list")
 )
 
-func (f *fetching) readList(id perigee.NodeID) error {
+func (f *download) readList(id perigee.NodeID) error {
 	resp, err := f.get(f.ctx, id, "/slices")
 	if err != nil {
 		return err
@@ -274,7 +273,7 @@ func (f *fetching) readList(id perigee.NodeID) error {
 	switch resp.StatusCode {
 	case http.StatusOK:
 	case http.StatusNotFound:
-		return errNotComing
+		return errNotDownloading
 	default:
 		return errors.New(control.ErrorText(resp.Body))
 	}
@@ -284,32 +283,32 @@ func (f *fetching) readList(id perigee.NodeID) error {
 		if _, err := io.ReadFull(in, b[:]); err != nil {
 			return err
 		}
-		f.tell(func() {
+		f.sendEvent(func() {
 			if !f.swarm.Announce(id, int(binary.BigEndian.Uint32(b[:]))) {
-				f.drop(id, errFalseList, distrustTime)
+				f.dropSource(id, errInvalidSliceList, banDuration)
 			}
 		})
 	}
 	return nil
 }
 
-// ask sends a request for a slice and keeps what comes.
-func (f *fetching) ask(a swarm.Ask) {
+// startRequest starts downloading a slice in the background.
+func (f *download) startRequest(a swarm.Ask) {
 	ctx, cancel := context.WithCancelCause(f.ctx)
 	f.cancels[a] = cancel
 	f.work.Go(func() {
-		outcome, err := f.take(ctx, cancel, a)
+		outcome, err := f.fetchSlice(ctx, cancel, a)
 		cancel(nil)
 		if f.ctx.Err() != nil && outcome != sliceOK {
 			return
 		}
 		f.r.metrics.slices.WithLabelValues(outcome).Inc()
-		f.tell(func() { f.settle(a, outcome, err) })
+		f.sendEvent(func() { f.handleOutcome(a, outcome, err) })
 	})
 }
 
-// settle draws the conclusions from the outcome of a request.
-func (f *fetching) settle(a swarm.Ask, outcome string, err error) {
+// handleOutcome updates the download state with the outcome of a slice request.
+func (f *download) handleOutcome(a swarm.Ask, outcome string, err error) {
 	delete(f.cancels, a)
 	now := time.Now()
 	switch outcome {
@@ -326,16 +325,16 @@ func (f *fetching) settle(a swarm.Ask, outcome string, err error) {
 	case sliceLost:
 		f.fatal = err
 	case sliceWrong:
-		f.r.distrust(a.From, now)
+		f.r.banPeer(a.From, now)
 		f.r.log.Warn("peer sent a corrupt bundle slice and is temporarily banned", "function", f.rev.Manifest.Name, "peer", a.From, "err", err)
-		f.drop(a.From, err, distrustTime)
+		f.dropSource(a.From, err, banDuration)
 	default:
-		f.drop(a.From, err, stallSlice)
+		f.dropSource(a.From, err, stallSlice)
 	}
 }
 
-// take asks for a slice and keeps it, if it is one.
-func (f *fetching) take(ctx context.Context, cancel context.CancelCauseFunc, a swarm.Ask) (outcome string, err error) {
+// fetchSlice downloads, verifies and stores one slice.
+func (f *download) fetchSlice(ctx context.Context, cancel context.CancelCauseFunc, a swarm.Ask) (outcome string, err error) {
 	alarm := time.AfterFunc(stallSlice, func() { cancel(errSliceStalled) })
 	defer alarm.Stop()
 	defer func() {
@@ -363,7 +362,7 @@ func (f *fetching) take(ctx context.Context, cancel context.CancelCauseFunc, a s
 	}
 	var sealed bytes.Buffer
 	sealed.Grow(digest.MaxSealed + bytes.MinRead)
-	if _, err := sealed.ReadFrom(io.LimitReader(noticed{resp.Body, alarm}, digest.MaxSealed+1)); err != nil {
+	if _, err := sealed.ReadFrom(io.LimitReader(idleTimerReader{resp.Body, alarm}, digest.MaxSealed+1)); err != nil {
 		return sliceFailed, err
 	}
 	switch err := f.into.Add(a.Slice, sealed.Bytes()); {
@@ -375,32 +374,32 @@ func (f *fetching) take(ctx context.Context, cancel context.CancelCauseFunc, a s
 	return sliceOK, nil
 }
 
-// noticed sets an alarm anew whenever something comes.
-type noticed struct {
+// idleTimerReader resets an idle timer after each read.
+type idleTimerReader struct {
 	r     io.Reader
 	alarm *time.Timer
 }
 
-func (n noticed) Read(b []byte) (int, error) {
+func (n idleTimerReader) Read(b []byte) (int, error) {
 	got, err := n.r.Read(b)
 	n.alarm.Reset(stallSlice)
 	return got, err
 }
 
-// distrust notes that a node sent something that is no slice of what it was asked for.
-func (r *Replicator) distrust(id perigee.NodeID, now time.Time) {
+// banPeer temporarily bans a peer that sent a corrupt slice.
+func (r *Replicator) banPeer(id perigee.NodeID, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.liars[id] = now.Add(distrustTime)
+	r.banned[id] = now.Add(banDuration)
 }
 
-// distrusted reports whether a node is not to be asked for bundles now.
-func (r *Replicator) distrusted(id perigee.NodeID, now time.Time) bool {
+// isBanned reports whether a peer is currently banned as a source.
+func (r *Replicator) isBanned(id perigee.NodeID, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if until, ok := r.liars[id]; ok && now.After(until) {
-		delete(r.liars, id)
+	if until, ok := r.banned[id]; ok && now.After(until) {
+		delete(r.banned, id)
 	}
-	_, bad := r.liars[id]
+	_, bad := r.banned[id]
 	return bad
 }

@@ -18,15 +18,15 @@ import (
 	"github.com/perigee-edge/perigee/internal/bundle"
 )
 
-// site serves the static files of a revision: what an http-wasm handler wraps that names nothing else.
-// Validators are the same on every node, and directories are not listed.
+// site serves a revision's static files. It is the default next handler of an http-wasm guest. Cache validators are the
+// same on every node, and directories are not listed.
 type site struct {
 	files    fs.FS
 	router   *assets.Router // nil unless the manifest has [assets]
-	fallback string         // for paths of pages that no file has; "" = none
-	notFound string         // the body of a 404; "" = a line of text
+	fallback string         // single-page app fallback file; "" = none
+	notFound string         // file for 404 responses; "" = plain text
 	made     time.Time
-	modified string // made, as HTTP writes it: files have no time of their own
+	modified string // the revision's creation time as an HTTP date; files have no timestamps
 }
 
 func newSite(rev *perigee.Revision, b *bundle.Bundle) *site {
@@ -41,7 +41,7 @@ func newSite(rev *perigee.Revision, b *bundle.Bundle) *site {
 	return s
 }
 
-// has reports whether a request is for a file. A program that is given as source answers the others.
+// has reports whether a request matches a static file. A source program handles all other requests.
 func (s *site) has(r *http.Request) bool {
 	if s != nil && s.router != nil {
 		return s.hasAsset(r)
@@ -61,9 +61,9 @@ func (s *site) has(r *http.Request) bool {
 // ServeHTTP serves the file that the path names.
 func (s *site) ServeHTTP(w http.ResponseWriter, r *http.Request) { s.serve(w, r, r.URL.Path) }
 
-// from returns the handler for a client that asked for a path and a guest that gets it as the path given. The
-// guest may hand on another one, which the client knows nothing of, so that a redirect would lead it astray.
-func (s *site) from(asked, given string) http.Handler {
+// handlerFor returns the file handler for one request. asked is the client's path, and given is the path that the guest
+// receives. If the guest rewrites the path, redirects are disabled, because they would be wrong for the client's URL.
+func (s *site) handlerFor(asked, given string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != given {
 			asked = ""
@@ -72,7 +72,7 @@ func (s *site) from(asked, given string) http.Handler {
 	})
 }
 
-// serve serves a file for a client that asked for a path; "" = it is not to be redirected.
+// serve serves a file. asked is the client's original path, or "" to disable redirects.
 func (s *site) serve(w http.ResponseWriter, r *http.Request, asked string) {
 	if s.router != nil {
 		s.serveAsset(w, r)
@@ -96,7 +96,7 @@ func (s *site) serve(w http.ResponseWriter, r *http.Request, asked string) {
 	}
 	switch {
 	case !found:
-		s.missing(w, r)
+		s.serveNotFound(w, r)
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
 		w.Header().Set("Allow", "GET, HEAD")
 		http.Error(w, "405 method not allowed", http.StatusMethodNotAllowed)
@@ -107,16 +107,15 @@ func (s *site) serve(w http.ResponseWriter, r *http.Request, asked string) {
 	}
 }
 
-// isPage reports whether a path that no file has may be that of a page which a script in the browser draws. A
-// script or an image that is gone is not: a browser would take the page for it. Nor is a name with a dot before it,
-// such as /.well-known/ or /.env, by whose absence clients decide.
+// isPage reports whether a missing path should get the single-page app fallback. Scripts and images should not, because
+// the browser would misinterpret the HTML. Neither should dot paths such as /.well-known/ and /.env, where clients rely
+// on a 404.
 func isPage(p string) bool {
 	kind := mediaType(p)
 	return (kind == "" || strings.HasPrefix(kind, "text/html")) && !strings.Contains(p, "/.")
 }
 
-// redirect sends a client to the path of a folder or a file as relative links in a page need it: with a slash
-// at its end, or without one.
+// redirect adds a trailing slash for a directory or removes it for a file, so that relative links resolve correctly.
 func redirect(w http.ResponseWriter, r *http.Request, asked string, folder bool) {
 	to := url.URL{Path: "../" + path.Base(asked), RawQuery: r.URL.RawQuery}
 	if folder {
@@ -126,9 +125,8 @@ func redirect(w http.ResponseWriter, r *http.Request, asked string, folder bool)
 	w.WriteHeader(http.StatusMovedPermanently)
 }
 
-// missing answers for what is not there. How long the file may be kept, if the guest said it, is not meant
-// for that.
-func (s *site) missing(w http.ResponseWriter, r *http.Request) {
+// serveNotFound writes a 404 response. It removes caching headers that the guest set for the file.
+func (s *site) serveNotFound(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	for _, name := range []string{"Cache-Control", "Etag", "Last-Modified"} {
 		h.Del(name)
@@ -142,11 +140,11 @@ func (s *site) missing(w http.ResponseWriter, r *http.Request) {
 	h.Set("Content-Length", strconv.Itoa(len(page)))
 	w.WriteHeader(http.StatusNotFound)
 	if r.Method != http.MethodHead {
-		_, _ = w.Write(page) // a client that is gone is told nothing
+		_, _ = w.Write(page) // the client may have disconnected
 	}
 }
 
-// send answers with a file, a part of it, or that the client has it.
+// send serves a file, with support for range and conditional requests.
 func (s *site) send(w http.ResponseWriter, r *http.Request, name string, info fs.FileInfo) {
 	f, err := s.files.Open(name)
 	if err != nil {
@@ -154,29 +152,29 @@ func (s *site) send(w http.ResponseWriter, r *http.Request, name string, info fs
 		return
 	}
 	defer f.Close()
-	content := f.(io.ReadSeeker) // package bundle promises it
+	content := f.(io.ReadSeeker) // guaranteed by package bundle
 	h := w.Header()
 	if _, set := h["Content-Type"]; !set {
 		h["Content-Type"] = []string{typeOf(name, content)}
 	}
 	made := time.Time{}
-	if kept, ok := w.(interface{ Kept() bool }); !ok || !kept.Kept() { // else the guest may make another body of it
+	if kept, ok := w.(interface{ Kept() bool }); !ok || !kept.Kept() { // otherwise the guest may rewrite the body
 		made = s.made
 		if _, set := h["Etag"]; !set {
 			d := info.Sys().(perigee.Digest)
 			h["Etag"] = []string{strconv.Quote(hex.EncodeToString(d[:16]))}
 		}
-		if _, set := h["Cache-Control"]; !set { // else browsers guess a lifetime by Last-Modified, and miss the next deploy
+		if _, set := h["Cache-Control"]; !set { // heuristic caching would make browsers miss the next deploy
 			h["Cache-Control"] = []string{"no-cache"}
 		}
 	}
-	http.ServeContent(w, s.understood(r), name, made, content)
+	http.ServeContent(w, s.sanitizeConditions(r), name, made, content)
 }
 
-// understood returns the request without the conditions that http.ServeContent would take otherwise than they
-// are meant: ranges of unknown units are ignored (RFC 9110, section 14.2), and a client has the file only if it
-// names its very time, since a rollback brings back an earlier one.
-func (s *site) understood(r *http.Request) *http.Request {
+// sanitizeConditions removes request headers that http.ServeContent would mishandle. Ranges with unknown units must be
+// ignored (RFC 9110, section 14.2). If-Modified-Since must match exactly, because a rollback restores an earlier
+// modification time.
+func (s *site) sanitizeConditions(r *http.Request) *http.Request {
 	ranges, since := r.Header.Get("Range"), r.Header.Get("If-Modified-Since")
 	odd, other := ranges != "" && !strings.HasPrefix(ranges, "bytes="), since != "" && since != s.modified
 	if !odd && !other {
@@ -193,13 +191,13 @@ func (s *site) understood(r *http.Request) *http.Request {
 	return &c
 }
 
-// typeOf returns the media type of a file by its name, else by its first bytes.
+// typeOf returns a file's media type based on its name, falling back to content sniffing.
 func typeOf(name string, content io.ReadSeeker) string {
 	if t := mediaType(name); t != "" {
 		return t
 	}
 	var head [512]byte
-	n, _ := io.ReadFull(content, head[:]) // whoever reads on finds the error
+	n, _ := io.ReadFull(content, head[:]) // a later read reports any error
 	_, _ = content.Seek(0, io.SeekStart)
 	return http.DetectContentType(head[:n])
 }

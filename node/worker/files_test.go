@@ -151,7 +151,7 @@ func TestSitePaths(t *testing.T) {
 	}
 	// A middleware that sends the request elsewhere decides: a redirect would be one from the client's path.
 	for _, to := range []string{"/", "/index.html", "/dir", "/dir/"} {
-		if resp := askSite(s.from("/app/orders/7", "/app/orders/7"), "GET", to); resp.StatusCode != 200 {
+		if resp := askSite(s.handlerFor("/app/orders/7", "/app/orders/7"), "GET", to); resp.StatusCode != 200 {
 			t.Errorf("/app/orders/7 as %s: %d %v", to, resp.StatusCode, resp.Header)
 		}
 	}
@@ -160,7 +160,7 @@ func TestSitePaths(t *testing.T) {
 func TestSiteBelowPrefix(t *testing.T) {
 	s := packedSite(t, perigee.Manifest{}, map[string]string{"index.html": "root", "dir/index.html": "dir"})
 	for _, tt := range [][3]string{{"/docs", "/", "./docs/"}, {"/docs/", "/", ""}, {"/docs/dir", "/dir", "./dir/"}, {"/docs/dir/", "/dir/", ""}} {
-		if resp := askSite(s.from(tt[0], tt[1]), "GET", tt[1]); resp.Header.Get("Location") != tt[2] {
+		if resp := askSite(s.handlerFor(tt[0], tt[1]), "GET", tt[1]); resp.Header.Get("Location") != tt[2] {
 			t.Errorf("%s as %s: %d %v, want %q", tt[0], tt[1], resp.StatusCode, resp.Header, tt[2])
 		}
 	}

@@ -9,18 +9,19 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// idleTimes keeps how long each function is idle here between requests. The zero value is ready; it is safe for
+// idleTimes tracks the time between requests for each function. The zero value is ready to use, and it is safe for
 // concurrent use.
 type idleTimes struct {
-	mu   sync.Mutex // guards all
+	mu   sync.Mutex // guards the fields below
 	idle map[string]*placement.Idle
 }
 
-// shortIdle is what is counted without a lock: most of the idle times of what is busy.
+// shortIdle is the limit below which idle times are counted without a lock. This covers most requests to a busy
+// function.
 const shortIdle = time.Minute
 
-// asked notes that a request asks for a revision now.
-func (t *idleTimes) asked(h *holding, now time.Time) {
+// recordRequest records a request for a revision.
+func (t *idleTimes) recordRequest(h *localRevision, now time.Time) {
 	idle := now.Sub(time.Unix(0, h.used.Swap(now.UnixNano())))
 	if idle < shortIdle {
 		h.short.Add(1)
@@ -28,11 +29,11 @@ func (t *idleTimes) asked(h *holding, now time.Time) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.ofLocked(h).Add(idle, 1)
+	t.statsLocked(h).Add(idle, 1)
 }
 
-// ofLocked returns the idle times of a holding's function.
-func (t *idleTimes) ofLocked(h *holding) *placement.Idle {
+// statsLocked returns the idle time statistics of a revision's function.
+func (t *idleTimes) statsLocked(h *localRevision) *placement.Idle {
 	name := h.rev.Manifest.Name
 	i := t.idle[name]
 	if i == nil {
@@ -48,16 +49,16 @@ func (t *idleTimes) ofLocked(h *holding) *placement.Idle {
 	return i
 }
 
-// loaded reports whether a revision that is loaded is to stay so, after it was idle for a time.
-func (t *idleTimes) loaded(h *holding, idle time.Duration) bool {
+// shouldStayLoaded reports whether a revision should stay loaded after being idle for the given time.
+func (t *idleTimes) shouldStayLoaded(h *localRevision, idle time.Duration) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.ofLocked(h).Loaded(idle, unloadGrace)
+	return t.statsLocked(h).Loaded(idle, unloadGrace)
 }
 
-// awaited reports whether a request for a revision that is not loaded is likely to come soon. Of one that was
-// idle for longer than usual none is.
-func (t *idleTimes) awaited(h *holding, now time.Time) bool {
+// expectsRequest reports whether an unloaded revision is likely to receive a request soon. It returns false once the
+// revision has been idle for longer than usual.
+func (t *idleTimes) expectsRequest(h *localRevision, now time.Time) bool {
 	used := h.used.Load()
 	if used == 0 {
 		return false
@@ -65,12 +66,12 @@ func (t *idleTimes) awaited(h *holding, now time.Time) bool {
 	idle := now.Sub(time.Unix(0, used))
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	i := t.ofLocked(h)
+	i := t.statsLocked(h)
 	from, _ := i.Windows()
 	return from > 0 && idle >= from && i.Loaded(idle, 0)
 }
 
-// forget drops the functions that are gone.
+// forget drops the statistics of removed functions.
 func (t *idleTimes) forget(functions map[string]*perigee.Function) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -16,38 +16,38 @@ import (
 	"github.com/perigee-edge/perigee/usage"
 )
 
-// Local is this node's runtime as edgeproxy sees it.
+// Local lets edgeproxy invoke functions on this node.
 type Local struct {
 	rep     *Replicator
 	usage   *usage.Table
 	budgets *billing.Budgets
-	crashed func(function string, rev perigee.RevisionID, request string, err *runtime.GuestError) // hears why guests failed
+	crashed func(function string, rev perigee.RevisionID, request string, err *runtime.GuestError) // called when a guest fails
 }
 
-// NewLocal returns the runtime behind a replicator, with each request counted in a table, and held against budgets.
+// NewLocal returns a Local that records each request in table and enforces budgets.
 func NewLocal(rep *Replicator, table *usage.Table, budgets *billing.Budgets, crashed func(string, perigee.RevisionID, string, *runtime.GuestError)) *Local {
 	return &Local{rep: rep, usage: table, budgets: budgets, crashed: crashed}
 }
 
-// Invoke runs the revision here. A live one that is not loaded is brought here first: the node holds
-// it without keeping it warm, or no node that has it could serve. Any other is "not here".
+// Invoke runs a revision on this node. The live revision is loaded on demand, which happens if it is only stored here
+// or no replica could serve the request. Any other revision that is not loaded is rejected with RefusedNotHere.
 func (l *Local) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.RevisionID, w http.ResponseWriter, r *http.Request) (edgeproxy.Result, error) {
-	res, h, err := l.warm(ctx, fn, rev, w)
+	res, h, err := l.ensureLoaded(ctx, fn, rev, w)
 	if err != nil {
 		return res, err
 	}
 	spending, err := l.budgets.For(fn.Name).Begin(ctx, func() { accept(w) })
 	if err != nil {
-		return res, l.refused(rev, err)
+		return res, l.translateError(rev, err)
 	}
 	defer spending.End()
-	m := &metered{ResponseWriter: w, result: res, bill: bill{
+	m := &meteredWriter{ResponseWriter: w, result: res, requestUsage: requestUsage{
 		table: l.usage, cold: res.Start == edgeproxy.StartCold, spending: spending,
 		key: usage.Key{Function: fn.Name, Revision: rev, Region: l.rep.self().Region, Caller: callerOf(ctx, r), Account: h.rev.Manifest.Account},
 	}, head: r.Method == http.MethodHead}
-	defer m.lost()
+	defer m.finishAfterPanic()
 	asked := withoutPrefix(&h.rev.Manifest, l.rep.gossip.View().Desired.Domain, r)
-	if r.Header.Get("Upgrade") != "" { // what follows the head is for the origin, and not for the guest
+	if r.Header.Get("Upgrade") != "" { // data after the headers belongs to the origin, not the guest
 		c := *asked
 		c.Body, c.ContentLength = http.NoBody, 0
 		ctx, m.upgrade = egress.WithUpgrade(ctx)
@@ -65,35 +65,35 @@ func (l *Local) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		return res, nil
 	}
 	used, err := l.rep.runtime.Invoke(ctx, rev, m, asked, h.out.nextFor(r.URL.Path, asked.URL.Path))
-	if errors.Is(err, runtime.ErrNotLoaded) { // its code slept and is gone from the cache; nothing was started
-		l.rep.unloaded(h)
-		if res, h, err = l.warm(ctx, fn, rev, w); err != nil {
+	if errors.Is(err, runtime.ErrNotLoaded) { // its code was evicted from the cache, so the guest never started
+		l.rep.markUnloaded(h)
+		if res, h, err = l.ensureLoaded(ctx, fn, rev, w); err != nil {
 			return res, err
 		}
 		m.result, m.cold, began = res, true, time.Now()
 		used, err = l.rep.runtime.Invoke(ctx, rev, m, asked, h.out.nextFor(r.URL.Path, asked.URL.Path))
 	}
 	m.end(used, err)
-	h.took(time.Since(began), err)
+	h.recordDuration(time.Since(began), err)
 	guest := (*runtime.GuestError)(nil)
 	if errors.As(err, &guest) {
 		l.crashed(fn.Name, rev, r.Header.Get(edgeproxy.HeaderRequestID), guest)
 	}
 	if err == nil || guest != nil {
-		l.rep.trials.note(rev, guest != nil || used.Exception != "")
+		l.rep.trials.recordRequest(rev, guest != nil || used.Exception != "")
 	}
 	res.Fuel = used.Fuel
 	if err == nil {
 		err = m.tunnel(ctx, r.Body)
 	}
-	return res, l.refused(rev, err)
+	return res, l.translateError(rev, err)
 }
 
-// warm returns a revision that is loaded, after bringing it here if it is the live one.
-func (l *Local) warm(ctx context.Context, fn *perigee.Function, rev perigee.RevisionID, w http.ResponseWriter) (res edgeproxy.Result, h *holding, err error) {
+// ensureLoaded returns a loaded revision, loading it first if it is the live one.
+func (l *Local) ensureLoaded(ctx context.Context, fn *perigee.Function, rev perigee.RevisionID, w http.ResponseWriter) (res edgeproxy.Result, h *localRevision, err error) {
 	res.Start = edgeproxy.StartWarm
 	began := time.Now()
-	h = l.rep.have(rev)
+	h = l.rep.lookup(rev)
 	if state, why := l.rep.trials.state(rev); state == perigee.TrialFailed && fn.Rollout != placement.RolloutAll {
 		return res, nil, l.notHere(fmt.Errorf("%w: %s", errFailedTrial, why))
 	}
@@ -103,19 +103,19 @@ func (l *Local) warm(ctx context.Context, fn *perigee.Function, rev perigee.Revi
 			return res, nil, l.notHere(nil)
 		}
 		accept(w)
-		if err := l.rep.demand(ctx, mine.Live); err != nil {
+		if err := l.rep.loadOnDemand(ctx, mine.Live); err != nil {
 			return res, nil, l.notHere(err)
 		}
-		if h = l.rep.have(rev); h == nil {
+		if h = l.rep.lookup(rev); h == nil {
 			return res, nil, l.notHere(nil)
 		}
 		res.Start, res.StartTook = edgeproxy.StartCold, time.Since(began)
 	}
-	l.rep.idle.asked(h, time.Now())
+	l.rep.idle.recordRequest(h, time.Now())
 	return res, h, nil
 }
 
-// callerOf says for whom a request is counted: the function that sent it, or the region where it came in.
+// callerOf returns the caller that usage is attributed to: the calling function or the entry region.
 func callerOf(ctx context.Context, r *http.Request) string {
 	if name := perigee.CallerFrom(ctx); name != "" {
 		return "fn:" + name
@@ -127,8 +127,8 @@ func (l *Local) notHere(err error) error {
 	return &perigee.HopError{Node: l.rep.self().ID, Code: perigee.RefusedNotHere, Err: err}
 }
 
-// refused translates the runtime's errors into the words of the request path.
-func (l *Local) refused(rev perigee.RevisionID, err error) error {
+// translateError converts runtime errors to the errors that edgeproxy expects.
+func (l *Local) translateError(rev perigee.RevisionID, err error) error {
 	var (
 		guest *runtime.GuestError
 		full  *runtime.Overload
@@ -151,11 +151,11 @@ func (l *Local) refused(rev perigee.RevisionID, err error) error {
 // Load returns the load of a revision here.
 func (l *Local) Load(rev perigee.RevisionID) perigee.Load {
 	load, _ := l.rep.runtime.Stats(rev)
-	if h := l.rep.have(rev); h != nil {
+	if h := l.rep.lookup(rev); h != nil {
 		load.Service = h.service.us.Load()
 	}
 	return load
 }
 
-// WarmUp starts a function here in the background, unless it is under way.
+// WarmUp loads a function in the background unless that is already in progress.
 func (l *Local) WarmUp(fn *perigee.Function) { l.rep.warmUp(fn.Live) }

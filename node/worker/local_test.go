@@ -26,21 +26,21 @@ func TestFaults(t *testing.T) {
 		{&runtime.GuestError{Kind: runtime.GuestBadResponse, Detail: "d"}, edgeproxy.FaultBad},
 	} {
 		var out *edgeproxy.GuestError
-		if err := l.refused("x", c.err); !errors.As(err, &out) || out.Kind != c.want || out.Detail != c.err.Detail {
+		if err := l.translateError("x", c.err); !errors.As(err, &out) || out.Kind != c.want || out.Detail != c.err.Detail {
 			t.Errorf("%v: %v, want %v", c.err, err, c.want)
 		}
 	}
-	if err := l.refused("x", nil); err != nil {
+	if err := l.translateError("x", nil); err != nil {
 		t.Errorf("no error: %v", err)
 	}
 	var hop *perigee.HopError
-	if err := l.refused("x", fmt.Errorf("here: %w", &runtime.Overload{Limit: runtime.LimitNodeMemory})); !errors.As(err, &hop) || hop.Code != perigee.RefusedOverloaded || hop.Load == nil || hop.Limit != edgeproxy.LimitNodeMemory {
+	if err := l.translateError("x", fmt.Errorf("here: %w", &runtime.Overload{Limit: runtime.LimitNodeMemory})); !errors.As(err, &hop) || hop.Code != perigee.RefusedOverloaded || hop.Load == nil || hop.Limit != edgeproxy.LimitNodeMemory {
 		t.Errorf("overloaded: %v", err)
 	}
-	if err := l.refused("x", runtime.ErrNotLoaded); !isNotHere(err) {
+	if err := l.translateError("x", runtime.ErrNotLoaded); !isNotHere(err) {
 		t.Errorf("not loaded: %v", err)
 	}
-	if err := l.refused("x", io.EOF); err != io.EOF {
+	if err := l.translateError("x", io.EOF); err != io.EOF {
 		t.Errorf("another error: %v", err)
 	}
 }

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// mediaTypes are the types of static files by their extension, the same on every node: that of package mime
-// depends on what the machine has in /etc/mime.types. Text is taken to be UTF-8.
+// mediaTypes maps file extensions to media types. Package mime is not used because it depends on each machine's
+// /etc/mime.types. Text is assumed to be UTF-8.
 var mediaTypes = map[string]string{
 	".css": "text/css; charset=utf-8", ".htm": "text/html; charset=utf-8", ".html": "text/html; charset=utf-8", ".xht": "application/xhtml+xml", ".xhtml": "application/xhtml+xml",
 	".cjs": "text/javascript; charset=utf-8", ".js": "text/javascript; charset=utf-8", ".mjs": "text/javascript; charset=utf-8", ".wasm": "application/wasm",
@@ -34,9 +34,9 @@ var mediaTypes = map[string]string{
 	".ppt": "application/vnd.ms-powerpoint", ".pptx": "application/vnd.openxmlformats-officedocument.presentationml.presentation", ".odp": "application/vnd.oasis.opendocument.presentation",
 }
 
-// mediaType returns the type of a file by its name; "" = its first bytes must tell.
+// mediaType returns the media type for a file name, or "" if the content must be sniffed.
 func mediaType(name string) string {
-	if path.Base(name) == "apple-app-site-association" { // iOS wants JSON under this name
+	if path.Base(name) == "apple-app-site-association" { // iOS requires this file to be served as JSON
 		return "application/json"
 	}
 	return mediaTypes[strings.ToLower(path.Ext(name))]

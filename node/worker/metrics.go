@@ -8,14 +8,14 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Metrics count what a replicator does.
+// Metrics holds the replicator's metrics.
 type Metrics struct {
 	fetches *prometheus.CounterVec
 	slices  *prometheus.CounterVec
 	held    *prometheus.GaugeVec
 }
 
-// NewMetrics makes the metrics and registers them.
+// NewMetrics creates and registers the metrics.
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m := &Metrics{
 		fetches: prometheus.NewCounterVec(prometheus.CounterOpts{
@@ -46,8 +46,8 @@ func (m *Metrics) fetched(err error) {
 	m.fetches.WithLabelValues(outcome).Inc()
 }
 
-// revisions notes what is here and what should be.
-func (m *Metrics) revisions(here iter.Seq2[perigee.RevisionID, *holding], missing int) {
+// revisions updates the gauges of stored, loaded and missing revisions.
+func (m *Metrics) revisions(here iter.Seq2[perigee.RevisionID, *localRevision], missing int) {
 	all, warm := 0, 0
 	for _, h := range here {
 		all++

@@ -15,13 +15,13 @@ import (
 )
 
 const (
-	nearEvery   = 15 * time.Second // between two measurements of all hosts
-	nearTimeout = 3 * time.Second  // for a connection; what takes longer is not near
-	nearTries   = 3                // connections a measurement; the fastest counts
-	maxNear     = 64               // hosts that one node measures
+	nearEvery   = 15 * time.Second // measurement interval
+	nearTimeout = 3 * time.Second  // a host that takes longer is not considered near
+	nearTries   = 3                // connections per measurement; the fastest is used
+	maxNear     = 64               // maximum number of hosts per node
 )
 
-// Near measures the way to hosts that functions want to be near to.
+// Near measures the latency to the hosts named in placement.near rules.
 type Near struct {
 	self   func() perigee.NodeClaims
 	gossip *gossip.Gossip
@@ -29,13 +29,13 @@ type Near struct {
 	log    *slog.Logger
 }
 
-// NewNear returns a measurer for a node.
+// NewNear returns a latency prober for this node.
 func NewNear(self func() perigee.NodeClaims, g *gossip.Gossip, e *egress.Egress, log *slog.Logger) *Near {
 	return &Near{self: self, gossip: g, egress: e, log: log}
 }
 
-// Run measures the way to the hosts that policies name in near and tells the cluster, until ctx
-// ends. Only nodes that may run such a function measure. A host that can't be reached is left out.
+// Run measures and publishes latencies until ctx is canceled. A node measures only for the functions that it may run,
+// and omits unreachable hosts.
 func (n *Near) Run(ctx context.Context) error {
 	tick := time.NewTicker(nearEvery)
 	defer tick.Stop()
@@ -63,7 +63,7 @@ func (n *Near) measureAll(ctx context.Context) {
 	found := map[string]uint32{}
 	for _, host := range n.nearHosts() {
 		if us, ok := n.measure(ctx, host); ok {
-			found[host] = steady(old[host], us)
+			found[host] = ignoreJitter(old[host], us)
 		}
 	}
 	if ctx.Err() == nil && !maps.Equal(old, found) {
@@ -71,7 +71,7 @@ func (n *Near) measureAll(ctx context.Context) {
 	}
 }
 
-// nearHosts lists the hosts that functions which may run here want to be near to.
+// nearHosts lists the placement.near hosts of the functions that may run on this node.
 func (n *Near) nearHosts() (hosts []string) {
 	v := n.gossip.View()
 	for _, fn := range v.Desired.Functions {
@@ -89,7 +89,7 @@ func (n *Near) nearHosts() (hosts []string) {
 	return hosts[:min(len(hosts), maxNear)]
 }
 
-// measure returns the shortest of some round trips, in microseconds.
+// measure returns the lowest of several round-trip times, in microseconds.
 func (n *Near) measure(ctx context.Context, host string) (us uint32, ok bool) {
 	ctx, cancel := context.WithTimeout(ctx, nearTimeout)
 	defer cancel()
@@ -105,9 +105,9 @@ func (n *Near) measure(ctx context.Context, host string) (us uint32, ok bool) {
 	return uint32(max(1, best.Microseconds())), ok
 }
 
-// steady keeps the old figure unless the new one differs by a quarter and a millisecond: what trembles
-// moves nothing and is not worth telling.
-func steady(old, now uint32) uint32 {
+// ignoreJitter keeps the old latency unless the new one differs by at least 25% and 1 ms, so that jitter causes no
+// gossip or placement changes.
+func ignoreJitter(old, now uint32) uint32 {
 	d := max(old, now) - min(old, now)
 	if old > 0 && (d < 1000 || d < old/4) {
 		return old

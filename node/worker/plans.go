@@ -8,10 +8,10 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// Plans keeps the plans of all functions and carries them on from View to View. The View changes many
-// times a second, mostly by load, of which plans know nothing.
+// Plans caches the placement plans of all functions across Views. The View changes many times per second, but mostly in
+// load values, which do not affect plans.
 type Plans struct {
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	view  *perigee.View
 	fleet *placement.Fleet
 }
@@ -30,7 +30,7 @@ func (p *Plans) At(v *perigee.View) *placement.Fleet {
 	return p.fleet
 }
 
-// Wanted returns what the plan wants of a node: Warm, Held, or Absent for one that is no holder.
+// Wanted returns a node's planned state: Warm, Held, or Absent if it is not a replica.
 func Wanted(plan placement.Plan, id perigee.NodeID) perigee.Warmth {
 	switch {
 	case plan.Warm[id]:

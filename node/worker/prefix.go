@@ -10,11 +10,11 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// headerPrefix says what was taken off the path, for functions that write links.
+// headerPrefix carries the stripped path prefix, which functions need to generate links.
 const headerPrefix = "X-Forwarded-Prefix"
 
-// withoutPrefix returns a request as the function is to see it: without the path of the route that it came by,
-// if the manifest wants that. The request itself is not changed.
+// withoutPrefix returns the request with the route's prefix removed if the route sets strip_prefix. It does not modify
+// r.
 func withoutPrefix(m *perigee.Manifest, domain string, r *http.Request) *http.Request {
 	prefix := prefixOf(m, domain, r)
 	if prefix == "" {
@@ -33,7 +33,7 @@ func PathSeen(m *perigee.Manifest, domain string, r *http.Request) string {
 	return rooted(r.URL.Path[len(prefixOf(m, domain, r)):])
 }
 
-// prefixOf returns what is to be taken off a path: that of the longest route which the request matches.
+// prefixOf returns the prefix to strip, based on the longest matching route.
 func prefixOf(m *perigee.Manifest, domain string, r *http.Request) (prefix string) {
 	if !slices.ContainsFunc(m.Routes, func(r perigee.Route) bool { return r.StripPrefix }) {
 		return ""
@@ -62,7 +62,7 @@ func rooted(path string) string {
 	return "/" + path
 }
 
-// cutEscaped takes from an escaped path what stands for its first n bytes.
+// cutEscaped removes the first n decoded bytes from a percent-encoded path.
 func cutEscaped(path string, n int) string {
 	for ; n > 0; n-- {
 		if path[0] == '%' {

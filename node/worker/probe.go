@@ -16,27 +16,27 @@ import (
 )
 
 const (
-	probeTries = 3 // the next answer may be another
+	probeTries = 3 // failures may be transient
 	probePause = 200 * time.Millisecond
-	healthTime = 10 * time.Second // for the health path to answer
-	routeTime  = 40 * time.Second // for the first route: longer than the default of limits.timeout, which is to end it
-	streamTime = time.Second      // for a response that has begun to go on without a crash
+	healthTime = 10 * time.Second // timeout for the health path
+	routeTime  = 40 * time.Second // timeout for the first route; the default limits.timeout should expire first
+	streamTime = time.Second      // how long a streaming response must run without a crash
 )
 
-// probeResult is how a revision that is tried answered this node.
+// probeResult is the result of probing a revision during its canary run.
 type probeResult struct {
-	text   string // what was asked, and what came back
+	text   string // describes the request and its result
 	bad    bool
-	health bool // it was asked for the health path, which must answer even if there is nothing to go back to
-	again  bool // the next answer may be another
+	health bool // the probe used the health path, which even a first revision must pass
+	again  bool // a retry may succeed
 }
 
 // probe sends a request to a revision under trial. The health path must respond with a status below 500. Without a
 // health path, the first route is requested before the revision goes live, and only a crash or an exception fails it.
-func (r *Replicator) probe(rev *perigee.Revision, h *holding) {
-	ask := r.askRoute
+func (r *Replicator) probe(rev *perigee.Revision, h *localRevision) {
+	ask := r.probeRoute
 	if rev.Manifest.Health != "" {
-		ask = r.askHealth
+		ask = r.probeHealth
 	}
 	var got probeResult
 	for range probeTries {
@@ -49,28 +49,28 @@ func (r *Replicator) probe(rev *perigee.Revision, h *holding) {
 		got.text += "; warning: " + warning
 	}
 	if r.life.Err() == nil {
-		r.trials.probed(rev.ID, got)
+		r.trials.recordProbe(rev.ID, got)
 	}
 }
 
-// Answered waits for how a revision that is tried here answers this node. Why its trial failed is an error. The answer is
-// empty if ctx ended before, and asked is false if nothing was asked.
+// Answered waits for a revision's probe result. It returns an error if the canary run failed. answer is empty if ctx
+// was canceled first, and asked is false if there was no probe.
 func (r *Replicator) Answered(ctx context.Context, id perigee.RevisionID) (answer string, bad, asked bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(r.life, cancel)()
-	got, asked := r.trials.probeOf(ctx, id)
+	got, asked := r.trials.awaitProbe(ctx, id)
 	if state, why := r.trials.state(id); state == perigee.TrialFailed {
 		return "", true, asked, errors.New(why)
 	}
 	return got.text, got.bad, asked, nil
 }
 
-func (r *Replicator) askHealth(rev *perigee.Revision, h *holding) probeResult {
+func (r *Replicator) probeHealth(rev *perigee.Revision, h *localRevision) probeResult {
 	ctx, cancel := context.WithTimeout(r.life, healthTime)
 	defer cancel()
 	host, path := rev.Manifest.Name+".internal", rev.Manifest.Health
-	code, err := r.ask(ctx, rev, h, host, path, func() {})
+	code, err := r.sendProbe(ctx, rev, h, host, path, func() {})
 	got := probeResult{text: fmt.Sprintf("GET %s: %d", path, code), bad: err != nil || code >= 500, health: true}
 	if err != nil {
 		got.text = fmt.Sprintf("GET %s: %v", path, err)
@@ -79,7 +79,7 @@ func (r *Replicator) askHealth(rev *perigee.Revision, h *holding) probeResult {
 	return got
 }
 
-func (r *Replicator) askRoute(rev *perigee.Revision, h *holding) probeResult {
+func (r *Replicator) probeRoute(rev *perigee.Revision, h *localRevision) probeResult {
 	ctx, cancel := context.WithTimeout(r.life, routeTime)
 	defer cancel()
 	var route perigee.Route
@@ -89,10 +89,10 @@ func (r *Replicator) askRoute(rev *perigee.Revision, h *holding) probeResult {
 	if route.Host == "" {
 		route.Host = rev.Manifest.Name + "." + r.gossip.View().Desired.Domain
 	}
-	code, err := r.ask(ctx, rev, h, route.Host, route.Path, func() { time.AfterFunc(streamTime, cancel) })
+	code, err := r.sendProbe(ctx, rev, h, route.Host, route.Path, func() { time.AfterFunc(streamTime, cancel) })
 	at := "https://" + route.Host + cmp.Or(route.Path, "/")
 	if code > 0 && ctx.Err() != nil {
-		err = nil // a long response was broken off
+		err = nil // the probe itself canceled a long response
 	}
 	if err == nil {
 		return probeResult{text: fmt.Sprintf("GET %s: %d", at, code)}
@@ -106,9 +106,9 @@ func (r *Replicator) askRoute(rev *perigee.Revision, h *holding) probeResult {
 		return probeResult{text: text, bad: true, again: true}
 	}
 	var guest *runtime.GuestError
-	bad := errors.As(err, &guest) && ctx.Err() == nil // else the node has no room, or the function may take longer
+	bad := errors.As(err, &guest) && ctx.Err() == nil // overload and probe timeouts are not the guest's fault
 	if bad {
-		err = guest // whose function it is needn't be said
+		err = guest // omit the function name
 	}
 	return probeResult{text: fmt.Sprintf("GET %s: %v", at, err), bad: bad, again: ctx.Err() == nil && (!bad || guest.Kind != runtime.GuestDeadline)}
 }
@@ -128,20 +128,20 @@ func (r *Replicator) servingThrows(rev *perigee.Revision, route perigee.Route, t
 	}
 	ctx, cancel := context.WithTimeout(r.life, healthTime)
 	defer cancel()
-	if fn == nil || fn.Live.ID == rev.ID || r.demand(ctx, fn.Live) != nil {
+	if fn == nil || fn.Live.ID == rev.ID || r.loadOnDemand(ctx, fn.Live) != nil {
 		return false
 	}
-	h := r.have(fn.Live.ID)
+	h := r.lookup(fn.Live.ID)
 	if h == nil {
 		return false
 	}
-	_, err := r.ask(ctx, fn.Live, h, route.Host, route.Path, func() { time.AfterFunc(streamTime, cancel) })
+	_, err := r.sendProbe(ctx, fn.Live, h, route.Host, route.Path, func() { time.AfterFunc(streamTime, cancel) })
 	return errors.Is(err, thrown)
 }
 
-// ask sends a request to a revision, as a gateway would. It returns the status, 0 if none came, and calls begun when
-// it comes.
-func (r *Replicator) ask(ctx context.Context, rev *perigee.Revision, h *holding, host, path string, begun func()) (code int, err error) {
+// sendProbe sends a request to a revision as a gateway would. It calls begun when the response starts and returns the
+// status, or 0 if there was no response.
+func (r *Replicator) sendProbe(ctx context.Context, rev *perigee.Revision, h *localRevision, host, path string, begun func()) (code int, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, (&url.URL{Scheme: "http", Host: host, Path: cmp.Or(path, "/")}).String(), nil)
 	if err != nil {
 		return 0, err
@@ -152,29 +152,29 @@ func (r *Replicator) ask(ctx context.Context, rev *perigee.Revision, h *holding,
 		"X-Forwarded-For": {"127.0.0.1"},
 	}
 	asked := withoutPrefix(&rev.Manifest, r.gossip.View().Desired.Domain, req)
-	w := &statusOnly{header: http.Header{}, begun: begun}
+	w := &statusRecorder{header: http.Header{}, begun: begun}
 	used, err := r.runtime.Invoke(ctx, rev.ID, w, asked, h.out.nextFor(req.URL.Path, asked.URL.Path))
 	if err == nil && used.Exception != "" {
 		return w.code, exception(used.Exception)
 	}
 	if err == nil {
-		w.WriteHeader(http.StatusOK) // an empty response was not begun by anybody
+		w.WriteHeader(http.StatusOK) // an empty response has no explicit status
 	}
 	return w.code, err
 }
 
-// statusOnly keeps the status of a response.
-type statusOnly struct {
+// statusRecorder is a ResponseWriter that records the status and discards the body.
+type statusRecorder struct {
 	header http.Header
 	code   int
 	once   sync.Once
 	begun  func()
 }
 
-func (w *statusOnly) Header() http.Header { return w.header }
+func (w *statusRecorder) Header() http.Header { return w.header }
 
-func (w *statusOnly) WriteHeader(code int) {
-	if code >= 200 { // others are only hints
+func (w *statusRecorder) WriteHeader(code int) {
+	if code >= 200 { // ignore informational responses
 		w.once.Do(func() {
 			w.code = code
 			w.begun()
@@ -182,7 +182,7 @@ func (w *statusOnly) WriteHeader(code int) {
 	}
 }
 
-func (w *statusOnly) Write(b []byte) (int, error) {
+func (w *statusRecorder) Write(b []byte) (int, error) {
 	w.WriteHeader(http.StatusOK)
 	return len(b), nil
 }

@@ -9,63 +9,63 @@ import (
 )
 
 const (
-	// A revision that nothing asks for any more stays for a while, since gateways whose View is a
-	// moment older still send requests for it.
+	// unloadGrace is how long an unneeded revision is kept, because gateways with a stale View may still send requests
+	// for it.
 	unloadGrace = 10 * time.Second
 
-	// A revision that was fetched for requests only, since no holder could serve them, stays so long.
+	// rescueTime is how long a node keeps a revision that it downloaded only because no replica could serve a request.
 	rescueTime = time.Minute
 
-	// A deploy that stopped halfway is let go of after this time. It is as long as a deploy may take.
+	// arrivalGrace is how long the bundle of an unfinished deploy is kept.
 	arrivalGrace = DeployTime
 
-	maxComing = 64 // deploys under way at once
+	maxPendingDeploys = 64 // concurrent deploys
 
-	fullSweep = 10 * time.Minute // between looks for bundles that nothing needs, when nothing suggests one
+	fullSweep = 10 * time.Minute // interval between unconditional garbage collections of bundles
 
-	// sweepSettle is how long after a start no bundle is deleted that this node may hold: who holds
-	// what is not known yet.
+	// sweepSettle is how long after startup the bundles that this node may store are safe from deletion, because the
+	// peers' replicas are not known yet.
 	sweepSettle = time.Minute
 )
 
-// arrival is a function as it will be, whose bundle is here before the cluster knows that.
-type arrival struct {
+// pendingDeploy is a deploy whose bundle has arrived before its records.
+type pendingDeploy struct {
 	fn     *perigee.Function
-	before perigee.Digest // the pointer in force when it came; zero = none
+	before perigee.Digest // the function's pointer when the bundle arrived; zero = none
 	until  time.Time
 }
 
-// Expect announces a function whose bundle arrives before its records do.
+// Expect registers a pending deploy, whose bundle arrives before its records.
 func (r *Replicator) Expect(fn *perigee.Function) error {
 	id := fn.Live.ID
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	before := headOf(r.gossip.View(), fn.Name)
-	if first, again := r.coming[id]; again {
+	if first, again := r.pending[id]; again {
 		before = first.before
-	} else if len(r.coming) >= maxComing {
-		return fmt.Errorf("%d deploys are in progress on %s, the limit is %d: try again in a few minutes", len(r.coming), r.self().ID, maxComing)
+	} else if len(r.pending) >= maxPendingDeploys {
+		return fmt.Errorf("%d deploys are in progress on %s, the limit is %d: try again in a few minutes", len(r.pending), r.self().ID, maxPendingDeploys)
 	}
-	r.coming[id] = arrival{fn, before, time.Now().Add(arrivalGrace)}
+	r.pending[id] = pendingDeploy{fn, before, time.Now().Add(arrivalGrace)}
 	return nil
 }
 
-// Abandon takes back expect.
+// Abandon cancels a pending deploy registered by Expect.
 func (r *Replicator) Abandon(id perigee.RevisionID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delete(r.coming, id)
+	delete(r.pending, id)
 	r.dirty = true
 }
 
-// expected returns the function whose revision was announced, or nil.
-func (r *Replicator) expected(id perigee.RevisionID) *perigee.Function {
+// pendingFunction returns the function of a pending deploy, or nil.
+func (r *Replicator) pendingFunction(id perigee.RevisionID) *perigee.Function {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.coming[id].fn
+	return r.pending[id].fn
 }
 
-// headOf returns the pointer in force; zero = there is no such function.
+// headOf returns a function's current pointer, or zero if the function does not exist.
 func headOf(view *perigee.View, name string) (head perigee.Digest) {
 	if fn := view.Desired.Functions[name]; fn != nil {
 		head = fn.Head
@@ -73,13 +73,13 @@ func headOf(view *perigee.View, name string) (head perigee.Digest) {
 	return head
 }
 
-// release lets go of what no aim keeps: it cools what is warm without need, and unloads what nothing wants.
-func (r *Replicator) release(view *perigee.View, aims map[perigee.RevisionID]aim, now time.Time) {
+// release unloads the revisions that need not stay warm and drops those that are no longer needed.
+func (r *Replicator) release(view *perigee.View, aims map[perigee.RevisionID]desiredState, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for id, c := range r.coming {
+	for id, c := range r.pending {
 		if _, known := aims[id]; known && headOf(view, c.fn.Name) != c.before || now.After(c.until) {
-			delete(r.coming, id) // the plan has it from here, or nobody
+			delete(r.pending, id) // the deploy was recorded or has expired
 			r.dirty = true
 		}
 	}
@@ -94,8 +94,8 @@ func (r *Replicator) release(view *perigee.View, aims map[perigee.RevisionID]aim
 		switch {
 		case a.keep && a.warmth == perigee.Held && h.warmth == perigee.Warm:
 			h.unwanted = time.Time{}
-			r.coolLocked(id, h, now, a.spare)
-		case a.keep || r.coming[id].fn != nil || h.rescue.After(now) && r.allowed(view, h):
+			r.unloadIfIdleLocked(id, h, now, a.spare)
+		case a.keep || r.pending[id].fn != nil || h.rescue.After(now) && r.allowed(view, h):
 			h.unwanted = time.Time{}
 		case h.unwanted.IsZero() && r.allowed(view, h):
 			h.unwanted = now
@@ -106,29 +106,29 @@ func (r *Replicator) release(view *perigee.View, aims map[perigee.RevisionID]aim
 	}
 }
 
-// tidy forgets what was noted of revisions that are gone, and deletes bundles that nothing needs.
-func (r *Replicator) tidy(view *perigee.View, aims map[perigee.RevisionID]aim, now time.Time) {
+// collectGarbage discards the state of removed revisions and deletes unused bundles.
+func (r *Replicator) collectGarbage(view *perigee.View, aims map[perigee.RevisionID]desiredState, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.secrets.forget(view.Desired)
 	known := knownRevisions(view)
 	r.idle.forget(view.Desired.Functions)
 	r.trials.forget(func(id perigee.RevisionID) bool {
-		return known[id] || r.coming[id].fn != nil || r.have(id) != nil
+		return known[id] || r.pending[id].fn != nil || r.lookup(id) != nil
 	})
 	if r.dirty || now.Sub(r.swept) > fullSweep {
 		r.sweepLocked(view, aims, now)
 	}
 }
 
-// coolLocked unloads what is warm only since requests asked for it, when none is likely to come soon: of a spare,
-// when those that are on their way have come. The caller holds mu.
-func (r *Replicator) coolLocked(id perigee.RevisionID, h *holding, now time.Time, spare bool) {
+// unloadIfIdleLocked unloads a revision that was loaded on demand once further requests are unlikely. A revision kept
+// for rollbacks is unloaded after unloadGrace. The caller holds mu.
+func (r *Replicator) unloadIfIdleLocked(id perigee.RevisionID, h *localRevision, now time.Time, spare bool) {
 	idle := now.Sub(time.Unix(0, h.used.Load()))
-	if load, _ := r.runtime.Stats(id); load.InFlight > 0 || spare && idle < unloadGrace || !spare && r.idle.loaded(h, idle) {
+	if load, _ := r.runtime.Stats(id); load.InFlight > 0 || spare && idle < unloadGrace || !spare && r.idle.shouldStayLoaded(h, idle) {
 		return
 	}
-	held := &holding{rev: h.rev, warmth: perigee.Held}
+	held := &localRevision{rev: h.rev, warmth: perigee.Held}
 	held.used.Store(h.used.Load())
 	r.here.set(id, held)
 	r.runtime.Unload(id)
@@ -136,8 +136,8 @@ func (r *Replicator) coolLocked(id perigee.RevisionID, h *holding, now time.Time
 	r.log.Info("revision unloaded", "function", h.rev.Manifest.Name, "revision", id, "warmth", perigee.Held.String())
 }
 
-// dropLocked lets go of a revision. The caller holds mu.
-func (r *Replicator) dropLocked(id perigee.RevisionID, h *holding) {
+// dropLocked removes a revision from this node. The caller holds mu.
+func (r *Replicator) dropLocked(id perigee.RevisionID, h *localRevision) {
 	r.here.set(id, nil)
 	r.runtime.Unload(id)
 	h.out.close()
@@ -145,7 +145,7 @@ func (r *Replicator) dropLocked(id perigee.RevisionID, h *holding) {
 	r.log.Info("revision unloaded", "function", h.rev.Manifest.Name, "revision", id, "warmth", perigee.Absent.String())
 }
 
-// knownRevisions lists the live revisions of all functions and those that somebody may go back to.
+// knownRevisions lists all live revisions and those kept for rollbacks.
 func knownRevisions(view *perigee.View) map[perigee.RevisionID]bool {
 	known := make(map[perigee.RevisionID]bool, 2*len(view.Desired.Functions))
 	for _, fn := range view.Desired.Functions {
@@ -157,15 +157,13 @@ func knownRevisions(view *perigee.View) map[perigee.RevisionID]bool {
 	return known
 }
 
-// allowed reports whether the hard rules, as they are now, let this node have a revision: those of
-// the function's live revision, or its own if the function is gone.
-func (r *Replicator) allowed(view *perigee.View, h *holding) bool {
+// allowed reports whether the current hard placement rules allow this node to store a revision.
+func (r *Replicator) allowed(view *perigee.View, h *localRevision) bool {
 	_, ok := placement.Allowed(policyOf(view, h.rev), r.self(), view.Desired.Regions)
 	return ok
 }
 
-// policyOf returns the rules for a revision as they are now: those of the function while it is live,
-// else the revision's own.
+// policyOf returns the function's current placement policy, or the revision's own if the function does not exist.
 func policyOf(view *perigee.View, rev *perigee.Revision) *perigee.Policy {
 	if fn := view.Desired.Functions[rev.Manifest.Name]; fn != nil {
 		return fn.Policy()
@@ -173,17 +171,16 @@ func policyOf(view *perigee.View, rev *perigee.Revision) *perigee.Policy {
 	return &rev.Manifest.Placement
 }
 
-// sweepLocked deletes the bundles that nothing here needs. The caller holds mu, so that nothing comes
-// to need one meanwhile.
-func (r *Replicator) sweepLocked(view *perigee.View, aims map[perigee.RevisionID]aim, now time.Time) {
+// sweepLocked deletes unused bundles. The caller holds mu so that no bundle can become needed in the meantime.
+func (r *Replicator) sweepLocked(view *perigee.View, aims map[perigee.RevisionID]desiredState, now time.Time) {
 	settling := now.Sub(r.began) < sweepSettle
 	needed := map[perigee.Digest]bool{}
 	for _, fn := range view.Desired.Functions {
-		if aims[fn.Live.ID].keep || settling && r.allowed(view, &holding{rev: fn.Live}) {
+		if aims[fn.Live.ID].keep || settling && r.allowed(view, &localRevision{rev: fn.Live}) {
 			needed[fn.Live.Bundle], needed[fn.Live.Manifest.Engine] = true, true
 		}
 		for _, rev := range fn.Kept {
-			if aims[rev.ID].keep || settling && r.allowed(view, &holding{rev: rev}) {
+			if aims[rev.ID].keep || settling && r.allowed(view, &localRevision{rev: rev}) {
 				needed[rev.Bundle], needed[rev.Manifest.Engine] = true, true
 			}
 		}
@@ -191,7 +188,7 @@ func (r *Replicator) sweepLocked(view *perigee.View, aims map[perigee.RevisionID
 	for _, h := range r.here.all() {
 		needed[h.rev.Bundle], needed[h.rev.Manifest.Engine] = true, true
 	}
-	for _, c := range r.coming {
+	for _, c := range r.pending {
 		needed[c.fn.Live.Bundle], needed[c.fn.Live.Manifest.Engine] = true, true
 	}
 	list, err := r.store.List()

@@ -1,6 +1,6 @@
-// Package worker makes a node have the functions that the plan wants of it, and runs them: it fetches, admits, loads and
-// tries revisions, hands them their secrets, says in the node's row what is here, and lets go of the rest. It does not
-// plan (placement does), take deploys (package deploy does) or run guests itself (runtime does).
+// Package worker replicates and runs the functions that the placement plan assigns to a node. It downloads, compiles
+// and loads revisions, performs canary runs, supplies secrets, advertises the local revisions and removes unneeded
+// ones. Planning is in package placement, deploys are in package deploy, and guest execution is in package runtime.
 package worker
 
 import (
@@ -29,9 +29,9 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// Replicator makes this node have what the plan wants of it: it fetches, admits and loads the
-// revisions it is a holder of (ensure.go), and lets go of the others once their own holders have
-// them (release.go). What is here it says in the node's row.
+// Replicator reconciles this node's revisions with the placement plan. It downloads, compiles and loads the assigned
+// revisions (ensure.go) and removes others once their new replicas are ready (release.go). It advertises the result in
+// the node's gossip status.
 type Replicator struct {
 	guestCache guestcache.Cache // for the Cache API of source programs
 
@@ -52,65 +52,65 @@ type Replicator struct {
 	metrics  *Metrics
 	log      *slog.Logger
 
-	flight  singleflight.Group // by revision and warmth: one admission, one load
-	fetches singleflight.Group // by bundle
-	urgent  chan struct{}      // one place for each piece of work that somebody waits for
-	quiet   chan struct{}      // and for each that nobody does
-	life    context.Context    // ends with stop, and with it all work
+	flight  singleflight.Group // deduplicates loads by revision and target state
+	fetches singleflight.Group // deduplicates downloads by bundle
+	urgent  chan struct{}      // semaphore for work that a request or deploy is waiting for
+	quiet   chan struct{}      // semaphore for background work
+	life    context.Context    // canceled by Stop
 	end     context.CancelFunc
 
-	idle  idleTimes    // how long functions are idle here
-	meter trafficMeter // belongs to the caller of traffic
-	sends sends        // answers with slices to other nodes
+	idle  idleTimes       // how long functions are idle here
+	meter trafficMeter    // used only by the caller of Traffic
+	sends transferLimiter // slice transfers to peers
 
-	here holdings      // changed under mu
-	news chan struct{} // has one place: something came that no round has told the cluster of
+	here localRevisions // changed under mu
+	news chan struct{}  // capacity 1; signals a change that has not been advertised yet
 
-	started bool // what was live at the start has been tried, for which spares wait; only step uses it
+	started bool // live revisions had their first attempt, so rollback revisions may follow; used only by step
 
-	mu     sync.Mutex // guards the fields below and what holding says it guards
-	work   sync.WaitGroup
-	ended  bool // no work may start
-	began  time.Time
-	trying map[perigee.RevisionID]bool // work that nobody waits for is under way
-	failed map[perigee.RevisionID]failure
-	liars  map[perigee.NodeID]time.Time   // nodes that sent wrong slices, and until when they are not asked
-	untold int                            // revisions of which the row has no room to speak
-	coming map[perigee.RevisionID]arrival // deploys whose records are not written yet
-	using  map[perigee.Digest]int         // bundles that are being stored or loaded
-	swept  time.Time
-	dirty  bool // there may be bundles that nothing needs
+	mu           sync.Mutex // guards the fields below and the marked fields of localRevision
+	work         sync.WaitGroup
+	ended        bool // no work may start
+	began        time.Time
+	trying       map[perigee.RevisionID]bool // background work in progress
+	failed       map[perigee.RevisionID]failure
+	banned       map[perigee.NodeID]time.Time         // ban expiry for peers that sent corrupt slices
+	unadvertised int                                  // revisions that do not fit in the node's gossip status
+	pending      map[perigee.RevisionID]pendingDeploy // deploys whose records are not written yet
+	using        map[perigee.Digest]int               // bundles that are being stored or loaded
+	swept        time.Time
+	dirty        bool // there may be unused bundles
 }
 
-// holding is a revision that this node has.
-type holding struct {
+// localRevision is a revision that is stored or loaded on this node.
+type localRevision struct {
 	rev    *perigee.Revision
-	warmth perigee.Warmth // Held or Warm
-	out    outlets        // if Warm
-	values string         // which values of its secrets its guest has, if Warm
-	used   atomic.Int64   // when a request last asked for it, in Unix nanoseconds
-	short  atomic.Uint32  // idle times of less than a minute since they were last counted
+	warmth perigee.Warmth  // Held or Warm
+	out    guestTransports // set if Warm
+	values string          // versions of the secrets that the guest was loaded with
+	used   atomic.Int64    // time of the last request, in Unix nanoseconds
+	short  atomic.Uint32   // idle periods below shortIdle that are not yet in the statistics
 
-	service service      // what its requests take
-	busy    atomic.Int64 // what they took altogether, in nanoseconds
+	service medianDuration // median request duration
+	busy    atomic.Int64   // total request duration in nanoseconds
 
-	rescue   time.Time // guarded by mu: until then it stays, though it was fetched for requests only
-	unwanted time.Time // guarded by mu: since when nothing asks for it; zero = something does
-	spare    bool      // guarded by mu: nobody runs it, but somebody may go back to it
+	rescue   time.Time // guarded by mu: keep a revision downloaded on demand until this time
+	unwanted time.Time // guarded by mu: when the revision became unneeded; zero if it is needed
+	spare    bool      // guarded by mu: kept only for rollbacks
 }
 
-// holdings are the revisions that a node has. Requests look without a lock.
-type holdings struct{ byID sync.Map }
+// localRevisions is the set of revisions on this node. Lookups take no lock.
+type localRevisions struct{ byID sync.Map }
 
-// get returns what is here of a revision, or nil.
-func (hs *holdings) get(id perigee.RevisionID) *holding {
+// get returns the local state of a revision, or nil.
+func (hs *localRevisions) get(id perigee.RevisionID) *localRevision {
 	h, _ := hs.byID.Load(id)
-	got, _ := h.(*holding)
+	got, _ := h.(*localRevision)
 	return got
 }
 
-// set notes that a revision is here, or, with nil, that it is not.
-func (hs *holdings) set(id perigee.RevisionID, h *holding) {
+// set adds a revision, or removes it if h is nil.
+func (hs *localRevisions) set(id perigee.RevisionID, h *localRevision) {
 	if h == nil {
 		hs.byID.Delete(id)
 		return
@@ -118,14 +118,14 @@ func (hs *holdings) set(id perigee.RevisionID, h *holding) {
 	hs.byID.Store(id, h)
 }
 
-func (hs *holdings) all() iter.Seq2[perigee.RevisionID, *holding] {
-	return func(yield func(perigee.RevisionID, *holding) bool) {
-		hs.byID.Range(func(id, h any) bool { return yield(id.(perigee.RevisionID), h.(*holding)) })
+func (hs *localRevisions) all() iter.Seq2[perigee.RevisionID, *localRevision] {
+	return func(yield func(perigee.RevisionID, *localRevision) bool) {
+		hs.byID.Range(func(id, h any) bool { return yield(id.(perigee.RevisionID), h.(*localRevision)) })
 	}
 }
 
-// took counts a request that the guest was started for.
-func (h *holding) took(d time.Duration, err error) {
+// recordDuration records the duration of a request that reached the guest.
+func (h *localRevision) recordDuration(d time.Duration, err error) {
 	var full *runtime.Overload
 	if errors.As(err, &full) {
 		return
@@ -136,7 +136,7 @@ func (h *holding) took(d time.Duration, err error) {
 	}
 }
 
-// failure is a revision that could not be brought here.
+// failure is the backoff state of a revision that failed to download or load.
 type failure struct {
 	err   error
 	tries int
@@ -144,20 +144,20 @@ type failure struct {
 }
 
 const (
-	planInterval = 50 * time.Millisecond // at most one round in this time
-	planShare    = 4                     // a round may take a quarter of the time, however many functions there are
-	planLatest   = time.Second           // but the next one begins by then: the machine may have been busy with others
-	sweepEvery   = 2 * time.Second       // retries and lets go even when the View stands still
+	planInterval = 50 * time.Millisecond // minimum interval between reconciliation rounds
+	planShare    = 4                     // rounds use at most a quarter of the time, regardless of the number of functions
+	planLatest   = time.Second           // maximum delay, since a round may be slow only because the machine is busy
+	sweepEvery   = 2 * time.Second       // interval for retries and cleanup while the View is unchanged
 
-	// settleTime is how long nothing is fetched after a start: while members are still coming in, a
-	// plan over the few that are known wants too much of each.
+	// settleTime delays downloads after startup. Until all members are discovered, the plan assigns too many functions
+	// to each known node.
 	settleTime = 2 * time.Second
 
-	maxUrgent = 4 // each piece of work has a module in memory
-	maxQuiet  = 2 // the same for what nobody waits for
+	maxUrgent = 4 // concurrent foreground loads; each holds a module in memory
+	maxQuiet  = 2 // concurrent background loads
 )
 
-// Config says with what a replicator works.
+// Config holds the dependencies of a Replicator.
 type Config struct {
 	Self     func() perigee.NodeClaims
 	Gossip   *gossip.Gossip
@@ -166,7 +166,7 @@ type Config struct {
 	Trials   *Trials
 	Secrets  *Secrets
 	State    *state.Service
-	Messages func(m *perigee.Manifest, next http.RoundTripper) http.RoundTripper // sends what a guest posts to queues, and all else to next
+	Messages func(m *perigee.Manifest, next http.RoundTripper) http.RoundTripper // intercepts queue requests
 	Store    *bundle.Store
 	Disk     *Disk
 	Runtime  *runtime.Runtime
@@ -177,24 +177,24 @@ type Config struct {
 	Logger   *slog.Logger
 }
 
-// NewReplicator returns a replicator that does nothing before run, unless it is asked.
+// NewReplicator returns a Replicator. Background reconciliation starts with Run.
 func NewReplicator(cfg Config) *Replicator {
 	r := &Replicator{
 		self: cfg.Self, gossip: cfg.Gossip, plans: cfg.Plans, rollouts: cfg.Rollouts, trials: cfg.Trials, secrets: cfg.Secrets,
 		state: cfg.State, messages: cfg.Messages, store: cfg.Store, disk: cfg.Disk, runtime: cfg.Runtime, egress: cfg.Egress,
 		control: cfg.Control, rtt: cfg.RTT, metrics: cfg.Metrics, log: cfg.Logger,
 		urgent: make(chan struct{}, maxUrgent), quiet: make(chan struct{}, maxQuiet),
-		trying: map[perigee.RevisionID]bool{}, failed: map[perigee.RevisionID]failure{}, liars: map[perigee.NodeID]time.Time{},
-		coming: map[perigee.RevisionID]arrival{}, using: map[perigee.Digest]int{},
-		news: make(chan struct{}, 1), dirty: true, sends: sends{byPeer: map[perigee.NodeID]int{}},
+		trying: map[perigee.RevisionID]bool{}, failed: map[perigee.RevisionID]failure{}, banned: map[perigee.NodeID]time.Time{},
+		pending: map[perigee.RevisionID]pendingDeploy{}, using: map[perigee.Digest]int{},
+		news: make(chan struct{}, 1), dirty: true, sends: transferLimiter{byPeer: map[perigee.NodeID]int{}},
 	}
 	r.life, r.end = context.WithCancel(context.Background())
-	r.trials.told = r.tell
-	r.tell()
+	r.trials.onChange = r.publishStatus
+	r.publishStatus()
 	return r
 }
 
-// Run follows the View until ctx ends.
+// Run reconciles after each change of the View until ctx is canceled.
 func (r *Replicator) Run(ctx context.Context) error {
 	defer r.Stop()
 	r.mu.Lock()
@@ -205,7 +205,7 @@ func (r *Replicator) Run(ctx context.Context) error {
 	defer tick.Stop()
 	for thorough := true; ; {
 		start := time.Now()
-		r.step(start, thorough)
+		r.reconcile(start, thorough)
 		control.Pause(ctx, min(max(planInterval, (planShare-1)*time.Since(start)), planLatest))
 		select {
 		case <-ctx.Done():
@@ -220,7 +220,7 @@ func (r *Replicator) Run(ctx context.Context) error {
 	}
 }
 
-// Stop ends all work and waits for it. It may be called more than once.
+// Stop cancels all work and waits for it to finish. It may be called more than once.
 func (r *Replicator) Stop() {
 	r.end()
 	r.mu.Lock()
@@ -229,21 +229,21 @@ func (r *Replicator) Stop() {
 	r.work.Wait()
 }
 
-// aim is what a round wants of one revision.
-type aim struct {
-	warmth perigee.Warmth // to reach; Absent = what is here is enough
+// desiredState is the target state of one revision in a reconciliation round.
+type desiredState struct {
+	warmth perigee.Warmth // Absent means that nothing needs to be downloaded or loaded
 	keep   bool
-	spare  bool // it is kept for the case that somebody goes back to it; its code need not stay loaded
+	spare  bool // kept only for rollbacks, so it need not stay loaded
 }
 
-// step compares the plan with what is here, starts what is missing and lets go of the rest. A
-// thorough one looks at the disk, too. The cluster hears what is here then.
-func (r *Replicator) step(now time.Time, thorough bool) {
-	r.trials.settle(now)
+// reconcile runs one reconciliation round: it starts loading missing revisions, releases unneeded ones and advertises
+// the result. If thorough is set, it also checks the disk.
+func (r *Replicator) reconcile(now time.Time, thorough bool) {
+	r.trials.finishDue(now)
 	view := r.gossip.View()
 	r.rollouts.refresh(view)
 	plans := r.plans.At(view)
-	aims := map[perigee.RevisionID]aim{}
+	aims := map[perigee.RevisionID]desiredState{}
 	here := map[*perigee.Function]placement.Plan{}
 	warm := r.warmByName()
 	missing := 0
@@ -252,33 +252,33 @@ func (r *Replicator) step(now time.Time, thorough bool) {
 		plan := plans.Plan(fn)
 		mine := r.rollouts.On(view, fn, r.self().ID)
 		if mine != fn {
-			r.aimNext(fn, plan, aims, now)
+			r.prefetchLive(fn, plan, aims, now)
 		}
 		if full && Wanted(plan, r.self().ID) == perigee.Absent {
-			r.aimStored(view, fn, aims, now)
+			r.advertiseStored(view, fn, aims, now)
 		}
 		if mine == nil {
 			continue
 		}
-		a := r.aim(view, mine, plan)
+		a := r.desiredLive(view, mine, plan)
 		aims[mine.Live.ID] = a
 		have := r.warmth(mine.Live.ID)
 		if have < a.warmth {
 			missing++
-			for _, id := range warm[mine.Name] { // who has not heard of the new one yet still asks for them
+			for _, id := range warm[mine.Name] { // gateways with a stale View still request older revisions
 				if id != mine.Live.ID {
-					aims[id] = aim{keep: true}
+					aims[id] = desiredState{keep: true}
 				}
 			}
 		}
-		if h := r.have(mine.Live.ID); h != nil && h.warmth == perigee.Warm && h.values != versions(view.Desired, &mine.Live.Manifest) && len(view.Desired.Unset(&mine.Live.Manifest)) == 0 {
-			r.try(mine.Live, perigee.Warm, now)
+		if h := r.lookup(mine.Live.ID); h != nil && h.warmth == perigee.Warm && h.values != secretVersions(view.Desired, &mine.Live.Manifest) && len(view.Desired.Unset(&mine.Live.Manifest)) == 0 {
+			r.replicateInBackground(mine.Live, perigee.Warm, now)
 		}
-		if h := r.have(mine.Live.ID); a.warmth == perigee.Held && have == perigee.Held && r.idle.awaited(h, now) {
-			r.try(mine.Live, perigee.Warm, now)
+		if h := r.lookup(mine.Live.ID); a.warmth == perigee.Held && have == perigee.Held && r.idle.expectsRequest(h, now) {
+			r.replicateInBackground(mine.Live, perigee.Warm, now)
 		}
 		if have < a.warmth || thorough && a.warmth > perigee.Absent && !r.store.Has(mine.Live.Bundle) {
-			r.try(mine.Live, a.warmth, now)
+			r.replicateInBackground(mine.Live, a.warmth, now)
 		}
 		here[mine] = plan
 	}
@@ -286,75 +286,75 @@ func (r *Replicator) step(now time.Time, thorough bool) {
 	idle := len(r.trying) == 0
 	r.mu.Unlock()
 	for fn, plan := range here {
-		r.aimSpares(fn, plan, aims, now)
+		r.keepForRollback(fn, plan, aims, now)
 	}
 	r.release(view, aims, now)
-	r.tell()
+	r.publishStatus()
 	r.started = r.started || idle
 	if thorough {
-		r.tidy(view, aims, now)
+		r.collectGarbage(view, aims, now)
 	}
 	r.metrics.revisions(r.here.all(), missing)
 }
 
-// aim decides what this node should have of a function's live revision.
-func (r *Replicator) aim(view *perigee.View, fn *perigee.Function, plan placement.Plan) aim {
+// desiredLive returns the target state of a function's live revision on this node.
+func (r *Replicator) desiredLive(view *perigee.View, fn *perigee.Function, plan placement.Plan) desiredState {
 	self := r.self()
 	if want := Wanted(plan, self.ID); want > perigee.Absent {
-		return aim{warmth: want, keep: true}
+		return desiredState{warmth: want, keep: true}
 	}
-	if _, ok := placement.Allowed(fn.Policy(), self, view.Desired.Regions); !ok || covered(view, fn, plan) {
-		return aim{}
+	if _, ok := placement.Allowed(fn.Policy(), self, view.Desired.Regions); !ok || fullyReplicated(view, fn, plan) {
+		return desiredState{}
 	}
-	// Make before break: what is here stays until every holder has it. That holds for a bundle on
-	// disk after a restart, too: others may have none.
+	// Make before break: keep the revision until every planned replica has it. This includes a bundle found on disk
+	// after a restart, which may be the only copy.
 	if r.warmth(fn.Live.ID) == perigee.Absent && r.store.Has(fn.Live.Bundle) {
-		return aim{warmth: perigee.Held, keep: true}
+		return desiredState{warmth: perigee.Held, keep: true}
 	}
-	return aim{keep: true}
+	return desiredState{keep: true}
 }
 
-// aimNext has a holder keep the bundle of a live revision that it is not to run yet, if it ever is.
-func (r *Replicator) aimNext(fn *perigee.Function, plan placement.Plan, aims map[perigee.RevisionID]aim, now time.Time) {
+// prefetchLive makes a replica store the bundle of a live revision whose rollout has not reached this node.
+func (r *Replicator) prefetchLive(fn *perigee.Function, plan placement.Plan, aims map[perigee.RevisionID]desiredState, now time.Time) {
 	if Wanted(plan, r.self().ID) == perigee.Absent {
 		return
 	}
-	aims[fn.Live.ID] = aim{warmth: perigee.Held, keep: true, spare: true}
+	aims[fn.Live.ID] = desiredState{warmth: perigee.Held, keep: true, spare: true}
 	if state, _ := r.trials.state(fn.Live.ID); state != perigee.TrialFailed && r.warmth(fn.Live.ID) == perigee.Absent {
-		r.try(fn.Live, perigee.Held, now)
+		r.replicateInBackground(fn.Live, perigee.Held, now)
 	}
 }
 
-// aimStored has a node with a full disk say what rests on it: after a start nobody knows that yet, and plans
-// take such a node for what it has only.
-func (r *Replicator) aimStored(view *perigee.View, fn *perigee.Function, aims map[perigee.RevisionID]aim, now time.Time) {
-	if !r.allowed(view, &holding{rev: fn.Live}) || !r.store.Has(fn.Live.Bundle) {
+// advertiseStored announces a bundle that is already on this node's disk. The planner assigns a node with a full disk
+// only the bundles it already has, and after a restart its peers do not know which those are.
+func (r *Replicator) advertiseStored(view *perigee.View, fn *perigee.Function, aims map[perigee.RevisionID]desiredState, now time.Time) {
+	if !r.allowed(view, &localRevision{rev: fn.Live}) || !r.store.Has(fn.Live.Bundle) {
 		return
 	}
-	aims[fn.Live.ID] = aim{warmth: perigee.Held, keep: true}
+	aims[fn.Live.ID] = desiredState{warmth: perigee.Held, keep: true}
 	if state, _ := r.trials.state(fn.Live.ID); state != perigee.TrialFailed && r.warmth(fn.Live.ID) == perigee.Absent {
-		r.try(fn.Live, perigee.Held, now)
+		r.replicateInBackground(fn.Live, perigee.Held, now)
 	}
 }
 
-// aimSpares has holders keep the bundles of revisions that somebody may go back to.
-func (r *Replicator) aimSpares(fn *perigee.Function, plan placement.Plan, aims map[perigee.RevisionID]aim, now time.Time) {
+// keepForRollback makes a replica store the bundles that are kept for rollbacks.
+func (r *Replicator) keepForRollback(fn *perigee.Function, plan placement.Plan, aims map[perigee.RevisionID]desiredState, now time.Time) {
 	if Wanted(plan, r.self().ID) == perigee.Absent {
 		return
 	}
 	for _, rev := range fn.Kept {
-		if _, aimed := aims[rev.ID]; aimed { // as the previous one it is warm for another while
+		if _, aimed := aims[rev.ID]; aimed { // the previous revision stays warm for a while
 			continue
 		}
-		aims[rev.ID] = aim{warmth: perigee.Held, keep: true, spare: true}
+		aims[rev.ID] = desiredState{warmth: perigee.Held, keep: true, spare: true}
 		if r.started && r.warmth(rev.ID) == perigee.Absent {
-			r.try(rev, perigee.Held, now)
+			r.replicateInBackground(rev, perigee.Held, now)
 		}
 	}
 }
 
-// covered reports whether all planned holders have a function's live revision, and there are some.
-func covered(view *perigee.View, fn *perigee.Function, plan placement.Plan) bool {
+// fullyReplicated reports whether the plan has replicas and all of them have the live revision.
+func fullyReplicated(view *perigee.View, fn *perigee.Function, plan placement.Plan) bool {
 	for _, id := range plan.Holders {
 		if p := view.Observed.Nodes[id]; p == nil || p.Revisions[fn.Live.ID] < Wanted(plan, id) {
 			return false
@@ -374,17 +374,17 @@ func (r *Replicator) warmByName() map[string][]perigee.RevisionID {
 	return warm
 }
 
-// NeededHere reports whether a live revision is here, wanted elsewhere, and nowhere else yet.
+// NeededHere reports whether this node has a live revision that has not yet been copied to its new replicas.
 func (r *Replicator) NeededHere(view *perigee.View) bool {
 	plans := r.plans.At(view)
 	for _, fn := range view.Desired.Functions {
-		h := r.have(fn.Live.ID)
+		h := r.lookup(fn.Live.ID)
 		if h == nil {
 			continue
 		}
 		others := plans.Plan(fn).Holders
 		if len(others) == 0 || slices.Contains(others, r.self().ID) {
-			continue // nobody else may have it, or this node does not drain
+			continue // no other node is eligible, or this node is not draining
 		}
 		if !slices.ContainsFunc(others, func(id perigee.NodeID) bool {
 			p := view.Observed.Nodes[id]
@@ -396,9 +396,9 @@ func (r *Replicator) NeededHere(view *perigee.View) bool {
 	return false
 }
 
-// try starts to bring a revision here, unless that is under way, failed a moment ago, or can't work
-// since nobody has it.
-func (r *Replicator) try(rev *perigee.Revision, to perigee.Warmth, now time.Time) {
+// replicateInBackground starts replicating a revision in the background, unless that is in progress, is in backoff, or
+// no node has the bundle.
+func (r *Replicator) replicateInBackground(rev *perigee.Revision, to perigee.Warmth, now time.Time) {
 	onDisk := r.store.Has(rev.Bundle)
 	if !onDisk && len(r.Holders(rev.ID)) == 0 {
 		return
@@ -410,13 +410,13 @@ func (r *Replicator) try(rev *perigee.Revision, to perigee.Warmth, now time.Time
 	}
 	r.trying[rev.ID] = true
 	r.work.Go(func() {
-		err := r.bring(rev, to, "", r.quiet)
+		err := r.replicate(rev, to, "", r.quiet)
 		r.mu.Lock()
 		delete(r.trying, rev.ID)
 		r.mu.Unlock()
 		select {
 		case r.news <- struct{}{}:
-		default: // the next round tells of this, too
+		default: // a round is already pending
 		}
 		if err != nil && !errors.Is(err, errStopping) {
 			r.log.Warn("failed to replicate a revision; will retry", "function", rev.Manifest.Name, "revision", rev.ID, "err", err)
@@ -424,36 +424,36 @@ func (r *Replicator) try(rev *perigee.Revision, to perigee.Warmth, now time.Time
 	})
 }
 
-// have returns what this node has of a revision, or nil.
-func (r *Replicator) have(id perigee.RevisionID) *holding { return r.here.get(id) }
+// lookup returns the local state of a revision, or nil.
+func (r *Replicator) lookup(id perigee.RevisionID) *localRevision { return r.here.get(id) }
 
 // warmth returns how warm a revision is here.
 func (r *Replicator) warmth(id perigee.RevisionID) perigee.Warmth {
-	if h := r.have(id); h != nil {
+	if h := r.lookup(id); h != nil {
 		return h.warmth
 	}
 	return perigee.Absent
 }
 
-// tell tells the cluster what is here and how trials go.
-func (r *Replicator) tell() {
-	r.mu.Lock() // the later of two that tell knows more
+// publishStatus publishes the local revisions and their canary states to the cluster.
+func (r *Replicator) publishStatus() {
+	r.mu.Lock() // keeps concurrent updates in order
 	defer r.mu.Unlock()
 	warmth := map[perigee.RevisionID]perigee.Warmth{}
 	for id, h := range r.here.all() {
 		warmth[id] = h.warmth
 	}
-	r.untold = len(warmth) - gossip.MaxRevisions
-	for _, id := range r.sparesLocked(r.untold) {
+	r.unadvertised = len(warmth) - gossip.MaxRevisions
+	for _, id := range r.rollbackRevisionsLocked(r.unadvertised) {
 		delete(warmth, id)
 	}
-	trials := r.trials.row()
+	trials := r.trials.publishedStates()
 	r.gossip.SetRow(func(row *perigee.Row) { row.Revisions, row.Trials = warmth, trials })
 }
 
-// sparesLocked returns so many of the revisions that are here for the case that somebody goes back to them, the
-// oldest first. The caller holds mu.
-func (r *Replicator) sparesLocked(most int) []perigee.RevisionID {
+// rollbackRevisionsLocked returns a limited number of the revisions kept for rollbacks, oldest first. The caller holds
+// mu.
+func (r *Replicator) rollbackRevisionsLocked(most int) []perigee.RevisionID {
 	if most <= 0 {
 		return nil
 	}
@@ -473,19 +473,19 @@ func (r *Replicator) sparesLocked(most int) []perigee.RevisionID {
 	return ids
 }
 
-// RowWorry says that the cluster does not know all that this node has.
+// RowWorry returns a warning if this node has more revisions than it can advertise.
 func (r *Replicator) RowWorry() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.untold <= 0 {
+	if r.unadvertised <= 0 {
 		return nil
 	}
 	return []string{fmt.Sprintf("%s has %d revisions more than the %d that it can advertise, so other nodes cannot "+
 		"find the oldest ones here for a rollback: remove unused functions (perigee rm), or add nodes",
-		r.self().ID, r.untold, gossip.MaxRevisions)}
+		r.self().ID, r.unadvertised, gossip.MaxRevisions)}
 }
 
-// CloseOutlets ends the connections of guests to others, after the end of all work.
+// CloseOutlets closes the guests' outbound connections. Call it after all work has stopped.
 func (r *Replicator) CloseOutlets() {
 	for _, h := range r.here.all() {
 		h.out.close()

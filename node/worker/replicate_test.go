@@ -30,9 +30,9 @@ import (
 
 // step runs one thorough round at a time and waits for the work it starts.
 func (s *single) step(at time.Time) {
-	s.rep.step(at, true)
+	s.rep.reconcile(at, true)
 	s.rep.work.Wait()
-	s.rep.tell()
+	s.rep.publishStatus()
 }
 
 // TestRelease follows a function from its first revision to its removal.
@@ -143,7 +143,7 @@ func TestArrivals(t *testing.T) {
 	s.wantStored("never recorded")
 
 	// A holder bounds what it takes on trust.
-	for i := range maxComing {
+	for i := range maxPendingDeploys {
 		if err := s.rep.Expect(&perigee.Function{Live: &perigee.Revision{ID: perigee.RevisionID(fmt.Sprint(i))}}); err != nil {
 			t.Fatalf("%d: %v", i, err)
 		}
@@ -198,7 +198,7 @@ func TestAwaited(t *testing.T) {
 	s.step(now)
 	for range 20 {
 		now = now.Add(time.Hour + 10*time.Second)
-		s.rep.idle.asked(s.rep.have(rev.ID), now)
+		s.rep.idle.recordRequest(s.rep.lookup(rev.ID), now)
 	}
 	s.step(now.Add(time.Second))
 	s.want("asked a moment ago", rev.ID, perigee.Warm)
@@ -257,7 +257,7 @@ func TestRestart(t *testing.T) {
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.rep.bring(rev, perigee.Warm, "x", s.rep.quiet); err != nil || !s.store.Has(rev.Bundle) {
+	if err := s.rep.replicate(rev, perigee.Warm, "x", s.rep.quiet); err != nil || !s.store.Has(rev.Bundle) {
 		t.Errorf("lost file: %v", err)
 	}
 }
@@ -303,7 +303,7 @@ func TestFetchLies(t *testing.T) {
 		"a long refusal": {member.Says(http.StatusForbidden, bytes.Repeat([]byte("no"), 1<<20)), "nono", sliceRefused},
 	} {
 		t.Run(name, func(t *testing.T) {
-			clear(s.rep.liars)
+			clear(s.rep.banned)
 			s.serveFrom(map[perigee.NodeID]member.Peer{"liar": lie.peer})
 			before := slicesThat(t, s, lie.outcome)
 			err := s.rep.Ensure(t.Context(), rev, perigee.Warm, "liar")
@@ -313,14 +313,14 @@ func TestFetchLies(t *testing.T) {
 			if got := slicesThat(t, s, lie.outcome); got <= before {
 				t.Errorf("it is not counted as %s", lie.outcome)
 			}
-			if lied := lie.outcome == sliceWrong; s.rep.distrusted("liar", time.Now()) != lied || s.rep.distrusted("liar", time.Now().Add(2*distrustTime)) {
+			if lied := lie.outcome == sliceWrong; s.rep.isBanned("liar", time.Now()) != lied || s.rep.isBanned("liar", time.Now().Add(2*banDuration)) {
 				t.Errorf("a node that lied, %v, is asked again at once, or never", lied)
 			}
 			s.want(name, rev.ID, perigee.Absent)
 			s.wantStored(name)
 		})
 	}
-	clear(s.rep.liars)
+	clear(s.rep.banned)
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(errStopping)
 	s.serveFrom(map[perigee.NodeID]member.Peer{"silent": func(r *http.Request) (*http.Response, error) {
@@ -446,12 +446,12 @@ func TestFailures(t *testing.T) {
 		t.Errorf("%d tries, want 2", got)
 	}
 	for i, want := range []time.Duration{1, 2, 4, 8, 16, 32, 60, 60} {
-		s.rep.note("x", errors.New("no"))
+		s.rep.recordAttempt("x", errors.New("no"))
 		if got := time.Until(s.rep.failed["x"].next).Round(time.Second); got != want*time.Second {
 			t.Errorf("after failure %d: %v, want %vs", i+1, got, int(want))
 		}
 	}
-	s.rep.note("x", nil)
+	s.rep.recordAttempt("x", nil)
 	if s.rep.LastError("x") != nil {
 		t.Error("a success is not forgetting the failures")
 	}
@@ -537,7 +537,7 @@ func TestSweepSpares(t *testing.T) {
 	s.step(now)
 	s.wantStored("still in use", p)
 	again()
-	s.rep.step(now.Add(time.Second), false)
+	s.rep.reconcile(now.Add(time.Second), false)
 	s.wantStored("a round that does not look at the disk", p)
 	s.rep.dirty = true
 	s.step(now.Add(time.Second))
@@ -574,7 +574,7 @@ func TestPlansKept(t *testing.T) {
 func TestFiles(t *testing.T) {
 	s := newSingle(t)
 	rev := s.deploy(s.pack("a", guest("1"), perigee.Policy{}))
-	files := s.rep.have(rev.ID).out.next
+	files := s.rep.lookup(rev.ID).out.next
 	for path, want := range map[string]int{"/sub/a.txt": 200, "/": 404, "/sub/": 404, "/sub": 404, "/none": 404, "/../sub/a.txt": 200} {
 		w := httptest.NewRecorder()
 		r := httptest.NewRequest("GET", "/", nil)
@@ -612,13 +612,13 @@ func TestManyRevisions(t *testing.T) {
 	const functions = 10_000
 	now := time.Now()
 	for i := range 3 * functions {
-		h := &holding{rev: &perigee.Revision{ID: perigee.RevisionID(fmt.Sprintf("%012x", i)), Created: now.Add(time.Duration(i) * time.Second)}, warmth: perigee.Held, spare: true}
+		h := &localRevision{rev: &perigee.Revision{ID: perigee.RevisionID(fmt.Sprintf("%012x", i)), Created: now.Add(time.Duration(i) * time.Second)}, warmth: perigee.Held, spare: true}
 		if i < functions {
 			h.warmth, h.spare = perigee.Warm, false
 		}
 		s.rep.here.set(h.rev.ID, h)
 	}
-	s.rep.tell()
+	s.rep.publishStatus()
 	told := s.View().Observed.Nodes[s.ID()].Revisions
 	for i, want := range map[int]perigee.Warmth{0: perigee.Warm, functions - 1: perigee.Warm, functions: perigee.Absent, 3*functions - 1: perigee.Held} {
 		if id := perigee.RevisionID(fmt.Sprintf("%012x", i)); told[id] != want {
@@ -631,7 +631,7 @@ func TestManyRevisions(t *testing.T) {
 	member.WantErr(t, "worries", errors.New(strings.Join(s.rep.RowWorry(), "\n")), "16000 revisions more")
 
 	traffic := map[string]perigee.Traffic{}
-	for i := range trafficMost {
+	for i := range maxReportedFunctions {
 		traffic[fmt.Sprintf("%063d", i)] = perigee.Traffic{Asked: 1 << 30, Busy: 1 << 30, Slots: 1 << 30}
 	}
 	s.SetRow(func(r *perigee.Row) { r.Traffic = traffic })

@@ -13,13 +13,12 @@ import (
 const (
 	scaleEvery = time.Second
 
-	// scaleSettle is how long after its start a node decides nothing: what members have to do with a function
-	// is still coming in.
+	// scaleSettle delays autoscaling after startup, until the peers' traffic reports have arrived.
 	scaleSettle = 5 * time.Second
 )
 
-// Scale decides the optional holders of the functions that a node is responsible for and tells the
-// cluster, until ctx ends.
+// Scale autoscales the functions that this node is responsible for and publishes their additional replicas, until ctx
+// is canceled.
 func Scale(ctx context.Context, self perigee.NodeID, g *gossip.Gossip, plans *Plans) error {
 	control.Pause(ctx, scaleSettle)
 	tick := time.NewTicker(scaleEvery)

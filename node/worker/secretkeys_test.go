@@ -36,7 +36,7 @@ func TestSecretKeyHandedOver(t *testing.T) {
 	s.submit(secret)
 	version := strconv.FormatUint(s.View().Desired.Secrets["shop"]["DB"].Version, 10)
 	ask := func(id perigee.NodeID, region perigee.Region) error {
-		_, err := s.secrets.handOver(perigee.NodeClaims{ID: id, Region: region}, "shop", "DB", version)
+		_, err := s.secrets.wrapKeyFor(perigee.NodeClaims{ID: id, Region: region}, "shop", "DB", version)
 		return err
 	}
 	if err := ask(s.ID(), "fra"); err != nil {
@@ -58,7 +58,7 @@ func TestSecretsLeave(t *testing.T) {
 	}}
 	for _, name := range []string{"stays", "goes"} {
 		s.secrets.opened[secretKey{name, "DB", 1}] = "hunter2"
-		s.secrets.keep(filepath.Join(s.secrets.dir, name+".DB"), 1, []byte("key"))
+		s.secrets.saveKey(filepath.Join(s.secrets.dir, name+".DB"), 1, []byte("key"))
 	}
 	s.secrets.Leave(d)
 	left, err := os.ReadDir(s.secrets.dir)
@@ -76,9 +76,9 @@ func TestSecretsOfManyFunctions(t *testing.T) {
 	s := newSingle(t)
 	d := &perigee.Desired{Regions: perigee.BuiltinRegions(), Secrets: map[string]map[string]*perigee.Secret{"shop": {"DB": {Name: "DB"}}}}
 	for i := range manySecretFiles {
-		s.secrets.keep(filepath.Join(s.secrets.dir, "pr-"+strconv.Itoa(i)+".KEY"), 1, []byte("key"))
+		s.secrets.saveKey(filepath.Join(s.secrets.dir, "pr-"+strconv.Itoa(i)+".KEY"), 1, []byte("key"))
 	}
-	s.secrets.keep(filepath.Join(s.secrets.dir, "shop.DB"), 1, []byte("key"))
+	s.secrets.saveKey(filepath.Join(s.secrets.dir, "shop.DB"), 1, []byte("key"))
 	s.secrets.Leave(d)
 	left, err := os.ReadDir(s.secrets.dir)
 	if err != nil || len(left) != 1 || left[0].Name() != "shop.DB" {

@@ -25,18 +25,17 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// Secrets opens the values of functions' secrets that this node may have. A value was sealed by the
-// person who set it to the nodes that the hard rules allowed then. A node that came to be allowed later
-// asks another that can open it: that one looks at the asking node's certificate and at the rules that
-// hold now, and hands over the key of the envelope, sealed to the asking node. What was handed over is
-// kept on disk in that form. Values are in memory only.
+// Secrets decrypts the function secrets that this node may read. The client that sets a secret encrypts it for the
+// nodes that the hard placement rules allow at that time. A node that becomes eligible later asks a peer for the
+// envelope key. The peer checks the node's certificate against the current rules and re-encrypts the key for it.
+// Received keys are stored in encrypted form, and plaintext values stay in memory.
 //
-//	POST /secrets/{function}/{name}/{version}   -> the envelope's key, sealed to the asking node
+//	POST /secrets/{function}/{name}/{version} -> the envelope key, encrypted for the requesting node
 type Secrets struct {
 	self    *identity.Node
 	gossip  *gossip.Gossip
 	control func(perigee.NodeID) http.RoundTripper
-	dir     string // has the keys that were handed over
+	dir     string // stores the keys received from peers
 	log     *slog.Logger
 
 	mu     sync.Mutex // guards opened
@@ -49,13 +48,13 @@ type secretKey struct {
 }
 
 const (
-	askSecretTime   = 3 * time.Second // for one node that has the secret
-	newValueTime    = 2 * time.Second // records reach all nodes within a fraction of it
-	maxWrap         = 1 << 10         // bytes of a sealed key, which has 80
-	manySecretFiles = 1024            // beyond, those of secrets that are gone are dropped
+	askSecretTime   = 3 * time.Second // timeout per peer
+	newValueTime    = 2 * time.Second // generous time for a new version to propagate
+	maxWrap         = 1 << 10         // size limit for an encrypted key, which has 80 bytes
+	manySecretFiles = 1024            // above this count, the key files of removed secrets are deleted
 )
 
-// NewSecrets returns the secrets of a node. dir is for keys that others hand over.
+// NewSecrets returns a Secrets that stores the keys received from peers in dir.
 func NewSecrets(self *identity.Node, g *gossip.Gossip, control func(perigee.NodeID) http.RoundTripper, dir string, log *slog.Logger) *Secrets {
 	s := &Secrets{
 		self: self, gossip: g, control: control, dir: dir, log: log,
@@ -65,13 +64,13 @@ func NewSecrets(self *identity.Node, g *gossip.Gossip, control func(perigee.Node
 	return s
 }
 
-// Leave forgets the secrets of functions that may not run here any more: the values, and the keys on disk. Once there
-// are many, it deletes the keys of secrets that are gone, too.
+// Leave deletes the values and key files of functions that may no longer run on this node. If there are many key files,
+// it also deletes those of removed secrets.
 func (s *Secrets) Leave(d *perigee.Desired) {
 	outside := func(function string) bool {
 		fn := d.Functions[function]
 		if fn == nil {
-			return false // one that is deployed again finds its keys
+			return false // keep the keys in case the function is deployed again
 		}
 		_, ok := placement.Allowed(fn.Policy(), s.self.Claims(), d.Regions)
 		return !ok
@@ -91,8 +90,8 @@ func (s *Secrets) Leave(d *perigee.Desired) {
 	}
 }
 
-// versions tells apart the values that a manifest asks for; "" = it asks for none.
-func versions(d *perigee.Desired, m *perigee.Manifest) string {
+// secretVersions returns a string that identifies the current versions of a manifest's secrets, or "" if it has none.
+func secretVersions(d *perigee.Desired, m *perigee.Manifest) string {
 	var b strings.Builder
 	for _, name := range m.Secrets {
 		fmt.Fprintf(&b, "%s=", name)
@@ -104,7 +103,7 @@ func versions(d *perigee.Desired, m *perigee.Manifest) string {
 	return b.String()
 }
 
-// env returns the environment of a guest: that of the manifest and the values of its secrets.
+// env returns a guest's environment: the manifest's variables and the secret values.
 func (s *Secrets) env(ctx context.Context, m *perigee.Manifest) (map[string]string, error) {
 	if len(m.Secrets) == 0 {
 		return m.Env, nil
@@ -123,23 +122,23 @@ func (s *Secrets) env(ctx context.Context, m *perigee.Manifest) (map[string]stri
 	return env, nil
 }
 
-// Value returns the value of a secret. One that was set a moment ago may be known to the nodes that are asked, and not
-// here yet: then the next version is waited for.
+// Value returns a secret's value. Peers may already have a newer version than this node, so after a failure it waits
+// briefly for the next version.
 func (s *Secrets) Value(ctx context.Context, function, name string) (v string, err error) {
 	err = fmt.Errorf("secret %s has no value: set it with `perigee secret set %s %s`", name, function, name)
 	tried := uint64(0)
 	control.Await(ctx, s.gossip, newValueTime, func() bool {
 		if e := s.gossip.View().Desired.Secrets[function][name]; e != nil && e.Version != tried {
 			tried = e.Version
-			v, err = s.open(ctx, function, e)
+			v, err = s.decrypt(ctx, function, e)
 		}
 		return err == nil
 	})
 	return v, err
 }
 
-// open returns a value, after asking other nodes for its key if it was not sealed to this one.
-func (s *Secrets) open(ctx context.Context, function string, e *perigee.Secret) (string, error) {
+// decrypt decrypts a secret, fetching its key from a peer if necessary.
+func (s *Secrets) decrypt(ctx context.Context, function string, e *perigee.Secret) (string, error) {
 	key := secretKey{function, e.Name, e.Version}
 	s.mu.Lock()
 	v, ok := s.opened[key]
@@ -159,14 +158,14 @@ func (s *Secrets) open(ctx context.Context, function string, e *perigee.Secret) 
 	defer s.mu.Unlock()
 	for k := range s.opened {
 		if k.function == function && k.name == e.Name {
-			delete(s.opened, k) // an older one
+			delete(s.opened, k) // an older version
 		}
 	}
 	s.opened[key] = string(text)
 	return string(text), nil
 }
 
-// envelope returns a secret's envelope as this node can open it.
+// envelope returns a secret's envelope with a key that this node can decrypt.
 func (s *Secrets) envelope(ctx context.Context, function string, e *perigee.Secret) (*identity.Envelope, error) {
 	env, err := identity.ParseEnvelope(e.Sealed)
 	if err != nil || env.SealedTo(s.self.Claims().ID) {
@@ -178,21 +177,21 @@ func (s *Secrets) envelope(ctx context.Context, function string, e *perigee.Secr
 			return env.With(identity.Wrap{Node: s.self.Claims().ID, Key: []byte(wrap)}), nil
 		}
 	}
-	wrap, err := s.ask(ctx, function, e, env)
+	wrap, err := s.fetchKey(ctx, function, e, env)
 	if err != nil {
 		return nil, err
 	}
 	env = env.With(identity.Wrap{Node: s.self.Claims().ID, Key: wrap})
 	if _, err := s.self.Unseal(env, identity.SecretContext(s.self.Cluster(), function, e.Name, e.Version)); err != nil {
-		return nil, err // the peer lied
+		return nil, err // the peer sent a wrong key
 	}
-	s.keep(file, e.Version, wrap)
+	s.saveKey(file, e.Version, wrap)
 	return env, nil
 }
 
-// keep saves a key that was handed over; another node may be gone when this one starts again. What can't be kept is no
-// reason not to run the function.
-func (s *Secrets) keep(file string, version uint64, wrap []byte) {
+// saveKey saves a key received from a peer, which may be down when this node restarts. A write error does not prevent
+// the function from running.
+func (s *Secrets) saveKey(file string, version uint64, wrap []byte) {
 	err := os.MkdirAll(s.dir, 0o700)
 	if err == nil {
 		err = atomicfile.Write(file, append([]byte(strconv.FormatUint(version, 10)+"\n"), wrap...))
@@ -202,9 +201,9 @@ func (s *Secrets) keep(file string, version uint64, wrap []byte) {
 	}
 }
 
-// ask has another node hand over the key of an envelope: one that it is sealed to, else any that runs
-// the function.
-func (s *Secrets) ask(ctx context.Context, function string, e *perigee.Secret, env *identity.Envelope) ([]byte, error) {
+// fetchKey requests an envelope key from peers, trying the original recipients before the other nodes that run the
+// function.
+func (s *Secrets) fetchKey(ctx context.Context, function string, e *perigee.Secret, env *identity.Envelope) ([]byte, error) {
 	v := s.gossip.View()
 	var first, rest []perigee.NodeID
 	for _, p := range v.Observed.ByID() {
@@ -212,14 +211,14 @@ func (s *Secrets) ask(ctx context.Context, function string, e *perigee.Secret, e
 		case p.ID == s.self.Claims().ID || p.State != perigee.NodeAlive && p.State != perigee.NodeSuspect:
 		case env.SealedTo(p.ID):
 			first = append(first, p.ID)
-		case runs(v, function, p):
+		case runsFunction(v, function, p):
 			rest = append(rest, p.ID)
 		}
 	}
 	errs := []error{errors.New("the secret is encrypted for other nodes, and none of them responds: set it again, or " +
 		"start one of them")}
 	for _, id := range append(first, rest...) {
-		wrap, err := s.askOne(ctx, id, function, e)
+		wrap, err := s.fetchKeyFrom(ctx, id, function, e)
 		if err == nil {
 			return wrap, nil
 		}
@@ -228,12 +227,12 @@ func (s *Secrets) ask(ctx context.Context, function string, e *perigee.Secret, e
 	return nil, errors.Join(errs...)
 }
 
-func runs(v *perigee.View, function string, p *perigee.Peer) bool {
+func runsFunction(v *perigee.View, function string, p *perigee.Peer) bool {
 	fn := v.Desired.Functions[function]
 	return fn != nil && (p.Revisions[fn.Live.ID] == perigee.Warm || slices.ContainsFunc(fn.Kept, func(r *perigee.Revision) bool { return p.Revisions[r.ID] == perigee.Warm }))
 }
 
-func (s *Secrets) askOne(ctx context.Context, id perigee.NodeID, function string, e *perigee.Secret) ([]byte, error) {
+func (s *Secrets) fetchKeyFrom(ctx context.Context, id perigee.NodeID, function string, e *perigee.Secret) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, askSecretTime)
 	defer cancel()
 	url := fmt.Sprintf("http://perigee/secrets/%s/%s/%d", function, e.Name, e.Version)
@@ -252,14 +251,14 @@ func (s *Secrets) askOne(ctx context.Context, id perigee.NodeID, function string
 	return io.ReadAll(io.LimitReader(resp.Body, maxWrap))
 }
 
-// Serve hands the key of a secret to a node that may run its function.
+// Serve sends a secret's key to a peer that may run the function.
 func (s *Secrets) Serve(w http.ResponseWriter, r *http.Request) {
 	peer, ok := control.PeerOf(r)
 	if !ok {
 		http.Error(w, "only nodes may ask for secrets", http.StatusForbidden)
 		return
 	}
-	wrap, err := s.handOver(peer, r.PathValue("function"), r.PathValue("name"), r.PathValue("version"))
+	wrap, err := s.wrapKeyFor(peer, r.PathValue("function"), r.PathValue("name"), r.PathValue("version"))
 	if err != nil {
 		s.log.Warn("refused to share a secret's key", "peer", peer.ID, "function", r.PathValue("function"), "err", err)
 		http.Error(w, err.Error(), http.StatusForbidden)
@@ -268,7 +267,7 @@ func (s *Secrets) Serve(w http.ResponseWriter, r *http.Request) {
 	w.Write(wrap.Key)
 }
 
-func (s *Secrets) handOver(peer perigee.NodeClaims, function, name, version string) (none identity.Wrap, err error) {
+func (s *Secrets) wrapKeyFor(peer perigee.NodeClaims, function, name, version string) (none identity.Wrap, err error) {
 	v := s.gossip.View()
 	fn, e := v.Desired.Functions[function], v.Desired.Secrets[function][name]
 	switch {
@@ -299,7 +298,7 @@ func (s *Secrets) handOver(peer perigee.NodeClaims, function, name, version stri
 	return s.self.Rewrap(env, identity.SecretContext(s.self.Cluster(), function, name, e.Version), identity.Recipient{Node: peer.ID, Key: p.Sealing})
 }
 
-// forget drops what belongs to secrets that are gone, or have other values now.
+// forget drops the cached values of removed or changed secrets.
 func (s *Secrets) forget(d *perigee.Desired) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

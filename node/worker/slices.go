@@ -16,24 +16,24 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// This file is the sender's side of the bundles that nodes fetch from one another, slice by slice.
+// This file serves bundle slices to peers.
 
 const (
-	maxSends     = 256 // answers under way, of slices and of lists of them: each has a slice in memory at most
-	maxPeerSends = 64  // to one node
+	maxSends     = 256 // concurrent transfers of slices and slice lists; each buffers at most one slice
+	maxPeerSends = 64  // concurrent transfers per peer
 	sendTime     = time.Minute
-	listTime     = workTime // for which a list of what comes goes on
+	listTime     = workTime // maximum duration of a slice list stream
 )
 
-// sends counts the answers under way. It is safe for concurrent use.
-type sends struct {
+// transferLimiter limits concurrent transfers. It is safe for concurrent use.
+type transferLimiter struct {
 	mu     sync.Mutex // guards the fields below
 	all    int
 	byPeer map[perigee.NodeID]int
 }
 
-// begin takes a place; false = there is none.
-func (s *sends) begin(to perigee.NodeID) bool {
+// begin acquires a transfer slot and reports whether one was available.
+func (s *transferLimiter) begin(to perigee.NodeID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.all >= maxSends || s.byPeer[to] >= maxPeerSends {
@@ -44,7 +44,7 @@ func (s *sends) begin(to perigee.NodeID) bool {
 	return true
 }
 
-func (s *sends) end(to perigee.NodeID) {
+func (s *transferLimiter) end(to perigee.NodeID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.all--
@@ -53,10 +53,9 @@ func (s *sends) end(to perigee.NodeID) {
 	}
 }
 
-// revisionOf finds a revision that is recorded, or one whose deploy is under way here, and the rules
-// that hold for it.
+// revisionOf returns a recorded or pending revision and its placement policy.
 func (r *Replicator) revisionOf(function string, id perigee.RevisionID) (*perigee.Revision, *perigee.Policy) {
-	if fn := r.expected(id); fn != nil && fn.Name == function {
+	if fn := r.pendingFunction(id); fn != nil && fn.Name == function {
 		return fn.Live, fn.Policy()
 	}
 	if rev, _, ok := r.gossip.RevisionByID(function, id); ok {
@@ -65,9 +64,9 @@ func (r *Replicator) revisionOf(function string, id perigee.RevisionID) (*perige
 	return nil, nil
 }
 
-// sendable finds the revision whose bundle a peer asks for, and takes a place for the answer, or answers
-// why the peer does not get it.
-func (r *Replicator) sendable(w http.ResponseWriter, req *http.Request) (rev *perigee.Revision, done func(), ok bool) {
+// beginTransfer authorizes a peer's request for a bundle and acquires a transfer slot. On failure, it writes an error
+// response.
+func (r *Replicator) beginTransfer(w http.ResponseWriter, req *http.Request) (rev *perigee.Revision, done func(), ok bool) {
 	peer, ok := control.PeerOf(req)
 	if !ok {
 		http.Error(w, "only nodes may fetch bundles", http.StatusForbidden)
@@ -91,7 +90,7 @@ func (r *Replicator) sendable(w http.ResponseWriter, req *http.Request) (rev *pe
 
 // ServeSlice sends one slice with its proof.
 func (r *Replicator) ServeSlice(w http.ResponseWriter, req *http.Request) {
-	rev, done, ok := r.sendable(w, req)
+	rev, done, ok := r.beginTransfer(w, req)
 	if !ok {
 		return
 	}
@@ -109,15 +108,14 @@ func (r *Replicator) ServeSlice(w http.ResponseWriter, req *http.Request) {
 		http.Error(w, err.Error(), http.StatusNotFound)
 		return
 	}
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(sendTime)) // a mesh stream has one
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(sendTime)) // mesh streams support deadlines
 	w.Header().Set("Content-Length", strconv.Itoa(len(sealed)))
 	_, _ = w.Write(sealed)
 }
 
-// ServeList sends the numbers of the slices that are here, and of the others as they come. It ends when
-// all are here.
+// ServeList streams the numbers of the available slices until the download is complete.
 func (r *Replicator) ServeList(w http.ResponseWriter, req *http.Request) {
-	rev, done, ok := r.sendable(w, req)
+	rev, done, ok := r.beginTransfer(w, req)
 	if !ok {
 		return
 	}
@@ -128,7 +126,7 @@ func (r *Replicator) ServeList(w http.ResponseWriter, req *http.Request) {
 		return
 	}
 	conn := http.NewResponseController(w)
-	_ = conn.SetWriteDeadline(time.Now().Add(listTime)) // a mesh stream has one
+	_ = conn.SetWriteDeadline(time.Now().Add(listTime)) // mesh streams support deadlines
 	for n := 0; ; {
 		more, news, err := p.After(n)
 		n += len(more)
@@ -140,7 +138,7 @@ func (r *Replicator) ServeList(w http.ResponseWriter, req *http.Request) {
 			return
 		}
 		if err != nil {
-			panic(http.ErrAbortHandler) // no more come, and not all have
+			panic(http.ErrAbortHandler) // the download stopped before it was complete
 		}
 		select {
 		case <-news:
@@ -158,7 +156,7 @@ func (r *Replicator) ServeEngine(w http.ResponseWriter, req *http.Request) {
 		return
 	}
 	defer r.Use(want)()
-	if err := r.keepEngine(req.Context(), want); err != nil {
+	if err := r.storeEngine(req.Context(), want); err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
@@ -168,7 +166,7 @@ func (r *Replicator) ServeEngine(w http.ResponseWriter, req *http.Request) {
 		return
 	}
 	defer in.Close()
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(workTime)) // a mesh stream has one
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(workTime)) // mesh streams support deadlines
 	w.Header().Set("Content-Length", fmt.Sprint(size))
 	if req.Method == http.MethodHead {
 		return

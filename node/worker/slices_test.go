@@ -60,7 +60,7 @@ func TestSliceList(t *testing.T) {
 	defer into.Close()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	f := &fetching{
+	f := &download{
 		r: wdc.rep, rev: rev, into: into, swarm: swarm.New("wdc-1", "wdc", into.Count(), time.Now()), ctx: ctx, events: make(chan func(), 64),
 		cancels: map[swarm.Ask]context.CancelCauseFunc{}, later: map[perigee.NodeID]time.Time{}, errs: map[perigee.NodeID]error{}, gave: map[perigee.NodeID]int{},
 	}
@@ -82,11 +82,11 @@ func TestSliceList(t *testing.T) {
 					t.Fatalf("%s: slice %d is asked for, want %d", what, a.Slice, want)
 				}
 				f.cancels[a] = func(error) {}
-				outcome, err := f.take(ctx, func(error) {}, a)
+				outcome, err := f.fetchSlice(ctx, func(error) {}, a)
 				if outcome != sliceOK {
 					t.Fatalf("%s: %s, %v", what, outcome, err)
 				}
-				f.settle(a, outcome, err)
+				f.handleOutcome(a, outcome, err)
 				return
 			}
 		}
@@ -97,7 +97,7 @@ func TestSliceList(t *testing.T) {
 	if got, _, _ := into.After(0); len(got) != 2 {
 		t.Errorf("%v are here, want two slices", got)
 	}
-	if outcome, err := f.take(ctx, func(error) {}, swarm.Ask{From: "fra-1", Slice: 2}); outcome != sliceAbsent {
+	if outcome, err := f.fetchSlice(ctx, func(error) {}, swarm.Ask{From: "fra-1", Slice: 2}); outcome != sliceAbsent {
 		t.Errorf("a slice that has not come there: %s, %v", outcome, err)
 	}
 	if err := coming.Close(); err != nil {
@@ -111,7 +111,7 @@ func TestSliceList(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Error("the list goes on after the fetch was given up")
 	}
-	if err := f.readList("fra-1"); !errors.Is(err, errNotComing) {
+	if err := f.readList("fra-1"); !errors.Is(err, errNotDownloading) {
 		t.Errorf("the list of what is not fetched: %v", err)
 	}
 	if _, err := s.store.Slice(rev.Bundle, 3); !errors.Is(err, bundle.ErrNotFound) {
@@ -133,7 +133,7 @@ func TestFetchOutside(t *testing.T) {
 
 // TestSends: answers under way are bounded, for one node and for all.
 func TestSends(t *testing.T) {
-	s := sends{byPeer: map[perigee.NodeID]int{}}
+	s := transferLimiter{byPeer: map[perigee.NodeID]int{}}
 	for i := range maxPeerSends {
 		if !s.begin("a") {
 			t.Fatalf("place %d is refused", i)

@@ -11,54 +11,51 @@ import (
 )
 
 const (
-	slowSpan = time.Minute     // how far back an average looks, about
-	fastSpan = 6 * time.Second // and one that shows what began a moment ago
+	slowSpan = time.Minute     // time constant of the long-term average
+	fastSpan = 6 * time.Second // time constant of the average that detects spikes
 
-	trafficMost = 500 // functions in a row: those with the most
+	maxReportedFunctions = 500 // only this many of the busiest functions are reported
 )
 
-// trafficMeter averages how much each function is asked for here, and how many of its requests run here at
-// once. It is for one goroutine.
+// trafficMeter averages each function's request rate and concurrency on this node. It is not safe for concurrent use.
 type trafficMeter struct {
 	at    time.Time
-	seen  map[*holding]int64 // what its requests had taken by then, in nanoseconds
-	lines map[string]*trafficLine
+	seen  map[*localRevision]int64 // total request duration at the last reading, in nanoseconds
+	lines map[string]*functionTraffic
 }
 
-// trafficLine is one function.
-type trafficLine struct {
-	total       uint64 // requests that asked for it by then
-	asked, busy lately
+// functionTraffic holds one function's averages.
+type functionTraffic struct {
+	total       uint64 // request count at the last reading
+	asked, busy movingAverages
 }
 
-// lately is an average over a minute, and one over seconds.
-type lately struct{ slow, fast float64 }
+// movingAverages is a pair of exponential moving averages, over slowSpan and fastSpan.
+type movingAverages struct{ slow, fast float64 }
 
-func (l *lately) add(x float64, elapsed time.Duration) {
+func (l *movingAverages) add(x float64, elapsed time.Duration) {
 	l.slow += (x - l.slow) * (1 - math.Exp(-float64(elapsed)/float64(slowSpan)))
 	l.fast += (x - l.fast) * (1 - math.Exp(-float64(elapsed)/float64(fastSpan)))
 }
 
-// sudden reports that it has become much more a moment ago, and not by chance: a single request is much
-// more than none.
-func (l *lately) sudden() bool { return l.fast > 2*l.slow+1 }
+// spiking reports a spike. The constant term keeps a single request to an idle function from counting as one.
+func (l *movingAverages) spiking() bool { return l.fast > 2*l.slow+1 }
 
-// now returns what counts, in hundredths.
-func (l *lately) now() uint32 {
+// value returns the slow average, or the fast one during a spike, in hundredths.
+func (l *movingAverages) value() uint32 {
 	x := l.slow
-	if l.sudden() {
+	if l.spiking() {
 		x = l.fast
 	}
 	return uint32(math.Round(min(100*x, math.MaxUint32)))
 }
 
-// read counts what happened since the last call. asked are the requests by function since the node started,
-// slots tells how many of a revision it runs at once. sudden reports that a function is asked for much more
-// than a moment ago.
-func (m *trafficMeter) read(here iter.Seq2[perigee.RevisionID, *holding], asked iter.Seq2[string, uint64], slots func(perigee.RevisionID) uint32, now time.Time) (out map[string]perigee.Traffic, sudden bool) {
+// read updates the averages. asked yields each function's total request count, and slots returns a revision's
+// concurrency limit. sudden reports a spike in any function's traffic.
+func (m *trafficMeter) read(here iter.Seq2[perigee.RevisionID, *localRevision], asked iter.Seq2[string, uint64], slots func(perigee.RevisionID) uint32, now time.Time) (out map[string]perigee.Traffic, sudden bool) {
 	elapsed := now.Sub(m.at)
 	first := m.at.IsZero()
-	seen, busy, room := make(map[*holding]int64, len(m.seen)), map[string]float64{}, map[string]uint32{}
+	seen, busy, room := make(map[*localRevision]int64, len(m.seen)), map[string]float64{}, map[string]uint32{}
 	for id, h := range here {
 		seen[h] = h.busy.Load()
 		name := h.rev.Manifest.Name
@@ -70,11 +67,11 @@ func (m *trafficMeter) read(here iter.Seq2[perigee.RevisionID, *holding], asked 
 		}
 	}
 	if first {
-		m.lines = map[string]*trafficLine{}
+		m.lines = map[string]*functionTraffic{}
 	}
-	rate := map[string]float64{} // the functions that are asked for here, or were
+	rate := map[string]float64{} // functions with current or past requests
 	for name, total := range asked {
-		l := m.line(name)
+		l := m.forFunction(name)
 		rate[name] = 0
 		if total >= l.total && elapsed > 0 && !first {
 			rate[name] = float64(total-l.total) / elapsed.Seconds()
@@ -82,7 +79,7 @@ func (m *trafficMeter) read(here iter.Seq2[perigee.RevisionID, *holding], asked 
 		l.total = total
 	}
 	for name := range busy {
-		m.line(name)
+		m.forFunction(name)
 	}
 	m.at, m.seen = now, seen
 	out = map[string]perigee.Traffic{}
@@ -91,23 +88,23 @@ func (m *trafficMeter) read(here iter.Seq2[perigee.RevisionID, *holding], asked 
 			l.asked.add(rate[name], elapsed)
 			l.busy.add(busy[name], elapsed)
 		}
-		t := perigee.Traffic{Asked: l.asked.now(), Busy: l.busy.now(), Slots: room[name]}
+		t := perigee.Traffic{Asked: l.asked.value(), Busy: l.busy.value(), Slots: room[name]}
 		switch {
 		case t.Asked > 0 || t.Busy > 0:
 			out[name] = t
-			sudden = sudden || l.asked.sudden() || l.busy.sudden()
+			sudden = sudden || l.asked.spiking() || l.busy.spiking()
 		default:
 			if _, known := rate[name]; !known {
 				delete(m.lines, name)
 			}
 		}
 	}
-	most(out, trafficMost)
+	keepBusiest(out, maxReportedFunctions)
 	return out, sudden
 }
 
-// Traffic says how much functions are asked for here, after asked, which counts the requests of each. sudden reports that
-// one is asked for much more than a moment ago. It is for one goroutine.
+// Traffic returns each function's traffic on this node, given its total request count in asked. sudden reports a spike.
+// It is not safe for concurrent use.
 func (r *Replicator) Traffic(asked iter.Seq2[string, uint64], now time.Time) (out map[string]perigee.Traffic, sudden bool) {
 	return r.meter.read(r.here.all(), asked, func(id perigee.RevisionID) uint32 {
 		l, _ := r.runtime.Stats(id)
@@ -115,17 +112,17 @@ func (r *Replicator) Traffic(asked iter.Seq2[string, uint64], now time.Time) (ou
 	}, now)
 }
 
-func (m *trafficMeter) line(name string) *trafficLine {
+func (m *trafficMeter) forFunction(name string) *functionTraffic {
 	l := m.lines[name]
 	if l == nil {
-		l = &trafficLine{}
+		l = &functionTraffic{}
 		m.lines[name] = l
 	}
 	return l
 }
 
-// most keeps the n functions with the most traffic.
-func most(all map[string]perigee.Traffic, n int) {
+// keepBusiest keeps the n functions with the most traffic.
+func keepBusiest(all map[string]perigee.Traffic, n int) {
 	if len(all) <= n {
 		return
 	}

@@ -11,9 +11,9 @@ import (
 
 // TestTraffic has a function asked for all the time for some minutes, then much more, and then not at all.
 func TestTraffic(t *testing.T) {
-	h := &holding{rev: &perigee.Revision{Manifest: perigee.Manifest{Name: "hello"}}, warmth: perigee.Warm}
-	idle := &holding{rev: &perigee.Revision{Manifest: perigee.Manifest{Name: "idle"}}}
-	here := map[perigee.RevisionID]*holding{"a": h, "b": idle}
+	h := &localRevision{rev: &perigee.Revision{Manifest: perigee.Manifest{Name: "hello"}}, warmth: perigee.Warm}
+	idle := &localRevision{rev: &perigee.Revision{Manifest: perigee.Manifest{Name: "idle"}}}
+	here := map[perigee.RevisionID]*localRevision{"a": h, "b": idle}
 	asked := map[string]uint64{"idle": 0}
 	var m trafficMeter
 	now := time.Now()
@@ -61,11 +61,11 @@ func TestTraffic(t *testing.T) {
 // A row tells of the functions with the most traffic.
 func TestTrafficOfMany(t *testing.T) {
 	all := map[string]perigee.Traffic{"busy": {Busy: 5}, "asked": {Asked: 5}, "both": {Asked: 3, Busy: 3}}
-	for i := range trafficMost {
+	for i := range maxReportedFunctions {
 		all[fmt.Sprint("f", i)] = perigee.Traffic{Asked: 1}
 	}
-	most(all, trafficMost)
-	if len(all) != trafficMost || all["busy"].Busy == 0 || all["asked"].Asked == 0 || all["both"].Busy == 0 {
+	keepBusiest(all, maxReportedFunctions)
+	if len(all) != maxReportedFunctions || all["busy"].Busy == 0 || all["asked"].Asked == 0 || all["both"].Busy == 0 {
 		t.Errorf("%d functions remain, busy %v, asked %v, both %v", len(all), all["busy"], all["asked"], all["both"])
 	}
 }

@@ -20,44 +20,43 @@ import (
 )
 
 const (
-	// A revision that a node has for the first time is tried: it passes after trialRequests requests, or
-	// after Config.Trial when fewer come.
+	// A revision's first run on a node is a canary run, called a trial. It passes after trialRequests requests or after
+	// the configured trial duration.
 	trialRequests = 20
-	// trialFaults of the first trialRequests requests end the trial as failed; fewer do, if they are
-	// at least half of those that came when the time is over.
+	// A trial fails after trialFaults failed requests, or if at least half of its requests have failed when the time is
+	// up.
 	trialFaults = 3
-	// trialDeaths of this node while it tried a revision end the trial as failed. One may be chance.
+	// A trial fails after the node has crashed trialDeaths times during it. A single crash may be a coincidence.
 	trialDeaths = 2
 
 	DefaultTrial = 2 * time.Second
 	maxTrialFile = 4 << 10
 )
 
-// Trials is what this node knows of the revisions it ran, or is about to run, for the first time. It
-// is kept on disk, one small file a revision, written before the revision can do harm: a node that
-// dies with a revision under trial counts that death when it starts again.
+// Trials tracks the canary runs of revisions on this node. Each revision has a small state file that is written before
+// its code runs, so that a node can count a crash during a trial when it restarts.
 type Trials struct {
-	dir  string
-	soak time.Duration
-	log  *slog.Logger
-	told func() // called without mu, after something changed that other nodes are to hear
+	dir      string
+	soak     time.Duration
+	log      *slog.Logger
+	onChange func() // called without mu after a change that must be published
 
-	mu     sync.Mutex // guards all
+	mu     sync.Mutex // guards the fields below
 	byRev  map[perigee.RevisionID]*trial
-	rested bool // another process may have the files
+	closed bool // writes are disabled because another process may own the files
 }
 
-// trial is one revision's. The exported fields are on disk.
+// trial is the canary state of one revision. The exported fields are persisted.
 type trial struct {
 	State  perigee.Trial `json:"state"`
-	Deaths int           `json:"deaths,omitempty"` // how often this node died while State was Trying
+	Deaths int           `json:"deaths,omitempty"` // node crashes while State was Trying
 	Reason string        `json:"reason,omitempty"` // why it failed
 
-	lenient   bool // there is nothing to go back to: faults do not end it
+	lenient   bool // there is no earlier revision, so failed requests do not fail the trial
 	began     time.Time
 	done, bad int
 	result    probeResult
-	answered  chan struct{} // closed when result is set; nil = nothing was asked
+	answered  chan struct{} // closed when result is set; nil if there is no probe
 }
 
 func (tr *trial) probing() bool {
@@ -73,9 +72,9 @@ func (tr *trial) faults() string {
 	return fmt.Sprintf("%d of its first %d requests failed", tr.bad, tr.done)
 }
 
-// OpenTrials reads what a former process knew, and counts its death if it tried something.
+// OpenTrials loads the canary state from disk and counts a crash for each trial that was still running.
 func OpenTrials(dir string, soak time.Duration, log *slog.Logger) (*Trials, error) {
-	t := &Trials{dir: dir, soak: soak, log: log, told: func() {}, byRev: map[perigee.RevisionID]*trial{}}
+	t := &Trials{dir: dir, soak: soak, log: log, onChange: func() {}, byRev: map[perigee.RevisionID]*trial{}}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open canary state: %w", err)
 	}
@@ -86,14 +85,14 @@ func OpenTrials(dir string, soak time.Duration, log *slog.Logger) (*Trials, erro
 	for _, f := range files {
 		id := perigee.RevisionID(f.Name())
 		if strings.HasPrefix(f.Name(), ".") {
-			_ = os.Remove(filepath.Join(dir, f.Name())) // half a write
+			_ = os.Remove(filepath.Join(dir, f.Name())) // left by an interrupted write
 			continue
 		}
 		tr := &trial{}
 		b, err := os.ReadFile(filepath.Join(dir, f.Name()))
 		b, whole := digest.CutLine(b)
 		if err != nil || !whole || len(b) > maxTrialFile || json.Unmarshal(b, tr) != nil {
-			tr = &trial{State: perigee.Untried} // it is tried anew
+			tr = &trial{State: perigee.Untried} // repeat the trial
 		}
 		t.byRev[id] = tr
 		if tr.State != perigee.Trying {
@@ -104,15 +103,15 @@ func OpenTrials(dir string, soak time.Duration, log *slog.Logger) (*Trials, erro
 			tr.State, tr.Reason = perigee.TrialFailed, fmt.Sprintf("the node crashed %d times during the revision's canary run", tr.Deaths)
 			log.Error("revision quarantined", "revision", id, "err", tr.Reason)
 		}
-		if err := t.save(id, tr); err != nil { // a node must start; what can't be noted is not tried, see begin
+		if err := t.save(id, tr); err != nil { // not fatal: begin refuses to run a trial that it cannot save
 			log.Warn("failed to record a crash during a canary run", "revision", id, "err", err)
 		}
 	}
 	return t, nil
 }
 
-// expect notes a revision that this node has no word of yet: passed tells whether others proved it.
-func (t *Trials) expect(id perigee.RevisionID, passed func() bool) error {
+// register registers a revision if it is new to this node. passed reports whether it has already passed on other nodes.
+func (t *Trials) register(id perigee.RevisionID, passed func() bool) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.byRev[id] != nil {
@@ -125,8 +124,8 @@ func (t *Trials) expect(id perigee.RevisionID, passed func() bool) error {
 	return t.put(id, tr)
 }
 
-// begin notes that a revision is about to run here for the first time. It returns an error for one
-// that failed, unless forced, and when the note can't be written: what is not noted must not run.
+// begin records that a trial is starting. It returns an error if the revision has already failed, unless forced is set.
+// It also fails if the state cannot be saved, because a crash would then go uncounted.
 func (t *Trials) begin(id perigee.RevisionID, lenient, probe, forced bool) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -136,7 +135,7 @@ func (t *Trials) begin(id perigee.RevisionID, lenient, probe, forced bool) error
 	}
 	switch {
 	case tr.State == perigee.TrialNone:
-		return nil // it is on disk already, and a full one takes no note
+		return nil // already saved; a write would fail on a full disk
 	case forced:
 		tr.State = perigee.TrialNone
 		return t.put(id, tr)
@@ -150,7 +149,7 @@ func (t *Trials) begin(id perigee.RevisionID, lenient, probe, forced bool) error
 	return t.put(id, tr)
 }
 
-// loaded starts the time of a trial; with an error, which says nothing of the revision, it is put off.
+// loaded starts a trial's timer. A non-nil err is a load failure unrelated to the revision, and postpones the trial.
 func (t *Trials) loaded(id perigee.RevisionID, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -170,8 +169,8 @@ func (t *Trials) loaded(id perigee.RevisionID, err error) {
 // errFailedTrial is returned for a revision that failed on this node.
 var errFailedTrial = errors.New("the revision failed on this node")
 
-// note counts a request that a revision answered, or spoilt.
-func (t *Trials) note(id perigee.RevisionID, bad bool) {
+// recordRequest counts a successful or failed request in a running trial.
+func (t *Trials) recordRequest(id perigee.RevisionID, bad bool) {
 	t.mu.Lock()
 	tr := t.byRev[id]
 	if tr == nil || tr.State != perigee.Trying {
@@ -189,16 +188,16 @@ func (t *Trials) note(id perigee.RevisionID, bad bool) {
 	}
 }
 
-// asks reports whether this node is to ask a revision something, and has no answer yet.
-func (t *Trials) asks(id perigee.RevisionID) bool {
+// probePending reports whether a revision's probe is still pending.
+func (t *Trials) probePending(id perigee.RevisionID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	tr := t.byRev[id]
 	return tr != nil && tr.State == perigee.Trying && tr.probing()
 }
 
-// probed notes how a revision answered this node.
-func (t *Trials) probed(id perigee.RevisionID, got probeResult) {
+// recordProbe records a probe result.
+func (t *Trials) recordProbe(id perigee.RevisionID, got probeResult) {
 	t.mu.Lock()
 	tr := t.byRev[id]
 	fails := got.bad && tr != nil && (got.health || !tr.lenient)
@@ -217,9 +216,9 @@ func (t *Trials) probed(id perigee.RevisionID, got probeResult) {
 	}
 }
 
-// probeOf waits for what a revision that is tried answers this node, and reports whether anything was asked. The
-// result has no text if ctx ended before.
-func (t *Trials) probeOf(ctx context.Context, id perigee.RevisionID) (got probeResult, asked bool) {
+// awaitProbe waits for a revision's probe result and reports whether there is a probe. The result has no text if ctx
+// was canceled first.
+func (t *Trials) awaitProbe(ctx context.Context, id perigee.RevisionID) (got probeResult, asked bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	tr := t.byRev[id]
@@ -236,8 +235,8 @@ func (t *Trials) probeOf(ctx context.Context, id perigee.RevisionID) (got probeR
 	return tr.result, true
 }
 
-// settle ends the trials whose time is over, or that have seen enough.
-func (t *Trials) settle(now time.Time) {
+// finishDue completes the trials that have reached their time limit or request count.
+func (t *Trials) finishDue(now time.Time) {
 	var changed bool
 	failed := map[perigee.RevisionID]string{}
 	t.mu.Lock()
@@ -262,15 +261,15 @@ func (t *Trials) settle(now time.Time) {
 		t.fail(id, why)
 	}
 	if changed {
-		t.told()
+		t.onChange()
 	}
 }
 
-// fail ends a trial.
+// fail marks a trial as failed.
 func (t *Trials) fail(id perigee.RevisionID, why string) {
 	t.mu.Lock()
 	tr := t.byRev[id]
-	if t.rested || tr == nil || tr.State == perigee.TrialNone || tr.State == perigee.TrialFailed {
+	if t.closed || tr == nil || tr.State == perigee.TrialNone || tr.State == perigee.TrialFailed {
 		t.mu.Unlock()
 		return
 	}
@@ -280,15 +279,15 @@ func (t *Trials) fail(id perigee.RevisionID, why string) {
 	}
 	t.mu.Unlock()
 	t.log.Error("revision quarantined", "revision", id, "err", why)
-	t.told()
+	t.onChange()
 }
 
-// Rest ends the life of a process in good order: what was tried is tried again by the next. Nothing is noted
-// from then on.
+// Rest prepares for a clean exit. It resets running trials so that the next process repeats them without counting a
+// crash, and disables further writes.
 func (t *Trials) Rest() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	defer func() { t.rested = true }()
+	defer func() { t.closed = true }()
 	for id, tr := range t.byRev {
 		if tr.State == perigee.Trying {
 			tr.State = perigee.Untried
@@ -299,12 +298,12 @@ func (t *Trials) Rest() {
 	}
 }
 
-// forget drops the revisions that nothing knows any more.
+// forget deletes the state of revisions that no longer exist.
 func (t *Trials) forget(known func(perigee.RevisionID) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id := range t.byRev {
-		if !known(id) && !t.rested {
+		if !known(id) && !t.closed {
 			delete(t.byRev, id)
 			if err := os.Remove(filepath.Join(t.dir, string(id))); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				t.log.Warn("failed to delete a revision's canary state", "revision", id, "err", err)
@@ -313,7 +312,7 @@ func (t *Trials) forget(known func(perigee.RevisionID) bool) {
 	}
 }
 
-// state returns what other nodes are to hear of a revision.
+// state returns a revision's trial state and the reason for any failure.
 func (t *Trials) state(id perigee.RevisionID) (perigee.Trial, string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -323,8 +322,8 @@ func (t *Trials) state(id perigee.RevisionID) (perigee.Trial, string) {
 	return perigee.TrialNone, ""
 }
 
-// row returns what this node's row says: nothing of what passed.
-func (t *Trials) row() map[perigee.RevisionID]perigee.Trial {
+// publishedStates returns the trial states to publish in the node's gossip status. Passed trials are omitted.
+func (t *Trials) publishedStates() map[perigee.RevisionID]perigee.Trial {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var out map[perigee.RevisionID]perigee.Trial
@@ -339,17 +338,16 @@ func (t *Trials) row() map[perigee.RevisionID]perigee.Trial {
 	return out
 }
 
-// put notes a trial in memory and on disk; mu is held.
+// put stores a trial in memory and on disk. The caller holds mu.
 func (t *Trials) put(id perigee.RevisionID, tr *trial) error {
-	if t.rested {
+	if t.closed {
 		return control.ErrRestarts
 	}
 	t.byRev[id] = tr
 	return t.save(id, tr)
 }
 
-// save writes the file whole or not at all. It is not synced: what it guards against is the death of
-// a process, which the system's cache outlives.
+// save writes a trial's file atomically. It does not fsync, because the file only has to survive a process crash.
 func (t *Trials) save(id perigee.RevisionID, tr *trial) error {
 	b, err := json.Marshal(tr)
 	if err != nil {

@@ -58,12 +58,12 @@ func TestTrialEnds(t *testing.T) {
 			tr := trialsIn(t, t.TempDir())
 			tr.mustBegin(t, "r")
 			for range tt.good {
-				tr.note("r", false)
+				tr.recordRequest("r", false)
 			}
 			for range tt.bad {
-				tr.note("r", true)
+				tr.recordRequest("r", true)
 			}
-			tr.settle(time.Now().Add(tt.after))
+			tr.finishDue(time.Now().Add(tt.after))
 			wantState(t, tr, "r", tt.want)
 		})
 	}
@@ -74,9 +74,9 @@ func TestTrialEnds(t *testing.T) {
 		}
 		tr.loaded("r", nil)
 		for range trialFaults {
-			tr.note("r", true)
+			tr.recordRequest("r", true)
 		}
-		tr.settle(time.Now().Add(time.Hour))
+		tr.finishDue(time.Now().Add(time.Hour))
 		wantState(t, tr, "r", perigee.TrialNone)
 	})
 	t.Run("first route", func(t *testing.T) {
@@ -86,12 +86,12 @@ func TestTrialEnds(t *testing.T) {
 				t.Fatal(err)
 			}
 			tr.loaded(id, nil)
-			tr.probed(id, probeResult{text: "no", bad: true})
-			if got, ok := tr.probeOf(t.Context(), id); !ok || !strings.HasPrefix(got.text, "no") {
+			tr.recordProbe(id, probeResult{text: "no", bad: true})
+			if got, ok := tr.awaitProbe(t.Context(), id); !ok || !strings.HasPrefix(got.text, "no") {
 				t.Errorf("%s: %+v, %v", id, got, ok)
 			}
 		}
-		tr.settle(time.Now().Add(time.Hour))
+		tr.finishDue(time.Now().Add(time.Hour))
 		wantState(t, tr, "first", perigee.TrialNone)
 		wantState(t, tr, "second", perigee.TrialFailed)
 	})
@@ -102,14 +102,14 @@ func TestTrialEnds(t *testing.T) {
 				t.Fatal(err)
 			}
 			tr.loaded(id, nil)
-			tr.settle(time.Now().Add(time.Hour))
+			tr.finishDue(time.Now().Add(time.Hour))
 			wantState(t, tr, id, perigee.Trying)
-			tr.probed(id, probeResult{bad: bad, health: true})
+			tr.recordProbe(id, probeResult{bad: bad, health: true})
 		}
-		tr.settle(time.Now().Add(time.Hour))
+		tr.finishDue(time.Now().Add(time.Hour))
 		wantState(t, tr, "good", perigee.TrialNone)
 		wantState(t, tr, "bad", perigee.TrialFailed)
-		if row := tr.row(); len(row) != 1 || row["bad"] != perigee.TrialFailed {
+		if row := tr.publishedStates(); len(row) != 1 || row["bad"] != perigee.TrialFailed {
 			t.Errorf("row %v, want what failed only", row)
 		}
 	})
@@ -121,7 +121,7 @@ func TestTrialDeaths(t *testing.T) {
 	tr := trialsIn(t, dir)
 	tr.mustBegin(t, "bad")
 	tr.mustBegin(t, "good")
-	tr.settle(time.Now().Add(time.Hour))
+	tr.finishDue(time.Now().Add(time.Hour))
 	wantState(t, tr, "good", perigee.TrialNone)
 	tr = trialsIn(t, dir)
 	wantState(t, tr, "bad", perigee.TrialNone) // it had passed, too
@@ -163,7 +163,7 @@ func TestTrialFiles(t *testing.T) {
 	if err != nil || len(files) > 0 {
 		t.Errorf("left: %v, %v", files, err)
 	}
-	if err := tr.expect("new", func() bool { return true }); err != nil {
+	if err := tr.register("new", func() bool { return true }); err != nil {
 		t.Fatal(err)
 	}
 	wantState(t, tr, "new", perigee.TrialNone)
@@ -181,7 +181,7 @@ func TestTrialsRest(t *testing.T) {
 	}
 	for what, err := range map[string]error{
 		"begin a trial":     tr.begin("b", false, false, false),
-		"expect a revision": tr.expect("c", func() bool { return true }),
+		"expect a revision": tr.register("c", func() bool { return true }),
 	} {
 		if !errors.Is(err, control.ErrRestarts) {
 			t.Errorf("%s: %v", what, err)

@@ -12,14 +12,13 @@ import (
 )
 
 const (
-	tunnelBill   = 10 * time.Second // how often an open WebSocket is counted
-	tunnelLinger = 2 * time.Second  // for the origin's last words after the client's end
+	tunnelBill   = 10 * time.Second // metering interval for an open WebSocket
+	tunnelLinger = 2 * time.Second  // time for the origin's remaining data after the client closes
 )
 
-// tunnel copies what client and origin say to one another after their connection became a WebSocket, until
-// one of them ends it or ctx does. The guest has ended: bytes and time are counted for the function, and
-// nothing else. It returns at once if there is no such connection.
-func (m *metered) tunnel(ctx context.Context, client io.Reader) error {
+// tunnel copies data between the client and the origin after a WebSocket upgrade, until either side closes or ctx is
+// canceled. The guest has finished, so only bytes and time are billed. It returns immediately if there was no upgrade.
+func (m *meteredWriter) tunnel(ctx context.Context, client io.Reader) error {
 	if m.upgrade == nil || m.status != http.StatusSwitchingProtocols {
 		return nil
 	}
@@ -27,19 +26,19 @@ func (m *metered) tunnel(ctx context.Context, client io.Reader) error {
 	if conn == nil {
 		return nil
 	}
-	closing := sync.OnceFunc(func() { _ = conn.Close() }) // what it had to say was read or is not wanted
+	closing := sync.OnceFunc(func() { _ = conn.Close() }) // unread data is no longer needed
 	defer closing()
 	defer context.AfterFunc(ctx, closing)()
 
-	var t tally
+	var t tunnelCounters
 	var billing sync.WaitGroup
 	done := make(chan struct{})
-	billing.Go(func() { t.bill(&m.bill, done) })
+	billing.Go(func() { t.bill(&m.requestUsage, done) })
 	defer billing.Wait()
 	defer close(done)
 	var left atomic.Bool
-	go func() { // ends with the client's stream, which the caller ends
-		_, _ = io.Copy(counting{conn, &t.in}, client) // the reader below sees what became of the origin
+	go func() { // exits when the caller closes the client's stream
+		_, _ = io.Copy(countingWriter{conn, &t.in}, client) // the read loop below detects origin errors
 		left.Store(true)
 		time.AfterFunc(tunnelLinger, closing)
 	}()
@@ -49,7 +48,7 @@ func (m *metered) tunnel(ctx context.Context, client io.Reader) error {
 		if n > 0 {
 			t.out.Add(int64(n))
 			if _, err := m.ResponseWriter.Write(buf[:n]); err != nil {
-				return context.Canceled // the client takes no more
+				return context.Canceled // the client has disconnected
 			}
 		}
 		switch {
@@ -64,8 +63,8 @@ func (m *metered) tunnel(ctx context.Context, client io.Reader) error {
 	}
 }
 
-// close ends the connection to an origin that the response was not about: the guest answered otherwise.
-func (m *metered) close() {
+// close closes an upgraded origin connection that is unused because the guest sent a different response.
+func (m *meteredWriter) close() {
 	if m.upgrade == nil {
 		return
 	}
@@ -74,11 +73,11 @@ func (m *metered) close() {
 	}
 }
 
-// tally is what went through a tunnel.
-type tally struct{ in, out atomic.Int64 }
+// tunnelCounters counts the bytes that pass through a tunnel.
+type tunnelCounters struct{ in, out atomic.Int64 }
 
-// bill counts what has gone through, now and then and at the end.
-func (t *tally) bill(b *bill, done <-chan struct{}) {
+// bill records the tunnel's usage periodically and when it closes.
+func (t *tunnelCounters) bill(b *requestUsage, done <-chan struct{}) {
 	tick := time.NewTicker(tunnelBill)
 	defer tick.Stop()
 	last, in, out := time.Now(), int64(0), int64(0)
@@ -94,13 +93,13 @@ func (t *tally) bill(b *bill, done <-chan struct{}) {
 	}
 }
 
-// counting counts what is written.
-type counting struct {
+// countingWriter is a Writer that counts bytes.
+type countingWriter struct {
 	io.Writer
 	bytes *atomic.Int64
 }
 
-func (c counting) Write(p []byte) (int, error) {
-	c.bytes.Add(int64(len(p))) // before: the end that it may cause is counted then
+func (c countingWriter) Write(p []byte) (int, error) {
+	c.bytes.Add(int64(len(p))) // count first, because the write may close the tunnel
 	return c.Writer.Write(p)
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/peerlink"
 )
 
-// PeerOf returns the node that a request came from; false = it came from none.
+// PeerOf returns the node that sent a request, or false if the sender is not a node.
 func PeerOf(r *http.Request) (perigee.NodeClaims, bool) { return peerlink.PeerFrom(r.Context()) }
 
 // MembersOnly refuses requests that do not come from a node.
@@ -24,14 +24,14 @@ func MembersOnly(h http.HandlerFunc) http.Handler {
 	})
 }
 
-// WriteJSON answers with a value.
+// WriteJSON writes v as a JSON response.
 func WriteJSON(w http.ResponseWriter, status int, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
 	json.NewEncoder(w).Encode(v)
 }
 
-// Done answers that something was done, or why not.
+// Done responds with 204 if err is nil, and otherwise with 409 and the error text.
 func Done(w http.ResponseWriter, err error) {
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusConflict)
@@ -40,7 +40,7 @@ func Done(w http.ResponseWriter, err error) {
 	w.WriteHeader(http.StatusNoContent)
 }
 
-// ErrorText reads what a peer says of an error.
+// ErrorText reads the error message from a peer's response body.
 func ErrorText(r io.Reader) string {
 	text, err := io.ReadAll(io.LimitReader(r, 4<<10))
 	if s := strings.TrimSpace(string(text)); s != "" || err == nil {

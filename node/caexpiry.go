@@ -10,14 +10,14 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// This file is about dates that need a person. No CA ends for the nodes of this release (package
-// identity); the dates of those that the first release made count for its own nodes, and for clients.
+// This file warns about the expiry of the cluster's CAs. Current nodes ignore CA expiry dates (see package identity),
+// but clients and nodes of version 0.1.0 enforce them.
 
-// endWarning is how long before such a date `perigee status` speaks of it.
-const endWarning = 365 * 24 * time.Hour
+// caExpiryNotice is how long before a CA expires `perigee status` starts to warn.
+const caExpiryNotice = 365 * 24 * time.Hour
 
-// newEndMetrics makes and registers the metric of the first of these dates.
-func newEndMetrics(reg prometheus.Registerer, end time.Time) {
+// newCAExpiryMetrics registers the metric for the earliest CA expiry.
+func newCAExpiryMetrics(reg prometheus.Registerer, end time.Time) {
 	reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "perigee_node_ca_left_seconds",
 		Help: "Time until the first of the cluster's CA certificates expires. Only clients and nodes of version 0.1.0 enforce " +
@@ -25,12 +25,12 @@ func newEndMetrics(reg prometheus.Registerer, end time.Time) {
 	}, func() float64 { return time.Until(end).Seconds() }))
 }
 
-// endWorries returns what a person has to do about these dates, in lines for people.
-func (n *Node) endWorries(v *perigee.View, now time.Time) (out []string) {
-	if end := n.m.MeshEnd(); end.Sub(now) < endWarning {
+// caExpiryWarnings returns warnings about CA expiry dates that require action.
+func (n *Node) caExpiryWarnings(v *perigee.View, now time.Time) (out []string) {
+	if end := n.m.MeshEnd(); end.Sub(now) < caExpiryNotice {
 		var old []string
 		for _, p := range v.Observed.ByID() {
-			if p.ID != n.ID() && p.Collects == 0 { // the first release, which heeds the date
+			if p.ID != n.ID() && p.Collects == 0 { // version 0.1.0, which enforces the expiry date
 				old = append(old, string(p.ID))
 			}
 		}
@@ -40,8 +40,8 @@ func (n *Node) endWorries(v *perigee.View, now time.Time) (out []string) {
 		}
 	}
 	web, err := n.m.WebRoot()
-	if err != nil || web.NotAfter.Sub(now).Abs() > endWarning {
-		return out // who has not done it a year after the end will hardly do it
+	if err != nil || web.NotAfter.Sub(now).Abs() > caExpiryNotice {
+		return out // the warning also stops one year after expiry
 	}
 	for host := range v.Desired.Hosts() {
 		if v.Desired.CertificateFor(host) == nil {

@@ -6,10 +6,9 @@ import (
 	"time"
 )
 
-// No CA ends for the nodes of this release (package identity). The dates of those that the first release made count for
-// its own nodes, and for clients.
+// Current nodes ignore CA expiry dates (see package identity), but clients and nodes of version 0.1.0 enforce them.
 
-// MeshEnd returns the first date of the CAs above this node's certificate.
+// MeshEnd returns the earliest expiry of the CAs in this node's certificate chain.
 func (m *Membership) MeshEnd() time.Time {
 	end := m.Identity.Root().NotAfter
 	for _, der := range m.Identity.Chain()[1:] {
@@ -20,7 +19,7 @@ func (m *Membership) MeshEnd() time.Time {
 	return end
 }
 
-// WebRoot returns what the cluster's web certificates lead to, as clients got it when it was made.
+// WebRoot returns the original root certificate of the cluster's web CA.
 func (m *Membership) WebRoot() (*x509.Certificate, error) {
 	root, err := x509.ParseCertificate(m.Genesis.WebRoot)
 	if err != nil {
@@ -29,7 +28,7 @@ func (m *Membership) WebRoot() (*x509.Certificate, error) {
 	return root, nil
 }
 
-// CAEnd returns the first date of all the cluster's CAs.
+// CAEnd returns the earliest expiry of all the cluster's CAs.
 func (m *Membership) CAEnd() time.Time {
 	end := m.MeshEnd()
 	if web, err := m.WebRoot(); err == nil && web.NotAfter.Before(end) {

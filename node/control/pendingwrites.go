@@ -10,41 +10,41 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 )
 
-// ErrRestarts is the answer to all that this process can't do any more, since the next one has the data directory.
+// ErrRestarts is returned for requests that fail because an upgrade has handed the data directory to a new process.
 var ErrRestarts = errors.New("the node restarts: try again")
 
-// restarts reports whether a request failed because another process takes over.
-func restarts(ctx context.Context, err error) bool {
+// isRestartError reports whether a request failed because of an in-place upgrade.
+func isRestartError(ctx context.Context, err error) bool {
 	return err != nil && (errors.Is(err, ErrRestarts) || errors.Is(context.Cause(ctx), ErrRestarts) || gossip.RuleOf(err) == gossip.RuleRestart)
 }
 
-// OrRestarts returns err, or ErrRestarts if that is why.
+// OrRestarts returns ErrRestarts if an in-place upgrade caused err, and otherwise err.
 func OrRestarts(ctx context.Context, err error) error {
-	if restarts(ctx, err) {
+	if isRestartError(ctx, err) {
 		return ErrRestarts
 	}
 	return err
 }
 
-// Errands are the requests of peers and people that change something on the disk. An upgrade ends them: each
-// one either is recorded by then, or fails with ErrRestarts and changed nothing.
+// Errands tracks pending writes: requests from peers and users that modify the data directory. An upgrade cancels them.
+// Each request has then either been committed or fails with ErrRestarts and has no effect.
 type Errands struct {
-	life context.Context // ends with ErrRestarts
+	life context.Context // canceled with ErrRestarts
 	end  context.CancelCauseFunc
 
-	mu      sync.Mutex // guards ended, so that running is not waited for before it is added to
+	mu      sync.Mutex // guards ended, so that running.Add cannot race with running.Wait
 	ended   bool
 	running sync.WaitGroup
 }
 
-// NewErrands returns errands that go on.
+// NewErrands returns a tracker that accepts requests until Stop is called.
 func NewErrands() *Errands {
 	e := &Errands{}
 	e.life, e.end = context.WithCancelCause(context.Background())
 	return e
 }
 
-// enter counts a request, unless they have ended.
+// enter registers a request. It returns false after Stop.
 func (e *Errands) enter() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -54,7 +54,7 @@ func (e *Errands) enter() bool {
 	return !e.ended
 }
 
-// Handler counts the requests for h. refuse answers those that come after the end.
+// Handler tracks the requests to h. Requests that arrive after Stop go to refuse.
 func (e *Errands) Handler(h http.Handler, refuse http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !e.enter() {
@@ -69,7 +69,7 @@ func (e *Errands) Handler(h http.Handler, refuse http.HandlerFunc) http.Handler 
 	})
 }
 
-// Stop ends all errands and waits until they have answered, at most until ctx ends.
+// Stop cancels all pending writes and waits until they have responded or ctx is canceled.
 func (e *Errands) Stop(ctx context.Context) {
 	e.mu.Lock()
 	e.ended = true
@@ -86,11 +86,12 @@ func (e *Errands) Stop(ctx context.Context) {
 	}
 }
 
-// relayTime is for another node to say what became of a write that was passed on to it.
+// relayTime is how long an upgrade waits for the result of a write that was forwarded to a peer.
 const relayTime = 20 * time.Second
 
-// Outlasting returns a context for what another node does for a request. That one goes on when this process gives up the
-// directory, so its word is waited for, for a while: who heard "try again" before would write twice, or the older last.
+// Outlasting returns a context for a write that is forwarded to a peer. An upgrade cancels it only after a delay,
+// because the peer continues with the write. A client that was told to retry too early could apply the write twice or
+// out of order.
 func Outlasting(ctx context.Context) (context.Context, context.CancelFunc) {
 	out, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() {

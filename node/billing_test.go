@@ -14,7 +14,7 @@ func TestStoredIsCounted(t *testing.T) {
 		{Function: "f", Role: state.KeptHome, Bytes: 3 << 20}, {Function: "f", Role: state.KeptHome, Bytes: 1 << 20},
 		{Function: "f", Role: state.KeptCopy, Bytes: 1 << 30},
 	}
-	n.addStored(kept, time.Minute, time.Now())
+	n.recordStorage(kept, time.Minute, time.Now())
 	var sums usage.Sums
 	now := time.Now()
 	if _, err := n.hours.Kept.Own(&sums, now, now.Add(-2*time.Hour), now.Add(time.Hour)); err != nil {

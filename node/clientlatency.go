@@ -15,11 +15,11 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-// distances is what this node's connections and those of other gateways say of the way to clients. A
-// node that answers DNS asks the others; nobody is told unasked, and nothing is kept on disk.
+// clientLatencies collects the round-trip times that gateways measure to their clients. A node that serves DNS polls
+// the other gateways and keeps the results in memory only.
 //
 //	GET /distances    round trips to clients' networks, in microseconds: {"198.51.100.0/24": 21000}
-type distances struct {
+type clientLatencies struct {
 	own   *measured.Table
 	self  perigee.NodeID
 	view  func() *perigee.View
@@ -30,26 +30,26 @@ type distances struct {
 }
 
 const (
-	distancesEvery = 15 * time.Second // between two questions to all nodes; figures of networks change slowly
-	distancesTime  = 5 * time.Second  // for one node
-	distancesMost  = 16               // nodes that are asked at once
+	latencyPollInterval = 15 * time.Second // polling interval; network latencies change slowly
+	latencyPollTimeout  = 5 * time.Second  // timeout per node
+	maxLatencyRequests  = 16               // concurrent requests
 )
 
-func newDistances(n *Node) *distances {
-	return &distances{own: measured.New(), self: n.ID(), view: n.View, fetch: n.fetchFrom, log: n.log}
+func newClientLatencies(n *Node) *clientLatencies {
+	return &clientLatencies{own: measured.New(), self: n.ID(), view: n.View, fetch: n.fetchFrom, log: n.log}
 }
 
-func (d *distances) observe(client netip.Addr, rtt time.Duration) {
+func (d *clientLatencies) observe(client netip.Addr, rtt time.Duration) {
 	d.own.Observe(client, rtt, time.Now())
 }
 
-func (d *distances) serve(w http.ResponseWriter, _ *http.Request) {
+func (d *clientLatencies) serve(w http.ResponseWriter, _ *http.Request) {
 	control.WriteJSON(w, http.StatusOK, d.own.Figures(time.Now()))
 }
 
-// regions returns the shortest measured way between a client's network and each region. It is asked for each
-// answer of DNS, and for clients that may be told of a nearer gateway.
-func (d *distances) regions(client netip.Addr) map[perigee.Region]time.Duration {
+// byRegion returns the lowest measured round-trip time from a client's network to each region. It is called for every
+// DNS response and when looking for a nearer gateway.
+func (d *clientLatencies) byRegion(client netip.Addr) map[perigee.Region]time.Duration {
 	t := d.table.Load()
 	network, ok := measured.Network(client)
 	if t == nil || !ok {
@@ -58,12 +58,12 @@ func (d *distances) regions(client netip.Addr) map[perigee.Region]time.Duration 
 	return (*t)[network]
 }
 
-// run asks the gateways until ctx ends.
-func (d *distances) run(ctx context.Context) error {
-	tick := time.NewTicker(distancesEvery)
+// run polls the gateways until ctx is canceled.
+func (d *clientLatencies) run(ctx context.Context) error {
+	tick := time.NewTicker(latencyPollInterval)
 	defer tick.Stop()
 	for {
-		d.gather(ctx)
+		d.refresh(ctx)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -72,12 +72,12 @@ func (d *distances) run(ctx context.Context) error {
 	}
 }
 
-// gather makes the table anew, so that a gateway that is gone no longer counts.
-func (d *distances) gather(ctx context.Context) {
+// refresh rebuilds the table from scratch, which drops the measurements of gateways that are down.
+func (d *clientLatencies) refresh(ctx context.Context) {
 	table := map[netip.Prefix]map[perigee.Region]time.Duration{}
 	var mu sync.Mutex // guards table
 	var wg sync.WaitGroup
-	slots := make(chan struct{}, distancesMost)
+	slots := make(chan struct{}, maxLatencyRequests)
 	for id, p := range d.view().Observed.Nodes {
 		if p.HTTPS == "" || !p.Routable() {
 			continue
@@ -85,7 +85,7 @@ func (d *distances) gather(ctx context.Context) {
 		slots <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			figures := d.of(ctx, id)
+			figures := d.fetchGateway(ctx, id)
 			mu.Lock()
 			defer mu.Unlock()
 			for network, us := range figures {
@@ -105,12 +105,12 @@ func (d *distances) gather(ctx context.Context) {
 	}
 }
 
-// of returns the figures of one gateway; none if it does not answer.
-func (d *distances) of(ctx context.Context, id perigee.NodeID) (figures map[netip.Prefix]uint32) {
+// fetchGateway returns one gateway's measurements, or nil if it does not respond.
+func (d *clientLatencies) fetchGateway(ctx context.Context, id perigee.NodeID) (figures map[netip.Prefix]uint32) {
 	if id == d.self {
 		return d.own.Figures(time.Now())
 	}
-	ctx, cancel := context.WithTimeout(ctx, distancesTime)
+	ctx, cancel := context.WithTimeout(ctx, latencyPollTimeout)
 	defer cancel()
 	b, err := d.fetch(ctx, id, "/distances")
 	if err == nil {

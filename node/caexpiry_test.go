@@ -141,11 +141,11 @@ func TestOldClustersGoOn(t *testing.T) {
 
 func TestEndWorries(t *testing.T) {
 	s := ofFirstRelease(t, time.Now().AddDate(-9, -6, 0))
-	if got := s.endWorries(s.View(), time.Now()); len(got) > 0 {
+	if got := s.caExpiryWarnings(s.View(), time.Now()); len(got) > 0 {
 		t.Errorf("nobody uses the web CA: %q", got)
 	}
 	s.declare(s.pack("site", guest("1"), perigee.Policy{}))
-	said := func(now time.Time, v *perigee.View) string { return strings.Join(s.endWorries(v, now), "\n") }
+	said := func(now time.Time, v *perigee.View) string { return strings.Join(s.caExpiryWarnings(v, now), "\n") }
 	v := s.View()
 	for _, c := range []struct {
 		months int
@@ -172,7 +172,7 @@ func TestEndWorries(t *testing.T) {
 
 	fresh := newSingle(t)
 	fresh.declare(fresh.pack("site", guest("1"), perigee.Policy{}))
-	if got := fresh.endWorries(fresh.View(), time.Now().AddDate(30, 0, 0)); len(got) > 0 {
+	if got := fresh.caExpiryWarnings(fresh.View(), time.Now().AddDate(30, 0, 0)); len(got) > 0 {
 		t.Errorf("a new cluster after 30 years: %q", got)
 	}
 }

@@ -14,14 +14,14 @@ import (
 	"github.com/perigee-edge/perigee/usage"
 )
 
-// wireBilling makes what this node does with usage beyond its totals: hours, and budgets.
+// wireBilling sets up the hourly usage history and budgets.
 func (n *Node) wireBilling(mux *http.ServeMux) {
 	kept, err := usage.OpenHistory(n.files, n.cfg.Dir.Path("hours"), n.ID(), n.usage, time.Now())
 	if err != nil {
 		n.log.Warn("usage for the current hour is lost, or may be lost if this process is killed soon", "err", err)
 	}
 	n.hours = &billing.Hours{Self: n.ID(), Kept: kept, Members: n.gossip.Members, To: n.link.Control, Log: n.log}
-	n.hours.Control(mux, n.errand)
+	n.hours.Control(mux, n.trackWrite)
 	n.budgets = &billing.Budgets{Self: n.ID(), Kept: kept, Members: n.gossip.Members, View: n.View, To: n.link.Control, Log: n.log}
 	n.budgets.Serving = func(v *perigee.View, fn *perigee.Function) *perigee.Revision {
 		return n.rollouts.Of(v, fn).Function(fn).Live
@@ -31,9 +31,9 @@ func (n *Node) wireBilling(mux *http.ServeMux) {
 	n.budgets.Refresh(time.Now())
 }
 
-// leaveHours gives what was counted here to others, should this node not come back.
-func (n *Node) leaveHours(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.goodbye())
+// replicateUsageOnExit replicates this node's usage history at shutdown, in case the node never returns.
+func (n *Node) replicateUsageOnExit(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.leaveTimeout())
 	defer cancel()
 	n.hours.Leave(ctx, time.Now())
 }
@@ -42,12 +42,12 @@ func (n *Node) runBilling(ctx context.Context) error {
 	var all errgroup.Group
 	all.Go(func() error { return n.hours.Run(ctx) })
 	all.Go(func() error { return n.budgets.Run(ctx) })
-	all.Go(func() error { return n.countStored(ctx) })
+	all.Go(func() error { return n.meterStorage(ctx) })
 	return all.Wait()
 }
 
-// countStored counts what functions keep in buckets whose home this node is, until ctx ends.
-func (n *Node) countStored(ctx context.Context) error {
+// meterStorage meters the storage of the buckets for which this node is the primary, until ctx is canceled.
+func (n *Node) meterStorage(ctx context.Context) error {
 	tick := time.NewTicker(time.Minute)
 	defer tick.Stop()
 	for last := time.Now(); ; {
@@ -59,14 +59,15 @@ func (n *Node) countStored(ctx context.Context) error {
 			if err != nil {
 				n.log.Warn("failed to measure bucket storage", "err", err)
 			}
-			n.addStored(kept, now.Sub(last), now)
+			n.recordStorage(kept, now.Sub(last), now)
 			last = now
 		}
 	}
 }
 
-// addStored counts buckets for a time, with the live revision and without a caller. Copies are not counted.
-func (n *Node) addStored(kept []state.Kept, held time.Duration, now time.Time) {
+// recordStorage records bucket storage for the given duration, under the live revision and with no caller. Standby
+// copies are not billed.
+func (n *Node) recordStorage(kept []state.Kept, held time.Duration, now time.Time) {
 	functions := n.View().Desired.Functions
 	for i := range kept {
 		k := &kept[i]
@@ -81,7 +82,8 @@ func (n *Node) addStored(kept []state.Kept, held time.Duration, now time.Time) {
 	}
 }
 
-// serveHours is GET /v1/usage/hours?from=&to=: billing.Report, with ?by_hour=true for each hour, and ?function= for one.
+// serveHours handles GET /v1/usage/hours?from=&to= and returns a billing.Report. The parameter by_hour=true lists each
+// hour, and function= selects one function.
 func (n *Node) serveHours(r *http.Request) (any, error) {
 	q, may := r.URL.Query(), n.mayRead(r)
 	function := q.Get("function")
@@ -98,7 +100,7 @@ func (n *Node) serveHours(r *http.Request) (any, error) {
 	return report, nil
 }
 
-// serveBudgets is GET /v1/budgets: billing.State of all budgets whose functions the caller may see.
+// serveBudgets handles GET /v1/budgets. It returns the billing.State of each budget that the caller may see.
 func (n *Node) serveBudgets(r *http.Request) (any, error) {
 	states, err := n.budgets.States(r.Context())
 	if err != nil {

@@ -17,12 +17,12 @@ import (
 
 var errRemoteUpgrade = &gossip.RefusedError{Rule: gossip.RuleRight, Text: "upgrade: a node is upgraded on its own machine: run this command there"}
 
-// allowKey refuses connections with a node whose name belongs to another key, and, where id is "", with a person
-// whose key was revoked.
+// allowKey rejects a node whose ID is bound to a different key. If id is "", the caller is a user, who is rejected if
+// the key was revoked.
 func (n *Node) allowKey(id perigee.NodeID, key ed25519.PublicKey) error {
 	if id == "" {
 		if n.gossip.KeyEnded(key) {
-			return noRights(record.KeyIDOf(key))
+			return unknownKeyError(record.KeyIDOf(key))
 		}
 		return nil
 	}
@@ -32,14 +32,15 @@ func (n *Node) allowKey(id perigee.NodeID, key ed25519.PublicKey) error {
 	return nil
 }
 
-// noRights is what a person hears whose key was revoked, or never known.
-func noRights(key perigee.KeyID) error {
+// unknownKeyError returns the error for a user key that is unknown or revoked.
+func unknownKeyError(key perigee.KeyID) error {
 	return fmt.Errorf("the cluster does not know key %s, or it was revoked: ask an operator for a token and run `perigee login TOKEN`", key)
 }
 
-// admitted serves nodes that signed records admit. One that only has a certificate, as a signer that was removed can still
-// make them, may ask for nothing but what is below open: there the record that admits it may come.
-func (n *Node) admitted(open string, h http.Handler) http.Handler {
+// requireMember restricts h to nodes that have a signed membership record. A certificate is not enough, because a
+// removed signer can still issue certificates. Paths under the prefix open are exempt so that the membership record
+// itself can be delivered.
+func (n *Node) requireMember(open string, h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c, _ := control.PeerOf(r)
 		member := func() bool { return n.gossip.Member(c.ID) }
@@ -51,8 +52,8 @@ func (n *Node) admitted(open string, h http.Handler) http.Handler {
 	})
 }
 
-// mayRead says whether the caller of the administration API may see what a function logged and used:
-// over the socket everybody, over the mesh operators, and those who may deploy it.
+// mayRead returns a check of whether the admin API caller may read a function's logs and usage. The admin socket allows
+// everything. On the mesh, the caller must be an operator or be allowed to deploy the function.
 func (n *Node) mayRead(r *http.Request) func(function string) error {
 	pub, ok := peerlink.PersonFrom(r.Context())
 	if !ok {

@@ -1,6 +1,6 @@
-// Package control is how members of a cluster ask one another: requests over the control connections of the mesh,
-// bodies that must keep coming, and waits for what the View says. It knows no question: each has its paths with the
-// package that asks it. It starts no goroutine that outlives a call.
+// Package control has helpers for requests between nodes over the mesh's control connections, for bodies with idle
+// timeouts, and for waiting on changes of the View. The endpoints are defined by the packages that use them. No
+// goroutine outlives the call that started it.
 package control
 
 import (
@@ -17,14 +17,14 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 )
 
-// Bounds of what members are asked.
+// Limits for requests to peers.
 const (
-	AskTime   = 3 * time.Second // for one node to answer
-	MaxAnswer = 16 << 20        // bytes of an answer
-	askAtOnce = 16
+	AskTime               = 3 * time.Second // timeout per node
+	MaxAnswer             = 16 << 20        // maximum response size in bytes
+	maxConcurrentRequests = 16
 )
 
-// Askable says whether a node may answer a question about what is on it; else why not.
+// Askable returns an error if a node is down and should not be queried.
 func Askable(p *perigee.Peer) error {
 	if p.State != perigee.NodeAlive && p.State != perigee.NodeSuspect {
 		return fmt.Errorf("node is %s", p.State)
@@ -32,10 +32,10 @@ func Askable(p *perigee.Peer) error {
 	return nil
 }
 
-// AskAll has ask called for each of the members, or for one, a bounded number at a time. Members that are down
-// are not asked: their error says so. only may be "".
+// AskAll calls ask for each member with limited concurrency, or for a single member if only is set. Members that are
+// down are reported to failed without being queried.
 func AskAll(ctx context.Context, members []gossip.Member, only perigee.NodeID, ask func(ctx context.Context, p *perigee.Peer) error, failed func(p *perigee.Peer, err error)) error {
-	tokens := make(chan struct{}, askAtOnce)
+	tokens := make(chan struct{}, maxConcurrentRequests)
 	found := false
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -68,7 +68,7 @@ func AskAll(ctx context.Context, members []gossip.Member, only perigee.NodeID, a
 	return nil
 }
 
-// Get sends a GET to a member. The answer is bounded by the caller.
+// Get sends a GET request to a peer. The caller must limit how much of the body it reads.
 func Get(ctx context.Context, to http.RoundTripper, path string) (*http.Response, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://perigee"+path, nil)
 	if err != nil {
@@ -89,7 +89,7 @@ func Get(ctx context.Context, to http.RoundTripper, path string) (*http.Response
 	return resp, nil
 }
 
-// Fetch sends a GET to a member, and returns a whole answer.
+// Fetch sends a GET request to a peer and returns the response body.
 func Fetch(ctx context.Context, to http.RoundTripper, path string) ([]byte, error) {
 	resp, err := Get(ctx, to, path)
 	if err != nil {
@@ -99,7 +99,7 @@ func Fetch(ctx context.Context, to http.RoundTripper, path string) ([]byte, erro
 	return io.ReadAll(io.LimitReader(resp.Body, MaxAnswer))
 }
 
-// Post posts a body to a member, and returns a whole answer.
+// Post sends a POST request to a peer and returns the response body.
 func Post(ctx context.Context, to http.RoundTripper, path string, body []byte) ([]byte, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee"+path, bytes.NewReader(body))
 	if err != nil {

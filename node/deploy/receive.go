@@ -1,0 +1,117 @@
+package deploy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// This file implements the replica's side of a deploy.
+
+// firstProbeTimeout is how long a deploy waits for the probe of a function's first revision. After that, the revision
+// goes live anyway.
+const firstProbeTimeout = 5 * time.Second
+
+// checkEligible verifies a revision sent by a peer and checks that this node may store it and has enough disk space.
+func (d *Deployer) checkEligible(ctx context.Context, revision, pointer []byte) (*perigee.Function, error) {
+	fn, err := d.proposedFunction(ctx, revision, pointer)
+	if err != nil {
+		return nil, err
+	}
+	self := d.claims
+	if rule, ok := placement.Allowed(fn.Policy(), self, d.gossip.View().Desired.Regions); !ok {
+		return nil, fmt.Errorf("%s in %s may not hold %s: %s", self.ID, self.Region, fn.Name, rule)
+	}
+	if p := d.gossip.View().Observed.Nodes[self.ID]; p != nil && !p.Routable() {
+		return nil, fmt.Errorf("%s is stopping", self.ID)
+	}
+	if err := d.rep.Room(fn.Live); err != nil {
+		return nil, err
+	}
+	return fn, nil
+}
+
+// receiveBundle stores, compiles and loads an uploaded bundle. It returns the probe result, or nil if there was no
+// probe. The revision is registered as pending so that a second replica can download it before the records are written.
+//
+// If the revision is already live, this is a placement change. It is then not loaded until the new rules are recorded,
+// because peers do not share its secrets with a node that the old rules exclude.
+func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, archive io.Reader) (answered *admin.DeployEvent, err error) {
+	err = d.withPendingDeploy(fn, func() error {
+		if !d.store.Has(fn.Live.Bundle) {
+			size := int64(fn.Live.Size)
+			if err := d.store.Put(ctx, fn.Live.Bundle, size, io.LimitReader(archive, size)); err != nil {
+				return fmt.Errorf("on %s: %w", d.self, explainTimeout(err))
+			}
+		}
+		to := perigee.Warm
+		if live := d.gossip.View().Desired.Functions[fn.Name]; live != nil && live.Live.ID == fn.Live.ID {
+			to = perigee.Held
+		}
+		if err := d.prepareState(ctx, fn); err != nil {
+			return err
+		}
+		err := d.rep.Ensure(ctx, fn.Live, to, "")
+		if err == nil && fn.Rollout != placement.RolloutAll { // RolloutAll ignores the probe result
+			answered, err = d.awaitProbe(ctx, fn)
+		}
+		return err
+	})
+	return answered, err
+}
+
+// awaitProbe waits for the probe of a newly loaded revision, before it receives any traffic. A revision that fails must
+// not be recorded, because it would displace one that is kept for rollbacks.
+func (d *Deployer) awaitProbe(ctx context.Context, fn *perigee.Function) (*admin.DeployEvent, error) {
+	most := Timeout // the function's own timeout applies first
+	if d.gossip.View().Desired.Functions[fn.Name] == nil {
+		most = firstProbeTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, most)
+	defer cancel()
+	answer, bad, asked, err := d.rep.Answered(ctx, fn.Live.ID)
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("the probe on %s failed: %w: fix the function, set `health` in its manifest to a path "+
+			"that it can serve, or deploy it anyway with --rollout all", d.self, err)
+	case !asked:
+		return nil, nil
+	case answer == "":
+		answer, bad = fmt.Sprintf("no response within %v", most), true
+	}
+	return &admin.DeployEvent{Step: admin.StepAnswered, Node: d.self, Revision: fn.Live.ID, Detail: answer, Failed: bad}, nil
+}
+
+// copyFrom downloads a revision from a peer and compiles it. It is not loaded until it has passed its canary run on
+// that peer.
+func (d *Deployer) copyFrom(ctx context.Context, fn *perigee.Function, from perigee.NodeID) error {
+	return d.withPendingDeploy(fn, func() error { return d.rep.Ensure(ctx, fn.Live, perigee.Held, from) })
+}
+
+// withPendingDeploy registers a revision as pending while bring runs and until its records arrive.
+func (d *Deployer) withPendingDeploy(fn *perigee.Function, bring func() error) error {
+	defer d.rep.Use(fn.Live.Bundle)()
+	if err := d.rep.Expect(fn); err != nil {
+		return err
+	}
+	if err := bring(); err != nil {
+		d.rep.Abandon(fn.Live.ID)
+		return err
+	}
+	return d.rep.Expect(fn) // restart the expiry timer
+}
+
+// explainTimeout turns a read timeout into a clearer error.
+func explainTimeout(err error) error {
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		return fmt.Errorf("upload stalled: %w", err)
+	}
+	return err
+}

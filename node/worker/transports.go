@@ -1,0 +1,77 @@
+package worker
+
+import (
+	"context"
+	"net"
+	"net/http"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/assets"
+	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/egress"
+)
+
+// guestTransports holds a loaded revision's outbound transports and next handler.
+type guestTransports struct {
+	sender *egress.Transport // for outbound requests; nil if none are allowed
+	guest  http.RoundTripper // for all guest requests: outbound, buckets and queues
+	next   http.Handler      // the handler that the guest wraps
+	files  *site             // set if next serves static files
+	origin *egress.Next      // set if next proxies to an origin
+}
+
+// newGuestTransports creates the transports and the next handler that a revision's manifest requires.
+func (r *Replicator) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle) (o guestTransports, err error) {
+	e, m := r.egress, &rev.Manifest
+	if len(m.Outbound)+len(m.State)+len(m.On) > 0 || m.Source != "" {
+		if o.sender, err = e.Transport(m.Name, m.Outbound); err != nil {
+			return o, err
+		}
+		o.guest = r.messages(m, r.state.Transport(m.Name, m.State, o.sender))
+	}
+	local := map[string]http.Handler{}
+	if m.Source != "" {
+		local[cacheHost] = r.guestCache.Handler(m.Name + "/" + string(rev.ID))
+		o.guest = localHosts{local, o.guest}
+	}
+	if m.Next == "" || m.Next == "files" {
+		o.files = newSite(rev, b)
+		o.next, local[assetsHost] = o.files, o.files
+		if !m.Assets.IsZero() {
+			o.files.router, err = assets.New(b.Files, m.Assets)
+		}
+		return o, err
+	}
+	if o.origin, err = e.Next(m.Name, m.Next); err != nil {
+		return o, err
+	}
+	o.next = o.origin
+	return o, nil
+}
+
+// nextFor returns the next handler for a request. asked is the client's path, and given is the path that the guest
+// receives.
+func (o *guestTransports) nextFor(asked, given string) http.Handler {
+	if o.files != nil {
+		return o.files.handlerFor(asked, given)
+	}
+	return o.next
+}
+
+// dialer returns the dial function for the guest's sockets, or nil if outbound connections are not allowed.
+func (o *guestTransports) dialer() func(ctx context.Context, address string) (net.Conn, error) {
+	if o.sender == nil {
+		return nil
+	}
+	return o.sender.Dial
+}
+
+// close closes idle connections when the revision is unloaded.
+func (o *guestTransports) close() {
+	if o.sender != nil {
+		o.sender.Close()
+	}
+	if o.origin != nil {
+		o.origin.Close()
+	}
+}
