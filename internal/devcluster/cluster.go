@@ -1,9 +1,9 @@
 // Package devcluster runs a real cluster in one process: several nodes, joined by token over real mesh
-// connections on loopback UDP, with the distances between their regions applied to every mesh
+// connections on loopback UDP, with the latency between their regions applied to every mesh
 // packet. `perigee dev` and the tests of a whole cluster run on it.
 //
-// Each node has a goroutine of its own, ended by Stop, Kill or Close. What a cluster does not simulate
-// is a machine: its nodes share one processor, one disk and one clock. Start starts all of it.
+// Each node runs in its own goroutine until Stop, Kill or Close. Separate machines are not simulated:
+// the nodes share the CPU, the disk and the clock.
 package devcluster
 
 import (
@@ -30,20 +30,20 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// Config says what to start.
+// Config describes the cluster to start.
 type Config struct {
-	Dir     string           // data directories go below it
+	Dir     string           // parent of the nodes' data directories
 	CodeDir string           // compiled code, shared by the nodes; default <Dir>/code
-	Regions []perigee.Region // where the nodes are, in order; one region may stand several times
+	Regions []perigee.Region // the region of each node, in order; regions may repeat
 	Domain  string           // default "localhost", so that clients need no DNS
-	Admit   []string         // command of the admission child
+	Admit   []string         // argv of the compiler process
 	Receipt string           // default "full"
 
-	Port  int  // HTTPS port of the first node, the next ones follow; 0 = any free
-	Plain bool // also plain HTTP listeners, on any free port
-	Near  bool // no distances: every packet arrives at once
+	Port  int  // HTTPS port of the first node, incremented for each further node; 0 = any free port
+	Plain bool // also open plain HTTP listeners, on any free port
+	Near  bool // disables the simulated latency
 
-	OutboundAllow []string // node.Config's, like those that follow
+	OutboundAllow []string // this and the following fields are passed to node.Config
 	TraceEndpoint string
 	Trusted       []netip.Prefix
 
@@ -51,9 +51,9 @@ type Config struct {
 	NearerGateway  string
 	GatewayDomains map[perigee.NodeID]string
 
-	Trial time.Duration // how long a new revision is watched on one node before it goes on; default 50 ms
+	Trial time.Duration // duration of a new revision's canary run; default 50 ms
 
-	AccessLog func(node.Dir) io.Writer // where each node writes a line per request; nil = nowhere
+	AccessLog func(node.Dir) io.Writer // returns each node's access log; nil = off
 	Logger    *slog.Logger             // nil = slog.Default()
 }
 
@@ -66,8 +66,8 @@ type Cluster struct {
 	genesis  []byte
 	roots    *x509.CertPool
 
-	mu      sync.Mutex // guards the rest
-	members []*Member  // in the order of their start
+	mu      sync.Mutex // guards members
+	members []*Member  // in start order
 }
 
 const (
@@ -75,7 +75,7 @@ const (
 	drainTimeout = 5 * time.Second
 )
 
-// Start founds a cluster in cfg.Dir and starts its nodes. They are joined and agree when it returns.
+// Start creates a cluster in cfg.Dir and starts its nodes. It returns when all have joined and are in sync.
 func Start(ctx context.Context, cfg Config) (_ *Cluster, err error) {
 	if len(cfg.Regions) == 0 {
 		return nil, errors.New("start a cluster: no region given")
@@ -102,7 +102,7 @@ func Start(ctx context.Context, cfg Config) (_ *Cluster, err error) {
 			f.Close()
 		}
 	}()
-	if err := f.found(ctx); err != nil {
+	if err := f.startFirstNode(ctx); err != nil {
 		return nil, err
 	}
 	for _, region := range cfg.Regions[1:] {
@@ -120,8 +120,8 @@ func delay(near bool) func(from, to perigee.Region) time.Duration {
 	return wan.Published().Between(perigee.BuiltinRegions())
 }
 
-// found makes the first node.
-func (f *Cluster) found(ctx context.Context) error {
+// startFirstNode creates the cluster and starts its first node.
+func (f *Cluster) startFirstNode(ctx context.Context) error {
 	region := f.cfg.Regions[0]
 	dir := f.dir(0)
 	founded, err := node.Found(node.FoundConfig{Dir: dir, Region: region, Domain: f.cfg.Domain})
@@ -151,7 +151,7 @@ func (f *Cluster) found(ctx context.Context) error {
 	return m.waitUp(ctx)
 }
 
-// Join adds a node, by a token that the first running node redeems.
+// Join adds a node using a token that the first running node redeems.
 func (f *Cluster) Join(ctx context.Context, region perigee.Region) (*Member, error) {
 	f.mu.Lock()
 	i := len(f.members)
@@ -200,7 +200,7 @@ func (f *Cluster) socket(region perigee.Region, addr string) (net.PacketConn, er
 	return f.network.Wrap(c, region), nil
 }
 
-// launch starts a node whose directory is complete and remembers it.
+// launch starts a node from an initialized data directory and adds it to the members.
 func (f *Cluster) launch(dir node.Dir, region perigee.Region, socket net.PacketConn, https string) (*Member, error) {
 	m := &Member{Dir: dir, region: region}
 	if err := f.run(m, socket, https); err != nil {
@@ -219,7 +219,7 @@ func (f *Cluster) run(m *Member, socket net.PacketConn, https string) error {
 		DrainTimeout: drainTimeout, Trial: f.cfg.Trial, Receipt: f.cfg.Receipt, OutboundAllow: f.cfg.OutboundAllow, TraceEndpoint: f.cfg.TraceEndpoint, Trusted: f.cfg.Trusted,
 		GeoDatabases: f.cfg.GeoDatabases, NearerGateway: f.cfg.NearerGateway, GatewayDomains: f.cfg.GatewayDomains, Logger: f.cfg.Logger,
 	}
-	cfg.NATS.Local = true // there is nothing to install
+	cfg.NATS.Local = true // no external NATS server is needed
 	if f.cfg.Plain {
 		cfg.HTTP = "127.0.0.1:0"
 	}
@@ -231,8 +231,8 @@ func (f *Cluster) run(m *Member, socket net.PacketConn, https string) error {
 		return err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	l := &life{node: n, socket: socket, https: n.HTTPSAddr(), cancel: cancel, done: make(chan struct{})}
-	m.life.Store(l)
+	l := &nodeRun{node: n, socket: socket, https: n.HTTPSAddr(), cancel: cancel, done: make(chan struct{})}
+	m.latest.Store(l)
 	go func() {
 		defer close(l.done)
 		l.err = n.Run(ctx)
@@ -240,7 +240,7 @@ func (f *Cluster) run(m *Member, socket net.PacketConn, https string) error {
 	return nil
 }
 
-// Members returns the nodes in the order of their start, stopped ones included.
+// Members returns the nodes in start order, stopped ones included.
 func (f *Cluster) Members() []*Member {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -257,7 +257,7 @@ func (f *Cluster) Member(id perigee.NodeID) *Member {
 	return nil
 }
 
-// Operator returns the cluster's operator, who acts through the first running node.
+// Operator returns an admin client with the operator key, connected to the first running node.
 func (f *Cluster) Operator() *node.Person {
 	p := *f.operator
 	for _, m := range f.Members() {
@@ -275,15 +275,15 @@ func (f *Cluster) Genesis() []byte { return f.genesis }
 // Roots returns the CA that certificates of the cluster's hosts chain to.
 func (f *Cluster) Roots() *x509.CertPool { return f.roots }
 
-// Settle waits until every running node sees every running node alive, with what it says it has, and
-// holds the same state.
+// Settle waits until all running nodes see each other as alive, know each other's revisions and
+// have the same cluster metadata.
 func (f *Cluster) Settle(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	for !f.settled() {
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("the nodes do not agree after %v", readyTimeout)
+			return fmt.Errorf("the nodes are not in sync after %v", readyTimeout)
 		case <-time.After(20 * time.Millisecond):
 		}
 	}
@@ -331,13 +331,13 @@ func (f *Cluster) Client(m *Member) *http.Client {
 	}}
 }
 
-// Distance returns the round-trip time that the cluster gives packets between two regions.
+// Distance returns the simulated round-trip time between two regions.
 func (f *Cluster) Distance(a, b perigee.Region) time.Duration { return f.delay(a, b) }
 
 // Cut drops every mesh packet to and from a region, or lets them through again.
 func (f *Cluster) Cut(region perigee.Region, cut bool) { f.network.Cut(region, cut) }
 
-// Close stops all nodes, waits for them and returns the first failure.
+// Close stops all nodes, waits for them and returns their errors.
 func (f *Cluster) Close() error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(f.Members()))

@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// Passes is an http-wasm handler whose handle_request is `i64.const 1`: go on to what it stands before.
+// Passes is an http-wasm handler whose handle_request is `i64.const 1`, which calls the next handler.
 const Passes = "\x00asm\x01\x00\x00\x00" +
 	"\x01\x0a\x02\x60\x00\x01\x7e\x60\x02\x7f\x7f\x00" + // types: func() i64; func(i32, i32)
 	"\x03\x03\x02\x00\x01" + // two functions
@@ -20,7 +20,7 @@ const Passes = "\x00asm\x01\x00\x00\x00" +
 	"\x07\x2d\x03\x06memory\x02\x00\x0ehandle_request\x00\x00\x0fhandle_response\x00\x01" +
 	"\x0a\x09\x02\x04\x00\x42\x01\x0b\x02\x00\x0b"
 
-// Deploy deploys a module, which the manifest is to call "f.wasm", and returns when it serves.
+// Deploy deploys a module, which the manifest must name "f.wasm", and waits until it is serving.
 func (f *Cluster) Deploy(ctx context.Context, manifest, module string) error {
 	dir, err := os.MkdirTemp(f.cfg.Dir, "deploy-")
 	if err != nil {

@@ -12,27 +12,27 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// Member is one node of a cluster, running or not. Its methods are safe for concurrent use, and speak
-// of the node's life that began last.
+// Member is one node of a cluster, running or not. Its methods are safe for concurrent use. They refer
+// to the node's most recent run.
 type Member struct {
 	Dir    node.Dir
 	region perigee.Region
-	life   atomic.Pointer[life]
+	latest atomic.Pointer[nodeRun]
 }
 
-// life is a node from a start to its end.
-type life struct {
+// nodeRun is one run of a node, from start to stop.
+type nodeRun struct {
 	node   *node.Node
 	socket net.PacketConn
 	https  string
 	cancel context.CancelFunc
 	done   chan struct{} // closed when Run has returned
-	err    error         // what Run returned; read after done
-	killed atomic.Bool   // its failure was asked for
+	err    error         // result of Run; read after done
+	killed atomic.Bool   // the failure is expected and is not reported
 }
 
-// end waits until the node has stopped and returns why, unless it was killed.
-func (l *life) end() error {
+// wait blocks until the node has stopped and returns its error, unless it was killed.
+func (l *nodeRun) wait() error {
 	<-l.done
 	if l.killed.Load() {
 		return nil
@@ -41,18 +41,18 @@ func (l *life) end() error {
 }
 
 // ID returns the node's name.
-func (m *Member) ID() perigee.NodeID { return m.life.Load().node.ID() }
+func (m *Member) ID() perigee.NodeID { return m.latest.Load().node.ID() }
 
 // Region returns the region that the node is in.
 func (m *Member) Region() perigee.Region { return m.region }
 
 // HTTPS returns the address of the node's HTTPS listener.
-func (m *Member) HTTPS() string { return m.life.Load().https }
+func (m *Member) HTTPS() string { return m.latest.Load().https }
 
 // Node returns the running node, or the one that ran last.
-func (m *Member) Node() *node.Node { return m.life.Load().node }
+func (m *Member) Node() *node.Node { return m.latest.Load().node }
 
-// View returns what the node believes now.
+// View returns the node's current view of the cluster.
 func (m *Member) View() *perigee.View { return m.Node().View() }
 
 // Client returns a client of the node's admin socket.
@@ -61,47 +61,47 @@ func (m *Member) Client() *node.Client { return m.Node().Client() }
 // Genesis returns the cluster's first record in decoded and in signed form.
 func (m *Member) Genesis() (*record.Genesis, []byte) { return m.Node().Genesis() }
 
-// Running reports whether the node runs.
+// Running reports whether the node is running.
 func (m *Member) Running() bool {
 	select {
-	case <-m.life.Load().done:
+	case <-m.latest.Load().done:
 		return false
 	default:
 		return true
 	}
 }
 
-// Stop drains and stops the node, as SIGTERM does. It returns what the node failed with, if it did.
+// Stop drains and stops the node, as SIGTERM does. It returns the node's error, if any.
 func (m *Member) Stop() error {
-	l := m.life.Load()
+	l := m.latest.Load()
 	l.cancel()
-	return l.end()
+	return l.wait()
 }
 
-// Kill ends the node without a word to anybody, as a power cut does for its peers: its socket is gone
-// before it knows. What it has on disk is what it has acknowledged.
+// Kill simulates a crash by closing the node's mesh socket, so its peers receive no leave message.
+// All acknowledged writes are on disk.
 func (m *Member) Kill() error {
-	l := m.life.Load()
+	l := m.latest.Load()
 	l.killed.Store(true)
 	if err := l.socket.Close(); err != nil {
 		return err
 	}
-	return l.end()
+	return l.wait()
 }
 
-// Wait waits until the node has ended by itself and returns why.
+// Wait waits until the node stops by itself and returns its error.
 func (m *Member) Wait(ctx context.Context) error {
-	l := m.life.Load()
+	l := m.latest.Load()
 	select {
 	case <-l.done:
-		l.killed.Store(true) // whoever waited knows
+		l.killed.Store(true) // Stop must not report the error again
 		return l.err
 	case <-ctx.Done():
-		return fmt.Errorf("%s still runs: %w", m.ID(), context.Cause(ctx))
+		return fmt.Errorf("%s is still running: %w", m.ID(), context.Cause(ctx))
 	}
 }
 
-// waitUp waits until the admin socket answers.
+// waitUp waits until the admin socket responds.
 func (m *Member) waitUp(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
@@ -110,10 +110,10 @@ func (m *Member) waitUp(ctx context.Context) error {
 			return nil
 		}
 		select {
-		case <-m.life.Load().done:
-			return fmt.Errorf("%s ended: %w", m.ID(), m.life.Load().err)
+		case <-m.latest.Load().done:
+			return fmt.Errorf("%s stopped: %w", m.ID(), m.latest.Load().err)
 		case <-ctx.Done():
-			return fmt.Errorf("%s does not answer after %v", m.ID(), readyTimeout)
+			return fmt.Errorf("%s is not responding after %v", m.ID(), readyTimeout)
 		case <-time.After(10 * time.Millisecond):
 		}
 	}
@@ -123,9 +123,9 @@ func (m *Member) waitUp(ctx context.Context) error {
 // port if its own was taken meanwhile.
 func (f *Cluster) Restart(ctx context.Context, m *Member) error {
 	if m.Running() {
-		return fmt.Errorf("restart %s: it runs", m.ID())
+		return fmt.Errorf("restart %s: the node is still running", m.ID())
 	}
-	socket, err := f.socket(m.region, m.life.Load().socket.LocalAddr().String())
+	socket, err := f.socket(m.region, m.latest.Load().socket.LocalAddr().String())
 	if err != nil {
 		socket, err = f.socket(m.region, anyPort)
 	}

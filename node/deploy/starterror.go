@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// headerStartOutput carries the output of a program that failed to start from a holder to the deploying node.
+// headerStartOutput carries the output of a program that failed to start from a replica to the deploying node.
 const (
 	headerStartOutput = "Perigee-Start-Output"
 	maxStartOutput    = 4 << 10
@@ -33,7 +33,7 @@ func setStartOutput(h http.Header, err error) {
 	}
 }
 
-// peerError returns the error in a holder's response.
+// peerError returns the error in a replica's response.
 func peerError(resp *http.Response) error {
 	err := errors.New(control.ErrorText(resp.Body))
 	if output, _ := url.QueryUnescape(resp.Header.Get(headerStartOutput)); output != "" { // it is empty if it is invalid
