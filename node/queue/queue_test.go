@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -397,6 +398,14 @@ func TestDeploy(t *testing.T) {
 // TestClock: when the home's clock is set by an hour, what has no delay comes at once, and what has one is late by that
 // hour at most.
 func TestClock(t *testing.T) {
+	// The NATS client keeps timers in a global sync.Pool, and a timer must not cross the boundary of a synctest bubble.
+	// Two garbage collections empty the pool.
+	emptyPools := func() {
+		runtime.GC()
+		runtime.GC()
+	}
+	emptyPools()
+	defer emptyPools()
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		var mu sync.Mutex // guards came
