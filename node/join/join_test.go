@@ -76,7 +76,7 @@ func TestJoinRefused(t *testing.T) {
 			"an id that is no label":        {token: good, set: func(c *JoinConfig) { c.ID = "No Label" }, words: []string{"node id", "a-z"}},
 			"an address that is none":       {token: good, set: func(c *JoinConfig) { c.Advertise = "example.com:7443" }, words: []string{"advertise", "IP:PORT"}},
 			"an address that is everywhere": {token: good, set: func(c *JoinConfig) { c.Advertise = "0.0.0.0:7443" }, words: []string{"no other machine"}},
-			"port 0":                        {token: good, set: func(c *JoinConfig) { c.Advertise = ":0" }, words: []string{"port 0"}},
+			"port 0":                        {token: good, set: func(c *JoinConfig) { c.Advertise = ":0" }, words: []string{"port must not be 0"}},
 			"a port that does not answer": {token: good, set: func(c *JoinConfig) { c.Advertise = closed.LocalAddr().String() },
 				words: []string{closed.LocalAddr().String(), "is not reachable from fra-1 (fra)", "--advertise", "the token is still valid"}},
 			"a directory of a member": {token: good, set: func(c *JoinConfig) { c.Dir = other.dir }, words: []string{"another node is using"}},

@@ -32,7 +32,7 @@ func TestRenewRefusesLies(t *testing.T) {
 		chain [][]byte
 		words string
 	}{
-		"another name": {issue(other, s.m.Key(), time.Now().Add(time.Minute)), "names node other"},
+		"another name": {issue(other, s.m.Key(), time.Now().Add(time.Minute)), "is for node other"},
 		"another key":  {issue(s.m.Identity.Claims(), stranger.Public().(ed25519.PublicKey), time.Now().Add(time.Minute)), "another key"},
 		"older":        {issue(s.m.Identity.Claims(), s.m.Key(), time.Now().Add(-time.Minute)), "not newer"},
 		"junk":         {[][]byte{{1}}, "invalid renewed certificate"},
