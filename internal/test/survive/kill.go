@@ -37,7 +37,8 @@ func KillNode(ctx context.Context, perigee, dir string, seed uint64, n int, log 
 	if err := k.found(ctx); err != nil {
 		return k.Kills, err
 	}
-	for k.Kills.Kills < n {
+	// On a busy machine every kill may come before the first acknowledgment, which would test nothing.
+	for k.Kills.Kills < n || k.Acked == 0 && k.Kills.Kills < 10*n {
 		if err := k.round(ctx); err != nil {
 			return k.Kills, fmt.Errorf("after %d kills: %w", k.Kills.Kills, err)
 		}
