@@ -19,6 +19,7 @@ func TestNodeResolution(t *testing.T) {
 		"node_modules/events/index.js":   "console.log('events from npm')",
 		"node_modules/orm/index.js":      "exports.load = () => [require('driver'), require('./addon.node'), require('dgram')]",
 		"node_modules/orm/addon.node":    "\x7fELF",
+		"main.ts":                        "import '@nestjs/core'",
 		"dist/server.js":                 "export { spawn } from 'node:child_process'",
 	}
 	for _, c := range []struct{ name, entry, script, err string }{
@@ -34,6 +35,7 @@ func TestNodeResolution(t *testing.T) {
 		{name: "unsupported in build output", entry: "export * from './dist/server.js'", script: "node:child_process is not supported"},
 		{name: "unsupported in the project", entry: "import 'node:child_process'", err: "node:child_process is not supported"},
 		{name: "missing dependency", entry: "require('driver')", err: `Could not resolve "driver"`},
+		{name: "NestJS source", entry: "import './main.ts'", err: "run nest build"},
 		{name: "createRequire", entry: "import { createRequire } from 'module'; const require = createRequire(import.meta.url); require('dual')", script: "web build"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

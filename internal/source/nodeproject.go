@@ -2,6 +2,7 @@ package source
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -49,6 +50,7 @@ func (p *resolver) setupNodeProject(b esbuild.PluginBuild) {
 	b.OnLoad(esbuild.OnLoadOptions{Filter: `\.node$`, Namespace: "file"}, func(a esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
 		return failingModule("ERR_DLOPEN_DISABLED", filepath.Base(a.Path)+" is a native addon, which is not supported: use a package written in JavaScript"), nil
 	})
+	b.OnResolve(esbuild.OnResolveOptions{Filter: `^@nestjs/core$`}, rejectNestSource)
 	b.OnResolve(esbuild.OnResolveOptions{Filter: `^[@a-z][^:]*$`, Namespace: "file"}, func(a esbuild.OnResolveArgs) (r esbuild.OnResolveResult, err error) {
 		if message := loadFailure(b, a); message != "" {
 			r.Path, r.Namespace = message, failingNamespace
@@ -58,6 +60,15 @@ func (p *resolver) setupNodeProject(b esbuild.PluginBuild) {
 	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: failingNamespace}, func(a esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
 		return failingModule("MODULE_NOT_FOUND", a.Path), nil
 	})
+}
+
+// rejectNestSource stops a NestJS app that has not been compiled. esbuild does not emit the decorator metadata that
+// NestJS needs, so the app would start with its dependencies undefined.
+func rejectNestSource(a esbuild.OnResolveArgs) (r esbuild.OnResolveResult, err error) {
+	if written(a) && filepath.Ext(a.Importer) == ".ts" {
+		err = errors.New("NestJS needs decorator metadata from the TypeScript compiler: run nest build and deploy dist/main.js")
+	}
+	return r, err
 }
 
 // loadFailure returns the error message for an import that should fail only if the program reaches it, or "".
