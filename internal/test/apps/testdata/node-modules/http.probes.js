@@ -38,6 +38,7 @@ export default {
 };
 
 export const unsupported = {
+  'an origin that is not in outbound': [({ env }) => outcome(() => download(`http://${env.SERVICE}/`)).then((result) => Promise.reject(result)), /EACCES/],
   'TLS options': [() => https.get({ host: '127.0.0.1', agent: new https.Agent({ ca: 'PEM' }) }), /option ca of http.request is not supported/],
   'HTTPS server': [() => https.createServer(), /gateway terminates TLS/],
 };

@@ -1,0 +1,7 @@
+# create-astro downloads its template from GitHub, so the overlay holds a minimal project. `astro add` configures it.
+cp -R overlay app
+cd app
+echo '{"name": "starter-astro", "private": true, "type": "module"}' >package.json
+npm install astro@7.5.1
+node_modules/.bin/astro add cloudflare --yes
+node_modules/.bin/astro build
