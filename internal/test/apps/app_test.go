@@ -64,9 +64,6 @@ func (a *app) host() string       { return a.name + ".perigee.internal" }
 func (a *app) prepare(t *testing.T, s *suite) {
 	source := filepath.Join("testdata", a.name)
 	a.dir = filepath.Join(s.dir, "apps", a.name)
-	if strings.HasPrefix(a.name, "starter-") && command("", nil, "node", "-e", "process.exit(parseInt(process.versions.node) < 24 ? 1 : 0)").Run() != nil {
-		t.Fatal("the framework generators need Node.js 24 or later on PATH")
-	}
 	install(t, source, a.dir, a.Build)
 
 	expand := strings.NewReplacer("$MOCK", "http://"+s.mock, "$SERVICE", s.service).Replace
