@@ -20,7 +20,10 @@ TESTFLAGS ?= -timeout 30m -p 4 -parallel 4
 export CGO_ENABLED ?= 0
 
 # Tests use -trimpath in order to share compiled packages with bin/perigee. `make lint` runs go vet.
-gotest = go run -trimpath ./internal/test/runner $(RUNNERFLAGS) -flags '-trimpath -vet=off $(TESTFLAGS) $(1)'
+# Test binaries record no module versions. Given wazero's version, they share compiled engines with bin/perigee too.
+wazero = github.com/tetratelabs/wazero
+wazeroflag = -ldflags=-X=$(wazero)/internal/version.version=$(shell awk '$$1 == "$(wazero)" { print $$2 }' go.mod)
+gotest = PERIGEE_SHARED_CODE=1 go run -trimpath ./internal/test/runner $(RUNNERFLAGS) -flags '-trimpath -vet=off $(wazeroflag) $(TESTFLAGS) $(1)'
 benchmark = go build -C bench -trimpath -o ../bin/benchmarks/$(1) ./$(1) && bin/benchmarks/$(1)
 targets = awk -F ':.*\#\# ' '/^[a-z-]+:.*\#\# / { printf "  %-17s %s\n", $$1, $$2 }'
 

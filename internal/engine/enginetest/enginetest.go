@@ -11,7 +11,8 @@ import (
 )
 
 // CodeDir returns a compilation cache that is shared by all tests and kept between runs, because compiling an engine
-// takes 20 s of CPU time. It is separate from the cache of `perigee dev`, whose entries a test binary would replace.
+// takes between 20 s and several minutes. The Makefile links tests with wazero's version and sets PERIGEE_SHARED_CODE,
+// which selects the cache of `perigee dev`. Other test binaries would replace its entries, so they get their own.
 // The test is skipped with -short, since compiling takes minutes under the race detector.
 func CodeDir(t testing.TB) string {
 	t.Helper()
@@ -22,14 +23,18 @@ func CodeDir(t testing.TB) string {
 	if err != nil {
 		dir = os.TempDir()
 	}
-	dir = filepath.Join(dir, "perigee", "test-code")
+	name := "test-code"
+	if os.Getenv("PERIGEE_SHARED_CODE") != "" {
+		name = "code"
+	}
+	dir = filepath.Join(dir, "perigee", name)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	return dir
 }
 
-// Python returns the Python engine. Compiling it takes a minute, so the test counts as long.
+// Python returns the Python engine. Compiling it takes minutes, so the test counts as long.
 func Python(t testing.TB) *engine.Engine {
 	t.Helper()
 	need.Long(t)
