@@ -91,7 +91,7 @@ bench-components: bin/perigee bin/wasmtime ## components compared with wasmtime 
 	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^(TestOutsideComponents|TestComponentFigures)$$' -v ./runtime | sed -n -e 's/^FIGURE //p' -e 's/.*\(outside_failed [0-9]*\).*/\1/p'
 
 .PHONY: bench-source
-bench-source: bin/perigee ## JavaScript and Python compared with workerd and gunicorn (needs npm, pip and make python-engine)
+bench-source: bin/perigee ## JavaScript and Python compared with workerd and gunicorn (needs npm and pip)
 	mkdir -p bin/source && echo '{"type":"module"}' >bin/source/package.json
 	npm install --prefix bin/source --no-audit --no-fund $(WORKERD) hono
 	-[ -e bin/source/lib ] || python3 -m pip install -q --target bin/source/lib flask==3.1.3 gunicorn==23.0.0
@@ -136,3 +136,7 @@ bench-http: bin/perigee ## whole requests compared with workerd and wasmtime ser
 .PHONY: bench-crypto
 bench-crypto: ## time of PBKDF2 and SHA-256 in JavaScript, divided by the time in Node.js (needs node)
 	@go test -run '^$$' -bench '^BenchmarkHostCrypto$$' -benchtime 1x -v ./runtime | $(FIGURES)
+
+.PHONY: bench-python-engine
+bench-python-engine: bin/perigee ## memory while the Python engine compiles, and a Django login compared with CPython (Linux; needs pip)
+	python3 bench/python_engine.py bin/perigee
