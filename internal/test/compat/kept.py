@@ -1,13 +1,13 @@
-"""kept.py NAME OLD.json NEW.json: prints what OLD has and NEW lacks or says otherwise. What was added is fine.
+"""kept.py NAME OLD.json NEW.json prints the values of OLD that are missing or different in NEW. Additions are allowed.
 
-Lists of objects are matched by what names an entry (id, node, name, host, ...), else by position. Numbers of usage may have grown.
+List entries are matched by an identifying key (id, node, name, host, ...), or else by position. Usage counters may grow.
 """
 import json
 import re
 import sys
 
-# What changes by itself from one moment to the next, or with the node that is asked.
-MOVES = re.compile(r"""(^|\.)(rtt\w*|distance\w*|warmth|wanted|load\w*|since|uptime\w*|now|seen|last_seen|age\w*|state|at|as_of|calls|version|release|expires|days|not_after|
+# Keys whose values vary over time or between nodes.
+VOLATILE = re.compile(r"""(^|\.)(rtt\w*|distance\w*|warmth|wanted|load\w*|since|uptime\w*|now|seen|last_seen|age\w*|state|at|as_of|calls|version|release|expires|days|not_after|
     clock\w*|offset\w*|cpu|memory|free|disk\w*|address|over|via|skew\w*|pid|started|incarnation|bytes|tunnels|digest|round_trip\w*|ms|holders|chance|median|
     draining|digests|hlc|certificate_\w*|last|records|scrub\w*|process\w*|member\w*|self\w*|warm_on|copies)(\.|\[|$)""", re.X)
 NAMES = [("function", "revision", "region", "caller"), ("function", "name"), ("node",), ("id",), ("name",), ("host", "path"), ("host",), ("region",), ("code",)]
@@ -21,21 +21,21 @@ def by_name(items):
     return {str(n): i for n, i in enumerate(items)}
 
 def lost(path, old, new, grows):
-    if MOVES.search(path):
+    if VOLATILE.search(path):
         return
     if isinstance(old, dict) and isinstance(new, dict):
         for k, v in old.items():
-            if MOVES.search(f"{path}.{k}"):
+            if VOLATILE.search(f"{path}.{k}"):
                 continue
             if k not in new:
-                yield f"{path}.{k} is gone (was {json.dumps(v)[:100]})"
+                yield f"{path}.{k} is missing (was {json.dumps(v)[:100]})"
             else:
                 yield from lost(f"{path}.{k}", v, new[k], grows)
     elif isinstance(old, list) and isinstance(new, list):
         have = by_name(new)
         for k, v in by_name(old).items():
             if k not in have:
-                yield f"{path}[{k}] is gone (was {json.dumps(v)[:100]})"
+                yield f"{path}[{k}] is missing (was {json.dumps(v)[:100]})"
             else:
                 yield from lost(f"{path}[{k}]", v, have[k], grows)
     elif grows and isinstance(old, int) and isinstance(new, int) and not isinstance(old, bool):
@@ -49,7 +49,7 @@ def main():
     try:
         a, b = json.load(open(old)), json.load(open(new))
     except ValueError as e:
-        sys.exit(f"{name}: no JSON: {e}")
+        sys.exit(f"{name}: invalid JSON: {e}")
     found = list(lost(name, a, b, name == "usage"))
     print("\n".join(found), end="\n" if found else "")
     sys.exit(1 if found else 0)

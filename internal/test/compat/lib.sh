@@ -1,13 +1,13 @@
-# Shared by the scripts beside it: the old program, nodes that are started and ended by their process ids, and what is compared.
-# Settings: NET=127.0.33 (first three bytes of the nodes' addresses), OLD=5b61081 (the release that is held against),
-# REPO (a checkout that has that commit), WORK (a scratch folder), CACHE (where the old program is kept once built).
+# Shared helpers for building old releases, starting and stopping nodes, and reporting results.
+# Settings: NET=127.0.33 (first three bytes of the nodes' addresses), OLD=5b61081 (the release to compare with),
+# REPO (a clone that has that commit), WORK (a scratch directory), CACHE (where old binaries are cached).
 set -euo pipefail
 HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 NET=${NET:-127.0.33} OLD=${OLD:-5b61081}
 SECOND=259d872 # the second release: the first with state, triggers and bills
 CACHE=${CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/perigee-compat}
 unset PERIGEE_CONTEXT
-export REAL_HOME=${REAL_HOME:-$HOME} # where Go keeps what it built; HOME becomes a scratch folder
+export REAL_HOME=${REAL_HOME:-$HOME} # for Go's build cache; HOME becomes a scratch directory
 export CGO_ENABLED=0 CACHE NET OLD
 PIDS=()
 WORK=${WORK:-}
@@ -22,11 +22,11 @@ die() { printf 'cannot run: %s\n' "$*" >&2; exit 2; }
 scratch() {
 	[ -n "$WORK" ] || WORK=$(mktemp -d "${TMPDIR:-/tmp}/compat.XXXXXX")
 	mkdir -p "$WORK"
-	export HOME=$WORK/home XDG_CONFIG_HOME=$WORK/home/.config # contexts of the person who runs this are left alone
+	export HOME=$WORK/home XDG_CONFIG_HOME=$WORK/home/.config # protect the user's saved contexts
 	mkdir -p "$HOME"
 }
 
-# old_program prints the path of the folder that has the old program, the guest's module and the old sources; it builds them once.
+# old_program prints the directory with the old release's binary, sources and test guest, building them if necessary.
 old_program() {
 	local to=$CACHE/$OLD repo=${REPO:-$1} real=$REAL_HOME
 	if [ ! -x "$to/perigee" ] || [ ! -s "$to/promise.wasm" ]; then
@@ -42,7 +42,7 @@ old_program() {
 	echo "$to"
 }
 
-# release_program COMMIT CHECKOUT prints the path of that commit's program, which it builds once. A build that fails leaves nothing.
+# release_program COMMIT CHECKOUT prints the path of that commit's binary, building it if necessary. Failed builds are not cached.
 release_program() {
 	local to=$CACHE/$1 repo=${REPO:-$2} src
 	if [ ! -x "$to/perigee" ]; then
@@ -56,11 +56,11 @@ release_program() {
 	echo "$to/perigee"
 }
 
-# start BINARY FOLDER [flag…] runs the node of FOLDER/node.toml and waits until it is ready; its process id is in PID.
+# start BINARY DIR [flag…] runs the node in DIR, waits until it is ready, and sets PID.
 start() {
 	local bin=$1 dir=$2 at; shift 2
 	at=$(sed -n 's/^admin_http *= *"\(.*\)"/\1/p' "$dir/node.toml" 2>/dev/null || true)
-	[ -z "$at" ] || ! curl -s -m 2 -o /dev/null "http://$at/livez" || die "something else answers at $at: end it, or choose other addresses with NET="
+	[ -z "$at" ] || ! curl -s -m 2 -o /dev/null "http://$at/livez" || die "another process is listening on $at: stop it, or choose other addresses with NET="
 	(cd "$dir" && exec "$bin" node run "$@" >> "$dir/log" 2>&1) &
 	PID=$!
 	PIDS+=("$PID")
@@ -75,7 +75,7 @@ start() {
 	return 1
 }
 
-# end FOLDER [SIGNAL] ends the node of FOLDER and waits for it.
+# end DIR [SIGNAL] stops the node in DIR and waits for it to exit.
 end() {
 	local pid; pid=$(cat "$1/pid")
 	kill "-${2:-TERM}" "$pid" 2>/dev/null || true
@@ -99,5 +99,5 @@ until_ok() {
 	until "$@" > /dev/null 2>&1; do [ $SECONDS -lt $till ] || return 1; sleep 0.5; done
 }
 
-# get NODE HOST PATH asks a gateway over HTTPS, without checking its certificate.
+# get NODE HOST PATH sends an HTTPS request without verifying the certificate.
 get() { curl -sk -m 20 --resolve "$2:8443:$NET.$1" "https://$2:8443$3"; }

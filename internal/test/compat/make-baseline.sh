@@ -1,6 +1,6 @@
 #!/bin/bash
-# make-baseline.sh FOLDER [CHECKOUT]: two nodes of the old release with all that a cluster stores, in FOLDER, and beside
-# them what they answered (expected/). fra-1 is stopped, wdc-1 is killed with -9. CHECKOUT (default: here) has the commit OLD.
+# make-baseline.sh FOLDER [CHECKOUT] fills two nodes of release OLD with every kind of data and saves their responses in
+# FOLDER/expected. It then stops fra-1 and kills wdc-1. CHECKOUT (default: the current directory) must have commit OLD.
 . "$(dirname "$0")/lib.sh"
 [ $# -ge 1 ] || die "usage: make-baseline.sh FOLDER [CHECKOUT]"
 mkdir -p "$1"; B=$(cd "$1" && pwd)
@@ -27,15 +27,15 @@ fn apart apart < /dev/null; p deploy "$B/fn/apart" --rollout all --timeout 3m; p
 fn secret hush <<< 'secrets = ["API_KEY"]'; printf 's3cret-of-2026' | p secret set secret API_KEY --dir "$B/fn/secret"; p deploy "$B/fn/secret" --rollout all --timeout 3m
 fn routed routed <<< $'[[route]]\nhost = "www.example.org"\npath = "/shop"'; p deploy "$B/fn/routed" --rollout all --timeout 3m
 fn cached cached 'CACHED = "public, max-age=600"' <<< $'[cache]\nenabled = true'; p deploy "$B/fn/cached" --rollout all --timeout 3m
-# One module of the old guest package. Compiling it takes seconds of processor time, and a busy machine refuses it.
+# Deploy a module built with the old guest package. The old release may time out compiling it on a busy machine.
 MODULE=$old/promise.wasm fn golang go < /dev/null
 for n in 1 2 3 4 5 6; do
 	if p deploy "$B/fn/golang" --rollout all --wait 1 --timeout 3m; then break; fi
-	[ $n -lt 6 ] || echo "golang is left out: this machine is too slow or too busy to compile it"
+	[ $n -lt 6 ] || echo "skipping golang: this machine is too slow or too busy to compile it"
 	sleep $((n * 3))
 done
 fn gone gone < /dev/null; p deploy "$B/fn/gone" --rollout all --timeout 3m; p rm gone
-"$P" login "$(p key create --functions 'many*' | grep -o 'pgt1_[^ ]*' | head -1)" # a person with a narrow key
+"$P" login "$(p key create --functions 'many*' | grep -o 'pgt1_[^ ]*' | head -1)" # a user with a scoped key
 
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 3650 -subj /CN=www.example.org -addext subjectAltName=DNS:www.example.org \
 	-keyout "$B/fn/www.key" -out "$B/fn/www.pem" 2>/dev/null
@@ -46,7 +46,7 @@ for i in $(seq 20); do
 done > /dev/null
 p backup "$B/old.backup"
 sleep 1
-"$HERE/look.sh" "$P" "$B/fra/node.toml" "$B/expected"
+"$HERE/snapshot.sh" "$P" "$B/fra/node.toml" "$B/expected"
 end "$B/wdc" KILL
 end "$B/fra"
 rm -rf "$B/scratch"

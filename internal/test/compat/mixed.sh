@@ -1,14 +1,14 @@
 #!/bin/bash
-# mixed.sh [CHECKOUT]: a node of release OLD and one of today (CHECKOUT/bin/perigee) in one cluster, made by the old one and then by the new
-# one: each joins the other, takes deploys, is told of those of the other, answers across, and is asked by the other's command line.
+# mixed.sh [CHECKOUT] runs release OLD and CHECKOUT/bin/perigee in one cluster, once with each as the first node.
+# It checks joining, deploys, replication, request forwarding, and each version's CLI against the other's node.
 . "$(dirname "$0")/lib.sh"
-SRC=$(cd "${1:-$PWD}" && pwd); NEW=${BIN:-$SRC/bin/perigee}; [ -x "$NEW" ] || die "$NEW is not there: make build"
+SRC=$(cd "${1:-$PWD}" && pwd); NEW=${BIN:-$SRC/bin/perigee}; [ -x "$NEW" ] || die "$NEW does not exist: run make build"
 old=$(old_program "$SRC")/perigee
 scratch; trap end_all EXIT
 flags() { echo --http $NET.$1:8080 --https $NET.$1:8443 --admin-http $NET.$1:9443 --listen $NET.$1:7443 --advertise $NET.$1:7443; }
 fn() { mkdir -p "$WORK/$1"; cp "$HERE/testdata/fn/env.wasm" "$WORK/$1/f.wasm"; printf 'name = "%s"\nwasm = "f.wasm"\nsecrets = ["API_KEY"]\n[placement]\npin = ["%s"]\n[env]\nGREETING = "%s"\n' "$1" "$2" "$3" > "$WORK/$1/perigee.toml"; }
 
-both() { # WHAT FIRST SECOND
+both() { # LABEL FIRST_BINARY SECOND_BINARY
 	local what=$1 first=$2 second=$3 A=$WORK/$1-a B=$WORK/$1-b token f n
 	mkdir -p "$A" "$B"; fn here fra one; fn there wdc one
 	"$first" cluster init --region fra --dir "$A" --domain fn.example.com $(flags 6) > /dev/null
@@ -22,13 +22,13 @@ both() { # WHAT FIRST SECOND
 	b deploy "$WORK/there" --timeout 2m > "$WORK/out" 2>&1 && fine "$what: deploy through the second" || fault "$what: deploy through the second: $(tail -1 "$WORK/out")"
 	for f in here there; do for n in 6 7; do
 		ok() { [ "$(get $n $f.fn.example.com / | tr '\0' ' ')" = "API_KEY=of-$f GREETING=$1 " ]; }
-		until_ok 30 ok one && fine "$what: $f answers through .$n" || fault "$what: $f through .$n: $(get $n $f.fn.example.com / | tr '\0' ' ')"
+		until_ok 30 ok one && fine "$what: $f responds through .$n" || fault "$what: $f through .$n: $(get $n $f.fn.example.com / | tr '\0' ' ')"
 	done; done
 	fn here fra two; b deploy "$WORK/here" --timeout 2m > "$WORK/out" 2>&1; ok() { get 6 here.fn.example.com / | grep -q GREETING=two; }
-	until_ok 30 ok && fine "$what: a new revision from the other side" || fault "$what: a new revision from the other side: $(tail -1 "$WORK/out")"
-	for c in ls "node ls" status "show here" "placement show there" "usage" "explain placement here" "logs here" "cert ls" "region ls" "key ls"; do # each command line asks the other's node
-		timeout 60 "$second" --config "$A/node.toml" --json $c > "$WORK/out" 2>&1 && jq -e . "$WORK/out" > /dev/null 2>&1 || [ "$c" = "logs here" ] || fault "$what: $c of the second's program at the first's node: $(tail -1 "$WORK/out")"
-		timeout 60 "$first" --config "$B/node.toml" --json $c > "$WORK/out" 2>&1 && jq -e . "$WORK/out" > /dev/null 2>&1 || [ "$c" = "logs here" ] || fault "$what: $c of the first's program at the second's node: $(tail -1 "$WORK/out")"
+	until_ok 30 ok && fine "$what: a new revision deployed through the other node" || fault "$what: a new revision deployed through the other node: $(tail -1 "$WORK/out")"
+	for c in ls "node ls" status "show here" "placement show there" "usage" "explain placement here" "logs here" "cert ls" "region ls" "key ls"; do # run each CLI against the other version's node
+		timeout 60 "$second" --config "$A/node.toml" --json $c > "$WORK/out" 2>&1 && jq -e . "$WORK/out" > /dev/null 2>&1 || [ "$c" = "logs here" ] || fault "$what: $c with the second CLI against the first node: $(tail -1 "$WORK/out")"
+		timeout 60 "$first" --config "$B/node.toml" --json $c > "$WORK/out" 2>&1 && jq -e . "$WORK/out" > /dev/null 2>&1 || [ "$c" = "logs here" ] || fault "$what: $c with the first CLI against the second node: $(tail -1 "$WORK/out")"
 	done
 	n=$(a --json usage | jq '[.nodes[]? | select(.missing)] | length'); [ "$n" = 0 ] && fine "$what: usage of both is summed" || fault "$what: $n nodes are missing in usage"
 	grep -hE 'level=(WARN|ERROR)' "$A/log" "$B/log" | grep -iE 'version|unknown|protocol|decode|malformed|refus' | sed "s/^/note: /" | head -5 || true
@@ -37,7 +37,7 @@ both() { # WHAT FIRST SECOND
 both "new joins old" "$old" "$NEW"
 both "old joins new" "$NEW" "$old"
 
-# and the way that people go: the old node is replaced by the new program while it runs
+# Upgrade a running node from the old release in place.
 U=$WORK/upgrade; mkdir -p "$U"; fn here fra one
 "$old" cluster init --region fra --dir "$U" --domain fn.example.com $(flags 6) > /dev/null; start "$old" "$U"
 p() { timeout 300 "$old" --config "$U/node.toml" "$@"; }

@@ -1,10 +1,10 @@
-"""state-kept.py OLD NEW FOLDER: called by state-kept.sh with the released program, today's, and a scratch folder.
+"""state-kept.py OLD NEW DIR is run by state-kept.sh with the released binary, the current one and a scratch directory.
 
-Two nodes of OLD are filled. fra-1 goes to NEW by `node upgrade`, wdc-1 after kill -9, and NEW restores OLD's backup. Each node is the
-home of one function that has a standby and of one that has none, so that a copy can't hide what an upgrade lost.
+It populates two nodes of OLD, upgrades fra-1 with `node upgrade` and wdc-1 after kill -9, and restores OLD's backup with NEW.
+Each node is the primary of one function with a standby and one without, so that replication cannot hide data loss.
 
-Everything is asked through HTTPS or the command line, so any storage engine passes that keeps what docs/state.md and docs/triggers.md
-say. Nothing has to be quick: "not now" (no connection, 5xx, a failed command) is asked again for PATIENCE seconds.
+The checks use only HTTPS and the command line, so any storage engine that follows docs/state.md and docs/triggers.md passes.
+Transient failures (no connection, 5xx, a failed command) are retried for RETRY_TIMEOUT seconds.
 """
 import base64
 import copy
@@ -31,8 +31,8 @@ from urllib.parse import quote
 
 OLD, NEW, WORK = (Path(a).absolute() for a in sys.argv[1:])
 HERE, NET = Path(__file__).absolute().parent, os.environ["NET"]
-COMPILED = OLD.parent / "code"  # what OLD compiled of the JavaScript engine in an earlier run; it only saves time
-PATIENCE = int(os.environ.get("PATIENCE", 300))
+COMPILED = OLD.parent / "code"  # caches OLD's compiled JavaScript engine between runs
+RETRY_TIMEOUT = int(os.environ.get("RETRY_TIMEOUT", 300))
 SOON = 30  # seconds: a ttl and a delay that begin under OLD and end under NEW
 HOOK_SECRET, QUEUE_KEY = b"hook-secret", "queue-key"
 TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -61,16 +61,16 @@ brief = {{ ttl = "{SOON}s" }}
 """
 
 
-class Wrong(Exception):
-    """An answer that breaks the promise."""
+class CheckFailed(Exception):
+    """A result that violates compatibility."""
 
 
-class NotNow(Wrong):
-    """One that may be right a moment later."""
+class TransientFailure(CheckFailed):
+    """A failure that may go away on retry."""
 
 
-def same(what, got, want, error=Wrong):
-    """got must say all that want says; objects may have more keys."""
+def same(what, got, want, error=CheckFailed):
+    """Check that got matches want. Objects in got may have additional keys."""
     if isinstance(want, dict) and isinstance(got, dict):
         for k in want:
             same(f"{what}: {k!r:.50}", got.get(k), want[k], error)
@@ -83,21 +83,21 @@ def same(what, got, want, error=Wrong):
 
 
 def patiently(do):
-    end = time.monotonic() + PATIENCE
+    end = time.monotonic() + RETRY_TIMEOUT
     while True:
         try:
             return do()
-        except NotNow as e:
+        except TransientFailure as e:
             if time.monotonic() > end or ENDING.wait(0.5):
-                raise Wrong(f"after {PATIENCE} s: {e}") from None
+                raise CheckFailed(f"after {RETRY_TIMEOUT} s: {e}") from None
 
 
 def becomes(what, get, want):
-    patiently(lambda: same(what, get(), want, NotNow))
+    patiently(lambda: same(what, get(), want, TransientFailure))
 
 
 def each(items, do):
-    """Side by side, since most of the time is waiting."""
+    """Run concurrently, because most of the time is spent waiting."""
     pool = ThreadPoolExecutor(len(items))
     try:
         return list(pool.map(do, items))
@@ -108,11 +108,11 @@ def each(items, do):
 def run(program, *args, stdin=b""):
     what = " ".join(map(str, args))
     try:
-        done = subprocess.run([program, *args], input=stdin, capture_output=True, timeout=PATIENCE + 300, cwd=WORK)
+        done = subprocess.run([program, *args], input=stdin, capture_output=True, timeout=RETRY_TIMEOUT + 300, cwd=WORK)
     except subprocess.TimeoutExpired:
-        raise Wrong(f"perigee {what} does not end") from None
+        raise CheckFailed(f"perigee {what} timed out") from None
     if done.returncode:
-        raise (Wrong if done.returncode == 2 else NotNow)(f"perigee {what}: {done.stderr.decode(errors='replace').strip()[-400:]}")
+        raise (CheckFailed if done.returncode == 2 else TransientFailure)(f"perigee {what}: {done.stderr.decode(errors='replace').strip()[-400:]}")
     return done.stdout
 
 
@@ -129,27 +129,27 @@ class Node:
         self.dir.mkdir()
 
     def ready(self):
-        """The status of /readyz; None if nobody answers."""
+        """Return the status of /readyz, or None if the node is unreachable."""
         with suppress(OSError, http.client.HTTPException):
             c = http.client.HTTPConnection(self.ip, 9443, timeout=10)
             c.request("GET", "/readyz", headers={"Connection": "close"})
             return c.getresponse().status
 
     def start(self, program, *flags):
-        with open(self.dir / "log", "ab") as log:  # a group of its own, which its successor is in too
+        with open(self.dir / "log", "ab") as log:  # use a new process group, which the upgraded process inherits
             self.process = subprocess.Popen([program, "node", "run", *flags], cwd=self.dir, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
         self.program, self.pid = program, self.process.pid
 
         def status():
             if self.process.poll() is not None:
-                raise Wrong(f"{self.id} ended: {(self.dir / 'log').read_text(errors='replace')[-400:].strip()}")
+                raise CheckFailed(f"{self.id} ended: {(self.dir / 'log').read_text(errors='replace')[-400:].strip()}")
             return self.ready()
         becomes(f"/readyz of {self.id}", status, 200)
 
     def upgrade(self):
         self.pid = json.loads(run(OLD, "--config", self.dir / "node.toml", "--json", "node", "upgrade", NEW))["pid"]
         self.program = NEW
-        becomes("whether the old process has ended", lambda: self.process.poll() is not None, True)  # until then it may answer for the new one
+        becomes("whether the old process has ended", lambda: self.process.poll() is not None, True)  # until then, it may still serve requests
 
     def stop(self):
         os.kill(self.pid, signal.SIGTERM)
@@ -184,16 +184,16 @@ class Node:
     def https(self, function, path="/", body=None, headers={}):
         c = http.client.HTTPConnection(function + ".fn.example.com", 8443)
         try:
-            c.sock = TLS.wrap_socket(socket.create_connection((self.ip, 8443), PATIENCE), server_hostname=c.host)
+            c.sock = TLS.wrap_socket(socket.create_connection((self.ip, 8443), RETRY_TIMEOUT), server_hostname=c.host)
             c.request("GET" if body is None else "POST", path, body, headers)
             r = c.getresponse()
             text = r.read().decode(errors="replace")
         except (OSError, http.client.HTTPException) as e:
-            raise NotNow(f"{function}{path} at {self.id}: {e!r}") from None
+            raise TransientFailure(f"{function}{path} at {self.id}: {e!r}") from None
         finally:
             c.close()
         if r.status >= 300:
-            raise NotNow(f"{function}{path} at {self.id}: {r.status} {text.strip():.300}")
+            raise TransientFailure(f"{function}{path} at {self.id}: {r.status} {text.strip():.300}")
         return r.status, text
 
 
@@ -207,19 +207,19 @@ def message(id):
 
 
 class Keeper:
-    """A deployment of fn/keeper.ts, and what it has to have."""
+    """A deployment of fn/keeper.ts and its expected data."""
 
     def __init__(self, home, standby=None):
         self.name = f"{home.region}-{'copied' if standby else 'alone'}"
         self.home, self.standby, self.via = home, standby, home
-        self.values = {}  # (bucket, key): the answer to a GET
+        self.values = {}  # (bucket, key): the expected GET response
         self.lists = {}  # bucket: its keys in their order
-        self.etags = set()  # all that the key "swapped" ever had
+        self.etags = set()  # every ETag that the key "swapped" has had
         self.hooks, self.held, self.acknowledged = [], [], []
 
     @property
     def admin(self):
-        """Commands about state have to go to a node that may have it."""
+        """Return a node that may store the state, as the state commands require."""
         return self.via if self.standby or self.via.region == self.home.region else self.home
 
     def snapshot(self):
@@ -234,13 +234,13 @@ class Keeper:
         self.answers()
 
     def answers(self):
-        becomes(f"the answer of {self.name}", lambda: self.via.https(self.name)[1], f"{self.greeting} from TypeScript")
+        becomes(f"the response of {self.name}", lambda: self.via.https(self.name)[1], f"{self.greeting} from TypeScript")
 
     def ask_once(self, *requests):
         answers = json.loads(self.via.https(self.name, "/ask", json.dumps(requests).encode())[1])
         for r, a in zip(requests, answers):
-            if a["status"] >= 500 or a["status"] in (400, 429):  # 400: the node has not heard of the bucket yet
-                raise NotNow(f"{self.name}: {r['method']} {r['url']:.80}: {a['status']} {a['text'].strip():.300}")
+            if a["status"] >= 500 or a["status"] in (400, 429):  # 400: the node does not know the bucket yet
+                raise TransientFailure(f"{self.name}: {r['method']} {r['url']:.80}: {a['status']} {a['text'].strip():.300}")
         return answers
 
     def ask(self, *requests):
@@ -330,25 +330,25 @@ class Keeper:
         self.change("old")
 
     def change(self, word):
-        """Uses everything once more, on top of what is there."""
+        """Exercise every operation again on top of the existing data."""
         def swap(etag, value):
             return self.ask(request("PUT", "plain", "swapped", body=value, headers={"if-match": etag}))[0]["status"]
         etag = self.values["plain", "swapped"]["etag"]
         self.etags.add(etag)
-        swap(etag, word.encode())  # 412 if it had to be repeated, so the value decides
+        swap(etag, word.encode())  # a retry returns 412, so check the value instead
         same(f"{self.name}: the value after If-Match with the remembered ETag", self.get("plain", "swapped")["text"], word)
         for etag in self.etags:
             same(f"{self.name}: If-Match with the outdated ETag {etag}", swap(etag, b"wrong"), 412)
 
         def add():
             before, after = (int(a["text"]) for a in self.ask_once(request("GET", "plain", "counter"), request("POST", "plain", "counter", "add=2")))
-            same(f"{self.name}: the counter", after, before + 2, NotNow)
+            same(f"{self.name}: the counter", after, before + 2, TransientFailure)
             return b"%d" % after
         self.remember("plain", {"swapped": word.encode(), "counter": patiently(add)})
         self.write("plain", {"new/" + word: word.encode(), f"many/0/{7 * len(self.hooks)}": None})
         self.write("versions", {"page": word.encode()})
         before, self.versions = self.versions, self.history()
-        earlier = [v for v in self.versions if v[1] != word]  # a repeated write pushes one more out
+        earlier = [v for v in self.versions if v[1] != word]  # a retried write evicts one more history entry
         same(f"{self.name}: the history after a write", [len(self.versions), earlier], [4, before[:len(earlier)]])
         self.write("watched", {word: b"x"})
         self.send("held", word)
@@ -364,7 +364,7 @@ class Keeper:
             same(f"{self.name}: keys that were not written", *([k for k in keys[prefix] if k[0] not in touched] for keys in (self.lists, before)))
         self.exported = self.export()
 
-    def check_values(self, headers={}, error=Wrong):
+    def check_values(self, headers={}, error=CheckFailed):
         for (bucket, key), a in zip(self.values, self.ask(*(request("GET", *name, headers=headers) for name in self.values))):
             same(f"{self.name} through {self.via.id}: {bucket}/{key!r:.40}", a, self.values[bucket, key], error)
 
@@ -384,12 +384,12 @@ class Keeper:
         same(f"{self.name}: acknowledged writes that are lost", sorted(set(self.acknowledged) - {k[0] for k in self.listing("busy")}), [])
         self.send("prompt", "done", "delay=24h")
         waiting = self.peek("prompt")
-        same(f"{self.name}: whether a message that was delivered is taken again", "done" in waiting, False)
+        same(f"{self.name}: whether a duplicate of a delivered message is queued", "done" in waiting, False)
         same(f"{self.name}: delayed messages", waiting, self.tomorrow)
         same(f"{self.name}: dead messages", self.peek("dying", "--dead"), self.dead)
-        becomes(f"{self.name}: waiting messages", lambda: sorted(self.peek("held")), sorted(self.held))  # each try writes them anew
+        becomes(f"{self.name}: waiting messages", lambda: sorted(self.peek("held")), sorted(self.held))  # each delivery attempt rewrites them
         for id in self.hooks:
-            same(f"{self.name}: the status for webhook '{id}', which came before", self.hook(id), 200)
+            same(f"{self.name}: the status for duplicate webhook '{id}'", self.hook(id), 200)
 
     def check_copy(self):
         def exported():
@@ -415,18 +415,18 @@ class Keeper:
             same(f"{self.name}: the status of a value after the end of its ttl", value["status"], 404)
 
     def sent_again(self, queue, id):
-        """It arrives. A starting node may send it before the function is loaded and then pause for long: then it has to wait whole."""
+        """Check that a message is delivered, or is intact in the queue if an attempt during startup caused a long backoff."""
         def settled():
             if self.get("seen", "queue " + id)["status"] == 200:
                 return self.delivered(id)
             m = self.peek(queue).get(id, {})
             if m.get("status", 500) == 500:  # not tried yet, or refused by the function itself
-                raise NotNow(f"{self.name}: message '{id}' does not arrive; `queue peek` says {m}")
+                raise TransientFailure(f"{self.name}: message '{id}' does not arrive; `queue peek` says {m}")
             same(f"{self.name}: the body of message '{id}'", base64.b64decode(m["base64"]), message(id))
         patiently(settled)
 
     def drain(self):
-        """What has waited since OLD arrives."""
+        """Check that messages queued under OLD are delivered."""
         self.ask(request("PUT", "seen", "open", body=b"x"))
         self.admin.cli("queue", "retry", self.name, "dying")
         for id in self.held:
@@ -434,9 +434,9 @@ class Keeper:
         self.sent_again("prompt", "soon")
 
         def revived():
-            if self.get("seen", "queue dead")["status"] != 200:  # it has one try, which a busy node may spoil
+            if self.get("seen", "queue dead")["status"] != 200:  # its single attempt may fail on a busy node
                 self.admin.cli("queue", "retry", self.name, "dying")
-                raise NotNow(f"{self.name}: the dead message does not arrive after `queue retry`")
+                raise TransientFailure(f"{self.name}: the dead message does not arrive after `queue retry`")
         patiently(revived)
         self.delivered("dead")
         time.sleep(max(0, self.brief_until + 0.1 - time.time()))
@@ -453,13 +453,13 @@ class Keeper:
 
 @contextmanager
 def writing(keepers):
-    """Functions write all the while. A write may be refused; one that was acknowledged has to stay."""
+    """Write continuously in the background. Writes may be rejected, but acknowledged ones must survive."""
     stop = threading.Event()
 
     def write(k):
         while not stop.wait(0.2):
             key = str(time.time_ns())
-            with suppress(Wrong):
+            with suppress(CheckFailed):
                 if k.ask_once(request("PUT", "busy", key, body=b"x"))[0]["status"] == 204:
                     k.acknowledged.append(key)
     threads = [threading.Thread(target=write, args=[k], daemon=True) for k in keepers]
@@ -475,14 +475,14 @@ def writing(keepers):
 
 
 def runs(node, function):
-    """The runs of a schedule that have ended, by their time."""
+    """Return the finished runs of a schedule, keyed by scheduled time."""
     return {r["slot"]: r for s in node.json("cron", "ls", function) for r in s["runs"] or [] if r.get("ended")}
 
 
 def hours(node):
     report = node.json("usage", "counted", "--hours", "3")
     if report.get("missing"):
-        raise NotNow(f"usage lacks {report['missing']}")
+        raise TransientFailure(f"usage lacks {report['missing']}")
     return sorted([r[k] for k in ("hour", "account", "region", "caller", "revision", "requests", "fuel", "bytes_out")] for r in report["rows"])
 
 
@@ -517,10 +517,10 @@ class Story:
             for node in [fra, wdc] * 5:
                 patiently(lambda: node.https("counted"))
 
-        with self.step("the release makes a cluster of two nodes"):
+        with self.step("the old release creates a cluster of two nodes"):
             for node in self.nodes:
                 if node.ready():
-                    raise Wrong(f"something else answers at {node.ip}:9443: end it, or choose other addresses with NET=")
+                    raise CheckFailed(f"another process is listening on {node.ip}:9443: stop it, or choose other addresses with NET=")
             run(OLD, "cluster", "init", "--region", "fra", "--dir", fra.dir, "--domain", "fn.example.com", *fra.flags)
             fra.start(OLD)
             wdc.start(OLD, "--join", fra.json("token", "create", "--region", "wdc")["token"], *wdc.flags)
@@ -534,49 +534,49 @@ class Story:
                     shutil.copytree(COMPILED, node.dir / "data/code", dirs_exist_ok=True)
                 node.start(OLD)
             count()
-        with self.step("it fills buckets and queues of four functions in TypeScript"):
+        with self.step("the old release fills buckets and queues of four functions in TypeScript"):
             each([keepers[0::2], keepers[1::2]], lambda some: [k.fill() for k in some])
             each(keepers, Keeper.check_copy)
             if not COMPILED.exists():
                 with suppress(OSError), tempfile.TemporaryDirectory(dir=OLD.parent) as new:
                     os.rename(shutil.copytree(fra.dir / "data/code", Path(new, "code")), COMPILED)
-        with self.step("it runs schedules, counts usage and makes a backup"):
+        with self.step("the old release runs schedules, counts usage and makes a backup"):
             for function in "clock-fra", "clock-wdc":
                 becomes(f"whether {function} has run", lambda: bool(runs(fra, function)), True)
             self.runs = {function: runs(fra, function) for function in ("clock-fra", "clock-wdc")}
             self.hours = patiently(lambda: hours(fra))
             same("whether usage has 20 requests at least", sum(row[5] for row in self.hours) >= 20, True)
             each(keepers, Keeper.start_clocks)
-            saved = [k.snapshot() for k in keepers if k.name != "wdc-alone"]  # fra-1 may not have that one
+            saved = [k.snapshot() for k in keepers if k.name != "wdc-alone"]  # fra-1 is not allowed to store wdc-alone
 
             def backup():
                 (WORK / "backup").unlink(missing_ok=True)
                 lacks = fra.json("backup", WORK / "backup")
                 return sorted({*(lacks.get("missing") or []), *(lacks.get("stateless") or [])} - {"wdc-alone", "clock-wdc"})
-            becomes("what the backup lacks", backup, [])
+            becomes("items missing from the backup", backup, [])
 
         self.judging = True
-        with self.step("fra-1 takes today's program by `node upgrade`, amid writes"), writing(keepers):
+        with self.step("fra-1 is upgraded with `node upgrade`, during writes"), writing(keepers):
             fra.upgrade()
-        with self.step("versions are mixed: all is there through the new node, and can be changed"):
+        with self.step("versions are mixed: all data is readable through the new node, and can be changed"):
             self.check(keepers, fra)
             each(keepers, lambda k: k.change("mixed-new"))
-        with self.step("versions are mixed: the same through the old node, and copies follow both ways"):
+        with self.step("versions are mixed: the same through the old node, and replication works in both directions"):
             self.check(keepers, wdc)
             each(keepers, lambda k: k.change("mixed-old"))
             each(keepers, Keeper.check_copy)
-        with self.step("wdc-1 is killed amid writes, and starts with today's program"):
+        with self.step("wdc-1 is killed during writes, and starts with the new binary"):
             with writing(keepers):
                 wdc.kill()
             if os.environ.get("DAMAGE"):
                 subprocess.run(os.environ["DAMAGE"], shell=True, cwd=wdc.dir, check=True)
             wdc.start(NEW)
-        with self.step("both are upgraded: all is there, and can be changed"):
+        with self.step("both are upgraded: all data is readable, and can be changed"):
             self.check(keepers, wdc)
             each(keepers, lambda k: k.change("new"))
         with self.step("a delayed message arrives after `node upgrade`, without another start"):
             each(keepers, lambda k: k.sent_again("prompt", "soon"))
-        with self.step("both start a second time, and the copies become homes: all is there"):
+        with self.step("both start a second time, and the standbys become primaries: all data is readable"):
             for node in fra, wdc:
                 node.kill()
                 node.start(NEW)
@@ -588,7 +588,7 @@ class Story:
             each(keepers[:2], Keeper.redeploy)
         fra.kill()
         wdc.kill()
-        with self.step("today's program restores the old backup: all is there, and can be changed"):
+        with self.step("the new binary restores the old backup: all data is readable, and can be changed"):
             run(NEW, "restore", "--check", WORK / "backup")
             run(NEW, "restore", WORK / "backup", "--region", "fra", "--key", fra.dir / "operator.key", "--dir", restored.dir, *restored.flags)
             restored.start(NEW)
@@ -605,8 +605,8 @@ def main():
     story = Story()
     try:
         story.tell()
-    except Exception as e:  # also an answer of a shape that was not expected
-        print(f"{'FAULT' if story.judging else 'cannot run'}: {e if isinstance(e, Wrong) else repr(e)}\n  in the step: {story.doing}\n  files and logs: {WORK}", flush=True)
+    except Exception as e:  # includes responses with an unexpected structure
+        print(f"{'FAULT' if story.judging else 'cannot run'}: {e if isinstance(e, CheckFailed) else repr(e)}\n  in the step: {story.doing}\n  files and logs: {WORK}", flush=True)
         return 1 if story.judging else 2
     finally:
         ENDING.set()

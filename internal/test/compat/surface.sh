@@ -1,9 +1,9 @@
 #!/bin/bash
-# surface.sh PROGRAM CHECKOUT FOLDER: what people and programs hold on to, as sorted lists in FOLDER (Go's names: uses.go): cli.txt (commands
+# surface.sh PROGRAM DIR lists the public interface in sorted files in DIR (uses.go covers the Go API): cli.txt (commands
 # and flags), metrics.txt, http.txt (routes of admin_http), json.txt (keys that --json prints),
 # routes.txt (routes of the admin socket).
 . "$(dirname "$0")/lib.sh"
-P=$1 S=$2; mkdir -p "$3"; T=$(cd "$3" && pwd)
+P=$1; mkdir -p "$2"; T=$(cd "$2" && pwd)
 WORK=; scratch; trap 'end_all; rm -rf "$WORK"' EXIT
 
 # complete_words prints the candidates of shell completion, which come directly from the command tree.
@@ -17,16 +17,15 @@ walk() { # COMMAND…
 	done
 }
 walk | sed 's/^ //' | sort -u > "$T/cli.txt"
-grep -oE 'perigee_[a-z_]+' "$S/docs/metrics.md" | sort -u > "$T/metrics.txt"
 
 N=$WORK/n; mkdir -p "$N" "$WORK/f"
 cp "$HERE/testdata/fn/env.wasm" "$WORK/f/f.wasm"
 printf 'name = "f"\nwasm = "f.wasm"\nsecrets = ["API_KEY"]\n[placement]\nprefer = ["fra"]\nwarm = { fra = 1 }\n[[route]]\nhost = "www.example.org"\n[env]\nA = "1"\n' > "$WORK/f/perigee.toml"
-keys() { # NAME, JSON on standard input: every path in it, with [] for places in lists
+keys() { # NAME: prints every key path of the JSON on standard input, with [] for list indexes
 	jq -r --arg n "$1" '[paths | map(if type == "number" then "[]" else . end) | join(".")] | unique[] | $n + ": " + .' 2>/dev/null || echo "$1: no JSON"
 }
 j() { local name=$1; shift; timeout 120 "$P" --config "$N/node.toml" --json "$@" 2>> "$WORK/err" | keys "$name" || true; }
-with_state() { # what came with 259d872
+with_state() { # features added in 259d872
 	q() { timeout 120 "$P" --config "$N/node.toml" "$@" 2>> "$WORK/err"; }
 	mkdir "$WORK/s"; cp "$HERE/testdata/fn/env.wasm" "$WORK/s/f.wasm"; cp "$HERE/testdata/fn/$SECOND/stateful.toml" "$WORK/s/perigee.toml"
 	printf x | q secret set s HOOK --dir "$WORK/s" >&2 || true
@@ -46,7 +45,7 @@ with_state() { # what came with 259d872
 	j "cert ca" cert ca; j "token ls" token ls; j new new "$WORK/made" --lang ts; j backup backup "$WORK/b2"
 }
 j "cluster init" cluster init --region fra --dir "$N" --http $NET.5:8080 --https $NET.5:8443 --admin-http $NET.5:9443 --listen $NET.5:7443 --advertise $NET.5:7443 > "$WORK/init"
-SOCKET=$(mktemp -u /tmp/compat.XXXXXX.sock) # short, however long the path of the scratch folder is
+SOCKET=$(mktemp -u /tmp/compat.XXXXXX.sock) # the scratch directory's path may be too long for a socket
 trap 'end_all; rm -rf "$WORK" "$SOCKET"*' EXIT
 { echo "admin_socket = \"$SOCKET\""; grep -v '^admin_socket' "$N/node.toml"; } > "$N/new.toml" && mv "$N/new.toml" "$N/node.toml"
 start "$P" "$N" # not in the pipe below: its process id would be lost
@@ -60,11 +59,11 @@ start "$P" "$N" # not in the pipe below: its process id would be lost
 	j "token create" token create --region wdc; j "key create" key create; j "context ls" context ls; j "cache purge" cache purge --function f
 	j "placement set" placement set f --forbid wdc; j rollback rollback f; j backup backup "$WORK/b"; j "restore --check" restore --check "$WORK/b"; j rm rm f
 	with_state
-} | sed -E 's/\.[0-9a-f]{12}(\.|$)/.REVISION\1/g' | grep -vE ': (.*\.)?(calls|rates|trials?)(\.|$)' | sort -u > "$T/json.txt" # those come and go by themselves
+} | sed -E 's/\.[0-9a-f]{12}(\.|$)/.REVISION\1/g' | grep -vE ': (.*\.)?(calls|rates|trials?)(\.|$)' | sort -u > "$T/json.txt" # these keys appear only intermittently
 for r in /livez /readyz /metrics; do echo "$r $(curl -s -m 5 -o /dev/null -w '%{http_code} %{content_type}' "http://$NET.5:9443$r" | cut -d';' -f1)"; done > "$T/http.txt"
-curl -s "http://$NET.5:9443/metrics" | grep -oE '^# TYPE perigee_[a-z_]+ [a-z]+' | cut -c8- | sort -u >> "$T/metrics.txt"
+curl -s "http://$NET.5:9443/metrics" | grep -oE '^# TYPE perigee_[a-z_]+ [a-z]+' | cut -c8- | sort -u > "$T/metrics.txt"
 curl -s "http://$NET.5:9443/metrics" | awk -F'[{,]' '/^perigee_.*[{]/ && !/_bucket[{]/ { for (i = 2; i <= NF; i++) if (sub(/=.*/, "", $i)) print $1, "label", $i }' | sort -u >> "$T/metrics.txt"
-# A route is there if it answers otherwise than a path that never was. These requests have no body, and the last one drains the node.
+# A route exists if its response differs from that of an unknown path. These requests have no body, and the last one drains the node.
 admin() { curl -s -m 60 --unix-socket "$SOCKET" -X "$1" -w '%{http_code}' "http://perigee$2" | tr -d '\0' | tail -c 200 || true; }
 bucket=$(timeout 120 "$P" --config "$N/node.toml" --json state ls s | jq -r '.buckets[] | select(.bucket == "carts") | .id | @uri' || true)
 while read -r method path; do

@@ -1,7 +1,7 @@
 #!/bin/bash
-# usage-upgrade.sh [CHECKOUT]: is usage whole after upgrades that follow one another, and after a kill -9 that follows one?
+# usage-upgrade.sh [CHECKOUT] checks that usage counters survive consecutive upgrades and a subsequent kill -9.
 . "$(dirname "$0")/lib.sh"
-SRC=$(cd "${1:-$PWD}" && pwd); P=${BIN:-$SRC/bin/perigee}; [ -x "$P" ] || die "$P is not there: make build"
+SRC=$(cd "${1:-$PWD}" && pwd); P=${BIN:-$SRC/bin/perigee}; [ -x "$P" ] || die "$P does not exist: run make build"
 scratch; trap end_all EXIT
 N=$WORK/n; mkdir -p "$N" "$WORK/f"; cp "$HERE/testdata/fn/env.wasm" "$WORK/f/f.wasm"; printf 'name = "f"\nwasm = "f.wasm"\n' > "$WORK/f/perigee.toml"
 "$P" cluster init --region fra --dir "$N" --domain fn.example.com --http $NET.10:8080 --https $NET.10:8443 --admin-http $NET.10:9443 --listen $NET.10:7443 --advertise $NET.10:7443 > /dev/null

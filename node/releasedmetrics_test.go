@@ -1,0 +1,28 @@
+package node
+
+import (
+	"os"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// TestReleasedMetrics checks that a node still registers every metric of the earlier releases.
+func TestReleasedMetrics(t *testing.T) {
+	registered, _ := described(t, newSingle(t).registry)
+	for _, file := range []string{"metrics.txt", "259d872/metrics.txt"} {
+		recorded, err := os.ReadFile("../internal/test/compat/testdata/surface/" + file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for line := range strings.Lines(string(recorded)) {
+			name := strings.TrimSpace(line)
+			if strings.Contains(name, " ") { // a type or label, which api-kept.sh checks
+				continue
+			}
+			if !slices.ContainsFunc(registered, func(m metric) bool { return m.name == name }) {
+				t.Errorf("%s lists %s, which is no longer registered", file, name)
+			}
+		}
+	}
+}
