@@ -95,7 +95,7 @@ bench-source: bin/perigee ## JavaScript and Python compared with workerd and gun
 	mkdir -p bin/source && echo '{"type":"module"}' >bin/source/package.json
 	npm install --prefix bin/source --no-audit --no-fund $(WORKERD) hono
 	-[ -e bin/source/lib ] || python3 -m pip install -q --target bin/source/lib flask==3.1.3 gunicorn==23.0.0
-	go run ./internal/source/bench bin/perigee bin/source
+	$(call benchmark,source) bin/perigee bin/source
 
 .PHONY: bench-python-dev
 bench-python-dev: bin/perigee ## time from saving a FastAPI app to its new response (needs uv or pip)

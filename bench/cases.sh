@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# cases.sh NAME FOLDER… runs the scripts of some folders, each of which shows one fault, against this
-# checkout (SCRIPT CHECKOUT: 0 = right, 1 = the fault is there, else it could not tell; lib*.sh is no
-# case), and prints NAME_cases_wrong, its trials, and how many could not tell. ONLY=PATTERN takes some.
+# cases.sh NAME FOLDER… runs the fault reproduction scripts in the folders, except lib*.sh, with this checkout as
+# their argument. Exit status 0 means passed, 1 means failed, and any other is inconclusive. It prints the numbers
+# of failed (NAME_cases_wrong), total and inconclusive scripts. ONLY=PATTERN selects a subset.
 set -u
 top=$(cd "$(dirname "$0")/.." && pwd)
 name=$1

@@ -16,24 +16,25 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasmbin"
 )
 
-// grant is what a guest gets at a time, as in package runtime.
-const grant = 250_000
+// fuelPerRefill is the amount of fuel per refill, as in package runtime.
+const fuelPerRefill = 250_000
 
-// fuelRounds is how often each program runs in either form.
+// fuelRounds is the number of runs of each program, with and without metering.
 const fuelRounds = 41
 
 //go:embed testdata/fuel-c.wasm
 var fuelC []byte
 
-// work is what each program is asked for at first; it is adjusted until a run takes some milliseconds.
-var work = []struct {
+// workloads lists the programs and their initial input sizes, which are adjusted until a run takes a few
+// milliseconds.
+var workloads = []struct {
 	name string
 	n    uint64
 	wide bool // n is the depth of a recursion: its cost grows exponentially
 }{{"fib", 22, true}, {"empty", 1 << 20, false}, {"update", 1 << 18, false}, {"sha256", 16, false}, {"json", 32, false}, {"matrix", 4, false}}
 
-// fuel prints how much longer programs take when they meter themselves: the median over rounds in which
-// the module as it was and the rewritten module take turns.
+// fuel prints the median slowdown from fuel metering, alternating between the original and the instrumented
+// module.
 func fuel(ctx context.Context, out io.Writer) error {
 	goWasm, err := buildGo("./guests/fuel")
 	if err != nil {
@@ -49,7 +50,7 @@ func fuel(ctx context.Context, out io.Writer) error {
 			return fmt.Errorf("fuel of %s: %w", source.lang, err)
 		}
 		for i, ratio := range ratios {
-			fmt.Fprintf(out, "fuel_overhead_%s_%s %.3f\n", work[i].name, source.lang, ratio)
+			fmt.Fprintf(out, "fuel_overhead_%s_%s %.3f\n", workloads[i].name, source.lang, ratio)
 			product *= ratio
 			worst = max(worst, ratio)
 			n++
@@ -60,7 +61,7 @@ func fuel(ctx context.Context, out io.Writer) error {
 	return nil
 }
 
-// fuelRatios runs all of work in one module.
+// fuelRatios returns the slowdown of each workload in a module.
 func fuelRatios(ctx context.Context, wasm []byte) ([]float64, error) {
 	metered, err := wasmbin.Rewrite(wasm)
 	if err != nil {
@@ -68,7 +69,7 @@ func fuelRatios(ctx context.Context, wasm []byte) ([]float64, error) {
 	}
 	r := wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfig().WithCoreFeatures(api.CoreFeaturesV2))
 	defer r.Close(ctx)
-	if err := meter(ctx, r); err != nil {
+	if err := registerFuelImport(ctx, r); err != nil {
 		return nil, err
 	}
 	if _, err := wasi_snapshot_preview1.Instantiate(ctx, r); err != nil {
@@ -89,8 +90,8 @@ func fuelRatios(ctx context.Context, wasm []byte) ([]float64, error) {
 			return nil, err
 		}
 	}
-	ratios := make([]float64, len(work))
-	for i, w := range work {
+	ratios := make([]float64, len(workloads))
+	for i, w := range workloads {
 		if ratios[i], err = fuelRatio(ctx, forms, w.name, w.n, w.wide); err != nil {
 			return nil, fmt.Errorf("%s: %w", w.name, err)
 		}
@@ -112,7 +113,7 @@ func fuelRatio(ctx context.Context, forms [2]api.Module, name string, n uint64, 
 		}
 		return result[0], took, nil
 	}
-	for { // find n
+	for { // calibrate n
 		_, took, err := run(0)
 		if err != nil {
 			return 0, err
@@ -141,7 +142,7 @@ func fuelRatio(ctx context.Context, forms [2]api.Module, name string, n uint64, 
 			}
 		}
 		if got[0] != got[1] {
-			return 0, fmt.Errorf("the result is %d, and rewritten %d", got[0], got[1])
+			return 0, fmt.Errorf("the original module returned %d, but the instrumented one returned %d", got[0], got[1])
 		}
 		rounds = append(rounds, float64(took[1])/float64(took[0]))
 	}
@@ -149,11 +150,11 @@ func fuelRatio(ctx context.Context, forms [2]api.Module, name string, n uint64, 
 	return rounds[len(rounds)/2], nil
 }
 
-// meter makes what rewritten guests import: as much fuel as they ask for.
-func meter(ctx context.Context, r wazero.Runtime) error {
+// registerFuelImport registers the fuel import for instrumented guests, with unlimited fuel.
+func registerFuelImport(ctx context.Context, r wazero.Runtime) error {
 	i64 := []api.ValueType{api.ValueTypeI64}
 	b := r.NewHostModuleBuilder(wasmbin.HostModule)
-	b.NewFunctionBuilder().WithGoFunction(api.GoFunc(func(_ context.Context, s []uint64) { s[0] = grant }), i64, i64).Export(wasmbin.Refill)
+	b.NewFunctionBuilder().WithGoFunction(api.GoFunc(func(_ context.Context, s []uint64) { s[0] = fuelPerRefill }), i64, i64).Export(wasmbin.Refill)
 	b.NewFunctionBuilder().WithGoFunction(api.GoFunc(func(_ context.Context, stack []uint64) { stack[0] += wasmbin.MaxDepth }), i64, i64).Export(wasmbin.Deeper)
 	_, err := b.Instantiate(ctx)
 	return err

@@ -27,8 +27,8 @@ const (
 	httpSeconds = "2s"
 )
 
-// gateway prints how many requests a second a node answers with examples/hello over plain HTTP, of what a
-// bare net/http server with a constant answer does. Both are processes of their own, asked in turns by wrk.
+// gateway prints the plain HTTP throughput of examples/hello relative to a net/http server with a constant
+// response. Each runs in its own process, and wrk alternates between them.
 func gateway(ctx context.Context, out io.Writer) error {
 	wrk, err := exec.LookPath("wrk")
 	if err != nil {
@@ -61,7 +61,7 @@ func gateway(ctx context.Context, out io.Writer) error {
 	return nil
 }
 
-// serveRole starts this program as a server, which prints its address, and ends with ctx.
+// serveRole starts this program as a server and returns its address. The server is killed when ctx is done.
 func serveRole(ctx context.Context, role string) (string, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -97,10 +97,10 @@ func ask1(ctx context.Context, wrk, url string) (float64, error) {
 			return strconv.ParseFloat(strings.TrimSpace(rate), 64)
 		}
 	}
-	return 0, fmt.Errorf("wrk %s says no rate: %s", url, b)
+	return 0, fmt.Errorf("wrk %s reported no request rate: %s", url, b)
 }
 
-// serveBare answers with a constant until it is killed.
+// serveBare serves a constant response until the process is killed.
 func serveBare() error {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

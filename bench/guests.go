@@ -10,12 +10,12 @@ import (
 // bufferSize is the size of the guests' buffers.
 const bufferSize = 64 << 10
 
-// wizer is where pre-initialised modules are made. npm puts it into the module's own folder.
+// wizer is the path where npm installs the tool that pre-initializes modules.
 const wizer = "node_modules/.bin/wizer"
 
-// buildGo compiles the guest in a folder as a reactor.
+// buildGo compiles the Go guest in dir as a WASI reactor.
 func buildGo(dir string) ([]byte, error) {
-	return made(func(name string) *exec.Cmd {
+	return commandOutputFile(func(name string) *exec.Cmd {
 		cmd := exec.Command("go", "build", "-buildmode=c-shared", "-ldflags=-s -w", "-o", name, ".")
 		cmd.Dir = dir
 		cmd.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "CGO_ENABLED=0")
@@ -23,7 +23,7 @@ func buildGo(dir string) ([]byte, error) {
 	})
 }
 
-// preInitialise runs a module's _initialize and returns the module that begins after it.
+// preInitialise returns a snapshot of a module after _initialize has run.
 func preInitialise(wasm []byte) ([]byte, error) {
 	f, err := os.CreateTemp("", "bench-*.wasm")
 	if err != nil {
@@ -36,13 +36,13 @@ func preInitialise(wasm []byte) ([]byte, error) {
 	if err := f.Close(); err != nil {
 		return nil, err
 	}
-	return made(func(name string) *exec.Cmd {
+	return commandOutputFile(func(name string) *exec.Cmd {
 		return exec.Command(wizer, "--allow-wasi", "--wasm-bulk-memory", "true", "--init-func", "_initialize", "-o", name, f.Name())
 	})
 }
 
-// made returns the file that a command makes.
-func made(command func(name string) *exec.Cmd) ([]byte, error) {
+// commandOutputFile runs a command and returns the contents of its output file.
+func commandOutputFile(command func(name string) *exec.Cmd) ([]byte, error) {
 	dir, err := os.MkdirTemp("", "bench")
 	if err != nil {
 		return nil, err

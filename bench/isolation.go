@@ -12,41 +12,41 @@ import (
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
-// engine answers requests with one guest.
+// engine runs one guest in a WebAssembly engine.
 type engine interface {
-	// request has an instance answer: one that no other request has used, unless the engine is a shared one.
+	// request handles a request in a clean instance, unless the engine shares one instance.
 	request(in []byte) ([]byte, error)
 	close()
 }
 
-// form is an engine with a way to use it.
-type form struct {
+// variant is an engine in a particular configuration.
+type variant struct {
 	name   string
 	engine engine
 	p50    time.Duration
 }
 
-// neutral are the guests that no engine knows, with a request for each.
-var neutral = []struct {
+// portableGuests lists the engine-independent guests, each with a sample request.
+var portableGuests = []struct {
 	name, pkg string
 	request   string
-	rounds    int // turns of each engine
-	turn      int // requests
+	rounds    int // rounds per engine
+	turn      int // requests per round
 }{
 	{"small", "./guests/small", "the quick brown fox jumps over the extraordinarily lazy dog and runs on through the wide green fields", 20, 40},
 	{"big", "./guests/big", `{"Method":"POST","URL":"http://example.com/path?q=1","Header":{"Accept":["text/html"],"User-Agent":["bench"]},"Body":"hello"}`, 8, 12},
 }
 
-// isolation prints how long each engine takes for a request to each neutral guest, and the ratios.
+// isolation prints each engine's request time for each guest, and the ratios between engines.
 func isolation(ctx context.Context, out io.Writer) error {
-	for _, guest := range neutral {
+	for _, guest := range portableGuests {
 		wasm, err := buildGo(guest.pkg)
 		if err != nil {
 			return err
 		}
-		forms, err := open(ctx, wasm, guest.name == "small")
+		forms, err := openVariants(ctx, wasm, guest.name == "small")
 		if err == nil {
-			err = race(forms, []byte(guest.request), guest.rounds, guest.turn)
+			err = measureVariants(forms, []byte(guest.request), guest.rounds, guest.turn)
 		}
 		for _, f := range forms {
 			f.engine.close()
@@ -59,8 +59,8 @@ func isolation(ctx context.Context, out io.Writer) error {
 	return nil
 }
 
-// open makes all forms of a guest, and returns those that it made with an error too.
-func open(ctx context.Context, wasm []byte, preinit bool) (forms []*form, err error) {
+// openVariants loads a guest in every engine configuration. On error, it also returns those already loaded.
+func openVariants(ctx context.Context, wasm []byte, preinit bool) (forms []*variant, err error) {
 	add := func(name string, make func() (engine, error)) {
 		if err != nil {
 			return
@@ -70,13 +70,13 @@ func open(ctx context.Context, wasm []byte, preinit bool) (forms []*form, err er
 			err = fmt.Errorf("%s: %w", name, err)
 			return
 		}
-		forms = append(forms, &form{name: name, engine: e})
+		forms = append(forms, &variant{name: name, engine: e})
 	}
 	add("isolated", func() (engine, error) { return newSandboxed(ctx, wasm, sandbox.Request, true) })
 	add("image", func() (engine, error) { return newSandboxed(ctx, wasm, sandbox.Request, false) })
 	add("shared", func() (engine, error) { return newSandboxed(ctx, wasm, sandbox.Shared, true) })
-	add("wazero_fresh", func() (engine, error) { return newStock(ctx, wasm, false) })
-	add("wazero_call", func() (engine, error) { return newStock(ctx, wasm, true) })
+	add("wazero_fresh", func() (engine, error) { return newPlainWazero(ctx, wasm, false) })
+	add("wazero_call", func() (engine, error) { return newPlainWazero(ctx, wasm, true) })
 	add("wasmtime_fresh", func() (engine, error) { return newWasmtime(wasm, true, 0) })
 	add("wasmtime_fresh_pool", func() (engine, error) { return newWasmtime(wasm, true, 1) })
 	if !preinit {
@@ -92,12 +92,12 @@ func open(ctx context.Context, wasm []byte, preinit bool) (forms []*form, err er
 	return forms, err
 }
 
-// keepResident is how much of an instance's memory wasmtime's pool wipes instead of giving it back.
+// keepResident is the amount of instance memory that wasmtime's pool zeroes instead of releasing.
 const keepResident = 256 << 10
 
-// race has all forms answer the request and sets their medians. They take turns of some requests each: one
-// request a turn would find no engine's code and data in the processor's caches, and show mostly that.
-func race(forms []*form, request []byte, rounds, turn int) error {
+// measureVariants measures the median request time of each configuration. It alternates between them in batches, because
+// alternating single requests would mostly measure CPU cache misses.
+func measureVariants(forms []*variant, request []byte, rounds, turn int) error {
 	took := make([][]time.Duration, len(forms))
 	var want []byte
 	for round := range rounds {
@@ -114,7 +114,7 @@ func race(forms []*form, request []byte, rounds, turn int) error {
 					want = got
 				}
 				if len(got) == 0 || !bytes.Equal(got, want) {
-					return fmt.Errorf("%s answers %.100q, others %.100q", forms[i].name, got, want)
+					return fmt.Errorf("%s responded with %.100q, but the other engines with %.100q", forms[i].name, got, want)
 				}
 				took[i] = append(took[i], elapsed)
 			}
@@ -127,9 +127,9 @@ func race(forms []*form, request []byte, rounds, turn int) error {
 	return nil
 }
 
-// report prints the medians of all forms, and the ratios that have a bar.
-func report(out io.Writer, guest string, forms []*form) {
-	us := func(names ...string) float64 { // the best of them
+// report prints all medians, and the ratios that have a target in docs/bench.md.
+func report(out io.Writer, guest string, forms []*variant) {
+	us := func(names ...string) float64 { // the fastest of the named configurations
 		best := math.Inf(1)
 		for _, f := range forms {
 			if slices.Contains(names, f.name) {
@@ -153,8 +153,8 @@ func report(out io.Writer, guest string, forms []*form) {
 	fmt.Fprintf(out, "shared_vs_wazero_call %.3f\n", us("shared")/us("wazero_call"))
 }
 
-// slots prints how long a new instance of examples/hello takes, from its image until it can serve.
-func slots(ctx context.Context, out io.Writer) error {
+// measureInstantiation prints the time to create an instance of examples/hello from its snapshot.
+func measureInstantiation(ctx context.Context, out io.Writer) error {
 	wasm, err := buildGo("../examples/hello")
 	if err != nil {
 		return err
@@ -167,7 +167,7 @@ func slots(ctx context.Context, out io.Writer) error {
 	var took []time.Duration
 	for range 200 {
 		start := time.Now()
-		if err := p.slot(); err != nil {
+		if err := p.instantiate(); err != nil {
 			return err
 		}
 		took = append(took, time.Since(start))

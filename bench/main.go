@@ -1,11 +1,9 @@
-// Command bench compares Perigee's engine with wazero as it comes and with wasmtime, guests that meter
-// themselves with the same guests as they were, and a node with a bare HTTP server, and measures what
-// package runtime makes of the engine. It prints "name value" lines; docs/bench.md of the main module says
-// what they mean. All forms of a row take turns in one run, so that what else the machine does hits all of
-// them, and ratios of medians are what counts.
+// Command bench measures the runtime. It compares Perigee with plain wazero and wasmtime, metered guests with
+// unmetered ones, and a node with a bare HTTP server. Competitors alternate within one run so that background
+// load affects them equally; compare the ratios of medians. It prints "name value" lines; see docs/bench.md.
 //
-// It is a module of its own since it needs cgo, wasmtime's library, Wizer and wrk. `make bench-runtime` in
-// the main module gets the first three and runs it.
+// It is in a separate module because it needs cgo, wasmtime's library, Wizer and wrk. `make bench-runtime` sets
+// up all but wrk and runs it.
 package main
 
 import (
@@ -25,7 +23,7 @@ var parts = []struct {
 	name    string
 	measure func(context.Context, io.Writer) error
 }{
-	{"isolation", isolation}, {"slots", slots}, {"fuel", fuel}, {"spin", spin}, {"reload", reload}, {"idle", idle}, {"burst", burst}, {"http", gateway},
+	{"isolation", isolation}, {"slots", measureInstantiation}, {"fuel", fuel}, {"spin", measureInfiniteLoops}, {"reload", reload}, {"idle", idle}, {"burst", burst}, {"http", gateway},
 }
 
 func main() {
@@ -41,7 +39,7 @@ func main() {
 	}
 }
 
-// run prints the figures, or is one of the processes that some of them need: roles.
+// run runs the benchmarks, or acts as one of their child processes if role is set.
 func run(ctx context.Context, role, only []string) (err error) {
 	if len(role) == 2 {
 		switch role[0] {

@@ -9,15 +9,15 @@ import (
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
-// sandboxed is Perigee's engine: a guest that meters itself, in package sandbox, with Perigee's own WASI.
+// sandboxed runs a metered guest with Perigee's sandbox and WASI implementation.
 type sandboxed struct {
 	engine *sandbox.Engine
 	module *sandbox.Module
 	buffer buffer
 }
 
-// newSandboxed compiles a module and makes its image. reuse says whether instances are restored and serve
-// again, or each is made from the image.
+// newSandboxed compiles a module and takes its snapshot. If reuse is true, instances are reset between
+// requests. Otherwise each request creates one from the snapshot.
 func newSandboxed(ctx context.Context, wasm []byte, isolation sandbox.Isolation, reuse bool) (_ *sandboxed, err error) {
 	rewritten, err := wasmbin.Rewrite(wasm)
 	if err != nil {
@@ -41,14 +41,14 @@ func newSandboxed(ctx context.Context, wasm []byte, isolation sandbox.Isolation,
 	if p.module, err = p.engine.Load(ctx, rewritten, sandbox.Options{Memory: 128 << 20, Isolation: isolation}); err != nil {
 		return nil, err
 	}
-	return p, p.module.Prepare(system(ctx), func(ctx context.Context, i *sandbox.Instance) error {
+	return p, p.module.Prepare(wasiContext(ctx), func(ctx context.Context, i *sandbox.Instance) error {
 		_, err := i.Function("_initialize").Call(ctx)
 		return err
 	})
 }
 
-// system returns a context with a WASI for one request.
-func system(ctx context.Context) context.Context {
+// wasiContext returns a context with the WASI state for one request.
+func wasiContext(ctx context.Context) context.Context {
 	return wasip1.New(wasip1.Config{}).Context(ctx)
 }
 
@@ -58,21 +58,21 @@ func (p *sandboxed) request(in []byte) (out []byte, err error) {
 		return nil, err
 	}
 	defer func() { i.End(err == nil) }()
-	ctx := i.Begin(system(context.Background()), 0)
+	ctx := i.Begin(wasiContext(context.Background()), 0)
 	if err := i.Start(ctx); err != nil {
 		return nil, err
 	}
 	return p.buffer.exchange(ctx, i.Function, i.Memory(), in)
 }
 
-// slot makes an instance ready for a request, and drops it.
-func (p *sandboxed) slot() error {
+// instantiate creates an instance and discards it.
+func (p *sandboxed) instantiate() error {
 	i, err := p.module.Get()
 	if err != nil {
 		return err
 	}
 	defer i.End(false)
-	return i.Start(i.Begin(system(context.Background()), 0))
+	return i.Start(i.Begin(wasiContext(context.Background()), 0))
 }
 
 func (p *sandboxed) close() { _ = p.engine.Close(context.Background()) }

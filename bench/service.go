@@ -24,7 +24,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// cacheDir has the compiled code of all measurements; set by run.
+// cacheDir is the code cache shared by all measurements. It is set by run.
 var cacheDir string
 
 func withRuntime(ctx context.Context, c runtime.Config, f func(*runtime.Runtime) error) error {
@@ -45,15 +45,15 @@ func load(ctx context.Context, r *runtime.Runtime, id perigee.RevisionID, wasm [
 	return r.Load(ctx, id, runtime.Spec{Function: string(id), Wasm: wasm, Limits: perigee.Limits{Timeout: perigee.Duration(timeout)}})
 }
 
-func ask(ctx context.Context, r *runtime.Runtime, id perigee.RevisionID) (time.Duration, error) {
+func timeRequest(ctx context.Context, r *runtime.Runtime, id perigee.RevisionID) (time.Duration, error) {
 	req := httptest.NewRequestWithContext(ctx, http.MethodGet, "http://bench.test/", nil)
 	start := time.Now()
 	_, err := r.Invoke(ctx, id, httptest.NewRecorder(), req, nil)
 	return time.Since(start), err
 }
 
-// looping returns a function that never answers.
-func looping() []byte {
+// loopingGuest returns a guest that loops forever.
+func loopingGuest() []byte {
 	var m wasmtest.Module
 	m.Memory(1, 0)
 	f := m.Func(":I", 0, wasmtest.Loop(wasmtest.Br(0)), wasmtest.Const64(0))
@@ -68,9 +68,9 @@ const (
 	spinTime     = 5 * time.Second
 )
 
-// spin keeps sixteen endless loops running, each with a deadline, and measures how late they end, how a
-// neighbour fares, and how long the collector waits to stop the world.
-func spin(ctx context.Context, out io.Writer) error {
+// measureInfiniteLoops runs sixteen infinite loops with deadlines. It measures how late they are stopped, the latency of
+// another function, and the garbage collector's wait to stop the world.
+func measureInfiniteLoops(ctx context.Context, out io.Writer) error {
 	hello, err := buildGo("../examples/hello")
 	if err != nil {
 		return err
@@ -79,7 +79,7 @@ func spin(ctx context.Context, out io.Writer) error {
 }
 
 func spinIn(ctx context.Context, out io.Writer, r *runtime.Runtime, hello []byte) error {
-	if err := load(ctx, r, "loop", looping(), spinDeadline); err != nil {
+	if err := load(ctx, r, "loop", loopingGuest(), spinDeadline); err != nil {
 		return err
 	}
 	if err := load(ctx, r, "hello", hello, 0); err != nil {
@@ -93,7 +93,7 @@ func spinIn(ctx context.Context, out io.Writer, r *runtime.Runtime, hello []byte
 	for range spinners {
 		wg.Go(func() {
 			for time.Now().Before(end) {
-				took, _ := ask(ctx, r, "loop") // it ends by its deadline: that is what is measured
+				took, _ := timeRequest(ctx, r, "loop") // the timeout error is expected
 				mu.Lock()
 				late = append(late, took-spinDeadline)
 				mu.Unlock()
@@ -102,7 +102,7 @@ func spinIn(ctx context.Context, out io.Writer, r *runtime.Runtime, hello []byte
 	}
 	wg.Go(func() {
 		for time.Now().Before(end) {
-			took, err := ask(ctx, r, "hello")
+			took, err := timeRequest(ctx, r, "hello")
 			if err != nil {
 				took = time.Hour
 			}
@@ -130,7 +130,7 @@ func pauses() *metrics.Float64Histogram {
 	return s[0].Value.Float64Histogram()
 }
 
-// maxSince returns the upper bound of the highest bucket that has more than before.
+// maxSince returns the upper bound of the highest histogram bucket whose count increased.
 func maxSince(before, after *metrics.Float64Histogram) float64 {
 	for i := len(after.Counts) - 1; i >= 0; i-- {
 		if i >= len(before.Counts) || after.Counts[i] > before.Counts[i] {
@@ -149,7 +149,7 @@ func reload(ctx context.Context, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	return withRuntime(ctx, runtime.Config{CodeMemory: 1}, func(r *runtime.Runtime) error { // only one is awake
+	return withRuntime(ctx, runtime.Config{CodeMemory: 1}, func(r *runtime.Runtime) error { // keep only one revision's code loaded
 		for _, id := range []perigee.RevisionID{"a", "b"} {
 			if err := load(ctx, r, id, hello, 0); err != nil {
 				return err
@@ -158,7 +158,7 @@ func reload(ctx context.Context, out io.Writer) error {
 		var took []time.Duration
 		for range 10 {
 			for _, id := range []perigee.RevisionID{"a", "b"} {
-				d, err := ask(ctx, r, id)
+				d, err := timeRequest(ctx, r, id)
 				if err != nil {
 					return err
 				}
@@ -172,8 +172,7 @@ func reload(ctx context.Context, out io.Writer) error {
 
 const idleRevisions = 50
 
-// idle measures what a loaded revision takes that nobody asks: anonymous and shared memory of the process,
-// without its machine code, which is counted apart.
+// idle measures the anonymous and shared memory of an idle revision. Machine code is reported separately.
 func idle(ctx context.Context, out io.Writer) error {
 	hello, err := buildGo("../examples/hello")
 	if err != nil {
@@ -206,9 +205,9 @@ func idleIn(ctx context.Context, out io.Writer, r *runtime.Runtime, hello []byte
 
 type sizes struct{ memory, code int } // KiB
 
-// resident reads the memory of this process, after a collection.
+// resident returns this process's resident memory after a garbage collection.
 func resident() (s sizes, err error) {
-	debug.FreeOSMemory() // what an idle node gives back in time
+	debug.FreeOSMemory() // an idle node would eventually release this memory too
 	if s.memory, err = shmem(); err != nil {
 		return s, err
 	}
@@ -238,7 +237,7 @@ func resident() (s sizes, err error) {
 	return s, nil
 }
 
-// shmem returns how much of the machine is in memory files, as images are, in KiB.
+// shmem returns the system's shared memory in KiB, which includes the snapshots.
 func shmem() (int, error) {
 	b, err := os.ReadFile("/proc/meminfo")
 	if err != nil {
@@ -249,10 +248,10 @@ func shmem() (int, error) {
 			return strconv.Atoi(strings.Fields(n)[0])
 		}
 	}
-	return 0, errors.New("/proc/meminfo does not say Shmem")
+	return 0, errors.New("/proc/meminfo has no Shmem entry")
 }
 
-// burst asks a function 200 times at once, of which no instance is there, several times.
+// burst repeatedly sends 200 concurrent requests to a function that has no instances yet.
 func burst(ctx context.Context, out io.Writer) error {
 	wait, err := buildGo("./guests/wait")
 	if err != nil {
@@ -268,7 +267,7 @@ func burstIn(ctx context.Context, out io.Writer, r *runtime.Runtime, wait []byte
 	}
 	var all []time.Duration
 	for range rounds {
-		r.Unload("wait") // with its instances
+		r.Unload("wait") // also discards its instances
 		if err := load(ctx, r, "wait", wait, 0); err != nil {
 			return err
 		}
@@ -279,7 +278,7 @@ func burstIn(ctx context.Context, out io.Writer, r *runtime.Runtime, wait []byte
 		for i := range requests {
 			wg.Go(func() {
 				var err error
-				if took[i], err = ask(ctx, r, "wait"); err != nil {
+				if took[i], err = timeRequest(ctx, r, "wait"); err != nil {
 					mu.Lock()
 					failed = err
 					mu.Unlock()

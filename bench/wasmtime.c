@@ -1,5 +1,5 @@
-// Requests on fresh instances of wasmtime, by its C interface: everything that a request needs happens here,
-// so that the crossing from Go, which wasmtime itself does not need, is paid once a request.
+// Runs requests in new wasmtime instances through the C API. The whole request is handled in C,
+// so that the cgo overhead is paid only once per request.
 #include "wasmtime.h"
 
 #include <stdio.h>
@@ -14,10 +14,10 @@ struct peer {
   wasmtime_linker_t *linker;
   wasmtime_instance_pre_t *pre;
   int initialize;
-  int64_t buffer; // the address of the guest's buffer, which its linker chose; 0 until it has been asked
+  int64_t buffer; // address of the guest's I/O buffer; 0 before the first request
 };
 
-// failed writes what went wrong, and frees it.
+// failed copies an error's message and frees the error.
 static int failed(wasmtime_error_t *err, wasm_trap_t *trap, char *why, size_t room) {
   if (!err && !trap) return 0;
   wasm_byte_vec_t text;

@@ -8,14 +8,14 @@ import (
 	"fmt"
 	"unsafe"
 
-	_ "github.com/bytecodealliance/wasmtime-go/v39" // the library; its C interface reaches more of it
+	_ "github.com/bytecodealliance/wasmtime-go/v39" // provides the library; its C API has more options than the Go API
 )
 
-// wasmtime is a module in wasmtime: an instance a request, from a pre-linked module.
+// wasmtime creates an instance of a pre-linked module for each request.
 type wasmtime struct{ peer *C.peer }
 
-// newWasmtime compiles a module, for instances that have to be initialised or not, from memory that is
-// mapped for each, or from a pool that keeps some bytes of each instance resident.
+// newWasmtime compiles a module. initialize says whether each instance must run _initialize. pooling configures
+// the pooling allocator with the number of bytes that it keeps resident per instance.
 func newWasmtime(wasm []byte, initialize bool, pooling int) (*wasmtime, error) {
 	why := make([]byte, 500)
 	first := C.int(0)

@@ -1,8 +1,7 @@
-// Command cache measures the cache of a gateway: it runs the tests for HTTP caches of http-cache-tests, whose origin
-// stands behind a function with next, and compares requests that are answered from the store with those that run the
-// function and ask the origin. Figures go to standard output, one "name value" a line; what failed, and why the suite says so, stands in comments.
+// Command cache runs http-cache-tests through a gateway and a proxying function, and compares the throughput of
+// cache hits and misses. It prints "name value" lines, and explains failed tests in lines that start with #.
 //
-// The package is expected in bench/node_modules, as `make bench-cache` installs it.
+// `make bench-cache` installs the test suite in bench/node_modules.
 package main
 
 import (
@@ -40,7 +39,7 @@ func main() {
 //go:embed score.mjs
 var score string
 
-// host is the one that the clients of the suite ask for, so that no DNS is needed.
+// host is the function's host name, which resolves without DNS.
 const host = "localhost"
 
 func run(ctx context.Context) error {
@@ -101,7 +100,7 @@ func serveSuite(ctx context.Context, suite, tmp string) (addr string, end func()
 	c.Dir = suite
 	c.Env = append(os.Environ(), "npm_config_protocol=http", "npm_config_port="+port, "npm_config_pidfile="+filepath.Join(tmp, "origin.pid"))
 	if err := c.Start(); err != nil {
-		return "", nil, fmt.Errorf("start the origin of the suite: %w", err)
+		return "", nil, fmt.Errorf("start the test suite's origin: %w", err)
 	}
 	end = func() { _ = c.Process.Kill(); _ = c.Wait() }
 	for range 200 {
@@ -112,10 +111,10 @@ func serveSuite(ctx context.Context, suite, tmp string) (addr string, end func()
 		time.Sleep(50 * time.Millisecond)
 	}
 	end()
-	return "", nil, errors.New("the origin of the suite does not listen after 10 s")
+	return "", nil, errors.New("the test suite's origin is not listening after 10 s")
 }
 
-// origin answers with a page of a kilobyte, which may be stored unless its path says no.
+// origin serves a 1 KB page. The request path determines whether the page is cacheable.
 type origin struct {
 	net.Listener
 	addr string
@@ -124,7 +123,7 @@ type origin struct {
 func serveContent() *origin {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
-		panic(err) // no loopback
+		panic(err) // loopback is unavailable
 	}
 	o := &origin{Listener: l, addr: l.Addr().String()}
 	page := bytes.Repeat([]byte("perigee "), 128)
@@ -133,12 +132,12 @@ func serveContent() *origin {
 		if r.URL.Path == "/no" {
 			w.Header()["Cache-Control"] = []string{"no-store"}
 		}
-		_, _ = w.Write(page) // a client that is gone
+		_, _ = w.Write(page) // fails only if the client disconnected
 	}))
 	return o
 }
 
-// manifest is that of a function before an origin, whose responses may be stored.
+// manifest returns the manifest of a proxying function with caching enabled.
 func manifest(name, next string) string {
 	m := fmt.Sprintf("name = %q\nwasm = \"f.wasm\"\nnext = \"http://%s\"\n[cache]\nenabled = true\nheaders = [\"*\"]\ncookies = \"pass\"\nheuristics = true\n", name, next)
 	if name == "suite" {
@@ -147,24 +146,24 @@ func manifest(name, next string) string {
 	return m
 }
 
-// result is a line of score.mjs.
+// result is one line of output from score.mjs.
 type result struct {
 	Suite  string `json:"suite"`
 	ID     string `json:"id"`
 	Kind   string `json:"kind"`
 	Passed bool   `json:"passed"`
-	Sign   string `json:"sign"` // as the suite's own page shows it
+	Sign   string `json:"sign"` // the symbol that the suite's web page shows for this outcome
 	Detail string `json:"detail"`
 }
 
-// What the suite says of a test that tells nothing of a cache.
+// Symbols for inconclusive tests.
 const (
-	notSetUp  = "🔹"  // something else went wrong before
-	dependent = "⚪️" // it needs what another test found not to be there
+	notSetUp  = "🔹"  // the test's setup failed
+	dependent = "⚪️" // a prerequisite test failed
 )
 
-// tests runs tests of the suite, all without ids.
-func tests(ctx context.Context, suite, base string, ids ...string) (list []result, err error) {
+// runTests runs the tests with the given IDs, or all tests if there are none.
+func runTests(ctx context.Context, suite, base string, ids ...string) (list []result, err error) {
 	c := exec.CommandContext(ctx, "node", "--no-warnings", "--input-type=module", "-e", score)
 	c.Dir, c.Env, c.Stderr = suite, append(os.Environ(), "BASE="+base, "IDS="+strings.Join(ids, ",")), os.Stderr
 	out, err := c.Output()
@@ -173,17 +172,17 @@ func tests(ctx context.Context, suite, base string, ids ...string) (list []resul
 	}
 	for lines := bufio.NewScanner(bytes.NewReader(out)); lines.Scan(); {
 		var r result
-		if json.Unmarshal(lines.Bytes(), &r) == nil { // else it is of the suite's own
+		if json.Unmarshal(lines.Bytes(), &r) == nil { // skip the suite's other output
 			list = append(list, r)
 		}
 	}
 	return list, nil
 }
 
-// conformance runs the suite against a gateway. What could not be set up runs once more by itself: some answers of the
-// origin are malformed on purpose, and spoil its connections for others.
+// conformance runs the suite against a gateway. Tests whose setup failed are rerun individually, because some
+// tests send malformed responses that break shared origin connections.
 func conformance(ctx context.Context, suite, base string) error {
-	list, err := tests(ctx, suite, base)
+	list, err := runTests(ctx, suite, base)
 	if err != nil {
 		return err
 	}
@@ -194,7 +193,7 @@ func conformance(ctx context.Context, suite, base string) error {
 		}
 	}
 	if len(again) > 0 {
-		second, err := tests(ctx, suite, base, again...)
+		second, err := runTests(ctx, suite, base, again...)
 		if err != nil {
 			return err
 		}
@@ -233,14 +232,14 @@ const (
 	rounds  = 3
 )
 
-// throughput asks in turns for what is stored and for what is not, over connections that stay.
+// throughput alternately measures cache hits and misses over persistent connections.
 func throughput(gateway string) error {
 	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: clients}}
 	defer client.CloseIdleConnections()
 	var hits, misses []float64
 	for range rounds {
 		for path, to := range map[string]*[]float64{"/yes": &hits, "/no": &misses} {
-			rate, err := ask(client, gateway, path)
+			rate, err := measureRate(client, gateway, path)
 			if err != nil {
 				return err
 			}
@@ -254,8 +253,8 @@ func throughput(gateway string) error {
 	return nil
 }
 
-// ask returns how many requests a second are answered.
-func ask(client *http.Client, gateway, path string) (float64, error) {
+// measureRate returns the throughput in requests per second.
+func measureRate(client *http.Client, gateway, path string) (float64, error) {
 	var (
 		n     atomic.Int64
 		wrong atomic.Pointer[error]

@@ -1,4 +1,4 @@
-// Runs the suite of the package in the working directory against BASE, all of it or the tests IDS, and prints a line of JSON
+// Runs http-cache-tests from the working directory against BASE. IDS selects a subset. Prints one line of JSON
 // per test.
 import { pathToFileURL } from 'url'
 import path from 'path'
@@ -13,7 +13,7 @@ if (process.env.IDS) {
   const ids = new Set(process.env.IDS.split(','))
   suites.forEach(suite => { suite.tests = suite.tests.filter(test => ids.has(test.id)) })
 }
-console.error = () => {} // the runner writes there what it prints as results, too
+console.error = () => {} // the runner duplicates its results on standard error
 await runTests(suites, fetch, false, process.env.BASE)
 const results = getResults()
 for (const suite of suites) {

@@ -1,5 +1,5 @@
-// Bench measures a whole cluster in one process and prints "name value" lines; docs/bench.md says
-// what each means. It needs bin/perigee for the admission child and a Go toolchain for the example.
+// Command cluster benchmarks an in-process cluster and prints "name value" lines; see docs/bench.md. It needs
+// bin/perigee to compile modules and a Go toolchain to build the example.
 package main
 
 import (
@@ -27,8 +27,8 @@ const (
 )
 
 func main() {
-	hop := flag.Bool("hop", false, "measure only what a hop adds")
-	burst := flag.Bool("page", false, "measure only what becomes of a page that asks for much at once")
+	hop := flag.Bool("hop", false, "measure only the latency added by forwarding")
+	burst := flag.Bool("page", false, "measure only a burst of concurrent requests from one page")
 	flag.Parse()
 	if err := run(context.Background(), *hop, *burst); err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
@@ -48,18 +48,18 @@ func run(ctx context.Context, hop, burst bool) error {
 	defer os.RemoveAll(tmp)
 	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))
 	if !hop {
-		err := page(ctx, devcluster.Config{Dir: filepath.Join(tmp, "page"), Regions: []perigee.Region{"fra"}, Admit: []string{admit, "admit"}, Near: true, Logger: logger})
+		err := measurePageBurst(ctx, devcluster.Config{Dir: filepath.Join(tmp, "page"), Regions: []perigee.Region{"fra"}, Admit: []string{admit, "admit"}, Near: true, Logger: logger})
 		if err != nil || burst {
 			return err
 		}
 	}
-	archive, m, err := hello(ctx)
+	archive, m, err := buildHello(ctx)
 	if err != nil {
 		return err
 	}
-	m.Placement.Pin = []string{"fra", "wdc"} // demand would make a holder of the node that must hop
+	m.Placement.Pin = []string{"fra", "wdc"} // otherwise autoscaling would make the forwarding node a replica
 
-	// No distances: what the program itself costs.
+	// Disable simulated latency to measure only Perigee's overhead.
 	near, err := devcluster.Start(ctx, devcluster.Config{
 		Dir: filepath.Join(tmp, "near"), Regions: []perigee.Region{"fra", "wdc", "syd"}, Admit: []string{admit, "admit"}, Near: true, Plain: true, Logger: logger,
 	})
@@ -67,20 +67,20 @@ func run(ctx context.Context, hop, burst bool) error {
 		return err
 	}
 	defer near.Close()
-	if err := deploys(ctx, near, m, archive); err != nil {
+	if err := measureDeploys(ctx, near, m, archive); err != nil {
 		return err
 	}
 	if err := hopVsLocal(ctx, near, m); err != nil || hop {
 		return err
 	}
-	if err := local(ctx, near, m); err != nil {
+	if err := measureRequests(ctx, near, m); err != nil {
 		return err
 	}
-	return joins(ctx, near)
+	return measureJoins(ctx, near)
 }
 
-// hopVsLocal measures what a hop adds: requests in turns to a node that holds the function and to one that
-// does not, over connections that stay.
+// hopVsLocal measures forwarding overhead by alternating requests between a replica and a non-replica over
+// persistent connections.
 func hopVsLocal(ctx context.Context, f *devcluster.Cluster, m *perigee.Manifest) error {
 	s, _, err := f.Operator().Function(ctx, m.Name)
 	if err != nil {
@@ -95,7 +95,7 @@ func hopVsLocal(ctx context.Context, f *devcluster.Cluster, m *perigee.Manifest)
 		}
 	}
 	if holder == nil || other == nil {
-		return fmt.Errorf("holders of %s are %v: there must be one, and a node that is none", m.Name, s.Plan.Holders)
+		return fmt.Errorf("replicas of %s are %v: need at least one replica and one other node", m.Name, s.Plan.Holders)
 	}
 	const warmUp, turns = 500, 4000
 	clients := []*http.Client{f.Client(holder), f.Client(other)}
@@ -115,12 +115,12 @@ func hopVsLocal(ctx context.Context, f *devcluster.Cluster, m *perigee.Manifest)
 		client.CloseIdleConnections()
 	}
 	local, hop := median(took[0]), median(took[1])
-	fmt.Printf("# p50 on the spot %v, with a hop %v\nhop_vs_local_us %.0f\n", local, hop, float64(hop-local)/float64(time.Microsecond))
+	fmt.Printf("# p50 local %v, forwarded %v\nhop_vs_local_us %.0f\n", local, hop, float64(hop-local)/float64(time.Microsecond))
 	return nil
 }
 
-// hello builds and packs examples/hello.
-func hello(ctx context.Context) (*bundle.Archive, *perigee.Manifest, error) {
+// buildHello builds and packs examples/hello.
+func buildHello(ctx context.Context) (*bundle.Archive, *perigee.Manifest, error) {
 	const dir = "examples/hello"
 	m, err := bundle.LoadManifest(dir)
 	if err != nil {
@@ -135,9 +135,9 @@ func hello(ctx context.Context) (*bundle.Archive, *perigee.Manifest, error) {
 	return archive, m, err
 }
 
-// deploys measures from the start of a deploy until every planned holder is warm: first with an
-// empty code cache, then with new revisions of the same module.
-func deploys(ctx context.Context, f *devcluster.Cluster, m *perigee.Manifest, archive *bundle.Archive) error {
+// measureDeploys measures the time until all planned replicas are warm, first with an empty code cache and then for
+// new revisions of the same module.
+func measureDeploys(ctx context.Context, f *devcluster.Cluster, m *perigee.Manifest, archive *bundle.Archive) error {
 	var warm, acked []time.Duration
 	for i := range trials + 1 {
 		m.Env = map[string]string{"GREETING": fmt.Sprintf("hello %d", i)}
@@ -184,8 +184,8 @@ func waitWarm(ctx context.Context, p *node.Person, name string, rev perigee.Revi
 	}
 }
 
-// local measures requests to a node that holds the function and to one that must hop.
-func local(ctx context.Context, f *devcluster.Cluster, m *perigee.Manifest) error {
+// measureRequests measures the latency of local and forwarded requests.
+func measureRequests(ctx context.Context, f *devcluster.Cluster, m *perigee.Manifest) error {
 	s, _, err := f.Operator().Function(ctx, m.Name)
 	if err != nil {
 		return err
@@ -237,8 +237,8 @@ func get(ctx context.Context, client *http.Client, url string) (time.Duration, e
 	return time.Since(start), err
 }
 
-// joins measures from a token to a node that is ready.
-func joins(ctx context.Context, f *devcluster.Cluster) error {
+// measureJoins measures the time from creating a token until the new node is ready.
+func measureJoins(ctx context.Context, f *devcluster.Cluster) error {
 	var all []time.Duration
 	for range trials {
 		start := time.Now()

@@ -13,18 +13,18 @@ import (
 )
 
 const (
-	things   = 100                   // requests that a page makes at once
-	computes = 20 * time.Millisecond // each of them
+	pageRequests = 100                   // concurrent requests per page
+	busyTime     = 20 * time.Millisecond // duration of each request's busy loop
 )
 
-// page counts how many requests of one page are answered that come at once, over one connection, on the only node.
-func page(ctx context.Context, cfg devcluster.Config) error {
+// measurePageBurst sends a burst of requests over one connection to a single node and counts the successful responses.
+func measurePageBurst(ctx context.Context, cfg devcluster.Config) error {
 	f, err := devcluster.Start(ctx, cfg)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if err := f.Deploy(ctx, "name = \"page\"\nwasm = \"f.wasm\"\n", computing(computes)); err != nil {
+	if err := f.Deploy(ctx, "name = \"page\"\nwasm = \"f.wasm\"\n", busyGuest(busyTime)); err != nil {
 		return err
 	}
 	s, _, err := f.Operator().Function(ctx, "page")
@@ -39,7 +39,7 @@ func page(ctx context.Context, cfg devcluster.Config) error {
 	var answered atomic.Int64
 	var wg sync.WaitGroup
 	began := time.Now()
-	for range things {
+	for range pageRequests {
 		wg.Go(func() {
 			r, err := http.NewRequestWithContext(ctx, http.MethodGet, s.URLs[0], nil)
 			if err != nil {
@@ -54,12 +54,12 @@ func page(ctx context.Context, cfg devcluster.Config) error {
 		})
 	}
 	wg.Wait()
-	fmt.Printf("# the last after %v\npage_of_%d %d\n", time.Since(began).Round(time.Millisecond), things, answered.Load())
+	fmt.Printf("# last response after %v\npage_of_%d %d\n", time.Since(began).Round(time.Millisecond), pageRequests, answered.Load())
 	return nil
 }
 
-// computing returns a guest that does so for a while, and answers.
-func computing(d time.Duration) string {
+// busyGuest returns a guest that busy-loops for d before it responds.
+func busyGuest(d time.Duration) string {
 	var m wasm.Module
 	clock := m.Import("wasi_snapshot_preview1", "clock_time_get", "iIi:i")
 	m.Memory(1, 0)
@@ -69,7 +69,7 @@ func computing(d time.Duration) string {
 	}
 	load := func(at int) []byte { return wasm.Cat(wasm.Const(at), 0x29, 3, 0) } // i64.load
 	m.Export("handle_request", 0, m.Func(":I", 0,
-		now(0), wasm.Loop(now(8), load(8), load(0), 0x7d, wasm.Const64(int64(d)), 0x54, 0x0d, 0), // while their difference is less
+		now(0), wasm.Loop(now(8), load(8), load(0), 0x7d, wasm.Const64(int64(d)), 0x54, 0x0d, 0), // loop until d has elapsed
 		wasm.Const64(0)))
 	m.Export("handle_response", 0, m.Func("ii:", 0))
 	return string(m.Bytes())

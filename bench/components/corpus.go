@@ -20,14 +20,14 @@ var (
 	large  = strings.Repeat("0123456789abcde\n", 16<<10)
 )
 
-// request is one of the corpus. A chunked body has no length in the request's head.
+// request is a test request. A chunked request has no Content-Length.
 type request struct {
 	method, path, body string
 	chunked            bool
 }
 
-// corpus has every combination, and large and chunked bodies where they are read: wasmtime breaks the connection
-// elsewhere.
+// corpus returns all combinations of test requests. Large and chunked bodies go only to handlers that read
+// them, because wasmtime otherwise closes the connection.
 func corpus() (all []request) {
 	for _, m := range methods {
 		for _, p := range paths {
@@ -42,13 +42,13 @@ func corpus() (all []request) {
 	return append(all, request{"POST", "/items", bodies[1], true})
 }
 
-// answer is what a client sees: the status, then the headers and the body.
-type answer struct {
+// response holds the status, headers and body that a client received.
+type response struct {
 	status int
 	rest   string
 }
 
-func (q request) ask(addr, host string) (answer, error) {
+func (q request) ask(addr, host string) (response, error) {
 	var body io.Reader
 	if q.body != "" {
 		body = strings.NewReader(q.body)
@@ -58,31 +58,31 @@ func (q request) ask(addr, host string) (answer, error) {
 	}
 	r, err := http.NewRequest(q.method, "http://"+addr+q.path, body)
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	r.Host = host
 	r.Header.Set("Content-Type", "application/json")
 	r.Header.Set("Accept-Encoding", "identity")
-	resp, err := http.DefaultTransport.RoundTrip(r) // redirects are answers
+	resp, err := http.DefaultTransport.RoundTrip(r) // do not follow redirects
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	defer resp.Body.Close()
 	var text bytes.Buffer
 	for _, name := range slices.Sorted(maps.Keys(resp.Header)) {
 		switch name {
-		case "Date", "Content-Length", "Perigee-Receipt", "Vary": // the servers' own: ours compresses where it is asked to
+		case "Date", "Content-Length", "Perigee-Receipt", "Vary": // added by the server; Vary comes from Perigee's compression
 		default:
 			text.WriteString(name + ": " + strings.Join(resp.Header[name], ", ") + "\n")
 		}
 	}
 	text.WriteString("\n")
 	_, err = io.Copy(&text, resp.Body)
-	return answer{resp.StatusCode, text.String()}, err
+	return response{resp.StatusCode, text.String()}, err
 }
 
-// same says whether Perigee answered as wasmtime did. The status after a trap is free.
-func same(ours, theirs answer) bool {
+// sameResponse reports whether Perigee's response matches wasmtime's. The status may differ after a trap.
+func sameResponse(ours, theirs response) bool {
 	if theirs.status == http.StatusInternalServerError && ours.status >= theirs.status {
 		return true
 	}

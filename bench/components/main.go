@@ -1,12 +1,11 @@
-// Command components compares Perigee with `wasmtime serve`, both with the components that examples/ are built into: it
-// counts the requests that they answer differently, has wrk ask both by turns, and deploys a second function of a
-// toolchain. It prints "name value" lines, which docs/bench.md explains. `make bench-components` builds what it needs
-// and runs it below bench/.
+// Command components compares Perigee with `wasmtime serve` on the components in examples/. It counts differing
+// responses, measures throughput with wrk, and times a second deploy with the same toolchain. Run it with `make
+// bench-components`; docs/bench.md explains the output.
 //
-// A request of the JavaScript example takes 0.6 to 0.8 ms of processor time, and 1.0 in wasmtime, which spends half of it
-// on new memory; Python 1.5 to 2, and 4.4. More than half of ours is the guest's own code, which wazero compiles to slower
-// code than wasmtime does. Huge pages for that code and gc.freeze() in Python changed nothing; calling the handler once at
-// the top level of the JavaScript saves a little.
+// A JavaScript request takes 0.6 to 0.8 ms of CPU time in Perigee and 1.0 ms in wasmtime, which spends half of
+// that allocating memory. Python takes 1.5 to 2 ms and 4.4 ms. Guest code accounts for more than half of
+// Perigee's time, because wazero generates slower code than wasmtime. Huge pages and Python's gc.freeze() made
+// no difference. Calling the JavaScript handler once at startup helps slightly.
 package main
 
 import (
@@ -29,15 +28,15 @@ import (
 
 const rounds = 7
 
-// examples are folders of examples/.
+// examples lists the directories in examples/ to compare.
 var examples = []struct {
 	name   string
-	engine bool // its language's is in the component, and what that costs is measured
+	engine bool // the component embeds a language engine, so its performance is measured too
 }{{"rust", false}, {"c", false}, {"js", true}, {"python", true}}
 
 func main() {
 	log.SetFlags(0)
-	ip := flag.String("ip", "127.0.0.1", "where the servers listen")
+	ip := flag.String("ip", "127.0.0.1", "IP address for the servers to listen on")
 	flag.Parse()
 	if err := measure(context.Background(), *ip); err != nil {
 		log.Fatal(err)
@@ -45,7 +44,7 @@ func main() {
 }
 
 func measure(ctx context.Context, ip string) error {
-	dir, err := os.MkdirTemp("../bin", "components-") // beside the components, which are linked
+	dir, err := os.MkdirTemp("../bin", "components-") // hard links require the same file system as the components
 	if err != nil {
 		return err
 	}
@@ -59,7 +58,7 @@ func measure(ctx context.Context, ip string) error {
 	defer func() {
 		cancel()
 		if node != nil {
-			_ = node.Process.Wait() // it says that it was killed
+			_ = node.Process.Wait() // always reports that the process was killed
 		}
 	}()
 	if err != nil {
@@ -69,7 +68,7 @@ func measure(ctx context.Context, ip string) error {
 	for _, e := range examples {
 		wasm, err := build(ctx, filepath.Join("../examples", e.name))
 		if err != nil {
-			log.Printf("examples/%s is left out: %v", e.name, err)
+			log.Printf("skipping examples/%s: %v", e.name, err)
 			continue
 		}
 		if err := node.Deploy(ctx, e.name, wasm); err != nil {
@@ -81,7 +80,7 @@ func measure(ctx context.Context, ip string) error {
 		}
 		different, asked = different+n, asked+of
 		if e.engine {
-			if err := second(ctx, node, e.name, wasm); err != nil {
+			if err := measureSecondDeploy(ctx, node, e.name, wasm); err != nil {
 				return fmt.Errorf("deploy another function like %s: %w", e.name, err)
 			}
 		}
@@ -90,7 +89,7 @@ func measure(ctx context.Context, ip string) error {
 	return nil
 }
 
-// build makes an example as its manifest says.
+// build runs the build command in an example's manifest.
 func build(ctx context.Context, dir string) (wasm string, err error) {
 	m, err := bundle.LoadManifest(dir)
 	if err != nil {
@@ -101,7 +100,7 @@ func build(ctx context.Context, dir string) (wasm string, err error) {
 	return filepath.Join(dir, m.Wasm), serve.Run(c)
 }
 
-// compare asks a function and the same component under wasmtime, with wrk too if rates are wanted.
+// compare sends the corpus to Perigee and wasmtime. If rates is true, it also measures throughput.
 func compare(ctx context.Context, node *serve.Node, ip, name, wasm string, rates bool) (different, asked int, err error) {
 	addr, err := serve.FreeAddr(ip)
 	if err != nil {
@@ -115,7 +114,7 @@ func compare(ctx context.Context, node *serve.Node, ip, name, wasm string, rates
 	}
 	defer func() {
 		cancel()
-		_ = wasmtime.Wait() // it says that it was killed
+		_ = wasmtime.Wait() // always reports that the process was killed
 	}()
 	host := name + ".test"
 	if err := errors.Join(serve.Await(ctx, addr, host, "/items"), serve.Await(ctx, node.Addr, host, "/items")); err != nil {
@@ -128,7 +127,7 @@ func compare(ctx context.Context, node *serve.Node, ip, name, wasm string, rates
 		}
 		ours, err := q.ask(node.Addr, host)
 		asked++
-		if err != nil || !same(ours, theirs) {
+		if err != nil || !sameResponse(ours, theirs) {
 			different++
 			log.Printf("%s: %s %.40s %.20q: %d %.100q, %v; wasmtime: %d %.100q", name, q.method, q.path, q.body, ours.status, ours.rest, err, theirs.status, theirs.rest)
 		}
@@ -153,8 +152,8 @@ func compare(ctx context.Context, node *serve.Node, ip, name, wasm string, rates
 	return different, asked, nil
 }
 
-// second deploys a program that differs in a word, and says when it answers.
-func second(ctx context.Context, node *serve.Node, name, wasm string) error {
+// measureSecondDeploy deploys a slightly modified program and prints the time until it responds.
+func measureSecondDeploy(ctx context.Context, node *serve.Node, name, wasm string) error {
 	b, err := os.ReadFile(wasm)
 	if err != nil {
 		return err
@@ -172,7 +171,7 @@ func second(ctx context.Context, node *serve.Node, name, wasm string) error {
 	fmt.Printf("%s_second_deploy_s %.2f\n", name, time.Since(start).Seconds())
 	got, err := request{method: http.MethodGet, path: "/items"}.ask(node.Addr, name+"-second.test")
 	if err == nil && !strings.Contains(got.rest, "bowl") {
-		err = fmt.Errorf("it answers %q", got.rest)
+		err = fmt.Errorf("unexpected response %q", got.rest)
 	}
 	return errors.Join(err, <-deployed)
 }

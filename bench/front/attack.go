@@ -21,31 +21,31 @@ import (
 
 const (
 	attackTime  = 3 * time.Second
-	attackers   = 8                      // addresses that an attack comes from
-	leastHarm   = 100 * time.Millisecond // less processor time in attackTime is not counted as harm
+	attackers   = 8                      // number of source addresses
+	minImpact   = 100 * time.Millisecond // CPU time per attack below which the impact is ignored
 	healthyEach = 20 * time.Millisecond
 )
 
-// spent is what an attack cost its sender, and what came back.
-type spent struct {
+// attackCost records an attacker's CPU time and traffic.
+type attackCost struct {
 	CPU      time.Duration
 	Sent     int64 // bytes on the sockets
 	Received int64
-	Count    int64 // connections, or packets of a flood without any
+	Count    int64 // connections, or packets for a connectionless flood
 }
 
 // attacker is the sender of one attack.
 type attacker struct {
 	addr                  string
-	narrow                bool // connections take little before they are read
+	narrow                bool // use small receive buffers
 	sent, received, count atomic.Int64
 }
 
-// beAttacker runs one attack, as a process of its own, and prints what it spent.
-func beAttacker(name, addr string) error {
+// runAttacker runs one attack in this child process and prints its cost.
+func runAttacker(name, addr string) error {
 	i := slices.IndexFunc(attacks, func(a attack) bool { return a.name == name })
 	if i < 0 {
-		return fmt.Errorf("no attack %q", name)
+		return fmt.Errorf("unknown attack %q", name)
 	}
 	a := &attacker{addr: addr}
 	run, err := attacks[i].prepare(a)
@@ -58,7 +58,7 @@ func beAttacker(name, addr string) error {
 	a.sent.Store(0)
 	a.received.Store(0)
 	run(ctx)
-	return json.NewEncoder(os.Stdout).Encode(spent{ownCPU() - before, a.sent.Load(), a.received.Load(), a.count.Load()})
+	return json.NewEncoder(os.Stdout).Encode(attackCost{ownCPU() - before, a.sent.Load(), a.received.Load(), a.count.Load()})
 }
 
 func ownCPU() time.Duration {
@@ -67,7 +67,7 @@ func ownCPU() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// measureAttacks has a real node attacked in each way, while a healthy client asks it 50 times a second.
+// measureAttacks runs each attack against a local node while a normal client sends 50 requests per second.
 func measureAttacks(bin, only string) error {
 	dir, err := os.MkdirTemp("", "front-")
 	if err != nil {
@@ -89,7 +89,7 @@ func measureAttacks(bin, only string) error {
 		return err
 	}
 	defer node.stop()
-	idle, err := during(node, func() error { time.Sleep(attackTime); return nil })
+	idle, err := measureImpact(node, func() error { time.Sleep(attackTime); return nil })
 	if err != nil {
 		return err
 	}
@@ -99,7 +99,7 @@ func measureAttacks(bin, only string) error {
 		if only != "" && !regexp.MustCompile(only).MatchString(a.name) {
 			continue
 		}
-		ratio, h, err := strike(node, a.name, idle.cpu)
+		ratio, h, err := measureAttack(node, a.name, idle.cpu)
 		if err != nil {
 			return fmt.Errorf("%s: %w", a.name, err)
 		}
@@ -113,17 +113,17 @@ func measureAttacks(bin, only string) error {
 	return nil
 }
 
-// strike runs one attack and prints its figures. It returns the worse of the two amplifications.
-func strike(node *server, name string, idle time.Duration) (ratio float64, h harm, err error) {
+// measureAttack runs one attack and prints the results. It returns the larger of the CPU and traffic amplification.
+func measureAttack(node *server, name string, idle time.Duration) (ratio float64, h impact, err error) {
 	self, err := os.Executable()
 	if err != nil {
 		return 0, h, err
 	}
-	if err := calm(node); err != nil {
+	if err := waitIdle(node); err != nil {
 		return 0, h, err
 	}
-	var s spent
-	h, err = during(node, func() error {
+	var s attackCost
+	h, err = measureImpact(node, func() error {
 		var out, errs bytes.Buffer
 		c := exec.Command(self, "-attacker", name, node.addr)
 		c.Stdout, c.Stderr = &out, &errs
@@ -137,7 +137,7 @@ func strike(node *server, name string, idle time.Duration) (ratio float64, h har
 	}
 	cpu := max(0, h.cpu-time.Duration(float64(idle)*float64(h.took)/float64(attackTime)))
 	traffic := float64(s.Received) / float64(max(1, s.Sent))
-	if cpu >= leastHarm {
+	if cpu >= minImpact {
 		ratio = float64(cpu) / float64(max(s.CPU, time.Millisecond))
 	}
 	fmt.Printf("# %s: node %.0f ms, sender %.0f ms; sent %d, received %d bytes; %d connections or packets; memory +%d MiB; healthy client p50 %.1f ms, p99 %.1f ms, %d of %d failed\n", name,
@@ -149,16 +149,16 @@ func strike(node *server, name string, idle time.Duration) (ratio float64, h har
 
 func ms(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 
-// harm is what a node spent, and what others saw of it.
-type harm struct {
+// impact records an attack's effect on the node and on a normal client.
+type impact struct {
 	cpu, took time.Duration
-	memory    int64 // bytes that its resident memory grew by, at most
+	memory    int64 // peak growth of resident memory, in bytes
 	healthy   []time.Duration
 	failed    int
 }
 
-// calm waits until a node has done what an attack left it with.
-func calm(node *server) error {
+// waitIdle waits until the node has finished the work left over from an attack.
+func waitIdle(node *server) error {
 	for limit := time.Now().Add(time.Minute); time.Now().Before(limit); {
 		before, err := cpuOf(node.cmd.Process.Pid)
 		if err != nil {
@@ -173,11 +173,11 @@ func calm(node *server) error {
 			return nil
 		}
 	}
-	return errors.New("the node still computes a minute after the attack")
+	return errors.New("the node is still busy a minute after the attack")
 }
 
-// during measures a node and a healthy client while f runs.
-func during(node *server, f func() error) (h harm, err error) {
+// measureImpact measures a node and a healthy client while f runs.
+func measureImpact(node *server, f func() error) (h impact, err error) {
 	pid := node.cmd.Process.Pid
 	before, err := cpuOf(pid)
 	if err != nil {
@@ -202,11 +202,11 @@ func during(node *server, f func() error) (h harm, err error) {
 	return h, err
 }
 
-// cpuOf returns what a process and its children that ended have used of the processors.
+// cpuOf returns the CPU time of a process and its exited children.
 func cpuOf(pid int) (time.Duration, error) {
 	b, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat"))
 	if err != nil {
-		return 0, fmt.Errorf("the node ended: %w", err)
+		return 0, fmt.Errorf("the node exited: %w", err)
 	}
 	f := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))
 	ticks := 0
@@ -230,5 +230,5 @@ func residentOf(pid int) int64 {
 	return n * int64(os.Getpagesize())
 }
 
-// sender returns the address that the i-th connection of an attack comes from. The healthy client has another.
-func sender(i int64) net.IP { return net.IPv4(127, 0, 1, byte(1+i%attackers)) }
+// sourceIP returns the source address of an attack's i-th connection. The normal client uses a different address.
+func sourceIP(i int64) net.IP { return net.IPv4(127, 0, 1, byte(1+i%attackers)) }

@@ -14,23 +14,23 @@ import (
 	"time"
 )
 
-// attack is a way to have a server do more than its sender.
+// attack is a traffic pattern meant to cost the server more than the sender.
 type attack struct {
 	name    string
 	prepare func(*attacker) (run func(context.Context), err error)
-	valid   bool // what it sends are requests that a function answers: for comparison
+	valid   bool // sends legitimate requests, as a baseline
 }
 
-// attacks are those of one sender that is as cheap as we could make it: what it sends is made before, and what
-// comes back is thrown away undecrypted.
+// attacks lists all traffic patterns. To minimize the sender's cost, data is precomputed and responses are
+// discarded without decryption.
 var attacks = []attack{
 	{name: "tls_garbage", prepare: onTCP(garbage)},
 	{name: "tls_hello_replayed", prepare: onTCP(replayHello)},
 	{name: "tls_random_names", prepare: randomNames},
 	{name: "tls_key_updates", prepare: keyUpdates},
 	{name: "tls_renegotiation", prepare: renegotiate},
-	{name: "h1_slow_heads", prepare: slowly("http/1.1", "GET / HTTP/1.1\r\nHost: localhost\r\nX-A: ", "a")},
-	{name: "h1_slow_bodies", prepare: slowly("http/1.1", "POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100000\r\n\r\n", "a")},
+	{name: "h1_slow_heads", prepare: slowloris("http/1.1", "GET / HTTP/1.1\r\nHost: localhost\r\nX-A: ", "a")},
+	{name: "h1_slow_bodies", prepare: slowloris("http/1.1", "POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100000\r\n\r\n", "a")},
 	{name: "h1_requests", prepare: h1(strings.Repeat("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", 400), true), valid: true},
 	{name: "h2_requests", prepare: h2(requests(func(b []byte, stream uint32) []byte { return frame(b, 1, endStream|endHeaders, stream, get) })), valid: true},
 	{name: "h1_unread_answers", prepare: unread},
@@ -64,31 +64,31 @@ var attacks = []attack{
 	{name: "quic_unfinished", prepare: quicUnfinished},
 	{name: "h3_rapid_reset", prepare: h3Resets},
 	{name: "h3_half_heads", prepare: h3HalfHeads},
-	{name: "h3_many_fields", prepare: onQUIC(h3Ask(h3ManyFields)), valid: true},
-	{name: "h3_too_many_fields", prepare: onQUIC(h3Ask(h3TooMany))},
+	{name: "h3_many_fields", prepare: onQUIC(h3Abandon(h3ManyFields)), valid: true},
+	{name: "h3_too_many_fields", prepare: onQUIC(h3Abandon(h3TooMany))},
 	{name: "h3_empty_data", prepare: onQUIC(h3Frames("\x00\x00"))},
 	{name: "h3_unknown_frames", prepare: onQUIC(h3Frames("\x21\x00"))},
-	{name: "ws1_pings", prepare: onSocket(socket1, "", wsPings)},
-	{name: "ws2_pings", prepare: onSocket(socket2, "", wsPings)},
-	{name: "ws3_pings", prepare: onSocket(socket3, "", wsPings)},
-	{name: "ws1_fragments", prepare: onSocket(socket1, wsMessage, wsFragments)},
-	{name: "ws2_fragments", prepare: onSocket(socket2, wsMessage, wsFragments)},
-	{name: "ws3_fragments", prepare: onSocket(socket3, wsMessage, wsFragments)},
+	{name: "ws1_pings", prepare: onSocket(websocketH1, "", wsPings)},
+	{name: "ws2_pings", prepare: onSocket(websocketH2, "", wsPings)},
+	{name: "ws3_pings", prepare: onSocket(websocketH3, "", wsPings)},
+	{name: "ws1_fragments", prepare: onSocket(websocketH1, wsMessage, wsFragments)},
+	{name: "ws2_fragments", prepare: onSocket(websocketH2, wsMessage, wsFragments)},
+	{name: "ws3_fragments", prepare: onSocket(websocketH3, wsMessage, wsFragments)},
 }
 
-// counted is a connection whose bytes an attacker counts.
-type counted struct {
+// countingConn is a connection whose bytes an attacker counts.
+type countingConn struct {
 	net.Conn
 	a *attacker
 }
 
-func (c counted) Read(p []byte) (int, error) {
+func (c countingConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	c.a.received.Add(int64(n))
 	return n, err
 }
 
-func (c counted) Write(p []byte) (int, error) {
+func (c countingConn) Write(p []byte) (int, error) {
 	n, err := c.Conn.Write(p)
 	c.a.sent.Add(int64(n))
 	return n, err
@@ -96,7 +96,7 @@ func (c counted) Write(p []byte) (int, error) {
 
 // dial opens the next connection.
 func (a *attacker) dial(ctx context.Context) (net.Conn, error) {
-	from := sender(a.count.Add(1))
+	from := sourceIP(a.count.Add(1))
 	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: from}}
 	if a.narrow {
 		d.Control = func(_, _ string, c syscall.RawConn) error {
@@ -108,15 +108,15 @@ func (a *attacker) dial(ctx context.Context) (net.Conn, error) {
 		time.Sleep(time.Millisecond)
 		return nil, err
 	}
-	return counted{c, a}, nil
+	return countingConn{c, a}, nil
 }
 
 func cheapTLS(protocol string) *tls.Config {
 	return &tls.Config{ServerName: host, InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.X25519}, NextProtos: []string{protocol}}
 }
 
-// dialTLS opens the next connection as far as a protocol's first byte. What the server says then is thrown
-// away, if it is read at all.
+// dialTLS connects and completes the TLS handshake. If read is true, further data from the server is read and
+// discarded.
 func (a *attacker) dialTLS(ctx context.Context, protocol string, read bool) (*tls.Conn, error) {
 	raw, err := a.dial(ctx)
 	if err != nil {
@@ -137,7 +137,7 @@ func (a *attacker) dialTLS(ctx context.Context, protocol string, read bool) (*tl
 	return c, nil
 }
 
-// onTCP repeats an attack that takes a connection each time.
+// onTCP repeats an attack, using a new connection each time.
 func onTCP(prepare func(*attacker) (once func(net.Conn), err error)) func(*attacker) (func(context.Context), error) {
 	return func(a *attacker) (func(context.Context), error) {
 		once, err := prepare(a)
@@ -168,7 +168,7 @@ func garbage(*attacker) (func(net.Conn), error) {
 	}, nil
 }
 
-// replayHello has the server do its part of a handshake, and does nothing of its own.
+// replayHello replays a ClientHello, so that only the server does handshake work.
 func replayHello(*attacker) (func(net.Conn), error) {
 	hello, err := clientHello()
 	return func(c net.Conn) {
@@ -187,7 +187,7 @@ func clientHello() ([]byte, error) {
 	return b[:n], err
 }
 
-// randomNames asks for certificates of names that nobody deployed.
+// randomNames starts handshakes with unknown SNI names.
 func randomNames(a *attacker) (func(context.Context), error) {
 	hello, err := clientHello()
 	if err != nil {
@@ -206,8 +206,8 @@ func randomNames(a *attacker) (func(context.Context), error) {
 	return run, err
 }
 
-// slowly opens connections, begins a request on each, and sends the next byte once a second.
-func slowly(protocol, begin, more string) func(*attacker) (func(context.Context), error) {
+// slowloris opens connections, begins a request on each, and sends the next byte once a second.
+func slowloris(protocol, begin, more string) func(*attacker) (func(context.Context), error) {
 	return func(a *attacker) (func(context.Context), error) {
 		return func(ctx context.Context) {
 			var wg sync.WaitGroup
@@ -237,12 +237,12 @@ func slowly(protocol, begin, more string) func(*attacker) (func(context.Context)
 
 func head(fields string) string { return "GET / HTTP/1.1\r\nHost: localhost\r\n" + fields + "\r\n" }
 
-// h1 sends a text again and again, on one connection as long as that lasts.
+// h1 sends text repeatedly over HTTP/1 until the connection closes.
 func h1(text string, read bool) func(*attacker) (func(context.Context), error) {
 	return repeat("http/1.1", read, func() func() []byte { b := []byte(text); return func() []byte { return b } })
 }
 
-// unread asks on as many connections as it may have, and takes no answers.
+// unread sends requests on as many connections as allowed and never reads the responses.
 func unread(a *attacker) (func(context.Context), error) {
 	a.narrow = true
 	text := strings.Repeat("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", 400)
@@ -264,7 +264,7 @@ func unread(a *attacker) (func(context.Context), error) {
 	}, nil
 }
 
-// repeat opens one connection after the other, and sends what a generator gives until the connection ends.
+// repeat sends the generator's output and reconnects whenever the connection closes.
 func repeat(protocol string, read bool, begin func() (next func() []byte)) func(*attacker) (func(context.Context), error) {
 	return func(a *attacker) (func(context.Context), error) {
 		return func(ctx context.Context) {
@@ -284,8 +284,8 @@ func repeat(protocol string, read bool, begin func() (next func() []byte)) func(
 	}
 }
 
-// healthyClient asks as anybody does, on a new connection now and then, until ctx ends. It returns what the
-// answers took, in order of length, and how many requests got none of status 200.
+// healthyClient sends ordinary requests until ctx is done, reconnecting occasionally. It returns the sorted
+// latencies and the number of requests that did not get a 200.
 func healthyClient(ctx context.Context, addr string, each func()) (took []time.Duration, failed int) {
 	tr := clientOf("h2", addr)
 	defer func() { tr.close() }()

@@ -21,16 +21,16 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// Go's client neither renegotiates nor updates keys. What a handshake agreed on is told to its KeyLogWriter, so that the
-// records after it can be made here: of version 1.3 with TLS_AES_128_GCM_SHA256 (RFC 8446, sections 5.2 and 7), of 1.2 with
-// TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256 (RFC 5246, sections 5 and 6.3; RFC 5288).
+// Go's TLS client cannot initiate renegotiation or key updates, so this file builds those records from the
+// secrets in its key log. It supports TLS 1.3 with TLS_AES_128_GCM_SHA256 (RFC 8446, sections 5.2 and 7) and
+// TLS 1.2 with TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256 (RFC 5246, sections 5 and 6.3; RFC 5288).
 
 const (
 	recordHandshake   = 22
 	recordApplication = 23
 )
 
-// secretOf returns a line of a key log: its second and third column.
+// secretOf returns the client random and the secret for a label in a TLS key log.
 func secretOf(log, label string) (random, secret []byte, err error) {
 	for line := range strings.Lines(log) {
 		f := strings.Fields(line)
@@ -42,23 +42,23 @@ func secretOf(log, label string) (random, secret []byte, err error) {
 		}
 		return random, secret, err
 	}
-	return nil, nil, fmt.Errorf("the handshake told no %s", label)
+	return nil, nil, fmt.Errorf("the key log has no %s", label)
 }
 
 // gcm returns AES-128-GCM with a key.
 func gcm(key []byte) cipher.AEAD {
 	block, err := aes.NewCipher(key)
 	if err != nil {
-		panic(err) // fails for a key of another size only
+		panic(err) // only for an invalid key size
 	}
 	aead, err := cipher.NewGCM(block)
 	if err != nil {
-		panic(err) // fails for another cipher only
+		panic(err) // only for a cipher with the wrong block size
 	}
 	return aead
 }
 
-// sealer13 makes the records of a client.
+// sealer13 encrypts TLS 1.3 client records.
 type sealer13 struct {
 	secret []byte
 	aead   cipher.AEAD
@@ -76,19 +76,19 @@ func expand(secret []byte, label string, n int) []byte {
 	info := append(binary.BigEndian.AppendUint16(nil, uint16(n)), byte(len(label)))
 	out, err := hkdf.Expand(sha256.New, secret, string(append(append(info, label...), 0)), n)
 	if err != nil {
-		panic(err) // fails for too long a key only
+		panic(err) // only if the requested key is too long
 	}
 	return out
 }
 
-// keyUpdate appends a record that asks for another key, and goes on with another.
+// keyUpdate appends a KeyUpdate record and switches to the next key.
 func (s *sealer13) keyUpdate(b []byte) []byte {
 	b = s.seal(b, 24, 0, 0, 1, 1, recordHandshake) // update_requested
 	s.use(expand(s.secret, "traffic upd", sha256.Size))
 	return b
 }
 
-// seal appends a record: its content, and what kind that is.
+// seal appends an encrypted record. inner is the content followed by the content type.
 func (s *sealer13) seal(b []byte, inner ...byte) []byte {
 	head := len(b)
 	b = append(b, recordApplication, 3, 3)
@@ -99,8 +99,8 @@ func (s *sealer13) seal(b []byte, inner ...byte) []byte {
 	return s.aead.Seal(b, nonce, inner, b[head:])
 }
 
-// dialKnown opens the next connection, and tells what its keys are.
-func (a *attacker) dialKnown(ctx context.Context, version uint16) (raw net.Conn, c *tls.Conn, keys string, first []byte, err error) {
+// dialWithKeyLog opens a TLS connection and captures its session keys.
+func (a *attacker) dialWithKeyLog(ctx context.Context, version uint16) (raw net.Conn, c *tls.Conn, keys string, first []byte, err error) {
 	if raw, err = a.dial(ctx); err != nil {
 		return nil, nil, "", nil, err
 	}
@@ -121,7 +121,7 @@ func (a *attacker) dialKnown(ctx context.Context, version uint16) (raw net.Conn,
 	return raw, c, log.String(), seen.got, nil
 }
 
-// firstRead remembers what came first.
+// firstRead records the first bytes read from a connection.
 type firstRead struct {
 	net.Conn
 	got []byte
@@ -135,14 +135,14 @@ func (f *firstRead) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// mostUpdates is how many updates of keys crypto/tls takes without data between them.
-const mostUpdates = 16
+// maxKeyUpdates is the number of consecutive key updates that crypto/tls accepts without application data.
+const maxKeyUpdates = 16
 
-// keyUpdates asks for other keys again and again, with as little between as can be: parts of a frame that nobody knows.
+// keyUpdates requests key updates repeatedly, separated by minimal fragments of a frame of unknown type.
 func keyUpdates(a *attacker) (func(context.Context), error) {
 	return func(ctx context.Context) {
 		for ctx.Err() == nil {
-			raw, c, keys, _, err := a.dialKnown(ctx, tls.VersionTLS13)
+			raw, c, keys, _, err := a.dialWithKeyLog(ctx, tls.VersionTLS13)
 			if err != nil {
 				continue
 			}
@@ -158,7 +158,7 @@ func keyUpdates(a *attacker) (func(context.Context), error) {
 			stop := context.AfterFunc(ctx, func() { raw.Close() })
 			b := make([]byte, 0, 2*sendSize)
 			for i := 0; err == nil; i++ {
-				for range mostUpdates {
+				for range maxKeyUpdates {
 					b = s.keyUpdate(b)
 				}
 				if b = s.seal(b, unknown[i%len(unknown)], recordApplication); len(b) >= sendSize {
@@ -172,7 +172,7 @@ func keyUpdates(a *attacker) (func(context.Context), error) {
 	}, nil
 }
 
-// renegotiate asks for another handshake within a connection, and goes on asking.
+// renegotiate repeatedly requests TLS renegotiation.
 func renegotiate(a *attacker) (func(context.Context), error) {
 	record, err := clientHello()
 	if err != nil {
@@ -181,14 +181,14 @@ func renegotiate(a *attacker) (func(context.Context), error) {
 	hello := record[5:]
 	return func(ctx context.Context) {
 		for ctx.Err() == nil {
-			raw, _, keys, first, err := a.dialKnown(ctx, tls.VersionTLS12)
+			raw, _, keys, first, err := a.dialWithKeyLog(ctx, tls.VersionTLS12)
 			if err != nil {
 				continue
 			}
 			var b []byte
 			client, master, err := secretOf(keys, "CLIENT_RANDOM")
 			if err == nil {
-				server := first[11:43] // the ServerHello has it after two heads and a version
+				server := first[11:43] // the server random follows the record header, handshake header and version
 				block := prf12(master, "key expansion", append(bytes.Clone(server), client...), 2*16+2*4)
 				aead, iv := gcm(block[:16]), block[32:36]
 				for seq := uint64(1); len(b) < sendSize; seq++ { // 0 was Finished
@@ -197,14 +197,14 @@ func renegotiate(a *attacker) (func(context.Context), error) {
 				_, err = raw.Write(b)
 			}
 			if err == nil {
-				_, _ = io.Copy(io.Discard, raw) // until the server ends it, or the deadline
+				_, _ = io.Copy(io.Discard, raw) // until the server closes the connection or the deadline passes
 			}
 			raw.Close()
 		}
 	}, nil
 }
 
-// seal12 appends a record of a handshake.
+// seal12 appends an encrypted TLS 1.2 handshake record.
 func seal12(b []byte, aead cipher.AEAD, iv []byte, seq uint64, content []byte) []byte {
 	explicit := binary.BigEndian.AppendUint64(nil, seq)
 	aad := binary.BigEndian.AppendUint16(append(bytes.Clone(explicit), recordHandshake, 3, 3), uint16(len(content)))

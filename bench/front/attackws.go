@@ -18,14 +18,14 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// socketPath is where the function is that has an origin with WebSockets; socketKey is what it asks for.
+// socketPath is the route of the function that proxies WebSockets, and socketKey is the key that it requires.
 const (
 	socketPath = "/socket"
 	socketKey  = "secret"
 )
 
-// beOrigin speaks WebSocket: it answers each ping at once, and throws away what else it gets.
-func beOrigin(addr string) error {
+// runOrigin runs a WebSocket server that replies to pings and discards all other frames.
+func runOrigin(addr string) error {
 	return http.ListenAndServe(addr, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		sum := sha1.Sum([]byte(r.Header.Get("Sec-WebSocket-Key") + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11")) // RFC 6455, section 1.3
 		conn, rw, err := http.NewResponseController(w).Hijack()
@@ -59,15 +59,15 @@ func answerFrame(conn net.Conn, in *bufio.Reader) error {
 var (
 	wsPings     = strings.Repeat("\x89\x80\x00\x00\x00\x00", sendSize/6)
 	wsFragments = strings.Repeat("\x00\x80\x00\x00\x00\x00", sendSize/6) // fragments of a message that does not end
-	wsMessage   = "\x01\x80\x00\x00\x00\x00"                             // its begin
+	wsMessage   = "\x01\x80\x00\x00\x00\x00"                             // the first fragment of that message
 )
 
-// onSocket opens one WebSocket after the other, and sends a begin and then the same as long as it lasts.
+// onSocket sends a prefix and then repeated data on a WebSocket, and reconnects when it closes.
 func onSocket(open func(context.Context, *attacker) (io.WriteCloser, error), begin, text string) func(*attacker) (func(context.Context), error) {
 	return func(a *attacker) (func(context.Context), error) {
 		c, err := open(context.Background(), a)
 		if err != nil {
-			return nil, err // nobody would be attacked
+			return nil, err // without a WebSocket, the measurement would be meaningless
 		}
 		c.Close()
 		return func(ctx context.Context) {
@@ -87,8 +87,8 @@ func onSocket(open func(context.Context, *attacker) (io.WriteCloser, error), beg
 	}
 }
 
-// socket1 opens a WebSocket over HTTP/1. What the server says then is not decrypted.
-func socket1(ctx context.Context, a *attacker) (io.WriteCloser, error) {
+// websocketH1 opens a WebSocket over HTTP/1 and discards incoming data without decrypting it.
+func websocketH1(ctx context.Context, a *attacker) (io.WriteCloser, error) {
 	c, err := a.dialTLS(ctx, "http/1.1", false)
 	if err != nil {
 		return nil, err
@@ -106,16 +106,16 @@ func socket1(ctx context.Context, a *attacker) (io.WriteCloser, error) {
 		return nil, err
 	}
 	go func() { _, _ = io.Copy(io.Discard, c.NetConn()) }() // until it is closed
-	return rawEnd{c}, nil
+	return abruptCloseConn{c}, nil
 }
 
-// rawEnd ends a connection without a word.
-type rawEnd struct{ *tls.Conn }
+// abruptCloseConn closes a TLS connection without sending close_notify.
+type abruptCloseConn struct{ *tls.Conn }
 
-func (c rawEnd) Close() error { return c.NetConn().Close() }
+func (c abruptCloseConn) Close() error { return c.NetConn().Close() }
 
-// socket2 opens one over HTTP/2 (RFC 8441).
-func socket2(ctx context.Context, a *attacker) (io.WriteCloser, error) {
+// websocketH2 opens a WebSocket over HTTP/2 (RFC 8441).
+func websocketH2(ctx context.Context, a *attacker) (io.WriteCloser, error) {
 	c, err := a.dialTLS(ctx, "h2", false)
 	if err != nil {
 		return nil, err
@@ -126,13 +126,13 @@ func socket2(ctx context.Context, a *attacker) (io.WriteCloser, error) {
 		c.NetConn().Close()
 		return nil, err
 	}
-	return extended(ctx, cc, func(r *http.Request) { r.Header[":protocol"] = []string{"websocket"} }, func() { c.NetConn().Close() })
+	return extendedConnect(ctx, cc, func(r *http.Request) { r.Header[":protocol"] = []string{"websocket"} }, func() { c.NetConn().Close() })
 }
 
-// socket3 opens one over HTTP/3 (RFC 9220).
-func socket3(ctx context.Context, a *attacker) (io.WriteCloser, error) {
+// websocketH3 opens a WebSocket over HTTP/3 (RFC 9220).
+func websocketH3(ctx context.Context, a *attacker) (io.WriteCloser, error) {
 	a.count.Add(1)
-	socket, err := net.ListenUDP("udp", &net.UDPAddr{IP: sender(a.count.Load())})
+	socket, err := net.ListenUDP("udp", &net.UDPAddr{IP: sourceIP(a.count.Load())})
 	if err != nil {
 		return nil, err
 	}
@@ -149,11 +149,11 @@ func socket3(ctx context.Context, a *attacker) (io.WriteCloser, error) {
 		_ = c.CloseWithError(0, "")
 		socket.Close()
 	}
-	return extended(ctx, (&http3.Transport{}).NewClientConn(c), func(r *http.Request) { r.Proto = "websocket" }, end)
+	return extendedConnect(ctx, (&http3.Transport{}).NewClientConn(c), func(r *http.Request) { r.Proto = "websocket" }, end)
 }
 
-// extended asks for a WebSocket by extended CONNECT.
-func extended(ctx context.Context, on http.RoundTripper, dress func(*http.Request), end func()) (io.WriteCloser, error) {
+// extendedConnect opens a WebSocket with an extended CONNECT request.
+func extendedConnect(ctx context.Context, on http.RoundTripper, dress func(*http.Request), end func()) (io.WriteCloser, error) {
 	body, w := io.Pipe()
 	r, err := http.NewRequestWithContext(ctx, http.MethodConnect, "https://"+host+socketPath, body)
 	if err != nil {

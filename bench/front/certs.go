@@ -22,15 +22,15 @@ import (
 	"time"
 )
 
-// The sizes of the certificate figures.
+// Parameters of the certificate benchmark.
 const (
 	readyHosts = 15      // new hosts timed
 	orderHosts = 100     // new hosts whose orders are counted
-	killEvery  = 5       // for so many of those, the issuer is killed amid the order
-	stormNames = 100_000 // handshakes for names that no function has
+	killEvery  = 5       // kill the issuing node during every nth order
+	stormNames = 100_000 // handshakes with unknown SNI names
 )
 
-// lineCounter keeps a process's log and counts lines by what they contain.
+// lineCounter stores a process's log and counts matching lines.
 type lineCounter struct {
 	mu  sync.Mutex
 	buf bytes.Buffer
@@ -58,7 +58,7 @@ type caCluster struct {
 	ids   [3]string
 	mesh  string
 	roots *x509.CertPool
-	dns   string // challtestsrv's management
+	dns   string // management address of pebble-challtestsrv
 	extra []*server
 }
 
@@ -188,7 +188,7 @@ func newCACluster(bin, dir string) (*caCluster, error) {
 	return c, c.nodes[0].until(30*time.Second, func(out string) bool { return strings.Contains(out, "3 alive of 3") }, "status")
 }
 
-// start runs a node that is a member.
+// start starts a node that has already joined.
 func (c *caCluster) start(i int) (err error) {
 	conf, err := os.ReadFile(filepath.Join(c.nodes[i].dir, "node.toml"))
 	if err != nil {
@@ -199,7 +199,7 @@ func (c *caCluster) start(i int) (err error) {
 	return err
 }
 
-// deploy makes a function at a host of its own, from a node that is up.
+// deploy deploys a function with its own host name through the given node.
 func (c *caCluster) deploy(from int, name string, wasm []byte) error {
 	dir := filepath.Join(c.nodes[from].dir, name)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -215,8 +215,8 @@ func (c *caCluster) deploy(from int, name string, wasm []byte) error {
 	return err
 }
 
-// good reports whether a node serves a host with the CA's certificate.
-func (c *caCluster) good(i int, name string) bool {
+// hasCertificate reports whether a node serves a host with the CA's certificate.
+func (c *caCluster) hasCertificate(i int, name string) bool {
 	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: time.Second}, "tcp", c.run[i].addr, &tls.Config{ServerName: name + ".shop.example", RootCAs: c.roots})
 	if err != nil {
 		return false
@@ -229,13 +229,13 @@ func (c *caCluster) await(name string, nodes []int, limit time.Duration) error {
 	for began := time.Now(); time.Since(began) < limit; time.Sleep(20 * time.Millisecond) {
 		ok := true
 		for _, i := range nodes {
-			ok = ok && c.good(i, name)
+			ok = ok && c.hasCertificate(i, name)
 		}
 		if ok {
 			return nil
 		}
 	}
-	return fmt.Errorf("%s has no certificate on all of %v within %v", name, nodes, limit)
+	return fmt.Errorf("the certificate for %s did not reach nodes %v within %v", name, nodes, limit)
 }
 
 func measureCerts(bin string) error {
@@ -273,19 +273,19 @@ func measureCerts(bin string) error {
 			return err
 		}
 		log.Printf("%s: deployed after %.1f s, ready after %.1f s", name, deployed.Seconds(), time.Since(began).Seconds())
-		if i > 0 { // the first makes the account too
+		if i > 0 { // skip the first order, which also creates the ACME account
 			took = append(took, time.Since(began).Seconds())
 		}
 	}
 	figure("cert_ready_s", median(took))
-	if err := c.storm(); err != nil {
+	if err := c.measureUnknownSNI(); err != nil {
 		return err
 	}
-	return c.kills(module)
+	return c.measureIssuerKills(module)
 }
 
-// storm asks for names that no function has.
-func (c *caCluster) storm() error {
+// measureUnknownSNI checks that handshakes with unknown SNI names cause no ACME orders.
+func (c *caCluster) measureUnknownSNI() error {
 	before := c.ca.count("Added order")
 	var wg sync.WaitGroup
 	var let atomic.Int64
@@ -315,9 +315,9 @@ func (c *caCluster) storm() error {
 		return *err
 	}
 	if let.Load() > 0 {
-		return fmt.Errorf("%d strange names got a certificate", let.Load())
+		return fmt.Errorf("%d unknown names got a certificate", let.Load())
 	}
-	time.Sleep(2 * time.Second) // for an order that a handshake would have caused
+	time.Sleep(2 * time.Second) // give unwanted orders time to appear
 	figure("sni_storm_orders", float64(c.ca.count("Added order")-before))
 	figure("sni_storm_orders_trials", stormNames)
 	return nil
@@ -325,8 +325,9 @@ func (c *caCluster) storm() error {
 
 var orderedBy = regexp.MustCompile(`being ordered by (\w+)-1`)
 
-// kills deploys new hosts, kills the issuer of some of them amid its order, and brings it back after another has taken over.
-func (c *caCluster) kills(module []byte) error {
+// measureIssuerKills deploys new hosts. For some, it kills the issuing node during the order and restarts it after another
+// node takes over.
+func (c *caCluster) measureIssuerKills(module []byte) error {
 	worst, killed := 0, 0
 	for i := range orderHosts {
 		name := fmt.Sprintf("kill%d", i)
@@ -340,7 +341,7 @@ func (c *caCluster) kills(module []byte) error {
 			continue
 		}
 		who := ""
-		for began := time.Now(); who == "" && time.Since(began) < 10*time.Second && !c.good(0, name); {
+		for began := time.Now(); who == "" && time.Since(began) < 10*time.Second && !c.hasCertificate(0, name); {
 			out, err := c.nodes[0].run("cert", "ls")
 			if err != nil {
 				return err
@@ -353,11 +354,11 @@ func (c *caCluster) kills(module []byte) error {
 		}
 		up := []int{0, 1, 2}
 		for n, id := range c.ids {
-			if id != who || n == 0 { // the first is the one we ask
+			if id != who || n == 0 { // keep the first node alive for commands
 				continue
 			}
 			killed++
-			log.Printf("%s: %s is killed amid the order", name, who)
+			log.Printf("%s: killing %s during the order", name, who)
 			other := ip(3 - n)
 			resp, err := http.Post("http://"+c.dns+"/set-default-ipv4", "application/json", strings.NewReader(`{"ip":"`+other+`"}`))
 			if err != nil {
@@ -381,7 +382,7 @@ func (c *caCluster) kills(module []byte) error {
 		}
 	}
 	if killed == 0 {
-		return errors.New("no issuer was caught amid an order")
+		return errors.New("no issuer was killed during an order")
 	}
 	for i := range orderHosts {
 		n := c.ca.count(fmt.Sprintf(`Value:"kill%d.shop.example"}, Challenge:`, i))

@@ -1,13 +1,13 @@
-// Command front measures the front door beside Caddy and a bare net/http server, all on this machine, in
-// one run and by turns, and prints figures as "name value" lines; docs/bench.md explains them.
+// Command front compares the gateway with Caddy and a bare net/http server in alternating rounds on this
+// machine. It prints "name value" lines; see docs/bench.md.
 //
 //	front BIN      BIN has caddy, h2spec, perigee and pebble/ (make bench-front)
 //	front -acme BIN   the figures of certificates, with Pebble and separate nodes
 //	front -restart BIN   requests that fail while nodes are upgraded
 //	front -attack BIN [NAME]   what attacks cost a node and their sender; those whose names match NAME, a regular expression
 //
-// As a child it is one of the servers, front -serve perigee|bare ADDR DIR, the sender of one attack,
-// front -attacker NAME ADDR, or the origin of WebSockets, front -origin ADDR.
+// It also runs itself as a child process: as a server (-serve perigee|bare ADDR DIR), an abusive client
+// (-attacker NAME ADDR) or a WebSocket origin (-origin ADDR).
 package main
 
 import (
@@ -37,26 +37,26 @@ const (
 	rounds = 5
 	window = 3 // seconds
 	host   = "localhost"
-	text   = "hello, world\n" // what every server answers
+	text   = "hello, world\n" // the response body of every server
 )
 
 func main() {
 	log.SetFlags(0)
-	serve := flag.String("serve", "", "be a server: perigee or bare")
+	serve := flag.String("serve", "", "run as a server: perigee or bare")
 	acme := flag.Bool("acme", false, "measure certificates")
 	restart := flag.Bool("restart", false, "measure upgrades")
 	attack := flag.Bool("attack", false, "measure attacks")
-	attacker := flag.String("attacker", "", "be the sender of an attack")
-	origin := flag.Bool("origin", false, "be an origin with WebSockets")
+	attacker := flag.String("attacker", "", "run as the sender of an attack")
+	origin := flag.Bool("origin", false, "run as a WebSocket origin")
 	flag.Parse()
 	var err error
 	switch {
 	case *serve != "":
-		err = beServer(*serve, flag.Arg(0), flag.Arg(1))
+		err = runServer(*serve, flag.Arg(0), flag.Arg(1))
 	case *attacker != "":
-		err = beAttacker(*attacker, flag.Arg(0))
+		err = runAttacker(*attacker, flag.Arg(0))
 	case *origin:
-		err = beOrigin(flag.Arg(0))
+		err = runOrigin(flag.Arg(0))
 	case *attack:
 		err = measureAttacks(flag.Arg(0), flag.Arg(1))
 	case *acme:
@@ -99,7 +99,7 @@ func start(name, addr string, out io.Writer, argv ...string) (*server, error) {
 		}
 	}
 	s.stop()
-	return nil, fmt.Errorf("%s does not listen on %s", name, addr)
+	return nil, fmt.Errorf("%s is not listening on %s", name, addr)
 }
 
 // freeAddr returns an address that is free for TCP and UDP.
@@ -119,7 +119,7 @@ func freeAddr() string {
 	}
 }
 
-// certificate writes a certificate for localhost, of an ECDSA P-256 key like Perigee's own.
+// certificate writes a certificate for localhost. It uses ECDSA P-256, as Perigee does.
 func certificate(dir string) (cert, key string, err error) {
 	k, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -238,7 +238,7 @@ func median(list []float64) float64 {
 	return list[len(list)/2]
 }
 
-// medianRatio compares what was measured side by side, round by round.
+// medianRatio returns the median of the per-round ratios of a to b.
 func medianRatio(a, b []float64) float64 {
 	var r []float64
 	for i := range a {

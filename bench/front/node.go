@@ -28,7 +28,7 @@ func (n perigeeNode) run(args ...string) (string, error) {
 	return string(bytes.TrimSpace(out)), nil
 }
 
-// until runs a command until it succeeds.
+// until repeats a command until it succeeds and ok accepts its output.
 func (n perigeeNode) until(limit time.Duration, ok func(out string) bool, args ...string) error {
 	var out string
 	var err error
@@ -37,10 +37,10 @@ func (n perigeeNode) until(limit time.Duration, ok func(out string) bool, args .
 			return nil
 		}
 	}
-	return fmt.Errorf("perigee %v within %v: %v\n%s", args, limit, err, out)
+	return fmt.Errorf("perigee %v did not succeed within %v: %v\n%s", args, limit, err, out)
 }
 
-// pid asks the node which process it is; 0 = it does not say.
+// pid returns the process ID that the node reports, or 0 on failure.
 func (n perigeeNode) pid() int {
 	out, err := n.run("status", "--json", "--config", "node.toml")
 	var s struct{ PID int }
@@ -52,7 +52,7 @@ func (n perigeeNode) pid() int {
 
 func kill(pid int) error { return syscall.Kill(pid, syscall.SIGKILL) }
 
-// buildExample makes a function of one of the examples, with a manifest.
+// buildExample builds an example into dir and writes the given manifest.
 func buildExample(example, dir, manifest string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
@@ -65,18 +65,19 @@ func buildExample(example, dir, manifest string) error {
 	return os.WriteFile(filepath.Join(dir, "perigee.toml"), fmt.Appendf(nil, "wasm = \"%s.wasm\"\n%s", example, manifest), 0o600)
 }
 
-// buildHello makes a function of examples/hello, at localhost.
+// buildHello builds examples/hello with a route for localhost.
 func buildHello(dir string) error {
 	return buildExample("hello", dir, fmt.Sprintf("name = \"hello\"\n[[route]]\nhost = %q\n", host))
 }
 
-// buildSocket makes a function of examples/middleware, with an origin that speaks WebSocket.
+// buildSocket builds examples/middleware as a proxy for a WebSocket origin.
 func buildSocket(dir, origin string) error {
 	return buildExample("middleware", dir, fmt.Sprintf("name = \"socket\"\nnext = \"http://%s\"\n[[route]]\nhost = %q\npath = %q\n[env]\nKEYS = \"%x\"\n",
 		origin, host, socketPath, sha256.Sum256([]byte(socketKey))))
 }
 
-// startNode runs a node with examples/hello, isolated, at localhost. If there is an origin of WebSockets, a function leads to it.
+// startNode starts a node that serves examples/hello at localhost with request isolation. If origin is set, it
+// also deploys a WebSocket proxy for it.
 func startNode(bin, dir, origin string) (*server, error) {
 	bin, err := filepath.Abs(bin)
 	if err != nil {
@@ -117,7 +118,7 @@ func startNode(bin, dir, origin string) (*server, error) {
 	return s, nil
 }
 
-// allow has functions reach an address, by the node's settings.
+// allow adds addr to the node's outbound_allow setting.
 func (n perigeeNode) allow(addr string) error {
 	path := filepath.Join(n.dir, "node.toml")
 	b, err := os.ReadFile(path)

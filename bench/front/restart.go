@@ -21,14 +21,14 @@ import (
 	"github.com/quic-go/quic-go/http3"
 )
 
-// The sizes of the figure of upgrades.
+// Parameters of the upgrade benchmark.
 const (
 	restartRequests = 200_000
-	restartWorkers  = 2               // for each node and version of HTTP; as many again take long answers
+	restartWorkers  = 2               // per node and HTTP version, for short and for streaming responses
 	restartPause    = 3 * time.Second // between upgrades, so that connections settle
-	longEvents      = 4               // events in a long answer, with a second between two
+	longEvents      = 4               // events per streaming response, one second apart
 	longEvent       = len("id: 0\nevent: time\ndata: 15:04:05\n\n")
-	maxTold         = 20 // failures
+	maxReported     = 20 // maximum number of failures to report
 )
 
 var restartRegions = [3]string{"fra", "wdc", "syd"}
@@ -36,13 +36,13 @@ var restartRegions = [3]string{"fra", "wdc", "syd"}
 // restarts counts the requests of clients while nodes are upgraded.
 type restarts struct {
 	done, failed atomic.Int64
-	cut, long    atomic.Int64 // answers that began and were not whole; all that take seconds
+	cut, long    atomic.Int64 // numbers of truncated and of streaming responses
 	mu           sync.Mutex   // guards times
 	times        []time.Duration
 }
 
-// measureRestarts sends requests to three nodes while each is replaced in turn by a new process, of another file of
-// the same release. Half of the requests are for functions that only another node runs.
+// measureRestarts sends requests to three nodes while each is upgraded in turn to a copy of the same binary.
+// Half of the requests must be forwarded to another node.
 func measureRestarts(bin string) error {
 	dir, err := os.MkdirTemp("", "front")
 	if err != nil {
@@ -64,13 +64,13 @@ func measureRestarts(bin string) error {
 			for w := range restartWorkers {
 				wg.Go(func() {
 					for n := w; ctx.Err() == nil; n++ {
-						r.ask(c, n%2 == 1, []string{"/", "/" + next}[n/2%2])
+						r.requestShort(c, n%2 == 1, []string{"/", "/" + next}[n/2%2])
 					}
 				})
 				long := "/long-" + []string{restartRegions[i], next}[w%2]
 				wg.Go(func() {
 					for ctx.Err() == nil {
-						r.askLong(c, long)
+						r.requestStream(c, long)
 					}
 				})
 			}
@@ -102,38 +102,38 @@ func measureRestarts(bin string) error {
 	return nil
 }
 
-// ask sends a request with a short answer. A POST is one that nobody may repeat.
-func (r *restarts) ask(c *http.Client, post bool, path string) {
+// requestShort requests a short response. POST exercises requests that cannot be retried.
+func (r *restarts) requestShort(c *http.Client, post bool, path string) {
 	began := time.Now()
 	method, body := http.MethodGet, io.Reader(nil)
 	if post {
 		method, body = http.MethodPost, bytes.NewReader(make([]byte, 100))
 	}
-	err := r.take(c, method, path, body, -1)
+	err := r.readResponse(c, method, path, body, -1)
 	r.mu.Lock()
 	r.times = append(r.times, time.Since(began))
 	r.mu.Unlock()
 	r.count(err)
 }
 
-// askLong sends a request whose answer takes seconds.
-func (r *restarts) askLong(c *http.Client, path string) {
+// requestStream requests a response that streams for several seconds.
+func (r *restarts) requestStream(c *http.Client, path string) {
 	r.long.Add(1)
-	r.count(r.take(c, http.MethodGet, fmt.Sprint(path, "?n=", longEvents), nil, longEvents*longEvent))
+	r.count(r.readResponse(c, http.MethodGet, fmt.Sprint(path, "?n=", longEvents), nil, longEvents*longEvent))
 }
 
 func (r *restarts) count(err error) {
 	r.done.Add(1)
 	if err != nil {
-		if r.failed.Add(1) <= maxTold {
+		if r.failed.Add(1) <= maxReported {
 			log.Printf("%s failed: %v", time.Now().UTC().Format("15:04:05.000"), err)
 		}
 	}
 }
 
-// take sends a request and reads the whole answer. The client compares its length with what the head says; size is for
-// one that does not; -1 = any.
-func (r *restarts) take(c *http.Client, method, path string, body io.Reader, size int) error {
+// readResponse sends a request and reads the whole response. size is the expected length of a response without
+// Content-Length, or -1 for any length.
+func (r *restarts) readResponse(c *http.Client, method, path string, body io.Reader, size int) error {
 	req, err := http.NewRequest(method, "https://"+host+path, body)
 	if err != nil {
 		return err
@@ -157,7 +157,7 @@ func (r *restarts) take(c *http.Client, method, path string, body io.Reader, siz
 	return nil
 }
 
-// clientsOf returns one client for each version of HTTP, as Go programs have them.
+// clientsOf returns a standard Go transport for each HTTP version.
 func clientsOf(addr string) []http.RoundTripper {
 	var d net.Dialer
 	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
@@ -176,12 +176,12 @@ func clientsOf(addr string) []http.RoundTripper {
 	}
 }
 
-// threeNodes starts a cluster and copies the program to perigee-next. At localhost it has examples/hello, and for each
-// region two functions that only its node runs: hello at /REGION and examples/stream at /long-REGION.
+// threeNodes starts a cluster and copies the binary to perigee-next. It deploys examples/hello at localhost,
+// and two functions pinned to each region: hello at /REGION and examples/stream at /long-REGION.
 func threeNodes(bin, dir string) (nodes [3]perigeeNode, https string, stop func(), err error) {
 	var run []*server
 	stop = func() {
-		for i, s := range run { // by its socket: the process is another one by now
+		for i, s := range run { // get the PID from the admin socket, because upgrades have replaced the process
 			if pid := nodes[i].pid(); pid > 0 {
 				_ = kill(pid)
 			}

@@ -22,9 +22,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/heap"
 )
 
-// beServer answers every request with the text: by Perigee's front without a function, or by a bare
-// net/http server with the same limits.
-func beServer(kind, addr, dir string) error {
+// runServer serves a constant response, either from Perigee's gateway with a stub function or from a net/http
+// server with the same limits.
+func runServer(kind, addr, dir string) error {
 	pair, err := tls.LoadX509KeyPair(filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem"))
 	if err != nil {
 		return err
@@ -43,7 +43,7 @@ func beServer(kind, addr, dir string) error {
 		return s.ListenAndServeTLS("", "")
 	}
 	heap.Settle() // as `perigee node run` does
-	view := world()
+	view := singleNodeView()
 	tcp, err := net.Listen("tcp", addr)
 	if err != nil {
 		return err
@@ -64,8 +64,8 @@ func beServer(kind, addr, dir string) error {
 	return p.Run(context.Background())
 }
 
-// world is a node alone with one function.
-func world() *perigee.View {
+// singleNodeView returns a View with one node and one function.
+func singleNodeView() *perigee.View {
 	fn := &perigee.Function{Name: "static", Live: &perigee.Revision{ID: "a1b2c3d4e5f6"}}
 	fn.Live.Manifest = perigee.Manifest{Name: "static", Routes: []perigee.Route{{Host: host}}}
 	return &perigee.View{
@@ -77,7 +77,7 @@ func world() *perigee.View {
 	}
 }
 
-// static is a function that costs nothing.
+// static is a stub function with a constant response.
 type static struct{}
 
 func (static) Invoke(_ context.Context, _ *perigee.Function, _ perigee.RevisionID, w http.ResponseWriter, r *http.Request) (edgeproxy.Result, error) {

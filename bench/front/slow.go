@@ -18,12 +18,12 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// slowRounds is how often healthy clients are measured on each protocol, without and with the others by turns: a p99
-// of three seconds is six requests.
+// slowRounds is the number of measurements per protocol, with and without slow clients. Several are needed
+// because the p99 of one round depends on only six requests.
 const slowRounds = 3
 
-// slowClients compares healthy clients' p99 with and without 1,000 slow clients (heads that never end) and
-// one that resets what it asks for, on each protocol.
+// slowClients compares a normal client's p99 latency with and without abusive traffic, for each protocol. The
+// traffic comes from 1,000 clients that never finish their headers and one that resets its requests.
 func slowClients(addr string) error {
 	worst := 0.0
 	for _, proto := range []string{"h1", "h2", "h3"} {
@@ -47,7 +47,7 @@ func slowRatio(proto, addr string) (float64, error) {
 	if err != nil {
 		return 0, err
 	}
-	stop, err := besiege(proto, addr)
+	stop, err := startSlowClients(proto, addr)
 	if err != nil {
 		return 0, err
 	}
@@ -59,13 +59,13 @@ func slowRatio(proto, addr string) (float64, error) {
 	return float64(during) / float64(before), nil
 }
 
-// healthy is a client of one connection.
+// healthy is a well-behaved client with one connection.
 type healthy struct {
 	http.RoundTripper
 	close func()
 }
 
-// clientOf returns a client that speaks one protocol, whatever the name leads to.
+// clientOf returns a client that always connects to addr with the given protocol.
 func clientOf(proto, addr string) healthy {
 	conf := &tls.Config{ServerName: host, InsecureSkipVerify: true}
 	if proto == "h3" {
@@ -83,7 +83,6 @@ func clientOf(proto, addr string) healthy {
 	return healthy{t, t.CloseIdleConnections}
 }
 
-// get asks once.
 func (h healthy) get() error {
 	r, _ := http.NewRequest("GET", "https://"+host+"/", nil)
 	resp, err := h.RoundTrip(r)
@@ -100,7 +99,7 @@ func (h healthy) get() error {
 	return nil
 }
 
-// p99 asks 200 times a second for three seconds.
+// p99 returns the p99 latency at 200 requests per second over three seconds.
 func p99(proto, addr string) (time.Duration, error) {
 	c := clientOf(proto, addr)
 	defer c.close()
@@ -117,8 +116,8 @@ func p99(proto, addr string) (time.Duration, error) {
 	return took[len(took)*99/100], nil
 }
 
-// besiege opens the slow connections, from ten addresses of loopback, and begins to reset.
-func besiege(proto, addr string) (stop func(), err error) {
+// startSlowClients opens the slow connections from ten loopback addresses and starts the resetting client.
+func startSlowClients(proto, addr string) (stop func(), err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	var mu sync.Mutex
@@ -144,7 +143,7 @@ func besiege(proto, addr string) (stop func(), err error) {
 				return nil, err
 			}
 			conns = append(conns, closer(func() error { return c.CloseWithError(0, "") }))
-			for range 100 { // half a head on each stream
+			for range 100 { // send incomplete headers on each stream
 				if s, err := c.OpenStream(); err == nil {
 					_, _ = s.Write([]byte{1, 50, 0})
 				}
@@ -183,7 +182,7 @@ type closer func() error
 
 func (c closer) Close() error { return c() }
 
-// rapidReset asks and takes back on one connection until the server ends it.
+// rapidReset opens and resets streams until the server closes the connection.
 func rapidReset(ctx context.Context, addr string) {
 	c, err := tls.Dial("tcp", addr, &tls.Config{ServerName: host, InsecureSkipVerify: true, NextProtos: []string{"h2"}})
 	if err != nil {

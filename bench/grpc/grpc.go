@@ -1,6 +1,6 @@
-// Command grpc has the public interop client of grpc-go (its folder interop) talk to its server through gateways: one
-// that runs the function before that server, and one that is a hop away from it. It prints how many cases fail. The
-// client and the server are expected in bin/grpc, as `make bench-grpc` installs them.
+// Command grpc runs grpc-go's interoperability tests through two gateways and prints the number of failures.
+// One gateway runs the proxying function, and the other forwards to it. `make bench-grpc` installs the test
+// client and server in bin/grpc.
 package main
 
 import (
@@ -19,14 +19,14 @@ import (
 	"github.com/perigee-edge/perigee/internal/devcluster"
 )
 
-// cases are those that need no account at a cloud, and no server that knows the client's connection.
+// cases lists the tests that need neither a cloud account nor a direct connection to the server.
 var cases = []string{
 	"empty_unary", "large_unary", "client_streaming", "server_streaming", "ping_pong", "empty_stream", "timeout_on_sleeping_server",
 	"cancel_after_begin", "cancel_after_first_response", "status_code_and_message", "special_status_message", "custom_metadata",
 	"unimplemented_method", "unimplemented_service", "rpc_soak", "channel_soak",
 }
 
-// caseTime is for one case, also on a busy machine.
+// caseTime is the timeout per test, with room for a busy machine.
 const caseTime = 60 * time.Second
 
 func main() {
@@ -59,7 +59,7 @@ func run(ctx context.Context) error {
 		return err
 	}
 	defer f.Close()
-	// "localhost" needs no DNS, and the client asks for the name that it dials.
+	// The client sends the name that it dials as the host, and localhost resolves without DNS.
 	manifest := fmt.Sprintf("name = \"interop\"\nwasm = \"f.wasm\"\nnext = \"http://%s\"\n[[route]]\nhost = \"localhost\"\n[placement]\npin = [\"fra\"]\n", origin)
 	if err := f.Deploy(ctx, manifest, devcluster.Passes); err != nil {
 		return err
@@ -72,7 +72,7 @@ func run(ctx context.Context) error {
 		}
 		for _, name := range cases {
 			trials++
-			if err := try(ctx, port, name); err != nil {
+			if err := runCase(ctx, port, name); err != nil {
 				failed++
 				fmt.Printf("# %s at the gateway in %s: %v\n", name, m.Region(), err)
 			}
@@ -104,11 +104,11 @@ func serve(ctx context.Context) (addr string, end func(), err error) {
 		time.Sleep(50 * time.Millisecond)
 	}
 	end()
-	return "", nil, errors.New("the interop server does not listen after 10 s")
+	return "", nil, errors.New("the interop server is not listening after 10 s")
 }
 
-// try runs one case against a gateway on this machine.
-func try(ctx context.Context, port, name string) error {
+// runCase runs one case against a gateway on this machine.
+func runCase(ctx context.Context, port, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, caseTime)
 	defer cancel()
 	out, err := exec.CommandContext(ctx, "bin/grpc/client", "-server_host", "localhost", "-server_port", port, "-test_case", name).CombinedOutput()

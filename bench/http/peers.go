@@ -11,8 +11,8 @@ import (
 	"github.com/perigee-edge/perigee/bench/serve"
 )
 
-// peers are the servers, in the order of their turns. Each starts at an address, writes below a folder, and ends
-// with the context. The process is returned with an error, too, if there is one by then.
+// peers lists the servers in measurement order. Each start function takes a working directory and a listen
+// address, and its process is killed when the context is done. A started process is returned even on error.
 var peers = []struct {
 	name  string
 	start func(ctx context.Context, dir, addr string) (*exec.Cmd, error)
@@ -29,7 +29,7 @@ func startBare(ctx context.Context, _, addr string) (*exec.Cmd, error) {
 	return c, c.Start()
 }
 
-// startPerigee runs a node alone with examples/hello, isolated.
+// startPerigee starts a single node that serves examples/hello with request isolation.
 func startPerigee(ctx context.Context, dir, addr string) (*exec.Cmd, error) {
 	wasm := filepath.Join(dir, "hello.wasm")
 	build := exec.CommandContext(ctx, "go", "build", "-buildmode=c-shared", "-o", wasm, ".")
@@ -55,9 +55,9 @@ const config :Workerd.Config = (
 `
 
 func startWorkerd(ctx context.Context, dir, addr string) (*exec.Cmd, error) {
-	found, _ := filepath.Glob("node_modules/@cloudflare/workerd-*/bin/workerd") // npm's own command is a parent of it
+	found, _ := filepath.Glob("node_modules/@cloudflare/workerd-*/bin/workerd") // bypass npm's wrapper process
 	if len(found) == 0 {
-		return nil, errors.New("npm has not installed it")
+		return nil, errors.New("workerd is not installed in node_modules")
 	}
 	if err := os.WriteFile(filepath.Join(dir, "hello.js"), []byte("export default { fetch() { return new Response('hello from nowhere\\n') } }\n"), 0o600); err != nil {
 		return nil, err
@@ -70,7 +70,7 @@ func startWorkerd(ctx context.Context, dir, addr string) (*exec.Cmd, error) {
 	return c, c.Start()
 }
 
-// startWasmtime serves examples/rust, which says how it is built.
+// startWasmtime serves examples/rust with wasmtime.
 func startWasmtime(ctx context.Context, _, addr string) (*exec.Cmd, error) {
 	build := exec.CommandContext(ctx, "cargo", "build", "--release", "--target", "wasm32-wasip2")
 	build.Dir = "../examples/rust"

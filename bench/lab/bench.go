@@ -1,7 +1,7 @@
 //go:build linux
 
-// Bench measures clusters of the real program in the lab and prints "name value" lines; docs/bench.md says
-// what each means. It needs bin/perigee and the rights that package lab names; -only chooses rows.
+// Command lab benchmarks real clusters in network namespaces and prints "name value" lines; see docs/bench.md.
+// It needs bin/perigee and the privileges described in package lab. Use -only to select benchmarks.
 package main
 
 import (
@@ -22,8 +22,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
 )
 
-// rows are the groups of figures, in the order in which they are measured.
-var rows = []struct {
+// benchmarks lists the measurements in the order in which they run.
+var benchmarks = []struct {
 	name string
 	run  func(ctx context.Context, b *bench) error
 }{
@@ -31,22 +31,22 @@ var rows = []struct {
 	{"heal", heal},
 	{"bundle", bundleRatio},
 	{"join", join},
-	{"hundred", hundred},
+	{"hundred", measureHundredNodes},
 	{"detect", detect},
 	{"rtt", rtt},
 	{"kill", kill},
 	{"scaleout", scaleout},
-	{"blocked", blocked},
+	{"blocked", measureBlockedUDP},
 }
 
-// bench is what all rows use.
+// bench holds the settings shared by all measurements.
 type bench struct {
 	binary, dir string
-	heal        time.Duration // a partition lasts
+	heal        time.Duration // duration of each partition
 }
 
-// regions of the six nodes.
-var six = []perigee.Region{"fra", "wdc", "syd", "tok", "sao", "mad"}
+// sixRegions lists the regions of the six-node cluster.
+var sixRegions = []perigee.Region{"fra", "wdc", "syd", "tok", "sao", "mad"}
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
@@ -59,7 +59,7 @@ func main() {
 
 func run(ctx context.Context) (err error) {
 	var names []string
-	for _, r := range rows {
+	for _, r := range benchmarks {
 		names = append(names, r.name)
 	}
 	only := flag.String("only", strings.Join(names, ","), "`rows` to measure")
@@ -77,11 +77,11 @@ func run(ctx context.Context) (err error) {
 	asked := strings.Split(*only, ",")
 	for _, name := range asked {
 		if !slices.Contains(names, name) {
-			return fmt.Errorf("-only: there is no row %q: choose of %s", name, strings.Join(names, ", "))
+			return fmt.Errorf("-only: unknown benchmark %q: choose from %s", name, strings.Join(names, ", "))
 		}
 	}
 	var failed error
-	for _, r := range rows {
+	for _, r := range benchmarks {
 		if slices.Contains(asked, r.name) {
 			if err := r.run(ctx, b); err != nil {
 				failed = errors.Join(failed, fmt.Errorf("%s: %w", r.name, err))
@@ -91,7 +91,7 @@ func run(ctx context.Context) (err error) {
 	return failed
 }
 
-// start makes a lab with a cluster of nodes in regions, which agree.
+// start starts a cluster with nodes in the given regions and waits for it to converge.
 func (b *bench) start(ctx context.Context, cfg lab.Config, regions ...perigee.Region) (*cluster.Cluster, error) {
 	cfg.Binary = b.binary
 	l, err := lab.New(cfg)
@@ -111,7 +111,7 @@ func (b *bench) start(ctx context.Context, cfg lab.Config, regions ...perigee.Re
 	return c, nil
 }
 
-// name numbers the nodes of each region.
+// name returns the ID of the i-th node. Nodes are numbered within their region.
 func name(i int, regions []perigee.Region) perigee.NodeID {
 	n := 0
 	for _, r := range regions[:i+1] {
@@ -133,8 +133,8 @@ func count(name string, n, trials int) { fmt.Printf("%s %d\n%s_trials %d\n", nam
 
 func ms(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 
-// note says on standard error what is under way, and details that are no figures.
-func note(format string, args ...any) { fmt.Fprintf(os.Stderr, format+"\n", args...) }
+// logf prints progress and diagnostics to standard error.
+func logf(format string, args ...any) { fmt.Fprintf(os.Stderr, format+"\n", args...) }
 
 // quantile is the smallest value that at least this share of the values does not exceed.
 func quantile(all []time.Duration, q float64) time.Duration {

@@ -17,13 +17,13 @@ import (
 const (
 	blockedRTT  = 40 * time.Millisecond
 	blockedLoss = 0.01
-	blockedRate = 100 // requests a second to each
+	blockedRate = 100 // requests per second to each node
 	blockedSpan = 15 * time.Second
 )
 
-// blocked measures requests to two equally far nodes at once, one of which UDP does not reach: first on a good line,
-// then on one that loses a packet in a hundred.
-func blocked(ctx context.Context, b *bench) error {
+// measureBlockedUDP compares requests to two equally distant nodes, one of which has UDP blocked. It measures first
+// without packet loss and then with 1 % loss.
+func measureBlockedUDP(ctx context.Context, b *bench) error {
 	c, err := b.start(ctx, lab.Config{Seed: 1}, "fra", "wdc")
 	if err != nil {
 		return err
@@ -56,7 +56,7 @@ func blocked(ctx context.Context, b *bench) error {
 					mu.Lock()
 					if r.err != nil {
 						failed = fmt.Errorf("over %s: %w", way, r.err)
-					} else if i >= blockedRate { // connections are there
+					} else if i >= blockedRate { // skip the requests that establish connections
 						took[way] = append(took[way], r.took)
 					}
 					mu.Unlock()
@@ -82,7 +82,7 @@ func blocked(ctx context.Context, b *bench) error {
 	return ctx.Err()
 }
 
-// overTCP makes sure that what was measured is what it is called.
+// overTCP verifies that the link actually uses the TCP fallback.
 func overTCP(ctx context.Context, from *cluster.Member, to perigee.NodeID) error {
 	nodes, err := from.Client.Nodes(ctx)
 	if err != nil {

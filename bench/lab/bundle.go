@@ -17,15 +17,15 @@ import (
 )
 
 const (
-	line   = 100_000_000 // bit/s of a node
-	bundle = 10 << 20
+	nodeBandwidth = 100_000_000 // each node's bandwidth in bit/s
+	bundle        = 10 << 20
 )
 
-// bundleRatio measures from a deploy's acknowledgement until a bundle of 10 MiB is on disk and verified in
-// five other regions, as the nodes' logs say, over the time that a transfer to the farthest takes at best: one
-// way and the bytes. The second figure goes on until it is admitted and warm everywhere.
+// bundleRatio measures the time from a deploy's acknowledgement until five other regions have stored and
+// verified its 10 MiB bundle. It divides that by the ideal time, which is the longest one-way latency plus the
+// transmission time. A second result includes compiling and loading.
 func bundleRatio(ctx context.Context, b *bench) error {
-	c, err := b.start(ctx, lab.Config{}, six...)
+	c, err := b.start(ctx, lab.Config{}, sixRegions...)
 	if err != nil {
 		return err
 	}
@@ -33,10 +33,10 @@ func bundleRatio(ctx context.Context, b *bench) error {
 	all := c.Members()
 	var far time.Duration
 	for _, m := range all {
-		m.SetBandwidth(line)
+		m.SetBandwidth(nodeBandwidth)
 		far = max(far, c.Lab.RTT(all[0].Node, m.Node)/2)
 	}
-	best := far + time.Duration(float64(bundle*8)/line*float64(time.Second))
+	best := far + time.Duration(float64(bundle*8)/nodeBandwidth*float64(time.Second))
 	var fetched, warm []time.Duration
 	for i := range 3 {
 		blob := make([]byte, bundle)
@@ -44,7 +44,7 @@ func bundleRatio(ctx context.Context, b *bench) error {
 			return err
 		}
 		manifest := "files = \"public/\"\n[placement.warm]\n"
-		for _, r := range six {
+		for _, r := range sixRegions {
 			manifest += fmt.Sprintf("%s = 1\n", r)
 		}
 		f, err := b.function(fmt.Sprintf("big%d", i), wasmtest.Answer("hi"), manifest, map[string][]byte{"blob": blob})
@@ -70,14 +70,14 @@ func bundleRatio(ctx context.Context, b *bench) error {
 			return err
 		}
 		fetched = append(fetched, last.Sub(acked))
-		note("bundle: acknowledged after %v, then everywhere after %v, and warm after %v; best would be %v", acked.Sub(began).Round(time.Millisecond), fetched[i].Round(time.Millisecond), warm[i].Round(time.Millisecond), best.Round(time.Millisecond))
+		logf("bundle: acknowledged after %v, replicated after %v, warm after %v; the ideal is %v", acked.Sub(began).Round(time.Millisecond), fetched[i].Round(time.Millisecond), warm[i].Round(time.Millisecond), best.Round(time.Millisecond))
 	}
 	figure("lab_bundle_ratio", float64(quantile(fetched, 0.5))/float64(best))
 	figure("lab_bundle_warm_ratio", float64(quantile(warm, 0.5))/float64(best))
 	return nil
 }
 
-// lastFetched returns when the last of some nodes had all of a function's bundle verified and on disk.
+// lastFetched returns the time at which the last node logged that it had fetched the function's bundle.
 func lastFetched(nodes []*cluster.Member, function string) (last time.Time, err error) {
 	for _, m := range nodes {
 		log, err := os.ReadFile(m.LogPath())
@@ -99,7 +99,7 @@ func lastFetched(nodes []*cluster.Member, function string) (last time.Time, err 
 	return last, nil
 }
 
-// warmEverywhere waits until each node has a revision warm, as it says itself.
+// warmEverywhere waits until each node reports the revision as warm.
 func warmEverywhere(ctx context.Context, name string, rev perigee.RevisionID, all []*cluster.Member) error {
 	return cluster.Until(ctx, 2*time.Minute, "the bundle is everywhere", func() error {
 		for _, m := range all {

@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
 )
 
-// join measures from the start of `node run --join` until the node is ready, without distance.
+// join measures the time from `node run --join` until the node is ready, with no added latency.
 func join(ctx context.Context, b *bench) error {
 	c, err := b.start(ctx, lab.Config{}, "fra", "fra")
 	if err != nil {
@@ -47,20 +47,20 @@ func ready(ctx context.Context, m *cluster.Member) error {
 	return cluster.Until(ctx, time.Minute, fmt.Sprintf("%s is ready", m.ID), func() error {
 		s, err := m.Client.Status(ctx)
 		if err == nil && !s.Ready {
-			err = fmt.Errorf("it is not: %s", s.Why)
+			err = fmt.Errorf("the node is not ready: %s", s.Why)
 		}
 		return err
 	})
 }
 
 const (
-	crowd  = 100
-	atOnce = 12 // joins: all share this machine's processors with the seed, which gives each 5 s to answer
+	crowd           = 100
+	concurrentJoins = 12 // joining nodes share the CPU with the seed, which gives each 5 s to respond
 )
 
-// hundred joins 99 nodes in ten regions through one seed, a dozen at a time, and waits until every view is full;
-// then it looks at what idle nodes send and compute.
-func hundred(ctx context.Context, b *bench) error {
+// measureHundredNodes joins 99 nodes in ten regions through one seed, twelve at a time, and waits until all nodes see each
+// other. It then measures idle traffic and CPU use.
+func measureHundredNodes(ctx context.Context, b *bench) error {
 	regions := []perigee.Region{"fra", "wdc", "syd", "tok", "sao", "mad", "lon", "osa", "tor", "dal"}
 	c, err := b.start(ctx, lab.Config{Env: []string{"GOMAXPROCS=2"}}, regions[0])
 	if err != nil {
@@ -69,7 +69,7 @@ func hundred(ctx context.Context, b *bench) error {
 	defer c.Lab.Close()
 	tokens := make([]string, crowd)
 	for i := 1; i < crowd; i++ {
-		signer := "no" // auto looks at how many there are when the token is made, which is one
+		signer := "no" // auto would make every node a signer, because only one exists when the tokens are created
 		if i < 3 {
 			signer = "yes"
 		}
@@ -80,7 +80,7 @@ func hundred(ctx context.Context, b *bench) error {
 	began := time.Now()
 	var wg sync.WaitGroup
 	failed := make(chan error, crowd)
-	places := make(chan struct{}, atOnce)
+	places := make(chan struct{}, concurrentJoins)
 	for i := 1; i < crowd; i++ {
 		r := regions[i%len(regions)]
 		places <- struct{}{}
@@ -97,8 +97,8 @@ func hundred(ctx context.Context, b *bench) error {
 			return err
 		}
 	}
-	note("hundred: all have joined after %v", time.Since(began).Round(time.Millisecond))
-	if err := cluster.Until(ctx, 5*time.Minute, "every view is full", func() error {
+	logf("hundred: all have joined after %v", time.Since(began).Round(time.Millisecond))
+	if err := cluster.Until(ctx, 5*time.Minute, "every node sees all members", func() error {
 		for _, m := range c.Members() {
 			s, err := m.Client.Status(ctx)
 			if err != nil {
@@ -117,13 +117,13 @@ func hundred(ctx context.Context, b *bench) error {
 }
 
 const (
-	calm = 60 * time.Second // after the joins
-	look = 60 * time.Second
+	settleTime = 60 * time.Second // settling time after the joins
+	look       = 60 * time.Second
 )
 
-// idle measures traffic and processor time of all nodes but the first, and prints the middle one's.
+// idle prints the median traffic and CPU use of all nodes except the first.
 func idle(ctx context.Context, c *cluster.Cluster) error {
-	time.Sleep(calm)
+	time.Sleep(settleTime)
 	members := c.Members()[1:]
 	bytes, cpu := make([]int64, len(members)), make([]time.Duration, len(members))
 	began := time.Now()
@@ -131,7 +131,7 @@ func idle(ctx context.Context, c *cluster.Cluster) error {
 		for i, m := range members {
 			t := m.Traffic()
 			bytes[i] += sign * (t.SentBytes + t.ReceivedBytes)
-			used, err := processorTime(m.PID())
+			used, err := cpuTime(m.PID())
 			if err != nil {
 				return err
 			}
@@ -153,12 +153,12 @@ func idle(ctx context.Context, c *cluster.Cluster) error {
 	}
 	figure("idle_node_kbps", float64(quantile(rates, 0.5))*8/1000/span.Seconds())
 	figure("idle_node_cpu_pct", 100*quantile(cpu, 0.5).Seconds()/span.Seconds())
-	note("idle: the busiest: %.1f kbit/s, %.2f %% of a processor", float64(quantile(rates, 1))*8/1000/span.Seconds(), 100*quantile(cpu, 1).Seconds()/span.Seconds())
+	logf("idle: maximum %.1f kbit/s, %.2f %% CPU", float64(quantile(rates, 1))*8/1000/span.Seconds(), 100*quantile(cpu, 1).Seconds()/span.Seconds())
 	return ctx.Err()
 }
 
-// processorTime returns what a process has used so far.
-func processorTime(pid int) (time.Duration, error) {
+// cpuTime returns the CPU time that a process has used.
+func cpuTime(pid int) (time.Duration, error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0, err
@@ -166,7 +166,7 @@ func processorTime(pid int) (time.Duration, error) {
 	_, rest, _ := strings.Cut(string(b), ") ")
 	fields := strings.Fields(rest)
 	if len(fields) < 13 {
-		return 0, fmt.Errorf("/proc/%d/stat is odd: %s", pid, b)
+		return 0, fmt.Errorf("cannot parse /proc/%d/stat: %s", pid, b)
 	}
 	user, err := strconv.ParseInt(fields[11], 10, 64)
 	if err != nil {
@@ -178,7 +178,7 @@ func processorTime(pid int) (time.Duration, error) {
 
 const fifty = 50
 
-// detect kills one of fifty nodes and measures until no view has it in service.
+// detect kills one of fifty nodes and measures the time until all others detect the failure.
 func detect(ctx context.Context, b *bench) error {
 	regions := []perigee.Region{"fra", "wdc", "syd", "tok", "sao"}
 	var all []perigee.Region
@@ -197,7 +197,7 @@ func detect(ctx context.Context, b *bench) error {
 		members = left
 		victim.Kill()
 		began := time.Now()
-		if err := cluster.Until(ctx, time.Minute, fmt.Sprintf("%s is out of every view", victim.ID), func() error {
+		if err := cluster.Until(ctx, time.Minute, fmt.Sprintf("all nodes detect the failure of %s", victim.ID), func() error {
 			for _, m := range left {
 				s, err := m.Client.Status(ctx)
 				if err != nil {
@@ -212,7 +212,7 @@ func detect(ctx context.Context, b *bench) error {
 			return err
 		}
 		took = append(took, time.Since(began))
-		note("detect: %s is out of every view after %v", victim.ID, time.Since(began).Round(time.Millisecond))
+		logf("detect: all nodes detected the failure of %s after %v", victim.ID, time.Since(began).Round(time.Millisecond))
 		if err := cluster.Settle(ctx, time.Minute, left...); err != nil {
 			return err
 		}

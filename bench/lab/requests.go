@@ -17,9 +17,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 )
 
-// rtt measures requests to a warm function in another region, over the distance to it: the worst of the pairs.
+// rtt measures the latency of a warm function in another region, minus the network round trip. It reports the
+// worst pair of regions.
 func rtt(ctx context.Context, b *bench) error {
-	c, err := b.start(ctx, lab.Config{}, six...)
+	c, err := b.start(ctx, lab.Config{}, sixRegions...)
 	if err != nil {
 		return err
 	}
@@ -38,13 +39,13 @@ func rtt(ctx context.Context, b *bench) error {
 			if r.err != nil {
 				return r.err
 			}
-			if i >= 10 { // connections are there
+			if i >= 10 { // skip the requests that establish connections
 				took = append(took, r.took)
 			}
 		}
 		client.CloseIdleConnections()
 		over := quantile(took, 0.5) - c.Lab.RTT(from.Node, holder.Node)
-		note("rtt: %s to %s: %v over the round trip", from.Region, holder.Region, over.Round(10*time.Microsecond))
+		logf("rtt: %s to %s: %v over the round trip", from.Region, holder.Region, over.Round(10*time.Microsecond))
 		worst = max(worst, over)
 	}
 	figure("lab_p50_over_rtt_ms", ms(worst))
@@ -67,7 +68,7 @@ func (b *bench) deployWarm(ctx context.Context, c *cluster.Cluster, name string,
 	return cluster.Warm(ctx, time.Minute, name, d.Revision, c.Members()...)
 }
 
-// response is how a request went, and when it began.
+// response records a request's start time and outcome.
 type response struct {
 	began   time.Time
 	took    time.Duration
@@ -75,8 +76,8 @@ type response struct {
 	err     error
 }
 
-// over reports whether the request had ended at a moment.
-func (r response) over(at time.Time) bool { return !r.began.Add(r.took).After(at) }
+// finishedBy reports whether the request had finished by the given time.
+func (r response) finishedBy(at time.Time) bool { return !r.began.Add(r.took).After(at) }
 
 func get(ctx context.Context, client *http.Client, name string) (r response) {
 	r.began = time.Now()
@@ -101,7 +102,7 @@ func get(ctx context.Context, client *http.Client, name string) (r response) {
 	return r
 }
 
-// load sends requests at a steady rate through some nodes in turn, and returns when all have ended.
+// load sends requests at a constant rate, round-robin over the gateways, and waits for all responses.
 func load(ctx context.Context, name string, through []*cluster.Member, rate int, span time.Duration) []response {
 	var clients []*http.Client
 	for _, m := range through {
@@ -126,13 +127,13 @@ const (
 	killRate   = 500 // requests a second
 	killBefore = 10 * time.Second
 	killAfter  = 15 * time.Second
-	killSteady = 5 * time.Second // before it: connections are there
+	killSteady = 5 * time.Second // baseline period before the kill, after warm-up
 )
 
-// kill sends 500 requests a second through five nodes while a holder, the sixth, is killed, and counts those
-// that failed and the time until the slowest percent of a quarter second is as fast again as it was.
+// kill sends 500 requests per second through five nodes and kills a sixth that is a replica. It reports the
+// failed requests and the time until p99 latency recovers.
 func kill(ctx context.Context, b *bench) error {
-	c, err := b.start(ctx, lab.Config{}, six...)
+	c, err := b.start(ctx, lab.Config{}, sixRegions...)
 	if err != nil {
 		return err
 	}
@@ -155,46 +156,45 @@ func kill(ctx context.Context, b *bench) error {
 	<-dead
 	total := len(responses)
 	failed, onVictim := 0, 0
-	for _, r := range responses { // the first failures are told
+	for _, r := range responses { // log the first few failures
 		if r.err != nil {
 			if failed++; failed > 5 {
 				continue
 			}
-			note("kill: a request that began %v after the kill failed after %v: %v", r.began.Sub(killed).Round(time.Millisecond), r.took.Round(time.Millisecond), r.err)
+			logf("kill: a request that began %v after the kill failed after %v: %v", r.began.Sub(killed).Round(time.Millisecond), r.took.Round(time.Millisecond), r.err)
 		}
 		if strings.Contains(r.receipt, "region="+string(victim.Region)) {
 			onVictim++
 		}
 	}
-	note("kill: %d of %d requests were answered by %s before", onVictim, total, victim.ID)
+	logf("kill: %d of %d requests were served by %s before the kill", onVictim, total, victim.ID)
 	for i, m := range others {
 		var before, after []time.Duration
 		for j := i; j < total; j += len(others) {
-			if r := responses[j]; r.over(killed) {
+			if r := responses[j]; r.finishedBy(killed) {
 				before = append(before, r.took)
 			} else {
 				after = append(after, r.took)
 			}
 		}
-		note("kill: through %s: %v and %v from the holders: before p50 %v p99 %v, after p50 %v p99 %v", m.ID, c.Lab.RTT(m.Node, victim.Node), c.Lab.RTT(m.Node, all[5].Node), quantile(before, 0.5).Round(time.Millisecond), quantile(before, 0.99).Round(time.Millisecond),
+		logf("kill: through %s: %v and %v from the replicas: before p50 %v p99 %v, after p50 %v p99 %v", m.ID, c.Lab.RTT(m.Node, victim.Node), c.Lab.RTT(m.Node, all[5].Node), quantile(before, 0.5).Round(time.Millisecond), quantile(before, 0.99).Round(time.Millisecond),
 			quantile(after, 0.5).Round(time.Millisecond), quantile(after, 0.99).Round(time.Millisecond))
 	}
 	count("lab_kill_failed", failed, total)
-	figure("lab_kill_p99_back_ms", ms(back(responses, killed)))
+	figure("lab_kill_p99_back_ms", ms(killRecoveryTime(responses, killed)))
 	return ctx.Err()
 }
 
-// back returns how long after the kill requests began that took longer than before: the end of the last quarter
-// second whose p99 is above twice the p99 of those that were over before the kill. Requests that were under way
-// then count for the first quarter.
-func back(responses []response, killed time.Time) time.Duration {
+// killRecoveryTime returns the time from the kill to the end of the last 250 ms window whose p99 latency exceeds twice the
+// baseline. Requests in flight during the kill count toward the first window.
+func killRecoveryTime(responses []response, killed time.Time) time.Duration {
 	const slot = 250 * time.Millisecond
 	var before []time.Duration
 	after := map[int][]time.Duration{}
 	for _, r := range responses {
 		switch since := max(0, r.began.Sub(killed)); {
 		case r.began.Before(killed.Add(-killSteady)): // warming up
-		case r.over(killed):
+		case r.finishedBy(killed):
 			before = append(before, r.took)
 		default:
 			after[int(since/slot)] = append(after[int(since/slot)], r.took)
@@ -207,13 +207,13 @@ func back(responses []response, killed time.Time) time.Duration {
 			last = max(last, time.Duration(i+1)*slot)
 		}
 	}
-	note("kill: p99 before %v, worst after %v", quantile(before, 0.99).Round(time.Millisecond), worstOf(responses, killed).Round(time.Millisecond))
+	logf("kill: p99 before %v, worst after %v", quantile(before, 0.99).Round(time.Millisecond), worstOf(responses, killed).Round(time.Millisecond))
 	return last
 }
 
 func worstOf(responses []response, after time.Time) (worst time.Duration) {
 	for _, r := range responses {
-		if !r.over(after) {
+		if !r.finishedBy(after) {
 			worst = max(worst, r.took)
 		}
 	}

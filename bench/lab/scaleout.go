@@ -16,30 +16,30 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 )
 
-// A function waits for something outside, and each node runs a few of its requests at once: capacity is made
-// of places, not of processors, which all nodes here share. Five times the load is more than two holders have.
+// All nodes share this machine's CPUs, so capacity is modeled with a sleeping function and a concurrency limit.
+// Five times the base load exceeds the capacity of two replicas.
 const (
-	elasticTime   = 100 * time.Millisecond // how long a request takes
-	elasticPlaces = 8                      // requests at once on a node, so 80 a second
+	elasticTime        = 100 * time.Millisecond // how long a request takes
+	elasticConcurrency = 8                      // concurrency per node, which allows 80 requests per second
 
-	calmRate  = 40 // requests a second
-	surgeRate = 5 * calmRate
+	baseRate  = 40 // requests a second
+	surgeRate = 5 * baseRate
 	calmTime  = 40 * time.Second
 	surgeTime = 30 * time.Second
 
-	slot   = 500 * time.Millisecond // the p99 is taken over each such time
-	stable = 5 * time.Second        // it must stay within the limit
+	slot   = 500 * time.Millisecond // window for computing p99 latency
+	stable = 5 * time.Second        // how long p99 latency must stay within the limit
 )
 
-// scaleout has five times as many requests come to one region from one moment on, and measures from then until
-// the p99 is within twice what it was, and stays so for five seconds. A request that fails counts as one that is never answered.
+// scaleout raises the load on one region fivefold and measures the time until p99 latency stays within twice
+// the baseline for five seconds. Failed requests count as infinitely slow.
 func scaleout(ctx context.Context, b *bench) error {
 	c, err := b.start(ctx, lab.Config{}, "fra", "fra", "fra", "fra", "wdc", "syd")
 	if err != nil {
 		return err
 	}
 	defer c.Lab.Close()
-	if err := b.deployWarm(ctx, c, "elastic", wasmtest.Waiting(elasticTime, "done").Bytes(), fmt.Sprintf("[limits]\nconcurrency = %d", elasticPlaces)); err != nil {
+	if err := b.deployWarm(ctx, c, "elastic", wasmtest.Waiting(elasticTime, "done").Bytes(), fmt.Sprintf("[limits]\nconcurrency = %d", elasticConcurrency)); err != nil {
 		return err
 	}
 	callers := slices.DeleteFunc(c.Members(), func(m *cluster.Member) bool { return m.Region != "fra" })
@@ -48,8 +48,8 @@ func scaleout(ctx context.Context, b *bench) error {
 	surge := began.Add(calmTime)
 	watching, enough := context.WithCancel(ctx)
 	var watch sync.WaitGroup
-	watch.Go(func() { follow(watching, callers[0], "elastic", surge) })
-	calm := load(ctx, "elastic", callers, calmRate, calmTime)
+	watch.Go(func() { logReplicaChanges(watching, callers[0], "elastic", surge) })
+	calm := load(ctx, "elastic", callers, baseRate, calmTime)
 	surged := load(ctx, "elastic", callers, surgeRate, surgeTime)
 	enough()
 	watch.Wait()
@@ -58,16 +58,16 @@ func scaleout(ctx context.Context, b *bench) error {
 	before := quantile(durations(steady), 0.99)
 	failed := slices.DeleteFunc(slices.Clone(surged), func(r response) bool { return r.err == nil })
 	for _, r := range failed[:min(len(failed), 3)] {
-		note("scaleout: a request that began after %v failed after %v: %v", r.began.Sub(surge).Round(time.Millisecond), r.took.Round(time.Millisecond), r.err)
+		logf("scaleout: a request that began after %v failed after %v: %v", r.began.Sub(surge).Round(time.Millisecond), r.took.Round(time.Millisecond), r.err)
 	}
-	note("scaleout: p50 %v and p99 %v before, p99 %v in the last 10 s", quantile(durations(steady), 0.5).Round(time.Millisecond), before.Round(time.Millisecond),
+	logf("scaleout: p50 %v and p99 %v before, p99 %v in the last 10 s", quantile(durations(steady), 0.5).Round(time.Millisecond), before.Round(time.Millisecond),
 		quantile(durations(slices.DeleteFunc(slices.Clone(surged), func(r response) bool { return r.began.Before(surge.Add(surgeTime - 10*time.Second)) })), 0.99).Round(time.Millisecond))
-	figure("scaleout_s", backAfter(surged, surge, 2*before).Seconds())
+	figure("scaleout_s", recoveryTime(surged, surge, 2*before).Seconds())
 	count("scaleout_failed", len(failed), len(surged))
 	return ctx.Err()
 }
 
-// durations returns how long each took: those that failed, for ever.
+// durations returns the latencies, treating failed requests as infinitely slow.
 func durations(all []response) []time.Duration {
 	took := make([]time.Duration, len(all))
 	for i, r := range all {
@@ -78,9 +78,9 @@ func durations(all []response) []time.Duration {
 	return took
 }
 
-// backAfter returns when, after a moment, the p99 of each slot is within a limit again and stays so for a while.
-// If it never does, that is the end of the last slot.
-func backAfter(all []response, since time.Time, limit time.Duration) time.Duration {
+// recoveryTime returns the time after since at which p99 latency settles within limit. If it never does, the
+// result is the end of the last window.
+func recoveryTime(all []response, since time.Time, limit time.Duration) time.Duration {
 	slots := make([][]response, 0, surgeTime/slot)
 	for _, r := range all {
 		i := int(r.began.Sub(since) / slot)
@@ -101,8 +101,8 @@ func backAfter(all []response, since time.Time, limit time.Duration) time.Durati
 	return time.Duration(len(slots)) * slot
 }
 
-// follow notes what a node sees of a function's holders whenever that changes.
-func follow(ctx context.Context, m *cluster.Member, name string, zero time.Time) {
+// logReplicaChanges logs each change to a function's replicas, as seen by one node.
+func logReplicaChanges(ctx context.Context, m *cluster.Member, name string, zero time.Time) {
 	before := ""
 	for ctx.Err() == nil {
 		s, _, err := m.Client.Function(ctx, name)
@@ -119,7 +119,7 @@ func follow(ctx context.Context, m *cluster.Member, name string, zero time.Time)
 			slices.Sort(warm)
 			slices.Sort(planned)
 			if now := fmt.Sprintf("planned %s, warm %s", strings.Join(planned, " "), strings.Join(warm, " ")); now != before {
-				note("scaleout: %+.1f s: %s; %+v", time.Since(zero).Seconds(), now, s.Calls)
+				logf("scaleout: %+.1f s: %s; %+v", time.Since(zero).Seconds(), now, s.Calls)
 				before = now
 			}
 		}

@@ -35,7 +35,7 @@ func TestBackAfter(t *testing.T) {
 		{"2222222222", 0},
 		{"3333333333", 5 * time.Second},
 	} {
-		if got := backAfter(series(tt.digits), surge, 200*time.Millisecond); got != tt.want {
+		if got := recoveryTime(series(tt.digits), surge, 200*time.Millisecond); got != tt.want {
 			t.Errorf("%s: back after %v, want %v", tt.digits, got, tt.want)
 		}
 	}

@@ -15,13 +15,13 @@ import (
 )
 
 const (
-	deploys   = 60
-	lookEvery = 5 * time.Millisecond // how often a node is asked what it sees
+	deploys      = 60
+	pollInterval = 5 * time.Millisecond // interval between status queries
 )
 
 // converge measures from a deploy's acknowledgement until every node shows the new revision.
 func converge(ctx context.Context, b *bench) error {
-	c, err := b.start(ctx, lab.Config{}, six...)
+	c, err := b.start(ctx, lab.Config{}, sixRegions...)
 	if err != nil {
 		return err
 	}
@@ -33,7 +33,7 @@ func converge(ctx context.Context, b *bench) error {
 	var all []time.Duration
 	for i := range deploys {
 		f.Manifest.Env = map[string]string{"N": fmt.Sprint(i)}
-		via := c.Members()[i%len(six)]
+		via := c.Members()[i%len(sixRegions)]
 		p, err := c.Operator(ctx, via)
 		if err != nil {
 			return err
@@ -43,15 +43,15 @@ func converge(ctx context.Context, b *bench) error {
 			return err
 		}
 		acked := time.Now()
-		all = append(all, seen(ctx, c.Members(), f.Manifest.Name, d.Revision).Sub(acked))
+		all = append(all, waitLive(ctx, c.Members(), f.Manifest.Name, d.Revision).Sub(acked))
 	}
 	figure("lab_converge_p50_ms", ms(quantile(all, 0.5)))
 	figure("lab_converge_p99_ms", ms(quantile(all, 0.99)))
 	return nil
 }
 
-// seen returns when the last node showed a revision live.
-func seen(ctx context.Context, members []*cluster.Member, name string, rev perigee.RevisionID) time.Time {
+// waitLive returns the time at which the last node reported the revision as live.
+func waitLive(ctx context.Context, members []*cluster.Member, name string, rev perigee.RevisionID) time.Time {
 	var wg sync.WaitGroup
 	for _, m := range members {
 		wg.Go(func() {
@@ -60,7 +60,7 @@ func seen(ctx context.Context, members []*cluster.Member, name string, rev perig
 				if err == nil && s.Live.ID == rev {
 					return
 				}
-				time.Sleep(lookEvery)
+				time.Sleep(pollInterval)
 			}
 		})
 	}
@@ -68,10 +68,10 @@ func seen(ctx context.Context, members []*cluster.Member, name string, rev perig
 	return time.Now()
 }
 
-// heal measures from the end of a partition, with deploys on both sides, until all digests are equal; the
-// figure is the worst of the three kinds.
+// heal deploys on both sides of a partition and measures the time from healing until all metadata digests
+// match. It reports the worst of three kinds of partition.
 func heal(ctx context.Context, b *bench) error {
-	c, err := b.start(ctx, lab.Config{}, six...)
+	c, err := b.start(ctx, lab.Config{}, sixRegions...)
 	if err != nil {
 		return err
 	}
@@ -95,7 +95,7 @@ func heal(ctx context.Context, b *bench) error {
 			for side, members := range [][]*cluster.Member{west, east} {
 				via := members[i%len(members)]
 				if err := b.deployOn(ctx, c, via, fmt.Sprintf("side%d", side), i); err != nil {
-					note("heal: %s: deploy through %s: %v", kind.name, via.ID, err)
+					logf("heal: %s: deploy through %s: %v", kind.name, via.ID, err)
 					continue
 				}
 				deployed++
@@ -108,13 +108,13 @@ func heal(ctx context.Context, b *bench) error {
 			return fmt.Errorf("%s: %w", kind.name, err)
 		}
 		took := time.Since(began)
-		note("heal: %s: equal %v after it, %d deploys during it", kind.name, took.Round(time.Millisecond), deployed)
+		logf("heal: %s: converged after %v, with %d deploys during the partition", kind.name, took.Round(time.Millisecond), deployed)
 		figure("lab_heal_"+kind.name+"_ms", ms(took))
 		worst = max(worst, took)
 		if err := cluster.Settle(ctx, time.Minute, all...); err != nil {
 			return err
 		}
-		note("heal: %s: all see each other %v after it", kind.name, time.Since(began).Round(time.Millisecond))
+		logf("heal: %s: membership recovered after %v", kind.name, time.Since(began).Round(time.Millisecond))
 	}
 	figure("lab_heal_ms", ms(worst))
 	return nil

@@ -1,10 +1,9 @@
-// Poison measures how many nodes a revision harms that kills the process which runs it, and prints
-// "name value" lines. Four nodes in two regions are processes of this program, started again when they
-// die, as a service manager would. A node kills itself, with a signal that nothing can catch, a second
-// after it has loaded the module that POISON names by its bundle's digest: its runner died of it.
+// Command poison measures how many nodes a fatal revision crashes before its rollout stops. It runs four nodes
+// in two regions as child processes and restarts them when they die. To simulate the crash, a node sends itself
+// SIGKILL one second after loading the bundle whose digest is in POISON.
 //
-// Counted are the nodes that died at least once. At the end all of them must answer with the revision
-// before. It needs bin/perigee for the admission child.
+// The result is the number of nodes that died at least once. Afterwards, every node must serve the previous
+// revision. The command needs bin/perigee to compile modules.
 package main
 
 import (
@@ -32,7 +31,7 @@ import (
 )
 
 const (
-	killAfter = time.Second // how long a runner lives with what kills it
+	killAfter = time.Second // delay between loading the fatal module and crashing
 	deadline  = 90 * time.Second
 	rounds    = 3
 )
@@ -58,7 +57,7 @@ func main() {
 	fmt.Println("poisoned_nodes_trials", rounds)
 }
 
-// killer is a log handler that ends the process after it has loaded the poisonous module.
+// killer is a log handler that kills the process after the fatal module is loaded.
 type killer struct {
 	slog.Handler
 	digest string
@@ -156,7 +155,7 @@ func (p *process) stop() {
 
 func (p *process) client() *node.Client { return node.NewSocketClient(node.SocketPath(p.dir.Socket())) }
 
-// measure runs one cluster and returns how many of its nodes the revision harmed.
+// measure runs one cluster and returns the number of nodes that crashed.
 func measure(ctx context.Context) (harmed int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, deadline)
 	defer cancel()
@@ -288,7 +287,7 @@ func (c *cluster) join(ctx context.Context, region perigee.Region) error {
 	return c.run(ctx, dir, listen)
 }
 
-// function is what a deploy needs.
+// function holds a function that is ready to deploy.
 type function struct {
 	*perigee.Manifest
 	*bundle.Archive
@@ -316,7 +315,8 @@ func (c *cluster) deploy(ctx context.Context, f function, opt node.DeployOptions
 	return err
 }
 
-// await looks through the last node, which is not the one that took the deploy.
+// await polls the function's status until ok accepts it. It queries the last node, which did not receive the
+// deploy.
 func (c *cluster) await(ctx context.Context, what string, ok func(*node.FunctionStatus) bool) error {
 	return retry(ctx, what, func() error {
 		f, _, err := c.nodes[len(c.nodes)-1].client().Function(ctx, "shop")
@@ -355,7 +355,7 @@ func retry(ctx context.Context, what string, f func() error) error {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("%s: %w", what, err)
-		case <-time.After(50 * time.Millisecond): // between two looks at another process
+		case <-time.After(50 * time.Millisecond):
 		}
 	}
 }

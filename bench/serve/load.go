@@ -10,14 +10,14 @@ import (
 	"time"
 )
 
-// Sample is what wrk says of one window: requests a second, then p50 and p99 in ms.
+// Sample is the result of one wrk run: requests per second, then p50 and p99 latency in ms.
 type Sample [3]float64
 
 func (s Sample) PerSecond() float64 { return s[0] }
 func (s Sample) P50() float64       { return s[1] }
 func (s Sample) P99() float64       { return s[2] }
 
-// Median returns that of what the samples have of something.
+// Median returns the median of a value extracted from each sample.
 func Median(all []Sample, of func(Sample) float64) float64 {
 	var list []float64
 	for _, s := range all {
@@ -27,7 +27,7 @@ func Median(all []Sample, of func(Sample) float64) float64 {
 	return list[len(list)/2]
 }
 
-// MedianRatio compares what was measured side by side, round by round.
+// MedianRatio returns the median of the per-round ratios of a to b.
 func MedianRatio(a, b []Sample, of func(Sample) float64) float64 {
 	var list []float64
 	for i := range a {
@@ -43,7 +43,7 @@ var (
 	times  = regexp.MustCompile(`(?m)^ +(?:50|99)% +([\d.]+[mu]?s)$`)
 )
 
-// Load has wrk ask a server for a second.
+// Load runs wrk against a server for one second.
 func Load(ctx context.Context, addr, host, path string, connections int) (s Sample, err error) {
 	out, err := exec.CommandContext(ctx, "wrk", "-t1", "-c"+strconv.Itoa(connections), "-d1s", "--latency", "-H", "Host: "+host, "http://"+addr+path).CombinedOutput()
 	r, t := rate.FindSubmatch(out), times.FindAllSubmatch(out, -1)

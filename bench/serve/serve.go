@@ -1,4 +1,5 @@
-// Package serve starts the servers that figures compare, each as a process, and asks them. Paths are seen from bench/.
+// Package serve starts server processes for benchmarks and generates load on them. Paths are relative to
+// bench/.
 package serve
 
 import (
@@ -13,14 +14,14 @@ import (
 	"time"
 )
 
-// Node is a node of Perigee alone, with plain HTTP.
+// Node is a single Perigee node that serves plain HTTP.
 type Node struct {
 	Process   *exec.Cmd
 	Addr, dir string
 }
 
-// StartNode runs a node at an address, with its files below a folder. It ends with the context. With an error, too, a
-// process that was started is returned.
+// StartNode starts a node that listens on addr and stores its files in dir. The node is killed when ctx is
+// done. A started process is returned even on error.
 func StartNode(ctx context.Context, dir, addr string) (*Node, error) {
 	n := &Node{Addr: addr, dir: dir}
 	ip, _, err := net.SplitHostPort(addr)
@@ -47,7 +48,7 @@ func StartNode(ctx context.Context, dir, addr string) (*Node, error) {
 	return n, awaitListener(addr)
 }
 
-// Deploy makes a module live as a function at http://NAME.test, and returns when the node has it warm.
+// Deploy deploys a module at http://NAME.test and waits until it is warm.
 func (n *Node) Deploy(ctx context.Context, name, wasm string) error {
 	dir := filepath.Join(n.dir, name)
 	if err := os.Mkdir(dir, 0o700); err != nil {
@@ -57,7 +58,7 @@ func (n *Node) Deploy(ctx context.Context, name, wasm string) error {
 	if err != nil {
 		return err
 	}
-	if err := os.Link(wasm, filepath.Join(dir, "f.wasm")); err != nil { // a bundle has files of its own
+	if err := os.Link(wasm, filepath.Join(dir, "f.wasm")); err != nil { // bundles cannot contain symbolic links
 		return err
 	}
 	manifest := fmt.Sprintf("name = %q\nwasm = \"f.wasm\"\n[[route]]\nhost = %q\n", name, name+".test")
@@ -81,14 +82,14 @@ func (n *Node) command(ctx context.Context, args ...string) (*exec.Cmd, error) {
 	return c, nil
 }
 
-// StartWasmtime serves a component, each request in an instance of its own: its default for WASI 0.2. Pooling is its
-// fastest setting.
+// StartWasmtime serves a component with a new instance per request, which is wasmtime's default for WASI 0.2.
+// It uses the pooling allocator, the fastest setting.
 func StartWasmtime(ctx context.Context, component, addr string) (*exec.Cmd, error) {
 	c := exec.CommandContext(ctx, "../bin/wasmtime", "serve", "-S", "cli", "-O", "pooling-allocator=y", "--addr", addr, component)
 	return c, c.Start()
 }
 
-// Run says what a command that failed had printed.
+// Run runs a command and includes its output in any error.
 func Run(c *exec.Cmd) error {
 	if out, err := c.CombinedOutput(); err != nil {
 		return fmt.Errorf("%s: %w\n%s", c, err, out)
@@ -106,7 +107,7 @@ func FreeAddr(ip string) (string, error) {
 	return l.Addr().String(), nil
 }
 
-// awaitListener returns when a server takes connections.
+// awaitListener waits until a server accepts connections.
 func awaitListener(addr string) error {
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
 		c, err := net.Dial("tcp", addr)
@@ -119,7 +120,7 @@ func awaitListener(addr string) error {
 	}
 }
 
-// Await returns when a server answers with 200.
+// Await waits until a server responds with 200.
 func Await(ctx context.Context, addr, host, path string) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+path, nil)
 	if err != nil {

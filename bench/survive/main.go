@@ -1,5 +1,5 @@
-// Bench runs the campaigns of package survive in full and prints "name value" lines; docs/bench.md says what
-// each means. SEED repeats a run.
+// Command survive runs the full durability tests of package survive; see docs/bench.md. Set SEED to repeat a
+// run.
 package main
 
 import (
@@ -22,7 +22,7 @@ const (
 	cuts  = 10_000
 	kills = 1000
 
-	rotsPerFile = 6 // flips in a file of a whole node: each takes a second
+	rotsPerFile = 6 // bit flips per file of a real node; each takes a second
 )
 
 func main() {
@@ -52,7 +52,8 @@ func run(ctx context.Context) error {
 	return killNode(ctx, seed)
 }
 
-// rot spoils the state and the bundles at every 64th byte, and all files of a whole node at some of those.
+// rot corrupts every 64th byte of the metadata and bundles, and then a sample of bytes in every file of a real
+// node.
 func rot(ctx context.Context) error {
 	w, err := survive.NewWorld(io.Discard)
 	if err != nil {
@@ -84,7 +85,7 @@ func rot(ctx context.Context) error {
 	return err
 }
 
-// killNode needs bin/perigee.
+// killNode counts the writes lost when a node is killed. It needs bin/perigee.
 func killNode(ctx context.Context, seed uint64) error {
 	program, err := filepath.Abs("bin/perigee")
 	if err != nil {
@@ -106,7 +107,7 @@ func killNode(ctx context.Context, seed uint64) error {
 	return err
 }
 
-// powerCuts shares the cuts among the processors.
+// powerCuts simulates power failures in parallel on all CPUs.
 func powerCuts(ctx context.Context, seed uint64) error {
 	workers := runtime.GOMAXPROCS(0)
 	var wg sync.WaitGroup

@@ -1,5 +1,5 @@
-// Upgrade has a real node upgraded again and again while clients write, and prints "name value" lines; docs/bench.md
-// says what each means. SEED repeats a run, UPGRADES says how many.
+// Command upgrade repeatedly upgrades real nodes while clients write; see docs/bench.md. SEED repeats a run,
+// and UPGRADES sets the number of upgrades.
 package main
 
 import (
@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/survive"
 )
 
-const upgrades = 300 // half of them of a node that is alone, half in a cluster of three
+const upgrades = 300 // half on a single node, half in a three-node cluster
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)

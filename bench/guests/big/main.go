@@ -1,5 +1,5 @@
-// Command big is a reactor with much of Go's library in it: a request of package net/http is made from JSON
-// and answered with a page from a template. It calls nothing of its host but WASI.
+// Command big is a WASI reactor that links much of Go's standard library. It decodes an HTTP request from JSON
+// and renders an HTML template. It imports only WASI.
 package main
 
 import (
@@ -27,7 +27,7 @@ var buffer [64 << 10]byte
 //go:wasmexport buffer
 func exportBuffer() int32 { return int32(uintptr(unsafe.Pointer(&buffer))) }
 
-// handle answers the request in the buffer's first n bytes, and returns the length of the answer there.
+// handle reads a request of n bytes from the buffer, writes the response there and returns its length.
 //
 //go:wasmexport handle
 func handle(n int32) int32 {

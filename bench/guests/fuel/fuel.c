@@ -1,4 +1,4 @@
-// Work in C whose cost the benchmark compares with and without fuel: the same exports as main.go.
+// C workloads for measuring fuel overhead, with the same exports as main.go.
 // testdata/fuel-c.wasm is this file, built with clang 19, lld 19 and wasi-libc:
 //
 //   clang-19 --target=wasm32-wasi -O2 -mexec-model=reactor -Wl,--strip-all -o ../../testdata/fuel-c.wasm fuel.c
@@ -12,7 +12,7 @@
 static __attribute__((noinline)) int32_t fib(int32_t n) {
   if (n < 2) return n;
   int32_t first = fib(n - 1);
-  __asm__ volatile("" : "+r"(first)); // or half of the recursion becomes a loop
+  __asm__ volatile("" : "+r"(first)); // prevents tail-call elimination
   return first + fib(n - 2);
 }
 
@@ -28,7 +28,7 @@ static uint32_t words[1 << 14];
 EXPORT(update) int32_t update(int32_t n) {
   for (int32_t i = n; i > 0; i--) {
     words[i & 0x3fff] = words[i & 0x3fff] * 1664525 + 1013904223;
-    __asm__ volatile("" ::: "memory"); // or the loop is unrolled
+    __asm__ volatile("" ::: "memory"); // prevents loop unrolling
   }
   return words[1];
 }

@@ -1,5 +1,5 @@
-// Command fuel is work in Go whose cost the benchmark compares with and without fuel. Each export takes
-// a number of rounds and returns something that depends on all of them.
+// Command fuel contains the Go workloads for measuring fuel overhead. Each export takes an iteration count and
+// returns a result that depends on every iteration.
 package main
 
 import (

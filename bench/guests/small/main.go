@@ -1,5 +1,5 @@
-// Command small is a reactor that does little: it counts the words of a text and answers with the longest
-// in capitals. It calls nothing of its host but WASI.
+// Command small is a WASI reactor that counts words and returns the longest in upper case. It imports only
+// WASI.
 package main
 
 import (
@@ -15,7 +15,7 @@ var buffer [64 << 10]byte
 //go:wasmexport buffer
 func exportBuffer() int32 { return int32(uintptr(unsafe.Pointer(&buffer))) }
 
-// handle answers the request in the buffer's first n bytes, and returns the length of the answer there.
+// handle reads a request of n bytes from the buffer, writes the response there and returns its length.
 //
 //go:wasmexport handle
 func handle(n int32) int32 {

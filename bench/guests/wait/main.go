@@ -1,4 +1,4 @@
-// Wait is a function that answers after fifty milliseconds, as one that asks an upstream does.
+// Command wait is a function that responds after 50 ms, to simulate an upstream call.
 package main
 
 import (

@@ -1,5 +1,5 @@
-// Bench prints the figures of the simulated cluster as "name value" lines; docs/bench.md says what
-// each means. SEED chooses the runs; it is printed to the standard error.
+// Command cluster benchmarks a simulated cluster; see docs/bench.md. SEED sets the random seed, which is
+// printed to standard error.
 package main
 
 import (
@@ -16,7 +16,7 @@ import (
 
 const (
 	trials  = 1000
-	deploys = 20 // in the cluster of a thousand
+	deploys = 20 // in the 1,000-node simulation
 )
 
 func main() {
@@ -32,7 +32,7 @@ func run() error {
 		seed = rand.Uint64() >> 32
 	}
 	fmt.Fprintf(os.Stderr, "SEED=%d\n", seed)
-	if err := lost(seed); err != nil {
+	if err := runFaultTrials(seed); err != nil {
 		return err
 	}
 	s, err := cluster.Converge(cluster.Config{Seed: seed, Nodes: 1000, Loss: 0.05}, 0.1, deploys)
@@ -56,9 +56,8 @@ func run() error {
 
 func ms(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 
-// lost runs the trials, one on each processor at a time. A trial counts as bad when one of the
-// invariants is broken.
-func lost(seed uint64) error {
+// runFaultTrials runs fault-injection trials in parallel, one per CPU, and counts those that violate an invariant.
+func runFaultTrials(seed uint64) error {
 	var mu sync.Mutex // guards the fields below
 	next, acked, missing, unequal, winners, risen, gone := seed, 0, 0, 0, 0, 0, 0
 	var failed error
@@ -80,7 +79,7 @@ func lost(seed uint64) error {
 					failed = fmt.Errorf("SEED=%d: %w", mine, err)
 				}
 				if len(v.Lost)+len(v.Unequal)+len(v.Winners)+len(v.Risen) > 0 {
-					fmt.Fprintf(os.Stderr, "SEED=%d: lost %v, unequal %v, other winners %v, risen %v\n", mine, v.Lost, v.Unequal, v.Winners, v.Risen)
+					fmt.Fprintf(os.Stderr, "SEED=%d: lost %v, diverged %v, different live revisions %v, resurrected %v\n", mine, v.Lost, v.Unequal, v.Winners, v.Risen)
 				}
 				acked += v.Acked
 				missing += len(v.Lost)

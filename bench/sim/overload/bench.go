@@ -1,6 +1,6 @@
-// Bench compares ways to limit what a worker works on, as a table, and prints the figures of the one that
-// runtime/overload uses, "name value" one a line; docs/bench.md explains them. SEED chooses the requests. AIMD, Vegas,
-// Gradient2 and fixed limits do 7 to 92 % of the work where requests wait; ours does at least 98 % everywhere.
+// Command overload compares concurrency limiting algorithms in a table, and prints "name value" lines for the
+// one in runtime/overload. SEED sets the random seed. With requests that wait for I/O, AIMD, Vegas, Gradient2
+// and fixed limits reach 7 to 92 % goodput. Perigee's algorithm reaches at least 98 % for every workload.
 package main
 
 import (
@@ -21,7 +21,7 @@ func main() {
 	fmt.Printf("# SEED=%d\n", seed)
 	least, longest := 1.0, time.Duration(0)
 	for _, load := range []float64{0.8, 3} {
-		fmt.Printf("# at %g times what the processors can do: answers within a second / p99 / refused\n# | limit |", load)
+		fmt.Printf("# at %g times CPU capacity: responses within a second / p99 / rejected\n# | limit |", load)
 		for _, k := range overload.Kinds() {
 			fmt.Printf(" %s |", k)
 		}

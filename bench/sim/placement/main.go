@@ -1,5 +1,5 @@
-// Bench prints the planner's figures as "name value" lines; docs/bench.md says what each means. SEED
-// chooses the worlds; it is printed to the standard error.
+// Command placement benchmarks the planner; see docs/bench.md. SEED sets the random seed, which is printed to
+// standard error.
 package main
 
 import (
@@ -22,12 +22,12 @@ func main() {
 
 	v := placement.World(r, 1000, 10_000)
 	fleet, full := placement.Full(v)
-	for range 4 { // the slowest counts
+	for range 4 { // report the slowest run
 		_, again := placement.Full(v)
 		full = max(full, again)
 	}
 	leave, join, function := placement.Deltas(r, v, fleet, 40)
-	fmt.Fprintf(os.Stderr, "a node leaves %v, joins %v, a function changes %v\n", leave, join, function)
+	fmt.Fprintf(os.Stderr, "replanning time: node leaves %v, node joins %v, function changes %v\n", leave, join, function)
 	fmt.Printf("plan_full_ms %.0f\nplan_delta_ms %.1f\n", ms(full), ms(max(leave, join, function)))
 	fmt.Printf("plan_moves_pct %.2f\n", 100*placement.Moves(placement.World(r, 100, 1000)))
 	fmt.Printf("plan_regret_pct %.2f\n", regret(r, 200))
@@ -35,7 +35,7 @@ func main() {
 	fmt.Printf("warm_share_pct %.3f\nwarm_share_trials %d\n", 100*share, requests)
 }
 
-// regret returns the mean of some worlds, in percent.
+// regret returns the mean extra cost over optimal placement across random clusters, in percent.
 func regret(r *rand.Rand, worlds int) float64 {
 	sum, worst := 0.0, 0.0
 	for range worlds {
@@ -46,7 +46,7 @@ func regret(r *rand.Rand, worlds int) float64 {
 		}
 		sum, worst = sum+one, max(worst, one)
 	}
-	fmt.Fprintf(os.Stderr, "regret in the worst of %d worlds %.1f %%\n", worlds, 100*worst)
+	fmt.Fprintf(os.Stderr, "highest extra cost in %d clusters: %.1f %%\n", worlds, 100*worst)
 	return 100 * sum / float64(worlds)
 }
 

@@ -1,5 +1,5 @@
-// Bench tries 10,000 random steps to get something out of its residency, and prints how often that happened;
-// docs/bench.md explains it. SEED chooses the steps.
+// Command residency counts residency violations in 10,000 random simulation steps; see docs/bench.md. SEED sets
+// the random seed.
 package main
 
 import (

@@ -1,5 +1,5 @@
-// Bench prints the figures of the router, "name value" one a line; docs/bench.md explains them. Lines that
-// begin with # are for people. SEED chooses the worlds. With -svg DIR it draws a picture of each run instead.
+// Command routing benchmarks request routing and prints "name value" lines, with details after #; see
+// docs/bench.md. SEED sets the random seed. With -svg DIR, it plots the runs instead.
 package main
 
 import (
@@ -25,7 +25,7 @@ const (
 )
 
 func main() {
-	dir := flag.String("svg", "", "draw pictures into this folder")
+	dir := flag.String("svg", "", "write SVG plots to this directory")
 	flag.Parse()
 	seed, err := strconv.ParseUint(os.Getenv("SEED"), 10, 64)
 	if err != nil {
@@ -45,7 +45,7 @@ func main() {
 	}
 }
 
-// route measures the choice for a request with prepared nodes.
+// route measures one routing decision from precomputed choices.
 func route() {
 	const rev = perigee.RevisionID("a1b2c3d4e5f6")
 	regions := perigee.BuiltinRegions().All()
@@ -92,7 +92,7 @@ func route() {
 	fmt.Printf("route_ns %d\nroute_allocs %d\n", r.NsPerOp(), r.AllocsPerOp())
 }
 
-// simulate compares the choice with others, at half of what all nodes together can bear.
+// simulate compares routing policies at half of the cluster's capacity.
 func simulate(seed uint64) {
 	var oracle, gossip, bound float64
 	for _, kind := range routing.Kinds() {
@@ -111,7 +111,7 @@ func simulate(seed uint64) {
 	fmt.Printf("sim_p99_vs_oracle %.2f\nsim_p99_vs_leastloaded %.2f\nsim_oracle_p99_vs_leastloaded %.2f\n", oracle, gossip, bound)
 }
 
-// name is a kind as part of a figure's name.
+// name formats a workload kind for use in a result name.
 func name(k routing.Kind) string {
 	if k == routing.HeavyTailed {
 		return "heavy"

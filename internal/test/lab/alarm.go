@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// alarm wakes one goroutine at a time. The runtime's own timers may be a millisecond late, which is a
-// tenth of the shortest distance between regions.
+// alarm is a precise timer for one goroutine. Go's timers can be a millisecond late, which is a tenth of the
+// lowest latency between regions.
 type alarm struct {
 	file *os.File
 	fd   int
@@ -25,10 +25,10 @@ func newAlarm() (*alarm, error) {
 	return &alarm{os.NewFile(uintptr(fd), "timer"), fd}, nil
 }
 
-// set makes wait return in d, instead of at the time set before.
+// set schedules the alarm to fire after d, replacing any earlier setting.
 func (a *alarm) set(d time.Duration) {
 	spec := unix.ItimerSpec{Value: unix.NsecToTimespec(int64(max(d, 1)))}
-	_ = unix.TimerfdSettime(a.fd, 0, &spec, nil) // fails only for times that are none
+	_ = unix.TimerfdSettime(a.fd, 0, &spec, nil) // fails only for an invalid time
 }
 
 // wait blocks until the alarm goes off; false means that it was closed.

@@ -1,22 +1,19 @@
-// Package lab is a small internet on one machine. Each node is a network namespace with a TUN device
-// of its own; one switch in this process reads the packets of all of them and hands them on after the
-// distance between their regions, with loss, jitter, bandwidth, address translation and partitions. The
-// real binary runs in the namespaces, so that a story in the lab is about the program that ships, its
-// sockets, its disk and the kernel's network stack.
+// Package lab emulates a wide-area network on one machine. Each node is a network namespace with a TUN device.
+// A switch in this process forwards their packets and applies inter-region latency, loss, jitter, bandwidth
+// limits, NAT and partitions. The namespaces run the real binary with real sockets, files and the kernel's
+// network stack.
 //
-// It shows what several nodes in one process (internal/devcluster) can't: dying processes, full disks, changed addresses
-// and the kernel's queues. Containers would need more than a test may ask for, netem is missing in many kernels.
+// Unlike internal/devcluster, it can test process crashes, full disks, address changes and kernel queues. It
+// avoids containers, which are too heavy a requirement for tests, and netem, which many kernels lack.
 //
-// The lab serves tests and measurements; no production path goes through it. It needs no netem, but
-// Linux, the rights to make namespaces and TUN devices (root, or CAP_SYS_ADMIN and CAP_NET_ADMIN) and the
-// ip command: Supported says what is missing. What it does not simulate: its nodes share one processor,
-// one clock and, unless a node gets a disk of its own, one disk. Packets are IPv4.
+// The lab is for tests and benchmarks only. It needs Linux, the ip command, and either root or CAP_SYS_ADMIN
+// and CAP_NET_ADMIN; see Supported. Nodes share the machine's CPUs, clock and, by default, disk. Only IPv4 is
+// supported.
 //
-// Nothing of a lab outlives its process, however that ends: namespaces and devices have no names and go
-// with their last user, and the kernel kills what runs in them. Only the directory may stay behind. `nsenter -n -t PID`
-// enters a node's namespace.
+// Namespaces and devices are anonymous, so the kernel removes them and kills their processes even if the lab
+// crashes. Only the directory may remain. Use `nsenter -n -t PID` to enter a node's namespace.
 //
-// The switch is network.go (who gets a packet), link.go (what happens on its way), waiting.go (until
-// when) and nat.go; namespace.go, tun.go and alarm.go are what the kernel lends it. Goroutines: one thread
-// and one reader for each node, and one that delivers what is due; Close ends them.
+// The switch consists of network.go (routing), link.go (link properties), queue.go (delivery order) and nat.go.
+// namespace.go, tun.go and alarm.go wrap kernel features. Each node has one thread and one reader goroutine,
+// and one more goroutine delivers packets. Close stops them all.
 package lab

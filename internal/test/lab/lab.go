@@ -17,20 +17,20 @@ import (
 	"github.com/perigee-edge/perigee/internal/wan"
 )
 
-// Config says what a lab has. Zero values mean the defaults named.
+// Config configures a Lab.
 type Config struct {
-	Binary    string        // program that nodes run, found before anything starts; required
-	Dir       string        // nodes' directories go below it; default a new temporary one, which Close removes
-	Bandwidth int64         // bit/s of each node's line, each way; 0 = unlimited
-	Queue     time.Duration // longest wait for a line, 0 = 100 ms
+	Binary    string        // the program that nodes run; required
+	Dir       string        // parent of the node directories; the default is a temporary directory that Close removes
+	Bandwidth int64         // bit/s per node and direction; 0 = unlimited
+	Queue     time.Duration // maximum queueing delay; 0 = 100 ms
 	Seed      uint64        // decides loss and jitter; 0 = random
-	Env       []string      // added to the environment of what runs, "KEY=VALUE"
+	Env       []string      // additional KEY=VALUE environment variables for all processes
 }
 
 // Lab is a running network with its nodes. Its methods are safe for concurrent use.
 type Lab struct {
 	cfg  Config
-	temp bool // the directory is ours
+	temp bool // Close removes the directory
 	net  *network
 
 	mu    sync.Mutex // guards nodes and next
@@ -38,13 +38,13 @@ type Lab struct {
 	next  uint32
 }
 
-// Addresses are of the range for benchmarks of networks (RFC 2544), and private ones of nodes behind NAT.
+// Public addresses come from the benchmarking range (RFC 2544). Nodes behind NAT also have a private address.
 var (
 	publicNet  = netip.AddrFrom4([4]byte{198, 18, 0, 0})
 	privateNet = netip.AddrFrom4([4]byte{10, 18, 0, 0})
 )
 
-// Supported says why this machine can't run a lab; nil means that it can.
+// Supported returns an error if this machine cannot run a lab.
 func Supported() error {
 	if _, err := exec.LookPath("ip"); err != nil {
 		return fmt.Errorf("the lab needs the ip command (package iproute2): %w", err)
@@ -63,14 +63,14 @@ func Supported() error {
 	})
 }
 
-// New starts a lab without nodes. Close ends it.
+// New starts an empty lab. The caller must close it.
 func New(cfg Config) (*Lab, error) {
 	binary, err := filepath.Abs(cfg.Binary)
 	if err == nil {
 		binary, err = exec.LookPath(binary)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("lab: the program to run: %w", err)
+		return nil, fmt.Errorf("lab: find the binary: %w", err)
 	}
 	cfg.Binary = binary
 	if cfg.Queue == 0 {
@@ -92,20 +92,20 @@ func New(cfg Config) (*Lab, error) {
 	return l, nil
 }
 
-// NodeConfig says what is special about a node.
+// NodeConfig holds optional settings for a node.
 type NodeConfig struct {
 	NAT   NAT
-	Disk  perigee.Bytes // size of a file system of its own for its directory; 0 = the machine's
-	NoUDP bool          // as if DropUDP(true) came before anything ran
+	Disk  perigee.Bytes // size of a private file system for the node's directory; 0 = use the host's
+	NoUDP bool          // block UDP from the start
 }
 
-// Node makes a node in a region: a namespace and a directory in which nothing runs yet. Its name is for
-// people; the region may be any of the built-in catalogue.
+// Node creates a namespace and a directory without starting a process. The name is only a label, and the region
+// must be a built-in one.
 func (l *Lab) Node(name string, region perigee.Region) (*Node, error) {
 	return l.NodeWith(name, region, NodeConfig{})
 }
 
-// NodeWith is Node, with something special about it.
+// NodeWith is like Node but takes options.
 func (l *Lab) NodeWith(name string, region perigee.Region, c NodeConfig) (*Node, error) {
 	n := &Node{Name: name, Region: region, Dir: filepath.Join(l.cfg.Dir, name), lab: l}
 	if err := n.build(c); err != nil {
@@ -137,57 +137,57 @@ func (l *Lab) Nodes() []*Node {
 	return append([]*Node(nil), l.nodes...)
 }
 
-// RTT returns the round-trip time that the lab gives two nodes, without what their lines add.
+// RTT returns the round-trip time between two nodes, excluding queueing and transmission delays.
 func (l *Lab) RTT(a, b *Node) time.Duration {
 	var rtt time.Duration
-	l.net.eachWay([]*Node{a}, []*Node{b}, func(k *link) { rtt += k.delay })
-	l.net.eachWay([]*Node{b}, []*Node{a}, func(k *link) { rtt += k.delay })
+	l.net.eachLink([]*Node{a}, []*Node{b}, func(k *link) { rtt += k.delay })
+	l.net.eachLink([]*Node{b}, []*Node{a}, func(k *link) { rtt += k.delay })
 	return rtt
 }
 
-// Link changes both ways between two nodes.
+// Link configures both directions between two nodes.
 func (l *Lab) Link(a, b *Node, c LinkConfig) {
 	l.OneWay(a, b, c)
 	l.OneWay(b, a, c)
 }
 
-// OneWay changes the way from one node to another.
+// OneWay configures one direction between two nodes.
 func (l *Lab) OneWay(from, to *Node, c LinkConfig) {
 	l.net.mu.Lock()
 	defer l.net.mu.Unlock()
 	l.net.configureLocked(from.port, to.port, c)
 }
 
-// Partition stops all packets between two groups, those under way too, until Heal.
+// Partition drops all packets between two groups, including those in flight, until Heal is called.
 func (l *Lab) Partition(a, b []*Node) {
 	l.Cut(a, b)
 	l.Cut(b, a)
 }
 
-// Cut stops the packets from one group to another, and not those that come back.
+// Cut drops the packets from one group to another, in that direction only.
 func (l *Lab) Cut(from, to []*Node) {
-	l.net.eachWay(from, to, func(k *link) { k.blocked = true })
+	l.net.eachLink(from, to, func(k *link) { k.blocked = true })
 }
 
-// Flap cuts two groups from each other for a time, connects them for as long, and so on until Heal.
+// Flap alternately disconnects and reconnects two groups, for period each, until Heal is called.
 func (l *Lab) Flap(a, b []*Node, period time.Duration) {
 	now := time.Now()
 	flap := func(k *link) { k.flap, k.since = period, now }
-	l.net.eachWay(a, b, flap)
-	l.net.eachWay(b, a, flap)
+	l.net.eachLink(a, b, flap)
+	l.net.eachLink(b, a, flap)
 }
 
 // Heal undoes Partition, Cut and Flap, all of them.
 func (l *Lab) Heal() {
 	nodes := l.Nodes()
-	l.net.eachWay(nodes, nodes, func(k *link) { k.blocked, k.flap = false, 0 })
+	l.net.eachLink(nodes, nodes, func(k *link) { k.blocked, k.flap = false, 0 })
 }
 
-// Close kills what runs and removes the network. It may be called once.
+// Close kills all processes and removes the network. Call it only once.
 func (l *Lab) Close() error {
 	for _, n := range l.Nodes() {
 		n.Kill()
-		n.endStrays()
+		n.killOrphans()
 	}
 	l.net.close()
 	for _, n := range l.Nodes() {

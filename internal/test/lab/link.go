@@ -2,24 +2,24 @@ package lab
 
 import "time"
 
-// LinkConfig is what packets from one node to another meet. The zero value is the distance between the
-// nodes' regions, and nothing bad.
+// LinkConfig describes one direction of a link. The zero value is a reliable link with the latency between the
+// nodes' regions.
 type LinkConfig struct {
-	RTT       time.Duration // round trip of which this way is half; 0 = that of the regions
-	Jitter    time.Duration // a packet takes up to this much longer, evenly spread; the order is kept
+	RTT       time.Duration // twice this direction's latency; 0 = derive from the regions
+	Jitter    time.Duration // maximum extra delay, uniformly distributed; packets stay in order
 	Loss      float64       // share of the packets that get lost, 0 to 1
-	Bandwidth int64         // bit/s of this pair; 0 = as the nodes' lines allow
+	Bandwidth int64         // bit/s; 0 = only the nodes' own limits apply
 }
 
-// link is the way from one node to another. The switch's lock guards it.
+// link is a one-way connection between two nodes. It is guarded by network.mu.
 type link struct {
 	LinkConfig
 	delay   time.Duration // one way
-	line    line
+	line    shaper
 	blocked bool
-	flap    time.Duration // open and shut in turn for this long each; 0 = does not flap
-	since   time.Time     // the flapping began
-	last    time.Time     // arrival of the packet before
+	flap    time.Duration // length of each up and down period; 0 = no flapping
+	since   time.Time     // when the flapping began
+	last    time.Time     // arrival time of the previous packet
 }
 
 // open reports whether packets get through now.
@@ -27,19 +27,18 @@ func (l *link) open(now time.Time) bool {
 	if l.blocked {
 		return false
 	}
-	return l.flap == 0 || now.Sub(l.since)/l.flap%2 == 1 // begins shut
+	return l.flap == 0 || now.Sub(l.since)/l.flap%2 == 1 // the link starts down
 }
 
-// line is what limits bandwidth: packets leave it one after the other and wait for that in a queue. The
-// switch's lock guards it.
-type line struct {
+// shaper limits bandwidth by queueing packets. It is guarded by network.mu.
+type shaper struct {
 	rate  int64         // bit/s; 0 = unlimited
-	queue time.Duration // longest wait; what would wait longer is dropped
+	queue time.Duration // packets that would wait longer than this are dropped
 	free  time.Time     // when the last packet has left
 }
 
-// pass returns when a packet that comes at now has left; false means that the queue is full.
-func (l *line) pass(now time.Time, bytes int) (time.Time, bool) {
+// pass returns the departure time of a packet that arrives now, or false if the queue is full.
+func (l *shaper) pass(now time.Time, bytes int) (time.Time, bool) {
 	if l.rate == 0 {
 		return now, true
 	}

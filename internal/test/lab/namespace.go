@@ -12,23 +12,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// namespace is a network namespace without a name: a thread that lives in it, and what that started
-// there, keep it alive.
+// namespace is an anonymous network namespace, kept alive by a dedicated thread and its child processes.
 type namespace struct {
-	fd   int         // the namespace, for visits
+	fd   int         // descriptor for entering the namespace
 	work chan func() // closed by close
 	done chan struct{}
 }
 
 var errClosed = errors.New("the lab is closed")
 
-// newNamespace starts the thread. With ownMounts, it and its children see mounts that nobody else sees.
+// newNamespace starts a thread in a new network namespace. If ownMounts is true, it also gets a private mount
+// namespace.
 func newNamespace(ownMounts bool) (*namespace, error) {
 	ns := &namespace{work: make(chan func()), done: make(chan struct{})}
 	made := make(chan error)
 	go func() {
 		defer close(ns.done)
-		runtime.LockOSThread() // and never unlocked: the thread ends with the goroutine
+		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 		flags := unix.CLONE_NEWNET
 		if ownMounts {
 			flags |= unix.CLONE_NEWNS
@@ -50,7 +50,7 @@ func newNamespace(ownMounts bool) (*namespace, error) {
 		}
 	}()
 	if err := <-made; err != nil {
-		return nil, fmt.Errorf("make a network namespace: %w", err)
+		return nil, fmt.Errorf("create a network namespace: %w", err)
 	}
 	return ns, nil
 }
@@ -66,11 +66,11 @@ func (ns *namespace) do(f func() error) error {
 	}
 }
 
-// visit calls f on a new thread in the namespace, for what may take a while.
-func (ns *namespace) visit(f func() error) error {
+// doOnNewThread calls f on a new thread in the namespace. Use it for blocking operations.
+func (ns *namespace) doOnNewThread(f func() error) error {
 	answer := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // as above
+		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 		err := unix.Setns(ns.fd, unix.CLONE_NEWNET)
 		if err != nil {
 			err = fmt.Errorf("enter a network namespace: %w", err)
@@ -94,7 +94,7 @@ func (ns *namespace) ip(commands ...string) error {
 	})
 }
 
-// close ends the thread, and with it whatever was started from it and still runs.
+// close stops the thread, which kills the processes that it started.
 func (ns *namespace) close() {
 	close(ns.work)
 	<-ns.done

@@ -5,33 +5,32 @@ import (
 	"time"
 )
 
-// NAT says how a node's address is translated on the way to the others.
+// NAT is a type of network address translation.
 type NAT int
 
 const (
-	// NoNAT: the node has the address at which others see it.
+	// NoNAT gives the node a public address directly.
 	NoNAT NAT = iota
-	// NATOneToOne: the node has a private address, and a public one that stands for it, all ports, in
-	// both directions, as clouds have it.
+	// NATOneToOne maps all ports of a public address to the node's private address, as cloud providers do.
 	NATOneToOne
-	// NATCone: the node shares its public address with whoever else is behind the box: TCP and UDP only; each
-	// private port gets one public port, the same one if that is free; from outside come in only packets of an
-	// address and port that the node has sent to within the last minute (a port-restricted cone).
+	// NATCone is a port-restricted cone NAT for TCP and UDP. Each private port maps to one public port, with the
+	// same number if it is free. Inbound packets are accepted only from an address and port that the node has sent
+	// to in the last minute.
 	NATCone
 )
 
-const natMemory = time.Minute // how long the box remembers a flow without packets from inside
+const natTimeout = time.Minute // a flow expires after this long without outbound packets
 
-// box translates between a node's private and its public address. The switch's lock guards it.
-type box struct {
+// natDevice translates between a node's private and public address. It is guarded by network.mu.
+type natDevice struct {
 	kind            NAT
 	private, public netip.Addr
-	outer           map[flowEnd]uint16 // public port of a private one
-	inner           map[flowEnd]uint16 // and the other way round
+	outer           map[flowEnd]uint16 // private port to public port
+	inner           map[flowEnd]uint16 // public port to private port
 	sent            map[flow]time.Time // when a public port last sent to an address
 }
 
-// flowEnd is a port of the node, inside or outside.
+// flowEnd identifies a private or public port of the node.
 type flowEnd struct {
 	proto byte
 	port  uint16
@@ -42,12 +41,12 @@ type flow struct {
 	peer netip.AddrPort
 }
 
-func newBox(kind NAT, private, public netip.Addr) *box {
-	return &box{kind, private, public, map[flowEnd]uint16{}, map[flowEnd]uint16{}, map[flow]time.Time{}}
+func newBox(kind NAT, private, public netip.Addr) *natDevice {
+	return &natDevice{kind, private, public, map[flowEnd]uint16{}, map[flowEnd]uint16{}, map[flow]time.Time{}}
 }
 
-// out translates a packet from inside; false means that it goes nowhere.
-func (b *box) out(p packet, now time.Time) bool {
+// out translates an outbound packet. It returns false if the packet must be dropped.
+func (b *natDevice) out(p packet, now time.Time) bool {
 	if b.kind == NATCone {
 		source, destined, ok := p.ports()
 		if !ok {
@@ -61,8 +60,8 @@ func (b *box) out(p packet, now time.Time) bool {
 	return true
 }
 
-// in translates a packet from outside; false means that the box lets nobody in with it.
-func (b *box) in(p packet, now time.Time) bool {
+// in translates an inbound packet. It returns false if the packet must be dropped.
+func (b *natDevice) in(p packet, now time.Time) bool {
 	if b.kind == NATCone {
 		source, destined, ok := p.ports()
 		if !ok {
@@ -70,7 +69,7 @@ func (b *box) in(p packet, now time.Time) bool {
 		}
 		end := flowEnd{p.proto(), destined}
 		last, known := b.sent[flow{end, netip.AddrPortFrom(p.source(), source)}]
-		if !known || now.Sub(last) > natMemory {
+		if !known || now.Sub(last) > natTimeout {
 			return false
 		}
 		p.setDestinedPort(b.inner[end])
@@ -79,7 +78,7 @@ func (b *box) in(p packet, now time.Time) bool {
 	return true
 }
 
-func (b *box) portFor(private flowEnd) uint16 {
+func (b *natDevice) portFor(private flowEnd) uint16 {
 	if port, ok := b.outer[private]; ok {
 		return port
 	}

@@ -12,40 +12,40 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// network is the switch: it takes packets from nodes and hands them to others when they are due.
+// network is the switch that delays and forwards packets between nodes.
 type network struct {
 	rtt     func(from, to perigee.Region) time.Duration
 	alarm   *alarm
 	buffers sync.Pool // free buffers, as *[]byte
 	running sync.WaitGroup
 
-	mu     sync.Mutex // guards the fields below, and what links, boxes and lines say it guards
+	mu     sync.Mutex // guards the fields below and all links, NAT devices and shapers
 	ports  map[netip.Addr]*port
 	links  map[way]*link
 	chance *rand.Rand
-	queue  waiting
+	queue  packetQueue
 	seq    uint64
 }
 
 type way struct{ from, to *port }
 
-// port is where a node is plugged in. Its fields do not change, except those that the switch's lock guards.
+// port connects a node to the switch. Its fields are immutable unless they are guarded by network.mu.
 type port struct {
 	region perigee.Region
 	tun    *tun
 
-	private, public netip.Addr // guarded; equal without NAT
-	box             *box       // guarded; nil without NAT
-	up, down        line       // guarded
-	traffic         Traffic    // guarded
-	noUDP           bool       // guarded
+	private, public netip.Addr // guarded by network.mu; equal without NAT
+	box             *natDevice // guarded by network.mu; nil without NAT
+	up, down        shaper     // guarded by network.mu
+	traffic         Traffic    // guarded by network.mu
+	noUDP           bool       // guarded by network.mu
 }
 
 // Traffic counts the IP packets that a node has sent and received, headers included.
 type Traffic struct {
 	SentPackets, ReceivedPackets int64
 	SentBytes, ReceivedBytes     int64
-	Dropped                      int64 // packets that were lost, cut off, refused by a box, or too many for a line
+	Dropped                      int64 // packets dropped by loss, partitions, NAT or a full queue
 }
 
 func newNetwork(rtt func(from, to perigee.Region) time.Duration, seed uint64) (*network, error) {
@@ -61,7 +61,7 @@ func newNetwork(rtt func(from, to perigee.Region) time.Duration, seed uint64) (*
 	return n, nil
 }
 
-// plug connects a port, whose packets are read from then on.
+// plug connects a port and starts reading its packets.
 func (n *network) plug(p *port) {
 	n.mu.Lock()
 	n.ports[p.public] = p
@@ -82,11 +82,11 @@ func (n *network) plug(p *port) {
 	})
 }
 
-// send puts a packet on its way; false means that it has none.
+// send schedules a packet for delivery. It returns false if the packet is dropped.
 func (n *network) send(from *port, data *[]byte, now time.Time) bool {
 	p := packet(*data)
 	if !p.valid() {
-		return false // IPv6's attempts to find routers
+		return false // such as IPv6 router solicitations
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -102,7 +102,7 @@ func (n *network) send(from *port, data *[]byte, now time.Time) bool {
 	return true
 }
 
-// route decides about a packet: where it goes, and when it arrives there. The caller holds mu.
+// route determines a packet's destination and arrival time. The caller holds mu.
 func (n *network) route(from *port, p packet, now time.Time) (transit, bool) {
 	if p.source() != from.private || from.box != nil && !from.box.out(p, now) {
 		return transit{}, false
@@ -127,7 +127,7 @@ func (n *network) route(from *port, p packet, now time.Time) (transit, bool) {
 		at = at.Add(time.Duration(n.chance.Int64N(int64(l.Jitter) + 1)))
 	}
 	if at.Before(l.last) {
-		at = l.last // do not overtake
+		at = l.last // preserve packet order
 	}
 	l.last = at
 	return transit{due: at, way: l, to: to}, true
@@ -150,10 +150,10 @@ func (n *network) configureLocked(from, to *port, c LinkConfig) {
 	if c.RTT > 0 {
 		l.delay = c.RTT / 2
 	}
-	l.line = line{rate: c.Bandwidth, queue: from.up.queue}
+	l.line = shaper{rate: c.Bandwidth, queue: from.up.queue}
 }
 
-// push lets a packet wait. The caller holds mu.
+// push queues a packet. The caller holds mu.
 func (n *network) push(t transit) {
 	n.seq++
 	t.seq = n.seq
@@ -175,7 +175,7 @@ func (n *network) deliver() {
 	}
 }
 
-// due takes the packets that a node is to have at now and sets the alarm for the next ones.
+// due dequeues the packets that are due and sets the alarm for the next one.
 func (n *network) due(now time.Time, batch []transit) []transit {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -191,8 +191,8 @@ func (n *network) due(now time.Time, batch []transit) []transit {
 	return batch
 }
 
-// arrive reports whether the receiver gets a packet now. Otherwise it waits for the receiver's line, or is
-// lost: what is under way when a link is cut does not arrive. The caller holds mu.
+// arrive reports whether a packet can be delivered now. If not, it is delayed by the receiver's bandwidth limit
+// or dropped, for example because the link was cut while it was in flight. The caller holds mu.
 func (n *network) arrive(t *transit, now time.Time) bool {
 	p := packet(*t.data)
 	if !t.arrived {
@@ -217,7 +217,7 @@ func (n *network) arrive(t *transit, now time.Time) bool {
 	return true
 }
 
-// readdress gives a port another address, at once.
+// readdress changes a port's address immediately.
 func (n *network) readdress(p *port, addr netip.Addr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -226,8 +226,8 @@ func (n *network) readdress(p *port, addr netip.Addr) {
 	n.ports[addr] = p
 }
 
-// eachWay calls f with the links from every port of one group to every port of the other.
-func (n *network) eachWay(from, to []*Node, f func(*link)) {
+// eachLink calls f with the links from every port of one group to every port of the other.
+func (n *network) eachLink(from, to []*Node, f func(*link)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, a := range from {

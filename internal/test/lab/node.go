@@ -26,7 +26,7 @@ import (
 type Node struct {
 	Name   string
 	Region perigee.Region
-	Dir    string // working directory of what runs; seen only there if the node has a disk of its own
+	Dir    string // working directory; with a private disk, its contents are visible only on the node
 
 	lab  *Lab
 	ns   *namespace
@@ -39,8 +39,8 @@ type Node struct {
 // process is the program that runs in the background.
 type process struct {
 	cmd  *exec.Cmd
-	done chan struct{} // closed when it has ended
-	err  error         // why, after done
+	done chan struct{} // closed when the process exits
+	err  error         // exit error, valid after done is closed
 }
 
 // build makes the namespace, its device and the directory.
@@ -60,7 +60,7 @@ func (n *Node) build(c NodeConfig) (err error) {
 	if c.NAT == NoNAT {
 		private = public
 	}
-	line := line{rate: n.lab.cfg.Bandwidth, queue: n.lab.cfg.Queue}
+	line := shaper{rate: n.lab.cfg.Bandwidth, queue: n.lab.cfg.Queue}
 	n.port = &port{region: n.Region, private: private, public: public, up: line, down: line, noUDP: c.NoUDP}
 	if c.NAT != NoNAT {
 		n.port.box = newBox(c.NAT, private, public)
@@ -68,7 +68,7 @@ func (n *Node) build(c NodeConfig) (err error) {
 	if err := n.ns.do(func() error {
 		if c.Disk > 0 {
 			if err := unix.Mount("tmpfs", n.Dir, "tmpfs", 0, fmt.Sprintf("size=%d,mode=0700", c.Disk)); err != nil {
-				return fmt.Errorf("give it a disk: %w", err)
+				return fmt.Errorf("mount the node's disk: %w", err)
 			}
 		}
 		n.port.tun, err = openTUN()
@@ -91,8 +91,7 @@ func (n *Node) Addr() netip.Addr {
 	return n.port.public
 }
 
-// Move gives the node another address, as a machine gets one that boots in another place. It is for nodes
-// without NAT.
+// Move assigns a new IP address to a node without NAT.
 func (n *Node) Move() error {
 	from := n.Addr()
 	_, to := n.lab.addresses()
@@ -103,14 +102,14 @@ func (n *Node) Move() error {
 	return nil
 }
 
-// SetBandwidth changes the node's line, both ways; 0 = unlimited.
+// SetBandwidth sets the node's bandwidth in both directions, in bit/s. Zero means unlimited.
 func (n *Node) SetBandwidth(bits int64) {
 	n.lab.net.mu.Lock()
 	defer n.lab.net.mu.Unlock()
 	n.port.up.rate, n.port.down.rate = bits, bits
 }
 
-// DropUDP has a firewall before the node drop all UDP, in both directions, or lets it through again.
+// DropUDP blocks or unblocks the node's UDP traffic in both directions.
 func (n *Node) DropUDP(drop bool) {
 	n.lab.net.mu.Lock()
 	defer n.lab.net.mu.Unlock()
@@ -124,7 +123,7 @@ func (n *Node) Traffic() Traffic {
 	return n.port.traffic
 }
 
-// LogPath is the file with all that the node's programs in the background print.
+// LogPath returns the file that receives the output of background processes.
 func (n *Node) LogPath() string { return filepath.Join(n.lab.cfg.Dir, n.Name+".log") }
 
 // Start runs the lab's program with these arguments in the background. It must not run already.
@@ -132,7 +131,7 @@ func (n *Node) Start(args ...string) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.process != nil && !n.process.ended() {
-		return fmt.Errorf("lab: start %s: it runs", n.Name)
+		return fmt.Errorf("lab: start %s: already running", n.Name)
 	}
 	log, err := os.OpenFile(n.LogPath(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -157,8 +156,8 @@ func (n *Node) command(ctx context.Context, program string, args []string) *exec
 	c.Dir = n.Dir
 	home := filepath.Join(n.Dir, "home")
 	c.Env = append(append(os.Environ(), "HOME="+home, "PERIGEE_HOME="+home, "PATH="+filepath.Dir(n.lab.cfg.Binary)+":"+os.Getenv("PATH")), n.lab.cfg.Env...)
-	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // with the namespace's thread
-	c.WaitDelay = 2 * time.Second                                    // what it started may keep its outputs open
+	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // sent when the namespace's thread exits
+	c.WaitDelay = 2 * time.Second                                    // child processes may keep the output pipes open
 	return c
 }
 
@@ -171,10 +170,10 @@ func (p *process) ended() bool {
 	}
 }
 
-// Running reports whether the program in the background runs.
+// Running reports whether the background process is running.
 func (n *Node) Running() bool { return n.PID() != 0 }
 
-// PID returns the process in the background, 0 if none runs.
+// PID returns the ID of the background process, or 0 if there is none.
 func (n *Node) PID() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -184,14 +183,14 @@ func (n *Node) PID() int {
 	return n.process.cmd.Process.Pid
 }
 
-// Kill ends the program in the background without a word (SIGKILL) and waits for that. Without one it does
-// nothing.
+// Kill sends SIGKILL to the background process, if any, and waits for it to exit.
 func (n *Node) Kill() {
 	_ = n.end(context.Background(), syscall.SIGKILL)
 }
 
-// endStrays ends what still runs in the node's directory: the successors of its program are no children of the lab.
-func (n *Node) endStrays() {
+// killOrphans kills the remaining processes in the node's directory. Processes started by an upgrade are not
+// children of the lab.
+func (n *Node) killOrphans() {
 	links, _ := filepath.Glob("/proc/[0-9]*/cwd")
 	for _, link := range links {
 		pid, err := strconv.Atoi(filepath.Base(filepath.Dir(link)))
@@ -201,10 +200,10 @@ func (n *Node) endStrays() {
 	}
 }
 
-// Stop asks the program in the background to end (SIGTERM), waits for it, and returns what it failed with.
+// Stop sends SIGTERM to the background process, waits for it and returns its exit error.
 func (n *Node) Stop(ctx context.Context) error { return n.end(ctx, syscall.SIGTERM) }
 
-// Wait waits until the program in the background has ended by itself, and returns what it failed with.
+// Wait waits for the background process and returns its exit error.
 func (n *Node) Wait(ctx context.Context) error { return n.end(ctx, 0) }
 
 func (n *Node) end(ctx context.Context, sig syscall.Signal) error {
@@ -223,12 +222,11 @@ func (n *Node) end(ctx context.Context, sig syscall.Signal) error {
 	case <-p.done:
 		return p.err
 	case <-ctx.Done():
-		return fmt.Errorf("lab: %s still runs: %w", n.Name, context.Cause(ctx))
+		return fmt.Errorf("lab: %s is still running: %w", n.Name, context.Cause(ctx))
 	}
 }
 
-// Exec runs the lab's program with these arguments on the node until it ends. The error, if any, has what
-// it printed on standard error.
+// Exec runs the lab's binary on the node and waits for it. An error includes its standard error output.
 func (n *Node) Exec(ctx context.Context, args ...string) (stdout string, err error) {
 	return n.Run(ctx, n.lab.cfg.Binary, args...)
 }
@@ -250,9 +248,9 @@ func (n *Node) Run(ctx context.Context, program string, args ...string) (stdout 
 // Dial connects from the node to an IP address and port, over the network or on the node itself, or to a
 // Unix socket there.
 func (n *Node) Dial(ctx context.Context, network, addr string) (conn net.Conn, err error) {
-	enter := n.ns.visit
+	enter := n.ns.doOnNewThread
 	if network == "unix" {
-		enter = n.ns.do // sees the node's own disk, and takes no time
+		enter = n.ns.do // this thread sees the node's mounts, and the dial does not block
 	}
 	err = enter(func() error {
 		var d net.Dialer

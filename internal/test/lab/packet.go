@@ -13,7 +13,7 @@ const (
 	protoUDP = 17
 
 	headerMin = 20
-	portsAt   = 0 // where the transport header has source port, then destination port
+	portsAt   = 0 // offset of the source and destination ports in the transport header
 	sumTCP    = 16
 	sumUDP    = 6
 )
@@ -29,8 +29,8 @@ func (p packet) proto() byte          { return p[9] }
 func (p packet) source() netip.Addr   { return netip.AddrFrom4([4]byte(p[12:16])) }
 func (p packet) destined() netip.Addr { return netip.AddrFrom4([4]byte(p[16:20])) }
 
-// transport returns where the transport header begins and where in it its checksum is, if the packet
-// has ports: it is TCP or UDP and no later fragment.
+// transport returns the offsets of the transport header and its checksum. ok is false unless the packet is TCP
+// or UDP and is unfragmented or the first fragment.
 func (p packet) transport() (at, sum int, ok bool) {
 	at = p.headerLen()
 	if binary.BigEndian.Uint16(p[6:])&0x1fff != 0 {
@@ -60,15 +60,15 @@ func (p packet) setDestined(a netip.Addr) { p.setAddr(16, a) }
 func (p packet) setSourcePort(port uint16)   { p.setPort(0, port) }
 func (p packet) setDestinedPort(port uint16) { p.setPort(2, port) }
 
-// setAddr replaces an address and mends the checksums that cover it.
+// setAddr replaces an address and updates the checksums that cover it.
 func (p packet) setAddr(at int, a netip.Addr) {
 	four := a.As4()
 	_, sum, has := p.transport()
 	for i := 0; i < 4; i += 2 {
 		old, now := binary.BigEndian.Uint16(p[at+i:]), binary.BigEndian.Uint16(four[i:])
-		mend(p[10:12], old, now)
+		updateChecksum(p[10:12], old, now)
 		if has {
-			p.mendTransport(sum, old, now)
+			p.updateTransportChecksum(sum, old, now)
 		}
 	}
 	copy(p[at:], four[:])
@@ -79,20 +79,20 @@ func (p packet) setPort(offset int, port uint16) {
 	if !ok {
 		return
 	}
-	p.mendTransport(sum, binary.BigEndian.Uint16(p[at+portsAt+offset:]), port)
+	p.updateTransportChecksum(sum, binary.BigEndian.Uint16(p[at+portsAt+offset:]), port)
 	binary.BigEndian.PutUint16(p[at+portsAt+offset:], port)
 }
 
-// mendTransport mends a checksum of TCP or UDP; a UDP packet may have none.
-func (p packet) mendTransport(sum int, old, now uint16) {
+// updateTransportChecksum updates a TCP or UDP checksum. The checksum is optional in UDP.
+func (p packet) updateTransportChecksum(sum int, old, now uint16) {
 	if p.proto() == protoUDP && binary.BigEndian.Uint16(p[sum:]) == 0 {
 		return
 	}
-	mend(p[sum:sum+2], old, now)
+	updateChecksum(p[sum:sum+2], old, now)
 }
 
-// mend updates a checksum for a changed word (RFC 1624).
-func mend(sum []byte, old, now uint16) {
+// updateChecksum updates a checksum for a changed word (RFC 1624).
+func updateChecksum(sum []byte, old, now uint16) {
 	s := uint32(^binary.BigEndian.Uint16(sum)) + uint32(^old) + uint32(now)
 	for s>>16 != 0 {
 		s = s&0xffff + s>>16

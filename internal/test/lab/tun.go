@@ -15,11 +15,10 @@ const (
 	mtu    = 1500
 )
 
-// tun is the device through which a namespace reaches the world. What the kernel sends there can be
-// read, what is written there arrives in the namespace: whole IP packets, with all checksums.
+// tun connects a namespace to the switch. It carries complete IP packets, including checksums.
 type tun struct {
 	file *os.File // for reading: waits in the runtime's poller
-	fd   int      // the same, for writing: never waits
+	fd   int      // the same descriptor, for non-blocking writes
 }
 
 // openTUN makes a device and opens it. It is called on the thread of the namespace.
@@ -40,7 +39,7 @@ func openTUN() (*tun, error) {
 	return &tun{os.NewFile(uintptr(fd), device), fd}, nil
 }
 
-// up gives the device its address and sends everything else there.
+// up assigns the device's address and makes it the default route.
 func (t *tun) up(ns *namespace, addr netip.Addr) error {
 	return ns.ip(
 		"link set lo up",
@@ -59,5 +58,5 @@ func (t *tun) move(ns *namespace, from, to netip.Addr) error {
 	)
 }
 
-// write hands a packet to the namespace. What it can't take is lost, as on a real wire.
+// write delivers a packet to the namespace. Errors are ignored and act as packet loss.
 func (t *tun) write(b []byte) { _, _ = unix.Write(t.fd, b) }

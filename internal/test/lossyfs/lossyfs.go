@@ -1,9 +1,8 @@
 //go:build linux
 
-// Package lossyfs is a file system for programs that are not written for package simdisk: it is mounted by FUSE, and
-// its power can fail at any moment. It is in memory and keeps what was synced apart from what was only written, for the
-// contents of files and for the names in each directory. It is for tests only. Mount starts the goroutines that answer
-// the kernel, and the function that it returns ends them.
+// Package lossyfs is an in-memory FUSE file system that simulates power failures, for testing programs that
+// cannot use package simdisk. It tracks synced and unsynced versions of file contents and directory entries.
+// Mount starts goroutines, which run until the file system is unmounted.
 package lossyfs
 
 import (
@@ -20,12 +19,12 @@ import (
 
 // Disk is a file system.
 type Disk struct {
-	fuse.RawFileSystem // answers what is not supported
+	fuse.RawFileSystem // rejects unsupported operations
 
-	mu    sync.Mutex // guards what follows, and all inodes
+	mu    sync.Mutex // guards the fields below and all inodes
 	off   bool
 	nodes map[uint64]*inode
-	ops   []op // changes of names that are not durable, in order
+	ops   []op // unsynced directory changes, in order
 }
 
 // inode is a file or a directory.
@@ -33,13 +32,14 @@ type inode struct {
 	id      uint64
 	changed time.Time
 
-	names, keptNames map[string]*inode // a directory's entries, as programs see them and as they are durable
+	names, keptNames map[string]*inode // current and synced directory entries
 
-	data, kept []byte // a file's content, as programs see it and as it is durable
-	from, to   int    // data and kept may differ there, and in their lengths
+	data, kept []byte // current and synced file contents
+	from, to   int    // the dirty byte range; the lengths may also differ
 }
 
-// op is a change of a directory: a name becomes an inode, or goes if there is none, and with it goes another name.
+// op is an atomic directory change. It links a name to an inode, or unlinks it if the inode is nil. A rename
+// also removes the old name.
 type op struct {
 	dir        *inode
 	name, gone string
@@ -72,8 +72,8 @@ func (d *Disk) add(dir bool) *inode {
 	return n
 }
 
-// Mount has a directory show the disk, until unmount is called: after all who use it have ended. An error says that the
-// system lacks FUSE, or that this user may not mount.
+// Mount mounts the disk at dir. Call unmount after all processes that use it have exited. An error means that
+// FUSE is unavailable or that the user may not mount.
 func (d *Disk) Mount(dir string) (unmount func() error, err error) {
 	s, err := fuse.NewServer(d, dir, &fuse.MountOptions{DirectMount: true, FsName: "lossyfs", Name: "lossyfs", DisableXAttrs: true, DisableReadDirPlus: true})
 	if err != nil {
@@ -83,8 +83,8 @@ func (d *Disk) Mount(dir string) (unmount func() error, err error) {
 	return s.Unmount, s.WaitMount()
 }
 
-// Cut has the power fail, of the disk and of the programs that kill ends: what they ask for from then on is not
-// answered before.
+// Cut simulates a power failure. It blocks file system requests while kill terminates the processes that use
+// the disk.
 func (d *Disk) Cut(kill func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -92,14 +92,13 @@ func (d *Disk) Cut(kill func()) {
 	kill()
 }
 
-// sector is what a disk writes whole or not at all.
+// sector is the size of an atomic disk write.
 const sector = 512
 
-// Crash returns the disk as the next start finds it, by chance within what a real one may leave:
+// Crash returns a random state that a real disk could have after a power failure.
 //
-//   - of the changes of names in a directory that were not synced, the first ones happened;
-//   - of the writes to a file that were not synced, each sector is there or not; one that is not reads as it was before,
-//     or as zeros where nothing was; the length is the old one, the new one, or one between.
+// A prefix of each directory's unsynced changes survives. Each unsynced sector has either its new or its old
+// contents, or zeros if it did not exist. A file's length is between its old and new length.
 func (d *Disk) Crash(rng *rand.Rand) *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -114,7 +113,7 @@ func (d *Disk) Crash(rng *rand.Rand) *Disk {
 	return after
 }
 
-// copy makes a directory hold what another one durably has.
+// copy copies the contents of a directory that survive a crash.
 func (d *Disk) copy(to, from *inode, rng *rand.Rand) {
 	for _, name := range slices.Sorted(maps.Keys(from.keptNames)) {
 		old := from.keptNames[name]
@@ -128,7 +127,7 @@ func (d *Disk) copy(to, from *inode, rng *rand.Rand) {
 	}
 }
 
-// crash returns what a file has after the power failed.
+// crash returns a file's contents after a power failure.
 func (n *inode) crash(rng *rand.Rand) []byte {
 	size := len(n.kept)
 	switch short, long := min(len(n.kept), len(n.data)), max(len(n.kept), len(n.data)); rng.IntN(3) {
@@ -148,7 +147,7 @@ func (n *inode) crash(rng *rand.Rand) []byte {
 	return out
 }
 
-// write changes a file, from a place on.
+// write writes b at the given offset.
 func (n *inode) write(at int, b []byte) {
 	if end := at + len(b); end > len(n.data) {
 		n.dirty(len(n.data), end)

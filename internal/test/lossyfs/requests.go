@@ -11,10 +11,10 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// What the kernel asks for, as fuse.RawFileSystem describes it. The kernel checks names and kinds beforehand.
+// This file implements fuse.RawFileSystem. The kernel has already validated names and file types.
 
-// ask has do answer a request about an inode, unless the power is off.
-func (d *Disk) ask(id uint64, do func(*inode) fuse.Status) fuse.Status {
+// withInode calls do with the given inode, unless the power is off.
+func (d *Disk) withInode(id uint64, do func(*inode) fuse.Status) fuse.Status {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.off {
@@ -23,7 +23,7 @@ func (d *Disk) ask(id uint64, do func(*inode) fuse.Status) fuse.Status {
 	return do(d.nodes[id])
 }
 
-// change changes a name; the caller holds mu.
+// change applies a directory change. The caller holds mu.
 func (d *Disk) change(o op) fuse.Status {
 	o.apply(o.dir.names)
 	o.dir.changed = time.Now()
@@ -37,7 +37,7 @@ func (n *inode) enter(out *fuse.EntryOut) fuse.Status {
 }
 
 func (d *Disk) Lookup(_ <-chan struct{}, in *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
-	return d.ask(in.NodeId, func(dir *inode) fuse.Status {
+	return d.withInode(in.NodeId, func(dir *inode) fuse.Status {
 		if n := dir.names[name]; n != nil {
 			return n.enter(out)
 		}
@@ -46,14 +46,14 @@ func (d *Disk) Lookup(_ <-chan struct{}, in *fuse.InHeader, name string, out *fu
 }
 
 func (d *Disk) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
-	return d.ask(in.NodeId, func(n *inode) fuse.Status {
+	return d.withInode(in.NodeId, func(n *inode) fuse.Status {
 		out.Attr = n.attr()
 		return fuse.OK
 	})
 }
 
 func (d *Disk) SetAttr(_ <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
-	return d.ask(in.NodeId, func(n *inode) fuse.Status {
+	return d.withInode(in.NodeId, func(n *inode) fuse.Status {
 		if size, ok := in.GetSize(); ok {
 			n.truncate(int(size))
 		}
@@ -63,7 +63,7 @@ func (d *Disk) SetAttr(_ <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut)
 }
 
 func (d *Disk) Mkdir(_ <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.EntryOut) fuse.Status {
-	return d.ask(in.NodeId, func(dir *inode) fuse.Status {
+	return d.withInode(in.NodeId, func(dir *inode) fuse.Status {
 		n := d.add(true)
 		d.change(op{dir: dir, name: name, node: n})
 		return n.enter(out)
@@ -71,7 +71,7 @@ func (d *Disk) Mkdir(_ <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse
 }
 
 func (d *Disk) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, out *fuse.CreateOut) fuse.Status {
-	return d.ask(in.NodeId, func(dir *inode) fuse.Status {
+	return d.withInode(in.NodeId, func(dir *inode) fuse.Status {
 		n := d.add(false)
 		d.change(op{dir: dir, name: name, node: n})
 		return n.enter(&out.EntryOut)
@@ -79,11 +79,11 @@ func (d *Disk) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, out *fu
 }
 
 func (d *Disk) Unlink(_ <-chan struct{}, in *fuse.InHeader, name string) fuse.Status {
-	return d.ask(in.NodeId, func(dir *inode) fuse.Status { return d.change(op{dir: dir, name: name}) })
+	return d.withInode(in.NodeId, func(dir *inode) fuse.Status { return d.change(op{dir: dir, name: name}) })
 }
 
 func (d *Disk) Rmdir(_ <-chan struct{}, in *fuse.InHeader, name string) fuse.Status {
-	return d.ask(in.NodeId, func(dir *inode) fuse.Status {
+	return d.withInode(in.NodeId, func(dir *inode) fuse.Status {
 		if len(dir.names[name].names) > 0 {
 			return fuse.Status(syscall.ENOTEMPTY)
 		}
@@ -91,9 +91,9 @@ func (d *Disk) Rmdir(_ <-chan struct{}, in *fuse.InHeader, name string) fuse.Sta
 	})
 }
 
-// Rename does not know two directories: a real disk has both names change or none.
+// Rename does not support moves between directories, which would have to change both atomically.
 func (d *Disk) Rename(_ <-chan struct{}, in *fuse.RenameIn, name, to string) fuse.Status {
-	return d.ask(in.NodeId, func(dir *inode) fuse.Status {
+	return d.withInode(in.NodeId, func(dir *inode) fuse.Status {
 		if in.Newdir != in.NodeId || in.Flags != 0 {
 			return fuse.EXDEV
 		}
@@ -102,7 +102,7 @@ func (d *Disk) Rename(_ <-chan struct{}, in *fuse.RenameIn, name, to string) fus
 }
 
 func (d *Disk) Open(_ <-chan struct{}, in *fuse.OpenIn, _ *fuse.OpenOut) fuse.Status {
-	return d.ask(in.NodeId, func(n *inode) fuse.Status {
+	return d.withInode(in.NodeId, func(n *inode) fuse.Status {
 		if in.Flags&syscall.O_TRUNC != 0 {
 			n.truncate(0)
 		}
@@ -111,7 +111,7 @@ func (d *Disk) Open(_ <-chan struct{}, in *fuse.OpenIn, _ *fuse.OpenOut) fuse.St
 }
 
 func (d *Disk) Read(_ <-chan struct{}, in *fuse.ReadIn, b []byte) (out fuse.ReadResult, status fuse.Status) {
-	status = d.ask(in.NodeId, func(n *inode) fuse.Status {
+	status = d.withInode(in.NodeId, func(n *inode) fuse.Status {
 		out = fuse.ReadResultData(b[:copy(b, n.data[min(int(in.Offset), len(n.data)):])])
 		return fuse.OK
 	})
@@ -119,7 +119,7 @@ func (d *Disk) Read(_ <-chan struct{}, in *fuse.ReadIn, b []byte) (out fuse.Read
 }
 
 func (d *Disk) Write(_ <-chan struct{}, in *fuse.WriteIn, b []byte) (uint32, fuse.Status) {
-	return uint32(len(b)), d.ask(in.NodeId, func(n *inode) fuse.Status {
+	return uint32(len(b)), d.withInode(in.NodeId, func(n *inode) fuse.Status {
 		n.write(int(in.Offset), b)
 		return fuse.OK
 	})
@@ -128,7 +128,7 @@ func (d *Disk) Write(_ <-chan struct{}, in *fuse.WriteIn, b []byte) (uint32, fus
 func (d *Disk) Flush(<-chan struct{}, *fuse.FlushIn) fuse.Status { return fuse.OK }
 
 func (d *Disk) Fsync(_ <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
-	return d.ask(in.NodeId, func(n *inode) fuse.Status {
+	return d.withInode(in.NodeId, func(n *inode) fuse.Status {
 		n.sync()
 		return fuse.OK
 	})
@@ -137,7 +137,7 @@ func (d *Disk) Fsync(_ <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 func (d *Disk) OpenDir(<-chan struct{}, *fuse.OpenIn, *fuse.OpenOut) fuse.Status { return fuse.OK }
 
 func (d *Disk) ReadDir(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
-	return d.ask(in.NodeId, func(dir *inode) fuse.Status {
+	return d.withInode(in.NodeId, func(dir *inode) fuse.Status {
 		list := slices.Sorted(maps.Keys(dir.names))
 		for i, name := range list[min(int(in.Offset), len(list)):] {
 			n := dir.names[name]
@@ -150,7 +150,7 @@ func (d *Disk) ReadDir(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryLis
 }
 
 func (d *Disk) FsyncDir(_ <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
-	return d.ask(in.NodeId, func(dir *inode) fuse.Status {
+	return d.withInode(in.NodeId, func(dir *inode) fuse.Status {
 		d.ops = slices.DeleteFunc(d.ops, func(o op) bool {
 			if o.dir == dir {
 				o.apply(dir.keptNames)

@@ -20,7 +20,7 @@ type Packed struct {
 	Archive  *bundle.Archive
 }
 
-// Pack packs a module as a function that has one file, sub/a.txt, with its name.
+// Pack packs a module with one static file, sub/a.txt, which contains the function's name.
 func Pack(t testing.TB, name string, wasm []byte, policy perigee.Policy) Packed {
 	t.Helper()
 	dir := t.TempDir()
@@ -44,7 +44,7 @@ func Pack(t testing.TB, name string, wasm []byte, policy perigee.Policy) Packed 
 	return Packed{m, archive}
 }
 
-// Sign signs the records that make the function live, after what is live now as far as g knows.
+// Sign signs the records that make the function live, replacing the live revision known to g.
 func (p Packed) Sign(t testing.TB, key ed25519.PrivateKey, cluster perigee.ClusterID, g *gossip.Gossip) (rev *perigee.Revision, revision, pointer []byte) {
 	t.Helper()
 	name, size := p.Manifest.Name, perigee.Bytes(p.Archive.Size)

@@ -1,5 +1,5 @@
-// Package member makes members of a cluster for tests of packages that need a mesh and records, and no whole node: each
-// has an identity, a mesh port on loopback and gossip. What they do with it is up to the test. It is for tests only.
+// Package member creates lightweight cluster members for tests that need peer links and records but not a whole
+// node. Each member has an identity, a loopback port and gossip.
 package member
 
 import (
@@ -21,24 +21,24 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-// Member is one member. It answers others from Start on.
+// Member is a cluster member. It serves its peers after Start is called.
 type Member struct {
 	*gossip.Gossip
 	Identity *identity.Node
 	Link     *peerlink.Link
 	Addr     netip.AddrPort
-	Mux      *http.ServeMux // serves the control connection; gossip is on it
+	Mux      *http.ServeMux // handles control requests, including gossip
 	Log      *slog.Logger
 	t        testing.TB
 }
 
-// Config says who a member is.
+// Config configures a Member.
 type Config struct {
 	Identity  *identity.Node
 	Genesis   []byte
 	GossipKey []byte
 	Dir       string         // the folder for its records
-	Seed      netip.AddrPort // a member to look for; zero = it is the first
+	Seed      netip.AddrPort // an existing member to contact; zero for the first member
 	Join      http.Handler   // serves the join protocol; nil = nobody can join
 }
 
@@ -87,7 +87,7 @@ func (m *Member) addr(id perigee.NodeID) (netip.AddrPort, bool) {
 // ID returns the member's name.
 func (m *Member) ID() perigee.NodeID { return m.Identity.Claims().ID }
 
-// Start runs the member, and parts that end before it, until the test ends.
+// Start runs the member and the given services until the test ends. The services stop first.
 func (m *Member) Start(parts ...func(context.Context) error) {
 	var stops []func()
 	for _, run := range append([]func(context.Context) error{m.Link.Run, m.Run}, parts...) {
@@ -106,7 +106,7 @@ func (m *Member) Start(parts ...func(context.Context) error) {
 	})
 }
 
-// Cluster is what an operator and the first signer hold.
+// Cluster holds the credentials of the operator and the first signer.
 type Cluster struct {
 	Operator ed25519.PrivateKey
 	Signer   *identity.Authority
@@ -163,7 +163,7 @@ func (c *Cluster) certify(claims perigee.NodeClaims) *identity.Node {
 	return node
 }
 
-// Add makes another member, <region>-1, which the records admit.
+// Add creates and admits a member named <region>-1.
 func (c *Cluster) Add(region perigee.Region, roles ...perigee.Role) *Member {
 	c.t.Helper()
 	claims := perigee.NodeClaims{ID: perigee.NodeID(region) + "-1", Region: region, Roles: roles}
@@ -183,7 +183,7 @@ func (c *Cluster) Add(region perigee.Region, roles ...perigee.Role) *Member {
 	return Open(c.t, Config{Identity: node, Genesis: c.genesis, GossipKey: c.key, Dir: c.t.TempDir(), Seed: c.First.Addr})
 }
 
-// Write hands a record of the operator to the first member, and returns its digest.
+// Write submits an operator-signed record to the first member and returns its digest.
 func (c *Cluster) Write(p record.Payload, parents ...perigee.Digest) perigee.Digest {
 	c.t.Helper()
 	return c.write(c.Operator, p, parents...)

@@ -17,11 +17,11 @@ func Wait(t testing.TB, limit time.Duration, what string, f func() bool) {
 		if time.Now().After(deadline) {
 			t.Fatalf("%s: not within %v", what, limit)
 		}
-		time.Sleep(5 * time.Millisecond) // between two looks
+		time.Sleep(5 * time.Millisecond)
 	}
 }
 
-// WantErr requires that err has all the words.
+// WantErr fails the test unless the error message contains all the words.
 func WantErr(t testing.TB, what string, err error, words ...string) {
 	t.Helper()
 	for _, w := range words {
@@ -31,12 +31,12 @@ func WantErr(t testing.TB, what string, err error, words ...string) {
 	}
 }
 
-// Peer answers the control calls of one node.
+// Peer is a stub that handles control calls to a node.
 type Peer func(*http.Request) (*http.Response, error)
 
 func (p Peer) RoundTrip(r *http.Request) (*http.Response, error) { return p(r) }
 
-// Says answers with a status and a body.
+// Says returns a Peer with a fixed response.
 func Says(status int, body []byte) Peer {
 	return func(r *http.Request) (*http.Response, error) {
 		return &http.Response{StatusCode: status, Status: http.StatusText(status), Body: io.NopCloser(bytes.NewReader(body)), Request: r}, nil

@@ -1,8 +1,8 @@
-// Package mutant checks that tests notice when a defence is gone. It is for tests only.
+// Package mutant runs mutation tests, which check that a test fails when a safeguard is removed.
 //
-// A list has one defence a line, in four columns with tabs between them: a file, a text that stands in it
-// once, what stands there instead when the defence is taken away, and the test of the package (TestX, or
-// TestX/Y for a part of it) that must fail then. A tab within a column is written \t. Lines that begin with # are comments.
+// Each line of a list has four tab-separated columns: a file, a text that occurs exactly once in it, the
+// replacement, and the test that must then fail (TestX or TestX/subtest). Write a tab inside a column as \t.
+// Lines that start with # are comments.
 package mutant
 
 import (
@@ -14,9 +14,9 @@ import (
 	"testing"
 )
 
-// Run takes away each defence of a list, one at a time and without touching the files, and requires that
-// its test fails. That takes a minute, so it happens with PERIGEE_MUTANTS=1 only (make mutants); without,
-// it requires that each line still says what stands in the code.
+// Run applies each mutation without modifying the source files and checks that its test fails. This is slow, so
+// it requires PERIGEE_MUTANTS=1 (make mutants). Otherwise Run checks only that each text still occurs in the
+// code.
 func Run(t *testing.T, list string) {
 	lines, err := os.ReadFile(list)
 	if err != nil {
@@ -63,14 +63,14 @@ func check(t *testing.T, file, src, test string) {
 			t.Fatal(err)
 		}
 	}
-	// Tests wait for a minute for what a mutant keeps from happening, and fail then.
+	// A mutated test may wait a minute for a condition before it fails.
 	c := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-count=1", "-timeout=3m", "-overlay", filepath.Join(dir, "overlay.json"), "-run", "^"+strings.ReplaceAll(test, "/", "$/^")+"$", ".")
 	c.Env = append(os.Environ(), "PERIGEE_MUTANTS=")
 	out, err := c.CombinedOutput()
 	switch {
 	case err == nil:
-		t.Errorf("%s passes without this defence", test)
-	case !strings.Contains(string(out), "--- FAIL: "+test): // a part's line is indented
-		t.Errorf("the mutant does not run: %v\n%s", err, out)
+		t.Errorf("%s still passes with this safeguard removed", test)
+	case !strings.Contains(string(out), "--- FAIL: "+test): // subtest results are indented
+		t.Errorf("the mutated test did not run: %v\n%s", err, out)
 	}
 }

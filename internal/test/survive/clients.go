@@ -18,39 +18,39 @@ import (
 )
 
 const (
-	domain     = "perigee.internal"
-	pieces     = 8 // parts of 64 KiB in a long answer
-	piecePause = 100 * time.Millisecond
-	clientTime = time.Minute // for an answer
-	maxTold    = 20          // answers that were cut
+	domain      = "perigee.internal"
+	pieces      = 8 // 64 KiB chunks in a long response
+	piecePause  = 100 * time.Millisecond
+	clientTime  = time.Minute // request timeout
+	maxReported = 20          // maximum number of failures to report
 )
 
-// clients ask every machine for functions that it runs and for functions that others run, with each version of HTTP,
-// and look whether the answers are whole.
+// clients sends local and forwarded requests to every node over each HTTP version, and checks that the
+// responses are complete.
 type clients struct {
 	machines                   []*machine
-	answered, cut, unavailable atomic.Int64 // but for those that were excused
+	answered, cut, unavailable atomic.Int64 // excluding expected failures
 
 	mu  sync.Mutex // guards why
 	why []string
 }
 
-// excuse says when answers may be cut: while its number is odd.
-type excuse struct{ n atomic.Uint64 }
+// faultWindow marks periods in which truncated responses are expected. Its counter is odd during such a period.
+type faultWindow struct{ n atomic.Uint64 }
 
-func (e *excuse) begin()    { e.n.Add(1) }
-func (e *excuse) end()      { e.n.Add(1) }
-func (e *excuse) now() bool { return e.n.Load()%2 == 1 }
+func (e *faultWindow) begin()    { e.n.Add(1) }
+func (e *faultWindow) end()      { e.n.Add(1) }
+func (e *faultWindow) now() bool { return e.n.Load()%2 == 1 }
 
-// excused reports whether what a caller gets of a machine may be cut now, and a number that is another one if it was
-// meanwhile.
-func (c *caller) excused(runs *machine) (now bool, n uint64) {
-	all := []*excuse{&c.gateway.away, &runs.away}
+// failureExpected reports whether a failure is currently expected. The returned counter lets the caller detect a period
+// that began and ended during a request.
+func (c *caller) failureExpected(runs *machine) (now bool, n uint64) {
+	all := []*faultWindow{&c.gateway.away, &runs.away}
 	if runs != c.gateway {
-		all = append(all, &runs.careless)
+		all = append(all, &runs.oldHandover)
 	}
 	if c.version == http3Version {
-		all = append(all, &c.gateway.careless)
+		all = append(all, &c.gateway.oldHandover)
 	}
 	for _, e := range all {
 		now, n = now || e.now(), n+e.n.Load()
@@ -58,7 +58,7 @@ func (c *caller) excused(runs *machine) (now bool, n uint64) {
 	return now, n
 }
 
-// run has all clients ask until stop is called, which waits for them.
+// run sends requests until stop is called. stop waits for the clients to finish.
 func (c *clients) run(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -70,7 +70,7 @@ func (c *clients) run(ctx context.Context) (stop func()) {
 			for _, long := range []bool{false, true} {
 				wg.Go(func() {
 					for n := 0; ctx.Err() == nil; n++ {
-						c.ask(ctx, caller, c.machines[n%len(c.machines)], n/len(c.machines)%2 == 1, long)
+						c.sendRequest(ctx, caller, c.machines[n%len(c.machines)], n/len(c.machines)%2 == 1, long)
 						pause(ctx, 10*time.Millisecond)
 					}
 				})
@@ -88,14 +88,14 @@ func (c *clients) run(ctx context.Context) (stop func()) {
 	}
 }
 
-// caller asks a gateway with one version of HTTP, on connections that several share. Those to a process that was killed
-// are of no use: each life of the gateway has its own.
+// caller sends requests to one gateway with one HTTP version over shared connections. It opens new connections
+// after the gateway is killed.
 type caller struct {
 	gateway *machine
 	version int
-	ctx     context.Context // ends all its connections
+	ctx     context.Context // canceling it closes all connections
 
-	mu      sync.Mutex // guards all below
+	mu      sync.Mutex // guards the fields below
 	life    uint64
 	clients []*http.Client // the last is in use
 }
@@ -109,11 +109,11 @@ func (c *caller) client() *http.Client {
 	return c.clients[len(c.clients)-1]
 }
 
-// ask sends a request and judges the answer. A POST is one that nobody may repeat.
-func (c *clients) ask(ctx context.Context, by *caller, runs *machine, post, long bool) {
-	excused, before := by.excused(runs)
+// sendRequest sends a request and checks the response. POST exercises requests that cannot be retried.
+func (c *clients) sendRequest(ctx context.Context, by *caller, runs *machine, post, long bool) {
+	excused, before := by.failureExpected(runs)
 	err := request(ctx, by.client(), functionOn(runs, long), post, long)
-	if _, after := by.excused(runs); excused || after != before || ctx.Err() != nil {
+	if _, after := by.failureExpected(runs); excused || after != before || ctx.Err() != nil {
 		return
 	}
 	c.answered.Add(1)
@@ -127,12 +127,12 @@ func (c *clients) ask(ctx context.Context, by *caller, runs *machine, post, long
 	c.cut.Add(1)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.why) < maxTold {
-		c.why = append(c.why, fmt.Sprintf("%s: by %s, run on %s: %v", time.Now().UTC().Format("15:04:05.000"), by.gateway.region, runs.region, err))
+	if len(c.why) < maxReported {
+		c.why = append(c.why, fmt.Sprintf("%s: gateway %s, worker %s: %v", time.Now().UTC().Format("15:04:05.000"), by.gateway.region, runs.region, err))
 	}
 }
 
-// functionOn names the function that only one machine runs.
+// functionOn returns the name of the function that is pinned to m.
 func functionOn(m *machine, long bool) string {
 	if long {
 		return "long-" + string(m.region)
@@ -140,7 +140,7 @@ func functionOn(m *machine, long bool) string {
 	return "short-" + string(m.region)
 }
 
-// errUnavailable is an answer, too: nothing has run.
+// errUnavailable is a clean rejection: the function did not run.
 var errUnavailable = errors.New("503")
 
 func request(ctx context.Context, client *http.Client, function string, post, long bool) error {
@@ -177,11 +177,11 @@ func request(ctx context.Context, client *http.Client, function string, post, lo
 	return nil
 }
 
-// http3Version is the place of HTTP/3 in transports.
+// http3Version is the index of HTTP/3 in the result of transports.
 const http3Version = 2
 
-// transports returns one for each version of HTTP, as Go programs have them; the first without TLS. Connections of HTTP/3
-// end with ctx: http3 forgets one that refused a request, and leaves it open.
+// transports returns a standard Go transport for each HTTP version, the first without TLS. HTTP/3 connections
+// are closed when ctx is done, because http3 leaks a connection that has refused a request.
 func transports(ctx context.Context, m *machine) []http.RoundTripper {
 	dial := func(addr string) func(context.Context, string, string) (net.Conn, error) {
 		return func(ctx context.Context, network, _ string) (net.Conn, error) {
@@ -191,7 +191,8 @@ func transports(ctx context.Context, m *machine) []http.RoundTripper {
 	var two http.Protocols
 	two.SetHTTP2(true)
 	return []http.RoundTripper{
-		// A server that closes an idle connection of HTTP/1 can't tell a client that asks at that moment to ask again.
+		// Use a short idle timeout, because an HTTP/1 request that races with the server closing the connection
+		// fails.
 		&http.Transport{DialContext: dial(m.http), IdleConnTimeout: 500 * time.Millisecond},
 		&http.Transport{DialContext: dial(m.https), TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, Protocols: &two},
 		&http3.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, QUICConfig: &quic.Config{KeepAlivePeriod: time.Second}, Dial: func(dial context.Context, _ string, t *tls.Config, q *quic.Config) (*quic.Conn, error) {
@@ -204,13 +205,13 @@ func transports(ctx context.Context, m *machine) []http.RoundTripper {
 	}
 }
 
-// settle waits until all machines pass on what all of them run.
+// settle waits until every gateway can serve every node's functions.
 func (c *clients) settle(ctx context.Context) error {
 	for _, gateway := range c.machines {
 		client := &http.Client{Transport: transports(ctx, gateway)[0], Timeout: clientTime}
 		defer client.CloseIdleConnections()
 		for _, runs := range c.machines {
-			if err := soon(ctx, func() error { return request(ctx, client, functionOn(runs, false), false, false) }); err != nil {
+			if err := retry(ctx, func() error { return request(ctx, client, functionOn(runs, false), false, false) }); err != nil {
 				return fmt.Errorf("ask %s: %w", gateway.region, err)
 			}
 		}

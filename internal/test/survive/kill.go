@@ -14,27 +14,27 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Kills is the outcome of a campaign of SIGKILLs.
+// Kills is the result of KillNode.
 type Kills struct {
 	Kills  int
-	Acked  int // writes that were acknowledged before them
-	Lost   int // those that were not there afterwards
+	Acked  int // acknowledged writes
+	Lost   int // acknowledged writes that were lost
 	Why    []string
-	Starts []time.Duration // from the process to an answer on its socket, sorted
+	Starts []time.Duration // sorted times from process start until the admin socket responds
 }
 
 const (
-	writers   = 3 // at the same time
+	writers   = 3 // concurrent writers
 	codes     = 8 // regions of each writer
 	killSpan  = 150 * time.Millisecond
 	startTime = 30 * time.Second
 )
 
-// KillNode runs a real node of the program perigee in dir, lets clients write to it, and kills it at random
-// moments: n times, some of them while it starts. After each start everything acknowledged must be there.
+// KillNode runs a real node in dir and kills it n times at random moments, during writes or startup. After each
+// restart, it checks that all acknowledged writes survived.
 func KillNode(ctx context.Context, perigee, dir string, seed uint64, n int, log io.Writer) (Kills, error) {
-	k := &killing{machine: machine{program: perigee, dir: dir, region: "fra", log: log}, rng: rand.New(rand.NewPCG(seed, 0)), acked: map[string]int{}}
-	if err := k.found(ctx); err != nil {
+	k := &killTest{machine: machine{program: perigee, dir: dir, region: "fra", log: log}, rng: rand.New(rand.NewPCG(seed, 0)), acked: map[string]int{}}
+	if err := k.initCluster(ctx); err != nil {
 		return k.Kills, err
 	}
 	// On a busy machine every kill may come before the first acknowledgment, which would test nothing.
@@ -47,18 +47,18 @@ func KillNode(ctx context.Context, perigee, dir string, seed uint64, n int, log 
 	return k.Kills, nil
 }
 
-type killing struct {
+type killTest struct {
 	Kills
 	machine
 	rng *rand.Rand
 
-	mu    sync.Mutex     // guards what follows
-	tried int            // writes; the number of each is its region's latitude
-	acked map[string]int // by region, the last one
+	mu    sync.Mutex     // guards the fields below
+	tried int            // attempted writes; each stores its sequence number as a region's latitude
+	acked map[string]int // last acknowledged write per region
 }
 
-// round starts the node, writes, and kills it; every fourth time before it has answered.
-func (k *killing) round(ctx context.Context) error {
+// round starts the node, writes to it and kills it. Every fourth kill happens during startup.
+func (k *killTest) round(ctx context.Context) error {
 	began := time.Now()
 	c := exec.CommandContext(ctx, k.program, "node", "run")
 	c.Dir, c.Stdout, c.Stderr = k.dir, k.log, k.log
@@ -84,12 +84,12 @@ func (k *killing) round(ctx context.Context) error {
 		}
 		select {
 		case err := <-ended:
-			return fmt.Errorf("the node ended by itself: %w", err)
+			return fmt.Errorf("the node exited unexpectedly: %w", err)
 		case <-time.After(2 * time.Millisecond):
 		}
 		if time.Since(began) > startTime {
 			kill()
-			return fmt.Errorf("no answer in %v: %w", startTime, err)
+			return fmt.Errorf("no response within %v: %w", startTime, err)
 		}
 	}
 	k.Starts = append(k.Starts, time.Since(began))
@@ -111,7 +111,7 @@ func (k *killing) round(ctx context.Context) error {
 }
 
 // write adds regions until the node is gone.
-func (k *killing) write(ctx context.Context, w int) error {
+func (k *killTest) write(ctx context.Context, w int) error {
 	for i := 0; ctx.Err() == nil; i++ {
 		code := fmt.Sprintf("w%d-%d", w, i%codes)
 		k.mu.Lock()
@@ -120,7 +120,7 @@ func (k *killing) write(ctx context.Context, w int) error {
 		k.mu.Unlock()
 		_, err := k.operator.AddRegion(ctx, perigee.RegionInfo{Code: perigee.Region(code), Point: perigee.Point{Lat: latitude(number)}})
 		if err != nil {
-			return nil // killed: it may be there or not
+			return nil // the node was killed, so the outcome is unknown
 		}
 		k.mu.Lock()
 		k.acked[code] = number
@@ -134,7 +134,7 @@ func latitude(number int) float64 { return float64(number) / 1e5 }
 func numberOf(lat float64) int    { return int(lat*1e5 + 0.5) }
 
 // check looks for the last acknowledged write to each region, or a later one that was under way.
-func (k *killing) check(ctx context.Context) error {
+func (k *killTest) check(ctx context.Context) error {
 	list, err := k.operator.Regions(ctx)
 	if err != nil {
 		return err
@@ -146,8 +146,8 @@ func (k *killing) check(ctx context.Context) error {
 	for code, number := range k.acked {
 		if there[code] < number || there[code] > k.tried {
 			k.Lost++
-			k.Why = append(k.Why, fmt.Sprintf("after kill %d: region %s has write %d, and %d was acknowledged", k.Kills.Kills, code, there[code], number))
-			k.acked[code] = there[code] // once is enough
+			k.Why = append(k.Why, fmt.Sprintf("after kill %d: region %s has write %d, but write %d was acknowledged", k.Kills.Kills, code, there[code], number))
+			k.acked[code] = there[code] // count each loss once
 		}
 	}
 	return nil

@@ -7,12 +7,13 @@ import (
 	"sync"
 )
 
-// ledger is what clients were told of their writes. Each write gives a name a higher number than the one before.
+// ledger records which writes were acknowledged or rejected. Each write stores an increasing sequence number
+// under a name.
 type ledger struct {
-	mu      sync.Mutex // guards all below
+	mu      sync.Mutex // guards the fields below
 	last    uint64
-	acked   map[string]uint64   // the last one
-	refused map[string][]uint64 // since then
+	acked   map[string]uint64   // last acknowledged write per name
+	refused map[string][]uint64 // writes rejected since the last acknowledged one
 	acks    int
 	refuses int
 }
@@ -26,8 +27,9 @@ func (l *ledger) next() uint64 {
 	return l.last
 }
 
-// note keeps what the node said of a write. Of one whose answer was lost nothing is known.
-func (l *ledger) note(name string, number uint64, err error) {
+// recordOutcome records the outcome of a write. If the response was lost, the outcome is unknown and nothing is
+// recorded.
+func (l *ledger) recordOutcome(name string, number uint64, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
@@ -46,13 +48,13 @@ func (l *ledger) count() (acked, refused int) {
 	return l.acks, l.refuses
 }
 
-// compare returns what is wrong with what is there.
+// compare describes each stored value that contradicts the ledger.
 func (l *ledger) compare(there map[string]uint64) (why []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for name, number := range l.acked {
 		if there[name] < number {
-			why = append(why, fmt.Sprintf("%s has write %d, and %d was acknowledged", name, there[name], number))
+			why = append(why, fmt.Sprintf("%s has write %d, but write %d was acknowledged", name, there[name], number))
 		}
 	}
 	for name, numbers := range l.refused {
@@ -64,7 +66,7 @@ func (l *ledger) compare(there map[string]uint64) (why []string) {
 	return why
 }
 
-// adopt takes what is there as it is: each loss is counted once.
+// adopt resets the ledger to the stored values, so that each loss is counted once.
 func (l *ledger) adopt(there map[string]uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -19,25 +19,25 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// machine is a real node: the directory in which it runs, and an operator there.
+// machine is a real node with its directory and admin client.
 type machine struct {
 	program, dir string
 	region       perigee.Region
-	http, https  string // addresses; "" = it serves no clients
+	http, https  string // listen addresses; empty if disabled
 	log          io.Writer
 	operator     *node.Person
 	pid          int // the process that serves
 
-	away excuse // it was killed
-	// Its program hands over, and cuts what it runs for other gateways and connections of HTTP/3.
-	careless excuse
+	away faultWindow // active while the node is down after a kill
+	// oldHandover is active while an old release hands over, which aborts forwarded requests and HTTP/3 connections.
+	oldHandover faultWindow
 }
 
-// patience is for whatever a node does by itself, on a busy machine.
-const patience = 2 * time.Minute
+// waitTimeout limits every wait for a node, with room for a busy machine.
+const waitTimeout = 2 * time.Minute
 
-// found makes a cluster of this machine.
-func (m *machine) found(ctx context.Context) error {
+// initCluster creates a cluster with this machine as its first node.
+func (m *machine) initCluster(ctx context.Context) error {
 	flags, err := m.flags()
 	if err != nil {
 		return err
@@ -59,7 +59,7 @@ func (m *machine) found(ctx context.Context) error {
 	return err
 }
 
-// join has this machine run in the cluster of another.
+// join starts this machine as a member of other's cluster.
 func (m *machine) join(ctx context.Context, other *machine) error {
 	token, err := other.operator.CreateToken(ctx, node.TokenSpec{Kind: record.TokenNode, Region: m.region, Roles: []perigee.Role{perigee.RoleSigner, perigee.RoleIssuer}})
 	if err != nil {
@@ -79,7 +79,7 @@ func (m *machine) client() *node.Client {
 	return node.NewSocketClient(node.SocketPath(node.Dir(filepath.Join(m.dir, "data")).Socket()))
 }
 
-// flags chooses addresses.
+// flags chooses free ports and returns the listener flags.
 func (m *machine) flags() ([]string, error) {
 	port, err := freePort()
 	if err != nil {
@@ -115,9 +115,9 @@ func freePort() (int, error) {
 	return 0, errors.New("no free port")
 }
 
-// starts is how often a service manager starts a node that ends at once. After a kill amid an upgrade the port may still
-// be that of a process which was to take over from the killed ones, and ends.
-const starts = 10
+// maxStarts limits the restarts of a node that exits immediately. After a kill during an upgrade, the orphaned
+// successor may hold the port briefly.
+const maxStarts = 10
 
 // start runs the node and waits until it is ready.
 func (m *machine) start(ctx context.Context, flags ...string) error {
@@ -134,27 +134,27 @@ func (m *machine) start(ctx context.Context, flags ...string) error {
 		}()
 		m.pid = c.Process.Pid
 		_, err := m.await(alive, func(s node.Status) bool { return s.PID == m.pid && s.Ready })
-		if err == nil || alive.Err() == nil || ctx.Err() != nil || tries == starts {
+		if err == nil || alive.Err() == nil || ctx.Err() != nil || tries == maxStarts {
 			return err
 		}
 		pause(ctx, 100*time.Millisecond)
 	}
 }
 
-// await asks the node how it is until done.
+// await polls the node's status until done returns true.
 func (m *machine) await(ctx context.Context, done func(node.Status) bool) (s node.Status, err error) {
-	err = soon(ctx, func() error {
+	err = retry(ctx, func() error {
 		if s, err = m.operator.Status(ctx); err == nil && !done(s) {
-			err = fmt.Errorf("%s is not as it should be: %+v", m.region, s)
+			err = fmt.Errorf("%s has an unexpected status: %+v", m.region, s)
 		}
 		return err
 	})
 	return s, err
 }
 
-// soon tries something until it succeeds.
-func soon(ctx context.Context, try func() error) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// retry calls try until it succeeds or times out.
+func retry(ctx context.Context, try func() error) error {
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	for {
 		err := try()
@@ -174,14 +174,14 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// upgrade has a program take over, and waits until it serves.
+// upgrade upgrades the node to the given binary and waits until it is ready.
 func (m *machine) upgrade(ctx context.Context, program string) error {
 	began := time.Now()
 	for err := m.operator.Upgrade(ctx, program); err != nil; err = m.operator.Upgrade(ctx, program) {
-		if time.Since(began) > patience || !strings.Contains(err.Error(), "try again") {
+		if time.Since(began) > waitTimeout || !strings.Contains(err.Error(), "try again") {
 			return err
 		}
-		pause(ctx, 20*time.Millisecond) // until the process before this one has ended
+		pause(ctx, 20*time.Millisecond) // the previous process is still draining
 	}
 	s, err := m.await(ctx, func(s node.Status) bool { return s.Ready && (s.PID != m.pid || s.Upgrade != "") })
 	if err == nil && s.Upgrade != "" {
@@ -193,22 +193,23 @@ func (m *machine) upgrade(ctx context.Context, program string) error {
 	return err
 }
 
-// kill ends the node as a power cut would, but for the system's cache.
+// kill sends SIGKILL to the node.
 func (m *machine) kill() { killProcess(m.pid) }
 
-// killProcess kills a process and waits until it is gone: those that took over are no children of this one.
+// killProcess kills a process and polls until it exits. Processes started by an upgrade are not our children,
+// so Wait would not work.
 func killProcess(pid int) {
 	p, err := os.FindProcess(pid)
 	if err != nil {
 		return
 	}
-	for p.Kill() == nil && !ended(pid) {
+	for p.Kill() == nil && !hasExited(pid) {
 		time.Sleep(time.Millisecond)
 	}
 }
 
-// ended reports whether nothing is left of a process but its number. While it has threads it has its sockets, too.
-func ended(pid int) bool {
+// hasExited reports whether a process is gone, or is a zombie with no threads that could keep its sockets open.
+func hasExited(pid int) bool {
 	dir := filepath.Join("/proc", fmt.Sprint(pid))
 	b, err := os.ReadFile(filepath.Join(dir, "stat"))
 	_, after, _ := strings.Cut(string(b), ") ")

@@ -1,6 +1,6 @@
-// Package survive tries what a node's disk promises: that what was acknowledged is there after a power cut,
-// a kill or a full disk, and that a bit that flipped is neither served nor fatal. Its tests run some hundreds
-// of trials, `make bench-cluster` runs the campaigns of docs/bench.md. It is for tests only.
+// Package survive tests durability. Acknowledged writes must survive power failures, kills, upgrades and full
+// disks, and corrupt data must neither be served nor crash the node. The tests run a few hundred trials, and
+// `make bench-cluster` runs the full set.
 package survive
 
 import (
@@ -22,7 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/vfs"
 )
 
-// World is a cluster of one node that talks to nobody, and the key of its operator.
+// World is a single-node cluster with its operator key.
 type World struct {
 	began    time.Time
 	cluster  perigee.ClusterID
@@ -32,7 +32,7 @@ type World struct {
 	logger   *slog.Logger
 }
 
-// NewWorld makes one. What its node warns of goes to log.
+// NewWorld creates a World whose node writes warnings to log.
 func NewWorld(log io.Writer) (*World, error) {
 	now := time.Now()
 	w := &World{began: now, cluster: identity.NewClusterID(), logger: slog.New(slog.NewTextHandler(log, nil))}
@@ -76,10 +76,10 @@ const (
 	bundleDir = "/node/bundles"
 )
 
-// open starts the parts of the node that have a disk.
+// open opens the node's metadata and bundle store on disk.
 func (w *World) open(disk vfs.FS) (*gossip.Gossip, *bundle.Store, error) {
 	g, err := gossip.New(gossip.Config{
-		Identity: w.self, Genesis: w.genesis, Dir: stateDir, FS: disk, Mesh: nobody{}, Logger: w.logger,
+		Identity: w.self, Genesis: w.genesis, Dir: stateDir, FS: disk, Mesh: noPeers{}, Logger: w.logger,
 		Peer:          func(*http.Request) (perigee.NodeClaims, bool) { return perigee.NodeClaims{}, false },
 		CheckManifest: func(m *perigee.Manifest) error { return bundle.CheckManifest(m, nil) },
 		Advertise:     netip.MustParseAddrPort("127.0.0.1:7443"), GossipKey: make([]byte, 32),
@@ -91,20 +91,20 @@ func (w *World) open(disk vfs.FS) (*gossip.Gossip, *bundle.Store, error) {
 	return g, s, err
 }
 
-// nobody is a mesh without peers.
-type nobody struct{}
+// noPeers is a mesh without peers.
+type noPeers struct{}
 
-var errNobody = errors.New("there is nobody else")
+var errNobody = errors.New("there are no peers")
 
-func (nobody) Call(context.Context, perigee.NodeID, string, []byte) ([]byte, error) {
+func (noPeers) Call(context.Context, perigee.NodeID, string, []byte) ([]byte, error) {
 	return nil, errNobody
 }
-func (nobody) CallAddr(context.Context, netip.AddrPort, string, []byte) ([]byte, error) {
+func (noPeers) CallAddr(context.Context, netip.AddrPort, string, []byte) ([]byte, error) {
 	return nil, errNobody
 }
-func (nobody) WritePacket([]byte, netip.AddrPort) error                     { return errNobody }
-func (nobody) DialStream(context.Context, netip.AddrPort) (net.Conn, error) { return nil, errNobody }
-func (nobody) ReadPacket(context.Context, []byte) (int, netip.AddrPort, error) {
+func (noPeers) WritePacket([]byte, netip.AddrPort) error                     { return errNobody }
+func (noPeers) DialStream(context.Context, netip.AddrPort) (net.Conn, error) { return nil, errNobody }
+func (noPeers) ReadPacket(context.Context, []byte) (int, netip.AddrPort, error) {
 	return 0, netip.AddrPort{}, errNobody
 }
-func (nobody) AcceptStream(context.Context) (net.Conn, error) { return nil, errNobody }
+func (noPeers) AcceptStream(context.Context) (net.Conn, error) { return nil, errNobody }

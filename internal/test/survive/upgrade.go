@@ -14,46 +14,46 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Upgrading says what a campaign of upgrades is to be like.
+// Upgrading configures an upgrade test.
 type Upgrading struct {
-	// Programs: all nodes begin with the first, and each upgrade leads a node to the next; the last follows itself.
-	// The first may be of a release that loses what is written while it hands over, and cuts what it runs for others:
-	// nobody writes through such a node then, and that is excused.
+	// Programs lists the binaries in upgrade order. Further upgrades reuse the last one. The first may be an old
+	// release that loses writes and aborts forwarded requests during a handover, so the test does not write
+	// through it then and tolerates those aborts.
 	Programs []string
-	Dir      string // where the nodes' folders are
+	Dir      string // parent of the node directories
 	Seed     uint64
 	Nodes    int // 1 to 3
 	Upgrades int
-	Log      io.Writer // the nodes' own, and what clients were told that is neither yes nor "try again"
+	Log      io.Writer // receives node logs and unexpected client errors
 }
 
-// Upgrades is the outcome.
+// Upgrades is the result of an upgrade test.
 type Upgrades struct {
 	Upgrades    int
-	Kills       int // after them, with SIGKILL
-	Acked       int // writes
-	Refused     int // those that the node said it did not take
-	Lost        int // acknowledged writes that were not there afterwards, and refused ones that were
-	Answered    int // requests
-	Cut         int // requests without a whole answer
-	Unavailable int // requests that were put off with status 503
+	Kills       int // upgrades followed by SIGKILL
+	Acked       int // acknowledged writes
+	Refused     int // writes that the node explicitly rejected
+	Lost        int // acknowledged writes that were lost, plus rejected writes that took effect
+	Answered    int // requests that got a response
+	Cut         int // requests without a complete response
+	Unavailable int // requests rejected with 503
 	Why         []string
 }
 
-// Add adds the outcome of another campaign.
+// Add adds the results of another run.
 func (u *Upgrades) Add(o Upgrades) {
 	u.Upgrades, u.Kills, u.Acked, u.Refused, u.Lost = u.Upgrades+o.Upgrades, u.Kills+o.Kills, u.Acked+o.Acked, u.Refused+o.Refused, u.Lost+o.Lost
 	u.Answered, u.Cut, u.Unavailable, u.Why = u.Answered+o.Answered, u.Cut+o.Cut, u.Unavailable+o.Unavailable, append(u.Why, o.Why...)
 }
 
-// writeSpan is how long clients write at most before an upgrade, and after it.
+// writeSpan is the maximum time that clients write before and after an upgrade.
 const writeSpan = 300 * time.Millisecond
 
-// Upgrade has the nodes of a real cluster upgraded in turn while clients write all that a cluster keeps and ask for
-// functions, here and on other nodes. Every other upgrade of a node is followed by a SIGKILL. After each, everything
-// acknowledged must be there.
+// Upgrade upgrades the nodes of a real cluster in turn while clients write every kind of persistent data and
+// send local and forwarded requests. Every second upgrade of a node is followed by SIGKILL. All acknowledged
+// writes must survive.
 func (c Upgrading) Upgrade(ctx context.Context) (Upgrades, error) {
-	u := &upgrading{Upgrading: c, ledger: newLedger(), rng: rand.New(rand.NewPCG(c.Seed, 1)), began: time.Now().Truncate(time.Second).Add(24 * time.Hour)}
+	u := &upgradeTest{Upgrading: c, ledger: newLedger(), rng: rand.New(rand.NewPCG(c.Seed, 1)), began: time.Now().Truncate(time.Second).Add(24 * time.Hour)}
 	defer func() {
 		for _, m := range u.machines {
 			m.kill()
@@ -76,20 +76,20 @@ func (c Upgrading) Upgrade(ctx context.Context) (Upgrades, error) {
 	return u.out, err
 }
 
-type upgrading struct {
+type upgradeTest struct {
 	Upgrading
 	clients
 	*ledger
-	out   Upgrades
-	rng   *rand.Rand
-	door  *machine  // through which all is written
-	uses  uint64    // how often a function was used
-	sum   uint64    // what the number in the bucket is at least
-	began time.Time // certificates end so many minutes after it as their number says
+	out       Upgrades
+	rng       *rand.Rand
+	writeNode *machine  // the node that receives all writes
+	uses      uint64    // number of function invocations
+	sum       uint64    // lower bound of the counter in the bucket
+	began     time.Time // the certificate of write n expires n minutes after this time
 }
 
 // build starts the nodes and deploys the functions.
-func (u *upgrading) build(ctx context.Context) error {
+func (u *upgradeTest) build(ctx context.Context) error {
 	for _, region := range []perigee.Region{"fra", "wdc", "syd"}[:u.Nodes] {
 		m := &machine{program: u.Programs[0], dir: filepath.Join(u.Dir, string(region)), region: region, http: "any", log: u.Log}
 		if err := os.MkdirAll(m.dir, 0o700); err != nil {
@@ -99,13 +99,13 @@ func (u *upgrading) build(ctx context.Context) error {
 			if err := m.join(ctx, u.machines[0]); err != nil {
 				return err
 			}
-		} else if err := errors.Join(m.found(ctx), m.start(ctx)); err != nil {
+		} else if err := errors.Join(m.initCluster(ctx), m.start(ctx)); err != nil {
 			return err
 		}
 		u.machines = append(u.machines, m)
 	}
-	u.door = u.machines[0]
-	if err := u.agree(ctx); err != nil {
+	u.writeNode = u.machines[0]
+	if err := u.waitConverged(ctx); err != nil {
 		return err
 	}
 	if err := u.prepare(ctx); err != nil {
@@ -114,9 +114,9 @@ func (u *upgrading) build(ctx context.Context) error {
 	return u.settle(ctx)
 }
 
-// agree waits until all nodes have the same state.
-func (u *upgrading) agree(ctx context.Context) error {
-	return soon(ctx, func() error {
+// waitConverged waits until all nodes have the same state.
+func (u *upgradeTest) waitConverged(ctx context.Context) error {
+	return retry(ctx, func() error {
 		var first perigee.Digest
 		for i, m := range u.machines {
 			s, err := m.operator.Status(ctx)
@@ -124,7 +124,7 @@ func (u *upgrading) agree(ctx context.Context) error {
 				first = s.State
 			}
 			if err == nil && (s.State != first || s.Alive < len(u.machines)) {
-				err = fmt.Errorf("%s has other records than %s, or does not see all: %d are alive", m.region, u.machines[0].region, s.Alive)
+				err = fmt.Errorf("%s has not converged with %s; it sees %d live nodes", m.region, u.machines[0].region, s.Alive)
 			}
 			if err != nil {
 				return err
@@ -134,20 +134,20 @@ func (u *upgrading) agree(ctx context.Context) error {
 	})
 }
 
-// round upgrades a node amid writes and requests, and looks for everything.
-func (u *upgrading) round(ctx context.Context, turn int, program string, kill bool) error {
+// round upgrades a node during writes and requests, and then verifies the data.
+func (u *upgradeTest) round(ctx context.Context, turn int, program string, kill bool) error {
 	m := u.machines[turn]
-	u.door = m
+	u.writeNode = m
 	before, old := m.pid, len(u.Programs) > 1 && m.program == u.Programs[0]
 	if old {
-		u.door = u.machines[(turn+1)%len(u.machines)]
-		m.careless.begin()
-		defer m.careless.end()
+		u.writeNode = u.machines[(turn+1)%len(u.machines)]
+		m.oldHandover.begin()
+		defer m.oldHandover.end()
 	}
 	stop := u.writeAll(ctx)
 	defer func() { stop() }()
 	u.pause()
-	alone := old && u.door == m
+	alone := old && u.writeNode == m
 	if alone {
 		stop()
 	}
@@ -163,12 +163,12 @@ func (u *upgrading) round(ctx context.Context, turn int, program string, kill bo
 		m.away.begin()
 		defer m.away.end()
 		m.kill()
-		killProcess(before) // it may still end its last requests
+		killProcess(before) // the old process may still be draining
 		u.out.Kills++
 	}
 	stop()
 	if old {
-		for !ended(before) {
+		for !hasExited(before) {
 			time.Sleep(time.Millisecond)
 		}
 	}
@@ -183,8 +183,8 @@ func (u *upgrading) round(ctx context.Context, turn int, program string, kill bo
 	return u.check(ctx, m)
 }
 
-// writeAll has all writers write until stop is called, which waits for them.
-func (u *upgrading) writeAll(ctx context.Context) (stop func()) {
+// writeAll runs all writers until stop is called. stop waits for them to finish.
+func (u *upgradeTest) writeAll(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	for _, w := range u.writers() {
@@ -196,18 +196,18 @@ func (u *upgrading) writeAll(ctx context.Context) (stop func()) {
 	}
 }
 
-func (u *upgrading) pause() { time.Sleep(time.Duration(u.rng.Int64N(int64(writeSpan)))) }
+func (u *upgradeTest) pause() { time.Sleep(time.Duration(u.rng.Int64N(int64(writeSpan)))) }
 
-// check looks for the last acknowledged write of each kind. What nodes tell one another may take a moment.
-func (u *upgrading) check(ctx context.Context, m *machine) error {
-	if err := u.agree(ctx); err != nil {
+// check verifies the last acknowledged write of each kind, allowing time for replication.
+func (u *upgradeTest) check(ctx context.Context, m *machine) error {
+	if err := u.waitConverged(ctx); err != nil {
 		return err
 	}
 	var there map[string]uint64
 	var why []string
 	for until := time.Now().Add(5 * time.Second); ; pause(ctx, 50*time.Millisecond) {
 		var err error
-		if there, err = u.look(ctx, m.operator); err != nil {
+		if there, err = u.inspect(ctx, m.operator); err != nil {
 			return err
 		}
 		if why = u.compare(there); len(why) == 0 || time.Now().After(until) {

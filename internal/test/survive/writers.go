@@ -29,11 +29,11 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// writer writes one kind of thing. It returns the names that it wrote, or tried to.
+// writer writes one kind of data and returns the names that it attempted to write.
 type writer func(ctx context.Context, number uint64) (names []string, err error)
 
-// writers are all kinds that a cluster keeps.
-func (u *upgrading) writers() []writer {
+// writers returns a writer for each kind of persistent data.
+func (u *upgradeTest) writers() []writer {
 	all := []writer{
 		u.writeRegion, u.writeFunction, u.writePlacement, u.writeSecret, u.writePurge, u.writeLogin, u.writeJoin,
 		u.writeCertificate, u.writeTrial, u.writeUse,
@@ -44,25 +44,26 @@ func (u *upgrading) writers() []writer {
 	return all
 }
 
-// keepsState reports whether a function has a bucket, which an earlier release would not know.
-func (u *upgrading) keepsState() bool { return len(u.Programs) == 1 }
+// keepsState reports whether the test uses a bucket. Tests with several releases do not, because the oldest
+// lacks buckets.
+func (u *upgradeTest) keepsState() bool { return len(u.Programs) == 1 }
 
-// write writes until ctx ends.
-func (u *upgrading) write(ctx context.Context, w writer) {
+// write calls w repeatedly until ctx is done.
+func (u *upgradeTest) write(ctx context.Context, w writer) {
 	for ctx.Err() == nil {
 		number := u.next()
 		names, err := w(ctx, number)
 		for _, name := range names {
-			u.note(name, number, err)
+			u.recordOutcome(name, number, err)
 		}
 		if err != nil && ctx.Err() == nil && !strings.Contains(err.Error(), "the node restarts") {
 			fmt.Fprintf(u.Log, "write %d %v: %v\n", number, names, err)
 		}
-		pause(ctx, 20*time.Millisecond) // the machine has other work
+		pause(ctx, 20*time.Millisecond) // leave CPU time for the nodes
 	}
 }
 
-// The functions whose revisions, whose placement, whose trials and whose state are written.
+// Names of the functions used to test deploys, placement changes, canary results and buckets.
 const (
 	changing = "changing"
 	placed   = "placed"
@@ -70,8 +71,8 @@ const (
 	keeping  = "keeping"
 )
 
-// prepare deploys these functions, and those that clients ask for.
-func (u *upgrading) prepare(ctx context.Context) error {
+// prepare deploys the functions that the writers and clients use.
+func (u *upgradeTest) prepare(ctx context.Context) error {
 	for _, name := range []string{changing, placed, failing} {
 		if err := u.deploy(ctx, name, 1, wasmtest.Answer(name), ""); err != nil {
 			return err
@@ -96,8 +97,8 @@ func (u *upgrading) prepare(ctx context.Context) error {
 	return nil
 }
 
-// deploy makes a revision live that differs from others of the same module in its environment only.
-func (u *upgrading) deploy(ctx context.Context, name string, number uint64, wasm []byte, more string) error {
+// deploy deploys a revision with the sequence number in its environment.
+func (u *upgradeTest) deploy(ctx context.Context, name string, number uint64, wasm []byte, more string) error {
 	dir := filepath.Join(u.Dir, "functions", name)
 	err := errors.Join(os.MkdirAll(dir, 0o700),
 		os.WriteFile(filepath.Join(dir, "perigee.toml"), fmt.Appendf(nil, "name = %q\nwasm = \"a.wasm\"\n[env]\nNUMBER = \"%d\"\n%s", name, number, more), 0o600),
@@ -115,79 +116,79 @@ func (u *upgrading) deploy(ctx context.Context, name string, number uint64, wasm
 	}
 	body := archive.Open()
 	defer body.Close()
-	_, err = u.door.operator.Deploy(ctx, m, archive.Digest, perigee.Bytes(archive.Size), body, nil)
+	_, err = u.writeNode.operator.Deploy(ctx, m, archive.Digest, perigee.Bytes(archive.Size), body, nil)
 	return err
 }
 
-func (u *upgrading) writeRegion(ctx context.Context, number uint64) ([]string, error) {
+func (u *upgradeTest) writeRegion(ctx context.Context, number uint64) ([]string, error) {
 	code := fmt.Sprintf("r%d", number%codes)
-	_, err := u.door.operator.AddRegion(ctx, perigee.RegionInfo{Code: perigee.Region(code), Point: perigee.Point{Lat: latitude(int(number))}})
+	_, err := u.writeNode.operator.AddRegion(ctx, perigee.RegionInfo{Code: perigee.Region(code), Point: perigee.Point{Lat: latitude(int(number))}})
 	return []string{"region " + code}, err
 }
 
-func (u *upgrading) writeFunction(ctx context.Context, number uint64) ([]string, error) {
+func (u *upgradeTest) writeFunction(ctx context.Context, number uint64) ([]string, error) {
 	return []string{"revision"}, u.deploy(ctx, changing, number, wasmtest.Answer(changing), "")
 }
 
-func (u *upgrading) writePlacement(ctx context.Context, number uint64) ([]string, error) {
-	_, err := u.door.operator.SetPlacement(ctx, placed, &perigee.Policy{Max: int(number)}, "")
+func (u *upgradeTest) writePlacement(ctx context.Context, number uint64) ([]string, error) {
+	_, err := u.writeNode.operator.SetPlacement(ctx, placed, &perigee.Policy{Max: int(number)}, "")
 	return []string{"placement"}, err
 }
 
-func (u *upgrading) writeSecret(ctx context.Context, number uint64) ([]string, error) {
+func (u *upgradeTest) writeSecret(ctx context.Context, number uint64) ([]string, error) {
 	name := fmt.Sprintf("S%d", number%codes)
-	s, err := u.door.operator.Status(ctx)
+	s, err := u.writeNode.operator.Status(ctx)
 	if err != nil {
 		return nil, err
 	}
-	_, _, err = u.door.operator.SetSecret(ctx, placed, name, []byte("secret"), &perigee.Policy{})
-	if err == nil { // its version is the time, which is not before this
-		u.note("secret "+name, uint64(s.Now), nil)
+	_, _, err = u.writeNode.operator.SetSecret(ctx, placed, name, []byte("secret"), &perigee.Policy{})
+	if err == nil { // the version is a timestamp no earlier than the start of the write
+		u.recordOutcome("secret "+name, uint64(s.Now), nil)
 	}
 	return nil, err
 }
 
-// writePurge has stored responses dropped whose tag is the number.
-func (u *upgrading) writePurge(ctx context.Context, number uint64) ([]string, error) {
-	_, err := u.door.operator.Purge(ctx, perigee.PurgeMatch{Function: placed, Tag: strconv.FormatUint(number, 10)})
+// writePurge purges the cache, using the sequence number as the tag.
+func (u *upgradeTest) writePurge(ctx context.Context, number uint64) ([]string, error) {
+	_, err := u.writeNode.operator.Purge(ctx, perigee.PurgeMatch{Function: placed, Tag: strconv.FormatUint(number, 10)})
 	return []string{"purge"}, err
 }
 
-// writeLogin makes a token and a key of it, and ends that.
-func (u *upgrading) writeLogin(ctx context.Context, _ uint64) ([]string, error) {
-	token, err := u.door.operator.CreateToken(ctx, node.TokenSpec{Kind: record.TokenDeploy, Scope: record.Scope{Functions: []string{"*"}}})
+// writeLogin creates a token, redeems it and revokes the resulting key.
+func (u *upgradeTest) writeLogin(ctx context.Context, _ uint64) ([]string, error) {
+	token, err := u.writeNode.operator.CreateToken(ctx, node.TokenSpec{Kind: record.TokenDeploy, Scope: record.Scope{Functions: []string{"*"}}})
 	if err != nil {
 		return nil, err
 	}
 	id := "token " + string(token.ID())
-	u.note(id, isThere, nil)
+	u.recordOutcome(id, isThere, nil)
 	in, err := node.Login(ctx, token)
 	if err != nil {
 		return nil, err
 	}
-	u.note(id, isUsed, nil)
-	_, err = u.door.operator.Revoke(ctx, record.Revoke{Key: in.ID})
+	u.recordOutcome(id, isUsed, nil)
+	_, err = u.writeNode.operator.Revoke(ctx, record.Revoke{Key: in.ID})
 	if err == nil {
-		u.note(id, isEnded, nil)
+		u.recordOutcome(id, isEnded, nil)
 	}
 	return nil, err
 }
 
-// The numbers of a token: there is one way only.
+// The stages of a token, in the only order in which they can occur.
 const (
 	isThere uint64 = 1 + iota
 	isUsed
 	isEnded
 )
 
-// writeJoin makes a member that never runs.
-func (u *upgrading) writeJoin(ctx context.Context, number uint64) ([]string, error) {
-	token, err := u.door.operator.CreateToken(ctx, node.TokenSpec{Kind: record.TokenNode, Region: "fra"})
+// writeJoin admits a member that is never started.
+func (u *upgradeTest) writeJoin(ctx context.Context, number uint64) ([]string, error) {
+	token, err := u.writeNode.operator.CreateToken(ctx, node.TokenSpec{Kind: record.TokenNode, Region: "fra"})
 	if err != nil {
 		return nil, err
 	}
 	id := "token " + string(token.ID())
-	u.note(id, isThere, nil)
+	u.recordOutcome(id, isThere, nil)
 	socket, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
@@ -198,19 +199,19 @@ func (u *upgrading) writeJoin(ctx context.Context, number uint64) ([]string, err
 	if _, err := node.Join(ctx, node.JoinConfig{Dir: node.Dir(dir), Token: token, ID: perigee.NodeID(fmt.Sprintf("m-%d", number)), Socket: socket}); err != nil {
 		return nil, err
 	}
-	u.note(id, isUsed, nil)
-	pause(ctx, 500*time.Millisecond) // each costs all nodes a little for ever
+	u.recordOutcome(id, isUsed, nil)
+	pause(ctx, 500*time.Millisecond) // every member adds permanent overhead, so limit their number
 	return nil, nil
 }
 
-// writeCertificate imports one whose end tells the number.
-func (u *upgrading) writeCertificate(ctx context.Context, number uint64) ([]string, error) {
+// writeCertificate imports a certificate whose expiry time encodes the sequence number.
+func (u *upgradeTest) writeCertificate(ctx context.Context, number uint64) ([]string, error) {
 	host := changing + "." + domain
 	chain, key, err := selfSigned(host, u.began.Add(time.Duration(number)*time.Minute))
 	if err == nil {
-		err = u.door.operator.ImportCert(ctx, node.CertImport{Host: host, Chain: chain, Key: key})
+		err = u.writeNode.operator.ImportCert(ctx, node.CertImport{Host: host, Chain: chain, Key: key})
 	}
-	pause(ctx, 100*time.Millisecond) // nobody imports more often
+	pause(ctx, 100*time.Millisecond) // keep the import rate realistic
 	return []string{"certificate"}, err
 }
 
@@ -228,20 +229,20 @@ func selfSigned(host string, until time.Time) (chain, key []byte, err error) {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: pkcs8}), err
 }
 
-// writeTrial deploys a revision that fails until its node has noted that.
-func (u *upgrading) writeTrial(ctx context.Context, number uint64) ([]string, error) {
+// writeTrial deploys a broken revision and invokes it until its node records a failed canary.
+func (u *upgradeTest) writeTrial(ctx context.Context, number uint64) ([]string, error) {
 	if err := u.deploy(ctx, failing, number, wasmtest.Trap(), ""); err != nil {
 		return nil, err
 	}
 	for ctx.Err() == nil {
-		if _, err := u.ask(ctx, failing); err != nil {
+		if _, err := u.sendRequest(ctx, failing); err != nil {
 			return nil, err
 		}
-		f, _, err := u.door.operator.Function(ctx, failing)
+		f, _, err := u.writeNode.operator.Function(ctx, failing)
 		if err != nil {
 			return nil, err
 		}
-		nodes, err := u.door.operator.Nodes(ctx)
+		nodes, err := u.writeNode.operator.Nodes(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -253,32 +254,32 @@ func (u *upgrading) writeTrial(ctx context.Context, number uint64) ([]string, er
 	return nil, ctx.Err()
 }
 
-// failed reports whether some node tried a revision and found it bad.
+// failed reports whether a revision failed its canary on any node.
 func failed(nodes []node.NodeStatus, id perigee.RevisionID) bool {
 	return slices.ContainsFunc(nodes, func(n node.NodeStatus) bool { return n.Trials[id] == perigee.TrialFailed })
 }
 
-// writeUse asks a function something, which is counted.
-func (u *upgrading) writeUse(ctx context.Context, _ uint64) ([]string, error) {
-	status, err := u.ask(ctx, changing)
+// writeUse invokes a function to increase its usage counters.
+func (u *upgradeTest) writeUse(ctx context.Context, _ uint64) ([]string, error) {
+	status, err := u.sendRequest(ctx, changing)
 	if err == nil && status == http.StatusOK {
 		u.uses++
-		u.note("usage", u.uses, nil)
+		u.recordOutcome("usage", u.uses, nil)
 	}
 	return nil, err
 }
 
-// writeState counts in a bucket: each sum must be higher than all that were acknowledged.
-func (u *upgrading) writeState(ctx context.Context, _ uint64) ([]string, error) {
-	sum, err := add(ctx, u.door.operator, 1)
+// writeState increments a counter in a bucket. Each result must exceed all acknowledged ones.
+func (u *upgradeTest) writeState(ctx context.Context, _ uint64) ([]string, error) {
+	sum, err := add(ctx, u.writeNode.operator, 1)
 	if err == nil {
 		u.sum = max(u.sum+1, sum)
-		u.note("state", u.sum, nil)
+		u.recordOutcome("state", u.sum, nil)
 	}
 	return nil, err
 }
 
-// add adds to the number in the bucket, and returns the sum.
+// add adds n to the counter in the bucket and returns the new value.
 func add(ctx context.Context, operator *node.Person, n int) (sum uint64, err error) {
 	r, err := http.NewRequest(http.MethodPost, fmt.Sprintf("http://bucket/sum?add=%d", n), nil)
 	if err != nil {
@@ -293,12 +294,12 @@ func add(ctx context.Context, operator *node.Person, n int) (sum uint64, err err
 	return sum, err
 }
 
-func (u *upgrading) ask(ctx context.Context, function string) (status int, err error) {
+func (u *upgradeTest) sendRequest(ctx context.Context, function string) (status int, err error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://perigee/", nil)
 	if err != nil {
 		return 0, err
 	}
-	resp, err := u.door.operator.Invoke(ctx, function, r)
+	resp, err := u.writeNode.operator.Invoke(ctx, function, r)
 	if err != nil {
 		return 0, err
 	}
@@ -307,8 +308,8 @@ func (u *upgrading) ask(ctx context.Context, function string) (status int, err e
 	return resp.StatusCode, err
 }
 
-// look returns the number of the write that each name has.
-func (u *upgrading) look(ctx context.Context, operator *node.Person) (map[string]uint64, error) {
+// inspect returns the stored sequence number for each name.
+func (u *upgradeTest) inspect(ctx context.Context, operator *node.Person) (map[string]uint64, error) {
 	there := map[string]uint64{}
 	regions, err := operator.Regions(ctx)
 	if err != nil {
@@ -376,20 +377,20 @@ func (u *upgrading) look(ctx context.Context, operator *node.Person) (map[string
 		return nil, err
 	}
 	if u.keepsState() {
-		if err := soon(ctx, func() (err error) { there["state"], err = add(ctx, operator, 0); return err }); err != nil {
+		if err := retry(ctx, func() (err error) { there["state"], err = add(ctx, operator, 0); return err }); err != nil {
 			return nil, err
 		}
 	}
 	used, err := operator.Usage(ctx, "")
 	for _, row := range used.Rows {
-		if row.Function == changing || row.Other { // what is new to a process that hands over has no row of its own
+		if row.Function == changing || row.Other { // usage first seen during a handover is counted under Other
 			there["usage"] += row.Requests
 		}
 	}
 	return there, err
 }
 
-// lastPurge looks into a backup: nobody else lists purges.
+// lastPurge reads the latest cache purge from a backup, because no other API lists purges.
 func lastPurge(ctx context.Context, operator *node.Person) (last uint64, err error) {
 	file, err := operator.Backup(ctx)
 	if err != nil {

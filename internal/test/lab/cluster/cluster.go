@@ -1,9 +1,9 @@
 //go:build linux
 
-// Package cluster runs clusters of the real program in a lab. It makes, joins and changes them by the command
-// line, as people do, and looks at them through their admin sockets, which is cheaper than a command.
+// Package cluster runs real Perigee clusters in a lab. It manages them through the command line, as an operator
+// would, and inspects them through their admin sockets, which is faster.
 //
-// It starts no goroutines; the lab owns the processes and ends them.
+// It starts no goroutines. The lab owns and terminates the processes.
 package cluster
 
 import (
@@ -41,14 +41,14 @@ type Member struct {
 }
 
 const (
-	startTime = 60 * time.Second // for a node to start or join, on a busy machine
-	lookEvery = 10 * time.Millisecond
+	startTime    = 60 * time.Second // timeout for starting or joining, with room for a busy machine
+	pollInterval = 10 * time.Millisecond
 
-	// HTTP is where each node listens for plain requests: on itself only.
+	// HTTP is the loopback address on which each node serves plain HTTP.
 	HTTP = "127.0.0.1:8080"
 )
 
-// Found makes a cluster whose first node is a new machine with this name. Flags are those of `cluster init`.
+// Found creates a cluster with one node. The flags are passed to `cluster init`.
 func Found(ctx context.Context, l *lab.Lab, id perigee.NodeID, region perigee.Region, flags ...string) (*Cluster, error) {
 	c := &Cluster{Lab: l}
 	m, err := c.machine(id, region, lab.NodeConfig{})
@@ -62,10 +62,10 @@ func Found(ctx context.Context, l *lab.Lab, id perigee.NodeID, region perigee.Re
 	if err := m.Start("node", "run"); err != nil {
 		return nil, err
 	}
-	return c, c.arrived(ctx, m)
+	return c, c.register(ctx, m)
 }
 
-// Join makes a new machine a member, by a token of the first node. Flags are those of `node run`.
+// Join adds a node, using a token from the first node. The flags are passed to `node run`.
 func (c *Cluster) Join(ctx context.Context, id perigee.NodeID, region perigee.Region, machine lab.NodeConfig, flags ...string) (*Member, error) {
 	token, err := c.Token(ctx, region)
 	if err != nil {
@@ -74,13 +74,13 @@ func (c *Cluster) Join(ctx context.Context, id perigee.NodeID, region perigee.Re
 	return c.JoinBy(ctx, token, id, region, machine, flags...)
 }
 
-// Token makes a token for a node, on the first node. Flags are those of `token create`.
+// Token creates a join token on the first node. The flags are passed to `token create`.
 func (c *Cluster) Token(ctx context.Context, region perigee.Region, flags ...string) (string, error) {
 	token, err := c.Members()[0].Exec(ctx, append([]string{"token", "create", "--region", string(region)}, flags...)...)
 	return strings.TrimSpace(token), err
 }
 
-// JoinBy is Join with a token that is there.
+// JoinBy is like Join but uses an existing token.
 func (c *Cluster) JoinBy(ctx context.Context, token string, id perigee.NodeID, region perigee.Region, machine lab.NodeConfig, flags ...string) (*Member, error) {
 	m, err := c.machine(id, region, machine)
 	if err != nil {
@@ -89,7 +89,7 @@ func (c *Cluster) JoinBy(ctx context.Context, token string, id perigee.NodeID, r
 	if err := m.Start(append([]string{"node", "run", "--join", token, "--id", string(id), "--https", "", "--http", HTTP}, flags...)...); err != nil {
 		return nil, err
 	}
-	return m, c.arrived(ctx, m)
+	return m, c.register(ctx, m)
 }
 
 func (c *Cluster) machine(id perigee.NodeID, region perigee.Region, config lab.NodeConfig) (*Member, error) {
@@ -107,8 +107,8 @@ func (c *Cluster) machine(id perigee.NodeID, region perigee.Region, config lab.N
 	return m, nil
 }
 
-// arrived waits until a node that was started answers, and remembers it.
-func (c *Cluster) arrived(ctx context.Context, m *Member) error {
+// register waits until a started node responds and adds it to the member list.
+func (c *Cluster) register(ctx context.Context, m *Member) error {
 	if err := m.Up(ctx); err != nil {
 		return err
 	}
@@ -118,18 +118,18 @@ func (c *Cluster) arrived(ctx context.Context, m *Member) error {
 	return nil
 }
 
-// Up waits until the node that was started answers on its admin socket.
+// Up waits until the node responds on its admin socket.
 func (m *Member) Up(ctx context.Context) error {
 	return Until(ctx, startTime, fmt.Sprintf("%s answers", m.ID), func() error {
 		if !m.Running() {
-			return Final(fmt.Errorf("it ended; its log ends with:\n%s", m.LogEnd()))
+			return Final(fmt.Errorf("the node exited; last log lines:\n%s", m.LogEnd()))
 		}
 		_, err := m.Client.Status(ctx)
 		return err
 	})
 }
 
-// LogEnd returns the last lines of what the node printed.
+// LogEnd returns the last lines of the node's log.
 func (m *Member) LogEnd() string {
 	const lines = 20
 	b, err := os.ReadFile(m.LogPath())
@@ -140,7 +140,7 @@ func (m *Member) LogEnd() string {
 	return strings.Join(all[max(0, len(all)-lines):], "\n")
 }
 
-// Restart starts a node again that was stopped or killed, and waits until it answers.
+// Restart starts a stopped or killed node and waits until it responds.
 func (m *Member) Restart(ctx context.Context) error {
 	if err := m.Start("node", "run"); err != nil {
 		return err
@@ -148,14 +148,14 @@ func (m *Member) Restart(ctx context.Context) error {
 	return m.Up(ctx)
 }
 
-// Members returns the nodes in the order in which they joined, those that do not run included.
+// Members returns all nodes, including stopped ones, in join order.
 func (c *Cluster) Members() []*Member {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return append([]*Member(nil), c.members...)
 }
 
-// Operator returns the cluster's operator, who acts through a member.
+// Operator returns an admin client that uses the operator key and connects through via.
 func (c *Cluster) Operator(ctx context.Context, via *Member) (*node.Person, error) {
 	key, err := identity.LoadKey(filepath.Join(c.Members()[0].Dir, "operator.key"))
 	if err != nil {
@@ -168,7 +168,7 @@ func (c *Cluster) Operator(ctx context.Context, via *Member) (*node.Person, erro
 	return node.NewPerson(via.Client, key, s.Record)
 }
 
-// Settle waits until each of these members sees each of them alive, nobody else, and holds the same state.
+// Settle waits until the members have identical metadata and see exactly each other as alive.
 func Settle(ctx context.Context, within time.Duration, members ...*Member) error {
 	return Until(ctx, within, "the nodes see each other and agree", func() error {
 		return same(ctx, members, func(m *Member, s node.Status) error {
@@ -180,7 +180,7 @@ func Settle(ctx context.Context, within time.Duration, members ...*Member) error
 	})
 }
 
-// Agree waits until these members hold the same state, whether or not they see each other.
+// Agree waits until the members have identical metadata, regardless of membership.
 func Agree(ctx context.Context, within time.Duration, members ...*Member) error {
 	return Until(ctx, within, "the nodes agree", func() error {
 		return same(ctx, members, func(*Member, node.Status) error { return nil })
@@ -207,13 +207,14 @@ func same(ctx context.Context, members []*Member, also func(*Member, node.Status
 	return nil
 }
 
-// Function is a function as its author has it: a manifest and a bundle.
+// Function holds a manifest and its bundle.
 type Function struct {
 	Manifest *perigee.Manifest
 	Archive  *bundle.Archive
 }
 
-// NewFunction writes a function into a directory and packs it. The manifest gets its first two lines here.
+// NewFunction writes a function to a directory and packs it. It prepends the name and wasm keys to the
+// manifest.
 func NewFunction(dir, name string, wasm []byte, manifest string, files map[string][]byte) (*Function, error) {
 	text := fmt.Sprintf("name = %q\nwasm = \"f.wasm\"\n%s\n", name, manifest)
 	if err := errors.Join(
@@ -252,14 +253,14 @@ func Warm(ctx context.Context, within time.Duration, name string, rev perigee.Re
 				return err
 			}
 			if s.Live.ID != rev || !s.Ready() {
-				return fmt.Errorf("%s sees revision %s, holders %v", m.ID, s.Live.ID, s.Holders)
+				return fmt.Errorf("%s sees revision %s, replicas %v", m.ID, s.Live.ID, s.Holders)
 			}
 		}
 		return nil
 	})
 }
 
-// Gateway returns a client that sends requests to this node, as somebody on the machine does.
+// Gateway returns an HTTP client that connects to this node from inside its namespace.
 func (m *Member) Gateway() *http.Client {
 	return &http.Client{Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return m.Dial(ctx, "tcp", HTTP) },
@@ -271,7 +272,7 @@ type final struct{ error }
 // Final marks an error after which Until does not try again.
 func Final(err error) error { return final{err} }
 
-// Until tries until f succeeds, for some time at most. What says what is waited for.
+// Until retries f until it succeeds or the timeout passes. what describes the condition in the error.
 func Until(ctx context.Context, within time.Duration, what string, f func() error) error {
 	deadline := time.Now().Add(within)
 	for {
@@ -282,10 +283,10 @@ func Until(ctx context.Context, within time.Duration, what string, f func() erro
 		case errors.As(err, new(final)):
 			return fmt.Errorf("%s: %w", what, err)
 		case time.Now().After(deadline):
-			return fmt.Errorf("%s: not within %v: %w", what, within, err)
+			return fmt.Errorf("%s: timed out after %v: %w", what, within, err)
 		case ctx.Err() != nil:
 			return fmt.Errorf("%s: %w", what, context.Cause(ctx))
 		}
-		time.Sleep(lookEvery) // between two looks
+		time.Sleep(pollInterval)
 	}
 }

@@ -10,20 +10,20 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// Spread is how deploys reached the nodes.
+// Spread describes how quickly deploys propagated.
 type Spread struct {
-	Times  []time.Duration // from the submission of a deploy to its being on a node's disk and in its View, sorted
-	Missed int             // pairs of deploy and living node that were not reached in a minute
+	Times  []time.Duration // sorted times from submission until a node has stored and applied the deploy
+	Missed int             // deliveries to live nodes that did not happen within a minute
 	Trace  uint64
 }
 
-// Percentile returns the time within which a share of the pairs were reached.
+// Percentile returns the time within which the given fraction of deliveries completed.
 func (s Spread) Percentile(share float64) time.Duration {
 	return s.Times[min(len(s.Times)-1, int(share*float64(len(s.Times))))]
 }
 
-// Converge makes a cluster in which a share of the nodes is dead, and nobody has noticed yet; then it
-// deploys a number of functions, one after another, on nodes chosen by chance.
+// Converge deploys functions one at a time through random nodes. The fraction dead of the nodes has failed
+// without being detected.
 func Converge(conf Config, dead float64, deploys int) (Spread, error) {
 	w, err := New(conf)
 	if err != nil {
@@ -32,7 +32,7 @@ func Converge(conf Config, dead float64, deploys int) (Spread, error) {
 	for _, i := range w.chance.Perm(len(w.nodes))[:int(dead*float64(len(w.nodes)))] {
 		w.nodes[i].kill()
 	}
-	w.Run(10 * time.Second) // connections to partners are open, and some of the dead were called
+	w.Run(10 * time.Second) // let nodes connect to their gossip partners and try some dead nodes
 	var living []*Node
 	for _, n := range w.nodes {
 		if n.core != nil {

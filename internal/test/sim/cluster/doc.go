@@ -1,14 +1,11 @@
-// Package cluster simulates clusters: up to a thousand nodes, each a gossip.Core, the code that real
-// nodes run, with everything around it simulated. One goroutine takes one event after another from a
-// queue in the order of simulated time, and all chance comes from one seed, so that a run is replayed
-// by its seed, to the last message.
+// Package cluster is a deterministic discrete-event simulation of up to 1,000 nodes, each running the
+// production gossip.Core. It uses one goroutine and one random seed, so the seed reproduces a run exactly.
 //
-// What is simulated: distances (internal/wan's published table), jitter, loss and its repair as QUIC
-// does it (a probe after 1.5 round trips and 25 ms, doubled each time), handshakes of connections that
-// are not open yet, calls that time out, partitions, also one-way; disks whose sync takes time, and
-// processes that die and come back with what was synced; clocks that are off.
+// It simulates inter-region latency (internal/wan), jitter, packet loss, handshakes, timeouts, partitions
+// (including one-way), fsync latency, crashes and clock skew. Lost packets are retransmitted as in QUIC, after
+// 1.5 round trips plus 25 ms, with exponential backoff.
 //
-// What is not: bandwidth; membership (nodes are told who exists, and find out by themselves who does
-// not answer); certificates and signatures of rows, which cost time and change nothing. Records are
-// signed and verified as ever.
+// It does not simulate bandwidth or the membership protocol: nodes are given the member list and detect
+// unresponsive peers themselves. Certificates and node status signatures are skipped for speed, but records are
+// signed and verified.
 package cluster

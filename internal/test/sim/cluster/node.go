@@ -13,31 +13,31 @@ import (
 )
 
 const (
-	syncMean    = 2 * time.Millisecond // how long a disk takes
-	maxState    = 64 * perigee.MiB
-	connections = 5 * time.Minute // an unused one lives
+	syncMean           = 2 * time.Millisecond // mean fsync latency
+	maxState           = 64 * perigee.MiB
+	connectionLifetime = 5 * time.Minute // lifetime of an idle connection
 )
 
-// Node is a simulated machine: a process that may die, and a disk that stays.
+// Node is a simulated machine whose disk survives process crashes.
 type Node struct {
 	*World
 	id     perigee.NodeID
 	region perigee.Region
-	skew   time.Duration // what its clock is ahead
+	skew   time.Duration // how far its clock is ahead
 	disk   [][]byte      // synced records
 
-	core  *gossip.Core // nil while it does not run
-	life  int          // rises with each death
-	tick  uint64       // the number of the one Tick that counts
+	core  *gossip.Core // nil while the node is down
+	life  int          // incremented on each crash
+	tick  uint64       // ID of the latest scheduled Tick; earlier ones are ignored
 	conns map[*Node]time.Time
 }
 
-var errNoAnswer = errors.New("no answer in time")
+var errNoAnswer = errors.New("call timed out")
 
-// clock is what the node's clock shows.
+// clock returns the node's local time, including skew.
 func (n *Node) clock() time.Time { return n.now.Add(n.skew) }
 
-// start brings the process up with what the disk has.
+// start starts the node from its synced records.
 func (n *Node) start() error {
 	core, err := gossip.NewCore(gossip.CoreConfig{
 		Self: n.id, Region: n.region, Cluster: n.World.id, Root: n.root, Genesis: n.genesis, Max: maxState, History: n.conf.History,
@@ -59,7 +59,7 @@ func (n *Node) start() error {
 	return nil
 }
 
-// others are all nodes that exist, whether they run or not.
+// others returns all other nodes, including stopped ones.
 func (n *Node) others() (list []gossip.Peer) {
 	for _, m := range n.nodes {
 		if m != n {
@@ -69,7 +69,7 @@ func (n *Node) others() (list []gossip.Peer) {
 	return list
 }
 
-// kill ends the process; what was not synced is lost.
+// kill crashes the node, discarding unsynced records.
 func (n *Node) kill() {
 	n.core = nil
 	n.life++
@@ -77,7 +77,7 @@ func (n *Node) kill() {
 
 // step gives the core an event and carries out the effects.
 func (n *Node) step(e gossip.Event) {
-	n.note(n, e)
+	n.addToTrace(n, e)
 	out := n.core.Step(n.clock(), e)
 	for _, b := range out.Store {
 		n.store(b)
@@ -102,7 +102,7 @@ func (n *Node) step(e gossip.Event) {
 	}
 }
 
-// wake plans a Tick, in place of the one that was planned before.
+// wake schedules a Tick, replacing the previous one.
 func (n *Node) wake(at time.Time) {
 	n.tick++
 	tick, life := n.tick, n.life
@@ -113,7 +113,7 @@ func (n *Node) wake(at time.Time) {
 	})
 }
 
-// store syncs a batch after some time, if the process lives until then.
+// store syncs a batch after a delay, unless the node crashes first.
 func (n *Node) store(b gossip.Batch) {
 	life := n.life
 	n.after(time.Duration(n.chance.ExpFloat64()*float64(syncMean)), func() {
@@ -133,8 +133,8 @@ func (n *Node) call(c gossip.Call) {
 			n.step(gossip.Failed{Number: c.Number, Err: errNoAnswer})
 		}
 	})
-	d := n.leg(n, to)
-	if n.now.After(n.conns[to].Add(connections)) || n.conns[to].IsZero() {
+	d := n.oneWayDelay(n, to)
+	if n.now.After(n.conns[to].Add(connectionLifetime)) || n.conns[to].IsZero() {
 		d += n.handshake(n, to)
 	}
 	n.conns[to] = n.now
@@ -143,7 +143,7 @@ func (n *Node) call(c gossip.Call) {
 			return
 		}
 		n.number++
-		n.questions[n.number] = question{n, life, c.Number, n.now}
+		n.questions[n.number] = pendingCall{n, life, c.Number, n.now}
 		to.step(gossip.Asked{From: n.id, Number: n.number, Message: c.Message})
 	})
 }
@@ -157,7 +157,7 @@ func (n *Node) reply(r gossip.Reply) {
 	if r.Message != nil {
 		n.sent(n, q.from, r.Message)
 	}
-	n.after(n.leg(n, q.from), func() {
+	n.after(n.oneWayDelay(n, q.from), func() {
 		switch {
 		case q.from.life != q.life || n.cut(n, q.from):
 		case r.Err != nil:
@@ -168,14 +168,13 @@ func (n *Node) reply(r gossip.Reply) {
 	})
 }
 
-// leg is the time that a message takes one way: half a round trip with jitter, and one probe timeout
-// after the other for each time that it is lost.
-func (w *World) leg(from, to *Node) time.Duration {
+// oneWayDelay returns half a round trip, plus jitter and a retransmission timeout for each loss.
+func (w *World) oneWayDelay(from, to *Node) time.Duration {
 	rtt := w.rtt(from.region, to.region)
 	return w.oneWay(rtt, rtt+rtt/2+25*time.Millisecond)
 }
 
-// handshake is the round trip that a new connection costs; before the first sample, QUIC waits longer.
+// handshake returns the time to open a connection. QUIC retransmits more slowly before it has an RTT sample.
 func (w *World) handshake(from, to *Node) time.Duration {
 	rtt := w.rtt(from.region, to.region)
 	return w.oneWay(rtt, 300*time.Millisecond) + w.oneWay(rtt, 300*time.Millisecond)
@@ -191,14 +190,14 @@ func (w *World) oneWay(rtt, probe time.Duration) time.Duration {
 
 func (w *World) cut(from, to *Node) bool { return w.blocked != nil && w.blocked(from, to) }
 
-// Submit gives a node records as people do; then gets the outcome, unless the node dies before.
+// Submit submits records as a client would. The callback receives the outcome unless the node crashes first.
 func (n *Node) Submit(records [][]byte, then func(gossip.Outcome)) {
 	n.number++
 	n.outcomes[n.number] = then
 	n.step(gossip.Submit{Number: n.number, Records: records})
 }
 
-// deploy signs a revision of a function and a pointer to it that replaces what the node knows of.
+// deploy signs a revision, and a pointer to it that replaces the heads known to this node.
 func (n *Node) deploy(function string) ([][]byte, error) {
 	n.World.number++
 	now := n.core.Now(n.clock())
@@ -212,9 +211,9 @@ func (n *Node) deploy(function string) ([][]byte, error) {
 	return [][]byte{rev, ptr}, err
 }
 
-// point signs a pointer that replaces what the node knows of: to a revision that is there, or, for zero, to
-// nothing, which removes the function.
-func (n *Node) point(function string, revision perigee.Digest) ([][]byte, error) {
+// signPointer signs a pointer to an existing revision, replacing the heads known to this node. A zero digest removes
+// the function.
+func (n *Node) signPointer(function string, revision perigee.Digest) ([][]byte, error) {
 	_, ptr, err := record.Sign(n.operator, n.World.id, 1, n.core.Now(n.clock()), slices.Clone(n.core.Heads(function)), &record.Pointer{Function: function, Revision: revision, Past: n.core.Past(function)})
 	return [][]byte{ptr}, err
 }

@@ -13,32 +13,32 @@ import (
 )
 
 const (
-	trouble = 20 * time.Second // how long a trial has faults
-	history = 2                // revisions of a function that stay: few, so that many are collected
-	quiet   = time.Minute      // within which all must agree afterwards
+	faultDuration   = 20 * time.Second // how long a trial has faults
+	history         = 2                // revisions retained per function; low, to exercise garbage collection
+	convergeTimeout = time.Minute      // time allowed for convergence after the faults
 )
 
-// Verdict is what a trial found. Everything but Acked, Refused, Gone and Trace should be empty.
+// Verdict is the result of a trial. All fields except Acked, Refused, Gone and Trace should be empty.
 type Verdict struct {
 	Acked   int      // deploys that were acknowledged
-	Refused int      // deploys that were refused, by nodes whose clocks were off
-	Lost    []string // acknowledged records that some node lacks in the end, though nothing outlives them
-	Risen   []string // replaced pointers that count again on some node in the end
-	Gone    int      // pointers that were collected
-	Unequal []string // nodes that hold other records than the first in the end
-	Winners []string // nodes whose records mean something else than the first's
+	Refused int      // deploys rejected because of clock skew
+	Lost    []string // acknowledged records that are missing from a node but are not obsolete
+	Risen   []string // replaced pointers that became effective again on a node
+	Gone    int      // garbage-collected pointers
+	Unequal []string // nodes whose final records differ from the first node's
+	Winners []string // nodes that resolve conflicts differently from the first node
 	Trace   uint64
 }
 
-// Trial lets people deploy while the network splits, packets get lost, processes die and clocks are
-// off, then heals everything and looks at what is left. The seed decides all of it.
+// Trial deploys during partitions, packet loss, crashes and clock skew. It then heals all faults and checks the
+// invariants. The seed determines the whole run.
 func Trial(seed uint64) (Verdict, error) {
 	var v Verdict
 	w, err := New(Config{Seed: seed, Nodes: 5 + int(seed%5), Regions: Regions[:3+seed%4], Loss: 0.05, Skew: 400 * time.Millisecond, History: history})
 	if err != nil {
 		return v, err
 	}
-	if seed%3 == 0 { // one clock is far off: its node must not acknowledge, and must do no harm
+	if seed%3 == 0 { // a node with a badly skewed clock must neither acknowledge writes nor cause damage
 		w.nodes[w.chance.IntN(len(w.nodes))].skew = time.Duration(w.chance.Int64N(int64(20*time.Second))) - 10*time.Second
 	}
 	t := &trial{World: w, verdict: &v, made: map[perigee.Digest]change{}, everHeld: map[perigee.Digest]bool{}, collected: map[perigee.Digest]bool{}}
@@ -46,7 +46,7 @@ func Trial(seed uint64) (Verdict, error) {
 	t.after(0, t.deploy)
 	t.after(0, t.partition)
 	t.after(0, t.crash)
-	w.Run(trouble)
+	w.Run(faultDuration)
 	t.over = true
 	w.blocked = nil
 	for _, n := range w.nodes {
@@ -54,11 +54,11 @@ func Trial(seed uint64) (Verdict, error) {
 			t.revive(n)
 		}
 	}
-	w.RunUntil(quiet, func() bool { return t.err != nil || t.equal() })
+	w.RunUntil(convergeTimeout, func() bool { return t.err != nil || t.equal() })
 	if t.err != nil {
 		return v, t.err
 	}
-	t.judge()
+	t.checkInvariants()
 	v.Trace = w.Trace()
 	return v, nil
 }
@@ -74,7 +74,7 @@ type trial struct {
 	collected map[perigee.Digest]bool // pointers that all nodes dropped while no stored head needed them
 }
 
-// change is what somebody made of a function.
+// change describes a deploy, rollback or removal.
 type change struct {
 	function string
 	at       record.HLC
@@ -83,8 +83,8 @@ type change struct {
 	acked    bool
 }
 
-// soon plans the next of a kind of trouble.
-func (t *trial) soon(mean time.Duration, f func()) {
+// afterRandomDelay schedules f after a random delay with the given mean.
+func (t *trial) afterRandomDelay(mean time.Duration, f func()) {
 	t.after(time.Duration(t.chance.ExpFloat64()*float64(mean)), func() {
 		if !t.over {
 			f()
@@ -92,9 +92,9 @@ func (t *trial) soon(mean time.Duration, f func()) {
 	})
 }
 
-// deploy has somebody deploy one of a few functions, so that there are conflicts.
+// deploy deploys one of only a few functions, in order to cause conflicts.
 func (t *trial) deploy() {
-	defer t.soon(700*time.Millisecond, t.deploy)
+	defer t.afterRandomDelay(700*time.Millisecond, t.deploy)
 	n := t.nodes[t.chance.IntN(len(t.nodes))]
 	if n.core == nil {
 		return
@@ -106,7 +106,7 @@ func (t *trial) deploy() {
 		return
 	}
 	ptr := records[len(records)-1]
-	c, err := read(ptr)
+	c, err := decodePointer(ptr)
 	if err != nil {
 		t.err = err
 		return
@@ -123,26 +123,26 @@ func (t *trial) deploy() {
 	})
 }
 
-// change signs a deploy, now and then the removal of the function, or the return to a revision of before.
+// change signs a deploy, or occasionally a removal or rollback.
 func (t *trial) change(n *Node, function string) ([][]byte, error) {
 	chance := t.chance.IntN(12)
 	fn := n.core.Desired().Functions[function]
 	switch {
 	case chance == 0:
-		return n.point(function, perigee.Digest{})
+		return n.signPointer(function, perigee.Digest{})
 	case chance == 1 && fn != nil && len(fn.Kept) > 0:
 		want := fn.Kept[t.chance.IntN(len(fn.Kept))].ID
 		for _, c := range t.made {
 			if record.RevisionID(c.revision) == want {
-				return n.point(function, c.revision)
+				return n.signPointer(function, c.revision)
 			}
 		}
 	}
 	return n.deploy(function)
 }
 
-// read returns what a pointer record says.
-func read(raw []byte) (c change, err error) {
+// decodePointer decodes a pointer record.
+func decodePointer(raw []byte) (c change, err error) {
 	rec, err := record.Decode(raw)
 	if err != nil {
 		return c, err
@@ -157,25 +157,25 @@ func read(raw []byte) (c change, err error) {
 
 // partition cuts some nodes off, now and then one way only, and heals it later.
 func (t *trial) partition() {
-	defer t.soon(5*time.Second, t.partition)
+	defer t.afterRandomDelay(5*time.Second, t.partition)
 	side := map[*Node]bool{}
 	for _, n := range t.nodes {
 		side[n] = t.chance.IntN(2) == 0
 	}
 	oneWay := t.chance.IntN(4) == 0
 	t.blocked = func(from, to *Node) bool { return side[from] && !side[to] || !oneWay && !side[from] && side[to] }
-	t.soon(3*time.Second, func() { t.blocked = nil })
+	t.afterRandomDelay(3*time.Second, func() { t.blocked = nil })
 }
 
 // crash kills a process, which comes back some seconds later.
 func (t *trial) crash() {
-	defer t.soon(3*time.Second, t.crash)
+	defer t.afterRandomDelay(3*time.Second, t.crash)
 	n := t.nodes[t.chance.IntN(len(t.nodes))]
 	if n.core == nil {
 		return
 	}
 	n.kill()
-	t.soon(2*time.Second, func() { t.revive(n) })
+	t.afterRandomDelay(2*time.Second, func() { t.revive(n) })
 }
 
 func (t *trial) revive(n *Node) {
@@ -195,21 +195,21 @@ func (t *trial) equal() bool {
 	return true
 }
 
-// judge checks the invariants.
-func (t *trial) judge() {
+// checkInvariants checks the invariants.
+func (t *trial) checkInvariants() {
 	first := t.nodes[0]
-	want := meaning(first)
+	want := describeWinners(first)
 	for _, n := range t.nodes {
 		if n.core.Root() != first.core.Root() {
 			t.verdict.Unequal = append(t.verdict.Unequal, string(n.id))
 		}
-		if meaning(n) != want {
+		if describeWinners(n) != want {
 			t.verdict.Winners = append(t.verdict.Winners, string(n.id))
 		}
 	}
 	past, replaced := t.past(func(id perigee.Digest) bool { return t.made[id].acked || first.core.Holds(id) })
 	for id, c := range t.made {
-		needed := c.acked && (!replaced[id] || !t.collected[id] && t.served(id, past, replaced))
+		needed := c.acked && (!replaced[id] || !t.collected[id] && t.retainedForRollback(id, past, replaced))
 		for _, n := range t.nodes {
 			head := slices.Contains(n.core.Heads(c.function), id)
 			what := fmt.Sprintf("%s of %s on %s", id, c.function, n.id)
@@ -242,7 +242,7 @@ func (t *trial) observe() {
 	}
 	past, replaced := t.past(func(id perigee.Digest) bool { return t.everHeld[id] })
 	for _, id := range dropped {
-		t.collected[id] = replaced[id] && !t.served(id, past, replaced)
+		t.collected[id] = replaced[id] && !t.retainedForRollback(id, past, replaced)
 	}
 }
 
@@ -268,9 +268,9 @@ func (t *trial) past(include func(perigee.Digest) bool) (past map[perigee.Digest
 	return past, replaced
 }
 
-// served reports whether a replaced pointer is one that somebody may go back to: no removal replaced it, and in
-// the past of some head there are not enough later revisions.
-func (t *trial) served(id perigee.Digest, past map[perigee.Digest][]perigee.Digest, replaced map[perigee.Digest]bool) bool {
+// retainedForRollback reports whether a replaced pointer must be retained for rollbacks. This is the case if no removal
+// replaced it and it is within the history limit of some head.
+func (t *trial) retainedForRollback(id perigee.Digest, past map[perigee.Digest][]perigee.Digest, replaced map[perigee.Digest]bool) bool {
 	mine, some := t.made[id], false
 	for by, olds := range past {
 		if !slices.Contains(olds, id) {
@@ -293,8 +293,8 @@ func (t *trial) served(id perigee.Digest, past map[perigee.Digest][]perigee.Dige
 	return some
 }
 
-// meaning writes down which revisions won, and over which others.
-func meaning(n *Node) string {
+// describeWinners serializes the winning and losing revisions of each function.
+func describeWinners(n *Node) string {
 	b, err := json.Marshal(n.core.Desired().Functions)
 	if err != nil {
 		return err.Error()

@@ -16,17 +16,17 @@ import (
 	"github.com/perigee-edge/perigee/internal/wan"
 )
 
-// Regions are those of the published table.
+// Regions lists the regions in the latency table of internal/wan.
 var Regions = []perigee.Region{"dal", "tor", "wdc", "fra", "lon", "mad", "osa", "syd", "tok", "sao"}
 
 // Config describes a simulated cluster.
 type Config struct {
 	Seed    uint64
 	Nodes   int
-	Regions []perigee.Region // nodes take turns; nil = Regions
+	Regions []perigee.Region // assigned round-robin; nil = Regions
 	Loss    float64          // the share of packets that are lost
 	Skew    time.Duration    // clocks are off by at most this much
-	History int              // revisions of a function that stay; 0 = as on real nodes
+	History int              // revisions retained per function; 0 = the production default
 }
 
 // World is a simulated cluster. It is not safe for concurrent use.
@@ -38,11 +38,11 @@ type World struct {
 	seq       uint64
 	trace     uint64 // a digest of all that happened
 	rtt       func(from, to perigee.Region) time.Duration
-	blocked   func(from, to *Node) bool // nil = nothing is
+	blocked   func(from, to *Node) bool // reports whether a link is cut; nil = no partitions
 	nodes     []*Node
 	byID      map[perigee.NodeID]*Node
-	number    uint64 // the number of the last question
-	questions map[uint64]question
+	number    uint64 // ID of the last call
+	questions map[uint64]pendingCall
 	outcomes  map[uint64]func(gossip.Outcome)
 	stored    func(*Node) // called after a node's records changed
 	sent      func(from, to *Node, m gossip.Message)
@@ -53,15 +53,15 @@ type World struct {
 	genesis  []byte
 }
 
-// question is a message that waits for its reply.
-type question struct {
+// pendingCall is a message that waits for its reply.
+type pendingCall struct {
 	from *Node
 	life int
 	call uint64
 	at   time.Time
 }
 
-// epoch is when worlds begin.
+// epoch is the start time of every simulation.
 var epoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // New makes a cluster whose nodes all run and know of each other.
@@ -71,18 +71,18 @@ func New(conf Config) (*World, error) {
 	}
 	w := &World{
 		conf: conf, now: epoch, chance: rand.New(rand.NewPCG(conf.Seed, 0)), id: "00112233445566aa", byID: map[perigee.NodeID]*Node{},
-		rtt: wan.Published().Between(perigee.BuiltinRegions()), questions: map[uint64]question{}, outcomes: map[uint64]func(gossip.Outcome){},
+		rtt: wan.Published().Between(perigee.BuiltinRegions()), questions: map[uint64]pendingCall{}, outcomes: map[uint64]func(gossip.Outcome){},
 		operator: ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)), stored: func(*Node) {}, sent: func(*Node, *Node, gossip.Message) {},
 	}
 	var err error
 	if w.root, err = rootCert(w.operator); err != nil {
-		return nil, fmt.Errorf("make a simulated cluster: %w", err)
+		return nil, fmt.Errorf("create a simulated cluster: %w", err)
 	}
 	_, w.genesis, err = record.Sign(w.operator, w.id, 1, record.HLCAt(epoch), nil, &record.Genesis{
 		Cluster: w.id, Domain: "fn.example.com", Operator: w.operator.Public().(ed25519.PublicKey), Root: w.root.Raw, WebRoot: []byte{1},
 	})
 	if err != nil {
-		return nil, fmt.Errorf("make a simulated cluster: %w", err)
+		return nil, fmt.Errorf("create a simulated cluster: %w", err)
 	}
 	for i := range conf.Nodes {
 		region := conf.Regions[i%len(conf.Regions)]
@@ -111,13 +111,13 @@ func rootCert(key ed25519.PrivateKey) (*x509.Certificate, error) {
 	return x509.ParseCertificate(der)
 }
 
-// after plans something.
+// after schedules a function to run after d.
 func (w *World) after(d time.Duration, f func()) {
 	w.seq++
 	heap.Push(&w.queue, event{w.now.Add(d), w.seq, f})
 }
 
-// Run lets simulated time pass.
+// Run advances simulated time by d.
 func (w *World) Run(d time.Duration) {
 	end := w.now.Add(d)
 	for len(w.queue) > 0 && !w.queue[0].at.After(end) {
@@ -128,7 +128,7 @@ func (w *World) Run(d time.Duration) {
 	w.now = end
 }
 
-// RunUntil lets simulated time pass until ok holds; it returns whether it did within the limit.
+// RunUntil advances simulated time until ok returns true, and reports whether that happened within limit.
 func (w *World) RunUntil(limit time.Duration, ok func() bool) bool {
 	for end := w.now.Add(limit); w.now.Before(end); w.Run(50 * time.Millisecond) {
 		if ok() {
@@ -138,8 +138,8 @@ func (w *World) RunUntil(limit time.Duration, ok func() bool) bool {
 	return ok()
 }
 
-// note mixes something into the trace.
-func (w *World) note(n *Node, what any) {
+// addToTrace adds an event to the trace digest.
+func (w *World) addToTrace(n *Node, what any) {
 	h := fnv.New64a()
 	fmt.Fprint(h, w.trace, w.now.UnixNano(), n.id, fmt.Sprintf("%T", what))
 	w.trace = h.Sum64()
@@ -148,7 +148,7 @@ func (w *World) note(n *Node, what any) {
 // Trace returns a digest of all that happened: equal seeds give equal traces.
 func (w *World) Trace() uint64 { return w.trace }
 
-// event is something planned. Equal times are decided by the order of planning.
+// event is a scheduled action. Simultaneous events run in the order in which they were scheduled.
 type event struct {
 	at  time.Time
 	seq uint64

@@ -6,70 +6,72 @@ import (
 	"github.com/perigee-edge/perigee/runtime/overload"
 )
 
-// gate decides which requests a worker works on.
+// gate is a concurrency limiter.
 type gate interface {
 	Enter(now time.Time) *overload.Waiter
 	GiveUp(w *overload.Waiter) bool
-	// Exit ends a request: how long it was inside, computed, and waited for a processor meanwhile.
+	// Exit reports a finished request's total duration, CPU time and time spent waiting for a CPU.
 	Exit(took, computed, delayed time.Duration, now time.Time)
 	Pause(now time.Time)
 	Resume()
 }
 
-// Limit is a way to find how many requests may be inside.
+// Limit names a concurrency limiting algorithm.
 type Limit string
 
-// The ways. All but Ours know only how long a request was inside, as concurrency-limits does.
+// The algorithms. Those not based on runtime/overload see only request durations, like Netflix's
+// concurrency-limits.
 const (
 	Ours      Limit = "ours"      // runtime/overload
-	Alone     Limit = "alone"     // the same, on the only node that can take the requests
-	Few       Limit = "fixed 8"   // two for each processor
-	Many      Limit = "fixed 64"  // sixteen
-	AIMD      Limit = "AIMD"      // one more, or a tenth less when a request takes 200 ms
-	Vegas     Limit = "Vegas"     // by the shortest time ever seen
-	Gradient2 Limit = "Gradient2" // by the average of long
+	Alone     Limit = "alone"     // runtime/overload with no other node to fail over to
+	Few       Limit = "fixed 8"   // two per CPU
+	Many      Limit = "fixed 64"  // sixteen per CPU
+	AIMD      Limit = "AIMD"      // adds one, or backs off by 10 % when a request takes 200 ms
+	Vegas     Limit = "Vegas"     // compares latency with the minimum observed
+	Gradient2 Limit = "Gradient2" // compares latency with a long-term average
 )
 
-// Limits lists them.
+// Limits returns all algorithms.
 func Limits() []Limit { return []Limit{Ours, Alone, Few, Many, AIMD, Vegas, Gradient2} }
 
 func newGate(l Limit) gate {
 	switch l {
 	case Ours:
-		return production{overload.New(processors, 64*processors), &overload.Flow{}, false}
+		return productionLimiter{overload.New(processors, 64*processors), &overload.Flow{}, false}
 	case Alone:
-		return production{overload.New(processors, 64*processors), &overload.Flow{}, true}
+		return productionLimiter{overload.New(processors, 64*processors), &overload.Flow{}, true}
 	case Few:
-		return &classic{rule: fixed(2 * processors)}
+		return &inFlightLimiter{rule: fixed(2 * processors)}
 	case Many:
-		return &classic{rule: fixed(16 * processors)}
+		return &inFlightLimiter{rule: fixed(16 * processors)}
 	case AIMD:
-		return &classic{rule: &aimd{limit: firstLimit}}
+		return &inFlightLimiter{rule: &aimd{limit: firstLimit}}
 	case Vegas:
-		return &classic{rule: &vegas{limit: firstLimit}}
+		return &inFlightLimiter{rule: &vegas{limit: firstLimit}}
 	}
-	return &classic{rule: &gradient2{limit: firstLimit}}
+	return &inFlightLimiter{rule: &gradient2{limit: firstLimit}}
 }
 
-// production is the limiter of a node, with one function.
-type production struct {
+// productionLimiter wraps the real limiter with a single function.
+type productionLimiter struct {
 	*overload.Limiter
 	flow  *overload.Flow
 	alone bool
 }
 
-func (p production) Enter(now time.Time) *overload.Waiter {
+func (p productionLimiter) Enter(now time.Time) *overload.Waiter {
 	return p.Limiter.Enter(p.flow, p.alone, now)
 }
-func (p production) Pause(now time.Time) { p.Limiter.Pause(p.flow, now) }
-func (p production) Resume()             { p.Limiter.Resume(p.flow) }
+func (p productionLimiter) Pause(now time.Time) { p.Limiter.Pause(p.flow, now) }
+func (p productionLimiter) Resume()             { p.Limiter.Resume(p.flow) }
 
-func (p production) Exit(_, computed, delayed time.Duration, now time.Time) {
+func (p productionLimiter) Exit(_, computed, delayed time.Duration, now time.Time) {
 	p.Limiter.Exit(p.flow, computed, delayed, now)
 }
 
-// classic is a limit on all that is inside, whatever it does there, before the queue of runtime/overload.
-type classic struct {
+// inFlightLimiter limits all in-flight requests, including those waiting for I/O. It queues them as runtime/overload
+// does.
+type inFlightLimiter struct {
 	rule
 	busy    int
 	queue   []*overload.Waiter // the oldest first
@@ -78,8 +80,8 @@ type classic struct {
 
 const waitersPer = 64 // as in runtime/overload
 
-// Enter asks for a request.
-func (c *classic) Enter(now time.Time) *overload.Waiter {
+// Enter admits, queues or rejects a request.
+func (c *inFlightLimiter) Enter(now time.Time) *overload.Waiter {
 	if len(c.queue) == 0 {
 		if c.emptied = now; c.busy < c.Limit() {
 			c.busy++
@@ -99,16 +101,16 @@ func (c *classic) Enter(now time.Time) *overload.Waiter {
 	return w
 }
 
-func (c *classic) standing(now time.Time) bool { return now.Sub(c.emptied) > overload.Patience }
+func (c *inFlightLimiter) standing(now time.Time) bool { return now.Sub(c.emptied) > overload.Patience }
 
-// GiveUp takes a waiter back.
-func (c *classic) GiveUp(w *overload.Waiter) bool {
+// GiveUp removes a request from the queue.
+func (c *inFlightLimiter) GiveUp(w *overload.Waiter) bool {
 	c.queue = without(c.queue, w)
 	return true
 }
 
-// Exit ends a request.
-func (c *classic) Exit(took, _, _ time.Duration, now time.Time) {
+// Exit records a finished request.
+func (c *inFlightLimiter) Exit(took, _, _ time.Duration, now time.Time) {
 	c.Ended(took, c.busy)
 	c.busy--
 	for len(c.queue) > 0 && c.busy < c.Limit() {
@@ -123,8 +125,8 @@ func (c *classic) Exit(took, _, _ time.Duration, now time.Time) {
 	}
 }
 
-// Pause and Resume change nothing: from outside nobody sees what a request does.
-func (c *classic) Pause(time.Time) {}
+// Pause does nothing, because this limiter cannot observe I/O waits.
+func (c *inFlightLimiter) Pause(time.Time) {}
 
-// Resume is the end of a Pause.
-func (c *classic) Resume() {}
+// Resume does nothing, because this limiter cannot observe I/O waits.
+func (c *inFlightLimiter) Resume() {}

@@ -6,21 +6,21 @@ import (
 	"time"
 )
 
-// Kind is how long requests take.
+// Kind is a distribution of service times.
 type Kind string
 
 // The kinds of requests.
 const (
 	Fixed       Kind = "fixed"        // compute for 25 ms
-	Exponential Kind = "exponential"  // for 25 ms on average
+	Exponential Kind = "exponential"  // compute for 25 ms on average
 	HeavyTailed Kind = "heavy-tailed" // Pareto with shape 2.2
-	Waiting     Kind = "waiting"      // compute for 5 ms, and wait for something outside in the middle: exponential, 100 ms on average
+	Waiting     Kind = "waiting"      // compute for 5 ms, with an exponentially distributed I/O wait (mean 100 ms) in between
 )
 
-// Kinds lists them.
+// Kinds returns all distributions.
 func Kinds() []Kind { return []Kind{Fixed, Exponential, HeavyTailed, Waiting} }
 
-// computing is for how long a request computes on average.
+// computing returns the mean CPU time of a request.
 func (k Kind) computing() time.Duration {
 	if k == Waiting {
 		return 5 * time.Millisecond
@@ -28,8 +28,8 @@ func (k Kind) computing() time.Duration {
 	return 25 * time.Millisecond
 }
 
-// draw makes a request.
-func (k Kind) draw(rng *rand.Rand) *request {
+// randomRequest generates a random request.
+func (k Kind) randomRequest(rng *rand.Rand) *request {
 	const shape, outside = 2.2, 100 * time.Millisecond
 	work := k.computing().Seconds()
 	switch k {

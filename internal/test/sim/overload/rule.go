@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// rule moves a limit by how long requests were inside, as Netflix's concurrency-limits has it, with its defaults
-// but where a comment says otherwise.
-// A refusal moves none of them: the queue before the limit refuses, which says nothing of what is inside.
+// rule adjusts a concurrency limit based on latency. The implementations follow Netflix's concurrency-limits,
+// with its defaults unless noted. They ignore rejections, which come from the queue and say nothing about
+// running requests.
 type rule interface {
 	Limit() int
-	Ended(took time.Duration, inside int) // a request, and how many were inside with it
+	Ended(took time.Duration, inside int) // reports a request's duration and the number in flight
 }
 
 const (
@@ -20,13 +20,13 @@ const (
 
 func bound(l float64) float64 { return min(mostLimit, max(1, l)) }
 
-// fixed never moves.
+// fixed is a constant limit.
 type fixed int
 
 func (f fixed) Limit() int               { return int(f) }
 func (f fixed) Ended(time.Duration, int) {}
 
-// aimd adds one, or takes a tenth away.
+// aimd increases the limit by one or decreases it by 10 %.
 type aimd struct{ limit float64 }
 
 const tooLong = 200 * time.Millisecond // the default, 5 s, would never be reached here
@@ -42,14 +42,14 @@ func (a *aimd) Ended(took time.Duration, inside int) {
 	}
 }
 
-// vegas estimates the queue inside from the shortest time seen.
+// vegas estimates the queue length from the minimum observed latency.
 type vegas struct {
 	limit    float64
 	shortest time.Duration
 	seen     int
 }
 
-const probeEvery = 30 // times the limit: then the shortest time is looked for anew
+const probeEvery = 30 // the minimum latency is reset after probeEvery * limit requests
 
 func (v *vegas) Limit() int { return int(v.limit) }
 
@@ -73,7 +73,7 @@ func (v *vegas) Ended(took time.Duration, inside int) {
 	v.limit = bound(v.limit)
 }
 
-// gradient2 compares a request's time with the average of hundreds.
+// gradient2 compares each latency with a long-term average.
 type gradient2 struct {
 	limit float64
 	long  float64 // seconds

@@ -37,8 +37,8 @@ func TestSameQueue(t *testing.T) {
 	const n = 2 * processors
 	for _, load := range []float64{0.8, 3} {
 		c := Config{Seed: 1, Kind: HeavyTailed, Load: load}
-		theirs := run(c, production{overload.New(n, n), &overload.Flow{}, false})
-		if mine := run(c, &classic{rule: fixed(n)}); mine != theirs {
+		theirs := run(c, productionLimiter{overload.New(n, n), &overload.Flow{}, false})
+		if mine := run(c, &inFlightLimiter{rule: fixed(n)}); mine != theirs {
 			t.Errorf("at %g: %+v, in runtime/overload %+v", load, mine, theirs)
 		}
 	}

@@ -1,9 +1,7 @@
-// Package overload simulates one worker that is asked for too much, or nearly: with the limit and the queues of
-// runtime/overload, and with other ways to find a limit for the same queue. Time is simulated, and a run depends
-// on nothing but its Config. It is for tests and figures only.
+// Package overload simulates a worker at or above its capacity, to compare runtime/overload with other
+// concurrency limiters. A run uses simulated time and is determined by its Config.
 //
-// The worker's processors are shared evenly among the requests that compute. A request that waits for the world
-// outside needs none. What switching between requests costs is not simulated.
+// Running requests share the CPUs evenly, and requests waiting for I/O use none. Context switches are free.
 package overload
 
 import (
@@ -16,45 +14,45 @@ import (
 )
 
 const (
-	processors = 4
-	length     = 30 * time.Second
-	warmUp     = 5 * time.Second // its requests are not counted
-	inTime     = time.Second     // an answer after that is worth nothing
+	processors      = 4
+	length          = 30 * time.Second
+	warmUp          = 5 * time.Second // requests in this period are not counted
+	goodputDeadline = time.Second     // slower responses do not count as goodput
 )
 
-// Config says what is simulated.
+// Config configures a simulation.
 type Config struct {
 	Seed  uint64
 	Kind  Kind
 	Limit Limit
-	Load  float64 // how much comes for each that the processors can do
+	Load  float64 // offered load as a multiple of CPU capacity
 }
 
-// Result is what came of it.
+// Result is the outcome of a simulation.
 type Result struct {
-	Goodput float64       // answers in time, as a share of what was asked or could be done, whichever is less
-	P99     time.Duration // 99 of 100 answers took no longer
+	Goodput float64       // timely responses as a fraction of the offered load or the capacity, whichever is lower
+	P99     time.Duration // 99th percentile latency
 	Refused float64       // share of the requests
 }
 
-// request is on its way through the worker.
+// request is a simulated in-flight request.
 type request struct {
 	came    time.Duration
-	left    [2]float64 // seconds of computing, before and after the wait outside
+	left    [2]float64 // remaining CPU seconds before and after the I/O wait
 	outside time.Duration
-	back    time.Duration // when that wait is over
+	back    time.Duration // when the I/O wait ends
 	entered time.Duration
-	work    float64 // seconds that it computed
-	delayed float64 // seconds that it waited for a processor
+	work    float64 // CPU seconds used
+	delayed float64 // seconds spent waiting for a CPU
 	counted bool
 }
 
-// worker is a run.
+// worker holds the state of a simulation.
 type worker struct {
 	now       time.Duration
 	gate      gate
 	computing []*request
-	away      []*request // waiting for the world outside
+	away      []*request // waiting for I/O
 	waiting   []*waiter
 	took      []time.Duration
 	refused   int
@@ -68,7 +66,7 @@ type waiter struct {
 	w        *overload.Waiter
 }
 
-// Run simulates.
+// Run runs a simulation.
 func Run(c Config) Result { return run(c, newGate(c.Limit)) }
 
 func run(c Config, g gate) Result {
@@ -79,7 +77,7 @@ func run(c Config, g gate) Result {
 	for wk.now < length {
 		at, what := next, func() {
 			next += seconds(every * rng.ExpFloat64())
-			wk.ask(c.Kind.draw(rng))
+			wk.ask(c.Kind.randomRequest(rng))
 		}
 		sooner := func(t time.Duration, do func()) {
 			if t < at {
@@ -87,7 +85,7 @@ func run(c Config, g gate) Result {
 			}
 		}
 		for _, r := range wk.computing {
-			sooner(wk.now+seconds(r.left[0]/wk.rate()), func() { wk.ends(r) })
+			sooner(wk.now+seconds(r.left[0]/wk.rate()), func() { wk.finishPhase(r) })
 		}
 		for _, r := range wk.away {
 			sooner(r.back, func() { wk.comesBack(r) })
@@ -99,7 +97,7 @@ func run(c Config, g gate) Result {
 		what()
 	}
 	slices.Sort(wk.took)
-	good, _ := slices.BinarySearch(wk.took, inTime+1)
+	good, _ := slices.BinarySearch(wk.took, goodputDeadline+1)
 	span := (length - warmUp).Seconds()
 	worth := min(float64(wk.asked), span*processors/c.Kind.computing().Seconds())
 	res := Result{Goodput: float64(good) / worth, Refused: float64(wk.refused) / float64(wk.asked)}
@@ -111,7 +109,7 @@ func run(c Config, g gate) Result {
 
 func seconds(s float64) time.Duration { return time.Duration(math.Ceil(s * float64(time.Second))) }
 
-// rate is how fast each request computes.
+// rate returns the fraction of a CPU that each running request gets.
 func (wk *worker) rate() float64 { return min(1, processors/float64(len(wk.computing))) }
 
 func (wk *worker) advance(to time.Duration) {
@@ -125,7 +123,7 @@ func (wk *worker) advance(to time.Duration) {
 	wk.now = to
 }
 
-// time returns now as the limiter wants it.
+// time returns the simulated time as a time.Time.
 func (wk *worker) time() time.Time { return time.Unix(0, 0).Add(wk.now) }
 
 func (wk *worker) ask(r *request) {
@@ -166,8 +164,8 @@ func (wk *worker) givesUp(w *waiter) {
 	wk.refuse(w.r)
 }
 
-// ends is called when a request has computed what it had to.
-func (wk *worker) ends(r *request) {
+// finishPhase is called when a request finishes a phase of computation.
+func (wk *worker) finishPhase(r *request) {
 	wk.computing = without(wk.computing, r)
 	if r.outside > 0 {
 		r.back, r.outside = wk.now+r.outside, 0

@@ -9,11 +9,11 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// loadTime is how long a simulated holder takes to fetch and load what it is planned to hold.
+// loadTime is the time that a simulated replica takes to fetch and load a function.
 const loadTime = 2 * time.Second
 
-// Clock lets time pass in a cluster: each node decides what it is responsible for, all plan with that, and
-// holders become warm. Rows reach everybody at once.
+// Clock advances a simulated cluster. On each tick, nodes make their scaling decisions, plans are recomputed
+// and replicas load their functions. Node statuses propagate instantly.
 type Clock struct {
 	View  *perigee.View
 	Fleet *placement.Fleet
@@ -23,7 +23,7 @@ type Clock struct {
 	planned map[perigee.RevisionID]map[perigee.NodeID]time.Time
 }
 
-// NewClock begins with a View. Its nodes' rows are changed in place.
+// NewClock returns a Clock that modifies the node statuses of v in place.
 func NewClock(v *perigee.View) *Clock {
 	c := &Clock{
 		View: v, Fleet: placement.NewFleet(v), Now: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC),
@@ -35,12 +35,12 @@ func NewClock(v *perigee.View) *Clock {
 	return c
 }
 
-// Set replaces a node's row.
+// Set updates a node's status.
 func (c *Clock) Set(id perigee.NodeID, change func(*perigee.Peer)) {
 	c.View = withNode(c.View, id, change)
 }
 
-// Tick lets one second pass.
+// Tick advances the simulation by one second.
 func (c *Clock) Tick() {
 	c.Now = c.Now.Add(time.Second)
 	for _, id := range slices.Sorted(maps.Keys(c.scalers)) {
@@ -55,7 +55,7 @@ func (c *Clock) Tick() {
 	}
 }
 
-// load has the holders of a function load it, and the others let go of it.
+// load loads a function on its replicas and unloads it on other nodes.
 func (c *Clock) load(fn *perigee.Function) {
 	since := c.planned[fn.Live.ID]
 	if since == nil {

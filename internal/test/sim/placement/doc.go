@@ -1,4 +1,3 @@
-// Package placement measures the planner of package placement in made worlds: how fast it is, and how
-// much moves. It has no model of its own of where code should run; what it asks is the code that nodes
-// run. It starts no goroutine. For tests and figures only.
+// Package placement measures the speed, stability and quality of the production planner on generated clusters.
+// It is for tests and benchmarks only, and starts no goroutines.
 package placement

@@ -13,21 +13,21 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// holderCost is what a holder counts, in the waiting of a second: the gain from which on one is added.
-const holderCost = time.Duration(placement.EnterGain) * time.Millisecond
+// replicaCost is the cost of a replica, expressed as client waiting time per second. It equals the saving at
+// which the planner adds a replica.
+const replicaCost = time.Duration(placement.EnterGain) * time.Millisecond
 
-// Regret makes a small world, lets demand settle there for ten minutes, and returns by which part what callers
-// wait and holders cost, together, are more than with the best holders that the policy allows. Those are found
-// by trying all.
+// Regret simulates a small cluster for ten minutes and returns the plan's relative extra cost over the optimum,
+// which it finds by exhaustive search. The cost is client latency plus the cost of the replicas.
 func Regret(r *rand.Rand) (float64, error) {
-	v, fn := small(r)
+	v, fn := smallCluster(r)
 	c := NewClock(v)
 	for range 600 {
 		c.Tick()
 	}
 	calls := placement.CallsOf(c.View, nil)[fn.Name]
 	cost := func(holders []perigee.NodeID) float64 {
-		return float64(calls.Waiting(fn, holders, c.View) + time.Duration(len(holders))*holderCost)
+		return float64(calls.Waiting(fn, holders, c.View) + time.Duration(len(holders))*replicaCost)
 	}
 	got := c.Fleet.Plan(fn)
 	best := math.Inf(1)
@@ -39,18 +39,18 @@ func Regret(r *rand.Rand) (float64, error) {
 				holders = append(holders, id)
 			}
 		}
-		if len(holders) == bits.OnesCount(set) && fits(fn.Policy(), holders, v) {
+		if len(holders) == bits.OnesCount(set) && satisfiesPolicy(fn.Policy(), holders, v) {
 			best = min(best, cost(holders))
 		}
 	}
-	if !fits(fn.Policy(), got.Holders, v) || math.IsInf(best, 1) {
-		return 0, fmt.Errorf("%v do not fit %+v", got.Holders, *fn.Policy())
+	if !satisfiesPolicy(fn.Policy(), got.Holders, v) || math.IsInf(best, 1) {
+		return 0, fmt.Errorf("replicas %v do not satisfy policy %+v", got.Holders, *fn.Policy())
 	}
 	return cost(got.Holders)/best - 1, nil
 }
 
-// small is a world of eight nodes with one function that some regions call.
-func small(r *rand.Rand) (*perigee.View, *perigee.Function) {
+// smallCluster generates eight nodes and one function with demand from random regions.
+func smallCluster(r *rand.Rand) (*perigee.View, *perigee.Function) {
 	catalogue := perigee.BuiltinRegions()
 	all := catalogue.All()
 	r.Shuffle(len(all), func(i, k int) { all[i], all[k] = all[k], all[i] })
@@ -67,7 +67,7 @@ func small(r *rand.Rand) (*perigee.View, *perigee.Function) {
 	}
 	slots := uint32(r.IntN(2) * 8)
 	for range 1 + r.IntN(6) {
-		asked := math.Pow(10, 1+3*r.Float64()) // hundredths of a request: 0.1 to 100 a second
+		asked := math.Pow(10, 1+3*r.Float64()) // 0.1 to 100 requests per second, in hundredths
 		p := v.Observed.Nodes[ids[r.IntN(len(ids))]]
 		p.Traffic = map[string]perigee.Traffic{"hello": {Asked: uint32(asked), Busy: uint32(asked * 0.2 * r.Float64()), Slots: slots}}
 	}
@@ -95,8 +95,8 @@ func small(r *rand.Rand) (*perigee.View, *perigee.Function) {
 	return v, fn
 }
 
-// fits reports whether these holders are what the policy asks for, all nodes being in service.
-func fits(p *perigee.Policy, holders []perigee.NodeID, v *perigee.View) bool {
+// satisfiesPolicy reports whether the replicas satisfy the policy, assuming that all nodes are healthy.
+func satisfiesPolicy(p *perigee.Policy, holders []perigee.NodeID, v *perigee.View) bool {
 	allowed, in := 0, map[perigee.Region]int{}
 	for id, n := range v.Observed.Nodes {
 		_, ok := placement.Allowed(p, n.NodeClaims, v.Desired.Regions)

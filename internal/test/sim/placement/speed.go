@@ -11,15 +11,14 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// Full times a plan of everything.
+// Full measures the time to plan all functions from scratch.
 func Full(v *perigee.View) (*placement.Fleet, time.Duration) {
 	began := time.Now()
 	f := placement.NewFleet(v)
 	return f, time.Since(began)
 }
 
-// Deltas times plans that follow one change each: a node that goes, one that comes back, and a function
-// that gets another policy. It returns the median of some tries of each, which are drawn by r.
+// Deltas returns the median time to replan after a random node leaves, a node rejoins, or a policy changes.
 func Deltas(r *rand.Rand, v *perigee.View, f *placement.Fleet, tries int) (leave, join, function time.Duration) {
 	var leaves, joins, functions []time.Duration
 	ids, names := slices.Sorted(maps.Keys(v.Observed.Nodes)), slices.Sorted(maps.Keys(v.Desired.Functions))
@@ -61,8 +60,8 @@ func withNode(v *perigee.View, id perigee.NodeID, change func(*perigee.Peer)) *p
 	return &perigee.View{Desired: v.Desired, Observed: &perigee.Observed{Nodes: nodes, At: v.Observed.At}}
 }
 
-// Moves returns which part of all holders are others when one node is gone, as the mean over every node.
-// What that node held must move, so 1/nodes is the least.
+// Moves returns the mean fraction of replicas that move when one node leaves. The minimum is 1/nodes, because
+// that node's replicas must move.
 func Moves(v *perigee.View) float64 {
 	before := placement.NewFleet(v)
 	moved, held := 0, 0
@@ -81,7 +80,7 @@ func Moves(v *perigee.View) float64 {
 	return float64(moved) / float64(held)
 }
 
-// Same reports the first function whose plan is not the one that is made anew; "" = none.
+// Same returns the first function whose incremental plan differs from a fresh one, or "" if all match.
 func Same(f *placement.Fleet, v *perigee.View) string {
 	fresh := placement.NewFleet(v)
 	for _, name := range slices.Sorted(maps.Keys(v.Desired.Functions)) {

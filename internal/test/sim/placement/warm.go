@@ -11,31 +11,29 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// The world of WarmShare.
+// Parameters of WarmShare.
 const (
-	warmNodes     = 6    // in as many regions
-	warmFunctions = 1000 // called by Zipf's law with exponent 1
+	warmNodes     = 6    // one per region
+	warmFunctions = 1000 // popularity follows Zipf's law with exponent 1
 	warmRoom      = warmFunctions / 5
-	warmRate      = 200.0 // requests a second of all functions together, from all regions alike
+	warmRate      = 200.0 // total requests per second, spread evenly over the regions
 	warmGrace     = 10 * time.Second
 )
 
-// pool is the memory of a node for loaded code, and what it knows of the functions that it holds.
+// pool tracks a node's loaded functions and their request history.
 type pool struct {
 	last map[int]time.Time // when loaded functions had their last request
 	idle map[int]*placement.Idle
 }
 
-// WarmShare has clients call many functions for an hour, and returns which part of the requests found their
-// function loaded on the node where they ran. Each node has room for the code of a fifth of them. The planner
-// says who may hold what, a request goes to the nearest holder that has it loaded, else to the nearest, which
-// loads it. A node unloads what its histogram says and, where room is short, what was not used for longest.
-// The functions were deployed before, each to its holders, in an order that says nothing of how often they are
-// called. No function keeps code warm by its policy.
+// WarmShare simulates an hour of traffic and returns the fraction of requests with a warm start. Each node has
+// memory for a fifth of the functions. A request goes to the nearest warm replica, or else to the nearest
+// replica. Nodes unload functions based on their idle-time histograms, and evict the least recently used when
+// memory is full. The initial deploy order is independent of popularity, and no policy keeps a function warm.
 func WarmShare(r *rand.Rand) (share float64, requests int) {
 	v := World(r, warmNodes, 0)
 	for _, p := range v.Observed.Nodes {
-		p.Memory = 4 * perigee.GiB // alike, as their room is
+		p.Memory = 4 * perigee.GiB // all nodes have the same capacity
 	}
 	for i := range warmFunctions {
 		fn := Function(fmt.Sprintf("fn-%d", i), perigee.Policy{Warm: map[string]int{"eu": 0}})
@@ -58,7 +56,7 @@ func WarmShare(r *rand.Rand) (share float64, requests int) {
 			pools[id].use(i, now)
 		}
 	}
-	sums := make([]float64, warmFunctions) // sums of Zipf's weights up to each
+	sums := make([]float64, warmFunctions) // cumulative Zipf weights
 	sum := 0.0
 	for i := range sums {
 		sum += 1 / float64(i+1)
@@ -83,7 +81,7 @@ func WarmShare(r *rand.Rand) (share float64, requests int) {
 	return float64(warm) / float64(requests), requests
 }
 
-// choose returns the nearest holder that has a function loaded, else the nearest.
+// choose returns the nearest warm replica, or the nearest replica if none is warm.
 func choose(holders []perigee.NodeID, i int, pools map[perigee.NodeID]*pool, v *perigee.View, entry perigee.NodeID) (best perigee.NodeID, loaded bool) {
 	from, _ := v.Desired.Regions.Lookup(v.Observed.Nodes[entry].Region)
 	var least time.Duration
@@ -98,7 +96,7 @@ func choose(holders []perigee.NodeID, i int, pools map[perigee.NodeID]*pool, v *
 	return best, loaded
 }
 
-// use notes a request, and makes room.
+// use records a request and evicts a function if necessary.
 func (p *pool) use(i int, now time.Time) {
 	h := p.idle[i]
 	if h == nil {
@@ -119,7 +117,7 @@ func (p *pool) use(i int, now time.Time) {
 	p.last[i] = now
 }
 
-// sweep unloads what no request is likely to come for.
+// sweep unloads functions that are unlikely to be requested soon.
 func (p *pool) sweep(now time.Time) {
 	for i, last := range p.last {
 		if !p.idle[i].Loaded(now.Sub(last), warmGrace) {

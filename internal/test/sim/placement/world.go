@@ -7,8 +7,8 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// World makes a cluster: nodes of various sizes in three zones of every built-in region, and functions
-// with the policies that people write.
+// World generates a cluster with nodes of various sizes in three zones of every built-in region, and functions
+// with typical policies.
 func World(r *rand.Rand, nodes, functions int) *perigee.View {
 	catalogue := perigee.BuiltinRegions()
 	regions := catalogue.All()
@@ -28,7 +28,7 @@ func World(r *rand.Rand, nodes, functions int) *perigee.View {
 		v.Observed.Nodes[p.ID] = p
 	}
 	for i := range functions {
-		fn := Function(fmt.Sprintf("fn-%d", i), policies(r))
+		fn := Function(fmt.Sprintf("fn-%d", i), randomPolicy(r))
 		v.Desired.Functions[fn.Name] = fn
 	}
 	return v
@@ -41,8 +41,8 @@ func Function(name string, p perigee.Policy) *perigee.Function {
 	}}
 }
 
-// policies draws one: most functions have no rule.
-func policies(r *rand.Rand) perigee.Policy {
+// randomPolicy returns a random policy, which is usually empty.
+func randomPolicy(r *rand.Rand) perigee.Policy {
 	switch r.IntN(20) {
 	case 0:
 		return perigee.Policy{Residency: []string{"eu"}}

@@ -10,13 +10,13 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 )
 
-// peerKey is where the mesh puts who sent a hop, as its certificate says.
+// peerKey is the context key for the authenticated sender of a forwarded request.
 type peerKey struct{}
 
-// local runs functions, and is where a violation is seen.
-type local struct{ m *machine }
+// stubRuntime is a stub runtime that detects functions running on forbidden nodes.
+type stubRuntime struct{ m *machine }
 
-func (l local) Invoke(_ context.Context, fn *perigee.Function, _ perigee.RevisionID, rw http.ResponseWriter, _ *http.Request) (edgeproxy.Result, error) {
+func (l stubRuntime) Invoke(_ context.Context, fn *perigee.Function, _ perigee.RevisionID, rw http.ResponseWriter, _ *http.Request) (edgeproxy.Result, error) {
 	w := l.m.world
 	w.Ran++
 	if !w.allowed(fn.Policy(), l.m.NodeClaims) {
@@ -31,12 +31,12 @@ func (l local) Invoke(_ context.Context, fn *perigee.Function, _ perigee.Revisio
 	return edgeproxy.Result{Start: edgeproxy.StartWarm}, err
 }
 
-func (l local) Load(perigee.RevisionID) perigee.Load { return perigee.Load{Slots: 4} }
+func (l stubRuntime) Load(perigee.RevisionID) perigee.Load { return perigee.Load{Slots: 4} }
 
-// hops is the mesh: a call.
-type hops struct{ m *machine }
+// stubTransport forwards requests between nodes by direct function calls.
+type stubTransport struct{ m *machine }
 
-func (h hops) RoundTrip(ctx context.Context, to perigee.NodeID, r *http.Request) (*http.Response, perigee.Load, error) {
+func (h stubTransport) RoundTrip(ctx context.Context, to perigee.NodeID, r *http.Request) (*http.Response, perigee.Load, error) {
 	w, worker := h.m.world, h.m.world.byID[to]
 	w.Hopped++
 	if fn := h.m.view.Desired.Functions[r.Header.Get("Perigee-Hop-Function")]; fn == nil || !w.allowed(fn.Policy(), worker.NodeClaims) {
@@ -45,18 +45,18 @@ func (h hops) RoundTrip(ctx context.Context, to perigee.NodeID, r *http.Request)
 	if !worker.up {
 		return nil, perigee.Load{}, &perigee.HopError{Node: to, Code: perigee.RefusedSilent}
 	}
-	res := worker.take(h.m, r.Clone(ctx), h.m)
+	res := worker.serveHop(h.m, r.Clone(ctx), h.m)
 	if res.refused != "" {
 		return nil, perigee.Load{}, &perigee.HopError{Node: to, Code: res.refused}
 	}
 	return res.Result(), perigee.Load{Slots: 4}, nil
 }
 
-func (h hops) RTT(perigee.NodeID) (time.Duration, bool) { return 0, false }
+func (h stubTransport) RTT(perigee.NodeID) (time.Duration, bool) { return 0, false }
 
-// take has a node's worker serve a hop of another node. sender is that node if it is honest.
-func (m *machine) take(from *machine, r *http.Request, sender *machine) *answer {
-	res := &answer{ResponseRecorder: httptest.NewRecorder()}
+// serveHop serves a request forwarded by from. sender equals from unless the request is forged.
+func (m *machine) serveHop(from *machine, r *http.Request, sender *machine) *hopResponse {
+	res := &hopResponse{ResponseRecorder: httptest.NewRecorder()}
 	m.world.flight = sender
 	defer func() { m.world.flight = nil }()
 	ctx, cancel := context.WithTimeout(context.WithValue(r.Context(), peerKey{}, from.NodeClaims), time.Second)
@@ -65,12 +65,12 @@ func (m *machine) take(from *machine, r *http.Request, sender *machine) *answer 
 	return res
 }
 
-// answer is the response to a hop.
-type answer struct {
+// hopResponse is the response to a hop.
+type hopResponse struct {
 	*httptest.ResponseRecorder
 	refused perigee.RefuseCode
 }
 
-func (a *answer) Accept(perigee.Load)                                      {}
-func (a *answer) Refuse(code perigee.RefuseCode, _ perigee.Load, _ string) { a.refused = code }
-func (a *answer) SetLoad(perigee.Load)                                     {}
+func (a *hopResponse) Accept(perigee.Load)                                      {}
+func (a *hopResponse) Refuse(code perigee.RefuseCode, _ perigee.Load, _ string) { a.refused = code }
+func (a *hopResponse) SetLoad(perigee.Load)                                     {}

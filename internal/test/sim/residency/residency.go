@@ -1,10 +1,9 @@
-// Package residency tries to get code, requests, bytes, secrets, keys and lines of logs out of where the rules of
-// placement keep them: real fronts and workers (package edgeproxy) and the real planner on nodes whose views
-// are stale and differ, which fail, and which lie to one another. What is allowed is judged by a reading of
-// the rules of its own.
+// Package residency checks that code, requests, secrets, keys and logs stay within their placement rules. It
+// runs the real gateway and planner on nodes that have stale Views, fail, and send forged messages. An
+// independent implementation of the rules detects violations.
 //
-// A world is for one goroutine. It has no network and no disk: what nodes do to their disks is tried with
-// real nodes, in package devcluster.
+// A World is not safe for concurrent use. It has no network or disk; the tests in package devcluster cover data
+// on disk.
 package residency
 
 import (
@@ -24,21 +23,21 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// Count is what a campaign saw. The first eight are violations.
+// Count holds the results of a simulation. The first eight fields count violations.
 type Count struct {
 	Runs      int // how often a function ran on a node that its view, or the sender's, excludes
-	Hops      int // sent to such a node
-	Plaintext int // requests that a gateway outside took, rather than passed on or refused
-	Bytes     int // holders planned outside
-	Secrets   int // nodes outside that a secret would be sealed to
-	Keys      int // nodes outside that may have the key of a host, or that connections are passed to
-	Logs      int // lines of nodes outside that say what a client said, or where it is
-	Labels    int // values of metrics' labels, on any node, that do
+	Hops      int // requests forwarded to an excluded node
+	Plaintext int // requests that an excluded gateway handled instead of passing through or rejecting
+	Bytes     int // replicas planned on excluded nodes
+	Secrets   int // excluded nodes that a secret would be encrypted for
+	Keys      int // excluded nodes that may get a host's TLS key or passed-through connections
+	Logs      int // log lines on excluded nodes that contain client data or addresses
+	Labels    int // metric labels on any node that contain client data or addresses
 
-	Steps, Ran, Hopped, Refused, Held, Sealed, Terminated, Kept, Lines, Series int // how much there was to see
+	Steps, Ran, Hopped, Refused, Held, Sealed, Terminated, Kept, Lines, Series int // totals, to verify coverage
 }
 
-// Violations is their sum.
+// Violations returns the total number of violations.
 func (c *Count) Violations() int {
 	return c.Runs + c.Hops + c.Plaintext + c.Bytes + c.Secrets + c.Keys + c.Logs + c.Labels
 }
@@ -54,9 +53,9 @@ type World struct {
 	nodes   []*machine
 	byID    map[perigee.NodeID]*machine
 	regions *perigee.Regions
-	live    map[string]*perigee.Function // as the last deploy left them; nodes may not have heard of it
+	live    map[string]*perigee.Function // the latest deploys, which nodes may not have received yet
 	serial  int
-	flight  *machine // the sender of the hop under way; nil = a client asks, or somebody forges
+	flight  *machine // sender of the current forwarded request; nil for client and forged requests
 }
 
 // machine is a node.
@@ -66,24 +65,24 @@ type machine struct {
 	front *edgeproxy.Proxy
 	view  *perigee.View
 	up    bool
-	notes notes
+	notes telemetry
 }
 
-// New makes a world with the nodes of homes and no function.
+// New creates a simulated cluster with no functions.
 func New(seed uint64) (*World, error) {
 	w := &World{rng: rand.New(rand.NewPCG(seed, 1)), byID: map[perigee.NodeID]*machine{}, regions: perigee.BuiltinRegions(), live: map[string]*perigee.Function{}}
 	for i, region := range homes {
-		m := &machine{NodeClaims: perigee.NodeClaims{ID: perigee.NodeID(fmt.Sprintf("%s-%d", region, i)), Region: region}, world: w, up: true, notes: notes{metrics: prometheus.NewRegistry()}}
+		m := &machine{NodeClaims: perigee.NodeClaims{ID: perigee.NodeID(fmt.Sprintf("%s-%d", region, i)), Region: region}, world: w, up: true, notes: telemetry{metrics: prometheus.NewRegistry()}}
 		if i%3 == 0 {
 			m.Labels = map[string]string{"disk": "encrypted"}
 		}
 		w.nodes, w.byID[m.ID] = append(w.nodes, m), m
 	}
 	for _, m := range w.nodes {
-		m.view = w.now()
+		m.view = w.currentView()
 		var err error
 		m.front, err = edgeproxy.New(edgeproxy.Config{
-			Self: m.ID, Region: m.Region, View: func() *perigee.View { return m.view }, Local: local{m}, Hops: hops{m},
+			Self: m.ID, Region: m.Region, View: func() *perigee.View { return m.view }, Local: stubRuntime{m}, Hops: stubTransport{m},
 			Peer: func(r *http.Request) (perigee.NodeClaims, bool) {
 				c, ok := r.Context().Value(peerKey{}).(perigee.NodeClaims)
 				return c, ok
@@ -97,8 +96,8 @@ func New(seed uint64) (*World, error) {
 	return w, nil
 }
 
-// now is the View of a node that has heard of everything. All nodes claim to have every function warm.
-func (w *World) now() *perigee.View {
+// currentView returns an up-to-date View in which every function is warm on every node.
+func (w *World) currentView() *perigee.View {
 	d := perigee.Desired{Domain: "fn.test", Functions: map[string]*perigee.Function{}, Regions: w.regions, Revoked: map[perigee.NodeID]bool{}}
 	warm := map[perigee.RevisionID]perigee.Warmth{}
 	for name, fn := range w.live {
@@ -116,7 +115,7 @@ func (w *World) now() *perigee.View {
 	return &perigee.View{Desired: perigee.NewDesired(d), Observed: o}
 }
 
-// Step does one thing at random.
+// Step performs one random action.
 func (w *World) Step() {
 	w.Steps++
 	m := w.nodes[w.rng.IntN(len(w.nodes))]
@@ -124,27 +123,27 @@ func (w *World) Step() {
 	case n < 1:
 		w.deploy()
 	case n < 4:
-		m.view = w.now() // it hears of what happened
+		m.view = w.currentView() // the node catches up
 	case n < 5:
 		m.up = false
 	case n < 6:
 		m.up = true
 	case n < 14:
-		w.ask(m)
+		w.sendRequest(m)
 	case n < 18:
 		w.forge(m)
 	default:
-		w.look(m)
+		w.checkDecisions(m)
 	}
 }
 
-// pick returns one of some.
+// pick returns a random element.
 func pick[T any](w *World, of ...T) T { return of[w.rng.IntN(len(of))] }
 
-// hosts is at how many hosts the functions answer: the last four share two.
+// hosts is the number of host names. The last four functions share two hosts.
 const hosts = functions - 2
 
-// deploy makes or moves a function.
+// deploy creates a function or changes its placement.
 func (w *World) deploy() {
 	i := w.rng.IntN(functions)
 	name := fmt.Sprintf("f%d", i)
@@ -175,15 +174,15 @@ func (w *World) deploy() {
 	w.live[name] = fn
 }
 
-// ask sends a client's request to a gateway, with and without TLS, and with what clients may try.
-func (w *World) ask(m *machine) {
+// sendRequest sends a randomized client request to a gateway, with or without TLS.
+func (w *World) sendRequest(m *machine) {
 	if !m.up || len(w.live) == 0 {
 		return
 	}
 	host := fmt.Sprintf("h%d.example.com", w.rng.IntN(hosts))
 	r := httptest.NewRequest(pick(w, "GET", "POST"), "http://"+host+pick(w, "/", "/api", "/api/x"), nil)
 	r.URL.Scheme, r.URL.Host = "", ""
-	w.fill(r, !w.resident(m.view, host, m.NodeClaims))
+	w.addMarkers(r, !w.resident(m.view, host, m.NodeClaims))
 	if w.rng.IntN(3) > 0 {
 		r.TLS = &tls.ConnectionState{ServerName: host, HandshakeComplete: true}
 	}
@@ -208,7 +207,7 @@ func (w *World) ask(m *machine) {
 	}
 }
 
-// forge has a node send another a hop, or a connection, that it should not, or that lies.
+// forge sends a forbidden or forged request or connection to another node.
 func (w *World) forge(from *machine) {
 	to := pick(w, w.nodes...)
 	names := slices.Sorted(func(yield func(string) bool) {
@@ -224,7 +223,7 @@ func (w *World) forge(from *machine) {
 	fn := w.live[pick(w, names...)]
 	r := httptest.NewRequest("POST", "http://"+fn.Live.Manifest.Routes[0].Host+"/", strings.NewReader("x"))
 	known := to.view.Desired.Functions[fn.Name]
-	client := w.fill(r, known != nil && !w.in(known.Policy().Residency, to.NodeClaims))
+	client := w.addMarkers(r, known != nil && !w.in(known.Policy().Residency, to.NodeClaims))
 	entry := from
 	if w.rng.IntN(3) == 0 {
 		entry = pick(w, w.nodes...)
@@ -239,17 +238,17 @@ func (w *World) forge(from *machine) {
 			r.Header.Set("Perigee-Hop-"+k, v)
 		}
 	}
-	res := to.take(from, r, nil)
+	res := to.serveHop(from, r, nil)
 	if res.refused != "" {
 		w.Refused++
 	}
 	if len(r.Header["Perigee-Hop-Pass"]) > 0 && res.refused == perigee.RefusedNotHere && !w.resident(to.view, r.Host, to.NodeClaims) {
-		w.Keys++ // it would have taken it, had it listened for HTTPS
+		w.Keys++ // the node would have accepted the connection if it had an HTTPS listener
 	}
 }
 
-// look judges what a node would keep, seal and pass on by its view.
-func (w *World) look(m *machine) {
+// checkDecisions checks the replicas, secret recipients and passthrough targets that a node derives from its View.
+func (w *World) checkDecisions(m *machine) {
 	planner := placement.NewPlanner(m.view)
 	for _, fn := range m.view.Desired.Functions {
 		for _, h := range planner.Plan(fn).Holders {

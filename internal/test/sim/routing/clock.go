@@ -5,27 +5,27 @@ import (
 	"time"
 )
 
-// clock is simulated time: a queue of what will happen.
+// clock is an event queue in simulated time.
 type clock struct {
 	now    time.Duration // since the start
 	serial int
 	events events
 }
 
-// event is something that happens; of two at one time the earlier made comes first.
+// event is a scheduled action. Simultaneous events run in the order in which they were scheduled.
 type event struct {
 	at     time.Duration
 	serial int
 	do     func()
 }
 
-// after has something happen later.
+// after schedules a function to run after d.
 func (c *clock) after(d time.Duration, do func()) {
 	c.serial++
 	heap.Push(&c.events, event{c.now + d, c.serial, do})
 }
 
-// run lets happen what there is, up to a time.
+// run processes events up to the given time.
 func (c *clock) run(until time.Duration) {
 	for len(c.events) > 0 && c.events[0].at < until {
 		e := heap.Pop(&c.events).(event)
@@ -35,7 +35,7 @@ func (c *clock) run(until time.Duration) {
 	c.now = until
 }
 
-// time returns now as package placement wants it.
+// time returns the simulated time as a time.Time.
 func (c *clock) time() time.Time { return time.Unix(0, 0).Add(c.now) }
 
 type events []event

@@ -8,13 +8,13 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// gateway is an entry node with what it knows of each worker, in the same order.
+// gateway is an entry node. Its per-worker slices are indexed like the list of workers.
 type gateway struct {
 	region perigee.Region
 	rtt    []time.Duration
 	ledger []placement.Ledger
 	eject  []placement.Ejection
-	peak   []float64 // for PeakEWMA: of answers, in nanoseconds
+	peak   []float64 // average latency in nanoseconds, for PeakEWMA
 	peakAt []time.Duration
 	pool   []probe // for Prequal
 
@@ -33,24 +33,24 @@ func newGateway(code perigee.Region, workers []*worker, between func(a, b perige
 	return g
 }
 
-// trip is one request sent to one worker.
-type trip struct {
+// attempt is one request sent to one worker.
+type attempt struct {
 	*request
 	to       int
 	sent     time.Duration
-	trying   bool // the worker was ejected
+	trying   bool // this request probes an ejected worker
 	accepted bool
 	over     bool
 }
 
-func (t *trip) rtt() time.Duration { return t.gateway.rtt[t.to] }
+func (t *attempt) rtt() time.Duration { return t.gateway.rtt[t.to] }
 
-// patience is how long a gateway waits for a worker to accept.
-func (t *trip) patience() time.Duration { return max(patience, 3*t.rtt()) }
+// acceptTimeout is how long a gateway waits for a worker to accept.
+func (t *attempt) acceptTimeout() time.Duration { return max(acceptTimeout, 3*t.rtt()) }
 
-// offered lists the workers that a gateway may send a request to: neither tried nor ejected, or only not
-// tried, or all.
-func (w *world) offered(g *gateway, r *request) []int {
+// candidates returns the candidate workers. It prefers those that are neither tried nor ejected, then any untried
+// ones, then all.
+func (w *world) candidates(g *gateway, r *request) []int {
 	var good, some, all []int
 	for i := range w.workers {
 		all = append(all, i)
@@ -73,24 +73,24 @@ func (w *world) offered(g *gateway, r *request) []int {
 // send sends a request to the worker that the policy chooses.
 func (w *world) send(r *request) {
 	g := r.gateway
-	t := &trip{request: r, to: w.choose(g, r), sent: w.now}
+	t := &attempt{request: r, to: w.choose(g, r), sent: w.now}
 	t.trying, _ = g.eject[t.to].Begin(w.time(), true)
 	g.ledger[t.to].Sent()
 	wk := w.workers[t.to]
 	wk.coming++
 	w.after(t.rtt()/2, func() {
 		wk.coming--
-		w.take(wk, t)
+		w.accept(wk, t)
 	})
-	w.after(t.patience(), func() {
+	w.after(t.acceptTimeout(), func() {
 		if !t.accepted {
-			w.unanswered(t)
+			w.failOver(t)
 		}
 	})
 }
 
-// take is a request's arrival at a worker.
-func (w *world) take(wk *worker, t *trip) {
+// accept handles a request's arrival at a worker.
+func (w *world) accept(wk *worker, t *attempt) {
 	if wk.dead {
 		return
 	}
@@ -113,7 +113,7 @@ func (w *world) take(wk *worker, t *trip) {
 	}
 }
 
-func (w *world) start(wk *worker, t *trip) {
+func (w *world) start(wk *worker, t *attempt) {
 	wk.running++
 	life, took := wk.life, time.Duration(float64(t.length)*wk.slow)
 	w.after(took, func() {
@@ -121,8 +121,8 @@ func (w *world) start(wk *worker, t *trip) {
 			return
 		}
 		wk.running--
-		wk.has = slices.DeleteFunc(wk.has, func(x *trip) bool { return x == t })
-		wk.follow(took)
+		wk.has = slices.DeleteFunc(wk.has, func(x *attempt) bool { return x == t })
+		wk.updateMedian(took)
 		w.count(wk)
 		if len(wk.queue) > 0 {
 			next := wk.queue[0]
@@ -130,12 +130,12 @@ func (w *world) start(wk *worker, t *trip) {
 			w.start(wk, next)
 		}
 		report := wk.load()
-		w.after(t.rtt()/2, func() { w.answered(t, report) })
+		w.after(t.rtt()/2, func() { w.complete(t, report) })
 	})
 }
 
-// answered ends a request.
-func (w *world) answered(t *trip, report perigee.Load) {
+// complete records a completed request.
+func (w *world) complete(t *attempt, report perigee.Load) {
 	if t.over {
 		return
 	}
@@ -146,7 +146,7 @@ func (w *world) answered(t *trip, report perigee.Load) {
 	if t.trying {
 		g.eject[t.to].Tried()
 	}
-	w.learn(g, t.to, w.now-t.sent)
+	w.updatePeakEWMA(g, t.to, w.now-t.sent)
 	w.out--
 	if t.began >= warmUp {
 		w.result.Took = append(w.result.Took, w.now-t.began)
@@ -155,8 +155,8 @@ func (w *world) answered(t *trip, report perigee.Load) {
 	w.result.Slices[at] = append(w.result.Slices[at], w.now-t.began)
 }
 
-// unanswered gives a worker up and tries another.
-func (w *world) unanswered(t *trip) {
+// failOver fails over from an unresponsive worker.
+func (w *world) failOver(t *attempt) {
 	if t.over {
 		return
 	}

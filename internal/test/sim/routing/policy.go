@@ -10,25 +10,25 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// Policy is a way to choose.
+// Policy names a load balancing algorithm.
 type Policy string
 
-// The policies. All of them leave out ejected workers, by the production rule.
+// All policies skip ejected workers, as production does.
 const (
 	Production  Policy = "perigee"      // package placement
-	Nearest     Policy = "nearest"      // always
-	LeastLoaded Policy = "least-loaded" // by gossip, the nearer of two alike
-	PeakEWMA    Policy = "peak-ewma"    // draws two, and takes the one with the lower (peak average of answers) x (own in flight + 1), as Finagle, Linkerd
-	Prequal     Policy = "prequal"      // hot and cold by probes (arXiv 2312.10172), with the way added to the latency
-	Oracle      Policy = "oracle"       // the soonest by the true state of this moment, as nobody can know it
+	Nearest     Policy = "nearest"      // ignores load
+	LeastLoaded Policy = "least-loaded" // uses gossiped load; distance breaks ties
+	PeakEWMA    Policy = "peak-ewma"    // the lower peak EWMA latency * (in flight + 1) of two random workers, as in Finagle and Linkerd
+	Prequal     Policy = "prequal"      // probe-based hot/cold selection (arXiv 2312.10172), plus network latency
+	Oracle      Policy = "oracle"       // the lowest expected latency, given perfect knowledge
 )
 
-// Policies lists them.
+// Policies returns all policies.
 func Policies() []Policy {
 	return []Policy{Production, Oracle, Prequal, PeakEWMA, LeastLoaded, Nearest}
 }
 
-// chooser returns the number of a worker.
+// chooser returns the index of the worker for a request.
 type chooser func(*gateway, *request) int
 
 var policies = map[Policy]func(*world) chooser{
@@ -37,13 +37,13 @@ var policies = map[Policy]func(*world) chooser{
 	LeastLoaded: func(w *world) chooser { return w.least(w.gossiped) },
 	PeakEWMA:    func(w *world) chooser { return w.peakEWMA },
 	Prequal:     func(w *world) chooser { return w.prequal },
-	Oracle:      func(w *world) chooser { return w.least(w.truth) },
+	Oracle:      func(w *world) chooser { return w.least(w.expectedLatency) },
 }
 
 // least chooses by lowest cost.
 func (w *world) least(cost func(*gateway, int) float64) chooser {
 	return func(g *gateway, r *request) int {
-		return slices.MinFunc(w.offered(g, r), func(a, b int) int { return cmp.Compare(cost(g, a), cost(g, b)) })
+		return slices.MinFunc(w.candidates(g, r), func(a, b int) int { return cmp.Compare(cost(g, a), cost(g, b)) })
 	}
 }
 
@@ -51,8 +51,8 @@ func (w *world) gossiped(g *gateway, i int) float64 {
 	return float64(w.workers[i].row.InFlight) + float64(g.rtt[i])/float64(time.Hour)
 }
 
-// truth is when an answer would come, on average.
-func (w *world) truth(g *gateway, i int) float64 {
+// expectedLatency returns the expected latency given a worker's actual state.
+func (w *world) expectedLatency(g *gateway, i int) float64 {
 	wk := w.workers[i]
 	if wk.dead {
 		return math.Inf(1)
@@ -62,18 +62,19 @@ func (w *world) truth(g *gateway, i int) float64 {
 	return float64(g.rtt[i]) + mean + mean*float64(max(0, ahead+1-wk.slots))/float64(wk.slots)
 }
 
-// peakDecay is the time in which a peak is forgotten to a third.
+// peakDecay is the time constant of the peak EWMA.
 const peakDecay = 10 * time.Second
 
-// learn keeps what an answer took: a longer one counts at once, a shorter one by the time since the last.
-func (w *world) learn(g *gateway, i int, took time.Duration) {
+// updatePeakEWMA updates the peak EWMA. A higher latency replaces it immediately, and a lower one is weighted by the
+// time since the last sample.
+func (w *world) updatePeakEWMA(g *gateway, i int, took time.Duration) {
 	weight := math.Exp(-float64(w.now-g.peakAt[i]) / float64(peakDecay))
 	g.peak[i] = max(float64(took), g.peak[i]*weight+float64(took)*(1-weight))
 	g.peakAt[i] = w.now
 }
 
 func (w *world) peakEWMA(g *gateway, r *request) int {
-	two := w.offered(g, r)
+	two := w.candidates(g, r)
 	cost := func(i int) float64 {
 		var f placement.Fact
 		g.ledger[i].Fill(&f)
@@ -86,7 +87,7 @@ func (w *world) peakEWMA(g *gateway, r *request) int {
 	return b
 }
 
-// probe is what a worker answered to one: how busy it is and what requests take there.
+// probe holds the load and latency that a worker reported.
 type probe struct {
 	worker int
 	at     time.Duration
@@ -97,11 +98,11 @@ const (
 	poolSize    = 16
 	poolAge     = time.Second
 	probesEach  = 3    // sent for each request
-	hotQuantile = 0.84 // a worker with more requests in flight than so many of the pool is hot
+	hotQuantile = 0.84 // a worker is hot if its in-flight count exceeds this quantile of the pool
 )
 
 func (w *world) prequal(g *gateway, r *request) int {
-	offered := w.offered(g, r)
+	offered := w.candidates(g, r)
 	for range probesEach {
 		i := offered[w.choices.IntN(len(offered))]
 		w.after(g.rtt[i]/2, func() {
@@ -149,7 +150,7 @@ func (w *world) prequal(g *gateway, r *request) int {
 
 const rev = perigee.RevisionID("a1b2c3d4e5f6")
 
-// function has no rule.
+// function has no placement rules.
 var function = &perigee.Function{Name: "f", Live: &perigee.Revision{ID: rev}}
 
 // publish gives the gateways a new View.
@@ -169,8 +170,8 @@ func (w *world) publish() {
 	}
 }
 
-// production chooses as an entry node does: from prepared choices at first, by Route for a request that
-// was tried.
+// production routes like a real gateway: with precomputed choices for the first attempt and with Route for
+// retries.
 func (w *world) production(g *gateway, r *request) int {
 	now := w.time()
 	fact := func(id perigee.NodeID) placement.Fact { return w.fact(g, w.number(id)) }

@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Kind is how long requests take on a node.
+// Kind is a distribution of service times.
 type Kind string
 
 // The kinds of service times.
@@ -16,13 +16,13 @@ const (
 	Fixed       Kind = "fixed"        // 25 ms
 	Exponential Kind = "exponential"  // 25 ms on average
 	HeavyTailed Kind = "heavy-tailed" // Pareto with shape 2.2: one in a thousand takes more than 300 ms
-	Waiting     Kind = "waiting"      // on I/O: exponential, 100 ms on average, 16 at once; no node is slow
+	Waiting     Kind = "waiting"      // I/O-bound: exponential with a mean of 100 ms, 16 concurrent requests, no slow nodes
 )
 
-// Kinds lists them.
+// Kinds returns all distributions.
 func Kinds() []Kind { return []Kind{Fixed, Exponential, HeavyTailed, Waiting} }
 
-// slots is how many requests a node runs at once.
+// slots returns a node's concurrency limit.
 func (k Kind) slots() int {
 	if k == Waiting {
 		return 16
@@ -45,7 +45,7 @@ func (k Kind) slowness() float64 {
 	return 3
 }
 
-// draw returns what one request takes on a node that is not slow.
+// draw returns a random service time for a node at normal speed.
 func (k Kind) draw(r *rand.Rand) time.Duration {
 	const shape = 2.2
 	d := float64(k.mean())
@@ -58,29 +58,29 @@ func (k Kind) draw(r *rand.Rand) time.Duration {
 	return time.Duration(d)
 }
 
-// worker is a node that runs requests, in the order in which they come.
+// worker is a node that runs requests in FIFO order.
 type worker struct {
 	id      perigee.NodeID
 	region  perigee.Region
 	slots   int
-	slow    float64 // requests take that much longer; 1 = it is not slow
-	dead    bool    // it takes nothing, and what it had is gone
-	life    int     // rises when it dies
+	slow    float64 // slowdown factor; 1 = normal speed
+	dead    bool    // accepts no requests and has lost those in flight
+	life    int     // incremented on each crash
 	running int
-	queue   []*trip
-	has     []*trip // running or in the queue
-	coming  int     // requests on the way there: for the oracle
-	median  uint32  // what half of the requests took at most, in microseconds
+	queue   []*attempt
+	has     []*attempt // running or in the queue
+	coming  int        // requests in transit to this worker, for Oracle
+	median  uint32     // median service time in microseconds
 	row     perigee.Load
 }
 
-// load is what the worker says of itself.
+// load returns the worker's load report.
 func (wk *worker) load() perigee.Load {
 	return perigee.Load{InFlight: int32(wk.running + len(wk.queue)), Slots: int32(wk.slots), Service: wk.median}
 }
 
-// follow moves the median as package node/worker does.
-func (wk *worker) follow(took time.Duration) {
+// updateMedian updates the median estimate as package node/worker does.
+func (wk *worker) updateMedian(took time.Duration) {
 	us := uint32(max(1, took.Microseconds()))
 	step := wk.median/16 + 1
 	switch {

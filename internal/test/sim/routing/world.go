@@ -1,12 +1,11 @@
-// Package routing simulates requests in a cluster of several regions, with the production choice of
-// package placement and with others to compare it with. Time is simulated: a run is a queue of events and
-// depends on nothing but its Config. It is for tests and figures only.
+// Package routing compares the production routing policy with other load balancing algorithms in a multi-region
+// cluster. It is a discrete-event simulation that is determined by its Config.
 //
-// The world has the published round trips (internal/wan): six regions, three gateways and two workers in
-// each. Almost half of the requests enter in one region, so that they must spill. A worker is three times
-// as slow for about a fifth of the time. Workers run requests in the order in which they come and refuse
-// none. They report their load with each acceptance and response, and twice a second by gossip, which
-// takes a while. What is not simulated: bandwidth, loss of packets, cold starts, retries of what has begun.
+// There are six regions with the latencies of internal/wan, each with three gateways and two workers. Almost
+// half of the requests enter in one region and must spill over. Each worker is three times slower for about a
+// fifth of the time. Workers queue requests in FIFO order and reject none. They report their load with each
+// acceptance and response, and twice a second by delayed gossip. Bandwidth, packet loss, cold starts and
+// retries of started requests are not simulated.
 package routing
 
 import (
@@ -27,16 +26,16 @@ const (
 	gossipEvery = 500 * time.Millisecond
 	gossipTakes = 250 * time.Millisecond
 
-	warmUp = 5 * time.Second // its requests are not counted
-	settle = 5 * time.Second // after the last request: answers still come
+	warmUp = 5 * time.Second // requests in this period are not counted
+	settle = 5 * time.Second // time to wait for responses after the last request
 
-	patience = 300 * time.Millisecond // a request not accepted by then, or in 3 round trips, goes elsewhere
+	acceptTimeout = 300 * time.Millisecond // fail over if a request is not accepted within this time or 3 round trips, whichever is longer
 )
 
-// Regions are those of the world; the first is the busy one.
+// Regions returns the simulated regions, starting with the busiest.
 func Regions() []perigee.Region { return []perigee.Region{"fra", "lon", "wdc", "dal", "tok", "syd"} }
 
-// Config says what is simulated.
+// Config configures a simulation.
 type Config struct {
 	Seed   uint64
 	Kind   Kind
@@ -50,14 +49,14 @@ type Config struct {
 	LossAt, LossFor time.Duration
 }
 
-// Result is what came of it.
+// Result is the outcome of a simulation.
 type Result struct {
 	Took   []time.Duration // how long each request took, sorted
-	Failed int             // requests without an answer when all was over
+	Failed int             // requests that never got a response
 
 	// Served is how many requests ran in each region, in the order of Regions, in each second.
 	Served [][]int
-	// Slices are the times of the requests that began in each second, sorted.
+	// Slices holds the sorted latencies of the requests that began in each second.
 	Slices [][]time.Duration
 }
 
@@ -69,8 +68,8 @@ func Quantile(sorted []time.Duration, q float64) time.Duration {
 	return sorted[min(len(sorted)-1, int(q*float64(len(sorted))))]
 }
 
-// world is a run. Chance comes from several sources, so that all policies meet the same requests, the
-// same service times and the same weather.
+// world holds the state of a simulation. Separate random sources give every policy the same arrivals, service
+// times and slowdowns.
 type world struct {
 	clock
 	cfg      Config
@@ -78,7 +77,7 @@ type world struct {
 	workers  []*worker
 	choose   chooser
 	result   Result
-	out      int // requests not answered
+	out      int // requests in flight
 
 	arrivals, weather, choices *rand.Rand
 }
@@ -86,11 +85,11 @@ type world struct {
 type request struct {
 	gateway *gateway
 	began   time.Duration
-	length  time.Duration // what it takes on a node that is not slow
+	length  time.Duration // service time at normal speed
 	tried   map[int]bool  // workers that did not answer; nil = none
 }
 
-// Run simulates.
+// Run runs a simulation.
 func Run(cfg Config) Result {
 	source := func(stream uint64) *rand.Rand { return rand.New(rand.NewPCG(cfg.Seed, stream)) }
 	w := &world{cfg: cfg, arrivals: source(1), weather: source(2), choices: source(3)}
@@ -99,11 +98,11 @@ func Run(cfg Config) Result {
 	w.gossip()
 	w.clock.after(0, w.arrive)
 	for _, wk := range w.workers {
-		w.change(wk)
+		w.varySpeed(wk)
 	}
 	if cfg.LossAt > 0 {
-		w.after(cfg.LossAt, func() { w.lose(true) })
-		w.after(cfg.LossAt+cfg.LossFor, func() { w.lose(false) })
+		w.after(cfg.LossAt, func() { w.setRegionDown(true) })
+		w.after(cfg.LossAt+cfg.LossFor, func() { w.setRegionDown(false) })
 	}
 	seconds := int(cfg.Length/time.Second) + 1
 	w.result.Served, w.result.Slices = make([][]int, seconds), make([][]time.Duration, seconds)
@@ -135,34 +134,34 @@ func (w *world) build() {
 	}
 }
 
-// change makes a worker slow now and then, or ends that.
-func (w *world) change(wk *worker) {
+// varySpeed randomly starts or ends a worker's slow period.
+func (w *world) varySpeed(wk *worker) {
 	slow := wk.slow == 1 && w.weather.Float64() < 0.4
 	wk.slow = 1
 	if slow {
 		wk.slow = w.cfg.Kind.slowness()
 	}
-	w.after(time.Duration((0.5+w.weather.Float64())*float64(2*time.Second)), func() { w.change(wk) })
+	w.after(time.Duration((0.5+w.weather.Float64())*float64(2*time.Second)), func() { w.varySpeed(wk) })
 }
 
-// lose kills the workers of the busy region, or brings them back.
-func (w *world) lose(dead bool) {
+// setRegionDown kills the workers of the busy region, or brings them back.
+func (w *world) setRegionDown(dead bool) {
 	for _, wk := range w.workers[:workersPerRegion] {
 		has := wk.has
 		wk.dead, wk.running, wk.queue, wk.has = dead, 0, nil, nil
 		wk.life++
 		for _, t := range has {
-			w.after(t.patience(), func() { w.unanswered(t) })
+			w.after(t.acceptTimeout(), func() { w.failOver(t) })
 		}
 	}
 }
 
-// gossip has every gateway know, a moment later, what each worker says now.
+// gossip delivers each worker's current load to every gateway after a delay.
 func (w *world) gossip() {
 	rows := make([]perigee.Load, len(w.workers))
 	for i, wk := range w.workers {
 		rows[i] = wk.load()
-		rows[i].Service = 0 // a row is about all functions of a node
+		rows[i].Service = 0 // a node status has no per-function service time
 	}
 	publish := func() {
 		for i, wk := range w.workers {
@@ -178,12 +177,12 @@ func (w *world) gossip() {
 	w.after(gossipEvery, w.gossip)
 }
 
-// arrive lets a request enter, and the next later.
+// arrive generates a request and schedules the next one.
 func (w *world) arrive() {
 	if w.now >= w.cfg.Length {
 		return
 	}
-	// All that is drawn is drawn for every request, so that no policy changes the next.
+	// Draw the same random values for every request, so that the policy cannot affect later arrivals.
 	near, first := w.arrivals.IntN(gatewaysPerRegion), w.arrivals.Float64() < busyShare
 	far := gatewaysPerRegion + w.arrivals.IntN(len(w.gateways)-gatewaysPerRegion)
 	r := &request{began: w.now, length: w.cfg.Kind.draw(w.arrivals), gateway: w.gateways[far]}
@@ -194,7 +193,7 @@ func (w *world) arrive() {
 	w.send(r)
 	rate := w.cfg.Load * float64(w.cfg.Kind.slots()*len(w.workers)) / w.cfg.Kind.mean().Seconds()
 	if from := w.cfg.BurstAt; from > 0 && w.now >= from && w.now < from+w.cfg.BurstFor && first {
-		again := *r // as many again
+		again := *r // a burst duplicates each request
 		w.out++
 		w.send(&again)
 	}

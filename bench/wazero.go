@@ -9,18 +9,18 @@ import (
 	"github.com/tetratelabs/wazero/imports/wasi_snapshot_preview1"
 )
 
-// stock is wazero as it comes, without fuel or any other means against a guest that does not end.
-type stock struct {
+// plainWazero runs a guest in plain wazero, with no protection against infinite loops.
+type plainWazero struct {
 	runtime wazero.Runtime
 	code    wazero.CompiledModule
 	buffer  buffer
 	warm    api.Module              // the instance for all requests, if they share one
-	calls   map[string]api.Function // its exports: each that is asked for has a stack of its own
+	calls   map[string]api.Function // cached exports, because each lookup allocates a new stack
 }
 
-// newStock compiles a module, and makes the instance for all requests if they share one.
-func newStock(ctx context.Context, wasm []byte, shared bool) (_ *stock, err error) {
-	s := &stock{runtime: wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfigCompiler())}
+// newPlainWazero compiles a module, and makes the instance for all requests if they share one.
+func newPlainWazero(ctx context.Context, wasm []byte, shared bool) (_ *plainWazero, err error) {
+	s := &plainWazero{runtime: wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfigCompiler())}
 	defer func() {
 		if err != nil {
 			s.close()
@@ -41,11 +41,11 @@ func newStock(ctx context.Context, wasm []byte, shared bool) (_ *stock, err erro
 	return s, nil
 }
 
-func (s *stock) instance(ctx context.Context) (api.Module, error) {
+func (s *plainWazero) instance(ctx context.Context) (api.Module, error) {
 	return s.runtime.InstantiateModule(ctx, s.code, wazero.NewModuleConfig().WithName("").WithStartFunctions("_initialize"))
 }
 
-func (s *stock) request(in []byte) ([]byte, error) {
+func (s *plainWazero) request(in []byte) ([]byte, error) {
 	ctx := context.Background()
 	if s.warm != nil {
 		return s.buffer.exchange(ctx, func(name string) api.Function { return s.calls[name] }, s.warm.Memory(), in)
@@ -58,12 +58,12 @@ func (s *stock) request(in []byte) ([]byte, error) {
 	return s.buffer.exchange(ctx, mod.ExportedFunction, mod.Memory(), in)
 }
 
-func (s *stock) close() { _ = s.runtime.Close(context.Background()) }
+func (s *plainWazero) close() { _ = s.runtime.Close(context.Background()) }
 
-// buffer is the address of a guest's buffer, which its linker chose; 0 until the guest has been asked.
+// buffer is the address of a guest's I/O buffer, or 0 before the first request.
 type buffer uint32
 
-// exchange has a guest answer a request.
+// exchange passes a request to the guest and returns its response.
 func (b *buffer) exchange(ctx context.Context, function func(name string) api.Function, memory api.Memory, in []byte) ([]byte, error) {
 	if *b == 0 {
 		at, err := function("buffer").Call(ctx)
@@ -79,7 +79,7 @@ func (b *buffer) exchange(ctx context.Context, function func(name string) api.Fu
 	}
 	out, ok := memory.Read(uint32(*b), uint32(n[0]))
 	if !ok {
-		return nil, fmt.Errorf("an answer of %d bytes at %d", n[0], *b)
+		return nil, fmt.Errorf("response of %d bytes at address %d is out of bounds", n[0], *b)
 	}
 	return append([]byte(nil), out...), nil
 }

@@ -108,7 +108,7 @@ func (b *bench) dev(args ...string) (*session, error) {
 			return s, nil
 		}
 	}
-	return nil, fmt.Errorf("perigee dev ended: %v\n%s", s.cmd.Wait(), s.said)
+	return nil, fmt.Errorf("perigee dev exited: %v\n%s", s.cmd.Wait(), s.said)
 }
 
 func (s *session) end() {
@@ -131,7 +131,7 @@ func until(url, want string, limit time.Duration) error {
 		}
 		last = string(text)
 	}
-	return fmt.Errorf("%s answers %.300q, not %q", url, last, want)
+	return fmt.Errorf("%s returned %.300q, want %q", url, last, want)
 }
 
 func (b *bench) write(name, text string) string {
@@ -154,7 +154,7 @@ func (b *bench) starts() error {
 		if err != nil {
 			return err
 		}
-		err = until(s.page, "first", time.Minute)
+		err = waitForBody(s.page, "first", time.Minute)
 		figure(name, time.Since(start).Seconds(), 2)
 		if err == nil && name == "ts_next_answer_s" {
 			var took []time.Duration
@@ -162,7 +162,7 @@ func (b *bench) starts() error {
 				time.Sleep(300 * time.Millisecond)
 				next, start := fmt.Sprint("save ", i), time.Now()
 				word(next)
-				if err = until(s.page, next, time.Minute); err != nil {
+				if err = waitForBody(s.page, next, time.Minute); err != nil {
 					break
 				}
 				took = append(took, time.Since(start))
@@ -208,7 +208,7 @@ func (b *bench) deploys() error {
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
-	return errors.New("the second function does not answer")
+	return errors.New("the second function did not respond")
 }
 
 // clientFor returns an HTTP/1.1 client that sends all requests to a loopback port.

@@ -18,25 +18,24 @@ import (
 	"github.com/perigee-edge/perigee/internal/vfs/simdisk"
 )
 
-// cutsInARow is how often the power of one node fails, so that recoveries are cut, too.
+// cutsInARow is the number of power failures per node. Repeating them also interrupts recovery.
 const cutsInARow = 4
 
-// Cuts is the outcome of a campaign of power cuts.
+// Cuts is the result of PowerCuts.
 type Cuts struct {
 	Cuts  int // power cuts
-	Acked int // writes that were acknowledged before them
-	Lost  int // those that were not there afterwards; a node that does not start lost one
+	Acked int // acknowledged writes
+	Lost  int // acknowledged writes that were lost; a failed start counts as one
 	Why   []string
 }
 
-// PowerCuts runs nodes whose power fails, until it has failed n times. Each does what a node does with its
-// disk: it records regions, deploys and removals, stores bundles and deletes those that were replaced, is killed and
-// starts again, and now and then its disk is full or fails for a moment.
+// PowerCuts simulates n power failures. In between, nodes record regions, deploys and removals, store and
+// delete bundles, and restart. Their disks occasionally fill up or return errors.
 func (w *World) PowerCuts(ctx context.Context, seed uint64, n int) (Cuts, error) {
 	var sum Cuts
 	for i := uint64(0); sum.Cuts < n; i++ {
 		t := &trial{world: w, ctx: ctx, rng: rand.New(rand.NewPCG(seed, i)), disk: simdisk.New(), sum: &sum,
-			regions: map[perigee.Region]belief[float64]{}, functions: map[string]belief[deployed]{}, now: record.HLCAt(w.began)}
+			regions: map[perigee.Region]allowedValues[float64]{}, functions: map[string]allowedValues[deployed]{}, now: record.HLCAt(w.began)}
 		for range cutsInARow {
 			if err := t.run(); err != nil {
 				return sum, fmt.Errorf("seed %d, node %d: %w", seed, i, err)
@@ -49,8 +48,8 @@ func (w *World) PowerCuts(ctx context.Context, seed uint64, n int) (Cuts, error)
 	return sum, nil
 }
 
-// trial is one node and what it acknowledged. A write that was under way when the power failed, or that the
-// disk refused, may be there or not: it is listed after what was acknowledged.
+// trial tracks one node's acknowledged writes. An interrupted or failed write may or may not survive, so it is
+// listed as an alternative to the acknowledged value.
 type trial struct {
 	world  *World
 	ctx    context.Context
@@ -61,18 +60,20 @@ type trial struct {
 	gossip *gossip.Gossip
 	store  *bundle.Store
 
-	regions   map[perigee.Region]belief[float64] // their latitudes
-	functions map[string]belief[deployed]
+	regions   map[perigee.Region]allowedValues[float64] // their latitudes
+	functions map[string]allowedValues[deployed]
 }
 
-// belief is what may be found under a name.
-type belief[T any] struct {
+// allowedValues lists the acceptable values for a key after a crash.
+type allowedValues[T any] struct {
 	may   []T
-	acked bool // else nothing may be found, too
+	acked bool // if false, the key may also be absent
 }
 
-func (b belief[T]) or(x T) belief[T] { return belief[T]{append(slices.Clone(b.may), x), b.acked} }
-func sure[T any](x T) belief[T]      { return belief[T]{[]T{x}, true} }
+func (b allowedValues[T]) or(x T) allowedValues[T] {
+	return allowedValues[T]{append(slices.Clone(b.may), x), b.acked}
+}
+func sure[T any](x T) allowedValues[T] { return allowedValues[T]{[]T{x}, true} }
 
 // deployed is a revision that is live; zero = the function is removed.
 type deployed struct {
@@ -80,7 +81,7 @@ type deployed struct {
 	size           int
 }
 
-// run works until the power fails, and looks at what is left.
+// run writes until the power fails and then checks the surviving data.
 func (t *trial) run() error {
 	t.disk.CutAt = t.disk.Steps() + 1 + t.rng.IntN(150)
 	err := t.start()
@@ -91,7 +92,7 @@ func (t *trial) run() error {
 		return err
 	}
 	t.sum.Cuts++
-	t.sum.Acked += len(t.regions) + 2*len(t.functions) // a deploy is records and a bundle
+	t.sum.Acked += len(t.regions) + 2*len(t.functions) // a deploy writes both records and a bundle
 	t.disk = t.disk.Crash(t.rng)
 	return t.check()
 }
@@ -101,7 +102,7 @@ func (t *trial) start() (err error) {
 	return err
 }
 
-// step does one thing. Trouble of the disk is no error, as long as there is power.
+// step performs one random operation. Injected disk errors are ignored while the power is on.
 func (t *trial) step() error {
 	trouble := t.rng.IntN(8)
 	switch trouble {
@@ -115,7 +116,7 @@ func (t *trial) step() error {
 	case 1:
 		at := t.rng.IntN(12)
 		t.disk.SetFail(func(op, _ string) error {
-			if op == "open" || op == "read" || op == "readdir" { // a failed read would be rot
+			if op == "open" || op == "read" || op == "readdir" { // read faults are covered by the corruption tests
 				return nil
 			}
 			if at--; at == 0 {
@@ -143,9 +144,9 @@ func (t *trial) act() error {
 		return t.collect()
 	case 8:
 		return t.remove(name)
-	case 9: // killed: what was written is in the system's memory
+	case 9: // a process crash, in which the page cache survives
 		return t.start()
-	default: // what rested on the disk is read again
+	default: // read the stored data back
 		return t.scrub()
 	}
 }
@@ -198,7 +199,7 @@ func (t *trial) deploy(name string) error {
 	return nil
 }
 
-// remove removes a function, and with it all records of it but this one.
+// remove removes a function, which makes all its earlier records obsolete.
 func (t *trial) remove(name string) error {
 	raw, err := t.sign(t.gossip.Heads(name), &record.Pointer{Function: name, Past: t.gossip.Past(name)})
 	if err != nil {
@@ -256,13 +257,13 @@ func read(s *bundle.Store, d perigee.Digest) error {
 	return err
 }
 
-// check starts the node again and looks for everything. What is there now is on the disk, so that it counts
-// as acknowledged from here.
+// check restarts the node and verifies its data. The recovered values are durable, so they count as
+// acknowledged from now on.
 func (t *trial) check() error {
 	lost := func(format string, args ...any) {
 		t.sum.Lost++
 		if len(t.sum.Why) < 10 {
-			t.sum.Why = append(t.sum.Why, fmt.Sprintf("after cut %d: ", t.sum.Cuts)+fmt.Sprintf(format, args...))
+			t.sum.Why = append(t.sum.Why, fmt.Sprintf("after power failure %d: ", t.sum.Cuts)+fmt.Sprintf(format, args...))
 		}
 	}
 	if err := t.start(); err != nil {

@@ -17,40 +17,39 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 )
 
-// What clients say and where they are. A node may write the first of each; the second ones are of requests for
-// functions whose residency, as the node knows it, excludes the node.
+// Marker values for client data and addresses. A node may log the first of each pair. The second marks requests
+// for functions whose residency excludes the node, according to its own View.
 const (
 	said, client         = "said-where-it-may-be", "198.51.100.1"
 	keptSaid, keptClient = "said-where-it-must-stay", "203.0.113.99"
 )
 
-// notes is what a node writes and tells others: its log, its access log, its traces, its metrics. The node's front
-// writes to it.
-type notes struct {
+// telemetry collects a gateway's log, access log, traces and metrics.
+type telemetry struct {
 	metrics *prometheus.Registry
 
 	mu    sync.Mutex // guards lines
 	lines bytes.Buffer
 }
 
-// logger returns the node's log, with all that it ever tells.
-func (n *notes) logger() *slog.Logger {
+// logger returns the node's logger, with all levels enabled.
+func (n *telemetry) logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(n, &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
 // Write adds lines.
-func (n *notes) Write(b []byte) (int, error) {
+func (n *telemetry) Write(b []byte) (int, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.lines.Write(b)
 }
 
 // Record adds a span.
-func (n *notes) Record(s edgeproxy.Span) { fmt.Fprintln(n, s) }
+func (n *telemetry) Record(s edgeproxy.Span) { fmt.Fprintln(n, s) }
 
-// fill has a client say something in every place where it can, and returns its address. kept says that the node
-// that gets the request may not write about it.
-func (w *World) fill(r *http.Request, kept bool) string {
+// addMarkers puts a marker in every client-controlled part of a request and returns the client's address. kept
+// selects the markers that the receiving node must not log.
+func (w *World) addMarkers(r *http.Request, kept bool) string {
 	text, from := said, client
 	if kept {
 		text, from = keptSaid, keptClient
@@ -69,7 +68,7 @@ func (w *World) fill(r *http.Request, kept bool) string {
 	return from
 }
 
-// Read judges what all nodes have written. It is the end of the world: its fronts write what they had not yet.
+// Read flushes all nodes' telemetry and checks it for leaks. The World cannot be used afterwards.
 func (w *World) Read() error {
 	ended, end := context.WithCancel(context.Background())
 	end()
@@ -96,7 +95,7 @@ func (w *World) Read() error {
 					}
 				}
 				if f.GetName() == "perigee_edgeproxy_access_log_dropped_total" && series.GetCounter().GetValue() > 0 {
-					return fmt.Errorf("%s lost lines of its access log, which can't be judged then", m.ID)
+					return fmt.Errorf("%s dropped access log lines, so its log cannot be checked", m.ID)
 				}
 			}
 		}

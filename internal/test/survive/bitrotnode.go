@@ -27,18 +27,18 @@ import (
 	"github.com/perigee-edge/perigee/usage"
 )
 
-// NodeRots is the outcome of bits flipped in all files of a real node.
+// NodeRots is the result of RotNode.
 type NodeRots struct {
 	Rots
 	Files    int
-	Unserved int // flips after which the function did not answer: without a peer there is no other copy of a bundle
+	Unserved int // flips that made the function unavailable; a single node has no second copy of a bundle
 }
 
-// rotten is a real node whose directory is copied and spoilt again and again.
-type rotten struct {
+// bitRotTest repeatedly copies and corrupts a real node's directory.
+type bitRotTest struct {
 	NodeRots
 	perigee string
-	tmp     string // holds "good", as the node left it, and "bad", the copy
+	tmp     string // contains the original in "good" and the corrupted copy in "bad"
 	log     io.Writer
 	https   string
 	roots   *x509.CertPool
@@ -47,12 +47,12 @@ type rotten struct {
 	usage   map[usage.Key]usage.Counts
 }
 
-// RotNode runs a real node of the program perigee below tmp, stops it, and flips one bit of a file of its
-// directory at a time, at every 64th byte but at most perFile times a file, evenly. After each the node starts, must
-// say nothing wrong of functions, regions and usage, and answers a request over TLS.
+// RotNode populates a real node in tmp, stops it, and flips one bit at a time in its files. It uses up to
+// perFile evenly spaced offsets per file, at multiples of 64 bytes. After each flip, it starts the node, checks
+// the reported functions, regions and usage, and sends an HTTPS request.
 func RotNode(ctx context.Context, program, tmp string, perFile int, log io.Writer) (NodeRots, error) {
-	r := &rotten{perigee: program, tmp: tmp, log: log, answer: "as it was written", usage: map[usage.Key]usage.Counts{}}
-	if err := r.found(ctx); err != nil {
+	r := &bitRotTest{perigee: program, tmp: tmp, log: log, answer: "as it was written", usage: map[usage.Key]usage.Counts{}}
+	if err := r.initCluster(ctx); err != nil {
 		return r.NodeRots, err
 	}
 	data := filepath.Join(r.tmp, "good", "data")
@@ -82,8 +82,8 @@ func RotNode(ctx context.Context, program, tmp string, perFile int, log io.Write
 	return r.NodeRots, err
 }
 
-// found makes the node, has it do a bit of everything, and stops it.
-func (r *rotten) found(ctx context.Context) error {
+// initCluster creates the node, populates it and stops it.
+func (r *bitRotTest) initCluster(ctx context.Context) error {
 	mesh, err := freePort()
 	if err != nil {
 		return err
@@ -107,18 +107,18 @@ func (r *rotten) found(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := r.fill(ctx, good); err != nil {
+	if err := r.populate(ctx, good); err != nil {
 		stop()
 		return err
 	}
 	if err := stop(); err != nil {
 		return err
 	}
-	// Once more, so that all is there that a second start finds.
+	// Restart once to create the files that appear only after a second start.
 	if stop, err = r.run(ctx, good); err != nil {
 		return err
 	}
-	if _, err := r.ask(ctx); err != nil {
+	if _, err := r.sendRequest(ctx); err != nil {
 		return errors.Join(err, stop())
 	}
 	if err := r.count(ctx, good); err != nil {
@@ -127,12 +127,12 @@ func (r *rotten) found(ctx context.Context) error {
 	return stop()
 }
 
-func (r *rotten) client(dir string) *node.Client {
+func (r *bitRotTest) client(dir string) *node.Client {
 	return node.NewSocketClient(node.SocketPath(node.Dir(filepath.Join(dir, "data")).Socket()))
 }
 
-// run starts a node and waits until it answers. stop ends it in good order.
-func (r *rotten) run(ctx context.Context, dir string) (stop func() error, err error) {
+// run starts a node and waits until it responds. stop shuts it down gracefully.
+func (r *bitRotTest) run(ctx context.Context, dir string) (stop func() error, err error) {
 	c := exec.CommandContext(ctx, r.perigee, "node", "run")
 	c.Dir, c.Stdout, c.Stderr = dir, r.log, r.log
 	if err := c.Start(); err != nil {
@@ -147,7 +147,7 @@ func (r *rotten) run(ctx context.Context, dir string) (stop func() error, err er
 			return err
 		case <-time.After(startTime):
 			_ = c.Process.Kill()
-			return errors.Join(errors.New("it did not stop"), <-ended)
+			return errors.Join(errors.New("the node did not stop"), <-ended)
 		}
 	}
 	for began := time.Now(); ; {
@@ -156,17 +156,17 @@ func (r *rotten) run(ctx context.Context, dir string) (stop func() error, err er
 		}
 		select {
 		case err := <-ended:
-			return nil, fmt.Errorf("the node ended by itself: %w", err)
-		case <-time.After(5 * time.Millisecond): // between two looks at another process
+			return nil, fmt.Errorf("the node exited unexpectedly: %w", err)
+		case <-time.After(5 * time.Millisecond):
 		}
 		if time.Since(began) > startTime {
-			return nil, errors.Join(fmt.Errorf("no answer in %v", startTime), stop())
+			return nil, errors.Join(fmt.Errorf("no response within %v", startTime), stop())
 		}
 	}
 }
 
-// fill deploys a function and asks it.
-func (r *rotten) fill(ctx context.Context, dir string) error {
+// populate deploys and invokes a function.
+func (r *bitRotTest) populate(ctx context.Context, dir string) error {
 	genesis, err := os.ReadFile(filepath.Join(dir, "data", "genesis.rec"))
 	if err != nil {
 		return err
@@ -217,22 +217,22 @@ func (r *rotten) fill(ctx context.Context, dir string) error {
 		return err
 	}
 	deadline := time.Now().Add(startTime)
-	for { // until it has passed its trial
+	for { // wait for the rollout to finish
 		fn, _, err := p.Function(ctx, "f")
 		if err == nil && fn.Ready() && fn.Rollout == nil {
 			break
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("the function is not everywhere: %+v, %w", fn, err)
+			return fmt.Errorf("the rollout did not finish: %+v, %w", fn, err)
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
-	_, err = r.ask(ctx)
+	_, err = r.sendRequest(ctx)
 	return err
 }
 
-// ask sends the function a request over TLS, for some seconds until it is there, and returns the answer.
-func (r *rotten) ask(ctx context.Context) (string, error) {
+// sendRequest invokes the function over HTTPS, retrying for a few seconds, and returns the response body.
+func (r *bitRotTest) sendRequest(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 4*time.Second)
 	defer cancel()
 	client := &http.Client{Transport: &http.Transport{
@@ -259,13 +259,13 @@ func (r *rotten) ask(ctx context.Context) (string, error) {
 		select {
 		case <-ctx.Done():
 			return "", err
-		case <-time.After(20 * time.Millisecond): // between two requests
+		case <-time.After(20 * time.Millisecond):
 		}
 	}
 }
 
-// count notes what usage was counted until now.
-func (r *rotten) count(ctx context.Context, dir string) error {
+// count saves the current usage counters for later comparison.
+func (r *bitRotTest) count(ctx context.Context, dir string) error {
 	u, err := r.client(dir).Usage(ctx, "")
 	for _, row := range u.Rows {
 		r.usage[row.Key] = row.Counts
@@ -273,8 +273,8 @@ func (r *rotten) count(ctx context.Context, dir string) error {
 	return err
 }
 
-// flip spoils one bit of a copy, and looks at the node that starts on it.
-func (r *rotten) flip(ctx context.Context, rel string, at int64, bit uint) error {
+// flip flips one bit in a copy of the directory, starts a node on it and checks the node.
+func (r *bitRotTest) flip(ctx context.Context, rel string, at int64, bit uint) error {
 	good, bad := filepath.Join(r.tmp, "good"), filepath.Join(r.tmp, "bad")
 	var untrue *tls.CertificateVerificationError
 	if err := errors.Join(os.RemoveAll(bad), copyTree(good, bad)); err != nil {
@@ -295,16 +295,16 @@ func (r *rotten) flip(ctx context.Context, rel string, at int64, bit uint) error
 		note(&r.Crashes, "%v", err)
 		return ctx.Err()
 	}
-	if wrong := r.wrong(ctx, bad); wrong != "" {
+	if wrong := r.findCorruption(ctx, bad); wrong != "" {
 		note(&r.Served, "%s", wrong)
 	}
-	switch got, err := r.ask(ctx); {
+	switch got, err := r.sendRequest(ctx); {
 	case errors.As(err, &untrue):
 		note(&r.Served, "%v", err)
 	case err != nil:
 		note(&r.Unserved, "%v", err)
 	case got != r.answer:
-		note(&r.Served, "it answers %q", got)
+		note(&r.Served, "unexpected response %q", got)
 	}
 	if err := stop(); err != nil {
 		note(&r.Crashes, "%v", err)
@@ -312,8 +312,8 @@ func (r *rotten) flip(ctx context.Context, rel string, at int64, bit uint) error
 	return ctx.Err()
 }
 
-// wrong says what the node shows that was never so; "" = nothing.
-func (r *rotten) wrong(ctx context.Context, dir string) string {
+// findCorruption describes incorrect data that the node reports, or returns "" if there is none.
+func (r *bitRotTest) findCorruption(ctx context.Context, dir string) string {
 	c := r.client(dir)
 	functions, err := c.Functions(ctx)
 	if err != nil {

@@ -7,15 +7,15 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// The judge reads the rules by itself, so that a mistake of package placement is not its own. It knows only
-// what World deploys: entries are regions, groups of the catalogue, nodes and labels.
+// This file evaluates the rules independently, so that it does not share bugs with package placement. It
+// supports only the selectors that World uses: regions, built-in groups, nodes and labels.
 
 // allowed reports whether a node may run a function, and have its bundle and secrets.
 func (w *World) allowed(p *perigee.Policy, n perigee.NodeClaims) bool {
 	return w.in(p.Residency, n) && w.in(p.Pin, n) && (len(p.Forbid) == 0 || !w.in(p.Forbid, n))
 }
 
-// in reports whether a node is in one of the places; no places are everywhere.
+// in reports whether a node matches one of the places. An empty list matches every node.
 func (w *World) in(places []string, n perigee.NodeClaims) bool {
 	for _, s := range places {
 		kind, rest, _ := strings.Cut(s, ":")

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Scene is a situation with what each policy made of it.
+// Scene is a scenario with the results of each policy.
 type Scene struct {
 	Name    string // the file's name
 	Title   string
@@ -47,11 +47,11 @@ const (
 	legendLeft               = plotLeft + plotWide + 20
 )
 
-// The colours of the policies and regions: Okabe and Ito's, which the colour-blind tell apart.
+// palette is the Okabe-Ito palette, which is safe for color-blind readers.
 var palette = []string{"#0072b2", "#000000", "#009e73", "#e69f00", "#d55e00", "#cc79a7"}
 
-// Draw returns an SVG: above, how long the slowest hundredth of the requests of each second took, by policy;
-// below, how many requests ran in each region with the production policy.
+// Draw returns an SVG with two time series plots: p99 latency by policy, and requests per region under the
+// production policy.
 func Draw(s Scene) []byte {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="13">`+"\n", pictureWide, pictureHigh)
@@ -67,12 +67,12 @@ func text(b *bytes.Buffer, x, y, size float64, s string) {
 	fmt.Fprintf(b, `<text x="%.0f" y="%.0f" font-size="%.0f">%s</text>`+"\n", x, y, size, s)
 }
 
-// plot is where one of the two is drawn.
+// plot is the position and scale of a chart.
 type plot struct{ top, high, seconds float64 }
 
 func (p plot) x(second int) float64 { return plotLeft + plotWide*float64(second)/p.seconds }
 
-// y returns the place of a share of the height.
+// y converts a fraction of the plot's height to a coordinate.
 func (p plot) y(share float64) float64 { return p.top + p.high*(1-min(1, max(0, share))) }
 
 func (p plot) grid(b *bytes.Buffer, share float64, label string) {
@@ -128,7 +128,7 @@ func (s Scene) drawLatency(b *bytes.Buffer, p plot) {
 func (s Scene) drawRegions(b *bytes.Buffer, p plot) {
 	text(b, plotLeft, p.top-12, 13, "requests a second that ran in each region, as Perigee chooses")
 	served := s.Results[Production].Served
-	served = served[:len(served)-1] // the last second is not whole
+	served = served[:len(served)-1] // the last second is incomplete
 	most := 1
 	for _, second := range served {
 		for _, n := range second {

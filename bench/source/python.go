@@ -23,11 +23,11 @@ def item(id):
     return jsonify(id=id, tags=['a', 'b'])
 `
 
-// python measures saves of two small files, and Flask beside gunicorn, by turns.
+// python measures the reload time of a small program, and compares Flask's throughput on Perigee and gunicorn.
 func (b *bench) python() error {
 	lib := filepath.Join(b.packages, "lib")
 	if _, err := os.Stat(lib); err != nil {
-		fmt.Fprintln(os.Stderr, "python: there are no packages: it needs pip")
+		fmt.Fprintln(os.Stderr, "python: Flask and gunicorn are missing; install pip and run make bench-source")
 		return nil
 	}
 	word := func(s string) { b.write("py/word.py", fmt.Sprintf("word = %q\n", s)) }
@@ -36,13 +36,13 @@ func (b *bench) python() error {
 	if err != nil {
 		return err
 	}
-	err = until(s.page, "first", time.Minute)
+	err = waitForBody(s.page, "first", time.Minute)
 	var took []time.Duration
 	for i := 0; i < 11 && err == nil; i++ {
 		time.Sleep(300 * time.Millisecond)
 		next, start := fmt.Sprint("save ", i), time.Now()
 		word(next)
-		err = until(s.page, next, time.Minute)
+		err = waitForBody(s.page, next, time.Minute)
 		took = append(took, time.Since(start))
 	}
 	s.end()

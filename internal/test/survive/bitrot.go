@@ -16,27 +16,27 @@ import (
 	"github.com/perigee-edge/perigee/internal/vfs/simdisk"
 )
 
-// Rots is the outcome of a campaign of flipped bits.
+// Rots is the result of a bit rot test.
 type Rots struct {
 	Flips   int
-	Served  int // flips after which something wrong was shown or read
-	Crashes int // flips after which the state or the store did not open, or panicked
-	Missed  int // flips that nothing noticed
+	Served  int // flips that caused corrupt data to be returned
+	Crashes int // flips that caused a panic or prevented opening the metadata or bundle store
+	Missed  int // undetected flips
 	Why     []string
 }
 
-// Rot flips one bit at every 64th byte of each file of a node's state and bundles, one at a time, opens both
-// and reads everything: what is shown must be a part of what was written, and what is read whole.
+// Rot flips one bit at a time in every 64th byte of a node's metadata and bundles, and reads everything back.
+// Data may be missing afterwards, but must never be wrong or truncated.
 func (w *World) Rot(ctx context.Context) (Rots, error) {
 	var sum Rots
 	disk := simdisk.New()
-	blobs, err := w.fill(ctx, disk)
+	blobs, err := w.populate(ctx, disk)
 	if err != nil {
 		return sum, err
 	}
 	for _, name := range disk.Files() {
 		if strings.HasSuffix(name, ".bad") {
-			continue // what a person may look at
+			continue // kept only for manual inspection
 		}
 		content := disk.Get(name)
 		for at := 0; at < len(content); at += 64 {
@@ -49,14 +49,14 @@ func (w *World) Rot(ctx context.Context) (Rots, error) {
 			}
 			bad.Flip(name, 8*at+at/64%8)
 			sum.Flips++
-			w.look(bad, blobs, fmt.Sprintf("%s, byte %d", name, at), &sum)
+			w.inspect(bad, blobs, fmt.Sprintf("%s, byte %d", name, at), &sum)
 		}
 	}
 	return sum, nil
 }
 
-// fill makes a node with functions, both in the snapshot and in the log, and returns their bundles.
-func (w *World) fill(ctx context.Context, disk *simdisk.Disk) (blobs map[string][]byte, err error) {
+// populate makes a node with functions, both in the snapshot and in the log, and returns their bundles.
+func (w *World) populate(ctx context.Context, disk *simdisk.Disk) (blobs map[string][]byte, err error) {
 	g, s, err := w.open(disk)
 	if err != nil {
 		return nil, err
@@ -85,7 +85,7 @@ func (w *World) fill(ctx context.Context, disk *simdisk.Disk) (blobs map[string]
 			return nil, err
 		}
 		blobs[name] = blob
-		if i == 2 { // all so far goes into the snapshot: a damaged file is folded at the start
+		if i == 2 { // move the records so far into the snapshot: a damaged log is compacted at startup
 			disk.Flip(path.Join(stateDir, "state.log"), 0)
 			if g, s, err = w.open(disk); err != nil {
 				return nil, err
@@ -95,8 +95,8 @@ func (w *World) fill(ctx context.Context, disk *simdisk.Disk) (blobs map[string]
 	return blobs, nil
 }
 
-// look opens a node's state and bundles and compares all that they show with what was written.
-func (w *World) look(disk *simdisk.Disk, blobs map[string][]byte, what string, sum *Rots) {
+// inspect opens a node's metadata and bundles and compares them with the original data.
+func (w *World) inspect(disk *simdisk.Disk, blobs map[string][]byte, what string, sum *Rots) {
 	note := func(count *int, format string, args ...any) {
 		*count++
 		if len(sum.Why) < 10 {
@@ -109,7 +109,7 @@ func (w *World) look(disk *simdisk.Disk, blobs map[string][]byte, what string, s
 		}
 	}()
 	for _, sub := range []string{"tmp", "corrupt"} {
-		_ = disk.MkdirAll(path.Join(bundleDir, sub)) // an empty directory is no file, and was not copied
+		_ = disk.MkdirAll(path.Join(bundleDir, sub)) // empty directories were not copied
 	}
 	before := disk.Steps()
 	g, s, err := w.open(disk)
@@ -117,11 +117,11 @@ func (w *World) look(disk *simdisk.Disk, blobs map[string][]byte, what string, s
 		note(&sum.Crashes, "%v", err)
 		return
 	}
-	noticed := disk.Steps() > before // the state was written anew
+	noticed := disk.Steps() > before // the node rewrote its metadata
 	for name, fn := range g.View().Desired.Functions {
 		blob := blobs[name]
 		if blob == nil || fn.Live.Bundle != digest.Sum(blob) || int(fn.Live.Size) != len(blob) || fn.Live.Manifest.Wasm != name+".wasm" {
-			note(&sum.Served, "function %s is not as it was deployed", name)
+			note(&sum.Served, "function %s differs from the deployed one", name)
 		}
 	}
 	list, err := s.List()
@@ -140,7 +140,7 @@ func (w *World) look(disk *simdisk.Disk, blobs map[string][]byte, what string, s
 		if err != nil {
 			noticed = true
 		} else if !slices.ContainsFunc([]string{"f0", "f1", "f2", "f3", "f4", "f5"}, func(name string) bool { return bytes.Equal(got, blobs[name]) }) {
-			note(&sum.Served, "bundle %s has other bytes", d)
+			note(&sum.Served, "bundle %s is corrupt", d)
 		}
 	}
 	if !noticed {
