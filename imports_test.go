@@ -26,6 +26,10 @@ var ours = []struct {
 	{"internal/test/mutant", nil, "runs tests of other packages; for tests only"},
 	{"internal/test/need", nil, "skips tests whose requirements are missing"},
 	{"internal/test/gendoc", nil, "checks and updates generated reference pages"},
+	{"internal/test/poll", nil, "waits for conditions in tests"},
+	{"internal/test/stats", nil, "quantiles for tests and benchmarks"},
+	{"internal/test/freeport", nil, "finds unused ports for tests and benchmarks"},
+	{"internal/test/clustertest", []string{"", "runtime", "internal/bundle", "internal/devcluster"}, "fixtures for tests with real nodes"},
 	{"internal/test/apps", nil, "compares JavaScript apps with reference runtimes; has only tests"},
 	{"internal/test/runner", nil, "runs go test and reports skipped tests"},
 	{"internal/test/lossyfs", nil, "a disk whose power fails, for programs that use the system's files; for tests only"},
@@ -88,10 +92,10 @@ var ours = []struct {
 	{"budget", []string{""}, "pure: who may spend what of an amount; asks nobody"},
 	{"bill", []string{"", "internal/strict", "usage"}, "pure: rows and a tariff in, lines out"},
 	{"internal/devcluster", []string{"", "node", "internal/wan", "internal/record", "internal/bundle", "internal/wasmbin/wasmtest"}, "several nodes in one process, for `perigee dev` and tests"},
-	{"internal/test/sim", []string{"", "edgeproxy", "gossip", "placement", "runtime/overload", "internal/wan", "internal/record", "internal/identity"}, "the pure cores in simulated worlds; for tests and figures only"},
+	{"internal/test/sim", []string{"", "edgeproxy", "gossip", "placement", "runtime/overload", "internal/wan", "internal/record", "internal/identity", "internal/test/stats"}, "the pure cores in simulated worlds; for tests and figures only"},
 	{"cmd/perigee", []string{"", "internal/pyproject", "internal/release", "internal/intl/cldr", "internal/restore", "schedule", "queue", "node/queue", "state", "bill", "node/billing", "usage", "edgeproxy/acme", "node", "runtime", "runtime/snapshot", "placement", "configs", "internal/atomicfile", "internal/bundle", "internal/digest", "internal/engine", "internal/handover", "internal/heap", "internal/identity", "internal/record", "internal/devcluster", "internal/origin", "internal/project", "internal/source", "internal/strict", "edgeproxy"}, "the CLI: asks nodes, signs records"},
-	{"internal/test/member", []string{"", "gossip", "node/control", "internal/bundle", "internal/identity", "internal/peerlink", "internal/record"}, "members without a node, for tests of what is below package node"},
-	{"internal/test/survive", []string{"", "gossip", "node", "usage", "internal/wasmbin/wasmtest", "internal/backup", "internal/bundle", "internal/digest", "internal/identity", "internal/record", "internal/vfs", "internal/vfs/simdisk"}, "breaks what keeps things; for tests and measurements"},
+	{"internal/test/member", []string{"", "gossip", "node/control", "internal/bundle", "internal/identity", "internal/peerlink", "internal/record", "internal/test/poll"}, "members without a node, for tests of what is below package node"},
+	{"internal/test/survive", []string{"", "gossip", "node", "usage", "internal/wasmbin/wasmtest", "internal/backup", "internal/bundle", "internal/digest", "internal/identity", "internal/record", "internal/vfs", "internal/vfs/simdisk", "node/control", "internal/test/freeport"}, "breaks what keeps things; for tests and measurements"},
 }
 
 // homes gives each third-party module the only packages of ours that may import it.
@@ -113,6 +117,7 @@ var homes = map[string][]string{
 	"github.com/minio/highwayhash":         {"state/engine"},
 	"github.com/nats-io/nats.go":           {"state/engine"},
 	"github.com/hanwen/go-fuse/v2":         {"internal/test/lossyfs"},
+	"go.uber.org/goleak":                   {"internal/test/clustertest"},
 	"github.com/netresearch/go-cron":       {"schedule"},
 	"github.com/quic-go/quic-go":           {"internal/peerlink", "internal/handover", "edgeproxy", "edgeproxy/conn", "internal/test/survive"},
 	"github.com/pires/go-proxyproto":       {"edgeproxy/conn"},

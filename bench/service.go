@@ -13,13 +13,13 @@ import (
 	goruntime "runtime"
 	"runtime/debug"
 	"runtime/metrics"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/stats"
 	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -117,9 +117,9 @@ func spinIn(ctx context.Context, out io.Writer, r *runtime.Runtime, hello []byte
 		}
 	})
 	wg.Wait()
-	millis(out, "spin_stop_late_ms_p99", quantile(late, 0.99))
-	millis(out, "spin_neighbour_p50_ms", quantile(neighbour, 0.5))
-	millis(out, "spin_neighbour_p99_ms", quantile(neighbour, 0.99))
+	millis(out, "spin_stop_late_ms_p99", stats.Quantile(late, 0.99))
+	millis(out, "spin_neighbour_p50_ms", stats.Quantile(neighbour, 0.5))
+	millis(out, "spin_neighbour_p99_ms", stats.Quantile(neighbour, 0.99))
 	fmt.Fprintf(out, "gc_stop_ms %.3f\n", maxSince(before, pauses())*1e3)
 	return nil
 }
@@ -165,7 +165,7 @@ func reload(ctx context.Context, out io.Writer) error {
 				took = append(took, d)
 			}
 		}
-		millis(out, "reload_from_cache_ms", quantile(took, 0.5))
+		millis(out, "reload_from_cache_ms", stats.Quantile(took, 0.5))
 		return nil
 	})
 }
@@ -289,15 +289,10 @@ func burstIn(ctx context.Context, out io.Writer, r *runtime.Runtime, wait []byte
 		if failed != nil {
 			return failed
 		}
-		all = append(all, quantile(took, 0.99))
+		all = append(all, stats.Quantile(took, 0.99))
 	}
-	millis(out, "burst_p99_ms", quantile(all, 0.5))
+	millis(out, "burst_p99_ms", stats.Quantile(all, 0.5))
 	return nil
-}
-
-func quantile(all []time.Duration, q float64) time.Duration {
-	slices.Sort(all)
-	return all[min(len(all)-1, int(float64(len(all))*q))]
 }
 
 func millis(out io.Writer, name string, d time.Duration) {

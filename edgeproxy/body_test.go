@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
+
+	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
 func bodyOf(src io.Reader) *body {
@@ -95,7 +97,7 @@ func TestBodyOldReader(t *testing.T) {
 		_, _ = io.ReadFull(old, make([]byte, 3))
 	}()
 	<-reading
-	eventually(t, "the old view reads", func() bool {
+	poll.Until(t, "the old view reads", func() bool {
 		if b.mu.TryLock() {
 			b.mu.Unlock()
 			return false

@@ -20,6 +20,7 @@ import (
 
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
 	"github.com/perigee-edge/perigee/internal/test/mutant"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
 func TestMutants(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
@@ -103,7 +104,7 @@ func TestConnectionBounds(t *testing.T) {
 	for _, c := range conns {
 		c.Close()
 	}
-	eventually(t, "there is room again", func() bool { return ask(dialFrom(t, "127.0.0.1", addr), "") != "" })
+	poll.Until(t, "there is room again", func() bool { return ask(dialFrom(t, "127.0.0.1", addr), "") != "" })
 	get(t, client3(t, p, ca), "https://"+testHost+"/")
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/quic-go/quic-go/http3"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
 // withH3 has a proxy listen for HTTPS, HTTP/3 and plain HTTP on loopback.
@@ -251,7 +252,7 @@ func TestHTTP3Drain(t *testing.T) {
 	<-running
 	drained := make(chan error, 1)
 	go func() { drained <- p.Drain(t.Context()) }()
-	eventually(t, "draining", p.h3.isDraining)
+	poll.Until(t, "draining", p.h3.isDraining)
 	r, _ := http.NewRequest("GET", "https://"+testHost+"/", nil)
 	_, err := cc.RoundTrip(r)
 	var refused *http3.Error

@@ -12,6 +12,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
 // watchedPackets is a socket that tells of what comes.
@@ -98,15 +99,15 @@ func TestProvenHandshakes(t *testing.T) {
 	}
 	for range 3 {
 		equal(t, "refused, one after the other", refused("127.0.0.2"), false)
-		eventually(t, "its handshake counts no more", func() bool { return room("127.0.0.2") })
+		poll.Until(t, "its handshake counts no more", func() bool { return room("127.0.0.2") })
 	}
 	halfShake(t, p, ca, "127.0.0.1")
-	eventually(t, "one is under way", func() bool { return !room("127.0.0.1") })
+	poll.Until(t, "one is under way", func() bool { return !room("127.0.0.1") })
 	equal(t, "refused, of the same client", refused("127.0.0.1"), true)
 	equal(t, "refused, of another", refused("127.0.0.2"), false)
-	eventually(t, "its handshake counts no more", func() bool { return room("127.0.0.2") })
+	poll.Until(t, "its handshake counts no more", func() bool { return room("127.0.0.2") })
 	halfShake(t, p, ca, "127.0.0.2")
-	eventually(t, "two are under way", func() bool { return !room("127.0.0.3") })
+	poll.Until(t, "two are under way", func() bool { return !room("127.0.0.3") })
 	equal(t, "refused, of a third", refused("127.0.0.3"), true)
 	if n := counter(t, p, "perigee_edgeproxy_refused_connections_total", ""); n < 2 { // the first flight may be two packets
 		t.Errorf("%v refusals were counted, want 2", n)

@@ -23,6 +23,7 @@ import (
 	"github.com/caddyserver/certmagic"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
 func TestHTTPS(t *testing.T) {
@@ -322,7 +323,7 @@ func TestCertificateRenewal(t *testing.T) {
 		return resp.TLS.PeerCertificates[0].SerialNumber.Int64()
 	}
 	equal(t, "first", serial(), 2)
-	eventually(t, "renewed", func() bool { return serial() == 3 })
+	poll.Until(t, "renewed", func() bool { return serial() == 3 })
 	equal(t, "signed", ca.signed.Load(), 2)
 }
 
@@ -333,7 +334,7 @@ func TestSignerFailures(t *testing.T) {
 	addr, _ := p.Addrs()
 	fails := func(what string) {
 		t.Helper()
-		eventually(t, "the host rests no more", func() bool { return !p.certs.inBackoff(testHost, time.Now()) })
+		poll.Until(t, "the host rests no more", func() bool { return !p.certs.inBackoff(testHost, time.Now()) })
 		began := time.Now()
 		conn, err := tls.Dial("tcp", addr.String(), &tls.Config{ServerName: testHost, RootCAs: ca.pool()})
 		if err == nil {
@@ -357,7 +358,7 @@ func TestSignerFailures(t *testing.T) {
 	if _, err := tls.Dial("tcp", addr.String(), &tls.Config{ServerName: testHost, RootCAs: ca.pool()}); err == nil || ca.signed.Load() != 2 {
 		t.Errorf("the signer is asked again at once: %d, %v", ca.signed.Load(), err)
 	}
-	eventually(t, "the host rests no more", func() bool { return !p.certs.inBackoff(testHost, time.Now()) })
+	poll.Until(t, "the host rests no more", func() bool { return !p.certs.inBackoff(testHost, time.Now()) })
 	get(t, client(t, p, ca, true), "https://"+testHost+"/") // and then it works
 	equal(t, "counted", counter(t, p, "perigee_edgeproxy_certificates_total", "failed"), 3)
 }
@@ -628,10 +629,10 @@ func TestDrainHello(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	eventually(t, "the connection is taken", func() bool { return !p.connLimiter.Empty() })
+	poll.Until(t, "the connection is taken", func() bool { return !p.connLimiter.Empty() })
 	drained := make(chan error)
 	go func() { drained <- p.Drain(t.Context()) }()
-	eventually(t, "nobody else is", p.sniRouter.gone.Load)
+	poll.Until(t, "nobody else is", p.sniRouter.gone.Load)
 	c := tls.Client(conn, &tls.Config{RootCAs: ca.pool(), ServerName: testHost})
 	fmt.Fprintf(c, "GET / HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", testHost)
 	if answer, err := io.ReadAll(c); err != nil || !strings.Contains(string(answer), "hello from ") {

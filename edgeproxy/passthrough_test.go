@@ -20,6 +20,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
 // tap is a mesh that keeps all that passes.
@@ -256,7 +257,7 @@ func TestHelloLimits(t *testing.T) {
 	}
 	ends("silence", func(net.Conn) {})
 	ends("half a hello", func(c net.Conn) { _, _ = c.Write([]byte{22, 3, 1, 2, 0, 1, 0}) })
-	eventually(t, "HTTP without TLS is told so, if it comes in time", func() bool {
+	poll.Until(t, "HTTP without TLS is told so, if it comes in time", func() bool {
 		got := ends("HTTP", func(c net.Conn) { _, _ = io.WriteString(c, "GET / HTTP/1.1\r\nHost: x\r\n\r\n") })
 		return strings.Contains(got, "400 Bad Request")
 	})
@@ -354,7 +355,7 @@ func TestKeysLeave(t *testing.T) {
 	}
 	equal(t, "keys before", count(), 1)
 	w.change(func(m *perigee.Manifest) { m.Placement.Residency = []string{"eu"} })
-	eventually(t, "the key is deleted", func() bool { return count() == 0 })
+	poll.Until(t, "the key is deleted", func() bool { return count() == 0 })
 	if w.outside.certs.cached(testHost) {
 		t.Error("the key stays in memory")
 	}

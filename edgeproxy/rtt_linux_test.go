@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
 // TestMeasured: each connection tells its round trip when it ends, over TCP and QUIC, with the client's address;
@@ -38,14 +39,14 @@ func TestMeasured(t *testing.T) {
 	c := client(t, w.outside, w.ca, false)
 	do(t, c, newRequest(t, "GET", "https://"+testHost+"/", nil))
 	c.CloseIdleConnections()
-	eventually(t, "a connection that is passed on is measured", count(1))
+	poll.Until(t, "a connection that is passed on is measured", count(1))
 	w.change(func(m *perigee.Manifest) { m.Placement.Residency = nil })
 	conn := dial3(t, w.outside, w.ca)
 	if _, err := conn.AcceptUniStream(t.Context()); err != nil { // the node has taken the connection
 		t.Fatal(err)
 	}
 	_ = conn.CloseWithError(0, "")
-	eventually(t, "QUIC is measured", count(2))
+	poll.Until(t, "QUIC is measured", count(2))
 	mu.Lock()
 	defer mu.Unlock()
 	for _, m := range seen {

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/net/http2"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
 // frame is one WebSocket frame, of a client if masked.
@@ -182,7 +183,7 @@ func TestWebSocket(t *testing.T) {
 		if _, err := ws.Read(make([]byte, 1)); err != io.EOF {
 			t.Errorf("after the origin's end: %v", err)
 		}
-		eventually(t, "the request is over", func() bool { return counter(t, p, "perigee_edgeproxy_open_websockets", "") == 0 })
+		poll.Until(t, "the request is over", func() bool { return counter(t, p, "perigee_edgeproxy_open_websockets", "") == 0 })
 	})
 }
 
@@ -291,7 +292,7 @@ func TestWebSocketDrain(t *testing.T) {
 				defer cancel()
 				drained <- p.Drain(ctx)
 			}()
-			eventually(t, "the tunnel is to end", func() bool {
+			poll.Until(t, "the tunnel is to end", func() bool {
 				p.tunnels.mu.Lock()
 				defer p.tunnels.mu.Unlock()
 				for tu := range p.tunnels.open {

@@ -239,18 +239,6 @@ func receiptOf(t *testing.T, h http.Header) Receipt {
 	return r
 }
 
-// eventually polls until cond holds.
-func eventually(t *testing.T, what string, cond func() bool) {
-	t.Helper()
-	deadline := time.Now().Add(time.Minute)
-	for !cond() {
-		if time.Now().After(deadline) {
-			t.Fatal("did not happen in time: " + what)
-		}
-		time.Sleep(2 * time.Millisecond)
-	}
-}
-
 func equal[T comparable](t *testing.T, what string, got, want T) {
 	t.Helper()
 	if got != want {

@@ -17,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/devcluster"
 	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/internal/test/clustertest"
 	"github.com/perigee-edge/perigee/node"
 )
 
@@ -68,7 +69,7 @@ func pauseFor(ctx context.Context, d time.Duration) {
 // the nodes hear of a revision at different times.
 func TestRedeployUnderLoad(t *testing.T) {
 	f, err := devcluster.Start(t.Context(), devcluster.Config{
-		Dir: t.TempDir(), CodeDir: codeDir, Regions: []perigee.Region{"fra", "lon", "wdc"}, Admit: admit, Logger: quiet(t),
+		Dir: t.TempDir(), CodeDir: clustertest.CodeDir, Regions: []perigee.Region{"fra", "lon", "wdc"}, Admit: admit, Logger: quiet(t),
 	})
 	if err != nil {
 		t.Fatal(err)

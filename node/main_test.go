@@ -1,7 +1,6 @@
 package node_test
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,41 +13,17 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/goleak"
-
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/devcluster"
+	"github.com/perigee-edge/perigee/internal/test/clustertest"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node"
-	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestMain makes this program its own admission child.
-func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && os.Args[1] == "admit" {
-		os.Exit(runtime.AdmitMain(os.Stdin, os.Stdout, os.Stderr, os.Args[2:]))
-	}
-	dir, err := os.MkdirTemp("", "perigee-node-")
-	if err != nil {
-		panic(err)
-	}
-	codeDir = dir
-	code := m.Run()
-	if code == 0 {
-		// memberlist ends a probe under way only when it times out, some seconds after its own end.
-		if err := goleak.Find(goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode")); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			code = 1
-		}
-	}
-	_ = os.RemoveAll(dir)
-	os.Exit(code)
-}
-
-// codeDir is shared by the tests, so that each guest is compiled once.
-var codeDir string
+func TestMain(m *testing.M) { clustertest.Main(m) }
 
 var admit = []string{os.Args[0], "admit"}
 
@@ -65,17 +40,8 @@ func cluster(t *testing.T, regions ...perigee.Region) *devcluster.Cluster {
 // clusterWith is cluster with what else the configuration says.
 func clusterWith(t *testing.T, cfg devcluster.Config) *devcluster.Cluster {
 	t.Helper()
-	cfg.Dir, cfg.CodeDir, cfg.Admit, cfg.Near, cfg.Logger = t.TempDir(), cmp.Or(cfg.CodeDir, codeDir), admit, true, quiet(t)
-	f, err := devcluster.Start(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := f.Close(); err != nil {
-			t.Errorf("stop the fleet: %v", err)
-		}
-	})
-	return f
+	cfg.Near, cfg.Logger = true, quiet(t)
+	return clustertest.Start(t, cfg)
 }
 
 // function is what a deploy needs.
@@ -90,22 +56,7 @@ func pack(t *testing.T, name string, wasm []byte, policy perigee.Policy) functio
 	if wasm == nil {
 		wasm = wasmtest.Answer(name)
 	}
-	dir := t.TempDir()
-	if err := errors.Join(
-		os.WriteFile(filepath.Join(dir, "perigee.toml"), fmt.Appendf(nil, "name = %q\nwasm = \"a.wasm\"\n", name), 0o644),
-		os.WriteFile(filepath.Join(dir, "a.wasm"), wasm, 0o644),
-	); err != nil {
-		t.Fatal(err)
-	}
-	m, err := bundle.LoadManifest(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	archive, err := bundle.Pack(dir, m)
-	if err != nil {
-		t.Fatal(err)
-	}
-	m.Placement = policy
+	m, archive := clustertest.Pack(t, name, wasm, policy)
 	return function{m, archive}
 }
 
@@ -149,21 +100,7 @@ func warm(t *testing.T, f *devcluster.Cluster, name string, rev perigee.Revision
 	})
 }
 
-// eventually tries until f succeeds, at most for limit.
-func eventually(t *testing.T, limit time.Duration, what string, f func() error) {
-	t.Helper()
-	deadline := time.Now().Add(limit)
-	for {
-		err := f()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) || t.Context().Err() != nil {
-			t.Fatalf("%s: not within %v: %v", what, limit, err)
-		}
-		time.Sleep(10 * time.Millisecond) // between two looks
-	}
-}
+var eventually = poll.NoError
 
 // answer is what a client got for a request.
 type answer struct {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/need"
+	"github.com/perigee-edge/perigee/internal/test/stats"
 	. "github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -61,10 +62,10 @@ func TestOverload(t *testing.T) {
 				})
 				in, _ := slices.BinarySearch(took, inTime)
 				name := fmt.Sprintf("%gx %v", times, off)
-				good[name], p99[name] = float64(in)/offerFor.Seconds(), quantile(took, 0.99)
+				good[name], p99[name] = float64(in)/offerFor.Seconds(), stats.Quantile(took, 0.99)
 				best = max(best, good[name])
 				fmt.Printf("# %s at %g of capacity, limit off %v: %.0f good of %.0f a second, %d refused, p50 %v, p99 %v\n", k.name, times, off,
-					good[name], times*capacity, refused, quantile(took, 0.5).Round(time.Millisecond), p99[name].Round(time.Millisecond))
+					good[name], times*capacity, refused, stats.Quantile(took, 0.5).Round(time.Millisecond), p99[name].Round(time.Millisecond))
 			}
 		}
 		for suffix, name := range map[string]string{"": "3x false", "_off": "3x true"} {
@@ -150,11 +151,4 @@ func offer(t *testing.T, r *runtime.Runtime, rate float64, next func(*rand.Rand)
 	wg.Wait()
 	slices.Sort(took)
 	return took, refused
-}
-
-func quantile(sorted []time.Duration, q float64) time.Duration {
-	if len(sorted) == 0 {
-		return 0
-	}
-	return sorted[min(len(sorted)-1, int(q*float64(len(sorted))))]
 }

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -143,11 +144,7 @@ func (w *world) run() (stop func()) {
 // until waits for a condition.
 func (w *world) until(what string, f func() bool) {
 	w.t.Helper()
-	for end := time.Now().Add(time.Minute); !f(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			w.t.Fatalf("not in a minute: %s", what)
-		}
-	}
+	poll.Until(w.t, what, f)
 }
 
 func (w *world) claim(function string, h *perigee.Home) {

@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/devcluster"
+	"github.com/perigee-edge/perigee/internal/test/stats"
 	"github.com/perigee-edge/perigee/node"
 )
 
@@ -114,7 +115,7 @@ func hopVsLocal(ctx context.Context, f *devcluster.Cluster, m *perigee.Manifest)
 	for _, client := range clients {
 		client.CloseIdleConnections()
 	}
-	local, hop := median(took[0]), median(took[1])
+	local, hop := stats.Median(took[0]), stats.Median(took[1])
 	fmt.Printf("# p50 local %v, forwarded %v\nhop_vs_local_us %.0f\n", local, hop, float64(hop-local)/float64(time.Microsecond))
 	return nil
 }
@@ -156,8 +157,8 @@ func measureDeploys(ctx context.Context, f *devcluster.Cluster, m *perigee.Manif
 		}
 		acked, warm = append(acked, ack), append(warm, time.Since(start))
 	}
-	figure("deploy_again_acked_p50_ms", median(acked))
-	figure("deploy_again_to_warm_p50_ms", median(warm))
+	figure("deploy_again_acked_p50_ms", stats.Median(acked))
+	figure("deploy_again_to_warm_p50_ms", stats.Median(warm))
 	return f.Settle(ctx)
 }
 
@@ -212,8 +213,8 @@ func measureRequests(ctx context.Context, f *devcluster.Cluster, m *perigee.Mani
 			}
 			all = append(all, d)
 		}
-		figure(name+"_p50_ms", median(all))
-		figure(name+"_p99_ms", quantile(all, 0.99))
+		figure(name+"_p50_ms", stats.Median(all))
+		figure(name+"_p99_ms", stats.Quantile(all, 0.99))
 		client.CloseIdleConnections()
 	}
 	return nil
@@ -250,17 +251,10 @@ func measureJoins(ctx context.Context, f *devcluster.Cluster) error {
 		}
 		all = append(all, time.Since(start))
 	}
-	figure("join_p50_ms", median(all))
+	figure("join_p50_ms", stats.Median(all))
 	return nil
 }
 
 func figure(name string, d time.Duration) {
 	fmt.Printf("%s %.3f\n", name, float64(d)/float64(time.Millisecond))
-}
-
-func median(all []time.Duration) time.Duration { return quantile(all, 0.5) }
-
-func quantile(all []time.Duration, q float64) time.Duration {
-	sorted := slices.Sorted(slices.Values(all))
-	return sorted[min(len(sorted)-1, int(q*float64(len(sorted))))]
 }

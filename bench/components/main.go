@@ -24,6 +24,7 @@ import (
 
 	"github.com/perigee-edge/perigee/bench/serve"
 	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/test/freeport"
 )
 
 const rounds = 7
@@ -49,7 +50,7 @@ func measure(ctx context.Context, ip string) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	addr, err := serve.FreeAddr(ip)
+	addr, err := freeport.Addr(ip)
 	if err != nil {
 		return err
 	}
@@ -102,7 +103,7 @@ func build(ctx context.Context, dir string) (wasm string, err error) {
 
 // compare sends the corpus to Perigee and wasmtime. If rates is true, it also measures throughput.
 func compare(ctx context.Context, node *serve.Node, ip, name, wasm string, rates bool) (different, asked int, err error) {
-	addr, err := serve.FreeAddr(ip)
+	addr, err := freeport.Addr(ip)
 	if err != nil {
 		return 0, 0, err
 	}

@@ -20,6 +20,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/test/stats"
 )
 
 // Parameters of the certificate benchmark.
@@ -277,7 +279,7 @@ func measureCerts(bin string) error {
 			took = append(took, time.Since(began).Seconds())
 		}
 	}
-	figure("cert_ready_s", median(took))
+	figure("cert_ready_s", stats.Median(took))
 	if err := c.measureUnknownSNI(); err != nil {
 		return err
 	}

@@ -27,10 +27,12 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/test/freeport"
+	"github.com/perigee-edge/perigee/internal/test/stats"
 )
 
 const (
@@ -104,19 +106,11 @@ func start(name, addr string, out io.Writer, argv ...string) (*server, error) {
 
 // freeAddr returns an address that is free for TCP and UDP.
 func freeAddr() string {
-	for {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			log.Fatal(err)
-		}
-		addr := l.Addr().String()
-		u, err := net.ListenPacket("udp", addr)
-		l.Close()
-		if err == nil {
-			u.Close()
-			return addr
-		}
+	addr, err := freeport.Addr("127.0.0.1")
+	if err != nil {
+		log.Fatal(err)
 	}
+	return addr
 }
 
 // certificate writes a certificate for localhost. It uses ECDSA P-256, as Perigee does.
@@ -219,7 +213,7 @@ func measure(bin string) error {
 		}
 	}
 	for _, l := range loads {
-		figure("front_"+l.key+"_per_s", median(rates[l.key]))
+		figure("front_"+l.key+"_per_s", stats.Median(rates[l.key]))
 	}
 	ratio := func(name, a, b string) { figure(name, medianRatio(rates[a], rates[b])) }
 	ratio("front_h1_vs_caddy", "h1_perigee", "h1_caddy")
@@ -233,18 +227,13 @@ func measure(bin string) error {
 	return slowClients(servers["perigee"].addr)
 }
 
-func median(list []float64) float64 {
-	list = slices.Sorted(slices.Values(list))
-	return list[len(list)/2]
-}
-
 // medianRatio returns the median of the per-round ratios of a to b.
 func medianRatio(a, b []float64) float64 {
 	var r []float64
 	for i := range a {
 		r = append(r, a[i]/b[i])
 	}
-	return median(r)
+	return stats.Median(r)
 }
 
 func port(addr string) string { return addr[strings.LastIndexByte(addr, ':')+1:] }

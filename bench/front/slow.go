@@ -16,6 +16,8 @@ import (
 	"github.com/quic-go/quic-go/http3"
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
+
+	"github.com/perigee-edge/perigee/internal/test/stats"
 )
 
 // slowRounds is the number of measurements per protocol, with and without slow clients. Several are needed
@@ -35,8 +37,8 @@ func slowClients(addr string) error {
 			}
 			ratios = append(ratios, ratio)
 		}
-		figure("slow_clients_p99_ratio_"+proto, median(ratios))
-		worst = max(worst, median(ratios))
+		figure("slow_clients_p99_ratio_"+proto, stats.Median(ratios))
+		worst = max(worst, stats.Median(ratios))
 	}
 	figure("slow_clients_p99_ratio", worst)
 	return nil

@@ -9,7 +9,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"math"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -135,9 +134,3 @@ func ms(d time.Duration) float64 { return float64(d) / float64(time.Millisecond)
 
 // logf prints progress and diagnostics to standard error.
 func logf(format string, args ...any) { fmt.Fprintf(os.Stderr, format+"\n", args...) }
-
-// quantile is the smallest value that at least this share of the values does not exceed.
-func quantile(all []time.Duration, q float64) time.Duration {
-	sorted := slices.Sorted(slices.Values(all))
-	return sorted[max(0, int(math.Ceil(q*float64(len(sorted))))-1)]
-}

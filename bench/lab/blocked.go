@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/lab"
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
+	"github.com/perigee-edge/perigee/internal/test/stats"
 	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 )
 
@@ -75,8 +76,8 @@ func measureBlockedUDP(ctx context.Context, b *bench) error {
 			line = "lossy"
 		}
 		for _, way := range []string{"udp", "tcp"} {
-			figure(fmt.Sprintf("lab_%s_%s_p50_ms", line, way), ms(quantile(took[way], 0.5)))
-			figure(fmt.Sprintf("lab_%s_%s_p99_ms", line, way), ms(quantile(took[way], 0.99)))
+			figure(fmt.Sprintf("lab_%s_%s_p50_ms", line, way), ms(stats.NearestRank(took[way], 0.5)))
+			figure(fmt.Sprintf("lab_%s_%s_p99_ms", line, way), ms(stats.NearestRank(took[way], 0.99)))
 		}
 	}
 	return ctx.Err()

@@ -13,6 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/lab"
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
+	"github.com/perigee-edge/perigee/internal/test/stats"
 	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 )
 
@@ -72,8 +73,8 @@ func bundleRatio(ctx context.Context, b *bench) error {
 		fetched = append(fetched, last.Sub(acked))
 		logf("bundle: acknowledged after %v, replicated after %v, warm after %v; the ideal is %v", acked.Sub(began).Round(time.Millisecond), fetched[i].Round(time.Millisecond), warm[i].Round(time.Millisecond), best.Round(time.Millisecond))
 	}
-	figure("lab_bundle_ratio", float64(quantile(fetched, 0.5))/float64(best))
-	figure("lab_bundle_warm_ratio", float64(quantile(warm, 0.5))/float64(best))
+	figure("lab_bundle_ratio", float64(stats.NearestRank(fetched, 0.5))/float64(best))
+	figure("lab_bundle_warm_ratio", float64(stats.NearestRank(warm, 0.5))/float64(best))
 	return nil
 }
 

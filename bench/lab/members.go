@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/lab"
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
+	"github.com/perigee-edge/perigee/internal/test/stats"
 )
 
 // join measures the time from `node run --join` until the node is ready, with no added latency.
@@ -39,7 +40,7 @@ func join(ctx context.Context, b *bench) error {
 		}
 		all = append(all, time.Since(began))
 	}
-	figure("join_ms", ms(quantile(all, 0.5)))
+	figure("join_ms", ms(stats.NearestRank(all, 0.5)))
 	return nil
 }
 
@@ -151,9 +152,9 @@ func idle(ctx context.Context, c *cluster.Cluster) error {
 	for _, n := range bytes {
 		rates = append(rates, time.Duration(n))
 	}
-	figure("idle_node_kbps", float64(quantile(rates, 0.5))*8/1000/span.Seconds())
-	figure("idle_node_cpu_pct", 100*quantile(cpu, 0.5).Seconds()/span.Seconds())
-	logf("idle: maximum %.1f kbit/s, %.2f %% CPU", float64(quantile(rates, 1))*8/1000/span.Seconds(), 100*quantile(cpu, 1).Seconds()/span.Seconds())
+	figure("idle_node_kbps", float64(stats.NearestRank(rates, 0.5))*8/1000/span.Seconds())
+	figure("idle_node_cpu_pct", 100*stats.NearestRank(cpu, 0.5).Seconds()/span.Seconds())
+	logf("idle: maximum %.1f kbit/s, %.2f %% CPU", float64(stats.NearestRank(rates, 1))*8/1000/span.Seconds(), 100*stats.NearestRank(cpu, 1).Seconds()/span.Seconds())
 	return ctx.Err()
 }
 
@@ -217,6 +218,6 @@ func detect(ctx context.Context, b *bench) error {
 			return err
 		}
 	}
-	figure("detect_ms", ms(quantile(took, 1)))
+	figure("detect_ms", ms(stats.NearestRank(took, 1)))
 	return nil
 }

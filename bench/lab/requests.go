@@ -14,6 +14,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/test/lab"
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
+	"github.com/perigee-edge/perigee/internal/test/stats"
 	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 )
 
@@ -44,7 +45,7 @@ func rtt(ctx context.Context, b *bench) error {
 			}
 		}
 		client.CloseIdleConnections()
-		over := quantile(took, 0.5) - c.Lab.RTT(from.Node, holder.Node)
+		over := stats.NearestRank(took, 0.5) - c.Lab.RTT(from.Node, holder.Node)
 		logf("rtt: %s to %s: %v over the round trip", from.Region, holder.Region, over.Round(10*time.Microsecond))
 		worst = max(worst, over)
 	}
@@ -177,8 +178,8 @@ func kill(ctx context.Context, b *bench) error {
 				after = append(after, r.took)
 			}
 		}
-		logf("kill: through %s: %v and %v from the replicas: before p50 %v p99 %v, after p50 %v p99 %v", m.ID, c.Lab.RTT(m.Node, victim.Node), c.Lab.RTT(m.Node, all[5].Node), quantile(before, 0.5).Round(time.Millisecond), quantile(before, 0.99).Round(time.Millisecond),
-			quantile(after, 0.5).Round(time.Millisecond), quantile(after, 0.99).Round(time.Millisecond))
+		logf("kill: through %s: %v and %v from the replicas: before p50 %v p99 %v, after p50 %v p99 %v", m.ID, c.Lab.RTT(m.Node, victim.Node), c.Lab.RTT(m.Node, all[5].Node), stats.NearestRank(before, 0.5).Round(time.Millisecond), stats.NearestRank(before, 0.99).Round(time.Millisecond),
+			stats.NearestRank(after, 0.5).Round(time.Millisecond), stats.NearestRank(after, 0.99).Round(time.Millisecond))
 	}
 	count("lab_kill_failed", failed, total)
 	figure("lab_kill_p99_back_ms", ms(killRecoveryTime(responses, killed)))
@@ -200,14 +201,14 @@ func killRecoveryTime(responses []response, killed time.Time) time.Duration {
 			after[int(since/slot)] = append(after[int(since/slot)], r.took)
 		}
 	}
-	limit := 2 * quantile(before, 0.99)
+	limit := 2 * stats.NearestRank(before, 0.99)
 	last := time.Duration(0)
 	for i, took := range after {
-		if p99 := quantile(took, 0.99); p99 > limit {
+		if p99 := stats.NearestRank(took, 0.99); p99 > limit {
 			last = max(last, time.Duration(i+1)*slot)
 		}
 	}
-	logf("kill: p99 before %v, worst after %v", quantile(before, 0.99).Round(time.Millisecond), worstOf(responses, killed).Round(time.Millisecond))
+	logf("kill: p99 before %v, worst after %v", stats.NearestRank(before, 0.99).Round(time.Millisecond), worstOf(responses, killed).Round(time.Millisecond))
 	return last
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/lab"
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
+	"github.com/perigee-edge/perigee/internal/test/stats"
 	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 )
 
@@ -55,13 +56,13 @@ func scaleout(ctx context.Context, b *bench) error {
 	watch.Wait()
 
 	steady := slices.DeleteFunc(calm, func(r response) bool { return r.began.Before(surge.Add(-10 * time.Second)) })
-	before := quantile(durations(steady), 0.99)
+	before := stats.NearestRank(durations(steady), 0.99)
 	failed := slices.DeleteFunc(slices.Clone(surged), func(r response) bool { return r.err == nil })
 	for _, r := range failed[:min(len(failed), 3)] {
 		logf("scaleout: a request that began after %v failed after %v: %v", r.began.Sub(surge).Round(time.Millisecond), r.took.Round(time.Millisecond), r.err)
 	}
-	logf("scaleout: p50 %v and p99 %v before, p99 %v in the last 10 s", quantile(durations(steady), 0.5).Round(time.Millisecond), before.Round(time.Millisecond),
-		quantile(durations(slices.DeleteFunc(slices.Clone(surged), func(r response) bool { return r.began.Before(surge.Add(surgeTime - 10*time.Second)) })), 0.99).Round(time.Millisecond))
+	logf("scaleout: p50 %v and p99 %v before, p99 %v in the last 10 s", stats.NearestRank(durations(steady), 0.5).Round(time.Millisecond), before.Round(time.Millisecond),
+		stats.NearestRank(durations(slices.DeleteFunc(slices.Clone(surged), func(r response) bool { return r.began.Before(surge.Add(surgeTime - 10*time.Second)) })), 0.99).Round(time.Millisecond))
 	figure("scaleout_s", recoveryTime(surged, surge, 2*before).Seconds())
 	count("scaleout_failed", len(failed), len(surged))
 	return ctx.Err()
@@ -91,7 +92,7 @@ func recoveryTime(all []response, since time.Time, limit time.Duration) time.Dur
 	}
 	good := 0
 	for i, in := range slots {
-		if good++; len(in) > 0 && quantile(durations(in), 0.99) > limit {
+		if good++; len(in) > 0 && stats.NearestRank(durations(in), 0.99) > limit {
 			good = 0
 		}
 		if good == int(stable/slot) {

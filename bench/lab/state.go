@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/lab"
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
+	"github.com/perigee-edge/perigee/internal/test/stats"
 	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 )
 
@@ -45,8 +46,8 @@ func converge(ctx context.Context, b *bench) error {
 		acked := time.Now()
 		all = append(all, waitLive(ctx, c.Members(), f.Manifest.Name, d.Revision).Sub(acked))
 	}
-	figure("lab_converge_p50_ms", ms(quantile(all, 0.5)))
-	figure("lab_converge_p99_ms", ms(quantile(all, 0.99)))
+	figure("lab_converge_p50_ms", ms(stats.NearestRank(all, 0.5)))
+	figure("lab_converge_p99_ms", ms(stats.NearestRank(all, 0.99)))
 	return nil
 }
 

@@ -12,7 +12,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -25,6 +24,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/internal/test/freeport"
 	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/placement"
@@ -222,15 +222,6 @@ func (c *cluster) stop() {
 	}
 }
 
-func freeAddr() (string, error) {
-	l, err := net.ListenPacket("udp", "127.0.0.1:0")
-	if err != nil {
-		return "", err
-	}
-	defer l.Close()
-	return l.LocalAddr().String(), nil
-}
-
 func (c *cluster) run(ctx context.Context, dir node.Dir, listen string) error {
 	p := &process{dir: dir, listen: listen, env: c.env}
 	if err := p.start(); err != nil {
@@ -257,7 +248,7 @@ func (c *cluster) found(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	listen, err := freeAddr()
+	listen, err := freeport.Addr("127.0.0.1")
 	if err != nil {
 		return err
 	}

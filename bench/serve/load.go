@@ -5,9 +5,10 @@ import (
 	"fmt"
 	"os/exec"
 	"regexp"
-	"slices"
 	"strconv"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/test/stats"
 )
 
 // Sample is the result of one wrk run: requests per second, then p50 and p99 latency in ms.
@@ -23,8 +24,7 @@ func Median(all []Sample, of func(Sample) float64) float64 {
 	for _, s := range all {
 		list = append(list, of(s))
 	}
-	slices.Sort(list)
-	return list[len(list)/2]
+	return stats.Median(list)
 }
 
 // MedianRatio returns the median of the per-round ratios of a to b.
@@ -33,8 +33,7 @@ func MedianRatio(a, b []Sample, of func(Sample) float64) float64 {
 	for i := range a {
 		list = append(list, of(a[i])/of(b[i]))
 	}
-	slices.Sort(list)
-	return list[len(list)/2]
+	return stats.Median(list)
 }
 
 var (

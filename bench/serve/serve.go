@@ -12,6 +12,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/test/freeport"
 )
 
 // Node is a single Perigee node that serves plain HTTP.
@@ -28,7 +30,7 @@ func StartNode(ctx context.Context, dir, addr string) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	mesh, err := FreeAddr(ip)
+	mesh, err := freeport.Addr(ip)
 	if err != nil {
 		return nil, err
 	}
@@ -95,16 +97,6 @@ func Run(c *exec.Cmd) error {
 		return fmt.Errorf("%s: %w\n%s", c, err, out)
 	}
 	return nil
-}
-
-// FreeAddr returns an address where nobody listens.
-func FreeAddr(ip string) (string, error) {
-	l, err := net.Listen("tcp", net.JoinHostPort(ip, "0"))
-	if err != nil {
-		return "", err
-	}
-	defer l.Close()
-	return l.Addr().String(), nil
 }
 
 // awaitListener waits until a server accepts connections.

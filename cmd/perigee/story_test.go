@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,6 +16,8 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 	"go.uber.org/goleak"
+
+	"github.com/perigee-edge/perigee/internal/test/freeport"
 )
 
 // The stories run the real program as separate processes, on addresses of this machine.
@@ -104,38 +105,7 @@ func endStrays(dir string) {
 
 // freePort finds a port that is free for TCP and UDP on all loopback addresses a story uses.
 func freePort() (string, error) {
-	for range 50 {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			return "", err
-		}
-		_, port, err := net.SplitHostPort(l.Addr().String())
-		l.Close()
-		if err != nil {
-			return "", err
-		}
-		if portFree(port) {
-			return port, nil
-		}
-	}
-	return "", fmt.Errorf("no free port")
-}
-
-func portFree(port string) bool {
-	for i := range 4 {
-		ip := fmt.Sprintf("127.0.0.%d", i+1)
-		u, err := net.ListenPacket("udp", net.JoinHostPort(ip, port))
-		if err != nil {
-			return false
-		}
-		u.Close()
-		l, err := net.Listen("tcp", net.JoinHostPort(ip, port))
-		if err != nil {
-			return false
-		}
-		l.Close()
-	}
-	return true
+	return freeport.Port("127.0.0.1", "127.0.0.2", "127.0.0.3", "127.0.0.4")
 }
 
 func until(ts *testscript.TestScript, neg bool, args []string) {

@@ -2,7 +2,6 @@ package conn
 
 import (
 	"testing"
-	"time"
 
 	"github.com/perigee-edge/perigee/internal/test/mutant"
 )
@@ -13,15 +12,5 @@ func equal[T comparable](t *testing.T, what string, got, want T) {
 	t.Helper()
 	if got != want {
 		t.Errorf("%s: got %v, want %v", what, got, want)
-	}
-}
-
-// eventually polls until cond holds.
-func eventually(t *testing.T, what string, cond func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !cond(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("did not happen in time: " + what)
-		}
 	}
 }

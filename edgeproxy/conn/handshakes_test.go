@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/quic-go/quic-go"
+
+	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
 // TestHandshakesEnd counts a handshake no more when its context has ended.
@@ -28,6 +30,6 @@ func TestHandshakesEnd(t *testing.T) {
 			t.Errorf("one too many is taken, proven %v", proven)
 		}
 		cancel()
-		eventually(t, "none is under way", func() bool { return h.Unproven.Empty() && h.Proven.Empty() })
+		poll.Until(t, "none is under way", func() bool { return h.Unproven.Empty() && h.Proven.Empty() })
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -15,61 +14,21 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/goleak"
-
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/devcluster"
+	"github.com/perigee-edge/perigee/internal/test/clustertest"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestMain makes this program its own admission child.
-func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && os.Args[1] == "admit" {
-		os.Exit(runtime.AdmitMain(os.Stdin, os.Stdout, os.Stderr, os.Args[2:]))
-	}
-	dir, err := os.MkdirTemp("", "perigee-fleet-")
-	if err != nil {
-		panic(err)
-	}
-	codeDir = dir
-	code := m.Run()
-	if code == 0 {
-		// memberlist ends a probe under way only when it times out, some seconds after its own end.
-		if err := goleak.Find(goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode")); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			code = 1
-		}
-	}
-	_ = os.RemoveAll(dir)
-	os.Exit(code)
-}
-
-// codeDir is shared by the tests, so that the guest is compiled once.
-var codeDir string
+func TestMain(m *testing.M) { clustertest.Main(m) }
 
 // hello packs a small guest with a placement of its own.
 func hello(t *testing.T, policy perigee.Policy) (*perigee.Manifest, *bundle.Archive) {
 	t.Helper()
-	dir := t.TempDir()
-	if err := errors.Join(
-		os.WriteFile(filepath.Join(dir, "perigee.toml"), []byte("name = \"hello\"\nwasm = \"hello.wasm\"\n"), 0o644),
-		os.WriteFile(filepath.Join(dir, "hello.wasm"), wasmtest.Answer("hello\n"), 0o644),
-	); err != nil {
-		t.Fatal(err)
-	}
-	m, err := bundle.LoadManifest(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	archive, err := bundle.Pack(dir, m)
-	if err != nil {
-		t.Fatal(err)
-	}
-	m.Placement = policy
-	return m, archive
+	return clustertest.Pack(t, "hello", wasmtest.Answer("hello\n"), policy)
 }
 
 func start(t *testing.T, near bool, regions ...perigee.Region) *devcluster.Cluster {
@@ -77,28 +36,7 @@ func start(t *testing.T, near bool, regions ...perigee.Region) *devcluster.Clust
 	return startWith(t, devcluster.Config{Near: near, Regions: regions})
 }
 
-// startWith starts a cluster with settings of its own.
-func startWith(t *testing.T, cfg devcluster.Config) *devcluster.Cluster {
-	t.Helper()
-	began := time.Now()
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
-	}
-	cfg.Dir, cfg.CodeDir, cfg.Admit = t.TempDir(), codeDir, []string{os.Args[0], "admit"}
-	f, err := devcluster.Start(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Logf("%d nodes agree after %v", len(cfg.Regions), time.Since(began).Round(time.Millisecond))
-	t.Cleanup(func() {
-		began := time.Now()
-		if err := f.Close(); err != nil {
-			t.Errorf("stop the cluster: %v", err)
-		}
-		t.Logf("stopped in %v", time.Since(began).Round(time.Millisecond))
-	})
-	return f
-}
+var startWith = clustertest.Start
 
 func deploy(t *testing.T, f *devcluster.Cluster, m *perigee.Manifest, archive *bundle.Archive) perigee.RevisionID {
 	t.Helper()
@@ -128,21 +66,7 @@ func deploy(t *testing.T, f *devcluster.Cluster, m *perigee.Manifest, archive *b
 	return d.Revision
 }
 
-// eventually tries until f succeeds, at most for limit.
-func eventually(t *testing.T, limit time.Duration, what string, f func() error) {
-	t.Helper()
-	deadline := time.Now().Add(limit)
-	for {
-		err := f()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) || t.Context().Err() != nil {
-			t.Fatalf("%s: not within %v: %v", what, limit, err)
-		}
-		time.Sleep(10 * time.Millisecond) // between two looks
-	}
-}
+var eventually = poll.NoError
 
 type response struct {
 	status  int

@@ -29,6 +29,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/devcluster"
+	"github.com/perigee-edge/perigee/internal/test/freeport"
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
@@ -234,12 +235,10 @@ func serve(t *testing.T, dir, port, name string, args ...string) {
 // freePort returns a port of databaseHost on which nothing listens.
 func freePort(t *testing.T) string {
 	t.Helper()
-	l, err := net.Listen("tcp", net.JoinHostPort(databaseHost, "0"))
+	port, err := freeport.Port(databaseHost)
 	if err != nil {
 		t.Skip("needs all of 127.0.0.0/8 on the loopback interface, as Linux has it: ", err)
 	}
-	defer l.Close()
-	_, port, _ := net.SplitHostPort(l.Addr().String())
 	return port
 }
 

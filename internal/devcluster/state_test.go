@@ -9,10 +9,10 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/devcluster"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -93,14 +93,7 @@ func TestState(t *testing.T) {
 	}
 }
 
-func await(t *testing.T, what string, f func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !f(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not in a minute: %s", what)
-		}
-	}
-}
+var await = poll.Until
 
 // onDisk reports whether any file below a directory has a text.
 func onDisk(t *testing.T, dir node.Dir, text string) (found bool) {

@@ -10,7 +10,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"go.uber.org/goleak"
 )
@@ -155,15 +154,6 @@ func get(t *testing.T, tr http.RoundTripper, url string) (*http.Response, error)
 		t.Cleanup(func() { resp.Body.Close() })
 	}
 	return resp, err
-}
-
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("not in time: " + what)
-		}
-	}
 }
 
 // spelling is a way to write a forbidden address as the host of a URL.

@@ -15,6 +15,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
 // loopback returns an Egress whose functions may reach one address, under the name a.test.
@@ -298,7 +300,7 @@ func TestLimits(t *testing.T) {
 		limited(t, "a second connection", err)
 		_, _ = io.Copy(io.Discard, resp.Body)
 		resp.Body.Close()
-		eventually(t, "an idle connection gives up its place", func() bool {
+		poll.Until(t, "an idle connection gives up its place", func() bool {
 			_, err := get(t, tr, other)
 			return err == nil
 		})

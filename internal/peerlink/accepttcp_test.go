@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/identity"
 	"github.com/perigee-edge/perigee/internal/test/mutant"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
 func TestMutants(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
@@ -46,7 +47,7 @@ func bareTunnel(t *testing.T, to *Link, conf *tls.Config, letIn bool) net.Conn {
 		t.Fatal(err)
 	}
 	if letIn {
-		eventually(t, "the tunnel is let in", func() bool {
+		poll.Until(t, "the tunnel is let in", func() bool {
 			return slices.ContainsFunc(to.openTunnels(), func(o *tunnel) bool { return o.remote == addrPort(c.LocalAddr()) })
 		})
 	}
@@ -101,7 +102,7 @@ func TestManyStrangers(t *testing.T) {
 	ends(t, "one too many", knock(t, b))
 	stays(t, "the first", in[0])
 	_ = in[0].Close()
-	eventually(t, "a place is free", func() bool {
+	poll.Until(t, "a place is free", func() bool {
 		c := knock(t, b)
 		_ = c.SetReadDeadline(time.Now().Add(20 * time.Millisecond))
 		_, err := c.Read(make([]byte, 1))
@@ -165,7 +166,7 @@ func TestTunnelsOfANode(t *testing.T) {
 	dial("a", true)
 	ends(t, "the quietest", quiet)
 	dial("c", true)
-	eventually(t, "the quietest is gone", func() bool { return len(b.openTunnels()) == maxTunnelsNode+1 })
+	poll.Until(t, "the quietest is gone", func() bool { return len(b.openTunnels()) == maxTunnelsNode+1 })
 	ends(t, "one node too many", dial("d", false))
 	stays(t, "the others", first)
 }
@@ -258,7 +259,7 @@ func TestTunnelMoved(t *testing.T) {
 		c.Hops = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, "new") })
 	})
 	m.setAddr("b", at)
-	eventually(t, "a hears of it", func() bool { tun, tcp := a.paths.tunnel(at); return tcp && tun == nil })
+	poll.Until(t, "a hears of it", func() bool { tun, tcp := a.paths.tunnel(at); return tcp && tun == nil })
 	if _, got := hopOK(t, a, "b", request(t, "GET", "http://f/", "")); got != "new" {
 		t.Errorf("a new request is answered by %q", got)
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/identity"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
 func TestRevocation(t *testing.T) {
@@ -46,7 +47,7 @@ func TestRevocation(t *testing.T) {
 		t.Errorf("request under way: %v", err)
 	}
 	<-ended
-	eventually(t, "connections close", func() bool { return !b.Connected("a") && !a.Connected("b") })
+	poll.Until(t, "connections close", func() bool { return !b.Connected("a") && !a.Connected("b") })
 	for range 2 { // the second may be told by the backoff
 		_, err = a.RoundTripHop("b", request(t, "GET", "http://f/", ""))
 		var he *perigee.HopError
@@ -304,7 +305,7 @@ func TestGuestLimits(t *testing.T) {
 		t.Errorf("one connection more: %v", err)
 	}
 	_ = second.Close()
-	eventually(t, "place for another", func() bool {
+	poll.Until(t, "place for another", func() bool {
 		resp, err := dial().RoundTrip(request(t, "GET", "http://b/", ""))
 		if err == nil {
 			_ = resp.Body.Close()

@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
 func TestControl(t *testing.T) {
@@ -43,7 +44,7 @@ func TestControl(t *testing.T) {
 		t.Errorf("%d control connections, want 1 for both names", n)
 	}
 	a.Disconnect("b")
-	eventually(t, "disconnect", func() bool { return !a.Connected("b") && !b.Connected("a") })
+	poll.Until(t, "disconnect", func() bool { return !a.Connected("b") && !b.Connected("a") })
 }
 
 func TestControlRefused(t *testing.T) {
@@ -62,7 +63,7 @@ func TestControlRefused(t *testing.T) {
 	if !errors.As(err, &se) || se.Code != ResetDraining {
 		t.Errorf("got %v", err)
 	}
-	eventually(t, "body is closed", func() bool { return body.closed.Load() > 0 })
+	poll.Until(t, "body is closed", func() bool { return body.closed.Load() > 0 })
 }
 
 func TestControlErrorsCloseTheBody(t *testing.T) {
@@ -112,8 +113,8 @@ func TestBulk(t *testing.T) {
 		t.Cleanup(func() { _ = resp.Body.Close() })
 	}
 	dials := func() float64 { return metricSum(t, reg, "dials_total", "") }
-	eventually(t, "several connections", func() bool { start(a.Bulk("b")); return dials() == bulkConns })
+	poll.Until(t, "several connections", func() bool { start(a.Bulk("b")); return dials() == bulkConns })
 	start(a.Bulk("b"))
 	start(a.Control("b"))
-	eventually(t, "one for the rest", func() bool { return dials() == bulkConns+1 })
+	poll.Until(t, "one for the rest", func() bool { return dials() == bulkConns+1 })
 }

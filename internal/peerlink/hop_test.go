@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
 // pair starts the nodes a and b; b serves hops.
@@ -298,7 +299,7 @@ func TestHopWorkerFails(t *testing.T) {
 			if !errors.As(err, &se) || se.Code != ResetInternal || !se.Remote {
 				t.Errorf("got %v", err)
 			}
-			eventually(t, "streams are freed", func() bool { return inUse(a) == 0 })
+			poll.Until(t, "streams are freed", func() bool { return inUse(a) == 0 })
 		})
 	}
 }
@@ -415,8 +416,8 @@ func TestHopManyConcurrent(t *testing.T) {
 			errs <- err
 		}()
 	}
-	eventually(t, "all requests run", func() bool { return inUse(a) == n })
-	eventually(t, "a second connection", func() bool { return len(a.conns.node("b")) == 2 })
+	poll.Until(t, "all requests run", func() bool { return inUse(a) == n })
+	poll.Until(t, "a second connection", func() bool { return len(a.conns.node("b")) == 2 })
 	close(release)
 	for range n {
 		if err := <-errs; err != nil {

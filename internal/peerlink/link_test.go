@@ -174,16 +174,6 @@ func readBody(t testing.TB, resp *http.Response) string {
 	return string(b)
 }
 
-// eventually fails the test unless cond becomes true within five seconds.
-func eventually(t testing.TB, what string, cond func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !cond(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not within 5 s: %s", what)
-		}
-	}
-}
-
 // closeCounter counts the calls of Close.
 type closeCounter struct {
 	io.Reader

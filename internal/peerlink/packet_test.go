@@ -18,13 +18,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/perigee-edge/perigee/internal/identity"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
 func TestPackets(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", nil)
 	b, _ := m.node("b", nil)
-	eventually(t, "sockets are open", func() bool {
+	poll.Until(t, "sockets are open", func() bool {
 		return a.WritePacket([]byte{1}, b.Addr()) == nil && b.WritePacket([]byte{1}, a.Addr()) == nil
 	})
 	long := bytes.Repeat([]byte{7}, MaxPacket)
@@ -61,7 +62,7 @@ func TestPacketErrors(t *testing.T) {
 	m := newMesh(t)
 	a, stop := m.node("a", nil)
 	to := netip.MustParseAddrPort("127.0.0.1:9")
-	eventually(t, "socket is open", func() bool { return a.WritePacket([]byte{1}, to) == nil })
+	poll.Until(t, "socket is open", func() bool { return a.WritePacket([]byte{1}, to) == nil })
 	bad := map[string][]byte{
 		"empty": {}, "too long": make([]byte, MaxPacket+1), "like QUIC": {0x40}, "like a long header": {0x80}, "like a probe": []byte("?pg!"),
 	}
@@ -93,7 +94,7 @@ func TestPacketQueueIsBounded(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	a, _ := m.node("a", nil)
 	b, _ := m.node("b", func(c *Config) { c.PacketQueue, c.Metrics = 4, NewMetrics(reg) })
-	eventually(t, "packets are dropped", func() bool {
+	poll.Until(t, "packets are dropped", func() bool {
 		_ = a.WritePacket([]byte{1}, b.Addr())
 		return metricSum(t, reg, "packets_total", "dropped") > 0
 	})
@@ -139,7 +140,7 @@ func TestRaw(t *testing.T) {
 	if _, err := out.Write([]byte("x")); err == nil {
 		t.Error("write after close")
 	}
-	eventually(t, "streams are freed", func() bool { return inUse(a) == 0 && inUse(b) == 0 })
+	poll.Until(t, "streams are freed", func() bool { return inUse(a) == 0 && inUse(b) == 0 })
 }
 
 func TestRawDeadlineAndClose(t *testing.T) {
@@ -171,7 +172,7 @@ func TestRawDeadlineAndClose(t *testing.T) {
 	}
 	_ = in.SetWriteDeadline(time.Now().Add(time.Minute))
 	_ = in.Close()
-	eventually(t, "streams are freed", func() bool { return inUse(a) == 0 && inUse(b) == 0 })
+	poll.Until(t, "streams are freed", func() bool { return inUse(a) == 0 && inUse(b) == 0 })
 }
 
 func TestRawQueueIsBounded(t *testing.T) {
@@ -186,7 +187,7 @@ func TestRawQueueIsBounded(t *testing.T) {
 		}
 		conns = append(conns, c)
 		defer c.Close()
-		eventually(t, "queued", func() bool { return len(b.raws) == 1 })
+		poll.Until(t, "queued", func() bool { return len(b.raws) == 1 })
 	}
 	var se *StreamError
 	if _, err := conns[1].Read(make([]byte, 1)); !errors.As(err, &se) || se.Code != ResetOverloaded {

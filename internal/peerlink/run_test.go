@@ -18,6 +18,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
 func TestConfigErrors(t *testing.T) {
@@ -253,7 +254,7 @@ func TestManyHandshakesMustProveTheirAddress(t *testing.T) {
 	for range 4 {
 		hopOK(t, a, "b", request(t, "GET", "http://f/", ""))
 		a.Disconnect("b")
-		eventually(t, "disconnect", func() bool { return !a.Connected("b") })
+		poll.Until(t, "disconnect", func() bool { return !a.Connected("b") })
 	}
 	if metricSum(t, reg, "handshake_retries_total", "") == 0 {
 		t.Error("no handshake was asked to retry")

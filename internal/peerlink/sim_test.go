@@ -18,6 +18,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/identity"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
 // world is a simulated network, in fake time.
@@ -254,7 +255,7 @@ func TestSimDeadPeerWithoutNewRequests(t *testing.T) {
 			t.Errorf("noticed after %v, want 20s at most", took)
 		}
 		synctest.Wait()
-		eventually(t, "both sides forget", func() bool { return !a.Connected("b") && !b.Connected("a") })
+		poll.Until(t, "both sides forget", func() bool { return !a.Connected("b") && !b.Connected("a") })
 	})
 }
 

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
 // fence is a UDP socket behind a firewall that drops its packets, in both directions, while it is up.
@@ -76,16 +77,6 @@ func echo(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(w, r.Body)
 }
 
-// until waits for a condition.
-func until(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("never: %s", what)
-		}
-	}
-}
-
 // exchanged sends everything that the mesh carries from a node to another.
 func exchanged(t *testing.T, from, to *Link, id perigee.NodeID) {
 	t.Helper()
@@ -127,7 +118,7 @@ func exchanged(t *testing.T, from, to *Link, id perigee.NodeID) {
 func packetArrives(t *testing.T, from, to *Link) {
 	t.Helper()
 	b := make([]byte, MaxPacket)
-	until(t, "a packet arrives", func() bool {
+	poll.Until(t, "a packet arrives", func() bool {
 		if err := from.WritePacket([]byte{1, 2, 3}, to.Addr()); err != nil {
 			t.Fatal(err)
 		}
@@ -151,7 +142,7 @@ func TestFallback(t *testing.T) {
 		t.Errorf("a reaches b over %q, b a over %q, want tcp", a.Over("b"), b.Over("a"))
 	}
 	fence.up.Store(false)
-	until(t, "back on UDP", func() bool {
+	poll.Until(t, "back on UDP", func() bool {
 		for from, id := range map[*Link]perigee.NodeID{a: "b", b: "a"} {
 			resp, err := from.RoundTripHop(id, request(t, "GET", "http://f/", ""))
 			if err != nil {
@@ -191,7 +182,7 @@ func TestUDPStays(t *testing.T) {
 	}
 	m.revoke("a")
 	b.Recheck()
-	until(t, "the refusal arrives", func() bool {
+	poll.Until(t, "the refusal arrives", func() bool {
 		_, err := a.Control("b").RoundTrip(request(t, "GET", "http://f/", ""))
 		return errors.Is(err, ErrIdentityRefused)
 	})
@@ -300,7 +291,7 @@ func TestSilentRaw(t *testing.T) {
 	}
 	_ = raw.Close()
 	fence.up.Store(true)
-	eventually(t, "streams go over TCP", func() bool {
+	poll.Until(t, "streams go over TCP", func() bool {
 		raw, err := a.DialRaw(t.Context(), b.Addr())
 		if err != nil {
 			t.Fatal(err)

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/queue"
 	"github.com/perigee-edge/perigee/state"
 	"github.com/perigee-edge/perigee/state/engine"
@@ -129,11 +130,7 @@ func (w *world) post(r *Runner, url, body string, header http.Header) (status in
 // until waits for a condition.
 func until(t testing.TB, what string, f func() bool) {
 	t.Helper()
-	for end := time.Now().Add(5 * time.Minute); !f(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not in five minutes: %s", what)
-		}
-	}
+	poll.Within(t, 5*time.Minute, what, f)
 }
 
 // TestDeliver: a message comes with what its sender said of it, again if it is refused, and once if it is sent twice.

@@ -15,6 +15,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 
 	"github.com/perigee-edge/perigee/internal/test/need"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
 func must[T any](v T, err error) T {
@@ -75,15 +76,6 @@ func crash(t testing.TB, e *Engine) {
 	for _, path := range append(must(filepath.Glob(filepath.Join(e.streams(), "*", "msgs", "*.db"))), filepath.Join(e.cfg.Dir, closedFile)) {
 		if err := os.Remove(path); err != nil {
 			t.Fatal(err)
-		}
-	}
-}
-
-func until(t testing.TB, what string, f func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !f(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not in a minute: %s", what)
 		}
 	}
 }
@@ -158,11 +150,11 @@ func TestFlipWhileOpen(t *testing.T) {
 			if name == "scrubbed" {
 				b.scrub(t.Context(), time.Now())
 			}
-			until(t, "a write", func() bool {
+			poll.Until(t, "a write", func() bool {
 				_, err := b.Put(&Entry{Key: "key0", Value: []byte("n")})
 				return err == nil
 			})
-			until(t, "a repair", func() bool { return b.Damaged() != 0 })
+			poll.Until(t, "a repair", func() bool { return b.Damaged() != 0 })
 			if got := values(b); got[0] != 'n' {
 				t.Errorf("has %s", got)
 			}

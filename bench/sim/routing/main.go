@@ -14,6 +14,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/sim/routing"
+	"github.com/perigee-edge/perigee/internal/test/stats"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -99,7 +100,7 @@ func simulate(seed uint64) {
 		p99 := map[routing.Policy]float64{}
 		for _, policy := range routing.Policies() {
 			r := routing.Run(routing.Config{Seed: seed, Kind: kind, Policy: policy, Load: load, Length: length})
-			ms := func(q float64) float64 { return routing.Quantile(r.Took, q).Seconds() * 1000 }
+			ms := func(q float64) float64 { return stats.Quantile(r.Took, q).Seconds() * 1000 }
 			p99[policy] = ms(0.99)
 			fmt.Printf("# %-12s %-12s p50 %6.0f ms  p99 %6.0f ms  p99.9 %6.0f ms  %d requests, %d unanswered\n", kind, policy, ms(0.5), ms(0.99), ms(0.999), len(r.Took), r.Failed)
 		}

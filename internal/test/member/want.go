@@ -7,18 +7,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
-// Wait looks until f is true.
+// Wait polls f until it returns true, and fails the test after limit.
 func Wait(t testing.TB, limit time.Duration, what string, f func() bool) {
 	t.Helper()
-	deadline := time.Now().Add(limit)
-	for !f() {
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: not within %v", what, limit)
-		}
-		time.Sleep(5 * time.Millisecond)
-	}
+	poll.Within(t, limit, what, f)
 }
 
 // WantErr fails the test unless the error message contains all the words.

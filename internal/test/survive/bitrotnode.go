@@ -22,6 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/identity"
 	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/internal/test/freeport"
 	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/usage"
@@ -84,7 +85,7 @@ func RotNode(ctx context.Context, program, tmp string, perFile int, log io.Write
 
 // initCluster creates the node, populates it and stops it.
 func (r *bitRotTest) initCluster(ctx context.Context) error {
-	mesh, err := freePort()
+	mesh, err := freeport.Addr("127.0.0.1")
 	if err != nil {
 		return err
 	}
@@ -98,7 +99,7 @@ func (r *bitRotTest) initCluster(ctx context.Context) error {
 	if err := os.Mkdir(good, 0o700); err != nil {
 		return err
 	}
-	init := exec.CommandContext(ctx, r.perigee, "cluster", "init", "--region", "fra", "--listen", fmt.Sprintf("127.0.0.1:%d", mesh), "--https", r.https, "--http", "", "--admin-http", "")
+	init := exec.CommandContext(ctx, r.perigee, "cluster", "init", "--region", "fra", "--listen", mesh, "--https", r.https, "--http", "", "--admin-http", "")
 	init.Dir, init.Stdout, init.Stderr = good, r.log, r.log
 	if err := init.Run(); err != nil {
 		return fmt.Errorf("make a cluster: %w", err)

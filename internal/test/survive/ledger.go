@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/perigee-edge/perigee/node/control"
 )
 
 // ledger records which writes were acknowledged or rejected. Each write stores an increasing sequence number
@@ -36,7 +38,7 @@ func (l *ledger) recordOutcome(name string, number uint64, err error) {
 	case err == nil:
 		l.acked[name], l.refused[name] = number, nil
 		l.acks++
-	case strings.Contains(err.Error(), "the node restarts"):
+	case rejectedByRestart(err):
 		l.refused[name] = append(l.refused[name], number)
 		l.refuses++
 	}
@@ -74,4 +76,10 @@ func (l *ledger) adopt(there map[string]uint64) {
 		l.acked[name] = there[name]
 	}
 	clear(l.refused)
+}
+
+// rejectedByRestart reports whether a node rejected a write because it is being upgraded. Admin API errors carry no
+// code, so this matches both the current message and the one that released nodes send.
+func rejectedByRestart(err error) bool {
+	return strings.Contains(err.Error(), control.ErrRestarts.Error()) || strings.Contains(err.Error(), "the node restarts")
 }

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/identity"
 	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/internal/test/freeport"
 	"github.com/perigee-edge/perigee/node"
 )
 
@@ -81,38 +80,20 @@ func (m *machine) client() *node.Client {
 
 // flags chooses free ports and returns the listener flags.
 func (m *machine) flags() ([]string, error) {
-	port, err := freePort()
+	port, err := freeport.Port("127.0.0.1")
 	if err != nil {
 		return nil, err
 	}
 	if m.http != "" {
 		for _, addr := range []*string{&m.http, &m.https} {
-			other, err := freePort()
+			other, err := freeport.Port("127.0.0.1")
 			if err != nil {
 				return nil, err
 			}
-			*addr = fmt.Sprintf("127.0.0.1:%d", other)
+			*addr = "127.0.0.1:" + other
 		}
 	}
-	return []string{"--listen", fmt.Sprintf("127.0.0.1:%d", port), "--https", m.https, "--http", m.http, "--admin-http", ""}, nil
-}
-
-// freePort returns a port that is free now, and that the system gives to nobody who asks for any.
-func freePort() (int, error) {
-	for range 100 {
-		port := 10_000 + rand.IntN(20_000)
-		addr := fmt.Sprintf("127.0.0.1:%d", port)
-		c, err := net.ListenPacket("udp", addr)
-		if err != nil {
-			continue
-		}
-		c.Close()
-		if l, err := net.Listen("tcp", addr); err == nil {
-			l.Close()
-			return port, nil
-		}
-	}
-	return 0, errors.New("no free port")
+	return []string{"--listen", "127.0.0.1:" + port, "--https", m.https, "--http", m.http, "--admin-http", ""}, nil
 }
 
 // maxStarts limits the restarts of a node that exits immediately. After a kill during an upgrade, the orphaned

@@ -18,7 +18,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -56,7 +55,7 @@ func (u *upgradeTest) write(ctx context.Context, w writer) {
 		for _, name := range names {
 			u.recordOutcome(name, number, err)
 		}
-		if err != nil && ctx.Err() == nil && !strings.Contains(err.Error(), "the node restarts") {
+		if err != nil && ctx.Err() == nil && !rejectedByRestart(err) {
 			fmt.Fprintf(u.Log, "write %d %v: %v\n", number, names, err)
 		}
 		pause(ctx, 20*time.Millisecond) // leave CPU time for the nodes

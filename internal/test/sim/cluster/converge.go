@@ -8,6 +8,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/internal/test/stats"
 )
 
 // Spread describes how quickly deploys propagated.
@@ -19,7 +20,7 @@ type Spread struct {
 
 // Percentile returns the time within which the given fraction of deliveries completed.
 func (s Spread) Percentile(share float64) time.Duration {
-	return s.Times[min(len(s.Times)-1, int(share*float64(len(s.Times))))]
+	return stats.Quantile(s.Times, share)
 }
 
 // Converge deploys functions one at a time through random nodes. The fraction dead of the nodes has failed

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/stats"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -37,12 +38,7 @@ func Deltas(r *rand.Rand, v *perigee.View, f *placement.Fleet, tries int) (leave
 		_, d = next(f, &perigee.View{Desired: &desired, Observed: v.Observed})
 		functions = append(functions, d)
 	}
-	return median(leaves), median(joins), median(functions)
-}
-
-func median(list []time.Duration) time.Duration {
-	slices.Sort(list)
-	return list[len(list)/2]
+	return stats.Median(leaves), stats.Median(joins), stats.Median(functions)
 }
 
 func next(f *placement.Fleet, v *perigee.View) (*placement.Fleet, time.Duration) {

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"math"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/test/stats"
 )
 
 // Scene is a scenario with the results of each policy.
@@ -110,7 +112,7 @@ func (s Scene) drawLatency(b *bytes.Buffer, p plot) {
 		var line []float64
 		for _, slice := range r.Slices {
 			if len(slice) > 0 {
-				line = append(line, share(Quantile(slice, 0.99).Seconds()))
+				line = append(line, share(stats.Quantile(slice, 0.99).Seconds()))
 			}
 		}
 		width := 1.2
@@ -121,7 +123,7 @@ func (s Scene) drawLatency(b *bytes.Buffer, p plot) {
 		y := p.top + 10 + 38*float64(i)
 		fmt.Fprintf(b, `<rect x="%d" y="%.0f" width="12" height="12" fill="%s"/>`+"\n", legendLeft, y, palette[i])
 		text(b, legendLeft+18, y+11, 13, string(policy))
-		text(b, legendLeft+18, y+26, 11, fmt.Sprintf("p99 in all %.0f ms", Quantile(r.Took, 0.99).Seconds()*1000))
+		text(b, legendLeft+18, y+26, 11, fmt.Sprintf("p99 in all %.0f ms", stats.Quantile(r.Took, 0.99).Seconds()*1000))
 	}
 }
 

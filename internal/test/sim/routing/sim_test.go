@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/test/stats"
 )
 
 // The production choice stays near the best possible and far from what gossip alone gives, and a run
@@ -22,7 +24,7 @@ func TestProductionIsNearTheOracle(t *testing.T) {
 			if !slices.Equal(ours, run(Production)) {
 				t.Fatal("two runs with one seed differ")
 			}
-			p := func(took []time.Duration) float64 { return Quantile(took, 0.99).Seconds() * 1000 }
+			p := func(took []time.Duration) float64 { return stats.Quantile(took, 0.99).Seconds() * 1000 }
 			our, oracle, gossip := p(ours), p(run(Oracle)), p(run(LeastLoaded))
 			t.Logf("p99 %.0f ms, oracle %.0f ms, least loaded by gossip %.0f ms, of %d requests", our, oracle, gossip, len(ours))
 			if our > 1.4*oracle || our > 0.3*gossip {
@@ -44,7 +46,7 @@ func TestLossOfARegion(t *testing.T) {
 	if before, after := r.Served[12][0], r.Served[38][0]; after < before/2 {
 		t.Errorf("%d requests a second ran there before, %d long after", before, after)
 	}
-	if worst := Quantile(r.Slices[20], 0.99); worst > 2*time.Second {
+	if worst := stats.Quantile(r.Slices[20], 0.99); worst > 2*time.Second {
 		t.Errorf("p99 %v while the region is gone", worst)
 	}
 }

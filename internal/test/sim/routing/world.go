@@ -60,14 +60,6 @@ type Result struct {
 	Slices [][]time.Duration
 }
 
-// Quantile returns what a share of sorted times does not exceed; 0 if there are none.
-func Quantile(sorted []time.Duration, q float64) time.Duration {
-	if len(sorted) == 0 {
-		return 0
-	}
-	return sorted[min(len(sorted)-1, int(q*float64(len(sorted))))]
-}
-
 // world holds the state of a simulation. Separate random sources give every policy the same arrivals, service
 // times and slowdowns.
 type world struct {
