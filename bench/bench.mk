@@ -99,7 +99,7 @@ bench-source: bin/perigee ## JavaScript and Python compared with workerd and gun
 
 .PHONY: bench-python-dev
 bench-python-dev: bin/perigee ## time from saving a FastAPI app to its new response (needs uv or pip)
-	@go run ./internal/source/bench bin/perigee bin/source fastapi
+	@$(call benchmark,source) bin/perigee bin/source fastapi
 
 .PHONY: bench-routing
 bench-routing: bin/perigee ## forwarding latency, failover and overload (Linux, root)

@@ -33,7 +33,7 @@ func (b *bench) fastAPI() error {
 		return err
 	}
 	defer s.end()
-	if err := until(s.page, "0", time.Minute); err != nil {
+	if err := waitForBody(s.page, "0", time.Minute); err != nil {
 		return err
 	}
 	var took []time.Duration
@@ -41,7 +41,7 @@ func (b *bench) fastAPI() error {
 		time.Sleep(300 * time.Millisecond)
 		start := time.Now()
 		save(version)
-		if err := until(s.page, fmt.Sprint(version), time.Minute); err != nil {
+		if err := waitForBody(s.page, fmt.Sprint(version), time.Minute); err != nil {
 			return err
 		}
 		took = append(took, time.Since(start))

@@ -1,4 +1,4 @@
-// Command bench measures JavaScript and Python functions and prints "name value" lines, which docs/bench.md explains.
+// Command source measures JavaScript and Python functions and prints "name value" lines, which docs/bench.md explains.
 // Run it with `make bench-source`, which installs its dependencies.
 package main
 
@@ -27,7 +27,7 @@ import (
 
 func main() {
 	if len(os.Args) < 3 {
-		fmt.Fprintln(os.Stderr, "usage: bench PERIGEE PACKAGES [start] [deploy] [hono] [python] [fastapi]  (PACKAGES has node_modules)")
+		fmt.Fprintln(os.Stderr, "usage: source PERIGEE PACKAGES [start] [deploy] [hono] [python] [fastapi]  (PACKAGES has node_modules)")
 		os.Exit(2)
 	}
 	if err := run(os.Args[1], os.Args[2], os.Args[3:]); err != nil {
@@ -57,7 +57,7 @@ func run(perigee, packages string, only []string) (err error) {
 	for _, f := range []struct {
 		name string
 		take func() error
-	}{{"start", b.starts}, {"deploy", b.deploys}, {"hono", b.hono}, {"python", b.python}, {"fastapi", b.fastAPI}} {
+	}{{"start", b.measureStarts}, {"deploy", b.measureDeploys}, {"hono", b.hono}, {"python", b.python}, {"fastapi", b.fastAPI}} {
 		if len(only) > 0 && !slices.Contains(only, f.name) {
 			continue
 		}
@@ -116,8 +116,8 @@ func (s *session) end() {
 	_ = s.cmd.Wait()
 }
 
-// until polls a URL until the response body equals want.
-func until(url, want string, limit time.Duration) error {
+// waitForBody polls a URL until the response body equals want.
+func waitForBody(url, want string, limit time.Duration) error {
 	last := ""
 	for end := time.Now().Add(limit); time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
 		resp, err := http.Get(url)
@@ -142,8 +142,8 @@ func (b *bench) write(name, text string) string {
 	return file
 }
 
-// starts measures startup with a cold and a warm code cache, and the reload time after a file is saved.
-func (b *bench) starts() error {
+// measureStarts measures startup with a cold and a warm code cache, and the reload time after a file is saved.
+func (b *bench) measureStarts() error {
 	b.cache = filepath.Join(b.dir, "cache")
 	word := func(s string) { b.write("two/word.ts", fmt.Sprintf("export const word: string = %q\n", s)) }
 	word("first")
@@ -181,8 +181,8 @@ func (b *bench) starts() error {
 	return nil
 }
 
-// deploys measures deploying a second function to a three-node cluster.
-func (b *bench) deploys() error {
+// measureDeploys measures deploying a second function to a three-node cluster.
+func (b *bench) measureDeploys() error {
 	s, err := b.dev("--regions", "fra,wdc,syd", b.write("one.ts", "export default () => new Response('one')\n"))
 	if err != nil {
 		return err
