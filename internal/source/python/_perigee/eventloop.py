@@ -72,7 +72,7 @@ class EventLoop(asyncio.selector_events.BaseSelectorEventLoop):
     async def getaddrinfo(self, host: Any, port: Any, *, family: int = 0, type: int = 0, proto: int = 0, flags: int = 0) -> Any:
         return socket.getaddrinfo(host, port, family, type, proto, flags)  # The host resolves names when it connects.
 
-    def add_signal_handler(self, *args: Any, **options: Any) -> None:
+    def add_signal_handler(self, sig: int, callback: object, *args: object) -> None:  # type: ignore[override, unused-ignore]
         """Does nothing, because a function never receives a signal."""
 
     def remove_signal_handler(self, sig: Any) -> bool:
