@@ -282,7 +282,7 @@ func (d *dev) deploy(ctx context.Context) {
 		d.front.follow(m.Name)
 	}
 	if err == nil {
-		if m.Source != "" {
+		if m.Source != "" && !d.tried {
 			defer time.AfterFunc(slowEngine, func() {
 				fmt.Fprintln(d.stderr, "compiling the language engine, which happens once on each machine and takes 10 to 25 seconds, or a minute for Python")
 			}).Stop()
