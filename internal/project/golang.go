@@ -51,8 +51,10 @@ func loadGo(file string, o Options) (*Project, error) {
 	return nil, fmt.Errorf("%s is not in a Go module: run `go mod init` in the project's directory", file)
 }
 
+// detectGo finds the main package. It skips Perigee's own checkout, where `perigee dev` starts an empty cluster.
 func (p *Project) detectGo() error {
-	if goModuleDir(p.realDir) == "" {
+	module := goModuleDir(p.realDir)
+	if module == "" || exists(module, "cmd", "perigee") {
 		return nil
 	}
 	files := gobuild.FindMain(p.Dir)
