@@ -11,17 +11,18 @@ class Route(enum.IntEnum):
     SOCKET = 2
 
 
-def for_context(context: Any) -> Route:
-    """Returns the route that honours an ssl.SSLContext."""
+def for_context(context: Any, public_roots: bool = False) -> Route:
+    """Returns the route that honours an ssl.SSLContext. With public_roots, the library loads those when it connects."""
     context = getattr(context, '_ctx', context)  # The package truststore wraps the real context.
     if context is None or context.check_hostname and not context.perigee_customized():
         return Route.HOST
-    check_hostname, verify_mode = context.check_hostname, context.verify_mode
+    saved = context.check_hostname, context.verify_mode, context._system_roots
+    context._system_roots |= public_roots or not context.verify_mode
     context.check_hostname = True  # This also turns verification on.
     try:
         return Route.SOCKET if context.perigee_customized() else Route.PREFER_SOCKET
     finally:
-        context.check_hostname, context.verify_mode = check_hostname, verify_mode
+        context.check_hostname, context.verify_mode, context._system_roots = saved
 
 
 @contextlib.contextmanager

@@ -23,7 +23,7 @@ def patch_wait(module: Any) -> None:
 def route_of(connection: Any) -> Route:
     if (any(getattr(connection, name, None) for name in (*CUSTOM_TLS_OPTIONS, 'proxy', 'source_address', '_tunnel_host', '_socks_options'))
             or connection.ca_certs and not str(connection.ca_certs).endswith(PUBLIC_ROOTS)
-            or for_context(connection.ssl_context) is Route.SOCKET):
+            or for_context(connection.ssl_context, bool(connection.ca_certs) or connection.cert_reqs not in CERT_REQUIRED) is Route.SOCKET):
         return Route.SOCKET
     # urllib3 overrides the context's verification settings with these two.
     return Route.HOST if connection.cert_reqs in CERT_REQUIRED and connection.assert_hostname is not False else Route.PREFER_SOCKET
