@@ -85,6 +85,14 @@ func (r *rates) take(key uint64, q quota, now time.Time) (wait time.Duration, le
 	return 0, int64((q.window() - (due - at)) / q.every), due - at
 }
 
+// exhausted reports whether take would reject a request, without counting one.
+func (r *rates) exhausted(key uint64, q quota, now time.Time) bool {
+	s := &r.shards[key%rateShards]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.due[key]+q.every > now.Sub(r.began)+q.window()
+}
+
 // evict samples some keys and drops the one closest to a full quota. An attacker with many addresses therefore cannot
 // evict a key that has exhausted its quota.
 func (s *rateShard) evict() {
@@ -134,7 +142,16 @@ func (v *requestState) limitRate() *problem {
 		return nil
 	}
 	q := quotaOf(l)
-	wait, left, whole := v.proxy.rates.take(v.rateKey(l), q, v.began)
+	key := v.rateKey(l)
+	if v.isWebhook() {
+		// Some senders never retry, so only rejected webhooks count, in a quota of their own.
+		key = ^key
+		if !v.proxy.rates.exhausted(key, q, v.began) {
+			v.rejected = func() { v.proxy.rates.take(^v.rateKey(l), q, time.Now()) }
+			return nil
+		}
+	}
+	wait, left, whole := v.proxy.rates.take(key, q, v.began)
 	v.response.ratePolicy = `"perigee";q=` + strconv.FormatInt(q.burst, 10) + ";w=" + wholeSeconds(q.window())
 	v.response.rate = `"perigee";r=` + strconv.FormatInt(left, 10) + ";t=" + wholeSeconds(whole)
 	if wait <= 0 {
@@ -151,4 +168,15 @@ func (v *requestState) limitRate() *problem {
 // wholeSeconds formats d in seconds, rounded up.
 func wholeSeconds(d time.Duration) string {
 	return strconv.FormatInt(int64((d+time.Second-1)/time.Second), 10)
+}
+
+// WebhookReceiver is implemented by a Local that verifies and stores webhooks without running the function.
+type WebhookReceiver interface {
+	// IsWebhook reports whether a request addresses a webhook trigger of the manifest.
+	IsWebhook(*perigee.Manifest, *http.Request) bool
+}
+
+func (v *requestState) isWebhook() bool {
+	receiver, ok := v.proxy.cfg.Local.(WebhookReceiver)
+	return ok && receiver.IsWebhook(&v.fn.Live.Manifest, v.in)
 }

@@ -35,6 +35,7 @@ type requestState struct {
 	trace      trace
 	host       string // see canonicalHost
 	excludedBy string // residency rule that forbids this node to see the request, if any
+	rejected   func() // optional; called after a 4xx response
 
 	target  *Target // nil if the function is found by its route
 	view    *perigee.View
@@ -475,6 +476,9 @@ func (v *requestState) end() {
 	}
 	if v.up != nil && v.response.status == http.StatusSwitchingProtocols {
 		took = v.up.took(v.began) // count only the handshake, not the WebSocket's lifetime
+	}
+	if v.rejected != nil && v.response.status/100 == 4 {
+		v.rejected()
 	}
 	p.metrics.inFlight.Dec()
 	if v.in.ProtoMajor > 1 && v.in.Context().Err() != nil {

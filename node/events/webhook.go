@@ -65,6 +65,11 @@ func (g *Gate) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.Rev
 	return edgeproxy.Result{}, nil
 }
 
+var _ edgeproxy.WebhookReceiver = (*Gate)(nil)
+
+// IsWebhook implements edgeproxy.WebhookReceiver.
+func (g *Gate) IsWebhook(m *perigee.Manifest, r *http.Request) bool { return g.trigger(m, r) != nil }
+
 // manifestOf returns the manifest of one of a function's revisions.
 func manifestOf(fn *perigee.Function, rev perigee.RevisionID) *perigee.Manifest {
 	for _, kept := range fn.Kept {
