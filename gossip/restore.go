@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"reflect"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -77,6 +78,29 @@ func (p *Past) Person(id perigee.KeyID) (Person, bool) { return p.core.state.aut
 // Until returns the timestamp of the newest record that a restore keeps. Records more than a week in the future are
 // excluded, because other nodes would not accept them.
 func (p *Past) Until() record.HLC { return p.until }
+
+// RollBack makes an earlier revision of a function live in the new epoch started by genesis, and keeps the function's
+// current placement. It takes effect in Continue.
+func (p *Past) RollBack(genesis []byte, operator ed25519.PrivateKey, function string, to perigee.RevisionID) error {
+	first, err := record.Decode(genesis)
+	if err != nil {
+		return err
+	}
+	fn, l := p.Desired().Functions[function], p.core.state.lineages[function]
+	if fn == nil || l == nil || l.named[to].IsZero() {
+		return fmt.Errorf("the backup has no revision %s of %s", to, function)
+	}
+	ptr := &record.Pointer{Function: function, Revision: l.named[to], Past: p.core.Past(function)}
+	if !reflect.DeepEqual(fn.Policy(), &l.revisions[ptr.Revision].revision.Manifest.Placement) {
+		ptr.Placement = fn.Policy()
+	}
+	_, raw, err := record.Sign(operator, first.Cluster, first.Epoch, first.HLC+1, p.core.Heads(function), ptr)
+	if err != nil {
+		return err
+	}
+	p.records = append(p.records, raw)
+	return nil
+}
 
 // Continue writes the records that remain valid in the new epoch started by genesis to dir, and returns the resulting
 // desired state. dir and key must belong to a node that has never run.

@@ -35,6 +35,9 @@ func (n *Node) backup(ctx context.Context, to io.Writer) error {
 			return err
 		}
 	}
+	if err := b.Fallbacks(n.fallbacks()); err != nil {
+		return err
+	}
 	written := map[perigee.Digest]bool{}
 	for _, fn := range n.View().Desired.ByName() {
 		for _, rev := range append([]*perigee.Revision{fn.Live}, fn.Kept...) {
@@ -89,4 +92,15 @@ func (n *Node) backupBlob(b *backup.Writer, d perigee.Digest, written map[perige
 	}
 	defer r.Close()
 	return b.Bundle(d, size, r)
+}
+
+// fallbacks lists the functions that serve an earlier revision because their rollout failed.
+func (n *Node) fallbacks() (list []backup.Fallback) {
+	v := n.View()
+	for _, fn := range v.Desired.ByName() {
+		if serving := n.rollouts.Of(v, fn).Function(fn).Live.ID; serving != fn.Live.ID {
+			list = append(list, backup.Fallback{Function: fn.Name, Failed: fn.Live.ID, Serving: serving})
+		}
+	}
+	return list
 }

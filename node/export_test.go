@@ -23,3 +23,6 @@ func SetFree(n *Node, free perigee.Bytes) {
 
 // LookAtDisk has a node look at its disk now.
 func LookAtDisk(n *Node) { n.disk.Look() }
+
+// SingleConfig returns the configuration of a node without peers.
+var SingleConfig = singleConfig

@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// outageWarnings names every function that cannot serve requests or reach its state.
+// outageWarnings names every function that cannot serve its live revision or reach its state.
 func (n *Node) outageWarnings(v *perigee.View) (out []string) {
 	if err := n.restorer.Err(); err != nil {
 		out = append(out, fmt.Sprintf("loading a backup failed: %v: fix the cause, or run `perigee restore --resume FILE`", err))
@@ -48,7 +48,9 @@ func (n *Node) functionWarning(v *perigee.View, fn *perigee.Function, bundleMiss
 		return fmt.Sprintf("function %s is unavailable because no node that its placement allows is up: start or join one, or change the rules (see `perigee placement show %s`)", fn.Name, fn.Name)
 	case stopped && rollout.Before == "":
 		return fmt.Sprintf("function %s is unavailable because its rollout failed and there is no revision to fall back to: see `perigee logs %s`, then deploy a fix", fn.Name, fn.Name)
-	case bundleMissing && !stopped:
+	case stopped:
+		return fmt.Sprintf("the rollout of revision %s of %s failed, so revision %s is serving: see `perigee logs %s`, then deploy a fix or run `perigee rollback %s`", rollout.Live, fn.Name, rollout.Before, fn.Name, fn.Name)
+	case bundleMissing:
 		return fmt.Sprintf("no running node has the code of function %s: start a node that has it, deploy it again, or run `perigee restore --resume FILE`", fn.Name)
 	}
 	return ""

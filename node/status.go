@@ -101,6 +101,7 @@ func (n *Node) serveFunction(w http.ResponseWriter, r *http.Request) {
 
 func (n *Node) revisionStatus(v *perigee.View, fn *perigee.Function) []admin.RevisionStatus {
 	out := []admin.RevisionStatus{}
+	rollouts, plan := placement.NewRollouts(v), n.plans.At(v).Plan(fn)
 	for _, id := range fn.History {
 		rev, record, ok := n.gossip.RevisionByID(fn.Name, id)
 		if !ok {
@@ -109,6 +110,10 @@ func (n *Node) revisionStatus(v *perigee.View, fn *perigee.Function) []admin.Rev
 		s := admin.RevisionStatus{
 			ID: id, Record: record, Author: rev.Author, Created: rev.Created, Placement: rev.Manifest.Placement,
 			State: revisionState(fn, rev), Nodes: []perigee.NodeID{},
+		}
+		promoted := &perigee.Function{Name: fn.Name, Live: rev, Placement: fn.Policy()}
+		if r := rollouts.Of(promoted, plan, ""); r != nil && r.Stage == placement.StageStopped {
+			s.Failed = r.Failed
 		}
 		for _, p := range v.Observed.ByID() {
 			if p.Revisions[id] >= perigee.Held && (p.State == perigee.NodeAlive || p.State == perigee.NodeSuspect) {

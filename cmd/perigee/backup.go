@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/atomicfile"
+	"github.com/perigee-edge/perigee/internal/restore"
 	"github.com/perigee-edge/perigee/node"
 )
 
@@ -47,7 +49,7 @@ func newBackup(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return reportBackup(t, cmd, b, args[0]+" has ")
+			return reportBackup(t, cmd, b, args[0]+" has ", nil)
 		},
 	}
 	c.Flags().StringVar(&via, "node", "", "download the backup from this `NODE` (default: the connected node)")
@@ -65,12 +67,18 @@ func saveBackup(path string, r io.Reader) (b *node.Backup, err error) {
 	return b, err
 }
 
-func reportBackup(t *target, cmd *cobra.Command, b *node.Backup, before string) error {
-	if len(b.Missing) > 0 {
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the backup lacks the code of %s, which %s may not store or could not fetch: take another backup on an allowed node (--node)\n", strings.Join(b.Missing, ", "), b.Node)
+// reportBackup summarizes a backup. It warns about omitted functions unless one of the other files has them.
+func reportBackup(t *target, cmd *cobra.Command, b *node.Backup, before string, others []*restore.File) error {
+	missing, stateless := slices.Clone(b.Missing), slices.Clone(b.Stateless)
+	for _, f := range others {
+		missing = slices.DeleteFunc(missing, func(name string) bool { return f.Backup.HasBundle(b.LiveBundle(name)) })
+		stateless = slices.DeleteFunc(stateless, f.Backup.HasState)
 	}
-	if len(b.Stateless) > 0 {
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the backup lacks the state of %s, which %s may not store or could not reach: take another backup on an allowed node (--node)\n", strings.Join(b.Stateless, ", "), b.Node)
+	if len(missing) > 0 {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the backup lacks the code of %s, which %s may not store or could not fetch: take another backup on an allowed node (--node)\n", strings.Join(missing, ", "), b.Node)
+	}
+	if len(stateless) > 0 {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the backup lacks the state of %s, which %s may not store or could not reach: take another backup on an allowed node (--node)\n", strings.Join(stateless, ", "), b.Node)
 	}
 	return t.say(cmd, b, "%s%s of cluster %s, epoch %d, with %s and %s (%s), written by %s at %s\n", before,
 		count(b.Functions, "function"), b.Cluster, b.Epoch, count(b.Records, "record"), count(b.Bundles, "bundle"), size(perigee.Bytes(b.Bytes)), b.Node, b.Made.Format(time.RFC3339))

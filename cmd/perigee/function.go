@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 func newLs(t *target) *cobra.Command {
@@ -26,7 +27,11 @@ func newLs(t *target) *cobra.Command {
 			out := newTable("FUNCTION", "REVISION", "WARM", "AGE", "URL")
 			out.none = "no functions: `perigee deploy DIR` creates one"
 			for _, f := range list {
-				out.row(f.Name, string(f.Live.ID), warmth(&f), age(f.Live.Created), strings.Join(f.URLs, " "))
+				warm := warmth(&f)
+				if f.Rollout != nil && f.Rollout.Stage == placement.StageStopped {
+					warm = "rollout " + f.Rollout.Text()
+				}
+				out.row(f.Name, string(f.Live.ID), warm, age(f.Live.Created), strings.Join(f.URLs, " "))
 			}
 			return t.print(cmd, list, out)
 		},

@@ -52,7 +52,7 @@ func newRestore(t *target) *cobra.Command {
 				return err
 			case check:
 				for _, f := range files {
-					err = errors.Join(err, reportBackup(t, cmd, f.Backup, f.Path+" is valid and has "))
+					err = errors.Join(err, reportBackup(t, cmd, f.Backup, f.Path+" is valid and has ", files))
 				}
 				return err
 			case resume:
@@ -179,12 +179,15 @@ func (m *restoredCluster) report(t *target, cmd *cobra.Command) error {
 	w := cmd.OutOrStdout()
 	fmt.Fprintf(w, "cluster %s restored to epoch %d from the backup that %s took at %s; this machine is its first node, %s in %s\n",
 		m.Cluster, m.Epoch, m.Backup.Node, m.Backup.Made.Format("2006-01-02 15:04:05 MST"), m.Node, m.Region)
+	for _, f := range m.Backup.Fallbacks {
+		fmt.Fprintf(w, "%s: rolled back to revision %s, which was serving because the rollout of %s had failed\n", f.Function, f.Serving, f.Failed)
+	}
 	for _, p := range m.Pending {
 		fmt.Fprintf(w, "pending: %s of %s: %s\n", p.Kind, p.Function, p.nextStep())
 	}
 	for _, s := range m.Unset {
 		function, name, _ := strings.Cut(s, "/")
-		fmt.Fprintf(w, "set again, once the node runs: perigee secret set %s %s\n", function, name)
+		fmt.Fprintf(w, "set again, once an allowed node runs: perigee secret set %s %s\n", function, name)
 	}
 	_, err := fmt.Fprintf(w, "back up %s now, then remove it from this machine; never start a node of the old epoch "+
 		"again: delete its data directory\nnext: %s\n", filepath.Base(m.Root), m.Next)

@@ -13,6 +13,8 @@
 //	4 end     once, last: the Ed25519 signature, by the node of the head's chain, over the ASCII text
 //	          "perigee backup v1\x00" and the BLAKE3 digest of all bytes before this entry
 //
+// A bundle that starts with "perigee fallbacks v1\n" is not an archive. The rest of it is a JSON array of Fallback.
+//
 // The signature detects truncation, corruption and removed entries. All records precede the first bundle. Releases
 // without buckets can read a backup only if it has no state entries.
 package backup

@@ -118,6 +118,8 @@ type RevisionStatus struct {
 	Placement perigee.Policy     `json:"placement"`
 	State     string             `json:"state"` // one of the constants below
 	Nodes     []perigee.NodeID   `json:"nodes"` // nodes that have the bundle
+	// Failed lists the nodes on which the revision failed its canary trial, if that would stop its rollout.
+	Failed []perigee.NodeID `json:"failed,omitempty"`
 }
 
 // The states of a revision.

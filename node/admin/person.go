@@ -312,6 +312,8 @@ func (p *Person) Promote(ctx context.Context, name string, id perigee.RevisionID
 		return Deployed{}, fmt.Errorf("nothing was changed: revision %s is live, not %s: see `perigee show %s`", fn.Live.ID, opt.If, name)
 	case id == fn.Live.ID && len(old.Heads) == 1 && sameJSON(fn.Placement, ptr.Placement) && fn.Function.Rollout == ptr.Rollout:
 		return Deployed{Revision: id}, nil
+	case len(rev.Failed) > 0 && opt.Rollout == "" && id != fn.Live.ID:
+		return Deployed{}, fmt.Errorf("nothing was changed: revision %s failed its canary trial on %s: choose another from `perigee show %s`, or force it with --rollout all", id, rev.Failed[0], name)
 	case len(rev.Nodes) == 0:
 		return Deployed{}, fmt.Errorf("no running node has the bundle of revision %s any more: deploy it again from "+
 			"its sources", id)
@@ -326,7 +328,16 @@ func (p *Person) Rollback(ctx context.Context, name string, opt DeployOptions) (
 	if err != nil {
 		return Deployed{}, err
 	}
+	// Revisions that failed come last, so that Promote rejects one only if there is no alternative.
+	var passed, failed []*perigee.Revision
 	for _, r := range fn.Kept {
+		if slices.ContainsFunc(fn.Revisions, func(s RevisionStatus) bool { return s.ID == r.ID && len(s.Failed) > 0 }) {
+			failed = append(failed, r)
+		} else {
+			passed = append(passed, r)
+		}
+	}
+	for _, r := range append(passed, failed...) {
 		if !slices.ContainsFunc(fn.Conflicts, func(c perigee.Conflict) bool { return c.Revision == r.ID }) {
 			return p.Promote(ctx, name, r.ID, opt)
 		}

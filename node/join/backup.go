@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -31,6 +32,8 @@ type Backup struct {
 	Missing []string `json:"missing"`
 	// Stateless lists the functions whose buckets are not in the backup, for the same reasons.
 	Stateless []string `json:"stateless,omitempty"`
+	// Fallbacks lists the failed rollouts. A restore rolls each function back to the revision that was serving.
+	Fallbacks []backup.Fallback `json:"fallbacks,omitempty"`
 
 	genesis []byte
 	past    *gossip.Past
@@ -40,6 +43,14 @@ type Backup struct {
 
 // HasBundle reports whether the backup contains a bundle or an engine.
 func (b *Backup) HasBundle(d perigee.Digest) bool { return b.bundles[d] }
+
+// LiveBundle returns the digest of a function's live bundle, or zero if the backup has no such function.
+func (b *Backup) LiveBundle(function string) (d perigee.Digest) {
+	if fn := b.past.Desired().Functions[function]; fn != nil {
+		d = fn.Live.Bundle
+	}
+	return d
+}
 
 // HasState reports whether the backup contains the state of a function.
 func (b *Backup) HasState(function string) bool { return b.state[function] }
@@ -63,7 +74,11 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 	err := backup.Read(r, backup.Handler{
 		Head:   b.verifyHeader,
 		Record: func(raw []byte) error { records = append(records, raw); return nil },
-		Bundle: func(d perigee.Digest, size int64, _ io.Reader) error {
+		Bundle: func(d perigee.Digest, size int64, r io.Reader) error {
+			if list, err := backup.ReadFallbacks(r); err != nil || list != nil {
+				b.Fallbacks = list
+				return err
+			}
 			bundles[d], b.Bytes = true, b.Bytes+size
 			return nil
 		},
@@ -76,6 +91,10 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 		return nil, err
 	}
 	past := b.past.Desired()
+	b.Fallbacks = slices.DeleteFunc(b.Fallbacks, func(f backup.Fallback) bool {
+		fn := past.Functions[f.Function]
+		return fn == nil || fn.Live.ID != f.Failed // it was deployed while the backup was being written
+	})
 	b.bundles, b.state = bundles, kept
 	b.Records, b.Functions, b.Bundles = len(records), len(past.Functions), len(bundles)
 	for _, fn := range past.ByName() {

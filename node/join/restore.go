@@ -72,6 +72,11 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 
 // writeData writes the cluster metadata and the bundles that the node may store.
 func (cfg RestoreConfig) writeData(ctx context.Context, c *newCluster, out *Restored) error {
+	for _, f := range out.Backup.Fallbacks {
+		if err := out.Backup.past.RollBack(c.first.GenesisRecord, c.operator, f.Function, f.Serving); err != nil {
+			return err
+		}
+	}
 	now, err := out.Backup.past.Continue(c.first.GenesisRecord, vfs.OS{}, cfg.Dir.Path("state"), c.first.Identity.Key())
 	if err != nil {
 		return err

@@ -1,0 +1,81 @@
+package node_test
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/devcluster"
+	"github.com/perigee-edge/perigee/internal/test/member"
+	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// TestFailedRevisionStaysOut checks that neither a restore nor a rollback brings back a revision whose rollout failed.
+func TestFailedRevisionStaysOut(t *testing.T) {
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra"}, Trial: time.Minute})
+	op, ctx := f.Operator(), t.Context()
+	good, _, err := deployAs(ctx, op, pack(t, "shop", wasmtest.Answer("good"), perigee.Policy{}))
+	must(err)
+	served(t, f, "shop", "good")
+	trap := pack(t, "shop", trapAtRoot(), perigee.Policy{Pin: []string{"fra"}})
+	trap.Health = "/healthz"
+	bad, _, err := deployAs(ctx, op, trap)
+	must(err)
+	eventually(t, time.Minute, "the rollout stops", func() error {
+		get(ctx, f, f.Members()[0], "shop")
+		if r := status(t, op, "shop").Rollout; r == nil || r.Stage != placement.StageStopped {
+			return fmt.Errorf("rollout %+v", r)
+		}
+		return nil
+	})
+	health, err := op.Status(ctx)
+	must(err)
+	if text := fmt.Sprint(health); !strings.Contains(text, "revision "+string(good.Revision)+" is serving") {
+		t.Errorf("the status does not report the failed rollout: %s", text)
+	}
+
+	stream, err := op.Backup(ctx)
+	must(err)
+	defer stream.Close()
+	file, err := io.ReadAll(stream)
+	must(err)
+	dir := node.Dir(t.TempDir())
+	restored, err := node.Restore(ctx, node.RestoreConfig{
+		FoundConfig: node.FoundConfig{Dir: dir, Region: "fra"}, Operator: op.Key, Backup: bytes.NewReader(file),
+	})
+	must(err)
+	if restored.Backup.Bundles != 2 || len(restored.Missing) > 0 {
+		t.Errorf("restored %d bundles with %v missing, want 2 and none", restored.Backup.Bundles, restored.Missing)
+	}
+	n, err := node.New(node.SingleConfig(t, dir))
+	must(err)
+	defer n.Close()
+	if fn := n.View().Desired.Functions["shop"]; fn.Live.ID != good.Revision || len(fn.Conflicts) > 0 || len(fn.Policy().Pin) != 1 {
+		t.Errorf("restored revision %s with conflicts %v and pin %v, want %s pinned to fra", fn.Live.ID, fn.Conflicts, fn.Policy().Pin, good.Revision)
+	}
+
+	_, _, err = deployAs(ctx, op, pack(t, "shop", wasmtest.Answer("next"), perigee.Policy{}))
+	must(err)
+	back, err := op.Rollback(ctx, "shop", node.DeployOptions{})
+	must(err)
+	if back.Revision != good.Revision {
+		t.Errorf("rolled back to %s, want %s", back.Revision, good.Revision)
+	}
+	served(t, f, "shop", "good")
+	_, err = op.Promote(ctx, "shop", bad.Revision, node.DeployOptions{})
+	member.WantErr(t, "promoting the failed revision", err, "--rollout all")
+	_, err = op.Promote(ctx, "shop", bad.Revision, node.DeployOptions{Rollout: placement.RolloutAll})
+	must(err)
+}
