@@ -31,10 +31,11 @@ func (s *suite) preparePython(t *testing.T, a *app) {
 
 func (s *suite) cpythonCommand(a *app, env []string) *exec.Cmd {
 	host, port, _ := net.SplitHostPort(s.reference)
+	ca := filepath.Join(os.Getenv("CERTIFICATES"), "public-ca.pem")
 	env = append(env,
 		"PYTHONPATH="+os.Getenv("PACKAGES"), "PYTHONPYCACHEPREFIX="+filepath.Join(s.dir, "python", "bytecode"),
 		"GUNICORN_CMD_ARGS=--timeout 0 --bind "+s.reference, "UVICORN_HOST="+host, "UVICORN_PORT="+port,
-		"REQUESTS_CA_BUNDLE="+filepath.Join(os.Getenv("CERTIFICATES"), "public-ca.pem"))
+		"REQUESTS_CA_BUNDLE="+ca, "AWS_CA_BUNDLE="+ca)
 	return command(a.projectDir(), env, append([]string{referencePython(), "-m"}, strings.Fields(a.Serve)...)...)
 }
 
