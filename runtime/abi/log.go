@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -165,7 +166,11 @@ func (s *Stream) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-// printableText truncates a line and replaces control characters, which could corrupt a terminal or forge log lines.
+// colorCode matches the ANSI sequences that many request loggers print even without a terminal.
+var colorCode = regexp.MustCompile(`\x1b\[[0-9;]*m`)
+
+// printableText truncates a line, removes color codes and replaces other control characters, which could corrupt a
+// terminal or forge log lines.
 func printableText(b []byte) string {
 	b = bytes.TrimRight(b[:min(len(b), maxLogLine)], "\r\n")
 	clean := true
@@ -183,5 +188,5 @@ func printableText(b []byte) string {
 			return '·'
 		}
 		return r
-	}, string(b))
+	}, string(colorCode.ReplaceAll(b, nil)))
 }

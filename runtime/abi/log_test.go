@@ -30,7 +30,7 @@ func TestLogLines(t *testing.T) {
 	s := l.Stream(slog.LevelWarn)
 	fmt.Fprint(s, "one\ntw")
 	fmt.Fprint(l.Stream(slog.LevelInfo), "other\n\n")
-	fmt.Fprint(s, "o\r\npanic: it broke\nforged\x1b[2J\x00\u0085")
+	fmt.Fprint(s, "o\r\npanic: it broke\n\x1b[1;32mforged\x1b[0m\x1b[2J\x00\u0085")
 	l.Line(slog.LevelError, []byte("direct\nsecond"))
 	l.Line(slog.LevelDebug, []byte("not enabled"))
 	l.Close()
