@@ -1,17 +1,9 @@
 // node:events is the events package, plus the features that Node.js has added since.
-import EventEmitter from '../../modules/npm/events.js';
+import EventEmitter from './internal/emitter.ts';
 import { abortError, notSupported, unsupported } from './internal/errors.ts';
 
-type Source = EventEmitter | EventTarget;
+type Source = InstanceType<typeof EventEmitter> | EventTarget;
 type Listener = (...args: unknown[]) => void;
-
-const errorMonitor = Symbol('events.errorMonitor');
-const { emit } = EventEmitter.prototype;
-
-EventEmitter.prototype.emit = function (name, ...args) {
-  if (name === 'error') emit.call(this, errorMonitor, ...args);
-  return emit.call(this, name, ...args);
-};
 
 /** Adds a listener and returns the function that removes it. */
 function listen(source: Source, name: string, listener: Listener): () => void {
@@ -79,8 +71,6 @@ function on(source: Source, name: string, options?: { signal?: AbortSignal; clos
 }
 
 export = Object.assign(EventEmitter, unsupported('events', ['EventEmitterAsyncResource']), {
-  errorMonitor,
-  captureRejectionSymbol: Symbol.for('nodejs.rejection'),
   on,
   once,
   addAbortListener(signal: AbortSignal, listener: Listener) {

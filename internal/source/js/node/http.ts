@@ -22,8 +22,8 @@ function callable<T extends abstract new (...args: never[]) => object>(Class: T)
   });
 }
 
-export = {
-  ...clientFunctions('http:'),
+const http = {
+  ...clientFunctions('http:', (): Agent => http.globalAgent),
   Agent: callable(Agent),
   ClientRequest,
   IncomingMessage: callable(IncomingMessage),
@@ -38,3 +38,5 @@ export = {
   validateHeaderName,
   validateHeaderValue,
 };
+
+export = http;

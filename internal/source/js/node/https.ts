@@ -6,9 +6,11 @@ class Agent extends HTTPAgent {
   override defaultPort = 443;
 }
 
-export = {
-  ...clientFunctions('https:'),
+const https = {
+  ...clientFunctions('https:', (): Agent => https.globalAgent),
   ...unsupported('https', ['Server', 'createServer'], 'the gateway terminates TLS, so use http.createServer'),
   Agent,
   globalAgent: new Agent(),
 };
+
+export = https;

@@ -3,6 +3,7 @@
 import { Buffer } from 'node:buffer';
 import './timers.ts'; // defines the promisified timers
 import type util from 'node:util';
+import { define } from '../web/define.ts';
 import { codedError, invalidType, unsupported } from './internal/errors.ts';
 import types from './util/types.ts';
 
@@ -18,6 +19,19 @@ function loadInspect(): typeof util {
 }
 
 const { inspect, format, formatWithOptions, stripVTControlCharacters } = loadInspect();
+
+// The entries of these classes are not properties, so inspect would not find them.
+define(Headers.prototype, {
+  [inspect.custom](this: Headers, _depth: number, options: util.InspectOptions) {
+    return `Headers ${inspect(Object.fromEntries(this), options)}`;
+  },
+});
+define(URLSearchParams.prototype, {
+  [inspect.custom](this: URLSearchParams, _depth: number, options: util.InspectOptions) {
+    const entries = [...this].map((entry) => entry.map((text) => inspect(text, options)).join(' => ')).join(', ');
+    return `URLSearchParams {${entries && ` ${entries} `}}`;
+  },
+});
 
 function promisify(original: AnyFunction): AnyFunction {
   if (typeof original !== 'function') throw invalidType('original', 'of type function');

@@ -33,8 +33,17 @@ function required(module: Program, name: string, file = 'the program'): LambdaHa
   return handler;
 }
 
+/** Defines the variables that describe a Lambda function. Other programs must not get them, because packages detect Lambda by them. */
+function defineVariables(): void {
+  process.env.AWS_LAMBDA_FUNCTION_NAME ??= config.name;
+  process.env.AWS_LAMBDA_FUNCTION_VERSION ??= '$LATEST';
+  if (settings) process.env.AWS_LAMBDA_FUNCTION_MEMORY_SIZE ??= String(settings.memory);
+}
+if (settings?.handler || settings?.routes) defineVariables();
+
 adapters.lambda = (program) => {
   const handler = exported(program, 'handler') ?? exported(program, 'lambdaHandler');
+  if (handler) defineVariables();
   return handler && serveOne(handler);
 };
 if (settings?.handler) adapters.router = (program) => serveOne(required(program, settings.handler!));

@@ -12,6 +12,7 @@ import { isSource, readAll, type Bytes, type Payload } from './source.ts';
 const maxRedirects = 20;
 const bodyHeaders = ['content-encoding', 'content-language', 'content-length', 'content-location', 'content-type'];
 const credentialHeaders = ['authorization', 'proxy-authorization', 'cookie'];
+const cloudflareFeatures = ['apps', 'image', 'minify', 'mirage', 'polish', 'resolveOverride', 'scrapeShield', 'webp'];
 
 export async function fetch(input: unknown, init: Init | null = null): Promise<Response> {
   const request = new Request(input, init);
@@ -21,6 +22,7 @@ export async function fetch(input: unknown, init: Init | null = null): Promise<R
   if (url.startsWith('data:')) return dataResponse(url);
   if (!/^(https?|h2c|blob):/.test(url)) throw new TypeError(`fetch does not support the scheme of ${url}`);
   if (!instance.event) throw new TypeError('fetch cannot be used while the function starts: call it in a request handler');
+  checkCloudflareOptions(Reflect.get(request, 'cf'));
 
   const outgoing: Outgoing = { method, url, headers: request.headers[state], payload: content && content.take(), signal, raw: options.encodeResponseBody === 'manual' };
   applyCacheMode(options.cache, outgoing.headers.values);
@@ -63,6 +65,14 @@ function redirect(request: Outgoing, status: number, location: string): void {
     throw new TypeError('fetch failed: a redirect needs the request body again, but the body is a stream');
   }
   request.url = target.href.split('#', 1)[0];
+}
+
+/** Rejects the options with which Cloudflare picks another server or transforms the response. Cache hints are harmless. */
+function checkCloudflareOptions(options: unknown): void {
+  if (!options) return;
+  const enabled = (value: unknown) => (value && typeof value === 'object' ? Object.values(value).some(Boolean) : value && value !== 'off');
+  const name = cloudflareFeatures.find((feature) => enabled((options as Record<string, unknown>)[feature]));
+  if (name) throw new TypeError(`the option cf.${name} of fetch is not supported: it needs Cloudflare's network, so remove it`);
 }
 
 /** fetch has no cache of its own, so a cache mode only instructs the caches on the way to the server. */

@@ -9,7 +9,13 @@ import { Socket } from './socket.ts';
 
 const { fetch } = globalThis; // Polyfills replace the global with a function that calls this module.
 
+const advice = 'the node makes HTTP connections itself; use node:net or node:tls for full control';
+
+/** The key under which the options of Agent.createConnection refer to their request. */
+const pending = Symbol('pending');
+
 interface Options {
+  [pending]?: { host: string; port: number; socket: Socket };
   protocol?: string;
   host?: string;
   hostname?: string;
@@ -37,14 +43,27 @@ export class Agent extends EventEmitter {
     super();
   }
 
+  /** Subclasses can wrap this method to observe or refuse a request, but cannot send it elsewhere. */
+  createConnection(options: Options, _callback?: (error: Error | null, socket?: Socket) => void): Socket | undefined {
+    const request = options[pending];
+    if (!request || options.host !== request.host || Number(options.port) !== request.port) throw notSupported('Agent.createConnection with a destination of its own', advice);
+    checkOptions(options);
+    return request.socket;
+  }
+
+  getName({ host, port }: Options = {}): string {
+    return `${host || 'localhost'}:${port ?? ''}:`;
+  }
+
   destroy(): void {}
 }
+
+const defaultCreateConnection = Agent.prototype.createConnection;
 
 /** Options that change where a request goes or whom it trusts. They must not be ignored. */
 const connectionOptions = ['ca', 'cert', 'checkServerIdentity', 'createConnection', 'key', 'localAddress', 'lookup', 'pfx', 'socketPath'];
 
 function checkOptions(options: Options): void {
-  const advice = 'the node makes HTTP connections itself; use node:net or node:tls for full control';
   for (const source of [options, (options.agent && options.agent.options) || {}]) {
     const name = source.rejectUnauthorized === false ? 'rejectUnauthorized: false' : connectionOptions.find((option) => source[option]);
     if (name) throw notSupported(`the option ${name} of http.request`, advice);
@@ -90,6 +109,7 @@ export class ClientRequest extends OutgoingMessage {
   #origin: URL;
   #chunks: Uint8Array[] = [];
   #abort = new AbortController();
+  #connected?: Promise<void>;
 
   constructor(...args: unknown[]) {
     super();
@@ -110,6 +130,10 @@ export class ClientRequest extends OutgoingMessage {
       this.emit('timeout');
       this.res?.emit('timeout');
     });
+    if (options.agent && options.agent.createConnection && options.agent.createConnection !== defaultCreateConnection) {
+      this.#connected = this.#connect(options.agent, options);
+      this.#connected.catch((error) => this.destroy(error));
+    }
     const callback = args.find((arg) => typeof arg === 'function');
     if (callback) this.once('response', callback as () => void);
     const { signal } = options;
@@ -118,6 +142,25 @@ export class ClientRequest extends OutgoingMessage {
       this.emit('socket', this.socket);
       if (this.hasHeader('expect')) setTimeout(() => this.emit('continue'));
     });
+  }
+
+  /** Runs the agent's createConnection, which has to produce the socket that stands for the node's connection. */
+  async #connect(agent: Agent, options: Options): Promise<void> {
+    const { host, socket } = this;
+    const port = Number(this.#origin.port) || (this.protocol === 'https:' ? 443 : 80);
+    Object.assign(socket, { _httpMessage: this }); // Agents find the request's timeout listeners through it.
+    const created = await new Promise<Socket | undefined>((resolve, reject) => {
+      const merged = { ...options, host, port, ...agent.options, [pending]: { host, port, socket } };
+      const returned = agent.createConnection(merged, (error, result) => (error ? reject(error) : resolve(result)));
+      if (returned) resolve(returned);
+    });
+    if (created !== socket) {
+      created?.destroy();
+      throw notSupported('an agent whose createConnection opens its own socket', advice);
+    }
+    // Address filters and certificate pinning rely on these events, which never fire.
+    const event = ['lookup', 'secureConnect'].find((name) => socket.listenerCount(name));
+    if (event) throw notSupported(`an agent whose createConnection listens for ${event}`, advice);
   }
 
   _implicitHeader(): void {
@@ -136,6 +179,7 @@ export class ClientRequest extends OutgoingMessage {
   }
 
   async #fetch(): Promise<Response> {
+    await this.#connected;
     if (this.hasHeader('upgrade')) throw notSupported('a protocol upgrade, such as a WebSocket,');
     if (new URL(`${this.protocol}//${this.getHeader('host') ?? this.#origin.host}`).hostname !== this.#origin.hostname) {
       throw notSupported('a Host header that differs from the host of the request', 'remove the header');
@@ -181,11 +225,11 @@ export class ClientRequest extends OutgoingMessage {
 }
 
 /** Returns the functions request and get of node:http or node:https. */
-export function clientFunctions(protocol: string) {
+export function clientFunctions(protocol: string, globalAgent: () => Agent) {
   function request(...args: unknown[]): ClientRequest {
-    const given = parseArguments(args).protocol;
+    const { protocol: given, agent } = parseArguments(args);
     if (given && given !== protocol) throw codedError('ERR_INVALID_PROTOCOL', `Protocol "${given}" not supported. Expected "${protocol}"`, TypeError);
-    return new ClientRequest(...args, { protocol });
+    return new ClientRequest(...args, { protocol, agent: agent ?? globalAgent() });
   }
   return { request, get: (...args: unknown[]) => request(...args).end() };
 }

@@ -3,14 +3,16 @@
 import { Buffer } from 'node:buffer';
 import { basename, dirname, join, resolve } from 'node:path';
 import included from 'perigee-files:';
-import { codedError, invalidType, notSupported } from './errors.ts';
+import { abortError, codedError, invalidType, notSupported } from './errors.ts';
 
 export type Path = string | URL | Buffer;
 export interface Options {
+  bigint?: boolean;
   encoding?: BufferEncoding | null;
   flag?: string;
   force?: boolean;
   recursive?: boolean;
+  signal?: AbortSignal;
   throwIfNoEntry?: boolean;
   withFileTypes?: boolean;
 }
@@ -55,6 +57,12 @@ function absolute(path: Path): string {
 const parse = (options?: Options | BufferEncoding | null): Options => (typeof options === 'string' ? { encoding: options } : (options ?? {}));
 const find = (path: string, syscall: string) => entries.get(path) ?? fail('ENOENT', syscall, path);
 
+function encodeName(name: string, options?: Options | BufferEncoding): string | Buffer {
+  const { encoding } = parse(options);
+  if (!encoding) return name;
+  return (encoding as string) === 'buffer' ? Buffer.from(name) : Buffer.from(name).toString(encoding);
+}
+
 function descendants(dir: string): string[] {
   const prefix = join(dir, '/');
   return [...entries.keys()].filter((path) => path !== dir && path.startsWith(prefix)).sort();
@@ -86,11 +94,16 @@ for (const type of ['BlockDevice', 'CharacterDevice', 'FIFO', 'Socket', 'Symboli
 export class Dirent extends FileType {}
 
 export class Stats extends FileType {
-  constructor(entry: Entry) {
+  constructor(entry: Entry, bigint = false) {
     super(entry);
     const size = entry.chunks?.reduce((sum, chunk) => sum + chunk.length, 0) ?? 0;
     Object.assign(this, { size, mode: entry.chunks ? 0o100644 : 0o40755, dev: 0, ino: 0, nlink: 1, uid: 0, gid: 0 });
     for (const time of ['atime', 'mtime', 'ctime', 'birthtime']) Object.assign(this, { [time]: new Date(entry.modified), [`${time}Ms`]: entry.modified });
+    if (!bigint) return;
+    for (const [key, value] of Object.entries(this)) {
+      if (typeof value === 'number') Reflect.set(this, key, BigInt(Math.trunc(value)));
+      if (key.endsWith('Ms')) Reflect.set(this, key.replace('Ms', 'Ns'), BigInt(Math.trunc(value)) * 1_000_000n);
+    }
   }
 }
 
@@ -104,35 +117,38 @@ export function access(name: Path, mode = 0): void {
 
 export function stat(name: Path, options?: Options): Stats | undefined {
   const path = absolute(name);
-  return options?.throwIfNoEntry === false && !entries.has(path) ? undefined : new Stats(find(path, 'stat'));
+  return options?.throwIfNoEntry === false && !entries.has(path) ? undefined : new Stats(find(path, 'stat'), options?.bigint);
 }
 
 export { stat as lstat };
 
-export function realpath(name: Path): string {
+export function realpath(name: Path, options?: Options): string | Buffer {
   access(name);
-  return absolute(name);
+  return encodeName(absolute(name), options);
 }
 
 export function readFile(name: Path, options?: Options | BufferEncoding): Buffer | string {
   const path = absolute(name);
+  const { encoding, flag = 'r', signal } = parse(options);
+  if (signal?.aborted) throw abortError(signal);
+  if (/^[wa]/.test(flag)) writeFile(path, '', { flag });
   const content = Buffer.concat(find(path, 'open').chunks ?? fail('EISDIR', 'read', path));
-  const { encoding } = parse(options);
   return encoding ? content.toString(encoding) : content;
 }
 
-export function readdir(name: Path, options?: Options): (string | Dirent)[] {
+export function readdir(name: Path, options?: Options): (string | Buffer | Dirent)[] {
   const dir = absolute(name);
   if (find(dir, 'scandir').chunks) fail('ENOTDIR', 'scandir', dir);
-  const describe = (path: string) => Object.assign(new Dirent(find(path, 'scandir')), { name: basename(path), parentPath: dirname(path) });
+  const describe = (path: string) => Object.assign(new Dirent(find(path, 'scandir')), { name: encodeName(basename(path), options), parentPath: dirname(path) });
   return descendants(dir)
     .filter((path) => options?.recursive || dirname(path) === dir)
-    .map((path) => (options?.withFileTypes ? describe(path) : path.slice(join(dir, '/').length)));
+    .map((path) => (options?.withFileTypes ? describe(path) : encodeName(path.slice(join(dir, '/').length), options)));
 }
 
 export function writeFile(name: Path, data: string | ArrayBufferView, options?: Options | BufferEncoding): void {
   const path = absolute(name);
-  const { encoding, flag = 'w' } = parse(options);
+  const { encoding, flag = 'w', signal } = parse(options);
+  if (signal?.aborted) throw abortError(signal);
   if (!/^[wa]/.test(flag)) throw notSupported(`the file flag ${flag}`, 'use "w" or "a"');
   if (typeof data !== 'string' && !ArrayBuffer.isView(data)) throw invalidType('data', 'a string or a view of bytes');
   checkWritable(path, 'open');
@@ -163,10 +179,10 @@ export function mkdir(name: Path, options?: Options): string | undefined {
   return first;
 }
 
-export function mkdtemp(prefix: string): string {
+export function mkdtemp(prefix: string, options?: Options): string | Buffer {
   const path = prefix + crypto.randomUUID().slice(0, 6);
   mkdir(path);
-  return path;
+  return encodeName(path, options);
 }
 
 export function rm(name: Path, options?: Options): void {

@@ -9,6 +9,7 @@ const getText = async (url, init) => (await fetch(url, init)).text();
 const times = (count, call) => Promise.all(Array.from({ length: count }, call));
 
 export default {
+  'cf cache hints': ({ env }) => getText(`${env.MOCK}/big?n=3`, { cf: { cacheTtl: 5, polish: 'off', minify: { css: false } } }),
   bodies: ({ env }) => Promise.all([undefined, 'é', 'é'.repeat(200000), bytes('abcd').subarray(1, 3), new Blob(['a']), new URLSearchParams('a=b c'), streamOf('a', '', 'b')].map((body) => echo(env.MOCK, { method: 'POST', body }))),
   'headers and paths': ({ env }) => echo(`${env.MOCK}/a%2Fb|c[1]?q=100%#fragment`, { headers: { x: 'é' }, cache: 'no-store' }),
   'a response as body': async ({ env }) => (await echo(env.MOCK, { method: 'PUT', body: (await fetch(`${env.MOCK}/big?n=900000`)).body })).slice(0, 4),
@@ -51,6 +52,8 @@ export default {
 };
 
 export const unsupported = {
+  'cf.image': [({ env }) => fetch(env.MOCK, { cf: { image: { width: 10 } } }), /cf.image of fetch is not supported/],
+  'cf.resolveOverride': [({ env }) => fetch(new Request(env.MOCK, { cf: { resolveOverride: 'localhost' } })), /cf.resolveOverride/],
   'only-if-cached': [({ env }) => fetch(env.MOCK, { cache: 'only-if-cached' }), /not supported/],
   '17 large unread responses': [({ env }) => times(17, () => fetch(`${env.MOCK}/big?n=4200000`)), /read or cancel their bodies/],
 };
