@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -61,9 +62,18 @@ func (p *Project) bundle(ctx context.Context, progress io.Writer) (*source.Progr
 		return nil, fmt.Errorf("the entry point %s does not exist: %s", filepath.Join(p.Dir, p.entry), buildAdvice)
 	}
 	o := source.Options{Warm: m.Warm, Include: m.Include, Platform: p.bundlerPlatform()}
+	// The bundler replaces process.env.NODE_ENV with a constant, which has to agree with the variable.
+	if mode, ok := m.Env["NODE_ENV"]; ok {
+		define := map[string]string{"process.env.NODE_ENV": fmt.Sprintf("%q", mode)}
+		maps.Copy(define, o.Platform.Define)
+		o.Platform.Define = define
+	}
 	program, err := source.Bundle(p.Dir, cmp.Or(p.entry, m.Source), o)
 	if err != nil {
 		return nil, err
+	}
+	if zone := m.Env["TZ"]; !slices.Contains([]string{"", "UTC", ":UTC", "Etc/UTC", "UTC0", "GMT"}, zone) {
+		program.Notes = append(program.Notes, fmt.Sprintf("the variable TZ has no effect, because local time is always UTC: pass timeZone: %q to Intl and the toLocaleString methods", zone))
 	}
 	// A program that uses env.ASSETS was written for Workers, so it expects their rules for paths.
 	if m.Assets.IsZero() && m.Fallback == "" && m.NotFound == "" && p.binding(assetsBinding).Type == bindAssets && program.Mentions(assetsBinding) {

@@ -79,6 +79,9 @@ func TestProjects(t *testing.T) {
 		"python reference":         {files{"perigee.toml": "source = 'shop.web:api'", "src/shop/web.py": "", ".env": ""}, "", []string{`"source":"src/shop/web.py"`, "credentials): .env"}},
 		"python file in a package": {files{"manage.py": "", "site1/__init__.py": "", "site1/wsgi.py": ""}, "site1/wsgi.py", []string{`"source":"site1/wsgi.py"`, `"name":"my-app"`}},
 		"python with a front end":  {files{"requirements.txt": "", "app.py": "", "src/index.js": ""}, "", []string{`"source":"app.py"`}},
+		"NODE_ENV and TZ": {files{
+			"perigee.toml": "env = {NODE_ENV = 'staging', TZ = 'Europe/Berlin'}", "index.js": "export default () => new Response(process.env.NODE_ENV)",
+		}, "", []string{`Response("staging")`, "TZ has no effect"}},
 		"wrangler environment": {files{
 			"wrangler.toml": "name = 'a'\nmain = 'a.js'\nvars.TOP = '1'\nai.binding = 'AI'\n[env.test]\ndefine.MODE = '\"from-define\"'",
 			"perigee.toml":  "wrangler.environment = 'test'", "a.js": "import q from './q.sql'; export default () => MODE + q", "q.sql": "select 42",

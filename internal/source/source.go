@@ -85,7 +85,7 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 			program.Inputs = append(program.Inputs, p.included...)
 			markMain(program.Files[scriptName], name)
 			warnings, err := o.Platform.checkGlobals(program.Files[scriptName])
-			program.Notes = append(program.Notes, warnings...)
+			program.Notes = slices.Concat(program.Notes, warnings, memoryStoreWarnings(program.Files[scriptName]))
 			if err != nil {
 				return nil, err
 			}

@@ -1,0 +1,44 @@
+package source
+
+import (
+	"bytes"
+	"fmt"
+	"regexp"
+)
+
+const (
+	noLimit    = "the limit is never reached"
+	noSessions = "sessions are lost"
+)
+
+// memoryStores lists middleware that keeps its data in memory unless an option selects an external store.
+var memoryStores = []struct{ name, option, effect string }{
+	{"express-rate-limit", "store", noLimit},
+	{"hono-rate-limiter", "store", noLimit},
+	{"@fastify/rate-limit", "redis", noLimit},
+	{"express-session", "store", noSessions},
+	{"@fastify/session", "store", noSessions},
+}
+
+// memoryStoreWarnings names the bundled middleware for which the project's own code appears to set no store. Such
+// middleware runs without errors but has no effect, because each request starts with fresh memory.
+func memoryStoreWarnings(script []byte) (warnings []string) {
+	for _, m := range memoryStores {
+		if bytes.Contains(script, []byte("node_modules/"+m.name+"/")) && !setsOption(script, m.option) {
+			warnings = append(warnings, fmt.Sprintf("%s keeps its data in memory by default, and memory is reset after each request, so %s: set its %q option to use an external database", m.name, m.effect, m.option))
+		}
+	}
+	return warnings
+}
+
+// setsOption reports whether an object literal outside the packages and the runtime has a property with the name.
+func setsOption(script []byte, name string) bool {
+	property := regexp.MustCompile(`[{,\n]\s*` + name + `\s*[:,}]`)
+	for section := range bytes.SplitSeq(script, []byte("\n\n// ")) {
+		file, _, _ := bytes.Cut(section, []byte("\n"))
+		if !bytes.Contains(file, []byte("node_modules/")) && !bytes.HasPrefix(file, []byte("perigee:")) && property.Match(section) {
+			return true
+		}
+	}
+	return false
+}
