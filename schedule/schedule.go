@@ -89,7 +89,7 @@ func Parse(t *perigee.Trigger) (*Schedule, error) {
 		return nil, &KeyError{"cron", fmt.Errorf("unknown shorthand %q: use @hourly, @daily, @weekly, @monthly or @yearly, or write minute, hour, day of month, month and day of week", t.Cron)}
 	}
 	if quartzDay.MatchString(expr) {
-		return nil, &KeyError{"cron", errors.New(`L, W and # are not supported: schedule every candidate day, such as "0 0 28-31 * *", and check the date in the function`)}
+		return nil, &KeyError{"cron", errors.New(`the characters L, W and # are not supported: schedule every candidate day, such as "0 0 28-31 * *", and check the date in the function`)}
 	}
 	parsed, err := parser.Parse(expr)
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"crypto/subtle"
 	"encoding/binary"
 
+	//lint:ignore SA1019 scrypt is defined in terms of the Salsa20/8 core, which only this package exports.
 	"golang.org/x/crypto/salsa20/salsa"
 )
 
