@@ -325,7 +325,7 @@ func reportPlacement(t *target, cmd *cobra.Command, d node.Placed, s *node.Funct
 		if err := changes.write(w); err != nil {
 			return err
 		}
-		fmt.Fprintf(w, "%s: placement changed, revision %s stays live, warm on %s; stored on %s\n", s.Name, s.Live.ID, warmth(s), joined(d.Stored))
+		fmt.Fprintf(w, "%s: placement changed, revision %s stays live, warm on %s; change recorded on %s\n", s.Name, s.Live.ID, warmth(s), joined(d.Stored))
 	}
 	if d.Changed && wait.limit > 0 && !wait.satisfied(s) {
 		return fmt.Errorf("%s: not warm %s after %v (%s): the change continues in the background, and `perigee show "+

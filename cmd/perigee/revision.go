@@ -95,7 +95,7 @@ func switchRevision(t *target, cmd *cobra.Command, name string, opt *node.Deploy
 	if !d.Changed {
 		return t.say(cmd, d, "%s: revision %s is live already, and there are no conflicts\n", name, d.Revision)
 	}
-	return t.say(cmd, d, "%s: revision %s is live; stored on %s\n", name, d.Revision, joined(d.Stored))
+	return t.say(cmd, d, "%s: revision %s is live; change recorded on %s\n", name, d.Revision, joined(d.Stored))
 }
 
 // printRevisions lists a function's revisions, newest first, and any conflicts.

@@ -58,7 +58,7 @@ func newSecretSet(t *target) *cobra.Command {
 			return t.say(cmd, struct {
 				node.Ack
 				Sealed []perigee.NodeID `json:"sealed_to"`
-			}{ack, to}, "%s of %s is set, readable by %s; stored on %s\n", name, args[0], joined(to), joined(ack.Stored))
+			}{ack, to}, "%s of %s is set, readable by %s; change recorded on %s\n", name, args[0], joined(to), joined(ack.Stored))
 		},
 	}
 	c.Flags().StringVar(&dir, "dir", "", "read the placement rules from the manifest in this `DIR`")
