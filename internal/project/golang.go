@@ -151,18 +151,8 @@ func (p *Project) packGo(ctx context.Context, progress io.Writer, config gobuild
 func (p *Project) goFileRules() (string, error) {
 	include := p.Manifest.Include
 	if include == nil {
-		entries, err := os.ReadDir(p.Dir)
-		if err != nil {
-			return "", err
-		}
 		var omitted []string
-		for _, entry := range entries {
-			if name := entry.Name(); entry.IsDir() && slices.Contains([]string{"assets", "public", "static", "templates", "views"}, name) {
-				include = append(include, name)
-			} else if mayBeGoInput(p.Dir, entry) {
-				omitted = append(omitted, name)
-			}
-		}
+		include, omitted = p.defaultGoFiles(".")
 		if len(omitted) > 0 {
 			p.warn("left out: %s; list all files that the program opens under include in perigee.toml", strings.Join(omitted, ", "))
 		}
@@ -181,7 +171,24 @@ func (p *Project) goFileRules() (string, error) {
 	return "/*\n" + exclude + keep, nil
 }
 
-// mayBeGoInput reports whether a top-level entry looks like configuration or content, or is a directory with such files.
+// defaultGoFiles returns the conventional directories in dir, and the other entries that the program might open.
+func (p *Project) defaultGoFiles(dir string) (include, omitted []string) {
+	entries, _ := os.ReadDir(filepath.Join(p.Dir, dir)) // the program could not read it either
+	for _, entry := range entries {
+		switch name := path.Join(dir, entry.Name()); {
+		case entry.IsDir() && slices.Contains([]string{"assets", "html", "public", "static", "templates", "views"}, entry.Name()):
+			include = append(include, name)
+		case entry.IsDir() && (name == "web" || name == "ui"):
+			nested, others := p.defaultGoFiles(name)
+			include, omitted = append(include, nested...), append(omitted, others...)
+		case mayBeGoInput(filepath.Join(p.Dir, dir), entry):
+			omitted = append(omitted, name)
+		}
+	}
+	return include, omitted
+}
+
+// mayBeGoInput reports whether an entry looks like configuration or content, or is a directory with such files.
 func mayBeGoInput(dir string, entry os.DirEntry) bool {
 	name := entry.Name()
 	if name[0] == '.' || slices.Contains([]string{bundle.ManifestName, "vendor", "node_modules", "testdata"}, name) {
