@@ -98,6 +98,7 @@ def app(environ, start_response):
 	}
 	for script, want := range map[string]string{
 		"\nimport absent":   "absent is not in the bundle",
+		"open('log', 'w')":  "Project files are read-only",
 		"import tkinter":    "standard library that is not available",
 		"\n\nx = 1 +":       `File "app.py", line 3`,
 		"x = 1":             "has no entry point",

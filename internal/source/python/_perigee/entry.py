@@ -1,10 +1,13 @@
 """Imports the program and selects the adapter for its entry point."""
 import ast
 import contextlib
+import errno
 import importlib
+import importlib.metadata
 import inspect
 import operator
 import os
+import re
 import sys
 from types import ModuleType
 from typing import Any
@@ -31,6 +34,15 @@ def load() -> Handler:
     try:
         handler = load_handler(file, settings.get('attribute') or settings.get('lambda', {}).get('handler', ''))
         preload()
+    except importlib.metadata.PackageNotFoundError as e:
+        e.add_note('If this is your own project, set a static version in pyproject.toml or install the project into .venv. '
+                   'Otherwise, declare the package as a dependency.')
+        raise
+    except OSError as e:
+        if e.errno == errno.EROFS:
+            e.add_note('Project files are read-only. Use /tmp for temporary files, and a bucket or a database for data. '
+                       'If a directory only has to exist, add a file such as .keep to it before you deploy.')
+        raise
     except ModuleNotFoundError as e:
         e.add_note(explain_missing(e.name or ''))
         raise
@@ -50,9 +62,20 @@ def load_handler(file: str, attribute: str) -> Handler:
     if os.path.exists(os.path.join(os.path.dirname(file), 'function.json')) and os.path.exists('host.json'):
         from .platforms import azure
         return azure.adapt(azure.functions_in_folders())
+    if settings.get('lambda', {}).get('handler') or defines_lambda_handler(source, attribute):
+        from .platforms import aws
+        aws.define_environment()
     module = importlib.import_module(settings.get('module') or file.removesuffix('.py').replace('/', '.'))
     name = attribute or find_attribute(module)
     return adapt(evaluate(module, name), name)
+
+
+def defines_lambda_handler(source: bytes, attribute: str) -> bool:
+    """Recognizes a handler before its module is imported, because top-level code may read Lambda's variables."""
+    pattern = rf'def {re.escape(attribute or "handler")}\([^)]*,\s*_?(context|ctx)\b'
+    if attribute in ('', 'lambda_handler'):
+        pattern += r'|(def )?lambda_handler\b'
+    return bool(re.search(f'^({pattern})', source.decode('utf-8-sig', 'replace'), re.MULTILINE))
 
 
 def find_attribute(module: ModuleType) -> str:

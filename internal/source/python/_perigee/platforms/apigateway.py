@@ -37,6 +37,7 @@ def match(pattern: str, path: str) -> dict[str, str] | None:
 
 
 def adapt(routes: list[dict[str, Any]]) -> Handler:
+    aws.define_environment()
     table = [(route, load(route['target'])) for route in sorted(routes, key=rank)]
     triggered = {t['id']: load(t['target']) for t in settings.get('triggers', ()) if 'target' in t}
 

@@ -4,6 +4,7 @@ import inspect
 import io
 import json
 import logging
+import os
 import sys
 import time
 from collections.abc import Callable
@@ -43,9 +44,20 @@ class LambdaContext:
         sys.stdout.write(str(message))
 
 
+def define_environment() -> None:
+    """Provides Lambda's variables and log output. Other programs must not get the variables, because packages detect Lambda by them."""
+    os.environ.setdefault('AWS_LAMBDA_FUNCTION_NAME', config.get('name', ''))
+    os.environ.setdefault('AWS_LAMBDA_FUNCTION_VERSION', LambdaContext.function_version)
+    os.environ.setdefault('AWS_LAMBDA_FUNCTION_MEMORY_SIZE', str(config.get('memory', 0)))
+    # This prints the records of top-level code. A handler on the root logger would disable the program's own basicConfig call.
+    if logging.lastResort:
+        logging.lastResort.setLevel(logging.NOTSET)
+
+
 def prepare(handler: Callable[..., Any]) -> None:
     if inspect.iscoroutinefunction(handler):
         raise TypeError('a Lambda handler cannot be async: call asyncio.run from an ordinary function')
+    define_environment()
     # Handlers rely on Lambda having configured the root logger.
     logging.basicConfig(stream=sys.stdout, format='[%(levelname)s] %(message)s')
 
