@@ -137,6 +137,9 @@ func load(dir, file string, o Options) (*Project, error) {
 		}
 	}
 	if p.entry == "" && p.platform.Functions == nil {
+		if readErr != nil && pyproject.IsProject(dir) {
+			return nil, fmt.Errorf("cannot detect the entry point of the Python project in %s: name its file or module:attribute on the command line, or as source in %s", dir, bundle.ManifestName)
+		}
 		if readErr != nil {
 			return nil, fmt.Errorf("no %s in %s: write one (name and wasm are enough), or name a source file or the directory of a Workers, Vercel, Lambda, Deno, Node.js, Python or Go project: %w", bundle.ManifestName, dir, readErr)
 		}

@@ -170,6 +170,7 @@ func TestRejectedProjects(t *testing.T) {
 		"S3 events are not supported":     sam("Events: {E: {Type: S3}}"),
 		"that divides an hour":            sam("Events: {E: {Type: Schedule, Properties: {Schedule: rate(7 minutes)}}}"),
 		"no perigee.toml":                 {"api/server.go": "", "go.mod": "", "cmd/perigee/main.go": "func main() {}"},
+		"entry point of the Python":       {"requirements.txt": "", "util.py": ""},
 	} {
 		if _, _, err := describe(project.write(t)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got error %v, want %q", err, want)

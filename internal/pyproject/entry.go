@@ -16,6 +16,12 @@ var (
 	// reference is the notation of gunicorn and uvicorn, such as shop.wsgi:application or app:create_app().
 	reference = regexp.MustCompile(`^([\pL\w./-]+):([\pL_][\pL\w.]*(?:\(.*\))?)$`)
 
+	// appDefinition matches a module that creates a web application or has a factory for one.
+	appDefinition = regexp.MustCompile(`(?m)^(?:def (?:create|make)_app|(?:app|application)\b[^=\n]*=\s*(?:\w+\.)?(?:Flask|FastAPI|Starlette|Quart|create_app|make_app))\(`)
+
+	// entryName matches a module that may define or import an entry point.
+	entryName = regexp.MustCompile(`(?m)^\s*(?:(?:async )?def |from .* import .*)?\b(?:app|application|create_app|make_app|handler|lambda_handler)\b`)
+
 	serverCommand    = regexp.MustCompile(`(?m)^(?:web:|CMD|ENTRYPOINT|entrypoint:).*\b(?:gunicorn|uvicorn|hypercorn|daphne|granian|waitress-serve)\b(.*)`)
 	commandArgument  = regexp.MustCompile(`[\w./:-]+(?:\(.*\))?`)
 	conventionalApps = []string{"wsgi.py", "asgi.py", "app.py", "main.py", "application.py", "server.py", "lambda_function.py", "function_app.py", "handler.py", "index.py"}
@@ -59,8 +65,8 @@ func Root(dir string) string {
 	return dir
 }
 
-// Detect finds the entry point of a project from its server command or from conventional file names. It returns an
-// empty file if there is none.
+// Detect finds the entry point of a project from its server command, from conventional file names or from the code.
+// It returns an empty file if there is none.
 func Detect(dir string) (file, attribute string) {
 	for _, name := range []string{"Procfile", "Dockerfile", "app.yaml"} {
 		text, _ := os.ReadFile(filepath.Join(dir, name)) // optional
@@ -78,6 +84,16 @@ func Detect(dir string) (file, attribute string) {
 			}
 		}
 	}
+	file = conventionalApp(dir)
+	// In a package, a file with a conventional name may be something else, such as a Flask blueprint named main.
+	if IsProject(dir) && (file == "" || path.Dir(file) != "." && !fileMatches(entryName, dir, file)) {
+		file = cmp.Or(definedApp(dir), file)
+	}
+	return file, ""
+}
+
+// conventionalApp returns the first file with a conventional name, or "".
+func conventionalApp(dir string) string {
 	prefixes := []string{""}
 	if IsProject(dir) {
 		prefixes = []string{"", "app/", "src/", "api/", "src/*/", "*/"}
@@ -85,11 +101,34 @@ func Detect(dir string) (file, attribute string) {
 	for _, prefix := range prefixes {
 		for _, name := range conventionalApps {
 			if files := glob(dir, prefix+name); len(files) == 1 && !within(files[0], LibDir) {
-				return files[0], ""
+				return files[0]
 			}
 		}
 	}
-	return "", ""
+	return ""
+}
+
+// definedApp returns the top-level module, or else the package, that creates an application. It returns "" if there
+// are none or several.
+func definedApp(dir string) string {
+	for _, pattern := range []string{"*.py", "*/__init__.py", "src/*/__init__.py"} {
+		files := slices.DeleteFunc(glob(dir, pattern), func(file string) bool {
+			top, _, _ := strings.Cut(strings.TrimSuffix(file, ".py"), "/")
+			return matchesAny([]string{"test", "tests", "test_*", "*_test", "conftest"}, top) || !fileMatches(appDefinition, dir, file)
+		})
+		if len(files) == 1 {
+			return files[0]
+		}
+		if len(files) > 1 {
+			break
+		}
+	}
+	return ""
+}
+
+func fileMatches(pattern *regexp.Regexp, dir, file string) bool {
+	text, _ := os.ReadFile(filepath.Join(dir, file)) // Collect reports unreadable files
+	return pattern.Match(text)
 }
 
 // glob returns the matching paths, relative to dir. Special characters in dir have no effect.

@@ -69,6 +69,8 @@ func Collect(ctx context.Context, config Config) (*Contents, error) {
 	if err := c.addDependencies(ctx); err != nil {
 		return nil, err
 	}
+	c.addOwnMetadata()
+	c.addInstanceFolder()
 	c.warnAboutOmissions()
 	return &c.Contents, nil
 }

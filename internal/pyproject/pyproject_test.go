@@ -93,6 +93,14 @@ func TestCollect(t *testing.T) {
 				"requirements.txt": "A.b>=1\ncolorama; os_name=='nt'", ".perigeeignore": "*.txt\ndata/\nlib/a/big", ".venv/pyvenv.cfg": "",
 				site + "a/data/x": "", site + "a/big": "", site + "a/_fast.abi3.so": "", site + "pip/a.py": "", site + "a_b-1.dist-info/METADATA": "",
 			}},
+		{name: "own metadata", want: "lib/my_shop-1.2.dist-info/METADATA pyproject.toml",
+			tree: files{projectFile: "[tool.poetry]\nname = 'My-Shop'\nversion = '1.2'"}},
+		{name: "own metadata is installed", want: "lib/shop-1.dist-info/METADATA pyproject.toml",
+			tree: files{projectFile: "[project]\nname = 'shop'\nversion = '2'", "lib/shop-1.dist-info/METADATA": ""}},
+		{name: "dynamic version", want: "pyproject.toml",
+			tree: files{projectFile: "[project]\nname = 'shop'\ndynamic = ['version']"}},
+		{name: "instance folder", want: "factory.py instance/.keep", warning: "instance",
+			tree: files{"factory.py": "os.makedirs(app.instance_path, exist_ok=True)", ".gitignore": "instance/", "instance/config.py": ""}},
 		{name: "wheel", want: "lib/a-1.dist-info/METADATA lib/a/__init__.py requirements.txt", warning: "not in lib: b",
 			tree: files{"lib/a.whl": wheel(t, "a", "1", ""), "requirements.txt": "a\nb"}},
 	} {
@@ -138,6 +146,10 @@ func TestLayouts(t *testing.T) {
 	for want, tree := range map[string]files{
 		"site1.wsgi: in .":          {"manage.py": "", "site1/__init__.py": "", "site1/wsgi.py": "", "site1/asgi.py": ""},
 		"shop.app: in src":          {projectFile: "", "src/shop/__init__.py": "", "src/shop/app.py": ""},
+		"blog: in .":                {projectFile: "", "blog/__init__.py": "def create_app():", "conftest.py": "app = create_app()"},
+		"app: in .":                 {projectFile: "", "app/__init__.py": "def create_app():", "app/main.py": "from app import db\nmain = Blueprint()"},
+		"blog.wsgi: in .":           {projectFile: "", "blog/__init__.py": "def create_app(mode):", "blog/wsgi.py": "app = create_app('prod')"},
+		"run: in .":                 {projectFile: "", "blog/__init__.py": "def create_app(mode):", "run.py": "app = create_app('prod')", "cli.py": "app = Typer()"},
 		"main: in app":              {projectFile: "", "app/main.py": "import routes"},
 		"app.main: in .":            {projectFile: "", "app/main.py": "from app.routes import router"},
 		"api.index: in .":           {projectFile: "", "api/index.py": "from . import routes"},
@@ -154,6 +166,13 @@ func TestLayouts(t *testing.T) {
 		if root := Root(filepath.Dir(filepath.Join(dir, file))); IsProject(dir) && root != dir {
 			t.Errorf("Root of %s = %s", file, root)
 		}
+	}
+}
+
+func TestAmbiguousAppIsNotDetected(t *testing.T) {
+	dir := write(t, files{projectFile: "", "admin.py": "app = Flask(__name__)", "shop.py": "app = Flask(__name__)"})
+	if file, _ := Detect(dir); file != "" {
+		t.Errorf("detected %s", file)
 	}
 }
 
