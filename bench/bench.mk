@@ -140,3 +140,7 @@ bench-crypto: ## time of PBKDF2 and SHA-256 in JavaScript, divided by the time i
 .PHONY: bench-python-engine
 bench-python-engine: bin/perigee ## memory while the Python engine compiles, and a Django login compared with CPython (Linux; needs pip)
 	python3 bench/python_engine.py bin/perigee
+
+.PHONY: bench-hello
+bench-hello: bin/perigee ## rate and memory of a JavaScript hello function, relative to the last release (Linux; needs curl and jq)
+	@bench/hello.sh $$(internal/test/compat/build-release.sh 259d872) bin/perigee
