@@ -135,7 +135,7 @@ bench-http: bin/perigee ## whole requests compared with workerd and wasmtime ser
 
 .PHONY: bench-crypto
 bench-crypto: ## time of PBKDF2 and SHA-256 in JavaScript, divided by the time in Node.js (needs node)
-	@go test -run '^$$' -bench '^BenchmarkHostCrypto$$' -benchtime 1x -v ./runtime | $(FIGURES)
+	@PERIGEE_SHARED_CODE=1 go test -trimpath $(wazeroflag) -run '^$$' -bench '^BenchmarkHostCrypto$$' -benchtime 1x -v ./runtime | $(FIGURES)
 
 .PHONY: bench-python-engine
 bench-python-engine: bin/perigee ## memory while the Python engine compiles, and a Django login compared with CPython (Linux; needs pip)

@@ -25,10 +25,8 @@ import (
 // TestDigest: examples/digest collects notes from a queue and mails them when its schedule asks for it. A mail that did
 // not go out is sent later, and nobody but triggers gets to these paths.
 func TestDigest(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("compiles a Go program")
-	}
 	type mail struct{ To, Subject, Text, key string }
 	mails, broken := make(chan mail, 10), true
 	service := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -115,7 +113,6 @@ func TestDigest(t *testing.T) {
 	}
 
 	t.Run("10000 notes", func(t *testing.T) {
-		need.Long(t)
 		const total = 10_000
 		for i := range total {
 			r := httptest.NewRequest(http.MethodPut, fmt.Sprint("/k", i), strings.NewReader(fmt.Sprint(i)))
