@@ -212,22 +212,18 @@ func TestTunnelFormat(t *testing.T) {
 	var tun *tunnel
 	for _, tun = range b.openTunnels() {
 	}
-	for dropped := false; !dropped; { // as much as the kernel takes for who does not read
+	// Keep sending: a full queue may only mean that the writer has not run yet, not that the socket buffer is full.
+	poll.Until(t, "the tunnel of a peer that does not read is closed", func() bool {
 		for range tunnelQueue {
 			tun.send(make([]byte, MaxPacket))
 		}
 		select {
 		case <-tun.done:
-			dropped = true
-		case <-time.After(5 * time.Millisecond):
+			return true
+		default:
+			return false
 		}
-		dropped = dropped || len(tun.out) == tunnelQueue
-	}
-	select {
-	case <-tun.done:
-	case <-time.After(time.Minute):
-		t.Error("who takes nothing keeps the tunnel")
-	}
+	})
 }
 
 // TestTunnelMoved: what is new goes to the process that took over, on another tunnel; what runs goes on.
