@@ -38,7 +38,7 @@ func hogMain(what string) int {
 		}
 		runtime.KeepAlive(all)
 	case "processor":
-		for start := time.Now(); time.Since(start) < 10*time.Second; {
+		for start := time.Now(); time.Since(start) < 3*time.Minute; { // at low priority, a CPU second can take long
 			for i := range 1 << 20 {
 				_ = i
 			}
