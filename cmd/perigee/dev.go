@@ -74,7 +74,7 @@ func newDev(t *target) *cobra.Command {
 			} else if _, err := project.Load(".", project.Options{}); !errors.Is(err, fs.ErrNotExist) || exists(bundle.ManifestName) {
 				d.dir = "."
 			}
-			if d.dir != "" && !exists(filepath.Join(d.dir, bundle.ManifestName)) && !d.tour && !cmd.Flags().Changed("regions") {
+			if d.dir != "" && !hasManifest(d.dir) && !d.tour && !cmd.Flags().Changed("regions") {
 				d.regions = d.regions[:1] // a single node reloads faster
 			}
 			if err := d.check(); err != nil {
@@ -376,4 +376,10 @@ func (d *dev) curl() string {
 		}
 	}
 	return ""
+}
+
+// hasManifest reports whether path is a directory with a manifest. The path may also name a source file.
+func hasManifest(path string) bool {
+	_, err := os.Stat(filepath.Join(path, bundle.ManifestName))
+	return err == nil
 }

@@ -1,0 +1,12 @@
+package main
+
+import "testing"
+
+// TestHasManifest covers the choice between one node and three in `perigee dev`.
+func TestHasManifest(t *testing.T) {
+	for path, want := range map[string]bool{"../../examples/hello": true, "../../examples/flask/app.py": false, t.TempDir(): false} {
+		if got := hasManifest(path); got != want {
+			t.Errorf("hasManifest(%q) = %v, want %v", path, got, want)
+		}
+	}
+}
