@@ -41,7 +41,8 @@ func (b *bench) fastAPI() error {
 		time.Sleep(300 * time.Millisecond)
 		start := time.Now()
 		save(version)
-		if err := waitForBody(s.page, fmt.Sprint(version), time.Minute); err != nil {
+		// Faster polling would keep the old revision busy and take CPU time from the start of the new one.
+		if err := pollBody(s.page, fmt.Sprint(version), time.Minute, 100*time.Millisecond); err != nil {
 			return err
 		}
 		took = append(took, time.Since(start))

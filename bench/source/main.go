@@ -118,8 +118,13 @@ func (s *session) end() {
 
 // waitForBody polls a URL until the response body equals want.
 func waitForBody(url, want string, limit time.Duration) error {
+	return pollBody(url, want, limit, 2*time.Millisecond)
+}
+
+// pollBody is waitForBody with the given pause between requests.
+func pollBody(url, want string, limit, pause time.Duration) error {
 	last := ""
-	for end := time.Now().Add(limit); time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
+	for end := time.Now().Add(limit); time.Now().Before(end); time.Sleep(pause) {
 		resp, err := http.Get(url)
 		if err != nil {
 			return err
