@@ -88,7 +88,7 @@ func (c *certs) deleteExpired(ctx context.Context) error {
 	tick := time.NewTicker(cleanupInterval)
 	defer tick.Stop()
 	for {
-		err := certmagic.CleanStorage(ctx, c.store, certmagic.CleanStorageOptions{
+		err := certmagic.CleanStorage(ctx, cleanupStorage{c.store}, certmagic.CleanStorageOptions{
 			ExpiredCerts: true, ExpiredCertGracePeriod: cleanupInterval, Interval: cleanupInterval, Logger: zap.NewNop(),
 		})
 		if err != nil && ctx.Err() == nil {

@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"sync"
 
 	"github.com/caddyserver/certmagic"
@@ -15,6 +17,8 @@ import (
 // lock files left by a crash would delay the next start.
 type certStorage struct {
 	certmagic.FileStorage
+
+	writing sync.RWMutex // held for reading by Store, and for writing by cleanupStorage.Delete
 
 	mu    sync.Mutex // guards locks
 	locks map[string]chan struct{}
@@ -27,6 +31,8 @@ func newCertStorage(dir string) *certStorage {
 // Store implements certmagic.Storage. It prefixes the value with its SHA-256.
 func (s *certStorage) Store(ctx context.Context, key string, value []byte) error {
 	sum := sha256.Sum256(value)
+	s.writing.RLock()
+	defer s.writing.RUnlock()
 	return s.FileStorage.Store(ctx, key, append(sum[:], value...))
 }
 
@@ -84,4 +90,19 @@ func (s *certStorage) Unlock(_ context.Context, name string) error {
 		close(held)
 	}
 	return nil
+}
+
+// cleanupStorage is the storage for certmagic.CleanStorage. That function deletes a host's directory after finding it
+// empty, although a handshake may be storing the host's first certificate there.
+type cleanupStorage struct{ *certStorage }
+
+// Delete deletes a file or an empty directory. It waits for writes in progress, and keeps a directory that has files.
+func (s cleanupStorage) Delete(_ context.Context, key string) error {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	err := os.Remove(s.Filename(key))
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist) { // ErrExist matches ENOTEMPTY
+		return nil
+	}
+	return err
 }
