@@ -140,6 +140,11 @@ func TestHTTP3AfterCrash(t *testing.T) {
 	first := &mortal{PacketConn: socket}
 	p, stop := start(first)
 	conn := dial3(t, p, ca)
+	// Wait for the server's control stream, because Dial returns before the client has sent its last Initial packet. If
+	// that packet reached the restarted server, it would open a connection with the same ID and prevent the reset.
+	if _, err := conn.AcceptUniStream(t.Context()); err != nil {
+		t.Fatal(err)
+	}
 	first.dead.Store(true)
 	stop()
 	again, err := net.ListenPacket("udp", socket.LocalAddr().String())
@@ -314,12 +319,15 @@ func TestHTTP3Slots(t *testing.T) {
 		for now.Load() == before {
 			select {
 			case err := <-done:
+				done <- err
+				if err == nil { // the handler started and responded after the loop condition was checked
+					break wait
+				}
 				var e *http3.Error
 				if !errors.As(err, &e) || e.ErrorCode != http3.ErrCodeRequestRejected {
 					t.Fatalf("a request beyond the slots: %v", err)
 				}
 				rejected++
-				done <- err
 				break wait
 			default:
 			}
