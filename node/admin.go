@@ -23,8 +23,8 @@ import (
 )
 
 const (
-	maxManifest = 256 << 10 // bytes of JSON, four times the limit for TOML
-	maxRecords  = 64        // per request
+	maxManifestBytes     = 256 << 10 // bytes of JSON, four times the limit for TOML
+	maxRecordsPerRequest = 64        // per request
 )
 
 // adminHandler serves the admin API. Callers on the mesh need a key that the cluster knows. On the Unix socket, file
@@ -32,32 +32,32 @@ const (
 func (n *Node) adminHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /v1/status", jsonHandler(func(*http.Request) (any, error) { return n.status(), nil }))
-	mux.HandleFunc("GET /v1/nodes", jsonHandler(func(*http.Request) (any, error) { return n.nodes(), nil }))
-	mux.HandleFunc("GET /v1/functions", jsonHandler(func(*http.Request) (any, error) { return n.functions(), nil }))
+	mux.HandleFunc("GET /v1/nodes", jsonHandler(func(*http.Request) (any, error) { return n.nodeStatuses(), nil }))
+	mux.HandleFunc("GET /v1/functions", jsonHandler(func(*http.Request) (any, error) { return n.functionStatuses(), nil }))
 	mux.HandleFunc("GET /v1/functions/{name}", n.serveFunction)
 	mux.HandleFunc("GET /v1/regions", jsonHandler(func(*http.Request) (any, error) { return n.View().Desired.Regions.All(), nil }))
 	mux.HandleFunc("GET /v1/rows", jsonHandler(func(*http.Request) (any, error) { return n.gossip.Rows(), nil }))
 	mux.HandleFunc("GET /v1/functions/{name}/secrets", jsonHandler(func(r *http.Request) (any, error) { return n.secretStatus(r.PathValue("name")), nil }))
-	mux.HandleFunc("GET /v1/tokens", jsonHandler(func(*http.Request) (any, error) { return n.tokens(), nil }))
+	mux.HandleFunc("GET /v1/tokens", jsonHandler(func(*http.Request) (any, error) { return n.tokenStatuses(), nil }))
 	mux.HandleFunc("GET /v1/usage", jsonHandler(n.serveUsage))
-	mux.HandleFunc("GET /v1/usage/hours", jsonHandler(n.serveHours))
+	mux.HandleFunc("GET /v1/usage/hours", jsonHandler(n.serveHourlyUsage))
 	mux.HandleFunc("GET /v1/budgets", jsonHandler(n.serveBudgets))
 	mux.HandleFunc("GET /v1/functions/{function}/logs", n.serveLogs)
-	mux.HandleFunc("POST /v1/plan", jsonHandler(n.plan))
+	mux.HandleFunc("POST /v1/plan", jsonHandler(n.servePlan))
 	mux.HandleFunc("GET /v1/explain/route", jsonHandler(n.serveExplain))
-	mux.HandleFunc("POST /v1/what-if", jsonHandler(n.whatIf))
-	mux.Handle("POST /v1/records", n.trackWrite(jsonHandler(n.submit)))
-	mux.Handle("POST /v1/deploy", n.trackWrite(http.HandlerFunc(n.serveDeploy)))
+	mux.HandleFunc("POST /v1/what-if", jsonHandler(n.serveWhatIf))
+	mux.Handle("POST /v1/records", n.trackPendingWrite(jsonHandler(n.serveSubmitRecords)))
+	mux.Handle("POST /v1/deploy", n.trackPendingWrite(http.HandlerFunc(n.serveDeploy)))
 	mux.HandleFunc("GET /v1/engines/{digest}", jsonHandler(func(r *http.Request) (any, error) {
 		d, err := perigee.ParseDigest(r.PathValue("digest"))
-		return err == nil && n.rep.HasEngine(r.Context(), d), err
+		return err == nil && n.replicator.HasEngine(r.Context(), d), err
 	}))
-	mux.Handle("POST /v1/engines", n.trackWrite(http.HandlerFunc(n.serveEngine)))
-	mux.Handle("POST /v1/placement", n.trackWrite(jsonHandler(func(r *http.Request) (any, error) { return n.deployer.ServePlacement(r) })))
+	mux.Handle("POST /v1/engines", n.trackPendingWrite(http.HandlerFunc(n.serveEngine)))
+	mux.Handle("POST /v1/placement", n.trackPendingWrite(jsonHandler(func(r *http.Request) (any, error) { return n.deployer.ServePlacement(r) })))
 	mux.HandleFunc("GET /v1/backup", n.serveBackup)
 	mux.HandleFunc("POST /v1/drain", jsonHandler(n.serveDrain))
 	mux.HandleFunc("POST /v1/upgrade", jsonHandler(n.serveUpgrade))
-	n.certRoutes(mux)
+	n.registerCertRoutes(mux)
 	n.stateRoutes(mux)
 	mux.HandleFunc("GET /v1/cron", jsonHandler(n.serveCron))
 	mux.HandleFunc("GET /v1/queue", jsonHandler(n.serveQueues))
@@ -72,18 +72,18 @@ func (n *Node) adminHandler() http.Handler {
 	})
 }
 
-// meshAdmin wraps adminHandler with authentication for callers on the mesh port.
-func (n *Node) meshAdmin() http.Handler {
+// meshAdminHandler wraps adminHandler with authentication for callers on the mesh port.
+func (n *Node) meshAdminHandler() http.Handler {
 	inner := n.adminHandler()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		pub, ok := peerlink.PersonFrom(r.Context())
 		if !ok {
-			fail(w, http.StatusUnauthorized, errors.New("authentication required: run `perigee login TOKEN` first"))
+			writeJSONError(w, http.StatusUnauthorized, errors.New("authentication required: run `perigee login TOKEN` first"))
 			return
 		}
 		id := record.KeyIDOf(pub)
 		if !n.awaitUserKey(r.Context(), id) {
-			fail(w, http.StatusForbidden, unknownKeyError(id))
+			writeJSONError(w, http.StatusForbidden, unknownKeyError(id))
 			return
 		}
 		inner.ServeHTTP(w, r)
@@ -107,15 +107,15 @@ func jsonHandler(f func(*http.Request) (any, error)) http.HandlerFunc {
 		in.Body = io.NopCloser(control.PacedReader(w, r, time.Now().Add(control.StallTime)))
 		v, err := f(&in)
 		if err = control.OrRestarts(r.Context(), err); err != nil {
-			fail(w, statusOf(err), err)
+			writeJSONError(w, httpStatusForError(err), err)
 			return
 		}
 		control.WriteJSON(w, http.StatusOK, v)
 	}
 }
 
-// statusOf maps an error to an HTTP status code.
-func statusOf(err error) int {
+// httpStatusForError maps an error to an HTTP status code.
+func httpStatusForError(err error) int {
 	switch gossip.RuleOf(err) {
 	case gossip.RuleShape, gossip.RuleManifest:
 		return http.StatusBadRequest
@@ -134,13 +134,13 @@ func statusOf(err error) int {
 	return http.StatusConflict
 }
 
-func fail(w http.ResponseWriter, status int, err error) {
+func writeJSONError(w http.ResponseWriter, status int, err error) {
 	control.WriteJSON(w, status, admin.APIError{Error: err.Error()})
 }
 
-func (n *Node) plan(r *http.Request) (any, error) {
+func (n *Node) servePlan(r *http.Request) (any, error) {
 	var m perigee.Manifest
-	if err := json.NewDecoder(http.MaxBytesReader(nil, r.Body, maxManifest)).Decode(&m); err != nil {
+	if err := json.NewDecoder(http.MaxBytesReader(nil, r.Body, maxManifestBytes)).Decode(&m); err != nil {
 		return nil, fmt.Errorf("read the manifest: %w", err)
 	}
 	v := n.View()
@@ -151,8 +151,8 @@ func (n *Node) plan(r *http.Request) (any, error) {
 	return placement.Foresee(v, fn), nil
 }
 
-func (n *Node) submit(r *http.Request) (any, error) {
-	frames, err := admin.ReadFrames(r.Body, maxRecords)
+func (n *Node) serveSubmitRecords(r *http.Request) (any, error) {
+	frames, err := admin.ReadFrames(r.Body, maxRecordsPerRequest)
 	if err != nil {
 		return nil, err
 	}
@@ -173,12 +173,12 @@ func (n *Node) serveDeploy(w http.ResponseWriter, r *http.Request) {
 	body := control.PacedReader(w, r, time.Now().Add(deploy.Timeout))
 	revision, err := admin.ReadFrame(body)
 	if err != nil {
-		fail(w, http.StatusBadRequest, fmt.Errorf("read the revision: %w", err))
+		writeJSONError(w, http.StatusBadRequest, fmt.Errorf("read the revision: %w", err))
 		return
 	}
 	pointer, err := admin.ReadFrame(body)
 	if err != nil {
-		fail(w, http.StatusBadRequest, fmt.Errorf("read the pointer: %w", err))
+		writeJSONError(w, http.StatusBadRequest, fmt.Errorf("read the pointer: %w", err))
 		return
 	}
 	// Progress events are streamed while the bundle is still being uploaded.
@@ -210,7 +210,7 @@ func (n *Node) serveEngine(w http.ResponseWriter, r *http.Request) {
 		err = n.deployer.TakeEngine(r.Context(), size, control.PacedReader(w, r, time.Now().Add(deploy.Timeout)))
 	}
 	if err != nil {
-		fail(w, statusOf(err), err)
+		writeJSONError(w, httpStatusForError(err), err)
 		return
 	}
 	control.WriteJSON(w, http.StatusOK, struct{}{})
@@ -229,21 +229,21 @@ func (n *Node) serveLogs(w http.ResponseWriter, r *http.Request) {
 	q, err := logs.ParseQuery(r)
 	switch {
 	case err != nil:
-		fail(w, http.StatusBadRequest, err)
+		writeJSONError(w, http.StatusBadRequest, err)
 		return
 	case n.View().Desired.Functions[q.Function] == nil:
-		fail(w, http.StatusNotFound, fmt.Errorf("no function %q: `perigee ls` lists all functions", q.Function))
+		writeJSONError(w, http.StatusNotFound, fmt.Errorf("no function %q: `perigee ls` lists all functions", q.Function))
 		return
 	case q.Node != "" && n.View().Observed.Nodes[q.Node] == nil:
-		fail(w, http.StatusNotFound, fmt.Errorf("there is no node %q: `perigee node ls` lists them", q.Node))
+		writeJSONError(w, http.StatusNotFound, fmt.Errorf("there is no node %q: `perigee node ls` lists them", q.Node))
 		return
 	}
-	if err := n.mayRead(r)(q.Function); err != nil {
-		fail(w, statusOf(err), err)
+	if err := n.functionAccessCheck(r)(q.Function); err != nil {
+		writeJSONError(w, httpStatusForError(err), err)
 		return
 	}
 	if err := n.checkResidency(q.Function); err != nil {
-		fail(w, http.StatusForbidden, err)
+		writeJSONError(w, http.StatusForbidden, err)
 		return
 	}
 	n.logs.Serve(w, r, q)

@@ -126,7 +126,7 @@ func TestAdminAPI(t *testing.T) {
 	}
 	var st admin.Status
 	if read("/v1/status", &st); st.Node != "fra-1" || st.Nodes != 1 || st.Alive != 1 || st.Agree != 1 || st.Signers != 1 || st.Functions != 1 ||
-		st.Ready || st.Why == "" || len(st.Addrs) != 1 || st.Genesis != s.m.GenesisDigest || st.Domain != "localhost" {
+		st.Ready || st.Why == "" || len(st.Addrs) != 1 || st.Genesis != s.member.GenesisDigest || st.Domain != "localhost" {
 		t.Errorf("%+v", st)
 	}
 	var nodes []admin.NodeStatus
@@ -171,7 +171,7 @@ func TestAdminAPI(t *testing.T) {
 		}
 		return out.Bytes()
 	}
-	_, stranger, err := record.Sign(mustKey(t), s.m.Genesis.Cluster, 1, s.gossip.Now(), nil, &record.Revoke{Node: "fra-1"})
+	_, stranger, err := record.Sign(mustKey(t), s.member.Genesis.Cluster, 1, s.gossip.Now(), nil, &record.Revoke{Node: "fra-1"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -182,13 +182,13 @@ func TestAdminAPI(t *testing.T) {
 		words        string
 	}{
 		{"POST", "/v1/plan", []byte("{"), 409, "read the manifest"},
-		{"POST", "/v1/plan", bytes.Repeat([]byte(" "), maxManifest+1), 413, "too large"},
+		{"POST", "/v1/plan", bytes.Repeat([]byte(" "), maxManifestBytes+1), 413, "too large"},
 		{"POST", "/v1/plan", []byte(`{"name":"b"}`), 409, "wasm"},
 		{"POST", "/v1/records", nil, 409, "no record"},
 		{"POST", "/v1/records", []byte{0, 0}, 409, "unexpected EOF"},
 		{"POST", "/v1/records", []byte{0xff, 0xff, 0xff, 0xff}, 409, "the limit is"},
 		{"POST", "/v1/records", frame([]byte("x")), 400, "decode record"},
-		{"POST", "/v1/records", bytes.Repeat(frame(nil), maxRecords+1), 409, "more than 64"},
+		{"POST", "/v1/records", bytes.Repeat(frame(nil), maxRecordsPerRequest+1), 409, "more than 64"},
 		{"POST", "/v1/records", frame(stranger), 403, "not known"},
 		{"POST", "/v1/deploy", []byte{0, 0, 0, 9}, 400, "read the revision"},
 		{"POST", "/v1/deploy", frame(stranger), 400, "read the pointer"},
@@ -220,7 +220,7 @@ func TestAdminKeys(t *testing.T) {
 	addrs := []string{s.cfg.Socket.LocalAddr().String()}
 	dial := func(key []byte) *admin.Person {
 		t.Helper()
-		p, done, err := admin.Dial(ctx, addrs, key, s.m.GenesisRecord)
+		p, done, err := admin.Dial(ctx, addrs, key, s.member.GenesisRecord)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -276,7 +276,7 @@ func TestAdminKeys(t *testing.T) {
 	}
 	_, _, err = admin.Dial(ctx, addrs, s.operator, []byte("junk"))
 	member.WantErr(t, "without a genesis", err, "decode record")
-	_, _, err = admin.Dial(ctx, []string{"no-port"}, s.operator, s.m.GenesisRecord)
+	_, _, err = admin.Dial(ctx, []string{"no-port"}, s.operator, s.member.GenesisRecord)
 	member.WantErr(t, "no node", err, "no node of cluster", "no-port")
 	for _, ttl := range []time.Duration{-time.Second, time.Millisecond, 30*24*time.Hour + 1} {
 		_, err := op.CreateToken(ctx, admin.TokenSpec{Kind: record.TokenNode, Region: "wdc", TTL: ttl})
@@ -367,7 +367,7 @@ func TestHealth(t *testing.T) {
 	if code, text := get("/readyz"); code != 503 || !strings.Contains(text, "function late is not warm here yet") {
 		t.Errorf("planned here, and not here: %d %s", code, text)
 	}
-	if err := s.store.Put(t.Context(), late.Archive.Digest, late.Archive.Size, late.Archive.Open()); err != nil {
+	if err := s.bundleStore.Put(t.Context(), late.Archive.Digest, late.Archive.Size, late.Archive.Open()); err != nil {
 		t.Fatal(err)
 	}
 	member.Wait(t, time.Minute, "what can't be loaded does not keep the node from serving the rest", func() bool {
@@ -378,7 +378,7 @@ func TestHealth(t *testing.T) {
 	if code, text := get("/readyz"); code != 200 {
 		t.Errorf("a deploy makes it unready: %d %s", code, text)
 	}
-	resp, err := http.Get("http://" + s.health.Addr().String() + "/metrics")
+	resp, err := http.Get("http://" + s.healthListener.Addr().String() + "/metrics")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -400,11 +400,11 @@ func TestHealth(t *testing.T) {
 // TestStarting: what a node waits for before it takes traffic the first time.
 func TestStarting(t *testing.T) {
 	s := newSingle(t)
-	s.readiness.start(time.Now())
-	s.seeds = join.SeedFile{Advertise: "192.0.2.1:7443"}
-	member.WantErr(t, "a new member", s.ready(), "has not arrived")
-	s.seeds = join.SeedFile{}
-	if err := s.ready(); err != nil {
+	s.readiness.markStarted(time.Now())
+	s.seedFile = join.SeedFile{Advertise: "192.0.2.1:7443"}
+	member.WantErr(t, "a new member", s.checkReady(), "has not arrived")
+	s.seedFile = join.SeedFile{}
+	if err := s.checkReady(); err != nil {
 		t.Errorf("the first node of a cluster: %v", err)
 	}
 	one, two := perigee.Digest{1}, perigee.Digest{2}
@@ -440,7 +440,7 @@ func TestServeEnds(t *testing.T) {
 		in, out := make(chan struct{}), make(chan struct{})
 		served := make(chan error, 1)
 		go func() {
-			served <- serve(ctx, l, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			served <- serveUntilCanceled(ctx, l, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 				defer close(out)
 				close(in)
 				if stubborn {
@@ -467,7 +467,7 @@ func TestServeEnds(t *testing.T) {
 		default:
 			t.Errorf("stubborn %v: a handler runs on", stubborn)
 		}
-		if took := time.Since(began); took > stopTime+20*time.Second {
+		if took := time.Since(began); took > shutdownGracePeriod+20*time.Second {
 			t.Errorf("stubborn %v: it took %v", stubborn, took)
 		}
 	}
@@ -476,7 +476,7 @@ func TestServeEnds(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.Close()
-	if err := serve(t.Context(), l, http.NotFoundHandler()); err == nil {
+	if err := serveUntilCanceled(t.Context(), l, http.NotFoundHandler()); err == nil {
 		t.Error("a listener that failed is no error")
 	}
 }

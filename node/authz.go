@@ -17,9 +17,9 @@ import (
 
 var errRemoteUpgrade = &gossip.RefusedError{Rule: gossip.RuleRight, Text: "upgrade: a node is upgraded on its own machine: run this command there"}
 
-// allowKey rejects a node whose ID is bound to a different key. If id is "", the caller is a user, who is rejected if
+// checkPeerKey rejects a node whose ID is bound to a different key. If id is "", the caller is a user, who is rejected if
 // the key was revoked.
-func (n *Node) allowKey(id perigee.NodeID, key ed25519.PublicKey) error {
+func (n *Node) checkPeerKey(id perigee.NodeID, key ed25519.PublicKey) error {
 	if id == "" {
 		if n.gossip.KeyEnded(key) {
 			return unknownKeyError(record.KeyIDOf(key))
@@ -52,9 +52,9 @@ func (n *Node) requireMember(open string, h http.Handler) http.Handler {
 	})
 }
 
-// mayRead returns a check of whether the admin API caller may read a function's logs and usage. The admin socket allows
+// functionAccessCheck returns a check of whether the admin API caller may read a function's logs and usage. The admin socket allows
 // everything. On the mesh, the caller must be an operator or be allowed to deploy the function.
-func (n *Node) mayRead(r *http.Request) func(function string) error {
+func (n *Node) functionAccessCheck(r *http.Request) func(function string) error {
 	pub, ok := peerlink.PersonFrom(r.Context())
 	if !ok {
 		return func(string) error { return nil }
@@ -94,8 +94,8 @@ func (n *Node) mayReadAccount(r *http.Request, account string) bool {
 	return known && !p.Scope.PlacementOnly && p.Scope.AllowsAccount(account, n.View().Desired)
 }
 
-// budgetCoverage returns the function for billing.Budgets.Covers. The result is not safe for concurrent use.
-func (n *Node) budgetCoverage() func(author perigee.KeyID, account, function string) bool {
+// newBudgetScopeCheck returns the function for billing.Budgets.Covers. The result is not safe for concurrent use.
+func (n *Node) newBudgetScopeCheck() func(author perigee.KeyID, account, function string) bool {
 	revoked := map[perigee.KeyID]record.Scope{} // cached, because finding a scope scans all tokens
 	return func(author perigee.KeyID, account, function string) bool {
 		if p, ok := n.gossip.Person(author); ok {

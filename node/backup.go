@@ -13,20 +13,20 @@ import (
 // serveBackup streams a backup. On failure it aborts the response, and the client detects the truncation.
 func (n *Node) serveBackup(w http.ResponseWriter, r *http.Request) {
 	if err := n.requireOperator(r, "back up"); err != nil {
-		fail(w, statusOf(err), err)
+		writeJSONError(w, httpStatusForError(err), err)
 		return
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
-	if err := n.backup(r.Context(), control.PacedWriter(w)); err != nil {
+	if err := n.writeBackup(r.Context(), control.PacedWriter(w)); err != nil {
 		n.log.Warn("backup failed", "err", err)
 		panic(http.ErrAbortHandler)
 	}
 }
 
-// backup writes all records, then the bundles and the state that this node is allowed to hold.
-func (n *Node) backup(ctx context.Context, to io.Writer) error {
+// writeBackup writes all records, then the bundles and the state that this node is allowed to hold.
+func (n *Node) writeBackup(ctx context.Context, to io.Writer) error {
 	records := n.gossip.Records()
-	b, err := backup.NewWriter(to, &backup.Head{Genesis: n.m.GenesisRecord, Node: n.ID(), Chain: n.m.Identity.Chain(), Made: n.gossip.Now()})
+	b, err := backup.NewWriter(to, &backup.Head{Genesis: n.member.GenesisRecord, Node: n.ID(), Chain: n.member.Identity.Chain(), Made: n.gossip.Now()})
 	if err != nil {
 		return err
 	}
@@ -35,7 +35,7 @@ func (n *Node) backup(ctx context.Context, to io.Writer) error {
 			return err
 		}
 	}
-	if err := b.Fallbacks(n.fallbacks()); err != nil {
+	if err := b.Fallbacks(n.failedRolloutFallbacks()); err != nil {
 		return err
 	}
 	written := map[perigee.Digest]bool{}
@@ -59,19 +59,19 @@ func (n *Node) backup(ctx context.Context, to io.Writer) error {
 			n.log.Warn("state omitted from the backup", "function", fn.Name, "err", err)
 		}
 	}
-	return b.Close(n.m.Identity.Key())
+	return b.Close(n.member.Identity.Key())
 }
 
 // backupRevision adds a revision's bundle and engine, fetching them from other nodes if residency allows it.
 func (n *Node) backupRevision(ctx context.Context, b *backup.Writer, rev *perigee.Revision, written map[perigee.Digest]bool) error {
-	defer n.rep.Use(rev.Bundle)()
-	if err := n.rep.Fetch(ctx, rev, ""); err != nil {
+	defer n.replicator.Use(rev.Bundle)()
+	if err := n.replicator.Fetch(ctx, rev, ""); err != nil {
 		n.log.Warn("bundle omitted from the backup", "function", rev.Manifest.Name, "revision", rev.ID, "err", err)
 		return nil // the client reports the omission
 	}
 	if engine := rev.Manifest.Engine; !engine.IsZero() {
-		defer n.rep.Use(engine)()
-		if err := n.rep.StoreEngine(ctx, engine); err != nil {
+		defer n.replicator.Use(engine)()
+		if err := n.replicator.StoreEngine(ctx, engine); err != nil {
 			n.log.Warn("engine omitted from the backup", "function", rev.Manifest.Name, "revision", rev.ID, "err", err)
 		} else if err := n.backupBlob(b, engine, written); err != nil {
 			return err
@@ -86,7 +86,7 @@ func (n *Node) backupBlob(b *backup.Writer, d perigee.Digest, written map[perige
 		return nil
 	}
 	written[d] = true
-	r, size, err := n.store.Open(d)
+	r, size, err := n.bundleStore.Open(d)
 	if err != nil {
 		return err
 	}
@@ -94,8 +94,8 @@ func (n *Node) backupBlob(b *backup.Writer, d perigee.Digest, written map[perige
 	return b.Bundle(d, size, r)
 }
 
-// fallbacks lists the functions that serve an earlier revision because their rollout failed.
-func (n *Node) fallbacks() (list []backup.Fallback) {
+// failedRolloutFallbacks lists the functions that serve an earlier revision because their rollout failed.
+func (n *Node) failedRolloutFallbacks() (list []backup.Fallback) {
 	v := n.View()
 	for _, fn := range v.Desired.ByName() {
 		if serving := n.rollouts.Of(v, fn).Function(fn).Live.ID; serving != fn.Live.ID {

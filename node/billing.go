@@ -14,19 +14,19 @@ import (
 	"github.com/perigee-edge/perigee/usage"
 )
 
-// wireBilling sets up the hourly usage history and budgets.
-func (n *Node) wireBilling(mux *http.ServeMux) {
-	kept, err := usage.OpenHistory(n.files, n.cfg.Dir.Path("hours"), n.ID(), n.usage, time.Now())
+// initBilling sets up the hourly usage history and budgets.
+func (n *Node) initBilling(mux *http.ServeMux) {
+	kept, err := usage.OpenHistory(n.fileLease, n.cfg.Dir.Path("hours"), n.ID(), n.usage, time.Now())
 	if err != nil {
 		n.log.Warn("usage for the current hour is lost, or may be lost if this process is killed soon", "err", err)
 	}
-	n.hours = &billing.Hours{Self: n.ID(), Kept: kept, Members: n.gossip.Members, To: n.link.Control, Log: n.log}
-	n.hours.Control(mux, n.trackWrite)
-	n.budgets = &billing.Budgets{Self: n.ID(), Kept: kept, Members: n.gossip.Members, View: n.View, To: n.link.Control, Log: n.log}
+	n.hourlyUsage = &billing.Hours{Self: n.ID(), Kept: kept, Members: n.gossip.Members, To: n.meshLink.Control, Log: n.log}
+	n.hourlyUsage.Control(mux, n.trackPendingWrite)
+	n.budgets = &billing.Budgets{Self: n.ID(), Kept: kept, Members: n.gossip.Members, View: n.View, To: n.meshLink.Control, Log: n.log}
 	n.budgets.Serving = func(v *perigee.View, fn *perigee.Function) *perigee.Revision {
 		return n.rollouts.Of(v, fn).Function(fn).Live
 	}
-	n.budgets.Covers = n.budgetCoverage()
+	n.budgets.Covers = n.newBudgetScopeCheck()
 	n.budgets.Control(mux)
 	n.budgets.Refresh(time.Now())
 }
@@ -35,12 +35,12 @@ func (n *Node) wireBilling(mux *http.ServeMux) {
 func (n *Node) replicateUsageOnExit(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.leaveTimeout())
 	defer cancel()
-	n.hours.Leave(ctx, time.Now())
+	n.hourlyUsage.Leave(ctx, time.Now())
 }
 
 func (n *Node) runBilling(ctx context.Context) error {
 	var all errgroup.Group
-	all.Go(func() error { return n.hours.Run(ctx) })
+	all.Go(func() error { return n.hourlyUsage.Run(ctx) })
 	all.Go(func() error { return n.budgets.Run(ctx) })
 	all.Go(func() error { return n.meterStorage(ctx) })
 	return all.Wait()
@@ -59,15 +59,15 @@ func (n *Node) meterStorage(ctx context.Context) error {
 			if err != nil {
 				n.log.Warn("failed to measure bucket storage", "err", err)
 			}
-			n.recordStorage(kept, now.Sub(last), now)
+			n.recordStorageUsage(kept, now.Sub(last), now)
 			last = now
 		}
 	}
 }
 
-// recordStorage records bucket storage for the given duration, under the live revision and with no caller. Standby
+// recordStorageUsage records bucket storage for the given duration, under the live revision and with no caller. Standby
 // copies are not billed.
-func (n *Node) recordStorage(kept []state.Kept, held time.Duration, now time.Time) {
+func (n *Node) recordStorageUsage(kept []state.Kept, held time.Duration, now time.Time) {
 	functions := n.View().Desired.Functions
 	for i := range kept {
 		k := &kept[i]
@@ -82,17 +82,17 @@ func (n *Node) recordStorage(kept []state.Kept, held time.Duration, now time.Tim
 	}
 }
 
-// serveHours handles GET /v1/usage/hours?from=&to= and returns a billing.Report. The parameter by_hour=true lists each
+// serveHourlyUsage handles GET /v1/usage/hours?from=&to= and returns a billing.Report. The parameter by_hour=true lists each
 // hour, and function= selects one function.
-func (n *Node) serveHours(r *http.Request) (any, error) {
-	q, may := r.URL.Query(), n.mayRead(r)
+func (n *Node) serveHourlyUsage(r *http.Request) (any, error) {
+	q, may := r.URL.Query(), n.functionAccessCheck(r)
 	function := q.Get("function")
 	if function != "" {
 		if err := may(function); err != nil {
 			return nil, err
 		}
 	}
-	report, err := n.hours.Serve(r.Context(), q)
+	report, err := n.hourlyUsage.Serve(r.Context(), q)
 	if err != nil {
 		return nil, err
 	}
@@ -106,7 +106,7 @@ func (n *Node) serveBudgets(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	may, seen := n.mayRead(r), []billing.State{}
+	may, seen := n.functionAccessCheck(r), []billing.State{}
 	for _, s := range states {
 		kind, name, _ := strings.Cut(s.Budget, " ")
 		if kind == perigee.BudgetAccount && n.mayReadAccount(r, name) || kind == perigee.BudgetFunction && may(name) == nil {

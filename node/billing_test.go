@@ -14,10 +14,10 @@ func TestStoredIsCounted(t *testing.T) {
 		{Function: "f", Role: state.KeptHome, Bytes: 3 << 20}, {Function: "f", Role: state.KeptHome, Bytes: 1 << 20},
 		{Function: "f", Role: state.KeptCopy, Bytes: 1 << 30},
 	}
-	n.recordStorage(kept, time.Minute, time.Now())
+	n.recordStorageUsage(kept, time.Minute, time.Now())
 	var sums usage.Sums
 	now := time.Now()
-	if _, err := n.hours.Kept.Own(&sums, now, now.Add(-2*time.Hour), now.Add(time.Hour)); err != nil {
+	if _, err := n.hourlyUsage.Kept.Own(&sums, now, now.Add(-2*time.Hour), now.Add(time.Hour)); err != nil {
 		t.Fatal(err)
 	}
 	if rows := sums.Rows(); len(rows) != 1 || rows[0].Stored != 4096*60 {

@@ -13,8 +13,8 @@ import (
 // This file warns about the expiry of the cluster's CAs. Current nodes ignore CA expiry dates (see package identity),
 // but clients and nodes of version 0.1.0 enforce them.
 
-// caExpiryNotice is how long before a CA expires `perigee status` starts to warn.
-const caExpiryNotice = 365 * 24 * time.Hour
+// caExpiryWarningPeriod is how long before a CA expires `perigee status` starts to warn.
+const caExpiryWarningPeriod = 365 * 24 * time.Hour
 
 // newCAExpiryMetrics registers the metric for the earliest CA expiry.
 func newCAExpiryMetrics(reg prometheus.Registerer, end time.Time) {
@@ -27,7 +27,7 @@ func newCAExpiryMetrics(reg prometheus.Registerer, end time.Time) {
 
 // caExpiryWarnings returns warnings about CA expiry dates that require action.
 func (n *Node) caExpiryWarnings(v *perigee.View, now time.Time) (out []string) {
-	if end := n.m.MeshEnd(); end.Sub(now) < caExpiryNotice {
+	if end := n.member.MeshEnd(); end.Sub(now) < caExpiryWarningPeriod {
 		var old []string
 		for _, p := range v.Observed.ByID() {
 			if p.ID != n.ID() && p.Collects == 0 { // version 0.1.0, which enforces the expiry date
@@ -39,8 +39,8 @@ func (n *Node) caExpiryWarnings(v *perigee.View, now time.Time) (out []string) {
 				"their connections: upgrade %s", end.Format(time.DateOnly), strings.Join(old, ", ")))
 		}
 	}
-	web, err := n.m.WebRoot()
-	if err != nil || web.NotAfter.Sub(now).Abs() > caExpiryNotice {
+	web, err := n.member.WebRoot()
+	if err != nil || web.NotAfter.Sub(now).Abs() > caExpiryWarningPeriod {
 		return out // the warning also stops one year after expiry
 	}
 	for host := range v.Desired.Hosts() {

@@ -106,10 +106,10 @@ func TestOldClustersGoOn(t *testing.T) {
 	t.Parallel()
 	for _, years := range []int{5, 11, 25} {
 		s := ofFirstRelease(t, time.Now().AddDate(-years, 0, 10))
-		if err := s.renewer.Renew(t.Context()); err != nil {
+		if err := s.certRenewer.Renew(t.Context()); err != nil {
 			t.Errorf("after %d years: %v", years, err)
 		}
-		if left := time.Until(s.m.Identity.Expires()); left < identity.NodeLifetime-time.Hour {
+		if left := time.Until(s.member.Identity.Expires()); left < identity.NodeLifetime-time.Hour {
 			t.Errorf("after %d years a certificate lives %v", years, left)
 		}
 		if years < 25 {

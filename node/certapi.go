@@ -14,11 +14,11 @@ import (
 	"github.com/perigee-edge/perigee/node/webcert"
 )
 
-func (n *Node) certRoutes(mux *http.ServeMux) {
-	mux.HandleFunc("GET /v1/certs", jsonHandler(func(r *http.Request) (any, error) { return n.issuer.Status(r.Context(), n.webCerts), nil }))
+func (n *Node) registerCertRoutes(mux *http.ServeMux) {
+	mux.HandleFunc("GET /v1/certs", jsonHandler(func(r *http.Request) (any, error) { return n.certIssuer.Status(r.Context(), n.webCerts), nil }))
 	mux.HandleFunc("GET /v1/certs/ca", jsonHandler(n.serveWebCA))
 	mux.HandleFunc("POST /v1/certs/renew", jsonHandler(n.serveCertRenew))
-	mux.Handle("POST /v1/certs/import", n.trackWrite(jsonHandler(n.serveCertImport)))
+	mux.Handle("POST /v1/certs/import", n.trackPendingWrite(jsonHandler(n.serveCertImport)))
 }
 
 // requireOperator returns an error unless the request uses an operator key or the admin socket.
@@ -35,7 +35,7 @@ func (n *Node) serveCertRenew(r *http.Request) (any, error) {
 	if err := n.requireOperator(r, "renew a certificate"); err != nil {
 		return nil, err
 	}
-	return struct{}{}, n.issuer.Renew(r.Context(), r.URL.Query().Get("name"))
+	return struct{}{}, n.certIssuer.Renew(r.Context(), r.URL.Query().Get("name"))
 }
 
 func (n *Node) serveCertImport(r *http.Request) (any, error) {
@@ -46,7 +46,7 @@ func (n *Node) serveCertImport(r *http.Request) (any, error) {
 	if err := json.NewDecoder(http.MaxBytesReader(nil, r.Body, webcert.MaxImport)).Decode(&in); err != nil {
 		return nil, fmt.Errorf("read the certificate: %w", err)
 	}
-	return struct{}{}, n.issuer.Import(r.Context(), &in)
+	return struct{}{}, n.certIssuer.Import(r.Context(), &in)
 }
 
 // serveWebCA handles GET /v1/certs/ca.

@@ -20,37 +20,37 @@ import (
 //
 //	GET /distances    round trips to clients' networks, in microseconds: {"198.51.100.0/24": 21000}
 type clientLatencies struct {
-	own   *measured.Table
-	self  perigee.NodeID
-	view  func() *perigee.View
-	fetch func(ctx context.Context, from perigee.NodeID, path string) ([]byte, error)
-	log   *slog.Logger
+	localRTTs *measured.Table
+	self      perigee.NodeID
+	view      func() *perigee.View
+	fetch     func(ctx context.Context, from perigee.NodeID, path string) ([]byte, error)
+	log       *slog.Logger
 
-	table atomic.Pointer[map[netip.Prefix]map[perigee.Region]time.Duration]
+	rttByNetwork atomic.Pointer[map[netip.Prefix]map[perigee.Region]time.Duration]
 }
 
 const (
-	latencyPollInterval = 15 * time.Second // polling interval; network latencies change slowly
-	latencyPollTimeout  = 5 * time.Second  // timeout per node
-	maxLatencyRequests  = 16               // concurrent requests
+	latencyPollInterval       = 15 * time.Second // polling interval; network latencies change slowly
+	latencyPollTimeout        = 5 * time.Second  // timeout per node
+	maxConcurrentLatencyPolls = 16               // concurrent requests
 )
 
 func newClientLatencies(n *Node) *clientLatencies {
-	return &clientLatencies{own: measured.New(), self: n.ID(), view: n.View, fetch: n.fetchFrom, log: n.log}
+	return &clientLatencies{localRTTs: measured.New(), self: n.ID(), view: n.View, fetch: n.fetchFromPeer, log: n.log}
 }
 
 func (d *clientLatencies) observe(client netip.Addr, rtt time.Duration) {
-	d.own.Observe(client, rtt, time.Now())
+	d.localRTTs.Observe(client, rtt, time.Now())
 }
 
 func (d *clientLatencies) serve(w http.ResponseWriter, _ *http.Request) {
-	control.WriteJSON(w, http.StatusOK, d.own.Figures(time.Now()))
+	control.WriteJSON(w, http.StatusOK, d.localRTTs.Figures(time.Now()))
 }
 
-// byRegion returns the lowest measured round-trip time from a client's network to each region. It is called for every
+// rttByRegion returns the lowest measured round-trip time from a client's network to each region. It is called for every
 // DNS response and when looking for a nearer gateway.
-func (d *clientLatencies) byRegion(client netip.Addr) map[perigee.Region]time.Duration {
-	t := d.table.Load()
+func (d *clientLatencies) rttByRegion(client netip.Addr) map[perigee.Region]time.Duration {
+	t := d.rttByNetwork.Load()
 	network, ok := measured.Network(client)
 	if t == nil || !ok {
 		return nil
@@ -77,7 +77,7 @@ func (d *clientLatencies) refresh(ctx context.Context) {
 	table := map[netip.Prefix]map[perigee.Region]time.Duration{}
 	var mu sync.Mutex // guards table
 	var wg sync.WaitGroup
-	slots := make(chan struct{}, maxLatencyRequests)
+	slots := make(chan struct{}, maxConcurrentLatencyPolls)
 	for id, p := range d.view().Observed.Nodes {
 		if p.HTTPS == "" || !p.Routable() {
 			continue
@@ -85,7 +85,7 @@ func (d *clientLatencies) refresh(ctx context.Context) {
 		slots <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			figures := d.fetchGateway(ctx, id)
+			figures := d.fetchGatewayRTTs(ctx, id)
 			mu.Lock()
 			defer mu.Unlock()
 			for network, us := range figures {
@@ -101,14 +101,14 @@ func (d *clientLatencies) refresh(ctx context.Context) {
 	}
 	wg.Wait()
 	if ctx.Err() == nil {
-		d.table.Store(&table)
+		d.rttByNetwork.Store(&table)
 	}
 }
 
-// fetchGateway returns one gateway's measurements, or nil if it does not respond.
-func (d *clientLatencies) fetchGateway(ctx context.Context, id perigee.NodeID) (figures map[netip.Prefix]uint32) {
+// fetchGatewayRTTs returns one gateway's measurements, or nil if it does not respond.
+func (d *clientLatencies) fetchGatewayRTTs(ctx context.Context, id perigee.NodeID) (figures map[netip.Prefix]uint32) {
 	if id == d.self {
-		return d.own.Figures(time.Now())
+		return d.localRTTs.Figures(time.Now())
 	}
 	ctx, cancel := context.WithTimeout(ctx, latencyPollTimeout)
 	defer cancel()

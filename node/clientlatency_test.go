@@ -28,7 +28,7 @@ func TestDistances(t *testing.T) {
 		v.Observed.Nodes[id] = p
 	}
 	network := netip.MustParsePrefix("198.51.100.0/24")
-	d := &clientLatencies{own: measured.New(), self: "n-fra-1", view: func() *perigee.View { return v }, log: slog.New(slog.DiscardHandler)}
+	d := &clientLatencies{localRTTs: measured.New(), self: "n-fra-1", view: func() *perigee.View { return v }, log: slog.New(slog.DiscardHandler)}
 	d.fetch = func(_ context.Context, from perigee.NodeID, path string) ([]byte, error) {
 		switch {
 		case path != "/distances":
@@ -43,18 +43,18 @@ func TestDistances(t *testing.T) {
 		return nil, errors.New("unreachable")
 	}
 	client := netip.MustParseAddr("198.51.100.77")
-	if got := d.byRegion(client); got != nil {
+	if got := d.rttByRegion(client); got != nil {
 		t.Errorf("before anything is known: %v", got)
 	}
 	for range 3 {
 		d.observe(client, 20*time.Millisecond)
 	}
 	d.refresh(t.Context())
-	got := d.byRegion(netip.MustParseAddr("198.51.100.0"))
+	got := d.rttByRegion(netip.MustParseAddr("198.51.100.0"))
 	if len(got) != 2 || got["fra"] != 9*time.Millisecond || got["wdc"] != 80*time.Millisecond {
 		t.Errorf("gathered: %v", got)
 	}
-	if got := d.byRegion(netip.MustParseAddr("203.0.113.1")); len(got) != 0 {
+	if got := d.rttByRegion(netip.MustParseAddr("203.0.113.1")); len(got) != 0 {
 		t.Errorf("another network: %v", got)
 	}
 }

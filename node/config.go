@@ -85,8 +85,8 @@ type Config struct {
 }
 
 const (
-	defaultListen = "0.0.0.0:7443"
-	defaultDrain  = 30 * time.Second
+	defaultMeshAddr     = "0.0.0.0:7443"
+	defaultDrainTimeout = 30 * time.Second
 )
 
 func (c Config) withDefaults() (Config, error) {
@@ -97,7 +97,7 @@ func (c Config) withDefaults() (Config, error) {
 		return c, fmt.Errorf("node: DrainTimeout is %v: want 0 or more", c.DrainTimeout)
 	}
 	if c.Listen == "" {
-		c.Listen = defaultListen
+		c.Listen = defaultMeshAddr
 	}
 	if c.AdminSocket == "" {
 		c.AdminSocket = admin.SocketPath(c.Dir.Socket())
@@ -121,7 +121,7 @@ func (c Config) withDefaults() (Config, error) {
 		c.Trial = worker.DefaultTrial
 	}
 	if c.DrainTimeout == 0 {
-		c.DrainTimeout = defaultDrain
+		c.DrainTimeout = defaultDrainTimeout
 	}
 	if c.Logger == nil {
 		c.Logger = slog.Default()

@@ -7,16 +7,16 @@ import (
 	"strings"
 )
 
-// errContainer is returned for an in-place upgrade of a container's main process.
-var errContainer = errors.New("cannot upgrade in place, because the container stops when this process exits: restart " +
+// errUpgradeInContainer is returned for an in-place upgrade of a container's main process.
+var errUpgradeInContainer = errors.New("cannot upgrade in place, because the container stops when this process exits: restart " +
 	"the container with the new image or settings; the other nodes keep serving")
 
-// containerInits lists the container init programs that exit when their child exits.
-var containerInits = []string{"tini", "docker-init", "dumb-init", "catatonit"}
+// containerInitPrograms lists the container init programs that exit when their child exits.
+var containerInitPrograms = []string{"tini", "docker-init", "dumb-init", "catatonit"}
 
-// isContainerMain reports whether the container stops when the given process exits. first is the name of PID 1.
-func isContainerMain(pid, parent int, first string) bool {
-	return pid == 1 || parent == 1 && slices.Contains(containerInits, first)
+// isContainerMainProcess reports whether the container stops when the given process exits. first is the name of PID 1.
+func isContainerMainProcess(pid, parent int, first string) bool {
+	return pid == 1 || parent == 1 && slices.Contains(containerInitPrograms, first)
 }
 
 // initProcessName returns the name of PID 1, or "" if it is unknown.

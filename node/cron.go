@@ -14,12 +14,12 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-const primaryListTimeout = 10 * time.Second // for the primary to list schedules or queues
+const primaryQueryTimeout = 10 * time.Second // for the primary to list schedules or queues
 
-// wireCron creates the schedule runner and its control route.
-func (n *Node) wireCron(mux *http.ServeMux) {
+// initCron creates the schedule runner and its control route.
+func (n *Node) initCron(mux *http.ServeMux) {
 	n.cron = cron.New(cron.Config{
-		Self: n.ID(), View: n.View, Watch: n.gossip.Watch, Resting: n.frozen.Load, State: n.state.Do,
+		Self: n.ID(), View: n.View, Watch: n.gossip.Watch, Resting: n.handedOver.Load, State: n.state.Do,
 		Rollout: n.rollouts.Of, Serve: n.serveTrigger, Logger: n.log,
 	})
 	mux.Handle("GET /cron/{function}", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
@@ -33,27 +33,27 @@ func (n *Node) wireCron(mux *http.ServeMux) {
 
 // serveCron lists the schedules that the caller may see.
 func (n *Node) serveCron(r *http.Request) (any, error) {
-	function, may := r.URL.Query().Get("function"), n.mayRead(r)
+	function, may := r.URL.Query().Get("function"), n.functionAccessCheck(r)
 	out := []cron.Status{}
 	for _, fn := range n.View().Desired.ByName() {
 		if (function == "" || function == fn.Name) && may(fn.Name) == nil {
-			out = append(out, n.schedules(r.Context(), fn)...)
+			out = append(out, n.listSchedules(r.Context(), fn)...)
 		}
 	}
 	return out, nil
 }
 
-// schedules asks the primary of a function's state for its schedules, because this node may not be allowed to
+// listSchedules asks the primary of a function's state for its schedules, because this node may not be allowed to
 // read the run history.
-func (n *Node) schedules(ctx context.Context, fn *perigee.Function) []cron.Status {
-	if !slices.ContainsFunc(n.triggers(n.View(), fn).Declared(), func(t triggerset.Trigger) bool { return t.Cron != "" }) {
+func (n *Node) listSchedules(ctx context.Context, fn *perigee.Function) []cron.Status {
+	if !slices.ContainsFunc(n.functionTriggers(n.View(), fn).Declared(), func(t triggerset.Trigger) bool { return t.Cron != "" }) {
 		return nil
 	}
 	if h, err := state.Home(n.View(), fn.Name); err == nil && h.Node != n.ID() {
-		ctx, cancel := context.WithTimeout(ctx, primaryListTimeout)
+		ctx, cancel := context.WithTimeout(ctx, primaryQueryTimeout)
 		defer cancel()
 		var list []cron.Status
-		if b, err := control.Fetch(ctx, n.link.Control(h.Node), "/cron/"+fn.Name); err == nil && json.Unmarshal(b, &list) == nil {
+		if b, err := control.Fetch(ctx, n.meshLink.Control(h.Node), "/cron/"+fn.Name); err == nil && json.Unmarshal(b, &list) == nil {
 			return list
 		}
 	}

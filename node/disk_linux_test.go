@@ -90,7 +90,7 @@ func TestDiskFull(t *testing.T) {
 		_, revision, pointer := s.sign(b)
 		_, err := s.deployer.Deploy(t.Context(), revision, pointer, b.Archive.Open(), func(admin.DeployEvent) {})
 		member.WantErr(t, what, err, append(words, "nothing was changed")...)
-		if s.View().Desired.Functions["b"] != nil || s.store.Has(b.Archive.Digest) {
+		if s.View().Desired.Functions["b"] != nil || s.bundleStore.Has(b.Archive.Digest) {
 			t.Errorf("%s: something of it is there", what)
 		}
 	}
@@ -99,7 +99,7 @@ func TestDiskFull(t *testing.T) {
 	fillTo(1 << 20)
 	member.Wait(t, time.Minute, "the row says full", full)
 	refused("a deploy", "fra-1", "disk-full")
-	member.WantErr(t, "an offer", s.rep.Room(&perigee.Revision{Size: 100}), "not enough disk space", "disk_reserve", "free some space")
+	member.WantErr(t, "an offer", s.replicator.Room(&perigee.Revision{Size: 100}), "not enough disk space", "disk_reserve", "free some space")
 	w := httptest.NewRecorder()
 	s.healthHandler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/readyz", nil))
 	if w.Code != http.StatusOK || !strings.Contains(w.Body.String(), "disk full") {
@@ -162,7 +162,7 @@ func TestDiskFull(t *testing.T) {
 
 func (s *single) addRegion(code perigee.Region) error {
 	s.t.Helper()
-	_, raw, err := record.Sign(s.operator, s.m.Genesis.Cluster, 1, s.gossip.Now(), nil, &record.Region{Info: perigee.RegionInfo{Code: code}})
+	_, raw, err := record.Sign(s.operator, s.member.Genesis.Cluster, 1, s.gossip.Now(), nil, &record.Region{Info: perigee.RegionInfo{Code: code}})
 	if err != nil {
 		s.t.Fatal(err)
 	}

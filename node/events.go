@@ -20,16 +20,16 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// wireEvents creates the event runner.
-func (n *Node) wireEvents() {
+// initEvents creates the event runner.
+func (n *Node) initEvents() {
 	n.events = events.New(events.Config{
-		Self: n.ID(), View: n.View, Watch: n.gossip.Watch, Resting: n.frozen.Load, State: n.state.Do, Written: n.state.Written,
+		Self: n.ID(), View: n.View, Watch: n.gossip.Watch, Resting: n.handedOver.Load, State: n.state.Do, Written: n.state.Written,
 		Send: n.queue.Send, Rollout: n.rollouts.Of, Logger: n.log,
 	})
 }
 
-// gate wraps the node's runtime so that it verifies and enqueues webhooks.
-func (n *Node) gate(local edgeproxy.Local) edgeproxy.Local {
+// withWebhookGate wraps the node's runtime so that it verifies and enqueues webhooks.
+func (n *Node) withWebhookGate(local edgeproxy.Local) edgeproxy.Local {
 	return &events.Gate{
 		Local: local, Runner: n.events, Secret: n.secrets.Value,
 		Path: func(m *perigee.Manifest, r *http.Request) string {
@@ -43,14 +43,14 @@ func (n *Node) gate(local edgeproxy.Local) edgeproxy.Local {
 			return time.Now().Add(c.Off)
 		},
 		Refuse: func(function string, rev perigee.RevisionID, request, text string) {
-			n.lines.Keep(runtime.Line{Time: time.Now(), Level: slog.LevelWarn, Function: function, Revision: rev, Request: request, Text: text})
+			n.logBuffer.Keep(runtime.Line{Time: time.Now(), Level: slog.LevelWarn, Function: function, Revision: rev, Request: request, Text: text})
 		},
 	}
 }
 
-// sample turns r into a sample request of the function's trigger at path. The headers and body of r override
+// sampleTriggerRequest turns r into a sample request of the function's trigger at path. The headers and body of r override
 // those of the sample.
-func (n *Node) sample(r *http.Request, function, path string) (*http.Request, error) {
+func (n *Node) sampleTriggerRequest(r *http.Request, function, path string) (*http.Request, error) {
 	fn := n.View().Desired.Functions[function]
 	if fn == nil {
 		return nil, fmt.Errorf("unknown function %q: `perigee ls` lists the deployed functions", function)
@@ -68,13 +68,13 @@ func (n *Node) sample(r *http.Request, function, path string) (*http.Request, er
 		if t.Cron != "" {
 			return cron.Trigger(r, function, "now", time.Now()), nil
 		}
-		return sampleMessage(r, fn, t)
+		return sampleMessageRequest(r, fn, t)
 	}
 	return nil, fmt.Errorf("%s has no trigger at %s: its trigger paths are %q", function, path, paths)
 }
 
-// sampleMessage turns r into the delivery of a sample message, in the format that the trigger uses.
-func sampleMessage(r *http.Request, fn *perigee.Function, t triggerset.Trigger) (*http.Request, error) {
+// sampleMessageRequest turns r into the delivery of a sample message, in the format that the trigger uses.
+func sampleMessageRequest(r *http.Request, fn *perigee.Function, t triggerset.Trigger) (*http.Request, error) {
 	sample, err := events.Sample(fn, &t.Trigger, time.Now())
 	if err != nil {
 		return nil, err

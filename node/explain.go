@@ -31,7 +31,7 @@ func (n *Node) serveExplain(r *http.Request) (any, error) {
 	entry, away := from.node, perigee.Duration(0)
 	switch id := perigee.NodeID(q.Get("at")); {
 	case id != "":
-		at, err := n.peer(v, id)
+		at, err := n.lookupPeer(v, id)
 		if err != nil {
 			return nil, fmt.Errorf("at: %w", err)
 		}
@@ -47,21 +47,21 @@ func (n *Node) serveExplain(r *http.Request) (any, error) {
 		entry, away = id, perigee.Duration(d)
 	}
 	q.Set("caller", string(from.region))
-	q.Set("client", from.client)
+	q.Set("client", from.clientIP)
 	out := admin.RouteExplanation{From: q.Get("from"), Client: from.region, Away: away}
 	var at admin.RouteExplanation
 	if entry == n.ID() {
-		at, err = n.explainLocal(r.Context(), q)
+		at, err = n.explainLocalRoute(r.Context(), q)
 	} else {
-		at, err = n.explainRemote(r.Context(), entry, q)
+		at, err = n.explainRemoteRoute(r.Context(), entry, q)
 	}
 	out.Passed, out.Nearer, out.RouteReport = at.Passed, at.Nearer, at.RouteReport
 	return out, err
 }
 
-// explainRemote requests a route explanation from the entry node.
-func (n *Node) explainRemote(ctx context.Context, id perigee.NodeID, q url.Values) (out admin.RouteExplanation, err error) {
-	resp, err := control.Get(ctx, n.link.Control(id), "/explain?"+q.Encode())
+// explainRemoteRoute requests a route explanation from the entry node.
+func (n *Node) explainRemoteRoute(ctx context.Context, id perigee.NodeID, q url.Values) (out admin.RouteExplanation, err error) {
+	resp, err := control.Get(ctx, n.meshLink.Control(id), "/explain?"+q.Encode())
 	if err != nil {
 		return out, fmt.Errorf("query entry node %s: %w", id, err)
 	}
@@ -75,7 +75,7 @@ func (n *Node) explainRemote(ctx context.Context, id perigee.NodeID, q url.Value
 // serveNodeExplain handles GET /explain on the control connection. The response covers only this node's routing
 // decision and any TLS passthrough.
 func (n *Node) serveNodeExplain(w http.ResponseWriter, r *http.Request) {
-	out, err := n.explainLocal(r.Context(), r.URL.Query())
+	out, err := n.explainLocalRoute(r.Context(), r.URL.Query())
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return
@@ -83,12 +83,12 @@ func (n *Node) serveNodeExplain(w http.ResponseWriter, r *http.Request) {
 	control.WriteJSON(w, http.StatusOK, out)
 }
 
-// passedKey is the query parameter that marks an already forwarded request, which must not be forwarded again.
-const passedKey = "passed"
+// forwardedQueryParam is the query parameter that marks an already forwarded request, which must not be forwarded again.
+const forwardedQueryParam = "passed"
 
-// explainLocal explains how this node would route a URL. If this node may not terminate TLS for the host, it queries
+// explainLocalRoute explains how this node would route a URL. If this node may not terminate TLS for the host, it queries
 // the gateway that it would pass the connection to.
-func (n *Node) explainLocal(ctx context.Context, q url.Values) (out admin.RouteExplanation, err error) {
+func (n *Node) explainLocalRoute(ctx context.Context, q url.Values) (out admin.RouteExplanation, err error) {
 	text := q.Get("url")
 	if !strings.Contains(text, "://") {
 		text = "https://" + text
@@ -107,17 +107,17 @@ func (n *Node) explainLocal(ctx context.Context, q url.Values) (out admin.RouteE
 	}
 	v, host := n.View(), strings.ToLower(u.Hostname())
 	if rule, ok := placement.Terminates(v.Desired, host, n.Claims()); !ok {
-		to := placement.Terminators(v, n.Claims(), host, n.link.RTT)
-		if len(to) == 0 || q.Has(passedKey) {
+		to := placement.Terminators(v, n.Claims(), host, n.meshLink.RTT)
+		if len(to) == 0 || q.Has(forwardedQueryParam) {
 			return out, fmt.Errorf("%s may not terminate TLS for %s (%s), and no permitted gateway is in service: "+
 				"start one in a permitted region", n.ID(), host, rule)
 		}
-		q.Set(passedKey, "")
-		out, err = n.explainRemote(ctx, to[0], q)
+		q.Set(forwardedQueryParam, "")
+		out, err = n.explainRemoteRoute(ctx, to[0], q)
 		out.Passed = &admin.Passing{Node: n.ID(), Region: n.Claims().Region, Rule: rule}
 		return out, err
 	}
-	if client, err := netip.ParseAddr(q.Get("client")); err == nil && !q.Has(passedKey) {
+	if client, err := netip.ParseAddr(q.Get("client")); err == nil && !q.Has(forwardedQueryParam) {
 		nearer := n.proxy.ExplainNearer(fn, u, client)
 		out.Nearer = &nearer
 	}
@@ -127,27 +127,27 @@ func (n *Node) explainLocal(ctx context.Context, q url.Values) (out admin.RouteE
 
 // clientLocation is the location of a client.
 type clientLocation struct {
-	region perigee.Region
-	node   perigee.NodeID // "" = the nearest gateway
-	client string         // IP address; "" = unknown
+	region   perigee.Region
+	node     perigee.NodeID // "" = the nearest gateway
+	clientIP string         // IP address; "" = unknown
 }
 
 // parseClientLocation parses a client location: a region, an IP address, or node:<id> for a client connected to that
 // node.
 func (n *Node) parseClientLocation(v *perigee.View, text string) (clientLocation, error) {
 	if id, ok := strings.CutPrefix(text, "node:"); ok {
-		p, err := n.peer(v, perigee.NodeID(id))
+		p, err := n.lookupPeer(v, perigee.NodeID(id))
 		if err != nil {
 			return clientLocation{}, fmt.Errorf("from: %w", err)
 		}
 		return clientLocation{region: p.Region, node: p.ID}, nil
 	}
 	if addr, err := netip.ParseAddr(text); err == nil {
-		region, ok := n.locator.Locate(addr).Region(v.Desired.Regions)
+		region, ok := n.geoLocator.Locate(addr).Region(v.Desired.Regions)
 		if !ok {
 			return clientLocation{}, fmt.Errorf("from: the location of %s is unknown: specify a region", text)
 		}
-		return clientLocation{region: region, client: addr.String()}, nil
+		return clientLocation{region: region, clientIP: addr.String()}, nil
 	}
 	if text == "" {
 		return clientLocation{region: n.Claims().Region}, nil
@@ -167,10 +167,10 @@ func (n *Node) parseClientLocation(v *perigee.View, text string) (clientLocation
 		"region ls` lists the regions", text)
 }
 
-// whatIf handles POST /v1/what-if.
-func (n *Node) whatIf(r *http.Request) (any, error) {
+// serveWhatIf handles POST /v1/what-if.
+func (n *Node) serveWhatIf(r *http.Request) (any, error) {
 	var ask admin.WhatIf
-	if err := json.NewDecoder(http.MaxBytesReader(nil, r.Body, maxManifest)).Decode(&ask); err != nil {
+	if err := json.NewDecoder(http.MaxBytesReader(nil, r.Body, maxManifestBytes)).Decode(&ask); err != nil {
 		return nil, fmt.Errorf("read request: %w", err)
 	}
 	v := n.View()

@@ -47,7 +47,7 @@ func files(t *testing.T, dir join.Dir) map[string]string {
 func TestFrozen(t *testing.T) {
 	s := newSingle(t)
 	blob := make([]byte, 4096)
-	half, err := s.files.Create(filepath.Join(string(s.dir), "bundles", "half"))
+	half, err := s.fileLease.Create(filepath.Join(string(s.dir), "bundles", "half"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,20 +55,20 @@ func TestFrozen(t *testing.T) {
 
 	underway, ended := make(chan struct{}), make(chan error, 1)
 	answer := httptest.NewRecorder()
-	go s.trackWrite(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	go s.trackPendingWrite(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		close(underway)
 		<-r.Context().Done()
 		ended <- control.OrRestarts(r.Context(), r.Context().Err())
-		fail(w, http.StatusServiceUnavailable, control.ErrRestarts)
+		writeJSONError(w, http.StatusServiceUnavailable, control.ErrRestarts)
 	})).ServeHTTP(answer, httptest.NewRequest("POST", "/", nil))
 	<-underway
-	s.freeze(nil, nil)
+	s.releaseDataDir(nil, nil)
 	if err := <-ended; !errors.Is(err, control.ErrRestarts) {
 		t.Errorf("a request that was under way: %v", err)
 	}
 	was := files(t, s.dir)
 
-	_, region, err := record.Sign(s.operator, s.m.Genesis.Cluster, s.m.Epoch, s.gossip.Now(), nil, &record.Region{Info: perigee.RegionInfo{Code: "zzz"}})
+	_, region, err := record.Sign(s.operator, s.member.Genesis.Cluster, s.member.Epoch, s.gossip.Now(), nil, &record.Region{Info: perigee.RegionInfo{Code: "zzz"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,7 +77,7 @@ func TestFrozen(t *testing.T) {
 		t.Errorf("Submit: %v", err)
 	}
 	for what, err := range map[string]error{
-		"store a bundle": s.store.Put(t.Context(), digest.Sum(blob), int64(len(blob)), bytes.NewReader(blob)),
+		"store a bundle": s.bundleStore.Put(t.Context(), digest.Sum(blob), int64(len(blob)), bytes.NewReader(blob)),
 		"go on with one": second(half.Write(blob)),
 	} {
 		if !errors.Is(err, control.ErrRestarts) {
@@ -85,7 +85,7 @@ func TestFrozen(t *testing.T) {
 		}
 	}
 	late := httptest.NewRecorder()
-	s.trackWrite(http.NotFoundHandler()).ServeHTTP(late, httptest.NewRequest("POST", "/", nil))
+	s.trackPendingWrite(http.NotFoundHandler()).ServeHTTP(late, httptest.NewRequest("POST", "/", nil))
 	if late.Code != http.StatusServiceUnavailable || !strings.Contains(late.Body.String(), control.ErrRestarts.Error()) {
 		t.Errorf("a new request: %d %s", late.Code, late.Body)
 	}
@@ -136,7 +136,7 @@ func TestEndsContainer(t *testing.T) {
 		first       string
 		want        bool
 	}{{1, 0, "perigee", true}, {7, 1, "tini", true}, {7, 1, "docker-init", true}, {7, 1, "systemd", false}, {7, 5, "tini", false}, {7, 1, "", false}} {
-		if got := isContainerMain(c.pid, c.parent, c.first); got != c.want {
+		if got := isContainerMainProcess(c.pid, c.parent, c.first); got != c.want {
 			t.Errorf("process %d of %d below %q: %v", c.pid, c.parent, c.first, got)
 		}
 	}

@@ -8,24 +8,24 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/geo"
 )
 
-// wireGeography sets up client geolocation, gateway selection and the DNS server.
-func (n *Node) wireGeography() (err error) {
-	n.distances = newClientLatencies(n)
-	n.locator = geo.New(geo.Config{Databases: n.cfg.GeoDatabases, Logger: n.log})
-	n.gateways = gateways.New(gateways.Config{Self: n.ID(), Locate: n.locator.Locate, Measured: n.distances.byRegion})
+// initGeoRouting sets up client geolocation, gateway selection and the DNS server.
+func (n *Node) initGeoRouting() (err error) {
+	n.clientLatencies = newClientLatencies(n)
+	n.geoLocator = geo.New(geo.Config{Databases: n.cfg.GeoDatabases, Logger: n.log})
+	n.gateways = gateways.New(gateways.Config{Self: n.ID(), Locate: n.geoLocator.Locate, Measured: n.clientLatencies.rttByRegion})
 	metrics := dns.NewMetrics(n.registry)
 	if n.cfg.DNS == "" {
 		return nil
 	}
 	zones := n.cfg.DNSZones
 	if len(zones) == 0 {
-		zones = []string{n.m.Genesis.Domain}
+		zones = []string{n.member.Genesis.Domain}
 	}
 	n.dns, err = dns.New(dns.Config{
 		View: n.View, Choose: n.gateways.Addrs, Listen: n.cfg.DNS, Zones: zones, Servers: n.cfg.DNSServers, Logger: n.log, Metrics: metrics,
 	})
 	if err != nil {
-		return fmt.Errorf("%w (dns in node.toml)", withListenAdvice(err))
+		return fmt.Errorf("%w (dns in node.toml)", withListenErrorHint(err))
 	}
 	return nil
 }

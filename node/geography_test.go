@@ -50,7 +50,7 @@ func TestDNS(t *testing.T) {
 			t.Errorf("%s: %s, want %s", name, dns.RcodeToString[m.Rcode], dns.RcodeToString[want])
 		}
 	}
-	if p := n.locator.Locate(netip.MustParseAddr("193.0.6.139")); p.Country != "NL" {
+	if p := n.geoLocator.Locate(netip.MustParseAddr("193.0.6.139")); p.Country != "NL" {
 		t.Errorf("without a database of its own, the node locates an address in Amsterdam at %+v", p)
 	}
 }

@@ -15,12 +15,12 @@ import (
 )
 
 const (
-	scrapeTime = 10 * time.Second // the default scrape timeout of Prometheus
-	maxScrapes = 4                // concurrent scrapes
+	scrapeTimeout        = 10 * time.Second // the default scrape timeout of Prometheus
+	maxConcurrentScrapes = 4                // concurrent scrapes
 
-	// startGrace is how long a restarted node waits to compare its cluster metadata with a peer. After that it serves
+	// startupSyncTimeout is how long a restarted node waits to compare its cluster metadata with a peer. After that it serves
 	// from its own copy, because all peers may be down.
-	startGrace = 5 * time.Second
+	startupSyncTimeout = 5 * time.Second
 )
 
 // healthHandler serves the monitoring endpoints on the admin listener:
@@ -32,7 +32,7 @@ func (n *Node) healthHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
-		if err := n.ready(); err != nil {
+		if err := n.checkReady(); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
@@ -42,56 +42,56 @@ func (n *Node) healthHandler() http.Handler {
 		}
 	})
 	mux.Handle("GET /metrics", promhttp.HandlerFor(n.registry, promhttp.HandlerOpts{
-		ErrorLog: slog.NewLogLogger(n.log.Handler(), slog.LevelWarn), Timeout: scrapeTime, MaxRequestsInFlight: maxScrapes,
+		ErrorLog: slog.NewLogLogger(n.log.Handler(), slog.LevelWarn), Timeout: scrapeTimeout, MaxRequestsInFlight: maxConcurrentScrapes,
 	}))
 	return mux
 }
 
 // readiness holds the readiness state that cannot be derived from the View.
 type readiness struct {
-	mu       sync.Mutex // guards the fields below
-	began    time.Time  // when Run was called; zero before that
-	up       bool       // startup is complete
-	draining bool
+	mu              sync.Mutex // guards the fields below
+	startedAt       time.Time  // when Run was called; zero before that
+	startupComplete bool       // startup is complete
+	draining        bool
 }
 
-func (r *readiness) start(now time.Time) {
+func (r *readiness) markStarted(now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.began = now
+	r.startedAt = now
 }
 
-func (r *readiness) drain() {
+func (r *readiness) markDraining() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.draining = true
 }
 
-// ready returns an error if the node should not receive traffic.
+// checkReady returns an error if the node should not receive traffic.
 //
 // The node must load all its planned functions once, at startup. Later deploys do not affect readiness, because a new
 // revision is warm on some node before it goes live and requests are routed there. A revision that fails to load does
 // not affect readiness either, since that would take the node's other functions out of service.
-func (n *Node) ready() error {
+func (n *Node) checkReady() error {
 	v := n.View()
 	n.readiness.mu.Lock()
 	defer n.readiness.mu.Unlock()
 	switch r := &n.readiness; {
-	case r.began.IsZero():
+	case r.startedAt.IsZero():
 		return errors.New("starting")
 	case r.draining:
 		return errors.New("draining")
 	case v.Desired.Revoked[n.ID()]:
 		return ErrRemoved
-	case time.Now().After(n.m.Identity.Expires()):
+	case time.Now().After(n.member.Identity.Expires()):
 		return errors.New("this node's certificate has expired and no signer has renewed it yet")
-	case r.up:
+	case r.startupComplete:
 		return nil
 	}
 	if err := n.checkStartup(v); err != nil {
 		return err
 	}
-	n.readiness.up = true
+	n.readiness.startupComplete = true
 	return nil
 }
 
@@ -99,15 +99,15 @@ func (n *Node) ready() error {
 func (r *readiness) finishStartup() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.up = true
+	r.startupComplete = true
 }
 
 // checkStartup returns an error that describes the unfinished startup step, if there is one.
 func (n *Node) checkStartup(v *perigee.View) error {
-	if n.seeds.Joined() && !n.hasMembershipRecord() {
+	if n.seedFile.Joined() && !n.hasMembershipRecord() {
 		return errors.New("cluster metadata has not arrived yet")
 	}
-	if time.Since(n.readiness.began) < startGrace {
+	if time.Since(n.readiness.startedAt) < startupSyncTimeout {
 		switch {
 		case n.cfg.Predecessor == nil && !metadataInSync(v):
 			return errors.New("cluster metadata is not in sync with any other node yet")
@@ -115,14 +115,14 @@ func (n *Node) checkStartup(v *perigee.View) error {
 			return errors.New("some nodes have not been discovered yet")
 		}
 	}
-	if done, of, missing := n.countLoaded(v); missing != nil {
+	if done, of, missing := n.countLoadedFunctions(v); missing != nil {
 		return fmt.Errorf("%d of %d functions are loaded: %w", done, of, missing)
 	}
 	return nil
 }
 
-// countLoaded counts the planned functions that are ready on this node. The error names one that is not.
-func (n *Node) countLoaded(v *perigee.View) (done, of int, missing error) {
+// countLoadedFunctions counts the planned functions that are ready on this node. The error names one that is not.
+func (n *Node) countLoadedFunctions(v *perigee.View) (done, of int, missing error) {
 	plans := n.plans.At(v)
 	var shown map[perigee.RevisionID]perigee.Warmth // taken from the View, which routing uses
 	if self := v.Observed.Nodes[n.ID()]; self != nil {
@@ -137,7 +137,7 @@ func (n *Node) countLoaded(v *perigee.View) (done, of int, missing error) {
 			continue
 		}
 		of++
-		if shown[id] < want && n.rep.LastError(id) == nil && !n.awaitsBundle(v, fn.Live) {
+		if shown[id] < want && n.replicator.LastError(id) == nil && !n.bundleAwaitsRestore(v, fn.Live) {
 			missing = fmt.Errorf("function %s is not %s here yet", name, want)
 		} else {
 			done++

@@ -20,31 +20,31 @@ func (n *Node) serveInvoke(w http.ResponseWriter, r *http.Request, rest string) 
 	escaped, path, found := strings.Cut(rest, "/")
 	name, err := url.PathUnescape(escaped)
 	if err != nil || !found {
-		fail(w, http.StatusBadRequest, fmt.Errorf("invoke: want %s<function>/<path>", admin.InvokePath))
+		writeJSONError(w, http.StatusBadRequest, fmt.Errorf("invoke: want %s<function>/<path>", admin.InvokePath))
 		return
 	}
 	if kind := r.Header.Get(edgeproxy.HeaderTrigger); kind != "" {
-		if err := n.mayRead(r)(name); err != nil {
-			fail(w, statusOf(err), err)
+		if err := n.functionAccessCheck(r)(name); err != nil {
+			writeJSONError(w, httpStatusForError(err), err)
 			return
 		}
 		if err := n.checkResidency(name); err != nil {
-			fail(w, http.StatusForbidden, err)
+			writeJSONError(w, http.StatusForbidden, err)
 			return
 		}
 		if kind == perigee.TriggerCron {
 			r = cron.Trigger(r, name, "now", time.Now())
-		} else if r, err = n.sample(r, name, "/"+path); err != nil {
-			fail(w, http.StatusNotFound, err)
+		} else if r, err = n.sampleTriggerRequest(r, name, "/"+path); err != nil {
+			writeJSONError(w, http.StatusNotFound, err)
 			return
 		}
 	}
-	n.serveAs(w, r, name, "/"+path)
+	n.serveWithFunction(w, r, name, "/"+path)
 }
 
-// serveAs runs a request in the named function through this node's gateway. The request's URL becomes the
+// serveWithFunction runs a request in the named function through this node's gateway. The request's URL becomes the
 // function's first route followed by path, which is escaped and starts with a slash.
-func (n *Node) serveAs(w http.ResponseWriter, r *http.Request, name, path string) {
+func (n *Node) serveWithFunction(w http.ResponseWriter, r *http.Request, name, path string) {
 	n.serveTarget(w, r, edgeproxy.Target{Function: name}, path)
 }
 
@@ -59,19 +59,19 @@ func (n *Node) serveTarget(w http.ResponseWriter, r *http.Request, target edgepr
 	v, name := n.View(), target.Function
 	fn := v.Desired.Functions[name]
 	if fn == nil {
-		fail(w, http.StatusNotFound, fmt.Errorf("unknown function %q: `perigee ls` lists the deployed functions", name))
+		writeJSONError(w, http.StatusNotFound, fmt.Errorf("unknown function %q: `perigee ls` lists the deployed functions", name))
 		return false
 	}
 	serving := *n.rollouts.Of(v, fn).Function(fn)
 	if target.Accepts != nil && !target.Accepts(&serving.Live.Manifest) { // the rollout is stalled
-		serving.Live = n.triggers(v, fn).Serving
+		serving.Live = n.functionTriggers(v, fn).Serving
 	}
 	routes := serving.Routes(v.Desired.Domain)
 	if len(routes) == 0 && perigee.TriggerFrom(r.Context()) != "" { // a trigger does not need to own its URL
 		routes = serving.Live.Manifest.FullRoutes(v.Desired.Domain)
 	}
 	if len(routes) == 0 {
-		fail(w, http.StatusConflict, fmt.Errorf("all routes of %s belong to other functions: `perigee show %s` names them", name, name))
+		writeJSONError(w, http.StatusConflict, fmt.Errorf("all routes of %s belong to other functions: `perigee show %s` names them", name, name))
 		return false
 	}
 	out := r.Clone(r.Context())
@@ -79,14 +79,14 @@ func (n *Node) serveTarget(w http.ResponseWriter, r *http.Request, target edgepr
 	out.URL.Host, out.URL.Scheme = "", ""
 	prefix := (&url.URL{Path: strings.TrimSuffix(routes[0].Path, "/")}).EscapedPath()
 	if err := admin.SetPath(out.URL, prefix+path); err != nil {
-		fail(w, http.StatusBadRequest, fmt.Errorf("invoke: %w", err))
+		writeJSONError(w, http.StatusBadRequest, fmt.Errorf("invoke: %w", err))
 		return false
 	}
 	out.RequestURI = out.URL.RequestURI()
 	return n.proxy.ServeFunction(w, out, target)
 }
 
-// triggers returns the triggers that are in effect for a function.
-func (n *Node) triggers(v *perigee.View, fn *perigee.Function) triggerset.Set {
+// functionTriggers returns the triggers that are in effect for a function.
+func (n *Node) functionTriggers(v *perigee.View, fn *perigee.Function) triggerset.Set {
 	return triggerset.For(v, fn, n.rollouts.Of)
 }

@@ -42,19 +42,19 @@ func TestJoinElsewhere(t *testing.T) {
 	token.Addrs = []string{mesh}
 
 	// Another machine with the same name, which joined on the other side of a partition.
-	if err := wdc.checkName(); err != nil {
+	if err := wdc.checkNodeIDConflict(); err != nil {
 		t.Errorf("its own name: %v", err)
 	}
 	key := ed25519.PrivateKey(mustKey(t))
-	chain, err := s.m.Signer.IssueNode(s.m.Genesis.Cluster, wdc.Claims(), key.Public().(ed25519.PublicKey), time.Now())
+	chain, err := s.member.Signer.IssueNode(s.member.Genesis.Cluster, wdc.Claims(), key.Public().(ed25519.PublicKey), time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
-	twin := &Node{gossip: wdc.gossip, m: &join.Membership{}}
-	if twin.m.Identity, err = identity.NewNode(s.m.Genesis.Cluster, s.m.Identity.Root(), key, chain); err != nil {
+	twin := &Node{gossip: wdc.gossip, member: &join.Membership{}}
+	if twin.member.Identity, err = identity.NewNode(s.member.Genesis.Cluster, s.member.Identity.Root(), key, chain); err != nil {
 		t.Fatal(err)
 	}
-	member.WantErr(t, "its twin", twin.checkName(), "another machine joined as wdc-1", "join again")
+	member.WantErr(t, "its twin", twin.checkNodeIDConflict(), "another machine joined as wdc-1", "join again")
 
 	if err := stop(); err != nil {
 		t.Fatal(err)

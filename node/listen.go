@@ -16,7 +16,7 @@ import (
 func ListenMesh(addr string) (net.PacketConn, error) {
 	c, err := net.ListenPacket("udp", addr)
 	if err != nil {
-		return nil, fmt.Errorf("listen on udp %s (listen in node.toml): %w", addr, withListenAdvice(err))
+		return nil, fmt.Errorf("listen on udp %s (listen in node.toml): %w", addr, withListenErrorHint(err))
 	}
 	return c, nil
 }
@@ -29,7 +29,7 @@ func ListenMeshTCP(socket net.PacketConn) (net.Listener, error) {
 	}
 	l, err := net.Listen("tcp", socket.LocalAddr().String())
 	if err != nil {
-		return nil, fmt.Errorf("listen on tcp %s (the mesh's fallback port): %w", socket.LocalAddr(), withListenAdvice(err))
+		return nil, fmt.Errorf("listen on tcp %s (the mesh's fallback port): %w", socket.LocalAddr(), withListenErrorHint(err))
 	}
 	return l, nil
 }
@@ -45,17 +45,17 @@ func (n *Node) listen() (err error) {
 		addr string
 		on   *net.Listener
 		key  string
-	}{{n.cfg.Admin, &n.health, "admin_http"}, {n.cfg.HTTPS, &n.cfg.OnHTTPS, "https"}, {n.cfg.HTTP, &n.cfg.OnHTTP, "http"}} {
+	}{{n.cfg.Admin, &n.healthListener, "admin_http"}, {n.cfg.HTTPS, &n.cfg.OnHTTPS, "https"}, {n.cfg.HTTP, &n.cfg.OnHTTP, "http"}} {
 		if l.addr == "" || *l.on != nil {
 			continue
 		}
 		if *l.on, err = net.Listen("tcp", l.addr); err != nil {
-			return fmt.Errorf("listen on %s (%s in node.toml): %w", l.addr, l.key, withListenAdvice(err))
+			return fmt.Errorf("listen on %s (%s in node.toml): %w", l.addr, l.key, withListenErrorHint(err))
 		}
 	}
-	if n.meshTCP == nil && n.noTCP == "" { // opened last: it is optional, and a configured listener may need the port
+	if n.meshTCP == nil && n.meshTCPError == "" { // opened last: it is optional, and a configured listener may need the port
 		if n.meshTCP, err = ListenMeshTCP(n.cfg.Socket); err != nil {
-			n.noTCP = err.Error()
+			n.meshTCPError = err.Error()
 			n.log.Info("the mesh has no TCP port: peers can only be reached over UDP", "err", err)
 		}
 	}
@@ -82,11 +82,11 @@ func (n *Node) listenHTTP3() (err error) {
 		}
 	}
 	n.cfg.OnHTTP3 = nil
-	return fmt.Errorf("listen on udp %s (http3 in node.toml): %w", n.cfg.HTTPS, withListenAdvice(err))
+	return fmt.Errorf("listen on udp %s (http3 in node.toml): %w", n.cfg.HTTPS, withListenErrorHint(err))
 }
 
-// withListenAdvice adds advice to common listen errors.
-func withListenAdvice(err error) error {
+// withListenErrorHint adds advice to common listen errors.
+func withListenErrorHint(err error) error {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
 		return fmt.Errorf("%w: another program is using this port; `ss -lntup` shows which; stop it or set another "+
@@ -99,13 +99,13 @@ func withListenAdvice(err error) error {
 }
 
 const (
-	headerTimeout  = 10 * time.Second // timeout for reading request headers
-	stopTime       = 2 * time.Second  // time for handlers to return after their requests are canceled
-	maxHeaderBytes = 64 << 10         // maximum size of request headers in bytes
+	readHeaderTimeout   = 10 * time.Second // timeout for reading request headers
+	shutdownGracePeriod = 2 * time.Second  // time for handlers to return after their requests are canceled
+	maxHeaderBytes      = 64 << 10         // maximum size of request headers in bytes
 )
 
-// serve runs an HTTP server on l. When ctx is canceled, it cancels all requests and waits for their handlers.
-func serve(ctx context.Context, l net.Listener, h http.Handler) error {
+// serveUntilCanceled runs an HTTP server on l. When ctx is canceled, it cancels all requests and waits for their handlers.
+func serveUntilCanceled(ctx context.Context, l net.Listener, h http.Handler) error {
 	var running sync.WaitGroup
 	var mu sync.Mutex // guards ended, so that running.Add cannot race with running.Wait
 	ended := false
@@ -127,14 +127,14 @@ func serve(ctx context.Context, l net.Listener, h http.Handler) error {
 			h.ServeHTTP(w, r)
 		}),
 		BaseContext:       func(net.Listener) context.Context { return ctx },
-		ReadHeaderTimeout: headerTimeout,
+		ReadHeaderTimeout: readHeaderTimeout,
 		IdleTimeout:       time.Minute,
 		MaxHeaderBytes:    maxHeaderBytes,
 	}
 	stopped := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
 		defer close(stopped)
-		last, cancel := context.WithTimeout(context.Background(), stopTime)
+		last, cancel := context.WithTimeout(context.Background(), shutdownGracePeriod)
 		defer cancel()
 		if s.Shutdown(last) != nil {
 			s.Close() // interrupts reads and writes that are blocked on a client

@@ -66,73 +66,73 @@ var ErrRemoved = errors.New("this node was removed from the cluster: delete its 
 
 // Node is one member of a cluster. Create it with New, then call either Run (once) or Close.
 type Node struct {
-	cfg      Config
-	log      *slog.Logger
-	m        *join.Membership
-	registry *prometheus.Registry
-	seeds    join.SeedFile
-	disk     *worker.Disk
-	store    *bundle.Store
-	files    *vfs.Lease // revocable access to the metadata and bundle files
+	cfg         Config
+	log         *slog.Logger
+	member      *join.Membership
+	registry    *prometheus.Registry
+	seedFile    join.SeedFile
+	disk        *worker.Disk
+	bundleStore *bundle.Store
+	fileLease   *vfs.Lease // revocable access to the metadata and bundle files
 
-	link       *peerlink.Link
-	meshTCP    net.Listener // the mesh port over TCP; nil = none
-	noTCP      string       // why meshTCP could not be opened; "" if it is open or not needed
-	membership *join.RevocationCheck
-	gossip     *gossip.Gossip
-	runtime    *runtime.Runtime
-	egress     *egress.Egress
-	proxy      *edgeproxy.Proxy
-	locator    *geo.Locator
+	meshLink        *peerlink.Link
+	meshTCP         net.Listener // the mesh port over TCP; nil = none
+	meshTCPError    string       // why meshTCP could not be opened; "" if it is open or not needed
+	revocationCheck *join.RevocationCheck
+	gossip          *gossip.Gossip
+	runtime         *runtime.Runtime
+	egress          *egress.Egress
+	proxy           *edgeproxy.Proxy
+	geoLocator      *geo.Locator
 
-	distances *clientLatencies
-	gateways  *gateways.Chooser
-	dns       *dns.Server // nil = off
-	plans     *worker.Plans
-	trials    *worker.Trials
-	rollouts  *worker.Rollouts
-	restorer  *restore.Loader
-	secrets   *worker.Secrets
-	state     *state.Service
-	cron      *cron.Runner
-	queue     *queue.Runner
-	events    *events.Runner
-	rep       *worker.Replicator
-	deployer  *deploy.Deployer
-	renewer   *join.Renewer
-	issuer    *webcert.Issuer
-	webSigner *webcert.Signer
-	webCerts  *webcert.Certs
-	tickets   *webcert.Tickets
-	traces    *otlp.Exporter // nil = tracing is off
+	clientLatencies *clientLatencies
+	gateways        *gateways.Chooser
+	dns             *dns.Server // nil = off
+	plans           *worker.Plans
+	canaries        *worker.Trials
+	rollouts        *worker.Rollouts
+	restorer        *restore.Loader
+	secrets         *worker.Secrets
+	state           *state.Service
+	cron            *cron.Runner
+	queue           *queue.Runner
+	events          *events.Runner
+	replicator      *worker.Replicator
+	deployer        *deploy.Deployer
+	certRenewer     *join.Renewer
+	certIssuer      *webcert.Issuer
+	webSigner       *webcert.Signer
+	webCerts        *webcert.Certs
+	sessionTickets  *webcert.Tickets
+	traces          *otlp.Exporter // nil = tracing is off
 
 	usage        *usage.Table
-	hours        *billing.Hours
+	hourlyUsage  *billing.Hours
 	budgets      *billing.Budgets
-	lines        *logs.Lines
+	logBuffer    *logs.Lines
 	logs         *logs.Logs
 	corruptFiles atomic.Int32 // number of corrupt files found since startup
 
-	admin     *admin.Socket // unix socket
-	health    net.Listener  // nil = off
-	readiness readiness
+	adminSocket    *admin.Socket // unix socket
+	healthListener net.Listener  // nil = off
+	readiness      readiness
 
-	advertised netip.AddrPort // where peers reach the mesh port
+	advertisedAddr netip.AddrPort // where peers reach the mesh port
 
-	mark          handover.Mark // marks this process's QUIC connections
-	upgrades      chan string   // paths of programs to upgrade to; read by Run
-	upgrade       upgradeState
-	pendingWrites *control.Errands // in-flight write requests; an upgrade cancels them
-	frozen        atomic.Bool      // the data directory has been handed over to a new process
+	connectionMark  handover.Mark // marks this process's QUIC connections
+	upgradeRequests chan string   // paths of programs to upgrade to; read by Run
+	upgrade         upgradeState
+	pendingWrites   *control.Errands // in-flight write requests; an upgrade cancels them
+	handedOver      atomic.Bool      // the data directory has been handed over to a new process
 
-	ran    atomic.Bool
-	closed sync.Once
-	unlock func() // releases the lock on the data directory
+	runCalled     atomic.Bool
+	closeOnce     sync.Once
+	unlockDataDir func() // releases the lock on the data directory
 }
 
 // New opens the data directory and the sockets and creates the components. It does not start them.
 func New(cfg Config) (_ *Node, err error) {
-	n := &Node{cfg: cfg, registry: prometheus.NewRegistry(), mark: handover.NewMark(), upgrades: make(chan string), pendingWrites: control.NewErrands()}
+	n := &Node{cfg: cfg, registry: prometheus.NewRegistry(), connectionMark: handover.NewMark(), upgradeRequests: make(chan string), pendingWrites: control.NewErrands()}
 	defer func() {
 		if err != nil {
 			n.Close()
@@ -148,14 +148,14 @@ func New(cfg Config) (_ *Node, err error) {
 			return nil, err
 		}
 	}
-	if n.unlock, err = n.cfg.Dir.Lock(); err != nil {
+	if n.unlockDataDir, err = n.cfg.Dir.Lock(); err != nil {
 		return nil, err
 	}
-	if n.m, n.seeds, err = n.cfg.Dir.Load(); err != nil {
+	if n.member, n.seedFile, err = n.cfg.Dir.Load(); err != nil {
 		return nil, err
 	}
 	n.log = n.cfg.Logger.With("node", n.ID())
-	for name, done := range n.m.Rotten {
+	for name, done := range n.member.Rotten {
 		n.corruptFiles.Add(1)
 		n.log.Warn("found a corrupt file on disk", "file", name, "done", done)
 	}
@@ -163,12 +163,12 @@ func New(cfg Config) (_ *Node, err error) {
 	if err := n.listen(); err != nil {
 		return nil, err
 	}
-	if n.admin == nil {
-		if n.admin, err = admin.ListenSocket(n.cfg.AdminSocket); err != nil {
+	if n.adminSocket == nil {
+		if n.adminSocket, err = admin.ListenSocket(n.cfg.AdminSocket); err != nil {
 			return nil, err
 		}
 	}
-	if err := n.wire(); err != nil {
+	if err := n.initComponents(); err != nil {
 		return nil, err
 	}
 	if n.View().Desired.Revoked[n.ID()] {
@@ -178,111 +178,111 @@ func New(cfg Config) (_ *Node, err error) {
 	return n, nil
 }
 
-// wire creates and connects the components. Components that depend on each other use n to break the cycle, which is
+// initComponents creates and connects the components. Components that depend on each other use n to break the cycle, which is
 // safe because none runs until all exist.
-func (n *Node) wire() error {
-	n.files = vfs.NewLease(vfs.Watch(vfs.OS{}, n.disk.Note))
+func (n *Node) initComponents() error {
+	n.fileLease = vfs.NewLease(vfs.Watch(vfs.OS{}, n.disk.Note))
 	var err error
-	if n.store, err = bundle.OpenStore(n.files, n.cfg.Dir.Path("bundles")); err != nil {
+	if n.bundleStore, err = bundle.OpenStore(n.fileLease, n.cfg.Dir.Path("bundles")); err != nil {
 		return err
 	}
 	if err := n.openUsage(); err != nil {
 		return err
 	}
-	n.lines = logs.NewLines()
+	n.logBuffer = logs.NewLines()
 	n.runtime, err = runtime.New(runtime.Config{
 		Dir: n.cfg.CodeDir, Admit: n.cfg.Admit, MemoryBudget: n.cfg.MemoryBudget, MaxResponse: n.cfg.MaxResponse,
-		Lines: n.lines.Keep, Logger: n.log, Metrics: runtime.NewMetrics(n.registry),
+		Lines: n.logBuffer.Keep, Logger: n.log, Metrics: runtime.NewMetrics(n.registry),
 	})
 	if err != nil {
 		return err
 	}
 	newUsageMetrics(n.registry, n.usage)
-	newCAExpiryMetrics(n.registry, n.m.CAEnd())
-	if err := n.wireEgress(); err != nil {
+	newCAExpiryMetrics(n.registry, n.member.CAEnd())
+	if err := n.initEgress(); err != nil {
 		return err
 	}
-	newMetrics(n.registry, n.m.Identity.Expires, func() float64 { return n.webCerts.Left(time.Now()) }, n.disk.State)
+	newMetrics(n.registry, n.member.Identity.Expires, func() float64 { return n.webCerts.Left(time.Now()) }, n.disk.State)
 	mux := http.NewServeMux()
-	server := join.NewServer(n.m, join.NewMetrics(n.registry), n.log)
+	server := join.NewServer(n.member, join.NewMetrics(n.registry), n.log)
 	trials := make(chan error, 1)
 	go func() { // reads one file per revision, in parallel with loading the records
 		var err error
-		n.trials, err = worker.OpenTrials(n.cfg.Dir.Path("trials"), n.cfg.Trial, n.log)
+		n.canaries, err = worker.OpenTrials(n.cfg.Dir.Path("trials"), n.cfg.Trial, n.log)
 		trials <- err
 	}()
-	if err := cmp.Or(n.wireMesh(mux, server), <-trials); err != nil {
+	if err := cmp.Or(n.initMesh(mux, server), <-trials); err != nil {
 		return err
 	}
-	server.Connect(n.gossip, n.link)
-	n.logs = logs.New(n.lines, n.Claims(), n.gossip, n.link.Control)
+	server.Connect(n.gossip, n.meshLink)
+	n.logs = logs.New(n.logBuffer, n.Claims(), n.gossip, n.meshLink.Control)
 	n.disk.Notify(func(full bool) { n.gossip.SetRow(func(r *perigee.Row) { r.Full = full }) })
 	n.plans = &worker.Plans{}
 	n.rollouts = worker.NewRollouts(n.plans)
-	n.secrets = worker.NewSecrets(n.m.Identity, n.gossip, n.link.Control, n.cfg.Dir.Path("secrets"), n.log)
+	n.secrets = worker.NewSecrets(n.member.Identity, n.gossip, n.meshLink.Control, n.cfg.Dir.Path("secrets"), n.log)
 	n.wireState(mux)
-	n.wireCron(mux)
-	n.wireQueue(mux)
-	n.wireEvents()
-	n.wireBilling(mux)
-	n.rep = worker.NewReplicator(worker.Config{
-		Self: n.Claims, Gossip: n.gossip, Plans: n.plans, Rollouts: n.rollouts, Trials: n.trials, Secrets: n.secrets, State: n.state, Messages: n.queue.Transport,
-		Store: n.store, Disk: n.disk, Runtime: n.runtime, Egress: n.egress, Control: n.link.Control, RTT: n.link.RTT,
+	n.initCron(mux)
+	n.initQueue(mux)
+	n.initEvents()
+	n.initBilling(mux)
+	n.replicator = worker.NewReplicator(worker.Config{
+		Self: n.Claims, Gossip: n.gossip, Plans: n.plans, Rollouts: n.rollouts, Trials: n.canaries, Secrets: n.secrets, State: n.state, Messages: n.queue.Transport,
+		Store: n.bundleStore, Disk: n.disk, Runtime: n.runtime, Egress: n.egress, Control: n.meshLink.Control, RTT: n.meshLink.RTT,
 		Metrics: worker.NewMetrics(n.registry), Logger: n.log,
 	})
 	n.deployer = deploy.New(deploy.Config{
-		Self: n.Claims(), Gossip: n.gossip, Store: n.store, Worker: n.rep, State: n.state, Control: n.link.Control,
+		Self: n.Claims(), Gossip: n.gossip, Store: n.bundleStore, Worker: n.replicator, State: n.state, Control: n.meshLink.Control,
 		Metrics: deploy.NewMetrics(n.registry), Logger: n.log,
 	})
-	n.renewer = join.NewRenewer(n.cfg.Dir, n.m, server, func() time.Time { return n.gossip.Clocks().Latest }, n.addrs(perigee.RoleSigner), n.log)
-	web := webcert.Config{Identity: n.m.Identity, Epoch: n.m.Epoch, CA: n.m.Web, Gossip: n.gossip, Control: n.link.Control, Logger: n.log}
-	n.webSigner = webcert.NewSigner(web, n.rep.Nearest)
+	n.certRenewer = join.NewRenewer(n.cfg.Dir, n.member, server, func() time.Time { return n.gossip.Clocks().Latest }, n.peerAddrsFunc(perigee.RoleSigner), n.log)
+	web := webcert.Config{Identity: n.member.Identity, Epoch: n.member.Epoch, CA: n.member.Web, Gossip: n.gossip, Control: n.meshLink.Control, Logger: n.log}
+	n.webSigner = webcert.NewSigner(web, n.replicator.Nearest)
 	mux.Handle("/gossip/", n.gossip.Handler())
-	mux.Handle("/bundles", n.deployer.BundleHandler(n.trackWrite))
-	mux.Handle("/bundles/", n.deployer.BundleHandler(n.trackWrite))
-	mux.Handle("POST /placement", n.trackWrite(control.MembersOnly(n.deployer.ServeNodePlacement)))
+	mux.Handle("/bundles", n.deployer.BundleHandler(n.trackPendingWrite))
+	mux.Handle("/bundles/", n.deployer.BundleHandler(n.trackPendingWrite))
+	mux.Handle("POST /placement", n.trackPendingWrite(control.MembersOnly(n.deployer.ServeNodePlacement)))
 	mux.HandleFunc("POST /secrets/{function}/{name}/{version}", n.secrets.Serve)
 	mux.Handle("POST /reach", server.ReachHandler())
 	mux.Handle("POST /web/sign", n.webSigner.Handler())
 	mux.Handle("POST /web/ca", control.MembersOnly(n.webSigner.ServeRoot))
-	if err := n.wireCerts(web); err != nil {
+	if err := n.initCerts(web); err != nil {
 		return err
 	}
-	n.issuer.Handle(mux, n.trackWrite)
+	n.certIssuer.Handle(mux, n.trackPendingWrite)
 	mux.Handle("GET /explain", control.MembersOnly(n.serveNodeExplain))
 	mux.Handle("GET /usage", control.MembersOnly(n.serveNodeUsage))
 	mux.Handle("GET /logs/{function}", control.MembersOnly(n.logs.ServeNodeLogs))
-	if err := n.wireGeography(); err != nil {
+	if err := n.initGeoRouting(); err != nil {
 		return err
 	}
-	mux.Handle("GET /distances", control.MembersOnly(n.distances.serve))
-	return n.wireGateway()
+	mux.Handle("GET /distances", control.MembersOnly(n.clientLatencies.serve))
+	return n.initGateway()
 }
 
 // dialTimeout limits the handshake with a peer. A request that is forwarded to a crashed node waits this long before
 // failing over, and should still be served within two seconds.
 const dialTimeout = 1500 * time.Millisecond
 
-// wireMesh creates the mesh link and the gossip service, which depend on each other.
-func (n *Node) wireMesh(members http.Handler, server *join.Server) error {
+// initMesh creates the mesh link and the gossip service, which depend on each other.
+func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 	var err error
-	if n.advertised, err = n.seeds.Address(n.cfg.Socket, n.cfg.Advertise); err != nil {
+	if n.advertisedAddr, err = n.seedFile.Address(n.cfg.Socket, n.cfg.Advertise); err != nil {
 		return err
 	}
-	n.link, err = peerlink.New(peerlink.Config{
-		Socket: n.cfg.Socket, TCP: n.meshTCP, Identity: n.m.Identity, Allow: n.allowPeer, AllowKey: n.allowKey, Addr: n.addr,
+	n.meshLink, err = peerlink.New(peerlink.Config{
+		Socket: n.cfg.Socket, TCP: n.meshTCP, Identity: n.member.Identity, Allow: n.checkPeerNotRemoved, AllowKey: n.checkPeerKey, Addr: n.peerAddr,
 		Hops:    n.requireMember("", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.proxy.HopHandler().ServeHTTP(w, r) })),
-		Control: n.unlessFrozen(n.requireMember("/gossip/", members)), Join: server.Handler(n.pendingWrites), Admin: n.unlessFrozen(n.meshAdmin()), Mark: n.mark,
-		DialTimeout: dialTimeout, StatelessResetKey: n.resetKey(""), Logger: n.log, Metrics: peerlink.NewMetrics(n.registry),
+		Control: n.rejectAfterHandover(n.requireMember("/gossip/", members)), Join: server.Handler(n.pendingWrites), Admin: n.rejectAfterHandover(n.meshAdminHandler()), Mark: n.connectionMark,
+		DialTimeout: dialTimeout, StatelessResetKey: n.statelessResetKey(""), Logger: n.log, Metrics: peerlink.NewMetrics(n.registry),
 	})
 	if err != nil {
 		return err
 	}
-	n.membership = join.NewRevocationCheck(n.m, n.addrs(""), n.log)
+	n.revocationCheck = join.NewRevocationCheck(n.member, n.peerAddrsFunc(""), n.log)
 	n.gossip, err = gossip.New(gossip.Config{
-		Identity: n.m.Identity, Genesis: n.m.GenesisRecord, Dir: n.cfg.Dir.Path("state"), FS: n.files,
-		Mesh: control.Mesh{Link: n.link, Ended: n.membership.NoteCall}, GossipKey: n.m.GossipKey,
-		Advertise: n.advertised, Seeds: join.Contacts(n.cfg.Peers, n.seeds.Seeds, n.View),
+		Identity: n.member.Identity, Genesis: n.member.GenesisRecord, Dir: n.cfg.Dir.Path("state"), FS: n.fileLease,
+		Mesh: control.Mesh{Link: n.meshLink, Ended: n.revocationCheck.NoteCall}, GossipKey: n.member.GossipKey,
+		Advertise: n.advertisedAddr, Seeds: join.Contacts(n.cfg.Peers, n.seedFile.Seeds, n.View),
 		Hushed:        n.cfg.Predecessor != nil,
 		Row:           perigee.Row{Version: perigee.Version, Manifests: bundle.ManifestLevel(), HTTPS: n.HTTPSAddr(), Memory: n.cfg.MemoryBudget},
 		CheckManifest: func(m *perigee.Manifest) error { return bundle.CheckRecorded(m) }, Read: n.dryRunRecords,
@@ -295,15 +295,15 @@ func (n *Node) wireMesh(members http.Handler, server *join.Server) error {
 	return err
 }
 
-// resetKey derives a QUIC stateless reset key from the node key, with a separate key for each use. Because the key
+// statelessResetKey derives a QUIC stateless reset key from the node key, with a separate key for each use. Because the key
 // survives a crash, peers and clients notice a restart immediately.
-func (n *Node) resetKey(use string) *[32]byte {
-	key := [32]byte(digest.Sum(append([]byte("perigee stateless reset v1"+use+"\x00"), n.m.Identity.Key().Seed()...)))
+func (n *Node) statelessResetKey(use string) *[32]byte {
+	key := [32]byte(digest.Sum(append([]byte("perigee stateless reset v1"+use+"\x00"), n.member.Identity.Key().Seed()...)))
 	return &key
 }
 
-func (n *Node) wireGateway() error {
-	webRoot, err := n.m.WebRoot()
+func (n *Node) initGateway() error {
+	webRoot, err := n.member.WebRoot()
 	if err != nil {
 		return err
 	}
@@ -316,16 +316,16 @@ func (n *Node) wireGateway() error {
 		}
 		spans = n.traces
 	}
-	local := worker.NewLocal(n.rep, n.usage, n.budgets, n.lines.Crashed)
+	local := worker.NewLocal(n.replicator, n.usage, n.budgets, n.logBuffer.Crashed)
 	n.proxy, err = edgeproxy.New(edgeproxy.Config{
-		Self: me.ID, Region: me.Region, View: n.View, Rollout: n.rollouts.Of, Local: n.gate(local), WarmUp: local.WarmUp,
-		Hops: meshForwarder{n.link}, LoadOf: peerlink.LoadOf, WithAccepted: peerlink.WithAccepted,
-		WithPatience: peerlink.WithPatience, Peer: control.PeerOf, Client: n.locator.Client,
-		Measured: n.distances.observe, NearerGateway: n.cfg.NearerGateway, Gateways: n.gateways,
+		Self: me.ID, Region: me.Region, View: n.View, Rollout: n.rollouts.Of, Local: n.withWebhookGate(local), WarmUp: local.WarmUp,
+		Hops: meshForwarder{n.meshLink}, LoadOf: peerlink.LoadOf, WithAccepted: peerlink.WithAccepted,
+		WithPatience: peerlink.WithPatience, Peer: control.PeerOf, Client: n.geoLocator.Client,
+		Measured: n.clientLatencies.observe, NearerGateway: n.cfg.NearerGateway, Gateways: n.gateways,
 		GatewayDomains: n.cfg.GatewayDomains, OnHTTPS: n.cfg.OnHTTPS, OnHTTP: n.cfg.OnHTTP, OnHTTP3: n.cfg.OnHTTP3,
-		Mark: n.mark, ResetKey: n.resetKey(" http3"), SignWeb: n.webSigner.Sign, WebRoot: identity.Endless(webRoot),
-		CertDir: n.cfg.Dir.Path("web"), Shared: n.webCerts.ForHost, TicketKeys: n.tickets.ForHost,
-		Challenges: n.issuer.Challenges, Messages: n.queue.AcceptKey, MaxConns: n.cfg.MaxConns, MaxConnsPerIP: n.cfg.MaxConnsPerIP,
+		Mark: n.connectionMark, ResetKey: n.statelessResetKey(" http3"), SignWeb: n.webSigner.Sign, WebRoot: identity.Endless(webRoot),
+		CertDir: n.cfg.Dir.Path("web"), Shared: n.webCerts.ForHost, TicketKeys: n.sessionTickets.ForHost,
+		Challenges: n.certIssuer.Challenges, Messages: n.queue.AcceptKey, MaxConns: n.cfg.MaxConns, MaxConnsPerIP: n.cfg.MaxConnsPerIP,
 		MinBodyRate: n.cfg.MinBodyRate, CacheSize: n.cfg.CacheSize, DisableCompression: n.cfg.NoCompression,
 		Spans: spans, TraceSample: n.cfg.TraceSample, AccessLog: n.cfg.AccessLog, ProxyProtocol: n.cfg.ProxyProtocol,
 		Trusted: n.cfg.Trusted, RedirectHTTP: n.cfg.RedirectHTTP, DefaultHost: n.cfg.DefaultHost,
@@ -334,12 +334,12 @@ func (n *Node) wireGateway() error {
 	return err
 }
 
-// wireCerts sets up the issuing and sharing of web certificates.
-func (n *Node) wireCerts(cfg webcert.Config) (err error) {
+// initCerts sets up the issuing and sharing of web certificates.
+func (n *Node) initCerts(cfg webcert.Config) (err error) {
 	n.webCerts = webcert.NewCerts(cfg)
 	n.webCerts.Update(n.View().Desired.Web)
-	n.tickets = webcert.NewTickets(cfg)
-	n.tickets.Update(n.View().Desired)
+	n.sessionTickets = webcert.NewTickets(cfg)
+	n.sessionTickets.Update(n.View().Desired)
 	var client *acme.Client
 	if n.cfg.ACME.Directory != "" {
 		n.cfg.ACME.Logger, n.cfg.ACME.Agent = n.log, "perigee/"+perigee.Version
@@ -347,12 +347,12 @@ func (n *Node) wireCerts(cfg webcert.Config) (err error) {
 			return err
 		}
 	}
-	n.issuer = webcert.NewIssuer(cfg, client)
+	n.certIssuer = webcert.NewIssuer(cfg, client)
 	return nil
 }
 
-// allowPeer rejects connections with removed nodes.
-func (n *Node) allowPeer(c perigee.NodeClaims) error {
+// checkPeerNotRemoved rejects connections with removed nodes.
+func (n *Node) checkPeerNotRemoved(c perigee.NodeClaims) error {
 	if n.View().Desired.Revoked[c.ID] {
 		return fmt.Errorf("node %s was removed from the cluster", c.ID)
 	}
@@ -383,7 +383,7 @@ func bootID() string {
 	return strings.TrimSpace(string(b))
 }
 
-func (n *Node) addr(id perigee.NodeID) (netip.AddrPort, bool) {
+func (n *Node) peerAddr(id perigee.NodeID) (netip.AddrPort, bool) {
 	p := n.View().Observed.Nodes[id]
 	if p == nil {
 		return netip.AddrPort{}, false
@@ -395,10 +395,10 @@ func (n *Node) addr(id perigee.NodeID) (netip.AddrPort, bool) {
 func (n *Node) View() *perigee.View { return n.gossip.View() }
 
 // ID returns the node's name.
-func (n *Node) ID() perigee.NodeID { return n.m.Identity.Claims().ID }
+func (n *Node) ID() perigee.NodeID { return n.member.Identity.Claims().ID }
 
 // Claims returns the claims in the node's certificate.
-func (n *Node) Claims() perigee.NodeClaims { return n.m.Identity.Claims() }
+func (n *Node) Claims() perigee.NodeClaims { return n.member.Identity.Claims() }
 
 // Handler returns the gateway handler that the HTTPS listener serves.
 func (n *Node) Handler() http.Handler { return n.proxy }
@@ -407,7 +407,7 @@ func (n *Node) Handler() http.Handler { return n.proxy }
 func (n *Node) Client() *admin.Client { return admin.NewSocketClient(n.cfg.AdminSocket) }
 
 // Genesis returns the cluster's first record in decoded and in signed form.
-func (n *Node) Genesis() (*record.Genesis, []byte) { return n.m.Genesis, n.m.GenesisRecord }
+func (n *Node) Genesis() (*record.Genesis, []byte) { return n.member.Genesis, n.member.GenesisRecord }
 
 // HTTPSAddr returns the address of the HTTPS listener, or "" if it is disabled.
 func (n *Node) HTTPSAddr() string {
@@ -428,18 +428,18 @@ func (n *Node) HTTPAddr() string {
 // Close releases the resources that New opened. Run calls it on return, so it is only needed for a node that was never
 // run. It may be called more than once.
 func (n *Node) Close() {
-	n.closed.Do(func() {
-		if n.rep != nil {
-			n.rep.Stop()
+	n.closeOnce.Do(func() {
+		if n.replicator != nil {
+			n.replicator.Stop()
 		}
-		if n.trials != nil {
-			n.trials.Rest()
+		if n.canaries != nil {
+			n.canaries.Rest()
 		}
 		if n.runtime != nil {
 			n.closeRuntime()
 		}
-		if n.rep != nil {
-			n.rep.CloseOutlets()
+		if n.replicator != nil {
+			n.replicator.CloseOutlets()
 		}
 		if n.state != nil {
 			n.state.Close()
@@ -449,10 +449,10 @@ func (n *Node) Close() {
 				n.log.Warn("failed to close the usage file", "err", err)
 			}
 		}
-		if n.admin != nil {
-			n.admin.Close()
+		if n.adminSocket != nil {
+			n.adminSocket.Close()
 		}
-		for _, l := range []net.Listener{n.health, n.meshTCP, n.cfg.OnHTTPS, n.cfg.OnHTTP} {
+		for _, l := range []net.Listener{n.healthListener, n.meshTCP, n.cfg.OnHTTPS, n.cfg.OnHTTP} {
 			if l != nil {
 				l.Close()
 			}
@@ -465,17 +465,17 @@ func (n *Node) Close() {
 		if n.dns != nil {
 			n.dns.Close()
 		}
-		if n.unlock != nil {
-			n.unlock()
+		if n.unlockDataDir != nil {
+			n.unlockDataDir()
 		}
 	})
 }
 
-// closeTime is how long Close waits for guests that are still running.
-const closeTime = 5 * time.Second
+// runtimeCloseTimeout is how long Close waits for guests that are still running.
+const runtimeCloseTimeout = 5 * time.Second
 
 func (n *Node) closeRuntime() {
-	ctx, cancel := context.WithTimeout(context.Background(), closeTime)
+	ctx, cancel := context.WithTimeout(context.Background(), runtimeCloseTimeout)
 	defer cancel()
 	if err := n.runtime.Close(ctx); err != nil {
 		n.log.Warn("failed to close the runtime", "err", err)

@@ -18,21 +18,21 @@ func (n *Node) outageWarnings(v *perigee.View) (out []string) {
 		out = append(out, fmt.Sprintf("loading a backup failed: %v: fix the cause, or run `perigee restore --resume FILE`", err))
 	}
 	pending := map[string]admin.RestoreNeed{}
-	for _, need := range n.restoreNeeds(v) {
+	for _, need := range n.pendingRestores(v) {
 		pending[need.Function] = need
 	}
 	for _, fn := range v.Desired.ByName() {
 		need := pending[fn.Name]
 		if state.AwaitsRestore(v, fn.Name) {
-			out = append(out, restoreWarning(need))
+			out = append(out, pendingRestoreWarning(need))
 		} else {
-			out = append(out, n.functionWarning(v, fn, slices.Contains(need.Pending, "code")), stateWarning(v, fn))
+			out = append(out, n.functionUnavailableWarning(v, fn, slices.Contains(need.Pending, "code")), stateUnavailableWarning(v, fn))
 		}
 	}
 	return slices.DeleteFunc(out, func(s string) bool { return s == "" })
 }
 
-func restoreWarning(need admin.RestoreNeed) string {
+func pendingRestoreWarning(need admin.RestoreNeed) string {
 	text := fmt.Sprintf("restore of %s is pending (%s): ", need.Function, strings.Join(need.Pending, " and "))
 	if need.Node == "" {
 		return text + fmt.Sprintf("join a node that its placement allows (see `perigee placement show %s`)", need.Function)
@@ -40,11 +40,11 @@ func restoreWarning(need admin.RestoreNeed) string {
 	return text + fmt.Sprintf("if this persists, load a backup that contains it with `perigee restore --resume FILE`, or start with empty buckets with `perigee state reset %s`", need.Function)
 }
 
-func (n *Node) functionWarning(v *perigee.View, fn *perigee.Function, bundleMissing bool) string {
+func (n *Node) functionUnavailableWarning(v *perigee.View, fn *perigee.Function, bundleMissing bool) string {
 	rollout := n.rollouts.Of(v, fn)
 	stopped := rollout != nil && rollout.Stage == placement.StageStopped
 	switch {
-	case !allowedNodeUp(v, fn):
+	case !anyAllowedNodeUp(v, fn):
 		return fmt.Sprintf("function %s is unavailable because no node that its placement allows is up: start or join one, or change the rules (see `perigee placement show %s`)", fn.Name, fn.Name)
 	case stopped && rollout.Before == "":
 		return fmt.Sprintf("function %s is unavailable because its rollout failed and there is no revision to fall back to: see `perigee logs %s`, then deploy a fix", fn.Name, fn.Name)
@@ -56,33 +56,33 @@ func (n *Node) functionWarning(v *perigee.View, fn *perigee.Function, bundleMiss
 	return ""
 }
 
-func allowedNodeUp(v *perigee.View, fn *perigee.Function) bool {
+func anyAllowedNodeUp(v *perigee.View, fn *perigee.Function) bool {
 	for _, p := range v.Observed.Nodes {
-		if _, ok := placement.Allowed(fn.Policy(), p.NodeClaims, v.Desired.Regions); ok && nodeUp(v, p.ID) {
+		if _, ok := placement.Allowed(fn.Policy(), p.NodeClaims, v.Desired.Regions); ok && isNodeUp(v, p.ID) {
 			return true
 		}
 	}
 	return false
 }
 
-func nodeUp(v *perigee.View, id perigee.NodeID) bool {
+func isNodeUp(v *perigee.View, id perigee.NodeID) bool {
 	p := v.Observed.Nodes[id]
 	return p != nil && control.Askable(p) == nil && !v.Desired.Revoked[id]
 }
 
-// stateWarning explains why a function's buckets, queues and schedules are unavailable. It returns "" if they are not.
-func stateWarning(v *perigee.View, fn *perigee.Function) string {
+// stateUnavailableWarning explains why a function's buckets, queues and schedules are unavailable. It returns "" if they are not.
+func stateUnavailableWarning(v *perigee.View, fn *perigee.Function) string {
 	h, err := state.Home(v, fn.Name)
 	switch {
 	case h == nil:
 		return ""
 	case err != nil:
 		return err.Error()
-	case nodeUp(v, h.Node):
+	case isNodeUp(v, h.Node):
 		return ""
 	}
 	text := fmt.Sprintf("the state of %s is unavailable because its home %s is down: start %s", fn.Name, h.Node, h.Node)
-	if nodeUp(v, h.Standby) {
+	if isNodeUp(v, h.Standby) {
 		return text + fmt.Sprintf(", or fail over to %s with `perigee state promote %s`", h.Standby, fn.Name)
 	}
 	return text + "; no standby is up, so if the data is lost, remove the dead nodes and run `perigee restore --resume FILE`"

@@ -10,8 +10,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/origin"
 )
 
-// wireEgress sets up outbound networking for functions, subject to the operator's allow and deny lists.
-func (n *Node) wireEgress() (err error) {
+// initEgress sets up outbound networking for functions, subject to the operator's allow and deny lists.
+func (n *Node) initEgress() (err error) {
 	guard := egress.Guard{Own: n.isClusterAddress}
 	if guard.Allow, err = origin.ParseNetworks(n.cfg.OutboundAllow); err != nil {
 		return fmt.Errorf("outbound_allow: %w", err)
@@ -28,7 +28,7 @@ func (n *Node) wireEgress() (err error) {
 // isClusterAddress reports whether an address is a mesh, client or admin port of any node in the cluster. A port that
 // one node uses is assumed to be used by all.
 func (n *Node) isClusterAddress(a netip.AddrPort) bool {
-	port, host := false, a.Addr().IsLoopback() || a.Addr().IsUnspecified() || localAddress(a.Addr())
+	port, host := false, a.Addr().IsLoopback() || a.Addr().IsUnspecified() || isLocalAddress(a.Addr())
 	for _, own := range n.listenAddrs() {
 		port = port || own.Port() == a.Port()
 		host = host || own.Addr().Unmap() == a.Addr()
@@ -47,7 +47,7 @@ func (n *Node) isClusterAddress(a netip.AddrPort) bool {
 // listenAddrs returns the addresses of this node's sockets.
 func (n *Node) listenAddrs() (out []netip.AddrPort) {
 	var all []net.Addr
-	for _, l := range []net.Listener{n.health, n.cfg.OnHTTPS, n.cfg.OnHTTP} {
+	for _, l := range []net.Listener{n.healthListener, n.cfg.OnHTTPS, n.cfg.OnHTTP} {
 		if l != nil {
 			all = append(all, l.Addr())
 		}
@@ -60,8 +60,8 @@ func (n *Node) listenAddrs() (out []netip.AddrPort) {
 	return out
 }
 
-// localAddress reports whether an address is one of this machine's.
-func localAddress(a netip.Addr) bool {
+// isLocalAddress reports whether an address is one of this machine's.
+func isLocalAddress(a netip.Addr) bool {
 	all, err := net.InterfaceAddrs()
 	if err != nil {
 		return true // fail closed: any address might be local
@@ -79,5 +79,5 @@ type functionInvoker struct{ n *Node }
 
 // ServeFunction serves a request through this node's gateway.
 func (f functionInvoker) ServeFunction(name string, w http.ResponseWriter, r *http.Request) {
-	f.n.serveAs(w, r, name, r.URL.EscapedPath())
+	f.n.serveWithFunction(w, r, name, r.URL.EscapedPath())
 }

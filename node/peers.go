@@ -9,8 +9,8 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-// addrs returns a function that lists the last known peer addresses, starting with the nodes that have the given role.
-func (n *Node) addrs(first perigee.Role) func() []string {
+// peerAddrsFunc returns a function that lists the last known peer addresses, starting with the nodes that have the given role.
+func (n *Node) peerAddrsFunc(first perigee.Role) func() []string {
 	return func() (addrs []string) {
 		for _, a := range n.gossip.Addrs(first) {
 			addrs = append(addrs, a.String())
@@ -19,8 +19,8 @@ func (n *Node) addrs(first perigee.Role) func() []string {
 	}
 }
 
-// peer looks up a node in the View. The error distinguishes a member that is down from an unknown ID.
-func (n *Node) peer(v *perigee.View, id perigee.NodeID) (*perigee.Peer, error) {
+// lookupPeer looks up a node in the View. The error distinguishes a member that is down from an unknown ID.
+func (n *Node) lookupPeer(v *perigee.View, id perigee.NodeID) (*perigee.Peer, error) {
 	if p := v.Observed.Nodes[id]; p != nil {
 		return p, nil
 	}
@@ -32,14 +32,14 @@ func (n *Node) peer(v *perigee.View, id perigee.NodeID) (*perigee.Peer, error) {
 	return nil, fmt.Errorf("there is no node %q: `perigee node ls` lists them", id)
 }
 
-// fetchFrom sends a GET request to a peer over the control connection and returns the response body.
-func (n *Node) fetchFrom(ctx context.Context, id perigee.NodeID, path string) ([]byte, error) {
-	return control.Fetch(ctx, n.link.Control(id), path)
+// fetchFromPeer sends a GET request to a peer over the control connection and returns the response body.
+func (n *Node) fetchFromPeer(ctx context.Context, id perigee.NodeID, path string) ([]byte, error) {
+	return control.Fetch(ctx, n.meshLink.Control(id), path)
 }
 
-// trackWrite tracks the requests to h as pending writes, which an upgrade cancels.
-func (n *Node) trackWrite(h http.Handler) http.Handler {
+// trackPendingWrite tracks the requests to h as pending writes, which an upgrade cancels.
+func (n *Node) trackPendingWrite(h http.Handler) http.Handler {
 	return n.pendingWrites.Handler(h, func(w http.ResponseWriter, _ *http.Request) {
-		fail(w, http.StatusServiceUnavailable, control.ErrRestarts)
+		writeJSONError(w, http.StatusServiceUnavailable, control.ErrRestarts)
 	})
 }

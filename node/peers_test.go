@@ -29,7 +29,7 @@ func TestLongAway(t *testing.T) {
 			}
 			a := &single{t: t, dir: dir, operator: founded.Operator}
 			a.open()
-			if err := a.renewer.Renew(t.Context()); err != nil {
+			if err := a.certRenewer.Renew(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			a.run()
@@ -55,11 +55,11 @@ func TestLongAway(t *testing.T) {
 			if !removed {
 				old = old.AddDate(0, 0, -40)
 			}
-			chain, err := a.m.Signer.IssueNode(a.m.Genesis.Cluster, b.Claims(), b.m.Key(), old)
+			chain, err := a.member.Signer.IssueNode(a.member.Genesis.Cluster, b.Claims(), b.member.Key(), old)
 			if err != nil {
 				t.Fatal(err)
 			}
-			seeds := b.seeds
+			seeds := b.seedFile
 			seeds.Seeds = seeds.Seeds[:1]
 			seeds.Seeds[0].Addr = "127.0.0.1:1"
 			text, err := record.Marshal(seeds)
@@ -95,7 +95,7 @@ func TestLongAway(t *testing.T) {
 			}
 			member.Wait(t, time.Minute, "it is back", func() bool {
 				p := a.View().Observed.Nodes[b.ID()]
-				return time.Until(again.m.Identity.Expires()) > 0 && p != nil && p.State == perigee.NodeAlive
+				return time.Until(again.member.Identity.Expires()) > 0 && p != nil && p.State == perigee.NodeAlive
 			})
 			end()
 			if err := <-ended; err != nil {

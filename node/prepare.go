@@ -15,14 +15,14 @@ import (
 // running. If a port is in use or a file is unreadable, this process exits and the old one continues. It returns once
 // the old process has released the data directory.
 func (n *Node) prepareTakeover(before *handover.Predecessor) error {
-	n.inherit(before)
+	n.inheritSockets(before)
 	if err := n.cfg.CheckFiles(); err != nil {
 		return err
 	}
 	if err := n.listen(); err != nil {
 		return err
 	}
-	if err := n.checkDNS(before); err != nil {
+	if err := n.checkDNSPortFree(before); err != nil {
 		return err
 	}
 	return before.AwaitGo()
@@ -46,10 +46,10 @@ func (c Config) CheckFiles() error {
 	return admin.CheckSocket(c.AdminSocket)
 }
 
-// checkDNS checks that the DNS port is free, unless the previous process holds it until the handover. An older version
+// checkDNSPortFree checks that the DNS port is free, unless the previous process holds it until the handover. An older version
 // that does not report its ports is assumed to hold it.
-func (n *Node) checkDNS(before *handover.Predecessor) error {
-	if n.cfg.DNS == "" || !before.Patient || slices.Contains(before.Holds, n.socketName(portDNS, n.cfg.DNS)) {
+func (n *Node) checkDNSPortFree(before *handover.Predecessor) error {
+	if n.cfg.DNS == "" || !before.Patient || slices.Contains(before.Holds, n.socketName(socketDNS, n.cfg.DNS)) {
 		return nil
 	}
 	c, err := net.ListenPacket("udp", n.cfg.DNS)
@@ -60,5 +60,5 @@ func (n *Node) checkDNS(before *handover.Predecessor) error {
 			return l.Close()
 		}
 	}
-	return fmt.Errorf("listen on %s (dns in node.toml): %w", n.cfg.DNS, withListenAdvice(err))
+	return fmt.Errorf("listen on %s (dns in node.toml): %w", n.cfg.DNS, withListenErrorHint(err))
 }

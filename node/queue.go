@@ -16,14 +16,14 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// wireQueue creates the queue runner and its control routes.
-func (n *Node) wireQueue(mux *http.ServeMux) {
+// initQueue creates the queue runner and its control routes.
+func (n *Node) initQueue(mux *http.ServeMux) {
 	n.queue = queue.New(queue.Config{
-		Self: n.ID(), View: n.View, Watch: n.gossip.Watch, Resting: n.frozen.Load, Control: n.link.Control, State: n.state,
+		Self: n.ID(), View: n.View, Watch: n.gossip.Watch, Resting: n.handedOver.Load, Control: n.meshLink.Control, State: n.state,
 		Rollout: n.rollouts.Of, Serve: n.serveTrigger, Logger: n.log,
 	})
 	mux.Handle("/queue/{function}/{line}", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
-		if peer, _ := control.PeerOf(r); n.mayPeek(w, r, peer) {
+		if peer, _ := control.PeerOf(r); n.checkQueuePeekAllowed(w, r, peer) {
 			n.queue.Manage(w, r)
 		}
 	}))
@@ -38,45 +38,45 @@ func (n *Node) wireQueue(mux *http.ServeMux) {
 
 // serveQueues lists the queues that the caller may see.
 func (n *Node) serveQueues(r *http.Request) (any, error) {
-	function, may := r.URL.Query().Get("function"), n.mayRead(r)
+	function, may := r.URL.Query().Get("function"), n.functionAccessCheck(r)
 	out := []queue.Status{}
 	for _, fn := range n.View().Desired.ByName() {
 		if (function == "" || function == fn.Name) && may(fn.Name) == nil {
-			out = append(out, n.queues(r.Context(), fn)...)
+			out = append(out, n.listQueues(r.Context(), fn)...)
 		}
 	}
 	return out, nil
 }
 
-// queues asks the primary of a function's state for its queues, because this node may not be allowed to read the
+// listQueues asks the primary of a function's state for its queues, because this node may not be allowed to read the
 // messages.
-func (n *Node) queues(ctx context.Context, fn *perigee.Function) (list []queue.Status) {
-	if !slices.ContainsFunc(n.triggers(n.View(), fn).Declared(), func(t triggerset.Trigger) bool { return t.QueueName != "" }) && !n.primaryAlive(fn.Name) {
+func (n *Node) listQueues(ctx context.Context, fn *perigee.Function) (list []queue.Status) {
+	if !slices.ContainsFunc(n.functionTriggers(n.View(), fn).Declared(), func(t triggerset.Trigger) bool { return t.QueueName != "" }) && !n.isStatePrimaryAlive(fn.Name) {
 		return nil
 	}
 	if h, err := state.Home(n.View(), fn.Name); err == nil && h.Node != n.ID() {
-		ctx, cancel := context.WithTimeout(ctx, primaryListTimeout)
+		ctx, cancel := context.WithTimeout(ctx, primaryQueryTimeout)
 		defer cancel()
-		if b, err := control.Fetch(ctx, n.link.Control(h.Node), "/queue/"+fn.Name); err == nil && json.Unmarshal(b, &list) == nil {
+		if b, err := control.Fetch(ctx, n.meshLink.Control(h.Node), "/queue/"+fn.Name); err == nil && json.Unmarshal(b, &list) == nil {
 			return list
 		}
 	}
 	return n.queue.List(ctx, fn) // reports the error in Status.Trouble
 }
 
-// primaryAlive reports whether the function has state on a reachable node, where the messages of removed
+// isStatePrimaryAlive reports whether the function has state on a reachable node, where the messages of removed
 // triggers may still wait.
-func (n *Node) primaryAlive(function string) bool {
+func (n *Node) isStatePrimaryAlive(function string) bool {
 	v := n.View()
 	h, err := state.Home(v, function)
 	return err == nil && v.Observed.Nodes[h.Node] != nil && v.Observed.Nodes[h.Node].State == perigee.NodeAlive
 }
 
-// mayPeek responds with 403 and returns false if the request would pass message bodies through a node
+// checkQueuePeekAllowed responds with 403 and returns false if the request would pass message bodies through a node
 // that the function's placement rules exclude.
-func (n *Node) mayPeek(w http.ResponseWriter, r *http.Request, through perigee.NodeClaims) bool {
+func (n *Node) checkQueuePeekAllowed(w http.ResponseWriter, r *http.Request, through perigee.NodeClaims) bool {
 	if err := state.Allows(n.View(), r.PathValue("function"), through); err != nil && r.Method == http.MethodGet {
-		fail(w, http.StatusForbidden, err)
+		writeJSONError(w, http.StatusForbidden, err)
 		return false
 	}
 	return true
@@ -85,22 +85,22 @@ func (n *Node) mayPeek(w http.ResponseWriter, r *http.Request, through perigee.N
 // serveQueue forwards a peek, retry or purge request to the primary of the function's state.
 func (n *Node) serveQueue(w http.ResponseWriter, r *http.Request) {
 	function := r.PathValue("function")
-	if err := n.mayRead(r)(function); err != nil {
-		fail(w, statusOf(err), err)
+	if err := n.functionAccessCheck(r)(function); err != nil {
+		writeJSONError(w, httpStatusForError(err), err)
 		return
 	}
-	if !n.mayPeek(w, r, n.Claims()) {
+	if !n.checkQueuePeekAllowed(w, r, n.Claims()) {
 		return
 	}
 	if do := r.URL.Query().Get("do"); do != "retry" && do != "purge" { // the request may carry a message
 		if err := n.checkResidency(function); err != nil {
-			fail(w, http.StatusForbidden, err)
+			writeJSONError(w, http.StatusForbidden, err)
 			return
 		}
 	}
 	h, err := state.Home(n.View(), function)
 	if err != nil {
-		fail(w, http.StatusServiceUnavailable, err)
+		writeJSONError(w, http.StatusServiceUnavailable, err)
 		return
 	}
 	if h.Node == n.ID() {
@@ -108,12 +108,12 @@ func (n *Node) serveQueue(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	proxy := httputil.ReverseProxy{
-		Transport: n.link.Control(h.Node),
+		Transport: n.meshLink.Control(h.Node),
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL = &url.URL{Scheme: "http", Host: "perigee", Path: "/queue/" + function + "/" + r.PathValue("line"), RawQuery: r.URL.RawQuery}
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
-			fail(w, http.StatusServiceUnavailable, fmt.Errorf("the messages of %s are on %s, which can't be reached: %w", function, h.Node, err))
+			writeJSONError(w, http.StatusServiceUnavailable, fmt.Errorf("the messages of %s are on %s, which can't be reached: %w", function, h.Node, err))
 		},
 	}
 	proxy.ServeHTTP(w, r)

@@ -10,24 +10,24 @@ import (
 )
 
 const (
-	addressEvery = 3 * time.Second // interval between checks of the local addresses
-	addressAgain = time.Minute     // delay before retrying to announce a new address
+	addressCheckInterval = 3 * time.Second // interval between checks of the local addresses
+	addressRetryDelay    = time.Minute     // delay before retrying to announce a new address
 )
 
 // watchAddress detects that the machine has lost its advertised address, for example after a new DHCP lease. It then
 // starts an in-place upgrade to the same program, which announces the new address. The node keeps its ID and its
 // functions. This applies only to automatically detected addresses without NAT.
 func (n *Node) watchAddress(ctx context.Context) error {
-	if !join.IsOwn(n.advertised.Addr()) {
+	if !join.IsOwn(n.advertisedAddr.Addr()) {
 		return nil
 	}
-	last, refused := n.advertised, false
-	for control.Pause(ctx, addressEvery); ctx.Err() == nil; control.Pause(ctx, addressEvery) {
-		if join.IsOwn(n.advertised.Addr()) {
-			last = n.advertised
+	last, refused := n.advertisedAddr, false
+	for control.Pause(ctx, addressCheckInterval); ctx.Err() == nil; control.Pause(ctx, addressCheckInterval) {
+		if join.IsOwn(n.advertisedAddr.Addr()) {
+			last = n.advertisedAddr
 			continue
 		}
-		now, err := n.seeds.Address(n.cfg.Socket, n.cfg.Advertise)
+		now, err := n.seedFile.Address(n.cfg.Socket, n.cfg.Advertise)
 		if err != nil || !join.IsOwn(now.Addr()) || now.Addr().IsLoopback() {
 			continue // no usable address at the moment
 		}
@@ -38,12 +38,12 @@ func (n *Node) watchAddress(ctx context.Context) error {
 		if refused {
 			continue
 		}
-		n.log.Warn("this machine's address changed; starting a new process to announce it", "from", n.advertised.String(), "to", now.String())
+		n.log.Warn("this machine's address changed; starting a new process to announce it", "from", n.advertisedAddr.String(), "to", now.String())
 		if err := n.Upgrade(ctx, ""); err != nil {
 			n.log.Error("failed to announce the new address: restart the node", "err", err)
-			refused = errors.Is(err, errContainer) // retrying would not help
+			refused = errors.Is(err, errUpgradeInContainer) // retrying would not help
 		}
-		control.Pause(ctx, addressAgain)
+		control.Pause(ctx, addressRetryDelay)
 	}
 	return nil
 }

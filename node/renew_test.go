@@ -25,12 +25,12 @@ func TestRenewExpired(t *testing.T) {
 	}
 	s := &single{t: t, dir: dir, operator: founded.Operator}
 	s.open()
-	if time.Until(s.m.Identity.Expires()) > 0 {
+	if time.Until(s.member.Identity.Expires()) > 0 {
 		t.Fatal("the certificate has not expired")
 	}
 	stop := s.run()
-	fresh := func(n *Node) bool { return time.Until(n.m.Identity.Expires()) > month-time.Hour }
-	member.Wait(t, time.Minute, "the signer has renewed its own", func() bool { return fresh(s.Node) && s.ready() == nil })
+	fresh := func(n *Node) bool { return time.Until(n.member.Identity.Expires()) > month-time.Hour }
+	member.Wait(t, time.Minute, "the signer has renewed its own", func() bool { return fresh(s.Node) && s.checkReady() == nil })
 
 	cfg := joiner(t, s.token(node("wdc")))
 	if _, err := join.Join(t.Context(), cfg); err != nil {
@@ -40,7 +40,7 @@ func TestRenewExpired(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	old, err := s.m.Signer.IssueNode(s.m.Genesis.Cluster, m.Identity.Claims(), m.Key(), time.Now().Add(-month-time.Hour))
+	old, err := s.member.Signer.IssueNode(s.member.Genesis.Cluster, m.Identity.Claims(), m.Key(), time.Now().Add(-month-time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,20 +53,20 @@ func TestRenewExpired(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := wdc.ready(); err == nil || fresh(wdc) {
+	if err := wdc.checkReady(); err == nil || fresh(wdc) {
 		t.Errorf("with an expired certificate: %v", err)
 	}
 	stopWDC := runNode(t, wdc)
 	member.Wait(t, time.Minute, "the other node has a new certificate and is back", func() bool {
 		p := s.View().Observed.Nodes["wdc-1"]
-		return fresh(wdc) && wdc.ready() == nil && p != nil && p.State == perigee.NodeAlive
+		return fresh(wdc) && wdc.checkReady() == nil && p != nil && p.State == perigee.NodeAlive
 	})
 
 	// What was renewed is what is on the disk.
 	if err := stopWDC(); err != nil {
 		t.Fatal(err)
 	}
-	if m, _, err = cfg.Dir.Load(); err != nil || !m.Identity.Expires().Equal(wdc.m.Identity.Expires()) {
+	if m, _, err = cfg.Dir.Load(); err != nil || !m.Identity.Expires().Equal(wdc.member.Identity.Expires()) {
 		t.Errorf("on the disk: %v, %v", m.Identity.Expires(), err)
 	}
 
@@ -81,11 +81,11 @@ func TestRenewExpired(t *testing.T) {
 		t.Fatal(err)
 	}
 	claims := s.Claims()
-	stolen, err := s.m.Signer.IssueNode(s.m.Genesis.Cluster, claims, thief.Public().(ed25519.PublicKey), time.Now())
+	stolen, err := s.member.Signer.IssueNode(s.member.Genesis.Cluster, claims, thief.Public().(ed25519.PublicKey), time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if m.Identity, err = identity.NewNode(s.m.Genesis.Cluster, s.m.Identity.Root(), thief, stolen); err != nil {
+	if m.Identity, err = identity.NewNode(s.member.Genesis.Cluster, s.member.Identity.Root(), thief, stolen); err != nil {
 		t.Fatal(err)
 	}
 	member.WantErr(t, "a name that is another's", r.Renew(t.Context()), "the name fra-1 belongs to another machine's key")
@@ -118,6 +118,6 @@ func TestMadeAhead(t *testing.T) {
 	runNode(t, wdc)
 	member.Wait(t, time.Minute, "both have the same state", func() bool {
 		p := s.View().Observed.Nodes["wdc-1"]
-		return p != nil && p.State == perigee.NodeAlive && p.Digest == s.View().Desired.Digest && wdc.ready() == nil
+		return p != nil && p.State == perigee.NodeAlive && p.Digest == s.View().Desired.Digest && wdc.checkReady() == nil
 	})
 }

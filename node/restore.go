@@ -17,25 +17,25 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// restoreTime limits the upload of one function's state. A stalled upload fails much sooner.
-const restoreTime = 24 * time.Hour
+// restoreUploadTimeout limits the upload of one function's state. A stalled upload fails much sooner.
+const restoreUploadTimeout = 24 * time.Hour
 
-// wireRestore lets the first node of a restored cluster send backup data to the others.
-func (n *Node) wireRestore(peers *http.ServeMux) {
-	peers.Handle("PUT /v1/restore/{function}/{item}", n.trackWrite(control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
+// initRestore lets the first node of a restored cluster send backup data to the others.
+func (n *Node) initRestore(peers *http.ServeMux) {
+	peers.Handle("PUT /v1/restore/{function}/{item}", n.trackPendingWrite(control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
 		if peer, _ := control.PeerOf(r); !peer.HasRole(perigee.RoleSigner) {
-			fail(w, http.StatusForbidden, errors.New("only a signer node may send data from a backup"))
+			writeJSONError(w, http.StatusForbidden, errors.New("only a signer node may send data from a backup"))
 			return
 		}
 		n.receiveRestore(w, r)
 	})))
 	n.restorer = &restore.Loader{
-		Dir: n.cfg.Dir, Logger: n.log, Needs: func() []admin.RestoreNeed { return n.restoreNeeds(n.View()) },
+		Dir: n.cfg.Dir, Logger: n.log, Needs: func() []admin.RestoreNeed { return n.pendingRestores(n.View()) },
 		Dial: func(_ context.Context, id perigee.NodeID) (*admin.Client, func(), error) {
 			if id == n.ID() {
 				return n.Client(), func() {}, nil
 			}
-			return admin.NewClient(n.link.Bulk(id), string(id)), func() {}, nil
+			return admin.NewClient(n.meshLink.Bulk(id), string(id)), func() {}, nil
 		},
 	}
 }
@@ -46,8 +46,8 @@ func (n *Node) runRestore(ctx context.Context) error {
 	return nil
 }
 
-// restoreNeeds lists the functions for which the cluster would accept data from a backup.
-func (n *Node) restoreNeeds(v *perigee.View) []admin.RestoreNeed {
+// pendingRestores lists the functions for which the cluster would accept data from a backup.
+func (n *Node) pendingRestores(v *perigee.View) []admin.RestoreNeed {
 	needs, plans := []admin.RestoreNeed{}, n.plans.At(v)
 	for _, fn := range v.Desired.ByName() {
 		need := admin.RestoreNeed{Function: fn.Name, Lost: state.Lost(v, fn.Name)}
@@ -86,24 +86,24 @@ func (n *Node) bundleAvailable(v *perigee.View, rev *perigee.Revision) bool {
 			return true
 		}
 	}
-	return n.store.Has(rev.Bundle) && state.Allows(v, rev.Manifest.Name, n.Claims()) == nil // another function may have the same bundle
+	return n.bundleStore.Has(rev.Bundle) && state.Allows(v, rev.Manifest.Name, n.Claims()) == nil // another function may have the same bundle
 }
 
-// awaitsBundle reports whether a revision's bundle may still have to come from a backup, which can take days.
-func (n *Node) awaitsBundle(v *perigee.View, rev *perigee.Revision) bool {
-	return n.m.Epoch > 1 && !n.bundleAvailable(v, rev)
+// bundleAwaitsRestore reports whether a revision's bundle may still have to come from a backup, which can take days.
+func (n *Node) bundleAwaitsRestore(v *perigee.View, rev *perigee.Revision) bool {
+	return n.member.Epoch > 1 && !n.bundleAvailable(v, rev)
 }
 
-func (n *Node) serveRestoreNeeds(r *http.Request) (any, error) {
+func (n *Node) servePendingRestores(r *http.Request) (any, error) {
 	if err := n.requireOperator(r, "restore"); err != nil {
 		return nil, err
 	}
-	return n.restoreNeeds(n.View()), nil
+	return n.pendingRestores(n.View()), nil
 }
 
 func (n *Node) serveRestore(w http.ResponseWriter, r *http.Request) {
 	if err := n.requireOperator(r, "restore"); err != nil {
-		fail(w, statusOf(err), err)
+		writeJSONError(w, httpStatusForError(err), err)
 		return
 	}
 	n.receiveRestore(w, r)
@@ -117,23 +117,23 @@ func (n *Node) receiveRestore(w http.ResponseWriter, r *http.Request) {
 		fn = n.View().Desired.Functions[name]
 		return fn != nil
 	}) {
-		fail(w, http.StatusNotFound, fmt.Errorf("function %q not found on %s", name, n.ID()))
+		writeJSONError(w, http.StatusNotFound, fmt.Errorf("function %q not found on %s", name, n.ID()))
 		return
 	}
 	if err := state.Allows(n.View(), name, n.Claims()); err != nil {
-		fail(w, http.StatusForbidden, err)
+		writeJSONError(w, http.StatusForbidden, err)
 		return
 	}
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Time{}) // the default for mesh streams is too short
 	if err := n.restoreItem(w, r, fn); err != nil {
-		fail(w, statusOf(err), err)
+		writeJSONError(w, httpStatusForError(err), err)
 		return
 	}
 	control.WriteJSON(w, http.StatusOK, struct{}{})
 }
 
 func (n *Node) restoreItem(w http.ResponseWriter, r *http.Request, fn *perigee.Function) error {
-	body := control.PacedReader(w, r, time.Now().Add(restoreTime))
+	body := control.PacedReader(w, r, time.Now().Add(restoreUploadTimeout))
 	if r.PathValue("item") == "state" {
 		return n.state.Restore(r.Context(), fn.Name, func() ([]byte, error) { return restore.ReadPart(body) })
 	}
@@ -149,5 +149,5 @@ func (n *Node) restoreItem(w http.ResponseWriter, r *http.Request, fn *perigee.F
 	if !uses(fn.Live) && !slices.ContainsFunc(fn.Kept, uses) {
 		return fmt.Errorf("no current revision of %s uses bundle %s", fn.Name, d.Short())
 	}
-	return n.rep.TakeEngine(r.Context(), d, size, body) // bundles and engines share one store
+	return n.replicator.TakeEngine(r.Context(), d, size, body) // bundles and engines share one store
 }

@@ -14,13 +14,13 @@ import (
 )
 
 const (
-	drainNoticeDelay = 500 * time.Millisecond // time for peers to learn that this node is draining
-	handoverTime     = 10 * time.Second       // time for peers to take over data that only this node has
-	leaveTime        = 2 * time.Second        // time for peers to receive the leave message
-	leaveAlone       = 200 * time.Millisecond // replaces leaveTime when all peers are also leaving
-	reportEvery      = time.Second
-	trafficEvery     = 10 * time.Second       // interval between traffic reports, except after a spike; routing does not use them
-	disconnectDelay  = 300 * time.Millisecond // time for a removed node to learn of its removal before it is disconnected
+	drainPropagationDelay      = 500 * time.Millisecond // time for peers to learn that this node is draining
+	replicaHandoffTimeout      = 10 * time.Second       // time for peers to take over data that only this node has
+	leaveBroadcastTimeout      = 2 * time.Second        // time for peers to receive the leave message
+	leaveTimeoutWithoutPeers   = 200 * time.Millisecond // replaces leaveTime when all peers are also leaving
+	loadReportInterval         = time.Second
+	trafficReportInterval      = 10 * time.Second       // interval between traffic reports, except after a spike; routing does not use them
+	removedNodeDisconnectDelay = 300 * time.Millisecond // time for a removed node to learn of its removal before it is disconnected
 )
 
 // runningComponent is a handle for stopping a running component.
@@ -40,7 +40,7 @@ func stopComponents(parts []runningComponent) {
 // Run runs the node until ctx is canceled, then drains and stops it. It returns ErrRemoved, ErrSuperseded or the error
 // of a failed component. It may be called only once.
 func (n *Node) Run(ctx context.Context) error {
-	if n.ran.Swap(true) {
+	if n.runCalled.Swap(true) {
 		return errors.New("run node: Run was already called")
 	}
 	defer n.Close()
@@ -58,26 +58,28 @@ func (n *Node) Run(ctx context.Context) error {
 		return p
 	}
 	// Start the components in dependency order.
-	link := start("mesh", n.link.Run)
+	link := start("mesh", n.meshLink.Run)
 	gossip := start("gossip", n.gossip.Run)
 	follow := start("membership", n.watchView)
-	renew := start("renew", n.renewer.Run)
-	replicate := start("replicate", n.rep.Run)
-	admin := start("admin", func(ctx context.Context) error { return serve(ctx, n.admin, n.unlessFrozen(n.adminHandler())) })
+	renew := start("renew", n.certRenewer.Run)
+	replicate := start("replicate", n.replicator.Run)
+	admin := start("admin", func(ctx context.Context) error {
+		return serveUntilCanceled(ctx, n.adminSocket, n.rejectAfterHandover(n.adminHandler()))
+	})
 	keep := start("usage", n.persistUsage)
 	bill := start("billing", n.runBilling)
 	scrub := start("scrub", n.scrubLoop)
 	disk := start("disk", n.disk.Run)
 	near := start("near", worker.NewNear(n.Claims, n.gossip, n.egress, n.log).Run)
 	scale := start("scale", func(ctx context.Context) error { return worker.Scale(ctx, n.ID(), n.gossip, n.plans) })
-	places := start("geo", n.locator.Run)
-	issue := start("issuer", n.issuer.Run)
+	places := start("geo", n.geoLocator.Run)
+	issue := start("issuer", n.certIssuer.Run)
 	state := start("state", n.state.Run)
 	// Components stop in reverse order. The health endpoint stops last so that it can report why the node is not ready.
 	inner := []runningComponent{
 		start("restore", n.runRestore),
 		start("address", n.watchAddress),
-		start("membership", func(ctx context.Context) error { return n.membership.Run(ctx, n.gossip) }),
+		start("membership", func(ctx context.Context) error { return n.revocationCheck.Run(ctx, n.gossip) }),
 		scale, near, disk, scrub, bill, keep, state, issue, replicate, renew, follow, gossip,
 	}
 	var dns []runningComponent
@@ -85,9 +87,9 @@ func (n *Node) Run(ctx context.Context) error {
 		dns = append(dns, start("dns", n.dns.Run))
 	}
 	if n.dns != nil || n.cfg.NearerGateway != "" && n.cfg.NearerGateway != "off" {
-		dns = append(dns, start("distances", n.distances.run))
+		dns = append(dns, start("distances", n.clientLatencies.run))
 	}
-	n.readiness.start(time.Now())
+	n.readiness.markStarted(time.Now())
 	if !n.awaitTakeover(ctx, failed) { // the previous process keeps serving
 		stopComponents(slices.Concat([]runningComponent{places, admin}, inner, []runningComponent{link}, dns))
 		return context.Cause(failed)
@@ -97,15 +99,15 @@ func (n *Node) Run(ctx context.Context) error {
 		outer = append(outer, start("traces", n.traces.Run)) // stopped after the last request
 	}
 	var health []runningComponent
-	if n.health != nil {
-		health = append(health, start("health", func(ctx context.Context) error { return serve(ctx, n.health, n.healthHandler()) }))
+	if n.healthListener != nil {
+		health = append(health, start("health", func(ctx context.Context) error { return serveUntilCanceled(ctx, n.healthListener, n.healthHandler()) }))
 	}
-	n.log.Info("node running", "region", n.Claims().Region, "cluster", n.m.Genesis.Cluster, "https", n.HTTPSAddr(), "mesh", n.cfg.Socket.LocalAddr().String())
+	n.log.Info("node running", "region", n.Claims().Region, "cluster", n.member.Genesis.Cluster, "https", n.HTTPSAddr(), "mesh", n.cfg.Socket.LocalAddr().String())
 	parts := slices.Concat(outer, []runningComponent{admin}, inner, []runningComponent{link}, dns, n.notifyPredecessor(start), health)
 
 	for running := true; running; {
 		select {
-		case program := <-n.upgrades:
+		case program := <-n.upgradeRequests:
 			if over := n.runUpgrade(ctx, program, slices.Concat(inner, dns)); over {
 				running = false
 				n.drainAfterUpgrade(ctx, health)
@@ -137,8 +139,8 @@ func (n *Node) drain(ctx context.Context) {
 	n.log.Info("draining", "timeout", n.cfg.DrainTimeout)
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.DrainTimeout)
 	defer cancel()
-	control.Pause(ctx, drainNoticeDelay)
-	n.awaitReplicas(ctx)
+	control.Pause(ctx, drainPropagationDelay)
+	n.awaitReplicaHandoff(ctx)
 	n.movePrimaries(ctx)
 	if err := n.proxy.Drain(ctx); err != nil {
 		n.log.Warn("drain timed out; in-flight requests were aborted", "err", err)
@@ -155,38 +157,38 @@ func (n *Node) drain(ctx context.Context) {
 // leaveTimeout returns how long to wait for peers to receive the leave message.
 func (n *Node) leaveTimeout() time.Duration {
 	if n.View().Desired.Revoked[n.ID()] {
-		return leaveAlone
+		return leaveTimeoutWithoutPeers
 	}
 	for id, p := range n.View().Observed.Nodes {
 		if id != n.ID() && p.Routable() {
-			return leaveTime
+			return leaveBroadcastTimeout
 		}
 	}
-	return leaveAlone
+	return leaveTimeoutWithoutPeers
 }
 
-// awaitReplicas waits until the live revisions on this node have been copied to their new replicas.
-func (n *Node) awaitReplicas(ctx context.Context) {
+// awaitReplicaHandoff waits until the live revisions on this node have been copied to their new replicas.
+func (n *Node) awaitReplicaHandoff(ctx context.Context) {
 	if n.View().Desired.Revoked[n.ID()] {
 		return // peers no longer accept connections from this node
 	}
-	ctx, cancel := context.WithTimeout(ctx, min(handoverTime, n.cfg.DrainTimeout/2))
+	ctx, cancel := context.WithTimeout(ctx, min(replicaHandoffTimeout, n.cfg.DrainTimeout/2))
 	defer cancel()
 	changed := n.gossip.Watch(ctx)
-	for n.rep.NeededHere(n.View()) && ctx.Err() == nil {
+	for n.replicator.NeededHere(n.View()) && ctx.Err() == nil {
 		<-changed // closed when ctx is canceled
 	}
 }
 
 func (n *Node) setDraining() {
-	n.readiness.drain()
+	n.readiness.markDraining()
 	n.gossip.SetRow(func(r *perigee.Row) { r.Draining = true })
 }
 
 // watchView applies changes of the View to this node and publishes the node's load.
 func (n *Node) watchView(ctx context.Context) error {
 	changed := n.gossip.Watch(ctx)
-	tick := time.NewTicker(reportEvery)
+	tick := time.NewTicker(loadReportInterval)
 	defer tick.Stop()
 	desired, governing := n.View().Desired, n.gossip.Governing()
 	var told time.Time
@@ -197,13 +199,13 @@ func (n *Node) watchView(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-cut.C:
-			n.link.Recheck()
+			n.meshLink.Recheck()
 			continue
 		case <-changed:
 		case <-tick.C:
-			load, now := n.load(), time.Now()
-			traffic, sudden := n.rep.Traffic(n.proxy.Asked(), now)
-			tell := sudden || now.Sub(told) >= trafficEvery
+			load, now := n.totalLoad(), time.Now()
+			traffic, sudden := n.replicator.Traffic(n.proxy.Asked(), now)
+			tell := sudden || now.Sub(told) >= trafficReportInterval
 			if tell {
 				told = now
 			}
@@ -219,34 +221,34 @@ func (n *Node) watchView(ctx context.Context) error {
 			continue
 		}
 		n.webCerts.Update(desired.Web)
-		n.tickets.Update(desired)
+		n.sessionTickets.Update(desired)
 		n.secrets.Leave(desired)
 		n.proxy.ObeyPurges()
 		if now := n.gossip.Governing(); now != governing { // a node may have been removed or a key revoked
 			governing = now
-			cut.Reset(disconnectDelay) // new connections are refused from now on
+			cut.Reset(removedNodeDisconnectDelay) // new connections are refused from now on
 		}
 		if desired.Revoked[n.ID()] {
 			return ErrRemoved
 		}
-		if err := n.checkName(); err != nil {
+		if err := n.checkNodeIDConflict(); err != nil {
 			return err
 		}
 	}
 }
 
-// checkName returns an error if this node's ID belongs to another machine. That happens when two machines join with the
+// checkNodeIDConflict returns an error if this node's ID belongs to another machine. That happens when two machines join with the
 // same ID on different sides of a partition. The earlier join wins on all nodes.
-func (n *Node) checkName() error {
-	if key := n.gossip.NameKey(n.ID()); key != nil && !key.Equal(n.m.Key()) {
+func (n *Node) checkNodeIDConflict() error {
+	if key := n.gossip.NameKey(n.ID()); key != nil && !key.Equal(n.member.Key()) {
 		return fmt.Errorf("another machine joined as %s at the same time and owns the name: delete this data "+
 			"directory and join again with a new token and another id", n.ID())
 	}
 	return nil
 }
 
-// load returns the total load of all loaded revisions.
-func (n *Node) load() (sum perigee.Load) {
+// totalLoad returns the total load of all loaded revisions.
+func (n *Node) totalLoad() (sum perigee.Load) {
 	for _, id := range n.runtime.Loaded() {
 		if l, ok := n.runtime.Stats(id); ok {
 			sum.InFlight += l.InFlight

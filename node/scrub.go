@@ -8,15 +8,15 @@ import (
 )
 
 const (
-	scrubFirst = 10 * time.Minute // delay after startup
-	scrubEvery = 24 * time.Hour   // interval between scrubs
-	scrubRate  = 8 << 20          // bundle bytes read per second
+	firstScrubDelay     = 10 * time.Minute // delay after startup
+	scrubInterval       = 24 * time.Hour   // interval between scrubs
+	scrubBytesPerSecond = 8 << 20          // bundle bytes read per second
 )
 
 // scrubLoop periodically verifies the files on disk. Corrupt cluster metadata is rewritten from memory. A corrupt
 // bundle is removed from the store, and the replicator downloads it again in its next round.
 func (n *Node) scrubLoop(ctx context.Context) error {
-	for wait := scrubFirst; ; wait = scrubEvery {
+	for wait := firstScrubDelay; ; wait = scrubInterval {
 		control.Pause(ctx, wait)
 		if ctx.Err() != nil {
 			return nil
@@ -35,7 +35,7 @@ func (n *Node) scrub(ctx context.Context) {
 		n.corruptFiles.Add(1)
 		n.log.Warn("cluster metadata was corrupt on disk and has been rewritten")
 	}
-	rotten, err := n.store.Scrub(ctx, scrubRate)
+	rotten, err := n.bundleStore.Scrub(ctx, scrubBytesPerSecond)
 	if err != nil && ctx.Err() == nil {
 		n.log.Warn("failed to scrub bundles", "err", err)
 	}

@@ -29,8 +29,8 @@ func TestScrub(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.scrub(t.Context())
-	if s.store.Has(rev.Bundle) || s.status().Rotten != 1 {
-		t.Errorf("after the scrub: has it: %v, %d files rotten", s.store.Has(rev.Bundle), s.status().Rotten)
+	if s.bundleStore.Has(rev.Bundle) || s.status().Rotten != 1 {
+		t.Errorf("after the scrub: has it: %v, %d files rotten", s.bundleStore.Has(rev.Bundle), s.status().Rotten)
 	}
 	s.want("rotted on the disk", rev.ID, perigee.Warm)
 }

@@ -72,7 +72,7 @@ func aged(t *testing.T) *single {
 	var records [][]byte
 	for term := range terms {
 		at := birth.AddDate(0, 0, days*term).Add(time.Hour)
-		chain, err := s.m.Signer.IssueNode(founded.Cluster, s.Claims(), s.m.Key(), at)
+		chain, err := s.member.Signer.IssueNode(founded.Cluster, s.Claims(), s.member.Key(), at)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -80,7 +80,7 @@ func aged(t *testing.T) *single {
 			token, person := newKey(t), newKey(t)
 			records = append(records, s.signAt(s.operator, at, nil, &record.Token{
 				Kind: record.TokenDeploy, Public: token.Public().(ed25519.PublicKey), Signer: s.ID(), Expires: at.Add(time.Hour).Unix(),
-			}), s.signAt(s.m.Identity.Key(), at.Add(time.Minute), nil, &record.Redeem{
+			}), s.signAt(s.member.Identity.Key(), at.Add(time.Minute), nil, &record.Redeem{
 				Token: record.KeyIDOf(token.Public().(ed25519.PublicKey)), Public: person.Public().(ed25519.PublicKey), Chain: chain,
 				Proof: ed25519.Sign(token, record.RedeemMessage(founded.Cluster, person.Public().(ed25519.PublicKey), "")),
 			}))
@@ -124,7 +124,7 @@ func (s *single) submit(records [][]byte) {
 // signAt signs a record that was written at some time.
 func (s *single) signAt(key ed25519.PrivateKey, at time.Time, parents []perigee.Digest, p record.Payload) []byte {
 	s.t.Helper()
-	_, raw, err := record.Sign(key, s.m.Genesis.Cluster, 1, record.HLCAt(at), parents, p)
+	_, raw, err := record.Sign(key, s.member.Genesis.Cluster, 1, record.HLCAt(at), parents, p)
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -147,7 +147,7 @@ func (s *single) modules() (all archives) {
 	s.t.Helper()
 	for i := range 50 {
 		p := s.pack("f", guest(fmt.Sprint(i)), perigee.Policy{})
-		if err := s.store.Put(s.t.Context(), p.Archive.Digest, p.Archive.Size, p.Archive.Open()); err != nil {
+		if err := s.bundleStore.Put(s.t.Context(), p.Archive.Digest, p.Archive.Size, p.Archive.Open()); err != nil {
 			s.t.Fatal(err)
 		}
 		all = append(all, p)
@@ -179,9 +179,9 @@ func (s *single) restart() time.Duration {
 	defer cancel()
 	ended := make(chan error, 1)
 	go func() { ended <- n.Run(ctx) }()
-	for deadline := start.Add(20 * time.Minute); n.ready() != nil; time.Sleep(20 * time.Millisecond) { // a look takes a while itself
+	for deadline := start.Add(20 * time.Minute); n.checkReady() != nil; time.Sleep(20 * time.Millisecond) { // a look takes a while itself
 		if time.Now().After(deadline) {
-			s.t.Fatal("the node is not ready: ", n.ready())
+			s.t.Fatal("the node is not ready: ", n.checkReady())
 		}
 	}
 	took := time.Since(start)

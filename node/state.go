@@ -14,11 +14,11 @@ import (
 func (n *Node) wireState(mux *http.ServeMux) {
 	n.state = state.New(state.Config{
 		Dir: n.cfg.Dir.Path("buckets"), Socket: n.cfg.Dir.Path("state.sock"), Self: n.Claims(), View: n.View,
-		Watch: n.gossip.Watch, Control: n.link.Control, Bulk: n.link.Bulk, Peer: control.PeerOf, Claim: n.claimState, Logger: n.log,
+		Watch: n.gossip.Watch, Control: n.meshLink.Control, Bulk: n.meshLink.Bulk, Peer: control.PeerOf, Claim: n.claimState, Logger: n.log,
 		Full: n.disk.Full, Stuck: n.replaceProcess, NATS: n.cfg.NATS, Rollout: n.rollouts.Of,
 	})
 	n.state.Handle(mux)
-	n.wireRestore(mux)
+	n.initRestore(mux)
 }
 
 // replaceProcess restarts the node through an in-place upgrade to the same program.
@@ -30,8 +30,8 @@ func (n *Node) replaceProcess() {
 
 // claimState writes the record that makes this node the primary for a function's buckets.
 func (n *Node) claimState(ctx context.Context, function string, number uint64, standby perigee.NodeID) error {
-	_, b, err := record.Sign(n.m.Identity.Key(), n.m.Genesis.Cluster, n.m.Epoch, n.gossip.Now(), nil,
-		&record.Home{Function: function, Number: number, Standby: standby, Chain: n.m.Identity.Chain()})
+	_, b, err := record.Sign(n.member.Identity.Key(), n.member.Genesis.Cluster, n.member.Epoch, n.gossip.Now(), nil,
+		&record.Home{Function: function, Number: number, Standby: standby, Chain: n.member.Identity.Chain()})
 	if err != nil {
 		return err
 	}
@@ -44,7 +44,7 @@ func (n *Node) movePrimaries(ctx context.Context) {
 	if n.View().Desired.Revoked[n.ID()] {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, min(handoverTime, n.cfg.DrainTimeout/2))
+	ctx, cancel := context.WithTimeout(ctx, min(replicaHandoffTimeout, n.cfg.DrainTimeout/2))
 	defer cancel()
 	n.state.HandOn(ctx)
 }

@@ -27,13 +27,13 @@ func (n *Node) stateRoutes(mux *http.ServeMux) {
 	mux.HandleFunc("GET /v1/state-export/{function}/{node}/{id}", n.serveStateExport)
 	mux.HandleFunc("POST /v1/state-move/{function}", jsonHandler(n.serveStateMove))
 	mux.HandleFunc("POST /v1/state-promote/{function}", jsonHandler(n.serveStatePromote))
-	mux.HandleFunc("GET /v1/restore", jsonHandler(n.serveRestoreNeeds))
-	mux.Handle("PUT /v1/restore/{function}/{item}", n.trackWrite(http.HandlerFunc(n.serveRestore)))
+	mux.HandleFunc("GET /v1/restore", jsonHandler(n.servePendingRestores))
+	mux.Handle("PUT /v1/restore/{function}/{item}", n.trackPendingWrite(http.HandlerFunc(n.serveRestore)))
 }
 
 // serveState lists the buckets on all nodes.
 func (n *Node) serveState(r *http.Request) (any, error) {
-	function, may := r.URL.Query().Get("function"), n.mayRead(r)
+	function, may := r.URL.Query().Get("function"), n.functionAccessCheck(r)
 	out := admin.State{Buckets: []state.Kept{}, Homes: map[string]admin.StateHome{}, Missing: map[perigee.NodeID]string{}}
 	v := n.View()
 	for name := range v.Desired.Homes {
@@ -43,7 +43,7 @@ func (n *Node) serveState(r *http.Request) (any, error) {
 			if err != nil {
 				one.Trouble = err.Error()
 			} else if fn := v.Desired.Functions[name]; fn != nil {
-				one.Trouble = stateWarning(v, fn)
+				one.Trouble = stateUnavailableWarning(v, fn)
 			}
 			out.Homes[name] = one
 		}
@@ -82,7 +82,7 @@ func (n *Node) listNodeBuckets(ctx context.Context, id perigee.NodeID, function 
 	if id == n.ID() {
 		return n.state.Kept(function)
 	}
-	b, err := control.Fetch(ctx, n.link.Control(id), "/state/kept?function="+url.QueryEscape(function))
+	b, err := control.Fetch(ctx, n.meshLink.Control(id), "/state/kept?function="+url.QueryEscape(function))
 	if err != nil {
 		return nil, err
 	}
@@ -92,13 +92,13 @@ func (n *Node) listNodeBuckets(ctx context.Context, id perigee.NodeID, function 
 // serveBucket performs a bucket request as if the function had made it. The request URI is in the query string.
 func (n *Node) serveBucket(w http.ResponseWriter, r *http.Request) {
 	function := r.PathValue("function")
-	if err := n.mayRead(r)(function); err != nil {
-		fail(w, statusOf(err), err)
+	if err := n.functionAccessCheck(r)(function); err != nil {
+		writeJSONError(w, httpStatusForError(err), err)
 		return
 	}
 	u, err := url.ParseRequestURI(r.URL.Query().Get("uri"))
 	if err != nil {
-		fail(w, http.StatusBadRequest, err)
+		writeJSONError(w, http.StatusBadRequest, err)
 		return
 	}
 	in := r.WithContext(r.Context())
@@ -114,12 +114,12 @@ func (n *Node) serveBucket(w http.ResponseWriter, r *http.Request) {
 
 func (n *Node) serveStateExport(w http.ResponseWriter, r *http.Request) {
 	function, node, id := r.PathValue("function"), perigee.NodeID(r.PathValue("node")), r.PathValue("id")
-	if err := n.mayRead(r)(function); err != nil {
-		fail(w, statusOf(err), err)
+	if err := n.functionAccessCheck(r)(function); err != nil {
+		writeJSONError(w, httpStatusForError(err), err)
 		return
 	}
 	if err := state.Allows(n.View(), function, n.Claims()); err != nil && node != n.ID() {
-		fail(w, http.StatusForbidden, err)
+		writeJSONError(w, http.StatusForbidden, err)
 		return
 	}
 	out := control.PacedWriter(w)
@@ -128,7 +128,7 @@ func (n *Node) serveStateExport(w http.ResponseWriter, r *http.Request) {
 		err = n.state.Export(function, id, out)
 	} else {
 		var resp *http.Response
-		if resp, err = control.Get(r.Context(), n.link.Control(node), "/state/export/"+url.PathEscape(function)+"/"+url.PathEscape(id)); err == nil {
+		if resp, err = control.Get(r.Context(), n.meshLink.Control(node), "/state/export/"+url.PathEscape(function)+"/"+url.PathEscape(id)); err == nil {
 			defer resp.Body.Close()
 			_, err = io.Copy(out, resp.Body)
 		}
@@ -142,7 +142,7 @@ func (n *Node) serveStateExport(w http.ResponseWriter, r *http.Request) {
 // serveStateMove asks the primary of a function's buckets to move them to another node.
 func (n *Node) serveStateMove(r *http.Request) (any, error) {
 	function, to := r.PathValue("function"), perigee.NodeID(r.URL.Query().Get("to"))
-	if err := n.mayRead(r)(function); err != nil {
+	if err := n.functionAccessCheck(r)(function); err != nil {
 		return nil, err
 	}
 	h, err := state.Home(n.View(), function)
@@ -152,14 +152,14 @@ func (n *Node) serveStateMove(r *http.Request) (any, error) {
 	if h.Node == n.ID() {
 		return struct{}{}, n.state.Move(r.Context(), function, to)
 	}
-	_, err = control.Post(r.Context(), n.link.Control(h.Node), "/state/move/"+url.PathEscape(function)+"?to="+url.QueryEscape(string(to)), nil)
+	_, err = control.Post(r.Context(), n.meshLink.Control(h.Node), "/state/move/"+url.PathEscape(function)+"?to="+url.QueryEscape(string(to)), nil)
 	return struct{}{}, err
 }
 
 // serveStatePromote promotes a node that has a copy of a function's buckets to primary.
 func (n *Node) serveStatePromote(r *http.Request) (any, error) {
 	function, at, force := r.PathValue("function"), perigee.NodeID(r.URL.Query().Get("at")), r.URL.Query().Get("force")
-	if err := n.mayRead(r)(function); err != nil {
+	if err := n.functionAccessCheck(r)(function); err != nil {
 		return nil, err
 	}
 	v := n.View()
@@ -176,6 +176,6 @@ func (n *Node) serveStatePromote(r *http.Request) (any, error) {
 	if at == n.ID() {
 		return struct{}{}, n.state.Promote(r.Context(), function, force != "")
 	}
-	_, err = control.Post(r.Context(), n.link.Control(at), "/state/promote/"+url.PathEscape(function)+"?force="+url.QueryEscape(force), nil)
+	_, err = control.Post(r.Context(), n.meshLink.Control(at), "/state/promote/"+url.PathEscape(function)+"?force="+url.QueryEscape(force), nil)
 	return struct{}{}, err
 }

@@ -21,16 +21,16 @@ func (n *Node) status() admin.Status {
 	v := n.View()
 	me := n.Claims()
 	s := admin.Status{
-		Node: me.ID, Region: me.Region, Cluster: v.Desired.Cluster, Epoch: n.m.Epoch, Domain: v.Desired.Domain,
+		Node: me.ID, Region: me.Region, Cluster: v.Desired.Cluster, Epoch: n.member.Epoch, Domain: v.Desired.Domain,
 		Version: perigee.Version, Manifests: bundle.ManifestLevel(), Functions: len(v.Desired.Functions),
-		State: v.Desired.Digest, Disk: n.disk.Trouble(), Rotten: int(n.corruptFiles.Load()), Genesis: n.m.GenesisDigest,
-		Record: n.m.GenesisRecord, Now: n.gossip.Now(),
+		State: v.Desired.Digest, Disk: n.disk.Trouble(), Rotten: int(n.corruptFiles.Load()), Genesis: n.member.GenesisDigest,
+		Record: n.member.GenesisRecord, Now: n.gossip.Now(),
 	}
-	if err := cmp.Or(n.ready(), n.upgrade.checkNotified()); err != nil {
+	if err := cmp.Or(n.checkReady(), n.upgrade.checkPredecessorNotified()); err != nil {
 		s.Why = err.Error()
 	}
 	s.Ready, s.Records = s.Why == "", n.gossip.Usage()
-	s.PID, s.Upgrade = os.Getpid(), n.upgrade.failure()
+	s.PID, s.Upgrade = os.Getpid(), n.upgrade.failureReason()
 	s.Worries, s.Operators = n.warnings(v, time.Now()), n.gossip.Operators()
 	for _, p := range n.gossip.Members() {
 		s.Nodes++
@@ -53,25 +53,25 @@ func (n *Node) status() admin.Status {
 	return s
 }
 
-func (n *Node) nodes() []admin.NodeStatus {
+func (n *Node) nodeStatuses() []admin.NodeStatus {
 	out := []admin.NodeStatus{}
 	for _, p := range n.gossip.Members() {
 		s := admin.NodeStatus{Peer: *p.Peer, Self: p.ID == n.ID()}
 		if control.Askable(p.Peer) != nil {
 			s.Seen = p.Seen
 		}
-		if rtt, ok := n.link.RTT(p.ID); ok {
+		if rtt, ok := n.meshLink.RTT(p.ID); ok {
 			s.RTT = perigee.Duration(rtt)
 		}
 		if !s.Self {
-			s.Over = n.link.Over(p.ID)
+			s.Over = n.meshLink.Over(p.ID)
 		}
 		out = append(out, s)
 	}
 	return out
 }
 
-func (n *Node) functions() []admin.FunctionStatus {
+func (n *Node) functionStatuses() []admin.FunctionStatus {
 	v := n.View()
 	plans := n.plans.At(v)
 	out := []admin.FunctionStatus{}
@@ -158,7 +158,7 @@ func (n *Node) functionStatus(v *perigee.View, fn *perigee.Function, plan placem
 	return s
 }
 
-func (n *Node) tokens() []admin.TokenStatus {
+func (n *Node) tokenStatuses() []admin.TokenStatus {
 	out := []admin.TokenStatus{}
 	for _, t := range n.gossip.Tokens() {
 		s := admin.TokenStatus{

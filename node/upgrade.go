@@ -25,20 +25,20 @@ import (
 // would be another process to upgrade, and SO_REUSEPORT resets queued TCP connections.
 
 const (
-	checkTime    = 30 * time.Second // timeout for running the new program with --check
-	preparedTime = 30 * time.Second // timeout for the new process to open its ports and files
+	programCheckTimeout     = 30 * time.Second // timeout for running the new program with --check
+	successorPrepareTimeout = 30 * time.Second // timeout for the new process to open its ports and files
 	// The new process has loadStall to load each function, because a new engine must recompile it and the machine may
 	// be busy. An older version that does not report progress has legacyReadyTimeout in total.
-	loadStall          = 5 * time.Minute
-	legacyReadyTimeout = 15 * time.Minute
-	// legacyTakeoverTime is when this process takes over, even with functions still unloaded, if the previous process
+	functionLoadTimeout = 5 * time.Minute
+	legacyReadyTimeout  = 15 * time.Minute
+	// legacyTakeoverDeadline is when this process takes over, even with functions still unloaded, if the previous process
 	// is an older version that kills its successor after one minute.
-	legacyTakeoverTime     = 45 * time.Second
+	legacyTakeoverDeadline = 45 * time.Second
 	successorExitTimeout   = 5 * time.Second  // time for a failed successor to exit gracefully
 	predecessorExitTimeout = 10 * time.Second // time for the previous process to finish its last requests
 	rollbackRetryDelay     = time.Second      // delay between attempts to restart the old program
 	pendingWriteTimeout    = 5 * time.Second  // time for pending writes to respond that the node is restarting
-	maxErrorOutput         = 2 << 10          // bytes of a failed program's output to report
+	maxErrorOutputBytes    = 2 << 10          // bytes of a failed program's output to report
 )
 
 // Names of the sockets that are passed to the new process.
@@ -50,59 +50,59 @@ const (
 	socketHTTP   = "http"
 	socketHealth = "admin_http"
 	socketAdmin  = "admin_socket"
-	portDNS      = "dns" // not passed on
+	socketDNS    = "dns" // not passed on
 )
 
 // upgradeState is the upgrade progress that the status API reports.
 type upgradeState struct {
-	mu          sync.Mutex // guards the fields below
-	failed      string     // why the last upgrade failed
-	overlapping bool       // the previous process has not exited yet
-	notified    bool       // the previous process knows of the takeover and will not roll back
+	mu                  sync.Mutex // guards the fields below
+	lastFailure         string     // why the last upgrade failed
+	predecessorRunning  bool       // the previous process has not exited yet
+	predecessorNotified bool       // the previous process knows of the takeover and will not roll back
 }
 
-// checkNotified returns an error until the previous process has been notified of the takeover. Until then, it would
+// checkPredecessorNotified returns an error until the previous process has been notified of the takeover. Until then, it would
 // restart the old program if this process exited.
-func (u *upgradeState) checkNotified() error {
+func (u *upgradeState) checkPredecessorNotified() error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.overlapping && !u.notified {
+	if u.predecessorRunning && !u.predecessorNotified {
 		return errors.New("the previous process has not been notified of the takeover yet")
 	}
 	return nil
 }
 
-func (u *upgradeState) failure() string {
+func (u *upgradeState) failureReason() string {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.failed
+	return u.lastFailure
 }
 
 func (u *upgradeState) setFailure(failed string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.failed = failed
+	u.lastFailure = failed
 }
 
-func (u *upgradeState) setNotified() {
+func (u *upgradeState) markPredecessorNotified() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.notified = true
+	u.predecessorNotified = true
 }
 
-func (u *upgradeState) setOverlapping(after bool) {
+func (u *upgradeState) setPredecessorRunning(after bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.overlapping = after
+	u.predecessorRunning = after
 }
 
 func (u *upgradeState) begin() error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.overlapping {
+	if u.predecessorRunning {
 		return errors.New("upgrade: the previous process is still finishing its requests: try again in a moment")
 	}
-	u.failed = ""
+	u.lastFailure = ""
 	return nil
 }
 
@@ -121,8 +121,8 @@ func (n *Node) Upgrade(ctx context.Context, program string) error {
 	if len(n.cfg.Command) == 0 {
 		return errors.New("upgrade: this node was not started by `perigee node run`")
 	}
-	if isContainerMain(os.Getpid(), os.Getppid(), initProcessName()) {
-		return fmt.Errorf("upgrade: %w", errContainer)
+	if isContainerMainProcess(os.Getpid(), os.Getppid(), initProcessName()) {
+		return fmt.Errorf("upgrade: %w", errUpgradeInContainer)
 	}
 	if program == "" {
 		program = n.cfg.Command[0]
@@ -137,22 +137,22 @@ func (n *Node) Upgrade(ctx context.Context, program string) error {
 	if err != nil {
 		return err
 	}
-	if err := n.checkProgram(ctx, program); err != nil {
+	if err := n.checkUpgradeProgram(ctx, program); err != nil {
 		return err
 	}
 	select {
-	case n.upgrades <- program:
+	case n.upgradeRequests <- program:
 		return nil
 	case <-ctx.Done():
 		return fmt.Errorf("upgrade: another upgrade is in progress, or the node is stopping: %w", context.Cause(ctx))
-	case <-time.After(checkTime):
+	case <-time.After(programCheckTimeout):
 		return errors.New("upgrade: another upgrade is in progress, or the node is stopping")
 	}
 }
 
-// checkProgram runs a program with --check to verify that it would start with this node's settings and data.
-func (n *Node) checkProgram(ctx context.Context, program string) error {
-	ctx, cancel := context.WithTimeout(ctx, checkTime)
+// checkUpgradeProgram runs a program with --check to verify that it would start with this node's settings and data.
+func (n *Node) checkUpgradeProgram(ctx context.Context, program string) error {
+	ctx, cancel := context.WithTimeout(ctx, programCheckTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program, append(n.cfg.Command[1:len(n.cfg.Command):len(n.cfg.Command)], "--check")...)
 	cmd.Args[0] = os.Args[0]
@@ -160,17 +160,17 @@ func (n *Node) checkProgram(ctx context.Context, program string) error {
 	if err == nil {
 		return nil
 	}
-	if says := bytes.TrimSpace(out[:min(len(out), maxErrorOutput)]); len(says) > 0 {
+	if says := bytes.TrimSpace(out[:min(len(out), maxErrorOutputBytes)]); len(says) > 0 {
 		err = fmt.Errorf("%w: %s", err, says)
 	}
 	return fmt.Errorf("upgrade: %s would not start, so nothing was changed: %w", program, err)
 }
 
-// unlessFrozen rejects requests once the data directory has been handed over to a new process.
-func (n *Node) unlessFrozen(h http.Handler) http.Handler {
+// rejectAfterHandover rejects requests once the data directory has been handed over to a new process.
+func (n *Node) rejectAfterHandover(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if n.frozen.Load() {
-			fail(w, http.StatusServiceUnavailable, control.ErrRestarts)
+		if n.handedOver.Load() {
+			writeJSONError(w, http.StatusServiceUnavailable, control.ErrRestarts)
 			return
 		}
 		h.ServeHTTP(w, r)
@@ -191,7 +191,7 @@ func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningCo
 		n.upgrade.setFailure(err.Error())
 		return false
 	}
-	n.freeze(inner, s)
+	n.releaseDataDir(inner, s)
 	trouble := ""
 	for {
 		if err = n.activateSuccessor(ctx, s); err == nil {
@@ -208,7 +208,7 @@ func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningCo
 		} else {
 			control.Pause(ctx, rollbackRetryDelay)
 		}
-		for s, siblings, err = n.startSuccessor(ctx, ownProgram(n.cfg.Command[0]), trouble); err != nil; s, siblings, err = n.startSuccessor(ctx, ownProgram(n.cfg.Command[0]), trouble) {
+		for s, siblings, err = n.startSuccessor(ctx, runningExecutablePath(n.cfg.Command[0]), trouble); err != nil; s, siblings, err = n.startSuccessor(ctx, runningExecutablePath(n.cfg.Command[0]), trouble) {
 			n.log.Error("the old program failed to restart; requests are still served", "err", err)
 			if control.Pause(ctx, rollbackRetryDelay); ctx.Err() != nil {
 				return n.exitWithoutSuccessor(ctx)
@@ -219,12 +219,12 @@ func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningCo
 		if c == nil {
 			continue
 		}
-		if err := handover.Steer(c, handover.Steering{Mark: n.mark, MarkedFirst: true}); err != nil {
+		if err := handover.Steer(c, handover.Steering{Mark: n.connectionMark, MarkedFirst: true}); err != nil {
 			n.log.Error("failed to steer packets to the new process", "err", err)
 		}
 	}
 	closeAll(siblings)
-	n.link.Moved()
+	n.meshLink.Moved()
 	if err := handover.Notify(fmt.Sprintf("MAINPID=%d", s.PID())); err != nil {
 		n.log.Warn("failed to notify the service manager of the new process", "err", err)
 	}
@@ -232,8 +232,8 @@ func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningCo
 	return true
 }
 
-// ownProgram returns a path to the running executable that works even if the file has been replaced.
-func ownProgram(path string) string {
+// runningExecutablePath returns a path to the running executable that works even if the file has been replaced.
+func runningExecutablePath(path string) string {
 	const self = "/proc/self/exe"
 	if _, err := os.Stat(self); err == nil {
 		return self
@@ -243,7 +243,7 @@ func ownProgram(path string) string {
 
 // startSuccessor starts a program, with copies of the sockets, and waits until it has read its settings.
 func (n *Node) startSuccessor(ctx context.Context, program, trouble string) (_ *handover.Successor, siblings []net.PacketConn, err error) {
-	offer := handover.Offer{Mark: n.mark, Own: handover.NewMark(), Trouble: trouble, Patient: true, Holds: []string{n.socketName(portDNS, n.cfg.DNS)}}
+	offer := handover.Offer{Mark: n.connectionMark, Own: handover.NewMark(), Trouble: trouble, Patient: true, Holds: []string{n.socketName(socketDNS, n.cfg.DNS)}}
 	sockets := map[string]any{}
 	defer func() {
 		if err != nil {
@@ -251,12 +251,12 @@ func (n *Node) startSuccessor(ctx context.Context, program, trouble string) (_ *
 		}
 	}()
 	for _, l := range n.inheritableListeners() {
-		if l.on != nil {
-			sockets[l.name] = l.on
+		if l.listener != nil {
+			sockets[l.name] = l.listener
 		}
 	}
-	if !n.admin.Closed() {
-		sockets[n.socketName(socketAdmin, n.cfg.AdminSocket)] = n.admin
+	if !n.adminSocket.Closed() {
+		sockets[n.socketName(socketAdmin, n.cfg.AdminSocket)] = n.adminSocket
 	}
 	for name, c := range map[string]net.PacketConn{n.socketName(socketMesh, n.cfg.Listen): n.cfg.Socket, n.socketName(socketHTTP3, n.cfg.HTTPS): n.cfg.OnHTTP3} {
 		if c == nil {
@@ -273,7 +273,7 @@ func (n *Node) startSuccessor(ctx context.Context, program, trouble string) (_ *
 		return nil, siblings, err
 	}
 	defer context.AfterFunc(ctx, s.Kill)()
-	if err = s.AwaitPrepared(preparedTime); err != nil {
+	if err = s.AwaitPrepared(successorPrepareTimeout); err != nil {
 		s.Kill()
 	}
 	return s, siblings, err
@@ -295,21 +295,21 @@ func closeAll(conns []net.PacketConn) {
 	}
 }
 
-// freeze stops everything except request handling and releases the data directory. All later writes to the directory
+// releaseDataDir stops everything except request handling and releases the data directory. All later writes to the directory
 // fail, including those of operations that started earlier.
-func (n *Node) freeze(inner []runningComponent, heir *handover.Successor) {
-	n.frozen.Store(true)
-	n.admin.GiveUp(heir.Tells()) // older versions do not inherit the admin socket
+func (n *Node) releaseDataDir(inner []runningComponent, heir *handover.Successor) {
+	n.handedOver.Store(true)
+	n.adminSocket.GiveUp(heir.Tells()) // older versions do not inherit the admin socket
 	ctx, cancel := context.WithTimeout(context.Background(), pendingWriteTimeout)
 	defer cancel()
 	n.pendingWrites.Stop(ctx)
 	stopComponents(inner)
 	n.gossip.Freeze()
-	n.trials.Rest()
-	n.files.End(control.ErrRestarts)
+	n.canaries.Rest()
+	n.fileLease.End(control.ErrRestarts)
 	n.budgets.Settle()
 	n.usage.Settle()
-	n.unlock()
+	n.unlockDataDir()
 }
 
 // activateSuccessor lets a successor open the directory, and waits until it is ready.
@@ -321,7 +321,7 @@ func (n *Node) activateSuccessor(ctx context.Context, s *handover.Successor) err
 	if err := s.Go(); err != nil {
 		return err
 	}
-	return s.AwaitReady(loadStall, legacyReadyTimeout)
+	return s.AwaitReady(functionLoadTimeout, legacyReadyTimeout)
 }
 
 // exitWithoutSuccessor logs that a frozen process is exiting without a successor.
@@ -345,9 +345,9 @@ func (n *Node) drainAfterUpgrade(ctx context.Context, health []runningComponent)
 // inheritableListener is a TCP listener that is passed to the successor. Its name includes the configured address, so a
 // successor with a different address opens its own listener.
 type inheritableListener struct {
-	name string
-	on   net.Listener
-	take *net.Listener
+	name        string
+	listener    net.Listener
+	destination *net.Listener
 }
 
 func (n *Node) socketName(key, addr string) string { return key + " " + addr }
@@ -357,22 +357,22 @@ func (n *Node) inheritableListeners() []inheritableListener {
 		{n.socketName(socketTCP, n.cfg.Listen), n.meshTCP, &n.meshTCP},
 		{n.socketName(socketHTTPS, n.cfg.HTTPS), n.cfg.OnHTTPS, &n.cfg.OnHTTPS},
 		{n.socketName(socketHTTP, n.cfg.HTTP), n.cfg.OnHTTP, &n.cfg.OnHTTP},
-		{n.socketName(socketHealth, n.cfg.Admin), n.health, &n.health},
+		{n.socketName(socketHealth, n.cfg.Admin), n.healthListener, &n.healthListener},
 	}
 }
 
-// inherit adopts the sockets of the previous process.
-func (n *Node) inherit(p *handover.Predecessor) {
-	n.mark = p.Own
-	n.upgrade.failed, n.upgrade.overlapping = p.Trouble, true
+// inheritSockets adopts the sockets of the previous process.
+func (n *Node) inheritSockets(p *handover.Predecessor) {
+	n.connectionMark = p.Own
+	n.upgrade.lastFailure, n.upgrade.predecessorRunning = p.Trouble, true
 	for _, l := range n.inheritableListeners() {
 		if on := p.Listener(l.name); on != nil {
-			*l.take = on
+			*l.destination = on
 		}
 	}
 	if _, err := os.Lstat(n.cfg.AdminSocket); err == nil { // otherwise the socket file was deleted
 		if on, ok := p.Listener(n.socketName(socketAdmin, n.cfg.AdminSocket)).(*net.UnixListener); ok {
-			n.admin = admin.NewSocket(on)
+			n.adminSocket = admin.NewSocket(on)
 		}
 	}
 	if c := p.PacketConn(n.socketName(socketMesh, n.cfg.Listen)); c != nil {
@@ -397,7 +397,7 @@ func (n *Node) awaitTakeover(ctx, failed context.Context) bool {
 	defer tick.Stop()
 	var told time.Time
 	for why := ""; ; {
-		err := n.ready()
+		err := n.checkReady()
 		if err == nil {
 			return true
 		}
@@ -407,10 +407,10 @@ func (n *Node) awaitTakeover(ctx, failed context.Context) bool {
 		}
 		if time.Since(told) > time.Second {
 			told = time.Now()
-			done, of, _ := n.countLoaded(n.View())
+			done, of, _ := n.countLoadedFunctions(n.View())
 			_ = p.Loading(done, of) // the previous process may have exited
 		}
-		if !p.Patient && p.SinceGo() > legacyTakeoverTime {
+		if !p.Patient && p.SinceGo() > legacyTakeoverDeadline {
 			n.log.Warn("taking over before all functions are loaded, because the previous process waits only one minute", "err", err)
 			n.readiness.finishStartup()
 			return true
@@ -432,14 +432,14 @@ func (n *Node) notifyPredecessor(start func(string, func(context.Context) error)
 		return nil
 	}
 	n.gossip.Speak()
-	n.admin.SetUnlinkOnClose(true)
+	n.adminSocket.SetUnlinkOnClose(true)
 	return []runningComponent{start("predecessor", func(ctx context.Context) error {
 		if err := p.Ready(); err != nil {
 			n.log.Warn("failed to notify the previous process", "err", err)
 		}
-		n.upgrade.setNotified()
+		n.upgrade.markPredecessorNotified()
 		p.AwaitEnd(ctx)
-		n.upgrade.setOverlapping(false)
+		n.upgrade.setPredecessorRunning(false)
 		for _, c := range []net.PacketConn{n.cfg.Socket, n.cfg.OnHTTP3} {
 			if c == nil || ctx.Err() != nil {
 				continue

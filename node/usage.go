@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	syncUsage = 10 * time.Second // the most usage data that a power failure can lose
-	foldUsage = time.Hour        // interval between aggregations of old records; each writes 5 MB
+	usageSyncInterval        = 10 * time.Second // the most usage data that a power failure can lose
+	usageAggregationInterval = time.Hour        // interval between aggregations of old records; each writes 5 MB
 )
 
 // openUsage opens this node's usage counters.
@@ -41,11 +41,11 @@ func (n *Node) openUsage() (err error) {
 		n.log.Error("cannot create the usage file: counters stay in memory until it can be created, and are lost if "+
 			"the node stops first", "err", found.Unsaved)
 	}
-	n.logAggregation(found.Folded, found.Unfolded)
+	n.logUsageAggregation(found.Folded, found.Unfolded)
 	return nil
 }
 
-func (n *Node) logAggregation(rows int, err error) {
+func (n *Node) logUsageAggregation(rows int, err error) {
 	if err != nil {
 		n.log.Warn("failed to aggregate the usage of old revisions", "err", err)
 	}
@@ -56,7 +56,7 @@ func (n *Node) logAggregation(rows int, err error) {
 
 // persistUsage periodically syncs the usage counters to disk and aggregates old records, until ctx is canceled.
 func (n *Node) persistUsage(ctx context.Context) error {
-	tick := time.NewTicker(syncUsage)
+	tick := time.NewTicker(usageSyncInterval)
 	defer tick.Stop()
 	alone, folded := false, time.Time{}
 	for {
@@ -64,13 +64,13 @@ func (n *Node) persistUsage(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case now := <-tick.C:
-			if !alone && !n.upgrade.overlaps() {
+			if !alone && !n.upgrade.isPredecessorRunning() {
 				alone = true
 				n.usage.Alone()
 			}
-			if alone && now.Sub(folded) >= foldUsage {
+			if alone && now.Sub(folded) >= usageAggregationInterval {
 				folded = now
-				n.logAggregation(n.usage.Fold(now))
+				n.logUsageAggregation(n.usage.Fold(now))
 			}
 			if err := n.usage.Sync(); err != nil {
 				n.log.Warn("failed to save usage", "err", err)
@@ -79,11 +79,11 @@ func (n *Node) persistUsage(ctx context.Context) error {
 	}
 }
 
-// overlaps reports whether the previous process is still serving requests.
-func (u *upgradeState) overlaps() bool {
+// isPredecessorRunning reports whether the previous process is still serving requests.
+func (u *upgradeState) isPredecessorRunning() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.overlapping
+	return u.predecessorRunning
 }
 
 // nodeUsage is one node's response to a usage query.
@@ -112,7 +112,7 @@ func (n *Node) fetchUsage(ctx context.Context, p *perigee.Peer, function string)
 	if p.ID == n.ID() {
 		return n.localUsage(function), nil
 	}
-	resp, err := control.Get(ctx, n.link.Control(p.ID), "/usage?"+url.Values{"function": {function}}.Encode())
+	resp, err := control.Get(ctx, n.meshLink.Control(p.ID), "/usage?"+url.Values{"function": {function}}.Encode())
 	if err != nil {
 		return u, err
 	}
@@ -125,7 +125,7 @@ func (n *Node) fetchUsage(ctx context.Context, p *perigee.Peer, function string)
 
 // serveUsage handles GET /v1/usage, which sums the usage of all nodes.
 func (n *Node) serveUsage(r *http.Request) (any, error) {
-	function, may := r.URL.Query().Get("function"), n.mayRead(r)
+	function, may := r.URL.Query().Get("function"), n.functionAccessCheck(r)
 	if function != "" {
 		if err := may(function); err != nil {
 			return nil, err
@@ -149,7 +149,7 @@ func (n *Node) serveUsage(r *http.Request) (any, error) {
 			}
 			if s := sums[row.Key]; s != nil {
 				s.Plus(&row.Counts)
-				s.First, s.Last = earlier(s.First, row.First), later(s.Last, row.Last)
+				s.First, s.Last = minTime(s.First, row.First), maxTime(s.Last, row.Last)
 				continue
 			}
 			sums[row.Key] = row
@@ -175,14 +175,14 @@ func (n *Node) serveUsage(r *http.Request) (any, error) {
 	return report, nil
 }
 
-func earlier(a, b time.Time) time.Time {
+func minTime(a, b time.Time) time.Time {
 	if b.Before(a) {
 		return b
 	}
 	return a
 }
 
-func later(a, b time.Time) time.Time {
+func maxTime(a, b time.Time) time.Time {
 	if b.After(a) {
 		return b
 	}
@@ -191,16 +191,16 @@ func later(a, b time.Time) time.Time {
 
 // usageMetrics exports the totals of all functions together.
 type usageMetrics struct {
-	table *usage.Table
-	descs []*prometheus.Desc
-	of    []func(c *usage.Counts) float64
+	table      *usage.Table
+	descs      []*prometheus.Desc
+	valueFuncs []func(c *usage.Counts) float64
 }
 
 func newUsageMetrics(reg prometheus.Registerer, table *usage.Table) {
 	m := &usageMetrics{table: table}
 	add := func(name, help string, of func(c *usage.Counts) float64) {
 		m.descs = append(m.descs, prometheus.NewDesc("perigee_usage_"+name, help, nil, nil))
-		m.of = append(m.of, of)
+		m.valueFuncs = append(m.valueFuncs, of)
 	}
 	add("requests_total", "Requests that functions ran on this node, excluding rejected requests.", func(c *usage.Counts) float64 { return float64(c.Requests) })
 	add("errors_total", "Requests that failed because of the function.", func(c *usage.Counts) float64 { return float64(c.Errors) })
@@ -226,6 +226,6 @@ func (m *usageMetrics) Collect(to chan<- prometheus.Metric) {
 		sum.Plus(&rows[i].Counts)
 	}
 	for i, d := range m.descs {
-		to <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, m.of[i](&sum))
+		to <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, m.valueFuncs[i](&sum))
 	}
 }

@@ -15,31 +15,31 @@ import (
 // warnings returns the problems that `perigee status` shows. Each message names its subject and the next step.
 func (n *Node) warnings(v *perigee.View, now time.Time) []string {
 	return slices.Concat(
-		operatorWarning(n.gossip.Operators()),
+		noOperatorKeyWarning(n.gossip.Operators()),
 		n.memberWarnings(now),
 		n.outageWarnings(v),
 		clockWarnings(n.gossip.Clocks(), now),
-		n.membership.Worries(now),
+		n.revocationCheck.Worries(now),
 		n.webCerts.Worries(now),
 		n.caExpiryWarnings(v, now),
-		n.tcpWarning(v),
+		n.tcpFallbackWarning(v),
 		n.queue.Worries(),
 		n.quarantineWarnings(),
-		n.rep.RowWorry(),
-		engineWarnings(v),
+		n.replicator.RowWorry(),
+		outdatedEngineWarnings(v),
 	)
 }
 
-// operatorWarning reports that all operator keys have been revoked.
-func operatorWarning(operators []perigee.KeyID) []string {
+// noOperatorKeyWarning reports that all operator keys have been revoked.
+func noOperatorKeyWarning(operators []perigee.KeyID) []string {
 	if len(operators) > 0 {
 		return nil
 	}
 	return []string{"no operator key is left, so nodes and users cannot be added or removed: run `perigee restore` with an earlier backup and an operator key that was valid then"}
 }
 
-// maxNamed limits how many dead nodes are listed individually.
-const maxNamed = 8
+// maxDeadNodesListed limits how many dead nodes are listed individually.
+const maxDeadNodesListed = 8
 
 // memberWarnings names dead nodes and nodes that run on two machines.
 func (n *Node) memberWarnings(now time.Time) (out []string) {
@@ -58,7 +58,7 @@ func (n *Node) memberWarnings(now time.Time) (out []string) {
 			}
 		}
 		if m.State == perigee.NodeDead {
-			dead = append(dead, fmt.Sprintf("%s is dead%s: start it, or remove it with `perigee node rm %s`", m.ID, lastSeen(m, now), m.ID))
+			dead = append(dead, fmt.Sprintf("%s is dead%s: start it, or remove it with `perigee node rm %s`", m.ID, formatLastSeen(m, now), m.ID))
 		}
 		if m.Twin != "" {
 			out = append(out, fmt.Sprintf("%s runs on two machines, at %s, with copies of one data directory: stop one of them, delete its data directory, and join it with a token of its own",
@@ -71,33 +71,33 @@ func (n *Node) memberWarnings(now time.Time) (out []string) {
 	if len(signers) > 0 && signersUp == 0 {
 		out = append(out, fmt.Sprintf("no signer is up: nodes cannot join, and node certificates expire within 30 days: start one of %s; if all are lost, recreate the cluster with `perigee backup` and `perigee restore`", strings.Join(signers, ", ")))
 	}
-	if more := len(dead) - maxNamed; more > 0 {
-		dead = append(dead[:maxNamed], fmt.Sprintf("%d more nodes are dead: `perigee node ls` lists them", more))
+	if more := len(dead) - maxDeadNodesListed; more > 0 {
+		dead = append(dead[:maxDeadNodesListed], fmt.Sprintf("%d more nodes are dead: `perigee node ls` lists them", more))
 	}
 	return append(out, dead...)
 }
 
-// lastSeen describes when and at which address a member was last seen, if that is known.
-func lastSeen(m gossip.Member, now time.Time) string {
+// formatLastSeen describes when and at which address a member was last seen, if that is known.
+func formatLastSeen(m gossip.Member, now time.Time) string {
 	if m.Seen.IsZero() {
 		return ""
 	}
 	return fmt.Sprintf(" since %s (last address %s)", m.Seen.UTC().Format(time.RFC3339), m.Addr)
 }
 
-// tcpWarning names the nodes that UDP does not reach.
-func (n *Node) tcpWarning(v *perigee.View) []string {
+// tcpFallbackWarning names the nodes that UDP does not reach.
+func (n *Node) tcpFallbackWarning(v *perigee.View) []string {
 	var over []string
 	for _, p := range v.Observed.ByID() {
-		if p.Routable() && p.ID != n.ID() && n.link.Over(p.ID) == "tcp" {
+		if p.Routable() && p.ID != n.ID() && n.meshLink.Over(p.ID) == "tcp" {
 			over = append(over, string(p.ID))
 		}
 	}
 	switch {
 	case len(over) > 0:
-		return []string{fmt.Sprintf("UDP does not get through to %s, so traffic uses the slower TCP fallback: open UDP port %d in both directions", strings.Join(over, ", "), n.advertised.Port())}
-	case n.noTCP != "":
-		return []string{"the TCP fallback is unavailable, so peers can reach this node only over UDP: " + n.noTCP}
+		return []string{fmt.Sprintf("UDP does not get through to %s, so traffic uses the slower TCP fallback: open UDP port %d in both directions", strings.Join(over, ", "), n.advertisedAddr.Port())}
+	case n.meshTCPError != "":
+		return []string{"the TCP fallback is unavailable, so peers can reach this node only over UDP: " + n.meshTCPError}
 	}
 	return nil
 }
@@ -110,8 +110,8 @@ func (n *Node) quarantineWarnings() (out []string) {
 	return out
 }
 
-// engineWarnings names the functions that run on an engine of another release.
-func engineWarnings(v *perigee.View) []string {
+// outdatedEngineWarnings names the functions that run on an engine of another release.
+func outdatedEngineWarnings(v *perigee.View) []string {
 	var old []string
 	for _, fn := range v.Desired.Functions {
 		m := &fn.Live.Manifest

@@ -9,10 +9,10 @@ import (
 
 // TestOperatorWarning: a cluster without an operator says what is left to do.
 func TestOperatorWarning(t *testing.T) {
-	if got := operatorWarning([]perigee.KeyID{"k1"}); got != nil {
+	if got := noOperatorKeyWarning([]perigee.KeyID{"k1"}); got != nil {
 		t.Errorf("with one: %q", got)
 	}
-	if got := operatorWarning(nil); len(got) != 1 || !strings.Contains(got[0], "perigee restore") {
+	if got := noOperatorKeyWarning(nil); len(got) != 1 || !strings.Contains(got[0], "perigee restore") {
 		t.Errorf("without: %q", got)
 	}
 }

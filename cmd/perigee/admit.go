@@ -9,22 +9,22 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// newAdmit returns the hidden command that a node runs as a child process to validate and compile an untrusted
+// newAdmitCommand returns the hidden command that a node runs as a child process to validate and compile an untrusted
 // module.
-func newAdmit() *cobra.Command {
+func newAdmitCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "admit", Hidden: true, DisableFlagParsing: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if runtime.AdmitMain(cmd.InOrStdin(), cmd.OutOrStdout(), cmd.ErrOrStderr(), args) != 0 {
-				return errReported
+				return errAlreadyPrinted
 			}
 			return nil
 		},
 	}
 }
 
-// admitCommand returns the command line that starts the admission child process.
-func admitCommand() ([]string, error) {
+// moduleCompilerCommand returns the command line that starts the admission child process.
+func moduleCompilerCommand() ([]string, error) {
 	exe, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("locate the perigee executable to run the compiler process: %w", err)

@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-func newBackup(t *target) *cobra.Command {
+func newBackup(t *clusterTarget) *cobra.Command {
 	var via string
 	c := &cobra.Command{
 		Use: "backup FILE", Short: "Back up cluster metadata, function bundles and key-value data to a file",
@@ -28,12 +28,12 @@ func newBackup(t *target) *cobra.Command {
 			"A restore needs operator.key and cannot decrypt secrets or imported certificates. Store those\n" +
 			"separately.",
 		Example: "  perigee backup perigee-$(date +%F).backup\n  perigee backup --node wdc-1 us.backup",
-		Args:    exactly("FILE"),
+		Args:    exactArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if exists(args[0]) {
 				return fmt.Errorf("%s already exists: choose another name, or remove it", args[0])
 			}
-			p, err := t.person(cmd.Context())
+			p, err := t.adminClient(cmd.Context())
 			if err == nil && via != "" {
 				p, err = t.via(cmd.Context(), p, perigee.NodeID(via))
 			}
@@ -68,7 +68,7 @@ func saveBackup(path string, r io.Reader) (b *node.Backup, err error) {
 }
 
 // reportBackup summarizes a backup. It warns about omitted functions unless one of the other files has them.
-func reportBackup(t *target, cmd *cobra.Command, b *node.Backup, before string, others []*restore.File) error {
+func reportBackup(t *clusterTarget, cmd *cobra.Command, b *node.Backup, before string, others []*restore.File) error {
 	missing, stateless := slices.Clone(b.Missing), slices.Clone(b.Stateless)
 	for _, f := range others {
 		missing = slices.DeleteFunc(missing, func(name string) bool { return f.Backup.HasBundle(b.LiveBundle(name)) })
@@ -80,6 +80,6 @@ func reportBackup(t *target, cmd *cobra.Command, b *node.Backup, before string, 
 	if len(stateless) > 0 {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the backup lacks the state of %s, which %s may not store or could not reach: take another backup on an allowed node (--node)\n", strings.Join(stateless, ", "), b.Node)
 	}
-	return t.say(cmd, b, "%s%s of cluster %s, epoch %d, with %s and %s (%s), written by %s at %s\n", before,
-		count(b.Functions, "function"), b.Cluster, b.Epoch, count(b.Records, "record"), count(b.Bundles, "bundle"), size(perigee.Bytes(b.Bytes)), b.Node, b.Made.Format(time.RFC3339))
+	return t.printResult(cmd, b, "%s%s of cluster %s, epoch %d, with %s and %s (%s), written by %s at %s\n", before,
+		pluralize(b.Functions, "function"), b.Cluster, b.Epoch, pluralize(b.Records, "record"), pluralize(b.Bundles, "bundle"), formatSize(perigee.Bytes(b.Bytes)), b.Node, b.Made.Format(time.RFC3339))
 }

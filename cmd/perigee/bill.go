@@ -17,10 +17,10 @@ import (
 	"github.com/perigee-edge/perigee/usage"
 )
 
-func newBill(t *target) *cobra.Command {
+func newBill(t *clusterTarget) *cobra.Command {
 	var month, tariff, format string
 	c := &cobra.Command{
-		Use: "bill --tariff FILE", Short: "Calculate a month's costs from a tariff", Args: exactly(),
+		Use: "bill --tariff FILE", Short: "Calculate a month's costs from a tariff", Args: exactArgs(),
 		Long: "Bill multiplies the usage of one calendar month (UTC) by the prices in a tariff, using exact\n" +
 			"arithmetic. The focus format follows the FinOps Open Cost and Usage Specification 1.2.\n\n" +
 			"See docs/bill.md for the tariff format. examples/tariffs contains AWS Lambda's prices for\n" +
@@ -35,14 +35,14 @@ func newBill(t *target) *cobra.Command {
 				"": printBill, "csv": (*bill.Bill).WriteCSV, "focus": (*bill.Bill).WriteFOCUS,
 				"json": func(b *bill.Bill, w io.Writer) error { return printJSON(w, b) },
 			}
-			if t.json {
+			if t.jsonOutput {
 				format = cmp.Or(format, "json")
 			}
 			if write[format] == nil {
-				return usagef("--format %q: use csv, json or focus, or leave it out", format)
+				return usageErrorf("--format %q: use csv, json or focus, or leave it out", format)
 			}
 			if tariff == "" {
-				return usagef("--tariff is missing: name a file with prices; docs/bill.md shows one")
+				return usageErrorf("--tariff is missing: name a file with prices; docs/bill.md shows one")
 			}
 			text, err := strict.ReadFile(tariff)
 			if err != nil {
@@ -51,7 +51,7 @@ func newBill(t *target) *cobra.Command {
 			if _, err := bill.ParseTariff(tariff, text); err != nil { // fail early, before connecting to the cluster
 				return err
 			}
-			p, err := t.person(cmd.Context())
+			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -79,7 +79,7 @@ func newBill(t *target) *cobra.Command {
 				fmt.Fprintf(cmd.ErrOrStderr(), "no price: %s is not in the bill; add a price for it to the tariff, or "+
 					"a price without regions", what)
 			}
-			return printMissing(cmd.ErrOrStderr(), report)
+			return printMissingUsageNodes(cmd.ErrOrStderr(), report)
 		},
 	}
 	f := c.Flags()
@@ -95,26 +95,26 @@ func parseMonth(s string) (time.Time, error) {
 	}
 	from, err := time.Parse("2006-01", s)
 	if err != nil {
-		return from, usagef("--month %q: use a year and a month, like 2026-12", s)
+		return from, usageErrorf("--month %q: use a year and a month, like 2026-12", s)
 	}
 	return from, nil
 }
 
 func printBill(b *bill.Bill, w io.Writer) error {
 	out := newTable("ACCOUNT", "FUNCTION", "REGION", "OF", "QUANTITY", "PRICE", b.Currency)
-	out.none = "no usage in " + b.From.Format("January 2006")
+	out.emptyMessage = "no usage in " + b.From.Format("January 2006")
 	for i := range b.Lines {
 		l := &b.Lines[i]
-		out.row(cmp.Or(l.Account, "-"), l.Function, string(l.Region), l.Of, l.Quantity.Round(3), cmp.Or(l.Tier, l.Price.String()), l.Cost.Round(6))
+		out.addRow(cmp.Or(l.Account, "-"), l.Function, string(l.Region), l.Of, l.Quantity.Round(3), cmp.Or(l.Tier, l.Price.String()), l.Cost.Round(6))
 	}
 	if len(b.Lines) > 0 {
-		out.row("total", "", "", "", "", "", b.Total.Round(2))
+		out.addRow("total", "", "", "", "", "", b.Total.Round(2))
 	}
 	return out.write(w)
 }
 
-// printMissing lists the nodes that did not report their usage.
-func printMissing(w io.Writer, r *billing.Report) error {
+// printMissingUsageNodes lists the nodes that did not report their usage.
+func printMissingUsageNodes(w io.Writer, r *billing.Report) error {
 	for _, node := range slices.Sorted(maps.Keys(r.Missing)) {
 		if _, err := fmt.Fprintf(w, "missing: %s: %s; only the hours that it replicated to other nodes are included\n", node, r.Missing[node]); err != nil {
 			return err

@@ -9,14 +9,14 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func newBudget(t *target) *cobra.Command {
+func newBudget(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "budget", Short: "Show monthly budgets and current spending", Args: exactly(),
+		Use: "budget", Short: "Show monthly budgets and current spending", Args: exactArgs(),
 		Long: "Budget lists this month's function and account budgets, with the spending of all nodes so far.\n" +
 			"Declare budgets in the manifest, as described in docs/bill.md.",
 		Example: "  perigee budget",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -25,13 +25,13 @@ func newBudget(t *target) *cobra.Command {
 				return err
 			}
 			out := newTable("BUDGET", "MONTH", "AMOUNT", "SPENT", "%", "THEN")
-			out.none = "no budgets are visible to this key"
+			out.emptyMessage = "no budgets are visible to this key"
 			for _, s := range states {
 				amount := s.Terms.Amount.Float()
-				out.row(s.Budget, s.Month, string(s.Terms.Amount), strconv.FormatFloat(s.Spent, 'f', 6, 64),
+				out.addRow(s.Budget, s.Month, string(s.Terms.Amount), strconv.FormatFloat(s.Spent, 'f', 6, 64),
 					strconv.FormatFloat(100*s.Spent/amount, 'f', 1, 64), cmp.Or(s.Terms.Then, perigee.BudgetStop))
 			}
-			return t.print(cmd, states, out)
+			return t.printTable(cmd, states, out)
 		},
 	}
 }

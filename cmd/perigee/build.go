@@ -16,10 +16,10 @@ import (
 	"github.com/perigee-edge/perigee/runtime/snapshot"
 )
 
-func newBuild(t *target) *cobra.Command {
+func newBuild(t *clusterTarget) *cobra.Command {
 	var out string
 	c := &cobra.Command{
-		Use: "build FILE", Short: "Build a portable WebAssembly component from JavaScript or TypeScript", Args: exactly("FILE"),
+		Use: "build FILE", Short: "Build a portable WebAssembly component from JavaScript or TypeScript", Args: exactArgs("FILE"),
 		Long: "Build a component that runs on wasmtime serve and other wasi:http 0.2 hosts. The program's top-level code runs\n" +
 			"once during the build, with an empty environment. You do not need this command to deploy to Perigee.\n\n" +
 			"Other hosts lack Perigee's services for most cryptography, node:zlib, TCP sockets and Intl. The build prints a\n" +
@@ -27,7 +27,7 @@ func newBuild(t *target) *cobra.Command {
 		Example: "  perigee build app.ts -o app.wasm\n  wasmtime serve -S cli app.wasm",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !source.IsJavaScript(args[0]) {
-				return usagef("%s is not a JavaScript or TypeScript file; docs/languages.md explains how to build components in other languages", args[0])
+				return usageErrorf("%s is not a JavaScript or TypeScript file; docs/languages.md explains how to build components in other languages", args[0])
 			}
 			if out == "" {
 				out = strings.TrimSuffix(filepath.Base(args[0]), filepath.Ext(args[0])) + ".wasm"
@@ -43,7 +43,7 @@ func newBuild(t *target) *cobra.Command {
 				File string        `json:"file"`
 				Size perigee.Bytes `json:"size"`
 			}{out, perigee.Bytes(len(wasm))}
-			return t.say(cmd, made, "built %s (%s)\n", out, size(made.Size))
+			return t.printResult(cmd, made, "built %s (%s)\n", out, formatSize(made.Size))
 		},
 	}
 	c.Flags().StringVarP(&out, "output", "o", "", "write to this `FILE`; default: the name of the source with .wasm")

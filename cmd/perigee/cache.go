@@ -8,11 +8,11 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func newCache(t *target) *cobra.Command {
-	return group("cache", "Manage the response cache", newCachePurge(t))
+func newCache(t *clusterTarget) *cobra.Command {
+	return newCommandGroup("cache", "Manage the response cache", newCachePurge(t))
 }
 
-func newCachePurge(t *target) *cobra.Command {
+func newCachePurge(t *clusterTarget) *cobra.Command {
 	var m perigee.PurgeMatch
 	c := &cobra.Command{
 		Use: "purge", Short: "Remove cached responses from all gateways", Args: cobra.NoArgs,
@@ -25,11 +25,11 @@ func newCachePurge(t *target) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			switch m.Host = strings.TrimSuffix(strings.ToLower(m.Host), "."); {
 			case m == perigee.PurgeMatch{}:
-				return usagef("specify what to purge: --tag, --host or --function")
+				return usageErrorf("specify what to purge: --tag, --host or --function")
 			case strings.Contains(m.Tag, ","):
-				return usagef("--tag %q: a tag cannot contain commas; purge one at a time", m.Tag)
+				return usageErrorf("--tag %q: a tag cannot contain commas; purge one at a time", m.Tag)
 			}
-			p, err := t.signer(cmd.Context())
+			p, err := t.signingClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -42,7 +42,7 @@ func newCachePurge(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return t.say(cmd, ack, "purged; recorded on %s, other gateways apply the purge within seconds\n", joined(ack.Stored))
+			return t.printResult(cmd, ack, "purged; recorded on %s, other gateways apply the purge within seconds\n", joinWithCommas(ack.Stored))
 		},
 	}
 	c.Flags().StringVar(&m.Tag, "tag", "", "purge responses whose Cache-Tag header contains this `TAG`")

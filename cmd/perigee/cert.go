@@ -14,18 +14,18 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-func newCert(t *target) *cobra.Command {
-	return group("cert", "Manage TLS certificates", newCertLs(t), newCertRenew(t), newCertImport(t), newCertCA(t))
+func newCert(t *clusterTarget) *cobra.Command {
+	return newCommandGroup("cert", "Manage TLS certificates", newCertLs(t), newCertRenew(t), newCertImport(t), newCertCA(t))
 }
 
-func newCertLs(t *target) *cobra.Command {
+func newCertLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List hosts and their certificates", Args: exactly(),
+		Use: "ls", Short: "List hosts and their certificates", Args: exactArgs(),
 		Long: "Ls shows whether each host's certificate comes from a public CA or from the cluster's own CA, when\n" +
 			"it expires, and why its last order failed, if it did.",
 		Example: "  perigee cert ls",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -37,16 +37,16 @@ func newCertLs(t *target) *cobra.Command {
 			for _, c := range list {
 				expires := ""
 				if !c.Expires.IsZero() {
-					expires = fmt.Sprintf("%s (%s)", c.Expires.Format(time.DateOnly), days(time.Until(c.Expires)))
+					expires = fmt.Sprintf("%s (%s)", c.Expires.Format(time.DateOnly), formatTimeLeft(time.Until(c.Expires)))
 				}
-				out.row(c.Host, c.From+" CA", expires, certState(&c))
+				out.addRow(c.Host, c.From+" CA", expires, describeCertStatus(&c))
 			}
-			return t.print(cmd, list, out)
+			return t.printTable(cmd, list, out)
 		},
 	}
 }
 
-func days(d time.Duration) string {
+func formatTimeLeft(d time.Duration) string {
 	switch {
 	case d < 0:
 		return "over"
@@ -56,8 +56,8 @@ func days(d time.Duration) string {
 	return fmt.Sprintf("%d days", int(d.Hours())/24)
 }
 
-// certState describes a certificate's order or distribution status.
-func certState(c *node.CertStatus) string {
+// describeCertStatus describes a certificate's order or distribution status.
+func describeCertStatus(c *node.CertStatus) string {
 	switch {
 	case c.Running:
 		return "being ordered by " + string(c.Issuer)
@@ -72,12 +72,12 @@ func certState(c *node.CertStatus) string {
 	return "-"
 }
 
-func newCertRenew(t *target) *cobra.Command {
+func newCertRenew(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "renew HOST", Short: "Order a new certificate for a host now", Args: exactly("HOST"),
+		Use: "renew HOST", Short: "Order a new certificate for a host now", Args: exactArgs("HOST"),
 		Example: "  perigee cert renew shop.example.com",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -90,9 +90,9 @@ func newCertRenew(t *target) *cobra.Command {
 	}
 }
 
-func newCertImport(t *target) *cobra.Command {
+func newCertImport(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "import HOST CHAIN KEY", Short: "Import an existing certificate and private key", Args: exactly("HOST", "CHAIN", "KEY"),
+		Use: "import HOST CHAIN KEY", Short: "Import an existing certificate and private key", Args: exactArgs("HOST", "CHAIN", "KEY"),
 		Long: "Import encrypts a certificate and its key for the nodes that serve the host. The files can be PEM or\n" +
 			"DER, in either order. If one file contains both, give it twice. HOST can be a wildcard such as\n" +
 			"\"*.example.com\".\n\n" +
@@ -109,7 +109,7 @@ func newCertImport(t *target) *cobra.Command {
 					return err
 				}
 			}
-			chain, key, err := files.pair()
+			chain, key, err := files.chainAndKey()
 			if err != nil {
 				return fmt.Errorf("%s: %w", strings.Join(args[1:], ", "), err)
 			}
@@ -118,10 +118,10 @@ func newCertImport(t *target) *cobra.Command {
 					"know only root CAs can't verify it; import the file with the whole chain (fullchain.pem)\n", args[1], issuer)
 			}
 			in := node.CertImport{Host: args[0]}
-			if in.Chain, in.Key, err = encode(chain, key); err != nil {
+			if in.Chain, in.Key, err = encodeCertAndKeyPEM(chain, key); err != nil {
 				return err
 			}
-			p, err := t.person(cmd.Context())
+			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
 			}

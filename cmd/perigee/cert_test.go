@@ -98,8 +98,8 @@ func TestCertFiles(t *testing.T) {
 		if err == nil {
 			var chain []*x509.Certificate
 			var key crypto.Signer
-			if chain, key, err = files.pair(); err == nil {
-				if certs, private, err := encode(chain, key); err != nil {
+			if chain, key, err = files.chainAndKey(); err == nil {
+				if certs, private, err := encodeCertAndKeyPEM(chain, key); err != nil {
 					t.Error(err)
 				} else if _, err := tls.X509KeyPair(certs, private); err != nil {
 					t.Errorf("%s: %v", name, err)

@@ -6,15 +6,15 @@ import (
 	"github.com/spf13/cobra"
 )
 
-func newCertCA(t *target) *cobra.Command {
+func newCertCA(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ca", Short: "Print the cluster's CA certificate for clients to trust", Args: exactly(),
+		Use: "ca", Short: "Print the cluster's CA certificate for clients to trust", Args: exactArgs(),
 		Long: "Hosts without a public certificate use one from the cluster's own CA. Install this command's output\n" +
 			"on clients that need to trust those hosts. A year before the CA certificate expires,\n" +
 			"`perigee status` warns you and this command prints its successor, which has the same key.",
 		Example: "  perigee cert ca > perigee-ca.pem\n  curl --cacert perigee-ca.pem https://hello.perigee.internal/",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -22,7 +22,7 @@ func newCertCA(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if t.json {
+			if t.jsonOutput {
 				return printJSON(cmd.OutOrStdout(), ca)
 			}
 			_, err = fmt.Fprint(cmd.OutOrStdout(), ca.Certificate)

@@ -82,8 +82,8 @@ func (f *certFiles) addDER(name string, der []byte) error {
 	return fmt.Errorf("%s contains neither a certificate nor a key of a type that TLS supports", name)
 }
 
-// pair returns a private key and its certificate chain, leaf first.
-func (f *certFiles) pair() (chain []*x509.Certificate, key crypto.Signer, err error) {
+// chainAndKey returns a private key and its certificate chain, leaf first.
+func (f *certFiles) chainAndKey() (chain []*x509.Certificate, key crypto.Signer, err error) {
 	if len(f.certs) == 0 {
 		return nil, nil, errors.New("the files hold no certificate")
 	}
@@ -114,8 +114,8 @@ func (f *certFiles) pair() (chain []*x509.Certificate, key crypto.Signer, err er
 	return append(chain, rest...), key, nil // the rest may be cross-signed certificates
 }
 
-// encode returns a chain and its key as PEM.
-func encode(chain []*x509.Certificate, key crypto.Signer) (certs, private []byte, err error) {
+// encodeCertAndKeyPEM returns a chain and its key as PEM.
+func encodeCertAndKeyPEM(chain []*x509.Certificate, key crypto.Signer) (certs, private []byte, err error) {
 	for _, c := range chain {
 		certs = append(certs, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})...)
 	}

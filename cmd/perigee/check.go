@@ -28,10 +28,10 @@ type checkResult struct {
 	Warnings []string        `json:"warnings,omitempty"`
 	Report   *runtime.Report `json:"report,omitempty"`
 
-	inspect func(wasm []byte) (runtime.Report, error)
+	inspectModule func(wasm []byte) (runtime.Report, error)
 }
 
-func newCheck(t *target) *cobra.Command {
+func newCheck(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
 		Use: "check [DIR|FILE…]", Short: "Validate a function without a cluster",
 		Long: "Check a project directory, a JavaScript, TypeScript or Python file, a manifest (.toml) or a\n" +
@@ -44,36 +44,36 @@ func newCheck(t *target) *cobra.Command {
 				args = []string{"."}
 			}
 			all := []checkResult{}
-			admit, err := admitCommand()
+			admit, err := moduleCompilerCommand()
 			if err != nil {
 				return err
 			}
 			out := newTable("PATH", "RESULT")
 			ok := true
 			for _, path := range args {
-				c := check(cmd.Context(), admit, path)
+				c := checkPath(cmd.Context(), admit, path)
 				all = append(all, c)
 				ok = ok && c.OK
-				c.print(out)
+				c.addRows(out)
 			}
-			if err := t.print(cmd, all, out); err != nil {
+			if err := t.printTable(cmd, all, out); err != nil {
 				return err
 			}
 			if !ok {
-				return errReported
+				return errAlreadyPrinted
 			}
 			return nil
 		},
 	}
 }
 
-// print adds a row for each problem and warning, and an "accepted" row if there are no problems.
-func (c checkResult) print(out *table) {
+// addRows adds a row for each problem and warning, and an "accepted" row if there are no problems.
+func (c checkResult) addRows(out *table) {
 	lines := []string{"accepted"}
 	if c.Report != nil {
 		r := c.Report
-		lines[0] = fmt.Sprintf("accepted: %s, %s, %d functions, %s of initial memory, %s of machine code in %.1f s", r.ABI, size(r.Size), r.Functions, size(r.MemoryMin), size(r.Compiled), float64(r.Compile)/1e3)
-		if modules := importedModules(r.Imports); modules != "" {
+		lines[0] = fmt.Sprintf("accepted: %s, %s, %d functions, %s of initial memory, %s of machine code in %.1f s", r.ABI, formatSize(r.Size), r.Functions, formatSize(r.MemoryMin), formatSize(r.Compiled), float64(r.Compile)/1e3)
+		if modules := summarizeImports(r.Imports); modules != "" {
 			lines = append(lines, "imports: "+modules)
 		}
 	}
@@ -88,13 +88,13 @@ func (c checkResult) print(out *table) {
 	}
 	path := c.Path
 	for _, line := range lines {
-		out.row(path, line)
+		out.addRow(path, line)
 		path = ""
 	}
 }
 
-// importedModules counts the imported functions for each host module or WASI 0.2 package.
-func importedModules(imports []string) string {
+// summarizeImports counts the imported functions for each host module or WASI 0.2 package.
+func summarizeImports(imports []string) string {
 	count := map[string]int{}
 	for _, im := range imports {
 		module, _, _ := strings.Cut(im, ".")
@@ -108,74 +108,74 @@ func importedModules(imports []string) string {
 	return strings.Join(out, ", ")
 }
 
-func check(ctx context.Context, admit []string, path string) checkResult {
-	c := checkResult{Path: path, inspect: func(wasm []byte) (runtime.Report, error) { return runtime.Inspect(ctx, admit, wasm) }}
+func checkPath(ctx context.Context, admit []string, path string) checkResult {
+	c := checkResult{Path: path, inspectModule: func(wasm []byte) (runtime.Report, error) { return runtime.Inspect(ctx, admit, wasm) }}
 	info, err := os.Stat(path)
 	switch {
 	case err != nil && pyproject.IsReference(path):
-		c.project(path)
+		c.checkProject(path)
 	case err != nil:
-		c.fail(err)
+		c.addProblem(err)
 	case info.IsDir() || project.IsSourceFile(path):
-		c.project(path)
+		c.checkProject(path)
 	case project.IsSharedConfig(path):
-		c.project(filepath.Dir(path))
+		c.checkProject(filepath.Dir(path))
 	case !info.Mode().IsRegular():
-		c.fail(fmt.Errorf("%s is not a regular file", path))
+		c.addProblem(fmt.Errorf("%s is not a regular file", path))
 	case strings.EqualFold(filepath.Ext(path), ".toml"):
-		c.manifestFile(path)
+		c.checkManifestFile(path)
 	case info.Size() > int64(bundle.MaxWasm):
-		c.fail(fmt.Errorf("%s has %d bytes: the limit for a module is %s", path, info.Size(), bundle.MaxWasm))
+		c.addProblem(fmt.Errorf("%s has %d bytes: the limit for a module is %s", path, info.Size(), bundle.MaxWasm))
 	default:
 		if b, err := os.ReadFile(path); err != nil {
-			c.fail(err)
+			c.addProblem(err)
 		} else {
-			c.module(b)
+			c.checkModule(b)
 		}
 	}
 	c.OK = len(c.Problems) == 0
 	return c
 }
 
-func (c *checkResult) project(path string) {
+func (c *checkResult) checkProject(path string) {
 	p, err := project.Load(path, project.Options{})
 	if err != nil {
-		c.fail(err)
+		c.addProblem(err)
 		return
 	}
 	m := p.Manifest
-	c.manifest(m)
+	c.checkManifest(m)
 	archive, err := p.Pack(nil)
 	if err != nil {
 		if m.Build != "" && !exists(filepath.Join(p.Dir, m.Wasm)) {
 			err = fmt.Errorf("%w; its build command is %q", err, m.Build)
 		}
-		c.fail(err)
+		c.addProblem(err)
 		return
 	}
 	c.Warnings = append(c.Warnings, archive.Notes...)
 	if m.Source == "" {
-		c.module(archive.Wasm)
+		c.checkModule(archive.Wasm)
 	}
 }
 
-func (c *checkResult) manifestFile(path string) {
+func (c *checkResult) checkManifestFile(path string) {
 	b, err := os.ReadFile(path)
 	if err != nil {
-		c.fail(err)
+		c.addProblem(err)
 		return
 	}
 	m, err := bundle.ParseManifest(path, b)
 	if err != nil {
-		c.fail(err)
+		c.addProblem(err)
 		return
 	}
-	c.manifest(m)
+	c.checkManifest(m)
 }
 
-func (c *checkResult) manifest(m *perigee.Manifest) {
+func (c *checkResult) checkManifest(m *perigee.Manifest) {
 	if err := placement.Check(m.Name, &m.Placement, nil); err != nil {
-		c.fail(placementError("", err))
+		c.addProblem(placementError("", err))
 	} else if err := placement.Check(m.Name, &m.Placement, perigee.BuiltinRegions()); err != nil {
 		for line := range strings.SplitSeq(placementError("", err).Error(), "\n") {
 			c.Warnings = append(c.Warnings, line+" (checked against the built-in regions: `perigee plan` uses the cluster's own)")
@@ -187,18 +187,18 @@ func (c *checkResult) manifest(m *perigee.Manifest) {
 	}
 }
 
-func (c *checkResult) module(wasm []byte) {
-	report, err := c.inspect(wasm)
+func (c *checkResult) checkModule(wasm []byte) {
+	report, err := c.inspectModule(wasm)
 	if err != nil {
-		c.Problems = append(c.Problems, moduleProblem(err))
+		c.Problems = append(c.Problems, formatModuleError(err))
 		return
 	}
 	c.Report = &report
 	c.Warnings = append(c.Warnings, report.Warnings...)
 }
 
-// moduleProblem describes why a module failed inspection. The report already labels each problem as refused.
-func moduleProblem(err error) string {
+// formatModuleError describes why a module failed inspection. The report already labels each problem as refused.
+func formatModuleError(err error) string {
 	var refused *runtime.ErrRefused
 	switch {
 	case !errors.As(err, &refused):
@@ -209,7 +209,7 @@ func moduleProblem(err error) string {
 	return refused.Rule + ": " + refused.Detail
 }
 
-// fail records each line of an error as a problem.
-func (c *checkResult) fail(err error) {
+// addProblem records each line of an error as a problem.
+func (c *checkResult) addProblem(err error) {
 	c.Problems = append(c.Problems, strings.Split(err.Error(), "\n")...)
 }

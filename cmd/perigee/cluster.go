@@ -12,26 +12,26 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-const rootKey = "root.pem"
+const rootCAFile = "root.pem"
 
-func newCluster(t *target) *cobra.Command {
-	return group("cluster", "Create a cluster", newClusterInit(t))
+func newCluster(t *clusterTarget) *cobra.Command {
+	return newCommandGroup("cluster", "Create a cluster", newClusterInit(t))
 }
 
-func newClusterInit(t *target) *cobra.Command {
+func newClusterInit(t *clusterTarget) *cobra.Command {
 	var dir, zone, domain, region, id string
 	var labels map[string]string
-	var set settings
+	var set nodeConfigFlags
 	c := &cobra.Command{
 		Use: "init --region REGION", Short: "Create a cluster with this machine as its first node",
 		Long: "Init writes node.toml, the operator key, the root CA and the first node's data directory, then\n" +
 			"exits. Run `perigee region ls --builtin` to list the available regions.\n\n" +
-			settingsHelp,
+			nodeConfigFlagsHelp,
 		Example: "  perigee cluster init --region fra\n  perigee cluster init --region fra --domain fn.example.com --advertise 203.0.113.7:7443",
-		Args:    exactly(),
+		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if region == "" {
-				return usagef("--region is missing: specify this machine's region, for example --region fra")
+				return usageErrorf("--region is missing: specify this machine's region, for example --region fra")
 			}
 			if _, ok := perigee.BuiltinRegions().Lookup(perigee.Region(region)); !ok {
 				return fmt.Errorf("there is no region %q: `perigee region ls --builtin` lists the regions available "+
@@ -46,7 +46,7 @@ func newClusterInit(t *target) *cobra.Command {
 			}); err != nil {
 				return err
 			}
-			return m.report(t, cmd)
+			return m.printSummary(t, cmd)
 		},
 	}
 	f := c.Flags()
@@ -54,9 +54,9 @@ func newClusterInit(t *target) *cobra.Command {
 	f.StringVar(&dir, "dir", ".", "`DIR` in which to create the files")
 	f.StringVar(&id, "id", "", "node `ID` (default: the region and a number)")
 	f.StringVar(&zone, "zone", "", "availability `ZONE` of this machine within its region")
-	labelFlag(f, &labels)
+	addLabelFlag(f, &labels)
 	f.StringVar(&domain, "domain", node.DefaultDomain, "`DOMAIN` for the default host names of functions, NAME.DOMAIN")
-	set.add(f)
+	set.register(f)
 	return c
 }
 
@@ -73,12 +73,12 @@ type clusterFiles struct {
 }
 
 func newClusterFiles(dir, region string) clusterFiles {
-	return clusterFiles{Region: region, Config: filepath.Join(dir, localConfig), OperatorKey: filepath.Join(dir, operatorKey), Root: filepath.Join(dir, rootKey), Data: filepath.Join(dir, "data")}
+	return clusterFiles{Region: region, Config: filepath.Join(dir, localConfigFile), OperatorKey: filepath.Join(dir, operatorKeyFile), Root: filepath.Join(dir, rootCAFile), Data: filepath.Join(dir, "data")}
 }
 
 // write creates the cluster and its files. It never overwrites a file.
-func (m *clusterFiles) write(set *settings, found node.FoundConfig) error {
-	if err := m.begin(m.Config, m.OperatorKey, m.Root); err != nil {
+func (m *clusterFiles) write(set *nodeConfigFlags, found node.FoundConfig) error {
+	if err := m.prepareDir(m.Config, m.OperatorKey, m.Root); err != nil {
 		return err
 	}
 	founded, err := node.Found(found)
@@ -88,11 +88,11 @@ func (m *clusterFiles) write(set *settings, found node.FoundConfig) error {
 	if err := identity.SaveKey(m.OperatorKey, founded.Operator); err != nil {
 		return err
 	}
-	return m.save(set, founded)
+	return m.saveCAAndConfig(set, founded)
 }
 
-// begin creates the directory and checks that none of the files exists.
-func (m *clusterFiles) begin(files ...string) error {
+// prepareDir creates the directory and checks that none of the files exists.
+func (m *clusterFiles) prepareDir(files ...string) error {
 	if err := os.MkdirAll(filepath.Dir(m.Config), 0o700); err != nil {
 		return err
 	}
@@ -104,29 +104,29 @@ func (m *clusterFiles) begin(files ...string) error {
 	return nil
 }
 
-// save writes the root CA and node.toml.
-func (m *clusterFiles) save(set *settings, founded *node.Founded) error {
+// saveCAAndConfig writes the root CA and node.toml.
+func (m *clusterFiles) saveCAAndConfig(set *nodeConfigFlags, founded *node.Founded) error {
 	if err := identity.SaveSecret(m.Root, founded.Root); err != nil {
 		return err
 	}
 	m.Cluster, m.Node, m.Next = founded.Cluster, founded.Node, "perigee node run"
-	if m.Config != localConfig {
+	if m.Config != localConfigFile {
 		m.Next += " --config " + m.Config
 	}
 	return set.write(m.Config)
 }
 
-func (m *clusterFiles) report(t *target, cmd *cobra.Command) error {
-	if t.json {
+func (m *clusterFiles) printSummary(t *clusterTarget, cmd *cobra.Command) error {
+	if t.jsonOutput {
 		return printJSON(cmd.OutOrStdout(), m)
 	}
 	w := cmd.OutOrStdout()
 	fmt.Fprintf(w, "cluster %s created; this machine is its first node, %s in %s\n\n", m.Cluster, m.Node, m.Region)
 	out := &table{}
-	out.row("  "+m.Config, "this node's settings")
-	out.row("  "+m.OperatorKey, "the operator key: grants full control of the cluster")
-	out.row("  "+m.Root, "the root CA: needed to sign a new intermediate CA")
-	out.row("  "+m.Data, "the node's own key, certificate and state")
+	out.addRow("  "+m.Config, "this node's settings")
+	out.addRow("  "+m.OperatorKey, "the operator key: grants full control of the cluster")
+	out.addRow("  "+m.Root, "the root CA: needed to sign a new intermediate CA")
+	out.addRow("  "+m.Data, "the node's own key, certificate and state")
 	if err := out.write(w); err != nil {
 		return err
 	}
@@ -134,6 +134,6 @@ func (m *clusterFiles) report(t *target, cmd *cobra.Command) error {
 back up %s and %s now, then take %s off this machine
 next: %s
 then, for each further machine: perigee token create --region REGION
-`, operatorKey, rootKey, rootKey, m.Next)
+`, operatorKeyFile, rootCAFile, rootCAFile, m.Next)
 	return err
 }

@@ -28,12 +28,12 @@ type clusterContext struct {
 }
 
 const (
-	contextFile = "context.json"
-	contextKey  = "key.pem"
+	contextFile    = "context.json"
+	contextKeyFile = "key.pem"
 )
 
-// home returns the directory for contexts: PERIGEE_HOME, or "perigee" in the user's configuration directory.
-func home() (string, error) {
+// configHomeDir returns the directory for contexts: PERIGEE_HOME, or "perigee" in the user's configuration directory.
+func configHomeDir() (string, error) {
 	if h := os.Getenv("PERIGEE_HOME"); h != "" {
 		return h, nil
 	}
@@ -45,7 +45,7 @@ func home() (string, error) {
 }
 
 func contextDir(name string) (string, error) {
-	h, err := home()
+	h, err := configHomeDir()
 	if err != nil {
 		return "", err
 	}
@@ -60,7 +60,7 @@ func (c clusterContext) keyPath() string {
 	if err != nil {
 		return "" // the name is invalid
 	}
-	return filepath.Join(dir, contextKey)
+	return filepath.Join(dir, contextKeyFile)
 }
 
 // saveContext stores a login. It replaces any context of that name, including its key.
@@ -77,7 +77,7 @@ func saveContext(name string, in *node.LoggedIn) error {
 		return err
 	}
 	defer os.RemoveAll(made)
-	if err := identity.SaveKey(filepath.Join(made, contextKey), in.Key); err != nil {
+	if err := identity.SaveKey(filepath.Join(made, contextKeyFile), in.Key); err != nil {
 		return err
 	}
 	c := clusterContext{Name: name, Cluster: in.Cluster, Role: string(in.Role), Addrs: in.Addrs, Genesis: in.Genesis}
@@ -127,7 +127,7 @@ func loadContext(name string) (c clusterContext, err error) {
 }
 
 func useContext(name string) error {
-	h, err := home()
+	h, err := configHomeDir()
 	if err != nil {
 		return err
 	}
@@ -135,7 +135,7 @@ func useContext(name string) error {
 }
 
 func currentContext() (string, error) {
-	h, err := home()
+	h, err := configHomeDir()
 	if err != nil {
 		return "", err
 	}
@@ -143,8 +143,8 @@ func currentContext() (string, error) {
 	return strings.TrimSpace(string(strict.Text(b))), err
 }
 
-func newContext(t *target) *cobra.Command {
-	return group("context", "Switch between the clusters that you have logged in to", newContextLs(t), newContextUse(t))
+func newContext(t *clusterTarget) *cobra.Command {
+	return newCommandGroup("context", "Switch between the clusters that you have logged in to", newContextLs(t), newContextUse(t))
 }
 
 // listedContext is an entry in the output of `perigee context ls`.
@@ -157,9 +157,9 @@ type listedContext struct {
 	Error   string            `json:"error,omitempty"` // why the context is unusable
 }
 
-func newContextLs(t *target) *cobra.Command {
+func newContextLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List saved contexts", Args: exactly(),
+		Use: "ls", Short: "List saved contexts", Args: exactArgs(),
 		Example: "  perigee context ls",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			list, err := listContexts()
@@ -167,7 +167,7 @@ func newContextLs(t *target) *cobra.Command {
 				return err
 			}
 			out := newTable("CURRENT", "NAME", "CLUSTER", "ROLE", "NODES")
-			out.none = "no contexts: `perigee login TOKEN` creates one"
+			out.emptyMessage = "no contexts: `perigee login TOKEN` creates one"
 			for _, c := range list {
 				mark, nodes := "", strings.Join(c.Addrs, " ")
 				if c.Current {
@@ -176,15 +176,15 @@ func newContextLs(t *target) *cobra.Command {
 				if c.Error != "" {
 					nodes = c.Error
 				}
-				out.row(mark, c.Name, string(c.Cluster), c.Role, nodes)
+				out.addRow(mark, c.Name, string(c.Cluster), c.Role, nodes)
 			}
-			return t.print(cmd, list, out)
+			return t.printTable(cmd, list, out)
 		},
 	}
 }
 
 func listContexts() ([]listedContext, error) {
-	h, err := home()
+	h, err := configHomeDir()
 	if err != nil {
 		return nil, err
 	}
@@ -209,9 +209,9 @@ func listContexts() ([]listedContext, error) {
 	return list, nil
 }
 
-func newContextUse(t *target) *cobra.Command {
+func newContextUse(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "use NAME", Short: "Select the default context", Args: exactly("NAME"),
+		Use: "use NAME", Short: "Select the default context", Args: exactArgs("NAME"),
 		Example: "  perigee context use production",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := loadContext(args[0])
@@ -221,19 +221,19 @@ func newContextUse(t *target) *cobra.Command {
 			if err := useContext(c.Name); err != nil {
 				return err
 			}
-			return t.say(cmd, listedContext{Name: c.Name, Current: true, Cluster: c.Cluster, Role: c.Role, Addrs: c.Addrs},
-				"commands now go to cluster %s, as %s%s\n", c.Cluster, c.Role, precedenceNote())
+			return t.printResult(cmd, listedContext{Name: c.Name, Current: true, Cluster: c.Cluster, Role: c.Role, Addrs: c.Addrs},
+				"commands now go to cluster %s, as %s%s\n", c.Cluster, c.Role, contextOverrideNote())
 		},
 	}
 }
 
-// precedenceNote returns a note if the environment or a node.toml takes precedence over the current context.
-func precedenceNote() string {
+// contextOverrideNote returns a note if the environment or a node.toml takes precedence over the current context.
+func contextOverrideNote() string {
 	switch {
-	case os.Getenv(contextEnv) != "":
-		return fmt.Sprintf(" (but %s=%s takes precedence)", contextEnv, os.Getenv(contextEnv))
-	case exists(localConfig):
-		return fmt.Sprintf(" (but in this directory %s takes precedence)", localConfig)
+	case os.Getenv(contextEnvVar) != "":
+		return fmt.Sprintf(" (but %s=%s takes precedence)", contextEnvVar, os.Getenv(contextEnvVar))
+	case exists(localConfigFile):
+		return fmt.Sprintf(" (but in this directory %s takes precedence)", localConfigFile)
 	}
 	return ""
 }

@@ -14,18 +14,18 @@ import (
 	"github.com/perigee-edge/perigee/schedule"
 )
 
-func newCron(t *target) *cobra.Command {
-	return group("cron", "Manage scheduled runs", newCronLs(t), newCronRun(t))
+func newCron(t *clusterTarget) *cobra.Command {
+	return newCommandGroup("cron", "Manage scheduled runs", newCronLs(t), newCronRun(t))
 }
 
-func newCronLs(t *target) *cobra.Command {
+func newCronLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls [FUNCTION]", Short: "List schedules with their recent and next runs", Args: atMost(1),
+		Use: "ls [FUNCTION]", Short: "List schedules with their recent and next runs", Args: maxArgs(1),
 		Long: "List the schedules of one function or of all functions. LAST shows the time and response status of recent\n" +
 			"runs, newest first. See docs/triggers.md for how to declare a schedule.",
 		Example: "  perigee cron ls digest",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -34,24 +34,24 @@ func newCronLs(t *target) *cobra.Command {
 				return err
 			}
 			out := newTable("FUNCTION", "CRON", "ZONE", "PATH", "NEXT", "LAST")
-			out.none = "no function has a schedule"
+			out.emptyMessage = "no function has a schedule"
 			for _, s := range list {
 				var last []string
 				for _, run := range s.Runs {
-					last = append(last, run.Slot.Format("01-02 15:04")+" "+runStatus(&run))
+					last = append(last, run.Slot.Format("01-02 15:04")+" "+formatRunStatus(&run))
 				}
 				if s.Trouble != "" {
 					last = append(last, s.Trouble)
 				}
-				out.row(s.Function, s.Cron, cmp.Or(s.Zone, "UTC"), cmp.Or(s.Path, "/"), s.Next.Format("2006-01-02 15:04 MST"), cmp.Or(strings.Join(last, ", "), "-"))
+				out.addRow(s.Function, s.Cron, cmp.Or(s.Zone, "UTC"), cmp.Or(s.Path, "/"), s.Next.Format("2006-01-02 15:04 MST"), cmp.Or(strings.Join(last, ", "), "-"))
 			}
-			return t.print(cmd, list, out)
+			return t.printTable(cmd, list, out)
 		},
 	}
 }
 
-// runStatus describes the state of a run.
-func runStatus(r *schedule.Run) string {
+// formatRunStatus describes the state of a run.
+func formatRunStatus(r *schedule.Run) string {
 	switch {
 	case !r.Ended.IsZero():
 		return fmt.Sprint(r.Status)
@@ -63,15 +63,15 @@ func runStatus(r *schedule.Run) string {
 	return "running"
 }
 
-func newCronRun(t *target) *cobra.Command {
+func newCronRun(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "run FUNCTION PATH", Short: "Run a scheduled handler now", Args: exactly("FUNCTION", "PATH"),
+		Use: "run FUNCTION PATH", Short: "Run a scheduled handler now", Args: exactArgs("FUNCTION", "PATH"),
 		Long: "Send a cron request to a path of a function and print the response, as `perigee invoke` does. The path\n" +
 			"does not need to have a schedule. The request does not affect scheduled runs, and\n" +
 			"`perigee cron ls` does not list it.",
 		Example: "  perigee cron run digest /nightly",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.residentClient(cmd.Context(), args[0])
+			p, err := t.clientInsideResidency(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}

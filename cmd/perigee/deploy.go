@@ -22,17 +22,17 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// settleTime is how long a new record may take to appear in the View of the node that wrote it.
-const settleTime = 2 * time.Second
+// recordVisibilityTimeout is how long a new record may take to appear in the View of the node that wrote it.
+const recordVisibilityTimeout = 2 * time.Second
 
-func newDeploy(t *target) *cobra.Command {
+func newDeploy(t *clusterTarget) *cobra.Command {
 	var until string
 	var timeout time.Duration
 	var opt node.DeployOptions
 	var noBuild, dry bool
 	var name string
 	c := &cobra.Command{
-		Use: "deploy [DIR|FILE]", Short: "Deploy a directory or source file", Args: atMost(1),
+		Use: "deploy [DIR|FILE]", Short: "Deploy a directory or source file", Args: maxArgs(1),
 		Long: "Deploy runs the manifest's build command, validates the function and uploads a revision signed with\n" +
 			"your key. One node compiles it and another stores a copy before it goes live. The command then waits\n" +
 			"until the planned replicas are warm, which means loaded and ready to serve.\n\n" +
@@ -50,30 +50,30 @@ func newDeploy(t *target) *cobra.Command {
 			"  perigee deploy --wait fra                    # wait only for Frankfurt\n" +
 			"  perigee deploy --if-revision 3f9a1b2c4d5e    # fail if another revision is live",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			ctx, dir := cmd.Context(), dirOf(args)
-			wait, err := parseWait(until, timeout)
+			ctx, dir := cmd.Context(), pathArgOrDot(args)
+			wait, err := parseWaitFlag(until, timeout)
 			if err != nil {
 				return err
 			}
-			if err := checkOptions(&opt); err != nil {
+			if err := checkDeployOptions(&opt); err != nil {
 				return err
 			}
 			if dry {
-				return dryRun(t, cmd, dir, name, !noBuild)
+				return runDeployDryRun(t, cmd, dir, name, !noBuild)
 			}
 			if _, err := loadProject(dir, nil); err != nil && name == "" { // fail early, before connecting to the cluster
 				return err
 			}
-			p, err := t.signer(ctx)
+			p, err := t.signingClient(ctx)
 			if err != nil {
 				return err
 			}
 			// Report problems before the build, which can take minutes.
-			m, live, plan, err := planned(ctx, p, opt, dir, name, cmd.ErrOrStderr())
+			m, live, plan, err := planDeploy(ctx, p, opt, dir, name, cmd.ErrOrStderr())
 			if err != nil {
 				return err
 			}
-			if namedAfterFile(dir) && name == "" && live != nil {
+			if isNamedAfterFile(dir) && name == "" && live != nil {
 				if err := checkDeploySource(p.Cluster, m.Name, dir); err != nil {
 					return err
 				}
@@ -84,7 +84,7 @@ func newDeploy(t *target) *cobra.Command {
 			if err := checkSecrets(ctx, p, m, dir); err != nil {
 				return err
 			}
-			built, archive, err := pack(ctx, dir, project.Options{Name: m.Name}, !noBuild, cmd.ErrOrStderr())
+			built, archive, err := buildBundle(ctx, dir, project.Options{Name: m.Name}, !noBuild, cmd.ErrOrStderr())
 			if errors.As(err, new(*exec.ExitError)) {
 				return fmt.Errorf("%w: fix the build, or skip it with --no-build", err)
 			}
@@ -92,7 +92,7 @@ func newDeploy(t *target) *cobra.Command {
 				return err
 			}
 			if name != "" {
-				if err := rehostRoutes(ctx, p, built.Manifest, dir, cmd.ErrOrStderr()); err != nil {
+				if err := moveRoutesToDefaultHost(ctx, p, built.Manifest, dir, cmd.ErrOrStderr()); err != nil {
 					return err
 				}
 			}
@@ -100,7 +100,7 @@ func newDeploy(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if namedAfterFile(dir) {
+			if isNamedAfterFile(dir) {
 				if err := recordDeploySource(p.Cluster, m.Name, dir); err != nil {
 					return err
 				}
@@ -108,28 +108,28 @@ func newDeploy(t *target) *cobra.Command {
 			if err := reportDeploy(t, cmd, d, status, wait); err != nil {
 				return err
 			}
-			adviseDNS(cmd.Context(), cmd.ErrOrStderr(), p, hostsOf(status))
+			printMissingDNSRecords(cmd.Context(), cmd.ErrOrStderr(), p, functionHosts(status))
 			return nil
 		},
 	}
 	f := c.Flags()
 	f.StringVar(&until, "wait", "all", "`REPLICAS` to wait for: all, a region, a group or a number; 0 does not wait, and a duration sets the timeout")
 	f.DurationVar(&timeout, "timeout", time.Minute, "maximum `DURATION` to wait for replicas")
-	optionFlags(c, &opt)
+	addDeployOptionFlags(c, &opt)
 	f.StringVar(&name, "name", "", "deploy under this `NAME` instead of the manifest's")
 	f.BoolVar(&noBuild, "no-build", false, "skip the manifest's build command")
 	f.BoolVar(&dry, "dry-run", false, "build the function and list the files that would be sent, without contacting a cluster")
 	return c
 }
 
-// pack loads, builds, packs and checks a function on the author's machine. If the project could be loaded, it is
+// buildBundle loads, builds, packs and checks a function on the author's machine. If the project could be loaded, it is
 // returned even with an error.
-func pack(ctx context.Context, path string, o project.Options, build bool, stderr io.Writer) (*project.Project, *bundle.Archive, error) {
-	return packWith(ctx, path, o, build, stderr, func(program *source.Program) error { return compilePython(ctx, program, o.Dev, stderr) })
+func buildBundle(ctx context.Context, path string, o project.Options, build bool, stderr io.Writer) (*project.Project, *bundle.Archive, error) {
+	return buildBundleWith(ctx, path, o, build, stderr, func(program *source.Program) error { return compilePython(ctx, program, o.Dev, stderr) })
 }
 
-// packWith is pack with a custom last step for a source program, which may be nil.
-func packWith(ctx context.Context, path string, o project.Options, build bool, stderr io.Writer, finish func(*source.Program) error) (*project.Project, *bundle.Archive, error) {
+// buildBundleWith is pack with a custom last step for a source program, which may be nil.
+func buildBundleWith(ctx context.Context, path string, o project.Options, build bool, stderr io.Writer, finish func(*source.Program) error) (*project.Project, *bundle.Archive, error) {
 	p, err := project.Load(path, o)
 	if err != nil {
 		return nil, nil, err
@@ -173,51 +173,51 @@ func runBuild(ctx context.Context, dir, command string, stderr io.Writer) error 
 }
 
 // deployAndWait deploys a function and polls until the requested replicas are warm or the wait times out.
-func deployAndWait(ctx context.Context, p *node.Person, opt node.DeployOptions, m *perigee.Manifest, archive *bundle.Archive, wait deployWait, show *progress) (node.Deployed, *node.FunctionStatus, error) {
-	defer show.end()
+func deployAndWait(ctx context.Context, p *node.Person, opt node.DeployOptions, m *perigee.Manifest, archive *bundle.Archive, wait replicaWaitCondition, show *progressPrinter) (node.Deployed, *node.FunctionStatus, error) {
+	defer show.clearPending()
 	body := archive.Open()
 	defer body.Close()
 	if e := engine.Find(m.Engine); e != nil {
 		opt.Engine = e.Component
 	}
-	show.pending("sending %s (%s), to be checked and compiled", m.Name, size(perigee.Bytes(archive.Size)))
+	show.showPending("sending %s (%s), to be checked and compiled", m.Name, formatSize(perigee.Bytes(archive.Size)))
 	d, err := p.DeployWith(ctx, opt, m, archive.Digest, perigee.Bytes(archive.Size), body, func(e node.DeployEvent) {
 		switch e.Step {
 		case node.StepAdmitted:
-			show.step("checked, compiled and stored on %s", e.Node)
+			show.printStep("checked, compiled and stored on %s", e.Node)
 		case node.StepAnswered:
 			warning := ""
 			if e.Failed {
 				warning = "warning: "
 			}
-			show.step("%sprobed on %s: %s", warning, e.Node, e.Detail)
+			show.printStep("%sprobed on %s: %s", warning, e.Node, e.Detail)
 		case node.StepCopied:
-			show.step("copied to %s", e.Node)
+			show.printStep("copied to %s", e.Node)
 		case node.StepWaiting:
-			show.step("%s cannot accept the bundle now: %s", e.Node, e.Detail)
+			show.printStep("%s cannot accept the bundle now: %s", e.Node, e.Detail)
 		}
 	})
 	if err != nil {
 		return d, nil, err
 	}
 	if d.Changed {
-		show.step("recorded on %s", joined(d.Stored))
+		show.printStep("recorded on %s", joinWithCommas(d.Stored))
 	} else {
-		show.step("revision %s is live already: nothing to do", d.Revision)
+		show.printStep("revision %s is live already: nothing to do", d.Revision)
 	}
 	for start := time.Now(); ; {
 		s, _, err := p.Function(ctx, m.Name)
 		if err != nil {
 			return d, nil, err
 		}
-		if stopped(s, d.Revision) {
+		if rolloutStopped(s, d.Revision) {
 			return d, s, nil
 		}
 		live, waited := s.Live.ID == d.Revision, time.Since(start)
-		if live && (wait.satisfied(s) || waited >= wait.limit) || waited >= max(wait.limit, settleTime) {
+		if live && (wait.satisfied(s) || waited >= wait.timeout) || waited >= max(wait.timeout, recordVisibilityTimeout) {
 			return d, s, nil
 		}
-		show.pending("warm on %s", warmth(s))
+		show.showPending("warm on %s", formatReplicaReadiness(s))
 		select {
 		case <-ctx.Done():
 			return d, nil, ctx.Err()
@@ -226,13 +226,13 @@ func deployAndWait(ctx context.Context, p *node.Person, opt node.DeployOptions, 
 	}
 }
 
-// stopped reports whether the rollout of a revision ended before it ran everywhere.
-func stopped(s *node.FunctionStatus, id perigee.RevisionID) bool {
+// rolloutStopped reports whether the rollout of a revision ended before it ran everywhere.
+func rolloutStopped(s *node.FunctionStatus, id perigee.RevisionID) bool {
 	return s.Rollout != nil && s.Rollout.Stage == placement.StageStopped && s.Rollout.Live == id
 }
 
-// warmth summarizes the replicas, for example "2 of 3: waiting for syd-1".
-func warmth(s *node.FunctionStatus) string {
+// formatReplicaReadiness summarizes the replicas, for example "2 of 3: waiting for syd-1".
+func formatReplicaReadiness(s *node.FunctionStatus) string {
 	var missing []string
 	warm, wanted, cold := 0, 0, 0
 	for _, h := range s.Holders {
@@ -260,8 +260,8 @@ func warmth(s *node.FunctionStatus) string {
 }
 
 // reportDeploy prints the result. It returns an error if the revision is not live, not warm or not reachable.
-func reportDeploy(t *target, cmd *cobra.Command, d node.Deployed, s *node.FunctionStatus, wait deployWait) error {
-	if t.json {
+func reportDeploy(t *clusterTarget, cmd *cobra.Command, d node.Deployed, s *node.FunctionStatus, wait replicaWaitCondition) error {
+	if t.jsonOutput {
 		if err := printJSON(cmd.OutOrStdout(), struct {
 			node.Deployed
 			Function *node.FunctionStatus `json:"function"`
@@ -271,8 +271,8 @@ func reportDeploy(t *target, cmd *cobra.Command, d node.Deployed, s *node.Functi
 		}
 	} else {
 		w := cmd.OutOrStdout()
-		how := "is live, warm on " + warmth(s)
-		if stopped(s, d.Revision) {
+		how := "is live, warm on " + formatReplicaReadiness(s)
+		if rolloutStopped(s, d.Revision) {
 			how = "is recorded but is not serving"
 		}
 		fmt.Fprintf(w, "%s: revision %s %s\n", s.Name, d.Revision, how)
@@ -289,12 +289,12 @@ func reportDeploy(t *target, cmd *cobra.Command, d node.Deployed, s *node.Functi
 	var amiss []string
 	if s.Live.ID != d.Revision {
 		amiss = append(amiss, fmt.Sprintf("revision %s of key %s was deployed at the same time and won: deploy again to replace it", s.Live.ID, s.Live.Author))
-	} else if stopped(s, d.Revision) {
+	} else if rolloutStopped(s, d.Revision) {
 		amiss = append(amiss, fmt.Sprintf("the rollout %s; `perigee logs %s` has details; fix the problem and deploy "+
 			"again, or run it anyway with `perigee promote %s %s --rollout all`", s.Rollout.Text(), s.Name, s.Name, d.Revision))
-	} else if !wait.satisfied(s) && wait.limit > 0 {
+	} else if !wait.satisfied(s) && wait.timeout > 0 {
 		amiss = append(amiss, fmt.Sprintf("not warm %s after %v (%s): the rollout continues in the background, and "+
-			"`perigee show %s` shows the progress", wait, wait.limit, warmth(s), s.Name))
+			"`perigee show %s` shows the progress", wait, wait.timeout, formatReplicaReadiness(s), s.Name))
 	}
 	for _, r := range s.Contested {
 		amiss = append(amiss, fmt.Sprintf("%s%s belongs to function %s, which claimed it first: choose another host or path", r.Route.Host, r.Route.Path, r.Owner))

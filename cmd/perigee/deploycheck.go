@@ -35,18 +35,18 @@ func checkSecrets(ctx context.Context, p *node.Person, m *perigee.Manifest, path
 	return nil
 }
 
-var shellSafe = regexp.MustCompile(`^[\w./-]+$`)
+var shellSafePattern = regexp.MustCompile(`^[\w./-]+$`)
 
 func shellQuote(s string) string {
-	if shellSafe.MatchString(s) {
+	if shellSafePattern.MatchString(s) {
 		return s
 	}
 	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }
 
-// rehostRoutes prepares a copy that is deployed with --name. If another function already serves one of the copy's routes,
+// moveRoutesToDefaultHost prepares a copy that is deployed with --name. If another function already serves one of the copy's routes,
 // all routes move to the copy's default host, so that a staging copy receives no production traffic.
-func rehostRoutes(ctx context.Context, p *node.Person, m *perigee.Manifest, path string, stderr io.Writer) error {
+func moveRoutesToDefaultHost(ctx context.Context, p *node.Person, m *perigee.Manifest, path string, stderr io.Writer) error {
 	if original, err := loadProject(path, nil); len(m.Routes) == 0 || err == nil && original.Name == m.Name {
 		return nil
 	}

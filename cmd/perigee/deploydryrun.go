@@ -29,10 +29,10 @@ type listedFile struct {
 	Size perigee.Bytes `json:"size"`
 }
 
-// dryRun builds and packs a function and lists the bundle. It skips Python's bytecode, which needs the engine.
-func dryRun(t *target, cmd *cobra.Command, path, name string, build bool) error {
+// runDeployDryRun builds and packs a function and lists the bundle. It skips Python's bytecode, which needs the engine.
+func runDeployDryRun(t *clusterTarget, cmd *cobra.Command, path, name string, build bool) error {
 	ctx, stderr := cmd.Context(), cmd.ErrOrStderr()
-	p, archive, err := packWith(ctx, path, project.Options{Name: name}, build, stderr, nil)
+	p, archive, err := buildBundleWith(ctx, path, project.Options{Name: name}, build, stderr, nil)
 	if err != nil {
 		return err
 	}
@@ -42,15 +42,15 @@ func dryRun(t *target, cmd *cobra.Command, path, name string, build bool) error 
 	}
 	out := newTable("KIND", "SIZE", "PATH")
 	for _, f := range listing.Files {
-		out.row(f.Kind, size(f.Size), f.Path)
+		out.addRow(f.Kind, formatSize(f.Size), f.Path)
 	}
-	if err := t.print(cmd, listing, out); err != nil || t.json {
+	if err := t.printTable(cmd, listing, out); err != nil || t.jsonOutput {
 		return err
 	}
 	for _, file := range slices.Sorted(maps.Keys(p.Omitted)) {
 		fmt.Fprintf(stderr, "left out: %s (%s)\n", file, p.Omitted[file])
 	}
-	fmt.Fprintf(stderr, "%s: the bundle has %s; nothing was deployed\n", listing.Function, size(listing.Size))
+	fmt.Fprintf(stderr, "%s: the bundle has %s; nothing was deployed\n", listing.Function, formatSize(listing.Size))
 	return nil
 }
 

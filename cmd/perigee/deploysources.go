@@ -17,14 +17,14 @@ import (
 // The CLI therefore records which file it deployed under each name. Any other file needs --name to replace the
 // function.
 
-// namedAfterFile reports whether the function at path derives its name from the file name.
-func namedAfterFile(path string) bool {
+// isNamedAfterFile reports whether the function at path derives its name from the file name.
+func isNamedAfterFile(path string) bool {
 	p, err := project.Load(path, project.Options{})
 	return err == nil && p.Unnamed
 }
 
 func deploySourcesFile() (string, error) {
-	h, err := home()
+	h, err := configHomeDir()
 	return filepath.Join(h, "deployed.json"), err
 }
 

@@ -10,46 +10,46 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// deployWait selects the replicas that a deploy waits for: all, those in one place, or a number of them.
-type deployWait struct {
-	place string // a region or group; "" = anywhere
-	count int    // 0 means all planned replicas in place
-	limit time.Duration
+// replicaWaitCondition selects the replicas that a deploy waits for: all, those in one place, or a number of them.
+type replicaWaitCondition struct {
+	regionOrGroup string // a region or group; "" = anywhere
+	minReplicas   int    // 0 means all planned replicas in place
+	timeout       time.Duration
 }
 
-// parseWait reads the value of --wait.
-func parseWait(s string, limit time.Duration) (deployWait, error) {
+// parseWaitFlag reads the value of --wait.
+func parseWaitFlag(s string, limit time.Duration) (replicaWaitCondition, error) {
 	if s == "all" {
-		return deployWait{limit: limit}, nil
+		return replicaWaitCondition{timeout: limit}, nil
 	}
 	if n, err := strconv.Atoi(s); err == nil && n >= 0 {
 		if n == 0 {
 			limit = 0
 		}
-		return deployWait{count: n, limit: limit}, nil
+		return replicaWaitCondition{minReplicas: n, timeout: limit}, nil
 	}
 	if d, err := time.ParseDuration(s); err == nil && d >= 0 {
-		return deployWait{limit: d}, nil
+		return replicaWaitCondition{timeout: d}, nil
 	}
 	if err := perigee.CheckLabel(s); err != nil {
-		return deployWait{}, usagef("--wait %q: use all, a region or group, a number of nodes, or a duration like 5m", s)
+		return replicaWaitCondition{}, usageErrorf("--wait %q: use all, a region or group, a number of nodes, or a duration like 5m", s)
 	}
-	return deployWait{place: s, limit: limit}, nil
+	return replicaWaitCondition{regionOrGroup: s, timeout: limit}, nil
 }
 
 // satisfied reports whether the selected replicas are ready.
-func (w deployWait) satisfied(s *node.FunctionStatus) bool {
-	planned, warm := w.holders(s)
-	if w.count > 0 {
-		return warm >= w.count
+func (w replicaWaitCondition) satisfied(s *node.FunctionStatus) bool {
+	planned, warm := w.countReplicas(s)
+	if w.minReplicas > 0 {
+		return warm >= w.minReplicas
 	}
 	return planned > 0 && warm == planned
 }
 
-// holders counts the live planned replicas in the place, and how many of them are ready.
-func (w deployWait) holders(s *node.FunctionStatus) (planned, warm int) {
+// countReplicas counts the live planned replicas in the place, and how many of them are ready.
+func (w replicaWaitCondition) countReplicas(s *node.FunctionStatus) (planned, warm int) {
 	for _, h := range s.Holders {
-		if !h.Planned || h.State != perigee.NodeAlive || w.place != "" && string(h.Region) != w.place && !slices.Contains(h.Groups, w.place) {
+		if !h.Planned || h.State != perigee.NodeAlive || w.regionOrGroup != "" && string(h.Region) != w.regionOrGroup && !slices.Contains(h.Groups, w.regionOrGroup) {
 			continue
 		}
 		planned++
@@ -61,12 +61,12 @@ func (w deployWait) holders(s *node.FunctionStatus) (planned, warm int) {
 }
 
 // String describes the selected replicas for an error message.
-func (w deployWait) String() string {
+func (w replicaWaitCondition) String() string {
 	switch {
-	case w.place != "":
-		return "in " + w.place
-	case w.count > 0:
-		return "on " + fmt.Sprint(w.count)
+	case w.regionOrGroup != "":
+		return "in " + w.regionOrGroup
+	case w.minReplicas > 0:
+		return "on " + fmt.Sprint(w.minReplicas)
 	}
 	return "everywhere"
 }

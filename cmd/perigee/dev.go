@@ -28,34 +28,34 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// dev is one session of `perigee dev`.
-type dev struct {
-	t          *target
-	dir        string // function to deploy and watch; "" = none
-	name       string // function name from the last valid manifest
-	regions    []string
-	port       int
-	allow      []string // outbound_allow of the nodes
-	keep       string   // file that preserves state between runs; "" = none
-	verbose    bool
-	tour, once bool
+// devSession is one session of `perigee dev`.
+type devSession struct {
+	target              *clusterTarget
+	dir                 string // function to deploy and watch; "" = none
+	functionName        string // function name from the last valid manifest
+	regions             []string
+	port                int
+	outboundAllow       []string // outbound_allow of the nodes
+	stateFile           string   // file that preserves state between runs; "" = none
+	verbose             bool
+	tour, exitAfterTour bool
 
-	stdout, stderr io.Writer
-	fleet          *devcluster.Cluster
-	ca             string // path of the certificate that clients must trust
-	front          *front // local HTTP proxy for the function; nil if there is no function
-	announced      bool   // the addresses have been printed
-	tried          bool   // the example request has been printed
+	stdout, stderr   io.Writer
+	cluster          *devcluster.Cluster
+	caFile           string    // path of the certificate that clients must trust
+	proxy            *devProxy // local HTTP proxy for the function; nil if there is no function
+	addressesPrinted bool      // the addresses have been printed
+	examplePrinted   bool      // the example request has been printed
 
-	project *project.Project     // as it was last loaded
-	inputs  map[string]time.Time // modification times of the files in the last bundle
-	lacks   *perigee.Manifest    // the function, while it waits for its secrets to be set
+	project         *project.Project     // as it was last loaded
+	inputModTimes   map[string]time.Time // modification times of the files in the last bundle
+	awaitingSecrets *perigee.Manifest    // the function, while it waits for its secrets to be set
 }
 
 const devContext = "dev"
 
-func newDev(t *target) *cobra.Command {
-	d := dev{t: t}
+func newDev(t *clusterTarget) *cobra.Command {
+	d := devSession{target: t}
 	c := &cobra.Command{
 		Use: "dev [DIR|FILE]", Short: "Run a function on a local cluster and reload it when files change",
 		Long: "Start a local cluster with one node per region and simulated latency between the regions. The function is\n" +
@@ -66,7 +66,7 @@ func newDev(t *target) *cobra.Command {
 			"Other commands reach the cluster with --context dev. Ctrl-C stops the cluster and deletes its data. Use --keep\n" +
 			"to preserve buckets and queues between runs.",
 		Example: "  perigee dev examples/hello\n  perigee dev app.ts\n  perigee dev --regions fra,ams,nrt --port 0\n  perigee --context dev show hello     # in another terminal",
-		Args:    atMost(1),
+		Args:    maxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			d.stdout, d.stderr = cmd.OutOrStdout(), cmd.ErrOrStderr()
 			if len(args) == 1 {
@@ -77,11 +77,11 @@ func newDev(t *target) *cobra.Command {
 			if d.dir != "" && !hasManifest(d.dir) && !d.tour && !cmd.Flags().Changed("regions") {
 				d.regions = d.regions[:1] // a single node reloads faster
 			}
-			if err := d.check(); err != nil {
+			if err := d.checkFlags(); err != nil {
 				return err
 			}
 			err := d.run(cmd.Context())
-			if cmd.Context().Err() != nil && !d.once && errors.Is(err, context.Canceled) {
+			if cmd.Context().Err() != nil && !d.exitAfterTour && errors.Is(err, context.Canceled) {
 				return nil // Ctrl-C is the normal way to exit
 			}
 			return err
@@ -90,26 +90,26 @@ func newDev(t *target) *cobra.Command {
 	f := c.Flags()
 	f.StringSliceVar(&d.regions, "regions", []string{"fra", "wdc", "syd"}, "comma-separated `REGIONS`; one node is started in each")
 	f.IntVar(&d.port, "port", 8443, "HTTPS `PORT` of the first node; further nodes use the following ports, and 0 picks free ports")
-	f.StringSliceVar(&d.allow, "outbound-allow", nil, "comma-separated private `ADDRESSES` that functions may connect to, each as CIDR, IP or IP:PORT")
-	f.StringVar(&d.keep, "keep", "", "load buckets and queues from `FILE` at startup and save them there on exit")
+	f.StringSliceVar(&d.outboundAllow, "outbound-allow", nil, "comma-separated private `ADDRESSES` that functions may connect to, each as CIDR, IP or IP:PORT")
+	f.StringVar(&d.stateFile, "keep", "", "load buckets and queues from `FILE` at startup and save them there on exit")
 	f.BoolVarP(&d.verbose, "verbose", "v", false, "print the nodes' logs")
 	f.BoolVar(&d.tour, "tour", false, "demonstrate placement: call the function from each region, pin it to one, then stop that region")
-	f.BoolVar(&d.once, "once", false, "with --tour, exit after the tour, with status 1 if a step had an unexpected result")
+	f.BoolVar(&d.exitAfterTour, "once", false, "with --tour, exit after the tour, with status 1 if a step had an unexpected result")
 	return c
 }
 
-// check validates the flags and the project before any node starts.
-func (d *dev) check() error {
+// checkFlags validates the flags and the project before any node starts.
+func (d *devSession) checkFlags() error {
 	if d.tour && d.dir == "" {
-		return usagef("--tour: the function's directory is missing: perigee dev --tour examples/hello")
+		return usageErrorf("--tour: the function's directory is missing: perigee dev --tour examples/hello")
 	}
-	if d.once && !d.tour {
-		return usagef("--once requires --tour")
+	if d.exitAfterTour && !d.tour {
+		return usageErrorf("--once requires --tour")
 	}
 	if len(d.regions) == 0 {
-		return usagef("--regions is empty: name at least one, like fra")
+		return usageErrorf("--regions is empty: name at least one, like fra")
 	}
-	if _, err := origin.ParseNetworks(d.allow); err != nil {
+	if _, err := origin.ParseNetworks(d.outboundAllow); err != nil {
 		return fmt.Errorf("--outbound-allow: %w", err)
 	}
 	for _, r := range d.regions {
@@ -122,7 +122,7 @@ func (d *dev) check() error {
 		if err != nil {
 			return err
 		}
-		d.name, d.project = p.Manifest.Name, p
+		d.functionName, d.project = p.Manifest.Name, p
 	}
 	if d.port == 0 {
 		return nil
@@ -131,14 +131,14 @@ func (d *dev) check() error {
 		l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(d.port+i)))
 		if err != nil {
 			return fmt.Errorf("%w: %s need the ports %d to %d: stop the process that uses them (another `perigee dev`?), or use --port N, or --port 0 for any",
-				err, count(len(d.regions), "node"), d.port, d.port+len(d.regions)-1)
+				err, pluralize(len(d.regions), "node"), d.port, d.port+len(d.regions)-1)
 		}
 		l.Close()
 	}
 	return nil
 }
 
-func (d *dev) run(ctx context.Context) (err error) {
+func (d *devSession) run(ctx context.Context) (err error) {
 	level := slog.LevelError
 	if d.verbose {
 		level = slog.LevelInfo
@@ -154,16 +154,16 @@ func (d *dev) run(ctx context.Context) (err error) {
 		return err
 	}
 	defer os.RemoveAll(tmp)
-	code, err := codeCache()
+	code, err := codeCacheDir()
 	if err != nil {
 		return err
 	}
-	admit, err := admitCommand()
+	admit, err := moduleCompilerCommand()
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(d.stderr, "starting %s: %s\n", count(len(regions), "node"), strings.Join(d.regions, ", "))
-	d.fleet, err = devcluster.Start(ctx, devcluster.Config{Dir: tmp, CodeDir: code, Regions: regions, Admit: admit, Port: d.port, OutboundAllow: d.allow, Logger: logger})
+	fmt.Fprintf(d.stderr, "starting %s: %s\n", pluralize(len(regions), "node"), strings.Join(d.regions, ", "))
+	d.cluster, err = devcluster.Start(ctx, devcluster.Config{Dir: tmp, CodeDir: code, Regions: regions, Admit: admit, Port: d.port, OutboundAllow: d.outboundAllow, Logger: logger})
 	if ctx.Err() != nil && err != nil {
 		return ctx.Err()
 	}
@@ -172,26 +172,26 @@ func (d *dev) run(ctx context.Context) (err error) {
 	}
 	kept := false // the state file has been loaded
 	defer func() {
-		if ctx.Err() != nil && !d.once {
+		if ctx.Err() != nil && !d.exitAfterTour {
 			fmt.Fprintln(d.stderr, "stopping")
 		}
 		if kept {
-			err = errors.Join(err, saveState(context.WithoutCancel(ctx), d.fleet.Operator(), d.keep))
+			err = errors.Join(err, saveState(context.WithoutCancel(ctx), d.cluster.Operator(), d.stateFile))
 		}
-		err = errors.Join(err, d.fleet.Close())
+		err = errors.Join(err, d.cluster.Close())
 	}()
-	withdraw, err := d.publish()
+	withdraw, err := d.writeDevContext()
 	if err != nil {
 		return err
 	}
 	defer withdraw()
 	if d.dir != "" && !d.tour {
-		if d.front, err = startFront(ctx, d.fleet, d.port == 0, d.name, d.stderr); err != nil {
+		if d.proxy, err = startDevProxy(ctx, d.cluster, d.port == 0, d.functionName, d.stderr); err != nil {
 			return err
 		}
 	}
 	if d.tour {
-		if err := tour(ctx, d.fleet, d.dir, d.stdout, d.stderr); ctx.Err() == nil && (err != nil || d.once) {
+		if err := runPlacementTour(ctx, d.cluster, d.dir, d.stdout, d.stderr); ctx.Err() == nil && (err != nil || d.exitAfterTour) {
 			return err
 		}
 	} else if d.dir != "" {
@@ -200,25 +200,25 @@ func (d *dev) run(ctx context.Context) (err error) {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	if d.keep != "" {
-		if err := loadState(ctx, d.fleet.Operator(), d.keep); err != nil {
-			fmt.Fprintf(d.stderr, "%v\n%s was not changed: restart once the function is live\n", err, d.keep)
+	if d.stateFile != "" {
+		if err := loadState(ctx, d.cluster.Operator(), d.stateFile); err != nil {
+			fmt.Fprintf(d.stderr, "%v\n%s was not changed: restart once the function is live\n", err, d.stateFile)
 		} else {
 			kept = true
 		}
 	}
-	if err := d.announce(); err != nil {
+	if err := d.printAddresses(); err != nil {
 		return err
 	}
 	if d.dir == "" {
 		<-ctx.Done()
 		return nil
 	}
-	return d.follow(ctx)
+	return d.redeployOnChange(ctx)
 }
 
-// codeCache returns the directory that keeps compiled code between runs.
-func codeCache() (string, error) {
+// codeCacheDir returns the directory that keeps compiled code between runs.
+func codeCacheDir() (string, error) {
 	dir, err := os.UserCacheDir()
 	if err != nil {
 		dir = os.TempDir()
@@ -227,12 +227,12 @@ func codeCache() (string, error) {
 	return dir, os.MkdirAll(dir, 0o700)
 }
 
-// publish writes the context "dev" and the CA that clients must trust, and returns a function that
+// writeDevContext writes the context "dev" and the CA that clients must trust, and returns a function that
 // removes both.
-func (d *dev) publish() (withdraw func(), err error) {
-	g, genesis := d.fleet.Members()[0].Genesis()
-	in := &node.LoggedIn{Cluster: g.Cluster, Genesis: genesis, Key: d.fleet.Operator().Key, Role: record.TokenOperator}
-	for _, m := range d.fleet.Members() {
+func (d *devSession) writeDevContext() (withdraw func(), err error) {
+	g, genesis := d.cluster.Members()[0].Genesis()
+	in := &node.LoggedIn{Cluster: g.Cluster, Genesis: genesis, Key: d.cluster.Operator().Key, Role: record.TokenOperator}
+	for _, m := range d.cluster.Members() {
 		if p := m.View().Observed.Nodes[m.ID()]; p != nil {
 			in.Addrs = append(in.Addrs, p.Addr.String())
 		}
@@ -253,47 +253,47 @@ func (d *dev) publish() (withdraw func(), err error) {
 			os.RemoveAll(dir)
 		}
 	}
-	d.ca = filepath.Join(dir, "ca.pem")
-	if err := os.WriteFile(d.ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: root.Raw}), 0o644); err != nil {
+	d.caFile = filepath.Join(dir, "ca.pem")
+	if err := os.WriteFile(d.caFile, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: root.Raw}), 0o644); err != nil {
 		withdraw()
 		return nil, err
 	}
 	return withdraw, nil
 }
 
-// slowEngine is how long a deploy of a source program may take before the user is told why.
-const slowEngine = 3 * time.Second
+// engineCompileNoticeDelay is how long a deploy of a source program may take before the user is told why.
+const engineCompileNoticeDelay = 3 * time.Second
 
-// unset returns the secrets of a function that have no value.
-func (d *dev) unset(m *perigee.Manifest) []string {
-	return d.fleet.Members()[0].View().Desired.Unset(m)
+// unsetSecrets returns the secrets of a function that have no value.
+func (d *devSession) unsetSecrets(m *perigee.Manifest) []string {
+	return d.cluster.Members()[0].View().Desired.Unset(m)
 }
 
 // deploy deploys the current files. It prints any error, and the session continues.
-func (d *dev) deploy(ctx context.Context) {
+func (d *devSession) deploy(ctx context.Context) {
 	start := time.Now()
-	d.lacks = nil
+	d.awaitingSecrets = nil
 	var m *perigee.Manifest
-	p, archive, err := pack(ctx, d.dir, project.Options{Dev: true}, true, d.stderr)
+	p, archive, err := buildBundle(ctx, d.dir, project.Options{Dev: true}, true, d.stderr)
 	if p != nil {
 		m = p.Manifest
-		d.track(p)
-		d.name = m.Name
-		d.front.follow(m.Name)
+		d.trackInputs(p)
+		d.functionName = m.Name
+		d.proxy.setFunction(m.Name)
 	}
 	if err == nil {
-		if m.Source != "" && !d.tried {
-			defer time.AfterFunc(slowEngine, func() {
+		if m.Source != "" && !d.examplePrinted {
+			defer time.AfterFunc(engineCompileNoticeDelay, func() {
 				fmt.Fprintln(d.stderr, "compiling the language engine, which happens once on each machine and takes 10 to 25 seconds, or a minute for Python")
 			}).Stop()
 		}
 		var s *node.FunctionStatus
-		if _, s, err = deployAndWait(ctx, d.fleet.Operator(), node.DeployOptions{Rollout: placement.RolloutAll}, m, archive, deployWait{limit: time.Minute}, newProgress(d.stderr)); err == nil {
-			fmt.Fprintf(d.stderr, "%s: revision %s is live, warm on %s, after %.1f s\n", s.Name, s.Live.ID, warmth(s), time.Since(start).Seconds())
-			d.front.live(nil)
-			if d.announced && !d.tried && !d.t.json {
-				d.tried = true
-				fmt.Fprintf(d.stdout, "try it:  %s\n", d.curl())
+		if _, s, err = deployAndWait(ctx, d.cluster.Operator(), node.DeployOptions{Rollout: placement.RolloutAll}, m, archive, replicaWaitCondition{timeout: time.Minute}, newProgress(d.stderr)); err == nil {
+			fmt.Fprintf(d.stderr, "%s: revision %s is live, warm on %s, after %.1f s\n", s.Name, s.Live.ID, formatReplicaReadiness(s), time.Since(start).Seconds())
+			d.proxy.setDeployResult(nil)
+			if d.addressesPrinted && !d.examplePrinted && !d.target.jsonOutput {
+				d.examplePrinted = true
+				fmt.Fprintf(d.stdout, "try it:  %s\n", d.exampleCurlCommand())
 			}
 			return
 		}
@@ -301,51 +301,51 @@ func (d *dev) deploy(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
-	if m != nil && len(d.unset(m)) > 0 {
-		d.lacks = m
-		fmt.Fprintf(d.stderr, "%s is waiting for the secret %s: perigee --context dev secret set %s %s --dir %s\n", m.Name, strings.Join(d.unset(m), ", "), m.Name, d.unset(m)[0], d.dir)
-		d.front.live(err)
+	if m != nil && len(d.unsetSecrets(m)) > 0 {
+		d.awaitingSecrets = m
+		fmt.Fprintf(d.stderr, "%s is waiting for the secret %s: perigee --context dev secret set %s %s --dir %s\n", m.Name, strings.Join(d.unsetSecrets(m), ", "), m.Name, d.unsetSecrets(m)[0], d.dir)
+		d.proxy.setDeployResult(err)
 		return
 	}
 	if start, ok := errors.AsType[*node.StartError](err); ok {
 		err = errors.New(start.Output)
 	}
-	d.front.live(err)
+	d.proxy.setDeployResult(err)
 	stays := "nothing is live yet"
-	if s, _, ferr := d.fleet.Operator().Function(ctx, d.name); ferr == nil {
+	if s, _, ferr := d.cluster.Operator().Function(ctx, d.functionName); ferr == nil {
 		stays = fmt.Sprintf("revision %s stays live", s.Live.ID)
 	}
 	fmt.Fprintf(d.stderr, "%v\n%s; fix the error and save to retry\n", err, stays)
 }
 
-// announced holds the addresses of a session.
-type announced struct {
-	Nodes   []announcedNode `json:"nodes"`
-	Context string          `json:"context"`
-	CA      string          `json:"ca"`             // certificate that clients must trust
-	Try     string          `json:"try,omitempty"`  // example curl command
-	Page    string          `json:"page,omitempty"` // plain HTTP URL of the function
+// devSessionInfo holds the addresses of a session.
+type devSessionInfo struct {
+	Nodes   []devNodeInfo `json:"nodes"`
+	Context string        `json:"context"`
+	CA      string        `json:"ca"`             // certificate that clients must trust
+	Try     string        `json:"try,omitempty"`  // example curl command
+	Page    string        `json:"page,omitempty"` // plain HTTP URL of the function
 }
 
-type announcedNode struct {
+type devNodeInfo struct {
 	ID     perigee.NodeID `json:"id"`
 	Region perigee.Region `json:"region"`
 	HTTPS  string         `json:"https"`
 }
 
-// announce prints the addresses and, once a function is live, an example request.
-func (d *dev) announce() error {
-	a := announced{Context: devContext, CA: d.ca, Try: d.curl()}
-	d.announced, d.tried = true, a.Try != ""
-	if d.front != nil {
-		a.Page = d.front.address
+// printAddresses prints the addresses and, once a function is live, an example request.
+func (d *devSession) printAddresses() error {
+	a := devSessionInfo{Context: devContext, CA: d.caFile, Try: d.exampleCurlCommand()}
+	d.addressesPrinted, d.examplePrinted = true, a.Try != ""
+	if d.proxy != nil {
+		a.Page = d.proxy.address
 	}
 	out := newTable("NODE", "REGION", "HTTPS")
-	for _, m := range d.fleet.Members() {
-		a.Nodes = append(a.Nodes, announcedNode{m.ID(), m.Region(), m.HTTPS()})
-		out.row(string(m.ID()), string(m.Region()), m.HTTPS())
+	for _, m := range d.cluster.Members() {
+		a.Nodes = append(a.Nodes, devNodeInfo{m.ID(), m.Region(), m.HTTPS()})
+		out.addRow(string(m.ID()), string(m.Region()), m.HTTPS())
 	}
-	if d.t.json {
+	if d.target.jsonOutput {
 		return printJSON(d.stdout, a)
 	}
 	fmt.Fprintln(d.stdout)
@@ -363,16 +363,16 @@ func (d *dev) announce() error {
 	return err
 }
 
-// curl returns an example command that calls a function through the first node, or "" if none is deployed.
-func (d *dev) curl() string {
-	m := d.fleet.Members()[0]
+// exampleCurlCommand returns an example command that calls a function through the first node, or "" if none is deployed.
+func (d *devSession) exampleCurlCommand() string {
+	m := d.cluster.Members()[0]
 	_, port, err := net.SplitHostPort(m.HTTPS())
 	if err != nil {
 		return ""
 	}
 	for _, fn := range m.View().Desired.Functions {
 		for _, r := range fn.Routes(m.View().Desired.Domain) {
-			return fmt.Sprintf("curl -i --cacert %s --resolve %s:%s:127.0.0.1 https://%s:%s%s", d.ca, r.Host, port, r.Host, port, r.Path)
+			return fmt.Sprintf("curl -i --cacert %s --resolve %s:%s:127.0.0.1 https://%s:%s%s", d.caFile, r.Host, port, r.Host, port, r.Path)
 		}
 	}
 	return ""

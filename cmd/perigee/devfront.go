@@ -19,29 +19,29 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// front serves the function at http://localhost:PORT, or an error page if its last deploy failed.
-type front struct {
-	fleet   *devcluster.Cluster
-	stderr  io.Writer
-	address string
-	node    http.RoundTripper // transport to the first node
+// devProxy serves the function at http://localhost:PORT, or an error page if its last deploy failed.
+type devProxy struct {
+	cluster   *devcluster.Cluster
+	stderr    io.Writer
+	address   string
+	transport http.RoundTripper // transport to the first node
 
-	mu       sync.Mutex // guards the fields below
-	name     string     // function name
-	renamed  func()     // stops following the log of the previous name
-	problem  string     // the error of the last deploy; "" = none
-	logLines map[string][]string
-	order    []string // request IDs with buffered logs, oldest first
-	news     chan struct{}
+	mu              sync.Mutex // guards the fields below
+	functionName    string     // function name
+	cancelLogStream func()     // stops following the log of the previous name
+	deployError     string     // the error of the last deploy; "" = none
+	logLines        map[string][]string
+	requestOrder    []string // request IDs with buffered logs, oldest first
+	logUpdated      chan struct{}
 }
 
-// frontPort is tried first; if it is in use, a free port is chosen.
-const frontPort = "127.0.0.1:8080"
+// devProxyAddr is tried first; if it is in use, a free port is chosen.
+const devProxyAddr = "127.0.0.1:8080"
 
-// startFront starts the local HTTP proxy, which runs until ctx is canceled.
-func startFront(ctx context.Context, f *devcluster.Cluster, any bool, name string, stderr io.Writer) (*front, error) {
-	fr := &front{fleet: f, name: name, renamed: func() {}, stderr: stderr, node: f.Client(f.Members()[0]).Transport, logLines: map[string][]string{}, news: make(chan struct{})}
-	l, err := net.Listen("tcp", frontPort)
+// startDevProxy starts the local HTTP proxy, which runs until ctx is canceled.
+func startDevProxy(ctx context.Context, f *devcluster.Cluster, any bool, name string, stderr io.Writer) (*devProxy, error) {
+	fr := &devProxy{cluster: f, functionName: name, cancelLogStream: func() {}, stderr: stderr, transport: f.Client(f.Members()[0]).Transport, logLines: map[string][]string{}, logUpdated: make(chan struct{})}
+	l, err := net.Listen("tcp", devProxyAddr)
 	if err != nil || any {
 		if err == nil {
 			l.Close()
@@ -54,62 +54,62 @@ func startFront(ctx context.Context, f *devcluster.Cluster, any bool, name strin
 	server := &http.Server{Handler: fr, ReadHeaderTimeout: time.Minute, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)}
 	context.AfterFunc(ctx, func() { server.Close() })
 	go func() { _ = server.Serve(l) }() // returns when ctx is canceled
-	go fr.listen(ctx)
+	go fr.streamLogs(ctx)
 	return fr, nil
 }
 
-// follow sets the function to serve.
-func (f *front) follow(name string) {
+// setFunction sets the function to serve.
+func (f *devProxy) setFunction(name string) {
 	if f == nil { // --tour runs without the proxy
 		return
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.name != name {
-		f.name = name
-		f.renamed()
+	if f.functionName != name {
+		f.functionName = name
+		f.cancelLogStream()
 	}
 }
 
-// live records the result of the last deploy.
-func (f *front) live(err error) {
+// setDeployResult records the result of the last deploy.
+func (f *devProxy) setDeployResult(err error) {
 	if f == nil { // --tour runs without the proxy
 		return
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.problem = ""; err != nil {
-		f.problem = err.Error()
+	if f.deployError = ""; err != nil {
+		f.deployError = err.Error()
 	}
 }
 
-// receiptID matches the request ID in a receipt.
-var receiptID = regexp.MustCompile(`\bid=([0-9a-f]+)`)
+// receiptIDPattern matches the request ID in a receipt.
+var receiptIDPattern = regexp.MustCompile(`\bid=([0-9a-f]+)`)
 
 // ServeHTTP passes a request to the first node.
-func (f *front) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (f *devProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	f.mu.Lock()
-	problem, name := f.problem, f.name
+	problem, name := f.deployError, f.functionName
 	f.mu.Unlock()
 	if problem != "" {
-		showProblem(w, r, problem)
+		writeErrorPage(w, r, problem)
 		return
 	}
-	m := f.fleet.Members()[0]
+	m := f.cluster.Members()[0]
 	fn := m.View().Desired.Functions[name]
 	if fn == nil {
-		showProblem(w, r, "the first deploy has not finished: try again in a moment")
+		writeErrorPage(w, r, "the first deploy has not finished: try again in a moment")
 		return
 	}
 	routes := fn.Routes(m.View().Desired.Domain)
 	if len(routes) == 0 {
-		showProblem(w, r, "the function has no route")
+		writeErrorPage(w, r, "the function has no route")
 		return
 	}
 	pages := source.IsPython(fn.Live.Manifest.Source) // Python frameworks hide exceptions behind generic error pages
 	local, public := "http://"+r.Host, "https://"+routes[0].Host
 	proxy := httputil.ReverseProxy{
-		Transport: f.node, FlushInterval: -1, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
+		Transport: f.transport, FlushInterval: -1, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "https", routes[0].Host, routes[0].Host
 			// The function sees its own host, so same-origin checks and absolute redirects need translating.
@@ -118,14 +118,14 @@ func (f *front) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		},
 		ModifyResponse: func(resp *http.Response) error {
 			replaceOrigin(resp.Header, "Location", public, local)
-			if id := receiptID.FindStringSubmatch(resp.Header.Get("Perigee-Receipt")); resp.StatusCode == http.StatusInternalServerError && (resp.ContentLength == 0 || pages) && id != nil {
-				if text := strings.Join(f.linesOf(r.Context(), id[1]), "\n"); resp.ContentLength == 0 && text != "" || strings.Contains(text, "Traceback") {
-					return failure(text)
+			if id := receiptIDPattern.FindStringSubmatch(resp.Header.Get("Perigee-Receipt")); resp.StatusCode == http.StatusInternalServerError && (resp.ContentLength == 0 || pages) && id != nil {
+				if text := strings.Join(f.awaitLogLines(r.Context(), id[1]), "\n"); resp.ContentLength == 0 && text != "" || strings.Contains(text, "Traceback") {
+					return functionLogError(text)
 				}
 			}
 			return nil
 		},
-		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) { showProblem(w, r, err.Error()) },
+		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) { writeErrorPage(w, r, err.Error()) },
 	}
 	proxy.ServeHTTP(w, r)
 }
@@ -137,13 +137,13 @@ func replaceOrigin(h http.Header, name, from, to string) {
 	}
 }
 
-// failure is the log output of a failed request.
-type failure string
+// functionLogError is the log output of a failed request.
+type functionLogError string
 
-func (f failure) Error() string { return string(f) }
+func (f functionLogError) Error() string { return string(f) }
 
-// showProblem responds with an error as HTML or plain text.
-func showProblem(w http.ResponseWriter, r *http.Request, text string) {
+// writeErrorPage responds with an error as HTML or plain text.
+func writeErrorPage(w http.ResponseWriter, r *http.Request, text string) {
 	w.Header().Set("Cache-Control", "no-store")
 	if !strings.Contains(r.Header.Get("Accept"), "text/html") {
 		http.Error(w, text, http.StatusInternalServerError)
@@ -155,22 +155,22 @@ func showProblem(w http.ResponseWriter, r *http.Request, text string) {
 		"Function error", html.EscapeString(text))
 }
 
-// listen prints the function's log and keeps the lines of recent requests.
-func (f *front) listen(ctx context.Context) {
+// streamLogs prints the function's log and keeps the lines of recent requests.
+func (f *devProxy) streamLogs(ctx context.Context) {
 	var last time.Time // time of the last printed line, to skip duplicates after reconnecting
 	for attempt := 0; ctx.Err() == nil; attempt++ {
 		ctx, cancel := context.WithCancel(ctx)
 		since := last
 		f.mu.Lock()
-		name := f.name
-		f.renamed = cancel
+		name := f.functionName
+		f.cancelLogStream = cancel
 		f.mu.Unlock()
-		members := f.fleet.Members() // try each in turn, because nodes outside the residency refuse
+		members := f.cluster.Members() // try each in turn, because nodes outside the residency refuse
 		_ = members[attempt%len(members)].Client().Logs(ctx, name, node.LogsQuery{Follow: true}, func(e node.LogEvent) error {
 			if e.Line != nil && e.Line.Time.After(since) {
 				last = e.Line.Time
 				fmt.Fprintln(f.stderr, e.Line.Text)
-				f.keep(e.Line.Request, e.Line.Text)
+				f.bufferLogLine(e.Line.Request, e.Line.Text)
 			}
 			return nil
 		})
@@ -182,30 +182,30 @@ func (f *front) listen(ctx context.Context) {
 	}
 }
 
-const keptRequests = 100 // number of requests whose log lines are buffered
+const maxBufferedRequestLogs = 100 // number of requests whose log lines are buffered
 
-func (f *front) keep(request, line string) {
+func (f *devProxy) bufferLogLine(request, line string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if _, known := f.logLines[request]; !known {
-		f.order = append(f.order, request)
-		if len(f.order) > keptRequests {
-			delete(f.logLines, f.order[0])
-			f.order = f.order[1:]
+		f.requestOrder = append(f.requestOrder, request)
+		if len(f.requestOrder) > maxBufferedRequestLogs {
+			delete(f.logLines, f.requestOrder[0])
+			f.requestOrder = f.requestOrder[1:]
 		}
 	}
 	f.logLines[request] = append(f.logLines[request], line)
-	close(f.news)
-	f.news = make(chan struct{})
+	close(f.logUpdated)
+	f.logUpdated = make(chan struct{})
 }
 
-// linesOf returns the log lines of a request, waiting up to a second for them.
-func (f *front) linesOf(ctx context.Context, request string) []string {
+// awaitLogLines returns the log lines of a request, waiting up to a second for them.
+func (f *devProxy) awaitLogLines(ctx context.Context, request string) []string {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	for {
 		f.mu.Lock()
-		lines, news := f.logLines[request], f.news
+		lines, news := f.logLines[request], f.logUpdated
 		f.mu.Unlock()
 		if len(lines) > 0 {
 			return lines

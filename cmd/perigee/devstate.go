@@ -16,8 +16,8 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// devKey is one JSON line in the --keep file: a key with its function and bucket.
-type devKey struct {
+// savedBucketKey is one JSON line in the --keep file: a key with its function and bucket.
+type savedBucketKey struct {
 	Function string `json:"function"`
 	Bucket   string `json:"bucket"`
 	state.Exported
@@ -40,7 +40,7 @@ func loadState(ctx context.Context, p *node.Person, file string) error {
 	}
 	defer f.Close()
 	for in := json.NewDecoder(f); ; {
-		var k devKey
+		var k savedBucketKey
 		if err := in.Decode(&k); err == io.EOF {
 			return nil
 		} else if err != nil {
@@ -76,7 +76,7 @@ func saveState(ctx context.Context, p *node.Person, file string) error {
 				return err
 			}
 			for in := json.NewDecoder(lines); err == nil; {
-				k := devKey{Function: b.Function, Bucket: b.Bucket}
+				k := savedBucketKey{Function: b.Function, Bucket: b.Bucket}
 				if err = in.Decode(&k.Exported); err == nil {
 					err = out.Encode(k)
 				}

@@ -14,33 +14,33 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// dnsTime limits all lookups together. It is short because the deploy has already succeeded.
-const dnsTime = 3 * time.Second
+// dnsLookupTimeout limits all lookups together. It is short because the deploy has already succeeded.
+const dnsLookupTimeout = 3 * time.Second
 
-// adviseDNS prints the DNS records needed for hosts that do not resolve to the cluster. It skips private host names
+// printMissingDNSRecords prints the DNS records needed for hosts that do not resolve to the cluster. It skips private host names
 // and clusters without public addresses.
-func adviseDNS(ctx context.Context, w io.Writer, p *node.Person, hosts []string) {
+func printMissingDNSRecords(ctx context.Context, w io.Writer, p *node.Person, hosts []string) {
 	nodes, err := p.Nodes(ctx)
 	if err != nil {
 		return // the advice is optional
 	}
-	gateways := gatewaysOf(nodes)
+	gateways := publicGatewayAddrs(nodes)
 	if len(gateways) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, dnsTime)
+	ctx, cancel := context.WithTimeout(ctx, dnsLookupTimeout)
 	defer cancel()
 	for _, host := range hosts {
 		if node.IsPublicHost(host) {
-			if text := missingRecords(host, gateways, lookup(ctx, host)); text != "" {
+			if text := formatMissingDNSRecords(host, gateways, resolveHost(ctx, host)); text != "" {
 				fmt.Fprint(w, text)
 			}
 		}
 	}
 }
 
-// gatewaysOf returns the public addresses of the nodes that serve HTTPS.
-func gatewaysOf(nodes []node.NodeStatus) (out []netip.Addr) {
+// publicGatewayAddrs returns the public addresses of the nodes that serve HTTPS.
+func publicGatewayAddrs(nodes []node.NodeStatus) (out []netip.Addr) {
 	for _, n := range nodes {
 		a := n.Addr.Addr().Unmap()
 		if n.HTTPS != "" && n.Routable() && a.IsGlobalUnicast() && !a.IsPrivate() && !slices.Contains(out, a) {
@@ -51,7 +51,7 @@ func gatewaysOf(nodes []node.NodeStatus) (out []netip.Addr) {
 	return out
 }
 
-func lookup(ctx context.Context, host string) (out []netip.Addr) {
+func resolveHost(ctx context.Context, host string) (out []netip.Addr) {
 	found, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	if err != nil {
 		return nil // a failed lookup gets the same advice as an unknown name
@@ -62,8 +62,8 @@ func lookup(ctx context.Context, host string) (out []netip.Addr) {
 	return out
 }
 
-// missingRecords returns the advice for one host, or "" if it resolves to the cluster.
-func missingRecords(host string, gateways, found []netip.Addr) string {
+// formatMissingDNSRecords returns the advice for one host, or "" if it resolves to the cluster.
+func formatMissingDNSRecords(host string, gateways, found []netip.Addr) string {
 	if slices.ContainsFunc(found, func(a netip.Addr) bool { return slices.Contains(gateways, a) }) {
 		return ""
 	}
@@ -83,8 +83,8 @@ func missingRecords(host string, gateways, found []netip.Addr) string {
 	return b.String()
 }
 
-// hostsOf returns the distinct hosts that a function serves.
-func hostsOf(s *node.FunctionStatus) (hosts []string) {
+// functionHosts returns the distinct hosts that a function serves.
+func functionHosts(s *node.FunctionStatus) (hosts []string) {
 	for _, text := range s.URLs {
 		if u, err := url.Parse(text); err == nil && !slices.Contains(hosts, u.Hostname()) {
 			hosts = append(hosts, u.Hostname())

@@ -24,14 +24,14 @@ func TestMissingRecords(t *testing.T) {
 		{addrs("192.0.2.1"), "a.example.com resolves to [192.0.2.1], which is not this cluster; replace its DNS records with:\n  a.example.com.  A     203.0.113.7\n  a.example.com.  AAAA  2001:db8::7\n"},
 		{addrs("192.0.2.1", "203.0.113.7"), ""},
 	} {
-		if got := missingRecords("a.example.com", gateways, c.found); got != c.want {
+		if got := formatMissingDNSRecords("a.example.com", gateways, c.found); got != c.want {
 			t.Errorf("got\n%swant\n%s", got, c.want)
 		}
 	}
 	peer := func(addr, https string, state perigee.NodeState) node.NodeStatus {
 		return node.NodeStatus{Peer: perigee.Peer{Row: perigee.Row{Addr: netip.MustParseAddrPort(addr), HTTPS: https}, State: state}}
 	}
-	got := gatewaysOf([]node.NodeStatus{
+	got := publicGatewayAddrs([]node.NodeStatus{
 		peer("203.0.113.9:7443", ":443", perigee.NodeAlive), peer("203.0.113.7:7443", ":443", perigee.NodeAlive), peer("203.0.113.7:7444", ":443", perigee.NodeAlive),
 		peer("203.0.113.8:7443", "", perigee.NodeAlive), peer("203.0.113.10:7443", ":443", perigee.NodeDead), peer("10.0.0.1:7443", ":443", perigee.NodeAlive), peer("127.0.0.1:7443", ":443", perigee.NodeAlive),
 	})

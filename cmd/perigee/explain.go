@@ -16,16 +16,16 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-func newExplain(t *target) *cobra.Command {
-	return group("explain", "Explain placement and routing decisions", newExplainPlacement(t), newExplainRoute(t))
+func newExplain(t *clusterTarget) *cobra.Command {
+	return newCommandGroup("explain", "Explain placement and routing decisions", newExplainPlacement(t), newExplainRoute(t))
 }
 
-func newExplainPlacement(t *target) *cobra.Command {
+func newExplainPlacement(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "placement FUNCTION", Short: "Explain why each node does or does not host a function", Args: exactly("FUNCTION"),
+		Use: "placement FUNCTION", Short: "Explain why each node does or does not host a function", Args: exactArgs("FUNCTION"),
 		Example: "  perigee explain placement shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -33,7 +33,7 @@ func newExplainPlacement(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if t.json {
+			if t.jsonOutput {
 				return printJSON(cmd.OutOrStdout(), s)
 			}
 			if err := explainPlacement(cmd, s); err != nil {
@@ -97,13 +97,13 @@ func explainPlacement(cmd *cobra.Command, s *node.FunctionStatus) error {
 		if is[v.Node] > perigee.Absent {
 			now = is[v.Node].String()
 		}
-		out.row(string(v.Node), string(v.Region), plan, now, v.Text())
+		out.addRow(string(v.Node), string(v.Region), plan, now, v.Text())
 	}
 	if err := out.write(w); err != nil {
 		return err
 	}
 	if s.Calls != nil {
-		fmt.Fprintf(w, "\nCalled %s.\n", formatCalls(s.Calls))
+		fmt.Fprintf(w, "\nCalled %s.\n", formatRequestRates(s.Calls))
 	}
 	for _, o := range s.Offers[:min(len(s.Offers), 3)] {
 		fmt.Fprintf(w, "One more replica, %s in %s, would save callers %d ms of total latency per second; autoscaling "+
@@ -119,8 +119,8 @@ func explainPlacement(cmd *cobra.Command, s *node.FunctionStatus) error {
 	return nil
 }
 
-// formatCalls formats request rates, for example "3.2 times a second from syd, 0.5 from fra".
-func formatCalls(c *placement.Calls) string {
+// formatRequestRates formats request rates, for example "3.2 times a second from syd, 0.5 from fra".
+func formatRequestRates(c *placement.Calls) string {
 	regions := slices.SortedFunc(maps.Keys(c.Rates), func(a, b perigee.Region) int {
 		return cmp.Or(cmp.Compare(c.Rates[b], c.Rates[a]), cmp.Compare(a, b))
 	})
@@ -138,15 +138,15 @@ func formatCalls(c *placement.Calls) string {
 	return strings.Join(out, ", ") + fmt.Sprintf("; %.1f concurrent requests", c.Busy)
 }
 
-func newExplainRoute(t *target) *cobra.Command {
+func newExplainRoute(t *clusterTarget) *cobra.Command {
 	var from, at, prefer, force string
 	c := &cobra.Command{
-		Use: "route URL", Short: "Explain which node would serve a request", Args: exactly("URL"),
+		Use: "route URL", Short: "Explain which node would serve a request", Args: exactArgs("URL"),
 		Long: "Route asks the client's gateway how it would route a request now. The gateway uses the same rules\n" +
 			"and latency measurements as for a real request, but does not invoke the function.",
 		Example: "  perigee explain route https://hello.example.com/ --from syd\n  perigee explain route hello.example.com --from 203.0.113.7",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -154,7 +154,7 @@ func newExplainRoute(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if t.json {
+			if t.jsonOutput {
 				return printJSON(cmd.OutOrStdout(), e)
 			}
 			return explainRoute(cmd, &e)
@@ -171,8 +171,8 @@ func newExplainRoute(t *target) *cobra.Command {
 func explainRoute(cmd *cobra.Command, e *node.RouteExplanation) error {
 	w := cmd.OutOrStdout()
 	away := ""
-	if e.Client != reachedRegion(e) {
-		away = fmt.Sprintf(", about %s away", shortMillis(time.Duration(e.Away)))
+	if e.Client != entryGatewayRegion(e) {
+		away = fmt.Sprintf(", about %s away", formatMillisRounded(time.Duration(e.Away)))
 	}
 	if p := e.Passed; p != nil {
 		fmt.Fprintf(w, "A client in %s reaches %s in %s%s.\n", e.Client, p.Node, p.Region, away)
@@ -181,7 +181,7 @@ func explainRoute(cmd *cobra.Command, e *node.RouteExplanation) error {
 		fmt.Fprintf(w, "A client in %s reaches %s in %s%s.\n", e.Client, e.Entry, e.Region, away)
 	}
 	if e.Nearer != nil {
-		fmt.Fprint(w, formatNearer(e.Nearer))
+		fmt.Fprint(w, formatNearerGateway(e.Nearer))
 	}
 	if r := e.Refusal; r != nil {
 		fmt.Fprintf(w, "%s responds with %d: %s\n", e.Function, r.Status, r.Detail)
@@ -198,21 +198,21 @@ func explainRoute(cmd *cobra.Command, e *node.RouteExplanation) error {
 				chance = fmt.Sprintf("%.0f%%", 100*c.Score.Chance)
 			}
 			s := c.Score
-			out.row(string(c.Node), string(c.Region), is, shortMillis(s.Way+s.Target), shortMillis(s.Service), shortMillis(s.Wait), shortMillis(s.Start), shortMillis(s.Total), chance, string(c.Reason))
+			out.addRow(string(c.Node), string(c.Region), is, formatMillisRounded(s.Way+s.Target), formatMillisRounded(s.Service), formatMillisRounded(s.Wait), formatMillisRounded(s.Start), formatMillisRounded(s.Total), chance, string(c.Reason))
 		}
 		if err := out.write(w); err != nil {
 			return err
 		}
 		if h := e.Hedge; h != nil {
 			fmt.Fprintf(w, "\nAn idempotent request without a body is also sent to %s if %s has not responded after "+
-				"%s (hedge; at most 3 of 100).\n", h.Node, best.Node, shortMillis(time.Duration(h.After)))
+				"%s (hedge; at most 3 of 100).\n", h.Node, best.Node, formatMillisRounded(time.Duration(h.After)))
 		}
 	}
 	if len(e.Others) > 0 {
 		fmt.Fprintln(w, "\nNot considered:")
 		out := &table{}
 		for _, o := range e.Others {
-			out.row("  "+string(o.Node), string(o.Region), o.Text())
+			out.addRow("  "+string(o.Node), string(o.Region), o.Text())
 		}
 		if err := out.write(w); err != nil {
 			return err
@@ -227,13 +227,13 @@ func explainRoute(cmd *cobra.Command, e *node.RouteExplanation) error {
 	return nil
 }
 
-// formatNearer describes how the client is directed to a nearer gateway. It returns "" if there is none.
-func formatNearer(n *edgeproxy.Nearer) string {
+// formatNearerGateway describes how the client is directed to a nearer gateway. It returns "" if there is none.
+func formatNearerGateway(n *edgeproxy.Nearer) string {
 	if n.Node == "" {
 		return ""
 	}
 	var s strings.Builder
-	fmt.Fprintf(&s, "%s in %s is much nearer to the client: %s instead of %s.\n", n.Node, n.Region, shortMillis(time.Duration(n.There)), shortMillis(time.Duration(n.Here)))
+	fmt.Fprintf(&s, "%s in %s is much nearer to the client: %s instead of %s.\n", n.Node, n.Region, formatMillisRounded(time.Duration(n.There)), formatMillisRounded(time.Duration(n.Here)))
 	if n.AltSvc != "" {
 		fmt.Fprintf(&s, "  It is advertised to browsers (Alt-Svc: %s).\n", n.AltSvc)
 	}
@@ -245,8 +245,8 @@ func formatNearer(n *edgeproxy.Nearer) string {
 	return s.String()
 }
 
-// shortMillis formats a duration in milliseconds, or as "-" if it is zero.
-func shortMillis(d time.Duration) string {
+// formatMillisRounded formats a duration in milliseconds, or as "-" if it is zero.
+func formatMillisRounded(d time.Duration) string {
 	switch ms := float64(d) / float64(time.Millisecond); {
 	case d == 0:
 		return "-"
@@ -257,26 +257,26 @@ func shortMillis(d time.Duration) string {
 	}
 }
 
-func newWhatIf(t *target) *cobra.Command {
+func newWhatIf(t *clusterTarget) *cobra.Command {
 	var lose, add []string
 	var rate, spec string
 	c := &cobra.Command{
-		Use: "what-if", Short: "Simulate an outage, new nodes, more traffic or a manifest change", Args: exactly(),
+		Use: "what-if", Short: "Simulate an outage, new nodes, more traffic or a manifest change", Args: exactArgs(),
 		Long: "What-if runs the cluster's placement and routing logic on a copy of its current state and reports\n" +
 			"which functions would move. It changes nothing. The exit status is 1 if a placement rule could not\n" +
 			"be satisfied, requests would be rejected or nodes would be overloaded.",
 		Example: "  perigee what-if --lose fra --rate 2x\n  perigee what-if --add syd=2\n  perigee what-if --spec ./hello --lose ams",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ask := node.WhatIf{Lose: lose}
-			if err := readWhatIf(&ask, add, rate); err != nil {
+			if err := parseWhatIfFlags(&ask, add, rate); err != nil {
 				return err
 			}
-			p, err := t.person(cmd.Context())
+			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
 			}
 			if spec != "" {
-				if ask.Manifest, err = manifestFor(cmd.Context(), p, spec, "", cmd.ErrOrStderr()); err != nil {
+				if ask.Manifest, err = loadCheckedManifest(cmd.Context(), p, spec, "", cmd.ErrOrStderr()); err != nil {
 					return err
 				}
 			}
@@ -284,13 +284,13 @@ func newWhatIf(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if t.json {
+			if t.jsonOutput {
 				err = printJSON(cmd.OutOrStdout(), o)
 			} else {
-				err = printOutcome(cmd, &o)
+				err = printWhatIfOutcome(cmd, &o)
 			}
 			if err == nil && hasProblems(&o) {
-				return errReported
+				return errAlreadyPrinted
 			}
 			return err
 		},
@@ -303,10 +303,10 @@ func newWhatIf(t *target) *cobra.Command {
 	return c
 }
 
-func readWhatIf(ask *node.WhatIf, add []string, rate string) error {
+func parseWhatIfFlags(ask *node.WhatIf, add []string, rate string) error {
 	if rate != "" {
 		if n, err := fmt.Sscanf(strings.TrimSuffix(rate, "x"), "%g", &ask.Rate); n != 1 || err != nil || ask.Rate <= 0 {
-			return usagef("--rate %q: use a factor like 2x or 0.5x", rate)
+			return usageErrorf("--rate %q: use a factor like 2x or 0.5x", rate)
 		}
 	}
 	for _, s := range add {
@@ -314,7 +314,7 @@ func readWhatIf(ask *node.WhatIf, add []string, rate string) error {
 		a := placement.Added{Region: perigee.Region(region), Nodes: 1}
 		if ok {
 			if n, err := fmt.Sscanf(number, "%d", &a.Nodes); n != 1 || err != nil || a.Nodes < 1 {
-				return usagef("--add %q: use REGION or REGION=NUMBER, like syd=2", s)
+				return usageErrorf("--add %q: use REGION or REGION=NUMBER, like syd=2", s)
 			}
 		}
 		ask.Add = append(ask.Add, a)
@@ -337,13 +337,13 @@ func hasProblems(o *placement.Outcome) bool {
 	return len(o.Overload) > 0
 }
 
-func printOutcome(cmd *cobra.Command, o *placement.Outcome) error {
+func printWhatIfOutcome(cmd *cobra.Command, o *placement.Outcome) error {
 	w := cmd.OutOrStdout()
 	if len(o.Lost) > 0 {
-		fmt.Fprintf(w, "Lost: %s\n", joined(o.Lost))
+		fmt.Fprintf(w, "Lost: %s\n", joinWithCommas(o.Lost))
 	}
 	if len(o.Added) > 0 {
-		fmt.Fprintf(w, "Added: %s\n", joined(o.Added))
+		fmt.Fprintf(w, "Added: %s\n", joinWithCommas(o.Added))
 	}
 	fmt.Fprintf(w, "Functions: %d unchanged, %d changed. Bundles to copy: %d (%s)\n", o.Same, len(o.Functions), o.Copies, o.Bytes)
 	for _, f := range o.Functions {
@@ -353,7 +353,7 @@ func printOutcome(cmd *cobra.Command, o *placement.Outcome) error {
 		}
 		fmt.Fprintln(w)
 		if f.Calls != nil {
-			fmt.Fprintf(w, "  called %s\n", formatCalls(f.Calls))
+			fmt.Fprintf(w, "  called %s\n", formatRequestRates(f.Calls))
 		}
 		for _, id := range f.After {
 			if gain := f.Gains[id]; gain > 0 {
@@ -362,11 +362,11 @@ func printOutcome(cmd *cobra.Command, o *placement.Outcome) error {
 		}
 		out := newTable("  CLIENTS IN", "NOW", "IN", "THEN", "IN")
 		for _, way := range f.Ways {
-			then, runs := shortMillis(way.Then), string(way.Runs)
+			then, runs := formatMillisRounded(way.Then), string(way.Runs)
 			if way.Refused != "" {
 				then, runs = "refused", way.Refused
 			}
-			out.row("  "+string(way.From), shortMillis(way.Now), string(way.RunsNow), then, runs)
+			out.addRow("  "+string(way.From), formatMillisRounded(way.Now), string(way.RunsNow), then, runs)
 		}
 		if err := out.write(w); err != nil {
 			return err
@@ -389,11 +389,11 @@ func formatReplicas(ids []perigee.NodeID) string {
 	if len(ids) == 0 {
 		return "nowhere"
 	}
-	return joined(ids)
+	return joinWithCommas(ids)
 }
 
-// reachedRegion returns the region of the gateway that the client connects to.
-func reachedRegion(e *node.RouteExplanation) perigee.Region {
+// entryGatewayRegion returns the region of the gateway that the client connects to.
+func entryGatewayRegion(e *node.RouteExplanation) perigee.Region {
 	if e.Passed != nil {
 		return e.Passed.Region
 	}

@@ -20,15 +20,15 @@ import (
 	"github.com/perigee-edge/perigee/internal/source"
 )
 
-// quietTime is how long files must be unchanged before a deploy, because an editor or a checkout writes
+// debounceDelay is how long files must be unchanged before a deploy, because an editor or a checkout writes
 // several in a row.
-const quietTime = 200 * time.Millisecond
+const debounceDelay = 200 * time.Millisecond
 
-// quietSource is quietTime for a source file. Bundling is fast, so an early attempt costs little.
-const quietSource = 30 * time.Millisecond
+// sourceFileDebounceDelay is quietTime for a source file. Bundling is fast, so an early attempt costs little.
+const sourceFileDebounceDelay = 30 * time.Millisecond
 
-// follow redeploys the function whenever one of its files changes, until ctx is canceled.
-func (d *dev) follow(ctx context.Context) error {
+// redeployOnChange redeploys the function whenever one of its files changes, until ctx is canceled.
+func (d *devSession) redeployOnChange(ctx context.Context) error {
 	w, err := fsnotify.NewWatcher()
 	if err != nil {
 		return fmt.Errorf("watch %s: %w", d.dir, err)
@@ -40,9 +40,9 @@ func (d *dev) follow(ctx context.Context) error {
 	seen, changed := fileDigests{}, map[string]bool{}
 	quiet := time.NewTimer(time.Hour) // debounces file events
 	quiet.Stop()
-	pause := quietTime
+	pause := debounceDelay
 	if source.Is(d.dir) || source.IsPython(d.project.Manifest.Source) {
-		pause = quietSource
+		pause = sourceFileDebounceDelay
 	}
 	look := time.NewTicker(time.Second)
 	defer look.Stop()
@@ -51,11 +51,11 @@ func (d *dev) follow(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-look.C:
-			if d.lacks != nil && len(d.unset(d.lacks)) == 0 || len(changed) == 0 && d.inputsChanged() {
+			if d.awaitingSecrets != nil && len(d.unsetSecrets(d.awaitingSecrets)) == 0 || len(changed) == 0 && d.inputsChanged() {
 				d.deploy(ctx)
 			}
 		case e := <-w.Events:
-			if ignored(e.Name) || d.isBuildOutput(e.Name) || e.Op == fsnotify.Chmod {
+			if ignoredByWatcher(e.Name) || d.isBuildOutput(e.Name) || e.Op == fsnotify.Chmod {
 				continue
 			}
 			if e.Has(fsnotify.Create) {
@@ -78,25 +78,25 @@ func (d *dev) follow(ctx context.Context) error {
 	}
 }
 
-// track records the files of a bundle. They are polled, because the watcher does not see those in other packages of
+// trackInputs records the files of a bundle. They are polled, because the watcher does not see those in other packages of
 // a workspace or in hidden build directories such as .output. After a failed bundle, the previous list stays.
-func (d *dev) track(p *project.Project) {
+func (d *devSession) trackInputs(p *project.Project) {
 	if d.project = p; p.Inputs != nil {
-		d.inputs = map[string]time.Time{}
+		d.inputModTimes = map[string]time.Time{}
 	}
 	for _, file := range p.Inputs {
 		if !strings.Contains(file, "node_modules") {
-			d.inputs[file] = time.Time{}
+			d.inputModTimes[file] = time.Time{}
 		}
 	}
 	d.inputsChanged()
 }
 
 // inputsChanged reports whether a tracked file has changed since the last call.
-func (d *dev) inputsChanged() (changed bool) {
-	for file, before := range d.inputs {
+func (d *devSession) inputsChanged() (changed bool) {
+	for file, before := range d.inputModTimes {
 		if info, err := os.Stat(file); err == nil && !info.ModTime().Equal(before) {
-			d.inputs[file], changed = info.ModTime(), true
+			d.inputModTimes[file], changed = info.ModTime(), true
 		}
 	}
 	return changed
@@ -104,7 +104,7 @@ func (d *dev) inputsChanged() (changed bool) {
 
 // isBuildOutput reports whether a path is in a conventional output directory of the project's build command.
 // Framework builds contain timestamps, so reacting to their output would rebuild forever.
-func (d *dev) isBuildOutput(path string) bool {
+func (d *devSession) isBuildOutput(path string) bool {
 	rel, err := filepath.Rel(d.project.Dir, path)
 	m := d.project.Manifest
 	return err == nil && m.Build != "" && m.Source != "" && slices.ContainsFunc(strings.Split(filepath.ToSlash(rel), "/"), func(name string) bool {
@@ -142,16 +142,16 @@ func watchTree(w *fsnotify.Watcher, path string) error {
 		switch {
 		case err != nil || !e.IsDir():
 			return nil // deleted in the meantime, or watched through its directory
-		case ignored(path) || pyproject.IsEnvironment(path):
+		case ignoredByWatcher(path) || pyproject.IsEnvironment(path):
 			return filepath.SkipDir
 		}
 		return w.Add(path)
 	})
 }
 
-// ignored reports whether a path is build output, an editor's file or part of version control. Installed packages
+// ignoredByWatcher reports whether a path is build output, an editor's file or part of version control. Installed packages
 // are ignored too, because installing one also changes the package list.
-func ignored(path string) bool {
+func ignoredByWatcher(path string) bool {
 	name := filepath.Base(path)
 	return name == "node_modules" || name == "__pycache__" || strings.HasSuffix(name, ".wasm") || strings.HasSuffix(name, "~") || (strings.HasPrefix(name, ".") && name != "." && name != ".." && name != ".perigeeignore")
 }

@@ -10,13 +10,13 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-func newLs(t *target) *cobra.Command {
+func newLsCommand(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List deployed functions", Args: exactly(),
+		Use: "ls", Short: "List deployed functions", Args: exactArgs(),
 		Example: "  perigee ls\n" +
 			"  perigee --context dev ls --json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -25,25 +25,25 @@ func newLs(t *target) *cobra.Command {
 				return err
 			}
 			out := newTable("FUNCTION", "REVISION", "WARM", "AGE", "URL")
-			out.none = "no functions: `perigee deploy DIR` creates one"
+			out.emptyMessage = "no functions: `perigee deploy DIR` creates one"
 			for _, f := range list {
-				warm := warmth(&f)
+				warm := formatReplicaReadiness(&f)
 				if f.Rollout != nil && f.Rollout.Stage == placement.StageStopped {
 					warm = "rollout " + f.Rollout.Text()
 				}
-				out.row(f.Name, string(f.Live.ID), warm, age(f.Live.Created), strings.Join(f.URLs, " "))
+				out.addRow(f.Name, string(f.Live.ID), warm, formatAge(f.Live.Created), strings.Join(f.URLs, " "))
 			}
-			return t.print(cmd, list, out)
+			return t.printTable(cmd, list, out)
 		},
 	}
 }
 
-func newShow(t *target) *cobra.Command {
+func newShowCommand(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "show FUNCTION", Short: "Show a function's revisions, routes and replicas", Args: exactly("FUNCTION"),
+		Use: "show FUNCTION", Short: "Show a function's revisions, routes and replicas", Args: exactArgs("FUNCTION"),
 		Example: "  perigee show shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -51,11 +51,11 @@ func newShow(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if t.json {
+			if t.jsonOutput {
 				return printJSON(cmd.OutOrStdout(), f)
 			}
 			w := cmd.OutOrStdout()
-			fmt.Fprintf(w, "%s: revision %s by key %s, %s ago, bundle %s (%s)\n", f.Name, f.Live.ID, f.Live.Author, age(f.Live.Created), f.Live.Bundle, size(f.Live.Size))
+			fmt.Fprintf(w, "%s: revision %s by key %s, %s ago, bundle %s (%s)\n", f.Name, f.Live.ID, f.Live.Author, formatAge(f.Live.Created), f.Live.Bundle, formatSize(f.Live.Size))
 			for _, u := range f.URLs {
 				fmt.Fprintf(w, "  %s\n", u)
 			}
@@ -73,7 +73,7 @@ func newShow(t *target) *cobra.Command {
 						warm = h.Warmth
 					}
 				}
-				out.row(string(v.Node), string(v.Region), string(v.State), warm.String(), v.Text())
+				out.addRow(string(v.Node), string(v.Region), string(v.State), warm.String(), v.Text())
 			}
 			if err := out.write(w); err != nil {
 				return err
@@ -86,12 +86,12 @@ func newShow(t *target) *cobra.Command {
 	}
 }
 
-func newRm(t *target) *cobra.Command {
+func newRmCommand(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "rm FUNCTION", Short: "Remove a function from the cluster", Args: exactly("FUNCTION"),
+		Use: "rm FUNCTION", Short: "Remove a function from the cluster", Args: exactArgs("FUNCTION"),
 		Example: "  perigee rm shop-staging",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.signer(cmd.Context())
+			p, err := t.signingClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -99,7 +99,7 @@ func newRm(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return t.say(cmd, ack, "%s removed; recorded on %s\n", args[0], joined(ack.Stored))
+			return t.printResult(cmd, ack, "%s removed; recorded on %s\n", args[0], joinWithCommas(ack.Stored))
 		},
 	}
 }

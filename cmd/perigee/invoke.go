@@ -16,17 +16,17 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-func newInvoke(t *target) *cobra.Command {
+func newInvoke(t *clusterTarget) *cobra.Command {
 	var method, data, path string
 	var headers []string
 	c := &cobra.Command{
-		Use: "invoke FUNCTION", Short: "Send a request to a function without using DNS", Args: exactly("FUNCTION"),
+		Use: "invoke FUNCTION", Short: "Send a request to a function without using DNS", Args: exactArgs("FUNCTION"),
 		Long: "Invoke sends a request through a node, as if a client had sent it to the function's first route. It\n" +
 			"prints the response body to standard output, and the status and receipt to standard error. The exit\n" +
 			"status is 1 if the HTTP status is 400 or higher.",
 		Example: "  perigee invoke hello\n  perigee invoke hello -p '/orders?id=7' -H 'Perigee-Prefer-Region: fra' -d @order.json",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.residentClient(cmd.Context(), args[0])
+			p, err := t.clientInsideResidency(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
@@ -77,15 +77,15 @@ func newRequest(cmd *cobra.Command, method, path, data string, headers []string)
 	for _, h := range headers {
 		name, value, ok := strings.Cut(h, ":")
 		if !ok {
-			return nil, usagef("header %q: want \"Name: value\"", h)
+			return nil, usageErrorf("header %q: want \"Name: value\"", h)
 		}
 		r.Header.Add(strings.TrimSpace(name), strings.TrimSpace(value))
 	}
 	return r, nil
 }
 
-// response is the output of `perigee invoke --json`.
-type response struct {
+// invokeResult is the output of `perigee invoke --json`.
+type invokeResult struct {
 	Status  int         `json:"status"`
 	Header  http.Header `json:"header"`
 	Receipt string      `json:"receipt,omitempty"`
@@ -94,14 +94,14 @@ type response struct {
 }
 
 // invoke sends a request to a function and prints the response.
-func (t *target) invoke(cmd *cobra.Command, p *node.Person, function string, r *http.Request) error {
+func (t *clusterTarget) invoke(cmd *cobra.Command, p *node.Person, function string, r *http.Request) error {
 	resp, err := p.Invoke(cmd.Context(), function, r)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
 	receipt := resp.Header.Get(edgeproxy.ReceiptHeader)
-	if t.json {
+	if t.jsonOutput {
 		b, err := io.ReadAll(resp.Body)
 		if err != nil {
 			return truncatedError(perigee.Bytes(len(b)), err)
@@ -109,7 +109,7 @@ func (t *target) invoke(cmd *cobra.Command, p *node.Person, function string, r *
 		if last := resp.Trailer.Get(edgeproxy.ReceiptHeader); last != "" {
 			receipt = last
 		}
-		out := response{Status: resp.StatusCode, Header: resp.Header, Receipt: receipt, Body: string(b)}
+		out := invokeResult{Status: resp.StatusCode, Header: resp.Header, Receipt: receipt, Body: string(b)}
 		if !utf8.Valid(b) {
 			out.Body, out.Base64 = base64.StdEncoding.EncodeToString(b), true
 		}
@@ -129,12 +129,12 @@ func (t *target) invoke(cmd *cobra.Command, p *node.Person, function string, r *
 		}
 	}
 	if resp.StatusCode >= 400 {
-		return errReported
+		return errAlreadyPrinted
 	}
 	return nil
 }
 
 func truncatedError(after perigee.Bytes, err error) error {
 	return fmt.Errorf("the response was cut off after %s: %w: the function failed while responding or exceeded "+
-		"max_response in node.toml; the log of the node that ran it says which", size(after), err)
+		"max_response in node.toml; the log of the node that ran it says which", formatSize(after), err)
 }

@@ -12,14 +12,14 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-func newKey(t *target) *cobra.Command {
-	return group("key", "Manage the keys of users and CI systems", newKeyCreate(t), newKeyLs(t), newKeyRevoke(t))
+func newKey(t *clusterTarget) *cobra.Command {
+	return newCommandGroup("key", "Manage the keys of users and CI systems", newKeyCreate(t), newKeyLs(t), newKeyRevoke(t))
 }
 
-func newKeyCreate(t *target) *cobra.Command {
+func newKeyCreate(t *clusterTarget) *cobra.Command {
 	spec := node.TokenSpec{Kind: record.TokenDeploy}
 	c := &cobra.Command{
-		Use: "create", Short: "Create a login token for a new deploy key", Args: exactly(),
+		Use: "create", Short: "Create a login token for a new deploy key", Args: exactArgs(),
 		Long: "Create prints a secret, single-use token. `perigee login` exchanges it for a key that is generated\n" +
 			"on the user's machine. The flags limit the key to certain functions, hosts, places and billing\n" +
 			"accounts. For use in CI, see `perigee login --help`.\n\n" +
@@ -30,7 +30,7 @@ func newKeyCreate(t *target) *cobra.Command {
 			"  perigee key create --functions 'shop-*' --accounts sales\n" +
 			"  perigee key create --functions 'shop-*' --placements eu --placement-only    # for on-call staff",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			p, err := t.signer(cmd.Context())
+			p, err := t.signingClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -38,26 +38,26 @@ func newKeyCreate(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if t.json {
+			if t.jsonOutput {
 				return printJSON(cmd.OutOrStdout(), map[string]any{"token": token.Line(), "id": token.ID(), "signer": token.Signer, "scope": spec.Scope, "use": "perigee login TOKEN"})
 			}
 			fmt.Fprintln(cmd.OutOrStdout(), token.Line())
-			fmt.Fprintf(cmd.ErrOrStderr(), "single use, valid for %s while %s is up; use it with: perigee login TOKEN\n", span(spec.TTL), token.Signer)
+			fmt.Fprintf(cmd.ErrOrStderr(), "single use, valid for %s while %s is up; use it with: perigee login TOKEN\n", formatDuration(spec.TTL), token.Signer)
 			return nil
 		},
 	}
 	f := c.Flags()
 	f.DurationVar(&spec.TTL, "ttl", time.Hour, "`DURATION` until the token expires; the key itself does not expire")
-	scopeFlags(f, &spec.Scope)
+	addScopeFlags(f, &spec.Scope)
 	return c
 }
 
-func newKeyLs(t *target) *cobra.Command {
+func newKeyLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List keys and their scopes", Args: exactly(),
+		Use: "ls", Short: "List keys and their scopes", Args: exactArgs(),
 		Example: "  perigee key ls",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -69,7 +69,7 @@ func newKeyLs(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			tokens = append(tokens, genesisKeys(status, tokens)...)
+			tokens = append(tokens, foundingOperatorKeys(status, tokens)...)
 			keys := []node.TokenStatus{}
 			out := newTable("KEY", "ROLE", "FUNCTIONS", "HOSTS", "PLACEMENTS", "STATE", "ACCOUNTS")
 			for _, k := range tokens {
@@ -89,15 +89,15 @@ func newKeyLs(t *target) *cobra.Command {
 				if len(k.Scope.Accounts) == 0 && len(k.Scope.Functions) > 0 {
 					accounts = "(unshared)"
 				}
-				out.row(k.Redeemed, role, formatPatterns(k.Scope.Functions), formatPatterns(k.Scope.Hosts), formatPatterns(k.Scope.Placements), state, accounts)
+				out.addRow(k.Redeemed, role, formatPatterns(k.Scope.Functions), formatPatterns(k.Scope.Hosts), formatPatterns(k.Scope.Placements), state, accounts)
 			}
-			return t.print(cmd, keys, out)
+			return t.printTable(cmd, keys, out)
 		},
 	}
 }
 
-// genesisKeys returns the operator keys that created or restored the cluster. These keys have no token.
-func genesisKeys(status node.Status, tokens []node.TokenStatus) (keys []node.TokenStatus) {
+// foundingOperatorKeys returns the operator keys that created or restored the cluster. These keys have no token.
+func foundingOperatorKeys(status node.Status, tokens []node.TokenStatus) (keys []node.TokenStatus) {
 	epochs, _ := record.OpenGenesis(status.Record) // an invalid record yields no keys
 	for _, e := range epochs {
 		key := record.KeyIDOf(e.Genesis.Operator)
@@ -119,9 +119,9 @@ func formatPatterns(patterns []string) string {
 	return strings.Join(patterns, " ")
 }
 
-func newKeyRevoke(t *target) *cobra.Command {
+func newKeyRevoke(t *clusterTarget) *cobra.Command {
 	c := newTokenRevoke(t)
-	c.Use, c.Short, c.Args = "revoke KEY-ID", "Permanently revoke a key", exactly("KEY-ID")
+	c.Use, c.Short, c.Args = "revoke KEY-ID", "Permanently revoke a key", exactArgs("KEY-ID")
 	c.Long = "Revoke takes an ID from `perigee key ls`. As each node receives the revocation, it closes the key's\n" +
 		"connections and rejects its requests. Unused tokens that the key created become invalid. Functions\n" +
 		"that it deployed keep running. An operator key can be revoked only by another operator key."

@@ -30,7 +30,7 @@ type dedupHandler struct {
 }
 
 func (h dedupHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return dedupHandler{h.Handler, merged(h.attrs, attrs)}
+	return dedupHandler{h.Handler, mergeAttrs(h.attrs, attrs)}
 }
 
 func (h dedupHandler) WithGroup(name string) slog.Handler {
@@ -44,12 +44,12 @@ func (h dedupHandler) Handle(ctx context.Context, r slog.Record) error {
 		return true
 	})
 	line := slog.NewRecord(r.Time, r.Level, r.Message, r.PC)
-	line.AddAttrs(merged(h.attrs, attrs)...)
+	line.AddAttrs(mergeAttrs(h.attrs, attrs)...)
 	return h.Handler.Handle(ctx, line)
 }
 
-// merged concatenates old and fresh, keeping the last attribute for each key.
-func merged(old, fresh []slog.Attr) []slog.Attr {
+// mergeAttrs concatenates old and fresh, keeping the last attribute for each key.
+func mergeAttrs(old, fresh []slog.Attr) []slog.Attr {
 	all := slices.Concat(old, fresh)
 	out := all[:0]
 	for i, a := range all {

@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-func newLogin(t *target) *cobra.Command {
+func newLogin(t *clusterTarget) *cobra.Command {
 	name := "default"
 	c := &cobra.Command{
 		Use: "login TOKEN", Short: "Log in to a cluster with a token",
@@ -28,7 +28,7 @@ func newLogin(t *target) *cobra.Command {
 		Example: "  perigee login pgt1_…\n" +
 			"  perigee login - --name production < token.txt\n" +
 			"  PERIGEE_HOME=./ci-credentials perigee login pgt1_…    # once, to create credentials for CI",
-		Args: exactly("TOKEN"),
+		Args: exactArgs("TOKEN"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			token, err := identity.ParseToken(args[0])
 			if args[0] == "-" {
@@ -51,8 +51,8 @@ func newLogin(t *target) *cobra.Command {
 			if err := useContext(name); err != nil {
 				return err
 			}
-			return t.say(cmd, map[string]any{"context": name, "cluster": in.Cluster, "role": in.Role, "key": in.ID},
-				"logged in to cluster %s with role %s (key %s), context %q\nnext: perigee status, perigee deploy DIR%s\n", in.Cluster, in.Role, in.ID, name, precedenceNote())
+			return t.printResult(cmd, map[string]any{"context": name, "cluster": in.Cluster, "role": in.Role, "key": in.ID},
+				"logged in to cluster %s with role %s (key %s), context %q\nnext: perigee status, perigee deploy DIR%s\n", in.Cluster, in.Role, in.ID, name, contextOverrideNote())
 		},
 	}
 	c.Flags().StringVar(&name, "name", name, "save the context under this `NAME`")

@@ -12,21 +12,21 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-func newLogs(t *target) *cobra.Command {
+func newLogs(t *clusterTarget) *cobra.Command {
 	var q node.LogsQuery
 	var since time.Duration
 	var on string
 	c := &cobra.Command{
-		Use: "logs FUNCTION", Short: "Show a function's logs from all nodes", Args: exactly("FUNCTION"),
+		Use: "logs FUNCTION", Short: "Show a function's logs from all nodes", Args: exactArgs("FUNCTION"),
 		Long: "Logs prints the recent lines that the nodes keep in memory, oldest first. They include log calls,\n" +
 			"standard output, standard error and the causes of failed requests. The third column is the request\n" +
 			"ID, which also appears in the receipt.",
 		Example: "  perigee logs hello --since 10m\n  perigee logs hello -f --node fra-1",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if since < 0 {
-				return usagef("--since %v: expected a positive duration, like 10m", since)
+				return usageErrorf("--since %v: expected a positive duration, like 10m", since)
 			}
-			p, err := t.residentClient(cmd.Context(), args[0])
+			p, err := t.clientInsideResidency(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
@@ -39,7 +39,7 @@ func newLogs(t *target) *cobra.Command {
 			}
 			q.Node = perigee.NodeID(on)
 			err = p.Logs(cmd.Context(), args[0], q, func(e node.LogEvent) error {
-				return printLogEvent(cmd.OutOrStdout(), cmd.ErrOrStderr(), &e, t.json)
+				return printLogEvent(cmd.OutOrStdout(), cmd.ErrOrStderr(), &e, t.jsonOutput)
 			})
 			if q.Follow && cmd.Context().Err() != nil {
 				return nil // Ctrl-C is the normal way to stop following

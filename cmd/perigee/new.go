@@ -43,25 +43,25 @@ const staticSiteModule = "\x00asm\x01\x00\x00\x00" +
 	"\x07\x2d\x03\x06memory\x02\x00\x0ehandle_request\x00\x00\x0fhandle_response\x00\x01" +
 	"\x0a\x09\x02\x04\x00\x42\x01\x0b\x02\x00\x0b" // i64.const 1; nothing
 
-// created is the output of `perigee new --json`.
-type created struct {
+// newProjectResult is the output of `perigee new --json`.
+type newProjectResult struct {
 	Name  string   `json:"name"`
 	Dir   string   `json:"dir"`
 	Files []string `json:"files"`
 	Next  []string `json:"next"` // suggested next commands
 }
 
-func newNew(t *target) *cobra.Command {
+func newNewCommand(t *clusterTarget) *cobra.Command {
 	var lang, guest string
 	c := &cobra.Command{
-		Use: "new NAME", Short: "Create a function from a template", Args: exactly("NAME"),
+		Use: "new NAME", Short: "Create a function from a template", Args: exactArgs("NAME"),
 		Long: "New creates the directory NAME with a working function and its manifest, and prints the next steps.\n" +
 			"It does not need a cluster. Go projects include a copy of Perigee's guest module, so they build\n" +
 			"offline.",
 		Example: "  perigee new shop\n  perigee new docs --lang site",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if languages[lang] == "" {
-				return usagef("--lang %s: use %s", lang, strings.Join(slices.Sorted(maps.Keys(languages)), ", "))
+				return usageErrorf("--lang %s: use %s", lang, strings.Join(slices.Sorted(maps.Keys(languages)), ", "))
 			}
 			dir := filepath.Clean(args[0])
 			name := filepath.Base(dir)
@@ -74,7 +74,7 @@ func newNew(t *target) *cobra.Command {
 			copyGuest := lang == "go" && guest == ""
 			var err error
 			if copyGuest {
-				guest, err = "./"+guestDir, copyGuestModule(dir)
+				guest, err = "./"+guestModuleDir, copyGuestModule(dir)
 			} else if guest != "" {
 				guest, err = filepath.Abs(guest)
 			}
@@ -86,14 +86,14 @@ func newNew(t *target) *cobra.Command {
 				return err
 			}
 			if copyGuest {
-				files = append(files, guestDir)
+				files = append(files, guestModuleDir)
 			}
-			n, next := created{Name: name, Dir: dir, Files: files}, &table{}
+			n, next := newProjectResult{Name: name, Dir: dir, Files: files}, &table{}
 			for _, step := range nextSteps(dir, name) {
 				n.Next = append(n.Next, step[0])
-				next.row(step[0], "# "+step[1])
+				next.addRow(step[0], "# "+step[1])
 			}
-			if t.json {
+			if t.jsonOutput {
 				return printJSON(cmd.OutOrStdout(), n)
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "created %s: %s\nnext:\n", dir, strings.Join(files, " "))
@@ -116,16 +116,16 @@ func checkEmptyDir(dir string) error {
 	return fmt.Errorf("%s is not empty: choose another name or an empty directory", dir)
 }
 
-// guestDir holds a new Go project's copy of the guest module. With it, the project builds offline and on other
+// guestModuleDir holds a new Go project's copy of the guest module. With it, the project builds offline and on other
 // machines, against the version that matches this binary.
-const guestDir = "third_party/perigee-guest"
+const guestModuleDir = "third_party/perigee-guest"
 
 func copyGuestModule(project string) error {
 	source, err := release.Guest()
 	if err != nil {
 		return err
 	}
-	return os.CopyFS(filepath.Join(project, guestDir), source)
+	return os.CopyFS(filepath.Join(project, guestModuleDir), source)
 }
 
 // writeTemplate writes the files of a language's template and returns their names.
@@ -149,16 +149,16 @@ func writeTemplate(dir, lang string, about any) (files []string, err error) {
 			text.Write(b)
 		}
 		files = append(files, name)
-		return writeNew(filepath.Join(dir, filepath.FromSlash(name)), text.String())
+		return writeProjectFile(filepath.Join(dir, filepath.FromSlash(name)), text.String())
 	})
 	if err == nil && lang == "site" {
 		files = append(files, "site.wasm")
-		err = writeNew(filepath.Join(dir, "site.wasm"), staticSiteModule)
+		err = writeProjectFile(filepath.Join(dir, "site.wasm"), staticSiteModule)
 	}
 	return files, err
 }
 
-func writeNew(path, text string) error {
+func writeProjectFile(path, text string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}

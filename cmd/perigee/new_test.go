@@ -24,7 +24,7 @@ func TestNew(t *testing.T) {
 			t.Setenv("GOPROXY", "off") // a new Go project must build without downloads
 			t.Chdir(t.TempDir())
 			code, out, errOut := perigeeRun("new", "shop", "--lang", lang, "--json")
-			var made created
+			var made newProjectResult
 			if err := json.Unmarshal([]byte(out), &made); code != 0 || err != nil || len(made.Next) != 3 {
 				t.Fatalf("new: %s%s, %v", out, errOut, err)
 			}

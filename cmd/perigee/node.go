@@ -15,17 +15,17 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-func newNode(t *target) *cobra.Command {
-	return group("node", "Run and manage nodes",
+func newNode(t *clusterTarget) *cobra.Command {
+	return newCommandGroup("node", "Run and manage nodes",
 		newNodeRun(t), newNodeLs(t), newNodeDrain(t), newNodeUpgrade(t), newNodeRm(t))
 }
 
-func newNodeLs(t *target) *cobra.Command {
+func newNodeLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List the cluster's nodes", Args: exactly(),
+		Use: "ls", Short: "List the cluster's nodes", Args: exactArgs(),
 		Example: "  perigee node ls",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -35,7 +35,7 @@ func newNodeLs(t *target) *cobra.Command {
 			}
 			out := newTable("NODE", "REGION", "STATE", "ADDRESS", "RTT", "OVER", "WARM", "ROLES", "VERSION", "CLOCK", "CERTIFICATE")
 			for _, n := range nodes {
-				state, rtt := string(n.State), millis(time.Duration(n.RTT))
+				state, rtt := string(n.State), formatMillis(time.Duration(n.RTT))
 				if !n.Seen.IsZero() {
 					state += " since " + n.Seen.Local().Format(time.DateTime)
 				}
@@ -51,7 +51,7 @@ func newNodeLs(t *target) *cobra.Command {
 				if n.Self {
 					rtt = "this node"
 				}
-				addr, clock := n.Addr.String(), clockOff(n.ClockOff)
+				addr, clock := n.Addr.String(), formatClockOffset(n.ClockOff)
 				if !n.Addr.IsValid() {
 					addr = ""
 				}
@@ -64,16 +64,16 @@ func newNodeLs(t *target) *cobra.Command {
 						warm++
 					}
 				}
-				out.row(string(n.ID), string(n.Region), state, addr, rtt, n.Over, fmt.Sprint(warm), joined(n.Roles), n.Version,
-					clock, daysLeft(n.Expires))
+				out.addRow(string(n.ID), string(n.Region), state, addr, rtt, n.Over, fmt.Sprint(warm), joinWithCommas(n.Roles), n.Version,
+					clock, formatDaysLeft(n.Expires))
 			}
-			return t.print(cmd, nodes, out)
+			return t.printTable(cmd, nodes, out)
 		},
 	}
 }
 
-// clockOff formats a clock's offset from the median of its peers.
-func clockOff(d perigee.Offset) string {
+// formatClockOffset formats a clock's offset from the median of its peers.
+func formatClockOffset(d perigee.Offset) string {
 	switch {
 	case d > 0:
 		return time.Duration(d).String() + " behind"
@@ -83,41 +83,41 @@ func clockOff(d perigee.Offset) string {
 	return "right"
 }
 
-func daysLeft(t time.Time) string {
+func formatDaysLeft(t time.Time) string {
 	if t.IsZero() {
 		return ""
 	}
-	return count(max(0, int(math.Round(time.Until(t).Hours()/24))), "day") + " left"
+	return pluralize(max(0, int(math.Round(time.Until(t).Hours()/24))), "day") + " left"
 }
 
-func newNodeDrain(t *target) *cobra.Command {
+func newNodeDrain(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "drain", Short: "Stop sending traffic to a node without shutting it down", Args: exactly(),
+		Use: "drain", Short: "Stop sending traffic to a node without shutting it down", Args: exactArgs(),
 		Long: "Drain applies to the node that the command connects to, so run it on that machine with --config.\n" +
 			"Restart the node to make it accept traffic again.",
 		Example: "  perigee --config /etc/perigee/node.toml node drain",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
 			}
 			if err := p.Drain(cmd.Context()); err != nil {
 				return err
 			}
-			return t.say(cmd, map[string]bool{"draining": true}, "draining; the node accepts traffic again after a restart\n")
+			return t.printResult(cmd, map[string]bool{"draining": true}, "draining; the node accepts traffic again after a restart\n")
 		},
 	}
 }
 
-func newNodeRm(t *target) *cobra.Command {
+func newNodeRm(t *clusterTarget) *cobra.Command {
 	var lose bool
 	c := &cobra.Command{
-		Use: "rm NODE", Short: "Permanently remove a node and revoke its certificate", Args: exactly("NODE"),
+		Use: "rm NODE", Short: "Permanently remove a node and revoke its certificate", Args: exactArgs("NODE"),
 		Long: "Rm disconnects the node from the cluster and moves its functions to other nodes. Its name cannot be\n" +
 			"reused. Afterwards, stop the node and delete its data directory.",
 		Example: "  perigee node rm fra-2",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.signer(cmd.Context())
+			p, err := t.signingClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -143,7 +143,7 @@ func newNodeRm(t *target) *cobra.Command {
 					"not use a public CA; if it may be compromised, `perigee backup` and `perigee restore` create "+
 					"new CAs")
 			}
-			return t.say(cmd, ack, "%s removed; recorded on %s\nits name can't be used again; stop it and delete its data directory\n", args[0], joined(ack.Stored))
+			return t.printResult(cmd, ack, "%s removed; recorded on %s\nits name can't be used again; stop it and delete its data directory\n", args[0], joinWithCommas(ack.Stored))
 		},
 	}
 	c.Flags().BoolVar(&lose, "lose-state", false, "remove the node even if it is the primary for a function's state, which may lose data")

@@ -28,10 +28,10 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-func newNodeRun(t *target) *cobra.Command {
+func newNodeRun(t *clusterTarget) *cobra.Command {
 	var join, id string
 	var check bool
-	var set settings
+	var set nodeConfigFlags
 	c := &cobra.Command{
 		Use: "run [--join TOKEN]", Short: "Run this machine's node",
 		Long: "Run starts the node in the foreground. On SIGTERM or SIGINT, the node stops accepting requests,\n" +
@@ -40,9 +40,9 @@ func newNodeRun(t *target) *cobra.Command {
 			"With --join, a new machine first joins the cluster and writes node.toml if it is missing. On a\n" +
 			"machine that is already a member, the token only supplies peer addresses, so it can stay in a\n" +
 			"service definition.\n\n" +
-			settingsHelp,
+			nodeConfigFlagsHelp,
 		Example: "  perigee node run\n  perigee node run --join pgt1_… --advertise 203.0.113.7:7443",
-		Args:    exactly(),
+		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			path := t.configPath()
 			if !exists(path) && join == "" {
@@ -58,30 +58,30 @@ func newNodeRun(t *target) *cobra.Command {
 			}
 			logger := newLogger(cmd.ErrOrStderr(), cfg)
 			slog.SetDefault(logger)
-			r := runner{path: path, cfg: cfg, stdout: cmd.OutOrStdout(), log: logger}
+			r := nodeRunner{configPath: path, cfg: cfg, stdout: cmd.OutOrStdout(), log: logger}
 			if check {
-				return r.check(t, cmd)
+				return r.checkConfig(t, cmd)
 			}
-			defer onSignals(cmd.Context(), logger)()
+			defer handleNodeSignals(cmd.Context(), logger)()
 			heap.Settle()
-			if err := r.inherit(); err != nil {
+			if err := r.connectToPredecessor(); err != nil {
 				return err
 			}
 			defer func() {
 				if err != nil {
-					r.before.Failed(err)
+					r.predecessor.Failed(err)
 				}
 			}()
-			if err := r.prepare(); err != nil {
-				return r.noteUnusedToken(join, err)
+			if err := r.openConfiguredFiles(); err != nil {
+				return r.wrapWithUnusedTokenNote(join, err)
 			}
-			defer r.access.Close()
+			defer r.accessLog.Close()
 			if fresh {
 				if err := set.write(path); err != nil {
-					return r.noteUnusedToken(join, err)
+					return r.wrapWithUnusedTokenNote(join, err)
 				}
 			}
-			if err := r.open(cmd.Context(), join); err != nil {
+			if err := r.listenAndJoin(cmd.Context(), join); err != nil {
 				if fresh {
 					os.Remove(path) // a retry may use different flags
 				}
@@ -93,79 +93,79 @@ func newNodeRun(t *target) *cobra.Command {
 	c.Flags().StringVar(&join, "join", "", "join a cluster with this `TOKEN` from \"perigee token create\"")
 	c.Flags().StringVar(&id, "id", "", "node `ID` to request when joining (default: the region and a number)")
 	c.Flags().BoolVar(&check, "check", false, "validate the configuration and data directory, then exit")
-	set.add(c.Flags())
+	set.register(c.Flags())
 	return c
 }
 
-func (t *target) configPath() string {
+func (t *clusterTarget) configPath() string {
 	switch {
-	case t.config != "":
-		return t.config
-	case !exists(localConfig) && exists(systemConfig):
-		return systemConfig
+	case t.configFile != "":
+		return t.configFile
+	case !exists(localConfigFile) && exists(systemConfigFile):
+		return systemConfigFile
 	}
-	return localConfig
+	return localConfigFile
 }
 
-// runner runs this machine's node.
-type runner struct {
-	path   string // path of node.toml
-	cfg    configs.Node
-	stdout io.Writer
-	log    *slog.Logger
+// nodeRunner runs this machine's node.
+type nodeRunner struct {
+	configPath string // path of node.toml
+	cfg        configs.Node
+	stdout     io.Writer
+	log        *slog.Logger
 
-	admit  []string
-	ca     acme.Config
-	access accessFile
-	socket net.PacketConn
-	before *handover.Predecessor // the process to take over from; nil = none
+	compilerCommand []string
+	acmeConfig      acme.Config
+	accessLog       accessLogWriter
+	socket          net.PacketConn
+	predecessor     *handover.Predecessor // the process to take over from; nil = none
 }
 
-func (r *runner) dir() node.Dir { return node.Dir(dataDir(r.path, r.cfg)) }
+func (r *nodeRunner) dataDir() node.Dir { return node.Dir(dataDir(r.configPath, r.cfg)) }
 
-// prepare opens the configured files, so that errors appear before a join consumes its token.
-func (r *runner) prepare() (err error) {
-	if err := r.dir().Usable(); err != nil {
+// openConfiguredFiles opens the configured files, so that errors appear before a join consumes its token.
+func (r *nodeRunner) openConfiguredFiles() (err error) {
+	if err := r.dataDir().Usable(); err != nil {
 		return err
 	}
-	if r.admit, err = admitCommand(); err != nil {
+	if r.compilerCommand, err = moduleCompilerCommand(); err != nil {
 		return err
 	}
-	if r.ca, err = acmeConfig(r.path, r.cfg); err != nil {
+	if r.acmeConfig, err = acmeConfig(r.configPath, r.cfg); err != nil {
 		return err
 	}
-	for key, file := range map[string]string{"nats_credentials": r.nats().Credentials, "nats_ca": r.nats().CA} {
+	for key, file := range map[string]string{"nats_credentials": r.natsConfig().Credentials, "nats_ca": r.natsConfig().CA} {
 		if _, err := os.ReadFile(file); file != "" && err != nil {
 			return fmt.Errorf("%s: %w", key, err)
 		}
 	}
 	if r.cfg.AdminSocket != "" {
-		f, err := os.CreateTemp(filepath.Dir(node.SocketPath(socketOf(r.path, r.cfg))), ".perigee-*")
+		f, err := os.CreateTemp(filepath.Dir(node.SocketPath(adminSocketPath(r.configPath, r.cfg))), ".perigee-*")
 		if err != nil {
 			return fmt.Errorf("admin_socket: %w", err)
 		}
 		f.Close()
 		os.Remove(f.Name())
 	}
-	r.access, err = openAccessLog(r.path, r.cfg.AccessLog, r.stdout)
+	r.accessLog, err = openAccessLog(r.configPath, r.cfg.AccessLog, r.stdout)
 	return err
 }
 
-// noteUnusedToken adds a note to err if a join token was given and is still unused.
-func (r *runner) noteUnusedToken(join string, err error) error {
-	if join == "" || r.dir().Member() {
+// wrapWithUnusedTokenNote adds a note to err if a join token was given and is still unused.
+func (r *nodeRunner) wrapWithUnusedTokenNote(join string, err error) error {
+	if join == "" || r.dataDir().Member() {
 		return err
 	}
 	return fmt.Errorf("did not join, the token is still valid: %w", err)
 }
 
-// open opens the mesh socket and joins the cluster if necessary. The join uses this socket because the cluster
+// listenAndJoin opens the mesh socket and joins the cluster if necessary. The join uses this socket because the cluster
 // connects back to verify the node's port.
-func (r *runner) open(ctx context.Context, join string) (err error) {
-	member := r.dir().Member()
+func (r *nodeRunner) listenAndJoin(ctx context.Context, join string) (err error) {
+	member := r.dataDir().Member()
 	if !member && join == "" {
 		return fmt.Errorf("data directory %s belongs to no cluster: create one with `perigee cluster init`, or join "+
-			"one with --join TOKEN", r.dir())
+			"one with --join TOKEN", r.dataDir())
 	}
 	var token identity.Token
 	if join != "" {
@@ -174,12 +174,12 @@ func (r *runner) open(ctx context.Context, join string) (err error) {
 		}
 	}
 	if member && err == nil && join != "" {
-		if err := r.sameCluster(token); err != nil {
+		if err := r.checkTokenCluster(token); err != nil {
 			return err
 		}
 		r.cfg.Peers = append(r.cfg.Peers, token.Addrs...)
 	}
-	if r.before != nil {
+	if r.predecessor != nil {
 		return nil // the socket is inherited from the old process
 	}
 	if r.socket, err = node.ListenMesh(r.cfg.Listen); err != nil {
@@ -202,7 +202,7 @@ func (r *runner) open(ctx context.Context, join string) (err error) {
 	} else if tcp != nil {
 		defer tcp.Close() // the node reopens it according to its configuration
 	}
-	claims, err := node.Join(ctx, node.JoinConfig{Dir: r.dir(), Token: token, ID: perigee.NodeID(r.cfg.ID), Socket: r.socket, TCP: tcp, Advertise: r.cfg.Advertise})
+	claims, err := node.Join(ctx, node.JoinConfig{Dir: r.dataDir(), Token: token, ID: perigee.NodeID(r.cfg.ID), Socket: r.socket, TCP: tcp, Advertise: r.cfg.Advertise})
 	if err != nil {
 		return err
 	}
@@ -210,51 +210,51 @@ func (r *runner) open(ctx context.Context, join string) (err error) {
 	return err
 }
 
-// sameCluster rejects a token for a different cluster. Ignoring it would let the user believe that the node had
+// checkTokenCluster rejects a token for a different cluster. Ignoring it would let the user believe that the node had
 // joined.
-func (r *runner) sameCluster(token identity.Token) error {
-	genesis, err := os.ReadFile(filepath.Join(string(r.dir()), "genesis.rec"))
+func (r *nodeRunner) checkTokenCluster(token identity.Token) error {
+	genesis, err := os.ReadFile(filepath.Join(string(r.dataDir()), "genesis.rec"))
 	if err != nil {
 		return err
 	}
 	if token.Genesis != record.ID(genesis) {
 		return fmt.Errorf("data directory %s belongs to a different cluster than the token: use another data_dir to "+
-			"join that cluster as well, or delete this directory to leave its cluster permanently", r.dir())
+			"join that cluster as well, or delete this directory to leave its cluster permanently", r.dataDir())
 	}
 	return nil
 }
 
 // explainListenError explains a listen error, in particular when this node is already running.
-func (r *runner) explainListenError(ctx context.Context, err error) error {
+func (r *nodeRunner) explainListenError(ctx context.Context, err error) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	if s, serr := node.NewSocketClient(node.SocketPath(socketOf(r.path, r.cfg))).Status(ctx); serr == nil {
+	if s, serr := node.NewSocketClient(node.SocketPath(adminSocketPath(r.configPath, r.cfg))).Status(ctx); serr == nil {
 		return fmt.Errorf("%s is already running with this data directory: see `perigee status`", s.Node)
 	}
-	if !r.dir().Member() {
+	if !r.dataDir().Member() {
 		return fmt.Errorf("did not join, the token is still valid: --listen: %w", err)
 	}
 	return err
 }
 
 // checkPorts checks that the node can listen on its ports before a join consumes the token.
-func (r *runner) checkPorts() error {
-	for _, k := range settingKeys {
+func (r *nodeRunner) checkPorts() error {
+	for _, k := range nodeConfigFlagDefs {
 		addr := *k.of(&r.cfg)
 		if k.key == "listen" || k.key == "advertise" || strings.HasPrefix(k.key, "acme_") || addr == "" {
 			continue
 		}
 		l, err := net.Listen("tcp", addr)
 		if err != nil {
-			return fmt.Errorf("did not join, the token is still valid: %s = %q (--%s): %w%s", k.key, addr, k.flag, err, listenHint(err))
+			return fmt.Errorf("did not join, the token is still valid: %s = %q (--%s): %w%s", k.key, addr, k.flag, err, listenErrorHint(err))
 		}
 		l.Close()
 	}
 	return nil
 }
 
-// listenHint suggests a remedy for a listen error.
-func listenHint(err error) string {
+// listenErrorHint suggests a remedy for a listen error.
+func listenErrorHint(err error) string {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
 		return ": another program is using the port (`ss -lntup` shows which): stop it, or choose another port"
@@ -266,14 +266,14 @@ func listenHint(err error) string {
 }
 
 // close releases the mesh port if no node has taken ownership of it.
-func (r *runner) close() {
+func (r *nodeRunner) close() {
 	if r.socket != nil {
 		r.socket.Close()
 	}
 }
 
-func (r *runner) run(ctx context.Context) error {
-	n, err := node.New(r.config())
+func (r *nodeRunner) run(ctx context.Context) error {
+	n, err := node.New(r.nodeConfig())
 	if err != nil {
 		return err
 	}
@@ -281,59 +281,59 @@ func (r *runner) run(ctx context.Context) error {
 	return n.Run(ctx)
 }
 
-// config combines node.toml with the resources from prepare and open.
-func (r *runner) config() node.Config {
+// nodeConfig combines node.toml with the resources from prepare and open.
+func (r *nodeRunner) nodeConfig() node.Config {
 	return node.Config{
-		Command: node.Command(), Predecessor: r.before, ACME: r.ca, AccessLog: r.access.Writer,
-		Dir: r.dir(), Socket: r.socket, Peers: r.cfg.Peers, Advertise: r.cfg.Advertise, HTTPS: r.cfg.HTTPS, HTTP: r.cfg.HTTP, Admin: r.cfg.AdminHTTP,
-		AdminSocket: node.SocketPath(socketOf(r.path, r.cfg)), Admit: r.admit, MemoryBudget: r.cfg.Memory, MaxResponse: r.cfg.MaxResponse,
+		Command: node.Command(), Predecessor: r.predecessor, ACME: r.acmeConfig, AccessLog: r.accessLog.Writer,
+		Dir: r.dataDir(), Socket: r.socket, Peers: r.cfg.Peers, Advertise: r.cfg.Advertise, HTTPS: r.cfg.HTTPS, HTTP: r.cfg.HTTP, Admin: r.cfg.AdminHTTP,
+		AdminSocket: node.SocketPath(adminSocketPath(r.configPath, r.cfg)), Admit: r.compilerCommand, MemoryBudget: r.cfg.Memory, MaxResponse: r.cfg.MaxResponse,
 		DiskReserve: r.cfg.DiskReserve, Trial: time.Duration(r.cfg.TrialTime), DrainTimeout: time.Duration(r.cfg.DrainTimeout), OutboundAllow: r.cfg.OutboundAllow, OutboundDeny: r.cfg.OutboundDeny,
-		GeoDatabases: resolvePaths(r.path, r.cfg.GeoDatabases), DNS: r.cfg.DNS, DNSZones: r.cfg.DNSZones, DNSServers: r.cfg.DNSServers,
+		GeoDatabases: resolvePaths(r.configPath, r.cfg.GeoDatabases), DNS: r.cfg.DNS, DNSZones: r.cfg.DNSZones, DNSServers: r.cfg.DNSServers,
 		NearerGateway: r.cfg.NearerGateway, GatewayDomains: configs.Domains(r.cfg.GatewayDomains),
 		DisableHTTP3: !r.cfg.HTTP3, MaxConns: r.cfg.MaxConnections, MaxConnsPerIP: r.cfg.MaxConnectionsPerIP, MinBodyRate: minBodyRate(r.cfg), CacheSize: cacheSize(r.cfg), NoCompression: !r.cfg.Compress,
-		TraceEndpoint: r.cfg.TraceEndpoint, TraceSample: traceSample(r.cfg),
+		TraceEndpoint: r.cfg.TraceEndpoint, TraceSample: traceSampleRate(r.cfg),
 		ProxyProtocol: configs.Prefixes(r.cfg.ProxyProtocol), Trusted: configs.Prefixes(r.cfg.TrustedProxies),
 		RedirectHTTP: r.cfg.RedirectHTTP, DefaultHost: r.cfg.DefaultHost,
-		NATS: r.nats(), Receipt: r.cfg.Receipt, Steer: r.cfg.Steer, Logger: r.log,
+		NATS: r.natsConfig(), Receipt: r.cfg.Receipt, Steer: r.cfg.Steer, Logger: r.log,
 	}
 }
 
-func (r *runner) nats() (c state.NATS) {
+func (r *nodeRunner) natsConfig() (c state.NATS) {
 	c.Servers = r.cfg.NATSServers
 	if r.cfg.NATSCredentials != "" {
-		c.Credentials = resolvePath(r.path, r.cfg.NATSCredentials)
+		c.Credentials = resolvePath(r.configPath, r.cfg.NATSCredentials)
 	}
 	if r.cfg.NATSCA != "" {
-		c.CA = resolvePath(r.path, r.cfg.NATSCA)
+		c.CA = resolvePath(r.configPath, r.cfg.NATSCA)
 	}
 	return c
 }
 
-// accessFile is the destination of the access log.
-type accessFile struct {
+// accessLogWriter is the destination of the access log.
+type accessLogWriter struct {
 	io.Writer
 	file *os.File // nil if there is nothing to close
 }
 
 // openAccessLog opens the file in append mode so that log rotation can truncate it.
-func openAccessLog(path, name string, stdout io.Writer) (accessFile, error) {
+func openAccessLog(path, name string, stdout io.Writer) (accessLogWriter, error) {
 	switch name {
 	case "":
-		return accessFile{}, nil
+		return accessLogWriter{}, nil
 	case "-":
-		return accessFile{Writer: stdout}, nil
+		return accessLogWriter{Writer: stdout}, nil
 	}
 	if !filepath.IsAbs(name) {
 		name = filepath.Join(filepath.Dir(path), name)
 	}
 	f, err := os.OpenFile(name, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o640)
 	if err != nil {
-		return accessFile{}, fmt.Errorf("access_log: %w", err)
+		return accessLogWriter{}, fmt.Errorf("access_log: %w", err)
 	}
-	return accessFile{f, f}, nil
+	return accessLogWriter{f, f}, nil
 }
 
-func (a accessFile) Close() {
+func (a accessLogWriter) Close() {
 	if a.file != nil {
 		a.file.Close()
 	}
@@ -363,8 +363,8 @@ func acmeConfig(path string, cfg configs.Node) (ca acme.Config, err error) {
 	return ca, nil
 }
 
-// traceSample returns the fraction of requests to trace.
-func traceSample(cfg configs.Node) float64 {
+// traceSampleRate returns the fraction of requests to trace.
+func traceSampleRate(cfg configs.Node) float64 {
 	if cfg.TraceOneOf == 0 {
 		return 0
 	}

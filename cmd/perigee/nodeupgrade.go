@@ -24,7 +24,7 @@ const (
 	upgradeProgressInterval = 5 * time.Second // minimum interval between progress messages
 )
 
-func newNodeUpgrade(t *target) *cobra.Command {
+func newNodeUpgrade(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
 		Use: "upgrade [PROGRAM]", Short: "Upgrade or restart this machine's node without downtime",
 		Long: "Upgrade starts PROGRAM with the running node's arguments and sockets. Once the new process is ready,\n" +
@@ -34,7 +34,7 @@ func newNodeUpgrade(t *target) *cobra.Command {
 			"Without PROGRAM, the node restarts from its own executable path. Use this after you edit node.toml\n" +
 			"or replace the binary.",
 		Example: "  perigee node upgrade\n  perigee node upgrade /usr/local/bin/perigee-0.2",
-		Args:    atMost(1),
+		Args:    maxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			path := t.configPath()
 			cfg, err := configs.Load(path)
@@ -47,23 +47,23 @@ func newNodeUpgrade(t *target) *cobra.Command {
 					return err
 				}
 			}
-			c := node.NewSocketClient(node.SocketPath(socketOf(path, cfg)))
+			c := node.NewSocketClient(node.SocketPath(adminSocketPath(path, cfg)))
 			before, err := c.Status(cmd.Context())
 			if err != nil {
-				return fmt.Errorf("the node configured in %s is not responding: %s: %w", path, socketHint(err, node.Dir(dataDir(path, cfg))), err)
+				return fmt.Errorf("the node configured in %s is not responding: %s: %w", path, adminSocketErrorHint(err, node.Dir(dataDir(path, cfg))), err)
 			}
-			s, err := upgrade(cmd.Context(), c, before, program, cmd.ErrOrStderr())
+			s, err := upgradeAndWait(cmd.Context(), c, before, program, cmd.ErrOrStderr())
 			if err != nil {
 				return err
 			}
-			return t.say(cmd, s, "%s runs %s, process %d\n", s.Node, s.Version, s.PID)
+			return t.printResult(cmd, s, "%s runs %s, process %d\n", s.Node, s.Version, s.PID)
 		},
 	}
 }
 
-// upgrade starts an upgrade and waits for its result, however long the new process takes to load. It writes
+// upgradeAndWait starts an upgrade and waits for its result, however long the new process takes to load. It writes
 // progress messages to news.
-func upgrade(ctx context.Context, c *node.Client, before node.Status, program string, news io.Writer) (node.Status, error) {
+func upgradeAndWait(ctx context.Context, c *node.Client, before node.Status, program string, news io.Writer) (node.Status, error) {
 	if err := c.Upgrade(ctx, program); err != nil {
 		return before, err
 	}
@@ -95,29 +95,29 @@ func upgrade(ctx context.Context, c *node.Client, before node.Status, program st
 	}
 }
 
-// inherit connects to the previous process if this one was started by an upgrade.
-func (r *runner) inherit() (err error) {
-	r.before, err = handover.Inherit()
+// connectToPredecessor connects to the previous process if this one was started by an upgrade.
+func (r *nodeRunner) connectToPredecessor() (err error) {
+	r.predecessor, err = handover.Inherit()
 	return err
 }
 
-// check reports whether the node could start with its configuration. It does not disturb a running node.
-func (r *runner) check(t *target, cmd *cobra.Command) error {
-	lacks := !exists(resolvePath(r.path, r.cfg.AccessLog))
-	if err := r.prepare(); err != nil {
+// checkConfig reports whether the node could start with its configuration. It does not disturb a running node.
+func (r *nodeRunner) checkConfig(t *clusterTarget, cmd *cobra.Command) error {
+	lacks := !exists(resolvePath(r.configPath, r.cfg.AccessLog))
+	if err := r.openConfiguredFiles(); err != nil {
 		return err
 	}
-	if r.access.Close(); lacks && r.access.file != nil { // the node must create the file as its own user
-		os.Remove(r.access.file.Name())
+	if r.accessLog.Close(); lacks && r.accessLog.file != nil { // the node must create the file as its own user
+		os.Remove(r.accessLog.file.Name())
 	}
-	if err := r.config().CheckFiles(); err != nil {
+	if err := r.nodeConfig().CheckFiles(); err != nil {
 		return err
 	}
-	claims, err := r.dir().Check()
+	claims, err := r.dataDir().Check()
 	if err != nil {
 		return err
 	}
-	return t.say(cmd, claims, "%s in %s would start\n", claims.ID, claims.Region)
+	return t.printResult(cmd, claims, "%s in %s would start\n", claims.ID, claims.Region)
 }
 
 // upgradeOnSignal upgrades the node on each SIGUSR2 until stop is called.

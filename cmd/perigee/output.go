@@ -17,17 +17,17 @@ import (
 
 // table collects rows and prints them in columns.
 type table struct {
-	rows [][]string
-	none string // printed instead of a table without rows
+	rows         [][]string
+	emptyMessage string // printed instead of a table without rows
 }
 
 func newTable(head ...string) *table { return &table{rows: [][]string{head}} }
 
-func (t *table) row(cells ...string) { t.rows = append(t.rows, cells) }
+func (t *table) addRow(cells ...string) { t.rows = append(t.rows, cells) }
 
 func (t *table) write(w io.Writer) error {
-	if len(t.rows) == 1 && t.none != "" {
-		_, err := fmt.Fprintln(w, t.none)
+	if len(t.rows) == 1 && t.emptyMessage != "" {
+		_, err := fmt.Fprintln(w, t.emptyMessage)
 		return err
 	}
 	var text strings.Builder
@@ -44,17 +44,17 @@ func (t *table) write(w io.Writer) error {
 	return nil
 }
 
-// print writes v as JSON if --json is set, and the table otherwise.
-func (t *target) print(cmd *cobra.Command, v any, out *table) error {
-	if t.json {
+// printTable writes v as JSON if --json is set, and the table otherwise.
+func (t *clusterTarget) printTable(cmd *cobra.Command, v any, out *table) error {
+	if t.jsonOutput {
 		return printJSON(cmd.OutOrStdout(), v)
 	}
 	return out.write(cmd.OutOrStdout())
 }
 
-// say writes v as JSON if --json is set, and the formatted text otherwise.
-func (t *target) say(cmd *cobra.Command, v any, format string, args ...any) error {
-	if t.json {
+// printResult writes v as JSON if --json is set, and the formatted text otherwise.
+func (t *clusterTarget) printResult(cmd *cobra.Command, v any, format string, args ...any) error {
+	if t.jsonOutput {
 		return printJSON(cmd.OutOrStdout(), v)
 	}
 	_, err := fmt.Fprintf(cmd.OutOrStdout(), format, args...)
@@ -68,56 +68,56 @@ func printJSON(w io.Writer, v any) error {
 	return enc.Encode(v)
 }
 
-// progress prints one line per step. On a terminal, it updates a pending step in place.
-type progress struct {
-	w    io.Writer
-	tty  bool
-	last string
+// progressPrinter prints one line per step. On a terminal, it updates a pending step in place.
+type progressPrinter struct {
+	w           io.Writer
+	isTerminal  bool
+	pendingText string
 }
 
-func newProgress(w io.Writer) *progress {
+func newProgress(w io.Writer) *progressPrinter {
 	f, ok := w.(*os.File)
-	return &progress{w: w, tty: ok && term.IsTerminal(int(f.Fd()))}
+	return &progressPrinter{w: w, isTerminal: ok && term.IsTerminal(int(f.Fd()))}
 }
 
-func (p *progress) step(format string, args ...any) {
-	p.end()
+func (p *progressPrinter) printStep(format string, args ...any) {
+	p.clearPending()
 	fmt.Fprintf(p.w, format+"\n", args...)
 }
 
-func (p *progress) pending(format string, args ...any) {
+func (p *progressPrinter) showPending(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
-	if text == p.last {
+	if text == p.pendingText {
 		return
 	}
-	p.last = text
-	if p.tty {
+	p.pendingText = text
+	if p.isTerminal {
 		fmt.Fprintf(p.w, "\r\x1b[K%s", text)
 		return
 	}
 	fmt.Fprintln(p.w, text)
 }
 
-// end erases the pending step from the terminal.
-func (p *progress) end() {
-	if p.tty && p.last != "" {
+// clearPending erases the pending step from the terminal.
+func (p *progressPrinter) clearPending() {
+	if p.isTerminal && p.pendingText != "" {
 		fmt.Fprint(p.w, "\r\x1b[K")
 	}
-	p.last = ""
+	p.pendingText = ""
 }
 
-func millis(d time.Duration) string {
+func formatMillis(d time.Duration) string {
 	if d == 0 {
 		return "-"
 	}
 	return fmt.Sprintf("%.1f ms", float64(d)/float64(time.Millisecond))
 }
 
-// age formats the time since t.
-func age(t time.Time) string { return span(max(0, time.Since(t))) }
+// formatAge formats the time since t.
+func formatAge(t time.Time) string { return formatDuration(max(0, time.Since(t))) }
 
-// span formats a duration in its largest unit.
-func span(d time.Duration) string {
+// formatDuration formats a duration in its largest unit.
+func formatDuration(d time.Duration) string {
 	switch {
 	case d < time.Minute:
 		return fmt.Sprintf("%ds", int(d.Seconds()))
@@ -129,8 +129,8 @@ func span(d time.Duration) string {
 	return fmt.Sprintf("%dd", int(d.Hours()/24))
 }
 
-// size formats a byte count with a binary unit.
-func size(b perigee.Bytes) string {
+// formatSize formats a byte count with a binary unit.
+func formatSize(b perigee.Bytes) string {
 	switch {
 	case b < perigee.KiB:
 		return fmt.Sprintf("%d B", int64(b))
@@ -140,15 +140,15 @@ func size(b perigee.Bytes) string {
 	return fmt.Sprintf("%.1f MiB", float64(b)/float64(perigee.MiB))
 }
 
-// count formats a number with its noun, such as "1 node" or "2 nodes".
-func count(n int, noun string) string {
+// pluralize formats a number with its noun, such as "1 node" or "2 nodes".
+func pluralize(n int, noun string) string {
 	if n == 1 {
 		return "1 " + noun
 	}
 	return fmt.Sprintf("%d %ss", n, noun)
 }
 
-func joined[T ~string](list []T) string {
+func joinWithCommas[T ~string](list []T) string {
 	s := make([]string, len(list))
 	for i, x := range list {
 		s[i] = string(x)

@@ -8,8 +8,8 @@ import (
 // TestTable: a row without its last cells stands in the columns of the others.
 func TestTable(t *testing.T) {
 	out := newTable("NODE", "ROLES", "AGE")
-	out.row("a", "", "")
-	out.row("fra-1", "signer", "3d")
+	out.addRow("a", "", "")
+	out.addRow("fra-1", "signer", "3d")
 	var text strings.Builder
 	if err := out.write(&text); err != nil || text.String() != "NODE   ROLES   AGE\na\nfra-1  signer  3d\n" {
 		t.Errorf("%v\n%s", err, text.String())

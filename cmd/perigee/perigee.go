@@ -19,7 +19,7 @@ import (
 
 //go:generate go test -vet=off -run ^TestReference$ . -update-reference
 
-const manual = `Perigee is an edge-distributed function gateway. Its nodes form a cluster, replicate your functions
+const rootHelpText = `Perigee is an edge-distributed function gateway. Its nodes form a cluster, replicate your functions
 and serve each HTTPS request from the nearest node that is allowed to run the function, has it
 loaded and has capacity.
 
@@ -29,7 +29,7 @@ A command selects its cluster from the first of these that is present:
   2. The context named by the PERIGEE_CONTEXT environment variable.
   3. A node.toml in the working directory.
   4. The context selected by "perigee login" or "perigee context use".
-  5. ` + systemConfig + `.
+  5. ` + systemConfigFile + `.
 
 A context is a saved login: a cluster's addresses and your key. Contexts are stored in PERIGEE_HOME,
 which defaults to "perigee" in your user configuration directory. Changes to a cluster are signed
@@ -49,14 +49,14 @@ func main() {
 // usageError reports invalid arguments or flags. It causes exit status 2.
 type usageError struct{ error }
 
-func usagef(format string, args ...any) error { return usageError{fmt.Errorf(format, args...)} }
+func usageErrorf(format string, args ...any) error { return usageError{fmt.Errorf(format, args...)} }
 
-// errReported is returned by commands that have already printed their error.
-var errReported = errors.New("reported")
+// errAlreadyPrinted is returned by commands that have already printed their error.
+var errAlreadyPrinted = errors.New("reported")
 
 // run runs one command and returns the exit status.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-	var t target
+	var t clusterTarget
 	defer t.close()
 	root := newRoot(&t)
 	root.SetArgs(args)
@@ -69,7 +69,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	switch {
 	case err == nil:
 		return 0
-	case errors.Is(err, errReported):
+	case errors.Is(err, errAlreadyPrinted):
 		return 1
 	case errors.As(err, &usage):
 		fmt.Fprintf(stderr, "%s\nusage: %s\n", formatError(cmd, err), cmd.UseLine())
@@ -91,17 +91,17 @@ func formatError(cmd *cobra.Command, err error) string {
 	return cmd.CommandPath() + ": " + text
 }
 
-func newRoot(t *target) *cobra.Command {
-	root := group("perigee", "An edge-distributed function gateway")
-	root.Long, root.Version = manual, perigee.Version
+func newRoot(t *clusterTarget) *cobra.Command {
+	root := newCommandGroup("perigee", "An edge-distributed function gateway")
+	root.Long, root.Version = rootHelpText, perigee.Version
 	root.Example = "  perigee new shop --lang ts\n  perigee dev shop\n  perigee deploy shop"
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
 	f := root.PersistentFlags()
-	f.StringVar(&t.config, "config", "", "connect to the local node configured by this node.toml `FILE`")
-	f.StringVar(&t.context, "context", "", "connect to the cluster of the context with this `NAME`")
-	f.StringVar(&t.key, "key", "", "sign with the key in this `FILE`")
-	f.BoolVar(&t.json, "json", false, "print JSON output")
+	f.StringVar(&t.configFile, "config", "", "connect to the local node configured by this node.toml `FILE`")
+	f.StringVar(&t.contextName, "context", "", "connect to the cluster of the context with this `NAME`")
+	f.StringVar(&t.keyFile, "key", "", "sign with the key in this `FILE`")
+	f.BoolVar(&t.jsonOutput, "json", false, "print JSON output")
 	add := func(id, title string, commands ...*cobra.Command) {
 		root.AddGroup(&cobra.Group{ID: id, Title: title})
 		for _, c := range commands {
@@ -109,10 +109,10 @@ func newRoot(t *target) *cobra.Command {
 			root.AddCommand(c)
 		}
 	}
-	add("functions", "Functions:", newNew(t), newDev(t), newCheck(t), newPlan(t), newExplain(t), newWhatIf(t), newPlacement(t), newDeploy(t), newBuild(t), newTypes(t), newLs(t), newShow(t), newPromote(t), newRollback(t), newSecret(t), newState(t), newCron(t), newQueue(t), newTrigger(t), newCache(t), newInvoke(t), newLogs(t), newUsage(t), newBill(t), newBudget(t), newRm(t))
+	add("functions", "Functions:", newNewCommand(t), newDev(t), newCheck(t), newPlan(t), newExplain(t), newWhatIf(t), newPlacement(t), newDeploy(t), newBuild(t), newTypes(t), newLsCommand(t), newShowCommand(t), newPromote(t), newRollback(t), newSecret(t), newState(t), newCron(t), newQueue(t), newTrigger(t), newCache(t), newInvoke(t), newLogs(t), newUsage(t), newBill(t), newBudget(t), newRmCommand(t))
 	add("cluster", "Clusters and their nodes:", newStatus(t), newCert(t), newCluster(t), newBackup(t), newRestore(t), newNode(t), newToken(t), newKey(t), newRegion(t))
 	add("person", "This person, this machine:", newLogin(t), newContext(t))
-	root.AddCommand(newAdmit(), newLicenses())
+	root.AddCommand(newAdmitCommand(), newLicenses())
 	root.SetHelpCommand(newHelp())
 	root.SetHelpCommandGroupID("person")
 	root.SetCompletionCommandGroupID("person")
@@ -127,9 +127,9 @@ func addCompletion(root *cobra.Command) {
 		return
 	}
 	c.Short, c.Example = "Print a shell completion script", "  perigee completion bash > perigee.bash"
-	c.Args, c.RunE = onlyCommands, help
+	c.Args, c.RunE = rejectUnknownSubcommand, showHelp
 	for _, shell := range c.Commands() {
-		shell.Args, shell.Example = exactly(), "  "+shell.CommandPath()
+		shell.Args, shell.Example = exactArgs(), "  "+shell.CommandPath()
 	}
 }
 
@@ -144,7 +144,7 @@ func newHelp() *cobra.Command {
 				return usageError{err}
 			}
 			if len(rest) > 0 {
-				return unknownCommand(about, rest[0])
+				return unknownCommandError(about, rest[0])
 			}
 			about.InitDefaultHelpFlag()
 			about.InitDefaultVersionFlag()
@@ -153,31 +153,31 @@ func newHelp() *cobra.Command {
 	}
 }
 
-// exactly is like cobra.ExactArgs, but returns a usage error that names the missing argument.
-func exactly(names ...string) cobra.PositionalArgs {
+// exactArgs is like cobra.ExactArgs, but returns a usage error that names the missing argument.
+func exactArgs(names ...string) cobra.PositionalArgs {
 	return func(_ *cobra.Command, args []string) error {
 		if len(args) < len(names) {
-			return usagef("%s is missing", names[len(args)])
+			return usageErrorf("%s is missing", names[len(args)])
 		}
-		return tooMany(len(names), args)
+		return rejectExtraArgs(len(names), args)
 	}
 }
 
-// atMost is cobra.MaximumNArgs with a usageError.
-func atMost(n int) cobra.PositionalArgs {
-	return func(_ *cobra.Command, args []string) error { return tooMany(n, args) }
+// maxArgs is cobra.MaximumNArgs with a usageError.
+func maxArgs(n int) cobra.PositionalArgs {
+	return func(_ *cobra.Command, args []string) error { return rejectExtraArgs(n, args) }
 }
 
-func tooMany(n int, args []string) error {
+func rejectExtraArgs(n int, args []string) error {
 	if len(args) > n {
-		return usagef("unexpected argument %q", args[n])
+		return usageErrorf("unexpected argument %q", args[n])
 	}
 	return nil
 }
 
-// group returns a command that only has subcommands. Its help shows the first example of each.
-func group(use, short string, subs ...*cobra.Command) *cobra.Command {
-	c := &cobra.Command{Use: use, Short: short, SuggestionsMinimumDistance: 2, Args: onlyCommands, RunE: help}
+// newCommandGroup returns a command that only has subcommands. Its help shows the first example of each.
+func newCommandGroup(use, short string, subs ...*cobra.Command) *cobra.Command {
+	c := &cobra.Command{Use: use, Short: short, SuggestionsMinimumDistance: 2, Args: rejectUnknownSubcommand, RunE: showHelp}
 	c.AddCommand(subs...)
 	var examples []string
 	for _, sub := range subs {
@@ -188,19 +188,19 @@ func group(use, short string, subs ...*cobra.Command) *cobra.Command {
 	return c
 }
 
-func onlyCommands(cmd *cobra.Command, args []string) error {
+func rejectUnknownSubcommand(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 {
-		return unknownCommand(cmd, args[0])
+		return unknownCommandError(cmd, args[0])
 	}
 	return nil
 }
 
-func help(cmd *cobra.Command, _ []string) error { return cmd.Help() }
+func showHelp(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 
-func unknownCommand(group *cobra.Command, word string) error {
+func unknownCommandError(group *cobra.Command, word string) error {
 	near := ""
 	if s := group.SuggestionsFor(word); len(s) > 0 {
 		near = fmt.Sprintf(" (did you mean %q?)", s[0])
 	}
-	return usagef("there is no command %q%s: `%s --help` lists them", word, near, group.CommandPath())
+	return usageErrorf("there is no command %q%s: `%s --help` lists them", word, near, group.CommandPath())
 }

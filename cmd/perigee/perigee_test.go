@@ -17,7 +17,7 @@ import (
 // command it is about.
 func TestUsage(t *testing.T) {
 	t.Setenv("PERIGEE_HOME", t.TempDir())
-	t.Setenv(contextEnv, "")
+	t.Setenv(contextEnvVar, "")
 	t.Chdir(t.TempDir())
 	for _, c := range []struct {
 		line string
@@ -109,7 +109,7 @@ func TestUsage(t *testing.T) {
 func TestDevContextHint(t *testing.T) {
 	t.Chdir(t.TempDir())
 	t.Setenv("PERIGEE_HOME", "home")
-	t.Setenv(contextEnv, "")
+	t.Setenv(contextEnvVar, "")
 	write(t, filepath.Join("home", "contexts", devContext, contextFile), "{}")
 	if code, _, stderr := perigeeRun("ls"); code != 1 || !strings.Contains(stderr, "--context dev") {
 		t.Errorf("exit %d: %s", code, stderr)
@@ -144,7 +144,7 @@ func TestHelp(t *testing.T) {
 			t.Errorf("%s takes any arguments", c.CommandPath())
 		}
 	}
-	walk(newRoot(&target{}))
+	walk(newRoot(&clusterTarget{}))
 }
 
 // TestJSON checks the shapes of what needs no cluster.
@@ -265,16 +265,16 @@ func TestNews(t *testing.T) {
 
 // TestSettingsOfTheSystem checks that a machine whose settings are in /etc keeps its data in /var.
 func TestSettingsOfTheSystem(t *testing.T) {
-	var s settings
-	s.add(newStatus(nil).Flags())
+	var s nodeConfigFlags
+	s.register(newStatus(nil).Flags())
 	if err := s.flags.Parse([]string{"--http", "", "--listen", ":7000"}); err != nil {
 		t.Fatal(err)
 	}
 	for path, want := range map[string]string{
-		systemConfig:  "data_dir = \"/var/lib/perigee\"\nlisten = \":7000\"\nhttp = \"\"\n",
-		"x/node.toml": "data_dir = \"data\"\nlisten = \":7000\"\nhttp = \"\"\n",
+		systemConfigFile: "data_dir = \"/var/lib/perigee\"\nlisten = \":7000\"\nhttp = \"\"\n",
+		"x/node.toml":    "data_dir = \"data\"\nlisten = \":7000\"\nhttp = \"\"\n",
 	} {
-		if _, got, _ := strings.Cut(string(s.text(path)), "\n"); got != want {
+		if _, got, _ := strings.Cut(string(s.renderTOML(path)), "\n"); got != want {
 			t.Errorf("%s: %q, want %q", path, got, want)
 		}
 	}

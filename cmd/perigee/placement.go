@@ -12,16 +12,16 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func newPlacement(t *target) *cobra.Command {
-	return group("placement", "Show or change where a function runs", newPlacementShow(t), newPlacementSet(t))
+func newPlacement(t *clusterTarget) *cobra.Command {
+	return newCommandGroup("placement", "Show or change where a function runs", newPlacementShow(t), newPlacementSet(t))
 }
 
-func newPlacementShow(t *target) *cobra.Command {
+func newPlacementShow(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "show FUNCTION", Short: "Show a function's current placement rules", Args: exactly("FUNCTION"),
+		Use: "show FUNCTION", Short: "Show a function's current placement rules", Args: exactArgs("FUNCTION"),
 		Example: "  perigee placement show shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -29,13 +29,13 @@ func newPlacementShow(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return t.say(cmd, s.Policy(), "%s", policyText(s.Function))
+			return t.printResult(cmd, s.Policy(), "%s", formatPlacementTOML(s.Function))
 		},
 	}
 }
 
-// policyText formats a function's placement as TOML, with a comment that gives its source.
-func policyText(fn *perigee.Function) string {
+// formatPlacementTOML formats a function's placement as TOML, with a comment that gives its source.
+func formatPlacementTOML(fn *perigee.Function) string {
 	source := "from the manifest of revision " + string(fn.Live.ID)
 	if fn.Placement != nil {
 		source = "placement override; to return to the manifest's placement: perigee placement set " + fn.Name + " --manifest"
@@ -51,7 +51,7 @@ func policyText(fn *perigee.Function) string {
 func formatPolicy(p *perigee.Policy) (out []string) {
 	list := func(key string, places []string) {
 		if len(places) > 0 {
-			out = append(out, key+" = "+formatList(places))
+			out = append(out, key+" = "+formatTOMLList(places))
 		}
 	}
 	list("residency", p.Residency)
@@ -60,7 +60,7 @@ func formatPolicy(p *perigee.Policy) (out []string) {
 	if len(p.Callers) > 0 {
 		var rules []string
 		for _, c := range p.Callers {
-			rules = append(rules, "{ from = "+formatList(c.From)+", run = "+formatList(c.Run)+" }")
+			rules = append(rules, "{ from = "+formatTOMLList(c.From)+", run = "+formatTOMLList(c.Run)+" }")
 		}
 		out = append(out, "callers = ["+strings.Join(rules, ", ")+"]")
 	}
@@ -86,7 +86,7 @@ func formatPolicy(p *perigee.Policy) (out []string) {
 	return out
 }
 
-func formatList(places []string) string {
+func formatTOMLList(places []string) string {
 	quoted := make([]string, len(places))
 	for i, s := range places {
 		quoted[i] = strconv.Quote(s)

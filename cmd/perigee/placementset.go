@@ -23,23 +23,23 @@ import (
 
 // placementChange holds the flags of `placement set`.
 type placementChange struct {
-	file     string // replace all rules with those in this file
-	manifest bool   // restore the rules of the live manifest
-	keys     perigee.Policy
-	callers  []string
-	warm     []string
-	given    []string // placement keys set by flags
+	file         string // replace all rules with those in this file
+	useManifest  bool   // restore the rules of the live manifest
+	rules        perigee.Policy
+	callers      []string
+	warm         []string
+	changedFlags []string // placement keys set by flags
 
-	dryRun  bool
-	expect  string
-	until   string
-	timeout time.Duration
+	dryRun           bool
+	expectedRevision string
+	waitFlag         string
+	timeout          time.Duration
 }
 
-func newPlacementSet(t *target) *cobra.Command {
+func newPlacementSet(t *clusterTarget) *cobra.Command {
 	var ch placementChange
 	c := &cobra.Command{
-		Use: "set FUNCTION", Short: "Change where a function runs without redeploying it", Args: exactly("FUNCTION"),
+		Use: "set FUNCTION", Short: "Change where a function runs without redeploying it", Args: exactArgs("FUNCTION"),
 		Long: "Set changes a function's placement while it keeps serving. Each flag replaces one rule, and an empty\n" +
 			"value removes the rule. --file replaces all rules with a manifest's [placement] table or with the\n" +
 			"output of `perigee placement show`.\n\n" +
@@ -54,20 +54,20 @@ func newPlacementSet(t *target) *cobra.Command {
 			"  perigee placement set shop --file shop/perigee.toml",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cmd.Flags().Visit(func(f *pflag.Flag) {
-				if ch.setKey(new(perigee.Policy), f.Name) {
-					ch.given = append(ch.given, f.Name)
+				if ch.applyFlag(new(perigee.Policy), f.Name) {
+					ch.changedFlags = append(ch.changedFlags, f.Name)
 				}
 			})
-			wait, err := parseWait(ch.until, ch.timeout)
+			wait, err := parseWaitFlag(ch.waitFlag, ch.timeout)
 			if err != nil {
 				return err
 			}
 			if err := ch.check(); err != nil {
 				return err
 			}
-			act := t.signer
+			act := t.signingClient
 			if ch.dryRun {
-				act = t.person
+				act = t.adminClient
 			}
 			p, err := act(cmd.Context())
 			if err != nil {
@@ -78,20 +78,20 @@ func newPlacementSet(t *target) *cobra.Command {
 	}
 	f := c.Flags()
 	f.StringVar(&ch.file, "file", "", "read all rules from this `FILE`: a perigee.toml, its directory, or - for standard input")
-	f.BoolVar(&ch.manifest, "manifest", false, "restore the rules from the live revision's manifest")
-	f.StringSliceVar(&ch.keys.Residency, "residency", nil, "keep the code, secrets and TLS keys within these `PLACES`")
-	f.StringSliceVar(&ch.keys.Pin, "pin", nil, "run only in these `PLACES`, with a replica in each")
-	f.StringSliceVar(&ch.keys.Forbid, "forbid", nil, "never run in these `PLACES`")
+	f.BoolVar(&ch.useManifest, "manifest", false, "restore the rules from the live revision's manifest")
+	f.StringSliceVar(&ch.rules.Residency, "residency", nil, "keep the code, secrets and TLS keys within these `PLACES`")
+	f.StringSliceVar(&ch.rules.Pin, "pin", nil, "run only in these `PLACES`, with a replica in each")
+	f.StringSliceVar(&ch.rules.Forbid, "forbid", nil, "never run in these `PLACES`")
 	f.StringArrayVar(&ch.callers, "callers", nil, "`FROM=RUN` rule: requests from FROM run only in RUN; both are comma-separated places (repeatable)")
-	f.StringSliceVar(&ch.keys.Prefer, "prefer", nil, "prefer these `PLACES`, in order")
-	f.StringVar(&ch.keys.Near, "near", "", "minimize latency to this `TARGET`: client, host:NAME:PORT or fn:NAME")
+	f.StringSliceVar(&ch.rules.Prefer, "prefer", nil, "prefer these `PLACES`, in order")
+	f.StringVar(&ch.rules.Near, "near", "", "minimize latency to this `TARGET`: client, host:NAME:PORT or fn:NAME")
 	f.StringSliceVar(&ch.warm, "warm", nil, "number of replicas to keep loaded, given as `PLACE=NUMBER`")
-	f.StringVar(&ch.keys.Survive, "survive", "", "failure `DOMAIN` whose loss the function must survive: node, zone or region")
-	f.IntVar(&ch.keys.Max, "max", 0, "maximum `NUMBER` of replicas; 0 means no limit")
-	f.StringVar(&ch.keys.OnUnsatisfiable, "on-unsatisfiable", "", "`ACTION` if the cluster cannot satisfy every rule: reject or degrade")
+	f.StringVar(&ch.rules.Survive, "survive", "", "failure `DOMAIN` whose loss the function must survive: node, zone or region")
+	f.IntVar(&ch.rules.Max, "max", 0, "maximum `NUMBER` of replicas; 0 means no limit")
+	f.StringVar(&ch.rules.OnUnsatisfiable, "on-unsatisfiable", "", "`ACTION` if the cluster cannot satisfy every rule: reject or degrade")
 	f.BoolVar(&ch.dryRun, "dry-run", false, "show the changes without applying them")
-	f.StringVar(&ch.expect, "if-revision", "", "proceed only if this `REVISION` is live")
-	f.StringVar(&ch.until, "wait", "all", "`REPLICAS` to wait for: all, a region, a group or a number; 0 does not wait, and a duration sets the timeout")
+	f.StringVar(&ch.expectedRevision, "if-revision", "", "proceed only if this `REVISION` is live")
+	f.StringVar(&ch.waitFlag, "wait", "all", "`REPLICAS` to wait for: all, a region, a group or a number; 0 does not wait, and a duration sets the timeout")
 	f.DurationVar(&ch.timeout, "timeout", time.Minute, "maximum `DURATION` to wait for replicas")
 	return c
 }
@@ -99,16 +99,16 @@ func newPlacementSet(t *target) *cobra.Command {
 // check rejects conflicting flags and parses --callers and --warm.
 func (ch *placementChange) check() error {
 	ways := 0
-	for _, way := range []bool{ch.file != "", ch.manifest, len(ch.given) > 0} {
+	for _, way := range []bool{ch.file != "", ch.useManifest, len(ch.changedFlags) > 0} {
 		if way {
 			ways++
 		}
 	}
 	switch {
 	case ways == 0:
-		return usagef("nothing to set: use flags like --residency eu, or --file, or --manifest")
+		return usageErrorf("nothing to set: use flags like --residency eu, or --file, or --manifest")
 	case ways > 1:
-		return usagef("use only one of: flags like --residency eu, --file, or --manifest")
+		return usageErrorf("use only one of: flags like --residency eu, --file, or --manifest")
 	}
 	for _, rule := range ch.callers {
 		from, run, ok := strings.Cut(rule, "=")
@@ -116,20 +116,20 @@ func (ch *placementChange) check() error {
 			continue
 		}
 		if !ok || from == "" || run == "" {
-			return usagef("--callers %q: use FROM=RUN, like eu=eu", rule)
+			return usageErrorf("--callers %q: use FROM=RUN, like eu=eu", rule)
 		}
-		ch.keys.Callers = append(ch.keys.Callers, perigee.CallerRule{From: strings.Split(from, ","), Run: strings.Split(run, ",")})
+		ch.rules.Callers = append(ch.rules.Callers, perigee.CallerRule{From: strings.Split(from, ","), Run: strings.Split(run, ",")})
 	}
 	for _, item := range ch.warm {
 		place, number, ok := strings.Cut(item, "=")
 		n, err := strconv.Atoi(number)
 		if !ok || err != nil {
-			return usagef("--warm %q: use PLACE=NUMBER, like fra=1", item)
+			return usageErrorf("--warm %q: use PLACE=NUMBER, like fra=1", item)
 		}
-		if ch.keys.Warm == nil {
-			ch.keys.Warm = map[string]int{}
+		if ch.rules.Warm == nil {
+			ch.rules.Warm = map[string]int{}
 		}
-		ch.keys.Warm[place] = n
+		ch.rules.Warm[place] = n
 	}
 	return nil
 }
@@ -137,7 +137,7 @@ func (ch *placementChange) check() error {
 // policy returns the requested placement, or nil to use the manifest's.
 func (ch *placementChange) policy(cmd *cobra.Command, live *node.FunctionStatus, regions *perigee.Regions) (*perigee.Policy, error) {
 	switch {
-	case ch.manifest:
+	case ch.useManifest:
 		return nil, nil
 	case ch.file != "":
 		file, b, err := readPlacement(cmd, ch.file)
@@ -158,8 +158,8 @@ func (ch *placementChange) policy(cmd *cobra.Command, live *node.FunctionStatus,
 		return p, nil
 	}
 	p := *live.Policy()
-	for _, key := range ch.given {
-		ch.setKey(&p, key)
+	for _, key := range ch.changedFlags {
+		ch.applyFlag(&p, key)
 	}
 	if err := bundle.CheckPlacement(&p, regions); err != nil {
 		return nil, err
@@ -171,16 +171,16 @@ func (ch *placementChange) policy(cmd *cobra.Command, live *node.FunctionStatus,
 	return &p, nil
 }
 
-// setKey copies one flag to p, using the default for an empty value. It reports whether the flag is a placement
+// applyFlag copies one flag to p, using the default for an empty value. It reports whether the flag is a placement
 // rule.
-func (ch *placementChange) setKey(p *perigee.Policy, key string) bool {
+func (ch *placementChange) applyFlag(p *perigee.Policy, key string) bool {
 	or := func(value, usual string) string {
 		if value == "" {
 			return usual
 		}
 		return value
 	}
-	k := &ch.keys
+	k := &ch.rules
 	switch key {
 	case "residency":
 		p.Residency = k.Residency
@@ -222,7 +222,7 @@ func readPlacement(cmd *cobra.Command, file string) (name string, b []byte, err 
 }
 
 // run applies the change, or prints it for a dry run.
-func (ch *placementChange) run(t *target, cmd *cobra.Command, p *node.Person, name string, wait deployWait) error {
+func (ch *placementChange) run(t *clusterTarget, cmd *cobra.Command, p *node.Person, name string, wait replicaWaitCondition) error {
 	ctx := cmd.Context()
 	live, _, err := p.Function(ctx, name)
 	if err != nil {
@@ -245,12 +245,12 @@ func (ch *placementChange) run(t *target, cmd *cobra.Command, p *node.Person, na
 		return err
 	}
 	if ch.dryRun {
-		if err := t.print(cmd, &plan, planTable(&plan, live)); err != nil {
+		if err := t.printTable(cmd, &plan, planTable(&plan, live)); err != nil {
 			return err
 		}
 		return checkSatisfiable(&plan)
 	}
-	d, err := p.SetPlacement(ctx, name, policy, perigee.RevisionID(ch.expect))
+	d, err := p.SetPlacement(ctx, name, policy, perigee.RevisionID(ch.expectedRevision))
 	if err != nil {
 		return err
 	}
@@ -267,18 +267,18 @@ func (ch *placementChange) run(t *target, cmd *cobra.Command, p *node.Person, na
 
 // awaitPlacement waits until the function's head differs from before, its replicas are ready and excluded nodes
 // have dropped it. On timeout it returns the current status.
-func awaitPlacement(ctx context.Context, p *node.Person, name string, before perigee.Digest, wait deployWait, show *progress) (*node.FunctionStatus, error) {
-	defer show.end()
+func awaitPlacement(ctx context.Context, p *node.Person, name string, before perigee.Digest, wait replicaWaitCondition, show *progressPrinter) (*node.FunctionStatus, error) {
+	defer show.clearPending()
 	for start := time.Now(); ; {
 		s, _, err := p.Function(ctx, name)
 		if err != nil {
 			return nil, err
 		}
 		waited := time.Since(start)
-		if s.Head != before && (wait.satisfied(s) && len(excludedReplicas(s)) == 0 || waited >= wait.limit) || waited >= max(wait.limit, settleTime) {
+		if s.Head != before && (wait.satisfied(s) && len(excludedReplicas(s)) == 0 || waited >= wait.timeout) || waited >= max(wait.timeout, recordVisibilityTimeout) {
 			return s, nil
 		}
-		show.pending("warm on %s", warmth(s))
+		show.showPending("warm on %s", formatReplicaReadiness(s))
 		select {
 		case <-ctx.Done():
 			return nil, ctx.Err()
@@ -302,9 +302,9 @@ func excludedReplicas(s *node.FunctionStatus) (ids []perigee.NodeID) {
 }
 
 // reportPlacement prints the result. It returns an error if the change did not complete in time.
-func reportPlacement(t *target, cmd *cobra.Command, d node.Placed, s *node.FunctionStatus, changes *table, wait deployWait) error {
+func reportPlacement(t *clusterTarget, cmd *cobra.Command, d node.Placed, s *node.FunctionStatus, changes *table, wait replicaWaitCondition) error {
 	left := excludedReplicas(s)
-	if t.json {
+	if t.jsonOutput {
 		if err := printJSON(cmd.OutOrStdout(), struct {
 			node.Placed
 			Function *node.FunctionStatus `json:"function"`
@@ -325,14 +325,14 @@ func reportPlacement(t *target, cmd *cobra.Command, d node.Placed, s *node.Funct
 		if err := changes.write(w); err != nil {
 			return err
 		}
-		fmt.Fprintf(w, "%s: placement changed, revision %s stays live, warm on %s; change recorded on %s\n", s.Name, s.Live.ID, warmth(s), joined(d.Stored))
+		fmt.Fprintf(w, "%s: placement changed, revision %s stays live, warm on %s; change recorded on %s\n", s.Name, s.Live.ID, formatReplicaReadiness(s), joinWithCommas(d.Stored))
 	}
-	if d.Changed && wait.limit > 0 && !wait.satisfied(s) {
+	if d.Changed && wait.timeout > 0 && !wait.satisfied(s) {
 		return fmt.Errorf("%s: not warm %s after %v (%s): the change continues in the background, and `perigee show "+
-			"%s` shows the progress", s.Name, wait, wait.limit, warmth(s), s.Name)
+			"%s` shows the progress", s.Name, wait, wait.timeout, formatReplicaReadiness(s), s.Name)
 	}
-	if len(left) > 0 && wait.limit > 0 {
-		return errors.New(s.Name + ": " + joined(left) + " still holds the function although it is no longer allowed " +
+	if len(left) > 0 && wait.timeout > 0 {
+		return errors.New(s.Name + ": " + joinWithCommas(left) + " still holds the function although it is no longer allowed " +
 			"to: see its log; no requests are routed there")
 	}
 	return nil

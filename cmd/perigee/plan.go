@@ -16,32 +16,32 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-func newPlan(t *target) *cobra.Command {
+func newPlan(t *clusterTarget) *cobra.Command {
 	var opt node.DeployOptions
 	c := &cobra.Command{
-		Use: "plan [DIR]", Short: "Preview where a function would be deployed", Args: atMost(1),
+		Use: "plan [DIR]", Short: "Preview where a function would be deployed", Args: maxArgs(1),
 		Long: "Plan shows which nodes would host the function if you deployed it now, and why. It changes nothing.\n" +
 			"The exit status is 1 if the placement would be rejected.",
 		Example: "  perigee plan shop/",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := checkOptions(&opt); err != nil {
+			if err := checkDeployOptions(&opt); err != nil {
 				return err
 			}
-			p, err := t.person(cmd.Context())
+			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
 			}
-			_, live, plan, err := planned(cmd.Context(), p, opt, dirOf(args), "", cmd.ErrOrStderr())
+			_, live, plan, err := planDeploy(cmd.Context(), p, opt, pathArgOrDot(args), "", cmd.ErrOrStderr())
 			if err != nil {
 				return err
 			}
-			if err := t.print(cmd, plan, planTable(plan, live)); err != nil {
+			if err := t.printTable(cmd, plan, planTable(plan, live)); err != nil {
 				return err
 			}
 			return checkSatisfiable(plan)
 		},
 	}
-	placementFlag(c, &opt)
+	addPlacementFlag(c, &opt)
 	return c
 }
 
@@ -71,28 +71,28 @@ func planTable(plan *placement.Plan, live *node.FunctionStatus) *table {
 		case !v.Chosen && now[v.Node]:
 			change = "- " + size.String()
 		}
-		out.row(string(v.Node), string(v.Region), holds, change, v.Text())
+		out.addRow(string(v.Node), string(v.Region), holds, change, v.Text())
 	}
 	return out
 }
 
-// dirOf returns the path argument, which defaults to the working directory.
-func dirOf(args []string) string {
+// pathArgOrDot returns the path argument, which defaults to the working directory.
+func pathArgOrDot(args []string) string {
 	if len(args) == 0 {
 		return "."
 	}
 	return args[0]
 }
 
-// manifestFor validates the manifest in dir against the cluster's regions, so that errors include line numbers. It
+// loadCheckedManifest validates the manifest in dir against the cluster's regions, so that errors include line numbers. It
 // writes placement warnings to stderr.
-func manifestFor(ctx context.Context, p *node.Person, dir, name string, stderr io.Writer) (*perigee.Manifest, error) {
+func loadCheckedManifest(ctx context.Context, p *node.Person, dir, name string, stderr io.Writer) (*perigee.Manifest, error) {
 	infos, err := p.Regions(ctx)
 	if err != nil {
 		return nil, err
 	}
 	regions := perigee.NewRegions(infos)
-	m, err := loadNamed(dir, name, regions)
+	m, err := loadProjectWithName(dir, name, regions)
 	if err != nil {
 		return nil, err
 	}
@@ -103,10 +103,10 @@ func manifestFor(ctx context.Context, p *node.Person, dir, name string, stderr i
 	return m, nil
 }
 
-// planned returns the manifest in dir, the deployed function (nil if there is none) and the plan that a deploy with
+// planDeploy returns the manifest in dir, the deployed function (nil if there is none) and the plan that a deploy with
 // these options would produce.
-func planned(ctx context.Context, p *node.Person, opt node.DeployOptions, dir, name string, stderr io.Writer) (m *perigee.Manifest, live *node.FunctionStatus, plan *placement.Plan, err error) {
-	if m, err = manifestFor(ctx, p, dir, name, stderr); err != nil {
+func planDeploy(ctx context.Context, p *node.Person, opt node.DeployOptions, dir, name string, stderr io.Writer) (m *perigee.Manifest, live *node.FunctionStatus, plan *placement.Plan, err error) {
+	if m, err = loadCheckedManifest(ctx, p, dir, name, stderr); err != nil {
 		return nil, nil, nil, err
 	}
 	if live, _, err = p.Function(ctx, m.Name); err != nil && !errors.Is(err, node.ErrNotFound) {

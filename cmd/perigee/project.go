@@ -17,11 +17,11 @@ func projectDir(path string) string {
 
 // loadProject returns the manifest of the function at path. If regions is nil, any region name is accepted.
 func loadProject(path string, regions *perigee.Regions) (*perigee.Manifest, error) {
-	return loadNamed(path, "", regions)
+	return loadProjectWithName(path, "", regions)
 }
 
-// loadNamed is loadProject with another name for the function; "" = its own.
-func loadNamed(path, name string, regions *perigee.Regions) (*perigee.Manifest, error) {
+// loadProjectWithName is loadProject with another name for the function; "" = its own.
+func loadProjectWithName(path, name string, regions *perigee.Regions) (*perigee.Manifest, error) {
 	p, err := project.Load(path, project.Options{Name: name, Regions: regions})
 	if err != nil {
 		return nil, err

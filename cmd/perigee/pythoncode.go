@@ -21,8 +21,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// compileBatch is the number of source bytes per batch, which takes up to about a second to compile.
-const compileBatch = 256 << 10
+// compileBatchBytes is the number of source bytes per batch, which takes up to about a second to compile.
+const compileBatchBytes = 256 << 10
 
 // compilePython adds bytecode for a program's modules, which makes it start several times faster. The engine
 // compiles them in a separate sandbox, and the results are cached. In dev, the project's own modules are skipped, so
@@ -37,7 +37,7 @@ func compilePython(ctx context.Context, p *source.Program, dev bool, progress io
 	if err != nil {
 		return err
 	}
-	cache, err := codeCache()
+	cache, err := codeCacheDir()
 	if err != nil {
 		return err
 	}
@@ -64,18 +64,18 @@ func compilePython(ctx context.Context, p *source.Program, dev bool, progress io
 		return nil
 	}
 	fmt.Fprintf(progress, "compiling Python modules to bytecode: %d of %d\n", len(missing), len(modules))
-	c, err := startCompiler(ctx, cache, e)
+	c, err := startPythonCompiler(ctx, cache, e)
 	if err != nil {
 		return fmt.Errorf("compile Python modules: %w", err)
 	}
 	defer c.Close(context.WithoutCancel(ctx))
 	for len(missing) > 0 {
 		batch, size := map[string][]byte{}, 0
-		for len(missing) > 0 && size < compileBatch {
+		for len(missing) > 0 && size < compileBatchBytes {
 			text := modules[missing[0]].Source
 			batch[missing[0]], size, missing = text, size+len(text), missing[1:]
 		}
-		code, err := compileWith(ctx, c, batch)
+		code, err := compilePythonBatch(ctx, c, batch)
 		if err != nil {
 			return fmt.Errorf("compile Python modules: %w", err)
 		}
@@ -91,11 +91,11 @@ func compilePython(ctx context.Context, p *source.Program, dev bool, progress io
 	return nil
 }
 
-const compiler = "compiler" // function name and revision ID
+const pythonCompilerName = "compiler" // function name and revision ID
 
-// startCompiler loads the bytecode compiler into the Python engine.
-func startCompiler(ctx context.Context, cache string, e *engine.Engine) (*runtime.Runtime, error) {
-	admit, err := admitCommand()
+// startPythonCompiler loads the bytecode compiler into the Python engine.
+func startPythonCompiler(ctx context.Context, cache string, e *engine.Engine) (*runtime.Runtime, error) {
+	admit, err := moduleCompilerCommand()
 	if err != nil {
 		return nil, err
 	}
@@ -107,14 +107,14 @@ func startCompiler(ctx context.Context, cache string, e *engine.Engine) (*runtim
 		Engine: e.Digest, Component: func(context.Context) ([]byte, error) { return e.Component() },
 		Files: engine.Files(engine.InMemory(source.PythonCompiler()), nil),
 	}
-	if err := r.Load(ctx, compiler, runtime.Spec{Function: compiler, Digest: e.Digest, Program: program, Limits: perigee.Limits{Memory: perigee.DefaultMemory}}); err != nil {
+	if err := r.Load(ctx, pythonCompilerName, runtime.Spec{Function: pythonCompilerName, Digest: e.Digest, Program: program, Limits: perigee.Limits{Memory: perigee.DefaultMemory}}); err != nil {
 		return nil, fmt.Errorf("%w, %v", err, r.Close(ctx))
 	}
 	return r, nil
 }
 
-// compileWith compiles one batch of files.
-func compileWith(ctx context.Context, r *runtime.Runtime, texts map[string][]byte) (code map[string][]byte, err error) {
+// compilePythonBatch compiles one batch of files.
+func compilePythonBatch(ctx context.Context, r *runtime.Runtime, texts map[string][]byte) (code map[string][]byte, err error) {
 	body, err := json.Marshal(texts)
 	if err != nil {
 		return nil, err
@@ -123,8 +123,8 @@ func compileWith(ctx context.Context, r *runtime.Runtime, texts map[string][]byt
 	if err != nil {
 		return nil, err
 	}
-	w := recorder{header: http.Header{}}
-	if _, err := r.Invoke(ctx, compiler, &w, req, nil); err != nil {
+	w := responseRecorder{header: http.Header{}}
+	if _, err := r.Invoke(ctx, pythonCompilerName, &w, req, nil); err != nil {
 		return nil, err
 	}
 	if w.status != http.StatusOK {
@@ -133,12 +133,12 @@ func compileWith(ctx context.Context, r *runtime.Runtime, texts map[string][]byt
 	return code, json.Unmarshal(w.Bytes(), &code)
 }
 
-// recorder is an http.ResponseWriter that buffers the response.
-type recorder struct {
+// responseRecorder is an http.ResponseWriter that buffers the response.
+type responseRecorder struct {
 	header http.Header
 	status int
 	bytes.Buffer
 }
 
-func (r *recorder) Header() http.Header    { return r.header }
-func (r *recorder) WriteHeader(status int) { r.status = status }
+func (r *responseRecorder) Header() http.Header    { return r.header }
+func (r *responseRecorder) WriteHeader(status int) { r.status = status }

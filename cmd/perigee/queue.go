@@ -11,18 +11,18 @@ import (
 	"github.com/perigee-edge/perigee/queue"
 )
 
-func newQueue(t *target) *cobra.Command {
-	return group("queue", "Manage message queues", newQueueLs(t), newQueuePeek(t), newQueueRetry(t), newQueuePurge(t), newQueueKey(t))
+func newQueue(t *clusterTarget) *cobra.Command {
+	return newCommandGroup("queue", "Manage message queues", newQueueLs(t), newQueuePeek(t), newQueueRetry(t), newQueuePurge(t), newQueueKey(t))
 }
 
-func newQueueLs(t *target) *cobra.Command {
+func newQueueLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls [FUNCTION]", Short: "List queues and their backlogs", Args: atMost(1),
+		Use: "ls [FUNCTION]", Short: "List queues and their backlogs", Args: maxArgs(1),
 		Long: "List the queues of one function or of all functions. DEAD counts dead letters, which are messages that\n" +
 			"failed every attempt. A count with + is a lower bound. See docs/triggers.md for how to declare a queue.",
 		Example: "  perigee queue ls digest",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -31,30 +31,30 @@ func newQueueLs(t *target) *cobra.Command {
 				return err
 			}
 			out := newTable("FUNCTION", "QUEUE", "PATH", "WAITING", "OLDEST", "DEAD")
-			out.none = "no function has a queue"
+			out.emptyMessage = "no function has a queue"
 			for _, s := range list {
 				oldest, more := "-", ""
 				if s.Oldest != nil {
-					oldest = age(*s.Oldest)
+					oldest = formatAge(*s.Oldest)
 				}
 				if s.More {
 					more = "+"
 				}
-				out.row(s.Function, s.Queue, cmp.Or(s.Path, "(no trigger)"), strconv.Itoa(s.Waiting)+more, oldest, strconv.Itoa(s.Dead)+more)
+				out.addRow(s.Function, s.Queue, cmp.Or(s.Path, "(no trigger)"), strconv.Itoa(s.Waiting)+more, oldest, strconv.Itoa(s.Dead)+more)
 				if s.Trouble != "" {
 					fmt.Fprintf(cmd.ErrOrStderr(), "%s %s: %s\n", s.Function, s.Queue, s.Trouble)
 				}
 			}
-			return t.print(cmd, list, out)
+			return t.printTable(cmd, list, out)
 		},
 	}
 }
 
-func newQueuePeek(t *target) *cobra.Command {
+func newQueuePeek(t *clusterTarget) *cobra.Command {
 	var dead bool
 	var limit int
 	c := &cobra.Command{
-		Use: "peek FUNCTION QUEUE", Short: "Show queued messages without removing them", Args: exactly("FUNCTION", "QUEUE"),
+		Use: "peek FUNCTION QUEUE", Short: "Show queued messages without removing them", Args: exactArgs("FUNCTION", "QUEUE"),
 		Example: "  perigee queue peek digest mail --dead",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateClient(cmd.Context(), args[0])
@@ -66,7 +66,7 @@ func newQueuePeek(t *target) *cobra.Command {
 				return err
 			}
 			out := newTable("ID", "AGE", "TRIES", "STATUS", "MESSAGE")
-			out.none = "no messages"
+			out.emptyMessage = "no messages"
 			for _, m := range list {
 				text := fmt.Sprintf("%d bytes", len(m.Base64))
 				if m.Text != nil {
@@ -75,9 +75,9 @@ func newQueuePeek(t *target) *cobra.Command {
 				if runes := []rune(text); len(runes) > 60 {
 					text = string(runes[:57]) + "..."
 				}
-				out.row(m.ID, age(m.Sent), strconv.Itoa(m.Tries), strconv.Itoa(m.Status), text)
+				out.addRow(m.ID, formatAge(m.Sent), strconv.Itoa(m.Tries), strconv.Itoa(m.Status), text)
 			}
-			return t.print(cmd, list, out)
+			return t.printTable(cmd, list, out)
 		},
 	}
 	c.Flags().BoolVar(&dead, "dead", false, "show dead letters instead of waiting messages")
@@ -94,10 +94,10 @@ func queueName(name string, dead bool) string {
 
 // queueArgs takes FUNCTION, QUEUE and any number of IDs.
 func queueArgs(cmd *cobra.Command, args []string) error {
-	return exactly("FUNCTION", "QUEUE")(cmd, args[:min(len(args), 2)])
+	return exactArgs("FUNCTION", "QUEUE")(cmd, args[:min(len(args), 2)])
 }
 
-func newQueueRetry(t *target) *cobra.Command {
+func newQueueRetry(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
 		Use: "retry FUNCTION QUEUE [ID…]", Short: "Redeliver dead letters", Args: queueArgs,
 		Long:    "Move dead letters back to the queue and reset their attempt counts. If you give no IDs, all dead\nletters of the queue are retried.",
@@ -108,7 +108,7 @@ func newQueueRetry(t *target) *cobra.Command {
 	}
 }
 
-func newQueuePurge(t *target) *cobra.Command {
+func newQueuePurge(t *clusterTarget) *cobra.Command {
 	var dead bool
 	c := &cobra.Command{
 		Use: "purge FUNCTION QUEUE [ID…]", Short: "Delete queued messages", Args: queueArgs,
@@ -122,8 +122,8 @@ func newQueuePurge(t *target) *cobra.Command {
 	return c
 }
 
-func (t *target) changeQueue(cmd *cobra.Command, action, function, name string, ids []string, verb string) error {
-	p, err := t.person(cmd.Context())
+func (t *clusterTarget) changeQueue(cmd *cobra.Command, action, function, name string, ids []string, verb string) error {
+	p, err := t.adminClient(cmd.Context())
 	if err != nil {
 		return err
 	}
@@ -131,22 +131,22 @@ func (t *target) changeQueue(cmd *cobra.Command, action, function, name string, 
 	if err != nil {
 		return err
 	}
-	if t.json {
+	if t.jsonOutput {
 		return printJSON(cmd.OutOrStdout(), map[string]int{"messages": n})
 	}
 	fmt.Fprintf(cmd.OutOrStdout(), "%d messages %s\n", n, verb)
 	return nil
 }
 
-func newQueueKey(t *target) *cobra.Command {
+func newQueueKey(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "key", Short: "Generate a key that lets an external sender post to a queue", Args: exactly(),
+		Use: "key", Short: "Generate a key that lets an external sender post to a queue", Args: exactArgs(),
 		Long: "Print a new key and its digest. Give the key to the sender and put the digest in perigee.toml.\n" +
 			"The sender posts to https://HOST/.well-known/perigee/queue/QUEUE with `Authorization: Bearer KEY`.",
 		Example: "  perigee queue key",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			key := queue.NewID()
-			if t.json {
+			if t.jsonOutput {
 				return printJSON(cmd.OutOrStdout(), map[string]string{"key": key, "digest": queue.DigestOf(key)})
 			}
 			fmt.Fprintln(cmd.OutOrStdout(), key)

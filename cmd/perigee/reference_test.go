@@ -17,7 +17,7 @@ var updateReference = flag.Bool("update-reference", false, "regenerate docs/cli.
 
 // visibleCommands returns the root command and all documented commands below it, sorted by path.
 func visibleCommands() []*cobra.Command {
-	root := newRoot(&target{})
+	root := newRoot(&clusterTarget{})
 	addCompletion(root)
 	root.InitDefaultHelpCmd()
 	all := []*cobra.Command{root}

@@ -11,20 +11,20 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func newRegion(t *target) *cobra.Command {
-	return group("region", "Manage regions", newRegionLs(t), newRegionAdd(t))
+func newRegion(t *clusterTarget) *cobra.Command {
+	return newCommandGroup("region", "Manage regions", newRegionLs(t), newRegionAdd(t))
 }
 
-func newRegionLs(t *target) *cobra.Command {
+func newRegionLs(t *clusterTarget) *cobra.Command {
 	var builtin bool
 	c := &cobra.Command{
-		Use: "ls", Short: "List regions and their groups", Args: exactly(),
+		Use: "ls", Short: "List regions and their groups", Args: exactArgs(),
 		Example: "  perigee region ls\n" +
 			"  perigee region ls --builtin",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			regions := perigee.BuiltinRegions().All()
 			if !builtin {
-				p, err := t.person(cmd.Context())
+				p, err := t.adminClient(cmd.Context())
 				if err != nil {
 					return err
 				}
@@ -34,38 +34,38 @@ func newRegionLs(t *target) *cobra.Command {
 			}
 			out := newTable("REGION", "CITY", "COUNTRY", "LATITUDE", "LONGITUDE", "GROUPS")
 			for _, r := range regions {
-				out.row(string(r.Code), r.City, r.Country, fmt.Sprintf("%.2f", r.Point.Lat), fmt.Sprintf("%.2f", r.Point.Lon), strings.Join(r.Groups, " "))
+				out.addRow(string(r.Code), r.City, r.Country, fmt.Sprintf("%.2f", r.Point.Lat), fmt.Sprintf("%.2f", r.Point.Lon), strings.Join(r.Groups, " "))
 			}
-			return t.print(cmd, regions, out)
+			return t.printTable(cmd, regions, out)
 		},
 	}
 	c.Flags().BoolVar(&builtin, "builtin", false, "list the built-in regions without contacting a cluster")
 	return c
 }
 
-func newRegionAdd(t *target) *cobra.Command {
+func newRegionAdd(t *clusterTarget) *cobra.Command {
 	var at, city, country string
 	var groups []string
 	c := &cobra.Command{
-		Use: "add REGION --at LAT,LON", Short: "Add or replace a region", Args: exactly("REGION"),
+		Use: "add REGION --at LAT,LON", Short: "Add or replace a region", Args: exactArgs("REGION"),
 		Long: "Perigee uses a region's coordinates to estimate latency until it has measurements. Groups let a\n" +
 			"manifest refer to several regions by one name.",
 		Example: "  perigee region add hel --at 60.17,24.94 --city Helsinki --country FI --group eu,eu27",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			info := perigee.RegionInfo{Code: perigee.Region(args[0]), City: city, Country: country, Groups: groups}
 			if err := perigee.CheckLabel(args[0]); err != nil {
-				return usagef("region: %w", err)
+				return usageErrorf("region: %w", err)
 			}
 			for _, g := range groups {
 				if err := perigee.CheckLabel(g); err != nil {
-					return usagef("--group: %w", err)
+					return usageErrorf("--group: %w", err)
 				}
 			}
 			var ok bool
 			if info.Point, ok = parsePoint(at); !ok {
-				return usagef("--at %q: want latitude and longitude in degrees, like --at 60.17,24.94", at)
+				return usageErrorf("--at %q: want latitude and longitude in degrees, like --at 60.17,24.94", at)
 			}
-			p, err := t.signer(cmd.Context())
+			p, err := t.signingClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -73,7 +73,7 @@ func newRegionAdd(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return t.say(cmd, ack, "region %s added; recorded on %s\n", info.Code, joined(ack.Stored))
+			return t.printResult(cmd, ack, "region %s added; recorded on %s\n", info.Code, joinWithCommas(ack.Stored))
 		},
 	}
 	f := c.Flags()

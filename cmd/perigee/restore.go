@@ -17,11 +17,11 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-func newRestore(t *target) *cobra.Command {
+func newRestore(t *clusterTarget) *cobra.Command {
 	var dir, zone, region, id string
 	var check, resume bool
 	var labels map[string]string
-	var set settings
+	var set nodeConfigFlags
 	c := &cobra.Command{
 		Use: "restore FILE... --region REGION", Short: "Restore a cluster from backups, with this machine as its first node",
 		Long: "Restore recreates a cluster whose nodes are permanently lost. It verifies the backups, writes\n" +
@@ -34,13 +34,13 @@ func newRestore(t *target) *cobra.Command {
 			"supplies the configuration.\n\n" +
 			"--resume loads missing code and state into a running cluster, from any machine. It never overwrites\n" +
 			"existing state, and it exits with status 1 if anything is still pending.\n\n" +
-			settingsHelp,
+			nodeConfigFlagsHelp,
 		Example: "  perigee restore eu.backup --region fra --key operator.key\n  perigee restore --resume us.backup\n  perigee restore --check eu.backup",
-		Args:    func(cmd *cobra.Command, args []string) error { return exactly("FILE")(cmd, args[:min(len(args), 1)]) },
+		Args:    func(cmd *cobra.Command, args []string) error { return exactArgs("FILE")(cmd, args[:min(len(args), 1)]) },
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 				if resume && f.Changed && f.Name != "resume" {
-					err = usagef("--%s cannot be used with --resume", f.Name)
+					err = usageErrorf("--%s cannot be used with --resume", f.Name)
 				}
 			})
 			if err != nil {
@@ -58,7 +58,7 @@ func newRestore(t *target) *cobra.Command {
 			case resume:
 				return t.resumeRestore(cmd, files)
 			case region == "":
-				return usagef("--region is missing: give the region of this machine, for example --region fra")
+				return usageErrorf("--region is missing: give the region of this machine, for example --region fra")
 			}
 			f, err := os.Open(files[0].Path)
 			if err != nil {
@@ -74,7 +74,7 @@ func newRestore(t *target) *cobra.Command {
 			}); err != nil {
 				return err
 			}
-			return m.report(t, cmd)
+			return m.printRestoreSummary(t, cmd)
 		},
 	}
 	f := c.Flags()
@@ -84,8 +84,8 @@ func newRestore(t *target) *cobra.Command {
 	f.StringVar(&dir, "dir", ".", "`DIR` in which to create the node's files")
 	f.StringVar(&id, "id", "", "node `ID` (default the region and a number)")
 	f.StringVar(&zone, "zone", "", "availability `ZONE` within the region")
-	labelFlag(f, &labels)
-	set.add(f)
+	addLabelFlag(f, &labels)
+	set.register(f)
 	return c
 }
 
@@ -137,8 +137,8 @@ type restoredCluster struct {
 }
 
 // write creates the files of the first node. It never overwrites existing files.
-func (m *restoredCluster) write(cmd *cobra.Command, t *target, set *settings, cfg node.RestoreConfig) error {
-	key := t.key
+func (m *restoredCluster) write(cmd *cobra.Command, t *clusterTarget, set *nodeConfigFlags, cfg node.RestoreConfig) error {
+	key := t.keyFile
 	if key == "" {
 		key = m.OperatorKey
 	}
@@ -149,7 +149,7 @@ func (m *restoredCluster) write(cmd *cobra.Command, t *target, set *settings, cf
 	if cfg.Operator, err = identity.LoadKey(key); err != nil {
 		return err
 	}
-	if err := m.begin(m.Config, m.Root); err != nil {
+	if err := m.prepareDir(m.Config, m.Root); err != nil {
 		return err
 	}
 	done, err := node.Restore(cmd.Context(), cfg)
@@ -166,14 +166,14 @@ func (m *restoredCluster) write(cmd *cobra.Command, t *target, set *settings, cf
 		}
 		m.Pending = append(m.Pending, pending)
 	}
-	if err := m.save(set, done.Founded); err != nil || len(m.Pending) == 0 {
+	if err := m.saveCAAndConfig(set, done.Founded); err != nil || len(m.Pending) == 0 {
 		return err
 	}
 	return restore.Remember(cfg.Dir, m.files)
 }
 
-func (m *restoredCluster) report(t *target, cmd *cobra.Command) error {
-	if t.json {
+func (m *restoredCluster) printRestoreSummary(t *clusterTarget, cmd *cobra.Command) error {
+	if t.jsonOutput {
 		return printJSON(cmd.OutOrStdout(), m)
 	}
 	w := cmd.OutOrStdout()

@@ -14,9 +14,9 @@ import (
 )
 
 // resumeRestore loads missing code and state into a running cluster. It fails if anything is still pending afterwards.
-func (t *target) resumeRestore(cmd *cobra.Command, files []*restore.File) error {
+func (t *clusterTarget) resumeRestore(cmd *cobra.Command, files []*restore.File) error {
 	ctx := cmd.Context()
-	p, err := t.person(ctx)
+	p, err := t.adminClient(ctx)
 	if err != nil {
 		return err
 	}
@@ -41,7 +41,7 @@ func (t *target) resumeRestore(cmd *cobra.Command, files []*restore.File) error 
 		sent, err := f.Send(ctx, f.Offers(progress.Remaining(needs)), dial)
 		progress.Add(sent)
 		for _, o := range sent {
-			parts := count(len(o.Bundles), "bundle")
+			parts := pluralize(len(o.Bundles), "bundle")
 			if o.State {
 				parts = "state and " + parts
 			}
@@ -70,12 +70,12 @@ func (t *target) resumeRestore(cmd *cobra.Command, files []*restore.File) error 
 	if len(errs) == 0 {
 		text.WriteString("nothing is pending\n")
 	}
-	return errors.Join(append(errs, t.say(cmd, map[string][]string{"restored": restored, "pending": pending}, "%s", text.String()))...)
+	return errors.Join(append(errs, t.printResult(cmd, map[string][]string{"restored": restored, "pending": pending}, "%s", text.String()))...)
 }
 
-func newStateReset(t *target) *cobra.Command {
+func newStateReset(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "reset FUNCTION", Short: "Give up on lost state and start with empty buckets", Args: exactly("FUNCTION"),
+		Use: "reset FUNCTION", Short: "Give up on lost state and start with empty buckets", Args: exactArgs("FUNCTION"),
 		Long: "Use reset when a function's state is not in any backup, after a restore or after its home and standby were\n" +
 			"removed. Afterwards, `perigee restore --resume` no longer loads state for the function. Reset is refused while\n" +
 			"the state still has a home or a standby. It requires an operator key.",
@@ -88,7 +88,7 @@ func newStateReset(t *target) *cobra.Command {
 			if err := restore.Empty(cmd.Context(), p.Client, args[0]); err != nil {
 				return err
 			}
-			return t.say(cmd, struct{}{}, "%s now has empty buckets\n", args[0])
+			return t.printResult(cmd, struct{}{}, "%s now has empty buckets\n", args[0])
 		},
 	}
 }

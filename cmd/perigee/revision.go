@@ -10,10 +10,10 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-func newPromote(t *target) *cobra.Command {
+func newPromote(t *clusterTarget) *cobra.Command {
 	var opt node.DeployOptions
 	c := &cobra.Command{
-		Use: "promote FUNCTION REVISION", Short: "Make an existing revision live", Args: exactly("FUNCTION", "REVISION"),
+		Use: "promote FUNCTION REVISION", Short: "Make an existing revision live", Args: exactArgs("FUNCTION", "REVISION"),
 		Long: "Promote makes a revision listed by `perigee show` live, and resolves conflicts between concurrent\n" +
 			"deploys. The current hard placement rules (residency, pin, forbid and callers) stay in effect. Use\n" +
 			"--placement manifest to restore the rules that the revision was deployed with.",
@@ -24,14 +24,14 @@ func newPromote(t *target) *cobra.Command {
 			})
 		},
 	}
-	optionFlags(c, &opt)
+	addDeployOptionFlags(c, &opt)
 	return c
 }
 
-func newRollback(t *target) *cobra.Command {
+func newRollback(t *clusterTarget) *cobra.Command {
 	var opt node.DeployOptions
 	c := &cobra.Command{
-		Use: "rollback FUNCTION", Short: "Roll back to the previous revision", Args: exactly("FUNCTION"),
+		Use: "rollback FUNCTION", Short: "Roll back to the previous revision", Args: exactArgs("FUNCTION"),
 		Long: "Rollback makes the previously serving revision live. Replicas keep the last two revisions for this\n" +
 			"purpose. Use `perigee promote` to choose a specific revision.\n\n" +
 			"The current hard placement rules (residency, pin, forbid and callers) stay in effect. Use\n" +
@@ -43,48 +43,48 @@ func newRollback(t *target) *cobra.Command {
 			})
 		},
 	}
-	optionFlags(c, &opt)
+	addDeployOptionFlags(c, &opt)
 	return c
 }
 
-// optionFlags adds the flags shared by deploy, promote and rollback.
-func optionFlags(c *cobra.Command, opt *node.DeployOptions) {
+// addDeployOptionFlags adds the flags shared by deploy, promote and rollback.
+func addDeployOptionFlags(c *cobra.Command, opt *node.DeployOptions) {
 	f := c.Flags()
 	f.StringVar((*string)(&opt.If), "if-revision", "", "proceed only if this `REVISION` is live; \"none\" requires that the function does not exist")
-	placementFlag(c, opt)
+	addPlacementFlag(c, opt)
 	f.StringVar(&opt.Rollout, "rollout", rolloutStaged, "rollout `MODE`: staged (a canary node, its region, then all) or all (every node, even where it failed)")
 }
 
-// placementFlag adds the flag that decides whether a placement override is kept.
-func placementFlag(c *cobra.Command, opt *node.DeployOptions) {
+// addPlacementFlag adds the flag that decides whether a placement override is kept.
+func addPlacementFlag(c *cobra.Command, opt *node.DeployOptions) {
 	c.Flags().StringVar(&opt.Placement, "placement", "", "`SOURCE` of the placement if the two differ: keep (the current rules) or manifest")
 }
 
 const rolloutStaged = "staged"
 
-// checkOptions validates and normalizes the values of optionFlags.
-func checkOptions(opt *node.DeployOptions) error {
+// checkDeployOptions validates and normalizes the values of optionFlags.
+func checkDeployOptions(opt *node.DeployOptions) error {
 	switch opt.Placement {
 	case "", node.PlacementKeep, node.PlacementManifest:
 	default:
-		return usagef("--placement %q: use keep or manifest", opt.Placement)
+		return usageErrorf("--placement %q: use keep or manifest", opt.Placement)
 	}
 	switch opt.Rollout {
 	case rolloutStaged:
 		opt.Rollout = ""
 	case "", placement.RolloutAll:
 	default:
-		return usagef("--rollout %q: use staged or all", opt.Rollout)
+		return usageErrorf("--rollout %q: use staged or all", opt.Rollout)
 	}
 	return nil
 }
 
 // switchRevision makes another revision live and prints the result.
-func switchRevision(t *target, cmd *cobra.Command, name string, opt *node.DeployOptions, change func(p *node.Person) (node.Deployed, error)) error {
-	if err := checkOptions(opt); err != nil {
+func switchRevision(t *clusterTarget, cmd *cobra.Command, name string, opt *node.DeployOptions, change func(p *node.Person) (node.Deployed, error)) error {
+	if err := checkDeployOptions(opt); err != nil {
 		return err
 	}
-	p, err := t.signer(cmd.Context())
+	p, err := t.signingClient(cmd.Context())
 	if err != nil {
 		return err
 	}
@@ -93,9 +93,9 @@ func switchRevision(t *target, cmd *cobra.Command, name string, opt *node.Deploy
 		return err
 	}
 	if !d.Changed {
-		return t.say(cmd, d, "%s: revision %s is live already, and there are no conflicts\n", name, d.Revision)
+		return t.printResult(cmd, d, "%s: revision %s is live already, and there are no conflicts\n", name, d.Revision)
 	}
-	return t.say(cmd, d, "%s: revision %s is live; change recorded on %s\n", name, d.Revision, joined(d.Stored))
+	return t.printResult(cmd, d, "%s: revision %s is live; change recorded on %s\n", name, d.Revision, joinWithCommas(d.Stored))
 }
 
 // printRevisions lists a function's revisions, newest first, and any conflicts.
@@ -103,7 +103,7 @@ func printRevisions(cmd *cobra.Command, f *node.FunctionStatus) error {
 	w := cmd.OutOrStdout()
 	out := newTable("REVISION", "STATE", "AGE", "KEY", "ON")
 	for _, r := range f.Revisions {
-		out.row(string(r.ID), r.State, age(r.Created), string(r.Author), joined(r.Nodes))
+		out.addRow(string(r.ID), r.State, formatAge(r.Created), string(r.Author), joinWithCommas(r.Nodes))
 	}
 	if err := out.write(w); err != nil {
 		return err
@@ -116,7 +116,7 @@ func printRevisions(cmd *cobra.Command, f *node.FunctionStatus) error {
 		if c.Revision == "" {
 			what = "removed it"
 		}
-		fmt.Fprintf(w, "conflict: key %s %s %s ago, at the same time as the live one\n", c.Author, what, age(c.Created))
+		fmt.Fprintf(w, "conflict: key %s %s %s ago, at the same time as the live one\n", c.Author, what, formatAge(c.Created))
 	}
 	if len(f.Conflicts) > 0 {
 		fmt.Fprintf(w, "resolve the conflict with `perigee promote %s REVISION`, or deploy again\n", f.Name)

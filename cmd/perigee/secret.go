@@ -18,14 +18,14 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-func newSecret(t *target) *cobra.Command {
-	return group("secret", "Manage encrypted secrets", newSecretSet(t), newSecretLs(t), newSecretRm(t))
+func newSecret(t *clusterTarget) *cobra.Command {
+	return newCommandGroup("secret", "Manage encrypted secrets", newSecretSet(t), newSecretLs(t), newSecretRm(t))
 }
 
-func newSecretSet(t *target) *cobra.Command {
+func newSecretSet(t *clusterTarget) *cobra.Command {
 	var dir string
 	c := &cobra.Command{
-		Use: "set FUNCTION NAME", Short: "Set a secret from standard input", Args: exactly("FUNCTION", "NAME"),
+		Use: "set FUNCTION NAME", Short: "Set a secret from standard input", Args: exactArgs("FUNCTION", "NAME"),
 		Long: "Set reads a value from standard input, or prompts for it on a terminal, and removes one trailing\n" +
 			"newline. It encrypts the value on this machine for the nodes that the function's hard placement\n" +
 			"rules allow.\n\n" +
@@ -37,13 +37,13 @@ func newSecretSet(t *target) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			name := args[1]
 			if err := perigee.CheckEnvName(name); err != nil {
-				return usagef("NAME: %v", err)
+				return usageErrorf("NAME: %v", err)
 			}
-			p, err := t.signer(cmd.Context())
+			p, err := t.signingClient(cmd.Context())
 			if err != nil {
 				return err
 			}
-			policy, err := policyFor(cmd, p, args[0], name, dir)
+			policy, err := placementPolicyForSecret(cmd, p, args[0], name, dir)
 			if err != nil {
 				return err
 			}
@@ -55,18 +55,18 @@ func newSecretSet(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return t.say(cmd, struct {
+			return t.printResult(cmd, struct {
 				node.Ack
 				Sealed []perigee.NodeID `json:"sealed_to"`
-			}{ack, to}, "%s of %s is set, readable by %s; change recorded on %s\n", name, args[0], joined(to), joined(ack.Stored))
+			}{ack, to}, "%s of %s is set, readable by %s; change recorded on %s\n", name, args[0], joinWithCommas(to), joinWithCommas(ack.Stored))
 		},
 	}
 	c.Flags().StringVar(&dir, "dir", "", "read the placement rules from the manifest in this `DIR`")
 	return c
 }
 
-// policyFor returns the placement rules that decide which nodes may decrypt a secret.
-func policyFor(cmd *cobra.Command, p *node.Person, function, secret, dir string) (*perigee.Policy, error) {
+// placementPolicyForSecret returns the placement rules that decide which nodes may decrypt a secret.
+func placementPolicyForSecret(cmd *cobra.Command, p *node.Person, function, secret, dir string) (*perigee.Policy, error) {
 	live, _, err := p.Function(cmd.Context(), function)
 	if err != nil && !errors.Is(err, node.ErrNotFound) {
 		return nil, err
@@ -117,12 +117,12 @@ func readSecret(cmd *cobra.Command, name string) ([]byte, error) {
 	return value, nil
 }
 
-func newSecretLs(t *target) *cobra.Command {
+func newSecretLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls FUNCTION", Short: "List a function's secrets without their values", Args: exactly("FUNCTION"),
+		Use: "ls FUNCTION", Short: "List a function's secrets without their values", Args: exactArgs("FUNCTION"),
 		Example: "  perigee secret ls shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -131,27 +131,27 @@ func newSecretLs(t *target) *cobra.Command {
 				return err
 			}
 			out := newTable("SECRET", "AGE", "KEY", "USED", "SEALED TO")
-			out.none = fmt.Sprintf("no secrets: `perigee secret set %s NAME` creates one", args[0])
+			out.emptyMessage = fmt.Sprintf("no secrets: `perigee secret set %s NAME` creates one", args[0])
 			for _, s := range list {
 				used := "no"
 				if s.Used {
 					used = "yes"
 				}
-				out.row(s.Name, age(s.Created), string(s.Author), used, joined(s.Sealed))
+				out.addRow(s.Name, formatAge(s.Created), string(s.Author), used, joinWithCommas(s.Sealed))
 			}
-			return t.print(cmd, list, out)
+			return t.printTable(cmd, list, out)
 		},
 	}
 }
 
-func newSecretRm(t *target) *cobra.Command {
+func newSecretRm(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "rm FUNCTION NAME", Short: "Delete a secret", Args: exactly("FUNCTION", "NAME"),
+		Use: "rm FUNCTION NAME", Short: "Delete a secret", Args: exactArgs("FUNCTION", "NAME"),
 		Long: "Rm deletes a secret's value. Running instances keep it until they are reloaded. Nodes and backups\n" +
 			"may still have the encrypted value, so also rotate the underlying credential.",
 		Example: "  perigee secret rm shop DB_URL",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.signer(cmd.Context())
+			p, err := t.signingClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -165,7 +165,7 @@ func newSecretRm(t *target) *cobra.Command {
 					if err != nil {
 						return err
 					}
-					return t.say(cmd, ack, "%s of %s removed; recorded on %s\n", args[1], args[0], joined(ack.Stored))
+					return t.printResult(cmd, ack, "%s of %s removed; recorded on %s\n", args[1], args[0], joinWithCommas(ack.Stored))
 				}
 			}
 			return fmt.Errorf("%s has no secret %q: `perigee secret ls %s` lists its secrets", args[0], args[1], args[0])

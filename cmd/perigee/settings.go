@@ -12,14 +12,14 @@ import (
 	"github.com/perigee-edge/perigee/configs"
 )
 
-// settings are the keys of a new node.toml that flags may set. An existing file is never changed.
-type settings struct {
+// nodeConfigFlags are the keys of a new node.toml that flags may set. An existing file is never changed.
+type nodeConfigFlags struct {
 	flags  *pflag.FlagSet
 	values [9]string // by the index in settingKeys
 }
 
-// settingKeys maps flags to node.toml keys and configs.Node fields.
-var settingKeys = [9]struct {
+// nodeConfigFlagDefs maps flags to node.toml keys and configs.Node fields.
+var nodeConfigFlagDefs = [9]struct {
 	key, flag, usage string
 	of               func(*configs.Node) *string
 }{
@@ -34,13 +34,13 @@ var settingKeys = [9]struct {
 	{"admin_http", "admin-http", "listen `ADDRESS` for /livez, /readyz and /metrics", func(n *configs.Node) *string { return &n.AdminHTTP }},
 }
 
-const settingsHelp = `The flags --listen, --advertise, --https, --http, --admin-http and --acme-… are written to a new
+const nodeConfigFlagsHelp = `The flags --listen, --advertise, --https, --http, --admin-http and --acme-… are written to a new
 node.toml. An empty address disables that listener. An existing node.toml is never modified.`
 
-func (s *settings) add(f *pflag.FlagSet) {
+func (s *nodeConfigFlags) register(f *pflag.FlagSet) {
 	s.flags = f
 	defaults := configs.Default()
-	for i, k := range settingKeys {
+	for i, k := range nodeConfigFlagDefs {
 		usage := k.usage
 		if d := *k.of(&defaults); d != "" {
 			usage += fmt.Sprintf(" (default %q)", d)
@@ -49,15 +49,15 @@ func (s *settings) add(f *pflag.FlagSet) {
 	}
 }
 
-// text returns a node.toml that contains only the keys set by flags.
-func (s *settings) text(path string) []byte {
+// renderTOML returns a node.toml that contains only the keys set by flags.
+func (s *nodeConfigFlags) renderTOML(path string) []byte {
 	data := "data" // next to node.toml, except for the system-wide file
-	if filepath.Dir(path) == filepath.Dir(systemConfig) {
+	if filepath.Dir(path) == filepath.Dir(systemConfigFile) {
 		data = configs.Default().DataDir
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "# Settings of this node. See docs/config.md for all settings and their defaults.\ndata_dir = %q\n", data)
-	for i, k := range settingKeys {
+	for i, k := range nodeConfigFlagDefs {
 		if s.flags.Changed(k.flag) {
 			fmt.Fprintf(&b, "%s = %q\n", k.key, s.values[i])
 		}
@@ -67,7 +67,7 @@ func (s *settings) text(path string) []byte {
 
 // load reads the configuration at path. If the file is missing, load uses the flags and sets fresh, which tells the
 // caller to write the file.
-func (s *settings) load(path string, warn io.Writer) (cfg configs.Node, fresh bool, err error) {
+func (s *nodeConfigFlags) load(path string, warn io.Writer) (cfg configs.Node, fresh bool, err error) {
 	if !exists(path) {
 		cfg, err = s.parse(path)
 		return cfg, true, err
@@ -75,7 +75,7 @@ func (s *settings) load(path string, warn io.Writer) (cfg configs.Node, fresh bo
 	if cfg, err = configs.Load(path); err != nil {
 		return cfg, false, err
 	}
-	for i, k := range settingKeys {
+	for i, k := range nodeConfigFlagDefs {
 		if has := *k.of(&cfg); s.flags.Changed(k.flag) && has != s.values[i] {
 			fmt.Fprintf(warn, "--%s %s is ignored: %s already exists and sets %s = %q: change it there\n", k.flag, s.values[i], path, k.key, has)
 		}
@@ -84,23 +84,23 @@ func (s *settings) load(path string, warn io.Writer) (cfg configs.Node, fresh bo
 }
 
 // parse validates the flags as a configuration without writing it.
-func (s *settings) parse(path string) (configs.Node, error) {
-	cfg, err := configs.Parse("", s.text(path))
+func (s *nodeConfigFlags) parse(path string) (configs.Node, error) {
+	cfg, err := configs.Parse("", s.renderTOML(path))
 	if err != nil {
-		return cfg, usagef("settings from the flags: %w", err)
+		return cfg, usageErrorf("settings from the flags: %w", err)
 	}
 	return cfg, nil
 }
 
-// labelFlag adds --label to a command that creates a node.
-func labelFlag(f *pflag.FlagSet, labels *map[string]string) {
+// addLabelFlag adds --label to a command that creates a node.
+func addLabelFlag(f *pflag.FlagSet, labels *map[string]string) {
 	f.StringToStringVar(labels, "label", nil, "`KEY=VALUE` node label for placement rules (repeatable)")
 	f.Lookup("label").DefValue = ""
 }
 
 // write creates node.toml.
-func (s *settings) write(path string) error {
-	if err := os.WriteFile(path, s.text(path), 0o644); err != nil {
+func (s *nodeConfigFlags) write(path string) error {
+	if err := os.WriteFile(path, s.renderTOML(path), 0o644); err != nil {
 		return fmt.Errorf("write this node's settings: %w", err)
 	}
 	return nil

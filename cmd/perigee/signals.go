@@ -18,9 +18,9 @@ func shutdownSignals() []os.Signal {
 	return s
 }
 
-// onSignals keeps a node running on SIGHUP and logs the signal that stops it, until stop is called. Operators often
+// handleNodeSignals keeps a node running on SIGHUP and logs the signal that stops it, until stop is called. Operators often
 // send SIGHUP to reload a configuration, so the log message explains how to do that.
-func onSignals(ctx context.Context, log *slog.Logger) (stop func()) {
+func handleNodeSignals(ctx context.Context, log *slog.Logger) (stop func()) {
 	hangUp := make(chan os.Signal, 1)
 	signal.Reset(syscall.SIGHUP) // undo the handler that main installed
 	signal.Notify(hangUp, syscall.SIGHUP)

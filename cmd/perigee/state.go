@@ -20,14 +20,14 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-func newState(t *target) *cobra.Command {
-	return group("state", "Manage key-value storage",
+func newState(t *clusterTarget) *cobra.Command {
+	return newCommandGroup("state", "Manage key-value storage",
 		newStateLs(t), newStateGet(t), newStatePut(t), newStateRm(t), newStateExport(t), newStateImport(t), newStateMove(t), newStatePromote(t), newStateReset(t))
 }
 
-func newStateLs(t *target) *cobra.Command {
+func newStateLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls [FUNCTION [BUCKET [PREFIX]]]", Short: "List buckets, or the keys in a bucket", Args: atMost(3),
+		Use: "ls [FUNCTION [BUCKET [PREFIX]]]", Short: "List buckets, or the keys in a bucket", Args: maxArgs(3),
 		Long: "Without a bucket, ls lists the buckets on every node with their role. \"home\" is the primary and \"copy\" the\n" +
 			"standby. \"set aside\" is a former primary's data after a failover. \"removed\" buckets are no longer in the\n" +
 			"manifest and are deleted after 30 days, unless you declare them again.\n" +
@@ -37,7 +37,7 @@ func newStateLs(t *target) *cobra.Command {
 			if len(args) > 1 {
 				return t.listKeys(cmd, args)
 			}
-			p, err := t.person(cmd.Context())
+			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -46,19 +46,19 @@ func newStateLs(t *target) *cobra.Command {
 				return err
 			}
 			out := newTable("FUNCTION", "BUCKET", "NODE", "ROLE", "KEYS", "SIZE", "SINCE", "ID")
-			out.none = "no buckets yet"
+			out.emptyMessage = "no buckets yet"
 			for _, k := range s.Buckets {
 				what := k.Role
 				if !k.Until.IsZero() {
 					what += ", deleted on " + k.Until.Format(time.DateOnly)
 				}
-				on, since := string(k.Node), age(k.Since)
+				on, since := string(k.Node), formatAge(k.Since)
 				if k.Role == state.KeptNATS {
 					on, since = "-", "-"
 				}
-				out.row(k.Function, k.Bucket, on, what, strconv.Itoa(k.Keys), size(perigee.Bytes(k.Bytes)), since, k.ID)
+				out.addRow(k.Function, k.Bucket, on, what, strconv.Itoa(k.Keys), formatSize(perigee.Bytes(k.Bytes)), since, k.ID)
 			}
-			if err := t.print(cmd, s, out); err != nil || t.json {
+			if err := t.printTable(cmd, s, out); err != nil || t.jsonOutput {
 				return err
 			}
 			for name, h := range s.Homes {
@@ -77,7 +77,7 @@ func newStateLs(t *target) *cobra.Command {
 	}
 }
 
-func (t *target) listKeys(cmd *cobra.Command, args []string) error {
+func (t *clusterTarget) listKeys(cmd *cobra.Command, args []string) error {
 	p, err := t.stateClient(cmd.Context(), args[0])
 	if err != nil {
 		return err
@@ -87,7 +87,7 @@ func (t *target) listKeys(cmd *cobra.Command, args []string) error {
 		prefix = args[2]
 	}
 	out, all := newTable("KEY", "SIZE", "AGE", "ETAG"), []state.Listed{}
-	out.none = "no matching keys"
+	out.emptyMessage = "no matching keys"
 	for from := ""; ; {
 		q := url.Values{"prefix": {prefix}}
 		if from != "" {
@@ -103,11 +103,11 @@ func (t *target) listKeys(cmd *cobra.Command, args []string) error {
 			return err
 		}
 		for _, k := range page.Keys {
-			out.row(strconv.Quote(k.Key), strconv.Itoa(k.Size), age(k.Modified), k.ETag)
+			out.addRow(strconv.Quote(k.Key), strconv.Itoa(k.Size), formatAge(k.Modified), k.ETag)
 		}
 		all = append(all, page.Keys...)
 		if from = page.Next; from == "" {
-			return t.print(cmd, all, out)
+			return t.printTable(cmd, all, out)
 		}
 	}
 }
@@ -128,9 +128,9 @@ func reachBucket(ctx context.Context, p *node.Person, function, bucket string) e
 	return resp.Body.Close()
 }
 
-func newStateGet(t *target) *cobra.Command {
+func newStateGet(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "get FUNCTION BUCKET KEY", Short: "Print the value of a key", Args: exactly("FUNCTION", "BUCKET", "KEY"),
+		Use: "get FUNCTION BUCKET KEY", Short: "Print the value of a key", Args: exactArgs("FUNCTION", "BUCKET", "KEY"),
 		Example: "  perigee state get shop carts anna",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateClient(cmd.Context(), args[0])
@@ -148,7 +148,7 @@ func newStateGet(t *target) *cobra.Command {
 	}
 }
 
-func newStatePut(t *target) *cobra.Command {
+func newStatePut(t *clusterTarget) *cobra.Command {
 	var kind string
 	c := &cobra.Command{
 		Use: "put FUNCTION BUCKET KEY [VALUE]", Short: "Set a key to a value, or to standard input", Args: cobra.RangeArgs(3, 4),
@@ -174,16 +174,16 @@ func newStatePut(t *target) *cobra.Command {
 				return err
 			}
 			defer resp.Body.Close()
-			return t.say(cmd, map[string]string{"etag": resp.Header.Get("Etag")}, "wrote %s, ETag %s\n", args[2], resp.Header.Get("Etag"))
+			return t.printResult(cmd, map[string]string{"etag": resp.Header.Get("Etag")}, "wrote %s, ETag %s\n", args[2], resp.Header.Get("Etag"))
 		},
 	}
 	c.Flags().StringVar(&kind, "type", "", "media `TYPE` of the value")
 	return c
 }
 
-func newStateRm(t *target) *cobra.Command {
+func newStateRm(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "rm FUNCTION BUCKET KEY", Short: "Delete a key", Args: exactly("FUNCTION", "BUCKET", "KEY"),
+		Use: "rm FUNCTION BUCKET KEY", Short: "Delete a key", Args: exactArgs("FUNCTION", "BUCKET", "KEY"),
 		Example: "  perigee state rm shop carts anna",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateClient(cmd.Context(), args[0])
@@ -195,15 +195,15 @@ func newStateRm(t *target) *cobra.Command {
 				return err
 			}
 			defer resp.Body.Close()
-			return t.say(cmd, struct{}{}, "deleted %s\n", args[2])
+			return t.printResult(cmd, struct{}{}, "deleted %s\n", args[2])
 		},
 	}
 }
 
-func newStateExport(t *target) *cobra.Command {
+func newStateExport(t *clusterTarget) *cobra.Command {
 	var id string
 	c := &cobra.Command{
-		Use: "export FUNCTION BUCKET", Short: "Export a bucket as JSON Lines", Args: exactly("FUNCTION", "BUCKET"),
+		Use: "export FUNCTION BUCKET", Short: "Export a bucket as JSON Lines", Args: exactArgs("FUNCTION", "BUCKET"),
 		Long: "Export reads the bucket on its home node. Use --id to export another entry of `perigee state ls`, such as a\n" +
 			"bucket that was set aside after a failover.",
 		Example: "  perigee state export shop carts > carts.jsonl",
@@ -240,9 +240,9 @@ func newStateExport(t *target) *cobra.Command {
 	return c
 }
 
-func newStateMove(t *target) *cobra.Command {
+func newStateMove(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "move FUNCTION NODE", Short: "Move a function's state to another node", Args: exactly("FUNCTION", "NODE"),
+		Use: "move FUNCTION NODE", Short: "Move a function's state to another node", Args: exactArgs("FUNCTION", "NODE"),
 		Long: "Move copies all buckets and queues of a function to an allowed node and makes that node their home (primary).\n" +
 			"The function keeps running, and no write is lost or rejected.",
 		Example: "  perigee state move shop ams-1",
@@ -255,14 +255,14 @@ func newStateMove(t *target) *cobra.Command {
 			if err := moveState(cmd.Context(), p, args[0], perigee.NodeID(args[1]), newProgress(cmd.ErrOrStderr())); err != nil {
 				return err
 			}
-			return t.say(cmd, struct{}{}, "moved the state of %s to %s in %.1f s\n", args[0], args[1], time.Since(began).Seconds())
+			return t.printResult(cmd, struct{}{}, "moved the state of %s to %s in %.1f s\n", args[0], args[1], time.Since(began).Seconds())
 		},
 	}
 }
 
 // moveState moves a function's buckets and shows the progress.
-func moveState(ctx context.Context, p *node.Person, function string, to perigee.NodeID, show *progress) error {
-	defer show.end()
+func moveState(ctx context.Context, p *node.Person, function string, to perigee.NodeID, show *progressPrinter) error {
+	defer show.clearPending()
 	done := make(chan error, 1)
 	go func() { done <- p.MoveState(ctx, function, to) }()
 	for {
@@ -278,16 +278,16 @@ func moveState(ctx context.Context, p *node.Person, function string, to perigee.
 					on[k.Node] += perigee.Bytes(k.Bytes)
 				}
 			}
-			show.pending("%s has %s of %s", to, size(on[to]), size(on[s.Homes[function].Node]))
+			show.showPending("%s has %s of %s", to, formatSize(on[to]), formatSize(on[s.Homes[function].Node]))
 		}
 	}
 }
 
-func newStatePromote(t *target) *cobra.Command {
+func newStatePromote(t *clusterTarget) *cobra.Command {
 	var at string
 	var force bool
 	c := &cobra.Command{
-		Use: "promote FUNCTION", Short: "Fail over a function's state to its standby", Args: exactly("FUNCTION"),
+		Use: "promote FUNCTION", Short: "Fail over a function's state to its standby", Args: exactArgs("FUNCTION"),
 		Long: "Promote makes the standby the home (primary) of a function's state. Use it when the home is lost.\n" +
 			"Replication is asynchronous, so the last writes may be missing. If the old home returns, its data is\n" +
 			"set aside: find it with `perigee state ls` and read it with `perigee state export --id`.",
@@ -304,7 +304,7 @@ func newStatePromote(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return t.say(cmd, map[string]any{"home": s.Homes[args[0]]}, "the state of %s has failed over\n", args[0])
+			return t.printResult(cmd, map[string]any{"home": s.Homes[args[0]]}, "the state of %s has failed over\n", args[0])
 		},
 	}
 	c.Flags().StringVar(&at, "at", "", "`NODE` whose copy to promote (default: the standby)")

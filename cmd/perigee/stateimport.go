@@ -21,10 +21,10 @@ const (
 	progressEvery = 2 * time.Second
 )
 
-func newStateImport(t *target) *cobra.Command {
+func newStateImport(t *clusterTarget) *cobra.Command {
 	var keepExpired bool
 	c := &cobra.Command{
-		Use: "import FUNCTION BUCKET", Short: "Import keys and values from standard input", Args: exactly("FUNCTION", "BUCKET"),
+		Use: "import FUNCTION BUCKET", Short: "Import keys and values from standard input", Args: exactArgs("FUNCTION", "BUCKET"),
 		Long: "Import reads the JSON Lines format of `perigee state export`. Each record needs \"key\" and either\n" +
 			"\"value\" or \"base64\". Existing keys are overwritten, and other keys are left alone. Import stops at\n" +
 			"the first invalid record; the records before it have been written.\n\n" +
@@ -63,16 +63,16 @@ func newStateImport(t *target) *cobra.Command {
 				return resp.Body.Close()
 			})
 			if err != nil {
-				return fmt.Errorf("after %s: %w", count(n, "key"), err)
+				return fmt.Errorf("after %s: %w", pluralize(n, "key"), err)
 			}
-			text := count(n, "key") + " written"
+			text := pluralize(n, "key") + " written"
 			if ttl > 0 {
 				text += fmt.Sprintf(", expiring in %v", perigee.Duration(ttl))
 			}
 			if expired > 0 {
-				text += fmt.Sprintf("; %s skipped (use --keep-expired to import them)", count(expired, "expired key"))
+				text += fmt.Sprintf("; %s skipped (use --keep-expired to import them)", pluralize(expired, "expired key"))
 			}
-			return t.say(cmd, map[string]int{"keys": n, "expired": expired}, "%s\n", text)
+			return t.printResult(cmd, map[string]int{"keys": n, "expired": expired}, "%s\n", text)
 		},
 	}
 	c.Flags().BoolVar(&keepExpired, "keep-expired", false, "also import records that have already expired")
@@ -92,8 +92,8 @@ func bucketTTL(ctx context.Context, p *node.Person, function, bucket string) (tt
 
 // importKeys calls put concurrently for the records of an export and returns how many were written. If a key is
 // repeated, the later record wins.
-func importKeys(from io.Reader, show *progress, skip func(state.Exported) bool, put func(state.Exported) error) (written int, err error) {
-	defer show.end()
+func importKeys(from io.Reader, show *progressPrinter, skip func(state.Exported) bool, put func(state.Exported) error) (written int, err error) {
+	defer show.clearPending()
 	in, err := newImportReader(from)
 	if err != nil {
 		return 0, err
@@ -128,7 +128,7 @@ func importKeys(from io.Reader, show *progress, skip func(state.Exported) bool, 
 		keys[e.Key] = true
 		go func() { results <- put(e) }()
 		if time.Since(shown) > progressEvery {
-			show.pending("%s written", count(written, "key"))
+			show.showPending("%s written", pluralize(written, "key"))
 			shown = time.Now()
 		}
 	}

@@ -11,8 +11,8 @@ import (
 
 // stateClient connects to a node through which a function's data may pass. On a node's own machine it stays with that
 // node, which refuses the request if the machine is outside the function's residency.
-func (t *target) stateClient(ctx context.Context, function string) (*node.Person, error) {
-	p, err := t.person(ctx)
+func (t *clusterTarget) stateClient(ctx context.Context, function string) (*node.Person, error) {
+	p, err := t.adminClient(ctx)
 	if err != nil || !p.Remote() {
 		return p, err
 	}
@@ -20,8 +20,8 @@ func (t *target) stateClient(ctx context.Context, function string) (*node.Person
 }
 
 // stateManager is like stateClient for commands that transfer no data, which may therefore run on any machine.
-func (t *target) stateManager(ctx context.Context, function string) (*node.Person, error) {
-	p, err := t.person(ctx)
+func (t *clusterTarget) stateManager(ctx context.Context, function string) (*node.Person, error) {
+	p, err := t.adminClient(ctx)
 	if err != nil || p.Key == nil {
 		return p, err
 	}
@@ -31,7 +31,7 @@ func (t *target) stateManager(ctx context.Context, function string) (*node.Perso
 // maxRedials limits how long a command searches for a node when a firewall blocks all of them.
 const maxRedials = 3
 
-func (t *target) allowedNode(ctx context.Context, p *node.Person, function string) (*node.Person, error) {
+func (t *clusterTarget) allowedNode(ctx context.Context, p *node.Person, function string) (*node.Person, error) {
 	nodes, err := p.StateNodes(ctx, function)
 	if err != nil || len(nodes) == 0 {
 		return p, err // if no allowed node is up, the node's refusal names the rule
@@ -48,12 +48,12 @@ func (t *target) allowedNode(ctx context.Context, p *node.Person, function strin
 }
 
 // via connects to a specific node until the command ends.
-func (t *target) via(ctx context.Context, p *node.Person, id perigee.NodeID) (*node.Person, error) {
+func (t *clusterTarget) via(ctx context.Context, p *node.Person, id perigee.NodeID) (*node.Person, error) {
 	via, hangUp, err := p.Via(ctx, id)
 	if err != nil {
 		return nil, err
 	}
-	first := t.hangUp
-	t.hangUp = func() { hangUp(); first() }
+	first := t.closeConn
+	t.closeConn = func() { hangUp(); first() }
 	return via, nil
 }

@@ -8,15 +8,15 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func newStatus(t *target) *cobra.Command {
+func newStatus(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "status", Short: "Show the cluster's health", Args: exactly(),
+		Use: "status", Short: "Show the cluster's health", Args: exactArgs(),
 		Long: "Status shows the cluster as the connected node sees it, followed by any warnings. The \"state\" line\n" +
 			"is a digest of the cluster's configuration, with the number of nodes that agree on it. All nodes\n" +
 			"normally agree within a second of a change.",
 		Example: "  perigee status",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -33,25 +33,25 @@ func newStatus(t *target) *cobra.Command {
 			if s.Epoch > 1 {
 				cluster += fmt.Sprintf(", epoch %d: restored from a backup", s.Epoch)
 			}
-			out.row("cluster", cluster)
-			out.row("domain", s.Domain)
-			out.row("nodes", fmt.Sprintf("%d alive of %d, %s", s.Alive, s.Nodes, count(s.Signers, "signer")))
-			out.row("functions", fmt.Sprint(s.Functions))
-			out.row("state", fmt.Sprintf("%s (cluster metadata), in sync on %d of %d alive", s.State.Short(), s.Agree, s.Alive))
-			out.row("records", fmt.Sprintf("%d, %.1f of %.0f MiB", s.Records.Records, mib(s.Records.Bytes), mib(s.Records.Max)))
-			out.row("version", s.Version)
+			out.addRow("cluster", cluster)
+			out.addRow("domain", s.Domain)
+			out.addRow("nodes", fmt.Sprintf("%d alive of %d, %s", s.Alive, s.Nodes, pluralize(s.Signers, "signer")))
+			out.addRow("functions", fmt.Sprint(s.Functions))
+			out.addRow("state", fmt.Sprintf("%s (cluster metadata), in sync on %d of %d alive", s.State.Short(), s.Agree, s.Alive))
+			out.addRow("records", fmt.Sprintf("%d, %.1f of %.0f MiB", s.Records.Records, toMiB(s.Records.Bytes), toMiB(s.Records.Max)))
+			out.addRow("version", s.Version)
 			if s.Disk != "" {
-				out.row("disk", s.Disk)
+				out.addRow("disk", s.Disk)
 			}
 			if s.Rotten > 0 {
-				out.row("corruption", count(s.Rotten, "file")+" found corrupt since startup and repaired or downloaded again: replace the disk")
+				out.addRow("corruption", pluralize(s.Rotten, "file")+" found corrupt since startup and repaired or downloaded again: replace the disk")
 			}
 			for _, w := range s.Worries {
-				out.row("warning", w)
+				out.addRow("warning", w)
 			}
-			return t.print(cmd, s, out)
+			return t.printTable(cmd, s, out)
 		},
 	}
 }
 
-func mib(b perigee.Bytes) float64 { return float64(b) / float64(perigee.MiB) }
+func toMiB(b perigee.Bytes) float64 { return float64(b) / float64(perigee.MiB) }

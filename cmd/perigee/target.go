@@ -18,41 +18,41 @@ import (
 )
 
 const (
-	localConfig  = "node.toml"
-	systemConfig = "/etc/perigee/node.toml"
-	operatorKey  = "operator.key"
-	contextEnv   = "PERIGEE_CONTEXT"
+	localConfigFile  = "node.toml"
+	systemConfigFile = "/etc/perigee/node.toml"
+	operatorKeyFile  = "operator.key"
+	contextEnvVar    = "PERIGEE_CONTEXT"
 )
 
-// target holds the global flags, which select the cluster and the key.
-type target struct {
-	config, context, key string
-	json                 bool
+// clusterTarget holds the global flags, which select the cluster and the key.
+type clusterTarget struct {
+	configFile, contextName, keyFile string
+	jsonOutput                       bool
 
-	hangUp func() // closes the connection; nil if there is none
+	closeConn func() // closes the connection; nil if there is none
 }
 
-// person connects to the cluster for the duration of the command. The client's key is nil if it can only read.
-func (t *target) person(ctx context.Context) (p *node.Person, err error) {
-	p, t.hangUp, err = t.connect(ctx)
+// adminClient connects to the cluster for the duration of the command. The client's key is nil if it can only read.
+func (t *clusterTarget) adminClient(ctx context.Context) (p *node.Person, err error) {
+	p, t.closeConn, err = t.connect(ctx)
 	return p, err
 }
 
-// signer is like person, but requires a key for signing changes.
-func (t *target) signer(ctx context.Context) (*node.Person, error) {
-	p, err := t.person(ctx)
+// signingClient is like person, but requires a key for signing changes.
+func (t *clusterTarget) signingClient(ctx context.Context) (*node.Person, error) {
+	p, err := t.adminClient(ctx)
 	if err == nil && p.Key == nil {
 		return nil, fmt.Errorf("this changes the cluster and must be signed, but there is no %s beside the node's "+
 			"settings: specify one with --key, run the command on the machine that has it, or log in with `perigee "+
-			"login TOKEN` and use --context", operatorKey)
+			"login TOKEN` and use --context", operatorKeyFile)
 	}
 	return p, err
 }
 
-// residentClient is like person, but reconnects if the node is outside the function's residency. On a node's own
+// clientInsideResidency is like person, but reconnects if the node is outside the function's residency. On a node's own
 // machine it keeps the local connection, and the node refuses the request.
-func (t *target) residentClient(ctx context.Context, function string) (*node.Person, error) {
-	p, err := t.person(ctx)
+func (t *clusterTarget) clientInsideResidency(ctx context.Context, function string) (*node.Person, error) {
+	p, err := t.adminClient(ctx)
 	if err != nil || !p.Remote() {
 		return p, err
 	}
@@ -74,52 +74,52 @@ func (t *target) residentClient(ctx context.Context, function string) (*node.Per
 }
 
 // close closes the connection, if any.
-func (t *target) close() {
-	if t.hangUp != nil {
-		t.hangUp()
+func (t *clusterTarget) close() {
+	if t.closeConn != nil {
+		t.closeConn()
 	}
 }
 
-func (t *target) connect(ctx context.Context) (*node.Person, func(), error) {
-	switch env := os.Getenv(contextEnv); {
-	case t.config != "" && t.context != "":
-		return nil, nil, usagef("--config and --context both name a cluster: give one of them")
-	case t.config != "":
-		return t.fromConfig(ctx, t.config)
-	case t.context != "":
-		return t.fromContext(ctx, t.context)
+func (t *clusterTarget) connect(ctx context.Context) (*node.Person, func(), error) {
+	switch env := os.Getenv(contextEnvVar); {
+	case t.configFile != "" && t.contextName != "":
+		return nil, nil, usageErrorf("--config and --context both name a cluster: give one of them")
+	case t.configFile != "":
+		return t.connectViaSocket(ctx, t.configFile)
+	case t.contextName != "":
+		return t.connectViaContext(ctx, t.contextName)
 	case env != "":
-		return t.fromContext(ctx, env)
-	case exists(localConfig):
-		return t.fromConfig(ctx, localConfig)
+		return t.connectViaContext(ctx, env)
+	case exists(localConfigFile):
+		return t.connectViaSocket(ctx, localConfigFile)
 	}
 	if name, err := currentContext(); err == nil {
-		return t.fromContext(ctx, name)
+		return t.connectViaContext(ctx, name)
 	}
-	if exists(systemConfig) {
-		return t.fromConfig(ctx, systemConfig)
+	if exists(systemConfigFile) {
+		return t.connectViaSocket(ctx, systemConfigFile)
 	}
 	if _, err := loadContext(devContext); err == nil {
-		return nil, nil, fmt.Errorf("no cluster is selected: to use the cluster of `perigee dev`, add --context %s or set %s=%[1]s", devContext, contextEnv)
+		return nil, nil, fmt.Errorf("no cluster is selected: to use the cluster of `perigee dev`, add --context %s or set %s=%[1]s", devContext, contextEnvVar)
 	}
 	return nil, nil, fmt.Errorf("no cluster is selected: there is no %s here and no context: log in with `perigee "+
-		"login TOKEN`, start one with `perigee dev`, or create one with `perigee cluster init`", localConfig)
+		"login TOKEN`, start one with `perigee dev`, or create one with `perigee cluster init`", localConfigFile)
 }
 
-// fromConfig talks to the node of this machine over its admin socket.
-func (t *target) fromConfig(ctx context.Context, path string) (*node.Person, func(), error) {
+// connectViaSocket talks to the node of this machine over its admin socket.
+func (t *clusterTarget) connectViaSocket(ctx context.Context, path string) (*node.Person, func(), error) {
 	cfg, err := configs.Load(path)
 	if err != nil {
 		return nil, nil, err
 	}
-	client := node.NewSocketClient(node.SocketPath(socketOf(path, cfg)))
+	client := node.NewSocketClient(node.SocketPath(adminSocketPath(path, cfg)))
 	s, err := client.Status(ctx)
 	if err != nil {
-		return nil, nil, fmt.Errorf("the node configured in %s is not responding: %s: %w", path, socketHint(err, node.Dir(dataDir(path, cfg))), err)
+		return nil, nil, fmt.Errorf("the node configured in %s is not responding: %s: %w", path, adminSocketErrorHint(err, node.Dir(dataDir(path, cfg))), err)
 	}
-	keyPath := t.key
+	keyPath := t.keyFile
 	if keyPath == "" {
-		keyPath = filepath.Join(filepath.Dir(path), operatorKey)
+		keyPath = filepath.Join(filepath.Dir(path), operatorKeyFile)
 		if !exists(keyPath) {
 			keyPath = ""
 		}
@@ -132,8 +132,8 @@ func (t *target) fromConfig(ctx context.Context, path string) (*node.Person, fun
 	return p, func() {}, err
 }
 
-// socketHint suggests a remedy for an unreachable admin socket.
-func socketHint(err error, dir node.Dir) string {
+// adminSocketErrorHint suggests a remedy for an unreachable admin socket.
+func adminSocketErrorHint(err error, dir node.Dir) string {
 	switch {
 	case errors.Is(err, fs.ErrPermission):
 		return "only the user that runs the node can open its socket: run this command as that user or as root"
@@ -144,13 +144,13 @@ func socketHint(err error, dir node.Dir) string {
 	return "start it with `perigee node run`, or select another cluster with --context"
 }
 
-// fromContext connects to a cluster's mesh port with a saved login.
-func (t *target) fromContext(ctx context.Context, name string) (*node.Person, func(), error) {
+// connectViaContext connects to a cluster's mesh port with a saved login.
+func (t *clusterTarget) connectViaContext(ctx context.Context, name string) (*node.Person, func(), error) {
 	c, err := loadContext(name)
 	if err != nil {
 		return nil, nil, err
 	}
-	keyPath := t.key
+	keyPath := t.keyFile
 	if keyPath == "" {
 		keyPath = c.keyPath()
 	}
@@ -200,7 +200,7 @@ func loadKey(path string) (ed25519.PrivateKey, error) {
 // dataDir returns the node's data directory. A relative path is resolved against the configuration file.
 func dataDir(config string, cfg configs.Node) string { return resolvePath(config, cfg.DataDir) }
 
-func socketOf(config string, cfg configs.Node) string {
+func adminSocketPath(config string, cfg configs.Node) string {
 	if cfg.AdminSocket != "" {
 		return resolvePath(config, cfg.AdminSocket)
 	}

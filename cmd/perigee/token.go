@@ -14,15 +14,15 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// wantedSigners is the default number of signers. With several, joins and certificate renewal survive the loss of
+// defaultSignerCount is the default number of signers. With several, joins and certificate renewal survive the loss of
 // one.
-const wantedSigners = 3
+const defaultSignerCount = 3
 
-func newToken(t *target) *cobra.Command {
-	return group("token", "Manage join and login tokens", newTokenCreate(t), newTokenLs(t), newTokenRevoke(t))
+func newToken(t *clusterTarget) *cobra.Command {
+	return newCommandGroup("token", "Manage join and login tokens", newTokenCreate(t), newTokenLs(t), newTokenRevoke(t))
 }
 
-func newTokenCreate(t *target) *cobra.Command {
+func newTokenCreate(t *clusterTarget) *cobra.Command {
 	var spec node.TokenSpec
 	var region, role, signer string
 	var ttl time.Duration
@@ -33,18 +33,18 @@ func newTokenCreate(t *target) *cobra.Command {
 			"functions, hosts, places and billing accounts.",
 		Example: "  perigee token create --region syd                          # then: perigee node run --join TOKEN\n" +
 			"  perigee token create --role deploy --functions 'shop-*'    # then: perigee login TOKEN",
-		Args: exactly(),
+		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := checkTokenFlags(cmd.Flags(), role, signer, ttl); err != nil {
 				return err
 			}
 			spec.Region, spec.Kind, spec.TTL = perigee.Region(region), record.TokenKind(role), ttl
-			p, err := t.signer(cmd.Context())
+			p, err := t.signingClient(cmd.Context())
 			if err != nil {
 				return err
 			}
 			if spec.Kind == record.TokenNode {
-				if err := nodeToken(cmd, p, &spec, signer); err != nil {
+				if err := completeNodeTokenSpec(cmd, p, &spec, signer); err != nil {
 					return err
 				}
 			}
@@ -56,11 +56,11 @@ func newTokenCreate(t *target) *cobra.Command {
 			if spec.Kind == record.TokenNode {
 				use = "perigee node run --join TOKEN"
 			}
-			if t.json {
+			if t.jsonOutput {
 				return printJSON(cmd.OutOrStdout(), map[string]any{"token": token.Line(), "id": token.ID(), "signer": token.Signer, "kind": spec.Kind, "ttl": perigee.Duration(ttl), "use": use})
 			}
 			fmt.Fprintln(cmd.OutOrStdout(), token.Line())
-			fmt.Fprintf(cmd.ErrOrStderr(), "single use, valid for %s while %s is up; use it with: %s\n", span(ttl), token.Signer, use)
+			fmt.Fprintf(cmd.ErrOrStderr(), "single use, valid for %s while %s is up; use it with: %s\n", formatDuration(ttl), token.Signer, use)
 			return nil
 		},
 	}
@@ -69,14 +69,14 @@ func newTokenCreate(t *target) *cobra.Command {
 	f.StringVar(&role, "role", "node", "`ROLE` to grant: node, deploy (for users and CI) or operator")
 	f.DurationVar(&ttl, "ttl", time.Hour, "`DURATION` until the token expires")
 	f.StringVar(&spec.Zone, "zone", "", "availability `ZONE` of the node within its region")
-	labelFlag(f, &spec.Labels)
+	addLabelFlag(f, &spec.Labels)
 	f.StringVar(&signer, "signer", "auto", "whether the node may issue certificates: `yes|no|auto`; auto aims for three signers, counting unused tokens")
-	scopeFlags(f, &spec.Scope)
+	addScopeFlags(f, &spec.Scope)
 	return c
 }
 
-// scopeFlags adds the flags that restrict a deploy key.
-func scopeFlags(f *pflag.FlagSet, scope *record.Scope) {
+// addScopeFlags adds the flags that restrict a deploy key.
+func addScopeFlags(f *pflag.FlagSet, scope *record.Scope) {
 	f.StringSliceVar(&scope.Functions, "functions", nil, "allow only functions that match this `PATTERN`, like shop-* (default: all)")
 	f.StringSliceVar(&scope.Hosts, "hosts", nil, "allow only routes whose host matches this `PATTERN` (default: all)")
 	f.StringSliceVar(&scope.Placements, "placements", nil, "require residency or pin to list only these `PLACES`, like eu (default: anywhere)")
@@ -88,13 +88,13 @@ func scopeFlags(f *pflag.FlagSet, scope *record.Scope) {
 func checkTokenFlags(f *pflag.FlagSet, role, signer string, ttl time.Duration) error {
 	switch {
 	case role != string(record.TokenNode) && role != string(record.TokenDeploy) && role != string(record.TokenOperator):
-		return usagef("--role %q: use node, deploy or operator", role)
+		return usageErrorf("--role %q: use node, deploy or operator", role)
 	case role == string(record.TokenNode) && !f.Changed("region"):
-		return usagef("--region is missing: a node token needs the new node's region; for a user, specify --role deploy")
+		return usageErrorf("--region is missing: a node token needs the new node's region; for a user, specify --role deploy")
 	case ttl <= 0:
-		return usagef("--ttl %v: use a positive duration like 30m", ttl)
+		return usageErrorf("--ttl %v: use a positive duration like 30m", ttl)
 	case signer != "auto" && signer != "yes" && signer != "no":
-		return usagef("--signer %q: use yes, no or auto", signer)
+		return usageErrorf("--signer %q: use yes, no or auto", signer)
 	}
 	deployFlags := []string{"functions", "hosts", "placements", "accounts", "placement-only"}
 	for _, flag := range append([]string{"region", "zone", "label", "signer"}, deployFlags...) {
@@ -103,14 +103,14 @@ func checkTokenFlags(f *pflag.FlagSet, role, signer string, ttl time.Duration) e
 			of = record.TokenDeploy
 		}
 		if f.Changed(flag) && role != string(of) {
-			return usagef("--%s requires --role %s, not --role %s", flag, of, role)
+			return usageErrorf("--%s requires --role %s, not --role %s", flag, of, role)
 		}
 	}
 	return nil
 }
 
-// nodeToken checks the region and decides whether the node becomes a signer.
-func nodeToken(cmd *cobra.Command, p *node.Person, spec *node.TokenSpec, signer string) error {
+// completeNodeTokenSpec checks the region and decides whether the node becomes a signer.
+func completeNodeTokenSpec(cmd *cobra.Command, p *node.Person, spec *node.TokenSpec, signer string) error {
 	regions, err := p.Regions(cmd.Context())
 	if err != nil {
 		return err
@@ -124,7 +124,7 @@ func nodeToken(cmd *cobra.Command, p *node.Person, spec *node.TokenSpec, signer 
 			"%s --at LAT,LON` adds it", spec.Region, spec.Region)
 	}
 	if signer == "auto" {
-		if signer, err = autoSigner(cmd.Context(), p); err != nil {
+		if signer, err = resolveAutoSignerFlag(cmd.Context(), p); err != nil {
 			return err
 		}
 	}
@@ -134,8 +134,8 @@ func nodeToken(cmd *cobra.Command, p *node.Person, spec *node.TokenSpec, signer 
 	return nil
 }
 
-// autoSigner returns "yes" if the cluster needs another signer. It counts unused signer tokens as signers.
-func autoSigner(ctx context.Context, p *node.Person) (string, error) {
+// resolveAutoSignerFlag returns "yes" if the cluster needs another signer. It counts unused signer tokens as signers.
+func resolveAutoSignerFlag(ctx context.Context, p *node.Person) (string, error) {
 	s, err := p.Status(ctx)
 	if err != nil {
 		return "", err
@@ -150,18 +150,18 @@ func autoSigner(ctx context.Context, p *node.Person) (string, error) {
 			n++
 		}
 	}
-	if n < wantedSigners {
+	if n < defaultSignerCount {
 		return "yes", nil
 	}
 	return "no", nil
 }
 
-func newTokenLs(t *target) *cobra.Command {
+func newTokenLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List tokens", Args: exactly(),
+		Use: "ls", Short: "List tokens", Args: exactArgs(),
 		Example: "  perigee token ls",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -170,7 +170,7 @@ func newTokenLs(t *target) *cobra.Command {
 				return err
 			}
 			out := newTable("TOKEN", "KIND", "REGION", "SIGNER", "STATE")
-			out.none = "no tokens: `perigee token create` creates one"
+			out.emptyMessage = "no tokens: `perigee token create` creates one"
 			for _, k := range tokens {
 				state := "valid until " + k.Expires.Local().Format(time.DateTime)
 				switch {
@@ -183,21 +183,21 @@ func newTokenLs(t *target) *cobra.Command {
 				case time.Now().After(k.Expires):
 					state = "expired"
 				}
-				out.row(string(k.ID), string(k.Kind), string(k.Region), string(k.Signer), state)
+				out.addRow(string(k.ID), string(k.Kind), string(k.Region), string(k.Signer), state)
 			}
-			return t.print(cmd, tokens, out)
+			return t.printTable(cmd, tokens, out)
 		},
 	}
 }
 
-func newTokenRevoke(t *target) *cobra.Command {
+func newTokenRevoke(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "revoke TOKEN-ID | KEY-ID", Short: "Revoke an unused token or a key", Args: exactly("TOKEN-ID or KEY-ID"),
+		Use: "revoke TOKEN-ID | KEY-ID", Short: "Revoke an unused token or a key", Args: exactArgs("TOKEN-ID or KEY-ID"),
 		Long: "Revoke takes an ID from `perigee token ls`: either an unused token or the key that redeemed a token.\n" +
 			"Functions that the key deployed keep running. To remove a node, use `perigee node rm`.",
 		Example: "  perigee token revoke k3f9a1b2c4d5e6f70",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.signer(cmd.Context())
+			p, err := t.signingClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -209,14 +209,14 @@ func newTokenRevoke(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := checkRevocable(args[0], append(tokens, genesisKeys(status, tokens)...)); err != nil {
+			if err := checkRevocable(args[0], append(tokens, foundingOperatorKeys(status, tokens)...)); err != nil {
 				return err
 			}
 			ack, err := p.Revoke(cmd.Context(), record.Revoke{Key: perigee.KeyID(args[0])})
 			if err != nil {
 				return err
 			}
-			return t.say(cmd, ack, "%s revoked; recorded on %s\n", args[0], joined(ack.Stored))
+			return t.printResult(cmd, ack, "%s revoked; recorded on %s\n", args[0], joinWithCommas(ack.Stored))
 		},
 	}
 }

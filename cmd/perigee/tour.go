@@ -18,15 +18,15 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// tour demonstrates and verifies placement on a running cluster. Without rules, the nearest replica responds. With
+// runPlacementTour demonstrates and verifies placement on a running cluster. Without rules, the nearest replica responds. With
 // a pin, only the pinned region does. When that region is down, the error names the rule.
-func tour(ctx context.Context, f *devcluster.Cluster, dir string, stdout, stderr io.Writer) error {
-	p, archive, err := pack(ctx, dir, project.Options{Dev: true}, true, stderr)
+func runPlacementTour(ctx context.Context, f *devcluster.Cluster, dir string, stdout, stderr io.Writer) error {
+	p, archive, err := buildBundle(ctx, dir, project.Options{Dev: true}, true, stderr)
 	if err != nil {
 		return err
 	}
 	m := p.Manifest
-	t := &tourRunner{f: f, fn: m.Name, out: stdout, clients: map[perigee.NodeID]*http.Client{}}
+	t := &tourRunner{cluster: f, functionName: m.Name, out: stdout, clients: map[perigee.NodeID]*http.Client{}}
 	defer t.close()
 	show := newProgress(stderr)
 	m.Placement = perigee.Policy{}
@@ -34,7 +34,7 @@ func tour(ctx context.Context, f *devcluster.Cluster, dir string, stdout, stderr
 		return err
 	}
 	fmt.Fprintf(stdout, "\n%s without placement rules: two replicas, each request goes to the nearest\n\n", m.Name)
-	t.table(ctx, "")
+	t.printRequestTable(ctx, "")
 
 	pinned := f.Members()[0]
 	m.Placement.Pin = []string{string(pinned.Region())}
@@ -42,13 +42,13 @@ func tour(ctx context.Context, f *devcluster.Cluster, dir string, stdout, stderr
 		return err
 	}
 	fmt.Fprintf(stdout, "\n%s with placement.pin = [%q]: runs only there, for all clients\n\n", m.Name, pinned.Region())
-	t.table(ctx, pinned.Region())
+	t.printRequestTable(ctx, pinned.Region())
 
 	fmt.Fprintf(stdout, "\n%s (%s) is stopped\n\n", pinned.ID(), pinned.Region())
 	if err := pinned.Stop(); err != nil {
 		return err
 	}
-	t.refusal(ctx, f.Members()[len(f.Members())-1], pinned.Region())
+	t.expectUnavailable(ctx, f.Members()[len(f.Members())-1], pinned.Region())
 
 	fmt.Fprintf(stdout, "\n%s is started again\n\n", pinned.ID())
 	if err := f.Restart(ctx, pinned); err != nil {
@@ -58,19 +58,19 @@ func tour(ctx context.Context, f *devcluster.Cluster, dir string, stdout, stderr
 		return err
 	}
 	t.awaitRecovery(ctx, f.Members()[len(f.Members())-1], pinned.Region())
-	if len(t.broken) > 0 {
-		return fmt.Errorf("unexpected results:\n  %s", strings.Join(t.broken, "\n  "))
+	if len(t.failures) > 0 {
+		return fmt.Errorf("unexpected results:\n  %s", strings.Join(t.failures, "\n  "))
 	}
 	return nil
 }
 
 // tourRunner runs the tour's requests.
 type tourRunner struct {
-	f       *devcluster.Cluster
-	fn      string
-	out     io.Writer
-	clients map[perigee.NodeID]*http.Client // one in each region, with connections that stay open
-	broken  []string                        // failed checks
+	cluster      *devcluster.Cluster
+	functionName string
+	out          io.Writer
+	clients      map[perigee.NodeID]*http.Client // one in each region, with connections that stay open
+	failures     []string                        // failed checks
 }
 
 func (t *tourRunner) close() {
@@ -81,65 +81,65 @@ func (t *tourRunner) close() {
 
 // tourResponse is the outcome of one request.
 type tourResponse struct {
-	status  int
-	body    string
-	receipt edgeproxy.Receipt
-	took    time.Duration
+	status   int
+	body     string
+	receipt  edgeproxy.Receipt
+	duration time.Duration
 }
 
-func (t *tourRunner) deploy(ctx context.Context, m *perigee.Manifest, archive *bundle.Archive, show *progress) error {
-	if _, s, err := deployAndWait(ctx, t.f.Operator(), node.DeployOptions{Rollout: placement.RolloutAll}, m, archive, deployWait{limit: time.Minute}, show); err != nil {
+func (t *tourRunner) deploy(ctx context.Context, m *perigee.Manifest, archive *bundle.Archive, show *progressPrinter) error {
+	if _, s, err := deployAndWait(ctx, t.cluster.Operator(), node.DeployOptions{Rollout: placement.RolloutAll}, m, archive, replicaWaitCondition{timeout: time.Minute}, show); err != nil {
 		return err
 	} else if !s.Ready() {
-		return fmt.Errorf("%s is not warm on its replicas after a minute: %s", m.Name, warmth(s))
+		return fmt.Errorf("%s is not warm on its replicas after a minute: %s", m.Name, formatReplicaReadiness(s))
 	}
 	// Wait for the deploy to reach the other gateways.
-	return t.f.Settle(ctx)
+	return t.cluster.Settle(ctx)
 }
 
-// table invokes the function over HTTPS from each region and prints a row for each. want is the region where it must
+// printRequestTable invokes the function over HTTPS from each region and prints a row for each. want is the region where it must
 // run, or "" for the nearest replica.
-func (t *tourRunner) table(ctx context.Context, want perigee.Region) {
+func (t *tourRunner) printRequestTable(ctx context.Context, want perigee.Region) {
 	out := newTable("ENTRY", "RAN ON", "START", "TIME", "WHY")
-	for _, m := range t.f.Members() {
+	for _, m := range t.cluster.Members() {
 		promise := want
 		if promise == "" {
-			promise = t.nearest(m)
+			promise = t.nearestWarmRegion(m)
 		}
 		t.get(ctx, m) // warm up connections and certificates
-		a, err := t.best(ctx, m, 5)
+		a, err := t.fastestOf(ctx, m, 5)
 		if err != nil {
 			t.failf("from %s: %v", m.Region(), err)
-			out.row(string(m.Region()), "-", "-", "-", err.Error())
+			out.addRow(string(m.Region()), "-", "-", "-", err.Error())
 			continue
 		}
 		if a.status != http.StatusOK || a.receipt.Region != promise {
 			t.failf("from %s: want 200 from %s, got %d from %s", m.Region(), promise, a.status, a.receipt.Region)
 		}
-		out.row(string(m.Region()), string(a.receipt.Node), a.receipt.Start, millis(a.took), a.receipt.Reason)
+		out.addRow(string(m.Region()), string(a.receipt.Node), a.receipt.Start, formatMillis(a.duration), a.receipt.Reason)
 	}
 	if err := out.write(t.out); err != nil {
 		t.failf("print: %v", err)
 	}
 }
 
-// nearest returns the region of the warm replica with the lowest latency from m.
-func (t *tourRunner) nearest(m *devcluster.Member) perigee.Region {
+// nearestWarmRegion returns the region of the warm replica with the lowest latency from m.
+func (t *tourRunner) nearestWarmRegion(m *devcluster.Member) perigee.Region {
 	v := m.View()
 	var best perigee.Region
 	shortest := time.Hour
 	for _, p := range v.Observed.Nodes {
-		if p.Revisions[v.Desired.Functions[t.fn].Live.ID] != perigee.Warm {
+		if p.Revisions[v.Desired.Functions[t.functionName].Live.ID] != perigee.Warm {
 			continue
 		}
-		if d := t.f.Distance(m.Region(), p.Region); d < shortest {
+		if d := t.cluster.Distance(m.Region(), p.Region); d < shortest {
 			best, shortest = p.Region, d
 		}
 	}
 	return best
 }
 
-func (t *tourRunner) refusal(ctx context.Context, from *devcluster.Member, pinned perigee.Region) {
+func (t *tourRunner) expectUnavailable(ctx context.Context, from *devcluster.Member, pinned perigee.Region) {
 	rule := fmt.Sprintf("pin = [%q]", pinned)
 	a, err := t.get(ctx, from)
 	switch {
@@ -170,14 +170,14 @@ func (t *tourRunner) awaitRecovery(ctx context.Context, from *devcluster.Member,
 	}
 }
 
-// best returns the fastest of n requests, which shows network latency without scheduling noise.
-func (t *tourRunner) best(ctx context.Context, m *devcluster.Member, n int) (best tourResponse, err error) {
+// fastestOf returns the fastest of n requests, which shows network latency without scheduling noise.
+func (t *tourRunner) fastestOf(ctx context.Context, m *devcluster.Member, n int) (best tourResponse, err error) {
 	for i := range n {
 		a, err := t.get(ctx, m)
 		if err != nil {
 			return a, err
 		}
-		if i == 0 || a.took < best.took {
+		if i == 0 || a.duration < best.duration {
 			best = a
 		}
 	}
@@ -185,14 +185,14 @@ func (t *tourRunner) best(ctx context.Context, m *devcluster.Member, n int) (bes
 }
 
 func (t *tourRunner) get(ctx context.Context, m *devcluster.Member) (a tourResponse, err error) {
-	fn := m.View().Desired.Functions[t.fn]
+	fn := m.View().Desired.Functions[t.functionName]
 	if fn == nil {
-		return a, fmt.Errorf("function %s is not known on %s", t.fn, m.ID())
+		return a, fmt.Errorf("function %s is not known on %s", t.functionName, m.ID())
 	}
 	route := fn.Routes(m.View().Desired.Domain)[0]
 	client := t.clients[m.ID()]
 	if client == nil {
-		client = t.f.Client(m)
+		client = t.cluster.Client(m)
 		t.clients[m.ID()] = client
 	}
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+route.Host+route.Path, nil)
@@ -209,11 +209,11 @@ func (t *tourRunner) get(ctx context.Context, m *devcluster.Member) (a tourRespo
 	if err != nil {
 		return a, err
 	}
-	a = tourResponse{status: resp.StatusCode, body: string(b), took: time.Since(start)}
+	a = tourResponse{status: resp.StatusCode, body: string(b), duration: time.Since(start)}
 	a.receipt, err = edgeproxy.ParseReceipt(resp.Header.Get(edgeproxy.ReceiptHeader))
 	return a, err
 }
 
 func (t *tourRunner) failf(format string, args ...any) {
-	t.broken = append(t.broken, fmt.Sprintf(format, args...))
+	t.failures = append(t.failures, fmt.Sprintf(format, args...))
 }

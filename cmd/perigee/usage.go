@@ -13,11 +13,11 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-func newUsage(t *target) *cobra.Command {
+func newUsage(t *clusterTarget) *cobra.Command {
 	var month string
 	var hours int
 	c := &cobra.Command{
-		Use: "usage [FUNCTION]", Short: "Show the resource usage of functions", Args: atMost(1),
+		Use: "usage [FUNCTION]", Short: "Show the resource usage of functions", Args: maxArgs(1),
 		Long: "Usage shows all-time totals from all nodes, by function, revision, region and caller. The caller is\n" +
 			"the region where the requests arrived, or \"fn:\" followed by the calling function. Totals survive\n" +
 			"restarts. Nodes that do not respond are listed, and their usage is not included.\n\n" +
@@ -27,7 +27,7 @@ func newUsage(t *target) *cobra.Command {
 			"  perigee usage shop --hours 24\n" +
 			"  perigee usage --month 2026-12",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.person(cmd.Context())
+			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -42,7 +42,7 @@ func newUsage(t *target) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if t.json {
+			if t.jsonOutput {
 				return printJSON(cmd.OutOrStdout(), u)
 			}
 			return printUsage(cmd.OutOrStdout(), &u)
@@ -54,9 +54,9 @@ func newUsage(t *target) *cobra.Command {
 }
 
 // printPeriodUsage prints the usage of a month or of each recent hour.
-func printPeriodUsage(t *target, cmd *cobra.Command, p *node.Person, function, month string, hours int) error {
+func printPeriodUsage(t *clusterTarget, cmd *cobra.Command, p *node.Person, function, month string, hours int) error {
 	if month != "" && hours != 0 || hours < 0 || hours > 744 {
-		return usagef("use --month, or --hours with 1 to 744")
+		return usageErrorf("use --month, or --hours with 1 to 744")
 	}
 	from, err := parseMonth(month)
 	to := from.AddDate(0, 1, 0)
@@ -72,7 +72,7 @@ func printPeriodUsage(t *target, cmd *cobra.Command, p *node.Person, function, m
 		return err
 	}
 	out := newTable("HOUR (UTC)", "ACCOUNT", "FUNCTION", "REVISION", "REGION", "CALLER", "REQUESTS", "ERRORS", "FUEL", "GIB-SECONDS", "IN", "OUT")
-	out.none = "no usage in that period"
+	out.emptyMessage = "no usage in that period"
 	number := func(n uint64) string { return strconv.FormatUint(n, 10) }
 	for i := range report.Rows {
 		r := &report.Rows[i]
@@ -80,18 +80,18 @@ func printPeriodUsage(t *target, cmd *cobra.Command, p *node.Person, function, m
 		if !r.Hour.IsZero() {
 			hour = r.Hour.Format("2006-01-02 15h")
 		}
-		out.row(hour, cmp.Or(r.Account, "-"), cmp.Or(r.Function, "(other)"), cmp.Or(string(r.Revision), "-"), string(r.Region), cmp.Or(r.Caller, "-"),
-			number(r.Requests), number(r.Errors), number(r.Fuel), gibSeconds(r.PageMicros), size(perigee.Bytes(r.BytesIn)), size(perigee.Bytes(r.BytesOut)))
+		out.addRow(hour, cmp.Or(r.Account, "-"), cmp.Or(r.Function, "(other)"), cmp.Or(string(r.Revision), "-"), string(r.Region), cmp.Or(r.Caller, "-"),
+			number(r.Requests), number(r.Errors), number(r.Fuel), formatGiBSeconds(r.PageMicros), formatSize(perigee.Bytes(r.BytesIn)), formatSize(perigee.Bytes(r.BytesOut)))
 	}
-	if err := t.print(cmd, report, out); err != nil {
+	if err := t.printTable(cmd, report, out); err != nil {
 		return err
 	}
-	return printMissing(cmd.ErrOrStderr(), report)
+	return printMissingUsageNodes(cmd.ErrOrStderr(), report)
 }
 
 func printUsage(w io.Writer, u *node.Usage) error {
 	out := newTable("FUNCTION", "REVISION", "REGION", "CALLER", "REQUESTS", "ERRORS", "FUEL", "GUEST TIME", "GIB-SECONDS", "IN", "OUT")
-	out.none = "no usage yet"
+	out.emptyMessage = "no usage yet"
 	number := func(n uint64) string { return strconv.FormatUint(n, 10) }
 	for i := range u.Rows {
 		r := &u.Rows[i]
@@ -102,13 +102,13 @@ func printUsage(w io.Writer, u *node.Usage) error {
 		case rev == "":
 			rev, caller = "(older)", "-"
 		}
-		out.row(name, rev, string(r.Region), caller, number(r.Requests), number(r.Errors), number(r.Fuel), guestTime(r.Guest),
-			gibSeconds(r.PageMicros), size(perigee.Bytes(r.BytesIn)), size(perigee.Bytes(r.BytesOut)))
+		out.addRow(name, rev, string(r.Region), caller, number(r.Requests), number(r.Errors), number(r.Fuel), formatGuestTime(r.Guest),
+			formatGiBSeconds(r.PageMicros), formatSize(perigee.Bytes(r.BytesIn)), formatSize(perigee.Bytes(r.BytesOut)))
 	}
 	if len(u.Rows) > 1 {
 		c := &u.Total
-		out.row("total", "", "", "", number(c.Requests), number(c.Errors), number(c.Fuel), guestTime(c.Guest),
-			gibSeconds(c.PageMicros), size(perigee.Bytes(c.BytesIn)), size(perigee.Bytes(c.BytesOut)))
+		out.addRow("total", "", "", "", number(c.Requests), number(c.Errors), number(c.Fuel), formatGuestTime(c.Guest),
+			formatGiBSeconds(c.PageMicros), formatSize(perigee.Bytes(c.BytesIn)), formatSize(perigee.Bytes(c.BytesOut)))
 	}
 	if err := out.write(w); err != nil {
 		return err
@@ -125,14 +125,16 @@ func printUsage(w io.Writer, u *node.Usage) error {
 			since = n.Since
 		}
 	}
-	_, err := fmt.Fprintf(w, "counted by %s of %d since %s\n", count(answered, "node"), len(u.Nodes), since.Local().Format(time.DateTime))
+	_, err := fmt.Fprintf(w, "counted by %s of %d since %s\n", pluralize(answered, "node"), len(u.Nodes), since.Local().Format(time.DateTime))
 	return err
 }
 
-// guestTime formats nanoseconds as a duration.
-func guestTime(ns uint64) string { return time.Duration(ns).Round(10 * time.Microsecond).String() }
+// formatGuestTime formats nanoseconds as a duration.
+func formatGuestTime(ns uint64) string {
+	return time.Duration(ns).Round(10 * time.Microsecond).String()
+}
 
-// gibSeconds turns pages of 64 KiB times microseconds into GiB times seconds.
-func gibSeconds(pageMicros uint64) string {
+// formatGiBSeconds turns pages of 64 KiB times microseconds into GiB times seconds.
+func formatGiBSeconds(pageMicros uint64) string {
 	return strconv.FormatFloat(float64(pageMicros)/(16384*1e6), 'f', 6, 64)
 }

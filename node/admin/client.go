@@ -138,8 +138,8 @@ func (c *Client) Submit(ctx context.Context, records ...[]byte) (a Ack, err erro
 	return a, c.post(ctx, "/v1/records", &body, &a)
 }
 
-// maxLine is the maximum length of a line in a deploy response.
-const maxLine = 1 << 20
+// maxDeployEventBytes is the maximum length of a line in a deploy response.
+const maxDeployEventBytes = 1 << 20
 
 // Deploy sends a revision, the pointer that makes it live, and its bundle. Each step is reported to
 // progress, which may be nil; the last event is returned.
@@ -157,7 +157,7 @@ func (c *Client) Deploy(ctx context.Context, revision, pointer []byte, bundle io
 		return DeployEvent{}, c.responseError(resp)
 	}
 	lines := bufio.NewScanner(resp.Body)
-	lines.Buffer(nil, maxLine)
+	lines.Buffer(nil, maxDeployEventBytes)
 	for lines.Scan() {
 		var e DeployEvent
 		if err := json.Unmarshal(lines.Bytes(), &e); err != nil {

@@ -22,8 +22,8 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// dialTime is the connection timeout for each node.
-const dialTime = 4 * time.Second
+// dialTimeout is the connection timeout for each node.
+const dialTimeout = 4 * time.Second
 
 // Person is an admin client that acts with a user's key. It signs records locally, so the key is never sent to a node.
 // It is safe for concurrent use.
@@ -63,7 +63,7 @@ func Dial(ctx context.Context, addrs []string, key ed25519.PrivateKey, genesis [
 	}
 	errs := []error{fmt.Errorf("no node of cluster %s is reachable", p.Cluster)}
 	for _, addr := range addrs {
-		dctx, cancel := context.WithTimeout(ctx, dialTime)
+		dctx, cancel := context.WithTimeout(ctx, dialTimeout)
 		c, err := peerlink.Dial(dctx, addr, conf)
 		cancel()
 		if err != nil {
@@ -88,17 +88,17 @@ type TokenSpec struct {
 }
 
 const (
-	defaultTTL = time.Hour
-	maxTTL     = 30 * 24 * time.Hour
+	defaultTokenTTL = time.Hour
+	maxTokenTTL     = 30 * 24 * time.Hour
 )
 
 // CreateToken generates a token, registers its public key with the cluster, and returns the token with its secret.
 func (p *Person) CreateToken(ctx context.Context, spec TokenSpec) (t identity.Token, err error) {
 	if spec.TTL == 0 {
-		spec.TTL = defaultTTL
+		spec.TTL = defaultTokenTTL
 	}
-	if spec.TTL < time.Second || spec.TTL > maxTTL {
-		return t, fmt.Errorf("create token: invalid lifetime %v: use between 1s and %v", spec.TTL, maxTTL)
+	if spec.TTL < time.Second || spec.TTL > maxTokenTTL {
+		return t, fmt.Errorf("create token: invalid lifetime %v: use between 1s and %v", spec.TTL, maxTokenTTL)
 	}
 	if err := p.checkAccountScope(ctx, spec.Scope.Accounts); err != nil {
 		return t, fmt.Errorf("create token: %w", err)
@@ -125,8 +125,8 @@ func (p *Person) CreateToken(ctx context.Context, spec TokenSpec) (t identity.To
 	return t, err
 }
 
-// accountScopeLevel is the first manifest level (bundle.ManifestLevel) whose nodes enforce Scope.Accounts.
-const accountScopeLevel = 4
+// minManifestLevelForAccounts is the first manifest level (bundle.ManifestLevel) whose nodes enforce Scope.Accounts.
+const minManifestLevelForAccounts = 4
 
 // checkAccountScope rejects invalid account patterns, and any pattern while a member would ignore it.
 func (p *Person) checkAccountScope(ctx context.Context, patterns []string) error {
@@ -140,7 +140,7 @@ func (p *Person) checkAccountScope(ctx context.Context, patterns []string) error
 	}
 	nodes, err := p.Nodes(ctx)
 	for _, n := range nodes {
-		if n.Manifests < accountScopeLevel && (n.State == perigee.NodeAlive || n.State == perigee.NodeSuspect) {
+		if n.Manifests < minManifestLevelForAccounts && (n.State == perigee.NodeAlive || n.State == perigee.NodeSuspect) {
 			return fmt.Errorf("node %s runs an older release that ignores --accounts: upgrade it first", n.ID)
 		}
 	}
@@ -268,7 +268,7 @@ func (o DeployOptions) Apart(m *perigee.Manifest, live *FunctionStatus) (*perige
 	if live == nil || live.Placement == nil || o.Placement == PlacementManifest {
 		return nil, nil
 	}
-	apart := retainedOverride(live.Function, &m.Placement)
+	apart := placementOverrideToKeep(live.Function, &m.Placement)
 	if apart != nil && o.Placement != PlacementKeep && !sameJSON(&live.Live.Manifest.Placement, &m.Placement) {
 		return nil, errors.New("the function has a placement override, and the manifest's placement has changed: " +
 			"choose with --placement keep or --placement manifest (`perigee placement show " + m.Name + "` prints the current rules)")
@@ -276,10 +276,10 @@ func (o DeployOptions) Apart(m *perigee.Manifest, live *FunctionStatus) (*perige
 	return apart, nil
 }
 
-// retainedOverride returns the placement override to retain when a manifest with policy next goes live, or nil if none
+// placementOverrideToKeep returns the placement override to retain when a manifest with policy next goes live, or nil if none
 // is needed. An override set by a user is retained in full. Otherwise only the current hard rules are retained, even if
 // they came from an earlier manifest.
-func retainedOverride(fn *perigee.Function, next *perigee.Policy) *perigee.Policy {
+func placementOverrideToKeep(fn *perigee.Function, next *perigee.Policy) *perigee.Policy {
 	kept := next.WithHard(fn.Policy())
 	if fn.Placement != nil {
 		if outlived := fn.Live.Manifest.Placement.WithHard(fn.Placement); !sameJSON(&outlived, fn.Placement) {
@@ -305,7 +305,7 @@ func (p *Person) Promote(ctx context.Context, name string, id perigee.RevisionID
 	rev := &fn.Revisions[at]
 	ptr := &record.Pointer{Function: name, Revision: rev.Record, Rollout: opt.Rollout, Past: old.Past}
 	if opt.Placement != PlacementManifest {
-		ptr.Placement = retainedOverride(fn.Function, &rev.Placement)
+		ptr.Placement = placementOverrideToKeep(fn.Function, &rev.Placement)
 	}
 	switch {
 	case opt.If != "" && opt.If != fn.Live.ID:

@@ -30,16 +30,16 @@ func (c *Client) RestoreNeeds(ctx context.Context) (list []RestoreNeed, err erro
 
 // RestoreBundle stores a bundle or an engine of a function on the node.
 func (c *Client) RestoreBundle(ctx context.Context, function string, d perigee.Digest, size int64, content io.Reader) error {
-	return c.restore(ctx, function, fmt.Sprintf("%s?size=%d", d, size), content)
+	return c.uploadRestoreItem(ctx, function, fmt.Sprintf("%s?size=%d", d, size), content)
 }
 
 // RestoreState makes the node the home of a function's state. Each part of the dump is preceded by its length, as a
 // big-endian uint32, and a length of zero ends the dump.
 func (c *Client) RestoreState(ctx context.Context, function string, dump io.Reader) error {
-	return c.restore(ctx, function, "state", dump)
+	return c.uploadRestoreItem(ctx, function, "state", dump)
 }
 
-func (c *Client) restore(ctx context.Context, function, item string, body io.Reader) error {
+func (c *Client) uploadRestoreItem(ctx context.Context, function, item string, body io.Reader) error {
 	resp, err := c.do(ctx, http.MethodPut, "/v1/restore/"+url.PathEscape(function)+"/"+item, body)
 	if err != nil {
 		return err

@@ -28,7 +28,7 @@ func (p *Person) SetSecret(ctx context.Context, function, name string, value []b
 	if err != nil {
 		return Ack{}, nil, err
 	}
-	to, err := p.recipients(rows, policy, perigee.NewRegions(regions), status.Now.Time())
+	to, err := p.secretRecipients(rows, policy, perigee.NewRegions(regions), status.Now.Time())
 	if err != nil {
 		return Ack{}, nil, err
 	}
@@ -53,8 +53,8 @@ func (p *Person) SetSecret(ctx context.Context, function, name string, value []b
 	return ack, ids, err
 }
 
-// recipients verifies the signed node statuses and returns the nodes that the policy allows.
-func (p *Person) recipients(rows [][]byte, policy *perigee.Policy, regions *perigee.Regions, now time.Time) (to []identity.Recipient, err error) {
+// secretRecipients verifies the signed node statuses and returns the nodes that the policy allows.
+func (p *Person) secretRecipients(rows [][]byte, policy *perigee.Policy, regions *perigee.Regions, now time.Time) (to []identity.Recipient, err error) {
 	for _, raw := range rows {
 		signed, row, err := record.DecodeRow(raw)
 		if err != nil {

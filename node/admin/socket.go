@@ -52,20 +52,20 @@ func ListenSocket(path string) (*Socket, error) {
 // connections.
 type Socket struct {
 	*net.UnixListener
-	given, closed atomic.Bool // closed means that the next process creates its own socket
-	once          sync.Once
-	over          chan struct{} // closed by Close
+	handedOver, closed atomic.Bool // closed means that the next process creates its own socket
+	closeOnce          sync.Once
+	done               chan struct{} // closed by Close
 }
 
 // NewSocket wraps a Unix listener.
 func NewSocket(l *net.UnixListener) *Socket {
-	return &Socket{UnixListener: l, over: make(chan struct{})}
+	return &Socket{UnixListener: l, done: make(chan struct{})}
 }
 
 // GiveUp stops accepting connections. If heir is true, the next process has inherited the listener and new connections
 // queue for it. Otherwise that process creates a new socket file.
 func (l *Socket) GiveUp(heir bool) {
-	l.given.Store(true)
+	l.handedOver.Store(true)
 	if heir {
 		l.SetUnlinkOnClose(false)
 		_ = l.SetDeadline(time.Now()) // unblocks Accept
@@ -78,15 +78,15 @@ func (l *Socket) GiveUp(heir bool) {
 // Accept implements net.Listener. After GiveUp, it blocks until Close.
 func (l *Socket) Accept() (net.Conn, error) {
 	c, err := l.UnixListener.Accept()
-	if err != nil && l.given.Load() {
-		<-l.over
+	if err != nil && l.handedOver.Load() {
+		<-l.done
 	}
 	return c, err
 }
 
 // Close implements net.Listener.
 func (l *Socket) Close() error {
-	l.once.Do(func() { close(l.over) })
+	l.closeOnce.Do(func() { close(l.done) })
 	return l.UnixListener.Close()
 }
 
@@ -106,14 +106,14 @@ func errNotSocket(path string) error {
 		"in node.toml", path)
 }
 
-// socketPathLimit is the longest Unix socket path that all supported systems accept.
-const socketPathLimit = 100
+// maxSocketPathLength is the longest Unix socket path that all supported systems accept.
+const maxSocketPathLength = 100
 
 // SocketPath returns path if it is short enough for a Unix socket. Otherwise it derives a short path in the temporary
 // directory from it.
 func SocketPath(path string) string {
 	abs, err := filepath.Abs(path)
-	if err != nil || len(abs) <= socketPathLimit {
+	if err != nil || len(abs) <= maxSocketPathLength {
 		return path
 	}
 	name := digest.Sum([]byte(abs))

@@ -57,24 +57,24 @@ const (
 
 	// A slot is claimed this long before it is due, because many slots can coincide and each write waits for the
 	// disk.
-	claimAhead = time.Second
+	claimLeadTime = time.Second
 )
 
-// job is a schedule that this node runs.
-type job struct {
+// scheduledJob is a schedule that this node runs.
+type scheduledJob struct {
 	function string
 	trigger  triggerset.Trigger
 }
 
 // Run runs the schedules of the functions whose primary is this node, until ctx is canceled.
 func (r *Runner) Run(ctx context.Context) error {
-	trigger.Follow(ctx, r.cfg.Watch(ctx), r.jobs, func(following context.Context, j job, _ bool) { r.runSchedule(following, ctx, j) })
+	trigger.Follow(ctx, r.cfg.Watch(ctx), r.assignedJobs, func(following context.Context, j scheduledJob, _ bool) { r.runSchedule(following, ctx, j) })
 	return nil
 }
 
-// jobs returns the active schedules of the functions whose primary is this node.
-func (r *Runner) jobs() map[job]bool {
-	out := map[job]bool{}
+// assignedJobs returns the active schedules of the functions whose primary is this node.
+func (r *Runner) assignedJobs() map[scheduledJob]bool {
+	out := map[scheduledJob]bool{}
 	if r.cfg.Resting() {
 		return out
 	}
@@ -85,16 +85,16 @@ func (r *Runner) jobs() map[job]bool {
 		}
 		for _, t := range r.triggers(name).Active() {
 			if t.Cron != "" {
-				out[job{name, t}] = true
+				out[scheduledJob{name, t}] = true
 			}
 		}
 	}
 	return out
 }
 
-// step decides what a schedule does next. A run from before the schedule was removed and added again is
+// nextStep decides what a schedule does next. A run from before the schedule was removed and added again is
 // not a starting point for catching up.
-func (r *Runner) step(j job, s *schedule.Schedule, last *schedule.Run, now time.Time) schedule.Step {
+func (r *Runner) nextStep(j scheduledJob, s *schedule.Schedule, last *schedule.Run, now time.Time) schedule.Step {
 	since, added := r.triggers(j.function).Since(j.trigger)
 	if added && last != nil && last.Slot.Before(since) {
 		if running := last.Ended.IsZero() && now.Sub(last.Seen) < schedule.Lease; !running {
@@ -105,7 +105,7 @@ func (r *Runner) step(j job, s *schedule.Schedule, last *schedule.Run, now time.
 }
 
 // runSchedule runs one schedule until ctx is canceled. A run in progress continues until life is canceled.
-func (r *Runner) runSchedule(ctx, life context.Context, j job) {
+func (r *Runner) runSchedule(ctx, life context.Context, j scheduledJob) {
 	s, err := schedule.Parse(&j.trigger.Trigger)
 	if err != nil { // the node that accepted the deploy may have other time zone data
 		r.log.Error("cannot parse schedule; it will not run on this node", "function", j.function, "cron", j.trigger.Cron, "err", err)
@@ -113,24 +113,24 @@ func (r *Runner) runSchedule(ctx, life context.Context, j job) {
 		return
 	}
 	life = triggerset.WithDelivery(life, &triggerset.Delivery{Trigger: j.trigger})
-	var last *entry
+	var last *storedRun
 	for lastErr, known := "", false; ctx.Err() == nil; {
 		if !known {
-			last, err = r.runStore.last(ctx, j.function, s.ID)
+			last, err = r.runStore.latestRun(ctx, j.function, s.ID)
 		}
 		known = false
 		now := time.Now()
 		wait := now.Add(retryInterval)
 		if err == nil {
-			step := r.step(j, s, last.run(), now.Add(claimAhead))
+			step := r.nextStep(j, s, last.runOrNil(), now.Add(claimLeadTime))
 			if !step.Slot.IsZero() {
-				if err = r.run(life, j.function, s, step.Slot, last); err == nil {
+				if err = r.claimAndRun(life, j.function, s, step.Slot, last); err == nil {
 					continue
 				}
 			} else if wait = step.Wait; wait.IsZero() {
 				wait = now.Add(maxSleep)
 			} else { // skip the read when the slot is due: the conditional write detects a conflict
-				wait = wait.Add(-claimAhead)
+				wait = wait.Add(-claimLeadTime)
 				known = wait.Sub(now) <= maxSleep
 			}
 		}
@@ -144,12 +144,12 @@ func (r *Runner) runSchedule(ctx, life context.Context, j job) {
 	}
 }
 
-// run claims a slot, waits until it is due and runs it. It does nothing if another node has claimed the slot.
-func (r *Runner) run(ctx context.Context, function string, s *schedule.Schedule, slot time.Time, last *entry) error {
+// claimAndRun claims a slot, waits until it is due and runs it. It does nothing if another node has claimed the slot.
+func (r *Runner) claimAndRun(ctx context.Context, function string, s *schedule.Schedule, slot time.Time, last *storedRun) error {
 	now := time.Now()
-	e := &entry{Run: schedule.Run{Slot: slot, Node: r.cfg.Self, Began: now, Seen: now, Tries: 1}}
+	e := &storedRun{Run: schedule.Run{Slot: slot, Node: r.cfg.Self, Began: now, Seen: now, Tries: 1}}
 	if last != nil && last.Slot.Equal(slot) {
-		e.Tries, e.tag = last.Tries+1, last.tag
+		e.Tries, e.etag = last.Tries+1, last.etag
 	}
 	if err := r.runStore.write(ctx, function, s.ID, e); errors.Is(err, errConflict) {
 		return nil
@@ -159,7 +159,7 @@ func (r *Runner) run(ctx context.Context, function string, s *schedule.Schedule,
 	done := make(chan int, 1)
 	trigger.Wait(ctx, nil, time.Until(slot))
 	e.Began = time.Now()
-	go func() { done <- r.send(ctx, function, s, slot) }() // received below
+	go func() { done <- r.sendTriggerRequest(ctx, function, s, slot) }() // received below
 	heartbeat := time.NewTicker(schedule.Lease / 4)
 	defer heartbeat.Stop()
 	stopping := context.WithoutCancel(ctx)
@@ -193,14 +193,14 @@ func (r *Runner) run(ctx context.Context, function string, s *schedule.Schedule,
 }
 
 // saveRun stores the progress of a run, with a timeout so that it cannot block shutdown.
-func (r *Runner) saveRun(ctx context.Context, function, id string, e *entry) error {
+func (r *Runner) saveRun(ctx context.Context, function, id string, e *storedRun) error {
 	ctx, cancel := context.WithTimeout(ctx, saveTimeout)
 	defer cancel()
 	return r.runStore.write(ctx, function, id, e)
 }
 
-// send sends the request of a slot and returns the response status, or 0 if ctx was canceled.
-func (r *Runner) send(ctx context.Context, function string, s *schedule.Schedule, slot time.Time) (status int) {
+// sendTriggerRequest sends the request of a slot and returns the response status, or 0 if ctx was canceled.
+func (r *Runner) sendTriggerRequest(ctx context.Context, function string, s *schedule.Schedule, slot time.Time) (status int) {
 	a, err := trigger.Post(ctx, r.cfg.Serve, function, s.Path, perigee.TriggerCron, schedule.Event(function, s.ID, slot), nil)
 	if err != nil && ctx.Err() == nil {
 		r.log.Warn("scheduled run got no response", "function", function, "slot", slot, "err", err)

@@ -25,16 +25,16 @@ const maxStoredRuns = 20
 
 // runStore records runs in the function's state, with one key "<schedule>/<local time>" per slot.
 type runStore struct {
-	state func(function, bucket string, r *http.Request) (*http.Response, error)
+	doBucketRequest func(function, bucket string, r *http.Request) (*http.Response, error)
 }
 
-// entry is a run with the ETag of its last read or write. The ETag of a new run is empty.
-type entry struct {
+// storedRun is a run with the ETag of its last read or write. The ETag of a new run is empty.
+type storedRun struct {
 	schedule.Run
-	tag string
+	etag string
 }
 
-func (e *entry) run() *schedule.Run {
+func (e *storedRun) runOrNil() *schedule.Run {
 	if e == nil {
 		return nil
 	}
@@ -44,7 +44,7 @@ func (e *entry) run() *schedule.Run {
 var errConflict = errors.New("another node has updated this run")
 
 func (b runStore) roundTrip(ctx context.Context, function string, r *http.Request) (*http.Response, []byte, error) {
-	resp, err := b.state(function, state.Schedules, r.WithContext(ctx))
+	resp, err := b.doBucketRequest(function, state.Schedules, r.WithContext(ctx))
 	if err != nil {
 		return resp, nil, err
 	}
@@ -56,17 +56,17 @@ func (b runStore) roundTrip(ctx context.Context, function string, r *http.Reques
 	return resp, body, err
 }
 
-func request(method, key, query string, body []byte) *http.Request {
+func newBucketRequest(method, key, query string, body []byte) *http.Request {
 	r, _ := http.NewRequest(method, "http://bucket/", bytes.NewReader(body)) // the method and URL are always valid
 	r.URL.Path, r.URL.RawQuery = "/"+key, query
 	return r
 }
 
-// slots returns the keys of a schedule's runs, the latest first.
-func (b runStore) slots(ctx context.Context, function, id string) (keys []string, err error) {
+// listRunKeys returns the keys of a schedule's runs, the latest first.
+func (b runStore) listRunKeys(ctx context.Context, function, id string) (keys []string, err error) {
 	times := map[string]time.Time{}
 	for from := "1"; from != ""; {
-		_, body, err := b.roundTrip(ctx, function, request(http.MethodGet, "", url.Values{"prefix": {id + "/"}, "from": {from}}.Encode(), nil))
+		_, body, err := b.roundTrip(ctx, function, newBucketRequest(http.MethodGet, "", url.Values{"prefix": {id + "/"}, "from": {from}}.Encode(), nil))
 		if err != nil {
 			return nil, err
 		}
@@ -86,18 +86,18 @@ func (b runStore) slots(ctx context.Context, function, id string) (keys []string
 	return keys, nil
 }
 
-func (b runStore) read(ctx context.Context, function, key string) (*entry, error) {
-	resp, body, err := b.roundTrip(ctx, function, request(http.MethodGet, key, "", nil))
+func (b runStore) read(ctx context.Context, function, key string) (*storedRun, error) {
+	resp, body, err := b.roundTrip(ctx, function, newBucketRequest(http.MethodGet, key, "", nil))
 	if err != nil {
 		return nil, err
 	}
-	e := &entry{tag: resp.Header.Get("Etag")}
+	e := &storedRun{etag: resp.Header.Get("Etag")}
 	return e, json.Unmarshal(body, &e.Run)
 }
 
-// last returns the most recently started run, or nil.
-func (b runStore) last(ctx context.Context, function, id string) (*entry, error) {
-	keys, err := b.slots(ctx, function, id)
+// latestRun returns the most recently started run, or nil.
+func (b runStore) latestRun(ctx context.Context, function, id string) (*storedRun, error) {
+	keys, err := b.listRunKeys(ctx, function, id)
 	if err != nil || len(keys) == 0 {
 		return nil, err
 	}
@@ -105,48 +105,48 @@ func (b runStore) last(ctx context.Context, function, id string) (*entry, error)
 }
 
 // write stores a run. It returns errConflict if another node has created or changed the record.
-func (b runStore) write(ctx context.Context, function, id string, e *entry) error {
+func (b runStore) write(ctx context.Context, function, id string, e *storedRun) error {
 	body, err := json.Marshal(e.Run)
 	if err != nil {
 		return err
 	}
-	r := request(http.MethodPut, id+"/"+e.Slot.Format(time.RFC3339), "", body)
+	r := newBucketRequest(http.MethodPut, id+"/"+e.Slot.Format(time.RFC3339), "", body)
 	r.Header.Set("Content-Type", "application/json")
-	if e.tag == "" {
+	if e.etag == "" {
 		r.Header.Set("If-None-Match", "*")
 	} else {
-		r.Header.Set("If-Match", e.tag)
+		r.Header.Set("If-Match", e.etag)
 	}
 	resp, _, err := b.roundTrip(ctx, function, r)
 	if err != nil {
 		return err
 	}
 	if resp.StatusCode == http.StatusPreconditionFailed {
-		if e.tag == "" {
+		if e.etag == "" {
 			return errConflict
 		}
 		current, err := b.read(ctx, function, id+"/"+e.Slot.Format(time.RFC3339))
 		if err != nil {
 			return err
 		}
-		if current.Node != e.Node || current.Tries != e.Tries || current.tag == e.tag {
+		if current.Node != e.Node || current.Tries != e.Tries || current.etag == e.etag {
 			return errConflict
 		}
-		e.tag = current.tag // an earlier write of this node succeeded, but its response was lost
+		e.etag = current.etag // an earlier write of this node succeeded, but its response was lost
 		return b.write(ctx, function, id, e)
 	}
-	e.tag = resp.Header.Get("Etag")
+	e.etag = resp.Header.Get("Etag")
 	return nil
 }
 
 // prune deletes all but the latest maxStoredRuns runs.
 func (b runStore) prune(ctx context.Context, function, id string) error {
-	keys, err := b.slots(ctx, function, id)
+	keys, err := b.listRunKeys(ctx, function, id)
 	if err != nil {
 		return err
 	}
 	for _, key := range keys[min(maxStoredRuns, len(keys)):] {
-		if _, _, err := b.roundTrip(ctx, function, request(http.MethodDelete, key, "", nil)); err != nil {
+		if _, _, err := b.roundTrip(ctx, function, newBucketRequest(http.MethodDelete, key, "", nil)); err != nil {
 			return err
 		}
 	}
@@ -163,8 +163,8 @@ type Status struct {
 	Trouble string         `json:"trouble,omitempty"` // the reason why Runs is incomplete, if it is
 }
 
-// listedRuns is the maximum number of runs in a Status.
-const listedRuns = 5
+// maxListedRuns is the maximum number of runs in a Status.
+const maxListedRuns = 5
 
 // List returns the schedules of a function.
 func (r *Runner) List(ctx context.Context, fn *perigee.Function) (out []Status) {
@@ -178,8 +178,8 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) (out []Status) 
 		if err == nil {
 			one.ID, one.Next = s.ID, s.Next(time.Now())
 			var keys []string
-			keys, err = r.runStore.slots(ctx, fn.Name, s.ID)
-			for _, key := range keys[:min(listedRuns, len(keys))] {
+			keys, err = r.runStore.listRunKeys(ctx, fn.Name, s.ID)
+			for _, key := range keys[:min(maxListedRuns, len(keys))] {
 				e, failed := r.runStore.read(ctx, fn.Name, key)
 				if err = failed; err != nil {
 					break

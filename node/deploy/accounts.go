@@ -42,15 +42,15 @@ func (d *Deployer) CheckAccounts(records ...[]byte) error {
 			}
 			m = &rev.Manifest
 		}
-		if reason := accountViolation(author.Scope, m, desired); reason != "" {
+		if reason := accountScopeViolation(author.Scope, m, desired); reason != "" {
 			return &gossip.RefusedError{Rule: gossip.RuleScope, Text: fmt.Sprintf("key %s %s", rec.Key, reason)}
 		}
 	}
 	return nil
 }
 
-// accountViolation explains why scope does not allow the account or budget of m. It returns "" if both are allowed.
-func accountViolation(scope record.Scope, m *perigee.Manifest, d *perigee.Desired) string {
+// accountScopeViolation explains why scope does not allow the account or budget of m. It returns "" if both are allowed.
+func accountScopeViolation(scope record.Scope, m *perigee.Manifest, d *perigee.Desired) string {
 	if scope.AllowsAccount(m.Account, d) {
 		return ""
 	}

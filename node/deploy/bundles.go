@@ -25,10 +25,10 @@ import (
 // its bundle.
 func (d *Deployer) BundleHandler(errand func(http.Handler) http.Handler) http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /bundles/{function}/{revision}/slices/{slice}", d.rep.ServeSlice)
-	mux.HandleFunc("GET /bundles/{function}/{revision}/slices", d.rep.ServeList)
-	mux.HandleFunc("GET /bundles/engines/{digest}", d.rep.ServeEngine)
-	mux.HandleFunc("POST /bundles/offer", d.serveOffer)
+	mux.HandleFunc("GET /bundles/{function}/{revision}/slices/{slice}", d.replicator.ServeSlice)
+	mux.HandleFunc("GET /bundles/{function}/{revision}/slices", d.replicator.ServeList)
+	mux.HandleFunc("GET /bundles/engines/{digest}", d.replicator.ServeEngine)
+	mux.HandleFunc("POST /bundles/offer", d.serveBundleOffer)
 	mux.Handle("POST /bundles", errand(http.HandlerFunc(d.serveUpload)))
 	mux.Handle("POST /bundles/fetch/{node}", errand(http.HandlerFunc(d.serveFetch)))
 	return mux
@@ -36,18 +36,18 @@ func (d *Deployer) BundleHandler(errand func(http.Handler) http.Handler) http.Ha
 
 // Responses to an offer.
 const (
-	offerSend = "send"
-	offerHave = "have"
+	offerResponseSend          = "send"
+	offerResponseAlreadyStored = "have"
 )
 
-func (d *Deployer) serveOffer(w http.ResponseWriter, r *http.Request) {
+func (d *Deployer) serveBundleOffer(w http.ResponseWriter, r *http.Request) {
 	fn, _, ok := d.readBundleRequest(w, r)
 	if !ok {
 		return
 	}
-	answer := offerSend
+	answer := offerResponseSend
 	if d.store.Has(fn.Live.Bundle) {
-		answer = offerHave
+		answer = offerResponseAlreadyStored
 	}
 	io.WriteString(w, answer)
 }
@@ -73,7 +73,7 @@ func (d *Deployer) serveFetch(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if fn, _, ok := d.readBundleRequest(w, r); ok {
-		control.Done(w, control.OrRestarts(r.Context(), d.copyFrom(r.Context(), fn, from)))
+		control.Done(w, control.OrRestarts(r.Context(), d.copyBundleFrom(r.Context(), fn, from)))
 	}
 }
 
@@ -89,7 +89,7 @@ func (d *Deployer) readBundleRequest(w http.ResponseWriter, r *http.Request) (*p
 			return nil, nil, false
 		}
 	}
-	fn, err := d.checkEligible(r.Context(), records[0], records[1])
+	fn, err := d.checkCanStoreRevision(r.Context(), records[0], records[1])
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return nil, nil, false

@@ -35,26 +35,26 @@ import (
 // rollbacks. An interrupted deploy has no visible effect. Replicas keep its bundle for a while so that a retry can
 // reuse it.
 type Deployer struct {
-	self    perigee.NodeID
-	claims  perigee.NodeClaims
-	gossip  *gossip.Gossip
-	store   *bundle.Store
-	rep     *worker.Replicator
-	state   *state.Service
-	control func(perigee.NodeID) http.RoundTripper
-	metrics *Metrics
-	log     *slog.Logger
+	self             perigee.NodeID
+	claims           perigee.NodeClaims
+	gossip           *gossip.Gossip
+	store            *bundle.Store
+	replicator       *worker.Replicator
+	state            *state.Service
+	controlTransport func(perigee.NodeID) http.RoundTripper
+	metrics          *Metrics
+	log              *slog.Logger
 
-	slots  chan struct{} // semaphore for concurrent deploys
-	commit sync.Mutex    // serializes commits so that the second of two concurrent deploys detects the conflict
+	deploySemaphore chan struct{} // semaphore for concurrent deploys
+	commitMu        sync.Mutex    // serializes commits so that the second of two concurrent deploys detects the conflict
 }
 
 const (
-	Timeout       = worker.DeployTime
-	AuthorWait    = 2 * time.Second // time for the key of a user who just logged in to propagate
-	maxDeploys    = 16              // concurrent deploys
-	offerTimeout  = 5 * time.Second // a replica that just crashed never responds
-	gossipTimeout = 5 * time.Second // time for gossip to report that a replica is warm
+	Timeout              = worker.DeployTime
+	AuthorWait           = 2 * time.Second // time for the key of a user who just logged in to propagate
+	maxConcurrentDeploys = 16              // concurrent deploys
+	bundleOfferTimeout   = 5 * time.Second // a replica that just crashed never responds
+	gossipTimeout        = 5 * time.Second // time for gossip to report that a replica is warm
 
 	// MaxArchive is the maximum archive size: the limits of package bundle plus room for headers.
 	MaxArchive = bundle.MaxWasm + bundle.MaxFiles + 32*perigee.MiB
@@ -75,25 +75,25 @@ type Config struct {
 // New returns a Deployer. It starts no goroutines.
 func New(cfg Config) *Deployer {
 	return &Deployer{
-		self: cfg.Self.ID, claims: cfg.Self, gossip: cfg.Gossip, store: cfg.Store, rep: cfg.Worker, state: cfg.State,
-		control: cfg.Control, metrics: cfg.Metrics, log: cfg.Logger, slots: make(chan struct{}, maxDeploys),
+		self: cfg.Self.ID, claims: cfg.Self, gossip: cfg.Gossip, store: cfg.Store, replicator: cfg.Worker, state: cfg.State,
+		controlTransport: cfg.Control, metrics: cfg.Metrics, log: cfg.Logger, deploySemaphore: make(chan struct{}, maxConcurrentDeploys),
 	}
 }
 
 // Deploy performs one deploy and calls progress after each step.
 func (d *Deployer) Deploy(ctx context.Context, revision, pointer []byte, archive io.Reader, progress func(admin.DeployEvent)) (last admin.DeployEvent, err error) {
-	defer func() { d.metrics.deployed(err) }()
+	defer func() { d.metrics.countDeploy(err) }()
 	ctx, cancel := context.WithTimeoutCause(ctx, Timeout, fmt.Errorf("timed out after %v", Timeout))
 	defer cancel()
 	select {
-	case d.slots <- struct{}{}:
-		defer func() { <-d.slots }()
+	case d.deploySemaphore <- struct{}{}:
+		defer func() { <-d.deploySemaphore }()
 	case <-ctx.Done():
 		return last, context.Cause(ctx)
 	}
-	fn, plan, err := d.prepare(ctx, revision, pointer)
+	fn, plan, err := d.validateAndPlan(ctx, revision, pointer)
 	if err != nil {
-		return last, fmt.Errorf("deploy%s: nothing was changed: %w", nameOf(fn), control.OrRestarts(ctx, err))
+		return last, fmt.Errorf("deploy%s: nothing was changed: %w", functionNameSuffix(fn), control.OrRestarts(ctx, err))
 	}
 	first, err := d.deliverBundle(ctx, fn, plan, archive, progress, revision, pointer)
 	if err != nil {
@@ -101,7 +101,7 @@ func (d *Deployer) Deploy(ctx context.Context, revision, pointer []byte, archive
 	}
 	d.copyToSecondReplica(ctx, fn, plan, first, progress, revision, pointer)
 	d.awaitReplicaState(ctx, fn, first, perigee.Warm)
-	if err := d.assignPrimary(ctx, fn, first); err != nil {
+	if err := d.assignStatePrimary(ctx, fn, first); err != nil {
 		return last, fmt.Errorf("deploy %s: nothing was changed: choose a primary for its buckets: %w", fn.Name, control.OrRestarts(ctx, err))
 	}
 	ack, err := d.commitRecords(ctx, fn, first, revision, pointer)
@@ -112,21 +112,21 @@ func (d *Deployer) Deploy(ctx context.Context, revision, pointer []byte, archive
 	return admin.DeployEvent{Step: admin.StepRecorded, Revision: fn.Live.ID, Stored: ack.Stored, Done: true}, nil
 }
 
-// prepare runs all checks that do not need the bundle and plans the placement. On error, fn is nil if the records could
+// validateAndPlan runs all checks that do not need the bundle and plans the placement. On error, fn is nil if the records could
 // not be verified.
-func (d *Deployer) prepare(ctx context.Context, revision, pointer []byte) (fn *perigee.Function, plan placement.Plan, err error) {
+func (d *Deployer) validateAndPlan(ctx context.Context, revision, pointer []byte) (fn *perigee.Function, plan placement.Plan, err error) {
 	fn, err = d.proposedFunction(ctx, revision, pointer)
 	if err != nil {
 		return nil, plan, err
 	}
-	if err := d.checkHeads(fn, pointer); err != nil {
+	if err := d.checkNoConcurrentChange(fn, pointer); err != nil {
 		return fn, plan, err
 	}
 	if err := d.CheckAccounts(revision, pointer); err != nil {
 		return fn, plan, err
 	}
 	view := d.gossip.View()
-	if err := checkKeys(&fn.Live.Manifest, view); err != nil {
+	if err := checkManifestKeysSupported(&fn.Live.Manifest, view); err != nil {
 		return fn, plan, err
 	}
 	if names := view.Desired.Unset(&fn.Live.Manifest); len(names) > 0 {
@@ -139,8 +139,8 @@ func (d *Deployer) prepare(ctx context.Context, revision, pointer []byte) (fn *p
 	return fn, plan, nil
 }
 
-// nameOf returns a space and the function's name for use in an error, or "" if fn is nil.
-func nameOf(fn *perigee.Function) string {
+// functionNameSuffix returns a space and the function's name for use in an error, or "" if fn is nil.
+func functionNameSuffix(fn *perigee.Function) string {
 	if fn == nil {
 		return ""
 	}
@@ -162,7 +162,7 @@ func samePlacement(live, fn *perigee.Function) bool {
 // revision. It checks the signatures, the author's permissions, the manifest and the placement, as every other node
 // will.
 func (d *Deployer) proposedFunction(ctx context.Context, revision, pointer []byte) (*perigee.Function, error) {
-	if err := d.verify(ctx, revision, pointer); err != nil {
+	if err := d.verifyRecords(ctx, revision, pointer); err != nil {
 		return nil, err
 	}
 	r, p, err := decodeRecord[*record.Revision](revision)
@@ -193,8 +193,8 @@ func (d *Deployer) proposedFunction(ctx context.Context, revision, pointer []byt
 	return fn, nil
 }
 
-// verify verifies records. If the author is unknown, it waits briefly, in case the user just logged in at another node.
-func (d *Deployer) verify(ctx context.Context, records ...[]byte) (err error) {
+// verifyRecords verifies records. If the author is unknown, it waits briefly, in case the user just logged in at another node.
+func (d *Deployer) verifyRecords(ctx context.Context, records ...[]byte) (err error) {
 	control.Await(ctx, d.gossip, AuthorWait, func() bool {
 		err = d.gossip.Verify(records...)
 		return gossip.RuleOf(err) != gossip.RuleAuthor
@@ -220,8 +220,8 @@ func decodeRecord[P record.Payload](b []byte) (*record.Record, P, error) {
 	return r, want, nil
 }
 
-// checkHeads returns an error unless the pointer supersedes all current pointers of the function.
-func (d *Deployer) checkHeads(fn *perigee.Function, pointer []byte) error {
+// checkNoConcurrentChange returns an error unless the pointer supersedes all current pointers of the function.
+func (d *Deployer) checkNoConcurrentChange(fn *perigee.Function, pointer []byte) error {
 	r, _, err := decodeRecord[*record.Pointer](pointer)
 	if err != nil {
 		return err
@@ -240,9 +240,9 @@ func (d *Deployer) checkHeads(fn *perigee.Function, pointer []byte) error {
 func (d *Deployer) deliverBundle(ctx context.Context, fn *perigee.Function, plan placement.Plan, archive io.Reader, progress func(admin.DeployEvent), records ...[]byte) (perigee.NodeID, error) {
 	admitted := admin.DeployEvent{Step: admin.StepAdmitted, Node: d.self, Revision: fn.Live.ID}
 	var errs []error
-	plan.Holders = d.firstHolders(fn, plan.Holders)
+	plan.Holders = d.firstReplicaCandidates(fn, plan.Holders)
 	if slices.Contains(plan.Holders, d.self) {
-		err := d.rep.Room(fn.Live)
+		err := d.replicator.Room(fn.Live)
 		if err == nil {
 			answered, err := d.receiveBundle(ctx, fn, archive)
 			if err != nil {
@@ -258,11 +258,11 @@ func (d *Deployer) deliverBundle(ctx context.Context, fn *perigee.Function, plan
 		progress(admin.DeployEvent{Step: admin.StepWaiting, Node: d.self, Revision: fn.Live.ID, Detail: err.Error()})
 	}
 	// This node does not store the bundle, so the upload is streamed directly to a replica.
-	for _, to := range d.rep.Nearest(plan.Holders) {
+	for _, to := range d.replicator.Nearest(plan.Holders) {
 		if to == d.self {
 			continue
 		}
-		send, err := d.offer(ctx, to, records...)
+		send, err := d.offerBundle(ctx, to, records...)
 		if ctx.Err() != nil {
 			return "", context.Cause(ctx)
 		}
@@ -275,7 +275,7 @@ func (d *Deployer) deliverBundle(ctx context.Context, fn *perigee.Function, plan
 		if send {
 			rest = io.LimitReader(archive, int64(fn.Live.Size))
 		}
-		answer, err := d.post(ctx, to, "/bundles", rest, records...)
+		answer, err := d.postRecords(ctx, to, "/bundles", rest, records...)
 		if err != nil {
 			return "", fmt.Errorf("send the bundle to %s: %w", to, err) // the upload is consumed, so no retry is possible
 		}
@@ -289,28 +289,28 @@ func (d *Deployer) deliverBundle(ctx context.Context, fn *perigee.Function, plan
 	return "", errors.Join(errs...)
 }
 
-// offer asks a replica to accept a bundle and reports whether it needs the archive.
-func (d *Deployer) offer(ctx context.Context, to perigee.NodeID, records ...[]byte) (send bool, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, offerTimeout, fmt.Errorf("no response within %v", offerTimeout))
+// offerBundle asks a replica to accept a bundle and reports whether it needs the archive.
+func (d *Deployer) offerBundle(ctx context.Context, to perigee.NodeID, records ...[]byte) (send bool, err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, bundleOfferTimeout, fmt.Errorf("no response within %v", bundleOfferTimeout))
 	defer cancel()
 	var head bytes.Buffer
 	if err := admin.WriteFrames(&head, records...); err != nil {
 		return false, err
 	}
-	answer, err := control.Post(ctx, d.control(to), "/bundles/offer", head.Bytes())
-	return string(answer) == offerSend, err
+	answer, err := control.Post(ctx, d.controlTransport(to), "/bundles/offer", head.Bytes())
+	return string(answer) == offerResponseSend, err
 }
 
 // copyToSecondReplica copies the bundle to a second replica so that it survives the loss of the first. Failure is not
 // an error, because background replication keeps retrying.
 func (d *Deployer) copyToSecondReplica(ctx context.Context, fn *perigee.Function, plan placement.Plan, first perigee.NodeID, progress func(admin.DeployEvent), records ...[]byte) {
-	for _, id := range d.rep.Nearest(plan.Holders) {
+	for _, id := range d.replicator.Nearest(plan.Holders) {
 		if id == first || id == d.self {
 			continue
 		}
-		_, err := d.offer(ctx, id, records...)
+		_, err := d.offerBundle(ctx, id, records...)
 		if err == nil {
-			_, err = d.post(ctx, id, "/bundles/fetch/"+string(first), http.NoBody, records...)
+			_, err = d.postRecords(ctx, id, "/bundles/fetch/"+string(first), http.NoBody, records...)
 		}
 		switch {
 		case err == nil:
@@ -337,12 +337,12 @@ func (d *Deployer) awaitReplicaState(ctx context.Context, fn *perigee.Function, 
 // commitRecords commits the deploy by writing its records. It repeats the initial checks, because an upload can take
 // minutes. Once the write starts, it completes even if the client disconnects.
 func (d *Deployer) commitRecords(ctx context.Context, fn *perigee.Function, first perigee.NodeID, revision, pointer []byte) (gossip.Ack, error) {
-	d.commit.Lock()
-	defer d.commit.Unlock()
+	d.commitMu.Lock()
+	defer d.commitMu.Unlock()
 	if ctx.Err() != nil {
 		return gossip.Ack{}, context.Cause(ctx)
 	}
-	if err := d.checkHeads(fn, pointer); err != nil {
+	if err := d.checkNoConcurrentChange(fn, pointer); err != nil {
 		return gossip.Ack{}, err
 	}
 	if p := d.gossip.View().Observed.Nodes[first]; p == nil || p.State == perigee.NodeDead || p.State == perigee.NodeLeft {
@@ -351,8 +351,8 @@ func (d *Deployer) commitRecords(ctx context.Context, fn *perigee.Function, firs
 	return d.gossip.Submit(context.WithoutCancel(ctx), revision, pointer)
 }
 
-// post sends the records followed by rest to a peer and returns the short response body.
-func (d *Deployer) post(ctx context.Context, to perigee.NodeID, path string, rest io.Reader, records ...[]byte) ([]byte, error) {
+// postRecords sends the records followed by rest to a peer and returns the short response body.
+func (d *Deployer) postRecords(ctx context.Context, to perigee.NodeID, path string, rest io.Reader, records ...[]byte) ([]byte, error) {
 	var head bytes.Buffer
 	if err := admin.WriteFrames(&head, records...); err != nil {
 		return nil, err
@@ -361,7 +361,7 @@ func (d *Deployer) post(ctx context.Context, to perigee.NodeID, path string, res
 	if err != nil {
 		return nil, err
 	}
-	resp, err := d.control(to).RoundTrip(r)
+	resp, err := d.controlTransport(to).RoundTrip(r)
 	if err != nil {
 		return nil, err
 	}
@@ -380,8 +380,8 @@ func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 	return placement.Check(m.Name, &m.Placement, regions)
 }
 
-// checkKeys rejects a manifest with a key that an older running node would ignore.
-func checkKeys(m *perigee.Manifest, v *perigee.View) error {
+// checkManifestKeysSupported rejects a manifest with a key that an older running node would ignore.
+func checkManifestKeysSupported(m *perigee.Manifest, v *perigee.View) error {
 	key, old := "", []string(nil)
 	for _, p := range v.Observed.ByID() {
 		if k := bundle.UnknownKey(m, p.Manifests); k != "" && (p.State == perigee.NodeAlive || p.State == perigee.NodeSuspect) {

@@ -27,5 +27,5 @@ func (d *Deployer) TakeEngine(ctx context.Context, size int64, in io.Reader) err
 	if fn.Live.Manifest.Engine.IsZero() {
 		return errors.New("the revision does not specify an engine")
 	}
-	return d.rep.TakeEngine(ctx, fn.Live.Manifest.Engine, size, in)
+	return d.replicator.TakeEngine(ctx, fn.Live.Manifest.Engine, size, in)
 }

@@ -15,7 +15,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	return m
 }
 
-func (m *Metrics) deployed(err error) {
+func (m *Metrics) countDeploy(err error) {
 	outcome := "ok"
 	if err != nil {
 		outcome = "failed"

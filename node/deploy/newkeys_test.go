@@ -23,14 +23,14 @@ func TestNewKeysWait(t *testing.T) {
 		"not_found":            {NotFound: "404.html"},
 		"route[].strip_prefix": {Routes: []perigee.Route{{Path: "/docs", StripPrefix: true}}},
 	} {
-		err := checkKeys(m, v)
+		err := checkManifestKeysSupported(m, v)
 		if (err != nil) != (key != "") || err != nil && !(strings.Contains(err.Error(), "the key "+key+" ") && strings.Contains(err.Error(), "on old-1, old-2:")) {
 			t.Errorf("%q: %v", key, err)
 		}
 	}
 	delete(v.Observed.Nodes, "old-1")
 	delete(v.Observed.Nodes, "old-2")
-	if err := checkKeys(&perigee.Manifest{Fallback: "index.html"}, v); err != nil {
+	if err := checkManifestKeysSupported(&perigee.Manifest{Fallback: "index.html"}, v); err != nil {
 		t.Errorf("all are upgraded: %v", err)
 	}
 }

@@ -41,11 +41,11 @@ func (d *Deployer) changePlacement(ctx context.Context, pointer []byte) (out adm
 	if !ok {
 		return out, fmt.Errorf("the record of revision %s is not known here yet: try again in a moment", live.Live.ID)
 	}
-	fn, plan, err := d.prepare(ctx, revision, pointer)
+	fn, plan, err := d.validateAndPlan(ctx, revision, pointer)
 	if err != nil {
 		return out, err
 	}
-	first := d.warmestReplica(fn, plan)
+	first := d.mostReadyReplica(fn, plan)
 	if first == "" {
 		if !d.store.Has(fn.Live.Bundle) {
 			return d.forwardPlacement(ctx, fn, pointer)
@@ -64,8 +64,8 @@ func (d *Deployer) changePlacement(ctx context.Context, pointer []byte) (out adm
 	return out, nil
 }
 
-// warmestReplica returns the warmest planned replica that has the bundle, or "" if there is none.
-func (d *Deployer) warmestReplica(fn *perigee.Function, plan placement.Plan) (best perigee.NodeID) {
+// mostReadyReplica returns the warmest planned replica that has the bundle, or "" if there is none.
+func (d *Deployer) mostReadyReplica(fn *perigee.Function, plan placement.Plan) (best perigee.NodeID) {
 	nodes, most := d.gossip.View().Observed.Nodes, perigee.Absent
 	for _, id := range plan.Holders {
 		if p := nodes[id]; p != nil && p.Routable() && p.Revisions[fn.Live.ID] > most {
@@ -77,7 +77,7 @@ func (d *Deployer) warmestReplica(fn *perigee.Function, plan placement.Plan) (be
 
 // sendStoredBundle sends this node's copy of the bundle to a planned replica.
 func (d *Deployer) sendStoredBundle(ctx context.Context, fn *perigee.Function, plan placement.Plan, records ...[]byte) (perigee.NodeID, error) {
-	defer d.rep.Use(fn.Live.Bundle)()
+	defer d.replicator.Use(fn.Live.Bundle)()
 	archive, _, err := d.store.Open(fn.Live.Bundle)
 	if err != nil {
 		return "", err
@@ -93,13 +93,13 @@ func (d *Deployer) sendStoredBundle(ctx context.Context, fn *perigee.Function, p
 
 // forwardPlacement forwards a placement change to the nearest node that has the bundle.
 func (d *Deployer) forwardPlacement(ctx context.Context, fn *perigee.Function, pointer []byte) (out admin.Placed, err error) {
-	holders := d.rep.Holders(fn.Live.ID)
+	holders := d.replicator.Holders(fn.Live.ID)
 	if len(holders) == 0 {
 		return out, errors.New("no running node has its bundle: deploy it again from its sources")
 	}
 	ctx, done := control.Outlasting(ctx)
 	defer done()
-	answer, err := control.Post(ctx, d.control(holders[0]), "/placement", pointer)
+	answer, err := control.Post(ctx, d.controlTransport(holders[0]), "/placement", pointer)
 	if err != nil {
 		return out, fmt.Errorf("forward the change to %s, which has the bundle: %w", holders[0], err)
 	}

@@ -19,8 +19,8 @@ import (
 // goes live anyway.
 const firstProbeTimeout = 5 * time.Second
 
-// checkEligible verifies a revision sent by a peer and checks that this node may store it and has enough disk space.
-func (d *Deployer) checkEligible(ctx context.Context, revision, pointer []byte) (*perigee.Function, error) {
+// checkCanStoreRevision verifies a revision sent by a peer and checks that this node may store it and has enough disk space.
+func (d *Deployer) checkCanStoreRevision(ctx context.Context, revision, pointer []byte) (*perigee.Function, error) {
 	fn, err := d.proposedFunction(ctx, revision, pointer)
 	if err != nil {
 		return nil, err
@@ -32,7 +32,7 @@ func (d *Deployer) checkEligible(ctx context.Context, revision, pointer []byte) 
 	if p := d.gossip.View().Observed.Nodes[self.ID]; p != nil && !p.Routable() {
 		return nil, fmt.Errorf("%s is stopping", self.ID)
 	}
-	if err := d.rep.Room(fn.Live); err != nil {
+	if err := d.replicator.Room(fn.Live); err != nil {
 		return nil, err
 	}
 	return fn, nil
@@ -48,17 +48,17 @@ func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, arch
 		if !d.store.Has(fn.Live.Bundle) {
 			size := int64(fn.Live.Size)
 			if err := d.store.Put(ctx, fn.Live.Bundle, size, io.LimitReader(archive, size)); err != nil {
-				return fmt.Errorf("on %s: %w", d.self, explainTimeout(err))
+				return fmt.Errorf("on %s: %w", d.self, wrapUploadTimeout(err))
 			}
 		}
 		to := perigee.Warm
 		if live := d.gossip.View().Desired.Functions[fn.Name]; live != nil && live.Live.ID == fn.Live.ID {
 			to = perigee.Held
 		}
-		if err := d.prepareState(ctx, fn); err != nil {
+		if err := d.prepareStateForProbe(ctx, fn); err != nil {
 			return err
 		}
-		err := d.rep.Ensure(ctx, fn.Live, to, "")
+		err := d.replicator.Ensure(ctx, fn.Live, to, "")
 		if err == nil && fn.Rollout != placement.RolloutAll { // RolloutAll ignores the probe result
 			answered, err = d.awaitProbe(ctx, fn)
 		}
@@ -76,7 +76,7 @@ func (d *Deployer) awaitProbe(ctx context.Context, fn *perigee.Function) (*admin
 	}
 	ctx, cancel := context.WithTimeout(ctx, most)
 	defer cancel()
-	answer, bad, asked, err := d.rep.Answered(ctx, fn.Live.ID)
+	answer, bad, asked, err := d.replicator.Answered(ctx, fn.Live.ID)
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("the probe on %s failed: %w: fix the function, set `health` in its manifest to a path "+
@@ -89,27 +89,27 @@ func (d *Deployer) awaitProbe(ctx context.Context, fn *perigee.Function) (*admin
 	return &admin.DeployEvent{Step: admin.StepAnswered, Node: d.self, Revision: fn.Live.ID, Detail: answer, Failed: bad}, nil
 }
 
-// copyFrom downloads a revision from a peer and compiles it. It is not loaded until it has passed its canary run on
+// copyBundleFrom downloads a revision from a peer and compiles it. It is not loaded until it has passed its canary run on
 // that peer.
-func (d *Deployer) copyFrom(ctx context.Context, fn *perigee.Function, from perigee.NodeID) error {
-	return d.withPendingDeploy(fn, func() error { return d.rep.Ensure(ctx, fn.Live, perigee.Held, from) })
+func (d *Deployer) copyBundleFrom(ctx context.Context, fn *perigee.Function, from perigee.NodeID) error {
+	return d.withPendingDeploy(fn, func() error { return d.replicator.Ensure(ctx, fn.Live, perigee.Held, from) })
 }
 
 // withPendingDeploy registers a revision as pending while bring runs and until its records arrive.
 func (d *Deployer) withPendingDeploy(fn *perigee.Function, bring func() error) error {
-	defer d.rep.Use(fn.Live.Bundle)()
-	if err := d.rep.Expect(fn); err != nil {
+	defer d.replicator.Use(fn.Live.Bundle)()
+	if err := d.replicator.Expect(fn); err != nil {
 		return err
 	}
 	if err := bring(); err != nil {
-		d.rep.Abandon(fn.Live.ID)
+		d.replicator.Abandon(fn.Live.ID)
 		return err
 	}
-	return d.rep.Expect(fn) // restart the expiry timer
+	return d.replicator.Expect(fn) // restart the expiry timer
 }
 
-// explainTimeout turns a read timeout into a clearer error.
-func explainTimeout(err error) error {
+// wrapUploadTimeout turns a read timeout into a clearer error.
+func wrapUploadTimeout(err error) error {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return fmt.Errorf("upload stalled: %w", err)
 	}

@@ -12,8 +12,8 @@ import (
 
 // headerStartOutput carries the output of a program that failed to start from a replica to the deploying node.
 const (
-	headerStartOutput = "Perigee-Start-Output"
-	maxStartOutput    = 4 << 10
+	headerStartOutput   = "Perigee-Start-Output"
+	maxStartOutputBytes = 4 << 10
 )
 
 // StartOutput returns the output of the program if a deploy failed because the program did not start, and otherwise "".
@@ -22,7 +22,7 @@ func StartOutput(err error) string {
 		return remote.Output
 	}
 	if refused, ok := errors.AsType[*runtime.ErrRefused](err); ok && refused.Rule == "start" {
-		return refused.Detail[:min(len(refused.Detail), maxStartOutput)]
+		return refused.Detail[:min(len(refused.Detail), maxStartOutputBytes)]
 	}
 	return ""
 }

@@ -10,24 +10,24 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// assignPrimary makes a node the home of a function's state, unless it has one. State that is still in a backup gets no
+// assignStatePrimary makes a node the home of a function's state, unless it has one. State that is still in a backup gets no
 // home, because empty buckets would take its place.
-func (d *Deployer) assignPrimary(ctx context.Context, fn *perigee.Function, home perigee.NodeID) error {
+func (d *Deployer) assignStatePrimary(ctx context.Context, fn *perigee.Function, home perigee.NodeID) error {
 	if v := d.gossip.View(); !d.state.NeedsHome(&fn.Live.Manifest) || len(v.Desired.Homes[fn.Name]) > 0 || state.AwaitsRestore(v, fn.Name) {
 		return nil
 	}
 	if home == d.self {
 		return d.state.Found(ctx, fn.Name)
 	}
-	if _, err := control.Post(ctx, d.control(home), "/state/found/"+fn.Name, nil); err != nil {
+	if _, err := control.Post(ctx, d.controlTransport(home), "/state/found/"+fn.Name, nil); err != nil {
 		return err
 	}
 	control.Await(ctx, d.gossip, gossipTimeout, func() bool { return len(d.gossip.View().Desired.Homes[fn.Name]) > 0 })
 	return nil
 }
 
-// prepareState makes buckets usable for the health check that is about to run on this node.
-func (d *Deployer) prepareState(ctx context.Context, fn *perigee.Function) error {
+// prepareStateForProbe makes buckets usable for the health check that is about to run on this node.
+func (d *Deployer) prepareStateForProbe(ctx context.Context, fn *perigee.Function) error {
 	v := d.gossip.View()
 	if v.Desired.Functions[fn.Name] == nil && fn.Live.Manifest.Health == "" {
 		return nil // this probe cannot fail the deploy, and a new function should start with empty buckets
@@ -35,13 +35,13 @@ func (d *Deployer) prepareState(ctx context.Context, fn *perigee.Function) error
 	if state.Allows(v, fn.Name, d.claims) != nil {
 		return nil // the current placement rules hold until the deploy is recorded
 	}
-	return d.assignPrimary(ctx, fn, d.self)
+	return d.assignStatePrimary(ctx, fn, d.self)
 }
 
-// firstHolders returns the nodes that may receive a new revision first and run its health check. If the function has
+// firstReplicaCandidates returns the nodes that may receive a new revision first and run its health check. If the function has
 // state, it prefers nodes that can already reach the state: a change of placement takes effect only after the check, and
 // the state of a function that is not deployed is accessible only at its home and standby.
-func (d *Deployer) firstHolders(fn *perigee.Function, planned []perigee.NodeID) []perigee.NodeID {
+func (d *Deployer) firstReplicaCandidates(fn *perigee.Function, planned []perigee.NodeID) []perigee.NodeID {
 	v := d.gossip.View()
 	if live := v.Desired.Functions[fn.Name]; len(fn.Live.Manifest.State) == 0 || live != nil && live.Live.ID == fn.Live.ID {
 		return planned

@@ -14,15 +14,15 @@ import (
 
 // cursor records which events of a trigger have been enqueued.
 type cursor struct {
-	text string
-	tag  string // the ETag; empty if no cursor is stored
+	position string
+	etag     string // the ETag; empty if no cursor is stored
 }
 
 // errConflict means that another node wrote the cursor, which can happen while the primary changes.
 var errConflict = errors.New("another node has updated the event cursor")
 
-func (r *Runner) readCursor(ctx context.Context, j job) (n cursor, err error) {
-	resp, body, err := r.roundTrip(ctx, j.function, state.Events, http.MethodGet, j.trigger.QueueName, "", nil, nil)
+func (r *Runner) readCursor(ctx context.Context, j eventSubscription) (n cursor, err error) {
+	resp, body, err := r.doBucketRequest(ctx, j.function, state.Events, http.MethodGet, j.trigger.QueueName, "", nil, nil)
 	if resp != nil && resp.StatusCode == http.StatusNotFound {
 		return n, nil
 	}
@@ -32,12 +32,12 @@ func (r *Runner) readCursor(ctx context.Context, j job) (n cursor, err error) {
 	return cursor{string(body), resp.Header.Get("Etag")}, nil
 }
 
-func (r *Runner) writeCursor(ctx context.Context, j job, was cursor, text string) error {
-	h := http.Header{"If-Match": {was.tag}}
-	if was.tag == "" {
+func (r *Runner) writeCursor(ctx context.Context, j eventSubscription, was cursor, text string) error {
+	h := http.Header{"If-Match": {was.etag}}
+	if was.etag == "" {
 		h = http.Header{"If-None-Match": {"*"}}
 	}
-	resp, _, err := r.roundTrip(ctx, j.function, state.Events, http.MethodPut, j.trigger.QueueName, "", h, []byte(text))
+	resp, _, err := r.doBucketRequest(ctx, j.function, state.Events, http.MethodPut, j.trigger.QueueName, "", h, []byte(text))
 	if resp != nil && resp.StatusCode == http.StatusPreconditionFailed {
 		return errConflict
 	}
@@ -47,7 +47,7 @@ func (r *Runner) writeCursor(ctx context.Context, j job, was cursor, text string
 // migrateCursor carries the cursor of a state trigger over when its queue name has changed, which happens
 // when a trigger with the same Line is added or removed. A cursor under the unique name is always the
 // newer one, because it is deleted when the trigger returns to its short name.
-func (r *Runner) migrateCursor(ctx context.Context, j job) error {
+func (r *Runner) migrateCursor(ctx context.Context, j eventSubscription) error {
 	short, unique := j, j
 	short.trigger.QueueName, unique.trigger.QueueName = j.trigger.Line(), j.trigger.UniqueQueueName()
 	atShort, err := r.readCursor(ctx, short)
@@ -57,21 +57,21 @@ func (r *Runner) migrateCursor(ctx context.Context, j job) error {
 	atUnique, err := r.readCursor(ctx, unique)
 	switch {
 	case err != nil:
-	case j == unique && atUnique.tag == "" && atShort.tag != "":
-		if _, added := r.triggers(j.function).Since(j.trigger); added && !r.hadShortName(j) {
+	case j == unique && atUnique.etag == "" && atShort.etag != "":
+		if _, added := r.triggers(j.function).Since(j.trigger); added && !r.lastOwnedShortQueueName(j) {
 			break // the cursor belongs to the other trigger, and may be past this one's first events
 		}
-		err = r.writeCursor(ctx, unique, atUnique, atShort.text)
-	case j == short && atUnique.tag != "":
-		if err = r.writeCursor(ctx, short, atShort, atUnique.text); err == nil {
-			_, _, err = r.roundTrip(ctx, j.function, state.Events, http.MethodDelete, unique.trigger.QueueName, "", nil, nil)
+		err = r.writeCursor(ctx, unique, atUnique, atShort.position)
+	case j == short && atUnique.etag != "":
+		if err = r.writeCursor(ctx, short, atShort, atUnique.position); err == nil {
+			_, _, err = r.doBucketRequest(ctx, j.function, state.Events, http.MethodDelete, unique.trigger.QueueName, "", nil, nil)
 		}
 	}
 	return err
 }
 
-// hadShortName reports whether the job's trigger was the last one whose queue was named after its Line.
-func (r *Runner) hadShortName(j job) bool {
+// lastOwnedShortQueueName reports whether the job's trigger was the last one whose queue was named after its Line.
+func (r *Runner) lastOwnedShortQueueName(j eventSubscription) bool {
 	if fn := r.cfg.View().Desired.Functions[j.function]; fn != nil {
 		_, t := triggerset.LastOwner(fn, j.trigger.Line())
 		return j.trigger.SameSource(t)
@@ -79,9 +79,9 @@ func (r *Runner) hadShortName(j job) bool {
 	return false
 }
 
-// roundTrip sends a bucket request and reads the response. It also returns the response if its status is an
+// doBucketRequest sends a bucket request and reads the response. It also returns the response if its status is an
 // error.
-func (r *Runner) roundTrip(ctx context.Context, function, bucket, method, key, query string, h http.Header, body []byte) (*http.Response, []byte, error) {
+func (r *Runner) doBucketRequest(ctx context.Context, function, bucket, method, key, query string, h http.Header, body []byte) (*http.Response, []byte, error) {
 	in, err := http.NewRequestWithContext(ctx, method, "http://bucket/", bytes.NewReader(body))
 	if err != nil {
 		return nil, nil, err

@@ -56,38 +56,38 @@ const (
 	maxSleep      = time.Minute // for an idle bucket
 )
 
-// job is a trigger whose events this node polls for.
-type job struct {
+// eventSubscription is a trigger whose events this node polls for.
+type eventSubscription struct {
 	function string
 	trigger  triggerset.Trigger
 }
 
-// source returns the events after a position, the next position, and whether more events are ready. The position
+// eventSource returns the events after a position, the next position, and whether more events are ready. The position
 // is empty on the first call.
-type source func(ctx context.Context, j job, position string) (list []queue.Message, next string, more bool, err error)
+type eventSource func(ctx context.Context, j eventSubscription, position string) (list []queue.Message, next string, more bool, err error)
 
-// sourceOf returns the event source of a trigger, or nil if the trigger needs no polling.
-func (r *Runner) sourceOf(t *perigee.Trigger) source {
+// eventSourceFor returns the event source of a trigger, or nil if the trigger needs no polling.
+func (r *Runner) eventSourceFor(t *perigee.Trigger) eventSource {
 	switch {
 	case t.State != "":
-		return r.changes
+		return r.pollBucketChanges
 	case t.Event == perigee.EventDeploy:
-		return r.deploys
+		return r.pollDeploys
 	case t.Event == perigee.EventNodeDied:
-		return r.deaths
+		return r.pollDeadNodes
 	}
 	return nil
 }
 
 // Run produces events for the functions whose primary is this node, until ctx is canceled.
 func (r *Runner) Run(ctx context.Context) error {
-	trigger.Follow(ctx, r.cfg.Watch(ctx), r.jobs, r.watchTrigger)
+	trigger.Follow(ctx, r.cfg.Watch(ctx), r.assignedSubscriptions, r.watchTrigger)
 	return nil
 }
 
-// jobs returns the active event triggers of the functions whose primary is this node.
-func (r *Runner) jobs() map[job]source {
-	out := map[job]source{}
+// assignedSubscriptions returns the active event triggers of the functions whose primary is this node.
+func (r *Runner) assignedSubscriptions() map[eventSubscription]eventSource {
+	out := map[eventSubscription]eventSource{}
 	if r.cfg.Resting() {
 		return out
 	}
@@ -97,8 +97,8 @@ func (r *Runner) jobs() map[job]source {
 			continue
 		}
 		for _, t := range r.triggers(name).Active() {
-			if find := r.sourceOf(&t.Trigger); find != nil {
-				out[job{name, t}] = find
+			if find := r.eventSourceFor(&t.Trigger); find != nil {
+				out[eventSubscription{name, t}] = find
 			}
 		}
 	}
@@ -106,7 +106,7 @@ func (r *Runner) jobs() map[job]source {
 }
 
 // watchTrigger enqueues the events of one trigger until ctx is canceled.
-func (r *Runner) watchTrigger(ctx context.Context, j job, find source) {
+func (r *Runner) watchTrigger(ctx context.Context, j eventSubscription, find eventSource) {
 	var written <-chan struct{}
 	migrated := j.trigger.State == ""
 	for lastErr := ""; ctx.Err() == nil; {
@@ -120,7 +120,7 @@ func (r *Runner) watchTrigger(ctx context.Context, j job, find source) {
 			migrated = err == nil
 		}
 		if err == nil {
-			more, err = r.enqueueNew(ctx, j, find)
+			more, err = r.enqueueNewEvents(ctx, j, find)
 		}
 		switch {
 		case err != nil:
@@ -141,17 +141,17 @@ func (r *Runner) watchTrigger(ctx context.Context, j job, find source) {
 	}
 }
 
-// enqueueNew enqueues new events and then advances the cursor.
-func (r *Runner) enqueueNew(ctx context.Context, j job, find source) (more bool, err error) {
+// enqueueNewEvents enqueues new events and then advances the cursor.
+func (r *Runner) enqueueNewEvents(ctx context.Context, j eventSubscription, find eventSource) (more bool, err error) {
 	n, err := r.readCursor(ctx, j)
 	if err != nil {
 		return false, err
 	}
-	list, next, more, err := find(ctx, j, n.text)
+	list, next, more, err := find(ctx, j, n.position)
 	if err == nil && len(list) > 0 {
 		err = r.cfg.Send(ctx, j.function, j.trigger.QueueName, list...)
 	}
-	if err == nil && next != n.text {
+	if err == nil && next != n.position {
 		err = r.writeCursor(ctx, j, n, next)
 	}
 	return more, err

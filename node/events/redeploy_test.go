@@ -38,13 +38,13 @@ func (w *world) poll(want ...string) {
 			return nil
 		},
 	})
-	for j, find := range r.jobs() {
+	for j, find := range r.assignedSubscriptions() {
 		if j.trigger.State != "" {
 			if err := r.migrateCursor(w.t.Context(), j); err != nil {
 				w.t.Fatal(err)
 			}
 		}
-		if _, err := r.enqueueNew(w.t.Context(), j, find); err != nil {
+		if _, err := r.enqueueNewEvents(w.t.Context(), j, find); err != nil {
 			w.t.Fatal(err)
 		}
 	}

@@ -17,15 +17,15 @@ func Sample(fn *perigee.Function, t *perigee.Trigger, now time.Time) (m queue.Me
 	id := "sample-" + rand.Text()
 	switch {
 	case t.State != "":
-		return event(t, fn.Name, id, t.Prefix+"sample", now, stateEvent{t.State, state.Change{Key: t.Prefix + "sample", ETag: `"1-1"`, Modified: now}})
+		return newEventMessage(t, fn.Name, id, t.Prefix+"sample", now, stateEvent{t.State, state.Change{Key: t.Prefix + "sample", ETag: `"1-1"`, Modified: now}})
 	case t.Event == perigee.EventDeploy:
-		return event(t, fn.Name, id, fn.Name, now, deployEvent{fn.Name, fn.Live.ID})
+		return newEventMessage(t, fn.Name, id, fn.Name, now, deployEvent{fn.Name, fn.Live.ID})
 	case t.Event == perigee.EventNodeDied:
-		return event(t, fn.Name, id, "sample-1", now, nodeDiedEvent{"sample-1", "fra"})
+		return newEventMessage(t, fn.Name, id, "sample-1", now, nodeDiedEvent{"sample-1", "fra"})
 	case t.Webhook != "":
 		return sampleWebhook(t, fn.Name, id, now)
 	}
-	return queue.Message{ID: id, Header: attributes(t, fn.Name, "", now, "")}, nil
+	return queue.Message{ID: id, Header: cloudEventHeaders(t, fn.Name, "", now, "")}, nil
 }
 
 // sampleWebhook imitates the test event of the trigger's webhook sender.
@@ -38,7 +38,7 @@ func sampleWebhook(t *perigee.Trigger, function, id string, now time.Time) (m qu
 		kind, fields = "invoice.paid", nil
 		data = map[string]any{"id": id, "object": "event", "type": kind, "created": now.Unix(), "livemode": false, "data": map[string]any{"object": map[string]any{"id": "in_sample", "object": "invoice", "status": "paid"}}}
 	}
-	m, err = event(t, function, id, kind, now, data)
+	m, err = newEventMessage(t, function, id, kind, now, data)
 	maps.Copy(m.Header, fields)
 	return m, err
 }

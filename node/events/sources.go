@@ -17,14 +17,14 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// event builds the message for an event. Every node must derive the same id for the same event.
-func event(t *perigee.Trigger, function, id, subject string, at time.Time, data any) (queue.Message, error) {
+// newEventMessage builds the message for an event. Every node must derive the same id for the same event.
+func newEventMessage(t *perigee.Trigger, function, id, subject string, at time.Time, data any) (queue.Message, error) {
 	body, err := json.Marshal(data)
-	return queue.Message{ID: id, Header: attributes(t, function, subject, at, "application/json"), Body: body}, err
+	return queue.Message{ID: id, Header: cloudEventHeaders(t, function, subject, at, "application/json"), Body: body}, err
 }
 
-// attributes returns the CloudEvents headers of an event, except for its ID.
-func attributes(t *perigee.Trigger, function, subject string, at time.Time, mediaType string) http.Header {
+// cloudEventHeaders returns the CloudEvents headers of an event, except for its ID.
+func cloudEventHeaders(t *perigee.Trigger, function, subject string, at time.Time, mediaType string) http.Header {
 	h := http.Header{
 		"Ce-Type":   {"dev.perigee." + cmp.Or(t.Event, t.Kind())},
 		"Ce-Source": {"/functions/" + function + "/" + strings.ReplaceAll(t.Line(), ":", "/")},
@@ -45,15 +45,15 @@ type stateEvent struct {
 	state.Change
 }
 
-// changes returns the changes to a bucket since the trigger was deployed. The position is a state.Changes mark.
-func (r *Runner) changes(ctx context.Context, j job, position string) (list []queue.Message, next string, more bool, err error) {
+// pollBucketChanges returns the changes to a bucket since the trigger was deployed. The position is a state.Changes mark.
+func (r *Runner) pollBucketChanges(ctx context.Context, j eventSubscription, position string) (list []queue.Message, next string, more bool, err error) {
 	t := &j.trigger.Trigger
 	q := url.Values{"changes": {""}, "prefix": {t.Prefix}, "after": {position}}
 	since, added := r.triggers(j.function).Since(j.trigger)
 	if position == "" {
 		q.Set("since", strconv.FormatInt(since.UnixMilli(), 10))
 	}
-	_, body, err := r.roundTrip(ctx, j.function, t.State, http.MethodGet, "", q.Encode(), nil, nil)
+	_, body, err := r.doBucketRequest(ctx, j.function, t.State, http.MethodGet, "", q.Encode(), nil, nil)
 	if err != nil {
 		return nil, position, false, err
 	}
@@ -65,7 +65,7 @@ func (r *Runner) changes(ctx context.Context, j job, position string) (list []qu
 		if added && c.Modified.UnixMilli() < since.UnixMilli() { // written while the trigger was not deployed
 			continue
 		}
-		m, err := event(t, j.function, c.Key+" "+c.ETag, c.Key, c.Modified, stateEvent{t.State, c})
+		m, err := newEventMessage(t, j.function, c.Key+" "+c.ETag, c.Key, c.Modified, stateEvent{t.State, c})
 		if err != nil {
 			return nil, position, false, err
 		}
@@ -80,10 +80,10 @@ type deployEvent struct {
 	Revision perigee.RevisionID `json:"revision"`
 }
 
-// deploys returns the functions whose live revision has changed. The position maps each function to the record
+// pollDeploys returns the functions whose live revision has changed. The position maps each function to the record
 // that made its revision live. The first call reports only the subscribing function, whose own deploy is the
 // first event.
-func (r *Runner) deploys(_ context.Context, j job, position string) (list []queue.Message, next string, more bool, err error) {
+func (r *Runner) pollDeploys(_ context.Context, j eventSubscription, position string) (list []queue.Message, next string, more bool, err error) {
 	reported, err := decodePosition(position)
 	now := map[string]string{}
 	since, added := r.triggers(j.function).Since(j.trigger)
@@ -96,10 +96,10 @@ func (r *Runner) deploys(_ context.Context, j job, position string) (list []queu
 			continue
 		}
 		var m queue.Message
-		m, err = event(&j.trigger.Trigger, j.function, fn.Name+" "+now[fn.Name], fn.Name, time.Now(), deployEvent{fn.Name, fn.Live.ID})
+		m, err = newEventMessage(&j.trigger.Trigger, j.function, fn.Name+" "+now[fn.Name], fn.Name, time.Now(), deployEvent{fn.Name, fn.Live.ID})
 		list = append(list, m)
 	}
-	return withPosition(list, now, err)
+	return encodeSourceResult(list, now, err)
 }
 
 // nodeDiedEvent is the data of a dev.perigee.node-died event.
@@ -108,13 +108,13 @@ type nodeDiedEvent struct {
 	Region perigee.Region `json:"region"`
 }
 
-// addedKey is the entry of the node-died cursor that records when the trigger was added. It is not a valid
+// triggerAddedAtKey is the entry of the node-died cursor that records when the trigger was added. It is not a valid
 // node ID.
-const addedKey = "/added"
+const triggerAddedAtKey = "/added"
 
-// deaths returns the nodes that have died. The position maps each dead node to its last incarnation. An entry
+// pollDeadNodes returns the nodes that have died. The position maps each dead node to its last incarnation. An entry
 // stays until the node is seen again, because a primary that has just started may not know about every node.
-func (r *Runner) deaths(_ context.Context, j job, position string) (list []queue.Message, next string, more bool, err error) {
+func (r *Runner) pollDeadNodes(_ context.Context, j eventSubscription, position string) (list []queue.Message, next string, more bool, err error) {
 	reported, err := decodePosition(position)
 	v, now := r.cfg.View(), map[string]string{}
 	for id, was := range reported {
@@ -124,8 +124,8 @@ func (r *Runner) deaths(_ context.Context, j job, position string) (list []queue
 	}
 	first := position == ""
 	if since, added := r.triggers(j.function).Since(j.trigger); added {
-		now[addedKey] = strconv.FormatInt(since.UnixMilli(), 10)
-		first = reported[addedKey] != now[addedKey]
+		now[triggerAddedAtKey] = strconv.FormatInt(since.UnixMilli(), 10)
+		first = reported[triggerAddedAtKey] != now[triggerAddedAtKey]
 	}
 	for _, p := range v.Observed.ByID() {
 		id, last := string(p.ID), fmt.Sprintf("%d.%d", p.Incarnation, p.Seq)
@@ -135,11 +135,11 @@ func (r *Runner) deaths(_ context.Context, j job, position string) (list []queue
 		now[id] = last
 		if !first { // otherwise the node died before the trigger was added
 			var m queue.Message
-			m, err = event(&j.trigger.Trigger, j.function, id+" "+last, id, time.Now(), nodeDiedEvent{p.ID, p.Region})
+			m, err = newEventMessage(&j.trigger.Trigger, j.function, id+" "+last, id, time.Now(), nodeDiedEvent{p.ID, p.Region})
 			list = append(list, m)
 		}
 	}
-	return withPosition(list, now, err)
+	return encodeSourceResult(list, now, err)
 }
 
 // decodePosition parses a position written by withPosition.
@@ -153,9 +153,9 @@ func decodePosition(position string) (reported map[string]string, err error) {
 	return reported, nil
 }
 
-// withPosition builds the result of a source. Equal maps have the same encoding, so an unchanged cursor is not
+// encodeSourceResult builds the result of a source. Equal maps have the same encoding, so an unchanged cursor is not
 // rewritten.
-func withPosition(list []queue.Message, now map[string]string, err error) ([]queue.Message, string, bool, error) {
+func encodeSourceResult(list []queue.Message, now map[string]string, err error) ([]queue.Message, string, bool, error) {
 	text, failed := json.Marshal(now)
 	return list, string(text), false, errors.Join(err, failed)
 }

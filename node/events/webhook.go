@@ -38,8 +38,8 @@ type Gate struct {
 
 // Invoke implements edgeproxy.Local.
 func (g *Gate) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.RevisionID, w http.ResponseWriter, r *http.Request) (edgeproxy.Result, error) {
-	m := manifestOf(fn, rev)
-	t := g.trigger(m, r)
+	m := revisionManifest(fn, rev)
+	t := g.matchWebhookTrigger(m, r)
 	if kind := r.Header.Get(edgeproxy.HeaderTrigger); kind != "" { // the context does not survive a hop from another node
 		ctx = perigee.WithTrigger(ctx, kind)
 	}
@@ -49,7 +49,7 @@ func (g *Gate) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.Rev
 	if a, ok := w.(edgeproxy.Accepter); ok {
 		a.Accept()
 	}
-	status, text := g.receive(ctx, m, t, r)
+	status, text := g.receiveWebhook(ctx, m, t, r)
 	if ctx.Err() != nil {
 		return edgeproxy.Result{}, context.Cause(ctx)
 	}
@@ -68,10 +68,12 @@ func (g *Gate) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.Rev
 var _ edgeproxy.WebhookReceiver = (*Gate)(nil)
 
 // IsWebhook implements edgeproxy.WebhookReceiver.
-func (g *Gate) IsWebhook(m *perigee.Manifest, r *http.Request) bool { return g.trigger(m, r) != nil }
+func (g *Gate) IsWebhook(m *perigee.Manifest, r *http.Request) bool {
+	return g.matchWebhookTrigger(m, r) != nil
+}
 
-// manifestOf returns the manifest of one of a function's revisions.
-func manifestOf(fn *perigee.Function, rev perigee.RevisionID) *perigee.Manifest {
+// revisionManifest returns the manifest of one of a function's revisions.
+func revisionManifest(fn *perigee.Function, rev perigee.RevisionID) *perigee.Manifest {
 	for _, kept := range fn.Kept {
 		if kept.ID == rev {
 			return &kept.Manifest
@@ -80,9 +82,9 @@ func manifestOf(fn *perigee.Function, rev perigee.RevisionID) *perigee.Manifest 
 	return &fn.Live.Manifest
 }
 
-// trigger returns the webhook trigger that a request addresses, or nil if the function handles the request.
+// matchWebhookTrigger returns the webhook trigger that a request addresses, or nil if the function handles the request.
 // Read-only methods are never webhooks.
-func (g *Gate) trigger(m *perigee.Manifest, r *http.Request) *perigee.Trigger {
+func (g *Gate) matchWebhookTrigger(m *perigee.Manifest, r *http.Request) *perigee.Trigger {
 	if len(m.On) == 0 || r.Method == http.MethodGet || r.Method == http.MethodHead || r.Method == http.MethodOptions || r.Header.Get(edgeproxy.HeaderTrigger) != "" {
 		return nil
 	}
@@ -92,7 +94,7 @@ func (g *Gate) trigger(m *perigee.Manifest, r *http.Request) *perigee.Trigger {
 			if asked == "" {
 				asked = path.Clean("/" + g.Path(m, r))
 			}
-			if asked == path.Clean(visiblePath(m, t)) {
+			if asked == path.Clean(pathSeenByFunction(m, t)) {
 				return t
 			}
 		}
@@ -100,16 +102,16 @@ func (g *Gate) trigger(m *perigee.Manifest, r *http.Request) *perigee.Trigger {
 	return nil
 }
 
-// visiblePath returns the path of a trigger's requests as the function sees it.
-func visiblePath(m *perigee.Manifest, t *perigee.Trigger) string {
+// pathSeenByFunction returns the path of a trigger's requests as the function sees it.
+func pathSeenByFunction(m *perigee.Manifest, t *perigee.Trigger) string {
 	if len(m.Routes) > 0 && !m.Routes[0].StripPrefix {
 		return m.Routes[0].Path + "/" + t.Path
 	}
 	return "/" + t.Path
 }
 
-// receive verifies and enqueues a webhook, and returns the response.
-func (g *Gate) receive(ctx context.Context, m *perigee.Manifest, t *perigee.Trigger, r *http.Request) (status int, text string) {
+// receiveWebhook verifies and enqueues a webhook, and returns the response.
+func (g *Gate) receiveWebhook(ctx context.Context, m *perigee.Manifest, t *perigee.Trigger, r *http.Request) (status int, text string) {
 	body, err := io.ReadAll(io.LimitReader(r.Body, MaxWebhook+1))
 	if err != nil {
 		return http.StatusBadRequest, fmt.Sprintf("Cannot read the webhook body: %v.", err)
@@ -141,7 +143,7 @@ func (r *Runner) enqueueWebhook(ctx context.Context, manifest *perigee.Manifest,
 	function, name := manifest.Name, manifest.QueueNames()[slices.Index(manifest.On, *t)]
 	sum := sha256.Sum256([]byte(e.ID))
 	key := name + "/" + hex.EncodeToString(sum[:])
-	resp, _, err := r.roundTrip(ctx, function, state.Webhooks, http.MethodHead, key, "", nil, nil)
+	resp, _, err := r.doBucketRequest(ctx, function, state.Webhooks, http.MethodHead, key, "", nil, nil)
 	if err == nil {
 		return true, nil
 	}
@@ -152,7 +154,7 @@ func (r *Runner) enqueueWebhook(ctx context.Context, manifest *perigee.Manifest,
 	if at.IsZero() {
 		at = time.Now()
 	}
-	m := queue.Message{ID: e.ID, Header: attributes(t, function, e.Type, at, ""), Body: body}
+	m := queue.Message{ID: e.ID, Header: cloudEventHeaders(t, function, e.Type, at, ""), Body: body}
 	for name, values := range in.Header {
 		if !strings.HasPrefix(name, "Ce-") && !strings.HasPrefix(name, "Perigee-") && !strings.HasPrefix(name, "X-Forwarded-") && name != "Content-Length" {
 			m.Header[name] = values
@@ -167,6 +169,6 @@ func (r *Runner) enqueueWebhook(ctx context.Context, manifest *perigee.Manifest,
 	if err := r.cfg.Send(ctx, function, name, m); err != nil {
 		return false, err
 	}
-	_, _, err = r.roundTrip(ctx, function, state.Webhooks, http.MethodPut, key, "", nil, nil)
+	_, _, err = r.doBucketRequest(ctx, function, state.Webhooks, http.MethodPut, key, "", nil, nil)
 	return false, err
 }

@@ -23,7 +23,7 @@ func TestCloudEventsSDK(t *testing.T) {
 	runner, _ := w.start()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if resp := runner.Accept(r, "digest", r.URL.Path[1:]); resp.StatusCode != http.StatusAccepted {
-			copyTo(w, resp)
+			copyResponse(w, resp)
 			return
 		}
 		select {

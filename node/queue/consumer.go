@@ -15,47 +15,47 @@ import (
 )
 
 const (
-	maxInFlight  = 16                     // concurrent requests per queue, so that a slow message does not block others
-	maxSleep     = time.Minute            // clocks can be adjusted and machines suspended during a sleep
-	pollInterval = 200 * time.Millisecond // while another process owns the storage and cannot signal writes
-	parkInterval = time.Second            // between checks for a trigger that receives parked messages
+	maxInFlight                = 16                     // concurrent requests per queue, so that a slow message does not block others
+	maxSleep                   = time.Minute            // clocks can be adjusted and machines suspended during a sleep
+	pollInterval               = 200 * time.Millisecond // while another process owns the storage and cannot signal writes
+	parkedMessageCheckInterval = time.Second            // between checks for a trigger that receives parked messages
 )
 
 // consumer delivers the messages of one queue. Only the goroutine of run changes its fields.
 type consumer struct {
 	*Runner
-	job
-	shared *functionQueues
+	queueID
+	functionQueues *functionQueues
 
-	later  queue.Later
-	held   map[string]time.Time // due times of messages that the previous process may still be delivering
-	parked map[string]time.Time // due times of messages that no active trigger receives
-	active []triggerset.Trigger
-	known  []triggerset.Trigger // the active and the paused triggers
-	batch  request              // the request being filled
+	delayed          queue.Later
+	heldForUpgrade   map[string]time.Time // due times of messages that the previous process may still be delivering
+	awaitingTrigger  map[string]time.Time // due times of messages that no active trigger receives
+	activeTriggers   []triggerset.Trigger
+	declaredTriggers []triggerset.Trigger // the active and the paused triggers
+	batch            deliveryRequest      // the request being filled
 
-	slots    chan struct{}                // holds a token for each request in flight
-	outcomes chan *engine.Entry           // closed by run once no request is in flight
-	send     func(r request, done func()) // delivers in a new goroutine
+	inFlightSemaphore chan struct{}                        // holds a token for each request in flight
+	deliveryOutcomes  chan *engine.Entry                   // closed by run once no request is in flight
+	sendAsync         func(r deliveryRequest, done func()) // delivers in a new goroutine
 }
 
-// request is the content of one delivery.
-type request struct {
+// deliveryRequest is the content of one delivery.
+type deliveryRequest struct {
 	triggerset.Delivery
-	messages []stored
+	messages []storedMessage
 	size     int // total bytes of the bodies
 }
 
-// stored is a message with its storage key.
-type stored struct {
+// storedMessage is a message with its storage key.
+type storedMessage struct {
 	key string
 	*queue.Message
 }
 
-func newConsumer(r *Runner, j job, f *functionQueues) *consumer {
+func newConsumer(r *Runner, j queueID, f *functionQueues) *consumer {
 	return &consumer{
-		Runner: r, job: j, shared: f, held: map[string]time.Time{}, parked: map[string]time.Time{},
-		slots: make(chan struct{}, maxInFlight), outcomes: make(chan *engine.Entry, maxInFlight),
+		Runner: r, queueID: j, functionQueues: f, heldForUpgrade: map[string]time.Time{}, awaitingTrigger: map[string]time.Time{},
+		inFlightSemaphore: make(chan struct{}, maxInFlight), deliveryOutcomes: make(chan *engine.Entry, maxInFlight),
 	}
 }
 
@@ -65,12 +65,12 @@ func (c *consumer) run(ctx, life context.Context) {
 	ctx, stop := context.WithCancel(ctx)
 	var sending, writing sync.WaitGroup
 	defer writing.Wait()
-	defer close(c.outcomes)
+	defer close(c.deliveryOutcomes)
 	defer sending.Wait()
 	defer stop()
-	defer c.clearWarnings(c.job)
+	defer c.clearWarnings(c.queueID)
 	writing.Go(func() { c.writeOutcomes(ctx, life) })
-	c.send = func(r request, done func()) {
+	c.sendAsync = func(r deliveryRequest, done func()) {
 		sending.Go(func() {
 			defer done()
 			c.deliver(ctx, life, r)
@@ -94,20 +94,20 @@ func (c *consumer) run(ctx, life context.Context) {
 		for _, e := range list {
 			switch {
 			case strings.HasPrefix(e.Key, live):
-				c.schedule(ctx, e, firstScan && upgrading)
+				c.scheduleMessage(ctx, e, firstScan && upgrading)
 			case strings.HasPrefix(e.Key, dead):
-				c.remember(c.dead, c.job, e.Key)
+				c.trackMessageKey(c.deadLetterKeys, c.queueID, e.Key)
 			}
-			c.sendDue(ctx)
+			c.sendDueMessages(ctx)
 		}
 		if written != nil && !more { // every write of the previous process has been read
-			c.release(c.held)
+			c.rescheduleMessages(c.heldForUpgrade)
 		}
-		c.sendDue(ctx)
-		c.flush(ctx)
+		c.sendDueMessages(ctx)
+		c.flushBatch(ctx)
 		if from, lastErr = next, ""; !more {
 			firstScan = false
-			c.wait(ctx, written)
+			c.waitForWork(ctx, written)
 		}
 	}
 }
@@ -115,73 +115,73 @@ func (c *consumer) run(ctx, life context.Context) {
 // refreshTriggers reloads the function's triggers, and reconsiders parked messages if they have changed.
 func (c *consumer) refreshTriggers() {
 	set := c.triggers(c.function)
-	if active, known := set.Active(), set.Declared(); !slices.Equal(active, c.active) || !slices.Equal(known, c.known) {
-		c.active, c.known = active, known
-		c.release(c.parked)
+	if active, known := set.Active(), set.Declared(); !slices.Equal(active, c.activeTriggers) || !slices.Equal(known, c.declaredTriggers) {
+		c.activeTriggers, c.declaredTriggers = active, known
+		c.rescheduleMessages(c.awaitingTrigger)
 		c.mu.Lock()
-		delete(c.orphaned, c.job)
+		delete(c.orphanedKeys, c.queueID)
 		c.mu.Unlock()
 	}
 }
 
-// release schedules held or parked messages for their due times.
-func (c *consumer) release(messages map[string]time.Time) {
+// rescheduleMessages schedules held or parked messages for their due times.
+func (c *consumer) rescheduleMessages(messages map[string]time.Time) {
 	for key, due := range messages {
-		c.later.Add(key, latest(due, time.Now()))
+		c.delayed.Add(key, maxTime(due, time.Now()))
 	}
 	clear(messages)
 }
 
-func latest(a, b time.Time) time.Time {
+func maxTime(a, b time.Time) time.Time {
 	if a.After(b) {
 		return a
 	}
 	return b
 }
 
-// wait blocks until there may be work.
-func (c *consumer) wait(ctx context.Context, written <-chan struct{}) {
+// waitForWork blocks until there may be work.
+func (c *consumer) waitForWork(ctx context.Context, written <-chan struct{}) {
 	d := maxSleep
 	if written == nil {
 		d = pollInterval
-	} else if len(c.parked) > 0 {
-		d = parkInterval
+	} else if len(c.awaitingTrigger) > 0 {
+		d = parkedMessageCheckInterval
 	}
-	if next := c.later.Next(); !next.IsZero() {
+	if next := c.delayed.Next(); !next.IsZero() {
 		d = min(d, time.Until(next))
 	}
 	trigger.Wait(ctx, written, d)
 }
 
-// schedule handles a message from the log. If hold is set, a message that is due waits for the previous
+// scheduleMessage handles a message from the log. If hold is set, a message that is due waits for the previous
 // process to exit.
-func (c *consumer) schedule(ctx context.Context, e *engine.Entry, hold bool) {
-	delete(c.held, e.Key)
-	delete(c.parked, e.Key)
+func (c *consumer) scheduleMessage(ctx context.Context, e *engine.Entry, hold bool) {
+	delete(c.heldForUpgrade, e.Key)
+	delete(c.awaitingTrigger, e.Key)
 	switch m, err := queue.Decode(e.Value); {
 	case err != nil:
 		c.log.Error("cannot decode message; leaving it in the queue", "function", c.function, "queue", c.queueName, "key", e.Key, "err", err)
 	case m.Due.After(time.Now()):
-		c.later.Add(e.Key, m.Due)
+		c.delayed.Add(e.Key, m.Due)
 	case hold:
-		c.held[e.Key] = m.Due
+		c.heldForUpgrade[e.Key] = m.Due
 	default:
-		c.add(ctx, stored{e.Key, m})
+		c.addToBatch(ctx, storedMessage{e.Key, m})
 	}
 }
 
-// sendDue sends the delayed messages whose time has come.
-func (c *consumer) sendDue(ctx context.Context) {
+// sendDueMessages sends the delayed messages whose time has come.
+func (c *consumer) sendDueMessages(ctx context.Context) {
 	for ctx.Err() == nil && !c.cfg.Resting() {
 		now := time.Now()
-		key, ok := c.later.Take(now)
+		key, ok := c.delayed.Take(now)
 		if !ok {
 			return
 		}
 		e, err := c.cfg.State.Message(ctx, c.function, key)
 		if err != nil {
 			c.log.Warn("cannot read message; retrying", "function", c.function, "queue", c.queueName, "err", err)
-			c.later.Add(key, now.Add(retryInterval))
+			c.delayed.Add(key, now.Add(retryInterval))
 			return
 		}
 		if e == nil { // purged or delivered
@@ -189,20 +189,20 @@ func (c *consumer) sendDue(ctx context.Context) {
 		}
 		// A message that is not due was rewritten, and its new log entry schedules it.
 		if m, err := queue.Decode(e.Value); err == nil && m.Due.UnixMilli() <= now.UnixMilli() {
-			c.add(ctx, stored{key, m})
+			c.addToBatch(ctx, storedMessage{key, m})
 		}
 	}
 }
 
-// add puts a due message into a request. A message that has failed before is sent alone, because it may be
+// addToBatch puts a due message into a request. A message that has failed before is sent alone, because it may be
 // the reason that its batch failed.
-func (c *consumer) add(ctx context.Context, m stored) {
-	t, ok := c.receiver(c.job, c.known, m.Message)
+func (c *consumer) addToBatch(ctx context.Context, m storedMessage) {
+	t, ok := c.triggerForMessage(c.queueID, c.declaredTriggers, m.Message)
 	if !ok {
-		c.remember(c.orphaned, c.job, m.key)
+		c.trackMessageKey(c.orphanedKeys, c.queueID, m.key)
 	}
-	if !ok || !slices.Contains(c.active, t) {
-		c.parked[m.key] = m.Due
+	if !ok || !slices.Contains(c.activeTriggers, t) {
+		c.awaitingTrigger[m.key] = m.Due
 		return
 	}
 	d := triggerset.Delivery{Trigger: t, Query: m.Header.Get(triggerset.HeaderQuery)}
@@ -210,66 +210,66 @@ func (c *consumer) add(ctx context.Context, m stored) {
 		d.Caller = perigee.Region(m.Header.Get(triggerset.HeaderCaller))
 	}
 	if t.Batch <= 1 || m.Tries > 0 {
-		c.start(ctx, request{Delivery: d, messages: []stored{m}})
+		c.startDelivery(ctx, deliveryRequest{Delivery: d, messages: []storedMessage{m}})
 		return
 	}
 	if c.batch.Delivery != d || c.batch.size+len(m.Body) > queue.MaxMessage {
-		c.flush(ctx)
+		c.flushBatch(ctx)
 	}
-	c.batch = request{d, append(c.batch.messages, m), c.batch.size + len(m.Body)}
+	c.batch = deliveryRequest{d, append(c.batch.messages, m), c.batch.size + len(m.Body)}
 	if len(c.batch.messages) >= t.Batch {
-		c.flush(ctx)
+		c.flushBatch(ctx)
 	}
 }
 
-// flush sends the batch, even if it is not full.
-func (c *consumer) flush(ctx context.Context) {
+// flushBatch sends the batch, even if it is not full.
+func (c *consumer) flushBatch(ctx context.Context) {
 	if len(c.batch.messages) > 0 {
-		c.start(ctx, c.batch)
-		c.batch = request{}
+		c.startDelivery(ctx, c.batch)
+		c.batch = deliveryRequest{}
 	}
 }
 
-// start waits for capacity and then delivers a request in the background.
-func (c *consumer) start(ctx context.Context, r request) {
-	done, ok := c.acquire(ctx)
+// startDelivery waits for capacity and then delivers a request in the background.
+func (c *consumer) startDelivery(ctx context.Context, r deliveryRequest) {
+	done, ok := c.acquireDeliverySlot(ctx)
 	if !ok {
 		return
 	}
 	c.refreshTriggers()
-	if slices.Contains(c.active, r.Trigger) && ctx.Err() == nil && !c.cfg.Resting() {
-		c.send(r, done)
+	if slices.Contains(c.activeTriggers, r.Trigger) && ctx.Err() == nil && !c.cfg.Resting() {
+		c.sendAsync(r, done)
 		return
 	}
 	done()
 	for _, m := range r.messages { // a deploy changed the trigger while the request waited
-		c.later.Add(m.key, latest(m.Due, time.Now()))
+		c.delayed.Add(m.key, maxTime(m.Due, time.Now()))
 	}
 }
 
-// acquire takes one of the queue's slots and, if the function sets limits.concurrency, one of the slots
+// acquireDeliverySlot takes one of the queue's slots and, if the function sets limits.concurrency, one of the slots
 // that all its queues share. It fails if ctx is canceled.
-func (c *consumer) acquire(ctx context.Context) (release func(), ok bool) {
+func (c *consumer) acquireDeliverySlot(ctx context.Context) (release func(), ok bool) {
 	select {
-	case c.slots <- struct{}{}:
+	case c.inFlightSemaphore <- struct{}{}:
 	case <-ctx.Done():
 		return nil, false
 	}
 	serving := c.triggers(c.function).Serving
 	if serving == nil || serving.Manifest.Limits.Concurrency <= 0 {
-		return func() { <-c.slots }, true
+		return func() { <-c.inFlightSemaphore }, true
 	}
 	c.mu.Lock()
-	if limit := serving.Manifest.Limits.Concurrency; cap(c.shared.slots) != limit {
-		c.shared.slots = make(chan struct{}, limit)
+	if limit := serving.Manifest.Limits.Concurrency; cap(c.functionQueues.concurrencySemaphore) != limit {
+		c.functionQueues.concurrencySemaphore = make(chan struct{}, limit)
 	}
-	shared := c.shared.slots
+	shared := c.functionQueues.concurrencySemaphore
 	c.mu.Unlock()
 	select {
 	case shared <- struct{}{}:
-		return func() { <-shared; <-c.slots }, true
+		return func() { <-shared; <-c.inFlightSemaphore }, true
 	case <-ctx.Done():
-		<-c.slots
+		<-c.inFlightSemaphore
 		return nil, false
 	}
 }

@@ -23,19 +23,19 @@ import (
 const (
 	// A request that the gateway rejects for lack of capacity keeps its slot and is repeated. Otherwise a
 	// short overload would put the whole backlog into backoff.
-	minOverloadPause = 5 * time.Millisecond
-	maxOverloadPause = 500 * time.Millisecond
-	maxOverloadWait  = time.Minute
+	minOverloadBackoff = 5 * time.Millisecond
+	maxOverloadBackoff = 500 * time.Millisecond
+	maxOverloadWait    = time.Minute
 
 	// Outcomes are written in groups, because each write waits for the disk.
-	groupWindow  = 20 * time.Millisecond
-	maxGroup     = 1000
-	writeTimeout = 5 * time.Second
+	outcomeBatchWindow  = 20 * time.Millisecond
+	maxOutcomeBatchSize = 1000
+	writeTimeout        = 5 * time.Second
 )
 
 // deliver sends one request to the function and records the outcome of each message.
-func (c *consumer) deliver(ctx, life context.Context, r request) {
-	a := c.post(ctx, life, r)
+func (c *consumer) deliver(ctx, life context.Context, r deliveryRequest) {
+	a := c.postWithOverloadRetry(ctx, life, r)
 	if a == nil {
 		return // the next consumer delivers the messages
 	}
@@ -43,7 +43,7 @@ func (c *consumer) deliver(ctx, life context.Context, r request) {
 	var retries map[string]time.Duration
 	if r.Trigger.Batch > 0 && succeeded {
 		var err error
-		if retries, err = parseRetries(a.Body, r.messages); err != nil {
+		if retries, err = parseBatchRetries(a.Body, r.messages); err != nil {
 			c.log.Warn("invalid batch response; treating the batch as failed", "function", c.function, "queue", c.queueName, "err", err)
 			status, succeeded = http.StatusInternalServerError, false
 		}
@@ -54,22 +54,22 @@ func (c *consumer) deliver(ctx, life context.Context, r request) {
 	}
 	for _, m := range r.messages {
 		if delay, ok := retries[m.EventID()]; ok {
-			c.record(m, http.StatusInternalServerError, cmp.Or(delay, after), limit)
+			c.recordOutcome(m, http.StatusInternalServerError, cmp.Or(delay, after), limit)
 		} else {
-			c.record(m, status, after, limit)
+			c.recordOutcome(m, status, after, limit)
 		}
 	}
 }
 
-// post returns the response to a request, or nil if the consumer stopped first.
-func (c *consumer) post(ctx, life context.Context, r request) *trigger.Answer {
-	header, body, err := c.encode(r)
+// postWithOverloadRetry returns the response to a request, or nil if the consumer stopped first.
+func (c *consumer) postWithOverloadRetry(ctx, life context.Context, r deliveryRequest) *trigger.Answer {
+	header, body, err := c.encodeRequest(r)
 	if err != nil { // unexpected: the messages were encoded when they were stored
 		c.log.Error("cannot encode messages", "function", c.function, "queue", c.queueName, "err", err)
 		return nil
 	}
 	life = triggerset.WithDelivery(life, &r.Delivery)
-	for began, pause := time.Now(), minOverloadPause; ; pause = min(2*pause, maxOverloadPause) {
+	for began, pause := time.Now(), minOverloadBackoff; ; pause = min(2*pause, maxOverloadBackoff) {
 		r.Overloaded = false
 		a, err := trigger.Post(life, c.cfg.Serve, c.function, r.Trigger.Where(), r.Trigger.Kind(), header, body)
 		if a.Status == 0 {
@@ -87,8 +87,8 @@ func (c *consumer) post(ctx, life context.Context, r request) *trigger.Answer {
 	}
 }
 
-// encode returns the headers and the body of a request.
-func (c *consumer) encode(r request) (http.Header, []byte, error) {
+// encodeRequest returns the headers and the body of a request.
+func (c *consumer) encodeRequest(r deliveryRequest) (http.Header, []byte, error) {
 	if r.Trigger.Batch == 0 {
 		return r.messages[0].Event(c.function, c.queueName), r.messages[0].Body, nil
 	}
@@ -100,10 +100,10 @@ func (c *consumer) encode(r request) (http.Header, []byte, error) {
 	return http.Header{"Content-Type": {queue.BatchType}}, body, err
 }
 
-// parseRetries returns the IDs that a successful batch response asks to retry, with the requested delays.
+// parseBatchRetries returns the IDs that a successful batch response asks to retry, with the requested delays.
 // A response without a retry list acknowledges every message. A list that cannot be matched to the batch is
 // an error, because ignoring it would delete messages that the function has not processed.
-func parseRetries(body []byte, batch []stored) (map[string]time.Duration, error) {
+func parseBatchRetries(body []byte, batch []storedMessage) (map[string]time.Duration, error) {
 	var response struct{ Retry, Delay json.RawMessage }
 	body = bytes.TrimLeft(body, "\uFEFF \t\r\n")
 	if err := json.Unmarshal(body, &response); err != nil && bytes.HasPrefix(body, []byte("{")) && bytes.Contains(body, []byte(`"retry"`)) {
@@ -147,11 +147,11 @@ func retryAfter(h http.Header) time.Duration {
 	return 0
 }
 
-// record deletes, reschedules or dead-letters a message after an attempt.
-func (c *consumer) record(m stored, status int, after time.Duration, retryLimit int) {
+// recordOutcome deletes, reschedules or dead-letters a message after an attempt.
+func (c *consumer) recordOutcome(m storedMessage, status int, after time.Duration, retryLimit int) {
 	fate := m.After(status, after, retryLimit, time.Now().UTC())
 	if fate == queue.Done {
-		c.outcomes <- &engine.Entry{Key: m.key, Removed: true}
+		c.deliveryOutcomes <- &engine.Entry{Key: m.key, Removed: true}
 		return
 	}
 	value, err := m.Encode()
@@ -160,22 +160,22 @@ func (c *consumer) record(m stored, status int, after time.Duration, retryLimit 
 		return
 	}
 	if fate == queue.Again {
-		c.outcomes <- &engine.Entry{Key: m.key, Value: value}
+		c.deliveryOutcomes <- &engine.Entry{Key: m.key, Value: value}
 		return
 	}
 	c.log.Warn("message dead-lettered; see `perigee queue peek --dead`", "function", c.function, "queue", c.queueName, "id", m.ID, "status", m.Status)
 	// The dead letter is written first, so that a crash in between cannot lose the message.
-	c.outcomes <- &engine.Entry{Key: m.Key(queue.Dead(c.queueName)), Value: value}
-	c.outcomes <- &engine.Entry{Key: m.key, Removed: true, Type: state.Undelivered}
+	c.deliveryOutcomes <- &engine.Entry{Key: m.Key(queue.Dead(c.queueName)), Value: value}
+	c.deliveryOutcomes <- &engine.Entry{Key: m.key, Removed: true, Type: state.Undelivered}
 }
 
 // writeOutcomes stores outcomes until the channel is closed. It retries failed writes until ctx is canceled.
 func (c *consumer) writeOutcomes(ctx, life context.Context) {
-	for e := range c.outcomes {
-		list, full := []*engine.Entry{e}, time.After(groupWindow)
-		for more := true; more && len(list) < maxGroup; {
+	for e := range c.deliveryOutcomes {
+		list, full := []*engine.Entry{e}, time.After(outcomeBatchWindow)
+		for more := true; more && len(list) < maxOutcomeBatchSize; {
 			select {
-			case e, ok := <-c.outcomes:
+			case e, ok := <-c.deliveryOutcomes:
 				if more = ok; ok {
 					list = append(list, e)
 				}
@@ -185,7 +185,7 @@ func (c *consumer) writeOutcomes(ctx, life context.Context) {
 		}
 		for {
 			last := ctx.Err() != nil
-			err := c.settle(life, list)
+			err := c.storeOutcomes(life, list)
 			if err == nil {
 				break
 			}
@@ -198,7 +198,7 @@ func (c *consumer) writeOutcomes(ctx, life context.Context) {
 	}
 }
 
-func (c *consumer) settle(life context.Context, list []*engine.Entry) error {
+func (c *consumer) storeOutcomes(life context.Context, list []*engine.Entry) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(life), writeTimeout)
 	defer cancel()
 	err := c.cfg.State.Settle(ctx, c.function, list)

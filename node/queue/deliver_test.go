@@ -88,12 +88,12 @@ func TestRetryWithEncodedIDs(t *testing.T) {
 }
 
 func TestParseRetries(t *testing.T) {
-	batch := []stored{{Message: &queue.Message{ID: "1"}}}
+	batch := []storedMessage{{Message: &queue.Message{ID: "1"}}}
 	for body, want := range map[string]string{
 		"": "map[]", "ok": "map[]", `[1]`: "map[]", `{"retry":false}`: "map[]", `{"retry":["1"],"delay":{"1":90}}`: "map[1:1m30s]",
 		`{"retry":["2"]}`: "error", `{"retry":[1]}`: "error", `{"retry":true}`: "error", `{"retry":["1`: "error",
 	} {
-		got, err := parseRetries([]byte(body), batch)
+		got, err := parseBatchRetries([]byte(body), batch)
 		if (err != nil) != (want == "error") || err == nil && fmt.Sprint(got) != want {
 			t.Errorf("%s: got %v, %v, want %s", body, got, err, want)
 		}
@@ -227,7 +227,7 @@ func TestRenamedQueues(t *testing.T) {
 			t.Errorf("%s was delivered to %s, want %s", id, got, want)
 		}
 	}
-	if _, err := r.Retry(t.Context(), "digest", "removed", nil); statusOf(err) != http.StatusConflict {
+	if _, err := r.Retry(t.Context(), "digest", "removed", nil); httpStatusForError(err) != http.StatusConflict {
 		t.Errorf("retry without a trigger: %v", err)
 	}
 	w.deploy(perigee.Trigger{Queue: "removed"})
@@ -238,7 +238,7 @@ func TestRenamedQueues(t *testing.T) {
 type slowLog struct{ *state.Service }
 
 func (s slowLog) Since(ctx context.Context, function, prefix string, from uint64) ([]*engine.Entry, uint64, bool, error) {
-	time.Sleep(countTimeout)
+	time.Sleep(messageCountTimeout)
 	return s.Service.Since(ctx, function, prefix, from)
 }
 

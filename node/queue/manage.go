@@ -39,8 +39,8 @@ type Waiting struct {
 	Base64 []byte  `json:"base64,omitempty"` // the body, if it is binary
 }
 
-// countTimeout limits each of the two counting passes of List.
-const countTimeout = 2 * time.Second
+// messageCountTimeout limits each of the two counting passes of List.
+const messageCountTimeout = 2 * time.Second
 
 // List returns the queues of a function, including those of removed triggers that still have messages.
 func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
@@ -57,12 +57,12 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 			of(t.QueueName).Path = t.Where()
 		}
 	}
-	end, more := time.Now().Add(countTimeout), false
-	err := r.scan(ctx, fn.Name, "", func(e *engine.Entry, m *queue.Message) bool {
+	end, more := time.Now().Add(messageCountTimeout), false
+	err := r.scanMessages(ctx, fn.Name, "", func(e *engine.Entry, m *queue.Message) bool {
 		queueName, _, _ := strings.Cut(e.Key, "/")
 		live, dead := queue.Live(queueName)
 		if byName[live] == nil {
-			if t, ok := r.receiver(job{fn.Name, live}, declared, m); ok {
+			if t, ok := r.triggerForMessage(queueID{fn.Name, live}, declared, m); ok {
 				of(live).Path = t.Where()
 			}
 		}
@@ -85,22 +85,22 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 		out = append(out, *s)
 	}
 	if more {
-		r.recount(ctx, out)
+		r.recountFromIndex(ctx, out)
 	}
 	slices.SortFunc(out, func(a, b Status) int { return strings.Compare(a.Queue, b.Queue) })
 	return out
 }
 
-// recount counts queues by the storage's key index after a scan has timed out, so that a large backlog in one
+// recountFromIndex counts queues by the storage's key index after a scan has timed out, so that a large backlog in one
 // queue does not hide the messages of the others. It starts with the queues that seem smallest.
-func (r *Runner) recount(ctx context.Context, list []Status) {
+func (r *Runner) recountFromIndex(ctx context.Context, list []Status) {
 	index, ok := r.cfg.State.(interface {
 		CountMessages(ctx context.Context, function, prefix string) (int, bool, error)
 	})
 	if !ok {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, countTimeout)
+	ctx, cancel := context.WithTimeout(ctx, messageCountTimeout)
 	defer cancel()
 	slices.SortFunc(list, func(a, b Status) int { return a.Waiting + a.Dead - b.Waiting - b.Dead })
 	for i := 0; i < len(list) && ctx.Err() == nil; i++ {
@@ -113,31 +113,31 @@ func (r *Runner) recount(ctx context.Context, list []Status) {
 	}
 }
 
-// checkExists returns an error if a queue has neither a trigger nor any messages.
-func (r *Runner) checkExists(ctx context.Context, function, name string) error {
+// checkQueueExists returns an error if a queue has neither a trigger nor any messages.
+func (r *Runner) checkQueueExists(ctx context.Context, function, name string) error {
 	name, _ = queue.Live(name)
 	if slices.ContainsFunc(r.triggers(function).Declared(), func(t triggerset.Trigger) bool { return t.QueueName == name }) {
 		return nil
 	}
 	for _, name := range []string{name, queue.Dead(name)} {
 		list, err := r.Peek(ctx, function, name, 1)
-		if len(list) > 0 || err != nil && statusOf(err) != http.StatusBadRequest { // 400: the function has no queues
+		if len(list) > 0 || err != nil && httpStatusForError(err) != http.StatusBadRequest { // 400: the function has no queues
 			return err
 		}
 	}
 	return &state.MessageError{Status: http.StatusNotFound, Text: fmt.Sprintf("%s has no queue %q: `perigee queue ls %[1]s` lists its queues", function, name)}
 }
 
-// statusOf returns the HTTP status for an error.
-func statusOf(err error) int {
+// httpStatusForError returns the HTTP status for an error.
+func httpStatusForError(err error) int {
 	if e := (*state.MessageError)(nil); errors.As(err, &e) {
 		return e.Status
 	}
 	return http.StatusInternalServerError
 }
 
-// scan calls f for each message whose key starts with prefix, in write order, until f returns false.
-func (r *Runner) scan(ctx context.Context, function, prefix string, f func(*engine.Entry, *queue.Message) bool) error {
+// scanMessages calls f for each message whose key starts with prefix, in write order, until f returns false.
+func (r *Runner) scanMessages(ctx context.Context, function, prefix string, f func(*engine.Entry, *queue.Message) bool) error {
 	for next, more := uint64(1), true; more; {
 		var list []*engine.Entry
 		var err error
@@ -160,7 +160,7 @@ func (r *Runner) scan(ctx context.Context, function, prefix string, f func(*engi
 // Peek returns up to limit messages from the start of a queue.
 func (r *Runner) Peek(ctx context.Context, function, queueName string, limit int) ([]Waiting, error) {
 	out := []Waiting{}
-	err := r.scan(ctx, function, queue.Prefix(queueName), func(_ *engine.Entry, m *queue.Message) bool {
+	err := r.scanMessages(ctx, function, queue.Prefix(queueName), func(_ *engine.Entry, m *queue.Message) bool {
 		w := Waiting{Message: *m}
 		if utf8.Valid(m.Body) {
 			text := string(m.Body)
@@ -178,8 +178,8 @@ func (r *Runner) Peek(ctx context.Context, function, queueName string, limit int
 // empty, it moves all of them.
 func (r *Runner) Retry(ctx context.Context, function, queueName string, ids []string) (int, error) {
 	declared := r.triggers(function).Declared()
-	return r.rewrite(ctx, function, queue.Dead(queueName), ids, func(e *engine.Entry, m *queue.Message) ([]*engine.Entry, error) {
-		if _, ok := r.receiver(job{function, queueName}, declared, m); !ok {
+	return r.rewriteMessages(ctx, function, queue.Dead(queueName), ids, func(e *engine.Entry, m *queue.Message) ([]*engine.Entry, error) {
+		if _, ok := r.triggerForMessage(queueID{function, queueName}, declared, m); !ok {
 			return nil, &state.MessageError{Status: http.StatusConflict, Text: fmt.Sprintf("no trigger of %s receives messages from the queue %s: deploy the trigger again, then retry", function, queueName)}
 		}
 		m.Tries, m.Due, m.Sent = 0, time.Time{}, time.Now().UTC()
@@ -190,17 +190,17 @@ func (r *Runner) Retry(ctx context.Context, function, queueName string, ids []st
 
 // Purge deletes messages from a queue and returns their number. If ids is empty, it deletes all of them.
 func (r *Runner) Purge(ctx context.Context, function, queueName string, ids []string) (int, error) {
-	return r.rewrite(ctx, function, queueName, ids, func(e *engine.Entry, _ *queue.Message) ([]*engine.Entry, error) {
+	return r.rewriteMessages(ctx, function, queueName, ids, func(e *engine.Entry, _ *queue.Message) ([]*engine.Entry, error) {
 		return []*engine.Entry{{Key: e.Key, Removed: true, Type: state.Undelivered}}, nil
 	})
 }
 
-// rewrite calls f for each selected message and writes the resulting entries in groups.
-func (r *Runner) rewrite(ctx context.Context, function, queueName string, ids []string, f func(*engine.Entry, *queue.Message) ([]*engine.Entry, error)) (n int, err error) {
+// rewriteMessages calls f for each selected message and writes the resulting entries in groups.
+func (r *Runner) rewriteMessages(ctx context.Context, function, queueName string, ids []string, f func(*engine.Entry, *queue.Message) ([]*engine.Entry, error)) (n int, err error) {
 	var list []*engine.Entry
 	began := time.Now()
 	duringScan := func(at time.Time) bool { return at.After(began) && !at.After(time.Now()) } // a future timestamp predates a clock correction
-	failed := r.scan(ctx, function, queue.Prefix(queueName), func(e *engine.Entry, m *queue.Message) bool {
+	failed := r.scanMessages(ctx, function, queue.Prefix(queueName), func(e *engine.Entry, m *queue.Message) bool {
 		named := slices.Contains(ids, m.EventID()) || slices.Contains(ids, cmp.Or(m.Header.Get("Ce-Id"), m.ID))
 		if len(ids) > 0 && !named || duringScan(e.Time) { // skip messages that arrived during the scan
 			return true
@@ -210,7 +210,7 @@ func (r *Runner) rewrite(ctx context.Context, function, queueName string, ids []
 			return false
 		}
 		n++
-		if list = append(list, some...); len(list) >= maxGroup {
+		if list = append(list, some...); len(list) >= maxOutcomeBatchSize {
 			err = r.cfg.State.Settle(ctx, function, list)
 			list = nil
 		}
@@ -227,7 +227,7 @@ type Changed struct {
 	Messages int `json:"messages"`
 }
 
-const maxPeek = 1000
+const maxPeekMessages = 1000
 
 // Manage serves /{function}/{line} on the primary of the function's state. GET with ?limit=N lists messages.
 // POST with ?do=retry or ?do=purge and any number of id parameters changes them. POST without do sends a
@@ -235,12 +235,12 @@ const maxPeek = 1000
 func (r *Runner) Manage(w http.ResponseWriter, in *http.Request) {
 	ctx, function, queueName, q := in.Context(), in.PathValue("function"), in.PathValue("line"), in.URL.Query()
 	var out any
-	err := r.checkExists(ctx, function, queueName)
+	err := r.checkQueueExists(ctx, function, queueName)
 	switch do := q.Get("do"); {
 	case err != nil:
 	case in.Method == http.MethodGet:
 		limit, _ := strconv.Atoi(q.Get("limit"))
-		out, err = r.Peek(ctx, function, queueName, min(max(limit, 1), maxPeek))
+		out, err = r.Peek(ctx, function, queueName, min(max(limit, 1), maxPeekMessages))
 	case do == "retry":
 		var n int
 		n, err = r.Retry(ctx, function, queueName, q["id"])
@@ -250,11 +250,11 @@ func (r *Runner) Manage(w http.ResponseWriter, in *http.Request) {
 		n, err = r.Purge(ctx, function, queueName, q["id"])
 		out = Changed{n}
 	default:
-		copyTo(w, r.accept(in, function, queueName, in.Header.Get(triggerset.HeaderCaller), nil))
+		copyResponse(w, r.acceptMessages(in, function, queueName, in.Header.Get(triggerset.HeaderCaller), nil))
 		return
 	}
 	if err != nil {
-		http.Error(w, err.Error(), statusOf(err))
+		http.Error(w, err.Error(), httpStatusForError(err))
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")

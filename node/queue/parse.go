@@ -19,32 +19,32 @@ import (
 )
 
 const (
-	maxRequest = 4 << 20 // bytes in the body of a request that sends messages
+	maxRequestBytes = 4 << 20 // bytes in the body of a request that sends messages
 
 	// Attributes are delivered as headers, so they have the limits of a client's request headers.
 	maxAttributes     = 128
 	maxAttributeBytes = 48 << 10
 )
 
-func reject(status int, format string, args ...any) error {
+func httpErrorf(status int, format string, args ...any) error {
 	return &state.MessageError{Status: status, Text: fmt.Sprintf(format, args...)}
 }
 
-// readRequest returns the requested delay and the body.
-func readRequest(r *http.Request) (time.Duration, []byte, error) {
+// readDelayAndBody returns the requested delay and the body.
+func readDelayAndBody(r *http.Request) (time.Duration, []byte, error) {
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return 0, nil, reject(http.StatusBadRequest, "invalid query string: %v", err)
+		return 0, nil, httpErrorf(http.StatusBadRequest, "invalid query string: %v", err)
 	}
 	for name, values := range query {
 		if name != "delay" || len(values) > 1 {
-			return 0, nil, reject(http.StatusBadRequest, "unknown or repeated query parameter %.40q: a queue accepts only delay", name)
+			return 0, nil, httpErrorf(http.StatusBadRequest, "unknown or repeated query parameter %.40q: a queue accepts only delay", name)
 		}
 	}
 	var delay perigee.Duration
 	if s := query.Get("delay"); s != "" {
 		if err := delay.UnmarshalText([]byte(s)); err != nil || time.Duration(delay) > queue.MaxDelay {
-			return 0, nil, reject(http.StatusBadRequest, "invalid delay %.20q: use a duration such as 30s, 10m or 24h, up to %dd", s, queue.MaxDelay/(24*time.Hour))
+			return 0, nil, httpErrorf(http.StatusBadRequest, "invalid delay %.20q: use a duration such as 30s, 10m or 24h, up to %dd", s, queue.MaxDelay/(24*time.Hour))
 		}
 	}
 	body, err := readBody(r.Body)
@@ -52,12 +52,12 @@ func readRequest(r *http.Request) (time.Duration, []byte, error) {
 }
 
 func readBody(r io.Reader) ([]byte, error) {
-	body, err := io.ReadAll(io.LimitReader(r, maxRequest+1))
+	body, err := io.ReadAll(io.LimitReader(r, maxRequestBytes+1))
 	if err != nil {
-		return nil, reject(http.StatusBadRequest, "cannot read the request body, so nothing was queued: %v", err)
+		return nil, httpErrorf(http.StatusBadRequest, "cannot read the request body, so nothing was queued: %v", err)
 	}
-	if len(body) > maxRequest {
-		return nil, reject(http.StatusRequestEntityTooLarge, "the request exceeds %d bytes: send fewer messages per request", maxRequest)
+	if len(body) > maxRequestBytes {
+		return nil, httpErrorf(http.StatusRequestEntityTooLarge, "the request exceeds %d bytes: send fewer messages per request", maxRequestBytes)
 	}
 	return body, nil
 }
@@ -74,11 +74,11 @@ func parseMessages(h http.Header, body []byte) ([]Message, error) {
 		for name, values := range m.Header {
 			value := strings.Join(values, ",")
 			if size += len(name) + len(value); !utf8.ValidString(value) {
-				return nil, reject(http.StatusBadRequest, "header %.40s is not valid UTF-8: percent-encode its UTF-8 bytes", name)
+				return nil, httpErrorf(http.StatusBadRequest, "header %.40s is not valid UTF-8: percent-encode its UTF-8 bytes", name)
 			}
 		}
 		if len(m.Header) > maxAttributes || size > maxAttributeBytes {
-			return nil, reject(http.StatusRequestEntityTooLarge, "message %.80q exceeds the limit of %d attributes or %d KiB of attributes: move them into its data", m.ID, maxAttributes, maxAttributeBytes>>10)
+			return nil, httpErrorf(http.StatusRequestEntityTooLarge, "message %.80q exceeds the limit of %d attributes or %d KiB of attributes: move them into its data", m.ID, maxAttributes, maxAttributeBytes>>10)
 		}
 		list[i] = Message{ID: cmp.Or(m.ID, queue.NewID()), Header: m.Header, Body: m.Body}
 	}
@@ -102,7 +102,7 @@ func parseEvents(h http.Header, body []byte) (events []*queue.Message, err error
 		events[0], err = queue.ParseStructured(body)
 	}
 	if err != nil {
-		return nil, reject(http.StatusBadRequest, "%v", err)
+		return nil, httpErrorf(http.StatusBadRequest, "%v", err)
 	}
 	return events, nil
 }
@@ -114,11 +114,11 @@ func decompress(encoding string, body []byte) ([]byte, error) {
 	case "gzip":
 		r, err := gzip.NewReader(bytes.NewReader(body))
 		if err != nil {
-			return nil, reject(http.StatusBadRequest, "invalid gzip body: %v", err)
+			return nil, httpErrorf(http.StatusBadRequest, "invalid gzip body: %v", err)
 		}
 		return readBody(r)
 	}
-	return nil, reject(http.StatusUnsupportedMediaType, "unsupported Content-Encoding %.20q: send JSON events uncompressed or with gzip", encoding)
+	return nil, httpErrorf(http.StatusUnsupportedMediaType, "unsupported Content-Encoding %.20q: send JSON events uncompressed or with gzip", encoding)
 }
 
 // eventHeaders returns the request headers that are stored with a message.

@@ -54,15 +54,15 @@ type Runner struct {
 	cfg Config
 	log *slog.Logger
 
-	mu        sync.Mutex // guards the maps, and the fields of functionQueues
-	functions map[string]*functionQueues
-	dead      map[job][]string // keys of recent dead letters; the slices are append-only
-	orphaned  map[job][]string // likewise for messages that no trigger receives
+	mu             sync.Mutex // guards the maps, and the fields of functionQueues
+	functions      map[string]*functionQueues
+	deadLetterKeys map[queueID][]string // keys of recent dead letters; the slices are append-only
+	orphanedKeys   map[queueID][]string // likewise for messages that no trigger receives
 }
 
 // New returns a Runner. It starts nothing.
 func New(c Config) *Runner {
-	return &Runner{cfg: c, log: cmp.Or(c.Logger, slog.Default()), dead: map[job][]string{}, orphaned: map[job][]string{}}
+	return &Runner{cfg: c, log: cmp.Or(c.Logger, slog.Default()), deadLetterKeys: map[queueID][]string{}, orphanedKeys: map[queueID][]string{}}
 }
 
 // Message is a message to enqueue.
@@ -98,15 +98,15 @@ func (r *Runner) Send(ctx context.Context, function, queueName string, list ...M
 
 const retryInterval = time.Second // after an error
 
-// job identifies a queue that this node consumes. The job with an empty queue name discovers the function's
+// queueID identifies a queue that this node consumes. The job with an empty queue name discovers the function's
 // other queues.
-type job struct{ function, queueName string }
+type queueID struct{ function, queueName string }
 
 // Run delivers the messages of the functions whose primary is this node, until ctx is canceled.
 func (r *Runner) Run(ctx context.Context) error {
-	trigger.Follow(ctx, r.cfg.Watch(ctx), r.jobs, func(following context.Context, j job, f *functionQueues) {
+	trigger.Follow(ctx, r.cfg.Watch(ctx), r.queuesToConsume, func(following context.Context, j queueID, f *functionQueues) {
 		if j.queueName == "" {
-			r.discover(following, j.function, f)
+			r.discoverStoredQueues(following, j.function, f)
 		} else {
 			newConsumer(r, j, f).run(following, ctx)
 		}

@@ -15,13 +15,13 @@ import (
 type functionQueues struct {
 	// names includes the queues of removed triggers, whose messages may belong to a renamed trigger.
 	names map[string]bool
-	// slots is a semaphore of the size of limits.concurrency.
-	slots chan struct{}
+	// concurrencySemaphore is a semaphore of the size of limits.concurrency.
+	concurrencySemaphore chan struct{}
 }
 
-// jobs returns the jobs of the functions whose primary is this node.
-func (r *Runner) jobs() map[job]*functionQueues {
-	jobs, functions := map[job]*functionQueues{}, map[string]*functionQueues{}
+// queuesToConsume returns the jobs of the functions whose primary is this node.
+func (r *Runner) queuesToConsume() map[queueID]*functionQueues {
+	jobs, functions := map[queueID]*functionQueues{}, map[string]*functionQueues{}
 	if r.cfg.Resting() {
 		return jobs
 	}
@@ -45,16 +45,16 @@ func (r *Runner) jobs() map[job]*functionQueues {
 			f.names[t.QueueName] = true
 		}
 		for name := range f.names {
-			jobs[job{function, name}] = f
+			jobs[queueID{function, name}] = f
 		}
 	}
 	r.functions = functions
 	return jobs
 }
 
-// discover scans the stored messages once for queues that earlier revisions left behind. It then waits for
+// discoverStoredQueues scans the stored messages once for queues that earlier revisions left behind. It then waits for
 // ctx, so that the job is not restarted.
-func (r *Runner) discover(ctx context.Context, function string, f *functionQueues) {
+func (r *Runner) discoverStoredQueues(ctx context.Context, function string, f *functionQueues) {
 	for from := uint64(1); ctx.Err() == nil; {
 		list, next, more, err := r.cfg.State.Since(ctx, function, "", from)
 		if err != nil { // the consumers log it
@@ -74,9 +74,9 @@ func (r *Runner) discover(ctx context.Context, function string, f *functionQueue
 	}
 }
 
-// receiver returns the trigger that receives a message. That is the trigger which owns the queue or, if
+// triggerForMessage returns the trigger that receives a message. That is the trigger which owns the queue or, if
 // there is none, the same trigger under its new queue name.
-func (r *Runner) receiver(j job, triggers []triggerset.Trigger, m *queue.Message) (triggerset.Trigger, bool) {
+func (r *Runner) triggerForMessage(j queueID, triggers []triggerset.Trigger, m *queue.Message) (triggerset.Trigger, bool) {
 	for _, t := range triggers {
 		if t.QueueName == j.queueName {
 			return t, true

@@ -19,9 +19,9 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// hostSuffix ends the host name of a queue: <queue>.queue.internal for a function's own queue, and
+// queueHostSuffix ends the host name of a queue: <queue>.queue.internal for a function's own queue, and
 // <queue>.<function>.queue.internal for another function's.
-const hostSuffix = ".queue.internal"
+const queueHostSuffix = ".queue.internal"
 
 // guestTransport intercepts the queue requests of one revision.
 type guestTransport struct {
@@ -41,7 +41,7 @@ func (g *guestTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.URL == nil || r.URL.Scheme != "http" {
 		return g.next.RoundTrip(r)
 	}
-	name, ok := strings.CutSuffix(strings.ToLower(r.URL.Host), hostSuffix)
+	name, ok := strings.CutSuffix(strings.ToLower(r.URL.Host), queueHostSuffix)
 	if !ok {
 		return g.next.RoundTrip(r)
 	}
@@ -50,18 +50,18 @@ func (g *guestTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	defer r.Body.Close()
 	name, function, other := strings.Cut(name, ".")
-	if other && !g.mayCall(function) {
+	if other && !g.mayCallFunction(function) {
 		return textResponse(r, http.StatusForbidden, fmt.Sprintf(`%s may not send to %s: list "fn:%[2]s" under outbound in its perigee.toml`, g.manifest.Name, function)), nil
 	}
-	resp := g.runner.accept(r, cmp.Or(function, g.manifest.Name), name, "", g.manifest)
+	resp := g.runner.acceptMessages(r, cmp.Or(function, g.manifest.Name), name, "", g.manifest)
 	if r.Context().Err() != nil {
 		return nil, context.Cause(r.Context())
 	}
 	return resp, nil
 }
 
-// mayCall reports whether the function may send requests to another one.
-func (g *guestTransport) mayCall(function string) bool {
+// mayCallFunction reports whether the function may send requests to another one.
+func (g *guestTransport) mayCallFunction(function string) bool {
 	return slices.ContainsFunc(g.manifest.Outbound, func(s string) bool {
 		rule, err := origin.ParseRule(s)
 		return err == nil && rule.Scheme == origin.Function && rule.Host == function
@@ -70,12 +70,12 @@ func (g *guestTransport) mayCall(function string) bool {
 
 // Accept handles a request that posts messages to a function's queue.
 func (r *Runner) Accept(in *http.Request, function, name string) *http.Response {
-	return r.accept(in, function, name, "", nil)
+	return r.acceptMessages(in, function, name, "", nil)
 }
 
-// accept implements Accept. caller is the region of an external sender. sender is the manifest of a sending
+// acceptMessages implements Accept. caller is the region of an external sender. sender is the manifest of a sending
 // revision, which can use its own queues at any stage of a rollout.
-func (r *Runner) accept(in *http.Request, function, name, caller string, sender *perigee.Manifest) *http.Response {
+func (r *Runner) acceptMessages(in *http.Request, function, name, caller string, sender *perigee.Manifest) *http.Response {
 	if in.Method != http.MethodPost {
 		return textResponse(in, http.StatusMethodNotAllowed, "method not allowed: use POST to send a message")
 	}
@@ -86,7 +86,7 @@ func (r *Runner) accept(in *http.Request, function, name, caller string, sender 
 	if name == "" || !slices.ContainsFunc(declared, func(t triggerset.Trigger) bool { return t.Queue == name }) {
 		return textResponse(in, http.StatusNotFound, fmt.Sprintf("%s has no queue %q: add an [[on]] table with queue = %[2]q to its perigee.toml", function, name))
 	}
-	delay, body, err := readRequest(in)
+	delay, body, err := readDelayAndBody(in)
 	var list []Message
 	if err == nil {
 		list, err = parseMessages(in.Header, body)
@@ -101,9 +101,9 @@ func (r *Runner) accept(in *http.Request, function, name, caller string, sender 
 		err = r.Send(in.Context(), function, name, list...)
 	}
 	if err != nil {
-		status := statusOf(err)
+		status := httpStatusForError(err)
 		if h, _ := state.Home(r.cfg.View(), function); status == http.StatusForbidden && h != nil && h.Node != r.cfg.Self {
-			if resp, err := r.forward(in, h.Node, function, name, caller, body); err == nil { // placement rules keep this node from accessing the state itself
+			if resp, err := r.forwardToNode(in, h.Node, function, name, caller, body); err == nil { // placement rules keep this node from accessing the state itself
 				return resp
 			}
 		}
@@ -136,7 +136,7 @@ func (r *Runner) AcceptKey(in *http.Request, function, name string) *http.Respon
 	digest := queue.DigestOf(key)
 	for _, want := range digests {
 		if subtle.ConstantTimeCompare([]byte(digest), []byte(want)) == 1 {
-			return r.accept(in, function, name, in.Header.Get(triggerset.HeaderCaller), nil)
+			return r.acceptMessages(in, function, name, in.Header.Get(triggerset.HeaderCaller), nil)
 		}
 	}
 	resp := textResponse(in, http.StatusUnauthorized, "missing or invalid queue key: send the header Authorization: Bearer KEY")
@@ -144,8 +144,8 @@ func (r *Runner) AcceptKey(in *http.Request, function, name string) *http.Respon
 	return resp
 }
 
-// forward sends a request, whose body has already been read, to another node.
-func (r *Runner) forward(in *http.Request, to perigee.NodeID, function, name, caller string, body []byte) (*http.Response, error) {
+// forwardToNode sends a request, whose body has already been read, to another node.
+func (r *Runner) forwardToNode(in *http.Request, to perigee.NodeID, function, name, caller string, body []byte) (*http.Response, error) {
 	out, err := http.NewRequestWithContext(in.Context(), http.MethodPost, "http://perigee/queue/"+function+"/"+name+"?"+in.URL.RawQuery, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
@@ -157,7 +157,7 @@ func (r *Runner) forward(in *http.Request, to perigee.NodeID, function, name, ca
 	return r.cfg.Control(to).RoundTrip(out)
 }
 
-func copyTo(w http.ResponseWriter, resp *http.Response) {
+func copyResponse(w http.ResponseWriter, resp *http.Response) {
 	defer resp.Body.Close()
 	for name, values := range resp.Header {
 		w.Header()[name] = values
