@@ -173,12 +173,12 @@ func (n *Node) serveDeploy(w http.ResponseWriter, r *http.Request) {
 	body := control.PacedReader(w, r, time.Now().Add(deploy.Timeout))
 	revision, err := admin.ReadFrame(body)
 	if err != nil {
-		writeJSONError(w, http.StatusBadRequest, fmt.Errorf("read the revision: %w", err))
+		writeJSONError(w, http.StatusBadRequest, fmt.Errorf("read the revision record: %w", err))
 		return
 	}
 	pointer, err := admin.ReadFrame(body)
 	if err != nil {
-		writeJSONError(w, http.StatusBadRequest, fmt.Errorf("read the pointer: %w", err))
+		writeJSONError(w, http.StatusBadRequest, fmt.Errorf("read the live-revision pointer record: %w", err))
 		return
 	}
 	// Progress events are streamed while the bundle is still being uploaded.

@@ -191,7 +191,7 @@ func TestAdminAPI(t *testing.T) {
 		{"POST", "/v1/records", bytes.Repeat(frame(nil), maxRecordsPerRequest+1), 409, "more than 64"},
 		{"POST", "/v1/records", frame(stranger), 403, "not known"},
 		{"POST", "/v1/deploy", []byte{0, 0, 0, 9}, 400, "read the revision"},
-		{"POST", "/v1/deploy", frame(stranger), 400, "read the pointer"},
+		{"POST", "/v1/deploy", frame(stranger), 400, "read the live-revision pointer"},
 		{"GET", "/v1/none", nil, 404, ""},
 		{"DELETE", "/v1/status", nil, 405, ""},
 	} {

@@ -75,7 +75,7 @@ func (d *clientLatencies) run(ctx context.Context) error {
 // refresh rebuilds the table from scratch, which drops the measurements of gateways that are down.
 func (d *clientLatencies) refresh(ctx context.Context) {
 	table := map[netip.Prefix]map[perigee.Region]time.Duration{}
-	var mu sync.Mutex // guards table
+	var mu sync.Mutex // guards the local variable table
 	var wg sync.WaitGroup
 	slots := make(chan struct{}, maxConcurrentLatencyPolls)
 	for id, p := range d.view().Observed.Nodes {

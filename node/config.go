@@ -94,7 +94,7 @@ func (c Config) withDefaults() (Config, error) {
 		return c, errors.New("node: Dir is empty: set it to the data directory")
 	}
 	if c.DrainTimeout < 0 {
-		return c, fmt.Errorf("node: DrainTimeout is %v: want 0 or more", c.DrainTimeout)
+		return c, fmt.Errorf("node: invalid DrainTimeout %v: must not be negative", c.DrainTimeout)
 	}
 	if c.Listen == "" {
 		c.Listen = defaultMeshAddr
@@ -109,13 +109,13 @@ func (c Config) withDefaults() (Config, error) {
 		c.MemoryBudget = machineMemory() / 2 // 0 if unknown, which selects the runtime's default
 	}
 	if c.DiskReserve < 0 {
-		return c, fmt.Errorf("node: DiskReserve is %s: want 0 or more", c.DiskReserve)
+		return c, fmt.Errorf("node: invalid DiskReserve %s: must not be negative", c.DiskReserve)
 	}
 	if c.DiskReserve == 0 {
 		c.DiskReserve = worker.DefaultReserve
 	}
 	if c.Trial < 0 {
-		return c, fmt.Errorf("node: Trial is %v: want 0 or more", c.Trial)
+		return c, fmt.Errorf("node: invalid Trial (canary duration) %v: must not be negative", c.Trial)
 	}
 	if c.Trial == 0 {
 		c.Trial = worker.DefaultTrial

@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-const primaryQueryTimeout = 10 * time.Second // for the primary to list schedules or queues
+const primaryQueryTimeout = 10 * time.Second // timeout for the primary to list schedules or queues
 
 // initCron creates the schedule runner and its control route.
 func (n *Node) initCron(mux *http.ServeMux) {

@@ -33,7 +33,7 @@ func (n *Node) serveExplain(r *http.Request) (any, error) {
 	case id != "":
 		at, err := n.lookupPeer(v, id)
 		if err != nil {
-			return nil, fmt.Errorf("at: %w", err)
+			return nil, fmt.Errorf("invalid entry node (--at): %w", err)
 		}
 		entry, away = at.ID, perigee.Duration(placement.Away(v, from.region, at))
 	case entry == "":
@@ -42,7 +42,7 @@ func (n *Node) serveExplain(r *http.Request) (any, error) {
 			return nil, fmt.Errorf("no node is in service")
 		}
 		if self := v.Observed.Nodes[n.ID()]; self.Region == v.Observed.Nodes[id].Region && self.Routable() {
-			id = n.ID() // equally near, and saves a request
+			id = n.ID() // this node is equally near, and using it saves a request
 		}
 		entry, away = id, perigee.Duration(d)
 	}
@@ -138,7 +138,7 @@ func (n *Node) parseClientLocation(v *perigee.View, text string) (clientLocation
 	if id, ok := strings.CutPrefix(text, "node:"); ok {
 		p, err := n.lookupPeer(v, perigee.NodeID(id))
 		if err != nil {
-			return clientLocation{}, fmt.Errorf("from: %w", err)
+			return clientLocation{}, fmt.Errorf("invalid client location (--from): %w", err)
 		}
 		return clientLocation{region: p.Region, node: p.ID}, nil
 	}
@@ -176,11 +176,11 @@ func (n *Node) serveWhatIf(r *http.Request) (any, error) {
 	v := n.View()
 	c := placement.Change{Lose: ask.Lose, Add: ask.Add, Rate: ask.Rate}
 	if ask.Rate < 0 {
-		return nil, fmt.Errorf("rate = %v: use a factor above 0, like 2", ask.Rate)
+		return nil, fmt.Errorf("invalid rate %v: use a factor above 0, like 2", ask.Rate)
 	}
 	for _, a := range ask.Add {
 		if a.Nodes < 1 || a.Nodes > 1000 {
-			return nil, fmt.Errorf("add %d nodes in %s: use 1 to 1000", a.Nodes, a.Region)
+			return nil, fmt.Errorf("cannot simulate adding %d nodes in %s: the number must be between 1 and 1000", a.Nodes, a.Region)
 		}
 	}
 	if m := ask.Manifest; m != nil {

@@ -20,7 +20,7 @@ func (n *Node) serveInvoke(w http.ResponseWriter, r *http.Request, rest string) 
 	escaped, path, found := strings.Cut(rest, "/")
 	name, err := url.PathUnescape(escaped)
 	if err != nil || !found {
-		writeJSONError(w, http.StatusBadRequest, fmt.Errorf("invoke: want %s<function>/<path>", admin.InvokePath))
+		writeJSONError(w, http.StatusBadRequest, fmt.Errorf("invoke: invalid request path: expected %s<function>/<path>", admin.InvokePath))
 		return
 	}
 	if kind := r.Header.Get(edgeproxy.HeaderTrigger); kind != "" {
@@ -48,7 +48,7 @@ func (n *Node) serveWithFunction(w http.ResponseWriter, r *http.Request, name, p
 	n.serveTarget(w, r, edgeproxy.Target{Function: name}, path)
 }
 
-// serveTrigger is serveAs for schedules and queues. It runs only a revision that declares the trigger.
+// serveTrigger is serveWithFunction for schedules and queues. It runs only a revision that declares the trigger.
 func (n *Node) serveTrigger(w http.ResponseWriter, r *http.Request, name, path string) {
 	d := triggerset.DeliveryFrom(r.Context())
 	r.URL.RawQuery = d.Query

@@ -81,7 +81,7 @@ func stateUnavailableWarning(v *perigee.View, fn *perigee.Function) string {
 	case isNodeUp(v, h.Node):
 		return ""
 	}
-	text := fmt.Sprintf("the state of %s is unavailable because its home %s is down: start %s", fn.Name, h.Node, h.Node)
+	text := fmt.Sprintf("the state of %s is unavailable because its primary %s is down: start %s", fn.Name, h.Node, h.Node)
 	if isNodeUp(v, h.Standby) {
 		return text + fmt.Sprintf(", or fail over to %s with `perigee state promote %s`", h.Standby, fn.Name)
 	}

@@ -86,7 +86,7 @@ func (n *Node) bundleAvailable(v *perigee.View, rev *perigee.Revision) bool {
 			return true
 		}
 	}
-	return n.bundleStore.Has(rev.Bundle) && state.Allows(v, rev.Manifest.Name, n.Claims()) == nil // another function may have the same bundle
+	return n.bundleStore.Has(rev.Bundle) && state.Allows(v, rev.Manifest.Name, n.Claims()) == nil // a stored bundle may belong to another function, so check the placement too
 }
 
 // bundleAwaitsRestore reports whether a revision's bundle may still have to come from a backup, which can take days.

@@ -17,7 +17,7 @@ const (
 	drainPropagationDelay      = 500 * time.Millisecond // time for peers to learn that this node is draining
 	replicaHandoffTimeout      = 10 * time.Second       // time for peers to take over data that only this node has
 	leaveBroadcastTimeout      = 2 * time.Second        // time for peers to receive the leave message
-	leaveTimeoutWithoutPeers   = 200 * time.Millisecond // replaces leaveTime when all peers are also leaving
+	leaveTimeoutWithoutPeers   = 200 * time.Millisecond // replaces leaveBroadcastTimeout when all peers are also leaving
 	loadReportInterval         = time.Second
 	trafficReportInterval      = 10 * time.Second       // interval between traffic reports, except after a spike; routing does not use them
 	removedNodeDisconnectDelay = 300 * time.Millisecond // time for a removed node to learn of its removal before it is disconnected
@@ -149,7 +149,7 @@ func (n *Node) drain(ctx context.Context) {
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.leaveTimeout())
 	defer cancel()
 	if err := n.gossip.Leave(last); err != nil {
-		n.log.Debug("leave", "err", err)
+		n.log.Debug("failed to announce that this node is leaving the cluster", "err", err)
 	}
 	n.log.Info("drained", "dur", time.Since(began))
 }
@@ -191,7 +191,7 @@ func (n *Node) watchView(ctx context.Context) error {
 	tick := time.NewTicker(loadReportInterval)
 	defer tick.Stop()
 	desired, governing := n.View().Desired, n.gossip.Governing()
-	var told time.Time
+	var lastTrafficReport time.Time
 	cut := time.NewTimer(0) // fires immediately, in case a node was removed before startup
 	defer cut.Stop()
 	for {
@@ -205,13 +205,13 @@ func (n *Node) watchView(ctx context.Context) error {
 		case <-tick.C:
 			load, now := n.totalLoad(), time.Now()
 			traffic, sudden := n.replicator.Traffic(n.proxy.Asked(), now)
-			tell := sudden || now.Sub(told) >= trafficReportInterval
-			if tell {
-				told = now
+			reportTraffic := sudden || now.Sub(lastTrafficReport) >= trafficReportInterval
+			if reportTraffic {
+				lastTrafficReport = now
 			}
 			n.gossip.SetRow(func(r *perigee.Row) {
 				r.Load = load
-				if tell {
+				if reportTraffic {
 					r.Traffic = traffic
 				}
 			})

@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	firstScrubDelay     = 10 * time.Minute // delay after startup
+	firstScrubDelay     = 10 * time.Minute // delay between startup and the first scrub
 	scrubInterval       = 24 * time.Hour   // interval between scrubs
 	scrubBytesPerSecond = 8 << 20          // bundle bytes read per second
 )
@@ -43,5 +43,5 @@ func (n *Node) scrub(ctx context.Context) {
 		n.corruptFiles.Add(1)
 		n.log.Warn("bundle was corrupt on disk and will be downloaded again if needed", "digest", d)
 	}
-	n.log.Info("disk scrubbed", "rotten", len(rotten), "dur", time.Since(began))
+	n.log.Info("finished verifying the files on disk", "rotten", len(rotten), "dur", time.Since(began))
 }

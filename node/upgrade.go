@@ -27,8 +27,8 @@ import (
 const (
 	programCheckTimeout     = 30 * time.Second // timeout for running the new program with --check
 	successorPrepareTimeout = 30 * time.Second // timeout for the new process to open its ports and files
-	// The new process has loadStall to load each function, because a new engine must recompile it and the machine may
-	// be busy. An older version that does not report progress has legacyReadyTimeout in total.
+	// The new process has functionLoadTimeout to load each function, because a new engine must recompile it and the
+	// machine may be busy. An older version that does not report progress has legacyReadyTimeout in total.
 	functionLoadTimeout = 5 * time.Minute
 	legacyReadyTimeout  = 15 * time.Minute
 	// legacyTakeoverDeadline is when this process takes over, even with functions still unloaded, if the previous process
@@ -50,7 +50,7 @@ const (
 	socketHTTP   = "http"
 	socketHealth = "admin_http"
 	socketAdmin  = "admin_socket"
-	socketDNS    = "dns" // not passed on
+	socketDNS    = "dns" // not inherited: the new process opens the DNS port itself
 )
 
 // upgradeState is the upgrade progress that the status API reports.
@@ -90,10 +90,10 @@ func (u *upgradeState) markPredecessorNotified() {
 	u.predecessorNotified = true
 }
 
-func (u *upgradeState) setPredecessorRunning(after bool) {
+func (u *upgradeState) setPredecessorRunning(running bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.predecessorRunning = after
+	u.predecessorRunning = running
 }
 
 func (u *upgradeState) begin() error {
@@ -109,7 +109,7 @@ func (u *upgradeState) begin() error {
 // serveUpgrade is restricted to the admin socket, because choosing the program to run gives full control of the
 // machine.
 func (n *Node) serveUpgrade(r *http.Request) (any, error) {
-	if _, far := peerlink.PersonFrom(r.Context()); far {
+	if _, remote := peerlink.PersonFrom(r.Context()); remote {
 		return nil, errRemoteUpgrade
 	}
 	return struct{}{}, n.Upgrade(r.Context(), r.URL.Query().Get("program"))
@@ -160,8 +160,8 @@ func (n *Node) checkUpgradeProgram(ctx context.Context, program string) error {
 	if err == nil {
 		return nil
 	}
-	if says := bytes.TrimSpace(out[:min(len(out), maxErrorOutputBytes)]); len(says) > 0 {
-		err = fmt.Errorf("%w: %s", err, says)
+	if output := bytes.TrimSpace(out[:min(len(out), maxErrorOutputBytes)]); len(output) > 0 {
+		err = fmt.Errorf("%w: %s", err, output)
 	}
 	return fmt.Errorf("upgrade: %s would not start, so nothing was changed: %w", program, err)
 }
@@ -284,7 +284,7 @@ func (n *Node) closeSharedSockets(siblings []net.PacketConn) {
 	closeAll(siblings)
 	for _, c := range []net.PacketConn{n.cfg.Socket, n.cfg.OnHTTP3} {
 		if c != nil {
-			_ = handover.Alone(c) // at worst another node can share the port
+			_ = handover.Alone(c) // if this fails, SO_REUSEPORT stays set, which lets another node bind the port
 		}
 	}
 }
@@ -297,9 +297,9 @@ func closeAll(conns []net.PacketConn) {
 
 // releaseDataDir stops everything except request handling and releases the data directory. All later writes to the directory
 // fail, including those of operations that started earlier.
-func (n *Node) releaseDataDir(inner []runningComponent, heir *handover.Successor) {
+func (n *Node) releaseDataDir(inner []runningComponent, successor *handover.Successor) {
 	n.handedOver.Store(true)
-	n.adminSocket.GiveUp(heir.Tells()) // older versions do not inherit the admin socket
+	n.adminSocket.GiveUp(successor.Tells()) // older versions do not inherit the admin socket
 	ctx, cancel := context.WithTimeout(context.Background(), pendingWriteTimeout)
 	defer cancel()
 	n.pendingWrites.Stop(ctx)
@@ -315,7 +315,7 @@ func (n *Node) releaseDataDir(inner []runningComponent, heir *handover.Successor
 // activateSuccessor lets a successor open the directory, and waits until it is ready.
 func (n *Node) activateSuccessor(ctx context.Context, s *handover.Successor) error {
 	defer context.AfterFunc(ctx, func() { s.End(successorExitTimeout) })()
-	if err := handover.Steer(n.cfg.Socket, handover.Steering{Mark: s.Mark}); err != nil { // the successor is now the member
+	if err := handover.Steer(n.cfg.Socket, handover.Steering{Mark: s.Mark}); err != nil { // mesh packets now go to the successor
 		return err
 	}
 	if err := s.Go(); err != nil {
@@ -395,7 +395,7 @@ func (n *Node) awaitTakeover(ctx, failed context.Context) bool {
 	}
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
-	var told time.Time
+	var lastReport time.Time
 	for why := ""; ; {
 		err := n.checkReady()
 		if err == nil {
@@ -405,8 +405,8 @@ func (n *Node) awaitTakeover(ctx, failed context.Context) bool {
 			why = s
 			n.log.Debug("not ready to take over", "err", err)
 		}
-		if time.Since(told) > time.Second {
-			told = time.Now()
+		if time.Since(lastReport) > time.Second {
+			lastReport = time.Now()
 			done, of, _ := n.countLoadedFunctions(n.View())
 			_ = p.Loading(done, of) // the previous process may have exited
 		}

@@ -66,7 +66,7 @@ func (n *Node) memberWarnings(now time.Time) (out []string) {
 		}
 	}
 	if len(members) > 1 && up == 0 {
-		out = append(out, "no other member answers at its last known address: start the other nodes; if their addresses changed, add peers = [\"IP:PORT\"] to node.toml and restart this node")
+		out = append(out, "no other node responds at its last known address: start the other nodes; if their addresses changed, add peers = [\"IP:PORT\"] to node.toml and restart this node")
 	}
 	if len(signers) > 0 && signersUp == 0 {
 		out = append(out, fmt.Sprintf("no signer is up: nodes cannot join, and node certificates expire within 30 days: start one of %s; if all are lost, recreate the cluster with `perigee backup` and `perigee restore`", strings.Join(signers, ", ")))

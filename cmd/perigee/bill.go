@@ -101,7 +101,7 @@ func parseMonth(s string) (time.Time, error) {
 }
 
 func printBill(b *bill.Bill, w io.Writer) error {
-	out := newTable("ACCOUNT", "FUNCTION", "REGION", "OF", "QUANTITY", "PRICE", b.Currency)
+	out := newTable("ACCOUNT", "FUNCTION", "REGION", "RESOURCE", "QUANTITY", "PRICE", b.Currency)
 	out.emptyMessage = "no usage in " + b.From.Format("January 2006")
 	for i := range b.Lines {
 		l := &b.Lines[i]

@@ -24,7 +24,7 @@ func newBudget(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out := newTable("BUDGET", "MONTH", "AMOUNT", "SPENT", "%", "THEN")
+			out := newTable("BUDGET", "MONTH", "AMOUNT", "SPENT", "%", "WHEN EXCEEDED")
 			out.emptyMessage = "no budgets are visible to this key"
 			for _, s := range states {
 				amount := s.Terms.Amount.Float()

@@ -63,10 +63,10 @@ func buildComponent(ctx context.Context, file string, cmd *cobra.Command) ([]byt
 		return nil, err
 	}
 	files := engine.InMemory(p.Files)
-	said := &strings.Builder{}
-	wasm, err := snapshot.Take(ctx, e, engine.Files(files, nil), said)
+	output := &strings.Builder{}
+	wasm, err := snapshot.Take(ctx, e, engine.Files(files, nil), output)
 	places := engine.Places(files)
-	for line := range strings.Lines(said.String()) {
+	for line := range strings.Lines(output.String()) {
 		fmt.Fprint(cmd.ErrOrStderr(), places(line))
 	}
 	if ctx.Err() != nil {

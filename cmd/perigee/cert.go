@@ -49,7 +49,7 @@ func newCertLs(t *clusterTarget) *cobra.Command {
 func formatTimeLeft(d time.Duration) string {
 	switch {
 	case d < 0:
-		return "over"
+		return "expired"
 	case d < 48*time.Hour:
 		return d.Round(time.Minute).String()
 	}

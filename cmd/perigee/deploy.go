@@ -128,7 +128,7 @@ func buildBundle(ctx context.Context, path string, o project.Options, build bool
 	return buildBundleWith(ctx, path, o, build, stderr, func(program *source.Program) error { return compilePython(ctx, program, o.Dev, stderr) })
 }
 
-// buildBundleWith is pack with a custom last step for a source program, which may be nil.
+// buildBundleWith is buildBundle with a custom last step for a source program, which may be nil.
 func buildBundleWith(ctx context.Context, path string, o project.Options, build bool, stderr io.Writer, finish func(*source.Program) error) (*project.Project, *bundle.Archive, error) {
 	p, err := project.Load(path, o)
 	if err != nil {
@@ -286,21 +286,21 @@ func reportDeploy(t *clusterTarget, cmd *cobra.Command, d node.Deployed, s *node
 			fmt.Fprintf(w, "try it from here: perigee invoke %s\n", s.Name)
 		}
 	}
-	var amiss []string
+	var problems []string
 	if s.Live.ID != d.Revision {
-		amiss = append(amiss, fmt.Sprintf("revision %s of key %s was deployed at the same time and won: deploy again to replace it", s.Live.ID, s.Live.Author))
+		problems = append(problems, fmt.Sprintf("revision %s of key %s was deployed at the same time and won: deploy again to replace it", s.Live.ID, s.Live.Author))
 	} else if rolloutStopped(s, d.Revision) {
-		amiss = append(amiss, fmt.Sprintf("the rollout %s; `perigee logs %s` has details; fix the problem and deploy "+
+		problems = append(problems, fmt.Sprintf("the rollout %s; `perigee logs %s` has details; fix the problem and deploy "+
 			"again, or run it anyway with `perigee promote %s %s --rollout all`", s.Rollout.Text(), s.Name, s.Name, d.Revision))
 	} else if !wait.satisfied(s) && wait.timeout > 0 {
-		amiss = append(amiss, fmt.Sprintf("not warm %s after %v (%s): the rollout continues in the background, and "+
+		problems = append(problems, fmt.Sprintf("not warm %s after %v (%s): the rollout continues in the background, and "+
 			"`perigee show %s` shows the progress", wait, wait.timeout, formatReplicaReadiness(s), s.Name))
 	}
 	for _, r := range s.Contested {
-		amiss = append(amiss, fmt.Sprintf("%s%s belongs to function %s, which claimed it first: choose another host or path", r.Route.Host, r.Route.Path, r.Owner))
+		problems = append(problems, fmt.Sprintf("%s%s belongs to function %s, which claimed it first: choose another host or path", r.Route.Host, r.Route.Path, r.Owner))
 	}
-	if len(amiss) > 0 {
-		return errors.New(s.Name + ": " + strings.Join(amiss, "; "))
+	if len(problems) > 0 {
+		return errors.New(s.Name + ": " + strings.Join(problems, "; "))
 	}
 	return nil
 }

@@ -13,7 +13,7 @@ import (
 // replicaWaitCondition selects the replicas that a deploy waits for: all, those in one place, or a number of them.
 type replicaWaitCondition struct {
 	regionOrGroup string // a region or group; "" = anywhere
-	minReplicas   int    // 0 means all planned replicas in place
+	minReplicas   int    // 0 means all planned replicas in regionOrGroup
 	timeout       time.Duration
 }
 

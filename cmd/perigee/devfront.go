@@ -176,7 +176,7 @@ func (f *devProxy) streamLogs(ctx context.Context) {
 		})
 		select {
 		case <-ctx.Done():
-		case <-time.After(100 * time.Millisecond): // there is no such function yet
+		case <-time.After(100 * time.Millisecond): // retry, because the function may not be deployed yet
 		}
 		cancel()
 	}
@@ -205,13 +205,13 @@ func (f *devProxy) awaitLogLines(ctx context.Context, request string) []string {
 	defer cancel()
 	for {
 		f.mu.Lock()
-		lines, news := f.logLines[request], f.logUpdated
+		lines, updated := f.logLines[request], f.logUpdated
 		f.mu.Unlock()
 		if len(lines) > 0 {
 			return lines
 		}
 		select {
-		case <-news:
+		case <-updated:
 		case <-ctx.Done():
 			return nil
 		}

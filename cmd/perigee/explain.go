@@ -84,18 +84,18 @@ func explainPlacement(cmd *cobra.Command, s *node.FunctionStatus) error {
 	for _, h := range s.Holders {
 		is[h.Node] = h.Warmth
 	}
-	out := newTable("NODE", "REGION", "PLAN", "IS", "WHY")
+	out := newTable("NODE", "REGION", "PLANNED", "ACTUAL", "REASON")
 	for _, v := range s.Plan.Verdicts {
 		plan := "-"
 		switch {
 		case v.Warm:
 			plan = "warm"
 		case v.Chosen:
-			plan = "holds"
+			plan = "stored"
 		}
 		now := "-"
 		if is[v.Node] > perigee.Absent {
-			now = is[v.Node].String()
+			now = formatReplicaState(is[v.Node])
 		}
 		out.addRow(string(v.Node), string(v.Region), plan, now, v.Text())
 	}
@@ -188,7 +188,7 @@ func explainRoute(cmd *cobra.Command, e *node.RouteExplanation) error {
 	} else {
 		best := e.Candidates[0]
 		fmt.Fprintf(w, "%s runs on %s in %s: %s (%s).\n\n", e.Function, best.Node, best.Region, best.Reason.Text(), best.Reason)
-		out := newTable("NODE", "REGION", "IS", "WAY", "SERVICE", "WAIT", "START", "TOTAL", "CHANCE", "IF IT SERVES")
+		out := newTable("NODE", "REGION", "STATE", "NETWORK", "EXECUTION", "QUEUE", "COLD START", "TOTAL", "SHARE", "REASON")
 		for _, c := range e.Candidates {
 			is, chance := "cold", "-"
 			if c.Warm {
@@ -360,7 +360,7 @@ func printWhatIfOutcome(cmd *cobra.Command, o *placement.Outcome) error {
 				fmt.Fprintf(w, "  %s saves its callers %d ms of total latency per second\n", id, gain)
 			}
 		}
-		out := newTable("  CLIENTS IN", "NOW", "IN", "THEN", "IN")
+		out := newTable("  CLIENT REGION", "LATENCY NOW", "RUNS IN", "LATENCY AFTER", "RUNS IN")
 		for _, way := range f.Ways {
 			then, runs := formatMillisRounded(way.Then), string(way.Runs)
 			if way.Refused != "" {

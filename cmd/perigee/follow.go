@@ -24,7 +24,7 @@ import (
 // several in a row.
 const debounceDelay = 200 * time.Millisecond
 
-// sourceFileDebounceDelay is quietTime for a source file. Bundling is fast, so an early attempt costs little.
+// sourceFileDebounceDelay is debounceDelay for a source file. Bundling is fast, so an early attempt costs little.
 const sourceFileDebounceDelay = 30 * time.Millisecond
 
 // redeployOnChange redeploys the function whenever one of its files changes, until ctx is canceled.
@@ -44,13 +44,13 @@ func (d *devSession) redeployOnChange(ctx context.Context) error {
 	if source.Is(d.dir) || source.IsPython(d.project.Manifest.Source) {
 		pause = sourceFileDebounceDelay
 	}
-	look := time.NewTicker(time.Second)
-	defer look.Stop()
+	poll := time.NewTicker(time.Second)
+	defer poll.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-look.C:
+		case <-poll.C:
 			if d.awaitingSecrets != nil && len(d.unsetSecrets(d.awaitingSecrets)) == 0 || len(changed) == 0 && d.inputsChanged() {
 				d.deploy(ctx)
 			}
@@ -68,10 +68,10 @@ func (d *devSession) redeployOnChange(ctx context.Context) error {
 		case err := <-w.Errors:
 			fmt.Fprintf(d.stderr, "watch %s: %v\n", d.dir, err)
 		case <-quiet.C:
-			news := seen.changedFiles(changed)
+			names := seen.changedFiles(changed)
 			clear(changed)
-			if len(news) > 0 {
-				fmt.Fprintf(d.stderr, "\n%s changed\n", strings.Join(news, ", "))
+			if len(names) > 0 {
+				fmt.Fprintf(d.stderr, "\n%s changed\n", strings.Join(names, ", "))
 				d.deploy(ctx)
 			}
 		}

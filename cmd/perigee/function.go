@@ -65,7 +65,7 @@ func newShowCommand(t *clusterTarget) *cobra.Command {
 			if err := printRevisions(cmd, f); err != nil {
 				return err
 			}
-			out := newTable("NODE", "REGION", "STATE", "WARMTH", "WHY")
+			out := newTable("NODE", "REGION", "STATE", "REPLICA", "REASON")
 			for _, v := range f.Plan.Verdicts {
 				warm := perigee.Absent
 				for _, h := range f.Holders {
@@ -73,17 +73,28 @@ func newShowCommand(t *clusterTarget) *cobra.Command {
 						warm = h.Warmth
 					}
 				}
-				out.addRow(string(v.Node), string(v.Region), string(v.State), warm.String(), v.Text())
+				out.addRow(string(v.Node), string(v.Region), string(v.State), formatReplicaState(warm), v.Text())
 			}
 			if err := out.write(w); err != nil {
 				return err
 			}
 			for _, rule := range f.Plan.Unsatisfied {
-				fmt.Fprintf(w, "not satisfied now: %s\n", rule)
+				fmt.Fprintf(w, "unsatisfied placement rule: %s\n", rule)
 			}
 			return nil
 		},
 	}
+}
+
+// formatReplicaState says whether a node has a revision loaded (warm), only stored on disk, or not at all.
+func formatReplicaState(w perigee.Warmth) string {
+	switch w {
+	case perigee.Warm:
+		return "warm"
+	case perigee.Held:
+		return "stored"
+	}
+	return "none"
 }
 
 func newRmCommand(t *clusterTarget) *cobra.Command {

@@ -33,14 +33,14 @@ func newNodeLs(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out := newTable("NODE", "REGION", "STATE", "ADDRESS", "RTT", "OVER", "WARM", "ROLES", "VERSION", "CLOCK", "CERTIFICATE")
+			out := newTable("NODE", "REGION", "STATE", "ADDRESS", "RTT", "TRANSPORT", "LOADED", "ROLES", "VERSION", "CLOCK", "CERTIFICATE")
 			for _, n := range nodes {
 				state, rtt := string(n.State), formatMillis(time.Duration(n.RTT))
 				if !n.Seen.IsZero() {
 					state += " since " + n.Seen.Local().Format(time.DateTime)
 				}
 				if n.Twin != "" {
-					state += ", runs twice"
+					state += ", running on two machines"
 				}
 				if n.Draining {
 					state += ", draining"
@@ -80,7 +80,7 @@ func formatClockOffset(d perigee.Offset) string {
 	case d < 0:
 		return time.Duration(-d).String() + " ahead"
 	}
-	return "right"
+	return "in sync"
 }
 
 func formatDaysLeft(t time.Time) string {

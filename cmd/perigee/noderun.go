@@ -281,7 +281,7 @@ func (r *nodeRunner) run(ctx context.Context) error {
 	return n.Run(ctx)
 }
 
-// nodeConfig combines node.toml with the resources from prepare and open.
+// nodeConfig combines node.toml with the resources from openConfiguredFiles and listenAndJoin.
 func (r *nodeRunner) nodeConfig() node.Config {
 	return node.Config{
 		Command: node.Command(), Predecessor: r.predecessor, ACME: r.acmeConfig, AccessLog: r.accessLog.Writer,

@@ -62,14 +62,14 @@ func newNodeUpgrade(t *clusterTarget) *cobra.Command {
 }
 
 // upgradeAndWait starts an upgrade and waits for its result, however long the new process takes to load. It writes
-// progress messages to news.
-func upgradeAndWait(ctx context.Context, c *node.Client, before node.Status, program string, news io.Writer) (node.Status, error) {
+// progress messages to progress.
+func upgradeAndWait(ctx context.Context, c *node.Client, before node.Status, program string, progress io.Writer) (node.Status, error) {
 	if err := c.Upgrade(ctx, program); err != nil {
 		return before, err
 	}
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
-	heard, told := time.Now(), time.Now()
+	lastResponse, lastPrinted := time.Now(), time.Now()
 	for {
 		select {
 		case <-tick.C:
@@ -78,7 +78,7 @@ func upgradeAndWait(ctx context.Context, c *node.Client, before node.Status, pro
 		}
 		now, err := c.Status(ctx)
 		switch {
-		case err != nil && time.Since(heard) > upgradeTimeout:
+		case err != nil && time.Since(lastResponse) > upgradeTimeout:
 			return before, fmt.Errorf("upgrade: the node has reported no progress for %v: see its log: %w", upgradeTimeout, err)
 		case err != nil: // neither process listens for a moment
 			continue
@@ -87,10 +87,10 @@ func upgradeAndWait(ctx context.Context, c *node.Client, before node.Status, pro
 		case now.PID != before.PID && now.Ready:
 			return now, nil
 		}
-		heard = time.Now()
-		if now.Why != "" && time.Since(told) > upgradeProgressInterval {
-			told = time.Now()
-			fmt.Fprintln(news, "the new process is starting:", now.Why)
+		lastResponse = time.Now()
+		if now.Why != "" && time.Since(lastPrinted) > upgradeProgressInterval {
+			lastPrinted = time.Now()
+			fmt.Fprintln(progress, "the new process is starting:", now.Why)
 		}
 	}
 }
@@ -103,11 +103,11 @@ func (r *nodeRunner) connectToPredecessor() (err error) {
 
 // checkConfig reports whether the node could start with its configuration. It does not disturb a running node.
 func (r *nodeRunner) checkConfig(t *clusterTarget, cmd *cobra.Command) error {
-	lacks := !exists(resolvePath(r.configPath, r.cfg.AccessLog))
+	logMissing := !exists(resolvePath(r.configPath, r.cfg.AccessLog))
 	if err := r.openConfiguredFiles(); err != nil {
 		return err
 	}
-	if r.accessLog.Close(); lacks && r.accessLog.file != nil { // the node must create the file as its own user
+	if r.accessLog.Close(); logMissing && r.accessLog.file != nil { // the node must create the file as its own user
 		os.Remove(r.accessLog.file.Name())
 	}
 	if err := r.nodeConfig().CheckFiles(); err != nil {
@@ -130,7 +130,7 @@ func upgradeOnSignal(ctx context.Context, n *node.Node, log *slog.Logger) (stop 
 			select {
 			case <-asked:
 				if err := n.Upgrade(ctx, ""); err != nil {
-					log.Warn("SIGUSR2", "err", err)
+					log.Warn("the upgrade requested by SIGUSR2 failed", "err", err)
 				}
 			case <-ctx.Done():
 				return

@@ -54,7 +54,7 @@ func planTable(plan *placement.Plan, live *node.FunctionStatus) *table {
 			now[id] = true
 		}
 	}
-	out := newTable("NODE", "REGION", "HOLDS IT", "CHANGE", "WHY")
+	out := newTable("NODE", "REGION", "REPLICA", "CHANGE", "WHY")
 	for _, v := range plan.Verdicts {
 		holds, change := "no", ""
 		switch {

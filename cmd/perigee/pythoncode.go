@@ -41,15 +41,15 @@ func compilePython(ctx context.Context, p *source.Program, dev bool, progress io
 	if err != nil {
 		return err
 	}
-	kept := filepath.Join(filepath.Dir(cache), "python")
-	if err := os.MkdirAll(kept, 0o700); err != nil {
+	bytecodeDir := filepath.Join(filepath.Dir(cache), "python")
+	if err := os.MkdirAll(bytecodeDir, 0o700); err != nil {
 		return err
 	}
 	file := func(name string) string {
 		h := digest.New()
 		fmt.Fprintf(h, "%s\n%s\n", e.Digest, name)
 		h.Write(modules[name].Source)
-		return filepath.Join(kept, fmt.Sprintf("%x", h.Sum(nil)))
+		return filepath.Join(bytecodeDir, fmt.Sprintf("%x", h.Sum(nil)))
 	}
 	var missing []string
 	for _, name := range slices.Sorted(maps.Keys(modules)) {
@@ -128,7 +128,7 @@ func compilePythonBatch(ctx context.Context, r *runtime.Runtime, texts map[strin
 		return nil, err
 	}
 	if w.status != http.StatusOK {
-		return nil, fmt.Errorf("the compiler answers with %d", w.status)
+		return nil, fmt.Errorf("the Python bytecode compiler responded with status %d", w.status)
 	}
 	return code, json.Unmarshal(w.Bytes(), &code)
 }

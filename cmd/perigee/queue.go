@@ -65,7 +65,7 @@ func newQueuePeek(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out := newTable("ID", "AGE", "TRIES", "STATUS", "MESSAGE")
+			out := newTable("ID", "AGE", "ATTEMPTS", "STATUS", "MESSAGE")
 			out.emptyMessage = "no messages"
 			for _, m := range list {
 				text := fmt.Sprintf("%d bytes", len(m.Base64))

@@ -76,9 +76,9 @@ func (t *clusterTarget) resumeRestore(cmd *cobra.Command, files []*restore.File)
 func newStateReset(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
 		Use: "reset FUNCTION", Short: "Give up on lost state and start with empty buckets", Args: exactArgs("FUNCTION"),
-		Long: "Use reset when a function's state is not in any backup, after a restore or after its home and standby were\n" +
+		Long: "Use reset when a function's state is not in any backup, after a restore or after its primary and standby were\n" +
 			"removed. Afterwards, `perigee restore --resume` no longer loads state for the function. Reset is refused while\n" +
-			"the state still has a home or a standby. It requires an operator key.",
+			"the state still has a primary or a standby. It requires an operator key.",
 		Example: "  perigee state reset shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateManager(cmd.Context(), args[0])

@@ -62,7 +62,7 @@ func addPlacementFlag(c *cobra.Command, opt *node.DeployOptions) {
 
 const rolloutStaged = "staged"
 
-// checkDeployOptions validates and normalizes the values of optionFlags.
+// checkDeployOptions validates and normalizes the flags from addDeployOptionFlags.
 func checkDeployOptions(opt *node.DeployOptions) error {
 	switch opt.Placement {
 	case "", node.PlacementKeep, node.PlacementManifest:
@@ -101,7 +101,7 @@ func switchRevision(t *clusterTarget, cmd *cobra.Command, name string, opt *node
 // printRevisions lists a function's revisions, newest first, and any conflicts.
 func printRevisions(cmd *cobra.Command, f *node.FunctionStatus) error {
 	w := cmd.OutOrStdout()
-	out := newTable("REVISION", "STATE", "AGE", "KEY", "ON")
+	out := newTable("REVISION", "STATE", "AGE", "DEPLOYED BY", "STORED ON")
 	for _, r := range f.Revisions {
 		out.addRow(string(r.ID), r.State, formatAge(r.Created), string(r.Author), joinWithCommas(r.Nodes))
 	}
@@ -122,7 +122,7 @@ func printRevisions(cmd *cobra.Command, f *node.FunctionStatus) error {
 		fmt.Fprintf(w, "resolve the conflict with `perigee promote %s REVISION`, or deploy again\n", f.Name)
 	}
 	for _, r := range f.Contested {
-		fmt.Fprintf(w, "contested: %s%s belongs to function %s, which claimed it first\n", r.Route.Host, r.Route.Path, r.Owner)
+		fmt.Fprintf(w, "route conflict: %s%s belongs to function %s, which claimed it first\n", r.Route.Host, r.Route.Path, r.Owner)
 	}
 	return nil
 }

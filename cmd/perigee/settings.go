@@ -12,10 +12,10 @@ import (
 	"github.com/perigee-edge/perigee/configs"
 )
 
-// nodeConfigFlags are the keys of a new node.toml that flags may set. An existing file is never changed.
+// nodeConfigFlags holds the keys of a new node.toml that flags may set. An existing file is never changed.
 type nodeConfigFlags struct {
 	flags  *pflag.FlagSet
-	values [9]string // by the index in settingKeys
+	values [9]string // flag values, in the order of nodeConfigFlagDefs
 }
 
 // nodeConfigFlagDefs maps flags to node.toml keys and configs.Node fields.

@@ -9,7 +9,7 @@ import (
 )
 
 // shutdownSignals returns the signals that trigger a graceful shutdown. They include SIGHUP unless the parent process
-// ignores it, as nohup does. A node overrides SIGHUP in onSignals.
+// ignores it, as nohup does. A node overrides SIGHUP in handleNodeSignals.
 func shutdownSignals() []os.Signal {
 	s := []os.Signal{os.Interrupt, syscall.SIGTERM}
 	if !signal.Ignored(syscall.SIGHUP) {

@@ -11,7 +11,7 @@ import (
 func newStatus(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
 		Use: "status", Short: "Show the cluster's health", Args: exactArgs(),
-		Long: "Status shows the cluster as the connected node sees it, followed by any warnings. The \"state\" line\n" +
+		Long: "Status shows the cluster as the connected node sees it, followed by any warnings. The \"metadata\" line\n" +
 			"is a digest of the cluster's configuration, with the number of nodes that agree on it. All nodes\n" +
 			"normally agree within a second of a change.",
 		Example: "  perigee status",
@@ -37,8 +37,8 @@ func newStatus(t *clusterTarget) *cobra.Command {
 			out.addRow("domain", s.Domain)
 			out.addRow("nodes", fmt.Sprintf("%d alive of %d, %s", s.Alive, s.Nodes, pluralize(s.Signers, "signer")))
 			out.addRow("functions", fmt.Sprint(s.Functions))
-			out.addRow("state", fmt.Sprintf("%s (cluster metadata), in sync on %d of %d alive", s.State.Short(), s.Agree, s.Alive))
-			out.addRow("records", fmt.Sprintf("%d, %.1f of %.0f MiB", s.Records.Records, toMiB(s.Records.Bytes), toMiB(s.Records.Max)))
+			out.addRow("metadata", fmt.Sprintf("digest %s, in sync on %d of %d running nodes", s.State.Short(), s.Agree, s.Alive))
+			out.addRow("metadata size", fmt.Sprintf("%s, %.1f of %.0f MiB", pluralize(s.Records.Records, "record"), toMiB(s.Records.Bytes), toMiB(s.Records.Max)))
 			out.addRow("version", s.Version)
 			if s.Disk != "" {
 				out.addRow("disk", s.Disk)

@@ -38,18 +38,18 @@ func (t *clusterTarget) adminClient(ctx context.Context) (p *node.Person, err er
 	return p, err
 }
 
-// signingClient is like person, but requires a key for signing changes.
+// signingClient is like adminClient, but requires a key for signing changes.
 func (t *clusterTarget) signingClient(ctx context.Context) (*node.Person, error) {
 	p, err := t.adminClient(ctx)
 	if err == nil && p.Key == nil {
-		return nil, fmt.Errorf("this changes the cluster and must be signed, but there is no %s beside the node's "+
+		return nil, fmt.Errorf("this command changes the cluster and must be signed, but there is no %s beside the node's "+
 			"settings: specify one with --key, run the command on the machine that has it, or log in with `perigee "+
 			"login TOKEN` and use --context", operatorKeyFile)
 	}
 	return p, err
 }
 
-// clientInsideResidency is like person, but reconnects if the node is outside the function's residency. On a node's own
+// clientInsideResidency is like adminClient, but reconnects if the node is outside the function's residency. On a node's own
 // machine it keeps the local connection, and the node refuses the request.
 func (t *clusterTarget) clientInsideResidency(ctx context.Context, function string) (*node.Person, error) {
 	p, err := t.adminClient(ctx)

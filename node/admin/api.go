@@ -94,8 +94,8 @@ type NodeStatus struct {
 // FunctionStatus describes a function with its planned and actual replicas.
 type FunctionStatus struct {
 	*perigee.Function
-	Heads   []perigee.Digest `json:"heads"`          // parents for the next pointer record
-	Past    []perigee.Digest `json:"past,omitempty"` // Past field for the next pointer record
+	Heads   []perigee.Digest `json:"heads"`          // latest pointer records, which the next deploy lists as its parents
+	Past    []perigee.Digest `json:"past,omitempty"` // older pointer records that the next deploy supersedes (record.Pointer.Past)
 	Plan    placement.Plan   `json:"plan"`
 	Holders []Holder         `json:"holders"`
 	URLs    []string         `json:"urls"`
@@ -278,5 +278,5 @@ type Ack struct {
 type APIError struct {
 	Error string           `json:"error"`
 	Heads []perigee.Digest `json:"heads,omitempty"` // parents for the next pointer record of an unused name
-	Past  []perigee.Digest `json:"past,omitempty"`  // Past field for the next pointer record
+	Past  []perigee.Digest `json:"past,omitempty"`  // older pointer records that the next deploy supersedes (record.Pointer.Past)
 }

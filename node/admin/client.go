@@ -184,8 +184,8 @@ func (c *Client) Deploy(ctx context.Context, revision, pointer []byte, bundle io
 
 // uploadEngine uploads a language engine unless a node already has it. The deploy's records authorize the upload.
 func (c *Client) uploadEngine(ctx context.Context, d perigee.Digest, engine func() ([]byte, error), revision, pointer []byte) error {
-	var there bool
-	if err := c.get(ctx, "/v1/engines/"+d.String(), &there); err != nil || there { // older nodes cannot accept engines
+	var stored bool
+	if err := c.get(ctx, "/v1/engines/"+d.String(), &stored); err != nil || stored { // older nodes cannot accept engines
 		return nil
 	}
 	b, err := engine()
@@ -278,7 +278,7 @@ func (c *Client) Logs(ctx context.Context, function string, q LogsQuery, event f
 	if resp.StatusCode != http.StatusOK {
 		return c.responseError(resp)
 	}
-	whole := false
+	caughtUp := false
 	in := bufio.NewScanner(resp.Body)
 	in.Buffer(nil, MaxLogEvent)
 	for in.Scan() {
@@ -289,12 +289,12 @@ func (c *Client) Logs(ctx context.Context, function string, q LogsQuery, event f
 		if err := json.Unmarshal(in.Bytes(), &e); err != nil {
 			return fmt.Errorf("logs through %s: read response: %w", c.name, err)
 		}
-		whole = whole || e.CaughtUp
+		caughtUp = caughtUp || e.CaughtUp
 		if err := event(e); err != nil {
 			return err
 		}
 	}
-	if err := in.Err(); err != nil || q.Follow || !whole {
+	if err := in.Err(); err != nil || q.Follow || !caughtUp {
 		return fmt.Errorf("logs through %s: the stream ended: %w", c.name, cmp.Or(ctx.Err(), err, io.ErrUnexpectedEOF))
 	}
 	return nil

@@ -282,7 +282,7 @@ func (o DeployOptions) Apart(m *perigee.Manifest, live *FunctionStatus) (*perige
 func placementOverrideToKeep(fn *perigee.Function, next *perigee.Policy) *perigee.Policy {
 	kept := next.WithHard(fn.Policy())
 	if fn.Placement != nil {
-		if outlived := fn.Live.Manifest.Placement.WithHard(fn.Placement); !sameJSON(&outlived, fn.Placement) {
+		if hardRulesOnly := fn.Live.Manifest.Placement.WithHard(fn.Placement); !sameJSON(&hardRulesOnly, fn.Placement) {
 			kept = *fn.Placement
 		}
 	}

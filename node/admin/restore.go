@@ -16,7 +16,7 @@ import (
 type RestoreNeed struct {
 	Function string           `json:"function"`
 	Node     perigee.NodeID   `json:"node,omitempty"`    // where to send the data; "" if no allowed node is up
-	State    bool             `json:"state,omitempty"`   // no node has state of the function
+	State    bool             `json:"state,omitempty"`   // no node has any state for the function
 	Lost     bool             `json:"lost,omitempty"`    // the state was on nodes that have been removed
 	Bundles  []perigee.Digest `json:"bundles,omitempty"` // missing bundles: the live revision's first, then rollback targets
 	Engines  []perigee.Digest `json:"engines,omitempty"` // the engines that those bundles run on
@@ -33,7 +33,7 @@ func (c *Client) RestoreBundle(ctx context.Context, function string, d perigee.D
 	return c.uploadRestoreItem(ctx, function, fmt.Sprintf("%s?size=%d", d, size), content)
 }
 
-// RestoreState makes the node the home of a function's state. Each part of the dump is preceded by its length, as a
+// RestoreState makes the node the primary of a function's state. Each part of the dump is preceded by its length, as a
 // big-endian uint32, and a length of zero ends the dump.
 func (c *Client) RestoreState(ctx context.Context, function string, dump io.Reader) error {
 	return c.uploadRestoreItem(ctx, function, "state", dump)

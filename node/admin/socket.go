@@ -62,11 +62,11 @@ func NewSocket(l *net.UnixListener) *Socket {
 	return &Socket{UnixListener: l, done: make(chan struct{})}
 }
 
-// GiveUp stops accepting connections. If heir is true, the next process has inherited the listener and new connections
+// GiveUp stops accepting connections. If inherited is true, the next process has inherited the listener and new connections
 // queue for it. Otherwise that process creates a new socket file.
-func (l *Socket) GiveUp(heir bool) {
+func (l *Socket) GiveUp(inherited bool) {
 	l.handedOver.Store(true)
-	if heir {
+	if inherited {
 		l.SetUnlinkOnClose(false)
 		_ = l.SetDeadline(time.Now()) // unblocks Accept
 		return

@@ -48,7 +48,7 @@ func (c *Client) State(ctx context.Context, function string) (s State, err error
 // comes first.
 func (c *Client) StateNodes(ctx context.Context, function string) (ids []perigee.NodeID, err error) {
 	fn, _, err := c.Function(ctx, function)
-	if errors.Is(err, ErrNotFound) { // the buckets of a removed function stay at their home for a while
+	if errors.Is(err, ErrNotFound) { // the buckets of a removed function stay on their primary for a while
 		s, err := c.State(ctx, function)
 		if h, ok := s.Homes[function]; ok {
 			ids = slices.DeleteFunc([]perigee.NodeID{h.Node, h.Standby}, func(id perigee.NodeID) bool { return id == "" })

@@ -51,9 +51,9 @@ func New(c Config) *Runner {
 }
 
 const (
-	retryInterval = 5 * time.Second // after an error
+	retryInterval = 5 * time.Second // delay before retrying after an error
 	saveTimeout   = 5 * time.Second
-	maxSleep      = time.Minute // clocks can be adjusted and machines suspended during a sleep
+	maxSleep      = time.Minute // limits each sleep, because the clock may be adjusted or the machine suspended
 
 	// A slot is claimed this long before it is due, because many slots can coincide and each write waits for the
 	// disk.
@@ -159,7 +159,7 @@ func (r *Runner) claimAndRun(ctx context.Context, function string, s *schedule.S
 	done := make(chan int, 1)
 	trigger.Wait(ctx, nil, time.Until(slot))
 	e.Began = time.Now()
-	go func() { done <- r.sendTriggerRequest(ctx, function, s, slot) }() // received below
+	go func() { done <- r.sendTriggerRequest(ctx, function, s, slot) }() // the loop below waits for the result
 	heartbeat := time.NewTicker(schedule.Lease / 4)
 	defer heartbeat.Stop()
 	stopping := context.WithoutCancel(ctx)

@@ -23,14 +23,14 @@ import (
 //
 // Both sides enforce the hard placement rules, so a node outside a function's residency neither requests nor receives
 // its bundle.
-func (d *Deployer) BundleHandler(errand func(http.Handler) http.Handler) http.Handler {
+func (d *Deployer) BundleHandler(trackWrite func(http.Handler) http.Handler) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /bundles/{function}/{revision}/slices/{slice}", d.replicator.ServeSlice)
 	mux.HandleFunc("GET /bundles/{function}/{revision}/slices", d.replicator.ServeList)
 	mux.HandleFunc("GET /bundles/engines/{digest}", d.replicator.ServeEngine)
 	mux.HandleFunc("POST /bundles/offer", d.serveBundleOffer)
-	mux.Handle("POST /bundles", errand(http.HandlerFunc(d.serveUpload)))
-	mux.Handle("POST /bundles/fetch/{node}", errand(http.HandlerFunc(d.serveFetch)))
+	mux.Handle("POST /bundles", trackWrite(http.HandlerFunc(d.serveUpload)))
+	mux.Handle("POST /bundles/fetch/{node}", trackWrite(http.HandlerFunc(d.serveFetch)))
 	return mux
 }
 

@@ -53,7 +53,7 @@ const (
 	Timeout              = worker.DeployTime
 	AuthorWait           = 2 * time.Second // time for the key of a user who just logged in to propagate
 	maxConcurrentDeploys = 16              // concurrent deploys
-	bundleOfferTimeout   = 5 * time.Second // a replica that just crashed never responds
+	bundleOfferTimeout   = 5 * time.Second // short, because a replica that has just crashed never responds
 	gossipTimeout        = 5 * time.Second // time for gossip to report that a replica is warm
 
 	// MaxArchive is the maximum archive size: the limits of package bundle plus room for headers.
@@ -171,7 +171,7 @@ func (d *Deployer) proposedFunction(ctx context.Context, revision, pointer []byt
 	}
 	_, ptr, err := decodeRecord[*record.Pointer](pointer)
 	if err != nil {
-		return nil, fmt.Errorf("the pointer record: %w", err)
+		return nil, fmt.Errorf("decode the live-revision pointer record: %w", err)
 	}
 	if ptr.Function != p.Manifest.Name || ptr.Revision != record.ID(revision) {
 		return nil, errors.New("the pointer record does not refer to the submitted revision")

@@ -14,11 +14,11 @@ import (
 func (d *Deployer) TakeEngine(ctx context.Context, size int64, in io.Reader) error {
 	revision, err := admin.ReadFrame(in)
 	if err != nil {
-		return fmt.Errorf("read the revision: %w", err)
+		return fmt.Errorf("read the revision record: %w", err)
 	}
 	pointer, err := admin.ReadFrame(in)
 	if err != nil {
-		return fmt.Errorf("read the pointer: %w", err)
+		return fmt.Errorf("read the live-revision pointer record: %w", err)
 	}
 	fn, err := d.proposedFunction(ctx, revision, pointer)
 	if err != nil {

@@ -26,7 +26,7 @@ func (d *Deployer) changePlacement(ctx context.Context, pointer []byte) (out adm
 	defer cancel()
 	_, ptr, err := decodeRecord[*record.Pointer](pointer)
 	if err != nil {
-		return out, fmt.Errorf("change a placement: the pointer record: %w", err)
+		return out, fmt.Errorf("change placement: decode the live-revision pointer record: %w", err)
 	}
 	defer func() {
 		if err != nil {
@@ -66,10 +66,10 @@ func (d *Deployer) changePlacement(ctx context.Context, pointer []byte) (out adm
 
 // mostReadyReplica returns the warmest planned replica that has the bundle, or "" if there is none.
 func (d *Deployer) mostReadyReplica(fn *perigee.Function, plan placement.Plan) (best perigee.NodeID) {
-	nodes, most := d.gossip.View().Observed.Nodes, perigee.Absent
+	nodes, bestState := d.gossip.View().Observed.Nodes, perigee.Absent
 	for _, id := range plan.Holders {
-		if p := nodes[id]; p != nil && p.Routable() && p.Revisions[fn.Live.ID] > most {
-			best, most = id, p.Revisions[fn.Live.ID]
+		if p := nodes[id]; p != nil && p.Routable() && p.Revisions[fn.Live.ID] > bestState {
+			best, bestState = id, p.Revisions[fn.Live.ID]
 		}
 	}
 	return best
@@ -110,7 +110,7 @@ func (d *Deployer) forwardPlacement(ctx context.Context, fn *perigee.Function, p
 func (d *Deployer) ServePlacement(r *http.Request) (any, error) {
 	pointer, err := io.ReadAll(io.LimitReader(r.Body, record.MaxSize+1))
 	if err != nil {
-		return nil, fmt.Errorf("read the pointer: %w", err)
+		return nil, fmt.Errorf("read the live-revision pointer record: %w", err)
 	}
 	return d.changePlacement(r.Context(), pointer)
 }

@@ -43,7 +43,7 @@ func (d *Deployer) checkCanStoreRevision(ctx context.Context, revision, pointer 
 //
 // If the revision is already live, this is a placement change. It is then not loaded until the new rules are recorded,
 // because peers do not share its secrets with a node that the old rules exclude.
-func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, archive io.Reader) (answered *admin.DeployEvent, err error) {
+func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, archive io.Reader) (probeResult *admin.DeployEvent, err error) {
 	err = d.withPendingDeploy(fn, func() error {
 		if !d.store.Has(fn.Live.Bundle) {
 			size := int64(fn.Live.Size)
@@ -60,21 +60,21 @@ func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, arch
 		}
 		err := d.replicator.Ensure(ctx, fn.Live, to, "")
 		if err == nil && fn.Rollout != placement.RolloutAll { // RolloutAll ignores the probe result
-			answered, err = d.awaitProbe(ctx, fn)
+			probeResult, err = d.awaitProbe(ctx, fn)
 		}
 		return err
 	})
-	return answered, err
+	return probeResult, err
 }
 
 // awaitProbe waits for the probe of a newly loaded revision, before it receives any traffic. A revision that fails must
 // not be recorded, because it would displace one that is kept for rollbacks.
 func (d *Deployer) awaitProbe(ctx context.Context, fn *perigee.Function) (*admin.DeployEvent, error) {
-	most := Timeout // the function's own timeout applies first
+	timeout := Timeout // the function's own timeout applies first
 	if d.gossip.View().Desired.Functions[fn.Name] == nil {
-		most = firstProbeTimeout
+		timeout = firstProbeTimeout
 	}
-	ctx, cancel := context.WithTimeout(ctx, most)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	answer, bad, asked, err := d.replicator.Answered(ctx, fn.Live.ID)
 	switch {
@@ -84,7 +84,7 @@ func (d *Deployer) awaitProbe(ctx context.Context, fn *perigee.Function) (*admin
 	case !asked:
 		return nil, nil
 	case answer == "":
-		answer, bad = fmt.Sprintf("no response within %v", most), true
+		answer, bad = fmt.Sprintf("no response within %v", timeout), true
 	}
 	return &admin.DeployEvent{Step: admin.StepAnswered, Node: d.self, Revision: fn.Live.ID, Detail: answer, Failed: bad}, nil
 }
@@ -95,13 +95,13 @@ func (d *Deployer) copyBundleFrom(ctx context.Context, fn *perigee.Function, fro
 	return d.withPendingDeploy(fn, func() error { return d.replicator.Ensure(ctx, fn.Live, perigee.Held, from) })
 }
 
-// withPendingDeploy registers a revision as pending while bring runs and until its records arrive.
-func (d *Deployer) withPendingDeploy(fn *perigee.Function, bring func() error) error {
+// withPendingDeploy registers a revision as pending while load runs and until its records arrive.
+func (d *Deployer) withPendingDeploy(fn *perigee.Function, load func() error) error {
 	defer d.replicator.Use(fn.Live.Bundle)()
 	if err := d.replicator.Expect(fn); err != nil {
 		return err
 	}
-	if err := bring(); err != nil {
+	if err := load(); err != nil {
 		d.replicator.Abandon(fn.Live.ID)
 		return err
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// assignStatePrimary makes a node the home of a function's state, unless it has one. State that is still in a backup gets no
-// home, because empty buckets would take its place.
+// assignStatePrimary makes a node the primary of a function's state, unless it has one. State that is still in a
+// backup gets no primary, because empty buckets would take its place.
 func (d *Deployer) assignStatePrimary(ctx context.Context, fn *perigee.Function, home perigee.NodeID) error {
 	if v := d.gossip.View(); !d.state.NeedsHome(&fn.Live.Manifest) || len(v.Desired.Homes[fn.Name]) > 0 || state.AwaitsRestore(v, fn.Name) {
 		return nil
@@ -40,7 +40,7 @@ func (d *Deployer) prepareStateForProbe(ctx context.Context, fn *perigee.Functio
 
 // firstReplicaCandidates returns the nodes that may receive a new revision first and run its health check. If the function has
 // state, it prefers nodes that can already reach the state: a change of placement takes effect only after the check, and
-// the state of a function that is not deployed is accessible only at its home and standby.
+// the state of a function that is not deployed is accessible only on its primary and standby.
 func (d *Deployer) firstReplicaCandidates(fn *perigee.Function, planned []perigee.NodeID) []perigee.NodeID {
 	v := d.gossip.View()
 	if live := v.Desired.Functions[fn.Name]; len(fn.Live.Manifest.State) == 0 || live != nil && live.Live.ID == fn.Live.ID {

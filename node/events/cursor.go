@@ -45,7 +45,7 @@ func (r *Runner) writeCursor(ctx context.Context, j eventSubscription, was curso
 }
 
 // migrateCursor carries the cursor of a state trigger over when its queue name has changed, which happens
-// when a trigger with the same Line is added or removed. A cursor under the unique name is always the
+// when a trigger with the same short queue name (Trigger.Line) is added or removed. A cursor under the unique name is always the
 // newer one, because it is deleted when the trigger returns to its short name.
 func (r *Runner) migrateCursor(ctx context.Context, j eventSubscription) error {
 	short, unique := j, j
@@ -70,7 +70,7 @@ func (r *Runner) migrateCursor(ctx context.Context, j eventSubscription) error {
 	return err
 }
 
-// lastOwnedShortQueueName reports whether the job's trigger was the last one whose queue was named after its Line.
+// lastOwnedShortQueueName reports whether the job's trigger was the last one to use its short queue name.
 func (r *Runner) lastOwnedShortQueueName(j eventSubscription) bool {
 	if fn := r.cfg.View().Desired.Functions[j.function]; fn != nil {
 		_, t := triggerset.LastOwner(fn, j.trigger.Line())

@@ -51,9 +51,9 @@ type Runner struct {
 func New(c Config) *Runner { return &Runner{cfg: c, log: cmp.Or(c.Logger, slog.Default())} }
 
 const (
-	retryInterval = time.Second // after an error
+	retryInterval = time.Second // delay before retrying after an error
 	pollInterval  = time.Second // for sources that do not signal changes
-	maxSleep      = time.Minute // for an idle bucket
+	maxSleep      = time.Minute // longest wait for a write to an idle bucket
 )
 
 // eventSubscription is a trigger whose events this node polls for.

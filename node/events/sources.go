@@ -92,7 +92,7 @@ func (r *Runner) pollDeploys(_ context.Context, j eventSubscription, position st
 		if err != nil || reported[fn.Name] == now[fn.Name] || position == "" && fn.Name != j.function {
 			continue
 		}
-		if added && len(fn.Timeline) > 0 && fn.Timeline[0].At.Before(since) { // deployed while the trigger was not
+		if added && len(fn.Timeline) > 0 && fn.Timeline[0].At.Before(since) { // the function was deployed before the trigger existed
 			continue
 		}
 		var m queue.Message
@@ -142,7 +142,7 @@ func (r *Runner) pollDeadNodes(_ context.Context, j eventSubscription, position 
 	return encodeSourceResult(list, now, err)
 }
 
-// decodePosition parses a position written by withPosition.
+// decodePosition parses a position written by encodeSourceResult.
 func decodePosition(position string) (reported map[string]string, err error) {
 	if position == "" {
 		return nil, nil

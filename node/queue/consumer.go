@@ -16,9 +16,9 @@ import (
 
 const (
 	maxInFlight                = 16                     // concurrent requests per queue, so that a slow message does not block others
-	maxSleep                   = time.Minute            // clocks can be adjusted and machines suspended during a sleep
-	pollInterval               = 200 * time.Millisecond // while another process owns the storage and cannot signal writes
-	parkedMessageCheckInterval = time.Second            // between checks for a trigger that receives parked messages
+	maxSleep                   = time.Minute            // limits each sleep, because the clock may be adjusted or the machine suspended
+	pollInterval               = 200 * time.Millisecond // used while another process owns the storage and cannot signal writes
+	parkedMessageCheckInterval = time.Second            // interval between checks for a trigger that accepts parked messages
 )
 
 // consumer delivers the messages of one queue. Only the goroutine of run changes its fields.

@@ -199,7 +199,7 @@ func (r *Runner) Purge(ctx context.Context, function, queueName string, ids []st
 func (r *Runner) rewriteMessages(ctx context.Context, function, queueName string, ids []string, f func(*engine.Entry, *queue.Message) ([]*engine.Entry, error)) (n int, err error) {
 	var list []*engine.Entry
 	began := time.Now()
-	duringScan := func(at time.Time) bool { return at.After(began) && !at.After(time.Now()) } // a future timestamp predates a clock correction
+	duringScan := func(at time.Time) bool { return at.After(began) && !at.After(time.Now()) } // a timestamp in the future was written before the clock was set back
 	failed := r.scanMessages(ctx, function, queue.Prefix(queueName), func(e *engine.Entry, m *queue.Message) bool {
 		named := slices.Contains(ids, m.EventID()) || slices.Contains(ids, cmp.Or(m.Header.Get("Ce-Id"), m.ID))
 		if len(ids) > 0 && !named || duringScan(e.Time) { // skip messages that arrived during the scan

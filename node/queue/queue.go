@@ -57,7 +57,7 @@ type Runner struct {
 	mu             sync.Mutex // guards the maps, and the fields of functionQueues
 	functions      map[string]*functionQueues
 	deadLetterKeys map[queueID][]string // keys of recent dead letters; the slices are append-only
-	orphanedKeys   map[queueID][]string // likewise for messages that no trigger receives
+	orphanedKeys   map[queueID][]string // keys of recent messages that no trigger receives; also append-only
 }
 
 // New returns a Runner. It starts nothing.
@@ -96,10 +96,10 @@ func (r *Runner) Send(ctx context.Context, function, queueName string, list ...M
 	return r.cfg.State.Post(ctx, function, out)
 }
 
-const retryInterval = time.Second // after an error
+const retryInterval = time.Second // delay before retrying after an error
 
-// queueID identifies a queue that this node consumes. The job with an empty queue name discovers the function's
-// other queues.
+// queueID identifies a queue that this node consumes. An empty queue name stands for the task that discovers
+// the function's other queues.
 type queueID struct{ function, queueName string }
 
 // Run delivers the messages of the functions whose primary is this node, until ctx is canceled.

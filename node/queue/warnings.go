@@ -15,7 +15,7 @@ const (
 	warningCheckTimeout    = time.Second
 )
 
-// trackMessageKey adds a message key to r.dead or r.orphaned.
+// trackMessageKey adds a message key to r.deadLetterKeys or r.orphanedKeys.
 func (r *Runner) trackMessageKey(keys map[queueID][]string, j queueID, key string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
