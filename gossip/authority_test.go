@@ -16,22 +16,22 @@ import (
 // not admitted yet waits.
 func (w *world) fold(raws ...[]byte) (*recordSet, *reducedState) {
 	w.t.Helper()
-	s := newSet()
+	s := newRecordSet()
 	s.add(w.geneses()...)
-	auth := newAuthority(w.parser().currentEpoch().Genesis, s.authRecords, nil)
+	auth := newAuthState(w.parser().currentEpoch().Genesis, s.authRecords, nil)
 	waiting := w.parsed(raws...)
 	for progress := true; progress; {
 		progress = false
-		var left []*entry
+		var left []*recordEntry
 		for _, e := range waiting {
-			if auth.admits(e) != nil {
+			if auth.checkAdmissible(e) != nil {
 				left = append(left, e)
 				continue
 			}
 			progress = true
 			s.add(e)
 			if e.isAuthRecord() {
-				auth = newAuthority(auth.genesis, s.authRecords, nil)
+				auth = newAuthState(auth.genesis, s.authRecords, nil)
 			}
 		}
 		waiting = left
@@ -40,8 +40,8 @@ func (w *world) fold(raws ...[]byte) (*recordSet, *reducedState) {
 }
 
 // collected folds a set and takes out of it what is outlived.
-func collected(s *recordSet, auth *authority) *reducedState {
-	f := reduce(s, auth, nil, nil)
+func collected(s *recordSet, auth *authState) *reducedState {
+	f := reduceRecords(s, auth, nil, nil)
 	s.remove(f.obsolete)
 	f.desired.Digest = s.tree.root
 	return f
@@ -52,12 +52,12 @@ func ruleOf(s *recordSet, f *reducedState, raw []byte, w *world) Rule {
 	e := s.byID[record.ID(raw)]
 	if e == nil {
 		e = w.parsed(raw)[0]
-		if err := f.auth.admits(e); err != nil {
+		if err := f.auth.checkAdmissible(e); err != nil {
 			return "not admitted: " + err.Rule
 		}
 		return "not tried"
 	}
-	if err := (validator{f.auth, f.revision, f.pointer}).validate(e); err != nil {
+	if err := (recordValidator{f.auth, f.revision, f.pointer}).validate(e); err != nil {
 		return err.Rule
 	}
 	return ""
@@ -362,11 +362,11 @@ func TestVoidRedemption(t *testing.T) {
 	check("second", RuleRevoked)
 	check("late", RuleRevoked)
 	_, f := w.fold(raws...)
-	for who, want := range map[string]author{"first": operator, "second": "", "late": "", "both": deployer} {
-		var got author
+	for who, want := range map[string]keyRole{"first": roleOperator, "second": "", "late": "", "both": roleDeployer} {
+		var got keyRole
 		for _, g := range f.auth.grants[keyID(who)] {
-			if g.inForce {
-				got = g.as
+			if g.effective {
+				got = g.role
 			}
 		}
 		if got != want {
@@ -381,7 +381,7 @@ func TestRefusalTexts(t *testing.T) {
 	people := w.person("narrow", record.TokenDeploy, record.Scope{Functions: []string{"hello*", "api"}})
 	raw := w.sign("narrow", nil, &record.Pointer{Function: "other"})
 	_, f := w.fold(people...)
-	err := f.auth.admits(w.parsed(raw)[0])
+	err := f.auth.checkAdmissible(w.parsed(raw)[0])
 	want := fmt.Sprintf(`key %s may deploy only functions matching hello*, api, not "other"; ask an operator for a wider token`, keyID("narrow"))
 	if err == nil || err.Error() != want {
 		t.Errorf("got %q, want %q", err, want)

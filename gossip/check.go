@@ -9,15 +9,15 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// check parses submitted records and returns the first reason to reject one. It validates them together with the stored
-// records, so a revision and its pointer can be submitted in one batch.
-func (c *Core) check(now time.Time, raws [][]byte) (_ []*entry, err error) {
+// validateSubmission parses submitted records and returns the first reason to reject one. It validates them together
+// with the stored records, so a revision and its pointer can be submitted in one batch.
+func (c *Core) validateSubmission(now time.Time, raws [][]byte) (_ []*recordEntry, err error) {
 	defer func() {
 		if r := recover(); r != nil {
-			err = refuse(RuleShape, "panic while processing the records: %v", r)
+			err = newRefusedError(RuleShape, "panic while processing the records: %v", r)
 		}
 	}()
-	var entries, unknown []*entry
+	var entries, unknown []*recordEntry
 	seen := map[perigee.Digest]bool{}
 	for _, raw := range raws {
 		e, err := c.parser.parse(raw)
@@ -37,7 +37,7 @@ func (c *Core) check(now time.Time, raws [][]byte) (_ []*entry, err error) {
 		}
 	}
 	for _, e := range unknown {
-		if err := cmp.Or(c.clock.checkStamp(e, now), c.state.auth.checkNotRevoked(e)); err != nil {
+		if err := cmp.Or(c.clock.checkTimestamp(e, now), c.state.auth.checkNotRevoked(e)); err != nil {
 			return nil, err.withRecord(e.id)
 		}
 	}
@@ -46,10 +46,10 @@ func (c *Core) check(now time.Time, raws [][]byte) (_ []*entry, err error) {
 		if err := j.validate(e); err != nil {
 			return nil, c.explainEarlyTimestamp(j.auth, e, err).withRecord(e.id)
 		}
-		if err := checkLockout(j.auth, e); err != nil {
+		if err := checkOperatorLockout(j.auth, e); err != nil {
 			return nil, err.withRecord(e.id)
 		}
-		if err := checkDisplacement(c.state.auth, j.auth, e); err != nil {
+		if err := checkRedemptionConflict(c.state.auth, j.auth, e); err != nil {
 			return nil, err.withRecord(e.id)
 		}
 	}
@@ -57,22 +57,22 @@ func (c *Core) check(now time.Time, raws [][]byte) (_ []*entry, err error) {
 }
 
 // validatorWith returns a validator for the stored records plus the given entries.
-func (c *Core) validatorWith(more []*entry) validator {
+func (c *Core) validatorWith(more []*recordEntry) recordValidator {
 	c.unarchiveIfNeeded(more)
 	f := c.state
-	j := validator{auth: f.auth, pointer: f.pointer}
-	if slices.ContainsFunc(more, (*entry).isAuthRecord) {
-		governing := slices.Clone(c.set.authRecords)
+	j := recordValidator{auth: f.auth, pointer: f.pointer}
+	if slices.ContainsFunc(more, (*recordEntry).isAuthRecord) {
+		governing := slices.Clone(c.records.authRecords)
 		for _, e := range more {
 			if e.isAuthRecord() {
 				governing = insertSorted(governing, e)
 			}
 		}
-		j.auth = newAuthority(f.auth.genesis, governing, c.set.logins)
+		j.auth = newAuthState(f.auth.genesis, governing, c.records.logins)
 	}
-	beside := map[perigee.Digest]*entry{}
-	j.revision = func(function string, id perigee.Digest) *entry {
-		if e := beside[id]; e != nil && e.function() == function {
+	beside := map[perigee.Digest]*recordEntry{}
+	j.revision = func(function string, id perigee.Digest) *recordEntry {
+		if e := beside[id]; e != nil && e.functionName() == function {
 			return e
 		}
 		return f.revision(function, id)
@@ -87,23 +87,23 @@ func (c *Core) validatorWith(more []*entry) validator {
 
 // explainEarlyTimestamp replaces the "unknown key" error if an authorization record is timestamped before its key's
 // login. The key is known in that case, and the likely cause is clock skew.
-func (c *Core) explainEarlyTimestamp(auth *authority, e *entry, err *RefusedError) *RefusedError {
+func (c *Core) explainEarlyTimestamp(auth *authState, e *recordEntry, err *RefusedError) *RefusedError {
 	if !e.isAuthRecord() || err.Rule != RuleAuthor || len(auth.grantsOf(e.rec.Key)) == 0 {
 		return err
 	}
-	return refuse(RuleClock, "the record is stamped %s, before key %s was authorized: run the command again; if the error persists, correct the clock of the node you are connected to (NTP)",
-		timeText(e.rec.HLC.Time()), e.rec.Key)
+	return newRefusedError(RuleClock, "the record's timestamp is %s, before key %s was authorized: run the command again; if the error persists, correct the clock of the node you are connected to (NTP)",
+		formatTime(e.rec.HLC.Time()), e.rec.Key)
 }
 
-// checkDisplacement rejects a redemption whose earlier timestamp would invalidate an effective redemption, because that
-// one has already been acknowledged to a client.
-func checkDisplacement(before, after *authority, e *entry) *RefusedError {
+// checkRedemptionConflict rejects a redemption whose earlier timestamp would invalidate an effective redemption,
+// because that one has already been acknowledged to a client.
+func checkRedemptionConflict(before, after *authState, e *recordEntry) *RefusedError {
 	if _, ok := e.body.(*record.Redeem); !ok || before == after {
 		return nil
 	}
-	for id, verdict := range before.verdicts {
-		if verdict == nil && after.verdicts[id] != nil {
-			return refuse(RuleUsed, "the token or the node's name was used at the same moment: a token works once, ask an operator for a new one")
+	for id, verdict := range before.rejections {
+		if verdict == nil && after.rejections[id] != nil {
+			return newRefusedError(RuleUsed, "the token or the node's name was used at the same moment: a token works once, ask an operator for a new one")
 		}
 	}
 	return nil
@@ -111,8 +111,8 @@ func checkDisplacement(before, after *authority, e *entry) *RefusedError {
 
 // confirmEffective checks that newly stored entries are effective. A conflicting record may have arrived while they
 // were being written.
-func (c *Core) confirmEffective(entries []*entry) error {
-	j := validator{c.state.auth, c.state.revision, c.state.pointer}
+func (c *Core) confirmEffective(entries []*recordEntry) error {
+	j := recordValidator{c.state.auth, c.state.revision, c.state.pointer}
 	for _, e := range entries {
 		if err := c.quarantineErr(e.id); err != nil {
 			return err

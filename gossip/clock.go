@@ -11,63 +11,63 @@ import (
 )
 
 const (
-	// maxAhead is how far the timestamp of a submitted record may be ahead of the node's clock. Clocks synchronized by
-	// NTP differ by a few milliseconds.
-	maxAhead = 500 * time.Millisecond
+	// maxSubmitClockSkew is how far the timestamp of a submitted record may be ahead of the node's clock. Clocks
+	// synchronized by NTP differ by a few milliseconds.
+	maxSubmitClockSkew = 500 * time.Millisecond
 
-	// maxFuture is how far the timestamp of a replicated record may be ahead of the node's clock; later records are
-	// deferred. A wrong clock is usually off by hours. Accepting its records immediately orders subsequent writes after
-	// them, and lets a node with a slow clock still receive revocations. Certificates are renewed with 15 of their 30
-	// days left, so they remain valid at such timestamps.
-	maxFuture = 7 * 24 * time.Hour
+	// maxReplicatedClockSkew is how far the timestamp of a replicated record may be ahead of the node's clock; later
+	// records are deferred. A wrong clock is usually off by hours. Accepting its records immediately orders subsequent
+	// writes after them, and lets a node with a slow clock still receive revocations. Certificates are renewed with 15
+	// of their 30 days left, so they remain valid at such timestamps.
+	maxReplicatedClockSkew = 7 * 24 * time.Hour
 
 	// MaxClockOff is the maximum offset of a node's clock from the median of its peers. Beyond it, the node rejects all
 	// submissions except revocations, including its own records.
-	MaxClockOff = maxAhead
+	MaxClockOff = maxSubmitClockSkew
 
-	maxOffsets = 64              // maximum number of peers whose clock offsets are tracked
-	offsetLife = 2 * time.Minute // lifetime of an offset sample; active peers are sampled several times within it
+	maxClockSamples = 64              // maximum number of peers whose clock offsets are tracked
+	clockSampleTTL  = 2 * time.Minute // lifetime of an offset sample; active peers are sampled several times within it
 )
 
-// clock is this node's hybrid logical clock. It also tracks the clock offsets of peers.
-type clock struct {
-	began   record.HLC                // start of the current epoch
-	last    record.HLC                // latest timestamp issued or observed
-	held    record.HLC                // latest timestamp observed in a record
-	offsets map[perigee.NodeID]offset // latest sample for each peer
+// hybridClock is this node's hybrid logical clock. It also tracks the clock offsets of peers.
+type hybridClock struct {
+	epochStart   record.HLC                     // start of the current epoch
+	last         record.HLC                     // latest timestamp issued or observed
+	latestStored record.HLC                     // latest timestamp observed in a record
+	offsets      map[perigee.NodeID]clockSample // latest sample for each peer
 }
 
-// offset is a peer's clock minus ours.
-type offset struct {
-	by time.Duration
-	at time.Time
+// clockSample is a peer's clock minus ours.
+type clockSample struct {
+	offset    time.Duration
+	sampledAt time.Time
 }
 
 // now returns a timestamp later than any issued or observed so far. The exception is timestamps that were issued while
 // the wall clock was ahead and never used in a record: they are forgotten once the clock is corrected.
-func (c *clock) now(t time.Time) record.HLC {
-	if ahead(c.last, t) > maxAhead && ahead(c.last, c.held.Time()) > maxAhead {
-		c.last = c.held
+func (c *hybridClock) now(t time.Time) record.HLC {
+	if durationAhead(c.last, t) > maxSubmitClockSkew && durationAhead(c.last, c.latestStored.Time()) > maxSubmitClockSkew {
+		c.last = c.latestStored
 	}
 	c.last = c.last.Next(t)
 	return c.last
 }
 
 // clampToEpoch returns now, or the start of the epoch if that is later. The founding node's clock may have been ahead.
-func (c *clock) clampToEpoch(now time.Time) time.Time {
-	if began := c.began.Time(); now.Before(began) {
+func (c *hybridClock) clampToEpoch(now time.Time) time.Time {
+	if began := c.epochStart.Time(); now.Before(began) {
 		return began
 	}
 	return now
 }
 
 // observe advances the clock so that future timestamps are later than h.
-func (c *clock) observe(h record.HLC) {
-	c.last, c.held = max(c.last, h), max(c.held, h)
+func (c *hybridClock) observe(h record.HLC) {
+	c.last, c.latestStored = max(c.last, h), max(c.latestStored, h)
 }
 
 // sampleOffset records a peer's clock offset. The peer read its clock between sent and received.
-func (c *clock) sampleOffset(peer perigee.NodeID, theirs, sent, received time.Time) {
+func (c *hybridClock) sampleOffset(peer perigee.NodeID, theirs, sent, received time.Time) {
 	middle := sent.Add(received.Sub(sent) / 2)
 	slack := received.Sub(sent) / 2 // measurement uncertainty
 	by := theirs.Sub(middle)
@@ -80,30 +80,30 @@ func (c *clock) sampleOffset(peer perigee.NodeID, theirs, sent, received time.Ti
 		by = 0
 	}
 	if c.offsets == nil {
-		c.offsets = map[perigee.NodeID]offset{}
+		c.offsets = map[perigee.NodeID]clockSample{}
 	}
-	if _, known := c.offsets[peer]; !known && len(c.offsets) >= maxOffsets {
+	if _, known := c.offsets[peer]; !known && len(c.offsets) >= maxClockSamples {
 		return
 	}
-	c.offsets[peer] = offset{by, received}
+	c.offsets[peer] = clockSample{by, received}
 }
 
-// forget drops the clock offset of a departed peer.
-func (c *clock) forget(peer perigee.NodeID) {
+// removePeerSample drops the clock offset of a departed peer.
+func (c *hybridClock) removePeerSample(peer perigee.NodeID) {
 	delete(c.offsets, peer)
 }
 
 // expireOffsets drops old samples, so that a departed peer with a wrong clock stops affecting the median.
-func (c *clock) expireOffsets(now time.Time) {
-	maps.DeleteFunc(c.offsets, func(_ perigee.NodeID, o offset) bool { return now.Sub(o.at).Abs() > offsetLife })
+func (c *hybridClock) expireOffsets(now time.Time) {
+	maps.DeleteFunc(c.offsets, func(_ perigee.NodeID, o clockSample) bool { return now.Sub(o.sampledAt).Abs() > clockSampleTTL })
 }
 
 // skew returns this node's offset from the median of all clocks, including its own. It is positive if this node is
 // behind. With a single peer there is no majority, so both nodes report the full difference.
-func (c *clock) skew() time.Duration {
+func (c *hybridClock) skew() time.Duration {
 	all := []time.Duration{0}
 	for _, o := range c.offsets {
-		all = append(all, o.by)
+		all = append(all, o.offset)
 	}
 	slices.SortFunc(all, func(a, b time.Duration) int { return cmp.Compare(a, b) })
 	low, high := all[(len(all)-1)/2], all[len(all)/2]
@@ -119,27 +119,27 @@ func (c *clock) skew() time.Duration {
 }
 
 // hasEnoughSamples reports whether the clocks of two peers were sampled, or of all peers if there are fewer.
-func (c *clock) hasEnoughSamples(peers int) bool { return len(c.offsets) >= min(2, peers) }
+func (c *hybridClock) hasEnoughSamples(peers int) bool { return len(c.offsets) >= min(2, peers) }
 
-// checkStamp rejects a record with a future timestamp, and any record but a revocation while this node's clock is
+// checkTimestamp rejects a record with a future timestamp, and any record but a revocation while this node's clock is
 // skewed. A timestamp directly after the latest stored record does not count as future, because stored records can be
 // ahead of a corrected clock.
-func (c *clock) checkStamp(e *entry, now time.Time) *RefusedError {
+func (c *hybridClock) checkTimestamp(e *recordEntry, now time.Time) *RefusedError {
 	if off := c.skew(); off.Abs() > MaxClockOff && e.rec.Kind != record.KindRevoke {
 		if len(c.offsets) == 1 {
 			for peer := range c.offsets {
-				return refuse(RuleClock, "this node's clock shows %s but the clock of %s shows %s, and there is no third node to decide which is right: correct the wrong one (NTP), then try again; until then both nodes accept only revocations",
-					timeText(now), peer, timeText(now.Add(off)))
+				return newRefusedError(RuleClock, "this node's clock shows %s but the clock of %s shows %s, and there is no third node to decide which is right: correct the wrong one (NTP), then try again; until then both nodes accept only revocations",
+					formatTime(now), peer, formatTime(now.Add(off)))
 			}
 		}
-		return refuse(RuleClock, "this node's clock shows %s and differs from its peers' by %s: correct it (NTP), or ask another node",
-			timeText(now), off.Round(time.Millisecond))
+		return newRefusedError(RuleClock, "this node's clock shows %s and differs from its peers' by %s: correct it (NTP), or ask another node",
+			formatTime(now), off.Round(time.Millisecond))
 	}
-	if h := e.rec.HLC; ahead(h, now) > maxAhead && ahead(h, c.held.Time()) > time.Millisecond {
-		return refuse(RuleClock, "the record is stamped %s, and this node's clock shows %s: run the command again; if the error persists, correct the clock of the node you are connected to (NTP)",
-			timeText(h.Time()), timeText(now))
+	if h := e.rec.HLC; durationAhead(h, now) > maxSubmitClockSkew && durationAhead(h, c.latestStored.Time()) > time.Millisecond {
+		return newRefusedError(RuleClock, "the record's timestamp is %s, but this node's clock shows %s: run the command again; if the error persists, correct the clock of the node you are connected to (NTP)",
+			formatTime(h.Time()), formatTime(now))
 	}
 	return nil
 }
 
-func ahead(h record.HLC, now time.Time) time.Duration { return h.Time().Sub(now) }
+func durationAhead(h record.HLC, now time.Time) time.Duration { return h.Time().Sub(now) }

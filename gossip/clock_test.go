@@ -34,8 +34,8 @@ func TestBadClock(t *testing.T) {
 	if err := region("aaa"); err != nil {
 		t.Errorf("with one of two peers who is wrong: %v", err)
 	}
-	n.core.clock.forget("a-1")
-	n.core.clock.expireOffsets(now.Add(offsetLife + time.Second))
+	n.core.clock.removePeerSample("a-1")
+	n.core.clock.expireOffsets(now.Add(clockSampleTTL + time.Second))
 	if err := region("bbb"); err != nil {
 		t.Errorf("when the peer whose clock differed was away for long: %v", err)
 	}
@@ -91,11 +91,11 @@ func TestClockWasAhead(t *testing.T) {
 // TestReadingBindsNobody: somebody asked for the time while the clock was ahead, and wrote nothing.
 func TestReadingBindsNobody(t *testing.T) {
 	now := time.Now()
-	c := &clock{}
+	c := &hybridClock{}
 	c.observe(record.HLCAt(now))
 	c.now(now.Add(time.Hour))
-	if h := c.now(now.Add(time.Second)); ahead(h, now.Add(time.Second)) > 0 {
-		t.Errorf("after the clock was corrected it stamps %s ahead", ahead(h, now.Add(time.Second)))
+	if h := c.now(now.Add(time.Second)); durationAhead(h, now.Add(time.Second)) > 0 {
+		t.Errorf("after the clock was corrected it stamps %s ahead", durationAhead(h, now.Add(time.Second)))
 	}
 	c.observe(record.HLCAt(now.Add(time.Hour)))
 	if h := c.now(now.Add(2 * time.Second)); h <= record.HLCAt(now.Add(time.Hour)) {
@@ -175,7 +175,7 @@ func TestClockAwaited(t *testing.T) {
 		started(alone)
 		began := time.Now()
 		alone.submit(t, w.sign("operator", nil, &record.Region{Info: perigee.RegionInfo{Code: "bbb"}}))
-		if took := time.Since(began); took > 2*clockWait {
+		if took := time.Since(began); took > 2*clockSampleTimeout {
 			t.Errorf("with a peer that does not answer it took %s", took)
 		}
 		stopAll(t, alone)

@@ -38,7 +38,7 @@ func stopAll(t *testing.T, nodes ...*testNode) {
 	for _, n := range nodes {
 		n.stop(t)
 	}
-	wait(t.Context(), 30*time.Second)
+	sleepContext(t.Context(), 30*time.Second)
 }
 
 // stateOf returns what a node believes of another; "" when it shows nothing.
@@ -103,7 +103,7 @@ func TestConverge(t *testing.T) {
 				t.Logf("a deploy is on all %d after %s", size, took)
 
 				want := nodes[0].View().Desired.Digest
-				within(t, 4*farSpacing, "rows tell the digest", func() bool {
+				within(t, 4*minRemoteStatusInterval, "rows tell the digest", func() bool {
 					for _, p := range nodes[1].View().Observed.Nodes {
 						if p.Row.Digest != want {
 							return false
@@ -137,7 +137,7 @@ func TestRows(t *testing.T) {
 		nodes[0].SetRow(func(r *perigee.Row) { r.Load.InFlight = 3 })
 		within(t, time.Second, "load", func() bool { return nodes[2].View().Observed.Nodes["fra-1"].Load.InFlight == 3 })
 		before := nodes[2].View().Observed.Nodes["fra-1"].Seq
-		within(t, heartbeatInterval(3)+2*farSpacing, "an unchanged row is repeated", func() bool { return nodes[2].View().Observed.Nodes["fra-1"].Seq > before })
+		within(t, heartbeatInterval(3)+2*minRemoteStatusInterval, "an unchanged row is repeated", func() bool { return nodes[2].View().Observed.Nodes["fra-1"].Seq > before })
 		if self := nodes[0].View().Observed.Nodes["fra-1"]; self.Load.InFlight != 3 || self.State != perigee.NodeAlive {
 			t.Errorf("the node sees itself as %+v", self)
 		}
@@ -155,11 +155,11 @@ func TestWatch(t *testing.T) {
 		ch := n.Watch(ctx)
 		for i := range 30 {
 			n.SetRow(func(r *perigee.Row) { r.Load.InFlight = int32(i + 1) })
-			wait(ctx, 10*time.Millisecond)
+			sleepContext(ctx, 10*time.Millisecond)
 		}
 		views := 0
 		var last *perigee.Observed
-		for start := time.Now(); time.Since(start) < time.Second; wait(ctx, time.Millisecond) {
+		for start := time.Now(); time.Since(start) < time.Second; sleepContext(ctx, time.Millisecond) {
 			n.SetRow(func(r *perigee.Row) { r.Load.InFlight++ })
 			if o := n.View().Observed; o != last {
 				views, last = views+1, o
@@ -221,7 +221,7 @@ func TestForgotten(t *testing.T) {
 		within(t, 20*time.Second, "all see all", func() bool { return allAlive(nodes...) })
 		nodes[3].stop(t)
 		rest := nodes[:3]
-		wait(t.Context(), deadNodeRetention-time.Minute)
+		sleepContext(t.Context(), deadNodeRetention-time.Minute)
 		for _, n := range rest {
 			if got := stateOf(n, nodes[3].self); got != perigee.NodeDead {
 				t.Errorf("%s sees %q after nine minutes, want dead", n.self, got)
@@ -231,7 +231,7 @@ func TestForgotten(t *testing.T) {
 			return !slices.ContainsFunc(rest, func(n *testNode) bool { return stateOf(n, nodes[3].self) != "" })
 		}
 		within(t, 2*time.Minute, "it is not shown any more", gone)
-		for start := time.Now(); time.Since(start) < time.Minute; wait(t.Context(), 100*time.Millisecond) {
+		for start := time.Now(); time.Since(start) < time.Minute; sleepContext(t.Context(), 100*time.Millisecond) {
 			if !gone() {
 				t.Fatal("it came back from somebody's memory")
 			}
@@ -250,7 +250,7 @@ func TestLeave(t *testing.T) {
 		if err := nodes[3].Leave(t.Context()); err != nil {
 			t.Errorf("Leave: %v", err)
 		}
-		if took := time.Since(start); took > leaveTime {
+		if took := time.Since(start); took > leaveTimeout {
 			t.Errorf("Leave took %s", took)
 		}
 		took := within(t, time.Second, "all heard it", func() bool {
@@ -258,7 +258,7 @@ func TestLeave(t *testing.T) {
 		})
 		t.Logf("a goodbye is heard after %s", took)
 		nodes[3].stop(t)
-		wait(t.Context(), 20*time.Second)
+		sleepContext(t.Context(), 20*time.Second)
 		for _, n := range nodes[:3] {
 			if got := stateOf(n, nodes[3].self); got != perigee.NodeLeft {
 				t.Errorf("%s sees %q later, want left", n.self, got)
@@ -303,7 +303,7 @@ func TestPartition(t *testing.T) {
 			}
 			within(t, 3*time.Second, "the side agrees", func() bool { return hasFunction(fmt.Sprintf("side%d", i), side...) && equal(side...) })
 		}
-		wait(t.Context(), 3*time.Minute) // longer than membership remembers the dead
+		sleepContext(t.Context(), 3*time.Minute) // longer than membership remembers the dead
 		w.net.partition(nil)
 		took := within(t, 2*time.Minute, "all agree after the heal", func() bool { return allAlive(nodes...) && equal(nodes...) })
 		t.Logf("healed after %s", took)
@@ -347,9 +347,9 @@ func TestFlapping(t *testing.T) {
 			rev, ptr := w.deploy("operator", manifest(fmt.Sprintf("f%d", round)))
 			nodes[(round+round%2)%len(nodes)].submit(t, rev, ptr) // now and then on the one that is cut off
 			acked = append(acked, rev, ptr)
-			wait(t.Context(), time.Duration(1+round%4)*time.Second)
+			sleepContext(t.Context(), time.Duration(1+round%4)*time.Second)
 			w.net.partition(nil)
-			wait(t.Context(), time.Duration(round%3)*time.Second)
+			sleepContext(t.Context(), time.Duration(round%3)*time.Second)
 		}
 		w.net.mu.Lock()
 		w.net.loss = 0
@@ -389,7 +389,7 @@ func TestFreshNode(t *testing.T) {
 		t.Logf("a fresh node has %d records after %s", len(raws)+2, took)
 		nodes = append(nodes, fresh)
 		within(t, 20*time.Second, "all see all", func() bool { return allAlive(nodes...) })
-		wait(t.Context(), 2*peersEvery)
+		sleepContext(t.Context(), 2*minPeersSaveInterval)
 
 		// All stop; the last to join starts without seeds and finds the others by the file of peers.
 		stopAll(t, nodes...)
@@ -417,7 +417,7 @@ func TestAlone(t *testing.T) {
 			t.Errorf("stored on %v, though the other can't store", ack.Stored)
 		}
 		nodes[1].port.serve(http.HandlerFunc(func(rw http.ResponseWriter, _ *http.Request) { // holds nothing, and says so
-			b, _ := encode(&pushResponse{})
+			b, _ := encodeMessage(&pushResponse{})
 			_, _ = rw.Write(b)
 		}))
 		rev, ptr = w.deploy("operator", manifest("half"))
@@ -429,7 +429,7 @@ func TestAlone(t *testing.T) {
 		if ack := nodes[0].submit(t, rev, ptr); len(ack.Stored) != 1 {
 			t.Errorf("stored on %v, though the other is dead", ack.Stored)
 		}
-		if took := time.Since(start); took > 2*replicateTime+time.Second {
+		if took := time.Since(start); took > 2*replicationTimeout+time.Second {
 			t.Errorf("two submissions took %s", took)
 		}
 		within(t, 15*time.Second, "it notices", func() bool { return stateOf(nodes[0], nodes[1].self) == perigee.NodeDead })
@@ -459,7 +459,7 @@ func TestRevokedNode(t *testing.T) {
 		if _, err := nodes[3].port.Call(t.Context(), "fra-1", pathSync, nil); err == nil {
 			t.Error("a revoked node is answered")
 		}
-		for start := time.Now(); time.Since(start) < 20*time.Second; wait(t.Context(), 100*time.Millisecond) {
+		for start := time.Now(); time.Since(start) < 20*time.Second; sleepContext(t.Context(), 100*time.Millisecond) {
 			for _, n := range rest {
 				if got := stateOf(n, nodes[3].self); got != "" {
 					t.Fatalf("%s shows it as %s again", n.self, got)

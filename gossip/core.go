@@ -25,44 +25,44 @@ import (
 //
 // A Core is not safe for concurrent use.
 type Core struct {
-	self      perigee.NodeID
-	region    perigee.Region
-	rng       *rand.Rand
-	max       int64 // size limit of the record set in bytes
-	started   bool
-	startedAt time.Time
+	self          perigee.NodeID
+	region        perigee.Region
+	rng           *rand.Rand
+	maxStateBytes int64 // size limit of the record set in bytes
+	started       bool
+	startedAt     time.Time
 
-	parser      *parser
-	geneses     []*entry // the genesis record of each epoch, oldest first
-	set         *recordSet
-	state       *reducedState
-	pending     *pending
-	quarantined map[perigee.Digest]Aside
-	obsolete    map[perigee.Digest]bool          // cache of garbage-collected record IDs; see gc.go
-	collected   Collected                        // totals since startup
-	try         func(*perigee.Desired, []string) // see Config.Read
-	clock       *clock
-	rows        statusTable
+	parser         *recordParser
+	genesisRecords []*recordEntry // the genesis record of each epoch, oldest first
+	records        *recordSet
+	state          *reducedState
+	pending        *pendingRecords
+	quarantined    map[perigee.Digest]Aside
+	obsoleteIDs    map[perigee.Digest]bool          // cache of garbage-collected record IDs; see gc.go
+	gcTotals       Collected                        // totals since startup
+	trialRead      func(*perigee.Desired, []string) // see Config.Read
+	clock          *hybridClock
+	statuses       statusTable
 
-	peers   []Peer
-	boxes   map[perigee.NodeID]*outbox
-	calls   map[uint64]*pendingCall
-	batches map[uint64]*batch
-	storing map[perigee.Digest]*batch // records being written to disk
-	limits  map[perigee.NodeID]*rate.Limiter
-	number  uint64 // the number of the last call or batch
+	peers          []Peer
+	outboxes       map[perigee.NodeID]*outbox
+	calls          map[uint64]*pendingCall
+	batches        map[uint64]*writeBatch
+	writesInFlight map[perigee.Digest]*writeBatch // records being written to disk
+	rateLimiters   map[perigee.NodeID]*rate.Limiter
+	lastRequestID  uint64 // the number of the last call or batch
 
-	submits   []Submit // queued behind the submission that is being stored
-	submitted *Submit
-	deadlines []*replication
+	submitQueue  []Submit // queued behind the submission that is being stored
+	activeSubmit *Submit
+	replications []*pendingReplication
 
-	syncing   bool
-	nextSync  time.Time
-	forget    time.Time // when to clear the obsolete cache
-	dueCheck  time.Time // when to recheck records with future timestamps
-	nextRules time.Time // when to recheck which garbage collection rules the peers support
+	syncing             bool
+	nextSync            time.Time
+	obsoleteCacheExpiry time.Time // when to clear the obsolete cache
+	nextPendingCheck    time.Time // when to recheck records with future timestamps
+	nextGCNegotiation   time.Time // when to recheck which garbage collection rules the peers support
 
-	out Effects
+	effects Effects
 }
 
 // CoreConfig holds the node's identity and trust anchors.
@@ -96,26 +96,26 @@ func NewCore(conf CoreConfig) (*Core, error) {
 		return nil, err
 	}
 	c := &Core{
-		self: conf.Self, region: conf.Region, rng: conf.Chance, max: int64(conf.Max),
-		parser: p, geneses: geneses, set: newSet(), pending: newPending(), quarantined: map[perigee.Digest]Aside{}, obsolete: map[perigee.Digest]bool{}, try: conf.Read, clock: &clock{},
-		boxes: map[perigee.NodeID]*outbox{}, calls: map[uint64]*pendingCall{}, batches: map[uint64]*batch{},
-		storing: map[perigee.Digest]*batch{}, limits: map[perigee.NodeID]*rate.Limiter{},
+		self: conf.Self, region: conf.Region, rng: conf.Chance, maxStateBytes: int64(conf.Max),
+		parser: p, genesisRecords: geneses, records: newRecordSet(), pending: newPendingRecords(), quarantined: map[perigee.Digest]Aside{}, obsoleteIDs: map[perigee.Digest]bool{}, trialRead: conf.Read, clock: &hybridClock{},
+		outboxes: map[perigee.NodeID]*outbox{}, calls: map[uint64]*pendingCall{}, batches: map[uint64]*writeBatch{},
+		writesInFlight: map[perigee.Digest]*writeBatch{}, rateLimiters: map[perigee.NodeID]*rate.Limiter{},
 	}
 	for _, e := range geneses {
 		c.clock.observe(e.rec.HLC)
-		c.clock.began = e.rec.HLC
+		c.clock.epochStart = e.rec.HLC
 	}
 	if conf.History > 0 {
-		c.set.history = conf.History
+		c.records.maxRevisions = conf.History
 	}
-	auth := func() *authority { return c.state.auth }
-	c.rows = statusTable{
+	auth := func() *authState { return c.state.auth }
+	c.statuses = statusTable{
 		self: conf.Self, region: conf.Region, auth: auth, verify: newStatusVerifier(conf.Cluster, conf.Root, auth),
-		rows: map[perigee.NodeID]*rowState{}, gone: map[perigee.NodeID]statusTombstone{},
+		byNode: map[perigee.NodeID]*verifiedStatus{}, tombstones: map[perigee.NodeID]statusTombstone{},
 	}
 	if conf.Claims != nil {
-		c.rows.verify = func(_ record.SignedRow, row perigee.Row, _ *rowState, now time.Time) (*rowState, error) {
-			return &rowState{row: row, claims: conf.Claims(row.Node), expires: now.AddDate(1, 0, 0)}, nil
+		c.statuses.verify = func(_ record.SignedRow, row perigee.Row, _ *verifiedStatus, now time.Time) (*verifiedStatus, error) {
+			return &verifiedStatus{status: row, claims: conf.Claims(row.Node), expires: now.AddDate(1, 0, 0)}, nil
 		}
 	}
 	return c, nil
@@ -183,7 +183,7 @@ type Submit struct {
 // Own delivers this node's newly signed status. If Number is not 0, an Outcome follows once all pushes have completed.
 type Own struct {
 	Number uint64
-	Row    *rowState
+	Row    *verifiedStatus
 	Reach  Reach
 }
 
@@ -256,7 +256,7 @@ type Collected struct {
 	OutlivedBytes int64
 }
 
-func (c *Collected) add(list []*entry) {
+func (c *Collected) add(list []*recordEntry) {
 	c.Outlived += len(list)
 	for _, e := range list {
 		c.OutlivedBytes += int64(len(e.raw))
@@ -265,24 +265,24 @@ func (c *Collected) add(list []*entry) {
 
 // Step processes one event and returns its effects.
 func (c *Core) Step(now time.Time, e Event) Effects {
-	c.out = Effects{}
+	c.effects = Effects{}
 	e.apply(c, now)
 	c.runTimers(now)
-	c.out.Wake = c.nextWake(now)
-	return c.out
+	c.effects.Wake = c.nextWake(now)
+	return c.effects
 }
 
 func (Tick) apply(*Core, time.Time) {}
 
 func (Start) apply(c *Core, now time.Time) {
 	c.started, c.startedAt = true, now
-	c.nextRules = now.Add(rulesFirst)
+	c.nextGCNegotiation = now.Add(gcNegotiationDelay)
 	c.scheduleSync(now)
 }
 
 func (Stop) apply(c *Core, now time.Time) {
 	c.started = false
-	c.nextSubmit(now)
+	c.processSubmissions(now)
 	c.failOutboxes(now)
 }
 
@@ -295,8 +295,8 @@ func (Joined) apply(c *Core, now time.Time) {
 }
 
 func (e Own) apply(c *Core, now time.Time) {
-	c.rows.rows[c.self] = e.Row
-	c.out.Observed = true
+	c.statuses.byNode[c.self] = e.Row
+	c.effects.Observed = true
 	c.pushOwnStatus(now, e)
 }
 
@@ -306,13 +306,13 @@ func (c *Core) runTimers(now time.Time) {
 		return
 	}
 	c.expireReplications(now)
-	c.nextSubmit(now)
-	if c.pending.len() > 0 && !now.Before(c.dueCheck) {
-		c.dueCheck = now.Add(pendingEvery)
+	c.processSubmissions(now)
+	if c.pending.len() > 0 && !now.Before(c.nextPendingCheck) {
+		c.nextPendingCheck = now.Add(pendingCheckInterval)
 		c.retryPending(now, c.pending.takeDue(now, c.clock.clampToEpoch(now)))
 	}
 	if !c.syncing && !now.Before(c.nextSync) {
-		c.sync(now)
+		c.startAntiEntropyRound(now)
 	}
 	c.flushOutboxes(now)
 }
@@ -331,17 +331,17 @@ func (c *Core) nextWake(now time.Time) (at time.Time) {
 		soonest(c.nextSync)
 	}
 	if c.pending.len() > 0 {
-		soonest(c.dueCheck)
+		soonest(c.nextPendingCheck)
 	}
-	if c.submitted == nil && len(c.submits) > 0 {
-		soonest(c.startedAt.Add(clockWait))
+	if c.activeSubmit == nil && len(c.submitQueue) > 0 {
+		soonest(c.startedAt.Add(clockSampleTimeout))
 	}
-	for _, box := range c.boxes {
-		if !box.busy {
-			soonest(box.due)
+	for _, box := range c.outboxes {
+		if !box.inFlight {
+			soonest(box.sendAt)
 		}
 	}
-	for _, r := range c.deadlines {
+	for _, r := range c.replications {
 		soonest(r.deadline)
 	}
 	if at.Before(now) && !at.IsZero() {
@@ -352,15 +352,15 @@ func (c *Core) nextWake(now time.Time) (at time.Time) {
 
 // pendingCall is a call that is waiting for its response.
 type pendingCall struct {
-	to   Peer
-	then func(now time.Time, m Message, err error)
+	to         Peer
+	onResponse func(now time.Time, m Message, err error)
 }
 
-// call sends a request. A later step invokes the callback with the response or an error.
-func (c *Core) call(to Peer, m Message, timeout time.Duration, then func(time.Time, Message, error)) {
-	c.number++
-	c.calls[c.number] = &pendingCall{to, then}
-	c.out.Calls = append(c.out.Calls, Call{c.number, to, m, timeout})
+// callPeer sends a request. A later step invokes the callback with the response or an error.
+func (c *Core) callPeer(to Peer, m Message, timeout time.Duration, then func(time.Time, Message, error)) {
+	c.lastRequestID++
+	c.calls[c.lastRequestID] = &pendingCall{to, then}
+	c.effects.Calls = append(c.effects.Calls, Call{c.lastRequestID, to, m, timeout})
 }
 
 func (e Answered) apply(c *Core, now time.Time) { c.completeCall(now, e.Number, e.Message, nil) }
@@ -373,19 +373,19 @@ func (c *Core) completeCall(now time.Time, number uint64, m Message, err error) 
 		return
 	}
 	delete(c.calls, number)
-	for i := range c.peers { // this holds until the next Peers event
+	for i := range c.peers { // the Suspect flag set here lasts until the next Peers event
 		if c.peers[i].ID == p.to.ID && p.to.ID != "" {
 			c.peers[i].Suspect = err != nil
 		}
 	}
-	p.then(now, m, err)
+	p.onResponse(now, m, err)
 }
 
 // Root returns the Merkle root over all record IDs.
-func (c *Core) Root() perigee.Digest { return c.set.tree.root }
+func (c *Core) Root() perigee.Digest { return c.records.tree.root }
 
 // Holds reports whether a record is known to be on this node's disk.
-func (c *Core) Holds(id perigee.Digest) bool { return c.set.has(id) }
+func (c *Core) Holds(id perigee.Digest) bool { return c.records.has(id) }
 
 // Desired returns the desired state computed from the records.
 func (c *Core) Desired() *perigee.Desired { return c.state.desired }
@@ -397,23 +397,23 @@ func (c *Core) Now(now time.Time) record.HLC { return c.clock.now(now) }
 func (c *Core) Heads(function string) []perigee.Digest { return c.state.heads(function) }
 
 // Past returns the ancestor IDs for record.Pointer.Past of a new pointer that replaces all heads.
-func (c *Core) Past(function string) []perigee.Digest { return c.state.past(function) }
+func (c *Core) Past(function string) []perigee.Digest { return c.state.ancestorIDs(function) }
 
 // Rows returns the latest verified status of each node.
 func (c *Core) Rows() map[perigee.NodeID]perigee.Row {
-	rows := make(map[perigee.NodeID]perigee.Row, len(c.rows.rows))
-	for id, s := range c.rows.rows {
-		rows[id] = s.row
+	rows := make(map[perigee.NodeID]perigee.Row, len(c.statuses.byNode))
+	for id, s := range c.statuses.byNode {
+		rows[id] = s.status
 	}
 	return rows
 }
 
 // Rights returns all authorized user keys and their permissions, sorted by key.
 func (c *Core) Rights() (all []Person) {
-	keys := slices.AppendSeq(c.state.auth.logins.keys(true), maps.Keys(c.state.auth.grants))
+	keys := slices.AppendSeq(c.state.auth.logins.keyIDs(true), maps.Keys(c.state.auth.grants))
 	slices.Sort(keys)
 	for _, id := range slices.Compact(keys) {
-		if p, ok := c.state.auth.person(id); ok {
+		if p, ok := c.state.auth.userPermissions(id); ok {
 			all = append(all, p)
 		}
 	}

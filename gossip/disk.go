@@ -8,60 +8,60 @@ import (
 	"time"
 )
 
-// disk writes the Core's batches to the log. The Core processes the result of each write before the next one starts.
-// Concurrent batches share one fsync (group commit).
-type disk struct {
-	log     *log
-	marker  *crashMarker
-	metrics *Metrics
-	opaque  [][]byte // log entries that this release cannot read, preserved for a release that can
+// diskWriter writes the Core's batches to the log. The Core processes the result of each write before the next one
+// starts. Concurrent batches share one fsync (group commit).
+type diskWriter struct {
+	log               *recordLog
+	crashMarker       *crashMarker
+	metrics           *Metrics
+	unreadableRecords [][]byte // log entries that this release cannot read, preserved for a release that can
 
 	queueMu sync.Mutex // guards queue
-	queue   []*commit
+	queue   []*pendingWrite
 
-	commitMu sync.Mutex // held by the caller that performs the group commit; guards log and frozen
-	frozen   bool
+	commitMu   sync.Mutex // held by the caller that performs the group commit; guards log and handedOver
+	handedOver bool
 }
 
-// errFrozen is returned for writes after Freeze.
-var errFrozen = errors.New("another process has taken over this node's state directory")
+// errStateHandedOver is returned for writes after Freeze.
+var errStateHandedOver = errors.New("another process has taken over this node's state directory")
 
 // Freeze hands the state directory over to another process of this node, after completing any write in progress. From
 // then on this process stores nothing: Submit fails with RuleRestart, and records from peers are not acknowledged.
 func (g *Gossip) Freeze() {
-	g.disk.commitMu.Lock()
-	defer g.disk.commitMu.Unlock()
-	g.disk.shutdownLocked()
-	g.disk.frozen = true
+	g.diskWriter.commitMu.Lock()
+	defer g.diskWriter.commitMu.Unlock()
+	g.diskWriter.shutdownLocked()
+	g.diskWriter.handedOver = true
 }
 
 // shutdown compacts the log if that will speed up the next start.
-func (d *disk) shutdown() {
+func (d *diskWriter) shutdown() {
 	d.commitMu.Lock()
 	defer d.commitMu.Unlock()
 	d.shutdownLocked()
 }
 
-func (d *disk) shutdownLocked() {
-	if !d.frozen && d.log.compactForShutdown() != nil { // no data is lost if compaction fails
+func (d *diskWriter) shutdownLocked() {
+	if !d.handedOver && d.log.compactForShutdown() != nil { // no data is lost if compaction fails
 		d.metrics.AppendFails.Inc()
 	}
 }
 
-// commit is a batch that is waiting to be written.
-type commit struct {
+// pendingWrite is a batch that is waiting to be written.
+type pendingWrite struct {
 	Batch
-	done bool
-	out  Effects // effects of the batch's Stored event
+	done    bool
+	effects Effects // effects of the batch's Stored event
 }
 
 // store writes batches, calls step for each in order, and returns the effects. The steps run before any further write,
 // because compaction rebuilds the files from the Core's records.
-func (d *disk) store(batches []Batch, step func(Event) Effects) (out []Effects) {
-	var mine []*commit
+func (d *diskWriter) store(batches []Batch, step func(Event) Effects) (out []Effects) {
+	var mine []*pendingWrite
 	d.queueMu.Lock()
 	for _, b := range batches {
-		mine = append(mine, &commit{Batch: b})
+		mine = append(mine, &pendingWrite{Batch: b})
 	}
 	d.queue = append(d.queue, mine...)
 	d.queueMu.Unlock()
@@ -76,15 +76,15 @@ func (d *disk) store(batches []Batch, step func(Event) Effects) (out []Effects) 
 			d.queueMu.Unlock()
 			d.writeLocked(all, step)
 		}
-		out = append(out, c.out)
+		out = append(out, c.effects)
 	}
 	return out
 }
 
-func (d *disk) writeLocked(all []*commit, step func(Event) Effects) {
-	if d.frozen {
+func (d *diskWriter) writeLocked(all []*pendingWrite, step func(Event) Effects) {
+	if d.handedOver {
 		for _, c := range all {
-			c.done, c.out = true, step(Stored{c.Number, errFrozen})
+			c.done, c.effects = true, step(Stored{c.Number, errStateHandedOver})
 		}
 		return
 	}
@@ -100,12 +100,12 @@ func (d *disk) writeLocked(all []*commit, step func(Event) Effects) {
 		d.metrics.Append.Observe(time.Since(start).Seconds())
 	}
 	if err == nil && len(raws) > 0 {
-		d.marker.begin(raws)
-		defer d.marker.end()
+		d.crashMarker.markProcessing(raws)
+		defer d.crashMarker.clearProcessing()
 	}
 	for _, c := range all {
-		c.done, c.out = true, step(Stored{c.Number, err})
-		d.log.garbage += c.out.Counts.OutlivedBytes
+		c.done, c.effects = true, step(Stored{c.Number, err})
+		d.log.garbageBytes += c.effects.Counts.OutlivedBytes
 	}
 	if err := d.log.compactIfNeeded(); err != nil { // the appended records are durable even if this fails
 		d.metrics.AppendFails.Inc()
@@ -114,18 +114,18 @@ func (d *disk) writeLocked(all []*commit, step func(Event) Effects) {
 
 // verifiedRecords returns all records in the set, encoded.
 func (c *Core) verifiedRecords() [][]byte {
-	return append(c.set.logins.encodedRecords(), c.unarchivedRecords(c.set.logins)...)
+	return append(c.records.logins.encodedRecords(), c.unarchivedRecords(c.records.logins)...)
 }
 
 // unarchivedRecords returns the encoded records that are not in the given login table.
 func (c *Core) unarchivedRecords(logins *loginTable) (raws [][]byte) {
 	// Authorization records come first, so that a reader knows each key before it sees the key's records.
-	for _, e := range c.set.authRecords {
+	for _, e := range c.records.authRecords {
 		if _, settled := logins.find(e.id); !settled {
 			raws = append(raws, e.raw)
 		}
 	}
-	for _, e := range slices.SortedFunc(maps.Values(c.set.byID), compareEntries) {
+	for _, e := range slices.SortedFunc(maps.Values(c.records.byID), compareEntries) {
 		if !e.isAuthRecord() {
 			raws = append(raws, e.raw)
 		}
@@ -135,12 +135,12 @@ func (c *Core) unarchivedRecords(logins *loginTable) (raws [][]byte) {
 
 // unappliedRecords returns the records that are in the log but not in the set.
 func (c *Core) unappliedRecords() [][]byte {
-	raws := c.pending.stored()
+	raws := c.pending.loggedRecords()
 	for _, a := range c.quarantined {
 		raws = append(raws, a.raw)
 	}
 	for _, b := range c.batches {
-		if b.source.logged {
+		if b.source.alreadyInLog {
 			for _, e := range b.entries {
 				raws = append(raws, e.raw)
 			}

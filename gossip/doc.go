@@ -10,7 +10,7 @@
 // # Reducing records
 //
 // Records are ordered by hybrid logical clock (HLC) timestamp, then by ID. Authorization records (genesis, token,
-// redeem, revoke) are replayed in that order to determine each key's permissions; see authority. Any other record is
+// redeem, revoke) are replayed in that order to determine each key's permissions; see authState. Any other record is
 // effective if its key had permission to write it and had not yet been revoked. Ineffective records are stored too,
 // because a later arrival can change which records are effective, and nodes with the same records must agree regardless
 // of arrival order.

@@ -8,22 +8,22 @@ import (
 	"time"
 )
 
-// driver feeds events to the Core one at a time and performs the resulting I/O.
-type driver struct {
-	mu   sync.Mutex    // guards the core
-	poke chan struct{} // signals that the tick time changed; capacity 1, never closed
+// coreDriver feeds events to the Core one at a time and performs the resulting I/O.
+type coreDriver struct {
+	mu          sync.Mutex    // guards the core
+	tickChanged chan struct{} // signals that the tick time changed; capacity 1, never closed
 
-	stateMu sync.Mutex // guards the fields below
-	at      time.Time  // when the next Tick is due; zero if none is
-	asked   uint64     // number of the latest request to the Core
-	replies map[uint64]chan<- Reply
-	results map[uint64]chan<- Outcome
-	spawn   func(func(context.Context)) // nil unless Run is running
+	stateMu       sync.Mutex // guards the fields below
+	nextTick      time.Time  // when the next Tick is due; zero if none is
+	lastRequestID uint64     // number of the latest request to the Core
+	replies       map[uint64]chan<- Reply
+	results       map[uint64]chan<- Outcome
+	spawn         func(func(context.Context)) // nil unless Run is running
 }
 
 // step passes an event to the Core and performs the effects. It waits for disk writes, but sends messages
 // asynchronously.
-func (g *Gossip) step(e Event) { g.perform(g.stepCore(e)) }
+func (g *Gossip) step(e Event) { g.performEffects(g.stepCore(e)) }
 
 // stepCore passes an event to the Core and publishes the new state under the same lock, so that Views appear in order.
 func (g *Gossip) stepCore(e Event) Effects {
@@ -32,8 +32,8 @@ func (g *Gossip) stepCore(e Event) Effects {
 	start := time.Now()
 	out := g.core.Step(start, e)
 	if out.Desired {
-		g.metrics.Held.Set(float64(g.core.set.len()))
-		g.metrics.State.Set(float64(g.core.set.bytes))
+		g.metrics.Held.Set(float64(g.core.records.len()))
+		g.metrics.State.Set(float64(g.core.records.bytes))
 		g.publishDesired(g.core.state)
 	}
 	g.metrics.Waiting.Set(float64(g.core.pending.len()))
@@ -41,8 +41,8 @@ func (g *Gossip) stepCore(e Event) Effects {
 	return out
 }
 
-func (g *Gossip) perform(out Effects) {
-	g.metrics.count(out.Counts)
+func (g *Gossip) performEffects(out Effects) {
+	g.metrics.addCounts(out.Counts)
 	for _, err := range out.Refused {
 		g.logger.Debug("peer status rejected or synchronization failed", "err", err)
 	}
@@ -53,27 +53,27 @@ func (g *Gossip) perform(out Effects) {
 		g.wakeObserver()
 	}
 	if out.Outrun.Node != "" {
-		g.own.supersede(&out.Outrun, time.Now())
+		g.localStatus.raiseIncarnation(&out.Outrun, time.Now())
 	}
-	g.wakeAt(out.Wake)
+	g.scheduleTick(out.Wake)
 	for _, r := range out.Replies {
-		deliver(&g.driver, g.replies, r.Number, r)
+		deliverResult(&g.coreDriver, g.replies, r.Number, r)
 	}
 	for _, r := range out.Outcomes {
-		deliver(&g.driver, g.results, r.Number, r)
+		deliverResult(&g.coreDriver, g.results, r.Number, r)
 	}
 	for _, c := range out.Calls {
-		g.send(c)
+		g.startCall(c)
 	}
 	if len(out.Store) > 0 {
-		for _, out := range g.disk.store(out.Store, g.stepCore) {
-			g.perform(out)
+		for _, out := range g.diskWriter.store(out.Store, g.stepCore) {
+			g.performEffects(out)
 		}
 	}
 }
 
-// deliver sends a result to the caller waiting for that request number, if any.
-func deliver[T any](r *driver, waiting map[uint64]chan<- T, number uint64, what T) {
+// deliverResult sends a result to the caller waiting for that request number, if any.
+func deliverResult[T any](r *coreDriver, waiting map[uint64]chan<- T, number uint64, what T) {
 	r.stateMu.Lock()
 	ch := waiting[number]
 	delete(waiting, number)
@@ -87,8 +87,8 @@ func deliver[T any](r *driver, waiting map[uint64]chan<- T, number uint64, what 
 func stepAndWait[T any](ctx context.Context, g *Gossip, waiting map[uint64]chan<- T, event func(number uint64) Event) (answer T, err error) {
 	ch := make(chan T, 1)
 	g.stateMu.Lock()
-	g.asked++
-	number := g.asked
+	g.lastRequestID++
+	number := g.lastRequestID
 	waiting[number] = ch
 	g.stateMu.Unlock()
 	g.step(event(number))
@@ -103,14 +103,14 @@ func stepAndWait[T any](ctx context.Context, g *Gossip, waiting map[uint64]chan<
 	}
 }
 
-func (g *Gossip) wakeAt(t time.Time) {
+func (g *Gossip) scheduleTick(t time.Time) {
 	g.stateMu.Lock()
-	changed := !g.at.Equal(t)
-	g.at = t
+	changed := !g.nextTick.Equal(t)
+	g.nextTick = t
 	g.stateMu.Unlock()
 	if changed {
 		select {
-		case g.poke <- struct{}{}:
+		case g.tickChanged <- struct{}{}:
 		default:
 		}
 	}
@@ -120,7 +120,7 @@ func (g *Gossip) wakeAt(t time.Time) {
 func (g *Gossip) tickLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		g.stateMu.Lock()
-		at := g.at
+		at := g.nextTick
 		g.stateMu.Unlock()
 		d := time.Hour
 		if !at.IsZero() {
@@ -130,7 +130,7 @@ func (g *Gossip) tickLoop(ctx context.Context) {
 		select {
 		case <-timer.C:
 			g.step(Tick{})
-		case <-g.poke:
+		case <-g.tickChanged:
 		case <-ctx.Done():
 		}
 		timer.Stop()
@@ -144,8 +144,8 @@ func (g *Gossip) setSpawner(spawn func(func(context.Context))) {
 	g.stateMu.Unlock()
 }
 
-// send calls a peer asynchronously and passes the result to the Core.
-func (g *Gossip) send(c Call) {
+// startCall calls a peer asynchronously and passes the result to the Core.
+func (g *Gossip) startCall(c Call) {
 	g.stateMu.Lock()
 	defer g.stateMu.Unlock()
 	if g.spawn == nil {
@@ -153,7 +153,7 @@ func (g *Gossip) send(c Call) {
 		return
 	}
 	g.spawn(func(ctx context.Context) {
-		tell, err := g.post(ctx, c)
+		tell, err := g.postToPeer(ctx, c)
 		if err != nil {
 			g.step(Failed{c.Number, err})
 		} else {
@@ -162,15 +162,15 @@ func (g *Gossip) send(c Call) {
 	})
 }
 
-// post sends a request to a peer, decodes the response and updates the peer's liveness.
-func (g *Gossip) post(ctx context.Context, c Call) (Message, error) {
-	body, err := encode(c.Message)
+// postToPeer sends a request to a peer, decodes the response and updates the peer's liveness.
+func (g *Gossip) postToPeer(ctx context.Context, c Call) (Message, error) {
+	body, err := encodeMessage(c.Message)
 	if err != nil {
 		return nil, err
 	}
 	callCtx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	path, began := pathOf(c.Message), time.Now()
+	path, began := requestPath(c.Message), time.Now()
 	var reply []byte
 	if c.To.Addr.IsValid() {
 		reply, err = g.conf.Mesh.CallAddr(callCtx, c.To.Addr, path, body)
@@ -187,7 +187,7 @@ func (g *Gossip) post(ctx context.Context, c Call) (Message, error) {
 		return nil, fmt.Errorf("call %s of %s: %w", path, c.To.name(), err)
 	}
 	tell := newResponse(path)
-	return tell, decode(reply, tell)
+	return tell, decodeMessage(reply, tell)
 }
 
 func (p Peer) name() string {

@@ -69,8 +69,8 @@ func TestEpoch(t *testing.T) {
 		}
 	}
 
-	if _, f := w.fold(past...); len(newRoster(f.auth).nodes) != 0 {
-		t.Errorf("members before anybody joined: %v", newRoster(f.auth).nodes)
+	if _, f := w.fold(past...); len(newMemberRoster(f.auth).nodes) != 0 {
+		t.Errorf("members before anybody joined: %v", newMemberRoster(f.auth).nodes)
 	}
 
 	// fra-1 is a node of the new epoch, and redeems a token of the old one, and a new one for a name of the old.
@@ -86,17 +86,17 @@ func TestEpoch(t *testing.T) {
 		t.Errorf("a token of the old epoch was redeemed: %q", got)
 	}
 	for id, who := range map[perigee.NodeID]string{"fra-2": "fra-2 of new", "fra-3": "fra-3 of new"} {
-		if key := f.auth.nodes[id]; !key.Equal(pub(who)) {
+		if key := f.auth.nodeKeys[id]; !key.Equal(pub(who)) {
 			t.Errorf("%s is the node with key %x", id, key)
 		}
 	}
 	if len(f.desired.Revoked) > 0 {
 		t.Errorf("revoked are %v", f.desired.Revoked)
 	}
-	if _, ok := f.auth.person(keyID("gone")); ok {
+	if _, ok := f.auth.userPermissions(keyID("gone")); ok {
 		t.Error("a key that was revoked before the restore is good again")
 	}
-	if st := f.auth.tokens[keyID("unused")]; st == nil || st.redeemed != nil {
+	if st := f.auth.tokens[keyID("unused")]; st == nil || st.redemption != nil {
 		t.Errorf("the unused token: %+v", st)
 	}
 }
@@ -132,7 +132,7 @@ func TestPast(t *testing.T) {
 		t.Fatalf("%+v, %v", desired, err)
 	}
 	_, found, err := openLog(disk, "/state", snapshotMACKey(node), nil)
-	if err != nil || len(found.sealed) != len(records)+1 || found.damage.any() {
-		t.Errorf("the snapshot has %d records, want %d and the new genesis: %v, %+v", len(found.sealed), len(records), err, found.damage)
+	if err != nil || len(found.sealed) != len(records)+1 || found.corruption.found() {
+		t.Errorf("the snapshot has %d records, want %d and the new genesis: %v, %+v", len(found.sealed), len(records), err, found.corruption)
 	}
 }

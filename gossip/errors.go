@@ -62,11 +62,11 @@ func RuleOf(err error) Rule {
 // ErrForeign is returned by New when the directory holds the state of another cluster.
 var ErrForeign = errors.New("the state directory belongs to another cluster")
 
-func refuse(rule Rule, format string, args ...any) *RefusedError {
+func newRefusedError(rule Rule, format string, args ...any) *RefusedError {
 	return &RefusedError{Rule: rule, Text: fmt.Sprintf(format, args...)}
 }
 
-// The methods below return copies, because all readers of an authority share its errors.
+// The methods below return copies, because all readers of an authState share its errors.
 
 func (e *RefusedError) withCause(err error) *RefusedError {
 	c := *e
@@ -86,7 +86,7 @@ func (e *RefusedError) withSuffix(text string) *RefusedError {
 	return &c
 }
 
-// listText formats scope patterns for an error message.
-func listText(patterns []string) string { return strings.Join(patterns, ", ") }
+// formatPatterns formats scope patterns for an error message.
+func formatPatterns(patterns []string) string { return strings.Join(patterns, ", ") }
 
-func timeText(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05.000 MST") }
+func formatTime(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05.000 MST") }

@@ -25,7 +25,7 @@ func TestFreeze(t *testing.T) {
 
 	rev, ptr = w.deploy("operator", manifest("late"))
 	for range 2 {
-		if _, err := n.Submit(t.Context(), rev, ptr); RuleOf(err) != RuleRestart || err.Error() != "the node restarts: try again" {
+		if _, err := n.Submit(t.Context(), rev, ptr); RuleOf(err) != RuleRestart || err.Error() != "the node is restarting: try again" {
 			t.Errorf("Submit to the process before: %v", err)
 		}
 	}
@@ -70,7 +70,7 @@ func TestHushed(t *testing.T) {
 		nodes[1].start()
 		nodes[1].SetRow(func(r *perigee.Row) { r.Revisions = map[perigee.RevisionID]perigee.Warmth{"new": perigee.Warm} })
 		within(t, time.Minute, "it is a member again", there("old"))
-		wait(t.Context(), time.Minute)
+		sleepContext(t.Context(), time.Minute)
 		if !there("old")() {
 			t.Error("it spoke before its turn")
 		}

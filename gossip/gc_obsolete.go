@@ -35,9 +35,9 @@ const maxGCHeads = 16
 //
 // Pointers before a removal matter only for the IDs they list. Collection is idempotent, because every ID listed by a
 // collected pointer is also listed by a remaining one.
-func (h *history) obsoleteRecords(keep int, revisions []*entry, known map[perigee.Digest]*entry) (gone []*entry) {
-	c := historyGC{history: h, known: known, removed: map[perigee.Digest]bool{}, pinned: map[perigee.Digest]bool{}}
-	list, floor := c.mark(), c.lastRemoval()
+func (h *deployHistory) obsoleteRecords(keep int, revisions []*recordEntry, known map[perigee.Digest]*recordEntry) (gone []*recordEntry) {
+	c := historyGC{deployHistory: h, effectiveRevisions: known, removed: map[perigee.Digest]bool{}, pinned: map[perigee.Digest]bool{}}
+	list, floor := c.markReachable(), c.lastRemoval()
 	if len(list) == len(h.heads) && floor.hlc == 0 {
 		return nil // nothing is replaced or removed
 	}
@@ -48,7 +48,7 @@ func (h *history) obsoleteRecords(keep int, revisions []*entry, known map[perige
 			last[e.id] = true
 		}
 		if len(served) >= keep && floor.before(served[keep-1]) {
-			floor = stampOf(served[keep-1])
+			floor = recordOrderOf(served[keep-1])
 		}
 	}
 	named, wanted, basis := map[perigee.Digest]bool{}, map[perigee.Digest]bool{}, map[perigee.Digest]bool{}
@@ -62,11 +62,11 @@ func (h *history) obsoleteRecords(keep int, revisions []*entry, known map[perige
 		switch {
 		case !h.replaced[e.id] || last[e.id] || basis[e.id]:
 		case h.effective[e.id] && !removed && e.body.(*record.Pointer).Revision.IsZero():
-		case covered && (removed || c.repeatsRoutes(e)):
+		case covered && (removed || c.hasSameRoutesAsParent(e)):
 			gone = append(gone, e)
 			continue
 		}
-		if h.places[e.id] {
+		if h.placementOnly[e.id] {
 			for _, id := range e.rec.Parents {
 				basis[id] = true
 			}
@@ -90,21 +90,21 @@ func (h *history) obsoleteRecords(keep int, revisions []*entry, known map[perige
 
 // historyGC holds the working state for garbage-collecting one function's history.
 type historyGC struct {
-	*history
-	known   map[perigee.Digest]*entry // effective revisions
-	removed map[perigee.Digest]bool   // pointers reachable from the heads only through a removal
-	pinned  map[perigee.Digest]bool   // pointers needed to keep another pointer's ancestry connected
+	*deployHistory
+	effectiveRevisions map[perigee.Digest]*recordEntry // effective revisions
+	removed            map[perigee.Digest]bool         // pointers reachable from the heads only through a removal
+	pinned             map[perigee.Digest]bool         // pointers needed to keep another pointer's ancestry connected
 }
 
-// mark fills in c.removed and c.pinned, and returns the heads and their ancestors, newest first.
-func (c *historyGC) mark() (list []*entry) {
+// markReachable fills in c.removed and c.pinned, and returns the heads and their ancestors, newest first.
+func (c *historyGC) markReachable() (list []*recordEntry) {
 	for id, e := range c.byID {
 		if !c.replaced[id] && !c.effective[id] {
 			continue // neither a head nor an ancestor of one
 		}
 		list = append(list, e)
 		c.removed[id] = true
-		c.pin(e)
+		c.pinAncestors(e)
 	}
 	for todo := slices.Clone(c.heads); len(todo) > 0; {
 		e := todo[len(todo)-1]
@@ -116,12 +116,12 @@ func (c *historyGC) mark() (list []*entry) {
 			}
 		}
 	}
-	slices.SortFunc(list, func(a, b *entry) int { return compareEntries(b, a) })
+	slices.SortFunc(list, func(a, b *recordEntry) int { return compareEntries(b, a) })
 	return list
 }
 
 // allPredecessors returns the predecessors of e, including parents whose revision is missing.
-func (c *historyGC) allPredecessors(e *entry) []*entry {
+func (c *historyGC) allPredecessors(e *recordEntry) []*recordEntry {
 	list := c.predecessors(e)
 	for _, id := range e.rec.Parents {
 		if c.dangling[id] {
@@ -131,9 +131,9 @@ func (c *historyGC) allPredecessors(e *entry) []*entry {
 	return list
 }
 
-// pin marks the predecessors that must be kept to preserve e's ancestry: all parents of a merge, and any predecessor
-// whose own parent is not listed in e's Past.
-func (c *historyGC) pin(e *entry) {
+// pinAncestors marks the predecessors that must be kept to preserve e's ancestry: all parents of a merge, and any
+// predecessor whose own parent is not listed in e's Past.
+func (c *historyGC) pinAncestors(e *recordEntry) {
 	if len(e.rec.Parents) > 1 {
 		for _, id := range e.rec.Parents {
 			c.pinned[id] = true
@@ -150,9 +150,9 @@ func (c *historyGC) pin(e *entry) {
 }
 
 // pastDeployments returns the latest pointer to each revision that head replaced since the last removal, newest first.
-func (c *historyGC) pastDeployments(head *entry) (list []*entry) {
+func (c *historyGC) pastDeployments(head *recordEntry) (list []*recordEntry) {
 	seen := map[perigee.Digest]bool{head.body.(*record.Pointer).Revision: true}
-	for _, e := range c.replacedBy(head) {
+	for _, e := range c.effectiveAncestors(head) {
 		if rev := e.body.(*record.Pointer).Revision; !c.removed[e.id] && !seen[rev] {
 			seen[rev] = true
 			list = append(list, e)
@@ -162,25 +162,26 @@ func (c *historyGC) pastDeployments(head *entry) (list []*entry) {
 }
 
 // lastRemoval returns the position of the latest effective removal.
-func (c *historyGC) lastRemoval() (floor stamp) {
+func (c *historyGC) lastRemoval() (floor recordOrder) {
 	for id, e := range c.byID {
 		if c.effective[id] && e.body.(*record.Pointer).Revision.IsZero() && floor.before(e) {
-			floor = stampOf(e)
+			floor = recordOrderOf(e)
 		}
 	}
 	return floor
 }
 
-// repeatsRoutes reports whether e is unpinned, has a single parent, and claims the same routes as its predecessor.
-func (c *historyGC) repeatsRoutes(e *entry) bool {
+// hasSameRoutesAsParent reports whether e is unpinned, has a single parent, and claims the same routes as its
+// predecessor.
+func (c *historyGC) hasSameRoutesAsParent(e *recordEntry) bool {
 	before := c.predecessors(e)
 	return len(e.rec.Parents) == 1 && !c.pinned[e.id] && len(before) == 1 &&
 		slices.Equal(c.routes(e), c.routes(before[0])) && c.routes(e) != nil
 }
 
 // routes returns the routes that a pointer claims, or nil if it is ineffective or removed.
-func (c *historyGC) routes(e *entry) []perigee.Route {
-	rev := c.known[e.body.(*record.Pointer).Revision]
+func (c *historyGC) routes(e *recordEntry) []perigee.Route {
+	rev := c.effectiveRevisions[e.body.(*record.Pointer).Revision]
 	if rev == nil || !c.effective[e.id] || c.removed[e.id] {
 		return nil
 	}
@@ -188,42 +189,42 @@ func (c *historyGC) routes(e *entry) []perigee.Route {
 }
 
 // obsoleteSecrets returns the secret records that were overwritten.
-func obsoleteSecrets(list []*entry, auth *authority) []*entry {
-	return superseded(list, auth, func(e *entry) string { return e.body.(*record.Secret).Name })
+func obsoleteSecrets(list []*recordEntry, auth *authState) []*recordEntry {
+	return supersededEntries(list, auth, func(e *recordEntry) string { return e.body.(*record.Secret).Name })
 }
 
-// obsoleteShared returns the superseded records outside the deployment histories: regions, TLS records, purges and Home
-// records.
-func obsoleteShared(s *recordSet, auth *authority) []*entry {
-	gone := superseded(s.regions, auth, func(e *entry) perigee.Region { return e.body.(*record.Region).Info.Code })
-	for _, list := range s.web {
-		gone = append(gone, superseded(list, auth, func(*entry) struct{} { return struct{}{} })...)
+// obsoleteSharedRecords returns the superseded records outside the deployment histories: regions, TLS records, purges
+// and Home records.
+func obsoleteSharedRecords(s *recordSet, auth *authState) []*recordEntry {
+	gone := supersededEntries(s.regions, auth, func(e *recordEntry) perigee.Region { return e.body.(*record.Region).Info.Code })
+	for _, list := range s.tlsRecords {
+		gone = append(gone, supersededEntries(list, auth, func(*recordEntry) struct{} { return struct{}{} })...)
 	}
 	for _, list := range s.purges {
 		gone = append(gone, obsoletePurges(list, s.maxPurges, auth)...)
 	}
-	for _, list := range s.homes {
-		gone = append(gone, superseded(list, auth, func(e *entry) perigee.NodeID { return e.signer.ID })...)
+	for _, list := range s.primaryClaims {
+		gone = append(gone, supersededEntries(list, auth, func(e *recordEntry) perigee.NodeID { return e.signer.ID })...)
 	}
 	return gone
 }
 
 // obsoletePurges returns the purges that were repeated later or exceed the retention count.
-func obsoletePurges(list []*entry, lately int, auth *authority) []*entry {
-	gone := superseded(list, auth, func(e *entry) perigee.PurgeMatch { return e.body.(*record.Purge).PurgeMatch })
-	for _, e := range slices.Backward(without(list, gone)) {
+func obsoletePurges(list []*recordEntry, lately int, auth *authState) []*recordEntry {
+	gone := supersededEntries(list, auth, func(e *recordEntry) perigee.PurgeMatch { return e.body.(*record.Purge).PurgeMatch })
+	for _, e := range slices.Backward(excludeEntries(list, gone)) {
 		switch {
 		case lately == 0:
 			gone = append(gone, e)
-		case auth.allows(e) == nil:
+		case auth.checkAuthorized(e) == nil:
 			lately--
 		}
 	}
 	return gone
 }
 
-// superseded returns the entries of a sorted list that are followed by an effective entry with the same key.
-func superseded[K comparable](list []*entry, auth *authority, key func(*entry) K) (gone []*entry) {
+// supersededEntries returns the entries of a sorted list that are followed by an effective entry with the same key.
+func supersededEntries[K comparable](list []*recordEntry, auth *authState, key func(*recordEntry) K) (gone []*recordEntry) {
 	if len(list) < 2 {
 		return nil
 	}
@@ -232,16 +233,16 @@ func superseded[K comparable](list []*entry, auth *authority, key func(*entry) K
 		switch k := key(e); {
 		case latest[k]:
 			gone = append(gone, e)
-		case auth.allows(e) == nil:
+		case auth.checkAuthorized(e) == nil:
 			latest[k] = true
 		}
 	}
 	return gone
 }
 
-// without returns a copy of list that omits the entries in gone.
-func without(list, gone []*entry) []*entry {
-	drop := make(map[*entry]bool, len(gone))
+// excludeEntries returns a copy of list that omits the entries in gone.
+func excludeEntries(list, gone []*recordEntry) []*recordEntry {
+	drop := make(map[*recordEntry]bool, len(gone))
 	for _, e := range gone {
 		drop[e] = true
 	}

@@ -17,52 +17,52 @@ import (
 const orphanGCVersion = 1
 
 const (
-	rulesFirst       = time.Minute         // delay after startup, to let every node's status arrive
-	rulesEvery       = 10 * time.Second    // interval between checks of the peers' advertised support
-	expiredCertGrace = 30 * 24 * time.Hour // how long an expired certificate is kept
+	gcNegotiationDelay    = time.Minute         // delay after startup, to let every node's status arrive
+	gcNegotiationInterval = 10 * time.Second    // interval between checks of the peers' advertised support
+	expiredCertGrace      = 30 * 24 * time.Hour // how long an expired certificate is kept
 )
 
 // negotiateGCRules enables collection of orphaned records if all nodes support it, and disables it otherwise.
 func (c *Core) negotiateGCRules(now time.Time) {
-	if now.Before(c.nextRules) {
+	if now.Before(c.nextGCNegotiation) {
 		return
 	}
-	c.nextRules = now.Add(rulesEvery)
+	c.nextGCNegotiation = now.Add(gcNegotiationInterval)
 	ends := true
-	for _, s := range c.rows.rows {
-		ends = ends && s.row.Collects >= orphanGCVersion
+	for _, s := range c.statuses.byNode {
+		ends = ends && s.status.Collects >= orphanGCVersion
 	}
-	if ends == c.set.collectOrphans {
+	if ends == c.records.collectOrphans {
 		return
 	}
-	c.number++ // store an empty batch so that the log learns how many bytes became garbage
-	b := &batch{source: source{logged: true}}
-	c.batches[c.number] = b
-	c.out.Store = append(c.out.Store, Batch{Number: c.number})
-	(&waiter{then: func(_ time.Time, err error) {
+	c.lastRequestID++ // store an empty batch so that the log learns how many bytes became garbage
+	b := &writeBatch{source: recordSource{alreadyInLog: true}}
+	c.batches[c.lastRequestID] = b
+	c.effects.Store = append(c.effects.Store, Batch{Number: c.lastRequestID})
+	(&writeWaiter{onDone: func(_ time.Time, err error) {
 		if err == nil {
-			c.set.collectOrphans = ends
-			clear(c.obsolete)
+			c.records.collectOrphans = ends
+			clear(c.obsoleteIDs)
 			c.reduceAll(c.state.auth)
 		}
-	}}).join(b)
+	}}).waitFor(b)
 }
 
 // removedAt returns the function's latest removal. ok is false unless all heads are removals.
-func (l *lineage) removedAt() (at stamp, ok bool) {
+func (l *functionState) removedAt() (at recordOrder, ok bool) {
 	for _, e := range l.history.heads {
 		if !e.body.(*record.Pointer).Revision.IsZero() {
-			return stamp{}, false
+			return recordOrder{}, false
 		}
 		if at.before(e) {
-			at = stampOf(e)
+			at = recordOrderOf(e)
 		}
 	}
 	return at, len(l.history.heads) > 0
 }
 
-// beforeRemoval returns the entries that were written before the function was removed.
-func (l *lineage) beforeRemoval(list []*entry) (gone []*entry) {
+// entriesBeforeRemoval returns the entries that were written before the function was removed.
+func (l *functionState) entriesBeforeRemoval(list []*recordEntry) (gone []*recordEntry) {
 	if at, ok := l.removedAt(); ok {
 		for _, e := range list {
 			if e.before(at) {
@@ -73,15 +73,16 @@ func (l *lineage) beforeRemoval(list []*entry) (gone []*entry) {
 	return gone
 }
 
-// orphanedShared returns the purges of removed functions and the expired TLS records of hosts that no function serves.
-func orphanedShared(part, s *recordSet, lineages map[string]*lineage, functions map[string]*perigee.Function, domain string) (gone []*entry) {
+// orphanedSharedRecords returns the purges of removed functions and the expired TLS records of hosts that no function
+// serves.
+func orphanedSharedRecords(part, s *recordSet, lineages map[string]*functionState, functions map[string]*perigee.Function, domain string) (gone []*recordEntry) {
 	for name, list := range part.purges {
 		if l := lineages[name]; l != nil {
-			gone = append(gone, l.beforeRemoval(list)...)
+			gone = append(gone, l.entriesBeforeRemoval(list)...)
 		}
 	}
-	if expired := expired(part.web, latestWebStamp(s.web)); len(expired) > 0 {
-		hosts := hostsOf(functions, domain)
+	if expired := expiredTLSRecords(part.tlsRecords, latestTLSRecordOrder(s.tlsRecords)); len(expired) > 0 {
+		hosts := servedHosts(functions, domain)
 		for _, e := range expired {
 			if name := e.body.(*record.Web).Name; !hosts[name] && name != perigee.AllHosts {
 				gone = append(gone, e)
@@ -91,18 +92,19 @@ func orphanedShared(part, s *recordSet, lineages map[string]*lineage, functions 
 	return gone
 }
 
-// latestWebStamp returns the position of the newest TLS record, which serves as a lower bound on the current time.
-func latestWebStamp(web map[perigee.WebName][]*entry) (last stamp) {
+// latestTLSRecordOrder returns the timestamp and ID of the newest TLS record, which serves as a lower bound on the
+// current time.
+func latestTLSRecordOrder(web map[perigee.WebName][]*recordEntry) (last recordOrder) {
 	for _, list := range web {
 		if e := list[len(list)-1]; last.before(e) {
-			last = stampOf(e)
+			last = recordOrderOf(e)
 		}
 	}
 	return last
 }
 
-// expired returns the TLS records that expired more than expiredCertGrace before at.
-func expired(web map[perigee.WebName][]*entry, at stamp) (list []*entry) {
+// expiredTLSRecords returns the TLS records that expired more than expiredCertGrace before at.
+func expiredTLSRecords(web map[perigee.WebName][]*recordEntry, at recordOrder) (list []*recordEntry) {
 	for _, entries := range web {
 		for _, e := range entries {
 			if end := e.body.(*record.Web).Expires; end > 0 && e.before(at) && at.hlc.Time().Sub(time.Unix(end, 0)) > expiredCertGrace {
@@ -113,8 +115,8 @@ func expired(web map[perigee.WebName][]*entry, at stamp) (list []*entry) {
 	return list
 }
 
-// hostsOf returns the hosts that functions serve, and the wildcards that cover them.
-func hostsOf(functions map[string]*perigee.Function, domain string) map[string]bool {
+// servedHosts returns the hosts that functions serve, and the wildcards that cover them.
+func servedHosts(functions map[string]*perigee.Function, domain string) map[string]bool {
 	hosts := map[string]bool{}
 	for _, fn := range functions {
 		for _, r := range fn.Live.Manifest.FullRoutes(domain) {
@@ -128,13 +130,13 @@ func hostsOf(functions map[string]*perigee.Function, domain string) map[string]b
 }
 
 // withoutEntries returns lists with the given entries removed. It does not modify its arguments.
-func withoutEntries[K comparable](lists map[K][]*entry, gone []*entry) map[K][]*entry {
+func withoutEntries[K comparable](lists map[K][]*recordEntry, gone []*recordEntry) map[K][]*recordEntry {
 	if len(gone) == 0 {
 		return lists
 	}
-	rest := make(map[K][]*entry, len(lists))
+	rest := make(map[K][]*recordEntry, len(lists))
 	for k, list := range lists {
-		if list = without(list, gone); len(list) > 0 {
+		if list = excludeEntries(list, gone); len(list) > 0 {
 			rest[k] = list
 		}
 	}

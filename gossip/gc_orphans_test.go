@@ -25,7 +25,7 @@ func (w *world) preview(t *testing.T, n *testNode, name string) {
 func TestEnded(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
-	n.core.set.collectOrphans = true
+	n.core.records.collectOrphans = true
 	issuer := []perigee.Role{perigee.RoleIssuer}
 	rev, ptr := w.deploy("operator", manifest("shop", "shop.example.com"))
 	n.submit(t, rev, ptr, w.secret("operator", "shop", "DB", "value"), w.secret("operator", "not-yet", "DB", "value"))
@@ -53,7 +53,7 @@ func TestEnded(t *testing.T) {
 func TestEndedElsewhere(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.node("fra-1", "fra"), w.node("fra-2", "fra")
-	a.core.set.collectOrphans, b.core.set.collectOrphans = true, true
+	a.core.records.collectOrphans, b.core.records.collectOrphans = true, true
 	rev, ptr := w.deploy("operator", manifest("shop"))
 	both := [][]byte{w.secret("operator", "shop", "DB", "value"), rev, ptr}
 	a.submit(t, both...)
@@ -102,16 +102,16 @@ func TestEndedBesideOld(t *testing.T) {
 				return true
 			}
 		}
-		time.Sleep(5 * rulesFirst)
+		time.Sleep(5 * gcNegotiationDelay)
 		if !hold(5)() {
 			t.Error("the nodes do not hold what the old one holds")
 		}
 		rules(nodes[2], orphanGCVersion)
 		within(t, time.Minute, "all let go of it", hold(0))
 		rules(nodes[2], 0)
-		time.Sleep(rulesFirst)
+		time.Sleep(gcNegotiationDelay)
 		rules(nodes[2], orphanGCVersion)
-		time.Sleep(rulesFirst)
+		time.Sleep(gcNegotiationDelay)
 		if !hold(0)() {
 			t.Error("it is back")
 		}

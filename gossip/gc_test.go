@@ -22,16 +22,16 @@ const keepInTests = 2
 type crowd struct {
 	*world
 	rng     *rand.Rand
-	auth    *authority
-	parsing *parser
+	auth    *authState
+	parsing *recordParser
 	sets    []*recordSet
-	all     []*entry
+	all     []*recordEntry
 }
 
 func newCrowd(t *testing.T, seed uint64, nodes int) *crowd {
 	c := &crowd{world: newWorld(t), rng: rand.New(rand.NewPCG(seed, 7))}
 	c.parsing = c.world.parser()
-	c.auth = newAuthority(c.parsing.currentEpoch().Genesis, c.geneses(), nil)
+	c.auth = newAuthState(c.parsing.currentEpoch().Genesis, c.geneses(), nil)
 	for range nodes {
 		c.sets = append(c.sets, c.of(nil))
 	}
@@ -39,15 +39,15 @@ func newCrowd(t *testing.T, seed uint64, nodes int) *crowd {
 }
 
 // of returns a set of some entries, collected.
-func (c *crowd) of(entries []*entry) *recordSet {
-	s := newSet()
-	s.history, s.maxPurges = keepInTests, keepInTests
+func (c *crowd) of(entries []*recordEntry) *recordSet {
+	s := newRecordSet()
+	s.maxRevisions, s.maxPurges = keepInTests, keepInTests
 	s.add(entries...)
 	collected(s, c.auth)
 	return s
 }
 
-func (c *crowd) entry(p record.Payload, parents ...perigee.Digest) *entry {
+func (c *crowd) entry(p record.Payload, parents ...perigee.Digest) *recordEntry {
 	e, err := c.parsing.parse(c.sign("operator", parents, p))
 	c.must(err)
 	e.author = pub("operator")
@@ -59,9 +59,9 @@ func (c *crowd) entry(p record.Payload, parents ...perigee.Digest) *entry {
 func (c *crowd) act() {
 	s := c.sets[c.rng.IntN(len(c.sets))]
 	name := fmt.Sprint("f", c.rng.IntN(2))
-	f := reduce(s, c.auth, nil, nil)
-	ptr := &record.Pointer{Function: name, Past: f.past(name)}
-	var new []*entry
+	f := reduceRecords(s, c.auth, nil, nil)
+	ptr := &record.Pointer{Function: name, Past: f.ancestorIDs(name)}
+	var new []*recordEntry
 	switch n := c.rng.IntN(20); {
 	case n == 0: // a removal
 	case n == 1:
@@ -71,7 +71,7 @@ func (c *crowd) act() {
 		return
 	case n < 4 && f.desired.Functions[name] != nil && len(f.desired.Functions[name].History) > 1: // a rollback
 		fn := f.desired.Functions[name]
-		ptr.Revision = f.lineages[name].named[fn.History[c.rng.IntN(len(fn.History))]]
+		ptr.Revision = f.functions[name].digestByRevisionID[fn.History[c.rng.IntN(len(fn.History))]]
 	default:
 		m := manifest(name)
 		if c.rng.IntN(6) > 0 {
@@ -103,15 +103,15 @@ func (c *crowd) compare(a, b *recordSet) {
 
 // everything folds all records that ever were, without collecting any.
 func (c *crowd) everything() *reducedState {
-	s := newSet()
+	s := newRecordSet()
 	s.add(c.all...)
-	f := &reducedState{auth: c.auth, lineages: map[string]*lineage{}}
+	f := &reducedState{auth: c.auth, functions: map[string]*functionState{}}
 	for name := range s.pointers {
-		f.lineages[name] = reduceLineage(name, s.revisions[name], s.pointers[name], s.secrets[name], c.auth)
+		f.functions[name] = reduceFunction(name, s.revisions[name], s.pointers[name], s.secrets[name], c.auth)
 	}
 	domain := c.auth.genesis.Domain
 	f.desired = perigee.NewDesired(perigee.Desired{
-		Cluster: c.cluster, Domain: domain, Functions: resolveRouteConflicts(f.lineages, domain), Regions: reduceRegions(nil, c.auth), Secrets: secretsOf(f.lineages), Purges: reducePurges(s.purges, keepInTests, c.auth),
+		Cluster: c.cluster, Domain: domain, Functions: resolveRouteConflicts(f.functions, domain), Regions: reduceRegions(nil, c.auth), Secrets: secretsByFunction(f.functions), Purges: reducePurges(s.purges, keepInTests, c.auth),
 	})
 	return f
 }
@@ -162,7 +162,7 @@ func TestCollected(t *testing.T) {
 			if s.tree.root != c.sets[0].tree.root {
 				t.Fatalf("seed %d: node %d holds other records than node 0", seed, i)
 			}
-			f := reduce(s, c.auth, nil, nil)
+			f := reduceRecords(s, c.auth, nil, nil)
 			if s.collectOrphans {
 				f.desired.Purges = nil // those of a removed function are gone
 			}
@@ -203,7 +203,7 @@ func TestCollectedLate(t *testing.T) {
 	}
 }
 
-func (s *recordSet) entries() []*entry { return slices.Collect(maps.Values(s.byID)) }
+func (s *recordSet) entries() []*recordEntry { return slices.Collect(maps.Values(s.byID)) }
 
 // redeploy deploys a function in the place of what is there.
 func (w *world) redeploy(n *testNode, m perigee.Manifest) [][]byte {
@@ -216,28 +216,28 @@ func (w *world) redeploy(n *testNode, m perigee.Manifest) [][]byte {
 func TestBroughtBack(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
-	n.log.long = 4 << 10
+	n.log.compactThreshold = 4 << 10
 	var old [][]byte
 	for range 3 * record.MaxPast {
 		records := w.redeploy(n, manifest("hello"))
 		old = append(old, records...)
 		n.submit(t, records...)
 	}
-	if got := len(n.View().Desired.Functions["hello"].History); got > maxHistory {
+	if got := len(n.View().Desired.Functions["hello"].History); got > maxRevisionHistory {
 		t.Errorf("%d revisions are listed", got)
 	}
-	if n.core.set.bytes > 80<<10 {
-		t.Errorf("after %d deploys the state has %d bytes", len(old)/2, n.core.set.bytes)
+	if n.core.records.bytes > 80<<10 {
+		t.Errorf("after %d deploys the state has %d bytes", len(old)/2, n.core.records.bytes)
 	}
 	side := w.redeploy(n, manifest("hello")) // on the other side of a partition
 	n.submit(t, w.sign("operator", n.Heads("hello"), &record.Pointer{Function: "hello", Past: n.Past("hello")}))
-	if disk := used(n.conf.FS.(*simdisk.Disk)); n.core.set.bytes > 20<<10 || disk > 25<<10 {
-		t.Errorf("after the removal the state has %d bytes, the disk %d", n.core.set.bytes, disk)
+	if disk := used(n.conf.FS.(*simdisk.Disk)); n.core.records.bytes > 20<<10 || disk > 25<<10 {
+		t.Errorf("after the removal the state has %d bytes, the disk %d", n.core.records.bytes, disk)
 	}
 	disk := n.conf.FS.(*simdisk.Disk)
 	before, steps := n.View().Desired.Digest, disk.Steps()
-	for at := 0; at < len(old); at += maxItems / 4 {
-		if _, _, err := n.take(old[at:min(at+maxItems/4, len(old))]); err != nil {
+	for at := 0; at < len(old); at += maxItemsPerMessage / 4 {
+		if _, _, err := n.take(old[at:min(at+maxItemsPerMessage/4, len(old))]); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -263,7 +263,7 @@ func TestCollectedOnDisk(t *testing.T) {
 	for cut := 1; cut < 120; cut += 3 {
 		n := w.node("fra-1", "fra")
 		disk := n.conf.FS.(*simdisk.Disk)
-		n.log.long = 2 << 10
+		n.log.compactThreshold = 2 << 10
 		live, may := "", ""
 		deploy := func(i int) error {
 			records := w.redeploy(n, manifest("hello"))
@@ -281,7 +281,7 @@ func TestCollectedOnDisk(t *testing.T) {
 			w.must(deploy(i))
 		}
 		if got := used(disk); got > 64<<10 {
-			t.Fatalf("the files have %d bytes, the state %d", got, n.core.set.bytes)
+			t.Fatalf("the files have %d bytes, the state %d", got, n.core.records.bytes)
 		}
 		disk.CutAt = disk.Steps() + cut
 		for i := 0; deploy(i) == nil; i++ {
@@ -311,7 +311,7 @@ func TestRevocationsConverge(t *testing.T) {
 		var nodes []*testNode
 		for _, id := range []perigee.NodeID{"fra-1", "fra-2", "fra-3"} {
 			n := w.node(id, "fra")
-			n.core.set.history = 2
+			n.core.records.maxRevisions = 2
 			nodes = append(nodes, n)
 		}
 		exchange := func(a, b *testNode) {
@@ -354,7 +354,7 @@ func TestRevocationsConverge(t *testing.T) {
 				t.Fatalf("seed %d: the nodes do not come to hold the same", seed)
 			}
 			for i, n := range nodes {
-				clear(n.core.obsolete) // as time does
+				clear(n.core.obsoleteIDs) // as time does
 				exchange(n, nodes[(i+1)%len(nodes)])
 			}
 		}

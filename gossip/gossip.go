@@ -77,32 +77,32 @@ type Mesh interface {
 
 // Gossip is this node's replica of the cluster's shared state. Its methods are safe for concurrent use.
 type Gossip struct {
-	core *Core // protocol state, guarded by driver.mu
-	driver
-	disk
-	conf    Config
-	self    perigee.NodeID
-	logger  *slog.Logger
-	own     localStatus
-	members memberTable
-	seen    knownPeers
-	known   int                              // number of peers that were alive when this node last ran
-	seeds   atomic.Pointer[[]netip.AddrPort] // latest result of Config.Seeds
+	core *Core // protocol state, guarded by coreDriver.mu
+	coreDriver
+	diskWriter
+	conf                 Config
+	self                 perigee.NodeID
+	logger               *slog.Logger
+	localStatus          localStatus
+	members              memberTable
+	knownPeers           knownPeers
+	previouslyAlivePeers int                              // number of peers that were alive when this node last ran
+	seeds                atomic.Pointer[[]netip.AddrPort] // latest result of Config.Seeds
 
-	joinedNodes atomic.Pointer[roster] // cached member list
+	cachedRoster atomic.Pointer[memberRoster] // cached member list
 
 	viewMu   sync.Mutex // serializes updates of the View
 	view     atomic.Pointer[perigee.View]
 	reduced  atomic.Pointer[reducedState]
-	watchers watchers
+	watchers viewWatchers
 
-	observePoke chan struct{} // capacity 1; never closed
-	clockKnown  atomic.Bool
-	joined      atomic.Bool // a node joined since the last iteration of observeLoop
-	running     atomic.Bool
+	observerWake chan struct{} // capacity 1; never closed
+	clockKnown   atomic.Bool
+	nodeJoined   atomic.Bool // a node joined since the last iteration of observeLoop
+	running      atomic.Bool
 
-	listMu sync.Mutex             // keeps Leave from using a list that was shut down
-	list   *memberlist.Memberlist // nil unless Run is running
+	memberlistMu sync.Mutex             // keeps Leave from using a list that was shut down
+	memberlist   *memberlist.Memberlist // nil unless Run is running
 }
 
 // New loads the state directory, so that View is usable immediately. It starts no goroutines. It returns ErrForeign if
@@ -121,27 +121,27 @@ func New(conf Config) (*Gossip, error) {
 		return nil, fmt.Errorf("set up gossip: %w", err)
 	}
 	g := &Gossip{
-		core: core, self: claims.ID, disk: disk{metrics: conf.Metrics}, conf: conf, logger: conf.Logger.With("node", claims.ID), observePoke: make(chan struct{}, 1),
-		driver: driver{poke: make(chan struct{}, 1), replies: map[uint64]chan<- Reply{}, results: map[uint64]chan<- Outcome{}},
+		core: core, self: claims.ID, diskWriter: diskWriter{metrics: conf.Metrics}, conf: conf, logger: conf.Logger.With("node", claims.ID), observerWake: make(chan struct{}, 1),
+		coreDriver: coreDriver{tickChanged: make(chan struct{}, 1), replies: map[uint64]chan<- Reply{}, results: map[uint64]chan<- Outcome{}},
 	}
 	g.seeds.Store(&[]netip.AddrPort{})
-	g.members = memberTable{self: g.self, byID: map[perigee.NodeID]*member{}, changed: g.membersChanged}
-	g.own.node, g.own.row, g.own.poke = conf.Identity, conf.Row, make(chan struct{}, 1)
-	g.own.hushed = conf.Hushed
-	g.own.row.Revisions, g.own.row.Collects = maps.Clone(conf.Row.Revisions), orphanGCVersion
-	g.own.row.Sealing = conf.Identity.SealingKey()
-	g.own.row.Node, g.own.row.Incarnation, g.own.row.Seq = g.self, uint64(time.Now().UnixMilli()), 0
+	g.members = memberTable{self: g.self, byID: map[perigee.NodeID]*memberLiveness{}, onChange: g.membersChanged}
+	g.localStatus.node, g.localStatus.status, g.localStatus.wake = conf.Identity, conf.Row, make(chan struct{}, 1)
+	g.localStatus.suspended = conf.Hushed
+	g.localStatus.status.Revisions, g.localStatus.status.Collects = maps.Clone(conf.Row.Revisions), orphanGCVersion
+	g.localStatus.status.Sealing = conf.Identity.SealingKey()
+	g.localStatus.status.Node, g.localStatus.status.Incarnation, g.localStatus.status.Seq = g.self, uint64(time.Now().UnixMilli()), 0
 
 	g.view.Store(&perigee.View{Desired: &perigee.Desired{}, Observed: &perigee.Observed{}})
 	if err := g.load(conf.FS, conf.Dir, g.logger); err != nil {
 		return nil, fmt.Errorf("set up gossip: %w", err)
 	}
 	g.publishDesired(g.core.state)
-	if g.seen.byID, err = loadPeers(conf.FS, conf.Dir); err != nil {
+	if g.knownPeers.byID, err = loadPeers(conf.FS, conf.Dir); err != nil {
 		g.logger.Warn("failed to read last known peers", "err", err)
 	}
-	g.known = g.seen.alive()
-	g.observe(time.Now())
+	g.previouslyAlivePeers = g.knownPeers.countAlive()
+	g.refreshObserved(time.Now())
 	return g, nil
 }
 
@@ -214,29 +214,29 @@ func (g *Gossip) IssueTime(ca *identity.Authority) time.Time {
 // Incarnation, Seq and Digest are ignored. Changes that affect routing are sent within 50 ms, and load changes within
 // 500 ms.
 func (g *Gossip) SetRow(change func(*perigee.Row)) {
-	if !g.own.set(change) {
+	if !g.localStatus.update(change) {
 		return
 	}
 	if g.running.Load() {
 		g.wakeObserver()
 	} else {
-		g.observe(time.Now())
+		g.refreshObserved(time.Now())
 	}
 }
 
 // Found reports whether at least as many peers are alive as when this node last ran.
 func (g *Gossip) Found() bool {
 	alive := 0
-	for id, p := range g.observed().Nodes {
+	for id, p := range g.currentObserved().Nodes {
 		if id != g.self && p.State == perigee.NodeAlive {
 			alive++
 		}
 	}
-	return alive >= g.known
+	return alive >= g.previouslyAlivePeers
 }
 
 // Speak starts publishing this node's status if Config.Hushed was set.
-func (g *Gossip) Speak() { g.own.resumePublishing() }
+func (g *Gossip) Speak() { g.localStatus.resumePublishing() }
 
 // Genesis returns the genesis payload of the current epoch. The caller must not modify it.
 func (g *Gossip) Genesis() *record.Genesis { return g.core.parser.currentEpoch().Genesis }
@@ -250,29 +250,29 @@ func (g *Gossip) NodeKey(id perigee.NodeID) (ed25519.PublicKey, bool) {
 	if id == g.self {
 		return g.conf.Identity.Key().Public().(ed25519.PublicKey), true
 	}
-	if key := g.reduced.Load().auth.nodes[id]; key != nil {
+	if key := g.reduced.Load().auth.nodeKeys[id]; key != nil {
 		return key, true
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.core.rows.key(id)
+	return g.core.statuses.signingKey(id)
 }
 
 // Governing returns the number of authorization records. It changes whenever a permission is granted or revoked.
 func (g *Gossip) Governing() int {
 	auth := g.reduced.Load().auth
-	return len(auth.verdicts) + auth.logins.len()
+	return len(auth.rejections) + auth.logins.len()
 }
 
-func (g *Gossip) observed() *perigee.Observed { return g.view.Load().Observed }
+func (g *Gossip) currentObserved() *perigee.Observed { return g.view.Load().Observed }
 
 // publishDesired replaces the Desired part of the View. Callers must publish states in order.
 func (g *Gossip) publishDesired(f *reducedState) {
 	g.reduced.Store(f)
 	g.viewMu.Lock()
-	g.view.Store(&perigee.View{Desired: f.desired, Observed: g.observed()})
+	g.view.Store(&perigee.View{Desired: f.desired, Observed: g.currentObserved()})
 	g.viewMu.Unlock()
-	g.own.setDigest(f.desired.Digest)
+	g.localStatus.setDigest(f.desired.Digest)
 	g.watchers.signal()
 }
 
@@ -286,7 +286,7 @@ func (g *Gossip) publishObserved(o *perigee.Observed) {
 func (g *Gossip) membersChanged(joined bool) {
 	g.wakeObserver()
 	if joined {
-		g.joined.Store(true)
+		g.nodeJoined.Store(true)
 	}
 }
 
@@ -304,5 +304,5 @@ func (g *Gossip) Usage() Usage {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	c := g.core
-	return Usage{c.set.len(), perigee.Bytes(c.set.bytes), perigee.Bytes(c.max), c.collected.Outlived, perigee.Bytes(c.collected.OutlivedBytes)}
+	return Usage{c.records.len(), perigee.Bytes(c.records.bytes), perigee.Bytes(c.maxStateBytes), c.gcTotals.Outlived, perigee.Bytes(c.gcTotals.OutlivedBytes)}
 }

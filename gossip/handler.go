@@ -12,21 +12,21 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-const maxHandlers = 32 // maximum number of concurrent requests
+const maxConcurrentRequests = 32 // maximum number of concurrent requests
 
-// handler serves the control protocol.
-type handler struct {
+// gossipHandler serves the control protocol.
+type gossipHandler struct {
 	*Gossip
-	slots chan struct{}
+	requestSlots chan struct{}
 }
 
 // Handler serves the control protocol under /gossip/. It works before and after Run, too.
 func (g *Gossip) Handler() http.Handler {
-	return &handler{Gossip: g, slots: make(chan struct{}, maxHandlers)}
+	return &gossipHandler{Gossip: g, requestSlots: make(chan struct{}, maxConcurrentRequests)}
 }
 
 // ServeHTTP handles one gossip request from a cluster node.
-func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (h *gossipHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	peer, ok := h.conf.Peer(r)
 	switch {
 	case !ok:
@@ -40,13 +40,13 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	select {
-	case h.slots <- struct{}{}:
-		defer func() { <-h.slots }()
+	case h.requestSlots <- struct{}{}:
+		defer func() { <-h.requestSlots }()
 	default:
-		http.Error(w, "too many gossip messages at once: try again", http.StatusServiceUnavailable)
+		http.Error(w, "too many concurrent gossip requests: try again", http.StatusServiceUnavailable)
 		return
 	}
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxMessage))
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxMessageBytes))
 	if err != nil {
 		http.Error(w, fmt.Sprintf("read gossip message: %v", err), http.StatusBadRequest)
 		return
@@ -54,16 +54,16 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.members.recordContact(peer.ID, time.Now())
 	reply, err := h.handleRequest(r.Context(), peer.ID, r.URL.Path, body)
 	if err != nil {
-		http.Error(w, err.Error(), statusOf(err))
+		http.Error(w, err.Error(), httpStatusOf(err))
 		return
 	}
 	w.Header().Set("Content-Type", "application/cbor")
 	_, _ = w.Write(reply) // the peer detects a truncated response
 }
 
-var errUnknownPath = errors.New("no such gossip message")
+var errUnknownPath = errors.New("unknown gossip endpoint")
 
-func statusOf(err error) int {
+func httpStatusOf(err error) int {
 	switch {
 	case errors.Is(err, errUnknownPath):
 		return http.StatusNotFound
@@ -79,12 +79,12 @@ func (g *Gossip) handleRequest(ctx context.Context, peer perigee.NodeID, path st
 	if m == nil {
 		return nil, fmt.Errorf("%w: %.80q", errUnknownPath, path)
 	}
-	if err := decode(body, m); err != nil {
+	if err := decodeMessage(body, m); err != nil {
 		return nil, err
 	}
 	reply, err := stepAndWait(ctx, g, g.replies, func(number uint64) Event { return Asked{peer, number, m} })
 	if err := cmp.Or(err, reply.Err); err != nil {
 		return nil, err
 	}
-	return encode(reply.Message)
+	return encodeMessage(reply.Message)
 }

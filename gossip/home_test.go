@@ -34,7 +34,7 @@ func TestHomes(t *testing.T) {
 	}
 	s, f := w.fold(old, tie, again)
 	if len(f.obsolete) != 1 || f.obsolete[0].id != record.ID(old) {
-		t.Errorf("outlived: %d of %d", len(f.obsolete), len(s.homes["cart"]))
+		t.Errorf("outlived: %d of %d", len(f.obsolete), len(s.primaryClaims["cart"]))
 	}
 	if f.desired.Homes["cart"][0].Node != "ams-1" {
 		t.Errorf("home: %v", f.desired.Homes["cart"][0])

@@ -27,23 +27,23 @@ func (g *Gossip) joinLoop(ctx context.Context, list *memberlist.Memberlist) {
 	for ctx.Err() == nil {
 		seeds := g.conf.Seeds()
 		g.seeds.Store(&seeds)
-		alone := len(g.members.alive()) <= 1
-		if g.join(ctx, list, alone) || !alone {
+		alone := len(g.members.aliveAddrs()) <= 1
+		if g.joinPeers(ctx, list, alone) || !alone {
 			delay = joinMinBackoff
-			wait(ctx, rejoinInterval)
+			sleepContext(ctx, rejoinInterval)
 			continue
 		}
-		wait(ctx, delay/2+rand.N(delay)) // jitter spreads out nodes that start together
+		sleepContext(ctx, delay/2+rand.N(delay)) // jitter spreads out nodes that start together
 		delay = min(2*delay, joinMaxBackoff)
 	}
 }
 
-// join contacts a random selection of lost addresses concurrently and reports whether any responded.
-func (g *Gossip) join(ctx context.Context, list *memberlist.Memberlist, alone bool) bool {
-	if g.own.hasLeft() {
+// joinPeers contacts a random selection of lost addresses concurrently and reports whether any responded.
+func (g *Gossip) joinPeers(ctx context.Context, list *memberlist.Memberlist, alone bool) bool {
+	if g.localStatus.hasLeft() {
 		return false
 	}
-	lost := g.lostAddrs()
+	lost := g.unconnectedAddrs()
 	newRand().Shuffle(len(lost), func(i, j int) { lost[i], lost[j] = lost[j], lost[i] })
 	most := 1
 	if alone {
@@ -64,15 +64,15 @@ func (g *Gossip) join(ctx context.Context, list *memberlist.Memberlist, alone bo
 	return joined.Load()
 }
 
-// lostAddrs returns the seed and last known addresses that memberlist does not list as alive. This includes nodes that
-// left a while ago, which may return to their address after all other nodes have moved.
-func (g *Gossip) lostAddrs() []netip.AddrPort {
+// unconnectedAddrs returns the seed and last known addresses that memberlist does not list as alive. This includes
+// nodes that left a while ago, which may return to their address after all other nodes have moved.
+func (g *Gossip) unconnectedAddrs() []netip.AddrPort {
 	lost := map[netip.AddrPort]bool{}
-	for _, addr := range append(g.seen.addrs(), *g.seeds.Load()...) {
+	for _, addr := range append(g.knownPeers.addrs(), *g.seeds.Load()...) {
 		lost[netip.AddrPortFrom(addr.Addr().Unmap(), addr.Port())] = true
 	}
 	g.mu.Lock()
-	rows := g.core.rows.addrs()
+	rows := g.core.statuses.addrs()
 	g.mu.Unlock()
 	for _, r := range rows {
 		if r.left {
@@ -82,7 +82,7 @@ func (g *Gossip) lostAddrs() []netip.AddrPort {
 		}
 	}
 	delete(lost, g.conf.Advertise)
-	for _, addr := range g.members.alive() {
+	for _, addr := range g.members.aliveAddrs() {
 		delete(lost, addr)
 	}
 	list := slices.Collect(maps.Keys(lost))

@@ -21,30 +21,30 @@ func (g *Gossip) load(fsys vfs.FS, dir string, logger *slog.Logger) error {
 	if err != nil {
 		return err
 	}
-	g.log, l.packed = l, g.packedRecords
-	if f.damage.any() {
+	g.log, l.splitRecords = l, g.packedRecords
+	if f.corruption.found() {
 		g.metrics.Damage.Add(float64(f.Bytes + f.Torn))
-		logger.Warn("state was damaged on the disk", "stretches", f.Skipped, "bytes", f.Bytes, "torn", f.Torn, "unsealed", f.Unsealed, "kept_in", badName)
+		logger.Warn("cluster metadata on disk is corrupt; lost records will be fetched from peers", "stretches", f.Skipped, "bytes", f.Bytes, "torn", f.Torn, "unsealed", f.Unsealed, "kept_in", corruptFileName)
 	}
 	if f.Quarantine != nil {
 		logger.Warn("failed to save a copy of the corrupt state log bytes", "err", f.Quarantine)
 	}
-	g.disk.marker = openCrashMarker(fsys, dir, perigee.Version, g.conf.Boot)
-	sealed, held := g.disk.marker.splitSuspects(f.sealed)
-	records, more := g.disk.marker.splitSuspects(f.records)
-	if g.opaque, err = g.core.load(time.Now(), f.logins, sealed, records); err != nil {
+	g.diskWriter.crashMarker = openCrashMarker(fsys, dir, perigee.Version, g.conf.Boot)
+	sealed, held := g.diskWriter.crashMarker.splitSuspects(f.sealed)
+	records, more := g.diskWriter.crashMarker.splitSuspects(f.records)
+	if g.unreadableRecords, err = g.core.load(time.Now(), f.logins, sealed, records); err != nil {
 		return fmt.Errorf("open state in %s: %w", dir, err)
 	}
-	g.readSuspects(append(held, more...))
-	for _, a := range g.core.out.Aside {
+	g.loadCrashSuspects(append(held, more...))
+	for _, a := range g.core.effects.Aside {
 		g.saveQuarantined(a)
 	}
-	if n := len(g.opaque) + g.core.pending.len(); n > 0 {
-		logger.Warn("some records in the state log could not be applied", "unreadable", len(g.opaque), "without_author", g.core.pending.len())
+	if n := len(g.unreadableRecords) + g.core.pending.len(); n > 0 {
+		logger.Warn("some records in the state log could not be applied", "unreadable", len(g.unreadableRecords), "without_author", g.core.pending.len())
 	}
-	l.garbage = g.core.out.Counts.OutlivedBytes
+	l.garbageBytes = g.core.effects.Counts.OutlivedBytes
 	if err := errors.Join(l.repair(), l.compactIfNeeded()); err != nil {
-		logger.Warn("state log not writable", "err", err)
+		logger.Warn("failed to write the cluster metadata log", "err", err)
 	}
 	return nil
 }
@@ -53,14 +53,14 @@ func (g *Gossip) load(fsys vfs.FS, dir string, logger *slog.Logger) error {
 func (g *Gossip) recordsToPersist() (verified, others [][]byte) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.core.verifiedRecords(), append(g.core.unappliedRecords(), g.opaque...)
+	return g.core.verifiedRecords(), append(g.core.unappliedRecords(), g.unreadableRecords...)
 }
 
 // packedRecords returns the verified records as a table of archived logins and a list of the rest.
 func (g *Gossip) packedRecords() (logins *loginTable, rest [][]byte) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	logins = g.core.set.archiveLogins(g.core.state.auth)
+	logins = g.core.records.archiveLogins(g.core.state.auth)
 	return logins, g.core.unarchivedRecords(logins)
 }
 
@@ -77,61 +77,62 @@ func (c *Core) load(now time.Time, logins *loginTable, sealed, others [][]byte) 
 	if err != nil {
 		return nil, err
 	}
-	if slices.ContainsFunc(entries, func(e *entry) bool { return !e.sealed && logins.invalidatedBy(e) }) {
-		entries, logins = append(entries, logins.parsed(c.parser)...), nil
+	if slices.ContainsFunc(entries, func(e *recordEntry) bool { return !e.fromSnapshot && logins.invalidatedBy(e) }) {
+		entries, logins = append(entries, logins.parseAll(c.parser)...), nil
 	}
-	c.clock.observe(logins.last())
-	c.set.attachArchive(logins)
+	c.clock.observe(logins.newestTimestamp())
+	c.records.attachArchive(logins)
 	rest, why := c.tryReplay(entries)
 	if why != nil {
-		rest = c.replaySlowly(entries)
+		rest = c.replayIncrementally(entries)
 	}
 	return append(opaque, c.deferUnknownAuthors(now, rest)...), nil
 }
 
 // tryReplay replays the whole log in one pass and returns the panic value, if any.
-func (c *Core) tryReplay(entries []*entry) (rest []*entry, why any) {
+func (c *Core) tryReplay(entries []*recordEntry) (rest []*recordEntry, why any) {
 	defer func() { why = recover() }()
-	rest, auth := c.replay(entries)
+	rest, auth := c.replayLog(entries)
 	c.reduceAll(auth)
 	return rest, nil
 }
 
 // reduceAll recomputes the state of every function using the given authority.
-func (c *Core) reduceAll(auth *authority) {
+func (c *Core) reduceAll(auth *authState) {
 	c.state = &reducedState{auth: auth}
 	c.updateState(nil)
 }
 
-// replaySlowly replays a log incrementally after tryReplay panicked, and quarantines the records that cause the panic.
-func (c *Core) replaySlowly(entries []*entry) (rest []*entry) {
-	history, logins := c.set.history, c.set.logins
-	c.set, c.state = newSet(), nil
-	c.set.history = history
-	c.set.attachArchive(logins)
-	c.set.add(c.geneses...)
+// replayIncrementally replays a log incrementally after tryReplay panicked, and quarantines the records that cause the
+// panic.
+func (c *Core) replayIncrementally(entries []*recordEntry) (rest []*recordEntry) {
+	history, logins := c.records.maxRevisions, c.records.logins
+	c.records, c.state = newRecordSet(), nil
+	c.records.maxRevisions = history
+	c.records.attachArchive(logins)
+	c.records.add(c.genesisRecords...)
 	c.updateState(nil)
 	slices.SortFunc(entries, compareEntries)
 	for progress := true; progress; {
 		progress, rest = false, nil
 		for _, e := range entries {
-			if e.isAuthRecord() && !c.Holds(e.id) && admits(c.state.auth, e) == nil {
-				progress = len(c.add([]*entry{e})) > 0 || progress
+			if e.isAuthRecord() && !c.Holds(e.id) && checkAdmissibleNoPanic(c.state.auth, e) == nil {
+				progress = len(c.addOrQuarantine([]*recordEntry{e})) > 0 || progress
 			} else if !c.Holds(e.id) {
 				rest = append(rest, e)
 			}
 		}
 		entries = rest
 	}
-	var admitted []*entry
-	rest = slices.DeleteFunc(rest, func(e *entry) bool {
-		if e.isAuthRecord() || admits(c.state.auth, e) != nil {
+	var admitted []*recordEntry
+	rest = slices.DeleteFunc(rest, func(e *recordEntry) bool {
+		if e.isAuthRecord() || checkAdmissibleNoPanic(c.state.auth, e) != nil {
 			return false
 		}
 		admitted = append(admitted, e)
 		return true
 	})
-	c.add(admitted)
+	c.addOrQuarantine(admitted)
 	return rest
 }
 
@@ -141,14 +142,14 @@ func (c *Core) loadRecord(raw []byte) (opaque [][]byte) {
 	if err != nil || c.Holds(record.ID(raw)) {
 		return [][]byte{raw}
 	}
-	if admits(c.state.auth, e) != nil {
-		return c.deferUnknownAuthors(time.Time{}, []*entry{e})
+	if checkAdmissibleNoPanic(c.state.auth, e) != nil {
+		return c.deferUnknownAuthors(time.Time{}, []*recordEntry{e})
 	}
-	c.add([]*entry{e})
+	c.addOrQuarantine([]*recordEntry{e})
 	if e.isAuthRecord() { // pending records may have been waiting for this key
 		for _, w := range c.pending.takeUnknownAuthors() {
-			if admits(c.state.auth, w.entry) == nil {
-				c.add([]*entry{w.entry})
+			if checkAdmissibleNoPanic(c.state.auth, w.entry) == nil {
+				c.addOrQuarantine([]*recordEntry{w.entry})
 			} else {
 				c.pending.add(w)
 			}
@@ -158,11 +159,11 @@ func (c *Core) loadRecord(raw []byte) (opaque [][]byte) {
 }
 
 // parseStored parses and deduplicates records from disk. Unreadable records are returned in opaque.
-func (c *Core) parseStored(sealed, others [][]byte) (entries []*entry, opaque [][]byte, err error) {
+func (c *Core) parseStored(sealed, others [][]byte) (entries []*recordEntry, opaque [][]byte, err error) {
 	raws := slices.Concat(sealed, others)
 	seen := make(map[perigee.Digest]bool, len(raws))
-	parsed := make([]*entry, len(raws))
-	parallel(len(raws), func(i int) { parsed[i], _ = c.parser.read(raws[i], i < len(sealed)) })
+	parsed := make([]*recordEntry, len(raws))
+	parallelFor(len(raws), func(i int) { parsed[i], _ = c.parser.parseRecord(raws[i], i < len(sealed)) })
 	for i, e := range parsed {
 		if e == nil {
 			if c.isForeignGenesis(raws[i]) {
@@ -181,19 +182,19 @@ func (c *Core) parseStored(sealed, others [][]byte) (entries []*entry, opaque []
 // isForeignGenesis reports whether raw is the genesis record of another cluster.
 func (c *Core) isForeignGenesis(raw []byte) bool {
 	rec, err := record.Decode(raw)
-	return err == nil && rec.Kind == record.KindGenesis && !slices.ContainsFunc(c.geneses, func(g *entry) bool { return bytes.Equal(raw, g.raw) })
+	return err == nil && rec.Kind == record.KindGenesis && !slices.ContainsFunc(c.genesisRecords, func(g *recordEntry) bool { return bytes.Equal(raw, g.raw) })
 }
 
-// replay verifies entries from the log and adds them to the set. It processes authorization records until no more can
-// be admitted, then all other records. It returns the rejected entries and the resulting authority.
-func (c *Core) replay(entries []*entry) (rest []*entry, auth *authority) {
-	c.set.add(c.geneses...)
-	var sealed, governing, others []*entry
+// replayLog verifies entries from the log and adds them to the set. It processes authorization records until no more
+// can be admitted, then all other records. It returns the rejected entries and the resulting authority.
+func (c *Core) replayLog(entries []*recordEntry) (rest []*recordEntry, auth *authState) {
+	c.records.add(c.genesisRecords...)
+	var sealed, governing, others []*recordEntry
 	for _, e := range entries {
 		switch {
 		case !e.isAuthRecord():
 			others = append(others, e)
-		case e.sealed:
+		case e.fromSnapshot:
 			sealed = append(sealed, e)
 		default:
 			governing = append(governing, e)
@@ -202,32 +203,32 @@ func (c *Core) replay(entries []*entry) (rest []*entry, auth *authority) {
 	slices.SortFunc(sealed, compareEntries)
 	slices.SortFunc(governing, compareEntries)
 	markProofsVerified(sealed, governing)
-	c.set.add(sealed...) // these were verified together before the snapshot was written
-	auth = newAuthority(c.parser.currentEpoch().Genesis, c.set.authRecords, c.set.logins)
-	if bad := c.replaySome(auth, sealed); len(bad) > 0 { // a different release accepted these
-		c.set.remove(bad)
+	c.records.add(sealed...) // these were verified together before the snapshot was written
+	auth = newAuthState(c.parser.currentEpoch().Genesis, c.records.authRecords, c.records.logins)
+	if bad := c.replayAdmissible(auth, sealed); len(bad) > 0 { // a different release accepted these
+		c.records.remove(bad)
 		governing = append(governing, bad...)
-		auth = newAuthority(auth.genesis, c.set.authRecords, c.set.logins)
+		auth = newAuthState(auth.genesis, c.records.authRecords, c.records.logins)
 	}
 	for progress := true; progress && len(governing) > 0; {
 		before := len(governing)
-		governing = c.replaySome(auth, governing)
+		governing = c.replayAdmissible(auth, governing)
 		progress = len(governing) < before
-		auth = newAuthority(auth.genesis, c.set.authRecords, c.set.logins)
+		auth = newAuthState(auth.genesis, c.records.authRecords, c.records.logins)
 	}
-	return append(governing, c.replaySome(auth, others)...), auth
+	return append(governing, c.replayAdmissible(auth, others)...), auth
 }
 
 // markProofsVerified sets the token key of each redemption from an authenticated snapshot, so that its proof is not
 // verified again. Proofs are still verified if two tokens share a key ID.
-func markProofsVerified(sealed, others []*entry) {
+func markProofsVerified(sealed, others []*recordEntry) {
 	tokens := make(map[perigee.KeyID]ed25519.PublicKey, len(sealed)/2)
 	for _, e := range slices.Concat(sealed, others) {
 		if t, ok := e.body.(*record.Token); ok {
-			if other, taken := tokens[e.subject]; taken && !other.Equal(t.Public) {
-				tokens[e.subject] = nil
+			if other, taken := tokens[e.subjectKeyID]; taken && !other.Equal(t.Public) {
+				tokens[e.subjectKeyID] = nil
 			} else {
-				tokens[e.subject] = t.Public
+				tokens[e.subjectKeyID] = t.Public
 			}
 		}
 	}
@@ -239,10 +240,10 @@ func markProofsVerified(sealed, others []*entry) {
 }
 
 // deferUnknownAuthors queues the entries whose author is not known yet, and returns those that can never be admitted.
-func (c *Core) deferUnknownAuthors(now time.Time, rest []*entry) (opaque [][]byte) {
+func (c *Core) deferUnknownAuthors(now time.Time, rest []*recordEntry) (opaque [][]byte) {
 	for _, e := range rest {
-		if err := admits(c.state.auth, e); err != nil && err.Rule == RuleAuthor {
-			c.pending.add(&waiting{entry: e, since: now, stored: true, author: true})
+		if err := checkAdmissibleNoPanic(c.state.auth, e); err != nil && err.Rule == RuleAuthor {
+			c.pending.add(&pendingRecord{entry: e, queuedAt: now, inLog: true, unknownAuthor: true})
 		} else {
 			opaque = append(opaque, e.raw)
 		}
@@ -250,11 +251,11 @@ func (c *Core) deferUnknownAuthors(now time.Time, rest []*entry) (opaque [][]byt
 	return opaque
 }
 
-// replaySome adds the entries that auth admits and returns the others.
-func (c *Core) replaySome(auth *authority, entries []*entry) (rest []*entry) {
+// replayAdmissible adds the entries that auth admits and returns the others.
+func (c *Core) replayAdmissible(auth *authState, entries []*recordEntry) (rest []*recordEntry) {
 	verdicts := make([]*RefusedError, len(entries))
-	parallel(len(entries), func(i int) { verdicts[i] = admits(auth, entries[i]) })
-	var admitted []*entry
+	parallelFor(len(entries), func(i int) { verdicts[i] = checkAdmissibleNoPanic(auth, entries[i]) })
+	var admitted []*recordEntry
 	for i, e := range entries {
 		if verdicts[i] != nil {
 			rest = append(rest, e)
@@ -263,6 +264,6 @@ func (c *Core) replaySome(auth *authority, entries []*entry) (rest []*entry) {
 		admitted = append(admitted, e)
 		c.clock.observe(e.rec.HLC)
 	}
-	c.set.add(admitted...)
+	c.records.add(admitted...)
 	return rest
 }

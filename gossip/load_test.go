@@ -124,18 +124,18 @@ func TestRot(t *testing.T) {
 	}
 	want := describe(n.View().Desired)
 	disk := n.conf.FS.(*simdisk.Disk)
-	known := maps.Clone(n.core.set.byID)
-	log := disk.Get("/state/" + logName)
+	known := maps.Clone(n.core.records.byID)
+	log := disk.Get("/state/" + logFileName)
 	w.must(n.log.compact(nil))
-	snap := disk.Get("/state/" + snapName)
+	snap := disk.Get("/state/" + snapshotFileName)
 	for i := 0; i < len(log)+len(snap); i += 13 {
 		sim := simdisk.New()
 		if i < len(log) { // all is in the log
-			sim.Put("/state/"+logName, log)
-			sim.Flip("/state/"+logName, 8*i+i%8)
+			sim.Put("/state/"+logFileName, log)
+			sim.Flip("/state/"+logFileName, 8*i+i%8)
 		} else { // all is in the snapshot
-			sim.Put("/state/"+snapName, snap)
-			sim.Flip("/state/"+snapName, 8*(i-len(log))+i%8)
+			sim.Put("/state/"+snapshotFileName, snap)
+			sim.Flip("/state/"+snapshotFileName, 8*(i-len(log))+i%8)
 		}
 		conf := n.conf
 		conf.FS, conf.Logger = sim, slog.New(slog.DiscardHandler)
@@ -143,12 +143,12 @@ func TestRot(t *testing.T) {
 		if err != nil {
 			t.Fatalf("byte %d: %v", i, err)
 		}
-		for id := range g.core.set.byID {
+		for id := range g.core.records.byID {
 			if known[id] == nil {
 				t.Fatalf("byte %d: record %s was never written", i, id)
 			}
 		}
-		if lost := len(known) - len(g.core.set.byID) - g.core.pending.len(); lost > 1 {
+		if lost := len(known) - len(g.core.records.byID) - g.core.pending.len(); lost > 1 {
 			t.Errorf("byte %d: %d records lost", i, lost)
 		}
 		if _, _, err := g.take(all); err != nil {
@@ -174,7 +174,7 @@ func TestLostAuthor(t *testing.T) {
 	n.submit(t, append(slices.Clone(people), rev, ptr)...)
 	want := describe(n.View().Desired)
 	sim := n.conf.FS.(*simdisk.Disk)
-	sim.Flip("/state/"+logName, 8*(bytes.Index(sim.Get("/state/"+logName), people[0])+20))
+	sim.Flip("/state/"+logFileName, 8*(bytes.Index(sim.Get("/state/"+logFileName), people[0])+20))
 	n.conf.Logger = slog.New(slog.DiscardHandler)
 	for range 3 {
 		g, err := New(n.conf)
@@ -203,7 +203,7 @@ func TestLostAuthorOnFullDisk(t *testing.T) {
 	n.submit(t, append(slices.Clone(people), rev, ptr)...)
 	want := describe(n.View().Desired)
 	sim := n.conf.FS.(*simdisk.Disk)
-	sim.Flip("/state/"+logName, 8*(bytes.Index(sim.Get("/state/"+logName), people[0])+20))
+	sim.Flip("/state/"+logFileName, 8*(bytes.Index(sim.Get("/state/"+logFileName), people[0])+20))
 	n.conf.Logger = slog.New(slog.DiscardHandler)
 	g, err := New(n.conf)
 	w.must(err)
@@ -250,7 +250,7 @@ func TestTampered(t *testing.T) {
 		file = appendEntry(file, raw)
 	}
 	sim := simdisk.New()
-	sim.Put("/state/"+logName, file)
+	sim.Put("/state/"+logFileName, file)
 	conf := n.conf
 	conf.FS, conf.Logger = sim, slog.New(slog.DiscardHandler)
 	for range 2 {
@@ -261,15 +261,15 @@ func TestTampered(t *testing.T) {
 		if got, want := describe(g.View().Desired), describe(n.View().Desired); got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}
-		g.log.dirty = true // folds
+		g.log.needsRewrite = true // folds
 		if _, err := g.Submit(t.Context(), w.sign("operator", nil, &record.Revoke{Node: "x-1"})); err != nil {
 			t.Fatal(err)
 		}
 		w.hlc-- // the same record again, which changes nothing
-		if !bytes.Contains(sim.Get("/state/"+logName), later) {
+		if !bytes.Contains(sim.Get("/state/"+logFileName), later) {
 			t.Error("the record of a later release is not in the file any more")
 		}
-		if snap := sim.Get("/state/" + snapName); !bytes.Contains(snap, ptr) || bytes.Contains(snap, evilPtr) || bytes.Contains(snap, forgedRaw) {
+		if snap := sim.Get("/state/" + snapshotFileName); !bytes.Contains(snap, ptr) || bytes.Contains(snap, evilPtr) || bytes.Contains(snap, forgedRaw) {
 			t.Error("the snapshot has what this node never verified, or not what it did")
 		}
 		n.submit(t, w.signAt(w.hlc+1, "operator", nil, &record.Revoke{Node: "x-1"}))
@@ -294,10 +294,10 @@ func TestSeal(t *testing.T) {
 		key   []byte
 		admit bool
 	}{{"another node's", []byte("x"), false}, {"its own", snapshotMACKey(n.conf.Identity.Key()), true}} {
-		l := &log{key: tt.key}
+		l := &recordLog{macKey: tt.key}
 		body := appendEntry(appendEntry(appendEntry(nil, w.genesis), rev), forgedRaw)
 		sim := simdisk.New()
-		sim.Put("/state/"+snapName, slices.Concat([]byte(snapMagic), l.mac(body), body))
+		sim.Put("/state/"+snapshotFileName, slices.Concat([]byte(snapshotMagic), l.mac(body), body))
 		conf := n.conf
 		conf.FS, conf.Logger = sim, slog.New(slog.DiscardHandler)
 		g, err := New(conf)
@@ -314,7 +314,7 @@ func TestUnreadable(t *testing.T) {
 	n := w.node("fra-1", "fra")
 	rev, ptr := w.deploy("operator", manifest("hello"))
 	n.submit(t, rev, ptr)
-	for _, name := range []string{logName, snapName} {
+	for _, name := range []string{logFileName, snapshotFileName} {
 		sim := n.conf.FS.(*simdisk.Disk)
 		sim.SetFail(func(op, file string) error {
 			if op == "read" && file == "/state/"+name {
@@ -350,13 +350,13 @@ func BenchmarkStart(b *testing.B) {
 			}
 			w.must(n.log.compact(nil))
 			if !sealed {
-				n.conf.FS.(*simdisk.Disk).Flip("/state/"+snapName, 8*len(snapMagic))
+				n.conf.FS.(*simdisk.Disk).Flip("/state/"+snapshotFileName, 8*len(snapshotMagic))
 			}
-			snap := n.conf.FS.(*simdisk.Disk).Get("/state/" + snapName)
+			snap := n.conf.FS.(*simdisk.Disk).Get("/state/" + snapshotFileName)
 			n.conf.Logger = slog.New(slog.DiscardHandler)
 			for b.Loop() {
 				n.conf.FS = simdisk.New()
-				n.conf.FS.(*simdisk.Disk).Put("/state/"+snapName, snap)
+				n.conf.FS.(*simdisk.Disk).Put("/state/"+snapshotFileName, snap)
 				if _, err := New(n.conf); err != nil {
 					b.Fatal(err)
 				}
@@ -385,13 +385,13 @@ func BenchmarkLogins(b *testing.B) {
 	}
 	w.must(n.log.compact(nil))
 	disk := n.conf.FS.(*simdisk.Disk)
-	snap, log := disk.Get("/state/"+snapName), disk.Get("/state/"+logName)
+	snap, log := disk.Get("/state/"+snapshotFileName), disk.Get("/state/"+logFileName)
 	n.conf.Logger = slog.New(slog.DiscardHandler)
 	b.ReportAllocs()
 	for b.Loop() {
 		n.conf.FS = simdisk.New()
-		n.conf.FS.(*simdisk.Disk).Put("/state/"+snapName, snap)
-		n.conf.FS.(*simdisk.Disk).Put("/state/"+logName, log)
+		n.conf.FS.(*simdisk.Disk).Put("/state/"+snapshotFileName, snap)
+		n.conf.FS.(*simdisk.Disk).Put("/state/"+logFileName, log)
 		if _, err := New(n.conf); err != nil {
 			b.Fatal(err)
 		}
@@ -410,7 +410,7 @@ func TestScrub(t *testing.T) {
 	if damaged, err := n.Scrub(); damaged || err != nil {
 		t.Errorf("nothing rotted: %v, %v", damaged, err)
 	}
-	for _, name := range []string{logName, snapName} {
+	for _, name := range []string{logFileName, snapshotFileName} {
 		for at := 0; at < len(sim.Get("/state/"+name)); at += 64 {
 			sim.Flip("/state/"+name, 8*at+at/64%8)
 			if damaged, err := n.Scrub(); !damaged || err != nil {

@@ -15,61 +15,61 @@ import (
 // immediately. Other changes are rate-limited and pushed only within the region. An unchanged status periodically gets
 // a new sequence number, which serves as a heartbeat during anti-entropy.
 const (
-	urgentSpacing    = 50 * time.Millisecond
-	routineSpacing   = 500 * time.Millisecond
-	regionUpdateRate = 20 // maximum routine updates per second for a whole region
-	minHeartbeat     = 5 * time.Second
-	heartbeatPerNode = 3 * time.Second // the whole cluster produces one heartbeat per this interval
+	urgentUpdateInterval     = 50 * time.Millisecond
+	minRoutineUpdateInterval = 500 * time.Millisecond
+	regionUpdateRate         = 20 // maximum routine updates per second for a whole region
+	minHeartbeatInterval     = 5 * time.Second
+	heartbeatIntervalPerNode = 3 * time.Second // the whole cluster produces one heartbeat per this interval
 
-	cloneThreshold = 4               // number of conflicting statuses that indicates a cloned node
-	cloneTimeout   = 2 * time.Minute // a clone is considered gone after this long without a conflict
+	duplicateNodeThreshold = 4               // number of conflicting statuses that indicates a cloned node
+	duplicateNodeTimeout   = 2 * time.Minute // a clone is considered gone after this long without a conflict
 )
 
 // heartbeatInterval returns how often an unchanged status is republished. It grows with the cluster to keep the total
 // verification cost constant.
 func heartbeatInterval(nodes int) time.Duration {
-	return max(minHeartbeat, heartbeatPerNode*time.Duration(nodes))
+	return max(minHeartbeatInterval, heartbeatIntervalPerNode*time.Duration(nodes))
 }
 
-// routineInterval returns the minimum time between updates that are pushed only within the region.
-func routineInterval(near int) time.Duration {
-	return max(routineSpacing, time.Second*time.Duration(near)/regionUpdateRate)
+// routineUpdateInterval returns the minimum time between updates that are pushed only within the region.
+func routineUpdateInterval(near int) time.Duration {
+	return max(minRoutineUpdateInterval, time.Second*time.Duration(near)/regionUpdateRate)
 }
 
 // localStatus holds the status that this node publishes.
 type localStatus struct {
 	node *identity.Node
 
-	mu           sync.Mutex // guards the fields below
-	row          perigee.Row
-	urgent       bool // an unpublished change affects routing
-	routine      bool // some other change is unpublished
-	left         bool
-	hushed       bool      // publishing is suspended; see Config.Hushed
-	signed       time.Time // when the status was last signed
-	conflicts    int       // number of recent conflicting statuses; see supersede
-	lastConflict time.Time // time of the latest conflicting status
-	poke         chan struct{}
+	mu            sync.Mutex // guards the fields below
+	status        perigee.Row
+	urgentChange  bool // an unpublished change affects routing
+	routineChange bool // some other change is unpublished
+	leaving       bool
+	suspended     bool      // publishing is suspended; see Config.Hushed
+	signedAt      time.Time // when the status was last signed
+	conflicts     int       // number of recent conflicting statuses; see raiseIncarnation
+	lastConflict  time.Time // time of the latest conflicting status
+	wake          chan struct{}
 }
 
-// set applies change to the status, preserving the fields that this package manages.
-func (o *localStatus) set(change func(*perigee.Row)) (changed bool) {
+// update applies change to the status, preserving the fields that this package manages.
+func (o *localStatus) update(change func(*perigee.Row)) (changed bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	row := o.row
+	row := o.status
 	row.Revisions, row.Trials = maps.Clone(row.Revisions), maps.Clone(row.Trials)
 	change(&row)
 	row.Revisions, row.Trials = maps.Clone(row.Revisions), maps.Clone(row.Trials) // the caller may retain its maps
-	row.Node, row.Incarnation, row.Seq, row.Digest, row.Sealing, row.ClockOff, row.Twin = o.row.Node, o.row.Incarnation, o.row.Seq, o.row.Digest, o.row.Sealing, o.row.ClockOff, o.row.Twin
-	loud := row.Addr != o.row.Addr || row.HTTPS != o.row.HTTPS || row.Version != o.row.Version ||
-		row.Draining != o.row.Draining || row.Full != o.row.Full || !maps.Equal(row.Revisions, o.row.Revisions) || !maps.Equal(row.Trials, o.row.Trials) ||
-		!maps.EqualFunc(row.Optional, o.row.Optional, sameReplicas)
-	quiet := row.Load != o.row.Load || row.Memory != o.row.Memory || !maps.Equal(row.Near, o.row.Near) || !maps.Equal(row.Traffic, o.row.Traffic) || !maps.EqualFunc(row.Optional, o.row.Optional, slices.Equal)
+	row.Node, row.Incarnation, row.Seq, row.Digest, row.Sealing, row.ClockOff, row.Twin = o.status.Node, o.status.Incarnation, o.status.Seq, o.status.Digest, o.status.Sealing, o.status.ClockOff, o.status.Twin
+	loud := row.Addr != o.status.Addr || row.HTTPS != o.status.HTTPS || row.Version != o.status.Version ||
+		row.Draining != o.status.Draining || row.Full != o.status.Full || !maps.Equal(row.Revisions, o.status.Revisions) || !maps.Equal(row.Trials, o.status.Trials) ||
+		!maps.EqualFunc(row.Optional, o.status.Optional, sameReplicas)
+	quiet := row.Load != o.status.Load || row.Memory != o.status.Memory || !maps.Equal(row.Near, o.status.Near) || !maps.Equal(row.Traffic, o.status.Traffic) || !maps.EqualFunc(row.Optional, o.status.Optional, slices.Equal)
 	if !loud && !quiet {
 		return false
 	}
-	o.row = row
-	o.urgent, o.routine = o.urgent || loud, o.routine || quiet
+	o.status = row
+	o.urgentChange, o.routineChange = o.urgentChange || loud, o.routineChange || quiet
 	o.wakeLocked()
 	return true
 }
@@ -83,18 +83,18 @@ func sameReplicas(a, b []perigee.Optional) bool {
 func (o *localStatus) setDigest(d perigee.Digest) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.row.Digest != d {
-		o.row.Digest, o.routine = d, true
+	if o.status.Digest != d {
+		o.status.Digest, o.routineChange = d, true
 		o.wakeLocked()
 	}
 }
 
-// setClockOff updates the advertised clock offset.
-func (o *localStatus) setClockOff(off time.Duration) {
+// setClockOffset updates the advertised clock offset.
+func (o *localStatus) setClockOffset(off time.Duration) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if d := perigee.Offset(off.Round(100 * time.Millisecond)); o.row.ClockOff != d {
-		o.row.ClockOff, o.routine = d, true
+	if d := perigee.Offset(off.Round(100 * time.Millisecond)); o.status.ClockOff != d {
+		o.status.ClockOff, o.routineChange = d, true
 		o.wakeLocked()
 	}
 }
@@ -102,24 +102,24 @@ func (o *localStatus) setClockOff(off time.Duration) {
 func (o *localStatus) resumePublishing() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.hushed, o.urgent = false, true
+	o.suspended, o.urgentChange = false, true
 	o.wakeLocked()
 }
 
-// supersede raises the incarnation above that of a status that has this node's name but came from another process. If
-// that was an earlier run whose clock was ahead, this happens once or twice. If it is another machine with a copy of
-// the data directory, the two keep superseding each other until both report the clone in Row.Twin.
-func (o *localStatus) supersede(other *perigee.Row, now time.Time) {
+// raiseIncarnation raises the incarnation above that of a status that has this node's name but came from another
+// process. If that was an earlier run whose clock was ahead, this happens once or twice. If it is another machine with
+// a copy of the data directory, the two keep superseding each other until both report the clone in Row.Twin.
+func (o *localStatus) raiseIncarnation(other *perigee.Row, now time.Time) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if !versionOf(other).newer(versionOf(&o.row)) {
+	if !statusVersionOf(other).newerThan(statusVersionOf(&o.status)) {
 		return
 	}
-	o.row.Incarnation, o.row.Seq = other.Incarnation+1, 0
-	if o.conflicts, o.lastConflict = o.conflicts+1, now; o.conflicts >= cloneThreshold {
-		o.row.Twin = other.Addr.String()
+	o.status.Incarnation, o.status.Seq = other.Incarnation+1, 0
+	if o.conflicts, o.lastConflict = o.conflicts+1, now; o.conflicts >= duplicateNodeThreshold {
+		o.status.Twin = other.Addr.String()
 	}
-	o.routine, o.urgent = true, o.urgent || o.conflicts <= cloneThreshold // stop broadcasting once the clone has been reported
+	o.routineChange, o.urgentChange = true, o.urgentChange || o.conflicts <= duplicateNodeThreshold // stop broadcasting once the clone has been reported
 	o.wakeLocked()
 }
 
@@ -127,67 +127,67 @@ func (o *localStatus) supersede(other *perigee.Row, now time.Time) {
 func (o *localStatus) leave() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.left, o.row.Draining = true, true
+	o.leaving, o.status.Draining = true, true
 }
 
 func (o *localStatus) wakeLocked() {
 	select {
-	case o.poke <- struct{}{}:
+	case o.wake <- struct{}{}:
 	default:
 	}
 }
 
-// untilDue returns the time until the status must be signed again.
-func (o *localStatus) untilDue(now time.Time, near, nodes int) time.Duration {
+// timeUntilPublish returns the time until the status must be signed again.
+func (o *localStatus) timeUntilPublish(now time.Time, near, nodes int) time.Duration {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	spacing := heartbeatInterval(nodes)
 	switch {
-	case o.hushed:
-		return spacing // speak wakes the loop earlier
-	case o.urgent:
-		spacing = urgentSpacing
-	case o.routine:
-		spacing = routineInterval(near)
+	case o.suspended:
+		return spacing // resumePublishing wakes the loop earlier
+	case o.urgentChange:
+		spacing = urgentUpdateInterval
+	case o.routineChange:
+		spacing = routineUpdateInterval(near)
 	}
-	return o.signed.Add(spacing).Sub(now)
+	return o.signedAt.Add(spacing).Sub(now)
 }
 
 // sign assigns the next sequence number, signs the status and returns its forwarding scope.
 func (o *localStatus) sign(now time.Time) (raw []byte, row perigee.Row, reach Reach, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.conflicts > 0 && now.Sub(o.lastConflict) > cloneTimeout {
-		o.conflicts, o.row.Twin = 0, ""
+	if o.conflicts > 0 && now.Sub(o.lastConflict) > duplicateNodeTimeout {
+		o.conflicts, o.status.Twin = 0, ""
 	}
-	row = o.row
+	row = o.status
 	row.Seq++
-	if o.left {
-		row.Seq = finalSeq
+	if o.leaving {
+		row.Seq = leavingSequenceNumber
 	}
 	switch {
-	case o.urgent || o.left || o.signed.IsZero():
+	case o.urgentChange || o.leaving || o.signedAt.IsZero():
 		reach = ReachAll
-	case o.routine:
+	case o.routineChange:
 		reach = ReachNear
 	}
-	o.urgent, o.routine, o.signed = false, false, now
+	o.urgentChange, o.routineChange, o.signedAt = false, false, now
 	raw, err = record.SignRow(o.node.Key(), o.node.Chain(), row)
 	if err != nil {
 		return nil, row, reach, err
 	}
-	o.row = row
+	o.status = row
 	return raw, row, reach, nil
 }
 
 func (o *localStatus) get() perigee.Row {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.row
+	return o.status
 }
 
 func (o *localStatus) hasLeft() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.left
+	return o.leaving
 }

@@ -16,35 +16,38 @@ import (
 )
 
 const (
-	logName    = "state.log"
-	badName    = "state.log.bad" // corrupt bytes, saved for inspection
-	logMagic   = "PGLOG\x00\x00\x01"
-	entryHead  = 8       // length and checksum
-	maxBadFile = 1 << 20 // size limit of the badName file
-	maxLogFile = 1 << 40 // sanity check only; Config.MaxState is the real limit
+	logFileName         = "state.log"
+	corruptFileName     = "state.log.bad" // corrupt bytes, saved for inspection
+	logMagic            = "PGLOG\x00\x00\x01"
+	entryHeaderSize     = 8       // length and checksum
+	maxCorruptFileBytes = 1 << 20 // size limit of the corruptFileName file
+	maxLogFileBytes     = 1 << 40 // sanity check only; Config.MaxState is the real limit
 )
 
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+var crc32cTable = crc32.MakeTable(crc32.Castagnoli)
 
-// log stores signed records in two files: a snapshot that is replaced atomically, and an append-only log of later
-// records. A successful append survives any crash. A log is not safe for concurrent use; disk.commitMu guards it.
-type log struct {
-	fs   vfs.FS
-	dir  string
-	key  []byte // MAC key for the snapshot
-	kept func() (verified, others [][]byte)
-	// packed, if set, returns the verified records split into archived logins (nil if there are none) and the rest.
-	packed func() (logins *loginTable, rest [][]byte)
+// recordLog stores signed records in two files: a snapshot that is replaced atomically, and an append-only log of later
+// records. A successful append survives any crash. A recordLog is not safe for concurrent use; diskWriter.commitMu
+// guards it.
+type recordLog struct {
+	fs               vfs.FS
+	dir              string
+	macKey           []byte // MAC key for the snapshot
+	recordsToPersist func() (verified, others [][]byte)
+	// splitRecords, if set, returns the verified records split into archived logins (nil if there are none) and the
+	// rest.
+	splitRecords func() (logins *loginTable, rest [][]byte)
 
-	long    int64 // compaction threshold in bytes; see compactMinBytes
-	snap    int64 // size of the snapshot
-	base    int64 // size of the log after the last compaction
-	size    int64 // size of the intact, fsynced part of the log
-	garbage int64 // bytes of garbage-collected records in both files
-	wait    int64 // raised compaction threshold after a failed compaction
-	// dirty is set when the files may differ from the acknowledged data. The next append then rewrites both files.
-	dirty bool
-	quick bool // the snapshot has a packed copy
+	compactThreshold    int64 // compaction threshold in bytes; see compactMinBytes
+	snapshotSize        int64 // size of the snapshot
+	sizeAfterCompaction int64 // size of the log after the last compaction
+	size                int64 // size of the intact, fsynced part of the log
+	garbageBytes        int64 // bytes of garbage-collected records in both files
+	retryThreshold      int64 // raised compaction threshold after a failed compaction
+	// needsRewrite is set when the files may differ from the acknowledged data. The next append then rewrites both
+	// files.
+	needsRewrite bool
+	hasPackFile  bool // the snapshot has a packed copy
 }
 
 // logContents is the result of openLog: the records with valid checksums, and any corruption.
@@ -52,11 +55,11 @@ type logContents struct {
 	logins  *loginTable // archived logins, already verified
 	sealed  [][]byte    // records from an authenticated snapshot, already verified
 	records [][]byte    // records that the caller must verify
-	damage
+	corruption
 }
 
-// damage describes corruption found in the files.
-type damage struct {
+// corruption describes corruption found in the files.
+type corruption struct {
 	Skipped    int   // number of corrupt ranges between valid entries
 	Bytes      int64 // total size of those ranges
 	Torn       int64 // bytes after the last valid entry, typically from a crash during a write
@@ -64,17 +67,17 @@ type damage struct {
 	Quarantine error // error from saving the corrupt bytes to state.log.bad
 }
 
-func (d damage) any() bool { return d.Skipped > 0 || d.Torn > 0 || d.Unsealed }
+func (d corruption) found() bool { return d.Skipped > 0 || d.Torn > 0 || d.Unsealed }
 
-func (d damage) plus(o damage) damage {
-	return damage{d.Skipped + o.Skipped, d.Bytes + o.Bytes, d.Torn + o.Torn, d.Unsealed || o.Unsealed, cmp.Or(d.Quarantine, o.Quarantine)}
+func (d corruption) merge(o corruption) corruption {
+	return corruption{d.Skipped + o.Skipped, d.Bytes + o.Bytes, d.Torn + o.Torn, d.Unsealed || o.Unsealed, cmp.Or(d.Quarantine, o.Quarantine)}
 }
 
-// openLog reads the snapshot and log in dir, creating the directory if necessary. key is the node's MAC key. kept may
-// be called during any append and must return all records to preserve, split into verified and unverified. Appended
-// records must already be verified.
-func openLog(fsys vfs.FS, dir string, key []byte, kept func() (verified, others [][]byte)) (*log, logContents, error) {
-	l := &log{fs: fsys, dir: dir, key: key, kept: kept, long: compactMinBytes}
+// openLog reads the snapshot and log in dir, creating the directory if necessary. key is the node's MAC key. The
+// callback kept may be called during any append and must return all records to preserve, split into verified and
+// unverified. Appended records must already be verified.
+func openLog(fsys vfs.FS, dir string, key []byte, kept func() (verified, others [][]byte)) (*recordLog, logContents, error) {
+	l := &recordLog{fs: fsys, dir: dir, macKey: key, recordsToPersist: kept, compactThreshold: compactMinBytes}
 	if err := fsys.MkdirAll(dir); err != nil {
 		return nil, logContents{}, fmt.Errorf("make state directory: %w", err)
 	}
@@ -87,22 +90,22 @@ func openLog(fsys vfs.FS, dir string, key []byte, kept func() (verified, others 
 		return nil, logContents{}, fmt.Errorf("read state log: %w", err)
 	}
 	records, badLog, d := scanLog(b)
-	f.records, f.damage = append(f.records, records...), f.damage.plus(d)
-	l.size, l.base, l.dirty = int64(len(b)), int64(len(logMagic)), err != nil || l.snap == 0 || f.damage.any()
+	f.records, f.corruption = append(f.records, records...), f.corruption.merge(d)
+	l.size, l.sizeAfterCompaction, l.needsRewrite = int64(len(b)), int64(len(logMagic)), err != nil || l.snapshotSize == 0 || f.corruption.found()
 	if bad := append(badSnap, badLog...); len(bad) > 0 {
-		f.Quarantine = l.quarantine(bad)
+		f.Quarantine = l.saveCorruptBytes(bad)
 	}
 	return l, f, nil
 }
 
-func (l *log) path() string { return filepath.Join(l.dir, logName) }
+func (l *recordLog) path() string { return filepath.Join(l.dir, logFileName) }
 
-// readBlock is the block size for reading a file that has unreadable sectors.
-const readBlock = 4096
+// readBlockSize is the block size for reading a file that has unreadable sectors.
+const readBlockSize = 4096
 
 // readSkippingBadBlocks reads a file and fills unreadable blocks with zeros, which never parse as an entry.
 func readSkippingBadBlocks(fsys vfs.FS, name string) ([]byte, error) {
-	b, err := vfs.ReadFile(fsys, name, maxLogFile)
+	b, err := vfs.ReadFile(fsys, name, maxLogFileBytes)
 	if !errors.Is(err, syscall.EIO) {
 		return b, err
 	}
@@ -116,8 +119,8 @@ func readSkippingBadBlocks(fsys vfs.FS, name string) ([]byte, error) {
 		return nil, err
 	}
 	b = make([]byte, info.Size())
-	for at := 0; at < len(b); at += readBlock {
-		block := b[at:min(at+readBlock, len(b))]
+	for at := 0; at < len(b); at += readBlockSize {
+		block := b[at:min(at+readBlockSize, len(b))]
 		if n, err := f.ReadAt(block, int64(at)); err != nil {
 			clear(block[n:])
 		}
@@ -126,21 +129,21 @@ func readSkippingBadBlocks(fsys vfs.FS, name string) ([]byte, error) {
 }
 
 // scanLog splits a log into entries. It skips corrupt bytes up to the next valid entry and returns them in bad.
-func scanLog(b []byte) (records [][]byte, bad []byte, d damage) {
+func scanLog(b []byte) (records [][]byte, bad []byte, d corruption) {
 	if bytes.HasPrefix(b, []byte(logMagic)) {
-		return scan(b[len(logMagic):])
+		return scanEntries(b[len(logMagic):])
 	}
-	records, bad, d = scan(b)
+	records, bad, d = scanEntries(b)
 	if len(b) > 0 && d.Skipped == 0 && d.Torn == 0 {
 		d.Skipped = 1 // only the magic number is missing
 	}
 	return records, bad, d
 }
 
-func scan(b []byte) (records [][]byte, bad []byte, d damage) {
+func scanEntries(b []byte) (records [][]byte, bad []byte, d corruption) {
 	at, gap := 0, 0 // gap is the start of the current corrupt range
 	for at < len(b) {
-		rec := entryAt(b[at:])
+		rec := parseLogEntry(b[at:])
 		if rec == nil {
 			at++
 			continue
@@ -151,7 +154,7 @@ func scan(b []byte) (records [][]byte, bad []byte, d damage) {
 			d.Bytes += int64(at - gap)
 		}
 		records = append(records, rec)
-		at += entryHead + len(rec)
+		at += entryHeaderSize + len(rec)
 		gap = at
 	}
 	if gap < len(b) {
@@ -161,57 +164,58 @@ func scan(b []byte) (records [][]byte, bad []byte, d damage) {
 	return records, bad, d
 }
 
-// entryAt returns the record of the entry at the start of b, or nil. The checksum also covers the length. Every record
-// starts with 0x89 (a CBOR array of nine), and testing that first avoids most checksums while scanning corrupt data.
-func entryAt(b []byte) []byte {
-	if len(b) <= entryHead || b[entryHead] != 0x89 {
+// parseLogEntry returns the record of the entry at the start of b, or nil. The checksum also covers the length. Every
+// record starts with 0x89 (a CBOR array of nine), and testing that first avoids most checksums while scanning corrupt
+// data.
+func parseLogEntry(b []byte) []byte {
+	if len(b) <= entryHeaderSize || b[entryHeaderSize] != 0x89 {
 		return nil
 	}
 	n := int64(binary.BigEndian.Uint32(b))
-	if n == 0 || n > record.MaxSize || n > int64(len(b)-entryHead) {
+	if n == 0 || n > record.MaxSize || n > int64(len(b)-entryHeaderSize) {
 		return nil
 	}
-	rec := b[entryHead : entryHead+n : entryHead+n]
-	if checksum(b[:4], rec) != binary.BigEndian.Uint32(b[4:]) {
+	rec := b[entryHeaderSize : entryHeaderSize+n : entryHeaderSize+n]
+	if entryChecksum(b[:4], rec) != binary.BigEndian.Uint32(b[4:]) {
 		return nil
 	}
 	return rec
 }
 
-func checksum(length, rec []byte) uint32 {
-	return crc32.Update(crc32.Checksum(length, castagnoli), castagnoli, rec)
+func entryChecksum(length, rec []byte) uint32 {
+	return crc32.Update(crc32.Checksum(length, crc32cTable), crc32cTable, rec)
 }
 
 func appendEntry(b, rec []byte) []byte {
-	var head [entryHead]byte
+	var head [entryHeaderSize]byte
 	binary.BigEndian.PutUint32(head[:4], uint32(len(rec)))
-	binary.BigEndian.PutUint32(head[4:], checksum(head[:4], rec))
+	binary.BigEndian.PutUint32(head[4:], entryChecksum(head[:4], rec))
 	return append(append(b, head[:]...), rec...)
 }
 
 // append adds all records or none, and returns once they are on disk. After an error the log is unchanged and a later
 // append may succeed, for example when disk space has been freed.
-func (l *log) append(records [][]byte) error {
-	if l.dirty {
+func (l *recordLog) append(records [][]byte) error {
+	if l.needsRewrite {
 		return l.compact(records)
 	}
 	var b []byte
 	for _, rec := range records {
 		b = appendEntry(b, rec)
 	}
-	if err := l.write(b); err != nil {
+	if err := l.writeAndSync(b); err != nil {
 		return fmt.Errorf("append to state log: %w", err)
 	}
 	l.size += int64(len(b))
 	return nil
 }
 
-// write appends b and fsyncs the file. After a failure, only previously synced data can be trusted, so the rest is
-// truncated. If that fails too, the next append rewrites the file.
-func (l *log) write(b []byte) error {
+// writeAndSync appends b and fsyncs the file. After a failure, only previously synced data can be trusted, so the rest
+// is truncated. If that fails too, the next append rewrites the file.
+func (l *recordLog) writeAndSync(b []byte) error {
 	f, err := l.fs.Append(l.path())
 	if err != nil {
-		l.dirty = true
+		l.needsRewrite = true
 		return err
 	}
 	_, err = f.Write(b)
@@ -219,32 +223,32 @@ func (l *log) write(b []byte) error {
 		err = f.Sync()
 	}
 	if err != nil {
-		l.dirty = f.Truncate(l.size) != nil || f.Sync() != nil
+		l.needsRewrite = f.Truncate(l.size) != nil || f.Sync() != nil
 	}
 	if cerr := f.Close(); err == nil && cerr != nil {
-		l.dirty = true
+		l.needsRewrite = true
 		err = cerr
 	}
 	return err
 }
 
 // repair rewrites damaged files without waiting for the next append.
-func (l *log) repair() error {
-	if !l.dirty {
+func (l *recordLog) repair() error {
+	if !l.needsRewrite {
 		return nil
 	}
 	return l.append(nil)
 }
 
-// quarantine saves corrupt bytes for inspection.
-func (l *log) quarantine(bad []byte) error {
-	name := filepath.Join(l.dir, badName)
+// saveCorruptBytes saves corrupt bytes for inspection.
+func (l *recordLog) saveCorruptBytes(bad []byte) error {
+	name := filepath.Join(l.dir, corruptFileName)
 	old, err := vfs.ReadFile(l.fs, name, math.MaxInt32)
 	if err != nil && !vfs.NotExist(err) {
 		return fmt.Errorf("read %s: %w", name, err)
 	}
 	all := append(old, bad...)
-	if err := vfs.Replace(l.fs, name, all[max(0, len(all)-maxBadFile):]); err != nil {
+	if err := vfs.Replace(l.fs, name, all[max(0, len(all)-maxCorruptFileBytes):]); err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
 	}
 	return nil

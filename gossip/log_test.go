@@ -27,7 +27,7 @@ func sampleRecords(n int) [][]byte {
 }
 
 // openTest opens a log that keeps what the list has when it is asked, and folds at once.
-func openTest(fsys vfs.FS, dir string, kept *[][]byte) (*log, [][]byte, damage, error) {
+func openTest(fsys vfs.FS, dir string, kept *[][]byte) (*recordLog, [][]byte, corruption, error) {
 	l, f, err := openLog(fsys, dir, []byte("key"), func() (verified, others [][]byte) {
 		if kept == nil {
 			return nil, nil
@@ -41,9 +41,9 @@ func openTest(fsys vfs.FS, dir string, kept *[][]byte) (*log, [][]byte, damage, 
 		}
 	}
 	if l != nil {
-		l.long = 40
+		l.compactThreshold = 40
 	}
-	return l, got, f.damage, err
+	return l, got, f.corruption, err
 }
 
 func TestLog(t *testing.T) {
@@ -54,7 +54,7 @@ func TestLog(t *testing.T) {
 			all := sampleRecords(9)
 			for i := 0; i < len(all); i += 3 {
 				l, got, d, err := openTest(fsys, dir, &kept)
-				if err != nil || d.any() {
+				if err != nil || d.found() {
 					t.Fatalf("open: %v, damage %+v", err, d)
 				}
 				if !slices.EqualFunc(got, all[:i], bytes.Equal) {
@@ -82,13 +82,13 @@ func TestRealFiles(t *testing.T) {
 	if err := l.append(sampleRecords(2)); err != nil {
 		t.Fatal(err)
 	}
-	for name, want := range map[string]os.FileMode{dir: 0o700, filepath.Join(dir, logName): 0o600} {
+	for name, want := range map[string]os.FileMode{dir: 0o700, filepath.Join(dir, logFileName): 0o600} {
 		info, err := os.Stat(name)
 		if err != nil || info.Mode().Perm() != want {
 			t.Errorf("%s: mode %v, %v, want %v", name, info.Mode().Perm(), err, want)
 		}
 	}
-	if err := os.Remove(filepath.Join(dir, logName)); err != nil {
+	if err := os.Remove(filepath.Join(dir, logFileName)); err != nil {
 		t.Fatal(err)
 	}
 	if err := l.append(sampleRecords(1)); err == nil {
@@ -166,7 +166,7 @@ func checkAfterCut(t *testing.T, after *simdisk.Disk, all, acked [][]byte, what 
 		t.Fatalf("%s: append afterwards: %v", what, err)
 	}
 	_, again, d, err := openTest(after, "/s", nil)
-	if err != nil || d.any() || len(again) != len(got)+1 || !bytes.Equal(again[len(got)], more) {
+	if err != nil || d.found() || len(again) != len(got)+1 || !bytes.Equal(again[len(got)], more) {
 		t.Fatalf("%s: after one more append: %d records, damage %+v, %v", what, len(again), d, err)
 	}
 }
@@ -185,13 +185,13 @@ func TestBitFlips(t *testing.T) {
 		bad := slices.Clone(file)
 		bad[bit/8] ^= 1 << (bit % 8)
 		sim := simdisk.New()
-		sim.Put("/s/"+logName, bad)
+		sim.Put("/s/"+logFileName, bad)
 		var got [][]byte
 		l, got, d, err := openTest(sim, "/s", &got)
 		if err != nil {
 			t.Fatalf("bit %d: %v", bit, err)
 		}
-		if !d.any() {
+		if !d.found() {
 			t.Errorf("bit %d: not noticed", bit)
 		}
 		hit, _ := slices.BinarySearch(ends, bit/8+1)
@@ -202,13 +202,13 @@ func TestBitFlips(t *testing.T) {
 		if !slices.EqualFunc(got, want, bytes.Equal) {
 			t.Errorf("bit %d: %d records, want all %d but number %d", bit, len(got), len(want), hit)
 		}
-		if len(sim.Get("/s/"+badName)) == 0 {
+		if len(sim.Get("/s/"+corruptFileName)) == 0 {
 			t.Errorf("bit %d: the bad bytes were not kept", bit)
 		}
 		if err := l.repair(); err != nil {
 			t.Errorf("bit %d: repair: %v", bit, err)
 		}
-		if _, again, d, err := openTest(sim, "/s", nil); err != nil || d.any() || len(again) != len(got) {
+		if _, again, d, err := openTest(sim, "/s", nil); err != nil || d.found() || len(again) != len(got) {
 			t.Errorf("bit %d: after the repair %d records, damage %+v, %v", bit, len(again), d, err)
 		}
 	}
@@ -285,7 +285,7 @@ func TestDiskTrouble(t *testing.T) {
 			}
 			_, got, d, err := openTest(sim, "/s", nil)
 			want := [][]byte{all[0], all[2]}
-			if err != nil || d.any() || !slices.EqualFunc(got, want, bytes.Equal) {
+			if err != nil || d.found() || !slices.EqualFunc(got, want, bytes.Equal) {
 				t.Errorf("%d records, damage %+v, %v, want the first and the third", len(got), d, err)
 			}
 		})
@@ -319,7 +319,7 @@ func FuzzScanLog(f *testing.F) {
 		records, bad, d := scanLog(b)
 		total := int64(len(bad))
 		for _, rec := range records {
-			total += int64(entryHead + len(rec))
+			total += int64(entryHeaderSize + len(rec))
 		}
 		if rest := int64(len(b)) - total; rest != 0 && rest != int64(len(logMagic)) {
 			t.Fatalf("%d of %d bytes are unaccounted for: %+v", rest, len(b), d)

@@ -20,8 +20,8 @@ import (
 // verify the keys' records. After ten years they make up nearly all of the state. The outcome of an old login can
 // change only if an equally old record arrives. A node therefore archives old logins in a compressed table, which takes
 // a tenth of the memory, and decodes them on demand. If such an old record does arrive, all logins are decoded and
-// replayed (see set.unarchive). The snapshot keeps them uncompressed for other releases, such as the old binary after a
-// failed upgrade.
+// replayed (see recordSet.unarchiveLogins). The snapshot keeps them uncompressed for other releases, such as the old
+// binary after a failed upgrade.
 
 const (
 	loginArchiveAge   = 30 * 24 * time.Hour // age relative to the newest authorization record; ample time to replicate
@@ -32,45 +32,45 @@ const (
 // loginTable is an immutable archive of old logins. Each login is a deploy token and its single redemption, which was
 // the key's only grant at the time. A nil table is empty.
 type loginTable struct {
-	until  record.HLC        // timestamp of the newest record
-	size   int64             // uncompressed size of the records
-	rows   []byte            // index with loginRow bytes per record, sorted by record ID
-	packed []byte            // compressed records; see packer
-	named  map[uint64]uint32 // index row by key ID of the token or of the redeeming user
+	latestTimestamp   record.HLC        // timestamp of the newest record
+	uncompressedBytes int64             // uncompressed size of the records
+	indexRows         []byte            // index with loginIndexRowSize bytes per record, sorted by record ID
+	compressed        []byte            // compressed records; see deltaEncoder
+	rowByKey          map[uint64]uint32 // index row by key ID of the token or of the redeeming user
 
-	known sync.Map // cache of decoded grants by key ID
-	count atomic.Int32
+	grantCache     sync.Map // cache of decoded grants by key ID
+	grantCacheSize atomic.Int32
 }
 
-// An index row holds the record ID, the numeric key ID, the offset in packed, and the row number of the login's other
-// record. The loginRedeem bit of the last field marks a redemption.
+// An index row holds the record ID, the numeric key ID, the offset in compressed, and the row number of the login's
+// other record. The loginRedeemFlag bit of the last field marks a redemption.
 const (
-	loginRow    = 32 + 8 + 4 + 4
-	loginRedeem = 1 << 31
+	loginIndexRowSize = 32 + 8 + 4 + 4
+	loginRedeemFlag   = 1 << 31
 )
 
-// login is a token and its redemption.
-type login struct{ token, redeem *entry }
+// archivedLogin is a token and its redemption.
+type archivedLogin struct{ token, redeem *recordEntry }
 
 // newLoginTable returns a table that contains the logins in old and in more.
-func newLoginTable(old *loginTable, more []login) *loginTable {
-	t := &loginTable{until: old.last()}
-	var p packer
-	var rows [][loginRow]byte
-	add := func(e *entry, flag uint32) {
-		t.until = max(t.until, e.rec.HLC)
-		t.size += int64(len(e.raw))
-		number, _ := keyNumber(e.subject)
-		var row [loginRow]byte
+func newLoginTable(old *loginTable, more []archivedLogin) *loginTable {
+	t := &loginTable{latestTimestamp: old.newestTimestamp()}
+	var p deltaEncoder
+	var rows [][loginIndexRowSize]byte
+	add := func(e *recordEntry, flag uint32) {
+		t.latestTimestamp = max(t.latestTimestamp, e.rec.HLC)
+		t.uncompressedBytes += int64(len(e.raw))
+		number, _ := keyIDToUint64(e.subjectKeyID)
+		var row [loginIndexRowSize]byte
 		copy(row[:], e.id[:])
 		binary.BigEndian.PutUint64(row[32:], number)
 		binary.BigEndian.PutUint32(row[40:], p.add(e.raw))
 		binary.BigEndian.PutUint32(row[44:], uint32(len(rows)^1)|flag) // renumbered after sorting
 		rows = append(rows, row)
 	}
-	for _, l := range append(old.logins(), more...) {
+	for _, l := range append(old.decodeLogins(), more...) {
 		add(l.token, 0)
-		add(l.redeem, loginRedeem)
+		add(l.redeem, loginRedeemFlag)
 	}
 	order := make([]int, len(rows)) // maps a sorted position to the original position
 	for i := range order {
@@ -81,23 +81,23 @@ func newLoginTable(old *loginTable, more []login) *loginTable {
 	for to, from := range order {
 		place[from] = uint32(to)
 	}
-	t.rows = make([]byte, 0, len(rows)*loginRow)
+	t.indexRows = make([]byte, 0, len(rows)*loginIndexRowSize)
 	for _, from := range order {
 		row := rows[from]
 		other := binary.BigEndian.Uint32(row[44:])
-		binary.BigEndian.PutUint32(row[44:], place[other&^loginRedeem]|other&loginRedeem)
-		t.rows = append(t.rows, row[:]...)
+		binary.BigEndian.PutUint32(row[44:], place[other&^loginRedeemFlag]|other&loginRedeemFlag)
+		t.indexRows = append(t.indexRows, row[:]...)
 	}
-	t.packed = p.out
-	t.index()
+	t.compressed = p.out
+	t.buildKeyIndex()
 	return t
 }
 
-// index builds the t.named lookup map from t.rows.
-func (t *loginTable) index() {
-	t.named = make(map[uint64]uint32, t.len())
+// buildKeyIndex builds the rowByKey lookup map from indexRows.
+func (t *loginTable) buildKeyIndex() {
+	t.rowByKey = make(map[uint64]uint32, t.len())
 	for row := range t.len() {
-		t.named[binary.BigEndian.Uint64(t.rows[row*loginRow+32:])] = uint32(row)
+		t.rowByKey[binary.BigEndian.Uint64(t.indexRows[row*loginIndexRowSize+32:])] = uint32(row)
 	}
 }
 
@@ -105,48 +105,50 @@ func (t *loginTable) len() int {
 	if t == nil {
 		return 0
 	}
-	return len(t.rows) / loginRow
+	return len(t.indexRows) / loginIndexRowSize
 }
 
 func (t *loginTable) bytes() int64 {
 	if t == nil {
 		return 0
 	}
-	return t.size
+	return t.uncompressedBytes
 }
 
-func (t *loginTable) last() record.HLC {
+func (t *loginTable) newestTimestamp() record.HLC {
 	if t == nil {
 		return 0
 	}
-	return t.until
+	return t.latestTimestamp
 }
 
-func (t *loginTable) id(row int) perigee.Digest { return perigee.Digest(t.rows[row*loginRow:][:32]) }
-
-func (t *loginTable) subject(row int) perigee.KeyID {
-	return perigee.KeyID("k" + hex.EncodeToString(t.rows[row*loginRow+32:][:8]))
+func (t *loginTable) id(row int) perigee.Digest {
+	return perigee.Digest(t.indexRows[row*loginIndexRowSize:][:32])
 }
 
-func (t *loginTable) raw(row int) []byte {
-	return unpack(t.packed, int(binary.BigEndian.Uint32(t.rows[row*loginRow+40:])))
+func (t *loginTable) keyID(row int) perigee.KeyID {
+	return perigee.KeyID("k" + hex.EncodeToString(t.indexRows[row*loginIndexRowSize+32:][:8]))
 }
 
-func (t *loginTable) counterpart(row int) (other int, isRedeem bool) {
-	n := binary.BigEndian.Uint32(t.rows[row*loginRow+44:])
-	return int(n &^ loginRedeem), n&loginRedeem != 0
+func (t *loginTable) encodedRecord(row int) []byte {
+	return decodeDelta(t.compressed, int(binary.BigEndian.Uint32(t.indexRows[row*loginIndexRowSize+40:])))
 }
 
-// record returns the encoded record with the given ID, or nil.
-func (t *loginTable) record(id perigee.Digest) []byte {
+func (t *loginTable) pairedRow(row int) (other int, isRedeem bool) {
+	n := binary.BigEndian.Uint32(t.indexRows[row*loginIndexRowSize+44:])
+	return int(n &^ loginRedeemFlag), n&loginRedeemFlag != 0
+}
+
+// encodedByID returns the encoded record with the given ID, or nil.
+func (t *loginTable) encodedByID(id perigee.Digest) []byte {
 	if row, ok := t.find(id); ok {
-		return t.raw(row)
+		return t.encodedRecord(row)
 	}
 	return nil
 }
 
 func (t *loginTable) find(id perigee.Digest) (row int, ok bool) {
-	row = sort.Search(t.len(), func(i int) bool { return bytes.Compare(t.rows[i*loginRow:][:32], id[:]) >= 0 })
+	row = sort.Search(t.len(), func(i int) bool { return bytes.Compare(t.indexRows[i*loginIndexRowSize:][:32], id[:]) >= 0 })
 	return row, row < t.len() && t.id(row) == id
 }
 
@@ -162,17 +164,17 @@ func (t *loginTable) findByKey(key perigee.KeyID, redeem bool) (row, other int, 
 	if t == nil {
 		return 0, 0, false
 	}
-	number, ok := keyNumber(key)
-	at, there := t.named[number]
+	number, ok := keyIDToUint64(key)
+	at, there := t.rowByKey[number]
 	if !ok || !there {
 		return 0, 0, false
 	}
-	other, isRedeem := t.counterpart(int(at))
+	other, isRedeem := t.pairedRow(int(at))
 	return int(at), other, isRedeem == redeem
 }
 
-// keyNumber parses a key ID as an integer.
-func keyNumber(id perigee.KeyID) (n uint64, ok bool) {
+// keyIDToUint64 parses a key ID as an integer.
+func keyIDToUint64(id perigee.KeyID) (n uint64, ok bool) {
 	var b [8]byte
 	if len(id) != 1+2*len(b) {
 		return 0, false
@@ -181,15 +183,15 @@ func keyNumber(id perigee.KeyID) (n uint64, ok bool) {
 	return binary.BigEndian.Uint64(b[:]), err == nil && id == perigee.KeyID("k"+hex.EncodeToString(b[:]))
 }
 
-// entry decodes a record without filling in its signer.
-func (t *loginTable) entry(row int) *entry {
-	e := &entry{id: t.id(row), raw: t.raw(row), subject: t.subject(row), sealed: true}
+// decodeEntry decodes a record without filling in its signer.
+func (t *loginTable) decodeEntry(row int) *recordEntry {
+	e := &recordEntry{id: t.id(row), raw: t.encodedRecord(row), subjectKeyID: t.keyID(row), fromSnapshot: true}
 	var err error
 	if e.rec, err = record.DecodeTrusted(e.raw); err == nil {
 		e.body, err = e.rec.OpenTrusted()
 	}
 	if err != nil {
-		panic(fmt.Sprintf("decode a login that this release packed: %v", err))
+		panic(fmt.Sprintf("decode archived login record: %v", err))
 	}
 	return e
 }
@@ -200,62 +202,62 @@ func (t *loginTable) token(key perigee.KeyID) *tokenEntry {
 	if !ok {
 		return nil
 	}
-	e := t.entry(row)
-	return &tokenEntry{entry: e, token: e.body.(*record.Token), all: []*entry{e}, redeemed: t.entry(other)}
+	e := t.decodeEntry(row)
+	return &tokenEntry{entry: e, token: e.body.(*record.Token), allRecords: []*recordEntry{e}, redemption: t.decodeEntry(other)}
 }
 
 // grants returns the permission that an archived login granted to key, or nil.
-func (t *loginTable) grants(key perigee.KeyID) []grant {
+func (t *loginTable) grants(key perigee.KeyID) []permissionGrant {
 	row, token, ok := t.findByKey(key, true)
 	if !ok {
 		return nil
 	}
-	if known, ok := t.known.Load(key); ok {
-		return known.([]grant)
+	if known, ok := t.grantCache.Load(key); ok {
+		return known.([]permissionGrant)
 	}
-	list := []grant{{
-		public: slices.Clone(t.entry(row).body.(*record.Redeem).Public), as: deployer,
-		scope: t.entry(token).body.(*record.Token).Scope, inForce: true,
+	list := []permissionGrant{{
+		publicKey: slices.Clone(t.decodeEntry(row).body.(*record.Redeem).Public), role: roleDeployer,
+		scope: t.decodeEntry(token).body.(*record.Token).Scope, effective: true,
 	}}
-	if t.count.Add(1) > maxCachedGrants {
-		t.count.Store(0)
-		t.known.Clear()
+	if t.grantCacheSize.Add(1) > maxCachedGrants {
+		t.grantCacheSize.Store(0)
+		t.grantCache.Clear()
 	}
-	t.known.Store(key, list)
+	t.grantCache.Store(key, list)
 	return list
 }
 
-// keys returns the key IDs of all users if redeem is set, and of all tokens otherwise.
-func (t *loginTable) keys(redeem bool) (ids []perigee.KeyID) {
+// keyIDs returns the key IDs of all users if redeem is set, and of all tokens otherwise.
+func (t *loginTable) keyIDs(redeem bool) (ids []perigee.KeyID) {
 	for row := range t.len() {
-		if _, isRedeem := t.counterpart(row); isRedeem == redeem {
-			ids = append(ids, t.subject(row))
+		if _, isRedeem := t.pairedRow(row); isRedeem == redeem {
+			ids = append(ids, t.keyID(row))
 		}
 	}
 	return ids
 }
 
-// logins decodes all logins, oldest first.
-func (t *loginTable) logins() []login {
-	list := make([]login, 0, t.len()/2)
+// decodeLogins decodes all logins, oldest first.
+func (t *loginTable) decodeLogins() []archivedLogin {
+	list := make([]archivedLogin, 0, t.len()/2)
 	for row := range t.len() {
-		if other, isRedeem := t.counterpart(row); !isRedeem {
-			list = append(list, login{t.entry(row), t.entry(other)})
+		if other, isRedeem := t.pairedRow(row); !isRedeem {
+			list = append(list, archivedLogin{t.decodeEntry(row), t.decodeEntry(other)})
 		}
 	}
-	slices.SortFunc(list, func(a, b login) int { return compareEntries(a.redeem, b.redeem) })
+	slices.SortFunc(list, func(a, b archivedLogin) int { return compareEntries(a.redeem, b.redeem) })
 	return list
 }
 
 // encodedRecords returns all records, decompressed.
 func (t *loginTable) encodedRecords() [][]byte {
 	list := make([][]byte, t.len())
-	parallel(len(list), func(row int) { list[row] = t.raw(row) })
+	parallelFor(len(list), func(row int) { list[row] = t.encodedRecord(row) })
 	return list
 }
 
 // archiveLogins returns a table of the set's old logins. It reuses the current table if there are few to add.
-func (s *recordSet) archiveLogins(auth *authority) *loginTable {
+func (s *recordSet) archiveLogins(auth *authState) *loginTable {
 	if len(s.authRecords) < minArchiveRecords {
 		return s.logins
 	}
@@ -272,10 +274,10 @@ func (s *recordSet) archiveLogins(auth *authority) *loginTable {
 	bound := map[member]bool{}
 	about := map[perigee.KeyID]bool{}
 	until := record.HLCAt(s.authRecords[len(s.authRecords)-1].rec.HLC.Time().Add(-loginArchiveAge))
-	var more []login
+	var more []archivedLogin
 	for _, e := range s.authRecords {
 		r, ok := e.body.(*record.Redeem)
-		if !ok || auth.verdicts[e.id] != nil {
+		if !ok || auth.rejections[e.id] != nil {
 			continue
 		}
 		if by := (member{e.rec.Epoch, e.signer.ID}); !bound[by] {
@@ -283,12 +285,12 @@ func (s *recordSet) archiveLogins(auth *authority) *loginTable {
 			continue
 		}
 		t := auth.tokens[r.Token]
-		if e.rec.HLC > until || t == nil || t.redeemed != e || t.token.Kind != record.TokenDeploy || len(t.all) > 1 || uses[r.Token] > 1 ||
-			len(auth.grants[e.subject]) != 1 || about[r.Token] || about[e.subject] || r.Token == e.subject || s.logins.hasKey(r.Token) || s.logins.hasKey(e.subject) {
+		if e.rec.HLC > until || t == nil || t.redemption != e || t.token.Kind != record.TokenDeploy || len(t.allRecords) > 1 || uses[r.Token] > 1 ||
+			len(auth.grants[e.subjectKeyID]) != 1 || about[r.Token] || about[e.subjectKeyID] || r.Token == e.subjectKeyID || s.logins.hasKey(r.Token) || s.logins.hasKey(e.subjectKeyID) {
 			continue
 		}
-		about[r.Token], about[e.subject] = true, true
-		more = append(more, login{t.entry, e})
+		about[r.Token], about[e.subjectKeyID] = true, true
+		more = append(more, archivedLogin{t.entry, e})
 	}
 	if 2*len(more) < max(minArchiveRecords, s.logins.len()/8) { // limits repacking to about eight times per login
 		return s.logins
@@ -302,7 +304,7 @@ func (s *recordSet) attachArchive(t *loginTable) {
 		return
 	}
 	s.logins = t
-	s.bytes += t.size
+	s.bytes += t.uncompressedBytes
 	ids := make([]perigee.Digest, t.len(), t.len()+t.len()/4) // spare capacity for unarchived records
 	for row := range ids {
 		ids[row] = t.id(row)
@@ -311,9 +313,9 @@ func (s *recordSet) attachArchive(t *loginTable) {
 	s.tree.rehash(map[int]bool{0: true})
 }
 
-// unarchive decodes the archived logins into ordinary entries.
-func (s *recordSet) unarchive(p *parser) {
-	entries := s.logins.parsed(p)
+// unarchiveLogins decodes the archived logins into ordinary entries.
+func (s *recordSet) unarchiveLogins(p *recordParser) {
+	entries := s.logins.parseAll(p)
 	for _, e := range entries {
 		s.byID[e.id] = e
 	}
@@ -322,28 +324,28 @@ func (s *recordSet) unarchive(p *parser) {
 	s.logins = nil
 }
 
-// parsed decodes all records and marks them as already verified.
-func (t *loginTable) parsed(p *parser) []*entry {
-	entries, errs, raws := make([]*entry, t.len()), make([]error, t.len()), t.encodedRecords()
-	parallel(len(raws), func(i int) { entries[i], errs[i] = p.read(raws[i], true) })
+// parseAll decodes all records and marks them as already verified.
+func (t *loginTable) parseAll(p *recordParser) []*recordEntry {
+	entries, errs, raws := make([]*recordEntry, t.len()), make([]error, t.len()), t.encodedRecords()
+	parallelFor(len(raws), func(i int) { entries[i], errs[i] = p.parseRecord(raws[i], true) })
 	if err := errors.Join(errs...); err != nil {
-		panic(fmt.Sprintf("read logins that this release packed: %v", err))
+		panic(fmt.Sprintf("parse archived login records: %v", err))
 	}
 	markProofsVerified(entries, nil)
 	return entries
 }
 
 // unarchiveIfNeeded decodes and replays all logins if any entry could change the outcome of an archived one.
-func (c *Core) unarchiveIfNeeded(entries []*entry) {
-	if slices.ContainsFunc(entries, c.set.logins.invalidatedBy) {
-		c.set.unarchive(c.parser)
-		c.reduceAll(newAuthority(c.parser.currentEpoch().Genesis, c.set.authRecords, nil))
+func (c *Core) unarchiveIfNeeded(entries []*recordEntry) {
+	if slices.ContainsFunc(entries, c.records.logins.invalidatedBy) {
+		c.records.unarchiveLogins(c.parser)
+		c.reduceAll(newAuthState(c.parser.currentEpoch().Genesis, c.records.authRecords, nil))
 	}
 }
 
 // invalidatedBy reports whether e is a new authorization record that predates the newest archived login.
-func (t *loginTable) invalidatedBy(e *entry) bool {
-	if !e.isAuthRecord() || e.rec.HLC > t.last() {
+func (t *loginTable) invalidatedBy(e *recordEntry) bool {
+	if !e.isAuthRecord() || e.rec.HLC > t.newestTimestamp() {
 		return false
 	}
 	_, settled := t.find(e.id)

@@ -67,9 +67,9 @@ func TestSettledLogins(t *testing.T) {
 			w.must(err)
 			return &again
 		}
-		packed, plain := open(snapName, logName, packName), open(snapName, logName)
-		if got := packed.core.set.logins.len(); got < minArchiveRecords || plain.core.set.logins != nil {
-			t.Fatalf("%d records are packed, and %d without the packed copy", got, plain.core.set.logins.len())
+		packed, plain := open(snapshotFileName, logFileName, packFileName), open(snapshotFileName, logFileName)
+		if got := packed.core.records.logins.len(); got < minArchiveRecords || plain.core.records.logins != nil {
+			t.Fatalf("%d records are packed, and %d without the packed copy", got, plain.core.records.logins.len())
 		}
 		compare := func(what string) {
 			t.Helper()
@@ -78,11 +78,11 @@ func TestSettledLogins(t *testing.T) {
 			}
 		}
 		compare("after the start")
-		n.conf.FS.(*simdisk.Disk).Flip("/state/"+packName, 99_999)
-		if open(snapName, logName, packName).core.set.logins != nil {
+		n.conf.FS.(*simdisk.Disk).Flip("/state/"+packFileName, 99_999)
+		if open(snapshotFileName, logFileName, packFileName).core.records.logins != nil {
 			t.Error("a packed copy that rotted is used")
 		}
-		if !bytes.Equal(packed.conf.FS.(*simdisk.Disk).Get("/state/"+snapName), plain.conf.FS.(*simdisk.Disk).Get("/state/"+snapName)) {
+		if !bytes.Equal(packed.conf.FS.(*simdisk.Disk).Get("/state/"+snapshotFileName), plain.conf.FS.(*simdisk.Disk).Get("/state/"+snapshotFileName)) {
 			t.Error("a start wrote the snapshot anew")
 		}
 		try := func(what string, records ...[]byte) {
@@ -104,15 +104,15 @@ func TestSettledLogins(t *testing.T) {
 		try("the end of a settled key", w.sign("operator", nil, &record.Revoke{Key: keyID("p6")}))
 		rev, ptr = w.deploy("p6", manifest("shop-6", "x.example.com"))
 		try("what it signs then", rev, ptr)
-		if packed.core.set.logins == nil {
+		if packed.core.records.logins == nil {
 			t.Error("nothing was older than the settled logins, and they were judged anew")
 		}
 
 		w.must(packed.log.compact(nil)) // from the packed records
 		n = packed
-		packed = open(snapName, logName, packName)
+		packed = open(snapshotFileName, logFileName, packFileName)
 		compare("after the next start")
-		n, plain = packed, open(snapName, logName)
+		n, plain = packed, open(snapshotFileName, logFileName)
 		compare("and without the packed copy")
 
 		for _, g := range []*testNode{packed, plain} {
@@ -120,7 +120,7 @@ func TestSettledLogins(t *testing.T) {
 			w.must(err)
 		}
 		compare("with records that were away")
-		if packed.core.set.logins != nil {
+		if packed.core.records.logins != nil {
 			t.Error("older records came, and the logins were not judged anew")
 		}
 		if _, ok := packed.Person(keyID("p5")); ok {
@@ -150,7 +150,7 @@ func holdings(n *testNode) string {
 
 // TestPacker stores records that are alike, and others.
 func TestPacker(t *testing.T) {
-	var p packer
+	var p deltaEncoder
 	var places []uint32
 	base := bytes.Repeat([]byte("0123456789"), 30)
 	var list [][]byte
@@ -165,7 +165,7 @@ func TestPacker(t *testing.T) {
 		places = append(places, p.add(raw))
 	}
 	for i, raw := range list {
-		if got := unpack(p.out, int(places[i])); !bytes.Equal(got, raw) {
+		if got := decodeDelta(p.out, int(places[i])); !bytes.Equal(got, raw) {
 			t.Errorf("record %d is %q, want %q", i, got, raw)
 		}
 	}

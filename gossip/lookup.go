@@ -21,20 +21,22 @@ type Person struct {
 
 // Person returns the permissions of a user key, or false if it has none. For a key that redeemed several tokens, it
 // returns the highest role and, for a deploy key, the latest scope. All of the key's grants still apply.
-func (g *Gossip) Person(id perigee.KeyID) (Person, bool) { return g.reduced.Load().auth.person(id) }
+func (g *Gossip) Person(id perigee.KeyID) (Person, bool) {
+	return g.reduced.Load().auth.userPermissions(id)
+}
 
-func (auth *authority) person(id perigee.KeyID) (Person, bool) {
+func (auth *authState) userPermissions(id perigee.KeyID) (Person, bool) {
 	if _, ended := auth.keyRevokedAt[id]; ended {
 		return Person{}, false
 	}
 	var p Person
 	for _, gr := range auth.grantsOf(id) {
 		switch {
-		case !gr.inForce:
-		case gr.as == operator:
-			return Person{Key: id, Public: gr.public, Role: record.TokenOperator}, true
+		case !gr.effective:
+		case gr.role == roleOperator:
+			return Person{Key: id, Public: gr.publicKey, Role: record.TokenOperator}, true
 		default:
-			p = Person{Key: id, Public: gr.public, Role: record.TokenDeploy, Scope: gr.scope}
+			p = Person{Key: id, Public: gr.publicKey, Role: record.TokenDeploy, Scope: gr.scope}
 		}
 	}
 	return p, p.Key != ""
@@ -55,15 +57,15 @@ func (g *Gossip) Token(id perigee.KeyID) (TokenState, bool) {
 	return auth.tokenState(auth.tokenOf(id))
 }
 
-func (auth *authority) tokenState(st *tokenEntry) (TokenState, bool) {
+func (auth *authState) tokenState(st *tokenEntry) (TokenState, bool) {
 	if st == nil || st.entry == nil {
 		return TokenState{}, false
 	}
 	state := TokenState{Token: *st.token, Record: st.entry.id}
-	if st.redeemed != nil {
-		state.Redeemed = st.redeemed.body.(*record.Redeem)
+	if st.redemption != nil {
+		state.Redeemed = st.redemption.body.(*record.Redeem)
 	}
-	_, state.Revoked = auth.keyRevokedAt[st.entry.subject]
+	_, state.Revoked = auth.keyRevokedAt[st.entry.subjectKeyID]
 	state.Former = st.entry.rec.Epoch < auth.epoch
 	return state, true
 }
@@ -72,13 +74,13 @@ func (auth *authority) tokenState(st *tokenEntry) (TokenState, bool) {
 func (g *Gossip) Tokens() []TokenState {
 	auth := g.reduced.Load().auth
 	all := maps.Clone(auth.tokens)
-	for _, id := range auth.logins.keys(false) {
+	for _, id := range auth.logins.keyIDs(false) {
 		if all[id] == nil {
 			all[id] = auth.logins.token(id)
 		}
 	}
 	ids := slices.SortedFunc(maps.Keys(all), func(a, b perigee.KeyID) int {
-		return cmp.Or(compareEntries(all[a].all[0], all[b].all[0]), cmp.Compare(a, b))
+		return cmp.Or(compareEntries(all[a].allRecords[0], all[b].allRecords[0]), cmp.Compare(a, b))
 	})
 	var states []TokenState
 	for _, id := range ids {
@@ -102,13 +104,13 @@ type Clocks struct {
 func (g *Gossip) Clocks() (c Clocks) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	c.Off, c.Latest = g.core.clock.skew(), g.core.clock.held.Time()
+	c.Off, c.Latest = g.core.clock.skew(), g.core.clock.latestStored.Time()
 	if len(g.core.clock.offsets) == 1 {
 		for c.Peer = range g.core.clock.offsets {
 		}
 	}
-	for _, w := range g.core.pending.waiting {
-		if due := w.entry.rec.HLC.Time().Add(-maxFuture); !w.author {
+	for _, w := range g.core.pending.byID {
+		if due := w.entry.rec.HLC.Time().Add(-maxReplicatedClockSkew); !w.unknownAuthor {
 			if c.Waiting++; c.Until.IsZero() || due.Before(c.Until) {
 				c.Until = due
 			}
@@ -118,7 +120,9 @@ func (g *Gossip) Clocks() (c Clocks) {
 }
 
 // NameKey returns the key bound to a node name in this epoch, or nil if no node has joined with that name.
-func (g *Gossip) NameKey(id perigee.NodeID) ed25519.PublicKey { return g.reduced.Load().auth.nodes[id] }
+func (g *Gossip) NameKey(id perigee.NodeID) ed25519.PublicKey {
+	return g.reduced.Load().auth.nodeKeys[id]
+}
 
 // Heads returns the function's pointer records that have not been replaced, including removals, with the winner last. A
 // deploy, rollback or removal replaces them by listing them as its parents.
@@ -126,15 +130,17 @@ func (g *Gossip) Heads(function string) []perigee.Digest { return g.reduced.Load
 
 // Past returns the ancestor IDs for record.Pointer.Past of a new pointer that replaces all heads. Listing them allows
 // the ancestors to be garbage-collected.
-func (g *Gossip) Past(function string) []perigee.Digest { return g.reduced.Load().past(function) }
+func (g *Gossip) Past(function string) []perigee.Digest {
+	return g.reduced.Load().ancestorIDs(function)
+}
 
 // Revision returns the revision with the given record ID, whether or not it is live. It returns false if the record is
 // unknown or ineffective. The caller must not modify the result.
 func (g *Gossip) Revision(id perigee.Digest) (*perigee.Revision, bool) {
 	g.mu.Lock()
-	e := g.core.set.byID[id]
+	e := g.core.records.byID[id]
 	g.mu.Unlock()
-	if e == nil || g.reduced.Load().revision(e.function(), id) == nil {
+	if e == nil || g.reduced.Load().revision(e.functionName(), id) == nil {
 		return nil, false
 	}
 	return e.revision, true
@@ -144,17 +150,17 @@ func (g *Gossip) Revision(id perigee.Digest) (*perigee.Revision, bool) {
 func (g *Gossip) Record(id perigee.Digest) ([]byte, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	raw := g.core.set.raw(id)
+	raw := g.core.records.encodedRecord(id)
 	return raw, raw != nil
 }
 
 // RevisionByID looks up a function's revision by its short ID and also returns its record ID.
 func (g *Gossip) RevisionByID(function string, id perigee.RevisionID) (*perigee.Revision, perigee.Digest, bool) {
-	l := g.reduced.Load().lineages[function]
+	l := g.reduced.Load().functions[function]
 	if l == nil {
 		return nil, perigee.Digest{}, false
 	}
-	d, ok := l.named[id]
+	d, ok := l.digestByRevisionID[id]
 	if !ok {
 		return nil, perigee.Digest{}, false
 	}
@@ -166,17 +172,17 @@ func (g *Gossip) Rows() [][]byte {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	var ids []perigee.NodeID
-	for _, m := range g.core.rows.versions() {
-		if key, _ := g.core.rows.key(m.Node); m.Node == g.self || g.core.state.auth.isMember(m.Node, key) {
+	for _, m := range g.core.statuses.versions() {
+		if key, _ := g.core.statuses.signingKey(m.Node); m.Node == g.self || g.core.state.auth.isMember(m.Node, key) {
 			ids = append(ids, m.Node)
 		}
 	}
-	return g.core.rows.encoded(ids)
+	return g.core.statuses.encodedStatuses(ids)
 }
 
 // Member reports whether signed records admit the node to the cluster. False may mean that they have not replicated
 // yet.
 func (g *Gossip) Member(id perigee.NodeID) bool {
 	auth := g.reduced.Load().auth
-	return auth.nodes[id] != nil || len(auth.nodes) == 0
+	return auth.nodeKeys[id] != nil || len(auth.nodeKeys) == 0
 }

@@ -17,29 +17,29 @@ import (
 )
 
 const (
-	metaSize      = 64 // size limit of a member's memberlist metadata
-	conflictEvery = time.Minute
+	maxMemberMetadataBytes  = 64 // size limit of a member's memberlist metadata
+	nameConflictLogInterval = time.Minute
 )
 
 // memberTable tracks liveness as seen by memberlist and by this node's own calls. It is not authenticated; trusted
 // identities and addresses come from signed node status.
 type memberTable struct {
-	self    perigee.NodeID
-	changed func(joined bool) // called after a change, without a lock; must not block
+	self     perigee.NodeID
+	onChange func(joined bool) // called after a change, without a lock; must not block
 
 	mu   sync.Mutex // guards byID
-	byID map[perigee.NodeID]*member
+	byID map[perigee.NodeID]*memberLiveness
 }
 
-type member struct {
-	addr    netip.AddrPort
-	alive   bool      // according to memberlist
-	since   time.Time // when alive last changed
-	failed  bool      // the last call failed and there has been no contact since
-	contact time.Time // time of the last authenticated exchange
+type memberLiveness struct {
+	addr           netip.AddrPort
+	alive          bool      // according to memberlist
+	stateChangedAt time.Time // when alive last changed
+	lastCallFailed bool      // the last call failed and there has been no contact since
+	lastContact    time.Time // time of the last authenticated exchange
 }
 
-func (t *memberTable) update(id perigee.NodeID, f func(*member)) {
+func (t *memberTable) update(id perigee.NodeID, f func(*memberLiveness)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	m := t.byID[id]
@@ -47,7 +47,7 @@ func (t *memberTable) update(id perigee.NodeID, f func(*member)) {
 		if len(t.byID) >= maxNodes {
 			return
 		}
-		m = &member{}
+		m = &memberLiveness{}
 		t.byID[id] = m
 	}
 	f(m)
@@ -56,12 +56,12 @@ func (t *memberTable) update(id perigee.NodeID, f func(*member)) {
 // recordContact records an exchange with a node over an authenticated connection.
 func (t *memberTable) recordContact(id perigee.NodeID, now time.Time) {
 	recovered := false
-	t.update(id, func(m *member) {
-		recovered = m.failed || !m.alive
-		m.failed, m.contact = false, now
+	t.update(id, func(m *memberLiveness) {
+		recovered = m.lastCallFailed || !m.alive
+		m.lastCallFailed, m.lastContact = false, now
 	})
 	if recovered {
-		t.changed(false)
+		t.onChange(false)
 	}
 }
 
@@ -69,29 +69,29 @@ func (t *memberTable) recordContact(id perigee.NodeID, now time.Time) {
 // network path can time out long after another path has been established.
 func (t *memberTable) recordFailure(id perigee.NodeID, began time.Time) {
 	news := false
-	t.update(id, func(m *member) {
-		if m.contact.After(began) {
+	t.update(id, func(m *memberLiveness) {
+		if m.lastContact.After(began) {
 			return
 		}
-		news = !m.failed
-		m.failed = true
+		news = !m.lastCallFailed
+		m.lastCallFailed = true
 	})
 	if news {
-		t.changed(false)
+		t.onChange(false)
 	}
 }
 
-func (t *memberTable) get(id perigee.NodeID) member {
+func (t *memberTable) get(id perigee.NodeID) memberLiveness {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if m := t.byID[id]; m != nil {
 		return *m
 	}
-	return member{}
+	return memberLiveness{}
 }
 
-// alive returns the addresses of the nodes that memberlist considers alive.
-func (t *memberTable) alive() map[perigee.NodeID]netip.AddrPort {
+// aliveAddrs returns the addresses of the nodes that memberlist considers alive.
+func (t *memberTable) aliveAddrs() map[perigee.NodeID]netip.AddrPort {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	alive := map[perigee.NodeID]netip.AddrPort{}
@@ -123,29 +123,29 @@ func deathGracePeriod(nodes int) time.Duration {
 	return 2 * time.Second
 }
 
-// liveness returns the state of a peer whose status is known, or "" if there has been no sign of life yet. It mostly
-// follows memberlist. However, memberlist does not authenticate senders and may miss nodes after many joins, so a node
-// that it considers dead is only a suspect as long as messages from it keep arriving.
-func liveness(now time.Time, s *rowState, m member, beat, hold time.Duration) perigee.NodeState {
+// peerLiveness returns the state of a peer whose status is known, or "" if there has been no sign of life yet. It
+// mostly follows memberlist. However, memberlist does not authenticate senders and may miss nodes after many joins, so
+// a node that it considers dead is only a suspect as long as messages from it keep arriving.
+func peerLiveness(now time.Time, s *verifiedStatus, m memberLiveness, beat, hold time.Duration) perigee.NodeState {
 	recent := func(t, after time.Time, span time.Duration) bool {
 		return !t.IsZero() && t.After(after) && now.Sub(t) < span
 	}
 	switch {
-	case s.row.Seq == finalSeq:
+	case s.status.Seq == leavingSequenceNumber:
 		return perigee.NodeLeft
 	case now.After(s.expires):
 		return perigee.NodeDead
-	case m.alive && !m.failed:
+	case m.alive && !m.lastCallFailed:
 		return perigee.NodeAlive
 	case m.alive:
 		return perigee.NodeSuspect
-	case !m.since.IsZero() && now.Sub(m.since) < hold:
+	case !m.stateChangedAt.IsZero() && now.Sub(m.stateChangedAt) < hold:
 		return perigee.NodeSuspect
-	case recent(m.contact, m.since, 3*beat) && !m.failed:
+	case recent(m.lastContact, m.stateChangedAt, 3*beat) && !m.lastCallFailed:
 		return perigee.NodeSuspect
-	case recent(s.advanced, m.since.Add(2*beat), 3*beat):
+	case recent(s.updatedAt, m.stateChangedAt.Add(2*beat), 3*beat):
 		return perigee.NodeSuspect
-	case m.since.IsZero() && m.contact.IsZero() && s.advanced.IsZero():
+	case m.stateChangedAt.IsZero() && m.lastContact.IsZero() && s.updatedAt.IsZero():
 		return ""
 	}
 	return perigee.NodeDead
@@ -157,13 +157,13 @@ func liveness(now time.Time, s *rowState, m member, beat, hold time.Duration) pe
 // NotifyJoin records that a member joined or returned.
 func (t *memberTable) NotifyJoin(n *memberlist.Node) {
 	t.setAlive(n, true)
-	t.changed(perigee.NodeID(n.Name) != t.self)
+	t.onChange(perigee.NodeID(n.Name) != t.self)
 }
 
 // NotifyLeave records that a member died or left.
 func (t *memberTable) NotifyLeave(n *memberlist.Node) {
 	t.setAlive(n, false)
-	t.changed(false)
+	t.onChange(false)
 }
 
 // NotifyUpdate records a member's new address.
@@ -174,23 +174,23 @@ func (t *memberTable) setAlive(n *memberlist.Node, alive bool) {
 	if !ok {
 		return
 	}
-	t.update(perigee.NodeID(n.Name), func(m *member) {
+	t.update(perigee.NodeID(n.Name), func(m *memberLiveness) {
 		m.addr = netip.AddrPortFrom(addr.Unmap(), n.Port)
 		if m.alive != alive {
-			m.alive, m.since, m.failed = alive, time.Now(), false
+			m.alive, m.stateChangedAt, m.lastCallFailed = alive, time.Now(), false
 		}
 	})
 }
 
 // memberDelegate decides which members memberlist may accept. It attaches no application data to memberlist's messages.
 type memberDelegate struct {
-	self   perigee.NodeID
-	peer   func(perigee.NodeID) (p *perigee.Peer, revoked bool) // p is nil until the node's status is known
-	count  func() int
-	logger *slog.Logger
+	self        perigee.NodeID
+	lookupPeer  func(perigee.NodeID) (p *perigee.Peer, revoked bool) // p is nil until the node's status is known
+	memberCount func() int
+	logger      *slog.Logger
 
-	mu       sync.Mutex // guards reported
-	reported map[perigee.NodeID]time.Time
+	mu               sync.Mutex // guards conflictLoggedAt
+	conflictLoggedAt map[perigee.NodeID]time.Time
 }
 
 // NotifyAlive rejects members that have an invalid name, are revoked, have an expired certificate or exceed the cluster
@@ -203,15 +203,15 @@ func (d *memberDelegate) NotifyAlive(n *memberlist.Node) error {
 	if err := perigee.CheckLabel(n.Name); err != nil {
 		return err
 	}
-	p, revoked := d.peer(perigee.NodeID(n.Name))
+	p, revoked := d.lookupPeer(perigee.NodeID(n.Name))
 	switch {
-	case len(n.Meta) > metaSize:
+	case len(n.Meta) > maxMemberMetadataBytes:
 		return fmt.Errorf("member %s has %d bytes of metadata, which exceeds the limit", n.Name, len(n.Meta))
 	case revoked:
 		return fmt.Errorf("member %s was revoked", n.Name)
 	case p != nil && time.Now().After(p.Expires):
-		return fmt.Errorf("certificate of node %s expired at %s", n.Name, timeText(p.Expires))
-	case d.count() >= maxNodes:
+		return fmt.Errorf("certificate of node %s expired at %s", n.Name, formatTime(p.Expires))
+	case d.memberCount() >= maxNodes:
 		return errors.New("too many members")
 	}
 	return nil
@@ -223,12 +223,12 @@ func (d *memberDelegate) NotifyAlive(n *memberlist.Node) error {
 func (d *memberDelegate) NotifyConflict(existing, other *memberlist.Node) {
 	id, now := perigee.NodeID(existing.Name), time.Now()
 	d.mu.Lock()
-	seen := now.Sub(d.reported[id]) < conflictEvery
+	seen := now.Sub(d.conflictLoggedAt[id]) < nameConflictLogInterval
 	if !seen {
-		if d.reported == nil || len(d.reported) >= maxNodes {
-			d.reported = map[perigee.NodeID]time.Time{}
+		if d.conflictLoggedAt == nil || len(d.conflictLoggedAt) >= maxNodes {
+			d.conflictLoggedAt = map[perigee.NodeID]time.Time{}
 		}
-		d.reported[id] = now
+		d.conflictLoggedAt[id] = now
 	}
 	d.mu.Unlock()
 	if seen {
@@ -243,18 +243,18 @@ func (*memberDelegate) NodeMeta(int) []byte { return nil }
 // NotifyMsg ignores user messages.
 func (*memberDelegate) NotifyMsg([]byte) {}
 
-// GetBroadcasts has nothing to send.
+// GetBroadcasts returns nil, because this package does not use memberlist's broadcasts.
 func (*memberDelegate) GetBroadcasts(int, int) [][]byte { return nil }
 
-// LocalState has nothing to send.
+// LocalState returns nil, because this package does not use memberlist's state exchange.
 func (*memberDelegate) LocalState(bool) []byte { return nil }
 
-// MergeRemoteState ignores what members send.
+// MergeRemoteState ignores the application state that other members send.
 func (*memberDelegate) MergeRemoteState([]byte, bool) {}
 
-// memberConfig returns the memberlist settings: LAN-like failure detection, with timeouts long enough for
+// memberlistConfig returns the memberlist settings: LAN-like failure detection, with timeouts long enough for
 // intercontinental round trips.
-func memberConfig(self perigee.NodeID, key []byte, t *transport, table *memberTable, d *memberDelegate, logger *slog.Logger) *memberlist.Config {
+func memberlistConfig(self perigee.NodeID, key []byte, t *memberlistTransport, table *memberTable, d *memberDelegate, logger *slog.Logger) *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name = string(self)
 	c.Transport = t
@@ -275,15 +275,15 @@ func memberConfig(self perigee.NodeID, key []byte, t *transport, table *memberTa
 	c.UDPBufferSize = 1200              // QUIC's minimum datagram size
 	c.DNSConfigPath = ""                // names are never looked up
 	c.Delegate, c.Alive, c.Conflict, c.Events = d, d, d, table
-	c.Logger = golog.New(&memberLog{logger}, "", 0)
+	c.Logger = golog.New(&memberlistLogWriter{logger}, "", 0)
 	return c
 }
 
-// memberLog forwards memberlist's log lines to slog. It lowers their level, because they need no action from an
-// operator.
-type memberLog struct{ logger *slog.Logger }
+// memberlistLogWriter forwards memberlist's log lines to slog. It lowers their level, because they need no action from
+// an operator.
+type memberlistLogWriter struct{ logger *slog.Logger }
 
-func (l *memberLog) Write(b []byte) (int, error) {
+func (l *memberlistLogWriter) Write(b []byte) (int, error) {
 	line := strings.TrimSpace(string(b))
 	level := slog.LevelDebug
 	if rest, ok := strings.CutPrefix(line, "[WARN]"); ok {

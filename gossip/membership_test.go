@@ -37,7 +37,7 @@ func TestFalseDeaths(t *testing.T) {
 		w.net.mu.Unlock()
 		dead := map[[2]perigee.NodeID]bool{}
 		deaths, suspected, looks := 0, 0, 0
-		for start := time.Now(); time.Since(start) < span; wait(t.Context(), 200*time.Millisecond) {
+		for start := time.Now(); time.Since(start) < span; sleepContext(t.Context(), 200*time.Millisecond) {
 			for _, n := range nodes {
 				for id, p := range n.View().Observed.Nodes {
 					pair := [2]perigee.NodeID{n.self, id}
@@ -89,7 +89,7 @@ func TestDetect(t *testing.T) {
 				return true
 			}))
 			t.Logf("%s is out of %d views after %s", victim.self, len(nodes), took[len(took)-1])
-			wait(t.Context(), 10*time.Second)
+			sleepContext(t.Context(), 10*time.Second)
 		}
 		slices.Sort(took)
 		if median := took[len(took)/2]; median > 8*time.Second { // one may be late: nodes are probed in an order of chance

@@ -8,39 +8,39 @@ import (
 	"github.com/perigee-edge/perigee/internal/digest"
 )
 
-// buckets is the width of the hash tree. With 60,000 records a bucket has about 240.
-const buckets = 256
+// merkleBucketCount is the width of the hash tree. With 60,000 records a bucket has about 240.
+const merkleBucketCount = 256
 
 // merkleTree summarizes the record set for anti-entropy. The root covers 256 bucket digests, each computed from sorted
 // record IDs. It depends only on the set, so it needs no durable counters and detects records lost from disk. Bucket 0
 // is reserved for authorization records, so that a new node fetches permissions first.
 type merkleTree struct {
-	ids  [buckets][]perigee.Digest // sorted
-	sums [buckets]perigee.Digest
-	root perigee.Digest
+	ids           [merkleBucketCount][]perigee.Digest // sorted
+	bucketDigests [merkleBucketCount]perigee.Digest
+	root          perigee.Digest
 }
 
-func newTree() merkleTree {
+func newMerkleTree() merkleTree {
 	var t merkleTree
 	all := map[int]bool{}
-	for b := range buckets {
+	for b := range merkleBucketCount {
 		all[b] = true
 	}
 	t.rehash(all)
 	return t
 }
 
-func bucketOf(e *entry) int {
+func bucketOf(e *recordEntry) int {
 	if e.isAuthRecord() {
 		return 0
 	}
-	return 1 + int(binary.BigEndian.Uint16(e.id[:2]))%(buckets-1)
+	return 1 + int(binary.BigEndian.Uint16(e.id[:2]))%(merkleBucketCount-1)
 }
 
 // insert adds record IDs and returns the buckets that need rehashing.
-func (t *merkleTree) insert(entries []*entry) map[int]bool {
+func (t *merkleTree) insert(entries []*recordEntry) map[int]bool {
 	touched := map[int]bool{}
-	var fresh [buckets][]perigee.Digest
+	var fresh [merkleBucketCount][]perigee.Digest
 	for _, e := range entries {
 		b := bucketOf(e)
 		touched[b] = true
@@ -69,7 +69,7 @@ func mergeSorted(list, more []perigee.Digest) []perigee.Digest {
 }
 
 // remove deletes a record ID and returns the bucket that needs rehashing.
-func (t *merkleTree) remove(e *entry) int {
+func (t *merkleTree) remove(e *recordEntry) int {
 	b := bucketOf(e)
 	if at, ok := slices.BinarySearchFunc(t.ids[b], e.id, compareDigests); ok {
 		t.ids[b] = slices.Delete(t.ids[b], at, at+1)
@@ -79,17 +79,17 @@ func (t *merkleTree) remove(e *entry) int {
 
 func (t *merkleTree) rehash(touched map[int]bool) {
 	for b := range touched {
-		t.sums[b] = digest.Sum(packDigests(t.ids[b]))
+		t.bucketDigests[b] = digest.Sum(concatDigests(t.ids[b]))
 	}
 	if len(touched) > 0 {
-		t.root = digest.Sum(t.packSums())
+		t.root = digest.Sum(t.concatBucketDigests())
 	}
 }
 
-// packSums returns the concatenated bucket digests.
-func (t *merkleTree) packSums() []byte { return packDigests(t.sums[:]) }
+// concatBucketDigests returns the concatenated bucket digests.
+func (t *merkleTree) concatBucketDigests() []byte { return concatDigests(t.bucketDigests[:]) }
 
-func packDigests(ds []perigee.Digest) []byte {
+func concatDigests(ds []perigee.Digest) []byte {
 	b := make([]byte, 0, len(ds)*len(perigee.Digest{}))
 	for _, d := range ds {
 		b = append(b, d[:]...)
@@ -97,8 +97,8 @@ func packDigests(ds []perigee.Digest) []byte {
 	return b
 }
 
-// unpackDigests reverses packDigests. ok is false if the length is not a multiple of the digest size.
-func unpackDigests(b []byte) (ds []perigee.Digest, ok bool) {
+// splitDigests reverses concatDigests. ok is false if the length is not a multiple of the digest size.
+func splitDigests(b []byte) (ds []perigee.Digest, ok bool) {
 	const size = len(perigee.Digest{})
 	if len(b)%size != 0 {
 		return nil, false

@@ -71,8 +71,8 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	return m
 }
 
-// count adds the increments from one Core step.
-func (m *Metrics) count(c Counts) {
+// addCounts adds the increments from one Core step.
+func (m *Metrics) addCounts(c Counts) {
 	for rule, n := range c.Refused {
 		m.Refused.WithLabelValues(string(rule)).Add(float64(n))
 	}

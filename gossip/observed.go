@@ -10,43 +10,43 @@ import (
 )
 
 const (
-	observeSpacing = 50 * time.Millisecond // at most 20 times a second
-	observeAging   = time.Second           // periodic refresh, because node states also change by timeout
+	minObserveInterval     = 50 * time.Millisecond // at most 20 times a second
+	observeRefreshInterval = time.Second           // periodic refresh, because node states also change by timeout
 )
 
-// observe builds the Observed part of the View from node status and membership, and publishes it if it changed.
-func (g *Gossip) observe(now time.Time) {
-	size := len(g.observed().Nodes)
+// refreshObserved builds the Observed part of the View from node status and membership, and publishes it if it changed.
+func (g *Gossip) refreshObserved(now time.Time) {
+	size := len(g.currentObserved().Nodes)
 	g.mu.Lock()
-	states, rows, dropped := g.core.rows.sweep(now, func(s *rowState) perigee.NodeState {
-		return liveness(now, s, g.members.get(s.row.Node), heartbeatInterval(size), deathGracePeriod(size))
+	states, rows, dropped := g.core.statuses.pruneAndClassify(now, func(s *verifiedStatus) perigee.NodeState {
+		return peerLiveness(now, s, g.members.get(s.status.Node), heartbeatInterval(size), deathGracePeriod(size))
 	})
 	for _, id := range dropped {
-		g.core.clock.forget(id)
+		g.core.clock.removePeerSample(id)
 	}
 	off := g.core.clock.skew()
-	known := g.core.clock.hasEnoughSamples(max(len(g.core.peers), g.known))
+	known := g.core.clock.hasEnoughSamples(max(len(g.core.peers), g.previouslyAlivePeers))
 	g.mu.Unlock()
 	defer g.clockKnown.Store(known)
 	g.metrics.ClockOff.Set(off.Seconds())
-	g.own.setClockOff(off)
+	g.localStatus.setClockOffset(off)
 	g.members.drop(dropped)
 	nodes := make(map[perigee.NodeID]*perigee.Peer, len(rows)+1)
 	nodes[g.self] = &perigee.Peer{
-		NodeClaims: g.conf.Identity.Claims(), Row: g.own.get(), State: perigee.NodeAlive, Expires: g.conf.Identity.Expires(),
+		NodeClaims: g.conf.Identity.Claims(), Row: g.localStatus.get(), State: perigee.NodeAlive, Expires: g.conf.Identity.Expires(),
 	}
-	if g.own.hasLeft() {
+	if g.localStatus.hasLeft() {
 		nodes[g.self].State = perigee.NodeLeft
 	}
 	counts := map[perigee.NodeState]int{}
 	for id, s := range rows {
-		nodes[id] = &perigee.Peer{NodeClaims: s.claims, Row: s.row, State: states[id], Expires: s.expires}
+		nodes[id] = &perigee.Peer{NodeClaims: s.claims, Row: s.status, State: states[id], Expires: s.expires}
 		counts[states[id]]++
 	}
 	for _, state := range []perigee.NodeState{perigee.NodeAlive, perigee.NodeSuspect, perigee.NodeLeft, perigee.NodeDead} {
 		g.metrics.Peers.WithLabelValues(string(state)).Set(float64(counts[state]))
 	}
-	same := reuseUnchanged(g.observed().Nodes, nodes)
+	same := reuseUnchangedPeers(g.currentObserved().Nodes, nodes)
 	g.step(Peers{g.callablePeers(nodes)}) // update the Core first, so that no caller waits for a node shown as dead
 	if same {
 		return
@@ -54,9 +54,9 @@ func (g *Gossip) observe(now time.Time) {
 	g.publishObserved(&perigee.Observed{Self: g.self, Nodes: nodes, At: now})
 }
 
-// reuseUnchanged copies unchanged peers from old to new, so that readers can compare pointers. It reports whether the
-// maps are equal.
-func reuseUnchanged(old, new map[perigee.NodeID]*perigee.Peer) bool {
+// reuseUnchangedPeers copies unchanged peers from old to new, so that readers can compare pointers. It reports whether
+// the maps are equal.
+func reuseUnchangedPeers(old, new map[perigee.NodeID]*perigee.Peer) bool {
 	same := len(old) == len(new)
 	for id, p := range new {
 		if q := old[id]; q != nil && samePeer(p, q) {
@@ -79,16 +79,16 @@ func samePeer(p, q *perigee.Peer) bool {
 
 // observeLoop rebuilds the Observed part of the View after each change and once a second.
 func (g *Gossip) observeLoop(ctx context.Context) {
-	aging := time.NewTicker(observeAging)
+	aging := time.NewTicker(observeRefreshInterval)
 	defer aging.Stop()
 	for ctx.Err() == nil {
-		g.observe(time.Now())
-		if g.joined.Swap(false) {
+		g.refreshObserved(time.Now())
+		if g.nodeJoined.Swap(false) {
 			g.step(Joined{})
 		}
-		wait(ctx, observeSpacing)
+		sleepContext(ctx, minObserveInterval)
 		select {
-		case <-g.observePoke:
+		case <-g.observerWake:
 		case <-aging.C:
 		case <-ctx.Done():
 		}
@@ -97,14 +97,14 @@ func (g *Gossip) observeLoop(ctx context.Context) {
 
 func (g *Gossip) wakeObserver() {
 	select {
-	case g.observePoke <- struct{}{}:
+	case g.observerWake <- struct{}{}:
 	default: // a wakeup is already pending
 	}
 }
 
 // nodeCounts returns the number of nodes in this region and in the cluster.
 func (g *Gossip) nodeCounts() (near, all int) {
-	nodes := g.observed().Nodes
+	nodes := g.currentObserved().Nodes
 	for _, p := range nodes {
 		if p.Region == g.core.region {
 			near++
@@ -115,12 +115,12 @@ func (g *Gossip) nodeCounts() (near, all int) {
 
 // statusLoop signs and publishes this node's status whenever it is due.
 func (g *Gossip) statusLoop(ctx context.Context) {
-	for !g.own.hasLeft() {
+	for !g.localStatus.hasLeft() {
 		if d := g.untilStatusDue(time.Now()); d > 0 {
 			timer := time.NewTimer(d)
 			select {
 			case <-timer.C:
-			case <-g.own.poke: // the deadline may have moved forward
+			case <-g.localStatus.wake: // the deadline may have moved forward
 			case <-ctx.Done():
 			}
 			timer.Stop()
@@ -135,15 +135,15 @@ func (g *Gossip) statusLoop(ctx context.Context) {
 
 func (g *Gossip) untilStatusDue(now time.Time) time.Duration {
 	near, all := g.nodeCounts()
-	return g.own.untilDue(now, near, all)
+	return g.localStatus.timeUntilPublish(now, near, all)
 }
 
 // publishStatus signs and publishes this node's current status.
 func (g *Gossip) publishStatus(now time.Time) {
-	raw, row, reach, err := g.own.sign(now)
-	if err != nil || len(raw) > maxRowSize {
+	raw, row, reach, err := g.localStatus.sign(now)
+	if err != nil || len(raw) > maxStatusBytes {
 		g.logger.Error("failed to publish this node's status", "bytes", len(raw), "err", err)
 		return
 	}
-	g.step(Own{Row: ownRowState(raw, row, g.conf.Identity, now), Reach: reach})
+	g.step(Own{Row: localVerifiedStatus(raw, row, g.conf.Identity, now), Reach: reach})
 }

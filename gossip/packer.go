@@ -2,33 +2,33 @@ package gossip
 
 import "encoding/binary"
 
-// packer delta-compresses similar records against an earlier record of the same length. Each record starts with a
+// deltaEncoder delta-compresses similar records against an earlier record of the same length. Each record starts with a
 // varint. Zero is followed by the length and the full record. Any other value is the base record's offset plus one, and
 // is followed by runs: the number of equal bytes, the number of differing bytes, and the differing bytes.
-type packer struct {
-	out    []byte
-	wholes map[int]int // offset of the latest full record of each length
+type deltaEncoder struct {
+	out                []byte
+	baseOffsetByLength map[int]int // offset of the latest full record of each length
 }
 
-// packGap is the number of equal bytes that ends a run of differing bytes. Shorter gaps are cheaper to include in the
-// run.
-const packGap = 3
+// minMatchLength is the number of equal bytes that ends a run of differing bytes. Shorter gaps are cheaper to include
+// in the run.
+const minMatchLength = 3
 
 // add stores a record and returns its offset.
-func (p *packer) add(raw []byte) (at uint32) {
+func (p *deltaEncoder) add(raw []byte) (at uint32) {
 	at = uint32(len(p.out))
-	if whole, ok := p.wholes[len(raw)]; ok {
+	if whole, ok := p.baseOffsetByLength[len(raw)]; ok {
 		b := binary.AppendUvarint(p.out, uint64(whole)+1)
-		b = appendDiff(b, unpack(p.out, whole), raw)
+		b = appendDiff(b, decodeDelta(p.out, whole), raw)
 		if len(b)-len(p.out) < len(raw)*3/4 {
 			p.out = b
 			return at
 		}
 	}
-	if p.wholes == nil {
-		p.wholes = map[int]int{}
+	if p.baseOffsetByLength == nil {
+		p.baseOffsetByLength = map[int]int{}
 	}
-	p.wholes[len(raw)] = len(p.out)
+	p.baseOffsetByLength[len(raw)] = len(p.out)
 	p.out = binary.AppendUvarint(append(p.out, 0), uint64(len(raw)))
 	p.out = append(p.out, raw...)
 	return at
@@ -41,7 +41,7 @@ func appendDiff(b, old, raw []byte) []byte {
 			from++
 		}
 		to, equal := from, 0
-		for i := from; i < len(raw) && equal < packGap; i++ {
+		for i := from; i < len(raw) && equal < minMatchLength; i++ {
 			if equal++; raw[i] != old[i] {
 				to, equal = i+1, 0
 			}
@@ -53,8 +53,8 @@ func appendDiff(b, old, raw []byte) []byte {
 	return b
 }
 
-// unpack returns the record at the given offset. The caller must not modify it.
-func unpack(b []byte, at int) []byte {
+// decodeDelta returns the record at the given offset. The caller must not modify it.
+func decodeDelta(b []byte, at int) []byte {
 	number := func() int {
 		n, size := binary.Uvarint(b[at:])
 		at += size
@@ -65,7 +65,7 @@ func unpack(b []byte, at int) []byte {
 		n := number()
 		return b[at : at+n : at+n]
 	}
-	raw := append([]byte(nil), unpack(b, whole-1)...)
+	raw := append([]byte(nil), decodeDelta(b, whole-1)...)
 	for done := 0; done < len(raw); {
 		done += number()
 		n := number()

@@ -5,9 +5,9 @@ import (
 	"sync"
 )
 
-// parallel calls f for 0 to n-1 on all CPUs, or inline if n is small. It propagates a panic to the caller, which may
+// parallelFor calls f for 0 to n-1 on all CPUs, or inline if n is small. It propagates a panic to the caller, which may
 // quarantine the offending record.
-func parallel(n int, f func(i int)) {
+func parallelFor(n int, f func(i int)) {
 	workers := min(goruntime.GOMAXPROCS(0), n/8)
 	if workers < 2 {
 		for i := range n {

@@ -17,16 +17,17 @@ import (
 )
 
 const (
-	peersName  = "peers.json"
-	maxPeers   = 1024             // maximum number of members in the file
-	maxFile    = 256 << 10        // file size limit, enough for maxPeers
-	peersEvery = 10 * time.Second // minimum interval between writes of the file
-	peersOften = time.Hour        // maximum interval between writes, so that "last seen" stays recent after a crash
-	lookEvery  = time.Second      // interval between checks of peer states
-	aloneEvery = time.Hour        // interval between warnings that no peer responds
+	peersFileName          = "peers.json"
+	maxSavedPeers          = 1024             // maximum number of members in the file
+	maxPeersFileBytes      = 256 << 10        // file size limit, enough for maxSavedPeers
+	minPeersSaveInterval   = 10 * time.Second // minimum interval between writes of the file
+	maxPeersSaveInterval   = time.Hour        // maximum interval between writes, so that "last seen" stays recent after a crash
+	peerCheckInterval      = time.Second      // interval between checks of peer states
+	noPeersWarningInterval = time.Hour        // interval between warnings that no peer responds
 
-	// settleTime is the time that a starting node gets to find its peers before it reports missing ones as dead.
-	settleTime = 30 * time.Second
+	// peerDiscoveryTimeout is the time that a starting node gets to find its peers before it reports missing ones as
+	// dead.
+	peerDiscoveryTimeout = 30 * time.Second
 )
 
 // statusAddr is the mesh address from a node's status.
@@ -37,17 +38,17 @@ type statusAddr struct {
 
 // knownPeer is the last known address and state of a peer.
 type knownPeer struct {
-	addr  netip.AddrPort
-	seen  time.Time         // when it was last alive
-	state perigee.NodeState // alive, dead or left
+	addr     netip.AddrPort
+	lastSeen time.Time         // when it was last alive
+	state    perigee.NodeState // alive, dead or left
 }
 
 // knownPeers tracks every peer that this node has seen and that was not removed. It is saved to a file, so that a
 // restarted node can find its peers and report how long the dead ones have been down. The data is only a hint.
 type knownPeers struct {
-	mu    sync.Mutex // guards the fields below
-	byID  map[perigee.NodeID]knownPeer
-	began time.Time // when Run started; zero before that
+	mu        sync.Mutex // guards the fields below
+	byID      map[perigee.NodeID]knownPeer
+	startedAt time.Time // when Run started; zero before that
 }
 
 func (s *knownPeers) get(id perigee.NodeID) knownPeer {
@@ -60,7 +61,7 @@ func (s *knownPeers) get(id perigee.NodeID) knownPeer {
 func (s *knownPeers) discoveryDone(now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return !s.began.IsZero() && now.Sub(s.began) > settleTime
+	return !s.startedAt.IsZero() && now.Sub(s.startedAt) > peerDiscoveryTimeout
 }
 
 // addrs returns the peers' last known addresses.
@@ -73,8 +74,8 @@ func (s *knownPeers) addrs() (list []netip.AddrPort) {
 	return list
 }
 
-// alive counts the peers whose last known state is alive.
-func (s *knownPeers) alive() (n int) {
+// countAlive counts the peers whose last known state is alive.
+func (s *knownPeers) countAlive() (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, at := range s.byID {
@@ -98,7 +99,7 @@ func (s *knownPeers) update(v *perigee.View, now time.Time) (news []perigee.Node
 		old, met := s.byID[id]
 		at := knownPeer{p.Addr, now, p.State}
 		if p.State != perigee.NodeAlive && met {
-			at.seen = old.seen
+			at.lastSeen = old.lastSeen
 		}
 		if p.State == perigee.NodeSuspect {
 			at.state = perigee.NodeAlive
@@ -126,28 +127,28 @@ func (s *knownPeers) update(v *perigee.View, now time.Time) (news []perigee.Node
 
 // peersLoop tracks peer addresses, logs state changes and saves peers.json.
 func (g *Gossip) peersLoop(ctx context.Context) {
-	g.seen.mu.Lock()
-	g.seen.began = time.Now()
-	g.seen.mu.Unlock()
+	g.knownPeers.mu.Lock()
+	g.knownPeers.startedAt = time.Now()
+	g.knownPeers.mu.Unlock()
 	save := func() {
-		if err := savePeers(g.conf.FS, g.conf.Dir, &g.seen); err != nil {
+		if err := savePeers(g.conf.FS, g.conf.Dir, &g.knownPeers); err != nil {
 			g.logger.Warn("failed to save last known peers", "err", err)
 		}
 	}
 	dirty, written, told := false, time.Time{}, time.Time{}
 	for ctx.Err() == nil {
-		wait(ctx, lookEvery)
+		sleepContext(ctx, peerCheckInterval)
 		now := time.Now()
-		news, changed := g.seen.update(g.View(), now)
+		news, changed := g.knownPeers.update(g.View(), now)
 		for _, id := range news {
-			g.logState(id)
+			g.logPeerState(id)
 		}
-		if known := g.seen.addrs(); len(known) > 0 && g.seen.alive() == 0 && g.seen.discoveryDone(now) && now.Sub(told) >= aloneEvery {
+		if known := g.knownPeers.addrs(); len(known) > 0 && g.knownPeers.countAlive() == 0 && g.knownPeers.discoveryDone(now) && now.Sub(told) >= noPeersWarningInterval {
 			g.logger.Warn("no other node answers at its last known address: start the other nodes or, if their addresses changed, add one to peers in node.toml", "addrs", known[:min(len(known), joinConcurrency)])
 			told = now
 		}
 		dirty = dirty || changed
-		if since := now.Sub(written); dirty && since >= peersEvery || since >= peersOften {
+		if since := now.Sub(written); dirty && since >= minPeersSaveInterval || since >= maxPeersSaveInterval {
 			save()
 			dirty, written = false, now
 		}
@@ -157,12 +158,12 @@ func (g *Gossip) peersLoop(ctx context.Context) {
 	}
 }
 
-// logState logs that a peer died, left or returned.
-func (g *Gossip) logState(id perigee.NodeID) {
-	at := g.seen.get(id)
+// logPeerState logs that a peer died, left or returned.
+func (g *Gossip) logPeerState(id perigee.NodeID) {
+	at := g.knownPeers.get(id)
 	switch at.state {
 	case perigee.NodeDead:
-		g.logger.Warn("node died", "peer", id, "addr", at.addr, "seen", at.seen)
+		g.logger.Warn("node died", "peer", id, "addr", at.addr, "seen", at.lastSeen)
 	case perigee.NodeLeft:
 		g.logger.Info("node left", "peer", id, "addr", at.addr)
 	default:
@@ -187,8 +188,8 @@ type savedDownPeer struct {
 // loadPeers reads peers.json. A missing file is not an error.
 func loadPeers(fsys vfs.FS, dir string) (map[perigee.NodeID]knownPeer, error) {
 	byID := map[perigee.NodeID]knownPeer{}
-	name := filepath.Join(dir, peersName)
-	b, err := vfs.ReadFile(fsys, name, maxFile)
+	name := filepath.Join(dir, peersFileName)
+	b, err := vfs.ReadFile(fsys, name, maxPeersFileBytes)
 	if vfs.NotExist(err) {
 		return byID, nil
 	}
@@ -199,13 +200,13 @@ func loadPeers(fsys vfs.FS, dir string) (map[perigee.NodeID]knownPeer, error) {
 	if err := json.Unmarshal(b, &s); err != nil {
 		return byID, fmt.Errorf("read last known peers: %s: %w", name, err)
 	}
-	if s.Version != 1 || len(s.Peers) > maxPeers {
+	if s.Version != 1 || len(s.Peers) > maxSavedPeers {
 		return byID, fmt.Errorf("read last known peers: %s has version %d and %d peers", name, s.Version, len(s.Peers))
 	}
 	for id, addr := range s.Peers {
 		at := knownPeer{addr, s.At, perigee.NodeAlive}
 		if gone, ok := s.Gone[id]; ok {
-			at.seen, at.state = gone.Seen, perigee.NodeDead
+			at.lastSeen, at.state = gone.Seen, perigee.NodeDead
 			if gone.Left {
 				at.state = perigee.NodeLeft
 			}
@@ -217,29 +218,29 @@ func loadPeers(fsys vfs.FS, dir string) (map[perigee.NodeID]knownPeer, error) {
 	return byID, nil
 }
 
-// savePeers replaces peers.json, keeping the maxPeers most recently seen nodes.
+// savePeers replaces peers.json, keeping the maxSavedPeers most recently seen nodes.
 func savePeers(fsys vfs.FS, dir string, seen *knownPeers) error {
 	seen.mu.Lock()
 	byID := maps.Clone(seen.byID)
 	seen.mu.Unlock()
 	ids := slices.SortedFunc(maps.Keys(byID), func(a, b perigee.NodeID) int {
-		return cmp.Or(byID[b].seen.Compare(byID[a].seen), cmp.Compare(a, b))
+		return cmp.Or(byID[b].lastSeen.Compare(byID[a].lastSeen), cmp.Compare(a, b))
 	})
 	s := savedPeers{Version: 1, Peers: map[perigee.NodeID]netip.AddrPort{}, Gone: map[perigee.NodeID]savedDownPeer{}}
-	for _, id := range ids[:min(len(ids), maxPeers)] {
+	for _, id := range ids[:min(len(ids), maxSavedPeers)] {
 		at := byID[id]
 		s.Peers[id] = at.addr
 		if at.state == perigee.NodeAlive {
-			s.At = at.seen
+			s.At = at.lastSeen
 		} else {
-			s.Gone[id] = savedDownPeer{at.seen, at.state == perigee.NodeLeft}
+			s.Gone[id] = savedDownPeer{at.lastSeen, at.state == perigee.NodeLeft}
 		}
 	}
 	b, err := json.MarshalIndent(s, "", "  ")
 	if err != nil {
 		return fmt.Errorf("write last known peers: %w", err)
 	}
-	if err := vfs.Replace(fsys, filepath.Join(dir, peersName), b); err != nil {
+	if err := vfs.Replace(fsys, filepath.Join(dir, peersFileName), b); err != nil {
 		return fmt.Errorf("write last known peers: %w", err)
 	}
 	return nil

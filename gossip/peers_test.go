@@ -37,30 +37,30 @@ func TestPeersFile(t *testing.T) {
 	if got, err := loadPeers(sim, "/s"); err != nil || fmt.Sprint(got) != fmt.Sprint(want.byID) {
 		t.Errorf("loaded %v, %v, want %v", got, err, want.byID)
 	}
-	sim.Put("/s/"+peersName, []byte(`{"version":1,"peers":{"a-1":"192.0.2.1:7443"}}`)) // as the first release wrote it
+	sim.Put("/s/"+peersFileName, []byte(`{"version":1,"peers":{"a-1":"192.0.2.1:7443"}}`)) // as the first release wrote it
 	if got, err := loadPeers(sim, "/s"); err != nil || got["a-1"].addr.String() != "192.0.2.1:7443" || got["a-1"].state != perigee.NodeAlive {
 		t.Errorf("the first release's file: %v, %v", got, err)
 	}
 	many := knownPeers{byID: map[perigee.NodeID]knownPeer{}}
-	for i := range 2 * maxPeers {
+	for i := range 2 * maxSavedPeers {
 		id := perigee.NodeID(fmt.Sprintf("node-with-a-name-of-average-length-%d", i))
 		many.byID[id] = knownPeer{netip.MustParseAddrPort("[2001:db8:1111:2222:3333:4444:5555:6666]:65535"), at, perigee.NodeDead}
 	}
 	if err := savePeers(sim, "/s", &many); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := loadPeers(sim, "/s"); err != nil || len(got) != maxPeers {
+	if got, err := loadPeers(sim, "/s"); err != nil || len(got) != maxSavedPeers {
 		t.Errorf("of many peers %d are loaded, %v", len(got), err)
 	}
-	for _, bad := range []string{"", "{", `{"version":2}`, `{"version":1,"peers":{"a":"nowhere"}}`, strings.Repeat(" ", maxFile+1)} {
-		sim.Put("/s/"+peersName, []byte(bad))
+	for _, bad := range []string{"", "{", `{"version":2}`, `{"version":1,"peers":{"a":"nowhere"}}`, strings.Repeat(" ", maxPeersFileBytes+1)} {
+		sim.Put("/s/"+peersFileName, []byte(bad))
 		if got, err := loadPeers(sim, "/s"); err == nil {
 			t.Errorf("a file of %.20q loads as %v", bad, got)
 		}
 	}
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
-	n.conf.FS.(*simdisk.Disk).Put("/state/"+peersName, []byte("garbage"))
+	n.conf.FS.(*simdisk.Disk).Put("/state/"+peersFileName, []byte("garbage"))
 	n.conf.Logger = slog.New(slog.DiscardHandler)
 	if _, err := New(n.conf); err != nil {
 		t.Errorf("New with a bad file of peers: %v", err)
@@ -104,11 +104,11 @@ func TestMembers(t *testing.T) {
 			}
 			return Member{Peer: &perigee.Peer{}}
 		}
-		wait(t.Context(), time.Minute)
+		sleepContext(t.Context(), time.Minute)
 		victim.stop(t)
 		died := time.Now()
 		within(t, 10*time.Second, "all notice", func() bool { return stateOf(first, "syd-1") == perigee.NodeDead })
-		wait(t.Context(), peersEvery+time.Second)
+		sleepContext(t.Context(), minPeersSaveInterval+time.Second)
 		for i, n := range nodes {
 			n.stop(t)
 			n.conf.Logger = slog.New(slog.NewTextHandler(&log, nil))
@@ -124,17 +124,17 @@ func TestMembers(t *testing.T) {
 		if len(first.Members()) != 3 {
 			t.Errorf("%d members, want 3", len(first.Members()))
 		}
-		wait(t.Context(), time.Minute)
+		sleepContext(t.Context(), time.Minute)
 
 		victim = victim.again(w)
 		victim.start()
 		within(t, 20*time.Second, "it is back", func() bool { return allAlive(append(nodes, victim)...) })
-		wait(t.Context(), 5*time.Second)
+		sleepContext(t.Context(), 5*time.Second)
 		if err := victim.Leave(t.Context()); err != nil {
 			t.Error(err)
 		}
 		victim.stop(t)
-		wait(t.Context(), deadNodeRetention+time.Minute) // longer than the View shows it
+		sleepContext(t.Context(), deadNodeRetention+time.Minute) // longer than the View shows it
 		if m := find(first, "syd-1"); m.State != perigee.NodeLeft {
 			t.Errorf("a node that left is %q", m.State)
 		}
@@ -142,9 +142,9 @@ func TestMembers(t *testing.T) {
 			t.Errorf("two nodes logged that it came back %d times and that it left %d times:\n%s", back, left, log.b.String())
 		}
 		first.submit(t, w.sign("operator", nil, &record.Revoke{Node: "syd-1"}))
-		wait(t.Context(), 5*time.Second)
-		if m := find(nodes[1], "syd-1"); m.ID != "" || slices.Contains(nodes[1].lostAddrs(), addrOf("syd-1")) {
-			t.Errorf("a removed node is a member: %+v, or called: %v", m, nodes[1].lostAddrs())
+		sleepContext(t.Context(), 5*time.Second)
+		if m := find(nodes[1], "syd-1"); m.ID != "" || slices.Contains(nodes[1].unconnectedAddrs(), addrOf("syd-1")) {
+			t.Errorf("a removed node is a member: %+v, or called: %v", m, nodes[1].unconnectedAddrs())
 		}
 		stopAll(t, nodes...)
 	})
@@ -162,7 +162,7 @@ func TestTwin(t *testing.T) {
 		nodes[1] = nodes[1].again(w)
 		nodes[1].start()
 		within(t, 20*time.Second, "it is back", func() bool { return allAlive(nodes...) })
-		wait(t.Context(), time.Minute)
+		sleepContext(t.Context(), time.Minute)
 		if twin() != "" {
 			t.Errorf("a node that started again has a twin at %s", twin())
 		}
@@ -173,7 +173,7 @@ func TestTwin(t *testing.T) {
 		took := within(t, time.Minute, "others know that it runs twice", func() bool { return twin() != "" })
 		t.Logf("known after %s", took)
 		from := nodes[2].View().Observed.Nodes["wdc-1"].Incarnation
-		wait(t.Context(), time.Minute)
+		sleepContext(t.Context(), time.Minute)
 		if n := nodes[2].View().Observed.Nodes["wdc-1"].Incarnation - from; n > 120 {
 			t.Errorf("the two outrun each other %d times a minute", n)
 		} else {
@@ -183,7 +183,7 @@ func TestTwin(t *testing.T) {
 			t.Errorf("its twin is at %s", got)
 		}
 		second.stop(t)
-		within(t, cloneTimeout+time.Minute, "one is left", func() bool { return twin() == "" && allAlive(nodes...) })
+		within(t, duplicateNodeTimeout+time.Minute, "one is left", func() bool { return twin() == "" && allAlive(nodes...) })
 		stopAll(t, nodes...)
 	})
 }

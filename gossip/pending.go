@@ -9,50 +9,50 @@ import (
 )
 
 const (
-	maxWaiting      = 4096             // maximum number of pending records
-	maxWaitingBytes = 16 << 20         // 1/16 of DefaultMaxState
-	maxWaitingTime  = 10 * time.Minute // how long a record waits for its author's key to arrive
-	maxRemembered   = 4096             // limit for each cache of rejected, obsolete or quarantined record IDs
+	maxPendingRecords  = 4096             // maximum number of pending records
+	maxPendingBytes    = 16 << 20         // 1/16 of DefaultMaxState
+	pendingRecordTTL   = 10 * time.Minute // how long a record waits for its author's key to arrive
+	maxCachedRecordIDs = 4096             // limit for each cache of rejected, obsolete or quarantined record IDs
 )
 
-// pending holds records that cannot be stored yet because their author is unknown or their timestamp is far in the
-// future. Its size is bounded, and anti-entropy fetches evicted records again. Records from this node's own log, which
-// wait because their author's record was lost, are never evicted.
-type pending struct {
-	waiting map[perigee.Digest]*waiting
-	bytes   int
-	refused map[perigee.Digest]time.Time // records recently rejected as invalid
+// pendingRecords holds records that cannot be stored yet because their author is unknown or their timestamp is far in
+// the future. Its size is bounded, and anti-entropy fetches evicted records again. Records from this node's own log,
+// which wait because their author's record was lost, are never evicted.
+type pendingRecords struct {
+	byID       map[perigee.Digest]*pendingRecord
+	bytes      int
+	rejectedAt map[perigee.Digest]time.Time // records recently rejected as invalid
 }
 
-type waiting struct {
-	entry  *entry
-	since  time.Time
-	stored bool // the record is in this node's log
-	author bool // true for an unknown author, false for a future timestamp
+type pendingRecord struct {
+	entry         *recordEntry
+	queuedAt      time.Time
+	inLog         bool // the record is in this node's log
+	unknownAuthor bool // true for an unknown author, false for a future timestamp
 }
 
-func newPending() *pending {
-	return &pending{waiting: map[perigee.Digest]*waiting{}, refused: map[perigee.Digest]time.Time{}}
+func newPendingRecords() *pendingRecords {
+	return &pendingRecords{byID: map[perigee.Digest]*pendingRecord{}, rejectedAt: map[perigee.Digest]time.Time{}}
 }
 
 // add queues an entry, evicting the oldest ones if the queue is full.
-func (p *pending) add(w *waiting) {
-	if p.waiting[w.entry.id] != nil {
+func (p *pendingRecords) add(w *pendingRecord) {
+	if p.byID[w.entry.id] != nil {
 		return
 	}
-	for !w.stored && (len(p.waiting) >= maxWaiting || p.bytes+len(w.entry.raw) > maxWaitingBytes) {
+	for !w.inLog && (len(p.byID) >= maxPendingRecords || p.bytes+len(w.entry.raw) > maxPendingBytes) {
 		if !p.evict() {
 			return
 		}
 	}
-	p.waiting[w.entry.id] = w
+	p.byID[w.entry.id] = w
 	p.bytes += len(w.entry.raw)
 }
 
-func (p *pending) evict() bool {
-	var oldest *waiting
-	for _, w := range p.waiting {
-		if !w.stored && (oldest == nil || cmp.Or(w.since.Compare(oldest.since), compareDigests(w.entry.id, oldest.entry.id)) < 0) {
+func (p *pendingRecords) evict() bool {
+	var oldest *pendingRecord
+	for _, w := range p.byID {
+		if !w.inLog && (oldest == nil || cmp.Or(w.queuedAt.Compare(oldest.queuedAt), compareDigests(w.entry.id, oldest.entry.id)) < 0) {
 			oldest = w
 		}
 	}
@@ -62,74 +62,74 @@ func (p *pending) evict() bool {
 	return oldest != nil
 }
 
-func (p *pending) drop(w *waiting) {
-	delete(p.waiting, w.entry.id)
+func (p *pendingRecords) drop(w *pendingRecord) {
+	delete(p.byID, w.entry.id)
 	p.bytes -= len(w.entry.raw)
 }
 
 // has reports whether a record is pending or was recently rejected, and so need not be fetched.
-func (p *pending) has(id perigee.Digest) bool {
-	if p.waiting[id] != nil {
+func (p *pendingRecords) has(id perigee.Digest) bool {
+	if p.byID[id] != nil {
 		return true
 	}
-	_, ok := p.refused[id]
+	_, ok := p.rejectedAt[id]
 	return ok
 }
 
 // takeDue removes and returns the entries whose timestamps are now acceptable, and drops expired entries. present is
-// the result of clock.clampToEpoch.
-func (p *pending) takeDue(now, present time.Time) (due []*waiting) {
-	for id, at := range p.refused {
-		if now.Sub(at) > maxWaitingTime {
-			delete(p.refused, id)
+// the result of hybridClock.clampToEpoch.
+func (p *pendingRecords) takeDue(now, present time.Time) (due []*pendingRecord) {
+	for id, at := range p.rejectedAt {
+		if now.Sub(at) > pendingRecordTTL {
+			delete(p.rejectedAt, id)
 		}
 	}
-	for _, w := range p.waiting {
+	for _, w := range p.byID {
 		switch {
-		case !w.author && ahead(w.entry.rec.HLC, present) <= maxFuture:
+		case !w.unknownAuthor && durationAhead(w.entry.rec.HLC, present) <= maxReplicatedClockSkew:
 			p.drop(w)
 			due = append(due, w)
-		case w.author && !w.stored && now.Sub(w.since) > maxWaitingTime:
+		case w.unknownAuthor && !w.inLog && now.Sub(w.queuedAt) > pendingRecordTTL:
 			p.drop(w)
 		}
 	}
-	return sortWaiting(due)
+	return sortPending(due)
 }
 
 // takeUnknownAuthors removes and returns the entries that wait for their author. It is called when permissions change,
 // so it also clears the cache of rejections.
-func (p *pending) takeUnknownAuthors() (orphans []*waiting) {
-	clear(p.refused)
-	for _, w := range p.waiting {
-		if w.author {
+func (p *pendingRecords) takeUnknownAuthors() (orphans []*pendingRecord) {
+	clear(p.rejectedAt)
+	for _, w := range p.byID {
+		if w.unknownAuthor {
 			p.drop(w)
 			orphans = append(orphans, w)
 		}
 	}
-	return sortWaiting(orphans)
+	return sortPending(orphans)
 }
 
-// sortWaiting sorts entries so that results do not depend on map iteration order.
-func sortWaiting(list []*waiting) []*waiting {
-	slices.SortFunc(list, func(a, b *waiting) int { return compareEntries(a.entry, b.entry) })
+// sortPending sorts entries so that results do not depend on map iteration order.
+func sortPending(list []*pendingRecord) []*pendingRecord {
+	slices.SortFunc(list, func(a, b *pendingRecord) int { return compareEntries(a.entry, b.entry) })
 	return list
 }
 
-// refuse remembers that a record was rejected.
-func (p *pending) refuse(id perigee.Digest, now time.Time) {
-	if len(p.refused) < maxRemembered {
-		p.refused[id] = now
+// markRejected remembers that a record was rejected.
+func (p *pendingRecords) markRejected(id perigee.Digest, now time.Time) {
+	if len(p.rejectedAt) < maxCachedRecordIDs {
+		p.rejectedAt[id] = now
 	}
 }
 
-// stored returns the encoded pending records that are in this node's log.
-func (p *pending) stored() (raws [][]byte) {
-	for _, w := range p.waiting {
-		if w.stored {
+// loggedRecords returns the encoded pending records that are in this node's log.
+func (p *pendingRecords) loggedRecords() (raws [][]byte) {
+	for _, w := range p.byID {
+		if w.inLog {
 			raws = append(raws, w.entry.raw)
 		}
 	}
 	return raws
 }
 
-func (p *pending) len() int { return len(p.waiting) }
+func (p *pendingRecords) len() int { return len(p.byID) }

@@ -8,29 +8,29 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// history is the causal graph of one function's pointer records. A pointer's parents are the pointers that its author
-// replaced, and its Past lists their ancestors. If the only record is a removal, only heads is set.
-type history struct {
-	byID      map[perigee.Digest]*entry
-	effective map[perigee.Digest]bool
-	replaced  map[perigee.Digest]bool // includes IDs of pointers that are not stored here
-	dangling  map[perigee.Digest]bool // pointers whose revision was collected or has not arrived
-	heads     []*entry                // effective, unreplaced pointers, with the winner last
-	places    map[perigee.Digest]bool // effective pointers written by placement-only keys
-	since     map[perigee.Digest]stamp
+// deployHistory is the causal graph of one function's pointer records. A pointer's parents are the pointers that its
+// author replaced, and its Past lists their ancestors. If the only record is a removal, only heads is set.
+type deployHistory struct {
+	byID          map[perigee.Digest]*recordEntry
+	effective     map[perigee.Digest]bool
+	replaced      map[perigee.Digest]bool // includes IDs of pointers that are not stored here
+	dangling      map[perigee.Digest]bool // pointers whose revision was collected or has not arrived
+	heads         []*recordEntry          // effective, unreplaced pointers, with the winner last
+	placementOnly map[perigee.Digest]bool // effective pointers written by placement-only keys
+	orderByID     map[perigee.Digest]recordOrder
 }
 
-// newHistory builds the graph from a function's sorted pointers. hasEffect may query the history for earlier pointers.
-// An ineffective pointer (unauthorized, or with a missing or invalid revision) replaces nothing itself. It still links
-// its children to its parents, because an author who saw it also saw what it replaced.
+// newDeployHistory builds the graph from a function's sorted pointers. hasEffect may query the history for earlier
+// pointers. An ineffective pointer (unauthorized, or with a missing or invalid revision) replaces nothing itself. It
+// still links its children to its parents, because an author who saw it also saw what it replaced.
 //
 // When heads are compared, a pointer from a placement-only key inherits the timestamp of its parents. Otherwise such a
 // key could bring back old code by changing its placement.
-func newHistory(pointers, revisions []*entry, hasEffect func(*history, *entry) bool, placesOnly func(*entry) bool) *history {
-	h := &history{
-		byID: make(map[perigee.Digest]*entry, len(pointers)), effective: make(map[perigee.Digest]bool, len(pointers)), replaced: map[perigee.Digest]bool{},
-		dangling: map[perigee.Digest]bool{},
-		places:   map[perigee.Digest]bool{}, since: make(map[perigee.Digest]stamp, len(pointers)),
+func newDeployHistory(pointers, revisions []*recordEntry, hasEffect func(*deployHistory, *recordEntry) bool, placesOnly func(*recordEntry) bool) *deployHistory {
+	h := &deployHistory{
+		byID: make(map[perigee.Digest]*recordEntry, len(pointers)), effective: make(map[perigee.Digest]bool, len(pointers)), replaced: map[perigee.Digest]bool{},
+		dangling:      map[perigee.Digest]bool{},
+		placementOnly: map[perigee.Digest]bool{}, orderByID: make(map[perigee.Digest]recordOrder, len(pointers)),
 	}
 	here := map[perigee.Digest]bool{{}: true} // a removal has the zero digest and needs no revision
 	for _, e := range revisions {
@@ -42,10 +42,10 @@ func newHistory(pointers, revisions []*entry, hasEffect func(*history, *entry) b
 			h.dangling[e.id] = true
 		}
 		h.effective[e.id] = hasEffect(h, e)
-		h.since[e.id] = stampOf(e)
+		h.orderByID[e.id] = recordOrderOf(e)
 		if h.effective[e.id] && placesOnly(e) {
-			h.places[e.id] = true
-			h.since[e.id] = h.latestParentStamp(e)
+			h.placementOnly[e.id] = true
+			h.orderByID[e.id] = h.latestParentStamp(e)
 		}
 	}
 	for _, e := range pointers {
@@ -58,25 +58,25 @@ func newHistory(pointers, revisions []*entry, hasEffect func(*history, *entry) b
 			h.heads = append(h.heads, e)
 		}
 	}
-	slices.SortFunc(h.heads, func(a, b *entry) int {
-		return cmp.Or(h.since[a.id].compare(h.since[b.id]), compareEntries(a, b))
+	slices.SortFunc(h.heads, func(a, b *recordEntry) int {
+		return cmp.Or(h.orderByID[a.id].compare(h.orderByID[b.id]), compareEntries(a, b))
 	})
 	return h
 }
 
 // latestParentStamp returns the latest ordering timestamp among e's parents.
-func (h *history) latestParentStamp(e *entry) (latest stamp) {
+func (h *deployHistory) latestParentStamp(e *recordEntry) (latest recordOrder) {
 	for _, id := range e.rec.Parents {
-		if at, ok := h.since[id]; ok && latest.compare(at) < 0 {
+		if at, ok := h.orderByID[id]; ok && latest.compare(at) < 0 {
 			latest = at
 		}
 	}
 	return latest
 }
 
-// pointer returns the effective pointer with the given ID, or nil.
-func (h *history) pointer(id perigee.Digest) *entry {
-	if win := h.winner(); win != nil && win.id == id {
+// effectivePointer returns the effective pointer with the given ID, or nil.
+func (h *deployHistory) effectivePointer(id perigee.Digest) *recordEntry {
+	if win := h.winningHead(); win != nil && win.id == id {
 		return win
 	}
 	if !h.effective[id] {
@@ -87,7 +87,7 @@ func (h *history) pointer(id perigee.Digest) *entry {
 
 // markAncestors marks all pointers that e replaces, directly or indirectly. It stops at marked pointers, so repeated
 // calls visit each pointer only once.
-func (h *history) markAncestors(e *entry, marked map[perigee.Digest]bool) {
+func (h *deployHistory) markAncestors(e *recordEntry, marked map[perigee.Digest]bool) {
 	todo := replacedIDs(e)
 	for len(todo) > 0 {
 		id := todo[len(todo)-1]
@@ -103,13 +103,13 @@ func (h *history) markAncestors(e *entry, marked map[perigee.Digest]bool) {
 }
 
 // replacedIDs returns the IDs that a pointer lists as replaced, nearest first.
-func replacedIDs(e *entry) []perigee.Digest {
+func replacedIDs(e *recordEntry) []perigee.Digest {
 	return slices.Concat(e.rec.Parents, e.body.(*record.Pointer).Past)
 }
 
 // predecessors returns e's stored parents. If its only parent was collected, it returns the nearest stored ancestor,
 // which claims the same routes. A pointer whose revision is missing is treated as collected.
-func (h *history) predecessors(e *entry) (list []*entry) {
+func (h *deployHistory) predecessors(e *recordEntry) (list []*recordEntry) {
 	for _, id := range e.rec.Parents {
 		if p := h.byID[id]; p != nil && !h.dangling[id] {
 			list = append(list, p)
@@ -120,15 +120,15 @@ func (h *history) predecessors(e *entry) (list []*entry) {
 	}
 	for _, id := range e.body.(*record.Pointer).Past {
 		if p := h.byID[id]; p != nil && !h.dangling[id] {
-			return []*entry{p}
+			return []*recordEntry{p}
 		}
 	}
 	return nil
 }
 
-// past returns the ancestor IDs for a new pointer that replaces the heads. If there are more than record.MaxPast, it
-// returns nil. The list then starts over, and the current heads are kept for the IDs they list.
-func (h *history) past() (ids []perigee.Digest) {
+// ancestorIDs returns the ancestor IDs for a new pointer that replaces the heads. If there are more than
+// record.MaxPast, it returns nil. The list then starts over, and the current heads are kept for the IDs they list.
+func (h *deployHistory) ancestorIDs() (ids []perigee.Digest) {
 	for _, e := range slices.Backward(h.heads) {
 		for _, id := range replacedIDs(e) {
 			if !slices.Contains(ids, id) {
@@ -142,34 +142,35 @@ func (h *history) past() (ids []perigee.Digest) {
 	return ids
 }
 
-// replacedBy returns the effective ancestors of e, newest first.
-func (h *history) replacedBy(e *entry) []*entry {
+// effectiveAncestors returns the effective ancestors of e, newest first.
+func (h *deployHistory) effectiveAncestors(e *recordEntry) []*recordEntry {
 	marked := map[perigee.Digest]bool{}
 	h.markAncestors(e, marked)
-	var out []*entry
+	var out []*recordEntry
 	for id := range marked {
 		if h.effective[id] {
 			out = append(out, h.byID[id])
 		}
 	}
-	slices.SortFunc(out, func(a, b *entry) int { return compareEntries(b, a) })
+	slices.SortFunc(out, func(a, b *recordEntry) int { return compareEntries(b, a) })
 	return out
 }
 
-// winner returns the latest head, breaking ties by record ID, or nil if no pointer is effective.
-func (h *history) winner() *entry {
+// winningHead returns the latest head, breaking ties by record ID, or nil if no pointer is effective.
+func (h *deployHistory) winningHead() *recordEntry {
 	if len(h.heads) == 0 {
 		return nil
 	}
 	return h.heads[len(h.heads)-1]
 }
 
-// claimedSince returns the start of the function's uninterrupted claim to a route: the oldest pointer connected to the
-// winner by pointers that all satisfy asks. Dropping the route or removing the function resets the claim.
-func (h *history) claimedSince(asks func(revision perigee.Digest) bool) stamp {
-	oldest := h.winner()
+// routeClaimStart returns the start of the function's uninterrupted claim to a route: the oldest pointer connected to
+// the winner by pointers for whose revisions the asks callback returns true. Dropping the route or removing the
+// function resets the claim.
+func (h *deployHistory) routeClaimStart(asks func(revision perigee.Digest) bool) recordOrder {
+	oldest := h.winningHead()
 	seen := map[perigee.Digest]bool{oldest.id: true}
-	todo := []*entry{oldest}
+	todo := []*recordEntry{oldest}
 	for len(todo) > 0 {
 		e := todo[len(todo)-1]
 		todo = todo[:len(todo)-1]
@@ -183,5 +184,5 @@ func (h *history) claimedSince(asks func(revision perigee.Digest) bool) stamp {
 			}
 		}
 	}
-	return stampOf(oldest)
+	return recordOrderOf(oldest)
 }

@@ -14,53 +14,54 @@ import (
 )
 
 const (
-	pushDelay   = 5 * time.Millisecond // batches writes that occur close together
-	pushTimeout = 5 * time.Second      // per message, including connection setup
-	fanoutNear  = 4                    // number of same-region peers to push to; see fanout
-	fanoutAll   = 5                    // with at most this many peers, push to all of them
-	farChance   = 0.25                 // probability of also pushing to another region
-	maxOutbox   = 4096                 // maximum records queued per peer
-	maxSpread   = 64                   // largest batch of fetched records that is forwarded
+	pushBatchDelay             = 5 * time.Millisecond // batches writes that occur close together
+	pushTimeout                = 5 * time.Second      // per message, including connection setup
+	regionalFanout             = 4                    // number of same-region peers to push to; see choosePushPeers
+	maxBroadcastPeers          = 5                    // with at most this many peers, push to all of them
+	crossRegionPushProbability = 0.25                 // probability of also pushing to another region
+	maxOutboxRecords           = 4096                 // maximum records queued per peer
+	maxForwardedRecords        = 64                   // largest batch of fetched records that is forwarded
 
 	// Per-peer rate limit on signature verification. It is high enough for a new node that is catching up. Anything
 	// over the limit arrives later through anti-entropy.
-	verifyRate  = 2000 // records and status updates per second
-	verifyBurst = 8192
+	signatureChecksPerSecond = 2000 // records and status updates per second
+	signatureCheckBurst      = 8192
 )
 
-// fanout chooses the recipients of a push, and reports whether they are all peers. In a larger cluster it picks four
-// peers in the region. The first is this node's successor by name, so every node is reached even if random selection
-// misses it. For ReachAll, peers in other regions fill unused slots, and one more is added with probability farChance.
-func fanout(self perigee.NodeID, peers []Peer, region perigee.Region, reach Reach, chance *rand.Rand) (chosen []Peer, all bool) {
-	if len(peers) <= fanoutAll {
+// choosePushPeers chooses the recipients of a push, and reports whether they are all peers. In a larger cluster it
+// picks four peers in the region. The first is this node's successor by name, so every node is reached even if random
+// selection misses it. For ReachAll, peers in other regions fill unused slots, and one more is added with probability
+// crossRegionPushProbability.
+func choosePushPeers(self perigee.NodeID, peers []Peer, region perigee.Region, reach Reach, chance *rand.Rand) (chosen []Peer, all bool) {
+	if len(peers) <= maxBroadcastPeers {
 		return peers, true
 	}
 	mixed := slices.Clone(peers)
 	slices.SortFunc(mixed, func(a, b Peer) int { return cmp.Compare(a.ID, b.ID) })
-	next := successor(self, mixed, region)
+	next := nextPeerInRegion(self, mixed, region)
 	chance.Shuffle(len(mixed), func(i, j int) { mixed[i], mixed[j] = mixed[j], mixed[i] })
 	slices.SortStableFunc(mixed, func(a, b Peer) int {
-		return cmp.Or(cmp.Compare(btoi(a.Region != region), btoi(b.Region != region)), cmp.Compare(btoi(a.ID != next), btoi(b.ID != next)))
+		return cmp.Or(cmp.Compare(boolToInt(a.Region != region), boolToInt(b.Region != region)), cmp.Compare(boolToInt(a.ID != next), boolToInt(b.ID != next)))
 	})
 	far := slices.IndexFunc(mixed, func(p Peer) bool { return p.Region != region })
 	if reach == ReachNear {
 		if far < 0 {
 			far = len(mixed)
 		}
-		return mixed[:min(far, fanoutNear)], false
+		return mixed[:min(far, regionalFanout)], false
 	}
-	chosen = mixed[:fanoutNear]
-	if far >= 0 && chance.Float64() < farChance {
-		if far = max(far, fanoutNear); far < len(mixed) {
-			chosen = mixed[:fanoutNear:fanoutNear]
+	chosen = mixed[:regionalFanout]
+	if far >= 0 && chance.Float64() < crossRegionPushProbability {
+		if far = max(far, regionalFanout); far < len(mixed) {
+			chosen = mixed[:regionalFanout:regionalFanout]
 			chosen = append(chosen, mixed[far])
 		}
 	}
 	return chosen, false
 }
 
-// successor returns the next peer by name in the region, wrapping around at the end.
-func successor(self perigee.NodeID, sorted []Peer, region perigee.Region) (next perigee.NodeID) {
+// nextPeerInRegion returns the next peer by name in the region, wrapping around at the end.
+func nextPeerInRegion(self perigee.NodeID, sorted []Peer, region perigee.Region) (next perigee.NodeID) {
 	for _, p := range sorted {
 		if p.Region == region && (next == "" || next < self && p.ID > self) {
 			next = p.ID
@@ -69,16 +70,16 @@ func successor(self perigee.NodeID, sorted []Peer, region perigee.Region) (next 
 	return next
 }
 
-func btoi(b bool) int {
+func boolToInt(b bool) int {
 	if b {
 		return 1
 	}
 	return 0
 }
 
-// coverAllRegions adds one peer from each region that has none in chosen, so that a new update reaches all regions
+// addPeerPerRegion adds one peer from each region that has none in chosen, so that a new update reaches all regions
 // immediately.
-func coverAllRegions(chosen, peers []Peer, region perigee.Region, chance *rand.Rand) []Peer {
+func addPeerPerRegion(chosen, peers []Peer, region perigee.Region, chance *rand.Rand) []Peer {
 	has := map[perigee.Region]bool{region: true}
 	for _, p := range chosen {
 		has[p.Region] = true
@@ -93,42 +94,42 @@ func coverAllRegions(chosen, peers []Peer, region perigee.Region, chance *rand.R
 	return chosen
 }
 
-// pushOrder returns the peers to push to immediately and the fallbacks to try next. Larger clusters leave suspects out
-// of the first group. begins means that the update originates on this node.
-func (c *Core) pushOrder(reach Reach, begins bool) (first, rest []Peer, all bool) {
+// selectPushPeers returns the peers to push to immediately and the fallbacks to try next. Larger clusters leave
+// suspects out of the first group. The begins argument means that the update originates on this node.
+func (c *Core) selectPushPeers(reach Reach, begins bool) (first, rest []Peer, all bool) {
 	peers := slices.DeleteFunc(slices.Clone(c.peers), func(p Peer) bool { return p.ID == "" })
 	sure := slices.DeleteFunc(slices.Clone(peers), func(p Peer) bool { return p.Suspect })
-	if len(peers) <= fanoutAll || len(sure) <= fanoutAll {
+	if len(peers) <= maxBroadcastPeers || len(sure) <= maxBroadcastPeers {
 		sure = peers
 	}
-	first, all = fanout(c.self, sure, c.region, reach, c.rng)
+	first, all = choosePushPeers(c.self, sure, c.region, reach, c.rng)
 	if begins && reach == ReachAll && !all {
-		first = coverAllRegions(first, sure, c.region, c.rng)
+		first = addPeerPerRegion(first, sure, c.region, c.rng)
 	}
 	for _, p := range peers {
-		if len(first)+len(rest) < replicateMost && !slices.Contains(first, p) {
+		if len(first)+len(rest) < maxReplicationPeers && !slices.Contains(first, p) {
 			rest = append(rest, p)
 		}
 	}
 	return first, rest, all
 }
 
-// spread forwards new records and status updates to peers.
-func (c *Core) spread(now time.Time, entries []*entry, rows map[perigee.NodeID][]byte, src source) {
+// forwardUpdates forwards new records and status updates to peers.
+func (c *Core) forwardUpdates(now time.Time, entries []*recordEntry, rows map[perigee.NodeID][]byte, src recordSource) {
 	if src.reach == ReachOne || len(entries)+len(rows) == 0 {
 		return
 	}
-	first, _, all := c.pushOrder(src.reach, src.from == "")
+	first, _, all := c.selectPushPeers(src.reach, src.from == "")
 	for _, to := range first {
 		if to.ID != src.from {
-			c.push(now, to, entries, rows, forwardReach(src.reach, all), nil)
+			c.enqueuePush(now, to, entries, rows, forwardingScope(src.reach, all), nil)
 		}
 	}
 }
 
-// forwardReach returns the scope in which recipients should forward a push. They need not forward it if it went to all
-// peers.
-func forwardReach(reach Reach, all bool) Reach {
+// forwardingScope returns the scope in which recipients should forward a push. They need not forward it if it went to
+// all peers.
+func forwardingScope(reach Reach, all bool) Reach {
 	if all {
 		return ReachOne
 	}
@@ -137,16 +138,16 @@ func forwardReach(reach Reach, all bool) Reach {
 
 // pushOwnStatus sends this node's status. If the caller waits for an Outcome, the fallback peers receive it too.
 func (c *Core) pushOwnStatus(now time.Time, e Own) {
-	first, rest, all := c.pushOrder(e.Reach, true)
+	first, rest, all := c.selectPushPeers(e.Reach, true)
 	rows := map[perigee.NodeID][]byte{c.self: e.Row.raw}
 	if e.Number == 0 {
-		c.spread(now, nil, rows, source{reach: e.Reach})
+		c.forwardUpdates(now, nil, rows, recordSource{reach: e.Reach})
 		return
 	}
 	left := len(first) + len(rest)
 	answered := func(time.Time, pushResult) {
 		if left--; left == 0 {
-			c.out.Outcomes = append(c.out.Outcomes, Outcome{Number: e.Number})
+			c.effects.Outcomes = append(c.effects.Outcomes, Outcome{Number: e.Number})
 		}
 	}
 	if left == 0 {
@@ -155,147 +156,149 @@ func (c *Core) pushOwnStatus(now time.Time, e Own) {
 		return
 	}
 	for _, to := range slices.Concat(first, rest) {
-		c.push(now, to, nil, rows, forwardReach(e.Reach, all), answered)
+		c.enqueuePush(now, to, nil, rows, forwardingScope(e.Reach, all), answered)
 	}
 }
 
 // pushResult is one peer's response to a push.
 type pushResult struct {
-	node perigee.NodeID
-	held map[perigee.Digest]bool // IDs of the records that the peer has on disk
-	err  error
+	node      perigee.NodeID
+	storedIDs map[perigee.Digest]bool // IDs of the records that the peer has on disk
+	err       error
 }
 
 // outbox queues updates for one peer and exists only while there are any. One message is in flight at a time, and
 // updates that arrive meanwhile go into the next. Overflow is dropped and later repaired by anti-entropy.
 type outbox struct {
-	to      Peer
-	due     time.Time
-	busy    bool // a message is in flight
-	records map[perigee.Digest][]byte
-	order   []perigee.Digest
-	rows    map[perigee.NodeID][]byte
-	reach   Reach
-	waiting []func(time.Time, pushResult)
-	held    map[perigee.Digest]bool
+	to        Peer
+	sendAt    time.Time
+	inFlight  bool // a message is in flight
+	records   map[perigee.Digest][]byte
+	order     []perigee.Digest
+	statuses  map[perigee.NodeID][]byte
+	reach     Reach
+	callbacks []func(time.Time, pushResult)
+	storedIDs map[perigee.Digest]bool
 }
 
-// push queues records and status updates for one peer. If answer is not nil, it is called exactly once.
-func (c *Core) push(now time.Time, to Peer, records []*entry, rows map[perigee.NodeID][]byte, reach Reach, answer func(time.Time, pushResult)) {
+// enqueuePush queues records and status updates for one peer. If the answer callback is not nil, it is called exactly
+// once.
+func (c *Core) enqueuePush(now time.Time, to Peer, records []*recordEntry, rows map[perigee.NodeID][]byte, reach Reach, answer func(time.Time, pushResult)) {
 	if !c.started {
 		if answer != nil {
 			answer(now, pushResult{node: to.ID, err: errors.New("gossip is not running")})
 		}
 		return
 	}
-	box := c.boxes[to.ID]
+	box := c.outboxes[to.ID]
 	if box == nil {
 		box = &outbox{
-			to: to, due: now.Add(pushDelay), records: map[perigee.Digest][]byte{}, rows: map[perigee.NodeID][]byte{}, held: map[perigee.Digest]bool{},
+			to: to, sendAt: now.Add(pushBatchDelay), records: map[perigee.Digest][]byte{}, statuses: map[perigee.NodeID][]byte{}, storedIDs: map[perigee.Digest]bool{},
 		}
-		c.boxes[to.ID] = box
+		c.outboxes[to.ID] = box
 	}
 	for _, e := range records {
 		if box.records[e.id] != nil {
 			continue
 		}
-		if len(box.order) >= maxOutbox && answer == nil {
-			c.out.Counts.Dropped++
+		if len(box.order) >= maxOutboxRecords && answer == nil {
+			c.effects.Counts.Dropped++
 			break
 		}
 		box.records[e.id] = e.raw
 		box.order = append(box.order, e.id)
 	}
-	maps.Copy(box.rows, rows)
+	maps.Copy(box.statuses, rows)
 	box.reach = max(box.reach, reach)
 	if answer != nil {
-		box.waiting = append(box.waiting, answer)
+		box.callbacks = append(box.callbacks, answer)
 	}
 }
 
 // flushOutboxes sends one message from each outbox that is due and removes empty outboxes.
 func (c *Core) flushOutboxes(now time.Time) {
-	for _, id := range slices.Sorted(maps.Keys(c.boxes)) {
-		box := c.boxes[id]
-		if box.busy || now.Before(box.due) {
+	for _, id := range slices.Sorted(maps.Keys(c.outboxes)) {
+		box := c.outboxes[id]
+		if box.inFlight || now.Before(box.sendAt) {
 			continue
 		}
-		ask, waiting := box.next()
+		ask, waiting := box.nextRequest()
 		if ask == nil {
-			delete(c.boxes, id)
+			delete(c.outboxes, id)
 			continue
 		}
-		box.busy = true
-		c.call(box.to, ask, pushTimeout, func(now time.Time, m Message, err error) { c.handlePushResponse(now, box, waiting, m, err) })
+		box.inFlight = true
+		c.callPeer(box.to, ask, pushTimeout, func(now time.Time, m Message, err error) { c.handlePushResponse(now, box, waiting, m, err) })
 	}
 }
 
 func (c *Core) handlePushResponse(now time.Time, box *outbox, waiting []func(time.Time, pushResult), m Message, err error) {
-	box.busy, box.due = false, now.Add(pushDelay)
+	box.inFlight, box.sendAt = false, now.Add(pushBatchDelay)
 	if err != nil {
-		c.out.Counts.PushesFailed++
-		if c.boxes[box.to.ID] == box {
-			delete(c.boxes, box.to.ID)
+		c.effects.Counts.PushesFailed++
+		if c.outboxes[box.to.ID] == box {
+			delete(c.outboxes, box.to.ID)
 		}
 		box.fail(now, waiting, err)
 		return
 	}
-	c.out.Counts.PushesOK++
-	ids, _ := unpackDigests(m.(*pushResponse).Held)
+	c.effects.Counts.PushesOK++
+	ids, _ := splitDigests(m.(*pushResponse).Held)
 	for _, id := range ids {
-		box.held[id] = true
+		box.storedIDs[id] = true
 	}
 	if len(waiting) > 0 {
-		held := box.held
-		box.held = map[perigee.Digest]bool{}
+		held := box.storedIDs
+		box.storedIDs = map[perigee.Digest]bool{}
 		for _, answer := range waiting {
-			answer(now, pushResult{node: box.to.ID, held: held})
+			answer(now, pushResult{node: box.to.ID, storedIDs: held})
 		}
 	}
 }
 
 // fail reports err to all callbacks that are waiting for an unreachable peer.
 func (box *outbox) fail(now time.Time, waiting []func(time.Time, pushResult), err error) {
-	waiting = append(waiting, box.waiting...)
-	box.waiting = nil
+	waiting = append(waiting, box.callbacks...)
+	box.callbacks = nil
 	for _, answer := range waiting {
 		answer(now, pushResult{node: box.to.ID, err: err})
 	}
 }
 
 func (c *Core) failOutboxes(now time.Time) {
-	boxes := c.boxes
-	c.boxes = map[perigee.NodeID]*outbox{}
+	boxes := c.outboxes
+	c.outboxes = map[perigee.NodeID]*outbox{}
 	for _, id := range slices.Sorted(maps.Keys(boxes)) {
 		boxes[id].fail(now, nil, errors.New("gossip is not running"))
 	}
 }
 
-// next dequeues one message. It returns the waiting callbacks with the message that contains the last queued record.
-func (box *outbox) next() (ask *pushRequest, waiting []func(time.Time, pushResult)) {
-	if len(box.order) == 0 && len(box.rows) == 0 && len(box.waiting) == 0 {
+// nextRequest dequeues one message. It returns the waiting callbacks with the message that contains the last queued
+// record.
+func (box *outbox) nextRequest() (ask *pushRequest, waiting []func(time.Time, pushResult)) {
+	if len(box.order) == 0 && len(box.statuses) == 0 && len(box.callbacks) == 0 {
 		return nil, nil
 	}
 	ask = &pushRequest{Version: wireVersion, Reach: box.reach}
 	size := 0
-	for len(box.order) > 0 && len(ask.Records) < maxItems {
+	for len(box.order) > 0 && len(ask.Records) < maxItemsPerMessage {
 		raw := box.records[box.order[0]]
-		if size += len(raw); size > maxBatch && len(ask.Records) > 0 {
+		if size += len(raw); size > maxBatchBytes && len(ask.Records) > 0 {
 			break
 		}
 		ask.Records = append(ask.Records, raw)
 		delete(box.records, box.order[0])
 		box.order = box.order[1:]
 	}
-	for _, id := range slices.Sorted(maps.Keys(box.rows)) {
-		if size += len(box.rows[id]); size > maxBatch || len(ask.Rows) >= maxItems {
+	for _, id := range slices.Sorted(maps.Keys(box.statuses)) {
+		if size += len(box.statuses[id]); size > maxBatchBytes || len(ask.Rows) >= maxItemsPerMessage {
 			break
 		}
-		ask.Rows = append(ask.Rows, box.rows[id])
-		delete(box.rows, id)
+		ask.Rows = append(ask.Rows, box.statuses[id])
+		delete(box.statuses, id)
 	}
 	if len(box.order) == 0 {
-		waiting, box.waiting = box.waiting, nil
+		waiting, box.callbacks = box.callbacks, nil
 	}
 	return ask, waiting
 }
@@ -303,13 +306,13 @@ func (box *outbox) next() (ask *pushRequest, waiting []func(time.Time, pushResul
 // handlePush stores and forwards the new data in a peer's push. A push over the rate limit gets an empty
 // acknowledgment, so the peer knows that nothing was stored.
 func (c *Core) handlePush(now time.Time, e Asked, ask *pushRequest) {
-	if !c.limiter(e.From).AllowN(now, len(ask.Records)+len(ask.Rows)) {
+	if !c.peerRateLimiter(e.From).AllowN(now, len(ask.Records)+len(ask.Rows)) {
 		c.reply(e.Number, &pushResponse{}, nil)
 		return
 	}
-	c.spread(now, nil, c.receiveStatuses(now, ask.Rows), source{from: e.From, reach: ask.Reach})
-	c.receiveRecords(now, ask.Records, source{from: e.From, untrusted: c.state.auth.nodes[e.From] == nil, reach: ask.Reach}, func(_ time.Time, err error) {
-		c.reply(e.Number, &pushResponse{Held: packDigests(c.acknowledgedIDs(ask.Records))}, err)
+	c.forwardUpdates(now, nil, c.receiveStatuses(now, ask.Rows), recordSource{from: e.From, reach: ask.Reach})
+	c.receiveRecords(now, ask.Records, recordSource{from: e.From, untrusted: c.state.auth.nodeKeys[e.From] == nil, reach: ask.Reach}, func(_ time.Time, err error) {
+		c.reply(e.Number, &pushResponse{Held: concatDigests(c.acknowledgedIDs(ask.Records))}, err)
 	})
 }
 
@@ -317,29 +320,29 @@ func (c *Core) handlePush(now time.Time, e Asked, ask *pushRequest) {
 func (c *Core) receiveStatuses(now time.Time, raws [][]byte) map[perigee.NodeID][]byte {
 	fresh := map[perigee.NodeID][]byte{}
 	for _, raw := range raws {
-		id, kept, err := c.rows.receive(raw, now, &c.out.Outrun)
+		id, kept, err := c.statuses.receive(raw, now, &c.effects.Outrun)
 		switch {
 		case err != nil:
-			c.out.Counts.RowsRefused++
-			c.out.Refused = append(c.out.Refused, err)
+			c.effects.Counts.RowsRefused++
+			c.effects.Refused = append(c.effects.Refused, err)
 		case kept:
-			c.out.Counts.RowsNew++
-			c.out.Observed = true
+			c.effects.Counts.RowsNew++
+			c.effects.Observed = true
 			fresh[id] = raw
 		}
 	}
 	return fresh
 }
 
-// limiter returns the peer's rate limiter. The map stays small because peers are authenticated nodes.
-func (c *Core) limiter(peer perigee.NodeID) *rate.Limiter {
-	l := c.limits[peer]
+// peerRateLimiter returns the peer's rate limiter. The map stays small because peers are authenticated nodes.
+func (c *Core) peerRateLimiter(peer perigee.NodeID) *rate.Limiter {
+	l := c.rateLimiters[peer]
 	if l == nil {
-		if len(c.limits) >= maxNodes {
-			clear(c.limits)
+		if len(c.rateLimiters) >= maxNodes {
+			clear(c.rateLimiters)
 		}
-		l = rate.NewLimiter(verifyRate, verifyBurst)
-		c.limits[peer] = l
+		l = rate.NewLimiter(signatureChecksPerSecond, signatureCheckBurst)
+		c.rateLimiters[peer] = l
 	}
 	return l
 }

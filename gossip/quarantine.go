@@ -28,9 +28,9 @@ type Aside struct {
 	raw []byte
 }
 
-// add inserts entries, reduces the set and returns the entries that it accepted. Entries that cause a panic are found
-// by bisection and quarantined.
-func (c *Core) add(entries []*entry) (good []*entry) {
+// addOrQuarantine inserts entries, reduces the set and returns the entries that it accepted. Entries that cause a panic
+// are found by bisection and quarantined.
+func (c *Core) addOrQuarantine(entries []*recordEntry) (good []*recordEntry) {
 	if len(entries) == 0 {
 		return nil
 	}
@@ -47,36 +47,36 @@ func (c *Core) add(entries []*entry) (good []*entry) {
 		return nil
 	}
 	half := len(entries) / 2
-	return slices.Concat(c.add(entries[:half]), c.add(entries[half:]))
+	return slices.Concat(c.addOrQuarantine(entries[:half]), c.addOrQuarantine(entries[half:]))
 }
 
 // tryAdd adds all entries or, if processing panics, adds none and returns the panic value.
-func (c *Core) tryAdd(entries []*entry) (why any) {
+func (c *Core) tryAdd(entries []*recordEntry) (why any) {
 	c.unarchiveIfNeeded(entries)
 	fold := c.state
 	defer func() {
 		if why = recover(); why != nil {
-			c.set, c.state = c.set.without(entries), fold
+			c.records, c.state = c.records.without(entries), fold
 		}
 	}()
-	c.set.add(entries...)
+	c.records.add(entries...)
 	c.updateState(entries)
 	return nil
 }
 
 func (c *Core) quarantine(id perigee.Digest, raw []byte, why string) {
-	if len(c.quarantined) >= maxRemembered {
+	if len(c.quarantined) >= maxCachedRecordIDs {
 		return // the record will be fetched and tried again
 	}
 	a := Aside{id, why, raw}
 	c.quarantined[id] = a
-	c.out.Aside = append(c.out.Aside, a)
+	c.effects.Aside = append(c.effects.Aside, a)
 }
 
-// skipFetch reports whether a missing record is quarantined, obsolete or pending, and so need not be fetched.
-func (c *Core) skipFetch(id perigee.Digest) bool {
+// shouldSkipFetch reports whether a missing record is quarantined, obsolete or pending, and so need not be fetched.
+func (c *Core) shouldSkipFetch(id perigee.Digest) bool {
 	_, aside := c.quarantined[id]
-	return aside || c.obsolete[id] || c.pending.has(id)
+	return aside || c.obsoleteIDs[id] || c.pending.has(id)
 }
 
 // quarantineErr returns an error if the record is quarantined.
@@ -85,30 +85,30 @@ func (c *Core) quarantineErr(id perigee.Digest) *RefusedError {
 	if !ok {
 		return nil
 	}
-	return refuse(RuleShape, "this release crashes when it processes the record, so %s quarantined it and will not apply or replicate it: submit a new record and report this bug (%s)", c.self, a.Why).withRecord(id)
+	return newRefusedError(RuleShape, "this release crashes when it processes the record, so %s quarantined it and will not apply or replicate it: submit a new record and report this bug (%s)", c.self, a.Why).withRecord(id)
 }
 
-// admits calls authority.admits and converts a panic into a rejection.
-func admits(auth *authority, e *entry) (err *RefusedError) {
+// checkAdmissibleNoPanic calls authState.checkAdmissible and converts a panic into a rejection.
+func checkAdmissibleNoPanic(auth *authState, e *recordEntry) (err *RefusedError) {
 	defer func() {
 		if r := recover(); r != nil {
-			err = refuse(RuleShape, "panic while processing the record: %v", r).withRecord(e.id)
+			err = newRefusedError(RuleShape, "panic while processing the record: %v", r).withRecord(e.id)
 		}
 	}()
-	return auth.admits(e)
+	return auth.checkAdmissible(e)
 }
 
 // without returns a copy of the set that omits the given entries.
-func (s *recordSet) without(bad []*entry) *recordSet {
-	var rest []*entry
+func (s *recordSet) without(bad []*recordEntry) *recordSet {
+	var rest []*recordEntry
 	for _, e := range s.byID {
 		if !slices.Contains(bad, e) {
 			rest = append(rest, e)
 		}
 	}
 	slices.SortFunc(rest, compareEntries)
-	out := newSet()
-	out.history, out.maxPurges, out.collectOrphans = s.history, s.maxPurges, s.collectOrphans
+	out := newRecordSet()
+	out.maxRevisions, out.maxPurges, out.collectOrphans = s.maxRevisions, s.maxPurges, s.collectOrphans
 	out.attachArchive(s.logins)
 	out.add(rest...)
 	return out
@@ -122,10 +122,10 @@ func (g *Gossip) Asides() []Aside {
 }
 
 const (
-	quarantineDir = "aside"
-	markerName    = "reading.json"
-	maxMarkerSize = 1 << 20
-	maxCrashes    = 2 // a record is quarantined after this many crashes
+	quarantineDir       = "aside"
+	crashMarkerFileName = "reading.json"
+	maxMarkerSize       = 1 << 20
+	maxCrashes          = 2 // a record is quarantined after this many crashes
 )
 
 // crashMarker is a file that lists the records being processed, so that the next process knows which ones may have
@@ -145,7 +145,7 @@ type crashMarker struct {
 // openCrashMarker loads the previous process's marker and counts a crash for each record that it lists.
 func openCrashMarker(fsys vfs.FS, dir, release, boot string) *crashMarker {
 	r := &crashMarker{}
-	name := filepath.Join(dir, markerName)
+	name := filepath.Join(dir, crashMarkerFileName)
 	b, err := vfs.ReadFile(fsys, name, maxMarkerSize)
 	if err != nil || json.Unmarshal(b, r) != nil || r.Release != release {
 		*r = crashMarker{Release: release}
@@ -168,8 +168,9 @@ func openCrashMarker(fsys vfs.FS, dir, release, boot string) *crashMarker {
 	return r
 }
 
-// suspect reports whether a record was involved in a crash, and whether it has reached maxCrashes and must be skipped.
-func (r *crashMarker) suspect(id perigee.Digest) (suspect, skip bool) {
+// crashStatus reports whether a record was involved in a crash, and whether it has reached maxCrashes and must be
+// skipped.
+func (r *crashMarker) crashStatus(id perigee.Digest) (suspect, skip bool) {
 	n := r.Deaths[hex.EncodeToString(id[:])]
 	return n > 0, n >= maxCrashes
 }
@@ -180,7 +181,7 @@ func (r *crashMarker) splitSuspects(raws [][]byte) (rest, held [][]byte) {
 		return raws, nil
 	}
 	for _, raw := range raws {
-		if suspect, _ := r.suspect(record.ID(raw)); suspect {
+		if suspect, _ := r.crashStatus(record.ID(raw)); suspect {
 			held = append(held, raw)
 		} else {
 			rest = append(rest, raw)
@@ -189,8 +190,9 @@ func (r *crashMarker) splitSuspects(raws [][]byte) (rest, held [][]byte) {
 	return rest, held
 }
 
-// begin saves the IDs of the records about to be processed. Processing continues even if the marker cannot be written.
-func (r *crashMarker) begin(raws [][]byte) {
+// markProcessing saves the IDs of the records about to be processed. Processing continues even if the marker cannot be
+// written.
+func (r *crashMarker) markProcessing(raws [][]byte) {
 	if r.Boot == "" {
 		return
 	}
@@ -202,8 +204,9 @@ func (r *crashMarker) begin(raws [][]byte) {
 	r.save()
 }
 
-// end clears the marker after successful processing. If a single record was processed, its crash count is reset.
-func (r *crashMarker) end() {
+// clearProcessing clears the marker after successful processing. If a single record was processed, its crash count is
+// reset.
+func (r *crashMarker) clearProcessing() {
 	if r.Boot == "" {
 		return
 	}
@@ -229,17 +232,17 @@ func (r *crashMarker) save() {
 	}
 }
 
-// readSuspects processes, one at a time, the records that may have crashed the previous process.
-func (g *Gossip) readSuspects(raws [][]byte) {
+// loadCrashSuspects processes, one at a time, the records that may have crashed the previous process.
+func (g *Gossip) loadCrashSuspects(raws [][]byte) {
 	for _, raw := range raws {
 		id := record.ID(raw)
-		if _, skip := g.disk.marker.suspect(id); skip {
+		if _, skip := g.diskWriter.crashMarker.crashStatus(id); skip {
 			g.core.quarantine(id, raw, fmt.Sprintf("the node crashed %d times while processing the record", maxCrashes))
 			continue
 		}
-		g.disk.marker.begin([][]byte{raw})
-		g.opaque = append(g.opaque, g.core.loadRecord(raw)...)
-		g.disk.marker.end()
+		g.diskWriter.crashMarker.markProcessing([][]byte{raw})
+		g.unreadableRecords = append(g.unreadableRecords, g.core.loadRecord(raw)...)
+		g.diskWriter.crashMarker.clearProcessing()
 	}
 }
 

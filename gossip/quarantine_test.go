@@ -90,7 +90,7 @@ func TestAsideAtStart(t *testing.T) {
 			t.Errorf("set aside: %v", got)
 		}
 		rev, ptr := w.deploy("operator", manifest("c"))
-		n.log.dirty = true // the next append writes all that is kept
+		n.log.needsRewrite = true // the next append writes all that is kept
 		n.take([][]byte{rev, ptr})
 	}
 	n.conf.Read = nil

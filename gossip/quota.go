@@ -13,7 +13,7 @@ import (
 // mayUseReserve reports whether an entry may be stored even though the state is full. This applies to records that free
 // space (removals, and replacements such as a renewed certificate) and to records that must never be blocked
 // (revocations and node joins).
-func (s *recordSet) mayUseReserve(e *entry) bool {
+func (s *recordSet) mayUseReserve(e *recordEntry) bool {
 	switch body := e.body.(type) {
 	case *record.Revoke:
 		return true
@@ -24,15 +24,15 @@ func (s *recordSet) mayUseReserve(e *entry) bool {
 	case *record.Pointer:
 		return body.Revision.IsZero()
 	case *record.Region:
-		return slices.ContainsFunc(s.regions, func(old *entry) bool { return old.body.(*record.Region).Info.Code == body.Info.Code })
+		return slices.ContainsFunc(s.regions, func(old *recordEntry) bool { return old.body.(*record.Region).Info.Code == body.Info.Code })
 	case *record.Web:
-		return len(s.web[perigee.WebName{Item: body.Item, Name: body.Name}]) > 0
+		return len(s.tlsRecords[perigee.WebName{Item: body.Item, Name: body.Name}]) > 0
 	case *record.Secret:
-		return slices.ContainsFunc(s.secrets[body.Function], func(old *entry) bool { return old.body.(*record.Secret).Name == body.Name })
+		return slices.ContainsFunc(s.secrets[body.Function], func(old *recordEntry) bool { return old.body.(*record.Secret).Name == body.Name })
 	case *record.Purge:
-		return slices.ContainsFunc(s.purges[body.Function], func(old *entry) bool { return old.body.(*record.Purge).PurgeMatch == body.PurgeMatch })
+		return slices.ContainsFunc(s.purges[body.Function], func(old *recordEntry) bool { return old.body.(*record.Purge).PurgeMatch == body.PurgeMatch })
 	case *record.Home:
-		return len(s.homes[body.Function]) > 0
+		return len(s.primaryClaims[body.Function]) > 0
 	}
 	return false
 }
@@ -42,30 +42,30 @@ func (c *Core) stateFullError() *RefusedError {
 	shares := c.spaceByCategory()
 	var parts []string
 	for _, s := range shares {
-		if percent := 100 * s.bytes / max(c.set.bytes, 1); percent > 0 {
-			parts = append(parts, fmt.Sprintf("%s take %d %%", s.what, percent))
+		if percent := 100 * s.bytes / max(c.records.bytes, 1); percent > 0 {
+			parts = append(parts, fmt.Sprintf("%s take %d %%", s.category, percent))
 		}
 	}
-	return refuse(RuleStorage, "this cluster's state is full (the limit is %s): %s: %s", perigee.Bytes(c.max), strings.Join(parts, ", "), shares[0].remedy)
+	return newRefusedError(RuleStorage, "this cluster's state is full (the limit is %s): %s: %s", perigee.Bytes(c.maxStateBytes), strings.Join(parts, ", "), shares[0].remedy)
 }
 
 // spaceUsage is the space used by one category of records.
 type spaceUsage struct {
-	what   string
-	bytes  int64
-	remedy string
+	category string
+	bytes    int64
+	remedy   string
 }
 
 // spaceByCategory returns the space used by each category of records, largest first.
 func (c *Core) spaceByCategory() []spaceUsage {
-	live := spaceUsage{what: "functions", remedy: "remove functions that are not used (perigee rm), which frees their records at once"}
-	removed := spaceUsage{what: "removed functions", remedy: "each removed name keeps a record, so reuse the names of removed functions; remove functions that are not used (perigee rm)"}
-	logins := spaceUsage{what: "tokens and logins", remedy: "logins are stored permanently, so log in once per user and CI system and reuse the key; remove functions that are not used (perigee rm)"}
-	others := spaceUsage{what: "certificates, regions and purges", remedy: "remove functions that are not used (perigee rm)"}
-	logins.bytes = c.set.logins.bytes()
-	for _, e := range c.set.byID {
+	live := spaceUsage{category: "functions", remedy: "remove functions that are not used (perigee rm), which frees their records at once"}
+	removed := spaceUsage{category: "removed functions", remedy: "each removed name keeps a record, so reuse the names of removed functions; remove functions that are not used (perigee rm)"}
+	logins := spaceUsage{category: "tokens and logins", remedy: "logins are stored permanently, so log in once per user and CI system and reuse the key; remove functions that are not used (perigee rm)"}
+	others := spaceUsage{category: "certificates, regions and purges", remedy: "remove functions that are not used (perigee rm)"}
+	logins.bytes = c.records.logins.bytes()
+	for _, e := range c.records.byID {
 		to := &others
-		if name := e.function(); name != "" {
+		if name := e.functionName(); name != "" {
 			if to = &removed; c.state.desired.Functions[name] != nil {
 				to = &live
 			}

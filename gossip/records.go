@@ -11,17 +11,17 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// entry is a decoded record. Only parse and the first authority that admits it modify it, and both do so before it is
-// shared.
-type entry struct {
+// recordEntry is a decoded record. Only parse and the first authState that admits it modify it, and both do so before
+// it is shared.
+type recordEntry struct {
 	id   perigee.Digest
 	raw  []byte
 	rec  *record.Record
 	body record.Payload
 
-	// author is the signing key. It is nil until an authority admits the record.
-	author ed25519.PublicKey
-	sealed bool // loaded from this node's authenticated snapshot, so the signature is already verified
+	// author is the signing key. It is nil until an authState admits the record.
+	author       ed25519.PublicKey
+	fromSnapshot bool // loaded from this node's authenticated snapshot, so the signature is already verified
 
 	// signer and signerKey identify the signing node, as proved by its certificate chain. For a redemption, tokenKey is
 	// set once the bearer's proof has been verified.
@@ -29,23 +29,24 @@ type entry struct {
 	signerKey ed25519.PublicKey
 	tokenKey  ed25519.PublicKey
 
-	subject perigee.KeyID // ID of the public key in a token or redemption
+	subjectKeyID perigee.KeyID // ID of the public key in a token or redemption
 
-	// revision is a revision record as it appears in the View. broken is the validation error of a revision's manifest
-	// or a pointer's placement. An invalid record has no effect, but is stored because other releases may accept it.
-	revision *perigee.Revision
-	broken   error
+	// revision is a revision record as it appears in the View. validationErr is the validation error of a revision's
+	// manifest or a pointer's placement. An invalid record has no effect, but is stored because other releases may
+	// accept it.
+	revision      *perigee.Revision
+	validationErr error
 }
 
 // compareEntries orders records by timestamp, then by ID. The order is total and the same on every node.
-func compareEntries(a, b *entry) int {
+func compareEntries(a, b *recordEntry) int {
 	return cmp.Or(cmp.Compare(a.rec.HLC, b.rec.HLC), compareDigests(a.id, b.id))
 }
 
 func compareDigests(a, b perigee.Digest) int { return bytes.Compare(a[:], b[:]) }
 
 // isAuthRecord reports whether e is an authorization record, which grants or revokes permissions.
-func (e *entry) isAuthRecord() bool {
+func (e *recordEntry) isAuthRecord() bool {
 	switch e.rec.Kind {
 	case record.KindGenesis, record.KindToken, record.KindRedeem, record.KindRevoke:
 		return true
@@ -53,8 +54,8 @@ func (e *entry) isAuthRecord() bool {
 	return false
 }
 
-// function returns the function name of a revision, pointer or secret, and "" for other records.
-func (e *entry) function() string {
+// functionName returns the function name of a revision, pointer or secret, and "" for other records.
+func (e *recordEntry) functionName() string {
 	switch body := e.body.(type) {
 	case *record.Revision:
 		return body.Manifest.Name
@@ -67,21 +68,21 @@ func (e *entry) function() string {
 }
 
 // recordSet indexes all records that this node has stored and not garbage-collected (see gc.go). It is not safe for
-// concurrent use; driver.mu guards it.
+// concurrent use; coreDriver.mu guards it.
 type recordSet struct {
-	history        int         // number of past revisions to keep per function
+	maxRevisions   int         // number of past revisions to keep per function
 	logins         *loginTable // archived logins, which appear in none of the indexes below
-	byID           map[perigee.Digest]*entry
-	authRecords    []*entry                     // genesis, token, redeem and revoke records, sorted
-	regions        []*entry                     // sorted
-	revisions      map[string][]*entry          // by function, sorted
-	pointers       map[string][]*entry          // by function, sorted
-	secrets        map[string][]*entry          // by function, sorted
-	web            map[perigee.WebName][]*entry // sorted
-	purges         map[string][]*entry          // by function, sorted
-	homes          map[string][]*entry          // by function, sorted
-	maxPurges      int                          // number of purges to keep per function
-	collectOrphans bool                         // enables the rules in gc_orphans.go
+	byID           map[perigee.Digest]*recordEntry
+	authRecords    []*recordEntry                     // genesis, token, redeem and revoke records, sorted
+	regions        []*recordEntry                     // sorted
+	revisions      map[string][]*recordEntry          // by function, sorted
+	pointers       map[string][]*recordEntry          // by function, sorted
+	secrets        map[string][]*recordEntry          // by function, sorted
+	tlsRecords     map[perigee.WebName][]*recordEntry // sorted
+	purges         map[string][]*recordEntry          // by function, sorted
+	primaryClaims  map[string][]*recordEntry          // by function, sorted
+	maxPurges      int                                // number of purges to keep per function
+	collectOrphans bool                               // enables the rules in gc_orphans.go
 	tree           merkleTree
 	bytes          int64 // the size of all encoded records
 }
@@ -95,45 +96,45 @@ func (s *recordSet) has(id perigee.Digest) bool {
 	return ok
 }
 
-// raw returns the encoded record with the given ID, or nil.
-func (s *recordSet) raw(id perigee.Digest) []byte {
+// encodedRecord returns the encoded record with the given ID, or nil.
+func (s *recordSet) encodedRecord(id perigee.Digest) []byte {
 	if e := s.byID[id]; e != nil {
 		return e.raw
 	}
-	return s.logins.record(id)
+	return s.logins.encodedByID(id)
 }
 
 func (s *recordSet) len() int { return len(s.byID) + s.logins.len() }
 
-func newSet() *recordSet {
+func newRecordSet() *recordSet {
 	return &recordSet{
-		history: maxHistory, maxPurges: perigee.MaxPurges, purges: map[string][]*entry{}, homes: map[string][]*entry{},
-		byID: map[perigee.Digest]*entry{}, revisions: map[string][]*entry{}, pointers: map[string][]*entry{}, secrets: map[string][]*entry{}, web: map[perigee.WebName][]*entry{}, tree: newTree(),
+		maxRevisions: maxRevisionHistory, maxPurges: perigee.MaxPurges, purges: map[string][]*recordEntry{}, primaryClaims: map[string][]*recordEntry{},
+		byID: map[perigee.Digest]*recordEntry{}, revisions: map[string][]*recordEntry{}, pointers: map[string][]*recordEntry{}, secrets: map[string][]*recordEntry{}, tlsRecords: map[perigee.WebName][]*recordEntry{}, tree: newMerkleTree(),
 	}
 }
 
 // add inserts entries that are not in the set yet; others are ignored.
-func (s *recordSet) add(entries ...*entry) {
+func (s *recordSet) add(entries ...*recordEntry) {
 	if len(entries) > len(s.byID) { // preallocate during startup to avoid repeated map growth
-		byID := make(map[perigee.Digest]*entry, len(s.byID)+len(entries))
+		byID := make(map[perigee.Digest]*recordEntry, len(s.byID)+len(entries))
 		maps.Copy(byID, s.byID)
 		s.byID = byID
 	}
-	fresh := make([]*entry, 0, len(entries))
+	fresh := make([]*recordEntry, 0, len(entries))
 	for _, e := range entries {
-		if s.byID[e.id] != nil || e.isAuthRecord() && s.logins.record(e.id) != nil {
+		if s.byID[e.id] != nil || e.isAuthRecord() && s.logins.encodedByID(e.id) != nil {
 			continue
 		}
 		s.byID[e.id] = e
 		s.bytes += int64(len(e.raw))
-		s.insert(e)
+		s.insertByKind(e)
 		fresh = append(fresh, e)
 	}
 	s.tree.rehash(s.tree.insert(fresh))
 }
 
-// insert puts an entry into the list of its kind.
-func (s *recordSet) insert(e *entry) {
+// insertByKind puts an entry into the list of its kind.
+func (s *recordSet) insertByKind(e *recordEntry) {
 	switch body := e.body.(type) {
 	case *record.Region:
 		s.regions = insertSorted(s.regions, e)
@@ -145,22 +146,22 @@ func (s *recordSet) insert(e *entry) {
 		s.secrets[body.Function] = insertSorted(s.secrets[body.Function], e)
 	case *record.Web:
 		name := perigee.WebName{Item: body.Item, Name: body.Name}
-		s.web[name] = insertSorted(s.web[name], e)
+		s.tlsRecords[name] = insertSorted(s.tlsRecords[name], e)
 	case *record.Purge:
 		s.purges[body.Function] = insertSorted(s.purges[body.Function], e)
 	case *record.Home:
-		s.homes[body.Function] = insertSorted(s.homes[body.Function], e)
+		s.primaryClaims[body.Function] = insertSorted(s.primaryClaims[body.Function], e)
 	default:
 		s.authRecords = insertSorted(s.authRecords, e)
 	}
 }
 
 // remove deletes entries, all of which must be in the set.
-func (s *recordSet) remove(entries []*entry) {
+func (s *recordSet) remove(entries []*recordEntry) {
 	if len(entries) == 0 {
 		return
 	}
-	gone := make(map[*entry]bool, len(entries))
+	gone := make(map[*recordEntry]bool, len(entries))
 	for _, e := range entries {
 		gone[e] = true
 	}
@@ -170,7 +171,7 @@ func (s *recordSet) remove(entries []*entry) {
 		delete(s.byID, e.id)
 		s.bytes -= int64(len(e.raw))
 		touched[s.tree.remove(e)] = true
-		functions[e.function()] = true
+		functions[e.functionName()] = true
 		if w, ok := e.body.(*record.Web); ok {
 			web[perigee.WebName{Item: w.Item, Name: w.Name}] = true
 		}
@@ -183,24 +184,24 @@ func (s *recordSet) remove(entries []*entry) {
 	}
 	s.regions = dropFrom(s.regions, gone)
 	for name := range functions {
-		for _, lists := range []map[string][]*entry{s.revisions, s.pointers, s.secrets} {
+		for _, lists := range []map[string][]*recordEntry{s.revisions, s.pointers, s.secrets} {
 			dropFromMap(lists, name, gone)
 		}
 	}
 	for name := range web {
-		dropFromMap(s.web, name, gone)
+		dropFromMap(s.tlsRecords, name, gone)
 	}
 	for name := range purges {
 		dropFromMap(s.purges, name, gone)
 	}
 	for name := range homes {
-		dropFromMap(s.homes, name, gone)
+		dropFromMap(s.primaryClaims, name, gone)
 	}
 	s.tree.rehash(touched)
 }
 
 // dropFrom returns a copy of list that omits the entries in gone.
-func dropFrom(list []*entry, gone map[*entry]bool) (rest []*entry) {
+func dropFrom(list []*recordEntry, gone map[*recordEntry]bool) (rest []*recordEntry) {
 	for _, e := range list {
 		if !gone[e] {
 			rest = append(rest, e)
@@ -209,7 +210,7 @@ func dropFrom(list []*entry, gone map[*entry]bool) (rest []*entry) {
 	return rest
 }
 
-func dropFromMap[K comparable](lists map[K][]*entry, key K, gone map[*entry]bool) {
+func dropFromMap[K comparable](lists map[K][]*recordEntry, key K, gone map[*recordEntry]bool) {
 	rest := dropFrom(lists[key], gone)
 	if lists[key] = rest; rest == nil {
 		delete(lists, key)
@@ -217,8 +218,8 @@ func dropFromMap[K comparable](lists map[K][]*entry, key K, gone map[*entry]bool
 }
 
 // insertSorted inserts e into a sorted list. Most records arrive in timestamp order and are appended. Modifying the
-// list in place is safe, because readers see only the copies that reduce makes.
-func insertSorted(list []*entry, e *entry) []*entry {
+// list in place is safe, because readers see only the copies that reduceRecords makes.
+func insertSorted(list []*recordEntry, e *recordEntry) []*recordEntry {
 	if n := len(list); n == 0 || compareEntries(list[n-1], e) < 0 {
 		return append(list, e)
 	}

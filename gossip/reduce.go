@@ -10,112 +10,112 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// maxHistory limits the revisions listed per function in the View, and the past revisions kept for inspection and
-// rollback. At this limit a function's records take about 40 KiB.
-const maxHistory = 20
+// maxRevisionHistory limits the revisions listed per function in the View, and the past revisions kept for inspection
+// and rollback. At this limit a function's records take about 40 KiB.
+const maxRevisionHistory = 20
 
 // reducedState is the state computed from a record set. It is immutable, and readers obtain it with one atomic load.
 type reducedState struct {
-	desired  *perigee.Desired
-	auth     *authority
-	lineages map[string]*lineage // by function, removed ones included
-	obsolete []*entry            // entries to garbage-collect, excluding those of reused lineages
+	desired   *perigee.Desired
+	auth      *authState
+	functions map[string]*functionState // by function, removed ones included
+	obsolete  []*recordEntry            // entries to garbage-collect, excluding those of functions whose state was reused
 }
 
-// lineage is the state computed from one function's records.
-type lineage struct {
-	revisions map[perigee.Digest]*entry // effective revisions
-	named     map[perigee.RevisionID]perigee.Digest
-	history   *history
-	secrets   map[string]*perigee.Secret
-	fn        *perigee.Function // nil if removed or never deployed; Contested is not filled in
-	obsolete  []*entry          // entries to garbage-collect, excluded from the fields above
+// functionState is the state computed from one function's records.
+type functionState struct {
+	revisions          map[perigee.Digest]*recordEntry // effective revisions
+	digestByRevisionID map[perigee.RevisionID]perigee.Digest
+	history            *deployHistory
+	secrets            map[string]*perigee.Secret
+	fn                 *perigee.Function // nil if removed or never deployed; Contested is not filled in
+	obsolete           []*recordEntry    // entries to garbage-collect, excluded from the fields above
 }
 
-// reduce computes the desired state from a record set. The result does not depend on the order in which records
-// arrived. If old has the same authority, the lineages of untouched functions are reused.
-func reduce(s *recordSet, auth *authority, old *reducedState, touched map[string]bool) *reducedState {
-	f := &reducedState{auth: auth, lineages: make(map[string]*lineage, len(s.pointers))}
+// reduceRecords computes the desired state from a record set. The result does not depend on the order in which records
+// arrived. If old has the same authorization state, the states of untouched functions are reused.
+func reduceRecords(s *recordSet, auth *authState, old *reducedState, touched map[string]bool) *reducedState {
+	f := &reducedState{auth: auth, functions: make(map[string]*functionState, len(s.pointers))}
 	if old != nil && old.auth == auth {
-		maps.Copy(f.lineages, old.lineages)
+		maps.Copy(f.functions, old.functions)
 		for name := range touched {
-			delete(f.lineages, name)
+			delete(f.functions, name)
 		}
 	}
 	var names []string
-	for _, lists := range []map[string][]*entry{s.revisions, s.pointers, s.secrets} {
+	for _, lists := range []map[string][]*recordEntry{s.revisions, s.pointers, s.secrets} {
 		for name := range lists {
-			if _, has := f.lineages[name]; !has {
-				f.lineages[name], names = nil, append(names, name)
+			if _, has := f.functions[name]; !has {
+				f.functions[name], names = nil, append(names, name)
 			}
 		}
 	}
-	fresh := make([]*lineage, len(names))
-	parallel(len(names), func(i int) { fresh[i] = newLineage(names[i], s, auth) })
+	fresh := make([]*functionState, len(names))
+	parallelFor(len(names), func(i int) { fresh[i] = newFunctionState(names[i], s, auth) })
 	for i, l := range fresh {
-		f.lineages[names[i]] = l
+		f.functions[names[i]] = l
 		f.obsolete = append(f.obsolete, l.obsolete...)
 	}
-	f.obsolete = append(f.obsolete, obsoleteShared(s, auth)...)
-	functions := resolveRouteConflicts(f.lineages, auth.genesis.Domain)
-	web, purges := s.web, s.purges
+	f.obsolete = append(f.obsolete, obsoleteSharedRecords(s, auth)...)
+	functions := resolveRouteConflicts(f.functions, auth.genesis.Domain)
+	web, purges := s.tlsRecords, s.purges
 	if s.collectOrphans {
-		ended := orphanedShared(s, s, f.lineages, functions, auth.genesis.Domain)
+		ended := orphanedSharedRecords(s, s, f.functions, functions, auth.genesis.Domain)
 		web, purges = withoutEntries(web, ended), withoutEntries(purges, ended)
 		f.obsolete = append(f.obsolete, ended...)
 	}
 	f.desired = perigee.NewDesired(perigee.Desired{
 		Cluster: auth.genesis.Cluster, Domain: auth.genesis.Domain, Functions: functions,
-		Regions: reduceRegions(s.regions, auth), Revoked: auth.revokedNodes(), Web: reduceWeb(web, auth), Purges: reducePurges(purges, s.maxPurges, auth), Secrets: secretsOf(f.lineages),
-		Homes: reduceHomes(s.homes, auth), Digest: s.tree.root,
+		Regions: reduceRegions(s.regions, auth), Revoked: auth.revokedNodes(), Web: reduceTLSRecords(web, auth), Purges: reducePurges(purges, s.maxPurges, auth), Secrets: secretsByFunction(f.functions),
+		Homes: reducePrimaryClaims(s.primaryClaims, auth), Digest: s.tree.root,
 	})
 	return f
 }
 
-// newLineage computes one function's state and identifies its obsolete records.
-func newLineage(name string, s *recordSet, auth *authority) *lineage {
+// newFunctionState computes one function's state and identifies its obsolete records.
+func newFunctionState(name string, s *recordSet, auth *authState) *functionState {
 	revisions, pointers, secrets := s.revisions[name], s.pointers[name], s.secrets[name]
 	if len(pointers) == 1 && len(revisions)+len(secrets) == 0 { // fast path: in an old cluster, most names have only a removal
-		if e := pointers[0]; e.body.(*record.Pointer).Revision.IsZero() && (validator{auth: auth}).validate(e) == nil {
-			return &lineage{history: &history{heads: []*entry{e}}}
+		if e := pointers[0]; e.body.(*record.Pointer).Revision.IsZero() && (recordValidator{auth: auth}).validate(e) == nil {
+			return &functionState{history: &deployHistory{heads: []*recordEntry{e}}}
 		}
 	}
 	outlived := obsoleteSecrets(secrets, auth)
-	l := reduceLineage(name, revisions, pointers, secrets, auth)
-	if gone := l.history.obsoleteRecords(s.history, revisions, l.revisions); len(gone) > 0 {
+	l := reduceFunction(name, revisions, pointers, secrets, auth)
+	if gone := l.history.obsoleteRecords(s.maxRevisions, revisions, l.revisions); len(gone) > 0 {
 		outlived = append(outlived, gone...)
-		l = reduceLineage(name, without(revisions, gone), without(pointers, gone), secrets, auth)
+		l = reduceFunction(name, excludeEntries(revisions, gone), excludeEntries(pointers, gone), secrets, auth)
 	}
 	if s.collectOrphans {
-		if ended := l.beforeRemoval(secrets); len(ended) > 0 {
+		if ended := l.entriesBeforeRemoval(secrets); len(ended) > 0 {
 			outlived = append(outlived, ended...)
-			l.secrets = reduceSecrets(without(secrets, ended), auth)
+			l.secrets = reduceSecrets(excludeEntries(secrets, ended), auth)
 		}
 	}
 	l.obsolete = outlived
 	return l
 }
 
-func reduceLineage(name string, revisions, pointers, secrets []*entry, auth *authority) *lineage {
-	l := &lineage{
-		revisions: map[perigee.Digest]*entry{}, named: map[perigee.RevisionID]perigee.Digest{}, secrets: reduceSecrets(secrets, auth),
+func reduceFunction(name string, revisions, pointers, secrets []*recordEntry, auth *authState) *functionState {
+	l := &functionState{
+		revisions: map[perigee.Digest]*recordEntry{}, digestByRevisionID: map[perigee.RevisionID]perigee.Digest{}, secrets: reduceSecrets(secrets, auth),
 	}
-	judge := validator{auth: auth, revision: func(_ string, id perigee.Digest) *entry { return l.revisions[id] }}
+	judge := recordValidator{auth: auth, revision: func(_ string, id perigee.Digest) *recordEntry { return l.revisions[id] }}
 	for _, e := range revisions {
 		if judge.validate(e) != nil {
 			continue
 		}
 		l.revisions[e.id] = e
 		// Short IDs collide with probability 2^-48; the older revision keeps the ID.
-		if _, taken := l.named[e.revision.ID]; !taken {
-			l.named[e.revision.ID] = e.id
+		if _, taken := l.digestByRevisionID[e.revision.ID]; !taken {
+			l.digestByRevisionID[e.revision.ID] = e.id
 		}
 	}
-	l.history = newHistory(pointers, revisions, func(h *history, e *entry) bool {
-		judge.pointer = func(_ string, id perigee.Digest) *entry { return h.pointer(id) }
+	l.history = newDeployHistory(pointers, revisions, func(h *deployHistory, e *recordEntry) bool {
+		judge.pointer = func(_ string, id perigee.Digest) *recordEntry { return h.effectivePointer(id) }
 		return judge.validate(e) == nil
-	}, auth.placesOnly)
-	win := l.history.winner()
+	}, auth.isPlacementOnly)
+	win := l.history.winningHead()
 	if win == nil {
 		return l
 	}
@@ -139,10 +139,10 @@ func reduceLineage(name string, revisions, pointers, secrets []*entry, auth *aut
 }
 
 // reduceSecrets returns the latest value of each secret, or nil if there are none.
-func reduceSecrets(list []*entry, auth *authority) map[string]*perigee.Secret {
+func reduceSecrets(list []*recordEntry, auth *authState) map[string]*perigee.Secret {
 	var out map[string]*perigee.Secret
 	for _, e := range list {
-		if auth.allows(e) != nil {
+		if auth.checkAuthorized(e) != nil {
 			continue
 		}
 		if out == nil {
@@ -158,7 +158,7 @@ func reduceSecrets(list []*entry, auth *authority) map[string]*perigee.Secret {
 	return out
 }
 
-func secretsOf(lineages map[string]*lineage) map[string]map[string]*perigee.Secret {
+func secretsByFunction(lineages map[string]*functionState) map[string]map[string]*perigee.Secret {
 	out := map[string]map[string]*perigee.Secret{}
 	for name, l := range lineages {
 		if len(l.secrets) > 0 {
@@ -168,20 +168,20 @@ func secretsOf(lineages map[string]*lineage) map[string]map[string]*perigee.Secr
 	return out
 }
 
-// maxServed is the number of previously live revisions that replicas retain.
-const maxServed = 2
+// maxRetainedRevisions is the number of previously live revisions that replicas retain.
+const maxRetainedRevisions = 2
 
 // retainedRevisions returns the revisions that replicas keep besides the live one: its predecessors since the last
 // removal, newest first, and the revisions of conflicting deploys.
-func (l *lineage) retainedRevisions(live *entry) (out []*perigee.Revision) {
-	add := func(pointer *entry) {
+func (l *functionState) retainedRevisions(live *recordEntry) (out []*perigee.Revision) {
+	add := func(pointer *recordEntry) {
 		rev := l.revisions[pointer.body.(*record.Pointer).Revision]
 		if rev != nil && rev != live && !slices.Contains(out, rev.revision) {
 			out = append(out, rev.revision)
 		}
 	}
-	for _, e := range l.history.replacedBy(l.history.winner()) {
-		if len(out) == maxServed || e.body.(*record.Pointer).Revision.IsZero() {
+	for _, e := range l.history.effectiveAncestors(l.history.winningHead()) {
+		if len(out) == maxRetainedRevisions || e.body.(*record.Pointer).Revision.IsZero() {
 			break
 		}
 		add(e)
@@ -192,16 +192,16 @@ func (l *lineage) retainedRevisions(live *entry) (out []*perigee.Revision) {
 	return out
 }
 
-// recentRevisions returns up to maxHistory revision IDs, newest first, always including the live one.
-func (l *lineage) recentRevisions(revisions []*entry, live perigee.RevisionID) []perigee.RevisionID {
-	out := make([]perigee.RevisionID, 0, min(len(revisions), maxHistory))
+// recentRevisions returns up to maxRevisionHistory revision IDs, newest first, always including the live one.
+func (l *functionState) recentRevisions(revisions []*recordEntry, live perigee.RevisionID) []perigee.RevisionID {
+	out := make([]perigee.RevisionID, 0, min(len(revisions), maxRevisionHistory))
 	for _, e := range slices.Backward(revisions) {
 		if l.revisions[e.id] == nil {
 			continue
 		}
-		if len(out) == maxHistory {
+		if len(out) == maxRevisionHistory {
 			if !slices.Contains(out, live) {
-				out[maxHistory-1] = live
+				out[maxRevisionHistory-1] = live
 			}
 			break
 		}
@@ -212,7 +212,7 @@ func (l *lineage) recentRevisions(revisions []*entry, live perigee.RevisionID) [
 
 // resolveRouteConflicts returns the live functions. A route claimed by several functions goes to the oldest claim and
 // is marked as contested on the others.
-func resolveRouteConflicts(lineages map[string]*lineage, domain string) map[string]*perigee.Function {
+func resolveRouteConflicts(lineages map[string]*functionState, domain string) map[string]*perigee.Function {
 	functions := map[string]*perigee.Function{}
 	wanted := map[perigee.Route][]string{}
 	for name, l := range lineages {
@@ -230,10 +230,10 @@ func resolveRouteConflicts(lineages map[string]*lineage, domain string) map[stri
 		if len(names) < 2 {
 			continue
 		}
-		owner := oldestClaim(lineages, names, route, domain)
+		owner := oldestRouteClaimant(lineages, names, route, domain)
 		for _, name := range names {
 			if name != owner {
-				fn := *functions[name] // copy, because the lineage is immutable
+				fn := *functions[name] // copy, because the functionState is immutable
 				fn.Contested = append(slices.Clone(fn.Contested), perigee.ContestedRoute{Route: route, Owner: owner})
 				slices.SortFunc(fn.Contested, func(a, b perigee.ContestedRoute) int {
 					return cmp.Or(cmp.Compare(a.Route.Host, b.Route.Host), cmp.Compare(a.Route.Path, b.Route.Path))
@@ -245,11 +245,11 @@ func resolveRouteConflicts(lineages map[string]*lineage, domain string) map[stri
 	return functions
 }
 
-func oldestClaim(lineages map[string]*lineage, names []string, route perigee.Route, domain string) (owner string) {
-	var since stamp
+func oldestRouteClaimant(lineages map[string]*functionState, names []string, route perigee.Route, domain string) (owner string) {
+	var since recordOrder
 	for _, name := range names {
 		l := lineages[name]
-		at := l.history.claimedSince(func(id perigee.Digest) bool {
+		at := l.history.routeClaimStart(func(id perigee.Digest) bool {
 			rev := l.revisions[id]
 			return rev != nil && slices.Contains(rev.revision.Manifest.FullRoutes(domain), route)
 		})
@@ -261,10 +261,10 @@ func oldestClaim(lineages map[string]*lineage, names []string, route perigee.Rou
 }
 
 // reduceRegions applies region records to the built-in catalogue. The latest record for each code wins.
-func reduceRegions(list []*entry, auth *authority) *perigee.Regions {
+func reduceRegions(list []*recordEntry, auth *authState) *perigee.Regions {
 	var infos []perigee.RegionInfo
 	for _, e := range list {
-		if auth.allows(e) == nil {
+		if auth.checkAuthorized(e) == nil {
 			infos = append(infos, e.body.(*record.Region).Info)
 		}
 	}
@@ -275,11 +275,11 @@ func reduceRegions(list []*entry, auth *authority) *perigee.Regions {
 }
 
 // reducePurges returns the effective cache purges by function.
-func reducePurges(all map[string][]*entry, lately int, auth *authority) map[string][]*perigee.Purge {
+func reducePurges(all map[string][]*recordEntry, lately int, auth *authState) map[string][]*perigee.Purge {
 	out := map[string][]*perigee.Purge{}
 	for function, list := range all {
-		for _, e := range without(list, obsoletePurges(list, lately, auth)) {
-			if auth.allows(e) == nil {
+		for _, e := range excludeEntries(list, obsoletePurges(list, lately, auth)) {
+			if auth.checkAuthorized(e) == nil {
 				out[function] = append(out[function], &perigee.Purge{
 					PurgeMatch: e.body.(*record.Purge).PurgeMatch, ID: e.id, Author: e.rec.Key, Created: e.rec.HLC.Time().UTC(),
 				})
@@ -289,15 +289,15 @@ func reducePurges(all map[string][]*entry, lately int, auth *authority) map[stri
 	return out
 }
 
-// reduceHomes returns each node's latest claim to be the primary for a function's storage. Claims are sorted by
+// reducePrimaryClaims returns each node's latest claim to be the primary for a function's storage. Claims are sorted by
 // descending number, then by node name. Timestamps cannot break ties, because they change when a primary announces its
 // standby.
-func reduceHomes(all map[string][]*entry, auth *authority) map[string][]*perigee.Home {
+func reducePrimaryClaims(all map[string][]*recordEntry, auth *authState) map[string][]*perigee.Home {
 	out := make(map[string][]*perigee.Home, len(all))
 	for function, list := range all {
 		said := map[perigee.NodeID]bool{}
 		for _, e := range slices.Backward(list) {
-			if said[e.signer.ID] || auth.allows(e) != nil {
+			if said[e.signer.ID] || auth.checkAuthorized(e) != nil {
 				continue
 			}
 			said[e.signer.ID] = true
@@ -311,12 +311,12 @@ func reduceHomes(all map[string][]*entry, auth *authority) map[string][]*perigee
 	return out
 }
 
-// reduceWeb returns the latest effective version of each shared TLS item.
-func reduceWeb(all map[perigee.WebName][]*entry, auth *authority) map[perigee.WebName]*perigee.WebEntry {
+// reduceTLSRecords returns the latest effective version of each shared TLS item.
+func reduceTLSRecords(all map[perigee.WebName][]*recordEntry, auth *authState) map[perigee.WebName]*perigee.WebEntry {
 	out := make(map[perigee.WebName]*perigee.WebEntry, len(all))
 	for name, list := range all {
 		for _, e := range slices.Backward(list) {
-			if auth.allows(e) != nil {
+			if auth.checkAuthorized(e) != nil {
 				continue
 			}
 			w := e.body.(*record.Web)
@@ -331,24 +331,24 @@ func reduceWeb(all map[perigee.WebName][]*entry, auth *authority) map[perigee.We
 }
 
 // revision returns a function's revision record, or nil if it is missing or ineffective.
-func (f *reducedState) revision(function string, id perigee.Digest) *entry {
-	if l := f.lineages[function]; l != nil {
+func (f *reducedState) revision(function string, id perigee.Digest) *recordEntry {
+	if l := f.functions[function]; l != nil {
 		return l.revisions[id]
 	}
 	return nil
 }
 
 // pointer returns a function's pointer record, or nil if it is missing or ineffective.
-func (f *reducedState) pointer(function string, id perigee.Digest) *entry {
-	if l := f.lineages[function]; l != nil {
-		return l.history.pointer(id)
+func (f *reducedState) pointer(function string, id perigee.Digest) *recordEntry {
+	if l := f.functions[function]; l != nil {
+		return l.history.effectivePointer(id)
 	}
 	return nil
 }
 
 // heads returns the IDs of the function's pointers that have not been replaced.
 func (f *reducedState) heads(function string) (ids []perigee.Digest) {
-	if l := f.lineages[function]; l != nil {
+	if l := f.functions[function]; l != nil {
 		for _, e := range l.history.heads {
 			ids = append(ids, e.id)
 		}
@@ -356,38 +356,38 @@ func (f *reducedState) heads(function string) (ids []perigee.Digest) {
 	return ids
 }
 
-// past returns the ancestor IDs for a new pointer that replaces the function's heads.
-func (f *reducedState) past(function string) []perigee.Digest {
-	if l := f.lineages[function]; l != nil {
-		return l.history.past()
+// ancestorIDs returns the ancestor IDs for a new pointer that replaces the function's heads.
+func (f *reducedState) ancestorIDs(function string) []perigee.Digest {
+	if l := f.functions[function]; l != nil {
+		return l.history.ancestorIDs()
 	}
 	return nil
 }
 
-// validator decides whether records are effective, given the permissions and the effective revisions and pointers. Its
-// lookup functions return nil for missing or ineffective records.
-type validator struct {
-	auth     *authority
-	revision func(function string, id perigee.Digest) *entry
-	pointer  func(function string, id perigee.Digest) *entry
+// recordValidator decides whether records are effective, given the permissions and the effective revisions and
+// pointers. Its lookup functions return nil for missing or ineffective records.
+type recordValidator struct {
+	auth     *authState
+	revision func(function string, id perigee.Digest) *recordEntry
+	pointer  func(function string, id perigee.Digest) *recordEntry
 }
 
 // validate returns the reason an admitted record is ineffective, or nil.
-func (j validator) validate(e *entry) *RefusedError {
+func (j recordValidator) validate(e *recordEntry) *RefusedError {
 	if e.isAuthRecord() {
-		return j.auth.verdicts[e.id]
+		return j.auth.rejections[e.id]
 	}
-	if err := j.auth.allows(e); err != nil {
+	if err := j.auth.checkAuthorized(e); err != nil {
 		return err
 	}
 	switch body := e.body.(type) {
 	case *record.Revision:
-		if e.broken != nil {
-			return refuse(RuleManifest, "the manifest of %s breaks a rule", body.Manifest.Name).withCause(e.broken)
+		if e.validationErr != nil {
+			return newRefusedError(RuleManifest, "invalid manifest for function %s", body.Manifest.Name).withCause(e.validationErr)
 		}
 	case *record.Pointer:
-		if e.broken != nil {
-			return refuse(RuleManifest, "the placement for %s breaks a rule", body.Function).withCause(e.broken)
+		if e.validationErr != nil {
+			return newRefusedError(RuleManifest, "invalid placement for function %s", body.Function).withCause(e.validationErr)
 		}
 		return j.validatePointer(e, body)
 	}
@@ -396,41 +396,41 @@ func (j validator) validate(e *entry) *RefusedError {
 
 // validatePointer checks that the revision is effective, belongs to the function and is within the scope of the
 // pointer's author.
-func (j validator) validatePointer(e *entry, p *record.Pointer) *RefusedError {
+func (j recordValidator) validatePointer(e *recordEntry, p *record.Pointer) *RefusedError {
 	if p.Revision.IsZero() {
 		return nil
 	}
 	rev := j.revision(p.Function, p.Revision)
 	if rev == nil {
-		return refuse(RuleReference, "%s is not known here as a revision of function %s: submit the revision before or with its pointer", p.Revision, p.Function)
+		return newRefusedError(RuleReference, "%s is not known here as a revision of function %s: submit the revision before or with its pointer", p.Revision, p.Function)
 	}
 	m := rev.body.(*record.Revision).Manifest
 	if p.Placement != nil {
 		m.Placement = *p.Placement
 	}
-	return j.auth.allowsLive(e, &m, func() *RefusedError { return j.checkPlacementOnly(e, p) })
+	return j.auth.checkMayDeploy(e, &m, func() *RefusedError { return j.checkPlacementOnly(e, p) })
 }
 
 // checkPlacementOnly checks that a pointer changes only the placement. It must have parents, all with the same revision
 // and rollout mode. Its Past may list only IDs that those parents list; otherwise it could cancel deploys that are
 // still replicating.
-func (j validator) checkPlacementOnly(e *entry, p *record.Pointer) *RefusedError {
+func (j recordValidator) checkPlacementOnly(e *recordEntry, p *record.Pointer) *RefusedError {
 	var past []perigee.Digest
 	for _, id := range e.rec.Parents {
 		was := j.pointer(p.Function, id)
 		if was == nil {
-			return refuse(RuleReference, "the deployment that this change replaces has not reached this node: try again in a moment")
+			return newRefusedError(RuleReference, "the deployment that this change replaces has not reached this node: try again in a moment")
 		}
 		if old := was.body.(*record.Pointer); old.Revision != p.Revision || old.Rollout != p.Rollout {
-			return refuse(RuleScope, "key %s may change where %s runs, and not its code: ask an operator for a wider token", e.rec.Key, p.Function)
+			return newRefusedError(RuleScope, "key %s may change where %s runs, and not its code: ask an operator for a wider token", e.rec.Key, p.Function)
 		}
 		past = append(past, replacedIDs(was)...)
 	}
 	if slices.ContainsFunc(p.Past, func(id perigee.Digest) bool { return !slices.Contains(past, id) }) {
-		return refuse(RuleScope, "key %s may only replace the deployment of %s whose placement it changes: ask an operator for a wider token", e.rec.Key, p.Function)
+		return newRefusedError(RuleScope, "key %s may only replace the deployment of %s whose placement it changes: ask an operator for a wider token", e.rec.Key, p.Function)
 	}
 	if len(e.rec.Parents) == 0 {
-		return refuse(RuleScope, "key %s may change where %s runs, but cannot deploy it: ask an operator for a wider token", e.rec.Key, p.Function)
+		return newRefusedError(RuleScope, "key %s may change where %s runs, but cannot deploy it: ask an operator for a wider token", e.rec.Key, p.Function)
 	}
 	return nil
 }

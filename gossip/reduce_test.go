@@ -112,7 +112,7 @@ func TestStepByStep(t *testing.T) {
 			if _, _, err := g.take([][]byte{raw}); err != nil {
 				t.Fatal(err)
 			}
-			whole := reduce(g.core.set, newAuthority(g.Genesis(), g.core.set.authRecords, nil), nil, nil)
+			whole := reduceRecords(g.core.records, newAuthState(g.Genesis(), g.core.records.authRecords, nil), nil, nil)
 			if got, want := describe(g.View().Desired), describe(whole.desired); got != want {
 				t.Fatalf("seed %d: step by step\n%s\nat once\n%s", seed, got, want)
 			}
@@ -357,7 +357,7 @@ func TestHistory(t *testing.T) {
 	var raws [][]byte
 	var first []byte
 	var parents []perigee.Digest
-	for i := range maxHistory + 10 {
+	for i := range maxRevisionHistory + 10 {
 		rev, ptr := w.deploy("operator", manifest("f"), parents...)
 		raws = append(raws, rev, ptr)
 		parents = []perigee.Digest{record.ID(ptr)}
@@ -371,7 +371,7 @@ func TestHistory(t *testing.T) {
 	if fn.Live.ID != record.RevisionID(record.ID(first)) {
 		t.Fatalf("live is %s after the rollback, want the first", fn.Live.ID)
 	}
-	if len(fn.History) != maxHistory || !slices.Contains(fn.History, fn.Live.ID) {
+	if len(fn.History) != maxRevisionHistory || !slices.Contains(fn.History, fn.Live.ID) {
 		t.Errorf("history of %d, with the live one: %v", len(fn.History), slices.Contains(fn.History, fn.Live.ID))
 	}
 	if !fn.Live.Created.Equal(w.parsed(first)[0].rec.HLC.Time()) || fn.Live.Author != keyID("operator") {
@@ -467,7 +467,7 @@ func TestPlacementOfPointer(t *testing.T) {
 func TestTree(t *testing.T) {
 	w := newWorld(t)
 	entries := w.parsed(busy(w)...)
-	one, other := newSet(), newSet()
+	one, other := newRecordSet(), newRecordSet()
 	one.add(entries...)
 	for _, e := range slices.Backward(entries) {
 		other.add(e)
@@ -476,26 +476,26 @@ func TestTree(t *testing.T) {
 	if one.tree.root != other.tree.root || one.bytes != other.bytes {
 		t.Error("the tree depends on the order")
 	}
-	less := newSet()
+	less := newRecordSet()
 	less.add(entries[1:]...)
 	if less.tree.root == one.tree.root {
 		t.Error("the root does not notice a missing record")
 	}
 	for _, e := range entries {
-		if b := bucketOf(e); e.isAuthRecord() != (b == 0) || b >= buckets {
+		if b := bucketOf(e); e.isAuthRecord() != (b == 0) || b >= merkleBucketCount {
 			t.Errorf("a %s record is in bucket %d: those that govern have the first to themselves", e.rec.Kind, b)
 		}
 	}
 	differ := 0
-	for b := range one.tree.sums {
-		if one.tree.sums[b] != less.tree.sums[b] {
+	for b := range one.tree.bucketDigests {
+		if one.tree.bucketDigests[b] != less.tree.bucketDigests[b] {
 			differ++
 		}
 	}
 	if differ != 1 {
 		t.Errorf("one missing record changes %d buckets, want 1", differ)
 	}
-	if newSet().tree.root == (perigee.Digest{}) {
+	if newRecordSet().tree.root == (perigee.Digest{}) {
 		t.Error("the empty tree has no digest")
 	}
 }
@@ -503,9 +503,9 @@ func TestTree(t *testing.T) {
 // BenchmarkReduce folds a large cluster: 10,000 functions of three revisions.
 func BenchmarkReduce(b *testing.B) {
 	w := newWorld(&testing.T{})
-	s := newSet()
+	s := newRecordSet()
 	s.add(w.geneses()...)
-	auth := newAuthority(w.parser().currentEpoch().Genesis, s.authRecords, nil)
+	auth := newAuthState(w.parser().currentEpoch().Genesis, s.authRecords, nil)
 	for i := range 10_000 {
 		var parents []perigee.Digest
 		for range 3 {
@@ -520,14 +520,14 @@ func BenchmarkReduce(b *testing.B) {
 	b.Run("everything", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			reduce(s, auth, nil, nil)
+			reduceRecords(s, auth, nil, nil)
 		}
 	})
 	b.Run("one deploy", func(b *testing.B) {
 		b.ReportAllocs()
-		old := reduce(s, auth, nil, nil)
+		old := reduceRecords(s, auth, nil, nil)
 		for b.Loop() {
-			reduce(s, auth, old, map[string]bool{"f7": true})
+			reduceRecords(s, auth, old, map[string]bool{"f7": true})
 		}
 	})
 }

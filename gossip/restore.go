@@ -23,10 +23,10 @@ func (g *Gossip) Records() [][]byte {
 
 // Past is the cluster metadata loaded from a backup. It is not safe for concurrent use.
 type Past struct {
-	core    *Core
-	check   func(*perigee.Manifest) error
-	records [][]byte
-	until   record.HLC
+	core            *Core
+	checkManifest   func(*perigee.Manifest) error
+	records         [][]byte
+	latestTimestamp record.HLC
 }
 
 // OpenPast verifies the records of a backup, as returned by Records, against the genesis record of their epoch. It
@@ -36,15 +36,15 @@ func OpenPast(genesis []byte, records [][]byte, check func(*perigee.Manifest) er
 	if err != nil {
 		return nil, err
 	}
-	p := &Past{core: core, check: check, records: records}
+	p := &Past{core: core, checkManifest: check, records: records}
 	for _, raw := range records {
 		if !core.Holds(record.ID(raw)) {
 			return nil, fmt.Errorf("record %s is not valid for this cluster: it was forged, or written by a later release", record.ID(raw))
 		}
 	}
-	for _, e := range core.set.byID {
-		if e.rec.Kind == record.KindGenesis || ahead(e.rec.HLC, time.Now()) <= maxFuture {
-			p.until = max(p.until, e.rec.HLC)
+	for _, e := range core.records.byID {
+		if e.rec.Kind == record.KindGenesis || durationAhead(e.rec.HLC, time.Now()) <= maxReplicatedClockSkew {
+			p.latestTimestamp = max(p.latestTimestamp, e.rec.HLC)
 		}
 	}
 	return p, nil
@@ -73,11 +73,11 @@ func coreFromRecords(genesis []byte, records [][]byte, check func(*perigee.Manif
 func (p *Past) Desired() *perigee.Desired { return p.core.state.desired }
 
 // Person returns a user key's permissions at the time of the backup.
-func (p *Past) Person(id perigee.KeyID) (Person, bool) { return p.core.state.auth.person(id) }
+func (p *Past) Person(id perigee.KeyID) (Person, bool) { return p.core.state.auth.userPermissions(id) }
 
 // Until returns the timestamp of the newest record that a restore keeps. Records more than a week in the future are
 // excluded, because other nodes would not accept them.
-func (p *Past) Until() record.HLC { return p.until }
+func (p *Past) Until() record.HLC { return p.latestTimestamp }
 
 // RollBack makes an earlier revision of a function live in the new epoch started by genesis, and keeps the function's
 // current placement. It takes effect in Continue.
@@ -86,11 +86,11 @@ func (p *Past) RollBack(genesis []byte, operator ed25519.PrivateKey, function st
 	if err != nil {
 		return err
 	}
-	fn, l := p.Desired().Functions[function], p.core.state.lineages[function]
-	if fn == nil || l == nil || l.named[to].IsZero() {
+	fn, l := p.Desired().Functions[function], p.core.state.functions[function]
+	if fn == nil || l == nil || l.digestByRevisionID[to].IsZero() {
 		return fmt.Errorf("the backup has no revision %s of %s", to, function)
 	}
-	ptr := &record.Pointer{Function: function, Revision: l.named[to], Past: p.core.Past(function)}
+	ptr := &record.Pointer{Function: function, Revision: l.digestByRevisionID[to], Past: p.core.Past(function)}
 	if !reflect.DeepEqual(fn.Policy(), &l.revisions[ptr.Revision].revision.Manifest.Placement) {
 		ptr.Placement = fn.Policy()
 	}
@@ -105,11 +105,11 @@ func (p *Past) RollBack(genesis []byte, operator ed25519.PrivateKey, function st
 // Continue writes the records that remain valid in the new epoch started by genesis to dir, and returns the resulting
 // desired state. dir and key must belong to a node that has never run.
 func (p *Past) Continue(genesis []byte, fsys vfs.FS, dir string, key ed25519.PrivateKey) (*perigee.Desired, error) {
-	core, _, err := coreFromRecords(genesis, p.records, p.check)
+	core, _, err := coreFromRecords(genesis, p.records, p.checkManifest)
 	if err != nil {
 		return nil, err
 	}
-	if last := core.parser.currentEpoch().Genesis; last.Before == nil || last.Until != p.until {
+	if last := core.parser.currentEpoch().Genesis; last.Before == nil || last.Until != p.latestTimestamp {
 		return nil, errors.New("the genesis does not follow the backup's epoch")
 	}
 	l, _, err := openLog(fsys, dir, snapshotMACKey(key), func() (verified, others [][]byte) { return core.verifiedRecords(), nil })

@@ -14,7 +14,7 @@ import (
 // accepts its records only from peers.
 
 // nodeRevoked reports whether a node was revoked, by name or by key.
-func (a *authority) nodeRevoked(id perigee.NodeID, key ed25519.PublicKey) bool {
+func (a *authState) nodeRevoked(id perigee.NodeID, key ed25519.PublicKey) bool {
 	if _, ok := a.nodeRevokedAt[id]; ok {
 		return true
 	}
@@ -25,16 +25,16 @@ func (a *authority) nodeRevoked(id perigee.NodeID, key ed25519.PublicKey) bool {
 // isMember reports whether a node joined through an effective redemption or, like the founding node, signed one. A
 // certificate is not enough, because a removed signer can still issue certificates. Until the first redemption is
 // known, every node passes: either the founder is alone or this node has not synchronized yet.
-func (a *authority) isMember(id perigee.NodeID, key ed25519.PublicKey) bool {
-	return len(a.nodes) == 0 || key == nil || key.Equal(a.nodes[id])
+func (a *authState) isMember(id perigee.NodeID, key ed25519.PublicKey) bool {
+	return len(a.nodeKeys) == 0 || key == nil || key.Equal(a.nodeKeys[id])
 }
 
-func (a *authority) revokedNodes() map[perigee.NodeID]bool {
+func (a *authState) revokedNodes() map[perigee.NodeID]bool {
 	revoked := map[perigee.NodeID]bool{}
 	for id := range a.nodeRevokedAt {
 		revoked[id] = true
 	}
-	for id, key := range a.nodes {
+	for id, key := range a.nodeKeys {
 		if a.nodeRevoked(id, key) {
 			revoked[id] = true
 		}
@@ -44,57 +44,57 @@ func (a *authority) revokedNodes() map[perigee.NodeID]bool {
 
 // checkNotRevoked rejects a submission from a revoked key or node, and the redemption of a token whose creator was
 // revoked.
-func (a *authority) checkNotRevoked(e *entry) *RefusedError {
+func (a *authState) checkNotRevoked(e *recordEntry) *RefusedError {
 	if e.rec.Epoch != a.epoch { // node revocations of earlier epochs are no longer tracked
-		return refuse(RuleEpoch, "the record belongs to epoch %d, and the cluster was restored since: run the command again, or log in again", e.rec.Epoch)
+		return newRefusedError(RuleEpoch, "the record belongs to epoch %d, and the cluster was restored since: run the command again, or log in again", e.rec.Epoch)
 	}
 	switch {
 	case e.signerKey == nil:
 	case a.nodeRevoked(e.signer.ID, e.signerKey):
-		return refuse(RuleRevoked, "node %s was revoked and can no longer write records", e.signer.ID)
+		return newRefusedError(RuleRevoked, "node %s was revoked and can no longer write records", e.signer.ID)
 	case !a.isMember(e.signer.ID, e.signerKey):
-		return refuse(RuleRight, "node %s has not joined the cluster with this key and cannot write records: join with a token", e.signer.ID)
+		return newRefusedError(RuleRight, "node %s has not joined the cluster with this key and cannot write records: join with a token", e.signer.ID)
 	}
 	key := e.rec.Key
 	if r, ok := e.body.(*record.Redeem); ok {
 		if t := a.tokenOf(r.Token); t != nil && t.entry != nil {
-			if key = t.entry.rec.Key; a.revoked(key) {
-				return refuse(RuleRevoked, "token %s was made by key %s, which was revoked since: ask an operator for a new one", r.Token, key)
+			if key = t.entry.rec.Key; a.keyRevoked(key) {
+				return newRefusedError(RuleRevoked, "token %s was made by key %s, which was revoked since: ask an operator for a new one", r.Token, key)
 			}
 			key = r.Token
 		}
 	}
-	if a.revoked(key) {
-		return refuse(RuleRevoked, "key %s was revoked at %s: log in with a new token", key, timeText(a.keyRevokedAt[key].hlc.Time()))
+	if a.keyRevoked(key) {
+		return newRefusedError(RuleRevoked, "key %s was revoked at %s: log in with a new token", key, formatTime(a.keyRevokedAt[key].hlc.Time()))
 	}
 	return nil
 }
 
-func (a *authority) revoked(key perigee.KeyID) bool {
+func (a *authState) keyRevoked(key perigee.KeyID) bool {
 	_, ok := a.keyRevokedAt[key]
 	return ok
 }
 
-// checkLockout rejects revocations that could leave the cluster without an operator. That covers the last operator key
-// and also self-revocation, because two operators could each revoke their own key on opposite sides of a partition.
-// Revoking another key is safe: if two operators revoke each other, the earlier record wins on all nodes.
-func checkLockout(auth *authority, e *entry) *RefusedError {
+// checkOperatorLockout rejects revocations that could leave the cluster without an operator. That covers the last
+// operator key and also self-revocation, because two operators could each revoke their own key on opposite sides of a
+// partition. Revoking another key is safe: if two operators revoke each other, the earlier record wins on all nodes.
+func checkOperatorLockout(auth *authState, e *recordEntry) *RefusedError {
 	r, ok := e.body.(*record.Revoke)
 	switch {
 	case !ok || r.Key == "":
 		return nil
 	case !slices.ContainsFunc(auth.operators(), func(key perigee.KeyID) bool { return key != r.Key }):
-		return refuse(RuleRight, "key %s is the last operator key, and without one nothing can be changed any more: create an operator token and redeem it first", r.Key)
+		return newRefusedError(RuleRight, "key %s is the last operator key, and without one nothing can be changed any more: create an operator token and redeem it first", r.Key)
 	case r.Key == e.rec.Key:
-		return refuse(RuleRight, "an operator key cannot revoke itself, because concurrent revocations could leave no operator: have another operator revoke %s, or log in with a new operator token and use that key", r.Key)
+		return newRefusedError(RuleRight, "an operator key cannot revoke itself, because concurrent revocations could leave no operator: have another operator revoke %s, or log in with a new operator token and use that key", r.Key)
 	}
 	return nil
 }
 
 // operators returns the IDs of the valid operator keys.
-func (a *authority) operators() (keys []perigee.KeyID) {
+func (a *authState) operators() (keys []perigee.KeyID) {
 	for id, grants := range a.grants {
-		if !a.revoked(id) && slices.ContainsFunc(grants, func(g grant) bool { return g.inForce && g.as == operator }) {
+		if !a.keyRevoked(id) && slices.ContainsFunc(grants, func(g permissionGrant) bool { return g.effective && g.role == roleOperator }) {
 			keys = append(keys, id)
 		}
 	}
@@ -109,8 +109,8 @@ func (g *Gossip) Operators() []perigee.KeyID { return g.reduced.Load().auth.oper
 // KeyEnded reports whether a user key has lost its permissions. It returns false for a key that is not known yet.
 func (g *Gossip) KeyEnded(key ed25519.PublicKey) bool {
 	auth, id := g.reduced.Load().auth, record.KeyIDOf(key)
-	_, has := auth.person(id)
-	return !has && (auth.revoked(id) || len(auth.grantsOf(id)) > 0)
+	_, has := auth.userPermissions(id)
+	return !has && (auth.keyRevoked(id) || len(auth.grantsOf(id)) > 0)
 }
 
 // Revocations returns signed proof that a node was revoked by name or by key, or nil if it was not. The revocation is
@@ -122,15 +122,15 @@ func (g *Gossip) Revocations(id perigee.NodeID, key ed25519.PublicKey) (records 
 		return nil
 	}
 	g.mu.Lock()
-	at := slices.IndexFunc(g.core.set.authRecords, func(e *entry) bool {
+	at := slices.IndexFunc(g.core.records.authRecords, func(e *recordEntry) bool {
 		r, ok := e.body.(*record.Revoke)
-		return ok && auth.verdicts[e.id] == nil && (r.Node == id || r.Key != "" && r.Key == record.KeyIDOf(key))
+		return ok && auth.rejections[e.id] == nil && (r.Node == id || r.Key != "" && r.Key == record.KeyIDOf(key))
 	})
 	if at < 0 { // the set changed after auth was loaded
 		g.mu.Unlock()
 		return nil
 	}
-	end := g.core.set.authRecords[at]
+	end := g.core.records.authRecords[at]
 	g.mu.Unlock()
 	for _, e := range append(auth.authorizationChain(end), end) {
 		records = append(records, e.raw)
@@ -140,12 +140,12 @@ func (g *Gossip) Revocations(id perigee.NodeID, key ed25519.PublicKey) (records 
 
 // authorizationChain returns the tokens and redemptions that made e's author an operator, oldest first. It is empty for
 // an operator named in a genesis record.
-func (a *authority) authorizationChain(e *entry) (list []*entry) {
+func (a *authState) authorizationChain(e *recordEntry) (list []*recordEntry) {
 	for {
 		var token *tokenEntry
 		for _, t := range a.tokens {
-			if r := t.redeemed; r != nil && t.token.Kind == record.TokenOperator && r.before(stampOf(e)) &&
-				record.KeyIDOf(r.body.(*record.Redeem).Public) == e.rec.Key && (token == nil || r.before(stampOf(token.redeemed))) {
+			if r := t.redemption; r != nil && t.token.Kind == record.TokenOperator && r.before(recordOrderOf(e)) &&
+				record.KeyIDOf(r.body.(*record.Redeem).Public) == e.rec.Key && (token == nil || r.before(recordOrderOf(token.redemption))) {
 				token = t
 			}
 		}
@@ -153,7 +153,7 @@ func (a *authority) authorizationChain(e *entry) (list []*entry) {
 			slices.Reverse(list)
 			return list
 		}
-		list = append(list, token.redeemed, token.entry)
+		list = append(list, token.redemption, token.entry)
 		e = token.entry
 	}
 }

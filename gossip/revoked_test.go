@@ -64,7 +64,7 @@ func TestEndedWritesNothing(t *testing.T) {
 	}
 	for _, tt := range tests {
 		for when, at := range map[string]record.HLC{
-			"before": before, "at the end": end, "after": end + 1, "soon": record.HLCAt(time.Now().Add(maxAhead / 2)), "in a year": record.HLCAt(time.Now().AddDate(1, 0, 0)),
+			"before": before, "at the end": end, "after": end + 1, "soon": record.HLCAt(time.Now().Add(maxSubmitClockSkew / 2)), "in a year": record.HLCAt(time.Now().AddDate(1, 0, 0)),
 		} {
 			t.Run(fmt.Sprint(tt.name, " ", when), func(t *testing.T) {
 				root := n.core.Root()
@@ -183,7 +183,7 @@ func TestGhost(t *testing.T) {
 		id, _, err := n.takeRow(row, time.Now())
 		w.must(err)
 		n.members.recordContact(id, time.Now())
-		n.observe(time.Now())
+		n.refreshObserved(time.Now())
 		return n.View().Observed.Nodes[id]
 	}
 	ghost := w.row(signerClaims("wdc-1"), "ghost", func(r *perigee.Row) { r.Incarnation = 1 << 60 })

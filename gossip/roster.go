@@ -20,24 +20,24 @@ type Member struct {
 	Seen time.Time // when this node last saw it alive; zero if never
 }
 
-// roster is the member list derived from token redemptions.
-type roster struct {
-	auth  *authority // the authority from which the list was built
+// memberRoster is the member list derived from token redemptions.
+type memberRoster struct {
+	auth  *authState // the authorization state from which the list was built
 	nodes map[perigee.NodeID]rosterEntry
 }
 
 // rosterEntry describes a member using its join token or, for the founding node, its certificate.
 type rosterEntry struct {
-	claims perigee.NodeClaims
-	at     time.Time
+	claims   perigee.NodeClaims
+	joinedAt time.Time
 }
 
-// newRoster lists the nodes admitted by effective redemptions. It also lists their signers, because the founding node
-// has no token.
-func newRoster(a *authority) *roster {
-	r := &roster{auth: a, nodes: map[perigee.NodeID]rosterEntry{}}
+// newMemberRoster lists the nodes admitted by effective redemptions. It also lists their signers, because the founding
+// node has no token.
+func newMemberRoster(a *authState) *memberRoster {
+	r := &memberRoster{auth: a, nodes: map[perigee.NodeID]rosterEntry{}}
 	for _, st := range a.tokens {
-		e := st.redeemed
+		e := st.redemption
 		if e == nil || e.rec.Epoch != a.epoch { // membership does not carry over between epochs
 			continue
 		}
@@ -53,16 +53,16 @@ func newRoster(a *authority) *roster {
 }
 
 // isActiveMember reports whether a node is a member and has not been revoked.
-func (a *authority) isActiveMember(id perigee.NodeID, key ed25519.PublicKey) bool {
+func (a *authState) isActiveMember(id perigee.NodeID, key ed25519.PublicKey) bool {
 	return a.isMember(id, key) && !a.nodeRevoked(id, key)
 }
 
 func (g *Gossip) roster() map[perigee.NodeID]rosterEntry {
 	auth := g.reduced.Load().auth
-	r := g.joinedNodes.Load()
+	r := g.cachedRoster.Load()
 	if r == nil || r.auth != auth {
-		r = newRoster(auth)
-		g.joinedNodes.Store(r)
+		r = newMemberRoster(auth)
+		g.cachedRoster.Store(r)
 	}
 	return r.nodes
 }
@@ -70,25 +70,25 @@ func (g *Gossip) roster() map[perigee.NodeID]rosterEntry {
 // Members returns all members, including this node, sorted by name.
 func (g *Gossip) Members() []Member {
 	now, view := time.Now(), g.View()
-	settled := g.seen.discoveryDone(now)
+	settled := g.knownPeers.discoveryDone(now)
 	byID := map[perigee.NodeID]Member{}
 	for id, j := range g.roster() {
-		at := g.seen.get(id)
+		at := g.knownPeers.get(id)
 		state := at.state
 		switch {
 		case state != "" && state != perigee.NodeAlive:
-		case settled && now.Sub(j.at) > settleTime:
+		case settled && now.Sub(j.joinedAt) > peerDiscoveryTimeout:
 			state = perigee.NodeDead
 		default:
 			state = perigee.NodeSuspect
 		}
-		byID[id] = Member{&perigee.Peer{NodeClaims: j.claims, Row: perigee.Row{Node: id, Addr: at.addr}, State: state}, at.seen}
+		byID[id] = Member{&perigee.Peer{NodeClaims: j.claims, Row: perigee.Row{Node: id, Addr: at.addr}, State: state}, at.lastSeen}
 	}
 	for id, p := range view.Observed.Nodes {
 		if view.Desired.Revoked[id] {
 			continue
 		}
-		seen := g.seen.get(id).seen
+		seen := g.knownPeers.get(id).lastSeen
 		if p.State == perigee.NodeAlive || p.State == perigee.NodeSuspect {
 			seen = now
 		}
@@ -119,7 +119,7 @@ func (g *Gossip) Addrs(first perigee.Role) (addrs []netip.AddrPort) {
 			add(m.Addr)
 		}
 	}
-	for _, a := range g.lostAddrs() {
+	for _, a := range g.unconnectedAddrs() {
 		add(a)
 	}
 	return addrs

@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-const leaveTime = 2 * time.Second
+const leaveTimeout = 2 * time.Second
 
 // Run joins the cluster and keeps this node synchronized until ctx is done. It returns nil after all its goroutines
 // have exited. It may be called only once.
@@ -27,20 +27,20 @@ func (g *Gossip) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
-	t := newTransport(ctx, g.conf.Mesh, g.conf.Advertise, g.logger)
+	t := newMemberlistTransport(ctx, g.conf.Mesh, g.conf.Advertise, g.logger)
 	d := &memberDelegate{
 		self: g.self,
-		peer: func(id perigee.NodeID) (*perigee.Peer, bool) {
+		lookupPeer: func(id perigee.NodeID) (*perigee.Peer, bool) {
 			v := g.View()
 			return v.Observed.Nodes[id], v.Desired.Revoked[id]
 		},
-		count: func() int { return len(g.members.alive()) }, logger: g.logger,
+		memberCount: func() int { return len(g.members.aliveAddrs()) }, logger: g.logger,
 	}
-	list, err := memberlist.Create(memberConfig(g.self, g.conf.GossipKey, t, &g.members, d, g.logger))
+	list, err := memberlist.Create(memberlistConfig(g.self, g.conf.GossipKey, t, &g.members, d, g.logger))
 	if err != nil {
 		return errors.Join(fmt.Errorf("run gossip: start membership: %w", err), t.Shutdown())
 	}
-	g.setList(list)
+	g.setMemberlist(list)
 	spawn := func(f func(context.Context)) { wg.Go(func() { f(ctx) }) }
 	for _, loop := range []func(context.Context){
 		g.observeLoop, g.statusLoop, g.tickLoop, g.peersLoop, func(ctx context.Context) { g.joinLoop(ctx, list) },
@@ -52,48 +52,48 @@ func (g *Gossip) Run(ctx context.Context) error {
 	<-ctx.Done()
 	g.setSpawner(nil)
 	g.step(Stop{})
-	g.disk.shutdown()
-	g.setList(nil)
+	g.diskWriter.shutdown()
+	g.setMemberlist(nil)
 	if err := list.Shutdown(); err != nil {
 		return fmt.Errorf("run gossip: stop membership: %w", err)
 	}
 	return nil
 }
 
-func (g *Gossip) setList(list *memberlist.Memberlist) {
-	g.listMu.Lock()
-	defer g.listMu.Unlock()
-	g.list = list
+func (g *Gossip) setMemberlist(list *memberlist.Memberlist) {
+	g.memberlistMu.Lock()
+	defer g.memberlistMu.Unlock()
+	g.memberlist = list
 }
 
 // Leave announces that this node is leaving, so that peers stop sending to it immediately. It waits up to two seconds
 // for acknowledgments. Run continues until its context is done.
 func (g *Gossip) Leave(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, leaveTime)
+	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
 	defer cancel()
-	g.own.leave()
+	g.localStatus.leave()
 	now := time.Now()
-	raw, row, reach, err := g.own.sign(now)
+	raw, row, reach, err := g.localStatus.sign(now)
 	if err != nil {
 		return fmt.Errorf("leave: %w", err)
 	}
 	g.wakeObserver()
 	left := make(chan error, 1)
-	go func() { left <- g.leaveList(ctx) }()
+	go func() { left <- g.leaveMemberlist(ctx) }()
 	_, _ = stepAndWait(ctx, g, g.results, func(number uint64) Event {
-		return Own{Number: number, Row: ownRowState(raw, row, g.conf.Identity, now), Reach: reach}
+		return Own{Number: number, Row: localVerifiedStatus(raw, row, g.conf.Identity, now), Reach: reach}
 	})
 	return <-left
 }
 
-func (g *Gossip) leaveList(ctx context.Context) error {
-	g.listMu.Lock()
-	defer g.listMu.Unlock()
-	if g.list == nil {
+func (g *Gossip) leaveMemberlist(ctx context.Context) error {
+	g.memberlistMu.Lock()
+	defer g.memberlistMu.Unlock()
+	if g.memberlist == nil {
 		return nil
 	}
 	deadline, _ := ctx.Deadline()
-	if err := g.list.Leave(max(time.Until(deadline), time.Millisecond)); err != nil {
+	if err := g.memberlist.Leave(max(time.Until(deadline), time.Millisecond)); err != nil {
 		return fmt.Errorf("leave: %w", err)
 	}
 	return nil
@@ -114,7 +114,7 @@ func (g *Gossip) callablePeers(nodes map[perigee.NodeID]*perigee.Peer) []Peer {
 			suspect = append(suspect, p)
 		}
 	}
-	members := g.members.alive()
+	members := g.members.aliveAddrs()
 	for _, id := range slices.Sorted(maps.Keys(members)) {
 		if nodes[id] == nil && id != g.self {
 			suspect = append(suspect, Peer{ID: id, Addr: members[id], Suspect: true})
@@ -122,7 +122,7 @@ func (g *Gossip) callablePeers(nodes map[perigee.NodeID]*perigee.Peer) []Peer {
 	}
 	peers := append(alive, suspect...)
 	if len(peers) == 0 {
-		for _, addr := range g.lostAddrs() {
+		for _, addr := range g.unconnectedAddrs() {
 			peers = append(peers, Peer{Addr: addr, Suspect: true})
 		}
 	}
@@ -132,8 +132,8 @@ func (g *Gossip) callablePeers(nodes map[perigee.NodeID]*perigee.Peer) []Peer {
 // newRand returns a random number generator for use by one goroutine.
 func newRand() *rand.Rand { return rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())) }
 
-// wait sleeps for d or until ctx is done.
-func wait(ctx context.Context, d time.Duration) {
+// sleepContext sleeps for d or until ctx is done.
+func sleepContext(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {

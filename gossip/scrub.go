@@ -9,16 +9,16 @@ import (
 // Scrub checks the state files for corruption and rewrites them from memory if necessary. It reports whether it found
 // damage. Submissions block while it runs.
 func (g *Gossip) Scrub() (damaged bool, err error) {
-	g.disk.commitMu.Lock()
-	defer g.disk.commitMu.Unlock()
-	if g.disk.frozen {
+	g.diskWriter.commitMu.Lock()
+	defer g.diskWriter.commitMu.Unlock()
+	if g.diskWriter.handedOver {
 		return false, nil
 	}
 	if damaged, err = g.log.isCorrupt(); err != nil {
 		return damaged, fmt.Errorf("scrub the state: %w", err)
 	}
 	if damaged {
-		g.log.dirty = true
+		g.log.needsRewrite = true
 	}
 	if err := g.log.repair(); err != nil {
 		return damaged, fmt.Errorf("scrub the state: %w", err)
@@ -27,8 +27,8 @@ func (g *Gossip) Scrub() (damaged bool, err error) {
 }
 
 // isCorrupt reports whether the files differ from the data that was written.
-func (l *log) isCorrupt() (bool, error) {
-	snap, err := readSkippingBadBlocks(l.fs, l.snapPath())
+func (l *recordLog) isCorrupt() (bool, error) {
+	snap, err := readSkippingBadBlocks(l.fs, l.snapshotPath())
 	if err != nil && !vfs.NotExist(err) {
 		return false, err
 	}
@@ -37,5 +37,5 @@ func (l *log) isCorrupt() (bool, error) {
 		return false, err
 	}
 	_, _, d := scanLog(b)
-	return !l.hasValidMAC(snap) || !l.dirty && (d.any() || int64(len(b)) != l.size), nil
+	return !l.hasValidMAC(snap) || !l.needsRewrite && (d.found() || int64(len(b)) != l.size), nil
 }

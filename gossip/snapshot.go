@@ -13,19 +13,19 @@ import (
 )
 
 const (
-	snapName  = "state.snap"
-	snapMagic = "PGSNP\x00\x00\x01"
-	snapHead  = len(snapMagic) + sha256.Size // magic number and MAC
+	snapshotFileName   = "state.snap"
+	snapshotMagic      = "PGSNP\x00\x00\x01"
+	snapshotHeaderSize = len(snapshotMagic) + sha256.Size // magic number and MAC
 
 	// compactMinBytes is the minimum log size for compaction. The log must also exceed an eighth of the snapshot. This
 	// keeps signature verification a small part of startup and limits write amplification to about eight.
-	compactMinBytes = 256 << 10
-	compactDivisor  = 8
+	compactMinBytes        = 256 << 10
+	compactSnapshotDivisor = 8
 
 	// At shutdown the thresholds are much lower, because verifying a byte at the next start costs as much as writing
 	// dozens now.
-	shutdownMinBytes = 16 << 10
-	shutdownDivisor  = 64
+	shutdownCompactMinBytes = 16 << 10
+	shutdownCompactDivisor  = 64
 )
 
 // snapshotMACKey derives the MAC key from the node's private key, so it needs no separate protection.
@@ -36,83 +36,83 @@ func snapshotMACKey(node ed25519.PrivateKey) []byte {
 
 // mac authenticates snapshot entries. It proves that this node wrote and therefore verified them, which saves 100 µs
 // per record at startup. A plain checksum could be forged by anyone who can write to the disk.
-func (l *log) mac(entries []byte) []byte {
-	mac := hmac.New(sha256.New, l.key)
+func (l *recordLog) mac(entries []byte) []byte {
+	mac := hmac.New(sha256.New, l.macKey)
 	mac.Write(entries)
 	return mac.Sum(nil)
 }
 
 // readSnapshot returns the snapshot's records and any corrupt bytes.
-func (l *log) readSnapshot() (f logContents, bad []byte, err error) {
-	if f.logins, f.sealed = l.readPacked(); f.logins != nil {
+func (l *recordLog) readSnapshot() (f logContents, bad []byte, err error) {
+	if f.logins, f.sealed = l.readPackFile(); f.logins != nil {
 		return f, nil, nil
 	}
-	b, err := readSkippingBadBlocks(l.fs, l.snapPath())
+	b, err := readSkippingBadBlocks(l.fs, l.snapshotPath())
 	switch {
 	case vfs.NotExist(err):
 		return f, nil, nil
 	case err != nil:
 		return f, nil, fmt.Errorf("read snapshot of the state: %w", err)
 	}
-	l.snap = int64(len(b))
+	l.snapshotSize = int64(len(b))
 	if l.hasValidMAC(b) {
-		f.sealed, bad, f.damage = scan(b[snapHead:])
+		f.sealed, bad, f.corruption = scanEntries(b[snapshotHeaderSize:])
 		return f, bad, nil
 	}
-	f.records, bad, f.damage = scan(b[min(snapHead, len(b)):])
+	f.records, bad, f.corruption = scanEntries(b[min(snapshotHeaderSize, len(b)):])
 	f.Unsealed = true
 	return f, bad, nil
 }
 
-func (l *log) hasValidMAC(b []byte) bool {
-	return len(b) >= snapHead && bytes.HasPrefix(b, []byte(snapMagic)) && hmac.Equal(b[len(snapMagic):snapHead], l.mac(b[snapHead:]))
+func (l *recordLog) hasValidMAC(b []byte) bool {
+	return len(b) >= snapshotHeaderSize && bytes.HasPrefix(b, []byte(snapshotMagic)) && hmac.Equal(b[len(snapshotMagic):snapshotHeaderSize], l.mac(b[snapshotHeaderSize:]))
 }
 
 // compact writes the verified and the given records to a new snapshot, and the unverified records to a new log. If it
 // returns nil, the records are durable even if the log could not be replaced.
-func (l *log) compact(records [][]byte) error {
-	verified, others := l.kept()
-	b := make([]byte, snapHead, snapHead+1<<16)
+func (l *recordLog) compact(records [][]byte) error {
+	verified, others := l.recordsToPersist()
+	b := make([]byte, snapshotHeaderSize, snapshotHeaderSize+1<<16)
 	for _, rec := range append(verified, records...) {
 		b = appendEntry(b, rec)
 	}
-	copy(b, snapMagic)
-	copy(b[len(snapMagic):], l.mac(b[snapHead:]))
-	if err := vfs.Replace(l.fs, l.snapPath(), b); err != nil {
+	copy(b, snapshotMagic)
+	copy(b[len(snapshotMagic):], l.mac(b[snapshotHeaderSize:]))
+	if err := vfs.Replace(l.fs, l.snapshotPath(), b); err != nil {
 		return fmt.Errorf("write snapshot of the state: %w", err)
 	}
-	l.snap, l.garbage = int64(len(b)), 0
-	l.writePacked(b[:snapHead], records)
+	l.snapshotSize, l.garbageBytes = int64(len(b)), 0
+	l.writePackFile(b[:snapshotHeaderSize], records)
 	b = []byte(logMagic)
 	for _, rec := range others {
 		b = appendEntry(b, rec)
 	}
-	l.dirty = vfs.Replace(l.fs, l.path(), b) != nil
-	l.size, l.base = int64(len(b)), int64(len(b))
+	l.needsRewrite = vfs.Replace(l.fs, l.path(), b) != nil
+	l.size, l.sizeAfterCompaction = int64(len(b)), int64(len(b))
 	return nil
 }
 
 // compactIfNeeded compacts the files if the log is long or they contain much garbage. After a failure, it waits until
 // that amount has doubled.
-func (l *log) compactIfNeeded() error {
-	long := l.size - l.base + l.garbage
-	if l.dirty || long <= max(l.long, l.snap/compactDivisor, l.wait) {
+func (l *recordLog) compactIfNeeded() error {
+	long := l.size - l.sizeAfterCompaction + l.garbageBytes
+	if l.needsRewrite || long <= max(l.compactThreshold, l.snapshotSize/compactSnapshotDivisor, l.retryThreshold) {
 		return nil
 	}
 	if err := l.compact(nil); err != nil {
-		l.wait = 2 * long
+		l.retryThreshold = 2 * long
 		return err
 	}
-	l.wait = 0
+	l.retryThreshold = 0
 	return nil
 }
 
 // compactForShutdown compacts the log if verifying it would slow down the next start.
-func (l *log) compactForShutdown() error {
-	if l.dirty || l.size-l.base <= max(shutdownMinBytes, l.snap/shutdownDivisor) && !l.needsPack() {
+func (l *recordLog) compactForShutdown() error {
+	if l.needsRewrite || l.size-l.sizeAfterCompaction <= max(shutdownCompactMinBytes, l.snapshotSize/shutdownCompactDivisor) && !l.needsPackFile() {
 		return nil
 	}
 	return l.compact(nil)
 }
 
-func (l *log) snapPath() string { return filepath.Join(l.dir, snapName) }
+func (l *recordLog) snapshotPath() string { return filepath.Join(l.dir, snapshotFileName) }

@@ -22,8 +22,8 @@ func (g *Gossip) Submit(ctx context.Context, records ...[]byte) (Ack, error) {
 	if err != nil {
 		return Ack{}, fmt.Errorf("submit %d records: %w: they may have been stored", len(records), err)
 	}
-	if errors.Is(out.Err, errFrozen) {
-		out.Err = refuse(RuleRestart, "the node restarts: try again")
+	if errors.Is(out.Err, errStateHandedOver) {
+		out.Err = newRefusedError(RuleRestart, "the node is restarting: try again")
 	}
 	if out.Err != nil {
 		if rule := RuleOf(out.Err); rule != "" {

@@ -143,12 +143,12 @@ func TestSubmitRefuses(t *testing.T) {
 		{"another genesis", w.sign("operator", nil, &record.Genesis{Cluster: w.cluster}), RuleRight, "different genesis"},
 		{"parents of a revision", w.sign("dep", []perigee.Digest{{1}}, &record.Revision{Manifest: manifest("hello"), Bundle: perigee.Digest{1}}), RuleShape, "only pointers have parents"},
 		{"bad name", w.sign("dep", nil, &record.Pointer{Function: "Hello!"}), RuleShape, "use only a-z"},
-		{"region nowhere", w.sign("operator", nil, &record.Region{Info: perigee.RegionInfo{Code: "zrh", Point: perigee.Point{Lat: 91}}}), RuleShape, "nowhere on earth"},
-		{"revoke nothing", w.sign("operator", nil, &record.Revoke{}), RuleShape, "exactly one must be set"},
-		{"revoke both", w.sign("operator", nil, &record.Revoke{Node: "a-1", Key: "k1"}), RuleShape, "exactly one must be set"},
+		{"region nowhere", w.sign("operator", nil, &record.Region{Info: perigee.RegionInfo{Code: "zrh", Point: perigee.Point{Lat: 91}}}), RuleShape, "latitude must be within"},
+		{"revoke nothing", w.sign("operator", nil, &record.Revoke{}), RuleShape, "either a node or a key"},
+		{"revoke both", w.sign("operator", nil, &record.Revoke{Node: "a-1", Key: "k1"}), RuleShape, "either a node or a key"},
 		{"token of no kind", w.sign("operator", nil, &record.Token{Kind: "king", Public: pub("x"), Signer: "fra-1", Expires: 1 << 33}), RuleShape, "want node, deploy or operator"},
 		{"token with a bad pattern", w.sign("operator", nil, &record.Token{Kind: "deploy", Public: pub("x"), Signer: "fra-1", Expires: 1 << 33, Scope: record.Scope{Hosts: []string{"["}}}), RuleShape, "malformed"},
-		{"the future", future(time.Minute), RuleClock, "and this node's clock shows"},
+		{"the future", future(time.Minute), RuleClock, "but this node's clock shows"},
 		{"a stranger", rev("stranger", manifest("hello")), RuleAuthor, "log in with a token"},
 		{"not its right", w.sign("dep", nil, &record.Revoke{Node: "a-1"}), RuleRight, "may not write revoke records: ask an operator"},
 		{"function beyond the scope", rev("dep", manifest("other")), RuleScope, `may deploy only functions matching hello*, not "other"`},
@@ -236,7 +236,7 @@ func TestDefer(t *testing.T) {
 		w := newWorld(t)
 		n := w.node("fra-1", "fra")
 		rev, _ := w.deploy("operator", manifest("hello"))
-		ptr := w.signAt(record.HLCAt(time.Now().Add(maxFuture+2*time.Second)), "operator", nil, &record.Pointer{Function: "hello", Revision: record.ID(rev)})
+		ptr := w.signAt(record.HLCAt(time.Now().Add(maxReplicatedClockSkew+2*time.Second)), "operator", nil, &record.Pointer{Function: "hello", Revision: record.ID(rev)})
 		held, fresh, err := n.take([][]byte{rev, ptr})
 		if err != nil || len(held) != 1 || fresh != 1 {
 			t.Fatalf("held %d, %v, want the revision only", len(held), err)
@@ -244,7 +244,7 @@ func TestDefer(t *testing.T) {
 		n.start()
 		at := within(t, 3*time.Second, "the record's time comes", func() bool { return n.View().Desired.Functions["hello"] != nil })
 		if at < 2*time.Second {
-			t.Errorf("stored after %s, want not before it is %s ahead", at, maxFuture)
+			t.Errorf("stored after %s, want not before it is %s ahead", at, maxReplicatedClockSkew)
 		}
 		if n.Now() <= w.hlc {
 			t.Error("the clock is not after what was seen")
@@ -260,38 +260,38 @@ func TestPendingBounds(t *testing.T) {
 	n := w.node("fra-1", "fra")
 	people := w.person("dep", record.TokenDeploy, record.Scope{})
 	var raws [][]byte
-	for i := range maxWaiting + 50 {
+	for i := range maxPendingRecords + 50 {
 		raws = append(raws, w.sign("dep", nil, &record.Pointer{Function: fmt.Sprintf("f%d", i)}))
 	}
-	for chunk := range slices.Chunk(raws, maxItems) {
+	for chunk := range slices.Chunk(raws, maxItemsPerMessage) {
 		if held, _, err := n.take(chunk); err != nil || len(held) > 0 {
 			t.Fatalf("held %d, %v", len(held), err)
 		}
 	}
-	if got := n.core.pending.len(); got != maxWaiting {
-		t.Errorf("%d records wait, want %d", got, maxWaiting)
+	if got := n.core.pending.len(); got != maxPendingRecords {
+		t.Errorf("%d records wait, want %d", got, maxPendingRecords)
 	}
 	_, fresh, err := n.take(people)
 	// The redemption waits for the token for a moment, in the place of one of the others.
-	if err != nil || fresh != 2+maxWaiting-1 || n.core.pending.len() != 0 {
+	if err != nil || fresh != 2+maxPendingRecords-1 || n.core.pending.len() != 0 {
 		t.Errorf("with their author %d records are stored, %d wait, %v", fresh, n.core.pending.len(), err)
 	}
 
-	big := newPending()
-	huge := &entry{raw: make([]byte, maxWaitingBytes/2)}
+	big := newPendingRecords()
+	huge := &recordEntry{raw: make([]byte, maxPendingBytes/2)}
 	for i := range byte(5) {
 		e := *huge
 		e.id[0] = i
-		big.add(&waiting{entry: &e, since: time.Now().Add(time.Duration(i)), author: true})
+		big.add(&pendingRecord{entry: &e, queuedAt: time.Now().Add(time.Duration(i)), unknownAuthor: true})
 	}
-	if big.len() != 2 || big.bytes > maxWaitingBytes {
+	if big.len() != 2 || big.bytes > maxPendingBytes {
 		t.Errorf("%d records of %d bytes wait", big.len(), big.bytes)
 	}
-	big.add(&waiting{entry: &entry{id: perigee.Digest{99}, raw: huge.raw}, stored: true, author: true})
-	if big.len() != 3 || len(big.stored()) != 1 {
+	big.add(&pendingRecord{entry: &recordEntry{id: perigee.Digest{99}, raw: huge.raw}, inLog: true, unknownAuthor: true})
+	if big.len() != 3 || len(big.loggedRecords()) != 1 {
 		t.Error("a record of the log was not kept")
 	}
-	if due := big.takeDue(time.Now().Add(maxWaitingTime+time.Minute), time.Now()); len(due) != 0 || big.len() != 1 {
+	if due := big.takeDue(time.Now().Add(pendingRecordTTL+time.Minute), time.Now()); len(due) != 0 || big.len() != 1 {
 		t.Errorf("after a long time %d wait, want only the one of the log", big.len())
 	}
 }
@@ -360,8 +360,8 @@ func TestStateFull(t *testing.T) {
 	if RuleOf(err) != RuleStorage || !strings.Contains(err.Error(), "full") {
 		t.Errorf("Submit above MaxState: %v", err)
 	}
-	if n.core.set.bytes > 8192 {
-		t.Errorf("the state has %d bytes", n.core.set.bytes)
+	if n.core.records.bytes > 8192 {
+		t.Errorf("the state has %d bytes", n.core.records.bytes)
 	}
 	for i := 0; err == nil || i == 0; i++ { // to the last byte
 		_, err = n.Submit(t.Context(), w.sign("operator", nil, &record.Region{Info: perigee.RegionInfo{Code: perigee.Region(fmt.Sprint("r", i))}}))
@@ -375,8 +375,8 @@ func TestStateFull(t *testing.T) {
 
 func TestClockCompare(t *testing.T) {
 	now := time.Now()
-	at := func(ms ...int) *clock {
-		c := &clock{}
+	at := func(ms ...int) *hybridClock {
+		c := &hybridClock{}
 		for i, d := range ms {
 			c.sampleOffset(perigee.NodeID(fmt.Sprintf("n%d", i)), now.Add(time.Duration(d)*time.Millisecond), now, now)
 		}
@@ -400,16 +400,16 @@ func TestClockCompare(t *testing.T) {
 			t.Errorf("with %d peers %d clocks are not what it takes to know", peers, clocks)
 		}
 	}
-	c := &clock{}
+	c := &hybridClock{}
 	c.sampleOffset("a", now.Add(250*time.Millisecond), now, now.Add(600*time.Millisecond)) // within the round trip
 	c.sampleOffset("b", now.Add(250*time.Millisecond), now, now.Add(600*time.Millisecond))
 	if off := c.skew(); off != 0 {
 		t.Errorf("a reading within the round trip counts as %s off", off)
 	}
-	for i := range 2 * maxOffsets {
+	for i := range 2 * maxClockSamples {
 		c.sampleOffset(perigee.NodeID(fmt.Sprint(i)), now, now, now)
 	}
-	if len(c.offsets) > maxOffsets {
+	if len(c.offsets) > maxClockSamples {
 		t.Errorf("%d clocks remembered", len(c.offsets))
 	}
 }

@@ -17,35 +17,35 @@ import (
 )
 
 // handlerOf returns a node's handler, as a peer named syd-1 reaches it.
-func handlerOf(n *testNode) *handler { return n.Handler().(*handler) }
+func handlerOf(n *testNode) *gossipHandler { return n.Handler().(*gossipHandler) }
 
 // caller answers a question in a peer's place.
 type caller func(ask Message) (Message, error)
 
 // direct calls a handler without a network.
-func direct(h *handler) caller {
+func direct(h *gossipHandler) caller {
 	return func(ask Message) (Message, error) {
-		body, err := encode(ask)
+		body, err := encodeMessage(ask)
 		if err != nil {
 			return nil, err
 		}
-		reply, err := h.handleRequest(context.Background(), "syd-1", pathOf(ask), body)
+		reply, err := h.handleRequest(context.Background(), "syd-1", requestPath(ask), body)
 		if err != nil {
 			return nil, err
 		}
-		tell := newResponse(pathOf(ask))
-		return tell, decode(reply, tell)
+		tell := newResponse(requestPath(ask))
+		return tell, decodeMessage(reply, tell)
 	}
 }
 
 // compare runs one comparison with a peer; pushes to others get nowhere.
 func (g *Gossip) compare(call caller) (differed bool, peer perigee.NodeID, err error) {
 	ended := false
-	g.core.out = Effects{}
+	g.core.effects = Effects{}
 	g.core.startSync(time.Now(), Peer{ID: "peer"}, func(_ time.Time, p perigee.NodeID, d bool, e error) {
 		ended, differed, peer, err = true, d, p, e
 	})
-	for todo := []Effects{g.core.out}; len(todo) > 0; todo = todo[1:] {
+	for todo := []Effects{g.core.effects}; len(todo) > 0; todo = todo[1:] {
 		out := todo[0]
 		for _, c := range out.Calls {
 			tell, err := call(c.Message)
@@ -55,7 +55,7 @@ func (g *Gossip) compare(call caller) (differed bool, peer perigee.NodeID, err e
 				todo = append(todo, g.stepCore(Answered{c.Number, tell}))
 			}
 		}
-		todo = append(todo, g.disk.store(out.Store, g.stepCore)...)
+		todo = append(todo, g.diskWriter.store(out.Store, g.stepCore)...)
 	}
 	if !ended {
 		err = errors.New("the comparison does not end")
@@ -65,27 +65,27 @@ func (g *Gossip) compare(call caller) (differed bool, peer perigee.NodeID, err e
 
 // take gives a node records as a peer does; it returns those that are held, and how many are new.
 func (g *Gossip) take(raws [][]byte) (held []perigee.Digest, fresh int, err error) {
-	before := len(g.core.set.byID)
-	for chunk := range slices.Chunk(raws, maxItems) {
-		clear(g.core.limits)
+	before := len(g.core.records.byID)
+	for chunk := range slices.Chunk(raws, maxItemsPerMessage) {
+		clear(g.core.rateLimiters)
 		reply, err := stepAndWait(context.Background(), g, g.replies, func(number uint64) Event {
 			return Asked{"syd-1", number, &pushRequest{Version: wireVersion, Records: chunk}}
 		})
 		if err := errors.Join(err, reply.Err); err != nil {
 			return held, 0, err
 		}
-		ids, _ := unpackDigests(reply.Message.(*pushResponse).Held)
+		ids, _ := splitDigests(reply.Message.(*pushResponse).Held)
 		held = append(held, ids...)
 	}
-	return held, len(g.core.set.byID) - before, nil
+	return held, len(g.core.records.byID) - before, nil
 }
 
 // takeRow gives a node a row.
 func (g *Gossip) takeRow(raw []byte, now time.Time) (id perigee.NodeID, kept bool, err error) {
 	var echo perigee.Row
-	id, kept, err = g.core.rows.receive(raw, now, &echo)
+	id, kept, err = g.core.statuses.receive(raw, now, &echo)
 	if echo.Node != "" {
-		g.own.supersede(&echo, now)
+		g.localStatus.raiseIncarnation(&echo, now)
 	}
 	return id, kept, err
 }
@@ -93,11 +93,11 @@ func (g *Gossip) takeRow(raw []byte, now time.Time) (id perigee.NodeID, kept boo
 // signOwn puts a node's own row into its table.
 func (n *testNode) signOwn() {
 	now := time.Now()
-	raw, row, _, err := n.own.sign(now)
+	raw, row, _, err := n.localStatus.sign(now)
 	if err != nil {
 		panic(err)
 	}
-	n.core.rows.rows[n.self] = ownRowState(raw, row, n.conf.Identity, now)
+	n.core.statuses.byNode[n.self] = localVerifiedStatus(raw, row, n.conf.Identity, now)
 }
 
 // TestCompare makes two nodes equal that each have something, without any pushes.
@@ -129,15 +129,15 @@ func TestCompare(t *testing.T) {
 			t.Fatalf("compare: %v, %q, %v", differed, peer, err)
 		}
 	}
-	if a.core.Root() != b.core.Root() || len(a.core.set.byID) < len(big)+20 {
-		t.Errorf("a has %d records, b %d", len(a.core.set.byID), len(b.core.set.byID))
+	if a.core.Root() != b.core.Root() || len(a.core.records.byID) < len(big)+20 {
+		t.Errorf("a has %d records, b %d", len(a.core.records.byID), len(b.core.records.byID))
 	}
 	if differed, _, err := b.compare(direct(handlerOf(a))); err != nil || differed {
 		t.Errorf("a comparison of equals: %v, %v, want no difference", differed, err)
 	}
 	for n, ids := range map[*testNode][]perigee.NodeID{a: {"wdc-1", "ams-1"}, b: {"fra-1", "wdc-1", "ams-1"}} {
 		for _, id := range ids {
-			if n.core.rows.rows[id] == nil {
+			if n.core.statuses.byNode[id] == nil {
 				t.Errorf("%s has no row of %s", n.self, id)
 			}
 		}
@@ -150,24 +150,24 @@ func TestLargeBucket(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.node("fra-1", "fra").core, w.node("syd-1", "syd").core
 	var ids []perigee.Digest
-	for i := range maxIDs + 1000 {
+	for i := range maxIDsPerResponse + 1000 {
 		id := perigee.Digest{byte(i >> 16), byte(i >> 8), byte(i)}
 		ids = append(ids, id)
-		b.set.byID[id] = &entry{}
+		b.records.byID[id] = &recordEntry{}
 	}
-	missing, extra := ids[maxIDs+500], ids[maxIDs+700]
-	delete(b.set.byID, missing)
+	missing, extra := ids[maxIDsPerResponse+500], ids[maxIDsPerResponse+700]
+	delete(b.records.byID, missing)
 	is := func(not perigee.Digest) []perigee.Digest {
 		return slices.DeleteFunc(slices.Clone(ids), func(id perigee.Digest) bool { return id == not })
 	}
-	a.set.tree.ids[0], b.set.tree.ids[0] = is(extra), is(missing)
+	a.records.tree.ids[0], b.records.tree.ids[0] = is(extra), is(missing)
 	old := func(after []byte) []byte { return nil } // an earlier release does not know where to go on
 	for name, from := range map[string]func([]byte) []byte{"this release": func(after []byte) []byte { return after }, "an earlier one": old} {
 		var lack, more []perigee.Digest
 		rounds := 0
 		for after := []byte(nil); rounds == 0 || after != nil; rounds++ {
-			theirs, _ := unpackDigests(a.bucketIDs([]byte{0}, from(after))[0])
-			l, m, last := b.diff(0, after, theirs)
+			theirs, _ := splitDigests(a.bucketIDs([]byte{0}, from(after))[0])
+			l, m, last := b.diffBucket(0, after, theirs)
 			lack, more, after = append(lack, l...), append(more, m...), last
 		}
 		found := slices.Equal(lack, []perigee.Digest{missing}) && slices.Equal(more, []perigee.Digest{extra})
@@ -184,7 +184,7 @@ func TestHostilePeer(t *testing.T) {
 	n := w.node("fra-1", "fra")
 	n.submit(t, slices.Concat(w.person("dep", record.TokenDeploy, record.Scope{}))...)
 	stranger, _ := w.deploy("mallory", manifest("evil"))
-	otherRoot := bytes.Repeat([]byte{5}, buckets*32)
+	otherRoot := bytes.Repeat([]byte{5}, merkleBucketCount*32)
 	lie := syncResponse{Version: wireVersion, Node: "evil", Sums: otherRoot}
 	var many []perigee.Digest
 	for i := range 3000 {
@@ -209,7 +209,7 @@ func TestHostilePeer(t *testing.T) {
 			case pathSync:
 				return &lie, nil
 			case pathIDs:
-				return full(ask.(*idsRequest), packDigests(many)), nil
+				return full(ask.(*idsRequest), concatDigests(many)), nil
 			}
 			return &getResponse{}, nil
 		}, 3, true},
@@ -218,7 +218,7 @@ func TestHostilePeer(t *testing.T) {
 			case pathSync:
 				return &lie, nil
 			case pathIDs:
-				return full(ask.(*idsRequest), packDigests(many)), nil
+				return full(ask.(*idsRequest), concatDigests(many)), nil
 			}
 			return &getResponse{Records: [][]byte{stranger, []byte("x"), w.genesis}}, nil
 		}, 3, true},
@@ -227,7 +227,7 @@ func TestHostilePeer(t *testing.T) {
 			case pathSync:
 				return &lie, nil
 			case pathIDs:
-				return full(ask.(*idsRequest), packDigests([]perigee.Digest{record.ID(stranger), record.ID([]byte("junk"))})), nil
+				return full(ask.(*idsRequest), concatDigests([]perigee.Digest{record.ID(stranger), record.ID([]byte("junk"))})), nil
 			}
 			return &getResponse{Records: [][]byte{stranger, []byte("junk")}}, nil
 		}, 4, false},
@@ -241,11 +241,11 @@ func TestHostilePeer(t *testing.T) {
 			if path == pathSync {
 				return &lie, nil
 			}
-			return &idsResponse{IDs: make([][]byte, buckets+1)}, nil
+			return &idsResponse{IDs: make([][]byte, merkleBucketCount+1)}, nil
 		}, 2, true},
 		{"more buckets than asked for", func(path string, ask Message) (any, error) {
 			if path == pathSync {
-				return &syncResponse{Version: wireVersion, Sums: append(bytes.Repeat([]byte{5}, 32), n.core.set.tree.packSums()[32:]...)}, nil
+				return &syncResponse{Version: wireVersion, Sums: append(bytes.Repeat([]byte{5}, 32), n.core.records.tree.concatBucketDigests()[32:]...)}, nil
 			}
 			return &idsResponse{IDs: make([][]byte, 2)}, nil
 		}, 2, true},
@@ -259,7 +259,7 @@ func TestHostilePeer(t *testing.T) {
 			if path == pathSync {
 				return &lie, nil
 			}
-			return full(ask.(*idsRequest), make([]byte, 32*(maxIDs+1))), nil
+			return full(ask.(*idsRequest), make([]byte, 32*(maxIDsPerResponse+1))), nil
 		}, 2, true},
 		{"short digests", func(path string, ask Message) (any, error) {
 			return &syncResponse{Version: wireVersion, Sums: otherRoot[1:]}, nil
@@ -270,8 +270,8 @@ func TestHostilePeer(t *testing.T) {
 			for i := range marks {
 				marks[i] = statusVersion{Node: perigee.NodeID(fmt.Sprint("n-", i)), Incarnation: 1 << 60}
 			}
-			if path == pathRows {
-				if got := len(ask.(*statusRequest).Nodes); got > maxItems {
+			if path == pathStatuses {
+				if got := len(ask.(*statusRequest).Nodes); got > maxItemsPerMessage {
 					t.Errorf("asks for %d rows", got)
 				}
 				return &statusResponse{}, nil
@@ -282,8 +282,8 @@ func TestHostilePeer(t *testing.T) {
 			return &syncResponse{Version: wireVersion, Marks: make([]statusVersion, maxNodes+1)}, nil
 		}, 1, true},
 		{"more rows than asked for", func(path string, ask Message) (any, error) {
-			if path == pathRows {
-				return &statusResponse{Rows: make([][]byte, maxItems+1)}, nil
+			if path == pathStatuses {
+				return &statusResponse{Rows: make([][]byte, maxItemsPerMessage+1)}, nil
 			}
 			return &syncResponse{Version: wireVersion, Marks: []statusVersion{{Node: "new-1"}}, Root: n.core.Root()}, nil
 		}, 2, true},
@@ -295,7 +295,7 @@ func TestHostilePeer(t *testing.T) {
 			before, calls := n.core.Root(), 0
 			_, _, err := n.compare(func(ask Message) (Message, error) {
 				calls++
-				path := pathOf(ask)
+				path := requestPath(ask)
 				if path == pathPush {
 					return &pushResponse{}, nil // what this node has and the peer pretends to lack
 				}
@@ -306,7 +306,7 @@ func TestHostilePeer(t *testing.T) {
 				b, err := record.Marshal(answer)
 				w.must(err)
 				tell := newResponse(path)
-				return tell, decode(b, tell)
+				return tell, decodeMessage(b, tell)
 			})
 			if (err != nil) != tt.fails {
 				t.Errorf("compare: %v, want an error: %v", err, tt.fails)
@@ -320,7 +320,7 @@ func TestHostilePeer(t *testing.T) {
 		})
 	}
 	t.Run("what was refused is not fetched again", func(t *testing.T) {
-		missing, _, _ := n.core.diff(3, nil, []perigee.Digest{record.ID(stranger), record.ID([]byte("junk")), {1}})
+		missing, _, _ := n.core.diffBucket(3, nil, []perigee.Digest{record.ID(stranger), record.ID([]byte("junk")), {1}})
 		if len(missing) != 1 {
 			t.Errorf("%d are missing, want only the one never seen", len(missing))
 		}
@@ -332,12 +332,12 @@ func TestHandler(t *testing.T) {
 	n := w.node("fra-1", "fra", func(c *Config) { c.MaxState = 4 * perigee.KiB })
 	n.submit(t, w.sign("operator", nil, &record.Revoke{Node: "gone-1"}))
 	rev, ptr := w.deploy("operator", manifest("hello"))
-	good, err := encode(&pushRequest{Version: wireVersion, Records: [][]byte{rev, ptr}})
+	good, err := encodeMessage(&pushRequest{Version: wireVersion, Records: [][]byte{rev, ptr}})
 	w.must(err)
 	m := manifest("huge")
 	m.Env = map[string]string{"X": strings.Repeat("x", 5<<10)}
 	huge, _ := w.deploy("operator", m)
-	full, err := encode(&pushRequest{Version: wireVersion, Records: [][]byte{huge}})
+	full, err := encodeMessage(&pushRequest{Version: wireVersion, Records: [][]byte{huge}})
 	w.must(err)
 	tests := []struct {
 		name   string
@@ -354,7 +354,7 @@ func TestHandler(t *testing.T) {
 		{"unknown path", "POST", "syd-1", "/gossip/secret", nil, 404},
 		{"garbage", "POST", "syd-1", pathSync, []byte("garbage"), 400},
 		{"empty", "POST", "syd-1", pathGet, nil, 400},
-		{"too large", "POST", "syd-1", pathPush, make([]byte, maxMessage+1), 400},
+		{"too large", "POST", "syd-1", pathPush, make([]byte, maxMessageBytes+1), 400},
 		{"state full", "POST", "syd-1", pathPush, full, 507},
 	}
 	h := n.Handler()
@@ -373,15 +373,15 @@ func TestHandler(t *testing.T) {
 				return
 			}
 			var tell pushResponse
-			if err := decode(rec.Body.Bytes(), &tell); err != nil || len(tell.Held) != 64 {
+			if err := decodeMessage(rec.Body.Bytes(), &tell); err != nil || len(tell.Held) != 64 {
 				t.Errorf("answer %+v, %v, want two records held", tell, err)
 			}
 		})
 	}
 	t.Run("too many at once", func(t *testing.T) {
 		busy := handlerOf(n)
-		for range maxHandlers {
-			busy.slots <- struct{}{}
+		for range maxConcurrentRequests {
+			busy.requestSlots <- struct{}{}
 		}
 		r := httptest.NewRequest("POST", pathSync, nil)
 		r = r.WithContext(context.WithValue(r.Context(), peerKey{}, perigee.NodeClaims{ID: "syd-1"}))
@@ -398,15 +398,15 @@ func TestHandler(t *testing.T) {
 			w.must(err)
 			return len(reply.(*pushResponse).Held) > 0
 		}
-		most := &pushRequest{Version: wireVersion, Records: slices.Repeat([][]byte{rev}, maxItems)}
+		most := &pushRequest{Version: wireVersion, Records: slices.Repeat([][]byte{rev}, maxItemsPerMessage)}
 		answered := 0
 		for range 20 {
 			if push("ams-1", most) {
 				answered++
 			}
 		}
-		if answered < verifyBurst/maxItems || answered > verifyBurst/maxItems+2 {
-			t.Errorf("%d messages of %d records are looked at, want about %d", answered, maxItems, verifyBurst/maxItems)
+		if answered < signatureCheckBurst/maxItemsPerMessage || answered > signatureCheckBurst/maxItemsPerMessage+2 {
+			t.Errorf("%d messages of %d records are looked at, want about %d", answered, maxItemsPerMessage, signatureCheckBurst/maxItemsPerMessage)
 		}
 		if !push("wdc-1", &pushRequest{Version: wireVersion, Records: [][]byte{rev}}) {
 			t.Error("one peer's haste slows another down")
@@ -425,51 +425,51 @@ func TestMessageSizes(t *testing.T) {
 	n := w.node("fra-1", "fra")
 	for i := range 40 {
 		id := perigee.NodeID(fmt.Sprintf("n-%d", i))
-		n.core.rows.rows[id] = &rowState{raw: make([]byte, maxRowSize), row: perigee.Row{Node: id, Seq: 1}}
+		n.core.statuses.byNode[id] = &verifiedStatus{raw: make([]byte, maxStatusBytes), status: perigee.Row{Node: id, Seq: 1}}
 	}
-	var entries []*entry
+	var entries []*recordEntry
 	for i := range 3000 {
 		raw := append(fmt.Append(nil, i, " "), make([]byte, 5000)...)
-		entries = append(entries, &entry{id: record.ID(raw), raw: raw, rec: &record.Record{Kind: record.KindRegion}, body: &record.Region{}})
+		entries = append(entries, &recordEntry{id: record.ID(raw), raw: raw, rec: &record.Record{Kind: record.KindRegion}, body: &record.Region{}})
 	}
-	n.core.set.add(entries...)
+	n.core.records.add(entries...)
 	h := handlerOf(n)
 	var nodes []perigee.NodeID
-	for id := range n.core.rows.rows {
+	for id := range n.core.statuses.byNode {
 		nodes = append(nodes, id)
 	}
 	m, err := askCore(n.Gossip, "syd-1", &statusRequest{Version: wireVersion, Nodes: nodes})
 	w.must(err)
 	tell := m.(*statusResponse)
-	if b, err := encode(tell); err != nil || decode(b, &statusResponse{}) != nil || len(tell.Rows) == 0 || len(tell.Rows) == 40 {
+	if b, err := encodeMessage(tell); err != nil || decodeMessage(b, &statusResponse{}) != nil || len(tell.Rows) == 0 || len(tell.Rows) == 40 {
 		t.Errorf("an answer of %d bytes with %d rows: %v", len(b), len(tell.Rows), err)
 	}
 	for i := range maxNodes + 10 {
 		id := perigee.NodeID(fmt.Sprintf("a-node-with-a-name-that-is-as-long-as-labels-may-be-%011d", i))
-		n.core.rows.rows[id] = &rowState{row: perigee.Row{Node: id, Incarnation: 1 << 60, Seq: finalSeq}}
+		n.core.statuses.byNode[id] = &verifiedStatus{status: perigee.Row{Node: id, Incarnation: 1 << 60, Seq: leavingSequenceNumber}}
 	}
 	m, err = askCore(n.Gossip, "syd-1", &syncRequest{Version: wireVersion})
 	w.must(err)
-	if b, err := encode(m); err != nil || decode(b, &syncResponse{}) != nil || len(b) > maxBatch {
+	if b, err := encodeMessage(m); err != nil || decodeMessage(b, &syncResponse{}) != nil || len(b) > maxBatchBytes {
 		t.Errorf("a sync answer of %d bytes: %v", len(b), err)
 	}
 	var all []byte
-	for b := range buckets {
+	for b := range merkleBucketCount {
 		all = append(all, byte(b))
 	}
 	ids := &idsResponse{IDs: h.core.bucketIDs(all, nil)}
-	if b, err := encode(ids); err != nil || decode(b, &idsResponse{}) != nil || len(ids.IDs) != buckets {
+	if b, err := encodeMessage(ids); err != nil || decodeMessage(b, &idsResponse{}) != nil || len(ids.IDs) != merkleBucketCount {
 		t.Errorf("an ids answer of %d bytes for %d buckets: %v", len(b), len(ids.IDs), err)
 	}
 	var want []perigee.Digest
 	for _, e := range entries {
 		want = append(want, e.id)
 	}
-	got := &getResponse{Records: h.core.encoded(want)}
-	if b, err := encode(got); err != nil || decode(b, &getResponse{}) != nil || len(got.Records) < 800 {
+	got := &getResponse{Records: h.core.encodedRecords(want)}
+	if b, err := encodeMessage(got); err != nil || decodeMessage(b, &getResponse{}) != nil || len(got.Records) < 800 {
 		t.Errorf("a get answer of %d bytes with %d records: %v", len(b), len(got.Records), err)
 	}
-	if got := h.core.encoded([]perigee.Digest{{9, 9, 9}}); len(got) != 0 {
+	if got := h.core.encodedRecords([]perigee.Digest{{9, 9, 9}}); len(got) != 0 {
 		t.Error("an unknown record is given")
 	}
 }
@@ -479,13 +479,13 @@ func FuzzAnswer(f *testing.F) {
 	w := newWorld(&testing.T{})
 	rev, ptr := w.deploy("operator", manifest("hello"))
 	for path, m := range map[string]Message{
-		pathSync: &syncRequest{Version: wireVersion},
-		pathRows: &statusRequest{Version: wireVersion, Nodes: []perigee.NodeID{"a"}},
-		pathIDs:  &idsRequest{Version: wireVersion, Buckets: []byte{0, 1, 255}},
-		pathGet:  &getRequest{Version: wireVersion, IDs: make([]byte, 64)},
-		pathPush: &pushRequest{Version: wireVersion, Records: [][]byte{rev, ptr}, Rows: [][]byte{{1}}, Reach: ReachAll},
+		pathSync:     &syncRequest{Version: wireVersion},
+		pathStatuses: &statusRequest{Version: wireVersion, Nodes: []perigee.NodeID{"a"}},
+		pathIDs:      &idsRequest{Version: wireVersion, Buckets: []byte{0, 1, 255}},
+		pathGet:      &getRequest{Version: wireVersion, IDs: make([]byte, 64)},
+		pathPush:     &pushRequest{Version: wireVersion, Records: [][]byte{rev, ptr}, Rows: [][]byte{{1}}, Reach: ReachAll},
 	} {
-		b, err := encode(m)
+		b, err := encodeMessage(m)
 		if err != nil {
 			f.Fatal(err)
 		}
@@ -497,7 +497,7 @@ func FuzzAnswer(f *testing.F) {
 		w.net = newNetwork()
 		n := w.node("fra-1", "fra")
 		reply, err := handlerOf(n).handleRequest(t.Context(), "syd-1", path, body)
-		if err == nil && len(reply) > maxMessage {
+		if err == nil && len(reply) > maxMessageBytes {
 			t.Errorf("an answer of %d bytes", len(reply))
 		}
 		for name := range n.View().Desired.Functions {
@@ -513,16 +513,16 @@ func FuzzReply(f *testing.F) {
 	w := newWorld(&testing.T{})
 	rev, ptr := w.deploy("operator", manifest("hello"))
 	add := func(tell syncResponse, ids idsResponse, get getResponse) {
-		a, errA := encode(&tell)
-		b, errB := encode(&ids)
-		c, errC := encode(&get)
+		a, errA := encodeMessage(&tell)
+		b, errB := encodeMessage(&ids)
+		c, errC := encodeMessage(&get)
 		if err := errors.Join(errA, errB, errC); err != nil {
 			f.Fatal(err)
 		}
 		f.Add(a, b, c)
 	}
-	ids := idsResponse{IDs: make([][]byte, buckets)}
-	ids.IDs[7] = packDigests([]perigee.Digest{record.ID(rev), record.ID(ptr)})
+	ids := idsResponse{IDs: make([][]byte, merkleBucketCount)}
+	ids.IDs[7] = concatDigests([]perigee.Digest{record.ID(rev), record.ID(ptr)})
 	add(syncResponse{Version: wireVersion, Node: "syd-1", Now: 1, Marks: []statusVersion{{Node: "a", Incarnation: 1, Seq: 2}}}, ids, getResponse{Records: [][]byte{rev, ptr}})
 	f.Fuzz(func(t *testing.T, sync, ids, get []byte) {
 		w := *w
@@ -534,14 +534,14 @@ func FuzzReply(f *testing.F) {
 			if calls++; calls > 2000 {
 				return nil, errors.New("enough")
 			}
-			if _, err := encode(ask); err != nil {
+			if _, err := encodeMessage(ask); err != nil {
 				t.Errorf("asks what can't be encoded: %v", err)
 			}
-			path := pathOf(ask)
+			path := requestPath(ask)
 			tell := newResponse(path)
-			err := decode(map[string][]byte{pathSync: sync, pathRows: get, pathIDs: ids, pathGet: get, pathPush: {0xa0}}[path], tell)
+			err := decodeMessage(map[string][]byte{pathSync: sync, pathStatuses: get, pathIDs: ids, pathGet: get, pathPush: {0xa0}}[path], tell)
 			if s, ok := tell.(*syncResponse); ok && len(s.Sums) == 0 {
-				s.Sums = make([]byte, buckets*32) // all buckets differ; as input it would only slow the fuzzer down
+				s.Sums = make([]byte, merkleBucketCount*32) // all buckets differ; as input it would only slow the fuzzer down
 			}
 			return tell, err
 		})
@@ -581,7 +581,7 @@ func FuzzParse(f *testing.F) {
 		e.author = pub("operator")
 		s, folded := w.fold(busy(&w)...)
 		s.add(e)
-		auth := newAuthority(folded.auth.genesis, s.authRecords, nil)
-		_ = describe(reduce(s, auth, nil, nil).desired)
+		auth := newAuthState(folded.auth.genesis, s.authRecords, nil)
+		_ = describe(reduceRecords(s, auth, nil, nil).desired)
 	})
 }

@@ -7,13 +7,13 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// maxTimeline limits the length of perigee.Function.Timeline.
-const maxTimeline = 32
+// maxTimelineEntries limits the length of perigee.Function.Timeline.
+const maxTimelineEntries = 32
 
 // timeline returns the function's recent deployments, newest first. It follows the latest parent of each
 // pointer and stops at a garbage-collected record, so that the result has no holes.
-func (l *lineage) timeline() (out []perigee.Deployment) {
-	for e := l.history.winner(); len(out) < maxTimeline; {
+func (l *functionState) timeline() (out []perigee.Deployment) {
+	for e := l.history.winningHead(); len(out) < maxTimelineEntries; {
 		d := perigee.Deployment{At: e.rec.HLC.Time().UTC()}
 		id := e.body.(*record.Pointer).Revision
 		if id.IsZero() { // the function was removed
@@ -24,7 +24,7 @@ func (l *lineage) timeline() (out []perigee.Deployment) {
 		}
 		d.Revision = l.revisions[id].revision
 		out = append(out, d)
-		var parents []*entry
+		var parents []*recordEntry
 		for _, id := range e.rec.Parents {
 			if l.history.effective[id] {
 				parents = append(parents, l.history.byID[id])

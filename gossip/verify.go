@@ -10,7 +10,7 @@ import (
 func (g *Gossip) Verify(records ...[]byte) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	_, err := g.core.check(time.Now(), records)
+	_, err := g.core.validateSubmission(time.Now(), records)
 	return err
 }
 

@@ -79,7 +79,7 @@ func TestRowChecks(t *testing.T) {
 		}(), false, "signed by a different node, ams-1"},
 		{"another cluster", other.row(perigee.NodeClaims{ID: "new-1", Region: "ams"}, "new-1", same), false, "certificate"},
 		{"revoked", w.row(perigee.NodeClaims{ID: "revoked-1", Region: "ams"}, "revoked-1", same), false, "revoked"},
-		{"bound to another key", w.row(perigee.NodeClaims{ID: "bound-1", Region: "ams"}, "thief", same), false, "belongs to another key"},
+		{"bound to another key", w.row(perigee.NodeClaims{ID: "bound-1", Region: "ams"}, "thief", same), false, "registered to a different key"},
 		{"bound to its key", w.row(perigee.NodeClaims{ID: "bound-1", Region: "ams"}, "bound-1", same), true, ""},
 		{"no address", w.row(perigee.NodeClaims{ID: "x-1", Region: "ams"}, "x-1", func(r *perigee.Row) { r.Addr = netip.AddrPort{} }), false, "address"},
 		{"an address with a zone", w.row(perigee.NodeClaims{ID: "x-1", Region: "ams"}, "x-1", func(r *perigee.Row) { r.Addr = netip.MustParseAddrPort("[fe80::1%eth0]:1") }), false, "address"},
@@ -87,7 +87,7 @@ func TestRowChecks(t *testing.T) {
 		{"warmer than warm", w.row(perigee.NodeClaims{ID: "x-1", Region: "ams"}, "x-1", func(r *perigee.Row) {
 			r.Revisions = map[perigee.RevisionID]perigee.Warmth{"a": 9}
 		}), false, "load state 9"},
-		{"this node's name, another key", w.row(perigee.NodeClaims{ID: "fra-1", Region: "fra"}, "thief", seq(1<<60, 0)), false, "another key"},
+		{"this node's name, another key", w.row(perigee.NodeClaims{ID: "fra-1", Region: "fra"}, "thief", seq(1<<60, 0)), false, "a different key"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -114,7 +114,7 @@ func TestRowChecks(t *testing.T) {
 		if _, kept, err := n.takeRow(raw, time.Now().AddDate(0, 0, 40)); kept || err == nil || !strings.Contains(err.Error(), "ran out") {
 			t.Errorf("kept %v, %v", kept, err)
 		}
-		signed, row, err := record.DecodeRow(n.core.rows.rows["syd-1"].raw)
+		signed, row, err := record.DecodeRow(n.core.statuses.byNode["syd-1"].raw)
 		w.must(err)
 		row.Seq++
 		known, err := record.SignRow(key("syd-1"), signed.Chain, row) // a chain that was verified before
@@ -129,17 +129,17 @@ func TestRowChecks(t *testing.T) {
 		if _, kept, err := n.takeRow(w.row(moved, "syd-1", seq(10, 0)), time.Now()); !kept || err != nil {
 			t.Fatalf("kept %v, %v", kept, err)
 		}
-		if got := n.core.rows.rows["syd-1"].claims.Zone; got != "b" {
+		if got := n.core.statuses.byNode["syd-1"].claims.Zone; got != "b" {
 			t.Errorf("zone %q, want the new certificate's", got)
 		}
 	})
 	t.Run("this node's former life", func(t *testing.T) {
-		before := n.own.get()
+		before := n.localStatus.get()
 		raw := w.row(signerClaims("fra-1"), "fra-1", seq(before.Incarnation+1000, 7))
 		if _, kept, err := n.takeRow(raw, time.Now()); kept || err != nil {
 			t.Errorf("kept %v, %v", kept, err)
 		}
-		if _, row, _, err := n.own.sign(time.Now()); err != nil || !versionOf(&row).newer(statusVersion{Incarnation: before.Incarnation + 1000, Seq: 7}) {
+		if _, row, _, err := n.localStatus.sign(time.Now()); err != nil || !statusVersionOf(&row).newerThan(statusVersion{Incarnation: before.Incarnation + 1000, Seq: 7}) {
 			t.Errorf("the next own row is %d/%d, %v", row.Incarnation, row.Seq, err)
 		}
 	})
@@ -161,33 +161,33 @@ func TestGoneRow(t *testing.T) {
 		w.must(err)
 		return kept
 	}
-	dead := func(*rowState) perigee.NodeState { return perigee.NodeDead }
+	dead := func(*verifiedStatus) perigee.NodeState { return perigee.NodeDead }
 	if !offer(raw) {
 		t.Fatal("the row was not kept")
 	}
 	start := time.Now()
-	n.core.rows.sweep(start, dead)
-	if states, _, dropped := n.core.rows.sweep(start.Add(deadNodeRetention), dead); len(dropped) > 0 || states["syd-1"] != perigee.NodeDead {
+	n.core.statuses.pruneAndClassify(start, dead)
+	if states, _, dropped := n.core.statuses.pruneAndClassify(start.Add(deadNodeRetention), dead); len(dropped) > 0 || states["syd-1"] != perigee.NodeDead {
 		t.Fatalf("dropped %v too early", dropped)
 	}
-	if _, _, dropped := n.core.rows.sweep(start.Add(deadNodeRetention+time.Second), dead); !slices.Equal(dropped, []perigee.NodeID{"syd-1"}) {
+	if _, _, dropped := n.core.statuses.pruneAndClassify(start.Add(deadNodeRetention+time.Second), dead); !slices.Equal(dropped, []perigee.NodeID{"syd-1"}) {
 		t.Fatalf("dropped %v", dropped)
 	}
 	if offer(raw) {
 		t.Error("a peer brought the row back")
 	}
 	old, newer := statusVersion{Node: "syd-1", Incarnation: 5, Seq: 1}, statusVersion{Node: "syd-1", Incarnation: 6}
-	if want := n.core.rows.neededFrom([]statusVersion{old}, start); len(want) != 0 {
+	if want := n.core.statuses.nodesToRequest([]statusVersion{old}, start); len(want) != 0 {
 		t.Errorf("wants the row of %v, which it dropped", want)
 	}
-	if want := n.core.rows.neededFrom([]statusVersion{newer}, start); len(want) != 1 {
+	if want := n.core.statuses.nodesToRequest([]statusVersion{newer}, start); len(want) != 1 {
 		t.Error("does not want a newer row")
 	}
 	if !offer(w.row(syd, "syd-1", func(r *perigee.Row) { r.Seq++ })) {
 		t.Error("a newer row was not kept")
 	}
-	n.core.rows.sweep(start.Add(deadNodeRetention+tombstoneTTL+time.Minute), dead)
-	if len(n.core.rows.gone) != 0 {
+	n.core.statuses.pruneAndClassify(start.Add(deadNodeRetention+tombstoneTTL+time.Minute), dead)
+	if len(n.core.statuses.tombstones) != 0 {
 		t.Error("the mark of a dropped row is kept for ever")
 	}
 }
@@ -195,37 +195,37 @@ func TestGoneRow(t *testing.T) {
 func TestLiveness(t *testing.T) {
 	now := time.Now()
 	ago := func(d time.Duration) time.Time { return now.Add(-d) }
-	const b, hold = minHeartbeat, 500 * time.Millisecond
-	live := rowState{expires: now.Add(time.Hour), row: perigee.Row{Seq: 3}}
+	const b, hold = minHeartbeatInterval, 500 * time.Millisecond
+	live := verifiedStatus{expires: now.Add(time.Hour), status: perigee.Row{Seq: 3}}
 	left, expired, beating, stale := live, live, live, live
-	left.row.Seq = finalSeq
+	left.status.Seq = leavingSequenceNumber
 	expired.expires = ago(time.Second)
-	beating.advanced, stale.advanced = ago(time.Second), ago(time.Minute)
+	beating.updatedAt, stale.updatedAt = ago(time.Second), ago(time.Minute)
 	tests := []struct {
 		name string
-		row  rowState
-		m    member
+		row  verifiedStatus
+		m    memberLiveness
 		want perigee.NodeState
 	}{
-		{"a member", live, member{alive: true, since: ago(time.Hour)}, perigee.NodeAlive},
-		{"a member that does not answer", live, member{alive: true, failed: true}, perigee.NodeSuspect},
-		{"said goodbye, still listed", left, member{alive: true}, perigee.NodeLeft},
-		{"certificate over", expired, member{alive: true}, perigee.NodeDead},
-		{"never heard of", live, member{}, ""},
-		{"dead", live, member{since: ago(time.Second)}, perigee.NodeDead},
-		{"dead since a moment", live, member{since: ago(hold / 2)}, perigee.NodeSuspect},
-		{"dead, beat before", beating, member{since: ago(hold)}, perigee.NodeDead},
-		{"dead, row still passed around", beating, member{since: ago(2 * time.Second)}, perigee.NodeDead},
-		{"called dead, beats", beating, member{since: ago(3 * b)}, perigee.NodeSuspect},
-		{"called dead, answers", live, member{since: ago(3 * time.Second), contact: ago(time.Second)}, perigee.NodeSuspect},
-		{"called dead, answered before", live, member{since: ago(time.Second), contact: ago(3 * time.Second)}, perigee.NodeDead},
-		{"called dead, answered, then not", live, member{since: ago(3 * time.Second), contact: ago(time.Second), failed: true}, perigee.NodeDead},
-		{"not listed, beats", beating, member{}, perigee.NodeSuspect},
-		{"not listed, called here", live, member{contact: ago(time.Second)}, perigee.NodeSuspect},
-		{"not listed, silent for long", stale, member{contact: ago(time.Minute)}, perigee.NodeDead},
+		{"a member", live, memberLiveness{alive: true, stateChangedAt: ago(time.Hour)}, perigee.NodeAlive},
+		{"a member that does not answer", live, memberLiveness{alive: true, lastCallFailed: true}, perigee.NodeSuspect},
+		{"said goodbye, still listed", left, memberLiveness{alive: true}, perigee.NodeLeft},
+		{"certificate over", expired, memberLiveness{alive: true}, perigee.NodeDead},
+		{"never heard of", live, memberLiveness{}, ""},
+		{"dead", live, memberLiveness{stateChangedAt: ago(time.Second)}, perigee.NodeDead},
+		{"dead since a moment", live, memberLiveness{stateChangedAt: ago(hold / 2)}, perigee.NodeSuspect},
+		{"dead, beat before", beating, memberLiveness{stateChangedAt: ago(hold)}, perigee.NodeDead},
+		{"dead, row still passed around", beating, memberLiveness{stateChangedAt: ago(2 * time.Second)}, perigee.NodeDead},
+		{"called dead, beats", beating, memberLiveness{stateChangedAt: ago(3 * b)}, perigee.NodeSuspect},
+		{"called dead, answers", live, memberLiveness{stateChangedAt: ago(3 * time.Second), lastContact: ago(time.Second)}, perigee.NodeSuspect},
+		{"called dead, answered before", live, memberLiveness{stateChangedAt: ago(time.Second), lastContact: ago(3 * time.Second)}, perigee.NodeDead},
+		{"called dead, answered, then not", live, memberLiveness{stateChangedAt: ago(3 * time.Second), lastContact: ago(time.Second), lastCallFailed: true}, perigee.NodeDead},
+		{"not listed, beats", beating, memberLiveness{}, perigee.NodeSuspect},
+		{"not listed, called here", live, memberLiveness{lastContact: ago(time.Second)}, perigee.NodeSuspect},
+		{"not listed, silent for long", stale, memberLiveness{lastContact: ago(time.Minute)}, perigee.NodeDead},
 	}
 	for _, tt := range tests {
-		if got := liveness(now, &tt.row, tt.m, b, hold); got != tt.want {
+		if got := peerLiveness(now, &tt.row, tt.m, b, hold); got != tt.want {
 			t.Errorf("%s: %q, want %q", tt.name, got, tt.want)
 		}
 	}
@@ -239,7 +239,7 @@ func TestFanout(t *testing.T) {
 		return list
 	}
 	small := peers("fra", "syd", "syd", "ams", "ams")
-	if got, all := fanout("n00a", small, "fra", ReachAll, newRand()); !all || !slices.Equal(got, small) {
+	if got, all := choosePushPeers("n00a", small, "fra", ReachAll, newRand()); !all || !slices.Equal(got, small) {
 		t.Errorf("a small cluster: %v, %v, want all", got, all)
 	}
 	large := peers("fra", "fra", "fra", "fra", "fra", "fra", "syd", "syd", "ams", "ams")
@@ -247,17 +247,17 @@ func TestFanout(t *testing.T) {
 	const rounds = 4000
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range rounds {
-		got, all := fanout("n00a", large, "fra", ReachAll, rng)
-		if all || len(got) < fanoutNear || len(got) > fanoutNear+1 {
+		got, all := choosePushPeers("n00a", large, "fra", ReachAll, rng)
+		if all || len(got) < regionalFanout || len(got) > regionalFanout+1 {
 			t.Fatalf("chose %v, %v", got, all)
 		}
 		for i, p := range got {
 			chosen[p.ID]++
-			if near := p.Region == "fra"; near != (i < fanoutNear) || i == 0 && p.ID != "n01" {
+			if near := p.Region == "fra"; near != (i < regionalFanout) || i == 0 && p.ID != "n01" {
 				t.Fatalf("chose %v: the first is the next by name, four are near, the fifth is far", got)
 			}
 		}
-		far += len(got) - fanoutNear
+		far += len(got) - regionalFanout
 	}
 	if share := float64(far) / rounds; share < 0.22 || share > 0.28 {
 		t.Errorf("told another region %.2f of the time, want about a quarter", share)
@@ -266,7 +266,7 @@ func TestFanout(t *testing.T) {
 		t.Errorf("only %d of %d were ever chosen", len(chosen), len(large))
 	}
 	sparse := peers("fra", "syd", "ams", "wdc", "gru", "nrt", "sin")
-	if got, _ := fanout("n00a", sparse, "fra", ReachAll, rng); len(got) < fanoutNear || got[0].Region != "fra" {
+	if got, _ := choosePushPeers("n00a", sparse, "fra", ReachAll, rng); len(got) < regionalFanout || got[0].Region != "fra" {
 		t.Errorf("with one peer near: %v, want it and others in the free places", got)
 	}
 }
@@ -296,66 +296,66 @@ func TestOutbox(t *testing.T) {
 				if fail != nil {
 					c.Step(now, Failed{call.Number, fail})
 				} else {
-					c.Step(now, Answered{call.Number, &pushResponse{Held: packDigests(held)}})
+					c.Step(now, Answered{call.Number, &pushResponse{Held: concatDigests(held)}})
 				}
 			}
 		}
 	}
 	var answers []pushResult
 	answer := func(_ time.Time, a pushResult) { answers = append(answers, a) }
-	c.push(now, Peer{ID: "a"}, nil, nil, ReachOne, answer)
+	c.enqueuePush(now, Peer{ID: "a"}, nil, nil, ReachOne, answer)
 	if len(answers) != 1 || answers[0].err == nil {
 		t.Error("a push before the start is answered without an error")
 	}
 	c.Step(now, Start{})
 
-	var entries []*entry
-	for i := range maxItems + 10 {
+	var entries []*recordEntry
+	for i := range maxItemsPerMessage + 10 {
 		raw := fmt.Append(nil, "record ", i)
-		entries = append(entries, &entry{id: record.ID(raw), raw: raw})
+		entries = append(entries, &recordEntry{id: record.ID(raw), raw: raw})
 	}
 	answers = nil
-	c.push(now, Peer{ID: "a"}, entries[:3], nil, ReachOne, nil)
-	c.push(now, Peer{ID: "a"}, entries[2:5], map[perigee.NodeID][]byte{"x": {1}}, ReachAll, answer)
+	c.enqueuePush(now, Peer{ID: "a"}, entries[:3], nil, ReachOne, nil)
+	c.enqueuePush(now, Peer{ID: "a"}, entries[2:5], map[perigee.NodeID][]byte{"x": {1}}, ReachAll, answer)
 	settle()
-	if len(answers) != 1 || answers[0].err != nil || !holdsAll(answers[0].held, entries[2:5]) {
+	if len(answers) != 1 || answers[0].err != nil || !allAcknowledged(answers[0].storedIDs, entries[2:5]) {
 		t.Errorf("answers %+v", answers)
 	}
 	if len(asks) != 1 || len(asks[0].Records) != 5 || len(asks[0].Rows) != 1 || asks[0].Reach != ReachAll {
 		t.Errorf("sent %d messages, want one with all: %+v", len(asks), asks)
 	}
 	asks, answers = nil, nil
-	c.push(now, Peer{ID: "a"}, entries, nil, ReachOne, answer)
+	c.enqueuePush(now, Peer{ID: "a"}, entries, nil, ReachOne, answer)
 	settle()
-	if len(answers) != 1 || answers[0].err != nil || !holdsAll(answers[0].held, entries) {
+	if len(answers) != 1 || answers[0].err != nil || !allAcknowledged(answers[0].storedIDs, entries) {
 		t.Errorf("%d answers, want all of two messages", len(answers))
 	}
-	if len(asks) != 2 || len(asks[0].Records) != maxItems {
+	if len(asks) != 2 || len(asks[0].Records) != maxItemsPerMessage {
 		t.Errorf("sent %d messages", len(asks))
 	}
 	fail, answers = errors.New("no route"), nil
-	c.push(now, Peer{ID: "b"}, entries, nil, ReachOne, answer)
+	c.enqueuePush(now, Peer{ID: "b"}, entries, nil, ReachOne, answer)
 	settle()
 	if len(answers) != 1 || !errors.Is(answers[0].err, fail) {
 		t.Errorf("answers %+v, want the error", answers)
 	}
-	if len(c.boxes) != 0 {
-		t.Errorf("%d outboxes are left", len(c.boxes))
+	if len(c.outboxes) != 0 {
+		t.Errorf("%d outboxes are left", len(c.outboxes))
 	}
 	fail, asks = nil, nil
-	var flood []*entry
-	for i := range 2 * maxOutbox {
+	var flood []*recordEntry
+	for i := range 2 * maxOutboxRecords {
 		raw := fmt.Append(nil, "flood ", i)
-		flood = append(flood, &entry{id: record.ID(raw), raw: raw})
+		flood = append(flood, &recordEntry{id: record.ID(raw), raw: raw})
 	}
-	c.push(now, Peer{ID: "c"}, flood, nil, ReachOne, nil)
+	c.enqueuePush(now, Peer{ID: "c"}, flood, nil, ReachOne, nil)
 	settle()
 	total := 0
 	for _, a := range asks {
 		total += len(a.Records)
 	}
-	if total != maxOutbox {
-		t.Errorf("a flood of %d sent %d records, want %d", len(flood), total, maxOutbox)
+	if total != maxOutboxRecords {
+		t.Errorf("a flood of %d sent %d records, want %d", len(flood), total, maxOutboxRecords)
 	}
 }
 
@@ -365,8 +365,8 @@ func TestTransport(t *testing.T) {
 		net1 := newNetwork()
 		a, b := net1.attach("a-1", perigee.NodeClaims{ID: "a-1"}), net1.attach("b-1", perigee.NodeClaims{ID: "b-1"})
 		logger := slog.New(slog.DiscardHandler)
-		ta := newTransport(t.Context(), a, a.addr, logger)
-		tb := newTransport(t.Context(), b, b.addr, logger)
+		ta := newMemberlistTransport(t.Context(), a, a.addr, logger)
+		tb := newMemberlistTransport(t.Context(), b, b.addr, logger)
 		if ip, portNo, err := ta.FinalAdvertiseAddr("", 0); err != nil || ip.String() != a.addr.Addr().String() || portNo != 7443 {
 			t.Errorf("advertises %s:%d, %v", ip, portNo, err)
 		}
@@ -385,12 +385,12 @@ func TestTransport(t *testing.T) {
 		}
 
 		// Nobody reads the packets of b: they are dropped, and the reader goes on.
-		for range 3 * packetQueue {
+		for range 3 * packetQueueLength {
 			b.packets <- simPacket{[]byte("x"), a.addr}
 		}
 		synctest.Wait()
-		if got := len(tb.packets); got != packetQueue {
-			t.Errorf("%d packets wait, want %d", got, packetQueue)
+		if got := len(tb.packets); got != packetQueueLength {
+			t.Errorf("%d packets wait, want %d", got, packetQueueLength)
 		}
 
 		conn, err := ta.DialTimeout(b.addr.String(), time.Second)
@@ -441,8 +441,8 @@ func (m *brokenMesh) AcceptStream(context.Context) (net.Conn, error) {
 func TestBrokenSocket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &brokenMesh{port: newNetwork().attach("a-1", perigee.NodeClaims{ID: "a-1"})}
-		tr := newTransport(t.Context(), m, m.addr, slog.New(slog.DiscardHandler))
-		wait(t.Context(), time.Second)
+		tr := newMemberlistTransport(t.Context(), m, m.addr, slog.New(slog.DiscardHandler))
+		sleepContext(t.Context(), time.Second)
 		if got := m.reads.Load(); got < 2 || got > 60 {
 			t.Errorf("%d reads of a broken socket in a second", got)
 		}
@@ -457,10 +457,10 @@ func TestMemberDelegate(t *testing.T) {
 	var logged strings.Builder
 	d := &memberDelegate{
 		self: "old-self",
-		peer: func(id perigee.NodeID) (*perigee.Peer, bool) {
+		lookupPeer: func(id perigee.NodeID) (*perigee.Peer, bool) {
 			return map[perigee.NodeID]*perigee.Peer{"old-1": {Expires: time.Now().Add(-time.Hour)}, "old-self": {Expires: time.Now().Add(-time.Hour)}, "fra-1": {Expires: time.Now().Add(time.Hour)}}[id], id == "gone-1"
 		},
-		count: func() int { return count }, logger: slog.New(slog.NewTextHandler(&logged, nil)),
+		memberCount: func() int { return count }, logger: slog.New(slog.NewTextHandler(&logged, nil)),
 	}
 	for range 100 {
 		d.NotifyConflict(&memberlist.Node{Name: "fra-1"}, &memberlist.Node{Name: "fra-1", Port: 1})
@@ -473,14 +473,14 @@ func TestMemberDelegate(t *testing.T) {
 			t.Errorf("NotifyAlive of %q: %v", name, err)
 		}
 	}
-	if err := d.NotifyAlive(&memberlist.Node{Name: "fra-1", Meta: make([]byte, metaSize+1)}); err == nil {
+	if err := d.NotifyAlive(&memberlist.Node{Name: "fra-1", Meta: make([]byte, maxMemberMetadataBytes+1)}); err == nil {
 		t.Error("NotifyAlive takes much meta data")
 	}
 	count = maxNodes
 	if err := d.NotifyAlive(&memberlist.Node{Name: "fra-1"}); err == nil {
 		t.Error("NotifyAlive takes any number of members")
 	}
-	table := memberTable{byID: map[perigee.NodeID]*member{}, changed: func(bool) {}}
+	table := memberTable{byID: map[perigee.NodeID]*memberLiveness{}, onChange: func(bool) {}}
 	for i := range maxNodes + 10 {
 		table.recordContact(perigee.NodeID(fmt.Sprintf("n%d", i)), time.Now())
 	}
@@ -492,23 +492,23 @@ func TestMemberDelegate(t *testing.T) {
 // TestLateSilence: a call that fails says nothing of a node that was heard since the call began.
 func TestLateSilence(t *testing.T) {
 	changes := 0
-	table := memberTable{byID: map[perigee.NodeID]*member{}, changed: func(bool) { changes++ }}
+	table := memberTable{byID: map[perigee.NodeID]*memberLiveness{}, onChange: func(bool) { changes++ }}
 	began := time.Now()
 	table.recordContact("a", began.Add(time.Second))
 	before := changes
 	table.recordFailure("a", began)
-	if table.get("a").failed || changes != before {
+	if table.get("a").lastCallFailed || changes != before {
 		t.Error("a call that began before the node was heard makes it silent")
 	}
 	table.recordFailure("a", began.Add(2*time.Second))
-	if !table.get("a").failed || changes != before+1 {
+	if !table.get("a").lastCallFailed || changes != before+1 {
 		t.Error("a call that began after the node was heard does not make it silent")
 	}
 }
 
 func TestMemberLog(t *testing.T) {
 	var out strings.Builder
-	l := &memberLog{slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelInfo}))}
+	l := &memberlistLogWriter{slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelInfo}))}
 	fmt.Fprintln(l, "[DEBUG] memberlist: a detail")
 	fmt.Fprintln(l, "[ERR] memberlist: a failed ping")
 	fmt.Fprintln(l, "[WARN] memberlist: Refuting a suspect message (from: x)")

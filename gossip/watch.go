@@ -5,14 +5,14 @@ import (
 	"sync"
 )
 
-// watchers holds the channels that are notified of View updates.
-type watchers struct {
+// viewWatchers holds the channels that are notified of View updates.
+type viewWatchers struct {
 	mu  sync.Mutex // guards set; channels are sent to and closed only under it
 	set map[chan struct{}]bool
 }
 
 // watch returns a channel with capacity 1, which is closed when ctx is done.
-func (w *watchers) watch(ctx context.Context) <-chan struct{} {
+func (w *viewWatchers) watch(ctx context.Context) <-chan struct{} {
 	ch := make(chan struct{}, 1)
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -29,7 +29,7 @@ func (w *watchers) watch(ctx context.Context) <-chan struct{} {
 	return ch
 }
 
-func (w *watchers) signal() {
+func (w *viewWatchers) signal() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for ch := range w.set {

@@ -10,23 +10,23 @@ import (
 
 // Paths of the control protocol. Each accepts a POST with one message and responds with one message.
 const (
-	pathSync = "/gossip/sync"
-	pathRows = "/gossip/rows"
-	pathIDs  = "/gossip/ids"
-	pathGet  = "/gossip/get"
-	pathPush = "/gossip/push"
+	pathSync     = "/gossip/sync"
+	pathStatuses = "/gossip/rows"
+	pathIDs      = "/gossip/ids"
+	pathGet      = "/gossip/get"
+	pathPush     = "/gossip/push"
 )
 
 const (
 	wireVersion = 2
-	// maxMessage limits the size of requests and responses. Batches stop at maxBatch, which leaves room for one more
-	// record or status.
-	maxMessage = 8 << 20
-	maxBatch   = 4 << 20
-	maxItems   = 1024      // maximum records, and statuses, per message
-	maxIDs     = 64 << 10  // maximum record IDs per response (2 MiB)
-	maxNodes   = 4096      // maximum cluster size
-	maxRowSize = 256 << 10 // size limit of a node status, enough for MaxRevisions and all other fields
+	// maxMessageBytes limits the size of requests and responses. Batches stop at maxBatchBytes, which leaves room for
+	// one more record or status.
+	maxMessageBytes    = 8 << 20
+	maxBatchBytes      = 4 << 20
+	maxItemsPerMessage = 1024      // maximum records, and statuses, per message
+	maxIDsPerResponse  = 64 << 10  // maximum record IDs per response (2 MiB)
+	maxNodes           = 4096      // maximum cluster size
+	maxStatusBytes     = 256 << 10 // size limit of a node status, enough for MaxRevisions and all other fields
 
 	// MaxRevisions is the number of revisions that fit in a node status when all other fields are at their limits.
 	MaxRevisions = 14_000
@@ -40,12 +40,12 @@ type statusVersion struct {
 	Seq         uint64
 }
 
-func versionOf(r *perigee.Row) statusVersion {
+func statusVersionOf(r *perigee.Row) statusVersion {
 	return statusVersion{Node: r.Node, Incarnation: r.Incarnation, Seq: r.Seq}
 }
 
-// newer reports whether m is a later version than old.
-func (m statusVersion) newer(old statusVersion) bool {
+// newerThan reports whether m is a later version than old.
+func (m statusVersion) newerThan(old statusVersion) bool {
 	return m.Incarnation > old.Incarnation || m.Incarnation == old.Incarnation && m.Seq > old.Seq
 }
 
@@ -86,7 +86,7 @@ type idsRequest struct {
 }
 
 // idsResponse contains the concatenated IDs of each requested bucket, in order. Trailing buckets are omitted if they do
-// not fit. A bucket with maxIDs entries may have further pages.
+// not fit. A bucket with maxIDsPerResponse entries may have further pages.
 type idsResponse struct {
 	IDs [][]byte `json:"ids"`
 }
@@ -107,7 +107,7 @@ type pushRequest struct {
 	Version uint8    `json:"v"`
 	Records [][]byte `json:"records,omitempty"`
 	Rows    [][]byte `json:"rows,omitempty"`
-	Reach   Reach    `json:"reach,omitempty"` // how far the receiver should forward new data
+	Reach   Reach    `json:"reach,omitempty"` // scope within which the receiver forwards new data
 }
 
 // pushResponse lists the pushed records that are now on the receiver's disk.
@@ -120,13 +120,13 @@ type Message interface {
 	check() error
 }
 
-// pathOf returns the URL path for a request.
-func pathOf(ask Message) string {
+// requestPath returns the URL path for a request.
+func requestPath(ask Message) string {
 	switch ask.(type) {
 	case *syncRequest:
 		return pathSync
 	case *statusRequest:
-		return pathRows
+		return pathStatuses
 	case *idsRequest:
 		return pathIDs
 	case *getRequest:
@@ -140,7 +140,7 @@ func newRequest(path string) Message {
 	switch path {
 	case pathSync:
 		return &syncRequest{}
-	case pathRows:
+	case pathStatuses:
 		return &statusRequest{}
 	case pathIDs:
 		return &idsRequest{}
@@ -156,7 +156,7 @@ func newResponse(path string) Message {
 	switch path {
 	case pathSync:
 		return &syncResponse{}
-	case pathRows:
+	case pathStatuses:
 		return &statusResponse{}
 	case pathIDs:
 		return &idsResponse{}
@@ -168,25 +168,25 @@ func newResponse(path string) Message {
 
 // Size returns the encoded size of a message in bytes, excluding transport overhead.
 func Size(m Message) int {
-	b, _ := encode(m)
+	b, _ := encodeMessage(m)
 	return len(b)
 }
 
-func encode(m Message) ([]byte, error) {
+func encodeMessage(m Message) ([]byte, error) {
 	b, err := record.Marshal(m)
 	if err != nil {
 		return nil, fmt.Errorf("encode %T: %w", m, err)
 	}
-	if len(b) > maxMessage {
-		return nil, fmt.Errorf("encode %T: %d bytes, the limit is %d", m, len(b), maxMessage)
+	if len(b) > maxMessageBytes {
+		return nil, fmt.Errorf("encode %T: %d bytes, the limit is %d", m, len(b), maxMessageBytes)
 	}
 	return b, nil
 }
 
-// decode reads a message and checks its bounds.
-func decode(b []byte, m Message) error {
-	if len(b) > maxMessage {
-		return fmt.Errorf("decode %T: %d bytes, the limit is %d", m, len(b), maxMessage)
+// decodeMessage reads a message and checks its bounds.
+func decodeMessage(b []byte, m Message) error {
+	if len(b) > maxMessageBytes {
+		return fmt.Errorf("decode %T: %d bytes, the limit is %d", m, len(b), maxMessageBytes)
 	}
 	if err := record.Unmarshal(b, m); err != nil {
 		return fmt.Errorf("decode %T: %w", m, err)
@@ -197,11 +197,11 @@ func decode(b []byte, m Message) error {
 	return nil
 }
 
-var errTooMany = errors.New("a list is longer than the protocol allows")
+var errListTooLong = errors.New("gossip message contains a list that exceeds the protocol limit")
 
 func checkVersion(v uint8) error {
 	if v != wireVersion {
-		return fmt.Errorf("protocol version %d, this release speaks %d", v, wireVersion)
+		return fmt.Errorf("unsupported gossip protocol version %d: this release uses version %d", v, wireVersion)
 	}
 	return nil
 }
@@ -210,38 +210,38 @@ func (m *syncRequest) check() error { return checkVersion(m.Version) }
 
 func (m *syncResponse) check() error {
 	if len(m.Marks) > maxNodes {
-		return errTooMany
+		return errListTooLong
 	}
-	if n := len(m.Sums); n != 0 && n != buckets*len(perigee.Digest{}) {
+	if n := len(m.Sums); n != 0 && n != merkleBucketCount*len(perigee.Digest{}) {
 		return fmt.Errorf("invalid bucket digest list of %d bytes", n)
 	}
 	return checkVersion(m.Version)
 }
 
 func (m *statusRequest) check() error {
-	if len(m.Nodes) > maxNodes || len(m.Rows) > maxItems {
-		return errTooMany
+	if len(m.Nodes) > maxNodes || len(m.Rows) > maxItemsPerMessage {
+		return errListTooLong
 	}
 	return checkVersion(m.Version)
 }
 
 func (m *statusResponse) check() error {
-	if len(m.Rows) > maxItems {
-		return errTooMany
+	if len(m.Rows) > maxItemsPerMessage {
+		return errListTooLong
 	}
 	return nil
 }
 
 func (m *idsRequest) check() error {
-	if len(m.Buckets) > buckets {
-		return errTooMany
+	if len(m.Buckets) > merkleBucketCount {
+		return errListTooLong
 	}
 	return checkVersion(m.Version)
 }
 
 func (m *idsResponse) check() error {
-	if len(m.IDs) > buckets {
-		return errTooMany
+	if len(m.IDs) > merkleBucketCount {
+		return errListTooLong
 	}
 	total := 0
 	for _, b := range m.IDs {
@@ -250,8 +250,8 @@ func (m *idsResponse) check() error {
 		}
 		total += len(b) / len(perigee.Digest{})
 	}
-	if total > maxIDs {
-		return errTooMany
+	if total > maxIDsPerResponse {
+		return errListTooLong
 	}
 	return nil
 }
@@ -260,22 +260,22 @@ func (m *getRequest) check() error {
 	if len(m.IDs)%len(perigee.Digest{}) != 0 {
 		return fmt.Errorf("invalid record ID list of %d bytes", len(m.IDs))
 	}
-	if len(m.IDs)/len(perigee.Digest{}) > maxItems {
-		return errTooMany
+	if len(m.IDs)/len(perigee.Digest{}) > maxItemsPerMessage {
+		return errListTooLong
 	}
 	return checkVersion(m.Version)
 }
 
 func (m *getResponse) check() error {
-	if len(m.Records) > maxItems {
-		return errTooMany
+	if len(m.Records) > maxItemsPerMessage {
+		return errListTooLong
 	}
 	return nil
 }
 
 func (m *pushRequest) check() error {
-	if len(m.Records) > maxItems || len(m.Rows) > maxItems {
-		return errTooMany
+	if len(m.Records) > maxItemsPerMessage || len(m.Rows) > maxItemsPerMessage {
+		return errListTooLong
 	}
 	if m.Reach > ReachAll {
 		return fmt.Errorf("invalid forwarding scope %d", m.Reach)
@@ -284,8 +284,8 @@ func (m *pushRequest) check() error {
 }
 
 func (m *pushResponse) check() error {
-	if len(m.Held)%len(perigee.Digest{}) != 0 || len(m.Held)/len(perigee.Digest{}) > maxItems {
-		return errTooMany
+	if len(m.Held)%len(perigee.Digest{}) != 0 || len(m.Held)/len(perigee.Digest{}) > maxItemsPerMessage {
+		return errListTooLong
 	}
 	return nil
 }

@@ -169,9 +169,9 @@ func checkTestManifest(m *perigee.Manifest) error {
 }
 
 // parsed returns entries of records that must be well formed.
-func (w *world) parsed(raws ...[]byte) []*entry {
+func (w *world) parsed(raws ...[]byte) []*recordEntry {
 	w.t.Helper()
-	var entries []*entry
+	var entries []*recordEntry
 	for _, raw := range raws {
 		e, err := w.parser().parse(raw)
 		w.must(err)
@@ -180,7 +180,7 @@ func (w *world) parsed(raws ...[]byte) []*entry {
 	return entries
 }
 
-func (w *world) parser() *parser {
+func (w *world) parser() *recordParser {
 	w.t.Helper()
 	p, err := newParser(w.genesis, checkTestManifest)
 	w.must(err)
@@ -188,7 +188,7 @@ func (w *world) parser() *parser {
 }
 
 // geneses returns the genesis records, the present one last.
-func (w *world) geneses() []*entry {
+func (w *world) geneses() []*recordEntry {
 	w.t.Helper()
 	entries, err := w.parser().genesisEntries()
 	w.must(err)
@@ -391,7 +391,7 @@ func (p *port) Call(ctx context.Context, to perigee.NodeID, path string, body []
 }
 
 func (p *port) CallAddr(ctx context.Context, to netip.AddrPort, path string, body []byte) ([]byte, error) {
-	wait(ctx, p.net.delay+p.net.gateTo(p, to))
+	sleepContext(ctx, p.net.delay+p.net.gateTo(p, to))
 	peer := p.net.find(p, to)
 	if peer == nil { // nothing answers: silence until the caller gives up
 		<-ctx.Done()
@@ -404,7 +404,7 @@ func (p *port) CallAddr(ctx context.Context, to netip.AddrPort, path string, bod
 	r = r.WithContext(context.WithValue(ctx, peerKey{}, p.claims))
 	rec := httptest.NewRecorder()
 	h.ServeHTTP(rec, r)
-	wait(ctx, p.net.delay+p.net.gateTo(p, to))
+	sleepContext(ctx, p.net.delay+p.net.gateTo(p, to))
 	if p.net.find(p, to) == nil {
 		<-ctx.Done()
 		return nil, ctx.Err()
@@ -445,7 +445,7 @@ func (p *port) ReadPacket(ctx context.Context, b []byte) (int, netip.AddrPort, e
 }
 
 func (p *port) DialStream(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
-	wait(ctx, 2*(p.net.delay+p.net.gateTo(p, to)))
+	sleepContext(ctx, 2*(p.net.delay+p.net.gateTo(p, to)))
 	peer := p.net.find(p, to)
 	if peer == nil {
 		<-ctx.Done()
@@ -486,7 +486,7 @@ func within(t *testing.T, limit time.Duration, what string, ok func() bool) time
 		if time.Since(start) > limit {
 			t.Fatalf("not within %s: %s", limit, what)
 		}
-		wait(context.Background(), 10*time.Millisecond)
+		sleepContext(context.Background(), 10*time.Millisecond)
 	}
 	return time.Since(start)
 }
