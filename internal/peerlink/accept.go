@@ -14,24 +14,24 @@ import (
 	"github.com/perigee-edge/perigee/internal/identity"
 )
 
-// guestStreams limits concurrent streams on a connection from a joining node or an admin client.
-const guestStreams = 64
+// maxNonMemberStreams limits concurrent streams on a connection from a joining node or an admin client.
+const maxNonMemberStreams = 64
 
-// inbound is an accepted connection and the identity of its remote end.
-type inbound struct {
+// inboundConn is an accepted connection and the identity of its remote end.
+type inboundConn struct {
 	*conn
-	handler http.Handler
-	addr    string // remote address
-	tls     tls.ConnectionState
-	person  ed25519.PublicKey // nil unless the protocol is admin
-	credits credits
+	handler  http.Handler
+	addr     string // remote address
+	tls      tls.ConnectionState
+	adminKey ed25519.PublicKey // nil unless the protocol is admin
+	credits  streamCreditBatcher
 }
 
 type inboundKey struct{}
 
 // PeerFrom returns the node that sent the request. It returns false for joining nodes and admin clients.
 func PeerFrom(ctx context.Context) (perigee.NodeClaims, bool) {
-	in, ok := ctx.Value(inboundKey{}).(*inbound)
+	in, ok := ctx.Value(inboundKey{}).(*inboundConn)
 	if !ok || !in.proto.betweenNodes() {
 		return perigee.NodeClaims{}, false
 	}
@@ -41,35 +41,35 @@ func PeerFrom(ctx context.Context) (perigee.NodeClaims, bool) {
 // PersonFrom returns the authenticated key of the admin client that sent the request, or false for other protocols. The
 // caller is responsible for authorization.
 func PersonFrom(ctx context.Context) (ed25519.PublicKey, bool) {
-	in, ok := ctx.Value(inboundKey{}).(*inbound)
-	if !ok || in.person == nil {
+	in, ok := ctx.Value(inboundKey{}).(*inboundConn)
+	if !ok || in.adminKey == nil {
 		return nil, false
 	}
-	return in.person, true
+	return in.adminKey, true
 }
 
 // TLSFrom returns the TLS state of the request's connection, so that handlers can export keying material.
 func TLSFrom(ctx context.Context) (tls.ConnectionState, bool) {
-	in, ok := ctx.Value(inboundKey{}).(*inbound)
+	in, ok := ctx.Value(inboundKey{}).(*inboundConn)
 	if !ok {
 		return tls.ConnectionState{}, false
 	}
 	return in.tls, true
 }
 
-// handler returns the HTTP handler for a protocol. Raw streams do not use one.
-func (l *Link) handler(p protocol) http.Handler {
+// handlerFor returns the HTTP handler for a protocol. Raw streams do not use one.
+func (l *Link) handlerFor(p protocol) http.Handler {
 	return [...]http.Handler{protoPeer: l.cfg.Hops, protoControl: l.cfg.Control, protoJoin: l.cfg.Join, protoAdmin: l.cfg.Admin}[p]
 }
 
-func (l *Link) offers(p protocol) bool { return p == protoControl || l.handler(p) != nil }
+func (l *Link) supportsProtocol(p protocol) bool { return p == protoControl || l.handlerFor(p) != nil }
 
 // serverTLS selects a TLS configuration by the client's ALPN offer. Each protocol authenticates clients differently, so
 // each configuration advertises only its own protocol.
 func (l *Link) serverTLS() *tls.Config {
 	var offered []string
-	for p := range protocol(len(alpns)) {
-		if l.offers(p) {
+	for p := range protocol(len(alpnByProtocol)) {
+		if l.supportsProtocol(p) {
 			offered = append(offered, p.alpn())
 		}
 	}
@@ -77,8 +77,8 @@ func (l *Link) serverTLS() *tls.Config {
 		MinVersion: tls.VersionTLS13,
 		NextProtos: offered,
 		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-			for p := range protocol(len(alpns)) {
-				if l.offers(p) && slices.Contains(hello.SupportedProtos, p.alpn()) {
+			for p := range protocol(len(alpnByProtocol)) {
+				if l.supportsProtocol(p) && slices.Contains(hello.SupportedProtos, p.alpn()) {
 					return l.protocolTLS(p), nil
 				}
 			}
@@ -98,10 +98,10 @@ func (l *Link) protocolTLS(p protocol) *tls.Config {
 	return l.cfg.Identity.PeerServerTLS([]string{p.alpn()}, l.cfg.Allow)
 }
 
-// accept accepts QUIC connections until the socket fails or Run stops.
-func (l *Link) accept(ln *quic.Listener) error {
+// acceptQUIC accepts QUIC connections until the socket fails or Run stops.
+func (l *Link) acceptQUIC(ln *quic.Listener) error {
 	for {
-		q, err := ln.Accept(l.life)
+		q, err := ln.Accept(l.runCtx)
 		if err != nil {
 			return err
 		}
@@ -111,7 +111,7 @@ func (l *Link) accept(ln *quic.Listener) error {
 
 // serveConn identifies the remote end and serves its streams until the connection closes.
 func (l *Link) serveConn(q *quic.Conn) {
-	in, err := l.identify(q)
+	in, err := l.identifyRemote(q)
 	if err == nil {
 		err = l.register(in.conn)
 	}
@@ -120,42 +120,42 @@ func (l *Link) serveConn(q *quic.Conn) {
 		l.log.Debug("connection refused", "addr", q.RemoteAddr().String(), "err", err)
 		return
 	}
-	defer l.forget(in.conn)
-	batch := creditBatch(l.cfg.MaxStreams)
+	defer l.unregister(in.conn)
+	batch := streamCreditBatchSize(l.cfg.MaxStreams)
 	for {
 		st, err := q.AcceptStream(q.Context())
 		if err != nil {
 			return
 		}
-		in.useStream()
-		if !in.proto.betweenNodes() && in.streams.Load() > guestStreams {
+		in.trackStream()
+		if !in.proto.betweenNodes() && in.streams.Load() > maxNonMemberStreams {
 			resetStream(st, ResetOverloaded)
 			in.closeStream()
-			in.credits.end(st, batch)
+			in.credits.streamFinished(st, batch)
 			continue
 		}
 		l.wg.Go(func() { // safe without spawn: wg already counts the current goroutine
-			defer in.credits.end(st, batch)
+			defer in.credits.streamFinished(st, batch)
 			defer in.closeStream()
 			l.serveStream(in, st)
 		})
 	}
 }
 
-func (l *Link) identify(q *quic.Conn) (*inbound, error) {
-	in := &inbound{tls: q.ConnectionState().TLS, addr: q.RemoteAddr().String()}
-	p := slices.Index(alpns[:], in.tls.NegotiatedProtocol)
+func (l *Link) identifyRemote(q *quic.Conn) (*inboundConn, error) {
+	in := &inboundConn{tls: q.ConnectionState().TLS, addr: q.RemoteAddr().String()}
+	p := slices.Index(alpnByProtocol[:], in.tls.NegotiatedProtocol)
 	if p < 0 {
 		return nil, errors.New("no supported ALPN protocol was negotiated")
 	}
 	in.conn = newConn(q, protocol(p), false)
-	in.handler = l.handler(in.proto)
+	in.handler = l.handlerFor(in.proto)
 	var ok bool
 	switch in.proto {
 	case protoJoin:
 		return in, nil
 	case protoAdmin:
-		if in.person, ok = identity.PersonKey(in.tls); !ok {
+		if in.adminKey, ok = identity.PersonKey(in.tls); !ok {
 			return nil, errors.New("missing admin client key")
 		}
 	default:

@@ -17,69 +17,69 @@ import (
 
 // Limits on the TCP port. Config has further limits for established tunnels.
 const (
-	maxHandshakes          = 256 // concurrent TLS handshakes
-	maxHandshakesPerSource = 32  // concurrent TLS handshakes from one source network
-	maxTunnelsNode         = 4   // inbound tunnels per node; the least recently used is evicted
-	guestTunnelIdle        = 30 * time.Second
+	maxHandshakes              = 256 // concurrent TLS handshakes
+	maxHandshakesPerSource     = 32  // concurrent TLS handshakes from one source network
+	maxTunnelsPerNode          = 4   // inbound tunnels per node; the least recently used is evicted
+	nonMemberTunnelIdleTimeout = 30 * time.Second
 )
 
 // handshakeLimiter limits unauthenticated connections on the TCP port. It is safe for concurrent use.
 type handshakeLimiter struct {
-	mu   sync.Mutex // guards the fields below
-	all  int
-	from map[netip.Addr]int
+	mu       sync.Mutex // guards the fields below
+	total    int
+	bySource map[netip.Addr]int
 }
 
-// enter reserves a handshake slot for a source address. If it returns true, the caller must call leave.
-func (d *handshakeLimiter) enter(from netip.Addr) bool {
+// acquire reserves a handshake slot for a source address. If it returns true, the caller must call release.
+func (d *handshakeLimiter) acquire(from netip.Addr) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.all >= maxHandshakes || d.from[from] >= maxHandshakesPerSource {
+	if d.total >= maxHandshakes || d.bySource[from] >= maxHandshakesPerSource {
 		return false
 	}
-	d.all++
-	d.from[from]++
+	d.total++
+	d.bySource[from]++
 	return true
 }
 
-func (d *handshakeLimiter) leave(from netip.Addr) {
+func (d *handshakeLimiter) release(from netip.Addr) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.all--
-	if d.from[from]--; d.from[from] == 0 {
-		delete(d.from, from)
+	d.total--
+	if d.bySource[from]--; d.bySource[from] == 0 {
+		delete(d.bySource, from)
 	}
 }
 
 // acceptTCP accepts TCP connections until the listener is closed.
 func (l *Link) acceptTCP() {
-	conf := tunnelTLS(l.serverTLS())
-	d := &handshakeLimiter{from: map[netip.Addr]int{}}
+	conf := tunnelTLSConfig(l.serverTLS())
+	d := &handshakeLimiter{bySource: map[netip.Addr]int{}}
 	for {
 		raw, err := l.cfg.TCP.Accept()
 		switch {
 		case errors.Is(err, net.ErrClosed):
 			return
 		case err != nil: // probably out of file descriptors; retry shortly
-			if !l.pause(100 * time.Millisecond) {
+			if !l.sleepUnlessStopped(100 * time.Millisecond) {
 				return
 			}
 			continue
 		}
-		from := originOf(addrPort(raw.RemoteAddr()))
-		if !d.enter(from) {
-			l.met.tunnelsRefused.Inc()
+		from := sourceNetworkOf(addrPort(raw.RemoteAddr()))
+		if !d.acquire(from) {
+			l.metrics.tunnelsRefused.Inc()
 			_ = raw.Close()
 			continue
 		}
 		if !l.spawn(func() {
 			t, err := l.acceptTunnel(raw, conf)
-			d.leave(from)
+			d.release(from)
 			if err == nil && t != nil {
 				err = l.runTunnel(t)
 			}
 			if err != nil {
-				l.met.tunnelsRefused.Inc()
+				l.metrics.tunnelsRefused.Inc()
 				_ = raw.Close()
 				l.log.Debug("tunnel refused", "addr", raw.RemoteAddr().String(), "err", err)
 			}
@@ -90,13 +90,13 @@ func (l *Link) acceptTCP() {
 	}
 }
 
-func (l *Link) pause(d time.Duration) bool {
+func (l *Link) sleepUnlessStopped(d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
 	case <-t.C:
 		return true
-	case <-l.life.Done():
+	case <-l.runCtx.Done():
 		return false
 	}
 }
@@ -104,7 +104,7 @@ func (l *Link) pause(d time.Duration) bool {
 // acceptTunnel performs a tunnel's TLS handshake. If the connection is a reachability probe, it replies and returns a
 // nil tunnel.
 func (l *Link) acceptTunnel(raw net.Conn, conf *tls.Config) (*tunnel, error) {
-	ctx, cancel := context.WithTimeout(l.life, l.cfg.HeadTimeout)
+	ctx, cancel := context.WithTimeout(l.runCtx, l.cfg.HeadTimeout)
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	defer stop()
@@ -118,7 +118,7 @@ func (l *Link) acceptTunnel(raw net.Conn, conf *tls.Config) (*tunnel, error) {
 		return nil, err
 	}
 	t := newTunnel(l.tunnels, conn, false)
-	p := slices.Index(alpns[:], conn.ConnectionState().NegotiatedProtocol)
+	p := slices.Index(alpnByProtocol[:], conn.ConnectionState().NegotiatedProtocol)
 	if p < 0 {
 		return nil, errors.New("no supported ALPN protocol was negotiated")
 	}
@@ -143,10 +143,10 @@ func (l *Link) runTunnel(t *tunnel) error {
 		t.proto, t.claims = protoControl, claims
 	}
 	l.tunnelsMu.Lock()
-	err := l.admit(t)
+	err := l.checkTunnelLimits(t)
 	if err == nil {
 		l.activeTunnels[t] = struct{}{}
-		l.met.tunnel(t, 1)
+		l.metrics.addTunnels(t, 1)
 	}
 	l.tunnelsMu.Unlock()
 	if err == nil && t.betweenNodes() {
@@ -154,22 +154,22 @@ func (l *Link) runTunnel(t *tunnel) error {
 	}
 	if err == nil && !l.spawn(func() {
 		t.run()
-		l.forgetTunnel(t)
+		l.unregisterTunnel(t)
 	}) {
 		err = ErrClosed
 	}
 	if err != nil {
 		_ = t.conn.Close()
-		l.forgetTunnel(t)
+		l.unregisterTunnel(t)
 		return err
 	}
 	return nil
 }
 
-// admit enforces the limits on inbound tunnels. Nodes may open MaxPeers in total and maxTunnelsNode each. Joining nodes
-// and admin clients may open MaxGuests, at most a quarter of them from one source network. The caller must hold
-// tunnelsMu.
-func (l *Link) admit(t *tunnel) error {
+// checkTunnelLimits enforces the limits on inbound tunnels. Nodes may open MaxPeers in total and maxTunnelsPerNode
+// each. Joining nodes and admin clients may open MaxGuests, at most a quarter of them from one source network. The
+// caller must hold tunnelsMu.
+func (l *Link) checkTunnelLimits(t *tunnel) error {
 	if t.outbound {
 		return nil
 	}
@@ -180,10 +180,10 @@ func (l *Link) admit(t *tunnel) error {
 		case o.outbound || o.betweenNodes() != t.betweenNodes():
 			continue
 		case t.betweenNodes() && o.claims.ID == t.claims.ID:
-			if near++; quiet == nil || o.last.Load() < quiet.last.Load() {
+			if near++; quiet == nil || o.lastActivity.Load() < quiet.lastActivity.Load() {
 				quiet = o
 			}
-		case !t.betweenNodes() && originOf(o.remote) == originOf(t.remote):
+		case !t.betweenNodes() && sourceNetworkOf(o.remote) == sourceNetworkOf(t.remote):
 			near++
 		}
 		all++
@@ -192,7 +192,7 @@ func (l *Link) admit(t *tunnel) error {
 		if all >= l.cfg.MaxPeers {
 			return fmt.Errorf("too many tunnels from nodes (limit %d)", l.cfg.MaxPeers)
 		}
-		if near >= maxTunnelsNode {
+		if near >= maxTunnelsPerNode {
 			quiet.close()
 		}
 		return nil
@@ -203,8 +203,8 @@ func (l *Link) admit(t *tunnel) error {
 	return nil
 }
 
-// forgetTunnel unregisters a tunnel and closes its QUIC connections. It is idempotent.
-func (l *Link) forgetTunnel(t *tunnel) {
+// unregisterTunnel unregisters a tunnel and closes its QUIC connections. It is idempotent.
+func (l *Link) unregisterTunnel(t *tunnel) {
 	l.tunnelsMu.Lock()
 	_, ok := l.activeTunnels[t]
 	delete(l.activeTunnels, t)
@@ -213,7 +213,7 @@ func (l *Link) forgetTunnel(t *tunnel) {
 	if !ok {
 		return
 	}
-	l.met.tunnel(t, -1)
+	l.metrics.addTunnels(t, -1)
 	for _, c := range l.conns.snapshot() {
 		if tunnelOf(c.q) == t {
 			c.close(closeUnused, "TCP tunnel closed")
@@ -242,9 +242,9 @@ func (l *Link) openTunnels() []*tunnel {
 	return all
 }
 
-// reapTunnels closes idle tunnels and retired tunnels without connections. Tunnels from joining nodes and admin clients
-// have a shorter idle timeout.
-func (l *Link) reapTunnels(now time.Time) {
+// closeIdleTunnels closes idle tunnels and retired tunnels without connections. Tunnels from joining nodes and admin
+// clients have a shorter idle timeout.
+func (l *Link) closeIdleTunnels(now time.Time) {
 	used := map[*tunnel]bool{}
 	for _, c := range l.conns.snapshot() {
 		if t := tunnelOf(c.q); t != nil {
@@ -255,21 +255,21 @@ func (l *Link) reapTunnels(now time.Time) {
 		if used[t] {
 			l.routeTunnel(t) // retry, in case the node's address was unknown earlier
 		}
-		idle := now.Sub(time.Unix(0, t.last.Load()))
+		idle := now.Sub(time.Unix(0, t.lastActivity.Load()))
 		limit := l.cfg.UnusedTimeout
-		if transportKind, _ := l.paths.tunnel(t.remote); t.outbound && transportKind != t && !used[t] && now.Sub(t.opened) >= l.cfg.DialTimeout {
+		if transportKind, _ := l.fallbacks.tunnel(t.remote); t.outbound && transportKind != t && !used[t] && now.Sub(t.openedAt) >= l.cfg.DialTimeout {
 			t.retired.Store(true) // UDP connected first or has recovered
 		}
 		switch {
 		case !t.betweenNodes():
-			limit = min(limit, guestTunnelIdle)
-			if t.proto == protoJoin && now.Sub(t.opened) >= maxJoinDuration {
+			limit = min(limit, nonMemberTunnelIdleTimeout)
+			if t.proto == protoJoin && now.Sub(t.openedAt) >= maxJoinDuration {
 				t.close()
 			}
 		case t.retired.Load():
 			limit = min(limit, l.cfg.DialTimeout) // a handshake on it may be under way
 		}
-		if idle >= limit || t.retired.Load() && !used[t] && now.Sub(t.opened) >= limit {
+		if idle >= limit || t.retired.Load() && !used[t] && now.Sub(t.openedAt) >= limit {
 			t.close()
 		}
 	}

@@ -109,18 +109,18 @@ func TestManyStrangers(t *testing.T) {
 		return errors.Is(err, os.ErrDeadlineExceeded)
 	})
 
-	d := &handshakeLimiter{from: map[netip.Addr]int{}}
+	d := &handshakeLimiter{bySource: map[netip.Addr]int{}}
 	entered := 0
 	for i := range 2 * maxHandshakes {
-		if d.enter(netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)})) {
+		if d.acquire(netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)})) {
 			entered++
 		}
 	}
 	if entered != maxHandshakes {
 		t.Errorf("%d of as many places as wanted may shake hands, want %d", entered, maxHandshakes)
 	}
-	d.leave(netip.AddrFrom4([4]byte{10, 0, 0, 0}))
-	if !d.enter(netip.AddrFrom4([4]byte{10, 9, 9, 9})) || len(d.from) != maxHandshakes {
+	d.release(netip.AddrFrom4([4]byte{10, 0, 0, 0}))
+	if !d.acquire(netip.AddrFrom4([4]byte{10, 9, 9, 9})) || len(d.bySource) != maxHandshakes {
 		t.Error("who leaves makes no room")
 	}
 }
@@ -150,12 +150,12 @@ func TestGuestTunnels(t *testing.T) {
 // connections.
 func TestTunnelsOfANode(t *testing.T) {
 	m := newMesh(t)
-	b, _, _ := m.fenced("b", func(c *Config) { c.MaxPeers = maxTunnelsNode + 1 })
+	b, _, _ := m.fenced("b", func(c *Config) { c.MaxPeers = maxTunnelsPerNode + 1 })
 	dial := func(id perigee.NodeID, letIn bool) net.Conn {
 		return bareTunnel(t, b, m.identity(id).PeerClientTLS(ALPNControl, "b", nil), letIn)
 	}
 	first, quiet := dial("a", true), dial("a", true)
-	for range maxTunnelsNode - 2 {
+	for range maxTunnelsPerNode - 2 {
 		dial("a", true)
 	}
 	writePacket(t, first, []byte{1})
@@ -166,7 +166,7 @@ func TestTunnelsOfANode(t *testing.T) {
 	dial("a", true)
 	ends(t, "the quietest", quiet)
 	dial("c", true)
-	poll.Until(t, "the quietest is gone", func() bool { return len(b.openTunnels()) == maxTunnelsNode+1 })
+	poll.Until(t, "the quietest is gone", func() bool { return len(b.openTunnels()) == maxTunnelsPerNode+1 })
 	ends(t, "one node too many", dial("d", false))
 	stays(t, "the others", first)
 }
@@ -214,7 +214,7 @@ func TestTunnelFormat(t *testing.T) {
 	}
 	// Keep sending: a full queue may only mean that the writer has not run yet, not that the socket buffer is full.
 	poll.Until(t, "the tunnel of a peer that does not read is closed", func() bool {
-		for range tunnelQueue {
+		for range tunnelQueueLength {
 			tun.send(make([]byte, MaxPacket))
 		}
 		select {
@@ -255,7 +255,7 @@ func TestTunnelMoved(t *testing.T) {
 		c.Hops = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, "new") })
 	})
 	m.setAddr("b", at)
-	poll.Until(t, "a hears of it", func() bool { tun, tcp := a.paths.tunnel(at); return tcp && tun == nil })
+	poll.Until(t, "a hears of it", func() bool { tun, tcp := a.fallbacks.tunnel(at); return tcp && tun == nil })
 	if _, got := hopOK(t, a, "b", request(t, "GET", "http://f/", "")); got != "new" {
 		t.Errorf("a new request is answered by %q", got)
 	}

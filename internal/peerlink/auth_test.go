@@ -90,7 +90,7 @@ func TestWrongNodeAtAddress(t *testing.T) {
 	b, _ := m.node("b", hops(accepting))
 	m.setAddr("c", b.Addr())
 	_, err := a.RoundTripHop("c", request(t, "GET", "http://f/", ""))
-	if err == nil || !strings.Contains(err.Error(), "node b answered") {
+	if err == nil || !strings.Contains(err.Error(), "a different node, b, is listening") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -283,7 +283,7 @@ func TestGuestLimits(t *testing.T) {
 		return c
 	}
 	first := dial()
-	for range guestStreams {
+	for range maxNonMemberStreams {
 		resp, err := first.RoundTrip(request(t, "GET", "http://b/", ""))
 		if err != nil {
 			t.Fatal(err)

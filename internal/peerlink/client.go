@@ -22,22 +22,22 @@ import (
 // Client timeouts match the Link defaults, except for a longer handshake timeout that suits interactive use.
 const (
 	clientDialTimeout = 5 * time.Second
-	clientIdle        = 15 * time.Second
+	clientIdleTimeout = 15 * time.Second
 	clientKeepAlive   = 5 * time.Second
 )
 
 // Client is a connection to a node from the CLI or from a joining node. It implements http.RoundTripper and is safe for
 // concurrent use.
 type Client struct {
-	addr    string
-	conn    *conn
-	tr      *quic.Transport
-	socket  net.PacketConn // closed by Close; nil if the caller owns the socket
-	tcp     *quic.Transport
-	tunnels *tunnels     // packet connection underlying tcp
-	port    net.Listener // TCP mesh port, used to answer probes; may be nil
+	addr         string
+	conn         *conn
+	udpTransport *quic.Transport
+	socket       net.PacketConn // closed by Close; nil if the caller owns the socket
+	tcpTransport *quic.Transport
+	tunnels      *tunnelPacketConn // packet connection underlying tcpTransport
+	tcpListener  net.Listener      // TCP mesh port, used to answer probes; may be nil
 
-	probed atomic.Int64 // probes answered
+	probesAnswered atomic.Int64 // probes answered
 
 	once   sync.Once
 	cancel context.CancelFunc
@@ -67,28 +67,28 @@ func Dial(ctx context.Context, addr string, tlsConf *tls.Config) (*Client, error
 func DialOn(ctx context.Context, socket net.PacketConn, port net.Listener, addr string, tlsConf *tls.Config) (*Client, error) {
 	c, err := dialOn(ctx, socket, addr, tlsConf, port != nil)
 	if err == nil && port != nil {
-		c.port = port
+		c.tcpListener = port
 		c.wg.Go(c.answerTCPProbes)
 	}
 	return c, err
 }
 
 func dialOn(ctx context.Context, socket net.PacketConn, addr string, tlsConf *tls.Config, tcp bool) (*Client, error) {
-	addrs, err := resolve(ctx, addr)
+	addrs, err := resolveAddr(ctx, addr)
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", addr, err)
 	}
-	c := &Client{addr: addr, tr: newTransport(socket, nil, [4]byte{})}
+	c := &Client{addr: addr, udpTransport: newTransport(socket, nil, [4]byte{})}
 	if tcp {
-		c.tunnels = newTunnels(socket.LocalAddr(), clientIdle, func() {})
-		c.tcp = newTransport(c.tunnels, nil, [4]byte{})
+		c.tunnels = newTunnelPacketConn(socket.LocalAddr(), clientIdleTimeout, func() {})
+		c.tcpTransport = newTransport(c.tunnels, nil, [4]byte{})
 	}
-	startPackets(c.tr)
+	enableNonQUICPackets(c.udpTransport)
 	var errs []error
 	for _, a := range addrs {
 		q, err := c.connect(ctx, a, tlsConf)
 		if err == nil {
-			c.conn = newConn(q, protocol(max(0, slices.Index(alpns[:], q.ConnectionState().TLS.NegotiatedProtocol))), true)
+			c.conn = newConn(q, protocol(max(0, slices.Index(alpnByProtocol[:], q.ConnectionState().TLS.NegotiatedProtocol))), true)
 			c.answerProbes()
 			return c, nil
 		}
@@ -105,42 +105,42 @@ func dialOn(ctx context.Context, socket net.PacketConn, addr string, tlsConf *tl
 func (c *Client) connect(ctx context.Context, addr netip.AddrPort, tlsConf *tls.Config) (*quic.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, clientDialTimeout)
 	defer cancel()
-	conf := clientQUIC(clientIdle, clientKeepAlive)
+	conf := clientQUICConfig(clientIdleTimeout, clientKeepAlive)
 	udp := func(ctx context.Context) (*quic.Conn, error) {
-		return c.tr.Dial(ctx, net.UDPAddrFromAddrPort(addr), tlsConf, conf)
+		return c.udpTransport.Dial(ctx, net.UDPAddrFromAddrPort(addr), tlsConf, conf)
 	}
-	if c.tcp == nil {
+	if c.tcpTransport == nil {
 		q, err := udp(ctx)
-		return q, connErr(err)
+		return q, explainConnError(err)
 	}
 	var t *tunnel
-	q, on, err := race(ctx, overUDP, overTCP, map[transportKind]attempt{
+	q, on, err := raceTransports(ctx, overUDP, overTCP, map[transportKind]dialFunc{
 		overUDP: udp,
 		overTCP: func(ctx context.Context) (_ *quic.Conn, err error) {
 			if t, err = openTunnel(ctx, c.tunnels, addr, tlsConf); err != nil {
 				return nil, err
 			}
 			c.wg.Go(t.run)
-			return c.tcp.Dial(ctx, t, tlsConf, tunnelQUIC(conf))
+			return c.tcpTransport.Dial(ctx, t, tlsConf, tunnelQUICConfig(conf))
 		},
-	}, headStart)
+	}, tcpFallbackDelay)
 	if t != nil && on != overTCP {
 		t.close()
 	}
-	return q, connErr(err)
+	return q, explainConnError(err)
 }
 
 // closeTransports closes the QUIC transports, their connections and their readers.
 func (c *Client) closeTransports() error {
-	err := c.tr.Close()
-	if c.tcp != nil {
-		err = errors.Join(err, c.tcp.Close())
+	err := c.udpTransport.Close()
+	if c.tcpTransport != nil {
+		err = errors.Join(err, c.tcpTransport.Close())
 	}
 	return err
 }
 
-// resolve returns the addresses of a host:port.
-func resolve(ctx context.Context, addr string) ([]netip.AddrPort, error) {
+// resolveAddr returns the addresses of a host:port.
+func resolveAddr(ctx context.Context, addr string) ([]netip.AddrPort, error) {
 	if ap, err := netip.ParseAddrPort(addr); err == nil {
 		return []netip.AddrPort{ap}, nil
 	}
@@ -176,11 +176,11 @@ func newTransport(socket net.PacketConn, resetKey *[32]byte, mark [4]byte) *quic
 func (c *Client) answerProbes() {
 	ctx, cancel := context.WithCancel(context.Background())
 	c.cancel = cancel
-	p := newProber(c.tr.WriteTo, func() { c.probed.Add(1) })
+	p := newProber(c.udpTransport.WriteTo, func() { c.probesAnswered.Add(1) })
 	c.wg.Go(func() {
 		b := make([]byte, MaxPacket)
 		for {
-			n, from, err := c.tr.ReadNonQUICPacket(ctx, b)
+			n, from, err := c.udpTransport.ReadNonQUICPacket(ctx, b)
 			if err != nil {
 				return
 			}
@@ -191,55 +191,55 @@ func (c *Client) answerProbes() {
 	})
 }
 
-// deadliner is a listener whose Accept can be interrupted without closing it, such as a TCP listener.
-type deadliner interface{ SetDeadline(time.Time) error }
+// deadlineSetter is a listener whose Accept can be interrupted without closing it, such as a TCP listener.
+type deadlineSetter interface{ SetDeadline(time.Time) error }
 
 // answerTCPProbes answers TCP probes until Close. It closes other connections because no node is running yet.
 func (c *Client) answerTCPProbes() {
-	d, ok := c.port.(deadliner)
+	d, ok := c.tcpListener.(deadlineSetter)
 	if !ok {
 		return
 	}
 	defer func() { _ = d.SetDeadline(time.Time{}) }()
-	p := newProber(nil, func() { c.probed.Add(1) })
+	p := newProber(nil, func() { c.probesAnswered.Add(1) })
 	for {
-		conn, err := c.port.Accept()
+		conn, err := c.tcpListener.Accept()
 		if err != nil {
 			return
 		}
-		_ = conn.SetDeadline(time.Now().Add(probeWait)) // Read reports any failure
-		_, _, _ = p.handleTCPProbe(conn)                // the sender of the probe detects a failure
+		_ = conn.SetDeadline(time.Now().Add(probeTimeout)) // Read reports any failure
+		_, _, _ = p.handleTCPProbe(conn)                   // the sender of the probe detects a failure
 		_ = conn.Close()
 	}
 }
 
 // Probed reports whether a probe has arrived since the dial. If so, a node that reports this address as unreachable
 // timed out waiting for the reply.
-func (c *Client) Probed() bool { return c.probed.Load() > 0 }
+func (c *Client) Probed() bool { return c.probesAnswered.Load() > 0 }
 
 // RoundTrip sends a request to the node. It closes the request's body, also after an error.
 func (c *Client) RoundTrip(r *http.Request) (*http.Response, error) {
 	ctx := r.Context()
-	head, err := newRequestHead(r, 0)
+	head, err := newRequestHeader(r, 0)
 	if err != nil {
 		closeBody(r)
 		return nil, err
 	}
-	x, err := startExchange(ctx, c.conn, head, time.Time{})
+	x, err := startRequest(ctx, c.conn, head, time.Time{})
 	if err != nil {
 		closeBody(r)
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
-		return nil, c.explain(streamErr(err))
+		return nil, c.explainAuthError(toStreamError(err))
 	}
-	x.send(r)
-	resp, err := x.response(r)
-	return resp, c.explain(err)
+	x.sendBody(r)
+	resp, err := x.readResponse(r)
+	return resp, c.explainAuthError(err)
 }
 
-// explain reduces an authentication failure to ErrIdentityRefused and the node's reason, if it gave one.
-func (c *Client) explain(err error) error {
+// explainAuthError reduces an authentication failure to ErrIdentityRefused and the node's reason, if it gave one.
+func (c *Client) explainAuthError(err error) error {
 	if err != nil && errors.Is(err, ErrIdentityRefused) {
 		var said *quic.ApplicationError
 		if errors.As(context.Cause(c.conn.q.Context()), &said) {
@@ -265,7 +265,7 @@ func (c *Client) Close() (err error) {
 			t.close()
 		}
 		c.cancel()
-		if d, ok := c.port.(deadliner); ok {
+		if d, ok := c.tcpListener.(deadlineSetter); ok {
 			_ = d.SetDeadline(time.Now()) // stops answerTCPProbes without closing the listener
 		}
 		c.wg.Wait()

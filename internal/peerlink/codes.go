@@ -49,20 +49,20 @@ func (c ResetCode) String() string {
 	case ResetVersion:
 		return "unknown frame version"
 	case ResetTimeout:
-		return "head timeout"
+		return "timed out reading the request header"
 	case ResetMoved:
 		return "the node has restarted: try again"
 	case ResetLost:
 		return "connection lost"
 	}
-	if r, ok := refuseCode(c); ok {
+	if r, ok := resetToRefuseCode(c); ok {
 		return string(r)
 	}
 	return fmt.Sprintf("code %#x", uint64(c))
 }
 
-// refuseCode returns the refusal that a code stands for.
-func refuseCode(c ResetCode) (perigee.RefuseCode, bool) {
+// resetToRefuseCode converts a stream reset code to the corresponding reason for rejecting a request.
+func resetToRefuseCode(c ResetCode) (perigee.RefuseCode, bool) {
 	switch c {
 	case ResetOverloaded:
 		return perigee.RefusedOverloaded, true
@@ -78,9 +78,9 @@ func refuseCode(c ResetCode) (perigee.RefuseCode, bool) {
 	return "", false
 }
 
-// refuseReset is the inverse of refuseCode. Codes that only the sender can determine, such as unreachable, have no wire
-// form and map to overloaded.
-func refuseReset(r perigee.RefuseCode) ResetCode {
+// refuseToResetCode is the inverse of resetToRefuseCode. Codes that only the sender can determine, such as unreachable,
+// have no wire form and map to overloaded.
+func refuseToResetCode(r perigee.RefuseCode) ResetCode {
 	switch r {
 	case perigee.RefusedDraining:
 		return ResetDraining
@@ -125,29 +125,29 @@ func (e *StreamError) Unwrap() error { return e.Err }
 var ErrIdentityRefused = errors.New("the node refused this key or certificate: it was revoked, has expired, or belongs to another cluster")
 
 // ErrBusy means that the peer has reached its connection limit. The caller may retry shortly.
-var ErrBusy = errors.New("the node has too many connections now")
+var ErrBusy = errors.New("the node has reached its connection limit")
 
 // ErrClosed is returned by calls on a Link that has stopped, or a Client that was closed.
 var ErrClosed = fmt.Errorf("peerlink: %w", net.ErrClosed)
 
 // The codes with which connections are closed.
 const (
-	closeUnused    quic.ApplicationErrorCode = 0x00
-	closeShutdown  quic.ApplicationErrorCode = 0x01
-	closeRefused   quic.ApplicationErrorCode = 0x02
-	closeSuspected quic.ApplicationErrorCode = 0x03
-	closeTooMany   quic.ApplicationErrorCode = 0x04
+	closeUnused       quic.ApplicationErrorCode = 0x00
+	closeShutdown     quic.ApplicationErrorCode = 0x01
+	closeRefused      quic.ApplicationErrorCode = 0x02
+	closeUnresponsive quic.ApplicationErrorCode = 0x03
+	closeTooManyConns quic.ApplicationErrorCode = 0x04
 )
 
-// isMoved reports whether the peer did not start the request and asked for a retry on a new connection.
-func isMoved(err error) bool {
+// isHandoverReset reports whether the peer did not start the request and asked for a retry on a new connection.
+func isHandoverReset(err error) bool {
 	var se *StreamError
 	return errors.As(err, &se) && se.Remote && se.Code == ResetMoved
 }
 
-// streamErr converts a QUIC or framing error to a *StreamError. io.EOF, deadline errors and unrelated errors are
+// toStreamError converts a QUIC or framing error to a *StreamError. io.EOF, deadline errors and unrelated errors are
 // returned unchanged.
-func streamErr(err error) error {
+func toStreamError(err error) error {
 	if err == nil || err == io.EOF {
 		return err
 	}
@@ -163,7 +163,7 @@ func streamErr(err error) error {
 	case errors.As(err, &se):
 		return &StreamError{Code: ResetCode(se.ErrorCode), Remote: se.Remote}
 	case isConnErr(err):
-		return &StreamError{Code: ResetLost, Err: connErr(err)}
+		return &StreamError{Code: ResetLost, Err: explainConnError(err)}
 	}
 	return err
 }
@@ -188,8 +188,8 @@ const (
 	alertInternal   = 0x100 + 80
 )
 
-// connErr adds a user-readable explanation to a connection error.
-func connErr(err error) error {
+// explainConnError adds a user-readable explanation to a connection error.
+func explainConnError(err error) error {
 	var (
 		ae *quic.ApplicationError
 		te *quic.TransportError
@@ -204,7 +204,7 @@ func connErr(err error) error {
 		return fmt.Errorf("%w: %w", ErrIdentityRefused, err)
 	case errors.As(err, &te) && te.Remote && te.ErrorCode == quic.ConnectionRefused:
 		return fmt.Errorf("%w: %w", ErrBusy, err)
-	case errors.As(err, &ae) && ae.Remote && ae.ErrorCode == closeTooMany:
+	case errors.As(err, &ae) && ae.Remote && ae.ErrorCode == closeTooManyConns:
 		return fmt.Errorf("%w: %s", ErrBusy, ae.ErrorMessage)
 	case errors.As(err, &te) && te.ErrorCode.IsCryptoError() && !te.Remote:
 		return fmt.Errorf("cannot verify the node's certificate: %w", err)

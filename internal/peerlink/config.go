@@ -174,29 +174,29 @@ func (c Config) withDefaults() (Config, error) {
 // quic-go grows a window only while the application keeps up, so an unread connection buffers at most its initial
 // window.
 const (
-	firstStreamWindow = 1 << 20
-	maxStreamWindow   = 16 << 20
-	firstConnWindow   = 2 << 20
-	maxConnWindow     = 64 << 20
+	initialStreamWindow = 1 << 20
+	maxStreamWindow     = 16 << 20
+	initialConnWindow   = 2 << 20
+	maxConnWindow       = 64 << 20
 )
 
-// serverQUIC configures inbound connections. They send no keep-alives, so the dialer controls their lifetime.
-func (c *Config) serverQUIC() *quic.Config {
-	q := clientQUIC(c.IdleTimeout, 0)
-	q.MaxIncomingStreams = int64(c.MaxStreams + creditBatch(c.MaxStreams) - 1)
-	q.RequireStreamCreditRelease = true // released in batches; see credits
+// serverQUICConfig configures inbound connections. They send no keep-alives, so the dialer controls their lifetime.
+func (c *Config) serverQUICConfig() *quic.Config {
+	q := clientQUICConfig(c.IdleTimeout, 0)
+	q.MaxIncomingStreams = int64(c.MaxStreams + streamCreditBatchSize(c.MaxStreams) - 1)
+	q.RequireStreamCreditRelease = true // released in batches; see streamCreditBatcher
 	return q
 }
 
-// clientQUIC is for outbound connections: the peer opens no streams on them.
-func clientQUIC(idle, keepAlive time.Duration) *quic.Config {
+// clientQUICConfig configures outbound connections, on which the peer may not open streams.
+func clientQUICConfig(idle, keepAlive time.Duration) *quic.Config {
 	return &quic.Config{
 		HandshakeIdleTimeout:           5 * time.Second,
 		MaxIdleTimeout:                 idle,
 		KeepAlivePeriod:                keepAlive,
-		InitialStreamReceiveWindow:     firstStreamWindow,
+		InitialStreamReceiveWindow:     initialStreamWindow,
 		MaxStreamReceiveWindow:         maxStreamWindow,
-		InitialConnectionReceiveWindow: firstConnWindow,
+		InitialConnectionReceiveWindow: initialConnWindow,
 		MaxConnectionReceiveWindow:     maxConnWindow,
 		MaxIncomingStreams:             -1,
 		MaxIncomingUniStreams:          -1,

@@ -25,9 +25,9 @@ const (
 	protoAdmin
 )
 
-var alpns = [...]string{protoPeer: ALPNPeer, protoControl: ALPNControl, protoJoin: ALPNJoin, protoAdmin: ALPNAdmin}
+var alpnByProtocol = [...]string{protoPeer: ALPNPeer, protoControl: ALPNControl, protoJoin: ALPNJoin, protoAdmin: ALPNAdmin}
 
-func (p protocol) alpn() string { return alpns[p] }
+func (p protocol) alpn() string { return alpnByProtocol[p] }
 
 func (p protocol) String() string {
 	return [...]string{protoPeer: "peer", protoControl: "control", protoJoin: "join", protoAdmin: "admin"}[p]
@@ -44,29 +44,29 @@ type conn struct {
 	claims   perigee.NodeClaims // the peer's identity; zero for joining nodes and admin clients
 	key      ed25519.PublicKey  // the peer's authenticated key; nil for joining nodes
 	remote   netip.AddrPort     // address at connection time; the peer may migrate
-	opened   time.Time
+	openedAt time.Time
 
-	handshake time.Duration // handshake duration; 0 for inbound connections
+	handshakeDuration time.Duration // handshake duration; 0 for inbound connections
 
-	streams atomic.Int64 // number of open streams
-	lastUse atomic.Int64 // when a stream last opened or closed, in Unix nanoseconds
-	retired atomic.Bool  // no new streams; closed when the last one ends
-	waits   atomic.Bool  // the peer supports flagConfirm
+	streams         atomic.Int64 // number of open streams
+	lastUse         atomic.Int64 // when a stream last opened or closed, in Unix nanoseconds
+	retired         atomic.Bool  // no new streams; closed when the last one ends
+	supportsConfirm atomic.Bool  // the peer supports flagRequireConfirm
 }
 
 func newConn(q *quic.Conn, p protocol, outbound bool) *conn {
-	c := &conn{q: q, proto: p, outbound: outbound, remote: addrPort(q.RemoteAddr()), opened: time.Now()}
+	c := &conn{q: q, proto: p, outbound: outbound, remote: addrPort(q.RemoteAddr()), openedAt: time.Now()}
 	if certs := q.ConnectionState().TLS.PeerCertificates; len(certs) > 0 {
 		c.key, _ = certs[0].PublicKey.(ed25519.PublicKey)
 	}
-	c.lastUse.Store(c.opened.UnixNano())
+	c.lastUse.Store(c.openedAt.UnixNano())
 	return c
 }
 
 // openStream opens a stream, which the caller must release with closeStream. At the peer's stream limit it blocks, or
 // returns quic.StreamLimitReachedError if dontWait is set.
 func (c *conn) openStream(ctx context.Context, dontWait bool) (st *quic.Stream, err error) {
-	c.useStream()
+	c.trackStream()
 	if dontWait {
 		st, err = c.q.OpenStream()
 	} else {
@@ -78,7 +78,7 @@ func (c *conn) openStream(ctx context.Context, dontWait bool) (st *quic.Stream, 
 	return st, err
 }
 
-func (c *conn) useStream() {
+func (c *conn) trackStream() {
 	c.streams.Add(1)
 	c.lastUse.Store(time.Now().UnixNano())
 }
@@ -88,8 +88,8 @@ func (c *conn) closeStream() {
 	c.streams.Add(-1)
 }
 
-// unusedFor returns how long the connection has carried no stream.
-func (c *conn) unusedFor(now time.Time) time.Duration {
+// idleDuration returns how long the connection has carried no stream.
+func (c *conn) idleDuration(now time.Time) time.Duration {
 	if c.streams.Load() > 0 {
 		return 0
 	}
@@ -112,24 +112,24 @@ func (c *conn) alive() bool { return c.q.Context().Err() == nil && !c.retired.Lo
 func (c *conn) rtt() time.Duration {
 	stats := c.q.ConnectionStats()
 	if stats.MeanDeviation == 0 { // zero only before the first sample
-		return max(stats.SmoothedRTT, c.handshake)
+		return max(stats.SmoothedRTT, c.handshakeDuration)
 	}
 	return stats.SmoothedRTT
 }
 
-// packets returns how many packets came from the peer so far.
-func (c *conn) packets() uint64 { return c.q.ConnectionStats().PacketsReceived }
+// packetsReceived returns how many packets came from the peer so far.
+func (c *conn) packetsReceived() uint64 { return c.q.ConnectionStats().PacketsReceived }
 
 func (c *conn) close(code quic.ApplicationErrorCode, why string) {
 	_ = c.q.CloseWithError(code, why) // fails only if already closed
 }
 
-// origin returns the network that the other side dialled from: an IPv4 address or an IPv6 /64.
-func (c *conn) origin() netip.Addr {
-	return originOf(c.remote)
+// sourceNetwork returns the network that the other side dialled from: an IPv4 address or an IPv6 /64.
+func (c *conn) sourceNetwork() netip.Addr {
+	return sourceNetworkOf(c.remote)
 }
 
-func originOf(remote netip.AddrPort) netip.Addr {
+func sourceNetworkOf(remote netip.AddrPort) netip.Addr {
 	a := remote.Addr()
 	if a.Is4() {
 		return a
@@ -154,32 +154,32 @@ func addrPort(a net.Addr) netip.AddrPort {
 	return netip.AddrPortFrom(ap.Addr().Unmap(), ap.Port())
 }
 
-// registry tracks a Link's open connections. It is safe for concurrent use.
-type registry struct {
-	mu     sync.RWMutex // guards the fields below
-	all    map[*conn]struct{}
-	byNode map[perigee.NodeID][]*conn
-	count  [len(alpns)]int    // inbound connections
-	guests map[netip.Addr]int // inbound join and admin connections per source network
+// connRegistry tracks a Link's open connections. It is safe for concurrent use.
+type connRegistry struct {
+	mu                 sync.RWMutex // guards the fields below
+	all                map[*conn]struct{}
+	byNode             map[perigee.NodeID][]*conn
+	inboundCount       [len(alpnByProtocol)]int // inbound connections
+	nonMembersBySource map[netip.Addr]int       // inbound join and admin connections per source network
 }
 
-func newRegistry() *registry {
-	return &registry{all: map[*conn]struct{}{}, byNode: map[perigee.NodeID][]*conn{}, guests: map[netip.Addr]int{}}
+func newConnRegistry() *connRegistry {
+	return &connRegistry{all: map[*conn]struct{}{}, byNode: map[perigee.NodeID][]*conn{}, nonMembersBySource: map[netip.Addr]int{}}
 }
 
 // add registers a connection unless its protocol has reached the inbound limit. For join and admin connections, one
 // source network may use only a quarter of the limit, so that a single host cannot lock others out.
-func (r *registry) add(c *conn, limit int) bool {
+func (r *connRegistry) add(c *conn, limit int) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !c.outbound {
 		guest := !c.proto.betweenNodes()
-		if r.count[c.proto] >= limit || guest && r.guests[c.origin()] >= max(1, limit/4) {
+		if r.inboundCount[c.proto] >= limit || guest && r.nonMembersBySource[c.sourceNetwork()] >= max(1, limit/4) {
 			return false
 		}
-		r.count[c.proto]++
+		r.inboundCount[c.proto]++
 		if guest {
-			r.guests[c.origin()]++
+			r.nonMembersBySource[c.sourceNetwork()]++
 		}
 	}
 	r.all[c] = struct{}{}
@@ -190,7 +190,7 @@ func (r *registry) add(c *conn, limit int) bool {
 }
 
 // remove reports whether the connection was registered.
-func (r *registry) remove(c *conn) bool {
+func (r *connRegistry) remove(c *conn) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if _, ok := r.all[c]; !ok {
@@ -198,11 +198,11 @@ func (r *registry) remove(c *conn) bool {
 	}
 	delete(r.all, c)
 	if !c.outbound {
-		r.count[c.proto]--
+		r.inboundCount[c.proto]--
 	}
 	if !c.proto.betweenNodes() {
-		if r.guests[c.origin()]--; r.guests[c.origin()] <= 0 {
-			delete(r.guests, c.origin())
+		if r.nonMembersBySource[c.sourceNetwork()]--; r.nonMembersBySource[c.sourceNetwork()] <= 0 {
+			delete(r.nonMembersBySource, c.sourceNetwork())
 		}
 		return true
 	}
@@ -215,7 +215,7 @@ func (r *registry) remove(c *conn) bool {
 	return true
 }
 
-func (r *registry) snapshot() []*conn {
+func (r *connRegistry) snapshot() []*conn {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	all := make([]*conn, 0, len(r.all))
@@ -225,8 +225,8 @@ func (r *registry) snapshot() []*conn {
 	return all
 }
 
-// node returns the connections with a node. The slice must not be changed.
-func (r *registry) node(id perigee.NodeID) []*conn {
+// connsToNode returns the connections with a node. The slice must not be changed.
+func (r *connRegistry) connsToNode(id perigee.NodeID) []*conn {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	return r.byNode[id]

@@ -12,47 +12,47 @@ import (
 // Control returns a round tripper to a node's control handler. Bodies stream both ways. It closes
 // the request's body, also after an error.
 func (l *Link) Control(id perigee.NodeID) http.RoundTripper {
-	return controlTripper{l, poolKey{proto: protoControl, node: id}}
+	return controlRoundTripper{l, poolKey{proto: protoControl, node: id}}
 }
 
 // Bulk is like Control but spreads large transfers over dedicated connections.
 func (l *Link) Bulk(id perigee.NodeID) http.RoundTripper {
-	return controlTripper{l, poolKey{proto: protoControl, node: id, bulk: true}}
+	return controlRoundTripper{l, poolKey{proto: protoControl, node: id, bulk: true}}
 }
 
 // ControlAddr is like Control for whichever node of the cluster has the address.
 func (l *Link) ControlAddr(addr netip.AddrPort) http.RoundTripper {
-	return controlTripper{l, controlKey(addr)}
+	return controlRoundTripper{l, controlPoolKey(addr)}
 }
 
-func controlKey(addr netip.AddrPort) poolKey {
+func controlPoolKey(addr netip.AddrPort) poolKey {
 	return poolKey{proto: protoControl, addr: netip.AddrPortFrom(addr.Addr().Unmap(), addr.Port())}
 }
 
-type controlTripper struct {
+type controlRoundTripper struct {
 	l   *Link
 	key poolKey
 }
 
 // RoundTrip implements http.RoundTripper.
-func (t controlTripper) RoundTrip(r *http.Request) (*http.Response, error) {
-	head, err := newRequestHead(r, 0)
+func (t controlRoundTripper) RoundTrip(r *http.Request) (*http.Response, error) {
+	head, err := newRequestHeader(r, 0)
 	if err != nil {
 		closeBody(r)
 		return nil, err
 	}
-	var x *exchange
-	err = t.l.onControl(r.Context(), t.key, func(c *conn) (err error) {
-		x, err = startExchange(r.Context(), c, head, time.Time{})
+	var x *clientStream
+	err = t.l.withControlConn(r.Context(), t.key, func(c *conn) (err error) {
+		x, err = startRequest(r.Context(), c, head, time.Time{})
 		return err
 	})
 	if err != nil {
 		closeBody(r)
 		return nil, err
 	}
-	x.send(r)
-	resp, err := x.response(r)
-	if isMoved(err) {
+	x.sendBody(r)
+	resp, err := x.readResponse(r)
+	if isHandoverReset(err) {
 		x.conn.retire()
 	}
 	return resp, err
@@ -64,16 +64,16 @@ func closeBody(r *http.Request) {
 	}
 }
 
-// onControl calls open with a control connection, retrying on a new connection if the pooled one is dead.
-func (l *Link) onControl(ctx context.Context, key poolKey, open func(*conn) error) error {
-	if err := l.ready(ctx); err != nil {
+// withControlConn calls open with a control connection, retrying on a new connection if the pooled one is dead.
+func (l *Link) withControlConn(ctx context.Context, key poolKey, open func(*conn) error) error {
+	if err := l.waitUntilListening(ctx); err != nil {
 		return err
 	}
-	p := l.pool(key)
+	p := l.poolFor(key)
 	var err error
 	for range 3 {
 		var c *conn
-		if c, err = l.get(ctx, p); err != nil {
+		if c, err = l.getConn(ctx, p); err != nil {
 			return err
 		}
 		if err = open(c); err == nil || ctx.Err() != nil || !isConnErr(err) {
@@ -83,5 +83,5 @@ func (l *Link) onControl(ctx context.Context, key poolKey, open func(*conn) erro
 	if err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	return streamErr(err)
+	return toStreamError(err)
 }

@@ -40,7 +40,7 @@ func TestControl(t *testing.T) {
 			t.Errorf("%s: got %q", name, body)
 		}
 	}
-	if n := len(a.conns.node("b")); n != 1 {
+	if n := len(a.conns.connsToNode("b")); n != 1 {
 		t.Errorf("%d control connections, want 1 for both names", n)
 	}
 	a.Disconnect("b")
@@ -113,8 +113,8 @@ func TestBulk(t *testing.T) {
 		t.Cleanup(func() { _ = resp.Body.Close() })
 	}
 	dials := func() float64 { return metricSum(t, reg, "dials_total", "") }
-	poll.Until(t, "several connections", func() bool { start(a.Bulk("b")); return dials() == bulkConns })
+	poll.Until(t, "several connections", func() bool { start(a.Bulk("b")); return dials() == bulkConnsPerPeer })
 	start(a.Bulk("b"))
 	start(a.Control("b"))
-	poll.Until(t, "one for the rest", func() bool { return dials() == bulkConns+1 })
+	poll.Until(t, "one for the rest", func() bool { return dials() == bulkConnsPerPeer+1 })
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// appendLoad appends a load; the zero Load means that nothing is reported.
+// appendLoad encodes a node's load report. The zero Load is encoded as "no report".
 func appendLoad(b []byte, l perigee.Load) []byte {
 	if l == (perigee.Load{}) {
 		return append(b, 0)
@@ -27,8 +27,8 @@ func appendString(b []byte, s string) []byte {
 	return append(quicvarint.Append(b, uint64(len(s))), s...)
 }
 
-// appendFields encodes headers in unspecified order. The caller must have validated them.
-func appendFields(b []byte, h http.Header) []byte {
+// appendHeaders encodes headers in unspecified order. The caller must have validated them.
+func appendHeaders(b []byte, h http.Header) []byte {
 	n := 0
 	for name, values := range h {
 		if isForwardable(name) {
@@ -58,8 +58,9 @@ func isForwardable(name string) bool {
 	return !strings.HasPrefix(name, http.TrailerPrefix)
 }
 
-// checkFields validates headers and checks that they fit in a head whose other parts take others bytes.
-func checkFields(h http.Header, others int) error {
+// validateHeaders validates headers and checks that they fit in a header frame whose other parts take the given number
+// of bytes.
+func validateHeaders(h http.Header, others int) error {
 	const lengths = 8 // maximum size of the name and value length prefixes
 	n, size := 0, others+64
 	for name, values := range h {
@@ -70,33 +71,33 @@ func checkFields(h http.Header, others int) error {
 			return fmt.Errorf("header field name %.80q has characters that HTTP does not allow", name)
 		}
 		for _, v := range values {
-			if !validValue(v) {
+			if !validHeaderValue(v) {
 				return fmt.Errorf("value of header field %q has characters that HTTP does not allow", name)
 			}
 			n, size = n+1, size+len(name)+len(v)+lengths
 		}
 	}
-	if n > maxFields || size > maxHead {
-		return fmt.Errorf("headers too large (%d fields, about %d bytes): the limits are %d and %d", n, size, maxFields, maxHead)
+	if n > maxHeaderFields || size > maxHeaderBytes {
+		return fmt.Errorf("headers too large (%d fields, about %d bytes): the limits are %d and %d", n, size, maxHeaderFields, maxHeaderBytes)
 	}
 	return nil
 }
 
-// cursor reads a payload. After the first error all reads return zero values. Strings share the
+// payloadReader decodes a frame payload. After the first error, all reads return zero values. Strings share the
 // payload's memory.
-type cursor struct {
+type payloadReader struct {
 	s   string
 	err error
 }
 
-func (c *cursor) fail(what string) {
+func (c *payloadReader) fail(what string) {
 	if c.err == nil {
-		c.err = malformed("malformed %s", what)
+		c.err = newFormatError("malformed %s", what)
 	}
 	c.s = ""
 }
 
-func (c *cursor) uint() uint64 {
+func (c *payloadReader) readVarint() uint64 {
 	if c.s == "" {
 		c.fail("integer")
 		return 0
@@ -114,15 +115,15 @@ func (c *cursor) uint() uint64 {
 	return v
 }
 
-func (c *cursor) micros() time.Duration {
+func (c *payloadReader) readMicroseconds() time.Duration {
 	const most = uint64(365 * 24 * time.Hour / time.Microsecond)
-	return time.Duration(min(c.uint(), most)) * time.Microsecond
+	return time.Duration(min(c.readVarint(), most)) * time.Microsecond
 }
 
-func (c *cursor) size() int64 { return int64(c.uint()) - 1 }
+func (c *payloadReader) readBodySize() int64 { return int64(c.readVarint()) - 1 }
 
-func (c *cursor) str() string {
-	n := c.uint()
+func (c *payloadReader) readString() string {
+	n := c.readVarint()
 	if n > uint64(len(c.s)) {
 		c.fail("string")
 		return ""
@@ -132,33 +133,33 @@ func (c *cursor) str() string {
 	return s
 }
 
-// load returns the zero Load if nothing was reported.
-func (c *cursor) load() (l perigee.Load) {
-	if c.uint() == 0 {
+// readLoad returns the zero Load if nothing was reported.
+func (c *payloadReader) readLoad() (l perigee.Load) {
+	if c.readVarint() == 0 {
 		return l
 	}
 	const most = 1<<31 - 1
-	l.InFlight = int32(min(c.uint(), most))
-	l.Slots = int32(min(c.uint(), most))
-	l.Service = uint32(min(c.uint(), most))
+	l.InFlight = int32(min(c.readVarint(), most))
+	l.Slots = int32(min(c.readVarint(), most))
+	l.Service = uint32(min(c.readVarint(), most))
 	return l
 }
 
-// fields reads a list of header fields. Names become canonical.
-func (c *cursor) fields() http.Header {
-	n := c.uint()
-	if n > maxFields || n > uint64(len(c.s))/2 {
+// readHeaders reads a list of header fields. Names become canonical.
+func (c *payloadReader) readHeaders() http.Header {
+	n := c.readVarint()
+	if n > maxHeaderFields || n > uint64(len(c.s))/2 {
 		c.fail("field count")
 		return nil
 	}
 	h := make(http.Header, n)
 	values := make([]string, n) // one array for all fields that occur once
 	for i := range values {
-		name, value := c.str(), c.str()
+		name, value := c.readString(), c.readString()
 		if c.err != nil {
 			return nil
 		}
-		if !validToken(name) || !validValue(value) {
+		if !validToken(name) || !validHeaderValue(value) {
 			c.fail("field")
 			return nil
 		}
@@ -191,8 +192,8 @@ var tokenChars = func() (set [2]uint64) {
 	return set
 }()
 
-// validValue reports whether s has no control character but tab.
-func validValue(s string) bool {
+// validHeaderValue reports whether s has no control character but tab.
+func validHeaderValue(s string) bool {
 	for i := range len(s) {
 		if c := s[i]; c < ' ' && c != '\t' || c == 0x7f {
 			return false

@@ -22,7 +22,7 @@ const (
 	frameEnd      frameType = 0x06
 	frameRaw      frameType = 0x07
 
-	firstSkippable frameType = 0x80
+	firstSkippableFrameType frameType = 0x80
 
 	frameInterim frameType = 0x80 // older releases skip it
 	frameConfirm frameType = 0x81 // skipped by the reader; only its arrival matters
@@ -31,14 +31,14 @@ const (
 const (
 	frameVersion = 1
 
-	maxHead    = 64 << 10 // payload of a request, response or end frame
-	maxSmall   = 1 << 10  // payload of an accepted, refused or raw frame
-	maxFields  = 256
-	maxSkipped = 16 // frames skipped in a row
+	maxHeaderBytes       = 64 << 10 // payload of a request, response or end frame
+	maxControlFrameBytes = 1 << 10  // payload of an accepted, refused or raw frame
+	maxHeaderFields      = 256
+	maxSkippedFrames     = 16 // frames skipped in a row
 
-	// dataChunk is the maximum payload of a data frame, and the amount of a response buffered before a flush. It is
-	// slightly below the 20 KiB that quic-go passes to the kernel in one call.
-	dataChunk = 16 << 10
+	// maxDataFrameBytes is the maximum payload of a data frame, and the amount of a response buffered before a flush.
+	// It is slightly below the 20 KiB that quic-go passes to the kernel in one call.
+	maxDataFrameBytes = 16 << 10
 )
 
 // formatError is a wire format violation by the peer. The stream is reset with its code.
@@ -49,7 +49,7 @@ type formatError struct {
 
 func (e *formatError) Error() string { return "peer frame: " + e.text }
 
-func malformed(format string, args ...any) error {
+func newFormatError(format string, args ...any) error {
 	return &formatError{ResetProtocol, fmt.Sprintf(format, args...)}
 }
 
@@ -75,8 +75,8 @@ func endFrame(b []byte, payload int) {
 
 // frameReader reads the frames of one direction of a stream. It is not safe for concurrent use.
 type frameReader struct {
-	br   *bufio.Reader // from readerPool; nil after release
-	left uint64        // unread bytes of the current data frame
+	br            *bufio.Reader // from readerPool; nil after release
+	dataRemaining uint64        // unread bytes of the current data frame
 }
 
 var readerPool = sync.Pool{New: func() any { return bufio.NewReaderSize(nil, 4<<10) }}
@@ -92,52 +92,52 @@ func (r *frameReader) release() {
 	if r.br != nil {
 		r.br.Reset(nil)
 		readerPool.Put(r.br)
-		r.br, r.left = nil, 0
+		r.br, r.dataRemaining = nil, 0
 	}
 }
 
-// next reads the next frame header, skipping unknown optional frames. It returns io.EOF only between frames. For a data
-// frame it sets left; read other frames with payload.
-func (r *frameReader) next() (frameType, uint64, error) {
+// nextFrame reads the next frame header, skipping unknown optional frames. It returns io.EOF only between frames. For a
+// data frame it sets dataRemaining; read other frames with readPayload.
+func (r *frameReader) nextFrame() (frameType, uint64, error) {
 	if r.br == nil {
 		return 0, 0, io.EOF
 	}
-	for range maxSkipped + 1 {
-		t, size, err := r.header()
+	for range maxSkippedFrames + 1 {
+		t, size, err := r.readHeader()
 		if err != nil {
 			return 0, 0, err
 		}
-		limit := uint64(maxSmall)
+		limit := uint64(maxControlFrameBytes)
 		switch t {
 		case frameData:
 			if size == 0 {
-				return 0, 0, malformed("empty data frame")
+				return 0, 0, newFormatError("empty data frame")
 			}
-			r.left = size
+			r.dataRemaining = size
 			return t, size, nil
 		case frameRequest, frameResponse, frameEnd, frameInterim:
-			limit = maxHead
+			limit = maxHeaderBytes
 		case frameAccepted, frameRefused, frameRaw:
 		default:
-			if t < firstSkippable {
-				return 0, 0, malformed("unknown frame type %#02x: upgrade this node", byte(t))
+			if t < firstSkippableFrameType {
+				return 0, 0, newFormatError("unknown frame type %#02x: upgrade this node", byte(t))
 			}
-			limit = maxHead
+			limit = maxHeaderBytes
 		}
 		if size > limit {
-			return 0, 0, malformed("frame type %#02x of %d bytes, the limit is %d", byte(t), size, limit)
+			return 0, 0, newFormatError("frame type %#02x of %d bytes, the limit is %d", byte(t), size, limit)
 		}
-		if t < firstSkippable || t == frameInterim {
+		if t < firstSkippableFrameType || t == frameInterim {
 			return t, size, nil
 		}
 		if _, err := r.br.Discard(int(size)); err != nil {
 			return 0, 0, unexpectedEOF(err)
 		}
 	}
-	return 0, 0, malformed("more than %d unknown frames in a row", maxSkipped)
+	return 0, 0, newFormatError("more than %d unknown frames in a row", maxSkippedFrames)
 }
 
-func (r *frameReader) header() (frameType, uint64, error) {
+func (r *frameReader) readHeader() (frameType, uint64, error) {
 	t, err := r.br.ReadByte()
 	if err != nil {
 		return 0, 0, err
@@ -156,8 +156,9 @@ func (r *frameReader) header() (frameType, uint64, error) {
 	return frameType(t), size, nil
 }
 
-// payload reads n bytes, a size that next has validated. Memory for large payloads is allocated as data arrives.
-func (r *frameReader) payload(n uint64) (string, error) {
+// readPayload reads n bytes, a size that nextFrame has validated. Memory for large payloads is allocated as data
+// arrives.
+func (r *frameReader) readPayload(n uint64) (string, error) {
 	if n <= uint64(r.br.Size()) {
 		b, err := r.br.Peek(int(n))
 		if err != nil {
@@ -174,14 +175,14 @@ func (r *frameReader) payload(n uint64) (string, error) {
 	return string(b), err
 }
 
-// data reads bytes of the current data frame.
-func (r *frameReader) data(p []byte) (int, error) {
-	if uint64(len(p)) > r.left {
-		p = p[:r.left]
+// readData reads bytes of the current data frame.
+func (r *frameReader) readData(p []byte) (int, error) {
+	if uint64(len(p)) > r.dataRemaining {
+		p = p[:r.dataRemaining]
 	}
 	n, err := r.br.Read(p)
-	r.left -= uint64(n)
-	if r.left > 0 || n == 0 {
+	r.dataRemaining -= uint64(n)
+	if r.dataRemaining > 0 || n == 0 {
 		err = unexpectedEOF(err)
 	} else {
 		err = nil // the next call reports any error after this frame
@@ -198,18 +199,18 @@ func unexpectedEOF(err error) error {
 
 // frameWriter buffers frames so that a head and a short body are sent in one packet. It is not safe for concurrent use.
 type frameWriter struct {
-	w    io.Writer
-	err  error   // first write error; nothing is sent after it
-	buf  *[]byte // from bufferPool; nil when nothing is buffered
-	open int     // start of the payload of an unfinished data frame, which is the last frame in buf; 0 = none
+	w              io.Writer
+	err            error   // first write error; nothing is sent after it
+	buf            *[]byte // from bufferPool; nil when nothing is buffered
+	dataFrameStart int     // start of the payload of an unfinished data frame, which is the last frame in buf; 0 = none
 }
 
-const bufferSize = dataChunk + 1<<10 // room for a usual head before the first data frame
+const bufferSize = maxDataFrameBytes + 1<<10 // room for a usual head before the first data frame
 
 var bufferPool = sync.Pool{New: func() any { b := make([]byte, 0, bufferSize); return &b }}
 
-// frame appends a complete frame, calling fill to append the payload.
-func (w *frameWriter) frame(t frameType, fill func([]byte) []byte) {
+// writeFrame appends a complete frame, calling fill to append the payload.
+func (w *frameWriter) writeFrame(t frameType, fill func([]byte) []byte) {
 	w.endDataFrame()
 	b, at := beginFrame(*w.buffer(), t)
 	b = fill(b)
@@ -217,12 +218,12 @@ func (w *frameWriter) frame(t frameType, fill func([]byte) []byte) {
 	*w.buf = b
 }
 
-// data appends p to the body, writing whenever a chunk is full.
-func (w *frameWriter) data(p []byte) (n int, err error) {
+// writeData appends p to the body, writing whenever a chunk is full.
+func (w *frameWriter) writeData(p []byte) (n int, err error) {
 	for len(p) > 0 {
-		room := w.room()
+		room := w.availableBuffer()
 		k := copy(room, p)
-		if err := w.grow(k); err != nil {
+		if err := w.commitBytes(k); err != nil {
 			return n, err
 		}
 		n, p = n+k, p[k:]
@@ -230,23 +231,23 @@ func (w *frameWriter) data(p []byte) (n int, err error) {
 	return n, nil
 }
 
-// room returns free space of the current data frame, at least one byte. The caller puts body bytes
-// there and calls grow with their number.
-func (w *frameWriter) room() []byte {
+// availableBuffer returns free space of the current data frame, at least one byte. The caller puts body bytes
+// there and calls commitBytes with their count.
+func (w *frameWriter) availableBuffer() []byte {
 	b := *w.buffer()
-	if w.open == 0 {
-		b, w.open = beginFrame(b, frameData)
+	if w.dataFrameStart == 0 {
+		b, w.dataFrameStart = beginFrame(b, frameData)
 	}
-	if free := dataChunk - (len(b) - w.open); cap(b)-len(b) < free {
+	if free := maxDataFrameBytes - (len(b) - w.dataFrameStart); cap(b)-len(b) < free {
 		b = append(make([]byte, 0, len(b)+free), b...)
 	}
 	*w.buf = b
-	return b[len(b) : w.open+dataChunk]
+	return b[len(b) : w.dataFrameStart+maxDataFrameBytes]
 }
 
-func (w *frameWriter) grow(n int) error {
+func (w *frameWriter) commitBytes(n int) error {
 	*w.buf = (*w.buf)[:len(*w.buf)+n]
-	if len(*w.buf)-w.open < dataChunk {
+	if len(*w.buf)-w.dataFrameStart < maxDataFrameBytes {
 		return nil
 	}
 	return w.flush()
@@ -261,16 +262,16 @@ func (w *frameWriter) buffer() *[]byte {
 
 // endDataFrame finishes the open data frame, or removes it if it is empty.
 func (w *frameWriter) endDataFrame() {
-	if w.open == 0 {
+	if w.dataFrameStart == 0 {
 		return
 	}
 	b := *w.buf
-	if len(b) == w.open {
-		*w.buf = b[:w.open-6]
+	if len(b) == w.dataFrameStart {
+		*w.buf = b[:w.dataFrameStart-6]
 	} else {
-		endFrame(b, w.open)
+		endFrame(b, w.dataFrameStart)
 	}
-	w.open = 0
+	w.dataFrameStart = 0
 }
 
 // flush writes the buffered frames. Errors are sticky.
@@ -282,17 +283,17 @@ func (w *frameWriter) flush() error {
 	if len(*w.buf) > 0 && w.err == nil {
 		_, w.err = w.w.Write(*w.buf)
 	}
-	w.drop()
+	w.discard()
 	return w.err
 }
 
-// drop discards the buffered frames.
-func (w *frameWriter) drop() {
+// discard drops the buffered frames and returns the buffer to the pool.
+func (w *frameWriter) discard() {
 	if w.buf != nil {
 		if cap(*w.buf) <= 2*bufferSize {
 			*w.buf = (*w.buf)[:0]
 			bufferPool.Put(w.buf)
 		}
-		w.buf, w.open = nil, 0
+		w.buf, w.dataFrameStart = nil, 0
 	}
 }

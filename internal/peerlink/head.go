@@ -12,14 +12,14 @@ import (
 )
 
 const (
-	flagAnswerFirst = 1 << 0 // the worker must first send an accepted or refused frame
-	flagNoBody      = 1 << 1
-	flagHold        = 1 << 2 // the requester withholds the body until the worker asks for it
-	flagConfirm     = 1 << 3 // the worker starts only after the requester confirms the accepted frame
+	flagRequireAccept  = 1 << 0 // the worker must first send an accepted or refused frame
+	flagNoBody         = 1 << 1
+	flagExpectContinue = 1 << 2 // the requester withholds the body until the worker asks for it
+	flagRequireConfirm = 1 << 3 // the worker starts only after the requester confirms the accepted frame
 )
 
-// requestHead is the payload of a request frame.
-type requestHead struct {
+// requestHeader is the payload of a request frame.
+type requestHeader struct {
 	flags     uint64
 	timeout   time.Duration // 0 = none
 	size      int64         // bytes of the body; -1 = not known
@@ -29,79 +29,79 @@ type requestHead struct {
 	header    http.Header
 }
 
-func (h *requestHead) append(b []byte) []byte {
+func (h *requestHeader) append(b []byte) []byte {
 	b = quicvarint.Append(b, h.flags)
 	b = quicvarint.Append(b, uint64(max(0, h.timeout.Microseconds())))
 	b = quicvarint.Append(b, uint64(h.size+1))
 	b = appendString(b, h.method)
 	b = appendString(b, h.authority)
 	b = appendString(b, h.target)
-	return appendFields(b, h.header)
+	return appendHeaders(b, h.header)
 }
 
-func decodeRequest(payload string) (requestHead, error) {
-	c := cursor{s: payload}
-	h := requestHead{flags: c.uint(), timeout: c.micros(), size: c.size(), method: c.str(), authority: c.str(), target: c.str()}
-	h.header = c.fields()
+func decodeRequest(payload string) (requestHeader, error) {
+	c := payloadReader{s: payload}
+	h := requestHeader{flags: c.readVarint(), timeout: c.readMicroseconds(), size: c.readBodySize(), method: c.readString(), authority: c.readString(), target: c.readString()}
+	h.header = c.readHeaders()
 	switch {
 	case c.err != nil:
 		return h, c.err
 	case !validToken(h.method) || h.method == http.MethodConnect:
-		return h, malformed("method %.40q", h.method)
+		return h, newFormatError("invalid request method %.40q", h.method)
 	case !validAuthority(h.authority):
-		return h, malformed("authority %.80q", h.authority)
+		return h, newFormatError("invalid request authority %.80q", h.authority)
 	}
 	return h, nil
 }
 
-func validAuthority(s string) bool { return validValue(s) && !strings.ContainsAny(s, "/?#@ ") }
+func validAuthority(s string) bool { return validHeaderValue(s) && !strings.ContainsAny(s, "/?#@ ") }
 
 // url parses the target, which is in the form of an HTTP request line: a path with a query, or "*".
-func (h *requestHead) url() (*url.URL, error) {
+func (h *requestHeader) url() (*url.URL, error) {
 	if !strings.HasPrefix(h.target, "/") && h.target != "*" {
-		return nil, malformed("target %.80q", h.target)
+		return nil, newFormatError("invalid request target %.80q", h.target)
 	}
 	u, err := url.ParseRequestURI(h.target)
 	if err != nil {
-		return nil, malformed("target %.80q: %v", h.target, err)
+		return nil, newFormatError("invalid request target %.80q: %v", h.target, err)
 	}
 	return u, nil
 }
 
-// responseHead is the payload of a response frame.
-type responseHead struct {
+// responseHeader is the payload of a response frame.
+type responseHeader struct {
 	status int
 	size   int64 // bytes of the body; -1 = not known
 	header http.Header
 }
 
-// append encodes the head and returns the offset of the size field for patchSize.
-func (h *responseHead) append(b []byte) ([]byte, int) {
+// append encodes the head and returns the offset of the size field for patchBodySize.
+func (h *responseHeader) append(b []byte) ([]byte, int) {
 	b = quicvarint.Append(b, uint64(h.status))
 	at := len(b)
 	b = append(b, 0xc0, 0, 0, 0, 0, 0, 0, 0) // a varint of 8 bytes
-	patchSize(b, at, h.size)
-	return appendFields(b, h.header), at
+	patchBodySize(b, at, h.size)
+	return appendHeaders(b, h.header), at
 }
 
-func patchSize(b []byte, at int, size int64) {
+func patchBodySize(b []byte, at int, size int64) {
 	for i, v := 7, uint64(size+1); i >= 0; i, v = i-1, v>>8 {
 		b[at+i] = byte(v)
 	}
 	b[at] |= 0xc0
 }
 
-func decodeResponse(payload string) (responseHead, error) {
-	c := cursor{s: payload}
-	h := responseHead{status: int(min(c.uint(), 1000)), size: c.size(), header: c.fields()}
+func decodeResponse(payload string) (responseHeader, error) {
+	c := payloadReader{s: payload}
+	h := responseHeader{status: int(min(c.readVarint(), 1000)), size: c.readBodySize(), header: c.readHeaders()}
 	if c.err == nil && (h.status < 200 || h.status > 999) {
 		c.fail("status")
 	}
 	return h, c.err
 }
 
-// bodySize reads a Content-Length header field; -1 = none.
-func bodySize(h http.Header) (int64, error) {
+// contentLength parses the Content-Length header. It returns -1 if there is none.
+func contentLength(h http.Header) (int64, error) {
 	v := h["Content-Length"]
 	if len(v) == 0 {
 		return -1, nil

@@ -15,9 +15,9 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// suspectGrace is how long an unresponsive connection has to deliver a packet before it is closed. It allows about
-// three QUIC retransmissions, which start after two round trips and back off exponentially.
-const suspectGrace = time.Second
+// unresponsiveGracePeriod is how long an unresponsive connection has to deliver a packet before it is closed. It allows
+// about three QUIC retransmissions, which start after two round trips and back off exponentially.
+const unresponsiveGracePeriod = time.Second
 
 // RoundTripHop sends a request to another node's hop handler and returns the head of its response.
 //
@@ -36,143 +36,143 @@ const suspectGrace = time.Second
 // the handler reads it. Earlier errors leave the body unread, so the request can be retried elsewhere. Informational
 // responses go to Got1xxResponse of r's httptrace.ClientTrace. The context's deadline is propagated to the worker.
 func (l *Link) RoundTripHop(id perigee.NodeID, r *http.Request) (*http.Response, error) {
-	x, err := l.startHop(id, r)
-	l.met.hops[outcomeOf(r.Context(), err)].Inc()
+	x, err := l.startForward(id, r)
+	l.metrics.forwardedRequests[hopOutcomeLabel(r.Context(), err)].Inc()
 	if err != nil {
 		return nil, err
 	}
-	return x.response(r)
+	return x.readResponse(r)
 }
 
-func outcomeOf(ctx context.Context, err error) string {
+func hopOutcomeLabel(ctx context.Context, err error) string {
 	var he *perigee.HopError
 	switch {
 	case err == nil:
-		return hopAccepted
+		return forwardAccepted
 	case errors.As(err, &he):
 		return string(he.Code)
 	case ctx.Err() != nil:
-		return hopCanceled
+		return forwardCanceled
 	}
-	return hopFailed
+	return forwardFailed
 }
 
 type (
-	acceptedKey struct{}
-	patientKey  struct{}
+	acceptCallbackKey  struct{}
+	noAcceptTimeoutKey struct{}
 )
 
 // WithPatience disables RoundTripHop's accept timeout, for requests that cannot fail over to another node. Like a
 // reverse proxy with a single upstream, the call then waits until the context is done or the connection fails. A peer
 // that is already dead is detected within max(Config.AcceptFloor, 3 round trips) plus one second.
 func WithPatience(ctx context.Context) context.Context {
-	return context.WithValue(ctx, patientKey{}, true)
+	return context.WithValue(ctx, noAcceptTimeoutKey{}, true)
 }
 
 // WithAccepted makes RoundTripHop call f once, with the worker's load, when the worker accepts the request. This
 // happens before the response headers arrive. f must not block.
 func WithAccepted(ctx context.Context, f func(perigee.Load)) context.Context {
-	return context.WithValue(ctx, acceptedKey{}, f)
+	return context.WithValue(ctx, acceptCallbackKey{}, f)
 }
 
-// startHop sends the request's head and waits for the worker to accept it.
-func (l *Link) startHop(id perigee.NodeID, r *http.Request) (*exchange, error) {
+// startForward sends the request's head and waits for the worker to accept it.
+func (l *Link) startForward(id perigee.NodeID, r *http.Request) (*clientStream, error) {
 	ctx := r.Context()
-	flags := uint64(flagAnswerFirst)
+	flags := uint64(flagRequireAccept)
 	if strings.EqualFold(r.Header.Get("Expect"), "100-continue") && hasBody(r) {
-		flags |= flagHold
+		flags |= flagExpectContinue
 	}
 	if hasBody(r) {
-		flags |= flagConfirm
+		flags |= flagRequireConfirm
 	}
-	head, err := newRequestHead(r, flags)
+	head, err := newRequestHeader(r, flags)
 	if err != nil {
 		return nil, err
 	}
-	if err := l.ready(ctx); err != nil {
+	if err := l.waitUntilListening(ctx); err != nil {
 		return nil, err
 	}
-	p := l.pool(poolKey{proto: protoPeer, node: id})
+	p := l.poolFor(poolKey{proto: protoPeer, node: id})
 	var last error
 	for range 3 { // a pooled connection may have died unnoticed
-		c, err := l.get(ctx, p)
+		c, err := l.getConn(ctx, p)
 		if err != nil {
-			return nil, unreachable(ctx, id, err)
+			return nil, unreachableError(ctx, id, err)
 		}
-		seen, sent, wait := c.packets(), time.Now(), max(l.cfg.AcceptFloor, 3*c.rtt())
-		x, err := startExchange(ctx, c, head, sent.Add(wait))
+		seen, sent, wait := c.packetsReceived(), time.Now(), max(l.cfg.AcceptFloor, 3*c.rtt())
+		x, err := startRequest(ctx, c, head, sent.Add(wait))
 		switch {
 		case err == nil:
-			if ctx.Value(patientKey{}) != nil {
+			if ctx.Value(noAcceptTimeoutKey{}) != nil {
 				l.waitWithoutDeadline(x, seen)
 			}
-			a, err := x.answer(sent.Add(wait), wait)
-			l.met.accept.Observe(time.Since(sent).Seconds())
-			if isMoved(streamErr(err)) {
+			a, err := x.awaitDecision(sent.Add(wait), wait)
+			l.metrics.acceptLatency.Observe(time.Since(sent).Seconds())
+			if isHandoverReset(toStreamError(err)) {
 				c.retire()
 				x.fail(err)
-				last = streamErr(err)
+				last = toStreamError(err)
 				continue
 			}
 			if err != nil {
-				err = l.failUnanswered(ctx, x, id, seen, err)
-				if he := (*perigee.HopError)(nil); flags&flagConfirm != 0 && c.waits.Load() && errors.As(err, &he) && he.Code == perigee.RefusedSilent {
+				err = l.classifyAcceptFailure(ctx, x, id, seen, err)
+				if he := (*perigee.HopError)(nil); flags&flagRequireConfirm != 0 && c.supportsConfirm.Load() && errors.As(err, &he) && he.Code == perigee.RefusedSilent {
 					he.Code, he.Err = perigee.RefusedUnreachable, cmp.Or(he.Err, errAcceptTimeout)
 				}
 				return nil, err
 			}
 			if a.refused {
-				return nil, refusal(x, id, a)
+				return nil, rejectionError(x, id, a)
 			}
-			if a.waits {
-				c.waits.Store(true)
+			if a.supportsConfirm {
+				c.supportsConfirm.Store(true)
 			}
-			if f, ok := ctx.Value(acceptedKey{}).(func(perigee.Load)); ok {
+			if f, ok := ctx.Value(acceptCallbackKey{}).(func(perigee.Load)); ok {
 				f(a.load)
 			}
-			if flags&flagConfirm != 0 {
+			if flags&flagRequireConfirm != 0 {
 				x.sendConfirm()
 			}
-			if x.hold(r); flags&flagHold == 0 || !a.holds {
+			if x.deferUpload(r); flags&flagExpectContinue == 0 || !a.supportsContinue {
 				x.startUpload()
 			}
 			return x, nil
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
 		case errors.Is(err, os.ErrDeadlineExceeded):
-			l.suspect(c, seen)
+			l.retireIfSilent(c, seen)
 			return nil, &perigee.HopError{Node: id, Code: perigee.RefusedSilent, Err: errors.New("timed out sending the request")}
 		case errors.As(err, new(*quic.StreamLimitReachedError)):
 			return nil, &perigee.HopError{Node: id, Code: perigee.RefusedOverloaded, Err: err}
-		case isMoved(streamErr(err)):
+		case isHandoverReset(toStreamError(err)):
 			c.retire()
 		case !isConnErr(err):
-			return nil, unreachable(ctx, id, streamErr(err))
+			return nil, unreachableError(ctx, id, toStreamError(err))
 		}
-		last = streamErr(err)
+		last = toStreamError(err)
 	}
-	return nil, unreachable(ctx, id, fmt.Errorf("connections keep closing immediately after opening: %w", last))
+	return nil, unreachableError(ctx, id, fmt.Errorf("connections keep closing immediately after opening: %w", last))
 }
 
 var errAcceptTimeout = errors.New("timed out waiting for the node to accept the request")
 
-func unreachable(ctx context.Context, id perigee.NodeID, err error) error {
+func unreachableError(ctx context.Context, id perigee.NodeID, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	return &perigee.HopError{Node: id, Code: perigee.RefusedUnreachable, Err: err}
 }
 
-// refusal closes an exchange that the worker rejected and returns the HopError.
-func refusal(x *exchange, id perigee.NodeID, a answer) error {
+// rejectionError closes an exchange that the worker rejected and returns the HopError.
+func rejectionError(x *clientStream, id perigee.NodeID, a acceptDecision) error {
 	x.fr.release()
 	x.abort(ResetNone)
-	he := &perigee.HopError{Node: id, Limit: a.limit}
+	he := &perigee.HopError{Node: id, Limit: a.exhaustedLimit}
 	if a.load != (perigee.Load{}) {
 		he.Load = &a.load
 	}
 	var known bool
-	if he.Code, known = refuseCode(a.code); !known { // unknown code from a newer release
+	if he.Code, known = resetToRefuseCode(a.code); !known { // unknown code from a newer release
 		he.Code, he.Err = perigee.RefusedOverloaded, &StreamError{Code: a.code, Remote: true}
 	}
 	return he
@@ -180,29 +180,29 @@ func refusal(x *exchange, id perigee.NodeID, a answer) error {
 
 // waitWithoutDeadline clears the stream's deadline if it expires before the worker replies. The exchange then lasts
 // until its context is done or the connection closes.
-func (l *Link) waitWithoutDeadline(x *exchange, seen uint64) {
+func (l *Link) waitWithoutDeadline(x *clientStream, seen uint64) {
 	if _, err := x.fr.br.Peek(1); !errors.Is(err, os.ErrDeadlineExceeded) {
 		return
 	}
-	l.suspect(x.conn, seen)
+	l.retireIfSilent(x.conn, seen)
 	_ = x.st.SetDeadline(time.Time{}) // never fails
 }
 
-// failUnanswered closes an exchange that the worker neither accepted nor rejected, and classifies the error.
-func (l *Link) failUnanswered(ctx context.Context, x *exchange, id perigee.NodeID, seen uint64, err error) error {
+// classifyAcceptFailure closes an exchange that the worker neither accepted nor rejected, and classifies the error.
+func (l *Link) classifyAcceptFailure(ctx context.Context, x *clientStream, id perigee.NodeID, seen uint64, err error) error {
 	err = x.fail(err)
 	if ctx.Err() != nil {
 		return err
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		l.suspect(x.conn, seen)
+		l.retireIfSilent(x.conn, seen)
 		return &perigee.HopError{Node: id, Code: perigee.RefusedSilent}
 	}
 	var se *StreamError
 	if !errors.As(err, &se) {
 		return err
 	}
-	if code, ok := refuseCode(se.Code); ok {
+	if code, ok := resetToRefuseCode(se.Code); ok {
 		return &perigee.HopError{Node: id, Code: code}
 	}
 	headRefused := se.Remote && (se.Code == ResetProtocol || se.Code == ResetVersion || se.Code == ResetTimeout)
@@ -215,15 +215,15 @@ func (l *Link) failUnanswered(ctx context.Context, x *exchange, id perigee.NodeI
 	return err
 }
 
-// suspect retires a connection whose received packet count still equals seen, so that the next request redials. If no
-// packet arrives within suspectGrace, the connection is closed and its other requests fail well before the idle
-// timeout. A worker that is merely slow still acknowledges packets and keeps its connection.
-func (l *Link) suspect(c *conn, seen uint64) {
-	if c.packets() != seen || !c.retire() {
+// retireIfSilent retires a connection whose received packet count still equals seen, so that the next request redials.
+// If no packet arrives within unresponsiveGracePeriod, the connection is closed and its other requests fail well before
+// the idle timeout. A worker that is merely slow still acknowledges packets and keeps its connection.
+func (l *Link) retireIfSilent(c *conn, seen uint64) {
+	if c.packetsReceived() != seen || !c.retire() {
 		return
 	}
 	l.log.Info("peer is unresponsive", "peer", string(c.claims.ID))
-	l.closeIfSilent(c, seen, suspectGrace)
+	l.closeIfSilent(c, seen, unresponsiveGracePeriod)
 }
 
 // closeIfSilent closes the connection after a delay if its received packet count still equals seen.
@@ -233,8 +233,8 @@ func (l *Link) closeIfSilent(c *conn, seen uint64, after time.Duration) {
 		defer grace.Stop()
 		select {
 		case <-grace.C:
-			if c.packets() == seen {
-				c.close(closeSuspected, "no packet arrived")
+			if c.packetsReceived() == seen {
+				c.close(closeUnresponsive, "no packet arrived")
 			}
 		case <-c.q.Context().Done():
 		}

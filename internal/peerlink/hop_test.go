@@ -123,14 +123,14 @@ func TestHopResponses(t *testing.T) {
 			return want(r.ContentLength == -1 && body == "abcd", r, body)
 		}},
 		{"long body has no length", "GET", func(w http.ResponseWriter, _ *http.Request) {
-			_, _ = w.Write(bytes.Repeat([]byte("x"), 3*dataChunk+7))
+			_, _ = w.Write(bytes.Repeat([]byte("x"), 3*maxDataFrameBytes+7))
 		}, func(r *http.Response, body string) error {
-			return want(r.ContentLength == -1 && len(body) == 3*dataChunk+7, r, fmt.Sprint(len(body)))
+			return want(r.ContentLength == -1 && len(body) == 3*maxDataFrameBytes+7, r, fmt.Sprint(len(body)))
 		}},
 		{"exactly a chunk", "GET", func(w http.ResponseWriter, _ *http.Request) {
-			_, _ = w.Write(bytes.Repeat([]byte("x"), dataChunk))
+			_, _ = w.Write(bytes.Repeat([]byte("x"), maxDataFrameBytes))
 		}, func(r *http.Response, body string) error {
-			return want(len(body) == dataChunk, r, fmt.Sprint(len(body)))
+			return want(len(body) == maxDataFrameBytes, r, fmt.Sprint(len(body)))
 		}},
 	}
 	byPath := map[string]http.HandlerFunc{}
@@ -373,8 +373,8 @@ func TestHopInvalidRequest(t *testing.T) {
 		"host":            func(r *http.Request) { r.Host = "a\r\nb" },
 		"field name":      func(r *http.Request) { r.Header["a b"] = []string{"x"} },
 		"field value":     func(r *http.Request) { r.Header["A"] = []string{"x\r\ny"} },
-		"too many fields": func(r *http.Request) { r.Header["A"] = make([]string, maxFields+1) },
-		"too long":        func(r *http.Request) { r.Header["A"] = []string{strings.Repeat("x", maxHead)} },
+		"too many fields": func(r *http.Request) { r.Header["A"] = make([]string, maxHeaderFields+1) },
+		"too long":        func(r *http.Request) { r.Header["A"] = []string{strings.Repeat("x", maxHeaderBytes)} },
 	} {
 		r := httptest.NewRequest("POST", "http://f/", strings.NewReader("body"))
 		change(r)
@@ -396,7 +396,7 @@ func TestHopManyConcurrent(t *testing.T) {
 		<-release
 		_, _ = io.WriteString(w, r.URL.Path)
 	})
-	const n = 3 * spreadAbove
+	const n = 3 * streamsPerConnTarget
 	errs := make(chan error, n)
 	for i := range n {
 		go func() {
@@ -417,7 +417,7 @@ func TestHopManyConcurrent(t *testing.T) {
 		}()
 	}
 	poll.Until(t, "all requests run", func() bool { return inUse(a) == n })
-	poll.Until(t, "a second connection", func() bool { return len(a.conns.node("b")) == 2 })
+	poll.Until(t, "a second connection", func() bool { return len(a.conns.connsToNode("b")) == 2 })
 	close(release)
 	for range n {
 		if err := <-errs; err != nil {

@@ -20,41 +20,41 @@ import (
 // Link is a node's mesh endpoint: one UDP socket and its connections. It is safe for concurrent use. Methods that need
 // the socket block until Run is listening, and return ErrClosed after Run stops.
 type Link struct {
-	cfg Config
-	log *slog.Logger
-	met *Metrics
+	cfg     Config
+	log     *slog.Logger
+	metrics *Metrics
 
-	tr           *quic.Transport // over UDP
-	tcp          *quic.Transport // through tunnels
-	tunnels      *tunnels        // packet connection underlying tcp
+	udpTransport *quic.Transport   // over UDP
+	tcpTransport *quic.Transport   // through tunnels
+	tunnels      *tunnelPacketConn // packet connection underlying tcpTransport
 	outboundQUIC *quic.Config
-	conns        *registry
-	windows      *windowBudget
+	conns        *connRegistry
+	windowBudget *windowBudget
 	probes       *prober
-	packets      chan packet     // never closed
-	raws         chan rawArrival // never closed
+	packets      chan membershipPacket  // never closed
+	rawStreams   chan acceptedRawStream // never closed
 
-	// life is canceled when Run stops. It is independent of any caller's context.
-	life context.Context
-	end  context.CancelCauseFunc
+	// runCtx is canceled when Run stops. It is independent of any caller's context.
+	runCtx    context.Context
+	cancelRun context.CancelCauseFunc
 
 	listening chan struct{} // closed by Run when the socket listens
 
-	running atomic.Bool // Run was called
-	leaving atomic.Bool // new streams are refused
-	moved   atomic.Bool // new streams are refused because a new process has taken over
+	running    atomic.Bool // Run was called
+	draining   atomic.Bool // new streams are refused
+	handedOver atomic.Bool // new streams are refused because a new process has taken over
 
 	mu      sync.Mutex // guards stopped, so that wg.Go cannot race with wg.Wait
 	stopped bool       // no goroutine may start
 	wg      sync.WaitGroup
 
 	poolsMu sync.RWMutex // guards pools
-	pools   map[poolKey]*pool
+	pools   map[poolKey]*connPool
 
-	paths         paths
+	fallbacks     fallbackTable
 	tunnelsMu     sync.Mutex // guards the fields below
 	activeTunnels map[*tunnel]struct{}
-	openings      map[netip.AddrPort]*opening
+	tunnelDials   map[netip.AddrPort]*tunnelDial
 }
 
 // New checks the configuration. It starts nothing and does not touch the socket.
@@ -64,43 +64,43 @@ func New(cfg Config) (*Link, error) {
 		return nil, err
 	}
 	l := &Link{
-		cfg: cfg, log: cfg.Logger, met: cfg.Metrics,
-		conns:         newRegistry(),
-		windows:       newWindowBudget(int64(cfg.WindowBudget)),
-		packets:       make(chan packet, cfg.PacketQueue),
-		raws:          make(chan rawArrival, cfg.RawQueue),
+		cfg: cfg, log: cfg.Logger, metrics: cfg.Metrics,
+		conns:         newConnRegistry(),
+		windowBudget:  newWindowBudget(int64(cfg.WindowBudget)),
+		packets:       make(chan membershipPacket, cfg.PacketQueue),
+		rawStreams:    make(chan acceptedRawStream, cfg.RawQueue),
 		listening:     make(chan struct{}),
-		pools:         map[poolKey]*pool{},
-		paths:         paths{first: cfg.RetryUDP, m: map[netip.AddrPort]*path{}},
+		pools:         map[poolKey]*connPool{},
+		fallbacks:     fallbackTable{initialBackoff: cfg.RetryUDP, byAddr: map[netip.AddrPort]*fallbackState{}},
 		activeTunnels: map[*tunnel]struct{}{},
-		openings:      map[netip.AddrPort]*opening{},
+		tunnelDials:   map[netip.AddrPort]*tunnelDial{},
 	}
-	l.life, l.end = context.WithCancelCause(context.Background())
-	l.outboundQUIC = clientQUIC(cfg.IdleTimeout, cfg.KeepAlive)
-	l.outboundQUIC.AllowConnectionWindowIncrease = l.windows.allow
-	l.tr = newTransport(cfg.Socket, cfg.StatelessResetKey, cfg.Mark)
-	l.tr.VerifySourceAddress = l.verifySource()
-	l.tunnels = newTunnels(cfg.Socket.LocalAddr(), cfg.IdleTimeout, l.met.tunnelDrops.Inc)
-	l.tcp = newTransport(l.tunnels, cfg.StatelessResetKey, cfg.Mark)
-	l.probes = newProber(l.tr.WriteTo, l.met.probes.Inc)
+	l.runCtx, l.cancelRun = context.WithCancelCause(context.Background())
+	l.outboundQUIC = clientQUICConfig(cfg.IdleTimeout, cfg.KeepAlive)
+	l.outboundQUIC.AllowConnectionWindowIncrease = l.windowBudget.allowIncrease
+	l.udpTransport = newTransport(cfg.Socket, cfg.StatelessResetKey, cfg.Mark)
+	l.udpTransport.VerifySourceAddress = l.newAddressValidator()
+	l.tunnels = newTunnelPacketConn(cfg.Socket.LocalAddr(), cfg.IdleTimeout, l.metrics.tunnelDrops.Inc)
+	l.tcpTransport = newTransport(l.tunnels, cfg.StatelessResetKey, cfg.Mark)
+	l.probes = newProber(l.udpTransport.WriteTo, l.metrics.probes.Inc)
 	return l, nil
 }
 
-// verifySource requires QUIC address validation, which costs a round trip, while the handshake rate is high. A flood
-// from spoofed addresses then causes no certificate operations.
-func (l *Link) verifySource() func(net.Addr) bool {
+// newAddressValidator requires QUIC address validation, which costs a round trip, while the handshake rate is high. A
+// flood from spoofed addresses then causes no certificate operations.
+func (l *Link) newAddressValidator() func(net.Addr) bool {
 	usual := rate.NewLimiter(rate.Limit(l.cfg.RetryAbove), l.cfg.RetryAbove)
 	return func(net.Addr) bool {
 		if usual.Allow() {
 			return false
 		}
-		l.met.retries.Inc()
+		l.metrics.handshakeRetries.Inc()
 		return true
 	}
 }
 
-// Run listens and serves until ctx ends or the socket fails, and returns after all its goroutines
-// ended and the socket is closed. It returns nil if ctx ended it. It may be called once.
+// Run listens and serves until ctx is done or the socket fails. It returns after all its goroutines have exited and the
+// socket is closed. It returns nil if ctx was canceled, and may be called only once.
 //
 // On shutdown, Run stops accepting connections and rejects new streams as draining. It waits about two round trips for
 // recent responses to be delivered, then closes all connections, which cancels running handlers. It closes the socket
@@ -115,27 +115,27 @@ func (l *Link) Run(ctx context.Context) error {
 }
 
 func (l *Link) run(ctx context.Context) error {
-	tlsConf, quicConf := l.serverTLS(), l.cfg.serverQUIC()
-	quicConf.AllowConnectionWindowIncrease = l.windows.allow
-	ln, err := l.tr.Listen(tlsConf, quicConf)
+	tlsConf, quicConf := l.serverTLS(), l.cfg.serverQUICConfig()
+	quicConf.AllowConnectionWindowIncrease = l.windowBudget.allowIncrease
+	ln, err := l.udpTransport.Listen(tlsConf, quicConf)
 	if err != nil {
 		return fmt.Errorf("listen on mesh port %s: %w", l.cfg.Socket.LocalAddr(), err)
 	}
 	defer ln.Close()
-	startPackets(l.tr)
+	enableNonQUICPackets(l.udpTransport)
 	failed := make(chan error, 2)
-	l.spawn(func() { failed <- l.accept(ln) })
-	l.spawn(func() { l.readPackets(l.tr) })
-	l.spawn(l.reap)
+	l.spawn(func() { failed <- l.acceptQUIC(ln) })
+	l.spawn(func() { l.readPackets(l.udpTransport) })
+	l.spawn(l.closeIdleLoop)
 	if l.cfg.TCP != nil {
-		tln, err := l.tcp.Listen(tlsConf, tunnelQUIC(quicConf))
+		tln, err := l.tcpTransport.Listen(tlsConf, tunnelQUICConfig(quicConf))
 		if err != nil {
 			return fmt.Errorf("listen on mesh port %s over TCP: %w", l.cfg.TCP.Addr(), err)
 		}
 		defer tln.Close()
-		startPackets(l.tcp)
-		l.spawn(func() { failed <- l.accept(tln) })
-		l.spawn(func() { l.readPackets(l.tcp) })
+		enableNonQUICPackets(l.tcpTransport)
+		l.spawn(func() { failed <- l.acceptQUIC(tln) })
+		l.spawn(func() { l.readPackets(l.tcpTransport) })
 		l.spawn(l.acceptTCP)
 	}
 	close(l.listening)
@@ -148,15 +148,15 @@ func (l *Link) run(ctx context.Context) error {
 	}
 }
 
-// shutdown ends everything that run started.
+// shutdown closes the connections and sockets, and waits for the goroutines that run started.
 func (l *Link) shutdown() {
-	l.leaving.Store(true)
-	linger := time.NewTimer(l.linger())
+	l.draining.Store(true)
+	linger := time.NewTimer(l.shutdownFlushDelay())
 	<-linger.C
 	l.mu.Lock()
 	l.stopped = true
 	l.mu.Unlock()
-	l.end(ErrClosed)
+	l.cancelRun(ErrClosed)
 	for _, c := range l.conns.snapshot() {
 		c.close(closeShutdown, "the node is stopping")
 	}
@@ -165,9 +165,9 @@ func (l *Link) shutdown() {
 		t.close()
 	}
 	l.wg.Wait()
-	_ = l.tr.Close() // closes connections still queued in quic-go; socket errors no longer matter
+	_ = l.udpTransport.Close() // closes connections still queued in quic-go; socket errors no longer matter
 	if l.cfg.TCP != nil {
-		_ = l.tcp.Close()
+		_ = l.tcpTransport.Close()
 	}
 	if err := l.cfg.Socket.Close(); err != nil {
 		l.log.Debug("close mesh port", "err", err)
@@ -177,7 +177,7 @@ func (l *Link) shutdown() {
 // Moved tells peers to send new requests on new connections, which the node's replacement process accepts. In-flight
 // requests and this process's outgoing requests continue.
 func (l *Link) Moved() {
-	l.moved.Store(true)
+	l.handedOver.Store(true)
 	l.closeTCP()
 	for _, t := range l.openTunnels() {
 		t.send(nil)
@@ -190,13 +190,13 @@ func (l *Link) closeTCP() {
 	}
 }
 
-// linger estimates how long recent responses need to be delivered, because QUIC does not report when a finished stream
-// is acknowledged. It returns zero if no stream was used recently.
-func (l *Link) linger() (most time.Duration) {
+// shutdownFlushDelay estimates how long recent responses need to be delivered, because QUIC does not report when a
+// finished stream is acknowledged. It returns zero if no stream was used recently.
+func (l *Link) shutdownFlushDelay() (most time.Duration) {
 	const atMost = 500 * time.Millisecond
 	now := time.Now()
 	for _, c := range l.conns.snapshot() {
-		if need := 2*c.rtt() + 20*time.Millisecond; !c.outbound && c.unusedFor(now) < need {
+		if need := 2*c.rtt() + 20*time.Millisecond; !c.outbound && c.idleDuration(now) < need {
 			most = max(most, need)
 		}
 	}
@@ -214,55 +214,55 @@ func (l *Link) spawn(f func()) bool {
 	return true
 }
 
-// ready waits until the socket listens.
-func (l *Link) ready(ctx context.Context) error {
+// waitUntilListening waits until the socket listens.
+func (l *Link) waitUntilListening(ctx context.Context) error {
 	select {
 	case <-l.listening:
-	case <-l.life.Done():
+	case <-l.runCtx.Done():
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	if l.life.Err() != nil {
+	if l.runCtx.Err() != nil {
 		return ErrClosed
 	}
 	return nil
 }
 
-// register adds a connection after its handshake. Revocation is checked once more, since it may
-// have arrived between the handshake and now, when Recheck did not know the connection.
+// register adds a connection after its handshake. It checks revocation again, because Recheck misses a revocation that
+// arrives between the handshake and registration.
 func (l *Link) register(c *conn) error {
 	limit := l.cfg.MaxPeers
 	if !c.proto.betweenNodes() {
 		limit = l.cfg.MaxGuests
 	}
 	if !l.conns.add(c, limit) {
-		c.close(closeTooMany, "too many connections")
+		c.close(closeTooManyConns, "too many connections")
 		return fmt.Errorf("more than %d inbound %s connections", limit, c.proto)
 	}
-	l.windows.open(c.q)
-	l.met.open(c, 1)
+	l.windowBudget.addConn(c.q)
+	l.metrics.addConnections(c, 1)
 	if t := tunnelOf(c.q); t != nil {
 		l.routeTunnel(t)
 	} else if addr, ok := l.cfg.Addr(c.claims.ID); ok && !c.outbound {
-		l.paths.hint(addr, time.Now())
+		l.fallbacks.retryUDPSoon(addr, time.Now())
 	}
-	if l.life.Err() != nil { // shutdown may not have seen it
+	if l.runCtx.Err() != nil { // shutdown may have missed this connection
 		c.close(closeShutdown, "the node is stopping")
-		l.forget(c)
+		l.unregister(c)
 		return ErrClosed
 	}
 	if c.proto.betweenNodes() {
-		if err := l.refusal(c); err != nil {
+		if err := l.checkPeerAllowed(c); err != nil {
 			c.close(closeRefused, err.Error())
-			l.forget(c)
+			l.unregister(c)
 			return fmt.Errorf("refuse node %s: %w", c.claims.ID, err)
 		}
 	}
 	return nil
 }
 
-// refusal returns an error if Allow or AllowKey rejects the authenticated peer.
-func (l *Link) refusal(c *conn) error {
+// checkPeerAllowed returns an error if Allow or AllowKey rejects the authenticated peer.
+func (l *Link) checkPeerAllowed(c *conn) error {
 	if c.proto.betweenNodes() {
 		if err := l.cfg.Allow(c.claims); err != nil {
 			return err
@@ -274,38 +274,38 @@ func (l *Link) refusal(c *conn) error {
 	return l.cfg.AllowKey(c.claims.ID, c.key)
 }
 
-// forget unregisters a connection. It is idempotent.
-func (l *Link) forget(c *conn) {
+// unregister unregisters a connection. It is idempotent.
+func (l *Link) unregister(c *conn) {
 	if l.conns.remove(c) {
-		l.windows.close(c.q)
-		l.met.open(c, -1)
+		l.windowBudget.removeConn(c.q)
+		l.metrics.addConnections(c, -1)
 	}
 }
 
 // maxJoinDuration limits the lifetime of join connections, which are unauthenticated.
 const maxJoinDuration = time.Minute
 
-// reap periodically closes idle connections, drained retired connections and expired join connections.
-func (l *Link) reap() {
+// closeIdleLoop periodically closes idle connections, drained retired connections and expired join connections.
+func (l *Link) closeIdleLoop() {
 	every := min(5*time.Second, l.cfg.UnusedTimeout/10, l.cfg.RetryUDP)
 	tick := time.NewTicker(every)
 	defer tick.Stop()
 	for {
 		select {
-		case <-l.life.Done():
+		case <-l.runCtx.Done():
 			return
 		case now := <-tick.C:
 			for _, c := range l.conns.snapshot() {
-				l.reapConn(c, now, every)
+				l.closeConnIfIdle(c, now, every)
 			}
-			l.dropPools()
-			l.reapTunnels(now)
+			l.evictEmptyPools()
+			l.closeIdleTunnels(now)
 			l.retryUDP()
 		}
 	}
 }
 
-func (l *Link) reapConn(c *conn, now time.Time, every time.Duration) {
+func (l *Link) closeConnIfIdle(c *conn, now time.Time, every time.Duration) {
 	limit := l.cfg.UnusedTimeout
 	switch {
 	case c.retired.Load():
@@ -313,13 +313,13 @@ func (l *Link) reapConn(c *conn, now time.Time, every time.Duration) {
 	case !c.proto.betweenNodes():
 		limit /= 10
 	}
-	if c.unusedFor(now) >= limit || c.proto == protoJoin && now.Sub(c.opened) >= maxJoinDuration {
+	if c.idleDuration(now) >= limit || c.proto == protoJoin && now.Sub(c.openedAt) >= maxJoinDuration {
 		c.close(closeUnused, "unused")
 	}
 }
 
-// dropPools forgets peers without a connection, so that addresses once tried do not pile up.
-func (l *Link) dropPools() {
+// evictEmptyPools deletes the pools of peers without a connection, so that pools for old addresses do not accumulate.
+func (l *Link) evictEmptyPools() {
 	l.poolsMu.Lock()
 	defer l.poolsMu.Unlock()
 	for key, p := range l.pools {
@@ -331,7 +331,7 @@ func (l *Link) dropPools() {
 
 // RTT returns the smoothed round trip time to a node, false without a live connection.
 func (l *Link) RTT(id perigee.NodeID) (time.Duration, bool) {
-	conns := l.conns.node(id)
+	conns := l.conns.connsToNode(id)
 	if len(conns) == 0 {
 		return 0, false
 	}
@@ -345,11 +345,11 @@ func (l *Link) RTT(id perigee.NodeID) (time.Duration, bool) {
 }
 
 // Connected reports whether an inbound or outbound connection to the node exists.
-func (l *Link) Connected(id perigee.NodeID) bool { return len(l.conns.node(id)) > 0 }
+func (l *Link) Connected(id perigee.NodeID) bool { return len(l.conns.connsToNode(id)) > 0 }
 
 // Disconnect closes all connections to a node, failing their requests. Use Config.Allow to prevent reconnection.
 func (l *Link) Disconnect(id perigee.NodeID) {
-	for _, c := range l.conns.node(id) {
+	for _, c := range l.conns.connsToNode(id) {
 		c.close(closeUnused, "disconnected")
 	}
 	l.disconnectTunnels(id)
@@ -360,7 +360,7 @@ func (l *Link) Disconnect(id perigee.NodeID) {
 func (l *Link) Recheck() {
 	defer l.recheckTunnels()
 	for _, c := range l.conns.snapshot() {
-		if err := l.refusal(c); err != nil {
+		if err := l.checkPeerAllowed(c); err != nil {
 			c.close(closeRefused, err.Error())
 			l.log.Info("closed connection to a peer that is no longer authorized", "peer", string(c.claims.ID), "addr", c.remote.String(), "err", err)
 		}

@@ -8,20 +8,20 @@ import (
 
 // Metrics holds a Link's Prometheus metrics. Several Links may share it.
 type Metrics struct {
-	connections *prometheus.GaugeVec
-	dialsOK     prometheus.Counter
-	dialsFailed prometheus.Counter
-	retries     prometheus.Counter
-	hops        map[string]prometheus.Counter // by outcome
-	accept      prometheus.Histogram
-	served      [len(alpns)]prometheus.Counter
-	raws        prometheus.Counter
-	panics      prometheus.Counter
-	packetsIn   prometheus.Counter
-	packetsLost prometheus.Counter
-	packetsOut  prometheus.Counter
-	packetsFail prometheus.Counter
-	probes      prometheus.Counter
+	connections       *prometheus.GaugeVec
+	dialsOK           prometheus.Counter
+	dialsFailed       prometheus.Counter
+	handshakeRetries  prometheus.Counter
+	forwardedRequests map[string]prometheus.Counter // by outcome
+	acceptLatency     prometheus.Histogram
+	requestsServed    [len(alpnByProtocol)]prometheus.Counter
+	rawStreams        prometheus.Counter
+	panics            prometheus.Counter
+	packetsIn         prometheus.Counter
+	packetsDropped    prometheus.Counter
+	packetsOut        prometheus.Counter
+	packetsFailed     prometheus.Counter
+	probes            prometheus.Counter
 
 	tunnels        *prometheus.GaugeVec
 	tunnelsRefused prometheus.Counter
@@ -31,9 +31,9 @@ type Metrics struct {
 
 // The outcomes of a hop that are not a perigee.RefuseCode.
 const (
-	hopAccepted = "accepted"
-	hopCanceled = "canceled" // canceled before the worker replied
-	hopFailed   = "failed"   // anything else
+	forwardAccepted = "accepted"
+	forwardCanceled = "canceled" // canceled before the worker replied
+	forwardFailed   = "failed"   // anything else
 )
 
 // NewMetrics creates the metrics and registers them with reg, unless reg is nil.
@@ -66,16 +66,16 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 				"Label protocol: peer, control, join, admin. " +
 				"Label side: in (accepted), out (dialed).",
 		}, []string{"protocol", "side"}),
-		retries: prometheus.NewCounter(prometheus.CounterOpts{
+		handshakeRetries: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: space + "handshake_retries_total",
 			Help: "Handshakes that required address validation because the handshake rate was high.",
 		}),
-		accept: prometheus.NewHistogram(prometheus.HistogramOpts{
+		acceptLatency: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    space + "hop_accept_seconds",
 			Help:    "Time from forwarding a request's headers until the peer accepts or rejects the request.",
 			Buckets: []float64{.0001, .0003, .001, .003, .01, .03, .1, .3, 1},
 		}),
-		raws: prometheus.NewCounter(prometheus.CounterOpts{
+		rawStreams: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: space + "raw_streams_total",
 			Help: "Membership protocol streams opened by peers.",
 		}),
@@ -104,35 +104,35 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Help: "Fallbacks to TCP because a peer was unreachable over UDP.",
 		}),
 		dialsOK: dials.WithLabelValues("ok"), dialsFailed: dials.WithLabelValues("failed"),
-		packetsIn: packets.WithLabelValues("received"), packetsLost: packets.WithLabelValues("dropped"),
-		packetsOut: packets.WithLabelValues("sent"), packetsFail: packets.WithLabelValues("failed"),
-		hops: map[string]prometheus.Counter{},
+		packetsIn: packets.WithLabelValues("received"), packetsDropped: packets.WithLabelValues("dropped"),
+		packetsOut: packets.WithLabelValues("sent"), packetsFailed: packets.WithLabelValues("failed"),
+		forwardedRequests: map[string]prometheus.Counter{},
 	}
 	for _, o := range []string{
-		hopAccepted, hopCanceled, hopFailed,
+		forwardAccepted, forwardCanceled, forwardFailed,
 		string(perigee.RefusedOverloaded), string(perigee.RefusedDraining), string(perigee.RefusedNotHere), string(perigee.RefusedNotAllowed),
 		string(perigee.RefusedDeadline), string(perigee.RefusedUnreachable), string(perigee.RefusedSilent),
 	} {
-		m.hops[o] = hops.WithLabelValues(o)
+		m.forwardedRequests[o] = hops.WithLabelValues(o)
 	}
-	for p := range protocol(len(alpns)) {
-		m.served[p] = served.WithLabelValues(p.String())
+	for p := range protocol(len(alpnByProtocol)) {
+		m.requestsServed[p] = served.WithLabelValues(p.String())
 	}
 	if reg != nil {
-		reg.MustRegister(m.connections, dials, m.retries, hops, m.accept, served, m.raws, m.panics, packets, m.probes, m.tunnels, m.tunnelsRefused, m.tunnelDrops, m.fallbacks)
+		reg.MustRegister(m.connections, dials, m.handshakeRetries, hops, m.acceptLatency, served, m.rawStreams, m.panics, packets, m.probes, m.tunnels, m.tunnelsRefused, m.tunnelDrops, m.fallbacks)
 	}
 	return m
 }
 
-func (m *Metrics) open(c *conn, change float64) {
-	m.connections.WithLabelValues(c.proto.String(), sideOf(c.outbound)).Add(change)
+func (m *Metrics) addConnections(c *conn, change float64) {
+	m.connections.WithLabelValues(c.proto.String(), directionLabel(c.outbound)).Add(change)
 }
 
-func (m *Metrics) tunnel(t *tunnel, change float64) {
-	m.tunnels.WithLabelValues(sideOf(t.outbound)).Add(change)
+func (m *Metrics) addTunnels(t *tunnel, change float64) {
+	m.tunnels.WithLabelValues(directionLabel(t.outbound)).Add(change)
 }
 
-func sideOf(outbound bool) string {
+func directionLabel(outbound bool) string {
 	if outbound {
 		return "out"
 	}

@@ -89,9 +89,9 @@ func TestMovedMeanwhile(t *testing.T) {
 	b, _ = m.node("b", func(c *Config) {
 		c.Hops = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if asked++; asked == 1 {
-				b.moved.Store(true)
+				b.handedOver.Store(true)
 				w.(Responder).Refuse(perigee.RefusedDraining, perigee.Load{}, "")
-				b.moved.Store(false) // from here on it stands for the other process
+				b.handedOver.Store(false) // from here on it stands for the other process
 				return
 			}
 			w.(Responder).Accept(perigee.Load{})

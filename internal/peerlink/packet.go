@@ -14,14 +14,14 @@ import (
 // never fragmented and tunneled networks have a lower MTU, so 1200 bytes is safer.
 const MaxPacket = 1452
 
-// packet is a membership packet queued for ReadPacket.
-type packet struct {
+// membershipPacket is a membership packet queued for ReadPacket.
+type membershipPacket struct {
 	data []byte
 	from netip.AddrPort
 }
 
-// startPackets makes quic-go queue non-QUIC packets, which it does only after the first ReadNonQUICPacket call.
-func startPackets(tr *quic.Transport) {
+// enableNonQUICPackets makes quic-go queue non-QUIC packets, which it does only after the first ReadNonQUICPacket call.
+func enableNonQUICPackets(tr *quic.Transport) {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
 	_, _, _ = tr.ReadNonQUICPacket(ended, nil) // returns immediately
@@ -32,12 +32,12 @@ func startPackets(tr *quic.Transport) {
 func (l *Link) readPackets(tr *quic.Transport) {
 	b := make([]byte, MaxPacket)
 	for {
-		n, from, err := tr.ReadNonQUICPacket(l.life, b)
+		n, from, err := tr.ReadNonQUICPacket(l.runCtx, b)
 		if err != nil {
 			return
 		}
 		if isProbe(b[:n]) {
-			if tr == l.tr { // probes are never sent through tunnels
+			if tr == l.udpTransport { // probes are never sent through tunnels
 				l.probes.handle(b[:n], from)
 			}
 			continue
@@ -45,11 +45,11 @@ func (l *Link) readPackets(tr *quic.Transport) {
 		if t, ok := from.(*tunnel); ok {
 			l.routeTunnel(t)
 		}
-		l.met.packetsIn.Inc()
+		l.metrics.packetsIn.Inc()
 		select {
-		case l.packets <- packet{bytes.Clone(b[:n]), addrPort(from)}:
+		case l.packets <- membershipPacket{bytes.Clone(b[:n]), addrPort(from)}:
 		default:
-			l.met.packetsLost.Inc()
+			l.metrics.packetsDropped.Inc()
 		}
 	}
 }
@@ -62,7 +62,7 @@ func (l *Link) ReadPacket(ctx context.Context, b []byte) (int, netip.AddrPort, e
 		return copy(b, p.data), p.from, nil
 	case <-ctx.Done():
 		return 0, netip.AddrPort{}, context.Cause(ctx)
-	case <-l.life.Done():
+	case <-l.runCtx.Done():
 		return 0, netip.AddrPort{}, ErrClosed
 	}
 }
@@ -72,10 +72,10 @@ func (l *Link) ReadPacket(ctx context.Context, b []byte) (int, netip.AddrPort, e
 func (l *Link) WritePacket(b []byte, to netip.AddrPort) error {
 	err := l.writePacket(b, to)
 	if err == nil {
-		l.met.packetsOut.Inc()
+		l.metrics.packetsOut.Inc()
 		return nil
 	}
-	l.met.packetsFail.Inc()
+	l.metrics.packetsFailed.Inc()
 	var op *net.OpError
 	if errors.As(err, &op) && op.Op == "write" {
 		return op
@@ -90,16 +90,16 @@ func (l *Link) writePacket(b []byte, to netip.AddrPort) error {
 		return errors.New("the mesh port is not open yet")
 	}
 	switch {
-	case l.life.Err() != nil:
+	case l.runCtx.Err() != nil:
 		return ErrClosed
 	case len(b) == 0 || len(b) > MaxPacket:
 		return errors.New("packet is empty or too long")
 	case b[0]&0xc0 != 0 || isProbe(b):
 		return errors.New("packet prefix is reserved for another protocol")
 	}
-	if l.sendTunnel(b, to) {
+	if l.sendViaTunnel(b, to) {
 		return nil
 	}
-	_, err := l.tr.WriteTo(b, net.UDPAddrFromAddrPort(to))
+	_, err := l.udpTransport.WriteTo(b, net.UDPAddrFromAddrPort(to))
 	return err
 }

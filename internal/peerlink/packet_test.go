@@ -187,7 +187,7 @@ func TestRawQueueIsBounded(t *testing.T) {
 		}
 		conns = append(conns, c)
 		defer c.Close()
-		poll.Until(t, "queued", func() bool { return len(b.raws) == 1 })
+		poll.Until(t, "queued", func() bool { return len(b.rawStreams) == 1 })
 	}
 	var se *StreamError
 	if _, err := conns[1].Read(make([]byte, 1)); !errors.As(err, &se) || se.Code != ResetOverloaded {
@@ -263,15 +263,15 @@ func TestProbesAreBounded(t *testing.T) {
 		answers++
 		return len(b), nil
 	}, func() {})
-	ask := encodeProbe(probeAsk, probeNonce{1})
-	for range 10 * probeRate {
+	ask := encodeProbe(probeRequest, probeNonce{1})
+	for range 10 * probeRepliesPerSecond {
 		p.handle(ask, nil)
 	}
-	if answers < probeRate || answers > 2*probeRate {
-		t.Errorf("%d answers to %d probes in a moment", answers, 10*probeRate)
+	if answers < probeRepliesPerSecond || answers > 2*probeRepliesPerSecond {
+		t.Errorf("%d answers to %d probes in a moment", answers, 10*probeRepliesPerSecond)
 	}
 	answers = 0
-	for _, b := range [][]byte{nil, ask[:10], append(ask, 0), encodeProbe(9, probeNonce{}), encodeProbe(probeEcho, probeNonce{})} {
+	for _, b := range [][]byte{nil, ask[:10], append(ask, 0), encodeProbe(9, probeNonce{}), encodeProbe(probeReply, probeNonce{})} {
 		p.handle(b, nil)
 	}
 	if answers != 0 {

@@ -17,15 +17,15 @@ import (
 )
 
 const (
-	// spreadAbove is how many streams each connection to a peer carries before another is opened.
-	spreadAbove = 16
+	// streamsPerConnTarget is how many streams each connection to a peer carries before another is opened.
+	streamsPerConnTarget = 16
 
-	firstBackoff = 100 * time.Millisecond
-	maxBackoff   = 2 * time.Second
+	initialDialBackoff = 100 * time.Millisecond
+	maxDialBackoff     = 2 * time.Second
 
-	// bulkConns is the number of connections per peer for bulk transfers. On high-latency links the congestion window
-	// limits each one, to about 15 MB/s at 30 ms.
-	bulkConns = 6
+	// bulkConnsPerPeer is the number of connections per peer for bulk transfers. On high-latency links the congestion
+	// window limits each one, to about 15 MB/s at 30 ms.
+	bulkConnsPerPeer = 6
 )
 
 // poolKey identifies a pool by protocol and by either node ID or address.
@@ -43,11 +43,11 @@ func (k poolKey) String() string {
 	return k.addr.String()
 }
 
-// pool has the outbound connections of one protocol to one peer. Its fields are guarded by mu.
-type pool struct {
-	key    poolKey
-	size   int   // maximum number of connections
-	spread int64 // streams per connection before another is opened
+// connPool has the outbound connections of one protocol to one peer. Its fields are guarded by mu.
+type connPool struct {
+	key            poolKey
+	maxConns       int   // maximum number of connections
+	streamsPerConn int64 // streams per connection before another is opened
 
 	mu      sync.Mutex // guards the rest
 	conns   []*conn
@@ -55,19 +55,19 @@ type pool struct {
 	err     error         // why the last dial failed; nil after a success
 	backoff time.Duration
 	retryAt time.Time     // earliest time of the next dial
-	rtt     time.Duration // last known; 0 = none
+	rtt     time.Duration // last known round-trip time; 0 if unknown
 }
 
-// get returns a connection to the peer, dialing if needed. The dial runs in the background, so one canceled request
-// does not fail the others. After a failed dial, get returns the same error until the backoff expires.
-func (l *Link) get(ctx context.Context, p *pool) (*conn, error) {
-	for range 3 { // a connection that opens may be gone before it is used
+// getConn returns a connection to the peer, dialing if needed. The dial runs in the background, so one canceled request
+// does not fail the others. After a failed dial, getConn returns the same error until the backoff expires.
+func (l *Link) getConn(ctx context.Context, p *connPool) (*conn, error) {
+	for range 3 { // a new connection may close before it is used
 		p.mu.Lock()
-		c, alive := p.leastUsed()
-		more := c == nil || alive < p.size && c.streams.Load() >= p.spread
+		c, alive := p.leastLoadedConn()
+		more := c == nil || alive < p.maxConns && c.streams.Load() >= p.streamsPerConn
 		if more && p.dialing == nil && !time.Now().Before(p.retryAt) {
 			p.dialing = make(chan struct{})
-			if !l.spawn(func() { l.fill(p) }) {
+			if !l.spawn(func() { l.dialForPool(p) }) {
 				close(p.dialing)
 				p.dialing, p.err = nil, ErrClosed
 			}
@@ -89,9 +89,9 @@ func (l *Link) get(ctx context.Context, p *pool) (*conn, error) {
 	return nil, fmt.Errorf("connect to %s: connections keep closing immediately after opening", p.key)
 }
 
-// leastUsed returns the live connection with the fewest streams, nil if there is none, and how many
-// are alive. mu is held.
-func (p *pool) leastUsed() (best *conn, alive int) {
+// leastLoadedConn returns the live connection with the fewest streams, nil if there is none, and the number of
+// live connections. The caller must hold mu.
+func (p *connPool) leastLoadedConn() (best *conn, alive int) {
 	for _, c := range p.conns {
 		if !c.alive() {
 			continue
@@ -104,9 +104,9 @@ func (p *pool) leastUsed() (best *conn, alive int) {
 	return best, alive
 }
 
-// fill dials a connection and keeps it in the pool until it closes. A control connection is pooled under both the
-// peer's node ID and its address.
-func (l *Link) fill(p *pool) {
+// dialForPool dials a connection and keeps it in the pool until it closes. A control connection is pooled under both
+// the peer's node ID and its address.
+func (l *Link) dialForPool(p *connPool) {
 	p.mu.Lock()
 	rtt := p.rtt
 	for _, c := range p.conns {
@@ -114,25 +114,25 @@ func (l *Link) fill(p *pool) {
 	}
 	p.mu.Unlock()
 	c, err := l.dial(p.key, rtt)
-	var pools []*pool
+	var pools []*connPool
 	if err == nil {
-		pools = l.adopt(p, c)
+		pools = l.addToPools(p, c)
 	}
 	p.mu.Lock()
-	p.dialed(err)
+	p.recordDialResult(err)
 	close(p.dialing)
 	p.dialing = nil
 	p.mu.Unlock()
 	if err == nil {
-		l.watch(c, pools)
+		l.removeWhenClosed(c, pools)
 	}
 }
 
-// adopt adds a new connection to its pools and returns them for watch.
-func (l *Link) adopt(p *pool, c *conn) []*pool {
-	pools := []*pool{p}
+// addToPools adds a new connection to its pools and returns them for removeWhenClosed.
+func (l *Link) addToPools(p *connPool, c *conn) []*connPool {
+	pools := []*connPool{p}
 	if c.proto == protoControl && !p.key.bulk {
-		pools = append(pools, l.pool(p.otherKey(c)))
+		pools = append(pools, l.poolFor(p.aliasKey(c)))
 	}
 	for _, p := range pools {
 		p.mu.Lock()
@@ -142,54 +142,54 @@ func (l *Link) adopt(p *pool, c *conn) []*pool {
 	return pools
 }
 
-func (p *pool) otherKey(c *conn) poolKey {
+func (p *connPool) aliasKey(c *conn) poolKey {
 	if p.key.node != "" {
 		return poolKey{proto: c.proto, addr: c.remote}
 	}
 	return poolKey{proto: c.proto, node: c.claims.ID}
 }
 
-// watch waits for a connection to close and removes it from its pools.
-func (l *Link) watch(c *conn, pools []*pool) {
+// removeWhenClosed waits for a connection to close and removes it from its pools.
+func (l *Link) removeWhenClosed(c *conn, pools []*connPool) {
 	<-c.q.Context().Done()
-	l.forget(c)
+	l.unregister(c)
 	for _, p := range pools {
-		p.drop(c, context.Cause(c.q.Context()), time.Since(c.opened))
+		p.removeConn(c, context.Cause(c.q.Context()), time.Since(c.openedAt))
 	}
 }
 
-// dialed records the result of a dial and updates the backoff. The caller must hold mu.
-func (p *pool) dialed(err error) {
+// recordDialResult records the result of a dial and updates the backoff. The caller must hold mu.
+func (p *connPool) recordDialResult(err error) {
 	p.err = err
 	if err == nil {
 		p.backoff, p.retryAt = 0, time.Time{}
 		return
 	}
-	p.backoff = min(max(firstBackoff, 2*p.backoff), maxBackoff)
+	p.backoff = min(max(initialDialBackoff, 2*p.backoff), maxDialBackoff)
 	p.retryAt = time.Now().Add(p.backoff)
 }
 
-// drop removes a closed connection. An authentication failure shortly after the handshake counts as a failed dial,
-// because that is when a TLS 1.3 client learns of it.
-func (p *pool) drop(c *conn, cause error, lived time.Duration) {
+// removeConn removes a closed connection. An authentication failure shortly after the handshake counts as a failed
+// dial, because that is when a TLS 1.3 client learns of it.
+func (p *connPool) removeConn(c *conn, cause error, lived time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.conns = slices.DeleteFunc(p.conns, func(o *conn) bool { return o == c })
 	p.rtt = c.rtt()
-	if err := connErr(cause); errors.Is(err, ErrIdentityRefused) && lived < maxBackoff {
-		p.dialed(fmt.Errorf("connect to %s: %w", p.key, err))
+	if err := explainConnError(cause); errors.Is(err, ErrIdentityRefused) && lived < maxDialBackoff {
+		p.recordDialResult(fmt.Errorf("connect to %s: %w", p.key, err))
 	}
 }
 
 // canEvict reports whether the pool can be deleted without losing connections, backoff state or an RTT estimate.
-func (p *pool) canEvict() bool {
+func (p *connPool) canEvict() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.conns) == 0 && p.dialing == nil && p.rtt == 0 && time.Since(p.retryAt) > maxBackoff
+	return len(p.conns) == 0 && p.dialing == nil && p.rtt == 0 && time.Since(p.retryAt) > maxDialBackoff
 }
 
-// pool returns the pool of a key.
-func (l *Link) pool(key poolKey) *pool {
+// poolFor returns the connection pool for key, creating it if necessary.
+func (l *Link) poolFor(key poolKey) *connPool {
 	l.poolsMu.RLock()
 	p := l.pools[key]
 	l.poolsMu.RUnlock()
@@ -199,12 +199,12 @@ func (l *Link) pool(key poolKey) *pool {
 	l.poolsMu.Lock()
 	defer l.poolsMu.Unlock()
 	if p = l.pools[key]; p == nil {
-		p = &pool{key: key, size: 1, spread: spreadAbove}
+		p = &connPool{key: key, maxConns: 1, streamsPerConn: streamsPerConnTarget}
 		switch {
 		case key.proto == protoPeer:
-			p.size = l.cfg.DataConns
+			p.maxConns = l.cfg.DataConns
 		case key.bulk:
-			p.size, p.spread = bulkConns, 1
+			p.maxConns, p.streamsPerConn = bulkConnsPerPeer, 1
 		}
 		l.pools[key] = p
 	}
@@ -213,34 +213,34 @@ func (l *Link) pool(key poolKey) *pool {
 
 // dial opens and registers a connection over UDP or TCP. rtt is 0 if unknown.
 func (l *Link) dial(key poolKey, rtt time.Duration) (*conn, error) {
-	return l.open(key, rtt, func(ctx context.Context, addr netip.AddrPort, conf *tls.Config) (*quic.Conn, error) {
+	return l.dialWith(key, rtt, func(ctx context.Context, addr netip.AddrPort, conf *tls.Config) (*quic.Conn, error) {
 		return l.connect(ctx, addr, conf, rtt)
 	})
 }
 
-// open is like dial but uses the given connect function.
-func (l *Link) open(key poolKey, rtt time.Duration, connect func(context.Context, netip.AddrPort, *tls.Config) (*quic.Conn, error)) (*conn, error) {
+// dialWith is like dial but uses the given connect function.
+func (l *Link) dialWith(key poolKey, rtt time.Duration, connect func(context.Context, netip.AddrPort, *tls.Config) (*quic.Conn, error)) (*conn, error) {
 	addr := key.addr
 	if key.node != "" {
 		var ok bool
 		if addr, ok = l.cfg.Addr(key.node); !ok {
-			return nil, fmt.Errorf("connect to %s: its address is not known here", key.node)
+			return nil, fmt.Errorf("connect to %s: this node does not know its address", key.node)
 		}
 	}
 	limit := l.cfg.DialTimeout
 	if rtt > 0 {
 		limit = min(limit, 3*rtt+time.Second)
 	}
-	ctx, cancel := context.WithTimeout(l.life, limit)
+	ctx, cancel := context.WithTimeout(l.runCtx, limit)
 	defer cancel()
 	began := time.Now()
 	q, err := connect(ctx, addr, l.cfg.Identity.PeerClientTLS(key.proto.alpn(), key.node, l.cfg.Allow))
 	if err != nil {
-		l.met.dialsFailed.Inc()
-		return nil, fmt.Errorf("connect to %s at %s: %w", key, addr, connErr(err))
+		l.metrics.dialsFailed.Inc()
+		return nil, fmt.Errorf("connect to %s at %s: %w", key, addr, explainConnError(err))
 	}
 	c := newConn(q, key.proto, true)
-	c.remote, c.handshake = addr, time.Since(began)
+	c.remote, c.handshakeDuration = addr, time.Since(began)
 	claims, ok := identity.PeerClaims(q.ConnectionState().TLS)
 	if !ok {
 		c.close(closeRefused, "no node certificate")
@@ -250,6 +250,6 @@ func (l *Link) open(key poolKey, rtt time.Duration, connect func(context.Context
 	if err := l.register(c); err != nil {
 		return nil, fmt.Errorf("connect to %s at %s: %w", key, addr, err)
 	}
-	l.met.dialsOK.Inc()
+	l.metrics.dialsOK.Inc()
 	return c, nil
 }

@@ -17,13 +17,13 @@ const (
 	overTCP transportKind = "tcp"
 )
 
-// attempt dials over one transport.
-type attempt func(context.Context) (*quic.Conn, error)
+// dialFunc dials over one transport.
+type dialFunc func(context.Context) (*quic.Conn, error)
 
-// race dials over the first transport, and also over the second once the first fails or headStart elapses. It returns
-// the first connection established and closes the other. A rejection ends the race immediately, because it would be the
-// same on both transports.
-func race(ctx context.Context, first, second transportKind, attempts map[transportKind]attempt, headStart time.Duration) (*quic.Conn, transportKind, error) {
+// raceTransports dials over the first transport, and also over the second once the first fails or headStart elapses. It
+// returns the first connection established and closes the other. A rejection ends the race immediately, because it
+// would be the same on both transports.
+func raceTransports(ctx context.Context, first, second transportKind, attempts map[transportKind]dialFunc, headStart time.Duration) (*quic.Conn, transportKind, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type result struct {
@@ -57,7 +57,7 @@ func race(ctx context.Context, first, second transportKind, attempts map[transpo
 			default:
 				failed[r.on] = r.err
 			}
-			if won.q != nil || answered(r.err) {
+			if won.q != nil || isHandshakeRejection(r.err) {
 				cancel()
 				begun = true
 			}
@@ -72,7 +72,7 @@ func race(ctx context.Context, first, second transportKind, attempts map[transpo
 		return won.q, won.on, nil
 	}
 	for _, err := range failed {
-		if answered(err) {
+		if isHandshakeRejection(err) {
 			return nil, "", err
 		}
 	}
@@ -82,8 +82,9 @@ func race(ctx context.Context, first, second transportKind, attempts map[transpo
 	return nil, "", fmt.Errorf("%w; and over TCP: %w", failed[overUDP], failed[overTCP])
 }
 
-// answered reports whether a dial failed because one side rejected the other, as opposed to a network failure.
-func answered(err error) bool {
+// isHandshakeRejection reports whether a dial failed because one side rejected the other, as opposed to a network
+// failure.
+func isHandshakeRejection(err error) bool {
 	var te *quic.TransportError
 	var ae *quic.ApplicationError
 	return errors.As(err, &te) || errors.As(err, &ae)

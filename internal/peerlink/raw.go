@@ -14,11 +14,11 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// rawGossip marks a membership protocol stream, the only kind of raw stream.
-const rawGossip = 1
+// rawStreamMembership marks a membership protocol stream, the only kind of raw stream.
+const rawStreamMembership = 1
 
-// rawArrival is a raw stream that waits for AcceptRaw.
-type rawArrival struct {
+// acceptedRawStream is a raw stream that waits for AcceptRaw.
+type acceptedRawStream struct {
 	conn net.Conn
 	peer perigee.NodeClaims
 }
@@ -26,13 +26,13 @@ type rawArrival struct {
 // DialRaw opens a byte stream to the cluster node at addr. ctx applies only to opening the stream.
 func (l *Link) DialRaw(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
 	var raw *rawConn
-	err := l.onControl(ctx, controlKey(addr), func(c *conn) error {
+	err := l.withControlConn(ctx, controlPoolKey(addr), func(c *conn) error {
 		st, err := c.openStream(ctx, false)
 		if err != nil {
 			return err
 		}
 		b, at := beginFrame(nil, frameRaw)
-		b = quicvarint.Append(b, rawGossip)
+		b = quicvarint.Append(b, rawStreamMembership)
 		endFrame(b, at)
 		l.retireIfUnresponsive(c)
 		raw = &rawConn{st: st, conn: c}
@@ -51,9 +51,9 @@ func (l *Link) DialRaw(ctx context.Context, addr netip.AddrPort) (net.Conn, erro
 // retireIfUnresponsive retires a connection that receives no packets within the accept timeout. The membership protocol
 // opens a stream when its packets go unanswered, so the next stream should be able to try another transport.
 func (l *Link) retireIfUnresponsive(c *conn) {
-	seen := c.packets()
+	seen := c.packetsReceived()
 	time.AfterFunc(max(l.cfg.AcceptFloor, 3*c.rtt()), func() {
-		if c.packets() == seen {
+		if c.packetsReceived() == seen {
 			c.retire()
 		}
 	})
@@ -62,40 +62,40 @@ func (l *Link) retireIfUnresponsive(c *conn) {
 // AcceptRaw returns the next stream that a node opened with DialRaw, and which node that is.
 func (l *Link) AcceptRaw(ctx context.Context) (net.Conn, perigee.NodeClaims, error) {
 	select {
-	case a := <-l.raws:
+	case a := <-l.rawStreams:
 		return a.conn, a.peer, nil
 	case <-ctx.Done():
 		return nil, perigee.NodeClaims{}, context.Cause(ctx)
-	case <-l.life.Done():
+	case <-l.runCtx.Done():
 		return nil, perigee.NodeClaims{}, ErrClosed
 	}
 }
 
 // serveRaw queues a raw stream for AcceptRaw, or refuses it when the queue is full.
-func (l *Link) serveRaw(in *inbound, st *quic.Stream, fr frameReader, payload string) {
-	c := cursor{s: payload}
-	if kind := c.uint(); c.err != nil || kind != rawGossip {
+func (l *Link) serveRaw(in *inboundConn, st *quic.Stream, fr frameReader, payload string) {
+	c := payloadReader{s: payload}
+	if kind := c.readVarint(); c.err != nil || kind != rawStreamMembership {
 		resetStream(st, ResetProtocol)
 		fr.release()
 		return
 	}
 	_ = st.SetReadDeadline(time.Time{}) // never fails
-	in.useStream()                      // counts the stream until rawConn.Close, which outlives the caller
+	in.trackStream()                    // counts the stream until rawConn.Close, which outlives the caller
 	raw := &rawConn{st: st, conn: in.conn, fr: fr}
 	select {
-	case l.raws <- rawArrival{raw, in.claims}:
-		l.met.raws.Inc()
+	case l.rawStreams <- acceptedRawStream{raw, in.claims}:
+		l.metrics.rawStreams.Inc()
 	default:
 		resetStream(st, ResetOverloaded)
-		raw.end.Do(in.closeStream)
+		raw.closeOnce.Do(in.closeStream)
 	}
 }
 
 // rawConn is a raw stream as a net.Conn.
 type rawConn struct {
-	st   *quic.Stream
-	conn *conn
-	end  sync.Once
+	st        *quic.Stream
+	conn      *conn
+	closeOnce sync.Once
 
 	readMu sync.Mutex  // guards fr
 	fr     frameReader // data buffered with the first frame; released once consumed
@@ -114,7 +114,7 @@ func (r *rawConn) Read(p []byte) (int, error) {
 		r.fr.release()
 	}
 	n, err := r.st.Read(p)
-	return n, streamErr(err)
+	return n, toStreamError(err)
 }
 
 // Write implements net.Conn.
@@ -122,12 +122,12 @@ func (r *rawConn) Write(p []byte) (int, error) {
 	r.writeMu.Lock()
 	defer r.writeMu.Unlock()
 	n, err := r.st.Write(p)
-	return n, streamErr(err)
+	return n, toStreamError(err)
 }
 
-// Close implements net.Conn. What was written still reaches the peer, unless a Write is under way.
+// Close implements net.Conn. Data already written still reaches the peer, unless a Write is in progress.
 func (r *rawConn) Close() error {
-	r.end.Do(func() {
+	r.closeOnce.Do(func() {
 		if r.writeMu.TryLock() {
 			_ = r.st.Close() // fails only if the peer reset the stream
 			r.writeMu.Unlock()

@@ -15,10 +15,10 @@ type requestBody struct {
 	w  *responder
 	r  *http.Request
 
-	mu     sync.Mutex // guards the fields below; held during a blocking Read
-	fr     frameReader
-	remain int64 // remaining bytes of the declared request length; -1 if unknown
-	err    error // sticky error returned by Read
+	mu            sync.Mutex // guards the fields below; held during a blocking Read
+	fr            frameReader
+	bodyRemaining int64 // remaining bytes of the declared request length; -1 if unknown
+	err           error // sticky error returned by Read
 }
 
 // Read reads the body. The request's trailers are available after io.EOF.
@@ -32,20 +32,20 @@ func (b *requestBody) Read(p []byte) (int, error) {
 		return 0, b.err
 	}
 	n, err := b.read(p)
-	if b.remain >= 0 {
-		b.remain -= int64(n)
-		if b.remain < 0 {
-			err = malformed("request body exceeds its declared length")
-		} else if b.remain > 0 && err == io.EOF {
+	if b.bodyRemaining >= 0 {
+		b.bodyRemaining -= int64(n)
+		if b.bodyRemaining < 0 {
+			err = newFormatError("request body exceeds its declared length")
+		} else if b.bodyRemaining > 0 && err == io.EOF {
 			err = io.ErrUnexpectedEOF
 		}
 	}
-	b.err = streamErr(err)
+	b.err = toStreamError(err)
 	return n, b.err
 }
 
-// await blocks until the client sends data after the request head or closes the stream.
-func (b *requestBody) await() error {
+// awaitData blocks until the client sends data after the request head or closes the stream.
+func (b *requestBody) awaitData() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if _, err := b.fr.br.Peek(1); err != io.EOF {
@@ -55,8 +55,8 @@ func (b *requestBody) await() error {
 }
 
 func (b *requestBody) read(p []byte) (int, error) {
-	if b.fr.left == 0 {
-		t, size, err := b.fr.next()
+	if b.fr.dataRemaining == 0 {
+		t, size, err := b.fr.nextFrame()
 		switch {
 		case err != nil:
 			return 0, err
@@ -68,10 +68,10 @@ func (b *requestBody) read(p []byte) (int, error) {
 			b.r.Trailer = mergeTrailer(b.r.Trailer, trailer)
 			return 0, io.EOF
 		case t != frameData:
-			return 0, malformed("frame type %#02x in a body", byte(t))
+			return 0, newFormatError("unexpected frame type %#02x in the request body", byte(t))
 		}
 	}
-	return b.fr.data(p)
+	return b.fr.readData(p)
 }
 
 // Close tells the client to stop sending the body.

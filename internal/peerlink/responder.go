@@ -20,7 +20,7 @@ import (
 
 // Responder is the http.ResponseWriter passed to this package's handlers, which reach the extra methods by type
 // assertion. It supports Flush and http.ResponseController. The only 1xx response a handler can send is Early Hints, up
-// to maxHints times.
+// to maxEarlyHints times.
 type Responder interface {
 	http.ResponseWriter
 
@@ -40,60 +40,60 @@ type Responder interface {
 	SetLoad(perigee.Load)
 }
 
-// maxHints limits informational responses, because older clients skip at most 16 consecutive unknown frames.
-const maxHints = 8
+// maxEarlyHints limits informational responses, because older clients skip at most 16 consecutive unknown frames.
+const maxEarlyHints = 8
 
 var (
-	errRefused          = errors.New("the request was refused; nothing can be sent after that")
+	errRefused          = errors.New("cannot write a response after rejecting the request")
 	errResponseFinished = errors.New("the response has ended")
 )
 
 // responder writes the response side of a stream. The request body may call it from another goroutine, so mu guards its
 // mutable state.
 type responder struct {
-	st          *quic.Stream
-	answerFirst bool         // the requester expects an accepted or refused frame first
-	holdsBody   bool         // the requester sends a body after acceptance
-	headOnly    bool         // the method is HEAD
-	hold        bool         // the requester withholds the body until 100 Continue
-	moved       *atomic.Bool // a replacement process handles new requests
-	confirm     func() error // waits for the requester to confirm acceptance; nil without flagConfirm
-	header      http.Header
+	st              *quic.Stream
+	requiresAccept  bool         // the requester expects an accepted or refused frame first
+	hasRequestBody  bool         // the requester sends a body after acceptance
+	isHEAD          bool         // the method is HEAD
+	expectsContinue bool         // the requester withholds the body until 100 Continue
+	handedOver      *atomic.Bool // a replacement process handles new requests
+	awaitConfirm    func() error // waits for the requester to confirm acceptance; nil without flagRequireConfirm
+	header          http.Header
 
-	mu       sync.Mutex // guards the rest
-	w        frameWriter
-	wanted   bool // 100 Continue was sent
-	hints    int
-	answered bool // an accepted or refused frame was written, or none is required
-	refused  bool
-	over     bool
-	status   int   // 0 until the head is written
-	sizeAt   int   // offset of the size field in the buffered head; 0 if it must not be patched
-	promised int64 // declared body length; -1 if unknown
-	written  int64 // bytes of body
-	trailers []string
-	load     perigee.Load
-	held     *time.Timer // flushes a delayed accepted frame; nil if none was delayed
+	mu              sync.Mutex // guards the rest
+	w               frameWriter
+	continueSent    bool // 100 Continue was sent
+	earlyHintsSent  int
+	decisionSent    bool // an accepted or refused frame was written, or none is required
+	refused         bool
+	finished        bool
+	status          int   // 0 until the head is written
+	sizeFieldOffset int   // offset of the size field in the buffered head; 0 if it must not be patched
+	declaredLength  int64 // declared body length; -1 if unknown
+	written         int64 // bytes of body
+	trailers        []string
+	load            perigee.Load
+	acceptTimer     *time.Timer // flushes a delayed accepted frame; nil if none was delayed
 }
 
-// acceptDelay is how long the accepted frame is buffered for a request without a body. Most guests respond within this
-// time, so one packet carries both the frame and the response.
-const acceptDelay = time.Millisecond
+// acceptFlushDelay is how long the accepted frame is buffered for a request without a body. Most guests respond within
+// this time, so one packet carries both the frame and the response.
+const acceptFlushDelay = time.Millisecond
 
 func newResponder(st *quic.Stream, flags uint64, headOnly bool) *responder {
-	answerFirst := flags&flagAnswerFirst != 0
+	answerFirst := flags&flagRequireAccept != 0
 	return &responder{
 		st: st, w: frameWriter{w: st}, header: make(http.Header),
-		answerFirst: answerFirst, holdsBody: flags&flagNoBody == 0, answered: !answerFirst, headOnly: headOnly, promised: -1,
+		requiresAccept: answerFirst, hasRequestBody: flags&flagNoBody == 0, decisionSent: !answerFirst, isHEAD: headOnly, declaredLength: -1,
 	}
 }
 
 // Accept implements Responder.
 func (w *responder) Accept(l perigee.Load) {
-	if !w.sendAccepted(l) || w.confirm == nil {
+	if !w.sendAccepted(l) || w.awaitConfirm == nil {
 		return
 	}
-	switch err := w.confirm(); {
+	switch err := w.awaitConfirm(); {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		w.abort(ResetDeadline)
 	case err != nil:
@@ -105,39 +105,39 @@ func (w *responder) Accept(l perigee.Load) {
 func (w *responder) sendAccepted(l perigee.Load) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.answered {
+	if w.decisionSent {
 		return false
 	}
-	if w.accept(l); w.holdsBody {
+	if w.writeAccepted(l); w.hasRequestBody {
 		_ = w.w.flush() // the next write reports the error
 	} else {
-		w.held = time.AfterFunc(acceptDelay, w.release)
+		w.acceptTimer = time.AfterFunc(acceptFlushDelay, w.flushAccepted)
 	}
 	return true
 }
 
-// release flushes the delayed accepted frame and any other buffered data.
-func (w *responder) release() {
+// flushAccepted flushes the delayed accepted frame and any other buffered data.
+func (w *responder) flushAccepted() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !w.over {
-		w.sizeAt = 0
+	if !w.finished {
+		w.sizeFieldOffset = 0
 		_ = w.w.flush() // the next write reports the error
 	}
 }
 
 // stopAcceptTimer cancels the delayed flush of the accepted frame.
 func (w *responder) stopAcceptTimer() {
-	if w.held != nil {
-		w.held.Stop()
+	if w.acceptTimer != nil {
+		w.acceptTimer.Stop()
 	}
 }
 
-func (w *responder) accept(l perigee.Load) {
-	w.answered = true
-	w.w.frame(frameAccepted, func(b []byte) []byte {
+func (w *responder) writeAccepted(l perigee.Load) {
+	w.decisionSent = true
+	w.w.writeFrame(frameAccepted, func(b []byte) []byte {
 		holds := byte(0)
-		if w.hold {
+		if w.expectsContinue {
 			holds = 1
 		}
 		return append(appendLoad(b, l), holds, 1)
@@ -151,33 +151,33 @@ func (w *responder) acceptForBody() error {
 	if w.refused {
 		return errRefused
 	}
-	if w.answered && (w.wanted || !w.hold) {
+	if w.decisionSent && (w.continueSent || !w.expectsContinue) {
 		return nil
 	}
-	if !w.answered {
-		w.accept(perigee.Load{})
+	if !w.decisionSent {
+		w.writeAccepted(perigee.Load{})
 	}
-	if w.hold && !w.wanted {
-		w.wanted = true
-		w.interim(http.StatusContinue, nil)
+	if w.expectsContinue && !w.continueSent {
+		w.continueSent = true
+		w.writeInterim(http.StatusContinue, nil)
 	}
-	return streamErr(w.w.flush())
+	return toStreamError(w.w.flush())
 }
 
-func (w *responder) interim(status int, h http.Header) {
-	w.w.frame(frameInterim, func(b []byte) []byte { return appendFields(quicvarint.Append(b, uint64(status)), h) })
+func (w *responder) writeInterim(status int, h http.Header) {
+	w.w.writeFrame(frameInterim, func(b []byte) []byte { return appendHeaders(quicvarint.Append(b, uint64(status)), h) })
 }
 
-// hint sends 103 Early Hints on a best-effort basis.
-func (w *responder) hint() {
-	if w.refused || w.over || w.status != 0 || w.hints >= maxHints || checkFields(w.header, 0) != nil {
+// sendEarlyHints sends 103 Early Hints on a best-effort basis.
+func (w *responder) sendEarlyHints() {
+	if w.refused || w.finished || w.status != 0 || w.earlyHintsSent >= maxEarlyHints || validateHeaders(w.header, 0) != nil {
 		return
 	}
-	w.hints++
-	if !w.answered {
-		w.accept(perigee.Load{})
+	w.earlyHintsSent++
+	if !w.decisionSent {
+		w.writeAccepted(perigee.Load{})
 	}
-	w.interim(http.StatusEarlyHints, w.header)
+	w.writeInterim(http.StatusEarlyHints, w.header)
 	_ = w.w.flush() // the next write reports the error
 }
 
@@ -185,16 +185,16 @@ func (w *responder) hint() {
 func (w *responder) Refuse(code perigee.RefuseCode, l perigee.Load, limit string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.answered && w.answerFirst || w.status != 0 || w.over {
+	if w.decisionSent && w.requiresAccept || w.status != 0 || w.finished {
 		return
 	}
-	w.answered, w.refused, w.over = true, true, true
-	if code == perigee.RefusedDraining && w.moved.Load() { // the request arrived just before the handover
+	w.decisionSent, w.refused, w.finished = true, true, true
+	if code == perigee.RefusedDraining && w.handedOver.Load() { // the request arrived just before the handover
 		w.reset(ResetMoved)
 		return
 	}
-	w.w.frame(frameRefused, func(b []byte) []byte {
-		return appendString(appendLoad(append(b, byte(refuseReset(code))), l), limit)
+	w.w.writeFrame(frameRefused, func(b []byte) []byte {
+		return appendString(appendLoad(append(b, byte(refuseToResetCode(code))), l), limit)
 	})
 	if w.w.flush() == nil {
 		_ = w.st.Close() // fails only if the requester has gone
@@ -220,33 +220,33 @@ func (w *responder) WriteHeader(status int) {
 	defer w.mu.Unlock()
 	switch {
 	case status == http.StatusEarlyHints:
-		w.hint()
+		w.sendEarlyHints()
 	case status >= 200:
-		_ = w.writeHead(status) // the next write reports the error
+		_ = w.bufferResponseHeader(status) // the next write reports the error
 	}
 }
 
-// writeHead buffers the response head until the next flush.
-func (w *responder) writeHead(status int) error {
+// bufferResponseHeader buffers the response head until the next flush.
+func (w *responder) bufferResponseHeader(status int) error {
 	switch {
 	case w.refused:
 		return errRefused
-	case w.over:
+	case w.finished:
 		return errResponseFinished
 	case w.status != 0:
 		return nil
 	}
-	if !w.answered {
-		w.accept(perigee.Load{})
+	if !w.decisionSent {
+		w.writeAccepted(perigee.Load{})
 		_ = w.w.flush() // accept now in case the handler is slow; the next write reports any error
 	}
 	w.status = status
-	size, err := bodySize(w.header)
+	size, err := contentLength(w.header)
 	if err == nil {
-		err = checkFields(w.header, 0)
+		err = validateHeaders(w.header, 0)
 	}
 	if err != nil {
-		w.w.drop()
+		w.w.discard()
 		w.reset(ResetInternal)
 		return fmt.Errorf("response head: %w", err)
 	}
@@ -257,14 +257,14 @@ func (w *responder) writeHead(status int) error {
 			}
 		}
 	}
-	w.promised = size
-	head := responseHead{status: status, size: size, header: w.header}
-	w.w.frame(frameResponse, func(b []byte) []byte {
-		b, w.sizeAt = head.append(b)
+	w.declaredLength = size
+	head := responseHeader{status: status, size: size, header: w.header}
+	w.w.writeFrame(frameResponse, func(b []byte) []byte {
+		b, w.sizeFieldOffset = head.append(b)
 		return b
 	})
 	if size >= 0 || !bodyAllowed(status) || len(w.trailers) > 0 {
-		w.sizeAt = 0
+		w.sizeFieldOffset = 0
 	}
 	return nil
 }
@@ -273,26 +273,26 @@ func (w *responder) writeHead(status int) error {
 func (w *responder) Write(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.status == 0 || w.refused || w.over {
-		if err := w.writeHead(http.StatusOK); err != nil {
+	if w.status == 0 || w.refused || w.finished {
+		if err := w.bufferResponseHeader(http.StatusOK); err != nil {
 			return 0, err
 		}
 	}
 	if !bodyAllowed(w.status) {
 		return 0, http.ErrBodyNotAllowed
 	}
-	if w.promised >= 0 && w.written+int64(len(p)) > w.promised {
+	if w.declaredLength >= 0 && w.written+int64(len(p)) > w.declaredLength {
 		return 0, http.ErrContentLength
 	}
 	w.written += int64(len(p))
-	if w.headOnly {
+	if w.isHEAD {
 		return len(p), nil
 	}
-	n, err := w.w.data(p)
-	if w.written >= dataChunk { // the head has been sent
-		w.sizeAt = 0
+	n, err := w.w.writeData(p)
+	if w.written >= maxDataFrameBytes { // the head has been sent
+		w.sizeFieldOffset = 0
 	}
-	return n, streamErr(err)
+	return n, toStreamError(err)
 }
 
 // Flush implements http.Flusher.
@@ -302,11 +302,11 @@ func (w *responder) Flush() { _ = w.FlushError() }
 func (w *responder) FlushError() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if err := w.writeHead(http.StatusOK); err != nil {
+	if err := w.bufferResponseHeader(http.StatusOK); err != nil {
 		return err
 	}
-	w.sizeAt = 0
-	return streamErr(w.w.flush())
+	w.sizeFieldOffset = 0
+	return toStreamError(w.w.flush())
 }
 
 // SetReadDeadline is called by http.ResponseController.
@@ -322,36 +322,36 @@ func (w *responder) EnableFullDuplex() error { return nil }
 func (w *responder) finish() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.over {
+	if w.finished {
 		return nil
 	}
 	w.stopAcceptTimer()
-	if err := w.writeHead(http.StatusOK); err != nil {
+	if err := w.bufferResponseHeader(http.StatusOK); err != nil {
 		return err
 	}
-	if w.promised > w.written && !w.headOnly && bodyAllowed(w.status) {
-		return fmt.Errorf("the handler wrote %d bytes of the %d it announced", w.written, w.promised)
+	if w.declaredLength > w.written && !w.isHEAD && bodyAllowed(w.status) {
+		return fmt.Errorf("handler wrote %d body bytes, but Content-Length is %d", w.written, w.declaredLength)
 	}
 	w.writeEnd()
 	if err := w.w.flush(); err != nil {
-		return streamErr(err)
+		return toStreamError(err)
 	}
-	w.over = true
-	return streamErr(w.st.Close())
+	w.finished = true
+	return toStreamError(w.st.Close())
 }
 
 // writeEnd appends the trailers and load, and sets the body length if the whole response is still buffered.
 func (w *responder) writeEnd() {
 	trailer := w.trailer()
-	if len(trailer) == 0 && w.sizeAt > 0 && (!w.headOnly || w.written > 0) {
-		patchSize(*w.w.buf, w.sizeAt, w.written)
+	if len(trailer) == 0 && w.sizeFieldOffset > 0 && (!w.isHEAD || w.written > 0) {
+		patchBodySize(*w.w.buf, w.sizeFieldOffset, w.written)
 	}
 	if len(trailer) > 0 || w.load != (perigee.Load{}) {
-		w.w.frame(frameEnd, func(b []byte) []byte { return appendFields(appendLoad(b, w.load), trailer) })
+		w.w.writeFrame(frameEnd, func(b []byte) []byte { return appendHeaders(appendLoad(b, w.load), trailer) })
 	}
 }
 
-// trailer returns the header fields that the handler set as trailers, none if they can't be sent.
+// trailer returns the headers that the handler set as trailers, or nil if they are invalid.
 func (w *responder) trailer() http.Header {
 	var t http.Header
 	for name, values := range w.header {
@@ -366,7 +366,7 @@ func (w *responder) trailer() http.Header {
 			t[bare] = values
 		}
 	}
-	if checkFields(t, 0) != nil {
+	if validateHeaders(t, 0) != nil {
 		return nil
 	}
 	return t
@@ -376,14 +376,14 @@ func (w *responder) trailer() http.Header {
 func (w *responder) abort(code ResetCode) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !w.over {
+	if !w.finished {
 		w.stopAcceptTimer()
-		w.w.drop()
+		w.w.discard()
 		w.reset(code)
 	}
 }
 
 func (w *responder) reset(code ResetCode) {
-	w.over = true
+	w.finished = true
 	resetStream(w.st, code)
 }

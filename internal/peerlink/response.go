@@ -14,23 +14,23 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// response waits for the head of the response. The exchange is its body.
-func (x *exchange) response(r *http.Request) (*http.Response, error) {
+// readResponse waits for the response header. The clientStream itself serves as the response body.
+func (x *clientStream) readResponse(r *http.Request) (*http.Response, error) {
 	for {
-		t, size, err := x.fr.next()
+		t, size, err := x.fr.nextFrame()
 		if err != nil {
 			return nil, x.fail(unexpectedEOF(err))
 		}
 		if t == frameData {
-			return nil, x.fail(malformed("data before the response"))
+			return nil, x.fail(newFormatError("data frame received before the response header"))
 		}
-		payload, err := x.fr.payload(size)
+		payload, err := x.fr.readPayload(size)
 		if err != nil {
 			return nil, x.fail(err)
 		}
 		switch t {
 		case frameAccepted, frameRefused:
-			a, err := x.decodeAnswer(t, payload)
+			a, err := x.decodeDecision(t, payload)
 			if err == nil && a.refused {
 				err = &quic.StreamError{ErrorCode: quic.StreamErrorCode(a.code), Remote: true}
 			}
@@ -38,7 +38,7 @@ func (x *exchange) response(r *http.Request) (*http.Response, error) {
 				return nil, x.fail(err)
 			}
 		case frameInterim:
-			if err := x.interim(r.Context(), payload); err != nil {
+			if err := x.handleInterimResponse(r.Context(), payload); err != nil {
 				return nil, x.fail(err)
 			}
 		case frameResponse:
@@ -48,20 +48,21 @@ func (x *exchange) response(r *http.Request) (*http.Response, error) {
 			}
 			return x.newResponse(r, &h), nil
 		default:
-			return nil, x.fail(malformed("frame type %#02x before the response", byte(t)))
+			return nil, x.fail(newFormatError("unexpected frame type %#02x before the response header", byte(t)))
 		}
 	}
 }
 
-// interim handles a 1xx response. 100 Continue starts the upload, and other statuses go to the client trace.
-func (x *exchange) interim(ctx context.Context, payload string) error {
-	c := cursor{s: payload}
-	status, h := int(min(c.uint(), 1000)), c.fields()
+// handleInterimResponse handles a 1xx response. 100 Continue starts the upload, and other statuses go to the client
+// trace.
+func (x *clientStream) handleInterimResponse(ctx context.Context, payload string) error {
+	c := payloadReader{s: payload}
+	status, h := int(min(c.readVarint(), 1000)), c.readHeaders()
 	if c.err == nil && (status < 100 || status > 199) {
 		c.fail("status")
 	}
-	if x.early++; c.err == nil && x.early > maxSkipped {
-		return malformed("more than %d interim frames", maxSkipped)
+	if x.interimCount++; c.err == nil && x.interimCount > maxSkippedFrames {
+		return newFormatError("more than %d interim frames", maxSkippedFrames)
 	}
 	if c.err != nil {
 		return c.err
@@ -76,59 +77,59 @@ func (x *exchange) interim(ctx context.Context, payload string) error {
 	return nil
 }
 
-func (x *exchange) newResponse(r *http.Request, h *responseHead) *http.Response {
+func (x *clientStream) newResponse(r *http.Request, h *responseHeader) *http.Response {
 	x.resp = &http.Response{
 		Status:     strconv.Itoa(h.status) + " " + http.StatusText(h.status),
 		StatusCode: h.status, Proto: "HTTP/2.0", ProtoMajor: 2,
 		Header: h.header, ContentLength: h.size, Body: x, Request: r,
-		Trailer: announcedTrailer(h.header),
+		Trailer: extractDeclaredTrailers(h.header),
 	}
 	if h.size >= 0 {
 		h.header["Content-Length"] = []string{strconv.FormatInt(h.size, 10)}
 	}
 	if r.Method != http.MethodHead && bodyAllowed(h.status) {
-		x.remain = h.size
+		x.bodyRemaining = h.size
 	}
 	return x.resp
 }
 
 // Read reads the response body. The trailers and the worker's final load are available after io.EOF.
-func (x *exchange) Read(p []byte) (int, error) {
-	if x.over.Load() && x.err == nil {
+func (x *clientStream) Read(p []byte) (int, error) {
+	if x.finished.Load() && x.err == nil {
 		return 0, errBodyClosed
 	}
 	if x.err != nil || len(p) == 0 {
 		return 0, x.err
 	}
 	n, err := x.read(p)
-	if x.remain >= 0 {
-		if x.remain -= int64(n); x.remain < 0 {
-			err = malformed("response body exceeds its declared length")
+	if x.bodyRemaining >= 0 {
+		if x.bodyRemaining -= int64(n); x.bodyRemaining < 0 {
+			err = newFormatError("response body exceeds its declared length")
 		}
 	}
 	switch {
-	case err == io.EOF && x.remain > 0:
+	case err == io.EOF && x.bodyRemaining > 0:
 		x.err = x.fail(io.ErrUnexpectedEOF)
 	case err == io.EOF:
 		x.err = err
 		x.fr.release()
-		x.end()
+		x.release()
 	case err != nil:
 		x.err = x.fail(err)
 	}
 	return n, x.err
 }
 
-func (x *exchange) read(p []byte) (int, error) {
-	for x.fr.left == 0 {
-		t, size, err := x.fr.next()
+func (x *clientStream) read(p []byte) (int, error) {
+	for x.fr.dataRemaining == 0 {
+		t, size, err := x.fr.nextFrame()
 		switch {
 		case err != nil:
 			return 0, err
 		case t == frameInterim: // 100 Continue may arrive after the response starts
-			payload, err := x.fr.payload(size)
+			payload, err := x.fr.readPayload(size)
 			if err == nil {
-				err = x.interim(context.Background(), payload)
+				err = x.handleInterimResponse(context.Background(), payload)
 			}
 			if err != nil {
 				return 0, err
@@ -136,14 +137,14 @@ func (x *exchange) read(p []byte) (int, error) {
 		case t == frameEnd:
 			return 0, x.readEnd(size)
 		case t != frameData:
-			return 0, malformed("frame type %#02x in a body", byte(t))
+			return 0, newFormatError("unexpected frame type %#02x in the response body", byte(t))
 		}
 	}
-	return x.fr.data(p)
+	return x.fr.readData(p)
 }
 
 // readEnd reads the last frame and then the end of the stream.
-func (x *exchange) readEnd(size uint64) error {
+func (x *clientStream) readEnd(size uint64) error {
 	load, trailer, err := readEndFrame(&x.fr, size)
 	if err != nil {
 		return err
@@ -153,22 +154,22 @@ func (x *exchange) readEnd(size uint64) error {
 	return io.EOF
 }
 
-// readEndFrame reads the payload of an end frame and the end of the stream behind it.
+// readEndFrame reads the payload of an end frame and checks that the stream ends after it.
 func readEndFrame(fr *frameReader, size uint64) (perigee.Load, http.Header, error) {
-	payload, err := fr.payload(size)
+	payload, err := fr.readPayload(size)
 	if err != nil {
 		return perigee.Load{}, nil, err
 	}
-	c := cursor{s: payload}
-	load, trailer := c.load(), c.fields()
+	c := payloadReader{s: payload}
+	load, trailer := c.readLoad(), c.readHeaders()
 	if c.err != nil {
 		return load, nil, c.err
 	}
-	switch _, _, err := fr.next(); err {
+	switch _, _, err := fr.nextFrame(); err {
 	case io.EOF:
 		return load, trailer, nil
 	case nil:
-		return load, nil, malformed("frame after the end frame")
+		return load, nil, newFormatError("frame after the end frame")
 	default:
 		return load, nil, err
 	}
@@ -177,7 +178,7 @@ func readEndFrame(fr *frameReader, size uint64) (perigee.Load, http.Header, erro
 // LoadOf returns the load that the worker reported on acceptance or, once the body is fully read, at the end of the
 // response. It returns false if there was no report or r.Body was replaced. It may be called after Close.
 func LoadOf(r *http.Response) (perigee.Load, bool) {
-	x, ok := r.Body.(*exchange)
+	x, ok := r.Body.(*clientStream)
 	if !ok {
 		return perigee.Load{}, false
 	}
@@ -190,8 +191,8 @@ func bodyAllowed(status int) bool {
 	return status != http.StatusNoContent && status != http.StatusNotModified
 }
 
-// announcedTrailer moves the names of a Trailer header field into a map of names without values.
-func announcedTrailer(h http.Header) http.Header {
+// extractDeclaredTrailers moves the names of a Trailer header field into a map of names without values.
+func extractDeclaredTrailers(h http.Header) http.Header {
 	values, ok := h["Trailer"]
 	if !ok {
 		return nil

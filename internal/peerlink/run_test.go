@@ -48,7 +48,7 @@ func TestConfigErrors(t *testing.T) {
 func TestRunOnceAndCallsAfterTheEnd(t *testing.T) {
 	m := newMesh(t)
 	a, stop := m.node("a", nil)
-	if err := a.ready(t.Context()); err != nil {
+	if err := a.waitUntilListening(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if err := a.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "twice") {
@@ -109,7 +109,7 @@ func TestRunFailsWithTheSocket(t *testing.T) {
 	}
 	done := make(chan error, 1)
 	go func() { done <- l.Run(t.Context()) }()
-	if err := l.ready(t.Context()); err != nil {
+	if err := l.waitUntilListening(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	_ = socket.Close()
@@ -264,17 +264,17 @@ func TestManyHandshakesMustProveTheirAddress(t *testing.T) {
 func TestWindowBudget(t *testing.T) {
 	b := newWindowBudget(100)
 	q1, q2 := new(quic.Conn), new(quic.Conn)
-	if b.allow(q1, 1) {
+	if b.allowIncrease(q1, 1) {
 		t.Error("grant to an unregistered connection")
 	}
-	b.open(q1)
-	b.open(q2)
-	if !b.allow(q1, 60) || b.allow(q2, 60) || !b.allow(q2, 40) || b.allow(q1, 1) {
+	b.addConn(q1)
+	b.addConn(q2)
+	if !b.allowIncrease(q1, 60) || b.allowIncrease(q2, 60) || !b.allowIncrease(q2, 40) || b.allowIncrease(q1, 1) {
 		t.Error("budget is not kept")
 	}
-	b.close(q1)
-	b.close(q1)
-	if !b.allow(q2, 60) || b.allow(q2, 1) {
+	b.removeConn(q1)
+	b.removeConn(q1)
+	if !b.allowIncrease(q2, 60) || b.allowIncrease(q2, 1) {
 		t.Error("budget of a closed connection does not come back once")
 	}
 }
@@ -285,7 +285,7 @@ func TestSingleDial(t *testing.T) {
 	a, _ := m.node("a", func(c *Config) { c.Metrics = NewMetrics(reg) })
 	m.node("b", hops(accepting))
 	errs := make(chan error)
-	for range spreadAbove {
+	for range streamsPerConnTarget {
 		r := request(t, "GET", "http://f/", "")
 		go func() {
 			resp, err := a.RoundTripHop("b", r)
@@ -295,7 +295,7 @@ func TestSingleDial(t *testing.T) {
 			errs <- err
 		}()
 	}
-	for range spreadAbove {
+	for range streamsPerConnTarget {
 		if err := <-errs; err != nil {
 			t.Error(err)
 		}

@@ -15,18 +15,18 @@ import (
 )
 
 // serveStream dispatches an inbound stream according to its first frame.
-func (l *Link) serveStream(in *inbound, st *quic.Stream) {
-	if l.leaving.Load() {
+func (l *Link) serveStream(in *inboundConn, st *quic.Stream) {
+	if l.draining.Load() {
 		resetStream(st, ResetDraining)
 		return
 	}
-	if l.moved.Load() {
+	if l.handedOver.Load() {
 		resetStream(st, ResetMoved)
 		return
 	}
 	_ = st.SetReadDeadline(time.Now().Add(l.cfg.HeadTimeout)) // never fails
 	fr := newFrameReader(st)
-	t, payload, err := firstFrame(&fr)
+	t, payload, err := readFirstFrame(&fr)
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		resetStream(st, ResetTimeout)
@@ -44,15 +44,15 @@ func (l *Link) serveStream(in *inbound, st *quic.Stream) {
 	fr.release()
 }
 
-func firstFrame(fr *frameReader) (frameType, string, error) {
-	t, size, err := fr.next()
+func readFirstFrame(fr *frameReader) (frameType, string, error) {
+	t, size, err := fr.nextFrame()
 	if err != nil {
 		return 0, "", unexpectedEOF(err)
 	}
 	if t == frameData {
-		return 0, "", malformed("data before the head")
+		return 0, "", newFormatError("data frame received before the request header")
 	}
-	payload, err := fr.payload(size)
+	payload, err := fr.readPayload(size)
 	return t, payload, err
 }
 
@@ -62,7 +62,7 @@ func resetStream(st *quic.Stream, code ResetCode) {
 }
 
 // serveRequest runs the handler of a connection for one request.
-func (l *Link) serveRequest(in *inbound, st *quic.Stream, fr frameReader, payload string) {
+func (l *Link) serveRequest(in *inboundConn, st *quic.Stream, fr frameReader, payload string) {
 	head, err := decodeRequest(payload)
 	if err != nil {
 		resetStream(st, resetCodeOf(err))
@@ -75,7 +75,7 @@ func (l *Link) serveRequest(in *inbound, st *quic.Stream, fr frameReader, payloa
 		fr.release()
 		return
 	}
-	l.met.served[in.proto].Inc()
+	l.metrics.requestsServed[in.proto].Inc()
 	// The stream's context is canceled when the requester resets the stream or the connection closes.
 	ctx := context.WithValue(st.Context(), inboundKey{}, in)
 	var deadline time.Time
@@ -90,18 +90,18 @@ func (l *Link) serveRequest(in *inbound, st *quic.Stream, fr frameReader, payloa
 		Method: head.method, URL: url, Proto: "HTTP/2.0", ProtoMajor: 2,
 		Header: head.header, Host: head.authority, RequestURI: head.target,
 		ContentLength: head.size, RemoteAddr: in.addr, TLS: &in.tls,
-		Trailer: announcedTrailer(head.header), Body: http.NoBody,
+		Trailer: extractDeclaredTrailers(head.header), Body: http.NoBody,
 	}).WithContext(ctx)
 	w := newResponder(st, head.flags, head.method == http.MethodHead)
-	w.hold, w.moved = head.flags&flagHold != 0, &l.moved
-	body := &requestBody{st: st, w: w, r: r, fr: fr, remain: head.size}
+	w.expectsContinue, w.handedOver = head.flags&flagExpectContinue != 0, &l.handedOver
+	body := &requestBody{st: st, w: w, r: r, fr: fr, bodyRemaining: head.size}
 	if head.flags&flagNoBody != 0 {
 		r.ContentLength, body.err = 0, io.EOF
 		body.fr.release() // the handler does not need the buffer
 	} else {
 		r.Body = body
-		if head.flags&flagConfirm != 0 {
-			w.confirm = body.await
+		if head.flags&flagRequireConfirm != 0 {
+			w.awaitConfirm = body.awaitData
 		}
 		if head.size >= 0 {
 			r.Header["Content-Length"] = []string{strconv.FormatInt(head.size, 10)}
@@ -123,13 +123,13 @@ func (l *Link) serveRequest(in *inbound, st *quic.Stream, fr frameReader, payloa
 }
 
 // runHandler reports whether the handler returned rather than panicked.
-func (l *Link) runHandler(in *inbound, w *responder, r *http.Request) (returned bool) {
+func (l *Link) runHandler(in *inboundConn, w *responder, r *http.Request) (returned bool) {
 	defer func() {
 		if returned {
 			return
 		}
 		if cause := recover(); cause != http.ErrAbortHandler {
-			l.met.panics.Inc()
+			l.metrics.panics.Inc()
 			l.log.Error("handler panicked", "peer", string(in.claims.ID), "err", fmt.Sprint(cause), "stack", string(debug.Stack()))
 		}
 	}()

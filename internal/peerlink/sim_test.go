@@ -226,7 +226,7 @@ func TestSimDeadPeer(t *testing.T) {
 			t.Errorf("accepted request hung for %v", took)
 		}
 		w.cut.Store(false)
-		time.Sleep(maxBackoff)
+		time.Sleep(maxDialBackoff)
 		if code, _ := hopCode(t, a, "b"); code != "" {
 			t.Errorf("no recovery: %q", code)
 		}

@@ -206,55 +206,55 @@ func TestNeitherWay(t *testing.T) {
 // until it has worked for long.
 func TestPathHold(t *testing.T) {
 	addr, now := netip.MustParseAddrPort("192.0.2.1:7443"), time.Now()
-	p := paths{first: 5 * time.Second, m: map[netip.AddrPort]*path{}}
+	p := fallbackTable{initialBackoff: 5 * time.Second, byAddr: map[netip.AddrPort]*fallbackState{}}
 	tun := &tunnel{done: make(chan struct{})}
 	hold := func() time.Duration {
 		t.Helper()
 		d := time.Duration(0)
-		for len(p.due(now.Add(d))) == 0 {
+		for len(p.dueForUDPRetry(now.Add(d))) == 0 {
 			d += time.Second
 		}
 		now = now.Add(d)
 		return d
 	}
-	if !p.blocked(addr, tun, now) || p.blocked(addr, tun, now) {
+	if !p.markUDPBlocked(addr, tun, now) || p.markUDPBlocked(addr, tun, now) {
 		t.Error("only the first time is news")
 	}
 	for _, want := range []time.Duration{5, 10, 20, 40, 60, 60} {
 		if d := hold(); d != want*time.Second {
 			t.Errorf("UDP is tried again after %v, want %v s", d, int64(want))
 		}
-		p.stillBlocked(addr, now)
+		p.recordFailedUDPRetry(addr, now)
 	}
-	p.hint(addr, now)
+	p.retryUDPSoon(addr, now)
 	if d := hold(); d != 0 {
 		t.Errorf("a peer that came over UDP is tried over it after %v", d)
 	}
-	p.stillBlocked(addr, now)
+	p.recordFailedUDPRetry(addr, now)
 	if d := hold(); d != maxUDPBackoff {
 		t.Errorf("and after that in vain, after %v", d)
 	}
-	if !p.open(addr, now) || p.open(addr, now) {
+	if !p.markUDPReachable(addr, now) || p.markUDPReachable(addr, now) {
 		t.Error("only the first time is news")
 	}
 	if _, tcp := p.tunnel(addr); tcp {
 		t.Error("still over TCP")
 	}
-	now = now.Add(pathExpiry - time.Second)
-	p.blocked(addr, tun, now)
+	now = now.Add(fallbackStateTTL - time.Second)
+	p.markUDPBlocked(addr, tun, now)
 	if d := hold(); d != maxUDPBackoff {
 		t.Errorf("UDP that came for a moment is tried again after %v", d)
 	}
-	p.open(addr, now)
-	p.due(now.Add(pathExpiry))
-	p.blocked(addr, tun, now.Add(pathExpiry))
-	now = now.Add(pathExpiry)
+	p.markUDPReachable(addr, now)
+	p.dueForUDPRetry(now.Add(fallbackStateTTL))
+	p.markUDPBlocked(addr, tun, now.Add(fallbackStateTTL))
+	now = now.Add(fallbackStateTTL)
 	if d := hold(); d != 5*time.Second {
 		t.Errorf("trouble long after the last is tried again after %v", d)
 	}
 	close(tun.done)
-	p.stillBlocked(addr, now)
-	if len(p.m) != 0 || p.any.Load() {
+	p.recordFailedUDPRetry(addr, now)
+	if len(p.byAddr) != 0 || p.anyUsesTCP.Load() {
 		t.Error("a path that leads nowhere is remembered")
 	}
 }
@@ -273,7 +273,7 @@ func TestHeadStart(t *testing.T) {
 		hopOK(t, a, "b", request(t, "GET", "http://f/", ""))
 		quickest = min(quickest, time.Since(began))
 	}
-	if quickest >= headStart {
+	if quickest >= tcpFallbackDelay {
 		t.Errorf("connecting again took %v", quickest)
 	}
 	_ = b

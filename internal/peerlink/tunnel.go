@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	tunnelQueue = 512                    // send queue length in packets; excess packets are dropped
-	tunnelFlush = 200 * time.Millisecond // timeout for flushing the queue on close
+	tunnelQueueLength  = 512                    // send queue length in packets; excess packets are dropped
+	tunnelFlushTimeout = 200 * time.Millisecond // timeout for flushing the queue on close
 
-	tunnelBuffer = 16 << 10 // one TLS record
+	tunnelBufferSize = 16 << 10 // one TLS record
 )
 
 // tunnel carries QUIC and membership packets over TLS and TCP where UDP is blocked. It is also the net.Addr of its
@@ -29,20 +29,20 @@ const (
 // Each packet is prefixed with a 2-byte big-endian length. A length of 0 means that the sender's process is being
 // replaced and new traffic must use another tunnel.
 type tunnel struct {
-	conn     *tls.Conn
-	in       *tunnels // receives incoming packets
-	outbound bool
-	proto    protocol           // negotiated by the TLS handshake; may also be join or admin
-	claims   perigee.NodeClaims // the peer's identity; zero for joining nodes and admin clients
-	remote   netip.AddrPort
-	opened   time.Time
+	conn       *tls.Conn
+	packetConn *tunnelPacketConn // receives incoming packets
+	outbound   bool
+	proto      protocol           // negotiated by the TLS handshake; may also be join or admin
+	claims     perigee.NodeClaims // the peer's identity; zero for joining nodes and admin clients
+	remote     netip.AddrPort
+	openedAt   time.Time
 
-	out     chan *packetBuffer // never closed
-	last    atomic.Int64       // time of the last packet in either direction, in Unix nanoseconds
-	retired atomic.Bool        // not used for new connections
-	routed  atomic.Bool        // recorded as the route to the node that opened the tunnel
-	end     sync.Once
-	done    chan struct{} // closed by close
+	sendQueue    chan *packetBuffer // never closed
+	lastActivity atomic.Int64       // time of the last packet in either direction, in Unix nanoseconds
+	retired      atomic.Bool        // not used for new connections
+	routed       atomic.Bool        // recorded as the route to the node that opened the tunnel
+	closeOnce    sync.Once
+	done         chan struct{} // closed by close
 }
 
 // packetBuffer holds a packet and its length prefix.
@@ -60,22 +60,22 @@ func (t *tunnel) Network() string { return "tcp" }
 // String implements net.Addr. It returns the remote address.
 func (t *tunnel) String() string { return t.remote.String() }
 
-func newTunnel(in *tunnels, conn *tls.Conn, outbound bool) *tunnel {
+func newTunnel(in *tunnelPacketConn, conn *tls.Conn, outbound bool) *tunnel {
 	t := &tunnel{
-		conn: conn, in: in, outbound: outbound, remote: addrPort(conn.RemoteAddr()), opened: time.Now(),
-		out: make(chan *packetBuffer, tunnelQueue), done: make(chan struct{}),
+		conn: conn, packetConn: in, outbound: outbound, remote: addrPort(conn.RemoteAddr()), openedAt: time.Now(),
+		sendQueue: make(chan *packetBuffer, tunnelQueueLength), done: make(chan struct{}),
 	}
-	t.last.Store(t.opened.UnixNano())
+	t.lastActivity.Store(t.openedAt.UnixNano())
 	return t
 }
 
 // openTunnel dials addr over TCP and performs the TLS handshake.
-func openTunnel(ctx context.Context, in *tunnels, addr netip.AddrPort, conf *tls.Config) (*tunnel, error) {
+func openTunnel(ctx context.Context, in *tunnelPacketConn, addr netip.AddrPort, conf *tls.Config) (*tunnel, error) {
 	raw, err := new(net.Dialer).DialContext(ctx, "tcp", addr.String())
 	if err != nil {
 		return nil, err
 	}
-	conn := tls.Client(raw, tunnelTLS(conf))
+	conn := tls.Client(raw, tunnelTLSConfig(conf))
 	if err := conn.HandshakeContext(ctx); err != nil {
 		_ = raw.Close()
 		return nil, err
@@ -83,9 +83,9 @@ func openTunnel(ctx context.Context, in *tunnels, addr netip.AddrPort, conf *tls
 	return newTunnel(in, conn, true), nil
 }
 
-// tunnelTLS returns a copy of conf without dynamic record sizing, since tunnels do not benefit from small initial
+// tunnelTLSConfig returns a copy of conf without dynamic record sizing, since tunnels do not benefit from small initial
 // records.
-func tunnelTLS(conf *tls.Config) *tls.Config {
+func tunnelTLSConfig(conf *tls.Config) *tls.Config {
 	conf = conf.Clone()
 	conf.DynamicRecordSizingDisabled = true
 	return conf
@@ -103,13 +103,13 @@ func (t *tunnel) alive() bool {
 // run carries packets until close, or until the connection fails.
 func (t *tunnel) run() {
 	var wg sync.WaitGroup
-	wg.Go(t.write)
-	t.read()
+	wg.Go(t.writeLoop)
+	t.readLoop()
 	wg.Wait()
 }
 
-// close closes the tunnel, allowing up to tunnelFlush to send queued packets.
-func (t *tunnel) close() { t.end.Do(func() { close(t.done) }) }
+// close closes the tunnel, allowing up to tunnelFlushTimeout to send queued packets.
+func (t *tunnel) close() { t.closeOnce.Do(func() { close(t.done) }) }
 
 // send queues a copy of a packet.
 func (t *tunnel) send(b []byte) {
@@ -117,28 +117,28 @@ func (t *tunnel) send(b []byte) {
 	binary.BigEndian.PutUint16(p.b[:], uint16(len(b)))
 	p.n = 2 + copy(p.b[2:], b)
 	select {
-	case t.out <- p:
+	case t.sendQueue <- p:
 	default:
 		packetPool.Put(p)
-		t.in.dropped()
+		t.packetConn.onDrop()
 	}
 }
 
-// write sends queued packets, batching them into TLS records.
-func (t *tunnel) write() {
+// writeLoop sends queued packets, batching them into TLS records.
+func (t *tunnel) writeLoop() {
 	defer t.conn.Close()
 	defer t.close()
-	w := bufio.NewWriterSize(t.conn, tunnelBuffer)
+	w := bufio.NewWriterSize(t.conn, tunnelBufferSize)
 	for {
 		var p *packetBuffer
 		select {
-		case p = <-t.out:
-			_ = t.conn.SetWriteDeadline(time.Now().Add(t.in.writeTimeout)) // Write reports any failure
+		case p = <-t.sendQueue:
+			_ = t.conn.SetWriteDeadline(time.Now().Add(t.packetConn.writeTimeout)) // Write reports any failure
 		case <-t.done:
-			_ = t.conn.SetWriteDeadline(time.Now().Add(tunnelFlush))
-			for t.put(w, p) == nil {
+			_ = t.conn.SetWriteDeadline(time.Now().Add(tunnelFlushTimeout))
+			for t.writePacket(w, p) == nil {
 				select {
-				case p = <-t.out:
+				case p = <-t.sendQueue:
 					continue
 				default:
 				}
@@ -148,11 +148,11 @@ func (t *tunnel) write() {
 			return
 		}
 		for more := true; more; {
-			if t.put(w, p) != nil {
+			if t.writePacket(w, p) != nil {
 				return
 			}
 			select {
-			case p = <-t.out:
+			case p = <-t.sendQueue:
 			default:
 				more = false
 			}
@@ -160,11 +160,11 @@ func (t *tunnel) write() {
 		if w.Flush() != nil {
 			return
 		}
-		t.last.Store(time.Now().UnixNano())
+		t.lastActivity.Store(time.Now().UnixNano())
 	}
 }
 
-func (t *tunnel) put(w *bufio.Writer, p *packetBuffer) error {
+func (t *tunnel) writePacket(w *bufio.Writer, p *packetBuffer) error {
 	if p == nil {
 		return nil
 	}
@@ -173,11 +173,11 @@ func (t *tunnel) put(w *bufio.Writer, p *packetBuffer) error {
 	return err
 }
 
-// read delivers incoming packets. It drops non-QUIC packets from joining nodes and admin clients, which are not cluster
-// members.
-func (t *tunnel) read() {
+// readLoop delivers incoming packets. It drops non-QUIC packets from joining nodes and admin clients, which are not
+// cluster members.
+func (t *tunnel) readLoop() {
 	defer t.close()
-	r := bufio.NewReaderSize(t.conn, tunnelBuffer)
+	r := bufio.NewReaderSize(t.conn, tunnelBufferSize)
 	for {
 		p := packetPool.Get().(*packetBuffer)
 		err := p.read(r)
@@ -188,9 +188,9 @@ func (t *tunnel) read() {
 			t.retired.Store(true)
 		case p.b[0]&0xc0 == 0 && !t.betweenNodes():
 		default:
-			t.last.Store(time.Now().UnixNano())
+			t.lastActivity.Store(time.Now().UnixNano())
 			p.t = t
-			if t.in.put(p) {
+			if t.packetConn.enqueue(p) {
 				continue
 			}
 			return
@@ -213,25 +213,25 @@ func (p *packetBuffer) read(r io.Reader) error {
 
 func (t *tunnel) betweenNodes() bool { return t.proto.betweenNodes() }
 
-// tunnels is a net.PacketConn that multiplexes all tunnels, using *tunnel values as addresses. The QUIC transport is
-// its only reader.
-type tunnels struct {
+// tunnelPacketConn is a net.PacketConn that multiplexes all tunnels, using *tunnel values as addresses. The QUIC
+// transport is its only reader.
+type tunnelPacketConn struct {
 	local        net.Addr
 	writeTimeout time.Duration
-	dropped      func()             // called when a full queue drops a packet
-	arrived      chan *packetBuffer // never closed
+	onDrop       func()             // called when a full queue drops a packet
+	incoming     chan *packetBuffer // never closed
 	once         sync.Once
 	closed       chan struct{}
 }
 
-func newTunnels(local net.Addr, writeTimeout time.Duration, dropped func()) *tunnels {
-	return &tunnels{local: local, writeTimeout: writeTimeout, dropped: dropped, arrived: make(chan *packetBuffer, tunnelQueue), closed: make(chan struct{})}
+func newTunnelPacketConn(local net.Addr, writeTimeout time.Duration, dropped func()) *tunnelPacketConn {
+	return &tunnelPacketConn{local: local, writeTimeout: writeTimeout, onDrop: dropped, incoming: make(chan *packetBuffer, tunnelQueueLength), closed: make(chan struct{})}
 }
 
-// put queues an incoming packet, blocking to apply backpressure. It returns false if the socket is closed.
-func (s *tunnels) put(p *packetBuffer) bool {
+// enqueue queues an incoming packet, blocking to apply backpressure. It returns false if the socket is closed.
+func (s *tunnelPacketConn) enqueue(p *packetBuffer) bool {
 	select {
-	case s.arrived <- p:
+	case s.incoming <- p:
 		return true
 	case <-s.closed:
 		return false
@@ -239,9 +239,9 @@ func (s *tunnels) put(p *packetBuffer) bool {
 }
 
 // ReadFrom implements net.PacketConn.
-func (s *tunnels) ReadFrom(b []byte) (int, net.Addr, error) {
+func (s *tunnelPacketConn) ReadFrom(b []byte) (int, net.Addr, error) {
 	select {
-	case p := <-s.arrived:
+	case p := <-s.incoming:
 		n, t := copy(b, p.b[:p.n]), p.t
 		p.t = nil
 		packetPool.Put(p)
@@ -252,7 +252,7 @@ func (s *tunnels) ReadFrom(b []byte) (int, net.Addr, error) {
 }
 
 // WriteTo implements net.PacketConn.
-func (s *tunnels) WriteTo(b []byte, to net.Addr) (int, error) {
+func (s *tunnelPacketConn) WriteTo(b []byte, to net.Addr) (int, error) {
 	t, ok := to.(*tunnel)
 	if !ok || len(b) > MaxPacket {
 		return 0, errors.New("packet is too large or not addressed to a tunnel")
@@ -262,14 +262,14 @@ func (s *tunnels) WriteTo(b []byte, to net.Addr) (int, error) {
 }
 
 // Close implements net.PacketConn.
-func (s *tunnels) Close() error {
+func (s *tunnelPacketConn) Close() error {
 	s.once.Do(func() { close(s.closed) })
 	return nil
 }
 
 // SetReadDeadline implements net.PacketConn. The transport sets a deadline only to shut down, so this closes the
 // socket.
-func (s *tunnels) SetReadDeadline(t time.Time) error {
+func (s *tunnelPacketConn) SetReadDeadline(t time.Time) error {
 	if !t.IsZero() {
 		return s.Close()
 	}
@@ -277,16 +277,16 @@ func (s *tunnels) SetReadDeadline(t time.Time) error {
 }
 
 // LocalAddr implements net.PacketConn.
-func (s *tunnels) LocalAddr() net.Addr { return s.local }
+func (s *tunnelPacketConn) LocalAddr() net.Addr { return s.local }
 
 // SetDeadline implements net.PacketConn.
-func (s *tunnels) SetDeadline(t time.Time) error { return s.SetReadDeadline(t) }
+func (s *tunnelPacketConn) SetDeadline(t time.Time) error { return s.SetReadDeadline(t) }
 
 // SetWriteDeadline implements net.PacketConn. Writes never wait.
-func (*tunnels) SetWriteDeadline(time.Time) error { return nil }
+func (*tunnelPacketConn) SetWriteDeadline(time.Time) error { return nil }
 
 // SetReadBuffer tells the transport that there is no buffer to enlarge.
-func (*tunnels) SetReadBuffer(int) error { return nil }
+func (*tunnelPacketConn) SetReadBuffer(int) error { return nil }
 
 // SetWriteBuffer is like SetReadBuffer.
-func (*tunnels) SetWriteBuffer(int) error { return nil }
+func (*tunnelPacketConn) SetWriteBuffer(int) error { return nil }

@@ -10,40 +10,40 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// send starts copying the request's body.
-func (x *exchange) send(r *http.Request) {
-	x.hold(r)
+// sendBody starts copying the request's body.
+func (x *clientStream) sendBody(r *http.Request) {
+	x.deferUpload(r)
 	x.startUpload()
 }
 
 // sendConfirm acknowledges the accepted frame, which allows the worker to start.
-func (x *exchange) sendConfirm() {
+func (x *clientStream) sendConfirm() {
 	w := frameWriter{w: x.st}
-	w.frame(frameConfirm, func(b []byte) []byte { return b })
+	w.writeFrame(frameConfirm, func(b []byte) []byte { return b })
 	_ = w.flush() // reading the response reports the error
 }
 
-// hold saves the request body for startUpload.
-func (x *exchange) hold(r *http.Request) {
+// deferUpload saves the request body for startUpload.
+func (x *clientStream) deferUpload(r *http.Request) {
 	if !hasBody(r) {
 		return
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.held, x.upload = r, r.Body
+	x.pendingRequest, x.upload = r, r.Body
 }
 
 // startUpload starts sending the saved body, unless the exchange is closed.
-func (x *exchange) startUpload() {
+func (x *clientStream) startUpload() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if r := x.held; r != nil && x.upload != nil {
+	if r := x.pendingRequest; r != nil && x.upload != nil {
 		go x.copyBody(r)
 	}
-	x.held = nil
+	x.pendingRequest = nil
 }
 
-func (x *exchange) copyBody(r *http.Request) {
+func (x *clientStream) copyBody(r *http.Request) {
 	err := x.copyFrames(r)
 	x.mu.Lock()
 	x.upload = nil
@@ -60,19 +60,19 @@ func (x *exchange) copyBody(r *http.Request) {
 	}
 }
 
-func (x *exchange) copyFrames(r *http.Request) error {
+func (x *clientStream) copyFrames(r *http.Request) error {
 	w := frameWriter{w: x.st}
-	defer w.drop()
+	defer w.discard()
 	promised := int64(-1)
 	if r.ContentLength > 0 {
 		promised = r.ContentLength
 	}
 	for total := int64(0); ; {
-		n, err := r.Body.Read(w.room())
+		n, err := r.Body.Read(w.availableBuffer())
 		if total += int64(n); promised >= 0 && (total > promised || err == io.EOF && total < promised) {
 			return errors.New("request body length does not match Content-Length")
 		}
-		if werr := w.grow(n); werr != nil {
+		if werr := w.commitBytes(n); werr != nil {
 			return werr
 		}
 		if err == io.EOF {
@@ -85,8 +85,8 @@ func (x *exchange) copyFrames(r *http.Request) error {
 			return err
 		}
 	}
-	if trailer := r.Trailer; len(trailer) > 0 && checkFields(trailer, 0) == nil {
-		w.frame(frameEnd, func(b []byte) []byte { return appendFields(appendLoad(b, perigee.Load{}), trailer) })
+	if trailer := r.Trailer; len(trailer) > 0 && validateHeaders(trailer, 0) == nil {
+		w.writeFrame(frameEnd, func(b []byte) []byte { return appendHeaders(appendLoad(b, perigee.Load{}), trailer) })
 	}
 	return w.flush()
 }

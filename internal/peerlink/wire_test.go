@@ -26,27 +26,27 @@ func frame(t frameType, payload string) string {
 }
 
 func requestPayload(flags uint64, target string) string {
-	h := requestHead{flags: flags, size: -1, method: "GET", authority: "f", target: target}
+	h := requestHeader{flags: flags, size: -1, method: "GET", authority: "f", target: target}
 	return string(h.append(nil))
 }
 
 // TestWireGolden pins the bytes that other releases must understand.
 func TestWireGolden(t *testing.T) {
-	head := requestHead{
-		flags: flagAnswerFirst, timeout: 250 * time.Millisecond, size: 5, method: "PUT", authority: "f.example", target: "/a?b=c",
+	head := requestHeader{
+		flags: flagRequireAccept, timeout: 250 * time.Millisecond, size: 5, method: "PUT", authority: "f.example", target: "/a?b=c",
 		header: http.Header{"X-Y": {"z"}, "Connection": {"close"}},
 	}
 	var b bytes.Buffer
 	w := frameWriter{w: &b}
-	w.frame(frameRequest, head.append)
-	w.frame(frameAccepted, func(b []byte) []byte { return appendLoad(b, perigee.Load{InFlight: 70, Slots: 8}) })
-	w.frame(frameRefused, func(b []byte) []byte { return appendLoad(append(b, byte(ResetNotHere)), perigee.Load{}) })
-	response := responseHead{status: 404, size: 3, header: http.Header{"A": {"b"}}}
-	w.frame(frameResponse, func(b []byte) []byte { b, _ = response.append(b); return b })
-	if _, err := w.data([]byte("abc")); err != nil {
+	w.writeFrame(frameRequest, head.append)
+	w.writeFrame(frameAccepted, func(b []byte) []byte { return appendLoad(b, perigee.Load{InFlight: 70, Slots: 8}) })
+	w.writeFrame(frameRefused, func(b []byte) []byte { return appendLoad(append(b, byte(ResetNotHere)), perigee.Load{}) })
+	response := responseHeader{status: 404, size: 3, header: http.Header{"A": {"b"}}}
+	w.writeFrame(frameResponse, func(b []byte) []byte { b, _ = response.append(b); return b })
+	if _, err := w.writeData([]byte("abc")); err != nil {
 		t.Fatal(err)
 	}
-	w.frame(frameEnd, func(b []byte) []byte { return appendFields(appendLoad(b, perigee.Load{}), http.Header{"T": {"v"}}) })
+	w.writeFrame(frameEnd, func(b []byte) []byte { return appendHeaders(appendLoad(b, perigee.Load{}), http.Header{"T": {"v"}}) })
 	if err := w.flush(); err != nil {
 		t.Fatal(err)
 	}
@@ -69,7 +69,7 @@ func dialBare(t *testing.T, m *mesh, alpn string) *quic.Conn {
 	addr, _ := m.addr("b")
 	socket := listenUDP(t)
 	tr := newTransport(socket, nil, [4]byte{})
-	q, err := tr.Dial(t.Context(), net.UDPAddrFromAddrPort(addr), m.identity("bare").PeerClientTLS(alpn, "b", nil), clientQUIC(15*time.Second, 0))
+	q, err := tr.Dial(t.Context(), net.UDPAddrFromAddrPort(addr), m.identity("bare").PeerClientTLS(alpn, "b", nil), clientQUICConfig(15*time.Second, 0))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -99,9 +99,9 @@ func TestWireRequests(t *testing.T) {
 	ok := func(s string) string {
 		b := &bytes.Buffer{}
 		w := frameWriter{w: b}
-		head := responseHead{status: 200, size: int64(len(s)), header: http.Header{}}
-		w.frame(frameResponse, func(b []byte) []byte { b, _ = head.append(b); return b })
-		_, _ = w.data([]byte(s))
+		head := responseHeader{status: 200, size: int64(len(s)), header: http.Header{}}
+		w.writeFrame(frameResponse, func(b []byte) []byte { b, _ = head.append(b); return b })
+		_, _ = w.writeData([]byte(s))
 		_ = w.flush()
 		return b.String()
 	}
@@ -115,8 +115,8 @@ func TestWireRequests(t *testing.T) {
 		{name: "body", send: good + frame(frameData, "abc") + frame(frameData, "d"), want: ok("/p abcd")},
 		{name: "later fields", send: frame(frameRequest, requestPayload(noBody, "/p")+"later"), want: ok("/p ")},
 		{name: "frames to skip", send: frame(0x83, "") + frame(0xff, strings.Repeat("x", 5000)) + good + frame(0x99, "y") + frame(frameData, "abc"), want: ok("/p abc")},
-		{name: "accepted is not asked for twice", send: frame(frameRequest, requestPayload(noBody|flagAnswerFirst, "/p")), want: frame(frameAccepted, "\x00\x00\x01") + ok("/p ")},
-		{name: "too many to skip", send: strings.Repeat(frame(0x83, ""), maxSkipped+1) + good, code: ResetProtocol},
+		{name: "accepted is not asked for twice", send: frame(frameRequest, requestPayload(noBody|flagRequireAccept, "/p")), want: frame(frameAccepted, "\x00\x00\x01") + ok("/p ")},
+		{name: "too many to skip", send: strings.Repeat(frame(0x83, ""), maxSkippedFrames+1) + good, code: ResetProtocol},
 		{name: "unknown type", send: frame(0x20, "") + good, code: ResetProtocol},
 		{name: "another version", send: "\x01\x02\x00", open: true, code: ResetVersion},
 		{name: "data first", send: frame(frameData, "x"), open: true, code: ResetProtocol},
@@ -149,7 +149,7 @@ func TestWireRequests(t *testing.T) {
 			got, err := io.ReadAll(st)
 			st.CancelWrite(0)
 			var se *StreamError
-			if errors.As(streamErr(err), &se) {
+			if errors.As(toStreamError(err), &se) {
 				if se.Code != tt.code {
 					t.Errorf("reset with %v, want %v", se.Code, tt.code)
 				}
@@ -171,7 +171,7 @@ func TestWireResponses(t *testing.T) {
 			_, _ = io.WriteString(st, <-send)
 		}
 	})
-	head := responseHead{status: 200, size: 3, header: http.Header{}}
+	head := responseHeader{status: 200, size: 3, header: http.Header{}}
 	payload, _ := head.append(nil)
 	accepted, response := frame(frameAccepted, "\x00"), frame(frameResponse, string(payload))
 	code := func(err error) string {
@@ -196,22 +196,22 @@ func TestWireResponses(t *testing.T) {
 		{"nothing", "", "protocol error, unexpected EOF"},
 		{"unknown refusal", frame(frameRefused, "\x3f\x00"), "overloaded"},
 		{"malformed refusal", frame(frameRefused, ""), "protocol error, peer frame: malformed integer"},
-		{"response without accepted", response, "protocol error, peer frame: frame type 0x04 before accepted"},
+		{"response without accepted", response, "protocol error, peer frame: unexpected frame type 0x04 before the request was accepted"},
 		{"long accepted", "\x02\x01\x44\x01", "protocol error, peer frame: frame type 0x02 of 1025 bytes, the limit is 1024"},
 		{"end after accepted", accepted, "protocol error, unexpected EOF"},
-		{"data before the response", accepted + frame(frameData, "abc"), "protocol error, peer frame: data before the response"},
-		{"end before the response", accepted + frame(frameEnd, "\x00\x00"), "protocol error, peer frame: frame type 0x06 before the response"},
+		{"data before the response", accepted + frame(frameData, "abc"), "protocol error, peer frame: data frame received before the response header"},
+		{"end before the response", accepted + frame(frameEnd, "\x00\x00"), "protocol error, peer frame: unexpected frame type 0x06 before the response header"},
 		{"refused after accepted", accepted + frame(frameRefused, "\x10\x00"), "overloaded"},
 		{"interim", accepted + frame(frameInterim, "\x40\x67\x01\x04Link\x01x") + frame(frameInterim, "\x40\x64\x00") + response + frame(frameInterim, "\x40\x64\x00") + frame(frameData, "abc"), "ok"},
 		{"bad interim status", accepted + frame(frameInterim, "\x40\xc8\x00") + response, "protocol error, peer frame: malformed status"},
-		{"interim without end", accepted + strings.Repeat(frame(frameInterim, "\x40\x67\x00"), maxSkipped+1) + response, "protocol error, peer frame: more than 16 interim frames"},
-		{"interim before accepted", frame(frameInterim, "\x40\x67\x00") + accepted + response, "protocol error, peer frame: frame type 0x80 before accepted"},
+		{"interim without end", accepted + strings.Repeat(frame(frameInterim, "\x40\x67\x00"), maxSkippedFrames+1) + response, "protocol error, peer frame: more than 16 interim frames"},
+		{"interim before accepted", frame(frameInterim, "\x40\x67\x00") + accepted + response, "protocol error, peer frame: unexpected frame type 0x80 before the request was accepted"},
 		{"bad status", accepted + frame(frameResponse, "\x40\x64\x00\x00"), "protocol error, peer frame: malformed status"},
 		{"cut off", accepted + response[:len(response)-1], "protocol error, unexpected EOF"},
 		{"short body", accepted + response + frame(frameData, "ab"), "protocol error, unexpected EOF"},
 		{"long body", accepted + response + frame(frameData, "abcd"), "protocol error, peer frame: response body exceeds its declared length"},
 		{"cut off in the body", accepted + response + frame(frameData, "abc")[:8], "protocol error, unexpected EOF"},
-		{"response in a body", accepted + response + response, "protocol error, peer frame: frame type 0x04 in a body"},
+		{"response in a body", accepted + response + response, "protocol error, peer frame: unexpected frame type 0x04 in the response body"},
 		{"frame after the end", accepted + response + frame(frameData, "abc") + frame(frameEnd, "\x00\x00") + frame(frameEnd, "\x00\x00"), "protocol error, peer frame: frame after the end frame"},
 		{"malformed end", accepted + response + frame(frameData, "abc") + frame(frameEnd, "\x00"), "protocol error, peer frame: malformed integer"},
 	} {
@@ -309,7 +309,7 @@ func TestStreamCredits(t *testing.T) {
 		_ = resp.Body.Close()
 	}
 	running, deadline := 0, time.Now().Add(30*time.Second)
-	for running <= limit+creditBatch(limit) {
+	for running <= limit+streamCreditBatchSize(limit) {
 		resp, err := a.RoundTripHop("b", request(t, "GET", "http://f/stall", ""))
 		var he *perigee.HopError
 		switch {
@@ -319,7 +319,7 @@ func TestStreamCredits(t *testing.T) {
 			continue
 		case !errors.As(err, &he) || he.Code != perigee.RefusedOverloaded:
 			t.Fatal(err)
-		case running >= limit && running < limit+creditBatch(limit):
+		case running >= limit && running < limit+streamCreditBatchSize(limit):
 			return
 		case time.Now().After(deadline):
 			t.Fatalf("%d run at once, want %d", running, limit)
