@@ -79,7 +79,7 @@ func userCertificate(key ed25519.PrivateKey) (*tls.Certificate, error) {
 		KeyUsage:    x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}
-	cert, err := sign(tmpl, tmpl, pub, key)
+	cert, err := signCertificate(tmpl, tmpl, pub, key)
 	if err != nil {
 		return nil, fmt.Errorf("make certificate: %w", err)
 	}
@@ -96,11 +96,11 @@ func parseUserCertificate(certs []*x509.Certificate) (ed25519.PublicKey, error) 
 	key, ok := cert.PublicKey.(ed25519.PublicKey)
 	switch {
 	case !ok:
-		return nil, fmt.Errorf("client certificate with an %s key: want an Ed25519 key", keyKind(cert.PublicKey))
+		return nil, fmt.Errorf("client certificate with an %s key: want an Ed25519 key", describeKeyType(cert.PublicKey))
 	case len(cert.URIs)+len(cert.DNSNames)+len(cert.EmailAddresses)+len(cert.IPAddresses) > 0:
 		return nil, errors.New("client certificate has subject alternative names: this port is for admin clients, not for nodes")
 	}
-	if err := checkSize(cert.Raw); err != nil {
+	if err := checkCertSize(cert.Raw); err != nil {
 		return nil, err
 	}
 	if err := cert.CheckSignature(cert.SignatureAlgorithm, cert.RawTBSCertificate, cert.Signature); err != nil {

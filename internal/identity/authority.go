@@ -37,7 +37,7 @@ func NewWebRoot(cluster perigee.ClusterID, now time.Time) (*Authority, error) {
 }
 
 func newRoot(cluster perigee.ClusterID, kind caKind, now time.Time) (*Authority, error) {
-	if err := checkCluster(cluster); err != nil {
+	if err := checkClusterID(cluster); err != nil {
 		return nil, fmt.Errorf("make %s: %w", kind, err)
 	}
 	tmpl := caTemplate(cluster, kind, now, RootLifetime)
@@ -56,7 +56,7 @@ func (a *Authority) NewIntermediate(now time.Time) (*Authority, error) {
 	}
 	tmpl := caTemplate(a.cluster, caIntermediate, now, IntermediateLifetime)
 	tmpl.MaxPathLenZero = true
-	tmpl.ExtKeyUsage = nodeUsage
+	tmpl.ExtKeyUsage = nodeExtKeyUsage
 	if err := a.clampNotBefore(tmpl, now); err != nil {
 		return nil, fmt.Errorf("make intermediate CA: %w", err)
 	}
@@ -84,7 +84,7 @@ func makeCA(a *Authority, tmpl *x509.Certificate, parent *Authority) (*Authority
 	if parent != nil {
 		issuer, signer, above = parent.Cert(), parent.key, parent.chain
 	}
-	cert, err := sign(tmpl, issuer, key.Public(), signer)
+	cert, err := signCertificate(tmpl, issuer, key.Public(), signer)
 	if err != nil {
 		return nil, fmt.Errorf("make %s: %w", a.kind, err)
 	}
@@ -100,7 +100,7 @@ func newCAKey(kind caKind) (crypto.Signer, error) {
 	return NewKey()
 }
 
-func sign(tmpl, issuer *x509.Certificate, pub crypto.PublicKey, signer crypto.Signer) (*x509.Certificate, error) {
+func signCertificate(tmpl, issuer *x509.Certificate, pub crypto.PublicKey, signer crypto.Signer) (*x509.Certificate, error) {
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, issuer, pub, signer) // generates the serial number
 	if err != nil {
 		return nil, err
@@ -157,12 +157,12 @@ func (a *Authority) IssueNode(cluster perigee.ClusterID, c perigee.NodeClaims, p
 		NotAfter:              now.Add(NodeLifetime),
 		BasicConstraintsValid: true,
 		KeyUsage:              x509.KeyUsageDigitalSignature,
-		ExtKeyUsage:           nodeUsage,
+		ExtKeyUsage:           nodeExtKeyUsage,
 	}
 	if err := a.clampNotBefore(tmpl, now); err != nil {
 		return nil, fmt.Errorf("issue node certificate for %s: %w", c.ID, err)
 	}
-	leaf, err := sign(tmpl, a.Cert(), pub, a.key)
+	leaf, err := signCertificate(tmpl, a.Cert(), pub, a.key)
 	if err != nil {
 		return nil, fmt.Errorf("issue node certificate for %s: %w", c.ID, err)
 	}

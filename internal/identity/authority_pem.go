@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	pemCert = "CERTIFICATE"
+	pemTypeCertificate = "CERTIFICATE"
 
 	maxCACerts = 2 // an intermediate and its root
 )
@@ -40,29 +40,29 @@ func ParseAuthority(b []byte) (*Authority, error) {
 }
 
 func parseAuthority(b []byte) (*Authority, error) {
-	if len(b) > maxSecret {
-		return nil, fmt.Errorf("%d bytes, the limit is %d", len(b), maxSecret)
+	if len(b) > maxSecretFileBytes {
+		return nil, fmt.Errorf("%d bytes, the limit is %d", len(b), maxSecretFileBytes)
 	}
 	a := &Authority{}
 	for a.key == nil {
 		block, rest := pem.Decode(b)
 		switch {
 		case block == nil:
-			return nil, fmt.Errorf("no PEM block %q at the end: the file is truncated or does not contain a CA", pemKey)
-		case block.Type == pemKey:
+			return nil, fmt.Errorf("no PEM block %q at the end: the file is truncated or does not contain a CA", pemTypePrivateKey)
+		case block.Type == pemTypePrivateKey:
 			key, err := parseKey(block.Bytes)
 			if err != nil {
 				return nil, err
 			}
 			a.key = key
-		case block.Type == pemCert && len(a.chain) < maxCACerts:
+		case block.Type == pemTypeCertificate && len(a.chain) < maxCACerts:
 			cert, err := parseCert(block.Bytes)
 			if err != nil {
 				return nil, err
 			}
 			a.chain = append(a.chain, cert)
 		default:
-			return nil, fmt.Errorf("unexpected PEM block %.40q: want 1 or 2 of %q and one %q", block.Type, pemCert, pemKey)
+			return nil, fmt.Errorf("unexpected PEM block %.40q: want 1 or 2 of %q and one %q", block.Type, pemTypeCertificate, pemTypePrivateKey)
 		}
 		b = rest
 	}
@@ -75,7 +75,7 @@ func parseAuthority(b []byte) (*Authority, error) {
 // check verifies the key and chain, and sets the cluster and kind from the certificate.
 func (a *Authority) check() (err error) {
 	if len(a.chain) == 0 {
-		return fmt.Errorf("a key without a certificate: want a PEM block %q before it", pemCert)
+		return fmt.Errorf("a key without a certificate: want a PEM block %q before it", pemTypeCertificate)
 	}
 	if a.cluster, a.kind, err = parseCAName(a.Cert()); err != nil {
 		return err
@@ -93,7 +93,7 @@ func (a *Authority) check() (err error) {
 			return err
 		}
 		if err := a.Cert().CheckSignatureFrom(root); err != nil {
-			return fmt.Errorf("%s is not signed by the root beside it: %w", a, err)
+			return fmt.Errorf("%s is not signed by the root certificate in the same file: %w", a, err)
 		}
 		return checkRoot(root, a.cluster)
 	}
@@ -107,5 +107,5 @@ func (a *Authority) check() (err error) {
 }
 
 func encodeCert(der []byte) []byte {
-	return pem.EncodeToMemory(&pem.Block{Type: pemCert, Bytes: der})
+	return pem.EncodeToMemory(&pem.Block{Type: pemTypeCertificate, Bytes: der})
 }

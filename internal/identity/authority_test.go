@@ -48,11 +48,11 @@ func TestLifetimes(t *testing.T) {
 
 func TestClusterIDs(t *testing.T) {
 	a, b := NewClusterID(), NewClusterID()
-	if a == b || checkCluster(a) != nil || checkCluster(b) != nil {
+	if a == b || checkClusterID(a) != nil || checkClusterID(b) != nil {
 		t.Errorf("NewClusterID returned %q and %q", a, b)
 	}
 	for _, bad := range []perigee.ClusterID{"", "0123456789abcde", "0123456789abcdef0", "0123456789ABCDEF", "0123456789abcdeg", " 123456789abcdef"} {
-		wantError(t, checkCluster(bad), "16 hexadecimal digits")
+		wantError(t, checkClusterID(bad), "16 hexadecimal digits")
 		if _, err := NewRoot(bad, time.Now()); err == nil {
 			t.Errorf("NewRoot accepts cluster %q", bad)
 		}
@@ -127,7 +127,7 @@ func TestNoCAEnds(t *testing.T) {
 	end := signer.Cert().NotAfter
 	tmpl := (&lab{t: t, now: end.Add(-day)}).leafTemplate(encodeClaims(cluster, claimsFor("n1")))
 	tmpl.NotAfter = end
-	leaf := must(sign(tmpl, signer.Cert(), key.Public(), signer.key))(t)
+	leaf := must(signCertificate(tmpl, signer.Cert(), key.Public(), signer.key))(t)
 	_, _, err := VerifyNode(root.Cert(), cluster, [][]byte{leaf.Raw, signer.Cert().Raw}, end.Add(day))
 	wantError(t, err, "mesh intermediate CA", "upgrade perigee on that machine")
 }
@@ -155,7 +155,7 @@ func TestIssueNodeRefuses(t *testing.T) {
 	good := claimsFor("n1")
 	long := map[string]string{}
 	for c := 'a'; c < 'a'+maxLabels; c++ {
-		long[strings.Repeat(string(c), maxValue)] = strings.Repeat("%", maxValue)
+		long[strings.Repeat(string(c), maxLabelBytes)] = strings.Repeat("%", maxLabelBytes)
 	}
 	many := map[string]string{}
 	for c := 'a'; c <= 'a'+maxLabels; c++ {
@@ -206,7 +206,7 @@ func TestOnlyMeshRootsMakeIntermediates(t *testing.T) {
 		_, err := a.NewIntermediate(l.now)
 		wantError(t, err, "must be the mesh root CA")
 	}
-	if c := l.signer.Cert(); !c.IsCA || c.MaxPathLen != 0 || !c.MaxPathLenZero || !slices.Equal(c.ExtKeyUsage, nodeUsage) {
+	if c := l.signer.Cert(); !c.IsCA || c.MaxPathLen != 0 || !c.MaxPathLenZero || !slices.Equal(c.ExtKeyUsage, nodeExtKeyUsage) {
 		t.Errorf("intermediate: CA %v, path length %d, usages %v", c.IsCA, c.MaxPathLen, c.ExtKeyUsage)
 	}
 	if c := web.Cert(); c.MaxPathLen != 0 || !c.MaxPathLenZero {
@@ -250,11 +250,11 @@ func TestParseAuthorityRefuses(t *testing.T) {
 	leaf := string(encodeCert(l.issue(claimsFor("n1"), nodeKey, 0)[0]))
 	plain := *l.root.Cert()
 	plain.IsCA, plain.MaxPathLen = false, 0
-	noCA := string(encodeCert(must(sign(&plain, &plain, l.root.key.Public(), l.root.key))(t).Raw))
+	noCA := string(encodeCert(must(signCertificate(&plain, &plain, l.root.key.Public(), l.root.key))(t).Raw))
 	ec := ecdsaKey(t)
 	meshTmpl, webTmpl := caTemplate(l.cluster, caMesh, l.now, day), caTemplate(l.cluster, caWeb, l.now, day)
-	wrongAlg := string(encodeCert(must(sign(meshTmpl, meshTmpl, ec.Public(), ec))(t).Raw))
-	wrongWeb := string(encodeCert(must(sign(webTmpl, webTmpl, nodeKey.Public(), nodeKey))(t).Raw))
+	wrongAlg := string(encodeCert(must(signCertificate(meshTmpl, meshTmpl, ec.Public(), ec))(t).Raw))
+	wrongWeb := string(encodeCert(must(signCertificate(webTmpl, webTmpl, nodeKey.Public(), nodeKey))(t).Raw))
 	for name, tc := range map[string]struct{ text, want string }{
 		"empty":                    {"", "truncated"},
 		"foreign text":             {"hello\n", "truncated"},
@@ -267,17 +267,17 @@ func TestParseAuthorityRefuses(t *testing.T) {
 		"three certificates":       {certOf(l.signer) + certOf(l.root) + certOf(l.root) + keyOf(l.signer), "unexpected PEM block"},
 		"other block":              {"-----BEGIN X-----\n-----END X-----\n" + certOf(l.root) + keyOf(l.root), `unexpected PEM block "X"`},
 		"intermediate alone":       {certOf(l.signer) + keyOf(l.signer), "intermediate CA is missing"},
-		"root of another cluster":  {certOf(l.signer) + certOf(other.root) + keyOf(l.signer), "not signed by the root beside it"},
-		"root of the same name":    {certOf(l.signer) + certOf(twin.root) + keyOf(l.signer), "not signed by the root beside it"},
+		"root of another cluster":  {certOf(l.signer) + certOf(other.root) + keyOf(l.signer), "not signed by the root certificate in the same file"},
+		"root of the same name":    {certOf(l.signer) + certOf(twin.root) + keyOf(l.signer), "not signed by the root certificate in the same file"},
 		"root and another":         {certOf(l.root) + certOf(other.root) + keyOf(l.root), "another certificate follows"},
 		"node certificate":         {leaf + string(must(marshalKey(nodeKey))(t)), "is not a Perigee cluster CA"},
-		"root that is no CA":       {noCA + keyOf(l.root), "may not sign others"},
+		"root that is no CA":       {noCA + keyOf(l.root), "is not a CA certificate"},
 		"mesh root with ECDSA key": {wrongAlg + string(must(marshalKey(ec))(t)), "want an Ed25519 key"},
 		"web root with Ed25519":    {wrongWeb + string(must(marshalKey(nodeKey))(t)), "want an ECDSA P-256 key"},
 		"garbage certificate":      {string(encodeCert([]byte("x"))) + keyOf(l.root), "read certificate"},
-		"huge certificate":         {string(encodeCert(make([]byte, maxCert+1))) + keyOf(l.root), "the limit is 4096"},
-		"garbage key":              {certOf(l.root) + string(pem.EncodeToMemory(&pem.Block{Type: pemKey, Bytes: []byte("x")})), "decode key"},
-		"huge":                     {strings.Repeat("x", maxSecret+1), "the limit is 65536"},
+		"huge certificate":         {string(encodeCert(make([]byte, maxCertBytes+1))) + keyOf(l.root), "the limit is 4096"},
+		"garbage key":              {certOf(l.root) + string(pem.EncodeToMemory(&pem.Block{Type: pemTypePrivateKey, Bytes: []byte("x")})), "decode key"},
+		"huge":                     {strings.Repeat("x", maxSecretFileBytes+1), "the limit is 65536"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := ParseAuthority([]byte(tc.text))

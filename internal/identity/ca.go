@@ -31,7 +31,7 @@ func parseCAName(cert *x509.Certificate) (perigee.ClusterID, caKind, error) {
 	name := cert.Subject.CommonName
 	rest, ok := strings.CutPrefix(name, "Perigee ")
 	cluster, kind, _ := strings.Cut(rest, " ")
-	if !ok || checkCluster(perigee.ClusterID(cluster)) != nil {
+	if !ok || checkClusterID(perigee.ClusterID(cluster)) != nil {
 		return "", "", fmt.Errorf("%.80q is not a Perigee cluster CA", name)
 	}
 	switch k := caKind(kind); k {
@@ -43,7 +43,7 @@ func parseCAName(cert *x509.Certificate) (perigee.ClusterID, caKind, error) {
 
 // checkRoot checks that a certificate is a valid mesh root for the cluster.
 func checkRoot(root *x509.Certificate, cluster perigee.ClusterID) error {
-	if err := checkRootForm(root, cluster); err != nil {
+	if err := checkRootFields(root, cluster); err != nil {
 		return err
 	}
 	if err := root.CheckSignatureFrom(root); err != nil {
@@ -52,8 +52,9 @@ func checkRoot(root *x509.Certificate, cluster perigee.ClusterID) error {
 	return nil
 }
 
-// checkRootForm is like checkRoot but skips the self-signature, which adds nothing for a root that is already trusted.
-func checkRootForm(root *x509.Certificate, cluster perigee.ClusterID) error {
+// checkRootFields is like checkRoot but skips the self-signature, which adds nothing for a root that is already
+// trusted.
+func checkRootFields(root *x509.Certificate, cluster perigee.ClusterID) error {
 	if root == nil {
 		return errors.New("no root certificate")
 	}
@@ -62,7 +63,7 @@ func checkRootForm(root *x509.Certificate, cluster perigee.ClusterID) error {
 	case err != nil:
 		return err
 	case kind != caMesh:
-		return fmt.Errorf("%s is not the root of a mesh", root.Subject.CommonName)
+		return fmt.Errorf("%s is not a cluster root CA", root.Subject.CommonName)
 	case got != cluster:
 		return fmt.Errorf("root certificate belongs to cluster %s, expected %s", got, cluster)
 	}
@@ -73,14 +74,14 @@ func checkRootForm(root *x509.Certificate, cluster perigee.ClusterID) error {
 // verifies a chain.
 func checkMeshCA(ca *x509.Certificate) error {
 	if _, ok := ca.PublicKey.(ed25519.PublicKey); !ok {
-		return fmt.Errorf("CA with an %s key: want an Ed25519 key", keyKind(ca.PublicKey))
+		return fmt.Errorf("CA with an %s key: want an Ed25519 key", describeKeyType(ca.PublicKey))
 	}
 	return checkCA(ca)
 }
 
 func checkWebRoot(ca *x509.Certificate) error {
 	if k, ok := ca.PublicKey.(*ecdsa.PublicKey); !ok || k.Curve != elliptic.P256() {
-		return fmt.Errorf("CA with an %s key: want an ECDSA P-256 key", keyKind(ca.PublicKey))
+		return fmt.Errorf("CA with an %s key: want an ECDSA P-256 key", describeKeyType(ca.PublicKey))
 	}
 	if err := ca.CheckSignatureFrom(ca); err != nil {
 		return fmt.Errorf("%s is not signed by itself: %w", ca.Subject.CommonName, err)
@@ -90,7 +91,7 @@ func checkWebRoot(ca *x509.Certificate) error {
 
 func checkCA(ca *x509.Certificate) error {
 	if ca.Version != 3 || !ca.BasicConstraintsValid || !ca.IsCA || ca.KeyUsage&x509.KeyUsageCertSign == 0 {
-		return fmt.Errorf("certificate %.80q may not sign others", ca.Subject.CommonName)
+		return fmt.Errorf("certificate %.80q is not a CA certificate", ca.Subject.CommonName)
 	}
 	return nil
 }

@@ -18,10 +18,10 @@ import (
 const (
 	uriScheme = "perigee"
 
-	maxURI    = 2048 // identity URI limit in bytes; keeps a chain well within QUIC's 16 KiB handshake limit
-	maxLabels = 16
-	maxRoles  = 8
-	maxValue  = 63 // maximum length of a label key or value
+	maxIdentityURIBytes = 2048 // identity URI limit in bytes; keeps a chain well within QUIC's 16 KiB handshake limit
+	maxLabels           = 16
+	maxRoles            = 8
+	maxLabelBytes       = 63 // maximum length of a label key or value
 )
 
 var oidSubjectAltName = asn1.ObjectIdentifier{2, 5, 29, 17}
@@ -89,8 +89,8 @@ func encodeClaims(cluster perigee.ClusterID, c perigee.NodeClaims) string {
 // parseClaims parses an identity URI, which must be in canonical form.
 func parseClaims(s string) (perigee.ClusterID, perigee.NodeClaims, error) {
 	var c perigee.NodeClaims
-	if len(s) > maxURI {
-		return "", c, fmt.Errorf("identity URI of %d bytes, the limit is %d", len(s), maxURI)
+	if len(s) > maxIdentityURIBytes {
+		return "", c, fmt.Errorf("identity URI of %d bytes, the limit is %d", len(s), maxIdentityURIBytes)
 	}
 	u, err := url.Parse(s)
 	if err != nil {
@@ -153,7 +153,7 @@ func fillClaims(c *perigee.NodeClaims, q url.Values) error {
 
 // checkClaims validates the syntax and size of the claims.
 func checkClaims(cluster perigee.ClusterID, c perigee.NodeClaims) error {
-	if err := checkCluster(cluster); err != nil {
+	if err := checkClusterID(cluster); err != nil {
 		return err
 	}
 	if err := perigee.CheckLabel(string(c.ID)); err != nil {
@@ -173,8 +173,8 @@ func checkClaims(cluster perigee.ClusterID, c perigee.NodeClaims) error {
 	if err := checkLabels(c.Labels); err != nil {
 		return err
 	}
-	if n := len(encodeClaims(cluster, c)); n > maxURI {
-		return fmt.Errorf("the claims take %d bytes, the limit is %d: use fewer or shorter labels", n, maxURI)
+	if n := len(encodeClaims(cluster, c)); n > maxIdentityURIBytes {
+		return fmt.Errorf("the claims take %d bytes, the limit is %d: use fewer or shorter labels", n, maxIdentityURIBytes)
 	}
 	return nil
 }
@@ -199,11 +199,11 @@ func checkLabels(labels map[string]string) error {
 		return fmt.Errorf("%d labels, the limit is %d", len(labels), maxLabels)
 	}
 	for k, v := range labels {
-		if k == "" || len(k) > maxValue || strings.Trim(k, labelKeyChars) != "" {
-			return fmt.Errorf("label key %.80q: use 1 to %d of a-z, A-Z, 0-9, '-', '_', '.' and '/'", k, maxValue)
+		if k == "" || len(k) > maxLabelBytes || strings.Trim(k, labelKeyChars) != "" {
+			return fmt.Errorf("label key %.80q: use 1 to %d of a-z, A-Z, 0-9, '-', '_', '.' and '/'", k, maxLabelBytes)
 		}
-		if v == "" || len(v) > maxValue || strings.ContainsFunc(v, notPrintable) {
-			return fmt.Errorf("value of label %q: %.80q: use 1 to %d printable ASCII characters without spaces", k, v, maxValue)
+		if v == "" || len(v) > maxLabelBytes || strings.ContainsFunc(v, notPrintable) {
+			return fmt.Errorf("value of label %q: %.80q: use 1 to %d printable ASCII characters without spaces", k, v, maxLabelBytes)
 		}
 	}
 	return nil

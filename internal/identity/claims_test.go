@@ -87,7 +87,7 @@ func TestParseClaimsRefuses(t *testing.T) {
 		"fragment":           {p + "?region=fra#x", "canonical"},
 		"empty pair":         {p + "?region=fra&", "canonical"},
 		"control character":  {p + "?region=fra\n", "identity URI"},
-		"too long":           {p + "?region=fra&zone=" + strings.Repeat("a", maxURI), "the limit is 2048"},
+		"too long":           {p + "?region=fra&zone=" + strings.Repeat("a", maxIdentityURIBytes), "the limit is 2048"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, claims, err := parseClaims(tc.uri)

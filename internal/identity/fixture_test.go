@@ -74,7 +74,7 @@ func (l *lab) leafTemplate(uri string) *x509.Certificate {
 	return &x509.Certificate{
 		Subject: pkix.Name{CommonName: "spoilt"}, URIs: []*url.URL{must(url.Parse(uri))(l.t)},
 		NotBefore: l.now.Add(-leafBackdate), NotAfter: l.now.Add(NodeLifetime), BasicConstraintsValid: true,
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: nodeUsage,
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: nodeExtKeyUsage,
 	}
 }
 
@@ -83,7 +83,7 @@ func (l *lab) uri(id perigee.NodeID) string { return encodeClaims(l.cluster, cla
 // forge signs any template with the intermediate and returns the chain.
 func (l *lab) forge(tmpl *x509.Certificate, pub crypto.PublicKey) [][]byte {
 	l.t.Helper()
-	leaf := must(sign(tmpl, l.signer.Cert(), pub, l.signer.key))(l.t)
+	leaf := must(signCertificate(tmpl, l.signer.Cert(), pub, l.signer.key))(l.t)
 	return [][]byte{leaf.Raw, l.signer.Cert().Raw}
 }
 

@@ -89,8 +89,8 @@ func NewClusterID() perigee.ClusterID {
 	return perigee.ClusterID(hex.EncodeToString(b[:]))
 }
 
-// checkCluster validates the format of a cluster ID.
-func checkCluster(c perigee.ClusterID) error {
+// checkClusterID validates the format of a cluster ID.
+func checkClusterID(c perigee.ClusterID) error {
 	b, err := hex.DecodeString(string(c))
 	if err != nil || len(b) != 8 || hex.EncodeToString(b) != string(c) {
 		return fmt.Errorf("cluster name %.40q: want 16 hexadecimal digits in lower case", c)

@@ -15,8 +15,8 @@ import (
 const ExporterLabel = "EXPORTER-perigee-join"
 
 const (
-	exporterSize = 32
-	proofContext = "perigee join v1\x00"
+	tlsExporterBytes = 32
+	joinProofPrefix  = "perigee join v1\x00"
 )
 
 // JoinServerTLS returns the server configuration for nodes and users that have a token but no certificate yet. The
@@ -56,7 +56,7 @@ func PeerRoot(cs tls.ConnectionState) (*x509.Certificate, bool) {
 
 func verifyWithRoot(certs []*x509.Certificate) (*x509.Certificate, error) {
 	last := len(certs) - 1
-	if last < 1 || last >= maxChain {
+	if last < 1 || last >= maxChainLength {
 		return nil, fmt.Errorf("verify node certificate: chain of %d certificates: want the leaf, at most one intermediate, and the root", len(certs))
 	}
 	root := certs[last]
@@ -100,10 +100,10 @@ func proofMessage(cs tls.ConnectionState, body []byte) ([]byte, error) {
 	if !cs.HandshakeComplete || cs.Version != tls.VersionTLS13 {
 		return nil, errors.New("no complete TLS 1.3 handshake")
 	}
-	secret, err := cs.ExportKeyingMaterial(ExporterLabel, nil, exporterSize)
+	secret, err := cs.ExportKeyingMaterial(ExporterLabel, nil, tlsExporterBytes)
 	if err != nil {
 		return nil, fmt.Errorf("export keying material: %w", err)
 	}
 	sum := digest.Sum(body)
-	return append(append([]byte(proofContext), secret...), sum[:]...), nil
+	return append(append([]byte(joinProofPrefix), secret...), sum[:]...), nil
 }

@@ -32,16 +32,16 @@ func TestJoinClientRefuses(t *testing.T) {
 		want   string
 	}{
 		"another root than expected": {n.JoinServerTLS(alpn), func(*x509.Certificate) error { return errors.New("another cluster") }, "refuse Perigee " + string(l.cluster) + " mesh CA: another cluster"},
-		"without the root":           {answering(leaf, inter), nil, "is not the root of a mesh"},
+		"without the root":           {answering(leaf, inter), nil, "is not a cluster root CA"},
 		"leaf alone":                 {answering(leaf), nil, "chain of 1"},
 		"a person":                   {answering(self), nil, "chain of 1"},
 		"a person twice":             {answering(self, self), nil, "not a Perigee cluster CA"},
 		"too long":                   {answering(leaf, inter, inter, l.root.Cert().Raw), nil, "chain of 4"},
 		"root of another cluster":    {answering(leaf, inter, other.root.Cert().Raw), nil, "belongs to cluster"},
 		"root of an impostor":        {answering(leaf, inter, twin.root.Cert().Raw), nil, "not signed by this cluster's CA"},
-		"web root":                   {answering(leaf, inter, web.Cert().Raw), nil, "is not the root of a mesh"},
+		"web root":                   {answering(leaf, inter, web.Cert().Raw), nil, "is not a cluster root CA"},
 		"expired":                    {l.node("a", 31*day).JoinServerTLS(alpn), nil, "check the clocks of both machines"},
-		"peers' port":                {n.PeerServerTLS([]string{alpn}, nil), nil, "is not the root of a mesh"},
+		"peers' port":                {n.PeerServerTLS([]string{alpn}, nil), nil, "is not a cluster root CA"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := handshake(t, JoinClientTLS(alpn, tc.check), tc.server)
@@ -60,7 +60,7 @@ func TestRootMustSignItself(t *testing.T) {
 	l := newLab(t)
 	forger := &Authority{cluster: l.cluster, kind: caMesh, key: must(NewKey())(t)}
 	tmpl := *l.root.Cert()
-	cert := must(sign(&tmpl, l.root.Cert(), forger.key.Public(), l.root.key))(t)
+	cert := must(signCertificate(&tmpl, l.root.Cert(), forger.key.Public(), l.root.key))(t)
 	forger.chain = []*x509.Certificate{cert}
 	key := must(NewKey())(t)
 	chain := must(forger.IssueNode(l.cluster, claimsFor("a"), public(key), l.now))(t)

@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/strict"
 )
 
-const pemKey = "PRIVATE KEY"
+const pemTypePrivateKey = "PRIVATE KEY"
 
 // SaveKey writes a key as PKCS#8 PEM to a new file of mode 0600, with the guarantees of SaveSecret.
 func SaveKey(path string, key ed25519.PrivateKey) error {
@@ -32,8 +32,8 @@ func LoadKey(path string) (ed25519.PrivateKey, error) {
 		return nil, err
 	}
 	block, rest := pem.Decode(strict.Text(b))
-	if another, _ := pem.Decode(rest); block == nil || block.Type != pemKey || another != nil {
-		return nil, fmt.Errorf("load %s: not a key file: want one PEM block %q", path, pemKey)
+	if another, _ := pem.Decode(rest); block == nil || block.Type != pemTypePrivateKey || another != nil {
+		return nil, fmt.Errorf("load %s: not a key file: want one PEM block %q", path, pemTypePrivateKey)
 	}
 	key, err := parseKey(block.Bytes)
 	if err != nil {
@@ -41,7 +41,7 @@ func LoadKey(path string) (ed25519.PrivateKey, error) {
 	}
 	ed, ok := key.(ed25519.PrivateKey)
 	if !ok {
-		return nil, fmt.Errorf("load %s: %s key: want an Ed25519 key", path, keyKind(key.Public()))
+		return nil, fmt.Errorf("load %s: %s key: want an Ed25519 key", path, describeKeyType(key.Public()))
 	}
 	return ed, nil
 }
@@ -54,7 +54,7 @@ func marshalKey(key crypto.Signer) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("encode key: %w", err)
 	}
-	return pem.EncodeToMemory(&pem.Block{Type: pemKey, Bytes: der}), nil
+	return pem.EncodeToMemory(&pem.Block{Type: pemTypePrivateKey, Bytes: der}), nil
 }
 
 func parseKey(der []byte) (crypto.Signer, error) {
@@ -69,7 +69,7 @@ func parseKey(der []byte) (crypto.Signer, error) {
 	return signer, nil
 }
 
-func keyKind(pub crypto.PublicKey) string {
+func describeKeyType(pub crypto.PublicKey) string {
 	switch k := pub.(type) {
 	case ed25519.PublicKey:
 		return "Ed25519"

@@ -100,7 +100,7 @@ func TestSaveFails(t *testing.T) {
 		t.Errorf("%v is not fs.ErrNotExist", err)
 	}
 	wantError(t, SaveKey(filepath.Join(t.TempDir(), "key"), nil), "key of 0 bytes")
-	wantError(t, SaveSecret(filepath.Join(t.TempDir(), "key"), make([]byte, maxSecret+1)), "the limit is 65536")
+	wantError(t, SaveSecret(filepath.Join(t.TempDir(), "key"), make([]byte, maxSecretFileBytes+1)), "the limit is 65536")
 }
 
 func TestLoadRefusesOpenModes(t *testing.T) {
@@ -159,11 +159,11 @@ func TestLoadKeyRefuses(t *testing.T) {
 		"cut":           {good[:len(good)/2], "not a key file"},
 		"two keys":      {append(bytes.Clone(good), good...), "not a key file"},
 		"other block":   {pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: sec1}), "not a key file"},
-		"garbage block": {pem.EncodeToMemory(&pem.Block{Type: pemKey, Bytes: []byte("x")}), "decode key"},
+		"garbage block": {pem.EncodeToMemory(&pem.Block{Type: pemTypePrivateKey, Bytes: []byte("x")}), "decode key"},
 		"ECDSA":         {ec, "ECDSA P-256 key: want an Ed25519 key"},
 		"RSA":           {rsa, "RSA 2048 bit key: want an Ed25519 key"},
-		"X25519":        {pem.EncodeToMemory(&pem.Block{Type: pemKey, Bytes: x25519}), "not a signing key"},
-		"huge":          {make([]byte, maxSecret+1), "more than 65536 bytes"},
+		"X25519":        {pem.EncodeToMemory(&pem.Block{Type: pemTypePrivateKey, Bytes: x25519}), "not a signing key"},
+		"huge":          {make([]byte, maxSecretFileBytes+1), "more than 65536 bytes"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "key")

@@ -25,11 +25,11 @@ type Node struct {
 
 // credential is an immutable node certificate with its chain.
 type credential struct {
-	claims   perigee.NodeClaims
-	leaf     *x509.Certificate
-	chain    [][]byte
-	plain    *tls.Certificate // without the root, for peers that already trust it
-	withRoot *tls.Certificate // with the root, for joining nodes and admin clients
+	claims      perigee.NodeClaims
+	leaf        *x509.Certificate
+	chain       [][]byte
+	withoutRoot *tls.Certificate // without the root, for peers that already trust it
+	withRoot    *tls.Certificate // with the root, for joining nodes and admin clients
 }
 
 // NewNode checks that the root belongs to the cluster, the chain leads to the root, and the key matches the leaf. It
@@ -42,7 +42,7 @@ func NewNode(cluster perigee.ClusterID, root *x509.Certificate, key ed25519.Priv
 		return nil, fmt.Errorf("set up node identity: key of %d bytes: want an Ed25519 key of %d", len(key), ed25519.PrivateKeySize)
 	}
 	n := &Node{cluster: cluster, root: root, key: slices.Clone(key)}
-	c, err := n.credential(chain)
+	c, err := n.newCredential(chain)
 	if err != nil {
 		return nil, fmt.Errorf("set up node identity: %w", err)
 	}
@@ -50,13 +50,13 @@ func NewNode(cluster perigee.ClusterID, root *x509.Certificate, key ed25519.Priv
 	return n, nil
 }
 
-func (n *Node) credential(chain [][]byte) (*credential, error) {
+func (n *Node) newCredential(chain [][]byte) (*credential, error) {
 	claims, leaf, err := VerifyNode(n.root, n.cluster, chain, time.Time{})
 	if err != nil {
 		return nil, err
 	}
 	if !n.key.Public().(ed25519.PublicKey).Equal(leaf.PublicKey) {
-		return nil, fmt.Errorf("the certificate of node %s is for another key than this machine's", claims.ID)
+		return nil, fmt.Errorf("the certificate of node %s does not match this machine's private key", claims.ID)
 	}
 	own := make([][]byte, len(chain))
 	for i, der := range chain {
@@ -64,20 +64,20 @@ func (n *Node) credential(chain [][]byte) (*credential, error) {
 	}
 	return &credential{
 		claims: claims, leaf: leaf, chain: own,
-		plain:    &tls.Certificate{Certificate: own, PrivateKey: n.key, Leaf: leaf},
-		withRoot: &tls.Certificate{Certificate: append(slices.Clone(own), n.root.Raw), PrivateKey: n.key, Leaf: leaf},
+		withoutRoot: &tls.Certificate{Certificate: own, PrivateKey: n.key, Leaf: leaf},
+		withRoot:    &tls.Certificate{Certificate: append(slices.Clone(own), n.root.Raw), PrivateKey: n.key, Leaf: leaf},
 	}, nil
 }
 
 // SetChain installs a renewed certificate. The key and node name must be unchanged; the region, zone, labels and roles
 // may differ.
 func (n *Node) SetChain(chain [][]byte) error {
-	c, err := n.credential(chain)
+	c, err := n.newCredential(chain)
 	if err != nil {
 		return fmt.Errorf("replace node certificate: %w", err)
 	}
 	if old := n.Claims().ID; c.claims.ID != old {
-		return fmt.Errorf("replace node certificate: it names node %s, this is %s", c.claims.ID, old)
+		return fmt.Errorf("replace node certificate: the certificate is for node %s, but this node is %s", c.claims.ID, old)
 	}
 	n.current.Store(c)
 	return nil

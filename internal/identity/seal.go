@@ -41,12 +41,12 @@ const (
 
 	envelopeVersion = 1
 	contentKeySize  = 32
-	wrapSize        = 32 + contentKeySize + 16 // HPKE's encapsulated key, the content key, GCM's tag
+	wrappedKeySize  = 32 + contentKeySize + 16 // HPKE's encapsulated key, the content key, GCM's tag
 	gcmOverhead     = 12 + 16
 )
 
 // ErrNotRecipient is returned when an envelope was not encrypted for this node.
-var ErrNotRecipient = errors.New("not sealed to this node")
+var ErrNotRecipient = errors.New("not encrypted for this node")
 
 // SealContext is the associated data that identifies an encrypted value. Decryption requires the same context.
 type SealContext struct {
@@ -94,13 +94,13 @@ func Seal(text []byte, to []Recipient, c SealContext) (*Envelope, error) {
 	}
 	key := make([]byte, contentKeySize)
 	rand.Read(key)
-	aead, bound, err := c.cipher(key)
+	aead, bound, err := c.newAEAD(key)
 	if err != nil {
 		return nil, err
 	}
-	e := &Envelope{Version: envelopeVersion, Commitment: commit(key), Text: aead.Seal(nil, nil, text, bound)}
+	e := &Envelope{Version: envelopeVersion, Commitment: keyCommitment(key), Text: aead.Seal(nil, nil, text, bound)}
 	for _, r := range to {
-		w, err := wrap(key, r, c)
+		w, err := wrapContentKey(key, r, c)
 		if err != nil {
 			return nil, err
 		}
@@ -109,14 +109,14 @@ func Seal(text []byte, to []Recipient, c SealContext) (*Envelope, error) {
 	slices.SortFunc(e.Keys, compareWraps)
 	for i := range e.Keys[1:] {
 		if e.Keys[i].Node == e.Keys[i+1].Node {
-			return nil, fmt.Errorf("seal %s %s: recipient %s is named twice", c.Kind, c.Name, e.Keys[i].Node)
+			return nil, fmt.Errorf("seal %s %s: recipient %s is listed twice", c.Kind, c.Name, e.Keys[i].Node)
 		}
 	}
 	return e, nil
 }
 
-// cipher returns the AEAD for a content key, and the encoded context to use as associated data.
-func (c SealContext) cipher(key []byte) (cipher.AEAD, []byte, error) {
+// newAEAD returns the AEAD for a content key, and the encoded context to use as associated data.
+func (c SealContext) newAEAD(key []byte) (cipher.AEAD, []byte, error) {
 	bound, err := record.Marshal(c)
 	if err != nil {
 		return nil, nil, fmt.Errorf("seal %s %s: %w", c.Kind, c.Name, err)
@@ -129,22 +129,22 @@ func (c SealContext) cipher(key []byte) (cipher.AEAD, []byte, error) {
 	return aead, bound, err
 }
 
-// info returns the HPKE info string, which binds a wrapped key to its context and recipient.
-func (c SealContext) info(node perigee.NodeID) ([]byte, error) {
+// hpkeInfo returns the HPKE info string, which binds a wrapped key to its context and recipient.
+func (c SealContext) hpkeInfo(node perigee.NodeID) ([]byte, error) {
 	bound, err := record.Marshal(c)
 	return append(append([]byte("perigee seal v1\x00"), node...), append([]byte{0}, bound...)...), err
 }
 
-func commit(key []byte) perigee.Digest {
+func keyCommitment(key []byte) perigee.Digest {
 	return digest.Sum(append([]byte("perigee content key v1\x00"), key...))
 }
 
-func wrap(key []byte, to Recipient, c SealContext) (Wrap, error) {
-	public, err := sealKEM().NewPublicKey(to.Key)
+func wrapContentKey(key []byte, to Recipient, c SealContext) (Wrap, error) {
+	public, err := envelopeKEM().NewPublicKey(to.Key)
 	if err != nil {
 		return Wrap{}, fmt.Errorf("seal %s %s to %s: its sealing key: %w", c.Kind, c.Name, to.Node, err)
 	}
-	info, err := c.info(to.Node)
+	info, err := c.hpkeInfo(to.Node)
 	if err != nil {
 		return Wrap{}, err
 	}
@@ -155,7 +155,7 @@ func wrap(key []byte, to Recipient, c SealContext) (Wrap, error) {
 	return Wrap{Node: to.Node, Key: sealed}, nil
 }
 
-func sealKEM() hpke.KEM { return hpke.DHKEM(ecdh.X25519()) }
+func envelopeKEM() hpke.KEM { return hpke.DHKEM(ecdh.X25519()) }
 
 func compareWraps(a, b Wrap) int { return cmp.Compare(a.Node, b.Node) }
 
@@ -164,7 +164,7 @@ func (e *Envelope) Marshal() ([]byte, error) { return record.Marshal(e) }
 
 // ParseEnvelope decodes an envelope and checks its structure and limits. It does not decrypt it.
 func ParseEnvelope(b []byte) (*Envelope, error) {
-	const most = MaxSealed + MaxRecipients*(wrapSize+80) + 256
+	const most = MaxSealed + MaxRecipients*(wrappedKeySize+80) + 256
 	if len(b) > most {
 		return nil, fmt.Errorf("read envelope: %d bytes, the limit is %d", len(b), most)
 	}
@@ -184,7 +184,7 @@ func ParseEnvelope(b []byte) (*Envelope, error) {
 		if err := perigee.CheckLabel(string(w.Node)); err != nil {
 			return nil, fmt.Errorf("read envelope: recipient: %w", err)
 		}
-		if len(w.Key) != wrapSize || i > 0 && e.Keys[i-1].Node >= w.Node {
+		if len(w.Key) != wrappedKeySize || i > 0 && e.Keys[i-1].Node >= w.Node {
 			return nil, fmt.Errorf("read envelope: recipient %s: invalid key size (%d bytes) or recipients out of order", w.Node, len(w.Key))
 		}
 	}
@@ -223,7 +223,7 @@ func (n *Node) sealingKey() (hpke.PrivateKey, error) {
 	if err != nil {
 		return nil, err
 	}
-	return sealKEM().DeriveKeyPair(seed)
+	return envelopeKEM().DeriveKeyPair(seed)
 }
 
 // Unseal decrypts an envelope. It returns ErrNotRecipient if this node is not a recipient.
@@ -232,7 +232,7 @@ func (n *Node) Unseal(e *Envelope, c SealContext) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	aead, bound, err := c.cipher(key)
+	aead, bound, err := c.newAEAD(key)
 	if err != nil {
 		return nil, err
 	}
@@ -250,7 +250,7 @@ func (n *Node) Rewrap(e *Envelope, c SealContext, to Recipient) (Wrap, error) {
 	if err != nil {
 		return Wrap{}, err
 	}
-	return wrap(key, to, c)
+	return wrapContentKey(key, to, c)
 }
 
 func (n *Node) contentKey(e *Envelope, c SealContext) ([]byte, error) {
@@ -263,7 +263,7 @@ func (n *Node) contentKey(e *Envelope, c SealContext) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	info, err := c.info(id)
+	info, err := c.hpkeInfo(id)
 	if err != nil {
 		return nil, err
 	}
@@ -271,8 +271,8 @@ func (n *Node) contentKey(e *Envelope, c SealContext) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open %s %s: cannot decrypt the content key for %s: it was modified or belongs to a different envelope", c.Kind, c.Name, id)
 	}
-	if got := commit(key); subtle.ConstantTimeCompare(got[:], e.Commitment[:]) != 1 {
-		return nil, fmt.Errorf("open %s %s: the key for %s is not the one it was sealed with", c.Kind, c.Name, id)
+	if got := keyCommitment(key); subtle.ConstantTimeCompare(got[:], e.Commitment[:]) != 1 {
+		return nil, fmt.Errorf("open %s %s: the content key for node %s does not match the key that encrypted the value", c.Kind, c.Name, id)
 	}
 	return key, nil
 }

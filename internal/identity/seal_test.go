@@ -77,7 +77,7 @@ func TestSeal(t *testing.T) {
 		mixed := *e
 		mixed.Keys = other.Keys
 		_, err := a.Unseal(&mixed, secretContext)
-		wantError(t, err, "not the one it was sealed with")
+		wantError(t, err, "does not match the key that encrypted")
 		mixed.Text = other.Text
 		if _, err := a.Unseal(&mixed, secretContext); err == nil {
 			t.Error("the commitment is not looked at")

@@ -10,14 +10,14 @@ import (
 	"github.com/perigee-edge/perigee/internal/atomicfile"
 )
 
-// maxSecret limits the size of a secret file, so that a wrong path fails quickly.
-const maxSecret = 64 << 10
+// maxSecretFileBytes limits the size of a secret file, so that a wrong path fails quickly.
+const maxSecretFileBytes = 64 << 10
 
 // SaveSecret writes b to a new file with mode 0600. The write is atomic, even across a power loss. If the file exists,
 // it is left unchanged and the error wraps fs.ErrExist.
 func SaveSecret(path string, b []byte) error {
-	if len(b) > maxSecret {
-		return fmt.Errorf("save %s: %d bytes, the limit is %d", path, len(b), maxSecret)
+	if len(b) > maxSecretFileBytes {
+		return fmt.Errorf("save %s: %d bytes, the limit is %d", path, len(b), maxSecretFileBytes)
 	}
 	err := atomicfile.CreateSync(path, b)
 	if errors.Is(err, fs.ErrExist) {
@@ -45,12 +45,12 @@ func LoadSecret(path string) ([]byte, error) {
 	case info.Mode().Perm()&0o077 != 0:
 		return nil, fmt.Errorf("load %s: the file is accessible to other users (mode %04o): run: chmod 600 %s", path, info.Mode().Perm(), path)
 	}
-	b, err := io.ReadAll(io.LimitReader(f, maxSecret+1))
+	b, err := io.ReadAll(io.LimitReader(f, maxSecretFileBytes+1))
 	if err != nil {
 		return nil, fmt.Errorf("load secret: %w", err)
 	}
-	if len(b) > maxSecret {
-		return nil, fmt.Errorf("load %s: more than %d bytes: too large for a key or secret file", path, maxSecret)
+	if len(b) > maxSecretFileBytes {
+		return nil, fmt.Errorf("load %s: more than %d bytes: too large for a key or secret file", path, maxSecretFileBytes)
 	}
 	return b, nil
 }

@@ -16,7 +16,7 @@ import (
 // revoked node. It runs before the client has proved possession of its key, so it must only check the claims and not
 // act on them.
 func (n *Node) PeerServerTLS(alpn []string, allow func(perigee.NodeClaims) error) *tls.Config {
-	c := n.serverTLS(alpn, func(c *credential) *tls.Certificate { return c.plain })
+	c := n.serverTLS(alpn, func(c *credential) *tls.Certificate { return c.withoutRoot })
 	c.ClientAuth = tls.RequireAnyClientCert // verified below: identity is a URI, not a host name
 	c.VerifyConnection = func(cs tls.ConnectionState) error {
 		if err := checkProtocol(cs, alpn); err != nil {
@@ -32,7 +32,7 @@ func (n *Node) PeerServerTLS(alpn []string, allow func(perigee.NodeClaims) error
 func (n *Node) PeerClientTLS(alpn string, want perigee.NodeID, allow func(perigee.NodeClaims) error) *tls.Config {
 	c := clientTLS(alpn, func(cs tls.ConnectionState) error { return n.checkPeer(cs.PeerCertificates, want, allow) })
 	c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		return n.current.Load().plain, nil
+		return n.current.Load().withoutRoot, nil
 	}
 	return c
 }
@@ -43,7 +43,7 @@ func (n *Node) checkPeer(certs []*x509.Certificate, want perigee.NodeID, allow f
 		return err
 	}
 	if want != "" && claims.ID != want {
-		return fmt.Errorf("dial node %s: node %s answered at its address", want, claims.ID)
+		return fmt.Errorf("dial node %s: a different node, %s, is listening at its address", want, claims.ID)
 	}
 	if allow == nil {
 		return nil

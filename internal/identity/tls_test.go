@@ -203,7 +203,7 @@ func TestPeersRefuse(t *testing.T) {
 		"expired client":                   {dial(l.node("client", 31*day)), serve(server), "", "renews it when it starts"},
 		"revoked server":                   {client.PeerClientTLS(alpn, "", revoked("server")), serve(server), "refuse node server: it was revoked", ""},
 		"revoked client":                   {dial(client), server.PeerServerTLS([]string{alpn}, revoked("client")), "", "refuse node client: it was revoked"},
-		"other node than wanted":           {client.PeerClientTLS(alpn, "fra-9", nil), serve(server), "dial node fra-9: node server answered", ""},
+		"other node than wanted":           {client.PeerClientTLS(alpn, "fra-9", nil), serve(server), "dial node fra-9: a different node, server,", ""},
 		"ECDSA client":                     {presenting(ecChain, ec), serve(server), "", "ECDSA P-256 key: want an Ed25519 key"},
 		"RSA client":                       {presenting(rsChain, rs), serve(server), "", "RSA 2048 bit key: want an Ed25519 key"},
 		"ECDSA server":                     {dial(client), answering(ecChain, ec), "ECDSA P-256 key: want an Ed25519 key", ""},
@@ -251,7 +251,7 @@ func TestAdminRefuses(t *testing.T) {
 		if issuer == nil {
 			issuer = tmpl
 		}
-		cert := must(sign(tmpl, issuer, key.Public(), signer))(t)
+		cert := must(signCertificate(tmpl, issuer, key.Public(), signer))(t)
 		c := clientTLS(alpn, func(tls.ConnectionState) error { return nil })
 		c.Certificates = []tls.Certificate{{Certificate: [][]byte{cert.Raw}, PrivateKey: key}}
 		return c
@@ -261,7 +261,7 @@ func TestAdminRefuses(t *testing.T) {
 	noProtocol := must(PersonClientTLS(alpn, key, l.root.Cert(), l.cluster))(t)
 	noProtocol.NextProtos, noProtocol.VerifyConnection = nil, nil
 	withNode := clientTLS(alpn, func(tls.ConnectionState) error { return nil })
-	withNode.Certificates = []tls.Certificate{*n.current.Load().plain}
+	withNode.Certificates = []tls.Certificate{*n.current.Load().withoutRoot}
 	for name, tc := range map[string]struct {
 		client *tls.Config
 		want   string
@@ -274,7 +274,7 @@ func TestAdminRefuses(t *testing.T) {
 		"signed by a CA":    {presenting(key, l.signer.Cert(), l.signer.key, nothing), "not signed by its own key"},
 		"claiming a node":   {presenting(key, nil, key, func(c *x509.Certificate) { c.URIs = []*url.URL{must(url.Parse(l.uri("a")))(t)} }), "certificate has subject alternative names"},
 		"claiming a host":   {presenting(key, nil, key, func(c *x509.Certificate) { c.DNSNames = []string{"a"} }), "certificate has subject alternative names"},
-		"large certificate": {presenting(key, nil, key, func(c *x509.Certificate) { c.OCSPServer = []string{"http://" + string(make([]byte, maxCert))} }), "the limit is 4096"},
+		"large certificate": {presenting(key, nil, key, func(c *x509.Certificate) { c.OCSPServer = []string{"http://" + string(make([]byte, maxCertBytes))} }), "the limit is 4096"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := handshake(t, tc.client, n.AdminServerTLS(alpn))

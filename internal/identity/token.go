@@ -24,9 +24,9 @@ const (
 	tokenPrefix  = "pgt1_"
 	tokenVersion = 1
 
-	maxTokenLine  = 8 << 10 // bytes
-	maxTokenAddrs = 16
-	tokenHead     = 2 + 32 + 32
+	maxTokenBytes   = 8 << 10 // bytes
+	maxTokenAddrs   = 16
+	tokenHeaderSize = 2 + 32 + 32
 )
 
 // tokenKinds lists the token kinds in the order of their wire codes, starting at 1.
@@ -98,20 +98,20 @@ func checkAddr(s string) error {
 // panics if the token is invalid.
 func (t Token) Line() string {
 	if err := t.check(); err != nil {
-		panic("identity: line of an invalid token: " + err.Error())
+		panic("identity: cannot encode an invalid token: " + err.Error())
 	}
 	b := []byte{tokenVersion, byte(slices.Index(tokenKinds, t.Kind) + 1)}
 	b = append(append(b, t.Genesis[:]...), t.Seed[:]...)
-	b = appendText(b, string(t.Signer))
+	b = appendLengthPrefixed(b, string(t.Signer))
 	b = append(b, byte(len(t.Addrs)))
 	for _, a := range t.Addrs {
-		b = appendText(b, a)
+		b = appendLengthPrefixed(b, a)
 	}
 	b = binary.BigEndian.AppendUint32(b, crc32.ChecksumIEEE(b))
 	return tokenPrefix + base64.RawURLEncoding.EncodeToString(b)
 }
 
-func appendText(b []byte, s string) []byte { return append(append(b, byte(len(s))), s...) }
+func appendLengthPrefixed(b []byte, s string) []byte { return append(append(b, byte(len(s))), s...) }
 
 // Key returns the key that the token's bearer signs with.
 func (t Token) Key() ed25519.PrivateKey { return ed25519.NewKeyFromSeed(t.Seed[:]) }
@@ -134,9 +134,9 @@ func (t Token) LogValue() slog.Value { return slog.StringValue(t.String()) }
 func (t Token) MarshalText() ([]byte, error) { return []byte(t.String()), nil }
 
 var (
-	errNoToken    = errors.New("read token: not a token: tokens start with \"pgt\" and are printed by perigee token create")
-	errMangled    = errors.New("read token: it is truncated or changed: copy the whole line again")
-	errNewerToken = errors.New("read token: a newer release made it: upgrade perigee on this machine")
+	errNotAToken    = errors.New("read token: not a token: tokens start with \"pgt\" and are printed by perigee token create")
+	errCorruptToken = errors.New("read token: the token is truncated or changed: copy the whole line again")
+	errNewerToken   = errors.New("read token: the token was created by a newer release: upgrade perigee on this machine")
 )
 
 // ParseToken parses a token string. It ignores whitespace, because email clients and terminals wrap long lines. Its
@@ -147,33 +147,33 @@ func ParseToken(s string) (Token, error) {
 	if !strings.HasPrefix(s, tokenPrefix) {
 		return Token{}, prefixError(s)
 	}
-	if len(s) > maxTokenLine {
-		return Token{}, errMangled
+	if len(s) > maxTokenBytes {
+		return Token{}, errCorruptToken
 	}
 	b, err := base64.RawURLEncoding.Strict().DecodeString(s[len(tokenPrefix):])
-	if err != nil || len(b) < tokenHead+4 {
-		return Token{}, errMangled
+	if err != nil || len(b) < tokenHeaderSize+4 {
+		return Token{}, errCorruptToken
 	}
 	b, sum := b[:len(b)-4], binary.BigEndian.Uint32(b[len(b)-4:])
 	if crc32.ChecksumIEEE(b) != sum {
-		return Token{}, errMangled
+		return Token{}, errCorruptToken
 	}
 	if b[0] != tokenVersion || int(b[1]) > len(tokenKinds) {
 		return Token{}, errNewerToken
 	}
 	if b[1] == 0 {
-		return Token{}, errMangled
+		return Token{}, errCorruptToken
 	}
-	t := Token{Kind: tokenKinds[b[1]-1], Genesis: perigee.Digest(b[2:34]), Seed: [32]byte(b[34:tokenHead])}
-	if !t.readTail(b[tokenHead:]) || t.check() != nil {
-		return Token{}, errMangled
+	t := Token{Kind: tokenKinds[b[1]-1], Genesis: perigee.Digest(b[2:34]), Seed: [32]byte(b[34:tokenHeaderSize])}
+	if !t.parseSignerAndAddrs(b[tokenHeaderSize:]) || t.check() != nil {
+		return Token{}, errCorruptToken
 	}
 	return t, nil
 }
 
-// readTail parses the signer and addresses, and reports whether they consumed exactly b.
-func (t *Token) readTail(b []byte) bool {
-	signer, b, ok := cutText(b)
+// parseSignerAndAddrs parses the signer and addresses, and reports whether they consumed exactly b.
+func (t *Token) parseSignerAndAddrs(b []byte) bool {
+	signer, b, ok := cutLengthPrefixed(b)
 	if !ok || len(b) == 0 {
 		return false
 	}
@@ -181,7 +181,7 @@ func (t *Token) readTail(b []byte) bool {
 	count, b := int(b[0]), b[1:]
 	for range count {
 		var addr string
-		if addr, b, ok = cutText(b); !ok {
+		if addr, b, ok = cutLengthPrefixed(b); !ok {
 			return false
 		}
 		t.Addrs = append(t.Addrs, addr)
@@ -189,7 +189,7 @@ func (t *Token) readTail(b []byte) bool {
 	return len(b) == 0
 }
 
-func cutText(b []byte) (s string, rest []byte, ok bool) {
+func cutLengthPrefixed(b []byte) (s string, rest []byte, ok bool) {
 	if len(b) == 0 || len(b) < 1+int(b[0]) {
 		return "", nil, false
 	}
@@ -206,7 +206,7 @@ func prefixError(s string) error {
 		return errNewerToken
 	}
 	if ok && strings.HasPrefix(tokenPrefix, s) {
-		return errMangled
+		return errCorruptToken
 	}
-	return errNoToken
+	return errNotAToken
 }

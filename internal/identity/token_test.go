@@ -112,9 +112,9 @@ func TestLineOfInvalidTokenPanics(t *testing.T) {
 func TestTruncatedToken(t *testing.T) {
 	line := testToken().Line()
 	for n := range len(line) {
-		want := errMangled
+		want := errCorruptToken
 		if n == 0 || n < 3 {
-			want = errNoToken
+			want = errNotAToken
 		}
 		if _, err := ParseToken(line[:n]); !errors.Is(err, want) {
 			t.Errorf("first %d characters: %v, want %v", n, err, want)
@@ -126,7 +126,7 @@ func TestTruncatedToken(t *testing.T) {
 		}
 	}
 	for n := 1; n < 8; n++ {
-		if _, err := ParseToken(line + strings.Repeat("A", n)); !errors.Is(err, errMangled) {
+		if _, err := ParseToken(line + strings.Repeat("A", n)); !errors.Is(err, errCorruptToken) {
 			t.Errorf("%d characters too many: %v", n, err)
 		}
 	}
@@ -143,8 +143,8 @@ func TestChangedToken(t *testing.T) {
 				if strings.TrimSpace(changed) == line {
 					continue
 				}
-				if _, err := ParseToken(changed); !errors.Is(err, errMangled) {
-					t.Errorf("character %d changed to %q: %v, want %v", i, c, err, errMangled)
+				if _, err := ParseToken(changed); !errors.Is(err, errCorruptToken) {
+					t.Errorf("character %d changed to %q: %v, want %v", i, c, err, errCorruptToken)
 				}
 			}
 		}
@@ -155,7 +155,7 @@ func TestChangedToken(t *testing.T) {
 			t.Errorf("broken by %q: %v", gap, err)
 		}
 	}
-	if _, err := ParseToken(tokenPrefix + strings.Repeat("A", maxTokenLine)); !errors.Is(err, errMangled) {
+	if _, err := ParseToken(tokenPrefix + strings.Repeat("A", maxTokenBytes)); !errors.Is(err, errCorruptToken) {
 		t.Errorf("huge: %v", err)
 	}
 }
@@ -165,8 +165,8 @@ func TestForeignText(t *testing.T) {
 		"", " ", "hello", "p", "pg", "pgtx", "pgtx_abc", "pgt_abc", "pgt0_abc", "pgt-1_abc", "pgt99999_abc", "PGT1_abc", "xpgt1_abc",
 		"K10a1b2::server:c3d4", "eyJhbGciOiJIUzI1NiJ9.e30.x", "abcdef.0123456789abcdef", "-----BEGIN PRIVATE KEY-----",
 	} {
-		if _, err := ParseToken(s); !errors.Is(err, errNoToken) {
-			t.Errorf("%q: %v, want %v", s, err, errNoToken)
+		if _, err := ParseToken(s); !errors.Is(err, errNotAToken) {
+			t.Errorf("%q: %v, want %v", s, err, errNotAToken)
 		} else if len(s) > 5 && strings.Contains(err.Error(), s) {
 			t.Errorf("%q: the error repeats it", s)
 		}
@@ -189,7 +189,7 @@ func TestNewerToken(t *testing.T) {
 // TestBadTail has good checksums: what a broken or hostile maker could write.
 func TestBadTail(t *testing.T) {
 	good := bytesOf(t, testToken().Line())
-	head := good[:tokenHead]
+	head := good[:tokenHeaderSize]
 	tail := func(parts ...string) []byte { return append(bytes.Clone(head), strings.Join(parts, "")...) }
 	if _, err := ParseToken(lineOf(tail("\x01a", "\x01", "\x03h:1"))); err != nil {
 		t.Fatalf("the good one: %v", err)
@@ -210,8 +210,8 @@ func TestBadTail(t *testing.T) {
 		"cluster of zero": noCluster,
 		"kind 0":          append([]byte{1, 0}, good[2:]...),
 	} {
-		if _, err := ParseToken(lineOf(b)); !errors.Is(err, errMangled) {
-			t.Errorf("%s: %v, want %v", name, err, errMangled)
+		if _, err := ParseToken(lineOf(b)); !errors.Is(err, errCorruptToken) {
+			t.Errorf("%s: %v, want %v", name, err, errCorruptToken)
 		}
 	}
 }
@@ -232,7 +232,7 @@ func FuzzParseToken(f *testing.F) {
 // FuzzTokenBytes gets past the checksum.
 func FuzzTokenBytes(f *testing.F) {
 	f.Add([]byte(goldenLine))
-	f.Add(append(make([]byte, tokenHead), "\x01a\x01\x03h:1"...))
+	f.Add(append(make([]byte, tokenHeaderSize), "\x01a\x01\x03h:1"...))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		line := lineOf(b)
 		if tok, err := ParseToken(line); err == nil && tok.Line() != line {

@@ -11,12 +11,12 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// nodeUsage is the extended key usage of node certificates and their intermediates.
-var nodeUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth}
+// nodeExtKeyUsage is the extended key usage of node certificates and their intermediates.
+var nodeExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth}
 
 const (
-	maxChain = 3       // leaf, intermediate and optional root
-	maxCert  = 4 << 10 // maximum certificate size in bytes
+	maxChainLength = 3       // leaf, intermediate and optional root
+	maxCertBytes   = 4 << 10 // maximum certificate size in bytes
 )
 
 // VerifyNode verifies a node's certificate chain and returns its claims and leaf. It checks all signatures up to root,
@@ -37,23 +37,23 @@ func VerifyNode(root *x509.Certificate, cluster perigee.ClusterID, chain [][]byt
 }
 
 func verifyNode(root *x509.Certificate, cluster perigee.ClusterID, chain []*x509.Certificate, at time.Time) (perigee.NodeClaims, error) {
-	claims, err := checkNode(root, cluster, chain, at)
+	claims, err := checkNodeChain(root, cluster, chain, at)
 	if err != nil {
 		return perigee.NodeClaims{}, fmt.Errorf("verify node certificate: %w", err)
 	}
 	return claims, nil
 }
 
-func checkNode(root *x509.Certificate, cluster perigee.ClusterID, chain []*x509.Certificate, at time.Time) (perigee.NodeClaims, error) {
+func checkNodeChain(root *x509.Certificate, cluster perigee.ClusterID, chain []*x509.Certificate, at time.Time) (perigee.NodeClaims, error) {
 	var none perigee.NodeClaims
-	if err := checkRootForm(root, cluster); err != nil {
+	if err := checkRootFields(root, cluster); err != nil {
 		return none, err
 	}
-	if len(chain) == 0 || len(chain) >= maxChain {
+	if len(chain) == 0 || len(chain) >= maxChainLength {
 		return none, fmt.Errorf("chain of %d certificates: want the leaf and at most one intermediate, without the root", len(chain))
 	}
 	for _, cert := range chain {
-		if err := checkSize(cert.Raw); err != nil {
+		if err := checkCertSize(cert.Raw); err != nil {
 			return none, err
 		}
 	}
@@ -85,19 +85,19 @@ func checkNode(root *x509.Certificate, cluster perigee.ClusterID, chain []*x509.
 // checkLeaf checks the key type and key usages of a node certificate.
 func checkLeaf(leaf *x509.Certificate) error {
 	if _, ok := leaf.PublicKey.(ed25519.PublicKey); !ok {
-		return fmt.Errorf("its certificate has an %s key: want an Ed25519 key", keyKind(leaf.PublicKey))
+		return fmt.Errorf("its certificate has an %s key: want an Ed25519 key", describeKeyType(leaf.PublicKey))
 	}
 	switch {
 	case leaf.Version != 3 || leaf.IsCA || leaf.KeyUsage != x509.KeyUsageDigitalSignature:
 		return errors.New("its certificate must be a leaf whose only key usage is digital signature")
-	case len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) != len(nodeUsage) || !hasUsage(leaf):
+	case len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) != len(nodeExtKeyUsage) || !hasNodeKeyUsage(leaf):
 		return errors.New("its certificate must allow exactly TLS client and server authentication")
 	}
 	return nil
 }
 
-func hasUsage(cert *x509.Certificate) bool {
-	for _, u := range nodeUsage {
+func hasNodeKeyUsage(cert *x509.Certificate) bool {
+	for _, u := range nodeExtKeyUsage {
 		if !slices.Contains(cert.ExtKeyUsage, u) {
 			return false
 		}
@@ -122,7 +122,7 @@ func checkSignatures(root *x509.Certificate, chain []*x509.Certificate, at time.
 			return checkCAUsage(chain[1:])
 		}
 	}
-	return errors.New("its chain has certificates that do not belong to it")
+	return errors.New("its certificate chain contains unrelated certificates")
 }
 
 // noExpiry is the "no well-defined expiration date" of RFC 5280, section 4.1.2.5.
@@ -141,7 +141,7 @@ func Endless(ca *x509.Certificate) *x509.Certificate {
 // requested usages.
 func checkCAUsage(cas []*x509.Certificate) error {
 	for _, ca := range cas {
-		if len(ca.ExtKeyUsage)+len(ca.UnknownExtKeyUsage) > 0 && !hasUsage(ca) {
+		if len(ca.ExtKeyUsage)+len(ca.UnknownExtKeyUsage) > 0 && !hasNodeKeyUsage(ca) {
 			return fmt.Errorf("%.80q may not sign certificates of nodes", ca.Subject.CommonName)
 		}
 	}
@@ -178,8 +178,8 @@ func expiresWithIssuer(chain []*x509.Certificate) bool {
 }
 
 func parseChain(chain [][]byte) ([]*x509.Certificate, error) {
-	if len(chain) == 0 || len(chain) > maxChain {
-		return nil, fmt.Errorf("chain of %d certificates: want 1 to %d", len(chain), maxChain)
+	if len(chain) == 0 || len(chain) > maxChainLength {
+		return nil, fmt.Errorf("chain of %d certificates: want 1 to %d", len(chain), maxChainLength)
 	}
 	certs := make([]*x509.Certificate, len(chain))
 	for i, der := range chain {
@@ -193,7 +193,7 @@ func parseChain(chain [][]byte) ([]*x509.Certificate, error) {
 }
 
 func parseCert(der []byte) (*x509.Certificate, error) {
-	if err := checkSize(der); err != nil {
+	if err := checkCertSize(der); err != nil {
 		return nil, err
 	}
 	cert, err := x509.ParseCertificate(der)
@@ -203,9 +203,9 @@ func parseCert(der []byte) (*x509.Certificate, error) {
 	return cert, nil
 }
 
-func checkSize(der []byte) error {
-	if len(der) > maxCert {
-		return fmt.Errorf("certificate of %d bytes, the limit is %d", len(der), maxCert)
+func checkCertSize(der []byte) error {
+	if len(der) > maxCertBytes {
+		return fmt.Errorf("certificate is too large: %d bytes, the limit is %d", len(der), maxCertBytes)
 	}
 	return nil
 }

@@ -71,10 +71,10 @@ func TestVerifyNodeRefuses(t *testing.T) {
 		"with root":             {l.root, l, append(slices.Clone(good), l.root.Cert().Raw), "without the root"},
 		"without intermediate":  {l.root, l, good[:1], "not signed by this cluster's CA"},
 		"only intermediate":     {l.root, l, good[1:], "no identity URI"},
-		"leaf twice":            {l.root, l, [][]byte{good[0], good[0]}, "may not sign others"},
+		"leaf twice":            {l.root, l, [][]byte{good[0], good[0]}, "is not a CA certificate"},
 		"wrong order":           {l.root, l, [][]byte{good[1], good[0]}, "no identity URI"},
 		"garbage":               {l.root, l, [][]byte{[]byte("x")}, "read certificate"},
-		"huge":                  {l.root, l, [][]byte{make([]byte, maxCert+1)}, "the limit is 4096"},
+		"huge":                  {l.root, l, [][]byte{make([]byte, maxCertBytes+1)}, "the limit is 4096"},
 		"trailing bytes":        {l.root, l, [][]byte{append(slices.Clone(good[0]), 0), good[1]}, "read certificate"},
 		"changed leaf":          {l.root, l, [][]byte{flip(good[0]), good[1]}, "not signed by this cluster's CA"},
 		"changed intermediate":  {l.root, l, [][]byte{good[0], flip(good[1])}, "not signed by this cluster's CA"},
@@ -83,51 +83,51 @@ func TestVerifyNodeRefuses(t *testing.T) {
 		"impostor's node":       {l.root, l, twin.issue(claimsFor("n1"), key, 0), "not signed by this cluster's CA"},
 		"impostor's root":       {twin.root, l, good, "not signed by this cluster's CA"},
 		"impostor's in between": {l.root, l, [][]byte{good[0], twin.signer.Cert().Raw}, "not signed by this cluster's CA"},
-		"intermediate as root":  {l.signer, l, good[:1], "is not the root of a mesh"},
+		"intermediate as root":  {l.signer, l, good[:1], "is not a cluster root CA"},
 		"ECDSA key":             {l.root, l, l.forge(l.leafTemplate(l.uri("n1")), ecdsaKey(t).Public()), "ECDSA P-256 key: want an Ed25519 key"},
 		"RSA key":               {l.root, l, l.forge(l.leafTemplate(l.uri("n1")), rsaKey(t).Public()), "RSA 2048 bit key: want an Ed25519 key"},
 		"leaf that is a CA":     {l.root, l, spoil(func(c *x509.Certificate) { c.IsCA = true }), "only key usage is digital signature"},
 		"leaf that may sign":    {l.root, l, spoil(func(c *x509.Certificate) { c.KeyUsage |= x509.KeyUsageCertSign }), "only key usage is digital signature"},
 		"no key usage":          {l.root, l, spoil(func(c *x509.Certificate) { c.KeyUsage = 0 }), "only key usage is digital signature"},
-		"client only":           {l.root, l, spoil(func(c *x509.Certificate) { c.ExtKeyUsage = nodeUsage[:1] }), "client and server authentication"},
-		"server only":           {l.root, l, spoil(func(c *x509.Certificate) { c.ExtKeyUsage = nodeUsage[1:] }), "client and server authentication"},
+		"client only":           {l.root, l, spoil(func(c *x509.Certificate) { c.ExtKeyUsage = nodeExtKeyUsage[:1] }), "client and server authentication"},
+		"server only":           {l.root, l, spoil(func(c *x509.Certificate) { c.ExtKeyUsage = nodeExtKeyUsage[1:] }), "client and server authentication"},
 		"no usage":              {l.root, l, spoil(func(c *x509.Certificate) { c.ExtKeyUsage = nil }), "client and server authentication"},
 		"any usage":             {l.root, l, spoil(func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageAny} }), "client and server authentication"},
 		"a third usage": {l.root, l, spoil(func(c *x509.Certificate) {
-			c.ExtKeyUsage = append(slices.Clone(nodeUsage), x509.ExtKeyUsageCodeSigning)
+			c.ExtKeyUsage = append(slices.Clone(nodeExtKeyUsage), x509.ExtKeyUsageCodeSigning)
 		}), "client and server authentication"},
-		"web certificate's root": {must(NewWebRoot(l.cluster, l.now))(t), l, good, "is not the root of a mesh"},
+		"web certificate's root": {must(NewWebRoot(l.cluster, l.now))(t), l, good, "is not a cluster root CA"},
 	}
 
 	// A node that signs a certificate for another.
 	leaf := must(x509.ParseCertificate(good[0]))(t)
-	second := must(sign(l.leafTemplate(l.uri("n2")), leaf, must(NewKey())(t).Public(), key))(t)
-	cases["signed by a node"] = testCase{l.root, l, [][]byte{second.Raw, good[0]}, "may not sign others"}
+	second := must(signCertificate(l.leafTemplate(l.uri("n2")), leaf, must(NewKey())(t).Public(), key))(t)
+	cases["signed by a node"] = testCase{l.root, l, [][]byte{second.Raw, good[0]}, "is not a CA certificate"}
 
 	// An intermediate that made a CA, which made a node.
 	sub := caTemplate(l.cluster, caIntermediate, l.now, IntermediateLifetime)
 	subKey := must(NewKey())(t)
-	subCert := must(sign(sub, l.signer.Cert(), subKey.Public(), l.signer.key))(t)
-	below := must(sign(l.leafTemplate(l.uri("n1")), subCert, key.Public(), subKey))(t)
+	subCert := must(signCertificate(sub, l.signer.Cert(), subKey.Public(), l.signer.key))(t)
+	below := must(signCertificate(l.leafTemplate(l.uri("n1")), subCert, key.Public(), subKey))(t)
 	cases["CA below the intermediate"] = testCase{l.root, l, [][]byte{below.Raw, subCert.Raw, l.signer.Cert().Raw}, "at most one intermediate"}
 	cases["CA below, cut"] = testCase{l.root, l, [][]byte{below.Raw, subCert.Raw}, "not signed by this cluster's CA"}
 
 	// A certificate to spare: signed by the root itself, with the intermediate beside it.
 	direct := must(l.root.IssueNode(l.cluster, claimsFor("n1"), public(key), l.now))(t)
-	cases["one to spare"] = testCase{l.root, l, [][]byte{direct[0], l.signer.Cert().Raw}, "do not belong to it"}
+	cases["one to spare"] = testCase{l.root, l, [][]byte{direct[0], l.signer.Cert().Raw}, "unrelated certificates"}
 
 	// Intermediates that the root signed, but not for this.
 	for name, change := range map[string]func(*x509.Certificate){
-		"intermediate for servers only": func(c *x509.Certificate) { c.ExtKeyUsage = nodeUsage[1:] },
-		"intermediate for clients only": func(c *x509.Certificate) { c.ExtKeyUsage = nodeUsage[:1] },
+		"intermediate for servers only": func(c *x509.Certificate) { c.ExtKeyUsage = nodeExtKeyUsage[1:] },
+		"intermediate for clients only": func(c *x509.Certificate) { c.ExtKeyUsage = nodeExtKeyUsage[:1] },
 		"intermediate without the right": func(c *x509.Certificate) {
 			c.KeyUsage = x509.KeyUsageDigitalSignature
 		},
 	} {
 		tmpl := caTemplate(l.cluster, caIntermediate, l.now, IntermediateLifetime)
 		change(tmpl)
-		ca := must(sign(tmpl, l.root.Cert(), subKey.Public(), l.root.key))(t)
-		leaf := must(sign(l.leafTemplate(l.uri("n1")), ca, key.Public(), subKey))(t)
+		ca := must(signCertificate(tmpl, l.root.Cert(), subKey.Public(), l.root.key))(t)
+		leaf := must(signCertificate(l.leafTemplate(l.uri("n1")), ca, key.Public(), subKey))(t)
 		cases[name] = testCase{l.root, l, [][]byte{leaf.Raw, ca.Raw}, ""}
 	}
 
@@ -165,7 +165,7 @@ func TestLargestChainFits(t *testing.T) {
 		total += len(der)
 	}
 	t.Logf("%d labels, %d bytes", len(claims.Labels), total)
-	if total < maxURI || total > 8<<10 {
+	if total < maxIdentityURIBytes || total > 8<<10 {
 		t.Errorf("the largest chain has %d bytes, want at most 8 KiB", total)
 	}
 }

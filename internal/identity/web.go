@@ -16,13 +16,13 @@ import (
 	"github.com/perigee-edge/perigee/internal/digest"
 )
 
-const maxWebNames = 100
+const maxCertDNSNames = 100
 
 // IssueWeb issues a certificate for the DNS names in a request, whose key must be ECDSA P-256. It returns the PEM chain
 // without the root. Wildcards and other name types are rejected. The caller must check that the cluster serves the
 // names.
 func (a *Authority) IssueWeb(csr *x509.CertificateRequest, now time.Time) (pemChain []byte, err error) {
-	if err := a.checkRequest(csr); err != nil {
+	if err := a.checkCSR(csr); err != nil {
 		return nil, fmt.Errorf("issue web certificate: %w", err)
 	}
 	tmpl := &x509.Certificate{
@@ -39,7 +39,7 @@ func (a *Authority) IssueWeb(csr *x509.CertificateRequest, now time.Time) (pemCh
 	if err := a.clampNotBefore(tmpl, now); err != nil {
 		return nil, fmt.Errorf("issue web certificate for %s: %w", csr.DNSNames[0], err)
 	}
-	leaf, err := sign(tmpl, a.Cert(), csr.PublicKey, a.key)
+	leaf, err := signCertificate(tmpl, a.Cert(), csr.PublicKey, a.key)
 	if err != nil {
 		return nil, fmt.Errorf("issue web certificate for %s: %w", csr.DNSNames[0], err)
 	}
@@ -76,12 +76,12 @@ func (a *Authority) WebRoot(now time.Time) (*x509.Certificate, error) {
 	return x509.ParseCertificate(der)
 }
 
-func (a *Authority) checkRequest(csr *x509.CertificateRequest) error {
+func (a *Authority) checkCSR(csr *x509.CertificateRequest) error {
 	if a.kind != caWeb {
 		return fmt.Errorf("a %s cannot issue web certificates: use the web CA", a.kind)
 	}
 	if k, ok := csr.PublicKey.(*ecdsa.PublicKey); !ok || k.Curve != elliptic.P256() {
-		return fmt.Errorf("request with an %s key: want an ECDSA P-256 key", keyKind(csr.PublicKey))
+		return fmt.Errorf("request with an %s key: want an ECDSA P-256 key", describeKeyType(csr.PublicKey))
 	}
 	if err := csr.CheckSignature(); err != nil {
 		return fmt.Errorf("request not signed by its key: %w", err)
@@ -91,8 +91,8 @@ func (a *Authority) checkRequest(csr *x509.CertificateRequest) error {
 		return errors.New("the request has IP addresses, mail addresses or URIs: only DNS names are certified")
 	case len(csr.DNSNames) == 0:
 		return errors.New("the request has no DNS name")
-	case len(csr.DNSNames) > maxWebNames:
-		return fmt.Errorf("the request has %d DNS names, the limit is %d", len(csr.DNSNames), maxWebNames)
+	case len(csr.DNSNames) > maxCertDNSNames:
+		return fmt.Errorf("the request has %d DNS names, the limit is %d", len(csr.DNSNames), maxCertDNSNames)
 	}
 	for _, name := range csr.DNSNames {
 		if err := perigee.CheckHost(name); err != nil {

@@ -74,7 +74,7 @@ func TestIssueWebRefuses(t *testing.T) {
 			DNSNames: []string{"a"}, URIs: []*url.URL{must(url.Parse(l.uri("n1")))(t)},
 		}), "only DNS names"},
 		"many names": {web, request(t, key, x509.CertificateRequest{
-			DNSNames: strings.Split(strings.Repeat("a,", maxWebNames)+"a", ","),
+			DNSNames: strings.Split(strings.Repeat("a,", maxCertDNSNames)+"a", ","),
 		}), "101 DNS names, the limit is 100"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -33,7 +33,7 @@ func TestRenewRefusesLies(t *testing.T) {
 		words string
 	}{
 		"another name": {issue(other, s.m.Key(), time.Now().Add(time.Minute)), "is for node other"},
-		"another key":  {issue(s.m.Identity.Claims(), stranger.Public().(ed25519.PublicKey), time.Now().Add(time.Minute)), "another key"},
+		"another key":  {issue(s.m.Identity.Claims(), stranger.Public().(ed25519.PublicKey), time.Now().Add(time.Minute)), "does not match"},
 		"older":        {issue(s.m.Identity.Claims(), s.m.Key(), time.Now().Add(-time.Minute)), "not newer"},
 		"junk":         {[][]byte{{1}}, "invalid renewed certificate"},
 		"nothing":      {nil, "invalid renewed certificate"},
