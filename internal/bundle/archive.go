@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	wasmEntry    = "perigee/handler.wasm"
-	sourcePrefix = "app/"
-	filesPrefix  = "files/"
-	blockSize    = 512
+	wasmEntryName = "perigee/handler.wasm"
+	sourcePrefix  = "app/"
+	filesPrefix   = "files/"
+	blockSize     = 512
 )
 
 // Limits bounds an archive. Zero fields mean the defaults.
@@ -44,41 +44,41 @@ func (l Limits) withDefaults() Limits {
 
 // Sizes of archives that can exist under the default limits.
 const (
-	minArchive = 4 * blockSize // one header, one data block and the end marker
-	maxArchive = int64(MaxWasm) + int64(MaxFiles) + (MaxEntries+1)*(maxHead+blockSize) + 2*blockSize
+	minArchiveBytes = 4 * blockSize // one header, one data block and the end marker
+	maxArchiveBytes = int64(MaxWasm) + int64(MaxFiles) + (MaxEntries+1)*(maxEntryHeaderBytes+blockSize) + 2*blockSize
 )
 
 // A path too long for a ustar header is stored in a preceding pax extended header. The two headers use these
 // placeholder names.
 const (
-	extendedName = "pax/path"
-	longName     = "files/long-name"
-	maxRecord    = 3 * blockSize // for a path of maxPath bytes
-	maxHead      = blockSize + maxRecord + blockSize
+	paxHeaderName       = "pax/path"
+	longNamePlaceholder = "files/long-name"
+	maxPaxRecordBytes   = 3 * blockSize // for a path of maxPathBytes bytes
+	maxEntryHeaderBytes = blockSize + maxPaxRecordBytes + blockSize
 )
 
-// padded rounds a size up to whole blocks.
-func padded(size int64) int64 { return (size + blockSize - 1) / blockSize * blockSize }
+// roundUpToBlock rounds a size up to whole blocks.
+func roundUpToBlock(size int64) int64 { return (size + blockSize - 1) / blockSize * blockSize }
 
-// head returns the canonical header blocks for an entry, including a pax header if the name needs one.
-func head(name string, size int64) ([]byte, error) {
-	if h, err := header(regular, name, size); err == nil {
+// encodeEntryHeaders returns the canonical header blocks for an entry, including a pax header if the name needs one.
+func encodeEntryHeaders(name string, size int64) ([]byte, error) {
+	if h, err := ustarHeader(tarTypeRegular, name, size); err == nil {
 		return h[:], nil
 	}
 	record := paxRecord(name)
-	if name == "" || len(record) > maxRecord {
-		return nil, fmt.Errorf("the path %s has %d bytes: use 1 to %d", quote(name), len(name), maxPath)
+	if name == "" || len(record) > maxPaxRecordBytes {
+		return nil, fmt.Errorf("the path %s has %d bytes: use 1 to %d", quote(name), len(name), maxPathBytes)
 	}
-	x, err := header(extended, extendedName, int64(len(record)))
+	x, err := ustarHeader(tarTypePax, paxHeaderName, int64(len(record)))
 	if err != nil {
 		return nil, err
 	}
-	h, err := header(regular, longName, size)
+	h, err := ustarHeader(tarTypeRegular, longNamePlaceholder, size)
 	if err != nil {
 		return nil, err
 	}
 	b := append(x[:], record...)
-	b = append(b, make([]byte, padded(int64(len(record)))-int64(len(record)))...)
+	b = append(b, make([]byte, roundUpToBlock(int64(len(record)))-int64(len(record)))...)
 	return append(b, h[:]...), nil
 }
 
@@ -94,12 +94,12 @@ func paxRecord(name string) string {
 
 // The types of entries.
 const (
-	regular  = '0'
-	extended = 'x'
+	tarTypeRegular = '0'
+	tarTypePax     = 'x'
 )
 
-// header returns the canonical ustar header for an entry.
-func header(kind byte, name string, size int64) (h [blockSize]byte, err error) {
+// ustarHeader returns the canonical ustar header for an entry.
+func ustarHeader(kind byte, name string, size int64) (h [blockSize]byte, err error) {
 	prefix, base, ok := splitName(name)
 	if !ok {
 		return h, fmt.Errorf("the path %s does not fit into a header", quote(name))

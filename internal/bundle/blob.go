@@ -44,12 +44,12 @@ func (c contextReader) Read(p []byte) (int, error) {
 
 // blobReader verifies a blob while streaming it. It withholds the final bytes unless the digest matches.
 type blobReader struct {
-	r       io.Reader
-	h       hash.Hash
-	left    int64 // expected remaining bytes
-	want    perigee.Digest
-	corrupt func() error // quarantines the blob and returns the error to report
-	err     error        // sticky error
+	r          io.Reader
+	h          hash.Hash
+	remaining  int64 // expected remaining bytes
+	wantDigest perigee.Digest
+	onCorrupt  func() error // quarantines the blob and returns the error to report
+	err        error        // sticky error
 }
 
 func (b *blobReader) Read(p []byte) (int, error) {
@@ -58,10 +58,10 @@ func (b *blobReader) Read(p []byte) (int, error) {
 	}
 	n, err := b.r.Read(p)
 	b.h.Write(p[:n])
-	b.left -= int64(n)
-	ended := b.left <= 0 || errors.Is(err, io.EOF)
-	if isMediaError(err) || ended && digest.Of(b.h) != b.want {
-		b.err = b.corrupt()
+	b.remaining -= int64(n)
+	ended := b.remaining <= 0 || errors.Is(err, io.EOF)
+	if isMediaError(err) || ended && digest.Of(b.h) != b.wantDigest {
+		b.err = b.onCorrupt()
 		return 0, b.err
 	}
 	b.err = err

@@ -2,20 +2,20 @@ package bundle
 
 import "github.com/perigee-edge/perigee"
 
-func (c *checker) budget(m *perigee.Manifest) {
+func (c *manifestChecker) checkBudget(m *perigee.Manifest) {
 	b := &m.Budget
 	if *b == (perigee.Budget{}) {
 		return
 	}
 	if err := b.Amount.Check(); err != nil {
-		c.add("budget.amount", "%v", err)
+		c.addProblem("budget.amount", "%v", err)
 	} else if b.Amount.Float() == 0 {
-		c.add("budget.amount", "must be greater than 0: raise it, or remove the function")
+		c.addProblem("budget.amount", "must be greater than 0: raise it, or remove the function")
 	}
-	c.choice("budget.for", b.For, perigee.BudgetFunction, perigee.BudgetAccount)
-	c.choice("budget.then", b.Then, perigee.BudgetStop, perigee.BudgetThrottle, perigee.BudgetWarn)
+	c.checkOneOf("budget.for", b.For, perigee.BudgetFunction, perigee.BudgetAccount)
+	c.checkOneOf("budget.then", b.Then, perigee.BudgetStop, perigee.BudgetThrottle, perigee.BudgetWarn)
 	if b.For == perigee.BudgetAccount && m.Account == "" {
-		c.add("budget.for", `an account budget requires an account: add account = "…"`)
+		c.addProblem("budget.for", `an account budget requires an account: add account = "…"`)
 	}
 	sum := 0.0
 	for _, p := range []struct {
@@ -26,11 +26,11 @@ func (c *checker) budget(m *perigee.Manifest) {
 		{"gb_in", b.Price.GBIn}, {"gb_out", b.Price.GBOut},
 	} {
 		if err := p.price.Check(); p.price != "" && err != nil {
-			c.add("budget.price."+p.key, "%v", err)
+			c.addProblem("budget.price."+p.key, "%v", err)
 		}
 		sum += p.price.Float()
 	}
 	if sum == 0 {
-		c.add("budget.price", `all prices are zero: add at least one unit price, like requests = "0.0000002"`)
+		c.addProblem("budget.price", `all prices are zero: add at least one unit price, like requests = "0.0000002"`)
 	}
 }

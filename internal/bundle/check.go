@@ -28,31 +28,31 @@ const (
 
 // Manifest limits, enforced both by the CLI and by nodes.
 const (
-	wasmPage       = 64 * perigee.KiB
-	maxMemory      = 4 * perigee.GiB
-	maxConcurrency = 100_000
-	maxRate        = 1_000_000
-	minRatePer     = perigee.Duration(time.Second)
-	maxRatePer     = perigee.Duration(24 * time.Hour)
-	maxBuild       = 4096 // bytes
-	maxPath        = 1024 // bytes, of a file or a route
-	maxRoutes      = 100
-	maxEnv         = 32 * perigee.KiB
-	maxTerms       = 256 // entries in one placement list
-	maxHolders     = 100_000
-	maxCallerRules = 32
-	maxOutbound    = 100
-	maxSecrets     = 64
-	maxKeyed       = 16
-	maxBuckets     = 32
-	minTTL         = perigee.Duration(time.Second)
-	minBucket      = perigee.MiB
-	maxHistory     = 63
-	maxTriggers    = 32
-	minCatchUp     = perigee.Duration(time.Minute)
-	maxCatchUp     = perigee.Duration(7 * 24 * time.Hour)
-	maxRetry       = 1000
-	maxBatch       = 1000
+	wasmPageSize         = 64 * perigee.KiB
+	maxMemory            = 4 * perigee.GiB
+	maxConcurrency       = 100_000
+	maxRate              = 1_000_000
+	minRateWindow        = perigee.Duration(time.Second)
+	maxRateWindow        = perigee.Duration(24 * time.Hour)
+	maxBuildCommandBytes = 4096 // bytes
+	maxPathBytes         = 1024 // bytes, of a file or a route
+	maxRoutes            = 100
+	maxEnvBytes          = 32 * perigee.KiB
+	maxPlacementTerms    = 256 // entries in one placement list
+	maxReplicas          = 100_000
+	maxCallerRules       = 32
+	maxOutboundOrigins   = 100
+	maxSecrets           = 64
+	maxCacheKeyHeaders   = 16
+	maxBuckets           = 32
+	minTTL               = perigee.Duration(time.Second)
+	minBucketSize        = perigee.MiB
+	maxBucketHistory     = 63
+	maxTriggers          = 32
+	minCatchUp           = perigee.Duration(time.Minute)
+	maxCatchUp           = perigee.Duration(7 * 24 * time.Hour)
+	maxTriggerRetries    = 1000
+	maxTriggerBatchSize  = 1000
 )
 
 // CheckManifest validates a manifest against all rules that do not depend on cluster state. If regions is not nil, it
@@ -61,16 +61,16 @@ const (
 // The same rules apply to a manifest file and to a manifest in a signed record. An empty enumeration value means its
 // default.
 func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
-	c := checker{regions: regions}
-	c.identity(m)
-	c.routes(m.Routes)
-	c.limits(&m.Limits)
-	c.policy(&m.Placement)
-	c.cache(&m.Cache)
-	c.env(m.Env)
-	c.state(m.State)
-	c.on(m)
-	c.platform(m)
+	c := manifestChecker{regions: regions}
+	c.checkTopLevelKeys(m)
+	c.checkRoutes(m.Routes)
+	c.checkLimits(&m.Limits)
+	c.checkPlacement(&m.Placement)
+	c.checkCache(&m.Cache)
+	c.checkEnv(m.Env)
+	c.checkBuckets(m.State)
+	c.checkTriggers(m)
+	c.checkPlatformKeys(m)
 	return c.problems.Err()
 }
 
@@ -84,93 +84,95 @@ func CheckRecorded(m *perigee.Manifest) error {
 	return CheckManifest(&old, nil)
 }
 
-type checker struct {
+type manifestChecker struct {
 	regions  *perigee.Regions
 	problems strict.Problems
 }
 
-func (c *checker) add(key, format string, args ...any) { c.problems.Add(key, format, args...) }
+func (c *manifestChecker) addProblem(key, format string, args ...any) {
+	c.problems.Add(key, format, args...)
+}
 
-func (c *checker) identity(m *perigee.Manifest) {
+func (c *manifestChecker) checkTopLevelKeys(m *perigee.Manifest) {
 	if err := perigee.CheckLabel(m.Name); err != nil {
-		c.add("name", "%v", err)
+		c.addProblem("name", "%v", err)
 	}
-	if len(m.Build) > maxBuild {
-		c.add("build", "the command has %d bytes: use at most %d, or put it in a script", len(m.Build), maxBuild)
+	if len(m.Build) > maxBuildCommandBytes {
+		c.addProblem("build", "the command has %d bytes: use at most %d, or put it in a script", len(m.Build), maxBuildCommandBytes)
 	}
 	if strings.ContainsRune(m.Build, 0) {
-		c.add("build", "the command contains a NUL byte: remove it")
+		c.addProblem("build", "the command contains a NUL byte: remove it")
 	}
 	if m.Source != "" {
-		c.source(m)
+		c.checkSource(m)
 	} else if err := checkPath(m.Wasm); err != nil {
-		c.add("wasm", "%v", err)
+		c.addProblem("wasm", "%v", err)
 	}
 	if m.Files != "" {
 		if err := checkPath(m.Files); err != nil {
-			c.add("files", "%v", err)
+			c.addProblem("files", "%v", err)
 		}
 	}
 	if m.Health != "" {
 		if err := checkRoutePath(m.Health); err != nil {
-			c.add("health", "%v", err)
+			c.addProblem("health", "%v", err)
 		}
 	}
 	if err := perigee.CheckLabel(m.Account); m.Account != "" && err != nil {
-		c.add("account", "%v", err)
+		c.addProblem("account", "%v", err)
 	}
-	c.budget(m)
-	c.warmUp(m)
-	c.page("fallback", m.Fallback, m)
-	c.page("not_found", m.NotFound, m)
-	c.choice("receipt", m.Receipt, "full", "region", "off")
-	c.choice("steer", m.Steer, "off", steerPrefer, "force")
-	c.choice("isolation", m.Isolation, isolationRequest, "image", "fresh", "shared")
-	c.next(m.Next)
-	c.outbound(m.Outbound)
-	c.secrets(m)
+	c.checkBudget(m)
+	c.checkWarmUpPath(m)
+	c.checkStaticPage("fallback", m.Fallback, m)
+	c.checkStaticPage("not_found", m.NotFound, m)
+	c.checkOneOf("receipt", m.Receipt, "full", "region", "off")
+	c.checkOneOf("steer", m.Steer, "off", steerPrefer, "force")
+	c.checkOneOf("isolation", m.Isolation, isolationRequest, "image", "fresh", "shared")
+	c.checkUpstream(m.Next)
+	c.checkOutbound(m.Outbound)
+	c.checkSecrets(m)
 }
 
-// warmUp checks the path of the warm-up request.
-func (c *checker) warmUp(m *perigee.Manifest) {
+// checkWarmUpPath checks the path of the warm-up request.
+func (c *manifestChecker) checkWarmUpPath(m *perigee.Manifest) {
 	if m.Warm == "" {
 		return
 	}
 	if m.Source == "" {
-		c.add("warm", "warm requires source: remove it")
+		c.addProblem("warm", "warm requires source: remove it")
 	} else if err := checkRoutePath(m.Warm); err != nil {
-		c.add("warm", "%v", err)
+		c.addProblem("warm", "%v", err)
 	}
 }
 
-// source checks the keys of a function that is deployed as source code.
-func (c *checker) source(m *perigee.Manifest) {
+// checkSource checks the keys of a function that is deployed as source code.
+func (c *manifestChecker) checkSource(m *perigee.Manifest) {
 	if err := checkPath(m.Source); err != nil {
-		c.add("source", "%v", err)
+		c.addProblem("source", "%v", err)
 	}
 	if m.Wasm != m.Source {
-		c.add("wasm", "source and wasm are mutually exclusive: remove one of them")
+		c.addProblem("wasm", "source and wasm are mutually exclusive: remove one of them")
 	}
 	if m.Isolation == "fresh" || m.Isolation == "shared" {
-		c.add("isolation", "this mode is not available with source, where each request gets its own copy of the initialized program's memory: remove the key")
+		c.addProblem("isolation", "this mode is not available with source, where each request gets its own copy of the initialized program's memory: remove the key")
 	}
 }
 
-// page checks a key that names a static file, such as fallback.
-func (c *checker) page(key, name string, m *perigee.Manifest) {
+// checkStaticPage checks a key that names a static file, such as fallback.
+func (c *manifestChecker) checkStaticPage(key, name string, m *perigee.Manifest) {
 	switch err := checkPath(name); {
 	case name == "":
 	case m.Files == "" || m.Next != "" && m.Next != nextFiles:
-		c.add(key, `this key requires static files: name their directory in files, and leave next at "files"`)
+		c.addProblem(key, `this key requires static files: name their directory in files, and leave next at "files"`)
 	case err != nil:
-		c.add(key, "%v", err)
+		c.addProblem(key, "%v", err)
 	}
 }
 
-// secrets checks the secret names, which become environment variable names.
-func (c *checker) secrets(m *perigee.Manifest) {
+// checkSecrets checks the secret names, which become environment variable names.
+func (c *manifestChecker) checkSecrets(m *perigee.Manifest) {
 	if len(m.Secrets) > maxSecrets {
-		c.add("secrets", "there are %d secrets: use at most %d", len(m.Secrets), maxSecrets)
+		c.addProblem("secrets", "there are %d secrets: use at most %d", len(m.Secrets), maxSecrets)
 		return
 	}
 	for i, name := range m.Secrets {
@@ -178,36 +180,36 @@ func (c *checker) secrets(m *perigee.Manifest) {
 		_, both := m.Env[name]
 		switch err := perigee.CheckEnvName(name); {
 		case err != nil:
-			c.add(key, "%v", err)
+			c.addProblem(key, "%v", err)
 		case slices.Index(m.Secrets, name) < i:
-			c.add(key, "%q is named twice: remove one", name)
+			c.addProblem(key, "%q is named twice: remove one", name)
 		case both:
-			c.add(key, "%q is also defined in env: remove it there, because env values are not encrypted", name)
+			c.addProblem(key, "%q is also defined in env: remove it there, because env values are not encrypted", name)
 		}
 	}
 }
 
-// next checks the function's upstream, which is an origin, another function or the static files.
-func (c *checker) next(s string) {
+// checkUpstream checks the function's upstream, which is an origin, another function or the static files.
+func (c *manifestChecker) checkUpstream(s string) {
 	if s == "" || s == nextFiles {
 		return
 	}
 	r, err := origin.ParseRule(s)
 	switch {
 	case err != nil:
-		c.add("next", `%v; or use "files"`, err)
+		c.addProblem("next", `%v; or use "files"`, err)
 	case r.Below:
-		c.add("next", "%s contains a wildcard: name a single host", quote(s))
+		c.addProblem("next", "%s contains a wildcard: name a single host", quote(s))
 	case r.Scheme == origin.TCP:
-		c.add("next", "%s does not speak HTTP: list it under outbound, and connect from the function", quote(s))
+		c.addProblem("next", "%s does not speak HTTP: list it under outbound, and connect from the function", quote(s))
 	}
 }
 
-// outbound checks the origins that the function may call. There is deliberately no allow-all entry, because a
+// checkOutbound checks the origins that the function may call. There is deliberately no allow-all entry, because a
 // compromised handler could abuse it.
-func (c *checker) outbound(list []string) {
-	if len(list) > maxOutbound {
-		c.add("outbound", "there are %d origins: use at most %d, or one with a *", len(list), maxOutbound)
+func (c *manifestChecker) checkOutbound(list []string) {
+	if len(list) > maxOutboundOrigins {
+		c.addProblem("outbound", "there are %d origins: use at most %d, or one with a *", len(list), maxOutboundOrigins)
 		return
 	}
 	seen := map[origin.Rule]int{}
@@ -215,28 +217,28 @@ func (c *checker) outbound(list []string) {
 		key := fmt.Sprintf("outbound[%d]", i)
 		r, err := origin.ParseRule(s)
 		if err != nil {
-			c.add(key, "%v", err)
+			c.addProblem(key, "%v", err)
 			continue
 		}
 		if first, dup := seen[r]; dup {
-			c.add(key, "%s duplicates outbound[%d]: remove one of them", quote(s), first)
+			c.addProblem(key, "%s duplicates outbound[%d]: remove one of them", quote(s), first)
 			continue
 		}
 		seen[r] = i
 	}
 }
 
-// choice checks that value is empty or one of the allowed values.
-func (c *checker) choice(key, value string, allowed ...string) {
+// checkOneOf checks that value is empty or one of the allowed values.
+func (c *manifestChecker) checkOneOf(key, value string, allowed ...string) {
 	if value == "" || slices.Contains(allowed, value) {
 		return
 	}
-	c.add(key, "%s is not a valid value: use %s%s", quote(value), list(allowed), didYouMean(value, allowed))
+	c.addProblem(key, "%s is not a valid value: use %s%s", quote(value), formatChoices(allowed), didYouMean(value, allowed))
 }
 
-func (c *checker) routes(routes []perigee.Route) {
+func (c *manifestChecker) checkRoutes(routes []perigee.Route) {
 	if len(routes) > maxRoutes {
-		c.add("route", "there are %d routes: use at most %d, or shorter paths that cover several", len(routes), maxRoutes)
+		c.addProblem("route", "there are %d routes: use at most %d, or shorter paths that cover several", len(routes), maxRoutes)
 		return
 	}
 	seen := map[perigee.Route]int{}
@@ -244,81 +246,81 @@ func (c *checker) routes(routes []perigee.Route) {
 		key := fmt.Sprintf("route[%d]", i)
 		if r.Host != "" {
 			if err := perigee.CheckHost(r.Host); err != nil {
-				c.add(key+".host", "%v", err)
+				c.addProblem(key+".host", "%v", err)
 			}
 		}
 		if err := checkRoutePath(r.Path); r.Path != "" && err != nil {
-			c.add(key+".path", "%v", err)
+			c.addProblem(key+".path", "%v", err)
 		}
 		if r.Path == "" {
 			r.Path = "/"
 		}
 		r.StripPrefix = false
 		if first, dup := seen[r]; dup {
-			c.add(key, "host %q and path %q duplicate route[%d]: remove one of them", r.Host, r.Path, first)
+			c.addProblem(key, "host %q and path %q duplicate route[%d]: remove one of them", r.Host, r.Path, first)
 		} else {
 			seen[r] = i
 		}
 	}
 }
 
-func (c *checker) limits(l *perigee.Limits) {
+func (c *manifestChecker) checkLimits(l *perigee.Limits) {
 	switch {
-	case l.Memory < wasmPage || l.Memory > maxMemory:
-		c.add("limits.memory", "%s is out of range: use %s to %s", l.Memory, wasmPage, maxMemory)
-	case l.Memory%wasmPage != 0:
-		c.add("limits.memory", "%s is not a whole number of Wasm pages: use a multiple of %s", l.Memory, wasmPage)
+	case l.Memory < wasmPageSize || l.Memory > maxMemory:
+		c.addProblem("limits.memory", "%s is out of range: use %s to %s", l.Memory, wasmPageSize, maxMemory)
+	case l.Memory%wasmPageSize != 0:
+		c.addProblem("limits.memory", "%s is not a whole number of Wasm pages: use a multiple of %s", l.Memory, wasmPageSize)
 	}
 	if l.Timeout < 0 {
-		c.add("limits.timeout", `%s is negative: use a time like "30s", or "0" for none`, l.Timeout)
+		c.addProblem("limits.timeout", `%s is negative: use a time like "30s", or "0" for none`, l.Timeout)
 	}
 	if l.Concurrency < 0 || l.Concurrency > maxConcurrency {
-		c.add("limits.concurrency", "%d is out of range: use 1 to %d, or 0 to let the node decide", l.Concurrency, maxConcurrency)
+		c.addProblem("limits.concurrency", "%d is out of range: use 1 to %d, or 0 to let the node decide", l.Concurrency, maxConcurrency)
 	}
-	c.rate(&l.Rate)
+	c.checkRateLimit(&l.Rate)
 }
 
-func (c *checker) rate(l *perigee.RateLimit) {
+func (c *manifestChecker) checkRateLimit(l *perigee.RateLimit) {
 	if l.Requests < 0 || l.Requests > maxRate {
-		c.add("limits.rate.requests", "%d is out of range: use 1 to %d, or 0 for no limit", l.Requests, maxRate)
+		c.addProblem("limits.rate.requests", "%d is out of range: use 1 to %d, or 0 for no limit", l.Requests, maxRate)
 	}
 	if l.Requests == 0 && *l != (perigee.RateLimit{}) {
-		c.add("limits.rate.requests", "required by the other keys of limits.rate: set it, or remove them")
+		c.addProblem("limits.rate.requests", "required by the other keys of limits.rate: set it, or remove them")
 	}
-	if l.Per < 0 || l.Per > maxRatePer || l.Per > 0 && l.Per < minRatePer {
-		c.add("limits.rate.per", `%s is out of range: use "1s" to "24h"`, l.Per)
+	if l.Per < 0 || l.Per > maxRateWindow || l.Per > 0 && l.Per < minRateWindow {
+		c.addProblem("limits.rate.per", `%s is out of range: use "1s" to "24h"`, l.Per)
 	}
 	if l.Burst < 0 || l.Burst > maxRate {
-		c.add("limits.rate.burst", "%d is out of range: use 1 to %d, or 0 to use the value of requests", l.Burst, maxRate)
+		c.addProblem("limits.rate.burst", "%d is out of range: use 1 to %d, or 0 to use the value of requests", l.Burst, maxRate)
 	}
 	name, field := strings.CutPrefix(l.Key, "header:")
 	switch {
 	case l.Key != "" && l.Key != "ip" && !field:
-		c.add("limits.rate.key", `%.80q is not a valid value: use "ip" or "header:<name>"`, l.Key)
+		c.addProblem("limits.rate.key", `%.80q is not a valid value: use "ip" or "header:<name>"`, l.Key)
 	case field && !isHeaderName(name):
-		c.add("limits.rate.key", `%.80q is not a valid header name: use at most 64 letters, digits and "-"`, name)
+		c.addProblem("limits.rate.key", `%.80q is not a valid header name: use at most 64 letters, digits and "-"`, name)
 	}
 }
 
-// cache checks the response cache settings.
-func (c *checker) cache(m *perigee.Cache) {
+// checkCache checks the response cache settings.
+func (c *manifestChecker) checkCache(m *perigee.Cache) {
 	if !m.Enabled && (len(m.Headers) > 0 || m.Cookies != "" || m.Heuristics) {
-		c.add("cache.enabled", "required by the other keys of cache: set it to true, or remove them")
+		c.addProblem("cache.enabled", "required by the other keys of cache: set it to true, or remove them")
 	}
-	c.choice("cache.cookies", m.Cookies, perigee.CookiesBypass, perigee.CookiesStrip, perigee.CookiesPass)
-	if len(m.Headers) > maxKeyed {
-		c.add("cache.headers", `there are %d headers: use at most %d, or "*"`, len(m.Headers), maxKeyed)
+	c.checkOneOf("cache.cookies", m.Cookies, perigee.CookiesBypass, perigee.CookiesStrip, perigee.CookiesPass)
+	if len(m.Headers) > maxCacheKeyHeaders {
+		c.addProblem("cache.headers", `there are %d headers: use at most %d, or "*"`, len(m.Headers), maxCacheKeyHeaders)
 		return
 	}
 	for i, name := range m.Headers {
 		key := fmt.Sprintf("cache.headers[%d]", i)
 		switch {
 		case name == "*" && len(m.Headers) > 1:
-			c.add(key, `"*" already matches all headers: remove the others`)
+			c.addProblem(key, `"*" already matches all headers: remove the others`)
 		case name != "*" && !isHeaderName(name):
-			c.add(key, `%.80q is not a valid header name: use at most 64 letters, digits and "-"`, name)
+			c.addProblem(key, `%.80q is not a valid header name: use at most 64 letters, digits and "-"`, name)
 		case slices.ContainsFunc(m.Headers[:i], func(s string) bool { return strings.EqualFold(s, name) }):
-			c.add(key, "%q is named twice: remove one", name)
+			c.addProblem(key, "%q is named twice: remove one", name)
 		}
 	}
 }
@@ -336,90 +338,88 @@ func isHeaderName(s string) bool {
 	return true
 }
 
-func (c *checker) env(env map[string]string) {
+func (c *manifestChecker) checkEnv(env map[string]string) {
 	var total perigee.Bytes
 	for name, value := range env {
 		total += perigee.Bytes(len(name) + len(value) + len("=\x00"))
 	}
-	if total > maxEnv {
-		c.add("env", "names and values have %d bytes together: use at most %s, and put the rest into files", total, maxEnv)
+	if total > maxEnvBytes {
+		c.addProblem("env", "names and values have %d bytes together: use at most %s, and put the rest into files", total, maxEnvBytes)
 		return
 	}
 	for _, name := range slices.Sorted(maps.Keys(env)) {
 		key := "env." + name
 		switch value := env[name]; {
 		case perigee.CheckEnvName(name) != nil:
-			c.add(key, "%v", perigee.CheckEnvName(name))
+			c.addProblem(key, "%v", perigee.CheckEnvName(name))
 		case !utf8.ValidString(value):
-			c.add(key, "the value is not UTF-8: encode it, for example as base64")
+			c.addProblem(key, "the value is not UTF-8: encode it, for example as base64")
 		case strings.ContainsRune(value, 0):
-			c.add(key, "the value contains a NUL byte: remove it")
+			c.addProblem(key, "the value contains a NUL byte: remove it")
 		}
 	}
 }
 
-// state checks the buckets.
-func (c *checker) state(all map[string]perigee.Bucket) {
+func (c *manifestChecker) checkBuckets(all map[string]perigee.Bucket) {
 	if len(all) > maxBuckets {
-		c.add("state", "there are %d buckets: use at most %d, and group data within a bucket with keys like \"orders/17\"", len(all), maxBuckets)
+		c.addProblem("state", "there are %d buckets: use at most %d, and group data within a bucket with keys like \"orders/17\"", len(all), maxBuckets)
 		return
 	}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		key, b := "state."+name, all[name]
 		if err := perigee.CheckLabel(name); err != nil {
-			c.add(key, "%v", err)
+			c.addProblem(key, "%v", err)
 		}
-		c.choice(key+".store", b.Store, perigee.StoreNATS)
+		c.checkOneOf(key+".store", b.Store, perigee.StoreNATS)
 		if b.TTL != 0 && b.TTL < minTTL {
-			c.add(key+".ttl", `%s is too short: use "1s" or more, or leave it out to keep values for ever`, b.TTL)
+			c.addProblem(key+".ttl", `%s is too short: use "1s" or more, or leave it out to keep values for ever`, b.TTL)
 		}
-		if b.History < 0 || b.History > maxHistory {
-			c.add(key+".history", "%d is out of range: use 0 to %d", b.History, maxHistory)
+		if b.History < 0 || b.History > maxBucketHistory {
+			c.addProblem(key+".history", "%d is out of range: use 0 to %d", b.History, maxBucketHistory)
 		}
-		if b.Size != 0 && b.Size < minBucket {
-			c.add(key+".size", "%s is too small: use %s or more, or leave it out for no limit", b.Size, minBucket)
+		if b.Size != 0 && b.Size < minBucketSize {
+			c.addProblem(key+".size", "%s is too small: use %s or more, or leave it out for no limit", b.Size, minBucketSize)
 		}
 	}
 }
 
-// on checks the triggers.
-func (c *checker) on(m *perigee.Manifest) {
+func (c *manifestChecker) checkTriggers(m *perigee.Manifest) {
 	all := m.On
 	if len(all) > maxTriggers {
-		c.add("on", "there are %d triggers: use at most %d, or a path that does several things", len(all), maxTriggers)
+		c.addProblem("on", "there are %d triggers: use at most %d, or a path that does several things", len(all), maxTriggers)
 		return
 	}
 	seen := map[string]int{}
 	for i, t := range all {
 		key := fmt.Sprintf("on[%d]", i)
 		if err := checkRoutePath(t.Path); t.Path != "" && err != nil {
-			c.add(key+".path", "%v", err)
+			c.addProblem(key+".path", "%v", err)
 		}
 		id, ok := "", true
-		switch kinds := sources(&t); {
+		switch kinds := triggerSourceKeys(&t); {
 		case len(kinds) != 1:
-			c.add(key, `a trigger needs exactly one source, but has %d (%s): use cron, queue, state, event or webhook, and an [[on]] for each`, len(kinds), strings.Join(kinds, ", "))
+			c.addProblem(key, `a trigger needs exactly one source, but has %d (%s): use cron, queue, state, event or webhook, and an [[on]] for each`, len(kinds), strings.Join(kinds, ", "))
 			continue
 		case t.Queue != "":
-			id, ok = c.onQueue(key, &t)
+			id, ok = c.checkQueueTrigger(key, &t)
 		case t.Cron != "":
-			id, ok = c.onCron(key, &t)
+			id, ok = c.checkCronTrigger(key, &t)
 		default:
-			id, ok = c.onEvent(key, m, &t)
+			id, ok = c.checkEventTrigger(key, m, &t)
 		}
 		if !ok {
 			continue
 		}
 		if first, dup := seen[id]; dup {
-			c.add(key, "duplicates on[%d]: remove one of them", first)
+			c.addProblem(key, "duplicates on[%d]: remove one of them", first)
 		} else {
 			seen[id] = i
 		}
 	}
 }
 
-// sources returns the source keys, such as cron or queue, that are set in a trigger.
-func sources(t *perigee.Trigger) (keys []string) {
+// triggerSourceKeys returns the source keys, such as cron or queue, that are set in a trigger.
+func triggerSourceKeys(t *perigee.Trigger) (keys []string) {
 	for _, one := range []struct{ key, value string }{{"cron", t.Cron}, {"queue", t.Queue}, {"state", t.State}, {"event", t.Event}, {"webhook", t.Webhook}} {
 		if one.value != "" {
 			keys = append(keys, one.key)
@@ -428,46 +428,46 @@ func sources(t *perigee.Trigger) (keys []string) {
 	return keys
 }
 
-// onCron checks a cron trigger and returns an ID for detecting duplicates.
-func (c *checker) onCron(key string, t *perigee.Trigger) (id string, ok bool) {
+// checkCronTrigger checks a cron trigger and returns an ID for detecting duplicates.
+func (c *manifestChecker) checkCronTrigger(key string, t *perigee.Trigger) (id string, ok bool) {
 	if t.CatchUp != 0 && (t.CatchUp < minCatchUp || t.CatchUp > maxCatchUp) {
-		c.add(key+".catch_up", "%s is out of range: use %s to %s", t.CatchUp, minCatchUp, maxCatchUp)
+		c.addProblem(key+".catch_up", "%s is out of range: use %s to %s", t.CatchUp, minCatchUp, maxCatchUp)
 	}
 	if t.Retry != 0 || t.Batch != 0 || t.Key != "" {
-		c.add(key, "retry, batch and key do not apply to cron triggers: remove them; use catch_up to limit how late a run may start")
+		c.addProblem(key, "retry, batch and key do not apply to cron triggers: remove them; use catch_up to limit how late a run may start")
 	}
 	s, err := schedule.Parse(t)
 	if wrong := (*schedule.KeyError)(nil); errors.As(err, &wrong) {
-		c.add(key+"."+wrong.Key, "%v", wrong.Err)
+		c.addProblem(key+"."+wrong.Key, "%v", wrong.Err)
 		return "", false
 	}
 	return s.ID, true
 }
 
-// onQueue checks a queue trigger. Queue names must be unique within a function.
-func (c *checker) onQueue(key string, t *perigee.Trigger) (id string, ok bool) {
+// checkQueueTrigger checks a queue trigger. Queue names must be unique within a function.
+func (c *manifestChecker) checkQueueTrigger(key string, t *perigee.Trigger) (id string, ok bool) {
 	if err := perigee.CheckLabel(t.Queue); err != nil {
-		c.add(key+".queue", "%v", err)
+		c.addProblem(key+".queue", "%v", err)
 	}
 	for _, digest := range strings.Fields(t.Key) {
 		if b, err := hex.DecodeString(strings.TrimPrefix(digest, "sha256:")); err != nil || len(b) != sha256.Size || digest == hex.EncodeToString(b) {
-			c.add(key+".key", "%s is not a valid key digest: generate a key and its digest with `perigee queue key`", quote(digest))
+			c.addProblem(key+".key", "%s is not a valid key digest: generate a key and its digest with `perigee queue key`", quote(digest))
 		}
 	}
-	c.onMessages(key, t)
+	c.checkDeliveryOptions(key, t)
 	return "queue " + t.Queue, true
 }
 
-// onMessages checks the keys of a trigger that gets messages.
-func (c *checker) onMessages(key string, t *perigee.Trigger) {
+// checkDeliveryOptions checks the retry and batch settings of a trigger that delivers messages.
+func (c *manifestChecker) checkDeliveryOptions(key string, t *perigee.Trigger) {
 	if t.Zone != "" || t.CatchUp != 0 {
-		c.add(key, "zone and catch_up apply only to cron triggers: remove them")
+		c.addProblem(key, "zone and catch_up apply only to cron triggers: remove them")
 	}
-	if t.Retry < perigee.NoRetry || t.Retry > maxRetry {
-		c.add(key+".retry", "%d is out of range: use 0 to %d, or leave it out for %d", t.Retry, maxRetry, perigee.DefaultRetry)
+	if t.Retry < perigee.NoRetry || t.Retry > maxTriggerRetries {
+		c.addProblem(key+".retry", "%d is out of range: use 0 to %d, or leave it out for %d", t.Retry, maxTriggerRetries, perigee.DefaultRetry)
 	}
-	if t.Batch < 0 || t.Batch > maxBatch {
-		c.add(key+".batch", "%d is out of range: use 1 to %d, or leave it out to disable batching", t.Batch, maxBatch)
+	if t.Batch < 0 || t.Batch > maxTriggerBatchSize {
+		c.addProblem(key+".batch", "%d is out of range: use 1 to %d, or leave it out to disable batching", t.Batch, maxTriggerBatchSize)
 	}
 }
 
@@ -477,8 +477,8 @@ func checkPath(s string) error {
 	switch {
 	case s == "":
 		return fmt.Errorf("the path is missing: name a file below the directory of %s", ManifestName)
-	case len(s) > maxPath:
-		return fmt.Errorf("the path has %d bytes: use at most %d", len(s), maxPath)
+	case len(s) > maxPathBytes:
+		return fmt.Errorf("the path has %d bytes: use at most %d", len(s), maxPathBytes)
 	case strings.ContainsFunc(s, isInvalidPathRune):
 		return fmt.Errorf("path %s contains a backslash or an unprintable character: use '/' and printable ones", quote(s))
 	case !fs.ValidPath(clean) || clean == ".":
@@ -494,8 +494,8 @@ func cleanPath(s string) string { return strings.TrimSuffix(strings.TrimPrefix(s
 // rejected to avoid confusion.
 func checkRoutePath(s string) error {
 	switch {
-	case len(s) > maxPath:
-		return fmt.Errorf("the path has %d bytes: use at most %d", len(s), maxPath)
+	case len(s) > maxPathBytes:
+		return fmt.Errorf("the path has %d bytes: use at most %d", len(s), maxPathBytes)
 	case !strings.HasPrefix(s, "/"):
 		return fmt.Errorf("path %s does not start with '/': write %s", quote(s), quote("/"+s))
 	case strings.Contains(s, "//"):

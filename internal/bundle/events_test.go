@@ -15,8 +15,8 @@ func TestTriggersOfLevel4(t *testing.T) {
 		{{Webhook: "github", Secret: "S", Path: "/a.b"}, {Webhook: "github", Secret: "S", Path: "/a/b"}},
 	} {
 		m := &perigee.Manifest{On: on, State: map[string]perigee.Bucket{"b": {}}}
-		var c checker
-		if c.on(m); c.problems.Err() != nil {
+		var c manifestChecker
+		if c.checkTriggers(m); c.problems.Err() != nil {
 			t.Errorf("%v: %v", on, c.problems.Err())
 		}
 		if UnknownKey(m, 3) == "" {

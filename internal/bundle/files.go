@@ -8,15 +8,15 @@ import (
 	"golang.org/x/text/unicode/norm"
 )
 
-// files is a bundle's read-only file system. Its files support ReadAt and Seek for http.FileServerFS, and have no
+// archiveFS is a bundle's read-only file system. Its files support ReadAt and Seek for http.FileServerFS, and have no
 // modification time.
-type files struct {
-	nodes   map[string]*node
+type archiveFS struct {
+	nodes   map[string]*treeNode
 	content io.ReaderAt // the whole archive
 }
 
 // Open implements fs.FS.
-func (f *files) Open(name string) (fs.File, error) {
+func (f *archiveFS) Open(name string) (fs.File, error) {
 	if !fs.ValidPath(name) {
 		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrInvalid}
 	}
@@ -28,35 +28,35 @@ func (f *files) Open(name string) (fs.File, error) {
 		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
 	}
 	if n.dir {
-		return &dir{node: n}, nil
+		return &archiveDir{node: n}, nil
 	}
-	return &file{node: n, SectionReader: io.NewSectionReader(f.content, n.offset, n.size)}, nil
+	return &archiveFile{node: n, SectionReader: io.NewSectionReader(f.content, n.offset, n.size)}, nil
 }
 
-// file is an open file, backed by a section of the archive.
-type file struct {
-	node *node
+// archiveFile is an open file, backed by a section of the archive.
+type archiveFile struct {
+	node *treeNode
 	*io.SectionReader
 }
 
-func (f *file) Stat() (fs.FileInfo, error) { return info{f.node}, nil }
-func (f *file) Close() error               { return nil }
+func (f *archiveFile) Stat() (fs.FileInfo, error) { return nodeInfo{f.node}, nil }
+func (f *archiveFile) Close() error               { return nil }
 
-// dir is an open directory.
-type dir struct {
-	node *node
+// archiveDir is an open directory.
+type archiveDir struct {
+	node *treeNode
 	next int
 }
 
-func (d *dir) Stat() (fs.FileInfo, error) { return info{d.node}, nil }
-func (d *dir) Close() error               { return nil }
+func (d *archiveDir) Stat() (fs.FileInfo, error) { return nodeInfo{d.node}, nil }
+func (d *archiveDir) Close() error               { return nil }
 
-func (d *dir) Read([]byte) (int, error) {
+func (d *archiveDir) Read([]byte) (int, error) {
 	return 0, &fs.PathError{Op: "read", Path: d.node.name, Err: fs.ErrInvalid}
 }
 
 // ReadDir implements fs.ReadDirFile.
-func (d *dir) ReadDir(n int) ([]fs.DirEntry, error) {
+func (d *archiveDir) ReadDir(n int) ([]fs.DirEntry, error) {
 	rest := d.node.children[d.next:]
 	if n > 0 {
 		if len(rest) == 0 {
@@ -67,28 +67,28 @@ func (d *dir) ReadDir(n int) ([]fs.DirEntry, error) {
 	d.next += len(rest)
 	entries := make([]fs.DirEntry, len(rest))
 	for i, child := range rest {
-		entries[i] = fs.FileInfoToDirEntry(info{child})
+		entries[i] = fs.FileInfoToDirEntry(nodeInfo{child})
 	}
 	return entries, nil
 }
 
-// info implements fs.FileInfo for a tree node.
-type info struct{ node *node }
+// nodeInfo implements fs.FileInfo for a tree node.
+type nodeInfo struct{ node *treeNode }
 
-func (i info) Name() string     { return i.node.name }
-func (i info) Size() int64      { return i.node.size }
-func (info) ModTime() time.Time { return time.Time{} }
-func (i info) IsDir() bool      { return i.node.dir }
+func (i nodeInfo) Name() string     { return i.node.name }
+func (i nodeInfo) Size() int64      { return i.node.size }
+func (nodeInfo) ModTime() time.Time { return time.Time{} }
+func (i nodeInfo) IsDir() bool      { return i.node.dir }
 
 // Sys returns the perigee.Digest of a file's contents; nil for a directory.
-func (i info) Sys() any {
+func (i nodeInfo) Sys() any {
 	if i.node.dir {
 		return nil
 	}
 	return i.node.digest
 }
 
-func (i info) Mode() fs.FileMode {
+func (i nodeInfo) Mode() fs.FileMode {
 	if i.node.dir {
 		return fs.ModeDir | 0o555
 	}

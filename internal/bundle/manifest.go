@@ -95,7 +95,7 @@ func ParsePlacement(file string, b []byte, regions *perigee.Regions) (name strin
 
 // CheckPlacement validates a placement policy for a cluster with the given regions.
 func CheckPlacement(p *perigee.Policy, regions *perigee.Regions) error {
-	c := checker{regions: regions}
-	c.policy(p)
+	c := manifestChecker{regions: regions}
+	c.checkPlacement(p)
 	return c.problems.Err()
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/perigee-edge/perigee/schedule"
 )
 
-// newKeys lists the manifest keys added since the first release, in level order. A node at a lower level would ignore
-// them and behave differently from its peers.
-var newKeys = []struct {
+// manifestKeyLevels lists the manifest keys added since the first release, in level order. A node at a lower level
+// would ignore them and behave differently from its peers.
+var manifestKeyLevels = []struct {
 	level uint32 // rises with each release that adds keys
 	key   string
 	used  func(*perigee.Manifest) bool
@@ -37,11 +37,11 @@ var newKeys = []struct {
 	{3, "state.*.store", func(m *perigee.Manifest) bool {
 		return slices.ContainsFunc(slices.Collect(maps.Values(m.State)), func(b perigee.Bucket) bool { return b.Store != "" })
 	}},
-	{4, hostCallEngine, func(m *perigee.Manifest) bool {
+	{4, engineManifestKey, func(m *perigee.Manifest) bool {
 		if strings.HasSuffix(m.Source, ".py") {
-			return m.Engine.String() == hostCallPythonEngine
+			return m.Engine.String() == embeddedPythonEngineDigest
 		}
-		return !m.Engine.IsZero() && m.Engine.String() != firstJavaScriptEngine
+		return !m.Engine.IsZero() && m.Engine.String() != firstJavaScriptEngineDigest
 	}},
 	{4, "on[].cron with a shorthand such as @daily or */24", func(m *perigee.Manifest) bool {
 		return slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return schedule.Expand(t.Cron) != t.Cron })
@@ -55,17 +55,17 @@ var newKeys = []struct {
 // Every JavaScript engine after the first imports the host call, which nodes below level 4 do not provide. So does
 // the embedded Python engine. Earlier Python engines were built by their users and have no common digest.
 const (
-	hostCallEngine        = "engine"
-	firstJavaScriptEngine = "b3:c4ab8bb2fed11bd76fbf47e33f61cab89b8f2f87421cf841a7c761c97946054e"
-	hostCallPythonEngine  = "b3:7976241ed7b495a06eb71d2ddffe2d3507dcf25d1d3c9d1ef6c0a116f509b406"
+	engineManifestKey           = "engine"
+	firstJavaScriptEngineDigest = "b3:c4ab8bb2fed11bd76fbf47e33f61cab89b8f2f87421cf841a7c761c97946054e"
+	embeddedPythonEngineDigest  = "b3:7976241ed7b495a06eb71d2ddffe2d3507dcf25d1d3c9d1ef6c0a116f509b406"
 )
 
 // ManifestLevel returns this release's manifest level, which nodes advertise in their gossiped status.
-func ManifestLevel() uint32 { return newKeys[len(newKeys)-1].level }
+func ManifestLevel() uint32 { return manifestKeyLevels[len(manifestKeyLevels)-1].level }
 
 // UnknownKey returns a key in m that a node at the given level does not support, or "" if there is none.
 func UnknownKey(m *perigee.Manifest, level uint32) string {
-	for _, k := range newKeys {
+	for _, k := range manifestKeyLevels {
 		if k.level > level && k.used(m) {
 			return k.key
 		}
@@ -75,7 +75,7 @@ func UnknownKey(m *perigee.Manifest, level uint32) string {
 
 // ErrUnknownKey returns the error for a manifest key that the listed nodes do not support.
 func ErrUnknownKey(key string, nodes ...string) error {
-	if key == hostCallEngine {
+	if key == engineManifestKey {
 		return fmt.Errorf("this release's JavaScript or Python engine cannot run on the earlier release on %s: upgrade there first, or deploy with the earlier release's perigee command", strings.Join(nodes, ", "))
 	}
 	return fmt.Errorf("the key %s of its manifest is not known to the earlier release that runs on %s: upgrade there first, or leave the key out", key, strings.Join(nodes, ", "))

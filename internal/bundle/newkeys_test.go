@@ -19,11 +19,11 @@ func TestUnknownKey(t *testing.T) {
 
 // TestEngineLevel checks that only engines with the host call wait for all nodes to be upgraded.
 func TestEngineLevel(t *testing.T) {
-	first, err := perigee.ParseDigest(firstJavaScriptEngine)
+	first, err := perigee.ParseDigest(firstJavaScriptEngineDigest)
 	if err != nil {
 		t.Fatal(err)
 	}
-	python, err := perigee.ParseDigest(hostCallPythonEngine)
+	python, err := perigee.ParseDigest(embeddedPythonEngineDigest)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,9 +33,9 @@ func TestEngineLevel(t *testing.T) {
 		want   string
 	}{
 		{"app.ts", first, ""},
-		{"app.py", python, hostCallEngine},
+		{"app.py", python, engineManifestKey},
 		{"app.py", perigee.Digest{1}, ""},
-		{"app.ts", perigee.Digest{1}, hostCallEngine},
+		{"app.ts", perigee.Digest{1}, engineManifestKey},
 	} {
 		if got := UnknownKey(&perigee.Manifest{Source: tt.source, Engine: tt.engine}, 3); got != tt.want {
 			t.Errorf("%s on %s: got %q, want %q", tt.source, tt.engine.Short(), got, tt.want)

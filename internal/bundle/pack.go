@@ -43,8 +43,8 @@ func Pack(dir string, m *perigee.Manifest) (*Archive, error) { return PackSource
 // PackSource is like Pack for a function deployed as source code. program maps paths to the files that the engine
 // reads. ignore adds rules to those in .assetsignore.
 func PackSource(dir string, m *perigee.Manifest, program map[string][]byte, ignore ...string) (*Archive, error) {
-	p := packer{program: program, ignore: strings.Join(ignore, "\n")}
-	return p.archive(dir, m)
+	p := packer{program: program, extraIgnoreRules: strings.Join(ignore, "\n")}
+	return p.buildArchive(dir, m)
 }
 
 // PackModule is like Pack for a module that is in memory. ignore adds rules to those in .assetsignore.
@@ -52,11 +52,11 @@ func PackModule(dir string, m *perigee.Manifest, wasm []byte, ignore string) (*A
 	if len(wasm) > int(MaxWasm) {
 		return nil, fmt.Errorf("pack %s: the module has %d bytes, and the limit is %s: remove dependencies or embedded files", m.Name, len(wasm), MaxWasm)
 	}
-	p := packer{built: wasm, ignore: ignore}
-	return p.archive(dir, m)
+	p := packer{wasmModule: wasm, extraIgnoreRules: ignore}
+	return p.buildArchive(dir, m)
 }
 
-func (p *packer) archive(dir string, m *perigee.Manifest) (*Archive, error) {
+func (p *packer) buildArchive(dir string, m *perigee.Manifest) (*Archive, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return nil, fmt.Errorf("pack %s: %w", m.Name, err)
@@ -68,51 +68,51 @@ func (p *packer) archive(dir string, m *perigee.Manifest) (*Archive, error) {
 	}
 	content := p.out.Bytes()
 	var notes []string
-	for _, l := range p.left {
+	for _, l := range p.exclusions {
 		notes = append(notes, l.String())
 	}
 	return &Archive{
 		Notes:   notes,
 		Digest:  digest.Sum(content),
 		Size:    int64(len(content)),
-		Wasm:    content[blockSize : blockSize+p.wasm : blockSize+p.wasm],
+		Wasm:    content[blockSize : blockSize+p.wasmSize : blockSize+p.wasmSize],
 		content: content,
 	}, nil
 }
 
 type packer struct {
-	root    *os.Root
-	program map[string][]byte // source files, used instead of a Wasm module
-	built   []byte            // the module, used instead of its file
-	ignore  string
-	out     bytes.Buffer
-	wasm    int64 // size of the module
-	left    []exclusion
+	root             *os.Root
+	program          map[string][]byte // source files, used instead of a Wasm module
+	wasmModule       []byte            // the module, used instead of its file
+	extraIgnoreRules string
+	out              bytes.Buffer
+	wasmSize         int64 // size of the module
+	exclusions       []exclusion
 }
 
-// source is a file to be packed.
-type source struct {
-	path string // relative to the root; "" for packer.built or an entry of packer.program
-	name string // in the archive
+// sourceFile is a file to be packed.
+type sourceFile struct {
+	path string // relative to the root; "" for packer.wasmModule or an entry of packer.program
+	name string // entry name in the archive
 	size int64
 }
 
 func (p *packer) pack(m *perigee.Manifest) error {
-	var sources []source
+	var sources []sourceFile
 	var err error
 	for _, name := range slices.Sorted(maps.Keys(p.program)) {
-		sources = append(sources, source{name: sourcePrefix + name, size: int64(len(p.program[name]))})
+		sources = append(sources, sourceFile{name: sourcePrefix + name, size: int64(len(p.program[name]))})
 	}
 	if err := checkProgram(m, sources); err != nil {
 		return err
 	}
 	if len(sources) == 0 {
-		if sources, err = p.module(m); err != nil {
+		if sources, err = p.findModule(m); err != nil {
 			return err
 		}
 	}
 	if m.Files != "" {
-		list, err := p.files(cleanPath(m.Files), !m.Assets.IsZero())
+		list, err := p.listStaticFiles(cleanPath(m.Files), !m.Assets.IsZero())
 		if err != nil {
 			return fmt.Errorf("files: %w", err)
 		}
@@ -123,26 +123,25 @@ func (p *packer) pack(m *perigee.Manifest) error {
 	}
 	total := int64(2 * blockSize)
 	for _, s := range sources {
-		total += maxHead + padded(s.size)
+		total += maxEntryHeaderBytes + roundUpToBlock(s.size)
 	}
 	p.out.Grow(int(total) + bytes.MinRead) // io.Copy needs spare capacity to detect EOF
 	for _, s := range sources {
-		if err := p.write(s); err != nil {
+		if err := p.writeEntry(s); err != nil {
 			return err
 		}
 	}
-	p.zeros(2 * blockSize)
-	if size := int64(p.out.Len()); size > maxArchive {
-		return fmt.Errorf("the program and the static files have %d MiB together, and the limit is %d MiB: remove files, or list the static files in .perigeeignore so that they are sent only once", size>>20, maxArchive>>20)
+	p.writeZeros(2 * blockSize)
+	if size := int64(p.out.Len()); size > maxArchiveBytes {
+		return fmt.Errorf("the program and the static files have %d MiB together, and the limit is %d MiB: remove files, or list the static files in .perigeeignore so that they are sent only once", size>>20, maxArchiveBytes>>20)
 	}
 	return nil
 }
 
-// module finds the Wasm file.
-func (p *packer) module(m *perigee.Manifest) ([]source, error) {
-	if p.built != nil {
-		p.wasm = int64(len(p.built))
-		return []source{{name: wasmEntry, size: p.wasm}}, nil
+func (p *packer) findModule(m *perigee.Manifest) ([]sourceFile, error) {
+	if p.wasmModule != nil {
+		p.wasmSize = int64(len(p.wasmModule))
+		return []sourceFile{{name: wasmEntryName, size: p.wasmSize}}, nil
 	}
 	at := cleanPath(m.Wasm)
 	info, err := p.root.Lstat(at)
@@ -154,30 +153,30 @@ func (p *packer) module(m *perigee.Manifest) ([]source, error) {
 	case err != nil:
 		return nil, fmt.Errorf("wasm: %w", err)
 	case !info.Mode().IsRegular():
-		return nil, fmt.Errorf("wasm: %s is %s: name a regular file", at, kindOf(info.Mode()))
+		return nil, fmt.Errorf("wasm: %s is %s: name a regular file", at, describeFileType(info.Mode()))
 	case info.Size() == 0:
 		return nil, fmt.Errorf("wasm: %s is empty: build it again", at)
 	case info.Size() > int64(MaxWasm):
 		return nil, fmt.Errorf("wasm: %s has %d bytes: the limit is %s; build without debug information (for Go: -ldflags='-s -w')", at, info.Size(), MaxWasm)
 	}
-	p.wasm = info.Size()
-	return []source{{at, wasmEntry, info.Size()}}, nil
+	p.wasmSize = info.Size()
+	return []sourceFile{{at, wasmEntryName, info.Size()}}, nil
 }
 
-// files lists the static files under dir in archive order.
-func (p *packer) files(dir string, assets bool) ([]source, error) {
+// listStaticFiles lists the static files under dir in archive order.
+func (p *packer) listStaticFiles(dir string, assets bool) ([]sourceFile, error) {
 	info, err := p.root.Lstat(dir)
 	if err != nil {
 		return nil, err
 	}
 	if !info.IsDir() {
-		return nil, fmt.Errorf("%s is %s: name a directory", dir, kindOf(info.Mode()))
+		return nil, fmt.Errorf("%s is %s: name a directory", dir, describeFileType(info.Mode()))
 	}
 	sub, err := fs.Sub(p.root.FS(), dir)
 	if err != nil {
 		return nil, err
 	}
-	extraRules := "\n" + p.ignore
+	extraRules := "\n" + p.extraIgnoreRules
 	if assets {
 		extraRules += assetsIgnoreRules
 	}
@@ -185,7 +184,7 @@ func (p *packer) files(dir string, assets bool) ([]source, error) {
 	if err != nil {
 		return nil, err
 	}
-	var list []source
+	var list []sourceFile
 	err = fs.WalkDir(p.root.FS(), dir, func(at string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
@@ -204,20 +203,20 @@ func (p *packer) files(dir string, assets bool) ([]source, error) {
 			return nil
 		}
 		if !d.Type().IsRegular() {
-			return fmt.Errorf("%s is %s: a bundle holds only regular files, so copy or remove it", at, kindOf(d.Type()))
+			return fmt.Errorf("%s is %s: a bundle holds only regular files, so copy or remove it", at, describeFileType(d.Type()))
 		}
 		info, err := d.Info()
 		if err != nil {
 			return err
 		}
-		list = append(list, source{at, filesPrefix + norm.NFC.String(strings.TrimPrefix(at, dir+"/")), info.Size()})
+		list = append(list, sourceFile{at, filesPrefix + norm.NFC.String(strings.TrimPrefix(at, dir+"/")), info.Size()})
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	slices.SortFunc(list, func(a, b source) int { return strings.Compare(a.name, b.name) })
-	t := newTree(Limits{})
+	slices.SortFunc(list, func(a, b sourceFile) int { return strings.Compare(a.name, b.name) })
+	t := newFileTree(Limits{})
 	for i, s := range list {
 		if i > 0 && s.name == list[i-1].name {
 			return nil, fmt.Errorf("%s and %s are the same name after Unicode normalization: remove one", quote(list[i-1].path), quote(s.path))
@@ -230,30 +229,29 @@ func (p *packer) files(dir string, assets bool) ([]source, error) {
 }
 
 // checkPagesExist checks that the fallback and not_found pages are among the static files.
-func checkPagesExist(m *perigee.Manifest, list []source) error {
+func checkPagesExist(m *perigee.Manifest, list []sourceFile) error {
 	for _, page := range []struct{ key, name string }{{"fallback", m.Fallback}, {"not_found", m.NotFound}} {
 		name := filesPrefix + norm.NFC.String(cleanPath(page.name))
-		if page.name != "" && !slices.ContainsFunc(list, func(s source) bool { return s.name == name }) {
+		if page.name != "" && !slices.ContainsFunc(list, func(s sourceFile) bool { return s.name == name }) {
 			return fmt.Errorf("%s: there is no %s in %s: make it, or correct the path", page.key, cleanPath(page.name), cleanPath(m.Files))
 		}
 	}
 	return nil
 }
 
-// write appends one entry.
-func (p *packer) write(s source) error {
-	h, err := head(s.name, s.size)
+func (p *packer) writeEntry(s sourceFile) error {
+	h, err := encodeEntryHeaders(s.name, s.size)
 	if err != nil {
 		return err
 	}
 	p.out.Write(h)
 	if s.path == "" {
-		content := p.built
-		if s.name != wasmEntry {
+		content := p.wasmModule
+		if s.name != wasmEntryName {
 			content = p.program[strings.TrimPrefix(s.name, sourcePrefix)]
 		}
 		p.out.Write(content)
-		p.zeros(int(padded(s.size) - s.size))
+		p.writeZeros(int(roundUpToBlock(s.size) - s.size))
 		return nil
 	}
 	f, err := p.root.Open(s.path)
@@ -269,14 +267,14 @@ func (p *packer) write(s source) error {
 	if n != s.size {
 		return fmt.Errorf("%s changed while it was packed: try again", s.path)
 	}
-	p.zeros(int(padded(n) - n))
+	p.writeZeros(int(roundUpToBlock(n) - n))
 	return nil
 }
 
-func (p *packer) zeros(n int) { p.out.Write(make([]byte, n)) }
+func (p *packer) writeZeros(n int) { p.out.Write(make([]byte, n)) }
 
-// kindOf describes a file type for error messages.
-func kindOf(m fs.FileMode) string {
+// describeFileType describes a file type for error messages.
+func describeFileType(m fs.FileMode) string {
 	switch {
 	case m&fs.ModeSymlink != 0:
 		return "a symbolic link"

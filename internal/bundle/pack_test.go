@@ -153,7 +153,7 @@ func TestPackIsUstar(t *testing.T) {
 		}
 		names = append(names, h.Name)
 	}
-	if len(names) != len(site)-1 || names[0] != wasmEntry || !slices.IsSorted(names[1:]) {
+	if len(names) != len(site)-1 || names[0] != wasmEntryName || !slices.IsSorted(names[1:]) {
 		t.Errorf("entries: %q", names)
 	}
 }
@@ -167,14 +167,14 @@ func TestHeader(t *testing.T) {
 			if err := tar.NewWriter(&b).WriteHeader(&tar.Header{Name: name, Size: size, Mode: 0o644, Format: tar.FormatUSTAR}); err != nil {
 				t.Fatal(err)
 			}
-			got, err := header(regular, name, size)
+			got, err := ustarHeader(tarTypeRegular, name, size)
 			if err != nil || !bytes.Equal(got[:], b.Bytes()) {
 				t.Errorf("header of %s, %d bytes: %v\ngot  %q\nwant %q", name, size, err, got, b.Bytes())
 			}
 		}
 	}
 	for _, name := range []string{"", strings.Repeat("a", 101), strings.Repeat("a", 101) + "/", "d/" + strings.Repeat("f", 101), "/" + strings.Repeat("f", 100), strings.Repeat("d", 156) + "/f"} {
-		if _, err := header(regular, name, 0); err == nil {
+		if _, err := ustarHeader(tarTypeRegular, name, 0); err == nil {
 			t.Errorf("header of %q: no error", name)
 		}
 	}
@@ -242,7 +242,7 @@ func TestPackRefuses(t *testing.T) {
 		{"no fallback", func(_ *testing.T, _ string, m *perigee.Manifest) { m.Fallback = "app.html" }, "fallback: there is no app.html in public"},
 		{"no page for what is not found", func(_ *testing.T, _ string, m *perigee.Manifest) { m.NotFound = "a" }, "not_found: there is no a in public"},
 		{"too deep", func(t *testing.T, dir string, _ *perigee.Manifest) {
-			write(t, dir, contents{"public/" + strings.Repeat("d/", maxDepth+1) + "f": ""})
+			write(t, dir, contents{"public/" + strings.Repeat("d/", maxDirectoryDepth+1) + "f": ""})
 		}, "more than 32 directories"},
 		{"files too large", func(t *testing.T, dir string, _ *perigee.Manifest) {
 			must(t, os.Truncate(filepath.Join(dir, "public/index.html"), int64(MaxFiles)))
@@ -355,8 +355,8 @@ func TestPackWithoutFiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if a.Size != minArchive {
-		t.Errorf("the smallest archive has %d bytes, want %d", a.Size, minArchive)
+	if a.Size != minArchiveBytes {
+		t.Errorf("the smallest archive has %d bytes, want %d", a.Size, minArchiveBytes)
 	}
 	b, err := Read(a.Open(), Limits{})
 	if err != nil {
@@ -369,7 +369,7 @@ func TestPackWithoutFiles(t *testing.T) {
 
 // TestEntriesLimit counts files and the directories they make.
 func TestEntriesLimit(t *testing.T) {
-	tree := newTree(Limits{})
+	tree := newFileTree(Limits{})
 	for i := range MaxEntries / 2 {
 		if err := tree.add(fmt.Sprintf("%05d/f", i), 0, 0); err != nil {
 			t.Fatal(err)

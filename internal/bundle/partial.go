@@ -18,19 +18,19 @@ import (
 // served to others before the download completes. The file stores them in arrival order with their proofs. It has no
 // separate index, which could refer to data lost in a power failure. A Partial is safe for concurrent use.
 type Partial struct {
-	store *Store
-	want  perigee.Digest
-	size  int64
-	name  string
-	read  vfs.File
+	store      *Store
+	blobDigest perigee.Digest
+	size       int64
+	name       string
+	readFile   vfs.File
 
-	mu      sync.Mutex     // guards the fields below
-	write   vfs.File       // nil once closed
-	end     int64          // offset after the last valid entry
-	at      map[int]extent // location of each slice in the file
-	order   []int          // slice indices in arrival order
-	changed chan struct{}  // closed when a slice arrives or the download stops
-	err     error          // why the download stopped; io.EOF if it completed
+	mu            sync.Mutex     // guards the fields below
+	writeFile     vfs.File       // nil once closed
+	endOffset     int64          // offset after the last valid entry
+	extentBySlice map[int]extent // location of each slice in the file
+	arrivalOrder  []int          // slice indices in arrival order
+	changed       chan struct{}  // closed when a slice arrives or the download stops
+	err           error          // why the download stopped; io.EOF if it completed
 }
 
 // extent is a byte range in the partial file.
@@ -39,31 +39,31 @@ type extent struct {
 	length int
 }
 
-// entryHead is the size of the header before each slice: its index and length, little-endian.
-const entryHead = 8
+// entryHeaderSize is the size of the header before each slice: its index and length, little-endian.
+const entryHeaderSize = 8
 
-var errClosed = errors.New("download was stopped")
+var errDownloadStopped = errors.New("download was stopped")
 
 // Partial starts or resumes a blob's download, reusing valid slices from an earlier attempt. Only one Partial per
 // digest can be open. The caller must Close or Commit it.
 func (s *Store) Partial(d perigee.Digest, size int64) (*Partial, error) {
-	p, err := s.partial(d, size)
+	p, err := s.openPartial(d, size)
 	if err != nil {
 		return nil, fmt.Errorf("store slices of bundle %s: %w", d, err)
 	}
 	return p, nil
 }
 
-func (s *Store) partial(d perigee.Digest, size int64) (*Partial, error) {
-	if size < minArchive || size > maxArchive {
-		return nil, fmt.Errorf("invalid bundle size of %d bytes: expected %d to %d", size, minArchive, maxArchive)
+func (s *Store) openPartial(d perigee.Digest, size int64) (*Partial, error) {
+	if size < minArchiveBytes || size > maxArchiveBytes {
+		return nil, fmt.Errorf("invalid bundle size of %d bytes: expected %d to %d", size, minArchiveBytes, maxArchiveBytes)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.downloads[d] != nil {
 		return nil, errors.New("download already in progress")
 	}
-	p := &Partial{store: s, want: d, size: size, name: s.path(partialDir, name(d)), at: map[int]extent{}, changed: make(chan struct{})}
+	p := &Partial{store: s, blobDigest: d, size: size, name: s.path(partialDir, blobFileName(d)), extentBySlice: map[int]extent{}, changed: make(chan struct{})}
 	if err := p.open(); err != nil {
 		return nil, err
 	}
@@ -73,43 +73,43 @@ func (s *Store) partial(d perigee.Digest, size int64) (*Partial, error) {
 
 // open opens or creates the partial file.
 func (p *Partial) open() (err error) {
-	p.write, err = p.store.fs.Append(p.name)
+	p.writeFile, err = p.store.fs.Append(p.name)
 	if vfs.NotExist(err) {
-		p.write, err = p.store.fs.Create(p.name)
+		p.writeFile, err = p.store.fs.Create(p.name)
 	}
 	if err != nil {
 		return err
 	}
-	if p.read, err = p.store.fs.Open(p.name); err == nil {
-		p.resume()
-		err = p.write.Truncate(p.end)
+	if p.readFile, err = p.store.fs.Open(p.name); err == nil {
+		p.indexExistingSlices()
+		err = p.writeFile.Truncate(p.endOffset)
 	}
 	if err != nil {
-		p.write.Close()
-		if p.read != nil {
-			p.read.Close()
+		p.writeFile.Close()
+		if p.readFile != nil {
+			p.readFile.Close()
 		}
 	}
 	return err
 }
 
-// resume indexes the slices in the file, stopping at the first truncated or invalid one. The file is never synced, so
-// every proof is verified again.
-func (p *Partial) resume() {
-	for len(p.order) < p.Count() {
-		var head [entryHead]byte
-		if _, err := p.read.ReadAt(head[:], p.end); err != nil {
+// indexExistingSlices indexes the slices in the file, stopping at the first truncated or invalid one. The file is never
+// synced, so every proof is verified again.
+func (p *Partial) indexExistingSlices() {
+	for len(p.arrivalOrder) < p.Count() {
+		var head [entryHeaderSize]byte
+		if _, err := p.readFile.ReadAt(head[:], p.endOffset); err != nil {
 			return
 		}
 		i, length := int(binary.LittleEndian.Uint32(head[:])), int(binary.LittleEndian.Uint32(head[4:]))
 		if length > digest.MaxSealed {
 			return
 		}
-		w := extent{p.end + entryHead, length}
-		if _, known := p.at[i]; known {
+		w := extent{p.endOffset + entryHeaderSize, length}
+		if _, known := p.extentBySlice[i]; known {
 			return
 		}
-		if _, _, err := p.slice(i, w); err != nil {
+		if _, _, err := p.readSlice(i, w); err != nil {
 			return
 		}
 		p.recordLocked(i, w)
@@ -118,8 +118,8 @@ func (p *Partial) resume() {
 
 // recordLocked adds a slice to the index. The caller must hold mu or have exclusive access to p.
 func (p *Partial) recordLocked(i int, w extent) {
-	p.at[i], p.end = w, w.offset+int64(w.length)
-	p.order = append(p.order, i)
+	p.extentBySlice[i], p.endOffset = w, w.offset+int64(w.length)
+	p.arrivalOrder = append(p.arrivalOrder, i)
 }
 
 // Count returns how many slices the blob has.
@@ -130,56 +130,56 @@ func (p *Partial) Count() int { return digest.Slices(p.size) }
 func (p *Partial) After(n int) ([]int, <-chan struct{}, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.Clone(p.order[min(n, len(p.order)):]), p.changed, p.err
+	return slices.Clone(p.arrivalOrder[min(n, len(p.arrivalOrder)):]), p.changed, p.err
 }
 
 // Add verifies and stores a sealed slice, ignoring duplicates. The error wraps digest.ErrSlice if verification fails.
 func (p *Partial) Add(i int, sealed []byte) error {
-	if _, err := digest.Unseal(sealed, p.want, p.size, i); err != nil {
-		return fmt.Errorf("bundle %s: %w", p.want, err)
+	if _, err := digest.Unseal(sealed, p.blobDigest, p.size, i); err != nil {
+		return fmt.Errorf("bundle %s: %w", p.blobDigest, err)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if _, known := p.at[i]; known || p.write == nil {
+	if _, known := p.extentBySlice[i]; known || p.writeFile == nil {
 		return p.err
 	}
-	entry := binary.LittleEndian.AppendUint32(make([]byte, 0, entryHead+len(sealed)), uint32(i))
+	entry := binary.LittleEndian.AppendUint32(make([]byte, 0, entryHeaderSize+len(sealed)), uint32(i))
 	entry = append(binary.LittleEndian.AppendUint32(entry, uint32(len(sealed))), sealed...)
-	if _, err := p.write.Write(entry); err != nil {
-		return fmt.Errorf("store a slice of bundle %s: %w", p.want, errors.Join(err, p.write.Truncate(p.end)))
+	if _, err := p.writeFile.Write(entry); err != nil {
+		return fmt.Errorf("store a slice of bundle %s: %w", p.blobDigest, errors.Join(err, p.writeFile.Truncate(p.endOffset)))
 	}
-	p.recordLocked(i, extent{p.end + entryHead, len(sealed)})
+	p.recordLocked(i, extent{p.endOffset + entryHeaderSize, len(sealed)})
 	close(p.changed)
 	p.changed = make(chan struct{})
 	return nil
 }
 
-// sealed returns a slice with its proof.
-func (p *Partial) sealed(i int) ([]byte, error) {
+// sliceWithProof returns a slice with its proof.
+func (p *Partial) sliceWithProof(i int) ([]byte, error) {
 	p.mu.Lock()
-	w, ok := p.at[i]
-	ok = ok && p.write != nil
+	w, ok := p.extentBySlice[i]
+	ok = ok && p.writeFile != nil
 	p.mu.Unlock()
 	if !ok {
 		return nil, ErrNotFound
 	}
-	_, sealed, err := p.slice(i, w)
+	_, sealed, err := p.readSlice(i, w)
 	return sealed, err
 }
 
-// slice reads a slice and verifies it.
-func (p *Partial) slice(i int, w extent) (content, sealed []byte, err error) {
+// readSlice reads a slice and verifies it.
+func (p *Partial) readSlice(i int, w extent) (content, sealed []byte, err error) {
 	sealed = make([]byte, w.length)
-	if _, err := p.read.ReadAt(sealed, w.offset); err != nil {
+	if _, err := p.readFile.ReadAt(sealed, w.offset); err != nil {
 		return nil, nil, err
 	}
-	content, err = digest.Unseal(sealed, p.want, p.size, i)
+	content, err = digest.Unseal(sealed, p.blobDigest, p.size, i)
 	return content, sealed, err
 }
 
 // Commit durably stores the assembled blob and closes p. All slices must be present.
 func (p *Partial) Commit(ctx context.Context) error {
-	err := p.store.Put(ctx, p.want, p.size, &sliceReader{p: p})
+	err := p.store.Put(ctx, p.blobDigest, p.size, &sliceReader{p: p})
 	if err == nil {
 		err = p.discard(nil)
 	}
@@ -199,12 +199,12 @@ func (j *sliceReader) Read(b []byte) (int, error) {
 			return 0, io.EOF
 		}
 		j.p.mu.Lock()
-		w, ok := j.p.at[j.next]
+		w, ok := j.p.extentBySlice[j.next]
 		j.p.mu.Unlock()
 		if !ok {
 			return 0, fmt.Errorf("slice %d of %d is missing", j.next, j.p.Count())
 		}
-		content, _, err := j.p.slice(j.next, w)
+		content, _, err := j.p.readSlice(j.next, w)
 		if err != nil {
 			return 0, errors.Join(err, j.p.discard(err)) // the file is corrupt, so the next attempt starts over
 		}
@@ -217,24 +217,24 @@ func (j *sliceReader) Read(b []byte) (int, error) {
 }
 
 // Close stops the download and keeps its slices for the next attempt. It may be called after Commit.
-func (p *Partial) Close() error { return p.finish(errClosed, false) }
+func (p *Partial) Close() error { return p.finish(errDownloadStopped, false) }
 
 // discard closes and removes the file. err is the reason, or nil if the download completed.
 func (p *Partial) discard(err error) error { return p.finish(err, true) }
 
 func (p *Partial) finish(why error, remove bool) (err error) {
 	p.store.mu.Lock()
-	if p.store.downloads[p.want] == p {
-		delete(p.store.downloads, p.want)
+	if p.store.downloads[p.blobDigest] == p {
+		delete(p.store.downloads, p.blobDigest)
 	}
 	p.store.mu.Unlock()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.write == nil {
+	if p.writeFile == nil {
 		return nil
 	}
-	err = errors.Join(p.write.Close(), p.read.Close())
-	p.write, p.err = nil, why
+	err = errors.Join(p.writeFile.Close(), p.readFile.Close())
+	p.writeFile, p.err = nil, why
 	if why == nil {
 		p.err = io.EOF
 	}
@@ -261,7 +261,7 @@ func (s *Store) Slice(d perigee.Digest, i int) ([]byte, error) {
 		if p == nil {
 			return nil, err
 		}
-		sealed, err := p.sealed(i)
+		sealed, err := p.sliceWithProof(i)
 		if err != nil {
 			return nil, fmt.Errorf("slice %d of bundle %s: %w", i, d, err)
 		}
@@ -271,19 +271,20 @@ func (s *Store) Slice(d perigee.Digest, i int) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	sealed, err := s.seal(d, f, size, i)
+	sealed, err := s.readSliceWithProof(d, f, size, i)
 	if err != nil {
 		return nil, fmt.Errorf("slice %d of bundle %s: %w", i, d, err)
 	}
 	return sealed, nil
 }
 
-// seal reads a slice of a stored blob and adds its proof. It returns ErrCorrupt if the data on disk has changed.
-func (s *Store) seal(d perigee.Digest, f vfs.File, size int64, i int) ([]byte, error) {
+// readSliceWithProof reads a slice of a stored blob and adds its proof. It returns ErrCorrupt if the data on disk has
+// changed.
+func (s *Store) readSliceWithProof(d perigee.Digest, f vfs.File, size int64, i int) ([]byte, error) {
 	if i < 0 || i >= digest.Slices(size) {
 		return nil, ErrNotFound
 	}
-	tree, err := s.treeCache.of(d, func() ([]byte, error) {
+	tree, err := s.treeCache.getOrCompute(d, func() ([]byte, error) {
 		tree, got, err := digest.Tree(io.NewSectionReader(f, 0, size), size)
 		if isMediaError(err) || err == nil && got != d {
 			err = s.quarantine(d, f)
@@ -310,13 +311,13 @@ func (s *Store) seal(d perigee.Digest, f vfs.File, size int64, i int) ([]byte, e
 	return sealed, err
 }
 
-// maxTrees is the number of cached Merkle trees. Each is typically a few KiB, and at most 160 KiB.
-const maxTrees = 32
+// maxCachedMerkleTrees is the number of cached Merkle trees. Each is typically a few KiB, and at most 160 KiB.
+const maxCachedMerkleTrees = 32
 
 // treeCache caches the Merkle trees of recently served blobs. It is safe for concurrent use.
 type treeCache struct {
-	mu   sync.Mutex // guards last; held while a tree is computed, which happens once for each blob
-	last []cachedTree
+	mu     sync.Mutex // guards recent; held while a tree is computed, which happens once for each blob
+	recent []cachedTree
 }
 
 type cachedTree struct {
@@ -324,10 +325,10 @@ type cachedTree struct {
 	tree []byte
 }
 
-func (t *treeCache) of(d perigee.Digest, compute func() ([]byte, error)) ([]byte, error) {
+func (t *treeCache) getOrCompute(d perigee.Digest, compute func() ([]byte, error)) ([]byte, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, e := range t.last {
+	for _, e := range t.recent {
 		if e.d == d {
 			return e.tree, nil
 		}
@@ -336,8 +337,8 @@ func (t *treeCache) of(d perigee.Digest, compute func() ([]byte, error)) ([]byte
 	if err != nil {
 		return nil, err
 	}
-	t.last = append(t.last, cachedTree{d, tree})
-	t.last = t.last[max(0, len(t.last)-maxTrees):]
+	t.recent = append(t.recent, cachedTree{d, tree})
+	t.recent = t.recent[max(0, len(t.recent)-maxCachedMerkleTrees):]
 	return tree, nil
 }
 

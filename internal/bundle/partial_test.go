@@ -21,7 +21,7 @@ func big(rng *rand.Rand) []byte {
 	for i := range b {
 		b[i] = byte(rng.Uint32())
 	}
-	return archive(entry{wasmEntry, "module"}, entry{"files/a", string(b)})
+	return archive(entry{wasmEntryName, "module"}, entry{"files/a", string(b)})
 }
 
 // sealAll returns all slices of a blob, with their proofs.
@@ -90,7 +90,7 @@ func TestPartial(t *testing.T) {
 		t.Error("what is closed takes slices")
 	}
 	// A crash leaves half an entry, and rot another.
-	name := filepath.Join(dir, partialDir, name(d))
+	name := filepath.Join(dir, partialDir, blobFileName(d))
 	f, err := os.OpenFile(name, os.O_APPEND|os.O_WRONLY, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -144,12 +144,12 @@ func TestPartialRot(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	file := filepath.Join(dir, partialDir, name(d))
+	file := filepath.Join(dir, partialDir, blobFileName(d))
 	corrupted, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	corrupted[2*entryHead+len(all[0])+99] ^= 1
+	corrupted[2*entryHeaderSize+len(all[0])+99] ^= 1
 	if err := os.WriteFile(file, corrupted, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -157,7 +157,7 @@ func TestPartialRot(t *testing.T) {
 		t.Errorf("serve a rotten slice: %v", err)
 	}
 	again := open(t, t.TempDir())
-	if err := os.WriteFile(again.path(partialDir, name(d)), corrupted, 0o600); err != nil {
+	if err := os.WriteFile(again.path(partialDir, blobFileName(d)), corrupted, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	q, err := again.Partial(d, size)
@@ -253,7 +253,7 @@ func TestSliceRot(t *testing.T) {
 		}
 		bad := bytes.Clone(b)
 		bad[2*digest.SliceSize+5] ^= 4
-		if err := os.WriteFile(filepath.Join(dir, name(d)), bad, 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, blobFileName(d)), bad, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := s.Slice(d, 2); !errors.Is(err, ErrCorrupt) || s.Has(d) {

@@ -14,18 +14,18 @@ import (
 // for static files, because Django alone has 6,000.
 const MaxProgramEntries = 50_000
 
-// lastSmallProgramLevel is the last manifest level whose nodes apply MaxEntries to a program.
-const lastSmallProgramLevel = 3
+// lastLevelWithLowFileLimit is the last manifest level whose nodes apply MaxEntries to a program.
+const lastLevelWithLowFileLimit = 3
 
-func newProgramTree(l Limits) *tree {
+func newProgramTree(l Limits) *fileTree {
 	l.Entries = cmp.Or(l.Entries, MaxProgramEntries)
-	return newTree(l)
+	return newFileTree(l)
 }
 
 // checkProgram applies a node's rules to the sorted files of a program, so that a violation is found before the upload.
-func checkProgram(m *perigee.Manifest, files []source) error {
+func checkProgram(m *perigee.Manifest, files []sourceFile) error {
 	var limits Limits
-	if UnknownKey(m, lastSmallProgramLevel) == "" { // an earlier release may have to read this bundle
+	if UnknownKey(m, lastLevelWithLowFileLimit) == "" { // an earlier release may have to read this bundle
 		limits.Entries = MaxEntries
 	}
 	t := newProgramTree(limits)
@@ -33,10 +33,10 @@ func checkProgram(m *perigee.Manifest, files []source) error {
 		name := strings.TrimPrefix(f.name, sourcePrefix)
 		err := t.add(name, 0, f.size)
 		switch {
-		case t.entries > t.limits.Entries:
-			return fmt.Errorf("%w; %s", err, reduceAdvice(files, "files", func(source) float64 { return 1 }))
-		case t.total > t.limits.Files:
-			return fmt.Errorf("%w; %s", err, reduceAdvice(files, "MiB", func(f source) float64 { return float64(f.size) / (1 << 20) }))
+		case t.entryCount > t.limits.Entries:
+			return fmt.Errorf("%w; %s", err, sizeReductionAdvice(files, "files", func(sourceFile) float64 { return 1 }))
+		case t.totalBytes > t.limits.Files:
+			return fmt.Errorf("%w; %s", err, sizeReductionAdvice(files, "MiB", func(f sourceFile) float64 { return float64(f.size) / (1 << 20) }))
 		case err != nil:
 			return fmt.Errorf("%s: %w", quote(name), err)
 		}
@@ -44,8 +44,8 @@ func checkProgram(m *perigee.Manifest, files []source) error {
 	return nil
 }
 
-// reduceAdvice names the directories that contribute most to an exceeded limit.
-func reduceAdvice(files []source, unit string, weight func(source) float64) string {
+// sizeReductionAdvice names the directories that contribute most to an exceeded limit.
+func sizeReductionAdvice(files []sourceFile, unit string, weight func(sourceFile) float64) string {
 	totals := map[string]float64{}
 	for _, f := range files {
 		// The first two segments are the archive's prefix and the directory that separates source from bytecode.

@@ -32,131 +32,131 @@ func Read(r io.Reader, l Limits) (*Bundle, error) {
 		return nil, fmt.Errorf("read bundle: %w", err)
 	}
 	b := content.Bytes()
-	return s.bundle(digest.Of(h), b[blockSize:blockSize+s.wasmSize:blockSize+s.wasmSize], bytes.NewReader(b)), nil
+	return s.toBundle(digest.Of(h), b[blockSize:blockSize+s.wasmSize:blockSize+s.wasmSize], bytes.NewReader(b)), nil
 }
 
-// scanner parses an archive in one sequential pass.
-type scanner struct {
-	r        io.Reader
-	wasmSize int64 // size of the module, which follows the first block; 0 for a source program
-	source   *tree // the program
-	tree     *tree // the static files
-	at       int64 // bytes read
+// archiveScanner parses an archive in one sequential pass.
+type archiveScanner struct {
+	r          io.Reader
+	wasmSize   int64     // size of the module, which follows the first block; 0 for a source program
+	sourceTree *fileTree // the program
+	staticTree *fileTree // the static files
+	offset     int64     // bytes read
 }
 
-func newScanner(r io.Reader, l Limits) *scanner {
-	return &scanner{r: r, source: newProgramTree(l), tree: newTree(l)}
+func newScanner(r io.Reader, l Limits) *archiveScanner {
+	return &archiveScanner{r: r, sourceTree: newProgramTree(l), staticTree: newFileTree(l)}
 }
 
-// bundle returns the scanned archive as a Bundle.
-func (s *scanner) bundle(d perigee.Digest, wasm []byte, content io.ReaderAt) *Bundle {
-	b := &Bundle{Digest: d, Size: s.at, Wasm: wasm, Files: &files{s.tree.nodes, content}}
+// toBundle returns the scanned archive as a Bundle.
+func (s *archiveScanner) toBundle(d perigee.Digest, wasm []byte, content io.ReaderAt) *Bundle {
+	b := &Bundle{Digest: d, Size: s.offset, Wasm: wasm, Files: &archiveFS{s.staticTree.nodes, content}}
 	if s.wasmSize == 0 {
-		b.Source = &files{s.source.nodes, content}
+		b.Source = &archiveFS{s.sourceTree.nodes, content}
 	}
 	return b
 }
 
 // scan reads everything up to the end of r.
-func (s *scanner) scan() error {
-	name, size, err := s.header()
+func (s *archiveScanner) scan() error {
+	name, size, err := s.readEntryHeader()
 	switch {
 	case err != nil:
 		return err
 	case strings.HasPrefix(name, sourcePrefix):
-		name, size, err = s.files(s.source, sourcePrefix, name, size)
-	case name != wasmEntry:
-		return fmt.Errorf("entry %s: the first must be %q, or below %q", quote(name), wasmEntry, sourcePrefix)
-	case size == 0 || size > int64(s.tree.limits.Wasm):
-		return fmt.Errorf("entry %s: invalid size of %d bytes, expected 1 to %s", quote(name), size, s.tree.limits.Wasm)
+		name, size, err = s.scanFiles(s.sourceTree, sourcePrefix, name, size)
+	case name != wasmEntryName:
+		return fmt.Errorf("entry %s: the first must be %q, or below %q", quote(name), wasmEntryName, sourcePrefix)
+	case size == 0 || size > int64(s.staticTree.limits.Wasm):
+		return fmt.Errorf("entry %s: invalid size of %d bytes, expected 1 to %s", quote(name), size, s.staticTree.limits.Wasm)
 	default:
 		s.wasmSize = size
-		if err := s.content(io.Discard, size); err != nil {
+		if err := s.copyContent(io.Discard, size); err != nil {
 			return err
 		}
-		name, size, err = s.header()
+		name, size, err = s.readEntryHeader()
 	}
 	if err == nil {
-		name, _, err = s.files(s.tree, filesPrefix, name, size)
+		name, _, err = s.scanFiles(s.staticTree, filesPrefix, name, size)
 	}
 	if err == nil {
 		return fmt.Errorf("entry %s: only names below %q may follow the module", quote(name), filesPrefix)
 	}
-	if !errors.Is(err, errEnd) {
+	if !errors.Is(err, errEndOfArchive) {
 		return err
 	}
-	s.source.finish()
-	s.tree.finish()
-	return s.end()
+	s.sourceTree.sortEntries()
+	s.staticTree.sortEntries()
+	return s.checkEndMarker()
 }
 
-// files adds consecutive entries with the given prefix to t, starting with the header already read. It returns the next
-// header's name and size.
-func (s *scanner) files(t *tree, prefix, name string, size int64) (string, int64, error) {
+// scanFiles adds consecutive entries with the given prefix to t, starting with the header already read. It returns the
+// next header's name and size.
+func (s *archiveScanner) scanFiles(t *fileTree, prefix, name string, size int64) (string, int64, error) {
 	for {
 		path, ok := strings.CutPrefix(name, prefix)
 		if !ok {
 			return name, size, nil
 		}
-		if err := t.add(path, s.at, size); err != nil {
+		if err := t.add(path, s.offset, size); err != nil {
 			return "", 0, fmt.Errorf("entry %s: %w", quote(name), err)
 		}
 		h := digest.New()
-		if err := s.content(h, size); err != nil {
+		if err := s.copyContent(h, size); err != nil {
 			return "", 0, err
 		}
 		t.nodes[path].digest = digest.Of(h)
 		var err error
-		if name, size, err = s.header(); err != nil {
+		if name, size, err = s.readEntryHeader(); err != nil {
 			return "", 0, err
 		}
 	}
 }
 
-// errEnd is returned by header for the zero block that ends an archive.
-var errEnd = errors.New("end of archive")
+// errEndOfArchive is returned by readEntryHeader for the zero block that ends an archive.
+var errEndOfArchive = errors.New("end of archive")
 
-// header reads an entry's header, including any pax header, and checks that it is canonical.
-func (s *scanner) header() (name string, size int64, err error) {
-	name, size, kind, err := s.block()
-	if err != nil || kind == regular {
+// readEntryHeader reads an entry's header, including any pax header, and checks that it is canonical.
+func (s *archiveScanner) readEntryHeader() (name string, size int64, err error) {
+	name, size, kind, err := s.readHeaderBlock()
+	if err != nil || kind == tarTypeRegular {
 		return name, size, err
 	}
-	if name != extendedName || size > maxRecord {
-		return "", 0, errPax
+	if name != paxHeaderName || size > maxPaxRecordBytes {
+		return "", 0, errInvalidPaxHeader
 	}
 	var record strings.Builder
-	if err := s.content(&record, size); err != nil {
+	if err := s.copyContent(&record, size); err != nil {
 		return "", 0, err
 	}
 	_, long, _ := strings.Cut(strings.TrimSuffix(record.String(), "\n"), " path=")
 	if _, _, short := splitName(long); short || paxRecord(long) != record.String() {
-		return "", 0, errPax
+		return "", 0, errInvalidPaxHeader
 	}
-	name, size, kind, err = s.block()
-	if errors.Is(err, errEnd) || err == nil && (kind != regular || name != longName) {
-		return "", 0, fmt.Errorf("entry %s: a file with the name %q must follow its pax header", quote(long), longName)
+	name, size, kind, err = s.readHeaderBlock()
+	if errors.Is(err, errEndOfArchive) || err == nil && (kind != tarTypeRegular || name != longNamePlaceholder) {
+		return "", 0, fmt.Errorf("entry %s: a file with the name %q must follow its pax header", quote(long), longNamePlaceholder)
 	}
 	return long, size, err
 }
 
-var errPax = errors.New("invalid pax header: only a long path record is allowed")
+var errInvalidPaxHeader = errors.New("invalid pax header: only a long path record is allowed")
 
-// block reads one header.
-func (s *scanner) block() (name string, size int64, kind byte, err error) {
+// readHeaderBlock reads one header.
+func (s *archiveScanner) readHeaderBlock() (name string, size int64, kind byte, err error) {
 	var h [blockSize]byte
-	if err := s.full(h[:]); err != nil {
+	if err := s.readFull(h[:]); err != nil {
 		return "", 0, 0, err
 	}
 	if h == [blockSize]byte{} {
-		return "", 0, 0, errEnd
+		return "", 0, 0, errEndOfArchive
 	}
-	name = text(h[0:100])
-	if prefix := text(h[345:500]); prefix != "" {
+	name = trimAtNUL(h[0:100])
+	if prefix := trimAtNUL(h[345:500]); prefix != "" {
 		name = prefix + "/" + name
 	}
-	if kind = h[156]; kind != regular && kind != extended {
-		return "", 0, 0, fmt.Errorf("entry %s: it is %s: only regular files are allowed", quote(name), entryKind(kind))
+	if kind = h[156]; kind != tarTypeRegular && kind != tarTypePax {
+		return "", 0, 0, fmt.Errorf("entry %s: it is %s: only regular files are allowed", quote(name), describeTarType(kind))
 	}
 	for _, c := range h[124:135] {
 		if c < '0' || c > '7' {
@@ -164,37 +164,37 @@ func (s *scanner) block() (name string, size int64, kind byte, err error) {
 		}
 		size = size<<3 | int64(c-'0')
 	}
-	only, err := header(kind, name, size)
+	only, err := ustarHeader(kind, name, size)
 	switch {
 	case err == nil && only == h:
 		return name, size, kind, nil
-	case kind == extended:
-		return "", 0, 0, errPax
+	case kind == tarTypePax:
+		return "", 0, 0, errInvalidPaxHeader
 	}
-	return "", 0, 0, fmt.Errorf("entry %s: the header has more than a name and a size, or is not in ustar form", quote(name))
+	return "", 0, 0, fmt.Errorf("entry %s: the tar header is not canonical: it must be in ustar format and set only a name and a size", quote(name))
 }
 
-// content copies the contents of an entry, and checks their padding.
-func (s *scanner) content(to io.Writer, size int64) error {
+// copyContent copies the contents of an entry, and checks their padding.
+func (s *archiveScanner) copyContent(to io.Writer, size int64) error {
 	n, err := io.CopyN(to, s.r, size)
-	if s.at += n; err != nil {
+	if s.offset += n; err != nil {
 		return truncatedError(err)
 	}
 	var pad [blockSize]byte
-	rest := pad[:padded(size)-size]
-	if err := s.full(rest); err != nil {
+	rest := pad[:roundUpToBlock(size)-size]
+	if err := s.readFull(rest); err != nil {
 		return err
 	}
 	if pad != [blockSize]byte{} {
-		return fmt.Errorf("padding before byte %d is not zero", s.at)
+		return fmt.Errorf("padding before byte %d is not zero", s.offset)
 	}
 	return nil
 }
 
-// end checks that the first zero block is followed by a second one and then EOF.
-func (s *scanner) end() error {
+// checkEndMarker checks that the first zero block is followed by a second one and then EOF.
+func (s *archiveScanner) checkEndMarker() error {
 	var zeros [blockSize]byte
-	if err := s.full(zeros[:]); err != nil {
+	if err := s.readFull(zeros[:]); err != nil {
 		return err
 	}
 	if zeros != [blockSize]byte{} {
@@ -203,16 +203,16 @@ func (s *scanner) end() error {
 	var one [1]byte
 	switch n, err := io.ReadFull(s.r, one[:]); {
 	case n > 0:
-		return fmt.Errorf("unexpected data after the end of the archive, at byte %d", s.at)
+		return fmt.Errorf("unexpected data after the end of the archive, at byte %d", s.offset)
 	case !errors.Is(err, io.EOF):
 		return err
 	}
 	return nil
 }
 
-func (s *scanner) full(b []byte) error {
+func (s *archiveScanner) readFull(b []byte) error {
 	n, err := io.ReadFull(s.r, b)
-	s.at += int64(n)
+	s.offset += int64(n)
 	return truncatedError(err)
 }
 
@@ -224,14 +224,14 @@ func truncatedError(err error) error {
 	return err
 }
 
-// text returns a field up to its first zero byte.
-func text(field []byte) string {
+// trimAtNUL returns a field up to its first zero byte.
+func trimAtNUL(field []byte) string {
 	before, _, _ := bytes.Cut(field, []byte{0})
 	return string(before)
 }
 
-// entryKind describes a tar entry type for error messages.
-func entryKind(c byte) string {
+// describeTarType describes a tar entry type for error messages.
+func describeTarType(c byte) string {
 	switch c {
 	case '1':
 		return "a hard link"

@@ -25,13 +25,13 @@ type entry struct {
 func archive(entries ...entry) []byte {
 	var b bytes.Buffer
 	for _, e := range entries {
-		h, err := head(e.name, int64(len(e.data)))
+		h, err := encodeEntryHeaders(e.name, int64(len(e.data)))
 		if err != nil {
 			panic(err)
 		}
 		b.Write(h)
 		b.WriteString(e.data)
-		b.Write(make([]byte, int(padded(int64(len(e.data))))-len(e.data)))
+		b.Write(make([]byte, int(roundUpToBlock(int64(len(e.data))))-len(e.data)))
 	}
 	b.Write(make([]byte, 2*blockSize))
 	return b.Bytes()
@@ -42,7 +42,7 @@ func foreign(t testing.TB, headers ...tar.Header) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
-	for _, h := range append([]tar.Header{{Name: wasmEntry, Size: 1, Mode: 0o644}}, headers...) {
+	for _, h := range append([]tar.Header{{Name: wasmEntryName, Size: 1, Mode: 0o644}}, headers...) {
 		if err := w.WriteHeader(&h); err != nil {
 			t.Fatal(err)
 		}
@@ -56,7 +56,7 @@ func foreign(t testing.TB, headers ...tar.Header) []byte {
 	return b.Bytes()
 }
 
-var module = entry{wasmEntry, "w"}
+var module = entry{wasmEntryName, "w"}
 
 func TestReadRefuses(t *testing.T) {
 	good := archive(module, entry{"files/a", "a"}, entry{"files/b", strings.Repeat("b", 600)})
@@ -84,8 +84,8 @@ func TestReadRefuses(t *testing.T) {
 		{"no module", archive(entry{"files/a", "a"}), `the first must be "perigee/handler.wasm"`},
 		{"module not first", archive(entry{"files/a", "a"}, module), "the first must be"},
 		{"module twice", archive(module, module), `only names below "files/"`},
-		{"empty module", archive(entry{wasmEntry, ""}), "0 bytes, expected 1 to"},
-		{"module too large", archive(entry{wasmEntry, strings.Repeat("w", 2001)}), "2001 bytes, expected 1 to 2000B"},
+		{"empty module", archive(entry{wasmEntryName, ""}), "0 bytes, expected 1 to"},
+		{"module too large", archive(entry{wasmEntryName, strings.Repeat("w", 2001)}), "2001 bytes, expected 1 to 2000B"},
 		{"other entry", archive(module, entry{"etc/passwd", ""}), `entry "etc/passwd": only names below`},
 		{"second entry below perigee", archive(module, entry{"perigee/x", ""}), "only names below"},
 		{"files too large", archive(module, entry{"files/a", strings.Repeat("a", 3000)}, entry{"files/b", strings.Repeat("b", 1001)}), "exceeds the limit of 4000B"},
@@ -110,27 +110,27 @@ func TestReadRefuses(t *testing.T) {
 		{"deep", archive(module, entry{"files/" + strings.Repeat("d/", 33) + "f", ""}), "more than 32 directories"},
 
 		{"symbolic link", foreign(t, tar.Header{Name: "files/a", Typeflag: tar.TypeSymlink, Linkname: "/etc/passwd"}), "symbolic link"},
-		{"hard link", foreign(t, tar.Header{Name: "files/a", Typeflag: tar.TypeLink, Linkname: wasmEntry}), "hard link"},
+		{"hard link", foreign(t, tar.Header{Name: "files/a", Typeflag: tar.TypeLink, Linkname: wasmEntryName}), "hard link"},
 		{"directory", foreign(t, tar.Header{Name: "files/", Typeflag: tar.TypeDir, Mode: 0o755}), "a directory"},
 		{"device", foreign(t, tar.Header{Name: "files/a", Typeflag: tar.TypeChar}), "a device"},
 		{"pipe", foreign(t, tar.Header{Name: "files/a", Typeflag: tar.TypeFifo}), "a pipe"},
 		{"pax global", foreign(t, tar.Header{Typeflag: tar.TypeXGlobalHeader, PAXRecords: map[string]string{"path": "x"}}), "a pax header"},
 		{"pax", foreign(t, tar.Header{Name: "files/a", Format: tar.FormatPAX, PAXRecords: map[string]string{"comment": "x"}}), "invalid pax header"},
-		{"pax for a short name", paxed("files/a", archive(module, entry{longName, ""})[2*blockSize:]), "only a long path"},
+		{"pax for a short name", paxed("files/a", archive(module, entry{longNamePlaceholder, ""})[2*blockSize:]), "only a long path"},
 		{"pax and no file", paxed("files/"+long, make([]byte, 2*blockSize)), "must follow its pax header"},
 		{"pax and a file of another name", paxed("files/"+long, archive(entry{"files/a", ""})), "must follow its pax header"},
 		{"pax and pax", paxed("files/"+long, paxed("files/"+long, nil)[2*blockSize:]), "must follow its pax header"},
-		{"pax out of files", paxed("etc/"+long, archive(entry{longName, ""})), "only names below"},
+		{"pax out of files", paxed("etc/"+long, archive(entry{longNamePlaceholder, ""})), "only names below"},
 		{"long name by GNU", foreign(t, tar.Header{Name: "files/" + strings.Repeat("n", 200), Format: tar.FormatGNU}), "a GNU extension"},
 		{"sparse by GNU", edit(second+156, "S"), "a GNU extension"},
 		{"old type of file", edit(second+156, "\x00"), `of type '\x00'`},
 		{"contiguous file", edit(second+156, "7"), "of type '7'"},
-		{"mode", foreign(t, tar.Header{Name: "files/a", Mode: 0o755, Format: tar.FormatUSTAR}), "more than a name and a size"},
-		{"owner", foreign(t, tar.Header{Name: "files/a", Mode: 0o644, Uid: 1, Format: tar.FormatUSTAR}), "more than a name and a size"},
-		{"owner's name", foreign(t, tar.Header{Name: "files/a", Mode: 0o644, Uname: "root", Format: tar.FormatUSTAR}), "more than a name and a size"},
-		{"GNU magic", foreign(t, tar.Header{Name: "files/a", Mode: 0o644, Format: tar.FormatGNU}), "not in ustar form"},
-		{"checksum", edit(second+148, "000000"), "more than a name and a size"},
-		{"bytes behind the name", edit(second+90, "hidden"), "more than a name and a size"},
+		{"mode", foreign(t, tar.Header{Name: "files/a", Mode: 0o755, Format: tar.FormatUSTAR}), "only a name and a size"},
+		{"owner", foreign(t, tar.Header{Name: "files/a", Mode: 0o644, Uid: 1, Format: tar.FormatUSTAR}), "only a name and a size"},
+		{"owner's name", foreign(t, tar.Header{Name: "files/a", Mode: 0o644, Uname: "root", Format: tar.FormatUSTAR}), "only a name and a size"},
+		{"GNU magic", foreign(t, tar.Header{Name: "files/a", Mode: 0o644, Format: tar.FormatGNU}), "must be in ustar format"},
+		{"checksum", edit(second+148, "000000"), "only a name and a size"},
+		{"bytes behind the name", edit(second+90, "hidden"), "only a name and a size"},
 		{"size in base 256", edit(second+124, "\x80"), "not 11 octal digits"},
 		{"size with spaces", edit(second+124, "          1 "), "not 11 octal digits"},
 		{"size larger than the rest", archiveClaiming(t, 1000), "truncated"},
@@ -156,7 +156,7 @@ func TestReadRefuses(t *testing.T) {
 // paxed returns an archive with a module, an extended header for a path, and what follows.
 func paxed(path string, rest []byte) []byte {
 	record := paxRecord(path)
-	h, err := header(extended, extendedName, int64(len(record)))
+	h, err := ustarHeader(tarTypePax, paxHeaderName, int64(len(record)))
 	if err != nil {
 		panic(err)
 	}
@@ -168,7 +168,7 @@ func paxed(path string, rest []byte) []byte {
 // archiveClaiming returns an archive whose last file has fewer bytes than its header says.
 func archiveClaiming(t *testing.T, size int64) []byte {
 	t.Helper()
-	h, err := header(regular, "files/a", size)
+	h, err := ustarHeader(tarTypeRegular, "files/a", size)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -204,7 +204,7 @@ func TestReadSlowly(t *testing.T) {
 
 // TestReadUsesWhatItGot reads a header that claims the largest module, and nothing behind it.
 func TestReadUsesWhatItGot(t *testing.T) {
-	h, err := header(regular, wasmEntry, int64(MaxWasm))
+	h, err := ustarHeader(tarTypeRegular, wasmEntryName, int64(MaxWasm))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -238,7 +238,7 @@ func FuzzRead(f *testing.F) {
 			return
 		}
 		// What is accepted has one form: its contents packed again are the same bytes.
-		entries := []entry{{wasmEntry, string(got.Wasm)}}
+		entries := []entry{{wasmEntryName, string(got.Wasm)}}
 		var names []string
 		err = fs.WalkDir(got.Files, ".", func(path string, d fs.DirEntry, err error) error {
 			if err != nil || d.IsDir() {

@@ -29,8 +29,8 @@ func (s *Store) Scrub(ctx context.Context, rate int64) (corrupted []perigee.Dige
 	return corrupted, nil
 }
 
-// scrubChunk is the number of bytes read between pauses.
-const scrubChunk = 256 << 10
+// scrubChunkBytes is the number of bytes read between pauses.
+const scrubChunkBytes = 256 << 10
 
 func (s *Store) scrub(ctx context.Context, d perigee.Digest, rate int64) error {
 	r, _, err := s.Open(d)
@@ -39,7 +39,7 @@ func (s *Store) scrub(ctx context.Context, d perigee.Digest, rate int64) error {
 	}
 	defer r.Close()
 	for {
-		n, err := io.CopyN(io.Discard, r, scrubChunk)
+		n, err := io.CopyN(io.Discard, r, scrubChunkBytes)
 		switch {
 		case errors.Is(err, io.EOF):
 			return nil

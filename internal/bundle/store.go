@@ -25,20 +25,20 @@ var ErrCorrupt = errors.New("corrupted on disk and removed from the bundle store
 
 // Store keeps archives in a directory, each under its digest. The layout is in the package comment.
 type Store struct {
-	dir       string
-	fs        vfs.FS
-	mu        sync.Mutex    // held while a blob is added or quarantined, so that a fresh copy is never quarantined
-	temps     atomic.Uint64 // counter for unique temporary file names
-	treeCache treeCache
+	dir             string
+	fs              vfs.FS
+	mu              sync.Mutex    // held while a blob is added or quarantined, so that a fresh copy is never quarantined
+	tempFileCounter atomic.Uint64 // counter for unique temporary file names
+	treeCache       treeCache
 
 	downloads map[perigee.Digest]*Partial // guarded by mu
 }
 
 const (
-	tmpDir     = "tmp"
-	partialDir = "partial"
-	corruptDir = "corrupt"
-	maxCorrupt = 8 // corrupt blobs kept for inspection
+	tmpDir              = "tmp"
+	partialDir          = "partial"
+	corruptDir          = "corrupt"
+	maxQuarantinedBlobs = 8 // corrupt blobs kept for inspection
 )
 
 // OpenStore opens or creates the store in dir and removes temporary files left by a crash.
@@ -69,14 +69,14 @@ func (s *Store) Put(ctx context.Context, d perigee.Digest, size int64, r io.Read
 }
 
 func (s *Store) put(ctx context.Context, d perigee.Digest, size int64, r io.Reader) error {
-	if size < minArchive || size > maxArchive {
-		return fmt.Errorf("invalid bundle size of %d bytes: expected %d to %d", size, minArchive, maxArchive)
+	if size < minArchiveBytes || size > maxArchiveBytes {
+		return fmt.Errorf("invalid bundle size of %d bytes: expected %d to %d", size, minArchiveBytes, maxArchiveBytes)
 	}
 	if s.Has(d) {
 		// A concurrent Put may have renamed the blob but not yet synced the directory.
 		return s.syncDir()
 	}
-	temp := s.path(tmpDir, fmt.Sprintf("%s-%d", name(d), s.temps.Add(1)))
+	temp := s.path(tmpDir, fmt.Sprintf("%s-%d", blobFileName(d), s.tempFileCounter.Add(1)))
 	f, err := s.fs.Create(temp)
 	if err != nil {
 		return err
@@ -90,7 +90,7 @@ func (s *Store) put(ctx context.Context, d perigee.Digest, size int64, r io.Read
 	}
 	if err == nil {
 		s.mu.Lock()
-		err = s.fs.Rename(temp, s.blob(d))
+		err = s.fs.Rename(temp, s.blobPath(d))
 		s.mu.Unlock()
 	}
 	if err != nil {
@@ -107,7 +107,7 @@ func (s *Store) Open(d perigee.Digest) (io.ReadCloser, int64, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	b := &blobReader{r: f, h: digest.New(), left: size, want: d, corrupt: func() error { return s.quarantine(d, f) }}
+	b := &blobReader{r: f, h: digest.New(), remaining: size, wantDigest: d, onCorrupt: func() error { return s.quarantine(d, f) }}
 	return struct {
 		io.Reader
 		io.Closer
@@ -131,7 +131,7 @@ func (s *Store) Load(d perigee.Digest) (*Bundle, error) {
 
 func (s *Store) load(d perigee.Digest, f vfs.File, size int64) (*Bundle, error) {
 	corrupt := func() error { return s.quarantine(d, f) }
-	h, blocks := digest.New(), new(blockSums)
+	h, blocks := digest.New(), new(blockChecksums)
 	r := io.TeeReader(bufio.NewReaderSize(f, int(min(size, 128<<10))), io.MultiWriter(h, blocks))
 	scan := newScanner(r, Limits{})
 	scanErr := scan.scan()
@@ -146,24 +146,24 @@ func (s *Store) load(d perigee.Digest, f vfs.File, size int64) (*Bundle, error) 
 	case scanErr != nil:
 		return nil, fmt.Errorf("load bundle %s: %w", d, scanErr)
 	}
-	blocks.close()
-	content := &checkedReader{r: f, size: size, blockSums: blocks.done, corrupt: corrupt}
+	blocks.finishBlock()
+	content := &checksumReader{r: f, size: size, blockSums: blocks.sums, onCorrupt: corrupt}
 	wasm := make([]byte, scan.wasmSize)
 	if _, err := content.ReadAt(wasm, blockSize); err != nil {
 		return nil, fmt.Errorf("load bundle %s: %w", d, err)
 	}
-	return scan.bundle(d, wasm, content), nil
+	return scan.toBundle(d, wasm, content), nil
 }
 
 // Has reports whether the store has a blob, without reading it.
 func (s *Store) Has(d perigee.Digest) bool {
-	info, err := s.fs.Stat(s.blob(d))
+	info, err := s.fs.Stat(s.blobPath(d))
 	return err == nil && info.Mode().IsRegular()
 }
 
 // Delete removes a blob. It succeeds if the blob does not exist.
 func (s *Store) Delete(d perigee.Digest) error {
-	if err := s.fs.Remove(s.blob(d)); err != nil && !vfs.NotExist(err) {
+	if err := s.fs.Remove(s.blobPath(d)); err != nil && !vfs.NotExist(err) {
 		return fmt.Errorf("delete bundle %s: %w", d, err)
 	}
 	if err := s.syncDir(); err != nil {
@@ -181,7 +181,7 @@ func (s *Store) List() ([]perigee.Digest, error) {
 	var list []perigee.Digest
 	for _, e := range entries {
 		d, err := perigee.ParseDigest("b3:" + e.Name())
-		if err == nil && e.Name() == name(d) && e.Type().IsRegular() { // skip subdirectories and unrelated files
+		if err == nil && e.Name() == blobFileName(d) && e.Type().IsRegular() { // skip subdirectories and unrelated files
 			list = append(list, d)
 		}
 	}
@@ -189,7 +189,7 @@ func (s *Store) List() ([]perigee.Digest, error) {
 }
 
 func (s *Store) open(d perigee.Digest) (vfs.File, int64, error) {
-	f, err := s.fs.Open(s.blob(d))
+	f, err := s.fs.Open(s.blobPath(d))
 	if vfs.NotExist(err) {
 		return nil, 0, fmt.Errorf("open bundle %s: %w", d, ErrNotFound)
 	}
@@ -204,20 +204,20 @@ func (s *Store) open(d perigee.Digest) (vfs.File, int64, error) {
 	return f, info.Size(), nil
 }
 
-// quarantine removes the blob open as f from the store and returns ErrCorrupt. Up to maxCorrupt blobs are kept for
-// inspection. If d has since been replaced by another file, that file is left alone.
+// quarantine removes the blob open as f from the store and returns ErrCorrupt. Up to maxQuarantinedBlobs blobs are kept
+// for inspection. If d has since been replaced by another file, that file is left alone.
 func (s *Store) quarantine(d perigee.Digest, f vfs.File) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	err := fmt.Errorf("bundle %s: %w", d, ErrCorrupt)
 	bad, statErr := f.Stat()
-	now, nowErr := s.fs.Stat(s.blob(d))
+	now, nowErr := s.fs.Stat(s.blobPath(d))
 	if statErr != nil || nowErr != nil || !vfs.SameFile(bad, now) {
 		return err // already removed or replaced
 	}
-	move := func() error { return s.fs.Remove(s.blob(d)) }
-	if kept, readErr := s.fs.ReadDir(s.path(corruptDir)); readErr == nil && len(kept) < maxCorrupt {
-		move = func() error { return s.fs.Rename(s.blob(d), s.path(corruptDir, name(d))) }
+	move := func() error { return s.fs.Remove(s.blobPath(d)) }
+	if kept, readErr := s.fs.ReadDir(s.path(corruptDir)); readErr == nil && len(kept) < maxQuarantinedBlobs {
+		move = func() error { return s.fs.Rename(s.blobPath(d), s.path(corruptDir, blobFileName(d))) }
 	}
 	return errors.Join(err, move(), s.syncDir())
 }
@@ -228,7 +228,6 @@ func (s *Store) syncDir() error { return s.fs.SyncDir(s.dir) }
 func (s *Store) path(elem ...string) string {
 	return filepath.Join(append([]string{s.dir}, elem...)...)
 }
-func (s *Store) blob(d perigee.Digest) string { return s.path(name(d)) }
+func (s *Store) blobPath(d perigee.Digest) string { return s.path(blobFileName(d)) }
 
-// name is the file name of a blob.
-func name(d perigee.Digest) string { return hex.EncodeToString(d[:]) }
+func blobFileName(d perigee.Digest) string { return hex.EncodeToString(d[:]) }

@@ -41,7 +41,7 @@ func put(t *testing.T, s *Store, b []byte) perigee.Digest {
 
 // small returns a valid archive of its own for each n.
 func small(n int) []byte {
-	return archive(entry{wasmEntry, fmt.Sprint("module ", n)}, entry{"files/a", strings.Repeat("a", n)})
+	return archive(entry{wasmEntryName, fmt.Sprint("module ", n)}, entry{"files/a", strings.Repeat("a", n)})
 }
 
 func TestStore(t *testing.T) {
@@ -145,7 +145,7 @@ func TestStoreSweeps(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
 	d := put(t, s, small(1))
-	write(t, dir, contents{tmpDir + "/" + name(d) + "-123": "half", "README": "not ours"})
+	write(t, dir, contents{tmpDir + "/" + blobFileName(d) + "-123": "half", "README": "not ours"})
 	s = open(t, dir)
 	if left, err := os.ReadDir(filepath.Join(dir, tmpDir)); err != nil || len(left) > 0 {
 		t.Errorf("left %v, %v", left, err)
@@ -158,7 +158,7 @@ func TestStoreSweeps(t *testing.T) {
 // damage changes one bit of a blob in place.
 func damage(t *testing.T, s *Store, d perigee.Digest, at int64) {
 	t.Helper()
-	f, err := os.OpenFile(s.blob(d), os.O_RDWR, 0)
+	f, err := os.OpenFile(s.blobPath(d), os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -175,7 +175,7 @@ func damage(t *testing.T, s *Store, d perigee.Digest, at int64) {
 
 func isQuarantined(t *testing.T, s *Store, d perigee.Digest) bool {
 	t.Helper()
-	_, err := os.Stat(s.path(corruptDir, name(d)))
+	_, err := os.Stat(s.path(corruptDir, blobFileName(d)))
 	return err == nil && !s.Has(d)
 }
 
@@ -211,7 +211,7 @@ func TestStoreNoticesRot(t *testing.T) {
 		}
 		for _, size := range []int64{0, 1, int64(len(b)) - 1, int64(len(b)) + 1} {
 			put(t, s, b)
-			if err := os.Truncate(s.blob(d), size); err != nil {
+			if err := os.Truncate(s.blobPath(d), size); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := look(); !errors.Is(err, ErrCorrupt) || !isQuarantined(t, s, d) {
@@ -224,14 +224,14 @@ func TestStoreNoticesRot(t *testing.T) {
 // TestStoreNoticesRotLater damages a blob after it was loaded.
 func TestStoreNoticesRotLater(t *testing.T) {
 	s := open(t, t.TempDir())
-	big := strings.Repeat("0123456789abcdef", 10*checksumBlock/16)
+	big := strings.Repeat("0123456789abcdef", 10*checksumBlockSize/16)
 	b := archive(module, entry{"files/big", big}, entry{"files/small", "s"})
 	d := put(t, s, b)
 	loaded, err := s.Load(d)
 	if err != nil {
 		t.Fatal(err)
 	}
-	damage(t, s, d, 5*checksumBlock+100)
+	damage(t, s, d, 5*checksumBlockSize+100)
 	f, err := loaded.Files.Open("big")
 	if err != nil {
 		t.Fatal(err)
@@ -259,14 +259,14 @@ func TestStoreNoticesRotLater(t *testing.T) {
 
 func TestStoreKeepsFewCorrupt(t *testing.T) {
 	s := open(t, t.TempDir())
-	for i := range maxCorrupt + 3 {
+	for i := range maxQuarantinedBlobs + 3 {
 		d := put(t, s, small(i))
 		damage(t, s, d, 600)
 		if _, err := s.Load(d); !errors.Is(err, ErrCorrupt) || s.Has(d) {
 			t.Fatalf("blob %d: %v", i, err)
 		}
 	}
-	if kept, err := os.ReadDir(s.path(corruptDir)); err != nil || len(kept) != maxCorrupt {
+	if kept, err := os.ReadDir(s.path(corruptDir)); err != nil || len(kept) != maxQuarantinedBlobs {
 		t.Errorf("kept %d, %v", len(kept), err)
 	}
 }
@@ -292,16 +292,16 @@ func (badSector) ReadAt([]byte, int64) (int, error) {
 
 func TestUnreadableIsRot(t *testing.T) {
 	corrupt := func() error { return ErrCorrupt }
-	g := &checkedReader{r: badSector{}, size: 10, blockSums: []uint32{0}, corrupt: corrupt}
+	g := &checksumReader{r: badSector{}, size: 10, blockSums: []uint32{0}, onCorrupt: corrupt}
 	if n, err := g.ReadAt(make([]byte, 10), 0); n != 0 || !errors.Is(err, ErrCorrupt) {
 		t.Errorf("guard: %d, %v", n, err)
 	}
-	b := &blobReader{r: io.NewSectionReader(badSector{}, 0, 10), h: digest.New(), left: 10, corrupt: corrupt}
+	b := &blobReader{r: io.NewSectionReader(badSector{}, 0, 10), h: digest.New(), remaining: 10, onCorrupt: corrupt}
 	if n, err := b.Read(make([]byte, 10)); n != 0 || !errors.Is(err, ErrCorrupt) {
 		t.Errorf("reader: %d, %v", n, err)
 	}
 	passing := errors.New("passing")
-	b = &blobReader{r: iotest.ErrReader(passing), h: digest.New(), left: 10, corrupt: corrupt}
+	b = &blobReader{r: iotest.ErrReader(passing), h: digest.New(), remaining: 10, onCorrupt: corrupt}
 	for range 2 {
 		if n, err := b.Read(make([]byte, 10)); n != 0 || !errors.Is(err, passing) {
 			t.Errorf("reader: %d, %v", n, err)
@@ -311,19 +311,19 @@ func TestUnreadableIsRot(t *testing.T) {
 
 // TestGuard compares reads at all kinds of offsets with the source.
 func TestGuard(t *testing.T) {
-	for _, size := range []int{1, checksumBlock - 1, checksumBlock, checksumBlock + 1, 3*checksumBlock + 7} {
+	for _, size := range []int{1, checksumBlockSize - 1, checksumBlockSize, checksumBlockSize + 1, 3*checksumBlockSize + 7} {
 		src := bytes.Repeat([]byte("0123456789"), size/10+1)[:size]
-		var blocks blockSums
+		var blocks blockChecksums
 		for rest := src; len(rest) > 0; rest = rest[min(len(rest), 1000):] {
 			blocks.Write(rest[:min(len(rest), 1000)])
 		}
-		blocks.close()
-		g := &checkedReader{r: bytes.NewReader(src), size: int64(size), blockSums: blocks.done, corrupt: func() error { return ErrCorrupt }}
+		blocks.finishBlock()
+		g := &checksumReader{r: bytes.NewReader(src), size: int64(size), blockSums: blocks.sums, onCorrupt: func() error { return ErrCorrupt }}
 		if err := iotest.TestReader(io.NewSectionReader(g, 0, int64(size)), src); err != nil {
 			t.Errorf("size %d: %v", size, err)
 		}
-		for _, at := range []int{0, size / 2, size - 1, checksumBlock - 1, checksumBlock, size, size + 5} {
-			for _, n := range []int{0, 1, 100, checksumBlock, size + 1} {
+		for _, at := range []int{0, size / 2, size - 1, checksumBlockSize - 1, checksumBlockSize, size, size + 5} {
+			for _, n := range []int{0, 1, 100, checksumBlockSize, size + 1} {
 				got, want := make([]byte, n), make([]byte, n)
 				gotN, gotErr := g.ReadAt(got, int64(at))
 				wantN, wantErr := bytes.NewReader(src).ReadAt(want, int64(at))
@@ -381,7 +381,7 @@ func BenchmarkStoreLoad(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	blob := archive(entry{wasmEntry, strings.Repeat("w", 8<<20)}, entry{"files/a", strings.Repeat("a", 8<<20)})
+	blob := archive(entry{wasmEntryName, strings.Repeat("w", 8<<20)}, entry{"files/a", strings.Repeat("a", 8<<20)})
 	d := digest.Sum(blob)
 	if err := s.Put(b.Context(), d, int64(len(blob)), bytes.NewReader(blob)); err != nil {
 		b.Fatal(err)
