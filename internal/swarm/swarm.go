@@ -23,17 +23,17 @@ import (
 )
 
 const (
-	firstWindow = 4 // initial number of concurrent requests per source
-	maxWindow   = 32
-	fewQueued   = 2 // the window grows when fewer requests are queued at the source
-	manyQueued  = 4 // the window shrinks when more are queued
+	initialRequestWindow  = 4 // initial number of concurrent requests per source
+	maxRequestWindow      = 32
+	growWindowThreshold   = 2 // the window grows when fewer requests are queued at the source
+	shrinkWindowThreshold = 4 // the window shrinks when more are queued
 
-	hedgeAfter     = 150 * time.Millisecond // a request is hedged after twice the source's average latency plus this
-	initialLatency = 500 * time.Millisecond // latency estimate for a new source, in addition to two round trips
-	busyPause      = 250 * time.Millisecond
-	stallTimeout   = time.Second            // shares are ignored after this long without a slice
-	grace          = 100 * time.Millisecond // time peers get to finish, plus a quarter of the time our share took
-	maxPerSlice    = 2                      // concurrent requests per slice
+	hedgeDelay          = 150 * time.Millisecond // a request is hedged after twice the source's average latency plus this
+	initialLatency      = 500 * time.Millisecond // latency estimate for a new source, in addition to two round trips
+	busySourceBackoff   = 250 * time.Millisecond
+	stallTimeout        = time.Second            // shares are ignored after this long without a slice
+	peerGracePeriod     = 100 * time.Millisecond // time peers get to finish, plus a quarter of the time our share took
+	maxRequestsPerSlice = 2                      // concurrent requests per slice
 )
 
 // Source is a node from which slices can be requested.
@@ -52,51 +52,51 @@ type Ask struct {
 
 // Swarm is the state of one fetch. It is not safe for concurrent use.
 type Swarm struct {
-	self     perigee.NodeID
-	region   perigee.Region
-	slices   []slice
-	left     int
-	sources  map[perigee.NodeID]*source
-	began    time.Time
-	progress time.Time     // arrival time of the last slice; initially began
-	own      shareProgress // this node's share of all slices
-	ours     shareProgress // this node's share of the slices that its region must import
+	self           perigee.NodeID
+	region         perigee.Region
+	slices         []sliceState
+	missingSlices  int
+	sources        map[perigee.NodeID]*sourceState
+	startedAt      time.Time
+	lastProgressAt time.Time     // arrival time of the last slice; initially began
+	nodeShare      shareProgress // this node's share of all slices
+	regionShare    shareProgress // this node's share of the slices that its region must import
 }
 
-type slice struct {
-	here  bool
-	known int // number of sources that have announced the slice
-	asked []asked
+type sliceState struct {
+	downloaded  bool
+	sourceCount int // number of sources that have announced the slice
+	requests    []pendingRequest
 }
 
-type asked struct {
-	from *source
-	at   time.Time
+type pendingRequest struct {
+	from   *sourceState
+	sentAt time.Time
 }
 
-type source struct {
+type sourceState struct {
 	Source
-	has        []bool
-	inFlight   int
-	window     int
-	minLatency time.Duration // 0 until the first slice arrives
-	avgLatency time.Duration // moving average per slice
-	paused     time.Time
+	hasSlice    []bool
+	inFlight    int
+	window      int
+	minLatency  time.Duration // 0 until the first slice arrives
+	avgLatency  time.Duration // moving average per slice
+	pausedUntil time.Time
 }
 
 // New returns the scheduler for a node's download of a blob with count slices.
 func New(self perigee.NodeID, region perigee.Region, count int, now time.Time) *Swarm {
 	return &Swarm{
-		self: self, region: region, slices: make([]slice, count), left: count,
-		sources: map[perigee.NodeID]*source{}, began: now, progress: now,
+		self: self, region: region, slices: make([]sliceState, count), missingSlices: count,
+		sources: map[perigee.NodeID]*sourceState{}, startedAt: now, lastProgressAt: now,
 	}
 }
 
 // Left returns how many slices are missing.
-func (s *Swarm) Left() int { return s.left }
+func (s *Swarm) Left() int { return s.missingSlices }
 
 // Progress returns the arrival time of the last slice, or the start time if none has arrived.
-func (s *Swarm) Progress() time.Time { return s.progress }
+func (s *Swarm) Progress() time.Time { return s.lastProgressAt }
 
 // Sources returns how many sources there are, and how many of them are complete.
 func (s *Swarm) Sources() (all, complete int) {
@@ -110,9 +110,9 @@ func (s *Swarm) Sources() (all, complete int) {
 
 // Here marks slice i as available locally.
 func (s *Swarm) Here(i int) {
-	if !s.slices[i].here {
-		s.slices[i].here = true
-		s.left--
+	if !s.slices[i].downloaded {
+		s.slices[i].downloaded = true
+		s.missingSlices--
 	}
 }
 
@@ -122,7 +122,7 @@ func (s *Swarm) Join(src Source) bool {
 		old.Complete, old.RTT = old.Complete || src.Complete, src.RTT
 		return false
 	}
-	s.sources[src.ID] = &source{Source: src, has: make([]bool, len(s.slices)), window: firstWindow}
+	s.sources[src.ID] = &sourceState{Source: src, hasSlice: make([]bool, len(s.slices)), window: initialRequestWindow}
 	return true
 }
 
@@ -132,11 +132,11 @@ func (s *Swarm) Announce(id perigee.NodeID, i int) bool {
 	if src == nil {
 		return true // the source was dropped
 	}
-	if i < 0 || i >= len(s.slices) || src.has[i] {
+	if i < 0 || i >= len(s.slices) || src.hasSlice[i] {
 		return false
 	}
-	src.has[i] = true
-	s.slices[i].known++
+	src.hasSlice[i] = true
+	s.slices[i].sourceCount++
 	return true
 }
 
@@ -148,33 +148,33 @@ func (s *Swarm) Drop(id perigee.NodeID) {
 	}
 	delete(s.sources, id)
 	for i := range s.slices {
-		if src.has[i] {
-			s.slices[i].known--
+		if src.hasSlice[i] {
+			s.slices[i].sourceCount--
 		}
-		s.slices[i].asked = slices.DeleteFunc(s.slices[i].asked, func(a asked) bool { return a.from == src })
+		s.slices[i].requests = slices.DeleteFunc(s.slices[i].requests, func(a pendingRequest) bool { return a.from == src })
 	}
 }
 
 // Arrived records a verified slice and returns the other requests for it, which the caller can cancel.
 func (s *Swarm) Arrived(a Ask, now time.Time) (redundant []Ask) {
 	sl := &s.slices[a.Slice]
-	for _, other := range sl.asked {
+	for _, other := range sl.requests {
 		other.from.inFlight--
 		if other.from.ID == a.From {
-			other.from.adjustWindow(now.Sub(other.at))
+			other.from.adjustWindow(now.Sub(other.sentAt))
 		} else {
 			redundant = append(redundant, Ask{other.from.ID, a.Slice})
 		}
 	}
-	sl.asked = nil
-	s.progress = now
+	sl.requests = nil
+	s.lastProgressAt = now
 	s.Here(a.Slice)
 	return redundant
 }
 
 // adjustWindow updates a source's request window. It estimates the number of queued requests from the ratio of the
 // minimum latency to the latest one.
-func (src *source) adjustWindow(took time.Duration) {
+func (src *sourceState) adjustWindow(took time.Duration) {
 	took = max(took, time.Microsecond)
 	if src.minLatency == 0 {
 		src.minLatency, src.avgLatency = took, took
@@ -183,9 +183,9 @@ func (src *source) adjustWindow(took time.Duration) {
 	src.avgLatency += (took - src.avgLatency) / 4
 	queued := float64(src.window) * (1 - float64(src.minLatency)/float64(took))
 	switch {
-	case queued < fewQueued:
-		src.window = min(src.window+1, maxWindow)
-	case queued > manyQueued:
+	case queued < growWindowThreshold:
+		src.window = min(src.window+1, maxRequestWindow)
+	case queued > shrinkWindowThreshold:
 		src.window = max(src.window-1, 2)
 	}
 }
@@ -193,93 +193,93 @@ func (src *source) adjustWindow(took time.Duration) {
 // Busy records that an overloaded source rejected a request. It pauses the source and reschedules the slice.
 func (s *Swarm) Busy(a Ask, now time.Time) {
 	sl := &s.slices[a.Slice]
-	for _, other := range sl.asked {
+	for _, other := range sl.requests {
 		if other.from.ID == a.From {
 			other.from.inFlight--
 			other.from.window = max(other.from.window/2, 1)
-			other.from.paused = now.Add(busyPause)
+			other.from.pausedUntil = now.Add(busySourceBackoff)
 		}
 	}
-	sl.asked = slices.DeleteFunc(sl.asked, func(o asked) bool { return o.from.ID == a.From })
+	sl.requests = slices.DeleteFunc(sl.requests, func(o pendingRequest) bool { return o.from.ID == a.From })
 }
 
 // Next returns the requests to send now. Call it after every event and periodically.
 func (s *Swarm) Next(now time.Time) (asks []Ask) {
-	sh := s.shares()
-	s.own.update(s, now, sh.own)
-	s.ours.update(s, now, sh.ours)
-	stuck := now.Sub(s.progress) > stallTimeout
-	own, ours := stuck || s.own.graceExpired(s, now), stuck || s.ours.graceExpired(s, now)
-	may := func(src *source, i int) bool {
+	sh := s.assignSlices()
+	s.nodeShare.update(s, now, sh.inNodeShare)
+	s.regionShare.update(s, now, sh.inRegionShare)
+	stuck := now.Sub(s.lastProgressAt) > stallTimeout
+	own, ours := stuck || s.nodeShare.graceExpired(s, now), stuck || s.regionShare.graceExpired(s, now)
+	may := func(src *sourceState, i int) bool {
 		switch {
 		case src.Region == s.region:
 			return true
-		case sh.whole: // prefer the complete source in this region
+		case sh.regionHasBlob: // prefer the complete source in this region
 			return stuck
 		case src.Complete:
-			return sh.own(i) || own && (ours || sh.ours(i))
+			return sh.inNodeShare(i) || own && (ours || sh.inRegionShare(i))
 		}
-		return ours || sh.ours(i)
+		return ours || sh.inRegionShare(i)
 	}
 	for {
-		src, i := s.best(now, sh.start, may)
+		src, i := s.pickSourceAndSlice(now, sh.firstSlice, may)
 		if src == nil {
 			return asks
 		}
 		src.inFlight++
-		s.slices[i].asked = append(s.slices[i].asked, asked{src, now})
+		s.slices[i].requests = append(s.slices[i].requests, pendingRequest{src, now})
 		asks = append(asks, Ask{src.ID, i})
 	}
 }
 
 // shareProgress tracks the download of one share of the slices.
-type shareProgress struct{ done time.Time } // when the share was completed; zero until then
+type shareProgress struct{ completedAt time.Time } // when the share was completed; zero until then
 
 func (d *shareProgress) update(s *Swarm, now time.Time, part func(int) bool) {
 	for i := range s.slices {
-		if d.done.IsZero() && part(i) && !s.slices[i].here {
+		if d.completedAt.IsZero() && part(i) && !s.slices[i].downloaded {
 			return
 		}
 	}
-	if d.done.IsZero() {
-		d.done = now
+	if d.completedAt.IsZero() {
+		d.completedAt = now
 	}
 }
 
 // graceExpired reports whether this share is complete and the peers have had enough time to complete theirs.
 func (d *shareProgress) graceExpired(s *Swarm, now time.Time) bool {
-	return !d.done.IsZero() && now.Sub(d.done) > d.done.Sub(s.began)/4+grace
+	return !d.completedAt.IsZero() && now.Sub(d.completedAt) > d.completedAt.Sub(s.startedAt)/4+peerGracePeriod
 }
 
-// shares divides the slices among the downloading nodes, ordered by region and name.
-type shares struct {
-	whole bool           // a node in this region has the whole blob
-	start int            // index of this node's first slice
-	own   func(int) bool // slices that this node fetches from complete sources
-	ours  func(int) bool // slices that this node imports into its region
+// sliceAssignment divides the slices among the downloading nodes, ordered by region and name.
+type sliceAssignment struct {
+	regionHasBlob bool           // a node in this region has the whole blob
+	firstSlice    int            // index of this node's first slice
+	inNodeShare   func(int) bool // slices that this node fetches from complete sources
+	inRegionShare func(int) bool // slices that this node imports into its region
 }
 
-func (s *Swarm) shares() (sh shares) {
+func (s *Swarm) assignSlices() (sh sliceAssignment) {
 	all := []Source{{ID: s.self, Region: s.region}}
 	for _, src := range s.sources {
 		if !src.Complete {
 			all = append(all, src.Source)
 		}
-		sh.whole = sh.whole || src.Complete && src.Region == s.region
+		sh.regionHasBlob = sh.regionHasBlob || src.Complete && src.Region == s.region
 	}
 	slices.SortFunc(all, func(a, b Source) int { return cmp.Or(cmp.Compare(a.Region, b.Region), cmp.Compare(a.ID, b.ID)) })
 	var near []perigee.NodeID
 	for i, src := range all {
 		if src.ID == s.self {
-			sh.start = (i*len(s.slices) + len(all) - 1) / len(all) % max(1, len(s.slices))
+			sh.firstSlice = (i*len(s.slices) + len(all) - 1) / len(all) % max(1, len(s.slices))
 		}
 		if src.Region == s.region {
 			near = append(near, src.ID)
 		}
 	}
 	owner := func(i int) Source { return all[i*len(all)/len(s.slices)] }
-	sh.own = func(i int) bool { return owner(i).ID == s.self }
-	sh.ours = func(i int) bool {
+	sh.inNodeShare = func(i int) bool { return owner(i).ID == s.self }
+	sh.inRegionShare = func(i int) bool {
 		if o := owner(i); o.Region == s.region {
 			return o.ID == s.self
 		}
@@ -288,27 +288,29 @@ func (s *Swarm) shares() (sh shares) {
 	return sh
 }
 
-// best picks the next source and slice, preferring the source expected to respond first.
-func (s *Swarm) best(now time.Time, start int, may func(*source, int) bool) (*source, int) {
-	order := make([]*source, 0, len(s.sources))
+// pickSourceAndSlice picks the next source and slice, preferring the source expected to respond first.
+func (s *Swarm) pickSourceAndSlice(now time.Time, start int, may func(*sourceState, int) bool) (*sourceState, int) {
+	order := make([]*sourceState, 0, len(s.sources))
 	for _, src := range s.sources {
-		if src.inFlight < src.window && !now.Before(src.paused) {
+		if src.inFlight < src.window && !now.Before(src.pausedUntil) {
 			order = append(order, src)
 		}
 	}
-	slices.SortFunc(order, func(a, b *source) int {
-		return cmp.Or(cmp.Compare(a.cost(), b.cost()), cmp.Compare(a.ID, b.ID))
+	slices.SortFunc(order, func(a, b *sourceState) int {
+		return cmp.Or(cmp.Compare(a.estimatedCompletionTime(), b.estimatedCompletionTime()), cmp.Compare(a.ID, b.ID))
 	})
-	for _, rule := range []func(src *source, sl *slice) bool{
-		func(src *source, sl *slice) bool { return len(sl.asked) == 0 && (!src.Complete || sl.known == 0) },
-		func(src *source, sl *slice) bool { return len(sl.asked) == 0 },
-		func(src *source, sl *slice) bool { return s.late(sl, src, now) },
+	for _, rule := range []func(src *sourceState, sl *sliceState) bool{
+		func(src *sourceState, sl *sliceState) bool {
+			return len(sl.requests) == 0 && (!src.Complete || sl.sourceCount == 0)
+		},
+		func(src *sourceState, sl *sliceState) bool { return len(sl.requests) == 0 },
+		func(src *sourceState, sl *sliceState) bool { return s.shouldHedge(sl, src, now) },
 	} {
 		for _, src := range order {
 			for k := range s.slices {
 				i := (start + k) % len(s.slices)
 				sl := &s.slices[i]
-				if !sl.here && (src.Complete || src.has[i]) && may(src, i) && rule(src, sl) {
+				if !sl.downloaded && (src.Complete || src.hasSlice[i]) && may(src, i) && rule(src, sl) {
 					return src, i
 				}
 			}
@@ -317,24 +319,24 @@ func (s *Swarm) best(now time.Time, start int, may func(*source, int) bool) (*so
 	return nil, 0
 }
 
-// late reports whether another source's request for the slice is overdue and may be hedged to src.
-func (s *Swarm) late(sl *slice, src *source, now time.Time) bool {
-	if len(sl.asked) == 0 || len(sl.asked) >= maxPerSlice {
+// shouldHedge reports whether another source's request for the slice is overdue and may be hedged to src.
+func (s *Swarm) shouldHedge(sl *sliceState, src *sourceState, now time.Time) bool {
+	if len(sl.requests) == 0 || len(sl.requests) >= maxRequestsPerSlice {
 		return false
 	}
-	a := sl.asked[0]
-	return a.from != src && now.Sub(a.at) > 2*a.from.expected()+hedgeAfter
+	a := sl.requests[0]
+	return a.from != src && now.Sub(a.sentAt) > 2*a.from.expectedLatency()+hedgeDelay
 }
 
-// expected estimates the source's latency for one slice.
-func (src *source) expected() time.Duration {
+// expectedLatency estimates the source's latency for one slice.
+func (src *sourceState) expectedLatency() time.Duration {
 	if src.avgLatency > 0 {
 		return src.avgLatency
 	}
 	return 2*src.RTT + initialLatency
 }
 
-// cost is how long one more request would take.
-func (src *source) cost() time.Duration {
-	return src.RTT + src.expected()*time.Duration(src.inFlight+1)/time.Duration(src.window)
+// estimatedCompletionTime estimates how long the source would take to answer one more request.
+func (src *sourceState) estimatedCompletionTime() time.Duration {
+	return src.RTT + src.expectedLatency()*time.Duration(src.inFlight+1)/time.Duration(src.window)
 }

@@ -245,7 +245,7 @@ func TestBounds(t *testing.T) {
 	now := time.Unix(0, 0)
 	s := New("a", "fra", 100, now)
 	s.Join(Source{ID: "b", Region: "fra", Complete: true})
-	if asks := s.Next(now); len(asks) != firstWindow {
+	if asks := s.Next(now); len(asks) != initialRequestWindow {
 		t.Errorf("%d requests at once of a source that answered none", len(asks))
 	}
 	s.Join(Source{ID: "c", Region: "fra"})
@@ -268,7 +268,7 @@ func TestBounds(t *testing.T) {
 		}
 	}
 	for i, n := range asked {
-		if n > maxPerSlice {
+		if n > maxRequestsPerSlice {
 			t.Errorf("slice %d was asked for %d times at once", i, n)
 		}
 	}
