@@ -35,8 +35,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// envFD names the environment variable that holds the file descriptor connected to the predecessor.
-const envFD = "PERIGEE_PREDECESSOR_FD"
+// predecessorFDEnv names the environment variable that holds the file descriptor connected to the predecessor.
+const predecessorFDEnv = "PERIGEE_PREDECESSOR_FD"
 
 // MarkSize is the length of a process's mark in its connection ids.
 const MarkSize = 4
@@ -74,11 +74,11 @@ type message struct {
 }
 
 const (
-	isPrepared = "prepared"
-	isGo       = "go"
-	isLoading  = "loading"
-	isReady    = "ready"
-	isFailed   = "failed"
+	msgPrepared = "prepared"
+	msgGo       = "go"
+	msgLoading  = "loading"
+	msgReady    = "ready"
+	msgFailed   = "failed"
 )
 
 // maxSockets and maxMessageSize limit the offer message.
@@ -87,23 +87,25 @@ const (
 	maxMessageSize = 4 << 10
 )
 
-// channel is one end of the socket pair between the two processes.
-type channel struct {
+// messageConn is one end of the socket pair between the two processes.
+type messageConn struct {
 	conn *net.UnixConn
 	dec  *json.Decoder
 }
 
-func newChannel(conn *net.UnixConn) *channel { return &channel{conn, json.NewDecoder(conn)} }
+func newMessageConn(conn *net.UnixConn) *messageConn {
+	return &messageConn{conn, json.NewDecoder(conn)}
+}
 
-func (l *channel) send(w message) error { return json.NewEncoder(l.conn).Encode(w) }
+func (l *messageConn) send(w message) error { return json.NewEncoder(l.conn).Encode(w) }
 
-// errFailed is an error reported by the successor.
-type errFailed string
+// successorError is an error reported by the successor.
+type successorError string
 
-func (e errFailed) Error() string { return string(e) }
+func (e successorError) Error() string { return string(e) }
 
 // receive waits up to d for a message of one of the given types. A d of 0 means no timeout.
-func (l *channel) receive(d time.Duration, is ...string) (w message, err error) {
+func (l *messageConn) receive(d time.Duration, is ...string) (w message, err error) {
 	var until time.Time
 	if d > 0 {
 		until = time.Now().Add(d)
@@ -116,8 +118,8 @@ func (l *channel) receive(d time.Duration, is ...string) (w message, err error) 
 		return w, fmt.Errorf("no handover message %q within %v: %w", is[0], d, err)
 	case err != nil:
 		return w, fmt.Errorf("connection closed before handover message %q: %w", is[0], err)
-	case w.Is == isFailed:
-		return w, errFailed(w.Why)
+	case w.Is == msgFailed:
+		return w, successorError(w.Why)
 	case !slices.Contains(is, w.Is):
 		return w, fmt.Errorf("unexpected handover message %q, expected %q", w.Is, is[0])
 	}

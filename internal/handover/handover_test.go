@@ -35,7 +35,7 @@ func succeed(p *Predecessor, how string) error {
 	}
 	if how == "silent" { // as the first programs were
 		p.Patient = false
-		if err := errors.Join(p.channel.send(message{Is: isPrepared}), second(p.channel.receive(0, isGo))); err != nil {
+		if err := errors.Join(p.channel.send(message{Is: msgPrepared}), second(p.channel.receive(0, msgGo))); err != nil {
 			return err
 		}
 	} else if err := p.AwaitGo(); err != nil {
@@ -70,7 +70,7 @@ func succeed(p *Predecessor, how string) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(c, "%x %x %s %s", p.Mark, p.Own, p.Trouble, os.Getenv(envFD))
+	fmt.Fprintf(c, "%x %x %s %s", p.Mark, p.Own, p.Trouble, os.Getenv(predecessorFDEnv))
 	p.AwaitEnd(context.Background())
 	return c.Close()
 }

@@ -16,29 +16,29 @@ import (
 // Predecessor is the process that this one takes over from.
 type Predecessor struct {
 	Offer
-	channel    *channel
-	listeners  map[string]net.Listener
-	packets    map[string]net.PacketConn
-	releasedAt time.Time // when "go" was received
+	channel     *messageConn
+	listeners   map[string]net.Listener
+	packetConns map[string]net.PacketConn
+	releasedAt  time.Time // when "go" was received
 }
 
 // Inherit returns the predecessor, or nil if this process was not started by a handover.
 func Inherit() (*Predecessor, error) {
-	v := os.Getenv(envFD)
+	v := os.Getenv(predecessorFDEnv)
 	if v == "" {
 		return nil, nil
 	}
-	os.Unsetenv(envFD) // child processes must not inherit it
+	os.Unsetenv(predecessorFDEnv) // child processes must not inherit it
 	fd, err := strconv.Atoi(v)
 	if err != nil || fd < 3 {
-		return nil, fmt.Errorf("invalid file descriptor in %s=%s", envFD, v)
+		return nil, fmt.Errorf("invalid file descriptor in %s=%s", predecessorFDEnv, v)
 	}
 	unix.CloseOnExec(fd)
 	conn, err := unixConn(os.NewFile(uintptr(fd), "predecessor"))
 	if err != nil {
 		return nil, fmt.Errorf("connect to the old process: %w", err)
 	}
-	p := &Predecessor{channel: newChannel(conn), listeners: map[string]net.Listener{}, packets: map[string]net.PacketConn{}}
+	p := &Predecessor{channel: newMessageConn(conn), listeners: map[string]net.Listener{}, packetConns: map[string]net.PacketConn{}}
 	if err := p.readOffer(conn); err != nil {
 		conn.Close()
 		return nil, fmt.Errorf("take over the sockets: %w", err)
@@ -95,8 +95,8 @@ func (p *Predecessor) adoptSocket(name string, f *os.File) error {
 	if err != nil {
 		return err
 	}
-	p.packets[name] = c
-	return drain(c) // early releases pass the socket without draining it
+	p.packetConns[name] = c
+	return discardQueuedPackets(c) // early releases pass the socket without draining it
 }
 
 // Listener transfers ownership of the named listener to the caller. It returns nil if there is none or p is nil.
@@ -114,18 +114,18 @@ func (p *Predecessor) PacketConn(name string) net.PacketConn {
 	if p == nil {
 		return nil
 	}
-	c := p.packets[name]
-	delete(p.packets, name)
+	c := p.packetConns[name]
+	delete(p.packetConns, name)
 	return c
 }
 
 // AwaitGo reports that this process has validated its configuration, then waits for the predecessor to release its
 // exclusive resources.
 func (p *Predecessor) AwaitGo() error {
-	if err := p.channel.send(message{Is: isPrepared, Tells: true}); err != nil {
+	if err := p.channel.send(message{Is: msgPrepared, Tells: true}); err != nil {
 		return err
 	}
-	if _, err := p.channel.receive(0, isGo); err != nil {
+	if _, err := p.channel.receive(0, msgGo); err != nil {
 		return fmt.Errorf("wait for the old process: %w", err)
 	}
 	p.releasedAt = time.Now()
@@ -140,13 +140,13 @@ func (p *Predecessor) Loading(done, of int) error {
 	if !p.Patient {
 		return nil
 	}
-	return p.channel.send(message{Is: isLoading, Done: done, Of: of})
+	return p.channel.send(message{Is: msgLoading, Done: done, Of: of})
 }
 
 // Failed tells the predecessor why this process cannot take over. It does nothing if p is nil or disconnected.
 func (p *Predecessor) Failed(err error) {
 	if p != nil {
-		_ = p.channel.send(message{Is: isFailed, Why: err.Error()})
+		_ = p.channel.send(message{Is: msgFailed, Why: err.Error()})
 	}
 }
 
@@ -155,10 +155,10 @@ func (p *Predecessor) Ready() error {
 	for _, l := range p.listeners {
 		l.Close()
 	}
-	for _, c := range p.packets {
+	for _, c := range p.packetConns {
 		c.Close()
 	}
-	return p.channel.send(message{Is: isReady})
+	return p.channel.send(message{Is: msgReady})
 }
 
 // AwaitEnd blocks until the predecessor exits or ctx is done.

@@ -15,10 +15,10 @@ type Steering struct {
 	PlainFirst  bool // non-QUIC packets go to the first socket instead of the second
 }
 
-// drain discards packets that reached the second socket before steering was set up. The new process would otherwise
-// reset their connections as unknown.
-func drain(second net.PacketConn) error {
-	raw, err := rawOf(second)
+// discardQueuedPackets discards packets that reached the second socket before steering was set up. The new process
+// would otherwise reset their connections as unknown.
+func discardQueuedPackets(second net.PacketConn) error {
+	raw, err := rawConnOf(second)
 	if err != nil {
 		return err
 	}
@@ -31,7 +31,7 @@ func drain(second net.PacketConn) error {
 	})
 }
 
-func rawOf(c net.PacketConn) (syscall.RawConn, error) {
+func rawConnOf(c net.PacketConn) (syscall.RawConn, error) {
 	f, ok := c.(syscallConner)
 	if !ok {
 		return nil, fmt.Errorf("%T has no descriptor", c)

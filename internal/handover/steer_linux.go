@@ -17,24 +17,24 @@ import (
 // Ports are normally bound exclusively, so that a second node fails to start on them. Between Sibling and Alone, any
 // process of the same user could bind the port.
 func Sibling(first net.PacketConn, to Steering) (net.PacketConn, error) {
-	raw, err := rawOf(first)
+	raw, err := rawConnOf(first)
 	if err != nil {
 		return nil, err
 	}
-	if err := reuse(raw, 1); err != nil {
+	if err := setReusePort(raw, 1); err != nil {
 		return nil, fmt.Errorf("share the port: %w", err)
 	}
 	// Steer before binding. Otherwise the kernel would use the previous upgrade's filter or pick a socket arbitrarily.
 	_ = Steer(first, to) // fails where the port was never shared
-	lc := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error { return reuse(c, 1) }}
+	lc := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error { return setReusePort(c, 1) }}
 	second, err := lc.ListenPacket(context.Background(), "udp", first.LocalAddr().String())
 	if err == nil {
-		if err = errors.Join(Steer(first, to), drain(second)); err != nil {
+		if err = errors.Join(Steer(first, to), discardQueuedPackets(second)); err != nil {
 			second.Close()
 		}
 	}
 	if err != nil {
-		_ = reuse(raw, 0) // restore exclusive use
+		_ = setReusePort(raw, 0) // restore exclusive use
 		return nil, fmt.Errorf("open the port %s a second time: %w", first.LocalAddr(), err)
 	}
 	return second, nil
@@ -43,20 +43,20 @@ func Sibling(first net.PacketConn, to Steering) (net.PacketConn, error) {
 // Alone makes the port exclusive again. Call it only after the other socket is closed, because the kernel steers
 // packets only while SO_REUSEPORT is set.
 func Alone(c net.PacketConn) error {
-	raw, err := rawOf(c)
+	raw, err := rawConnOf(c)
 	if err != nil {
 		return err
 	}
-	return reuse(raw, 0)
+	return setReusePort(raw, 0)
 }
 
 // Steer installs the filter that divides packets between a port's two sockets. It may be called on either socket.
 func Steer(socket net.PacketConn, to Steering) error {
-	raw, err := rawOf(socket)
+	raw, err := rawConnOf(socket)
 	if err != nil {
 		return err
 	}
-	prog, err := to.program()
+	prog, err := to.bpfProgram()
 	if err != nil {
 		return err
 	}
@@ -74,8 +74,8 @@ func Steer(socket net.PacketConn, to Steering) error {
 	return nil
 }
 
-// program assembles a BPF program that returns a socket index, 0 for the first. Packets that are too short yield 0.
-func (s Steering) program() ([]bpf.RawInstruction, error) {
+// bpfProgram assembles a BPF program that returns a socket index, 0 for the first. Packets that are too short yield 0.
+func (s Steering) bpfProgram() ([]bpf.RawInstruction, error) {
 	mark := binary.BigEndian.Uint32(s.Mark[:])
 	marked, other, plain := uint32(1), uint32(0), uint32(1)
 	if s.MarkedFirst {
@@ -98,7 +98,7 @@ func (s Steering) program() ([]bpf.RawInstruction, error) {
 	})
 }
 
-func reuse(c syscall.RawConn, on int) error {
+func setReusePort(c syscall.RawConn, on int) error {
 	var serr error
 	err := c.Control(func(fd uintptr) { serr = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEPORT, on) })
 	return errors.Join(err, serr)

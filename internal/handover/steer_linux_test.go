@@ -27,7 +27,7 @@ func TestSteer(t *testing.T) {
 		old, young := NewMark(), NewMark()
 		refused := func(when string) {
 			t.Helper()
-			share := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error { return reuse(c, 1) }} // as another node of the same user might
+			share := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error { return setReusePort(c, 1) }} // as another node of the same user might
 			if c, err := share.ListenPacket(t.Context(), "udp", first.LocalAddr().String()); err == nil {
 				c.Close()
 				t.Errorf("%s: a stranger got the port", when)

@@ -24,7 +24,7 @@ type Successor struct {
 	Mark Mark // prefix of its connection IDs
 
 	cmd     *exec.Cmd
-	channel *channel
+	channel *messageConn
 	done    chan struct{} // closed when the process exits
 	err     error         // exit error; valid after done is closed
 	once    sync.Once
@@ -44,12 +44,12 @@ func Start(program string, args []string, offer Offer, sockets map[string]any) (
 	cmd.Args[0] = os.Args[0] // keep the process name that operators see
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	cmd.ExtraFiles = []*os.File{child}
-	cmd.Env = append(os.Environ(), envFD+"=3")
+	cmd.Env = append(os.Environ(), predecessorFDEnv+"=3")
 	if err := cmd.Start(); err != nil {
 		conn.Close()
 		return nil, fmt.Errorf("start %s: %w", program, err)
 	}
-	s := &Successor{Mark: offer.Own, cmd: cmd, channel: newChannel(conn), done: make(chan struct{})}
+	s := &Successor{Mark: offer.Own, cmd: cmd, channel: newMessageConn(conn), done: make(chan struct{})}
 	go func() {
 		s.err = cmd.Wait()
 		close(s.done)
@@ -101,7 +101,7 @@ func (s *Successor) PID() int { return s.cmd.Process.Pid }
 
 // AwaitPrepared waits up to d for the successor to validate its configuration.
 func (s *Successor) AwaitPrepared(d time.Duration) error {
-	w, err := s.receive(d, isPrepared)
+	w, err := s.receive(d, msgPrepared)
 	s.reportsProgress = w.Tells
 	return err
 }
@@ -111,22 +111,22 @@ func (s *Successor) AwaitPrepared(d time.Duration) error {
 func (s *Successor) Tells() bool { return s != nil && s.reportsProgress }
 
 // Go tells the successor that the exclusive resources have been released.
-func (s *Successor) Go() error { return s.channel.send(message{Is: isGo}) }
+func (s *Successor) Go() error { return s.channel.send(message{Is: msgGo}) }
 
 // AwaitReady waits until the successor can serve requests, and fails if it makes no progress for stall. For a successor
 // that does not report progress, silent is the total timeout.
 func (s *Successor) AwaitReady(stall, silent time.Duration) error {
 	if !s.reportsProgress {
-		_, err := s.receive(silent, isReady)
+		_, err := s.receive(silent, msgReady)
 		return err
 	}
 	last := message{}
 	for moved := time.Now(); ; {
-		w, err := s.receive(max(time.Nanosecond, stall-time.Since(moved)), isReady, isLoading)
+		w, err := s.receive(max(time.Nanosecond, stall-time.Since(moved)), msgReady, msgLoading)
 		switch {
 		case errors.Is(err, os.ErrDeadlineExceeded):
 			return fmt.Errorf("the new process made no progress within %v: %d of %d functions are loaded", stall, last.Done, last.Of)
-		case err != nil || w.Is == isReady:
+		case err != nil || w.Is == msgReady:
 			return err
 		case w.Done != last.Done || w.Of != last.Of:
 			last, moved = w, time.Now()
@@ -136,7 +136,7 @@ func (s *Successor) AwaitReady(stall, silent time.Duration) error {
 
 func (s *Successor) receive(d time.Duration, is ...string) (message, error) {
 	w, err := s.channel.receive(d, is...)
-	var failed errFailed
+	var failed successorError
 	if err == nil || errors.As(err, &failed) {
 		return w, err
 	}
