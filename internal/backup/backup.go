@@ -25,28 +25,28 @@ import (
 )
 
 const (
-	magic       = "PGBAK\x00\x00\x01"
-	signContext = "perigee backup v1\x00"
-	entryHead   = 1 + 8
-	digestSize  = 32
+	magic           = "PGBAK\x00\x00\x01"
+	signaturePrefix = "perigee backup v1\x00"
+	entryHeaderSize = 1 + 8
+	digestSize      = 32
 )
 
 // Size limits for reading.
 const (
-	MaxRecords = 1 << 30   // bytes of all records: four times a cluster's limit
-	MaxBundle  = 1 << 30   // bytes of one bundle; package bundle is stricter
-	maxState   = 64 << 20  // bytes of one part
-	maxHead    = 512 << 10 // a genesis record and a chain of certificates
+	MaxRecords        = 1 << 30   // bytes of all records: four times a cluster's limit
+	MaxBundle         = 1 << 30   // bytes of one bundle; package bundle is stricter
+	maxStatePartBytes = 64 << 20  // bytes of one part
+	maxHeaderBytes    = 512 << 10 // a genesis record and a chain of certificates
 )
 
-type kind byte
+type entryKind byte
 
 const (
-	kindHead   kind = 1
-	kindRecord kind = 2
-	kindBundle kind = 3
-	kindEnd    kind = 4
-	kindState  kind = 5
+	kindHead   entryKind = 1
+	kindRecord entryKind = 2
+	kindBundle entryKind = 3
+	kindEnd    entryKind = 4
+	kindState  entryKind = 5
 )
 
 // Head identifies the cluster, the author and the time of a backup.

@@ -109,7 +109,7 @@ func TestDamage(t *testing.T) {
 // TestUnsigned: somebody who takes a record out, and mends every length, can't sign for the node.
 func TestUnsigned(t *testing.T) {
 	whole := written(t)
-	entry := string(entryStart(kindRecord, 10)) + "record one"
+	entry := string(entryHeader(kindRecord, 10)) + "record one"
 	without := []byte(strings.Replace(string(whole), entry, "", 1))
 	if len(without) != len(whole)-len(entry) {
 		t.Fatal("the record is not where it should be")
@@ -140,13 +140,13 @@ func TestWrongBundle(t *testing.T) {
 
 // TestOversized: what says that it is too large is refused before memory is taken for it.
 func TestOversized(t *testing.T) {
-	head := func(k kind, length uint64) []byte {
+	head := func(k entryKind, length uint64) []byte {
 		return binary.BigEndian.AppendUint64([]byte{byte(k)}, length)
 	}
 	whole := written(t)
-	first := len(magic) + entryHead + int(binary.BigEndian.Uint64(whole[len(magic)+1:]))
+	first := len(magic) + entryHeaderSize + int(binary.BigEndian.Uint64(whole[len(magic)+1:]))
 	for name, b := range map[string][]byte{
-		"a head":   append([]byte(magic), head(kindHead, maxHead+1)...),
+		"a head":   append([]byte(magic), head(kindHead, maxHeaderBytes+1)...),
 		"a record": append(bytes.Clone(whole[:first]), head(kindRecord, record.MaxSize+1)...),
 		"a bundle": append(bytes.Clone(whole[:first]), head(kindBundle, 1<<62)...),
 		"an end":   append(bytes.Clone(whole[:first]), head(kindEnd, 1<<40)...),

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	fallbacksMagic = "perigee fallbacks v1\n"
-	maxFallbacks   = 16 << 20
+	fallbacksMagic       = "perigee fallbacks v1\n"
+	maxFallbackListBytes = 16 << 20
 )
 
 // Fallback records that the rollout of a function's live revision had failed, so an earlier revision was serving.
@@ -42,8 +42,8 @@ func ReadFallbacks(r io.Reader) (list []Fallback, err error) {
 	if err != nil || string(start) != fallbacksMagic {
 		return nil, err
 	}
-	if err := json.NewDecoder(io.LimitReader(r, maxFallbacks)).Decode(&list); err != nil {
-		return nil, damaged("invalid list of failed rollouts: %v", err)
+	if err := json.NewDecoder(io.LimitReader(r, maxFallbackListBytes)).Decode(&list); err != nil {
+		return nil, invalidBackupError("invalid list of failed rollouts: %v", err)
 	}
 	return list, nil
 }

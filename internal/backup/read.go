@@ -18,60 +18,60 @@ var ErrDamaged = errors.New("invalid backup file")
 
 // Handler receives the entries of a backup as they are read. They are unverified until Read has returned nil.
 type Handler struct {
-	// Head comes first and returns the key of the certificate in it, which must have signed the file.
+	// Head is called first. It returns the public key of the header's certificate, which must have signed the file.
 	Head func(*Head) (ed25519.PublicKey, error)
-	// Record gets the signed records.
+	// Record is called for each signed record.
 	Record func(raw []byte) error
-	// Bundle gets the archives. It need not read them to the end. It may be nil.
+	// Bundle is called for each bundle archive and need not read it to the end. It may be nil.
 	Bundle func(d perigee.Digest, size int64, r io.Reader) error
-	// State gets the parts of each function's dump. It may be nil.
+	// State is called for each part of a function's key-value data. It may be nil.
 	State func(function string, part []byte) error
 }
 
-// Read reads a backup to its end and verifies it: its form, its signature, and the digest of each bundle. It
-// needs the memory of one record. Problems with the file wrap ErrDamaged. Errors from the handler are returned
+// Read reads a backup to its end and verifies it: its form, its signature, and the digest of each bundle. It holds
+// only one record in memory at a time. Problems with the file wrap ErrDamaged. Errors from the handler are returned
 // unchanged.
 func Read(r io.Reader, h Handler) error {
-	b := &reader{r: r, sum: digest.New()}
-	err := b.all(h)
+	b := &reader{r: r, hasher: digest.New()}
+	err := b.readAll(h)
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return fmt.Errorf("%w: it ends after %d bytes and is truncated", ErrDamaged, b.at)
+		return fmt.Errorf("%w: it ends after %d bytes and is truncated", ErrDamaged, b.offset)
 	}
 	return err
 }
 
 type reader struct {
-	r       io.Reader
-	sum     hash.Hash
-	at      int64 // bytes read
-	records int64 // bytes of records among them
+	r           io.Reader
+	hasher      hash.Hash
+	offset      int64 // bytes read
+	recordBytes int64 // bytes of records among them
 }
 
-func damaged(format string, args ...any) error {
+func invalidBackupError(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrDamaged, fmt.Sprintf(format, args...))
 }
 
-func (b *reader) all(h Handler) error {
-	key, err := b.head(h)
+func (b *reader) readAll(h Handler) error {
+	key, err := b.readHeader(h)
 	if err != nil {
 		return err
 	}
 	for last := kindRecord; ; {
-		sum := signed(b.sum) // covers what comes before the next entry
-		k, length, err := b.next()
+		sum := signedMessage(b.hasher) // covers what comes before the next entry
+		k, length, err := b.readEntryHeader()
 		switch {
 		case err != nil:
 			return err
 		case k == kindEnd && length == ed25519.SignatureSize:
-			return b.end(key, sum)
+			return b.verifySignature(key, sum)
 		case k == kindRecord && last == kindRecord:
-			err = b.record(length, h)
+			err = b.readRecord(length, h)
 		case k == kindBundle:
-			last, err = k, b.bundle(length, h)
+			last, err = k, b.readBundle(length, h)
 		case k == kindState:
-			last, err = k, b.state(length, h)
+			last, err = k, b.readStatePart(length, h)
 		default:
-			return damaged("unexpected entry before byte %d: kind %d, %d bytes", b.at, k, length)
+			return invalidBackupError("unexpected entry before byte %d: kind %d, %d bytes", b.offset, k, length)
 		}
 		if err != nil {
 			return err
@@ -79,51 +79,51 @@ func (b *reader) all(h Handler) error {
 	}
 }
 
-func (b *reader) head(h Handler) (ed25519.PublicKey, error) {
-	start, err := b.take(uint64(len(magic)))
+func (b *reader) readHeader(h Handler) (ed25519.PublicKey, error) {
+	start, err := b.readBytes(uint64(len(magic)))
 	if err != nil {
 		return nil, err
 	}
 	if string(start) != magic {
-		return nil, damaged("unrecognized format, or written by a newer release")
+		return nil, invalidBackupError("unrecognized format, or written by a newer release")
 	}
-	k, length, err := b.next()
+	k, length, err := b.readEntryHeader()
 	if err != nil {
 		return nil, err
 	}
-	if k != kindHead || length > maxHead {
-		return nil, damaged("its head is missing or too large")
+	if k != kindHead || length > maxHeaderBytes {
+		return nil, invalidBackupError("the header is missing or too large")
 	}
-	raw, err := b.take(length)
+	raw, err := b.readBytes(length)
 	if err != nil {
 		return nil, err
 	}
 	head := new(Head)
 	if err := record.Unmarshal(raw, head); err != nil {
-		return nil, damaged("its head can't be read: %v", err)
+		return nil, invalidBackupError("cannot decode the header: %v", err)
 	}
 	return h.Head(head)
 }
 
-func (b *reader) record(length uint64, h Handler) error {
+func (b *reader) readRecord(length uint64, h Handler) error {
 	if length > record.MaxSize {
-		return damaged("a record of %d bytes, the limit is %d", length, record.MaxSize)
+		return invalidBackupError("record is too large: %d bytes, the limit is %d", length, record.MaxSize)
 	}
-	if b.records += int64(length); b.records > MaxRecords {
-		return damaged("more than %d bytes of records", MaxRecords)
+	if b.recordBytes += int64(length); b.recordBytes > MaxRecords {
+		return invalidBackupError("more than %d bytes of records", MaxRecords)
 	}
-	raw, err := b.take(length)
+	raw, err := b.readBytes(length)
 	if err != nil {
 		return err
 	}
 	return h.Record(raw)
 }
 
-func (b *reader) bundle(length uint64, h Handler) error {
+func (b *reader) readBundle(length uint64, h Handler) error {
 	if length < digestSize || length > digestSize+MaxBundle {
-		return damaged("a bundle of %d bytes, the limit is %d", length, MaxBundle)
+		return invalidBackupError("invalid bundle size: %d bytes, the limit is %d", length, MaxBundle)
 	}
-	raw, err := b.take(digestSize)
+	raw, err := b.readBytes(digestSize)
 	if err != nil {
 		return err
 	}
@@ -142,21 +142,21 @@ func (b *reader) bundle(length uint64, h Handler) error {
 		return io.ErrUnexpectedEOF
 	}
 	if got := digest.Of(own); got != d {
-		return damaged("the bundle that ends at byte %d is %s and not %s", b.at, got, d)
+		return invalidBackupError("the bundle that ends at byte %d has digest %s, expected %s", b.offset, got, d)
 	}
 	return nil
 }
 
-func (b *reader) state(length uint64, h Handler) error {
-	if length > maxState {
-		return damaged("state of %d bytes in one part, the limit is %d", length, maxState)
+func (b *reader) readStatePart(length uint64, h Handler) error {
+	if length > maxStatePartBytes {
+		return invalidBackupError("key-value data entry is too large: %d bytes, the limit is %d", length, maxStatePartBytes)
 	}
-	raw, err := b.take(length)
+	raw, err := b.readBytes(length)
 	if err != nil {
 		return err
 	}
 	if length == 0 || len(raw) <= int(raw[0]) {
-		return damaged("the state that ends at byte %d has no function name", b.at)
+		return invalidBackupError("the key-value data entry that ends at byte %d has no function name", b.offset)
 	}
 	if h.State == nil {
 		return nil
@@ -164,32 +164,32 @@ func (b *reader) state(length uint64, h Handler) error {
 	return h.State(string(raw[1:1+raw[0]]), raw[1+raw[0]:])
 }
 
-// end verifies the signature, and that nothing follows it.
-func (b *reader) end(key ed25519.PublicKey, sum []byte) error {
-	sig, err := b.take(ed25519.SignatureSize)
+// verifySignature verifies the signature, and that nothing follows it.
+func (b *reader) verifySignature(key ed25519.PublicKey, sum []byte) error {
+	sig, err := b.readBytes(ed25519.SignatureSize)
 	if err != nil {
 		return err
 	}
 	if len(key) != ed25519.PublicKeySize || !ed25519.Verify(key, sum, sig) {
-		return damaged("signature mismatch: the file is corrupted or was modified")
+		return invalidBackupError("signature mismatch: the file is corrupted or was modified")
 	}
 	if n, err := io.ReadFull(b.r, make([]byte, 1)); n > 0 || err != io.EOF {
-		return damaged("unexpected data after the signature")
+		return invalidBackupError("unexpected data after the signature")
 	}
 	return nil
 }
 
-// next reads the start of an entry.
-func (b *reader) next() (k kind, length uint64, err error) {
-	start, err := b.take(entryHead)
+// readEntryHeader reads the start of an entry.
+func (b *reader) readEntryHeader() (k entryKind, length uint64, err error) {
+	start, err := b.readBytes(entryHeaderSize)
 	if err != nil {
 		return 0, 0, err
 	}
-	return kind(start[0]), binary.BigEndian.Uint64(start[1:]), nil
+	return entryKind(start[0]), binary.BigEndian.Uint64(start[1:]), nil
 }
 
-// take reads n bytes, which the caller has checked against a limit.
-func (b *reader) take(n uint64) ([]byte, error) {
+// readBytes reads n bytes, which the caller has checked against a limit.
+func (b *reader) readBytes(n uint64) ([]byte, error) {
 	p := make([]byte, n)
 	_, err := io.ReadFull(b, p)
 	return p, err
@@ -198,7 +198,7 @@ func (b *reader) take(n uint64) ([]byte, error) {
 // Read adds the bytes that it reads to the digest.
 func (b *reader) Read(p []byte) (int, error) {
 	n, err := b.r.Read(p)
-	b.sum.Write(p[:n])
-	b.at += int64(n)
+	b.hasher.Write(p[:n])
+	b.offset += int64(n)
 	return n, err
 }

@@ -10,10 +10,11 @@ import (
 // thousand tokens, redemptions and function removals. The zero-copy decoder in this file reads them ten times faster.
 // It handles the common cases and falls back to the general decoder for the rest. TestAgain checks that both agree.
 
-// cursor reads deterministic CBOR from b. On unexpected input it sets bad, after which all results are meaningless.
-type cursor struct {
-	b   []byte
-	bad bool
+// cborReader reads deterministic CBOR from b. On unexpected input it sets failed, after which all results are
+// meaningless.
+type cborReader struct {
+	b      []byte
+	failed bool
 }
 
 // CBOR's major types.
@@ -25,10 +26,10 @@ const (
 	cborMap   = 5
 )
 
-// head reads the header of an item of the given major type and returns its value or length.
-func (c *cursor) head(major byte) (n uint64) {
-	if c.bad || len(c.b) == 0 || c.b[0]>>5 != major {
-		c.bad = true
+// readHeader reads the header of an item of the given major type and returns its value or length.
+func (c *cborReader) readHeader(major byte) (n uint64) {
+	if c.failed || len(c.b) == 0 || c.b[0]>>5 != major {
+		c.failed = true
 		return 0
 	}
 	short := c.b[0] & 31
@@ -38,7 +39,7 @@ func (c *cursor) head(major byte) (n uint64) {
 	}
 	size := 1 << (short - 24)
 	if short > 27 || len(c.b) < size {
-		c.bad = true
+		c.failed = true
 		return 0
 	}
 	for _, b := range c.b[:size] {
@@ -48,13 +49,13 @@ func (c *cursor) head(major byte) (n uint64) {
 	return n
 }
 
-// string reads a byte or text string. The result aliases the input.
-func (c *cursor) string(major byte) []byte {
-	n := c.head(major)
+// readString reads a byte or text string. The result aliases the input.
+func (c *cborReader) readString(major byte) []byte {
+	n := c.readHeader(major)
 	if n > uint64(len(c.b)) {
-		c.bad = true
+		c.failed = true
 	}
-	if c.bad {
+	if c.failed {
 		return nil
 	}
 	s := c.b[:n:n]
@@ -62,23 +63,23 @@ func (c *cursor) string(major byte) []byte {
 	return s
 }
 
-func (c *cursor) text() string  { return string(c.string(cborText)) }
-func (c *cursor) bytes() []byte { return c.string(cborBytes) }
+func (c *cborReader) readText() string  { return string(c.readString(cborText)) }
+func (c *cborReader) readBytes() []byte { return c.readString(cborBytes) }
 
-func (c *cursor) digest() (d perigee.Digest) {
-	b := c.bytes()
-	c.bad = c.bad || len(b) != len(d)
+func (c *cborReader) readDigest() (d perigee.Digest) {
+	b := c.readBytes()
+	c.failed = c.failed || len(b) != len(d)
 	copy(d[:], b)
 	return d
 }
 
 // readList reads an array of at most maxParents items.
-func readList[T any](c *cursor, item func() T) []T {
-	n := c.head(cborArray)
+func readList[T any](c *cborReader, item func() T) []T {
+	n := c.readHeader(cborArray)
 	if n > maxParents {
-		c.bad = true
+		c.failed = true
 	}
-	if c.bad {
+	if c.failed {
 		return nil
 	}
 	out := make([]T, n)
@@ -88,23 +89,23 @@ func readList[T any](c *cursor, item func() T) []T {
 	return out
 }
 
-// fields reads a map, calling field to consume the value of each key.
-func (c *cursor) fields(field func(key []byte)) {
-	for n := c.head(cborMap); n > 0 && !c.bad; n-- {
-		field(c.string(cborText))
+// readMap reads a map, calling field to consume the value of each key.
+func (c *cborReader) readMap(field func(key []byte)) {
+	for n := c.readHeader(cborMap); n > 0 && !c.failed; n-- {
+		field(c.readString(cborText))
 	}
 }
 
 // fastDecode decodes the envelope of a token, redemption, revision or pointer. It returns nil for anything else.
 func fastDecode(b []byte) *Record {
-	c := &cursor{b: b}
-	if c.head(cborArray) != 9 || c.head(cborUint) != Version {
+	c := &cborReader{b: b}
+	if c.readHeader(cborArray) != 9 || c.readHeader(cborUint) != Version {
 		return nil
 	}
-	r := &Record{Version: Version, Cluster: perigee.ClusterID(c.text())}
-	epoch := c.head(cborUint)
+	r := &Record{Version: Version, Cluster: perigee.ClusterID(c.readText())}
+	epoch := c.readHeader(cborUint)
 	r.Epoch = uint32(epoch)
-	switch string(c.string(cborText)) {
+	switch string(c.readString(cborText)) {
 	case string(KindToken):
 		r.Kind = KindToken
 	case string(KindRedeem):
@@ -116,10 +117,10 @@ func fastDecode(b []byte) *Record {
 	default:
 		return nil
 	}
-	r.Key, r.HLC = perigee.KeyID(c.text()), HLC(c.head(cborUint))
-	r.Parents = readList(c, c.digest)
-	r.Payload, r.Signature = c.bytes(), c.bytes()
-	if c.bad || len(c.b) > 0 || uint64(r.Epoch) != epoch || len(r.Signature) != ed25519.SignatureSize {
+	r.Key, r.HLC = perigee.KeyID(c.readText()), HLC(c.readHeader(cborUint))
+	r.Parents = readList(c, c.readDigest)
+	r.Payload, r.Signature = c.readBytes(), c.readBytes()
+	if c.failed || len(c.b) > 0 || uint64(r.Epoch) != epoch || len(r.Signature) != ed25519.SignatureSize {
 		return nil
 	}
 	return r
@@ -127,96 +128,96 @@ func fastDecode(b []byte) *Record {
 
 // OpenTrusted is a faster Open for a record returned by DecodeTrusted. The payload aliases the record's bytes.
 func (r *Record) OpenTrusted() (Payload, error) {
-	c := &cursor{b: r.Payload}
+	c := &cborReader{b: r.Payload}
 	var p Payload
 	switch r.Kind {
 	case KindToken:
-		p = c.token()
+		p = c.readToken()
 	case KindRedeem:
-		p = c.redeem()
+		p = c.readRedeem()
 	case KindPointer:
-		p = c.pointer()
+		p = c.readPointer()
 	default:
 		return r.Open()
 	}
-	if c.bad || len(c.b) > 0 {
+	if c.failed || len(c.b) > 0 {
 		return r.Open()
 	}
 	return p, nil
 }
 
-func (c *cursor) token() *Token {
+func (c *cborReader) readToken() *Token {
 	t := &Token{}
-	c.fields(func(key []byte) {
+	c.readMap(func(key []byte) {
 		switch string(key) {
 		case "kind":
-			t.Kind = TokenKind(c.text())
+			t.Kind = TokenKind(c.readText())
 		case "public":
-			t.Public = c.bytes()
+			t.Public = c.readBytes()
 		case "signer":
-			t.Signer = perigee.NodeID(c.text())
+			t.Signer = perigee.NodeID(c.readText())
 		case "expires":
-			t.Expires = int64(c.head(cborUint))
-			c.bad = c.bad || t.Expires < 0
+			t.Expires = int64(c.readHeader(cborUint))
+			c.failed = c.failed || t.Expires < 0
 		case "scope":
-			c.scope(&t.Scope)
+			c.readScope(&t.Scope)
 		default:
-			c.bad = true
+			c.failed = true
 		}
 	})
 	return t
 }
 
-func (c *cursor) scope(s *Scope) {
-	c.fields(func(key []byte) {
+func (c *cborReader) readScope(s *Scope) {
+	c.readMap(func(key []byte) {
 		switch string(key) {
 		case "functions":
-			s.Functions = readList(c, c.text)
+			s.Functions = readList(c, c.readText)
 		case "hosts":
-			s.Hosts = readList(c, c.text)
+			s.Hosts = readList(c, c.readText)
 		case "placements":
-			s.Placements = readList(c, c.text)
+			s.Placements = readList(c, c.readText)
 		default:
-			c.bad = true
+			c.failed = true
 		}
 	})
 }
 
-func (c *cursor) redeem() *Redeem {
+func (c *cborReader) readRedeem() *Redeem {
 	r := &Redeem{}
-	c.fields(func(key []byte) {
+	c.readMap(func(key []byte) {
 		switch string(key) {
 		case "token":
-			r.Token = perigee.KeyID(c.text())
+			r.Token = perigee.KeyID(c.readText())
 		case "public":
-			r.Public = c.bytes()
+			r.Public = c.readBytes()
 		case "node":
-			r.Node = perigee.NodeID(c.text())
+			r.Node = perigee.NodeID(c.readText())
 		case "proof":
-			r.Proof = c.bytes()
+			r.Proof = c.readBytes()
 		case "chain":
-			r.Chain = readList(c, c.bytes)
+			r.Chain = readList(c, c.readBytes)
 		default:
-			c.bad = true
+			c.failed = true
 		}
 	})
 	return r
 }
 
-func (c *cursor) pointer() *Pointer {
+func (c *cborReader) readPointer() *Pointer {
 	p := &Pointer{}
-	c.fields(func(key []byte) {
+	c.readMap(func(key []byte) {
 		switch string(key) {
 		case "function":
-			p.Function = c.text()
+			p.Function = c.readText()
 		case "revision":
-			p.Revision = c.digest()
+			p.Revision = c.readDigest()
 		case "rollout":
-			p.Rollout = c.text()
+			p.Rollout = c.readText()
 		case "past":
-			p.Past = readList(c, c.digest)
+			p.Past = readList(c, c.readDigest)
 		default:
-			c.bad = true
+			c.failed = true
 		}
 	})
 	return p

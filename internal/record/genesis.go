@@ -23,7 +23,7 @@ type Epoch struct {
 func OpenGenesis(encoded []byte) ([]Epoch, error) {
 	var epochs []Epoch
 	for raw, end := encoded, HLC(math.MaxUint64); raw != nil; {
-		e, err := openEpoch(raw, end)
+		e, err := decodeEpoch(raw, end)
 		if err != nil {
 			return nil, fmt.Errorf("genesis record: %w", err)
 		}
@@ -39,8 +39,8 @@ func OpenGenesis(encoded []byte) ([]Epoch, error) {
 	return epochs, nil
 }
 
-// openEpoch decodes and verifies the genesis record of an epoch whose last valid timestamp is end.
-func openEpoch(raw []byte, end HLC) (e Epoch, err error) {
+// decodeEpoch decodes and verifies the genesis record of an epoch whose last valid timestamp is end.
+func decodeEpoch(raw []byte, end HLC) (e Epoch, err error) {
 	r, err := Decode(raw)
 	if err != nil {
 		return e, err

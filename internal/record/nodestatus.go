@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-const rowContext = "perigee row v1\x00"
+const statusSignaturePrefix = "perigee row v1\x00"
 
 // MaxRow is the maximum size of an encoded node status.
 const MaxRow = 1 << 20
@@ -27,10 +27,10 @@ func SignRow(key ed25519.PrivateKey, chain [][]byte, row perigee.Row) ([]byte, e
 	if err != nil {
 		return nil, fmt.Errorf("encode status of node %s: %w", row.Node, err)
 	}
-	if len(row.Revisions) > maxPairs {
-		return nil, fmt.Errorf("encode status of node %s: %d revisions, the limit is %d", row.Node, len(row.Revisions), maxPairs)
+	if len(row.Revisions) > maxMapEntries {
+		return nil, fmt.Errorf("encode status of node %s: %d revisions, the limit is %d", row.Node, len(row.Revisions), maxMapEntries)
 	}
-	b, err := encMode.Marshal(SignedRow{Row: body, Chain: chain, Signature: ed25519.Sign(key, append([]byte(rowContext), body...))})
+	b, err := encMode.Marshal(SignedRow{Row: body, Chain: chain, Signature: ed25519.Sign(key, append([]byte(statusSignaturePrefix), body...))})
 	if err != nil {
 		return nil, fmt.Errorf("encode status of node %s: %w", row.Node, err)
 	}
@@ -51,7 +51,7 @@ func DecodeRow(b []byte) (SignedRow, perigee.Row, error) {
 	if err := decMode.Unmarshal(b, &s); err != nil {
 		return s, row, fmt.Errorf("decode node status: %w", err)
 	}
-	if err := payloadMode.Unmarshal(s.Row, &row); err != nil {
+	if err := payloadDecMode.Unmarshal(s.Row, &row); err != nil {
 		return s, row, fmt.Errorf("decode node status: %w", err)
 	}
 	return s, row, nil
@@ -59,7 +59,7 @@ func DecodeRow(b []byte) (SignedRow, perigee.Row, error) {
 
 // VerifyRow checks that the status was signed by pub.
 func (s SignedRow) VerifyRow(pub ed25519.PublicKey) error {
-	if len(pub) != ed25519.PublicKeySize || !ed25519.Verify(pub, append([]byte(rowContext), s.Row...), s.Signature) {
+	if len(pub) != ed25519.PublicKeySize || !ed25519.Verify(pub, append([]byte(statusSignaturePrefix), s.Row...), s.Signature) {
 		return ErrSignature
 	}
 	return nil
@@ -69,4 +69,4 @@ func (s SignedRow) VerifyRow(pub ed25519.PublicKey) error {
 func Marshal(v any) ([]byte, error) { return encMode.Marshal(v) }
 
 // Unmarshal decodes CBOR with the same limits as a record payload.
-func Unmarshal(b []byte, v any) error { return payloadMode.Unmarshal(b, v) }
+func Unmarshal(b []byte, v any) error { return payloadDecMode.Unmarshal(b, v) }

@@ -29,7 +29,7 @@ const (
 // Payload is the content of a record. Each Kind has one payload type.
 type Payload interface{ kind() Kind }
 
-func (k Kind) zero() Payload {
+func (k Kind) newPayload() Payload {
 	switch k {
 	case KindGenesis:
 		return new(Genesis)

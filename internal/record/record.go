@@ -36,10 +36,10 @@ const Version = 1
 const MaxSize = 256 << 10
 
 const (
-	signContext = "perigee record v1\x00"
-	maxParents  = 64
-	signedTail  = 2 + ed25519.SignatureSize // encoded size of the trailing signature
-	maxPairs    = 64 << 10                  // maximum map size; a node status has one entry per stored revision
+	recordSignaturePrefix = "perigee record v1\x00"
+	maxParents            = 64
+	encodedSignatureSize  = 2 + ed25519.SignatureSize // encoded size of the trailing signature
+	maxMapEntries         = 64 << 10                  // maximum map size; a node status has one entry per stored revision
 )
 
 // Record is a signed change to the cluster's state. It must not be modified after Sign or Decode.
@@ -56,7 +56,7 @@ type Record struct {
 	Signature []byte
 }
 
-type unsigned struct {
+type unsignedRecord struct {
 	_       struct{} `cbor:",toarray"`
 	Version uint8
 	Cluster perigee.ClusterID
@@ -88,7 +88,7 @@ func Sign(key ed25519.PrivateKey, cluster perigee.ClusterID, epoch uint32, hlc H
 		Version: Version, Cluster: cluster, Epoch: epoch, Kind: payload.kind(), HLC: hlc,
 		Key: KeyIDOf(key.Public().(ed25519.PublicKey)), Parents: parents, Payload: body,
 	}
-	msg, err := r.signed()
+	msg, err := r.signedMessage()
 	if err != nil {
 		return nil, nil, err
 	}
@@ -127,7 +127,7 @@ func decode(b []byte) (*Record, error) {
 	if len(b) > MaxSize {
 		return nil, fmt.Errorf("decode record: %d bytes, the limit is %d", len(b), MaxSize)
 	}
-	if v, ok := versionOf(b); ok && v != Version {
+	if v, ok := peekFormatVersion(b); ok && v != Version {
 		return nil, fmt.Errorf("decode record: format version %d, this release reads %d: upgrade this node", v, Version)
 	}
 	var r Record
@@ -144,15 +144,15 @@ func decode(b []byte) (*Record, error) {
 	case len(r.Signature) != ed25519.SignatureSize:
 		return nil, fmt.Errorf("decode record: signature of %d bytes, want %d", len(r.Signature), ed25519.SignatureSize)
 	}
-	if tail := b[:len(b)-signedTail]; bytes.HasSuffix(tail, r.Payload) {
+	if tail := b[:len(b)-encodedSignatureSize]; bytes.HasSuffix(tail, r.Payload) {
 		r.Payload = tail[len(tail)-len(r.Payload):] // alias b instead of retaining a copy
 	}
 	return &r, nil
 }
 
-// versionOf returns the format version, which is the first array element in every version. This lets decode report a
-// newer format without parsing the rest.
-func versionOf(b []byte) (v byte, ok bool) {
+// peekFormatVersion returns the format version, which is the first array element in every version. This lets decode
+// report a newer format without parsing the rest.
+func peekFormatVersion(b []byte) (v byte, ok bool) {
 	const array, direct = 4, 24 // CBOR major type of arrays; smallest integer that needs an extra byte
 	if len(b) < 2 || b[0]>>5 != array || b[1] >= direct {
 		return 0, false
@@ -162,7 +162,7 @@ func versionOf(b []byte) (v byte, ok bool) {
 
 // Verify checks that the record was signed by pub.
 func (r *Record) Verify(pub ed25519.PublicKey) error {
-	msg, err := r.signed()
+	msg, err := r.signedMessage()
 	if err != nil {
 		return err
 	}
@@ -174,24 +174,24 @@ func (r *Record) Verify(pub ed25519.PublicKey) error {
 
 // Open decodes the payload.
 func (r *Record) Open() (Payload, error) {
-	p := r.Kind.zero()
+	p := r.Kind.newPayload()
 	if p == nil {
 		return nil, fmt.Errorf("open record: unknown kind %.40q", r.Kind)
 	}
-	if err := payloadMode.Unmarshal(r.Payload, p); err != nil {
+	if err := payloadDecMode.Unmarshal(r.Payload, p); err != nil {
 		return nil, fmt.Errorf("open %s record: %w", r.Kind, err)
 	}
 	return p, nil
 }
 
-func (r *Record) signed() ([]byte, error) {
-	b, err := encMode.Marshal(unsigned{
+func (r *Record) signedMessage() ([]byte, error) {
+	b, err := encMode.Marshal(unsignedRecord{
 		Version: r.Version, Cluster: r.Cluster, Epoch: r.Epoch, Kind: r.Kind, Key: r.Key, HLC: r.HLC, Parents: r.Parents, Payload: r.Payload,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("encode %s record: %w", r.Kind, err)
 	}
-	return append([]byte(signContext), b...), nil
+	return append([]byte(recordSignaturePrefix), b...), nil
 }
 
 // ID returns the digest that identifies an encoded record.
@@ -204,9 +204,9 @@ func KeyIDOf(pub ed25519.PublicKey) perigee.KeyID {
 }
 
 var (
-	encMode     = must(cbor.CoreDetEncOptions().EncMode())
-	decMode     = must(cbor.DecOptions{DupMapKey: cbor.DupMapKeyEnforcedAPF, MaxNestedLevels: 8, MaxArrayElements: 128, MaxMapPairs: 128, IndefLength: cbor.IndefLengthForbidden, TagsMd: cbor.TagsForbidden}.DecMode())
-	payloadMode = must(cbor.DecOptions{DupMapKey: cbor.DupMapKeyEnforcedAPF, MaxNestedLevels: 16, MaxArrayElements: 4096, MaxMapPairs: maxPairs, IndefLength: cbor.IndefLengthForbidden, TagsMd: cbor.TagsForbidden}.DecMode())
+	encMode        = must(cbor.CoreDetEncOptions().EncMode())
+	decMode        = must(cbor.DecOptions{DupMapKey: cbor.DupMapKeyEnforcedAPF, MaxNestedLevels: 8, MaxArrayElements: 128, MaxMapPairs: 128, IndefLength: cbor.IndefLengthForbidden, TagsMd: cbor.TagsForbidden}.DecMode())
+	payloadDecMode = must(cbor.DecOptions{DupMapKey: cbor.DupMapKeyEnforcedAPF, MaxNestedLevels: 16, MaxArrayElements: 4096, MaxMapPairs: maxMapEntries, IndefLength: cbor.IndefLengthForbidden, TagsMd: cbor.TagsForbidden}.DecMode())
 )
 
 func must[T any](v T, err error) T {

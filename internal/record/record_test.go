@@ -295,7 +295,7 @@ func TestManyRevisions(t *testing.T) {
 	if _, back, err := DecodeRow(b); err != nil || len(back.Revisions) != len(row.Revisions) {
 		t.Fatalf("DecodeRow: %d revisions, %v", len(back.Revisions), err)
 	}
-	for i := range maxPairs {
+	for i := range maxMapEntries {
 		row.Revisions[perigee.RevisionID(fmt.Sprintf("%012x", i))] = perigee.Warm
 	}
 	row.Revisions["x"] = perigee.Warm
