@@ -27,14 +27,18 @@ func Write(name string, content []byte) error {
 }
 
 // WriteFunc is like Write but calls write to produce the content. If write fails, the file is left unchanged.
-func WriteFunc(name string, write func(*os.File) error) error { return put(name, write, os.Rename) }
+func WriteFunc(name string, write func(*os.File) error) error {
+	return writeAndRename(name, write, os.Rename)
+}
 
 // WriteSync atomically replaces a file and syncs it, so that the result survives a power failure.
-func WriteSync(name string, content []byte) error { return putSync(name, content, os.Rename) }
+func WriteSync(name string, content []byte) error {
+	return writeAndRenameSync(name, content, os.Rename)
+}
 
 // CreateSync durably creates a new file. If the name exists, it is left unchanged and the error wraps fs.ErrExist.
 func CreateSync(name string, content []byte) error {
-	return putSync(name, content, func(temp, name string) error { return publish(os.Link, temp, name) })
+	return writeAndRenameSync(name, content, func(temp, name string) error { return renameNoReplace(os.Link, temp, name) })
 }
 
 // SyncDir fsyncs a directory so that creations, renames and deletions in it survive a crash.
@@ -46,20 +50,20 @@ func SyncDir(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-func putSync(name string, content []byte, rename func(temp, name string) error) error {
+func writeAndRenameSync(name string, content []byte, rename func(temp, name string) error) error {
 	write := func(f *os.File) error {
 		if _, err := f.Write(content); err != nil {
 			return err
 		}
 		return f.Sync()
 	}
-	if err := put(name, write, rename); err != nil {
+	if err := writeAndRename(name, write, rename); err != nil {
 		return err
 	}
 	return SyncDir(filepath.Dir(name))
 }
 
-func put(name string, write func(*os.File) error, rename func(temp, name string) error) error {
+func writeAndRename(name string, write func(*os.File) error, rename func(temp, name string) error) error {
 	f, err := os.CreateTemp(filepath.Dir(name), TempPrefix+filepath.Base(name)+"-*")
 	if err != nil {
 		return err
@@ -73,9 +77,9 @@ func put(name string, write func(*os.File) error, rename func(temp, name string)
 	return err
 }
 
-// publish moves temp to name unless name exists. It uses a hard link to do so atomically. On file systems without hard
-// links, there is a race between the check and the rename.
-func publish(link func(from, to string) error, temp, name string) error {
+// renameNoReplace moves temp to name unless name exists. It uses a hard link to do so atomically. On file systems
+// without hard links, there is a race between the check and the rename.
+func renameNoReplace(link func(from, to string) error, temp, name string) error {
 	err := link(temp, name)
 	if err == nil {
 		return os.Remove(temp)

@@ -76,7 +76,7 @@ func TestPublishWithoutHardLinks(t *testing.T) {
 		if err := os.WriteFile(temp, []byte{byte(i)}, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if err := publish(noLinks, temp, name); !errors.Is(err, want) {
+		if err := renameNoReplace(noLinks, temp, name); !errors.Is(err, want) {
 			t.Errorf("number %d: %v, want %v", i, err, want)
 		}
 	}

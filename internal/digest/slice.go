@@ -16,13 +16,13 @@ import (
 // includes its Merkle proof, in the Bao slice format with one chunk group per slice.
 
 const (
-	group = 7 // log2 of the number of 1 KiB chunks per slice
+	chunkGroupLog2 = 7 // log2 of the number of 1 KiB chunks per slice
 
 	// SliceSize is the size of all slices but the last, in bytes.
-	SliceSize = 1 << (10 + group)
+	SliceSize = 1 << (10 + chunkGroupLog2)
 
 	// MaxSealed is the maximum size of a sealed slice: the data, the content length, and two hashes per tree level.
-	MaxSealed = SliceSize + 8 + 64*(64-10-group)
+	MaxSealed = SliceSize + 8 + 64*(64-10-chunkGroupLog2)
 )
 
 // ErrSlice is returned for a sealed slice that does not belong to the content.
@@ -40,8 +40,8 @@ func Span(size int64, i int) (at, length int64) {
 // Tree reads size bytes and returns the inner nodes of their Merkle tree, 64 bytes per slice, and their digest. It does
 // not detect trailing data.
 func Tree(r io.Reader, size int64) ([]byte, perigee.Digest, error) {
-	nodes := make(fixedBuffer, bao.EncodedSize(int(size), group, true))
-	d, err := bao.Encode(nodes, r, size, group, true)
+	nodes := make(fixedBuffer, bao.EncodedSize(int(size), chunkGroupLog2, true))
+	d, err := bao.Encode(nodes, r, size, chunkGroupLog2, true)
 	return nodes, d, err
 }
 
@@ -55,7 +55,7 @@ func (b fixedBuffer) WriteAt(p []byte, at int64) (int, error) { return copy(b[at
 func Seal(slice []byte, tree []byte, i int) ([]byte, error) {
 	var out bytes.Buffer
 	out.Grow(MaxSealed)
-	err := bao.ExtractSlice(&out, bytes.NewReader(slice), bytes.NewReader(tree), group, uint64(i)*SliceSize, uint64(len(slice)))
+	err := bao.ExtractSlice(&out, bytes.NewReader(slice), bytes.NewReader(tree), chunkGroupLog2, uint64(i)*SliceSize, uint64(len(slice)))
 	return out.Bytes(), err
 }
 
@@ -69,7 +69,7 @@ func Unseal(sealed []byte, d perigee.Digest, size int64, i int) ([]byte, error) 
 		return nil, fmt.Errorf("slice %d: %w", i, ErrSlice)
 	}
 	at, length := Span(size, i)
-	slice, _ := bao.VerifySlice(sealed, group, uint64(at), uint64(length), d)
+	slice, _ := bao.VerifySlice(sealed, chunkGroupLog2, uint64(at), uint64(length), d)
 	if int64(len(slice)) != length { // VerifySlice's boolean result wrongly accepts a slice whose trailing zeros were truncated
 		return nil, fmt.Errorf("slice %d: %w", i, ErrSlice)
 	}

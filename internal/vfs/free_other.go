@@ -4,5 +4,5 @@ package vfs
 
 import "math"
 
-// free reports unlimited space on this platform, where only write errors reveal a full disk.
-func free(string) (int64, error) { return math.MaxInt64, nil }
+// freeBytes reports unlimited space on this platform, where only write errors reveal a full disk.
+func freeBytes(string) (int64, error) { return math.MaxInt64, nil }

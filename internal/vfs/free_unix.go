@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-func free(dir string) (int64, error) {
+func freeBytes(dir string) (int64, error) {
 	var s syscall.Statfs_t
 	if err := syscall.Statfs(dir, &s); err != nil {
 		return 0, fmt.Errorf("free space of %s: %w", dir, err)

@@ -6,8 +6,8 @@ import "sync"
 type Lease struct {
 	FS
 
-	mu    sync.RWMutex // guards ended; read-locked during every write operation
-	ended error
+	mu         sync.RWMutex // guards revokedErr; read-locked during every write operation
+	revokedErr error
 }
 
 // NewLease wraps fsys in a Lease.
@@ -17,21 +17,21 @@ func NewLease(fsys FS) *Lease { return &Lease{FS: fsys} }
 func (l *Lease) End(why error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.ended = why
+	l.revokedErr = why
 }
 
-func (l *Lease) step(f func() error) error {
+func (l *Lease) guardWrite(f func() error) error {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	if l.ended != nil {
-		return l.ended
+	if l.revokedErr != nil {
+		return l.revokedErr
 	}
 	return f()
 }
 
-func (l *Lease) file(open func(string) (File, error), name string) (File, error) {
+func (l *Lease) openForWrite(open func(string) (File, error), name string) (File, error) {
 	var f File
-	err := l.step(func() (err error) {
+	err := l.guardWrite(func() (err error) {
 		f, err = open(name)
 		return err
 	})
@@ -42,21 +42,25 @@ func (l *Lease) file(open func(string) (File, error), name string) (File, error)
 }
 
 // Create implements FS.
-func (l *Lease) Create(name string) (File, error) { return l.file(l.FS.Create, name) }
+func (l *Lease) Create(name string) (File, error) { return l.openForWrite(l.FS.Create, name) }
 
 // Append implements FS.
-func (l *Lease) Append(name string) (File, error) { return l.file(l.FS.Append, name) }
+func (l *Lease) Append(name string) (File, error) { return l.openForWrite(l.FS.Append, name) }
 
 // Rename implements FS.
 func (l *Lease) Rename(oldname, newname string) error {
-	return l.step(func() error { return l.FS.Rename(oldname, newname) })
+	return l.guardWrite(func() error { return l.FS.Rename(oldname, newname) })
 }
 
 // Remove implements FS.
-func (l *Lease) Remove(name string) error { return l.step(func() error { return l.FS.Remove(name) }) }
+func (l *Lease) Remove(name string) error {
+	return l.guardWrite(func() error { return l.FS.Remove(name) })
+}
 
 // MkdirAll implements FS.
-func (l *Lease) MkdirAll(dir string) error { return l.step(func() error { return l.FS.MkdirAll(dir) }) }
+func (l *Lease) MkdirAll(dir string) error {
+	return l.guardWrite(func() error { return l.FS.MkdirAll(dir) })
+}
 
 type leasedFile struct {
 	File
@@ -64,7 +68,7 @@ type leasedFile struct {
 }
 
 func (f leasedFile) Write(b []byte) (n int, err error) {
-	err = f.l.step(func() (err error) {
+	err = f.l.guardWrite(func() (err error) {
 		n, err = f.File.Write(b)
 		return err
 	})
@@ -72,7 +76,7 @@ func (f leasedFile) Write(b []byte) (n int, err error) {
 }
 
 func (f leasedFile) Truncate(size int64) error {
-	return f.l.step(func() error { return f.File.Truncate(size) })
+	return f.l.guardWrite(func() error { return f.File.Truncate(size) })
 }
 
-func (f leasedFile) Sync() error { return f.l.step(f.File.Sync) }
+func (f leasedFile) Sync() error { return f.l.guardWrite(f.File.Sync) }

@@ -13,20 +13,20 @@ import (
 type OS struct{}
 
 // Open implements FS.
-func (OS) Open(name string) (File, error) { return wrap(os.Open(name)) }
+func (OS) Open(name string) (File, error) { return asFile(os.Open(name)) }
 
 // Create implements FS.
 func (OS) Create(name string) (File, error) {
-	return wrap(os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC|os.O_APPEND, 0o600))
+	return asFile(os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC|os.O_APPEND, 0o600))
 }
 
 // Append implements FS.
 func (OS) Append(name string) (File, error) {
-	return wrap(os.OpenFile(name, os.O_WRONLY|os.O_APPEND, 0o600))
+	return asFile(os.OpenFile(name, os.O_WRONLY|os.O_APPEND, 0o600))
 }
 
-// wrap keeps a nil *os.File from becoming a File that is not nil.
-func wrap(f *os.File, err error) (File, error) {
+// asFile converts an *os.File to a File. On error it returns a nil interface, not a typed nil pointer.
+func asFile(f *os.File, err error) (File, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -66,4 +66,4 @@ func (OS) Stat(name string) (fs.FileInfo, error) { return os.Lstat(name) }
 func (OS) SyncDir(dir string) error { return atomicfile.SyncDir(dir) }
 
 // Free implements FS.
-func (OS) Free(dir string) (int64, error) { return free(dir) }
+func (OS) Free(dir string) (int64, error) { return freeBytes(dir) }

@@ -16,7 +16,7 @@ import (
 	"path/filepath"
 )
 
-// FS is a file system. Errors wrap those of package io/fs and syscall as the real one's do.
+// FS is a file system. Its errors wrap the io/fs and syscall errors, like those of package os.
 type FS interface {
 	// Open opens a file for reading.
 	Open(name string) (File, error)
@@ -100,12 +100,12 @@ func Replace(fsys FS, name string, content []byte) error {
 		err = fsys.Rename(temp, name)
 	}
 	if err != nil {
-		return errors.Join(err, remove(fsys, temp)) // free the space in case the disk is full
+		return errors.Join(err, removeIfExists(fsys, temp)) // free the space in case the disk is full
 	}
 	return fsys.SyncDir(filepath.Dir(name))
 }
 
-func remove(fsys FS, name string) error {
+func removeIfExists(fsys FS, name string) error {
 	if err := fsys.Remove(name); err != nil && !NotExist(err) {
 		return err
 	}

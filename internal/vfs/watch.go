@@ -9,38 +9,38 @@ import (
 func NoRoom(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
 // Watch wraps fsys and calls full synchronously whenever an operation fails with a NoRoom error.
-func Watch(fsys FS, full func(error)) FS { return watched{fsys, full} }
+func Watch(fsys FS, full func(error)) FS { return diskFullWatcher{fsys, full} }
 
-type watched struct {
+type diskFullWatcher struct {
 	FS
-	full func(error)
+	onFull func(error)
 }
 
-func (w watched) reportIfFull(err error) error {
+func (w diskFullWatcher) reportIfFull(err error) error {
 	if NoRoom(err) {
-		w.full(err)
+		w.onFull(err)
 	}
 	return err
 }
 
-func (w watched) file(f File, err error) (File, error) {
+func (w diskFullWatcher) wrapFile(f File, err error) (File, error) {
 	if w.reportIfFull(err) != nil {
 		return nil, err
 	}
 	return watchedFile{f, w}, nil
 }
 
-func (w watched) Create(name string) (File, error) { return w.file(w.FS.Create(name)) }
-func (w watched) Append(name string) (File, error) { return w.file(w.FS.Append(name)) }
-func (w watched) Rename(oldname, newname string) error {
+func (w diskFullWatcher) Create(name string) (File, error) { return w.wrapFile(w.FS.Create(name)) }
+func (w diskFullWatcher) Append(name string) (File, error) { return w.wrapFile(w.FS.Append(name)) }
+func (w diskFullWatcher) Rename(oldname, newname string) error {
 	return w.reportIfFull(w.FS.Rename(oldname, newname))
 }
-func (w watched) MkdirAll(dir string) error { return w.reportIfFull(w.FS.MkdirAll(dir)) }
-func (w watched) SyncDir(dir string) error  { return w.reportIfFull(w.FS.SyncDir(dir)) }
+func (w diskFullWatcher) MkdirAll(dir string) error { return w.reportIfFull(w.FS.MkdirAll(dir)) }
+func (w diskFullWatcher) SyncDir(dir string) error  { return w.reportIfFull(w.FS.SyncDir(dir)) }
 
 type watchedFile struct {
 	File
-	w watched
+	w diskFullWatcher
 }
 
 func (f watchedFile) Write(b []byte) (int, error) {

@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// sector is the unit of atomic writes, in bytes.
-const sector = 512
+// sectorSize is the unit of atomic writes, in bytes.
+const sectorSize = 512
 
 // Crash returns a random state that a real disk could be in after a power failure:
 //
@@ -20,9 +20,9 @@ func (d *Disk) Crash(rng *rand.Rand) *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	after := New()
-	names := maps.Clone(d.durable)
+	names := maps.Clone(d.durableInodes)
 	stopped := map[string]bool{}
-	for _, o := range d.ops {
+	for _, o := range d.unsyncedOps {
 		happened := rng.IntN(3) > 0
 		for _, name := range o.names {
 			happened = happened && !stopped[filepath.Dir(name)]
@@ -38,22 +38,22 @@ func (d *Disk) Crash(rng *rand.Rand) *Disk {
 	kept := map[*inode]*inode{}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		n := names[name]
-		if p := after.names[filepath.Dir(name)]; p == nil || !p.dir {
+		if p := after.inodes[filepath.Dir(name)]; p == nil || !p.dir {
 			continue // its directory never reached the disk
 		}
 		if kept[n] == nil {
-			data := n.crash(rng)
-			kept[n] = &inode{dir: n.dir, data: data, keep: len(data)}
+			data := n.contentAfterCrash(rng)
+			kept[n] = &inode{dir: n.dir, data: data, syncedLen: len(data)}
 		}
-		after.names[name], after.durable[name] = kept[n], kept[n]
+		after.inodes[name], after.durableInodes[name] = kept[n], kept[n]
 	}
 	return after
 }
 
-// crash returns the file's content after a power failure.
-func (n *inode) crash(rng *rand.Rand) []byte {
-	old := append(slices.Clone(n.data[:n.keep]), n.lost...)
-	if n.keep == len(n.data) && len(n.lost) == 0 {
+// contentAfterCrash returns the file's content after a power failure.
+func (n *inode) contentAfterCrash(rng *rand.Rand) []byte {
+	old := append(slices.Clone(n.data[:n.syncedLen]), n.truncatedSyncedData...)
+	if n.syncedLen == len(n.data) && len(n.truncatedSyncedData) == 0 {
 		return old
 	}
 	size := len(old)
@@ -66,9 +66,9 @@ func (n *inode) crash(rng *rand.Rand) []byte {
 	out := make([]byte, size)
 	copy(out, old)
 	all := rng.IntN(2) == 0
-	for at := n.keep / sector * sector; at < size; at += sector {
-		if end := min(at+sector, size, len(n.data)); at < end && (all || rng.IntN(2) == 0) {
-			copy(out[max(at, n.keep):], n.data[max(at, n.keep):max(end, n.keep)])
+	for at := n.syncedLen / sectorSize * sectorSize; at < size; at += sectorSize {
+		if end := min(at+sectorSize, size, len(n.data)); at < end && (all || rng.IntN(2) == 0) {
+			copy(out[max(at, n.syncedLen):], n.data[max(at, n.syncedLen):max(end, n.syncedLen)])
 		}
 	}
 	return out

@@ -6,24 +6,24 @@ import (
 	"time"
 )
 
-// info describes an inode as it was at one moment.
-type info struct {
+// fileInfo describes an inode as it was at one moment.
+type fileInfo struct {
 	name string
 	size int64
 	node *inode
 }
 
-func describe(name string, n *inode) info {
-	return info{filepath.Base(name), int64(len(n.data)), n}
+func newFileInfo(name string, n *inode) fileInfo {
+	return fileInfo{filepath.Base(name), int64(len(n.data)), n}
 }
 
-func (i info) Name() string     { return i.name }
-func (i info) Size() int64      { return i.size }
-func (info) ModTime() time.Time { return time.Time{} }
-func (i info) IsDir() bool      { return i.node.dir }
-func (i info) Sys() any         { return i.node } // vfs.SameFile compares this value
+func (i fileInfo) Name() string     { return i.name }
+func (i fileInfo) Size() int64      { return i.size }
+func (fileInfo) ModTime() time.Time { return time.Time{} }
+func (i fileInfo) IsDir() bool      { return i.node.dir }
+func (i fileInfo) Sys() any         { return i.node } // vfs.SameFile compares this value
 
-func (i info) Mode() fs.FileMode {
+func (i fileInfo) Mode() fs.FileMode {
 	if i.node.dir {
 		return fs.ModeDir | 0o700
 	}

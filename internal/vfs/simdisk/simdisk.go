@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/vfs"
 )
 
-// ErrPower is the error of every step after the power failed.
+// ErrPower is returned by every write operation after the simulated power failure.
 var ErrPower = errors.New("power is off")
 
 // Disk is an in-memory vfs.FS. Set its exported fields only while it is not in use.
@@ -27,24 +27,24 @@ type Disk struct {
 	Room  int64                       // capacity in bytes; 0 = unlimited
 	Fail  func(op, name string) error // injects errors for: open, read, create, append, write, sync, truncate, close, rename, remove, mkdir, syncdir
 
-	mu      sync.Mutex // guards the fields below and all inodes
-	steps   int        // write operations so far
-	names   map[string]*inode
-	durable map[string]*inode
-	ops     []op // unsynced directory operations, in order
+	mu            sync.Mutex // guards the fields below and all inodes
+	writeOpCount  int        // write operations so far
+	inodes        map[string]*inode
+	durableInodes map[string]*inode
+	unsyncedOps   []dirOp // unsynced directory operations, in order
 }
 
-// inode is a file or directory. Files can only be appended to or truncated, so the durable content is data[:keep]
-// followed by lost.
+// inode is a file or directory. Files can only be appended to or truncated, so the durable content is data[:syncedLen]
+// followed by truncatedSyncedData.
 type inode struct {
-	dir  bool
-	data []byte
-	keep int    // length of the durable prefix of data
-	lost []byte // durable bytes removed by an unsynced truncation
+	dir                 bool
+	data                []byte
+	syncedLen           int    // length of the durable prefix of data
+	truncatedSyncedData []byte // durable bytes removed by an unsynced truncation
 }
 
-// op is an atomic directory operation that links or unlinks each of its names.
-type op struct {
+// dirOp is an atomic directory operation that links or unlinks each of its names.
+type dirOp struct {
 	names []string
 	nodes []*inode // nil unlinks the name
 }
@@ -52,26 +52,26 @@ type op struct {
 // New returns an empty disk.
 func New() *Disk {
 	root := &inode{dir: true}
-	return &Disk{names: map[string]*inode{"/": root}, durable: map[string]*inode{"/": root}}
+	return &Disk{inodes: map[string]*inode{"/": root}, durableInodes: map[string]*inode{"/": root}}
 }
 
 // Steps returns the number of write operations so far.
 func (d *Disk) Steps() int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.steps
+	return d.writeOpCount
 }
 
-// step counts a write operation and returns any simulated failure. The caller must hold mu.
-func (d *Disk) step(op, name string) error {
-	d.steps++
-	if d.CutAt > 0 && d.steps >= d.CutAt {
+// beginWriteOp counts a write operation and returns any simulated failure. The caller must hold mu.
+func (d *Disk) beginWriteOp(op, name string) error {
+	d.writeOpCount++
+	if d.CutAt > 0 && d.writeOpCount >= d.CutAt {
 		return ErrPower
 	}
-	return d.fault(op, name)
+	return d.injectedError(op, name)
 }
 
-func (d *Disk) fault(op, name string) error {
+func (d *Disk) injectedError(op, name string) error {
 	if d.Fail == nil {
 		return nil
 	}
@@ -81,27 +81,29 @@ func (d *Disk) fault(op, name string) error {
 	return nil
 }
 
-func absent(op, name string) error { return &fs.PathError{Op: op, Path: name, Err: fs.ErrNotExist} }
+func notExistError(op, name string) error {
+	return &fs.PathError{Op: op, Path: name, Err: fs.ErrNotExist}
+}
 
-// file returns the inode of a file. The caller holds mu.
-func (d *Disk) file(op, name string) (*inode, error) {
-	n := d.names[name]
+// lookupFile returns the inode of a file. The caller holds mu.
+func (d *Disk) lookupFile(op, name string) (*inode, error) {
+	n := d.inodes[name]
 	switch {
 	case n == nil:
-		return nil, absent(op, name)
+		return nil, notExistError(op, name)
 	case n.dir:
 		return nil, &fs.PathError{Op: op, Path: name, Err: syscall.EISDIR}
 	}
 	return n, nil
 }
 
-// change applies a directory operation without making it durable. The caller must hold mu.
-func (d *Disk) change(o op) {
-	o.apply(d.names)
-	d.ops = append(d.ops, o)
+// applyUnsynced applies a directory operation without making it durable. The caller must hold mu.
+func (d *Disk) applyUnsynced(o dirOp) {
+	o.apply(d.inodes)
+	d.unsyncedOps = append(d.unsyncedOps, o)
 }
 
-func (o op) apply(names map[string]*inode) {
+func (o dirOp) apply(names map[string]*inode) {
 	for i, name := range o.names {
 		if o.nodes[i] == nil {
 			delete(names, name)
@@ -115,67 +117,67 @@ func (o op) apply(names map[string]*inode) {
 func (d *Disk) Open(name string) (vfs.File, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if err := d.fault("open", name); err != nil {
+	if err := d.injectedError("open", name); err != nil {
 		return nil, err
 	}
-	n, err := d.file("open", name)
+	n, err := d.lookupFile("open", name)
 	if err != nil {
 		return nil, err
 	}
-	return &handle{disk: d, node: n, name: name}, nil
+	return &fileHandle{disk: d, node: n, name: name}, nil
 }
 
 // Create implements vfs.FS.
 func (d *Disk) Create(name string) (vfs.File, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if err := d.step("create", name); err != nil {
+	if err := d.beginWriteOp("create", name); err != nil {
 		return nil, err
 	}
-	if p := d.names[filepath.Dir(name)]; p == nil || !p.dir {
-		return nil, absent("create", name)
+	if p := d.inodes[filepath.Dir(name)]; p == nil || !p.dir {
+		return nil, notExistError("create", name)
 	}
-	if n := d.names[name]; n != nil {
+	if n := d.inodes[name]; n != nil {
 		if n.dir {
 			return nil, &fs.PathError{Op: "create", Path: name, Err: syscall.EISDIR}
 		}
 		n.truncate(0)
-		return &handle{disk: d, node: n, name: name, writes: true}, nil
+		return &fileHandle{disk: d, node: n, name: name, writable: true}, nil
 	}
 	n := &inode{}
-	d.change(op{[]string{name}, []*inode{n}})
-	return &handle{disk: d, node: n, name: name, writes: true}, nil
+	d.applyUnsynced(dirOp{[]string{name}, []*inode{n}})
+	return &fileHandle{disk: d, node: n, name: name, writable: true}, nil
 }
 
 // Append implements vfs.FS.
 func (d *Disk) Append(name string) (vfs.File, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if err := d.step("append", name); err != nil {
+	if err := d.beginWriteOp("append", name); err != nil {
 		return nil, err
 	}
-	n, err := d.file("append", name)
+	n, err := d.lookupFile("append", name)
 	if err != nil {
 		return nil, err
 	}
-	return &handle{disk: d, node: n, name: name, writes: true}, nil
+	return &fileHandle{disk: d, node: n, name: name, writable: true}, nil
 }
 
 // Rename implements vfs.FS, for files.
 func (d *Disk) Rename(oldname, newname string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if err := d.step("rename", newname); err != nil {
+	if err := d.beginWriteOp("rename", newname); err != nil {
 		return err
 	}
-	n, err := d.file("rename", oldname)
+	n, err := d.lookupFile("rename", oldname)
 	if err != nil {
 		return err
 	}
-	if p := d.names[filepath.Dir(newname)]; p == nil || !p.dir {
-		return absent("rename", newname)
+	if p := d.inodes[filepath.Dir(newname)]; p == nil || !p.dir {
+		return notExistError("rename", newname)
 	}
-	d.change(op{[]string{oldname, newname}, []*inode{nil, n}})
+	d.applyUnsynced(dirOp{[]string{oldname, newname}, []*inode{nil, n}})
 	return nil
 }
 
@@ -183,13 +185,13 @@ func (d *Disk) Rename(oldname, newname string) error {
 func (d *Disk) Remove(name string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if err := d.step("remove", name); err != nil {
+	if err := d.beginWriteOp("remove", name); err != nil {
 		return err
 	}
-	if _, err := d.file("remove", name); err != nil {
+	if _, err := d.lookupFile("remove", name); err != nil {
 		return err
 	}
-	d.change(op{[]string{name}, []*inode{nil}})
+	d.applyUnsynced(dirOp{[]string{name}, []*inode{nil}})
 	return nil
 }
 
@@ -197,21 +199,21 @@ func (d *Disk) Remove(name string) error {
 func (d *Disk) MkdirAll(dir string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if n := d.names[dir]; n != nil && n.dir {
+	if n := d.inodes[dir]; n != nil && n.dir {
 		return nil
 	}
 	for at, rest := "/", strings.TrimPrefix(dir, "/"); rest != ""; {
 		var part string
 		part, rest, _ = strings.Cut(rest, "/")
 		at = filepath.Join(at, part)
-		if d.names[at] != nil {
+		if d.inodes[at] != nil {
 			continue
 		}
-		if err := d.step("mkdir", at); err != nil {
+		if err := d.beginWriteOp("mkdir", at); err != nil {
 			return err
 		}
-		d.change(op{[]string{at}, []*inode{{dir: true}}})
-		if err := d.step("syncdir", filepath.Dir(at)); err != nil {
+		d.applyUnsynced(dirOp{[]string{at}, []*inode{{dir: true}}})
+		if err := d.beginWriteOp("syncdir", filepath.Dir(at)); err != nil {
 			return err
 		}
 		d.syncDir(filepath.Dir(at))
@@ -223,15 +225,15 @@ func (d *Disk) MkdirAll(dir string) error {
 func (d *Disk) ReadDir(dir string) (list []fs.DirEntry, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if err := d.fault("readdir", dir); err != nil {
+	if err := d.injectedError("readdir", dir); err != nil {
 		return nil, err
 	}
-	if n := d.names[dir]; n == nil || !n.dir {
-		return nil, absent("readdir", dir)
+	if n := d.inodes[dir]; n == nil || !n.dir {
+		return nil, notExistError("readdir", dir)
 	}
-	for _, name := range slices.Sorted(maps.Keys(d.names)) {
+	for _, name := range slices.Sorted(maps.Keys(d.inodes)) {
 		if filepath.Dir(name) == dir && name != dir {
-			list = append(list, fs.FileInfoToDirEntry(describe(name, d.names[name])))
+			list = append(list, fs.FileInfoToDirEntry(newFileInfo(name, d.inodes[name])))
 		}
 	}
 	return list, nil
@@ -241,22 +243,22 @@ func (d *Disk) ReadDir(dir string) (list []fs.DirEntry, err error) {
 func (d *Disk) Stat(name string) (fs.FileInfo, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	n := d.names[name]
+	n := d.inodes[name]
 	if n == nil {
-		return nil, absent("stat", name)
+		return nil, notExistError("stat", name)
 	}
-	return describe(name, n), nil
+	return newFileInfo(name, n), nil
 }
 
 // SyncDir implements vfs.FS.
 func (d *Disk) SyncDir(dir string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if err := d.step("syncdir", dir); err != nil {
+	if err := d.beginWriteOp("syncdir", dir); err != nil {
 		return err
 	}
-	if n := d.names[dir]; n == nil || !n.dir {
-		return absent("syncdir", dir)
+	if n := d.inodes[dir]; n == nil || !n.dir {
+		return notExistError("syncdir", dir)
 	}
 	d.syncDir(dir)
 	return nil
@@ -266,24 +268,24 @@ func (d *Disk) SyncDir(dir string) error {
 // The caller must hold mu.
 func (d *Disk) syncDir(dir string) {
 	dirs := map[string]bool{dir: true}
-	var wait []op
-	done := make([]bool, len(d.ops))
-	for i := len(d.ops) - 1; i >= 0; i-- {
-		done[i] = slices.ContainsFunc(d.ops[i].names, func(name string) bool { return dirs[filepath.Dir(name)] })
-		for _, name := range d.ops[i].names {
+	var wait []dirOp
+	done := make([]bool, len(d.unsyncedOps))
+	for i := len(d.unsyncedOps) - 1; i >= 0; i-- {
+		done[i] = slices.ContainsFunc(d.unsyncedOps[i].names, func(name string) bool { return dirs[filepath.Dir(name)] })
+		for _, name := range d.unsyncedOps[i].names {
 			if done[i] {
 				dirs[filepath.Dir(name)] = true
 			}
 		}
 	}
-	for i, o := range d.ops {
+	for i, o := range d.unsyncedOps {
 		if done[i] {
-			o.apply(d.durable)
+			o.apply(d.durableInodes)
 		} else {
 			wait = append(wait, o)
 		}
 	}
-	d.ops = wait
+	d.unsyncedOps = wait
 }
 
 // Free implements vfs.FS.
@@ -293,11 +295,11 @@ func (d *Disk) Free(string) (int64, error) {
 	if d.Room == 0 {
 		return math.MaxInt64, nil
 	}
-	return max(0, d.Room-d.used()), nil
+	return max(0, d.Room-d.usedBytes()), nil
 }
 
-func (d *Disk) used() (n int64) {
-	for _, f := range d.names {
+func (d *Disk) usedBytes() (n int64) {
+	for _, f := range d.inodes {
 		n += int64(len(f.data))
 	}
 	return n
@@ -321,7 +323,7 @@ func (d *Disk) SetFail(fail func(op, name string) error) {
 func (d *Disk) Files() (list []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for name, n := range d.names {
+	for name, n := range d.inodes {
 		if !n.dir {
 			list = append(list, name)
 		}
@@ -334,7 +336,7 @@ func (d *Disk) Files() (list []string) {
 func (d *Disk) Get(name string) []byte {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if n := d.names[name]; n != nil {
+	if n := d.inodes[name]; n != nil {
 		return slices.Clone(n.data)
 	}
 	return nil
@@ -344,33 +346,33 @@ func (d *Disk) Get(name string) []byte {
 func (d *Disk) Put(name string, content []byte) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for dir := filepath.Dir(name); d.names[dir] == nil; dir = filepath.Dir(dir) {
+	for dir := filepath.Dir(name); d.inodes[dir] == nil; dir = filepath.Dir(dir) {
 		n := &inode{dir: true}
-		d.names[dir], d.durable[dir] = n, n
+		d.inodes[dir], d.durableInodes[dir] = n, n
 	}
-	n := &inode{data: slices.Clone(content), keep: len(content)}
-	d.names[name], d.durable[name] = n, n
+	n := &inode{data: slices.Clone(content), syncedLen: len(content)}
+	d.inodes[name], d.durableInodes[name] = n, n
 }
 
 // Flip inverts one bit of a file to simulate silent corruption.
 func (d *Disk) Flip(name string, bit int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.names[name].data[bit/8] ^= 1 << (bit % 8)
+	d.inodes[name].data[bit/8] ^= 1 << (bit % 8)
 }
 
-type handle struct {
-	disk   *Disk
-	node   *inode
-	name   string
-	writes bool
-	at     int64 // read offset
+type fileHandle struct {
+	disk       *Disk
+	node       *inode
+	name       string
+	writable   bool
+	readOffset int64 // read offset
 }
 
 // Read implements io.Reader.
-func (h *handle) Read(p []byte) (int, error) {
-	n, err := h.ReadAt(p, h.at)
-	h.at += int64(n)
+func (h *fileHandle) Read(p []byte) (int, error) {
+	n, err := h.ReadAt(p, h.readOffset)
+	h.readOffset += int64(n)
 	if n > 0 {
 		err = nil
 	}
@@ -378,10 +380,10 @@ func (h *handle) Read(p []byte) (int, error) {
 }
 
 // ReadAt implements io.ReaderAt.
-func (h *handle) ReadAt(p []byte, off int64) (int, error) {
+func (h *fileHandle) ReadAt(p []byte, off int64) (int, error) {
 	h.disk.mu.Lock()
 	defer h.disk.mu.Unlock()
-	if err := h.disk.fault("read", h.name); err != nil {
+	if err := h.disk.injectedError("read", h.name); err != nil {
 		return 0, err
 	}
 	if off >= int64(len(h.node.data)) {
@@ -394,20 +396,19 @@ func (h *handle) ReadAt(p []byte, off int64) (int, error) {
 	return n, nil
 }
 
-// Write implements io.Writer. It may write a part before the power fails or the disk is full, as real
-// ones do.
-func (h *handle) Write(b []byte) (int, error) {
+// Write implements io.Writer. Like a real disk, it may write only part of b if the power fails or the disk fills up.
+func (h *fileHandle) Write(b []byte) (int, error) {
 	h.disk.mu.Lock()
 	defer h.disk.mu.Unlock()
-	if !h.writes {
+	if !h.writable {
 		return 0, &fs.PathError{Op: "write", Path: h.name, Err: syscall.EBADF}
 	}
-	if err := h.disk.step("write", h.name); err != nil {
+	if err := h.disk.beginWriteOp("write", h.name); err != nil {
 		n := len(b) / 2
 		h.node.data = append(h.node.data, b[:n]...)
 		return n, err
 	}
-	if free := h.disk.Room - h.disk.used(); h.disk.Room > 0 && int64(len(b)) > free {
+	if free := h.disk.Room - h.disk.usedBytes(); h.disk.Room > 0 && int64(len(b)) > free {
 		n := max(0, free)
 		h.node.data = append(h.node.data, b[:n]...)
 		return int(n), &fs.PathError{Op: "write", Path: h.name, Err: syscall.ENOSPC}
@@ -417,21 +418,21 @@ func (h *handle) Write(b []byte) (int, error) {
 }
 
 // Sync implements vfs.File.
-func (h *handle) Sync() error {
+func (h *fileHandle) Sync() error {
 	h.disk.mu.Lock()
 	defer h.disk.mu.Unlock()
-	if err := h.disk.step("sync", h.name); err != nil {
+	if err := h.disk.beginWriteOp("sync", h.name); err != nil {
 		return err
 	}
-	h.node.keep, h.node.lost = len(h.node.data), nil
+	h.node.syncedLen, h.node.truncatedSyncedData = len(h.node.data), nil
 	return nil
 }
 
 // Truncate implements vfs.File.
-func (h *handle) Truncate(size int64) error {
+func (h *fileHandle) Truncate(size int64) error {
 	h.disk.mu.Lock()
 	defer h.disk.mu.Unlock()
-	if err := h.disk.step("truncate", h.name); err != nil {
+	if err := h.disk.beginWriteOp("truncate", h.name); err != nil {
 		return err
 	}
 	h.node.truncate(int(size))
@@ -440,26 +441,26 @@ func (h *handle) Truncate(size int64) error {
 
 func (n *inode) truncate(size int) {
 	size = min(size, len(n.data))
-	if size < n.keep {
-		n.lost = append(slices.Clone(n.data[size:n.keep]), n.lost...)
-		n.keep = size
+	if size < n.syncedLen {
+		n.truncatedSyncedData = append(slices.Clone(n.data[size:n.syncedLen]), n.truncatedSyncedData...)
+		n.syncedLen = size
 	}
 	n.data = n.data[:size:size]
 }
 
 // Stat implements vfs.File.
-func (h *handle) Stat() (fs.FileInfo, error) {
+func (h *fileHandle) Stat() (fs.FileInfo, error) {
 	h.disk.mu.Lock()
 	defer h.disk.mu.Unlock()
-	return describe(h.name, h.node), nil
+	return newFileInfo(h.name, h.node), nil
 }
 
 // Close implements vfs.File.
-func (h *handle) Close() error {
+func (h *fileHandle) Close() error {
 	h.disk.mu.Lock()
 	defer h.disk.mu.Unlock()
-	if h.writes {
-		return h.disk.step("close", h.name)
+	if h.writable {
+		return h.disk.beginWriteOp("close", h.name)
 	}
 	return nil
 }
