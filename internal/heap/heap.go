@@ -8,24 +8,24 @@ import (
 	"runtime/metrics"
 )
 
-// defaultPercent is the runtime's default GOGC, which lets the heap double between collections.
-const defaultPercent = 100
+// defaultGCPercent is the runtime's default GOGC, which lets the heap double between collections.
+const defaultGCPercent = 100
 
-// minGrowth is the minimum number of bytes allocated between collections.
-const minGrowth = 16 << 20
+// minHeapGrowthBytes is the minimum number of bytes allocated between collections.
+const minHeapGrowthBytes = 16 << 20
 
 // Settle tunes the garbage collector to allow at least 16 MiB of allocation between collections. A node's live heap is
 // only a few megabytes, so a busy gateway would otherwise collect many times per second. Larger heaps keep the default
 // setting, so the memory cost is at most 16 MiB. Settle does nothing if GOGC is set. Call it once.
 func Settle() {
 	if os.Getenv("GOGC") == "" {
-		adjustGCPercent(&floor{bytes: minGrowth, percent: defaultPercent})
+		adjustGCPercent(&gcTuner{minGrowthBytes: minHeapGrowthBytes, gcPercent: defaultGCPercent})
 	}
 }
 
-type floor struct {
-	bytes   uint64
-	percent int
+type gcTuner struct {
+	minGrowthBytes uint64
+	gcPercent      int
 }
 
 // gcSentinel is allocated and immediately dropped, so that its cleanup runs after the next collection. It contains a
@@ -33,22 +33,22 @@ type floor struct {
 type gcSentinel struct{ _ *gcSentinel }
 
 // adjustGCPercent adapts GOGC to the live heap size, now and after every collection.
-func adjustGCPercent(f *floor) {
+func adjustGCPercent(f *gcTuner) {
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	metrics.Read(live)
-	if p := percent(f.bytes, live[0].Value.Uint64()); worthChanging(p, f.percent) {
-		f.percent = p
+	if p := gcPercentFor(f.minGrowthBytes, live[0].Value.Uint64()); gcPercentDiffers(p, f.gcPercent) {
+		f.gcPercent = p
 		debug.SetGCPercent(p)
 	}
 	runtime.AddCleanup(new(gcSentinel), adjustGCPercent, f)
 }
 
-// percent returns the GOGC value that lets the live heap grow by floor bytes, clamped to between 100 and 1000.
-func percent(floor, live uint64) int {
-	return int(max(defaultPercent, min(floor*100/max(live, 1), 10*defaultPercent)))
+// gcPercentFor returns the GOGC value that lets the live heap grow by floor bytes, clamped to between 100 and 1000.
+func gcPercentFor(floor, live uint64) int {
+	return int(max(defaultGCPercent, min(floor*100/max(live, 1), 10*defaultGCPercent)))
 }
 
-// worthChanging reports whether two GOGC values differ enough to justify a stop-the-world pause.
-func worthChanging(a, b int) bool {
-	return max(a, b)*10 > min(a, b)*11 || min(a, b) == defaultPercent && a != b
+// gcPercentDiffers reports whether two GOGC values differ enough to justify a stop-the-world pause.
+func gcPercentDiffers(a, b int) bool {
+	return max(a, b)*10 > min(a, b)*11 || min(a, b) == defaultGCPercent && a != b
 }

@@ -19,7 +19,7 @@ func TestPercent(t *testing.T) {
 		{16 << 20, 16 << 20, 100},
 		{16 << 20, 1 << 30, 100},
 	} {
-		if got := percent(c.floor, c.live); got != c.want {
+		if got := gcPercentFor(c.floor, c.live); got != c.want {
 			t.Errorf("percent(%d, %d) = %d, want %d", c.floor, c.live, got, c.want)
 		}
 	}
@@ -30,7 +30,7 @@ var kept []byte
 // begin counts collections before there is a floor, and makes one: it stays as long as the program.
 var begin = sync.OnceValue(func() uint32 {
 	n := collections()
-	adjustGCPercent(&floor{bytes: 64 << 20, percent: defaultPercent})
+	adjustGCPercent(&gcTuner{minGrowthBytes: 64 << 20, gcPercent: defaultGCPercent})
 	return n
 })
 
@@ -45,7 +45,7 @@ func TestFloor(t *testing.T) {
 	kept = make([]byte, 128<<20)
 	defer func() { kept = nil }()
 	runtime.GC()
-	settle(t, defaultPercent)
+	settle(t, defaultGCPercent)
 }
 
 // settle waits until the percentage is what it should be, as nearly as follow keeps it.
@@ -54,7 +54,7 @@ func settle(t *testing.T, want int) {
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
 		p := debug.SetGCPercent(-1)
 		debug.SetGCPercent(p)
-		if !worthChanging(p, want) {
+		if !gcPercentDiffers(p, want) {
 			return
 		}
 		if time.Now().After(deadline) {

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/net/idna"
 )
 
-// canonical validates a host and returns its canonical form.
-func canonical(host string) (string, error) {
+// canonicalHost validates a host and returns its canonical form.
+func canonicalHost(host string) (string, error) {
 	if strings.ContainsAny(host, ":%") {
 		a, err := netip.ParseAddr(host)
 		if err != nil || a.Zone() != "" {
@@ -32,15 +32,15 @@ func canonical(host string) (string, error) {
 	if a, err := netip.ParseAddr(host); err == nil {
 		return a.String(), nil
 	}
-	if err := checkName(host); err != nil {
+	if err := checkDNSName(host); err != nil {
 		return "", err
 	}
 	return host, nil
 }
 
-// checkName validates a DNS name. It rejects a numeric last label, because some programs parse such names as IP
+// checkDNSName validates a DNS name. It rejects a numeric last label, because some programs parse such names as IP
 // addresses (127.1, 0x7f000001, 2130706433).
-func checkName(host string) error {
+func checkDNSName(host string) error {
 	if len(host) == 0 || len(host) > 253 {
 		return errors.New("the host is empty, or longer than 253 bytes")
 	}

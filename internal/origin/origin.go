@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Function is the scheme of another function of the cluster. Its URLs are http://<name>.internal/.
+// Function is the scheme for calling another function in the cluster. Its URLs are http://<name>.internal/.
 const Function = "fn"
 
 // HTTP2 is the scheme, in both rules and URLs, of origins that use cleartext HTTP/2 (h2c) with prior knowledge.
@@ -29,12 +29,12 @@ const TCP = "tcp"
 // isCleartextHTTP reports whether scheme is HTTP without TLS.
 func isCleartextHTTP(scheme string) bool { return scheme == "http" || scheme == HTTP2 }
 
-// internalSuffix ends the host names of functions. The name is reserved for private use, so no public
+// internalSuffix is the suffix of the host names that address functions. It is reserved for private use, so no public
 // origin has it.
 const internalSuffix = ".internal"
 
-// maxText is the maximum length of a rule, in bytes.
-const maxText = 1024
+// maxRuleBytes is the maximum length of a rule, in bytes.
+const maxRuleBytes = 1024
 
 // Origin is a connection target: a scheme, a host and a port.
 type Origin struct {
@@ -52,8 +52,8 @@ type Rule struct {
 // ParseRule reads an entry of a manifest: "https://host", "http://host:port", "https://*.host" (one label
 // or more in place of "*"), "tcp://host:port" or "fn:<name>".
 func ParseRule(s string) (Rule, error) {
-	if len(s) > maxText {
-		return Rule{}, fmt.Errorf("the origin has %d bytes: use at most %d", len(s), maxText)
+	if len(s) > maxRuleBytes {
+		return Rule{}, fmt.Errorf("the origin has %d bytes: use at most %d", len(s), maxRuleBytes)
 	}
 	if name, ok := strings.CutPrefix(s, Function+":"); ok {
 		if err := perigee.CheckLabel(name); err != nil {
@@ -128,7 +128,7 @@ func fromURL(u *url.URL) (Origin, error) {
 		return Origin{}, errors.New("missing port after the colon")
 	}
 	var err error
-	if o.Host, err = canonical(u.Hostname()); err != nil {
+	if o.Host, err = canonicalHost(u.Hostname()); err != nil {
 		return Origin{}, err
 	}
 	name, internal := strings.CutSuffix(o.Host, internalSuffix)

@@ -11,8 +11,8 @@ import (
 	"github.com/tailscale/hujson"
 )
 
-// maxForeignBytes limits the configuration files of other tools.
-const maxForeignBytes = 1 << 20
+// maxThirdPartyConfigBytes limits the configuration files of other tools.
+const maxThirdPartyConfigBytes = 1 << 20
 
 // ReadForeign reads a configuration file of another tool, such as package.json, without its byte order mark.
 func ReadForeign(path string) ([]byte, error) {
@@ -21,9 +21,9 @@ func ReadForeign(path string) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	b, err := io.ReadAll(io.LimitReader(f, maxForeignBytes+1))
-	if len(b) > maxForeignBytes {
-		return nil, fmt.Errorf("%s is larger than %d MiB", path, maxForeignBytes>>20)
+	b, err := io.ReadAll(io.LimitReader(f, maxThirdPartyConfigBytes+1))
+	if len(b) > maxThirdPartyConfigBytes {
+		return nil, fmt.Errorf("%s is larger than %d MiB", path, maxThirdPartyConfigBytes>>20)
 	}
 	return Text(b), err
 }

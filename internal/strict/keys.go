@@ -21,10 +21,10 @@ func Keys(v any) []string {
 func appendKeys(keys []string, prefix string, t reflect.Type) []string {
 	for i := range t.NumField() {
 		f := t.Field(i)
-		if tag(f) == none {
+		if tomlName(f) == ignoredFieldTag {
 			continue
 		}
-		key := prefix + tag(f)
+		key := prefix + tomlName(f)
 		elem := f.Type
 		if elem.Kind() == reflect.Slice {
 			elem = elem.Elem()
@@ -40,45 +40,45 @@ func appendKeys(keys []string, prefix string, t reflect.Type) []string {
 	return keys
 }
 
-// none is the struct tag of a field that is excluded from TOML.
-const none = "-"
+// ignoredFieldTag is the struct tag of a field that is excluded from TOML.
+const ignoredFieldTag = "-"
 
-// tag returns the name of a field in TOML.
-func tag(f reflect.StructField) string {
+// tomlName returns the name of a field in TOML.
+func tomlName(f reflect.StructField) string {
 	name, _, _ := strings.Cut(f.Tag.Get("toml"), ",")
 	return name
 }
 
-// names lists the keys directly in a table of type t.
-func names(t reflect.Type) []string {
+// tableKeys lists the keys directly in a table of type t.
+func tableKeys(t reflect.Type) []string {
 	var list []string
 	for i := range t.NumField() {
-		if name := tag(t.Field(i)); name != none {
+		if name := tomlName(t.Field(i)); name != ignoredFieldTag {
 			list = append(list, name)
 		}
 	}
 	return list
 }
 
-// field returns the type of a key in a table of type t; nil if it has no such key.
-func field(t reflect.Type, name string) reflect.Type {
+// fieldType returns the type of a key in a table of type t; nil if it has no such key.
+func fieldType(t reflect.Type, name string) reflect.Type {
 	switch {
 	case t.Kind() == reflect.Map:
 		return t.Elem()
-	case !isTable(t), name == none:
+	case !isTable(t), name == ignoredFieldTag:
 		return nil
 	}
 	for i := range t.NumField() {
-		if tag(t.Field(i)) == name {
+		if tomlName(t.Field(i)) == name {
 			return t.Field(i).Type
 		}
 	}
 	return nil
 }
 
-func isTable(t reflect.Type) bool { return t.Kind() == reflect.Struct && !isText(t) }
+func isTable(t reflect.Type) bool { return t.Kind() == reflect.Struct && !isTOMLString(t) }
 
-// isText reports whether values of type t are represented as TOML strings.
-func isText(t reflect.Type) bool {
+// isTOMLString reports whether values of type t are represented as TOML strings.
+func isTOMLString(t reflect.Type) bool {
 	return t.Kind() == reflect.String || reflect.PointerTo(t).Implements(textUnmarshaler)
 }

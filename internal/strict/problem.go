@@ -25,19 +25,19 @@ func (p Problem) Error() string {
 		b.WriteString(": ")
 	}
 	if p.Key != "" {
-		b.WriteString(shorten(p.Key, maxKey) + ": ")
+		b.WriteString(truncate(p.Key, maxQuotedKeyBytes) + ": ")
 	}
-	b.WriteString(shorten(p.Text, maxText))
+	b.WriteString(truncate(p.Text, maxMessageBytes))
 	return b.String()
 }
 
 // Length limits, in bytes, for user input quoted in errors.
 const (
-	maxKey  = 120
-	maxText = 600
+	maxQuotedKeyBytes = 120
+	maxMessageBytes   = 600
 )
 
-func shorten(s string, n int) string {
+func truncate(s string, n int) string {
 	if len(s) <= n {
 		return s
 	}
@@ -47,8 +47,8 @@ func shorten(s string, n int) string {
 // Problems is an error that holds one or more problems in file order.
 type Problems []Problem
 
-// maxShown limits the problems listed in an error. A longer list is usually one mistake repeated.
-const maxShown = 20
+// maxProblemsShown limits the problems listed in an error. A longer list is usually one mistake repeated.
+const maxProblemsShown = 20
 
 // Add appends a problem for the given key.
 func (ps *Problems) Add(key, format string, args ...any) {
@@ -63,12 +63,12 @@ func (ps Problems) Err() error {
 	return ps
 }
 
-// Error lists up to maxShown problems, one per line.
+// Error lists up to maxProblemsShown problems, one per line.
 func (ps Problems) Error() string {
-	lines := make([]string, 0, maxShown+1)
+	lines := make([]string, 0, maxProblemsShown+1)
 	for i, p := range ps {
-		if i == maxShown {
-			lines = append(lines, fmt.Sprintf("and %d more", len(ps)-maxShown))
+		if i == maxProblemsShown {
+			lines = append(lines, fmt.Sprintf("and %d more", len(ps)-maxProblemsShown))
 			break
 		}
 		lines = append(lines, p.Error())

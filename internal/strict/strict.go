@@ -27,9 +27,9 @@ const MaxBytes = 64 << 10
 
 // Doc records the position of each key in a decoded file. It is immutable.
 type Doc struct {
-	file  string
-	text  []byte
-	where map[string]int // key path -> offset of its last part
+	file       string
+	text       []byte
+	keyOffsets map[string]int // key path -> offset of its last part
 }
 
 // ReadFile reads a file of at most MaxBytes.
@@ -56,24 +56,24 @@ func Decode(file string, b []byte, v any) (*Doc, error) {
 	if len(b) > MaxBytes {
 		return nil, Problems{{File: file, Text: fmt.Sprintf("the file is larger than the limit of %d KiB", MaxBytes>>10)}}
 	}
-	doc := &Doc{file: file, text: bytes.Clone(Text(b)), where: map[string]int{}}
-	w := walker{doc: doc, root: reflect.TypeOf(v).Elem(), arrays: map[string]int{}}
+	doc := &Doc{file: file, text: bytes.Clone(Text(b)), keyOffsets: map[string]int{}}
+	w := schemaChecker{doc: doc, root: reflect.TypeOf(v).Elem(), arrayLengths: map[string]int{}}
 	w.walk()
-	if w.syntax == nil && len(w.problems) > 0 {
+	if w.syntaxErr == nil && len(w.problems) > 0 {
 		return nil, w.problems
 	}
 	err := toml.Unmarshal(doc.text, v)
 	if err == nil {
-		err = w.syntax // nil as well, unless parser and decoder disagree
+		err = w.syntaxErr // nil as well, unless parser and decoder disagree
 	}
 	if err != nil {
-		return nil, Problems{doc.problem(err)}
+		return nil, Problems{doc.problemFromError(err)}
 	}
 	return doc, nil
 }
 
-// problem converts an error from the TOML library to a Problem.
-func (d *Doc) problem(err error) Problem {
+// problemFromError converts an error from the TOML library to a Problem.
+func (d *Doc) problemFromError(err error) Problem {
 	p := Problem{File: d.file, Text: strings.TrimPrefix(err.Error(), "toml: ")}
 	var at *toml.DecodeError
 	if errors.As(err, &at) {
@@ -93,7 +93,7 @@ func (d *Doc) Place(err error) error {
 	placed := make(Problems, len(found))
 	for i, p := range found {
 		p.File = d.file
-		if at, ok := d.find(p.Key); ok {
+		if at, ok := d.findKeyOffset(p.Key); ok {
 			p.Line, p.Column = d.position(at)
 		}
 		placed[i] = p
@@ -103,7 +103,7 @@ func (d *Doc) Place(err error) error {
 
 // Has reports whether the file defines key or any key nested under it.
 func (d *Doc) Has(key string) bool {
-	for path := range d.where {
+	for path := range d.keyOffsets {
 		if path == key || strings.HasPrefix(path, key+".") {
 			return true
 		}
@@ -111,9 +111,9 @@ func (d *Doc) Has(key string) bool {
 	return false
 }
 
-func (d *Doc) find(key string) (offset int, ok bool) {
+func (d *Doc) findKeyOffset(key string) (offset int, ok bool) {
 	for key != "" {
-		if at, ok := d.where[key]; ok {
+		if at, ok := d.keyOffsets[key]; ok {
 			return at, true
 		}
 		key = key[:max(0, strings.LastIndexAny(key, ".["))]

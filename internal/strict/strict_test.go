@@ -166,11 +166,11 @@ func TestProblems(t *testing.T) {
 	if ps.Err() != nil {
 		t.Error("no problem is an error")
 	}
-	for i := range maxShown + 5 {
+	for i := range maxProblemsShown + 5 {
 		ps.Add(fmt.Sprint("k", i), "%s", strings.Repeat("é", 1000))
 	}
 	text := ps.Err().Error()
-	if !strings.HasSuffix(text, "\nand 5 more") || len(text) > (maxShown+1)*(maxText+maxKey) {
+	if !strings.HasSuffix(text, "\nand 5 more") || len(text) > (maxProblemsShown+1)*(maxMessageBytes+maxQuotedKeyBytes) {
 		t.Errorf("the text of many problems has %d bytes and ends with %q", len(text), text[len(text)-20:])
 	}
 	if !errors.Is(ps, ps[3]) {
@@ -254,7 +254,7 @@ func FuzzDecode(f *testing.F) {
 		if err := strictly.Decode(new(sample)); err != nil {
 			t.Fatalf("the walk passed what the library refuses: %v", err)
 		}
-		for key, at := range doc.where {
+		for key, at := range doc.keyOffsets {
 			if line, column := doc.position(at); line < 1 || column < 1 || at > len(b) {
 				t.Fatalf("key %q at %d is line %d, column %d", key, at, line, column)
 			}

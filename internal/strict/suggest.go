@@ -14,20 +14,20 @@ func Near(word string, known []string) string {
 		if len(k) > longest {
 			continue
 		}
-		if fold(k) == fold(word) {
+		if normalizeKey(k) == normalizeKey(word) {
 			return k
 		}
-		if d := distance(word, k); d < bestDistance && d < len(k) {
+		if d := editDistance(word, k); d < bestDistance && d < len(k) {
 			best, bestDistance = k, d
 		}
 	}
 	return best
 }
 
-func fold(s string) string { return strings.ToLower(strings.ReplaceAll(s, "-", "_")) }
+func normalizeKey(s string) string { return strings.ToLower(strings.ReplaceAll(s, "-", "_")) }
 
-// distance returns the edit distance between a and b, counting adjacent transpositions (optimal string alignment).
-func distance(a, b string) int {
+// editDistance returns the edit distance between a and b, counting adjacent transpositions (optimal string alignment).
+func editDistance(a, b string) int {
 	before, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
 	for j := range last {
 		last[j] = j

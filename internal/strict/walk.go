@@ -10,17 +10,17 @@ import (
 	"github.com/pelletier/go-toml/v2/unstable"
 )
 
-// walker checks a TOML file against its target type in one pass. It records key positions and reports unknown keys and
-// type mismatches. Its recursion is bounded by the depth of the type.
-type walker struct {
-	doc      *Doc
-	root     reflect.Type
-	arrays   map[string]int // number of elements seen per [[table]] path
-	problems Problems
-	syntax   error
+// schemaChecker checks a TOML file against its target type in one pass. It records key positions and reports unknown
+// keys and type mismatches. Its recursion is bounded by the depth of the type.
+type schemaChecker struct {
+	doc          *Doc
+	root         reflect.Type
+	arrayLengths map[string]int // number of elements seen per [[table]] path
+	problems     Problems
+	syntaxErr    error
 }
 
-func (w *walker) walk() {
+func (w *schemaChecker) walk() {
 	var p unstable.Parser
 	p.Reset(w.doc.text)
 	table, path := w.root, ""
@@ -28,19 +28,20 @@ func (w *walker) walk() {
 		e := p.Expression()
 		switch e.Kind {
 		case unstable.Table, unstable.ArrayTable:
-			table, path = w.header(e)
+			table, path = w.resolveTableHeader(e)
 		case unstable.KeyValue:
 			if table != nil { // nil after an invalid table header
-				w.keyValue(table, path, e)
+				w.checkKeyValue(table, path, e)
 			}
 		}
 	}
-	w.syntax = p.Error()
+	w.syntaxErr = p.Error()
 }
 
-// header resolves a [table] or [[table]] header to its type and path. The type is nil if the header is invalid.
-func (w *walker) header(e *unstable.Node) (reflect.Type, string) {
-	t, path, last := w.follow(w.root, "", e.Key())
+// resolveTableHeader resolves a [table] or [[table]] header to its type and path. The type is nil if the header is
+// invalid.
+func (w *schemaChecker) resolveTableHeader(e *unstable.Node) (reflect.Type, string) {
+	t, path, last := w.resolveDottedKey(w.root, "", e.Key())
 	if t == nil {
 		return nil, ""
 	}
@@ -49,8 +50,8 @@ func (w *walker) header(e *unstable.Node) (reflect.Type, string) {
 			w.addProblem(path, last, "is not a list of tables: want %s", describeType(t, path))
 			return nil, ""
 		}
-		path = fmt.Sprintf("%s[%d]", path, w.arrays[path])
-		w.arrays[path[:strings.LastIndexByte(path, '[')]]++
+		path = fmt.Sprintf("%s[%d]", path, w.arrayLengths[path])
+		w.arrayLengths[path[:strings.LastIndexByte(path, '[')]]++
 		w.recordPosition(path, last)
 		return t.Elem(), path
 	}
@@ -61,37 +62,37 @@ func (w *walker) header(e *unstable.Node) (reflect.Type, string) {
 	return t, path
 }
 
-func (w *walker) keyValue(t reflect.Type, path string, e *unstable.Node) {
-	t, path, last := w.follow(t, path, e.Key())
+func (w *schemaChecker) checkKeyValue(t reflect.Type, path string, e *unstable.Node) {
+	t, path, last := w.resolveDottedKey(t, path, e.Key())
 	if t != nil {
-		w.value(t, path, last, e.Value())
+		w.checkValue(t, path, last, e.Value())
 	}
 }
 
-// follow resolves a dotted key. As in TOML, an intermediate part that names an array of tables refers to its latest
-// element.
-func (w *walker) follow(t reflect.Type, path string, key unstable.Iterator) (reflect.Type, string, *unstable.Node) {
+// resolveDottedKey resolves a dotted key. As in TOML, an intermediate part that names an array of tables refers to its
+// latest element.
+func (w *schemaChecker) resolveDottedKey(t reflect.Type, path string, key unstable.Iterator) (reflect.Type, string, *unstable.Node) {
 	var part *unstable.Node
 	for key.Next() {
-		if n := w.arrays[path]; t.Kind() == reflect.Slice && n > 0 {
+		if n := w.arrayLengths[path]; t.Kind() == reflect.Slice && n > 0 {
 			t, path = t.Elem(), fmt.Sprintf("%s[%d]", path, n-1)
 		}
 		part = key.Node()
 		name := string(part.Data)
-		next := field(t, name)
+		next := fieldType(t, name)
 		if next == nil {
-			w.unknown(t, path, name, part)
+			w.reportUnknownKey(t, path, name, part)
 			return nil, "", nil
 		}
-		t, path = next, join(path, name)
+		t, path = next, joinKeyPath(path, name)
 		w.recordPosition(path, part)
 	}
 	return t, path, part
 }
 
-// value type-checks a value, recursing into arrays and inline tables.
-func (w *walker) value(t reflect.Type, path string, key, v *unstable.Node) {
-	if !fits(t, v.Kind) {
+// checkValue type-checks a value, recursing into arrays and inline tables.
+func (w *schemaChecker) checkValue(t reflect.Type, path string, key, v *unstable.Node) {
+	if !kindMatchesType(t, v.Kind) {
 		w.addProblem(path, key, "got %s: want %s", describeKind(v.Kind), describeType(t, path))
 		return
 	}
@@ -100,29 +101,29 @@ func (w *walker) value(t reflect.Type, path string, key, v *unstable.Node) {
 		child := children.Node()
 		switch {
 		case v.Kind == unstable.InlineTable && child.Kind == unstable.KeyValue:
-			w.keyValue(t, path, child)
+			w.checkKeyValue(t, path, child)
 		case v.Kind == unstable.Array && child.Kind != unstable.Comment:
 			elem := fmt.Sprintf("%s[%d]", path, i)
 			w.recordPosition(elem, key)
-			w.value(t.Elem(), elem, key, child)
+			w.checkValue(t.Elem(), elem, key, child)
 			i++
 		}
 	}
 }
 
-func (w *walker) recordPosition(path string, at *unstable.Node) {
-	if _, ok := w.doc.where[path]; !ok {
-		w.doc.where[path] = w.doc.offset(at)
+func (w *schemaChecker) recordPosition(path string, at *unstable.Node) {
+	if _, ok := w.doc.keyOffsets[path]; !ok {
+		w.doc.keyOffsets[path] = w.doc.offset(at)
 	}
 }
 
-func (w *walker) addProblem(path string, at *unstable.Node, format string, args ...any) {
+func (w *schemaChecker) addProblem(path string, at *unstable.Node, format string, args ...any) {
 	line, column := w.doc.position(w.doc.offset(at))
 	w.problems = append(w.problems, Problem{w.doc.file, line, column, path, fmt.Sprintf(format, args...)})
 }
 
-// unknown reports an unknown key and suggests a correction.
-func (w *walker) unknown(t reflect.Type, path, name string, at *unstable.Node) {
+// reportUnknownKey reports an unknown key and suggests a correction.
+func (w *schemaChecker) reportUnknownKey(t reflect.Type, path, name string, at *unstable.Node) {
 	if !isTable(t) {
 		w.addProblem(path, at, "cannot have nested keys: want %s", describeType(t, path))
 		return
@@ -132,15 +133,15 @@ func (w *walker) unknown(t reflect.Type, path, name string, at *unstable.Node) {
 		place = "in [" + path + "]"
 	}
 	text := fmt.Sprintf("unknown key %s %s", quote(name), place)
-	switch near := Near(name, names(t)); {
+	switch near := Near(name, tableKeys(t)); {
 	case near != "":
 		text += fmt.Sprintf("; did you mean %q?", near)
-	case path != "" && field(w.root, name) != nil:
+	case path != "" && fieldType(w.root, name) != nil:
 		text += "; it belongs at the top of the file, above the first [table]"
 	case w.findInOtherTable(name) != "":
 		text += fmt.Sprintf("; did you mean %s?", w.findInOtherTable(name))
 	default:
-		known := names(t)
+		known := tableKeys(t)
 		slices.Sort(known)
 		text += "; known: " + strings.Join(known, ", ")
 	}
@@ -148,7 +149,7 @@ func (w *walker) unknown(t reflect.Type, path, name string, at *unstable.Node) {
 }
 
 // findInOtherTable returns the path of a key with this name in another table, or "".
-func (w *walker) findInOtherTable(name string) string {
+func (w *schemaChecker) findInOtherTable(name string) string {
 	for _, key := range Keys(reflect.New(w.root).Interface()) {
 		if _, last, ok := cutLast(key, '.'); ok && last == name {
 			return key
@@ -165,7 +166,7 @@ func cutLast(s string, sep byte) (before, after string, ok bool) {
 	return s[:i], s[i+1:], true
 }
 
-func join(path, name string) string {
+func joinKeyPath(path, name string) string {
 	if path == "" {
 		return name
 	}
@@ -175,9 +176,9 @@ func join(path, name string) string {
 // quote truncates and quotes user input for an error message.
 func quote(s string) string { return strconv.Quote(s[:min(len(s), 80)]) }
 
-func fits(t reflect.Type, k unstable.Kind) bool {
+func kindMatchesType(t reflect.Type, k unstable.Kind) bool {
 	switch {
-	case isText(t):
+	case isTOMLString(t):
 		return k == unstable.String
 	case t.Kind() == reflect.Bool:
 		return k == unstable.Bool
@@ -192,9 +193,9 @@ func fits(t reflect.Type, k unstable.Kind) bool {
 // describeType describes the TOML value expected for type t.
 func describeType(t reflect.Type, path string) string {
 	switch {
-	case isText(t) && t.Kind() == reflect.String:
+	case isTOMLString(t) && t.Kind() == reflect.String:
 		return "text in double quotes"
-	case isText(t):
+	case isTOMLString(t):
 		return "a value with its unit, in double quotes"
 	case t.Kind() == reflect.Bool:
 		return "true or false"

@@ -35,7 +35,7 @@ func (e *ether) listen(t *testing.T, addr string) *port {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &port{ether: e, addr: u, in: make(chan datagram, 2*maxPackets), closed: make(chan struct{})}
+	p := &port{ether: e, addr: u, in: make(chan datagram, 2*maxQueuedPackets), closed: make(chan struct{})}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.ports[u.String()] = p

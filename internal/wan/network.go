@@ -14,12 +14,12 @@ import (
 type Network struct {
 	rtt func(from, to perigee.Region) time.Duration
 
-	mu        sync.RWMutex // guards the fields below
-	locations map[address]location
-	loss      map[pair]float64
-	blocked   map[pair]bool
-	cut       map[perigee.Region]bool
-	wrapped   uint64 // number of sockets wrapped; seeds each socket's packet loss
+	mu          sync.RWMutex // guards the fields below
+	locations   map[address]location
+	lossRate    map[regionPair]float64
+	blocked     map[regionPair]bool
+	isolated    map[perigee.Region]bool
+	socketCount uint64 // number of sockets wrapped; seeds each socket's packet loss
 
 	buffers sync.Pool // free buffers, as *[]byte
 }
@@ -27,7 +27,7 @@ type Network struct {
 // location is the region and socket to which an address belongs.
 type location struct {
 	region perigee.Region
-	owner  *endpoint
+	owner  *delayedSocket
 }
 
 // address is a comparable net.Addr: the IP and port for UDP, otherwise the string form.
@@ -40,7 +40,7 @@ type address struct {
 // called concurrently for every packet. A result of zero or less means no delay.
 func New(rtt func(from, to perigee.Region) time.Duration) *Network {
 	return &Network{
-		rtt: rtt, locations: map[address]location{}, loss: map[pair]float64{}, blocked: map[pair]bool{}, cut: map[perigee.Region]bool{},
+		rtt: rtt, locations: map[address]location{}, lossRate: map[regionPair]float64{}, blocked: map[regionPair]bool{}, isolated: map[perigee.Region]bool{},
 		buffers: sync.Pool{New: func() any { b := make([]byte, 0, 2048); return &b }},
 	}
 }
@@ -56,8 +56,8 @@ func New(rtt func(from, to perigee.Region) time.Duration) *Network {
 // A socket bound to the wildcard address is registered under the loopback addresses.
 func (n *Network) Wrap(c net.PacketConn, region perigee.Region) net.PacketConn {
 	n.mu.Lock()
-	n.wrapped++
-	e := newEndpoint(c, n, region, n.wrapped)
+	n.socketCount++
+	e := newDelayedSocket(c, n, region, n.socketCount)
 	for _, a := range e.addrs {
 		n.locations[a] = location{region, e}
 	}
@@ -71,14 +71,14 @@ func (n *Network) Wrap(c net.PacketConn, region perigee.Region) net.PacketConn {
 func (n *Network) SetLoss(a, b perigee.Region, p float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.loss[pair{a, b}], n.loss[pair{b, a}] = p, p
+	n.lossRate[regionPair{a, b}], n.lossRate[regionPair{b, a}] = p, p
 }
 
 // Block stops all packets between two regions, or lets them pass again.
 func (n *Network) Block(a, b perigee.Region, blocked bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.blocked[pair{a, b}], n.blocked[pair{b, a}] = blocked, blocked
+	n.blocked[regionPair{a, b}], n.blocked[regionPair{b, a}] = blocked, blocked
 }
 
 // Cut isolates a region or reconnects it. All packets that wrapped sockets send to or from an isolated region are
@@ -86,36 +86,36 @@ func (n *Network) Block(a, b perigee.Region, blocked bool) {
 func (n *Network) Cut(region perigee.Region, cut bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.cut[region] = cut
+	n.isolated[region] = cut
 }
 
-// path describes the simulated conditions between a sender and a destination.
-type path struct {
-	known bool // the destination is a wrapped socket
-	to    perigee.Region
-	open  bool
-	loss  float64
+// linkConditions describes the simulated conditions between a sender and a destination.
+type linkConditions struct {
+	simulated bool // the destination is a wrapped socket
+	to        perigee.Region
+	reachable bool
+	lossRate  float64
 }
 
-func (n *Network) path(from perigee.Region, to address) path {
+func (n *Network) conditions(from perigee.Region, to address) linkConditions {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	h, known := n.locations[to]
 	if !known {
-		return path{open: !n.cut[from]}
+		return linkConditions{reachable: !n.isolated[from]}
 	}
-	p := pair{from, h.region}
-	return path{known: true, to: h.region, open: !n.cut[from] && !n.cut[h.region] && !n.blocked[p], loss: n.loss[p]}
+	p := regionPair{from, h.region}
+	return linkConditions{simulated: true, to: h.region, reachable: !n.isolated[from] && !n.isolated[h.region] && !n.blocked[p], lossRate: n.lossRate[p]}
 }
 
-func (n *Network) isOpen(from, to perigee.Region) bool {
+func (n *Network) isReachable(from, to perigee.Region) bool {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
-	return !n.cut[from] && !n.cut[to] && !n.blocked[pair{from, to}]
+	return !n.isolated[from] && !n.isolated[to] && !n.blocked[regionPair{from, to}]
 }
 
-// forget unregisters a closed socket's addresses, unless a new socket has reused them.
-func (n *Network) forget(e *endpoint) {
+// unregister unregisters a closed socket's addresses, unless a new socket has reused them.
+func (n *Network) unregister(e *delayedSocket) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, a := range e.addrs {

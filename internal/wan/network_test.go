@@ -48,7 +48,7 @@ func inBubble(t *testing.T, test func(t *testing.T, w *world)) {
 // arrived counts what reached a socket and was not read, once all goroutines rest.
 func arrived(c net.PacketConn) int {
 	synctest.Wait()
-	return len(c.(*endpoint).PacketConn.(*port).in)
+	return len(c.(*delayedSocket).PacketConn.(*port).in)
 }
 
 func TestPacketTakesHalfTheRoundTrip(t *testing.T) {
@@ -169,14 +169,14 @@ func TestWhatPassesAtOnce(t *testing.T) {
 
 func TestFullQueueDropsTheLast(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
-		for i := range maxPackets + 100 {
+		for i := range maxQueuedPackets + 100 {
 			send(t, w.fra, w.wdc, fmt.Sprint(i))
 		}
 		time.Sleep(time.Second)
-		if got := arrived(w.wdc); got != maxPackets {
-			t.Fatalf("%d packets arrived, want %d", got, maxPackets)
+		if got := arrived(w.wdc); got != maxQueuedPackets {
+			t.Fatalf("%d packets arrived, want %d", got, maxQueuedPackets)
 		}
-		for i := range maxPackets {
+		for i := range maxQueuedPackets {
 			if got := receive(t, w.wdc); got != fmt.Sprint(i) {
 				t.Fatalf("received %s as number %d: want the first ones", got, i)
 			}
@@ -191,8 +191,8 @@ func TestFullQueueDropsTheLast(t *testing.T) {
 func TestBytesAreBounded(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		big := strings.Repeat("x", 64<<10)
-		for _, want := range []int{maxBytes / len(big), 2 * maxBytes / len(big)} { // the second time there is room again
-			for range 2 * maxBytes / len(big) {
+		for _, want := range []int{maxQueuedBytes / len(big), 2 * maxQueuedBytes / len(big)} { // the second time there is room again
+			for range 2 * maxQueuedBytes / len(big) {
 				send(t, w.fra, w.wdc, big)
 			}
 			time.Sleep(time.Second)
@@ -353,7 +353,7 @@ func TestSocketBoundToAllAddresses(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if route := w.net.path("fra", addressOf(u)); !route.known || route.to != "syd" {
+				if route := w.net.conditions("fra", addressOf(u)); !route.simulated || route.to != "syd" {
 					t.Errorf("%s of a socket bound to %s: not known to be in syd", to, bound)
 				}
 			}
@@ -365,10 +365,10 @@ func TestOtherAddresses(t *testing.T) {
 	n := New(func(_, _ perigee.Region) time.Duration { return 0 })
 	a := &net.UnixAddr{Net: "unixgram", Name: "/a"}
 	n.locations[addressOf(a)] = location{region: "fra"}
-	if route := n.path("wdc", addressOf(&net.UnixAddr{Net: "unixgram", Name: "/a"})); route.to != "fra" {
+	if route := n.conditions("wdc", addressOf(&net.UnixAddr{Net: "unixgram", Name: "/a"})); route.to != "fra" {
 		t.Errorf("an equal address is not found: %+v", route)
 	}
-	if route := n.path("wdc", addressOf(&net.UnixAddr{Net: "unixgram", Name: "/b"})); route.known {
+	if route := n.conditions("wdc", addressOf(&net.UnixAddr{Net: "unixgram", Name: "/b"})); route.simulated {
 		t.Errorf("another address is found: %+v", route)
 	}
 }

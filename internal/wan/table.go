@@ -23,10 +23,10 @@ const sameRegionRTT = 300 * time.Microsecond
 
 // Table holds round-trip times between regions. It is immutable.
 type Table struct {
-	rtt map[pair]time.Duration
+	rtt map[regionPair]time.Duration
 }
 
-type pair struct{ from, to perigee.Region }
+type regionPair struct{ from, to perigee.Region }
 
 //go:embed wan-rtt.csv
 var publishedCSV string
@@ -50,7 +50,7 @@ func parseTable(text string) (*Table, error) {
 	if len(rows) == 0 {
 		return nil, fmt.Errorf("no header")
 	}
-	t := &Table{rtt: map[pair]time.Duration{}}
+	t := &Table{rtt: map[regionPair]time.Duration{}}
 	for _, row := range rows[1:] {
 		for i, cell := range row[1:] {
 			from, to := perigee.Region(row[0]), perigee.Region(rows[0][i+1])
@@ -58,7 +58,7 @@ func parseTable(text string) (*Table, error) {
 			if err != nil || ms <= 0 {
 				return nil, fmt.Errorf("from %s to %s: %q: want a time in ms", from, to, cell)
 			}
-			t.rtt[pair{from, to}] = time.Duration(ms * float64(time.Millisecond))
+			t.rtt[regionPair{from, to}] = time.Duration(ms * float64(time.Millisecond))
 		}
 	}
 	return t, nil
@@ -71,7 +71,7 @@ func (t *Table) RTT(a, b perigee.Region, pa, pb perigee.Point) time.Duration {
 	if a == b {
 		return sameRegionRTT
 	}
-	if d, ok := t.rtt[pair{a, b}]; ok {
+	if d, ok := t.rtt[regionPair{a, b}]; ok {
 		return d
 	}
 	return pa.EstimateRTT(pb)

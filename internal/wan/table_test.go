@@ -48,7 +48,7 @@ func TestPublishedFiguresArePossible(t *testing.T) {
 		if d < light {
 			t.Errorf("%s to %s: %v is faster than light in fibre (%v): a row or column is misplaced", p.from, p.to, d, light)
 		}
-		if back := Published().rtt[pair{p.to, p.from}]; math.Abs((d - back).Seconds()) > 0.005 {
+		if back := Published().rtt[regionPair{p.to, p.from}]; math.Abs((d - back).Seconds()) > 0.005 {
 			t.Errorf("%s to %s: %v there, %v back: a row or column is misplaced", p.from, p.to, d, back)
 		}
 	}
