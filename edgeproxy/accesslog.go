@@ -13,21 +13,21 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
 )
 
-// accessQueue is the number of lines that can wait to be written. Further lines are dropped and counted, because a slow
-// disk must not slow down clients.
-const accessQueue = 4096
+// accessLogQueueSize is the number of lines that can wait to be written. Further lines are dropped and counted,
+// because a slow disk must not slow down clients.
+const accessLogQueueSize = 4096
 
 // accessLog writes a line of JSON per request. docs/accesslog.md explains the fields.
 type accessLog struct {
-	w       io.Writer
-	lines   chan []byte // never closed
-	dropped func()
+	w      io.Writer
+	lines  chan []byte // never closed
+	onDrop func()
 }
 
-// accessLine describes one request. To keep secrets out of the log, it omits query strings and all headers except
+// accessLogEntry describes one request. To keep secrets out of the log, it omits query strings and all headers except
 // User-Agent and Referer. If a residency rule excludes this node, it also omits those headers, the path and the client
 // address.
-type accessLine struct {
+type accessLogEntry struct {
 	Time      string             `json:"time"`
 	ID        string             `json:"id"`
 	Trace     string             `json:"trace"`
@@ -60,7 +60,7 @@ type accessLine struct {
 }
 
 func newAccessLog(w io.Writer, dropped func()) *accessLog {
-	return &accessLog{w: w, lines: make(chan []byte, accessQueue), dropped: dropped}
+	return &accessLog{w: w, lines: make(chan []byte, accessLogQueueSize), onDrop: dropped}
 }
 
 // run writes lines until ctx is canceled, then flushes the queue.
@@ -84,23 +84,23 @@ func (l *accessLog) run(ctx context.Context) error {
 
 func (l *accessLog) write(line []byte) {
 	if _, err := l.w.Write(line); err != nil {
-		l.dropped()
+		l.onDrop()
 	}
 }
 
 // logRequest queues the log line for a finished request.
-func (l *accessLog) logRequest(v *requestState, took time.Duration) {
-	r := v.in
-	line := accessLine{
-		Time: v.began.UTC().Format("2006-01-02T15:04:05.000Z07:00"), ID: v.facts.id, Trace: v.trace.id(),
-		Method: r.Method, Scheme: v.facts.proto, Host: shorten(v.host), Protocol: r.Proto,
-		Status: v.response.status, Sent: v.response.wire, Millis: millis(took), Entry: v.proxy.cfg.Self,
+func (l *accessLog) logRequest(v *requestState, elapsed time.Duration) {
+	r := v.clientRequest
+	line := accessLogEntry{
+		Time: v.startedAt.UTC().Format("2006-01-02T15:04:05.000Z07:00"), ID: v.meta.id, Trace: v.trace.traceIDHex(),
+		Method: r.Method, Scheme: v.meta.scheme, Host: truncateForDisplay(v.host), Protocol: r.Proto,
+		Status: v.response.status, Sent: v.response.wireBytes, Millis: millis(elapsed), Entry: v.proxy.cfg.Self,
 		Node: v.receipt.Node, Region: v.receipt.Region, Revision: v.receipt.Revision, Start: v.receipt.Start, Reason: v.receipt.Reason,
-		Cache: v.cached, Tries: v.tries, HopMillis: millis(v.receipt.Hop), Fuel: v.receipt.Fuel,
+		Cache: v.cacheResult, Tries: v.attempts, HopMillis: millis(v.receipt.Hop), Fuel: v.receipt.Fuel,
 	}
-	if v.excludedBy == "" {
-		line.Client, line.Path = v.facts.client, truncateBytes(r.URL.EscapedPath(), maxLogged)
-		line.Agent, line.Referer = truncateBytes(r.Header.Get("User-Agent"), maxLogged), withoutQuery(r.Header.Get("Referer"))
+	if v.excludingRule == "" {
+		line.Client, line.Path = v.meta.clientIP, truncateBytes(r.URL.EscapedPath(), maxLoggedValueBytes)
+		line.Agent, line.Referer = truncateBytes(r.Header.Get("User-Agent"), maxLoggedValueBytes), withoutQuery(r.Header.Get("Referer"))
 	}
 	if by, passed := conn.SessionOf(r.Context()).PassedFrom(); passed {
 		line.Via = by.ID
@@ -110,15 +110,15 @@ func (l *accessLog) logRequest(v *requestState, took time.Duration) {
 	}
 	switch {
 	case v.body != nil:
-		line.Received = v.body.size.Load()
-	case v.up != nil:
-		line.Received = v.up.received.Load()
+		line.Received = v.body.bytesRead.Load()
+	case v.upgrade != nil:
+		line.Received = v.upgrade.bytesReceived.Load()
 	}
 	if v.fn != nil {
 		line.Function = v.fn.Name
 	}
 	if v.err != nil {
-		line.Error = truncateBytes(v.err.Error(), maxLogged)
+		line.Error = truncateBytes(v.err.Error(), maxLoggedValueBytes)
 	}
 	b, err := json.Marshal(&line)
 	if err != nil {
@@ -127,14 +127,14 @@ func (l *accessLog) logRequest(v *requestState, took time.Duration) {
 	select {
 	case l.lines <- append(b, '\n'):
 	default:
-		l.dropped()
+		l.onDrop()
 	}
 }
 
-// maxLogged is the maximum length of a client-supplied value in the log, in bytes.
-const maxLogged = 1024
+// maxLoggedValueBytes is the maximum length of a client-supplied value in the log, in bytes.
+const maxLoggedValueBytes = 1024
 
-func truncateBytes(s string, most int) string { return s[:min(len(s), most)] }
+func truncateBytes(s string, maxLen int) string { return s[:min(len(s), maxLen)] }
 
 func millis(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 
@@ -148,5 +148,5 @@ func withoutQuery(s string) string {
 		return ""
 	}
 	u.User, u.RawQuery, u.Fragment = nil, "", ""
-	return truncateBytes(u.String(), maxLogged)
+	return truncateBytes(u.String(), maxLoggedValueBytes)
 }

@@ -58,12 +58,12 @@ func TestAccessLog(t *testing.T) {
 	if text := strings.Join(out.all, ""); strings.Contains(text, "s3cret") || strings.Count(text, "\n") != 3 {
 		t.Errorf("a secret, or not a line each:\n%s", text)
 	}
-	var got accessLine
+	var got accessLogEntry
 	if err := json.Unmarshal([]byte(out.all[0]), &got); err != nil {
 		t.Fatal(err)
 	}
 	got.Time, got.ID, got.Millis = "", "", 0
-	want := accessLine{
+	want := accessLogEntry{
 		Trace: "0af7651916cd43dd8448eb211c80319c", Client: "127.0.0.1", Method: "POST", Scheme: "https", Host: testHost, Path: "/a%20b", Protocol: "HTTP/2.0", TLS: "TLS 1.3",
 		Status: 200, Received: 8, Sent: 5, Function: "hello", Revision: testRev, Entry: "fra-1", Node: "fra-1", Region: "fra", Start: "warm", Reason: "local-warm", Tries: 1,
 		Agent: `test "1"`, Referer: "https://example.com/from",
@@ -93,7 +93,7 @@ func TestAccessLogDocs(t *testing.T) {
 			}
 		}
 	}
-	line := reflect.TypeFor[accessLine]()
+	line := reflect.TypeFor[accessLogEntry]()
 	for i := range line.NumField() {
 		name, _, _ := strings.Cut(line.Field(i).Tag.Get("json"), ",")
 		if !explained[name] {
@@ -109,12 +109,12 @@ func TestAccessLogDocs(t *testing.T) {
 // TestAccessLogOfASlowDisk drops lines, and no request waits.
 func TestAccessLogOfASlowDisk(t *testing.T) {
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), quiet, func(c *Config) { c.AccessLog = &lines{} })
-	for range accessQueue + 10 { // nobody runs the log
+	for range accessLogQueueSize + 10 { // nobody runs the log
 		send(p, request("GET", "/", nil))
 	}
 	equal(t, "dropped", counter(t, p, "perigee_edgeproxy_access_log_dropped_total", ""), 10)
 	p = newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), quiet, func(c *Config) { c.AccessLog = &lines{fail: true} })
-	p.access.write([]byte("x"))
+	p.accessLog.write([]byte("x"))
 	equal(t, "lost", counter(t, p, "perigee_edgeproxy_access_log_dropped_total", ""), 1)
 }
 
@@ -137,30 +137,30 @@ func TestTraceContext(t *testing.T) {
 		"00-" + id + "-" + parent + "-0x":                      false,
 		"0g-" + id + "-" + parent + "-01":                      false,
 	} {
-		h := http.Header{headerTrace: {in}, headerTraceState: {"a=b"}}
-		tr := traceOf(h)
-		tr.put(h)
-		out := h.Get(headerTrace)
-		if (tr.id() == id) != follows || len(out) != 55 || strings.Contains(out, parent) || (h[headerTraceState] != nil) != follows {
+		h := http.Header{headerTraceParent: {in}, headerTraceState: {"a=b"}}
+		tr := traceContextFromHeader(h)
+		tr.inject(h)
+		out := h.Get(headerTraceParent)
+		if (tr.traceIDHex() == id) != follows || len(out) != 55 || strings.Contains(out, parent) || (h[headerTraceState] != nil) != follows {
 			t.Errorf("%q: %q, state %q", in, out, h[headerTraceState])
 		}
 		if follows && out[53:] != "01" && in[53:55] == "01" {
 			t.Errorf("%q is sampled, %q is not", in, out)
 		}
-		again := trace{}
+		again := traceContext{}
 		if !again.parse(out) {
 			t.Errorf("%q is not valid", out)
 		}
 	}
-	two := traceOf(http.Header{headerTrace: {"00-" + id + "-" + parent + "-01", "00-" + id + "-" + parent + "-01"}})
-	equal(t, "two fields", two.follows, false)
+	two := traceContextFromHeader(http.Header{headerTraceParent: {"00-" + id + "-" + parent + "-01", "00-" + id + "-" + parent + "-01"}})
+	equal(t, "two fields", two.startedByClient, false)
 }
 
 // TestTraceReachesTheGuest, and a second request of no trace begins another.
 func TestTraceReachesTheGuest(t *testing.T) {
 	var seen []string
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(func(_ http.ResponseWriter, r *http.Request) {
-		seen = append(seen, r.Header.Get(headerTrace))
+		seen = append(seen, r.Header.Get(headerTraceParent))
 	}), newHops(), func(c *Config) { c.AccessLog = &lines{} })
 	for range 2 {
 		send(p, request("GET", "/", nil))

@@ -12,174 +12,175 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
 )
 
-// maxReplay is the number of request body bytes buffered for a retry on another node.
-const maxReplay = 64 << 10
+// maxReplayBytes is the number of request body bytes buffered for a retry on another node.
+const maxReplayBytes = 64 << 10
 
-// body is a replayable request body. Each attempt reads it from the start through its own bodyView. Data read by
-// earlier attempts is buffered up to maxReplay.
-type body struct {
-	src     io.Reader // the server's body, which the server closes
-	stall   *stallGuard
-	budget  *conn.FrameBudget // the connection's HTTP/2 frame budget, or nil
-	chunked bool              // the length is unknown
-	trailer http.Header       // filled when src reaches EOF; shared with derived requests
+// replayableBody is a request body that can be sent again on a retry. Each attempt reads it from the start through
+// its own attemptBodyReader. Data read by earlier attempts is buffered up to maxReplayBytes.
+type replayableBody struct {
+	src         io.Reader // the server's body, which the server closes
+	stall       *stallGuard
+	frameBudget *conn.FrameBudget // the connection's HTTP/2 frame budget, or nil
+	chunked     bool              // the length is unknown
+	trailer     http.Header       // filled when src reaches EOF; shared with derived requests
 
-	size atomic.Int64 // bytes read from src
-	keep atomic.Bool  // buffer for retries; cleared when the response begins
-	fail atomic.Pointer[error]
+	bytesRead atomic.Int64 // bytes read from src
+	buffering atomic.Bool  // buffer for retries; cleared when the response begins
+	readErr   atomic.Pointer[error]
 
-	first func() // optional; called before the first read of src
+	beforeFirstRead func() // optional; called before the first read of src
 
-	rate int64 // minimum bytes per second until the response begins; negative disables the check
+	minBytesPerSecond int64 // minimum bytes per second until the response begins; negative disables the check
 
-	mu     sync.Mutex // held while src is read; guards the rest
-	waited time.Duration
-	kept   []byte // replay buffer; nil once it has been discarded
-	ended  bool
+	mu           sync.Mutex // held while src is read; guards the rest
+	timeInReads  time.Duration
+	replayBuffer []byte // replay buffer; nil once it has been discarded
+	reachedEOF   bool
 }
 
-// bodyState determines whether a body can be replayed.
+// bodyState says how much of a request body was read, which determines whether the request can be retried.
 type bodyState uint8
 
 const (
-	bodyUntouched bodyState = iota // nothing was read, or there is no body
-	bodyKept                       // everything read so far is buffered
-	bodyGone                       // the body outgrew the replay buffer
-	bodyFailed                     // the upload stalled or was cut short
+	bodyUnread           bodyState = iota // nothing was read, or there is no body
+	bodyBuffered                          // everything read so far is buffered
+	bodyTooLargeToReplay                  // the body outgrew the replay buffer
+	bodyFailed                            // the upload stalled or was cut short
 )
 
 // An unread request body is drained up to these sizes so that the connection can be reused. Otherwise net/http would
 // close the connection without notice, or parse the rest as the next request. Closing every such connection made 52 of
 // 33,860 POSTs fail. The limit for chunked bodies is lower because one-byte chunks are expensive to read.
 const (
-	maxUnread       = 256 << 10
-	maxUnreadChunks = 16 << 10
+	maxDrainBytes        = 256 << 10
+	maxChunkedDrainBytes = 16 << 10
 )
 
 var (
-	errBodyGone = errors.New("the request body was already sent and is too large to replay")
-	errBodyLeft = errors.New("the request has finished")
+	errBodyNotReplayable = errors.New("the request body was already sent and is too large to replay")
+	errRequestFinished   = errors.New("cannot read the body of a request that has already finished")
 )
 
-func newBody(r *http.Request, s *stallGuard, rate int64) *body {
-	cleanTrailer(r.Trailer)
-	b := &body{src: r.Body, stall: s, chunked: r.ContentLength < 0, trailer: r.Trailer, rate: rate}
-	b.keep.Store(true)
+func newReplayableBody(r *http.Request, s *stallGuard, rate int64) *replayableBody {
+	stripForbiddenRequestTrailers(r.Trailer)
+	b := &replayableBody{src: r.Body, stall: s, chunked: r.ContentLength < 0, trailer: r.Trailer, minBytesPerSecond: rate}
+	b.buffering.Store(true)
 	return b
 }
 
-// state may be called while the goroutine of a failed attempt is still reading.
-func (b *body) state() bodyState {
+// state reports whether the body can be replayed. It may be called while the goroutine of a failed attempt is
+// still reading.
+func (b *replayableBody) state() bodyState {
 	switch {
 	case b == nil:
-		return bodyUntouched
-	case b.fail.Load() != nil:
+		return bodyUnread
+	case b.readErr.Load() != nil:
 		return bodyFailed
-	case b.size.Load() == 0:
-		return bodyUntouched
-	case b.size.Load() <= maxReplay:
-		return bodyKept
+	case b.bytesRead.Load() == 0:
+		return bodyUnread
+	case b.bytesRead.Load() <= maxReplayBytes:
+		return bodyBuffered
 	}
-	return bodyGone
+	return bodyTooLargeToReplay
 }
 
 // err returns the error that interrupted the upload, or nil.
-func (b *body) err() error {
+func (b *replayableBody) err() error {
 	if b == nil {
 		return nil
 	}
-	if e := b.fail.Load(); e != nil {
+	if e := b.readErr.Load(); e != nil {
 		return *e
 	}
 	return nil
 }
 
-// stopBuffering is called once no more retries are possible.
-func (b *body) stopBuffering() {
+// stopBuffering stops saving the body for replay. It is called once no more retries are possible.
+func (b *replayableBody) stopBuffering() {
 	if b != nil {
-		b.keep.Store(false)
+		b.buffering.Store(false)
 		b.stall.resetReadDeadline()
 	}
 }
 
-// view returns a reader that starts at the beginning of the body, or http.NoBody if b is nil. Closing the reader does
-// not close the body.
-func (b *body) view() io.ReadCloser {
+// newReader returns a reader that starts at the beginning of the body, or http.NoBody if b is nil. Closing the
+// reader does not close the body.
+func (b *replayableBody) newReader() io.ReadCloser {
 	if b == nil {
 		return http.NoBody
 	}
-	return &bodyView{body: b}
+	return &attemptBodyReader{body: b}
 }
 
-// bodyView reads the body for a single attempt.
-type bodyView struct {
-	body   *body
+// attemptBodyReader reads the body for a single attempt.
+type attemptBodyReader struct {
+	body   *replayableBody
 	off    int64 // guarded by body.mu
 	closed atomic.Bool
 }
 
-// Read blocks while another view is reading.
-func (v *bodyView) Read(p []byte) (int, error) {
+// Read blocks while the reader of another attempt is reading.
+func (v *attemptBodyReader) Read(p []byte) (int, error) {
 	b := v.body
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch {
 	case v.closed.Load():
 		return 0, http.ErrBodyReadAfterClose
-	case v.off < int64(len(b.kept)):
-		n := copy(p, b.kept[v.off:])
+	case v.off < int64(len(b.replayBuffer)):
+		n := copy(p, b.replayBuffer[v.off:])
 		v.off += int64(n)
 		return n, nil
-	case v.off != b.size.Load():
-		return 0, errBodyGone
+	case v.off != b.bytesRead.Load():
+		return 0, errBodyNotReplayable
 	}
 	n, err := b.readLocked(p)
 	v.off += int64(n)
 	return n, err
 }
 
-// Close makes future reads of this view fail. It does not interrupt a Read in progress.
-func (v *bodyView) Close() error {
+// Close makes future reads from this reader fail. It does not interrupt a Read in progress.
+func (v *attemptBodyReader) Close() error {
 	v.closed.Store(true)
 	return nil
 }
 
-func (b *body) readLocked(p []byte) (int, error) {
+func (b *replayableBody) readLocked(p []byte) (int, error) {
 	if err := b.err(); err != nil {
 		return 0, err
 	}
-	if b.ended {
+	if b.reachedEOF {
 		return 0, io.EOF
 	}
-	if b.first != nil {
-		b.first()
-		b.first = nil
+	if b.beforeFirstRead != nil {
+		b.beforeFirstRead()
+		b.beforeFirstRead = nil
 	}
 	began := time.Now()
-	if !b.stall.beforeRead(b.size.Load() == 0, b.readTimeout()) {
+	if !b.stall.beforeRead(b.bytesRead.Load() == 0, b.readTimeout()) {
 		return 0, os.ErrDeadlineExceeded
 	}
 	n, err := b.src.Read(p)
 	timely := b.stall.afterRead(n)
-	b.waited += time.Since(began)
-	b.budget.Refund(n)
-	if size := b.size.Add(int64(n)); size <= maxReplay && b.keep.Load() {
-		b.kept = append(b.kept, p[:n]...)
+	b.timeInReads += time.Since(began)
+	b.frameBudget.Refund(n)
+	if size := b.bytesRead.Add(int64(n)); size <= maxReplayBytes && b.buffering.Load() {
+		b.replayBuffer = append(b.replayBuffer, p[:n]...)
 	} else {
-		b.kept = nil
+		b.replayBuffer = nil
 	}
 	switch {
 	case err == io.EOF:
-		b.ended = true
-		b.stall.bodyEnded()
-		cleanTrailer(b.trailer)
+		b.reachedEOF = true
+		b.stall.clearReadDeadline()
+		stripForbiddenRequestTrailers(b.trailer)
 	case errors.Is(err, os.ErrDeadlineExceeded) && !timely: // we aborted the read, so the client is not at fault
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		err = errBodyStalled
-		b.fail.Store(&err)
+		b.readErr.Store(&err)
 	case err != nil:
-		err = errBodyBroken
-		b.fail.Store(&err)
+		err = errBodyTruncated
+		b.readErr.Store(&err)
 	}
 	return n, err
 }
@@ -187,37 +188,37 @@ func (b *body) readLocked(p []byte) (int, error) {
 // readTimeout returns how long the next read may take. It enforces the minimum rate, because a client that trickles
 // bytes could otherwise occupy a function forever. The rate no longer applies once the response has begun, since the
 // exchange may be interactive.
-func (b *body) readTimeout() time.Duration {
-	if b.rate < 0 || !b.keep.Load() {
-		return b.stall.limit
+func (b *replayableBody) readTimeout() time.Duration {
+	if b.minBytesPerSecond < 0 || !b.buffering.Load() {
+		return b.stall.timeout
 	}
-	earned := time.Duration(float64(b.size.Load()) / float64(b.rate) * float64(time.Second))
-	return max(0, b.stall.limit+earned-b.waited)
+	earned := time.Duration(float64(b.bytesRead.Load()) / float64(b.minBytesPerSecond) * float64(time.Second))
+	return max(0, b.stall.timeout+earned-b.timeInReads)
 }
 
 // drain discards the rest of the body and reports whether it reached EOF. Other readers get an error from now on.
-func (b *body) drain() bool {
+func (b *replayableBody) drain() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !b.ended && b.fail.CompareAndSwap(nil, &errBodyLeft) {
-		most := int64(maxUnread)
+	if !b.reachedEOF && b.readErr.CompareAndSwap(nil, &errRequestFinished) {
+		limit := int64(maxDrainBytes)
 		if b.chunked {
-			most = maxUnreadChunks
+			limit = maxChunkedDrainBytes
 		}
-		_, err := io.CopyN(io.Discard, b.src, most)
-		b.ended = err == io.EOF
+		_, err := io.CopyN(io.Discard, b.src, limit)
+		b.reachedEOF = err == io.EOF
 	}
-	return b.ended
+	return b.reachedEOF
 }
 
-// awaitRead waits until no Read is in progress.
-func (b *body) awaitRead() {
+// waitForPendingRead waits until no Read is in progress.
+func (b *replayableBody) waitForPendingRead() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 }
 
-// atEnd reports whether the body was read to EOF. It does not wait for a Read in progress.
-func (b *body) atEnd() bool {
+// atEOF reports whether the body was read to EOF. It does not wait for a Read in progress.
+func (b *replayableBody) atEOF() bool {
 	if b == nil {
 		return true
 	}
@@ -225,5 +226,5 @@ func (b *body) atEnd() bool {
 		return false
 	}
 	defer b.mu.Unlock()
-	return b.ended
+	return b.reachedEOF
 }

@@ -13,70 +13,70 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
-func bodyOf(src io.Reader) *body {
-	return newBody(&http.Request{Body: io.NopCloser(src)}, &stallGuard{}, -1)
+func bodyOf(src io.Reader) *replayableBody {
+	return newReplayableBody(&http.Request{Body: io.NopCloser(src)}, &stallGuard{}, -1)
 }
 
 func TestBodyReplay(t *testing.T) {
 	text := strings.Repeat("0123456789", 4000) // 40 KB
 	b := bodyOf(iotest.OneByteReader(strings.NewReader(text)))
-	equal(t, "before", b.state(), bodyUntouched)
-	first := b.view()
+	equal(t, "before", b.state(), bodyUnread)
+	first := b.newReader()
 	if _, err := io.CopyN(io.Discard, first, 15_000); err != nil {
 		t.Fatal(err)
 	}
-	equal(t, "in the middle", b.state(), bodyKept)
+	equal(t, "in the middle", b.state(), bodyBuffered)
 	first.Close()
 	if _, err := first.Read(make([]byte, 1)); err == nil {
 		t.Error("a closed view can be read")
 	}
 	for range 2 { // partly kept, then wholly
-		v := b.view()
+		v := b.newReader()
 		got, err := io.ReadAll(v)
 		if err != nil || string(got) != text {
 			t.Fatalf("got %d bytes, %v", len(got), err)
 		}
 		v.Close()
 	}
-	equal(t, "at the end", b.state(), bodyKept)
-	equal(t, "read to the end", b.atEnd(), true)
+	equal(t, "at the end", b.state(), bodyBuffered)
+	equal(t, "read to the end", b.atEOF(), true)
 }
 
 func TestBodyTooLargeToKeep(t *testing.T) {
-	b := bodyOf(bytes.NewReader(make([]byte, maxReplay+1)))
-	v := b.view()
+	b := bodyOf(bytes.NewReader(make([]byte, maxReplayBytes+1)))
+	v := b.newReader()
 	n, err := io.Copy(io.Discard, v)
-	if n != maxReplay+1 || err != nil {
+	if n != maxReplayBytes+1 || err != nil {
 		t.Fatalf("read %d, %v", n, err)
 	}
-	equal(t, "state", b.state(), bodyGone)
-	if _, err := io.ReadAll(b.view()); !errors.Is(err, errBodyGone) {
+	equal(t, "state", b.state(), bodyTooLargeToReplay)
+	if _, err := io.ReadAll(b.newReader()); !errors.Is(err, errBodyNotReplayable) {
 		t.Errorf("a second view: %v", err)
 	}
-	if b.kept != nil {
+	if b.replayBuffer != nil {
 		t.Error("memory is held for a body that can't be sent again")
 	}
 }
 
 func TestBodySettledKeepsNoMore(t *testing.T) {
 	b := bodyOf(strings.NewReader("hello"))
-	v := b.view()
+	v := b.newReader()
 	_, _ = io.CopyN(io.Discard, v, 2)
 	b.stopBuffering()
 	rest, err := io.ReadAll(v)
-	if string(rest) != "llo" || err != nil || b.kept != nil {
-		t.Errorf("got %q, %v, kept %q", rest, err, b.kept)
+	if string(rest) != "llo" || err != nil || b.replayBuffer != nil {
+		t.Errorf("got %q, %v, kept %q", rest, err, b.replayBuffer)
 	}
 }
 
 func TestBodyFailures(t *testing.T) {
 	for _, c := range []struct{ src, want error }{
 		{os.ErrDeadlineExceeded, errBodyStalled},
-		{io.ErrUnexpectedEOF, errBodyBroken},
+		{io.ErrUnexpectedEOF, errBodyTruncated},
 	} {
 		b := bodyOf(io.MultiReader(strings.NewReader("hel"), iotest.ErrReader(c.src)))
 		for range 2 { // the error stays
-			if got, err := io.ReadAll(b.view()); !errors.Is(err, c.want) || string(got) != "hel" {
+			if got, err := io.ReadAll(b.newReader()); !errors.Is(err, c.want) || string(got) != "hel" {
 				t.Errorf("%v: got %q, %v", c.src, got, err)
 			}
 		}
@@ -89,7 +89,7 @@ func TestBodyFailures(t *testing.T) {
 func TestBodyOldReader(t *testing.T) {
 	pr, pw := io.Pipe()
 	b := bodyOf(pr)
-	old := b.view()
+	old := b.newReader()
 	reading, done := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
@@ -104,9 +104,9 @@ func TestBodyOldReader(t *testing.T) {
 		}
 		return true
 	})
-	equal(t, "not at the end while reading", b.atEnd(), false)
+	equal(t, "not at the end while reading", b.atEOF(), false)
 	old.Close()
-	fresh := b.view()
+	fresh := b.newReader()
 	go func() {
 		_, _ = pw.Write([]byte("abc"))
 		_, _ = pw.Write([]byte("def"))
@@ -120,10 +120,10 @@ func TestBodyOldReader(t *testing.T) {
 }
 
 func TestNoBody(t *testing.T) {
-	var b *body
-	equal(t, "state", b.state(), bodyUntouched)
-	equal(t, "at the end", b.atEnd(), true)
-	equal(t, "view", b.view() == http.NoBody, true)
+	var b *replayableBody
+	equal(t, "state", b.state(), bodyUnread)
+	equal(t, "at the end", b.atEOF(), true)
+	equal(t, "view", b.newReader() == http.NoBody, true)
 	b.stopBuffering()
 	if b.err() != nil {
 		t.Error(b.err())
@@ -134,11 +134,11 @@ func TestBodyTrailer(t *testing.T) {
 	trailer := http.Header{"X-Sum": nil, "Perigee-Region": nil, "Authorization": nil}
 	src := &trailing{r: strings.NewReader("x"), h: trailer}
 	r := &http.Request{Body: io.NopCloser(src), Trailer: trailer}
-	b := newBody(r, &stallGuard{}, -1)
+	b := newReplayableBody(r, &stallGuard{}, -1)
 	if len(trailer) != 1 {
 		t.Errorf("announced: %v", trailer)
 	}
-	if _, err := io.ReadAll(b.view()); err != nil {
+	if _, err := io.ReadAll(b.newReader()); err != nil {
 		t.Fatal(err)
 	}
 	if len(trailer) != 1 || trailer.Get("X-Sum") != "1" {

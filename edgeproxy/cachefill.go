@@ -21,108 +21,108 @@ import (
 //
 // It is the http.ResponseWriter for its own requestState.
 type cacheFill struct {
-	cached  *responseCache
-	key     fillKey
-	shared  bool // listed in cached.fetches until followers are released
-	state   *requestState
-	rules   cache.Rules
-	asks    cache.Control
-	request http.Header  // request headers visible to the function
-	header  http.Header  // response headers, as returned by Header
-	stale   *cache.Entry // entry to revalidate, or nil
-	asked   time.Time
-	cancel  context.CancelFunc
+	responseCache  *responseCache
+	key            fillKey
+	collapsible    bool // listed in responseCache.fills until followers are released
+	state          *requestState
+	rules          cache.Rules
+	requestControl cache.Control
+	requestHeader  http.Header  // request headers visible to the function
+	header         http.Header  // response headers, as returned by Header
+	staleEntry     *cache.Entry // entry to revalidate, or nil
+	requestedAt    time.Time
+	cancel         context.CancelFunc
 
-	lifetime []string      // value of cache.TargetedField, saved before it is stripped
-	hints    chan hint     // informational responses; never closed
-	headed   chan struct{} // closed when the fields below are set
-	settled  chan struct{} // closed once entry is final
-	ended    chan struct{} // closed when the fill has finished
+	targetedControl []string                   // value of cache.TargetedField, saved before it is stripped
+	earlyHints      chan informationalResponse // informational responses; never closed
+	headerReady     chan struct{}              // closed when the response header has arrived
+	entryReady      chan struct{}              // closed once entry is final
+	done            chan struct{}              // closed when the fill has finished
 
-	// Set before headed is closed.
-	status  int // 0 = there is no response
-	head    http.Header
-	ran     runInfo
-	pending *cache.Entry // entry being recorded, or nil
-	why     string       // reason why the response is not cacheable
+	// These fields are set before headerReady is closed.
+	status            int // 0 = there is no response
+	sentHeader        http.Header
+	runInfoAtHeader   runInfo
+	pendingEntry      *cache.Entry // entry being recorded, or nil
+	uncacheableReason string       // reason why the response is not cacheable
 
-	// Set before settled is closed.
-	entry   *cache.Entry // shared result; if nil, followers send their own requests
-	lone    bool         // only the leader may use the entry
-	instead bool         // the entry is used in place of an error
+	// These fields are set before entryReady is closed.
+	entry         *cache.Entry // shared result; if nil, followers send their own requests
+	leaderOnly    bool         // only the leader may use the entry
+	replacesError bool         // the entry is used in place of an error
 
-	mu        sync.Mutex // guards the rest
-	clients   int
-	kept      bool // the fill continues even without clients
-	recording bool
-	body      []byte // the whole body while recording, otherwise the unread part
-	read      int
-	counted   int64 // bytes of body in cached.recording
-	over      bool
-	moved     chan struct{} // closed and replaced when body or read changes
-	err       error
-	last      runInfo
-	trailer   http.Header
+	mu                 sync.Mutex // guards the rest
+	clientCount        int
+	runsWithoutClients bool // the fill continues even without clients
+	recording          bool
+	body               []byte // the whole body while recording, otherwise the unread part
+	readOffset         int
+	reservedBytes      int64 // bytes of body counted in responseCache.fillBytes
+	finished           bool
+	bodyChanged        chan struct{} // closed and replaced when body or readOffset changes
+	err                error
+	finalRunInfo       runInfo
+	trailer            http.Header
 }
 
 type fillKey struct {
 	cache.Key
-	group string
+	variantGroup string
 }
 
-// hint is an informational response.
-type hint struct {
+// informationalResponse is a 1xx response, such as 103 Early Hints.
+type informationalResponse struct {
 	status int
 	header http.Header
 }
 
 // runInfo describes a function's execution, for the receipts of all clients that share its response.
 type runInfo struct {
-	receipt Receipt
-	timing  timing
-	where   int
-	tries   int
+	receipt     Receipt
+	timing      serverTiming
+	runLocation int
+	attempts    int
 }
 
 const (
-	fetchWindow = 256 << 10        // bytes buffered for the client when the response is not recorded
-	fetchLinger = 30 * time.Second // how long recording continues after the last client leaves
+	fillBufferBytes   = 256 << 10        // bytes buffered for the client when the response is not recorded
+	fillLingerTimeout = 30 * time.Second // how long recording continues after the last client leaves
 )
 
-// joinFill joins or starts the fill for a lookup, and reports whether this client is the leader. With renew, the fill
-// is a background revalidation that no client waits for.
-func (v *requestState) joinFill(q *cacheLookup, plan *cache.Plan, renew bool) (f *cacheFill, leads bool) {
-	c, key := v.proxy.cached, fillKey{q.key, plan.Group}
-	shared := renew || !plan.Alone && !q.asks.Impatient()
+// joinOrStartCacheFill joins or starts the fill for a lookup, and reports whether this client is the leader. With
+// renew, the fill is a background revalidation that no client waits for.
+func (v *requestState) joinOrStartCacheFill(q *cacheLookup, plan *cache.Plan, renew bool) (f *cacheFill, leads bool) {
+	c, key := v.proxy.responseCache, fillKey{q.key, plan.Group}
+	shared := renew || !plan.Alone && !q.requestControl.Impatient()
 	if shared {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if f = c.fetches[key]; f != nil {
+		if f = c.fills[key]; f != nil {
 			if !renew {
-				f.enter()
+				f.addClient()
 			}
 			return f, false
 		}
 	}
 	f = &cacheFill{
-		cached: c, key: key, shared: shared, rules: q.rules, asks: q.asks, request: q.header, header: http.Header{}, stale: plan.Entry, asked: time.Now(), kept: renew,
-		hints: make(chan hint, maxHints), headed: make(chan struct{}), settled: make(chan struct{}), ended: make(chan struct{}), moved: make(chan struct{}),
+		responseCache: c, key: key, collapsible: shared, rules: q.rules, requestControl: q.requestControl, requestHeader: q.header, header: http.Header{}, staleEntry: plan.Entry, requestedAt: time.Now(), runsWithoutClients: renew,
+		earlyHints: make(chan informationalResponse, maxEarlyHints), headerReady: make(chan struct{}), entryReady: make(chan struct{}), done: make(chan struct{}), bodyChanged: make(chan struct{}),
 	}
 	if !renew {
-		f.clients = 1
+		f.clientCount = 1
 	}
 	if shared {
-		c.fetches[key] = f
+		c.fills[key] = f
 	}
-	f.begin(v, q)
+	f.start(v, q)
 	return f, true
 }
 
-// begin starts the fill's goroutine.
-func (f *cacheFill) begin(of *requestState, q *cacheLookup) {
+// start starts the fill's goroutine.
+func (f *cacheFill) start(of *requestState, q *cacheLookup) {
 	p := of.proxy
-	ctx, end := context.WithCancel(context.WithoutCancel(of.in.Context()))
-	stop := context.AfterFunc(p.life, end)
+	ctx, end := context.WithCancel(context.WithoutCancel(of.clientRequest.Context()))
+	stop := context.AfterFunc(p.lifetimeCtx, end)
 	f.cancel = end
 	expire := func() {}
 	var quiet *idleContext
@@ -131,30 +131,30 @@ func (f *cacheFill) begin(of *requestState, q *cacheLookup) {
 		ctx = quiet
 	}
 
-	in := of.out.WithContext(ctx)
+	in := of.outRequest.WithContext(ctx)
 	in.Method, in.Host, in.RequestURI, in.RemoteAddr = http.MethodGet, q.host(), q.key.Target, ""
-	if q.facts.client != "" {
-		in.RemoteAddr = of.in.RemoteAddr
+	if q.meta.clientIP != "" {
+		in.RemoteAddr = of.clientRequest.RemoteAddr
 	}
 	in.Proto, in.ProtoMajor, in.ProtoMinor = "HTTP/1.1", 1, 1
 	in.Header = maps.Clone(q.header)
-	dropInternal(in.Header)
-	if of.trace != (trace{}) {
-		of.trace.put(in.Header)
+	dropInternalHeaders(in.Header)
+	if of.trace != (traceContext{}) {
+		of.trace.inject(in.Header)
 	}
-	if f.stale != nil {
-		f.stale.Validators(in.Header)
+	if f.staleEntry != nil {
+		f.staleEntry.Validators(in.Header)
 	}
 	v := &requestState{
-		proxy: p, began: f.asked, in: in, out: in, facts: q.facts, trace: of.trace, host: of.host,
-		view: of.view, fn: of.fn, rollout: of.rollout, steer: of.steer, level: ReceiptOff,
+		proxy: p, startedAt: f.requestedAt, clientRequest: in, outRequest: in, meta: q.meta, trace: of.trace, host: of.host,
+		view: of.view, fn: of.fn, rollout: of.rollout, steer: of.steer, receiptLevel: ReceiptOff,
 	}
-	v.receipt = Receipt{Entry: of.receipt.Entry, Reason: ReasonRefused, ID: of.facts.id}
-	v.stall.idle = quiet
+	v.receipt = Receipt{Entry: of.receipt.Entry, Reason: ReasonRefused, ID: of.meta.id}
+	v.stall.idleCtx = quiet
 	v.response = responseWriter{w: f, request: v, stall: &v.stall, metrics: p.metrics, onHeader: f.saveTargetedControl}
 	f.state = v
-	leave := p.fetches.leave
-	if !p.fetches.enter() { // the proxy is shutting down
+	leave := p.cacheFillGate.leave
+	if !p.cacheFillGate.enter() { // the proxy is shutting down
 		leave = func() {}
 		end()
 	}
@@ -174,28 +174,30 @@ func (f *cacheFill) forward(ctx context.Context) (err error) {
 		switch r := recover(); r {
 		case nil:
 		case http.ErrAbortHandler:
-			err = errLost
+			err = errNodeLost
 		default:
-			err = fmt.Errorf("%w: panic: %v", errLost, r)
-			v.proxy.log.Error("cache fill panicked", "function", v.fn.Name, "id", v.facts.id, "err", err, "stack", string(debug.Stack()))
+			err = fmt.Errorf("%w: panic: %v", errNodeLost, r)
+			v.proxy.log.Error("cache fill panicked", "function", v.fn.Name, "id", v.meta.id, "err", err, "stack", string(debug.Stack()))
 		}
 	}()
 	if err := v.forward(ctx); err != nil {
 		return err
 	}
 	v.response.WriteHeader(http.StatusOK)
-	cleanTrailerKeys(f.header)
+	stripForbiddenResponseTrailers(f.header)
 	switch {
 	case v.response.headerErr != nil:
 		return v.response.headerErr
 	case v.response.truncated():
-		return errLost
+		return errNodeLost
 	}
 	return nil
 }
 
 // saveTargetedControl saves the gateway-specific cache directives before they are stripped.
-func (f *cacheFill) saveTargetedControl(_ int, h http.Header) { f.lifetime = h[cache.TargetedField] }
+func (f *cacheFill) saveTargetedControl(_ int, h http.Header) {
+	f.targetedControl = h[cache.TargetedField]
+}
 
 // Header returns the header fields of the response.
 func (f *cacheFill) Header() http.Header { return f.header }
@@ -204,44 +206,44 @@ func (f *cacheFill) Header() http.Header { return f.header }
 func (f *cacheFill) WriteHeader(status int) {
 	if status < 200 {
 		select {
-		case f.hints <- hint{status, maps.Clone(f.header)}:
-		default: // drop hints beyond maxHints
+		case f.earlyHints <- informationalResponse{status, maps.Clone(f.header)}:
+		default: // drop hints beyond maxEarlyHints
 		}
 		return
 	}
 	now, v := time.Now(), f.state
-	f.status, f.head, f.ran = status, maps.Clone(f.header), v.runInfo()
-	x := cache.Exchange{Request: f.request, Status: status, Response: f.head, Asked: f.asked, Answered: now}
-	if f.lifetime != nil {
-		x.Response = maps.Clone(f.head)
-		x.Response[cache.TargetedField] = f.lifetime
+	f.status, f.sentHeader, f.runInfoAtHeader = status, maps.Clone(f.header), v.runInfo()
+	x := cache.Exchange{Request: f.requestHeader, Status: status, Response: f.sentHeader, Asked: f.requestedAt, Answered: now}
+	if f.targetedControl != nil {
+		x.Response = maps.Clone(f.sentHeader)
+		x.Response[cache.TargetedField] = f.targetedControl
 	}
 	settled := true
 	switch {
-	case f.stale != nil && status == http.StatusNotModified:
+	case f.staleEntry != nil && status == http.StatusNotModified:
 		keep := false
-		f.entry, keep = f.rules.Freshen(f.stale, x)
-		if f.lone = !keep || !f.cached.store.Store(f.key.Key, f.entry); f.lone {
-			f.cached.store.Drop(f.key.Key, f.stale)
+		f.entry, keep = f.rules.Freshen(f.staleEntry, x)
+		if f.leaderOnly = !keep || !f.responseCache.store.Store(f.key.Key, f.entry); f.leaderOnly {
+			f.responseCache.store.Drop(f.key.Key, f.staleEntry)
 		}
 	case f.canServeStale(status, now):
-		f.entry, f.instead = f.stale, true
+		f.entry, f.replacesError = f.staleEntry, true
 	default:
-		f.pending, f.why = f.checkCacheable(x)
-		if settled = f.pending == nil; settled && status < 500 {
-			f.cached.store.Drop(f.key.Key, f.stale)
-			f.cached.store.Alone(f.key.Key, now)
+		f.pendingEntry, f.uncacheableReason = f.checkCacheable(x)
+		if settled = f.pendingEntry == nil; settled && status < 500 {
+			f.responseCache.store.Drop(f.key.Key, f.staleEntry)
+			f.responseCache.store.Alone(f.key.Key, now)
 		}
 	}
 	f.mu.Lock()
-	if f.recording = f.pending != nil; f.recording && v.response.contentLength > 0 {
-		f.body = make([]byte, 0, min(v.response.contentLength, fetchWindow)) // grows as more data arrives
+	if f.recording = f.pendingEntry != nil; f.recording && v.response.contentLength > 0 {
+		f.body = make([]byte, 0, min(v.response.contentLength, fillBufferBytes)) // grows as more data arrives
 	}
 	if settled && f.entry == nil {
-		f.requireClientsLocked()
+		f.cancelWithoutClientsLocked()
 	}
 	f.mu.Unlock()
-	close(f.headed)
+	close(f.headerReady)
 	if settled {
 		f.releaseFollowers()
 	}
@@ -249,16 +251,16 @@ func (f *cacheFill) WriteHeader(status int) {
 
 // canServeStale reports whether the stale entry may replace an error. Status 0 means that there was no response.
 func (f *cacheFill) canServeStale(status int, now time.Time) bool {
-	return f.stale != nil && (status == 0 || status >= 500) && f.stale.MayReplaceError(f.asks, now)
+	return f.staleEntry != nil && (status == 0 || status >= 500) && f.staleEntry.MayReplaceError(f.requestControl, now)
 }
 
 // checkCacheable returns a new entry for the response, or the reason why it is not cacheable.
 func (f *cacheFill) checkCacheable(x cache.Exchange) (*cache.Entry, string) {
 	a := &f.state.response
 	switch {
-	case f.ran.receipt.Revision != f.key.Revision: // happens during a rollout
+	case f.runInfoAtHeader.receipt.Revision != f.key.Revision: // happens during a rollout
 		return nil, "revision"
-	case a.contentLength > f.cached.store.MaxBody():
+	case a.contentLength > f.responseCache.store.MaxBody():
 		return nil, "too-large"
 	}
 	return f.rules.Judge(x)
@@ -266,19 +268,19 @@ func (f *cacheFill) checkCacheable(x cache.Exchange) (*cache.Entry, string) {
 
 // releaseFollowers wakes the waiting followers. The fill's goroutine calls it exactly once.
 func (f *cacheFill) releaseFollowers() {
-	if f.shared {
-		f.cached.mu.Lock()
-		delete(f.cached.fetches, f.key)
-		f.cached.mu.Unlock()
+	if f.collapsible {
+		f.responseCache.mu.Lock()
+		delete(f.responseCache.fills, f.key)
+		f.responseCache.mu.Unlock()
 	}
-	close(f.settled)
+	close(f.entryReady)
 }
 
 // Write buffers body data. If the response is not being recorded, it blocks until the client catches up.
 func (f *cacheFill) Write(p []byte) (int, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.entry != nil && f.pending == nil {
+	if f.entry != nil && f.pendingEntry == nil {
 		return len(p), nil // a cached entry is served instead
 	}
 	if f.recording && !f.reserveBytesLocked(len(p)) {
@@ -287,74 +289,74 @@ func (f *cacheFill) Write(p []byte) (int, error) {
 		f.mu.Unlock()
 		f.releaseFollowers()
 		f.mu.Lock()
-		f.requireClientsLocked()
-		f.trimLocked()
+		f.cancelWithoutClientsLocked()
+		f.discardConsumedLocked()
 	}
-	for !f.recording && len(f.body)-f.read >= fetchWindow {
-		moved := f.moved
+	for !f.recording && len(f.body)-f.readOffset >= fillBufferBytes {
+		moved := f.bodyChanged
 		f.mu.Unlock()
 		select {
 		case <-moved:
-		case <-f.state.in.Context().Done():
+		case <-f.state.clientRequest.Context().Done():
 			f.mu.Lock()
-			return 0, context.Cause(f.state.in.Context())
+			return 0, context.Cause(f.state.clientRequest.Context())
 		}
 		f.mu.Lock()
 	}
 	f.body = append(f.body, p...)
-	f.notifyLocked()
+	f.wakeWaitersLocked()
 	return len(p), nil
 }
 
-// requireClientsLocked makes the fill depend on its clients: it is canceled as soon as none are left.
-func (f *cacheFill) requireClientsLocked() {
-	if f.kept = false; f.clients == 0 {
+// cancelWithoutClientsLocked arranges for the cache fill to be canceled as soon as no client is waiting for it.
+func (f *cacheFill) cancelWithoutClientsLocked() {
+	if f.runsWithoutClients = false; f.clientCount == 0 {
 		f.cancel()
 	}
 }
 
 // reserveBytesLocked accounts for n more recorded bytes and reports whether they fit within the limits.
 func (f *cacheFill) reserveBytesLocked(n int) bool {
-	f.counted += int64(n)
-	return f.cached.recording.Add(int64(n)) <= f.cached.maxRecording && int64(len(f.body)+n) <= f.cached.store.MaxBody()
+	f.reservedBytes += int64(n)
+	return f.responseCache.fillBytes.Add(int64(n)) <= f.responseCache.maxFillBytes && int64(len(f.body)+n) <= f.responseCache.store.MaxBody()
 }
 
 func (f *cacheFill) releaseBytesLocked() {
-	f.cached.recording.Add(-f.counted)
-	f.counted = 0
+	f.responseCache.fillBytes.Add(-f.reservedBytes)
+	f.reservedBytes = 0
 }
 
-// trimLocked discards the consumed part of a body that is not recorded. It copies the rest, because the leader may
-// still be using the old slice.
-func (f *cacheFill) trimLocked() {
-	if !f.recording && f.read > 0 {
-		f.body = append([]byte(nil), f.body[f.read:]...)
-		f.read = 0
+// discardConsumedLocked discards the consumed part of a body that is not recorded. It copies the rest, because the
+// leader may still be using the old slice.
+func (f *cacheFill) discardConsumedLocked() {
+	if !f.recording && f.readOffset > 0 {
+		f.body = append([]byte(nil), f.body[f.readOffset:]...)
+		f.readOffset = 0
 	}
 }
 
-func (f *cacheFill) notifyLocked() {
-	close(f.moved)
-	f.moved = make(chan struct{})
+func (f *cacheFill) wakeWaitersLocked() {
+	close(f.bodyChanged)
+	f.bodyChanged = make(chan struct{})
 }
 
-// next waits for more body data and returns it. At the end of the body, over is true, and err is set if the body was
-// truncated.
-func (f *cacheFill) next(ctx context.Context) (part []byte, over bool, err error) {
+// nextBodyChunk waits for more body data and returns it. At the end of the body, over is true, and err is set if
+// the body was truncated.
+func (f *cacheFill) nextBodyChunk(ctx context.Context) (part []byte, over bool, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for {
 		switch {
-		case f.read < len(f.body):
-			part = f.body[f.read:len(f.body):len(f.body)]
-			f.read = len(f.body)
-			f.trimLocked()
-			f.notifyLocked()
+		case f.readOffset < len(f.body):
+			part = f.body[f.readOffset:len(f.body):len(f.body)]
+			f.readOffset = len(f.body)
+			f.discardConsumedLocked()
+			f.wakeWaitersLocked()
 			return part, false, nil
-		case f.over:
+		case f.finished:
 			return nil, true, f.err
 		}
-		moved := f.moved
+		moved := f.bodyChanged
 		f.mu.Unlock()
 		select {
 		case <-moved:
@@ -373,7 +375,7 @@ func (f *cacheFill) finish(err error) {
 	now := time.Now()
 	headless := f.status == 0
 	if headless && f.canServeStale(0, now) {
-		f.entry, f.instead = f.stale, true
+		f.entry, f.replacesError = f.staleEntry, true
 	}
 	f.mu.Lock()
 	trailer := http.Header{}
@@ -387,47 +389,47 @@ func (f *cacheFill) finish(err error) {
 		if cap(f.body)-len(f.body) > len(f.body)/8 { // avoid caching unused capacity
 			f.body = bytes.Clone(f.body)
 		}
-		if e := f.pending.WithBody(f.body); f.cached.store.Store(f.key.Key, e) {
+		if e := f.pendingEntry.WithBody(f.body); f.responseCache.store.Store(f.key.Key, e) {
 			f.entry = e
 		}
 	}
 	f.releaseBytesLocked()
-	f.recording, f.over, f.err, f.last, f.trailer = false, true, err, f.state.runInfo(), trailer
+	f.recording, f.finished, f.err, f.finalRunInfo, f.trailer = false, true, err, f.state.runInfo(), trailer
 	if headless {
-		f.ran = f.last
-		close(f.headed)
+		f.runInfoAtHeader = f.finalRunInfo
+		close(f.headerReady)
 	}
-	f.notifyLocked()
+	f.wakeWaitersLocked()
 	f.mu.Unlock()
 	if unsettled {
 		f.releaseFollowers()
 	}
-	f.state.proxy.metrics.cachedBytes.Set(float64(f.cached.store.Size()))
-	close(f.ended)
+	f.state.proxy.metrics.cachedBytes.Set(float64(f.responseCache.store.Size()))
+	close(f.done)
 }
 
-func (f *cacheFill) enter() {
+func (f *cacheFill) addClient() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.clients++
+	f.clientCount++
 }
 
-// leave removes a client. The fill is canceled when the last one leaves, unless it is recording, in which case it has
-// fetchLinger to finish.
-func (f *cacheFill) leave() {
+// removeClient removes a client. The fill is canceled when the last one leaves, unless it is recording, in which
+// case it has fillLingerTimeout to finish.
+func (f *cacheFill) removeClient() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.clients--; f.clients > 0 || f.kept || f.over {
+	if f.clientCount--; f.clientCount > 0 || f.runsWithoutClients || f.finished {
 		return
 	}
 	if !f.recording {
 		f.cancel()
 		return
 	}
-	f.kept = true
-	timer := time.AfterFunc(fetchLinger, f.cancel)
+	f.runsWithoutClients = true
+	timer := time.AfterFunc(fillLingerTimeout, f.cancel)
 	go func() { // exits when the fill finishes
-		<-f.ended
+		<-f.done
 		timer.Stop()
 	}()
 }

@@ -226,14 +226,14 @@ func TestCacheStreams(t *testing.T) {
 		close(head)
 		c := start(p, "/")
 		synctest.Wait()
-		p.cached.mu.Lock()
-		for _, f := range p.cached.fetches {
+		p.responseCache.mu.Lock()
+		for _, f := range p.responseCache.fills {
 			f.mu.Lock()
-			equal(t, "read before the end", f.read, len("begin "))
+			equal(t, "read before the end", f.readOffset, len("begin "))
 			f.mu.Unlock()
 		}
-		equal(t, "fetches", len(p.cached.fetches), 1)
-		p.cached.mu.Unlock()
+		equal(t, "fetches", len(p.responseCache.fills), 1)
+		p.responseCache.mu.Unlock()
 		close(rest)
 		equal(t, "body", c.body(), "begin end")
 	})
@@ -245,7 +245,7 @@ func TestCacheEndsWhatNobodyWants(t *testing.T) {
 		name, control string
 		after         time.Duration
 	}{
-		{"not stored", "private", 0}, {"on its way into the store", "max-age=60", fetchLinger},
+		{"not stored", "private", 0}, {"on its way into the store", "max-age=60", fillLingerTimeout},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p, guest, w := cachedProxy(t, perigee.Cache{}, "Cache-Control", c.control)
@@ -265,7 +265,7 @@ func TestCacheEndsWhatNobodyWants(t *testing.T) {
 			<-ended
 			equal(t, c.name, time.Since(began), c.after)
 			synctest.Wait()
-			equal(t, "stored", p.cached.recording.Load(), 0)
+			equal(t, "stored", p.responseCache.fillBytes.Load(), 0)
 			close(rest)
 			guest.mu.Lock()
 			guest.handler = nil
@@ -326,8 +326,8 @@ func TestCacheBounds(t *testing.T) {
 			equal(t, name, len(b.body()), 64*len(part))
 			equal(t, "runs", guest.runs(), 2)
 			synctest.Wait()
-			equal(t, "recorded", p.cached.recording.Load(), 0)
-			if n := p.cached.store.Size(); n > 4096 {
+			equal(t, "recorded", p.responseCache.fillBytes.Load(), 0)
+			if n := p.responseCache.store.Size(); n > 4096 {
 				t.Errorf("%s: %d bytes are stored", name, n)
 			}
 		})
@@ -339,8 +339,8 @@ func TestCacheBounds(t *testing.T) {
 func TestLongResponsesLeaveRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, _ := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=60")
-		p.cached = newResponseCache(4 << 20)
-		long := strings.Repeat("x", int(p.cached.store.MaxBody())-4096)
+		p.responseCache = newResponseCache(4 << 20)
+		long := strings.Repeat("x", int(p.responseCache.store.MaxBody())-4096)
 		var all sync.WaitGroup
 		all.Add(5)
 		guest.handler = func(w http.ResponseWriter, r *http.Request) {
@@ -354,6 +354,6 @@ func TestLongResponsesLeaveRoom(t *testing.T) {
 		}
 		wg.Wait()
 		synctest.Wait()
-		equal(t, "bytes on their way", p.cached.recording.Load(), 0)
+		equal(t, "bytes on their way", p.responseCache.fillBytes.Load(), 0)
 	})
 }

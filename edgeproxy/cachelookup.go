@@ -22,30 +22,30 @@ import (
 type responseCache struct {
 	store *cache.Cache
 
-	recording    atomic.Int64 // bytes buffered by fills in progress
-	maxRecording int64        // limit for recording
+	fillBytes    atomic.Int64 // bytes buffered by fills in progress
+	maxFillBytes int64        // limit for fillBytes
 
-	mu      sync.Mutex // guards the rest
-	fetches map[fillKey]*cacheFill
+	mu    sync.Mutex // guards the rest
+	fills map[fillKey]*cacheFill
 
-	lastDesired atomic.Pointer[perigee.Desired] // the state whose purges were last applied, or nil
-	purgeMu     sync.Mutex                      // held while purges are applied; guards applied
-	applied     map[perigee.Digest]bool         // IDs of the purges already applied
+	lastDesired   atomic.Pointer[perigee.Desired] // the state whose purges were last applied, or nil
+	purgeMu       sync.Mutex                      // held while purges are applied; guards appliedPurges
+	appliedPurges map[perigee.Digest]bool         // IDs of the purges already applied
 }
 
 func newResponseCache(size int64) *responseCache {
-	return &responseCache{store: cache.New(size), maxRecording: size / 4, fetches: map[fillKey]*cacheFill{}}
+	return &responseCache{store: cache.New(size), maxFillBytes: size / 4, fills: map[fillKey]*cacheFill{}}
 }
 
 // Cache lookup results, as shown in metrics and the access log.
 const (
-	cacheHit       = "hit"
-	cacheStale     = "stale"     // served although stale
-	cacheChecked   = "checked"   // served after revalidation
-	cacheCollapsed = "collapsed" // shared the response to a concurrent request
-	cacheMiss      = "miss"
-	cacheBypass    = "bypass"
-	cacheRefused   = "refused" // only-if-cached request that missed
+	cacheHit              = "hit"
+	cacheStale            = "stale"     // served although stale
+	cacheRevalidated      = "checked"   // served after revalidation
+	cacheCollapsed        = "collapsed" // shared the response to a concurrent request
+	cacheMiss             = "miss"
+	cacheBypass           = "bypass"
+	cacheOnlyIfCachedMiss = "refused" // only-if-cached request that missed
 )
 
 // collapseTimeout is how long a request waits to share the response to an identical request.
@@ -53,13 +53,13 @@ const collapseTimeout = 5 * time.Second
 
 // cacheLookup is a request in the normalized form in which the cache and the function see it.
 type cacheLookup struct {
-	key     cache.Key
-	header  http.Header
-	asks    cache.Control
-	rules   cache.Rules
-	facts   facts
-	whole   bool // all client headers are forwarded to the function
-	allowed bool // the function may run here for this client
+	key                cache.Key
+	header             http.Header
+	requestControl     cache.Control
+	rules              cache.Rules
+	meta               requestMeta
+	forwardsAllHeaders bool // all client headers are forwarded to the function
+	placementAllowed   bool // the placement rules allow the function on this node for this client
 }
 
 // conditionalHeaders lists the headers of conditional and range requests.
@@ -74,51 +74,51 @@ func isConditional(h http.Header) bool {
 	return false
 }
 
-// throughCache serves the request from the cache, and calls the function on a miss. It returns the same errors as
+// serveWithCache serves the request from the cache, and calls the function on a miss. It returns the same errors as
 // forward.
-func (v *requestState) throughCache(ctx context.Context) error {
+func (v *requestState) serveWithCache(ctx context.Context) error {
 	v.proxy.ObeyPurges()
 	q := v.newCacheLookup()
 	if why := v.bypassReason(q); why != "" {
 		return v.bypassCache(ctx, q, cacheBypass, cache.Status{Forward: "bypass", Detail: why})
 	}
-	if r := v.in; r.Method != http.MethodGet && r.Method != http.MethodHead || v.body != nil || v.up != nil {
+	if r := v.clientRequest; r.Method != http.MethodGet && r.Method != http.MethodHead || v.body != nil || v.upgrade != nil {
 		return v.bypassCache(ctx, q, cacheBypass, cache.Status{Forward: "method"})
 	}
-	c, now := v.proxy.cached, time.Now()
-	plan := c.store.Plan(q.key, q.header, q.asks, now)
+	c, now := v.proxy.responseCache, time.Now()
+	plan := c.store.Plan(q.key, q.header, q.requestControl, now)
 	switch plan.Use {
 	case cache.Serve:
 		return v.serveCached(plan.Entry, cacheHit, cache.Status{Hit: true})
 	case cache.Renew:
-		v.joinFill(q, &plan, true)
+		v.joinOrStartCacheFill(q, &plan, true)
 		return v.serveCached(plan.Entry, cacheStale, cache.Status{Hit: true})
 	case cache.Refuse:
-		v.cached = cacheRefused
+		v.cacheResult = cacheOnlyIfCachedMiss
 		return errOnlyIfCached
 	}
-	if v.in.Method == http.MethodHead || len(v.in.Header["Range"]) > 0 {
+	if v.clientRequest.Method == http.MethodHead || len(v.clientRequest.Header["Range"]) > 0 {
 		return v.bypassCache(ctx, q, cacheMiss, cache.Status{Forward: plan.Why})
 	}
-	f, leads := v.joinFill(q, &plan, false)
+	f, leads := v.joinOrStartCacheFill(q, &plan, false)
 	if !leads {
-		if e, err := v.followFill(ctx, f, q); e != nil || err != nil {
+		if e, err := v.waitForCacheFill(ctx, f, q); e != nil || err != nil {
 			if err != nil {
 				return err
 			}
-			v.copyRunInfo(f.ran)
+			v.copyRunInfo(f.runInfoAtHeader)
 			return v.serveCached(e, cacheCollapsed, cache.Status{Forward: plan.Why, Collapsed: true})
 		}
 		plan.Alone = true
-		f, _ = v.joinFill(q, &plan, false)
+		f, _ = v.joinOrStartCacheFill(q, &plan, false)
 	}
-	return v.leadFill(ctx, f, &plan)
+	return v.serveAsFillLeader(ctx, f, &plan)
 }
 
 // errOnlyIfCached is returned when a request with "Cache-Control: only-if-cached" misses the cache.
 var errOnlyIfCached = errors.New("no cached response for an only-if-cached request")
 
-func isSafe(method string) bool {
+func isSafeMethod(method string) bool {
 	switch method {
 	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:
 		return true
@@ -132,19 +132,19 @@ func (v *requestState) newCacheLookup() *cacheLookup {
 	m := &v.fn.Live.Manifest.Cache
 	q := &cacheLookup{
 		key: cache.Key{
-			Function: v.fn.Name, Revision: v.fn.Live.ID, Scheme: v.facts.proto, Host: v.host, Port: portOf(v.in.Host), Target: v.out.URL.RequestURI(),
+			Function: v.fn.Name, Revision: v.fn.Live.ID, Scheme: v.meta.scheme, Host: v.host, Port: portOf(v.clientRequest.Host), Target: v.outRequest.URL.RequestURI(),
 		},
-		asks:  cache.ParseControl(v.in.Header["Cache-Control"]),
-		rules: cache.Rules{Cookies: m.Cookies, Heuristics: m.Heuristics},
-		facts: v.facts, whole: slices.Contains(m.Headers, "*"),
+		requestControl: cache.ParseControl(v.clientRequest.Header["Cache-Control"]),
+		rules:          cache.Rules{Cookies: m.Cookies, Heuristics: m.Heuristics},
+		meta:           v.meta, forwardsAllHeaders: slices.Contains(m.Headers, "*"),
 	}
 	if q.rules.Cookies == "" {
 		q.rules.Cookies = perigee.CookiesBypass
 	}
-	q.facts.version = "HTTP/1.1"
-	keyed := func(name string) bool { return q.whole || slices.Contains(q.rules.Keyed, name) }
-	if q.whole {
-		q.header = maps.Clone(v.out.Header)
+	q.meta.httpVersion = "HTTP/1.1"
+	keyed := func(name string) bool { return q.forwardsAllHeaders || slices.Contains(q.rules.Keyed, name) }
+	if q.forwardsAllHeaders {
+		q.header = maps.Clone(v.outRequest.Header)
 		for _, name := range conditionalHeaders {
 			delete(q.header, name)
 		}
@@ -153,15 +153,15 @@ func (v *requestState) newCacheLookup() *cacheLookup {
 		for _, name := range m.Headers {
 			name = http.CanonicalHeaderKey(name)
 			q.rules.Keyed = append(q.rules.Keyed, name)
-			if lines := v.out.Header[name]; len(lines) > 0 {
+			if lines := v.outRequest.Header[name]; len(lines) > 0 {
 				q.header[name] = lines
 			}
 		}
-		if !keyed(headerFor) {
-			q.facts.client = ""
+		if !keyed(headerForwardedFor) {
+			q.meta.clientIP = ""
 		}
 		if !keyed(headerClientCountry) {
-			q.facts.country = ""
+			q.meta.country = ""
 		}
 	}
 	switch {
@@ -170,13 +170,13 @@ func (v *requestState) newCacheLookup() *cacheLookup {
 			q.rules.Keyed = append(q.rules.Keyed, headerClientRegion)
 		}
 	case !keyed(headerClientRegion):
-		q.facts.region = v.proxy.cfg.Region
+		q.meta.clientRegion = v.proxy.cfg.Region
 	}
 	if q.rules.Cookies == perigee.CookiesStrip {
 		delete(q.header, "Cookie")
 	}
-	q.facts.addGuestHeaders(q.header, "", q.host())
-	_, q.allowed = placement.AllowedFrom(v.fn.Policy(), v.facts.region, v.proxy.claims(v.view), v.view.Desired.Regions)
+	q.meta.addGuestHeaders(q.header, "", q.host())
+	_, q.placementAllowed = placement.AllowedFrom(v.fn.Policy(), v.meta.clientRegion, v.proxy.ownClaims(v.view), v.view.Desired.Regions)
 	return q
 }
 
@@ -190,9 +190,9 @@ func (q *cacheLookup) host() string {
 
 // bypassReason returns why the request must bypass the cache, or "" if it can use the cache.
 func (v *requestState) bypassReason(q *cacheLookup) string {
-	in := v.in.Header
+	in := v.clientRequest.Header
 	switch {
-	case !q.allowed: // responses are cached only where the function may run
+	case !q.placementAllowed: // responses are cached only where the function may run
 		return "placement"
 	case v.steer.Mode == placement.SteerForce:
 		return "steer"
@@ -200,7 +200,7 @@ func (v *requestState) bypassReason(q *cacheLookup) string {
 		return "authorization"
 	case len(in["Cookie"]) > 0 && q.rules.Cookies == perigee.CookiesBypass && !slices.Contains(q.rules.Keyed, "Cookie"):
 		return "cookie"
-	case q.asks.NoStore:
+	case q.requestControl.NoStore:
 		return "no-store"
 	}
 	return ""
@@ -211,7 +211,7 @@ func (v *requestState) bypassReason(q *cacheLookup) string {
 func (v *requestState) bypassCache(ctx context.Context, q *cacheLookup, result string, s cache.Status) error {
 	v.setCacheStatus(result, s)
 	err := v.forward(ctx)
-	if err == nil && !isSafe(v.in.Method) && v.response.status < 400 {
+	if err == nil && !isSafeMethod(v.clientRequest.Method) && v.response.status < 400 {
 		v.invalidateCache(q)
 	}
 	return err
@@ -219,7 +219,7 @@ func (v *requestState) bypassCache(ctx context.Context, q *cacheLookup, result s
 
 // setCacheStatus records the cache result for the Cache-Status header and the access log.
 func (v *requestState) setCacheStatus(result string, s cache.Status) {
-	v.cached = result
+	v.cacheResult = result
 	v.response.onHeader = func(_ int, h http.Header) {
 		h[cache.FieldStatus] = append(slices.Clip(h[cache.FieldStatus]), s.String())
 		delete(h, cache.FieldTags)
@@ -229,14 +229,14 @@ func (v *requestState) setCacheStatus(result string, s cache.Status) {
 // invalidateCache drops the cached responses for the URL of an unsafe request, and for same-origin URLs in the Location
 // and Content-Location headers of its response.
 func (v *requestState) invalidateCache(q *cacheLookup) {
-	c, now := v.proxy.cached, time.Now()
+	c, now := v.proxy.responseCache, time.Now()
 	c.store.Changed(q.key, now)
 	for _, name := range [...]string{"Location", "Content-Location"} {
-		said := v.response.Header().Get(name)
-		if said == "" {
+		value := v.response.Header().Get(name)
+		if value == "" {
 			continue
 		}
-		if u, err := v.out.URL.Parse(said); err == nil && (u.Host == "" || canonicalHost(u.Host) == q.key.Host && portOf(u.Host) == q.key.Port && u.Scheme == q.key.Scheme) {
+		if u, err := v.outRequest.URL.Parse(value); err == nil && (u.Host == "" || canonicalHost(u.Host) == q.key.Host && portOf(u.Host) == q.key.Port && u.Scheme == q.key.Scheme) {
 			k := q.key
 			k.Target = u.RequestURI()
 			c.store.Changed(k, now)
@@ -251,18 +251,18 @@ func (v *requestState) serveCached(e *cache.Entry, result string, s cache.Status
 	v.setCacheStatus(result, s)
 	if s.Hit {
 		cfg := &v.proxy.cfg
-		v.where = ranCache
+		v.runLocation = servedFromCache
 		v.receipt.Region, v.receipt.Node, v.receipt.Revision, v.receipt.Reason = cfg.Region, cfg.Self, v.fn.Live.ID, ReasonCached
 	}
 	h := v.response.Header()
 	e.WriteHead(h, now)
-	if e.Status == http.StatusOK && isConditional(v.in.Header) {
+	if e.Status == http.StatusOK && isConditional(v.clientRequest.Header) {
 		if _, ok := h["Content-Type"]; !ok {
 			h["Content-Type"] = nil // disable content type sniffing
 		}
 		modified, _ := http.ParseTime(h.Get("Last-Modified")) // zero if missing or invalid
-		r := v.in
-		if said := r.Header.Get("Range"); said != "" && !strings.HasPrefix(said, "bytes=") { // ignore unknown range units
+		r := v.clientRequest
+		if value := r.Header.Get("Range"); value != "" && !strings.HasPrefix(value, "bytes=") { // ignore unknown range units
 			r = r.Clone(r.Context())
 			r.Header.Del("Range")
 		}

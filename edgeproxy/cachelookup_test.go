@@ -242,7 +242,7 @@ func TestCachePlacement(t *testing.T) {
 		rec := fetched(p, "GET", "/")
 		equal(t, "runs where it is pinned elsewhere", s.runs(), 2)
 		equal(t, "status", rec.Header().Get("Cache-Status"), "perigee; fwd=bypass; detail=placement")
-		equal(t, "size", p.cached.store.Size(), 0)
+		equal(t, "size", p.responseCache.store.Size(), 0)
 		pinned()
 		fetched(p, "GET", "/")
 		rec = fetched(p, "GET", "/")

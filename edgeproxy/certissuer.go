@@ -13,11 +13,11 @@ import (
 	"github.com/caddyserver/certmagic"
 )
 
-// maxChain is the maximum size of an issued certificate chain, in bytes.
-const maxChain = 64 << 10
+// maxChainBytes is the maximum size of an issued certificate chain, in bytes.
+const maxChainBytes = 64 << 10
 
 // IssuerKey identifies the cluster's web CA in storage paths, so that certificates from another CA are not reused.
-func (c *certs) IssuerKey() string {
+func (c *certManager) IssuerKey() string {
 	if c.cfg.WebRoot == nil {
 		return "cluster"
 	}
@@ -26,7 +26,7 @@ func (c *certs) IssuerKey() string {
 
 // Issue asks the cluster to sign a certificate request. It marks failures as permanent, because certmagic would
 // otherwise retry for days, and the next handshake retries anyway.
-func (c *certs) Issue(ctx context.Context, csr *x509.CertificateRequest) (*certmagic.IssuedCertificate, error) {
+func (c *certManager) Issue(ctx context.Context, csr *x509.CertificateRequest) (*certmagic.IssuedCertificate, error) {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, issueTimeout)
 	defer cancel()
@@ -36,18 +36,18 @@ func (c *certs) Issue(ctx context.Context, csr *x509.CertificateRequest) (*certm
 		err = c.checkChain(chain, csr)
 	}
 	if err != nil {
-		c.cfg.Metrics.certs.WithLabelValues("failed").Inc()
+		c.cfg.Metrics.certRequests.WithLabelValues("failed").Inc()
 		return nil, certmagic.ErrNoRetry{Err: fmt.Errorf("issue certificate for %q: %w", csr.DNSNames, err)}
 	}
-	c.cfg.Metrics.certs.WithLabelValues("issued").Inc()
+	c.cfg.Metrics.certRequests.WithLabelValues("issued").Inc()
 	c.log.Info("certificate issued", "host", csr.DNSNames[0], "dur", time.Since(began))
 	return &certmagic.IssuedCertificate{Certificate: chain}, nil
 }
 
 // checkChain verifies that a chain matches the request and the cluster's root before it is stored.
-func (c *certs) checkChain(chain []byte, csr *x509.CertificateRequest) error {
-	if len(chain) > maxChain {
-		return fmt.Errorf("the chain has %d bytes, the limit is %d", len(chain), maxChain)
+func (c *certManager) checkChain(chain []byte, csr *x509.CertificateRequest) error {
+	if len(chain) > maxChainBytes {
+		return fmt.Errorf("the certificate chain has %d bytes, the limit is %d", len(chain), maxChainBytes)
 	}
 	var all []*x509.Certificate
 	for rest := chain; ; {

@@ -22,35 +22,35 @@ import (
 )
 
 const (
-	maxCached              = 10_000          // certificates in memory
-	issueTimeout           = 8 * time.Second // for the cluster CA to sign; the handshake itself times out after headerTimeout
-	cleanupInterval        = 24 * time.Hour  // how often expired certificates are deleted
+	maxCachedCerts         = 10_000          // maximum number of certificates kept in memory
+	issueTimeout           = 8 * time.Second // timeout for the cluster CA to sign; the handshake itself times out after headerTimeout
+	certCleanupInterval    = 24 * time.Hour  // how often expired certificates are deleted
 	residencyCheckInterval = 2 * time.Second // how soon keys are deleted after a policy excludes this node
 	issueBackoff           = time.Second     // delay after a failed issuance, because clients retry immediately
 	maxBackoffHosts        = 1000            // further hosts are retried without backoff
-	askRate                = 50              // ACME challenge lookups per second
-	askBurst               = 200
+	challengeLookupRate    = 50              // ACME challenge lookups per second
+	challengeLookupBurst   = 200
 )
 
-// certs manages this node's web certificates. A certificate is issued at the first handshake for a host in the View,
-// stored on disk, and renewed during a handshake in the last third of its lifetime.
+// certManager manages this node's web certificates. A certificate is issued at the first handshake for a host in
+// the View, stored on disk, and renewed during a handshake in the last third of its lifetime.
 //
 // certmagic could issue certificates on demand, but it shares the result with every caller in the process that waits
 // for the same name, and nodes in one process may belong to different clusters. We therefore obtain a host's first
 // certificate here and put it in certmagic's cache.
-type certs struct {
-	cfg          *Config
-	mayTerminate func(host string) bool // reports whether this node may terminate TLS for host
-	log          *slog.Logger
-	store        *certStorage
+type certManager struct {
+	cfg             *Config
+	mayTerminateTLS func(host string) bool // reports whether this node may terminate TLS for host
+	log             *slog.Logger
+	store           *certStorage
 
-	ctx   context.Context // the context of Run, set by start; used for certmagic's handshakes
-	cache *certmagic.Cache
-	magic *certmagic.Config
-	first singleflight.Group // deduplicates the first issuance for each host
-	asks  *rate.Limiter      // limits ACME challenge lookups
+	ctx              context.Context // the context of Run, set by start; used for certmagic's handshakes
+	cache            *certmagic.Cache
+	certmagicConfig  *certmagic.Config
+	firstIssuance    singleflight.Group // deduplicates the first issuance for each host
+	challengeLimiter *rate.Limiter      // limits ACME challenge lookups
 
-	nameless atomic.Pointer[defaultHost]
+	defaultHostCache atomic.Pointer[cachedDefaultHost]
 
 	mu           sync.Mutex           // guards backoffUntil
 	backoffUntil map[string]time.Time // earliest retry for each host whose issuance failed
@@ -58,20 +58,20 @@ type certs struct {
 
 var errIssueBackoff = errors.New("certificate issuance failed recently; waiting before the next attempt")
 
-func newCerts(cfg *Config, mine func(host string) bool) *certs {
-	return &certs{cfg: cfg, mayTerminate: mine, log: cfg.Logger, store: newCertStorage(cfg.CertDir), asks: rate.NewLimiter(askRate, askBurst), backoffUntil: map[string]time.Time{}}
+func newCertManager(cfg *Config, mine func(host string) bool) *certManager {
+	return &certManager{cfg: cfg, mayTerminateTLS: mine, log: cfg.Logger, store: newCertStorage(cfg.CertDir), challengeLimiter: rate.NewLimiter(challengeLookupRate, challengeLookupBurst), backoffUntil: map[string]time.Time{}}
 }
 
 // start starts certmagic's cache. The caller must call stop.
-func (c *certs) start(ctx context.Context) {
+func (c *certManager) start(ctx context.Context) {
 	c.ctx = ctx
 	c.cache = certmagic.NewCache(certmagic.CacheOptions{
-		GetConfigForCert: func(certmagic.Certificate) (*certmagic.Config, error) { return c.magic, nil },
-		Capacity:         maxCached,
+		GetConfigForCert: func(certmagic.Certificate) (*certmagic.Config, error) { return c.certmagicConfig, nil },
+		Capacity:         maxCachedCerts,
 		Logger:           zap.NewNop(),
 	})
-	c.magic = certmagic.New(c.cache, certmagic.Config{
-		OnDemand:            &certmagic.OnDemandConfig{DecisionFunc: c.allow},
+	c.certmagicConfig = certmagic.New(c.cache, certmagic.Config{
+		OnDemand:            &certmagic.OnDemandConfig{DecisionFunc: c.checkIssuanceAllowed},
 		Issuers:             []certmagic.Issuer{c},
 		Storage:             c.store,
 		DisableStorageCheck: true,
@@ -81,18 +81,18 @@ func (c *certs) start(ctx context.Context) {
 	})
 }
 
-func (c *certs) stop() { c.cache.Stop() }
+func (c *certManager) stop() { c.cache.Stop() }
 
 // deleteExpired deletes expired certificates once a day until ctx ends.
-func (c *certs) deleteExpired(ctx context.Context) error {
-	tick := time.NewTicker(cleanupInterval)
+func (c *certManager) deleteExpired(ctx context.Context) error {
+	tick := time.NewTicker(certCleanupInterval)
 	defer tick.Stop()
 	for {
 		err := certmagic.CleanStorage(ctx, cleanupStorage{c.store}, certmagic.CleanStorageOptions{
-			ExpiredCerts: true, ExpiredCertGracePeriod: cleanupInterval, Interval: cleanupInterval, Logger: zap.NewNop(),
+			ExpiredCerts: true, ExpiredCertGracePeriod: certCleanupInterval, Interval: certCleanupInterval, Logger: zap.NewNop(),
 		})
 		if err != nil && ctx.Err() == nil {
-			c.log.Warn("delete expired certificates", "err", err)
+			c.log.Warn("cannot delete expired certificates", "err", err)
 		}
 		select {
 		case <-ctx.Done():
@@ -102,9 +102,9 @@ func (c *certs) deleteExpired(ctx context.Context) error {
 	}
 }
 
-// get implements tls.Config.GetCertificate. It first rejects unknown hosts, and hosts whose TLS this node may not
-// terminate, with an unrecognized_name alert.
-func (c *certs) get(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+// getCertificate implements tls.Config.GetCertificate. It first rejects unknown hosts, and hosts whose TLS this
+// node may not terminate, with an unrecognized_name alert.
+func (c *certManager) getCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	name := canonicalHost(hello.ServerName)
 	if name == "" {
 		name = c.defaultHost()
@@ -113,15 +113,15 @@ func (c *certs) get(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		hello = &named
 	}
 	if !c.cfg.View().Desired.HasHost(name) {
-		c.cfg.Metrics.certs.WithLabelValues("unknown-host").Inc()
+		c.cfg.Metrics.certRequests.WithLabelValues("unknown-host").Inc()
 		return nil, nil
 	}
-	if !c.mayTerminate(name) {
-		c.cfg.Metrics.certs.WithLabelValues("outside").Inc()
+	if !c.mayTerminateTLS(name) {
+		c.cfg.Metrics.certRequests.WithLabelValues("outside").Inc()
 		return nil, nil
 	}
 	if len(hello.SupportedProtos) == 1 && hello.SupportedProtos[0] == acme.Protocol {
-		return c.challenge(hello, name)
+		return c.alpnChallengeCert(hello, name)
 	}
 	if c.cfg.Shared != nil {
 		if cert := c.cfg.Shared(name); cert != nil {
@@ -131,45 +131,46 @@ func (c *certs) get(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	if c.inBackoff(name, time.Now()) {
 		return nil, errIssueBackoff
 	}
-	cert, err := c.find(name, hello)
+	cert, err := c.getOrIssue(name, hello)
 	if err != nil {
 		c.startBackoff(name, time.Now())
-		c.log.Warn("no certificate", "host", name, "err", err)
+		c.log.Warn("cannot get a TLS certificate", "host", name, "err", err)
 		return nil, err
 	}
 	return cert, nil
 }
 
-// defaultHost is the host whose certificate is served to clients without SNI, such as health checks and old clients.
-type defaultHost struct {
-	of   *perigee.Desired
-	name string // empty if no host qualifies
+// cachedDefaultHost is the host whose certificate is served to clients without SNI, such as health checks and old
+// clients.
+type cachedDefaultHost struct {
+	desired *perigee.Desired
+	name    string // empty if no host qualifies
 }
 
-// defaultHost returns the host for clients without SNI: the configured one, or else the first in alphabetical order.
-// nginx and Envoy have a similar default.
-func (c *certs) defaultHost() string {
+// cachedDefaultHost returns the host for clients without SNI: the configured one, or else the first in
+// alphabetical order. nginx and Envoy have a similar default.
+func (c *certManager) defaultHost() string {
 	d := c.cfg.View().Desired
-	if last := c.nameless.Load(); last != nil && last.of == d {
+	if last := c.defaultHostCache.Load(); last != nil && last.desired == d {
 		return last.name
 	}
 	name := c.cfg.DefaultHost
-	if !d.HasHost(name) || !c.mayTerminate(name) {
+	if !d.HasHost(name) || !c.mayTerminateTLS(name) {
 		name = ""
 		for host := range d.Hosts() {
-			if (name == "" || host < name) && c.mayTerminate(host) {
+			if (name == "" || host < name) && c.mayTerminateTLS(host) {
 				name = host
 			}
 		}
 	}
-	c.nameless.Store(&defaultHost{d, name})
+	c.defaultHostCache.Store(&cachedDefaultHost{d, name})
 	return name
 }
 
-// canCoalesce reports whether a connection opened for one host may carry requests for another. Browsers assume that it
-// may if the certificate covers both (RFC 9113, section 9.1.1). A connection without SNI may carry requests for any
-// host.
-func (c *certs) canCoalesce(opened, host string) bool {
+// canCoalesceConnection reports whether a connection opened for one host may carry requests for another. Browsers
+// assume that it may if the certificate covers both (RFC 9113, section 9.1.1). A connection without SNI may carry
+// requests for any host.
+func (c *certManager) canCoalesceConnection(opened, host string) bool {
 	if opened == "" || opened == host {
 		return true
 	}
@@ -180,9 +181,9 @@ func (c *certs) canCoalesce(opened, host string) bool {
 	return cert != nil && cert.Leaf != nil && cert.Leaf.VerifyHostname(host) == nil
 }
 
-// challenge responds to a tls-alpn-01 challenge. Another node may have placed the order.
-func (c *certs) challenge(hello *tls.ClientHelloInfo, name string) (*tls.Certificate, error) {
-	for _, ch := range c.challenges(hello.Context(), name) {
+// alpnChallengeCert responds to a tls-alpn-01 challenge. Another node may have placed the order.
+func (c *certManager) alpnChallengeCert(hello *tls.ClientHelloInfo, name string) (*tls.Certificate, error) {
+	for _, ch := range c.pendingChallenges(hello.Context(), name) {
 		if ch.Type == acme.TypeTLS {
 			return ch.HandshakeCert()
 		}
@@ -190,62 +191,65 @@ func (c *certs) challenge(hello *tls.ClientHelloInfo, name string) (*tls.Certifi
 	return nil, nil
 }
 
-// challenges returns the pending ACME challenges for a host. It is rate limited because any client can trigger it.
-func (c *certs) challenges(ctx context.Context, host string) []acme.Challenge {
-	if c.cfg.Challenges == nil || !c.asks.Allow() {
+// pendingChallenges returns the pending ACME challenges for a host. It is rate limited because any client can
+// trigger it.
+func (c *certManager) pendingChallenges(ctx context.Context, host string) []acme.Challenge {
+	if c.cfg.Challenges == nil || !c.challengeLimiter.Allow() {
 		return nil
 	}
 	return c.cfg.Challenges(ctx, host)
 }
 
-func (c *certs) find(name string, hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+func (c *certManager) getOrIssue(name string, hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	// Do not use the handshake's context, because other handshakes may wait for the same certificate.
 	ctx, cancel := context.WithTimeout(c.ctx, issueTimeout)
 	defer cancel()
-	if !c.cached(name) {
-		if _, err, _ := c.first.Do(name, func() (any, error) { return nil, c.obtain(ctx, name) }); err != nil {
+	if !c.isCached(name) {
+		if _, err, _ := c.firstIssuance.Do(name, func() (any, error) { return nil, c.loadOrIssue(ctx, name) }); err != nil {
 			return nil, err
 		}
 	}
-	return c.magic.GetCertificateWithContext(ctx, hello)
+	return c.certmagicConfig.GetCertificateWithContext(ctx, hello)
 }
 
-func (c *certs) cached(name string) bool { return len(c.cache.AllMatchingCertificates(name)) > 0 }
+func (c *certManager) isCached(name string) bool {
+	return len(c.cache.AllMatchingCertificates(name)) > 0
+}
 
-// obtain loads a host's certificate into the cache, from disk or else from the CA. An unreadable certificate is
+// loadOrIssue loads a host's certificate into the cache, from disk or else from the CA. An unreadable certificate is
 // reissued.
-func (c *certs) obtain(ctx context.Context, name string) error {
-	if c.cached(name) {
+func (c *certManager) loadOrIssue(ctx context.Context, name string) error {
+	if c.isCached(name) {
 		return nil
 	}
-	if err := c.magic.ObtainCertSync(ctx, name); err != nil { // does nothing if it is on disk
+	if err := c.certmagicConfig.ObtainCertSync(ctx, name); err != nil { // does nothing if it is on disk
 		return err
 	}
-	_, err := c.magic.CacheManagedCertificate(ctx, name)
+	_, err := c.certmagicConfig.CacheManagedCertificate(ctx, name)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	c.log.Warn("web certificate on disk is unusable, getting another", "host", name, "err", err)
+	c.log.Warn("web certificate on disk is unusable, requesting a new one", "host", name, "err", err)
 	if err := c.store.Delete(ctx, certmagic.StorageKeys.CertsSitePrefix(c.IssuerKey(), name)); err != nil {
 		return err
 	}
-	if err := c.magic.ObtainCertSync(ctx, name); err != nil {
+	if err := c.certmagicConfig.ObtainCertSync(ctx, name); err != nil {
 		return err
 	}
-	_, err = c.magic.CacheManagedCertificate(ctx, name)
+	_, err = c.certmagicConfig.CacheManagedCertificate(ctx, name)
 	return err
 }
 
 // enforceResidency deletes the keys of hosts whose TLS this node may no longer terminate, within seconds of a policy
 // change. It runs until ctx is canceled.
-func (c *certs) enforceResidency(ctx context.Context) error {
+func (c *certManager) enforceResidency(ctx context.Context) error {
 	tick := time.NewTicker(residencyCheckInterval)
 	defer tick.Stop()
 	var seen *perigee.Desired
 	for {
 		if now := c.cfg.View().Desired; now != seen {
 			seen = now
-			c.deleteExcluded(ctx)
+			c.deleteOutsideResidency(ctx)
 		}
 		select {
 		case <-ctx.Done():
@@ -255,14 +259,14 @@ func (c *certs) enforceResidency(ctx context.Context) error {
 	}
 }
 
-func (c *certs) deleteExcluded(ctx context.Context) {
+func (c *certManager) deleteOutsideResidency(ctx context.Context) {
 	sites, err := c.store.List(ctx, certmagic.StorageKeys.CertsPrefix(c.IssuerKey()), false)
 	if err != nil {
 		return // no certificates are stored
 	}
 	for _, site := range sites {
 		host := path.Base(site)
-		if c.mayTerminate(host) {
+		if c.mayTerminateTLS(host) {
 			continue
 		}
 		c.cache.RemoveManaged([]certmagic.SubjectIssuer{{Subject: host}})
@@ -276,13 +280,13 @@ func (c *certs) deleteExcluded(ctx context.Context) {
 
 // inBackoff reports whether issuance for a host failed recently. The backoff protects the CA from clients that retry
 // immediately.
-func (c *certs) inBackoff(name string, now time.Time) bool {
+func (c *certManager) inBackoff(name string, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return now.Before(c.backoffUntil[name])
 }
 
-func (c *certs) startBackoff(name string, now time.Time) {
+func (c *certManager) startBackoff(name string, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.backoffUntil) >= maxBackoffHosts {
@@ -293,12 +297,12 @@ func (c *certs) startBackoff(name string, now time.Time) {
 	}
 }
 
-// allow is called by certmagic before it loads, obtains or renews a certificate.
-func (c *certs) allow(_ context.Context, host string) error {
+// checkIssuanceAllowed is called by certmagic before it loads, obtains or renews a certificate.
+func (c *certManager) checkIssuanceAllowed(_ context.Context, host string) error {
 	if !c.cfg.View().Desired.HasHost(host) {
 		return fmt.Errorf("no function is routed at %s", host)
 	}
-	if !c.mayTerminate(host) {
+	if !c.mayTerminateTLS(host) {
 		return fmt.Errorf("the residency of %s excludes this node", host)
 	}
 	return nil

@@ -48,24 +48,24 @@ func TestChallenges(t *testing.T) {
 		rec, _ := send(p, r)
 		return rec
 	}
-	equal(t, "file", file(testHost, challengePath+"t1").Body.String(), "t1.proof")
-	if got := file(testHost, challengePath+"t2").Body.String(); got == "t2.proof" {
+	equal(t, "file", file(testHost, acmeChallengePath+"t1").Body.String(), "t1.proof")
+	if got := file(testHost, acmeChallengePath+"t2").Body.String(); got == "t2.proof" {
 		t.Error("the proof of one way answers the other")
 	}
 	if conn, err := ask("stranger.example.com"); err == nil {
 		conn.Close()
 		t.Error("a host without a function gets a certificate")
 	}
-	file("stranger.example.com", challengePath+"t1")
+	file("stranger.example.com", acmeChallengePath+"t1")
 	equal(t, "asked for hosts without a function", other, 0)
 
 	refused := false
-	for range 100 * askBurst {
-		if refused = file(testHost, challengePath+"t1").Body.String() != "t1.proof"; refused {
+	for range 100 * challengeLookupBurst {
+		if refused = file(testHost, acmeChallengePath+"t1").Body.String() != "t1.proof"; refused {
 			break
 		}
 	}
-	if n := asked.Load(); !refused || n < askBurst {
+	if n := asked.Load(); !refused || n < challengeLookupBurst {
 		t.Errorf("the cluster is asked %d times at once, and then no more: %v", n, refused)
 	}
 }

@@ -6,30 +6,30 @@ import (
 	"strings"
 )
 
-// coding is a content coding (RFC 9110, section 8.4.1) that the gateway supports. If a client weights several equally,
-// the highest value wins.
-type coding int
+// contentCoding is a content coding (RFC 9110, section 8.4.1) that the gateway supports. If a client weights
+// several equally, the highest value wins.
+type contentCoding int
 
 const (
-	codingIdentity coding = iota
+	codingIdentity contentCoding = iota
 	codingGzip
 	codingBrotli
 	codingZstd
-	codings
+	numCodings
 )
 
 // String returns the name in Content-Encoding.
-func (c coding) String() string { return [...]string{"identity", "gzip", "br", "zstd"}[c] }
+func (c contentCoding) String() string { return [...]string{"identity", "gzip", "br", "zstd"}[c] }
 
 // negotiateCoding returns the coding with the highest weight in Accept-Encoding (RFC 9110, section 12.5.3). It returns
 // identity if the header is missing, allows no supported coding, or prefers identity.
-func negotiateCoding(lines []string) coding {
-	weights := [codings]float64{-1, -1, -1, -1} // -1 if not listed
+func negotiateCoding(lines []string) contentCoding {
+	weights := [numCodings]float64{-1, -1, -1, -1} // -1 if not listed
 	others := -1.0
 	for _, line := range lines {
 		for part := range strings.SplitSeq(line, ",") {
 			name, params, _ := strings.Cut(part, ";")
-			switch q := quality(params); strings.ToLower(strings.TrimSpace(name)) {
+			switch q := parseQValue(params); strings.ToLower(strings.TrimSpace(name)) {
 			case "zstd":
 				weights[codingZstd] = q
 			case "br":
@@ -43,14 +43,14 @@ func negotiateCoding(lines []string) coding {
 			}
 		}
 	}
-	best, most := codingIdentity, max(0, weights[codingIdentity])
+	best, bestWeight := codingIdentity, max(0, weights[codingIdentity])
 	for c := codingZstd; c > codingIdentity; c-- {
 		w := weights[c]
 		if w < 0 {
 			w = others
 		}
-		if w > most || w == most && w > 0 && best == codingIdentity {
-			best, most = c, w
+		if w > bestWeight || w == bestWeight && w > 0 && best == codingIdentity {
+			best, bestWeight = c, w
 		}
 	}
 	return best
@@ -86,18 +86,19 @@ func mayTransform(h http.Header) bool {
 			return false
 		}
 	}
-	return !hasElement(h["Cache-Control"], "no-transform")
+	return !headerListContains(h["Cache-Control"], "no-transform")
 }
 
-// vary adds Accept-Encoding to the Vary header. It copies the existing values because they may be shared.
-func vary(h http.Header) {
-	if lines := h["Vary"]; !hasElement(lines, "*") && !hasElement(lines, "accept-encoding") {
+// addVaryAcceptEncoding adds Accept-Encoding to the Vary header. It copies the existing values because they may be
+// shared.
+func addVaryAcceptEncoding(h http.Header) {
+	if lines := h["Vary"]; !headerListContains(lines, "*") && !headerListContains(lines, "accept-encoding") {
 		h["Vary"] = append(slices.Clip(lines), "Accept-Encoding")
 	}
 }
 
-// hasElement reports whether a comma-separated header contains element, ignoring case.
-func hasElement(lines []string, element string) bool {
+// headerListContains reports whether a comma-separated header contains element, ignoring case.
+func headerListContains(lines []string, element string) bool {
 	for _, line := range lines {
 		for part := range strings.SplitSeq(line, ",") {
 			if strings.EqualFold(strings.TrimSpace(part), element) {
@@ -108,9 +109,9 @@ func hasElement(lines []string, element string) bool {
 	return false
 }
 
-// weakETag marks the ETag as weak, because compression changes the bytes that it identifies (RFC 9110, section
+// weakenETag marks the ETag as weak, because compression changes the bytes that it identifies (RFC 9110, section
 // 8.8.3.3).
-func weakETag(h http.Header) {
+func weakenETag(h http.Header) {
 	if tag := h["Etag"]; len(tag) == 1 && strings.HasPrefix(tag[0], `"`) {
 		h["Etag"] = []string{"W/" + tag[0]}
 	}

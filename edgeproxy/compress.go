@@ -11,23 +11,23 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// minEncoded is the minimum body size for compression, in bytes. Shorter bodies fit in a packet or two anyway.
-const minEncoded = 1024
+// minCompressBytes is the minimum body size for compression, in bytes. Shorter bodies fit in a packet or two anyway.
+const minCompressBytes = 1024
 
-// encodersMemory limits the memory of active encoders. At the limit, responses are sent uncompressed.
-const encodersMemory = 64 << 20
+// maxEncoderMemory limits the memory of active encoders. At the limit, responses are sent uncompressed.
+const maxEncoderMemory = 64 << 20
 
-// encoderSize is the memory use of each encoder, measured after 20 MB of text and rounded up.
-var encoderSize = [codings]int64{codingGzip: 1280 << 10, codingBrotli: 2560 << 10, codingZstd: 768 << 10}
+// encoderMemoryBytes is the memory use of each encoder, measured after 20 MB of text and rounded up.
+var encoderMemoryBytes = [numCodings]int64{codingGzip: 1280 << 10, codingBrotli: 2560 << 10, codingZstd: 768 << 10}
 
-// encoders is a pool of response compressors. Unused ones are garbage collected.
-type encoders struct {
-	inUse atomic.Int64 // bytes
-	most  int64
-	pools [codings]sync.Pool // bodyEncoders that are free
+// encoderPool is a pool of response compressors. Unused ones are garbage collected.
+type encoderPool struct {
+	bytesInUse atomic.Int64 // bytes
+	maxBytes   int64
+	pools      [numCodings]sync.Pool // idle encoders, by content coding
 }
 
-func newEncoders() *encoders { return &encoders{most: encodersMemory} }
+func newEncoderPool() *encoderPool { return &encoderPool{maxBytes: maxEncoderMemory} }
 
 // bodyEncoder is the common interface of the gzip, Brotli and zstd writers.
 type bodyEncoder interface {
@@ -37,9 +37,9 @@ type bodyEncoder interface {
 }
 
 // acquire returns an encoder that writes to w, or nil if the memory limit is reached. The caller must release it.
-func (e *encoders) acquire(c coding, w io.Writer) bodyEncoder {
-	if e.inUse.Add(encoderSize[c]) > e.most {
-		e.inUse.Add(-encoderSize[c])
+func (e *encoderPool) acquire(c contentCoding, w io.Writer) bodyEncoder {
+	if e.bytesInUse.Add(encoderMemoryBytes[c]) > e.maxBytes {
+		e.bytesInUse.Add(-encoderMemoryBytes[c])
 		return nil
 	}
 	if enc, ok := e.pools[c].Get().(bodyEncoder); ok {
@@ -59,72 +59,72 @@ func (e *encoders) acquire(c coding, w io.Writer) bodyEncoder {
 }
 
 // release resets an encoder and returns it to the pool.
-func (e *encoders) release(c coding, enc bodyEncoder) {
+func (e *encoderPool) release(c contentCoding, enc bodyEncoder) {
 	enc.Reset(io.Discard)
 	e.pools[c].Put(enc)
-	e.inUse.Add(-encoderSize[c])
+	e.bytesInUse.Add(-encoderMemoryBytes[c])
 }
 
-// encode chooses a content coding for the response and updates the headers. Only the entry gateway compresses; nodes do
-// not compress traffic between each other.
-func (a *responseWriter) encode(status int, h http.Header) {
+// negotiateCompression chooses a content coding for the response and updates the headers. Only the entry gateway
+// compresses; nodes do not compress traffic between each other.
+func (a *responseWriter) negotiateCompression(status int, h http.Header) {
 	if a.encoders == nil || status == http.StatusNoContent || status == http.StatusPartialContent {
 		return
 	}
 	if status == http.StatusNotModified {
-		a.keepWeakETag(h)
+		a.matchClientWeakETag(h)
 		return
 	}
-	if a.contentLength >= 0 && a.contentLength < minEncoded {
+	if a.contentLength >= 0 && a.contentLength < minCompressBytes {
 		return
 	}
 	if kind := h["Content-Type"]; len(kind) != 1 || !compressible(kind[0]) || !mayTransform(h) {
 		return
 	}
-	vary(h)
+	addVaryAcceptEncoding(h)
 	c := negotiateCoding(a.requestHeader["Accept-Encoding"])
-	if c == codingIdentity || len(a.requestHeader["Range"]) > 0 || hasElement(a.requestHeader["Cache-Control"], "no-transform") {
+	if c == codingIdentity || len(a.requestHeader["Range"]) > 0 || headerListContains(a.requestHeader["Cache-Control"], "no-transform") {
 		return
 	}
-	if !a.head {
-		if a.encoder = a.encoders.acquire(c, wireWriter{a}); a.encoder == nil {
-			a.metrics.encode("none")
+	if !a.isHEAD {
+		if a.encoder = a.encoders.acquire(c, clientBodyWriter{a}); a.encoder == nil {
+			a.metrics.countCompression("none")
 			return
 		}
 		a.coding = c
-		a.metrics.encode(c.String())
+		a.metrics.countCompression(c.String())
 	}
 	h["Content-Encoding"] = []string{c.String()}
 	delete(h, "Content-Length")
 	delete(h, "Accept-Ranges") // the function cannot serve ranges of the compressed bytes
-	weakETag(h)
+	weakenETag(h)
 }
 
-// keepWeakETag weakens the ETag of a 304 if the client holds the weak form, because caches compare the two.
-func (a *responseWriter) keepWeakETag(h http.Header) {
-	if tag := h["Etag"]; len(tag) == 1 && hasElement(a.requestHeader["If-None-Match"], "W/"+tag[0]) {
-		vary(h)
-		weakETag(h)
+// matchClientWeakETag weakens the ETag of a 304 if the client holds the weak form, because caches compare the two.
+func (a *responseWriter) matchClientWeakETag(h http.Header) {
+	if tag := h["Etag"]; len(tag) == 1 && headerListContains(a.requestHeader["If-None-Match"], "W/"+tag[0]) {
+		addVaryAcceptEncoding(h)
+		weakenETag(h)
 	}
 }
 
-// wireWriter writes encoder output to the client.
-type wireWriter struct{ a *responseWriter }
+// clientBodyWriter writes encoder output to the client.
+type clientBodyWriter struct{ a *responseWriter }
 
-func (w wireWriter) Write(p []byte) (int, error) { return w.a.writeChunks(p) }
+func (w clientBodyWriter) Write(p []byte) (int, error) { return w.a.writeChunks(p) }
 
-// endBody flushes and releases the encoder.
-func (a *responseWriter) endBody() error {
+// closeEncoder flushes and releases the encoder.
+func (a *responseWriter) closeEncoder() error {
 	if a.encoder == nil {
 		return nil
 	}
 	err := a.encoder.Close()
-	a.dropEncoder()
+	a.releaseEncoder()
 	return err
 }
 
-// dropEncoder releases the encoder and discards its buffered data.
-func (a *responseWriter) dropEncoder() {
+// releaseEncoder releases the encoder and discards its buffered data.
+func (a *responseWriter) releaseEncoder() {
 	if a.encoder != nil {
 		a.encoders.release(a.coding, a.encoder)
 		a.encoder = nil

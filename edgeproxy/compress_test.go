@@ -18,7 +18,7 @@ import (
 )
 
 func TestAccepted(t *testing.T) {
-	for in, want := range map[string]coding{
+	for in, want := range map[string]contentCoding{
 		"":                             codingIdentity,
 		"gzip":                         codingGzip,
 		"x-gzip":                       codingGzip,
@@ -137,7 +137,7 @@ func TestCompression(t *testing.T) {
 				}
 			}
 		}
-		equal(t, where+": memory that is not given back", p.encoders.inUse.Load(), 0)
+		equal(t, where+": memory that is not given back", p.encoders.bytesInUse.Load(), 0)
 		equal(t, where+": counted", counter(t, p, "perigee_edgeproxy_encoded_responses_total", "br"), 3)
 	}
 }
@@ -151,7 +151,7 @@ func TestNotCompressed(t *testing.T) {
 		vary   string
 	}{
 		"nobody asked":       {size: 4000, edit: func(r *http.Request) { r.Header.Del("Accept-Encoding") }, vary: "Accept-Encoding"},
-		"short":              {size: minEncoded - 1},
+		"short":              {size: minCompressBytes - 1},
 		"another type":       {size: 4000, fields: []string{"Content-Type", "image/png"}},
 		"no type":            {size: 4000, fields: []string{"Content-Type", ""}},
 		"encoded":            {size: 4000, fields: []string{"Content-Encoding", "gzip"}},
@@ -211,14 +211,14 @@ func TestCompressionCutOff(t *testing.T) {
 	if _, aborted := send(p, asking("GET", "gzip")); !aborted {
 		t.Error("a body that is short was ended as if it were whole")
 	}
-	equal(t, "memory that is not given back", p.encoders.inUse.Load(), 0)
+	equal(t, "memory that is not given back", p.encoders.bytesInUse.Load(), 0)
 }
 
 // TestCompressionMemory goes on without when the memory for encoders is taken.
 func TestCompressionMemory(t *testing.T) {
 	guest, text := page(4000)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(guest), newHops(), quiet)
-	p.encoders.most = encoderSize[codingZstd]
+	p.encoders.maxBytes = encoderMemoryBytes[codingZstd]
 	rec, _ := send(p, asking("GET", "zstd"))
 	equal(t, "while there is some", rec.Header().Get("Content-Encoding"), "zstd")
 	held := p.encoders.acquire(codingZstd, io.Discard)
@@ -228,7 +228,7 @@ func TestCompressionMemory(t *testing.T) {
 	}
 	equal(t, "counted", counter(t, p, "perigee_edgeproxy_encoded_responses_total", "none"), 1)
 	p.encoders.release(codingZstd, held)
-	equal(t, "given back", p.encoders.inUse.Load(), 0)
+	equal(t, "given back", p.encoders.bytesInUse.Load(), 0)
 }
 
 // TestCompressedStream reads each event before the guest sends the next, through each coding.
@@ -288,7 +288,7 @@ func TestCompressedStream(t *testing.T) {
 func TestCompressionAtOnce(t *testing.T) {
 	guest, text := page(50_000)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(guest), newHops(), quiet)
-	p.encoders.most = 4 << 20 // some go without
+	p.encoders.maxBytes = 4 << 20 // some go without
 	var wg sync.WaitGroup
 	for i := range 12 {
 		wg.Go(func() {
@@ -299,5 +299,5 @@ func TestCompressionAtOnce(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	equal(t, "memory that is not given back", p.encoders.inUse.Load(), 0)
+	equal(t, "memory that is not given back", p.encoders.bytesInUse.Load(), 0)
 }

@@ -138,13 +138,13 @@ type Config struct {
 }
 
 const (
-	defaultStall = 60 * time.Second
-	defaultIdle  = 2 * time.Minute
-	defaultRate  = 128
-	defaultCache = 64 << 20
+	defaultStallTimeout = 60 * time.Second
+	defaultIdleTimeout  = 2 * time.Minute
+	defaultMinBodyRate  = 128
+	defaultCacheBytes   = 64 << 20
 
-	defaultConns      = 20_000
-	defaultConnsPerIP = 500
+	defaultMaxConns      = 20_000
+	defaultMaxConnsPerIP = 500
 )
 
 // Local runs functions on this node.
@@ -212,7 +212,7 @@ type Lone interface{ Alone() bool }
 func (cfg *Config) applyDefaults() error {
 	switch {
 	case cfg.Self == "" || cfg.Region == "":
-		return fmt.Errorf("edgeproxy: node %q in region %q: both are required", cfg.Self, cfg.Region)
+		return fmt.Errorf("edgeproxy: Self and Region are required, got %q and %q", cfg.Self, cfg.Region)
 	case cfg.View == nil || cfg.Local == nil || cfg.Hops == nil:
 		return errors.New("edgeproxy: View, Local and Hops are required")
 	case (cfg.HTTPS != "" || cfg.OnHTTPS != nil) && (cfg.SignWeb == nil || cfg.CertDir == ""):
@@ -220,7 +220,7 @@ func (cfg *Config) applyDefaults() error {
 	case cfg.StallTimeout < 0 || cfg.IdleTimeout < 0:
 		return errors.New("edgeproxy: timeouts can't be negative")
 	case !(cfg.TraceSample >= 0 && cfg.TraceSample <= 1):
-		return fmt.Errorf("edgeproxy: trace sample %v: want 0 to 1", cfg.TraceSample)
+		return fmt.Errorf("edgeproxy: invalid TraceSample %v: expected a fraction from 0 to 1", cfg.TraceSample)
 	case cfg.MaxConns < 0 || cfg.MaxConnsPerIP < 0:
 		return errors.New("edgeproxy: connection limits can't be negative")
 	case cfg.OnHTTP3 != nil && cfg.HTTPS == "" && cfg.OnHTTPS == nil:
@@ -234,24 +234,24 @@ func (cfg *Config) applyDefaults() error {
 	}
 	cfg.Steer = cmp.Or(cfg.Steer, steerForce)
 	if !slices.Contains(steerLevels, cfg.Steer) {
-		return fmt.Errorf("edgeproxy: steer %q: want one of %q", cfg.Steer, steerLevels)
+		return fmt.Errorf("edgeproxy: invalid Steer level %q: expected one of %q", cfg.Steer, steerLevels)
 	}
 	if err := cfg.applyNearerDefaults(); err != nil {
 		return err
 	}
-	if !validLevel(cfg.Receipt) {
-		return fmt.Errorf("edgeproxy: receipt %q: want %q, %q or %q", cfg.Receipt, ReceiptFull, ReceiptRegion, ReceiptOff)
+	if !isValidReceiptLevel(cfg.Receipt) {
+		return fmt.Errorf("edgeproxy: invalid Receipt level %q: expected %q, %q or %q", cfg.Receipt, ReceiptFull, ReceiptRegion, ReceiptOff)
 	}
 	if cfg.StallTimeout == 0 {
-		cfg.StallTimeout = defaultStall
+		cfg.StallTimeout = defaultStallTimeout
 	}
 	if cfg.IdleTimeout == 0 {
-		cfg.IdleTimeout = defaultIdle
+		cfg.IdleTimeout = defaultIdleTimeout
 	}
-	cfg.CacheSize = cmp.Or(cfg.CacheSize, defaultCache)
-	cfg.MinBodyRate = cmp.Or(cfg.MinBodyRate, defaultRate)
-	cfg.MaxConns = cmp.Or(cfg.MaxConns, defaultConns)
-	cfg.MaxConnsPerIP = cmp.Or(cfg.MaxConnsPerIP, defaultConnsPerIP)
+	cfg.CacheSize = cmp.Or(cfg.CacheSize, defaultCacheBytes)
+	cfg.MinBodyRate = cmp.Or(cfg.MinBodyRate, defaultMinBodyRate)
+	cfg.MaxConns = cmp.Or(cfg.MaxConns, defaultMaxConns)
+	cfg.MaxConnsPerIP = cmp.Or(cfg.MaxConnsPerIP, defaultMaxConnsPerIP)
 	if cfg.Measured == nil {
 		cfg.Measured = func(netip.Addr, time.Duration) {}
 	}

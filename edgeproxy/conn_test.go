@@ -70,7 +70,7 @@ func ask(c net.Conn, extra string) string {
 
 // whoAsks is a guest that says who the client is.
 func whoAsks(w http.ResponseWriter, r *http.Request) {
-	fmt.Fprintf(w, "%s %s", r.Header.Get(headerFor), r.Header.Get(headerProto))
+	fmt.Fprintf(w, "%s %s", r.Header.Get(headerForwardedFor), r.Header.Get(headerForwardedProto))
 }
 
 // TestConnectionBounds opens more connections than one client may, and than all may, over TCP and QUIC.
@@ -156,12 +156,12 @@ func TestForwarded(t *testing.T) {
 		{"10.0.0.1", "6.6.6.6, unknown, 10.0.0.3", "10.0.0.3"},
 		{"10.0.0.1", "", "10.0.0.1"},
 	} {
-		h := http.Header{headerFor: strings.Split(c.lines, "|")}
-		got, _ := forwarded(h, netip.MustParseAddr(c.peer), trusted)
+		h := http.Header{headerForwardedFor: strings.Split(c.lines, "|")}
+		got, _ := clientFromForwardedHeaders(h, netip.MustParseAddr(c.peer), trusted)
 		equal(t, c.lines, got.String(), c.want)
 	}
 	for lines, want := range map[string]string{"": "", "https": "https", "HTTPS": "https", "http, https": "https", "https, gopher": "", "x|http": "http"} {
-		_, got := forwarded(http.Header{headerProto: strings.Split(lines, "|")}, netip.MustParseAddr("10.0.0.1"), trusted)
+		_, got := clientFromForwardedHeaders(http.Header{headerForwardedProto: strings.Split(lines, "|")}, netip.MustParseAddr("10.0.0.1"), trusted)
 		equal(t, lines, got, want)
 	}
 }
@@ -326,7 +326,7 @@ func TestH2Floods(t *testing.T) {
 			return c.WriteData(1, false, nil)
 		}},
 		{"too many fields", true, 5000, func(c *h2, i int) error {
-			fields := append(c.head[:len(c.head):len(c.head)], bytes.Repeat([]byte("\x00\x01a\x01b"), maxFields+1)...)
+			fields := append(c.head[:len(c.head):len(c.head)], bytes.Repeat([]byte("\x00\x01a\x01b"), maxHeaderCount+1)...)
 			time.Sleep(100 * time.Microsecond)
 			return c.WriteHeaders(http2.HeadersFrameParam{StreamID: uint32(2*i + 1), BlockFragment: fields, EndStream: true, EndHeaders: true})
 		}},

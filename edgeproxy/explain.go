@@ -14,22 +14,22 @@ type Wish struct{ Prefer, Force string }
 // request. caller is the client's region and defaults to this node's. If the steering options would be rejected, the
 // error has the message that the client would get.
 func (p *Proxy) Explain(fn *perigee.Function, caller perigee.Region, asks Wish) (placement.RouteReport, error) {
-	steer, pr := steering(steerRequest{asks.Prefer, asks.Force}, fn, p.cfg.Steer)
+	steer, pr := resolveSteering(steeringOptions{asks.Prefer, asks.Force}, fn, p.cfg.Steer)
 	if pr != nil {
 		return placement.RouteReport{}, steeringError{pr}
 	}
 	now := time.Now()
 	view := p.cfg.View()
-	v := &requestState{proxy: p, fn: fn, view: view, rollout: p.rollout(view, fn), route: p.routes.of(fn, view.Desired.Functions)}
+	v := &requestState{proxy: p, fn: fn, view: view, rollout: p.rollout(view, fn), routing: p.routes.getOrCreate(fn, view.Desired.Functions)}
 	d := placement.Demand{Function: fn, Entry: p.cfg.Self, Caller: caller, Steer: steer, Rollout: v.rollout}
-	report := placement.ExplainRoute(d, view, func(id perigee.NodeID) placement.Fact { return v.nodeFacts(id, now) }, now)
-	report.Hedge = v.hedgeOf(report.Candidates, now)
+	report := placement.ExplainRoute(d, view, func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, now) }, now)
+	report.Hedge = v.planHedge(report.Candidates, now)
 	return report, nil
 }
 
-// hedgeOf returns when and where a request to the best candidate would be hedged, or nil if it would not be.
-func (v *requestState) hedgeOf(list []placement.Ranked, now time.Time) *placement.Hedge {
-	unusual, known := v.route.hedgeDelay()
+// planHedge returns when and where a request to the best candidate would be hedged, or nil if it would not be.
+func (v *requestState) planHedge(list []placement.Ranked, now time.Time) *placement.Hedge {
+	hedgeDelay, known := v.routing.hedgeDelay()
 	if !known || len(list) < 2 || list[0].Node == v.proxy.cfg.Self {
 		return nil
 	}
@@ -41,9 +41,9 @@ func (v *requestState) hedgeOf(list []placement.Ranked, now time.Time) *placemen
 	if to == nil {
 		return nil
 	}
-	return &placement.Hedge{Node: to.Node, Region: to.Region, After: perigee.Duration(list[0].Score.Way + unusual)}
+	return &placement.Hedge{Node: to.Node, Region: to.Region, After: perigee.Duration(list[0].Score.Way + hedgeDelay)}
 }
 
-type steeringError struct{ *problem }
+type steeringError struct{ *errorResponse }
 
-func (e steeringError) Error() string { return e.what + " " + e.hint }
+func (e steeringError) Error() string { return e.message + " " + e.remedy }

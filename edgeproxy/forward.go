@@ -19,49 +19,49 @@ import (
 // forward tries candidate nodes until one responds. Otherwise it returns the error of the last attempt, or the
 // placement refusal if there was no candidate.
 func (v *requestState) forward(ctx context.Context) error {
-	v.route = v.proxy.routes.of(v.fn, v.view.Desired.Functions)
-	v.route.countRequest()
-	demand := v.demand()
+	v.routing = v.proxy.routes.getOrCreate(v.fn, v.view.Desired.Functions)
+	v.routing.countRequest()
+	demand := v.placementInput()
 	excluded := false // a node rejected the request under a hard placement rule
 	var lost error
 	for {
 		now := time.Now()
-		chance := rand.Float64()
-		candidates := v.choices[:0]
+		random := rand.Float64()
+		candidates := v.candidateStorage[:0]
 		if demand.Tried == nil {
-			candidates = v.choices[:v.choose(now, chance, v.choices[:])]
+			candidates = v.candidateStorage[:v.pickCachedCandidates(now, random, v.candidateStorage[:])]
 		}
 		if len(candidates) == 0 {
-			d := placement.Route(demand, v.view, func(id perigee.NodeID) placement.Fact { return v.nodeFacts(id, now) }, now, chance)
+			d := placement.Route(demand, v.view, func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, now) }, now, random)
 			if d.Refusal != nil && excluded && lost == nil && v.awaitViewUpdate(ctx) {
-				demand, excluded = v.demand(), false
+				demand, excluded = v.placementInput(), false
 				continue
 			}
 			if d.Refusal != nil {
-				return cmp.Or(lost, error(&refusedError{d.Refusal}))
+				return cmp.Or(lost, error(&placementRefusalError{d.Refusal}))
 			}
 			candidates = d.Candidates
 		}
 		v.warmUpLocally(candidates)
-		node, err := v.tryFirst(ctx, candidates, now)
+		node, err := v.tryFirstCandidate(ctx, candidates, now)
 		if err == nil {
 			return nil
 		}
 		err = v.rootCause(ctx, err)
-		if !mayRetry(attempt{err, v.tries, v.response.started(), isIdempotent(v.in), v.body.state()}) {
+		if !mayRetry(failedAttempt{err, v.attempts, v.response.headerWritten(), isIdempotent(v.clientRequest), v.body.state()}) {
 			return err
 		}
-		if !isRefused(err) && !v.route.allowRetry() {
-			v.proxy.metrics.unretried.Inc()
+		if !isExplicitRejection(err) && !v.routing.allowRetry() {
+			v.proxy.metrics.retryBudgetExhausted.Inc()
 			return err
 		}
-		if errors.Is(err, errLost) {
+		if errors.Is(err, errNodeLost) {
 			lost = err // the function may have run, so report this rather than a later refusal
 		}
 		if hop := (*perigee.HopError)(nil); errors.As(err, &hop) {
 			switch hop.Code {
 			case perigee.RefusedOverloaded:
-				v.busy = hop
+				v.lastOverload = hop
 			case perigee.RefusedNotAllowed:
 				excluded = true
 			}
@@ -76,25 +76,25 @@ func (v *requestState) forward(ctx context.Context) error {
 	}
 }
 
-// demand returns the input for placement.Route.
-func (v *requestState) demand() placement.Demand {
-	return placement.Demand{Function: v.fn, Entry: v.proxy.cfg.Self, Caller: v.facts.region, Steer: v.steer, Rollout: v.rollout, Tried: v.unsuitableNodes()}
+// placementInput returns the input for placement.Route.
+func (v *requestState) placementInput() placement.Demand {
+	return placement.Demand{Function: v.fn, Entry: v.proxy.cfg.Self, Caller: v.meta.clientRegion, Steer: v.steer, Rollout: v.rollout, Tried: v.nodesWithRejectedRevision()}
 }
 
 // rootCause returns the underlying cause of a failed attempt. Client errors and timeouts take precedence over the
 // errors that they cause downstream.
 func (v *requestState) rootCause(ctx context.Context, err error) error {
-	gone := v.in.Context().Err() != nil
-	if gone && v.stall.readEnded() { // we aborted the read, which net/http treats as a disconnect
+	gone := v.clientRequest.Context().Err() != nil
+	if gone && v.stall.wasReadAborted() { // we aborted the read, which net/http treats as a disconnect
 		if v.timedOutOnBody(ctx, err) {
 			return errBodyStalled
 		}
 		return err
 	}
-	if gone && v.body != nil && v.stall.read != nil {
+	if gone && v.body != nil && v.stall.readDeadliner != nil {
 		// When a body stalls, net/http cancels the request before Read returns the error.
-		v.stall.abandon(lingering)
-		v.body.awaitRead()
+		v.stall.setFinalReadDeadline(lingerTimeout)
+		v.body.waitForPendingRead()
 	}
 	switch {
 	case v.body.err() != nil && (!gone || errors.Is(v.body.err(), errBodyStalled)):
@@ -105,35 +105,36 @@ func (v *requestState) rootCause(ctx context.Context, err error) error {
 		return errBodyStalled
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
-	case isSilent(err) && !isIdempotent(v.in):
-		return fmt.Errorf("%w: %v", errLost, err)
+	case isUnresponsive(err) && !isIdempotent(v.clientRequest):
+		return fmt.Errorf("%w: %v", errNodeLost, err)
 	}
 	return err
 }
 
 // timedOutOnBody reports whether limits.timeout expired while the attempt was waiting for the request body.
 func (v *requestState) timedOutOnBody(ctx context.Context, err error) bool {
-	return v.body != nil && v.stall.waitingForBody() && (limitOf(err, nil) == LimitTimeout || limitOf(context.Cause(ctx), nil) == LimitTimeout)
+	return v.body != nil && v.stall.waitingForBody() && (exceededLimit(err, nil) == LimitTimeout || exceededLimit(context.Cause(ctx), nil) == LimitTimeout)
 }
 
-// tryFirst sends the request to the first candidate, skipping nodes that another request is probing after an ejection.
-func (v *requestState) tryFirst(ctx context.Context, candidates []placement.Candidate, now time.Time) (perigee.NodeID, error) {
-	v.tries++
-	v.alone = len(candidates) == 1 || v.tries == maxTries
+// tryFirstCandidate sends the request to the first candidate, skipping nodes that another request is probing after
+// an ejection.
+func (v *requestState) tryFirstCandidate(ctx context.Context, candidates []placement.Candidate, now time.Time) (perigee.NodeID, error) {
+	v.attempts++
+	v.lastCandidate = len(candidates) == 1 || v.attempts == maxAttempts
 	for i := range candidates {
 		c := &candidates[i]
 		if c.Node == v.proxy.cfg.Self {
 			return c.Node, v.runLocal(ctx, c)
 		}
 		last := i == len(candidates)-1
-		tr, ok := v.proxy.peers.begin(c.Node, v.revision(c.Node), v.view.Observed.Nodes, now, last)
+		tr, ok := v.proxy.peers.beginRequest(c.Node, v.revisionOn(c.Node), v.view.Observed.Nodes, now, last)
 		if !ok {
 			candidates[i+1].Reason = placement.ReasonNext
 			continue
 		}
 		return v.runRemote(ctx, c, &tr, candidates[i+1:])
 	}
-	return "", errors.New("no candidate") // unreachable: Route returns a candidate or a refusal
+	return "", errors.New("no candidate node for the request") // unreachable: Route returns a candidate or a refusal
 }
 
 // warmUpLocally loads the function in the background if the request is forwarded only because the function is cold on
@@ -143,7 +144,7 @@ func (v *requestState) warmUpLocally(candidates []placement.Candidate) {
 	if v.proxy.cfg.WarmUp == nil || self == nil || candidates[0].Node == self.ID || !candidates[0].Warm {
 		return
 	}
-	if self.Revisions[v.revision(self.ID)] != perigee.Held {
+	if self.Revisions[v.revisionOn(self.ID)] != perigee.Held {
 		return
 	}
 	for i := range candidates[1:] {
@@ -153,21 +154,21 @@ func (v *requestState) warmUpLocally(candidates []placement.Candidate) {
 	}
 }
 
-// nodeFacts returns the load and latency of a node for placement.Route.
-func (v *requestState) nodeFacts(id perigee.NodeID, now time.Time) (f placement.Fact) {
-	rev := v.revision(id)
-	f.Start = v.route.startTime()
+// nodeStats returns the load and latency of a node for placement.Route.
+func (v *requestState) nodeStats(id perigee.NodeID, now time.Time) (f placement.Fact) {
+	rev := v.revisionOn(id)
+	f.Start = v.routing.coldStartEstimate()
 	if id == v.proxy.cfg.Self {
 		f.Load, f.LoadAt, f.Measured = v.proxy.cfg.Local.Load(rev), now, true
 		return f
 	}
-	v.proxy.peers.fact(&f, id, rev, now)
+	v.proxy.peers.fillStats(&f, id, rev, now)
 	f.RTT, f.Measured = v.proxy.cfg.Hops.RTT(id)
 	return f
 }
 
-// revision returns the revision of the function that a node runs.
-func (v *requestState) revision(id perigee.NodeID) perigee.RevisionID {
+// revisionOn returns the revision of the function that a node runs.
+func (v *requestState) revisionOn(id perigee.NodeID) perigee.RevisionID {
 	if p := v.view.Observed.Nodes[id]; v.rollout != nil && p != nil {
 		if fn := v.rollout.On(v.fn, p); fn != nil {
 			return fn.Live.ID
@@ -178,7 +179,7 @@ func (v *requestState) revision(id perigee.NodeID) perigee.RevisionID {
 
 // prepareReceipt fills in the receipt on the assumption that the attempt succeeds.
 func (v *requestState) prepareReceipt(c *placement.Candidate) {
-	v.receipt.Region, v.receipt.Node, v.receipt.Revision = c.Region, c.Node, v.revision(c.Node)
+	v.receipt.Region, v.receipt.Node, v.receipt.Revision = c.Region, c.Node, v.revisionOn(c.Node)
 	v.receipt.Reason, v.receipt.Hop, v.receipt.Fuel, v.receipt.Partial = string(c.Reason), 0, 0, false
 	v.receipt.Start = StartCold
 	if c.Warm {
@@ -188,111 +189,111 @@ func (v *requestState) prepareReceipt(c *placement.Candidate) {
 
 // resetReceipt undoes prepareReceipt when the guest was not started.
 func (v *requestState) resetReceipt() {
-	v.timing = timing{}
+	v.timing = serverTiming{}
 	v.receipt = Receipt{Entry: v.receipt.Entry, Reason: ReasonRefused, ID: v.receipt.ID}
-	v.where = ranNowhere
+	v.runLocation = ranNowhere
 }
 
 // runLocal runs the function on this node.
 func (v *requestState) runLocal(ctx context.Context, c *placement.Candidate) error {
 	v.prepareReceipt(c)
-	v.where = ranHere
-	out := v.out
-	if v.tries > 1 {
-		out = v.out.WithContext(ctx) // the request of an earlier hop may still be in use
+	v.runLocation = ranLocally
+	out := v.outRequest
+	if v.attempts > 1 {
+		out = v.outRequest.WithContext(ctx) // the request of an earlier hop may still be in use
 		out.Header = out.Header.Clone()
-		dropInternal(out.Header)
+		dropInternalHeaders(out.Header)
 	}
-	v.timing = timing{handed: time.Now()}
+	v.timing = serverTiming{attemptStart: time.Now()}
 	view := v.attemptBody()
 	defer view.Close()
 	out.Body = view
-	v.facts.addGuestHeaders(out.Header, v.proxy.cfg.Region, v.in.Host)
+	v.meta.addGuestHeaders(out.Header, v.proxy.cfg.Region, v.clientRequest.Host)
 	span := v.startChildSpan("run", SpanInternal, out.Header)
-	result, err := v.proxy.cfg.Local.Invoke(ctx, v.fn, v.revision(c.Node), &v.response, out)
+	result, err := v.proxy.cfg.Local.Invoke(ctx, v.fn, v.revisionOn(c.Node), &v.response, out)
 	v.endChildSpan(span, c.Node, err)
 	var hop *perigee.HopError
 	if errors.As(err, &hop) {
 		v.resetReceipt()
 	} else {
-		v.report(result)
+		v.recordResult(result)
 		v.recordColdStart(result.Start, result.StartTook)
 	}
 	return err
 }
 
 // recordColdStart records the duration of a start if it was cold.
-func (v *requestState) recordColdStart(start string, took time.Duration) {
-	if start == StartCold && took > 0 {
-		v.route.recordColdStart(took)
+func (v *requestState) recordColdStart(start string, elapsed time.Duration) {
+	if start == StartCold && elapsed > 0 {
+		v.routing.recordColdStart(elapsed)
 	}
 }
 
 // runRemote runs the function on a peer, possibly hedged with one of the others, and returns the node that handled it.
 // The last candidate is allowed a cold start, which is better than a rejection.
 func (v *requestState) runRemote(ctx context.Context, c *placement.Candidate, tr *peerRequest, others []placement.Candidate) (perigee.NodeID, error) {
-	v.early = &earlyHintsRelay{answer: &v.response}
-	f := v.newHopAttempt(ctx, c, tr, v.alone || !c.Warm)
+	v.earlyHints = &earlyHintsRelay{response: &v.response}
+	f := v.newHopAttempt(ctx, c, tr, v.lastCandidate || !c.Warm)
 	v.prepareReceipt(c)
-	v.where = ranHop
+	v.runLocation = ranOnPeer
 	f = v.sendHedged(ctx, f, others)
-	defer f.end()
+	defer f.release()
 	if f.err != nil {
-		err := v.hopFailed(ctx, f.err, f.trip)
-		v.endChildSpan(f.span, f.to.Node, err)
-		return f.to.Node, err
+		err := v.handleHopError(ctx, f.err, f.peerRequest)
+		v.endChildSpan(f.span, f.candidate.Node, err)
+		return f.candidate.Node, err
 	}
-	if f.to != c {
-		f.to.Reason = placement.ReasonHedge
-		v.prepareReceipt(f.to)
+	if f.candidate != c {
+		f.candidate.Reason = placement.ReasonHedge
+		v.prepareReceipt(f.candidate)
 	}
-	f.trip.ensureAccepted(f.load, time.Now())
-	v.receipt.Hop, v.timing = time.Since(f.sent), timing{handed: f.sent}
-	v.readRun(f.resp.Header)
-	v.route.recordLatency(v.receipt.Hop - f.to.Score.Way)
-	if f.resp.Header.Get(hopStart) == StartCold {
-		v.recordColdStart(StartCold, v.receipt.Hop-f.to.Score.Way-f.to.Score.Service)
+	f.peerRequest.ensureAccepted(f.load, time.Now())
+	v.receipt.Hop, v.timing = time.Since(f.sentAt), serverTiming{attemptStart: f.sentAt}
+	v.readRunTimeHeader(f.resp.Header)
+	v.routing.recordLatency(v.receipt.Hop - f.candidate.Score.Way)
+	if f.resp.Header.Get(headerHopStartKind) == StartCold {
+		v.recordColdStart(StartCold, v.receipt.Hop-f.candidate.Score.Way-f.candidate.Score.Service)
 	}
-	err := v.relay(f.to.Node, f.resp, f.trip)
+	err := v.relayPeerResponse(f.candidate.Node, f.resp, f.peerRequest)
 	if v.proxy.cfg.LoadOf != nil {
 		if last, ok := v.proxy.cfg.LoadOf(f.resp); ok {
 			f.load = last
 		}
 	}
-	f.trip.report(f.load, time.Now())
-	v.proxy.metrics.hops.WithLabelValues(hopOutcome(err)).Inc()
-	v.endChildSpan(f.span, f.to.Node, err)
-	return f.to.Node, err
+	f.peerRequest.recordLoad(f.load, time.Now())
+	v.proxy.metrics.sentHops.WithLabelValues(hopOutcomeLabel(err)).Inc()
+	v.endChildSpan(f.span, f.candidate.Node, err)
+	return f.candidate.Node, err
 }
 
 // newHopAttempt prepares a request to a peer.
 func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate, tr *peerRequest, cold bool) *hopAttempt {
 	cfg := &v.proxy.cfg
-	f := &hopAttempt{to: c, trip: tr}
+	f := &hopAttempt{candidate: c, peerRequest: tr}
 	ctx, f.cancel = context.WithCancelCause(ctx)
 	meta := hopMeta{
-		facts: v.facts, function: v.fn.Name, revision: v.revision(c.Node), entry: cfg.Self,
-		path: []perigee.NodeID{cfg.Self}, cold: cold, alone: v.alone, depth: perigee.DepthFrom(ctx), caller: perigee.CallerFrom(ctx),
+		requestMeta: v.meta, function: v.fn.Name, revision: v.revisionOn(c.Node), entryNode: cfg.Self,
+		visitedNodes: []perigee.NodeID{cfg.Self}, allowColdStart: cold, lastCandidate: v.lastCandidate, callDepth: perigee.DepthFrom(ctx), callingFunction: perigee.CallerFrom(ctx),
 	}
-	if v.up != nil {
-		meta.upgrade = webSocket
+	if v.upgrade != nil {
+		meta.upgrade = protocolWebSocket
 	}
-	if deadline, ok := v.deadline(ctx); ok {
+	if deadline, ok := v.responseHeaderDeadline(ctx); ok {
 		meta.timeout = max(time.Millisecond, time.Until(deadline))
 	}
 	ctx = noDeadlineContext{ctx} // meta carries the timeout to the worker
 	if cfg.WithAccepted != nil {
 		ctx = cfg.WithAccepted(ctx, func(l perigee.Load) { tr.markAccepted(l, time.Now()) })
 	}
-	if v.alone && cfg.WithPatience != nil {
+	if v.lastCandidate && cfg.WithPatience != nil {
 		ctx = cfg.WithPatience(ctx)
 	}
-	f.out = v.out.WithContext(v.early.contextFor(ctx, f))
-	f.out.Header = v.out.Header.Clone()
-	dropInternal(f.out.Header) // an earlier local attempt may have added internal headers
-	f.out.Body = v.attemptBody()
-	meta.put(f.out.Header)
-	f.span = v.startChildSpan("hop", SpanClient, f.out.Header)
+	f.request = v.outRequest.WithContext(v.earlyHints.contextFor(ctx, f))
+	f.request.Header = v.outRequest.Header.Clone()
+	dropInternalHeaders(f.request.Header) // an earlier local attempt may have added internal headers
+	f.request.Body = v.attemptBody()
+	meta.writeHeaders(f.request.Header)
+	f.span = v.startChildSpan("hop", SpanClient, f.request.Header)
 	return f
 }
 
@@ -300,17 +301,17 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 func (v *requestState) sendHedged(ctx context.Context, f *hopAttempt, others []placement.Candidate) *hopAttempt {
 	now := time.Now()
 	second := v.hedgeCandidate(others, now)
-	unusual, known := v.route.hedgeDelay()
+	hedgeDelay, known := v.routing.hedgeDelay()
 	if second == nil || !known {
 		f.send(v.proxy.cfg.Hops)
 		return f
 	}
-	winner, loser := raceWithHedge(v.proxy.cfg.Hops, f, f.to.Score.Way+unusual, func() *hopAttempt {
-		tr, ok := v.proxy.peers.begin(second.Node, v.revision(second.Node), v.view.Observed.Nodes, time.Now(), false)
+	winner, loser := raceWithHedge(v.proxy.cfg.Hops, f, f.candidate.Score.Way+hedgeDelay, func() *hopAttempt {
+		tr, ok := v.proxy.peers.beginRequest(second.Node, v.revisionOn(second.Node), v.view.Observed.Nodes, time.Now(), false)
 		if !ok {
 			return nil
 		}
-		if !v.route.allowHedge() {
+		if !v.routing.allowHedge() {
 			tr.done()
 			return nil
 		}
@@ -325,43 +326,44 @@ func (v *requestState) sendHedged(ctx context.Context, f *hopAttempt, others []p
 
 // attemptBody returns the request body for one attempt.
 func (v *requestState) attemptBody() io.ReadCloser {
-	if v.up != nil {
-		return v.up.reader()
+	if v.upgrade != nil {
+		return v.upgrade.newReader()
 	}
-	return v.body.view()
+	return v.body.newReader()
 }
 
-// deadline returns the deadline for the response header, assuming no further activity.
-func (v *requestState) deadline(ctx context.Context) (time.Time, bool) {
-	if v.up != nil {
-		return v.up.until, true
+// responseHeaderDeadline returns the deadline for the response header, assuming no further activity.
+func (v *requestState) responseHeaderDeadline(ctx context.Context) (time.Time, bool) {
+	if v.upgrade != nil {
+		return v.upgrade.handshakeDeadline, true
 	}
 	return ctx.Deadline()
 }
 
-// hopFailed handles a hop without a response.
-func (v *requestState) hopFailed(ctx context.Context, err error, tr *peerRequest) error {
+// handleHopError handles a forwarded request that got no response. It updates the peer's statistics and returns
+// the error to report.
+func (v *requestState) handleHopError(ctx context.Context, err error, tr *peerRequest) error {
 	var hop *perigee.HopError
 	switch {
 	case ctx.Err() != nil: // not the peer's fault
 		err = context.Cause(ctx)
-	case v.body.err() != nil: // not the peer's fault either
+	case v.body.err() != nil: // the client's upload failed, which is not the peer's fault
 		err = v.body.err()
 	case errors.As(err, &hop):
-		tr.refused(hop, time.Now())
+		tr.recordRejection(hop, time.Now())
 	default:
-		tr.lost(time.Now())
-		err = fmt.Errorf("%w: %v", errLost, err)
+		tr.recordFailure(time.Now())
+		err = fmt.Errorf("%w: %v", errNodeLost, err)
 	}
 	if hop != nil {
 		v.resetReceipt()
 	}
-	v.proxy.metrics.hops.WithLabelValues(hopOutcome(err)).Inc()
+	v.proxy.metrics.sentHops.WithLabelValues(hopOutcomeLabel(err)).Inc()
 	return err
 }
 
-// hopOutcome returns the metric label for the result of a hop.
-func hopOutcome(err error) string {
+// hopOutcomeLabel returns the metric label for the result of a hop.
+func hopOutcomeLabel(err error) string {
 	var (
 		hop   *perigee.HopError
 		guest *GuestError
@@ -379,23 +381,23 @@ func hopOutcome(err error) string {
 	return "lost"
 }
 
-// relay passes a peer's response to the client.
-func (v *requestState) relay(node perigee.NodeID, resp *http.Response, tr *peerRequest) error {
+// relayPeerResponse passes a peer's response to the client.
+func (v *requestState) relayPeerResponse(node perigee.NodeID, resp *http.Response, tr *peerRequest) error {
 	defer resp.Body.Close()
 	if err := v.readHopHeader(node, resp.Header); err != nil {
 		var hop *perigee.HopError
 		if errors.As(err, &hop) {
-			tr.refused(hop, time.Now())
+			tr.recordRejection(hop, time.Now())
 			v.resetReceipt()
 		} else {
-			tr.answered()
+			tr.recordResponse()
 		}
 		return err
 	}
-	tr.answered()
+	tr.recordResponse()
 	announceTrailer(resp)
 	copyHeader(v.response.Header(), resp)
-	if v.up != nil && resp.StatusCode == http.StatusOK && resp.Header.Get(hopUpgrade) == webSocket {
+	if v.upgrade != nil && resp.StatusCode == http.StatusOK && resp.Header.Get(headerHopUpgrade) == protocolWebSocket {
 		resp.StatusCode = http.StatusSwitchingProtocols
 	}
 	v.response.WriteHeader(resp.StatusCode)
@@ -403,53 +405,53 @@ func (v *requestState) relay(node perigee.NodeID, resp *http.Response, tr *peerR
 		return v.response.headerErr
 	}
 	if err := v.copyBody(resp); err != nil {
-		if errors.Is(err, errLost) && v.body.err() == nil {
-			tr.lost(time.Now())
+		if errors.Is(err, errNodeLost) && v.body.err() == nil {
+			tr.recordFailure(time.Now())
 		}
 		return err
 	}
-	v.readFuel(resp.Trailer)
+	v.readFuelHeader(resp.Trailer)
 	sendTrailer(v.response.Header(), resp)
 	return nil
 }
 
-// readFuel reads the fuel that a worker reports in a header or trailer.
-func (v *requestState) readFuel(h http.Header) {
-	number, partial := strings.CutSuffix(h.Get(hopFuel), ";"+paramPartial)
+// readFuelHeader reads the fuel that a worker reports in a header or trailer.
+func (v *requestState) readFuelHeader(h http.Header) {
+	number, partial := strings.CutSuffix(h.Get(headerHopFuel), ";"+partialFuelParam)
 	if fuel, err := strconv.ParseUint(number, 10, 64); err == nil {
-		v.report(Result{Fuel: fuel, Partial: partial})
+		v.recordResult(Result{Fuel: fuel, Partial: partial})
 	}
 }
 
 // readHopHeader reads the hop metadata of a worker's response, and returns the error that it reports, if any.
 func (v *requestState) readHopHeader(node perigee.NodeID, h http.Header) error {
-	if code := perigee.RefuseCode(h.Get(hopRefused)); code != "" {
-		if !isRefuseCode(code) {
+	if code := perigee.RefuseCode(h.Get(headerHopRefused)); code != "" {
+		if !isKnownRefuseCode(code) {
 			code = perigee.RefusedNotHere // unknown code from a newer release
 		}
-		return &perigee.HopError{Node: node, Code: code, Limit: h.Get(hopLimit)}
+		return &perigee.HopError{Node: node, Code: code, Limit: h.Get(headerHopLimit)}
 	}
-	if start := h.Get(hopStart); start == StartWarm || start == StartImage || start == StartCold {
+	if start := h.Get(headerHopStartKind); start == StartWarm || start == StartImage || start == StartCold {
 		v.receipt.Start = start
 	}
-	v.readFuel(h)
-	switch fault := h.Get(hopFault); fault {
+	v.readFuelHeader(h)
+	switch fault := h.Get(headerHopFault); fault {
 	case "":
 	case faultInternal:
-		return errLost
+		return errNodeLost
 	default:
-		detail := h.Get(hopDetail)
-		limit := h.Get(hopLimit)
-		if !knownLimit(limit) {
+		detail := h.Get(headerHopDetail)
+		limit := h.Get(headerHopLimit)
+		if !isKnownLimit(limit) {
 			limit = ""
 		}
-		return &GuestError{Kind: Fault(fault), Detail: detail[:min(len(detail), maxHopDetail)], Limit: limit}
+		return &GuestError{Kind: Fault(fault), Detail: detail[:min(len(detail), maxFaultDetailBytes)], Limit: limit}
 	}
 	return nil
 }
 
-// isRefuseCode reports whether a worker of this release uses the code.
-func isRefuseCode(c perigee.RefuseCode) bool {
+// isKnownRefuseCode reports whether a worker of this release uses the code.
+func isKnownRefuseCode(c perigee.RefuseCode) bool {
 	switch c {
 	case perigee.RefusedOverloaded, perigee.RefusedDraining, perigee.RefusedNotHere, perigee.RefusedNotAllowed, perigee.RefusedDeadline:
 		return true

@@ -67,7 +67,7 @@ func TestLastCandidate(t *testing.T) {
 
 // TestNextCandidate has the nearest node fail in each way, for each kind of request.
 func TestNextCandidate(t *testing.T) {
-	small, large := strings.Repeat("s", 1000), strings.Repeat("l", maxReplay+1000)
+	small, large := strings.Repeat("s", 1000), strings.Repeat("l", maxReplayBytes+1000)
 	for _, c := range []struct {
 		name   string
 		fail   func(*http.Request) (*http.Response, perigee.Load, error)
@@ -136,7 +136,7 @@ func late(code perigee.RefuseCode) func(*http.Request) (*http.Response, perigee.
 	return func(r *http.Request) (*http.Response, perigee.Load, error) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		resp := response(503, 0, http.NoBody)
-		resp.Header.Set(hopRefused, string(code))
+		resp.Header.Set(headerHopRefused, string(code))
 		return resp, perigee.Load{}, nil
 	}
 }
@@ -144,9 +144,9 @@ func late(code perigee.RefuseCode) func(*http.Request) (*http.Response, perigee.
 func failure(kind string) func(*http.Request) (*http.Response, perigee.Load, error) {
 	return func(r *http.Request) (*http.Response, perigee.Load, error) {
 		resp := response(502, 0, http.NoBody)
-		resp.Header.Set(hopFault, kind)
-		resp.Header.Set(hopDetail, "the detail")
-		resp.Header.Set(hopStart, StartCold)
+		resp.Header.Set(headerHopFault, kind)
+		resp.Header.Set(headerHopDetail, "the detail")
+		resp.Header.Set(headerHopStartKind, StartCold)
 		return resp, perigee.Load{}, nil
 	}
 }
@@ -159,7 +159,7 @@ func TestFaultOfAPeer(t *testing.T) {
 		t.Errorf("receipt %+v\n%s", r, rec.Body)
 	}
 	for name := range rec.Header() {
-		if strings.HasPrefix(name, internalPrefix) && name != ReceiptHeader {
+		if strings.HasPrefix(name, internalHeaderPrefix) && name != ReceiptHeader {
 			t.Errorf("the client sees %s", name)
 		}
 	}
@@ -171,7 +171,7 @@ func TestAllRefuse(t *testing.T) {
 	p := newProxy(t, w, "wdc-1", failing(nil), h)
 	rec, _ := send(p, request("GET", "/", nil))
 	r := receiptOf(t, rec.Header())
-	if rec.Code != 503 || len(h.tried()) != maxTries || r.Reason != ReasonRefused || r.Node != "" {
+	if rec.Code != 503 || len(h.tried()) != maxAttempts || r.Reason != ReasonRefused || r.Node != "" {
 		t.Errorf("%d after %v, receipt %+v\n%s", rec.Code, h.tried(), r, rec.Body)
 	}
 	h = newHops().on("lhr-1", refuses("lhr-1", perigee.RefusedOverloaded)).on("fra-1", refuses("fra-1", perigee.RefusedOverloaded))
@@ -195,8 +195,8 @@ func TestAlone(t *testing.T) {
 	h := newHops()
 	for _, id := range []perigee.NodeID{"lhr-1", "fra-1"} {
 		h.on(id, func(r *http.Request) (*http.Response, perigee.Load, error) {
-			m, err := parseHop(r.Header)
-			said = append(said, fmt.Sprint(id, " ", m.alone))
+			m, err := parseHopMeta(r.Header)
+			said = append(said, fmt.Sprint(id, " ", m.lastCandidate))
 			return nil, perigee.Load{}, cmp.Or(err, error(&perigee.HopError{Node: id, Code: perigee.RefusedOverloaded}))
 		})
 	}
@@ -213,7 +213,7 @@ func TestAlone(t *testing.T) {
 func TestRefusalsAreNotBudgeted(t *testing.T) {
 	h := newHops().on("lhr-1", refuses("lhr-1", perigee.RefusedOverloaded)).on("fra-1", refuses("fra-1", perigee.RefusedOverloaded))
 	p := newProxy(t, newWorld("wdc-1", "lhr-1", "fra-1"), "wdc-1", failing(&perigee.HopError{Code: perigee.RefusedOverloaded}), h)
-	const n = firstRetries
+	const n = initialRetryBudget
 	for range n {
 		rec, _ := send(p, request("POST", "/", nil))
 		if rec.Code != 503 || rec.Header().Get("Retry-After") == "" {
@@ -230,13 +230,13 @@ func TestRefusalsAreNotBudgeted(t *testing.T) {
 func TestRetryBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newProxy(t, newWorld("wdc-1:absent", "lhr-1", "fra-1"), "wdc-1", failing(nil), newHops().on("lhr-1", fails(0)).on("fra-1", answers("fra")))
-		const n = 2 * firstRetries
+		const n = 2 * initialRetryBudget
 		for range n {
 			time.Sleep(time.Minute) // lhr-1 is not ejected any more
 			send(p, request("GET", "/", nil))
 		}
-		if got := counter(t, p, "perigee_edgeproxy_retries_total", ""); got < firstRetries || got > firstRetries+retryShare*n+1 {
-			t.Errorf("%v retries of %d requests, want %d and one of ten more", got, n, firstRetries)
+		if got := counter(t, p, "perigee_edgeproxy_retries_total", ""); got < initialRetryBudget || got > initialRetryBudget+retryBudgetPerRequest*n+1 {
+			t.Errorf("%v retries of %d requests, want %d and one of ten more", got, n, initialRetryBudget)
 		}
 	})
 }
@@ -285,7 +285,7 @@ func TestSteeringEndToEnd(t *testing.T) {
 		w.change(func(m *perigee.Manifest) { m.Steer = c.steer })
 		r := request("GET", c.target, nil)
 		if c.header != "" {
-			r.Header.Set(headerForce, c.header)
+			r.Header.Set(headerForceRegion, c.header)
 		}
 		rec, _ := send(p, r)
 		rc := receiptOf(t, rec.Header())
@@ -298,7 +298,7 @@ func TestSteeringEndToEnd(t *testing.T) {
 func TestBusyHereGoesThere(t *testing.T) {
 	local := failing(&perigee.HopError{Code: perigee.RefusedOverloaded})
 	h := newHops().on("lhr-1", func(r *http.Request) (*http.Response, perigee.Load, error) {
-		if r.Header.Get(headerRegion) != "" || r.Header.Get(hopEntry) != "wdc-1" {
+		if r.Header.Get(headerRegion) != "" || r.Header.Get(headerHopEntry) != "wdc-1" {
 			return nil, perigee.Load{}, fmt.Errorf("the hop carries what the try here added: %v", r.Header)
 		}
 		return answers("from lhr ")(r)
@@ -356,15 +356,15 @@ func TestHalfOpen(t *testing.T) {
 		<-probing
 		rec, _ := send(p, request("GET", "/", nil))
 		equal(t, "while it is tried", rec.Body.String(), "fra")
-		if tr, ok := p.peers.begin("lhr-1", testRev, nil, now, false); ok {
+		if tr, ok := p.peers.beginRequest("lhr-1", testRev, nil, now, false); ok {
 			tr.done()
 			t.Error("two try it")
 		}
-		v := &requestState{proxy: p, view: p.cfg.View(), fn: p.cfg.View().Desired.Functions["hello"], in: request("GET", "/", nil), route: &route{}}
+		v := &requestState{proxy: p, view: p.cfg.View(), fn: p.cfg.View().Desired.Functions["hello"], clientRequest: request("GET", "/", nil), routing: &routingState{}}
 		v.response = responseWriter{w: httptest.NewRecorder(), request: v, stall: &v.stall}
-		v.out = v.in
+		v.outRequest = v.clientRequest
 		list := []placement.Candidate{{Node: "lhr-1", Reason: "nearest-warm"}, {Node: "fra-1", Warm: true}}
-		if node, err := v.tryFirst(t.Context(), list, now); node != "fra-1" || err != nil || v.receipt.Reason != "next-candidate" {
+		if node, err := v.tryFirstCandidate(t.Context(), list, now); node != "fra-1" || err != nil || v.receipt.Reason != "next-candidate" {
 			t.Errorf("routed before it was known that another tries it: %s, %v, %+v", node, err, v.receipt)
 		}
 		close(release)
@@ -403,7 +403,7 @@ func TestColdIsMarked(t *testing.T) {
 	cold := map[string]string{}
 	see := func(id perigee.NodeID) func(*http.Request) (*http.Response, perigee.Load, error) {
 		return func(r *http.Request) (*http.Response, perigee.Load, error) {
-			cold[string(id)] = r.Header.Get(hopCold)
+			cold[string(id)] = r.Header.Get(headerHopCold)
 			return nil, perigee.Load{}, &perigee.HopError{Node: id, Code: perigee.RefusedOverloaded}
 		}
 	}
@@ -467,7 +467,7 @@ func TestPeersHeaderIsCleaned(t *testing.T) {
 	equal(t, "trailer", fmt.Sprint(res.Trailer), "map[X-Sum:[1]]")
 	equal(t, "entry", string(receiptOf(t, res.Header).Entry), "wdc")
 	equal(t, "start", receiptOf(t, res.Header).Start, StartWarm)
-	for _, name := range []string{"Trailer", ReceiptHeader, headerTiming} {
+	for _, name := range []string{"Trailer", ReceiptHeader, headerServerTiming} {
 		delete(res.Header, name)
 	}
 	equal(t, "header", fmt.Sprintf("%v %v", res.Header, aborted), "map[Content-Length:[2] Content-Type:[] X-Mine:[1]] false")
@@ -496,7 +496,7 @@ func TestDeadlineTravels(t *testing.T) {
 	h := newHops()
 	for _, id := range []perigee.NodeID{"lhr-1", "fra-1", "syd-1"} {
 		h.on(id, func(r *http.Request) (*http.Response, perigee.Load, error) {
-			if m, err := parseHop(r.Header); err != nil || m.timeout <= 0 || m.timeout > 50*time.Millisecond {
+			if m, err := parseHopMeta(r.Header); err != nil || m.timeout <= 0 || m.timeout > 50*time.Millisecond {
 				t.Errorf("timeout %v, %v", m.timeout, err)
 			}
 			<-r.Context().Done()

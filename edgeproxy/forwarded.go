@@ -8,13 +8,13 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
 )
 
-// forwarded returns the client address and scheme that a trusted proxy reports. It scans X-Forwarded-For from the right
-// and takes the first address that is not a trusted proxy, because anything further left can be forged. The Forwarded
-// header (RFC 7239) is ignored: a proxy that sets one of the two headers passes the other through from the client
-// unchecked.
-func forwarded(h http.Header, peer netip.Addr, trusted []netip.Prefix) (client netip.Addr, proto string) {
+// clientFromForwardedHeaders returns the client address and scheme that a trusted proxy reports. It scans
+// X-Forwarded-For from the right and takes the first address that is not a trusted proxy, because anything further
+// left can be forged. The Forwarded header (RFC 7239) is ignored: a proxy that sets one of the two headers passes
+// the other through from the client unchecked.
+func clientFromForwardedHeaders(h http.Header, peer netip.Addr, trusted []netip.Prefix) (client netip.Addr, proto string) {
 	client = peer
-	lines := h[headerFor]
+	lines := h[headerForwardedFor]
 	for i := len(lines) - 1; i >= 0; i-- {
 		for line, more := lines[i], true; more; {
 			var last string
@@ -23,27 +23,27 @@ func forwarded(h http.Header, peer netip.Addr, trusted []netip.Prefix) (client n
 			} else {
 				last, more = line, false
 			}
-			a, ok := parseForwarded(strings.TrimSpace(last))
+			a, ok := parseForwardedAddr(strings.TrimSpace(last))
 			if !ok {
-				return client, lastProto(h)
+				return client, lastForwardedProto(h)
 			}
 			if client = a; !conn.Within(trusted, a) {
-				return client, lastProto(h)
+				return client, lastForwardedProto(h)
 			}
 		}
 	}
-	return client, lastProto(h)
+	return client, lastForwardedProto(h)
 }
 
-// risksSmuggling reports whether a trusted proxy may disagree with us about where an HTTP/1 request ends. The proxy
-// might have used a Content-Length, which net/http hides when the request is chunked. Such connections are closed after
-// the response (RFC 9112, section 6.1) to prevent request smuggling.
-func (p *Proxy) risksSmuggling(r *http.Request, s *conn.Session) bool {
+// risksRequestSmuggling reports whether a trusted proxy may disagree with us about where an HTTP/1 request ends.
+// The proxy might have used a Content-Length, which net/http hides when the request is chunked. Such connections
+// are closed after the response (RFC 9112, section 6.1) to prevent request smuggling.
+func (p *Proxy) risksRequestSmuggling(r *http.Request, s *conn.Session) bool {
 	return len(r.TransferEncoding) > 0 && conn.Within(p.cfg.Trusted, s.Remote(r).IP)
 }
 
-// parseForwarded reads an address as proxies write it, with or without a port.
-func parseForwarded(s string) (netip.Addr, bool) {
+// parseForwardedAddr reads an address as proxies write it, with or without a port.
+func parseForwardedAddr(s string) (netip.Addr, bool) {
 	if a, err := netip.ParseAddr(strings.TrimSuffix(strings.TrimPrefix(s, "["), "]")); err == nil {
 		return a.Unmap().WithZone(""), true
 	}
@@ -51,9 +51,9 @@ func parseForwarded(s string) (netip.Addr, bool) {
 	return ap.Addr().Unmap().WithZone(""), err == nil
 }
 
-// lastProto returns the scheme that the nearest proxy reports, or "".
-func lastProto(h http.Header) string {
-	lines := h[headerProto]
+// lastForwardedProto returns the scheme that the nearest proxy reports, or "".
+func lastForwardedProto(h http.Header) string {
+	lines := h[headerForwardedProto]
 	if len(lines) == 0 {
 		return ""
 	}

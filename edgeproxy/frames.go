@@ -5,25 +5,25 @@ import "encoding/binary"
 // frameTracker finds frame boundaries in a WebSocket stream (RFC 6455, section 5.2). The zero value is at the start of
 // a stream.
 type frameTracker struct {
-	head [14]byte
-	have int    // bytes received of an incomplete frame header
-	left uint64 // payload bytes remaining in the current frame
+	header           [14]byte
+	headerBytes      int    // bytes received of an incomplete frame header
+	payloadRemaining uint64 // payload bytes remaining in the current frame
 }
 
 // advance consumes p up to the end of the current frame and returns the number of bytes consumed.
 func (f *frameTracker) advance(p []byte) (n int) {
 	for n < len(p) {
-		if f.left == 0 {
-			f.head[f.have] = p[n]
+		if f.payloadRemaining == 0 {
+			f.header[f.headerBytes] = p[n]
 			n++
-			if f.have++; f.have < headSize(f.head[:f.have]) {
+			if f.headerBytes++; f.headerBytes < frameHeaderSize(f.header[:f.headerBytes]) {
 				continue
 			}
-			f.left, f.have = payloadSize(f.head[:]), 0
+			f.payloadRemaining, f.headerBytes = framePayloadSize(f.header[:]), 0
 		}
-		k := int(min(f.left, uint64(len(p)-n)))
+		k := int(min(f.payloadRemaining, uint64(len(p)-n)))
 		n += k
-		if f.left -= uint64(k); f.left == 0 {
+		if f.payloadRemaining -= uint64(k); f.payloadRemaining == 0 {
 			break
 		}
 	}
@@ -31,10 +31,10 @@ func (f *frameTracker) advance(p []byte) (n int) {
 }
 
 // atBoundary reports whether the last frame is complete.
-func (f *frameTracker) atBoundary() bool { return f.have == 0 && f.left == 0 }
+func (f *frameTracker) atBoundary() bool { return f.headerBytes == 0 && f.payloadRemaining == 0 }
 
-// headSize returns the length of the frame header that starts with b.
-func headSize(b []byte) int {
+// frameHeaderSize returns the length of the frame header that starts with b.
+func frameHeaderSize(b []byte) int {
 	if len(b) < 2 {
 		return 2
 	}
@@ -51,7 +51,7 @@ func headSize(b []byte) int {
 	return n
 }
 
-func payloadSize(head []byte) uint64 {
+func framePayloadSize(head []byte) uint64 {
 	switch n := head[1] & 0x7f; n {
 	case 126:
 		return uint64(binary.BigEndian.Uint16(head[2:]))

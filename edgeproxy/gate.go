@@ -7,10 +7,10 @@ import (
 
 // drainGate counts operations in progress so that a drain can wait for them.
 type drainGate struct {
-	mu     sync.Mutex // guards all below
-	n      int
-	closed bool
-	empty  chan struct{} // made by close; closed when n is 0
+	mu         sync.Mutex // guards all below
+	inProgress int
+	closed     bool
+	drained    chan struct{} // created by close; closed when no operation is in progress
 }
 
 // enter registers an operation. It returns false if the gate is closed.
@@ -20,15 +20,15 @@ func (g *drainGate) enter() bool {
 	if g.closed {
 		return false
 	}
-	g.n++
+	g.inProgress++
 	return true
 }
 
 func (g *drainGate) leave() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.n--; g.closed && g.n == 0 {
-		close(g.empty)
+	if g.inProgress--; g.closed && g.inProgress == 0 {
+		close(g.drained)
 	}
 }
 
@@ -39,16 +39,16 @@ func (g *drainGate) close() {
 	if g.closed {
 		return
 	}
-	g.closed, g.empty = true, make(chan struct{})
-	if g.n == 0 {
-		close(g.empty)
+	g.closed, g.drained = true, make(chan struct{})
+	if g.inProgress == 0 {
+		close(g.drained)
 	}
 }
 
 // wait blocks until all operations have finished. It must be called after close.
 func (g *drainGate) wait(ctx context.Context) error {
 	select {
-	case <-g.empty:
+	case <-g.drained:
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)

@@ -20,45 +20,45 @@ import (
 
 // HTTP/3 limits, in addition to those in listen.go.
 const (
-	uniStreams     = 8               // per connection: one control stream, two for QPACK, and spares for reserved types
-	handshakeTime  = 5 * time.Second // idle timeout of a handshake; the total timeout is twice this
-	handshakeRate  = 500             // per second; above this, clients must validate their address (Retry)
-	drainLinger    = time.Second     // time for clients to notice a drain before their connection closes
-	quicPacketSize = 1200            // initial packet size, which every network path supports
+	maxUniStreams           = 8               // per connection: one control stream, two for QPACK, and spares for reserved types
+	quicHandshakeTimeout    = 5 * time.Second // idle timeout of a handshake; the total timeout is twice this
+	quicHandshakesPerSecond = 500             // per second; above this, clients must validate their address (Retry)
+	drainGracePeriod        = time.Second     // time for clients to notice a drain before their connection closes
+	quicPacketSize          = 1200            // initial packet size, which every network path supports
 )
 
-// h3 serves HTTP/3 on one UDP socket. It accepts connections and streams itself, because quic-go's server has no
-// request header timeout and no limit on running handlers.
+// http3Server serves HTTP/3 on one UDP socket. It accepts connections and streams itself, because quic-go's server
+// has no request header timeout and no limit on running handlers.
 //
 // While draining, it rejects new requests with H3_REQUEST_REJECTED, which lets clients retry on another connection. It
 // cannot send GOAWAY, because quic-go exposes either the request streams or the control stream, but not both.
-type h3 struct {
-	p         *Proxy
-	socket    net.PacketConn
-	shakes    *conn.Handshakes
-	transport *quic.Transport
-	server    *http3.Server
-	headTime  time.Duration // request header timeout
-	shakeTime time.Duration // handshake idle timeout
+type http3Server struct {
+	p                *Proxy
+	socket           net.PacketConn
+	handshakes       *conn.Handshakes
+	transport        *quic.Transport
+	server           *http3.Server
+	headerTimeout    time.Duration // request header timeout
+	handshakeTimeout time.Duration // handshake idle timeout
 
 	draining  chan struct{} // closed by drain
 	drainOnce sync.Once
-	running   chan struct{} // closed when run has ended
+	stopped   chan struct{} // closed when run has ended
 	conns     sync.WaitGroup
 }
 
-func newH3(p *Proxy, socket net.PacketConn) *h3 {
-	shake := rate.NewLimiter(handshakeRate, handshakeRate)
-	h := &h3{p: p, socket: socket, shakes: conn.NewHandshakes(), headTime: headerTimeout, shakeTime: handshakeTime, draining: make(chan struct{}), running: make(chan struct{})}
+func newHTTP3Server(p *Proxy, socket net.PacketConn) *http3Server {
+	shake := rate.NewLimiter(quicHandshakesPerSecond, quicHandshakesPerSecond)
+	h := &http3Server{p: p, socket: socket, handshakes: conn.NewHandshakes(), headerTimeout: headerTimeout, handshakeTimeout: quicHandshakeTimeout, draining: make(chan struct{}), stopped: make(chan struct{})}
 	h.conns.Add(1) // for the accept loop in run
 	h.transport = &quic.Transport{
 		Conn: socket, ConnectionIDGenerator: handover.Mark(p.cfg.Mark), StatelessResetKey: (*quic.StatelessResetKey)(p.cfg.ResetKey),
-		VerifySourceAddress: func(a net.Addr) bool { return h.shakes.Crowded(conn.AddrOf(a)) || !shake.Allow() },
+		VerifySourceAddress: func(a net.Addr) bool { return h.handshakes.Crowded(conn.AddrOf(a)) || !shake.Allow() },
 		ConnContext: func(ctx context.Context, client *quic.ClientInfo) (context.Context, error) {
 			if p.connLimiter.Full() { // the address may be spoofed, so do not count it yet
 				return nil, errors.New("too many connections")
 			}
-			ctx, err := h.shakes.Begin(ctx, client)
+			ctx, err := h.handshakes.Begin(ctx, client)
 			if err != nil {
 				p.metrics.refusedConns.Inc()
 			}
@@ -72,7 +72,7 @@ func newH3(p *Proxy, socket net.PacketConn) *h3 {
 			}
 			p.ServeHTTP(w, r)
 		}),
-		MaxHeaderBytes: readHeader,
+		MaxHeaderBytes: maxHeaderReadBytes,
 		IdleTimeout:    p.cfg.IdleTimeout,
 		ConnContext: func(ctx context.Context, c *quic.Conn) context.Context {
 			ctx, _ = conn.WithSession(ctx, func() {
@@ -84,25 +84,25 @@ func newH3(p *Proxy, socket net.PacketConn) *h3 {
 	return h
 }
 
-func (h *h3) quicConfig() *quic.Config {
+func (h *http3Server) quicConfig() *quic.Config {
 	return &quic.Config{
-		HandshakeIdleTimeout: h.shakeTime, MaxIdleTimeout: h.p.cfg.IdleTimeout + closeWait, // leave time to close idle WebSockets cleanly
-		MaxIncomingStreams: maxStreams, MaxIncomingUniStreams: uniStreams,
-		InitialStreamReceiveWindow: streamWindow, MaxStreamReceiveWindow: streamWindow,
-		InitialConnectionReceiveWindow: connWindow, MaxConnectionReceiveWindow: connWindow,
+		HandshakeIdleTimeout: h.handshakeTimeout, MaxIdleTimeout: h.p.cfg.IdleTimeout + webSocketCloseTimeout, // leave time to close idle WebSockets cleanly
+		MaxIncomingStreams: maxStreamsPerConn, MaxIncomingUniStreams: maxUniStreams,
+		InitialStreamReceiveWindow: streamWindowBytes, MaxStreamReceiveWindow: streamWindowBytes,
+		InitialConnectionReceiveWindow: connWindowBytes, MaxConnectionReceiveWindow: connWindowBytes,
 		InitialPacketSize: quicPacketSize,
 		Allow0RTT:         false, // 0-RTT data can be replayed by an attacker
 	}
 }
 
 // run serves until ctx is canceled, then aborts any requests in progress.
-func (h *h3) run(ctx context.Context) error {
-	defer close(h.running)
+func (h *http3Server) run(ctx context.Context) error {
+	defer close(h.stopped)
 	defer h.socket.Close()
 	defer h.conns.Wait()
 	defer h.transport.Close() // its only error comes from closing the socket
-	l, err := h.transport.Listen(h.p.withTickets(&tls.Config{
-		MinVersion: tls.VersionTLS13, NextProtos: []string{http3.NextProtoH3}, GetCertificate: h.p.certs.get,
+	l, err := h.transport.Listen(h.p.withSessionTickets(&tls.Config{
+		MinVersion: tls.VersionTLS13, NextProtos: []string{http3.NextProtoH3}, GetCertificate: h.p.certs.getCertificate,
 	}), h.quicConfig())
 	if err != nil {
 		return fmt.Errorf("serve HTTP/3 on %s: %w", h.socket.LocalAddr(), err)
@@ -113,14 +113,14 @@ func (h *h3) run(ctx context.Context) error {
 	h.conns.Go(func() {
 		select {
 		case <-h.draining:
-			for late := time.Now().Add(drainLinger); h.shakes.UnderWay() && time.Now().Before(late); {
-				pause(accepting, 10*time.Millisecond) // let pending handshakes finish; new ones go to the successor
+			for late := time.Now().Add(drainGracePeriod); h.handshakes.UnderWay() && time.Now().Before(late); {
+				sleepContext(accepting, 10*time.Millisecond) // let pending handshakes finish; new ones go to the successor
 			}
 			stop()
 		case <-accepting.Done():
 		}
 	})
-	err = h.accept(ctx, accepting, l)
+	err = h.acceptLoop(ctx, accepting, l)
 	h.conns.Done()
 	if err != nil {
 		return fmt.Errorf("serve HTTP/3 on %s: %w", h.socket.LocalAddr(), err)
@@ -129,8 +129,8 @@ func (h *h3) run(ctx context.Context) error {
 	return nil
 }
 
-// accept accepts connections until accepting ends.
-func (h *h3) accept(ctx, accepting context.Context, l *quic.Listener) error {
+// acceptLoop accepts QUIC connections until the accepting context is canceled.
+func (h *http3Server) acceptLoop(ctx, accepting context.Context, l *quic.Listener) error {
 	for {
 		conn, err := l.Accept(accepting)
 		if err != nil {
@@ -139,47 +139,47 @@ func (h *h3) accept(ctx, accepting context.Context, l *quic.Listener) error {
 			}
 			return nil
 		}
-		h.shakes.Finished(conn.Context())
-		h.conns.Go(func() { h.admit(ctx, conn) })
+		h.handshakes.Finished(conn.Context())
+		h.conns.Go(func() { h.serveIfWithinLimits(ctx, conn) })
 	}
 }
 
 // drain closes connections gracefully and waits until they are gone or ctx is canceled.
-func (h *h3) drain(ctx context.Context) error {
+func (h *http3Server) drain(ctx context.Context) error {
 	h.drainOnce.Do(func() { close(h.draining) })
 	gone := make(chan struct{})
 	go func() { h.conns.Wait(); close(gone) }()
 	select {
 	case <-gone:
 		return nil
-	case <-h.running:
+	case <-h.stopped:
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 }
 
-// admit serves a connection if the connection limits allow it. The client's address has been validated.
-func (h *h3) admit(ctx context.Context, c *quic.Conn) {
+// serveIfWithinLimits serves a connection if the connection limits allow it. The client's address has been validated.
+func (h *http3Server) serveIfWithinLimits(ctx context.Context, c *quic.Conn) {
 	limiter, client := h.p.connLimiter, conn.ClientOf(conn.AddrOf(c.RemoteAddr()))
 	if limiter.Enter() {
 		if limiter.EnterClient(client) {
-			h.serve(ctx, c)
+			h.serveConn(ctx, c)
 			h.p.cfg.Measured(conn.AddrOf(c.RemoteAddr()), c.ConnectionStats().SmoothedRTT)
 			limiter.LeaveClient(client)
 			limiter.Leave()
 			return
 		}
 		limiter.Leave() // release the slot before the client is notified
-		h.p.refused.Crowded(client, limiter.PerClient)
+		h.p.rejectionLog.Crowded(client, limiter.PerClient)
 	} else {
-		h.p.refused.Full(limiter.Most)
+		h.p.rejectionLog.Full(limiter.Most)
 	}
 	_ = c.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeExcessiveLoad), "too many connections")
 }
 
-// serve serves one connection until it ends.
-func (h *h3) serve(ctx context.Context, conn *quic.Conn) {
+// serveConn serves one connection until it ends.
+func (h *http3Server) serveConn(ctx context.Context, conn *quic.Conn) {
 	raw, err := h.server.NewRawServerConn(conn)
 	if err != nil {
 		return // the connection has ended
@@ -197,8 +197,8 @@ func (h *h3) serve(ctx context.Context, conn *quic.Conn) {
 	})
 	accepting, drained := context.WithCancel(conn.Context())
 	defer drained()
-	slots := make(chan struct{}, maxStreams)
-	streams.Go(func() { h.endDrained(ctx, conn, raw, slots, drained) })
+	slots := make(chan struct{}, maxStreamsPerConn)
+	streams.Go(func() { h.closeWhenDrained(ctx, conn, raw, slots, drained) })
 	for {
 		s, err := conn.AcceptStream(accepting)
 		if err != nil {
@@ -210,7 +210,7 @@ func (h *h3) serve(ctx context.Context, conn *quic.Conn) {
 			s.CancelWrite(quic.StreamErrorCode(http3.ErrCodeRequestRejected))
 			continue
 		}
-		_ = s.SetReadDeadline(time.Now().Add(h.headTime)) // never fails
+		_ = s.SetReadDeadline(time.Now().Add(h.headerTimeout)) // never fails
 		streams.Go(func() {
 			defer func() { <-slots }()
 			raw.HandleRequestStream(s)
@@ -218,8 +218,8 @@ func (h *h3) serve(ctx context.Context, conn *quic.Conn) {
 	}
 }
 
-// endDrained waits for a drain, then closes the connection once it has no requests in progress.
-func (h *h3) endDrained(ctx context.Context, conn *quic.Conn, raw *http3.RawServerConn, slots chan struct{}, drained func()) {
+// closeWhenDrained waits for a drain, then closes the connection once it has no requests in progress.
+func (h *http3Server) closeWhenDrained(ctx context.Context, conn *quic.Conn, raw *http3.RawServerConn, slots chan struct{}, drained func()) {
 	select {
 	case <-conn.Context().Done():
 		return
@@ -232,7 +232,7 @@ func (h *h3) endDrained(ctx context.Context, conn *quic.Conn, raw *http3.RawServ
 			return
 		}
 	}
-	linger := time.NewTimer(drainLinger + 3*conn.ConnectionStats().SmoothedRTT) // the last response may still be in transit
+	linger := time.NewTimer(drainGracePeriod + 3*conn.ConnectionStats().SmoothedRTT) // the last response may still be in transit
 	defer linger.Stop()
 	select {
 	case <-linger.C:
@@ -246,7 +246,7 @@ func (h *h3) endDrained(ctx context.Context, conn *quic.Conn, raw *http3.RawServ
 	_ = raw.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeRequestRejected), "node is shutting down")
 }
 
-func (h *h3) isDraining() bool {
+func (h *http3Server) isDraining() bool {
 	select {
 	case <-h.draining:
 		return true

@@ -68,7 +68,7 @@ func TestHTTP3(t *testing.T) {
 	p := newProxy(t, w, "fra-1", newLocal(func(w http.ResponseWriter, r *http.Request) {
 		b, _ := io.ReadAll(r.Body)
 		w.Header().Set("Trailer", "X-Sum")
-		fmt.Fprintf(w, "%s %s %s %d", r.Proto, r.Header.Get(headerProto), r.Header.Get(headerFor), len(b))
+		fmt.Fprintf(w, "%s %s %s %d", r.Proto, r.Header.Get(headerForwardedProto), r.Header.Get(headerForwardedFor), len(b))
 		w.Header().Set("X-Sum", "1")
 	}), newHops(), withH3(t, ca))
 	stop := run(t, p)
@@ -97,7 +97,7 @@ func TestHTTP3(t *testing.T) {
 		t.Errorf("another host than the connection's: %d", resp.StatusCode)
 	}
 	r, _ = http.NewRequest("GET", "https://"+testHost+"/", nil)
-	r.Header.Set("X-Large", strings.Repeat("x", 2*readHeader))
+	r.Header.Set("X-Large", strings.Repeat("x", 2*maxHeaderReadBytes))
 	if resp, err := c.Do(r); err == nil {
 		resp.Body.Close()
 		equal(t, "large head", resp.StatusCode, 431)
@@ -208,8 +208,8 @@ func TestHTTP3HeadTimeout(t *testing.T) {
 	ca := newCA(t)
 	local := newLocal(greet)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", local, newHops(), withH3(t, ca))
-	equal(t, "default", p.h3.headTime, headerTimeout)
-	p.h3.headTime = 100 * time.Millisecond
+	equal(t, "default", p.h3.headerTimeout, headerTimeout)
+	p.h3.headerTimeout = 100 * time.Millisecond
 	run(t, p)
 	conn := dial3(t, p, ca)
 	s, err := conn.OpenStreamSync(t.Context())
@@ -269,7 +269,7 @@ func TestHTTP3Drain(t *testing.T) {
 		t.Fatalf("drained with a request under way: %v", err)
 	default:
 	}
-	pause(t.Context(), 100*time.Millisecond)
+	sleepContext(t.Context(), 100*time.Millisecond)
 	released := time.Now()
 	close(release)
 	equal(t, "the one under way", <-got, "done")
@@ -277,7 +277,7 @@ func TestHTTP3Drain(t *testing.T) {
 		t.Error(err)
 	}
 	<-conn.Context().Done()
-	if took := time.Since(released); took < drainLinger {
+	if took := time.Since(released); took < drainGracePeriod {
 		t.Errorf("the connection ended %v after the last answer, which may not have arrived", took)
 	}
 	var end *quic.ApplicationError
@@ -308,7 +308,7 @@ func TestHTTP3Slots(t *testing.T) {
 	conn := dial3(t, p, ca)
 	cc := (&http3.Transport{}).NewClientConn(conn)
 	rejected := 0
-	for range 3 * maxStreams {
+	for range 3 * maxStreamsPerConn {
 		ctx, cancel := context.WithCancel(t.Context())
 		r, _ := http.NewRequestWithContext(ctx, "GET", "https://"+testHost+"/", nil)
 		before := now.Load()
@@ -339,8 +339,8 @@ func TestHTTP3Slots(t *testing.T) {
 		cancel()
 		<-done
 	}
-	if most.Load() != maxStreams || rejected != 2*maxStreams {
-		t.Errorf("%d requests ran at once, want %d; %d were refused", most.Load(), maxStreams, rejected)
+	if most.Load() != maxStreamsPerConn || rejected != 2*maxStreamsPerConn {
+		t.Errorf("%d requests ran at once, want %d; %d were refused", most.Load(), maxStreamsPerConn, rejected)
 	}
 }
 
@@ -349,13 +349,13 @@ func TestRetryAboveARate(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withH3(t, ca))
 	asked := 0
-	for range 2 * handshakeRate {
+	for range 2 * quicHandshakesPerSecond {
 		if p.h3.transport.VerifySourceAddress(nil) {
 			asked++
 		}
 	}
-	if asked < handshakeRate*8/10 || asked > handshakeRate {
-		t.Errorf("%d of %d handshakes must prove their address", asked, 2*handshakeRate)
+	if asked < quicHandshakesPerSecond*8/10 || asked > quicHandshakesPerSecond {
+		t.Errorf("%d of %d handshakes must prove their address", asked, 2*quicHandshakesPerSecond)
 	}
 	run(t, p)
 	dial3(t, p, ca) // proves it

@@ -67,7 +67,7 @@ func halfShake(t *testing.T, p *Proxy, ca *testCA, from string) byte {
 func TestUnprovenHandshakes(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withH3(t, ca))
-	p.h3.shakes.Unproven, p.h3.shakeTime = conn.NewLimiter(3, 2), time.Minute
+	p.h3.handshakes.Unproven, p.h3.handshakeTimeout = conn.NewLimiter(3, 2), time.Minute
 	run(t, p)
 	for _, c := range []struct {
 		from  string
@@ -85,9 +85,9 @@ func TestUnprovenHandshakes(t *testing.T) {
 func TestProvenHandshakes(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withH3(t, ca))
-	p.h3.shakes, p.h3.shakeTime = &conn.Handshakes{Unproven: conn.NewLimiter(0, 0), Proven: conn.NewLimiter(2, 1)}, time.Minute // all have to prove theirs
+	p.h3.handshakes, p.h3.handshakeTimeout = &conn.Handshakes{Unproven: conn.NewLimiter(0, 0), Proven: conn.NewLimiter(2, 1)}, time.Minute // all have to prove theirs
 	run(t, p)
-	room := func(from string) bool { return p.h3.shakes.Proven.Room(conn.ClientOf(netip.MustParseAddr(from))) }
+	room := func(from string) bool { return p.h3.handshakes.Proven.Room(conn.ClientOf(netip.MustParseAddr(from))) }
 	refused := func(from string) bool {
 		t.Helper()
 		err := shake(t, t.Context(), p, ca, from, nil, nil)

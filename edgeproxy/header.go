@@ -9,23 +9,23 @@ import (
 	"golang.org/x/net/http/httpguts"
 )
 
-// internalPrefix is the prefix of headers that only nodes may set.
-const internalPrefix = "Perigee-"
+// internalHeaderPrefix is the prefix of headers that only nodes may set.
+const internalHeaderPrefix = "Perigee-"
 
-// The request header fields that a client may use for steering.
+// Request headers with which a client can prefer or force a region.
 const (
-	headerPrefer = "Perigee-Prefer-Region"
-	headerForce  = "Perigee-Force-Region"
+	headerPreferRegion = "Perigee-Prefer-Region"
+	headerForceRegion  = "Perigee-Force-Region"
 )
 
 // Request headers that the gateway adds for the guest.
 const (
-	headerRegion        = "Perigee-Region"         // region in which the function runs
-	headerClientCountry = "Perigee-Client-Country" // ISO 3166-1 alpha-2; absent where it is not known
-	headerClientRegion  = "Perigee-Client-Region"  // the client's region; absent if unknown
-	headerFor           = "X-Forwarded-For"
-	headerProto         = "X-Forwarded-Proto"
-	headerHost          = "X-Forwarded-Host"
+	headerRegion         = "Perigee-Region"         // region in which the function runs
+	headerClientCountry  = "Perigee-Client-Country" // ISO 3166-1 alpha-2; absent where it is not known
+	headerClientRegion   = "Perigee-Client-Region"  // the client's region; absent if unknown
+	headerForwardedFor   = "X-Forwarded-For"
+	headerForwardedProto = "X-Forwarded-Proto"
+	headerForwardedHost  = "X-Forwarded-Host"
 )
 
 // Gateway-added request headers that other packages also use.
@@ -39,8 +39,9 @@ const (
 // from client requests, so clients cannot call RPC methods.
 const HeaderService = "X-Perigee-Service"
 
-// hopByHop reports whether a header applies only to one connection (RFC 9110, section 7.6.1, plus common extensions).
-func hopByHop(name string) bool {
+// isHopByHopHeader reports whether a header applies only to one connection (RFC 9110, section 7.6.1, plus common
+// extensions).
+func isHopByHopHeader(name string) bool {
 	switch name {
 	case "Connection", "Keep-Alive", "Proxy-Connection", "Proxy-Authenticate", "Proxy-Authorization",
 		"Te", "Transfer-Encoding", "Upgrade", "Http2-Settings":
@@ -49,17 +50,17 @@ func hopByHop(name string) bool {
 	return false
 }
 
-// dropFromClient reports whether a header must be stripped from client requests. That includes hop-by-hop headers,
-// reserved headers, headers that identify the client, and "Proxy", which CGI programs mistake for their proxy setting.
-// It also catches spellings such as "X_Y" and "X.Y", which some programs treat as "X-Y".
-func dropFromClient(name string) bool {
+// isStrippedClientHeader reports whether a header must be stripped from client requests. That includes hop-by-hop
+// headers, reserved headers, headers that identify the client, and "Proxy", which CGI programs mistake for their
+// proxy setting. It also catches spellings such as "X_Y" and "X.Y", which some programs treat as "X-Y".
+func isStrippedClientHeader(name string) bool {
 	if strings.ContainsAny(name, "_.") {
 		name = http.CanonicalHeaderKey(strings.NewReplacer("_", "-", ".", "-").Replace(name))
-		return name == "Content-Length" || name == "Host" || dropFromClient(name)
+		return name == "Content-Length" || name == "Host" || isStrippedClientHeader(name)
 	}
 	switch name[0] {
 	case 'P':
-		if name == "Proxy" || strings.HasPrefix(name, internalPrefix) {
+		if name == "Proxy" || strings.HasPrefix(name, internalHeaderPrefix) {
 			return true
 		}
 	case 'X':
@@ -76,14 +77,14 @@ func dropFromClient(name string) bool {
 			return true
 		}
 	}
-	return hopByHop(name)
+	return isHopByHopHeader(name)
 }
 
 // Limits on the number of request headers and on their total size, including the path. nginx allows 32 KiB and Envoy 60
 // KiB. The mesh has its own limits, and an oversized client request must not look like a mesh failure.
 const (
-	maxFields = 128
-	maxHeader = 48 << 10
+	maxHeaderCount = 128
+	maxHeaderBytes = 48 << 10
 )
 
 // checkHeaderLimits describes the header limit that a request exceeds, or returns "".
@@ -95,10 +96,10 @@ func checkHeaderLimits(r *http.Request) string {
 		}
 	}
 	switch {
-	case n > maxFields:
-		return fmt.Sprintf("more than %d header fields", maxFields)
-	case size > maxHeader:
-		return fmt.Sprintf("more than %d KiB of path and header fields", maxHeader>>10)
+	case n > maxHeaderCount:
+		return fmt.Sprintf("more than %d header fields", maxHeaderCount)
+	case size > maxHeaderBytes:
+		return fmt.Sprintf("more than %d KiB of path and header fields", maxHeaderBytes>>10)
 	}
 	return ""
 }
@@ -107,20 +108,22 @@ func checkHeaderLimits(r *http.Request) string {
 func forwardableHeaders(h http.Header) http.Header {
 	out := make(http.Header, len(h)+6) // leave room for addGuestHeaders
 	for name, values := range h {
-		if name != "" && !dropFromClient(name) {
+		if name != "" && !isStrippedClientHeader(name) {
 			out[name] = values
 		}
 	}
 	dropConnectionHeaders(out, h["Connection"])
-	if takesTrailers(h["Te"]) {
+	if acceptsTrailers(h["Te"]) {
 		out["Te"] = []string{"trailers"}
 	}
 	return out
 }
 
-// takesTrailers reports whether a TE header accepts trailers. TE is hop-by-hop, but the gateway forwards trailers and
-// so may repeat it (RFC 9110, section 10.1.4). gRPC servers require it.
-func takesTrailers(lines []string) bool { return httpguts.HeaderValuesContainsToken(lines, "trailers") }
+// acceptsTrailers reports whether a TE header accepts trailers. TE is hop-by-hop, but the gateway forwards
+// trailers and so may repeat it (RFC 9110, section 10.1.4). gRPC servers require it.
+func acceptsTrailers(lines []string) bool {
+	return httpguts.HeaderValuesContainsToken(lines, "trailers")
+}
 
 // dropConnectionHeaders deletes the headers listed in a Connection header.
 func dropConnectionHeaders(h http.Header, connection []string) {
@@ -133,13 +136,13 @@ func dropConnectionHeaders(h http.Header, connection []string) {
 	}
 }
 
-// cleanResponse strips hop-by-hop and reserved headers from the response of a guest or peer.
-func cleanResponse(h http.Header) {
+// stripResponseHeaders strips hop-by-hop and reserved headers from the response of a guest or peer.
+func stripResponseHeaders(h http.Header) {
 	if connection, ok := h["Connection"]; ok {
 		dropConnectionHeaders(h, connection)
 	}
 	for name := range h {
-		if hopByHop(name) || strings.HasPrefix(name, internalPrefix) {
+		if isHopByHopHeader(name) || strings.HasPrefix(name, internalHeaderPrefix) {
 			delete(h, name)
 		}
 	}
@@ -166,8 +169,8 @@ func setOrDelete(h http.Header, name string, values []string) {
 	h[name] = values
 }
 
-// cleanTrailerKeys deletes forbidden response trailers that were set with http.TrailerPrefix.
-func cleanTrailerKeys(h http.Header) {
+// stripForbiddenResponseTrailers deletes forbidden response trailers that were set with http.TrailerPrefix.
+func stripForbiddenResponseTrailers(h http.Header) {
 	for name := range h {
 		if t, ok := strings.CutPrefix(name, http.TrailerPrefix); ok && !trailerAllowed(t) {
 			delete(h, name)
@@ -175,8 +178,9 @@ func cleanTrailerKeys(h http.Header) {
 	}
 }
 
-// cleanTrailer deletes request trailers that are forbidden or that a guest could mistake for gateway headers.
-func cleanTrailer(h http.Header) {
+// stripForbiddenRequestTrailers deletes request trailers that are forbidden or that a guest could mistake for
+// gateway headers.
+func stripForbiddenRequestTrailers(h http.Header) {
 	for name := range h {
 		if !trailerAllowed(name) {
 			delete(h, name)
@@ -191,5 +195,5 @@ func trailerAllowed(name string) bool {
 	case "", "Content-Length", "Content-Encoding", "Content-Type", "Content-Range", "Host", "Authorization", "Cookie", "Set-Cookie":
 		return false
 	}
-	return !dropFromClient(textproto.CanonicalMIMEHeaderKey(name))
+	return !isStrippedClientHeader(textproto.CanonicalMIMEHeaderKey(name))
 }

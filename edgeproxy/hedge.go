@@ -12,18 +12,18 @@ import (
 )
 
 const (
-	hedgeShare     = 0.03 // hedge budget earned per forwarded request
-	maxHedgeBudget = 10   // maximum accumulated budget
-	hedgeLearned   = 100  // latency samples needed before hedging starts
+	hedgeBudgetPerRequest = 0.03 // hedge budget earned per forwarded request
+	maxHedgeBudget        = 10   // maximum accumulated budget
+	minSamplesForHedging  = 100  // latency samples needed before hedging starts
 )
 
-// A hedge is a second copy of a request, sent to the next node when the first exceeds the 95th percentile of latency
-// (Dean and Barroso, "The Tail at Scale", 2013). The first response wins and the other attempt is canceled. A budget
-// (hedgeShare) stops hedging when every request is slow.
+// A hedged request is a second copy of a request, sent to the next node when the first exceeds the 95th percentile
+// of latency (Dean and Barroso, "The Tail at Scale", 2013). The first response wins and the other attempt is
+// canceled. A budget (hedgeBudgetPerRequest) stops hedging when every request is slow.
 
 // mayHedge reports whether a request may run twice concurrently. It must have no body, and either a safe method or an
 // Idempotency-Key.
-func mayHedge(r *http.Request, body *body) bool {
+func mayHedge(r *http.Request, body *replayableBody) bool {
 	switch {
 	case body != nil:
 		return false
@@ -36,53 +36,53 @@ func mayHedge(r *http.Request, body *body) bool {
 // latencyEstimator tracks the 95th percentile of a function's latency on other nodes, excluding network time. Each
 // sample moves the estimate by a small fraction, with upward steps 19 times as large as downward ones.
 type latencyEstimator struct {
-	n   int
-	p95 time.Duration
+	samples int
+	p95     time.Duration
 }
 
-func (s *latencyEstimator) add(took time.Duration) {
-	took = max(took, time.Microsecond)
+func (s *latencyEstimator) add(elapsed time.Duration) {
+	elapsed = max(elapsed, time.Microsecond)
 	step := s.p95/256 + 1
 	switch {
-	case s.n == 0:
-		s.p95 = took
-	case took > s.p95:
-		s.p95 = min(took, s.p95+19*step)
+	case s.samples == 0:
+		s.p95 = elapsed
+	case elapsed > s.p95:
+		s.p95 = min(elapsed, s.p95+19*step)
 	default:
-		s.p95 = max(took, s.p95-step)
+		s.p95 = max(elapsed, s.p95-step)
 	}
-	s.n++
+	s.samples++
 }
 
 // recordLatency records the latency of a response from another node and adds to the hedge budget.
-func (r *route) recordLatency(took time.Duration) {
+func (r *routingState) recordLatency(elapsed time.Duration) {
 	r.mu.Lock()
-	r.latency.add(took)
-	r.hedges = min(maxHedgeBudget, r.hedges+hedgeShare)
+	r.latency.add(elapsed)
+	r.hedgeBudget = min(maxHedgeBudget, r.hedgeBudget+hedgeBudgetPerRequest)
 	r.mu.Unlock()
 }
 
 // hedgeDelay returns the processing time after which a request is hedged, or false if there are too few samples.
-func (r *route) hedgeDelay() (time.Duration, bool) {
+func (r *routingState) hedgeDelay() (time.Duration, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.latency.p95, r.latency.n >= hedgeLearned
+	return r.latency.p95, r.latency.samples >= minSamplesForHedging
 }
 
 // allowHedge takes one hedge from the budget. It returns false if the budget is exhausted.
-func (r *route) allowHedge() bool {
+func (r *routingState) allowHedge() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.hedges < 1 {
+	if r.hedgeBudget < 1 {
 		return false
 	}
-	r.hedges--
+	r.hedgeBudget--
 	return true
 }
 
 // hedgeCandidate returns the node for a hedged request, or nil if the request must not be hedged.
 func (v *requestState) hedgeCandidate(others []placement.Candidate, now time.Time) *placement.Candidate {
-	if v.up != nil || !mayHedge(v.in, v.body) {
+	if v.upgrade != nil || !mayHedge(v.clientRequest, v.body) {
 		return nil
 	}
 	return v.idleCandidate(others, now)
@@ -93,30 +93,30 @@ func (v *requestState) hedgeCandidate(others []placement.Candidate, now time.Tim
 func (v *requestState) idleCandidate(others []placement.Candidate, now time.Time) *placement.Candidate {
 	for i := range others {
 		c := &others[i]
-		if c.Node != v.proxy.cfg.Self && c.Warm && c.Score.Wait == 0 && !v.nodeFacts(c.Node, now).EjectedUntil.After(now) {
+		if c.Node != v.proxy.cfg.Self && c.Warm && c.Score.Wait == 0 && !v.nodeStats(c.Node, now).EjectedUntil.After(now) {
 			return c
 		}
 	}
 	return nil
 }
 
-// hopAttempt is one request to one node, until its response header arrives.
+// hopAttempt is one attempt to forward a request to a peer. It lasts until the response header arrives.
 type hopAttempt struct {
-	to     *placement.Candidate
-	trip   *peerRequest
-	out    *http.Request
-	cancel context.CancelCauseFunc
-	sent   time.Time
-	resp   *http.Response
-	load   perigee.Load
-	err    error
-	span   *Span // nil = not traced
+	candidate   *placement.Candidate
+	peerRequest *peerRequest
+	request     *http.Request
+	cancel      context.CancelCauseFunc
+	sentAt      time.Time
+	resp        *http.Response
+	load        perigee.Load
+	err         error
+	span        *Span // nil = not traced
 }
 
 // send sends the request and waits for the response header.
 func (f *hopAttempt) send(hops Hops) {
-	f.sent = time.Now()
-	f.resp, f.load, f.err = hops.RoundTrip(f.out.Context(), f.to.Node, f.out)
+	f.sentAt = time.Now()
+	f.resp, f.load, f.err = hops.RoundTrip(f.request.Context(), f.candidate.Node, f.request)
 }
 
 // discard cleans up an attempt that lost a hedge race, and drops its response.
@@ -127,21 +127,21 @@ func (f *hopAttempt) discard(m *Metrics) {
 	case f.err == nil:
 		_ = f.resp.Body.Close() // nothing was read
 	case errors.As(f.err, &hop):
-		f.trip.refused(hop, time.Now())
+		f.peerRequest.recordRejection(hop, time.Now())
 		outcome = string(hop.Code)
 	}
-	m.hops.WithLabelValues(outcome).Inc()
-	f.end()
+	m.sentHops.WithLabelValues(outcome).Inc()
+	f.release()
 }
 
-// end releases the attempt's resources.
-func (f *hopAttempt) end() {
-	_ = f.out.Body.Close() // the underlying body tracks its own errors
+// release releases the attempt's resources.
+func (f *hopAttempt) release() {
+	_ = f.request.Body.Close() // the underlying body tracks its own errors
 	f.cancel(errHedgeLost)
-	f.trip.done()
+	f.peerRequest.done()
 }
 
-var errHedgeLost = errors.New("another node answered first")
+var errHedgeLost = errors.New("hedged request canceled: another node responded first")
 
 // raceWithHedge sends first and, after the delay, the attempt returned by second unless that is nil. The winner is the
 // first attempt to get a response, or first if both fail. The loser has finished on return, and is nil if no hedge was

@@ -32,7 +32,7 @@ func hedged(t *testing.T, w *world) (p *Proxy, h *fakeHops, gaveUp *int) {
 	gaveUp = new(int)
 	h = newHops().on("lhr-1", after(200*time.Millisecond, gaveUp, "lhr")).on("fra-1", answers("fra"))
 	p = newProxy(t, w, "wdc-1", failing(nil), h)
-	for range hedgeLearned {
+	for range minSamplesForHedging {
 		if rec, _ := send(p, request("GET", "/", nil)); rec.Body.String() != "lhr" {
 			t.Fatalf("answered by %q while nothing is unusual", rec.Body)
 		}
@@ -110,8 +110,8 @@ func TestHedgeBudget(t *testing.T) {
 			h.on("lhr-1", after(time.Duration(1+i)*time.Second, gaveUp, "lhr")) // each longer than those before
 			send(p, request("GET", "/", nil))
 		}
-		if got := counter(t, p, "perigee_edgeproxy_hedges_total", ""); got < 3 || got > hedgeShare*(hedgeLearned+n)+1 {
-			t.Errorf("%v hedges of %d requests", got, hedgeLearned+n)
+		if got := counter(t, p, "perigee_edgeproxy_hedges_total", ""); got < 3 || got > hedgeBudgetPerRequest*(minSamplesForHedging+n)+1 {
+			t.Errorf("%v hedges of %d requests", got, minSamplesForHedging+n)
 		}
 	})
 }

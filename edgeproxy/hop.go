@@ -17,7 +17,8 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// hopResponder is the response writer of a hop, with the methods of the mesh protocol.
+// hopResponder is the response writer for a request that another node forwarded (a hop). It adds the methods of
+// the node-to-node protocol.
 type hopResponder interface {
 	http.ResponseWriter
 	Accept(perigee.Load)                             // signals that the guest is about to start; call before Write
@@ -38,62 +39,63 @@ func (p *Proxy) serveHop(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "forwarded requests are accepted only over the mesh", http.StatusInternalServerError)
 		return
 	}
-	if len(r.Header[hopPass]) > 0 {
-		p.servePass(hw, r)
+	if len(r.Header[headerHopPassthrough]) > 0 {
+		p.servePassthrough(hw, r)
 		return
 	}
-	m, err := parseHop(r.Header)
+	m, err := parseHopMeta(r.Header)
 	if err != nil {
-		p.log.Warn("malformed hop", "err", err)
+		p.log.Warn("rejected a forwarded request with malformed headers", "err", err)
 		p.refuseHop(hw, perigee.RefusedNotAllowed, perigee.Load{}, "")
 		return
 	}
 	load := p.cfg.Local.Load(m.revision)
-	fn, code := p.mayRun(r, &m, load)
+	fn, code := p.validateHop(r, &m, load)
 	if code != "" {
 		p.refuseHop(hw, code, load, "")
 		return
 	}
-	if !p.hops.enter() {
+	if !p.hopGate.enter() {
 		p.refuseHop(hw, perigee.RefusedDraining, load, "")
 		return
 	}
-	defer p.hops.leave()
-	span := p.hopSpan(r.Header, m.function)
+	defer p.hopGate.leave()
+	span := p.startHopSpan(r.Header, m.function)
 	outcome := p.runHop(hw, r, &m, fn)
 	p.endHopSpan(span, &m, outcome)
-	p.metrics.served.WithLabelValues(outcome).Inc()
-	if outcome == hopCutOff || outcome == hopGivenUp {
+	p.metrics.servedHops.WithLabelValues(outcome).Inc()
+	if outcome == outcomeAborted || outcome == outcomeCanceled {
 		panic(http.ErrAbortHandler)
 	}
 	hw.SetLoad(p.cfg.Local.Load(m.revision))
 }
 
 func (p *Proxy) refuseHop(w hopResponder, code perigee.RefuseCode, load perigee.Load, limit string) {
-	p.metrics.served.WithLabelValues(string(code)).Inc()
+	p.metrics.servedHops.WithLabelValues(string(code)).Inc()
 	w.Refuse(code, load, limit)
 }
 
-// mayRun validates a hop against this node's View. It returns the function or a refusal code.
-func (p *Proxy) mayRun(r *http.Request, m *hopMeta, load perigee.Load) (*perigee.Function, perigee.RefuseCode) {
+// validateHop checks a forwarded request against this node's view of the cluster. It returns the function or a
+// refusal code.
+func (p *Proxy) validateHop(r *http.Request, m *hopMeta, load perigee.Load) (*perigee.Function, perigee.RefuseCode) {
 	v := p.cfg.View()
 	if p.cfg.Peer != nil {
-		if from, ok := p.cfg.Peer(r); !ok || from.ID != m.entry || from.Region != m.entryRegion {
-			p.log.Warn("rejected a forwarded request whose entry node does not match its sender", "peer", from.ID, "entry", m.entry, "region", m.entryRegion)
+		if from, ok := p.cfg.Peer(r); !ok || from.ID != m.entryNode || from.Region != m.entryRegion {
+			p.log.Warn("rejected a forwarded request whose entry node does not match its sender", "peer", from.ID, "entry", m.entryNode, "region", m.entryRegion)
 			return nil, perigee.RefusedNotAllowed
 		}
 	}
 	self, fn := v.Observed.Nodes[p.cfg.Self], v.Desired.Functions[m.function]
 	switch {
-	case m.entry == p.cfg.Self, len(m.path) != 1, slices.Contains(m.path, p.cfg.Self):
-		p.log.Warn("rejected a request that looped or was forwarded more than once", "entry", m.entry, "function", m.function)
+	case m.entryNode == p.cfg.Self, len(m.visitedNodes) != 1, slices.Contains(m.visitedNodes, p.cfg.Self):
+		p.log.Warn("rejected a request that looped or was forwarded more than once", "entry", m.entryNode, "function", m.function)
 		return nil, perigee.RefusedNotAllowed
 	case p.draining.Load() || self != nil && self.Draining:
 		return nil, perigee.RefusedDraining
 	case self == nil, fn == nil: // reject, because the placement rules are unknown
 		return nil, perigee.RefusedNotHere
 	}
-	if _, ok := placement.AllowedFrom(fn.Policy(), m.region, self.NodeClaims, v.Desired.Regions); !ok {
+	if _, ok := placement.AllowedFrom(fn.Policy(), m.clientRegion, self.NodeClaims, v.Desired.Regions); !ok {
 		return nil, perigee.RefusedNotAllowed
 	}
 	mine := p.rollout(v, fn).On(fn, self) // nil if this node currently runs no revision
@@ -101,7 +103,7 @@ func (p *Proxy) mayRun(r *http.Request, m *hopMeta, load perigee.Load) (*perigee
 	switch {
 	case !slices.Contains(fn.History, m.revision) && fn.Live.ID != m.revision:
 		return nil, perigee.RefusedNotHere
-	case !loaded && !m.cold, !loaded && (mine == nil || mine.Live.ID != m.revision):
+	case !loaded && !m.allowColdStart, !loaded && (mine == nil || mine.Live.ID != m.revision):
 		return nil, perigee.RefusedNotHere
 	case m.timeout > 0 && m.timeout < minTimeToStart:
 		return nil, perigee.RefusedDeadline
@@ -109,146 +111,147 @@ func (p *Proxy) mayRun(r *http.Request, m *hopMeta, load perigee.Load) (*perigee
 	return fn, ""
 }
 
-// Outcomes of an accepted hop. Refusal codes are also used as outcomes.
+// Metric labels for the outcome of a forwarded request that this node accepted. Refusal codes are also used as
+// labels.
 const (
-	hopServed   = "ok"
-	hopFaulted  = "fault"
-	hopGivenUp  = "given-up"
-	hopInternal = "internal"
-	hopCutOff   = "cut-off"
+	outcomeServed        = "ok"
+	outcomeGuestFailed   = "fault"
+	outcomeCanceled      = "given-up"
+	outcomeInternalError = "internal"
+	outcomeAborted       = "cut-off"
 )
 
 // runHop runs a function for a peer and returns the outcome.
 func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee.Function) string {
 	ctx := r.Context()
-	w := &hopResponseWriter{w: hw, began: time.Now(), load: func() perigee.Load { return p.cfg.Local.Load(m.revision) }, alone: m.alone, tunnels: &p.tunnels}
+	w := &hopResponseWriter{w: hw, startedAt: time.Now(), currentLoad: func() perigee.Load { return p.cfg.Local.Load(m.revision) }, lastCandidate: m.lastCandidate, tunnels: &p.tunnels}
 	switch {
 	case m.upgrade != "":
-		ctx, w.lift, w.tunnel.end = withHandshakeTimeout(ctx, cmp.Or(m.timeout, headWait))
-		defer w.tunnel.end(nil)
+		ctx, w.stopHandshakeTimer, w.tunnel.cancel = withHandshakeTimeout(ctx, cmp.Or(m.timeout, defaultUpgradeTimeout))
+		defer w.tunnel.cancel(nil)
 		defer p.tunnels.remove(&w.tunnel)
 	case m.timeout > 0:
 		var cancel func()
-		w.idle, cancel = withIdleTimeout(ctx, m.timeout, max(m.timeout, time.Duration(fn.Live.Manifest.Limits.Timeout)))
+		w.idleCtx, cancel = withIdleTimeout(ctx, m.timeout, max(m.timeout, time.Duration(fn.Live.Manifest.Limits.Timeout)))
 		defer cancel()
-		ctx = w.idle
+		ctx = w.idleCtx
 		if r.Body != nil && r.Body != http.NoBody {
-			r.Body = progressBody{r.Body, w.idle}
+			r.Body = activityTrackingBody{r.Body, w.idleCtx}
 		}
 	}
-	if m.depth > 0 {
-		ctx = perigee.WithCall(ctx, m.depth, m.caller)
+	if m.callDepth > 0 {
+		ctx = perigee.WithCall(ctx, m.callDepth, m.callingFunction)
 	}
 	r = r.WithContext(ctx)
-	dropInternal(r.Header)
+	dropInternalHeaders(r.Header)
 	if m.upgrade != "" {
 		r.Header["Upgrade"] = []string{m.upgrade}
 	}
 	m.addGuestHeaders(r.Header, p.cfg.Region, r.Host)
-	if r.RemoteAddr = ""; m.client != "" {
-		r.RemoteAddr = net.JoinHostPort(m.client, "0")
+	if r.RemoteAddr = ""; m.clientIP != "" {
+		r.RemoteAddr = net.JoinHostPort(m.clientIP, "0")
 	}
 	r.RequestURI = r.URL.RequestURI()
-	if major, minor, ok := http.ParseHTTPVersion(m.version); ok {
-		r.Proto, r.ProtoMajor, r.ProtoMinor = m.version, major, minor
+	if major, minor, ok := http.ParseHTTPVersion(m.httpVersion); ok {
+		r.Proto, r.ProtoMajor, r.ProtoMinor = m.httpVersion, major, minor
 	}
 	result, err := p.cfg.Local.Invoke(ctx, fn, m.revision, w, r)
 	w.Report(result)
 	if err == nil {
 		w.WriteHeader(http.StatusOK)
-		cleanTrailerKeys(w.Header())
-		if w.fuelPending && !w.sized {
-			w.Header()[http.TrailerPrefix+hopFuel] = []string{strconv.FormatUint(result.Fuel, 10)}
+		stripForbiddenResponseTrailers(w.Header())
+		if w.fuelPending && !w.hasContentLength {
+			w.Header()[http.TrailerPrefix+headerHopFuel] = []string{strconv.FormatUint(result.Fuel, 10)}
 		}
 		if err = w.headerErr; err == nil {
-			return hopServed
+			return outcomeServed
 		}
 	}
-	if w.wrote {
-		return hopCutOff
+	if w.wroteHeader {
+		return outcomeAborted
 	}
-	return p.answerFailure(ctx, w, m, err)
+	return p.writeHopFailure(ctx, w, m, err)
 }
 
-// answerFailure tells the entry node why there is no response.
-func (p *Proxy) answerFailure(ctx context.Context, w *hopResponseWriter, m *hopMeta, err error) string {
+// writeHopFailure tells the entry node why there is no response.
+func (p *Proxy) writeHopFailure(ctx context.Context, w *hopResponseWriter, m *hopMeta, err error) string {
 	var (
 		hop   *perigee.HopError
 		guest *GuestError
 	)
 	clear(w.Header())
 	w.headerErr = nil
-	tell := func(status int, name, value string) {
-		w.extra[name] = []string{value}
+	respondWith := func(status int, name, value string) {
+		w.extraHeaders[name] = []string{value}
 		w.WriteHeader(status)
 	}
-	w.extra = http.Header{}
+	w.extraHeaders = http.Header{}
 	limit := func(l string) {
 		if l != "" {
-			w.extra[hopLimit] = []string{l}
+			w.extraHeaders[headerHopLimit] = []string{l}
 		}
 	}
 	switch {
 	case errors.As(err, &hop) && !w.accepted:
-		load := w.load()
-		w.accepted, w.wrote = true, true
+		load := w.currentLoad()
+		w.accepted, w.wroteHeader = true, true
 		w.w.Refuse(hop.Code, load, hop.Limit)
 		return string(hop.Code)
 	case errors.As(err, &hop):
 		limit(hop.Limit)
-		tell(http.StatusServiceUnavailable, hopRefused, string(hop.Code))
+		respondWith(http.StatusServiceUnavailable, headerHopRefused, string(hop.Code))
 		return string(hop.Code)
 	case errors.As(err, &guest):
-		w.detail = printable(guest.Detail)
+		w.faultDetail = sanitizeHeaderValue(guest.Detail)
 		limit(guest.Limit)
-		tell(http.StatusBadGateway, hopFault, string(guest.Kind))
-		return hopFaulted
+		respondWith(http.StatusBadGateway, headerHopFault, string(guest.Kind))
+		return outcomeGuestFailed
 	case errors.Is(err, context.DeadlineExceeded):
-		tell(http.StatusGatewayTimeout, hopFault, string(FaultDeadline))
-		return hopFaulted
+		respondWith(http.StatusGatewayTimeout, headerHopFault, string(FaultDeadline))
+		return outcomeGuestFailed
 	case errors.Is(err, context.Canceled), ctx.Err() != nil:
-		return hopGivenUp
+		return outcomeCanceled
 	}
-	p.log.Warn("cannot run function for a peer", "function", m.function, "peer", m.entry, "id", m.id, "err", err)
-	tell(http.StatusInternalServerError, hopFault, faultInternal)
-	return hopInternal
+	p.log.Warn("cannot run function for a peer", "function", m.function, "peer", m.entryNode, "id", m.id, "err", err)
+	respondWith(http.StatusInternalServerError, headerHopFault, faultInternal)
+	return outcomeInternalError
 }
 
-// hopResponseWriter is the response writer that Local gets for a hop. It handles only node-to-node headers; the entry
-// node sanitizes the rest.
+// hopResponseWriter is the response writer that Local.Invoke gets for a request forwarded by another node. It
+// handles only node-to-node headers; the entry node sanitizes the rest.
 type hopResponseWriter struct {
-	w           hopResponder
-	began       time.Time
-	load        func() perigee.Load // returns this node's current load
-	result      Result
-	detail      string
-	extra       http.Header
-	headerErr   error // set if the status was invalid
-	hints       int   // number of Early Hints responses sent
-	wrote       bool
-	sized       bool
-	fuelPending bool // the fuel in the header is not final
+	w                hopResponder
+	startedAt        time.Time
+	currentLoad      func() perigee.Load // returns this node's current load
+	result           Result
+	faultDetail      string
+	extraHeaders     http.Header
+	headerErr        error // set if the status was invalid
+	earlyHintsSent   int   // number of Early Hints responses sent
+	wroteHeader      bool
+	hasContentLength bool
+	fuelPending      bool // the fuel in the header is not final
 
-	idle     *idleContext // nil if there is no timeout
-	accepted bool         // Accept or Refuse has been called
-	alone    bool         // no other node can take the request
+	idleCtx       *idleContext // nil if there is no timeout
+	accepted      bool         // Accept or Refuse has been called
+	lastCandidate bool         // no other node can take the request
 
-	lift    func() bool // stops the handshake timeout; nil unless a WebSocket was requested
-	changed bool        // the protocol has changed
-	tunnel  tunnel
-	tunnels *tunnels
+	stopHandshakeTimer func() bool // stops the handshake timeout; nil unless a WebSocket was requested
+	upgraded           bool        // the connection was upgraded to a WebSocket
+	tunnel             webSocketTunnel
+	tunnels            *tunnelRegistry
 }
 
 // Accept implements Accepter.
 func (a *hopResponseWriter) Accept() {
 	if !a.accepted {
 		a.accepted = true
-		a.w.Accept(a.load())
+		a.w.Accept(a.currentLoad())
 	}
 }
 
 // Alone implements Lone.
-func (a *hopResponseWriter) Alone() bool { return a.alone }
+func (a *hopResponseWriter) Alone() bool { return a.lastCandidate }
 
 // Report implements Reporter.
 func (a *hopResponseWriter) Report(r Result) { a.result = r }
@@ -259,18 +262,18 @@ func (a *hopResponseWriter) Header() http.Header { return a.w.Header() }
 // WriteHeader sends the response header. Informational responses are dropped, except for Early Hints (RFC 8297) and a
 // requested upgrade.
 func (a *hopResponseWriter) WriteHeader(status int) {
-	if status == http.StatusEarlyHints && !a.wrote && a.headerErr == nil && a.hints < maxHints {
-		a.hints++
+	if status == http.StatusEarlyHints && !a.wroteHeader && a.headerErr == nil && a.earlyHintsSent < maxEarlyHints {
+		a.earlyHintsSent++
 		a.Accept()
-		dropInternal(a.w.Header())
+		dropInternalHeaders(a.w.Header())
 		a.w.WriteHeader(status)
 		return
 	}
-	if status == http.StatusSwitchingProtocols && a.lift != nil && !a.wrote && a.headerErr == nil {
-		a.changeProtocol()
+	if status == http.StatusSwitchingProtocols && a.stopHandshakeTimer != nil && !a.wroteHeader && a.headerErr == nil {
+		a.switchProtocols()
 		status = http.StatusOK // hops signal an upgrade like extended CONNECT does
 	}
-	if a.wrote || a.headerErr != nil || status >= 100 && status < 200 {
+	if a.wroteHeader || a.headerErr != nil || status >= 100 && status < 200 {
 		return
 	}
 	if status < 200 || status > 599 {
@@ -278,44 +281,44 @@ func (a *hopResponseWriter) WriteHeader(status int) {
 		return
 	}
 	a.Accept()
-	a.wrote = true
+	a.wroteHeader = true
 	h := a.w.Header()
 	lifetime := h[cache.TargetedField]
-	dropInternal(h)
+	dropInternalHeaders(h)
 	setOrDelete(h, cache.TargetedField, lifetime)
 	if a.result.Start != "" {
-		h[hopStart] = []string{a.result.Start}
+		h[headerHopStartKind] = []string{a.result.Start}
 	}
 	if a.result.Fuel > 0 || a.result.Partial {
 		fuel := strconv.FormatUint(a.result.Fuel, 10)
 		if a.fuelPending = a.result.Partial; a.fuelPending {
-			fuel += ";" + paramPartial
+			fuel += ";" + partialFuelParam
 		}
-		h[hopFuel] = []string{fuel}
+		h[headerHopFuel] = []string{fuel}
 	}
-	h[hopRun] = []string{strconv.FormatInt(time.Since(a.began).Microseconds(), 10)}
-	if a.detail != "" {
-		h[hopDetail] = []string{a.detail}
+	h[headerHopRunTime] = []string{strconv.FormatInt(time.Since(a.startedAt).Microseconds(), 10)}
+	if a.faultDetail != "" {
+		h[headerHopDetail] = []string{a.faultDetail}
 	}
-	for name, values := range a.extra {
+	for name, values := range a.extraHeaders {
 		h[name] = values
 	}
-	if a.changed {
-		h[hopUpgrade] = []string{webSocket}
+	if a.upgraded {
+		h[headerHopUpgrade] = []string{protocolWebSocket}
 		delete(h, "Content-Length")
 	}
-	_, a.sized = h["Content-Length"]
+	_, a.hasContentLength = h["Content-Length"]
 	a.w.WriteHeader(status)
-	if a.changed {
+	if a.upgraded {
 		_ = a.flush() // the next Write fails too
 		a.tunnels.add(&a.tunnel)
 	}
 }
 
-// changeProtocol turns the response into a bidirectional tunnel.
-func (a *hopResponseWriter) changeProtocol() {
-	a.changed = true
-	a.lift()
+// switchProtocols turns the response into a bidirectional tunnel.
+func (a *hopResponseWriter) switchProtocols() {
+	a.upgraded = true
+	a.stopHandshakeTimer()
 	a.tunnel.send = func(p []byte) (int, error) {
 		n, err := a.w.Write(p)
 		if err == nil {
@@ -331,14 +334,14 @@ func (a *hopResponseWriter) Write(p []byte) (int, error) {
 	switch {
 	case a.headerErr != nil:
 		return 0, a.headerErr
-	case a.changed:
+	case a.upgraded:
 		return a.tunnel.Write(p)
 	}
 	n, err := writeInChunks(p, func(piece []byte) (int, error) {
-		defer a.idle.markActive()
+		defer a.idleCtx.markActive()
 		return a.w.Write(piece)
 	})
-	if err == nil && !a.sized {
+	if err == nil && !a.hasContentLength {
 		err = a.flush()
 	}
 	return n, err
@@ -350,7 +353,7 @@ func (a *hopResponseWriter) Flush() { _ = a.FlushError() } // the next Write rep
 // FlushError sends the header and any buffered data.
 func (a *hopResponseWriter) FlushError() error {
 	a.WriteHeader(http.StatusOK)
-	if a.headerErr != nil || a.changed { // tunnels flush on every Write
+	if a.headerErr != nil || a.upgraded { // tunnels flush on every Write
 		return a.headerErr
 	}
 	return a.flush()
@@ -366,27 +369,27 @@ func (a *hopResponseWriter) flush() error {
 	return nil
 }
 
-// progressBody is a request body that resets the idle timeout whenever data arrives.
-type progressBody struct {
+// activityTrackingBody is a request body that resets the idle timeout whenever data arrives.
+type activityTrackingBody struct {
 	io.ReadCloser
-	silence *idleContext
+	idleCtx *idleContext
 }
 
-func (h progressBody) Read(p []byte) (int, error) {
+func (h activityTrackingBody) Read(p []byte) (int, error) {
 	n, err := h.ReadCloser.Read(p)
 	if n > 0 {
-		h.silence.markActive()
+		h.idleCtx.markActive()
 	}
 	return n, err
 }
 
-// printable sanitizes and truncates s for use as a header value.
-func printable(s string) string {
+// sanitizeHeaderValue sanitizes and truncates s for use as a header value.
+func sanitizeHeaderValue(s string) string {
 	s = strings.Map(func(c rune) rune {
 		if c < 0x20 || c > 0x7e {
 			return ' '
 		}
 		return c
 	}, s)
-	return s[:min(len(s), maxHopDetail)]
+	return s[:min(len(s), maxFaultDetailBytes)]
 }

@@ -35,11 +35,11 @@ func (r *hopRecorder) SetLoad(l perigee.Load) { r.load = l }
 // hopRequest is a hop from wdc-1 to fra-1.
 func hopRequest() *http.Request {
 	m := hopMeta{
-		facts: facts{id: "0123456789abcdef", entryRegion: "wdc", client: "2001:db8::1", proto: "https", version: "HTTP/3.0"}, function: "hello", revision: testRev,
-		entry: "wdc-1", path: []perigee.NodeID{"wdc-1"}, timeout: time.Minute,
+		requestMeta: requestMeta{id: "0123456789abcdef", entryRegion: "wdc", clientIP: "2001:db8::1", scheme: "https", httpVersion: "HTTP/3.0"}, function: "hello", revision: testRev,
+		entryNode: "wdc-1", visitedNodes: []perigee.NodeID{"wdc-1"}, timeout: time.Minute,
 	}
 	r := request("GET", "/", nil)
-	m.put(r.Header)
+	m.writeHeaders(r.Header)
 	return r
 }
 
@@ -74,8 +74,8 @@ func TestHopIsServed(t *testing.T) {
 	if aborted || rec.refused != "" || rec.accepted == nil || *rec.accepted != (perigee.Load{Slots: 8}) || rec.load != (perigee.Load{Slots: 8}) || rec.Body.String() != "hi" {
 		t.Fatalf("aborted %v, %+v, %q", aborted, rec, rec.Body)
 	}
-	equal(t, "times", len(rec.Header()[hopRun]), 1)
-	rec.Header().Del(hopRun)
+	equal(t, "times", len(rec.Header()[headerHopRunTime]), 1)
+	rec.Header().Del(headerHopRunTime)
 	equal(t, "header", fmt.Sprint(rec.Header()), "map[Perigee-Hop-Fuel:[7] Perigee-Hop-Start:[cold]]")
 	want := map[string]string{
 		"Perigee-Region": "fra", "Perigee-Entry-Region": "wdc", "Perigee-Client-Region": "wdc", "Perigee-Request-Id": "0123456789abcdef",
@@ -108,10 +108,10 @@ func TestHopIsRefused(t *testing.T) {
 	}{
 		{"as it should be", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) {}, ""},
 		{"no metadata", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { clear(r.Header) }, perigee.RefusedNotAllowed},
-		{"malformed", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { r.Header.Set(hopTimeout, "soon") }, perigee.RefusedNotAllowed},
-		{"from itself", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { r.Header.Set(hopEntry, "fra-1") }, perigee.RefusedNotAllowed},
-		{"second hop", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { r.Header.Set(hopPath, "syd-1,wdc-1") }, perigee.RefusedNotAllowed},
-		{"circle", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { r.Header.Set(hopPath, "fra-1") }, perigee.RefusedNotAllowed},
+		{"malformed", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { r.Header.Set(headerHopTimeout, "soon") }, perigee.RefusedNotAllowed},
+		{"from itself", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { r.Header.Set(headerHopEntry, "fra-1") }, perigee.RefusedNotAllowed},
+		{"second hop", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { r.Header.Set(headerHopPath, "syd-1,wdc-1") }, perigee.RefusedNotAllowed},
+		{"circle", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { r.Header.Set(headerHopPath, "fra-1") }, perigee.RefusedNotAllowed},
 		{"pinned elsewhere", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) {
 			w.change(func(m *perigee.Manifest) { m.Placement.Pin = []string{"syd"} })
 		}, perigee.RefusedNotAllowed},
@@ -121,17 +121,17 @@ func TestHopIsRefused(t *testing.T) {
 		{"pinned here", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) {
 			w.change(func(m *perigee.Manifest) { m.Placement.Pin = []string{"fra"} })
 		}, ""},
-		{"unknown function", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { r.Header.Set(hopFunction, "other") }, perigee.RefusedNotHere},
+		{"unknown function", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { r.Header.Set(headerHopFunction, "other") }, perigee.RefusedNotHere},
 		{"this node is not in its View", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { w.changeNode("fra-1", nil) }, perigee.RefusedNotHere},
-		{"unknown revision", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { r.Header.Set(hopRevision, "f00") }, perigee.RefusedNotHere},
+		{"unknown revision", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { r.Header.Set(headerHopRevision, "f00") }, perigee.RefusedNotHere},
 		{"earlier revision, loaded", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) {
 			w.view.Load().Desired.Functions["hello"].History = []perigee.RevisionID{testRev, old}
-			r.Header.Set(hopRevision, string(old))
+			r.Header.Set(headerHopRevision, string(old))
 		}, ""},
 		{"earlier revision, not loaded, cold", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) {
 			w.view.Load().Desired.Functions["hello"].History = []perigee.RevisionID{testRev, old}
-			r.Header.Set(hopRevision, string(old))
-			r.Header.Set(hopCold, "1")
+			r.Header.Set(headerHopRevision, string(old))
+			r.Header.Set(headerHopCold, "1")
 			l.load.Store(&perigee.Load{})
 		}, perigee.RefusedNotHere},
 		{"not loaded", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) {
@@ -141,16 +141,16 @@ func TestHopIsRefused(t *testing.T) {
 		{"not loaded, may start cold", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) {
 			l.load.Store(&perigee.Load{})
 			w.changeNode("fra-1", func(p *perigee.Peer) { p.Revisions = nil })
-			r.Header.Set(hopCold, "1")
+			r.Header.Set(headerHopCold, "1")
 		}, ""},
 		{"more than slots", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { l.load.Store(&full) }, ""},
 		{"draining by its row", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) {
 			w.changeNode("fra-1", func(p *perigee.Peer) { p.Draining = true })
 		}, perigee.RefusedDraining},
 		{"draining", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { p.draining.Store(true) }, perigee.RefusedDraining},
-		{"stopped", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { p.hops.close() }, perigee.RefusedDraining},
-		{"no time left", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { r.Header.Set(hopTimeout, "1") }, perigee.RefusedDeadline},
-		{"no timeout", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { r.Header.Del(hopTimeout) }, ""},
+		{"stopped", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { p.hopGate.close() }, perigee.RefusedDraining},
+		{"no time left", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { r.Header.Set(headerHopTimeout, "1") }, perigee.RefusedDeadline},
+		{"no timeout", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { r.Header.Del(headerHopTimeout) }, ""},
 		{"another sender", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) {
 			p.cfg.Peer = func(*http.Request) (perigee.NodeClaims, bool) { return perigee.NodeClaims{ID: "syd-1"}, true }
 		}, perigee.RefusedNotAllowed},
@@ -193,9 +193,9 @@ func TestHopFails(t *testing.T) {
 		want    string
 		aborted bool
 	}{
-		{&GuestError{Kind: FaultTrap, Detail: "at\n0x1 \u00e9"}, hopFault, "trap", false},
-		{context.DeadlineExceeded, hopFault, "deadline", false},
-		{errors.New("disk"), hopFault, faultInternal, false},
+		{&GuestError{Kind: FaultTrap, Detail: "at\n0x1 \u00e9"}, headerHopFault, "trap", false},
+		{context.DeadlineExceeded, headerHopFault, "deadline", false},
+		{errors.New("disk"), headerHopFault, faultInternal, false},
 		{context.Canceled, "", "", true},
 	} {
 		p := newProxy(t, newWorld("fra-1", "wdc-1"), "fra-1", failing(c.err), newHops())
@@ -204,7 +204,7 @@ func TestHopFails(t *testing.T) {
 			t.Errorf("%v: aborted %v, %v", c.err, aborted, rec.Header())
 		}
 		if c.want == "trap" {
-			equal(t, "detail", rec.Header().Get(hopDetail), "at 0x1  ")
+			equal(t, "detail", rec.Header().Get(headerHopDetail), "at 0x1  ")
 		}
 	}
 	full := &perigee.HopError{Code: perigee.RefusedOverloaded, Limit: LimitNodeProcessor}
@@ -218,7 +218,7 @@ func TestHopFails(t *testing.T) {
 		return Result{}, full
 	}
 	p = newProxy(t, newWorld("fra-1", "wdc-1"), "fra-1", begun, newHops())
-	if rec, _ := sendHop(p, hopRequest()); rec.accepted == nil || rec.refused != "" || rec.Header().Get(hopRefused) != "overloaded" || rec.Header().Get(hopLimit) != full.Limit {
+	if rec, _ := sendHop(p, hopRequest()); rec.accepted == nil || rec.refused != "" || rec.Header().Get(headerHopRefused) != "overloaded" || rec.Header().Get(headerHopLimit) != full.Limit {
 		t.Errorf("overloaded after a cold start: %+v", rec)
 	}
 	for name, handler := range map[string]func(http.ResponseWriter) error{
@@ -239,10 +239,10 @@ func TestHopFails(t *testing.T) {
 	}
 	bad := newLocal(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(1000); _, _ = io.WriteString(w, "x") })
 	rec, _ := sendHop(newProxy(t, newWorld("fra-1", "wdc-1"), "fra-1", bad, newHops()), hopRequest())
-	equal(t, "bad status", rec.Header().Get(hopFault), "bad-response")
+	equal(t, "bad status", rec.Header().Get(headerHopFault), "bad-response")
 	long := failing(&GuestError{Kind: FaultTrap, Detail: strings.Repeat("x", 10_000)})
 	rec, _ = sendHop(newProxy(t, newWorld("fra-1", "wdc-1"), "fra-1", long, newHops()), hopRequest())
-	equal(t, "long detail", len(rec.Header().Get(hopDetail)), maxHopDetail)
+	equal(t, "long detail", len(rec.Header().Get(headerHopDetail)), maxFaultDetailBytes)
 }
 
 func TestHopNeedsTheMesh(t *testing.T) {

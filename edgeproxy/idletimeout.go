@@ -12,24 +12,24 @@ import (
 // when the client disconnects or limits.fuel runs out.
 type idleContext struct {
 	context.Context
-	limit time.Duration
-	began time.Time
-	until atomic.Int64 // the deadline, in nanoseconds after began
-	timer *time.Timer
-	end   context.CancelCauseFunc
+	timeout       time.Duration
+	startedAt     time.Time
+	deadlineNanos atomic.Int64 // the deadline, in nanoseconds after startedAt
+	timer         *time.Timer
+	cancel        context.CancelCauseFunc
 }
 
-// withIdleTimeout returns a context whose idle timeout is first initially, and limit after any activity. The caller
-// must call cancel.
+// withIdleTimeout returns a context with an idle timeout. The first argument sets the initial timeout, and limit
+// sets the timeout after any activity. The caller must call cancel.
 func withIdleTimeout(ctx context.Context, first, limit time.Duration) (s *idleContext, cancel func()) {
-	s = &idleContext{limit: limit, began: time.Now()}
-	s.until.Store(int64(first))
-	s.Context, s.end = context.WithCancelCause(ctx)
+	s = &idleContext{timeout: limit, startedAt: time.Now()}
+	s.deadlineNanos.Store(int64(first))
+	s.Context, s.cancel = context.WithCancelCause(ctx)
 	s.timer = time.AfterFunc(time.Hour, s.checkDeadline) // must not fire before s.timer is assigned
 	s.timer.Reset(first)
 	return s, func() {
 		s.timer.Stop()
-		s.end(nil)
+		s.cancel(nil)
 	}
 }
 
@@ -39,17 +39,19 @@ func (s *idleContext) checkDeadline() {
 		s.timer.Reset(left)
 		return
 	}
-	s.end(context.DeadlineExceeded)
+	s.cancel(context.DeadlineExceeded)
 }
 
 // markActive resets the idle timeout. It may be called on a nil receiver.
 func (s *idleContext) markActive() {
 	if s != nil {
-		s.until.Store(int64(time.Since(s.began) + s.limit))
+		s.deadlineNanos.Store(int64(time.Since(s.startedAt) + s.timeout))
 	}
 }
 
-func (s *idleContext) deadline() time.Time { return s.began.Add(time.Duration(s.until.Load())) }
+func (s *idleContext) deadline() time.Time {
+	return s.startedAt.Add(time.Duration(s.deadlineNanos.Load()))
+}
 
 // Deadline returns the time at which the context expires if there is no further activity.
 func (s *idleContext) Deadline() (time.Time, bool) { return s.deadline(), true }

@@ -12,9 +12,9 @@ import (
 // earlyHintsRelay forwards informational responses from other nodes to the client until the final response arrives. For
 // a hedged request, it forwards only those of the node that sends one first.
 type earlyHintsRelay struct {
-	mu     sync.Mutex // guards the rest
-	answer *responseWriter
-	heard  *hopAttempt
+	mu       sync.Mutex // guards the rest
+	response *responseWriter
+	source   *hopAttempt
 }
 
 // contextFor returns a context that relays the informational responses of an attempt.
@@ -22,13 +22,13 @@ func (e *earlyHintsRelay) contextFor(ctx context.Context, f *hopAttempt) context
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{Got1xxResponse: func(status int, h textproto.MIMEHeader) error {
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		if e.heard != nil && e.heard != f {
+		if e.source != nil && e.source != f {
 			return nil
 		}
-		e.heard = f
-		out := e.answer.Header()
+		e.source = f
+		out := e.response.Header()
 		maps.Copy(out, h)
-		e.answer.WriteHeader(status)
+		e.response.WriteHeader(status)
 		clear(out)
 		return nil
 	}})
@@ -42,22 +42,22 @@ type continueWriter struct {
 	http.ResponseWriter
 	header http.Header // the handler's headers, until they are written
 
-	mu    sync.Mutex // guards begun and the writing of headers
-	begun bool
+	mu          sync.Mutex // guards wroteHeader and the writing of headers
+	wroteHeader bool
 }
 
 // sendContinue tells the client to send the body.
 func (e *continueWriter) sendContinue() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if !e.begun {
+	if !e.wroteHeader {
 		e.ResponseWriter.WriteHeader(http.StatusContinue)
 	}
 }
 
 // Header returns the header fields of the response.
 func (e *continueWriter) Header() http.Header {
-	if e.begun { // only this goroutine sets begun
+	if e.wroteHeader { // only this goroutine sets wroteHeader
 		return e.ResponseWriter.Header()
 	}
 	return e.header
@@ -67,14 +67,14 @@ func (e *continueWriter) Header() http.Header {
 func (e *continueWriter) WriteHeader(status int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.begun {
+	if e.wroteHeader {
 		return
 	}
 	h := e.ResponseWriter.Header()
 	maps.Copy(h, e.header)
-	e.begun = status >= http.StatusOK
+	e.wroteHeader = status >= http.StatusOK
 	e.ResponseWriter.WriteHeader(status)
-	if !e.begun {
+	if !e.wroteHeader {
 		clear(h)
 	}
 }

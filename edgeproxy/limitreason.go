@@ -24,16 +24,17 @@ const (
 	LimitNodeProcessor = "node-processor" // the node's adaptive limit on guests using the CPU concurrently
 )
 
-func limits() []string {
+func allLimitNames() []string {
 	return []string{LimitTimeout, LimitFuel, LimitMemory, LimitDepth, LimitResponse, LimitConcurrency, LimitNodeMemory, LimitRate, LimitNodeProcessor}
 }
 
-// limitOf returns the limit that made a request fail, or "". busy is the last rejection by an overloaded node, if any.
-func limitOf(err error, busy *perigee.HopError) string {
+// exceededLimit returns the limit that made a request fail, or "". busy is the last rejection by an overloaded
+// node, if any.
+func exceededLimit(err error, busy *perigee.HopError) string {
 	var (
-		guest *GuestError
-		hop   *perigee.HopError
-		no    *refusedError
+		guest   *GuestError
+		hop     *perigee.HopError
+		refusal *placementRefusalError
 	)
 	switch {
 	case errors.As(err, &guest):
@@ -48,14 +49,14 @@ func limitOf(err error, busy *perigee.HopError) string {
 			return LimitResponse
 		}
 		return guest.Limit
-	case errors.As(err, &no):
-		if no.Cause == placement.CauseAllTried && busy != nil {
-			return exhaustedLimit(busy)
+	case errors.As(err, &refusal):
+		if refusal.Cause == placement.CauseAllTried && busy != nil {
+			return overloadLimit(busy)
 		}
 	case errors.As(err, &hop):
 		switch hop.Code {
 		case perigee.RefusedOverloaded:
-			return exhaustedLimit(hop)
+			return overloadLimit(hop)
 		case perigee.RefusedDeadline:
 			return LimitTimeout
 		}
@@ -65,33 +66,33 @@ func limitOf(err error, busy *perigee.HopError) string {
 	return ""
 }
 
-// exhaustedLimit returns the limit that made an overloaded node reject a request. The default is the function's
+// overloadLimit returns the limit that made an overloaded node reject a request. The default is the function's
 // concurrency.
-func exhaustedLimit(e *perigee.HopError) string {
+func overloadLimit(e *perigee.HopError) string {
 	if e.Limit == LimitNodeMemory || e.Limit == LimitNodeProcessor {
 		return e.Limit
 	}
 	return LimitConcurrency
 }
 
-// explain adds the exceeded limit and a remedy to an error response.
-func (pr *problem) explain(limit string, fn *perigee.Function) {
+// addLimitRemedy adds the exceeded limit and a remedy to an error response.
+func (pr *errorResponse) addLimitRemedy(limit string, fn *perigee.Function) {
 	switch limit {
 	case LimitConcurrency:
-		pr.hint = "Try again in a moment. The function has reached limits.concurrency: raise it, or add a node that may run the function."
+		pr.remedy = "Try again in a moment. The function has reached limits.concurrency: raise it, or add a node that may run the function."
 		if n := fn.Live.Manifest.Limits.Concurrency; n > 0 && pr.rule == "" {
 			pr.rule = fmt.Sprintf("concurrency = %d", n)
 		}
 	case LimitNodeMemory:
-		pr.hint = "Try again in a moment. The node has no memory left for functions: lower limits.memory, or add memory or a node."
+		pr.remedy = "Try again in a moment. The node has no memory left for functions: lower limits.memory, or add memory or a node."
 	case LimitNodeProcessor:
-		pr.hint = "Try again in a moment. The node's CPUs are overloaded: reduce the function's CPU use, or add a node that may run it."
+		pr.remedy = "Try again in a moment. The node's CPUs are overloaded: reduce the function's CPU use, or add a node that may run it."
 	}
 }
 
-// knownLimit reports whether this release knows a limit name reported by another node.
-func knownLimit(s string) bool {
-	for _, l := range limits() {
+// isKnownLimit reports whether this release knows a limit name reported by another node.
+func isKnownLimit(s string) bool {
+	for _, l := range allLimitNames() {
 		if s == l {
 			return true
 		}

@@ -28,8 +28,8 @@ func TestLimitsDoc(t *testing.T) {
 	for _, m := range regexp.MustCompile("(?m)^\\| `([a-z-]+)` \\| [45]\\d\\d[^|]* \\| [^|]{10,} \\|$").FindAllStringSubmatch(section, -1) {
 		got = append(got, m[1])
 	}
-	if !slices.Equal(got, limits()) {
-		t.Errorf("docs/limits.md lists %q, the code has %q", got, limits())
+	if !slices.Equal(got, allLimitNames()) {
+		t.Errorf("docs/limits.md lists %q, the code has %q", got, allLimitNames())
 	}
 }
 
@@ -40,13 +40,13 @@ func TestLimitsOfClientsDoc(t *testing.T) {
 		t.Fatal(err)
 	}
 	for what, limit := range map[string]string{
-		"Request path and headers":                          fmt.Sprintf("%d KiB, %d headers", maxHeader>>10, maxFields),
+		"Request path and headers":                          fmt.Sprintf("%d KiB, %d headers", maxHeaderBytes>>10, maxHeaderCount),
 		"TLS handshake, and reading request headers":        fmt.Sprintf("%.0f s each", headerTimeout.Seconds()),
-		"Idle connection":                                   fmt.Sprintf("%.0f min", defaultIdle.Minutes()),
+		"Idle connection":                                   fmt.Sprintf("%.0f min", defaultIdleTimeout.Minutes()),
 		"Upload that continues after the response (HTTP/1)": fmt.Sprintf("%.0f s, %.0f s without a byte", conn.LingerTime.Seconds(), conn.LingerPause.Seconds()),
-		"Client connections":                                fmt.Sprintf("%d,000 in total, %d per address", defaultConns/1000, defaultConnsPerIP),
-		"Concurrent requests per connection (HTTP/2 and 3)": fmt.Sprint(maxStreams),
-		"Minimum upload rate until the response starts":     fmt.Sprintf("%d B a second, after a minute", defaultRate),
+		"Client connections":                                fmt.Sprintf("%d,000 in total, %d per address", defaultMaxConns/1000, defaultMaxConnsPerIP),
+		"Concurrent requests per connection (HTTP/2 and 3)": fmt.Sprint(maxStreamsPerConn),
+		"Minimum upload rate until the response starts":     fmt.Sprintf("%d B a second, after a minute", defaultMinBodyRate),
 		"Nested calls between functions":                    fmt.Sprintf("%d deep", perigee.MaxDepth),
 	} {
 		if row := "| " + what + " | " + limit + " |"; !strings.Contains(string(b), row) {
@@ -56,8 +56,8 @@ func TestLimitsOfClientsDoc(t *testing.T) {
 }
 
 func TestLimitOf(t *testing.T) {
-	tried := &refusedError{&placement.Refusal{Status: 503, Cause: placement.CauseAllTried}}
-	down := &refusedError{&placement.Refusal{Status: 503, Cause: placement.CauseAllowedDown}}
+	tried := &placementRefusalError{&placement.Refusal{Status: 503, Cause: placement.CauseAllTried}}
+	down := &placementRefusalError{&placement.Refusal{Status: 503, Cause: placement.CauseAllowedDown}}
 	full := &perigee.HopError{Code: perigee.RefusedOverloaded}
 	memory := &perigee.HopError{Code: perigee.RefusedOverloaded, Limit: LimitNodeMemory}
 	for _, c := range []struct {
@@ -82,9 +82,9 @@ func TestLimitOf(t *testing.T) {
 		{tried, memory, LimitNodeMemory},
 		{down, full, ""},
 		{errors.New("disk"), full, ""},
-		{errLost, nil, ""},
+		{errNodeLost, nil, ""},
 	} {
-		equal(t, fmt.Sprintf("%v after %v", c.err, c.busy), limitOf(c.err, c.busy), c.want)
+		equal(t, fmt.Sprintf("%v after %v", c.err, c.busy), exceededLimit(c.err, c.busy), c.want)
 	}
 }
 
@@ -125,9 +125,9 @@ func TestLimitIsTold(t *testing.T) {
 func TestUnknownLimitOfAPeer(t *testing.T) {
 	hops := newHops().on("fra-1", func(*http.Request) (*http.Response, perigee.Load, error) {
 		r := response(502, 0, http.NoBody)
-		r.Header.Set(hopFault, "trap")
-		r.Header.Set(hopLimit, "a limit of a later release")
-		r.Header.Set(hopFuel, "many")
+		r.Header.Set(headerHopFault, "trap")
+		r.Header.Set(headerHopLimit, "a limit of a later release")
+		r.Header.Set(headerHopFuel, "many")
 		return r, perigee.Load{}, nil
 	})
 	rec, _ := send(newProxy(t, newWorld("wdc-1:absent", "fra-1"), "wdc-1", failing(&perigee.HopError{Code: perigee.RefusedNotHere}), hops), request("GET", "/", nil))

@@ -19,15 +19,15 @@ import (
 
 // Connection limits. Bodies have no size or duration limit here, as long as they make progress (stall.go).
 const (
-	readHeader    = 256 << 10        // request header bytes read; above maxHeader so that we can send our own error
-	headerTimeout = 10 * time.Second // also applies to TLS handshakes
-	maxStreams    = 100              // per connection (h2)
-	streamWindow  = 256 << 10        // flow control window per stream
-	frameSize     = 16 << 10         // maximum HTTP/2 frame size; the lowest value that the protocol allows
-	connWindow    = 1 << 20          // flow control window per connection
-	pingAfter     = 30 * time.Second // idle time before an HTTP/2 connection is pinged
-	pingTimeout   = 15 * time.Second // the connection is closed if a ping is not acknowledged in this time
-	altSvcAge     = 24 * time.Hour   // how long clients cache the HTTP/3 advertisement
+	maxHeaderReadBytes = 256 << 10        // request header bytes read; above maxHeaderBytes so that we can send our own error
+	headerTimeout      = 10 * time.Second // also applies to TLS handshakes
+	maxStreamsPerConn  = 100              // per connection (h2)
+	streamWindowBytes  = 256 << 10        // flow control window per stream
+	maxHTTP2FrameSize  = 16 << 10         // maximum HTTP/2 frame size; the lowest value that the protocol allows
+	connWindowBytes    = 1 << 20          // flow control window per connection
+	pingAfterIdle      = 30 * time.Second // idle time before an HTTP/2 connection is pinged
+	pingTimeout        = 15 * time.Second // the connection is closed if a ping is not acknowledged in this time
+	altSvcMaxAge       = 24 * time.Hour   // how long clients cache the HTTP/3 advertisement
 )
 
 func (p *Proxy) newServer(withTLS bool) *http.Server {
@@ -38,22 +38,22 @@ func (p *Proxy) newServer(withTLS bool) *http.Server {
 	server := &http.Server{
 		Handler:           p,
 		Protocols:         &protocols,
-		MaxHeaderBytes:    readHeader,
+		MaxHeaderBytes:    maxHeaderReadBytes,
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       p.cfg.IdleTimeout,
 		HTTP2: &http.HTTP2Config{
-			MaxConcurrentStreams:          maxStreams,
-			MaxReadFrameSize:              frameSize,
-			MaxReceiveBufferPerStream:     streamWindow,
-			MaxReceiveBufferPerConnection: connWindow,
-			SendPingTimeout:               pingAfter,
+			MaxConcurrentStreams:          maxStreamsPerConn,
+			MaxReadFrameSize:              maxHTTP2FrameSize,
+			MaxReceiveBufferPerStream:     streamWindowBytes,
+			MaxReceiveBufferPerConnection: connWindowBytes,
+			SendPingTimeout:               pingAfterIdle,
 			PingTimeout:                   pingTimeout,
 			WriteByteTimeout:              p.cfg.StallTimeout,
 		},
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			ctx, s := conn.WithSession(ctx, func() { c.Close() })
 			s.Conn = conn.Of(c)
-			s.By, s.Passed = passedBy(s.Conn)
+			s.By, s.Passed = passthroughSender(s.Conn)
 			return ctx
 		},
 		DisableGeneralOptionsHandler: true, // handle "OPTIONS *" ourselves, so that it gets a receipt
@@ -63,7 +63,7 @@ func (p *Proxy) newServer(withTLS bool) *http.Server {
 	if !withTLS {
 		server.Handler, server.ConnState = plainHTTPHandler{p}, conn.WatchReplies
 	} else {
-		server.TLSConfig = p.withTickets(&tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: p.certs.get, NextProtos: []string{"h2", "http/1.1", acme.Protocol}})
+		server.TLSConfig = p.withSessionTickets(&tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: p.certs.getCertificate, NextProtos: []string{"h2", "http/1.1", acme.Protocol}})
 	}
 	return server
 }
@@ -78,9 +78,9 @@ func (p *Proxy) enforceFrameBudget(server *http.Server) {
 	}
 	serve := func(s *http.Server, c net.Conn, h http.Handler, prefaced bool) {
 		ctx := h.(interface{ BaseContext() context.Context }).BaseContext() // as in http2.ConfigureServer
-		paying := conn.NewBudgetConn(c, p.cfg.StallTimeout, &conn.SessionOf(ctx).Budget, p.metrics.flooded.Inc, prefaced)
+		limited := conn.NewBudgetConn(c, p.cfg.StallTimeout, &conn.SessionOf(ctx).Budget, p.metrics.floodedConns.Inc, prefaced)
 		//lint:ignore SA1019 as above
-		h2.ServeConn(paying, &http2.ServeConnOpts{Context: ctx, Handler: h, BaseConfig: s, SawClientPreface: prefaced})
+		h2.ServeConn(limited, &http2.ServeConnOpts{Context: ctx, Handler: h, BaseConfig: s, SawClientPreface: prefaced})
 	}
 	server.TLSNextProto["h2"] = func(s *http.Server, c *tls.Conn, h http.Handler) { serve(s, c, h, false) }
 	server.TLSNextProto["unencrypted_http2"] = func(s *http.Server, c *tls.Conn, h http.Handler) {
@@ -88,8 +88,8 @@ func (p *Proxy) enforceFrameBudget(server *http.Server) {
 	}
 }
 
-// listen serves one listener until it is closed.
-func (p *Proxy) listen(l listener) error {
+// serveListener serves one listener until it is closed.
+func (p *Proxy) serveListener(l listener) error {
 	var err error
 	if l.tls {
 		err = l.server.ServeTLS(l.Listener, "", "")

@@ -29,7 +29,7 @@ import (
 func TestHTTPS(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(func(w http.ResponseWriter, r *http.Request) {
-		fmt.Fprintf(w, "%s %s %s", r.Proto, r.Header.Get(headerProto), r.Header.Get(headerFor))
+		fmt.Fprintf(w, "%s %s %s", r.Proto, r.Header.Get(headerForwardedProto), r.Header.Get(headerForwardedFor))
 	}), newHops(), withTLS(t, ca))
 	stop := run(t, p)
 	for _, c := range []struct {
@@ -364,7 +364,7 @@ func TestSignerFailures(t *testing.T) {
 }
 
 func TestRestingHostsAreBounded(t *testing.T) {
-	c, now := newCerts(&Config{}, func(string) bool { return true }), time.Unix(1000, 0)
+	c, now := newCertManager(&Config{}, func(string) bool { return true }), time.Unix(1000, 0)
 	for i := range 3 * maxBackoffHosts {
 		c.startBackoff(fmt.Sprint(i), now)
 	}
@@ -404,9 +404,9 @@ func TestCertStorageLocks(t *testing.T) {
 }
 
 func TestCheckChain(t *testing.T) {
-	c := newCerts(&Config{}, func(string) bool { return true })
+	c := newCertManager(&Config{}, func(string) bool { return true })
 	for name, chain := range map[string]string{
-		"empty": "", "no PEM": "hello", "too long": strings.Repeat("x", maxChain+1),
+		"empty": "", "no PEM": "hello", "too long": strings.Repeat("x", maxChainBytes+1),
 		"no certificate": "-----BEGIN CERTIFICATE-----\naGVsbG8=\n-----END CERTIFICATE-----\n",
 	} {
 		if err := c.checkChain([]byte(chain), &x509.CertificateRequest{}); err == nil {
@@ -423,7 +423,7 @@ func TestHeaderLimits(t *testing.T) {
 	run(t, p)
 	for _, h2 := range []bool{false, true} {
 		c := client(t, p, ca, h2)
-		for size, want := range map[int]int{maxHeader - 1<<10: 200, 2 * maxHeader: 431} {
+		for size, want := range map[int]int{maxHeaderBytes - 1<<10: 200, 2 * maxHeaderBytes: 431} {
 			r, _ := http.NewRequest("GET", "https://"+testHost+"/", nil)
 			r.Header.Set("X-Large", strings.Repeat("x", size))
 			resp, _ := do(t, c, r)
@@ -460,7 +460,7 @@ func TestCleartextHTTP2(t *testing.T) {
 	ca := newCA(t)
 	p := serving(t, ca, here, newLocal(func(w http.ResponseWriter, r *http.Request) {
 		w.Header()["Content-Type"] = nil
-		fmt.Fprintf(w, "%s %s te=%q", r.Proto, r.Header.Get(headerProto), r.Header["Te"])
+		fmt.Fprintf(w, "%s %s te=%q", r.Proto, r.Header.Get(headerForwardedProto), r.Header["Te"])
 	}))
 	for proto, set := range map[string]func(*http.Protocols, bool){
 		"HTTP/1.1": (*http.Protocols).SetHTTP1, "HTTP/2.0": (*http.Protocols).SetUnencryptedHTTP2,
@@ -483,7 +483,7 @@ func TestCleartextHTTP2(t *testing.T) {
 
 func TestServerLimits(t *testing.T) {
 	s := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(nil), newHops()).newServer(false)
-	if s.MaxHeaderBytes != readHeader || s.ReadHeaderTimeout != 10*time.Second || s.IdleTimeout == 0 || s.HTTP2.MaxConcurrentStreams != 100 {
+	if s.MaxHeaderBytes != maxHeaderReadBytes || s.ReadHeaderTimeout != 10*time.Second || s.IdleTimeout == 0 || s.HTTP2.MaxConcurrentStreams != 100 {
 		t.Errorf("%+v", s)
 	}
 	if s.ReadTimeout != 0 || s.WriteTimeout != 0 {
@@ -632,7 +632,7 @@ func TestDrainHello(t *testing.T) {
 	poll.Until(t, "the connection is taken", func() bool { return !p.connLimiter.Empty() })
 	drained := make(chan error)
 	go func() { drained <- p.Drain(t.Context()) }()
-	poll.Until(t, "nobody else is", p.sniRouter.gone.Load)
+	poll.Until(t, "nobody else is", p.sniRouter.closed.Load)
 	c := tls.Client(conn, &tls.Config{RootCAs: ca.pool(), ServerName: testHost})
 	fmt.Fprintf(c, "GET / HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", testHost)
 	if answer, err := io.ReadAll(c); err != nil || !strings.Contains(string(answer), "hello from ") {

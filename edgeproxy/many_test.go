@@ -74,7 +74,7 @@ func TestMetricsAreListed(t *testing.T) {
 	p := newProxy(t, near(), "wdc-1", failing(nil), h)
 	send(p, request("GET", "/", nil))
 	sendHop(p, hopRequest())
-	p.metrics.certs.WithLabelValues("issued").Inc()
+	p.metrics.certRequests.WithLabelValues("issued").Inc()
 	r := request("GET", "/", nil)
 	r.Host = "other.example.com"
 	send(p, r)

@@ -5,20 +5,20 @@ import (
 	"strings"
 )
 
-// messagePath is where external senders post to a queue. It follows the path of any of the function's routes and
+// queueMessagePath is where external senders post to a queue. It follows the path of any of the function's routes and
 // precedes the queue name.
-const messagePath = "/.well-known/perigee/queue/"
+const queueMessagePath = "/.well-known/perigee/queue/"
 
 // serveQueueMessage handles a request from an external sender to a queue. It returns false if the function should
 // handle the request instead.
 func (v *requestState) serveQueueMessage() bool {
-	_, name, ok := strings.Cut(v.in.URL.Path, messagePath)
+	_, name, ok := strings.Cut(v.clientRequest.URL.Path, queueMessagePath)
 	if !ok || v.proxy.cfg.Messages == nil {
 		return false
 	}
-	in := v.in.Clone(v.in.Context())
-	in.Header.Set(headerClientRegion, string(v.facts.region)) // placement.callers applies to the delivery
-	in.Body = v.body.view()
+	in := v.clientRequest.Clone(v.clientRequest.Context())
+	in.Header.Set(headerClientRegion, string(v.meta.clientRegion)) // placement.callers applies to the delivery
+	in.Body = v.body.newReader()
 	resp := v.proxy.cfg.Messages(in, v.fn.Name, name)
 	if resp == nil {
 		return false

@@ -8,49 +8,49 @@ import (
 
 // Metrics are the counters of one Proxy. docs/metrics.md explains them.
 type Metrics struct {
-	requests *prometheus.CounterVec
-	seconds  *prometheus.HistogramVec
-	hops     *prometheus.CounterVec
-	served   *prometheus.CounterVec
-	refusals *prometheus.CounterVec
-	retries  prometheus.Counter
-	hedges   prometheus.Counter
+	requests        *prometheus.CounterVec
+	requestDuration *prometheus.HistogramVec
+	sentHops        *prometheus.CounterVec
+	servedHops      *prometheus.CounterVec
+	refusals        *prometheus.CounterVec
+	retries         prometheus.Counter
+	hedges          prometheus.Counter
 
-	unretried prometheus.Counter
-	certs     *prometheus.CounterVec
-	inFlight  prometheus.Gauge
+	retryBudgetExhausted prometheus.Counter
+	certRequests         *prometheus.CounterVec
+	inFlight             prometheus.Gauge
 
-	passed  *prometheus.CounterVec
-	taken   *prometheus.CounterVec
-	passing prometheus.Gauge
+	passthroughOut   *prometheus.CounterVec
+	passthroughIn    *prometheus.CounterVec
+	openPassthroughs prometheus.Gauge
 
-	webSockets   prometheus.Gauge
-	encoded      *prometheus.CounterVec
-	refusedConns prometheus.Counter
-	flooded      prometheus.Counter
-	droppedLines prometheus.Counter
-	cached       *prometheus.CounterVec
-	cachedBytes  prometheus.Gauge
+	openWebSockets      prometheus.Gauge
+	compressedResponses *prometheus.CounterVec
+	refusedConns        prometheus.Counter
+	floodedConns        prometheus.Counter
+	droppedLogLines     prometheus.Counter
+	cacheResults        *prometheus.CounterVec
+	cachedBytes         prometheus.Gauge
 
-	done [len(statusClasses)][len(startLabels)]prometheus.Counter // children of requests, cached to avoid label lookups
-	time [len(wheres)]prometheus.Observer
+	requestsByLabel    [len(statusClasses)][len(startLabels)]prometheus.Counter // children of requests, cached to avoid label lookups
+	durationByLocation [len(runLocationLabels)]prometheus.Observer
 }
 
 var (
-	statusClasses = [...]string{"1xx", "2xx", "3xx", "4xx", "5xx", "gone"} // gone: the client left before a response
-	startLabels   = [...]string{"none", StartWarm, StartImage, StartCold}
-	wheres        = [...]string{"nowhere", "here", "hop", "cache"}
+	statusClasses     = [...]string{"1xx", "2xx", "3xx", "4xx", "5xx", "gone"} // gone: the client left before a response
+	startLabels       = [...]string{"none", StartWarm, StartImage, StartCold}
+	runLocationLabels = [...]string{"nowhere", "here", "hop", "cache"}
 )
 
-// Where a request ran, as an index into wheres.
+// Where a request ran, as an index into runLocationLabels.
 const (
 	ranNowhere = iota
-	ranHere
-	ranHop
-	ranCache // served from the cache without running the function
+	ranLocally
+	ranOnPeer
+	servedFromCache // served from the cache without running the function
 )
 
-// NewMetrics makes the metrics and registers them. It panics if reg has them already.
+// NewMetrics creates and registers the metrics. It panics if they are already registered with reg.
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	counter := func(name, help string, labels ...string) *prometheus.CounterVec {
 		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: "perigee_edgeproxy_" + name, Help: help}, labels)
@@ -59,22 +59,22 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		requests: counter("requests_total", "Completed client requests. "+
 			"Label status: 1xx (WebSocket), 2xx, 3xx, 4xx, 5xx, gone (the client disconnected). "+
 			"Label start: none, warm, image, cold.", "status", "start"),
-		hops: counter("hops_total", "Requests forwarded to other nodes. "+
+		sentHops: counter("hops_total", "Requests forwarded to other nodes. "+
 			"Label outcome: ok, fault, lost, given-up, outrun (the slower copy of a hedged request), or a rejection "+
 			"(overloaded, draining, not-here, not-allowed, deadline, unreachable, silent).", "outcome"),
-		served: counter("served_hops_total", "Requests that other nodes forwarded to this node. "+
+		servedHops: counter("served_hops_total", "Requests that other nodes forwarded to this node. "+
 			"Label outcome: ok, fault, given-up, internal, cut-off, or the reason for a rejection.", "outcome"),
 		refusals: counter("refusals_total", "Responses that the gateway generated because it rejected a request or the function failed. "+
 			"Label cause: the reason, such as unknown, draining or allowed-down; nearer-gateway counts redirects.", "cause"),
-		certs: counter("certificates_total", "Certificates requested by TLS handshakes. "+
+		certRequests: counter("certificates_total", "Certificates requested by TLS handshakes. "+
 			"Label outcome: issued, failed, unknown-host.", "outcome"),
-		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		requestDuration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "perigee_edgeproxy_request_seconds",
 			Help: "Latency from receiving the request headers to the end of the response. " +
 				"Label where: here, hop (ran on another node), cache, nowhere (did not run).",
 			Buckets: []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30},
 		}, []string{"where"}),
-		unretried: prometheus.NewCounter(prometheus.CounterOpts{
+		retryBudgetExhausted: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "perigee_edgeproxy_unretried_total",
 			Help: "Requests that failed because the function's retry budget was exhausted.",
 		}),
@@ -91,17 +91,17 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Help: "Client requests in progress, including open WebSockets.",
 		}),
 	}
-	m.passed = counter("passed_connections_total", "TLS connections passed through to a node within the host's residency. "+
+	m.passthroughOut = counter("passed_connections_total", "TLS connections passed through to a node within the host's residency. "+
 		"Label outcome: ok, no-gateway, broken, silent (no response).", "outcome")
-	m.taken = counter("taken_connections_total", "TLS connections that other nodes passed through to this node. "+
+	m.passthroughIn = counter("taken_connections_total", "TLS connections that other nodes passed through to this node. "+
 		"Label outcome: ok, or the reason for a rejection.", "outcome")
-	m.encoded = counter("encoded_responses_total", "Responses selected for compression. "+
+	m.compressedResponses = counter("encoded_responses_total", "Responses selected for compression. "+
 		"Label coding: zstd, br, gzip, none (no memory was available for an encoder).", "coding")
-	m.passing = prometheus.NewGauge(prometheus.GaugeOpts{
+	m.openPassthroughs = prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "perigee_edgeproxy_passing_connections",
 		Help: "Open TLS connections that this node is passing through.",
 	})
-	m.webSockets = prometheus.NewGauge(prometheus.GaugeOpts{
+	m.openWebSockets = prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "perigee_edgeproxy_open_websockets",
 		Help: "Open WebSocket connections from clients.",
 	})
@@ -109,15 +109,15 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		Name: "perigee_edgeproxy_refused_connections_total",
 		Help: "Client connections closed immediately because a connection limit was reached.",
 	})
-	m.flooded = prometheus.NewCounter(prometheus.CounterOpts{
+	m.floodedConns = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "perigee_edgeproxy_flooded_connections_total",
 		Help: "HTTP/2 connections closed because the client sent too many control frames or empty frames.",
 	})
-	m.droppedLines = prometheus.NewCounter(prometheus.CounterOpts{
+	m.droppedLogLines = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "perigee_edgeproxy_access_log_dropped_total",
 		Help: "Access log lines dropped because the disk was slow or full.",
 	})
-	m.cached = counter("cache_requests_total", "Requests to functions that have caching enabled. "+
+	m.cacheResults = counter("cache_requests_total", "Requests to functions that have caching enabled. "+
 		"Label result: hit, stale, checked (revalidated), collapsed, miss, bypass, refused.", "result")
 	m.cachedBytes = prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "perigee_edgeproxy_cache_bytes",
@@ -125,23 +125,25 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	})
 	for i, status := range statusClasses {
 		for j, start := range startLabels {
-			m.done[i][j] = m.requests.WithLabelValues(status, start)
+			m.requestsByLabel[i][j] = m.requests.WithLabelValues(status, start)
 		}
 	}
-	for i, where := range wheres {
-		m.time[i] = m.seconds.WithLabelValues(where)
+	for i, where := range runLocationLabels {
+		m.durationByLocation[i] = m.requestDuration.WithLabelValues(where)
 	}
-	reg.MustRegister(m.requests, m.seconds, m.hops, m.served, m.refusals, m.retries, m.hedges, m.unretried, m.certs, m.inFlight, m.passed, m.taken, m.passing, m.webSockets, m.encoded, m.refusedConns, m.flooded, m.droppedLines, m.cached, m.cachedBytes)
+	reg.MustRegister(m.requests, m.requestDuration, m.sentHops, m.servedHops, m.refusals, m.retries, m.hedges, m.retryBudgetExhausted, m.certRequests, m.inFlight, m.passthroughOut, m.passthroughIn, m.openPassthroughs, m.openWebSockets, m.compressedResponses, m.refusedConns, m.floodedConns, m.droppedLogLines, m.cacheResults, m.cachedBytes)
 	return m
 }
 
-// encode counts a response that a content coding was chosen for.
-func (m *Metrics) encode(coding string) { m.encoded.WithLabelValues(coding).Inc() }
+// countCompression counts a response that was selected for compression.
+func (m *Metrics) countCompression(coding string) {
+	m.compressedResponses.WithLabelValues(coding).Inc()
+}
 
-// request counts a request that ended.
-func (m *Metrics) request(status int, start string, where int, took time.Duration) {
+// observeRequest records the status and latency of a finished request.
+func (m *Metrics) observeRequest(status int, start string, where int, elapsed time.Duration) {
 	class := len(statusClasses) - 1
-	if status != statusGone && status >= 100 && status < 600 {
+	if status != statusClientClosedRequest && status >= 100 && status < 600 {
 		class = status/100 - 1
 	}
 	label := 0
@@ -150,6 +152,6 @@ func (m *Metrics) request(status int, start string, where int, took time.Duratio
 			label = i
 		}
 	}
-	m.done[class][label].Inc()
-	m.time[where].Observe(took.Seconds())
+	m.requestsByLabel[class][label].Inc()
+	m.durationByLocation[where].Observe(elapsed.Seconds())
 }

@@ -17,19 +17,19 @@ import (
 
 // The values of Config.NearerGateway.
 const (
-	nearerOff      = "off"
-	nearerHint     = "hint"
-	nearerRedirect = "redirect"
+	nearerGatewayOff      = "off"
+	nearerGatewayHint     = "hint"
+	nearerGatewayRedirect = "redirect"
 )
 
-var nearerLevels = []string{nearerOff, nearerHint, nearerRedirect} // each level includes the previous ones
+var nearerGatewayModes = []string{nearerGatewayOff, nearerGatewayHint, nearerGatewayRedirect} // each level includes the previous ones
 
 // ReasonNearer is the reason on responses that send a client to a nearer gateway.
 const ReasonNearer = "nearer-gateway"
 
 const (
-	hintAge   = 10 * time.Minute // how long clients cache a hint; short because the gateway may go down
-	smallBody = 64 << 10         // largest body that a redirect may force a client to resend
+	nearerHintMaxAge     = 10 * time.Minute // how long clients cache a hint; short because the gateway may go down
+	maxRedirectBodyBytes = 64 << 10         // largest body that a redirect may force a client to resend
 )
 
 // Nearer describes how this node directs a client to a much nearer gateway.
@@ -43,19 +43,19 @@ type Nearer struct {
 	Not      string           `json:"not,omitempty"`      // why there is no hint or no redirect
 }
 
-// nearer determines the hint and redirect for a client, as far as Config.NearerGateway allows them. The hint argument
-// says whether the response can carry Alt-Svc.
-func (v *requestState) nearer(client netip.Addr, hint bool) (n Nearer) {
+// findNearerGateway determines the hint and redirect for a client, as far as Config.NearerGateway allows them. The
+// hint argument says whether the response can carry Alt-Svc.
+func (v *requestState) findNearerGateway(client netip.Addr, hint bool) (n Nearer) {
 	p := v.proxy
 	switch {
-	case p.cfg.NearerGateway == nearerOff:
+	case p.cfg.NearerGateway == nearerGatewayOff:
 		n.Not = `nearer_gateway = "off"`
 		return n
-	case v.facts.proto != "https":
-		n.Not = "it does not use https"
+	case v.meta.scheme != "https":
+		n.Not = "the request does not use https"
 		return n
 	case v.receipt.Via != "":
-		n.Not = "its connection was passed on to this gateway"
+		n.Not = "another gateway passed the TLS connection through to this one"
 		return n
 	}
 	if hint {
@@ -65,13 +65,13 @@ func (v *requestState) nearer(client netip.Addr, hint bool) (n Nearer) {
 			return n
 		}
 		n.Node, n.Region, n.Here, n.There = o.ID, o.Region, perigee.Duration(o.Here), perigee.Duration(o.There)
-		n.AltSvc = p.hint(o)
+		n.AltSvc = p.nearerAltSvc(o)
 	}
-	if p.cfg.NearerGateway == nearerHint {
+	if p.cfg.NearerGateway == nearerGatewayHint {
 		n.Not = `nearer_gateway = "hint"`
 		return n
 	}
-	if n.Not = redirectBlocker(v.in); n.Not != "" {
+	if n.Not = whyNotRedirectable(v.clientRequest); n.Not != "" {
 		return n
 	}
 	if p.isGatewayHost(v.host) {
@@ -84,14 +84,14 @@ func (v *requestState) nearer(client netip.Addr, hint bool) (n Nearer) {
 		return n
 	}
 	n.Node, n.Region, n.Here, n.There = o.ID, o.Region, perigee.Duration(o.Here), perigee.Duration(o.There)
-	n.Location = p.location(v.host, v.in.URL.RequestURI(), o.Gateway)
+	n.Location = p.redirectURL(v.host, v.clientRequest.URL.RequestURI(), o.Gateway)
 	return n
 }
 
 // redirectToNearer advertises a nearer gateway and redirects to it if possible. It returns false if the request should
 // be served here.
 func (v *requestState) redirectToNearer(client netip.Addr) bool {
-	n := v.nearer(client, v.response.altSvc != "")
+	n := v.findNearerGateway(client, v.response.altSvc != "")
 	if n.AltSvc != "" {
 		v.response.altSvc = n.AltSvc
 	}
@@ -99,9 +99,9 @@ func (v *requestState) redirectToNearer(client netip.Addr) bool {
 		return false
 	}
 	v.receipt.Reason = ReasonNearer
-	v.refuse(&problem{
+	v.writeError(&errorResponse{
 		status: http.StatusTemporaryRedirect, cause: ReasonNearer, location: n.Location,
-		what: "A gateway much nearer to you can serve this request.", hint: "Repeat the request with the same method and body at: " + n.Location,
+		message: "A gateway much nearer to you can serve this request.", remedy: "Repeat the request with the same method and body at: " + n.Location,
 	})
 	return true
 }
@@ -109,36 +109,37 @@ func (v *requestState) redirectToNearer(client netip.Addr) bool {
 // ExplainNearer returns the hint and redirect that a client would get for its first HTTP/1 or HTTP/2 request for u,
 // without credentials.
 func (p *Proxy) ExplainNearer(fn *perigee.Function, u *url.URL, client netip.Addr) Nearer {
-	v := &requestState{proxy: p, view: p.cfg.View(), fn: fn, host: canonicalHost(u.Host), in: &http.Request{Method: http.MethodGet, URL: u}}
-	v.facts.proto = u.Scheme
-	return v.nearer(client, true)
+	v := &requestState{proxy: p, view: p.cfg.View(), fn: fn, host: canonicalHost(u.Host), clientRequest: &http.Request{Method: http.MethodGet, URL: u}}
+	v.meta.scheme = u.Scheme
+	return v.findNearerGateway(client, true)
 }
 
-// hint returns an Alt-Svc value that lists the offered gateway, followed by this node. It returns "" if HTTP/3 is
-// disabled, because clients follow hints only for HTTP/3. The host name and certificate stay the same.
-func (p *Proxy) hint(o gateways.Offer) string {
+// nearerAltSvc returns an Alt-Svc value that lists the offered gateway, followed by this node. It returns "" if
+// HTTP/3 is disabled, because clients follow hints only for HTTP/3. The host name and certificate stay the same.
+func (p *Proxy) nearerAltSvc(o gateways.Offer) string {
 	if p.altSvc == "" {
 		return ""
 	}
-	return fmt.Sprintf(`h3="%s"; ma=%d, %s`, o.Addr, int(hintAge.Seconds()), p.altSvc)
+	return fmt.Sprintf(`h3="%s"; ma=%d, %s`, o.Addr, int(nearerHintMaxAge.Seconds()), p.altSvc)
 }
 
-// redirectBlocker returns why a request cannot safely be redirected to another host, or "". Browsers get only the hint,
-// which preserves their cookies, origin and address bar. Other clients drop credentials on cross-host redirects. A
-// large body would be uploaded twice (RFC 9110, section 15.4.8), unless the client is waiting for 100 Continue.
-func redirectBlocker(r *http.Request) string {
+// whyNotRedirectable returns why a request cannot safely be redirected to another host, or "". Browsers get only
+// the hint, which preserves their cookies, origin and address bar. Other clients drop credentials on cross-host
+// redirects. A large body would be uploaded twice (RFC 9110, section 15.4.8), unless the client is waiting for 100
+// Continue.
+func whyNotRedirectable(r *http.Request) string {
 	switch r.Method {
 	case http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete:
 	default:
-		return "its method is " + r.Method
+		return "the request method is " + r.Method
 	}
 	for _, name := range []string{"Authorization", "Cookie", "Origin", "Sec-Fetch-Mode", "Upgrade"} {
 		if len(r.Header[name]) > 0 {
-			return "it has the header " + name
+			return "the request has the header " + name
 		}
 	}
-	if (r.ContentLength < 0 || r.ContentLength > smallBody) && r.Header.Get("Expect") == "" {
-		return "its body is already being uploaded"
+	if (r.ContentLength < 0 || r.ContentLength > maxRedirectBodyBytes) && r.Header.Get("Expect") == "" {
+		return "the request body is already being uploaded"
 	}
 	return ""
 }
@@ -160,7 +161,7 @@ func (v *requestState) canRedirectTo(g gateways.Gateway) bool {
 	if own == "" {
 		return false
 	}
-	fn := v.view.Desired.Lookup(own, v.in.URL.Path)
+	fn := v.view.Desired.Lookup(own, v.clientRequest.URL.Path)
 	if fn == nil || fn.Name != v.fn.Name {
 		return false
 	}
@@ -179,7 +180,7 @@ func (p *Proxy) gatewayHost(host string, id perigee.NodeID) string {
 	return label + "." + domain
 }
 
-func (p *Proxy) location(host, uri string, g gateways.Gateway) string {
+func (p *Proxy) redirectURL(host, uri string, g gateways.Gateway) string {
 	own := p.gatewayHost(host, g.ID)
 	if port := g.Addr.Port(); port != 443 {
 		own = fmt.Sprintf("%s:%d", own, port)
@@ -189,15 +190,15 @@ func (p *Proxy) location(host, uri string, g gateways.Gateway) string {
 
 func (cfg *Config) applyNearerDefaults() error {
 	if cfg.NearerGateway == "" {
-		cfg.NearerGateway = nearerOff
+		cfg.NearerGateway = nearerGatewayOff
 	}
 	switch {
-	case !slices.Contains(nearerLevels, cfg.NearerGateway):
-		return fmt.Errorf("edgeproxy: nearer gateway %q: want one of %q", cfg.NearerGateway, nearerLevels)
-	case cfg.NearerGateway != nearerOff && cfg.Gateways == nil:
+	case !slices.Contains(nearerGatewayModes, cfg.NearerGateway):
+		return fmt.Errorf("edgeproxy: invalid NearerGateway mode %q: expected one of %q", cfg.NearerGateway, nearerGatewayModes)
+	case cfg.NearerGateway != nearerGatewayOff && cfg.Gateways == nil:
 		return errors.New("edgeproxy: NearerGateway requires Gateways")
-	case cfg.NearerGateway == nearerRedirect && len(cfg.GatewayDomains) == 0:
-		return errors.New("edgeproxy: redirects need GatewayDomains: gateways without a domain of their own can't be told apart")
+	case cfg.NearerGateway == nearerGatewayRedirect && len(cfg.GatewayDomains) == 0:
+		return errors.New("edgeproxy: redirects require GatewayDomains, because a redirect needs a separate domain for each gateway")
 	}
 	return nil
 }

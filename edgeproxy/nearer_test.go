@@ -55,9 +55,9 @@ func over(host, method, target, client string, body io.Reader) *http.Request {
 
 func TestSentToANearerGateway(t *testing.T) {
 	w, client := afar()
-	p := sends(t, w, "wdc-1", nearerRedirect)
+	p := sends(t, w, "wdc-1", nearerGatewayRedirect)
 	with := func(r *http.Request, key, value string) *http.Request { r.Header.Set(key, value); return r }
-	small, large := strings.NewReader("x"), strings.NewReader(strings.Repeat("x", smallBody+1))
+	small, large := strings.NewReader("x"), strings.NewReader(strings.Repeat("x", maxRedirectBodyBytes+1))
 	for _, c := range []struct {
 		what string
 		r    *http.Request
@@ -66,7 +66,7 @@ func TestSentToANearerGateway(t *testing.T) {
 		{"a program in Sydney", over(testHost, "GET", "/a%20b?x=1&perigee-prefer=syd", client, nil), "https://hello.syd.example.com/a%20b?x=1&perigee-prefer=syd"},
 		{"a small body", over(testHost, "POST", "/", client, small), "https://hello.syd.example.com/"},
 		{"a large body", over(testHost, "POST", "/", client, large), ""},
-		{"a large body that waits", with(over(testHost, "PUT", "/", client, strings.NewReader(strings.Repeat("x", smallBody+1))), "Expect", "100-continue"), "https://hello.syd.example.com/"},
+		{"a large body that waits", with(over(testHost, "PUT", "/", client, strings.NewReader(strings.Repeat("x", maxRedirectBodyBytes+1))), "Expect", "100-continue"), "https://hello.syd.example.com/"},
 		{"a client that is anywhere", over(testHost, "GET", "/", "203.0.113.9", nil), ""},
 		{"credentials, which would be dropped", with(over(testHost, "GET", "/", client, nil), "Authorization", "Bearer x"), ""},
 		{"a cookie", with(over(testHost, "GET", "/", client, nil), "Cookie", "a=b"), ""},
@@ -91,7 +91,7 @@ func TestSentToANearerGateway(t *testing.T) {
 // is sent at most once.
 func TestNeverSentInLoops(t *testing.T) {
 	w, client := afar()
-	at := map[string]*Proxy{"hello.syd.example.com": sends(t, w, "fra-1", nearerRedirect), testHost: sends(t, w, "wdc-1", nearerRedirect)} // the name of Sydney leads to Frankfurt
+	at := map[string]*Proxy{"hello.syd.example.com": sends(t, w, "fra-1", nearerGatewayRedirect), testHost: sends(t, w, "wdc-1", nearerGatewayRedirect)} // the name of Sydney leads to Frankfurt
 	host, sent := testHost, 0
 	for range 5 {
 		rec, _ := send(at[host], over(host, "GET", "/", client, nil))
@@ -134,7 +134,7 @@ func TestOnlySentWhereItMayBe(t *testing.T) {
 	} {
 		w, client := afar()
 		c.change(w)
-		rec, _ := send(sends(t, w, "wdc-1", nearerRedirect), over(testHost, "GET", "/", client, nil))
+		rec, _ := send(sends(t, w, "wdc-1", nearerGatewayRedirect), over(testHost, "GET", "/", client, nil))
 		if rec.Code != http.StatusOK {
 			t.Errorf("%s: %d to %s", c.what, rec.Code, rec.Header().Get("Location"))
 		}
@@ -145,9 +145,9 @@ func TestOnlySentWhereItMayBe(t *testing.T) {
 func TestToldOfANearerGateway(t *testing.T) {
 	w, client := afar()
 	for _, c := range []struct{ level, client, want string }{
-		{nearerOff, client, `h3=":443"; ma=86400`},
-		{nearerHint, client, `h3="192.0.2.3:443"; ma=600, h3=":443"; ma=86400`},
-		{nearerHint, "203.0.113.9", `h3=":443"; ma=86400`},
+		{nearerGatewayOff, client, `h3=":443"; ma=86400`},
+		{nearerGatewayHint, client, `h3="192.0.2.3:443"; ma=600, h3=":443"; ma=86400`},
+		{nearerGatewayHint, "203.0.113.9", `h3=":443"; ma=86400`},
 	} {
 		p := sends(t, w, "wdc-1", c.level)
 		p.altSvc = `h3=":443"; ma=86400`
@@ -167,8 +167,8 @@ func TestExplainNearer(t *testing.T) {
 	w, client := afar()
 	fn := w.view.Load().Desired.Functions["hello"]
 	for _, c := range []struct{ level, client, host string }{
-		{nearerOff, client, testHost}, {nearerHint, client, testHost}, {nearerRedirect, client, testHost},
-		{nearerRedirect, "203.0.113.9", testHost}, {nearerRedirect, client, "hello.fra.example.com"},
+		{nearerGatewayOff, client, testHost}, {nearerGatewayHint, client, testHost}, {nearerGatewayRedirect, client, testHost},
+		{nearerGatewayRedirect, "203.0.113.9", testHost}, {nearerGatewayRedirect, client, "hello.fra.example.com"},
 	} {
 		p := sends(t, w, "wdc-1", c.level)
 		p.altSvc = `h3=":443"; ma=86400`

@@ -17,28 +17,29 @@ import (
 )
 
 const (
-	passTries        = 3                // gateways to try; the last may take up to the handshake timeout
-	passIdleTimeout  = 30 * time.Minute // a backstop, since the terminating gateway has its own timeouts
-	drainIdleTimeout = 5 * time.Second  // idle timeout while this node drains
-	passLinger       = time.Second      // time for a client to notice the close
-	passChunk        = 32 << 10         // read buffer size
+	maxPassthroughAttempts = 3                // gateways to try; the last may take up to the handshake timeout
+	passthroughIdleTimeout = 30 * time.Minute // a backstop, since the terminating gateway has its own timeouts
+	drainIdleTimeout       = 5 * time.Second  // idle timeout while this node drains
+	passthroughLinger      = time.Second      // time for a client to notice the close
+	passthroughBufferSize  = 32 << 10         // read buffer size
 )
 
 // Outcomes of a TLS passthrough.
 const (
-	passedOn    = "ok"
-	passNowhere = "no-gateway" // no permitted gateway accepted the connection
-	passBroken  = "broken"     // the link to the other gateway failed
-	passSilent  = "silent"     // idle timeout
+	passthroughOK        = "ok"
+	passthroughNoGateway = "no-gateway" // no permitted gateway accepted the connection
+	passthroughBroken    = "broken"     // the link to the other gateway failed
+	passthroughTimedOut  = "silent"     // idle timeout
 )
 
-// terminates reports whether this node may terminate TLS for a host. If not, it returns the rule that forbids it.
-func (p *Proxy) terminates(v *perigee.View, host string) (rule string, ok bool) {
-	return placement.Terminates(v.Desired, host, p.claims(v))
+// mayTerminateTLS reports whether this node may terminate TLS for a host. If not, it returns the rule that forbids
+// it.
+func (p *Proxy) mayTerminateTLS(v *perigee.View, host string) (rule string, ok bool) {
+	return placement.Terminates(v.Desired, host, p.ownClaims(v))
 }
 
-// claims returns the claims in this node's certificate.
-func (p *Proxy) claims(v *perigee.View) perigee.NodeClaims {
+// ownClaims returns the claims in this node's certificate.
+func (p *Proxy) ownClaims(v *perigee.View) perigee.NodeClaims {
 	if self := v.Observed.Nodes[p.cfg.Self]; self != nil {
 		return self.NodeClaims
 	}
@@ -49,30 +50,30 @@ func (p *Proxy) claims(v *perigee.View) perigee.NodeClaims {
 // case it returns true once the connection has closed. read holds the bytes already consumed, which are sent first.
 func (p *Proxy) passThroughIfExcluded(conn net.Conn, host string, read []byte) bool {
 	v := p.cfg.View()
-	if _, ok := p.terminates(v, host); ok {
+	if _, ok := p.mayTerminateTLS(v, host); ok {
 		return false
 	}
 	defer conn.Close()
-	outcome := passNowhere
-	if p.passing.enter() {
-		defer p.passing.leave()
+	outcome := passthroughNoGateway
+	if p.passthroughGate.enter() {
+		defer p.passthroughGate.leave()
 		outcome = p.passThrough(v, conn, host, read)
 	}
-	p.metrics.passed.WithLabelValues(outcome).Inc()
-	p.log.LogAttrs(p.life, slog.LevelDebug, "connection passed on", slog.String("host", host), slog.String("outcome", outcome))
+	p.metrics.passthroughOut.WithLabelValues(outcome).Inc()
+	p.log.LogAttrs(p.lifetimeCtx, slog.LevelDebug, "TLS passthrough connection closed", slog.String("host", host), slog.String("outcome", outcome))
 	return true
 }
 
 // passThrough tunnels a connection to the nearest gateway that accepts it. No client data is sent before a gateway has
 // accepted.
 func (p *Proxy) passThrough(v *perigee.View, conn net.Conn, host string, read []byte) (outcome string) {
-	ctx, cancel := context.WithCancel(p.life)
+	ctx, cancel := context.WithCancel(p.lifetimeCtx)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	x := &passthroughBody{conn: conn, first: read}
+	x := &passthroughBody{conn: conn, peeked: read}
 	x.markActive()
-	gateways := placement.Terminators(v, p.claims(v), host, p.cfg.Hops.RTT)
-	gateways = gateways[:min(len(gateways), passTries)]
+	gateways := placement.Terminators(v, p.ownClaims(v), host, p.cfg.Hops.RTT)
+	gateways = gateways[:min(len(gateways), maxPassthroughAttempts)]
 	for i, id := range gateways {
 		ctx := ctx
 		if i == len(gateways)-1 && p.cfg.WithPatience != nil {
@@ -80,7 +81,7 @@ func (p *Proxy) passThrough(v *perigee.View, conn net.Conn, host string, read []
 		}
 		r := (&http.Request{
 			Method: http.MethodPost, URL: &url.URL{Path: "/"}, Host: host, ContentLength: -1, Body: x,
-			Header: http.Header{hopPass: {conn.RemoteAddr().String()}},
+			Header: http.Header{headerHopPassthrough: {conn.RemoteAddr().String()}},
 		}).WithContext(ctx)
 		late := time.AfterFunc(headerTimeout, cancel) // no client waits longer for a handshake
 		resp, _, err := p.cfg.Hops.RoundTrip(ctx, id, r)
@@ -90,49 +91,49 @@ func (p *Proxy) passThrough(v *perigee.View, conn net.Conn, host string, read []
 			continue
 		}
 		if err != nil {
-			return passBroken
+			return passthroughBroken
 		}
-		p.metrics.passing.Inc()
-		defer p.metrics.passing.Dec()
-		return p.relay(x, resp.Body, cancel)
+		p.metrics.openPassthroughs.Inc()
+		defer p.metrics.openPassthroughs.Dec()
+		return p.relayPassthrough(x, resp.Body, cancel)
 	}
-	_ = conn.SetWriteDeadline(time.Now().Add(passLinger))
-	_, _ = conn.Write(alertInternal) // the client may have disconnected
-	return passNowhere
+	_ = conn.SetWriteDeadline(time.Now().Add(passthroughLinger))
+	_, _ = conn.Write(tlsAlertInternalError) // the client may have disconnected
+	return passthroughNoGateway
 }
 
-// alertInternal is a TLS internal_error alert (RFC 8446, section 6). Without the host's key, this node cannot send a
-// more helpful error.
-var alertInternal = []byte{21, 3, 3, 0, 2, 2, 80}
+// tlsAlertInternalError is a TLS internal_error alert (RFC 8446, section 6). Without the host's key, this node
+// cannot send a more helpful error.
+var tlsAlertInternalError = []byte{21, 3, 3, 0, 2, 2, 80}
 
-// relay copies data from the other gateway to the client until the connection closes. The mesh handles the opposite
-// direction by reading from x.
-func (p *Proxy) relay(x *passthroughBody, back io.ReadCloser, cancel context.CancelFunc) string {
+// relayPassthrough copies data from the other gateway to the client until the connection closes. The mesh handles
+// the opposite direction by reading from x.
+func (p *Proxy) relayPassthrough(x *passthroughBody, back io.ReadCloser, cancel context.CancelFunc) string {
 	defer back.Close()
 	done := make(chan struct{})
 	defer close(done)
 	go p.cancelWhenIdle(x, cancel, done)
-	buf := make([]byte, passChunk)
+	buf := make([]byte, passthroughBufferSize)
 	for {
 		n, err := back.Read(buf)
 		if n > 0 {
 			x.markActive()
 			_ = x.conn.SetWriteDeadline(time.Now().Add(p.cfg.StallTimeout))
 			if _, werr := x.conn.Write(buf[:n]); werr != nil {
-				return passedOn // the client left
+				return passthroughOK // the client left
 			}
 			x.markActive()
 		}
 		switch {
 		case err == io.EOF:
-			x.finish()
-			return passedOn
-		case x.silent.Load():
-			return passSilent
-		case err != nil && x.ended.Load():
-			return passedOn // the client left first
+			x.closeGracefully()
+			return passthroughOK
+		case x.timedOut.Load():
+			return passthroughTimedOut
+		case err != nil && x.clientClosed.Load():
+			return passthroughOK // the client left first
 		case err != nil:
-			return passBroken
+			return passthroughBroken
 		}
 	}
 }
@@ -146,12 +147,12 @@ func (p *Proxy) cancelWhenIdle(x *passthroughBody, cancel context.CancelFunc, do
 		case <-done:
 			return
 		case now := <-tick.C:
-			limit := passIdleTimeout
+			limit := passthroughIdleTimeout
 			if p.draining.Load() {
 				limit = drainIdleTimeout
 			}
-			if now.Sub(time.Unix(0, x.last.Load())) > limit {
-				x.silent.Store(true)
+			if now.Sub(time.Unix(0, x.lastActiveNanos.Load())) > limit {
+				x.timedOut.Store(true)
 				cancel()
 				return
 			}
@@ -161,25 +162,25 @@ func (p *Proxy) cancelWhenIdle(x *passthroughBody, cancel context.CancelFunc, do
 
 // passthroughBody presents the data from a client connection as a request body.
 type passthroughBody struct {
-	conn   net.Conn
-	first  []byte       // bytes consumed while reading the ClientHello
-	last   atomic.Int64 // time of the last activity, in Unix nanoseconds
-	ended  atomic.Bool  // the client has stopped sending
-	silent atomic.Bool  // the idle timeout expired
+	conn            net.Conn
+	peeked          []byte       // bytes consumed while reading the ClientHello
+	lastActiveNanos atomic.Int64 // time of the last activity, in Unix nanoseconds
+	clientClosed    atomic.Bool  // the client has stopped sending
+	timedOut        atomic.Bool  // the idle timeout expired
 }
 
-func (x *passthroughBody) markActive() { x.last.Store(time.Now().UnixNano()) }
+func (x *passthroughBody) markActive() { x.lastActiveNanos.Store(time.Now().UnixNano()) }
 
-// Read returns what the client sends.
+// Read returns the peeked ClientHello bytes, followed by the rest of the client's data.
 func (x *passthroughBody) Read(b []byte) (int, error) {
-	if len(x.first) > 0 {
-		n := copy(b, x.first)
-		x.first = x.first[n:]
+	if len(x.peeked) > 0 {
+		n := copy(b, x.peeked)
+		x.peeked = x.peeked[n:]
 		return n, nil
 	}
 	n, err := x.conn.Read(b)
 	if x.markActive(); err != nil {
-		x.ended.Store(true)
+		x.clientClosed.Store(true)
 	}
 	return n, err
 }
@@ -187,12 +188,12 @@ func (x *passthroughBody) Read(b []byte) (int, error) {
 // Close stops reading from the client. Writing to it continues.
 func (x *passthroughBody) Close() error { return x.conn.SetReadDeadline(time.Unix(1, 0)) }
 
-// finish half-closes the connection and briefly waits for the client to close too. Data arriving at a closed socket
-// would cause a reset, and the client would lose any unread data.
-func (x *passthroughBody) finish() {
+// closeGracefully half-closes the connection and briefly waits for the client to close too. Data arriving at a
+// closed socket would cause a reset, and the client would lose any unread data.
+func (x *passthroughBody) closeGracefully() {
 	if c := conn.HalfOf(x.conn); c == nil || c.CloseWrite() != nil {
 		return
 	}
-	_ = x.conn.SetReadDeadline(time.Now().Add(passLinger))
+	_ = x.conn.SetReadDeadline(time.Now().Add(passthroughLinger))
 	_, _ = io.Copy(io.Discard, x.conn)
 }

@@ -114,7 +114,7 @@ func TestPassedOn(t *testing.T) {
 	big := make([]byte, 1<<20)
 	_, _ = rand.Read(big)
 	w := newPassWorld(t, newLocal(func(rw http.ResponseWriter, r *http.Request) {
-		rw.Header().Set("Seen-From", r.Header.Get(headerFor))
+		rw.Header().Set("Seen-From", r.Header.Get(headerForwardedFor))
 		rw.Header().Set("Seen-Region", r.Header.Get(headerClientRegion))
 		rw.Header().Set("Ran-In", r.Header.Get(headerRegion))
 		_, _ = io.Copy(rw, r.Body)
@@ -237,7 +237,7 @@ func TestSplitHello(t *testing.T) {
 // TestHelloLimits: what never becomes a ClientHello is neither waited for nor kept.
 func TestHelloLimits(t *testing.T) {
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withTLS(t, newCA(t)))
-	p.sniRouter.limit = 50 * time.Millisecond
+	p.sniRouter.clientHelloTimeout = 50 * time.Millisecond
 	run(t, p)
 	addr, _ := p.Addrs()
 	ends := func(what string, send func(net.Conn)) string {
@@ -314,7 +314,7 @@ func TestTakes(t *testing.T) {
 		defer cancel()
 		r := hopRequest().WithContext(ctx)
 		r.Method, r.Host = http.MethodPost, host
-		r.Header = http.Header{hopPass: {client}}
+		r.Header = http.Header{headerHopPassthrough: {client}}
 		rec, _ := sendHop(p, r)
 		return rec.refused
 	}
@@ -356,7 +356,7 @@ func TestKeysLeave(t *testing.T) {
 	equal(t, "keys before", count(), 1)
 	w.change(func(m *perigee.Manifest) { m.Placement.Residency = []string{"eu"} })
 	poll.Until(t, "the key is deleted", func() bool { return count() == 0 })
-	if w.outside.certs.cached(testHost) {
+	if w.outside.certs.isCached(testHost) {
 		t.Error("the key stays in memory")
 	}
 	resp, _ = do(t, client(t, w.outside, w.ca, false), newRequest(t, "GET", "https://"+testHost+"/", nil))

@@ -11,47 +11,47 @@ import (
 )
 
 const (
-	missPenalty = time.Second            // routing penalty when a node reports that it lacks the revision
-	missFor     = 2 * time.Second        // duration of missPenalty; long enough for the View to catch up
-	lostPenalty = 100 * time.Millisecond // routing penalty when a request fails after acceptance
-	maxPenalty  = 2 * time.Second        // so that a node that has recovered is tried again within seconds
-	penaltyHalf = 2 * time.Second        // half-life of a penalty
-	busyPenalty = 50 * time.Millisecond  // routing penalty for an overload rejection without a load report
+	missingRevisionPenalty     = time.Second            // routing penalty when a node reports that it lacks the revision
+	missingRevisionPenaltyTime = 2 * time.Second        // duration of missingRevisionPenalty; long enough for the View to catch up
+	lostRequestPenalty         = 100 * time.Millisecond // routing penalty when a request fails after acceptance
+	maxRoutingPenalty          = 2 * time.Second        // so that a node that has recovered is tried again within seconds
+	penaltyHalfLife            = 2 * time.Second        // half-life of a penalty
+	overloadPenalty            = 50 * time.Millisecond  // routing penalty for an overload rejection without a load report
 
-	maxRevisions = 256 // revisions tracked per peer
+	maxRevisionsPerPeer = 256 // revisions tracked per peer
 )
 
-// peers holds routing statistics that are not in the View: requests in flight to each peer, its last reported load, and
-// its failures. Nodes that leave the View are removed. Only the gateway uses this table.
-type peers struct {
+// peerStatsTable holds routing statistics that are not in the View: requests in flight to each peer, its last
+// reported load, and its failures. Nodes that leave the View are removed. Only the gateway uses this table.
+type peerStatsTable struct {
 	mu    sync.Mutex // serialises changes of the map
-	table atomic.Pointer[map[perigee.NodeID]*peer]
+	table atomic.Pointer[map[perigee.NodeID]*peerStats]
 }
 
-// peer holds the routing statistics of one node.
-type peer struct {
+// peerStats holds the routing statistics of one node.
+type peerStats struct {
 	mu        sync.Mutex // guards all below
 	ejection  placement.Ejection
-	revisions map[perigee.RevisionID]*peerRevision
+	revisions map[perigee.RevisionID]*peerRevisionStats
 }
 
-// peerRevision holds the statistics of one revision on one node. Penalties are per revision, so that a function that
-// crashes in mid-response does not affect others.
-type peerRevision struct {
-	ledger      placement.Ledger
-	penalty     time.Duration // as of penaltyAt; it decays
-	penaltyAt   time.Time
-	missedUntil time.Time // when missPenalty expires
+// peerRevisionStats holds the statistics of one revision on one node. Penalties are per revision, so that a
+// function that crashes in mid-response does not affect others.
+type peerRevisionStats struct {
+	ledger       placement.Ledger
+	penalty      time.Duration // as of penaltyAt; it decays
+	penaltyAt    time.Time
+	missingUntil time.Time // when missingRevisionPenalty expires
 }
 
-func newPeers() *peers {
-	t := &peers{}
-	t.table.Store(&map[perigee.NodeID]*peer{})
+func newPeerStatsTable() *peerStatsTable {
+	t := &peerStatsTable{}
+	t.table.Store(&map[perigee.NodeID]*peerStats{})
 	return t
 }
 
-// fact fills f with the statistics of a revision on a node.
-func (t *peers) fact(f *placement.Fact, id perigee.NodeID, rev perigee.RevisionID, now time.Time) {
+// fillStats fills f with the statistics of a revision on a node.
+func (t *peerStatsTable) fillStats(f *placement.Fact, id perigee.NodeID, rev perigee.RevisionID, now time.Time) {
 	p := (*t.table.Load())[id]
 	if p == nil {
 		return
@@ -61,31 +61,31 @@ func (t *peers) fact(f *placement.Fact, id perigee.NodeID, rev perigee.RevisionI
 	f.EjectedUntil = p.ejection.Until(now)
 	if r := p.revisions[rev]; r != nil {
 		r.ledger.Fill(f)
-		f.Penalty = r.penaltyNow(now)
-		if now.Before(r.missedUntil) {
-			f.Penalty = max(f.Penalty, missPenalty)
+		f.Penalty = r.decayedPenalty(now)
+		if now.Before(r.missingUntil) {
+			f.Penalty = max(f.Penalty, missingRevisionPenalty)
 		}
 	}
 }
 
-func (r *peerRevision) penaltyNow(now time.Time) time.Duration {
+func (r *peerRevisionStats) decayedPenalty(now time.Time) time.Duration {
 	if r.penalty == 0 {
 		return 0
 	}
-	left := r.penalty >> min(62, max(0, now.Sub(r.penaltyAt)/penaltyHalf))
+	left := r.penalty >> min(62, max(0, now.Sub(r.penaltyAt)/penaltyHalfLife))
 	if left < time.Millisecond {
 		return 0
 	}
 	return left
 }
 
-func (r *peerRevision) addPenalty(d time.Duration, now time.Time) {
-	r.penalty, r.penaltyAt = min(maxPenalty, r.penaltyNow(now)+d), now
+func (r *peerRevisionStats) addPenalty(d time.Duration, now time.Time) {
+	r.penalty, r.penaltyAt = min(maxRoutingPenalty, r.decayedPenalty(now)+d), now
 }
 
-// get returns the entry for a node, creating it if necessary. Creating an entry also removes those of nodes that are
-// not in known.
-func (t *peers) get(id perigee.NodeID, known map[perigee.NodeID]*perigee.Peer) *peer {
+// getOrCreate returns the entry for a node, creating it if necessary. Creating an entry also removes those of
+// nodes that are missing from the known map.
+func (t *peerStatsTable) getOrCreate(id perigee.NodeID, known map[perigee.NodeID]*perigee.Peer) *peerStats {
 	if p := (*t.table.Load())[id]; p != nil {
 		return p
 	}
@@ -95,8 +95,8 @@ func (t *peers) get(id perigee.NodeID, known map[perigee.NodeID]*perigee.Peer) *
 		return p
 	}
 	table := maps.Clone(*t.table.Load())
-	maps.DeleteFunc(table, func(id perigee.NodeID, _ *peer) bool { return known[id] == nil })
-	p := &peer{revisions: map[perigee.RevisionID]*peerRevision{}}
+	maps.DeleteFunc(table, func(id perigee.NodeID, _ *peerStats) bool { return known[id] == nil })
+	p := &peerStats{revisions: map[perigee.RevisionID]*peerRevisionStats{}}
 	table[id] = p
 	t.table.Store(&table)
 	return p
@@ -104,13 +104,13 @@ func (t *peers) get(id perigee.NodeID, known map[perigee.NodeID]*perigee.Peer) *
 
 // revisionLocked returns the statistics of a revision. If the table is full, it evicts revisions with no requests in
 // flight.
-func (p *peer) revisionLocked(rev perigee.RevisionID) *peerRevision {
+func (p *peerStats) revisionLocked(rev perigee.RevisionID) *peerRevisionStats {
 	r := p.revisions[rev]
 	if r == nil {
-		if len(p.revisions) >= maxRevisions {
-			maps.DeleteFunc(p.revisions, func(_ perigee.RevisionID, r *peerRevision) bool { return r.ledger.Idle() })
+		if len(p.revisions) >= maxRevisionsPerPeer {
+			maps.DeleteFunc(p.revisions, func(_ perigee.RevisionID, r *peerRevisionStats) bool { return r.ledger.Idle() })
 		}
-		r = &peerRevision{}
+		r = &peerRevisionStats{}
 		p.revisions[rev] = r
 	}
 	return r
@@ -119,24 +119,24 @@ func (p *peer) revisionLocked(rev perigee.RevisionID) *peerRevision {
 // peerRequest tracks one request in a peer's statistics. It is not safe for concurrent use, and done must be called
 // exactly once.
 type peerRequest struct {
-	peer     *peer
-	rev      *peerRevision
-	began    time.Time
-	trying   bool // the request probes a node whose ejection has expired
-	accepted bool // guarded by peer.mu
+	peer      *peerStats
+	rev       *peerRevisionStats
+	startedAt time.Time
+	isProbe   bool // the request probes a node whose ejection has expired
+	accepted  bool // guarded by peer.mu
 }
 
-// begin starts tracking a request to a node. Unless force is set, it returns false if another request is already
-// probing the node after an ejection.
-func (t *peers) begin(id perigee.NodeID, rev perigee.RevisionID, known map[perigee.NodeID]*perigee.Peer, now time.Time, force bool) (peerRequest, bool) {
-	p := t.get(id, known)
+// beginRequest starts tracking a request to a node. Unless force is set, it returns false if another request is
+// already probing the node after an ejection.
+func (t *peerStatsTable) beginRequest(id perigee.NodeID, rev perigee.RevisionID, known map[perigee.NodeID]*perigee.Peer, now time.Time, force bool) (peerRequest, bool) {
+	p := t.getOrCreate(id, known)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	trying, ok := p.ejection.Begin(now, force)
 	if !ok {
 		return peerRequest{}, false
 	}
-	tr := peerRequest{peer: p, rev: p.revisionLocked(rev), began: now, trying: trying}
+	tr := peerRequest{peer: p, rev: p.revisionLocked(rev), startedAt: now, isProbe: trying}
 	tr.rev.ledger.Sent()
 	return tr, true
 }
@@ -156,58 +156,58 @@ func (tr *peerRequest) markAccepted(l perigee.Load, now time.Time) {
 // ensureAccepted is called when the response header arrives. It records the acceptance if that has not happened yet.
 func (tr *peerRequest) ensureAccepted(l perigee.Load, now time.Time) {
 	tr.peer.mu.Lock()
-	said := tr.accepted
+	accepted := tr.accepted
 	tr.peer.mu.Unlock()
-	if !said {
+	if !accepted {
 		tr.markAccepted(l, now)
 	}
 }
 
-// report records the node's reported load. A zero Load is ignored.
-func (tr *peerRequest) report(l perigee.Load, now time.Time) {
+// recordLoad records the node's reported load. A zero Load is ignored.
+func (tr *peerRequest) recordLoad(l perigee.Load, now time.Time) {
 	tr.peer.mu.Lock()
 	tr.rev.ledger.Reported(l, now)
 	tr.peer.mu.Unlock()
 }
 
-// answered records that the node responded, and clears its penalties.
-func (tr *peerRequest) answered() {
+// recordResponse records that the node responded, and clears its penalties.
+func (tr *peerRequest) recordResponse() {
 	tr.peer.mu.Lock()
 	tr.peer.ejection.Lives()
-	tr.rev.penalty, tr.rev.missedUntil = 0, time.Time{}
+	tr.rev.penalty, tr.rev.missingUntil = 0, time.Time{}
 	tr.peer.mu.Unlock()
 }
 
-// refused records that the node rejected the request or could not be reached.
-func (tr *peerRequest) refused(e *perigee.HopError, now time.Time) {
+// recordRejection records that the node rejected the request or could not be reached.
+func (tr *peerRequest) recordRejection(e *perigee.HopError, now time.Time) {
 	if e.Load != nil {
-		tr.report(*e.Load, now)
+		tr.recordLoad(*e.Load, now)
 	}
 	p := tr.peer
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch e.Code {
 	case perigee.RefusedUnreachable, perigee.RefusedSilent:
-		p.ejection.Silent(tr.began, now)
+		p.ejection.Silent(tr.startedAt, now)
 	case perigee.RefusedDraining:
 		p.ejection.Leaves(now)
 	case perigee.RefusedNotHere, perigee.RefusedNotAllowed:
 		p.ejection.Lives()
-		tr.rev.missedUntil = now.Add(missFor)
+		tr.rev.missingUntil = now.Add(missingRevisionPenaltyTime)
 	case perigee.RefusedOverloaded:
 		p.ejection.Lives()
 		if e.Load == nil {
-			tr.rev.addPenalty(busyPenalty, now)
+			tr.rev.addPenalty(overloadPenalty, now)
 		}
 	case perigee.RefusedDeadline:
 		p.ejection.Lives()
 	}
 }
 
-// lost records that the request failed after the node accepted it.
-func (tr *peerRequest) lost(now time.Time) {
+// recordFailure records that the request failed after the node accepted it.
+func (tr *peerRequest) recordFailure(now time.Time) {
 	tr.peer.mu.Lock()
-	tr.rev.addPenalty(lostPenalty, now)
+	tr.rev.addPenalty(lostRequestPenalty, now)
 	tr.peer.mu.Unlock()
 }
 
@@ -215,7 +215,7 @@ func (tr *peerRequest) lost(now time.Time) {
 func (tr *peerRequest) done() {
 	tr.peer.mu.Lock()
 	tr.rev.ledger.Ended(tr.accepted)
-	if tr.trying {
+	if tr.isProbe {
 		tr.peer.ejection.Tried()
 	}
 	tr.peer.mu.Unlock()

@@ -12,28 +12,28 @@ import (
 
 var peersKnown = map[perigee.NodeID]*perigee.Peer{"fra-1": {}, "syd-1": {}}
 
-func factOf(t *peers, id perigee.NodeID, now time.Time) (f placement.Fact) {
-	t.fact(&f, id, testRev, now)
+func factOf(t *peerStatsTable, id perigee.NodeID, now time.Time) (f placement.Fact) {
+	t.fillStats(&f, id, testRev, now)
 	return f
 }
 
 // try sends one request that ends with a refusal, or an answer for code "".
-func try(t *testing.T, p *peers, now time.Time, code perigee.RefuseCode) {
+func try(t *testing.T, p *peerStatsTable, now time.Time, code perigee.RefuseCode) {
 	t.Helper()
-	tr, ok := p.begin("fra-1", testRev, peersKnown, now, false)
+	tr, ok := p.beginRequest("fra-1", testRev, peersKnown, now, false)
 	if !ok {
 		t.Fatal("not let through")
 	}
 	if code == "" {
-		tr.answered()
+		tr.recordResponse()
 	} else {
-		tr.refused(&perigee.HopError{Code: code}, now)
+		tr.recordRejection(&perigee.HopError{Code: code}, now)
 	}
 	tr.done()
 }
 
 func TestPeersEjection(t *testing.T) {
-	p, now := newPeers(), time.Unix(1000, 0)
+	p, now := newPeerStatsTable(), time.Unix(1000, 0)
 	if f := factOf(p, "fra-1", now); f != (placement.Fact{}) {
 		t.Fatalf("a stranger has facts: %+v", f)
 	}
@@ -53,45 +53,45 @@ func TestPeersEjection(t *testing.T) {
 }
 
 func TestPeersFailuresAtOnceAreOne(t *testing.T) {
-	p, now := newPeers(), time.Unix(1000, 0)
+	p, now := newPeerStatsTable(), time.Unix(1000, 0)
 	var trips []peerRequest
 	for range 20 {
-		tr, _ := p.begin("fra-1", testRev, peersKnown, now, false)
+		tr, _ := p.beginRequest("fra-1", testRev, peersKnown, now, false)
 		trips = append(trips, tr)
 	}
 	later := now.Add(300 * time.Millisecond)
 	for _, tr := range trips {
-		tr.refused(&perigee.HopError{Code: perigee.RefusedSilent}, later)
+		tr.recordRejection(&perigee.HopError{Code: perigee.RefusedSilent}, later)
 		tr.done()
 	}
 	equal(t, "ejection", factOf(p, "fra-1", later).EjectedUntil.Sub(later), time.Second)
 }
 
 func TestPeersHalfOpen(t *testing.T) {
-	p, now := newPeers(), time.Unix(1000, 0)
+	p, now := newPeerStatsTable(), time.Unix(1000, 0)
 	try(t, p, now, perigee.RefusedSilent)
 	now = now.Add(time.Second)
-	probe, ok := p.begin("fra-1", testRev, peersKnown, now, false)
+	probe, ok := p.beginRequest("fra-1", testRev, peersKnown, now, false)
 	if !ok {
 		t.Fatal("nobody may try the node")
 	}
-	if _, ok := p.begin("fra-1", testRev, peersKnown, now, false); ok {
+	if _, ok := p.beginRequest("fra-1", testRev, peersKnown, now, false); ok {
 		t.Error("two requests try the node")
 	}
 	if f := factOf(p, "fra-1", now); !f.EjectedUntil.After(now) {
 		t.Error("while one tries it, it looks healthy")
 	}
-	forced, ok := p.begin("fra-1", testRev, peersKnown, now, true)
+	forced, ok := p.beginRequest("fra-1", testRev, peersKnown, now, true)
 	if !ok {
 		t.Error("a request with no other choice is held back")
 	}
 	forced.done()
-	if _, ok := p.begin("fra-1", testRev, peersKnown, now, false); ok {
+	if _, ok := p.beginRequest("fra-1", testRev, peersKnown, now, false); ok {
 		t.Error("the end of another request ended the probe")
 	}
 	probe.done() // its client went away
 	try(t, p, now, "")
-	if tr, ok := p.begin("fra-1", testRev, peersKnown, now, false); !ok {
+	if tr, ok := p.beginRequest("fra-1", testRev, peersKnown, now, false); !ok {
 		t.Error("not open after an answer")
 	} else {
 		tr.done()
@@ -106,12 +106,12 @@ func TestPeersRefusals(t *testing.T) {
 		penalty time.Duration
 	}{
 		{perigee.RefusedDraining, time.Second, 0},
-		{perigee.RefusedNotHere, 0, missPenalty},
-		{perigee.RefusedNotAllowed, 0, missPenalty},
-		{perigee.RefusedOverloaded, 0, busyPenalty},
+		{perigee.RefusedNotHere, 0, missingRevisionPenalty},
+		{perigee.RefusedNotAllowed, 0, missingRevisionPenalty},
+		{perigee.RefusedOverloaded, 0, overloadPenalty},
 		{perigee.RefusedDeadline, 0, 0},
 	} {
-		p := newPeers()
+		p := newPeerStatsTable()
 		try(t, p, now.Add(-time.Hour), perigee.RefusedSilent)
 		try(t, p, now, c.code)
 		f := factOf(p, "fra-1", now)
@@ -119,7 +119,7 @@ func TestPeersRefusals(t *testing.T) {
 			t.Errorf("%s: got %+v", c.code, f)
 		}
 		var other placement.Fact
-		p.fact(&other, "fra-1", "0other", now)
+		p.fillStats(&other, "fra-1", "0other", now)
 		if other.Penalty != 0 {
 			t.Errorf("%s: another revision suffers too", c.code)
 		}
@@ -129,15 +129,15 @@ func TestPeersRefusals(t *testing.T) {
 }
 
 func TestPeersLoadAndInFlight(t *testing.T) {
-	p, now := newPeers(), time.Unix(1000, 0)
-	a, _ := p.begin("fra-1", testRev, peersKnown, now, false)
-	b, _ := p.begin("fra-1", testRev, peersKnown, now, false)
-	a.report(perigee.Load{}, now) // says nothing
+	p, now := newPeerStatsTable(), time.Unix(1000, 0)
+	a, _ := p.beginRequest("fra-1", testRev, peersKnown, now, false)
+	b, _ := p.beginRequest("fra-1", testRev, peersKnown, now, false)
+	a.recordLoad(perigee.Load{}, now) // says nothing
 	if f := factOf(p, "fra-1", now); f.InFlight != 2 || !f.LoadAt.IsZero() {
 		t.Errorf("got %+v", f)
 	}
 	load := perigee.Load{InFlight: 3, Slots: 4}
-	a.refused(&perigee.HopError{Code: perigee.RefusedOverloaded, Load: &load}, now)
+	a.recordRejection(&perigee.HopError{Code: perigee.RefusedOverloaded, Load: &load}, now)
 	a.done()
 	if f := factOf(p, "fra-1", now); f.InFlight != 1 || f.Load != load || f.LoadAt != now || f.Penalty != 0 {
 		t.Errorf("got %+v", f)
@@ -147,69 +147,69 @@ func TestPeersLoadAndInFlight(t *testing.T) {
 }
 
 func TestPeersPenaltyDecays(t *testing.T) {
-	p, now := newPeers(), time.Unix(1000, 0)
-	tr, _ := p.begin("fra-1", testRev, peersKnown, now, false)
-	tr.lost(now)
-	tr.lost(now)
-	equal(t, "two losses", factOf(p, "fra-1", now).Penalty, 2*lostPenalty)
-	equal(t, "a half-life later", factOf(p, "fra-1", now.Add(penaltyHalf)).Penalty, lostPenalty)
+	p, now := newPeerStatsTable(), time.Unix(1000, 0)
+	tr, _ := p.beginRequest("fra-1", testRev, peersKnown, now, false)
+	tr.recordFailure(now)
+	tr.recordFailure(now)
+	equal(t, "two losses", factOf(p, "fra-1", now).Penalty, 2*lostRequestPenalty)
+	equal(t, "a half-life later", factOf(p, "fra-1", now.Add(penaltyHalfLife)).Penalty, lostRequestPenalty)
 	equal(t, "much later", factOf(p, "fra-1", now.Add(time.Hour)).Penalty, 0)
 	for range 100 {
-		tr.lost(now)
+		tr.recordFailure(now)
 	}
-	equal(t, "many losses", factOf(p, "fra-1", now).Penalty, maxPenalty)
-	equal(t, "before", factOf(p, "fra-1", now.Add(-time.Hour)).Penalty, maxPenalty) // a clock that was set back
-	tr.answered()
+	equal(t, "many losses", factOf(p, "fra-1", now).Penalty, maxRoutingPenalty)
+	equal(t, "before", factOf(p, "fra-1", now.Add(-time.Hour)).Penalty, maxRoutingPenalty) // a clock that was set back
+	tr.recordResponse()
 	equal(t, "after an answer", factOf(p, "fra-1", now).Penalty, 0)
 	tr.done()
 }
 
 func TestPeersIsBounded(t *testing.T) {
-	p, now := newPeers(), time.Unix(1000, 0)
+	p, now := newPeerStatsTable(), time.Unix(1000, 0)
 	for i := range 500 {
 		id := perigee.NodeID(fmt.Sprintf("n%d", i))
-		tr, _ := p.begin(id, testRev, map[perigee.NodeID]*perigee.Peer{id: {}}, now, false)
+		tr, _ := p.beginRequest(id, testRev, map[perigee.NodeID]*perigee.Peer{id: {}}, now, false)
 		tr.done()
 	}
 	if n := len(*p.table.Load()); n > 1 {
 		t.Errorf("the table has %d nodes, the View 1", n)
 	}
-	held, _ := p.begin("fra-1", "0held", peersKnown, now, false)
-	for i := range 3 * maxRevisions {
-		tr, _ := p.begin("fra-1", perigee.RevisionID(fmt.Sprint(i)), peersKnown, now, false)
+	held, _ := p.beginRequest("fra-1", "0held", peersKnown, now, false)
+	for i := range 3 * maxRevisionsPerPeer {
+		tr, _ := p.beginRequest("fra-1", perigee.RevisionID(fmt.Sprint(i)), peersKnown, now, false)
 		tr.done()
 	}
-	if n := len((*p.table.Load())["fra-1"].revisions); n > maxRevisions {
-		t.Errorf("%d revisions, the limit is %d", n, maxRevisions)
+	if n := len((*p.table.Load())["fra-1"].revisions); n > maxRevisionsPerPeer {
+		t.Errorf("%d revisions, the limit is %d", n, maxRevisionsPerPeer)
 	}
 	var f placement.Fact
-	p.fact(&f, "fra-1", "0held", now)
+	p.fillStats(&f, "fra-1", "0held", now)
 	equal(t, "what is in flight is kept", f.InFlight, 1)
 	held.done()
 }
 
 func TestPeersConcurrently(t *testing.T) {
-	p := newPeers()
+	p := newPeerStatsTable()
 	var wg sync.WaitGroup
 	for i := range 8 {
 		wg.Go(func() {
 			for j := range 500 {
 				id := perigee.NodeID([]string{"fra-1", "syd-1"}[(i+j)%2])
 				now := time.Now()
-				tr, ok := p.begin(id, testRev, peersKnown, now, j%2 == 0)
+				tr, ok := p.beginRequest(id, testRev, peersKnown, now, j%2 == 0)
 				_ = factOf(p, id, now)
 				if !ok {
 					continue
 				}
 				switch j % 4 {
 				case 0:
-					tr.refused(&perigee.HopError{Code: perigee.RefusedSilent}, now)
+					tr.recordRejection(&perigee.HopError{Code: perigee.RefusedSilent}, now)
 				case 1:
-					tr.lost(now)
+					tr.recordFailure(now)
 				default:
-					tr.answered()
+					tr.recordResponse()
 				}
-				tr.report(perigee.Load{InFlight: 1, Slots: 2}, now)
+				tr.recordLoad(perigee.Load{InFlight: 1, Slots: 2}, now)
 				tr.done()
 			}
 		})

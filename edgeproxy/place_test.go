@@ -19,7 +19,7 @@ func TestCallersByPlace(t *testing.T) {
 	local := newLocal(func(w http.ResponseWriter, r *http.Request) { seen = r.Header; greet(w, r) })
 	hops := newHops().on("fra-1", func(r *http.Request) (*http.Response, perigee.Load, error) {
 		seen = r.Header
-		m, err := parseHop(r.Header)
+		m, err := parseHopMeta(r.Header)
 		if err != nil {
 			t.Error(err)
 		}
@@ -63,9 +63,9 @@ func TestHopObeysCallers(t *testing.T) {
 	p := newProxy(t, w, "fra-1", newLocal(greet), newHops())
 	for caller, want := range map[perigee.Region]perigee.RefuseCode{"fra": "", "wdc": perigee.RefusedNotAllowed, regionUnknown: perigee.RefusedNotAllowed, "": perigee.RefusedNotAllowed} {
 		r := hopRequest()
-		r.Header.Del(hopCaller)
+		r.Header.Del(headerHopCaller)
 		if caller != "" {
-			r.Header.Set(hopCaller, string(caller))
+			r.Header.Set(headerHopCaller, string(caller))
 		}
 		rec, _ := sendHop(p, r)
 		equal(t, "a client in "+string(caller), rec.refused, want)
@@ -78,7 +78,7 @@ func TestTrigger(t *testing.T) {
 		var seen string
 		local := newLocal(func(w http.ResponseWriter, r *http.Request) { seen = r.Header.Get(HeaderTrigger); greet(w, r) })
 		hops := newHops().on("fra-1", func(r *http.Request) (*http.Response, perigee.Load, error) {
-			m, err := parseHop(r.Header)
+			m, err := parseHopMeta(r.Header)
 			if err != nil {
 				t.Error(err)
 			}

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// problemJSON is the JSON body of an error response.
-type problemJSON struct {
+// errorResponseJSON is the JSON body of an error response.
+type errorResponseJSON struct {
 	Status  int    `json:"status"`
 	Error   string `json:"error"`
 	Rule    string `json:"rule,omitempty"`
@@ -17,27 +17,27 @@ type problemJSON struct {
 	Request string `json:"request"`
 }
 
-// write sets the headers of the error response in h and returns its body.
-func (pr *problem) write(h http.Header, accept []string, id string) []byte {
+// render sets the headers of the error response in h and returns its body.
+func (pr *errorResponse) render(h http.Header, accept []string, id string) []byte {
 	h.Set("Cache-Control", "no-store")
 	h.Set("X-Content-Type-Options", "nosniff")
-	if pr.after > 0 {
-		h.Set("Retry-After", strconv.Itoa(int((pr.after+time.Second-1)/time.Second)))
+	if pr.retryAfter > 0 {
+		h.Set("Retry-After", strconv.Itoa(int((pr.retryAfter+time.Second-1)/time.Second)))
 	}
 	if pr.location != "" {
 		h.Set("Location", pr.location)
 	}
-	if pr.allow != "" {
-		h.Set("Allow", pr.allow)
+	if pr.allowedMethods != "" {
+		h.Set("Allow", pr.allowedMethods)
 	}
 	var body []byte
 	if prefersJSON(accept) {
 		h.Set("Content-Type", "application/json")
-		body, _ = json.Marshal(problemJSON{pr.status, pr.what, pr.rule, pr.hint, id}) // encoding these types cannot fail
+		body, _ = json.Marshal(errorResponseJSON{pr.status, pr.message, pr.rule, pr.remedy, id}) // encoding these types cannot fail
 		body = append(body, '\n')
 	} else {
 		h.Set("Content-Type", "text/plain; charset=utf-8")
-		body = pr.text(id)
+		body = pr.plainText(id)
 	}
 	h.Set("Content-Length", strconv.Itoa(len(body)))
 	return body
@@ -55,7 +55,7 @@ func addCORSHeaders(h http.Header, origin string) {
 	h.Add("Vary", "Origin")
 }
 
-func (pr *problem) text(id string) []byte {
+func (pr *errorResponse) plainText(id string) []byte {
 	var b strings.Builder
 	line := func(parts ...string) {
 		for _, s := range parts {
@@ -65,12 +65,12 @@ func (pr *problem) text(id string) []byte {
 	}
 	line(strconv.Itoa(pr.status), " ", http.StatusText(pr.status))
 	line()
-	line(pr.what)
+	line(pr.message)
 	if pr.rule != "" {
 		line("Rule: ", pr.rule)
 	}
-	if pr.hint != "" {
-		line(pr.hint)
+	if pr.remedy != "" {
+		line(pr.remedy)
 	}
 	line("Request: ", id)
 	return []byte(b.String())
@@ -85,17 +85,17 @@ func prefersJSON(accept []string) bool {
 			kind = strings.ToLower(strings.TrimSpace(kind))
 			switch {
 			case kind == "application/json" || strings.HasPrefix(kind, "application/") && strings.HasSuffix(kind, "+json"):
-				jsonQ = max(jsonQ, quality(params))
+				jsonQ = max(jsonQ, parseQValue(params))
 			case strings.HasPrefix(kind, "text/"):
-				textQ = max(textQ, quality(params))
+				textQ = max(textQ, parseQValue(params))
 			}
 		}
 	}
 	return jsonQ > 0 && jsonQ >= textQ
 }
 
-// quality parses the q parameter of a media range. It returns 1 if q is missing and 0 if it is invalid.
-func quality(params string) float64 {
+// parseQValue parses the q parameter of a media range. It returns 1 if q is missing and 0 if it is invalid.
+func parseQValue(params string) float64 {
 	for p := range strings.SplitSeq(params, ";") {
 		k, v, _ := strings.Cut(strings.TrimSpace(p), "=")
 		if !strings.EqualFold(k, "q") {

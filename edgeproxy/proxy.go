@@ -21,32 +21,32 @@ type Proxy struct {
 	cfg     Config
 	log     *slog.Logger
 	metrics *Metrics
-	peers   *peers
-	routes  *routes
-	buffers *buffers
+	peers   *peerStatsTable
+	routes  *routingTable
+	buffers *bufferPool
 
-	rates       *rates
-	encoders    *encoders      // nil if compression is disabled
-	cached      *responseCache // nil if caching is disabled
-	connLimiter *conn.Limiter
-	refused     *conn.Refusals
-	listeners   []listener
-	h3          *h3        // nil = no HTTP/3
-	altSvc      string     // Alt-Svc value that advertises HTTP/3, if enabled
-	certs       *certs     // nil = no HTTPS
-	access      *accessLog // nil if access logging is disabled
+	rateLimiter   *rateLimiter
+	encoders      *encoderPool   // nil if compression is disabled
+	responseCache *responseCache // nil if caching is disabled
+	connLimiter   *conn.Limiter
+	rejectionLog  *conn.Refusals
+	listeners     []listener
+	h3            *http3Server // nil = no HTTP/3
+	altSvc        string       // Alt-Svc value that advertises HTTP/3, if enabled
+	certs         *certManager // nil = no HTTPS
+	accessLog     *accessLog   // nil if access logging is disabled
 
-	sniRouter *sniRouter      // nil = no HTTPS
-	passed    *passedListener // connections that other gateways passed on; nil = no HTTPS
-	life      context.Context // canceled when Run returns, which closes passthrough connections
-	end       context.CancelFunc
+	sniRouter           *sniRouter           // nil = no HTTPS
+	passthroughListener *passthroughListener // TLS passthrough connections from other gateways; nil = no HTTPS
+	lifetimeCtx         context.Context      // canceled when Run returns, which closes passthrough connections
+	cancelLifetime      context.CancelFunc
 
-	front    drainGate // client requests
-	hops     drainGate // requests from peers
-	passing  drainGate // outgoing passthrough connections
-	fetches  drainGate // cache fills
-	tunnels  tunnels
-	draining atomic.Bool
+	clientGate      drainGate // client requests
+	hopGate         drainGate // requests from peers
+	passthroughGate drainGate // outgoing passthrough connections
+	cacheFillGate   drainGate // cache fills
+	tunnels         tunnelRegistry
+	draining        atomic.Bool
 }
 
 // listener pairs a socket with its HTTP server.
@@ -62,29 +62,29 @@ func New(cfg Config) (*Proxy, error) {
 	if err := cfg.applyDefaults(); err != nil {
 		return nil, err
 	}
-	p := &Proxy{cfg: cfg, log: cfg.Logger, metrics: cfg.Metrics, peers: newPeers(), routes: newRoutes(), rates: newRates(), buffers: newBuffers()}
+	p := &Proxy{cfg: cfg, log: cfg.Logger, metrics: cfg.Metrics, peers: newPeerStatsTable(), routes: newRoutingTable(), rateLimiter: newRateLimiter(), buffers: newBufferPool()}
 	if !cfg.DisableCompression {
-		p.encoders = newEncoders()
+		p.encoders = newEncoderPool()
 	}
 	if cfg.CacheSize > 0 {
-		p.cached = newResponseCache(cfg.CacheSize)
+		p.responseCache = newResponseCache(cfg.CacheSize)
 	}
-	p.refused = conn.NewRefusals(p.log, p.metrics.refusedConns.Inc)
-	p.life, p.end = context.WithCancel(context.Background())
+	p.rejectionLog = conn.NewRefusals(p.log, p.metrics.refusedConns.Inc)
+	p.lifetimeCtx, p.cancelLifetime = context.WithCancel(context.Background())
 	if cfg.HTTPS != "" || cfg.OnHTTPS != nil {
-		p.certs = newCerts(&p.cfg, func(host string) bool {
-			_, ok := p.terminates(p.cfg.View(), host)
+		p.certs = newCertManager(&p.cfg, func(host string) bool {
+			_, ok := p.mayTerminateTLS(p.cfg.View(), host)
 			return ok
 		})
 	}
 	p.connLimiter = conn.NewLimiter(conn.Openable(cfg.MaxConns), cfg.MaxConnsPerIP)
 	if cfg.AccessLog != nil {
-		p.access = newAccessLog(cfg.AccessLog, p.metrics.droppedLines.Inc)
+		p.accessLog = newAccessLog(cfg.AccessLog, p.metrics.droppedLogLines.Inc)
 	}
 	if cfg.OnHTTP3 != nil {
-		p.h3 = newH3(p, cfg.OnHTTP3)
+		p.h3 = newHTTP3Server(p, cfg.OnHTTP3)
 		if _, port, err := net.SplitHostPort(cfg.OnHTTP3.LocalAddr().String()); err == nil {
-			p.altSvc = fmt.Sprintf(`h3=":%s"; ma=%d`, port, int(altSvcAge.Seconds()))
+			p.altSvc = fmt.Sprintf(`h3=":%s"; ma=%d`, port, int(altSvcMaxAge.Seconds()))
 		}
 	}
 	for _, l := range []struct {
@@ -101,9 +101,9 @@ func New(cfg Config) (*Proxy, error) {
 			}
 		}
 		if on != nil {
-			on = &conn.Listener{Listener: on, Limiter: p.connLimiter, Refused: p.refused, Measure: cfg.Measured, Proxies: cfg.ProxyProtocol, Life: p.life}
+			on = &conn.Listener{Listener: on, Limiter: p.connLimiter, Refused: p.rejectionLog, Measure: cfg.Measured, Proxies: cfg.ProxyProtocol, Life: p.lifetimeCtx}
 			if l.tls {
-				p.sniRouter, p.passed = newSNIRouter(on, p), newPassedListener(on.Addr())
+				p.sniRouter, p.passthroughListener = newSNIRouter(on, p), newPassthroughListener(on.Addr())
 				on = p.sniRouter
 			}
 			p.listeners = append(p.listeners, listener{on, p.newServer(l.tls), l.tls})
@@ -124,7 +124,7 @@ func (p *Proxy) Addrs() (https, http net.Addr) {
 	return https, http
 }
 
-// Close closes the listeners of a Proxy that is not run.
+// Close closes the listeners. Call it only if Run will not be called.
 func (p *Proxy) Close() error {
 	p.closeListeners()
 	return nil
@@ -153,18 +153,18 @@ func (p *Proxy) Run(ctx context.Context) error {
 		group.Go(func() error { return p.certs.deleteExpired(failed) })
 		group.Go(func() error { return p.certs.enforceResidency(failed) })
 	}
-	defer context.AfterFunc(ctx, p.end)()
+	defer context.AfterFunc(ctx, p.cancelLifetime)()
 	for _, l := range p.listeners {
 		l.server.BaseContext = func(net.Listener) context.Context { return ctx }
-		group.Go(func() error { return p.listen(l) })
+		group.Go(func() error { return p.serveListener(l) })
 		if l.tls {
-			group.Go(func() error { return p.listen(listener{p.passed, l.server, true}) })
+			group.Go(func() error { return p.serveListener(listener{p.passthroughListener, l.server, true}) })
 		}
 	}
-	if p.access != nil {
+	if p.accessLog != nil {
 		writing, written := context.WithCancel(context.Background())
 		var last sync.WaitGroup
-		last.Go(func() { _ = p.access.run(writing) })
+		last.Go(func() { _ = p.accessLog.run(writing) })
 		defer func() { written(); last.Wait() }() // flush the log after the last request
 	}
 	if p.h3 != nil {
@@ -183,17 +183,17 @@ func (p *Proxy) Run(ctx context.Context) error {
 	err := group.Wait()
 	cancel()
 	if p.sniRouter != nil {
-		p.end()
+		p.cancelLifetime()
 		p.sniRouter.wg.Wait()
 	}
 	if p.certs != nil {
 		p.certs.stop()
 	}
-	return errors.Join(err, p.awaitHandlers())
+	return errors.Join(err, p.waitForHandlers())
 }
 
-// pause sleeps for d or until ctx is canceled.
-func pause(ctx context.Context, d time.Duration) {
+// sleepContext sleeps for d or until ctx is canceled.
+func sleepContext(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
@@ -202,13 +202,13 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-func (p *Proxy) awaitHandlers() error {
-	ctx, cancel := context.WithTimeoutCause(context.Background(), handlerExitTimeout, errors.New("requests did not end after they were canceled"))
+func (p *Proxy) waitForHandlers() error {
+	ctx, cancel := context.WithTimeoutCause(context.Background(), handlerExitTimeout, errors.New("shutdown timed out: request handlers did not return after being canceled"))
 	defer cancel()
-	p.front.close()
-	p.hops.close()
-	p.fetches.close()
-	return errors.Join(p.front.wait(ctx), p.hops.wait(ctx), p.fetches.wait(ctx))
+	p.clientGate.close()
+	p.hopGate.close()
+	p.cacheFillGate.close()
+	return errors.Join(p.clientGate.wait(ctx), p.hopGate.wait(ctx), p.cacheFillGate.wait(ctx))
 }
 
 // Drain shuts down gracefully. It rejects new hops, closes the listeners, asks clients to disconnect and waits for
@@ -216,8 +216,8 @@ func (p *Proxy) awaitHandlers() error {
 // is canceled before all requests finish. Run continues until its own context is canceled.
 func (p *Proxy) Drain(ctx context.Context) error {
 	p.draining.Store(true)
-	p.tunnels.goAway()
-	p.hops.close()
+	p.tunnels.closeAllGracefully()
+	p.hopGate.close()
 	var group errgroup.Group
 	if p.h3 != nil {
 		group.Go(func() error { return p.h3.drain(ctx) })
@@ -232,7 +232,7 @@ func (p *Proxy) Drain(ctx context.Context) error {
 	// Shutdown closes idle HTTP/1 connections, which races with clients sending their next request. Wait so that active
 	// clients first get a response with "Connection: close".
 	if !p.connLimiter.Empty() {
-		pause(ctx, drainLinger)
+		sleepContext(ctx, drainGracePeriod)
 	}
 	for _, l := range p.listeners {
 		group.Go(func() error {
@@ -243,10 +243,10 @@ func (p *Proxy) Drain(ctx context.Context) error {
 		})
 	}
 	err := group.Wait()
-	p.front.close() // not earlier, because a closing connection may deliver one last request
-	p.passing.close()
+	p.clientGate.close() // not earlier, because a closing connection may deliver one last request
+	p.passthroughGate.close()
 	if err == nil {
-		err = errors.Join(p.front.wait(ctx), p.hops.wait(ctx), p.passing.wait(ctx))
+		err = errors.Join(p.clientGate.wait(ctx), p.hopGate.wait(ctx), p.passthroughGate.wait(ctx))
 	}
 	if err != nil {
 		return fmt.Errorf("drain: %w", err)

@@ -13,8 +13,8 @@ import (
 // request calls it before using the cache. Also call it when the View changes, so that entries are dropped even without
 // traffic.
 func (p *Proxy) ObeyPurges() {
-	if p.cached != nil && p.cached.lastDesired.Load() != p.cfg.View().Desired {
-		p.cached.applyPurges(p)
+	if p.responseCache != nil && p.responseCache.lastDesired.Load() != p.cfg.View().Desired {
+		p.responseCache.applyPurges(p)
 	}
 }
 
@@ -22,7 +22,7 @@ func (c *responseCache) applyPurges(p *Proxy) {
 	c.purgeMu.Lock()
 	defer c.purgeMu.Unlock()
 	v := p.cfg.View() // use the latest View, even if the request has an older one
-	d, self, now := v.Desired, p.claims(v), time.Now()
+	d, self, now := v.Desired, p.ownClaims(v), time.Now()
 	for function := range c.store.Functions() {
 		fn := d.Functions[function]
 		if fn != nil && fn.Live.Manifest.Cache.Enabled {
@@ -34,17 +34,17 @@ func (c *responseCache) applyPurges(p *Proxy) {
 	}
 	obeyed := map[perigee.Digest]bool{}
 	for function, list := range d.Purges {
-		missed := len(list) >= perigee.MaxPurges && !c.applied[list[0].ID]
+		missed := len(list) >= perigee.MaxPurges && !c.appliedPurges[list[0].ID]
 		if missed { // purges may have left the list before we saw them
 			c.store.Purge(perigee.PurgeMatch{Function: function}, now)
 		}
 		for _, purge := range list {
-			if !missed && !c.applied[purge.ID] {
+			if !missed && !c.appliedPurges[purge.ID] {
 				c.store.Purge(purge.PurgeMatch, now)
 			}
 			obeyed[purge.ID] = true
 		}
 	}
-	c.applied = obeyed
+	c.appliedPurges = obeyed
 	c.lastDesired.Store(d)
 }

@@ -95,10 +95,10 @@ func TestCachePlacementChanges(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			p, _, w := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=60")
 			fetched(p, "GET", "/")
-			equal(t, "stored", len(p.cached.store.Functions()), 1)
+			equal(t, "stored", len(p.responseCache.store.Functions()), 1)
 			w.change(edit)
 			p.ObeyPurges()
-			equal(t, name, len(p.cached.store.Functions()), 0)
+			equal(t, name, len(p.responseCache.store.Functions()), 0)
 		})
 	}
 }

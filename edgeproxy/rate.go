@@ -18,40 +18,40 @@ import (
 
 // The rate limit table holds 65,536 keys across all functions, which takes about 4 MB.
 const (
-	rateShards = 16
-	rateKeys   = 4096 // in each shard
-	rateSample = 8    // keys sampled for each eviction
+	rateLimitShards    = 16
+	maxKeysPerShard    = 4096 // in each shard
+	evictionSampleSize = 8    // keys sampled for each eviction
 )
 
-// rates enforces rate limits with the generic cell rate algorithm (GCRA, ITU-T I.371). For each key it stores only the
-// theoretical arrival time of the next request. A key whose time has passed is equivalent to a new key. It is safe for
-// concurrent use.
-type rates struct {
+// rateLimiter enforces rate limits with the generic cell rate algorithm (GCRA, ITU-T I.371). For each key it
+// stores only the theoretical arrival time of the next request. A key whose time has passed is equivalent to a new
+// key. It is safe for concurrent use.
+type rateLimiter struct {
 	seed   maphash.Seed // prevents deliberate hash collisions
-	began  time.Time
-	shards [rateShards]rateShard
+	epoch  time.Time
+	shards [rateLimitShards]rateLimitShard
 }
 
-type rateShard struct {
-	mu  sync.Mutex // guards due
-	due map[uint64]time.Duration
+type rateLimitShard struct {
+	mu          sync.Mutex // guards nextArrival
+	nextArrival map[uint64]time.Duration
 }
 
-func newRates() *rates {
-	r := &rates{seed: maphash.MakeSeed(), began: time.Now()}
+func newRateLimiter() *rateLimiter {
+	r := &rateLimiter{seed: maphash.MakeSeed(), epoch: time.Now()}
 	for i := range r.shards {
-		r.shards[i].due = map[uint64]time.Duration{}
+		r.shards[i].nextArrival = map[uint64]time.Duration{}
 	}
 	return r
 }
 
-// quota holds the GCRA parameters of a rate limit.
-type quota struct {
-	every time.Duration // interval between requests at the sustained rate
-	burst int64
+// rateQuota holds the GCRA parameters of a rate limit.
+type rateQuota struct {
+	interval time.Duration // interval between requests at the sustained rate
+	burst    int64
 }
 
-func quotaOf(l *perigee.RateLimit) quota {
+func newRateQuota(l *perigee.RateLimit) rateQuota {
 	per, burst := time.Duration(l.Per), l.Burst
 	if per == 0 {
 		per = time.Second
@@ -59,67 +59,67 @@ func quotaOf(l *perigee.RateLimit) quota {
 	if burst == 0 {
 		burst = l.Requests
 	}
-	return quota{max(1, per/time.Duration(l.Requests)), int64(burst)}
+	return rateQuota{max(1, per/time.Duration(l.Requests)), int64(burst)}
 }
 
-// window returns how long an exhausted quota takes to refill.
-func (q quota) window() time.Duration { return q.every * time.Duration(q.burst) }
+// refillTime returns how long an exhausted quota takes to refill.
+func (q rateQuota) refillTime() time.Duration { return q.interval * time.Duration(q.burst) }
 
-// take counts a request for a key. If the request exceeds the limit, wait is the time until the next one is allowed.
-// left is the remaining burst, and whole is the time until the quota is fully refilled.
-func (r *rates) take(key uint64, q quota, now time.Time) (wait time.Duration, left int64, whole time.Duration) {
-	at := now.Sub(r.began)
-	s := &r.shards[key%rateShards]
+// takeToken counts a request for a key. If the request exceeds the limit, wait is the time until the next one is
+// allowed. left is the remaining burst, and untilFull is the time until the quota is fully refilled.
+func (r *rateLimiter) takeToken(key uint64, q rateQuota, now time.Time) (wait time.Duration, left int64, untilFull time.Duration) {
+	at := now.Sub(r.epoch)
+	s := &r.shards[key%rateLimitShards]
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	due, known := s.due[key]
-	due = min(max(due, at), at+q.window()) // a deploy may have made the quota smaller
-	if wait = due + q.every - at - q.window(); wait > 0 {
+	due, known := s.nextArrival[key]
+	due = min(max(due, at), at+q.refillTime()) // a deploy may have made the quota smaller
+	if wait = due + q.interval - at - q.refillTime(); wait > 0 {
 		return wait, 0, due - at
 	}
-	if !known && len(s.due) >= rateKeys {
+	if !known && len(s.nextArrival) >= maxKeysPerShard {
 		s.evict()
 	}
-	due += q.every
-	s.due[key] = due
-	return 0, int64((q.window() - (due - at)) / q.every), due - at
+	due += q.interval
+	s.nextArrival[key] = due
+	return 0, int64((q.refillTime() - (due - at)) / q.interval), due - at
 }
 
 // exhausted reports whether take would reject a request, without counting one.
-func (r *rates) exhausted(key uint64, q quota, now time.Time) bool {
-	s := &r.shards[key%rateShards]
+func (r *rateLimiter) exhausted(key uint64, q rateQuota, now time.Time) bool {
+	s := &r.shards[key%rateLimitShards]
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.due[key]+q.every > now.Sub(r.began)+q.window()
+	return s.nextArrival[key]+q.interval > now.Sub(r.epoch)+q.refillTime()
 }
 
 // evict samples some keys and drops the one closest to a full quota. An attacker with many addresses therefore cannot
 // evict a key that has exhausted its quota.
-func (s *rateShard) evict() {
+func (s *rateLimitShard) evict() {
 	var first uint64
 	n := 0
-	for key, due := range s.due {
-		if n == 0 || due < s.due[first] {
+	for key, due := range s.nextArrival {
+		if n == 0 || due < s.nextArrival[first] {
 			first = key
 		}
-		if n++; n == rateSample {
+		if n++; n == evictionSampleSize {
 			break
 		}
 	}
-	delete(s.due, first)
+	delete(s.nextArrival, first)
 }
 
-// rateKeyHeader is the prefix of rate limit keys that refer to a request header.
-const rateKeyHeader = "header:"
+// rateKeyHeaderPrefix is the prefix of rate limit keys that refer to a request header.
+const rateKeyHeaderPrefix = "header:"
 
-// rateKey returns the rate limit key of a request: a hash of the configured header if present, or else of the client
-// address.
-func (v *requestState) rateKey(l *perigee.RateLimit) uint64 {
+// rateLimitKey returns the rate limit key of a request: a hash of the configured header if present, or else of the
+// client address.
+func (v *requestState) rateLimitKey(l *perigee.RateLimit) uint64 {
 	var h maphash.Hash
-	h.SetSeed(v.proxy.rates.seed)
+	h.SetSeed(v.proxy.rateLimiter.seed)
 	_, _ = h.WriteString(v.fn.Name) // writes to a hash never fail
-	if name, ok := strings.CutPrefix(l.Key, rateKeyHeader); ok {
-		if lines := v.in.Header[textproto.CanonicalMIMEHeaderKey(name)]; len(lines) > 0 {
+	if name, ok := strings.CutPrefix(l.Key, rateKeyHeaderPrefix); ok {
+		if lines := v.clientRequest.Header[textproto.CanonicalMIMEHeaderKey(name)]; len(lines) > 0 {
 			for _, line := range lines {
 				_ = h.WriteByte(1)
 				_, _ = h.WriteString(line)
@@ -128,45 +128,45 @@ func (v *requestState) rateKey(l *perigee.RateLimit) uint64 {
 		}
 	}
 	_ = h.WriteByte(0)
-	a, _ := netip.ParseAddr(v.facts.client) // clients without an address count as one
+	a, _ := netip.ParseAddr(v.meta.clientIP) // clients without an address count as one
 	network := conn.ClientOf(a).Addr().As16()
 	_, _ = h.Write(network[:])
 	return h.Sum64()
 }
 
-// limitRate applies the function's rate limit, if any. It reports the remaining quota in the headers defined by
+// applyRateLimit applies the function's rate limit, if any. It reports the remaining quota in the headers defined by
 // draft-ietf-httpapi-ratelimit-headers.
-func (v *requestState) limitRate() *problem {
+func (v *requestState) applyRateLimit() *errorResponse {
 	l := &v.fn.Live.Manifest.Limits.Rate
 	if l.Requests == 0 {
 		return nil
 	}
-	q := quotaOf(l)
-	key := v.rateKey(l)
+	q := newRateQuota(l)
+	key := v.rateLimitKey(l)
 	if v.isWebhook() {
 		// Some senders never retry, so only rejected webhooks count, in a quota of their own.
 		key = ^key
-		if !v.proxy.rates.exhausted(key, q, v.began) {
-			v.rejected = func() { v.proxy.rates.take(^v.rateKey(l), q, time.Now()) }
+		if !v.proxy.rateLimiter.exhausted(key, q, v.startedAt) {
+			v.onClientError = func() { v.proxy.rateLimiter.takeToken(^v.rateLimitKey(l), q, time.Now()) }
 			return nil
 		}
 	}
-	wait, left, whole := v.proxy.rates.take(key, q, v.began)
-	v.response.ratePolicy = `"perigee";q=` + strconv.FormatInt(q.burst, 10) + ";w=" + wholeSeconds(q.window())
-	v.response.rate = `"perigee";r=` + strconv.FormatInt(left, 10) + ";t=" + wholeSeconds(whole)
+	wait, left, untilFull := v.proxy.rateLimiter.takeToken(key, q, v.startedAt)
+	v.response.rateLimitPolicyHeader = `"perigee";q=` + strconv.FormatInt(q.burst, 10) + ";w=" + formatCeilSeconds(q.refillTime())
+	v.response.rateLimitHeader = `"perigee";r=` + strconv.FormatInt(left, 10) + ";t=" + formatCeilSeconds(untilFull)
 	if wait <= 0 {
 		return nil
 	}
 	v.receipt.Limit = LimitRate
-	return &problem{
-		status: http.StatusTooManyRequests, after: wait, cause: "rate",
-		what: "Too many requests from this client.", rule: fmt.Sprintf("limits.rate: %d per %v, %d at once", l.Requests, q.every*time.Duration(l.Requests), q.burst),
-		hint: "Wait for the time in Retry-After, and reduce your request rate.",
+	return &errorResponse{
+		status: http.StatusTooManyRequests, retryAfter: wait, cause: "rate",
+		message: "Too many requests from this client.", rule: fmt.Sprintf("limits.rate: %d per %v, %d at once", l.Requests, q.interval*time.Duration(l.Requests), q.burst),
+		remedy: "Wait for the time in Retry-After, and reduce your request rate.",
 	}
 }
 
-// wholeSeconds formats d in seconds, rounded up.
-func wholeSeconds(d time.Duration) string {
+// formatCeilSeconds formats d in seconds, rounded up.
+func formatCeilSeconds(d time.Duration) string {
 	return strconv.FormatInt(int64((d+time.Second-1)/time.Second), 10)
 }
 
@@ -178,5 +178,5 @@ type WebhookReceiver interface {
 
 func (v *requestState) isWebhook() bool {
 	receiver, ok := v.proxy.cfg.Local.(WebhookReceiver)
-	return ok && receiver.IsWebhook(&v.fn.Live.Manifest, v.in)
+	return ok && receiver.IsWebhook(&v.fn.Live.Manifest, v.clientRequest)
 }

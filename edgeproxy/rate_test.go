@@ -13,9 +13,9 @@ import (
 
 // TestRates counts in made time: a burst, then one for each interval, and all again after a pause.
 func TestRates(t *testing.T) {
-	r := newRates()
-	q := quotaOf(&perigee.RateLimit{Requests: 10, Burst: 3}) // one in 100 ms
-	at := r.began
+	r := newRateLimiter()
+	q := newRateQuota(&perigee.RateLimit{Requests: 10, Burst: 3}) // one in 100 ms
+	at := r.epoch
 	for i, c := range []struct {
 		after       time.Duration
 		wait, whole time.Duration
@@ -31,50 +31,50 @@ func TestRates(t *testing.T) {
 		{time.Hour, 0, 100 * time.Millisecond, 2},
 	} {
 		at = at.Add(c.after)
-		wait, left, whole := r.take(7, q, at)
+		wait, left, whole := r.takeToken(7, q, at)
 		if wait != c.wait || left != c.left || whole != c.whole {
 			t.Errorf("request %d: wait %v, %d left, whole in %v; want %v, %d, %v", i, wait, left, whole, c.wait, c.left, c.whole)
 		}
 		if i == 3 {
-			if wait, _, _ := r.take(8, q, at); wait > 0 {
+			if wait, _, _ := r.takeToken(8, q, at); wait > 0 {
 				t.Error("another key has to wait")
 			}
 		}
 	}
-	smaller := quotaOf(&perigee.RateLimit{Requests: 1, Per: perigee.Duration(time.Second), Burst: 1})
+	smaller := newRateQuota(&perigee.RateLimit{Requests: 1, Per: perigee.Duration(time.Second), Burst: 1})
 	for range 30 {
-		r.take(9, quotaOf(&perigee.RateLimit{Requests: 60, Per: perigee.Duration(time.Hour)}), at)
+		r.takeToken(9, newRateQuota(&perigee.RateLimit{Requests: 60, Per: perigee.Duration(time.Hour)}), at)
 	}
-	wait, _, _ := r.take(9, smaller, at)
+	wait, _, _ := r.takeToken(9, smaller, at)
 	equal(t, "after a deploy of a smaller quota", wait, time.Second)
-	equal(t, "by default a second, and as many at once", quotaOf(&perigee.RateLimit{Requests: 5}), quota{200 * time.Millisecond, 5})
+	equal(t, "by default a second, and as many at once", newRateQuota(&perigee.RateLimit{Requests: 5}), rateQuota{200 * time.Millisecond, 5})
 }
 
 // TestRatesAreBounded floods the table with keys: it does not grow, and who has used up his quota stays known.
 func TestRatesAreBounded(t *testing.T) {
-	r := newRates()
-	q := quotaOf(&perigee.RateLimit{Requests: 10})
+	r := newRateLimiter()
+	q := newRateQuota(&perigee.RateLimit{Requests: 10})
 	for range 10 {
-		r.take(0, q, r.began)
+		r.takeToken(0, q, r.epoch)
 	}
-	for key := uint64(rateShards); key < 3*rateShards*rateKeys; key += rateShards { // all of one shard
-		r.take(key, q, r.began)
+	for key := uint64(rateLimitShards); key < 3*rateLimitShards*maxKeysPerShard; key += rateLimitShards { // all of one shard
+		r.takeToken(key, q, r.epoch)
 	}
-	equal(t, "keys", len(r.shards[0].due), rateKeys)
-	if wait, _, _ := r.take(0, q, r.began); wait == 0 {
+	equal(t, "keys", len(r.shards[0].nextArrival), maxKeysPerShard)
+	if wait, _, _ := r.takeToken(0, q, r.epoch); wait == 0 {
 		t.Error("a flood of keys has cleared the one that was used up")
 	}
 }
 
 func TestRatesAtOnce(t *testing.T) {
-	r := newRates()
-	q := quotaOf(&perigee.RateLimit{Requests: 1, Per: perigee.Duration(time.Hour), Burst: 50})
+	r := newRateLimiter()
+	q := newRateQuota(&perigee.RateLimit{Requests: 1, Per: perigee.Duration(time.Hour), Burst: 50})
 	var passed atomic.Int64
 	var wg sync.WaitGroup
 	for range 8 {
 		wg.Go(func() {
 			for range 100 {
-				if wait, _, _ := r.take(1, q, r.began); wait == 0 {
+				if wait, _, _ := r.takeToken(1, q, r.epoch); wait == 0 {
 					passed.Add(1)
 				}
 			}

@@ -12,17 +12,17 @@ import (
 	"sync"
 )
 
-// buffers is a pool of scratch buffers for copying bodies.
-type buffers struct{ pool sync.Pool }
+// bufferPool is a pool of scratch buffers for copying bodies.
+type bufferPool struct{ pool sync.Pool }
 
-const bufferSize = 32 << 10
+const copyBufferSize = 32 << 10
 
-func newBuffers() *buffers {
-	return &buffers{sync.Pool{New: func() any { return new([bufferSize]byte) }}}
+func newBufferPool() *bufferPool {
+	return &bufferPool{sync.Pool{New: func() any { return new([copyBufferSize]byte) }}}
 }
 
-func (b *buffers) get() *[bufferSize]byte  { return b.pool.Get().(*[bufferSize]byte) }
-func (b *buffers) put(p *[bufferSize]byte) { b.pool.Put(p) }
+func (b *bufferPool) get() *[copyBufferSize]byte  { return b.pool.Get().(*[copyBufferSize]byte) }
+func (b *bufferPool) put(p *[copyBufferSize]byte) { b.pool.Put(p) }
 
 // copyHeader copies a peer's response headers. It sets Content-Length from resp.ContentLength, so that there is a
 // single value that matches the body.
@@ -51,12 +51,12 @@ func (v *requestState) copyBody(resp *http.Response) error {
 		n, err := resp.Body.Read(buf[:])
 		if n > 0 {
 			if _, werr := v.response.Write(buf[:n]); werr != nil {
-				if errors.Is(werr, errTooLong) {
-					return errLost
+				if errors.Is(werr, errBodyExceedsContentLength) {
+					return errNodeLost
 				}
 				return errClientGone
 			}
-			if n < bufferSize && v.response.contentLength > v.response.sent {
+			if n < copyBufferSize && v.response.contentLength > v.response.uncompressedBytes {
 				if werr := v.response.FlushError(); werr != nil {
 					return errClientGone
 				}
@@ -64,13 +64,13 @@ func (v *requestState) copyBody(resp *http.Response) error {
 		}
 		switch {
 		case err == io.EOF && v.response.truncated():
-			return errLost
+			return errNodeLost
 		case err == io.EOF:
 			return nil
-		case v.out.Context().Err() != nil:
-			return context.Cause(v.out.Context())
+		case v.outRequest.Context().Err() != nil:
+			return context.Cause(v.outRequest.Context())
 		case err != nil:
-			return fmt.Errorf("%w in full: %v", errLost, err)
+			return fmt.Errorf("%w during the response body: %v", errNodeLost, err)
 		}
 	}
 }

@@ -12,8 +12,8 @@ import (
 // responseWriter wraps the http.ResponseWriter of a client. It adds the receipt, strips reserved headers, extends the
 // write deadline, and flushes bodies of unknown length. It is not safe for concurrent use.
 type responseWriter struct {
-	w    http.ResponseWriter
-	head bool // the request's method is HEAD
+	w      http.ResponseWriter
+	isHEAD bool // the request's method is HEAD
 
 	request *requestState
 	stall   *stallGuard
@@ -21,36 +21,36 @@ type responseWriter struct {
 
 	onHeader func(status int, h http.Header) // optional; called before reserved headers are stripped
 
-	rate, ratePolicy string // values of the RateLimit and RateLimit-Policy headers, if any
+	rateLimitHeader, rateLimitPolicyHeader string // values of the RateLimit and RateLimit-Policy headers, if any
 
-	last bool // close the HTTP/1 connection after this response
+	closeConn bool // close the HTTP/1 connection after this response
 
-	up      *upgrade // nil unless the client requested a WebSocket
-	tunnels *tunnels
+	upgrade *webSocketUpgrade // nil unless the client requested a WebSocket
+	tunnels *tunnelRegistry
 
-	encoders      *encoders // nil if compression is disabled
+	encoders      *encoderPool // nil if compression is disabled
 	requestHeader http.Header
 	metrics       *Metrics
-	coding        coding
+	coding        contentCoding
 	encoder       bodyEncoder // nil if this response is not compressed
 
-	hints         int   // number of Early Hints responses sent
-	status        int   // 0 until the header is written
-	bodiless      bool  // the response has no body: HEAD, 204, 304
-	contentLength int64 // -1 if unknown
-	sent          int64 // body bytes written, before compression
-	wire          int64 // body bytes written, after compression
-	headerErr     error // set if the status or headers were invalid
+	earlyHintsSent    int   // number of Early Hints responses sent
+	status            int   // 0 until the header is written
+	bodiless          bool  // the response has no body: HEAD, 204, 304
+	contentLength     int64 // -1 if unknown
+	uncompressedBytes int64 // body bytes written, before compression
+	wireBytes         int64 // body bytes written, after compression
+	headerErr         error // set if the status or headers were invalid
 }
 
-// maxHints limits the informational responses per request, because clients accept only a few.
-const maxHints = 4
+// maxEarlyHints limits the informational responses per request, because clients accept only a few.
+const maxEarlyHints = 4
 
 var (
-	errBadStatus   = &GuestError{Kind: FaultBad, Detail: "its status is not between 200 and 599"}
-	errBadLength   = &GuestError{Kind: FaultBad, Detail: "its Content-Length is not a number"}
-	errNotSwitched = errors.New("the function responded to a WebSocket handshake without upgrading")
-	errTooLong     = errors.New("the response is longer than its Content-Length")
+	errBadStatus                = &GuestError{Kind: FaultBad, Detail: "the response status is not between 200 and 599"}
+	errBadContentLength         = &GuestError{Kind: FaultBad, Detail: "the response's Content-Length is not a number"}
+	errUpgradeDeclined          = errors.New("the function responded to a WebSocket handshake without upgrading")
+	errBodyExceedsContentLength = errors.New("the response is longer than its Content-Length")
 )
 
 // Header returns the header fields of the response.
@@ -59,9 +59,9 @@ func (a *responseWriter) Header() http.Header { return a.w.Header() }
 // WriteHeader sends the response header. Informational responses are dropped, except for Early Hints (RFC 8297) and a
 // requested upgrade.
 func (a *responseWriter) WriteHeader(status int) {
-	if status == http.StatusEarlyHints && a.status == 0 && a.headerErr == nil && a.hints < maxHints {
-		a.hints++
-		cleanResponse(a.w.Header())
+	if status == http.StatusEarlyHints && a.status == 0 && a.headerErr == nil && a.earlyHintsSent < maxEarlyHints {
+		a.earlyHintsSent++
+		stripResponseHeaders(a.w.Header())
 		a.w.WriteHeader(status)
 		return
 	}
@@ -72,12 +72,12 @@ func (a *responseWriter) WriteHeader(status int) {
 	if a.onHeader != nil {
 		a.onHeader(status, h)
 	}
-	cleanResponse(h)
+	stripResponseHeaders(h)
 	if a.isUpgrade(status) {
-		a.changeProtocol(h)
+		a.switchProtocols(h)
 		return
 	}
-	if a.headerErr = a.checkHead(status, h); a.headerErr != nil {
+	if a.headerErr = a.validateHeader(status, h); a.headerErr != nil {
 		return
 	}
 	if announced, ok := h["Trailer"]; ok {
@@ -86,21 +86,21 @@ func (a *responseWriter) WriteHeader(status int) {
 	if _, ok := h["Content-Type"]; !ok {
 		h["Content-Type"] = nil // disable content type sniffing
 	}
-	a.encode(status, h)
+	a.negotiateCompression(status, h)
 	if s := a.request.formatReceipt(); s != "" {
 		h[ReceiptHeader] = []string{s}
 	}
-	if s := a.request.formatTiming(); s != "" {
-		h[headerTiming] = append(slices.Clip(h[headerTiming]), s)
+	if s := a.request.formatServerTiming(); s != "" {
+		h[headerServerTiming] = append(slices.Clip(h[headerServerTiming]), s)
 	}
 	if a.altSvc != "" {
 		h["Alt-Svc"] = []string{a.altSvc}
 	}
-	if a.rate != "" {
-		h["Ratelimit"] = append(slices.Clip(h["Ratelimit"]), a.rate)
-		h["Ratelimit-Policy"] = append(slices.Clip(h["Ratelimit-Policy"]), a.ratePolicy)
+	if a.rateLimitHeader != "" {
+		h["Ratelimit"] = append(slices.Clip(h["Ratelimit"]), a.rateLimitHeader)
+		h["Ratelimit-Policy"] = append(slices.Clip(h["Ratelimit-Policy"]), a.rateLimitPolicyHeader)
 	}
-	if a.last {
+	if a.closeConn {
 		h["Connection"] = []string{"close"}
 	}
 	a.status = status
@@ -110,15 +110,15 @@ func (a *responseWriter) WriteHeader(status int) {
 
 // isUpgrade reports whether status accepts the protocol upgrade that the client requested.
 func (a *responseWriter) isUpgrade(status int) bool {
-	return status == http.StatusSwitchingProtocols && a.up != nil
+	return status == http.StatusSwitchingProtocols && a.upgrade != nil
 }
 
-// changeProtocol completes the WebSocket handshake and opens the tunnel.
-func (a *responseWriter) changeProtocol(h http.Header) {
+// switchProtocols completes the WebSocket handshake and opens the tunnel.
+func (a *responseWriter) switchProtocols(h http.Header) {
 	if s := a.request.formatReceipt(); s != "" {
 		h[ReceiptHeader] = []string{s}
 	}
-	u := a.up
+	u := a.upgrade
 	a.status, a.contentLength = http.StatusSwitchingProtocols, -1
 	u.tunnel.send = func(p []byte) (int, error) {
 		n, err := a.writeChunks(p)
@@ -127,11 +127,11 @@ func (a *responseWriter) changeProtocol(h http.Header) {
 		}
 		return n, err
 	}
-	a.metrics.webSockets.Inc()
-	u.idle = time.AfterFunc(u.limit, u.tunnel.goAway)
-	u.lift()
+	a.metrics.openWebSockets.Inc()
+	u.idleTimer = time.AfterFunc(u.idleTimeout, u.tunnel.startGracefulClose)
+	u.stopHandshakeTimer()
 	u.tunnel.mu.Lock() // a concurrent shutdown may already try to send a close frame
-	if a.w, a.headerErr = u.open(a.w); a.headerErr == nil {
+	if a.w, a.headerErr = u.completeHandshake(a.w); a.headerErr == nil {
 		a.headerErr = a.flush()
 	}
 	u.tunnel.mu.Unlock()
@@ -139,27 +139,27 @@ func (a *responseWriter) changeProtocol(h http.Header) {
 	a.request.body.stopBuffering()
 }
 
-// checkHead rejects an invalid status or Content-Length, which net/http would send unchecked or panic on.
-func (a *responseWriter) checkHead(status int, h http.Header) error {
+// validateHeader rejects an invalid status or Content-Length, which net/http would send unchecked or panic on.
+func (a *responseWriter) validateHeader(status int, h http.Header) error {
 	if status < 200 || status > 599 {
 		return errBadStatus
 	}
-	if a.up != nil && a.up.key == "" && status < 300 {
-		return errNotSwitched // a 2xx response to an extended CONNECT would signal a successful upgrade
+	if a.upgrade != nil && a.upgrade.key == "" && status < 300 {
+		return errUpgradeDeclined // a 2xx response to an extended CONNECT would signal a successful upgrade
 	}
 	noBody := status == http.StatusNoContent || status == http.StatusNotModified
 	a.contentLength = -1
 	if v, ok := h["Content-Length"]; ok {
 		n, err := strconv.ParseUint(v[0], 10, 63)
 		if err != nil || len(v) > 1 {
-			return errBadLength
+			return errBadContentLength
 		}
 		a.contentLength = int64(n)
 	}
 	if status == http.StatusNoContent {
 		delete(h, "Content-Length")
 	}
-	a.bodiless = a.head || noBody
+	a.bodiless = a.isHEAD || noBody
 	return nil
 }
 
@@ -172,19 +172,19 @@ func (a *responseWriter) Write(p []byte) (int, error) {
 	case a.bodiless:
 		return len(p), nil
 	case a.status == http.StatusSwitchingProtocols:
-		n, err := a.up.tunnel.Write(p)
-		a.sent += int64(n)
-		a.up.markActive()
+		n, err := a.upgrade.tunnel.Write(p)
+		a.uncompressedBytes += int64(n)
+		a.upgrade.markActive()
 		return n, err
-	case a.contentLength >= 0 && a.sent+int64(len(p)) > a.contentLength:
-		return 0, errTooLong
+	case a.contentLength >= 0 && a.uncompressedBytes+int64(len(p)) > a.contentLength:
+		return 0, errBodyExceedsContentLength
 	}
-	to := io.Writer(wireWriter{a})
+	to := io.Writer(clientBodyWriter{a})
 	if a.encoder != nil {
 		to = a.encoder
 	}
 	n, err := to.Write(p)
-	a.sent += int64(n)
+	a.uncompressedBytes += int64(n)
 	if err == nil && a.contentLength < 0 {
 		err = a.flush()
 	}
@@ -202,7 +202,7 @@ func (a *responseWriter) writeChunks(p []byte) (int, error) {
 		}
 		n, err := a.w.Write(piece)
 		a.stall.afterWrite(false)
-		a.wire += int64(n)
+		a.wireBytes += int64(n)
 		return n, err
 	})
 }
@@ -220,12 +220,12 @@ func (a *responseWriter) FlushError() error {
 }
 
 func (a *responseWriter) flush() error {
-	if a.encoder != nil && a.sent > 0 {
+	if a.encoder != nil && a.uncompressedBytes > 0 {
 		if err := a.encoder.Flush(); err != nil {
 			return err
 		}
 	}
-	if err := a.stall.beforeWrite(h2Buffer); err != nil {
+	if err := a.stall.beforeWrite(http2WriteBufferBytes); err != nil {
 		return err
 	}
 	defer a.stall.afterWrite(true)
@@ -243,27 +243,27 @@ func (a *responseWriter) flush() error {
 // goroutine.
 func (a *responseWriter) SetReadDeadline(t time.Time) error {
 	if isPast(t) {
-		a.stall.endRead()
+		a.stall.abortReads()
 	}
 	return nil
 }
 
 // SetWriteDeadline aborts writes if t is in the past. Any other value allows writes again.
 func (a *responseWriter) SetWriteDeadline(t time.Time) error {
-	a.stall.expire(isPast(t))
+	a.stall.setWritesAborted(isPast(t))
 	return nil
 }
 
 func isPast(t time.Time) bool { return !t.IsZero() && !t.After(time.Now()) }
 
 // Report implements Reporter.
-func (a *responseWriter) Report(r Result) { a.request.report(r) }
+func (a *responseWriter) Report(r Result) { a.request.recordResult(r) }
 
 // Alone implements Lone.
-func (a *responseWriter) Alone() bool { return a.request.alone }
+func (a *responseWriter) Alone() bool { return a.request.lastCandidate }
 
-// started reports whether the response header has been written.
-func (a *responseWriter) started() bool { return a.status != 0 }
+// headerWritten reports whether the response header has been written.
+func (a *responseWriter) headerWritten() bool { return a.status != 0 }
 
 // reset discards headers that were set but not yet written.
 func (a *responseWriter) reset() {
@@ -272,4 +272,6 @@ func (a *responseWriter) reset() {
 }
 
 // truncated reports whether the body is shorter than its Content-Length.
-func (a *responseWriter) truncated() bool { return !a.bodiless && a.contentLength > a.sent }
+func (a *responseWriter) truncated() bool {
+	return !a.bodiless && a.contentLength > a.uncompressedBytes
+}

@@ -8,20 +8,20 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// maxTries limits the number of nodes tried for one request. Three unresponsive nodes delay the client by about a
+// maxAttempts limits the number of nodes tried for one request. Three unresponsive nodes delay the client by about a
 // second, and the fourth may use all of the remaining time.
-const maxTries = 4
+const maxAttempts = 4
 
-// errLost means that a node failed after accepting a request, so the guest may have run.
-var errLost = errors.New("the node was lost before it answered")
+// errNodeLost means that a node failed after accepting a request, so the guest may have run.
+var errNodeLost = errors.New("the connection to the worker node was lost")
 
-// attempt describes a failed attempt for the retry decision.
-type attempt struct {
-	err        error
-	tries      int  // attempts so far, including this one
-	started    bool // the response header was sent to the client
-	idempotent bool // the request is safe to repeat
-	body       bodyState
+// failedAttempt describes a failed attempt for the retry decision.
+type failedAttempt struct {
+	err             error
+	attempts        int  // attempts so far, including this one
+	responseStarted bool // the response header was sent to the client
+	idempotent      bool // the request is safe to repeat
+	body            bodyState
 }
 
 // mayRetry decides whether a failed request may be sent to the next node. The guest must not have started, unless the
@@ -29,39 +29,40 @@ type attempt struct {
 //
 // An unresponsive node may have run the request, because its acceptance may have been lost. A worker therefore starts a
 // request with a body only once it knows that its acceptance arrived, which keeps such a POST safe to retry.
-func mayRetry(a attempt) bool {
+func mayRetry(a failedAttempt) bool {
 	var (
 		guest *GuestError
 		hop   *perigee.HopError
 	)
 	switch {
-	case a.started, a.tries >= maxTries:
+	case a.responseStarted, a.attempts >= maxAttempts:
 		return false
-	case a.body == bodyGone, a.body == bodyFailed:
+	case a.body == bodyTooLargeToReplay, a.body == bodyFailed:
 		return false
 	case errors.As(a.err, &guest):
 		return false
-	case isSilent(a.err):
+	case isUnresponsive(a.err):
 		return a.idempotent
 	case errors.As(a.err, &hop):
 		return hop.Code != perigee.RefusedDeadline
 	case errors.Is(a.err, context.Canceled), errors.Is(a.err, context.DeadlineExceeded):
 		return false
-	case errors.Is(a.err, errLost):
+	case errors.Is(a.err, errNodeLost):
 		return a.idempotent
 	}
 	return false
 }
 
-// isSilent reports whether a node did not respond. It may still have started the request if its acceptance was lost.
-func isSilent(err error) bool {
+// isUnresponsive reports whether a node did not respond. It may still have started the request if its acceptance
+// was lost.
+func isUnresponsive(err error) bool {
 	hop := (*perigee.HopError)(nil)
 	return errors.As(err, &hop) && hop.Code == perigee.RefusedSilent
 }
 
-// isRefused reports whether a node explicitly rejected a request without starting it. Such rejections are cheap, so the
-// next attempt does not use the retry budget and is limited only by maxTries.
-func isRefused(err error) bool {
+// isExplicitRejection reports whether a node explicitly rejected a request without starting it. Such rejections
+// are cheap, so the next attempt does not use the retry budget and is limited only by maxAttempts.
+func isExplicitRejection(err error) bool {
 	hop := (*perigee.HopError)(nil)
 	if !errors.As(err, &hop) {
 		return false

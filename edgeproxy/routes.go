@@ -11,53 +11,53 @@ import (
 )
 
 const (
-	routeAge   = time.Second           // maximum age of cached routing choices
-	routeEvery = 50 * time.Millisecond // minimum interval between rebuilds for node status changes in a large cluster
-	routeSmall = 64                    // clusters up to this size rebuild on every View change
+	maxChoicesAge             = time.Second           // maximum age of cached routing choices
+	minChoicesRebuildInterval = 50 * time.Millisecond // minimum interval between rebuilds for node status changes in a large cluster
+	smallClusterSize          = 64                    // clusters up to this size rebuild on every View change
 
 	// Retries are limited to a tenth of requests, so that an outage adds at most 10% load (see Google's Site
 	// Reliability Engineering, chapter 21).
-	retryShare     = 0.1
-	firstRetries   = 100  // initial retry budget of a function
-	maxRetryBudget = 1000 // maximum accumulated budget
+	retryBudgetPerRequest = 0.1
+	initialRetryBudget    = 100  // initial retry budget of a function
+	maxRetryBudget        = 1000 // maximum accumulated budget
 )
 
-// routes caches routing state for each function. Missing entries are rebuilt from the View.
-type routes struct {
+// routingTable caches routing state for each function. Missing entries are rebuilt from the View.
+type routingTable struct {
 	mu    sync.Mutex // serialises changes of the map
-	table atomic.Pointer[map[string]*route]
+	table atomic.Pointer[map[string]*routingState]
 }
 
-// route is this node's routing state for one function.
-type route struct {
-	prepared atomic.Pointer[cachedChoices]
-	requests atomic.Uint64 // requests routed by this node
+// routingState is this node's routing state for one function.
+type routingState struct {
+	candidates atomic.Pointer[cachedCandidates]
+	requests   atomic.Uint64 // requests routed by this node
 
-	mu      sync.Mutex // guards the fields below
-	retries float64    // remaining retry budget
-	hedges  float64    // remaining hedge budget
-	latency latencyEstimator
-	start   time.Duration // moving average of cold start time, biased towards slow starts
+	mu           sync.Mutex // guards the fields below
+	retryBudget  float64    // remaining retry budget
+	hedgeBudget  float64    // remaining hedge budget
+	latency      latencyEstimator
+	avgColdStart time.Duration // moving average of cold start time, biased towards slow starts
 }
 
-// cachedChoices holds the candidate nodes computed from one View.
-type cachedChoices struct {
-	fn       *perigee.Function
-	desired  *perigee.Desired
-	observed *perigee.Observed
-	at       time.Time
-	choices  *placement.Choices
+// cachedCandidates holds the candidate nodes computed from one View.
+type cachedCandidates struct {
+	fn         *perigee.Function
+	desired    *perigee.Desired
+	observed   *perigee.Observed
+	computedAt time.Time
+	choices    *placement.Choices
 }
 
-func newRoutes() *routes {
-	t := &routes{}
-	t.table.Store(&map[string]*route{})
+func newRoutingTable() *routingTable {
+	t := &routingTable{}
+	t.table.Store(&map[string]*routingState{})
 	return t
 }
 
-// of returns the entry for a function, creating it if necessary. Creating an entry also removes those of functions that
-// are not in known.
-func (t *routes) of(fn *perigee.Function, known map[string]*perigee.Function) *route {
+// getOrCreate returns the entry for a function, creating it if necessary. Creating an entry also removes those of
+// functions that are missing from the known map.
+func (t *routingTable) getOrCreate(fn *perigee.Function, known map[string]*perigee.Function) *routingState {
 	if r := (*t.table.Load())[fn.Name]; r != nil {
 		return r
 	}
@@ -67,13 +67,13 @@ func (t *routes) of(fn *perigee.Function, known map[string]*perigee.Function) *r
 	if r := old[fn.Name]; r != nil {
 		return r
 	}
-	table := make(map[string]*route, len(old)+1)
+	table := make(map[string]*routingState, len(old)+1)
 	for name, r := range old {
 		if known[name] != nil {
 			table[name] = r
 		}
 	}
-	r := &route{retries: firstRetries}
+	r := &routingState{retryBudget: initialRetryBudget}
 	table[fn.Name] = r
 	t.table.Store(&table)
 	return r
@@ -91,70 +91,70 @@ func (p *Proxy) Asked() iter.Seq2[string, uint64] {
 	}
 }
 
-// fresh reports whether the cached choices are still valid.
-func (p *cachedChoices) fresh(fn *perigee.Function, v *perigee.View, now time.Time) bool {
-	age := now.Sub(p.at)
-	return p.fn == fn && p.desired == v.Desired && age < routeAge &&
-		(p.observed == v.Observed || age < routeEvery && len(v.Observed.Nodes) > routeSmall)
+// isFresh reports whether the cached choices are still valid.
+func (p *cachedCandidates) isFresh(fn *perigee.Function, v *perigee.View, now time.Time) bool {
+	age := now.Sub(p.computedAt)
+	return p.fn == fn && p.desired == v.Desired && age < maxChoicesAge &&
+		(p.observed == v.Observed || age < minChoicesRebuildInterval && len(v.Observed.Nodes) > smallClusterSize)
 }
 
 // countRequest counts a request and adds to the retry budget.
-func (r *route) countRequest() {
+func (r *routingState) countRequest() {
 	r.requests.Add(1)
 	r.mu.Lock()
-	r.retries = min(maxRetryBudget, r.retries+retryShare)
+	r.retryBudget = min(maxRetryBudget, r.retryBudget+retryBudgetPerRequest)
 	r.mu.Unlock()
 }
 
 // allowRetry takes one retry from the budget. It returns false if the budget is exhausted.
-func (r *route) allowRetry() bool {
+func (r *routingState) allowRetry() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.retries < 1 {
+	if r.retryBudget < 1 {
 		return false
 	}
-	r.retries--
+	r.retryBudget--
 	return true
 }
 
 // recordColdStart updates the cold start estimate, which rises quickly and falls slowly.
-func (r *route) recordColdStart(took time.Duration) {
+func (r *routingState) recordColdStart(elapsed time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if took > r.start {
-		r.start = (r.start + took) / 2
+	if elapsed > r.avgColdStart {
+		r.avgColdStart = (r.avgColdStart + elapsed) / 2
 	} else {
-		r.start -= (r.start - took) / 8
+		r.avgColdStart -= (r.avgColdStart - elapsed) / 8
 	}
 }
 
-func (r *route) startTime() time.Duration {
+func (r *routingState) coldStartEstimate() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.start
+	return r.avgColdStart
 }
 
-// choose is the fast path for routing a first attempt, using cached choices. It does not apply to steered requests,
-// during a rollout, or to clients from other regions if the function has a callers rule. It returns the number of
-// candidates written to out, or 0 if the caller must use placement.Route.
-func (v *requestState) choose(now time.Time, chance float64, out []placement.Candidate) int {
-	elsewhere := v.facts.region != "" && v.facts.region != v.proxy.cfg.Region
+// pickCachedCandidates is the fast path for routing a first attempt, using cached choices. It does not apply to
+// steered requests, during a rollout, or to clients from other regions if the function has a callers rule. It
+// returns the number of candidates written to out, or 0 if the caller must use placement.Route.
+func (v *requestState) pickCachedCandidates(now time.Time, random float64, out []placement.Candidate) int {
+	elsewhere := v.meta.clientRegion != "" && v.meta.clientRegion != v.proxy.cfg.Region
 	if v.steer.Mode != placement.SteerNone || v.rollout != nil || elsewhere && len(v.fn.Policy().Callers) > 0 {
 		return 0
 	}
-	p := v.route.prepared.Load()
-	if p == nil || !p.fresh(v.fn, v.view, now) {
-		fact := func(id perigee.NodeID) placement.Fact { return v.nodeFacts(id, now) }
-		p = &cachedChoices{
-			fn: v.fn, desired: v.view.Desired, observed: v.view.Observed, at: now,
+	p := v.routing.candidates.Load()
+	if p == nil || !p.isFresh(v.fn, v.view, now) {
+		fact := func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, now) }
+		p = &cachedCandidates{
+			fn: v.fn, desired: v.view.Desired, observed: v.view.Observed, computedAt: now,
 			choices: placement.NewChoices(v.fn, v.proxy.cfg.Self, "", v.view, fact, now),
 		}
-		v.route.prepared.Store(p)
+		v.routing.candidates.Store(p)
 	}
-	var room [placement.MaxCandidates]placement.Fact
-	facts := room[:p.choices.Len()]
+	var buf [placement.MaxCandidates]placement.Fact
+	facts := buf[:p.choices.Len()]
 	for i := range facts {
-		facts[i] = v.nodeFacts(p.choices.Node(i), now)
+		facts[i] = v.nodeStats(p.choices.Node(i), now)
 	}
-	return p.choices.Pick(facts, now, chance, out)
+	return p.choices.Pick(facts, now, random, out)
 }

@@ -19,37 +19,37 @@ func TestMayRetry(t *testing.T) {
 	refused := func(c perigee.RefuseCode) error { return &perigee.HopError{Node: "fra-1", Code: c} }
 	for _, c := range []struct {
 		name string
-		a    attempt
+		a    failedAttempt
 		want bool
 	}{
-		{"overloaded", attempt{err: refused(perigee.RefusedOverloaded), tries: 1}, true},
-		{"draining", attempt{err: refused(perigee.RefusedDraining), tries: 1}, true},
-		{"not here", attempt{err: refused(perigee.RefusedNotHere), tries: 1}, true},
-		{"not allowed there", attempt{err: refused(perigee.RefusedNotAllowed), tries: 1}, true},
-		{"unreachable", attempt{err: refused(perigee.RefusedUnreachable), tries: 1}, true},
-		{"silent, not idempotent", attempt{err: refused(perigee.RefusedSilent), tries: 1}, false},
-		{"silent, idempotent", attempt{err: refused(perigee.RefusedSilent), tries: 1, idempotent: true}, true},
-		{"wrapped", attempt{err: fmt.Errorf("x: %w", refused(perigee.RefusedOverloaded)), tries: 1}, true},
-		{"too late everywhere", attempt{err: refused(perigee.RefusedDeadline), tries: 1}, false},
-		{"refused, body kept", attempt{err: refused(perigee.RefusedOverloaded), tries: 1, body: bodyKept}, true},
-		{"refused, body gone", attempt{err: refused(perigee.RefusedOverloaded), tries: 1, body: bodyGone}, false},
-		{"refused, body failed", attempt{err: refused(perigee.RefusedOverloaded), tries: 1, body: bodyFailed}, false},
-		{"refused, last try", attempt{err: refused(perigee.RefusedOverloaded), tries: maxTries}, false},
-		{"refused, response begun", attempt{err: refused(perigee.RefusedOverloaded), tries: 1, started: true}, false},
+		{"overloaded", failedAttempt{err: refused(perigee.RefusedOverloaded), attempts: 1}, true},
+		{"draining", failedAttempt{err: refused(perigee.RefusedDraining), attempts: 1}, true},
+		{"not here", failedAttempt{err: refused(perigee.RefusedNotHere), attempts: 1}, true},
+		{"not allowed there", failedAttempt{err: refused(perigee.RefusedNotAllowed), attempts: 1}, true},
+		{"unreachable", failedAttempt{err: refused(perigee.RefusedUnreachable), attempts: 1}, true},
+		{"silent, not idempotent", failedAttempt{err: refused(perigee.RefusedSilent), attempts: 1}, false},
+		{"silent, idempotent", failedAttempt{err: refused(perigee.RefusedSilent), attempts: 1, idempotent: true}, true},
+		{"wrapped", failedAttempt{err: fmt.Errorf("x: %w", refused(perigee.RefusedOverloaded)), attempts: 1}, true},
+		{"too late everywhere", failedAttempt{err: refused(perigee.RefusedDeadline), attempts: 1}, false},
+		{"refused, body kept", failedAttempt{err: refused(perigee.RefusedOverloaded), attempts: 1, body: bodyBuffered}, true},
+		{"refused, body gone", failedAttempt{err: refused(perigee.RefusedOverloaded), attempts: 1, body: bodyTooLargeToReplay}, false},
+		{"refused, body failed", failedAttempt{err: refused(perigee.RefusedOverloaded), attempts: 1, body: bodyFailed}, false},
+		{"refused, last try", failedAttempt{err: refused(perigee.RefusedOverloaded), attempts: maxAttempts}, false},
+		{"refused, response begun", failedAttempt{err: refused(perigee.RefusedOverloaded), attempts: 1, responseStarted: true}, false},
 
-		{"lost, not idempotent", attempt{err: errLost, tries: 1}, false},
-		{"lost, idempotent", attempt{err: errLost, tries: 1, idempotent: true}, true},
-		{"lost, idempotent, body kept", attempt{err: errLost, tries: 1, idempotent: true, body: bodyKept}, true},
-		{"lost, idempotent, body gone", attempt{err: errLost, tries: 1, idempotent: true, body: bodyGone}, false},
-		{"lost, idempotent, response begun", attempt{err: errLost, tries: 1, idempotent: true, started: true}, false},
-		{"lost, idempotent, last try", attempt{err: errLost, tries: maxTries, idempotent: true}, false},
+		{"lost, not idempotent", failedAttempt{err: errNodeLost, attempts: 1}, false},
+		{"lost, idempotent", failedAttempt{err: errNodeLost, attempts: 1, idempotent: true}, true},
+		{"lost, idempotent, body kept", failedAttempt{err: errNodeLost, attempts: 1, idempotent: true, body: bodyBuffered}, true},
+		{"lost, idempotent, body gone", failedAttempt{err: errNodeLost, attempts: 1, idempotent: true, body: bodyTooLargeToReplay}, false},
+		{"lost, idempotent, response begun", failedAttempt{err: errNodeLost, attempts: 1, idempotent: true, responseStarted: true}, false},
+		{"lost, idempotent, last try", failedAttempt{err: errNodeLost, attempts: maxAttempts, idempotent: true}, false},
 
-		{"guest crashed", attempt{err: &GuestError{Kind: FaultTrap}, tries: 1, idempotent: true}, false},
-		{"guest too slow", attempt{err: &GuestError{Kind: FaultDeadline}, tries: 1, idempotent: true}, false},
-		{"no time left", attempt{err: context.DeadlineExceeded, tries: 1, idempotent: true}, false},
-		{"client gone", attempt{err: errClientGone, tries: 1, idempotent: true}, false},
-		{"canceled", attempt{err: context.Canceled, tries: 1, idempotent: true}, false},
-		{"unknown failure here", attempt{err: errors.New("disk"), tries: 1, idempotent: true}, false},
+		{"guest crashed", failedAttempt{err: &GuestError{Kind: FaultTrap}, attempts: 1, idempotent: true}, false},
+		{"guest too slow", failedAttempt{err: &GuestError{Kind: FaultDeadline}, attempts: 1, idempotent: true}, false},
+		{"no time left", failedAttempt{err: context.DeadlineExceeded, attempts: 1, idempotent: true}, false},
+		{"client gone", failedAttempt{err: errClientGone, attempts: 1, idempotent: true}, false},
+		{"canceled", failedAttempt{err: context.Canceled, attempts: 1, idempotent: true}, false},
+		{"unknown failure here", failedAttempt{err: errors.New("disk"), attempts: 1, idempotent: true}, false},
 	} {
 		if got := mayRetry(c.a); got != c.want {
 			t.Errorf("%s: got %v", c.name, got)
@@ -94,24 +94,24 @@ func TestProblemOf(t *testing.T) {
 		{hop(perigee.RefusedUnreachable), 503, "unreachable", "do not answer"},
 		{hop(perigee.RefusedSilent), 503, "silent", "do not answer"},
 		{hop(perigee.RefusedDeadline), 504, "deadline", "Too little time"},
-		{errLost, 502, "lost", "Idempotency-Key"},
+		{errNodeLost, 502, "lost", "Idempotency-Key"},
 		{context.DeadlineExceeded, 504, "deadline", "in time"},
-		{context.Canceled, statusGone, "client-gone", ""},
-		{errClientGone, statusGone, "client-gone", ""},
+		{context.Canceled, statusClientClosedRequest, "client-gone", ""},
+		{errClientGone, statusClientClosedRequest, "client-gone", ""},
 		{errBodyStalled, 408, "body-stalled", "stopped arriving"},
-		{errBodyBroken, 400, "body-broken", "was truncated"},
+		{errBodyTruncated, 400, "body-broken", "was truncated"},
 		{errors.New("disk on fire"), 500, "internal", "request id"},
-		{&refusedError{&placement.Refusal{Status: 503, Cause: placement.CauseNoneAllowed, Rule: `pin = ["fra"]`, Detail: "Nobody."}}, 503, "none-allowed", `Rule: pin = ["fra"]`},
-		{&refusedError{&placement.Refusal{Status: 403, Cause: placement.CauseForceDenied, Detail: "No."}}, 403, "force-denied", "another region"},
-		{&refusedError{&placement.Refusal{Status: 503, Cause: placement.CauseAllTried}}, 503, "all-tried", "No node may run"},
+		{&placementRefusalError{&placement.Refusal{Status: 503, Cause: placement.CauseNoneAllowed, Rule: `pin = ["fra"]`, Detail: "Nobody."}}, 503, "none-allowed", `Rule: pin = ["fra"]`},
+		{&placementRefusalError{&placement.Refusal{Status: 403, Cause: placement.CauseForceDenied, Detail: "No."}}, 403, "force-denied", "a different region"},
+		{&placementRefusalError{&placement.Refusal{Status: 503, Cause: placement.CauseAllTried}}, 503, "all-tried", "No node may run"},
 	} {
-		pr := problemOf(c.err, fn)
-		text := string(pr.text("id"))
+		pr := errorResponseFor(c.err, fn)
+		text := string(pr.plainText("id"))
 		if pr.status != c.status || pr.cause != c.cause || !strings.Contains(text, c.says) {
 			t.Errorf("%v: got %d %s\n%s", c.err, pr.status, pr.cause, text)
 		}
-		if (pr.status == 503) != (pr.after > 0) {
-			t.Errorf("%v: Retry-After %v with %d", c.err, pr.after, pr.status)
+		if (pr.status == 503) != (pr.retryAfter > 0) {
+			t.Errorf("%v: Retry-After %v with %d", c.err, pr.retryAfter, pr.status)
 		}
 		if strings.Contains(text, "disk on fire") {
 			t.Errorf("%v: the client is told the node's own trouble", c.err)
@@ -152,26 +152,26 @@ func TestTakeWish(t *testing.T) {
 	for _, c := range []struct {
 		prefer, force string // headers
 		query         string
-		want          steerRequest
+		want          steeringOptions
 		rest          string
 	}{
-		{"", "", "", steerRequest{}, ""},
-		{"", "", "a=1&b=%20&&c", steerRequest{}, "a=1&b=%20&&c"},
-		{"", "", "perigee-prefer=fra", steerRequest{prefer: "fra"}, ""},
-		{"", "", "a=1&perigee-prefer=fra&b=2", steerRequest{prefer: "fra"}, "a=1&b=2"},
-		{"", "", "a=1&&perigee-force=syd&&b=2", steerRequest{force: "syd"}, "a=1&&&b=2"},
-		{"", "", "perigee%2Dforce=f%72a&x=%zz", steerRequest{force: "fra"}, "x=%zz"},
-		{"", "", "perigee-prefer=fra&perigee-prefer=syd", steerRequest{prefer: "fra"}, ""},
-		{"", "", "xperigee-prefer=fra&perigee-preferx=fra", steerRequest{}, "xperigee-prefer=fra&perigee-preferx=fra"},
-		{"ams", "lhr", "perigee-prefer=fra&perigee-force=syd&k=v", steerRequest{"ams", "lhr"}, "k=v"},
-		{"", "", "perigee-prefer", steerRequest{}, ""},
+		{"", "", "", steeringOptions{}, ""},
+		{"", "", "a=1&b=%20&&c", steeringOptions{}, "a=1&b=%20&&c"},
+		{"", "", "perigee-prefer=fra", steeringOptions{prefer: "fra"}, ""},
+		{"", "", "a=1&perigee-prefer=fra&b=2", steeringOptions{prefer: "fra"}, "a=1&b=2"},
+		{"", "", "a=1&&perigee-force=syd&&b=2", steeringOptions{force: "syd"}, "a=1&&&b=2"},
+		{"", "", "perigee%2Dforce=f%72a&x=%zz", steeringOptions{force: "fra"}, "x=%zz"},
+		{"", "", "perigee-prefer=fra&perigee-prefer=syd", steeringOptions{prefer: "fra"}, ""},
+		{"", "", "xperigee-prefer=fra&perigee-preferx=fra", steeringOptions{}, "xperigee-prefer=fra&perigee-preferx=fra"},
+		{"ams", "lhr", "perigee-prefer=fra&perigee-force=syd&k=v", steeringOptions{"ams", "lhr"}, "k=v"},
+		{"", "", "perigee-prefer", steeringOptions{}, ""},
 	} {
 		h := http.Header{}
 		if c.prefer != "" {
-			h.Set(headerPrefer, c.prefer)
+			h.Set(headerPreferRegion, c.prefer)
 		}
 		if c.force != "" {
-			h.Set(headerForce, c.force)
+			h.Set(headerForceRegion, c.force)
 		}
 		got, rest := extractSteering(h, c.query)
 		if got != c.want || rest != c.rest {
@@ -185,13 +185,13 @@ func FuzzTakeWish(f *testing.F) {
 	f.Fuzz(func(t *testing.T, query string) {
 		_, rest := extractSteering(http.Header{}, query)
 		again, same := extractSteering(http.Header{}, rest)
-		if again != (steerRequest{}) || same != rest {
+		if again != (steeringOptions{}) || same != rest {
 			t.Fatalf("%q: left %q, which is still steering", query, rest)
 		}
 		before, _ := url.ParseQuery(query)
 		after, _ := url.ParseQuery(rest)
 		for k := range before {
-			if k != queryPrefer && k != queryForce && !slices.Equal(before[k], after[k]) {
+			if k != queryPreferRegion && k != queryForceRegion && !slices.Equal(before[k], after[k]) {
 				t.Fatalf("%q: parameter %q changed", query, k)
 			}
 		}
@@ -202,24 +202,24 @@ func TestSteering(t *testing.T) {
 	fn := &perigee.Function{Name: "hello", Live: &perigee.Revision{}}
 	for _, c := range []struct {
 		allowed string
-		w       steerRequest
+		w       steeringOptions
 		want    placement.Steer
 		status  int
 	}{
-		{"", steerRequest{}, placement.Steer{}, 0},
-		{"", steerRequest{prefer: "fra"}, placement.Steer{Mode: placement.SteerPrefer, Place: "fra"}, 0},
-		{"prefer", steerRequest{prefer: "fra"}, placement.Steer{Mode: placement.SteerPrefer, Place: "fra"}, 0},
-		{"off", steerRequest{prefer: "fra"}, placement.Steer{}, 0},
-		{"", steerRequest{prefer: "no place"}, placement.Steer{}, 0},
-		{"", steerRequest{force: "fra"}, placement.Steer{}, 403},
-		{"off", steerRequest{force: "fra"}, placement.Steer{}, 403},
-		{"force", steerRequest{force: "fra"}, placement.Steer{Mode: placement.SteerForce, Place: "fra"}, 0},
-		{"force", steerRequest{prefer: "syd", force: "fra"}, placement.Steer{Mode: placement.SteerForce, Place: "fra"}, 0},
-		{"force", steerRequest{prefer: "syd"}, placement.Steer{Mode: placement.SteerPrefer, Place: "syd"}, 0},
-		{"force", steerRequest{force: "NO PLACE"}, placement.Steer{}, 400},
+		{"", steeringOptions{}, placement.Steer{}, 0},
+		{"", steeringOptions{prefer: "fra"}, placement.Steer{Mode: placement.SteerPrefer, Place: "fra"}, 0},
+		{"prefer", steeringOptions{prefer: "fra"}, placement.Steer{Mode: placement.SteerPrefer, Place: "fra"}, 0},
+		{"off", steeringOptions{prefer: "fra"}, placement.Steer{}, 0},
+		{"", steeringOptions{prefer: "no place"}, placement.Steer{}, 0},
+		{"", steeringOptions{force: "fra"}, placement.Steer{}, 403},
+		{"off", steeringOptions{force: "fra"}, placement.Steer{}, 403},
+		{"force", steeringOptions{force: "fra"}, placement.Steer{Mode: placement.SteerForce, Place: "fra"}, 0},
+		{"force", steeringOptions{prefer: "syd", force: "fra"}, placement.Steer{Mode: placement.SteerForce, Place: "fra"}, 0},
+		{"force", steeringOptions{prefer: "syd"}, placement.Steer{Mode: placement.SteerPrefer, Place: "syd"}, 0},
+		{"force", steeringOptions{force: "NO PLACE"}, placement.Steer{}, 400},
 	} {
 		fn.Live.Manifest.Steer = c.allowed
-		got, pr := steering(c.w, fn, steerForce)
+		got, pr := resolveSteering(c.w, fn, steerForce)
 		status := 0
 		if pr != nil {
 			status = pr.status
@@ -237,12 +237,12 @@ func TestSteering(t *testing.T) {
 func TestSteeringCap(t *testing.T) {
 	fn := &perigee.Function{Name: "f", Live: &perigee.Revision{Manifest: perigee.Manifest{Steer: steerForce}}}
 	for most, want := range map[string]placement.SteerMode{steerForce: placement.SteerForce, steerPrefer: "", steerOff: ""} {
-		if got, pr := steering(steerRequest{force: "fra"}, fn, most); got.Mode != want || (pr == nil) != (want != "") {
+		if got, pr := resolveSteering(steeringOptions{force: "fra"}, fn, most); got.Mode != want || (pr == nil) != (want != "") {
 			t.Errorf("function allows force, operator %s: %+v, %+v", most, got, pr)
 		}
 	}
 	fn.Live.Manifest.Steer = ""
-	if got, _ := steering(steerRequest{prefer: "fra"}, fn, steerOff); got.Mode != "" {
+	if got, _ := resolveSteering(steeringOptions{prefer: "fra"}, fn, steerOff); got.Mode != "" {
 		t.Errorf("operator allows nothing: %+v", got)
 	}
 }
@@ -275,64 +275,64 @@ func TestFromClient(t *testing.T) {
 
 func TestHopMeta(t *testing.T) {
 	m := hopMeta{
-		facts: facts{id: "0123456789abcdef", entryRegion: "wdc", client: "192.0.2.1", country: "US", region: "sea", proto: "https"}, function: "hello", revision: testRev,
-		entry: "wdc-1", timeout: 1500 * time.Millisecond, path: []perigee.NodeID{"wdc-1"}, cold: true, depth: 8,
+		requestMeta: requestMeta{id: "0123456789abcdef", entryRegion: "wdc", clientIP: "192.0.2.1", country: "US", clientRegion: "sea", scheme: "https"}, function: "hello", revision: testRev,
+		entryNode: "wdc-1", timeout: 1500 * time.Millisecond, visitedNodes: []perigee.NodeID{"wdc-1"}, allowColdStart: true, callDepth: 8,
 	}
 	h := http.Header{"Accept": {"*/*"}}
-	m.put(h)
+	m.writeHeaders(h)
 	for range 2 {
-		got, err := parseHop(h)
+		got, err := parseHopMeta(h)
 		if err != nil || fmt.Sprint(got) != fmt.Sprint(m) {
 			t.Fatalf("got %+v, %v\nwant %+v", got, err, m)
 		}
-		m.cold, m.timeout, m.depth, m.country, m.region = false, 0, 0, "", "wdc"
-		m.put(h) // replaces all, absent fields too
+		m.allowColdStart, m.timeout, m.callDepth, m.country, m.clientRegion = false, 0, 0, "", "wdc"
+		m.writeHeaders(h) // replaces all, absent fields too
 	}
-	h.Add(hopFunction, "other")
-	if v := h[hopRevision]; len(v) != 1 || v[0] != string(testRev) {
+	h.Add(headerHopFunction, "other")
+	if v := h[headerHopRevision]; len(v) != 1 || v[0] != string(testRev) {
 		t.Errorf("adding to one field changed another: %v", h)
 	}
 }
 
 func TestParseHopRefuses(t *testing.T) {
 	for name, values := range map[string][]string{
-		hopFunction: {"", "UPPER", "a/b", "\x00"},
-		hopRevision: {"", "xyz", "ABC", strings.Repeat("a", 65)},
-		hopEntry:    {"", "a b"},
-		hopRegion:   {"", "-"},
-		hopClient:   {"", "localhost", "1.2.3.4:5", "x"},
-		hopProto:    {"", "ftp", "HTTPS"},
-		hopVersion:  {"", "1.1", "HTTP/1", "http/1.1"},
-		hopID:       {"", "zz", "00112233445566778"},
-		hopTimeout:  {"", "0", "-1", "1e9", "99999999999999999999"},
-		hopPath:     {"", ",", "a,", "A", "a,b,c,d,e,f,g,h,i"},
-		hopCold:     {"", "0", "true"},
-		hopDepth:    {"", "0", "9", "-1", "11", " 1"},
-		hopFrom:     {"", "UPPER", "a/b"},
-		hopTrigger:  {"", "UPPER", "a/b"},
+		headerHopFunction:        {"", "UPPER", "a/b", "\x00"},
+		headerHopRevision:        {"", "xyz", "ABC", strings.Repeat("a", 65)},
+		headerHopEntry:           {"", "a b"},
+		headerHopRegion:          {"", "-"},
+		headerHopClient:          {"", "localhost", "1.2.3.4:5", "x"},
+		headerHopProto:           {"", "ftp", "HTTPS"},
+		headerHopVersion:         {"", "1.1", "HTTP/1", "http/1.1"},
+		headerHopID:              {"", "zz", "00112233445566778"},
+		headerHopTimeout:         {"", "0", "-1", "1e9", "99999999999999999999"},
+		headerHopPath:            {"", ",", "a,", "A", "a,b,c,d,e,f,g,h,i"},
+		headerHopCold:            {"", "0", "true"},
+		headerHopDepth:           {"", "0", "9", "-1", "11", " 1"},
+		headerHopCallingFunction: {"", "UPPER", "a/b"},
+		headerHopTrigger:         {"", "UPPER", "a/b"},
 	} {
 		good := http.Header{}
-		m := hopMeta{facts: facts{id: "00", entryRegion: "wdc", client: "::1", proto: "http", version: "HTTP/1.1", trigger: "cron"}, function: "f", revision: "0", entry: "a", path: []perigee.NodeID{"a"}, timeout: time.Second, cold: true, depth: 1, caller: "g"}
-		m.put(good)
-		if _, err := parseHop(good); err != nil {
+		m := hopMeta{requestMeta: requestMeta{id: "00", entryRegion: "wdc", clientIP: "::1", scheme: "http", httpVersion: "HTTP/1.1", trigger: "cron"}, function: "f", revision: "0", entryNode: "a", visitedNodes: []perigee.NodeID{"a"}, timeout: time.Second, allowColdStart: true, callDepth: 1, callingFunction: "g"}
+		m.writeHeaders(good)
+		if _, err := parseHopMeta(good); err != nil {
 			t.Fatal(err)
 		}
 		for _, v := range values {
 			h := good.Clone()
 			h[name] = []string{v}
-			if _, err := parseHop(h); err == nil {
+			if _, err := parseHopMeta(h); err == nil {
 				t.Errorf("%s: %q is taken", name, v)
 			}
 		}
 		h := good.Clone()
 		h.Add(name, h.Get(name))
-		if _, err := parseHop(h); err == nil {
+		if _, err := parseHopMeta(h); err == nil {
 			t.Errorf("%s twice is taken", name)
 		}
 		h = good.Clone()
 		h.Del(name)
-		optional := name == hopClient || name == hopVersion || name == hopTimeout || name == hopCold || name == hopDepth || name == hopFrom || name == hopCaller || name == hopTrigger
-		if _, err := parseHop(h); (err == nil) != optional {
+		optional := name == headerHopClient || name == headerHopVersion || name == headerHopTimeout || name == headerHopCold || name == headerHopDepth || name == headerHopCallingFunction || name == headerHopCaller || name == headerHopTrigger
+		if _, err := parseHopMeta(h); (err == nil) != optional {
 			t.Errorf("without %s: %v", name, err)
 		}
 	}
@@ -340,7 +340,7 @@ func TestParseHopRefuses(t *testing.T) {
 
 func FuzzParseHop(f *testing.F) {
 	f.Add("hello", "a1", "wdc-1", "wdc", "::1", "http", "00", "5", "wdc-1,fra-1", "1")
-	names := []string{hopFunction, hopRevision, hopEntry, hopRegion, hopClient, hopProto, hopID, hopTimeout, hopPath, hopCold}
+	names := []string{headerHopFunction, headerHopRevision, headerHopEntry, headerHopRegion, headerHopClient, headerHopProto, headerHopID, headerHopTimeout, headerHopPath, headerHopCold}
 	f.Fuzz(func(t *testing.T, a, b, c, d, e, g, h, i, j, k string) {
 		in := http.Header{}
 		for n, v := range []string{a, b, c, d, e, g, h, i, j, k} {
@@ -348,13 +348,13 @@ func FuzzParseHop(f *testing.F) {
 				in[names[n]] = []string{v}
 			}
 		}
-		m, err := parseHop(in)
+		m, err := parseHopMeta(in)
 		if err != nil {
 			return
 		}
 		out := http.Header{}
-		m.put(out)
-		again, err := parseHop(out)
+		m.writeHeaders(out)
+		again, err := parseHopMeta(out)
 		if err != nil || fmt.Sprint(again) != fmt.Sprint(m) {
 			t.Fatalf("%+v becomes %+v, %v", m, again, err)
 		}

@@ -25,43 +25,43 @@ import (
 
 // requestState holds the state of one client request until its response is complete.
 type requestState struct {
-	proxy      *Proxy
-	session    *conn.Session // the client connection; nil if unknown
-	began      time.Time
-	in         *http.Request // the original request; never modified
-	out        *http.Request // the request to forward; nil until it has been routed
-	outRoom    http.Request  // storage for out, to avoid an allocation
-	facts      facts
-	trace      trace
-	host       string // see canonicalHost
-	excludedBy string // residency rule that forbids this node to see the request, if any
-	rejected   func() // optional; called after a 4xx response
+	proxy             *Proxy
+	session           *conn.Session // the client connection; nil if unknown
+	startedAt         time.Time
+	clientRequest     *http.Request // the original request; never modified
+	outRequest        *http.Request // the request to forward; nil until it has been routed
+	outRequestStorage http.Request  // storage for outRequest, to avoid an allocation
+	meta              requestMeta
+	trace             traceContext
+	host              string // see canonicalHost
+	excludingRule     string // residency rule that forbids this node to see the request, if any
+	onClientError     func() // optional; called after a 4xx response
 
-	target  *Target // nil if the function is found by its route
-	view    *perigee.View
-	fn      *perigee.Function  // nil until a function is found
-	rollout *placement.Rollout // nil unless a rollout of fn is in progress
-	route   *route             // routing state of fn; set by forward
-	steer   placement.Steer
-	body    *body    // nil if the request has no body
-	up      *upgrade // nil unless the client requested a WebSocket
-	toTLS   bool     // redirect plain HTTP to HTTPS
-	unread  bool     // net/http will not drain the body; see discardUnreadBody
+	target          *Target // nil if the function is found by its route
+	view            *perigee.View
+	fn              *perigee.Function  // nil until a function is found
+	rollout         *placement.Rollout // nil unless a rollout of fn is in progress
+	routing         *routingState      // routing state of fn; set by forward
+	steer           placement.Steer
+	body            *replayableBody   // nil if the request has no body
+	upgrade         *webSocketUpgrade // nil unless the client requested a WebSocket
+	redirectToHTTPS bool              // redirect plain HTTP to HTTPS
+	mustDrainBody   bool              // net/http will not drain the body; see discardUnreadBody
 
-	response       responseWriter
-	stall          stallGuard
-	receipt        Receipt
-	timing         timing
-	early          *earlyHintsRelay
-	cached         string // cache result; empty if the cache was not consulted
-	level          string // receipt level
-	where          int
-	tries          int
-	alone          bool                          // the current candidate is the last
-	choices        [maxTries]placement.Candidate // storage for the candidates in forward
-	busy           *perigee.HopError             // the last refusal of a node that was overloaded
-	receiptPending bool                          // the receipt in the header is not final
-	err            error                         // why the request failed, or nil
+	response         responseWriter
+	stall            stallGuard
+	receipt          Receipt
+	timing           serverTiming
+	earlyHints       *earlyHintsRelay
+	cacheResult      string // cache result; empty if the cache was not consulted
+	receiptLevel     string // receipt level
+	runLocation      int
+	attempts         int
+	lastCandidate    bool                             // the current candidate is the last
+	candidateStorage [maxAttempts]placement.Candidate // storage for the candidates in forward
+	lastOverload     *perigee.HopError                // the last rejection by an overloaded node
+	receiptPending   bool                             // the receipt in the header is not final
+	err              error                            // why the request failed, or nil
 }
 
 // ServeHTTP handles a client request. It panics with http.ErrAbortHandler to abort a response that cannot be completed,
@@ -81,46 +81,46 @@ func (p plainHTTPHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (p *Proxy) serveClient(w http.ResponseWriter, r *http.Request, toTLS bool, target *Target) *requestState {
-	r, up := upgradeOf(w, r)
-	v := &requestState{proxy: p, session: conn.SessionOf(r.Context()), began: time.Now(), in: r, up: up, level: p.cfg.Receipt, view: p.cfg.View(), toTLS: toTLS, target: target}
-	v.session.GiveWay(r, v.began)
-	v.facts = facts{id: newID(), entryRegion: p.cfg.Region, version: r.Proto, trigger: perigee.TriggerFrom(r.Context())}
+	r, up := parseWebSocketUpgrade(w, r)
+	v := &requestState{proxy: p, session: conn.SessionOf(r.Context()), startedAt: time.Now(), clientRequest: r, upgrade: up, receiptLevel: p.cfg.Receipt, view: p.cfg.View(), redirectToHTTPS: toTLS, target: target}
+	v.session.GiveWay(r, v.startedAt)
+	v.meta = requestMeta{id: newRequestID(), entryRegion: p.cfg.Region, httpVersion: r.Proto, trigger: perigee.TriggerFrom(r.Context())}
 	client, proto := p.clientOf(r, v.session)
-	v.facts.client, v.facts.proto = client.Text, proto
+	v.meta.clientIP, v.meta.scheme = client.Text, proto
 	near := p.cfg.Region
 	by, passed := v.session.PassedFrom()
 	if passed {
 		near = by.Region
 	}
-	v.facts.country, v.facts.region = p.locateClient(client.IP, near, v.view.Desired.Regions)
+	v.meta.country, v.meta.clientRegion = p.locateClient(client.IP, near, v.view.Desired.Regions)
 	if target != nil && target.Caller != "" {
-		v.facts.region = target.Caller
+		v.meta.clientRegion = target.Caller
 	}
-	v.receipt = Receipt{Via: by.Region, Entry: p.cfg.Region, Reason: ReasonRefused, ID: v.facts.id}
+	v.receipt = Receipt{Via: by.Region, Entry: p.cfg.Region, Reason: ReasonRefused, ID: v.meta.id}
 	v.stall.init(w, r.ProtoMajor, p.cfg.StallTimeout, v.session)
-	v.response = responseWriter{w: w, head: r.Method == http.MethodHead, request: v, stall: &v.stall, encoders: p.encoders, requestHeader: r.Header, metrics: p.metrics}
+	v.response = responseWriter{w: w, isHEAD: r.Method == http.MethodHead, request: v, stall: &v.stall, encoders: p.encoders, requestHeader: r.Header, metrics: p.metrics}
 	if r.TLS != nil && r.ProtoMajor < 3 && p.altSvc != "" && !passed && !p.draining.Load() && v.session.First() {
 		v.response.altSvc = p.altSvc
 	}
-	v.response.last = r.ProtoMajor == 1 && (p.draining.Load() || p.risksSmuggling(r, v.session))
-	if _, has := r.Header[headerTrace]; has || p.access != nil || p.cfg.Spans != nil { // skip tracing if nothing uses it
-		v.trace = traceOf(r.Header)
-		v.sample()
+	v.response.closeConn = r.ProtoMajor == 1 && (p.draining.Load() || p.risksRequestSmuggling(r, v.session))
+	if _, has := r.Header[headerTraceParent]; has || p.accessLog != nil || p.cfg.Spans != nil { // skip tracing if nothing uses it
+		v.trace = traceContextFromHeader(r.Header)
+		v.decideTraceSampling()
 	}
 	if r.Body != nil && r.Body != http.NoBody && r.ContentLength != 0 {
-		v.body = newBody(r, &v.stall, p.cfg.MinBodyRate)
-		v.body.budget = v.session.BudgetOf(r)
+		v.body = newReplayableBody(r, &v.stall, p.cfg.MinBodyRate)
+		v.body.frameBudget = v.session.BudgetOf(r)
 		if d, ok := w.(interface{ EnableFullDuplex() error }); ok {
-			v.unread = r.ProtoMajor == 1
+			v.mustDrainBody = r.ProtoMajor == 1
 			_ = d.EnableFullDuplex() // HTTP/2 and HTTP/3 are always full duplex
 		}
 	}
 	if up != nil {
-		up.budget = v.session.BudgetOf(r)
-		v.response.up, v.response.tunnels = up, &p.tunnels
+		up.frameBudget = v.session.BudgetOf(r)
+		v.response.upgrade, v.response.tunnels = up, &p.tunnels
 	}
 	p.metrics.inFlight.Inc()
-	defer v.end()
+	defer v.cleanUpAndLog()
 	v.handle(w, client.IP)
 	v.discardUnreadBody(w)
 	return v
@@ -128,77 +128,77 @@ func (p *Proxy) serveClient(w http.ResponseWriter, r *http.Request, toTLS bool, 
 
 // handle dispatches the request or responds with an error.
 func (v *requestState) handle(w http.ResponseWriter, client netip.Addr) {
-	p, r := v.proxy, v.in
+	p, r := v.proxy, v.clientRequest
 	v.host = canonicalHost(r.Host)
-	v.excludedBy = v.excludingResidency(v.view)
-	if !p.front.enter() {
-		v.refuse(&problem{
-			status: http.StatusServiceUnavailable, after: time.Second, cause: "draining",
-			what: "This node is shutting down.", hint: "Try again: other nodes can serve the request.",
+	v.excludingRule = v.findExcludingResidencyRule(v.view)
+	if !p.clientGate.enter() {
+		v.writeError(&errorResponse{
+			status: http.StatusServiceUnavailable, retryAfter: time.Second, cause: "draining",
+			message: "This node is shutting down.", remedy: "Try again: other nodes can serve the request.",
 		})
 		return
 	}
-	defer p.front.leave()
+	defer p.clientGate.leave()
 	if v.isTrigger() {
 		v.serveTrigger(w)
 		return
 	}
 	if r.Method == http.MethodOptions && r.URL.Path == "*" {
 		v.receipt.Reason = ""
-		v.response.Header().Set("Allow", methods)
+		v.response.Header().Set("Allow", allowHeaderValue)
 		v.response.WriteHeader(http.StatusNoContent)
 		return
 	}
-	if v.serveChallenge() {
+	if v.serveACMEChallenge() {
 		return
 	}
 	if pr := v.validateAndRoute(); pr != nil {
-		if pr.malformed() {
+		if pr.isMalformedRequest() {
 			defer v.session.Wasted(conn.MalformedCost)
 		}
-		v.refuse(pr)
+		v.writeError(pr)
 		return
 	}
 	if v.serveQueueMessage() {
 		return
 	}
 	if !v.redirectToNearer(client) {
-		v.serve(w)
+		v.runFunction(w)
 	}
 }
 
-// methods is the value of the Allow header in the gateway's own responses.
-const methods = "GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS, TRACE"
+// allowHeaderValue is the value of the Allow header in the gateway's own responses.
+const allowHeaderValue = "GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS, TRACE"
 
 // validateAndRoute checks the request and finds its function.
-func (v *requestState) validateAndRoute() *problem {
-	r := v.in
-	if r.TLS != nil && !v.proxy.certs.canCoalesce(canonicalHost(r.TLS.ServerName), v.host) {
-		return &problem{
+func (v *requestState) validateAndRoute() *errorResponse {
+	r := v.clientRequest
+	if r.TLS != nil && !v.proxy.certs.canCoalesceConnection(canonicalHost(r.TLS.ServerName), v.host) {
+		return &errorResponse{
 			status: http.StatusMisdirectedRequest, cause: "misdirected",
-			what: fmt.Sprintf("The request is for the host %q, but the connection was opened for %q.", shorten(v.host), r.TLS.ServerName),
-			hint: "Open a separate connection for each host.",
+			message: fmt.Sprintf("The request is for the host %q, but the connection was opened for %q.", truncateForDisplay(v.host), r.TLS.ServerName),
+			remedy:  "Open a separate connection for each host.",
 		}
 	}
-	if v.excludedBy != "" {
-		return v.proxy.residencyProblem(r, v.host, v.excludedBy)
+	if v.excludingRule != "" {
+		return v.proxy.residencyError(r, v.host, v.excludingRule)
 	}
-	if r.Method == http.MethodConnect && len(r.Header[headerProtocol]) > 0 || r.ProtoMajor == 3 && r.Proto != "HTTP/3.0" {
-		return &problem{
+	if r.Method == http.MethodConnect && len(r.Header[pseudoHeaderProtocol]) > 0 || r.ProtoMajor == 3 && r.Proto != "HTTP/3.0" {
+		return &errorResponse{
 			status: http.StatusNotImplemented, cause: "protocol",
-			what: "The protocol requested with CONNECT is not supported.", hint: "Only WebSocket is supported.",
+			message: "The protocol requested with CONNECT is not supported.", remedy: "Only WebSocket is supported.",
 		}
 	}
 	if r.Method == http.MethodConnect {
-		return &problem{
-			status: http.StatusMethodNotAllowed, cause: "method", allow: methods,
-			what: "The CONNECT method is not supported.", hint: "Use another method.",
+		return &errorResponse{
+			status: http.StatusMethodNotAllowed, cause: "method", allowedMethods: allowHeaderValue,
+			message: "The CONNECT method is not supported.", remedy: "Use another method.",
 		}
 	}
 	if why := checkHeaderLimits(r); why != "" {
-		return &problem{
-			status: http.StatusRequestHeaderFieldsTooLarge, cause: "header", what: "The request has " + why + ".",
-			hint: "Send fewer or smaller headers. In a browser, delete the cookies for this site.",
+		return &errorResponse{
+			status: http.StatusRequestHeaderFieldsTooLarge, cause: "header", message: "The request has " + why + ".",
+			remedy: "Send fewer or smaller headers. In a browser, delete the cookies for this site.",
 		}
 	}
 	path := r.URL.Path
@@ -206,34 +206,34 @@ func (v *requestState) validateAndRoute() *problem {
 		path = "/"
 	}
 	if path[0] != '/' {
-		return &problem{status: http.StatusBadRequest, cause: "path", what: "The path of the request does not start with a slash."}
+		return &errorResponse{status: http.StatusBadRequest, cause: "path", message: "The path of the request does not start with a slash."}
 	}
-	v.fn = v.lookup(path)
+	v.fn = v.lookupFunction(path)
 	if v.fn == nil {
 		if err := checkHost(v.host); err != nil {
-			return &problem{status: http.StatusBadRequest, cause: "host", what: "The Host header is invalid: " + err.Error() + "."}
+			return &errorResponse{status: http.StatusBadRequest, cause: "host", message: "The Host header is invalid: " + err.Error() + "."}
 		}
-		return &problem{
+		return &errorResponse{
 			status: http.StatusNotFound, cause: "unknown",
-			what: fmt.Sprintf("No function answers at %q.", shorten(v.host+path)),
-			hint: "Check the address. If you just deployed it, check the [[route]] of its manifest: `perigee ls` shows the routes.",
+			message: fmt.Sprintf("No function answers at %q.", truncateForDisplay(v.host+path)),
+			remedy:  "Check the address. If you just deployed it, check the [[route]] of its manifest: `perigee ls` shows the routes.",
 		}
 	}
-	if v.toTLS && v.facts.proto == "http" {
-		return &problem{
+	if v.redirectToHTTPS && v.meta.scheme == "http" {
+		return &errorResponse{
 			status: http.StatusPermanentRedirect, cause: "plain", location: v.proxy.httpsURL(r, v.host),
-			what: fmt.Sprintf("%q is served over https.", shorten(v.host)),
+			message: fmt.Sprintf("%q is served over https.", truncateForDisplay(v.host)),
 		}
 	}
-	v.bind(v.fn)
-	return v.limitRate()
+	v.bindFunction(v.fn)
+	return v.applyRateLimit()
 }
 
-// bind assigns the request to a function and applies the function's receipt level.
-func (v *requestState) bind(fn *perigee.Function) {
+// bindFunction assigns the request to a function and applies the function's receipt level.
+func (v *requestState) bindFunction(fn *perigee.Function) {
 	v.setFunction(v.view, fn)
-	if level := v.fn.Live.Manifest.Receipt; validLevel(level) {
-		v.level = level
+	if level := v.fn.Live.Manifest.Receipt; isValidReceiptLevel(level) {
+		v.receiptLevel = level
 	}
 }
 
@@ -245,13 +245,13 @@ func (v *requestState) setFunction(view *perigee.View, fn *perigee.Function) {
 	}
 }
 
-// residencyProblem rejects a request for a host whose plaintext this node may not see. The request came over plain
+// residencyError rejects a request for a host whose plaintext this node may not see. The request came over plain
 // HTTP, or over a TLS connection opened before the policy changed.
-func (p *Proxy) residencyProblem(r *http.Request, host, rule string) *problem {
-	pr := &problem{
+func (p *Proxy) residencyError(r *http.Request, host, rule string) *errorResponse {
+	pr := &errorResponse{
 		status: http.StatusMisdirectedRequest, cause: "residency", rule: rule,
-		what: fmt.Sprintf("This node, in %s, may not see requests for %q.", p.cfg.Region, shorten(host)),
-		hint: "Use https: encrypted connections are passed through to a permitted node.",
+		message: fmt.Sprintf("This node, in %s, may not see requests for %q.", p.cfg.Region, truncateForDisplay(host)),
+		remedy:  "Use https: encrypted connections are passed through to a permitted node.",
 	}
 	if r.TLS == nil {
 		pr.status, pr.location = http.StatusPermanentRedirect, p.httpsURL(r, host)
@@ -263,24 +263,24 @@ func (p *Proxy) residencyProblem(r *http.Request, host, rule string) *problem {
 // explicitly, which shows that ports are not being remapped.
 func (p *Proxy) httpsURL(r *http.Request, host string) string {
 	https, plain := p.Addrs()
-	if said := portOf(r.Host); said != "" && https != nil && plain != nil && said == portOf(plain.String()) {
+	if reported := portOf(r.Host); reported != "" && https != nil && plain != nil && reported == portOf(plain.String()) {
 		host += ":" + portOf(https.String())
 	}
 	return "https://" + host + r.URL.RequestURI()
 }
 
-// challengePath is the path prefix of ACME http-01 challenges.
-const challengePath = "/.well-known/acme-challenge/"
+// acmeChallengePath is the path prefix of ACME http-01 challenges.
+const acmeChallengePath = "/.well-known/acme-challenge/"
 
-// serveChallenge responds to an http-01 challenge if the cluster has a matching order. Otherwise it returns false, and
-// a function may handle the request.
-func (v *requestState) serveChallenge() bool {
-	c, host := v.proxy.certs, canonicalHost(v.in.Host)
-	token, ok := strings.CutPrefix(v.in.URL.Path, challengePath)
-	if !ok || c == nil || v.in.Method != http.MethodGet || !v.view.Desired.HasHost(host) {
+// serveACMEChallenge responds to an http-01 challenge if the cluster has a matching order. Otherwise it returns
+// false, and a function may handle the request.
+func (v *requestState) serveACMEChallenge() bool {
+	c, host := v.proxy.certs, canonicalHost(v.clientRequest.Host)
+	token, ok := strings.CutPrefix(v.clientRequest.URL.Path, acmeChallengePath)
+	if !ok || c == nil || v.clientRequest.Method != http.MethodGet || !v.view.Desired.HasHost(host) {
 		return false
 	}
-	for _, ch := range c.challenges(v.in.Context(), host) {
+	for _, ch := range c.pendingChallenges(v.clientRequest.Context(), host) {
 		if ch.Type == acme.TypeHTTP && ch.Token == token {
 			v.host, v.receipt.Reason = host, ""
 			v.response.Header().Set("Content-Type", "application/octet-stream")
@@ -300,132 +300,132 @@ func (p *Proxy) rollout(v *perigee.View, fn *perigee.Function) *placement.Rollou
 	return p.cfg.Rollout(v, fn)
 }
 
-// serve applies timeouts and steering, runs the function and completes the response.
-func (v *requestState) serve(w http.ResponseWriter) {
-	r := v.in
+// runFunction applies timeouts and steering, runs the function and completes the response.
+func (v *requestState) runFunction(w http.ResponseWriter) {
+	r := v.clientRequest
 	ctx, cancel := r.Context(), context.CancelFunc(func() {})
 	limit := time.Duration(v.fn.Live.Manifest.Limits.Timeout)
 	switch {
-	case v.up != nil:
+	case v.upgrade != nil:
 		var end context.CancelCauseFunc
-		v.up.until = v.began.Add(cmp.Or(limit, headWait))
-		v.up.limit = v.proxy.cfg.IdleTimeout
+		v.upgrade.handshakeDeadline = v.startedAt.Add(cmp.Or(limit, defaultUpgradeTimeout))
+		v.upgrade.idleTimeout = v.proxy.cfg.IdleTimeout
 		if r.ProtoMajor < 3 { // a QUIC connection cannot outlast IdleTimeout
-			v.up.limit = max(v.up.limit, cmp.Or(limit, noLimit))
+			v.upgrade.idleTimeout = max(v.upgrade.idleTimeout, cmp.Or(limit, unlimitedTimeout))
 		}
-		ctx, v.up.lift, end = withHandshakeTimeout(ctx, time.Until(v.up.until))
-		v.up.tunnel.end, cancel = end, func() { end(nil) }
+		ctx, v.upgrade.stopHandshakeTimer, end = withHandshakeTimeout(ctx, time.Until(v.upgrade.handshakeDeadline))
+		v.upgrade.tunnel.cancel, cancel = end, func() { end(nil) }
 	case limit > 0:
-		v.stall.idle, cancel = withIdleTimeout(ctx, limit-time.Since(v.began), limit)
-		ctx = v.stall.idle
+		v.stall.idleCtx, cancel = withIdleTimeout(ctx, limit-time.Since(v.startedAt), limit)
+		ctx = v.stall.idleCtx
 	}
 	defer cancel()
 
 	asked, query := extractSteering(r.Header, r.URL.RawQuery)
-	var pr *problem
-	if v.steer, pr = steering(asked, v.fn, v.proxy.cfg.Steer); pr != nil {
-		v.refuse(pr)
+	var pr *errorResponse
+	if v.steer, pr = resolveSteering(asked, v.fn, v.proxy.cfg.Steer); pr != nil {
+		v.writeError(pr)
 		return
 	}
-	if v.outRoom = *r; ctx != r.Context() {
-		v.outRoom = *r.WithContext(ctx)
+	if v.outRequestStorage = *r; ctx != r.Context() {
+		v.outRequestStorage = *r.WithContext(ctx)
 	}
-	v.out = &v.outRoom
-	v.out.Header = forwardableHeaders(r.Header)
-	if v.out.Header[HeaderService] != nil && perigee.DepthFrom(r.Context()) == 0 {
-		delete(v.out.Header, HeaderService)
+	v.outRequest = &v.outRequestStorage
+	v.outRequest.Header = forwardableHeaders(r.Header)
+	if v.outRequest.Header[HeaderService] != nil && perigee.DepthFrom(r.Context()) == 0 {
+		delete(v.outRequest.Header, HeaderService)
 	}
-	if v.trace != (trace{}) {
-		v.trace.put(v.out.Header)
+	if v.trace != (traceContext{}) {
+		v.trace.inject(v.outRequest.Header)
 	}
-	if v.out.URL = cleanURL(r.URL, query); v.out.URL != r.URL {
-		v.out.RequestURI = v.out.URL.RequestURI()
+	if v.outRequest.URL = originFormURL(r.URL, query); v.outRequest.URL != r.URL {
+		v.outRequest.RequestURI = v.outRequest.URL.RequestURI()
 	}
-	if v.up != nil {
-		v.up.addUpgradeHeaders(v.out)
+	if v.upgrade != nil {
+		v.upgrade.addUpgradeHeaders(v.outRequest)
 	}
 	if v.body != nil && strings.EqualFold(r.Header.Get("Expect"), expectContinue) {
-		v.out.Header["Expect"] = []string{expectContinue}
+		v.outRequest.Header["Expect"] = []string{expectContinue}
 		if r.ProtoMajor == 3 { // net/http sends 100 Continue on the first read, but quic-go does not
 			e := &continueWriter{ResponseWriter: w, header: http.Header{}}
-			v.response.w, v.body.first = e, e.sendContinue
+			v.response.w, v.body.beforeFirstRead = e, e.sendContinue
 		}
 	}
-	if v.proxy.cached != nil && v.fn.Live.Manifest.Cache.Enabled {
-		v.err = v.throughCache(ctx)
+	if v.proxy.responseCache != nil && v.fn.Live.Manifest.Cache.Enabled {
+		v.err = v.serveWithCache(ctx)
 	} else {
 		v.err = v.forward(ctx)
 	}
 	if v.err == nil {
-		v.finish()
+		v.finishResponse()
 		return
 	}
-	if v.response.started() {
-		v.abort()
+	if v.response.headerWritten() {
+		v.abortResponse()
 	}
-	problem := problemOf(v.err, v.fn)
-	v.receipt.Limit = limitOf(v.err, v.busy)
-	problem.explain(v.receipt.Limit, v.fn)
+	problem := errorResponseFor(v.err, v.fn)
+	v.receipt.Limit = exceededLimit(v.err, v.lastOverload)
+	problem.addLimitRemedy(v.receipt.Limit, v.fn)
 	if problem.status == http.StatusInternalServerError {
-		v.proxy.log.Warn("cannot run function", "function", v.fn.Name, "id", v.facts.id, "err", v.err)
+		v.proxy.log.Warn("cannot run function", "function", v.fn.Name, "id", v.meta.id, "err", v.err)
 	}
-	v.refuse(&problem)
+	v.writeError(&problem)
 }
 
-// finish completes the response after the function succeeded, and checks that the response is valid.
-func (v *requestState) finish() {
+// finishResponse completes the response after the function succeeded, and checks that the response is valid.
+func (v *requestState) finishResponse() {
 	v.response.WriteHeader(http.StatusOK)
-	cleanTrailerKeys(v.response.Header())
+	stripForbiddenResponseTrailers(v.response.Header())
 	if v.receiptPending && v.response.status != http.StatusSwitchingProtocols && v.response.contentLength < 0 && !v.response.bodiless {
-		v.response.Header()[http.TrailerPrefix+ReceiptHeader] = []string{v.receipt.Format(v.level)}
+		v.response.Header()[http.TrailerPrefix+ReceiptHeader] = []string{v.receipt.Format(v.receiptLevel)}
 	}
 	switch {
 	case v.response.headerErr != nil:
 		v.err = v.response.headerErr
-		problem := problemOf(v.err, v.fn)
-		v.refuse(&problem)
+		problem := errorResponseFor(v.err, v.fn)
+		v.writeError(&problem)
 	case v.response.truncated():
-		v.err = errLost
-		v.abort()
-	case v.response.endBody() != nil:
+		v.err = errNodeLost
+		v.abortResponse()
+	case v.response.closeEncoder() != nil:
 		v.err = errClientGone
-		v.abort()
+		v.abortResponse()
 	}
 }
 
-// abort terminates an incomplete response in a way that the client can detect, by panicking as net/http expects.
-// HTTP/1.0 connections are reset, because a clean close could be mistaken for the end of the body.
-func (v *requestState) abort() {
-	if !v.in.ProtoAtLeast(1, 1) {
+// abortResponse terminates an incomplete response in a way that the client can detect, by panicking as net/http
+// expects. HTTP/1.0 connections are reset, because a clean close could be mistaken for the end of the body.
+func (v *requestState) abortResponse() {
+	if !v.clientRequest.ProtoAtLeast(1, 1) {
 		conn.Reset(v.response.w)
 	}
 	panic(http.ErrAbortHandler)
 }
 
-// refuse sends an error response, unless the client has disconnected.
-func (v *requestState) refuse(pr *problem) {
+// writeError sends an error response, unless the client has disconnected.
+func (v *requestState) writeError(pr *errorResponse) {
 	if v.err == nil {
-		v.err = causeError(pr.cause)
+		v.err = rejectionCauseError(pr.cause)
 	}
 	v.proxy.metrics.refusals.WithLabelValues(pr.cause).Inc()
-	if pr.status == statusGone {
-		v.response.status = statusGone
+	if pr.status == statusClientClosedRequest {
+		v.response.status = statusClientClosedRequest
 		panic(http.ErrAbortHandler)
 	}
 	v.response.reset()
-	body := pr.write(v.response.Header(), v.in.Header["Accept"], v.facts.id)
-	addCORSHeaders(v.response.Header(), v.in.Header.Get("Origin"))
+	body := pr.render(v.response.Header(), v.clientRequest.Header["Accept"], v.meta.id)
+	addCORSHeaders(v.response.Header(), v.clientRequest.Header.Get("Origin"))
 	v.response.WriteHeader(pr.status)
 	_, _ = v.response.Write(body) // the client may have disconnected
 }
 
-// causeError is the cause of a refusal in the log.
-type causeError string
+// rejectionCauseError is an error whose text is the reason for rejecting a request. It is used for logging.
+type rejectionCauseError string
 
-func (e causeError) Error() string { return string(e) }
+func (e rejectionCauseError) Error() string { return string(e) }
 
-// report adds execution metadata from Local or a peer to the receipt.
-func (v *requestState) report(r Result) {
+// recordResult adds execution metadata from Local or a peer to the receipt.
+func (v *requestState) recordResult(r Result) {
 	if r.Start != "" {
 		v.receipt.Start = r.Start
 	}
@@ -434,73 +434,73 @@ func (v *requestState) report(r Result) {
 
 // formatReceipt returns the receipt for the response header and notes whether a trailer must update it.
 func (v *requestState) formatReceipt() string {
-	v.receiptPending = v.level == ReceiptFull && v.receipt.Partial
-	return v.receipt.Format(v.level)
+	v.receiptPending = v.receiptLevel == ReceiptFull && v.receipt.Partial
+	return v.receipt.Format(v.receiptLevel)
 }
 
 // discardUnreadBody drains the rest of an HTTP/1 request body, or marks the connection for closing. If net/http drained
 // it after the response, it would start a background read at EOF that conflicts with reading the next request. It could
 // also parse late body data as that request.
 func (v *requestState) discardUnreadBody(w http.ResponseWriter) {
-	if !v.unread || v.body.atEnd() {
+	if !v.mustDrainBody || v.body.atEOF() {
 		return
 	}
-	v.stall.abandon(lateBody)
-	if v.body.state() == bodyUntouched && v.in.Header.Get("Expect") != "" || !v.body.drain() { // the client sends no body without a 100 Continue
-		closeAfter(w)
+	v.stall.setFinalReadDeadline(unreadBodyTimeout)
+	if v.body.state() == bodyUnread && v.clientRequest.Header.Get("Expect") != "" || !v.body.drain() { // the client sends no body without a 100 Continue
+		closeConnAfterResponse(w)
 		v.session.Linger()
 	}
 }
 
-// closeAfter closes an HTTP/1 connection after this response. It adds "Connection: close" if the header has not been
-// sent yet.
-func closeAfter(w http.ResponseWriter) {
+// closeConnAfterResponse closes an HTTP/1 connection after this response. It adds "Connection: close" if the
+// header has not been sent yet.
+func closeConnAfterResponse(w http.ResponseWriter) {
 	var one [1]byte
 	_, _ = http.MaxBytesReader(w, io.NopCloser(bytes.NewReader(one[:])), 0).Read(one[:]) // exceeding the limit triggers the close
 }
 
-// end releases resources and records metrics and logs. It runs even if the handler panics.
-func (v *requestState) end() {
-	if v.up != nil {
-		v.proxy.endTunnel(v.up) // no other goroutine writes after this
+// cleanUpAndLog releases resources and records metrics and logs. It runs even if the handler panics.
+func (v *requestState) cleanUpAndLog() {
+	if v.upgrade != nil {
+		v.proxy.closeWebSocket(v.upgrade) // no other goroutine writes after this
 	}
-	if !v.body.atEnd() {
-		v.stall.abandon(lingering)
+	if !v.body.atEOF() {
+		v.stall.setFinalReadDeadline(lingerTimeout)
 	}
-	v.response.dropEncoder()
-	v.stall.armWrite() // covers net/http's final flush
-	p, took := v.proxy, time.Since(v.began)
-	v.session.Ended(v.in, v.began.Add(took))
+	v.response.releaseEncoder()
+	v.stall.extendWriteDeadline() // covers net/http's final flush
+	p, elapsed := v.proxy, time.Since(v.startedAt)
+	v.session.Ended(v.clientRequest, v.startedAt.Add(elapsed))
 	if v.response.status == 0 { // the handler is panicking
 		v.response.status = http.StatusInternalServerError
 	}
-	if v.up != nil && v.response.status == http.StatusSwitchingProtocols {
-		took = v.up.took(v.began) // count only the handshake, not the WebSocket's lifetime
+	if v.upgrade != nil && v.response.status == http.StatusSwitchingProtocols {
+		elapsed = v.upgrade.handshakeDuration(v.startedAt) // count only the handshake, not the WebSocket's lifetime
 	}
-	if v.rejected != nil && v.response.status/100 == 4 {
-		v.rejected()
+	if v.onClientError != nil && v.response.status/100 == 4 {
+		v.onClientError()
 	}
 	p.metrics.inFlight.Dec()
-	if v.in.ProtoMajor > 1 && v.in.Context().Err() != nil {
+	if v.clientRequest.ProtoMajor > 1 && v.clientRequest.Context().Err() != nil {
 		v.session.Wasted(1)
 	}
-	p.metrics.request(v.response.status, v.receipt.Start, v.where, took)
-	if v.cached != "" {
-		p.metrics.cached.WithLabelValues(v.cached).Inc()
+	p.metrics.observeRequest(v.response.status, v.receipt.Start, v.runLocation, elapsed)
+	if v.cacheResult != "" {
+		p.metrics.cacheResults.WithLabelValues(v.cacheResult).Inc()
 	}
-	v.recordSpan(took)
-	if p.access != nil {
-		p.access.logRequest(v, took)
+	v.recordSpan(elapsed)
+	if p.accessLog != nil {
+		p.accessLog.logRequest(v, elapsed)
 	}
-	ctx := v.in.Context()
+	ctx := v.clientRequest.Context()
 	if !p.log.Enabled(ctx, slog.LevelDebug) {
 		return
 	}
 	attrs := []slog.Attr{
-		slog.String("id", v.facts.id), slog.String("method", v.in.Method), slog.String("host", v.host),
-		slog.String("country", v.facts.country), slog.String("from", string(v.facts.region)),
-		slog.Int("status", v.response.status), slog.Int64("bytes", v.response.wire), slog.Duration("dur", took),
-		slog.Int("tries", v.tries), slog.String("reason", v.receipt.Reason),
+		slog.String("id", v.meta.id), slog.String("method", v.clientRequest.Method), slog.String("host", v.host),
+		slog.String("country", v.meta.country), slog.String("from", string(v.meta.clientRegion)),
+		slog.Int("status", v.response.status), slog.Int64("bytes", v.response.wireBytes), slog.Duration("dur", elapsed),
+		slog.Int("tries", v.attempts), slog.String("reason", v.receipt.Reason),
 	}
 	if v.fn != nil {
 		attrs = append(attrs, slog.String("function", v.fn.Name))
@@ -514,9 +514,9 @@ func (v *requestState) end() {
 	p.log.LogAttrs(ctx, slog.LevelDebug, "request", attrs...)
 }
 
-// newID returns a new request ID. IDs are for logs and debugging, and are not guaranteed to be unpredictable.
-func newID() string {
-	var raw [idDigits / 2]byte
+// newRequestID returns a new request ID. IDs are for logs and debugging, and are not guaranteed to be unpredictable.
+func newRequestID() string {
+	var raw [requestIDDigits / 2]byte
 	binary.BigEndian.PutUint64(raw[:], rand.Uint64())
 	raw[0] = 10<<4 + raw[0]%(6<<4) // start with a letter, so that the ID needs no quotes in the receipt
 	return hex.EncodeToString(raw[:])
@@ -530,9 +530,9 @@ func (p *Proxy) clientOf(r *http.Request, s *conn.Session) (_ *conn.Remote, prot
 	}
 	a := s.Remote(r)
 	if conn.Within(p.cfg.Trusted, a.IP) {
-		ip, said := forwarded(r.Header, a.IP, p.cfg.Trusted)
-		if said != "" {
-			proto = said
+		ip, reported := clientFromForwardedHeaders(r.Header, a.IP, p.cfg.Trusted)
+		if reported != "" {
+			proto = reported
 		}
 		if a = (&conn.Remote{IP: ip}); ip.IsValid() {
 			a.Text = ip.String()
@@ -561,8 +561,8 @@ func (p *Proxy) locateClient(client netip.Addr, near perigee.Region, regions *pe
 	return country, regionUnknown
 }
 
-// cleanURL returns u in origin form (path and query only), with the given query.
-func cleanURL(u *url.URL, query string) *url.URL {
+// originFormURL returns u in origin form (path and query only), with the given query.
+func originFormURL(u *url.URL, query string) *url.URL {
 	if u.Scheme == "" && u.Host == "" && u.User == nil && u.Opaque == "" && query == u.RawQuery && u.Path != "" {
 		return u
 	}
@@ -574,8 +574,8 @@ func cleanURL(u *url.URL, query string) *url.URL {
 	return &c
 }
 
-// shorten truncates client-supplied text that is echoed in a response.
-func shorten(s string) string {
+// truncateForDisplay truncates client-supplied text that is echoed in a response.
+func truncateForDisplay(s string) string {
 	if len(s) <= 200 {
 		return s
 	}

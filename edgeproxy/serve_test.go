@@ -95,8 +95,8 @@ func TestRefusedRequests(t *testing.T) {
 		{"other server name", func(r *http.Request) { r.TLS = &tls.ConnectionState{ServerName: "other.example.com"} }, 421, "opened for \"other.example.com\""},
 		{"CONNECT", func(r *http.Request) { r.Method = "CONNECT" }, 405, "CONNECT"},
 		{"odd path", func(r *http.Request) { r.URL.Path = "*" }, 400, "slash"},
-		{"force not allowed", func(r *http.Request) { r.Header.Set(headerForce, "syd") }, 403, `Rule: steer = "prefer"`},
-		{"many fields", func(r *http.Request) { r.Header["X-Many"] = make([]string, maxFields+1) }, 431, "more than 128 header fields"},
+		{"force not allowed", func(r *http.Request) { r.Header.Set(headerForceRegion, "syd") }, 403, `Rule: steer = "prefer"`},
+		{"many fields", func(r *http.Request) { r.Header["X-Many"] = make([]string, maxHeaderCount+1) }, 431, "more than 128 header fields"},
 		{"long path", func(r *http.Request) { r.Host = "x.y"; r.URL.Path = "/" + strings.Repeat("a", 9000) }, 404, "aaa…"},
 	} {
 		p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops())
@@ -140,7 +140,7 @@ func TestAllowedForms(t *testing.T) {
 	r.URL.Path, r.RequestURI, r.Host = "*", "*", "whatever"
 	rec, _ := send(p, r)
 	equal(t, "OPTIONS *", rec.Code, 204)
-	equal(t, "OPTIONS *: Allow", rec.Header().Get("Allow"), methods)
+	equal(t, "OPTIONS *: Allow", rec.Header().Get("Allow"), allowHeaderValue)
 	receiptOf(t, rec.Header())
 }
 
@@ -150,7 +150,7 @@ func TestProblemAsJSON(t *testing.T) {
 	r.Host = "other.example.com"
 	r.Header.Set("Accept", "application/json")
 	rec, _ := send(p, r)
-	var got problemJSON
+	var got errorResponseJSON
 	if err := json.Unmarshal(rec.Body.Bytes(), &got); err != nil {
 		t.Fatal(err)
 	}
@@ -208,7 +208,7 @@ func TestGuestsResponse(t *testing.T) {
 	})
 	equal(t, "status", rec.Code, 201)
 	h := rec.Result().Header
-	for _, name := range []string{ReceiptHeader, headerTiming} { // ours
+	for _, name := range []string{ReceiptHeader, headerServerTiming} { // ours
 		delete(h, name)
 	}
 	equal(t, "header", fmt.Sprintf("%d %v %v", len(h), h["Set-Cookie"], h["Trailer"]), "3 [a=1 b=2] [X-Sum]") // with the lack of a type
@@ -252,7 +252,7 @@ func TestResponseHeldToItsLength(t *testing.T) {
 	local = newLocal(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Length", "2")
 		_, err := io.WriteString(w, "long")
-		if !errors.Is(err, errTooLong) {
+		if !errors.Is(err, errBodyExceedsContentLength) {
 			t.Errorf("writing too much: %v", err)
 		}
 		_, _ = io.WriteString(w, "ok")
@@ -346,10 +346,10 @@ func TestPanicOfAnInvoker(t *testing.T) {
 		p.ServeHTTP(httptest.NewRecorder(), request("GET", "/", nil))
 	}()
 	equal(t, "counted", counter(t, p, "perigee_edgeproxy_requests_total", "5xx"), 1)
-	p.front.close()
+	p.clientGate.close()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
-	if err := p.front.wait(ctx); err != nil {
+	if err := p.clientGate.wait(ctx); err != nil {
 		t.Error("the gate still counts it")
 	}
 }
@@ -376,7 +376,7 @@ func counter(t *testing.T, p *Proxy, name, label string) (sum float64) {
 func metricsText(p *Proxy) string {
 	reg := prometheus.NewPedanticRegistry()
 	m := p.metrics
-	reg.MustRegister(m.requests, m.seconds, m.hops, m.served, m.refusals, m.retries, m.hedges, m.certs, m.inFlight, m.refusedConns, m.droppedLines, m.encoded, m.webSockets)
+	reg.MustRegister(m.requests, m.requestDuration, m.sentHops, m.servedHops, m.refusals, m.retries, m.hedges, m.certRequests, m.inFlight, m.refusedConns, m.droppedLogLines, m.compressedResponses, m.openWebSockets)
 	rec := httptest.NewRecorder()
 	promhttp.HandlerFor(reg, promhttp.HandlerOpts{}).ServeHTTP(rec, httptest.NewRequest("GET", "/metrics", nil))
 	return rec.Body.String()

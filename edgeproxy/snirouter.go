@@ -17,48 +17,48 @@ import (
 // passthrough. Close stops the loop and the goroutines still waiting for a ClientHello. wg tracks all of them.
 type sniRouter struct {
 	net.Listener
-	p     *Proxy
-	limit time.Duration // timeout for the ClientHello
+	p                  *Proxy
+	clientHelloTimeout time.Duration // timeout for the ClientHello
 
-	start  sync.Once
-	routed chan net.Conn // never closed
-	gone   atomic.Bool   // accepting has stopped
-	failed chan error    // errors from the underlying Accept; never closed
-	ctx    context.Context
-	stop   context.CancelFunc
-	wg     sync.WaitGroup
+	startOnce  sync.Once
+	conns      chan net.Conn // never closed
+	closed     atomic.Bool   // accepting has stopped
+	acceptErrs chan error    // errors from the underlying Accept; never closed
+	ctx        context.Context
+	stop       context.CancelFunc
+	wg         sync.WaitGroup
 }
 
 func newSNIRouter(l net.Listener, p *Proxy) *sniRouter {
-	s := &sniRouter{Listener: l, p: p, limit: headerTimeout, routed: make(chan net.Conn), failed: make(chan error)}
+	s := &sniRouter{Listener: l, p: p, clientHelloTimeout: headerTimeout, conns: make(chan net.Conn), acceptErrs: make(chan error)}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	return s
 }
 
 // Accept returns the next connection whose TLS this node terminates.
 func (s *sniRouter) Accept() (net.Conn, error) {
-	s.start.Do(func() { s.wg.Go(s.accept) })
+	s.startOnce.Do(func() { s.wg.Go(s.acceptLoop) })
 	select {
-	case c := <-s.routed:
+	case c := <-s.conns:
 		return c, nil
-	case err := <-s.failed:
+	case err := <-s.acceptErrs:
 		return nil, err
 	case <-s.ctx.Done():
 		return nil, net.ErrClosed
 	}
 }
 
-func (s *sniRouter) accept() {
+func (s *sniRouter) acceptLoop() {
 	for {
 		conn, err := s.Listener.Accept()
 		switch {
 		case err == nil:
 			s.wg.Go(func() { s.route(conn) })
-		case s.gone.Load():
+		case s.closed.Load():
 			return
 		default:
 			select { // block until the server takes the error, so that its backoff applies
-			case s.failed <- err:
+			case s.acceptErrs <- err:
 			case <-s.ctx.Done():
 				return
 			}
@@ -68,7 +68,7 @@ func (s *sniRouter) accept() {
 
 func (s *sniRouter) route(c net.Conn) {
 	c.RemoteAddr() // consumes the PROXY header, which precedes the ClientHello
-	_ = c.SetReadDeadline(time.Now().Add(s.limit))
+	_ = c.SetReadDeadline(time.Now().Add(s.clientHelloTimeout))
 	watch := context.AfterFunc(s.ctx, func() { c.Close() })
 	host, read, ok, err := conn.ReadHello(c)
 	if !watch() || err != nil {
@@ -80,7 +80,7 @@ func (s *sniRouter) route(c net.Conn) {
 		return
 	}
 	select { // crypto/tls also handles input that is not a ClientHello
-	case s.routed <- &conn.Peeked{Conn: c, First: read}:
+	case s.conns <- &conn.Peeked{Conn: c, First: read}:
 	case <-s.ctx.Done():
 		c.Close()
 	}
@@ -88,13 +88,13 @@ func (s *sniRouter) route(c net.Conn) {
 
 // stopAccepting closes the socket. Accept still returns pending connections whose ClientHello arrives before Close.
 func (s *sniRouter) stopAccepting() {
-	s.gone.Store(true)
+	s.closed.Store(true)
 	_ = s.Listener.Close() // Close reports any error
 }
 
 // Close stops accepting connections. Passthrough connections stay open.
 func (s *sniRouter) Close() error {
-	s.gone.Store(true)
+	s.closed.Store(true)
 	s.stop()
 	return s.Listener.Close()
 }

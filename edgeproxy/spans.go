@@ -41,26 +41,27 @@ func newSpanID() (id [8]byte) {
 	return id
 }
 
-// sample makes the sampling decision for a new trace. Traces started by a client keep the client's decision.
-func (v *requestState) sample() {
-	if v.proxy.cfg.Spans != nil && !v.trace.follows && rand.Float64() < v.proxy.cfg.TraceSample {
+// decideTraceSampling makes the sampling decision for a new trace. Traces started by a client keep the client's
+// decision.
+func (v *requestState) decideTraceSampling() {
+	if v.proxy.cfg.Spans != nil && !v.trace.startedByClient && rand.Float64() < v.proxy.cfg.TraceSample {
 		v.trace.flags = 1
 	}
 }
 
-// traced reports whether spans are recorded for the request.
-func (v *requestState) traced() bool { return v.proxy.cfg.Spans != nil && v.trace.flags&1 != 0 }
+// isTraced reports whether spans are recorded for the request.
+func (v *requestState) isTraced() bool { return v.proxy.cfg.Spans != nil && v.trace.flags&1 != 0 }
 
 // startChildSpan starts a child of the request's span and propagates it in h. It returns nil if the request is not
 // traced.
 func (v *requestState) startChildSpan(name string, kind SpanKind, h http.Header) *Span {
-	if !v.traced() {
+	if !v.isTraced() {
 		return nil
 	}
 	s := &Span{Trace: v.trace.traceID, ID: newSpanID(), Parent: v.trace.spanID, Name: name + " " + v.fn.Name, Kind: kind, Start: time.Now()}
 	below := v.trace
 	below.spanID = s.ID
-	below.put(h)
+	below.inject(h)
 	return s
 }
 
@@ -70,7 +71,7 @@ func (v *requestState) endChildSpan(s *Span, node perigee.NodeID, err error) {
 		return
 	}
 	s.End = time.Now()
-	s.Attributes = []slog.Attr{slog.String("perigee.node", string(node)), slog.Int("perigee.try", v.tries)}
+	s.Attributes = []slog.Attr{slog.String("perigee.node", string(node)), slog.Int("perigee.try", v.attempts)}
 	if err != nil {
 		s.Failed = err.Error()
 	}
@@ -78,22 +79,22 @@ func (v *requestState) endChildSpan(s *Span, node perigee.NodeID, err error) {
 }
 
 // recordSpan records the span for the whole request.
-func (v *requestState) recordSpan(took time.Duration) {
-	if !v.traced() {
+func (v *requestState) recordSpan(elapsed time.Duration) {
+	if !v.isTraced() {
 		return
 	}
 	s := Span{
-		Trace: v.trace.traceID, ID: v.trace.spanID, Parent: v.trace.parent, Remote: v.trace.follows,
-		Name: v.in.Method, Kind: SpanServer, Start: v.began, End: v.began.Add(took),
+		Trace: v.trace.traceID, ID: v.trace.spanID, Parent: v.trace.parentSpanID, Remote: v.trace.startedByClient,
+		Name: v.clientRequest.Method, Kind: SpanServer, Start: v.startedAt, End: v.startedAt.Add(elapsed),
 		Attributes: []slog.Attr{
-			slog.String("http.request.method", v.in.Method), slog.String("url.scheme", v.facts.proto), slog.String("server.address", shorten(v.host)),
-			slog.String("network.protocol.version", strings.TrimPrefix(v.in.Proto, "HTTP/")),
-			slog.Int("http.response.status_code", v.response.status), slog.String("perigee.request", v.facts.id),
-			slog.String("perigee.reason", v.receipt.Reason), slog.Int("perigee.tries", v.tries),
+			slog.String("http.request.method", v.clientRequest.Method), slog.String("url.scheme", v.meta.scheme), slog.String("server.address", truncateForDisplay(v.host)),
+			slog.String("network.protocol.version", strings.TrimPrefix(v.clientRequest.Proto, "HTTP/")),
+			slog.Int("http.response.status_code", v.response.status), slog.String("perigee.request", v.meta.id),
+			slog.String("perigee.reason", v.receipt.Reason), slog.Int("perigee.tries", v.attempts),
 		},
 	}
-	if v.excludedBy == "" {
-		s.Attributes = append(s.Attributes, slog.String("url.path", truncateBytes(v.in.URL.EscapedPath(), maxLogged)))
+	if v.excludingRule == "" {
+		s.Attributes = append(s.Attributes, slog.String("url.path", truncateBytes(v.clientRequest.URL.EscapedPath(), maxLoggedValueBytes)))
 	}
 	if v.fn != nil {
 		s.Name += " " + v.fn.Name
@@ -109,25 +110,26 @@ func (v *requestState) recordSpan(took time.Duration) {
 	v.proxy.cfg.Spans.Record(s)
 }
 
-// hopSpan starts the worker's span and propagates it to the guest in h. It returns nil if the request is not traced.
-func (p *Proxy) hopSpan(h http.Header, function string) *Span {
-	var t trace
-	if lines := h[headerTrace]; p.cfg.Spans == nil || len(lines) != 1 || !t.parse(lines[0]) || t.flags&1 == 0 {
+// startHopSpan starts the worker's span and propagates it to the guest in h. It returns nil if the request is not
+// traced.
+func (p *Proxy) startHopSpan(h http.Header, function string) *Span {
+	var t traceContext
+	if lines := h[headerTraceParent]; p.cfg.Spans == nil || len(lines) != 1 || !t.parse(lines[0]) || t.flags&1 == 0 {
 		return nil
 	}
-	t.spanID, t.follows = newSpanID(), true
-	t.put(h)
-	return &Span{Trace: t.traceID, ID: t.spanID, Parent: t.parent, Remote: true, Name: "run " + function, Kind: SpanServer, Start: time.Now()}
+	t.spanID, t.startedByClient = newSpanID(), true
+	t.inject(h)
+	return &Span{Trace: t.traceID, ID: t.spanID, Parent: t.parentSpanID, Remote: true, Name: "run " + function, Kind: SpanServer, Start: time.Now()}
 }
 
-// endHopSpan records a span returned by hopSpan.
+// endHopSpan records a span returned by startHopSpan.
 func (p *Proxy) endHopSpan(s *Span, m *hopMeta, outcome string) {
 	if s == nil {
 		return
 	}
 	s.End = time.Now()
 	s.Attributes = []slog.Attr{slog.String("perigee.request", m.id), slog.String("perigee.node", string(p.cfg.Self))}
-	if outcome != hopServed {
+	if outcome != outcomeServed {
 		s.Failed = outcome
 	}
 	p.cfg.Spans.Record(*s)

@@ -23,8 +23,8 @@ func (l *spanLog) Record(s Span) {
 // request, and the guest is told the innermost.
 func TestSpans(t *testing.T) {
 	const id = "0af7651916cd43dd8448eb211c80319c"
-	var seen trace
-	guest := newLocal(func(_ http.ResponseWriter, r *http.Request) { seen = traceOf(r.Header) })
+	var seen traceContext
+	guest := newLocal(func(_ http.ResponseWriter, r *http.Request) { seen = traceContextFromHeader(r.Header) })
 	ask := func(sample float64, parent string) []Span {
 		spans := &spanLog{}
 		p := newProxy(t, newWorld("fra-1"), "fra-1", guest, newHops(), quiet, func(c *Config) { c.Spans, c.TraceSample = spans, sample })
@@ -48,8 +48,8 @@ func TestSpans(t *testing.T) {
 	if run.Name != "run hello" || run.Parent != whole.ID || run.Trace != whole.Trace || run.Start.Before(whole.Start) || run.End.After(whole.End) {
 		t.Errorf("the run: %+v below %+v", run, whole)
 	}
-	if seen.parent != run.ID || seen.id() != id {
-		t.Errorf("the guest is told %x of %s", seen.parent, seen.id())
+	if seen.parentSpanID != run.ID || seen.traceIDHex() != id {
+		t.Errorf("the guest is told %x of %s", seen.parentSpanID, seen.traceIDHex())
 	}
 	got = ask(1, "")
 	if len(got) != 2 || got[1].Parent != [8]byte{} || got[1].Trace == [16]byte{} {
@@ -62,7 +62,7 @@ func TestSpansOfHops(t *testing.T) {
 	var told []string
 	hops := newHops()
 	hops.on("syd-1", refuses("syd-1", perigee.RefusedOverloaded)).on("wdc-1", func(r *http.Request) (*http.Response, perigee.Load, error) {
-		told = append(told, r.Header.Get(headerTrace))
+		told = append(told, r.Header.Get(headerTraceParent))
 		return answers("hi")(r)
 	})
 	spans := &spanLog{}
@@ -83,8 +83,8 @@ func TestSpansOfHops(t *testing.T) {
 		t.Errorf("%d good hops, %d requests, %d failed of %d", len(good), len(told), failed, len(hops.tried()))
 	}
 	for _, s := range told {
-		var tr trace
-		if !tr.parse(s) || !good[tr.parent] {
+		var tr traceContext
+		if !tr.parse(s) || !good[tr.parentSpanID] {
 			t.Errorf("%q is told to a worker, and no span", s)
 		}
 	}

@@ -1,7 +1,7 @@
 package edgeproxy
 
-// requestStack is the stack space that a request needs, with some margin.
-const requestStack = 12 << 10
+// requestStackBytes is the stack space that a request needs, with some margin.
+const requestStackBytes = 12 << 10
 
 // growStack grows the stack of the goroutine that HTTP/2 and HTTP/3 start for each request. The runtime doubles a full
 // stack by copying it and adjusting every frame, which took a fifth of the CPU time of a cheap request. Calling a
@@ -11,9 +11,9 @@ const requestStack = 12 << 10
 //go:noinline
 func growStack(use bool) (sum byte) {
 	if use {
-		var room [requestStack]byte
-		for i := range room {
-			sum += room[i] + byte(i)
+		var buf [requestStackBytes]byte
+		for i := range buf {
+			sum += buf[i] + byte(i)
 		}
 	}
 	return sum

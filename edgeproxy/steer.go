@@ -11,33 +11,33 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// The query parameters for steering. They are for clients that can't set header fields, and are
+// Query parameters with which a client can request a region. They are for clients that cannot set headers, and are
 // removed from the URL that the guest sees.
 const (
-	queryPrefer = "perigee-prefer"
-	queryForce  = "perigee-force"
+	queryPreferRegion = "perigee-prefer"
+	queryForceRegion  = "perigee-force"
 )
 
-// steerRequest holds a client's steering options. Headers override query parameters, and force overrides prefer.
-type steerRequest struct{ prefer, force string }
+// steeringOptions holds a client's steering options. Headers override query parameters, and force overrides prefer.
+type steeringOptions struct{ prefer, force string }
 
 // extractSteering reads the steering options and returns the query without them.
-func extractSteering(h http.Header, query string) (steerRequest, string) {
-	var w steerRequest
+func extractSteering(h http.Header, query string) (steeringOptions, string) {
+	var w steeringOptions
 	if strings.Contains(query, "perigee") || strings.IndexByte(query, '%') >= 0 {
-		query = w.takeQuery(query)
+		query = w.extractFromQuery(query)
 	}
-	if v := h[headerPrefer]; len(v) > 0 {
+	if v := h[headerPreferRegion]; len(v) > 0 {
 		w.prefer = v[0]
 	}
-	if v := h[headerForce]; len(v) > 0 {
+	if v := h[headerForceRegion]; len(v) > 0 {
 		w.force = v[0]
 	}
 	return w, query
 }
 
-// takeQuery extracts the steering parameters and returns the rest of the query byte for byte.
-func (w *steerRequest) takeQuery(query string) string {
+// extractFromQuery extracts the steering parameters and returns the rest of the query byte for byte.
+func (w *steeringOptions) extractFromQuery(query string) string {
 	var rest []string
 	found := false
 	for part := range strings.SplitSeq(query, "&") {
@@ -47,9 +47,9 @@ func (w *steerRequest) takeQuery(query string) string {
 		}
 		var to *string
 		switch key {
-		case queryPrefer:
+		case queryPreferRegion:
 			to = &w.prefer
-		case queryForce:
+		case queryForceRegion:
 			to = &w.force
 		default:
 			rest = append(rest, part)
@@ -75,27 +75,27 @@ const (
 
 var steerLevels = []string{steerOff, steerPrefer, steerForce} // each level includes the previous ones
 
-// steering checks steering options against the levels allowed by the function and by the operator (most). A forbidden
-// or invalid preference is ignored, but a forbidden or invalid forced region is an error.
-func steering(w steerRequest, fn *perigee.Function, most string) (placement.Steer, *problem) {
+// resolveSteering checks steering options against the levels allowed by the function and by the operator
+// (maxLevel). A forbidden or invalid preference is ignored, but a forbidden or invalid forced region is an error.
+func resolveSteering(w steeringOptions, fn *perigee.Function, maxLevel string) (placement.Steer, *errorResponse) {
 	allowed := cmp.Or(fn.Live.Manifest.Steer, steerPrefer)
-	if slices.Index(steerLevels, most) < slices.Index(steerLevels, allowed) {
-		allowed = most
+	if slices.Index(steerLevels, maxLevel) < slices.Index(steerLevels, allowed) {
+		allowed = maxLevel
 	}
 	switch {
 	case w.force != "" && allowed != steerForce:
-		return placement.Steer{}, &problem{
+		return placement.Steer{}, &errorResponse{
 			status: http.StatusForbidden, cause: "steer",
-			what: "The function \"" + fn.Name + "\" does not let clients force a region.",
-			rule: "steer = \"" + allowed + "\"",
-			hint: "Retry without " + headerForce + " and " + queryForce + ". To allow them, both the manifest and node.toml need steer = \"force\".",
+			message: "The function \"" + fn.Name + "\" does not let clients force a region.",
+			rule:    "steer = \"" + allowed + "\"",
+			remedy:  "Retry without " + headerForceRegion + " and " + queryForceRegion + ". To allow them, both the manifest and node.toml need steer = \"force\".",
 		}
 	case w.force != "":
 		if err := perigee.CheckLabel(w.force); err != nil {
-			return placement.Steer{}, &problem{
+			return placement.Steer{}, &errorResponse{
 				status: http.StatusBadRequest, cause: "steer",
-				what: "The forced region is not a valid region name.",
-				hint: err.Error(),
+				message: "The forced region is not a valid region name.",
+				remedy:  err.Error(),
 			}
 		}
 		return placement.Steer{Mode: placement.SteerForce, Place: w.force}, nil

@@ -514,7 +514,7 @@ func testInformational(t *testing.T, ca *testCA, version int, how way) {
 		b, _ := io.ReadAll(r.Body)
 		w.Header().Set("Link", "</style.css>; rel=preload")
 		w.Header().Set("Perigee-Region", "forged")
-		for range maxHints + 3 {
+		for range maxEarlyHints + 3 {
 			w.WriteHeader(http.StatusEarlyHints)
 		}
 		_, _ = w.Write(b)
@@ -536,7 +536,7 @@ func testInformational(t *testing.T, ca *testCA, version int, how way) {
 	r.Header.Set("Expect", "100-continue")
 	resp, body := do(t, clientSpeaking(t, p, ca, version), r)
 	mu.Lock()
-	if len(hints) != maxHints || hints[0] != "103 [</style.css>; rel=preload] [] []" || body != "body" || resp.StatusCode != 200 || continued == 0 {
+	if len(hints) != maxEarlyHints || hints[0] != "103 [</style.css>; rel=preload] [] []" || body != "body" || resp.StatusCode != 200 || continued == 0 {
 		t.Errorf("h%d: hints %q, %d times to go on, %d %q", version, hints, continued, resp.StatusCode, body)
 	}
 	mu.Unlock()

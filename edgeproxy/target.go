@@ -29,26 +29,26 @@ type Target struct {
 func (p *Proxy) ServeFunction(w http.ResponseWriter, r *http.Request, t Target) (overloaded bool) {
 	growStack(false)
 	v := p.serveClient(w, r, false, &t)
-	return v.err != nil && v.busy != nil && v.response.status == http.StatusServiceUnavailable
+	return v.err != nil && v.lastOverload != nil && v.response.status == http.StatusServiceUnavailable
 }
 
 // isTrigger reports whether a trigger addressed the request to its function.
-func (v *requestState) isTrigger() bool { return v.target != nil && v.facts.trigger != "" }
+func (v *requestState) isTrigger() bool { return v.target != nil && v.meta.trigger != "" }
 
-// lookup returns the function that handles the request, or nil.
-func (v *requestState) lookup(path string) *perigee.Function {
+// lookupFunction returns the function that handles the request, or nil.
+func (v *requestState) lookupFunction(path string) *perigee.Function {
 	if v.target != nil {
 		return v.view.Desired.Functions[v.target.Function]
 	}
 	return v.view.Desired.Lookup(v.host, path)
 }
 
-// excludingResidency returns the residency rule that forbids this node to see the request, or "".
-func (v *requestState) excludingResidency(view *perigee.View) (rule string) {
+// findExcludingResidencyRule returns the residency rule that forbids this node to see the request, or "".
+func (v *requestState) findExcludingResidencyRule(view *perigee.View) (rule string) {
 	if !v.isTrigger() {
-		rule, _ = v.proxy.terminates(view, v.host)
+		rule, _ = v.proxy.mayTerminateTLS(view, v.host)
 	} else if fn := view.Desired.Functions[v.target.Function]; fn != nil {
-		rule, _ = placement.Allowed(&perigee.Policy{Residency: fn.Policy().Residency}, v.proxy.claims(view), view.Desired.Regions)
+		rule, _ = placement.Allowed(&perigee.Policy{Residency: fn.Policy().Residency}, v.proxy.ownClaims(view), view.Desired.Regions)
 	}
 	return rule
 }
@@ -56,27 +56,27 @@ func (v *requestState) excludingResidency(view *perigee.View) (rule string) {
 // serveTrigger runs a trigger request. It rejects with 503 only, which schedules and queues retry without
 // counting an attempt.
 func (v *requestState) serveTrigger(w http.ResponseWriter) {
-	fn := v.lookup("")
+	fn := v.lookupFunction("")
 	switch {
 	case fn == nil:
-		v.refuse(&problem{
-			status: http.StatusServiceUnavailable, cause: "unknown", after: time.Second,
-			what: fmt.Sprintf("The function %q is not deployed.", v.target.Function),
+		v.writeError(&errorResponse{
+			status: http.StatusServiceUnavailable, cause: "unknown", retryAfter: time.Second,
+			message: fmt.Sprintf("The function %q is not deployed.", v.target.Function),
 		})
-	case v.excludedBy != "":
-		v.refuse(&problem{
-			status: http.StatusServiceUnavailable, cause: "residency", rule: v.excludedBy,
-			what: fmt.Sprintf("This node, in %s, may not see requests for %q.", v.proxy.cfg.Region, fn.Name),
-			hint: "Send the request through a node that the function's residency allows.",
+	case v.excludingRule != "":
+		v.writeError(&errorResponse{
+			status: http.StatusServiceUnavailable, cause: "residency", rule: v.excludingRule,
+			message: fmt.Sprintf("This node, in %s, may not see requests for %q.", v.proxy.cfg.Region, fn.Name),
+			remedy:  "Send the request through a node that the function's residency allows.",
 		})
 	default:
-		v.bind(fn)
-		v.serve(w)
+		v.bindFunction(fn)
+		v.runFunction(w)
 	}
 }
 
-// unsuitableNodes returns the nodes that run a revision which the target does not accept, or nil.
-func (v *requestState) unsuitableNodes() map[perigee.NodeID]bool {
+// nodesWithRejectedRevision returns the nodes that run a revision which the target does not accept, or nil.
+func (v *requestState) nodesWithRejectedRevision() map[perigee.NodeID]bool {
 	if v.target == nil || v.target.Accepts == nil || v.rollout == nil && v.target.Accepts(&v.fn.Live.Manifest) {
 		return nil
 	}

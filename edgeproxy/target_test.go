@@ -21,7 +21,7 @@ func TestServeFunction(t *testing.T) {
 	}}})
 	var got hopMeta
 	hops := newHops().on("fra-1", func(r *http.Request) (*http.Response, perigee.Load, error) {
-		got, _ = parseHop(r.Header)
+		got, _ = parseHopMeta(r.Header)
 		return answers("done")(r)
 	})
 	p := newProxy(t, w, "wdc-1", newLocal(greet), hops)
@@ -33,7 +33,7 @@ func TestServeFunction(t *testing.T) {
 	for range 3 {
 		equal(t, "status", serve("queue", Target{Function: "hello", Caller: "ams"}), http.StatusOK)
 		equal(t, "function", got.function, "hello")
-		equal(t, "caller", got.region, "ams")
+		equal(t, "caller", got.clientRegion, "ams")
 	}
 	never := func(*perigee.Manifest) bool { return false }
 	equal(t, "no revision declares the trigger", serve("queue", Target{Function: "hello", Accepts: never}), http.StatusServiceUnavailable)

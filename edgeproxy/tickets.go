@@ -18,8 +18,8 @@ type ticketConfigs struct {
 	byKeys map[[32]byte]*tls.Config
 }
 
-// withTickets configures base to use the shared ticket keys. Tickets never allow early data (0-RTT).
-func (p *Proxy) withTickets(base *tls.Config) *tls.Config {
+// withSessionTickets configures base to use the shared ticket keys. Tickets never allow early data (0-RTT).
+func (p *Proxy) withSessionTickets(base *tls.Config) *tls.Config {
 	if p.cfg.TicketKeys == nil {
 		return base
 	}

@@ -16,7 +16,7 @@ func TestServerTiming(t *testing.T) {
 	local := newLocal(func(w http.ResponseWriter, _ *http.Request) {
 		time.Sleep(pause)
 		w.(Reporter).Report(Result{Start: StartWarm})
-		w.Header().Set(headerTiming, "db;dur=1")
+		w.Header().Set(headerServerTiming, "db;dur=1")
 		_, _ = io.WriteString(w, "hello")
 	})
 	want := map[way]string{
@@ -27,7 +27,7 @@ func TestServerTiming(t *testing.T) {
 	everyWay(t, func(t *testing.T, version int, how way) {
 		p := serving(t, ca, how, local)
 		resp, _ := get(t, clientSpeaking(t, p, ca, version), "https://"+testHost+"/")
-		got := resp.Header[headerTiming]
+		got := resp.Header[headerServerTiming]
 		if len(got) != 2 || got[0] != "db;dur=1" || !regexp.MustCompile(want[how]).MatchString(got[1]) {
 			t.Fatalf("timing %q", got)
 		}
@@ -35,13 +35,13 @@ func TestServerTiming(t *testing.T) {
 		if err != nil || run < pause {
 			t.Errorf("timing %q of a function that pauses for %v", got, pause)
 		}
-		if _, told := resp.Header[hopRun]; told {
+		if _, told := resp.Header[headerHopRunTime]; told {
 			t.Error("the client gets what is said between nodes")
 		}
 	})
 	p := serving(t, ca, quicHop, local, func(c *Config) { c.Receipt = ReceiptRegion })
 	resp, _ := get(t, client(t, p, ca, true), "https://"+testHost+"/")
-	if got := resp.Header[headerTiming]; len(got) != 1 || got[0] != "db;dur=1" {
+	if got := resp.Header[headerServerTiming]; len(got) != 1 || got[0] != "db;dur=1" {
 		t.Errorf("a stranger is told %q", got)
 	}
 }
@@ -52,7 +52,7 @@ func TestServerTimingOfARefusal(t *testing.T) {
 	r := request("GET", "/", nil)
 	r.Host = "nobody.example.com"
 	rec, _ := send(p, r)
-	if got := rec.Header().Get(headerTiming); !regexp.MustCompile(`^entry;dur=\d+\.\d$`).MatchString(got) {
+	if got := rec.Header().Get(headerServerTiming); !regexp.MustCompile(`^entry;dur=\d+\.\d$`).MatchString(got) {
 		t.Errorf("%d, timing %q", rec.Code, got)
 	}
 }

@@ -9,27 +9,27 @@ import (
 
 // The fields of W3C Trace Context.
 const (
-	headerTrace      = "Traceparent"
-	headerTraceState = "Tracestate"
+	headerTraceParent = "Traceparent"
+	headerTraceState  = "Tracestate"
 )
 
-// trace is the trace context of a request.
-type trace struct {
-	traceID [16]byte
-	spanID  [8]byte // this gateway's span
-	parent  [8]byte // the client's span, if follows is set
-	flags   byte
-	follows bool // the client started the trace
+// traceContext is the trace context of a request.
+type traceContext struct {
+	traceID         [16]byte
+	spanID          [8]byte // this gateway's span
+	parentSpanID    [8]byte // the client's span, if startedByClient is set
+	flags           byte
+	startedByClient bool // the client started the trace
 }
 
-// traceOf parses the client's trace context, or starts an unsampled trace if it is missing or invalid (W3C Trace
-// Context, level 1, section 3.2).
-func traceOf(h http.Header) (t trace) {
+// traceContextFromHeader parses the client's trace context, or starts an unsampled trace if it is missing or
+// invalid (W3C Trace Context, level 1, section 3.2).
+func traceContextFromHeader(h http.Header) (t traceContext) {
 	for i := range t.spanID {
 		t.spanID[i] = byte(rand.Uint32())
 	}
-	if lines := h[headerTrace]; len(lines) == 1 && t.parse(lines[0]) {
-		t.follows = true
+	if lines := h[headerTraceParent]; len(lines) == 1 && t.parse(lines[0]) {
+		t.startedByClient = true
 		return t
 	}
 	for i := range t.traceID {
@@ -40,12 +40,12 @@ func traceOf(h http.Header) (t trace) {
 }
 
 // parse parses a traceparent header of version 00 or later. Later versions may have extra fields.
-func (t *trace) parse(s string) bool {
+func (t *traceContext) parse(s string) bool {
 	const size = len("00-") + 32 + 1 + 16 + 1 + 2
 	if len(s) < size || s[2] != '-' || s[35] != '-' || s[52] != '-' || strings.ToLower(s[:size]) != s[:size] {
 		return false
 	}
-	version, ok := hexByte(s[:2])
+	version, ok := parseHexByte(s[:2])
 	if !ok || version == 0xff || version == 0 && len(s) != size || version > 0 && len(s) > size && s[size] != '-' {
 		return false
 	}
@@ -57,27 +57,27 @@ func (t *trace) parse(s string) bool {
 	if _, err := hex.Decode(parent[:], []byte(s[36:52])); err != nil || parent == [8]byte{} {
 		return false
 	}
-	flags, ok := hexByte(s[53:55])
+	flags, ok := parseHexByte(s[53:55])
 	if !ok {
 		return false
 	}
-	t.traceID, t.parent, t.flags = id, parent, flags&1 // keep only the sampled flag
+	t.traceID, t.parentSpanID, t.flags = id, parent, flags&1 // keep only the sampled flag
 	return true
 }
 
-func hexByte(s string) (byte, bool) {
+func parseHexByte(s string) (byte, bool) {
 	var b [1]byte
 	_, err := hex.Decode(b[:], []byte(s))
 	return b[0], err == nil
 }
 
-// id returns the trace ID in hexadecimal.
-func (t *trace) id() string { return hex.EncodeToString(t.traceID[:]) }
+// traceIDHex returns the trace ID in hexadecimal.
+func (t *traceContext) traceIDHex() string { return hex.EncodeToString(t.traceID[:]) }
 
-// put writes the traceparent header. For a new trace, it also drops the client's tracestate.
-func (t *trace) put(h http.Header) {
-	h[headerTrace] = []string{"00-" + t.id() + "-" + hex.EncodeToString(t.spanID[:]) + "-" + hex.EncodeToString([]byte{t.flags})}
-	if !t.follows {
+// inject writes the traceparent header. For a new trace, it also drops the client's tracestate.
+func (t *traceContext) inject(h http.Header) {
+	h[headerTraceParent] = []string{"00-" + t.traceIDHex() + "-" + hex.EncodeToString(t.spanID[:]) + "-" + hex.EncodeToString([]byte{t.flags})}
+	if !t.startedByClient {
 		delete(h, headerTraceState)
 	}
 }

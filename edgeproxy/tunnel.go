@@ -7,28 +7,28 @@ import (
 	"time"
 )
 
-// closeWait is how long a WebSocket has to complete the closing handshake.
-const closeWait = 5 * time.Second
+// webSocketCloseTimeout is how long a WebSocket has to complete the closing handshake.
+const webSocketCloseTimeout = 5 * time.Second
 
-// goingAway is a server close frame with status 1001 (Going Away).
-var goingAway = []byte{0x88, 2, 1001 >> 8, 1001 & 0xff}
+// goingAwayFrame is a server close frame with status 1001 (Going Away).
+var goingAwayFrame = []byte{0x88, 2, 1001 >> 8, 1001 & 0xff}
 
-var errWentAway = errors.New("the WebSocket closing handshake timed out")
+var errCloseHandshakeTimeout = errors.New("the WebSocket closing handshake timed out")
 
-// tunnel carries WebSocket data unchanged from an origin to a client. goAway can insert a close frame between two
-// frames. The client's reply then reaches the origin, which closes the connection.
-type tunnel struct {
-	send func(p []byte) (int, error) // writes and flushes; called with mu held
-	end  context.CancelCauseFunc     // cancels the request
+// webSocketTunnel carries WebSocket data unchanged from an origin to a client. closeAllGracefully can insert a
+// close frame between two frames. The client's reply then reaches the origin, which closes the connection.
+type webSocketTunnel struct {
+	send   func(p []byte) (int, error) // writes and flushes; called with mu held
+	cancel context.CancelCauseFunc     // cancels the request
 
-	mu     sync.Mutex // guards the rest
-	frames frameTracker
-	away   bool // a close frame is to be sent
-	closed bool // the close frame was sent or the tunnel has finished; nothing more may be written
+	mu             sync.Mutex // guards the rest
+	frames         frameTracker
+	closeRequested bool // a close frame is to be sent
+	closed         bool // the close frame was sent or the tunnel has finished; nothing more may be written
 }
 
 // Write forwards data from the origin.
-func (t *tunnel) Write(p []byte) (n int, err error) {
+func (t *webSocketTunnel) Write(p []byte) (n int, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for end := 0; n < len(p); {
@@ -36,7 +36,7 @@ func (t *tunnel) Write(p []byte) (n int, err error) {
 			return len(p), nil // discard data after the close frame
 		}
 		for end < len(p) {
-			if end += t.frames.advance(p[end:]); t.away && t.frames.atBoundary() {
+			if end += t.frames.advance(p[end:]); t.closeRequested && t.frames.atBoundary() {
 				break
 			}
 		}
@@ -44,70 +44,71 @@ func (t *tunnel) Write(p []byte) (n int, err error) {
 		if n += k; err != nil {
 			return n, err
 		}
-		if t.away && t.frames.atBoundary() {
+		if t.closeRequested && t.frames.atBoundary() {
 			t.sendCloseLocked()
 		}
 	}
 	return n, nil
 }
 
-// goAway sends a close frame at the next frame boundary, and aborts the tunnel if it is still open after closeWait.
-func (t *tunnel) goAway() {
-	time.AfterFunc(closeWait, func() { t.end(errWentAway) })
+// startGracefulClose sends a close frame at the next frame boundary, and aborts the tunnel if it is still open
+// after webSocketCloseTimeout.
+func (t *webSocketTunnel) startGracefulClose() {
+	time.AfterFunc(webSocketCloseTimeout, func() { t.cancel(errCloseHandshakeTimeout) })
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.away = true
+	t.closeRequested = true
 	if !t.closed && t.frames.atBoundary() {
 		t.sendCloseLocked()
 	}
 }
 
-func (t *tunnel) sendCloseLocked() {
+func (t *webSocketTunnel) sendCloseLocked() {
 	t.closed = true
-	_, _ = t.send(goingAway) // the client may have disconnected
+	_, _ = t.send(goingAwayFrame) // the client may have disconnected
 }
 
 // markClosed prevents further writes.
-func (t *tunnel) markClosed() {
+func (t *webSocketTunnel) markClosed() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.closed = true
 }
 
-// tunnels tracks the open tunnels so that a drain can close them.
-type tunnels struct {
-	mu   sync.Mutex // guards the rest
-	open map[*tunnel]bool
-	away bool
+// tunnelRegistry tracks the open tunnels so that a drain can close them.
+type tunnelRegistry struct {
+	mu       sync.Mutex // guards the rest
+	open     map[*webSocketTunnel]bool
+	draining bool
 }
 
 // add registers a new tunnel.
-func (s *tunnels) add(t *tunnel) {
+func (s *tunnelRegistry) add(t *webSocketTunnel) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.open == nil {
-		s.open = map[*tunnel]bool{}
+		s.open = map[*webSocketTunnel]bool{}
 	}
 	s.open[t] = true
-	if s.away {
-		go t.goAway()
+	if s.draining {
+		go t.startGracefulClose()
 	}
 }
 
 // remove unregisters a finished tunnel.
-func (s *tunnels) remove(t *tunnel) {
+func (s *tunnelRegistry) remove(t *webSocketTunnel) {
 	t.markClosed()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.open, t)
 }
 
-// goAway sends a close frame on all current and future tunnels.
-func (s *tunnels) goAway() {
+// closeAllGracefully sends a close frame on all current and future tunnels.
+func (s *tunnelRegistry) closeAllGracefully() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.away = true
+	s.draining = true
 	for t := range s.open {
-		go t.goAway() // a stalled client must not block the others
+		go t.startGracefulClose() // a stalled client must not block the others
 	}
 }

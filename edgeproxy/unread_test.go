@@ -80,7 +80,7 @@ func TestUnreadBodyIsNoRequest(t *testing.T) {
 		if b, err := io.ReadAll(resp.Body); string(b) != "enough" || err != nil {
 			t.Fatalf("%q, %v", b, err)
 		}
-		<-time.After(lingering + 200*time.Millisecond)
+		<-time.After(lingerTimeout + 200*time.Millisecond)
 		_, _ = io.WriteString(conn, body) // fails if the connection has ended
 		if resp, err := http.ReadResponse(in, nil); err == nil {
 			t.Errorf("known %v: %s", known, resp.Status)
@@ -113,12 +113,12 @@ func TestRefusalsDoNotWait(t *testing.T) {
 
 // TestUnreadChunks: chunks that nobody read are not read for the next request's sake, if they are many.
 func TestUnreadChunks(t *testing.T) {
-	for size, want := range map[int]bool{maxUnreadChunks / 2: true, 2 * maxUnreadChunks: false} {
-		b := &body{src: strings.NewReader(strings.Repeat("a", size)), chunked: true}
+	for size, want := range map[int]bool{maxChunkedDrainBytes / 2: true, 2 * maxChunkedDrainBytes: false} {
+		b := &replayableBody{src: strings.NewReader(strings.Repeat("a", size)), chunked: true}
 		if b.drain() != want {
 			t.Errorf("%d bytes: read to the end is not %v", size, want)
 		}
 	}
-	b := &body{src: strings.NewReader(strings.Repeat("a", 2*maxUnreadChunks))}
+	b := &replayableBody{src: strings.NewReader(strings.Repeat("a", 2*maxChunkedDrainBytes))}
 	equal(t, "of a known length", b.drain(), true)
 }

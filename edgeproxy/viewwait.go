@@ -18,8 +18,8 @@ const (
 func (v *requestState) awaitViewUpdate(ctx context.Context) bool {
 	end := time.NewTimer(viewUpdateTimeout)
 	defer end.Stop()
-	look := time.NewTicker(viewPollInterval)
-	defer look.Stop()
+	poll := time.NewTicker(viewPollInterval)
+	defer poll.Stop()
 	name := v.fn.Name
 	for was := v.view.Desired.Functions[name]; ; {
 		view := v.proxy.cfg.View()
@@ -28,15 +28,15 @@ func (v *requestState) awaitViewUpdate(ctx context.Context) bool {
 			return false
 		}
 		if fn != was {
-			if v.excludedBy = v.excludingResidency(view); v.excludedBy != "" {
+			if v.excludingRule = v.findExcludingResidencyRule(view); v.excludingRule != "" {
 				return false
 			}
 			v.setFunction(view, fn)
-			v.route = v.proxy.routes.of(v.fn, v.view.Desired.Functions)
+			v.routing = v.proxy.routes.getOrCreate(v.fn, v.view.Desired.Functions)
 			return true
 		}
 		select {
-		case <-look.C:
+		case <-poll.C:
 		case <-end.C:
 			return false
 		case <-ctx.Done():

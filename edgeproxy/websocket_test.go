@@ -45,15 +45,15 @@ const opText, opClose = 1, 8
 // readFrame reads a frame.
 func readFrame(r io.Reader) (op byte, payload string, err error) {
 	var f frameTracker
-	for f.have < headSize(f.head[:f.have]) {
-		if _, err := io.ReadFull(r, f.head[f.have:f.have+1]); err != nil {
+	for f.headerBytes < frameHeaderSize(f.header[:f.headerBytes]) {
+		if _, err := io.ReadFull(r, f.header[f.headerBytes:f.headerBytes+1]); err != nil {
 			return 0, "", err
 		}
-		f.have++
+		f.headerBytes++
 	}
-	b := make([]byte, payloadSize(f.head[:]))
+	b := make([]byte, framePayloadSize(f.header[:]))
 	_, err = io.ReadFull(r, b)
-	return f.head[0] & 0xf, string(b), err
+	return f.header[0] & 0xf, string(b), err
 }
 
 // wsWatch is when a test's WebSocket ends at the latest, so that one which waits for what never comes fails.
@@ -298,7 +298,7 @@ func TestWebSocketDrain(t *testing.T) {
 				for tu := range p.tunnels.open {
 					tu.mu.Lock()
 					defer tu.mu.Unlock()
-					return tu.away
+					return tu.closeRequested
 				}
 				return false
 			})

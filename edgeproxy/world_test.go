@@ -233,7 +233,7 @@ func receiptOf(t *testing.T, h http.Header) Receipt {
 	if !ok {
 		t.Fatalf("no receipt in %v", h)
 	}
-	if len(r.ID) != idDigits || r.Entry == "" {
+	if len(r.ID) != requestIDDigits || r.Entry == "" {
 		t.Fatalf("receipt %+v has no id or no entry", r)
 	}
 	return r

@@ -44,12 +44,12 @@ type Config struct {
 
 // Client orders certificates from one CA. It is safe for concurrent use.
 type Client struct {
-	cfg   Config
-	proto acmez.Client  // solves http-01 and tls-alpn-01
-	byDNS *acmez.Client // solves dns-01; nil if not configured
+	cfg            Config
+	httpALPNClient acmez.Client  // solves http-01 and tls-alpn-01
+	dns01Client    *acmez.Client // solves dns-01; nil if not configured
 
-	mu   sync.Mutex // guards open
-	open map[string][]Challenge
+	mu                sync.Mutex // guards pendingChallenges
+	pendingChallenges map[string][]Challenge
 }
 
 // Config returns the client's configuration.
@@ -69,7 +69,7 @@ const (
 	TypeTLS  = rfc8555.ChallengeTypeTLSALPN01
 )
 
-// httpTimeout is for one request to the CA.
+// httpTimeout is the timeout for one request to the CA.
 const httpTimeout = 30 * time.Second
 
 // New returns a client without contacting the CA.
@@ -86,16 +86,16 @@ func New(cfg Config) (*Client, error) {
 			return nil, errors.New("acme: the CA roots file contains no PEM certificate; convert a DER file with `openssl x509 -inform der -in FILE -out ca.pem`")
 		}
 	}
-	c := &Client{cfg: cfg, open: map[string][]Challenge{}}
-	c.proto.Client = &rfc8555.Client{
+	c := &Client{cfg: cfg, pendingChallenges: map[string][]Challenge{}}
+	c.httpALPNClient.Client = &rfc8555.Client{
 		Directory: cfg.Directory, UserAgent: cfg.Agent, PollTimeout: time.Minute,
 		HTTPClient: &http.Client{Timeout: httpTimeout, Transport: retryAfterTransport{&http.Transport{
 			Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: roots}, IdleConnTimeout: time.Minute,
 		}}},
 	}
-	c.proto.ChallengeSolvers = map[string]acmez.Solver{TypeHTTP: solver{c}, TypeTLS: solver{c}}
+	c.httpALPNClient.ChallengeSolvers = map[string]acmez.Solver{TypeHTTP: challengeSolver{c}, TypeTLS: challengeSolver{c}}
 	if cfg.DNS != nil {
-		c.byDNS = &acmez.Client{Client: c.proto.Client, ChallengeSolvers: map[string]acmez.Solver{rfc8555.ChallengeTypeDNS01: cfg.DNS.solver()}}
+		c.dns01Client = &acmez.Client{Client: c.httpALPNClient.Client, ChallengeSolvers: map[string]acmez.Solver{rfc8555.ChallengeTypeDNS01: cfg.DNS.solver()}}
 	}
 	return c, nil
 }
@@ -119,13 +119,13 @@ func (c *Client) Register(ctx context.Context) (*Account, error) {
 		a.Contact = []string{"mailto:" + c.cfg.Email}
 	}
 	if c.cfg.EABKey != "" {
-		if err := a.SetExternalAccountBinding(ctx, c.proto.Client, rfc8555.EAB{KeyID: c.cfg.EABKey, MACKey: c.cfg.EABMAC}); err != nil {
+		if err := a.SetExternalAccountBinding(ctx, c.httpALPNClient.Client, rfc8555.EAB{KeyID: c.cfg.EABKey, MACKey: c.cfg.EABMAC}); err != nil {
 			return nil, fmt.Errorf("bind the new account at %s to key %s: %w", c.cfg.Directory, c.cfg.EABKey, err)
 		}
 	}
-	ctx, patience := withRetryHint(ctx)
-	if a, err = c.proto.NewAccount(ctx, a); err != nil {
-		return nil, patience.wrap(fmt.Errorf("create an account at %s: %w", c.cfg.Directory, err))
+	ctx, retryAfter := withRetryAfterRecorder(ctx)
+	if a, err = c.httpALPNClient.NewAccount(ctx, a); err != nil {
+		return nil, retryAfter.wrap(fmt.Errorf("create an account at %s: %w", c.cfg.Directory, err))
 	}
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	return &Account{URL: a.Location, Key: der, CA: c.cfg}, err
@@ -143,25 +143,25 @@ func (a *Account) WithNext() (*Account, error) {
 }
 
 // ErrAccountLost means that the CA does not recognize the account or its key, or has deactivated it.
-var ErrAccountLost = errors.New("the account can't be used any more")
+var ErrAccountLost = errors.New("the ACME account is no longer valid")
 
 // ChangeKey rolls the account over to its next key (RFC 8555, section 7.3.5). It is idempotent. Errors other than
 // ErrAccountLost may be temporary.
 func (c *Client) ChangeKey(ctx context.Context, a *Account) (*Account, error) {
-	account, err := a.open(a.Key)
+	account, err := a.toLibraryAccount(a.Key)
 	if err != nil {
 		return nil, err
 	}
-	next, err := a.open(a.Next)
+	next, err := a.toLibraryAccount(a.Next)
 	if err != nil {
 		return nil, err
 	}
 	changed := &Account{URL: a.URL, Key: a.Next, CA: a.CA}
-	_, err = c.proto.AccountKeyRollover(ctx, account, next.PrivateKey)
+	_, err = c.httpALPNClient.AccountKeyRollover(ctx, account, next.PrivateKey)
 	if err == nil {
 		return changed, nil
 	}
-	known, lookup := c.proto.GetAccount(ctx, rfc8555.Account{PrivateKey: next.PrivateKey})
+	known, lookup := c.httpALPNClient.GetAccount(ctx, rfc8555.Account{PrivateKey: next.PrivateKey})
 	if lookup == nil && known.Location == a.URL {
 		return changed, nil // an earlier rollover succeeded but was not recorded
 	}
@@ -180,15 +180,15 @@ func Refused(err error) bool {
 		slices.Contains([]string{rfc8555.ProblemTypeAccountDoesNotExist, rfc8555.ProblemTypeUnauthorized, rfc8555.ProblemTypeMalformed}, p.Type))
 }
 
-// open returns the account in the ACME library's form, using the given key.
-func (a *Account) open(der []byte) (rfc8555.Account, error) {
+// toLibraryAccount returns the account in the ACME library's form, using the given key.
+func (a *Account) toLibraryAccount(der []byte) (rfc8555.Account, error) {
 	key, err := x509.ParsePKCS8PrivateKey(der)
 	if err != nil {
 		return rfc8555.Account{}, fmt.Errorf("key of account %s: %w", a.URL, err)
 	}
 	signer, ok := key.(*ecdsa.PrivateKey)
 	if !ok {
-		return rfc8555.Account{}, fmt.Errorf("key of account %s is a %T", a.URL, key)
+		return rfc8555.Account{}, fmt.Errorf("the key of ACME account %s has type %T, expected an ECDSA key", a.URL, key)
 	}
 	return rfc8555.Account{Status: rfc8555.StatusValid, Location: a.URL, PrivateKey: signer}, nil
 }
@@ -200,7 +200,8 @@ type Certificate struct {
 	From  string `json:"from,omitempty"` // directory URL of the issuing CA; empty if not obtained through ACME
 }
 
-// Parse checks that key and chain belong together and are for a name, which may be a wildcard.
+// Parse checks that the key matches the certificate chain and that the certificate covers name, which may be a
+// wildcard.
 func (c *Certificate) Parse(name string) (*tls.Certificate, error) {
 	cert, err := tls.X509KeyPair(c.Chain, c.Key)
 	if err != nil {
@@ -217,7 +218,7 @@ func (c *Certificate) Parse(name string) (*tls.Certificate, error) {
 // Order obtains a certificate for a name. replaces is the previous certificate, and must be nil unless the same CA
 // issued it. Errors include ErrAccountLost and *Later.
 func (c *Client) Order(ctx context.Context, a *Account, name string, replaces *x509.Certificate) (*Certificate, error) {
-	account, err := a.open(a.Key)
+	account, err := a.toLibraryAccount(a.Key)
 	if err != nil {
 		return nil, err
 	}
@@ -234,14 +235,14 @@ func (c *Client) Order(ctx context.Context, a *Account, name string, replaces *x
 		return nil, err
 	}
 	params.Replaces = replaces
-	ctx, patience := withRetryHint(ctx)
-	chains, err := c.obtain(ctx, name, params)
+	ctx, retryAfter := withRetryAfterRecorder(ctx)
+	chains, err := c.obtainCertificate(ctx, name, params)
 	if err != nil {
 		err = fmt.Errorf("order a certificate for %s at %s: %w", name, c.cfg.Directory, err)
 		if isOrderError(err) && c.isAccountLost(ctx, account) {
 			return nil, fmt.Errorf("%w: %w", ErrAccountLost, err)
 		}
-		return nil, patience.wrap(err)
+		return nil, retryAfter.wrap(err)
 	}
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
@@ -252,17 +253,17 @@ func (c *Client) Order(ctx context.Context, a *Account, name string, replaces *x
 	return got, err
 }
 
-// obtain tries dns-01 first if it is configured. The name may turn out to be outside the DNS server's zones, so it
-// falls back to the other challenge types. Wildcards require dns-01.
-func (c *Client) obtain(ctx context.Context, name string, params acmez.OrderParameters) ([]rfc8555.Certificate, error) {
-	if c.byDNS == nil {
-		return c.proto.ObtainCertificate(ctx, params)
+// obtainCertificate tries dns-01 first if it is configured. The name may turn out to be outside the DNS server's
+// zones, so it falls back to the other challenge types. Wildcards require dns-01.
+func (c *Client) obtainCertificate(ctx context.Context, name string, params acmez.OrderParameters) ([]rfc8555.Certificate, error) {
+	if c.dns01Client == nil {
+		return c.httpALPNClient.ObtainCertificate(ctx, params)
 	}
-	chains, err := c.byDNS.ObtainCertificate(ctx, params)
+	chains, err := c.dns01Client.ObtainCertificate(ctx, params)
 	if err == nil || isOrderError(err) || ctx.Err() != nil || strings.HasPrefix(name, "*.") {
 		return chains, err
 	}
-	chains, other := c.proto.ObtainCertificate(ctx, params)
+	chains, other := c.httpALPNClient.ObtainCertificate(ctx, params)
 	if other != nil {
 		return nil, fmt.Errorf("%w; acme_dns also failed: %w", other, err)
 	}
@@ -277,7 +278,7 @@ func isOrderError(err error) bool {
 
 // isAccountLost checks with the CA whether the account is no longer usable.
 func (c *Client) isAccountLost(ctx context.Context, a rfc8555.Account) bool {
-	known, err := c.proto.GetAccount(ctx, rfc8555.Account{PrivateKey: a.PrivateKey})
+	known, err := c.httpALPNClient.GetAccount(ctx, rfc8555.Account{PrivateKey: a.PrivateKey})
 	if err == nil {
 		return known.Status != rfc8555.StatusValid || known.Location != a.Location
 	}
@@ -288,7 +289,7 @@ func (c *Client) isAccountLost(ctx context.Context, a rfc8555.Account) bool {
 // RenewAt asks the CA when to renew a certificate and when to check again (RFC 9773). The default is to renew after two
 // thirds of its lifetime.
 func (c *Client) RenewAt(ctx context.Context, leaf *x509.Certificate) (at, again time.Time) {
-	info, err := c.proto.GetRenewalInfo(ctx, leaf)
+	info, err := c.httpALPNClient.GetRenewalInfo(ctx, leaf)
 	if err != nil || info.SelectedTime.IsZero() {
 		return LastThird(leaf), time.Now().Add(renewalPollInterval)
 	}
@@ -301,7 +302,7 @@ func (c *Client) RenewAt(ctx context.Context, leaf *x509.Certificate) (at, again
 
 const renewalPollInterval = 6 * time.Hour // used if the CA sends no Retry-After
 
-// LastThird returns when two thirds of a certificate's life are over.
+// LastThird returns the time at which two thirds of a certificate's lifetime have passed.
 func LastThird(leaf *x509.Certificate) time.Time {
 	return leaf.NotAfter.Add(-leaf.NotAfter.Sub(leaf.NotBefore) / 3)
 }
@@ -310,29 +311,29 @@ func LastThird(leaf *x509.Certificate) time.Time {
 func (c *Client) Challenges(host string) []Challenge {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return slices.Clone(c.open[host])
+	return slices.Clone(c.pendingChallenges[host])
 }
 
-// solver implements acmez.Solver by recording challenges in the Client.
-type solver struct{ c *Client }
+// challengeSolver implements acmez.Solver by recording challenges in the Client.
+type challengeSolver struct{ c *Client }
 
 // Present records a challenge before the CA is asked to validate it.
-func (s solver) Present(_ context.Context, ch rfc8555.Challenge) error {
+func (s challengeSolver) Present(_ context.Context, ch rfc8555.Challenge) error {
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
 	host := ch.Identifier.Value
-	s.c.open[host] = append(s.c.open[host], Challenge{ch.Type, host, ch.Token, ch.KeyAuthorization})
+	s.c.pendingChallenges[host] = append(s.c.pendingChallenges[host], Challenge{ch.Type, host, ch.Token, ch.KeyAuthorization})
 	return nil
 }
 
 // CleanUp removes a finished challenge.
-func (s solver) CleanUp(_ context.Context, ch rfc8555.Challenge) error {
+func (s challengeSolver) CleanUp(_ context.Context, ch rfc8555.Challenge) error {
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
 	host := ch.Identifier.Value
-	s.c.open[host] = slices.DeleteFunc(s.c.open[host], func(o Challenge) bool { return o.Type == ch.Type && o.Token == ch.Token })
-	if len(s.c.open[host]) == 0 {
-		delete(s.c.open, host)
+	s.c.pendingChallenges[host] = slices.DeleteFunc(s.c.pendingChallenges[host], func(o Challenge) bool { return o.Type == ch.Type && o.Token == ch.Token })
+	if len(s.c.pendingChallenges[host]) == 0 {
+		delete(s.c.pendingChallenges, host)
 	}
 	return nil
 }

@@ -19,13 +19,13 @@ type DNS struct {
 }
 
 const (
-	propagation = 2 * time.Minute // timeout for an update to reach the zone's servers
-	recordTTL   = time.Minute
+	dnsPropagationTimeout = 2 * time.Minute // timeout for an update to reach the zone's servers
+	recordTTL             = time.Minute
 )
 
 func (d *DNS) solver() *certmagic.DNS01Solver {
 	return &certmagic.DNS01Solver{DNSManager: certmagic.DNSManager{
 		DNSProvider:        &rfc2136.Provider{KeyName: d.KeyName, KeyAlg: d.Algorithm, Key: d.Key, Server: d.Server},
-		PropagationTimeout: propagation, Resolvers: d.Resolvers, TTL: recordTTL, Logger: zap.NewNop(),
+		PropagationTimeout: dnsPropagationTimeout, Resolvers: d.Resolvers, TTL: recordTTL, Logger: zap.NewNop(),
 	}}
 }

@@ -10,8 +10,8 @@ import (
 
 // Bounds for a CA's Retry-After. The minimum prevents a busy loop if the CA asks for an immediate retry.
 const (
-	soonest = time.Minute
-	latest  = 24 * time.Hour
+	minRetryAfter = time.Minute
+	maxRetryAfter = 24 * time.Hour
 )
 
 // Later is an error from a CA that includes a retry time, typically because of a rate limit.
@@ -26,27 +26,27 @@ func (e *Later) Error() string {
 
 func (e *Later) Unwrap() error { return e.Err }
 
-// clampRetryTime limits at to between soonest and latest from now.
+// clampRetryTime clamps a retry time to between minRetryAfter and maxRetryAfter from now.
 func clampRetryTime(at, now time.Time) time.Time {
-	return now.Add(min(max(at.Sub(now), soonest), latest))
+	return now.Add(min(max(at.Sub(now), minRetryAfter), maxRetryAfter))
 }
 
-// retryHint holds the last Retry-After time received during an order.
-type retryHint struct{ at time.Time }
+// retryAfterRecorder holds the last Retry-After time received during an order.
+type retryAfterRecorder struct{ retryAt time.Time }
 
-type retryHintKey struct{}
+type retryAfterKey struct{}
 
-func withRetryHint(ctx context.Context) (context.Context, *retryHint) {
-	p := &retryHint{}
-	return context.WithValue(ctx, retryHintKey{}, p), p
+func withRetryAfterRecorder(ctx context.Context) (context.Context, *retryAfterRecorder) {
+	p := &retryAfterRecorder{}
+	return context.WithValue(ctx, retryAfterKey{}, p), p
 }
 
 // wrap wraps err in a *Later if the CA sent a retry time.
-func (p *retryHint) wrap(err error) error {
-	if err == nil || p.at.IsZero() {
+func (p *retryAfterRecorder) wrap(err error) error {
+	if err == nil || p.retryAt.IsZero() {
 		return err
 	}
-	return &Later{p.at, err}
+	return &Later{p.retryAt, err}
 }
 
 // retryAfterTransport captures the Retry-After header of error responses, which the ACME library discards.
@@ -54,14 +54,14 @@ type retryAfterTransport struct{ http.RoundTripper }
 
 func (l retryAfterTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	resp, err := l.RoundTripper.RoundTrip(r)
-	if p, ok := r.Context().Value(retryHintKey{}).(*retryHint); ok && err == nil && resp.StatusCode >= 400 {
+	if p, ok := r.Context().Value(retryAfterKey{}).(*retryAfterRecorder); ok && err == nil && resp.StatusCode >= 400 {
 		now := time.Now()
-		if said := resp.Header.Get("Retry-After"); said == "" {
-			p.at = time.Time{}
-		} else if seconds, err := strconv.ParseUint(said, 10, 31); err == nil {
-			p.at = clampRetryTime(now.Add(time.Duration(seconds)*time.Second), now)
-		} else if at, err := http.ParseTime(said); err == nil {
-			p.at = clampRetryTime(at, now)
+		if value := resp.Header.Get("Retry-After"); value == "" {
+			p.retryAt = time.Time{}
+		} else if seconds, err := strconv.ParseUint(value, 10, 31); err == nil {
+			p.retryAt = clampRetryTime(now.Add(time.Duration(seconds)*time.Second), now)
+		} else if at, err := http.ParseTime(value); err == nil {
+			p.retryAt = clampRetryTime(at, now)
 		}
 	}
 	return resp, err

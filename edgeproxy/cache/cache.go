@@ -33,33 +33,33 @@ type Key struct {
 	Target   string // path and query, as the client sent them
 }
 
-// resource holds all variants for a key. It is immutable and is replaced on update.
-type resource struct {
-	variants []*Entry // newest first
-	alone    time.Time
+// variantSet holds all variants for a key. It is immutable and is replaced on update.
+type variantSet struct {
+	variants        []*Entry // newest first
+	noCollapseUntil time.Time
 }
 
 const (
-	maxVariants    = 64               // per key; the oldest are evicted
-	perEntry       = 512              // approximate overhead of an entry, in bytes
-	noCollapseTime = 30 * time.Second // how long request collapsing is disabled after an uncacheable response
+	maxVariants          = 64               // per key; the oldest are evicted
+	entryOverheadBytes   = 512              // approximate overhead of an entry, in bytes
+	collapseDisabledTime = 30 * time.Second // how long request collapsing is disabled after an uncacheable response
 )
 
-// Cache is the store of one gateway.
+// Cache is the in-memory response cache of one gateway.
 type Cache struct {
-	store    *otter.Cache[Key, *resource]
+	store    *otter.Cache[Key, *variantSet]
 	maxBytes int64
 
-	mu      sync.RWMutex // read-locked while storing, write-locked to record an invalidation
-	purged  invalidations[perigee.PurgeMatch]
-	changed invalidations[Key] // invalidations caused by unsafe methods
+	mu          sync.RWMutex // read-locked while storing, write-locked to record an invalidation
+	purged      invalidationLog[perigee.PurgeMatch]
+	invalidated invalidationLog[Key] // invalidations caused by unsafe methods
 }
 
 // New returns a Cache limited to the given size, including per-entry overhead.
 func New(bytes int64) *Cache {
-	return &Cache{maxBytes: bytes, store: otter.Must(&otter.Options[Key, *resource]{
+	return &Cache{maxBytes: bytes, store: otter.Must(&otter.Options[Key, *variantSet]{
 		MaximumWeight: uint64(bytes),
-		Weigher:       func(k Key, r *resource) uint32 { return r.weight(&k) },
+		Weigher:       func(k Key, r *variantSet) uint32 { return r.sizeBytes(&k) },
 	})}
 }
 
@@ -69,16 +69,16 @@ func (c *Cache) MaxBody() int64 { return c.maxBytes / 8 }
 // Size returns the approximate size of the cache in bytes.
 func (c *Cache) Size() int64 { return int64(c.store.WeightedSize()) }
 
-func (r *resource) weight(k *Key) uint32 {
-	n := perEntry + len(k.Target)
+func (r *variantSet) sizeBytes(k *Key) uint32 {
+	n := entryOverheadBytes + len(k.Target)
 	for _, e := range r.variants {
 		n += e.size
 	}
 	return uint32(min(n, 1<<31))
 }
 
-// find returns the variant of a key that a request with this header selects, or nil.
-func (c *Cache) find(k Key, h http.Header) (*Entry, *resource) {
+// findVariant returns the cached variant that matches the request headers, or nil, and all variants of the key.
+func (c *Cache) findVariant(k Key, h http.Header) (*Entry, *variantSet) {
 	r, ok := c.store.GetIfPresent(k)
 	if !ok {
 		return nil, nil
@@ -99,11 +99,11 @@ func (c *Cache) Store(k Key, e *Entry) bool {
 	}
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	if c.purged.after(e.asked, e.purgeKeys(k)...) || c.changed.after(e.asked, k) {
+	if c.purged.invalidatedSince(e.requestedAt, e.purgeKeys(k)...) || c.invalidated.invalidatedSince(e.requestedAt, k) {
 		return false
 	}
-	c.store.Compute(k, func(old *resource, _ bool) (*resource, otter.ComputeOp) {
-		r := &resource{variants: []*Entry{e}}
+	c.store.Compute(k, func(old *variantSet, _ bool) (*variantSet, otter.ComputeOp) {
+		r := &variantSet{variants: []*Entry{e}}
 		if old != nil {
 			for _, o := range old.variants {
 				if !o.sameVariant(e) && len(r.variants) < maxVariants {
@@ -116,13 +116,13 @@ func (c *Cache) Store(k Key, e *Entry) bool {
 	return true
 }
 
-// Drop takes an entry, which may be nil, out of the store.
+// Drop removes an entry from the cache. The entry may be nil.
 func (c *Cache) Drop(k Key, e *Entry) {
-	c.store.Compute(k, func(old *resource, ok bool) (*resource, otter.ComputeOp) {
+	c.store.Compute(k, func(old *variantSet, ok bool) (*variantSet, otter.ComputeOp) {
 		if !ok || !slices.Contains(old.variants, e) {
 			return old, otter.CancelOp
 		}
-		r := &resource{alone: old.alone}
+		r := &variantSet{noCollapseUntil: old.noCollapseUntil}
 		for _, o := range old.variants {
 			if o != e {
 				r.variants = append(r.variants, o)
@@ -134,8 +134,8 @@ func (c *Cache) Drop(k Key, e *Entry) {
 
 // Alone marks a key as uncacheable, which temporarily disables request collapsing for it.
 func (c *Cache) Alone(k Key, now time.Time) {
-	c.store.Compute(k, func(old *resource, _ bool) (*resource, otter.ComputeOp) {
-		r := &resource{alone: now.Add(noCollapseTime)}
+	c.store.Compute(k, func(old *variantSet, _ bool) (*variantSet, otter.ComputeOp) {
+		r := &variantSet{noCollapseUntil: now.Add(collapseDisabledTime)}
 		if old != nil {
 			r.variants = old.variants
 		}
@@ -147,7 +147,7 @@ func (c *Cache) Alone(k Key, now time.Time) {
 // will not be stored.
 func (c *Cache) Changed(k Key, now time.Time) {
 	c.mu.Lock()
-	c.changed.set(k, now)
+	c.invalidated.set(k, now)
 	c.mu.Unlock()
 	c.store.Invalidate(k)
 }
@@ -168,7 +168,7 @@ func (c *Cache) Purge(m perigee.PurgeMatch, now time.Time) {
 	c.mu.Unlock()
 	for k, r := range c.store.All() {
 		for _, e := range r.variants {
-			if e.matched(k, m) {
+			if e.matchesPurge(k, m) {
 				c.store.Invalidate(k)
 				break
 			}
@@ -176,37 +176,37 @@ func (c *Cache) Purge(m perigee.PurgeMatch, now time.Time) {
 	}
 }
 
-// invalidations records when keys were invalidated. When the map is full, it is cleared and every key counts as
+// invalidationLog records when keys were invalidated. When the map is full, it is cleared and every key counts as
 // invalidated at the latest recorded time.
-type invalidations[K comparable] struct {
-	at  map[K]time.Time
-	all time.Time
+type invalidationLog[K comparable] struct {
+	invalidatedAt    map[K]time.Time
+	allInvalidatedAt time.Time
 }
 
 const maxInvalidations = 8192
 
-func (m *invalidations[K]) set(k K, now time.Time) {
-	if len(m.at) >= maxInvalidations {
-		for _, t := range m.at {
-			if t.After(m.all) {
-				m.all = t
+func (m *invalidationLog[K]) set(k K, now time.Time) {
+	if len(m.invalidatedAt) >= maxInvalidations {
+		for _, t := range m.invalidatedAt {
+			if t.After(m.allInvalidatedAt) {
+				m.allInvalidatedAt = t
 			}
 		}
-		m.at = nil
+		m.invalidatedAt = nil
 	}
-	if m.at == nil {
-		m.at = map[K]time.Time{}
+	if m.invalidatedAt == nil {
+		m.invalidatedAt = map[K]time.Time{}
 	}
-	m.at[k] = now
+	m.invalidatedAt[k] = now
 }
 
-// after reports whether any of the keys was invalidated at or after the given time.
-func (m *invalidations[K]) after(asked time.Time, keys ...K) bool {
-	if !m.all.IsZero() && !asked.After(m.all) {
+// invalidatedSince reports whether any of the keys was invalidated at or after the given time.
+func (m *invalidationLog[K]) invalidatedSince(asked time.Time, keys ...K) bool {
+	if !m.allInvalidatedAt.IsZero() && !asked.After(m.allInvalidatedAt) {
 		return true
 	}
 	for _, k := range keys {
-		if t, ok := m.at[k]; ok && !asked.After(t) {
+		if t, ok := m.invalidatedAt[k]; ok && !asked.After(t) {
 			return true
 		}
 	}

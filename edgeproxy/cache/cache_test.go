@@ -57,7 +57,7 @@ func TestLifetime(t *testing.T) {
 		{"Cache-Control: max-age=60, max-age=3600", time.Minute},
 		{"Cache-Control: max-age=3600, s-maxage=60", time.Minute},
 		{"Cache-Control: public\nCache-Control: max-age=60", time.Minute},
-		{"Cache-Control: max-age=99999999999999999999", maxDelta * time.Second},
+		{"Cache-Control: max-age=99999999999999999999", maxDeltaSeconds * time.Second},
 		{"Cache-Control: max-age=60\nExpires: " + date(time.Hour), time.Minute},
 		{"Expires: " + date(time.Hour) + "\nDate: " + date(0), time.Hour},
 		{"Expires: " + date(time.Hour), time.Hour},
@@ -319,8 +319,8 @@ func FuzzParseControl(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, s string) {
 		c := ParseControl([]string{s})
-		for _, d := range []delta{c.MaxAge, c.SharedMaxAge, c.StaleIfError, c.StaleWhileRevalidate, c.MinFresh, c.MaxStale} {
-			if d < unset || d > maxDelta {
+		for _, d := range []deltaSeconds{c.MaxAge, c.SharedMaxAge, c.StaleIfError, c.StaleWhileRevalidate, c.MinFresh, c.MaxStale} {
+			if d < deltaUnset || d > maxDeltaSeconds {
 				t.Fatalf("%q: %d seconds", s, d)
 			}
 		}
@@ -330,7 +330,7 @@ func FuzzParseControl(f *testing.F) {
 		if !strings.Contains(s, `"`) && !ParseControl([]string{s, "private"}).Private {
 			t.Fatalf("%q hides another line", s)
 		}
-		if p, ok := parseTargeted(s); ok && (p.MaxAge < unset || p.MaxAge > maxDelta) {
+		if p, ok := parseTargetedControl(s); ok && (p.MaxAge < deltaUnset || p.MaxAge > maxDeltaSeconds) {
 			t.Fatalf("%q: targeted for %d seconds", s, p.MaxAge)
 		}
 	})

@@ -13,48 +13,48 @@ import (
 // Targeted cache control headers (RFC 9213). The first one that is present and valid overrides Cache-Control and
 // Expires. TargetedField applies only to this gateway and is not sent to clients.
 const (
-	TargetedField         = "Perigee-Cdn-Cache-Control"
-	targetedForCDNs       = "Cdn-Cache-Control"
-	fieldControl          = "Cache-Control"
-	maxDelta              = math.MaxInt32 // seconds; larger values are clamped (RFC 9111, section 1.2.2)
-	unset           delta = -1
+	TargetedField                      = "Perigee-Cdn-Cache-Control"
+	headerCDNCacheControl              = "Cdn-Cache-Control"
+	headerCacheControl                 = "Cache-Control"
+	maxDeltaSeconds                    = math.MaxInt32 // seconds; larger values are clamped (RFC 9111, section 1.2.2)
+	deltaUnset            deltaSeconds = -1
 )
 
-// delta is a directive's value in seconds, or unset if the directive is absent.
-type delta int64
+// deltaSeconds is a directive's value in seconds, or deltaUnset if the directive is absent.
+type deltaSeconds int64
 
-func (d delta) isSet() bool         { return d != unset }
-func (d delta) time() time.Duration { return time.Duration(d) * time.Second }
+func (d deltaSeconds) isSet() bool             { return d != deltaUnset }
+func (d deltaSeconds) duration() time.Duration { return time.Duration(d) * time.Second }
 
 // Control holds the parsed cache directives of a request or response.
 type Control struct {
 	NoStore, NoCache, Private, Public                             bool
 	MustRevalidate, ProxyRevalidate, MustUnderstand, OnlyIfCached bool
 
-	MaxAge, SharedMaxAge, StaleWhileRevalidate, StaleIfError, MinFresh, MaxStale delta
+	MaxAge, SharedMaxAge, StaleWhileRevalidate, StaleIfError, MinFresh, MaxStale deltaSeconds
 
-	targeted bool
+	fromTargetedHeader bool
 }
 
 // emptyControl returns a Control with no directives.
 func emptyControl() Control {
-	return Control{MaxAge: unset, SharedMaxAge: unset, StaleWhileRevalidate: unset, StaleIfError: unset, MinFresh: unset, MaxStale: unset}
+	return Control{MaxAge: deltaUnset, SharedMaxAge: deltaUnset, StaleWhileRevalidate: deltaUnset, StaleIfError: deltaUnset, MinFresh: deltaUnset, MaxStale: deltaUnset}
 }
 
-// controlOf returns the response directives that apply to this cache.
-func controlOf(h http.Header) Control {
-	for _, name := range [...]string{TargetedField, targetedForCDNs} {
+// responseControl returns the response directives that apply to this cache.
+func responseControl(h http.Header) Control {
+	for _, name := range [...]string{TargetedField, headerCDNCacheControl} {
 		if lines := h[name]; len(lines) > 0 {
-			if c, ok := parseTargeted(strings.Join(lines, ", ")); ok {
+			if c, ok := parseTargetedControl(strings.Join(lines, ", ")); ok {
 				return c
 			}
 		}
 	}
-	return ParseControl(h[fieldControl])
+	return ParseControl(h[headerCacheControl])
 }
 
-// parseTargeted parses a targeted cache control header. An empty or invalid header is treated as absent.
-func parseTargeted(s string) (Control, bool) {
+// parseTargetedControl parses a targeted cache control header. An empty or invalid header is treated as absent.
+func parseTargetedControl(s string) (Control, bool) {
 	d, err := sfv.ParseDictionary(s)
 	if err != nil || len(d) == 0 {
 		return Control{}, false
@@ -70,12 +70,12 @@ func parseTargeted(s string) (Control, bool) {
 		case sfv.Text:
 			value = item.Text
 		}
-		if _, isNumber := c.number(name); isNumber && item.Kind != sfv.Number {
+		if _, isNumber := c.numericDirective(name); isNumber && item.Kind != sfv.Number {
 			continue // ignore values of the wrong type
 		}
-		c.set(name, value)
+		c.setDirective(name, value)
 	}
-	c.targeted = true
+	c.fromTargetedHeader = true
 	return c, true
 }
 
@@ -87,18 +87,18 @@ func ParseControl(lines []string) Control {
 	for _, line := range lines {
 		for line != "" {
 			var name, value string
-			name, value, line = directive(line)
+			name, value, line = cutDirective(line)
 			if name != "" && !seen[name] {
 				seen[name] = true
-				c.set(name, value)
+				c.setDirective(name, value)
 			}
 		}
 	}
 	return c
 }
 
-// directive cuts the first directive off a line.
-func directive(line string) (name, value, rest string) {
+// cutDirective cuts the first directive off a line.
+func cutDirective(line string) (name, value, rest string) {
 	end := 0
 	for end < len(line) && line[end] != ',' && line[end] != '=' {
 		end++
@@ -126,8 +126,8 @@ func directive(line string) (name, value, rest string) {
 	return name, value, line[min(i+1, len(line)):]
 }
 
-// number returns the field that holds a numeric directive.
-func (c *Control) number(name string) (*delta, bool) {
+// numericDirective returns the field that holds a numeric directive.
+func (c *Control) numericDirective(name string) (*deltaSeconds, bool) {
 	switch name {
 	case "max-age":
 		return &c.MaxAge, true
@@ -145,11 +145,11 @@ func (c *Control) number(name string) (*delta, bool) {
 	return nil, false
 }
 
-func (c *Control) set(name, value string) {
-	if n, ok := c.number(name); ok {
-		*n = parseDelta(value)
+func (c *Control) setDirective(name, value string) {
+	if n, ok := c.numericDirective(name); ok {
+		*n = parseDeltaSeconds(value)
 		if name == "max-stale" && value == "" {
-			*n = maxDelta
+			*n = maxDeltaSeconds
 		}
 		return
 	}
@@ -173,8 +173,8 @@ func (c *Control) set(name, value string) {
 	}
 }
 
-// parseDelta parses a number of seconds. It returns 0 for invalid input.
-func parseDelta(s string) delta {
+// parseDeltaSeconds parses a number of seconds. It returns 0 for invalid input.
+func parseDeltaSeconds(s string) deltaSeconds {
 	if s == "" {
 		return 0
 	}
@@ -184,10 +184,10 @@ func parseDelta(s string) delta {
 		}
 	}
 	n, err := strconv.ParseUint(s, 10, 63)
-	if err != nil || n > maxDelta {
-		return maxDelta
+	if err != nil || n > maxDeltaSeconds {
+		return maxDeltaSeconds
 	}
-	return delta(n)
+	return deltaSeconds(n)
 }
 
 // forbidsStale reports whether the response must never be served stale, regardless of other directives.

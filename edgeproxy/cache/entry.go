@@ -16,34 +16,36 @@ type Entry struct {
 	Header http.Header // read-only
 	Body   []byte      // read-only
 
-	vary     []selector // sorted
-	tags     []string
-	control  Control
-	asked    time.Time     // when the request was sent to the function
-	age      time.Duration // estimated age at that time
-	lifetime time.Duration
-	size     int // approximate size in bytes
+	vary              []varyValue // sorted
+	tags              []string
+	control           Control
+	requestedAt       time.Time     // when the request was sent to the function
+	initialAge        time.Duration // estimated age at that time
+	freshnessLifetime time.Duration
+	size              int // approximate size in bytes
 }
 
-// selector is a request header value on which a response varies.
-type selector struct{ name, value string }
+// varyValue is a request header value on which a response varies.
+type varyValue struct{ name, value string }
 
 // FieldTags is the response header in which a function lists tags for purging. It is not sent to clients.
 const FieldTags = "Cache-Tag"
 
 // Limits on the tags of one response. Tags beyond them are ignored.
 const (
-	maxTags = 64
-	maxTag  = 256 // bytes
+	maxTags     = 64
+	maxTagBytes = 256 // bytes
 )
 
 // Age returns how old the response is.
-func (e *Entry) Age(now time.Time) time.Duration { return e.age + max(0, now.Sub(e.asked)) }
+func (e *Entry) Age(now time.Time) time.Duration {
+	return e.initialAge + max(0, now.Sub(e.requestedAt))
+}
 
 // Left returns the remaining freshness lifetime, which is negative for a stale response.
-func (e *Entry) Left(now time.Time) time.Duration { return e.lifetime - e.Age(now) }
+func (e *Entry) Left(now time.Time) time.Duration { return e.freshnessLifetime - e.Age(now) }
 
-// Matches reports whether a request with this header selects the variant.
+// Matches reports whether the request headers match the values on which this response varies.
 func (e *Entry) Matches(h http.Header) bool {
 	for _, s := range e.vary {
 		if normalizeHeader(s.name, h[s.name]) != s.value {
@@ -90,13 +92,13 @@ func (e *Entry) Validators(h http.Header) bool {
 
 // MayReplaceError reports whether stale-if-error in the response or the request allows serving the entry (RFC 5861,
 // section 4).
-func (e *Entry) MayReplaceError(asks Control, now time.Time) bool {
+func (e *Entry) MayReplaceError(reqControl Control, now time.Time) bool {
 	if e.control.forbidsStale() {
 		return false
 	}
-	over := -e.Left(now)
-	return e.control.StaleIfError.isSet() && over <= e.control.StaleIfError.time() ||
-		asks.StaleIfError.isSet() && over <= asks.StaleIfError.time()
+	staleFor := -e.Left(now)
+	return e.control.StaleIfError.isSet() && staleFor <= e.control.StaleIfError.duration() ||
+		reqControl.StaleIfError.isSet() && staleFor <= reqControl.StaleIfError.duration()
 }
 
 // tagsOf reads the tags of a response.
@@ -104,7 +106,7 @@ func tagsOf(h http.Header) (tags []string) {
 	for _, line := range h[FieldTags] {
 		for tag := range strings.SplitSeq(line, ",") {
 			tag = strings.Trim(tag, " \t")
-			if tag != "" && len(tag) <= maxTag && len(tags) < maxTags && !slices.Contains(tags, tag) {
+			if tag != "" && len(tag) <= maxTagBytes && len(tags) < maxTags && !slices.Contains(tags, tag) {
 				tags = append(tags, tag)
 			}
 		}
@@ -125,7 +127,9 @@ func (e *Entry) purgeKeys(k Key) (list []perigee.PurgeMatch) {
 	return list
 }
 
-func (e *Entry) matched(k Key, m perigee.PurgeMatch) bool { return slices.Contains(e.purgeKeys(k), m) }
+func (e *Entry) matchesPurge(k Key, m perigee.PurgeMatch) bool {
+	return slices.Contains(e.purgeKeys(k), m)
+}
 
 // WriteHead copies the entry's headers to h and sets Age.
 func (e *Entry) WriteHead(h http.Header, now time.Time) {
@@ -135,7 +139,7 @@ func (e *Entry) WriteHead(h http.Header, now time.Time) {
 	h["Age"] = []string{strconv.FormatInt(int64(e.Age(now)/time.Second), 10)}
 }
 
-func sizeOf(h http.Header) (n int) {
+func headerSize(h http.Header) (n int) {
 	for name, values := range h {
 		n += len(name) + 32
 		for _, v := range values {

@@ -28,19 +28,19 @@ type Exchange struct {
 
 // Heuristic freshness (RFC 9111, section 4.2.2).
 const (
-	heuristicPart = 10
-	heuristicMost = 24 * time.Hour
+	heuristicAgeDivisor  = 10
+	maxHeuristicLifetime = 24 * time.Hour
 )
 
 // Judge decides whether the response to a GET is cacheable (RFC 9111, section 3). It returns either an entry without a
 // body or the reason for not caching.
 func (r *Rules) Judge(x Exchange) (*Entry, string) {
-	h, c := x.Response, controlOf(x.Response)
-	vary, any := variesBy(h, r.Keyed)
+	h, c := x.Response, responseControl(x.Response)
+	vary, any := varyHeaderNames(h, r.Keyed)
 	switch {
 	case x.Status == http.StatusPartialContent || x.Status == http.StatusNotModified || x.Status < 200:
 		return nil, "status"
-	case c.MustUnderstand && !understood(x.Status):
+	case c.MustUnderstand && !isUnderstoodStatus(x.Status):
 		return nil, "status"
 	case c.NoStore && !c.MustUnderstand:
 		return nil, "no-store"
@@ -56,26 +56,26 @@ func (r *Rules) Judge(x Exchange) (*Entry, string) {
 		return nil, "trailer"
 	}
 	e := &Entry{
-		Status: x.Status, Header: storedHeader(h), tags: tagsOf(h), control: c, asked: x.Asked,
-		vary: selectors(vary, x.Request),
+		Status: x.Status, Header: cacheableHeaders(h), tags: tagsOf(h), control: c, requestedAt: x.Asked,
+		vary: varyValues(vary, x.Request),
 	}
 	if r.Cookies == perigee.CookiesStrip {
 		delete(e.Header, "Set-Cookie")
 	}
 	explicit := false
-	if e.lifetime, explicit = lifetime(h, c, x.Answered); !explicit && !c.NoCache {
-		if e.lifetime = r.heuristic(h, c, x); e.lifetime <= 0 {
+	if e.freshnessLifetime, explicit = explicitLifetime(h, c, x.Answered); !explicit && !c.NoCache {
+		if e.freshnessLifetime = r.heuristicLifetime(h, c, x); e.freshnessLifetime <= 0 {
 			return nil, "no-lifetime"
 		}
 	}
-	e.age = initialAge(h, x)
-	if (e.lifetime <= e.age || c.NoCache) && !e.Validators(http.Header{}) && !c.StaleWhileRevalidate.isSet() && !c.StaleIfError.isSet() {
+	e.initialAge = initialAge(h, x)
+	if (e.freshnessLifetime <= e.initialAge || c.NoCache) && !e.Validators(http.Header{}) && !c.StaleWhileRevalidate.isSet() && !c.StaleIfError.isSet() {
 		return nil, "stale"
 	}
 	if _, ok := e.Header["Date"]; !ok {
 		e.Header["Date"] = []string{x.Answered.UTC().Format(http.TimeFormat)}
 	}
-	e.size = perEntry + sizeOf(e.Header)
+	e.size = entryOverheadBytes + headerSize(e.Header)
 	return e, ""
 }
 
@@ -90,8 +90,8 @@ func (e *Entry) WithBody(body []byte) *Entry {
 // cacheable.
 func (r *Rules) Freshen(e *Entry, x Exchange) (*Entry, bool) {
 	h := maps.Clone(e.Header)
-	for name, values := range storedHeader(x.Response) {
-		if !describesBody(name) {
+	for name, values := range cacheableHeaders(x.Response) {
+		if !isBodyMetadataHeader(name) {
 			h[name] = values
 		}
 	}
@@ -105,11 +105,11 @@ func (r *Rules) Freshen(e *Entry, x Exchange) (*Entry, bool) {
 	if fresh, _ := r.Judge(x); fresh != nil {
 		return fresh.WithBody(e.Body), true
 	}
-	return &Entry{Status: e.Status, Header: h, Body: e.Body, asked: x.Asked, age: initialAge(h, x)}, false
+	return &Entry{Status: e.Status, Header: h, Body: e.Body, requestedAt: x.Asked, initialAge: initialAge(h, x)}, false
 }
 
-// describesBody reports whether a header describes the stored body, so that a 304 must not update it.
-func describesBody(name string) bool {
+// isBodyMetadataHeader reports whether a header describes the stored body, so that a 304 must not update it.
+func isBodyMetadataHeader(name string) bool {
 	switch name {
 	case "Content-Length", "Content-Encoding", "Content-Range", "Content-Md5", "Content-Digest", "Repr-Digest", "Etag":
 		return true
@@ -117,8 +117,8 @@ func describesBody(name string) bool {
 	return false
 }
 
-// storedHeader returns the response headers to cache. The caller has already removed hop-by-hop headers.
-func storedHeader(h http.Header) http.Header {
+// cacheableHeaders returns the response headers to cache. The caller has already removed hop-by-hop headers.
+func cacheableHeaders(h http.Header) http.Header {
 	out := make(http.Header, len(h)+1)
 	for name, values := range h {
 		switch name {
@@ -132,8 +132,9 @@ func storedHeader(h http.Header) http.Header {
 	return out
 }
 
-// variesBy returns the sorted names of the request headers on which a response varies. any is true for "Vary: *".
-func variesBy(h http.Header, keyed []string) (names []string, any bool) {
+// varyHeaderNames returns the sorted names of the request headers on which a response varies. any is true for
+// "Vary: *".
+func varyHeaderNames(h http.Header, keyed []string) (names []string, any bool) {
 	names = slices.Clone(keyed)
 	for _, line := range h["Vary"] {
 		for name := range strings.SplitSeq(line, ",") {
@@ -150,16 +151,17 @@ func variesBy(h http.Header, keyed []string) (names []string, any bool) {
 	return slices.Compact(names), false
 }
 
-func selectors(names []string, request http.Header) []selector {
-	list := make([]selector, len(names))
+func varyValues(names []string, request http.Header) []varyValue {
+	list := make([]varyValue, len(names))
 	for i, name := range names {
-		list[i] = selector{name, normalizeHeader(name, request[name])}
+		list[i] = varyValue{name, normalizeHeader(name, request[name])}
 	}
 	return list
 }
 
-// understood reports whether this cache implements all caching rules for a status, as must-understand requires.
-func understood(status int) bool {
+// isUnderstoodStatus reports whether this cache implements all caching rules for a status, as must-understand
+// requires.
+func isUnderstoodStatus(status int) bool {
 	switch status {
 	case 200, 203, 204, 300, 301, 302, 303, 307, 308, 400, 401, 403, 404, 405, 410, 414, 421, 451, 500, 501, 502, 503, 504:
 		return true
@@ -167,14 +169,14 @@ func understood(status int) bool {
 	return false
 }
 
-// lifetime returns the explicit freshness lifetime of a response (RFC 9111, section 4.2.1).
-func lifetime(h http.Header, c Control, answered time.Time) (d time.Duration, explicit bool) {
+// explicitLifetime returns the explicit freshness lifetime of a response (RFC 9111, section 4.2.1).
+func explicitLifetime(h http.Header, c Control, answered time.Time) (d time.Duration, explicit bool) {
 	switch expires := h["Expires"]; {
 	case c.SharedMaxAge.isSet():
-		return c.SharedMaxAge.time(), true
+		return c.SharedMaxAge.duration(), true
 	case c.MaxAge.isSet():
-		return c.MaxAge.time(), true
-	case c.targeted || len(expires) == 0:
+		return c.MaxAge.duration(), true
+	case c.fromTargetedHeader || len(expires) == 0:
 		return 0, false
 	default:
 		at, err := http.ParseTime(expires[0])
@@ -185,19 +187,19 @@ func lifetime(h http.Header, c Control, answered time.Time) (d time.Duration, ex
 	}
 }
 
-func (r *Rules) heuristic(h http.Header, c Control, x Exchange) time.Duration {
-	if !r.Heuristics || c.NoCache || !c.Public && !heuristicStatus(x.Status) {
+func (r *Rules) heuristicLifetime(h http.Header, c Control, x Exchange) time.Duration {
+	if !r.Heuristics || c.NoCache || !c.Public && !isHeuristicallyCacheable(x.Status) {
 		return 0
 	}
 	changed, err := http.ParseTime(http.Header(h).Get("Last-Modified"))
 	if err != nil {
 		return 0
 	}
-	return min(dateOf(h, x.Answered).Sub(changed)/heuristicPart, heuristicMost)
+	return min(dateOf(h, x.Answered).Sub(changed)/heuristicAgeDivisor, maxHeuristicLifetime)
 }
 
-// heuristicStatus reports whether a status is heuristically cacheable (RFC 9110, section 15.1).
-func heuristicStatus(status int) bool {
+// isHeuristicallyCacheable reports whether a status is heuristically cacheable (RFC 9110, section 15.1).
+func isHeuristicallyCacheable(status int) bool {
 	switch status {
 	case 200, 203, 204, 300, 301, 308, 404, 405, 410, 414, 501:
 		return true
@@ -218,11 +220,11 @@ func dateOf(h http.Header, answered time.Time) time.Time {
 func initialAge(h http.Header, x Exchange) time.Duration {
 	age := time.Duration(0)
 	if lines := h["Age"]; len(lines) > 0 {
-		d := parseDelta(lines[0])
+		d := parseDeltaSeconds(lines[0])
 		if len(lines) > 1 || !isNumber(lines[0]) {
-			d = maxDelta
+			d = maxDeltaSeconds
 		}
-		age = d.time()
+		age = d.duration()
 	}
 	return max(age, x.Answered.Sub(dateOf(h, x.Answered)).Truncate(time.Second))
 }

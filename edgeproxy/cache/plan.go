@@ -28,63 +28,63 @@ type Plan struct {
 }
 
 // Plan decides how to serve a GET or HEAD request with the given headers and Cache-Control directives.
-func (c *Cache) Plan(k Key, h http.Header, asks Control, now time.Time) Plan {
-	e, r := c.find(k, h)
+func (c *Cache) Plan(k Key, h http.Header, reqControl Control, now time.Time) Plan {
+	e, r := c.findVariant(k, h)
 	p := Plan{Use: Ask, Why: "uri-miss"}
 	if r != nil {
-		p.Alone, p.Group = r.alone.After(now), r.group(h)
+		p.Alone, p.Group = r.noCollapseUntil.After(now), r.variantGroup(h)
 		if len(r.variants) > 0 {
 			p.Why = "vary-miss"
 		}
 	}
 	switch {
 	case e == nil:
-	case !e.control.NoCache && !asks.NoCache && e.satisfies(asks, now):
+	case !e.control.NoCache && !reqControl.NoCache && e.isFreshEnough(reqControl, now):
 		p.Use, p.Entry, p.Why = Serve, e, ""
 	default:
 		p.Use, p.Entry, p.Why = Check, e, "stale"
-		over := -e.Left(now)
-		if over < 0 {
+		staleFor := -e.Left(now)
+		if staleFor < 0 {
 			p.Why = "request"
 			if e.control.NoCache {
 				p.Why = "stale"
 			}
 		}
-		if over >= 0 && !asks.Impatient() && !e.control.forbidsStale() &&
-			e.control.StaleWhileRevalidate.isSet() && over <= e.control.StaleWhileRevalidate.time() {
+		if staleFor >= 0 && !reqControl.Impatient() && !e.control.forbidsStale() &&
+			e.control.StaleWhileRevalidate.isSet() && staleFor <= e.control.StaleWhileRevalidate.duration() {
 			p.Use = Renew
 		}
 	}
-	if asks.OnlyIfCached && (p.Use == Ask || p.Use == Check) {
+	if reqControl.OnlyIfCached && (p.Use == Ask || p.Use == Check) {
 		return Plan{Use: Refuse}
 	}
 	return p
 }
 
 // Shared reports whether an entry fetched for one request also satisfies another, concurrent request.
-func (e *Entry) Shared(h http.Header, asks Control, now time.Time) bool {
-	return e.Matches(h) && !e.control.NoCache && e.satisfies(asks, now)
+func (e *Entry) Shared(h http.Header, reqControl Control, now time.Time) bool {
+	return e.Matches(h) && !e.control.NoCache && e.isFreshEnough(reqControl, now)
 }
 
 // Impatient reports whether a request restricts the age of the response.
 func (c *Control) Impatient() bool { return c.NoCache || c.MaxAge.isSet() || c.MinFresh.isSet() }
 
-// satisfies reports whether an entry can serve a request without revalidation (RFC 9111, sections 4.2 and 5.2.1).
-func (e *Entry) satisfies(asks Control, now time.Time) bool {
+// isFreshEnough reports whether an entry can serve a request without revalidation (RFC 9111, sections 4.2 and 5.2.1).
+func (e *Entry) isFreshEnough(reqControl Control, now time.Time) bool {
 	left := e.Left(now)
 	switch {
-	case asks.MaxAge.isSet() && e.Age(now) > asks.MaxAge.time():
+	case reqControl.MaxAge.isSet() && e.Age(now) > reqControl.MaxAge.duration():
 		return false
-	case asks.MinFresh.isSet() && left < asks.MinFresh.time():
+	case reqControl.MinFresh.isSet() && left < reqControl.MinFresh.duration():
 		return false
 	case left > 0:
 		return true
 	}
-	return asks.MaxStale.isSet() && !e.control.forbidsStale() && -left <= asks.MaxStale.time()
+	return reqControl.MaxStale.isSet() && !e.control.forbidsStale() && -left <= reqControl.MaxStale.duration()
 }
 
-// group returns a key made of the request headers on which the latest response varied.
-func (r *resource) group(h http.Header) string {
+// variantGroup returns a key made of the request headers on which the latest response varied.
+func (r *variantSet) variantGroup(h http.Header) string {
 	if len(r.variants) == 0 || len(r.variants[0].vary) == 0 {
 		return ""
 	}

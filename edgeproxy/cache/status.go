@@ -8,8 +8,8 @@ import (
 // FieldStatus is the name of the Cache-Status response header (RFC 9211).
 const FieldStatus = "Cache-Status"
 
-// name identifies this cache in Cache-Status.
-const name = "perigee"
+// cacheStatusName identifies this cache in Cache-Status.
+const cacheStatusName = "perigee"
 
 // Status describes how the cache handled a request.
 type Status struct {
@@ -25,7 +25,7 @@ type Status struct {
 
 // String returns the Cache-Status header value.
 func (s Status) String() string {
-	b := []byte(name)
+	b := []byte(cacheStatusName)
 	if s.Hit {
 		b = append(b, "; hit"...)
 	}

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// maxBatch is the number of bytes that can be queued while another batch is being sent.
-const maxBatch = 32 << 10
+// maxBatchBytes is the number of bytes that can be queued while another batch is being sent.
+const maxBatchBytes = 32 << 10
 
 // maxIdleBuffer is the buffer capacity that an idle connection keeps. It matches the usual size of a write from
 // net/http.
@@ -19,24 +19,24 @@ const maxIdleBuffer = 4 << 10
 //
 // Write and Close are safe for concurrent use. A send error is reported by the next Write.
 type batchWriter struct {
-	to    net.Conn
-	limit time.Duration // write timeout for one batch
+	conn         net.Conn
+	writeTimeout time.Duration // write timeout for one batch
 
-	mu      sync.Mutex // guards the rest
-	work    sync.Cond  // wakes run when data is queued or the writer is closed
-	room    sync.Cond  // wakes Write when the queue has space
-	waiting []byte
-	err     error
-	closed  bool
+	mu             sync.Mutex // guards the rest
+	dataReady      sync.Cond  // wakes run when data is queued or the writer is closed
+	spaceAvailable sync.Cond  // wakes Write when the queue has space
+	queued         []byte
+	err            error
+	closed         bool
 
-	armed time.Time     // when the write deadline was last extended
-	done  chan struct{} // closed when run exits
+	deadlineSetAt time.Time     // when the write deadline was last extended
+	done          chan struct{} // closed when run exits
 }
 
 // newBatchWriter starts the sending goroutine. The caller must call Close.
 func newBatchWriter(to net.Conn, limit time.Duration) *batchWriter {
-	g := &batchWriter{to: to, limit: limit, done: make(chan struct{})}
-	g.work.L, g.room.L = &g.mu, &g.mu
+	g := &batchWriter{conn: to, writeTimeout: limit, done: make(chan struct{})}
+	g.dataReady.L, g.spaceAvailable.L = &g.mu, &g.mu
 	go g.run()
 	return g
 }
@@ -46,8 +46,8 @@ func (g *batchWriter) Write(p []byte) (n int, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for {
-		for len(g.waiting) >= maxBatch && g.err == nil && !g.closed {
-			g.room.Wait()
+		for len(g.queued) >= maxBatchBytes && g.err == nil && !g.closed {
+			g.spaceAvailable.Wait()
 		}
 		switch {
 		case g.err != nil:
@@ -55,9 +55,9 @@ func (g *batchWriter) Write(p []byte) (n int, err error) {
 		case g.closed:
 			return n, net.ErrClosed
 		}
-		part := p[n:min(len(p), n+maxBatch-len(g.waiting))]
-		g.waiting = append(g.waiting, part...)
-		g.work.Signal()
+		part := p[n:min(len(p), n+maxBatchBytes-len(g.queued))]
+		g.queued = append(g.queued, part...)
+		g.dataReady.Signal()
 		if n += len(part); n == len(p) {
 			return n, nil
 		}
@@ -71,23 +71,23 @@ func (g *batchWriter) run() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for {
-		for len(g.waiting) == 0 && g.err == nil && !g.closed {
-			if cap(sending)+cap(g.waiting) > maxIdleBuffer {
-				sending, g.waiting = nil, nil // free large buffers while idle
+		for len(g.queued) == 0 && g.err == nil && !g.closed {
+			if cap(sending)+cap(g.queued) > maxIdleBuffer {
+				sending, g.queued = nil, nil // free large buffers while idle
 			}
-			g.work.Wait()
+			g.dataReady.Wait()
 		}
-		if len(g.waiting) == 0 || g.err != nil {
+		if len(g.queued) == 0 || g.err != nil {
 			return
 		}
-		sending, g.waiting = g.waiting, sending[:0]
-		g.room.Signal()
+		sending, g.queued = g.queued, sending[:0]
+		g.spaceAvailable.Signal()
 		g.mu.Unlock()
 		err := g.send(sending)
 		g.mu.Lock()
 		if err != nil && g.err == nil {
 			g.err = err
-			g.room.Broadcast()
+			g.spaceAvailable.Broadcast()
 		}
 	}
 }
@@ -95,11 +95,11 @@ func (g *batchWriter) run() {
 // send writes a batch. It extends the deadline lazily, so the effective timeout is between 3/4 of the limit and the
 // full limit.
 func (g *batchWriter) send(p []byte) error {
-	if now := time.Now(); now.Sub(g.armed) > g.limit/4 {
-		g.armed = now
-		_ = g.to.SetWriteDeadline(now.Add(g.limit)) // on failure, Write fails too
+	if now := time.Now(); now.Sub(g.deadlineSetAt) > g.writeTimeout/4 {
+		g.deadlineSetAt = now
+		_ = g.conn.SetWriteDeadline(now.Add(g.writeTimeout)) // on failure, Write fails too
 	}
-	_, err := g.to.Write(p)
+	_, err := g.conn.Write(p)
 	return err
 }
 
@@ -110,8 +110,8 @@ func (g *batchWriter) fail(err error) {
 	if g.err == nil {
 		g.err = err
 	}
-	g.work.Signal()
-	g.room.Broadcast()
+	g.dataReady.Signal()
+	g.spaceAvailable.Broadcast()
 }
 
 // Close waits until the queued data is sent or sending fails. After fail, it returns immediately.
@@ -120,8 +120,8 @@ func (g *batchWriter) Close() error {
 	g.closed = true
 	failed := g.err
 	g.mu.Unlock()
-	g.work.Signal()
-	g.room.Broadcast()
+	g.dataReady.Signal()
+	g.spaceAvailable.Broadcast()
 	if failed == nil {
 		<-g.done
 	}

@@ -56,7 +56,7 @@ func TestGatherHoldsLittle(t *testing.T) {
 		if !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("write: %v", err)
 		}
-		equal(t, "bytes held", n <= 2*maxBatch, true)
+		equal(t, "bytes held", n <= 2*maxBatchBytes, true)
 		equal(t, "wait", time.Since(began), time.Minute)
 	})
 }
@@ -96,10 +96,10 @@ func TestGatherFails(t *testing.T) {
 		_, _ = io.WriteString(g, "for nobody")
 		synctest.Wait()
 		began := time.Now()
-		g.fail(errBudget)
+		g.fail(errFrameBudgetExhausted)
 		_ = g.Close()
 		equal(t, "wait", time.Since(began), 0)
-		if _, err := io.WriteString(g, "more"); !errors.Is(err, errBudget) {
+		if _, err := io.WriteString(g, "more"); !errors.Is(err, errFrameBudgetExhausted) {
 			t.Errorf("write: %v", err)
 		}
 		near.Close()

@@ -15,11 +15,11 @@ import (
 	"github.com/pires/go-proxyproto"
 )
 
-// filePause is how long Accept sleeps when the process is out of file descriptors.
-const filePause = 100 * time.Millisecond
+// outOfFilesBackoff is how long Accept sleeps when the process is out of file descriptors.
+const outOfFilesBackoff = 100 * time.Millisecond
 
-// proxyTime is the timeout for a PROXY header, which load balancers send immediately.
-const proxyTime = 5 * time.Second
+// proxyHeaderTimeout is the timeout for a PROXY header, which load balancers send immediately.
+const proxyHeaderTimeout = 5 * time.Second
 
 // Listener accepts TCP connections from clients and enforces connection limits. For connections from a load balancer,
 // it reads the client address from a mandatory PROXY header (version 1 or 2).
@@ -37,8 +37,8 @@ func (l *Listener) Accept() (net.Conn, error) {
 	for {
 		conn, err := l.Listener.Accept()
 		if isOutOfFiles(err) {
-			l.Refused.outOfFiles(err)
-			time.Sleep(filePause)
+			l.Refused.logOutOfFiles(err)
+			time.Sleep(outOfFilesBackoff)
 			continue
 		}
 		if err != nil {
@@ -52,8 +52,8 @@ func (l *Listener) Accept() (net.Conn, error) {
 		c := &Conn{Conn: conn, Limiter: l.Limiter, Refused: l.Refused, Measure: l.Measure, Life: l.Life}
 		from := AddrOf(conn.RemoteAddr())
 		if Within(l.Proxies, from) {
-			c.behind = true
-			c.Conn = proxyproto.NewConn(conn, proxyproto.WithPolicy(proxyproto.REQUIRE), proxyproto.SetReadHeaderTimeout(proxyTime))
+			c.behindLoadBalancer = true
+			c.Conn = proxyproto.NewConn(conn, proxyproto.WithPolicy(proxyproto.REQUIRE), proxyproto.SetReadHeaderTimeout(proxyHeaderTimeout))
 			return c, nil
 		}
 		if c.Count(from) {
@@ -65,19 +65,19 @@ func (l *Listener) Accept() (net.Conn, error) {
 // Conn is a client connection that counts towards the connection limits.
 type Conn struct {
 	net.Conn
-	Limiter *Limiter
-	Refused *Refusals
-	Measure func(client netip.Addr, rtt time.Duration) // optional; receives the RTT on Close
-	behind  bool                                       // its client is behind a load balancer
-	ask     sync.Once                                  // counts the connection once the PROXY header is read
-	Life    context.Context                            // canceling it stops a lingering Close
-	linger  atomic.Bool                                // the client is still uploading after the response
-	reply   reply
+	Limiter            *Limiter
+	Refused            *Refusals
+	Measure            func(client netip.Addr, rtt time.Duration) // optional; receives the RTT on Close
+	behindLoadBalancer bool                                       // its client is behind a load balancer
+	countOnce          sync.Once                                  // counts the connection once the PROXY header is read
+	Life               context.Context                            // canceling it stops a lingering Close
+	lingerOnClose      atomic.Bool                                // the client is still uploading after the response
+	response           pendingResponse
 
-	mu      sync.Mutex // guards the rest
-	host    netip.Prefix
-	counted bool // counted towards the limit for host
-	over    bool
+	mu           sync.Mutex // guards the rest
+	clientPrefix netip.Prefix
+	counted      bool // counted towards the limit for clientPrefix
+	closed       bool
 }
 
 // Of returns the Conn underlying c, or nil if there is none.
@@ -96,8 +96,8 @@ func Of(c net.Conn) *Conn {
 // connection. That may block, but net/http makes the call on the connection's own goroutine.
 func (c *Conn) RemoteAddr() net.Addr {
 	addr := c.Conn.RemoteAddr()
-	if c.behind {
-		c.ask.Do(func() { c.Count(AddrOf(addr)) })
+	if c.behindLoadBalancer {
+		c.countOnce.Do(func() { c.Count(AddrOf(addr)) })
 	}
 	return addr
 }
@@ -107,29 +107,29 @@ func (c *Conn) RemoteAddr() net.Addr {
 func (c *Conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if err == io.EOF && len(b) == 1 {
-		err = c.halfClosed()
+		err = c.handleHalfClose()
 	}
-	if c.behind && errors.Is(err, proxyproto.ErrNoProxyProtocol) {
-		c.Refused.missingProxyHeader(c.Conn.RemoteAddr())
+	if c.behindLoadBalancer && errors.Is(err, proxyproto.ErrNoProxyProtocol) {
+		c.Refused.logMissingProxyHeader(c.Conn.RemoteAddr())
 	}
 	return n, err
 }
 
 // Write sends to the client.
-func (c *Conn) Write(b []byte) (int, error) { return c.reply.write(c.Conn, b) }
+func (c *Conn) Write(b []byte) (int, error) { return c.response.write(c.Conn, b) }
 
 // Count counts the connection towards its client's limit. If the limit is reached, it closes the connection and returns
 // false.
 func (c *Conn) Count(a netip.Addr) bool {
 	c.mu.Lock()
-	if !c.over {
-		c.host = ClientOf(a)
-		c.counted = c.Limiter.EnterClient(c.host)
+	if !c.closed {
+		c.clientPrefix = ClientOf(a)
+		c.counted = c.Limiter.EnterClient(c.clientPrefix)
 	}
 	counted := c.counted
 	c.mu.Unlock()
 	if !counted {
-		c.Refused.Crowded(c.host, c.Limiter.PerClient)
+		c.Refused.Crowded(c.clientPrefix, c.Limiter.PerClient)
 		c.Close()
 	}
 	return counted
@@ -138,15 +138,15 @@ func (c *Conn) Count(a netip.Addr) bool {
 // Close closes the connection and releases its slot. If the client is still uploading, Close first lingers so that the
 // client can read the response. A second call closes immediately.
 func (c *Conn) Close() error {
-	if c.linger.Swap(false) {
-		linger(c.Life, c.Conn)
+	if c.lingerOnClose.Swap(false) {
+		lingeringClose(c.Life, c.Conn)
 	}
 	c.mu.Lock()
-	if !c.over {
-		c.over = true
+	if !c.closed {
+		c.closed = true
 		c.Limiter.Leave()
 		if c.counted {
-			c.Limiter.LeaveClient(c.host)
+			c.Limiter.LeaveClient(c.clientPrefix)
 			if rtt := tcpRTT(c.Conn); rtt > 0 && c.Measure != nil {
 				c.Measure(AddrOf(c.Conn.RemoteAddr()), rtt)
 			}
@@ -165,14 +165,14 @@ func Reset(w http.ResponseWriter) {
 	if t, ok := conn.(*tls.Conn); ok {
 		conn = t.NetConn()
 	}
-	if t, ok := innermost(conn).(*net.TCPConn); ok {
+	if t, ok := unwrapConn(conn).(*net.TCPConn); ok {
 		_ = t.SetLinger(0) // fails only on closed connections
 	}
 	_ = conn.Close()
 }
 
-// innermost removes all wrappers from a client connection.
-func innermost(c net.Conn) net.Conn {
+// unwrapConn removes all wrappers from a client connection.
+func unwrapConn(c net.Conn) net.Conn {
 	for {
 		switch outer := c.(type) {
 		case *Peeked:

@@ -2,8 +2,8 @@
 
 package conn
 
-func openFiles() uint64 { return 0 }
+func openFileLimit() uint64 { return 0 }
 
-func isBroken(uintptr) bool { return true }
+func socketHasError(uintptr) bool { return true }
 
 func isOutOfFiles(error) bool { return false }

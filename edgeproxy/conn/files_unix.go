@@ -7,9 +7,9 @@ import (
 	"syscall"
 )
 
-// openFiles returns how many files this process may open; 0 = not known. Go raises the soft limit to the hard one when
-// a process starts.
-func openFiles() uint64 {
+// openFileLimit returns how many files this process may open; 0 = not known. Go raises the soft limit to the hard
+// one when a process starts.
+func openFileLimit() uint64 {
 	var l syscall.Rlimit
 	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &l) != nil {
 		return 0
@@ -17,13 +17,13 @@ func openFiles() uint64 {
 	return uint64(l.Cur)
 }
 
-// isBroken reports whether a socket has a pending error. Reading SO_ERROR clears it.
-func isBroken(fd uintptr) bool {
+// socketHasError reports whether a socket has a pending error. Reading SO_ERROR clears it.
+func socketHasError(fd uintptr) bool {
 	why, err := syscall.GetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_ERROR)
 	return err != nil || why != 0
 }
 
-// isOutOfFiles reports whether a file could not be opened because there are too many.
+// isOutOfFiles reports whether err means that the process or the system has run out of file descriptors.
 func isOutOfFiles(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }

@@ -17,85 +17,87 @@ import (
 // or unknown frames soon exhausts the budget. Small DATA frames cost only an eighth as much, because they may arrive
 // faster than a function reads them, and each body byte read is refunded.
 const (
-	framePrice   = 8
-	partPrice    = 1 // cost of a DATA frame shorter than smallPart; larger ones are free
-	budgetBurst  = 300 * framePrice
-	budgetRate   = 50 * framePrice  // refill per second
-	answerRefund = 16 * framePrice  // refund for sending a HEADERS frame
-	dataRefund   = 4 * framePrice   // refund for sending a DATA frame, which causes two window updates
-	maxBudget    = 16 * budgetBurst // maximum balance; large because window updates arrive late
-	smallPart    = 1 << 10
+	baseFrameCost         = 8
+	smallDataFrameCost    = 1 // cost of a DATA frame shorter than smallDataFrameBytes; larger ones are free
+	budgetBurst           = 300 * baseFrameCost
+	budgetRefillPerSecond = 50 * baseFrameCost // refill per second
+	headersFrameRefund    = 16 * baseFrameCost // refund for sending a HEADERS frame
+	dataFrameRefund       = 4 * baseFrameCost  // refund for sending a DATA frame, which causes two window updates
+	maxBudget             = 16 * budgetBurst   // maximum balance; large because window updates arrive late
+	smallDataFrameBytes   = 1 << 10
 )
 
-var errBudget = errors.New("too many HTTP/2 frames for the number of requests: enhance your calm")
+var errFrameBudgetExhausted = errors.New("the client sent too many HTTP/2 frames for its number of requests")
 
 // FrameBudget is a token bucket that limits the frames an HTTP/2 client may send.
 type FrameBudget struct {
-	left  atomic.Int64
-	since time.Time // time of the last refill; used only by the goroutine that calls spend
+	tokens     atomic.Int64
+	lastRefill time.Time // time of the last refill; used only by the goroutine that calls spend
 }
 
 func (t *FrameBudget) init(now time.Time) {
-	t.left.Store(budgetBurst)
-	t.since = now
+	t.tokens.Store(budgetBurst)
+	t.lastRefill = now
 }
 
 // spend deducts n and reports whether the budget covered it.
 func (t *FrameBudget) spend(n int64) bool {
-	if t.left.Add(-n) >= 0 {
+	if t.tokens.Add(-n) >= 0 {
 		return true
 	}
 	now := time.Now()
-	t.left.Add(int64(min(budgetBurst, now.Sub(t.since).Seconds()*budgetRate)))
-	t.since = now
-	return t.left.Load() >= 0
+	t.tokens.Add(int64(min(budgetBurst, now.Sub(t.lastRefill).Seconds()*budgetRefillPerSecond)))
+	t.lastRefill = now
+	return t.tokens.Load() >= 0
 }
 
 // Refund adds n to the budget unless it is full. It does nothing on a nil receiver.
 func (t *FrameBudget) Refund(n int) {
-	if t != nil && n > 0 && t.left.Load() < maxBudget {
-		t.left.Add(int64(n))
+	if t != nil && n > 0 && t.tokens.Load() < maxBudget {
+		t.tokens.Add(int64(n))
 	}
 }
 
 // budgetConn is an HTTP/2 connection that enforces a FrameBudget.
 type budgetConn struct {
 	net.Conn
-	out           *batchWriter
-	budget        *FrameBudget
-	read, written frameScanner
-	ended         func() // called when the budget is exhausted
+	out                       *batchWriter
+	budget                    *FrameBudget
+	readScanner, writeScanner frameScanner
+	onExhausted               func() // called when the budget is exhausted
 }
 
-// budgetTLS is a budgetConn that exposes its TLS state.
-type budgetTLS struct{ *budgetConn }
+// budgetTLSConn is a budgetConn that exposes its TLS state.
+type budgetTLSConn struct{ *budgetConn }
 
 // ConnectionState returns the TLS state for the HTTP/2 server.
-func (c budgetTLS) ConnectionState() tls.ConnectionState { return c.Conn.(*tls.Conn).ConnectionState() }
+func (c budgetTLSConn) ConnectionState() tls.ConnectionState {
+	return c.Conn.(*tls.Conn).ConnectionState()
+}
 
 // NewBudgetConn wraps an HTTP/2 connection so that incoming frames are charged to t. It calls ended when the budget is
 // exhausted. prefaced means that the client preface has already been read.
 func NewBudgetConn(c net.Conn, stall time.Duration, t *FrameBudget, ended func(), prefaced bool) net.Conn {
 	t.init(time.Now())
-	paying := &budgetConn{Conn: c, out: newBatchWriter(c, stall), budget: t, ended: ended}
+	limited := &budgetConn{Conn: c, out: newBatchWriter(c, stall), budget: t, onExhausted: ended}
 	if !prefaced {
-		paying.read.skip = len(http2.ClientPreface)
+		limited.readScanner.bytesToSkip = len(http2.ClientPreface)
 	}
 	if _, ok := c.(*tls.Conn); ok {
-		return budgetTLS{paying}
+		return budgetTLSConn{limited}
 	}
-	return paying
+	return limited
 }
 
 // Read charges for incoming frames and fails once the budget is exhausted.
 func (c *budgetConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	var due int64
-	c.read.walk(p[:n], func(f http2.FrameHeader) { due += frameCost(f) })
+	c.readScanner.scan(p[:n], func(f http2.FrameHeader) { due += frameCost(f) })
 	if due > 0 && !c.budget.spend(due) {
-		c.ended()
-		c.out.fail(errBudget)
-		return 0, errBudget
+		c.onExhausted()
+		c.out.fail(errFrameBudgetExhausted)
+		return 0, errFrameBudgetExhausted
 	}
 	return n, err
 }
@@ -103,12 +105,12 @@ func (c *budgetConn) Read(p []byte) (int, error) {
 // Write sends p and refunds budget for the response frames in it.
 func (c *budgetConn) Write(p []byte) (int, error) {
 	var back int
-	c.written.walk(p, func(f http2.FrameHeader) {
+	c.writeScanner.scan(p, func(f http2.FrameHeader) {
 		switch {
 		case f.Type == http2.FrameHeaders:
-			back += answerRefund
+			back += headersFrameRefund
 		case f.Type == http2.FrameData && f.Length > 0:
-			back += dataRefund
+			back += dataFrameRefund
 		}
 	})
 	c.budget.Refund(back)
@@ -127,38 +129,38 @@ func (c *budgetConn) Close() error {
 // frameCost returns the budget charged for an incoming frame.
 func frameCost(f http2.FrameHeader) int64 {
 	switch {
-	case f.Type == http2.FrameData && f.Length < smallPart:
-		return partPrice
+	case f.Type == http2.FrameData && f.Length < smallDataFrameBytes:
+		return smallDataFrameCost
 	case f.Type == http2.FrameData:
 		return 0
 	case f.Type == http2.FrameSettings:
-		return framePrice * (1 + int64(f.Length/6)) // each setting may resize every stream's window
+		return baseFrameCost * (1 + int64(f.Length/6)) // each setting may resize every stream's window
 	}
-	return framePrice
+	return baseFrameCost
 }
 
 // frameScanner finds the frame headers in an HTTP/2 byte stream (RFC 9113, section 4.1).
 type frameScanner struct {
-	head [9]byte
-	have int
-	skip int // bytes until the next header
+	header      [9]byte
+	headerBytes int
+	bytesToSkip int // bytes until the next header
 }
 
-func (w *frameScanner) walk(p []byte, each func(http2.FrameHeader)) {
+func (w *frameScanner) scan(p []byte, each func(http2.FrameHeader)) {
 	for len(p) > 0 {
-		if n := min(w.skip, len(p)); n > 0 {
-			w.skip -= n
+		if n := min(w.bytesToSkip, len(p)); n > 0 {
+			w.bytesToSkip -= n
 			p = p[n:]
 			continue
 		}
-		n := copy(w.head[w.have:], p)
+		n := copy(w.header[w.headerBytes:], p)
 		p = p[n:]
-		if w.have += n; w.have < len(w.head) {
+		if w.headerBytes += n; w.headerBytes < len(w.header) {
 			return
 		}
-		w.have = 0
-		size := binary.BigEndian.Uint32(w.head[:4]) >> 8
-		w.skip = int(size)
-		each(http2.FrameHeader{Length: size, Type: http2.FrameType(w.head[3]), Flags: http2.Flags(w.head[4])})
+		w.headerBytes = 0
+		size := binary.BigEndian.Uint32(w.header[:4]) >> 8
+		w.bytesToSkip = int(size)
+		each(http2.FrameHeader{Length: size, Type: http2.FrameType(w.header[3]), Flags: http2.Flags(w.header[4])})
 	}
 }

@@ -12,12 +12,12 @@ func TestTollComesBack(t *testing.T) {
 	var l FrameBudget
 	l.init(time.Now().Add(-2 * time.Second))
 	equal(t, "all at once", l.spend(budgetBurst), true)
-	equal(t, "what came back", l.spend(budgetRate), true)
-	equal(t, "more", l.spend(2*budgetRate), false)
+	equal(t, "what came back", l.spend(budgetRefillPerSecond), true)
+	equal(t, "more", l.spend(2*budgetRefillPerSecond), false)
 	for range 100 {
 		l.Refund(budgetBurst)
 	}
-	equal(t, "a hoard", l.left.Load() > maxBudget+budgetBurst, false)
+	equal(t, "a hoard", l.tokens.Load() > maxBudget+budgetBurst, false)
 	(*FrameBudget)(nil).Refund(1)
 }
 
@@ -28,7 +28,7 @@ func TestFrameWalk(t *testing.T) {
 		var w frameScanner
 		var kinds []http2.FrameType
 		for at := 0; at < len(stream); at += size {
-			w.walk([]byte(stream[at:min(len(stream), at+size)]), func(f http2.FrameHeader) { kinds = append(kinds, f.Type) })
+			w.scan([]byte(stream[at:min(len(stream), at+size)]), func(f http2.FrameHeader) { kinds = append(kinds, f.Type) })
 		}
 		if len(kinds) != 3 || kinds[0] != http2.FrameData || kinds[1] != http2.FrameSettings || kinds[2] != http2.FramePing {
 			t.Errorf("in pieces of %d: %v", size, kinds)

@@ -14,62 +14,62 @@ import (
 // disconnect. To find out, we send the first byte of the response early. A waiting client keeps reading, whereas a
 // closed socket replies with a reset.
 
-// firstLetter is the first byte of every HTTP/1 response.
-var firstLetter = []byte{'H'}
+// responseFirstByte is the first byte of every HTTP/1 response.
+var responseFirstByte = []byte{'H'}
 
-// reply tracks the pending response on a plain HTTP connection.
-type reply struct {
-	mu    sync.Mutex // guards the fields below and serializes writes
-	owed  bool       // the server has not started writing the response
-	begun bool       // firstLetter was sent early
+// pendingResponse tracks the pending response on a plain HTTP connection.
+type pendingResponse struct {
+	mu            sync.Mutex // guards the fields below and serializes writes
+	pending       bool       // the server has not started writing the response
+	firstByteSent bool       // responseFirstByte was sent early
 }
 
 // WatchReplies is an http.Server.ConnState hook that tracks when a plain HTTP connection awaits a response.
 func WatchReplies(c net.Conn, s http.ConnState) {
 	if f, ok := c.(*Conn); ok && (s == http.StateActive || s == http.StateIdle) {
-		f.reply.mu.Lock()
-		defer f.reply.mu.Unlock()
-		f.reply.owed, f.reply.begun = true, false
+		f.response.mu.Lock()
+		defer f.response.mu.Unlock()
+		f.response.pending, f.response.firstByteSent = true, false
 	}
 }
 
 // write writes b, skipping the first byte if it was sent early.
-func (r *reply) write(c net.Conn, b []byte) (int, error) {
+func (r *pendingResponse) write(c net.Conn, b []byte) (int, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	skip := 0
-	if r.owed && r.begun && len(b) > 0 {
-		skip = len(firstLetter)
+	if r.pending && r.firstByteSent && len(b) > 0 {
+		skip = len(responseFirstByte)
 	}
-	r.owed = r.owed && len(b) == 0
+	r.pending = r.pending && len(b) == 0
 	n, err := c.Write(b[skip:])
 	return n + skip, err
 }
 
-// begin sends firstLetter if the response has not started, and reports whether it did.
-func (r *reply) begin(c net.Conn) bool {
+// sendFirstByte sends responseFirstByte if the response has not started, and reports whether it did.
+func (r *pendingResponse) sendFirstByte(c net.Conn) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.owed || r.begun {
+	if !r.pending || r.firstByteSent {
 		return false
 	}
-	_, err := c.Write(firstLetter)
-	r.begun = err == nil
-	return r.begun
+	_, err := c.Write(responseFirstByte)
+	r.firstByteSent = err == nil
+	return r.firstByteSent
 }
 
-// halfClosed handles an EOF that arrives while a request is being served. It blocks until the connection breaks or the
-// server cancels the read, and returns the error for Read.
-func (c *Conn) halfClosed() error {
-	tcp, ok := innermost(c.Conn).(*net.TCPConn)
-	if !ok || !c.reply.begin(c.Conn) {
+// handleHalfClose handles an EOF that arrives while a request is being served. It blocks until the connection
+// breaks or the server cancels the read, and returns the error for Read.
+func (c *Conn) handleHalfClose() error {
+	tcp, ok := unwrapConn(c.Conn).(*net.TCPConn)
+	if !ok || !c.response.sendFirstByte(c.Conn) {
 		return io.EOF
 	}
 	raw, err := tcp.SyscallConn()
 	if err != nil {
 		return err
 	}
-	if err := raw.Read(isBroken); err != nil {
+	if err := raw.Read(socketHasError); err != nil {
 		return err // the server sets a deadline to cancel the read after responding
 	}
 	return io.ErrUnexpectedEOF

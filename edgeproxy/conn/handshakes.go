@@ -12,13 +12,13 @@ import (
 // Limits on concurrent QUIC handshakes. A single packet can start one, and it then holds about 50 KiB until it
 // completes or times out.
 const (
-	maxUnproven      = 128 // from unvalidated addresses; above this, clients get a Retry
-	unprovenPerHost  = 32  // the same limit per source address, which may be spoofed
-	maxHandshakes    = 512 // from validated addresses; above this, clients are rejected
-	handshakePerHost = 64
+	maxUnvalidatedHandshakes = 128 // from unvalidated addresses; above this, clients get a Retry
+	maxUnvalidatedPerClient  = 32  // the same limit per source address, which may be spoofed
+	maxValidatedHandshakes   = 512 // from validated addresses; above this, clients are rejected
+	maxValidatedPerClient    = 64
 )
 
-var errHandshakes = errors.New("too many handshakes in progress")
+var errTooManyHandshakes = errors.New("too many handshakes in progress")
 
 // Handshakes counts the QUIC handshakes in progress on one socket. Validated and unvalidated addresses have separate
 // limits, so spoofed packets cannot crowd out real clients. It is safe for concurrent use.
@@ -26,9 +26,9 @@ type Handshakes struct {
 	Unproven, Proven *Limiter
 }
 
-// NewHandshakes returns the counts for one socket.
+// NewHandshakes returns the handshake counters for one UDP socket.
 func NewHandshakes() *Handshakes {
-	return &Handshakes{NewLimiter(maxUnproven, unprovenPerHost), NewLimiter(maxHandshakes, handshakePerHost)}
+	return &Handshakes{NewLimiter(maxUnvalidatedHandshakes, maxUnvalidatedPerClient), NewLimiter(maxValidatedHandshakes, maxValidatedPerClient)}
 }
 
 // Crowded reports whether a client must prove its address before another handshake begins.
@@ -46,11 +46,11 @@ func (h *Handshakes) Begin(ctx context.Context, client *quic.ClientInfo) (contex
 		kind = h.Proven
 	}
 	if !kind.Enter() {
-		return nil, errHandshakes
+		return nil, errTooManyHandshakes
 	}
 	if !kind.EnterClient(host) {
 		kind.Leave()
-		return nil, errHandshakes
+		return nil, errTooManyHandshakes
 	}
 	over := sync.OnceFunc(func() {
 		kind.LeaveClient(host)

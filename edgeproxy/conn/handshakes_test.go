@@ -17,9 +17,9 @@ func TestHandshakesEnd(t *testing.T) {
 	for _, proven := range []bool{false, true} {
 		client.AddrVerified = proven
 		ctx, cancel := context.WithCancel(t.Context())
-		most := unprovenPerHost
+		most := maxUnvalidatedPerClient
 		if proven {
-			most = handshakePerHost
+			most = maxValidatedPerClient
 		}
 		for range most {
 			if _, err := h.Begin(ctx, client); err != nil {

@@ -31,7 +31,7 @@ func (c *endless) Read(p []byte) (int, error) {
 // TestEndlessHello: no more is read of what does not become a ClientHello than one may have.
 func TestEndlessHello(t *testing.T) {
 	c := &endless{}
-	if _, read, ok, err := ReadHello(c); ok || !errors.Is(err, errLongHello) || len(read) > maxHello {
+	if _, read, ok, err := ReadHello(c); ok || !errors.Is(err, errClientHelloTooLarge) || len(read) > maxClientHelloBytes {
 		t.Errorf("read %d bytes, %v, %v", len(read), ok, err)
 	}
 }

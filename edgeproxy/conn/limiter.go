@@ -8,8 +8,8 @@ import (
 
 // Prefix lengths that identify one client: a full IPv4 address, or the IPv6 network typically assigned to one customer.
 const (
-	clientBits4 = 32
-	clientBits6 = 64
+	clientPrefixBitsIPv4 = 32
+	clientPrefixBitsIPv6 = 64
 )
 
 // Limiter limits open client connections across TCP and QUIC. It is safe for concurrent use.
@@ -23,8 +23,8 @@ type Limiter struct {
 }
 
 // NewLimiter returns a Limiter with the given total and per-client limits.
-func NewLimiter(most, perClient int) *Limiter {
-	return &Limiter{Most: most, PerClient: perClient, byClient: map[netip.Prefix]int{}}
+func NewLimiter(limit, perClient int) *Limiter {
+	return &Limiter{Most: limit, PerClient: perClient, byClient: map[netip.Prefix]int{}}
 }
 
 // reservedFiles is the number of file descriptors reserved for state, bundles, logs, the admin socket, peers and
@@ -32,22 +32,22 @@ func NewLimiter(most, perClient int) *Limiter {
 const reservedFiles = 512
 
 // Openable lowers a connection limit to fit the process's file descriptor limit.
-func Openable(most int) int { return connsFor(openFiles(), most) }
+func Openable(limit int) int { return capConnsToFileLimit(openFileLimit(), limit) }
 
-// connsFor lowers a connection limit to fit the given number of file descriptors, which is 0 if unknown. At most half
-// of the descriptors are reserved.
-func connsFor(files uint64, most int) int {
+// capConnsToFileLimit lowers a connection limit to fit the given number of file descriptors, which is 0 if
+// unknown. At most half of the descriptors are reserved.
+func capConnsToFileLimit(files uint64, limit int) int {
 	if files == 0 {
-		return most
+		return limit
 	}
-	return int(min(uint64(most), max(1, files-min(files/2, reservedFiles))))
+	return int(min(uint64(limit), max(1, files-min(files/2, reservedFiles))))
 }
 
 // ClientOf returns the prefix that identifies a client, or the zero prefix for an invalid address.
 func ClientOf(a netip.Addr) netip.Prefix {
-	bits := clientBits4
+	bits := clientPrefixBitsIPv4
 	if a = a.Unmap().WithZone(""); a.Is6() {
-		bits = clientBits6
+		bits = clientPrefixBitsIPv6
 	}
 	p, _ := a.Prefix(bits) // bits is always in range
 	return p

@@ -27,6 +27,6 @@ func TestConnsFor(t *testing.T) {
 		most  int
 		want  int
 	}{{0, 100, 100}, {1024, 20_000, 512}, {64, 20_000, 32}, {524_288, 20_000, 20_000}, {10_000, 20_000, 9488}, {1, 5, 1}} {
-		equal(t, fmt.Sprint(c.files, " files"), connsFor(c.files, c.most), c.want)
+		equal(t, fmt.Sprint(c.files, " files"), capConnsToFileLimit(c.files, c.most), c.want)
 	}
 }

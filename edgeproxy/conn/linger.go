@@ -14,9 +14,9 @@ const (
 	LingerPause = 5 * time.Second  // idle timeout
 )
 
-// linger half-closes c and discards input until the client closes, a timeout expires or ctx is canceled. The caller
-// must close c.
-func linger(ctx context.Context, c net.Conn) {
+// lingeringClose half-closes c and discards input until the client closes, a timeout expires or ctx is canceled.
+// The caller must close c.
+func lingeringClose(ctx context.Context, c net.Conn) {
 	if half, ok := c.(interface{ CloseWrite() error }); ok {
 		_ = half.CloseWrite() // on failure, Read fails too
 	}

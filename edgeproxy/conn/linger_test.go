@@ -26,7 +26,7 @@ func TestLingerEnds(t *testing.T) {
 				}
 			}()
 			began := time.Now()
-			linger(t.Context(), near)
+			lingeringClose(t.Context(), near)
 			near.Close()
 			equal(t, fmt.Sprintf("a byte each %v", pause), time.Since(began), want)
 		})

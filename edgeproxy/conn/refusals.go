@@ -15,48 +15,48 @@ const logInterval = time.Minute
 // Refusals logs why connections are rejected, since their clients get no explanation. Each kind of message is logged at
 // most once a minute.
 type Refusals struct {
-	log                         *slog.Logger
-	count                       func() // called for each connection over a limit
-	tooMany, ofOne, header, fds rate.Sometimes
+	log                                                          *slog.Logger
+	onReject                                                     func() // called for each connection over a limit
+	totalLimitLog, clientLimitLog, proxyHeaderLog, outOfFilesLog rate.Sometimes
 }
 
-// NewRefusals returns refusals that are written to log; count is called for each.
+// NewRefusals returns a Refusals that writes to log. It calls count for each connection that exceeds a limit.
 func NewRefusals(log *slog.Logger, count func()) *Refusals {
-	r := &Refusals{log: log, count: count}
-	for _, s := range []*rate.Sometimes{&r.tooMany, &r.ofOne, &r.header, &r.fds} {
+	r := &Refusals{log: log, onReject: count}
+	for _, s := range []*rate.Sometimes{&r.totalLimitLog, &r.clientLimitLog, &r.proxyHeaderLog, &r.outOfFilesLog} {
 		s.Interval = logInterval
 	}
 	return r
 }
 
 // Full reports a connection rejected because of max_connections.
-func (r *Refusals) Full(most int) {
-	r.count()
-	r.tooMany.Do(func() {
-		r.log.Warn("rejecting client connections: reached max_connections or the open file limit", "limit", most)
+func (r *Refusals) Full(limit int) {
+	r.onReject()
+	r.totalLimitLog.Do(func() {
+		r.log.Warn("rejecting client connections: reached max_connections or the open file limit", "limit", limit)
 	})
 }
 
 // Crowded reports a connection rejected because of max_connections_per_ip.
-func (r *Refusals) Crowded(client netip.Prefix, most int) {
-	r.count()
-	r.ofOne.Do(func() {
+func (r *Refusals) Crowded(client netip.Prefix, limit int) {
+	r.onReject()
+	r.clientLimitLog.Do(func() {
 		r.log.Warn("rejecting connections from an address that reached max_connections_per_ip; if it is a load balancer, have it send the PROXY header and name it in proxy_protocol",
-			"client", client.String(), "limit", most)
+			"client", client.String(), "limit", limit)
 	})
 }
 
-// missingProxyHeader reports a load balancer connection that lacks a PROXY header.
-func (r *Refusals) missingProxyHeader(balancer net.Addr) {
-	r.header.Do(func() {
+// logMissingProxyHeader reports a load balancer connection that lacks a PROXY header.
+func (r *Refusals) logMissingProxyHeader(balancer net.Addr) {
+	r.proxyHeaderLog.Do(func() {
 		r.log.Warn("rejecting connections without a PROXY header: configure the load balancer to send it, or remove its address from proxy_protocol",
 			"client", balancer.String())
 	})
 }
 
-// outOfFiles reports that Accept failed for lack of file descriptors.
-func (r *Refusals) outOfFiles(err error) {
-	r.fds.Do(func() {
+// logOutOfFiles reports that Accept failed for lack of file descriptors.
+func (r *Refusals) logOutOfFiles(err error) {
+	r.outOfFilesLog.Do(func() {
 		r.log.Error("cannot accept connections: the process is out of file descriptors; raise its limit (LimitNOFILE, ulimit -n) or lower max_connections", "err", err)
 	})
 }

@@ -13,31 +13,32 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// To stop rapid reset attacks, a connection is closed if its client cancels more than cancelBurst requests in a burst
-// or cancelRate per second. A browser that leaves a page cancels at most 100 requests on one connection.
+// To stop rapid reset attacks, a connection is closed if its client cancels more than maxCancelBurst requests in a
+// burst or maxCancelsPerSecond per second. A browser that leaves a page cancels at most 100 requests on one
+// connection.
 const (
-	cancelBurst = 200
-	cancelRate  = 20
+	maxCancelBurst      = 200
+	maxCancelsPerSecond = 20
 )
 
 // MalformedCost is the number of canceled requests that one malformed request counts as. Such requests are cheap to
 // send but expensive to read.
 const MalformedCost = 10
 
-// thinkTime is the minimum time that a remote client needs to send its next request after a response.
-const thinkTime = time.Millisecond
+// minClientThinkTime is the minimum time that a remote client needs to send its next request after a response.
+const minClientThinkTime = time.Millisecond
 
 // Session is one connection of a client, which may carry many requests.
 type Session struct {
-	end    func() // closes the connection immediately
-	Conn   *Conn  // nil unless the connection uses TCP
-	gone   *rate.Limiter
-	used   atomic.Bool
-	Budget FrameBudget // HTTP/2 only
+	closeConn     func() // closes the connection immediately
+	Conn          *Conn  // nil unless the connection uses TCP
+	cancelLimiter *rate.Limiter
+	sawRequest    atomic.Bool
+	Budget        FrameBudget // HTTP/2 only
 
-	ArmedWrite time.Time // HTTP/1: when the write deadline was last extended; owned by the current request
-	answered   time.Time // HTTP/1: when the last request ended
-	from       atomic.Pointer[Remote]
+	ArmedWrite     time.Time // HTTP/1: when the write deadline was last extended; owned by the current request
+	lastResponseAt time.Time // HTTP/1: when the last request ended
+	cachedRemote   atomic.Pointer[Remote]
 
 	Passed bool               // another gateway passed the connection through
 	By     perigee.NodeClaims // the gateway that passed it through
@@ -47,7 +48,7 @@ type sessionKey struct{}
 
 // WithSession creates a Session and adds it to the context. The end function must close the connection.
 func WithSession(ctx context.Context, end func()) (context.Context, *Session) {
-	s := &Session{end: end, gone: rate.NewLimiter(cancelRate, cancelBurst)}
+	s := &Session{closeConn: end, cancelLimiter: rate.NewLimiter(maxCancelsPerSecond, maxCancelBurst)}
 	return context.WithValue(ctx, sessionKey{}, s), s
 }
 
@@ -60,30 +61,30 @@ func SessionOf(ctx context.Context) *Session {
 
 // Remote is a parsed client address.
 type Remote struct {
-	said string     // the http.Request.RemoteAddr that was parsed, if any
-	IP   netip.Addr // invalid if unknown
-	Text string     // ip as text; "" = not known
+	rawAddr string     // the http.Request.RemoteAddr that was parsed, if any
+	IP      netip.Addr // invalid if unknown
+	Text    string     // IP as a string; empty if unknown
 }
 
 // Remote returns the parsed remote address of a request. It caches the result for the connection's next request.
 func (s *Session) Remote(r *http.Request) *Remote {
 	if s != nil {
-		if a := s.from.Load(); a != nil && a.said == r.RemoteAddr {
+		if a := s.cachedRemote.Load(); a != nil && a.rawAddr == r.RemoteAddr {
 			return a
 		}
 	}
-	a := &Remote{said: r.RemoteAddr}
+	a := &Remote{rawAddr: r.RemoteAddr}
 	if at, err := netip.ParseAddrPort(r.RemoteAddr); err == nil {
 		a.IP = at.Addr().Unmap().WithZone("")
 		a.Text = a.IP.String()
 	}
 	if s != nil {
-		s.from.Store(a)
+		s.cachedRemote.Store(a)
 	}
 	return a
 }
 
-// PassedFrom returns the gateway that passed the connection on to this one, if one did.
+// PassedFrom returns the gateway that tunneled the TLS connection to this node, if any.
 func (s *Session) PassedFrom() (by perigee.NodeClaims, passed bool) {
 	if s == nil {
 		return by, false
@@ -94,7 +95,7 @@ func (s *Session) PassedFrom() (by perigee.NodeClaims, passed bool) {
 // First reports whether this is the connection's first request. Server-wide headers such as Alt-Svc need to be sent
 // only once.
 func (s *Session) First() bool {
-	return s == nil || !s.used.Load() && s.used.CompareAndSwap(false, true)
+	return s == nil || !s.sawRequest.Load() && s.sawRequest.CompareAndSwap(false, true)
 }
 
 // GiveWay yields the CPU before an HTTP/1 request that immediately follows a response. A local client can send requests
@@ -102,7 +103,7 @@ func (s *Session) First() bool {
 // until the Go scheduler preempts them after 10 ms. For HTTP/2, yielding has no benefit and costs a tenth of the
 // throughput.
 func (s *Session) GiveWay(r *http.Request, now time.Time) {
-	if s != nil && r.ProtoMajor == 1 && now.Sub(s.answered) < thinkTime {
+	if s != nil && r.ProtoMajor == 1 && now.Sub(s.lastResponseAt) < minClientThinkTime {
 		runtime.Gosched()
 	}
 }
@@ -110,22 +111,22 @@ func (s *Session) GiveWay(r *http.Request, now time.Time) {
 // Ended records the time at which a request finished.
 func (s *Session) Ended(r *http.Request, now time.Time) {
 	if s != nil && r.ProtoMajor == 1 {
-		s.answered = now
+		s.lastResponseAt = now
 	}
 }
 
 // Wasted counts n canceled requests, or MalformedCost for a malformed one. It closes the connection if there are too
 // many.
 func (s *Session) Wasted(n int) {
-	if s != nil && !s.gone.AllowN(time.Now(), n) {
-		s.end()
+	if s != nil && !s.cancelLimiter.AllowN(time.Now(), n) {
+		s.closeConn()
 	}
 }
 
 // Linger enables a lingering close for a client that is still uploading.
 func (s *Session) Linger() {
 	if s != nil && s.Conn != nil {
-		s.Conn.linger.Store(true)
+		s.Conn.lingerOnClose.Store(true)
 	}
 }
 

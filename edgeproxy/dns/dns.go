@@ -45,24 +45,24 @@ type Config struct {
 }
 
 const (
-	ttl         = 20 * time.Second // TTL of address records, which determines the failover time
+	addressTTL  = 20 * time.Second // TTL of address records, which determines the failover time
 	negativeTTL = 5 * time.Second  // short, because a missing name may be deployed at any moment
 	zoneTTL     = time.Hour        // TTL of SOA and NS records
 
-	defaultRate = 200             // responses per second per network; resolvers cache each for ttl
-	maxUDP      = 1232            // maximum UDP response size (DNS Flag Day 2020)
-	maxTCP      = 256             // concurrent TCP connections
-	tcpTime     = 5 * time.Second // read, write and idle timeout
+	defaultResponsesPerSecond = 200             // responses per second per network; resolvers cache each for addressTTL
+	maxUDPResponseBytes       = 1232            // maximum UDP response size (DNS Flag Day 2020)
+	maxTCPConns               = 256             // concurrent TCP connections
+	tcpTimeout                = 5 * time.Second // read, write and idle timeout
 )
 
 // Server is a DNS server. Its methods are safe for concurrent use.
 type Server struct {
-	conf   Config
-	udp    net.PacketConn
-	tcp    net.Listener
-	limit  *limiter
-	below  atomic.Pointer[ancestors]
-	logger *slog.Logger
+	conf        Config
+	udp         net.PacketConn
+	tcp         net.Listener
+	rateLimiter *responseRateLimiter
+	ancestors   atomic.Pointer[hostAncestors]
+	logger      *slog.Logger
 }
 
 // New opens the sockets. Call Run to serve them.
@@ -71,7 +71,7 @@ func New(conf Config) (*Server, error) {
 		return nil, errors.New("set up DNS: View, Choose, Zones and Servers are required")
 	}
 	if conf.Rate == 0 {
-		conf.Rate = defaultRate
+		conf.Rate = defaultResponsesPerSecond
 	}
 	if conf.Logger == nil {
 		conf.Logger = slog.Default()
@@ -79,7 +79,7 @@ func New(conf Config) (*Server, error) {
 	if conf.Metrics == nil {
 		conf.Metrics = NewMetrics(nil)
 	}
-	s := &Server{conf: conf, limit: newLimiter(conf.Rate), logger: conf.Logger}
+	s := &Server{conf: conf, rateLimiter: newResponseRateLimiter(conf.Rate), logger: conf.Logger}
 	var err error
 	for range 10 { // with port 0, the chosen UDP port may already be in use for TCP
 		if err = s.listen(); err == nil || !strings.HasSuffix(conf.Listen, ":0") {
@@ -105,15 +105,15 @@ func (s *Server) listen() (err error) {
 // Addr returns the address of the sockets.
 func (s *Server) Addr() string { return s.udp.LocalAddr().String() }
 
-// Close closes the sockets of a Server that does not run.
+// Close closes the sockets. Run also closes them before it returns.
 func (s *Server) Close() { s.udp.Close(); s.tcp.Close() }
 
 // Run serves queries until ctx is canceled.
 func (s *Server) Run(ctx context.Context) error {
 	servers := []*dns.Server{
-		{PacketConn: s.udp, Handler: dns.HandlerFunc(s.serveUDP), UDPSize: maxUDP, MsgAcceptFunc: accept},
-		{Listener: &cappedListener{s.tcp, make(chan struct{}, maxTCP)}, Handler: dns.HandlerFunc(s.serveTCP), ReadTimeout: tcpTime, WriteTimeout: tcpTime,
-			IdleTimeout: func() time.Duration { return tcpTime }, MaxTCPQueries: 100, MsgAcceptFunc: accept},
+		{PacketConn: s.udp, Handler: dns.HandlerFunc(s.serveUDP), UDPSize: maxUDPResponseBytes, MsgAcceptFunc: acceptOnlyQueries},
+		{Listener: &cappedListener{s.tcp, make(chan struct{}, maxTCPConns)}, Handler: dns.HandlerFunc(s.serveTCP), ReadTimeout: tcpTimeout, WriteTimeout: tcpTimeout,
+			IdleTimeout: func() time.Duration { return tcpTimeout }, MaxTCPQueries: 100, MsgAcceptFunc: acceptOnlyQueries},
 	}
 	errs := make(chan error, len(servers))
 	var started sync.WaitGroup
@@ -147,8 +147,9 @@ func (s *Server) Run(ctx context.Context) error {
 	return nil
 }
 
-// accept admits every query, because reply does the validation. It drops responses to prevent loops between servers.
-func accept(h dns.Header) dns.MsgAcceptAction {
+// acceptOnlyQueries admits every query, because buildReply does the validation. It drops responses to prevent
+// loops between servers.
+func acceptOnlyQueries(h dns.Header) dns.MsgAcceptAction {
 	const response = 1 << 15
 	if h.Bits&response != 0 {
 		return dns.MsgIgnore
@@ -158,39 +159,39 @@ func accept(h dns.Header) dns.MsgAcceptAction {
 
 func (s *Server) serveUDP(w dns.ResponseWriter, req *dns.Msg) {
 	from := addrOf(w.RemoteAddr())
-	switch s.limit.take(from, time.Now()) {
-	case drop:
+	switch s.rateLimiter.decide(from, time.Now()) {
+	case actionDrop:
 		s.conf.Metrics.Answers.WithLabelValues("dropped").Inc()
 		return
-	case slip: // a real client asks again over TCP, whose source can't be forged
+	case actionTruncate: // a real client asks again over TCP, whose source can't be forged
 		m := new(dns.Msg).SetReply(req)
 		m.Truncated = true
 		s.write(w, m, "truncated")
 		return
 	}
-	m := s.reply(req, from)
+	m := s.buildReply(req, from)
 	size := dns.MinMsgSize
 	if opt := req.IsEdns0(); opt != nil {
-		size = min(max(int(opt.UDPSize()), dns.MinMsgSize), maxUDP)
+		size = min(max(int(opt.UDPSize()), dns.MinMsgSize), maxUDPResponseBytes)
 	}
 	m.Truncate(size)
-	s.write(w, m, label(m))
+	s.write(w, m, resultLabel(m))
 }
 
 func (s *Server) serveTCP(w dns.ResponseWriter, req *dns.Msg) {
-	m := s.reply(req, addrOf(w.RemoteAddr()))
-	s.write(w, m, label(m))
+	m := s.buildReply(req, addrOf(w.RemoteAddr()))
+	s.write(w, m, resultLabel(m))
 }
 
 func (s *Server) write(w dns.ResponseWriter, m *dns.Msg, result string) {
 	s.conf.Metrics.Answers.WithLabelValues(result).Inc()
 	if err := w.WriteMsg(m); err != nil {
-		s.logger.Debug("dns answer not sent", "err", err)
+		s.logger.Debug("cannot send DNS response", "err", err)
 	}
 }
 
-// label returns the metric label for a response.
-func label(m *dns.Msg) string {
+// resultLabel returns the metric label for a response.
+func resultLabel(m *dns.Msg) string {
 	switch {
 	case m.Rcode == dns.RcodeSuccess && len(m.Answer) > 0:
 		return "answered"
@@ -215,26 +216,26 @@ func addrOf(a net.Addr) netip.Addr {
 // cappedListener is a listener with a bounded number of open connections; more wait in the kernel.
 type cappedListener struct {
 	net.Listener
-	room chan struct{} // has one value for each open connection; never closed
+	semaphore chan struct{} // holds one token for each open connection; never closed
 }
 
 func (l *cappedListener) Accept() (net.Conn, error) {
-	l.room <- struct{}{}
+	l.semaphore <- struct{}{}
 	c, err := l.Listener.Accept()
 	if err != nil {
-		<-l.room
+		<-l.semaphore
 		return nil, err
 	}
-	return &cappedConn{Conn: c, leave: sync.OnceFunc(func() { <-l.room })}, nil
+	return &cappedConn{Conn: c, release: sync.OnceFunc(func() { <-l.semaphore })}, nil
 }
 
 type cappedConn struct {
 	net.Conn
-	leave func()
+	release func()
 }
 
 func (c *cappedConn) Close() error {
-	defer c.leave()
+	defer c.release()
 	return c.Conn.Close()
 }
 
@@ -249,18 +250,18 @@ func (s *Server) zoneOf(name string) string {
 	return best
 }
 
-// ancestors holds the parent names of all hosts, such as "b.example" for "a.b.example". These empty non-terminals exist
-// but have no records.
-type ancestors struct {
-	of    *perigee.Desired
-	names map[string]bool
+// hostAncestors holds the parent names of all hosts, such as "b.example" for "a.b.example". These empty
+// non-terminals exist but have no records.
+type hostAncestors struct {
+	desired *perigee.Desired
+	names   map[string]bool
 }
 
 // hasDescendant reports whether any host is a subdomain of name. The index is rebuilt when the desired state changes.
 func (s *Server) hasDescendant(d *perigee.Desired, name string) bool {
-	a := s.below.Load()
-	if a == nil || a.of != d {
-		a = &ancestors{d, map[string]bool{}}
+	a := s.ancestors.Load()
+	if a == nil || a.desired != d {
+		a = &hostAncestors{d, map[string]bool{}}
 		for host := range d.Hosts() {
 			for {
 				_, parent, ok := strings.Cut(host, ".")
@@ -271,7 +272,7 @@ func (s *Server) hasDescendant(d *perigee.Desired, name string) bool {
 				host = parent
 			}
 		}
-		s.below.Store(a)
+		s.ancestors.Store(a)
 	}
 	return a.names[name]
 }

@@ -301,16 +301,16 @@ func TestScope(t *testing.T) {
 
 // TestFlood: more questions of one network than the rate get no answers over UDP but are told to use TCP; others are served.
 func TestFlood(t *testing.T) {
-	l := newLimiter(100)
+	l := newResponseRateLimiter(100)
 	now := time.Now()
-	count := map[verdict]int{}
+	count := map[rateLimitAction]int{}
 	for i := range 10_000 { // 5 seconds
-		count[l.take(netip.AddrFrom4([4]byte{198, 51, 100, byte(i)}), now.Add(time.Duration(i)*time.Millisecond/2))]++
+		count[l.decide(netip.AddrFrom4([4]byte{198, 51, 100, byte(i)}), now.Add(time.Duration(i)*time.Millisecond/2))]++
 	}
-	if count[full] < 590 || count[full] > 610 || count[slip] < 4600 {
-		t.Errorf("of 10,000 in 5 s at 100 a second: %d answered, %d sent to TCP, %d dropped", count[full], count[slip], count[drop])
+	if count[actionRespond] < 590 || count[actionRespond] > 610 || count[actionTruncate] < 4600 {
+		t.Errorf("of 10,000 in 5 s at 100 a second: %d answered, %d sent to TCP, %d dropped", count[actionRespond], count[actionTruncate], count[actionDrop])
 	}
-	if v := l.take(netip.MustParseAddr("203.0.113.1"), now); v != full {
+	if v := l.decide(netip.MustParseAddr("203.0.113.1"), now); v != actionRespond {
 		t.Errorf("another network: %d", v)
 	}
 	s := start(t, world(nil), func(c *Config) { c.Rate = 1 })
@@ -345,7 +345,7 @@ func FuzzReply(f *testing.F) {
 		if req.Unpack(b) != nil {
 			return
 		}
-		m := s.reply(req, netip.MustParseAddr("198.51.100.1"))
+		m := s.buildReply(req, netip.MustParseAddr("198.51.100.1"))
 		out, err := m.Pack()
 		if err != nil {
 			return // names that only Unpack takes
@@ -360,7 +360,7 @@ func FuzzReply(f *testing.F) {
 func BenchmarkReply(b *testing.B) {
 	s, req := thousand(), question("hello.fn.example.com", dns.TypeA, "198.51.100.0/24")
 	for b.Loop() {
-		s.reply(req, netip.MustParseAddr("127.0.0.1"))
+		s.buildReply(req, netip.MustParseAddr("127.0.0.1"))
 	}
 }
 

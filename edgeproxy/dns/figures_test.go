@@ -61,11 +61,11 @@ func TestRealPrefixes(t *testing.T) {
 		}
 		client := netip.PrefixFrom(p.Addr(), bits).Masked()
 		asked++
-		first := first(s.reply(question("hello.fn.example.com", dns.TypeA, client.String()), netip.MustParseAddr("127.0.0.1")))
+		first := first(s.buildReply(question("hello.fn.example.com", dns.TypeA, client.String()), netip.MustParseAddr("127.0.0.1")))
 		if info, ok := gateways[first]; !ok || place.Point.DistanceKm(info.Point) > near+1 {
 			wrong++
 		}
-		within := first4(s.reply(question("law.fn.example.com", dns.TypeA, client.String()), netip.MustParseAddr("127.0.0.1")))
+		within := first4(s.buildReply(question("law.fn.example.com", dns.TypeA, client.String()), netip.MustParseAddr("127.0.0.1")))
 		for _, a := range within {
 			if !slices.Contains(gateways[a].Groups, "eu") {
 				t.Fatalf("a client in %s is sent to %s for a host that lives in the EU", p, gateways[a].Code)
@@ -93,7 +93,7 @@ func TestRealPrefixes(t *testing.T) {
 			if err := req.Unpack(packed); err != nil {
 				b.Fatal(err)
 			}
-			m := big.reply(req, netip.MustParseAddr("127.0.0.1"))
+			m := big.buildReply(req, netip.MustParseAddr("127.0.0.1"))
 			if _, err := m.Pack(); err != nil {
 				b.Fatal(err)
 			}

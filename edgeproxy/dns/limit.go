@@ -7,59 +7,61 @@ import (
 	"time"
 )
 
-// verdict is the rate limiter's decision for a query.
-type verdict uint8
+// rateLimitAction is the rate limiter's decision for a query.
+type rateLimitAction uint8
 
 const (
-	full verdict = iota // respond normally
-	slip                // send a truncated response, so that the client retries over TCP
-	drop                // do not respond
+	actionRespond  rateLimitAction = iota // respond normally
+	actionTruncate                        // send a truncated response, so that the client retries over TCP
+	actionDrop                            // do not respond
 )
 
-// networks is the number of rate limit buckets. Networks that hash to the same bucket share its limit.
-const networks = 1 << 14
+// rateLimitBuckets is the number of rate limit buckets. Networks that hash to the same bucket share its limit.
+const rateLimitBuckets = 1 << 14
 
-// limiter implements response rate limiting for each /24 or /48 network, because attackers can spoof a victim's address
-// over UDP. Every second query over the limit gets a truncated response, so that real clients in that network can retry
-// over TCP. It uses a fixed amount of memory and is safe for concurrent use.
-type limiter struct {
+// responseRateLimiter implements response rate limiting for each /24 or /48 network, because attackers can spoof a
+// victim's address over UDP. Every second query over the limit gets a truncated response, so that real clients in
+// that network can retry over TCP. It uses a fixed amount of memory and is safe for concurrent use.
+type responseRateLimiter struct {
 	rate    float64
 	seed    maphash.Seed
 	mu      [64]sync.Mutex // striped locks for buckets
-	buckets [networks]bucket
+	buckets [rateLimitBuckets]tokenBucket
 }
 
-type bucket struct {
-	left float64 // available tokens, up to one second's worth
-	at   time.Time
-	over uint32 // queries over the limit
+type tokenBucket struct {
+	tokens        float64 // available tokens, up to one second's worth
+	lastRefill    time.Time
+	excessQueries uint32 // queries over the limit
 }
 
-func newLimiter(rate int) *limiter { return &limiter{rate: float64(rate), seed: maphash.MakeSeed()} }
+func newResponseRateLimiter(rate int) *responseRateLimiter {
+	return &responseRateLimiter{rate: float64(rate), seed: maphash.MakeSeed()}
+}
 
-func (l *limiter) take(from netip.Addr, now time.Time) verdict {
-	p, err := from.Prefix(int(scope(from)))
+func (l *responseRateLimiter) decide(from netip.Addr, now time.Time) rateLimitAction {
+	p, err := from.Prefix(int(clientSubnetBits(from)))
 	if err != nil {
-		return drop
+		return actionDrop
 	}
-	i := maphash.Comparable(l.seed, p) % networks
+	i := maphash.Comparable(l.seed, p) % rateLimitBuckets
 	mu := &l.mu[i%uint64(len(l.mu))]
 	mu.Lock()
 	defer mu.Unlock()
 	b := &l.buckets[i]
-	if b.at.IsZero() {
-		b.left = l.rate
+	if b.lastRefill.IsZero() {
+		b.tokens = l.rate
 	} else {
-		b.left = min(l.rate, b.left+l.rate*now.Sub(b.at).Seconds())
+		b.tokens = min(l.rate, b.tokens+l.rate*now.Sub(b.lastRefill).Seconds())
 	}
-	b.at = now
-	if b.left >= 1 {
-		b.left--
-		return full
+	b.lastRefill = now
+	if b.tokens >= 1 {
+		b.tokens--
+		return actionRespond
 	}
-	b.over++
-	if b.over%2 == 0 {
-		return slip
+	b.excessQueries++
+	if b.excessQueries%2 == 0 {
+		return actionTruncate
 	}
-	return drop
+	return actionDrop
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/miekg/dns"
 )
 
-// reply builds the response to a query.
-func (s *Server) reply(req *dns.Msg, from netip.Addr) *dns.Msg {
+// buildReply builds the response to a query.
+func (s *Server) buildReply(req *dns.Msg, from netip.Addr) *dns.Msg {
 	m := new(dns.Msg)
 	if len(req.Question) != 1 {
 		return m.SetRcodeFormatError(req)
@@ -21,33 +21,33 @@ func (s *Server) reply(req *dns.Msg, from netip.Addr) *dns.Msg {
 	m.RecursionAvailable = false
 	subnet, rcode := readEDNS(req, m)
 	if rcode != dns.RcodeSuccess {
-		return fail(m, rcode)
+		return errorReply(m, rcode)
 	}
 	q := req.Question[0]
 	switch {
 	case req.Opcode != dns.OpcodeQuery:
-		return fail(m, dns.RcodeNotImplemented)
+		return errorReply(m, dns.RcodeNotImplemented)
 	case q.Qclass != dns.ClassINET || q.Qtype == dns.TypeAXFR || q.Qtype == dns.TypeIXFR:
-		return fail(m, dns.RcodeRefused)
+		return errorReply(m, dns.RcodeRefused)
 	}
 	name := strings.ToLower(strings.TrimSuffix(q.Name, "."))
 	zone := s.zoneOf(name)
 	if zone == "" {
-		return fail(m, dns.RcodeRefused)
+		return errorReply(m, dns.RcodeRefused)
 	}
-	s.answer(m, q, name, zone, from, subnet)
+	s.addAnswerRecords(m, q, name, zone, from, subnet)
 	return m
 }
 
-// fail turns m into a non-authoritative error response.
-func fail(m *dns.Msg, rcode int) *dns.Msg {
+// errorReply turns m into a non-authoritative error response.
+func errorReply(m *dns.Msg, rcode int) *dns.Msg {
 	m.Rcode = rcode
 	m.Authoritative = false
 	return m
 }
 
-// answer fills in the records of a name in a zone.
-func (s *Server) answer(m *dns.Msg, q dns.Question, name, zone string, from netip.Addr, subnet *dns.EDNS0_SUBNET) {
+// addAnswerRecords fills in the records of a name in a zone.
+func (s *Server) addAnswerRecords(m *dns.Msg, q dns.Question, name, zone string, from netip.Addr, subnet *dns.EDNS0_SUBNET) {
 	head := func(t uint16, d time.Duration) dns.RR_Header {
 		return dns.RR_Header{Name: q.Name, Rrtype: t, Class: dns.ClassINET, Ttl: uint32(d / time.Second)}
 	}
@@ -74,18 +74,18 @@ func (s *Server) answer(m *dns.Msg, q dns.Question, name, zone string, from neti
 		client := from
 		if subnet != nil {
 			client, _ = netip.AddrFromSlice(subnet.Address)
-			subnet.SourceScope = min(subnet.SourceNetmask, scope(client))
+			subnet.SourceScope = min(subnet.SourceNetmask, clientSubnetBits(client))
 		}
 		list := s.conf.Choose(view, name, client.Unmap())
 		for _, a := range list {
-			address(a, ttl)
+			address(a, addressTTL)
 		}
 		if len(list) == 0 { // the host exists, so let resolvers serve stale data (RFC 8767)
 			m.Rcode = dns.RcodeServerFailure
 		}
 	case server && !host: // return our own address; the parent zone has glue for the other servers
 		if self := view.Observed.Nodes[view.Observed.Self]; self != nil {
-			address(self.Addr.Addr().Unmap(), ttl)
+			address(self.Addr.Addr().Unmap(), addressTTL)
 		}
 	case !host && name != zone && !s.hasDescendant(view.Desired, name):
 		m.Rcode = dns.RcodeNameError
@@ -95,8 +95,8 @@ func (s *Server) answer(m *dns.Msg, q dns.Question, name, zone string, from neti
 	}
 }
 
-// scope returns the prefix length of the client networks that share an answer.
-func scope(a netip.Addr) uint8 {
+// clientSubnetBits returns the prefix length of the client networks that share an answer.
+func clientSubnetBits(a netip.Addr) uint8 {
 	if a.Unmap().Is4() {
 		return 24
 	}
@@ -119,7 +119,7 @@ func readEDNS(req, m *dns.Msg) (*dns.EDNS0_SUBNET, int) {
 	if opt == nil {
 		return nil, dns.RcodeSuccess
 	}
-	m.SetEdns0(maxUDP, false)
+	m.SetEdns0(maxUDPResponseBytes, false)
 	if opt.Version() != 0 {
 		return nil, dns.RcodeBadVers
 	}

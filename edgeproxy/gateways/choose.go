@@ -32,7 +32,7 @@ type Config struct {
 // Chooser chooses gateways. It is safe for concurrent use.
 type Chooser struct {
 	conf  Config
-	areas atomic.Pointer[areas]
+	cache atomic.Pointer[hostGatewayCache]
 }
 
 // New makes a Chooser.
@@ -43,7 +43,7 @@ func New(conf Config) *Chooser {
 	return &Chooser{conf: conf}
 }
 
-// Gateway is a node that takes clients' requests.
+// Gateway is a node that accepts client requests.
 type Gateway struct {
 	ID     perigee.NodeID
 	Region perigee.Region
@@ -51,9 +51,9 @@ type Gateway struct {
 }
 
 const (
-	maxGateways = 3                     // gateways per result
-	closeBy     = 10 * time.Millisecond // extra RTT that still counts as equally near
-	closeByOf   = 0.25                  // the same tolerance as a fraction of the best RTT; the larger applies
+	maxGateways          = 3                     // gateways per result
+	rttTolerance         = 10 * time.Millisecond // extra RTT that still counts as equally near
+	rttToleranceFraction = 0.25                  // the same tolerance as a fraction of the best RTT; the larger applies
 )
 
 // Addrs returns up to three gateway addresses for a host and client, best first. They are from the nearest region and
@@ -62,32 +62,34 @@ const (
 // available.
 func (c *Chooser) Addrs(v *perigee.View, host string, client netip.Addr) []netip.Addr {
 	var out []netip.Addr
-	for _, g := range best(c.regionsByRTT(v, host, c.conf.Locate(client), c.conf.Measured(client)), nil) {
+	for _, g := range pickNearest(c.regionsByRTT(v, host, c.conf.Locate(client), c.conf.Measured(client)), nil) {
 		out = append(out, g.Addr.Addr())
 	}
 	return out
 }
 
 // regionsByRTT returns the regions with gateways that may serve the host, the nearest to the client first.
-func (c *Chooser) regionsByRTT(v *perigee.View, host string, place geo.Place, measured map[perigee.Region]time.Duration) []area {
-	serving := c.serving(v, host)
-	list := make([]area, len(serving))
-	at, known := c.point(v, place)
+func (c *Chooser) regionsByRTT(v *perigee.View, host string, place geo.Place, measured map[perigee.Region]time.Duration) []regionGateways {
+	serving := c.cachedGateways(v, host)
+	list := make([]regionGateways, len(serving))
+	at, known := c.clientCoordinates(v, place)
 	for i, a := range serving {
-		if a.rtt = math.MaxInt64; known && a.place != nil {
-			a.rtt = at.EstimateRTT(*a.place)
+		if a.rtt = math.MaxInt64; known && a.coordinates != nil {
+			a.rtt = at.EstimateRTT(*a.coordinates)
 		}
 		list[i] = a
 	}
 	applyMeasurements(list, measured)
-	slices.SortFunc(list, func(a, b area) int { return cmp.Or(cmp.Compare(a.rtt, b.rtt), cmp.Compare(a.region, b.region)) })
+	slices.SortFunc(list, func(a, b regionGateways) int {
+		return cmp.Or(cmp.Compare(a.rtt, b.rtt), cmp.Compare(a.region, b.region))
+	})
 	return list
 }
 
 // applyMeasurements replaces RTT estimates with measurements. The remaining estimates are raised by the smallest excess
 // of a measurement over its estimate. That approximates the client's last-mile latency, which is the same for every
 // region.
-func applyMeasurements(list []area, measured map[perigee.Region]time.Duration) {
+func applyMeasurements(list []regionGateways, measured map[perigee.Region]time.Duration) {
 	more := time.Duration(math.MaxInt64)
 	for _, a := range list {
 		if rtt, ok := measured[a.region]; ok {
@@ -107,49 +109,49 @@ func applyMeasurements(list []area, measured map[perigee.Region]time.Duration) {
 	}
 }
 
-// maxHosts limits the number of hosts cached for one View.
-const maxHosts = 10_000
+// maxCachedHosts limits the number of hosts cached for one View.
+const maxCachedHosts = 10_000
 
-// areas caches the gateways of each host for one View, because scanning all nodes would dominate the cost of a DNS
-// query.
-type areas struct {
+// hostGatewayCache caches the gateways of each host for one View, because scanning all nodes would dominate the
+// cost of a DNS query.
+type hostGatewayCache struct {
 	view *perigee.View
 
 	mu     sync.Mutex // guards byHost
-	byHost map[string][]area
+	byHost map[string][]regionGateways
 }
 
-// serving returns the gateways that may serve a host, by region. The result must not be changed.
-func (c *Chooser) serving(v *perigee.View, host string) []area {
-	t := c.areas.Load()
+// cachedGateways returns the gateways that may serve a host, by region. The result must not be changed.
+func (c *Chooser) cachedGateways(v *perigee.View, host string) []regionGateways {
+	t := c.cache.Load()
 	if t == nil || t.view != v {
-		t = &areas{view: v, byHost: map[string][]area{}}
-		c.areas.Store(t)
+		t = &hostGatewayCache{view: v, byHost: map[string][]regionGateways{}}
+		c.cache.Store(t)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	list, ok := t.byHost[host]
 	if !ok {
-		if list = gateways(v, host); len(t.byHost) < maxHosts {
+		if list = gatewaysByRegion(v, host); len(t.byHost) < maxCachedHosts {
 			t.byHost[host] = list
 		}
 	}
 	return list
 }
 
-func gateways(v *perigee.View, host string) (list []area) {
+func gatewaysByRegion(v *perigee.View, host string) (list []regionGateways) {
 	index := map[perigee.Region]int{}
 	for _, p := range v.Observed.Nodes {
-		addr, ok := serves(v, p, host)
+		addr, ok := gatewayAddrForHost(v, p, host)
 		if !ok {
 			continue
 		}
 		i, ok := index[p.Region]
 		if !ok {
 			i = len(list)
-			a := area{region: p.Region}
+			a := regionGateways{region: p.Region}
 			if r, ok := v.Desired.Regions.Lookup(p.Region); ok {
-				a.place = &r.Point
+				a.coordinates = &r.Point
 			}
 			index[p.Region], list = i, append(list, a)
 		}
@@ -158,12 +160,13 @@ func gateways(v *perigee.View, host string) (list []area) {
 	return list
 }
 
-// best picks gateways with distinct addresses from regions sorted by RTT. The optional usable function filters them.
-func best(list []area, usable func(Gateway) bool) []Gateway {
+// pickNearest picks gateways with distinct addresses from regions sorted by RTT. The optional usable function
+// filters them.
+func pickNearest(list []regionGateways, usable func(Gateway) bool) []Gateway {
 	var out []Gateway
 	for _, a := range list {
 		near := list[0].rtt
-		if near < math.MaxInt64 && a.rtt > near+max(closeBy, time.Duration(closeByOf*float64(near))) {
+		if near < math.MaxInt64 && a.rtt > near+max(rttTolerance, time.Duration(rttToleranceFraction*float64(near))) {
 			break
 		}
 		here := a.gateways
@@ -198,16 +201,16 @@ func randomIndexes(n int) []int {
 	return out
 }
 
-// area is the gateways of one region.
-type area struct {
-	region   perigee.Region
-	place    *perigee.Point // nil if the region's location is unknown
-	gateways []Gateway
-	rtt      time.Duration // round-trip time to the current client
+// regionGateways lists the gateways of one region.
+type regionGateways struct {
+	region      perigee.Region
+	coordinates *perigee.Point // nil if the region's location is unknown
+	gateways    []Gateway
+	rtt         time.Duration // round-trip time to the current client
 }
 
-// point returns the client's coordinates, or this node's if they are unknown.
-func (c *Chooser) point(v *perigee.View, place geo.Place) (perigee.Point, bool) {
+// clientCoordinates returns the client's coordinates, or this node's if they are unknown.
+func (c *Chooser) clientCoordinates(v *perigee.View, place geo.Place) (perigee.Point, bool) {
 	if place.Point != nil {
 		return *place.Point, true
 	}
@@ -219,22 +222,23 @@ func (c *Chooser) point(v *perigee.View, place geo.Place) (perigee.Point, bool) 
 	return r.Point, ok
 }
 
-// serves returns a node's address and reports whether it is an available gateway that may terminate TLS for host.
-func serves(v *perigee.View, p *perigee.Peer, host string) (netip.AddrPort, bool) {
+// gatewayAddrForHost returns a node's address and reports whether it is an available gateway that may terminate
+// TLS for host.
+func gatewayAddrForHost(v *perigee.View, p *perigee.Peer, host string) (netip.AddrPort, bool) {
 	if p.HTTPS == "" || !p.Routable() || v.Desired.Revoked[p.ID] {
 		return netip.AddrPort{}, false
 	}
 	if _, ok := placement.Terminates(v.Desired, host, p.NodeClaims); !ok {
 		return netip.AddrPort{}, false
 	}
-	return address(p)
+	return httpsAddr(p)
 }
 
 // httpsPort is the default HTTPS port.
 const httpsPort = 443
 
-// address returns a node's HTTPS address. If the node listens on all interfaces, its mesh IP address is used.
-func address(p *perigee.Peer) (netip.AddrPort, bool) {
+// httpsAddr returns a node's HTTPS address. If the node listens on all interfaces, its mesh IP address is used.
+func httpsAddr(p *perigee.Peer) (netip.AddrPort, bool) {
 	addr, port := p.Addr.Addr(), uint16(httpsPort)
 	if a, err := netip.ParseAddrPort(p.HTTPS); err == nil {
 		if port = a.Port(); !a.Addr().IsUnspecified() {

@@ -25,8 +25,8 @@ var (
 )
 
 const (
-	minGain     = 50 * time.Millisecond // a smaller gain is not worth the three round trips of a new connection
-	usualRadius = 100                   // default accuracy radius of a city database, in kilometers
+	minRTTGain              = 50 * time.Millisecond // a smaller gain is not worth the three round trips of a new connection
+	defaultAccuracyRadiusKm = 100                   // default accuracy radius of a city database, in kilometers
 )
 
 // Nearer returns a better gateway for a client that reached this node. It chooses like Addrs, filtered by usable if
@@ -39,43 +39,45 @@ func (c *Chooser) Nearer(v *perigee.View, host string, client netip.Addr, usable
 	}
 	place, measured := c.conf.Locate(client), c.conf.Measured(client)
 	list := c.regionsByRTT(v, host, place, measured)
-	way := func(r perigee.Region) int { return slices.IndexFunc(list, func(a area) bool { return a.region == r }) }
-	here := way(self.Region)
+	indexOf := func(r perigee.Region) int {
+		return slices.IndexFunc(list, func(a regionGateways) bool { return a.region == r })
+	}
+	here := indexOf(self.Region)
 	if here < 0 {
 		return Offer{}, ErrNear
 	}
-	chosen := best(list, usable)
+	chosen := pickNearest(list, usable)
 	if len(chosen) == 0 {
 		return Offer{}, ErrNear
 	}
-	o := Offer{chosen[0], list[here].rtt, list[way(chosen[0].Region)].rtt}
-	if o.Here-o.There < minGain || o.There > o.Here/2 {
+	o := Offer{chosen[0], list[here].rtt, list[indexOf(chosen[0].Region)].rtt}
+	if o.Here-o.There < minRTTGain || o.There > o.Here/2 {
 		if _, known := rttUncertainty(place, measured, self.Region); !known {
 			return Offer{}, ErrPlace
 		}
 		return Offer{}, ErrNear
 	}
-	doubt := time.Duration(0)
+	uncertainty := time.Duration(0)
 	for _, r := range []perigee.Region{self.Region, o.Region} {
 		d, known := rttUncertainty(place, measured, r)
 		if !known {
 			return Offer{}, ErrPlace
 		}
-		doubt += d
+		uncertainty += d
 	}
-	if o.Here-o.There-doubt < minGain {
+	if o.Here-o.There-uncertainty < minRTTGain {
 		return Offer{}, ErrUnsure
 	}
 	return o, nil
 }
 
 // rttUncertainty returns the possible error in the round-trip time between a client and a region.
-func rttUncertainty(place geo.Place, measured map[perigee.Region]time.Duration, r perigee.Region) (wrong time.Duration, known bool) {
+func rttUncertainty(place geo.Place, measured map[perigee.Region]time.Duration, r perigee.Region) (margin time.Duration, known bool) {
 	if _, ok := measured[r]; ok {
 		return 0, true
 	}
 	if place.Point == nil || place.Source != geo.SourceDatabase {
 		return 0, false
 	}
-	return perigee.FibreRTT(cmp.Or(place.RadiusKm, usualRadius)), true
+	return perigee.FibreRTT(cmp.Or(place.RadiusKm, defaultAccuracyRadiusKm)), true
 }

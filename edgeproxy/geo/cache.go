@@ -8,25 +8,25 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// slots is the number of addresses in the lookup cache.
-const slots = 4096
+// cacheSlots is the number of addresses in the lookup cache.
+const cacheSlots = 4096
 
 // cache is a direct-mapped cache of lookups, in which a collision replaces the older entry. It is safe for concurrent
 // use.
 type cache struct {
 	seed  maphash.Seed
-	slots [slots]atomic.Pointer[cacheEntry]
+	slots [cacheSlots]atomic.Pointer[cacheEntry]
 }
 
 type cacheEntry struct {
-	addr  netip.Addr
-	place Place
-	since uint64 // see Locator.changes
+	addr       netip.Addr
+	place      Place
+	generation uint64 // value of Locator.generation at the time of the lookup
 
 	regions *perigee.Regions // the catalog used to compute region; nil if not computed
 	region  perigee.Region
 }
 
 func (c *cache) slot(addr netip.Addr) *atomic.Pointer[cacheEntry] {
-	return &c.slots[maphash.Comparable(c.seed, addr)%slots]
+	return &c.slots[maphash.Comparable(c.seed, addr)%cacheSlots]
 }

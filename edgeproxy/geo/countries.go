@@ -17,26 +17,27 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// fallbackGz is the IP-to-country table from IPtoASN (iptoasn.com) in MaxMind's format. It is in the public domain
-// (Open Data Commons PDDL 1.0) and lists the country in which each network is registered.
+// embeddedCountryDBGzip is the IP-to-country table from IPtoASN (iptoasn.com) in MaxMind's format. It is in the
+// public domain (Open Data Commons PDDL 1.0) and lists the country in which each network is registered.
 //
 //go:embed fallback.mmdb.gz
-var fallbackGz []byte
+var embeddedCountryDBGzip []byte
 
 //go:embed countries.csv
 var countriesCSV string
 
-// fallback is the embedded table. It is opened when it is first needed, and takes 5 MB of memory from then on.
-var fallback table
+// embeddedCountryDB is the embedded table. It is opened when it is first needed, and takes 5 MB of memory from
+// then on.
+var embeddedCountryDB lazyDatabase
 
-type table struct {
+type lazyDatabase struct {
 	once sync.Once
 	db   flatDatabase
 }
 
-func (t *table) locate(addr netip.Addr) Place {
+func (t *lazyDatabase) locate(addr netip.Addr) Place {
 	t.once.Do(func() {
-		raw, err := gunzip(fallbackGz)
+		raw, err := gunzip(embeddedCountryDBGzip)
 		if err == nil {
 			t.db.r, err = maxminddb.OpenBytes(raw)
 		}

@@ -17,21 +17,23 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// maxFile limits the size of a database, which is loaded into memory. The largest known ones are about 130 MB.
-const maxFile = 512 << 20
+// maxDatabaseBytes limits the size of a database, which is loaded into memory. The largest known ones are about
+// 130 MB.
+const maxDatabaseBytes = 512 << 20
 
-// database finds addresses in one open file.
+// database looks up IP addresses in one loaded geolocation file.
 type database interface {
 	// find returns the zero Place for an address that is not listed.
 	find(netip.Addr) (Place, error)
 }
 
-// file is a database file and its last loaded contents. locate is safe for concurrent use, but refresh is not.
-type file struct {
-	path   string
-	logger *slog.Logger
-	seen   fileStamp
-	open   atomic.Value // holds a databaseValue
+// databaseFile is a database file and its last loaded contents. locate is safe for concurrent use, but
+// reloadIfChanged is not.
+type databaseFile struct {
+	path      string
+	logger    *slog.Logger
+	lastStamp fileStamp
+	current   atomic.Value // holds a databaseValue
 }
 
 // fileStamp is the metadata used to detect that a file has changed.
@@ -41,8 +43,8 @@ type fileStamp struct {
 	missing  bool
 }
 
-func (f *file) locate(addr netip.Addr) Place {
-	db, ok := f.open.Load().(databaseValue)
+func (f *databaseFile) locate(addr netip.Addr) Place {
+	db, ok := f.current.Load().(databaseValue)
 	if !ok {
 		return Place{}
 	}
@@ -56,31 +58,31 @@ func (f *file) locate(addr netip.Addr) Place {
 // databaseValue lets different databases be stored in one atomic.Value.
 type databaseValue struct{ database }
 
-// refresh reloads the file if it has changed, and reports whether it loaded a new database. A file that changes during
-// the read is reloaded on the next call.
-func (f *file) refresh() bool {
+// reloadIfChanged reloads the file if it has changed, and reports whether it loaded a new database. A file that
+// changes during the read is reloaded on the next call.
+func (f *databaseFile) reloadIfChanged() bool {
 	info, err := os.Stat(f.path)
 	now := fileStamp{missing: errors.Is(err, fs.ErrNotExist)}
 	if err == nil {
 		now = fileStamp{modified: info.ModTime(), size: info.Size()}
 	}
-	if now == f.seen {
+	if now == f.lastStamp {
 		return false
 	}
-	f.seen = now
+	f.lastStamp = now
 	db, built, err := readDatabase(f.path, now.size)
 	if err != nil {
 		f.logger.Warn("geographic database not used: falling back to its previous version or the built-in country table", "path", f.path, "err", err)
 		return false
 	}
-	f.open.Store(databaseValue{db})
+	f.current.Store(databaseValue{db})
 	f.logger.Info("geographic database in use", "path", f.path, "built", built.UTC().Format(time.DateOnly))
 	return true
 }
 
 func readDatabase(path string, size int64) (database, time.Time, error) {
-	if size > maxFile {
-		return nil, time.Time{}, fmt.Errorf("read database %s: size of %d MiB exceeds the limit of %d MiB", path, size>>20, maxFile>>20)
+	if size > maxDatabaseBytes {
+		return nil, time.Time{}, fmt.Errorf("read database %s: size of %d MiB exceeds the limit of %d MiB", path, size>>20, maxDatabaseBytes>>20)
 	}
 	raw, err := os.ReadFile(path)
 	if err != nil {
@@ -104,13 +106,13 @@ func openDatabase(raw []byte) (database, time.Time, error) {
 	kinds := []database{flatDatabase{r}}
 	if g, err := geoip2.OpenBytes(raw); err == nil { // succeeds only for known database types
 		if _, err := g.City(netip.IPv6Loopback()); err == nil {
-			kinds = []database{city{g}, flatDatabase{r}}
+			kinds = []database{cityDatabase{g}, flatDatabase{r}}
 		} else if _, err := g.Country(netip.IPv6Loopback()); err == nil {
-			kinds = []database{country{g}, flatDatabase{r}}
+			kinds = []database{countryDatabase{g}, flatDatabase{r}}
 		}
 	}
 	for _, db := range kinds {
-		known, err := sample(r, db)
+		known, err := validateSample(r, db)
 		if err != nil {
 			return nil, time.Time{}, err
 		}
@@ -121,11 +123,12 @@ func openDatabase(raw []byte) (database, time.Time, error) {
 	return nil, time.Time{}, fmt.Errorf("unsupported database of type %q: expected a city or country database with MaxMind's fields or with country_code", r.Metadata.DatabaseType)
 }
 
-// maxSample is the number of networks checked before a database is used.
-const maxSample = 20_000
+// maxSampledNetworks is the number of networks checked before a database is used.
+const maxSampledNetworks = 20_000
 
-// sample reads the first networks of a database, and reports whether it knows a country for one of them.
-func sample(r *maxminddb.Reader, db database) (known bool, err error) {
+// validateSample decodes the first networks of a database to detect corruption. It reports whether any of them has
+// a country.
+func validateSample(r *maxminddb.Reader, db database) (known bool, err error) {
 	n := 0
 	for res := range r.Networks() {
 		if err := res.Err(); err != nil {
@@ -136,32 +139,32 @@ func sample(r *maxminddb.Reader, db database) (known bool, err error) {
 			return false, fmt.Errorf("the file is damaged: %w", err)
 		}
 		known = known || p.Country != ""
-		if n++; n == maxSample {
+		if n++; n == maxSampledNetworks {
 			break
 		}
 	}
 	return known, nil
 }
 
-// city reads databases with MaxMind's fields and coordinates.
-type city struct{ r *geoip2.Reader }
+// cityDatabase reads databases with MaxMind's fields and coordinates.
+type cityDatabase struct{ r *geoip2.Reader }
 
-func (db city) find(addr netip.Addr) (Place, error) {
+func (db cityDatabase) find(addr netip.Addr) (Place, error) {
 	rec, err := db.r.City(addr)
 	if err != nil {
 		return Place{}, err
 	}
 	p := Place{Country: rec.Country.ISOCode, RadiusKm: float64(rec.Location.AccuracyRadius)}
 	if rec.Location.HasCoordinates() {
-		p.Point = point(*rec.Location.Latitude, *rec.Location.Longitude)
+		p.Point = validPoint(*rec.Location.Latitude, *rec.Location.Longitude)
 	}
 	return p, nil
 }
 
-// country reads databases with MaxMind's fields and no coordinates.
-type country struct{ r *geoip2.Reader }
+// countryDatabase reads databases with MaxMind's fields and no coordinates.
+type countryDatabase struct{ r *geoip2.Reader }
 
-func (db country) find(addr netip.Addr) (Place, error) {
+func (db countryDatabase) find(addr netip.Addr) (Place, error) {
 	rec, err := db.r.Country(addr)
 	if err != nil {
 		return Place{}, err
@@ -185,13 +188,13 @@ func (db flatDatabase) find(addr netip.Addr) (Place, error) {
 	}
 	p := Place{Country: strings.ToUpper(rec.Country)}
 	if rec.Lat != nil && rec.Lon != nil {
-		p.Point = point(*rec.Lat, *rec.Lon)
+		p.Point = validPoint(*rec.Lat, *rec.Lon)
 	}
 	return p, nil
 }
 
-// point returns the coordinates as a Point, or nil if they are out of range.
-func point(lat, lon float64) *perigee.Point {
+// validPoint returns the coordinates as a Point, or nil if they are out of range.
+func validPoint(lat, lon float64) *perigee.Point {
 	if !(lat >= -90 && lat <= 90 && lon >= -180 && lon <= 180) {
 		return nil
 	}

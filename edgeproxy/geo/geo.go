@@ -27,7 +27,7 @@ type Config struct {
 	Logger    *slog.Logger  // nil = slog.Default()
 }
 
-const defaultEvery = 10 * time.Second
+const defaultReloadInterval = 10 * time.Second
 
 // Sources of a Place.
 const (
@@ -45,25 +45,25 @@ type Place struct {
 
 // Locator looks up the location of IP addresses. Its methods are safe for concurrent use.
 type Locator struct {
-	every   time.Duration
-	files   []*file
-	changes atomic.Uint64 // number of reloads; invalidates the cache
-	cache   cache
+	reloadInterval time.Duration
+	files          []*databaseFile
+	generation     atomic.Uint64 // number of reloads; invalidates the cache
+	cache          cache
 }
 
 // New loads the databases and starts no goroutines. An unreadable database is logged and retried by Run; country
 // lookups work without it.
 func New(conf Config) *Locator {
 	if conf.Every == 0 {
-		conf.Every = defaultEvery
+		conf.Every = defaultReloadInterval
 	}
 	if conf.Logger == nil {
 		conf.Logger = slog.Default()
 	}
-	l := &Locator{every: conf.Every, cache: cache{seed: maphash.MakeSeed()}}
+	l := &Locator{reloadInterval: conf.Every, cache: cache{seed: maphash.MakeSeed()}}
 	for _, path := range conf.Databases {
-		f := &file{path: path, logger: conf.Logger}
-		f.refresh()
+		f := &databaseFile{path: path, logger: conf.Logger}
+		f.reloadIfChanged()
 		l.files = append(l.files, f)
 	}
 	return l
@@ -75,7 +75,7 @@ func (l *Locator) Run(ctx context.Context) error {
 		<-ctx.Done()
 		return nil
 	}
-	tick := time.NewTicker(l.every)
+	tick := time.NewTicker(l.reloadInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -83,8 +83,8 @@ func (l *Locator) Run(ctx context.Context) error {
 			return nil
 		case <-tick.C:
 			for _, f := range l.files {
-				if f.refresh() {
-					l.changes.Add(1)
+				if f.reloadIfChanged() {
+					l.generation.Add(1)
 				}
 			}
 		}
@@ -98,21 +98,21 @@ func (l *Locator) Locate(addr netip.Addr) Place {
 	if !addr.IsValid() {
 		return Place{}
 	}
-	slot, since := l.cache.slot(addr), l.changes.Load()
-	if f := slot.Load(); f != nil && f.addr == addr && f.since == since {
+	slot, since := l.cache.slot(addr), l.generation.Load()
+	if f := slot.Load(); f != nil && f.addr == addr && f.generation == since {
 		return f.place
 	}
-	p := l.find(addr)
-	slot.Store(&cacheEntry{addr: addr, place: p, since: since})
+	p := l.lookupUncached(addr)
+	slot.Store(&cacheEntry{addr: addr, place: p, generation: since})
 	return p
 }
 
 // Client returns the country and region of an address; see Place.Region. Unknown values are empty.
 func (l *Locator) Client(addr netip.Addr, regions *perigee.Regions) (country string, region perigee.Region) {
 	p := l.Locate(addr)
-	slot, since := l.cache.slot(addr), l.changes.Load()
+	slot, since := l.cache.slot(addr), l.generation.Load()
 	f := slot.Load()
-	if f != nil && f.addr == addr && f.since == since && f.regions == regions {
+	if f != nil && f.addr == addr && f.generation == since && f.regions == regions {
 		return f.place.Country, f.region
 	}
 	region, _ = p.Region(regions)
@@ -120,16 +120,16 @@ func (l *Locator) Client(addr netip.Addr, regions *perigee.Regions) (country str
 	return p.Country, region
 }
 
-// find looks up an address without using the cache.
-func (l *Locator) find(addr netip.Addr) (p Place) {
+// lookupUncached looks up an address without using the cache.
+func (l *Locator) lookupUncached(addr netip.Addr) (p Place) {
 	for _, f := range l.files {
 		p = p.merge(f.locate(addr))
 		if p.Country != "" && p.Point != nil {
 			return p
 		}
 	}
-	if p.Country == "" && p.Point == nil && public(addr) {
-		p.Country = fallback.locate(addr).Country
+	if p.Country == "" && p.Point == nil && isPublicAddr(addr) {
+		p.Country = embeddedCountryDB.locate(addr).Country
 	}
 	if c, ok := countries()[p.Country]; ok && p.Point == nil {
 		p.Point, p.Source = &c.point, SourceCountry
@@ -148,9 +148,9 @@ func (p Place) merge(q Place) Place {
 	return p
 }
 
-// public reports whether an address is publicly routable, and so may be in the embedded table.
-func public(addr netip.Addr) bool { return addr.IsGlobalUnicast() && !addr.IsPrivate() }
+// isPublicAddr reports whether an address is publicly routable, and so may be in the embedded table.
+func isPublicAddr(addr netip.Addr) bool { return addr.IsGlobalUnicast() && !addr.IsPrivate() }
 
-// Groups returns the names of groups of regions that the country belongs to, such as "eu" and
-// "eu27"; none for a country that is not known. The result must not be changed.
+// Groups returns the region groups that a country belongs to, such as "eu" and "eu27", or nil for an unknown
+// country. The result must not be changed.
 func Groups(country string) []string { return countries()[country].groups }

@@ -114,7 +114,7 @@ func TestGroups(t *testing.T) {
 
 func TestEveryCountryHasAPlace(t *testing.T) {
 	for code, c := range countries() {
-		if len(code) != 2 || code != strings.ToUpper(code) || point(c.point.Lat, c.point.Lon) == nil {
+		if len(code) != 2 || code != strings.ToUpper(code) || validPoint(c.point.Lat, c.point.Lon) == nil {
 			t.Errorf("country %q is at %v", code, c.point)
 		}
 	}
@@ -125,7 +125,7 @@ func TestEveryCountryHasAPlace(t *testing.T) {
 
 // TestFlatDatabase opens a database of a type that no reader knows by name, with country_code at the top of its records.
 func TestFlatDatabase(t *testing.T) {
-	raw, err := gunzip(fallbackGz)
+	raw, err := gunzip(embeddedCountryDBGzip)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -164,7 +164,7 @@ func TestReload(t *testing.T) {
 				t.Fatal(err)
 			}
 			_ = os.Chtimes(path, at, at) // whatever the resolution of the disk's clock is
-			time.Sleep(defaultEvery + time.Second)
+			time.Sleep(defaultReloadInterval + time.Second)
 			synctest.Wait()
 			if got := l.Locate(london); got.Source != source || got.Country != "GB" {
 				t.Errorf("%s: Locate = %+v, want it by %q", what, got, source)

@@ -13,28 +13,28 @@ import (
 )
 
 const (
-	maxNetworks = 4096             // capacity of the table
-	minSamples  = 3                // samples needed before an RTT is reported
-	maxAge      = 6 * time.Hour    // an entry expires after this long without a sample
-	weight      = 0.25             // weight of a new sample in the moving average
-	maxRTT      = 10 * time.Second // larger samples indicate an outage and are ignored
+	maxNetworks     = 4096             // capacity of the table
+	minSamples      = 3                // samples needed before an RTT is reported
+	maxAge          = 6 * time.Hour    // an entry expires after this long without a sample
+	newSampleWeight = 0.25             // weight of a new sample in the moving average
+	maxRTT          = 10 * time.Second // larger samples indicate an outage and are ignored
 )
 
 // Table holds the round-trip times from one node to client networks. It is safe for concurrent use.
 type Table struct {
 	mu   sync.Mutex // guards nets
-	nets *lru.TwoQueueCache[netip.Prefix, entry]
+	nets *lru.TwoQueueCache[netip.Prefix, networkRTT]
 }
 
-type entry struct {
-	rtt   time.Duration
-	count int
-	last  time.Time
+type networkRTT struct {
+	rtt          time.Duration
+	samples      int
+	lastSampleAt time.Time
 }
 
 // New makes an empty table.
 func New() *Table {
-	nets, err := lru.New2Q[netip.Prefix, entry](maxNetworks)
+	nets, err := lru.New2Q[netip.Prefix, networkRTT](maxNetworks)
 	if err != nil { // only an invalid size fails
 		panic(err)
 	}
@@ -64,12 +64,12 @@ func (t *Table) Observe(client netip.Addr, rtt time.Duration, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e, known := t.nets.Get(n)
-	if known && now.Sub(e.last) <= maxAge {
-		e.rtt += time.Duration(weight * float64(rtt-e.rtt))
+	if known && now.Sub(e.lastSampleAt) <= maxAge {
+		e.rtt += time.Duration(newSampleWeight * float64(rtt-e.rtt))
 	} else {
-		e = entry{rtt: rtt}
+		e = networkRTT{rtt: rtt}
 	}
-	e.count, e.last = e.count+1, now
+	e.samples, e.lastSampleAt = e.samples+1, now
 	t.nets.Add(n, e)
 }
 
@@ -79,7 +79,7 @@ func (t *Table) Figures(now time.Time) map[netip.Prefix]uint32 {
 	defer t.mu.Unlock()
 	out := map[netip.Prefix]uint32{}
 	for _, p := range t.nets.Keys() {
-		if e, _ := t.nets.Peek(p); e.count >= minSamples && now.Sub(e.last) <= maxAge {
+		if e, _ := t.nets.Peek(p); e.samples >= minSamples && now.Sub(e.lastSampleAt) <= maxAge {
 			out[p] = uint32(max(1, e.rtt.Microseconds()))
 		}
 	}

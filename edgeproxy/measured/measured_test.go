@@ -37,7 +37,7 @@ func TestTable(t *testing.T) {
 		t.Errorf("long after: %v", f)
 	}
 	tab.Observe(addr("198.51.100.7"), 90*time.Millisecond, now.Add(maxAge+1))
-	if e, _ := tab.nets.Peek(net); e.rtt != 90*time.Millisecond || e.count != 1 {
+	if e, _ := tab.nets.Peek(net); e.rtt != 90*time.Millisecond || e.samples != 1 {
 		t.Errorf("a network that comes back: %+v", e)
 	}
 }

@@ -23,7 +23,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 )
 
-// Config says where spans go. Endpoint is required.
+// Config configures an Exporter. Endpoint is required.
 type Config struct {
 	Endpoint string         // URL of the collector, "http://127.0.0.1:4318/v1/traces"
 	Node     perigee.NodeID // the node that produces the spans
@@ -33,13 +33,13 @@ type Config struct {
 }
 
 const (
-	queued          = 4096             // queue capacity; further spans are dropped
-	sendTime        = 10 * time.Second // timeout for one export request
+	maxQueuedSpans  = 4096             // queue capacity; further spans are dropped
+	exportTimeout   = 10 * time.Second // timeout for one export request
 	shutdownTimeout = 3 * time.Second  // timeout for the final flush
 	logInterval     = time.Minute      // minimum time between warnings about failed exports
 )
 
-// Exporter is an edgeproxy.Spans. It is safe for concurrent use.
+// Exporter implements edgeproxy.Spans by sending spans to a collector. It is safe for concurrent use.
 type Exporter struct {
 	cfg    Config
 	tracer atomic.Pointer[trace.Tracer] // nil = not running: spans are dropped
@@ -48,7 +48,7 @@ type Exporter struct {
 // New checks cfg. Nothing is sent before Run.
 func New(cfg Config) (*Exporter, error) {
 	if u, err := url.Parse(cfg.Endpoint); err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
-		return nil, fmt.Errorf("send traces to %q: want a URL like %q", cfg.Endpoint, "http://127.0.0.1:4318/v1/traces")
+		return nil, fmt.Errorf("invalid trace endpoint %q: expected a URL like %q", cfg.Endpoint, "http://127.0.0.1:4318/v1/traces")
 	}
 	if cfg.Every == 0 {
 		cfg.Every = 5 * time.Second
@@ -61,14 +61,14 @@ func New(cfg Config) (*Exporter, error) {
 
 // Run exports spans until ctx is canceled, then flushes the queue for up to three seconds.
 func (e *Exporter) Run(ctx context.Context) error {
-	client, err := otlptracehttp.New(ctx, otlptracehttp.WithEndpointURL(e.cfg.Endpoint), otlptracehttp.WithTimeout(sendTime), otlptracehttp.WithCompression(otlptracehttp.GzipCompression))
+	client, err := otlptracehttp.New(ctx, otlptracehttp.WithEndpointURL(e.cfg.Endpoint), otlptracehttp.WithTimeout(exportTimeout), otlptracehttp.WithCompression(otlptracehttp.GzipCompression))
 	if err != nil {
 		return fmt.Errorf("send traces to %s: %w", e.cfg.Endpoint, err)
 	}
 	provider := sdktrace.NewTracerProvider(
-		sdktrace.WithBatcher(&loggingExporter{SpanExporter: client, log: e.cfg.Logger}, sdktrace.WithMaxQueueSize(queued), sdktrace.WithBatchTimeout(e.cfg.Every), sdktrace.WithExportTimeout(sendTime)),
+		sdktrace.WithBatcher(&loggingExporter{SpanExporter: client, log: e.cfg.Logger}, sdktrace.WithMaxQueueSize(maxQueuedSpans), sdktrace.WithBatchTimeout(e.cfg.Every), sdktrace.WithExportTimeout(exportTimeout)),
 		sdktrace.WithSampler(sdktrace.AlwaysSample()), // the caller of Record has already sampled
-		sdktrace.WithIDGenerator(presetIDs{}),
+		sdktrace.WithIDGenerator(presetIDGenerator{}),
 		sdktrace.WithResource(resource.NewSchemaless(
 			attribute.String("service.name", "perigee"), attribute.String("service.version", perigee.Version),
 			attribute.String("service.instance.id", string(e.cfg.Node)), attribute.String("perigee.region", string(e.cfg.Region)),
@@ -97,14 +97,14 @@ func (e *Exporter) Record(s edgeproxy.Span) {
 		}))
 	}
 	kind := map[edgeproxy.SpanKind]trace.SpanKind{edgeproxy.SpanServer: trace.SpanKindServer, edgeproxy.SpanClient: trace.SpanKindClient}[s.Kind]
-	_, span := (*t).Start(ctx, s.Name, trace.WithTimestamp(s.Start), trace.WithSpanKind(kind), trace.WithAttributes(attributes(s.Attributes)...))
+	_, span := (*t).Start(ctx, s.Name, trace.WithTimestamp(s.Start), trace.WithSpanKind(kind), trace.WithAttributes(toOTelAttributes(s.Attributes)...))
 	if s.Failed != "" {
 		span.SetStatus(codes.Error, s.Failed)
 	}
 	span.End(trace.WithTimestamp(s.End))
 }
 
-func attributes(list []slog.Attr) []attribute.KeyValue {
+func toOTelAttributes(list []slog.Attr) []attribute.KeyValue {
 	out := make([]attribute.KeyValue, len(list))
 	for i, a := range list {
 		if a.Value.Kind() == slog.KindInt64 {
@@ -118,31 +118,32 @@ func attributes(list []slog.Attr) []attribute.KeyValue {
 
 type spanKey struct{}
 
-// presetIDs is an ID generator that returns a span's existing IDs, which were propagated when the span started.
-type presetIDs struct{}
+// presetIDGenerator is an ID generator that returns a span's existing IDs, which were propagated when the span
+// started.
+type presetIDGenerator struct{}
 
 // NewIDs implements sdktrace.IDGenerator.
-func (presetIDs) NewIDs(ctx context.Context) (trace.TraceID, trace.SpanID) {
+func (presetIDGenerator) NewIDs(ctx context.Context) (trace.TraceID, trace.SpanID) {
 	s := ctx.Value(spanKey{}).(*edgeproxy.Span)
 	return s.Trace, s.ID
 }
 
 // NewSpanID implements sdktrace.IDGenerator.
-func (presetIDs) NewSpanID(ctx context.Context, _ trace.TraceID) trace.SpanID {
+func (presetIDGenerator) NewSpanID(ctx context.Context, _ trace.TraceID) trace.SpanID {
 	return ctx.Value(spanKey{}).(*edgeproxy.Span).ID
 }
 
 // loggingExporter logs export failures at most once per logInterval. It is not safe for concurrent use.
 type loggingExporter struct {
 	sdktrace.SpanExporter
-	log  *slog.Logger
-	last time.Time
+	log        *slog.Logger
+	lastLogged time.Time
 }
 
 // ExportSpans implements sdktrace.SpanExporter.
 func (c *loggingExporter) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlySpan) error {
-	if err := c.SpanExporter.ExportSpans(ctx, spans); err != nil && time.Since(c.last) > logInterval {
-		c.last = time.Now()
+	if err := c.SpanExporter.ExportSpans(ctx, spans); err != nil && time.Since(c.lastLogged) > logInterval {
+		c.lastLogged = time.Now()
 		c.log.Warn("traces were lost: export to the collector failed", "err", err)
 	}
 	return nil

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// AppendKey begins a member of a dictionary.
+// AppendKey appends a dictionary key and "=" to b, preceded by a comma if b is not empty.
 func AppendKey(b []byte, key string) []byte {
 	if len(b) > 0 {
 		b = append(b, ", "...)
@@ -85,47 +85,47 @@ const (
 )
 
 const (
-	maxDictionary = 4096 // bytes
-	maxMembers    = 64
+	maxDictionaryBytes = 4096 // bytes
+	maxMembers         = 64
 )
 
-// partial is the one parameter that is not dropped.
-const partial = "partial"
+// partialParam is the only item parameter that the parser keeps.
+const partialParam = "partial"
 
 // ParseDictionary parses a dictionary of at most 4,096 bytes and 64 members. It ignores all parameters except
 // "partial". It rejects inner lists, byte sequences, dates and display strings, which our headers never use.
 func ParseDictionary(s string) (map[string]Item, error) {
-	if len(s) > maxDictionary {
-		return nil, fmt.Errorf("%d bytes, the limit is %d", len(s), maxDictionary)
+	if len(s) > maxDictionaryBytes {
+		return nil, fmt.Errorf("the dictionary has %d bytes, the limit is %d", len(s), maxDictionaryBytes)
 	}
 	d := map[string]Item{}
 	p := parser{strings.Trim(s, " ")}
 	for p.s != "" {
-		key, err := p.key()
+		key, err := p.parseKey()
 		if err != nil {
 			return nil, err
 		}
 		var v Item // a key alone means true
-		if p.take('=') {
-			if v, err = p.item(); err != nil {
+		if p.consumeByte('=') {
+			if v, err = p.parseItem(); err != nil {
 				return nil, fmt.Errorf("%s: %w", key, err)
 			}
 		}
-		if v.Partial, err = p.parameters(); err != nil {
+		if v.Partial, err = p.parseParameters(); err != nil {
 			return nil, fmt.Errorf("%s: %w", key, err)
 		}
 		if d[key] = v; len(d) > maxMembers {
-			return nil, fmt.Errorf("more than %d keys", maxMembers)
+			return nil, fmt.Errorf("the dictionary has more than %d keys", maxMembers)
 		}
 		p.s = strings.TrimLeft(p.s, " \t")
 		if p.s == "" {
 			break
 		}
-		if !p.take(',') {
+		if !p.consumeByte(',') {
 			return nil, fmt.Errorf("expected a comma, found %.20q", p.s)
 		}
 		if p.s = strings.TrimLeft(p.s, " \t"); p.s == "" {
-			return nil, errors.New("trailing comma")
+			return nil, errors.New("the dictionary ends with a comma")
 		}
 	}
 	return d, nil
@@ -134,7 +134,7 @@ func ParseDictionary(s string) (map[string]Item, error) {
 // parser holds the remaining input.
 type parser struct{ s string }
 
-func (p *parser) take(c byte) bool {
+func (p *parser) consumeByte(c byte) bool {
 	if p.s == "" || p.s[0] != c {
 		return false
 	}
@@ -142,8 +142,8 @@ func (p *parser) take(c byte) bool {
 	return true
 }
 
-// span consumes the longest prefix whose bytes satisfy pass.
-func (p *parser) span(pass func(byte) bool) string {
+// consumeWhile consumes the longest prefix whose bytes satisfy pass.
+func (p *parser) consumeWhile(pass func(byte) bool) string {
 	n := 0
 	for n < len(p.s) && pass(p.s[n]) {
 		n++
@@ -153,25 +153,25 @@ func (p *parser) span(pass func(byte) bool) string {
 	return out
 }
 
-func (p *parser) key() (string, error) {
+func (p *parser) parseKey() (string, error) {
 	if p.s == "" || !(p.s[0] >= 'a' && p.s[0] <= 'z') && p.s[0] != '*' {
 		return "", fmt.Errorf("expected a key, found %.20q", p.s)
 	}
-	return p.span(func(c byte) bool {
+	return p.consumeWhile(func(c byte) bool {
 		return c >= 'a' && c <= 'z' || isDigit(c) || c == '_' || c == '-' || c == '.' || c == '*'
 	}), nil
 }
 
-func (p *parser) parameters() (found bool, err error) {
-	for p.take(';') {
+func (p *parser) parseParameters() (found bool, err error) {
+	for p.consumeByte(';') {
 		p.s = strings.TrimLeft(p.s, " ")
-		key, err := p.key()
+		key, err := p.parseKey()
 		if err != nil {
 			return false, err
 		}
-		found = found || key == partial
-		if p.take('=') {
-			if _, err := p.item(); err != nil {
+		found = found || key == partialParam
+		if p.consumeByte('=') {
+			if _, err := p.parseItem(); err != nil {
 				return false, err
 			}
 		}
@@ -179,23 +179,23 @@ func (p *parser) parameters() (found bool, err error) {
 	return found, nil
 }
 
-func (p *parser) item() (Item, error) {
+func (p *parser) parseItem() (Item, error) {
 	switch {
 	case p.s == "":
 		return Item{}, errors.New("the value is missing")
 	case p.s[0] == '"':
-		return p.quoted()
+		return p.parseString()
 	case p.s[0] == '-' || isDigit(p.s[0]):
-		return p.number()
+		return p.parseNumber()
 	case p.s[0] == '?':
-		return p.boolean()
+		return p.parseBoolean()
 	case isAlpha(p.s[0]) || p.s[0] == '*':
-		return Item{Kind: Text, Text: p.span(isTokenChar)}, nil
+		return Item{Kind: Text, Text: p.consumeWhile(isTokenChar)}, nil
 	}
 	return Item{}, fmt.Errorf("%.20q is not a token, string, number or boolean", p.s)
 }
 
-func (p *parser) quoted() (Item, error) {
+func (p *parser) parseString() (Item, error) {
 	var b strings.Builder
 	for i := 1; i < len(p.s); i++ {
 		switch c := p.s[i]; {
@@ -208,7 +208,7 @@ func (p *parser) quoted() (Item, error) {
 			}
 			b.WriteByte(p.s[i])
 		case c < 0x20 || c > 0x7e:
-			return Item{}, fmt.Errorf("character %#02x in a string", c)
+			return Item{}, fmt.Errorf("invalid character %#02x in a string", c)
 		default:
 			b.WriteByte(c)
 		}
@@ -216,17 +216,17 @@ func (p *parser) quoted() (Item, error) {
 	return Item{}, errors.New("unterminated string")
 }
 
-func (p *parser) number() (Item, error) {
+func (p *parser) parseNumber() (Item, error) {
 	sign := ""
-	if p.take('-') {
+	if p.consumeByte('-') {
 		sign = "-"
 	}
-	whole, fraction := p.span(isDigit), ""
+	whole, fraction := p.consumeWhile(isDigit), ""
 	if whole == "" || len(whole) > 15 {
 		return Item{}, errors.New("a number has no digits, or more than 15")
 	}
-	if p.take('.') {
-		fraction = p.span(isDigit)
+	if p.consumeByte('.') {
+		fraction = p.consumeWhile(isDigit)
 		if len(whole) > 12 || fraction == "" || len(fraction) > 3 {
 			return Item{}, errors.New("a decimal needs at most 12 digits before the point and 1 to 3 after it")
 		}
@@ -236,7 +236,7 @@ func (p *parser) number() (Item, error) {
 	return Item{Kind: Number, Number: f}, err
 }
 
-func (p *parser) boolean() (Item, error) {
+func (p *parser) parseBoolean() (Item, error) {
 	if len(p.s) < 2 || p.s[1] != '0' && p.s[1] != '1' {
 		return Item{}, errors.New("a boolean must be ?0 or ?1")
 	}

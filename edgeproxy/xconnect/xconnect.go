@@ -9,18 +9,18 @@ import (
 	"strings"
 )
 
-const setting = "http2xconnect="
+const godebugSetting = "http2xconnect="
 
 // Set reports whether extended CONNECT is enabled. An operator can disable it in GODEBUG.
-var Set = set()
+var Set = enableExtendedConnect()
 
-func set() bool {
+func enableExtendedConnect() bool {
 	old := os.Getenv("GODEBUG")
 	switch {
-	case strings.Contains(old, setting):
-		return strings.Contains(old, setting+"1")
+	case strings.Contains(old, godebugSetting):
+		return strings.Contains(old, godebugSetting+"1")
 	case old != "":
 		old += ","
 	}
-	return os.Setenv("GODEBUG", old+setting+"1") == nil
+	return os.Setenv("GODEBUG", old+godebugSetting+"1") == nil
 }

@@ -37,16 +37,16 @@ type CA struct {
 	// information.
 	Renewal func() (from, to time.Time, retryAfter string)
 
-	t    testing.TB
-	http *httptest.Server
-	cert *x509.Certificate
-	key  *ecdsa.PrivateKey
+	t      testing.TB
+	server *httptest.Server
+	cert   *x509.Certificate
+	key    *ecdsa.PrivateKey
 
-	mu       sync.Mutex                  // guards the rest
-	accounts map[string]*ecdsa.PublicKey // by URL
-	made     int                         // number of accounts created
-	ended    map[string]bool             // accounts that are deactivated, by URL
-	orders   []*order
+	mu              sync.Mutex                  // guards the rest
+	accounts        map[string]*ecdsa.PublicKey // by URL
+	accountsCreated int                         // number of accounts created
+	deactivated     map[string]bool             // accounts that are deactivated, by URL
+	orders          []*order
 }
 
 type order struct {
@@ -56,7 +56,7 @@ type order struct {
 	problem               string
 }
 
-// NewCA starts a CA, which ends with the test.
+// NewCA starts a CA that is shut down when the test ends.
 func NewCA(t testing.TB) *CA {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -71,17 +71,17 @@ func NewCA(t testing.TB) *CA {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ca := &CA{Types: []string{"http-01", "tls-alpn-01"}, t: t, key: key, accounts: map[string]*ecdsa.PublicKey{}, ended: map[string]bool{}}
+	ca := &CA{Types: []string{"http-01", "tls-alpn-01"}, t: t, key: key, accounts: map[string]*ecdsa.PublicKey{}, deactivated: map[string]bool{}}
 	if ca.cert, err = x509.ParseCertificate(der); err != nil {
 		t.Fatal(err)
 	}
-	ca.http = httptest.NewServer(ca)
-	t.Cleanup(ca.http.Close)
+	ca.server = httptest.NewServer(ca)
+	t.Cleanup(ca.server.Close)
 	return ca
 }
 
 // Directory returns the ACME directory URL.
-func (ca *CA) Directory() string { return ca.http.URL + "/dir" }
+func (ca *CA) Directory() string { return ca.server.URL + "/dir" }
 
 // Orders returns how many orders there were for a name.
 func (ca *CA) Orders(name string) (n int) {
@@ -110,7 +110,7 @@ func (ca *CA) Replaced(name string) (n int) {
 // ServeHTTP implements http.Handler.
 func (ca *CA) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Replay-Nonce", rand.Text())
-	at := func(p string) string { return ca.http.URL + p }
+	at := func(p string) string { return ca.server.URL + p }
 	switch r.URL.Path {
 	case "/dir":
 		dir := map[string]string{"newNonce": at("/nonce"), "newAccount": at("/account"), "newOrder": at("/order"), "keyChange": at("/key")}
@@ -128,7 +128,7 @@ func (ca *CA) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		writeJSON(w, http.StatusOK, map[string]any{"suggestedWindow": map[string]time.Time{"start": from, "end": to}})
 		return
 	}
-	var m message
+	var m jwsMessage
 	var from string
 	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 1<<20)).Decode(&m)
 	if err == nil {
@@ -139,7 +139,7 @@ func (ca *CA) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if errors.Is(err, errNoAccount) {
 			kind = "accountDoesNotExist"
 		}
-		problem(w, http.StatusForbidden, kind, err)
+		writeProblem(w, http.StatusForbidden, kind, err)
 		return
 	}
 	what, rest := path.Split(r.URL.Path)
@@ -157,45 +157,45 @@ func (ca *CA) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		err = ca.serveOrderResource(w, strings.Trim(what, "/"), rest, from, m.payload)
 	}
 	if err != nil {
-		problem(w, http.StatusForbidden, "unauthorized", err)
+		writeProblem(w, http.StatusForbidden, "unauthorized", err)
 	}
 }
 
 func writeJSON(w http.ResponseWriter, status int, v any) {
-	send(w, status, "application/json", v)
+	writeJSONWithType(w, status, "application/json", v)
 }
 
-func send(w http.ResponseWriter, status int, kind string, v any) {
+func writeJSONWithType(w http.ResponseWriter, status int, kind string, v any) {
 	w.Header().Set("Content-Type", kind)
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(v) // the client may have disconnected
 }
 
-func problem(w http.ResponseWriter, status int, kind string, err error) {
-	send(w, status, "application/problem+json", map[string]any{"type": "urn:ietf:params:acme:error:" + kind, "status": status, "detail": err.Error()})
+func writeProblem(w http.ResponseWriter, status int, kind string, err error) {
+	writeJSONWithType(w, status, "application/problem+json", map[string]any{"type": "urn:ietf:params:acme:error:" + kind, "status": status, "detail": err.Error()})
 }
 
-// message is a JSON web signature (RFC 7515).
-type message struct {
+// jwsMessage is a JSON web signature (RFC 7515).
+type jwsMessage struct {
 	Protected, Payload, Signature string
 	payload                       []byte
 }
 
-type header struct {
+type jwsHeader struct {
 	KID string
 	JWK *struct{ X, Y string }
 }
 
 // authenticate verifies a message's signature and returns the account URL. An unknown key creates an account unless
 // onlyReturnExisting is set.
-func (ca *CA) authenticate(m *message, base string) (url string, err error) {
-	head, err := m.open()
+func (ca *CA) authenticate(m *jwsMessage, base string) (url string, err error) {
+	head, err := m.decode()
 	if err != nil {
 		return "", err
 	}
 	ca.mu.Lock()
 	defer func() {
-		if err == nil && ca.ended[url] {
+		if err == nil && ca.deactivated[url] {
 			err = errors.New("the account is deactivated")
 		}
 		ca.mu.Unlock()
@@ -207,7 +207,7 @@ func (ca *CA) authenticate(m *message, base string) (url string, err error) {
 		}
 		return head.KID, m.verify(key)
 	}
-	key, err := head.key()
+	key, err := head.publicKey()
 	if err != nil {
 		return "", err
 	}
@@ -220,9 +220,9 @@ func (ca *CA) authenticate(m *message, base string) (url string, err error) {
 	if err := json.Unmarshal(m.payload, &in); err != nil || in.OnlyReturnExisting {
 		return "", fmt.Errorf("%w with this key (%v)", errNoAccount, err)
 	}
-	url = fmt.Sprintf("%s/account/%d", base, ca.made)
+	url = fmt.Sprintf("%s/account/%d", base, ca.accountsCreated)
 	ca.accounts[url] = key
-	ca.made++
+	ca.accountsCreated++
 	return url, m.verify(key)
 }
 
@@ -230,15 +230,15 @@ var errNoAccount = errors.New("there is no such account")
 
 // changeKey replaces an account's key with the one that signed the inner JWS (RFC 8555, section 7.3.5).
 func (ca *CA) changeKey(account string, payload []byte) error {
-	var m message
+	var m jwsMessage
 	if err := json.Unmarshal(payload, &m); err != nil {
 		return err
 	}
-	head, err := m.open()
+	head, err := m.decode()
 	if err != nil || head.JWK == nil {
 		return fmt.Errorf("the inner JWS has no key (%v)", err)
 	}
-	key, err := head.key()
+	key, err := head.publicKey()
 	if err == nil {
 		err = m.verify(key)
 	}
@@ -252,7 +252,7 @@ func (ca *CA) changeKey(account string, payload []byte) error {
 	if err := json.Unmarshal(m.payload, &in); err != nil {
 		return err
 	}
-	old, err := header{JWK: &in.OldKey}.key()
+	old, err := jwsHeader{JWK: &in.OldKey}.publicKey()
 	if err != nil {
 		return err
 	}
@@ -269,7 +269,7 @@ func (ca *CA) changeKey(account string, payload []byte) error {
 func (ca *CA) Accounts() int {
 	ca.mu.Lock()
 	defer ca.mu.Unlock()
-	return ca.made
+	return ca.accountsCreated
 }
 
 // Forget deletes all accounts.
@@ -284,11 +284,11 @@ func (ca *CA) Deactivate() {
 	ca.mu.Lock()
 	defer ca.mu.Unlock()
 	for url := range ca.accounts {
-		ca.ended[url] = true
+		ca.deactivated[url] = true
 	}
 }
 
-func (m *message) open() (head header, err error) {
+func (m *jwsMessage) decode() (head jwsHeader, err error) {
 	b, err := base64.RawURLEncoding.DecodeString(m.Protected)
 	if err == nil {
 		err = json.Unmarshal(b, &head)
@@ -299,7 +299,7 @@ func (m *message) open() (head header, err error) {
 	return head, err
 }
 
-func (h header) key() (*ecdsa.PublicKey, error) {
+func (h jwsHeader) publicKey() (*ecdsa.PublicKey, error) {
 	x, err1 := base64.RawURLEncoding.DecodeString(h.JWK.X)
 	y, err2 := base64.RawURLEncoding.DecodeString(h.JWK.Y)
 	if err := errors.Join(err1, err2); err != nil {
@@ -308,10 +308,10 @@ func (h header) key() (*ecdsa.PublicKey, error) {
 	return ecdsa.ParseUncompressedPublicKey(elliptic.P256(), append(append([]byte{4}, x...), y...))
 }
 
-func (m *message) verify(key *ecdsa.PublicKey) error {
+func (m *jwsMessage) verify(key *ecdsa.PublicKey) error {
 	sig, err := base64.RawURLEncoding.DecodeString(m.Signature)
 	if err != nil || len(sig) != 64 {
-		return errors.New("no ES256 signature")
+		return errors.New("the JWS has no valid ES256 signature")
 	}
 	sum := sha256.Sum256([]byte(m.Protected + "." + m.Payload))
 	if !ecdsa.Verify(key, sum[:], new(big.Int).SetBytes(sig[:32]), new(big.Int).SetBytes(sig[32:])) {
@@ -335,7 +335,7 @@ func (ca *CA) newOrder(w http.ResponseWriter, account string, payload []byte) er
 	if ca.Limit != nil {
 		if after := ca.Limit(in.Identifiers[0].Value); after != "" {
 			w.Header().Set("Retry-After", after)
-			problem(w, http.StatusTooManyRequests, "rateLimited", errors.New("too many orders"))
+			writeProblem(w, http.StatusTooManyRequests, "rateLimited", errors.New("too many orders"))
 			return nil
 		}
 	}
@@ -344,14 +344,14 @@ func (ca *CA) newOrder(w http.ResponseWriter, account string, payload []byte) er
 	o := &order{account: account, name: in.Identifiers[0].Value, status: "pending", replaces: in.Replaces != ""}
 	ca.orders = append(ca.orders, o)
 	n := len(ca.orders) - 1
-	w.Header().Set("Location", fmt.Sprintf("%s/order/%d", ca.http.URL, n))
+	w.Header().Set("Location", fmt.Sprintf("%s/order/%d", ca.server.URL, n))
 	writeJSON(w, http.StatusCreated, ca.orderObject(n))
 	return nil
 }
 
 // orderObject returns the ACME representation of an order. The caller must hold ca.mu.
 func (ca *CA) orderObject(n int) map[string]any {
-	at := func(what string) string { return fmt.Sprintf("%s/%s/%d", ca.http.URL, what, n) }
+	at := func(what string) string { return fmt.Sprintf("%s/%s/%d", ca.server.URL, what, n) }
 	o := ca.orders[n]
 	return map[string]any{
 		"status": o.status, "identifiers": []any{map[string]string{"type": "dns", "value": o.name}},
@@ -366,18 +366,18 @@ func (ca *CA) serveOrderResource(w http.ResponseWriter, what, number, account st
 	ca.mu.Lock()
 	defer ca.mu.Unlock()
 	if err != nil || n >= len(ca.orders) || ca.orders[n].account != account {
-		return fmt.Errorf("no %s %s of this account", what, number)
+		return fmt.Errorf("%s %s not found for this account", what, number)
 	}
 	o := ca.orders[n]
 	kind, isChallenge := strings.CutPrefix(what, "challenge/")
 	switch {
 	case what == "authz":
-		writeJSON(w, http.StatusOK, ca.authz(n))
+		writeJSON(w, http.StatusOK, ca.authorizationObject(n))
 	case isChallenge:
-		ca.validate(o, kind, fmt.Sprintf("token-%d", n))
+		ca.validateChallenge(o, kind, fmt.Sprintf("token-%d", n))
 		writeJSON(w, http.StatusOK, map[string]any{"type": kind, "status": "processing"})
 	case what == "finalize":
-		if err := ca.sign(o, payload); err != nil {
+		if err := ca.issueCertificate(o, payload); err != nil {
 			return err
 		}
 		writeJSON(w, http.StatusOK, ca.orderObject(n))
@@ -390,12 +390,12 @@ func (ca *CA) serveOrderResource(w http.ResponseWriter, what, number, account st
 	return nil
 }
 
-func (ca *CA) authz(n int) map[string]any {
+func (ca *CA) authorizationObject(n int) map[string]any {
 	o := ca.orders[n]
 	status := map[string]string{"pending": "pending", "ready": "valid", "valid": "valid", "invalid": "invalid"}[o.status]
 	list := []any{}
 	for _, kind := range ca.Types {
-		c := map[string]any{"type": kind, "url": fmt.Sprintf("%s/challenge/%s/%d", ca.http.URL, kind, n), "status": status, "token": fmt.Sprintf("token-%d", n)}
+		c := map[string]any{"type": kind, "url": fmt.Sprintf("%s/challenge/%s/%d", ca.server.URL, kind, n), "status": status, "token": fmt.Sprintf("token-%d", n)}
 		if o.problem != "" {
 			c["error"] = map[string]any{"type": "urn:ietf:params:acme:error:unauthorized", "detail": o.problem, "status": http.StatusForbidden}
 		}
@@ -404,8 +404,9 @@ func (ca *CA) authz(n int) map[string]any {
 	return map[string]any{"status": status, "identifier": map[string]string{"type": "dns", "value": strings.TrimPrefix(o.name, "*.")}, "challenges": list, "wildcard": strings.HasPrefix(o.name, "*.")}
 }
 
-// validate checks a challenge in the background, as real CAs do. The caller must hold ca.mu; the check runs without it.
-func (ca *CA) validate(o *order, kind, token string) {
+// validateChallenge checks a challenge in the background, as real CAs do. The caller must hold ca.mu; the check
+// runs without it.
+func (ca *CA) validateChallenge(o *order, kind, token string) {
 	if o.status != "pending" {
 		return
 	}
@@ -422,7 +423,7 @@ func (ca *CA) validate(o *order, kind, token string) {
 	}()
 }
 
-func (ca *CA) sign(o *order, payload []byte) error {
+func (ca *CA) issueCertificate(o *order, payload []byte) error {
 	var in struct{ CSR string }
 	if err := json.Unmarshal(payload, &in); err != nil {
 		return err
@@ -436,7 +437,7 @@ func (ca *CA) sign(o *order, payload []byte) error {
 	case err != nil:
 		return err
 	case o.status != "ready":
-		return fmt.Errorf("the order is %s", o.status)
+		return fmt.Errorf("cannot finalize an order with status %s", o.status)
 	case len(csr.DNSNames) != 1 || csr.DNSNames[0] != o.name:
 		return fmt.Errorf("CSR names %v do not match the order for %s", csr.DNSNames, o.name)
 	}

@@ -19,10 +19,10 @@ type Zone struct {
 	Addr  string // where it listens
 	Leads net.IP // the address in all A records
 
-	mu      sync.Mutex // guards the rest
-	txt     []*dns.TXT
-	updates int
-	refused int
+	mu              sync.Mutex // guards the rest
+	txt             []*dns.TXT
+	acceptedUpdates int
+	rejectedUpdates int
 }
 
 const zoneTTL = 1
@@ -63,7 +63,7 @@ func NewZone(t testing.TB, name, addr string, leads net.IP) *Zone {
 func (z *Zone) Updates() (taken, refused, left int) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
-	return z.updates, z.refused, len(z.txt)
+	return z.acceptedUpdates, z.rejectedUpdates, len(z.txt)
 }
 
 // ServeDNS implements dns.Handler.
@@ -90,10 +90,10 @@ func (z *Zone) update(q *dns.Msg, signed bool) (rcode int) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
 	if !signed {
-		z.refused++
+		z.rejectedUpdates++
 		return dns.RcodeNotAuth
 	}
-	z.updates++
+	z.acceptedUpdates++
 	for _, rr := range q.Ns {
 		txt, ok := rr.(*dns.TXT)
 		if !ok {
