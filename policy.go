@@ -57,12 +57,12 @@ func ParseNear(s string) (Target, error) {
 	}
 	host, ok := strings.CutPrefix(s, "host:")
 	if !ok {
-		return Target{}, fmt.Errorf(`%.80q: want "client", "host:<name>:<port>" or "fn:<name>"`, s)
+		return Target{}, fmt.Errorf(`invalid target %.80q: expected "client", "host:<name>:<port>" or "fn:<name>"`, s)
 	}
 	colon := strings.LastIndexByte(host, ':')
 	port, err := strconv.ParseUint(host[colon+1:], 10, 16)
 	if err != nil || port == 0 || colon < 1 || len(host) > 260 || strings.ContainsAny(host[:colon], " /@,") {
-		return Target{}, fmt.Errorf(`%.80q: want "host:<name>:<port>", for example "host:db.example.com:5432"`, s)
+		return Target{}, fmt.Errorf(`invalid target %.80q: expected "host:<name>:<port>", for example "host:db.example.com:5432"`, s)
 	}
 	return Target{Host: host}, nil
 }
@@ -95,7 +95,7 @@ func ParseTerm(s string) (Term, error) {
 	if kv, ok := strings.CutPrefix(s, "label:"); ok {
 		k, v, found := strings.Cut(kv, "=")
 		if !found || k == "" || v == "" {
-			return Term{}, fmt.Errorf("%q: want label:<key>=<value>", s)
+			return Term{}, fmt.Errorf("invalid selector %q: expected label:<key>=<value>", s)
 		}
 		return Term{Label: k, Value: v}, nil
 	}

@@ -19,7 +19,7 @@ import (
 //
 // Manifest validation, not Check, verifies that this release supports the policy's keys.
 func Check(function string, p *perigee.Policy, regions *perigee.Regions) error {
-	c := checker{rules: compile(p, regions, nil), names: regions != nil}
+	c := policyChecker{rules: compileHardRules(p, regions, nil), hasRegionCatalogue: regions != nil}
 	c.policy = c.rules.policy
 	p = c.policy
 	c.checkList("residency", p.Residency)
@@ -32,127 +32,127 @@ func Check(function string, p *perigee.Policy, regions *perigee.Regions) error {
 	c.checkWarm()
 	switch near, err := perigee.ParseNear(p.Near); {
 	case err != nil:
-		c.add("near: %w", err)
+		c.addError("near: %w", err)
 	case near.Function != "" && near.Function == function:
-		c.add("near: %q is the function itself, which is always near to itself: name another one, or remove the key", p.Near)
+		c.addError("near: %q is the function itself, which is always near to itself: name another one, or remove the key", p.Near)
 	}
-	if len(c.errs) == 0 && c.names { // the remaining checks assume valid, known entries
-		c.checkReachable()
+	if len(c.errs) == 0 && c.hasRegionCatalogue { // the remaining checks assume valid, known entries
+		c.checkSatisfiable()
 	}
-	if len(c.errs) == 0 && c.names {
+	if len(c.errs) == 0 && c.hasRegionCatalogue {
 		c.checkCallers()
-		c.checkShadowed()
+		c.checkShadowedPreferences()
 	}
 	if len(c.errs) == 0 {
-		c.checkMax()
+		c.checkMaxReplicas()
 		c.checkSurvive()
 	}
 	return errors.Join(c.errs...)
 }
 
-type checker struct {
-	policy *perigee.Policy
-	rules  rules
-	names  bool
-	errs   []error
+type policyChecker struct {
+	policy             *perigee.Policy
+	rules              hardRules
+	hasRegionCatalogue bool
+	errs               []error
 }
 
-func (c *checker) add(format string, args ...any) {
+func (c *policyChecker) addError(format string, args ...any) {
 	c.errs = append(c.errs, fmt.Errorf(format, args...))
 }
 
 // checkList validates the entries of one policy key.
-func (c *checker) checkList(key string, entries []string) {
+func (c *policyChecker) checkList(key string, entries []string) {
 	seen := map[string]bool{}
 	for _, s := range entries {
 		t, err := perigee.ParseTerm(s)
 		switch {
 		case err != nil:
-			c.add("%s: %w", key, err)
+			c.addError("%s: %w", key, err)
 		case seen[s]:
-			c.add("%s names %q twice: remove one", key, s)
+			c.addError("%s names %q twice: remove one", key, s)
 		case t.Place != "":
-			c.checkKnown(key, t.Place)
+			c.checkKnownLocation(key, t.Place)
 		}
 		seen[s] = true
 	}
 }
 
-func (c *checker) checkKnown(key, place string) {
-	if c.names && !c.rules.regions.Known(place) {
-		c.add("%s: %q is not a region or group of this cluster: see perigee region ls, or add it with perigee region add", key, place)
+func (c *policyChecker) checkKnownLocation(key, place string) {
+	if c.hasRegionCatalogue && !c.rules.regions.Known(place) {
+		c.addError("%s: %q is not a region or group of this cluster: see perigee region ls, or add it with perigee region add", key, place)
 	}
 }
 
-func (c *checker) checkWarm() {
+func (c *policyChecker) checkWarm() {
 	for _, place := range slices.Sorted(maps.Keys(c.policy.Warm)) {
 		t, err := perigee.ParseTerm(place)
 		switch n := c.policy.Warm[place]; {
 		case err != nil:
-			c.add("warm: %w", err)
+			c.addError("warm: %w", err)
 		case t.Place == "":
-			c.add("warm counts by region or group, and %q is neither", place)
+			c.addError("warm: %q is not a region or group: warm replicas can be set only for those", place)
 		case n < 0:
-			c.add("%s: use 0 or more", formatWarm(place, n))
+			c.addError("%s: use 0 or more", formatWarm(place, n))
 		default:
-			c.checkKnown("warm", place)
+			c.checkKnownLocation("warm", place)
 		}
 	}
 }
 
-// checkReachable checks that the hard rules allow at least one region overall, and one in each location named by pin,
-// warm and prefer. Node and label entries depend on the actual nodes and are left to PlanFunction.
-func (c *checker) checkReachable() {
+// checkSatisfiable checks that the hard rules allow at least one region overall, and one in each location named by
+// pin, warm and prefer. Node and label entries depend on the actual nodes and are left to PlanFunction.
+func (c *policyChecker) checkSatisfiable() {
 	for _, s := range c.policy.Pin {
 		t, _ := perigee.ParseTerm(s)
 		switch {
 		case slices.Contains(c.policy.Forbid, s):
-			c.add("pin and forbid both name %q: remove one", s)
+			c.addError("pin and forbid both name %q: remove one", s)
 		case t.Place == "":
-		case !c.rules.anyRegion(t, c.rules.residencyAllows):
-			c.add("pin: %q lies outside %s: remove the entry or widen the residency", s, c.rules.text(byResidency))
-		case !c.rules.anyRegion(t, c.rules.mayRun):
-			c.add("pin: %q has no region left, given %s: remove one of them", s, c.rulesText())
+		case !c.rules.anyRegionIn(t, c.rules.residencyAllows):
+			c.addError("pin: %q lies outside %s: remove the entry or widen the residency", s, c.rules.formatRule(excludedByResidency))
+		case !c.rules.anyRegionIn(t, c.rules.mayRunInRegion):
+			c.addError("pin: %q contains no allowed region, given %s: remove one of them", s, c.formatHardRules())
 		}
 	}
 	if len(c.errs) > 0 {
 		return
 	}
-	if !c.rules.empty() && !slices.ContainsFunc(c.rules.regions.All(), func(info perigee.RegionInfo) bool { return c.rules.mayRun(info.Code) }) {
-		c.add("no region of this cluster is left, given %s: narrow forbid", c.rulesText())
+	if !c.rules.isEmpty() && !slices.ContainsFunc(c.rules.regions.All(), func(info perigee.RegionInfo) bool { return c.rules.mayRunInRegion(info.Code) }) {
+		c.addError("no region of this cluster is allowed, given %s: narrow forbid", c.formatHardRules())
 		return
 	}
 	for _, place := range slices.Sorted(maps.Keys(c.policy.Warm)) {
-		if n := c.policy.Warm[place]; n > 0 && !c.rules.anyRegion(perigee.Term{Place: place}, c.rules.mayRun) {
-			c.add("%s can't be kept, given %s: remove the entry", formatWarm(place, n), c.rulesText())
+		if n := c.policy.Warm[place]; n > 0 && !c.rules.anyRegionIn(perigee.Term{Place: place}, c.rules.mayRunInRegion) {
+			c.addError("%s cannot be satisfied, given %s: remove the entry", formatWarm(place, n), c.formatHardRules())
 		}
 	}
 	for _, s := range c.policy.Prefer {
 		t, _ := perigee.ParseTerm(s)
-		if slices.Contains(c.policy.Forbid, s) || t.Place != "" && !c.rules.anyRegion(t, c.rules.mayRun) {
-			c.add("prefer: %q can never be used, given %s: remove the entry", s, c.rulesText())
+		if slices.Contains(c.policy.Forbid, s) || t.Place != "" && !c.rules.anyRegionIn(t, c.rules.mayRunInRegion) {
+			c.addError("prefer: %q can never be used, given %s: remove the entry", s, c.formatHardRules())
 		}
 	}
 }
 
 // checkCallerLists validates the from and run lists of one caller rule.
-func (c *checker) checkCallerLists(i int, r perigee.CallerRule) {
+func (c *policyChecker) checkCallerLists(i int, r perigee.CallerRule) {
 	key := fmt.Sprintf("callers[%d]", i)
 	c.checkList(key+".from", r.From)
 	c.checkList(key+".run", r.Run)
 	if len(r.From) == 0 || len(r.Run) == 0 {
-		c.add("%s needs both from and run: from lists the clients' locations, and run lists where their requests may run", key)
+		c.addError("%s needs both from and run: from lists the clients' locations, and run lists where their requests may run", key)
 	}
 	for _, s := range r.From {
 		if t, err := perigee.ParseTerm(s); err == nil && t.Place == "" {
-			c.add("%s.from: %q is not a client location: use regions or groups", key, s)
+			c.addError("%s.from: %q is not a client location: use regions or groups", key, s)
 		}
 	}
 }
 
 // checkCallers checks that requests from every region can run somewhere, under each caller rule alone and under all
 // applicable rules together.
-func (c *checker) checkCallers() {
+func (c *policyChecker) checkCallers() {
 	for i := range c.policy.Callers {
 		one := c.rules
 		one.callers = nil
@@ -166,7 +166,7 @@ func (c *checker) checkCallers() {
 			}
 		}
 		if !one.mayRunSomewhere() {
-			c.add("callers[%d]: requests from %s may run nowhere, given %s: change run, or widen the other rules", i, strings.Join(rule.From, ", "), strings.Join(one.formatAll(), " and "))
+			c.addError("callers[%d]: requests from %s cannot run in any region, given %s: change run, or widen the other rules", i, strings.Join(rule.From, ", "), strings.Join(one.formatAll(), " and "))
 			return
 		}
 	}
@@ -175,14 +175,15 @@ func (c *checker) checkCallers() {
 		all.callers = nil
 		all.addCallerRules(info.Code)
 		if len(all.callers) > 1 && !all.mayRunSomewhere() {
-			c.add("requests from %s may run nowhere: %s contradict each other there: narrow from in one of them, or widen run", info.Code, all.text(byCallers))
+			c.addError("requests from %s cannot run in any region: the rules %s conflict for these clients: narrow from in one of them, or widen run", info.Code, all.formatRule(excludedByCallers))
 			return
 		}
 	}
 }
 
-// checkShadowed reports a prefer entry that has no effect because earlier entries cover all of its allowed regions.
-func (c *checker) checkShadowed() {
+// checkShadowedPreferences reports a prefer entry that has no effect because earlier entries cover all of its
+// allowed regions.
+func (c *policyChecker) checkShadowedPreferences() {
 	var before []perigee.Term
 	for _, s := range c.policy.Prefer {
 		t, _ := perigee.ParseTerm(s)
@@ -190,32 +191,32 @@ func (c *checker) checkShadowed() {
 			continue
 		}
 		for _, b := range before {
-			if c.within(t, b) {
-				c.add("prefer: %q is never reached, since %q before it contains it: put %q first, or remove it", s, b.Place, s)
+			if c.isSubsetOf(t, b) {
+				c.addError("prefer: %q has no effect, because %q comes earlier and contains it: put %q first, or remove it", s, b.Place, s)
 				return
 			}
 		}
-		if !c.rules.anyRegion(t, func(r perigee.Region) bool {
-			return c.rules.mayRun(r) && !c.rules.inAny(before, perigee.NodeClaims{Region: r})
+		if !c.rules.anyRegionIn(t, func(r perigee.Region) bool {
+			return c.rules.mayRunInRegion(r) && !c.rules.matchesAny(before, perigee.NodeClaims{Region: r})
 		}) {
-			c.add("prefer: %q is never reached, since all of it%s is in %s before it: remove the entry", s, c.restrictionClause(), c.describeOverlap(t, before))
+			c.addError("prefer: %q has no effect, because all of it%s is in %s before it: remove the entry", s, c.restrictionClause(), c.describeOverlap(t, before))
 			return
 		}
 		before = append(before, t)
 	}
 }
 
-// within reports whether every region in t is also in other.
-func (c *checker) within(t, other perigee.Term) bool {
-	return !c.rules.anyRegion(t, func(r perigee.Region) bool { return !other.Matches(perigee.NodeClaims{Region: r}, c.rules.regions) })
+// isSubsetOf reports whether every region in t is also in other.
+func (c *policyChecker) isSubsetOf(t, other perigee.Term) bool {
+	return !c.rules.anyRegionIn(t, func(r perigee.Region) bool { return !other.Matches(perigee.NodeClaims{Region: r}, c.rules.regions) })
 }
 
 // describeOverlap formats the locations that share an allowed region with t.
-func (c *checker) describeOverlap(t perigee.Term, places []perigee.Term) string {
+func (c *policyChecker) describeOverlap(t perigee.Term, places []perigee.Term) string {
 	var out []string
 	for _, b := range places {
-		if c.rules.anyRegion(t, func(r perigee.Region) bool {
-			return c.rules.mayRun(r) && b.Matches(perigee.NodeClaims{Region: r}, c.rules.regions)
+		if c.rules.anyRegionIn(t, func(r perigee.Region) bool {
+			return c.rules.mayRunInRegion(r) && b.Matches(perigee.NodeClaims{Region: r}, c.rules.regions)
 		}) {
 			out = append(out, strconv.Quote(b.Place))
 		}
@@ -224,55 +225,55 @@ func (c *checker) describeOverlap(t perigee.Term, places []perigee.Term) string 
 }
 
 // restrictionClause returns a message fragment that names the policy's hard rules, if it has any.
-func (c *checker) restrictionClause() string {
-	if c.rules.empty() {
+func (c *policyChecker) restrictionClause() string {
+	if c.rules.isEmpty() {
 		return ""
 	}
-	return fmt.Sprintf(" that is left, given %s,", c.rulesText())
+	return fmt.Sprintf(" that is allowed, given %s,", c.formatHardRules())
 }
 
 // checkSurvive checks that the hard rules and max permit replicas in two failure domains.
-func (c *checker) checkSurvive() {
+func (c *policyChecker) checkSurvive() {
 	goal := c.policy.Survive
 	if goal != perigee.SurviveZone && goal != perigee.SurviveRegion {
 		return
 	}
 	if m := c.policy.Max; m > 0 && m < BaseHolders {
-		c.add("survive = %q needs %d replicas and max = %d: raise max or remove survive", goal, BaseHolders, m)
+		c.addError("survive = %q needs %d replicas and max = %d: raise max or remove survive", goal, BaseHolders, m)
 		return
 	}
-	if goal != perigee.SurviveRegion || !c.names || c.rules.empty() {
+	if goal != perigee.SurviveRegion || !c.hasRegionCatalogue || c.rules.isEmpty() {
 		return
 	}
 	var left []string
 	for _, info := range c.rules.regions.All() {
-		if c.rules.mayRun(info.Code) {
+		if c.rules.mayRunInRegion(info.Code) {
 			left = append(left, string(info.Code))
 		}
 	}
 	if len(left) == 1 {
-		c.add("survive = %q needs replicas in two regions, and %s allow only %s: allow another region, or use survive = %q", goal, c.rulesText(), left[0], perigee.SurviveZone)
+		c.addError("survive = %q needs replicas in two regions, and %s allow only %s: allow another region, or use survive = %q", goal, c.formatHardRules(), left[0], perigee.SurviveZone)
 	}
 }
 
-func (c *checker) rulesText() string { return strings.Join(c.rules.formatAll(), " and ") }
+func (c *policyChecker) formatHardRules() string { return strings.Join(c.rules.formatAll(), " and ") }
 
-// checkMax checks that max permits the replicas that pin, warm and callers require.
-func (c *checker) checkMax() {
+// checkMaxReplicas checks that max permits the replicas that pin, warm and callers require.
+func (c *policyChecker) checkMaxReplicas() {
 	p := c.policy
 	switch {
 	case p.Max < 0:
-		c.add("max = %d: use 1 or more, or 0 for no limit", p.Max)
+		c.addError("max = %d: use 1 or more, or 0 for no limit", p.Max)
 	case p.Max == 0:
 	case p.Max < len(p.Pin):
-		c.add("max = %d is less than the %d places of %s, each of which needs a replica: raise max or pin fewer", p.Max, len(p.Pin), c.rules.text(byPin))
+		c.addError("max = %d is less than the %d locations in %s, each of which needs a replica: raise max or pin fewer locations", p.Max, len(p.Pin), c.rules.formatRule(excludedByPin))
 	default:
 		if n := c.minReplicas(); n > p.Max {
 			if len(p.Callers) > 0 {
-				c.add("max = %d is less than the %d replicas that warm, pin and callers ask for: raise max, keep fewer warm, or run callers in one place", p.Max, n)
+				c.addError("max = %d is less than the %d replicas that warm, pin and callers require: raise max, lower the warm counts, or use one run location for the caller rules", p.Max, n)
 				return
 			}
-			c.add("max = %d is less than the %d replicas that warm and pin ask for: raise max or keep fewer warm", p.Max, n)
+			c.addError("max = %d is less than the %d replicas that warm and pin require: raise max or lower the warm counts", p.Max, n)
 		}
 	}
 }
@@ -280,7 +281,7 @@ func (c *checker) checkMax() {
 // minReplicas returns a lower bound on the replicas that warm, pin and callers require; each caller rule needs one.
 // Disjoint locations add up. For nested locations, the larger requirement counts. Of partially overlapping locations
 // only one is counted, and PlanFunction detects any remaining shortfall.
-func (c *checker) minReplicas() int {
+func (c *policyChecker) minReplicas() int {
 	need := map[string]int{}
 	maps.Copy(need, c.policy.Warm)
 	for _, s := range c.policy.Pin {
@@ -289,39 +290,39 @@ func (c *checker) minReplicas() int {
 		}
 	}
 	most := slices.Max(append(slices.Collect(maps.Values(need)), 0))
-	if !c.names {
+	if !c.hasRegionCatalogue {
 		return most
 	}
-	var areas []area
+	var areas []regionRequirement
 	for _, place := range slices.Sorted(maps.Keys(need)) {
-		areas = append(areas, area{c.regionsOf(place), need[place]})
+		areas = append(areas, regionRequirement{c.regionsOf(place), need[place]})
 	}
 	for _, rule := range c.policy.Callers {
-		if run := c.runRegions(rule.Run); run != nil {
-			areas = append(areas, area{run, 1})
+		if run := c.regionsInRunList(rule.Run); run != nil {
+			areas = append(areas, regionRequirement{run, 1})
 		}
 	}
-	slices.SortStableFunc(areas, func(a, b area) int { return cmp.Compare(len(a.regions), len(b.regions)) })
-	var disjoint []area
+	slices.SortStableFunc(areas, func(a, b regionRequirement) int { return cmp.Compare(len(a.regions), len(b.regions)) })
+	var disjoint []regionRequirement
 	for _, a := range areas {
 		inside := 0
 		for _, b := range disjoint {
-			if a.overlap(b) == len(b.regions) {
-				inside += b.need
+			if a.countSharedRegions(b) == len(b.regions) {
+				inside += b.replicas
 			}
 		}
-		disjoint = slices.DeleteFunc(disjoint, func(b area) bool { return a.overlap(b) > 0 })
-		disjoint = append(disjoint, area{a.regions, max(a.need, inside)})
+		disjoint = slices.DeleteFunc(disjoint, func(b regionRequirement) bool { return a.countSharedRegions(b) > 0 })
+		disjoint = append(disjoint, regionRequirement{a.regions, max(a.replicas, inside)})
 	}
 	sum := 0
 	for _, a := range disjoint {
-		sum += a.need
+		sum += a.replicas
 	}
 	return max(sum, most)
 }
 
-// runRegions returns the regions in a run list, or nil if it names nodes or labels, which may be anywhere.
-func (c *checker) runRegions(run []string) map[perigee.Region]bool {
+// regionsInRunList returns the regions in a run list, or nil if it names nodes or labels, which may be anywhere.
+func (c *policyChecker) regionsInRunList(run []string) map[perigee.Region]bool {
 	set := map[perigee.Region]bool{}
 	for _, s := range run {
 		t, _ := perigee.ParseTerm(s)
@@ -333,13 +334,13 @@ func (c *checker) runRegions(run []string) map[perigee.Region]bool {
 	return set
 }
 
-// area is a set of regions and the number of replicas required there.
-type area struct {
-	regions map[perigee.Region]bool
-	need    int
+// regionRequirement is a set of regions and the number of replicas required there.
+type regionRequirement struct {
+	regions  map[perigee.Region]bool
+	replicas int
 }
 
-func (a area) overlap(b area) (n int) {
+func (a regionRequirement) countSharedRegions(b regionRequirement) (n int) {
 	for r := range b.regions {
 		if a.regions[r] {
 			n++
@@ -348,8 +349,8 @@ func (a area) overlap(b area) (n int) {
 	return n
 }
 
-// regionsOf returns the regions of a location. An unknown location is treated as a single region.
-func (c *checker) regionsOf(place string) map[perigee.Region]bool {
+// replicaRegions returns the regions of a location. An unknown location is treated as a single region.
+func (c *policyChecker) regionsOf(place string) map[perigee.Region]bool {
 	t := perigee.Term{Place: place}
 	set := map[perigee.Region]bool{}
 	for _, info := range c.rules.regions.All() {

@@ -7,78 +7,78 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// maxChoices is the number of precomputed candidates. Other nodes are considered only if all of these are full or
-// failing.
-const maxChoices = 16
+// maxPrecomputedCandidates is the number of precomputed candidates. Other nodes are considered only if all of
+// these are full or failing.
+const maxPrecomputedCandidates = 16
 
 // Choices is a precomputed list of the best nodes for one function and entry node. It is valid only for the View it was
 // built from, and only for first attempts without client steering. It is immutable and safe for concurrent use. Picking
 // from it takes 2 µs, compared with 100 µs for ranking a thousand nodes.
 type Choices struct {
-	request   request
-	demand    Demand
-	list      []choice
-	only      bool // the hard rules leave no other node
-	truncated bool // more nodes are eligible than the list holds
+	request       routeRequest
+	demand        Demand
+	nodes         []candidateNode
+	singleAllowed bool // the hard rules leave no other node
+	truncated     bool // more nodes are eligible than the list holds
 }
 
 // NewChoices precomputes candidates for requests to fn that arrive at entry. caller is the clients' region and defaults
 // to the entry node's. fact is the same as for Route. If the result is empty, call Route instead.
 func NewChoices(fn *perigee.Function, entry perigee.NodeID, caller perigee.Region, v *perigee.View, fact func(perigee.NodeID) Fact, now time.Time) *Choices {
 	c := &Choices{demand: Demand{Function: fn, Entry: entry, Caller: caller}}
-	c.request = newRequest(&c.demand, v, nil)
+	c.request = newRouteRequest(&c.demand, v, nil)
 	type rated struct {
 		rankedNode
-		choice
+		candidateNode
 	}
 	var all []rated
 	var n eligibilityCounts
 	for _, p := range v.Observed.Nodes {
 		warmth := p.Revisions[fn.Live.ID]
-		if n.count(c.request.classify(p), warmth) != eligible || warmth == perigee.Absent {
+		if n.count(c.request.eligibilityOf(p), warmth) != nodeEligible || warmth == perigee.Absent {
 			continue
 		}
 		known := fact(p.ID)
-		one := c.request.choice(p, warmth)
+		one := c.request.newCandidateNode(p, warmth)
 		idle := one // rank the node as if idle; Pick accounts for the current load
 		quiet := *p
 		quiet.Load = perigee.Load{Service: p.Load.Service}
 		idle.peer = &quiet
-		r := rated{choice: one}
+		r := rated{candidateNode: one}
 		idle.computeScore(&Fact{RTT: known.RTT, Measured: known.Measured, Start: known.Start}, now, &r.rankedNode)
 		all = append(all, r)
 	}
-	slices.SortFunc(all, func(a, b rated) int { return byRank(&a.rankedNode, &b.rankedNode) })
-	c.truncated = len(all) > maxChoices
-	for _, o := range all[:min(len(all), maxChoices)] {
-		c.list = append(c.list, o.choice)
+	slices.SortFunc(all, func(a, b rated) int { return compareRank(&a.rankedNode, &b.rankedNode) })
+	c.truncated = len(all) > maxPrecomputedCandidates
+	for _, o := range all[:min(len(all), maxPrecomputedCandidates)] {
+		c.nodes = append(c.nodes, o.candidateNode)
 	}
-	c.only = n.singleAllowed()
+	c.singleAllowed = n.singleAllowed()
 	return c
 }
 
 // Len returns the number of nodes.
-func (c *Choices) Len() int { return len(c.list) }
+func (c *Choices) Len() int { return len(c.nodes) }
 
 // Node returns the i-th node.
-func (c *Choices) Node(i int) perigee.NodeID { return c.list[i].peer.ID }
+func (c *Choices) Node(i int) perigee.NodeID { return c.nodes[i].peer.ID }
 
 // Pick ranks the nodes for one request as Route does, without allocating. It writes up to len(out) candidates, best
 // first, and returns their number. facts[i] must describe Node(i). A result of 0 means that the caller must fall back
 // to Route, because the list is empty or its nodes are full or failed recently.
 func (c *Choices) Pick(facts []Fact, now time.Time, chance float64, out []Candidate) int {
-	var room [maxChoices]rankedNode
-	options := room[:len(c.list)]
+	var buf [maxPrecomputedCandidates]rankedNode
+	options := buf[:len(c.nodes)]
 	for i := range options {
-		c.list[i].computeScore(&facts[i], now, &options[i])
-		for k := i; k > 0 && byRank(&options[k], &options[k-1]) < 0; k-- { // insertion sort, since they are nearly sorted
+		c.nodes[i].computeScore(&facts[i], now, &options[i])
+		for k := i; k > 0 && compareRank(&options[k], &options[k-1]) < 0; k-- { // insertion sort, since they are nearly sorted
 			options[k], options[k-1] = options[k-1], options[k]
 		}
 	}
-	if len(options) == 0 || c.truncated && (options[0].busy() || options[0].class&classEjected != 0) {
+	if len(options) == 0 || c.truncated && (options[0].isSaturated() || options[0].class&classEjected != 0) {
 		return 0
 	}
 	n := min(len(options), len(out))
-	c.request.decide(options, c.only, chance, out[:n])
+	c.request.selectCandidates(options, c.singleAllowed, chance, out[:n])
 	return n
 }

@@ -9,9 +9,9 @@ import (
 // advertisedReplicas returns each function's on-demand replicas, as advertised in node status. If several nodes
 // advertise a list, the routable node with the highest rendezvous score wins. A dead node's list applies until another
 // node takes over.
-func advertisedReplicas(members []member) map[string][]perigee.Optional {
+func advertisedReplicas(members []indexedNode) map[string][]perigee.Optional {
 	type claim struct {
-		by   *member
+		by   *indexedNode
 		list []perigee.Optional
 	}
 	best := map[string]claim{}
@@ -21,7 +21,7 @@ func advertisedReplicas(members []member) map[string][]perigee.Optional {
 			continue
 		}
 		for name, list := range m.Optional {
-			if c, ok := best[name]; !ok || m.outranks(c.by, hashName(name)) {
+			if c, ok := best[name]; !ok || m.outranksAsCoordinator(c.by, hashName(name)) {
 				best[name] = claim{m, list}
 			}
 		}
@@ -35,19 +35,19 @@ func advertisedReplicas(members []member) map[string][]perigee.Optional {
 	return out
 }
 
-// outranks reports whether m has priority over other as the function's scaling coordinator.
-func (m *member) outranks(other *member, function uint64) bool {
+// outranksAsCoordinator reports whether m has priority over other as the function's scaling coordinator.
+func (m *indexedNode) outranksAsCoordinator(other *indexedNode, function uint64) bool {
 	if m.routable != other.routable {
 		return m.routable
 	}
-	a, b := score(function, m.hash), score(function, other.hash)
+	a, b := rendezvousScore(function, m.idHash), rendezvousScore(function, other.idHash)
 	return a > b || a == b && m.ID < other.ID
 }
 
-// coordinator returns the node that chooses a function's on-demand replicas, or nil if no node is routable.
-func (pl *Planner) coordinator(function uint64) (best *member) {
-	for i := range pl.members {
-		if m := &pl.members[i]; m.routable && !m.revoked && (best == nil || m.outranks(best, function)) {
+// scalingCoordinator returns the node that chooses a function's on-demand replicas, or nil if no node is routable.
+func (pl *Planner) scalingCoordinator(function uint64) (best *indexedNode) {
+	for i := range pl.allNodes {
+		if m := &pl.allNodes[i]; m.routable && !m.revoked && (best == nil || m.outranksAsCoordinator(best, function)) {
 			best = m
 		}
 	}
@@ -63,11 +63,11 @@ func (pl *Planner) diffOnDemand(next *Planner) (others map[string]bool, differ b
 			others[name] = true
 		}
 	}
-	for name, list := range pl.optional {
-		compare(name, list, next.optional[name])
+	for name, list := range pl.onDemand {
+		compare(name, list, next.onDemand[name])
 	}
-	for name, list := range next.optional {
-		compare(name, pl.optional[name], list)
+	for name, list := range next.onDemand {
+		compare(name, pl.onDemand[name], list)
 	}
 	return others, differ
 }

@@ -29,14 +29,14 @@ func estimateRTT(regions *perigee.Regions, a, b perigee.Region) time.Duration {
 	return from.Point.EstimateRTT(to.Point)
 }
 
-// estimates is a small direct-mapped cache of round-trip times from one request's entry region. It helps because many
-// nodes share a region. A collision only causes recomputation.
-type estimates [32]struct {
+// rttEstimateCache is a small direct-mapped cache of round-trip times from one request's entry region. It helps
+// because many nodes share a region. A collision only causes recomputation.
+type rttEstimateCache [32]struct {
 	region perigee.Region
 	rtt    time.Duration // zero marks an empty slot
 }
 
-func (e *estimates) to(region, origin perigee.Region, regions *perigee.Regions) time.Duration {
+func (e *rttEstimateCache) rttTo(region, origin perigee.Region, regions *perigee.Regions) time.Duration {
 	slot := uint32(len(region))
 	for i := range len(region) {
 		slot = slot*31 + uint32(region[i])
@@ -48,8 +48,8 @@ func (e *estimates) to(region, origin perigee.Region, regions *perigee.Regions) 
 	return m.rtt
 }
 
-// milliseconds formats a duration for display, such as "91 ms" or "2.3 ms".
-func milliseconds(d time.Duration) string {
+// formatMillis formats a duration for display, such as "91 ms" or "2.3 ms".
+func formatMillis(d time.Duration) string {
 	ms := float64(d) / float64(time.Millisecond)
 	if ms < 9.95 {
 		return fmt.Sprintf("%.1f ms", ms)

@@ -9,20 +9,20 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// draft is a function's placement plan under construction.
-type draft struct {
+// planDraft is a function's placement plan under construction.
+type planDraft struct {
 	*Planner
 	*policyNodes
 	fn     *perigee.Function
 	target *nearTarget
 
-	requirements []requirement // from the policy, recounted if a node's disk is full
-	nodes        []eligibleNode
-	replicas     []*replica // in order of selection
-	inRegion     []int32    // replica count, indexed by member.region
-	inZone       []int32    // replica count, indexed by member.zone
-	capped       bool       // the max setting prevented adding a replica
-	missed       bool       // an on-demand replica's node was not eligible
+	requirements      []replicaRequirement // from the policy, recounted if a node's disk is full
+	nodes             []eligibleNode
+	replicas          []*replica // in order of selection
+	replicasPerRegion []int32    // replica count, indexed by indexedNode.regionIndex
+	replicasPerZone   []int32    // replica count, indexed by indexedNode.zoneIndex
+	reachedMax        bool       // the max setting prevented adding a replica
+	skippedOnDemand   bool       // an on-demand replica's node was not eligible
 
 	unsatisfied []string
 	relaxed     []string
@@ -31,75 +31,75 @@ type draft struct {
 // eligibleNode is a routable node that the policy allows, with its ranking keys. It is kept small because there is one
 // per function and node.
 type eligibleNode struct {
-	*member
-	score        uint64
-	index        int32 // position in policyNodes.open
-	region, zone int32 // copied from member for speed
-	tier         int32 // index of the first matching prefer entry, or len(prefer) if none matches
-	near         int8  // latency to the near target on a log2 scale; 0 if under 1 ms or there is no target
-	taken        bool
+	*indexedNode
+	rendezvousScore   uint64
+	index             int32 // position in policyNodes.eligible
+	region, zone      int32 // copied from indexedNode for speed
+	preferTier        int32 // index of the first matching prefer entry, or len(prefer) if none matches
+	nearLatencyBucket int8  // latency to the near target on a log2 scale; 0 if under 1 ms or there is no target
+	selected          bool
 }
 
 // replica is an eligible node that was selected for the plan.
 type replica struct {
 	*eligibleNode
-	warm   bool
-	ask    int16 // index of the requirement it was selected for, or anyNode or oneNode
-	reason Reason
-	rule   string
-	gain   uint32 // latency saved by an on-demand replica
+	warm             bool
+	requirementIndex int16 // index of the requirement it was selected for, or noRequirement or onDemandSelection
+	reason           Reason
+	rule             string
+	latencyGain      uint32 // latency saved by an on-demand replica
 }
 
-// Values of replica.ask for replicas that were not selected for a requirement.
+// Values of replica.requirementIndex for replicas that were not selected for a requirement.
 const (
-	anyNode = -1 - iota // selected as the best available node
-	oneNode             // selected by name as an on-demand replica
+	noRequirement     = -1 - iota // selected as the best available node
+	onDemandSelection             // selected by name as an on-demand replica
 )
 
-// scratch holds buffers and caches that successive drafts reuse.
-type scratch struct {
-	nodes            []eligibleNode
-	inRegion, inZone []int32
-	evaluated        map[string]*policyNodes    // by policy
-	policies         map[string]*compiledPolicy // by policy
+// draftBuffers holds buffers and caches that successive drafts reuse.
+type draftBuffers struct {
+	nodes                              []eligibleNode
+	replicasPerRegion, replicasPerZone []int32
+	nodesByPolicy                      map[string]*policyNodes    // by policy
+	policies                           map[string]*compiledPolicy // by policy
 }
 
-func newDraft(pl *Planner, fn *perigee.Function, at *scratch) *draft {
-	d := &draft{
-		Planner: pl, fn: fn, policyNodes: pl.nodesForPolicy(fn.Policy(), at), target: pl.target(fn),
-		inRegion: cleared(&at.inRegion, pl.regionCount), inZone: cleared(&at.inZone, pl.zoneCount),
+func newPlanDraft(pl *Planner, fn *perigee.Function, at *draftBuffers) *planDraft {
+	d := &planDraft{
+		Planner: pl, fn: fn, policyNodes: pl.nodesForPolicy(fn.Policy(), at), target: pl.resolveNearTarget(fn),
+		replicasPerRegion: resizeAndZero(&at.replicasPerRegion, pl.regionCount), replicasPerZone: resizeAndZero(&at.replicasPerZone, pl.zoneCount),
 	}
 	d.nodes = at.nodes[:0]
 	hash := hashName(fn.Name)
-	for i := range d.policyNodes.open {
-		s := d.policyNodes.open[i]
-		if lacksDiskSpace(s.member, fn) {
+	for i := range d.policyNodes.eligible {
+		s := d.policyNodes.eligible[i]
+		if lacksDiskSpace(s.indexedNode, fn) {
 			continue
 		}
-		s.score = s.member.score(hash)
+		s.rendezvousScore = s.indexedNode.weightedScore(hash)
 		if d.target != nil {
-			s.near = int8(d.target.bucket(s.member))
+			s.nearLatencyBucket = int8(d.target.latencyBucket(s.indexedNode))
 		}
 		d.nodes = append(d.nodes, s)
 	}
 	at.nodes = d.nodes
 	d.requirements = d.policyNodes.requirements
 	if d.limitedByDisk() {
-		d.requirements = recount(d.requirements, d.nodes)
+		d.requirements = recountRequirements(d.requirements, d.nodes)
 	}
 	return d
 }
 
 // limitedByDisk reports whether a full disk excludes an otherwise eligible node.
-func (d *draft) limitedByDisk() bool { return len(d.nodes) < len(d.policyNodes.open) }
+func (d *planDraft) limitedByDisk() bool { return len(d.nodes) < len(d.policyNodes.eligible) }
 
 // lacksDiskSpace reports whether a node's disk is full and it does not already have the live revision.
-func lacksDiskSpace(m *member, fn *perigee.Function) bool {
+func lacksDiskSpace(m *indexedNode, fn *perigee.Function) bool {
 	return m.Full && fn.Live != nil && m.Revisions[fn.Live.ID] == perigee.Absent
 }
 
-// cleared resizes *s to n zeros, reusing its storage if possible.
-func cleared(s *[]int32, n int) []int32 {
+// resizeAndZero resizes *s to n zeros, reusing its storage if possible.
+func resizeAndZero(s *[]int32, n int) []int32 {
 	if cap(*s) < n {
 		*s = make([]int32, n)
 	}
@@ -108,53 +108,53 @@ func cleared(s *[]int32, n int) []int32 {
 	return *s
 }
 
-// placeRequired selects replicas for each location that the policy requires. Existing replicas are counted, and marked
-// warm, before new ones are added.
-func (d *draft) placeRequired() {
+// placeRequiredReplicas selects replicas for each location that the policy requires. Existing replicas are
+// counted, and marked warm, before new ones are added.
+func (d *planDraft) placeRequiredReplicas() {
 	list := d.requirements
 	for i := range list {
-		dm := &list[i]
+		req := &list[i]
 		have := 0
 		for _, s := range d.replicas {
-			if dm.has(s.eligibleNode) && (dm.hard() || s.warm || have < dm.n) {
-				s.warm = s.warm || !dm.hard()
+			if req.matches(s.eligibleNode) && (req.isHard() || s.warm || have < req.replicas) {
+				s.warm = s.warm || !req.isHard()
 				have++
 			}
 		}
-		for ; have < dm.n; have++ {
+		for ; have < req.replicas; have++ {
 			reserve := 0
-			if !dm.hard() {
-				reserve = d.reserve(dm, list[i:])
+			if !req.isHard() {
+				reserve = d.reservedReplicas(req, list[i:])
 			}
-			s := d.placeBest(dm.has, dm.reason, dm.rule, reserve)
+			s := d.placeOnBestNode(req.matches, req.reason, req.rule, reserve)
 			if s == nil {
-				d.reportUnmet(dm, have)
+				d.reportUnmetRequirement(req, have)
 				break
 			}
-			s.warm, s.ask = !dm.hard(), dm.ask
+			s.warm, s.requirementIndex = !req.isHard(), req.manifestIndex
 		}
 	}
 }
 
-// reserve returns how many replicas must be held back under max for unsatisfied hard requirements that a replica for dm
-// might not satisfy.
-func (d *draft) reserve(dm *requirement, rest []requirement) (n int) {
+// reservedReplicas returns how many replicas must be held back under max for unsatisfied hard requirements that a
+// replica placed for req might not satisfy.
+func (d *planDraft) reservedReplicas(req *replicaRequirement, rest []replicaRequirement) (n int) {
 	if d.policy.Max == 0 {
 		return 0
 	}
 	for i := range rest {
 		pin := &rest[i]
-		if pin.hard() && pin.open > 0 && !d.covers(pin, dm) && !slices.ContainsFunc(d.replicas, func(s *replica) bool { return pin.has(s.eligibleNode) }) {
+		if pin.isHard() && pin.eligibleCount > 0 && !d.requirementCovers(pin, req) && !slices.ContainsFunc(d.replicas, func(s *replica) bool { return pin.matches(s.eligibleNode) }) {
 			n++
 		}
 	}
 	return n
 }
 
-// covers reports whether every eligible node that satisfies inner also satisfies outer.
-func (d *draft) covers(outer, inner *requirement) bool {
+// requirementCovers reports whether every eligible node that satisfies inner also satisfies outer.
+func (d *planDraft) requirementCovers(outer, inner *replicaRequirement) bool {
 	for i := range d.nodes {
-		if s := &d.nodes[i]; inner.has(s) && !outer.has(s) {
+		if s := &d.nodes[i]; inner.matches(s) && !outer.matches(s) {
 			return false
 		}
 	}
@@ -162,56 +162,56 @@ func (d *draft) covers(outer, inner *requirement) bool {
 }
 
 // placeOnDemand adds the on-demand replicas in order, as far as survive and max permit.
-func (d *draft) placeOnDemand(list []perigee.Optional) {
+func (d *planDraft) placeOnDemand(list []perigee.Optional) {
 	for _, o := range list {
 		at, found := slices.BinarySearchFunc(d.nodes, o.Node, func(s eligibleNode, id perigee.NodeID) int { return cmp.Compare(s.ID, id) })
 		switch {
 		case !found:
-			d.missed = true
-		case d.nodes[at].taken:
+			d.skippedOnDemand = true
+		case d.nodes[at].selected:
 			for _, h := range d.replicas {
 				if h.ID == o.Node {
-					h.gain = o.Gain
+					h.latencyGain = o.Gain
 				}
 			}
 		default:
-			if h := d.placeOn(&d.nodes[at], ReasonForDemand, "", d.surviveShortfall(&d.nodes[at])); h != nil {
-				h.ask, h.gain, h.warm = oneNode, o.Gain, true
+			if h := d.placeOnNode(&d.nodes[at], ReasonForDemand, "", d.missingFailureDomains(&d.nodes[at])); h != nil {
+				h.requirementIndex, h.latencyGain, h.warm = onDemandSelection, o.Gain, true
 			}
 		}
 	}
 }
 
-// surviveShortfall returns how many more replicas the survive setting would require after adding the given node.
-func (d *draft) surviveShortfall(with *eligibleNode) int {
+// missingFailureDomains returns how many more replicas the survive setting would require after adding the given node.
+func (d *planDraft) missingFailureDomains(with *eligibleNode) int {
 	places, taken := d.failureDomains()
 	if places == nil {
 		return 0
 	}
-	have := distinct(*places)
+	have := countNonZero(*places)
 	if (*places)[taken(with)] == 0 {
 		have++
 	}
 	return max(0, BaseHolders-have)
 }
 
-// placeMinimum adds replicas until there are BaseHolders of them and the survive setting is satisfied.
-func (d *draft) placeMinimum() {
+// placeMinimumReplicas adds replicas until there are BaseHolders of them and the survive setting is satisfied.
+func (d *planDraft) placeMinimumReplicas() {
 	places, taken := d.failureDomains()
-	for places != nil && distinct(*places) < BaseHolders {
-		s := d.placeBest(func(s *eligibleNode) bool { return (*places)[taken(s)] == 0 }, ReasonSurvives, formatSurvive(d.policy.Survive), 0)
+	for places != nil && countNonZero(*places) < BaseHolders {
+		s := d.placeOnBestNode(func(s *eligibleNode) bool { return (*places)[taken(s)] == 0 }, ReasonSurvives, formatSurvive(d.policy.Survive), 0)
 		if s == nil {
-			d.reportSurviveUnmet(distinct(*places))
+			d.reportSurviveUnmet(countNonZero(*places))
 			break
 		}
 	}
 	for len(d.replicas) < BaseHolders {
-		s := d.placeBest(nil, ReasonSpread, "", 0)
+		s := d.placeOnBestNode(nil, ReasonSpread, "", 0)
 		if s == nil {
 			break
 		}
 		switch n := len(d.policy.Prefer); {
-		case n > 0 && int(s.tier) < n:
+		case n > 0 && int(s.preferTier) < n:
 			s.reason, s.rule = ReasonWanted, formatList("prefer", d.policy.Prefer)
 		case d.target != nil:
 			s.reason, s.rule = ReasonNear, "near = \""+d.policy.Near+"\""
@@ -224,17 +224,17 @@ func (d *draft) placeMinimum() {
 
 // failureDomains returns the replica counts per zone or region, depending on the survive setting, and a function that
 // maps a node to its index in them. Both are nil if any two nodes suffice.
-func (d *draft) failureDomains() (counts *[]int32, of func(*eligibleNode) int32) {
+func (d *planDraft) failureDomains() (counts *[]int32, of func(*eligibleNode) int32) {
 	switch d.policy.Survive {
 	case perigee.SurviveZone:
-		return &d.inZone, func(s *eligibleNode) int32 { return s.zone }
+		return &d.replicasPerZone, func(s *eligibleNode) int32 { return s.zone }
 	case perigee.SurviveRegion:
-		return &d.inRegion, func(s *eligibleNode) int32 { return s.region }
+		return &d.replicasPerRegion, func(s *eligibleNode) int32 { return s.region }
 	}
 	return nil, nil
 }
 
-func distinct(counts []int32) (n int) {
+func countNonZero(counts []int32) (n int) {
 	for _, c := range counts {
 		if c > 0 {
 			n++
@@ -243,53 +243,53 @@ func distinct(counts []int32) (n int) {
 	return n
 }
 
-// placeBest adds a replica on the best unused node for which fits is true; a nil fits accepts any node. It returns nil
-// if there is no such node or the plan has reached max minus reserve.
-func (d *draft) placeBest(fits func(*eligibleNode) bool, reason Reason, rule string, reserve int) *replica {
+// placeOnBestNode adds a replica on the best unused node for which fits is true; a nil fits accepts any node. It
+// returns nil if there is no such node or the plan has reached max minus reserve.
+func (d *planDraft) placeOnBestNode(fits func(*eligibleNode) bool, reason Reason, rule string, reserve int) *replica {
 	var best *eligibleNode
 	var least uint64
 	for i := range d.nodes {
 		s := &d.nodes[i]
-		if s.taken || fits != nil && !fits(s) {
+		if s.selected || fits != nil && !fits(s) {
 			continue
 		}
-		if rank := d.rank(s); best == nil || rank < least || rank == least && s.precedes(best) {
+		if rank := d.sortKey(s); best == nil || rank < least || rank == least && s.winsTieBreak(best) {
 			best, least = s, rank
 		}
 	}
 	if best == nil {
 		return nil
 	}
-	return d.placeOn(best, reason, rule, reserve)
+	return d.placeOnNode(best, reason, rule, reserve)
 }
 
-// placeOn adds a replica on the given node, unless the plan has reached max minus reserve.
-func (d *draft) placeOn(best *eligibleNode, reason Reason, rule string, reserve int) *replica {
+// placeOnNode adds a replica on the given node, unless the plan has reached max minus reserve.
+func (d *planDraft) placeOnNode(best *eligibleNode, reason Reason, rule string, reserve int) *replica {
 	if d.policy.Max > 0 && len(d.replicas)+reserve >= d.policy.Max {
-		d.capped = true
+		d.reachedMax = true
 		return nil
 	}
-	best.taken = true
-	h := &replica{eligibleNode: best, ask: anyNode, reason: reason, rule: rule}
+	best.selected = true
+	h := &replica{eligibleNode: best, requirementIndex: noRequirement, reason: reason, rule: rule}
 	d.replicas = append(d.replicas, h)
-	d.inRegion[best.region]++
-	d.inZone[best.zone]++
+	d.replicasPerRegion[best.region]++
+	d.replicasPerZone[best.zone]++
 	return h
 }
 
-// rank returns a node's sort key; lower is better. It orders by prefer entry, latency to the near target, replicas in
-// the zone, and replicas in the region. precedes breaks ties.
-func (d *draft) rank(s *eligibleNode) uint64 {
-	return uint64(s.tier)<<48 | uint64(s.near)<<40 | uint64(d.inZone[s.zone])<<20 | uint64(d.inRegion[s.region])
+// sortKey returns a node's sort key; lower is better. It orders by prefer entry, latency to the near target,
+// replicas in the zone, and replicas in the region. winsTieBreak breaks ties.
+func (d *planDraft) sortKey(s *eligibleNode) uint64 {
+	return uint64(s.preferTier)<<48 | uint64(s.nearLatencyBucket)<<40 | uint64(d.replicasPerZone[s.zone])<<20 | uint64(d.replicasPerRegion[s.region])
 }
 
-// precedes orders nodes by rendezvous score, then by ID.
-func (s *eligibleNode) precedes(other *eligibleNode) bool {
-	return s.score > other.score || s.score == other.score && s.ID < other.ID
+// winsTieBreak orders nodes by rendezvous score, then by ID.
+func (s *eligibleNode) winsTieBreak(other *eligibleNode) bool {
+	return s.rendezvousScore > other.rendezvousScore || s.rendezvousScore == other.rendezvousScore && s.ID < other.ID
 }
 
-// plan converts the draft to a Plan.
-func (d *draft) plan() Plan {
+// toPlan converts the draft to a Plan.
+func (d *planDraft) toPlan() Plan {
 	p := Plan{
 		Function:    d.fn.Name,
 		Holders:     make([]perigee.NodeID, 0, len(d.replicas)),
@@ -311,14 +311,14 @@ func (d *draft) plan() Plan {
 }
 
 // verdicts explains for each node why it is or is not a replica.
-func (d *draft) verdicts() []Verdict {
-	out := make([]Verdict, len(d.members))
-	seats := d.nodes
-	for i := range d.members {
-		m, v := &d.members[i], &out[i]
-		if len(seats) > 0 && seats[0].ID == m.ID { // both are sorted by ID
-			d.eligibleVerdict(v, &seats[0])
-			seats = seats[1:]
+func (d *planDraft) verdicts() []Verdict {
+	out := make([]Verdict, len(d.allNodes))
+	eligible := d.nodes
+	for i := range d.allNodes {
+		m, v := &d.allNodes[i], &out[i]
+		if len(eligible) > 0 && eligible[0].ID == m.ID { // both are sorted by ID
+			d.eligibleVerdict(v, &eligible[0])
+			eligible = eligible[1:]
 		} else {
 			*v = d.ineligibleVerdict(m)
 		}
@@ -326,13 +326,13 @@ func (d *draft) verdicts() []Verdict {
 	return out
 }
 
-func (d *draft) eligibleVerdict(v *Verdict, s *eligibleNode) {
-	*v = Verdict{Node: s.ID, Region: s.Region, Zone: s.Zone, State: s.State, Chosen: s.taken}
+func (d *planDraft) eligibleVerdict(v *Verdict, s *eligibleNode) {
+	*v = Verdict{Node: s.ID, Region: s.Region, Zone: s.Zone, State: s.State, Chosen: s.selected}
 	switch {
-	case s.taken:
+	case s.selected:
 		h := d.replicas[slices.IndexFunc(d.replicas, func(h *replica) bool { return h.eligibleNode == s })]
-		v.Warm, v.Reason, v.Rule, v.Gain = h.warm, h.reason, h.rule, h.gain
-	case d.capped:
+		v.Warm, v.Reason, v.Rule, v.Gain = h.warm, h.reason, h.rule, h.latencyGain
+	case d.reachedMax:
 		v.Reason, v.Rule = ReasonOverMax, fmt.Sprintf("max = %d", d.policy.Max)
 	default:
 		v.Reason = ReasonNotNeeded
@@ -340,14 +340,14 @@ func (d *draft) eligibleVerdict(v *Verdict, s *eligibleNode) {
 }
 
 // ineligibleVerdict explains why a node cannot host the function.
-func (d *draft) ineligibleVerdict(m *member) Verdict {
+func (d *planDraft) ineligibleVerdict(m *indexedNode) Verdict {
 	v := Verdict{Node: m.ID, Region: m.Region, Zone: m.Zone, State: m.State}
-	ex := d.rules.excludes(m.NodeClaims)
+	ex := d.rules.excludingRule(m.NodeClaims)
 	switch {
 	case m.revoked:
 		v.Reason = ReasonRevoked
-	case ex != nothing:
-		v.Reason, v.Rule = ReasonNotAllowed, d.rules.text(ex)
+	case ex != notExcluded:
+		v.Reason, v.Rule = ReasonNotAllowed, d.rules.formatRule(ex)
 	case m.routable:
 		v.Reason = ReasonDiskFull
 	case m.State == perigee.NodeAlive || m.State == perigee.NodeSuspect:

@@ -3,8 +3,8 @@ package placement
 import "time"
 
 const (
-	firstEjection   = time.Second
-	longestEjection = 30 * time.Second
+	initialEjectionTime = time.Second
+	maxEjectionTime     = 30 * time.Second
 )
 
 // Ejection is a circuit breaker for requests from an entry node to one peer. An unresponsive peer is ejected for 1 s,
@@ -12,18 +12,18 @@ const (
 // ejected until the probe finishes. Any response, even a refusal, clears the ejection. The zero value is a peer that
 // has never failed. The caller provides the time and any locking.
 type Ejection struct {
-	strikes  int       // consecutive failures
-	struckAt time.Time // time of the last failure
-	until    time.Time
-	trying   bool // a probe is in flight
+	consecutiveFailures int       // consecutive failures
+	lastFailureAt       time.Time // time of the last failure
+	ejectedUntil        time.Time
+	probing             bool // a probe is in flight
 }
 
 // Until returns the time until which the node is ranked behind the others; see Fact.EjectedUntil.
 func (e *Ejection) Until(now time.Time) time.Time {
-	if soon := now.Add(firstEjection); e.trying && e.until.Before(soon) {
+	if soon := now.Add(initialEjectionTime); e.probing && e.ejectedUntil.Before(soon) {
 		return soon
 	}
-	return e.until
+	return e.ejectedUntil
 }
 
 // Begin reports whether a request may be sent to the node. While a probe is in flight this requires force, meaning that
@@ -31,33 +31,33 @@ func (e *Ejection) Until(now time.Time) time.Time {
 // finishes.
 func (e *Ejection) Begin(now time.Time, force bool) (trying, ok bool) {
 	switch {
-	case e.trying:
+	case e.probing:
 		return false, force
-	case e.strikes > 0 && !now.Before(e.until):
-		e.trying = true
+	case e.consecutiveFailures > 0 && !now.Before(e.ejectedUntil):
+		e.probing = true
 	}
-	return e.trying, true
+	return e.probing, true
 }
 
 // Tried records that the probe request has finished.
-func (e *Ejection) Tried() { e.trying = false }
+func (e *Ejection) Tried() { e.probing = false }
 
 // Silent records that the node did not accept a request sent at the given time. Requests sent before the last recorded
 // failure do not count again.
 func (e *Ejection) Silent(sent, now time.Time) {
-	if sent.Before(e.struckAt) {
+	if sent.Before(e.lastFailureAt) {
 		return
 	}
-	e.until = now.Add(min(longestEjection, firstEjection<<min(e.strikes, 8)))
-	e.strikes++
-	e.struckAt, e.trying = now, false
+	e.ejectedUntil = now.Add(min(maxEjectionTime, initialEjectionTime<<min(e.consecutiveFailures, 8)))
+	e.consecutiveFailures++
+	e.lastFailureAt, e.probing = now, false
 }
 
 // Lives records that the node responded, which clears the ejection.
-func (e *Ejection) Lives() { e.strikes, e.until, e.trying = 0, time.Time{}, false }
+func (e *Ejection) Lives() { e.consecutiveFailures, e.ejectedUntil, e.probing = 0, time.Time{}, false }
 
 // Leaves briefly ejects a node that reported it is draining, to cover the time until the View shows that.
 func (e *Ejection) Leaves(now time.Time) {
 	e.Lives()
-	e.until = now.Add(firstEjection)
+	e.ejectedUntil = now.Add(initialEjectionTime)
 }

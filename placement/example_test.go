@@ -66,9 +66,9 @@ func ExamplePlanFunction() {
 	// Output:
 	// holders: [fra-1 syd-1]
 	// fra-1 (kept-warm): warm replica, warm = { fra = 2 }: required by the warm setting
-	// syd-1 (spread): replica, chosen by spread and hashing
+	// syd-1 (spread): replica, chosen by hashing, to spread replicas across zones and regions
 	// wdc-1 (not-allowed): excluded by forbid = ["na"]
-	// unsatisfied: warm = { fra = 2 }: 1 of the 2 nodes asked for in fra can hold it; start one, or join one with: perigee token create --region fra
+	// unsatisfied: warm = { fra = 2 }: only 1 of the 2 required nodes in fra can host a replica; start one, or join one with: perigee token create --region fra
 }
 
 func ExampleRoute() {
@@ -96,5 +96,5 @@ func ExampleRoute() {
 	// fra-1 250ms only-allowed
 	// fra-1 250ms client-preferred
 	// 403 the client forced wdc, where residency = ["eu"] allows no node; the nearest node it excludes is wdc-1 in wdc, 214 ms away
-	// 503 pin = ["ams"] allows no node of this cluster; the nearest node it excludes is syd-1 in syd, which took the request
+	// 503 pin = ["ams"] allows no node of this cluster; the nearest node it excludes is syd-1 in syd, which received the request
 }

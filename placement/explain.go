@@ -43,10 +43,10 @@ type Hedge struct {
 // ExplainRoute reports how Route would handle a request, and why. The first candidate is the best, but others may be
 // selected at random with probability Score.Chance.
 func ExplainRoute(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now time.Time) RouteReport {
-	r := newRequest(&d, v, nil)
-	report := RouteReport{Function: d.Function.Name, Entry: d.Entry, Region: r.origin, Caller: d.Caller, Candidates: []Ranked{}, Others: []Verdict{}, Changes: []string{}}
+	r := newRouteRequest(&d, v, nil)
+	report := RouteReport{Function: d.Function.Name, Entry: d.Entry, Region: r.entryRegion, Caller: d.Caller, Candidates: []Ranked{}, Others: []Verdict{}, Changes: []string{}}
 	if report.Caller == "" {
-		report.Caller = r.origin
+		report.Caller = r.entryRegion
 	}
 	got := Route(d, v, fact, now, 0)
 	listed := map[perigee.NodeID]bool{}
@@ -74,18 +74,18 @@ func ExplainRoute(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now
 }
 
 // explainExcluded explains why a node is not a candidate.
-func (r *request) explainExcluded(p *perigee.Peer) Verdict {
+func (r *routeRequest) explainExcluded(p *perigee.Peer) Verdict {
 	out := Verdict{Node: p.ID, Region: p.Region, Zone: p.Zone, State: p.State}
-	switch r.classify(p) {
-	case gone:
+	switch r.eligibilityOf(p) {
+	case nodeUnavailable:
 		if out.Reason = ReasonDown; r.view.Desired.Revoked[p.ID] {
 			out.Reason = ReasonRevoked
 		}
-	case ruledOut:
-		out.Reason, out.Rule = ReasonNotAllowed, r.rules.text(r.rules.excludes(p.NodeClaims))
-	case leaving:
+	case nodeExcludedByRule:
+		out.Reason, out.Rule = ReasonNotAllowed, r.rules.formatRule(r.rules.excludingRule(p.NodeClaims))
+	case nodeDraining:
 		out.Reason = ReasonDraining
-	case elsewhere:
+	case nodeOutsideForcedLocation:
 		out.Reason, out.Rule = ReasonNotAllowed, fmt.Sprintf("force = %q", r.Steer.Place)
 	default:
 		out.Reason = ReasonNoCopy
@@ -94,7 +94,7 @@ func (r *request) explainExcluded(p *perigee.Peer) Verdict {
 }
 
 // suggestChanges returns changes that would let a nearer node serve the request.
-func (r *request) suggestChanges(report *RouteReport, fact func(perigee.NodeID) Fact) []string {
+func (r *routeRequest) suggestChanges(report *RouteReport, fact func(perigee.NodeID) Fact) []string {
 	out := []string{}
 	if len(report.Candidates) == 0 {
 		if n := report.Refusal.Nearest; n != nil {
@@ -114,22 +114,22 @@ func (r *request) suggestChanges(report *RouteReport, fact func(perigee.NodeID) 
 	for _, o := range report.Others {
 		p := r.view.Observed.Nodes[o.Node]
 		f := fact(o.Node)
-		if way := r.distance(p, &f); way < best.Score.Way && p.Routable() {
-			excluded = append(excluded, nearer{o, way})
+		if rtt := r.rttTo(p, &f); rtt < best.Score.Way && p.Routable() {
+			excluded = append(excluded, nearer{o, rtt})
 		}
 	}
 	slices.SortFunc(excluded, func(a, b nearer) int {
 		return cmp.Or(cmp.Compare(a.rtt, b.rtt), strings.Compare(string(a.Node), string(b.Node)))
 	})
-	said := map[string]bool{}
+	reported := map[string]bool{}
 	for _, e := range excluded {
-		saves := milliseconds(best.Score.Way - e.rtt)
+		saves := formatMillis(best.Score.Way - e.rtt)
 		switch {
-		case e.Reason == ReasonNotAllowed && !said[e.Rule]:
-			said[e.Rule] = true
+		case e.Reason == ReasonNotAllowed && !reported[e.Rule]:
+			reported[e.Rule] = true
 			out = append(out, fmt.Sprintf("%s excludes %s in %s, which is %s nearer: change the rule to allow it", e.Rule, e.Node, e.Region, saves))
-		case e.Reason == ReasonNoCopy && !said["copy"]:
-			said["copy"] = true
+		case e.Reason == ReasonNoCopy && !reported["copy"]:
+			reported["copy"] = true
 			out = append(out, fmt.Sprintf("%s in %s is %s nearer and has no copy: add a replica there with warm = { %s = 1 }", e.Node, e.Region, saves, e.Region))
 		}
 	}
@@ -137,19 +137,19 @@ func (r *request) suggestChanges(report *RouteReport, fact func(perigee.NodeID) 
 		switch {
 		case c.Score.Way >= best.Score.Way:
 		case r.view.Observed.Nodes[c.Node].Revisions[r.Function.Live.ID] == perigee.Absent:
-			if !said["copy"] {
-				said["copy"] = true
-				out = append(out, fmt.Sprintf("%s in %s is %s nearer and has no copy: add a replica there with warm = { %s = 1 }", c.Node, c.Region, milliseconds(best.Score.Way-c.Score.Way), c.Region))
+			if !reported["copy"] {
+				reported["copy"] = true
+				out = append(out, fmt.Sprintf("%s in %s is %s nearer and has no copy: add a replica there with warm = { %s = 1 }", c.Node, c.Region, formatMillis(best.Score.Way-c.Score.Way), c.Region))
 			}
-		case c.Score.Start > 0 && !said["cold"]:
-			said["cold"] = true
-			out = append(out, fmt.Sprintf("%s in %s is %s nearer and cold: keep it warm with warm = { %s = 1 }", c.Node, c.Region, milliseconds(best.Score.Way-c.Score.Way), c.Region))
-		case c.Score.Wait > 0 && !said["busy"]:
-			said["busy"] = true
-			out = append(out, fmt.Sprintf("%s in %s is nearer and busy, a request waits %s there: add a node in %s", c.Node, c.Region, milliseconds(c.Score.Wait), c.Region))
-		case best.Reason == ReasonPreferred && !said["prefer"]:
-			said["prefer"] = true
-			out = append(out, fmt.Sprintf("%s puts %s before %s in %s, which is %s nearer: change the order", formatList("prefer", r.Function.Policy().Prefer), best.Region, c.Node, c.Region, milliseconds(best.Score.Way-c.Score.Way)))
+		case c.Score.Start > 0 && !reported["cold"]:
+			reported["cold"] = true
+			out = append(out, fmt.Sprintf("%s in %s is %s nearer and cold: keep it warm with warm = { %s = 1 }", c.Node, c.Region, formatMillis(best.Score.Way-c.Score.Way), c.Region))
+		case c.Score.Wait > 0 && !reported["busy"]:
+			reported["busy"] = true
+			out = append(out, fmt.Sprintf("%s in %s is nearer and busy, a request waits %s there: add a node in %s", c.Node, c.Region, formatMillis(c.Score.Wait), c.Region))
+		case best.Reason == ReasonPreferred && !reported["prefer"]:
+			reported["prefer"] = true
+			out = append(out, fmt.Sprintf("%s puts %s before %s in %s, which is %s nearer: change the order", formatList("prefer", r.Function.Policy().Prefer), best.Region, c.Node, c.Region, formatMillis(best.Score.Way-c.Score.Way)))
 		}
 	}
 	return out

@@ -137,7 +137,7 @@ func TestWhatIf(t *testing.T) {
 			t.Errorf("clients in %s: %+v", w.From, w)
 		}
 	}
-	if len(o.Overload) != 1 || o.Overload[0] != "ams-1 in ams: 12 requests at once for 8 slots" {
+	if len(o.Overload) != 1 || o.Overload[0] != "ams-1 in ams: 12 concurrent requests exceed its 8 slots" {
 		t.Errorf("overload: %q", o.Overload)
 	}
 

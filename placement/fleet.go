@@ -10,35 +10,35 @@ import (
 
 // Fleet holds the plans of all functions in a View, without verdicts. It is immutable and safe for concurrent use.
 type Fleet struct {
-	desired  *perigee.Desired
-	planner  *Planner
-	policies map[string]*compiledPolicy  // by policy
-	open     map[*compiledPolicy][]int32 // number of eligible nodes for each requirement of a policy
-	plans    map[string]*cachedPlan      // by function
+	desired        *perigee.Desired
+	planner        *Planner
+	policies       map[string]*compiledPolicy  // by policy
+	eligibleCounts map[*compiledPolicy][]int32 // number of eligible nodes for each requirement of a policy
+	plans          map[string]*cachedPlan      // by function
 }
 
 // cachedPlan is a function's plan, with the data needed to decide whether a cluster change invalidates it.
 type cachedPlan struct {
 	*compiledPolicy
-	key   string
-	fn    *perigee.Function
-	plan  Plan
-	steps []planStep
-	hash  uint64
-	near  bool // the plan depends on latency measurements or on another function
-	short bool // the plan is incomplete, so any node change may improve it
-	tight bool // max limits the requirements, so every step depends on all nodes
+	policyKey           string
+	fn                  *perigee.Function
+	plan                Plan
+	steps               []planStep
+	nameHash            uint64
+	dependsOnNearTarget bool // the plan depends on latency measurements or on another function
+	incomplete          bool // the plan is incomplete, so any node change may improve it
+	limitedByMax        bool // max limits the requirements, so every step depends on all nodes
 }
 
 // planStep records which node one step of a draft selected, and why.
 type planStep struct {
-	region perigee.Region
-	zone   string
-	id     perigee.NodeID
-	tier   int32
-	score  uint64
-	ask    int16 // index of the requirement, or anyNode or oneNode
-	alone  byte  // 'z' or 'r' if the step required a zone or region without replicas
+	region           perigee.Region
+	zone             string
+	id               perigee.NodeID
+	preferTier       int32
+	rendezvousScore  uint64
+	requirementIndex int16 // index of the requirement, or noRequirement or onDemandSelection
+	emptyDomain      byte  // 'z' or 'r' if the step required a zone or region without replicas
 }
 
 // NewFleet plans all functions of a View.
@@ -50,7 +50,7 @@ func NewFleet(v *perigee.View) *Fleet {
 // Next plans all functions of a newer View, reusing the plans that cannot have changed. The result equals that of
 // NewFleet.
 func (f *Fleet) Next(v *perigee.View) *Fleet {
-	next := &Fleet{desired: v.Desired, planner: NewPlanner(v), policies: f.policies, plans: maps.Clone(f.plans), open: map[*compiledPolicy][]int32{}}
+	next := &Fleet{desired: v.Desired, planner: NewPlanner(v), policies: f.policies, plans: maps.Clone(f.plans), eligibleCounts: map[*compiledPolicy][]int32{}}
 	fresh := !f.planner.catalogue.Equal(next.planner.catalogue)
 	if fresh || len(f.policies) > 2*len(v.Desired.Functions)+100 {
 		next.policies = map[string]*compiledPolicy{}
@@ -62,15 +62,15 @@ func (f *Fleet) Next(v *perigee.View) *Fleet {
 	if !fresh && len(changes) == 0 && !differ && f.desired == v.Desired {
 		return f
 	}
-	at := &scratch{policies: next.policies}
+	at := &draftBuffers{policies: next.policies}
 	seen := map[*compiledPolicy]*policyImpact{}
 	carry := func(name string, fn *perigee.Function, k *cachedPlan) {
 		if !fresh && k != nil && k.matches(fn) && !moved[name] && !next.planner.revisionAffectsPlan(k.fn, fn) {
 			e := seen[k.compiledPolicy]
 			if e == nil {
-				e = newPolicyImpact(k.compiledPolicy, changes, f.open[k.compiledPolicy])
+				e = newPolicyImpact(k.compiledPolicy, changes, f.eligibleCounts[k.compiledPolicy])
 				seen[k.compiledPolicy] = e
-				next.open[k.compiledPolicy] = e.open
+				next.eligibleCounts[k.compiledPolicy] = e.eligibleCounts
 			}
 			if k.stillValid(e, len(changes)+len(moved)) {
 				if k.fn != fn {
@@ -81,8 +81,8 @@ func (f *Fleet) Next(v *perigee.View) *Fleet {
 		}
 		k = next.planner.newCachedPlan(fn, at)
 		next.plans[name] = k
-		if next.open[k.compiledPolicy] == nil {
-			next.open[k.compiledPolicy] = at.evaluated[k.key].counts()
+		if next.eligibleCounts[k.compiledPolicy] == nil {
+			next.eligibleCounts[k.compiledPolicy] = at.nodesByPolicy[k.policyKey].eligibleCounts()
 		}
 	}
 	if f.desired == v.Desired {
@@ -106,7 +106,7 @@ func (f *Fleet) Plan(fn *perigee.Function) Plan {
 	if k := f.plans[fn.Name]; k != nil && k.matches(fn) && !f.planner.revisionAffectsPlan(k.fn, fn) {
 		return k.plan
 	}
-	return f.planner.draft(fn, &scratch{}).plan()
+	return f.planner.draftPlan(fn, &draftBuffers{}).toPlan()
 }
 
 // Explain returns the plan of a function with its verdicts.
@@ -115,19 +115,19 @@ func (f *Fleet) Explain(fn *perigee.Function) Plan { return f.planner.Plan(fn) }
 // Planner returns the planner of the View.
 func (f *Fleet) Planner() *Planner { return f.planner }
 
-func (pl *Planner) newCachedPlan(fn *perigee.Function, at *scratch) *cachedPlan {
-	d := pl.draft(fn, at)
+func (pl *Planner) newCachedPlan(fn *perigee.Function, at *draftBuffers) *cachedPlan {
+	d := pl.draftPlan(fn, at)
 	near := d.policy.Near
 	k := &cachedPlan{
-		compiledPolicy: d.compiledPolicy, key: d.key, fn: fn, plan: d.plan(), steps: make([]planStep, len(d.replicas)), hash: hashName(fn.Name),
-		near:  near != "" && near != perigee.NearClient,
-		short: len(d.unsatisfied)+len(d.relaxed) > 0 || len(d.replicas) < BaseHolders && !d.capped || d.limitedByDisk() || d.missed,
-		tight: d.policy.Max > 0 && len(d.asks) > 0,
+		compiledPolicy: d.compiledPolicy, policyKey: d.key, fn: fn, plan: d.toPlan(), steps: make([]planStep, len(d.replicas)), nameHash: hashName(fn.Name),
+		dependsOnNearTarget: near != "" && near != perigee.NearClient,
+		incomplete:          len(d.unsatisfied)+len(d.relaxed) > 0 || len(d.replicas) < BaseHolders && !d.reachedMax || d.limitedByDisk() || d.skippedOnDemand,
+		limitedByMax:        d.policy.Max > 0 && len(d.unmatchedRequirements) > 0,
 	}
 	for i, h := range d.replicas {
-		t := planStep{region: h.Region, zone: h.Zone, id: h.ID, tier: h.tier, score: h.score, ask: h.ask}
+		t := planStep{region: h.Region, zone: h.Zone, id: h.ID, preferTier: h.preferTier, rendezvousScore: h.rendezvousScore, requirementIndex: h.requirementIndex}
 		if h.reason == ReasonSurvives {
-			t.alone = d.policy.Survive[0]
+			t.emptyDomain = d.policy.Survive[0]
 		}
 		k.steps[i] = t
 	}
@@ -136,16 +136,16 @@ func (pl *Planner) newCachedPlan(fn *perigee.Function, at *scratch) *cachedPlan 
 
 // matches reports whether fn has the name and policy for which the plan was made.
 func (k *cachedPlan) matches(fn *perigee.Function) bool {
-	return k.fn == fn || k.fn.Name == fn.Name && (k.fn.Policy() == fn.Policy() || k.key == policyKey(fn.Policy()))
+	return k.fn == fn || k.fn.Name == fn.Name && (k.fn.Policy() == fn.Policy() || k.policyKey == policyKey(fn.Policy()))
 }
 
 // revisionAffectsPlan reports whether a change of live revision requires replanning. It does if some disk is full,
 // because that node can host only the revisions it already has.
 func (pl *Planner) revisionAffectsPlan(a, b *perigee.Function) bool {
-	return pl.full && a != b && live(a) != live(b)
+	return pl.anyDiskFull && a != b && liveRevisionID(a) != liveRevisionID(b)
 }
 
-func live(fn *perigee.Function) perigee.RevisionID {
+func liveRevisionID(fn *perigee.Function) perigee.RevisionID {
 	if fn.Live == nil {
 		return ""
 	}
@@ -159,11 +159,11 @@ func (k *cachedPlan) withFunction(fn *perigee.Function) *cachedPlan {
 }
 
 // nodeChange is a node's state before and after a change. old is nil for an added node, and new for a removed one.
-type nodeChange struct{ old, new *member }
+type nodeChange struct{ old, new *indexedNode }
 
 // diffNodes returns the node changes that can affect plans.
 func (pl *Planner) diffNodes(next *Planner) (out []nodeChange) {
-	old, new := pl.members, next.members
+	old, new := pl.allNodes, next.allNodes
 	for len(old) > 0 || len(new) > 0 {
 		switch {
 		case len(new) == 0 || len(old) > 0 && old[0].ID < new[0].ID:
@@ -181,7 +181,7 @@ func (pl *Planner) diffNodes(next *Planner) (out []nodeChange) {
 }
 
 // equalForPlanning reports whether two states of a node are equal in all fields that affect plans.
-func equalForPlanning(a, b *member) bool {
+func equalForPlanning(a, b *indexedNode) bool {
 	return a.Peer == b.Peer && a.revoked == b.revoked ||
 		a.State == b.State && a.routable == b.routable && a.revoked == b.revoked && a.Region == b.Region && a.Zone == b.Zone &&
 			a.Full == b.Full && (!a.Full || maps.Equal(a.Revisions, b.Revisions)) && a.weight == b.weight && maps.Equal(a.Labels, b.Labels) && maps.Equal(a.Near, b.Near)
@@ -189,50 +189,50 @@ func equalForPlanning(a, b *member) bool {
 
 // policyImpact summarizes how node changes affect the functions that share a policy.
 type policyImpact struct {
-	left               []*member   // changed nodes that were eligible before
-	added              []addedNode // changed nodes that are eligible now
-	affectsRequirement bool        // a changed node matches a requirement
-	reordered          bool        // the order in which requirements are processed changed
-	open               []int32     // new number of eligible nodes per requirement
-	full               bool        // a changed node's disk is or was full
+	removed               []*indexedNode // changed nodes that were eligible before
+	added                 []addedNode    // changed nodes that are eligible now
+	affectsRequirement    bool           // a changed node matches a requirement
+	requirementsReordered bool           // the order in which requirements are processed changed
+	eligibleCounts        []int32        // new number of eligible nodes per requirement
+	involvesFullDisk      bool           // a changed node's disk is or was full
 }
 
 // addedNode is a node that became eligible under a policy.
 type addedNode struct {
-	*member
-	tier int32
-	asks []bool // which requirements it satisfies
+	*indexedNode
+	preferTier           int32
+	satisfiesRequirement []bool // which requirements it satisfies
 }
 
 func newPolicyImpact(r *compiledPolicy, changes []nodeChange, open []int32) *policyImpact {
-	e := &policyImpact{open: slices.Clone(open)}
-	if e.open == nil {
-		e.open = []int32{}
+	e := &policyImpact{eligibleCounts: slices.Clone(open)}
+	if e.eligibleCounts == nil {
+		e.eligibleCounts = []int32{}
 	}
-	seat := func(m *member) bool {
-		return m != nil && m.routable && !m.revoked && r.rules.excludes(m.NodeClaims) == nothing
+	isEligible := func(m *indexedNode) bool {
+		return m != nil && m.routable && !m.revoked && r.rules.excludingRule(m.NodeClaims) == notExcluded
 	}
-	count := func(m *member, n int32) []bool {
-		in := make([]bool, len(r.asks))
-		for i := range r.asks {
-			if in[i] = r.rules.inAny(r.asks[i].terms, m.NodeClaims); in[i] {
-				e.open[i] += n
+	count := func(m *indexedNode, n int32) []bool {
+		in := make([]bool, len(r.unmatchedRequirements))
+		for i := range r.unmatchedRequirements {
+			if in[i] = r.rules.matchesAny(r.unmatchedRequirements[i].terms, m.NodeClaims); in[i] {
+				e.eligibleCounts[i] += n
 				e.affectsRequirement = true
 			}
 		}
 		return in
 	}
 	for _, c := range changes {
-		e.full = e.full || c.old != nil && c.old.Full || c.new != nil && c.new.Full
-		if seat(c.old) {
+		e.involvesFullDisk = e.involvesFullDisk || c.old != nil && c.old.Full || c.new != nil && c.new.Full
+		if isEligible(c.old) {
 			count(c.old, -1)
-			e.left = append(e.left, c.old)
+			e.removed = append(e.removed, c.old)
 		}
-		if seat(c.new) {
-			e.added = append(e.added, addedNode{c.new, r.tier(c.new.NodeClaims), count(c.new, 1)})
+		if isEligible(c.new) {
+			e.added = append(e.added, addedNode{c.new, r.preferTier(c.new.NodeClaims), count(c.new, 1)})
 		}
 	}
-	e.reordered = !slices.Equal(requirementOrder(open), requirementOrder(e.open))
+	e.requirementsReordered = !slices.Equal(requirementOrder(open), requirementOrder(e.eligibleCounts))
 	return e
 }
 
@@ -248,58 +248,59 @@ func requirementOrder(open []int32) []int {
 
 // stillValid reports whether replanning is certain to produce the same plan.
 func (k *cachedPlan) stillValid(e *policyImpact, changes int) bool {
-	if k.near || k.short && changes > 0 || e.full || e.reordered || k.tight && e.affectsRequirement {
+	if k.dependsOnNearTarget || k.incomplete && changes > 0 || e.involvesFullDisk || e.requirementsReordered || k.limitedByMax && e.affectsRequirement {
 		return false
 	}
-	for _, m := range e.left {
+	for _, m := range e.removed {
 		if slices.Contains(k.plan.Holders, m.ID) {
 			return false
 		}
 	}
 	for i := range e.added {
-		if k.wouldSelect(&e.added[i]) {
+		if k.wouldSelectNode(&e.added[i]) {
 			return false
 		}
 	}
 	return true
 }
 
-// wouldSelect reports whether any step of the plan would have selected the added node.
-func (k *cachedPlan) wouldSelect(m *addedNode) bool {
-	n := planStep{region: m.Region, zone: m.Zone, id: m.ID, tier: m.tier, score: m.score(k.hash)}
+// wouldSelectNode reports whether any step of the plan would have selected the added node.
+func (k *cachedPlan) wouldSelectNode(m *addedNode) bool {
+	n := planStep{region: m.Region, zone: m.Zone, id: m.ID, preferTier: m.preferTier, rendezvousScore: m.weightedScore(k.nameHash)}
 	for i := range k.steps {
-		if t := &k.steps[i]; (t.ask == anyNode || t.ask >= 0 && m.asks[t.ask]) && k.fits(&n, t, i) && k.outranks(&n, t, i) {
+		if t := &k.steps[i]; (t.requirementIndex == noRequirement || t.requirementIndex >= 0 && m.satisfiesRequirement[t.requirementIndex]) && k.fitsFailureDomain(&n, t, i) && k.outranks(&n, t, i) {
 			return true
 		}
 	}
 	return false
 }
 
-// fits reports whether a node meets the zone or region constraint of step i.
-func (k *cachedPlan) fits(n, t *planStep, i int) bool {
-	zones, regions := k.counts(n, i)
-	return t.alone == 0 || t.alone == 'z' && zones == 0 || t.alone == 'r' && regions == 0
+// fitsFailureDomain reports whether a node meets the zone or region constraint of step i.
+func (k *cachedPlan) fitsFailureDomain(n, t *planStep, i int) bool {
+	zones, regions := k.replicasBeforeStep(n, i)
+	return t.emptyDomain == 0 || t.emptyDomain == 'z' && zones == 0 || t.emptyDomain == 'r' && regions == 0
 }
 
-// outranks reports whether n ranks above t, the node selected in step i. It must match the order in draft.placeBest.
+// outranks reports whether candidate n ranks above t, the node that was selected in step i. It must match the
+// order in planDraft.placeOnBestNode.
 func (k *cachedPlan) outranks(n, t *planStep, i int) bool {
-	nz, nr := k.counts(n, i)
-	tz, tr := k.counts(t, i)
+	nz, nr := k.replicasBeforeStep(n, i)
+	tz, tr := k.replicasBeforeStep(t, i)
 	switch {
-	case n.tier != t.tier:
-		return n.tier < t.tier
+	case n.preferTier != t.preferTier:
+		return n.preferTier < t.preferTier
 	case nz != tz:
 		return nz < tz
 	case nr != tr:
 		return nr < tr
-	case n.score != t.score:
-		return n.score > t.score
+	case n.rendezvousScore != t.rendezvousScore:
+		return n.rendezvousScore > t.rendezvousScore
 	}
 	return n.id < t.id
 }
 
-// counts returns the number of replicas in n's zone and region before step i.
-func (k *cachedPlan) counts(n *planStep, i int) (zone, region int) {
+// replicasBeforeStep returns the number of replicas in n's zone and region before step i.
+func (k *cachedPlan) replicasBeforeStep(n *planStep, i int) (zone, region int) {
 	for j := range k.steps[:i] {
 		if t := &k.steps[j]; t.region == n.region {
 			region++

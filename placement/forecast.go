@@ -16,14 +16,14 @@ type Offer struct {
 }
 
 // EnterGain is the minimum gain for adding an on-demand replica, in milliseconds per second of traffic.
-const EnterGain = uint32(1000 * enterGain)
+const EnterGain = uint32(1000 * minGainToAdd)
 
 // Foresee returns the steady-state plan that autoscaling would reach if the function's traffic stayed constant.
 func Foresee(v *perigee.View, fn *perigee.Function) Plan {
 	pl := NewPlanner(v)
-	d := pl.converge(v, fn, CallsOf(v, func(name string) bool { return name == fn.Name })[fn.Name], newRTTCache(pl.catalogue), &scratch{})
-	dr := pl.draftWith(fn, &scratch{}, d.list())
-	p := dr.plan()
+	d := pl.scaleToSteadyState(v, fn, CallsOf(v, func(name string) bool { return name == fn.Name })[fn.Name], newRTTCache(pl.catalogue), &draftBuffers{})
+	dr := pl.draftPlanWithOnDemand(fn, &draftBuffers{}, d.replicaList())
+	p := dr.toPlan()
 	p.Verdicts = dr.verdicts()
 	return p
 }
@@ -35,52 +35,52 @@ func (f *Fleet) Demand(v *perigee.View, fn *perigee.Function) (*Calls, []Offer) 
 	if calls == nil {
 		return nil, nil
 	}
-	d := f.planner.newSimulation(v, fn, calls, newRTTCache(f.planner.catalogue), &scratch{})
-	d.evaluate()
-	return calls, d.offers()
+	d := f.planner.newScalingSimulation(v, fn, calls, newRTTCache(f.planner.catalogue), &draftBuffers{})
+	d.recomputePlan()
+	return calls, d.candidateGains()
 }
 
-// newSimulation returns a scaling round without delays that starts from the currently advertised replicas.
-func (pl *Planner) newSimulation(v *perigee.View, fn *perigee.Function, calls *Calls, w *rttCache, at *scratch) *scalingRound {
+// newScalingSimulation returns a scaling round without delays that starts from the currently advertised replicas.
+func (pl *Planner) newScalingSimulation(v *perigee.View, fn *perigee.Function, calls *Calls, w *rttCache, at *draftBuffers) *scalingRound {
 	if calls == nil {
 		calls = &Calls{}
 	}
-	d := &scalingRound{scalingState: &scalingState{calls: calls}, planner: pl, fn: fn, view: v, rtts: w, at: at, now: time.Time{}, immediate: true}
-	d.adopt(pl.optional[fn.Name], d.now)
+	d := &scalingRound{scalingState: &scalingState{traffic: calls}, planner: pl, fn: fn, view: v, rtts: w, buffers: at, now: time.Time{}, immediate: true}
+	d.adoptReplicas(pl.onDemand[fn.Name], d.now)
 	return d
 }
 
-// converge runs scaling rounds until nothing changes. It terminates because each move lowers the combined cost of
-// latency and replicas.
-func (pl *Planner) converge(v *perigee.View, fn *perigee.Function, calls *Calls, w *rttCache, at *scratch) *scalingRound {
-	d := pl.newSimulation(v, fn, calls, w, at)
+// scaleToSteadyState runs scaling rounds until nothing changes. It terminates because each move lowers the
+// combined cost of latency and replicas.
+func (pl *Planner) scaleToSteadyState(v *perigee.View, fn *perigee.Function, calls *Calls, w *rttCache, at *draftBuffers) *scalingRound {
+	d := pl.newScalingSimulation(v, fn, calls, w, at)
 	for before := -1; d.moves != before; {
 		before = d.moves
-		d.decide()
+		d.run()
 	}
 	return d
 }
 
-// convergeAll replaces the advertised on-demand replicas of all functions with their steady state.
-func (pl *Planner) convergeAll(v *perigee.View) {
-	calls, w, at := CallsOf(v, nil), newRTTCache(pl.catalogue), &scratch{}
+// scaleAllToSteadyState replaces the advertised on-demand replicas of all functions with their steady state.
+func (pl *Planner) scaleAllToSteadyState(v *perigee.View) {
+	calls, w, at := CallsOf(v, nil), newRTTCache(pl.catalogue), &draftBuffers{}
 	ends := map[string][]perigee.Optional{}
 	for name, fn := range v.Desired.Functions {
-		if calls[name] == nil && pl.optional[name] == nil {
+		if calls[name] == nil && pl.onDemand[name] == nil {
 			continue
 		}
-		if list := pl.converge(v, fn, calls[name], w, at).list(); len(list) > 0 {
+		if list := pl.scaleToSteadyState(v, fn, calls[name], w, at).replicaList(); len(list) > 0 {
 			ends[name] = list
 		}
 	}
-	pl.optional = ends
+	pl.onDemand = ends
 }
 
-// offers lists the regions where another replica would reduce latency, highest gain first.
-func (d *scalingRound) offers() (out []Offer) {
-	for _, s := range d.open {
-		list := append(append(d.list(), d.fillers...), perigee.Optional{Node: s.id})
-		if gain := millis(d.latency - d.calls.totalLatency(sitesOf(d.plan(list)), d.rtts)); gain > 0 {
+// candidateGains lists the regions where another replica would reduce latency, highest gain first.
+func (d *scalingRound) candidateGains() (out []Offer) {
+	for _, s := range d.candidates {
+		list := append(append(d.replicaList(), d.minimumReplicas...), perigee.Optional{Node: s.id})
+		if gain := secondsToMillis(d.totalLatency - d.traffic.totalLatency(replicaLocations(d.draftWith(list)), d.rtts)); gain > 0 {
 			out = append(out, Offer{s.region, s.id, gain})
 		}
 	}

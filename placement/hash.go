@@ -18,19 +18,21 @@ func hashName(name string) uint64 {
 	return h
 }
 
-// score combines the hashes of a function and a node. Names tend to differ in their last bytes, which FNV-1a mixes
-// poorly, so both hashes are multiplied and passed through the SplitMix64 finalizer.
-func score(function, node uint64) uint64 { return mix(function*mixFirst ^ node*mixSecond) }
+// rendezvousScore combines the hashes of a function and a node. Names tend to differ in their last bytes, which
+// FNV-1a mixes poorly, so both hashes are multiplied and passed through the SplitMix64 finalizer.
+func rendezvousScore(function, node uint64) uint64 {
+	return splitMix64(function*splitMixMultiplier1 ^ node*splitMixMultiplier2)
+}
 
 // The constants of SplitMix64's finaliser.
 const (
-	mixFirst  = 0xbf58476d1ce4e5b9
-	mixSecond = 0x94d049bb133111eb
+	splitMixMultiplier1 = 0xbf58476d1ce4e5b9
+	splitMixMultiplier2 = 0x94d049bb133111eb
 )
 
-// mix is the finaliser of SplitMix64.
-func mix(h uint64) uint64 {
-	h = (h ^ h>>30) * mixFirst
-	h = (h ^ h>>27) * mixSecond
+// splitMix64 is the finaliser of SplitMix64.
+func splitMix64(h uint64) uint64 {
+	h = (h ^ h>>30) * splitMixMultiplier1
+	h = (h ^ h>>27) * splitMixMultiplier2
 	return h ^ h>>31
 }

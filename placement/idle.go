@@ -3,13 +3,13 @@ package placement
 import "time"
 
 const (
-	idleBin  = time.Minute
-	idleBins = 240 // four hours; longer idle periods are not distinguished
+	idleBinWidth = time.Minute
+	idleBinCount = 240 // four hours; longer idle periods are not distinguished
 
 	idleMinSamples = 10 // samples needed before the histogram is used
 
-	idleHead, idleTail = 0.05, 0.99 // quantiles that bound the keep-alive window
-	idleMargin         = 0.10       // safety margin on both ends of the window, as in the paper
+	idleLowQuantile, idleHighQuantile = 0.05, 0.99 // quantiles that bound the keep-alive window
+	idleWindowMargin                  = 0.10       // safety margin on both ends of the window, as in the paper
 
 	// KeepIdle is how long idle code stays loaded if its idle periods cannot be predicted. It is also the minimum,
 	// unless the code is unloaded early and prewarmed for the next expected request.
@@ -20,48 +20,48 @@ const (
 // keep the code loaded, following Shahrad et al., "Serverless in the Wild" (USENIX ATC 2020). The zero value is empty.
 // It is not safe for concurrent use.
 type Idle struct {
-	bins  [idleBins]uint32
-	n     uint32
-	later uint32 // number of idle periods beyond the last bin
+	bins     [idleBinCount]uint32
+	samples  uint32
+	overflow uint32 // number of idle periods beyond the last bin
 }
 
 // Add records n idle periods of the given length.
 func (h *Idle) Add(length time.Duration, n uint32) {
-	if h.n >= 1<<20 { // decay old samples to adapt to new traffic patterns
-		h.n, h.later = 0, h.later/2
+	if h.samples >= 1<<20 { // decay old samples to adapt to new traffic patterns
+		h.samples, h.overflow = 0, h.overflow/2
 		for i := range h.bins {
 			h.bins[i] /= 2
-			h.n += h.bins[i]
+			h.samples += h.bins[i]
 		}
-		h.n += h.later
+		h.samples += h.overflow
 	}
-	h.n += n
-	if i := length / idleBin; i < idleBins {
+	h.samples += n
+	if i := length / idleBinWidth; i < idleBinCount {
 		h.bins[i] += n
 	} else {
-		h.later += n
+		h.overflow += n
 	}
 }
 
 // Windows returns the interval after the last request during which the code should be loaded. 95% of idle periods are
 // longer than from, and 99% are shorter than to.
 func (h *Idle) Windows() (from, to time.Duration) {
-	if h.n < idleMinSamples || h.later > h.n/20 {
+	if h.samples < idleMinSamples || h.overflow > h.samples/20 {
 		return 0, KeepIdle // too few samples, or too many out of range
 	}
-	head, tail, sum := -1, idleBins-1, uint32(0)
+	head, tail, sum := -1, idleBinCount-1, uint32(0)
 	for i, n := range h.bins {
 		sum += n
-		if head < 0 && float64(sum) > idleHead*float64(h.n) {
+		if head < 0 && float64(sum) > idleLowQuantile*float64(h.samples) {
 			head = i
 		}
-		if float64(sum) >= idleTail*float64(h.n) {
+		if float64(sum) >= idleHighQuantile*float64(h.samples) {
 			tail = i
 			break
 		}
 	}
-	from = time.Duration((1 - idleMargin) * float64(time.Duration(max(0, head))*idleBin))
-	to = time.Duration((1 + idleMargin) * float64(time.Duration(tail+1)*idleBin))
+	from = time.Duration((1 - idleWindowMargin) * float64(time.Duration(max(0, head))*idleBinWidth))
+	to = time.Duration((1 + idleWindowMargin) * float64(time.Duration(tail+1)*idleBinWidth))
 	if from == 0 {
 		to = max(to, KeepIdle) // the memory costs less than cold starts for 1% of requests
 	}

@@ -9,14 +9,14 @@ import (
 // Ledger tracks an entry node's in-flight requests for one revision on one peer, and the peer's latest load report. The
 // caller provides the time and any locking. The zero value is a peer that has never been contacted.
 type Ledger struct {
-	inFlight   int // requests sent and not finished
-	unaccepted int // in-flight requests that the peer has not acknowledged
-	unreported int // requests sent that the load report does not include
-	load       perigee.Load
-	at         time.Time // when the load report arrived
+	inFlight       int // requests sent and not finished
+	unaccepted     int // in-flight requests that the peer has not acknowledged
+	unreported     int // requests sent that the load report does not include
+	load           perigee.Load
+	loadReportedAt time.Time // when the load report arrived
 }
 
-// Sent counts a request to the node.
+// Sent records that a request was sent to the node.
 func (l *Ledger) Sent() {
 	l.inFlight++
 	l.unaccepted++
@@ -32,7 +32,7 @@ func (l *Ledger) Reported(load perigee.Load, now time.Time) {
 	if load == (perigee.Load{}) {
 		return
 	}
-	l.load, l.at, l.unreported = load, now, l.unaccepted
+	l.load, l.loadReportedAt, l.unreported = load, now, l.unaccepted
 }
 
 // Ended records that a request finished. accepted must be true if Accepted was called for it.
@@ -49,5 +49,5 @@ func (l *Ledger) Idle() bool { return l.inFlight == 0 }
 
 // Fill copies the request counts and the load report into f.
 func (l *Ledger) Fill(f *Fact) {
-	f.InFlight, f.Unreported, f.Load, f.LoadAt = l.inFlight, l.unreported, l.load, l.at
+	f.InFlight, f.Unreported, f.Load, f.LoadAt = l.inFlight, l.unreported, l.load, l.loadReportedAt
 }

@@ -15,10 +15,10 @@ func TestLedger(t *testing.T) {
 		t.Helper()
 		f := Fact{Measured: true}
 		l.Fill(&f)
-		c := choice{peer: &perigee.Peer{Row: perigee.Row{Load: report(0)}}, warmth: perigee.Warm}
+		c := candidateNode{peer: &perigee.Peer{Row: perigee.Row{Load: report(0)}}, warmth: perigee.Warm}
 		var o rankedNode
 		c.computeScore(&f, now, &o)
-		return o.used
+		return o.usedSlots
 	}
 	var l Ledger
 	want := func(what string, n int) {

@@ -22,39 +22,39 @@ type Plan struct {
 
 // Planner plans the functions of one View. It is immutable and safe for concurrent use.
 type Planner struct {
-	members     []member // sorted by ID
+	allNodes    []indexedNode // sorted by ID
 	catalogue   *perigee.Regions
 	functions   map[string]*perigee.Function // possible targets of the near setting; may be nil
-	optional    map[string][]perigee.Optional
-	regions     []perigee.Region // indexed by member.region
+	onDemand    map[string][]perigee.Optional
+	regions     []perigee.Region // indexed by indexedNode.regionIndex
 	regionCount int              // number of distinct regions
 	zoneCount   int              // number of distinct zones
-	full        bool             // some node's disk is full
+	anyDiskFull bool             // some node's disk is full
 }
 
-// member is a node with its region and zone converted to indexes.
-type member struct {
+// indexedNode is a node with its region and zone converted to indexes.
+type indexedNode struct {
 	*perigee.Peer
-	revoked      bool
-	routable     bool
-	region, zone int
-	weight       int    // relative capacity for rendezvous hashing
-	hash         uint64 // the hash of its ID
+	revoked                bool
+	routable               bool
+	regionIndex, zoneIndex int
+	weight                 int    // relative capacity for rendezvous hashing
+	idHash                 uint64 // the hash of its ID
 }
 
-// maxWeight limits the ratio between the number of functions on the largest and the smallest node.
-const maxWeight = 16
+// maxNodeWeight limits the ratio between the number of functions on the largest and the smallest node.
+const maxNodeWeight = 16
 
-// weightOf returns one unit of weight per 4 GiB of guest memory, between 1 and maxWeight.
-func weightOf(p *perigee.Peer) int {
-	return int(max(1, min(maxWeight, p.Memory/(4*perigee.GiB))))
+// nodeWeight returns one unit of weight per 4 GiB of guest memory, between 1 and maxNodeWeight.
+func nodeWeight(p *perigee.Peer) int {
+	return int(max(1, min(maxNodeWeight, p.Memory/(4*perigee.GiB))))
 }
 
-// score returns the node's weighted rendezvous score for a function: the highest of m.weight hashes.
-func (m *member) score(function uint64) uint64 {
-	best := score(function, m.hash)
+// weightedScore returns the node's weighted rendezvous score for a function: the highest of m.weight hashes.
+func (m *indexedNode) weightedScore(function uint64) uint64 {
+	best := rendezvousScore(function, m.idHash)
 	for i := 1; i < m.weight; i++ {
-		best = max(best, mix(best+uint64(i)))
+		best = max(best, splitMix64(best+uint64(i)))
 	}
 	return best
 }
@@ -63,7 +63,7 @@ func (m *member) score(function uint64) uint64 {
 func NewPlanner(v *perigee.View) *Planner {
 	pl := newPlanner(v.Observed.Nodes, v.Desired.Revoked, v.Desired.Regions)
 	pl.functions = v.Desired.Functions
-	pl.optional = advertisedReplicas(pl.members)
+	pl.onDemand = advertisedReplicas(pl.allNodes)
 	return pl
 }
 
@@ -79,18 +79,18 @@ func newPlanner(nodes map[perigee.NodeID]*perigee.Peer, revoked map[perigee.Node
 		name   string
 	}
 	regionNumber, zoneNumber := map[perigee.Region]int{}, map[zone]int{}
-	pl := &Planner{members: make([]member, 0, len(nodes)), catalogue: regions}
+	pl := &Planner{allNodes: make([]indexedNode, 0, len(nodes)), catalogue: regions}
 	for _, id := range slices.Sorted(maps.Keys(nodes)) {
 		p := nodes[id]
-		pl.full = pl.full || p.Full
-		pl.members = append(pl.members, member{
-			Peer:     p,
-			revoked:  revoked[id],
-			routable: p.Routable(),
-			region:   intern(regionNumber, p.Region),
-			zone:     intern(zoneNumber, zone{p.Region, p.Zone}),
-			weight:   weightOf(p),
-			hash:     hashName(string(id)),
+		pl.anyDiskFull = pl.anyDiskFull || p.Full
+		pl.allNodes = append(pl.allNodes, indexedNode{
+			Peer:        p,
+			revoked:     revoked[id],
+			routable:    p.Routable(),
+			regionIndex: intern(regionNumber, p.Region),
+			zoneIndex:   intern(zoneNumber, zone{p.Region, p.Zone}),
+			weight:      nodeWeight(p),
+			idHash:      hashName(string(id)),
 		})
 	}
 	pl.regions = make([]perigee.Region, len(regionNumber))
@@ -124,21 +124,21 @@ func intern[K comparable](numbers map[K]int, key K) int {
 // Suitable nodes are ranked by prefer entry, latency to the near target, fewest replicas in the zone, fewest replicas
 // in the region, rendezvous score, and ID.
 func (pl *Planner) Plan(fn *perigee.Function) Plan {
-	d := pl.draft(fn, &scratch{})
-	p := d.plan()
+	d := pl.draftPlan(fn, &draftBuffers{})
+	p := d.toPlan()
 	p.Verdicts = d.verdicts()
 	return p
 }
 
-func (pl *Planner) draft(fn *perigee.Function, at *scratch) *draft {
-	return pl.draftWith(fn, at, pl.optional[fn.Name])
+func (pl *Planner) draftPlan(fn *perigee.Function, at *draftBuffers) *planDraft {
+	return pl.draftPlanWithOnDemand(fn, at, pl.onDemand[fn.Name])
 }
 
-// draftWith is like draft, but uses the given on-demand replicas.
-func (pl *Planner) draftWith(fn *perigee.Function, at *scratch, optional []perigee.Optional) *draft {
-	d := newDraft(pl, fn, at)
-	d.placeRequired()
+// draftPlanWithOnDemand is like draftPlan, but uses the given on-demand replicas.
+func (pl *Planner) draftPlanWithOnDemand(fn *perigee.Function, at *draftBuffers, optional []perigee.Optional) *planDraft {
+	d := newPlanDraft(pl, fn, at)
+	d.placeRequiredReplicas()
 	d.placeOnDemand(optional)
-	d.placeMinimum()
+	d.placeMinimumReplicas()
 	return d
 }

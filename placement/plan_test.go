@@ -58,7 +58,7 @@ func TestPlanFullDisk(t *testing.T) {
 		t.Errorf("without the bundle: holders %v, %s", p.Holders, p.Verdicts[0].Text())
 	}
 	fn.Live.Manifest.Placement.Pin = []string{"node:fra-1"}
-	if p := NewPlanner(v).Plan(fn); len(p.Unsatisfied) != 1 || !strings.Contains(p.Unsatisfied[0], "(fra-1 is disk-full); make room on that disk") {
+	if p := NewPlanner(v).Plan(fn); len(p.Unsatisfied) != 1 || !strings.Contains(p.Unsatisfied[0], "(fra-1 is disk-full); free space on that disk") {
 		t.Errorf("only that node: %v", p.Unsatisfied)
 	}
 }
@@ -158,8 +158,8 @@ func TestPlanUnsatisfied(t *testing.T) {
 		{"pinned group", []string{"wdc-1"}, perigee.Policy{Pin: []string{"eu", "wdc"}}, `pin = ["eu", "wdc"]: no allowed node in eu is in service; start one, or join one with: perigee token create --region <a region of eu>`},
 		{"pinned by name", []string{"wdc-1"}, perigee.Policy{Pin: []string{"node:fra-1"}}, `pin = ["node:fra-1"]: no allowed node named fra-1 is in service; start that node or change the rule`},
 		{"pinned by label", []string{"wdc-1 revoked"}, perigee.Policy{Pin: []string{"label:gpu=yes"}}, `pin = ["label:gpu=yes"]: no allowed node labelled gpu=yes is in service; join a node whose token gives it that label, or change the rule`},
-		{"too few to keep warm", []string{"fra-1", "fra-2 left", "wdc-1"}, perigee.Policy{Warm: map[string]int{"fra": 2}}, `warm = { fra = 2 }: 1 of the 2 nodes asked for in fra can hold it (fra-2 is left); start one, or join one with: perigee token create --region fra`},
-		{"max in the way of overlapping places", []string{"dxb-1", "nrt-1", "sin-1", "wdc-1"}, perigee.Policy{Warm: map[string]int{"as": 2}, Pin: []string{"me", "na", "as"}, Max: 2}, `warm = { as = 2 }: max = 2 leaves 1 of 2 for as; raise max`},
+		{"too few to keep warm", []string{"fra-1", "fra-2 left", "wdc-1"}, perigee.Policy{Warm: map[string]int{"fra": 2}}, `warm = { fra = 2 }: only 1 of the 2 required nodes in fra can host a replica (fra-2 is left); start one, or join one with: perigee token create --region fra`},
+		{"max in the way of overlapping places", []string{"dxb-1", "nrt-1", "sin-1", "wdc-1"}, perigee.Policy{Warm: map[string]int{"as": 2}, Pin: []string{"me", "na", "as"}, Max: 2}, `warm = { as = 2 }: max = 2 allows only 1 of the 2 replicas required in as; raise max`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			p := planOf(cluster(t, tt.nodes...), tt.policy)
@@ -174,7 +174,7 @@ func TestPlanUnsatisfied(t *testing.T) {
 func TestPlanServesPinsBeforeWarm(t *testing.T) {
 	v := cluster(t, "fra-1", "fra-2", "wdc-1", "wdc-2", "wdc-3")
 	p := planOf(v, perigee.Policy{Pin: []string{"eu", "na"}, Warm: map[string]int{"fra": 2}, Max: 2})
-	if got := show(v, p); got != "fra* wdc" || len(p.Unsatisfied) != 1 || p.Unsatisfied[0] != "warm = { fra = 2 }: max = 2 leaves 1 of 2 for fra; raise max" {
+	if got := show(v, p); got != "fra* wdc" || len(p.Unsatisfied) != 1 || p.Unsatisfied[0] != "warm = { fra = 2 }: max = 2 allows only 1 of the 2 replicas required in fra; raise max" {
 		t.Errorf("holders %s, unsatisfied %q", got, p.Unsatisfied)
 	}
 }
@@ -223,13 +223,13 @@ func TestVerdicts(t *testing.T) {
 		Residency: []string{"eu"}, Pin: []string{"fra", "ams", "mad"}, Forbid: []string{"lon"},
 		Prefer: []string{"ams"}, Warm: map[string]int{"fra": 1},
 	})
-	want := `ams-1: replica, pin = ["fra", "ams", "mad"]: a pinned place needs a replica
+	want := `ams-1: replica, pin = ["fra", "ams", "mad"]: each pinned location needs a replica
 ams-2: its certificate is revoked
-fra-1: warm replica, pin = ["fra", "ams", "mad"]: a pinned place needs a replica; the node is suspected to be down, but keeps its replicas until it is declared dead
+fra-1: warm replica, pin = ["fra", "ams", "mad"]: each pinned location needs a replica; the node is suspected to be down, but keeps its replicas until it is declared dead
 fra-2: allowed, but dead
 fra-3: allowed, but draining
 lon-1: excluded by pin = ["fra", "ams", "mad"]
-mad-1: replica, pin = ["fra", "ams", "mad"]: a pinned place needs a replica
+mad-1: replica, pin = ["fra", "ams", "mad"]: each pinned location needs a replica
 wdc-1: excluded by residency = ["eu"]`
 	if got := texts(p); got != want {
 		t.Errorf("verdicts:\n%s\nwant:\n%s", got, want)
@@ -237,7 +237,7 @@ wdc-1: excluded by residency = ["eu"]`
 
 	v = cluster(t, "ams-1", "fra-1", "fra-2", "wdc-1")
 	p = planOf(v, perigee.Policy{Warm: map[string]int{"wdc": 1}, Prefer: []string{"ams"}})
-	want = `ams-1: replica, prefer = ["ams"]: first in the order of prefer
+	want = `ams-1: replica, prefer = ["ams"]: ranked highest by the prefer list
 fra-1: allowed, but not needed: enough replicas elsewhere
 fra-2: allowed, but not needed: enough replicas elsewhere
 wdc-1: warm replica, warm = { wdc = 1 }: required by the warm setting`
@@ -246,17 +246,17 @@ wdc-1: warm replica, warm = { wdc = 1 }: required by the warm setting`
 	}
 
 	p = planOf(cluster(t, "ams-1", "wdc-1"), perigee.Policy{Max: 1, Pin: []string{"ams"}, Forbid: []string{"syd"}})
-	if got := texts(p); got != `ams-1: warm replica, pin = ["ams"]: a pinned place needs a replica
+	if got := texts(p); got != `ams-1: warm replica, pin = ["ams"]: each pinned location needs a replica
 wdc-1: excluded by pin = ["ams"]` {
 		t.Errorf("verdicts:\n%s", got)
 	}
 	p = planOf(cluster(t, "ams-1", "ams-2"), perigee.Policy{Max: 1, Prefer: []string{"node:ams-2"}})
 	if got := texts(p); got != `ams-1: allowed, but not needed: max = 1 is reached
-ams-2: warm replica, prefer = ["node:ams-2"]: first in the order of prefer` {
+ams-2: warm replica, prefer = ["node:ams-2"]: ranked highest by the prefer list` {
 		t.Errorf("verdicts:\n%s", got)
 	}
 	p = planOf(cluster(t, "ams-1"), perigee.Policy{})
-	if got := texts(p); got != "ams-1: warm replica, chosen by spread and hashing" {
+	if got := texts(p); got != "ams-1: warm replica, chosen by hashing, to spread replicas across zones and regions" {
 		t.Errorf("verdicts:\n%s", got)
 	}
 }
@@ -291,7 +291,7 @@ func TestScoreNeverChanges(t *testing.T) {
 		{"a", "b-c", 0x61335b3411a1c1c1},
 		{"ab", "-c", 0xaf26a4688266ea07},
 	} {
-		if got := score(hashName(tt.function), hashName(string(tt.node))); got != tt.want {
+		if got := rendezvousScore(hashName(tt.function), hashName(string(tt.node))); got != tt.want {
 			t.Errorf("score(%q, %q) = %#x, want %#x", tt.function, tt.node, got, tt.want)
 		}
 	}

@@ -16,82 +16,83 @@ import (
 //
 // Allowed applies to replicas. Use AllowedFrom for requests, which are also subject to caller rules.
 func Allowed(p *perigee.Policy, n perigee.NodeClaims, regions *perigee.Regions) (rule string, ok bool) {
-	r := compile(p, regions, make([]perigee.Term, 0, 8))
-	ex := r.excludes(n)
-	return r.text(ex), ex == nothing
+	r := compileHardRules(p, regions, make([]perigee.Term, 0, 8))
+	ex := r.excludingRule(n)
+	return r.formatRule(ex), ex == notExcluded
 }
 
 // AllowedFrom is like Allowed, but also applies the caller rules for a client in the given region. If that region is
 // unknown, every rule that might cover it applies.
 func AllowedFrom(p *perigee.Policy, caller perigee.Region, n perigee.NodeClaims, regions *perigee.Regions) (rule string, ok bool) {
-	r := compile(p, regions, make([]perigee.Term, 0, 8))
+	r := compileHardRules(p, regions, make([]perigee.Term, 0, 8))
 	r.addCallerRules(caller)
-	ex := r.excludes(n)
-	return r.text(ex), ex == nothing
+	ex := r.excludingRule(n)
+	return r.formatRule(ex), ex == notExcluded
 }
 
 // exclusion is the hard rule that excludes a node.
 type exclusion uint8
 
 const (
-	nothing exclusion = iota
-	byResidency
-	byPin
-	byForbid
-	byCallers
-	exclusions // number of exclusion values
+	notExcluded exclusion = iota
+	excludedByResidency
+	excludedByPin
+	excludedByForbid
+	excludedByCallers
+	numExclusions // number of exclusion values
 )
 
-// rules holds a policy's hard rules, parsed for repeated evaluation.
-type rules struct {
+// hardRules holds a policy's hard rules, parsed for repeated evaluation.
+type hardRules struct {
 	policy                 *perigee.Policy
 	regions                *perigee.Regions
 	residency, pin, forbid []perigee.Term
-	unread                 bool // a forbid entry is malformed, so all nodes are treated as forbidden
+	malformedForbid        bool // a forbid entry is malformed, so all nodes are treated as forbidden
 	callers                []callerRule
 }
 
 // callerRule is a caller rule that applies to the current request.
 type callerRule struct {
-	number int // its index in the policy
-	run    []perigee.Term
+	index        int // its index in the policy
+	runLocations []perigee.Term
 }
 
-// compile parses the hard rules of p. Terms are appended to buf, so that the caller can avoid heap allocation.
-func compile(p *perigee.Policy, regions *perigee.Regions, buf []perigee.Term) rules {
+// compileHardRules parses the hard rules of p. Terms are appended to buf, so that the caller can avoid heap
+// allocation.
+func compileHardRules(p *perigee.Policy, regions *perigee.Regions, buf []perigee.Term) hardRules {
 	if p == nil {
 		p = new(perigee.Policy)
 	}
 	if regions == nil {
 		regions = perigee.NewRegions(nil)
 	}
-	r := rules{policy: p, regions: regions}
+	r := hardRules{policy: p, regions: regions}
 	r.residency, buf, _ = parseTerms(p.Residency, buf)
 	r.pin, buf, _ = parseTerms(p.Pin, buf)
-	r.forbid, _, r.unread = parseTerms(p.Forbid, buf)
+	r.forbid, _, r.malformedForbid = parseTerms(p.Forbid, buf)
 	return r
 }
 
 // addCallerRules adds the rules that apply to clients in the given region.
-func (r *rules) addCallerRules(caller perigee.Region) {
+func (r *hardRules) addCallerRules(caller perigee.Region) {
 	for i := range r.policy.Callers {
-		if r.appliesTo(&r.policy.Callers[i], caller) {
+		if r.callerRuleApplies(&r.policy.Callers[i], caller) {
 			run, _, _ := parseTerms(r.policy.Callers[i].Run, nil)
 			r.callers = append(r.callers, callerRule{i, run})
 		}
 	}
 }
 
-// appliesTo reports whether a caller rule covers clients in the region. Malformed or unknown locations are assumed to
-// match. Node and label entries never match.
-func (r *rules) appliesTo(c *perigee.CallerRule, caller perigee.Region) bool {
+// callerRuleApplies reports whether a caller rule covers clients in the region. Malformed or unknown locations are
+// assumed to match. Node and label entries never match.
+func (r *hardRules) callerRuleApplies(c *perigee.CallerRule, caller perigee.Region) bool {
 	for _, s := range c.From {
 		t, err := perigee.ParseTerm(s)
 		switch {
 		case err != nil:
 			return true
 		case t.Place == "":
-		case t.Matches(perigee.NodeClaims{Region: caller}, r.regions) || r.undecidable(t.Place, caller):
+		case t.Matches(perigee.NodeClaims{Region: caller}, r.regions) || r.isMembershipUnknown(t.Place, caller):
 			return true
 		}
 	}
@@ -112,39 +113,39 @@ func parseTerms(list []string, buf []perigee.Term) (terms, rest []perigee.Term, 
 	return buf[start:len(buf):len(buf)], buf, unread
 }
 
-// empty reports whether there are no hard rules.
-func (r *rules) empty() bool {
+// isEmpty reports whether there are no hard rules.
+func (r *hardRules) isEmpty() bool {
 	return len(r.policy.Residency) == 0 && len(r.policy.Pin) == 0 && len(r.policy.Forbid) == 0 && len(r.callers) == 0
 }
 
-// excludes returns the first rule, in the order residency, pin, forbid, callers, that excludes the node.
-func (r *rules) excludes(n perigee.NodeClaims) exclusion {
+// excludingRule returns the first rule, in the order residency, pin, forbid, callers, that excludes the node.
+func (r *hardRules) excludingRule(n perigee.NodeClaims) exclusion {
 	switch {
-	case len(r.policy.Residency) > 0 && !r.inAny(r.residency, n):
-		return byResidency
-	case len(r.policy.Pin) > 0 && !r.inAny(r.pin, n):
-		return byPin
-	case r.unread || r.forbids(n):
-		return byForbid
+	case len(r.policy.Residency) > 0 && !r.matchesAny(r.residency, n):
+		return excludedByResidency
+	case len(r.policy.Pin) > 0 && !r.matchesAny(r.pin, n):
+		return excludedByPin
+	case r.malformedForbid || r.forbids(n):
+		return excludedByForbid
 	}
 	for i := range r.callers {
-		if !r.inAny(r.callers[i].run, n) {
-			return byCallers
+		if !r.matchesAny(r.callers[i].runLocations, n) {
+			return excludedByCallers
 		}
 	}
-	return nothing
+	return notExcluded
 }
 
-// regional reports whether the rules depend only on a node's region, not on its name or labels.
-func (r *rules) regional() bool {
+// dependsOnlyOnRegion reports whether the rules depend only on a node's region, not on its name or labels.
+func (r *hardRules) dependsOnlyOnRegion() bool {
 	byPlace := func(terms []perigee.Term) bool {
 		return !slices.ContainsFunc(terms, func(t perigee.Term) bool { return t.Place == "" })
 	}
 	return byPlace(r.residency) && byPlace(r.pin) && byPlace(r.forbid) &&
-		!slices.ContainsFunc(r.callers, func(c callerRule) bool { return !byPlace(c.run) })
+		!slices.ContainsFunc(r.callers, func(c callerRule) bool { return !byPlace(c.runLocations) })
 }
 
-func (r *rules) inAny(terms []perigee.Term, n perigee.NodeClaims) bool {
+func (r *hardRules) matchesAny(terms []perigee.Term, n perigee.NodeClaims) bool {
 	for _, t := range terms {
 		if t.Matches(n, r.regions) {
 			return true
@@ -153,18 +154,18 @@ func (r *rules) inAny(terms []perigee.Term, n perigee.NodeClaims) bool {
 	return false
 }
 
-func (r *rules) forbids(n perigee.NodeClaims) bool {
+func (r *hardRules) forbids(n perigee.NodeClaims) bool {
 	for _, t := range r.forbid {
-		if t.Matches(n, r.regions) || t.Place != "" && r.undecidable(t.Place, n.Region) {
+		if t.Matches(n, r.regions) || t.Place != "" && r.isMembershipUnknown(t.Place, n.Region) {
 			return true
 		}
 	}
 	return false
 }
 
-// undecidable reports whether the catalogue cannot tell if region is in place: either place is unknown, or it is a
-// group and region is unknown. Region records may arrive after the functions and nodes that use them.
-func (r *rules) undecidable(place string, region perigee.Region) bool {
+// isMembershipUnknown reports whether the catalogue cannot tell if region is in place: either place is unknown, or
+// it is a group and region is unknown. Region records may arrive after the functions and nodes that use them.
+func (r *hardRules) isMembershipUnknown(place string, region perigee.Region) bool {
 	if !r.regions.Known(place) {
 		return true
 	}
@@ -176,55 +177,56 @@ func (r *rules) undecidable(place string, region perigee.Region) bool {
 	})
 }
 
-// anyRegion reports whether test is true for any known region in place.
-func (r *rules) anyRegion(place perigee.Term, test func(perigee.Region) bool) bool {
+// anyRegionIn reports whether test is true for any known region in place.
+func (r *hardRules) anyRegionIn(place perigee.Term, test func(perigee.Region) bool) bool {
 	return slices.ContainsFunc(r.regions.All(), func(info perigee.RegionInfo) bool {
 		return place.Matches(perigee.NodeClaims{Region: info.Code}, r.regions) && test(info.Code)
 	})
 }
 
-// mayRun reports whether the rules could allow some node in the region. Node and label entries are assumed to match.
-func (r *rules) mayRun(region perigee.Region) bool {
+// mayRunInRegion reports whether the rules could allow some node in the region. Node and label entries are assumed
+// to match.
+func (r *hardRules) mayRunInRegion(region perigee.Region) bool {
 	n := perigee.NodeClaims{Region: region}
 	return r.residencyAllows(region) && r.mayMatch(r.policy.Pin, r.pin, n) && !r.forbids(n)
 }
 
-// mayRunSomewhere reports whether any region satisfies both mayRun and the caller rules.
-func (r *rules) mayRunSomewhere() bool {
+// mayRunSomewhere reports whether any region satisfies both mayRunInRegion and the caller rules.
+func (r *hardRules) mayRunSomewhere() bool {
 	return slices.ContainsFunc(r.regions.All(), func(info perigee.RegionInfo) bool {
 		n := perigee.NodeClaims{Region: info.Code}
 		for i, c := range r.callers {
-			if !r.mayMatch(r.policy.Callers[c.number].Run, r.callers[i].run, n) {
+			if !r.mayMatch(r.policy.Callers[c.index].Run, r.callers[i].runLocations, n) {
 				return false
 			}
 		}
-		return r.mayRun(info.Code)
+		return r.mayRunInRegion(info.Code)
 	})
 }
 
-// residencyAllows is like mayRun, but checks only the residency rule.
-func (r *rules) residencyAllows(region perigee.Region) bool {
+// residencyAllows is like mayRunInRegion, but checks only the residency rule.
+func (r *hardRules) residencyAllows(region perigee.Region) bool {
 	return r.mayMatch(r.policy.Residency, r.residency, perigee.NodeClaims{Region: region})
 }
 
-func (r *rules) mayMatch(list []string, terms []perigee.Term, n perigee.NodeClaims) bool {
-	return len(list) == 0 || r.inAny(terms, n) ||
+func (r *hardRules) mayMatch(list []string, terms []perigee.Term, n perigee.NodeClaims) bool {
+	return len(list) == 0 || r.matchesAny(terms, n) ||
 		slices.ContainsFunc(terms, func(t perigee.Term) bool { return t.Place == "" })
 }
 
-// text formats a rule in manifest syntax.
-func (r *rules) text(ex exclusion) string {
+// formatRule formats a rule in manifest syntax.
+func (r *hardRules) formatRule(ex exclusion) string {
 	switch ex {
-	case byResidency:
+	case excludedByResidency:
 		return formatList("residency", r.policy.Residency)
-	case byPin:
+	case excludedByPin:
 		return formatList("pin", r.policy.Pin)
-	case byForbid:
+	case excludedByForbid:
 		return formatList("forbid", r.policy.Forbid)
-	case byCallers:
+	case excludedByCallers:
 		var list []string
 		for _, c := range r.callers {
-			list = append(list, formatCallerRule(&r.policy.Callers[c.number]))
+			list = append(list, formatCallerRule(&r.policy.Callers[c.index]))
 		}
 		return "callers = [" + strings.Join(list, ", ") + "]"
 	}
@@ -258,19 +260,19 @@ func formatList(key string, list []string) string {
 }
 
 // formatAll returns each of the policy's hard rules in manifest syntax.
-func (r *rules) formatAll() []string {
+func (r *hardRules) formatAll() []string {
 	var out []string
 	if len(r.policy.Residency) > 0 {
-		out = append(out, r.text(byResidency))
+		out = append(out, r.formatRule(excludedByResidency))
 	}
 	if len(r.policy.Pin) > 0 {
-		out = append(out, r.text(byPin))
+		out = append(out, r.formatRule(excludedByPin))
 	}
 	if len(r.policy.Forbid) > 0 {
-		out = append(out, r.text(byForbid))
+		out = append(out, r.formatRule(excludedByForbid))
 	}
 	if len(r.callers) > 0 {
-		out = append(out, r.text(byCallers))
+		out = append(out, r.formatRule(excludedByCallers))
 	}
 	return out
 }

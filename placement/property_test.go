@@ -35,7 +35,7 @@ func seed(t testing.TB) uint64 {
 
 const worlds = 10_000
 
-// mayRun is the meaning of the hard rules, written a second time and as plainly as possible. It
+// mayRunInRegion is the meaning of the hard rules, written a second time and as plainly as possible. It
 // knows all regions, so it also tells whether ignorance let a node through.
 func mayRun(p *perigee.Policy, n perigee.NodeClaims, truth *perigee.Regions) bool {
 	in := func(entry string) bool {
@@ -54,7 +54,7 @@ func mayRun(p *perigee.Policy, n perigee.NodeClaims, truth *perigee.Regions) boo
 		!slices.ContainsFunc(p.Forbid, unreadable) // who knows what it was to forbid
 }
 
-// mayServe is mayRun for a request of a caller in a region.
+// mayServe is mayRunInRegion for a request of a caller in a region.
 func mayServe(p *perigee.Policy, caller perigee.Region, n perigee.NodeClaims, truth *perigee.Regions) bool {
 	for _, rule := range p.Callers {
 		from := &perigee.Policy{Residency: rule.From}
@@ -124,7 +124,7 @@ func routeViolation(w *world, d Decision) string {
 			return fmt.Sprintf("candidate %s: warm = %v", c.Node, c.Warm)
 		case p.Revisions[rev] == perigee.Absent:
 			fetchers++
-			if fetchers > maxFetchers {
+			if fetchers > maxNodesWithoutBundle {
 				return "too many nodes without the bundle"
 			}
 		}

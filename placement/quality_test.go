@@ -115,7 +115,7 @@ func TestRouteRegret(t *testing.T) {
 			want := s.nearest(entry, warm)
 
 			got := Route(d, s.view, s.from(entry, func(perigee.NodeID) bool { return true }), noon, r.Float64()).Candidates[0]
-			if way := got.Score.Way; way > want+latencyTolerance(want+assumedService) || !got.Warm || way != s.rtt[[2]perigee.NodeID{entry, got.Node}] {
+			if way := got.Score.Way; way > want+latencyTolerance(want+defaultServiceTime) || !got.Warm || way != s.rtt[[2]perigee.NodeID{entry, got.Node}] {
 				t.Fatalf("%s: %s to %s is %v; the nearest of %v is %v away", name, entry, got.Node, way, warm, want)
 			}
 			got = Route(d, s.view, nil, noon, r.Float64()).Candidates[0]
@@ -143,9 +143,9 @@ func TestRouteSpillInScenes(t *testing.T) {
 			}
 			entry := pick(r, s.ids...)
 			takes := func(id perigee.NodeID) time.Duration {
-				d := s.rtt[[2]perigee.NodeID{entry, id}] + assumedService
+				d := s.rtt[[2]perigee.NodeID{entry, id}] + defaultServiceTime
 				if n := s.view.Observed.Nodes[id].Load.InFlight; n >= 8 {
-					d += waitWeight * (assumedService * time.Duration(n-7) / 8)
+					d += queueTimeWeight * (defaultServiceTime * time.Duration(n-7) / 8)
 				}
 				return d
 			}

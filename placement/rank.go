@@ -11,11 +11,11 @@ import (
 
 // rankedNode is a node that may serve the request, with its ranking inputs.
 type rankedNode struct {
-	peer  *perigee.Peer
-	class priorityClass
-	used  int // requests in flight on the node
-	slots int // concurrency limit; 0 if unknown
-	score Score
+	peer      *perigee.Peer
+	class     priorityClass
+	usedSlots int // requests in flight on the node
+	slots     int // concurrency limit; 0 if unknown
+	score     Score
 }
 
 // Score is the expected latency of a request on a node, broken down by component. Queueing time counts twice, because
@@ -35,36 +35,36 @@ type Score struct {
 
 // Default estimates, used until there are measurements.
 const (
-	assumedService = 10 * time.Millisecond
-	assumedStart   = 150 * time.Millisecond // time to load and compile the code, or to load it from the cache
-	assumedFetch   = 350 * time.Millisecond // additional time to download the bundle
+	defaultServiceTime   = 10 * time.Millisecond
+	defaultColdStartTime = 150 * time.Millisecond // time to load and compile the code, or to load it from the cache
+	defaultDownloadTime  = 350 * time.Millisecond // additional time to download the bundle
 )
 
-// waitWeight scales the estimated queueing time. The estimate is too low, because other entry nodes also send requests
-// and the median is below the mean. In simulation (internal/test/sim/routing), p99 latency relative to an oracle was
-// 1.4 to 1.6 with weight 1, 1.2 with weights 2 and 3, and up to 1.5 with weight 4.
-const waitWeight = 2
+// queueTimeWeight scales the estimated queueing time. The estimate is too low, because other entry nodes also send
+// requests and the median is below the mean. In simulation (internal/test/sim/routing), p99 latency relative to an
+// oracle was 1.4 to 1.6 with weight 1, 1.2 with weights 2 and 3, and up to 1.5 with weight 4.
+const queueTimeWeight = 2
 
 // priorityClass is compared before the score; lower is better. From most to least significant, it encodes whether the
 // node has the bundle, whether it is ejected, the client's preference, and the policy's prefer order.
 type priorityClass uint64
 
 const (
-	classTier         priorityClass = 1 << 1  // multiplied by the index in prefer
-	classNotPreferred priorityClass = 1 << 40 // outside the client's preferred location
-	classEjected      priorityClass = 1 << 41 // failed recently
-	classFetch        priorityClass = 1 << 42 // must download the bundle, possibly from the failing node
+	classPreferTier    priorityClass = 1 << 1  // multiplied by the index in prefer
+	classNotPreferred  priorityClass = 1 << 40 // outside the client's preferred location
+	classEjected       priorityClass = 1 << 41 // failed recently
+	classNeedsDownload priorityClass = 1 << 42 // must download the bundle, possibly from the failing node
 )
 
-// busy reports whether a new request would have to queue. A node with an unknown slot count is assumed to have
+// isSaturated reports whether a new request would have to queue. A node with an unknown slot count is assumed to have
 // capacity.
-func (o *rankedNode) busy() bool { return o.slots > 0 && o.used >= o.slots }
+func (o *rankedNode) isSaturated() bool { return o.slots > 0 && o.usedSlots >= o.slots }
 
-// load returns the fraction of the node's slots that are in use.
-func (o *rankedNode) load() float64 { return float64(o.used) / float64(max(1, o.slots)) }
+// utilization returns the fraction of the node's slots that are in use.
+func (o *rankedNode) utilization() float64 { return float64(o.usedSlots) / float64(max(1, o.slots)) }
 
-// byRank orders nodes best first, breaking ties by ID.
-func byRank(a, b *rankedNode) int {
+// compareRank orders nodes best first, breaking ties by ID.
+func compareRank(a, b *rankedNode) int {
 	if a.class != b.class {
 		return cmp.Compare(a.class, b.class)
 	}
@@ -74,29 +74,29 @@ func byRank(a, b *rankedNode) int {
 	return strings.Compare(string(a.peer.ID), string(b.peer.ID))
 }
 
-// shortlist keeps the best nodes in sorted order. It uses a fixed array so that it can live on the stack.
-type shortlist struct {
+// topRankedNodes keeps the best nodes in sorted order. It uses a fixed array so that it can live on the stack.
+type topRankedNodes struct {
 	items [MaxCandidates]rankedNode
 	n     int // number of entries in use
 	limit int // capacity, at most MaxCandidates
 }
 
-func (s *shortlist) add(o *rankedNode) {
+func (s *topRankedNodes) add(o *rankedNode) {
 	if s.n == s.limit {
-		if s.n == 0 || byRank(o, &s.items[s.n-1]) >= 0 {
+		if s.n == 0 || compareRank(o, &s.items[s.n-1]) >= 0 {
 			return
 		}
 		s.n--
 	}
 	at := s.n
-	for ; at > 0 && byRank(o, &s.items[at-1]) < 0; at-- {
+	for ; at > 0 && compareRank(o, &s.items[at-1]) < 0; at-- {
 		s.items[at] = s.items[at-1]
 	}
 	s.items[at] = *o
 	s.n++
 }
 
-func (s *shortlist) options() []rankedNode { return s.items[:s.n] }
+func (s *topRankedNodes) sorted() []rankedNode { return s.items[:s.n] }
 
 // latencyTolerance returns how much slower than the best node another may be and still be selected. Sharing load among
 // nearly equal nodes keeps all entry nodes from picking the same one. A wider tolerance made every request slower.
@@ -107,7 +107,7 @@ func latencyTolerance(best time.Duration) time.Duration { return max(2*time.Mill
 // always wins, because forwarding would gain nothing.
 func pickWeighted(options []rankedNode, entry perigee.NodeID, chance float64) {
 	best := &options[0]
-	if best.peer.ID == entry && !best.busy() {
+	if best.peer.ID == entry && !best.isSaturated() {
 		best.score.Chance = 1
 		return
 	}

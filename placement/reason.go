@@ -53,21 +53,21 @@ const ReasonNoCopy Reason = "no-copy"
 func (r Reason) Text() string {
 	switch r {
 	case ReasonLocalWarm:
-		return "the node that took the request is warm and allowed"
+		return "the node that received the request is warm and allowed to run it"
 	case ReasonNearestWarm:
 		return "the nearest allowed warm node that responds, or an equally near one"
 	case ReasonLessLoaded:
 		return "a nearer warm node is busier, so this node responds sooner"
 	case ReasonPreferred:
-		return "in the first place of prefer that has capacity"
+		return "in the first location of the prefer list that has capacity"
 	case ReasonClientPrefers:
-		return "in the place the client preferred"
+		return "in the location that the client preferred"
 	case ReasonClientForces:
-		return "in the place the client forced"
+		return "in the location that the client forced"
 	case ReasonOnlyAllowed:
 		return "the only node in service that the hard rules allow"
 	case ReasonColdNearest:
-		return "no warm node: the nearest that has the bundle on disk starts it"
+		return "no node is warm, so the nearest node with the bundle on disk does a cold start"
 	case ReasonColdFetch:
 		return "no other allowed node has the bundle: this one fetches and starts it"
 	case ReasonColdSooner:
@@ -75,21 +75,21 @@ func (r Reason) Text() string {
 	case ReasonThrough:
 		return "lowest combined latency from the gateway to the node and on to the near target"
 	case ReasonNext:
-		return "the nodes before it refused or did not answer"
+		return "higher-ranked nodes rejected the request or did not respond"
 	case ReasonHedge:
 		return "the first node exceeded the 95th percentile latency, and this node answered the hedged request first"
 	case ReasonLastResort:
 		return "all nodes that have the bundle failed recently, including this one"
 	case ReasonPinned:
-		return "a pinned place needs a replica"
+		return "each pinned location needs a replica"
 	case ReasonKeptWarm:
 		return "required by the warm setting"
 	case ReasonWanted:
-		return "first in the order of prefer"
+		return "ranked highest by the prefer list"
 	case ReasonSpread:
-		return "chosen by spread and hashing"
+		return "chosen by hashing, to spread replicas across zones and regions"
 	case ReasonForCallers:
-		return "requests of some callers may run only there"
+		return "a callers rule requires a replica in this location"
 	case ReasonSurvives:
 		return "a replica must survive the loss of one zone or region"
 	case ReasonNear:
@@ -101,9 +101,9 @@ func (r Reason) Text() string {
 	case ReasonNotAllowed:
 		return "a hard rule excludes it"
 	case ReasonDown:
-		return "left or dead"
+		return "the node has left the cluster or is dead"
 	case ReasonDraining:
-		return "takes no new work"
+		return "the node is draining and accepts no new requests"
 	case ReasonDiskFull:
 		return "its disk is full, and it does not have the bundle"
 	case ReasonRevoked:

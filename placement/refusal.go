@@ -40,105 +40,106 @@ const (
 	CauseForceEmpty   Cause = "force-no-nodes" // 503: the forced location is allowed but has no nodes
 )
 
-// refusal explains why there is no candidate. It is off the hot path, so it scans all nodes again.
-func (r *request) refusal(facts func(perigee.NodeID) Fact) *Refusal {
-	c := r.summarize(facts)
+// explainRefusal explains why there is no candidate. It is off the hot path, so it scans all nodes again.
+func (r *routeRequest) explainRefusal(facts func(perigee.NodeID) Fact) *Refusal {
+	c := r.summarizeUnavailable(facts)
 	if r.Steer.Mode == SteerForce {
-		return r.forceRefusal(c)
+		return r.explainForcedRefusal(c)
 	}
-	rule := strings.Join(c.rules, " and ")
+	rule := strings.Join(c.excludingRules, " and ")
 	switch {
-	case c.members == 0:
-		return c.refuse(503, CauseNoneAllowed, "", "this cluster has no node")
-	case len(c.allowed) == 0:
-		return c.refuse(503, CauseNoneAllowed, rule, fmt.Sprintf("%s %s no node of this cluster", rule, c.verb()))
+	case c.nodeCount == 0:
+		return c.buildRefusal(503, CauseNoneAllowed, "", "this cluster has no node")
+	case len(c.allowedNodes) == 0:
+		return c.buildRefusal(503, CauseNoneAllowed, rule, fmt.Sprintf("%s %s no node of this cluster", rule, c.allowVerb()))
 	case rule == "":
-		return c.refuse(503, c.cause(), "", "no rule excludes a node, but none can serve: "+enumerate(c.allowed))
+		return c.buildRefusal(503, c.cause(), "", "no placement rule excludes a node, but no node can serve the request: "+joinTruncated(c.allowedNodes))
 	}
-	return c.refuse(503, c.cause(), rule, fmt.Sprintf("%s %s only %s", rule, c.verb(), enumerate(c.allowed)))
+	return c.buildRefusal(503, c.cause(), rule, fmt.Sprintf("%s %s only %s", rule, c.allowVerb(), joinTruncated(c.allowedNodes)))
 }
 
-// forceRefusal explains a refusal when the client forced a location. c covers only the nodes in that location.
-func (r *request) forceRefusal(c *refusalSummary) *Refusal {
+// explainForcedRefusal explains a refusal when the client forced a location. c covers only the nodes in that
+// location.
+func (r *routeRequest) explainForcedRefusal(c *refusalSummary) *Refusal {
 	place := r.Steer.Place
 	force := fmt.Sprintf("force = %.80q", place)
 	switch {
-	case c.members == 0 && !r.rules.regions.Known(place):
-		return c.refuse(403, CauseForceUnknown, force, fmt.Sprintf("the client forced %.80q, which is not a region or group of this cluster", place))
-	case c.members == 0 && r.rules.anyRegion(r.place, r.rules.mayRun):
-		c.nearest = c.besides
-		return c.refuse(503, CauseForceEmpty, force, fmt.Sprintf("the client forced %s, where this cluster has no node", place))
-	case c.members == 0:
-		c.rules = r.rules.formatAll()
+	case c.nodeCount == 0 && !r.rules.regions.Known(place):
+		return c.buildRefusal(403, CauseForceUnknown, force, fmt.Sprintf("the client forced %.80q, which is not a region or group of this cluster", place))
+	case c.nodeCount == 0 && r.rules.anyRegionIn(r.steeredLocation, r.rules.mayRunInRegion):
+		c.nearestExcluded = c.nearestOutsideForced
+		return c.buildRefusal(503, CauseForceEmpty, force, fmt.Sprintf("the client forced %s, where this cluster has no node", place))
+	case c.nodeCount == 0:
+		c.excludingRules = r.rules.formatAll()
 		fallthrough
-	case len(c.allowed) == 0:
-		rule := strings.Join(c.rules, " and ")
-		return c.refuse(403, CauseForceDenied, rule, fmt.Sprintf("the client forced %s, where %s %s no node", place, rule, c.verb()))
+	case len(c.allowedNodes) == 0:
+		rule := strings.Join(c.excludingRules, " and ")
+		return c.buildRefusal(403, CauseForceDenied, rule, fmt.Sprintf("the client forced %s, where %s %s no node", place, rule, c.allowVerb()))
 	}
-	c.rules, c.nearest = nil, c.besides
-	return c.refuse(503, c.cause(), force, fmt.Sprintf("the client forced %s, where only %s may run it", place, enumerate(c.allowed)))
+	c.excludingRules, c.nearestExcluded = nil, c.nearestOutsideForced
+	return c.buildRefusal(503, c.cause(), force, fmt.Sprintf("the client forced %s, where only %s may run it", place, joinTruncated(c.allowedNodes)))
 }
 
 // refusalSummary collects the reasons why each node cannot serve a request.
 type refusalSummary struct {
-	members   int      // number of unrevoked nodes, within the forced location if there is one
-	allowed   []string // allowed nodes and why each is unavailable, nearest first
-	tried     bool     // an allowed node was already tried
-	idle      bool     // an allowed node is up and untried, but lacks the bundle
-	rules     []string // the hard rules that exclude some node
-	nearest   *Nearest // the nearest routable node that the rules exclude
-	besides   *Nearest // the nearest routable, allowed node outside the forced location
-	estimates map[perigee.NodeID]bool
-	entry     perigee.NodeID
+	nodeCount            int      // number of unrevoked nodes, within the forced location if there is one
+	allowedNodes         []string // allowed nodes and why each is unavailable, nearest first
+	anyTried             bool     // an allowed node was already tried
+	anyLacksBundle       bool     // an allowed node is up and untried, but lacks the bundle
+	excludingRules       []string // the hard rules that exclude some node
+	nearestExcluded      *Nearest // the nearest routable node that the rules exclude
+	nearestOutsideForced *Nearest // the nearest routable, allowed node outside the forced location
+	rttIsEstimated       map[perigee.NodeID]bool
+	entryNode            perigee.NodeID
 }
 
-func (r *request) summarize(facts func(perigee.NodeID) Fact) *refusalSummary {
+func (r *routeRequest) summarizeUnavailable(facts func(perigee.NodeID) Fact) *refusalSummary {
 	type neighbour struct {
 		*perigee.Peer
 		Nearest
 	}
-	c := &refusalSummary{estimates: map[perigee.NodeID]bool{}, entry: r.Entry}
+	c := &refusalSummary{rttIsEstimated: map[perigee.NodeID]bool{}, entryNode: r.Entry}
 	var all []neighbour
 	for id, p := range r.view.Observed.Nodes {
 		f := facts(id)
-		c.estimates[id] = !f.Measured
-		all = append(all, neighbour{p, Nearest{id, p.Region, r.distance(p, &f)}})
+		c.rttIsEstimated[id] = !f.Measured
+		all = append(all, neighbour{p, Nearest{id, p.Region, r.rttTo(p, &f)}})
 	}
 	slices.SortFunc(all, func(a, b neighbour) int {
 		return cmp.Or(cmp.Compare(a.RTT, b.RTT), strings.Compare(string(a.Node), string(b.Node)))
 	})
-	var excluding [exclusions]bool
+	var excluding [numExclusions]bool
 	for _, n := range all {
-		ex := r.rules.excludes(n.NodeClaims)
+		ex := r.rules.excludingRule(n.NodeClaims)
 		switch {
 		case r.view.Desired.Revoked[n.ID]:
 			continue
-		case r.Steer.Mode == SteerForce && !r.inPlace(n.NodeClaims):
-			if c.besides == nil && ex == nothing && n.Routable() {
-				c.besides = &n.Nearest
+		case r.Steer.Mode == SteerForce && !r.inSteeredLocation(n.NodeClaims):
+			if c.nearestOutsideForced == nil && ex == notExcluded && n.Routable() {
+				c.nearestOutsideForced = &n.Nearest
 			}
 			continue
 		}
-		c.members++
-		if ex != nothing {
+		c.nodeCount++
+		if ex != notExcluded {
 			excluding[ex] = true
-			if c.nearest == nil && n.Routable() {
-				c.nearest = &n.Nearest
+			if c.nearestExcluded == nil && n.Routable() {
+				c.nearestExcluded = &n.Nearest
 			}
 			continue
 		}
-		c.allowed = append(c.allowed, fmt.Sprintf("%s (%s)", n.ID, c.unavailableReason(r, n.Peer)))
+		c.allowedNodes = append(c.allowedNodes, fmt.Sprintf("%s (%s)", n.ID, c.unavailableReason(r, n.Peer)))
 	}
 	for ex, does := range excluding {
 		if does {
-			c.rules = append(c.rules, r.rules.text(exclusion(ex)))
+			c.excludingRules = append(c.excludingRules, r.rules.formatRule(exclusion(ex)))
 		}
 	}
 	return c
 }
 
-// unavailableReason returns why an allowed node cannot serve, and updates c.tried and c.idle.
-func (c *refusalSummary) unavailableReason(r *request, p *perigee.Peer) string {
+// unavailableReason returns why an allowed node cannot serve, and updates c.anyTried and c.anyLacksBundle.
+func (c *refusalSummary) unavailableReason(r *routeRequest, p *perigee.Peer) string {
 	switch {
 	case p.State == perigee.NodeLeft:
 		return "left"
@@ -147,50 +148,50 @@ func (c *refusalSummary) unavailableReason(r *request, p *perigee.Peer) string {
 	case p.Draining:
 		return "draining"
 	case r.Tried[p.ID]:
-		c.tried = true
+		c.anyTried = true
 		return "refused or unresponsive"
 	case r.Rollout.On(r.Function, p) == nil:
-		c.idle = true
+		c.anyLacksBundle = true
 		return "its rollout is " + r.Rollout.Text()
 	}
-	c.idle = true
+	c.anyLacksBundle = true
 	return "no copy of the bundle"
 }
 
 func (c *refusalSummary) cause() Cause {
 	switch {
-	case c.tried:
+	case c.anyTried:
 		return CauseAllTried
-	case c.idle:
+	case c.anyLacksBundle:
 		return CauseNoCopy
 	}
 	return CauseAllowedDown
 }
 
-// verb returns "allow" or "allows", depending on the number of rules.
-func (c *refusalSummary) verb() string {
-	if len(c.rules) > 1 {
+// allowVerb returns "allow" or "allows", depending on the number of rules.
+func (c *refusalSummary) allowVerb() string {
+	if len(c.excludingRules) > 1 {
 		return "allow"
 	}
 	return "allows"
 }
 
-// refuse builds the Refusal and appends the nearest excluded node to its detail.
-func (c *refusalSummary) refuse(status int, cause Cause, rule, detail string) *Refusal {
-	if n := c.nearest; n != nil {
+// buildRefusal builds the Refusal and appends the nearest excluded node to its detail.
+func (c *refusalSummary) buildRefusal(status int, cause Cause, rule, detail string) *Refusal {
+	if n := c.nearestExcluded; n != nil {
 		pronoun, away := "it excludes", ""
-		if len(c.rules) > 1 {
+		if len(c.excludingRules) > 1 {
 			pronoun = "they exclude"
 		}
 		switch {
-		case n.Node == c.entry:
-			away = "which took the request"
-		case c.estimates[n.Node]:
-			away = "about " + milliseconds(n.RTT) + " away"
+		case n.Node == c.entryNode:
+			away = "which received the request"
+		case c.rttIsEstimated[n.Node]:
+			away = "about " + formatMillis(n.RTT) + " away"
 		default:
-			away = milliseconds(n.RTT) + " away"
+			away = formatMillis(n.RTT) + " away"
 		}
 		detail += fmt.Sprintf("; the nearest node %s is %s in %s, %s", pronoun, n.Node, n.Region, away)
 	}
-	return &Refusal{Status: status, Cause: cause, Rule: rule, Nearest: c.nearest, Detail: detail}
+	return &Refusal{Status: status, Cause: cause, Rule: rule, Nearest: c.nearestExcluded, Detail: detail}
 }

@@ -29,7 +29,7 @@ func TestRefusal(t *testing.T) {
 			name: "pinned node is down", nodes: []string{"fra-1 warm dead", "syd-1", "wdc-1"}, policy: perigee.Policy{Pin: []string{"fra"}},
 			ms:     map[perigee.NodeID]float64{"syd-1": 214},
 			status: 503, cause: CauseAllowedDown, rule: `pin = ["fra"]`, nearest: place{"wdc-1", 0},
-			detail: `pin = ["fra"] allows only fra-1 (down); the nearest node it excludes is wdc-1 in wdc, which took the request`,
+			detail: `pin = ["fra"] allows only fra-1 (down); the nearest node it excludes is wdc-1 in wdc, which received the request`,
 		},
 		{
 			name: "the sentence of the manual", nodes: []string{"fra-1 warm dead", "wdc-2", "wdc-1 dead"}, policy: perigee.Policy{Pin: []string{"fra"}},
@@ -51,7 +51,7 @@ func TestRefusal(t *testing.T) {
 		{
 			name: "nobody satisfies the rule", nodes: []string{"syd-1 warm", "wdc-1 warm"}, policy: perigee.Policy{Residency: []string{"eu"}},
 			status: 503, cause: CauseNoneAllowed, rule: `residency = ["eu"]`, nearest: place{"wdc-1", 0},
-			detail: `residency = ["eu"] allows no node of this cluster; the nearest node it excludes is wdc-1 in wdc, which took the request`,
+			detail: `residency = ["eu"] allows no node of this cluster; the nearest node it excludes is wdc-1 in wdc, which received the request`,
 		},
 		{
 			name: "two rules leave nobody", nodes: []string{"fra-1 warm", "wdc-1 draining"}, policy: perigee.Policy{Residency: []string{"eu"}, Forbid: []string{"fra"}},
@@ -62,18 +62,18 @@ func TestRefusal(t *testing.T) {
 			name: "tried and refused", nodes: []string{"fra-1 warm", "fra-2 dead", "wdc-1"}, policy: perigee.Policy{Pin: []string{"fra"}}, tried: []perigee.NodeID{"fra-1"},
 			ms:     map[perigee.NodeID]float64{"fra-1": 91, "fra-2": 92},
 			status: 503, cause: CauseAllTried, rule: `pin = ["fra"]`, nearest: place{"wdc-1", 0},
-			detail: `pin = ["fra"] allows only fra-1 (refused or unresponsive), fra-2 (down); the nearest node it excludes is wdc-1 in wdc, which took the request`,
+			detail: `pin = ["fra"] allows only fra-1 (refused or unresponsive), fra-2 (down); the nearest node it excludes is wdc-1 in wdc, which received the request`,
 		},
 		{
 			name: "no rule, all tried", nodes: []string{"fra-1 warm", "wdc-1 warm"}, tried: []perigee.NodeID{"fra-1", "wdc-1"},
 			status: 503, cause: CauseAllTried,
-			detail: `no rule excludes a node, but none can serve: wdc-1 (refused or unresponsive), fra-1 (refused or unresponsive)`,
+			detail: `no placement rule excludes a node, but no node can serve the request: wdc-1 (refused or unresponsive), fra-1 (refused or unresponsive)`,
 		},
 		{
 			name: "nobody has it", nodes: []string{"fra-1 dead warm", "fra-2", "wdc-1"}, policy: perigee.Policy{Pin: []string{"fra"}},
 			ms:     map[perigee.NodeID]float64{"fra-1": 91, "fra-2": 92},
 			status: 503, cause: CauseNoCopy, rule: `pin = ["fra"]`, nearest: place{"wdc-1", 0},
-			detail: `pin = ["fra"] allows only fra-1 (down), fra-2 (no copy of the bundle); the nearest node it excludes is wdc-1 in wdc, which took the request`,
+			detail: `pin = ["fra"] allows only fra-1 (down), fra-2 (no copy of the bundle); the nearest node it excludes is wdc-1 in wdc, which received the request`,
 		},
 		{
 			name: "no node at all", nodes: []string{"fra-1 warm revoked"}, policy: perigee.Policy{Pin: []string{"fra"}},

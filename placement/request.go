@@ -7,72 +7,74 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// request is a Demand with its parsed policy. It serves one call of Route, or all calls of one Choices.
-type request struct {
+// routeRequest is a Demand with its parsed policy. It serves one call of Route, or all calls of one Choices.
+type routeRequest struct {
 	*Demand
-	view   *perigee.View
-	rules  rules
-	prefer []perigee.Term
-	origin perigee.Region // the entry node's region; empty if unknown
-	place  perigee.Term   // the location that the client requested
-	target *nearTarget    // the near target; nil if there is none or its location is unknown
+	view            *perigee.View
+	rules           hardRules
+	prefer          []perigee.Term
+	entryRegion     perigee.Region // the entry node's region; empty if unknown
+	steeredLocation perigee.Term   // the location that the client requested
+	target          *nearTarget    // the near target; nil if there is none or its location is unknown
 
-	estimates estimates
+	rttEstimates rttEstimateCache
 }
 
-func newRequest(d *Demand, v *perigee.View, buf []perigee.Term) request {
+func newRouteRequest(d *Demand, v *perigee.View, buf []perigee.Term) routeRequest {
 	p := d.Function.Policy()
-	r := request{Demand: d, view: v, target: currentTarget(d.Function, v)}
+	r := routeRequest{Demand: d, view: v, target: currentTarget(d.Function, v)}
 	r.prefer, buf, _ = parseTerms(p.Prefer, buf)
-	r.rules = compile(p, v.Desired.Regions, buf)
+	r.rules = compileHardRules(p, v.Desired.Regions, buf)
 	if entry := v.Observed.Nodes[d.Entry]; entry != nil {
-		r.origin = entry.Region
+		r.entryRegion = entry.Region
 	}
 	caller := d.Caller
 	if caller == "" {
-		caller = r.origin
+		caller = r.entryRegion
 	}
 	r.rules.addCallerRules(caller)
 	if d.Steer.Mode != SteerNone {
-		r.place = perigee.Term{Place: d.Steer.Place}
+		r.steeredLocation = perigee.Term{Place: d.Steer.Place}
 	}
 	return r
 }
 
-// eligibility classifies a node for one request. Values from leaving upwards mean that the node is allowed and
+// eligibility classifies a node for one request. Values from nodeDraining upwards mean that the node is allowed and
 // reachable.
 type eligibility uint8
 
 const (
-	gone      eligibility = iota // revoked, left or dead
-	ruledOut                     // a hard rule excludes it
-	leaving                      // draining
-	tried                        // refused this request, or did not answer
-	elsewhere                    // outside the location that the client forced
-	eligible
+	nodeUnavailable           eligibility = iota // revoked, left or dead
+	nodeExcludedByRule                           // a hard rule excludes it
+	nodeDraining                                 // draining
+	nodeAlreadyTried                             // refused this request, or did not answer
+	nodeOutsideForcedLocation                    // outside the location that the client forced
+	nodeEligible
 )
 
-func (r *request) classify(p *perigee.Peer) eligibility {
+func (r *routeRequest) eligibilityOf(p *perigee.Peer) eligibility {
 	switch {
 	case r.view.Desired.Revoked[p.ID] || p.State != perigee.NodeAlive && p.State != perigee.NodeSuspect:
-		return gone
-	case !r.rules.empty() && r.rules.excludes(p.NodeClaims) != nothing:
-		return ruledOut
+		return nodeUnavailable
+	case !r.rules.isEmpty() && r.rules.excludingRule(p.NodeClaims) != notExcluded:
+		return nodeExcludedByRule
 	case !p.Routable():
-		return leaving
+		return nodeDraining
 	case r.Tried[p.ID]:
-		return tried
-	case r.Steer.Mode == SteerForce && !r.inPlace(p.NodeClaims):
-		return elsewhere
+		return nodeAlreadyTried
+	case r.Steer.Mode == SteerForce && !r.inSteeredLocation(p.NodeClaims):
+		return nodeOutsideForcedLocation
 	}
-	return eligible
+	return nodeEligible
 }
 
-// inPlace reports whether the node is in the location that the client requested.
-func (r *request) inPlace(n perigee.NodeClaims) bool { return r.place.Matches(n, r.rules.regions) }
+// inSteeredLocation reports whether the node is in the location that the client requested.
+func (r *routeRequest) inSteeredLocation(n perigee.NodeClaims) bool {
+	return r.steeredLocation.Matches(n, r.rules.regions)
+}
 
-// retried reports whether the request was tried before.
-func (r *request) retried() bool {
+// isRetry reports whether the request was tried before.
+func (r *routeRequest) isRetry() bool {
 	for _, tried := range r.Tried {
 		if tried {
 			return true
@@ -81,94 +83,95 @@ func (r *request) retried() bool {
 	return false
 }
 
-// distance returns the measured round-trip time to a node, or an estimate if there is no measurement.
-func (r *request) distance(p *perigee.Peer, f *Fact) time.Duration {
+// rttTo returns the measured round-trip time to a node, or an estimate if there is no measurement.
+func (r *routeRequest) rttTo(p *perigee.Peer, f *Fact) time.Duration {
 	switch {
 	case p.ID == r.Entry:
 		return 0
 	case f.Measured:
 		return f.RTT
 	}
-	return r.estimates.to(p.Region, r.origin, r.rules.regions)
+	return r.rttEstimates.rttTo(p.Region, r.entryRegion, r.rules.regions)
 }
 
-// choice is a candidate node with the ranking inputs that are the same for every request.
-type choice struct {
+// candidateNode is a candidate node with the ranking inputs that are the same for every request.
+type candidateNode struct {
 	peer          *perigee.Peer
 	warmth        perigee.Warmth
-	tier          int           // index of the first matching prefer entry, or len(prefer) if none matches
-	last          int           // len(prefer)
+	preferTier    int           // index of the first matching prefer entry, or len(prefer) if none matches
+	lowestTier    int           // len(prefer)
 	hasPreference bool          // the client prefers a location
 	preferred     bool          // the node is in the client's preferred location
-	local         bool          // the node is the entry node
-	estimate      time.Duration // estimated round-trip time from the entry node
-	target        time.Duration // round-trip time from the node to the near target
+	isEntryNode   bool          // the node is the entry node
+	estimatedRTT  time.Duration // estimated round-trip time from the entry node
+	targetRTT     time.Duration // round-trip time from the node to the near target
 }
 
-func (r *request) choice(p *perigee.Peer, warmth perigee.Warmth) choice {
-	return choice{
+func (r *routeRequest) newCandidateNode(p *perigee.Peer, warmth perigee.Warmth) candidateNode {
+	return candidateNode{
 		peer: p, warmth: warmth,
-		tier: tierOf(r.prefer, p.NodeClaims, r.rules.regions), last: len(r.prefer),
+		preferTier: preferTier(r.prefer, p.NodeClaims, r.rules.regions), lowestTier: len(r.prefer),
 		hasPreference: r.Steer.Mode == SteerPrefer,
-		preferred:     r.Steer.Mode == SteerPrefer && r.inPlace(p.NodeClaims),
-		local:         p.ID == r.Entry,
-		estimate:      r.distance(p, &Fact{}),
-		target:        r.target.rttFrom(p),
+		preferred:     r.Steer.Mode == SteerPrefer && r.inSteeredLocation(p.NodeClaims),
+		isEntryNode:   p.ID == r.Entry,
+		estimatedRTT:  r.rttTo(p, &Fact{}),
+		targetRTT:     r.target.rttFrom(p),
 	}
 }
 
 // computeScore fills o with the node's current score and priority class.
-func (c *choice) computeScore(f *Fact, now time.Time, o *rankedNode) {
+func (c *candidateNode) computeScore(f *Fact, now time.Time, o *rankedNode) {
 	o.peer = c.peer
 	load := &c.peer.Load
 	if f.Load.Slots > 0 && now.Sub(f.LoadAt) <= LoadTTL || load.Slots == 0 {
 		load = &f.Load
 	}
-	o.used, o.slots = int(load.InFlight), int(load.Slots)
+	o.usedSlots, o.slots = int(load.InFlight), int(load.Slots)
 	if load == &f.Load {
-		o.used += f.Unreported
+		o.usedSlots += f.Unreported
 	}
-	o.used = max(o.used, f.InFlight)
+	o.usedSlots = max(o.usedSlots, f.InFlight)
 
 	s := &o.score
-	s.Service = assumedService
+	s.Service = defaultServiceTime
 	if us := cmp.Or(f.Load.Service, load.Service); us > 0 { // a stale service time is better than none
 		s.Service = time.Duration(us) * time.Microsecond
 	}
-	if o.busy() {
-		s.Wait = s.Service * time.Duration(o.used+1-o.slots) / time.Duration(o.slots)
+	if o.isSaturated() {
+		s.Wait = s.Service * time.Duration(o.usedSlots+1-o.slots) / time.Duration(o.slots)
 	}
-	if s.Way = c.estimate; f.Measured && !c.local {
+	if s.Way = c.estimatedRTT; f.Measured && !c.isEntryNode {
 		s.Way = f.RTT
 	}
 	if c.warmth < perigee.Warm {
-		if s.Start = assumedStart; f.Start > 0 {
+		if s.Start = defaultColdStartTime; f.Start > 0 {
 			s.Start = f.Start
 		}
 	}
-	s.Target, s.Penalty = c.target, f.Penalty
-	s.Total = max(s.Way+s.Service+waitWeight*s.Wait+s.Start+s.Target, s.Penalty)
+	s.Target, s.Penalty = c.targetRTT, f.Penalty
+	s.Total = max(s.Way+s.Service+queueTimeWeight*s.Wait+s.Start+s.Target, s.Penalty)
 
-	tier := c.last
-	if !o.busy() {
-		tier = c.tier
+	tier := c.lowestTier
+	if !o.isSaturated() {
+		tier = c.preferTier
 	}
-	o.class = classTier * priorityClass(tier)
-	if c.hasPreference && (o.busy() || !c.preferred) {
+	o.class = classPreferTier * priorityClass(tier)
+	if c.hasPreference && (o.isSaturated() || !c.preferred) {
 		o.class |= classNotPreferred
 	}
 	if c.warmth == perigee.Absent {
-		o.class |= classFetch
-		s.Start += assumedFetch
-		s.Total += assumedFetch
+		o.class |= classNeedsDownload
+		s.Start += defaultDownloadTime
+		s.Total += defaultDownloadTime
 	}
 	if f.EjectedUntil.After(now) {
 		o.class |= classEjected
 	}
 }
 
-// reason explains why the first option was selected. only means that the hard rules allow no other node.
-func (r *request) reason(options []rankedNode, only bool) Reason {
+// selectionReason explains why the first option was selected. The only argument is true if the hard rules allow no
+// other node.
+func (r *routeRequest) selectionReason(options []rankedNode, only bool) Reason {
 	o := &options[0]
 	switch {
 	case r.Steer.Mode == SteerForce:
@@ -177,11 +180,11 @@ func (r *request) reason(options []rankedNode, only bool) Reason {
 		return ReasonOnlyAllowed
 	case o.class&classEjected != 0:
 		return ReasonLastResort
-	case o.class&classFetch != 0:
+	case o.class&classNeedsDownload != 0:
 		return ReasonColdFetch
 	case r.Steer.Mode == SteerPrefer && o.class&classNotPreferred == 0:
 		return ReasonClientPrefers
-	case tierOf(r.prefer, o.peer.NodeClaims, r.rules.regions) < len(r.prefer) && !o.busy():
+	case preferTier(r.prefer, o.peer.NodeClaims, r.rules.regions) < len(r.prefer) && !o.isSaturated():
 		return ReasonPreferred
 	}
 	others := options[1:]
@@ -204,7 +207,7 @@ func (r *request) reason(options []rankedNode, only bool) Reason {
 		if n.score.Target > o.score.Target {
 			return ReasonThrough
 		}
-		if n.load() > o.load() || n.score.Wait+n.score.Service > o.score.Wait+o.score.Service {
+		if n.utilization() > o.utilization() || n.score.Wait+n.score.Service > o.score.Wait+o.score.Service {
 			return ReasonLessLoaded
 		}
 	}

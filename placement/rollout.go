@@ -78,7 +78,7 @@ func (all *Rollouts) Of(fn *perigee.Function, plan Plan, except perigee.NodeID) 
 		return nil
 	}
 	r := &Rollout{Live: fn.Live.ID}
-	trying := r.tally(all, fn, except)
+	trying := r.tallyCanaryResults(all, fn, except)
 	pending := false
 	for _, id := range plan.Holders {
 		pending = pending || !slices.Contains(r.Passed, id)
@@ -92,8 +92,8 @@ func (all *Rollouts) Of(fn *perigee.Function, plan Plan, except perigee.NodeID) 
 	case len(r.Failed) > 0 && len(r.Failed) >= len(r.Passed):
 		r.Stage = StageStopped
 	case len(r.Passed) == 0:
-		r.Stage, r.Canary = StageOne, canary(fn.Live.ID, plan, nodes, trying)
-	case r.complete(plan, nodes, trying):
+		r.Stage, r.Canary = StageOne, chooseCanary(fn.Live.ID, plan, nodes, trying)
+	case r.passedRegionStage(plan, nodes, trying):
 		r.Stage = StageAll
 	default:
 		r.Stage = StageRegion
@@ -101,16 +101,16 @@ func (all *Rollouts) Of(fn *perigee.Function, plan Plan, except perigee.NodeID) 
 	return r
 }
 
-// tally records on which allowed nodes the live revision passed or failed. It returns the nodes that are still testing
-// it, including dead ones.
-func (r *Rollout) tally(all *Rollouts, fn *perigee.Function, except perigee.NodeID) (trying []*perigee.Peer) {
-	said := all.reporters[r.Live]
-	if len(said) == 0 {
+// tallyCanaryResults records on which allowed nodes the live revision passed or failed. It returns the nodes that
+// are still testing it, including dead ones.
+func (r *Rollout) tallyCanaryResults(all *Rollouts, fn *perigee.Function, except perigee.NodeID) (trying []*perigee.Peer) {
+	reported := all.reporters[r.Live]
+	if len(reported) == 0 {
 		return nil
 	}
-	rules := compile(fn.Policy(), all.view.Desired.Regions, nil)
-	for _, p := range said {
-		if p.ID == except || all.view.Desired.Revoked[p.ID] || rules.excludes(p.NodeClaims) != nothing {
+	rules := compileHardRules(fn.Policy(), all.view.Desired.Regions, nil)
+	for _, p := range reported {
+		if p.ID == except || all.view.Desired.Revoked[p.ID] || rules.excludingRule(p.NodeClaims) != notExcluded {
 			continue
 		}
 		switch trial := p.Trials[r.Live]; {
@@ -129,8 +129,8 @@ func (r *Rollout) tally(all *Rollouts, fn *perigee.Function, except perigee.Node
 	return trying
 }
 
-// complete reports whether the live revision has passed on all replicas of one region, or in two regions.
-func (r *Rollout) complete(plan Plan, nodes map[perigee.NodeID]*perigee.Peer, trying []*perigee.Peer) bool {
+// passedRegionStage reports whether the live revision has passed on all replicas of one region, or in two regions.
+func (r *Rollout) passedRegionStage(plan Plan, nodes map[perigee.NodeID]*perigee.Peer, trying []*perigee.Peer) bool {
 	if len(r.Region) > 1 {
 		return true
 	}
@@ -142,7 +142,7 @@ func (r *Rollout) complete(plan Plan, nodes map[perigee.NodeID]*perigee.Peer, tr
 	return !slices.ContainsFunc(trying, func(p *perigee.Peer) bool { return p.Region == r.Region[0] })
 }
 
-func canary(live perigee.RevisionID, plan Plan, nodes map[perigee.NodeID]*perigee.Peer, trying []*perigee.Peer) perigee.NodeID {
+func chooseCanary(live perigee.RevisionID, plan Plan, nodes map[perigee.NodeID]*perigee.Peer, trying []*perigee.Peer) perigee.NodeID {
 	if len(trying) > 0 {
 		return trying[0].ID // sorted by ID
 	}
@@ -161,7 +161,7 @@ func canary(live perigee.RevisionID, plan Plan, nodes map[perigee.NodeID]*perige
 func (r *Rollout) setFallback(all *Rollouts, fn *perigee.Function, except perigee.NodeID) {
 	for _, rev := range fn.Kept {
 		older := Rollout{Live: rev.ID}
-		if older.tally(all, fn, except); len(older.Failed) == 0 || len(older.Failed) < len(older.Passed) {
+		if older.tallyCanaryResults(all, fn, except); len(older.Failed) == 0 || len(older.Failed) < len(older.Passed) {
 			r.Before = rev.ID
 			f := *fn
 			f.Placement = fn.Policy() // the current policy also applies to the fallback revision
@@ -218,7 +218,7 @@ func (r *Rollout) Text() string {
 		if r.Before != "" {
 			return text + "; revision " + string(r.Before) + " serves"
 		}
-		return text + ", and no other revision is there to serve"
+		return text + ", and there is no earlier revision to fall back to"
 	}
 	return "passed on " + ids(r.Passed) + ", now everywhere"
 }

@@ -67,9 +67,9 @@ type Decision struct {
 	Refusal    *Refusal    // why no node can serve the request
 }
 
-// maxFetchers limits how many nodes without the bundle are tried for one request, across all attempts. Each would
-// download and start the function, which must not happen cluster-wide on every load spike.
-const maxFetchers = 2
+// maxNodesWithoutBundle limits how many nodes without the bundle are tried for one request, across all attempts.
+// Each would download and start the function, which must not happen cluster-wide on every load spike.
+const maxNodesWithoutBundle = 2
 
 // Route returns the nodes that may serve a request, best first, or the reason there are none. fact, which may be nil,
 // supplies the entry node's measurements. chance is a random number in [0, 1); the result is otherwise deterministic.
@@ -86,26 +86,26 @@ const maxFetchers = 2
 // Route scans all nodes. Use Choices to avoid repeating that for every request.
 func Route(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now time.Time, chance float64) Decision {
 	var terms [8]perigee.Term
-	r := newRequest(&d, v, terms[:0])
+	r := newRouteRequest(&d, v, terms[:0])
 	facts := func(id perigee.NodeID) Fact { return Fact{} }
 	if fact != nil {
 		facts = fact
 	}
-	list, fetch := shortlist{limit: MaxCandidates}, shortlist{limit: maxFetchers}
+	list, fetch := topRankedNodes{limit: MaxCandidates}, topRankedNodes{limit: maxNodesWithoutBundle}
 	var c eligibilityCounts
 	for _, p := range v.Observed.Nodes {
-		standing := r.classify(p)
+		status := r.eligibilityOf(p)
 		fn := d.Rollout.On(d.Function, p)
 		if fn == nil {
 			fn = d.Function
-			standing = min(standing, leaving)
+			status = min(status, nodeDraining)
 		}
 		warmth := p.Revisions[fn.Live.ID]
-		if c.count(standing, warmth) != eligible {
+		if c.count(status, warmth) != nodeEligible {
 			continue
 		}
 		f := facts(p.ID)
-		one := r.choice(p, warmth)
+		one := r.newCandidateNode(p, warmth)
 		var o rankedNode
 		one.computeScore(&f, now, &o)
 		if warmth == perigee.Absent {
@@ -114,58 +114,58 @@ func Route(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now time.T
 			list.add(&o)
 		}
 	}
-	fetch.n = min(fetch.n, c.fetchers())
-	var room [MaxCandidates + maxFetchers]rankedNode
-	options := append(append(room[:0], list.options()...), fetch.options()...)
+	fetch.n = min(fetch.n, c.remainingWithoutBundle())
+	var buf [MaxCandidates + maxNodesWithoutBundle]rankedNode
+	options := append(append(buf[:0], list.sorted()...), fetch.sorted()...)
 	if len(options) == 0 {
-		return Decision{Refusal: r.refusal(facts)}
+		return Decision{Refusal: r.explainRefusal(facts)}
 	}
 	out := make([]Candidate, min(len(options), MaxCandidates))
-	r.decide(options, c.singleAllowed(), chance, out)
+	r.selectCandidates(options, c.singleAllowed(), chance, out)
 	return Decision{Candidates: out}
 }
 
-// decide selects the first choice from a sorted, non-empty list and writes the candidates to out.
-func (r *request) decide(options []rankedNode, only bool, chance float64, out []Candidate) {
+// selectCandidates selects the first choice from a sorted, non-empty list and writes the candidates to out.
+func (r *routeRequest) selectCandidates(options []rankedNode, only bool, chance float64, out []Candidate) {
 	pickWeighted(options, r.Entry, chance)
 	for i := range out {
 		o := &options[i]
 		out[i] = Candidate{Node: o.peer.ID, Region: o.peer.Region, Warm: o.score.Start == 0, Reason: ReasonNext, Score: o.score}
 	}
-	if !r.retried() {
-		out[0].Reason = r.reason(options, only)
+	if !r.isRetry() {
+		out[0].Reason = r.selectionReason(options, only)
 	}
 }
 
 // eligibilityCounts tallies nodes by their eligibility for a request.
 type eligibilityCounts struct {
-	allowed, excluded int
-	fetchersTried     int
-	source            bool // a reachable node has the bundle
+	allowed, excluded  int
+	triedWithoutBundle int
+	bundleAvailable    bool // a reachable node has the bundle
 }
 
 func (c *eligibilityCounts) count(s eligibility, w perigee.Warmth) eligibility {
-	c.source = c.source || w >= perigee.Held && s >= leaving
+	c.bundleAvailable = c.bundleAvailable || w >= perigee.Held && s >= nodeDraining
 	switch s {
-	case ruledOut:
+	case nodeExcludedByRule:
 		c.excluded++
-	case tried:
+	case nodeAlreadyTried:
 		c.allowed++
 		if w == perigee.Absent {
-			c.fetchersTried++
+			c.triedWithoutBundle++
 		}
-	case elsewhere, eligible:
+	case nodeOutsideForcedLocation, nodeEligible:
 		c.allowed++
 	}
 	return s
 }
 
-// fetchers returns how many nodes without the bundle may become candidates.
-func (c *eligibilityCounts) fetchers() int {
-	if !c.source {
+// remainingWithoutBundle returns how many nodes without the bundle may become candidates.
+func (c *eligibilityCounts) remainingWithoutBundle() int {
+	if !c.bundleAvailable {
 		return 0
 	}
-	return max(0, maxFetchers-c.fetchersTried)
+	return max(0, maxNodesWithoutBundle-c.triedWithoutBundle)
 }
 
 // singleAllowed reports whether the hard rules exclude all nodes but one.

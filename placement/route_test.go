@@ -331,7 +331,7 @@ func TestRouteAmongMany(t *testing.T) {
 	// Prepared choices are the nearest by name here, all of them full: they say that more must be looked at.
 	c := NewChoices(d.Function, "wdc-1", "", v, func(perigee.NodeID) Fact { return Fact{} }, noon)
 	var out [MaxCandidates]Candidate
-	if n := c.Pick(make([]Fact, c.Len()), noon, 0.3, out[:]); n != 0 || c.Len() != maxChoices {
+	if n := c.Pick(make([]Fact, c.Len()), noon, 0.3, out[:]); n != 0 || c.Len() != maxPrecomputedCandidates {
 		t.Errorf("%d of %d choices, though all are full and there are others", n, c.Len())
 	}
 }
@@ -339,12 +339,12 @@ func TestRouteAmongMany(t *testing.T) {
 func TestRouteSaysWhatItKnows(t *testing.T) {
 	v := cluster(t, "fra-1 warm", "fra-2 held", "ams-1", "xyz-1 held")
 	got := Route(Demand{Function: function(perigee.Policy{}), Entry: "fra-1"}, v, measured(map[perigee.NodeID]float64{"ams-1": 8}), noon, 0)
-	const s, start = assumedService, assumedStart
+	const s, start = defaultServiceTime, defaultColdStartTime
 	want := []Candidate{
 		{"fra-1", "fra", true, ReasonLocalWarm, Score{Service: s, Total: s, Chance: 1}},
 		{"fra-2", "fra", false, ReasonNext, Score{Way: sameRegionRTT, Service: s, Start: start, Total: sameRegionRTT + s + start}},
 		{"xyz-1", "xyz", false, ReasonNext, Score{Way: farthestRTT, Service: s, Start: start, Total: farthestRTT + s + start}},
-		{"ams-1", "ams", false, ReasonNext, Score{Way: 8 * time.Millisecond, Service: s, Start: start + assumedFetch, Total: 8*time.Millisecond + s + start + assumedFetch}},
+		{"ams-1", "ams", false, ReasonNext, Score{Way: 8 * time.Millisecond, Service: s, Start: start + defaultDownloadTime, Total: 8*time.Millisecond + s + start + defaultDownloadTime}},
 	}
 	if fmt.Sprint(got.Candidates) != fmt.Sprint(want) {
 		t.Errorf("%+v\nwant %+v", got.Candidates, want)

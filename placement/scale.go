@@ -22,29 +22,29 @@ type Scaler struct {
 	functions map[string]*scalingState
 	rtts      *rttCache
 
-	members  []perigee.NodeID // routable nodes when s.mine was computed
-	desired  *perigee.Desired // desired state when s.mine was computed
-	mine     map[string]bool
-	existing map[string]bool // functions for which another node, dead or alive, advertises replicas
+	routableNodes     []perigee.NodeID // routable nodes when coordinated was computed
+	desired           *perigee.Desired // desired state when coordinated was computed
+	coordinated       map[string]bool
+	advertisedByPeers map[string]bool // functions for which another node, dead or alive, advertises replicas
 }
 
 // scalingState is the autoscaling state of one function.
 type scalingState struct {
-	chosen []onDemandReplica
-	tokens float64 // token bucket that limits moves
-	filled time.Time
-	lost   time.Time // when another node became coordinator; zero while this node is
+	onDemand           []onDemandReplica
+	moveTokens         float64 // token bucket that limits moves
+	lastRefill         time.Time
+	lostCoordinationAt time.Time // when another node became coordinator; zero while this node is
 
 	stable      bool     // the last round left nothing to do
 	lastPlanner *Planner // planner used in the last round
-	calls       *Calls   // traffic used in the last round
+	traffic     *Calls   // traffic used in the last round
 }
 
 // onDemandReplica is a replica that was added in response to traffic.
 type onDemandReplica struct {
 	perigee.Optional
-	since time.Time
-	low   time.Time // when its gain fell below the threshold; zero while above
+	addedAt      time.Time
+	lowGainSince time.Time // when its gain fell below the threshold; zero while above
 }
 
 // NewScaler returns the Scaler of a node.
@@ -56,29 +56,29 @@ func NewScaler(self perigee.NodeID) *Scaler {
 // plans for v. Call it about once a second.
 func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][]perigee.Optional {
 	pl := fleet.planner
-	s.update(v, pl)
-	calls := CallsOf(v, func(name string) bool { return s.mine[name] })
-	at := &scratch{policies: map[string]*compiledPolicy{}}
-	for name := range s.mine {
+	s.updateCoordinated(v, pl)
+	calls := CallsOf(v, func(name string) bool { return s.coordinated[name] })
+	at := &draftBuffers{policies: map[string]*compiledPolicy{}}
+	for name := range s.coordinated {
 		f := s.functions[name]
-		if f == nil && calls[name] == nil && !s.existing[name] {
+		if f == nil && calls[name] == nil && !s.advertisedByPeers[name] {
 			continue
 		}
 		if f == nil {
-			f = &scalingState{tokens: moveBurst, filled: now}
-			f.adopt(pl.optional[name], now)
+			f = &scalingState{moveTokens: moveBurst, lastRefill: now}
+			f.adoptReplicas(pl.onDemand[name], now)
 			s.functions[name] = f
 		}
-		f.lost = time.Time{}
+		f.lostCoordinationAt = time.Time{}
 		c := calls[name]
 		if c == nil {
 			c = &Calls{}
 		}
-		d := scalingRound{scalingState: f, planner: pl, fn: v.Desired.Functions[name], view: v, rtts: s.rtts, at: at, now: now}
-		if !f.stable || f.lastPlanner != pl || !f.calls.equal(c) {
-			f.lastPlanner, f.calls = pl, c
-			d.decide()
-			f.stable = d.moves == 0 && d.mayMove() && !slices.ContainsFunc(f.chosen, func(c onDemandReplica) bool { return !c.low.IsZero() || now.Sub(c.since) < minReplicaAge })
+		d := scalingRound{scalingState: f, planner: pl, fn: v.Desired.Functions[name], view: v, rtts: s.rtts, buffers: at, now: now}
+		if !f.stable || f.lastPlanner != pl || !f.traffic.equal(c) {
+			f.lastPlanner, f.traffic = pl, c
+			d.run()
+			f.stable = d.moves == 0 && d.mayMove() && !slices.ContainsFunc(f.onDemand, func(c onDemandReplica) bool { return !c.lowGainSince.IsZero() || now.Sub(c.addedAt) < minReplicaAge })
 		}
 	}
 	out := map[string][]perigee.Optional{}
@@ -87,64 +87,64 @@ func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][
 		case v.Desired.Functions[name] == nil:
 			delete(s.functions, name)
 			continue
-		case s.mine[name]:
-			if len(f.chosen) == 0 && calls[name] == nil && !s.existing[name] {
+		case s.coordinated[name]:
+			if len(f.onDemand) == 0 && calls[name] == nil && !s.advertisedByPeers[name] {
 				delete(s.functions, name)
 				continue
 			}
-		case f.lost.IsZero():
-			f.lost = now
-		case now.Sub(f.lost) > handoverPeriod:
+		case f.lostCoordinationAt.IsZero():
+			f.lostCoordinationAt = now
+		case now.Sub(f.lostCoordinationAt) > handoverPeriod:
 			delete(s.functions, name)
 			continue
 		}
-		if list := f.list(); len(list) > 0 || s.existing[name] {
+		if list := f.replicaList(); len(list) > 0 || s.advertisedByPeers[name] {
 			out[name] = list
 		}
 	}
 	return out
 }
 
-// update recomputes which functions this node coordinates.
-func (s *Scaler) update(v *perigee.View, pl *Planner) {
+// updateCoordinated recomputes which functions this node coordinates.
+func (s *Scaler) updateCoordinated(v *perigee.View, pl *Planner) {
 	if s.rtts == nil || !s.rtts.catalogue.Equal(pl.catalogue) {
 		s.rtts = newRTTCache(pl.catalogue)
 	}
 	var members []perigee.NodeID
-	s.existing = map[string]bool{}
-	for i := range pl.members {
-		m := &pl.members[i]
+	s.advertisedByPeers = map[string]bool{}
+	for i := range pl.allNodes {
+		m := &pl.allNodes[i]
 		if m.routable && !m.revoked {
 			members = append(members, m.ID)
 		}
 		if m.ID != s.self {
 			for name := range m.Optional {
-				s.existing[name] = true
+				s.advertisedByPeers[name] = true
 			}
 		}
 	}
-	if s.desired == v.Desired && slices.Equal(members, s.members) {
+	if s.desired == v.Desired && slices.Equal(members, s.routableNodes) {
 		return
 	}
-	s.desired, s.members, s.mine = v.Desired, members, map[string]bool{}
+	s.desired, s.routableNodes, s.coordinated = v.Desired, members, map[string]bool{}
 	for name := range v.Desired.Functions {
-		if m := pl.coordinator(hashName(name)); m != nil && m.ID == s.self {
-			s.mine[name] = true
+		if m := pl.scalingCoordinator(hashName(name)); m != nil && m.ID == s.self {
+			s.coordinated[name] = true
 		}
 	}
 }
 
-// adopt takes over the replicas that the previous coordinator chose.
-func (f *scalingState) adopt(list []perigee.Optional, now time.Time) {
+// adoptReplicas takes over the replicas that the previous coordinator chose.
+func (f *scalingState) adoptReplicas(list []perigee.Optional, now time.Time) {
 	for _, o := range list {
-		f.chosen = append(f.chosen, onDemandReplica{Optional: o, since: now})
+		f.onDemand = append(f.onDemand, onDemandReplica{Optional: o, addedAt: now})
 	}
 }
 
-func (f *scalingState) list() []perigee.Optional {
-	out := make([]perigee.Optional, len(f.chosen))
-	for i := range f.chosen {
-		out[i] = f.chosen[i].Optional
+func (f *scalingState) replicaList() []perigee.Optional {
+	out := make([]perigee.Optional, len(f.onDemand))
+	for i := range f.onDemand {
+		out[i] = f.onDemand[i].Optional
 	}
 	return out
 }

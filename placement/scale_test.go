@@ -63,7 +63,7 @@ func (s *stage) calls(rates map[string]float64) {
 
 // optional returns the optional holders, as the plan has them.
 func (s *stage) optional() (out []perigee.NodeID) {
-	for _, o := range s.fleet.planner.optional["hello"] {
+	for _, o := range s.fleet.planner.onDemand["hello"] {
 		out = append(out, o.Node)
 	}
 	return out
@@ -297,7 +297,7 @@ func TestScalerIsTakenOver(t *testing.T) {
 	s.seconds(3)
 	want := s.optional()
 	for range 8 {
-		boss := s.fleet.planner.coordinator(hashName("hello"))
+		boss := s.fleet.planner.scalingCoordinator(hashName("hello"))
 		if slices.Contains(want, boss.ID) {
 			break
 		}
@@ -311,7 +311,7 @@ func TestScalerIsTakenOver(t *testing.T) {
 		if got := len(s.changes) - moves; got > 0 {
 			t.Fatalf("%s died: %d changes", boss.ID, got)
 		}
-		next := s.fleet.planner.coordinator(hashName("hello"))
+		next := s.fleet.planner.scalingCoordinator(hashName("hello"))
 		if got := s.view.Observed.Nodes[next.ID].Optional["hello"]; len(got) != len(want) {
 			t.Fatalf("%s took over, and says %v", next.ID, got)
 		}
@@ -337,7 +337,7 @@ func TestScalerOverrulesTheDead(t *testing.T) {
 	s := newStage(t, perigee.Policy{}, everywhere...)
 	s.calls(map[string]float64{"syd": 1})
 	s.seconds(3)
-	boss := s.fleet.planner.coordinator(hashName("hello"))
+	boss := s.fleet.planner.scalingCoordinator(hashName("hello"))
 	s.set(boss.ID, func(p *perigee.Peer) { p.State = perigee.NodeDead })
 	s.calls(nil)
 	s.seconds(3)
@@ -403,9 +403,9 @@ func TestScalerEnds(t *testing.T) {
 	if got := len(s.optional()); got > MaxOptional || got < len(everywhere) {
 		t.Errorf("endless demand: %d optional holders", got)
 	}
-	for _, o := range s.fleet.planner.optional["hello"] {
+	for _, o := range s.fleet.planner.onDemand["hello"] {
 		if o.Gain == 0 {
-			t.Errorf("%s saves nothing: %v", o.Node, fmt.Sprint(s.fleet.planner.optional["hello"]))
+			t.Errorf("%s saves nothing: %v", o.Node, fmt.Sprint(s.fleet.planner.onDemand["hello"]))
 		}
 	}
 }

@@ -12,12 +12,12 @@ import (
 // An on-demand replica costs memory and disk space, so it must reduce latency. Its gain is the total latency that it
 // saves, in seconds per second of traffic.
 const (
-	enterGain = 0.050 // minimum gain to add a replica: 50 ms saved at one request per second
-	leaveGain = 0.020 // a replica is dropped if its gain stays below this for scaleDownDelay
+	minGainToAdd  = 0.050 // minimum gain to add a replica: 50 ms saved at one request per second
+	minGainToKeep = 0.020 // a replica is dropped if its gain stays below this for scaleDownDelay
 
 	// Lower thresholds apply when one replica replaces another, because the only cost is the move.
-	enterMove = 0.020
-	leaveMove = 0.005
+	minGainToMove      = 0.020
+	minGainToKeepMoved = 0.005
 
 	scaleDownDelay = time.Minute     // keeps a short pause in traffic from removing a replica
 	minReplicaAge  = 2 * time.Minute // minimum lifetime of an on-demand replica
@@ -36,41 +36,41 @@ type scalingRound struct {
 	fn        *perigee.Function
 	view      *perigee.View
 	rtts      *rttCache
-	at        *scratch
+	buffers   *draftBuffers
 	now       time.Time
 	immediate bool // skip delays and rate limits to compute the steady state
 	moves     int
 
-	open    []site             // the best available node in each region
-	sites   []site             // replicas in the current plan
-	fillers []perigee.Optional // replicas that exist only to reach the minimum count
-	latency float64            // total latency with the current plan
+	candidates      []replicaLocation  // the best available node in each region
+	replicas        []replicaLocation  // replicas in the current plan
+	minimumReplicas []perigee.Optional // replicas that exist only to reach the minimum count
+	totalLatency    float64            // total latency with the current plan
 }
 
-func (d *scalingRound) decide() {
-	d.refill()
-	d.chosen = slices.DeleteFunc(d.chosen, func(c onDemandReplica) bool { return !d.canHost(c.Node) })
-	d.evaluate()
-	for len(d.chosen) < MaxOptional && d.mayMove() && (d.add() || d.swap()) {
-		d.evaluate()
+func (d *scalingRound) run() {
+	d.refillMoveTokens()
+	d.onDemand = slices.DeleteFunc(d.onDemand, func(c onDemandReplica) bool { return !d.canHost(c.Node) })
+	d.recomputePlan()
+	for len(d.onDemand) < MaxOptional && d.mayMove() && (d.addBestReplica() || d.moveReplica()) {
+		d.recomputePlan()
 	}
-	for d.mayMove() && d.drop() {
-		d.evaluate()
+	for d.mayMove() && d.dropWorstReplica() {
+		d.recomputePlan()
 	}
 	d.updateGains()
 }
 
-// refill replenishes the token bucket that limits moves.
-func (d *scalingRound) refill() {
-	d.tokens = min(moveBurst, d.tokens+movesPerMinute*d.now.Sub(d.filled).Minutes())
-	d.filled = d.now
+// refillMoveTokens replenishes the token bucket that limits moves.
+func (d *scalingRound) refillMoveTokens() {
+	d.moveTokens = min(moveBurst, d.moveTokens+movesPerMinute*d.now.Sub(d.lastRefill).Minutes())
+	d.lastRefill = d.now
 }
 
-func (d *scalingRound) mayMove() bool { return d.immediate || d.tokens >= 1 }
+func (d *scalingRound) mayMove() bool { return d.immediate || d.moveTokens >= 1 }
 
 // recordMove consumes a move token and returns true.
 func (d *scalingRound) recordMove() bool {
-	d.tokens--
+	d.moveTokens--
 	d.moves++
 	return true
 }
@@ -85,63 +85,63 @@ func (d *scalingRound) canHost(id perigee.NodeID) bool {
 	return ok
 }
 
-// plan returns the plan that would result from the given on-demand replicas.
-func (d *scalingRound) plan(list []perigee.Optional) *draft {
-	return d.planner.draftWith(d.fn, d.at, list)
+// draftPlanWithOnDemand returns the plan that would result from the given on-demand replicas.
+func (d *scalingRound) draftWith(list []perigee.Optional) *planDraft {
+	return d.planner.draftPlanWithOnDemand(d.fn, d.buffers, list)
 }
 
-func sitesOf(dr *draft) []site {
-	out := make([]site, len(dr.replicas))
+func replicaLocations(dr *planDraft) []replicaLocation {
+	out := make([]replicaLocation, len(dr.replicas))
 	for i, h := range dr.replicas {
-		out[i] = site{id: h.ID, region: h.Region, target: dr.target.rttFrom(h.Peer)}
+		out[i] = replicaLocation{id: h.ID, region: h.Region, targetRTT: dr.target.rttFrom(h.Peer)}
 	}
 	return out
 }
 
-// evaluate recomputes the plan, its latency and the candidate nodes for the current on-demand replicas.
-func (d *scalingRound) evaluate() {
-	dr := d.plan(d.list())
-	d.sites = sitesOf(dr)
-	d.latency = d.calls.totalLatency(d.sites, d.rtts)
-	d.fillers = d.fillers[:0]
+// recomputePlan recomputes the plan, its latency and the candidate nodes for the current on-demand replicas.
+func (d *scalingRound) recomputePlan() {
+	dr := d.draftWith(d.replicaList())
+	d.replicas = replicaLocations(dr)
+	d.totalLatency = d.traffic.totalLatency(d.replicas, d.rtts)
+	d.minimumReplicas = d.minimumReplicas[:0]
 	filler := map[*eligibleNode]bool{}
 	for _, h := range dr.replicas {
 		if h.reason == ReasonSpread || h.reason == ReasonWanted || h.reason == ReasonNear || h.reason == ReasonSurvives {
 			filler[h.eligibleNode] = true
-			d.fillers = append(d.fillers, perigee.Optional{Node: h.ID})
+			d.minimumReplicas = append(d.minimumReplicas, perigee.Optional{Node: h.ID})
 		}
 	}
 	best := map[int32]*eligibleNode{}
 	for i := range dr.nodes {
 		s := &dr.nodes[i]
-		if s.taken && !filler[s] {
+		if s.selected && !filler[s] {
 			continue
 		}
-		if b := best[s.region]; b == nil || d.prefers(dr, s, b) {
+		if b := best[s.region]; b == nil || d.prefersNode(dr, s, b) {
 			best[s.region] = s
 		}
 	}
-	d.open = d.open[:0]
+	d.candidates = d.candidates[:0]
 	for _, s := range best {
-		d.open = append(d.open, site{id: s.ID, region: s.Region, target: dr.target.rttFrom(s.Peer)})
+		d.candidates = append(d.candidates, replicaLocation{id: s.ID, region: s.Region, targetRTT: dr.target.rttFrom(s.Peer)})
 	}
-	slices.SortFunc(d.open, func(a, b site) int { return cmp.Compare(a.region, b.region) })
+	slices.SortFunc(d.candidates, func(a, b replicaLocation) int { return cmp.Compare(a.region, b.region) })
 }
 
-// prefers ranks two nodes in a region. It prefers a node that already has the revision, then the less used zone, the
-// lower load and the higher rendezvous score.
-func (d *scalingRound) prefers(dr *draft, a, b *eligibleNode) bool {
+// prefersNode ranks two nodes in a region. It prefers a node that already has the revision, then the less used
+// zone, the lower load and the higher rendezvous score.
+func (d *scalingRound) prefersNode(dr *planDraft, a, b *eligibleNode) bool {
 	rev := d.fn.Live.ID
 	c := cmp.Or(
 		cmp.Compare(b.Revisions[rev], a.Revisions[rev]),
-		cmp.Compare(dr.inZone[a.zone], dr.inZone[b.zone]),
-		cmp.Compare(loadLevel(a.Peer), loadLevel(b.Peer)),
+		cmp.Compare(dr.replicasPerZone[a.zone], dr.replicasPerZone[b.zone]),
+		cmp.Compare(log2Load(a.Peer), log2Load(b.Peer)),
 	)
-	return c < 0 || c == 0 && a.precedes(b)
+	return c < 0 || c == 0 && a.winsTieBreak(b)
 }
 
-// loadLevel returns a node's concurrent requests on a log2 scale.
-func loadLevel(p *perigee.Peer) (n int) {
+// log2Load returns a node's concurrent requests on a log2 scale.
+func log2Load(p *perigee.Peer) (n int) {
 	sum := uint64(0)
 	for _, t := range p.Traffic {
 		sum += uint64(t.Busy)
@@ -152,22 +152,23 @@ func loadLevel(p *perigee.Peer) (n int) {
 	return n
 }
 
-// add adds the replica with the highest gain, if that reaches the threshold. It may displace a replica that exists only
-// to reach the minimum count. If that replica also reduces latency, it is kept as an on-demand replica instead.
-func (d *scalingRound) add() bool {
+// addBestReplica adds the replica with the highest gain, if that reaches the threshold. It may displace a replica
+// that exists only to reach the minimum count. If that replica also reduces latency, it is kept as an on-demand
+// replica instead.
+func (d *scalingRound) addBestReplica() bool {
 	var best []perigee.Optional
 	most, saves := 0.0, 0.0
 	try := func(more ...perigee.Optional) {
-		sites := sitesOf(d.plan(append(d.list(), more...)))
-		gain, grows := d.latency-d.calls.totalLatency(sites, d.rtts), len(sites)-len(d.sites)
-		if least := max(enterGain*float64(grows), enterMove); gain >= least && gain-enterGain*float64(grows) > most {
-			best, most, saves = more, gain-enterGain*float64(grows), gain
+		sites := replicaLocations(d.draftWith(append(d.replicaList(), more...)))
+		gain, grows := d.totalLatency-d.traffic.totalLatency(sites, d.rtts), len(sites)-len(d.replicas)
+		if least := max(minGainToAdd*float64(grows), minGainToMove); gain >= least && gain-minGainToAdd*float64(grows) > most {
+			best, most, saves = more, gain-minGainToAdd*float64(grows), gain
 		}
 	}
-	for _, s := range d.open {
+	for _, s := range d.candidates {
 		one := perigee.Optional{Node: s.id}
 		try(one)
-		others := slices.DeleteFunc(slices.Clone(d.fillers), func(o perigee.Optional) bool { return o.Node == s.id })
+		others := slices.DeleteFunc(slices.Clone(d.minimumReplicas), func(o perigee.Optional) bool { return o.Node == s.id })
 		for _, o := range others {
 			try(o, one)
 		}
@@ -178,24 +179,24 @@ func (d *scalingRound) add() bool {
 	if best == nil {
 		return false
 	}
-	best[len(best)-1].Gain = millis(saves)
+	best[len(best)-1].Gain = secondsToMillis(saves)
 	for _, o := range best {
-		d.chosen = append(d.chosen, onDemandReplica{Optional: o, since: d.now})
+		d.onDemand = append(d.onDemand, onDemandReplica{Optional: o, addedAt: d.now})
 	}
 	return d.recordMove()
 }
 
-// swap moves a replica older than minReplicaAge to a better node.
-func (d *scalingRound) swap() bool {
-	at, best, most := -1, site{}, enterMove
-	for i := range d.chosen {
-		if !d.immediate && d.now.Sub(d.chosen[i].since) < minReplicaAge {
+// moveReplica moves a replica older than minReplicaAge to a better node.
+func (d *scalingRound) moveReplica() bool {
+	at, best, most := -1, replicaLocation{}, minGainToMove
+	for i := range d.onDemand {
+		if !d.immediate && d.now.Sub(d.onDemand[i].addedAt) < minReplicaAge {
 			continue
 		}
-		for _, s := range d.open {
-			list := d.list()
+		for _, s := range d.candidates {
+			list := d.replicaList()
 			list[i] = perigee.Optional{Node: s.id}
-			if gain := d.latency - d.calls.totalLatency(sitesOf(d.plan(list)), d.rtts); gain >= most && (gain > most || at < 0) {
+			if gain := d.totalLatency - d.traffic.totalLatency(replicaLocations(d.draftWith(list)), d.rtts); gain >= most && (gain > most || at < 0) {
 				at, best, most = i, s, gain
 			}
 		}
@@ -203,29 +204,29 @@ func (d *scalingRound) swap() bool {
 	if at < 0 {
 		return false
 	}
-	d.chosen[at] = onDemandReplica{Optional: perigee.Optional{Node: best.id, Gain: millis(most)}, since: d.now}
+	d.onDemand[at] = onDemandReplica{Optional: perigee.Optional{Node: best.id, Gain: secondsToMillis(most)}, addedAt: d.now}
 	return d.recordMove()
 }
 
-// drop removes the replica with the lowest gain, if the gain has stayed below the threshold and the remaining replicas
-// are ready.
-func (d *scalingRound) drop() bool {
-	at, least := -1, leaveGain
-	for i := range d.chosen {
-		c := &d.chosen[i]
+// dropWorstReplica removes the replica with the lowest gain, if the gain has stayed below the threshold and the
+// remaining replicas are ready.
+func (d *scalingRound) dropWorstReplica() bool {
+	at, least := -1, minGainToKeep
+	for i := range d.onDemand {
+		c := &d.onDemand[i]
 		saves, alone := d.removalCost(i)
-		limit := leaveGain
+		limit := minGainToKeep
 		if alone {
-			limit = leaveMove
+			limit = minGainToKeepMoved
 		}
 		if saves >= limit {
-			c.low = time.Time{}
+			c.lowGainSince = time.Time{}
 			continue
 		}
-		if c.low.IsZero() {
-			c.low = d.now
+		if c.lowGainSince.IsZero() {
+			c.lowGainSince = d.now
 		}
-		patient := d.now.Sub(c.low) >= scaleDownDelay && d.now.Sub(c.since) >= minReplicaAge && d.othersReady(i)
+		patient := d.now.Sub(c.lowGainSince) >= scaleDownDelay && d.now.Sub(c.addedAt) >= minReplicaAge && d.otherReplicasReady(i)
 		if (d.immediate || patient) && saves < least {
 			at, least = i, saves
 		}
@@ -233,22 +234,22 @@ func (d *scalingRound) drop() bool {
 	if at < 0 {
 		return false
 	}
-	d.chosen = slices.Delete(d.chosen, at, at+1)
+	d.onDemand = slices.Delete(d.onDemand, at, at+1)
 	return d.recordMove()
 }
 
 // removalCost returns the added latency without the i-th on-demand replica, and whether another node would replace it
 // to keep the minimum count.
 func (d *scalingRound) removalCost(i int) (longer float64, another bool) {
-	sites := sitesOf(d.plan(slices.Delete(d.list(), i, i+1)))
-	return d.calls.totalLatency(sites, d.rtts) - d.latency, len(sites) == len(d.sites)
+	sites := replicaLocations(d.draftWith(slices.Delete(d.replicaList(), i, i+1)))
+	return d.traffic.totalLatency(sites, d.rtts) - d.totalLatency, len(sites) == len(d.replicas)
 }
 
-// othersReady reports whether all replicas but the i-th have the live revision (make before break). If the removal adds
-// a replacement to the plan, the outgoing node itself waits for it.
-func (d *scalingRound) othersReady(i int) bool {
-	for _, s := range d.sites {
-		if s.id != d.chosen[i].Node && d.view.Observed.Nodes[s.id].Revisions[d.fn.Live.ID] == perigee.Absent {
+// otherReplicasReady reports whether all replicas but the i-th have the live revision (make before break). If the
+// removal adds a replacement to the plan, the outgoing node itself waits for it.
+func (d *scalingRound) otherReplicasReady(i int) bool {
+	for _, s := range d.replicas {
+		if s.id != d.onDemand[i].Node && d.view.Observed.Nodes[s.id].Revisions[d.fn.Live.ID] == perigee.Absent {
 			return false
 		}
 	}
@@ -257,15 +258,15 @@ func (d *scalingRound) othersReady(i int) bool {
 
 // updateGains refreshes each replica's advertised gain, ignoring changes of up to 25%.
 func (d *scalingRound) updateGains() {
-	for i := range d.chosen {
+	for i := range d.onDemand {
 		longer, _ := d.removalCost(i)
-		c, gain := &d.chosen[i], millis(longer)
+		c, gain := &d.onDemand[i], secondsToMillis(longer)
 		if c.Gain == 0 || math.Abs(float64(gain)-float64(c.Gain)) > 0.25*float64(c.Gain) {
 			c.Gain = gain
 		}
 	}
 }
 
-func millis(seconds float64) uint32 {
+func secondsToMillis(seconds float64) uint32 {
 	return uint32(math.Round(1000 * max(0, min(seconds, 1e6))))
 }

@@ -7,35 +7,35 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// reportUnmet records that a location has fewer replicas than required, with the cause and a remedy.
-func (d *draft) reportUnmet(dm *requirement, have int) {
-	if dm.open > have {
-		d.addProblem(dm.hard(), fmt.Sprintf(
-			"%s: max = %d leaves %d of %d for %s; raise max", dm.rule, d.policy.Max, have, dm.n, dm.text))
+// reportUnmetRequirement records that a location has fewer replicas than required, with the cause and a remedy.
+func (d *planDraft) reportUnmetRequirement(req *replicaRequirement, have int) {
+	if req.eligibleCount > have {
+		d.addProblem(req.isHard(), fmt.Sprintf(
+			"%s: max = %d allows only %d of the %d replicas required in %s; raise max", req.rule, d.policy.Max, have, req.replicas, req.location))
 		return
 	}
 	var absent []string
 	full := false
-	for i := range d.members {
-		m := &d.members[i]
-		if d.rules.inAny(dm.terms, m.NodeClaims) && !d.isEligible(m) {
+	for i := range d.allNodes {
+		m := &d.allNodes[i]
+		if d.rules.matchesAny(req.terms, m.NodeClaims) && !d.isEligible(m) {
 			v := d.ineligibleVerdict(m)
 			absent, full = append(absent, fmt.Sprintf("%s is %s", m.ID, ineligibleReason(v))), full || v.Reason == ReasonDiskFull
 		}
 	}
-	count := fmt.Sprintf("no allowed node %s is in service", describeLocations(dm.terms))
+	count := fmt.Sprintf("no allowed node %s is in service", describeLocations(req.terms))
 	if have > 0 {
-		count = fmt.Sprintf("%d of the %d nodes asked for %s can hold it", have, dm.n, describeLocations(dm.terms))
+		count = fmt.Sprintf("only %d of the %d required nodes %s can host a replica", have, req.replicas, describeLocations(req.terms))
 	}
-	remedy := d.remedy(dm.terms[0])
+	remedy := d.suggestAddingNode(req.terms[0])
 	if full {
-		remedy = "make room on that disk, or " + remedy
+		remedy = "free space on that disk, or " + remedy
 	}
-	d.addProblem(dm.hard(), fmt.Sprintf("%s: %s%s; %s", dm.rule, count, inBrackets(absent), remedy))
+	d.addProblem(req.isHard(), fmt.Sprintf("%s: %s%s; %s", req.rule, count, parenthesizeList(absent), remedy))
 }
 
 // addProblem records a requirement as unsatisfied, or as relaxed if it is soft and the policy allows degrading.
-func (d *draft) addProblem(hard bool, what string) {
+func (d *planDraft) addProblem(hard bool, what string) {
 	if !hard && d.policy.OnUnsatisfiable == perigee.OnDegrade {
 		d.relaxed = append(d.relaxed, what)
 		return
@@ -44,14 +44,14 @@ func (d *draft) addProblem(hard bool, what string) {
 }
 
 // isEligible reports whether the node can host the function.
-func (d *draft) isEligible(m *member) bool {
-	return !m.revoked && m.routable && !lacksDiskSpace(m, d.fn) && d.rules.excludes(m.NodeClaims) == nothing
+func (d *planDraft) isEligible(m *indexedNode) bool {
+	return !m.revoked && m.routable && !lacksDiskSpace(m, d.fn) && d.rules.excludingRule(m.NodeClaims) == notExcluded
 }
 
 // reportSurviveUnmet records that the replicas span fewer failure domains than the survive setting requires.
-func (d *draft) reportSurviveUnmet(have int) {
+func (d *planDraft) reportSurviveUnmet(have int) {
 	rule := formatSurvive(d.policy.Survive)
-	if d.capped {
+	if d.reachedMax {
 		d.addProblem(false, fmt.Sprintf("%s: max = %d leaves no room for a replica elsewhere; raise max", rule, d.policy.Max))
 		return
 	}
@@ -69,10 +69,10 @@ func (d *draft) reportSurviveUnmet(have int) {
 }
 
 // reportNoNodes records that no node can host the function.
-func (d *draft) reportNoNodes() {
+func (d *planDraft) reportNoNodes() {
 	var down []string
-	for i := range d.members {
-		if v := d.ineligibleVerdict(&d.members[i]); v.Reason == ReasonDown || v.Reason == ReasonDraining || v.Reason == ReasonDiskFull {
+	for i := range d.allNodes {
+		if v := d.ineligibleVerdict(&d.allNodes[i]); v.Reason == ReasonDown || v.Reason == ReasonDraining || v.Reason == ReasonDiskFull {
 			down = append(down, fmt.Sprintf("%s is %s", v.Node, ineligibleReason(v)))
 		}
 	}
@@ -85,7 +85,7 @@ func (d *draft) reportNoNodes() {
 	default:
 		rule += ": no allowed node is in service"
 	}
-	d.unsatisfied = append(d.unsatisfied, rule+inBrackets(down))
+	d.unsatisfied = append(d.unsatisfied, rule+parenthesizeList(down))
 }
 
 // ineligibleReason briefly describes why a node is not eligible.
@@ -114,8 +114,8 @@ func describeLocations(terms []perigee.Term) string {
 	return strings.Join(out, " or ")
 }
 
-// remedy tells the user how to add a node that matches t.
-func (d *draft) remedy(t perigee.Term) string {
+// suggestAddingNode tells the user how to add a node that matches t.
+func (d *planDraft) suggestAddingNode(t perigee.Term) string {
 	if t.Node != "" {
 		return "start that node or change the rule"
 	}
@@ -129,15 +129,15 @@ func (d *draft) remedy(t perigee.Term) string {
 	return fmt.Sprintf("start one, or join one with: perigee token create --region %s", region)
 }
 
-// inBrackets formats up to maxListedItems items in parentheses.
-func inBrackets(list []string) string {
+// parenthesizeList formats up to maxListedItems items in parentheses.
+func parenthesizeList(list []string) string {
 	if len(list) == 0 {
 		return ""
 	}
-	return " (" + enumerate(list) + ")"
+	return " (" + joinTruncated(list) + ")"
 }
 
-func enumerate(list []string) string {
+func joinTruncated(list []string) string {
 	if n := len(list) - maxListedItems; n > 0 {
 		return fmt.Sprintf("%s and %d more", strings.Join(list[:maxListedItems], ", "), n)
 	}

@@ -12,11 +12,12 @@ type nearTarget struct {
 	host      string           // a host, to which each node measures its own latency
 	regions   []perigee.Region // for a function, the regions of its replicas
 	catalogue *perigee.Regions
-	rtt       []time.Duration // for planning: latency to the nearest of those regions, by member.region
+	rtt       []time.Duration // for planning: latency to the nearest of those regions, by indexedNode.regionIndex
 }
 
-// target resolves the function's near setting. It returns nil if that is unset, unknown or refers to the client.
-func (pl *Planner) target(fn *perigee.Function) *nearTarget {
+// resolveNearTarget resolves the function's near setting. It returns nil if that is unset, unknown or refers to
+// the client.
+func (pl *Planner) resolveNearTarget(fn *perigee.Function) *nearTarget {
 	near := fn.Policy().Near
 	if near == "" || near == perigee.NearClient {
 		return nil
@@ -32,36 +33,36 @@ func (pl *Planner) target(fn *perigee.Function) *nearTarget {
 	if other == nil || other.Name == fn.Name {
 		return nil
 	}
-	return pl.targetOf(pl.regionsOf(other))
+	return pl.nearTargetInRegions(pl.replicaRegions(other))
 }
 
-// regionsOf returns the regions of a function's planned replicas. It ignores any function that fn itself should be
-// near, because two functions may refer to each other.
-func (pl *Planner) regionsOf(fn *perigee.Function) (regions []perigee.Region) {
+// replicaRegions returns the regions of a function's planned replicas. It ignores any function that fn itself
+// should be near, because two functions may refer to each other.
+func (pl *Planner) replicaRegions(fn *perigee.Function) (regions []perigee.Region) {
 	alone := *pl
 	alone.functions = nil
-	for _, s := range alone.draft(fn, &scratch{}).replicas {
+	for _, s := range alone.draftPlan(fn, &draftBuffers{}).replicas {
 		regions = append(regions, s.Region)
 	}
 	return regions
 }
 
-func (pl *Planner) targetOf(regions []perigee.Region) *nearTarget {
+func (pl *Planner) nearTargetInRegions(regions []perigee.Region) *nearTarget {
 	t := &nearTarget{regions: regions, catalogue: pl.catalogue}
 	for _, from := range pl.regions {
-		t.rtt = append(t.rtt, t.nearest(from))
+		t.rtt = append(t.rtt, t.nearestReplicaRTT(from))
 	}
 	return t
 }
 
-func (t *nearTarget) bucket(m *member) int {
+func (t *nearTarget) latencyBucket(m *indexedNode) int {
 	if t == nil {
 		return 0
 	}
 	if t.host != "" {
 		return latencyBucket(t.rttFrom(m.Peer))
 	}
-	return latencyBucket(t.rtt[m.region])
+	return latencyBucket(t.rtt[m.regionIndex])
 }
 
 // currentTarget resolves the near setting for routing. It uses a target function's actual replicas rather than its
@@ -108,11 +109,11 @@ func (t *nearTarget) rttFrom(p *perigee.Peer) time.Duration {
 		}
 		return farthestRTT
 	}
-	return t.nearest(p.Region)
+	return t.nearestReplicaRTT(p.Region)
 }
 
-// nearest returns the round-trip time from a region to the target's nearest replica.
-func (t *nearTarget) nearest(from perigee.Region) time.Duration {
+// nearestReplicaRTT returns the round-trip time from a region to the target's nearest replica.
+func (t *nearTarget) nearestReplicaRTT(from perigee.Region) time.Duration {
 	d := farthestRTT
 	for _, to := range t.regions {
 		d = min(d, estimateRTT(t.catalogue, from, to))

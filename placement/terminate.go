@@ -53,11 +53,11 @@ func Terminators(v *perigee.View, from perigee.NodeClaims, host string, rtt func
 		if _, ok := Terminates(v.Desired, host, p.NodeClaims); !ok {
 			continue
 		}
-		way, measured := rtt(id)
+		rtt, measured := rtt(id)
 		if !measured {
-			way = estimateRTT(v.Desired.Regions, from.Region, p.Region)
+			rtt = estimateRTT(v.Desired.Regions, from.Region, p.Region)
 		}
-		list = append(list, gateway{id, way})
+		list = append(list, gateway{id, rtt})
 	}
 	slices.SortFunc(list, func(a, b gateway) int { return cmp.Or(cmp.Compare(a.rtt, b.rtt), cmp.Compare(a.id, b.id)) })
 	ids := make([]perigee.NodeID, len(list))

@@ -59,24 +59,24 @@ const (
 	// autoscaler uses the same target.
 	targetUtilization = 0.7
 
-	// overloadWait is the latency penalty for a request that no replica has capacity for.
-	overloadWait = time.Second
+	// overloadLatencyPenalty is the latency penalty for a request that no replica has capacity for.
+	overloadLatencyPenalty = time.Second
 )
 
-// site is a replica's location in the latency model.
-type site struct {
-	id     perigee.NodeID
-	region perigee.Region
-	target time.Duration // round-trip time to the policy's near target
+// replicaLocation is a replica's location in the latency model.
+type replicaLocation struct {
+	id        perigee.NodeID
+	region    perigee.Region
+	targetRTT time.Duration // round-trip time to the policy's near target
 }
 
 // Waiting returns the total network latency of one second's requests, given these replicas. Lower is better.
 func (c *Calls) Waiting(fn *perigee.Function, holders []perigee.NodeID, v *perigee.View) time.Duration {
 	t := currentTarget(fn, v)
-	var sites []site
+	var sites []replicaLocation
 	for _, id := range holders {
 		if p := v.Observed.Nodes[id]; p != nil {
-			sites = append(sites, site{id: id, region: p.Region, target: t.rttFrom(p)})
+			sites = append(sites, replicaLocation{id: id, region: p.Region, targetRTT: t.rttFrom(p)})
 		}
 	}
 	return time.Duration(c.totalLatency(sites, newRTTCache(v.Desired.Regions)) * float64(time.Second))
@@ -103,7 +103,7 @@ func (w *rttCache) between(a, b perigee.Region) time.Duration {
 
 // totalLatency returns the summed latency, in seconds, of one second's requests if each goes to the nearest replica
 // with spare capacity. By Little's law, this equals the average number of requests in transit.
-func (c *Calls) totalLatency(sites []site, w *rttCache) float64 {
+func (c *Calls) totalLatency(sites []replicaLocation, w *rttCache) float64 {
 	type leg struct {
 		from, to int
 		rtt      time.Duration
@@ -118,9 +118,9 @@ func (c *Calls) totalLatency(sites []site, w *rttCache) float64 {
 		total += left[i]
 		nearest[i] = farthestRTT
 		for k := range sites {
-			way := w.between(region, sites[k].region) + sites[k].target
-			nearest[i] = min(nearest[i], way)
-			legs = append(legs, leg{i, k, way})
+			rtt := w.between(region, sites[k].region) + sites[k].targetRTT
+			nearest[i] = min(nearest[i], rtt)
+			legs = append(legs, leg{i, k, rtt})
 		}
 	}
 	if total == 0 {
@@ -129,22 +129,22 @@ func (c *Calls) totalLatency(sites []site, w *rttCache) float64 {
 	slices.SortFunc(legs, func(a, b leg) int {
 		return cmp.Or(cmp.Compare(a.rtt, b.rtt), cmp.Compare(a.from, b.from), cmp.Compare(a.to, b.to))
 	})
-	room := make([]float64, len(sites)) // spare capacity in requests per second
-	for k := range room {
-		room[k] = total // unlimited unless the capacity is known
+	capacity := make([]float64, len(sites)) // spare capacity in requests per second
+	for k := range capacity {
+		capacity[k] = total // unlimited unless the capacity is known
 		if c.Slots > 0 && c.Busy > 0 {
-			room[k] = targetUtilization * float64(c.Slots) / c.Busy * total
+			capacity[k] = targetUtilization * float64(c.Slots) / c.Busy * total
 		}
 	}
 	sum := 0.0
 	for _, l := range legs {
-		n := min(left[l.from], room[l.to])
+		n := min(left[l.from], capacity[l.to])
 		left[l.from] -= n
-		room[l.to] -= n
+		capacity[l.to] -= n
 		sum += n * l.rtt.Seconds()
 	}
 	for i, n := range left {
-		sum += n * (nearest[i] + overloadWait).Seconds()
+		sum += n * (nearest[i] + overloadLatencyPenalty).Seconds()
 	}
 	return sum
 }

@@ -11,7 +11,7 @@ import (
 // be a safeguard in case another rule is removed. The policy must have passed Check. Node and label entries are not
 // examined.
 func Warnings(p *perigee.Policy, regions *perigee.Regions) []string {
-	c := checker{rules: compile(p, regions, nil), names: true}
+	c := policyChecker{rules: compileHardRules(p, regions, nil), hasRegionCatalogue: true}
 	c.policy = c.rules.policy
 	others := c.rules
 	others.policy = &perigee.Policy{Residency: c.policy.Residency, Pin: c.policy.Pin}
@@ -21,13 +21,13 @@ func Warnings(p *perigee.Policy, regions *perigee.Regions) []string {
 		if t.Place == "" {
 			continue
 		}
-		if !others.empty() && !others.anyRegion(t, others.mayRun) {
-			out = append(out, fmt.Sprintf("forbid: %q forbids nothing, since it is already excluded by %s: remove the entry, or keep it for when that changes", t.Place, strings.Join(others.formatAll(), " and ")))
+		if !others.isEmpty() && !others.anyRegionIn(t, others.mayRunInRegion) {
+			out = append(out, fmt.Sprintf("forbid: %q is redundant, because it is already excluded by %s: remove the entry, or keep it for when that changes", t.Place, strings.Join(others.formatAll(), " and ")))
 			continue
 		}
 		for k, wider := range c.rules.forbid {
-			if k != i && wider.Place != "" && c.within(t, wider) && (k < i || !c.within(wider, t)) {
-				out = append(out, fmt.Sprintf("forbid: %q forbids nothing that %q does not: remove one of them", t.Place, wider.Place))
+			if k != i && wider.Place != "" && c.isSubsetOf(t, wider) && (k < i || !c.isSubsetOf(wider, t)) {
+				out = append(out, fmt.Sprintf("forbid: %q is redundant, because %q covers it: remove one of them", t.Place, wider.Place))
 				break
 			}
 		}

@@ -69,13 +69,13 @@ func WhatIf(v *perigee.View, c Change) (Outcome, error) {
 		return out, err
 	}
 	end := NewPlanner(then)
-	end.convergeAll(then)
-	plansNow, plansThen := plansOf(v, NewPlanner(v)), plansOf(then, end)
+	end.scaleAllToSteadyState(then)
+	plansNow, plansThen := planAllFunctions(v, NewPlanner(v)), planAllFunctions(then, end)
 	settledNow, settledThen := applyPlans(v, plansNow), applyPlans(then, plansThen)
 	regions, calls := regionsWithNodes(v, then), CallsOf(then, nil)
 	for _, name := range slices.Sorted(maps.Keys(then.Desired.Functions)) {
 		fn := then.Desired.Functions[name]
-		f := FunctionOutcome{Function: name, Calls: calls[name], Gains: gains(end.optional[name], plansThen[name]), After: plansThen[name].Holders, Unsatisfied: plansThen[name].Unsatisfied, Relaxed: plansThen[name].Relaxed}
+		f := FunctionOutcome{Function: name, Calls: calls[name], Gains: onDemandGains(end.onDemand[name], plansThen[name]), After: plansThen[name].Holders, Unsatisfied: plansThen[name].Unsatisfied, Relaxed: plansThen[name].Relaxed}
 		old := v.Desired.Functions[name]
 		if old != nil {
 			f.Before = plansNow[name].Holders
@@ -92,12 +92,12 @@ func WhatIf(v *perigee.View, c Change) (Outcome, error) {
 			continue
 		}
 		for _, region := range regions {
-			way := Way{From: region}
+			rtt := Way{From: region}
 			if old != nil {
-				way.Now, way.RunsNow, _ = simulateRequest(old, settledNow, region)
+				rtt.Now, rtt.RunsNow, _ = simulateRequest(old, settledNow, region)
 			}
-			way.Then, way.Runs, way.Refused = simulateRequest(fn, settledThen, region)
-			f.Ways = append(f.Ways, way)
+			rtt.Then, rtt.Runs, rtt.Refused = simulateRequest(fn, settledThen, region)
+			f.Ways = append(f.Ways, rtt)
 		}
 		out.Functions = append(out.Functions, f)
 	}
@@ -105,8 +105,8 @@ func WhatIf(v *perigee.View, c Change) (Outcome, error) {
 	return out, nil
 }
 
-// gains returns the latency saved by each on-demand replica in the plan.
-func gains(list []perigee.Optional, p Plan) map[perigee.NodeID]uint32 {
+// onDemandGains returns the latency saved by each on-demand replica in the plan.
+func onDemandGains(list []perigee.Optional, p Plan) map[perigee.NodeID]uint32 {
 	out := map[perigee.NodeID]uint32{}
 	for _, o := range list {
 		if slices.Contains(p.Holders, o.Node) {
@@ -155,7 +155,7 @@ func (c *Change) apply(v *perigee.View, out *Outcome) (*perigee.View, error) {
 		}
 	}
 	desired := *v.Desired
-	c.reroute(nodes, v.Desired, out.Lost)
+	c.rerouteTraffic(nodes, v.Desired, out.Lost)
 	if c.Spec != nil {
 		desired.Functions = maps.Clone(desired.Functions)
 		if desired.Functions == nil {
@@ -166,8 +166,9 @@ func (c *Change) apply(v *perigee.View, out *Outcome) (*perigee.View, error) {
 	return &perigee.View{Desired: &desired, Observed: &perigee.Observed{Self: v.Observed.Self, Nodes: nodes, At: v.Observed.At}}, nil
 }
 
-// reroute moves the traffic of lost nodes to the nearest remaining gateways and applies the traffic multiplier.
-func (c *Change) reroute(nodes map[perigee.NodeID]*perigee.Peer, desired *perigee.Desired, lost []perigee.NodeID) {
+// rerouteTraffic moves the traffic of lost nodes to the nearest remaining gateways and applies the traffic
+// multiplier.
+func (c *Change) rerouteTraffic(nodes map[perigee.NodeID]*perigee.Peer, desired *perigee.Desired, lost []perigee.NodeID) {
 	v := &perigee.View{Desired: desired, Observed: &perigee.Observed{Nodes: nodes}}
 	give := func(id perigee.NodeID, from map[string]perigee.Traffic, rate float64) {
 		p := *nodes[id]
@@ -196,11 +197,11 @@ func (c *Change) reroute(nodes map[perigee.NodeID]*perigee.Peer, desired *perige
 	}
 }
 
-func plansOf(v *perigee.View, pl *Planner) map[string]Plan {
+func planAllFunctions(v *perigee.View, pl *Planner) map[string]Plan {
 	plans := make(map[string]Plan, len(v.Desired.Functions))
-	at := &scratch{}
+	at := &draftBuffers{}
 	for name, fn := range v.Desired.Functions {
-		plans[name] = pl.draft(fn, at).plan()
+		plans[name] = pl.draftPlan(fn, at).toPlan()
 	}
 	return plans
 }
@@ -292,7 +293,7 @@ func overloadedNodes(v *perigee.View, plans map[string]Plan) []string {
 	out := []string{}
 	for _, id := range slices.Sorted(maps.Keys(load)) {
 		if slots := v.Observed.Nodes[id].Load.Slots; slots > 0 && load[id] > float64(slots) {
-			out = append(out, fmt.Sprintf("%s in %s: %.0f requests at once for %d slots", id, v.Observed.Nodes[id].Region, load[id], slots))
+			out = append(out, fmt.Sprintf("%s in %s: %.0f concurrent requests exceed its %d slots", id, v.Observed.Nodes[id].Region, load[id], slots))
 		}
 	}
 	return out

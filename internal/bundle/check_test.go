@@ -225,7 +225,7 @@ func TestCheckManifest(t *testing.T) {
 		{"near without port", func(m *M) { m.Placement.Near = "host:db" }, "placement.near", "host:db.example.com:5432"},
 		{"near port 0", func(m *M) { m.Placement.Near = "host:db:0" }, "placement.near", "host:db.example.com:5432"},
 		{"near nothing", func(m *M) { m.Placement.Near = "fn:" }, "placement.near", "empty"},
-		{"near elsewhere", func(m *M) { m.Placement.Near = "db" }, "placement.near", `want "client"`},
+		{"near elsewhere", func(m *M) { m.Placement.Near = "db" }, "placement.near", `expected "client"`},
 		{"survive zone", func(m *M) { m.Placement.Survive = "zone" }, "", ""},
 		{"survive unknown", func(m *M) { m.Placement.Survive = "moon" }, "placement.survive", `use "node"`},
 		{"degrade", func(m *M) { m.Placement.OnUnsatisfiable = "degrade" }, "", ""},
