@@ -15,14 +15,14 @@ import (
 // row per function and region. It returns the number of merged rows. It does nothing while another process shares the
 // table.
 func (t *Table) Fold(now time.Time) (folded int, err error) {
-	t.disk.Lock()
-	defer t.disk.Unlock()
-	if t.closed || t.unsaved || !t.alone {
+	t.diskMu.Lock()
+	defer t.diskMu.Unlock()
+	if t.closed || t.inMemoryOnly || !t.exclusive {
 		return 0, nil
 	}
 	old := map[Key]bool{}
 	t.mu.RLock()
-	full := t.used > min(t.slots, t.want)/2
+	full := t.nextFreeSlot > min(t.slotCount, t.configuredSlots)/2
 	t.mu.RUnlock()
 	if full {
 		for _, r := range t.Rows() {
@@ -31,7 +31,7 @@ func (t *Table) Fold(now time.Time) (folded int, err error) {
 			}
 		}
 	}
-	if len(old) == 0 && t.slots == t.want {
+	if len(old) == 0 && t.slotCount == t.configuredSlots {
 		return 0, nil
 	}
 	if err := t.rebuild(old); err != nil {
@@ -40,22 +40,22 @@ func (t *Table) Fold(now time.Time) (folded int, err error) {
 	return len(old), nil
 }
 
-// makeFile moves an in-memory table to a new file. It never overwrites a file that was created in the meantime.
-func (t *Table) makeFile() error {
-	if t.settled {
+// moveToFile moves an in-memory table to a new file. It never overwrites a file that was created in the meantime.
+func (t *Table) moveToFile() error {
+	if t.handedOver {
 		return errors.New("another process owns the usage file: usage counted only in memory is lost")
 	}
 	if _, err := os.Lstat(t.path); !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("make usage file: refusing to replace %s (%v): restart the node to record usage in that file", t.path, err)
+		return fmt.Errorf("create usage file: refusing to replace %s (%v): restart the node to record usage in that file", t.path, err)
 	}
 	return t.rebuild(nil)
 }
 
 // rebuild switches t to a new file in which the rows in old are merged. It is crash-safe at every step. Add keeps
-// working while the file is written, and those increments are copied at the end. The caller must hold t.disk.
+// working while the file is written, and those increments are copied at the end. The caller must hold t.diskMu.
 func (t *Table) rebuild(old map[Key]bool) error {
 	path := t.path + ".fold"
-	n, err := create(path, t.want-1, t.began)
+	n, err := createTableFile(path, t.configuredSlots-1, t.createdAt)
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func (t *Table) rebuild(old map[Key]bool) error {
 	if err == nil {
 		for k, s := range t.rows {
 			r := s.row(k)
-			r.minus(before[k])
+			r.subtract(before[k])
 			carry(&r)
 		}
 		err = os.Rename(path, t.path)
@@ -90,8 +90,8 @@ func (t *Table) rebuild(old map[Key]bool) error {
 		return errors.Join(err, n.mem.close(), os.Remove(path))
 	}
 	mem := t.mem
-	t.mem, t.rows, t.used, t.slots, t.unsaved = n.mem, n.rows, n.used, n.slots, false
-	t.changed.Store(true)
+	t.mem, t.rows, t.nextFreeSlot, t.slotCount, t.inMemoryOnly = n.mem, n.rows, n.nextFreeSlot, n.slotCount, false
+	t.dirty.Store(true)
 	t.mu.Unlock()
 	return errors.Join(atomicfile.SyncDir(filepath.Dir(t.path)), mem.close())
 }
@@ -99,10 +99,10 @@ func (t *Table) rebuild(old map[Key]bool) error {
 // compacted returns the key of the row into which Fold merges k.
 func (k Key) compacted() Key { return Key{Function: k.Function, Region: k.Region} }
 
-// minus subtracts o from c, leaving PeakPages unchanged.
-func (c *Counts) minus(o Counts) {
-	peak, from := c.PeakPages, o.fields()
-	for i, n := range c.fields() {
+// subtract subtracts o from c, leaving PeakPages unchanged.
+func (c *Counts) subtract(o Counts) {
+	peak, from := c.PeakPages, o.counterPointers()
+	for i, n := range c.counterPointers() {
 		if n != nil {
 			*n -= *from[i]
 		}

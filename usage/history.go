@@ -36,13 +36,13 @@ type History struct {
 	node  perigee.NodeID
 	table *Table
 
-	mu      sync.Mutex // guards the fields below
-	state   openHour
-	unsaved bool
+	mu    sync.Mutex // guards the fields below
+	state currentHourState
+	dirty bool
 }
 
-// openHour is the content of the file named "open".
-type openHour struct {
+// currentHourState is the content of the file named "open".
+type currentHourState struct {
 	Began  time.Time     `json:"began"` // the table's creation time
 	Hour   time.Time     `json:"hour"`
 	Sums   []Used        `json:"sums"`   // the table's totals at the start of Hour
@@ -57,8 +57,8 @@ type encodedHour struct {
 }
 
 const (
-	fileOpen = "open"
-	maxOpen  = 64 << 20
+	currentHourFile     = "open"
+	maxCurrentHourBytes = 64 << 20
 )
 
 // OpenHistory opens or creates the history in dir for the node that records its usage in t. The History is usable even
@@ -69,23 +69,23 @@ func OpenHistory(fsys vfs.FS, dir string, node perigee.NodeID, t *Table, now tim
 	err := h.load()
 	switch {
 	case err != nil || h.state.Hour.IsZero():
-		h.state = openHour{Began: t.Began(), Hour: hourOf(now), Sums: sums(t.Rows())}
+		h.state = currentHourState{Began: t.Began(), Hour: startOfHour(now), Sums: rowTotals(t.Rows())}
 		failed := h.save(now)
-		h.unsaved, err = failed != nil, errors.Join(err, failed)
+		h.dirty, err = failed != nil, errors.Join(err, failed)
 	case !h.state.Began.Equal(t.Began()): // the table was recreated, so all of its counts are new
 		h.state.Began, h.state.Sums = t.Began(), nil
 	}
-	t.hour.Store(h.state.Hour.Unix())
+	t.currentHour.Store(h.state.Hour.Unix())
 	return h, err
 }
 
 func (h *History) load() error {
-	b, err := vfs.ReadFile(h.fs, filepath.Join(h.dir, fileOpen), maxOpen)
+	b, err := vfs.ReadFile(h.fs, filepath.Join(h.dir, currentHourFile), maxCurrentHourBytes)
 	if vfs.NotExist(err) {
 		return nil
 	}
 	if err == nil {
-		err = unzip(b, &h.state)
+		err = decodeGzipJSON(b, &h.state)
 	}
 	if err != nil {
 		return fmt.Errorf("open usage history: %w", err)
@@ -93,19 +93,19 @@ func (h *History) load() error {
 	return nil
 }
 
-func unzip(b []byte, v any) error {
+func decodeGzipJSON(b []byte, v any) error {
 	z, err := gzip.NewReader(bytes.NewReader(b))
 	if err != nil {
 		return err
 	}
-	text, err := io.ReadAll(io.LimitReader(z, maxOpen)) // read to EOF so that gzip verifies its checksum
+	text, err := io.ReadAll(io.LimitReader(z, maxCurrentHourBytes)) // read to EOF so that gzip verifies its checksum
 	if err != nil {
 		return err
 	}
 	return json.Unmarshal(text, v)
 }
 
-func sums(rows []Row) []Used {
+func rowTotals(rows []Row) []Used {
 	out := make([]Used, len(rows))
 	for i := range rows {
 		out[i] = Used{rows[i].Key, rows[i].Counts}
@@ -126,25 +126,25 @@ func (h *History) saveHours(now time.Time, early bool) error {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.closeHours(now)
-	if !h.unsaved {
+	h.finalizeEndedHours(now)
+	if !h.dirty {
 		return nil
 	}
 	if err := h.save(now); err != nil {
 		return fmt.Errorf("save usage history: %w", err)
 	}
-	h.state.Closed, h.unsaved = nil, false
+	h.state.Closed, h.dirty = nil, false
 	return nil
 }
 
-// closeHours converts the table's end-of-hour snapshots into closed hours. The caller must hold h.mu.
-func (h *History) closeHours(now time.Time) {
+// finalizeEndedHours converts the table's end-of-hour snapshots into closed hours. The caller must hold h.mu.
+func (h *History) finalizeEndedHours(now time.Time) {
 	for _, r := range h.table.takeSnapshots(now) {
-		for _, hour := range h.hoursSinceBaseline(&r) {
-			name, b := hour.pack()
+		for _, hour := range h.usageSinceLastSnapshot(&r) {
+			name, b := hour.encode()
 			h.state.Closed = append(h.state.Closed, encodedHour{name, b})
 		}
-		h.state.Hour, h.state.Sums, h.unsaved = hourOf(r.at), sums(r.rows), true
+		h.state.Hour, h.state.Sums, h.dirty = startOfHour(r.takenAt), rowTotals(r.rows), true
 	}
 }
 
@@ -160,26 +160,26 @@ func (h *History) save(now time.Time) error {
 	if err := errors.Join(json.NewEncoder(z).Encode(h.state), z.Close()); err != nil {
 		return err
 	}
-	if err := vfs.Replace(h.fs, filepath.Join(h.dir, fileOpen), buf.Bytes()); err != nil {
+	if err := vfs.Replace(h.fs, filepath.Join(h.dir, currentHourFile), buf.Bytes()); err != nil {
 		return err
 	}
 	for _, hour := range h.state.Closed {
-		if err := h.put(h.node, hour.Name, hour.Bytes); err != nil {
+		if err := h.writeHourFile(h.node, hour.Name, hour.Bytes); err != nil {
 			return err
 		}
 	}
-	return h.prune(now.Add(-Keep))
+	return h.deleteHoursBefore(now.Add(-Keep))
 }
 
-// hoursSinceBaseline returns the usage between the previous snapshot and r, split by hour.
-func (h *History) hoursSinceBaseline(r *hourSnapshot) []Hour {
+// usageSinceLastSnapshot returns the usage between the previous snapshot and r, split by hour.
+func (h *History) usageSinceLastSnapshot(r *hourSnapshot) []Hour {
 	before := make(map[Key]Counts, len(h.state.Sums))
 	for i := range h.state.Sums {
 		before[h.state.Sums[i].Key] = h.state.Sums[i].Counts
 	}
 	var out []Hour
 	for start, rows := range usageSince(before, r) {
-		out = append(out, Hour{Node: h.node, Start: start, Read: r.at, Rows: rows})
+		out = append(out, Hour{Node: h.node, Start: start, Read: r.takenAt, Rows: rows})
 	}
 	slices.SortFunc(out, func(a, b Hour) int { return a.Start.Compare(b.Start) })
 	return out
@@ -190,7 +190,7 @@ func (h *History) hoursSinceBaseline(r *hourSnapshot) []Hour {
 func (h *History) Own(sums *Sums, now, from, to time.Time) (open time.Time, err error) {
 	h.mu.Lock() // an hour closed concurrently would be counted twice
 	defer h.mu.Unlock()
-	h.closeHours(now)
+	h.finalizeEndedHours(now)
 	names, err := h.Names(h.node, from, to)
 	if err != nil {
 		return open, err
@@ -212,13 +212,13 @@ func (h *History) Own(sums *Sums, now, from, to time.Time) (open time.Time, err 
 		}
 		sums.add(hour, from, to)
 	}
-	for _, hour := range h.hoursSinceBaseline(&hourSnapshot{h.state.Hour, now.UTC(), h.table.Rows()}) {
+	for _, hour := range h.usageSinceLastSnapshot(&hourSnapshot{h.state.Hour, now.UTC(), h.table.Rows()}) {
 		sums.add(&hour, from, to)
 	}
 	return h.state.Hour, nil
 }
 
-// Add adds closed hours of a node to sums.
+// Add adds the usage in a node's named hourly files to sums.
 func (h *History) Add(sums *Sums, node perigee.NodeID, names []string) error {
 	for _, name := range names {
 		b, err := h.Read(node, name)
@@ -260,28 +260,28 @@ func (h *History) Names(node perigee.NodeID, from, to time.Time) ([]string, erro
 	}
 	var out []string
 	for _, e := range entries {
-		if start, err := startOf(e.Name()); err == nil && within(start, from, to) {
+		if start, err := parseHourFileName(e.Name()); err == nil && inTimeRange(start, from, to) {
 			out = append(out, e.Name())
 		}
 	}
 	return out, nil
 }
 
-// Before reports whether a closed hour began before t.
+// Before reports whether the hourly usage file with this name covers an hour that started before t.
 func Before(name string, t time.Time) bool {
-	start, err := startOf(name)
+	start, err := parseHourFileName(name)
 	return err == nil && start.Before(t)
 }
 
-// Read returns the bytes of a closed hour.
+// Read returns the contents of a node's hourly usage file.
 func (h *History) Read(node perigee.NodeID, name string) ([]byte, error) {
-	if _, err := startOf(name); err != nil {
+	if _, err := parseHourFileName(name); err != nil {
 		return nil, err
 	}
 	if err := perigee.CheckLabel(string(node)); err != nil {
 		return nil, fmt.Errorf("node %.60q: %w", node, err)
 	}
-	return vfs.ReadFile(h.fs, filepath.Join(h.dir, string(node), name), maxHour)
+	return vfs.ReadFile(h.fs, filepath.Join(h.dir, string(node), name), maxHourBytes)
 }
 
 // Put stores a closed hour received from another node. An existing file is left unchanged.
@@ -301,11 +301,11 @@ func (h *History) Put(node perigee.NodeID, name string, b []byte) error {
 	if err := h.fs.MkdirAll(filepath.Join(h.dir, string(node))); err != nil {
 		return err
 	}
-	return h.put(node, name, b)
+	return h.writeHourFile(node, name, b)
 }
 
-// put writes the file of a closed hour if it is not there. The caller holds mu.
-func (h *History) put(node perigee.NodeID, name string, b []byte) error {
+// writeHourFile writes the file of a closed hour unless it already exists. The caller must hold h.mu.
+func (h *History) writeHourFile(node perigee.NodeID, name string, b []byte) error {
 	path := filepath.Join(h.dir, string(node), name)
 	if _, err := h.fs.Stat(path); err == nil {
 		return nil
@@ -313,8 +313,8 @@ func (h *History) put(node perigee.NodeID, name string, b []byte) error {
 	return vfs.Replace(h.fs, path, b)
 }
 
-// prune deletes the hours that started before t.
-func (h *History) prune(t time.Time) error {
+// deleteHoursBefore deletes the hours that started before t.
+func (h *History) deleteHoursBefore(t time.Time) error {
 	nodes, err := h.Nodes()
 	if err != nil {
 		return err

@@ -81,7 +81,7 @@ func TestMonth(t *testing.T) {
 			c := Counts{Requests: 1, Fuel: rng.Uint64N(1e9), BytesOut: rng.Uint64N(1e5)}
 			k := Key{"f" + strconv.Itoa(rng.IntN(5)), perigee.RevisionID(strconv.Itoa(now.Day() / 4)), "fra", "wdc", "shop"}
 			l.table.Add(k, &c, now)
-			add(want, hourOf(now), k, c)
+			add(want, startOfHour(now), k, c)
 			if err := l.hours.Save(now); err != nil { // as a node does every ten seconds
 				t.Fatal(err)
 			}
@@ -155,7 +155,7 @@ func TestHistoryOfOthers(t *testing.T) {
 			t.Errorf("%s are taken", what)
 		}
 	}
-	if err := other.prune(next); err != nil {
+	if err := other.deleteHoursBefore(next); err != nil {
 		t.Fatal(err)
 	}
 	if got, _ := other.Names("fra-1", time.Time{}, time.Time{}); len(got) != 0 {
@@ -170,7 +170,7 @@ func TestHistoryDamaged(t *testing.T) {
 	if err := l.hours.Save(day.Add(time.Hour)); err != nil {
 		t.Fatal(err)
 	}
-	good, err := vfs.ReadFile(l.disk, "/hours/"+fileOpen, maxOpen)
+	good, err := vfs.ReadFile(l.disk, "/hours/"+currentHourFile, maxCurrentHourBytes)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -178,7 +178,7 @@ func TestHistoryDamaged(t *testing.T) {
 	for at := 10; at < len(good); at++ { // after the head of gzip, which says nothing that matters
 		bad := slices.Clone(good)
 		bad[at] ^= 1 << (at % 8)
-		if err := vfs.Replace(l.disk, "/hours/"+fileOpen, bad); err != nil {
+		if err := vfs.Replace(l.disk, "/hours/"+currentHourFile, bad); err != nil {
 			t.Fatal(err)
 		}
 		if h, err = OpenHistory(l.disk, "/hours", "fra-1", l.table, day.Add(time.Hour)); err == nil {
@@ -202,8 +202,8 @@ func FuzzHour(f *testing.F) {
 		if _, err := z.Write([]byte(text)); err != nil || z.Close() != nil {
 			t.Fatal(err)
 		}
-		if h, err := Unpack(nameOf(day, b.Bytes()), b.Bytes()); err == nil {
-			if again, err := Unpack(h.pack()); err != nil || !slices.Equal(again.Rows, h.Rows) {
+		if h, err := Unpack(hourFileName(day, b.Bytes()), b.Bytes()); err == nil {
+			if again, err := Unpack(h.encode()); err != nil || !slices.Equal(again.Rows, h.Rows) {
 				t.Errorf("%+v became %+v, %v", h, again, err)
 			}
 		}
@@ -270,9 +270,9 @@ func BenchmarkMonth(b *testing.B) {
 			u.Add(Key{"function-" + strconv.Itoa(i%50), "a1b2c3d4e5f6", "fra", "caller-" + strconv.Itoa(i), "shop"}, &c, now)
 		}
 		now = now.Add(time.Hour)
-		h.closeHours(now) // what Save does, without its writes to a real disk
+		h.finalizeEndedHours(now) // what Save does, without its writes to a real disk
 		for _, p := range h.state.Closed {
-			if err := errors.Join(h.fs.MkdirAll("/hours/fra-1"), h.put("fra-1", p.Name, p.Bytes)); err != nil {
+			if err := errors.Join(h.fs.MkdirAll("/hours/fra-1"), h.writeHourFile("fra-1", p.Name, p.Bytes)); err != nil {
 				b.Fatal(err)
 			}
 		}

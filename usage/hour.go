@@ -33,15 +33,16 @@ type Used struct {
 }
 
 const (
-	hourLayout = "2006-01-02T15"
-	maxHour    = 16 << 20 // uncompressed size limit; a full Table takes half of it, or a tenth compressed
+	hourLayout   = "2006-01-02T15"
+	maxHourBytes = 16 << 20 // uncompressed size limit; a full Table takes half of it, or a tenth compressed
 
 	// MaxUsed is the number of rows in an hour above which rows are merged by function, region and account.
 	MaxUsed = 1000
 )
 
-// pack encodes a closed hour and returns its file name, which consists of the start time and a digest of the content.
-func (h *Hour) pack() (name string, b []byte) {
+// encode encodes a closed hour and returns its file name, which consists of the start time and a digest of the
+// content.
+func (h *Hour) encode() (name string, b []byte) {
 	var buf bytes.Buffer
 	z := gzip.NewWriter(&buf)
 	w := csv.NewWriter(z) // writes to an in-memory buffer cannot fail
@@ -56,7 +57,7 @@ func (h *Hour) pack() (name string, b []byte) {
 	for i := range h.Rows {
 		r := &h.Rows[i]
 		cells := []string{r.Function, string(r.Revision), string(r.Region), r.Caller, r.Account}
-		for _, n := range r.fields() {
+		for _, n := range r.counterPointers() {
 			if n != nil {
 				cells = append(cells, strconv.FormatUint(*n, 10))
 			}
@@ -65,10 +66,10 @@ func (h *Hour) pack() (name string, b []byte) {
 	}
 	w.Flush()
 	_ = z.Close()
-	return nameOf(h.Start, buf.Bytes()), buf.Bytes()
+	return hourFileName(h.Start, buf.Bytes()), buf.Bytes()
 }
 
-func nameOf(start time.Time, b []byte) string {
+func hourFileName(start time.Time, b []byte) string {
 	sum := digest.Sum(b)
 	return start.UTC().Format(hourLayout) + "-" + hex.EncodeToString(sum[:16])
 }
@@ -76,26 +77,26 @@ func nameOf(start time.Time, b []byte) string {
 // Unpack verifies a closed hour against the digest in its name and decodes it. Unknown columns from later releases are
 // ignored.
 func Unpack(name string, b []byte) (*Hour, error) {
-	start, err := startOf(name)
+	start, err := parseHourFileName(name)
 	if err != nil {
 		return nil, err
 	}
-	if nameOf(start, b) != name {
+	if hourFileName(start, b) != name {
 		return nil, fmt.Errorf("read hourly usage file %s: checksum mismatch", name)
 	}
 	h := &Hour{Start: start}
-	if err := h.read(b); err != nil {
+	if err := h.decode(b); err != nil {
 		return nil, fmt.Errorf("read hourly usage file %s: %w", name, err)
 	}
 	return h, nil
 }
 
-func (h *Hour) read(b []byte) error {
+func (h *Hour) decode(b []byte) error {
 	z, err := gzip.NewReader(bytes.NewReader(b))
 	if err != nil {
 		return err
 	}
-	r := csv.NewReader(io.LimitReader(z, maxHour))
+	r := csv.NewReader(io.LimitReader(z, maxHourBytes))
 	r.FieldsPerRecord, r.ReuseRecord = -1, true
 	about, err := r.Read()
 	if err != nil {
@@ -128,7 +129,7 @@ func (h *Hour) read(b []byte) error {
 			return fmt.Errorf("a row has %d fields, but the header has %d", len(cells), len(head))
 		}
 		row := Used{Key: Key{cells[0], perigee.RevisionID(cells[1]), perigee.Region(cells[2]), cells[3], cells[4]}}
-		counts := row.fields()
+		counts := row.counterPointers()
 		for i := 5; i < len(cells); i++ {
 			if at[i] < 0 || counts[at[i]] == nil {
 				continue
@@ -141,8 +142,8 @@ func (h *Hour) read(b []byte) error {
 	}
 }
 
-// startOf parses the start time from the file name of a closed hour.
-func startOf(name string) (time.Time, error) {
+// parseHourFileName parses the start time from the file name of a closed hour.
+func parseHourFileName(name string) (time.Time, error) {
 	if len(name) == len(hourLayout)+33 && name[len(hourLayout)] == '-' {
 		if _, err := hex.DecodeString(name[len(hourLayout)+1:]); err == nil && strings.ToLower(name[14:]) == name[14:] {
 			return time.Parse(hourLayout, name[:len(hourLayout)])
@@ -179,12 +180,12 @@ func usageSince(before map[Key]Counts, r *hourSnapshot) map[time.Time][]Used {
 			}
 			was = Counts{}
 		}
-		c.minus(was)
+		c.subtract(was)
 		if c.PeakPages = 0; c == (Counts{}) {
 			continue
 		}
 		h := r.hour
-		if last := hourOf(row.Last); last.After(h) && last.Before(hourOf(r.at)) {
+		if last := startOfHour(row.Last); last.After(h) && last.Before(startOfHour(r.takenAt)) {
 			h = last
 		}
 		out[h] = append(out[h], Used{row.Key, c})
@@ -222,8 +223,8 @@ func (k *Key) compare(o *Key) int {
 
 // anyLess reports whether any cumulative counter is lower in c than in o.
 func (c *Counts) anyLess(o *Counts) bool {
-	from := o.fields()
-	for i, n := range c.fields() {
+	from := o.counterPointers()
+	for i, n := range c.counterPointers() {
 		if n != nil && i != colPeakPages && *n < *from[i] {
 			return true
 		}

@@ -7,16 +7,16 @@ import "os"
 // bufferedFile is the fallback for systems without mmap. It keeps the file's content in memory and writes it back on
 // sync.
 type bufferedFile struct {
-	heap
+	heapStorage
 	file *os.File
 }
 
-func openMapping(path string, size int) (memory, error) {
+func openMapping(path string, size int) (tableStorage, error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return nil, err
 	}
-	m := bufferedFile{newHeap(size), f}
+	m := bufferedFile{newHeapStorage(size), f}
 	if _, err := f.ReadAt(m.data(), 0); err != nil {
 		f.Close()
 		return nil, err

@@ -8,13 +8,13 @@ import (
 	"syscall"
 )
 
-// mapping is a shared memory mapping of a file.
-type mapping struct {
+// mappedFile is a shared memory mapping of a file.
+type mappedFile struct {
 	file  *os.File
 	bytes []byte
 }
 
-func openMapping(path string, size int) (memory, error) {
+func openMapping(path string, size int) (tableStorage, error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return nil, err
@@ -24,15 +24,15 @@ func openMapping(path string, size int) (memory, error) {
 		f.Close()
 		return nil, fmt.Errorf("map %s: %w", path, err)
 	}
-	return &mapping{f, b}, nil
+	return &mappedFile{f, b}, nil
 }
 
-func (m *mapping) data() []byte { return m.bytes }
+func (m *mappedFile) data() []byte { return m.bytes }
 
 // sync flushes dirty pages. fsync suffices, because the file and the mapping share the page cache.
-func (m *mapping) sync() error { return m.file.Sync() }
+func (m *mappedFile) sync() error { return m.file.Sync() }
 
-func (m *mapping) close() error {
+func (m *mappedFile) close() error {
 	err := syscall.Munmap(m.bytes)
 	m.bytes = nil
 	if e := m.file.Close(); err == nil {

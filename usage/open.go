@@ -51,7 +51,7 @@ type Opened struct {
 func Open(path string, cfg Config) (*Table, Opened, error) {
 	cfg.Rows = cmp.Or(cfg.Rows, DefaultRows)
 	if cfg.Rows < 1 || cfg.Rows > maxRows {
-		return nil, Opened{}, fmt.Errorf("open usage: %d rows: use 1 to %d", cfg.Rows, maxRows)
+		return nil, Opened{}, fmt.Errorf("open usage table: invalid capacity of %d rows: use 1 to %d", cfg.Rows, maxRows)
 	}
 	if cfg.Now.IsZero() {
 		cfg.Now = time.Now()
@@ -60,9 +60,9 @@ func Open(path string, cfg Config) (*Table, Opened, error) {
 	t, err := openFile(path, cfg, &report)
 	if err != nil {
 		report.Unsaved = err
-		t = inMemory(cfg)
+		t = newInMemoryTable(cfg)
 	}
-	t.path, t.want, t.alone = path, cfg.Rows+1, !cfg.Shared
+	t.path, t.configuredSlots, t.exclusive = path, cfg.Rows+1, !cfg.Shared
 	report.Folded, report.Unfolded = t.Fold(cfg.Now)
 	return t, report, nil
 }
@@ -78,21 +78,21 @@ func openFile(path string, cfg Config, report *Opened) (*Table, error) {
 		err = fs.ErrNotExist
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		return create(path, cfg.Rows, cfg.Now)
+		return createTableFile(path, cfg.Rows, cfg.Now)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open usage: %w", err)
 	}
-	t, err := load(path, h, cfg.Shared, report)
+	t, err := loadTableFile(path, h, cfg.Shared, report)
 	if err != nil {
 		return nil, fmt.Errorf("open usage %s: %w", path, err)
 	}
 	return t, nil
 }
 
-// inMemory returns an empty table without a file.
-func inMemory(cfg Config) *Table {
-	t := &Table{mem: newHeap(int(fileSize(cfg.Rows + 1))), slots: cfg.Rows + 1, used: 1, began: time.Unix(cfg.Now.Unix(), 0).UTC(), unsaved: true}
+// newInMemoryTable returns an empty table without a file.
+func newInMemoryTable(cfg Config) *Table {
+	t := &Table{mem: newHeapStorage(int(fileSize(cfg.Rows + 1))), slotCount: cfg.Rows + 1, nextFreeSlot: 1, createdAt: time.Unix(cfg.Now.Unix(), 0).UTC(), inMemoryOnly: true}
 	rest := slotAt(t.mem.data(), 0)
 	rest.claim(Key{})
 	t.rows = map[Key]*slot{{}: rest}
@@ -111,76 +111,76 @@ func readHeader(path string) (h fileHeader, err error) {
 	if err != nil {
 		return h, err
 	}
-	var b [checkedTo + 4]byte
+	var b [headerChecksumOffset + 4]byte
 	if _, err := io.ReadFull(f, b[:]); err != nil {
 		return h, fmt.Errorf("%w: it has %d bytes", errInvalidFile, info.Size())
 	}
 	o := binary.NativeEndian
-	h = fileHeader{version: o.Uint32(b[16:]), slot: o.Uint32(b[20:]), slots: o.Uint32(b[24:]), sealed: o.Uint32(b[28:]), began: int64(o.Uint64(b[32:]))}
+	h = fileHeader{version: o.Uint32(b[16:]), slotSize: o.Uint32(b[20:]), slotCount: o.Uint32(b[24:]), checksumState: o.Uint32(b[28:]), createdAt: int64(o.Uint64(b[32:]))}
 	switch {
-	case string(b[:16]) != magic:
+	case string(b[:16]) != fileMagic:
 		return h, fmt.Errorf("%w: it begins with %q", errInvalidFile, b[:16])
-	case h.version != version:
-		return h, fmt.Errorf("%w: version %d, this release supports %d", errInvalidFile, h.version, version)
-	case o.Uint32(b[checkedTo:]) != crc32.Checksum(b[:checkedTo], castagnoli):
+	case h.version != fileVersion:
+		return h, fmt.Errorf("%w: version %d, this release supports %d", errInvalidFile, h.version, fileVersion)
+	case o.Uint32(b[headerChecksumOffset:]) != crc32.Checksum(b[:headerChecksumOffset], castagnoli):
 		return h, fmt.Errorf("%w: its header is damaged", errInvalidFile)
-	case h.slot != slotSize || h.slots < 2 || h.slots > maxRows+1 || info.Size() != fileSize(int(h.slots)):
-		return h, fmt.Errorf("%w: %d bytes with %d rows of %d bytes", errInvalidFile, info.Size(), h.slots, h.slot)
+	case h.slotSize != slotSize || h.slotCount < 2 || h.slotCount > maxRows+1 || info.Size() != fileSize(int(h.slotCount)):
+		return h, fmt.Errorf("%w: file size of %d bytes is invalid for %d rows of %d bytes", errInvalidFile, info.Size(), h.slotCount, h.slotSize)
 	}
 	return h, nil
 }
 
-func fileSize(slots int) int64 { return headSize + int64(slots)*slotSize }
+func fileSize(slots int) int64 { return fileHeaderSize + int64(slots)*slotSize }
 
-// create atomically creates the file for an empty table.
-func create(path string, rows int, began time.Time) (*Table, error) {
+// createTableFile atomically creates the file for an empty table.
+func createTableFile(path string, rows int, began time.Time) (*Table, error) {
 	tmp := path + ".new"
-	if err := writeEmpty(tmp, rows+1, began); err != nil {
+	if err := writeEmptyTableFile(tmp, rows+1, began); err != nil {
 		_ = os.Remove(tmp)
-		return nil, fmt.Errorf("make usage file: %w", err)
+		return nil, fmt.Errorf("create usage file: %w", err)
 	}
 	h, err := readHeader(tmp)
 	if err != nil {
-		return nil, fmt.Errorf("make usage file: %w", err)
+		return nil, fmt.Errorf("create usage file: %w", err)
 	}
-	t, err := load(tmp, h, false, &Opened{})
+	t, err := loadTableFile(tmp, h, false, &Opened{})
 	if err != nil {
-		return nil, fmt.Errorf("make usage file: %w", err)
+		return nil, fmt.Errorf("create usage file: %w", err)
 	}
 	if err := renameDurably(tmp, path); err != nil {
 		_ = t.mem.close()
-		return nil, fmt.Errorf("make usage file: %w", err)
+		return nil, fmt.Errorf("create usage file: %w", err)
 	}
 	return t, nil
 }
 
-func writeEmpty(path string, slots int, began time.Time) error {
+func writeEmptyTableFile(path string, slots int, began time.Time) error {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	var block [headSize]byte
-	fileHeader{version, slotSize, uint32(slots), unsealed, began.Unix()}.write(block[:])
+	var block [fileHeaderSize]byte
+	fileHeader{fileVersion, slotSize, uint32(slots), rowChecksumsStale, began.Unix()}.write(block[:])
 	for left := fileSize(slots); left > 0; left -= int64(len(block)) {
 		if _, err := f.Write(block[:min(left, int64(len(block)))]); err != nil {
 			return err
 		}
-		clear(block[:checkedTo+4])
+		clear(block[:headerChecksumOffset+4])
 	}
 	return f.Sync()
 }
 
-// load maps a file whose header is valid. If shared is set, it does not move rows, because another process still
-// updates them.
-func load(path string, h fileHeader, shared bool, report *Opened) (*Table, error) {
-	mem, err := openMapping(path, int(fileSize(int(h.slots))))
+// loadTableFile maps a file whose header is valid. If shared is set, it does not move rows, because another
+// process still updates them.
+func loadTableFile(path string, h fileHeader, shared bool, report *Opened) (*Table, error) {
+	mem, err := openMapping(path, int(fileSize(int(h.slotCount))))
 	if err != nil {
 		return nil, err
 	}
-	t := &Table{mem: mem, rows: map[Key]*slot{}, slots: int(h.slots), began: time.Unix(h.began, 0).UTC()}
+	t := &Table{mem: mem, rows: map[Key]*slot{}, slotCount: int(h.slotCount), createdAt: time.Unix(h.createdAt, 0).UTC()}
 	rest := slotAt(mem.data(), 0)
-	if k, taken, damaged := rest.readKey(); !taken || k != (Key{}) || h.sealed == sealed && rest.corrupt() {
+	if k, taken, damaged := rest.readKey(); !taken || k != (Key{}) || h.checksumState == rowChecksumsValid && rest.isCorrupt() {
 		if damaged || taken {
 			report.Damaged++
 		}
@@ -188,14 +188,14 @@ func load(path string, h fileHeader, shared bool, report *Opened) (*Table, error
 	}
 	t.rows[Key{}] = rest
 	// Slots are allocated in order. A power loss can leave gaps, which are filled by moving later rows.
-	t.used = 1
-	for i := 1; i < t.slots; i++ {
+	t.nextFreeSlot = 1
+	for i := 1; i < t.slotCount; i++ {
 		s := slotAt(mem.data(), i)
 		k, taken, damaged := s.readKey()
 		if _, twice := t.rows[k]; taken && twice {
 			taken, damaged = false, true
 		}
-		if h.sealed == sealed && (taken && s.corrupt() || !taken && s.check != 0) {
+		if h.checksumState == rowChecksumsValid && (taken && s.isCorrupt() || !taken && s.keyChecksum != 0) {
 			taken, damaged = false, true
 		}
 		if damaged {
@@ -206,15 +206,15 @@ func load(path string, h fileHeader, shared bool, report *Opened) (*Table, error
 			continue
 		}
 		if shared {
-			t.used = i
-		} else if i != t.used {
-			s = move(s, slotAt(mem.data(), t.used), k)
+			t.nextFreeSlot = i
+		} else if i != t.nextFreeSlot {
+			s = moveSlot(s, slotAt(mem.data(), t.nextFreeSlot), k)
 		}
 		t.rows[k] = s
-		t.used++
+		t.nextFreeSlot++
 	}
-	if h.sealed != unsealed { // the row checksums are about to become stale
-		t.writeHeader(unsealed)
+	if h.checksumState != rowChecksumsStale { // the row checksums are about to become stale
+		t.writeHeader(rowChecksumsStale)
 		if err := mem.sync(); err != nil {
 			return nil, errors.Join(err, mem.close())
 		}
@@ -222,15 +222,15 @@ func load(path string, h fileHeader, shared bool, report *Opened) (*Table, error
 	return t, nil
 }
 
-// move relocates a row to an earlier free slot. A crash midway leaves two identical rows, and the next load drops the
-// second as damaged.
-func move(from, to *slot, k Key) *slot {
+// moveSlot relocates a row to an earlier free slot. A crash midway leaves two identical rows, and the next load
+// drops the second as damaged.
+func moveSlot(from, to *slot, k Key) *slot {
 	to.free()
-	to.key, to.check = from.key, from.check
-	for i := range to.count {
-		to.count[i].Store(from.count[i].Load())
+	to.key, to.keyChecksum = from.key, from.keyChecksum
+	for i := range to.counters {
+		to.counters[i].Store(from.counters[i].Load())
 	}
-	to.used.Store(1)
+	to.inUse.Store(1)
 	from.free()
 	return to
 }

@@ -26,7 +26,7 @@ func TestRot(t *testing.T) {
 		t.Fatal(err)
 	}
 	for at := 0; at < len(good); at += 8 {
-		if at > checkedTo+4 && at < headSize {
+		if at > headerChecksumOffset+4 && at < fileHeaderSize {
 			continue // zeros that nobody reads
 		}
 		bad := bytes.Clone(good)

@@ -4,9 +4,9 @@ import "time"
 
 // hourSnapshot holds a table's totals at the end of an hour.
 type hourSnapshot struct {
-	hour time.Time // start of the hour that ended
-	at   time.Time
-	rows []Row
+	hour    time.Time // start of the hour that ended
+	takenAt time.Time
+	rows    []Row
 }
 
 // outsideHour reports whether now is outside the hour that starts at h. A clock set back by less than an hour does not
@@ -21,18 +21,18 @@ func outsideHour(h int64, now time.Time) bool {
 func (t *Table) rotateHour(now time.Time, early bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	h := t.hour.Load()
+	h := t.currentHour.Load()
 	if t.closed || h == 0 || !early && !outsideHour(h, now) {
 		return
 	}
 	t.snapshots = append(t.snapshots, hourSnapshot{time.Unix(h, 0).UTC(), now.UTC(), t.rowsLocked()})
-	t.hour.Store(hourOf(now).Unix())
+	t.currentHour.Store(startOfHour(now).Unix())
 }
 
 // takeSnapshots returns and clears the pending snapshots. It first rotates the hour if that ended without a call to
 // Add.
 func (t *Table) takeSnapshots(now time.Time) []hourSnapshot {
-	if h := t.hour.Load(); h != 0 && outsideHour(h, now) {
+	if h := t.currentHour.Load(); h != 0 && outsideHour(h, now) {
 		t.rotateHour(now, false)
 	}
 	t.mu.Lock()
@@ -42,4 +42,4 @@ func (t *Table) takeSnapshots(now time.Time) []hourSnapshot {
 	return out
 }
 
-func hourOf(t time.Time) time.Time { return t.UTC().Truncate(time.Hour) }
+func startOfHour(t time.Time) time.Time { return t.UTC().Truncate(time.Hour) }

@@ -10,10 +10,10 @@ import (
 type Sums struct {
 	ByHour bool // group by hour as well as by key
 
-	rows map[spanKey]*Counts
+	rows map[hourAndKey]*Counts
 }
 
-type spanKey struct {
+type hourAndKey struct {
 	hour time.Time
 	Key
 }
@@ -24,10 +24,10 @@ type Span struct {
 	Used
 }
 
-func within(t, from, to time.Time) bool { return !t.Before(from) && (to.IsZero() || t.Before(to)) }
+func inTimeRange(t, from, to time.Time) bool { return !t.Before(from) && (to.IsZero() || t.Before(to)) }
 
 func (s *Sums) add(h *Hour, from, to time.Time) {
-	if !within(h.Start, from, to) {
+	if !inTimeRange(h.Start, from, to) {
 		return
 	}
 	for i := range h.Rows {
@@ -37,14 +37,14 @@ func (s *Sums) add(h *Hour, from, to time.Time) {
 
 // Plus adds a row.
 func (s *Sums) Plus(r *Span) {
-	k := spanKey{r.Hour.UTC(), r.Key}
+	k := hourAndKey{r.Hour.UTC(), r.Key}
 	if !s.ByHour {
 		k.hour = time.Time{}
 	}
 	c := s.rows[k]
 	if c == nil {
 		if s.rows == nil {
-			s.rows = map[spanKey]*Counts{}
+			s.rows = map[hourAndKey]*Counts{}
 		}
 		c = &Counts{}
 		s.rows[k] = c

@@ -77,26 +77,26 @@ type Counts struct {
 const (
 	colRequests = iota
 	colErrors
-	colCut
+	colAborted
 	colFuel
-	colWall
-	colGuest
+	colWallTime
+	colGuestTime
 	colPageMicros
 	colPeakPages
 	colBytesIn
 	colBytesOut
-	colFresh
-	colImage
-	colReset
-	colCold
-	colFirst // Unix seconds
-	colLast  // Unix seconds
-	colStored
-	columns
+	colFreshStarts
+	colSnapshotStarts
+	colResetStarts
+	colColdStarts
+	colFirstUpdate // Unix seconds
+	colLastUpdate  // Unix seconds
+	colStoredKiBSeconds
+	numColumns
 )
 
-// fields returns pointers to c's counters in file order, with nil for the timestamp columns.
-func (c *Counts) fields() [columns]*uint64 {
+// counterPointers returns pointers to c's counters in file order, with nil for the timestamp columns.
+func (c *Counts) counterPointers() [numColumns]*uint64 {
 	return [...]*uint64{
 		&c.Requests, &c.Errors, &c.Cut, &c.Fuel, &c.Wall, &c.Guest, &c.PageMicros, &c.PeakPages,
 		&c.BytesIn, &c.BytesOut, &c.Fresh, &c.Image, &c.Reset, &c.Cold, nil, nil, &c.Stored,
@@ -104,15 +104,15 @@ func (c *Counts) fields() [columns]*uint64 {
 }
 
 // columnNames holds the CSV column names for hourly files. The timestamp columns have no name.
-var columnNames = [columns]string{
+var columnNames = [numColumns]string{
 	"requests", "errors", "cut", "fuel", "wall_ns", "guest_ns", "page_us", "peak_pages",
 	"bytes_in", "bytes_out", "starts_fresh", "starts_image", "starts_reset", "starts_cold", "", "", "stored_kib_s",
 }
 
 // Plus adds o to c, keeping the larger PeakPages.
 func (c *Counts) Plus(o *Counts) {
-	peak, from := max(c.PeakPages, o.PeakPages), o.fields()
-	for i, n := range c.fields() {
+	peak, from := max(c.PeakPages, o.PeakPages), o.counterPointers()
+	for i, n := range c.counterPointers() {
 		if n != nil {
 			*n += *from[i]
 		}
@@ -132,39 +132,39 @@ type Row struct {
 
 // Table is a set of usage counters backed by a memory-mapped file.
 type Table struct {
-	path  string
-	want  int // configured number of slots
-	began time.Time
+	path            string
+	configuredSlots int // configured number of slots
+	createdAt       time.Time
 
-	mu      sync.RWMutex // guards the fields below; counter updates hold the read lock
-	mem     memory
-	rows    map[Key]*slot
-	used    int // index of the next free slot
-	slots   int
-	closed  bool
-	settled bool // another process has taken over creating rows
-	alone   bool // no other process updates the rows, so they may be compacted and sealed
-	unsaved bool // there is no file yet
+	mu           sync.RWMutex // guards the fields below; counter updates hold the read lock
+	mem          tableStorage
+	rows         map[Key]*slot
+	nextFreeSlot int // index of the next free slot
+	slotCount    int
+	closed       bool
+	handedOver   bool // another process has taken over creating rows
+	exclusive    bool // no other process updates the rows, so they may be compacted and sealed
+	inMemoryOnly bool // there is no file yet
 
-	changed atomic.Bool // modified since the last Sync
+	dirty atomic.Bool // modified since the last Sync
 
-	hour      atomic.Int64   // start of the current hour in Unix seconds; 0 disables hourly snapshots
-	snapshots []hourSnapshot // end-of-hour snapshots not yet taken by History; guarded by mu
+	currentHour atomic.Int64   // start of the current hour in Unix seconds; 0 disables hourly snapshots
+	snapshots   []hourSnapshot // end-of-hour snapshots not yet taken by History; guarded by mu
 
-	disk sync.Mutex // serializes Sync, Fold and Close, keeping the mapping stable; acquired before mu
+	diskMu sync.Mutex // serializes Sync, Fold and Close, keeping the mapping stable; acquired before mu
 }
 
 // Add adds c to the row for k, creating the row if necessary. If the table is full, it uses the overflow row. After
 // Close it does nothing.
 func (t *Table) Add(k Key, c *Counts, now time.Time) {
-	if h := t.hour.Load(); h != 0 && outsideHour(h, now) {
+	if h := t.currentHour.Load(); h != 0 && outsideHour(h, now) {
 		t.rotateHour(now, false)
 	}
 	t.mu.RLock()
 	s, ok := t.rows[k]
 	if ok {
 		s.add(c, now.Unix())
-		t.changed.Store(true)
+		t.dirty.Store(true)
 	}
 	t.mu.RUnlock()
 	if ok {
@@ -173,52 +173,52 @@ func (t *Table) Add(k Key, c *Counts, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.closed {
-		t.slotOf(k).add(c, now.Unix())
-		t.changed.Store(true)
+		t.findOrAllocateSlot(k).add(c, now.Unix())
+		t.dirty.Store(true)
 	}
 }
 
-// slotOf finds or allocates the slot for k, falling back to the overflow row. The caller must hold t.mu.
-func (t *Table) slotOf(k Key) *slot {
+// findOrAllocateSlot finds or allocates the slot for k, falling back to the overflow row. The caller must hold t.mu.
+func (t *Table) findOrAllocateSlot(k Key) *slot {
 	if s, ok := t.rows[k]; ok {
 		return s
 	}
-	if t.settled || t.used == t.slots {
+	if t.handedOver || t.nextFreeSlot == t.slotCount {
 		return t.rows[Key{}]
 	}
-	s := slotAt(t.mem.data(), t.used)
+	s := slotAt(t.mem.data(), t.nextFreeSlot)
 	if !s.claim(k) {
 		return t.rows[Key{}]
 	}
 	t.rows[k] = s
-	t.used++
+	t.nextFreeSlot++
 	return s
 }
 
 // Settle prepares the file for a successor process to open. From then on, this process updates only existing rows and
 // counts new keys in the overflow row.
 func (t *Table) Settle() {
-	t.disk.Lock()
-	defer t.disk.Unlock()
+	t.diskMu.Lock()
+	defer t.diskMu.Unlock()
 	_ = t.syncLocked() // creates the file if it is missing; Close reports a failure
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.settled, t.alone = true, false
-	t.hour.Store(0)
+	t.handedOver, t.exclusive = true, false
+	t.currentHour.Store(0)
 }
 
 // Alone tells the table that the previous process, which shared the file, has exited.
 func (t *Table) Alone() {
-	t.disk.Lock()
-	defer t.disk.Unlock()
+	t.diskMu.Lock()
+	defer t.diskMu.Unlock()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.closed || t.settled || t.alone {
+	if t.closed || t.handedOver || t.exclusive {
 		return
 	}
-	t.alone = true
-	t.writeHeader(unsealed) // release 5b61081 marks the rows as sealed on exit, and would trust that after a rollback
-	t.changed.Store(true)
+	t.exclusive = true
+	t.writeHeader(rowChecksumsStale) // release 5b61081 marks the rows as sealed on exit, and would trust that after a rollback
+	t.dirty.Store(true)
 }
 
 // Rows returns all rows in unspecified order. It omits the overflow row if that is empty.
@@ -239,25 +239,25 @@ func (t *Table) rowsLocked() []Row {
 }
 
 // Began returns the table's creation time.
-func (t *Table) Began() time.Time { return t.began }
+func (t *Table) Began() time.Time { return t.createdAt }
 
 // Sync flushes updates to disk. Add does not wait for the flush.
 func (t *Table) Sync() error {
-	t.disk.Lock()
-	defer t.disk.Unlock()
+	t.diskMu.Lock()
+	defer t.diskMu.Unlock()
 	return t.syncLocked()
 }
 
 func (t *Table) syncLocked() error {
-	if t.closed || !t.changed.Swap(false) {
+	if t.closed || !t.dirty.Swap(false) {
 		return nil
 	}
 	sync := t.mem.sync
-	if t.unsaved {
-		sync = t.makeFile
+	if t.inMemoryOnly {
+		sync = t.moveToFile
 	}
 	if err := sync(); err != nil {
-		t.changed.Store(true)
+		t.dirty.Store(true)
 		return fmt.Errorf("save usage: %w", err)
 	}
 	return nil
@@ -265,8 +265,8 @@ func (t *Table) syncLocked() error {
 
 // Close syncs and closes the file. It also stores row checksums, unless another process shares the file.
 func (t *Table) Close() error {
-	t.disk.Lock()
-	defer t.disk.Unlock()
+	t.diskMu.Lock()
+	defer t.diskMu.Unlock()
 	err := t.syncLocked()
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -274,25 +274,25 @@ func (t *Table) Close() error {
 		return err
 	}
 	t.closed = true
-	if t.alone && !t.unsaved {
-		err = errors.Join(err, t.seal())
+	if t.exclusive && !t.inMemoryOnly {
+		err = errors.Join(err, t.writeRowChecksums())
 	}
 	t.rows = nil
 	return errors.Join(err, t.mem.close())
 }
 
-// seal writes and syncs the row checksums before marking the header as sealed.
-func (t *Table) seal() error {
+// writeRowChecksums writes and syncs the row checksums before marking the header as sealed.
+func (t *Table) writeRowChecksums() error {
 	for _, s := range t.rows {
-		s.seal()
+		s.storeChecksum()
 	}
 	if err := t.mem.sync(); err != nil {
 		return err
 	}
-	t.writeHeader(sealed)
+	t.writeHeader(rowChecksumsValid)
 	return t.mem.sync()
 }
 
 func (t *Table) writeHeader(seals uint32) {
-	fileHeader{version, slotSize, uint32(t.slots), seals, t.began.Unix()}.write(t.mem.data())
+	fileHeader{fileVersion, slotSize, uint32(t.slotCount), seals, t.createdAt.Unix()}.write(t.mem.data())
 }

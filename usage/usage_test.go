@@ -165,7 +165,7 @@ func TestOldRowsAreFolded(t *testing.T) {
 	// What was folded is not folded again, and a table may grow.
 	u.Close()
 	u, report = open(t, path, Config{Rows: 500, Now: later.Add(2 * FoldAfter)})
-	if report.Folded != 0 || u.slots != 501 || total(u) != sum {
+	if report.Folded != 0 || u.slotCount != 501 || total(u) != sum {
 		t.Errorf("grown: %+v, %+v", report, u.Rows())
 	}
 }
@@ -174,7 +174,7 @@ func TestOldRowsAreFolded(t *testing.T) {
 func endAsFirstRelease(t *testing.T, u *Table) {
 	t.Helper()
 	for _, s := range u.rows {
-		s.seal()
+		s.storeChecksum()
 	}
 	u.writeHeader(1)
 	if err := u.Close(); err != nil {
@@ -310,14 +310,14 @@ func TestBadFiles(t *testing.T) {
 		"newer":         {func(b []byte) []byte { b[16]++; return b }, true, 0},
 		"head":          {func(b []byte) []byte { b[33]++; return b }, true, 0},
 		"zeros":         {func(b []byte) []byte { clear(b); return b }, true, 0},
-		"key":           {func(b []byte) []byte { b[headSize+slotSize+12]++; return b }, false, 1},
-		"mark":          {func(b []byte) []byte { b[headSize+slotSize] = 2; return b }, false, 1},
-		"half made row": {func(b []byte) []byte { b[headSize+3*slotSize+20] = 9; return b }, false, 2},
+		"key":           {func(b []byte) []byte { b[fileHeaderSize+slotSize+12]++; return b }, false, 1},
+		"mark":          {func(b []byte) []byte { b[fileHeaderSize+slotSize] = 2; return b }, false, 1},
+		"half made row": {func(b []byte) []byte { b[fileHeaderSize+3*slotSize+20] = 9; return b }, false, 2},
 		"same row twice": {func(b []byte) []byte {
-			copy(b[headSize+3*slotSize:], b[headSize+slotSize:headSize+2*slotSize])
+			copy(b[fileHeaderSize+3*slotSize:], b[fileHeaderSize+slotSize:fileHeaderSize+2*slotSize])
 			return b
 		}, false, 2},
-		"first row": {func(b []byte) []byte { b[headSize+5]++; return b }, false, 2},
+		"first row": {func(b []byte) []byte { b[fileHeaderSize+5]++; return b }, false, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			path := good(t)
@@ -457,12 +457,12 @@ func FuzzOpen(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	f.Add(b[:64], b[headSize:])
-	f.Add(b[:64], b[headSize:][:700])
+	f.Add(b[:64], b[fileHeaderSize:])
+	f.Add(b[:64], b[fileHeaderSize:][:700])
 	f.Fuzz(func(t *testing.T, head, rows []byte) {
 		file := make([]byte, fileSize(3))
-		copy(file[:headSize], head)
-		copy(file[headSize:], rows)
+		copy(file[:fileHeaderSize], head)
+		copy(file[fileHeaderSize:], rows)
 		path := filepath.Join(t.TempDir(), "usage")
 		if err := os.WriteFile(path, file, 0o600); err != nil {
 			t.Fatal(err)
@@ -514,7 +514,7 @@ func BenchmarkWrite(b *testing.B) {
 	defer f.Close()
 	var row [slotSize]byte
 	for b.Loop() {
-		if _, err := f.WriteAt(row[:], headSize); err != nil {
+		if _, err := f.WriteAt(row[:], fileHeaderSize); err != nil {
 			b.Fatal(err)
 		}
 	}
