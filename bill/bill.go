@@ -39,11 +39,11 @@ func Make(t *Tariff, month time.Time, rows []usage.Used) *Bill {
 	from := time.Date(month.Year(), month.Month(), 1, 0, 0, 0, 0, time.UTC)
 	b := &Bill{From: from, To: from.AddDate(0, 1, 0), Name: t.Name, Currency: t.Currency, Lines: []Line{}, Unpriced: []string{}}
 	unpriced := map[string]bool{}
-	pools := map[pool]map[consumer]*big.Int{}
+	pools := map[pricePool]map[functionRegion]*big.Int{}
 	for i := range rows {
 		row := &rows[i]
-		for _, u := range units {
-			n := t.quantity(&u, &row.Counts)
+		for _, u := range billingUnits {
+			n := t.billableQuantity(&u, &row.Counts)
 			if n.Sign() == 0 {
 				continue
 			}
@@ -54,11 +54,11 @@ func Make(t *Tariff, month time.Time, rows []usage.Used) *Bill {
 				}
 				continue
 			}
-			at := pool{row.Account, p}
+			at := pricePool{row.Account, p}
 			if pools[at] == nil {
-				pools[at] = map[consumer]*big.Int{}
+				pools[at] = map[functionRegion]*big.Int{}
 			}
-			key := consumer{row.Function, row.Region}
+			key := functionRegion{row.Function, row.Region}
 			if pools[at][key] == nil {
 				pools[at][key] = new(big.Int)
 			}
@@ -67,25 +67,25 @@ func Make(t *Tariff, month time.Time, rows []usage.Used) *Bill {
 	}
 	b.Unpriced = append(b.Unpriced, slices.Sorted(maps.Keys(unpriced))...)
 	for at, consumers := range pools {
-		b.Lines = append(b.Lines, at.lines(consumers)...)
+		b.Lines = append(b.Lines, at.billLines(consumers)...)
 	}
 	slices.SortFunc(b.Lines, func(a, b Line) int {
 		return cmp.Or(cmp.Compare(a.Account, b.Account), cmp.Compare(a.Function, b.Function), cmp.Compare(a.Region, b.Region),
-			cmp.Compare(unitOrder(a.Of), unitOrder(b.Of)), b.Price.r().Cmp(a.Price.r()), cmp.Compare(a.Tier, b.Tier))
+			cmp.Compare(unitOrder(a.Of), unitOrder(b.Of)), b.Price.value().Cmp(a.Price.value()), cmp.Compare(a.Tier, b.Tier))
 	})
 	for i := range b.Lines {
-		b.Total = Decimal{new(big.Rat).Add(b.Total.r(), b.Lines[i].Cost.r())}
+		b.Total = Decimal{new(big.Rat).Add(b.Total.value(), b.Lines[i].Cost.value())}
 	}
 	return b
 }
 
 func unitOrder(of string) int {
-	return slices.IndexFunc(units, func(u unit) bool { return u.name == of })
+	return slices.IndexFunc(billingUnits, func(u billingUnit) bool { return u.name == of })
 }
 
-// quantity returns the billable amount of a unit, in raw counter units.
-func (t *Tariff) quantity(u *unit, c *usage.Counts) *big.Int {
-	n := new(big.Int).SetUint64(u.of(c))
+// billableQuantity returns the billable amount of a unit, in raw counter units.
+func (t *Tariff) billableQuantity(u *billingUnit, c *usage.Counts) *big.Int {
+	n := new(big.Int).SetUint64(u.counter(c))
 	if u.name != "gib_seconds" || c.Requests == 0 {
 		return n
 	}
@@ -102,21 +102,21 @@ func (t *Tariff) quantity(u *unit, c *usage.Counts) *big.Int {
 	return n
 }
 
-// pool identifies the usage that shares a free amount and price tiers.
-type pool struct {
+// pricePool identifies the usage that shares a free amount and price tiers.
+type pricePool struct {
 	account string
 	price   *Price
 }
 
-type consumer struct {
+type functionRegion struct {
 	function string
 	region   perigee.Region
 }
 
-// lines divides a pool's usage into tiers. Each consumer gets a proportional share of each tier, in whole counter
+// billLines divides a pool's usage into tiers. Each consumer gets a proportional share of each tier, in whole counter
 // units.
-func (at pool) lines(consumers map[consumer]*big.Int) []Line {
-	sorted := slices.SortedFunc(maps.Keys(consumers), func(a, b consumer) int {
+func (at pricePool) billLines(consumers map[functionRegion]*big.Int) []Line {
+	sorted := slices.SortedFunc(maps.Keys(consumers), func(a, b functionRegion) int {
 		return cmp.Or(cmp.Compare(a.function, b.function), cmp.Compare(a.region, b.region))
 	})
 	left, total := make([]*big.Int, len(sorted)), new(big.Int)
@@ -124,13 +124,13 @@ func (at pool) lines(consumers map[consumer]*big.Int) []Line {
 		left[i] = consumers[w]
 		total.Add(total, left[i])
 	}
-	size := new(big.Rat).SetInt64(unitOf(at.price.Of).size)
+	size := new(big.Rat).SetInt64(unitByName(at.price.Of).countsPerUnit)
 	tiers := at.price.tiers()
 	var out []Line
 	for i, tier := range tiers {
 		share := left
-		if i+1 < len(tiers) && total.Cmp(tiers[i+1].above) > 0 {
-			share, left = split(left, new(big.Int).Sub(tiers[i+1].above, tier.above))
+		if i+1 < len(tiers) && total.Cmp(tiers[i+1].threshold) > 0 {
+			share, left = splitProportionally(left, new(big.Int).Sub(tiers[i+1].threshold, tier.threshold))
 		} else {
 			left = nil
 		}
@@ -152,8 +152,9 @@ func (at pool) lines(consumers map[consumer]*big.Int) []Line {
 	return out
 }
 
-// split subtracts a total of n from the integers in from, proportionally. Their sum must exceed n.
-func split(from []*big.Int, n *big.Int) (taken, left []*big.Int) {
+// splitProportionally takes a total of n from the given amounts, in proportion to their sizes. It returns the
+// parts taken and the remainders. The sum of the amounts must exceed n.
+func splitProportionally(from []*big.Int, n *big.Int) (taken, left []*big.Int) {
 	sum := new(big.Int)
 	for _, f := range from {
 		sum.Add(sum, f)

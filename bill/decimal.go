@@ -9,34 +9,35 @@ import (
 // value is 0.
 type Decimal struct{ rat *big.Rat }
 
-func (d Decimal) r() *big.Rat {
+func (d Decimal) value() *big.Rat {
 	if d.rat == nil {
 		return new(big.Rat)
 	}
 	return d.rat
 }
 
-// digits is the number of decimal places printed for a repeating decimal, such as a second as a fraction of a
-// month.
-const digits = 20
+// repeatingDecimalPlaces is the number of decimal places printed for a repeating decimal, such as a second as a
+// fraction of a month.
+const repeatingDecimalPlaces = 20
 
 // String formats d exactly, unless it is a repeating decimal.
 func (d Decimal) String() string {
-	n, exact := d.r().FloatPrec()
+	n, exact := d.value().FloatPrec()
 	if !exact {
-		n = digits
+		n = repeatingDecimalPlaces
 	}
-	return d.r().FloatString(n)
+	return d.value().FloatString(n)
 }
 
 // Round formats d with n decimal places, rounding halves away from zero.
-func (d Decimal) Round(n int) string { return d.r().FloatString(n) }
+func (d Decimal) Round(n int) string { return d.value().FloatString(n) }
 
 // MarshalJSON returns d as a number.
 func (d Decimal) MarshalJSON() ([]byte, error) { return []byte(d.String()), nil }
 
-// withPoint is like String but always includes a decimal point, so that CSV importers do not infer an integer column.
-func (d Decimal) withPoint() string {
+// stringWithPoint is like String but always includes a decimal point, so that CSV importers do not infer an
+// integer column.
+func (d Decimal) stringWithPoint() string {
 	if s := d.String(); strings.Contains(s, ".") {
 		return s
 	}

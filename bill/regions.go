@@ -26,7 +26,7 @@ func (t *Tariff) resolveRegions(catalogue *perigee.Regions, complete bool) error
 		for _, name := range p.Regions {
 			known := catalogue.Known(string(name))
 			if !known && complete {
-				bad.Add(key, "unknown region or group %q: %s", name, regionHint(string(name), all))
+				bad.Add(key, "unknown region or group %q: %s", name, suggestRegion(string(name), all))
 			}
 			if _, isRegion := catalogue.Lookup(name); isRegion || !known {
 				regions = append(regions, name)
@@ -52,7 +52,7 @@ func (t *Tariff) resolveRegions(catalogue *perigee.Regions, complete bool) error
 	return bad.Err()
 }
 
-func regionHint(name string, all []perigee.RegionInfo) string {
+func suggestRegion(name string, all []perigee.RegionInfo) string {
 	for _, info := range all {
 		if strings.EqualFold(info.City, name) {
 			return fmt.Sprintf("use the region code %q", info.Code)

@@ -46,17 +46,17 @@ type Step struct {
 	Price string `toml:"price"`
 }
 
-// unit is a billable resource.
-type unit struct {
-	name string
-	size int64 // in raw counter units
-	of   func(*usage.Counts) uint64
+// billingUnit is a billable resource.
+type billingUnit struct {
+	name          string
+	countsPerUnit int64 // in raw counter units
+	counter       func(*usage.Counts) uint64
 }
 
 // hoursPerMonth is the conventional length of a month in storage prices.
 const hoursPerMonth = 730
 
-var units = []unit{
+var billingUnits = []billingUnit{
 	{"requests", 1, func(c *usage.Counts) uint64 { return c.Requests }},
 	{"fuel", 1, func(c *usage.Counts) uint64 { return c.Fuel }},
 	{"gib_seconds", 1 << 30 / (64 << 10) * 1e6, func(c *usage.Counts) uint64 { return c.PageMicros }},
@@ -65,12 +65,12 @@ var units = []unit{
 	{"stored_gib_months", 1 << 20 * hoursPerMonth * 3600, func(c *usage.Counts) uint64 { return c.Stored }},
 }
 
-func unitOf(name string) *unit {
-	i := slices.IndexFunc(units, func(u unit) bool { return u.name == name })
+func unitByName(name string) *billingUnit {
+	i := slices.IndexFunc(billingUnits, func(u billingUnit) bool { return u.name == name })
 	if i < 0 {
 		return nil
 	}
-	return &units[i]
+	return &billingUnits[i]
 }
 
 // ParseTariff is ParseTariffFor without a cluster. It resolves the built-in groups and accepts unknown region codes.
@@ -99,18 +99,18 @@ func ParseTariffFor(file string, b []byte, regions *perigee.Regions) (*Tariff, e
 
 // priceKey identifies a unit in a region.
 type priceKey struct {
-	of     string
+	unit   string
 	region perigee.Region
 }
 
 var (
-	decimal  = regexp.MustCompile(`^[0-9]{1,15}(\.[0-9]{1,18})?$`)
-	currency = regexp.MustCompile(`^[A-Z]{3}$`)
+	decimalPattern  = regexp.MustCompile(`^[0-9]{1,15}(\.[0-9]{1,18})?$`)
+	currencyPattern = regexp.MustCompile(`^[A-Z]{3}$`)
 )
 
 func (t *Tariff) check() error {
 	var bad strict.Problems
-	if !currency.MatchString(t.Currency) {
+	if !currencyPattern.MatchString(t.Currency) {
 		bad.Add("currency", "%q is not a valid currency: use a three-letter ISO 4217 code, like \"EUR\"", t.Currency)
 	}
 	if t.Name == "" {
@@ -122,17 +122,17 @@ func (t *Tariff) check() error {
 	taken := map[priceKey]int{}
 	for i := range t.Prices {
 		p, key := &t.Prices[i], fmt.Sprintf("price[%d].", i)
-		if unitOf(p.Of) == nil {
-			names := make([]string, len(units))
-			for i := range units {
-				names[i] = units[i].name
+		if unitByName(p.Of) == nil {
+			names := make([]string, len(billingUnits))
+			for i := range billingUnits {
+				names[i] = billingUnits[i].name
 			}
 			bad.Add(key+"of", "%q is not a known unit: use one of %s", p.Of, strings.Join(names, ", "))
 		}
-		if !decimal.MatchString(p.Price) {
+		if !decimalPattern.MatchString(p.Price) {
 			bad.Add(key+"price", "%q is not a valid price: use a decimal like \"0.20\"", p.Price)
 		}
-		if !powerOfTen(p.Per) {
+		if !isPowerOfTen(p.Per) {
 			bad.Add(key+"per", "%d is not a power of ten: use 1, 1000, 1_000_000 and so on, so that prices stay exact", p.Per)
 		}
 		last := p.Free
@@ -142,7 +142,7 @@ func (t *Tariff) check() error {
 				bad.Add(key+"above", "%d is not above %d: thresholds must increase and exceed the free amount", s.Above, last)
 			}
 			last = s.Above
-			if !decimal.MatchString(s.Price) {
+			if !decimalPattern.MatchString(s.Price) {
 				bad.Add(key+"price", "%q is not a valid price: use a decimal like \"0.20\"", s.Price)
 			}
 		}
@@ -165,7 +165,7 @@ func (t *Tariff) check() error {
 	return bad.Err()
 }
 
-func powerOfTen(n uint64) bool {
+func isPowerOfTen(n uint64) bool {
 	for n != 0 && n%10 == 0 {
 		n /= 10
 	}
@@ -187,27 +187,27 @@ func (t *Tariff) priceOf(of string, region perigee.Region) *Price {
 	return fallback
 }
 
-// tier is a range of monthly usage that has one price.
-type tier struct {
-	name  string
-	above *big.Int // in raw counter units
-	price *big.Rat // per unit
+// priceTier is a range of monthly usage that has one price.
+type priceTier struct {
+	name      string
+	threshold *big.Int // in raw counter units
+	price     *big.Rat // per unit
 }
 
-func (p *Price) tiers() []tier {
-	size := big.NewInt(unitOf(p.Of).size)
+func (p *Price) tiers() []priceTier {
+	size := big.NewInt(unitByName(p.Of).countsPerUnit)
 	amount := func(n uint64) *big.Int { return new(big.Int).Mul(new(big.Int).SetUint64(n), size) }
 	price := func(s string) *big.Rat {
 		r, _ := new(big.Rat).SetString(s) // validated by check
 		return r.Quo(r, new(big.Rat).SetInt(new(big.Int).SetUint64(max(p.Per, 1))))
 	}
-	var out []tier
+	var out []priceTier
 	if p.Free > 0 {
-		out = append(out, tier{"free", amount(0), new(big.Rat)})
+		out = append(out, priceTier{"free", amount(0), new(big.Rat)})
 	}
-	out = append(out, tier{"", amount(p.Free), price(p.Price)})
+	out = append(out, priceTier{"", amount(p.Free), price(p.Price)})
 	for _, s := range p.Steps {
-		out = append(out, tier{fmt.Sprintf("above %d", s.Above), amount(s.Above), price(s.Price)})
+		out = append(out, priceTier{fmt.Sprintf("above %d", s.Above), amount(s.Above), price(s.Price)})
 	}
 	return out
 }

@@ -34,8 +34,8 @@ func escapeFormulas(cells []string) []string {
 // focusServices maps each ServiceCategory to a ServiceName. FOCUS allows a service only one category.
 var focusServices = map[string]string{"Compute": "Functions", "Networking": "Data Transfer", "Storage": "State Storage"}
 
-// focus maps each unit to its names in the FinOps Open Cost and Usage Specification (FOCUS) 1.2.
-var focus = map[string]struct{ unit, meter, category, subcategory string }{
+// focusUnitNames maps each unit to its names in the FinOps Open Cost and Usage Specification (FOCUS) 1.2.
+var focusUnitNames = map[string]struct{ unit, meter, category, subcategory string }{
 	"requests":          {"Requests", "Requests", "Compute", "Serverless Compute"},
 	"fuel":              {"Fuel", "Fuel", "Compute", "Serverless Compute"},
 	"gib_seconds":       {"GiB-Seconds", "Memory Time", "Compute", "Serverless Compute"},
@@ -54,7 +54,7 @@ func (b *Bill) WriteFOCUS(w io.Writer) error {
 		if i >= 0 {
 			l = b.Lines[i]
 		}
-		of, account, tier := focus[l.Of], l.Account, l.Tier
+		of, account, tier := focusUnitNames[l.Of], l.Account, l.Tier
 		if account == "" {
 			account = "none"
 		}
@@ -67,7 +67,7 @@ func (b *Bill) WriteFOCUS(w io.Writer) error {
 		}
 		var names, cells []string
 		for _, c := range [...][2]string{
-			{"BilledCost", l.Cost.withPoint()},
+			{"BilledCost", l.Cost.stringWithPoint()},
 			{"BillingAccountId", account},
 			{"BillingAccountName", account},
 			{"BillingCurrency", b.Currency},
@@ -79,16 +79,16 @@ func (b *Bill) WriteFOCUS(w io.Writer) error {
 			{"ChargeFrequency", "Usage-Based"},
 			{"ChargePeriodEnd", to},
 			{"ChargePeriodStart", from},
-			{"ConsumedQuantity", l.Quantity.withPoint()},
+			{"ConsumedQuantity", l.Quantity.stringWithPoint()},
 			{"ConsumedUnit", of.unit},
-			{"ContractedCost", l.Cost.withPoint()},
-			{"ContractedUnitPrice", l.Price.withPoint()},
-			{"EffectiveCost", l.Cost.withPoint()},
+			{"ContractedCost", l.Cost.stringWithPoint()},
+			{"ContractedUnitPrice", l.Price.stringWithPoint()},
+			{"EffectiveCost", l.Cost.stringWithPoint()},
 			{"InvoiceIssuerName", b.Name},
-			{"ListCost", l.Cost.withPoint()},
-			{"ListUnitPrice", l.Price.withPoint()},
+			{"ListCost", l.Cost.stringWithPoint()},
+			{"ListUnitPrice", l.Price.stringWithPoint()},
 			{"PricingCategory", "Standard"},
-			{"PricingQuantity", l.Quantity.withPoint()},
+			{"PricingQuantity", l.Quantity.stringWithPoint()},
 			{"PricingUnit", of.unit},
 			{"ProviderName", b.Name},
 			{"PublisherName", b.Name},

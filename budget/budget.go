@@ -1,9 +1,9 @@
 // Package budget enforces a monthly spending limit across nodes without a network round trip for each request.
 //
-// One node, called the budget's home, coordinates it by granting allowances. A node requests more before it runs
-// out, doubles its requests while it spends quickly, and returns any surplus. The whole budget can therefore be
-// spent wherever traffic arrives. Spending exceeds the limit only through requests that are in flight when it runs
-// out.
+// One node, the budget's coordinator (also called its home), grants allowances to the others. A node requests more
+// before it runs out, doubles its requests while it spends quickly, and returns any surplus. The whole budget can
+// therefore be spent wherever traffic arrives. Spending exceeds the limit only through requests that are in flight
+// when it runs out.
 //
 // The package does no I/O, and only Purse.Take blocks. Package node/billing carries the messages between nodes.
 package budget
@@ -47,7 +47,7 @@ func (b Book) Taken() (sum float64) {
 // Clone returns a copy.
 func (b Book) Clone() Book { return maps.Clone(b) }
 
-// Question reports a node's spending to the home and may request a larger allowance.
+// Question is a message that reports a node's spending to the budget coordinator and may request a larger allowance.
 type Question struct {
 	Entry
 	Want  float64 `json:"want"`  // requested increase of Allowed
@@ -58,7 +58,7 @@ type Question struct {
 // most half of the remainder, unless that is less than q.Least.
 func (b Book) Grant(node perigee.NodeID, q *Question, limit float64) Entry {
 	if has := b[node]; q.Seq < has.Seq {
-		return has // the question was delayed and is out of date
+		return has // the message was delayed and is out of date
 	}
 	b[node] = q.Entry
 	if q.Want == 0 {

@@ -12,11 +12,11 @@ import (
 var ErrSpent = errors.New("the budget of this month is spent")
 
 const (
-	grantTimeout = 3 * time.Second // how long a request waits for an allowance from the home
-	idleShare    = 0.01            // fraction of the budget that idle nodes hold in total
-	initialShare = 0.001           // fraction of the budget that a request reserves while no cost is known
-	decay        = 0.9             // weight of the previous cost estimate when a cheaper request ends
-	tolerance    = 1e-12           // fraction of the budget that counts as a floating-point rounding error
+	grantTimeout           = 3 * time.Second // how long a request waits for an allowance from the coordinator
+	idleBudgetFraction     = 0.01            // fraction of the budget that idle nodes hold in total
+	initialReserveFraction = 0.001           // fraction of the budget that a request reserves while no cost is known
+	costEstimateDecay      = 0.9             // weight of the previous cost estimate when a cheaper request ends
+	roundingTolerance      = 1e-12           // fraction of the budget that counts as a floating-point rounding error
 )
 
 // Purse holds one node's allowance from a budget. It is safe for concurrent use.
@@ -24,25 +24,25 @@ const (
 // Each in-flight request reserves the estimated cost of a request. Reservations only delay other requests: a request is
 // rejected when the money has been spent, never because it is reserved.
 type Purse struct {
-	ask func() // schedules a question to the home; must not block
+	requestAllowance func() // schedules a Question to the coordinator; must not block
 
-	mu    sync.Mutex // guards the fields below
-	soft  bool       // count costs, but never delay or reject a request
-	limit float64
-	nodes int // number of nodes that share the budget
-	entry Entry
+	mu         sync.Mutex // guards the fields below
+	reportOnly bool       // count costs, but never delay or reject a request
+	limit      float64
+	nodeCount  int // number of nodes that share the budget
+	entry      Entry
 
-	minCost   float64 // fixed price of every request
-	estimate  float64 // expected cost of a request; 0 until one has cost something
-	inFlight  int     // requests that hold a reservation
-	overdraft int     // reservations that are ignored so that long requests cannot block all others
-	waiting   int     // requests blocked in Take
-	changed   chan struct{}
+	minCost             float64 // fixed price of every request
+	costEstimate        float64 // expected cost of a request; 0 until one has cost something
+	inFlight            int     // requests that hold a reservation
+	ignoredReservations int     // reservations that are ignored so that long requests cannot block all others
+	waiting             int     // requests blocked in Take
+	changed             chan struct{}
 
-	want      float64   // amount of the last question
-	asked     time.Time // time of the last question
-	denied    bool      // the home granted nothing for the last question
-	exhausted bool      // the home granted nothing although this purse was empty
+	lastRequestAmount float64   // increase requested in the last Question
+	lastRequestAt     time.Time // when that increase was requested
+	denied            bool      // the coordinator granted nothing for the last Question
+	exhausted         bool      // the coordinator granted nothing although this purse was empty
 
 	// Activity since the last call of Look.
 	rejected  bool
@@ -51,16 +51,16 @@ type Purse struct {
 }
 
 // NewPurse returns the purse of a node that has already spent the given amount this month. The purse calls ask when it
-// runs low. A soft purse admits every request and only reports costs to the home.
+// runs low. A soft purse admits every request and only reports costs to the coordinator.
 func NewPurse(spent float64, soft bool, ask func()) *Purse {
-	return &Purse{ask: ask, soft: soft, entry: Entry{Spent: spent, Allowed: spent}, lastSpent: spent, changed: make(chan struct{})}
+	return &Purse{requestAllowance: ask, reportOnly: soft, entry: Entry{Spent: spent, Allowed: spent}, lastSpent: spent, changed: make(chan struct{})}
 }
 
 // Set sets the cluster-wide limit and the number of nodes that share it.
 func (p *Purse) Set(limit float64, nodes int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.limit, p.nodes = limit, max(1, nodes)
+	p.limit, p.nodeCount = limit, max(1, nodes)
 }
 
 // SetMinCost sets the fixed price that every request costs, whatever resources it uses.
@@ -74,8 +74,8 @@ func (p *Purse) SetMinCost(cost float64) {
 func (p *Purse) Soften() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.soft = true
-	p.wake()
+	p.reportOnly = true
+	p.wakeWaiters()
 }
 
 // Take admits a request or returns ErrSpent. If it has to wait, it first calls waits, which may be nil. The caller must
@@ -92,17 +92,17 @@ func (p *Purse) Take(ctx context.Context, waits func()) (reserved float64, err e
 		case p.canAdmit():
 			p.inFlight++
 			reserved, p.admitted = p.expectedCost(), true
-		case p.soft:
-		case p.empty() && (p.exhausted || timedOut):
+		case p.reportOnly:
+		case p.isEmpty() && (p.exhausted || timedOut):
 			err, p.rejected = ErrSpent, true
 		default:
 			p.waiting++
 			blocked = true
 		}
-		ask, empty, changed := p.low() && !p.denied || p.empty() && !p.exhausted, p.empty(), p.changed
+		ask, empty, changed := p.isLow() && !p.denied || p.isEmpty() && !p.exhausted, p.isEmpty(), p.changed
 		p.mu.Unlock()
 		if ask {
-			p.ask()
+			p.requestAllowance()
 		}
 		if !blocked {
 			return reserved, err
@@ -142,33 +142,34 @@ func (p *Purse) Give(reserved, cost float64) {
 	if reserved > 0 {
 		p.inFlight--
 	}
-	p.estimate = max(cost, decay*p.estimate+(1-decay)*cost)
-	if p.waiting > 0 && (p.canAdmit() || p.empty()) {
-		p.wake()
+	p.costEstimate = max(cost, costEstimateDecay*p.costEstimate+(1-costEstimateDecay)*cost)
+	if p.waiting > 0 && (p.canAdmit() || p.isEmpty()) {
+		p.wakeWaiters()
 	}
 }
 
-// Question returns the next message for the home. It requests more only if the purse is low.
+// Question returns the next message for the budget coordinator. It requests a larger allowance only if the balance
+// is low.
 func (p *Purse) Question(now time.Time) Question {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.entry.Seq = max(p.entry.Seq+1, now.UnixNano()) // higher than in an earlier process
-	if p.empty() {
+	if p.isEmpty() {
 		p.entry.Allowed = p.entry.Spent // return a remainder that pays for no request
 	}
 	q := Question{Entry: p.entry, Least: p.minBalance() + p.epsilon()}
-	if !p.low() {
+	if !p.isLow() {
 		return q
 	}
-	if p.want *= 2; now.Sub(p.asked) > time.Second || p.want < p.idleBalance() {
-		p.want = p.idleBalance()
+	if p.lastRequestAmount *= 2; now.Sub(p.lastRequestAt) > time.Second || p.lastRequestAmount < p.idleBalance() {
+		p.lastRequestAmount = p.idleBalance()
 	}
-	p.want = min(max(p.want, float64(p.waiting)*p.expectedCost()), max(p.limit, p.idleBalance()))
-	p.asked, q.Want = now, p.want
+	p.lastRequestAmount = min(max(p.lastRequestAmount, float64(p.waiting)*p.expectedCost()), max(p.limit, p.idleBalance()))
+	p.lastRequestAt, q.Want = now, p.lastRequestAmount
 	return q
 }
 
-// Answer applies the entry that the home returned for q.
+// Answer applies the entry that the budget coordinator returned for q.
 func (p *Purse) Answer(q *Question, e Entry) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -177,27 +178,28 @@ func (p *Purse) Answer(q *Question, e Entry) {
 		p.entry.Allowed = e.Allowed
 		p.denied = q.Want > 0 && e.Allowed <= q.committed()
 		p.exhausted = p.denied && q.Allowed <= q.Spent
-	case e.Seq > p.entry.Seq: // the clock was set back; make sure that the home accepts the next question
+	case e.Seq > p.entry.Seq: // the clock was set back; make sure that the coordinator accepts the next Question
 		p.entry.Seq = e.Seq
 	}
-	p.wake()
+	p.wakeWaiters()
 }
 
-// Allow raises the allowance to upTo without a grant. It is used while the home is unreachable.
+// Allow raises the allowance to upTo without a grant. It is used while the coordinator is unreachable.
 func (p *Purse) Allow(upTo float64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if upTo > p.entry.Allowed {
 		p.entry.Allowed = upTo
-		p.wake()
+		p.wakeWaiters()
 	}
 }
 
-// Release gives up unused allowance because another node has run out. Entry returns the result for the home.
+// Release gives up unused allowance because another node has run out. Call Entry afterwards to get the reduced
+// allowance for the coordinator.
 func (p *Purse) Release(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.empty() && p.waiting > 0 {
+	if p.isEmpty() && p.waiting > 0 {
 		return // a new sequence number would cancel the grant that these requests are waiting for
 	}
 	// Reservations are estimates, so give up enough for one request even if the whole balance is reserved.
@@ -207,19 +209,20 @@ func (p *Purse) Release(now time.Time) {
 	p.entry.Seq = max(p.entry.Seq+1, now.UnixNano())
 }
 
-// Look must be called every second. It returns surplus allowance and reports whether to send the home a question.
+// Look must be called every second. It gives up surplus allowance and reports whether to send a Question to the
+// coordinator.
 func (p *Purse) Look() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	idle := p.entry.Spent == p.lastSpent && p.inFlight == 0
 	retry := p.rejected || p.waiting > 0
-	overspent := p.entry.Spent > max(p.entry.Allowed, p.lastSpent) // the home does not know about this cost yet
+	overspent := p.entry.Spent > max(p.entry.Allowed, p.lastSpent) // the coordinator does not know about this cost yet
 	if p.waiting == 0 {
-		p.overdraft = 0
-	} else if !p.admitted && !p.empty() {
+		p.ignoredReservations = 0
+	} else if !p.admitted && !p.isEmpty() {
 		// Long requests have reserved the whole balance. Admit one more: if it is cheap, the estimate falls.
-		p.overdraft = max(0, p.inFlight-int(min(float64(p.inFlight), (p.balance()-p.minBalance())/p.expectedCost())))
-		p.wake()
+		p.ignoredReservations = max(0, p.inFlight-int(min(float64(p.inFlight), (p.balance()-p.minBalance())/p.expectedCost())))
+		p.wakeWaiters()
 	}
 	if !retry { // the limit may rise, so the next request asks again
 		p.denied, p.exhausted = false, false
@@ -241,21 +244,21 @@ func (p *Purse) Entry() Entry {
 
 // The remaining methods require the caller to hold mu.
 
-// wake makes blocked requests check the purse again.
-func (p *Purse) wake() {
+// wakeWaiters makes blocked requests check the purse again.
+func (p *Purse) wakeWaiters() {
 	close(p.changed)
 	p.changed = make(chan struct{})
 }
 
 func (p *Purse) canAdmit() bool {
-	reserved := max(float64(p.inFlight-p.overdraft)*p.expectedCost(), float64(p.inFlight)*p.minCost)
+	reserved := max(float64(p.inFlight-p.ignoredReservations)*p.expectedCost(), float64(p.inFlight)*p.minCost)
 	return p.balance()-reserved >= p.minBalance()
 }
 
-// low reports whether to request more. It becomes true before requests have to wait.
-func (p *Purse) low() bool { return p.balance() < (float64(p.inFlight)+1.5)*p.expectedCost() }
+// isLow reports whether to request a larger allowance. It becomes true before requests have to wait.
+func (p *Purse) isLow() bool { return p.balance() < (float64(p.inFlight)+1.5)*p.expectedCost() }
 
-func (p *Purse) empty() bool { return p.balance() < p.minBalance() }
+func (p *Purse) isEmpty() bool { return p.balance() < p.minBalance() }
 
 // balance is the unspent allowance, including reservations.
 func (p *Purse) balance() float64 { return p.entry.Allowed - p.entry.Spent }
@@ -265,14 +268,14 @@ func (p *Purse) minBalance() float64 { return max(p.minCost-2*p.epsilon(), p.eps
 
 // idleBalance is the balance that a node keeps while it has little traffic.
 func (p *Purse) idleBalance() float64 {
-	return max(p.limit*idleShare/float64(max(1, p.nodes)), 2*p.expectedCost())
+	return max(p.limit*idleBudgetFraction/float64(max(1, p.nodeCount)), 2*p.expectedCost())
 }
 
 func (p *Purse) expectedCost() float64 {
-	if p.estimate == 0 {
-		return max(p.limit*initialShare, p.minCost, p.epsilon())
+	if p.costEstimate == 0 {
+		return max(p.limit*initialReserveFraction, p.minCost, p.epsilon())
 	}
-	return max(p.estimate, p.minCost, p.epsilon())
+	return max(p.costEstimate, p.minCost, p.epsilon())
 }
 
-func (p *Purse) epsilon() float64 { return max(p.limit*tolerance, math.SmallestNonzeroFloat64) }
+func (p *Purse) epsilon() float64 { return max(p.limit*roundingTolerance, math.SmallestNonzeroFloat64) }

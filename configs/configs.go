@@ -151,8 +151,8 @@ func Parse(file string, b []byte) (Node, error) {
 }
 
 const (
-	minMemory  = 64 * perigee.MiB
-	minReserve = perigee.MiB
+	minMemory      = 64 * perigee.MiB
+	minDiskReserve = perigee.MiB
 )
 
 // Check validates the settings without accessing files or the network. The error lists every problem.
@@ -185,13 +185,13 @@ func (n Node) Check() error {
 	if err := perigee.CheckHost(n.DefaultHost); n.DefaultHost != "" && err != nil {
 		ps.Add("default_host", "%v", err)
 	}
-	choice(&ps, "receipt", n.Receipt, "full", "region", "off")
-	choice(&ps, "steer", n.Steer, "off", "prefer", "force")
+	checkOneOf(&ps, "receipt", n.Receipt, "full", "region", "off")
+	checkOneOf(&ps, "steer", n.Steer, "off", "prefer", "force")
 	n.checkDNS(&ps)
-	n.checkNearer(&ps)
+	n.checkNearerGateway(&ps)
 	n.checkNATS(&ps)
-	networks(&ps, "outbound_allow", n.OutboundAllow)
-	networks(&ps, "outbound_deny", n.OutboundDeny)
+	checkNetworks(&ps, "outbound_allow", n.OutboundAllow)
+	checkNetworks(&ps, "outbound_deny", n.OutboundDeny)
 	if n.Memory != 0 && n.Memory < minMemory {
 		ps.Add("memory", `%s is too small to run a function: use at least %s, or "0B" for half of the machine's memory`, n.Memory, minMemory)
 	}
@@ -199,8 +199,8 @@ func (n Node) Check() error {
 		ps.Add("max_response", "%s would reject every response: use a size like %q", n.MaxResponse, Default().MaxResponse)
 	}
 	n.checkACME(&ps)
-	prefixes(&ps, "proxy_protocol", n.ProxyProtocol)
-	prefixes(&ps, "trusted_proxies", n.TrustedProxies)
+	checkPrefixes(&ps, "proxy_protocol", n.ProxyProtocol)
+	checkPrefixes(&ps, "trusted_proxies", n.TrustedProxies)
 	if n.MaxConnections < 1 {
 		ps.Add("max_connections", "%d connections would block all clients: use a number like %d", n.MaxConnections, Default().MaxConnections)
 	}
@@ -225,11 +225,11 @@ func (n Node) Check() error {
 	if n.TrialTime <= 0 {
 		ps.Add("trial_time", `%s would skip the canary period: use a duration like "2s"`, n.TrialTime)
 	}
-	if n.DiskReserve < minReserve {
-		ps.Add("disk_reserve", "%s leaves no room for cluster metadata: use at least %s", n.DiskReserve, minReserve)
+	if n.DiskReserve < minDiskReserve {
+		ps.Add("disk_reserve", "%s leaves no room for cluster metadata: use at least %s", n.DiskReserve, minDiskReserve)
 	}
-	choice(&ps, "log_level", n.LogLevel, "debug", "info", "warn", "error")
-	choice(&ps, "log_format", n.LogFormat, "text", "json")
+	checkOneOf(&ps, "log_level", n.LogLevel, "debug", "info", "warn", "error")
+	checkOneOf(&ps, "log_format", n.LogFormat, "text", "json")
 	return ps.Err()
 }
 
@@ -254,8 +254,8 @@ func (n Node) checkDNS(ps *strict.Problems) {
 	}
 }
 
-func (n Node) checkNearer(ps *strict.Problems) {
-	choice(ps, "nearer_gateway", n.NearerGateway, "off", "hint", "redirect")
+func (n Node) checkNearerGateway(ps *strict.Problems) {
+	checkOneOf(ps, "nearer_gateway", n.NearerGateway, "off", "hint", "redirect")
 	for i, s := range n.GatewayDomains {
 		id, domain, _ := strings.Cut(s, "=")
 		err := cmp.Or(perigee.CheckLabel(id), perigee.CheckHost(domain))
@@ -312,8 +312,8 @@ func checkPort(s string) error {
 	return nil
 }
 
-// networks validates a list of CIDR ranges and IP addresses with optional ports.
-func networks(ps *strict.Problems, key string, list []string) {
+// checkNetworks validates a list of CIDR ranges and IP addresses with optional ports.
+func checkNetworks(ps *strict.Problems, key string, list []string) {
 	for i, s := range list {
 		if _, err := origin.ParseNetwork(s); err != nil {
 			ps.Add(fmt.Sprintf("%s[%d]", key, i), "%v", err)
@@ -347,8 +347,8 @@ func (n *Node) checkACME(ps *strict.Problems) {
 	}
 }
 
-// prefixes validates a list of CIDR ranges and IP addresses.
-func prefixes(ps *strict.Problems, key string, list []string) {
+// checkPrefixes validates a list of CIDR ranges and IP addresses.
+func checkPrefixes(ps *strict.Problems, key string, list []string) {
 	for i, s := range list {
 		if _, err := parsePrefix(s); err != nil {
 			ps.Add(fmt.Sprintf("%s[%d]", key, i), "%v", err)
@@ -381,8 +381,8 @@ func Prefixes(list []string) []netip.Prefix {
 	return out
 }
 
-// choice rejects a value that is not one of those allowed.
-func choice(ps *strict.Problems, key, value string, allowed ...string) {
+// checkOneOf rejects a value that is not one of those allowed.
+func checkOneOf(ps *strict.Problems, key, value string, allowed ...string) {
 	if slices.Contains(allowed, value) {
 		return
 	}

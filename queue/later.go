@@ -6,15 +6,17 @@ import (
 )
 
 // Later is a priority queue of message keys, ordered by due time. The zero value is empty.
-type Later struct{ items items }
+type Later struct{ items dueTimeHeap }
 
-type item struct {
+type scheduledKey struct {
 	due int64 // Unix milliseconds, which take less memory than a time.Time
 	key string
 }
 
 // Add schedules a key.
-func (l *Later) Add(key string, due time.Time) { heap.Push(&l.items, item{due.UnixMilli(), key}) }
+func (l *Later) Add(key string, due time.Time) {
+	heap.Push(&l.items, scheduledKey{due.UnixMilli(), key})
+}
 
 // Next returns the earliest due time, or the zero time if the queue is empty.
 func (l *Later) Next() time.Time {
@@ -29,19 +31,19 @@ func (l *Later) Take(now time.Time) (key string, ok bool) {
 	if len(l.items) == 0 || l.items[0].due > now.UnixMilli() {
 		return "", false
 	}
-	return heap.Pop(&l.items).(item).key, true
+	return heap.Pop(&l.items).(scheduledKey).key, true
 }
 
-// items implements heap.Interface.
-type items []item
+// dueTimeHeap implements heap.Interface.
+type dueTimeHeap []scheduledKey
 
-func (s items) Len() int           { return len(s) }
-func (s items) Less(i, j int) bool { return s[i].due < s[j].due }
-func (s items) Swap(i, j int)      { s[i], s[j] = s[j], s[i] }
-func (s *items) Push(x any)        { *s = append(*s, x.(item)) }
-func (s *items) Pop() any {
+func (s dueTimeHeap) Len() int           { return len(s) }
+func (s dueTimeHeap) Less(i, j int) bool { return s[i].due < s[j].due }
+func (s dueTimeHeap) Swap(i, j int)      { s[i], s[j] = s[j], s[i] }
+func (s *dueTimeHeap) Push(x any)        { *s = append(*s, x.(scheduledKey)) }
+func (s *dueTimeHeap) Pop() any {
 	last := (*s)[len(*s)-1]
-	(*s)[len(*s)-1] = item{}
+	(*s)[len(*s)-1] = scheduledKey{}
 	*s = (*s)[:len(*s)-1]
 	return last
 }

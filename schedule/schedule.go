@@ -26,12 +26,12 @@ import (
 
 // Schedule is a parsed cron trigger. It is immutable.
 type Schedule struct {
-	ID      string // a hash of the expression, zone and path
-	Path    string
-	spec    *cron.SpecSchedule // matches wall-clock times of zone, expressed as UTC
-	zone    *time.Location
-	hourly  bool // matches every hour, and therefore follows elapsed time
-	catchUp time.Duration
+	ID               string // a hash of the expression, zone and path
+	Path             string
+	spec             *cron.SpecSchedule // matches wall-clock times of zone, expressed as UTC
+	zone             *time.Location
+	matchesEveryHour bool // matches every hour, and therefore follows elapsed time
+	catchUpWindow    time.Duration
 }
 
 // Of returns the triggers of a manifest that are schedules.
@@ -44,13 +44,13 @@ func Of(m *perigee.Manifest) (list []perigee.Trigger) {
 	return list
 }
 
-// parser accepts the five crontab fields. As in a crontab, a day matches if either day field matches.
-var parser = cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.DowOrDom | cron.StepWildcard | cron.StrictDays)
+// cronParser accepts the five crontab fields. As in a crontab, a day matches if either day field matches.
+var cronParser = cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.DowOrDom | cron.StepWildcard | cron.StrictDays)
 
-const everyHour = 1<<24 - 1
+const allHoursMask = 1<<24 - 1
 
-// quartzDay matches Quartz's day syntax, such as L, 5L, FRIL, 15W and MON#2.
-var quartzDay = regexp.MustCompile(`(?i)#|\b(\d*|sun|mon|tue|wed|thu|fri|sat)(L|W|LW)\b`)
+// quartzDayPattern matches Quartz's day syntax, such as L, 5L, FRIL, 15W and MON#2.
+var quartzDayPattern = regexp.MustCompile(`(?i)#|\b(\d*|sun|mon|tue|wed|thu|fri|sat)(L|W|LW)\b`)
 
 var shorthands = map[string]string{
 	"@yearly": "0 0 1 1 *", "@annually": "0 0 1 1 *", "@monthly": "0 0 1 * *", "@weekly": "0 0 * * 0",
@@ -78,7 +78,7 @@ func Expand(expr string) string {
 
 // Parse parses a cron trigger. An error is a *KeyError.
 func Parse(t *perigee.Trigger) (*Schedule, error) {
-	s := &Schedule{Path: cmp.Or(t.Path, "/"), catchUp: time.Duration(cmp.Or(t.CatchUp, perigee.DefaultCatchUp))}
+	s := &Schedule{Path: cmp.Or(t.Path, "/"), catchUpWindow: time.Duration(cmp.Or(t.CatchUp, perigee.DefaultCatchUp))}
 	sum := sha256.Sum256([]byte(strings.Join(append(strings.Fields(t.Cron), cmp.Or(t.Zone, "UTC"), s.Path), " ")))
 	s.ID = hex.EncodeToString(sum[:6])
 	if strings.Contains(t.Cron, "=") { // the library would accept a TZ= prefix
@@ -88,16 +88,16 @@ func Parse(t *perigee.Trigger) (*Schedule, error) {
 	if strings.HasPrefix(strings.TrimSpace(expr), "@") {
 		return nil, &KeyError{"cron", fmt.Errorf("unknown shorthand %q: use @hourly, @daily, @weekly, @monthly or @yearly, or write minute, hour, day of month, month and day of week", t.Cron)}
 	}
-	if quartzDay.MatchString(expr) {
+	if quartzDayPattern.MatchString(expr) {
 		return nil, &KeyError{"cron", errors.New(`the characters L, W and # are not supported: schedule every candidate day, such as "0 0 28-31 * *", and check the date in the function`)}
 	}
-	parsed, err := parser.Parse(expr)
+	parsed, err := cronParser.Parse(expr)
 	if err != nil {
 		return nil, &KeyError{"cron", fmt.Errorf(`%w: write minute, hour, day of the month, month and day of the week, like "30 2 * * *" for 2:30 each night`, err)}
 	}
 	s.spec = parsed.(*cron.SpecSchedule) // the only type when descriptors are disabled
 	s.spec.Location, s.spec.MaxSearchYears = time.UTC, 12
-	s.hourly = s.spec.Hour&everyHour == everyHour
+	s.matchesEveryHour = s.spec.Hour&allHoursMask == allHoursMask
 	if t.Zone == "Local" {
 		return nil, &KeyError{"zone", errors.New(`"Local" can differ on each machine: use an IANA time zone such as "Europe/Berlin"`)}
 	}
@@ -124,7 +124,7 @@ func (e *KeyError) Unwrap() error { return e.Err }
 // Next returns the first slot after t, in the schedule's zone. It returns the zero time if there is none within
 // 12 years.
 func (s *Schedule) Next(t time.Time) time.Time {
-	if s.hourly {
+	if s.matchesEveryHour {
 		return s.nextHourly(t.In(s.zone))
 	}
 	for wall := wallClock(t.In(s.zone)); ; {
@@ -205,7 +205,7 @@ type Step struct {
 // Runs of a schedule never overlap. Of several missed slots, only the latest runs, and only within the catch-up
 // window. A run that was interrupted or got a 503 response is retried for the same slot.
 func (s *Schedule) Step(last *Run, since, now time.Time) Step {
-	oldest := now.Add(-s.catchUp)
+	oldest := now.Add(-s.catchUpWindow)
 	if last != nil {
 		since = last.Slot
 		if last.Ended.IsZero() {
