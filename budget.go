@@ -42,11 +42,11 @@ type Prices struct {
 // Amount is a decimal number in text form, such as "0.20". The empty string means 0.
 type Amount string
 
-var amount = regexp.MustCompile(`^[0-9]{1,15}(\.[0-9]{1,18})?$`)
+var amountPattern = regexp.MustCompile(`^[0-9]{1,15}(\.[0-9]{1,18})?$`)
 
 // Check returns an error if a is not a valid decimal.
 func (a Amount) Check() error {
-	if !amount.MatchString(string(a)) {
+	if !amountPattern.MatchString(string(a)) {
 		return fmt.Errorf("%.40q is not a valid amount: use a decimal like \"0.20\"", string(a))
 	}
 	return nil

@@ -5,27 +5,27 @@ import "context"
 // MaxDepth limits a chain of function-to-function calls. A deeper call is rejected as a loop.
 const MaxDepth = 8
 
-type callKey struct{}
+type callContextKey struct{}
 
-// call describes a request made by a function.
-type call struct {
+// functionCall describes a request made by a function.
+type functionCall struct {
 	depth    int
 	function string
 }
 
 // WithCall marks a request's context as a call by function at depth n. Client requests have depth 0.
 func WithCall(ctx context.Context, n int, function string) context.Context {
-	return context.WithValue(ctx, callKey{}, call{n, function})
+	return context.WithValue(ctx, callContextKey{}, functionCall{n, function})
 }
 
 // DepthFrom returns a request's call depth, which is 0 for client requests.
 func DepthFrom(ctx context.Context) int {
-	c, _ := ctx.Value(callKey{}).(call)
+	c, _ := ctx.Value(callContextKey{}).(functionCall)
 	return c.depth
 }
 
 // CallerFrom returns the function that made a request, or "" for client requests.
 func CallerFrom(ctx context.Context) string {
-	c, _ := ctx.Value(callKey{}).(call)
+	c, _ := ctx.Value(callContextKey{}).(functionCall)
 	return c.function
 }

@@ -25,7 +25,7 @@ func ParseDigest(s string) (Digest, error) {
 	var d Digest
 	body, ok := strings.CutPrefix(s, digestPrefix)
 	if !ok || len(body) != hex.EncodedLen(len(d)) {
-		return d, fmt.Errorf("parse digest %.80q: want %q and 64 hexadecimal digits", s, digestPrefix)
+		return d, fmt.Errorf("invalid digest %.80q: expected %q and 64 hexadecimal digits", s, digestPrefix)
 	}
 	if _, err := hex.Decode(d[:], []byte(body)); err != nil {
 		return Digest{}, fmt.Errorf("parse digest %.80q: %w", s, err)

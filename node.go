@@ -79,7 +79,7 @@ type Optional struct {
 	Gain uint32 `json:"gain" cbor:"2,keyasint,omitempty"` // total client latency saved, in milliseconds per second
 }
 
-// Peer is one node as the View shows it.
+// Peer describes one node in the View: its certificate claims, its status and its liveness.
 type Peer struct {
 	NodeClaims
 	Row

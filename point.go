@@ -16,9 +16,9 @@ const (
 
 	// Light in fibre covers about 200 km a millisecond; published round trips between cities run
 	// about 1.5 times that bound, since cables do not follow great circles.
-	fibreKmPerMs  = 200.0
-	fibreDetour   = 1.5
-	lastMileRTTMs = 2.0
+	fibreKmPerMs      = 200.0
+	fibreDetourFactor = 1.5
+	lastMileRTTMs     = 2.0
 )
 
 // DistanceKm returns the great-circle distance to q in kilometres (haversine formula).
@@ -34,7 +34,8 @@ func (p Point) EstimateRTT(q Point) time.Duration {
 	return time.Duration(lastMileRTTMs*float64(time.Millisecond)) + FibreRTT(p.DistanceKm(q))
 }
 
-// FibreRTT guesses the round trip over a distance in kilometres, without the last mile.
+// FibreRTT estimates the round-trip time over optical fibre for a distance in kilometres, excluding last-mile
+// latency.
 func FibreRTT(km float64) time.Duration {
-	return time.Duration(2 * km * fibreDetour / fibreKmPerMs * float64(time.Millisecond))
+	return time.Duration(2 * km * fibreDetourFactor / fibreKmPerMs * float64(time.Millisecond))
 }

@@ -27,12 +27,12 @@ type Regions struct {
 }
 
 //go:embed regions.csv
-var builtinCSV string
+var builtinRegionsCSV string
 
 // BuiltinRegions returns the default catalogue of common metro codes. Groups are continents: "eu" is Europe, while the
 // European Union is "eu27".
 var BuiltinRegions = sync.OnceValue(func() *Regions {
-	r := csv.NewReader(strings.NewReader(builtinCSV))
+	r := csv.NewReader(strings.NewReader(builtinRegionsCSV))
 	r.Comment = '#'
 	rows, err := r.ReadAll()
 	if err != nil {
@@ -74,12 +74,12 @@ func NewRegions(infos []RegionInfo) *Regions {
 	return c
 }
 
-// With returns a catalogue that has the given regions as well.
+// With returns a copy of the catalogue with the given regions added.
 func (c *Regions) With(infos ...RegionInfo) *Regions {
 	return NewRegions(append(slices.Collect(maps.Values(c.byCode)), infos...))
 }
 
-// Lookup returns what is known about a region.
+// Lookup returns the catalogue entry for a region code.
 func (c *Regions) Lookup(code Region) (RegionInfo, bool) {
 	info, ok := c.byCode[code]
 	return info, ok

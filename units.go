@@ -90,7 +90,7 @@ func (o Offset) MarshalText() ([]byte, error) { return []byte(time.Duration(o).S
 func (o *Offset) UnmarshalText(text []byte) error {
 	v, err := time.ParseDuration(string(text))
 	if err != nil {
-		return fmt.Errorf("offset %.40q: want a number and a unit, like \"-1.5s\"", text)
+		return fmt.Errorf("invalid clock offset %.40q: expected a number and a unit, like \"-1.5s\"", text)
 	}
 	*o = Offset(v)
 	return nil

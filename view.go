@@ -65,19 +65,19 @@ type routeEntry struct {
 	fn   *Function
 }
 
-// NewDesired builds the value from its parts and indexes the routes of its functions. A function's
-// contested routes are left out. The maps are kept, not copied.
+// NewDesired returns a copy of d with an index of its functions' routes. Routes that a function lost to another
+// function (Function.Contested) are omitted. The maps are shared with d, not copied.
 func NewDesired(d Desired) *Desired {
 	d.routes = map[string][]routeEntry{}
 	for _, fn := range d.Functions {
 		for _, r := range fn.Routes(d.Domain) {
-			d.routes[r.Host] = insertByLength(d.routes[r.Host], routeEntry{r.Path, fn})
+			d.routes[r.Host] = insertByPathLength(d.routes[r.Host], routeEntry{r.Path, fn})
 		}
 	}
 	return &d
 }
 
-func insertByLength(list []routeEntry, e routeEntry) []routeEntry {
+func insertByPathLength(list []routeEntry, e routeEntry) []routeEntry {
 	at := 0
 	for at < len(list) && len(list[at].path) >= len(e.path) {
 		at++
@@ -124,9 +124,9 @@ func (m *Manifest) FullRoutes(domain string) []Route {
 	return out
 }
 
-// Lookup returns the function that answers a request for host (lower case, without a port or a
+// Lookup returns the function that serves a request for host (lower case, without a port or a
 // trailing dot) and path, or nil. The longest matching path prefix wins; a prefix matches whole
-// segments only, so "/api" answers "/api" and "/api/x" but not "/apis".
+// segments only, so "/api" matches "/api" and "/api/x" but not "/apis".
 func (d *Desired) Lookup(host, path string) *Function {
 	for _, e := range d.routes[host] {
 		rest, ok := strings.CutPrefix(path, e.path)
