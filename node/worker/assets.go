@@ -16,34 +16,34 @@ const (
 	cacheHost  = "local.cache.internal"
 )
 
-// localHosts serves requests to some host names in this process and passes all others on.
-type localHosts struct {
+// inProcessHostTransport serves requests to some host names in this process and passes all others on.
+type inProcessHostTransport struct {
 	handlers map[string]http.Handler
 	next     http.RoundTripper
 }
 
 // RoundTrip implements http.RoundTripper.
-func (l localHosts) RoundTrip(r *http.Request) (*http.Response, error) {
+func (l inProcessHostTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.URL != nil && l.handlers[r.URL.Host] != nil {
 		return egress.CallHandler(l.handlers[r.URL.Host], r)
 	}
 	return l.next.RoundTrip(r)
 }
 
-// hasAsset is site.has for a manifest with [assets]. Triggers and RPC calls always reach the program.
-func (s *site) hasAsset(r *http.Request) bool {
+// hasAsset is staticSite.hasFile for a manifest with [assets]. Triggers and RPC calls always reach the program.
+func (s *staticSite) hasAsset(r *http.Request) bool {
 	isCall := r.Method == http.MethodPost && r.Header.Get(edgeproxy.HeaderService) != ""
 	return !isCall && r.Header.Get(edgeproxy.HeaderTrigger) == "" && s.router.Handles(r)
 }
 
-// serveAsset is site.serve for a manifest with [assets].
-func (s *site) serveAsset(w http.ResponseWriter, r *http.Request) {
+// serveAsset is staticSite.serve for a manifest with [assets].
+func (s *staticSite) serveAsset(w http.ResponseWriter, r *http.Request) {
 	result, h := s.router.Route(r), w.Header()
 	if result.File != "" {
 		h.Set("Cache-Control", "public, max-age=0, must-revalidate")
 	}
 	if strings.HasPrefix(result.Location, "/") {
-		result.Location = r.Header.Get(headerPrefix) + result.Location
+		result.Location = r.Header.Get(headerForwardedPrefix) + result.Location
 	}
 	if result.Location != "" {
 		h.Set("Location", result.Location)
@@ -55,7 +55,7 @@ func (s *site) serveAsset(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if result.Status == http.StatusOK {
-		s.send(w, r, result.File, info)
+		s.serveFile(w, r, result.File, info)
 		return
 	}
 	page, err := fs.ReadFile(s.files, result.File)

@@ -17,13 +17,13 @@ import (
 // requestUsage records one request in the usage table exactly once. Resources used after that point are added as
 // increments.
 type requestUsage struct {
-	mu      sync.Mutex // guards the fields that charge updates; a guest may outlive its response
-	table   *usage.Table
-	key     usage.Key
-	cold    bool
-	counted bool
-	failed  bool          // the request was counted as an error
-	charged runtime.Usage // usage recorded so far
+	mu        sync.Mutex // guards the fields that charge updates; a guest may outlive its response
+	table     *usage.Table
+	key       usage.Key
+	coldStart bool
+	counted   bool
+	failed    bool          // the request was counted as an error
+	charged   runtime.Usage // usage recorded so far
 
 	spending *billing.Spending // nil = the function has no budget
 }
@@ -34,8 +34,8 @@ func (b *requestUsage) add(c *usage.Counts, now time.Time) {
 	b.spending.Add(c)
 }
 
-// charge counts the request on the first call and adds the usage since the previous call.
-func (b *requestUsage) charge(u runtime.Usage, outcome usage.Counts) {
+// recordUsage counts the request on the first call and adds the usage since the previous call.
+func (b *requestUsage) recordUsage(u runtime.Usage, outcome usage.Counts) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.counted && u.Wall < b.charged.Wall {
@@ -50,7 +50,7 @@ func (b *requestUsage) charge(u runtime.Usage, outcome usage.Counts) {
 	c.Fuel = u.Fuel - b.charged.Fuel
 	c.Wall = uint64(u.Wall - b.charged.Wall)
 	c.Guest = uint64(u.Guest - b.charged.Guest)
-	c.PageMicros = pageMicros(u) - pageMicros(b.charged)
+	c.PageMicros = memoryPageMicroseconds(u) - memoryPageMicroseconds(b.charged)
 	c.PeakPages = uint64(u.MemoryPages)
 	c.BytesIn = uint64(u.BytesIn - b.charged.BytesIn)
 	c.BytesOut = uint64(u.BytesOut - b.charged.BytesOut)
@@ -65,7 +65,7 @@ func (b *requestUsage) charge(u runtime.Usage, outcome usage.Counts) {
 		case runtime.StartReset:
 			c.Reset = 1
 		}
-		if b.cold {
+		if b.coldStart {
 			c.Cold = 1
 		}
 	}
@@ -73,7 +73,7 @@ func (b *requestUsage) charge(u runtime.Usage, outcome usage.Counts) {
 	b.add(&c, time.Now())
 }
 
-func pageMicros(u runtime.Usage) uint64 {
+func memoryPageMicroseconds(u runtime.Usage) uint64 {
 	return uint64(u.MemoryPages) * uint64(u.Wall/time.Microsecond)
 }
 
@@ -83,22 +83,22 @@ func pageMicros(u runtime.Usage) uint64 {
 type meteredWriter struct {
 	http.ResponseWriter
 	requestUsage
-	result edgeproxy.Result
-	head   bool                 // the request's method is HEAD
-	meter  func() runtime.Usage // nil = the guest was not started
-	status int                  // 0 until the headers are written
-	wrote  bool
-	ended  bool
-	left   int64 // bytes remaining of Content-Length; negative if unknown
+	result         edgeproxy.Result
+	isHeadRequest  bool                 // the request's method is HEAD
+	readUsage      func() runtime.Usage // nil = the guest was not started
+	status         int                  // 0 until the headers are written
+	wroteHeader    bool
+	ended          bool
+	remainingBytes int64 // bytes remaining of Content-Length; negative if unknown
 
 	upgrade *egress.Upgrade // nil unless the client requested a protocol upgrade
 }
 
 // Meter implements runtime.Metered.
-func (m *meteredWriter) Meter(f func() runtime.Usage) { m.meter = f }
+func (m *meteredWriter) Meter(f func() runtime.Usage) { m.readUsage = f }
 
 // Accept implements runtime.Accepter.
-func (m *meteredWriter) Accept() { accept(m.ResponseWriter) }
+func (m *meteredWriter) Accept() { signalAccepted(m.ResponseWriter) }
 
 // Alone implements runtime.Lone.
 func (m *meteredWriter) Alone() bool {
@@ -106,7 +106,7 @@ func (m *meteredWriter) Alone() bool {
 	return ok && l.Alone()
 }
 
-func accept(w http.ResponseWriter) {
+func signalAccepted(w http.ResponseWriter) {
 	if a, ok := w.(edgeproxy.Accepter); ok {
 		a.Accept()
 	}
@@ -117,22 +117,22 @@ func (m *meteredWriter) Unwrap() http.ResponseWriter { return m.ResponseWriter }
 
 // WriteHeader implements http.ResponseWriter.
 func (m *meteredWriter) WriteHeader(status int) {
-	if !m.wrote && status != http.StatusEarlyHints {
-		m.wrote, m.status = true, status
-		m.begin(status)
+	if !m.wroteHeader && status != http.StatusEarlyHints {
+		m.wroteHeader, m.status = true, status
+		m.beginResponse(status)
 	}
 	m.ResponseWriter.WriteHeader(status)
 }
 
-func (m *meteredWriter) begin(status int) {
-	m.left = -1
+func (m *meteredWriter) beginResponse(status int) {
+	m.remainingBytes = -1
 	if n, err := strconv.ParseInt(m.Header().Get("Content-Length"), 10, 64); err == nil {
-		m.left = n
+		m.remainingBytes = n
 	}
-	u := m.meter()
-	bodyless := m.head || m.left == 0 || status == http.StatusNoContent || status == http.StatusNotModified
-	if bodyless || m.left > 0 && u.Final {
-		m.charge(u, usage.Counts{})
+	u := m.readUsage()
+	bodyless := m.isHeadRequest || m.remainingBytes == 0 || status == http.StatusNoContent || status == http.StatusNotModified
+	if bodyless || m.remainingBytes > 0 && u.Final {
+		m.recordUsage(u, usage.Counts{})
 	}
 	if rep, ok := m.ResponseWriter.(edgeproxy.Reporter); ok {
 		r := m.result
@@ -143,16 +143,16 @@ func (m *meteredWriter) begin(status int) {
 
 // Write implements http.ResponseWriter.
 func (m *meteredWriter) Write(p []byte) (int, error) {
-	if m.left >= 0 {
-		if m.left -= int64(len(p)); m.left <= 0 && !m.counted {
-			m.charge(m.meter(), usage.Counts{})
+	if m.remainingBytes >= 0 {
+		if m.remainingBytes -= int64(len(p)); m.remainingBytes <= 0 && !m.counted {
+			m.recordUsage(m.readUsage(), usage.Counts{})
 		}
 	}
 	return m.ResponseWriter.Write(p)
 }
 
-// end records the remaining usage after the guest and its response have finished.
-func (m *meteredWriter) end(u runtime.Usage, err error) {
+// finishMetering records the remaining usage after the guest and its response have finished.
+func (m *meteredWriter) finishMetering(u runtime.Usage, err error) {
 	m.ended = true
 	var outcome usage.Counts
 	if guest := (*runtime.GuestError)(nil); errors.As(err, &guest) {
@@ -160,8 +160,8 @@ func (m *meteredWriter) end(u runtime.Usage, err error) {
 	} else if err != nil {
 		outcome.Cut = 1
 	}
-	if m.meter != nil {
-		m.charge(u, outcome)
+	if m.readUsage != nil {
+		m.recordUsage(u, outcome)
 	}
 }
 
@@ -171,12 +171,12 @@ func (m *meteredWriter) Rest(u runtime.Usage, err error) {
 	if guest := (*runtime.GuestError)(nil); errors.As(err, &guest) {
 		outcome.Errors = 1
 	}
-	m.charge(u, outcome)
+	m.recordUsage(u, outcome)
 }
 
 // finishAfterPanic records the usage of a request whose handler panicked.
 func (m *meteredWriter) finishAfterPanic() {
-	if !m.ended && m.meter != nil {
-		m.end(m.meter(), errors.New("panic"))
+	if !m.ended && m.readUsage != nil {
+		m.finishMetering(m.readUsage(), errors.New("panic"))
 	}
 }

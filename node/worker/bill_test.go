@@ -78,7 +78,7 @@ func TestCountedBeforeTheLastByte(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			table := testTable(t)
 			o := &observed{ResponseRecorder: httptest.NewRecorder(), table: table}
-			m := &meteredWriter{ResponseWriter: o, requestUsage: requestUsage{table: table, key: key, cold: true}, head: c.head, result: edgeproxy.Result{Start: edgeproxy.StartCold}}
+			m := &meteredWriter{ResponseWriter: o, requestUsage: requestUsage{table: table, key: key, coldStart: true}, isHeadRequest: c.head, result: edgeproxy.Result{Start: edgeproxy.StartCold}}
 			used := runtime.Usage{Start: runtime.StartImage, Fuel: 10, Wall: time.Millisecond, Guest: time.Microsecond, MemoryPages: 3, BytesIn: 5, BytesOut: 2, Final: c.final}
 			m.Meter(func() runtime.Usage { return used })
 			if c.length != "" {
@@ -89,7 +89,7 @@ func TestCountedBeforeTheLastByte(t *testing.T) {
 				_, _ = io.WriteString(m, "hi")
 			}
 			used = runtime.Usage{Start: runtime.StartImage, Fuel: 42, Wall: 3 * time.Millisecond, Guest: 2 * time.Microsecond, MemoryPages: 4, BytesIn: 6, BytesOut: 4, Final: true}
-			m.end(used, nil)
+			m.finishMetering(used, nil)
 			m.finishAfterPanic()
 			if len(o.seen) != len(c.seen) {
 				t.Fatalf("saw %v, want %v", o.seen, c.seen)
@@ -117,14 +117,14 @@ func TestOutcomesAreCounted(t *testing.T) {
 		do   func(m *meteredWriter)
 		want usage.Counts
 	}{
-		"refused": {func(m *meteredWriter) { m.end(runtime.Usage{}, runtime.ErrNotLoaded) }, usage.Counts{}},
+		"refused": {func(m *meteredWriter) { m.finishMetering(runtime.Usage{}, runtime.ErrNotLoaded) }, usage.Counts{}},
 		"guest": {func(m *meteredWriter) {
 			m.Meter(nothingUsed)
-			m.end(runtime.Usage{Fuel: 7, Start: runtime.StartFresh}, &runtime.GuestError{Kind: runtime.GuestTrap})
+			m.finishMetering(runtime.Usage{Fuel: 7, Start: runtime.StartFresh}, &runtime.GuestError{Kind: runtime.GuestTrap})
 		}, usage.Counts{Requests: 1, Errors: 1, Fuel: 7, Fresh: 1}},
 		"client": {func(m *meteredWriter) {
 			m.Meter(nothingUsed)
-			m.end(runtime.Usage{Fuel: 7, Start: runtime.StartReset}, context.Canceled)
+			m.finishMetering(runtime.Usage{Fuel: 7, Start: runtime.StartReset}, context.Canceled)
 		}, usage.Counts{Requests: 1, Cut: 1, Fuel: 7, Reset: 1}},
 		"panic": {func(m *meteredWriter) {
 			m.Meter(func() runtime.Usage { return runtime.Usage{Fuel: 9} })
@@ -133,7 +133,7 @@ func TestOutcomesAreCounted(t *testing.T) {
 			m.Meter(func() runtime.Usage { return runtime.Usage{Fuel: 1, Final: true} })
 			m.Header().Set("Content-Length", "2")
 			m.WriteHeader(http.StatusOK)
-			m.end(runtime.Usage{Fuel: 3}, errors.New("connection"))
+			m.finishMetering(runtime.Usage{Fuel: 3}, errors.New("connection"))
 		}, usage.Counts{Requests: 1, Cut: 1, Fuel: 3}},
 	} {
 		table := testTable(t)
@@ -171,7 +171,7 @@ func BenchmarkMetered(b *testing.B) {
 		_, _ = m.Write(body)
 		after := used
 		after.Wall += time.Microsecond
-		m.end(after, nil)
+		m.finishMetering(after, nil)
 	}
 }
 
@@ -188,7 +188,7 @@ func TestExceptionCountsAsOneError(t *testing.T) {
 	m.Meter(func() runtime.Usage { return used })
 	m.Header().Set("Content-Length", "0")
 	m.WriteHeader(500)
-	m.end(used, nil)
+	m.finishMetering(used, nil)
 	m.Rest(used, nil)
 	if rows := table.Rows(); len(rows) != 1 || rows[0].Requests != 1 || rows[0].Errors != 1 {
 		t.Errorf("counted %+v, want one request and one error", rows)

@@ -19,20 +19,20 @@ import (
 // bundle store under their digest, because an upgraded binary may embed different ones. A node that needs an older
 // engine downloads it from a peer. Engines are public, so any member may do so.
 
-// program returns a revision's source program, or nil if the bundle contains a Wasm module.
-func (r *Replicator) program(rev *perigee.Revision, b *bundle.Bundle) *runtime.Program {
+// sourceProgram returns a revision's source program, or nil if the bundle contains a Wasm module.
+func (r *Replicator) sourceProgram(rev *perigee.Revision, b *bundle.Bundle) *runtime.Program {
 	if b.Source == nil {
 		return nil
 	}
 	d := rev.Manifest.Engine
 	return &runtime.Program{
-		Engine: d, Component: func(ctx context.Context) ([]byte, error) { return r.engine(ctx, d) },
+		Engine: d, Component: func(ctx context.Context) ([]byte, error) { return r.readEngine(ctx, d) },
 		Files: b.Source, Places: engine.Places(b.Source), Modified: rev.Created,
 	}
 }
 
-// engine returns the engine of a digest.
-func (r *Replicator) engine(ctx context.Context, d perigee.Digest) ([]byte, error) {
+// readEngine returns the engine of a digest.
+func (r *Replicator) readEngine(ctx context.Context, d perigee.Digest) ([]byte, error) {
 	defer r.Use(d)()
 	if e := engine.Find(d); e != nil {
 		b, err := e.Component()
@@ -40,7 +40,7 @@ func (r *Replicator) engine(ctx context.Context, d perigee.Digest) ([]byte, erro
 			go func() {
 				defer r.work.Done()
 				defer r.Use(d)()
-				if err := r.store.Put(r.life, d, int64(len(b)), bytes.NewReader(b)); err != nil {
+				if err := r.store.Put(r.lifetimeCtx, d, int64(len(b)), bytes.NewReader(b)); err != nil {
 					r.log.Warn("failed to store an engine for use after an upgrade", "language", e.Language, "digest", d, "err", err)
 				}
 			}()
@@ -120,7 +120,7 @@ func (r *Replicator) tryPeers(ask func(perigee.NodeID) error) error {
 }
 
 func (r *Replicator) fetchEngineFrom(ctx context.Context, d perigee.Digest, id perigee.NodeID) error {
-	ctx, cancel := context.WithTimeout(ctx, workTime)
+	ctx, cancel := context.WithTimeout(ctx, baseDownloadTimeout)
 	defer cancel()
 	resp, err := r.requestEngine(ctx, http.MethodGet, d, id)
 	if err != nil {

@@ -29,31 +29,31 @@ const (
 	// only has to cover rebuilding the View, which happens up to 20 times per second.
 	HeadStart = 100 * time.Millisecond
 
-	// The download timeout for a bundle is workTime plus timePerMiB for each MiB. Package runtime has its own limits
-	// for compiling and loading.
-	workTime   = 3 * time.Minute
-	timePerMiB = time.Second
+	// The download timeout for a bundle is baseDownloadTimeout plus downloadTimeoutPerMiB for each MiB. Package
+	// runtime has its own limits for compiling and loading.
+	baseDownloadTimeout   = 3 * time.Minute
+	downloadTimeoutPerMiB = time.Second
 
-	firstRetry  = time.Second // initial backoff, doubled after each failure up to maxRetry
-	maxRetry    = time.Minute
-	slowRetry   = 16 * time.Minute // maximum backoff after compilation timed out
-	refuseRetry = 10 * time.Minute // a rejected module stays invalid until this node is upgraded
+	initialRetryBackoff      = time.Second // initial backoff, doubled after each failure up to maxRetryBackoff
+	maxRetryBackoff          = time.Minute
+	maxCompileTimeoutBackoff = 16 * time.Minute // maximum backoff after compilation timed out
+	rejectedModuleBackoff    = 10 * time.Minute // a rejected module stays invalid until this node is upgraded
 )
 
 // Ensure downloads, verifies, compiles and loads a revision as needed to reach the given state. from is a node known to
 // have the bundle, or "" to use the nodes that advertise it. Concurrent calls share the work, which continues if a
 // caller gives up.
 func (r *Replicator) Ensure(ctx context.Context, rev *perigee.Revision, to perigee.Warmth, from perigee.NodeID) error {
-	if r.warmth(rev.ID) >= to {
+	if r.replicaState(rev.ID) >= to {
 		return nil
 	}
-	done := r.flight.DoChan(string(rev.ID)+" "+to.String(), func() (any, error) {
+	done := r.loadGroup.DoChan(string(rev.ID)+" "+to.String(), func() (any, error) {
 		if !r.beginWork() {
 			return nil, errStopping
 		}
 		defer r.work.Done()
 		defer r.publishStatus() // callers may route requests here immediately
-		return nil, r.replicate(rev, to, from, r.urgent)
+		return nil, r.replicate(rev, to, from, r.foregroundSlots)
 	})
 	select {
 	case res := <-done:
@@ -66,13 +66,13 @@ func (r *Replicator) Ensure(ctx context.Context, rev *perigee.Revision, to perig
 // loadOnDemand loads a live revision for a waiting request. Failures are cached so that repeated requests fail cheaply.
 func (r *Replicator) loadOnDemand(ctx context.Context, rev *perigee.Revision) error {
 	view := r.gossip.View()
-	if rule, ok := placement.Allowed(policyOf(view, rev), r.self(), view.Desired.Regions); !ok {
+	if rule, ok := placement.Allowed(currentPlacementPolicy(view, rev), r.self(), view.Desired.Regions); !ok {
 		return errors.New(rule)
 	}
 	r.mu.Lock()
-	f := r.failed[rev.ID]
+	f := r.backoffs[rev.ID]
 	r.mu.Unlock()
-	if time.Now().Before(f.next) {
+	if time.Now().Before(f.retryAt) {
 		return f.err
 	}
 	if err := r.Ensure(ctx, rev, perigee.Warm, ""); err != nil {
@@ -81,7 +81,7 @@ func (r *Replicator) loadOnDemand(ctx context.Context, rev *perigee.Revision) er
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if h := r.lookup(rev.ID); h != nil {
-		h.rescue = time.Now().Add(rescueTime)
+		h.keepUntil = time.Now().Add(onDemandRevisionRetention)
 	}
 	return nil
 }
@@ -90,15 +90,15 @@ func (r *Replicator) loadOnDemand(ctx context.Context, rev *perigee.Revision) er
 // allowed on this node.
 func (r *Replicator) warmUp(rev *perigee.Revision) {
 	r.mu.Lock()
-	busy := r.ended || r.trying[rev.ID] || time.Now().Before(r.failed[rev.ID].next)
+	busy := r.stopped || r.inProgress[rev.ID] || time.Now().Before(r.backoffs[rev.ID].retryAt)
 	if !busy {
-		r.trying[rev.ID] = true
+		r.inProgress[rev.ID] = true
 		r.work.Go(func() {
-			ctx, cancel := context.WithTimeout(r.life, workTime)
+			ctx, cancel := context.WithTimeout(r.lifetimeCtx, baseDownloadTimeout)
 			defer cancel()
 			err := r.loadOnDemand(ctx, rev)
 			r.mu.Lock()
-			delete(r.trying, rev.ID)
+			delete(r.inProgress, rev.ID)
 			r.mu.Unlock()
 			if err != nil && !errors.Is(err, errStopping) {
 				r.log.Debug("background warm-up failed", "function", rev.Manifest.Name, "revision", rev.ID, "err", err)
@@ -113,11 +113,11 @@ func (r *Replicator) markUnloaded(h *localRevision) {
 	defer r.publishStatus()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.lookup(h.rev.ID) == h && h.warmth == perigee.Warm {
-		held := &localRevision{rev: h.rev, warmth: perigee.Held, rescue: h.rescue, unwanted: h.unwanted}
-		held.used.Store(h.used.Load())
-		r.here.set(h.rev.ID, held)
-		h.out.close()
+	if r.lookup(h.rev.ID) == h && h.replicaState == perigee.Warm {
+		held := &localRevision{rev: h.rev, replicaState: perigee.Held, keepUntil: h.keepUntil, unneededSince: h.unneededSince}
+		held.lastRequestNanos.Store(h.lastRequestNanos.Load())
+		r.revisions.set(h.rev.ID, held)
+		h.transports.close()
 	}
 }
 
@@ -125,28 +125,28 @@ func (r *Replicator) markUnloaded(h *localRevision) {
 func (r *Replicator) beginWork() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.ended {
+	if !r.stopped {
 		r.work.Add(1)
 	}
-	return !r.ended
+	return !r.stopped
 }
 
 // Use protects a bundle from garbage collection until release is called.
 func (r *Replicator) Use(d perigee.Digest) (release func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.using[d]++
+	r.bundleRefCounts[d]++
 	return func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if r.using[d]--; r.using[d] == 0 {
-			delete(r.using, d)
+		if r.bundleRefCounts[d]--; r.bundleRefCounts[d] == 0 {
+			delete(r.bundleRefCounts, d)
 		}
 	}
 }
 
-// replicate does the work of Ensure after acquiring a slot in the semaphore places.
-func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from perigee.NodeID, places chan struct{}) error {
+// replicate does the work of Ensure after acquiring a slot in the given semaphore.
+func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from perigee.NodeID, semaphore chan struct{}) error {
 	defer r.Use(rev.Bundle)()
 	view := r.gossip.View()
 	fn := view.Desired.Functions[rev.Manifest.Name]
@@ -157,16 +157,16 @@ func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from pe
 		return err
 	}
 	select {
-	case places <- struct{}{}:
-		defer func() { <-places }()
-	case <-r.life.Done():
+	case semaphore <- struct{}{}:
+		defer func() { <-semaphore }()
+	case <-r.lifetimeCtx.Done():
 		return errStopping
 	}
 	err := r.fetchAndLoad(rev, to, from)
 	if errors.Is(err, bundle.ErrCorrupt) { // the store has removed the corrupt copy
 		err = r.fetchAndLoad(rev, to, from)
 	}
-	if r.life.Err() != nil {
+	if r.lifetimeCtx.Err() != nil {
 		return errStopping
 	}
 	r.recordAttempt(rev.ID, err)
@@ -174,12 +174,12 @@ func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from pe
 }
 
 func (r *Replicator) fetchAndLoad(rev *perigee.Revision, to perigee.Warmth, from perigee.NodeID) error {
-	ctx, cancel := context.WithTimeout(r.life, workTime+timePerMiB*time.Duration(rev.Size/perigee.MiB))
+	ctx, cancel := context.WithTimeout(r.lifetimeCtx, baseDownloadTimeout+downloadTimeoutPerMiB*time.Duration(rev.Size/perigee.MiB))
 	defer cancel()
 	if err := r.Fetch(ctx, rev, from); err != nil {
 		return err
 	}
-	return r.load(r.life, rev, to)
+	return r.load(r.lifetimeCtx, rev, to)
 }
 
 // recordAttempt records the result of an attempt and updates the backoff.
@@ -187,26 +187,26 @@ func (r *Replicator) recordAttempt(id perigee.RevisionID, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err == nil {
-		delete(r.failed, id)
+		delete(r.backoffs, id)
 		return
 	}
-	f := r.failed[id]
-	wait := min(firstRetry<<min(f.tries, 6), maxRetry)
+	f := r.backoffs[id]
+	wait := min(initialRetryBackoff<<min(f.attempts, 6), maxRetryBackoff)
 	if errors.Is(err, runtime.ErrUnfinished) {
-		wait = min(maxRetry<<min(f.tries, 4), slowRetry)
+		wait = min(maxRetryBackoff<<min(f.attempts, 4), maxCompileTimeoutBackoff)
 	}
 	var refused *runtime.ErrRefused
-	if errors.As(err, &refused) || errors.Is(err, runtime.ErrQuarantined) || errors.Is(err, errFailedTrial) {
-		wait = refuseRetry
+	if errors.As(err, &refused) || errors.Is(err, runtime.ErrQuarantined) || errors.Is(err, errCanaryFailed) {
+		wait = rejectedModuleBackoff
 	}
-	r.failed[id] = failure{err: err, tries: f.tries + 1, next: time.Now().Add(wait)}
+	r.backoffs[id] = retryBackoff{err: err, attempts: f.attempts + 1, retryAt: time.Now().Add(wait)}
 }
 
 // LastError returns the error of the last attempt to download or load a revision, or nil.
 func (r *Replicator) LastError(id perigee.RevisionID) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.failed[id].err
+	return r.backoffs[id].err
 }
 
 // load compiles a stored revision and, if the target state is Warm, loads it.
@@ -214,8 +214,8 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 	name := rev.Manifest.Name
 	values := secretVersions(r.gossip.View().Desired, &rev.Manifest)
 	old := r.lookup(rev.ID)
-	again := old != nil && old.warmth == perigee.Warm && to == perigee.Warm && old.values != values // its secrets have changed
-	if r.warmth(rev.ID) >= to && !again {
+	again := old != nil && old.replicaState == perigee.Warm && to == perigee.Warm && old.secretVersions != values // its secrets have changed
+	if r.replicaState(rev.ID) >= to && !again {
 		return nil // only its bundle was missing
 	}
 	start := time.Now()
@@ -224,36 +224,36 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 		return fmt.Errorf("read the bundle of %s %s: %w", name, rev.ID, err)
 	}
 	spec := runtime.Spec{
-		Function: name, Digest: rev.Bundle, Wasm: b.Wasm, Program: r.program(rev, b), Files: zoneinfo.Files(b.Files),
+		Function: name, Digest: rev.Bundle, Wasm: b.Wasm, Program: r.sourceProgram(rev, b), Files: zoneinfo.Files(b.Files),
 		Limits: rev.Manifest.Limits, Isolation: rev.Manifest.Isolation,
 	}
 	if state, _ := r.trials.state(rev.ID); to == perigee.Held || state != perigee.TrialNone { // otherwise loading compiles it
-		if err := r.admit(ctx, &spec); err != nil {
+		if err := r.compile(ctx, &spec); err != nil {
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
 		}
 	}
-	h := &localRevision{rev: rev, warmth: to, values: values}
-	h.used.Store(start.UnixNano())
-	if old != nil && old.warmth == perigee.Held && to == perigee.Warm && old.used.Load() > 0 {
-		h.used.Store(old.used.Load()) // this may be a predictive load with no request yet
+	h := &localRevision{rev: rev, replicaState: to, secretVersions: values}
+	h.lastRequestNanos.Store(start.UnixNano())
+	if old != nil && old.replicaState == perigee.Held && to == perigee.Warm && old.lastRequestNanos.Load() > 0 {
+		h.lastRequestNanos.Store(old.lastRequestNanos.Load()) // this may be a predictive load with no request yet
 	}
 	if to == perigee.Warm {
-		if h.out, err = r.newGuestTransports(rev, b); err != nil {
+		if h.transports, err = r.newGuestTransports(rev, b); err != nil {
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
 		}
-		asking, cancel := context.WithTimeout(ctx, workTime) // secret keys may have to be fetched from peers
-		env, err := r.secrets.env(asking, &rev.Manifest)
+		asking, cancel := context.WithTimeout(ctx, baseDownloadTimeout) // secret keys may have to be fetched from peers
+		env, err := r.secrets.guestEnv(asking, &rev.Manifest)
 		cancel()
 		if err != nil {
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
 		}
-		if spec.Env, spec.Outbound, spec.Dial = env, h.out.guest, h.out.dialer(); b.Source != nil {
+		if spec.Env, spec.Outbound, spec.Dial = env, h.transports.guest, h.transports.dialer(); b.Source != nil {
 			spec.Program.Files = engine.Files(b.Source, env)
 			if spec.Dial != nil {
-				spec.Resolve = h.out.sender.Resolve
+				spec.Resolve = h.transports.outbound.Resolve
 			}
 		}
-		load := r.start
+		load := r.loadAsCanary
 		if again {
 			load = func(ctx context.Context, rev *perigee.Revision, spec runtime.Spec) error {
 				return r.runtime.Reload(ctx, rev.ID, spec)
@@ -265,18 +265,18 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.warmth(rev.ID) < to || again { // a concurrent call may have loaded it in the meantime
-		r.here.set(rev.ID, h)
+	if r.replicaState(rev.ID) < to || again { // a concurrent call may have loaded it in the meantime
+		r.revisions.set(rev.ID, h)
 		r.log.Info("revision available", "function", name, "revision", rev.ID, "warmth", to.String(), "dur", time.Since(start))
 	}
-	if to == perigee.Warm && r.trials.probePending(rev.ID) && !r.ended {
+	if to == perigee.Warm && r.trials.probePending(rev.ID) && !r.stopped {
 		r.work.Go(func() { r.probe(rev, h) })
 	}
 	return nil
 }
 
-// admit compiles a revision's module or language engine.
-func (r *Replicator) admit(ctx context.Context, spec *runtime.Spec) error {
+// compile compiles a revision's module or language engine.
+func (r *Replicator) compile(ctx context.Context, spec *runtime.Spec) error {
 	if spec.Program != nil {
 		return r.runtime.AdmitProgram(ctx, spec.Digest, spec.Program)
 	}
@@ -284,9 +284,9 @@ func (r *Replicator) admit(ctx context.Context, spec *runtime.Spec) error {
 	return err
 }
 
-// start loads a revision, as a canary run if it is the first time. The canary run is saved to disk and announced to
+// loadAsCanary loads a revision, as a canary run if it is the first time. The canary run is saved to disk and announced to
 // peers before any of the revision's code executes.
-func (r *Replicator) start(ctx context.Context, rev *perigee.Revision, spec runtime.Spec) error {
+func (r *Replicator) loadAsCanary(ctx context.Context, rev *perigee.Revision, spec runtime.Spec) error {
 	fn := r.gossip.View().Desired.Functions[rev.Manifest.Name]
 	first := fn == nil || fn.Live.ID == rev.ID && len(fn.Kept) == 0
 	forced := fn != nil && fn.Live.ID == rev.ID && fn.Rollout == placement.RolloutAll
@@ -302,7 +302,7 @@ func (r *Replicator) start(ctx context.Context, rev *perigee.Revision, spec runt
 	if errors.Is(err, runtime.ErrQuarantined) {
 		r.trials.fail(rev.ID, err.Error())
 	}
-	r.trials.loaded(rev.ID, err)
+	r.trials.markLoaded(rev.ID, err)
 	return err
 }
 

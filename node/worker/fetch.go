@@ -27,50 +27,50 @@ import (
 // from which peer.
 
 const (
-	maxHolders   = 8                      // sources that have the complete bundle
-	maxReceivers = 32                     // sources that are still downloading it
-	lookAgain    = 300 * time.Millisecond // interval between searches for sources
-	fetchTick    = 50 * time.Millisecond  // scheduling interval while no data arrives
-	stallSlice   = 10 * time.Second       // idle timeout for one slice
-	stallFetch   = 30 * time.Second       // idle timeout for the whole download
-	banDuration  = 10 * time.Minute       // ban duration for a peer that sent a corrupt slice
+	maxCompleteSources       = 8                      // sources that have the complete bundle
+	maxPartialSources        = 32                     // sources that are still downloading it
+	sourceSearchInterval     = 300 * time.Millisecond // interval between searches for sources
+	downloadScheduleInterval = 50 * time.Millisecond  // scheduling interval while no data arrives
+	sliceIdleTimeout         = 10 * time.Second       // idle timeout for one slice
+	downloadIdleTimeout      = 30 * time.Second       // idle timeout for the whole download
+	peerBanDuration          = 10 * time.Minute       // ban duration for a peer that sent a corrupt slice
 )
 
 // The outcomes of a request for a slice.
 const (
-	sliceOK      = "ok"
-	sliceWrong   = "wrong"   // the data failed verification
-	sliceAbsent  = "absent"  // the peer advertised the slice but does not have it
-	sliceBusy    = "busy"    // the peer has reached its transfer limit
-	sliceRefused = "refused" // denied by a placement rule
-	sliceStalled = "stalled" // idle timeout
-	sliceFailed  = "failed"  // transport error
-	sliceLost    = "lost"    // the local write failed
-	sliceUseless = "useless" // another node was faster
+	sliceOK             = "ok"
+	sliceCorrupt        = "wrong"   // the data failed verification
+	sliceNotFound       = "absent"  // the peer advertised the slice but does not have it
+	slicePeerBusy       = "busy"    // the peer has reached its transfer limit
+	sliceRefused        = "refused" // denied by a placement rule
+	sliceStalled        = "stalled" // idle timeout
+	sliceTransportError = "failed"  // transport error
+	sliceWriteFailed    = "lost"    // the local write failed
+	sliceRedundant      = "useless" // another peer delivered the slice first
 )
 
 var (
-	errSliceStalled = fmt.Errorf("no data received for %v", stallSlice)
-	errSliceUseless = errors.New("another node was faster")
+	errSliceStalled   = fmt.Errorf("no data received for %v", sliceIdleTimeout)
+	errSliceRedundant = errors.New("another node was faster")
 )
 
-// download is the state of one bundle download. Only the goroutine in run accesses its fields. Other goroutines send it
+// bundleDownload is the state of one bundle download. Only the goroutine in run accesses its fields. Other goroutines send it
 // events.
-type download struct {
-	r     *Replicator
-	rev   *perigee.Revision
-	from  perigee.NodeID // optional source that may not advertise the bundle yet
-	into  *bundle.Partial
-	swarm *swarm.Swarm
+type bundleDownload struct {
+	replicator      *Replicator
+	rev             *perigee.Revision
+	preferredSource perigee.NodeID // optional source that may not advertise the bundle yet
+	partial         *bundle.Partial
+	swarm           *swarm.Swarm
 
-	ctx     context.Context
-	events  chan func()
-	work    sync.WaitGroup
-	cancels map[swarm.Ask]context.CancelCauseFunc
-	later   map[perigee.NodeID]time.Time // when each dropped source may be retried
-	errs    map[perigee.NodeID]error     // last error of each source
-	gave    map[perigee.NodeID]int       // slices received from each source
-	fatal   error
+	ctx            context.Context
+	events         chan func()
+	work           sync.WaitGroup
+	cancels        map[swarm.Ask]context.CancelCauseFunc
+	retryAfter     map[perigee.NodeID]time.Time // when each dropped source may be retried
+	lastErrors     map[perigee.NodeID]error     // last error of each source
+	slicesBySource map[perigee.NodeID]int       // slices received from each source
+	fatalErr       error
 }
 
 // Fetch downloads a bundle unless it is already stored. Concurrent calls for the same bundle share the download.
@@ -79,18 +79,18 @@ func (r *Replicator) Fetch(ctx context.Context, rev *perigee.Revision, from peri
 		return nil
 	}
 	view := r.gossip.View()
-	if rule, ok := placement.Allowed(policyOf(view, rev), r.self(), view.Desired.Regions); !ok {
+	if rule, ok := placement.Allowed(currentPlacementPolicy(view, rev), r.self(), view.Desired.Regions); !ok {
 		return fmt.Errorf("fetch the bundle of %s %s: %s may not hold it: %s", rev.Manifest.Name, rev.ID, r.self().ID, rule)
 	}
 	if err := r.Room(rev); err != nil {
 		return fmt.Errorf("fetch the bundle of %s %s: %w", rev.Manifest.Name, rev.ID, err)
 	}
-	_, err, _ := r.fetches.Do(rev.Bundle.String(), func() (any, error) {
+	_, err, _ := r.downloadGroup.Do(rev.Bundle.String(), func() (any, error) {
 		if r.store.Has(rev.Bundle) {
 			return nil, nil
 		}
 		err := r.fetchSlices(ctx, rev, from)
-		r.metrics.fetched(err)
+		r.metrics.countDownload(err)
 		return nil, err
 	})
 	if err != nil {
@@ -106,10 +106,10 @@ func (r *Replicator) fetchSlices(ctx context.Context, rev *perigee.Revision, fro
 	}
 	defer into.Close()
 	self := r.self()
-	f := &download{
-		r: r, rev: rev, from: from, into: into, swarm: swarm.New(self.ID, self.Region, into.Count(), time.Now()),
+	f := &bundleDownload{
+		replicator: r, rev: rev, preferredSource: from, partial: into, swarm: swarm.New(self.ID, self.Region, into.Count(), time.Now()),
 		events: make(chan func(), 64), cancels: map[swarm.Ask]context.CancelCauseFunc{},
-		later: map[perigee.NodeID]time.Time{}, errs: map[perigee.NodeID]error{}, gave: map[perigee.NodeID]int{},
+		retryAfter: map[perigee.NodeID]time.Time{}, lastErrors: map[perigee.NodeID]error{}, slicesBySource: map[perigee.NodeID]int{},
 	}
 	here, _, _ := into.After(0)
 	for _, i := range here {
@@ -122,22 +122,22 @@ func (r *Replicator) fetchSlices(ctx context.Context, rev *perigee.Revision, fro
 	if err := into.Commit(ctx); err != nil {
 		return err
 	}
-	r.log.Info("bundle fetched", "function", rev.Manifest.Name, "digest", rev.Bundle, "nodes", len(f.gave), "dur", time.Since(began))
+	r.log.Info("bundle fetched", "function", rev.Manifest.Name, "digest", rev.Bundle, "nodes", len(f.slicesBySource), "dur", time.Since(began))
 	return nil
 }
 
 // run requests slices until the bundle is complete.
-func (f *download) run(ctx context.Context) error {
+func (f *bundleDownload) run(ctx context.Context) error {
 	var cancel context.CancelFunc
 	f.ctx, cancel = context.WithCancel(ctx)
 	defer f.work.Wait()
 	defer cancel()
-	tick := time.NewTicker(fetchTick)
+	tick := time.NewTicker(downloadScheduleInterval)
 	defer tick.Stop()
 	var looked time.Time
 	for f.swarm.Left() > 0 {
 		now := time.Now()
-		if now.Sub(looked) > lookAgain {
+		if now.Sub(looked) > sourceSearchInterval {
 			looked = now
 			f.findSources(now)
 		}
@@ -159,25 +159,25 @@ func (f *download) run(ctx context.Context) error {
 }
 
 // checkProgress returns an error if the download can no longer make progress.
-func (f *download) checkProgress(now time.Time) error {
+func (f *bundleDownload) checkProgress(now time.Time) error {
 	all, complete := f.swarm.Sources()
 	switch idle := now.Sub(f.swarm.Progress()); {
-	case f.fatal != nil:
-		return f.fatal
-	case complete == 0 && len(f.errs) > 0 && (all == 0 || idle > stallSlice):
+	case f.fatalErr != nil:
+		return f.fatalErr
+	case complete == 0 && len(f.lastErrors) > 0 && (all == 0 || idle > sliceIdleTimeout):
 		return f.sourceErrors()
 	case all == 0:
 		return errors.New("no running node advertises the bundle")
-	case idle > stallFetch:
-		return errors.Join(fmt.Errorf("no slice received for %v", stallFetch), f.sourceErrors())
+	case idle > downloadIdleTimeout:
+		return errors.Join(fmt.Errorf("no slice received for %v", downloadIdleTimeout), f.sourceErrors())
 	}
 	return nil
 }
 
 // sourceErrors combines the errors of all sources.
-func (f *download) sourceErrors() error {
+func (f *bundleDownload) sourceErrors() error {
 	var errs []error
-	for id, err := range f.errs {
+	for id, err := range f.lastErrors {
 		errs = append(errs, fmt.Errorf("from %s: %w", id, err))
 	}
 	slices.SortFunc(errs, func(a, b error) int { return cmp.Compare(a.Error(), b.Error()) })
@@ -185,36 +185,36 @@ func (f *download) sourceErrors() error {
 }
 
 // findSources adds sources: peers that advertise the revision and planned replicas that are also downloading it.
-func (f *download) findSources(now time.Time) {
-	view := f.r.gossip.View()
-	holders := f.r.Holders(f.rev.ID)
-	if f.from != "" && !slices.Contains(holders, f.from) {
-		holders = append([]perigee.NodeID{f.from}, holders...)
+func (f *bundleDownload) findSources(now time.Time) {
+	view := f.replicator.gossip.View()
+	holders := f.replicator.Holders(f.rev.ID)
+	if f.preferredSource != "" && !slices.Contains(holders, f.preferredSource) {
+		holders = append([]perigee.NodeID{f.preferredSource}, holders...)
 	}
-	for _, id := range holders[:min(len(holders), maxHolders)] {
+	for _, id := range holders[:min(len(holders), maxCompleteSources)] {
 		f.addSource(id, true, now)
 	}
 	fn := view.Desired.Functions[f.rev.Manifest.Name]
 	if fn == nil || fn.Live.ID != f.rev.ID {
 		return
 	}
-	others := slices.DeleteFunc(slices.Clone(f.r.plans.At(view).Plan(fn).Holders), func(id perigee.NodeID) bool {
+	others := slices.DeleteFunc(slices.Clone(f.replicator.plans.At(view).Plan(fn).Holders), func(id perigee.NodeID) bool {
 		p := view.Observed.Nodes[id]
-		return id == f.r.self().ID || slices.Contains(holders, id) || p == nil || p.State != perigee.NodeAlive
+		return id == f.replicator.self().ID || slices.Contains(holders, id) || p == nil || p.State != perigee.NodeAlive
 	})
-	others = f.r.Nearest(others)
-	for _, id := range others[:min(len(others), maxReceivers)] {
+	others = f.replicator.Nearest(others)
+	for _, id := range others[:min(len(others), maxPartialSources)] {
 		f.addSource(id, false, now)
 	}
 }
 
-func (f *download) addSource(id perigee.NodeID, complete bool, now time.Time) {
-	if now.Before(f.later[id]) || f.r.isBanned(id, now) {
+func (f *bundleDownload) addSource(id perigee.NodeID, complete bool, now time.Time) {
+	if now.Before(f.retryAfter[id]) || f.replicator.isBanned(id, now) {
 		return
 	}
 	src := swarm.Source{ID: id, Complete: complete}
-	src.RTT, _ = f.r.rtt(id)
-	if p := f.r.gossip.View().Observed.Nodes[id]; p != nil {
+	src.RTT, _ = f.replicator.rtt(id)
+	if p := f.replicator.gossip.View().Observed.Nodes[id]; p != nil {
 		src.Region = p.Region
 	}
 	if f.swarm.Join(src) && !complete {
@@ -223,38 +223,38 @@ func (f *download) addSource(id perigee.NodeID, complete bool, now time.Time) {
 }
 
 // dropSource stops using a source for the given duration.
-func (f *download) dropSource(id perigee.NodeID, err error, pause time.Duration) {
+func (f *bundleDownload) dropSource(id perigee.NodeID, err error, pause time.Duration) {
 	f.swarm.Drop(id)
-	f.later[id] = time.Now().Add(pause)
-	f.errs[id] = err
+	f.retryAfter[id] = time.Now().Add(pause)
+	f.lastErrors[id] = err
 }
 
 // sendEvent sends an event to the goroutine in run.
-func (f *download) sendEvent(event func()) {
+func (f *bundleDownload) sendEvent(event func()) {
 	select {
 	case f.events <- event:
 	case <-f.ctx.Done():
 	}
 }
 
-func (f *download) get(ctx context.Context, from perigee.NodeID, path string) (*http.Response, error) {
+func (f *bundleDownload) get(ctx context.Context, from perigee.NodeID, path string) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://perigee/bundles/"+f.rev.Manifest.Name+"/"+string(f.rev.ID)+path, nil)
 	if err != nil {
 		return nil, err
 	}
-	return f.r.control(from).RoundTrip(req)
+	return f.replicator.control(from).RoundTrip(req)
 }
 
 // watchSource tracks the slices of a peer that is still downloading the bundle.
-func (f *download) watchSource(id perigee.NodeID) {
-	err := f.readList(id)
+func (f *bundleDownload) watchSource(id perigee.NodeID) {
+	err := f.readSliceList(id)
 	if err != nil && f.ctx.Err() == nil {
 		f.sendEvent(func() {
 			if _, complete := f.swarm.Sources(); complete > 0 || !errors.Is(err, errNotDownloading) {
-				f.errs[id] = err
+				f.lastErrors[id] = err
 			}
 			f.swarm.Drop(id)
-			f.later[id] = time.Now().Add(lookAgain)
+			f.retryAfter[id] = time.Now().Add(sourceSearchInterval)
 		})
 	}
 }
@@ -264,7 +264,7 @@ var (
 	errInvalidSliceList = errors.New("the peer sent an invalid slice list")
 )
 
-func (f *download) readList(id perigee.NodeID) error {
+func (f *bundleDownload) readSliceList(id perigee.NodeID) error {
 	resp, err := f.get(f.ctx, id, "/slices")
 	if err != nil {
 		return err
@@ -278,14 +278,14 @@ func (f *download) readList(id perigee.NodeID) error {
 		return errors.New(control.ErrorText(resp.Body))
 	}
 	in := bufio.NewReader(resp.Body)
-	for n := 0; n < f.into.Count(); n++ {
+	for n := 0; n < f.partial.Count(); n++ {
 		var b [4]byte
 		if _, err := io.ReadFull(in, b[:]); err != nil {
 			return err
 		}
 		f.sendEvent(func() {
 			if !f.swarm.Announce(id, int(binary.BigEndian.Uint32(b[:]))) {
-				f.dropSource(id, errInvalidSliceList, banDuration)
+				f.dropSource(id, errInvalidSliceList, peerBanDuration)
 			}
 		})
 	}
@@ -293,7 +293,7 @@ func (f *download) readList(id perigee.NodeID) error {
 }
 
 // startRequest starts downloading a slice in the background.
-func (f *download) startRequest(a swarm.Ask) {
+func (f *bundleDownload) startRequest(a swarm.Ask) {
 	ctx, cancel := context.WithCancelCause(f.ctx)
 	f.cancels[a] = cancel
 	f.work.Go(func() {
@@ -302,74 +302,74 @@ func (f *download) startRequest(a swarm.Ask) {
 		if f.ctx.Err() != nil && outcome != sliceOK {
 			return
 		}
-		f.r.metrics.slices.WithLabelValues(outcome).Inc()
+		f.replicator.metrics.slices.WithLabelValues(outcome).Inc()
 		f.sendEvent(func() { f.handleOutcome(a, outcome, err) })
 	})
 }
 
 // handleOutcome updates the download state with the outcome of a slice request.
-func (f *download) handleOutcome(a swarm.Ask, outcome string, err error) {
+func (f *bundleDownload) handleOutcome(a swarm.Ask, outcome string, err error) {
 	delete(f.cancels, a)
 	now := time.Now()
 	switch outcome {
 	case sliceOK:
-		f.gave[a.From]++
+		f.slicesBySource[a.From]++
 		for _, other := range f.swarm.Arrived(a, now) {
 			if cancel := f.cancels[other]; cancel != nil {
-				cancel(errSliceUseless)
+				cancel(errSliceRedundant)
 			}
 		}
-	case sliceUseless:
-	case sliceBusy:
+	case sliceRedundant:
+	case slicePeerBusy:
 		f.swarm.Busy(a, now)
-	case sliceLost:
-		f.fatal = err
-	case sliceWrong:
-		f.r.banPeer(a.From, now)
-		f.r.log.Warn("peer sent a corrupt bundle slice and is temporarily banned", "function", f.rev.Manifest.Name, "peer", a.From, "err", err)
-		f.dropSource(a.From, err, banDuration)
+	case sliceWriteFailed:
+		f.fatalErr = err
+	case sliceCorrupt:
+		f.replicator.banPeer(a.From, now)
+		f.replicator.log.Warn("peer sent a corrupt bundle slice and is temporarily banned", "function", f.rev.Manifest.Name, "peer", a.From, "err", err)
+		f.dropSource(a.From, err, peerBanDuration)
 	default:
-		f.dropSource(a.From, err, stallSlice)
+		f.dropSource(a.From, err, sliceIdleTimeout)
 	}
 }
 
 // fetchSlice downloads, verifies and stores one slice.
-func (f *download) fetchSlice(ctx context.Context, cancel context.CancelCauseFunc, a swarm.Ask) (outcome string, err error) {
-	alarm := time.AfterFunc(stallSlice, func() { cancel(errSliceStalled) })
+func (f *bundleDownload) fetchSlice(ctx context.Context, cancel context.CancelCauseFunc, a swarm.Ask) (outcome string, err error) {
+	alarm := time.AfterFunc(sliceIdleTimeout, func() { cancel(errSliceStalled) })
 	defer alarm.Stop()
 	defer func() {
 		switch cause := context.Cause(ctx); {
 		case outcome == sliceOK:
 		case errors.Is(cause, errSliceStalled):
 			outcome, err = sliceStalled, cause
-		case errors.Is(cause, errSliceUseless):
-			outcome, err = sliceUseless, cause
+		case errors.Is(cause, errSliceRedundant):
+			outcome, err = sliceRedundant, cause
 		}
 	}()
 	resp, err := f.get(ctx, a.From, "/slices/"+strconv.Itoa(a.Slice))
 	if err != nil {
-		return sliceFailed, err
+		return sliceTransportError, err
 	}
 	defer resp.Body.Close()
 	switch resp.StatusCode {
 	case http.StatusOK:
 	case http.StatusNotFound:
-		return sliceAbsent, errors.New(control.ErrorText(resp.Body))
+		return sliceNotFound, errors.New(control.ErrorText(resp.Body))
 	case http.StatusServiceUnavailable:
-		return sliceBusy, errors.New(control.ErrorText(resp.Body))
+		return slicePeerBusy, errors.New(control.ErrorText(resp.Body))
 	default:
 		return sliceRefused, errors.New(control.ErrorText(resp.Body))
 	}
 	var sealed bytes.Buffer
 	sealed.Grow(digest.MaxSealed + bytes.MinRead)
 	if _, err := sealed.ReadFrom(io.LimitReader(idleTimerReader{resp.Body, alarm}, digest.MaxSealed+1)); err != nil {
-		return sliceFailed, err
+		return sliceTransportError, err
 	}
-	switch err := f.into.Add(a.Slice, sealed.Bytes()); {
+	switch err := f.partial.Add(a.Slice, sealed.Bytes()); {
 	case errors.Is(err, digest.ErrSlice):
-		return sliceWrong, err
+		return sliceCorrupt, err
 	case err != nil:
-		return sliceLost, err
+		return sliceWriteFailed, err
 	}
 	return sliceOK, nil
 }
@@ -377,12 +377,12 @@ func (f *download) fetchSlice(ctx context.Context, cancel context.CancelCauseFun
 // idleTimerReader resets an idle timer after each read.
 type idleTimerReader struct {
 	r     io.Reader
-	alarm *time.Timer
+	timer *time.Timer
 }
 
 func (n idleTimerReader) Read(b []byte) (int, error) {
 	got, err := n.r.Read(b)
-	n.alarm.Reset(stallSlice)
+	n.timer.Reset(sliceIdleTimeout)
 	return got, err
 }
 
@@ -390,16 +390,16 @@ func (n idleTimerReader) Read(b []byte) (int, error) {
 func (r *Replicator) banPeer(id perigee.NodeID, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.banned[id] = now.Add(banDuration)
+	r.bannedUntil[id] = now.Add(peerBanDuration)
 }
 
 // isBanned reports whether a peer is currently banned as a source.
 func (r *Replicator) isBanned(id perigee.NodeID, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if until, ok := r.banned[id]; ok && now.After(until) {
-		delete(r.banned, id)
+	if until, ok := r.bannedUntil[id]; ok && now.After(until) {
+		delete(r.bannedUntil, id)
 	}
-	_, bad := r.banned[id]
+	_, bad := r.bannedUntil[id]
 	return bad
 }

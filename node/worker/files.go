@@ -18,31 +18,31 @@ import (
 	"github.com/perigee-edge/perigee/internal/bundle"
 )
 
-// site serves a revision's static files. It is the default next handler of an http-wasm guest. Cache validators are the
+// staticSite serves a revision's static files. It is the default next handler of an http-wasm guest. Cache validators are the
 // same on every node, and directories are not listed.
-type site struct {
-	files    fs.FS
-	router   *assets.Router // nil unless the manifest has [assets]
-	fallback string         // single-page app fallback file; "" = none
-	notFound string         // file for 404 responses; "" = plain text
-	made     time.Time
-	modified string // the revision's creation time as an HTTP date; files have no timestamps
+type staticSite struct {
+	files              fs.FS
+	router             *assets.Router // nil unless the manifest has [assets]
+	spaFallbackFile    string         // single-page app fallback file; "" = none
+	notFoundFile       string         // file for 404 responses; "" = plain text
+	modTime            time.Time
+	lastModifiedHeader string // the revision's creation time as an HTTP date; files have no timestamps
 }
 
-func newSite(rev *perigee.Revision, b *bundle.Bundle) *site {
+func newStaticSite(rev *perigee.Revision, b *bundle.Bundle) *staticSite {
 	m := &rev.Manifest
-	s := &site{files: b.Files, made: rev.Created, modified: rev.Created.UTC().Format(http.TimeFormat)}
+	s := &staticSite{files: b.Files, modTime: rev.Created, lastModifiedHeader: rev.Created.UTC().Format(http.TimeFormat)}
 	if m.Fallback != "" {
-		s.fallback = path.Clean(m.Fallback)
+		s.spaFallbackFile = path.Clean(m.Fallback)
 	}
 	if m.NotFound != "" {
-		s.notFound = path.Clean(m.NotFound)
+		s.notFoundFile = path.Clean(m.NotFound)
 	}
 	return s
 }
 
-// has reports whether a request matches a static file. A source program handles all other requests.
-func (s *site) has(r *http.Request) bool {
+// hasFile reports whether a request matches a static file. A source program handles all other requests.
+func (s *staticSite) hasFile(r *http.Request) bool {
 	if s != nil && s.router != nil {
 		return s.hasAsset(r)
 	}
@@ -59,11 +59,11 @@ func (s *site) has(r *http.Request) bool {
 }
 
 // ServeHTTP serves the file that the path names.
-func (s *site) ServeHTTP(w http.ResponseWriter, r *http.Request) { s.serve(w, r, r.URL.Path) }
+func (s *staticSite) ServeHTTP(w http.ResponseWriter, r *http.Request) { s.serve(w, r, r.URL.Path) }
 
 // handlerFor returns the file handler for one request. asked is the client's path, and given is the path that the guest
 // receives. If the guest rewrites the path, redirects are disabled, because they would be wrong for the client's URL.
-func (s *site) handlerFor(asked, given string) http.Handler {
+func (s *staticSite) handlerFor(asked, given string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != given {
 			asked = ""
@@ -73,7 +73,7 @@ func (s *site) handlerFor(asked, given string) http.Handler {
 }
 
 // serve serves a file. asked is the client's original path, or "" to disable redirects.
-func (s *site) serve(w http.ResponseWriter, r *http.Request, asked string) {
+func (s *staticSite) serve(w http.ResponseWriter, r *http.Request, asked string) {
 	if s.router != nil {
 		s.serveAsset(w, r)
 		return
@@ -89,8 +89,8 @@ func (s *site) serve(w http.ResponseWriter, r *http.Request, asked string) {
 		info, err = fs.Stat(s.files, name)
 	}
 	found := err == nil && !info.IsDir()
-	if !found && s.fallback != "" && isPage(r.URL.Path) {
-		name, asked = s.fallback, ""
+	if !found && s.spaFallbackFile != "" && isHTMLPagePath(r.URL.Path) {
+		name, asked = s.spaFallbackFile, ""
 		info, err = fs.Stat(s.files, name)
 		found = err == nil
 	}
@@ -101,22 +101,22 @@ func (s *site) serve(w http.ResponseWriter, r *http.Request, asked string) {
 		w.Header().Set("Allow", "GET, HEAD")
 		http.Error(w, "405 method not allowed", http.StatusMethodNotAllowed)
 	case asked != "" && folder != strings.HasSuffix(asked, "/"):
-		redirect(w, r, asked, folder)
+		redirectTrailingSlash(w, r, asked, folder)
 	default:
-		s.send(w, r, name, info)
+		s.serveFile(w, r, name, info)
 	}
 }
 
-// isPage reports whether a missing path should get the single-page app fallback. Scripts and images should not, because
+// isHTMLPagePath reports whether a missing path should get the single-page app fallback. Scripts and images should not, because
 // the browser would misinterpret the HTML. Neither should dot paths such as /.well-known/ and /.env, where clients rely
 // on a 404.
-func isPage(p string) bool {
+func isHTMLPagePath(p string) bool {
 	kind := mediaType(p)
 	return (kind == "" || strings.HasPrefix(kind, "text/html")) && !strings.Contains(p, "/.")
 }
 
-// redirect adds a trailing slash for a directory or removes it for a file, so that relative links resolve correctly.
-func redirect(w http.ResponseWriter, r *http.Request, asked string, folder bool) {
+// redirectTrailingSlash adds a trailing slash for a directory or removes it for a file, so that relative links resolve correctly.
+func redirectTrailingSlash(w http.ResponseWriter, r *http.Request, asked string, folder bool) {
 	to := url.URL{Path: "../" + path.Base(asked), RawQuery: r.URL.RawQuery}
 	if folder {
 		to.Path = "./" + path.Base(asked) + "/"
@@ -126,17 +126,17 @@ func redirect(w http.ResponseWriter, r *http.Request, asked string, folder bool)
 }
 
 // serveNotFound writes a 404 response. It removes caching headers that the guest set for the file.
-func (s *site) serveNotFound(w http.ResponseWriter, r *http.Request) {
+func (s *staticSite) serveNotFound(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	for _, name := range []string{"Cache-Control", "Etag", "Last-Modified"} {
 		h.Del(name)
 	}
-	page, err := fs.ReadFile(s.files, s.notFound)
+	page, err := fs.ReadFile(s.files, s.notFoundFile)
 	if err != nil {
 		http.Error(w, "404 page not found", http.StatusNotFound)
 		return
 	}
-	h.Set("Content-Type", typeOf(s.notFound, bytes.NewReader(page)))
+	h.Set("Content-Type", detectContentType(s.notFoundFile, bytes.NewReader(page)))
 	h.Set("Content-Length", strconv.Itoa(len(page)))
 	w.WriteHeader(http.StatusNotFound)
 	if r.Method != http.MethodHead {
@@ -144,8 +144,8 @@ func (s *site) serveNotFound(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// send serves a file, with support for range and conditional requests.
-func (s *site) send(w http.ResponseWriter, r *http.Request, name string, info fs.FileInfo) {
+// serveFile serves a file, with support for range and conditional requests.
+func (s *staticSite) serveFile(w http.ResponseWriter, r *http.Request, name string, info fs.FileInfo) {
 	f, err := s.files.Open(name)
 	if err != nil {
 		http.Error(w, "500 the file can't be opened", http.StatusInternalServerError)
@@ -155,11 +155,11 @@ func (s *site) send(w http.ResponseWriter, r *http.Request, name string, info fs
 	content := f.(io.ReadSeeker) // guaranteed by package bundle
 	h := w.Header()
 	if _, set := h["Content-Type"]; !set {
-		h["Content-Type"] = []string{typeOf(name, content)}
+		h["Content-Type"] = []string{detectContentType(name, content)}
 	}
 	made := time.Time{}
 	if kept, ok := w.(interface{ Kept() bool }); !ok || !kept.Kept() { // otherwise the guest may rewrite the body
-		made = s.made
+		made = s.modTime
 		if _, set := h["Etag"]; !set {
 			d := info.Sys().(perigee.Digest)
 			h["Etag"] = []string{strconv.Quote(hex.EncodeToString(d[:16]))}
@@ -168,15 +168,15 @@ func (s *site) send(w http.ResponseWriter, r *http.Request, name string, info fs
 			h["Cache-Control"] = []string{"no-cache"}
 		}
 	}
-	http.ServeContent(w, s.sanitizeConditions(r), name, made, content)
+	http.ServeContent(w, s.sanitizeConditionalHeaders(r), name, made, content)
 }
 
-// sanitizeConditions removes request headers that http.ServeContent would mishandle. Ranges with unknown units must be
+// sanitizeConditionalHeaders removes request headers that http.ServeContent would mishandle. Ranges with unknown units must be
 // ignored (RFC 9110, section 14.2). If-Modified-Since must match exactly, because a rollback restores an earlier
 // modification time.
-func (s *site) sanitizeConditions(r *http.Request) *http.Request {
+func (s *staticSite) sanitizeConditionalHeaders(r *http.Request) *http.Request {
 	ranges, since := r.Header.Get("Range"), r.Header.Get("If-Modified-Since")
-	odd, other := ranges != "" && !strings.HasPrefix(ranges, "bytes="), since != "" && since != s.modified
+	odd, other := ranges != "" && !strings.HasPrefix(ranges, "bytes="), since != "" && since != s.lastModifiedHeader
 	if !odd && !other {
 		return r
 	}
@@ -191,8 +191,8 @@ func (s *site) sanitizeConditions(r *http.Request) *http.Request {
 	return &c
 }
 
-// typeOf returns a file's media type based on its name, falling back to content sniffing.
-func typeOf(name string, content io.ReadSeeker) string {
+// detectContentType returns a file's media type based on its name, falling back to content sniffing.
+func detectContentType(name string, content io.ReadSeeker) string {
 	if t := mediaType(name); t != "" {
 		return t
 	}

@@ -18,7 +18,7 @@ import (
 var siteMade = time.Date(2026, 3, 4, 5, 6, 7, 89, time.UTC)
 
 // packedSite returns the site of a bundle with these files.
-func packedSite(t *testing.T, m perigee.Manifest, files map[string]string) *site {
+func packedSite(t *testing.T, m perigee.Manifest, files map[string]string) *staticSite {
 	t.Helper()
 	dir := t.TempDir()
 	files["../a.wasm"] = "\x00asm"
@@ -40,7 +40,7 @@ func packedSite(t *testing.T, m perigee.Manifest, files map[string]string) *site
 	if err != nil {
 		t.Fatal(err)
 	}
-	return newSite(&perigee.Revision{Manifest: m, Created: siteMade}, b)
+	return newStaticSite(&perigee.Revision{Manifest: m, Created: siteMade}, b)
 }
 
 // askSite sends a request with header fields, each a name and a value.

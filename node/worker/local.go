@@ -18,15 +18,15 @@ import (
 
 // Local lets edgeproxy invoke functions on this node.
 type Local struct {
-	rep     *Replicator
-	usage   *usage.Table
-	budgets *billing.Budgets
-	crashed func(function string, rev perigee.RevisionID, request string, err *runtime.GuestError) // called when a guest fails
+	replicator   *Replicator
+	usage        *usage.Table
+	budgets      *billing.Budgets
+	onGuestError func(function string, rev perigee.RevisionID, request string, err *runtime.GuestError) // called when a guest fails
 }
 
 // NewLocal returns a Local that records each request in table and enforces budgets.
 func NewLocal(rep *Replicator, table *usage.Table, budgets *billing.Budgets, crashed func(string, perigee.RevisionID, string, *runtime.GuestError)) *Local {
-	return &Local{rep: rep, usage: table, budgets: budgets, crashed: crashed}
+	return &Local{replicator: rep, usage: table, budgets: budgets, onGuestError: crashed}
 }
 
 // Invoke runs a revision on this node. The live revision is loaded on demand, which happens if it is only stored here
@@ -36,55 +36,55 @@ func (l *Local) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	if err != nil {
 		return res, err
 	}
-	spending, err := l.budgets.For(fn.Name).Begin(ctx, func() { accept(w) })
+	spending, err := l.budgets.For(fn.Name).Begin(ctx, func() { signalAccepted(w) })
 	if err != nil {
 		return res, l.translateError(rev, err)
 	}
 	defer spending.End()
 	m := &meteredWriter{ResponseWriter: w, result: res, requestUsage: requestUsage{
-		table: l.usage, cold: res.Start == edgeproxy.StartCold, spending: spending,
-		key: usage.Key{Function: fn.Name, Revision: rev, Region: l.rep.self().Region, Caller: callerOf(ctx, r), Account: h.rev.Manifest.Account},
-	}, head: r.Method == http.MethodHead}
+		table: l.usage, coldStart: res.Start == edgeproxy.StartCold, spending: spending,
+		key: usage.Key{Function: fn.Name, Revision: rev, Region: l.replicator.self().Region, Caller: usageCaller(ctx, r), Account: h.rev.Manifest.Account},
+	}, isHeadRequest: r.Method == http.MethodHead}
 	defer m.finishAfterPanic()
-	asked := withoutPrefix(&h.rev.Manifest, l.rep.gossip.View().Desired.Domain, r)
+	asked := stripRoutePrefix(&h.rev.Manifest, l.replicator.gossip.View().Desired.Domain, r)
 	if r.Header.Get("Upgrade") != "" { // data after the headers belongs to the origin, not the guest
 		c := *asked
 		c.Body, c.ContentLength = http.NoBody, 0
 		ctx, m.upgrade = egress.WithUpgrade(ctx)
 		asked = &c
 	}
-	defer m.close()
+	defer m.closeUnusedUpgrade()
 	began := time.Now()
-	if h.rev.Manifest.Source != "" && h.out.files.has(asked) {
+	if h.rev.Manifest.Source != "" && h.transports.staticFiles.hasFile(asked) {
 		m.Meter(func() runtime.Usage {
 			return runtime.Usage{Start: runtime.StartReset, Wall: time.Since(began), Final: true}
 		})
 		m.Accept()
-		h.out.nextFor(r.URL.Path, asked.URL.Path).ServeHTTP(m, asked)
-		m.end(m.meter(), nil)
+		h.transports.nextHandlerFor(r.URL.Path, asked.URL.Path).ServeHTTP(m, asked)
+		m.finishMetering(m.readUsage(), nil)
 		return res, nil
 	}
-	used, err := l.rep.runtime.Invoke(ctx, rev, m, asked, h.out.nextFor(r.URL.Path, asked.URL.Path))
+	used, err := l.replicator.runtime.Invoke(ctx, rev, m, asked, h.transports.nextHandlerFor(r.URL.Path, asked.URL.Path))
 	if errors.Is(err, runtime.ErrNotLoaded) { // its code was evicted from the cache, so the guest never started
-		l.rep.markUnloaded(h)
+		l.replicator.markUnloaded(h)
 		if res, h, err = l.ensureLoaded(ctx, fn, rev, w); err != nil {
 			return res, err
 		}
-		m.result, m.cold, began = res, true, time.Now()
-		used, err = l.rep.runtime.Invoke(ctx, rev, m, asked, h.out.nextFor(r.URL.Path, asked.URL.Path))
+		m.result, m.coldStart, began = res, true, time.Now()
+		used, err = l.replicator.runtime.Invoke(ctx, rev, m, asked, h.transports.nextHandlerFor(r.URL.Path, asked.URL.Path))
 	}
-	m.end(used, err)
+	m.finishMetering(used, err)
 	h.recordDuration(time.Since(began), err)
 	guest := (*runtime.GuestError)(nil)
 	if errors.As(err, &guest) {
-		l.crashed(fn.Name, rev, r.Header.Get(edgeproxy.HeaderRequestID), guest)
+		l.onGuestError(fn.Name, rev, r.Header.Get(edgeproxy.HeaderRequestID), guest)
 	}
 	if err == nil || guest != nil {
-		l.rep.trials.recordRequest(rev, guest != nil || used.Exception != "")
+		l.replicator.trials.recordRequest(rev, guest != nil || used.Exception != "")
 	}
 	res.Fuel = used.Fuel
 	if err == nil {
-		err = m.tunnel(ctx, r.Body)
+		err = m.tunnelWebSocket(ctx, r.Body)
 	}
 	return res, l.translateError(rev, err)
 }
@@ -93,38 +93,38 @@ func (l *Local) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 func (l *Local) ensureLoaded(ctx context.Context, fn *perigee.Function, rev perigee.RevisionID, w http.ResponseWriter) (res edgeproxy.Result, h *localRevision, err error) {
 	res.Start = edgeproxy.StartWarm
 	began := time.Now()
-	h = l.rep.lookup(rev)
-	if state, why := l.rep.trials.state(rev); state == perigee.TrialFailed && fn.Rollout != placement.RolloutAll {
-		return res, nil, l.notHere(fmt.Errorf("%w: %s", errFailedTrial, why))
+	h = l.replicator.lookup(rev)
+	if state, why := l.replicator.trials.state(rev); state == perigee.TrialFailed && fn.Rollout != placement.RolloutAll {
+		return res, nil, l.notLoadedError(fmt.Errorf("%w: %s", errCanaryFailed, why))
 	}
-	if h == nil || h.warmth < perigee.Warm {
-		mine := l.rep.rollouts.On(l.rep.gossip.View(), fn, l.rep.self().ID)
+	if h == nil || h.replicaState < perigee.Warm {
+		mine := l.replicator.rollouts.On(l.replicator.gossip.View(), fn, l.replicator.self().ID)
 		if mine == nil || mine.Live.ID != rev {
-			return res, nil, l.notHere(nil)
+			return res, nil, l.notLoadedError(nil)
 		}
-		accept(w)
-		if err := l.rep.loadOnDemand(ctx, mine.Live); err != nil {
-			return res, nil, l.notHere(err)
+		signalAccepted(w)
+		if err := l.replicator.loadOnDemand(ctx, mine.Live); err != nil {
+			return res, nil, l.notLoadedError(err)
 		}
-		if h = l.rep.lookup(rev); h == nil {
-			return res, nil, l.notHere(nil)
+		if h = l.replicator.lookup(rev); h == nil {
+			return res, nil, l.notLoadedError(nil)
 		}
 		res.Start, res.StartTook = edgeproxy.StartCold, time.Since(began)
 	}
-	l.rep.idle.recordRequest(h, time.Now())
+	l.replicator.idleStats.recordRequest(h, time.Now())
 	return res, h, nil
 }
 
-// callerOf returns the caller that usage is attributed to: the calling function or the entry region.
-func callerOf(ctx context.Context, r *http.Request) string {
+// usageCaller returns the caller that usage is attributed to: the calling function or the entry region.
+func usageCaller(ctx context.Context, r *http.Request) string {
 	if name := perigee.CallerFrom(ctx); name != "" {
 		return "fn:" + name
 	}
 	return r.Header.Get(edgeproxy.HeaderEntryRegion)
 }
 
-func (l *Local) notHere(err error) error {
-	return &perigee.HopError{Node: l.rep.self().ID, Code: perigee.RefusedNotHere, Err: err}
+func (l *Local) notLoadedError(err error) error {
+	return &perigee.HopError{Node: l.replicator.self().ID, Code: perigee.RefusedNotHere, Err: err}
 }
 
 // translateError converts runtime errors to the errors that edgeproxy expects.
@@ -138,24 +138,24 @@ func (l *Local) translateError(rev perigee.RevisionID, err error) error {
 	case errors.As(err, &spent):
 		return &edgeproxy.GuestError{Kind: edgeproxy.FaultBudget, Detail: spent.Error()}
 	case errors.Is(err, runtime.ErrNotLoaded):
-		return l.notHere(nil)
+		return l.notLoadedError(nil)
 	case errors.As(err, &full):
 		load := l.Load(rev)
-		return &perigee.HopError{Node: l.rep.self().ID, Code: perigee.RefusedOverloaded, Load: &load, Limit: full.Limit}
+		return &perigee.HopError{Node: l.replicator.self().ID, Code: perigee.RefusedOverloaded, Load: &load, Limit: full.Limit}
 	case errors.As(err, &guest):
 		return &edgeproxy.GuestError{Kind: edgeproxy.Fault(guest.Kind), Detail: guest.Detail, Limit: guest.Limit}
 	}
 	return err
 }
 
-// Load returns the load of a revision here.
+// Load returns a revision's in-flight requests, capacity and median request duration on this node.
 func (l *Local) Load(rev perigee.RevisionID) perigee.Load {
-	load, _ := l.rep.runtime.Stats(rev)
-	if h := l.rep.lookup(rev); h != nil {
-		load.Service = h.service.us.Load()
+	load, _ := l.replicator.runtime.Stats(rev)
+	if h := l.replicator.lookup(rev); h != nil {
+		load.Service = h.requestDuration.micros.Load()
 	}
 	return load
 }
 
 // WarmUp loads a function in the background unless that is already in progress.
-func (l *Local) WarmUp(fn *perigee.Function) { l.rep.warmUp(fn.Live) }
+func (l *Local) WarmUp(fn *perigee.Function) { l.replicator.warmUp(fn.Live) }

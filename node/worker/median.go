@@ -8,21 +8,21 @@ import (
 // medianDuration estimates a revision's median request duration in microseconds. Each request moves the estimate by a
 // fixed fraction toward its own duration, so it settles where half of the requests are slower. Unlike a mean, it is
 // barely affected by outliers.
-type medianDuration struct{ us atomic.Uint32 }
+type medianDuration struct{ micros atomic.Uint32 }
 
-const longestService = 10 * time.Minute
+const maxTrackedRequestDuration = 10 * time.Minute
 
 // add records a request duration. Concurrent updates may be lost.
 func (s *medianDuration) add(took time.Duration) {
-	us := uint32(max(1, min(took, longestService).Microseconds()))
-	old := s.us.Load()
+	us := uint32(max(1, min(took, maxTrackedRequestDuration).Microseconds()))
+	old := s.micros.Load()
 	step := old/16 + 1
 	switch {
 	case old == 0:
-		s.us.Store(us)
+		s.micros.Store(us)
 	case us > old:
-		s.us.Store(min(us, old+step))
+		s.micros.Store(min(us, old+step))
 	case us < old:
-		s.us.Store(max(us, old-min(step, old-1)))
+		s.micros.Store(max(us, old-min(step, old-1)))
 	}
 }

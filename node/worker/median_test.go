@@ -16,7 +16,7 @@ func TestServiceFollowsTheMedian(t *testing.T) {
 		for i := range n {
 			s.add(draw())
 			if i >= n/2 {
-				sum += float64(s.us.Load())
+				sum += float64(s.micros.Load())
 			}
 		}
 		got := time.Duration(sum/float64(n-n/2)) * time.Microsecond

@@ -10,9 +10,9 @@ import (
 
 // Metrics holds the replicator's metrics.
 type Metrics struct {
-	fetches *prometheus.CounterVec
-	slices  *prometheus.CounterVec
-	held    *prometheus.GaugeVec
+	fetches          *prometheus.CounterVec
+	slices           *prometheus.CounterVec
+	revisionsByState *prometheus.GaugeVec
 }
 
 // NewMetrics creates and registers the metrics.
@@ -28,17 +28,17 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 				"Label outcome: ok, useless (another node was faster), busy, absent, wrong (corrupt; the sender is avoided for " +
 				"ten minutes), refused, stalled, failed (network error), lost (local write error).",
 		}, []string{"outcome"}),
-		held: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+		revisionsByState: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "perigee_node_revisions",
 			Help: "Revisions on this node. " +
 				"Label state: warm (loaded), held (on disk only), missing (assigned to this node but not available yet).",
 		}, []string{"state"}),
 	}
-	reg.MustRegister(m.fetches, m.slices, m.held)
+	reg.MustRegister(m.fetches, m.slices, m.revisionsByState)
 	return m
 }
 
-func (m *Metrics) fetched(err error) {
+func (m *Metrics) countDownload(err error) {
 	outcome := "ok"
 	if err != nil {
 		outcome = "failed"
@@ -46,16 +46,16 @@ func (m *Metrics) fetched(err error) {
 	m.fetches.WithLabelValues(outcome).Inc()
 }
 
-// revisions updates the gauges of stored, loaded and missing revisions.
-func (m *Metrics) revisions(here iter.Seq2[perigee.RevisionID, *localRevision], missing int) {
+// setRevisionGauges updates the gauges of stored, loaded and missing revisions.
+func (m *Metrics) setRevisionGauges(here iter.Seq2[perigee.RevisionID, *localRevision], missing int) {
 	all, warm := 0, 0
 	for _, h := range here {
 		all++
-		if h.warmth == perigee.Warm {
+		if h.replicaState == perigee.Warm {
 			warm++
 		}
 	}
-	m.held.WithLabelValues("warm").Set(float64(warm))
-	m.held.WithLabelValues("held").Set(float64(all - warm))
-	m.held.WithLabelValues("missing").Set(float64(missing))
+	m.revisionsByState.WithLabelValues("warm").Set(float64(warm))
+	m.revisionsByState.WithLabelValues("held").Set(float64(all - warm))
+	m.revisionsByState.WithLabelValues("missing").Set(float64(missing))
 }

@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	nearEvery   = 15 * time.Second // measurement interval
-	nearTimeout = 3 * time.Second  // a host that takes longer is not considered near
-	nearTries   = 3                // connections per measurement; the fastest is used
-	maxNear     = 64               // maximum number of hosts per node
+	latencyProbeInterval = 15 * time.Second // measurement interval
+	latencyProbeTimeout  = 3 * time.Second  // a host that takes longer is not considered near
+	latencyProbeAttempts = 3                // connections per measurement; the fastest is used
+	maxLatencyProbeHosts = 64               // maximum number of hosts per node
 )
 
 // Near measures the latency to the hosts named in placement.near rules.
@@ -37,7 +37,7 @@ func NewNear(self func() perigee.NodeClaims, g *gossip.Gossip, e *egress.Egress,
 // Run measures and publishes latencies until ctx is canceled. A node measures only for the functions that it may run,
 // and omits unreachable hosts.
 func (n *Near) Run(ctx context.Context) error {
-	tick := time.NewTicker(nearEvery)
+	tick := time.NewTicker(latencyProbeInterval)
 	defer tick.Stop()
 	desired := n.gossip.View().Desired
 	changed := n.gossip.Watch(ctx)
@@ -86,15 +86,15 @@ func (n *Near) nearHosts() (hosts []string) {
 	}
 	slices.Sort(hosts)
 	hosts = slices.Compact(hosts)
-	return hosts[:min(len(hosts), maxNear)]
+	return hosts[:min(len(hosts), maxLatencyProbeHosts)]
 }
 
 // measure returns the lowest of several round-trip times, in microseconds.
 func (n *Near) measure(ctx context.Context, host string) (us uint32, ok bool) {
-	ctx, cancel := context.WithTimeout(ctx, nearTimeout)
+	ctx, cancel := context.WithTimeout(ctx, latencyProbeTimeout)
 	defer cancel()
-	best := nearTimeout
-	for range nearTries {
+	best := latencyProbeTimeout
+	for range latencyProbeAttempts {
 		d, err := n.egress.Distance(ctx, host)
 		if err != nil {
 			n.log.Debug("failed to measure latency to a host", "host", host, "err", err)

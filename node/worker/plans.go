@@ -13,7 +13,7 @@ import (
 type Plans struct {
 	mu    sync.Mutex // guards the fields below
 	view  *perigee.View
-	fleet *placement.Fleet
+	plans *placement.Fleet
 }
 
 // At returns the plans for a View.
@@ -22,12 +22,12 @@ func (p *Plans) At(v *perigee.View) *placement.Fleet {
 	defer p.mu.Unlock()
 	switch {
 	case p.view == nil:
-		p.fleet = placement.NewFleet(v)
+		p.plans = placement.NewFleet(v)
 	case p.view.Desired != v.Desired || p.view.Observed != v.Observed:
-		p.fleet = p.fleet.Next(v)
+		p.plans = p.plans.Next(v)
 	}
 	p.view = v
-	return p.fleet
+	return p.plans
 }
 
 // Wanted returns a node's planned state: Warm, Held, or Absent if it is not a replica.

@@ -10,31 +10,31 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// headerPrefix carries the stripped path prefix, which functions need to generate links.
-const headerPrefix = "X-Forwarded-Prefix"
+// headerForwardedPrefix carries the stripped path prefix, which functions need to generate links.
+const headerForwardedPrefix = "X-Forwarded-Prefix"
 
-// withoutPrefix returns the request with the route's prefix removed if the route sets strip_prefix. It does not modify
+// stripRoutePrefix returns the request with the route's prefix removed if the route sets strip_prefix. It does not modify
 // r.
-func withoutPrefix(m *perigee.Manifest, domain string, r *http.Request) *http.Request {
-	prefix := prefixOf(m, domain, r)
+func stripRoutePrefix(m *perigee.Manifest, domain string, r *http.Request) *http.Request {
+	prefix := routePrefixToStrip(m, domain, r)
 	if prefix == "" {
 		return r
 	}
 	out := *r
 	u := *r.URL
-	u.Path, u.RawPath = rooted(u.Path[len(prefix):]), rooted(cutEscaped(u.EscapedPath(), len(prefix)))
+	u.Path, u.RawPath = ensureLeadingSlash(u.Path[len(prefix):]), ensureLeadingSlash(trimEscapedPrefix(u.EscapedPath(), len(prefix)))
 	out.URL, out.RequestURI, out.Header = &u, u.RequestURI(), maps.Clone(r.Header)
-	out.Header[headerPrefix] = []string{(&url.URL{Path: prefix}).EscapedPath()}
+	out.Header[headerForwardedPrefix] = []string{(&url.URL{Path: prefix}).EscapedPath()}
 	return &out
 }
 
 // PathSeen returns the path of a request as the function sees it.
 func PathSeen(m *perigee.Manifest, domain string, r *http.Request) string {
-	return rooted(r.URL.Path[len(prefixOf(m, domain, r)):])
+	return ensureLeadingSlash(r.URL.Path[len(routePrefixToStrip(m, domain, r)):])
 }
 
-// prefixOf returns the prefix to strip, based on the longest matching route.
-func prefixOf(m *perigee.Manifest, domain string, r *http.Request) (prefix string) {
+// routePrefixToStrip returns the prefix to strip, based on the longest matching route.
+func routePrefixToStrip(m *perigee.Manifest, domain string, r *http.Request) (prefix string) {
 	if !slices.ContainsFunc(m.Routes, func(r perigee.Route) bool { return r.StripPrefix }) {
 		return ""
 	}
@@ -54,16 +54,16 @@ func prefixOf(m *perigee.Manifest, domain string, r *http.Request) (prefix strin
 	return prefix
 }
 
-// rooted returns a path that begins with a slash.
-func rooted(path string) string {
+// ensureLeadingSlash returns a path that begins with a slash.
+func ensureLeadingSlash(path string) string {
 	if strings.HasPrefix(path, "/") {
 		return path
 	}
 	return "/" + path
 }
 
-// cutEscaped removes the first n decoded bytes from a percent-encoded path.
-func cutEscaped(path string, n int) string {
+// trimEscapedPrefix removes the first n decoded bytes from a percent-encoded path.
+func trimEscapedPrefix(path string, n int) string {
 	for ; n > 0; n-- {
 		if path[0] == '%' {
 			path = path[2:]

@@ -16,19 +16,19 @@ import (
 )
 
 const (
-	probeTries = 3 // failures may be transient
-	probePause = 200 * time.Millisecond
-	healthTime = 10 * time.Second // timeout for the health path
-	routeTime  = 40 * time.Second // timeout for the first route; the default limits.timeout should expire first
-	streamTime = time.Second      // how long a streaming response must run without a crash
+	maxProbeAttempts       = 3 // failures may be transient
+	probeRetryDelay        = 200 * time.Millisecond
+	healthProbeTimeout     = 10 * time.Second // timeout for the health path
+	routeProbeTimeout      = 40 * time.Second // timeout for the first route; the default limits.timeout should expire first
+	streamingProbeDuration = time.Second      // how long a streaming response must run without a crash
 )
 
 // probeResult is the result of probing a revision during its canary run.
 type probeResult struct {
-	text   string // describes the request and its result
-	bad    bool
-	health bool // the probe used the health path, which even a first revision must pass
-	again  bool // a retry may succeed
+	summary        string // describes the request and its result
+	failed         bool
+	usedHealthPath bool // the probe used the health path, which even a first revision must pass
+	retryable      bool // a retry may succeed
 }
 
 // probe sends a request to a revision under trial. The health path must respond with a status below 500. Without a
@@ -39,16 +39,16 @@ func (r *Replicator) probe(rev *perigee.Revision, h *localRevision) {
 		ask = r.probeHealth
 	}
 	var got probeResult
-	for range probeTries {
-		if got = ask(rev, h); !got.again || r.life.Err() != nil {
+	for range maxProbeAttempts {
+		if got = ask(rev, h); !got.retryable || r.lifetimeCtx.Err() != nil {
 			break
 		}
-		control.Pause(r.life, probePause)
+		control.Pause(r.lifetimeCtx, probeRetryDelay)
 	}
-	if warning := r.runtime.StartWarning(rev.ID); warning != "" && !got.bad {
-		got.text += "; warning: " + warning
+	if warning := r.runtime.StartWarning(rev.ID); warning != "" && !got.failed {
+		got.summary += "; warning: " + warning
 	}
-	if r.life.Err() == nil {
+	if r.lifetimeCtx.Err() == nil {
 		r.trials.recordProbe(rev.ID, got)
 	}
 }
@@ -58,29 +58,29 @@ func (r *Replicator) probe(rev *perigee.Revision, h *localRevision) {
 func (r *Replicator) Answered(ctx context.Context, id perigee.RevisionID) (answer string, bad, asked bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(r.life, cancel)()
+	defer context.AfterFunc(r.lifetimeCtx, cancel)()
 	got, asked := r.trials.awaitProbe(ctx, id)
 	if state, why := r.trials.state(id); state == perigee.TrialFailed {
 		return "", true, asked, errors.New(why)
 	}
-	return got.text, got.bad, asked, nil
+	return got.summary, got.failed, asked, nil
 }
 
 func (r *Replicator) probeHealth(rev *perigee.Revision, h *localRevision) probeResult {
-	ctx, cancel := context.WithTimeout(r.life, healthTime)
+	ctx, cancel := context.WithTimeout(r.lifetimeCtx, healthProbeTimeout)
 	defer cancel()
 	host, path := rev.Manifest.Name+".internal", rev.Manifest.Health
 	code, err := r.sendProbe(ctx, rev, h, host, path, func() {})
-	got := probeResult{text: fmt.Sprintf("GET %s: %d", path, code), bad: err != nil || code >= 500, health: true}
+	got := probeResult{summary: fmt.Sprintf("GET %s: %d", path, code), failed: err != nil || code >= 500, usedHealthPath: true}
 	if err != nil {
-		got.text = fmt.Sprintf("GET %s: %v", path, err)
+		got.summary = fmt.Sprintf("GET %s: %v", path, err)
 	}
-	got.again = got.bad
+	got.retryable = got.failed
 	return got
 }
 
 func (r *Replicator) probeRoute(rev *perigee.Revision, h *localRevision) probeResult {
-	ctx, cancel := context.WithTimeout(r.life, routeTime)
+	ctx, cancel := context.WithTimeout(r.lifetimeCtx, routeProbeTimeout)
 	defer cancel()
 	var route perigee.Route
 	if len(rev.Manifest.Routes) > 0 {
@@ -89,44 +89,44 @@ func (r *Replicator) probeRoute(rev *perigee.Revision, h *localRevision) probeRe
 	if route.Host == "" {
 		route.Host = rev.Manifest.Name + "." + r.gossip.View().Desired.Domain
 	}
-	code, err := r.sendProbe(ctx, rev, h, route.Host, route.Path, func() { time.AfterFunc(streamTime, cancel) })
+	code, err := r.sendProbe(ctx, rev, h, route.Host, route.Path, func() { time.AfterFunc(streamingProbeDuration, cancel) })
 	at := "https://" + route.Host + cmp.Or(route.Path, "/")
 	if code > 0 && ctx.Err() != nil {
 		err = nil // the probe itself canceled a long response
 	}
 	if err == nil {
-		return probeResult{text: fmt.Sprintf("GET %s: %d", at, code)}
+		return probeResult{summary: fmt.Sprintf("GET %s: %d", at, code)}
 	}
-	var thrown exception
+	var thrown uncaughtException
 	if errors.As(err, &thrown) {
 		text := fmt.Sprintf("GET %s: %v", at, err)
-		if r.servingThrows(rev, route, thrown) {
-			return probeResult{text: text + "; the serving revision throws the same exception"}
+		if r.servingRevisionThrows(rev, route, thrown) {
+			return probeResult{summary: text + "; the serving revision throws the same exception"}
 		}
-		return probeResult{text: text, bad: true, again: true}
+		return probeResult{summary: text, failed: true, retryable: true}
 	}
 	var guest *runtime.GuestError
 	bad := errors.As(err, &guest) && ctx.Err() == nil // overload and probe timeouts are not the guest's fault
 	if bad {
 		err = guest // omit the function name
 	}
-	return probeResult{text: fmt.Sprintf("GET %s: %v", at, err), bad: bad, again: ctx.Err() == nil && (!bad || guest.Kind != runtime.GuestDeadline)}
+	return probeResult{summary: fmt.Sprintf("GET %s: %v", at, err), failed: bad, retryable: ctx.Err() == nil && (!bad || guest.Kind != runtime.GuestDeadline)}
 }
 
-// exception is the error of a request that a guest answered with status 500 because it threw.
-type exception string
+// uncaughtException is the error of a request that failed with status 500 because the guest threw an exception.
+type uncaughtException string
 
-func (e exception) Error() string { return "uncaught exception: " + string(e) }
+func (e uncaughtException) Error() string { return "uncaught exception: " + string(e) }
 
-// servingThrows reports whether the serving revision of a function throws the same exception on a route. If so, the
+// servingRevisionThrows reports whether the serving revision of a function throws the same exception on a route. If so, the
 // probe says nothing about the new revision: a webhook receiver, for example, may parse the body of every request.
-func (r *Replicator) servingThrows(rev *perigee.Revision, route perigee.Route, thrown exception) bool {
+func (r *Replicator) servingRevisionThrows(rev *perigee.Revision, route perigee.Route, thrown uncaughtException) bool {
 	view := r.gossip.View()
 	fn := view.Desired.Functions[rev.Manifest.Name]
 	if fn != nil {
 		fn = r.rollouts.On(view, fn, r.self().ID)
 	}
-	ctx, cancel := context.WithTimeout(r.life, healthTime)
+	ctx, cancel := context.WithTimeout(r.lifetimeCtx, healthProbeTimeout)
 	defer cancel()
 	if fn == nil || fn.Live.ID == rev.ID || r.loadOnDemand(ctx, fn.Live) != nil {
 		return false
@@ -135,7 +135,7 @@ func (r *Replicator) servingThrows(rev *perigee.Revision, route perigee.Route, t
 	if h == nil {
 		return false
 	}
-	_, err := r.sendProbe(ctx, fn.Live, h, route.Host, route.Path, func() { time.AfterFunc(streamTime, cancel) })
+	_, err := r.sendProbe(ctx, fn.Live, h, route.Host, route.Path, func() { time.AfterFunc(streamingProbeDuration, cancel) })
 	return errors.Is(err, thrown)
 }
 
@@ -151,11 +151,11 @@ func (r *Replicator) sendProbe(ctx context.Context, rev *perigee.Revision, h *lo
 		"User-Agent": {"perigee/" + perigee.Version}, "X-Forwarded-Proto": {"https"}, "X-Forwarded-Host": {host},
 		"X-Forwarded-For": {"127.0.0.1"},
 	}
-	asked := withoutPrefix(&rev.Manifest, r.gossip.View().Desired.Domain, req)
-	w := &statusRecorder{header: http.Header{}, begun: begun}
-	used, err := r.runtime.Invoke(ctx, rev.ID, w, asked, h.out.nextFor(req.URL.Path, asked.URL.Path))
+	asked := stripRoutePrefix(&rev.Manifest, r.gossip.View().Desired.Domain, req)
+	w := &statusRecorder{header: http.Header{}, onHeader: begun}
+	used, err := r.runtime.Invoke(ctx, rev.ID, w, asked, h.transports.nextHandlerFor(req.URL.Path, asked.URL.Path))
 	if err == nil && used.Exception != "" {
-		return w.code, exception(used.Exception)
+		return w.code, uncaughtException(used.Exception)
 	}
 	if err == nil {
 		w.WriteHeader(http.StatusOK) // an empty response has no explicit status
@@ -165,10 +165,10 @@ func (r *Replicator) sendProbe(ctx context.Context, rev *perigee.Revision, h *lo
 
 // statusRecorder is a ResponseWriter that records the status and discards the body.
 type statusRecorder struct {
-	header http.Header
-	code   int
-	once   sync.Once
-	begun  func()
+	header   http.Header
+	code     int
+	once     sync.Once
+	onHeader func()
 }
 
 func (w *statusRecorder) Header() http.Header { return w.header }
@@ -177,7 +177,7 @@ func (w *statusRecorder) WriteHeader(code int) {
 	if code >= 200 { // ignore informational responses
 		w.once.Do(func() {
 			w.code = code
-			w.begun()
+			w.onHeader()
 		})
 	}
 }

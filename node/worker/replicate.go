@@ -35,68 +35,68 @@ import (
 type Replicator struct {
 	guestCache guestcache.Cache // for the Cache API of source programs
 
-	self     func() perigee.NodeClaims
-	gossip   *gossip.Gossip
-	plans    *Plans
-	rollouts *Rollouts
-	trials   *Trials
-	secrets  *Secrets
-	state    *state.Service
-	messages func(*perigee.Manifest, http.RoundTripper) http.RoundTripper
-	store    *bundle.Store
-	disk     *Disk
-	runtime  *runtime.Runtime
-	egress   *egress.Egress
-	control  func(perigee.NodeID) http.RoundTripper
-	rtt      func(perigee.NodeID) (time.Duration, bool)
-	metrics  *Metrics
-	log      *slog.Logger
+	self           func() perigee.NodeClaims
+	gossip         *gossip.Gossip
+	plans          *Plans
+	rollouts       *Rollouts
+	trials         *Trials
+	secrets        *Secrets
+	state          *state.Service
+	queueTransport func(*perigee.Manifest, http.RoundTripper) http.RoundTripper
+	store          *bundle.Store
+	disk           *Disk
+	runtime        *runtime.Runtime
+	egress         *egress.Egress
+	control        func(perigee.NodeID) http.RoundTripper
+	rtt            func(perigee.NodeID) (time.Duration, bool)
+	metrics        *Metrics
+	log            *slog.Logger
 
-	flight  singleflight.Group // deduplicates loads by revision and target state
-	fetches singleflight.Group // deduplicates downloads by bundle
-	urgent  chan struct{}      // semaphore for work that a request or deploy is waiting for
-	quiet   chan struct{}      // semaphore for background work
-	life    context.Context    // canceled by Stop
-	end     context.CancelFunc
+	loadGroup       singleflight.Group // deduplicates loads by revision and target state
+	downloadGroup   singleflight.Group // deduplicates downloads by bundle
+	foregroundSlots chan struct{}      // semaphore for work that a request or deploy is waiting for
+	backgroundSlots chan struct{}      // semaphore for background work
+	lifetimeCtx     context.Context    // canceled by Stop
+	cancelLifetime  context.CancelFunc
 
-	idle  idleTimes       // how long functions are idle here
-	meter trafficMeter    // used only by the caller of Traffic
-	sends transferLimiter // slice transfers to peers
+	idleStats    idleTimeStats   // time between requests, by function
+	trafficMeter trafficMeter    // used only by the caller of Traffic
+	transfers    transferLimiter // slice transfers to peers
 
-	here localRevisions // changed under mu
-	news chan struct{}  // capacity 1; signals a change that has not been advertised yet
+	revisions     localRevisions // modified only while mu is held
+	statusChanged chan struct{}  // capacity 1; signals a change that has not been advertised yet
 
-	started bool // live revisions had their first attempt, so rollback revisions may follow; used only by step
+	initialLoadsDone bool // live revisions had their first attempt, so rollback revisions may follow; used only by reconcile
 
-	mu           sync.Mutex // guards the fields below and the marked fields of localRevision
-	work         sync.WaitGroup
-	ended        bool // no work may start
-	began        time.Time
-	trying       map[perigee.RevisionID]bool // background work in progress
-	failed       map[perigee.RevisionID]failure
-	banned       map[perigee.NodeID]time.Time         // ban expiry for peers that sent corrupt slices
-	unadvertised int                                  // revisions that do not fit in the node's gossip status
-	pending      map[perigee.RevisionID]pendingDeploy // deploys whose records are not written yet
-	using        map[perigee.Digest]int               // bundles that are being stored or loaded
-	swept        time.Time
-	dirty        bool // there may be unused bundles
+	mu              sync.Mutex // guards the fields below and the marked fields of localRevision
+	work            sync.WaitGroup
+	stopped         bool // set by Stop; no new work may start
+	startedAt       time.Time
+	inProgress      map[perigee.RevisionID]bool // background work in progress
+	backoffs        map[perigee.RevisionID]retryBackoff
+	bannedUntil     map[perigee.NodeID]time.Time         // ban expiry for peers that sent corrupt slices
+	unadvertised    int                                  // revisions that do not fit in the node's gossip status
+	pendingDeploys  map[perigee.RevisionID]pendingDeploy // deploys whose records are not written yet
+	bundleRefCounts map[perigee.Digest]int               // bundles that are being stored or loaded
+	lastBundleGC    time.Time
+	needsBundleGC   bool // there may be unused bundles
 }
 
 // localRevision is a revision that is stored or loaded on this node.
 type localRevision struct {
-	rev    *perigee.Revision
-	warmth perigee.Warmth  // Held or Warm
-	out    guestTransports // set if Warm
-	values string          // versions of the secrets that the guest was loaded with
-	used   atomic.Int64    // time of the last request, in Unix nanoseconds
-	short  atomic.Uint32   // idle periods below shortIdle that are not yet in the statistics
+	rev              *perigee.Revision
+	replicaState     perigee.Warmth  // Held or Warm
+	transports       guestTransports // set only while the revision is loaded
+	secretVersions   string          // versions of the secrets that the guest was loaded with
+	lastRequestNanos atomic.Int64    // time of the last request, in Unix nanoseconds
+	shortIdleCount   atomic.Uint32   // idle periods below shortIdleThreshold that are not yet in the statistics
 
-	service medianDuration // median request duration
-	busy    atomic.Int64   // total request duration in nanoseconds
+	requestDuration   medianDuration // median request duration
+	totalRequestNanos atomic.Int64   // total request duration in nanoseconds
 
-	rescue   time.Time // guarded by mu: keep a revision downloaded on demand until this time
-	unwanted time.Time // guarded by mu: when the revision became unneeded; zero if it is needed
-	spare    bool      // guarded by mu: kept only for rollbacks
+	keepUntil     time.Time // guarded by mu: keep a revision downloaded on demand until this time
+	unneededSince time.Time // guarded by mu: when the revision became unneeded; zero if it is needed
+	rollbackOnly  bool      // guarded by mu: kept only for rollbacks
 }
 
 // localRevisions is the set of revisions on this node. Lookups take no lock.
@@ -130,31 +130,31 @@ func (h *localRevision) recordDuration(d time.Duration, err error) {
 	if errors.As(err, &full) {
 		return
 	}
-	h.busy.Add(int64(d))
+	h.totalRequestNanos.Add(int64(d))
 	if err == nil {
-		h.service.add(d)
+		h.requestDuration.add(d)
 	}
 }
 
-// failure is the backoff state of a revision that failed to download or load.
-type failure struct {
-	err   error
-	tries int
-	next  time.Time
+// retryBackoff is the backoff state of a revision that failed to download or load.
+type retryBackoff struct {
+	err      error
+	attempts int
+	retryAt  time.Time
 }
 
 const (
-	planInterval = 50 * time.Millisecond // minimum interval between reconciliation rounds
-	planShare    = 4                     // rounds use at most a quarter of the time, regardless of the number of functions
-	planLatest   = time.Second           // maximum delay, since a round may be slow only because the machine is busy
-	sweepEvery   = 2 * time.Second       // interval for retries and cleanup while the View is unchanged
+	minReconcileInterval      = 50 * time.Millisecond // minimum interval between reconciliation rounds
+	reconcileDutyCycleDivisor = 4                     // rounds use at most a quarter of the time, regardless of the number of functions
+	maxReconcileDelay         = time.Second           // maximum delay, since a round may be slow only because the machine is busy
+	periodicReconcileInterval = 2 * time.Second       // interval for retries and cleanup while the View is unchanged
 
-	// settleTime delays downloads after startup. Until all members are discovered, the plan assigns too many functions
+	// downloadStartupDelay delays downloads after startup. Until all members are discovered, the plan assigns too many functions
 	// to each known node.
-	settleTime = 2 * time.Second
+	downloadStartupDelay = 2 * time.Second
 
-	maxUrgent = 4 // concurrent foreground loads; each holds a module in memory
-	maxQuiet  = 2 // concurrent background loads
+	maxForegroundLoads = 4 // concurrent foreground loads; each holds a module in memory
+	maxBackgroundLoads = 2 // concurrent background loads
 )
 
 // Config holds the dependencies of a Replicator.
@@ -181,14 +181,14 @@ type Config struct {
 func NewReplicator(cfg Config) *Replicator {
 	r := &Replicator{
 		self: cfg.Self, gossip: cfg.Gossip, plans: cfg.Plans, rollouts: cfg.Rollouts, trials: cfg.Trials, secrets: cfg.Secrets,
-		state: cfg.State, messages: cfg.Messages, store: cfg.Store, disk: cfg.Disk, runtime: cfg.Runtime, egress: cfg.Egress,
+		state: cfg.State, queueTransport: cfg.Messages, store: cfg.Store, disk: cfg.Disk, runtime: cfg.Runtime, egress: cfg.Egress,
 		control: cfg.Control, rtt: cfg.RTT, metrics: cfg.Metrics, log: cfg.Logger,
-		urgent: make(chan struct{}, maxUrgent), quiet: make(chan struct{}, maxQuiet),
-		trying: map[perigee.RevisionID]bool{}, failed: map[perigee.RevisionID]failure{}, banned: map[perigee.NodeID]time.Time{},
-		pending: map[perigee.RevisionID]pendingDeploy{}, using: map[perigee.Digest]int{},
-		news: make(chan struct{}, 1), dirty: true, sends: transferLimiter{byPeer: map[perigee.NodeID]int{}},
+		foregroundSlots: make(chan struct{}, maxForegroundLoads), backgroundSlots: make(chan struct{}, maxBackgroundLoads),
+		inProgress: map[perigee.RevisionID]bool{}, backoffs: map[perigee.RevisionID]retryBackoff{}, bannedUntil: map[perigee.NodeID]time.Time{},
+		pendingDeploys: map[perigee.RevisionID]pendingDeploy{}, bundleRefCounts: map[perigee.Digest]int{},
+		statusChanged: make(chan struct{}, 1), needsBundleGC: true, transfers: transferLimiter{byPeer: map[perigee.NodeID]int{}},
 	}
-	r.life, r.end = context.WithCancel(context.Background())
+	r.lifetimeCtx, r.cancelLifetime = context.WithCancel(context.Background())
 	r.trials.onChange = r.publishStatus
 	r.publishStatus()
 	return r
@@ -198,21 +198,21 @@ func NewReplicator(cfg Config) *Replicator {
 func (r *Replicator) Run(ctx context.Context) error {
 	defer r.Stop()
 	r.mu.Lock()
-	r.began = time.Now()
+	r.startedAt = time.Now()
 	r.mu.Unlock()
 	changed := r.gossip.Watch(ctx)
-	tick := time.NewTicker(sweepEvery)
+	tick := time.NewTicker(periodicReconcileInterval)
 	defer tick.Stop()
 	for thorough := true; ; {
 		start := time.Now()
 		r.reconcile(start, thorough)
-		control.Pause(ctx, min(max(planInterval, (planShare-1)*time.Since(start)), planLatest))
+		control.Pause(ctx, min(max(minReconcileInterval, (reconcileDutyCycleDivisor-1)*time.Since(start)), maxReconcileDelay))
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
 			thorough = false
-		case <-r.news:
+		case <-r.statusChanged:
 			thorough = false
 		case <-tick.C:
 			thorough = true
@@ -222,18 +222,18 @@ func (r *Replicator) Run(ctx context.Context) error {
 
 // Stop cancels all work and waits for it to finish. It may be called more than once.
 func (r *Replicator) Stop() {
-	r.end()
+	r.cancelLifetime()
 	r.mu.Lock()
-	r.ended = true
+	r.stopped = true
 	r.mu.Unlock()
 	r.work.Wait()
 }
 
 // desiredState is the target state of one revision in a reconciliation round.
 type desiredState struct {
-	warmth perigee.Warmth // Absent means that nothing needs to be downloaded or loaded
-	keep   bool
-	spare  bool // kept only for rollbacks, so it need not stay loaded
+	replicaState perigee.Warmth // Absent means that nothing needs to be downloaded or loaded
+	keep         bool
+	rollbackOnly bool // kept only for rollbacks, so it need not stay loaded
 }
 
 // reconcile runs one reconciliation round: it starts loading missing revisions, releases unneeded ones and advertises
@@ -243,111 +243,111 @@ func (r *Replicator) reconcile(now time.Time, thorough bool) {
 	view := r.gossip.View()
 	r.rollouts.refresh(view)
 	plans := r.plans.At(view)
-	aims := map[perigee.RevisionID]desiredState{}
+	targets := map[perigee.RevisionID]desiredState{}
 	here := map[*perigee.Function]placement.Plan{}
-	warm := r.warmByName()
+	warm := r.loadedRevisionsByFunction()
 	missing := 0
 	_, full := r.disk.State()
 	for _, fn := range view.Desired.Functions {
 		plan := plans.Plan(fn)
 		mine := r.rollouts.On(view, fn, r.self().ID)
 		if mine != fn {
-			r.prefetchLive(fn, plan, aims, now)
+			r.prefetchLive(fn, plan, targets, now)
 		}
 		if full && Wanted(plan, r.self().ID) == perigee.Absent {
-			r.advertiseStored(view, fn, aims, now)
+			r.advertiseStored(view, fn, targets, now)
 		}
 		if mine == nil {
 			continue
 		}
-		a := r.desiredLive(view, mine, plan)
-		aims[mine.Live.ID] = a
-		have := r.warmth(mine.Live.ID)
-		if have < a.warmth {
+		a := r.desiredLiveState(view, mine, plan)
+		targets[mine.Live.ID] = a
+		have := r.replicaState(mine.Live.ID)
+		if have < a.replicaState {
 			missing++
 			for _, id := range warm[mine.Name] { // gateways with a stale View still request older revisions
 				if id != mine.Live.ID {
-					aims[id] = desiredState{keep: true}
+					targets[id] = desiredState{keep: true}
 				}
 			}
 		}
-		if h := r.lookup(mine.Live.ID); h != nil && h.warmth == perigee.Warm && h.values != secretVersions(view.Desired, &mine.Live.Manifest) && len(view.Desired.Unset(&mine.Live.Manifest)) == 0 {
+		if h := r.lookup(mine.Live.ID); h != nil && h.replicaState == perigee.Warm && h.secretVersions != secretVersions(view.Desired, &mine.Live.Manifest) && len(view.Desired.Unset(&mine.Live.Manifest)) == 0 {
 			r.replicateInBackground(mine.Live, perigee.Warm, now)
 		}
-		if h := r.lookup(mine.Live.ID); a.warmth == perigee.Held && have == perigee.Held && r.idle.expectsRequest(h, now) {
+		if h := r.lookup(mine.Live.ID); a.replicaState == perigee.Held && have == perigee.Held && r.idleStats.expectsRequest(h, now) {
 			r.replicateInBackground(mine.Live, perigee.Warm, now)
 		}
-		if have < a.warmth || thorough && a.warmth > perigee.Absent && !r.store.Has(mine.Live.Bundle) {
-			r.replicateInBackground(mine.Live, a.warmth, now)
+		if have < a.replicaState || thorough && a.replicaState > perigee.Absent && !r.store.Has(mine.Live.Bundle) {
+			r.replicateInBackground(mine.Live, a.replicaState, now)
 		}
 		here[mine] = plan
 	}
 	r.mu.Lock()
-	idle := len(r.trying) == 0
+	idle := len(r.inProgress) == 0
 	r.mu.Unlock()
 	for fn, plan := range here {
-		r.keepForRollback(fn, plan, aims, now)
+		r.keepForRollback(fn, plan, targets, now)
 	}
-	r.release(view, aims, now)
+	r.releaseUnneeded(view, targets, now)
 	r.publishStatus()
-	r.started = r.started || idle
+	r.initialLoadsDone = r.initialLoadsDone || idle
 	if thorough {
-		r.collectGarbage(view, aims, now)
+		r.collectGarbage(view, targets, now)
 	}
-	r.metrics.revisions(r.here.all(), missing)
+	r.metrics.setRevisionGauges(r.revisions.all(), missing)
 }
 
-// desiredLive returns the target state of a function's live revision on this node.
-func (r *Replicator) desiredLive(view *perigee.View, fn *perigee.Function, plan placement.Plan) desiredState {
+// desiredLiveState returns the target state of a function's live revision on this node.
+func (r *Replicator) desiredLiveState(view *perigee.View, fn *perigee.Function, plan placement.Plan) desiredState {
 	self := r.self()
 	if want := Wanted(plan, self.ID); want > perigee.Absent {
-		return desiredState{warmth: want, keep: true}
+		return desiredState{replicaState: want, keep: true}
 	}
 	if _, ok := placement.Allowed(fn.Policy(), self, view.Desired.Regions); !ok || fullyReplicated(view, fn, plan) {
 		return desiredState{}
 	}
 	// Make before break: keep the revision until every planned replica has it. This includes a bundle found on disk
 	// after a restart, which may be the only copy.
-	if r.warmth(fn.Live.ID) == perigee.Absent && r.store.Has(fn.Live.Bundle) {
-		return desiredState{warmth: perigee.Held, keep: true}
+	if r.replicaState(fn.Live.ID) == perigee.Absent && r.store.Has(fn.Live.Bundle) {
+		return desiredState{replicaState: perigee.Held, keep: true}
 	}
 	return desiredState{keep: true}
 }
 
 // prefetchLive makes a replica store the bundle of a live revision whose rollout has not reached this node.
-func (r *Replicator) prefetchLive(fn *perigee.Function, plan placement.Plan, aims map[perigee.RevisionID]desiredState, now time.Time) {
+func (r *Replicator) prefetchLive(fn *perigee.Function, plan placement.Plan, targets map[perigee.RevisionID]desiredState, now time.Time) {
 	if Wanted(plan, r.self().ID) == perigee.Absent {
 		return
 	}
-	aims[fn.Live.ID] = desiredState{warmth: perigee.Held, keep: true, spare: true}
-	if state, _ := r.trials.state(fn.Live.ID); state != perigee.TrialFailed && r.warmth(fn.Live.ID) == perigee.Absent {
+	targets[fn.Live.ID] = desiredState{replicaState: perigee.Held, keep: true, rollbackOnly: true}
+	if state, _ := r.trials.state(fn.Live.ID); state != perigee.TrialFailed && r.replicaState(fn.Live.ID) == perigee.Absent {
 		r.replicateInBackground(fn.Live, perigee.Held, now)
 	}
 }
 
 // advertiseStored announces a bundle that is already on this node's disk. The planner assigns a node with a full disk
 // only the bundles it already has, and after a restart its peers do not know which those are.
-func (r *Replicator) advertiseStored(view *perigee.View, fn *perigee.Function, aims map[perigee.RevisionID]desiredState, now time.Time) {
-	if !r.allowed(view, &localRevision{rev: fn.Live}) || !r.store.Has(fn.Live.Bundle) {
+func (r *Replicator) advertiseStored(view *perigee.View, fn *perigee.Function, targets map[perigee.RevisionID]desiredState, now time.Time) {
+	if !r.placementAllows(view, &localRevision{rev: fn.Live}) || !r.store.Has(fn.Live.Bundle) {
 		return
 	}
-	aims[fn.Live.ID] = desiredState{warmth: perigee.Held, keep: true}
-	if state, _ := r.trials.state(fn.Live.ID); state != perigee.TrialFailed && r.warmth(fn.Live.ID) == perigee.Absent {
+	targets[fn.Live.ID] = desiredState{replicaState: perigee.Held, keep: true}
+	if state, _ := r.trials.state(fn.Live.ID); state != perigee.TrialFailed && r.replicaState(fn.Live.ID) == perigee.Absent {
 		r.replicateInBackground(fn.Live, perigee.Held, now)
 	}
 }
 
 // keepForRollback makes a replica store the bundles that are kept for rollbacks.
-func (r *Replicator) keepForRollback(fn *perigee.Function, plan placement.Plan, aims map[perigee.RevisionID]desiredState, now time.Time) {
+func (r *Replicator) keepForRollback(fn *perigee.Function, plan placement.Plan, targets map[perigee.RevisionID]desiredState, now time.Time) {
 	if Wanted(plan, r.self().ID) == perigee.Absent {
 		return
 	}
 	for _, rev := range fn.Kept {
-		if _, aimed := aims[rev.ID]; aimed { // the previous revision stays warm for a while
+		if _, targeted := targets[rev.ID]; targeted { // the previous revision stays warm for a while
 			continue
 		}
-		aims[rev.ID] = desiredState{warmth: perigee.Held, keep: true, spare: true}
-		if r.started && r.warmth(rev.ID) == perigee.Absent {
+		targets[rev.ID] = desiredState{replicaState: perigee.Held, keep: true, rollbackOnly: true}
+		if r.initialLoadsDone && r.replicaState(rev.ID) == perigee.Absent {
 			r.replicateInBackground(rev, perigee.Held, now)
 		}
 	}
@@ -363,11 +363,11 @@ func fullyReplicated(view *perigee.View, fn *perigee.Function, plan placement.Pl
 	return len(plan.Holders) > 0
 }
 
-// warmByName lists the revisions that are warm here, by function.
-func (r *Replicator) warmByName() map[string][]perigee.RevisionID {
+// loadedRevisionsByFunction lists the revisions that are warm here, by function.
+func (r *Replicator) loadedRevisionsByFunction() map[string][]perigee.RevisionID {
 	warm := map[string][]perigee.RevisionID{}
-	for id, h := range r.here.all() {
-		if h.warmth == perigee.Warm {
+	for id, h := range r.revisions.all() {
+		if h.replicaState == perigee.Warm {
 			warm[h.rev.Manifest.Name] = append(warm[h.rev.Manifest.Name], id)
 		}
 	}
@@ -405,17 +405,17 @@ func (r *Replicator) replicateInBackground(rev *perigee.Revision, to perigee.War
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.ended || r.trying[rev.ID] || now.Before(r.failed[rev.ID].next) || !onDisk && now.Sub(r.began) < settleTime {
+	if r.stopped || r.inProgress[rev.ID] || now.Before(r.backoffs[rev.ID].retryAt) || !onDisk && now.Sub(r.startedAt) < downloadStartupDelay {
 		return
 	}
-	r.trying[rev.ID] = true
+	r.inProgress[rev.ID] = true
 	r.work.Go(func() {
-		err := r.replicate(rev, to, "", r.quiet)
+		err := r.replicate(rev, to, "", r.backgroundSlots)
 		r.mu.Lock()
-		delete(r.trying, rev.ID)
+		delete(r.inProgress, rev.ID)
 		r.mu.Unlock()
 		select {
-		case r.news <- struct{}{}:
+		case r.statusChanged <- struct{}{}:
 		default: // a round is already pending
 		}
 		if err != nil && !errors.Is(err, errStopping) {
@@ -425,12 +425,12 @@ func (r *Replicator) replicateInBackground(rev *perigee.Revision, to perigee.War
 }
 
 // lookup returns the local state of a revision, or nil.
-func (r *Replicator) lookup(id perigee.RevisionID) *localRevision { return r.here.get(id) }
+func (r *Replicator) lookup(id perigee.RevisionID) *localRevision { return r.revisions.get(id) }
 
-// warmth returns how warm a revision is here.
-func (r *Replicator) warmth(id perigee.RevisionID) perigee.Warmth {
+// replicaState reports whether a revision is loaded (Warm), only stored (Held) or absent on this node.
+func (r *Replicator) replicaState(id perigee.RevisionID) perigee.Warmth {
 	if h := r.lookup(id); h != nil {
-		return h.warmth
+		return h.replicaState
 	}
 	return perigee.Absent
 }
@@ -440,8 +440,8 @@ func (r *Replicator) publishStatus() {
 	r.mu.Lock() // keeps concurrent updates in order
 	defer r.mu.Unlock()
 	warmth := map[perigee.RevisionID]perigee.Warmth{}
-	for id, h := range r.here.all() {
-		warmth[id] = h.warmth
+	for id, h := range r.revisions.all() {
+		warmth[id] = h.replicaState
 	}
 	r.unadvertised = len(warmth) - gossip.MaxRevisions
 	for _, id := range r.rollbackRevisionsLocked(r.unadvertised) {
@@ -453,13 +453,13 @@ func (r *Replicator) publishStatus() {
 
 // rollbackRevisionsLocked returns a limited number of the revisions kept for rollbacks, oldest first. The caller holds
 // mu.
-func (r *Replicator) rollbackRevisionsLocked(most int) []perigee.RevisionID {
-	if most <= 0 {
+func (r *Replicator) rollbackRevisionsLocked(limit int) []perigee.RevisionID {
+	if limit <= 0 {
 		return nil
 	}
 	var spares []*perigee.Revision
-	for _, h := range r.here.all() {
-		if h.spare && h.warmth == perigee.Held {
+	for _, h := range r.revisions.all() {
+		if h.rollbackOnly && h.replicaState == perigee.Held {
 			spares = append(spares, h.rev)
 		}
 	}
@@ -467,7 +467,7 @@ func (r *Replicator) rollbackRevisionsLocked(most int) []perigee.RevisionID {
 		return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(a.ID, b.ID))
 	})
 	var ids []perigee.RevisionID
-	for _, rev := range spares[:min(most, len(spares))] {
+	for _, rev := range spares[:min(limit, len(spares))] {
 		ids = append(ids, rev.ID)
 	}
 	return ids
@@ -487,7 +487,7 @@ func (r *Replicator) RowWorry() []string {
 
 // CloseOutlets closes the guests' outbound connections. Call it after all work has stopped.
 func (r *Replicator) CloseOutlets() {
-	for _, h := range r.here.all() {
-		h.out.close()
+	for _, h := range r.revisions.all() {
+		h.transports.close()
 	}
 }

@@ -39,7 +39,7 @@ func (s *single) step(at time.Time) {
 func TestRelease(t *testing.T) {
 	s := newSingle(t)
 	now := time.Now()
-	s.rep.began = now.Add(-sweepSettle)
+	s.rep.startedAt = now.Add(-bundleGCStartupDelay)
 	one, two := s.pack("a", guest("1"), perigee.Policy{}), s.pack("a", guest("2"), perigee.Policy{})
 	other := s.pack("b", guest("1"), perigee.Policy{})
 	first := s.deploy(one)
@@ -50,10 +50,10 @@ func TestRelease(t *testing.T) {
 
 	second := s.deploy(two)
 	s.step(now)
-	s.step(now.Add(unloadGrace - time.Second))
+	s.step(now.Add(unloadGracePeriod - time.Second))
 	s.want("replaced a moment ago", first.ID, perigee.Warm)
 	s.want("live", second.ID, perigee.Warm)
-	s.step(now.Add(unloadGrace + time.Second))
+	s.step(now.Add(unloadGracePeriod + time.Second))
 	s.want("replaced", first.ID, perigee.Held)
 	s.wantStored("replaced, and kept for a rollback", one, two, other)
 
@@ -65,7 +65,7 @@ func TestRelease(t *testing.T) {
 	two.Manifest.Env = map[string]string{"A": "c"}
 	fourth := s.deploy(two)
 	s.step(now)
-	s.step(now.Add(unloadGrace + time.Second))
+	s.step(now.Add(unloadGracePeriod + time.Second))
 	s.want("replaced long ago", first.ID, perigee.Absent)
 	s.want("replaced", second.ID, perigee.Held)
 	s.want("replaced", third.ID, perigee.Held)
@@ -76,7 +76,7 @@ func TestRelease(t *testing.T) {
 	s.remove("a")
 	s.step(now)
 	s.want("removed a moment ago", fourth.ID, perigee.Warm)
-	s.step(now.Add(unloadGrace + time.Second))
+	s.step(now.Add(unloadGracePeriod + time.Second))
 	s.want("removed", third.ID, perigee.Absent)
 	s.want("removed", fourth.ID, perigee.Absent)
 	s.want("not concerned", otherRev.ID, perigee.Warm)
@@ -92,7 +92,7 @@ func TestRuleForbidsAtOnce(t *testing.T) {
 	s.step(now)
 	p.Manifest.Placement.Forbid = []string{"node:fra-1"}
 	next := s.declare(p)
-	s.step(now.Add(sweepEvery))
+	s.step(now.Add(periodicReconcileInterval))
 	s.want("forbidden", rev.ID, perigee.Absent)
 	s.want("forbidden", next.ID, perigee.Absent)
 	s.wantStored("forbidden, also right after a start")
@@ -119,7 +119,7 @@ func TestPreviousStays(t *testing.T) {
 	s.step(now)
 	s.want("live, since its bundle is here", second.ID, perigee.Warm)
 	s.step(now)
-	s.step(now.Add(unloadGrace + time.Second))
+	s.step(now.Add(unloadGracePeriod + time.Second))
 	s.want("the one before", first.ID, perigee.Held)
 	s.wantStored("live, and the one before", one, two)
 }
@@ -128,16 +128,16 @@ func TestPreviousStays(t *testing.T) {
 func TestArrivals(t *testing.T) {
 	s := newSingle(t)
 	now := time.Now()
-	s.rep.began = now.Add(-sweepSettle)
+	s.rep.startedAt = now.Add(-bundleGCStartupDelay)
 	p := s.pack("a", guest("1"), perigee.Policy{})
 	rev, _, _ := s.sign(p)
 	s.arrive(p, rev)
-	s.step(now.Add(arrivalGrace - time.Second))
+	s.step(now.Add(pendingBundleRetention - time.Second))
 	s.want("under way", rev.ID, perigee.Warm)
 	s.wantStored("under way", p)
-	late := now.Add(arrivalGrace + time.Minute)
+	late := now.Add(pendingBundleRetention + time.Minute)
 	s.step(late)
-	s.step(late.Add(unloadGrace + time.Second))
+	s.step(late.Add(unloadGracePeriod + time.Second))
 	s.want("never recorded", rev.ID, perigee.Absent)
 	s.step(late.Add(time.Minute))
 	s.wantStored("never recorded")
@@ -198,7 +198,7 @@ func TestAwaited(t *testing.T) {
 	s.step(now)
 	for range 20 {
 		now = now.Add(time.Hour + 10*time.Second)
-		s.rep.idle.recordRequest(s.rep.lookup(rev.ID), now)
+		s.rep.idleStats.recordRequest(s.rep.lookup(rev.ID), now)
 	}
 	s.step(now.Add(time.Second))
 	s.want("asked a moment ago", rev.ID, perigee.Warm)
@@ -257,7 +257,7 @@ func TestRestart(t *testing.T) {
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.rep.replicate(rev, perigee.Warm, "x", s.rep.quiet); err != nil || !s.store.Has(rev.Bundle) {
+	if err := s.rep.replicate(rev, perigee.Warm, "x", s.rep.backgroundSlots); err != nil || !s.store.Has(rev.Bundle) {
 		t.Errorf("lost file: %v", err)
 	}
 }
@@ -293,17 +293,17 @@ func TestFetchLies(t *testing.T) {
 		words   string
 		outcome string
 	}{
-		"another bundle": {sender(t, whole(t, other), func(b []byte) []byte { return b }), "slice does not match", sliceWrong},
-		"a bit flipped":  {sender(t, whole(t, p), func(b []byte) []byte { b[len(b)/2] ^= 1; return b }), "slice does not match", sliceWrong},
-		"cut":            {sender(t, whole(t, p), func(b []byte) []byte { return b[:len(b)-100] }), "slice does not match", sliceWrong},
-		"longer":         {sender(t, whole(t, p), func(b []byte) []byte { return append(b, make([]byte, 1<<20)...) }), "slice does not match", sliceWrong},
-		"nothing":        {member.Says(http.StatusOK, nil), "slice does not match", sliceWrong},
-		"absent":         {member.Says(http.StatusNotFound, []byte("none")), "none", sliceAbsent},
+		"another bundle": {sender(t, whole(t, other), func(b []byte) []byte { return b }), "slice does not match", sliceCorrupt},
+		"a bit flipped":  {sender(t, whole(t, p), func(b []byte) []byte { b[len(b)/2] ^= 1; return b }), "slice does not match", sliceCorrupt},
+		"cut":            {sender(t, whole(t, p), func(b []byte) []byte { return b[:len(b)-100] }), "slice does not match", sliceCorrupt},
+		"longer":         {sender(t, whole(t, p), func(b []byte) []byte { return append(b, make([]byte, 1<<20)...) }), "slice does not match", sliceCorrupt},
+		"nothing":        {member.Says(http.StatusOK, nil), "slice does not match", sliceCorrupt},
+		"absent":         {member.Says(http.StatusNotFound, []byte("none")), "none", sliceNotFound},
 		"refused":        {member.Says(http.StatusForbidden, []byte("fra-1 may not hold it\n")), "fra-1 may not hold it", sliceRefused},
 		"a long refusal": {member.Says(http.StatusForbidden, bytes.Repeat([]byte("no"), 1<<20)), "nono", sliceRefused},
 	} {
 		t.Run(name, func(t *testing.T) {
-			clear(s.rep.banned)
+			clear(s.rep.bannedUntil)
 			s.serveFrom(map[perigee.NodeID]member.Peer{"liar": lie.peer})
 			before := slicesThat(t, s, lie.outcome)
 			err := s.rep.Ensure(t.Context(), rev, perigee.Warm, "liar")
@@ -313,14 +313,14 @@ func TestFetchLies(t *testing.T) {
 			if got := slicesThat(t, s, lie.outcome); got <= before {
 				t.Errorf("it is not counted as %s", lie.outcome)
 			}
-			if lied := lie.outcome == sliceWrong; s.rep.isBanned("liar", time.Now()) != lied || s.rep.isBanned("liar", time.Now().Add(2*banDuration)) {
+			if lied := lie.outcome == sliceCorrupt; s.rep.isBanned("liar", time.Now()) != lied || s.rep.isBanned("liar", time.Now().Add(2*peerBanDuration)) {
 				t.Errorf("a node that lied, %v, is asked again at once, or never", lied)
 			}
 			s.want(name, rev.ID, perigee.Absent)
 			s.wantStored(name)
 		})
 	}
-	clear(s.rep.banned)
+	clear(s.rep.bannedUntil)
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(errStopping)
 	s.serveFrom(map[perigee.NodeID]member.Peer{"silent": func(r *http.Request) (*http.Response, error) {
@@ -427,27 +427,27 @@ func TestFailures(t *testing.T) {
 	}
 	now := time.Now()
 	s.step(now)
-	f := s.rep.failed[bad.ID]
+	f := s.rep.backoffs[bad.ID]
 	var refused *runtime.ErrRefused
-	if !errors.As(f.err, &refused) || f.tries != 1 || f.next.Sub(now) < refuseRetry {
+	if !errors.As(f.err, &refused) || f.attempts != 1 || f.retryAt.Sub(now) < rejectedModuleBackoff {
 		t.Errorf("refused module: %+v", f)
 	}
 	fn := s.View().Desired.Functions["bad"]
 	_, err := s.local.Invoke(t.Context(), fn, bad.ID, httptest.NewRecorder(), httptest.NewRequest("GET", "/", nil))
-	if got := s.rep.failed[bad.ID].tries; !isNotHere(err) || got != 1 {
+	if got := s.rep.backoffs[bad.ID].attempts; !isNotHere(err) || got != 1 {
 		t.Errorf("a request for it: %v after %d tries, want one", err, got)
 	}
-	s.step(now.Add(refuseRetry / 2))
-	if got := s.rep.failed[bad.ID].tries; got != 1 {
+	s.step(now.Add(rejectedModuleBackoff / 2))
+	if got := s.rep.backoffs[bad.ID].attempts; got != 1 {
 		t.Errorf("%d tries before it was time", got)
 	}
-	s.step(now.Add(refuseRetry + time.Minute))
-	if got := s.rep.failed[bad.ID].tries; got != 2 {
+	s.step(now.Add(rejectedModuleBackoff + time.Minute))
+	if got := s.rep.backoffs[bad.ID].attempts; got != 2 {
 		t.Errorf("%d tries, want 2", got)
 	}
 	for i, want := range []time.Duration{1, 2, 4, 8, 16, 32, 60, 60} {
 		s.rep.recordAttempt("x", errors.New("no"))
-		if got := time.Until(s.rep.failed["x"].next).Round(time.Second); got != want*time.Second {
+		if got := time.Until(s.rep.backoffs["x"].retryAt).Round(time.Second); got != want*time.Second {
 			t.Errorf("after failure %d: %v, want %vs", i+1, got, int(want))
 		}
 	}
@@ -457,8 +457,8 @@ func TestFailures(t *testing.T) {
 	}
 	s.remove("bad")
 	s.step(now)
-	if len(s.rep.failed) > 0 {
-		t.Errorf("failures of a function that is gone: %v", s.rep.failed)
+	if len(s.rep.backoffs) > 0 {
+		t.Errorf("failures of a function that is gone: %v", s.rep.backoffs)
 	}
 }
 
@@ -529,17 +529,17 @@ func TestSweepSpares(t *testing.T) {
 	}
 	release := s.rep.Use(p.Archive.Digest)
 	again := s.rep.Use(p.Archive.Digest)
-	s.rep.began = now.Add(-time.Hour)
+	s.rep.startedAt = now.Add(-time.Hour)
 	s.step(now)
 	s.wantStored("in use", p)
 	release()
-	s.rep.dirty = true
+	s.rep.needsBundleGC = true
 	s.step(now)
 	s.wantStored("still in use", p)
 	again()
 	s.rep.reconcile(now.Add(time.Second), false)
 	s.wantStored("a round that does not look at the disk", p)
-	s.rep.dirty = true
+	s.rep.needsBundleGC = true
 	s.step(now.Add(time.Second))
 	s.wantStored("not in use")
 }
@@ -574,7 +574,7 @@ func TestPlansKept(t *testing.T) {
 func TestFiles(t *testing.T) {
 	s := newSingle(t)
 	rev := s.deploy(s.pack("a", guest("1"), perigee.Policy{}))
-	files := s.rep.lookup(rev.ID).out.next
+	files := s.rep.lookup(rev.ID).transports.next
 	for path, want := range map[string]int{"/sub/a.txt": 200, "/": 404, "/sub/": 404, "/sub": 404, "/none": 404, "/../sub/a.txt": 200} {
 		w := httptest.NewRecorder()
 		r := httptest.NewRequest("GET", "/", nil)
@@ -612,11 +612,11 @@ func TestManyRevisions(t *testing.T) {
 	const functions = 10_000
 	now := time.Now()
 	for i := range 3 * functions {
-		h := &localRevision{rev: &perigee.Revision{ID: perigee.RevisionID(fmt.Sprintf("%012x", i)), Created: now.Add(time.Duration(i) * time.Second)}, warmth: perigee.Held, spare: true}
+		h := &localRevision{rev: &perigee.Revision{ID: perigee.RevisionID(fmt.Sprintf("%012x", i)), Created: now.Add(time.Duration(i) * time.Second)}, replicaState: perigee.Held, rollbackOnly: true}
 		if i < functions {
-			h.warmth, h.spare = perigee.Warm, false
+			h.replicaState, h.rollbackOnly = perigee.Warm, false
 		}
-		s.rep.here.set(h.rev.ID, h)
+		s.rep.revisions.set(h.rev.ID, h)
 	}
 	s.rep.publishStatus()
 	told := s.View().Observed.Nodes[s.ID()].Revisions

@@ -10,8 +10,8 @@ import (
 // Rollouts caches the progress of the few rollouts that are incomplete. The replicator refreshes it in each round, and
 // requests read it with one atomic load.
 type Rollouts struct {
-	plans *Plans
-	last  atomic.Pointer[rolloutSet]
+	plans    *Plans
+	snapshot atomic.Pointer[rolloutSet]
 }
 
 // rolloutSet is an immutable snapshot of the rollouts for one View.
@@ -33,20 +33,20 @@ func (r *Rollouts) refresh(v *perigee.View) {
 			set.byName[name] = ro
 		}
 	}
-	r.last.Store(set)
+	r.snapshot.Store(set)
 }
 
 // Of returns the progress of a function's rollout, or nil if it is complete.
 func (r *Rollouts) Of(v *perigee.View, fn *perigee.Function) *placement.Rollout {
-	if set := r.last.Load(); set != nil && set.view.Desired == v.Desired {
+	if set := r.snapshot.Load(); set != nil && set.view.Desired == v.Desired {
 		return set.byName[fn.Name]
 	}
-	return r.reported(v).Of(fn, r.plans.At(v).Plan(fn), "") // the cache predates the latest deploy
+	return r.reportedRollouts(v).Of(fn, r.plans.At(v).Plan(fn), "") // the cache predates the latest deploy
 }
 
-// reported returns the rollout state that the nodes in a View report, from the cache if possible.
-func (r *Rollouts) reported(v *perigee.View) *placement.Rollouts {
-	if set := r.last.Load(); set != nil && set.view.Observed == v.Observed && set.view.Desired == v.Desired {
+// reportedRollouts returns the rollout state that the nodes in a View report, from the cache if possible.
+func (r *Rollouts) reportedRollouts(v *perigee.View) *placement.Rollouts {
+	if set := r.snapshot.Load(); set != nil && set.view.Observed == v.Observed && set.view.Desired == v.Desired {
 		return set.all
 	}
 	return placement.NewRollouts(v)
@@ -64,6 +64,6 @@ func (r *Rollouts) On(v *perigee.View, fn *perigee.Function, id perigee.NodeID) 
 // passedElsewhere reports whether the live revision has passed on other nodes, so that this node can skip the canary
 // run.
 func (r *Rollouts) passedElsewhere(v *perigee.View, fn *perigee.Function, self perigee.NodeID) bool {
-	ro := r.reported(v).Of(fn, r.plans.At(v).Plan(fn), self)
+	ro := r.reportedRollouts(v).Of(fn, r.plans.At(v).Plan(fn), self)
 	return ro == nil || ro.Stage == placement.StageAll
 }

@@ -11,17 +11,17 @@ import (
 )
 
 const (
-	scaleEvery = time.Second
+	autoscaleInterval = time.Second
 
-	// scaleSettle delays autoscaling after startup, until the peers' traffic reports have arrived.
-	scaleSettle = 5 * time.Second
+	// autoscaleStartupDelay delays autoscaling after startup, until the peers' traffic reports have arrived.
+	autoscaleStartupDelay = 5 * time.Second
 )
 
 // Scale autoscales the functions that this node is responsible for and publishes their additional replicas, until ctx
 // is canceled.
 func Scale(ctx context.Context, self perigee.NodeID, g *gossip.Gossip, plans *Plans) error {
-	control.Pause(ctx, scaleSettle)
-	tick := time.NewTicker(scaleEvery)
+	control.Pause(ctx, autoscaleStartupDelay)
+	tick := time.NewTicker(autoscaleInterval)
 	defer tick.Stop()
 	scaler := placement.NewScaler(self)
 	for {

@@ -57,7 +57,7 @@ func TestSecretsLeave(t *testing.T) {
 		"stays": function("stays", perigee.Policy{Residency: []string{"eu"}}), "goes": function("goes", perigee.Policy{Forbid: []string{"eu"}}),
 	}}
 	for _, name := range []string{"stays", "goes"} {
-		s.secrets.opened[secretKey{name, "DB", 1}] = "hunter2"
+		s.secrets.decrypted[secretVersionID{name, "DB", 1}] = "hunter2"
 		s.secrets.saveKey(filepath.Join(s.secrets.dir, name+".DB"), 1, []byte("key"))
 	}
 	s.secrets.Leave(d)
@@ -65,8 +65,8 @@ func TestSecretsLeave(t *testing.T) {
 	if err != nil || len(left) != 1 || left[0].Name() != "stays.DB" {
 		t.Errorf("keys left: %v, %v", left, err)
 	}
-	if _, ok := s.secrets.opened[secretKey{"stays", "DB", 1}]; !ok || len(s.secrets.opened) != 1 {
-		t.Errorf("%d values left", len(s.secrets.opened))
+	if _, ok := s.secrets.decrypted[secretVersionID{"stays", "DB", 1}]; !ok || len(s.secrets.decrypted) != 1 {
+		t.Errorf("%d values left", len(s.secrets.decrypted))
 	}
 }
 
@@ -75,7 +75,7 @@ func TestSecretsLeave(t *testing.T) {
 func TestSecretsOfManyFunctions(t *testing.T) {
 	s := newSingle(t)
 	d := &perigee.Desired{Regions: perigee.BuiltinRegions(), Secrets: map[string]map[string]*perigee.Secret{"shop": {"DB": {Name: "DB"}}}}
-	for i := range manySecretFiles {
+	for i := range secretFileCleanupThreshold {
 		s.secrets.saveKey(filepath.Join(s.secrets.dir, "pr-"+strconv.Itoa(i)+".KEY"), 1, []byte("key"))
 	}
 	s.secrets.saveKey(filepath.Join(s.secrets.dir, "shop.DB"), 1, []byte("key"))

@@ -38,27 +38,27 @@ type Secrets struct {
 	dir     string // stores the keys received from peers
 	log     *slog.Logger
 
-	mu     sync.Mutex // guards opened
-	opened map[secretKey]string
+	mu        sync.Mutex // guards decrypted
+	decrypted map[secretVersionID]string
 }
 
-type secretKey struct {
+type secretVersionID struct {
 	function, name string
 	version        uint64
 }
 
 const (
-	askSecretTime   = 3 * time.Second // timeout per peer
-	newValueTime    = 2 * time.Second // generous time for a new version to propagate
-	maxWrap         = 1 << 10         // size limit for an encrypted key, which has 80 bytes
-	manySecretFiles = 1024            // above this count, the key files of removed secrets are deleted
+	secretKeyFetchTimeout      = 3 * time.Second // timeout per peer
+	secretPropagationTimeout   = 2 * time.Second // time for a new version to propagate
+	maxWrappedKeyBytes         = 1 << 10         // size limit for an encrypted key, which has 80 bytes
+	secretFileCleanupThreshold = 1024            // above this count, the key files of removed secrets are deleted
 )
 
 // NewSecrets returns a Secrets that stores the keys received from peers in dir.
 func NewSecrets(self *identity.Node, g *gossip.Gossip, control func(perigee.NodeID) http.RoundTripper, dir string, log *slog.Logger) *Secrets {
 	s := &Secrets{
 		self: self, gossip: g, control: control, dir: dir, log: log,
-		opened: map[secretKey]string{},
+		decrypted: map[secretVersionID]string{},
 	}
 	s.Leave(g.View().Desired)
 	return s
@@ -77,11 +77,11 @@ func (s *Secrets) Leave(d *perigee.Desired) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.opened, func(k secretKey, _ string) bool { return outside(k.function) })
+	maps.DeleteFunc(s.decrypted, func(k secretVersionID, _ string) bool { return outside(k.function) })
 	files, err := os.ReadDir(s.dir)
 	for _, f := range files {
 		function, name, _ := strings.Cut(strings.TrimPrefix(f.Name(), atomicfile.TempPrefix), ".")
-		if outside(function) || len(files) >= manySecretFiles && d.Secrets[function][name] == nil {
+		if outside(function) || len(files) >= secretFileCleanupThreshold && d.Secrets[function][name] == nil {
 			err = errors.Join(err, os.Remove(filepath.Join(s.dir, f.Name())))
 		}
 	}
@@ -103,8 +103,8 @@ func secretVersions(d *perigee.Desired, m *perigee.Manifest) string {
 	return b.String()
 }
 
-// env returns a guest's environment: the manifest's variables and the secret values.
-func (s *Secrets) env(ctx context.Context, m *perigee.Manifest) (map[string]string, error) {
+// guestEnv returns a guest's environment: the manifest's variables and the secret values.
+func (s *Secrets) guestEnv(ctx context.Context, m *perigee.Manifest) (map[string]string, error) {
 	if len(m.Secrets) == 0 {
 		return m.Env, nil
 	}
@@ -127,7 +127,7 @@ func (s *Secrets) env(ctx context.Context, m *perigee.Manifest) (map[string]stri
 func (s *Secrets) Value(ctx context.Context, function, name string) (v string, err error) {
 	err = fmt.Errorf("secret %s has no value: set it with `perigee secret set %s %s`", name, function, name)
 	tried := uint64(0)
-	control.Await(ctx, s.gossip, newValueTime, func() bool {
+	control.Await(ctx, s.gossip, secretPropagationTimeout, func() bool {
 		if e := s.gossip.View().Desired.Secrets[function][name]; e != nil && e.Version != tried {
 			tried = e.Version
 			v, err = s.decrypt(ctx, function, e)
@@ -139,9 +139,9 @@ func (s *Secrets) Value(ctx context.Context, function, name string) (v string, e
 
 // decrypt decrypts a secret, fetching its key from a peer if necessary.
 func (s *Secrets) decrypt(ctx context.Context, function string, e *perigee.Secret) (string, error) {
-	key := secretKey{function, e.Name, e.Version}
+	key := secretVersionID{function, e.Name, e.Version}
 	s.mu.Lock()
-	v, ok := s.opened[key]
+	v, ok := s.decrypted[key]
 	s.mu.Unlock()
 	if ok {
 		return v, nil
@@ -156,12 +156,12 @@ func (s *Secrets) decrypt(ctx context.Context, function string, e *perigee.Secre
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for k := range s.opened {
+	for k := range s.decrypted {
 		if k.function == function && k.name == e.Name {
-			delete(s.opened, k) // an older version
+			delete(s.decrypted, k) // drop the older version
 		}
 	}
-	s.opened[key] = string(text)
+	s.decrypted[key] = string(text)
 	return string(text), nil
 }
 
@@ -233,7 +233,7 @@ func runsFunction(v *perigee.View, function string, p *perigee.Peer) bool {
 }
 
 func (s *Secrets) fetchKeyFrom(ctx context.Context, id perigee.NodeID, function string, e *perigee.Secret) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, askSecretTime)
+	ctx, cancel := context.WithTimeout(ctx, secretKeyFetchTimeout)
 	defer cancel()
 	url := fmt.Sprintf("http://perigee/secrets/%s/%s/%d", function, e.Name, e.Version)
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, http.NoBody)
@@ -248,14 +248,14 @@ func (s *Secrets) fetchKeyFrom(ctx context.Context, id perigee.NodeID, function 
 	if resp.StatusCode != http.StatusOK {
 		return nil, errors.New(control.ErrorText(resp.Body))
 	}
-	return io.ReadAll(io.LimitReader(resp.Body, maxWrap))
+	return io.ReadAll(io.LimitReader(resp.Body, maxWrappedKeyBytes))
 }
 
 // Serve sends a secret's key to a peer that may run the function.
 func (s *Secrets) Serve(w http.ResponseWriter, r *http.Request) {
 	peer, ok := control.PeerOf(r)
 	if !ok {
-		http.Error(w, "only nodes may ask for secrets", http.StatusForbidden)
+		http.Error(w, "only cluster nodes may request secrets", http.StatusForbidden)
 		return
 	}
 	wrap, err := s.wrapKeyFor(peer, r.PathValue("function"), r.PathValue("name"), r.PathValue("version"))
@@ -281,7 +281,7 @@ func (s *Secrets) wrapKeyFor(peer perigee.NodeClaims, function, name, version st
 	}
 	p := v.Observed.Nodes[peer.ID]
 	if p == nil || len(p.Sealing) == 0 {
-		return none, fmt.Errorf("the sealing key of %s is not known here yet", peer.ID)
+		return none, fmt.Errorf("the public encryption key of node %s has not reached this node yet", peer.ID)
 	}
 	env, err := identity.ParseEnvelope(e.Sealed)
 	if err != nil {
@@ -298,13 +298,13 @@ func (s *Secrets) wrapKeyFor(peer perigee.NodeClaims, function, name, version st
 	return s.self.Rewrap(env, identity.SecretContext(s.self.Cluster(), function, name, e.Version), identity.Recipient{Node: peer.ID, Key: p.Sealing})
 }
 
-// forget drops the cached values of removed or changed secrets.
-func (s *Secrets) forget(d *perigee.Desired) {
+// dropStaleValues drops the cached values of removed or changed secrets.
+func (s *Secrets) dropStaleValues(d *perigee.Desired) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for k := range s.opened {
+	for k := range s.decrypted {
 		if e := d.Secrets[k.function][k.name]; e == nil || e.Version != k.version {
-			delete(s.opened, k)
+			delete(s.decrypted, k)
 		}
 	}
 }

@@ -166,7 +166,7 @@ func (s *single) remove(name string) {
 // want requires what the node has of a revision, in its own eyes and in the cluster's.
 func (s *single) want(what string, id perigee.RevisionID, warmth perigee.Warmth) {
 	s.t.Helper()
-	if got := s.rep.warmth(id); got != warmth {
+	if got := s.rep.replicaState(id); got != warmth {
 		s.t.Errorf("%s: %s, want %s", what, got, warmth)
 	}
 	if said := s.View().Observed.Nodes[s.ID()].Revisions[id]; said != warmth {

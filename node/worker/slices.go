@@ -19,47 +19,47 @@ import (
 // This file serves bundle slices to peers.
 
 const (
-	maxSends     = 256 // concurrent transfers of slices and slice lists; each buffers at most one slice
-	maxPeerSends = 64  // concurrent transfers per peer
-	sendTime     = time.Minute
-	listTime     = workTime // maximum duration of a slice list stream
+	maxConcurrentTransfers = 256 // concurrent transfers of slices and slice lists; each buffers at most one slice
+	maxTransfersPerPeer    = 64  // concurrent transfers per peer
+	sliceWriteTimeout      = time.Minute
+	sliceListStreamTimeout = baseDownloadTimeout // maximum duration of a slice list stream
 )
 
 // transferLimiter limits concurrent transfers. It is safe for concurrent use.
 type transferLimiter struct {
 	mu     sync.Mutex // guards the fields below
-	all    int
+	total  int
 	byPeer map[perigee.NodeID]int
 }
 
-// begin acquires a transfer slot and reports whether one was available.
-func (s *transferLimiter) begin(to perigee.NodeID) bool {
+// tryAcquire acquires a transfer slot and reports whether one was available.
+func (s *transferLimiter) tryAcquire(to perigee.NodeID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.all >= maxSends || s.byPeer[to] >= maxPeerSends {
+	if s.total >= maxConcurrentTransfers || s.byPeer[to] >= maxTransfersPerPeer {
 		return false
 	}
-	s.all++
+	s.total++
 	s.byPeer[to]++
 	return true
 }
 
-func (s *transferLimiter) end(to perigee.NodeID) {
+func (s *transferLimiter) release(to perigee.NodeID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.all--
+	s.total--
 	if s.byPeer[to]--; s.byPeer[to] == 0 {
 		delete(s.byPeer, to)
 	}
 }
 
-// revisionOf returns a recorded or pending revision and its placement policy.
-func (r *Replicator) revisionOf(function string, id perigee.RevisionID) (*perigee.Revision, *perigee.Policy) {
+// lookupRevisionAndPolicy returns a recorded or pending revision and its placement policy.
+func (r *Replicator) lookupRevisionAndPolicy(function string, id perigee.RevisionID) (*perigee.Revision, *perigee.Policy) {
 	if fn := r.pendingFunction(id); fn != nil && fn.Name == function {
 		return fn.Live, fn.Policy()
 	}
 	if rev, _, ok := r.gossip.RevisionByID(function, id); ok {
-		return rev, policyOf(r.gossip.View(), rev)
+		return rev, currentPlacementPolicy(r.gossip.View(), rev)
 	}
 	return nil, nil
 }
@@ -72,20 +72,20 @@ func (r *Replicator) beginTransfer(w http.ResponseWriter, req *http.Request) (re
 		http.Error(w, "only nodes may fetch bundles", http.StatusForbidden)
 		return nil, nil, false
 	}
-	rev, policy := r.revisionOf(req.PathValue("function"), perigee.RevisionID(req.PathValue("revision")))
+	rev, policy := r.lookupRevisionAndPolicy(req.PathValue("function"), perigee.RevisionID(req.PathValue("revision")))
 	if rev == nil {
-		http.Error(w, "no such revision here", http.StatusNotFound)
+		http.Error(w, "revision not found on this node", http.StatusNotFound)
 		return nil, nil, false
 	}
 	if rule, ok := placement.Allowed(policy, peer, r.gossip.View().Desired.Regions); !ok {
 		http.Error(w, fmt.Sprintf("%s in %s may not hold it: %s", peer.ID, peer.Region, rule), http.StatusForbidden)
 		return nil, nil, false
 	}
-	if !r.sends.begin(peer.ID) {
+	if !r.transfers.tryAcquire(peer.ID) {
 		http.Error(w, "too many slice transfers in progress: try again in a moment", http.StatusServiceUnavailable)
 		return nil, nil, false
 	}
-	return rev, func() { r.sends.end(peer.ID) }, true
+	return rev, func() { r.transfers.release(peer.ID) }, true
 }
 
 // ServeSlice sends one slice with its proof.
@@ -108,7 +108,7 @@ func (r *Replicator) ServeSlice(w http.ResponseWriter, req *http.Request) {
 		http.Error(w, err.Error(), http.StatusNotFound)
 		return
 	}
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(sendTime)) // mesh streams support deadlines
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(sliceWriteTimeout)) // mesh streams support deadlines
 	w.Header().Set("Content-Length", strconv.Itoa(len(sealed)))
 	_, _ = w.Write(sealed)
 }
@@ -126,9 +126,9 @@ func (r *Replicator) ServeList(w http.ResponseWriter, req *http.Request) {
 		return
 	}
 	conn := http.NewResponseController(w)
-	_ = conn.SetWriteDeadline(time.Now().Add(listTime)) // mesh streams support deadlines
+	_ = conn.SetWriteDeadline(time.Now().Add(sliceListStreamTimeout)) // mesh streams support deadlines
 	for n := 0; ; {
-		more, news, err := p.After(n)
+		more, progressed, err := p.After(n)
 		n += len(more)
 		b := make([]byte, 0, 4*len(more))
 		for _, i := range more {
@@ -141,7 +141,7 @@ func (r *Replicator) ServeList(w http.ResponseWriter, req *http.Request) {
 			panic(http.ErrAbortHandler) // the download stopped before it was complete
 		}
 		select {
-		case <-news:
+		case <-progressed:
 		case <-req.Context().Done():
 			return
 		}
@@ -166,7 +166,7 @@ func (r *Replicator) ServeEngine(w http.ResponseWriter, req *http.Request) {
 		return
 	}
 	defer in.Close()
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(workTime)) // mesh streams support deadlines
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(baseDownloadTimeout)) // mesh streams support deadlines
 	w.Header().Set("Content-Length", fmt.Sprint(size))
 	if req.Method == http.MethodHead {
 		return

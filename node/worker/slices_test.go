@@ -60,13 +60,13 @@ func TestSliceList(t *testing.T) {
 	defer into.Close()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	f := &download{
-		r: wdc.rep, rev: rev, into: into, swarm: swarm.New("wdc-1", "wdc", into.Count(), time.Now()), ctx: ctx, events: make(chan func(), 64),
-		cancels: map[swarm.Ask]context.CancelCauseFunc{}, later: map[perigee.NodeID]time.Time{}, errs: map[perigee.NodeID]error{}, gave: map[perigee.NodeID]int{},
+	f := &bundleDownload{
+		replicator: wdc.rep, rev: rev, partial: into, swarm: swarm.New("wdc-1", "wdc", into.Count(), time.Now()), ctx: ctx, events: make(chan func(), 64),
+		cancels: map[swarm.Ask]context.CancelCauseFunc{}, retryAfter: map[perigee.NodeID]time.Time{}, lastErrors: map[perigee.NodeID]error{}, slicesBySource: map[perigee.NodeID]int{},
 	}
 	f.swarm.Join(swarm.Source{ID: "fra-1", Region: "fra"})
 	ended := make(chan error, 1)
-	go func() { ended <- f.readList("fra-1") }()
+	go func() { ended <- f.readSliceList("fra-1") }()
 	next := func(what string, want int) {
 		t.Helper()
 		for { // shares hold others' slices back for a moment
@@ -97,7 +97,7 @@ func TestSliceList(t *testing.T) {
 	if got, _, _ := into.After(0); len(got) != 2 {
 		t.Errorf("%v are here, want two slices", got)
 	}
-	if outcome, err := f.fetchSlice(ctx, func(error) {}, swarm.Ask{From: "fra-1", Slice: 2}); outcome != sliceAbsent {
+	if outcome, err := f.fetchSlice(ctx, func(error) {}, swarm.Ask{From: "fra-1", Slice: 2}); outcome != sliceNotFound {
 		t.Errorf("a slice that has not come there: %s, %v", outcome, err)
 	}
 	if err := coming.Close(); err != nil {
@@ -111,7 +111,7 @@ func TestSliceList(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Error("the list goes on after the fetch was given up")
 	}
-	if err := f.readList("fra-1"); !errors.Is(err, errNotDownloading) {
+	if err := f.readSliceList("fra-1"); !errors.Is(err, errNotDownloading) {
 		t.Errorf("the list of what is not fetched: %v", err)
 	}
 	if _, err := s.store.Slice(rev.Bundle, 3); !errors.Is(err, bundle.ErrNotFound) {
@@ -134,22 +134,22 @@ func TestFetchOutside(t *testing.T) {
 // TestSends: answers under way are bounded, for one node and for all.
 func TestSends(t *testing.T) {
 	s := transferLimiter{byPeer: map[perigee.NodeID]int{}}
-	for i := range maxPeerSends {
-		if !s.begin("a") {
+	for i := range maxTransfersPerPeer {
+		if !s.tryAcquire("a") {
 			t.Fatalf("place %d is refused", i)
 		}
 	}
-	if s.begin("a") || !s.begin("b") {
+	if s.tryAcquire("a") || !s.tryAcquire("b") {
 		t.Error("one node may have more than its places, or takes those of others")
 	}
-	s.end("a")
-	if !s.begin("a") {
+	s.release("a")
+	if !s.tryAcquire("a") {
 		t.Error("a place that is free again is refused")
 	}
-	for i := range maxSends {
-		s.begin(perigee.NodeID(rune('c' + i%20)))
+	for i := range maxConcurrentTransfers {
+		s.tryAcquire(perigee.NodeID(rune('c' + i%20)))
 	}
-	if s.all != maxSends || s.begin("z") {
-		t.Errorf("%d answers are under way, the limit is %d", s.all, maxSends)
+	if s.total != maxConcurrentTransfers || s.tryAcquire("z") {
+		t.Errorf("%d answers are under way, the limit is %d", s.total, maxConcurrentTransfers)
 	}
 }

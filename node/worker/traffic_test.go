@@ -11,7 +11,7 @@ import (
 
 // TestTraffic has a function asked for all the time for some minutes, then much more, and then not at all.
 func TestTraffic(t *testing.T) {
-	h := &localRevision{rev: &perigee.Revision{Manifest: perigee.Manifest{Name: "hello"}}, warmth: perigee.Warm}
+	h := &localRevision{rev: &perigee.Revision{Manifest: perigee.Manifest{Name: "hello"}}, replicaState: perigee.Warm}
 	idle := &localRevision{rev: &perigee.Revision{Manifest: perigee.Manifest{Name: "idle"}}}
 	here := map[perigee.RevisionID]*localRevision{"a": h, "b": idle}
 	asked := map[string]uint64{"idle": 0}
@@ -20,10 +20,10 @@ func TestTraffic(t *testing.T) {
 	second := func(requests uint64, took time.Duration) (map[string]perigee.Traffic, bool) {
 		now = now.Add(time.Second)
 		asked["hello"] += requests
-		h.busy.Add(int64(took))
-		return m.read(maps.All(here), maps.All(asked), func(id perigee.RevisionID) uint32 { return map[perigee.RevisionID]uint32{"a": 8}[id] }, now)
+		h.totalRequestNanos.Add(int64(took))
+		return m.update(maps.All(here), maps.All(asked), func(id perigee.RevisionID) uint32 { return map[perigee.RevisionID]uint32{"a": 8}[id] }, now)
 	}
-	if got, _ := m.read(maps.All(here), maps.All(asked), func(perigee.RevisionID) uint32 { return 8 }, now); len(got) > 0 {
+	if got, _ := m.update(maps.All(here), maps.All(asked), func(perigee.RevisionID) uint32 { return 8 }, now); len(got) > 0 {
 		t.Errorf("before any request: %v", got)
 	}
 	sudden := 0

@@ -13,32 +13,32 @@ import (
 
 // guestTransports holds a loaded revision's outbound transports and next handler.
 type guestTransports struct {
-	sender *egress.Transport // for outbound requests; nil if none are allowed
-	guest  http.RoundTripper // for all guest requests: outbound, buckets and queues
-	next   http.Handler      // the handler that the guest wraps
-	files  *site             // set if next serves static files
-	origin *egress.Next      // set if next proxies to an origin
+	outbound    *egress.Transport // for outbound requests; nil if none are allowed
+	guest       http.RoundTripper // for all guest requests: outbound, buckets and queues
+	next        http.Handler      // the handler that the guest wraps
+	staticFiles *staticSite       // set if next serves static files
+	origin      *egress.Next      // set if next proxies to an origin
 }
 
 // newGuestTransports creates the transports and the next handler that a revision's manifest requires.
 func (r *Replicator) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle) (o guestTransports, err error) {
 	e, m := r.egress, &rev.Manifest
 	if len(m.Outbound)+len(m.State)+len(m.On) > 0 || m.Source != "" {
-		if o.sender, err = e.Transport(m.Name, m.Outbound); err != nil {
+		if o.outbound, err = e.Transport(m.Name, m.Outbound); err != nil {
 			return o, err
 		}
-		o.guest = r.messages(m, r.state.Transport(m.Name, m.State, o.sender))
+		o.guest = r.queueTransport(m, r.state.Transport(m.Name, m.State, o.outbound))
 	}
 	local := map[string]http.Handler{}
 	if m.Source != "" {
 		local[cacheHost] = r.guestCache.Handler(m.Name + "/" + string(rev.ID))
-		o.guest = localHosts{local, o.guest}
+		o.guest = inProcessHostTransport{local, o.guest}
 	}
 	if m.Next == "" || m.Next == "files" {
-		o.files = newSite(rev, b)
-		o.next, local[assetsHost] = o.files, o.files
+		o.staticFiles = newStaticSite(rev, b)
+		o.next, local[assetsHost] = o.staticFiles, o.staticFiles
 		if !m.Assets.IsZero() {
-			o.files.router, err = assets.New(b.Files, m.Assets)
+			o.staticFiles.router, err = assets.New(b.Files, m.Assets)
 		}
 		return o, err
 	}
@@ -49,27 +49,27 @@ func (r *Replicator) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle)
 	return o, nil
 }
 
-// nextFor returns the next handler for a request. asked is the client's path, and given is the path that the guest
+// nextHandlerFor returns the next handler for a request. asked is the client's path, and given is the path that the guest
 // receives.
-func (o *guestTransports) nextFor(asked, given string) http.Handler {
-	if o.files != nil {
-		return o.files.handlerFor(asked, given)
+func (o *guestTransports) nextHandlerFor(asked, given string) http.Handler {
+	if o.staticFiles != nil {
+		return o.staticFiles.handlerFor(asked, given)
 	}
 	return o.next
 }
 
 // dialer returns the dial function for the guest's sockets, or nil if outbound connections are not allowed.
 func (o *guestTransports) dialer() func(ctx context.Context, address string) (net.Conn, error) {
-	if o.sender == nil {
+	if o.outbound == nil {
 		return nil
 	}
-	return o.sender.Dial
+	return o.outbound.Dial
 }
 
 // close closes idle connections when the revision is unloaded.
 func (o *guestTransports) close() {
-	if o.sender != nil {
-		o.sender.Close()
+	if o.outbound != nil {
+		o.outbound.Close()
 	}
 	if o.origin != nil {
 		o.origin.Close()

@@ -20,61 +20,62 @@ import (
 )
 
 const (
-	// A revision's first run on a node is a canary run, called a trial. It passes after trialRequests requests or after
-	// the configured trial duration.
-	trialRequests = 20
-	// A trial fails after trialFaults failed requests, or if at least half of its requests have failed when the time is
-	// up.
-	trialFaults = 3
-	// A trial fails after the node has crashed trialDeaths times during it. A single crash may be a coincidence.
-	trialDeaths = 2
+	// A revision's first run on a node is a canary run, called a trial. It passes after canaryRequestsToPass
+	// requests or after the configured trial duration.
+	canaryRequestsToPass = 20
+	// A trial fails after maxCanaryFailures failed requests, or if at least half of its requests have failed when
+	// the time is up.
+	maxCanaryFailures = 3
+	// A trial fails after the node has crashed maxCanaryNodeCrashes times during it. A single crash may be a
+	// coincidence.
+	maxCanaryNodeCrashes = 2
 
-	DefaultTrial = 2 * time.Second
-	maxTrialFile = 4 << 10
+	DefaultTrial       = 2 * time.Second
+	maxCanaryFileBytes = 4 << 10
 )
 
 // Trials tracks the canary runs of revisions on this node. Each revision has a small state file that is written before
 // its code runs, so that a node can count a crash during a trial when it restarts.
 type Trials struct {
 	dir      string
-	soak     time.Duration
+	duration time.Duration
 	log      *slog.Logger
 	onChange func() // called without mu after a change that must be published
 
 	mu     sync.Mutex // guards the fields below
-	byRev  map[perigee.RevisionID]*trial
+	byRev  map[perigee.RevisionID]*canaryRun
 	closed bool // writes are disabled because another process may own the files
 }
 
-// trial is the canary state of one revision. The exported fields are persisted.
-type trial struct {
+// canaryRun is the canary state of one revision. The exported fields are persisted.
+type canaryRun struct {
 	State  perigee.Trial `json:"state"`
 	Deaths int           `json:"deaths,omitempty"` // node crashes while State was Trying
 	Reason string        `json:"reason,omitempty"` // why it failed
 
-	lenient   bool // there is no earlier revision, so failed requests do not fail the trial
-	began     time.Time
-	done, bad int
-	result    probeResult
-	answered  chan struct{} // closed when result is set; nil if there is no probe
+	isFirstRevision    bool // there is no earlier revision, so failed requests do not fail the trial
+	startedAt          time.Time
+	requests, failures int
+	result             probeResult
+	probeDone          chan struct{} // closed when result is set; nil if there is no probe
 }
 
-func (tr *trial) probing() bool {
+func (tr *canaryRun) isProbePending() bool {
 	select {
-	case <-tr.answered:
+	case <-tr.probeDone:
 		return false
 	default:
-		return tr.answered != nil
+		return tr.probeDone != nil
 	}
 }
 
-func (tr *trial) faults() string {
-	return fmt.Sprintf("%d of its first %d requests failed", tr.bad, tr.done)
+func (tr *canaryRun) failureSummary() string {
+	return fmt.Sprintf("%d of its first %d requests failed", tr.failures, tr.requests)
 }
 
 // OpenTrials loads the canary state from disk and counts a crash for each trial that was still running.
-func OpenTrials(dir string, soak time.Duration, log *slog.Logger) (*Trials, error) {
-	t := &Trials{dir: dir, soak: soak, log: log, onChange: func() {}, byRev: map[perigee.RevisionID]*trial{}}
+func OpenTrials(dir string, duration time.Duration, log *slog.Logger) (*Trials, error) {
+	t := &Trials{dir: dir, duration: duration, log: log, onChange: func() {}, byRev: map[perigee.RevisionID]*canaryRun{}}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open canary state: %w", err)
 	}
@@ -88,18 +89,18 @@ func OpenTrials(dir string, soak time.Duration, log *slog.Logger) (*Trials, erro
 			_ = os.Remove(filepath.Join(dir, f.Name())) // left by an interrupted write
 			continue
 		}
-		tr := &trial{}
+		tr := &canaryRun{}
 		b, err := os.ReadFile(filepath.Join(dir, f.Name()))
-		b, whole := digest.CutLine(b)
-		if err != nil || !whole || len(b) > maxTrialFile || json.Unmarshal(b, tr) != nil {
-			tr = &trial{State: perigee.Untried} // repeat the trial
+		b, checksumOK := digest.CutLine(b)
+		if err != nil || !checksumOK || len(b) > maxCanaryFileBytes || json.Unmarshal(b, tr) != nil {
+			tr = &canaryRun{State: perigee.Untried} // repeat the trial
 		}
 		t.byRev[id] = tr
 		if tr.State != perigee.Trying {
 			continue
 		}
 		tr.State = perigee.Untried
-		if tr.Deaths++; tr.Deaths >= trialDeaths {
+		if tr.Deaths++; tr.Deaths >= maxCanaryNodeCrashes {
 			tr.State, tr.Reason = perigee.TrialFailed, fmt.Sprintf("the node crashed %d times during the revision's canary run", tr.Deaths)
 			log.Error("revision quarantined", "revision", id, "err", tr.Reason)
 		}
@@ -117,7 +118,7 @@ func (t *Trials) register(id perigee.RevisionID, passed func() bool) error {
 	if t.byRev[id] != nil {
 		return nil
 	}
-	tr := &trial{State: perigee.Untried}
+	tr := &canaryRun{State: perigee.Untried}
 	if passed() {
 		tr.State = perigee.TrialNone
 	}
@@ -131,7 +132,7 @@ func (t *Trials) begin(id perigee.RevisionID, lenient, probe, forced bool) error
 	defer t.mu.Unlock()
 	tr := t.byRev[id]
 	if tr == nil {
-		tr = &trial{State: perigee.Untried}
+		tr = &canaryRun{State: perigee.Untried}
 	}
 	switch {
 	case tr.State == perigee.TrialNone:
@@ -140,24 +141,24 @@ func (t *Trials) begin(id perigee.RevisionID, lenient, probe, forced bool) error
 		tr.State = perigee.TrialNone
 		return t.put(id, tr)
 	case tr.State == perigee.TrialFailed:
-		return fmt.Errorf("%w: %s", errFailedTrial, tr.Reason)
+		return fmt.Errorf("%w: %s", errCanaryFailed, tr.Reason)
 	}
-	tr.State, tr.lenient, tr.answered, tr.began, tr.done, tr.bad = perigee.Trying, lenient, nil, time.Time{}, 0, 0
+	tr.State, tr.isFirstRevision, tr.probeDone, tr.startedAt, tr.requests, tr.failures = perigee.Trying, lenient, nil, time.Time{}, 0, 0
 	if probe {
-		tr.answered = make(chan struct{})
+		tr.probeDone = make(chan struct{})
 	}
 	return t.put(id, tr)
 }
 
-// loaded starts a trial's timer. A non-nil err is a load failure unrelated to the revision, and postpones the trial.
-func (t *Trials) loaded(id perigee.RevisionID, err error) {
+// markLoaded starts a trial's timer. A non-nil err is a load failure unrelated to the revision, and postpones the trial.
+func (t *Trials) markLoaded(id perigee.RevisionID, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	tr := t.byRev[id]
 	if tr == nil || tr.State != perigee.Trying {
 		return
 	}
-	tr.began = time.Now()
+	tr.startedAt = time.Now()
 	if err != nil {
 		tr.State = perigee.Untried
 		if err := t.put(id, tr); err != nil {
@@ -166,8 +167,8 @@ func (t *Trials) loaded(id perigee.RevisionID, err error) {
 	}
 }
 
-// errFailedTrial is returned for a revision that failed on this node.
-var errFailedTrial = errors.New("the revision failed on this node")
+// errCanaryFailed is returned for a revision that failed on this node.
+var errCanaryFailed = errors.New("the revision failed on this node")
 
 // recordRequest counts a successful or failed request in a running trial.
 func (t *Trials) recordRequest(id perigee.RevisionID, bad bool) {
@@ -177,11 +178,11 @@ func (t *Trials) recordRequest(id perigee.RevisionID, bad bool) {
 		t.mu.Unlock()
 		return
 	}
-	tr.done++
+	tr.requests++
 	if bad {
-		tr.bad++
+		tr.failures++
 	}
-	faults, why := tr.bad >= trialFaults && !tr.lenient, tr.faults()
+	faults, why := tr.failures >= maxCanaryFailures && !tr.isFirstRevision, tr.failureSummary()
 	t.mu.Unlock()
 	if faults {
 		t.fail(id, why)
@@ -193,26 +194,26 @@ func (t *Trials) probePending(id perigee.RevisionID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	tr := t.byRev[id]
-	return tr != nil && tr.State == perigee.Trying && tr.probing()
+	return tr != nil && tr.State == perigee.Trying && tr.isProbePending()
 }
 
 // recordProbe records a probe result.
 func (t *Trials) recordProbe(id perigee.RevisionID, got probeResult) {
 	t.mu.Lock()
 	tr := t.byRev[id]
-	fails := got.bad && tr != nil && (got.health || !tr.lenient)
+	fails := got.failed && tr != nil && (got.usedHealthPath || !tr.isFirstRevision)
 	t.mu.Unlock()
 	if fails {
-		t.fail(id, got.text)
+		t.fail(id, got.summary)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if got.bad && !fails {
-		got.text += "; it goes live anyway, because there is no earlier revision"
+	if got.failed && !fails {
+		got.summary += "; it goes live anyway, because there is no earlier revision"
 	}
-	if tr != nil && tr.probing() {
+	if tr != nil && tr.isProbePending() {
 		tr.result = got
-		close(tr.answered)
+		close(tr.probeDone)
 	}
 }
 
@@ -222,10 +223,10 @@ func (t *Trials) awaitProbe(ctx context.Context, id perigee.RevisionID) (got pro
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	tr := t.byRev[id]
-	if tr == nil || tr.answered == nil {
+	if tr == nil || tr.probeDone == nil {
 		return got, false
 	}
-	answered := tr.answered
+	answered := tr.probeDone
 	t.mu.Unlock()
 	select {
 	case <-answered:
@@ -241,12 +242,12 @@ func (t *Trials) finishDue(now time.Time) {
 	failed := map[perigee.RevisionID]string{}
 	t.mu.Lock()
 	for id, tr := range t.byRev {
-		over := now.Sub(tr.began) >= t.soak
-		if tr.State != perigee.Trying || tr.began.IsZero() || tr.probing() || tr.done < trialRequests && !over {
+		over := now.Sub(tr.startedAt) >= t.duration
+		if tr.State != perigee.Trying || tr.startedAt.IsZero() || tr.isProbePending() || tr.requests < canaryRequestsToPass && !over {
 			continue
 		}
-		if tr.bad > 0 && 2*tr.bad >= tr.done && !tr.lenient {
-			failed[id] = tr.faults()
+		if tr.failures > 0 && 2*tr.failures >= tr.requests && !tr.isFirstRevision {
+			failed[id] = tr.failureSummary()
 			continue
 		}
 		tr.State, tr.Deaths = perigee.TrialNone, 0
@@ -254,7 +255,7 @@ func (t *Trials) finishDue(now time.Time) {
 			t.log.Warn("failed to record a successful canary run", "revision", id, "err", err)
 		}
 		changed = true
-		t.log.Info("revision passed", "revision", id)
+		t.log.Info("revision passed its canary run", "revision", id)
 	}
 	t.mu.Unlock()
 	for id, why := range failed {
@@ -298,8 +299,8 @@ func (t *Trials) Rest() {
 	}
 }
 
-// forget deletes the state of revisions that no longer exist.
-func (t *Trials) forget(known func(perigee.RevisionID) bool) {
+// dropUnknownRevisions deletes the state of revisions that no longer exist.
+func (t *Trials) dropUnknownRevisions(known func(perigee.RevisionID) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id := range t.byRev {
@@ -339,7 +340,7 @@ func (t *Trials) publishedStates() map[perigee.RevisionID]perigee.Trial {
 }
 
 // put stores a trial in memory and on disk. The caller holds mu.
-func (t *Trials) put(id perigee.RevisionID, tr *trial) error {
+func (t *Trials) put(id perigee.RevisionID, tr *canaryRun) error {
 	if t.closed {
 		return control.ErrRestarts
 	}
@@ -348,7 +349,7 @@ func (t *Trials) put(id perigee.RevisionID, tr *trial) error {
 }
 
 // save writes a trial's file atomically. It does not fsync, because the file only has to survive a process crash.
-func (t *Trials) save(id perigee.RevisionID, tr *trial) error {
+func (t *Trials) save(id perigee.RevisionID, tr *canaryRun) error {
 	b, err := json.Marshal(tr)
 	if err != nil {
 		return err

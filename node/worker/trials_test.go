@@ -27,7 +27,7 @@ func (t *Trials) mustBegin(tb testing.TB, id perigee.RevisionID) {
 	if err := t.begin(id, false, false, false); err != nil {
 		tb.Fatal(err)
 	}
-	t.loaded(id, nil)
+	t.markLoaded(id, nil)
 }
 
 func wantState(tb testing.TB, t *Trials, id perigee.RevisionID, want perigee.Trial) {
@@ -47,9 +47,9 @@ func TestTrialEnds(t *testing.T) {
 	}{
 		{"no request, no time", 0, 0, 0, perigee.Trying},
 		{"no request", 0, 0, 2 * time.Second, perigee.TrialNone},
-		{"enough requests", trialRequests, 0, 0, perigee.TrialNone},
-		{"enough requests, two bad", trialRequests - 2, 2, 0, perigee.TrialNone},
-		{"three bad", 0, trialFaults, 0, perigee.TrialFailed},
+		{"enough requests", canaryRequestsToPass, 0, 0, perigee.TrialNone},
+		{"enough requests, two bad", canaryRequestsToPass - 2, 2, 0, perigee.TrialNone},
+		{"three bad", 0, maxCanaryFailures, 0, perigee.TrialFailed},
 		{"one, and bad", 0, 1, 2 * time.Second, perigee.TrialFailed},
 		{"one, and bad, so far", 0, 1, 0, perigee.Trying},
 		{"one of three bad", 2, 1, 2 * time.Second, perigee.TrialNone},
@@ -72,8 +72,8 @@ func TestTrialEnds(t *testing.T) {
 		if err := tr.begin("r", true, false, false); err != nil {
 			t.Fatal(err)
 		}
-		tr.loaded("r", nil)
-		for range trialFaults {
+		tr.markLoaded("r", nil)
+		for range maxCanaryFailures {
 			tr.recordRequest("r", true)
 		}
 		tr.finishDue(time.Now().Add(time.Hour))
@@ -85,9 +85,9 @@ func TestTrialEnds(t *testing.T) {
 			if err := tr.begin(id, lenient, true, false); err != nil {
 				t.Fatal(err)
 			}
-			tr.loaded(id, nil)
-			tr.recordProbe(id, probeResult{text: "no", bad: true})
-			if got, ok := tr.awaitProbe(t.Context(), id); !ok || !strings.HasPrefix(got.text, "no") {
+			tr.markLoaded(id, nil)
+			tr.recordProbe(id, probeResult{summary: "no", failed: true})
+			if got, ok := tr.awaitProbe(t.Context(), id); !ok || !strings.HasPrefix(got.summary, "no") {
 				t.Errorf("%s: %+v, %v", id, got, ok)
 			}
 		}
@@ -101,10 +101,10 @@ func TestTrialEnds(t *testing.T) {
 			if err := tr.begin(id, false, true, false); err != nil {
 				t.Fatal(err)
 			}
-			tr.loaded(id, nil)
+			tr.markLoaded(id, nil)
 			tr.finishDue(time.Now().Add(time.Hour))
 			wantState(t, tr, id, perigee.Trying)
-			tr.recordProbe(id, probeResult{bad: bad, health: true})
+			tr.recordProbe(id, probeResult{failed: bad, usedHealthPath: true})
 		}
 		tr.finishDue(time.Now().Add(time.Hour))
 		wantState(t, tr, "good", perigee.TrialNone)
@@ -138,7 +138,7 @@ func TestTrialDeaths(t *testing.T) {
 	tr.mustBegin(t, "bad")
 	tr = trialsIn(t, dir)
 	wantState(t, tr, "bad", perigee.TrialFailed)
-	if err := tr.begin("bad", false, false, false); !errors.Is(err, errFailedTrial) || !strings.Contains(err.Error(), "crashed 2 times") {
+	if err := tr.begin("bad", false, false, false); !errors.Is(err, errCanaryFailed) || !strings.Contains(err.Error(), "crashed 2 times") {
 		t.Errorf("begin: %v", err)
 	}
 	if err := tr.begin("bad", false, false, true); err != nil {
@@ -158,7 +158,7 @@ func TestTrialFiles(t *testing.T) {
 	tr := trialsIn(t, dir)
 	wantState(t, tr, "0123456789ab", perigee.Untried)
 	wantState(t, tr, "ba9876543210", perigee.TrialFailed)
-	tr.forget(func(perigee.RevisionID) bool { return false })
+	tr.dropUnknownRevisions(func(perigee.RevisionID) bool { return false })
 	files, err := os.ReadDir(dir)
 	if err != nil || len(files) > 0 {
 		t.Errorf("left: %v, %v", files, err)
@@ -188,7 +188,7 @@ func TestTrialsRest(t *testing.T) {
 		}
 	}
 	tr.fail("a", "late")
-	tr.forget(func(perigee.RevisionID) bool { return false })
+	tr.dropUnknownRevisions(func(perigee.RevisionID) bool { return false })
 	now, err := os.ReadFile(filepath.Join(dir, "a"))
 	if files, _ := os.ReadDir(dir); err != nil || string(now) != string(was) || len(files) != 1 {
 		t.Errorf("%q was noted after %q, %d files: %v", now, was, len(files), err)

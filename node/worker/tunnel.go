@@ -12,13 +12,13 @@ import (
 )
 
 const (
-	tunnelBill   = 10 * time.Second // metering interval for an open WebSocket
-	tunnelLinger = 2 * time.Second  // time for the origin's remaining data after the client closes
+	tunnelMeteringInterval = 10 * time.Second // metering interval for an open WebSocket
+	tunnelCloseDelay       = 2 * time.Second  // time for the origin's remaining data after the client closes
 )
 
-// tunnel copies data between the client and the origin after a WebSocket upgrade, until either side closes or ctx is
+// tunnelWebSocket copies data between the client and the origin after a WebSocket upgrade, until either side closes or ctx is
 // canceled. The guest has finished, so only bytes and time are billed. It returns immediately if there was no upgrade.
-func (m *meteredWriter) tunnel(ctx context.Context, client io.Reader) error {
+func (m *meteredWriter) tunnelWebSocket(ctx context.Context, client io.Reader) error {
 	if m.upgrade == nil || m.status != http.StatusSwitchingProtocols {
 		return nil
 	}
@@ -33,14 +33,14 @@ func (m *meteredWriter) tunnel(ctx context.Context, client io.Reader) error {
 	var t tunnelCounters
 	var billing sync.WaitGroup
 	done := make(chan struct{})
-	billing.Go(func() { t.bill(&m.requestUsage, done) })
+	billing.Go(func() { t.recordUsage(&m.requestUsage, done) })
 	defer billing.Wait()
 	defer close(done)
 	var left atomic.Bool
 	go func() { // exits when the caller closes the client's stream
 		_, _ = io.Copy(countingWriter{conn, &t.in}, client) // the read loop below detects origin errors
 		left.Store(true)
-		time.AfterFunc(tunnelLinger, closing)
+		time.AfterFunc(tunnelCloseDelay, closing)
 	}()
 	buf := make([]byte, 32<<10)
 	for {
@@ -63,8 +63,8 @@ func (m *meteredWriter) tunnel(ctx context.Context, client io.Reader) error {
 	}
 }
 
-// close closes an upgraded origin connection that is unused because the guest sent a different response.
-func (m *meteredWriter) close() {
+// closeUnusedUpgrade closes an upgraded origin connection that is unused because the guest sent a different response.
+func (m *meteredWriter) closeUnusedUpgrade() {
 	if m.upgrade == nil {
 		return
 	}
@@ -76,9 +76,9 @@ func (m *meteredWriter) close() {
 // tunnelCounters counts the bytes that pass through a tunnel.
 type tunnelCounters struct{ in, out atomic.Int64 }
 
-// bill records the tunnel's usage periodically and when it closes.
-func (t *tunnelCounters) bill(b *requestUsage, done <-chan struct{}) {
-	tick := time.NewTicker(tunnelBill)
+// recordUsage records the tunnel's usage periodically and when it closes.
+func (t *tunnelCounters) recordUsage(b *requestUsage, done <-chan struct{}) {
+	tick := time.NewTicker(tunnelMeteringInterval)
 	defer tick.Stop()
 	last, in, out := time.Now(), int64(0), int64(0)
 	for open := true; open; {
