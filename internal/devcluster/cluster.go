@@ -61,7 +61,7 @@ type Config struct {
 type Cluster struct {
 	cfg      Config
 	network  *wan.Network
-	delay    func(from, to perigee.Region) time.Duration
+	latency  func(from, to perigee.Region) time.Duration
 	operator *node.Person
 	genesis  []byte
 	roots    *x509.CertPool
@@ -95,8 +95,8 @@ func Start(ctx context.Context, cfg Config) (_ *Cluster, err error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()
 	}
-	f := &Cluster{cfg: cfg, delay: delay(cfg.Near)}
-	f.network = wan.New(f.delay)
+	f := &Cluster{cfg: cfg, latency: simulatedLatencyFunc(cfg.Near)}
+	f.network = wan.New(f.latency)
 	defer func() {
 		if err != nil {
 			f.Close()
@@ -113,7 +113,7 @@ func Start(ctx context.Context, cfg Config) (_ *Cluster, err error) {
 	return f, f.Settle(ctx)
 }
 
-func delay(near bool) func(from, to perigee.Region) time.Duration {
+func simulatedLatencyFunc(near bool) func(from, to perigee.Region) time.Duration {
 	if near {
 		return func(_, _ perigee.Region) time.Duration { return 0 }
 	}
@@ -123,17 +123,17 @@ func delay(near bool) func(from, to perigee.Region) time.Duration {
 // startFirstNode creates the cluster and starts its first node.
 func (f *Cluster) startFirstNode(ctx context.Context) error {
 	region := f.cfg.Regions[0]
-	dir := f.dir(0)
+	dir := f.nodeDataDir(0)
 	founded, err := node.Found(node.FoundConfig{Dir: dir, Region: region, Domain: f.cfg.Domain})
 	if err != nil {
 		return err
 	}
 	f.genesis = founded.Genesis
-	socket, err := f.socket(region, anyPort)
+	socket, err := f.listenMesh(region, anyLoopbackPort)
 	if err != nil {
 		return err
 	}
-	m, err := f.launch(dir, region, socket, f.port(0))
+	m, err := f.startMember(dir, region, socket, f.httpsAddr(0))
 	if err != nil {
 		return err
 	}
@@ -148,7 +148,7 @@ func (f *Cluster) startFirstNode(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return m.waitUp(ctx)
+	return m.waitUntilResponding(ctx)
 }
 
 // Join adds a node using a token that the first running node redeems.
@@ -164,35 +164,35 @@ func (f *Cluster) Join(ctx context.Context, region perigee.Region) (*Member, err
 	if err != nil {
 		return nil, err
 	}
-	socket, err := f.socket(region, anyPort)
+	socket, err := f.listenMesh(region, anyLoopbackPort)
 	if err != nil {
 		return nil, err
 	}
-	dir := f.dir(i)
+	dir := f.nodeDataDir(i)
 	if _, err := node.Join(ctx, node.JoinConfig{Dir: dir, Token: token, Socket: socket}); err != nil {
 		return nil, errors.Join(err, socket.Close())
 	}
-	m, err := f.launch(dir, region, socket, f.port(i))
+	m, err := f.startMember(dir, region, socket, f.httpsAddr(i))
 	if err != nil {
 		return nil, err
 	}
-	return m, m.waitUp(ctx)
+	return m, m.waitUntilResponding(ctx)
 }
 
-func (f *Cluster) dir(i int) node.Dir {
+func (f *Cluster) nodeDataDir(i int) node.Dir {
 	return node.Dir(filepath.Join(f.cfg.Dir, "node"+strconv.Itoa(i+1)))
 }
 
-func (f *Cluster) port(i int) string {
+func (f *Cluster) httpsAddr(i int) string {
 	if f.cfg.Port == 0 {
-		return anyPort
+		return anyLoopbackPort
 	}
 	return net.JoinHostPort("127.0.0.1", strconv.Itoa(f.cfg.Port+i))
 }
 
-const anyPort = "127.0.0.1:0"
+const anyLoopbackPort = "127.0.0.1:0"
 
-func (f *Cluster) socket(region perigee.Region, addr string) (net.PacketConn, error) {
+func (f *Cluster) listenMesh(region perigee.Region, addr string) (net.PacketConn, error) {
 	c, err := node.ListenMesh(addr)
 	if err != nil {
 		return nil, err
@@ -200,10 +200,10 @@ func (f *Cluster) socket(region perigee.Region, addr string) (net.PacketConn, er
 	return f.network.Wrap(c, region), nil
 }
 
-// launch starts a node from an initialized data directory and adds it to the members.
-func (f *Cluster) launch(dir node.Dir, region perigee.Region, socket net.PacketConn, https string) (*Member, error) {
+// startMember starts a node from an initialized data directory and adds it to the members.
+func (f *Cluster) startMember(dir node.Dir, region perigee.Region, socket net.PacketConn, https string) (*Member, error) {
 	m := &Member{Dir: dir, region: region}
-	if err := f.run(m, socket, https); err != nil {
+	if err := f.runNode(m, socket, https); err != nil {
 		return nil, err
 	}
 	f.mu.Lock()
@@ -212,8 +212,8 @@ func (f *Cluster) launch(dir node.Dir, region perigee.Region, socket net.PacketC
 	return m, nil
 }
 
-// run starts a member's node; it closes the socket when that fails.
-func (f *Cluster) run(m *Member, socket net.PacketConn, https string) error {
+// runNode starts a member's node; it closes the socket when that fails.
+func (f *Cluster) runNode(m *Member, socket net.PacketConn, https string) error {
 	cfg := node.Config{
 		Dir: m.Dir, Socket: socket, HTTPS: https, CodeDir: f.cfg.CodeDir, Admit: f.cfg.Admit,
 		DrainTimeout: drainTimeout, Trial: f.cfg.Trial, Receipt: f.cfg.Receipt, OutboundAllow: f.cfg.OutboundAllow, TraceEndpoint: f.cfg.TraceEndpoint, Trusted: f.cfg.Trusted,
@@ -232,7 +232,7 @@ func (f *Cluster) run(m *Member, socket net.PacketConn, https string) error {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	l := &nodeRun{node: n, socket: socket, https: n.HTTPSAddr(), cancel: cancel, done: make(chan struct{})}
-	m.latest.Store(l)
+	m.currentRun.Store(l)
 	go func() {
 		defer close(l.done)
 		l.err = n.Run(ctx)
@@ -280,7 +280,7 @@ func (f *Cluster) Roots() *x509.CertPool { return f.roots }
 func (f *Cluster) Settle(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	for !f.settled() {
+	for !f.inSync() {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("the nodes are not in sync after %v", readyTimeout)
@@ -290,7 +290,7 @@ func (f *Cluster) Settle(ctx context.Context) error {
 	return nil
 }
 
-func (f *Cluster) settled() bool {
+func (f *Cluster) inSync() bool {
 	var running []*Member
 	for _, m := range f.Members() {
 		if m.Running() {
@@ -332,7 +332,7 @@ func (f *Cluster) Client(m *Member) *http.Client {
 }
 
 // Distance returns the simulated round-trip time between two regions.
-func (f *Cluster) Distance(a, b perigee.Region) time.Duration { return f.delay(a, b) }
+func (f *Cluster) Distance(a, b perigee.Region) time.Duration { return f.latency(a, b) }
 
 // Cut drops every mesh packet to and from a region, or lets them through again.
 func (f *Cluster) Cut(region perigee.Region, cut bool) { f.network.Cut(region, cut) }

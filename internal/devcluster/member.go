@@ -15,9 +15,9 @@ import (
 // Member is one node of a cluster, running or not. Its methods are safe for concurrent use. They refer
 // to the node's most recent run.
 type Member struct {
-	Dir    node.Dir
-	region perigee.Region
-	latest atomic.Pointer[nodeRun]
+	Dir        node.Dir
+	region     perigee.Region
+	currentRun atomic.Pointer[nodeRun]
 }
 
 // nodeRun is one run of a node, from start to stop.
@@ -41,16 +41,16 @@ func (l *nodeRun) wait() error {
 }
 
 // ID returns the node's name.
-func (m *Member) ID() perigee.NodeID { return m.latest.Load().node.ID() }
+func (m *Member) ID() perigee.NodeID { return m.currentRun.Load().node.ID() }
 
 // Region returns the region that the node is in.
 func (m *Member) Region() perigee.Region { return m.region }
 
 // HTTPS returns the address of the node's HTTPS listener.
-func (m *Member) HTTPS() string { return m.latest.Load().https }
+func (m *Member) HTTPS() string { return m.currentRun.Load().https }
 
 // Node returns the running node, or the one that ran last.
-func (m *Member) Node() *node.Node { return m.latest.Load().node }
+func (m *Member) Node() *node.Node { return m.currentRun.Load().node }
 
 // View returns the node's current view of the cluster.
 func (m *Member) View() *perigee.View { return m.Node().View() }
@@ -64,7 +64,7 @@ func (m *Member) Genesis() (*record.Genesis, []byte) { return m.Node().Genesis()
 // Running reports whether the node is running.
 func (m *Member) Running() bool {
 	select {
-	case <-m.latest.Load().done:
+	case <-m.currentRun.Load().done:
 		return false
 	default:
 		return true
@@ -73,7 +73,7 @@ func (m *Member) Running() bool {
 
 // Stop drains and stops the node, as SIGTERM does. It returns the node's error, if any.
 func (m *Member) Stop() error {
-	l := m.latest.Load()
+	l := m.currentRun.Load()
 	l.cancel()
 	return l.wait()
 }
@@ -81,7 +81,7 @@ func (m *Member) Stop() error {
 // Kill simulates a crash by closing the node's mesh socket, so its peers receive no leave message.
 // All acknowledged writes are on disk.
 func (m *Member) Kill() error {
-	l := m.latest.Load()
+	l := m.currentRun.Load()
 	l.killed.Store(true)
 	if err := l.socket.Close(); err != nil {
 		return err
@@ -91,7 +91,7 @@ func (m *Member) Kill() error {
 
 // Wait waits until the node stops by itself and returns its error.
 func (m *Member) Wait(ctx context.Context) error {
-	l := m.latest.Load()
+	l := m.currentRun.Load()
 	select {
 	case <-l.done:
 		l.killed.Store(true) // Stop must not report the error again
@@ -101,8 +101,8 @@ func (m *Member) Wait(ctx context.Context) error {
 	}
 }
 
-// waitUp waits until the admin socket responds.
-func (m *Member) waitUp(ctx context.Context) error {
+// waitUntilResponding waits until the admin socket responds.
+func (m *Member) waitUntilResponding(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	for {
@@ -110,8 +110,8 @@ func (m *Member) waitUp(ctx context.Context) error {
 			return nil
 		}
 		select {
-		case <-m.latest.Load().done:
-			return fmt.Errorf("%s stopped: %w", m.ID(), m.latest.Load().err)
+		case <-m.currentRun.Load().done:
+			return fmt.Errorf("%s stopped: %w", m.ID(), m.currentRun.Load().err)
 		case <-ctx.Done():
 			return fmt.Errorf("%s is not responding after %v", m.ID(), readyTimeout)
 		case <-time.After(10 * time.Millisecond):
@@ -125,15 +125,15 @@ func (f *Cluster) Restart(ctx context.Context, m *Member) error {
 	if m.Running() {
 		return fmt.Errorf("restart %s: the node is still running", m.ID())
 	}
-	socket, err := f.socket(m.region, m.latest.Load().socket.LocalAddr().String())
+	socket, err := f.listenMesh(m.region, m.currentRun.Load().socket.LocalAddr().String())
 	if err != nil {
-		socket, err = f.socket(m.region, anyPort)
+		socket, err = f.listenMesh(m.region, anyLoopbackPort)
 	}
 	if err != nil {
 		return err
 	}
-	if err := f.run(m, socket, m.HTTPS()); err != nil {
+	if err := f.runNode(m, socket, m.HTTPS()); err != nil {
 		return err
 	}
-	return m.waitUp(ctx)
+	return m.waitUntilResponding(ctx)
 }

@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	listName      = "restore.json"
-	checkInterval = 250 * time.Millisecond
-	maxBackoff    = time.Minute
+	pendingBackupsFile = "restore.json"
+	checkInterval      = 250 * time.Millisecond
+	maxBackoff         = time.Minute
 )
 
 // Remember records the backups that the node in dir will load from. Earlier files take precedence.
@@ -30,13 +30,13 @@ func Remember(dir join.Dir, files []*File) error {
 	if err != nil {
 		return err
 	}
-	return atomicfile.WriteSync(dir.Path(listName), text)
+	return atomicfile.WriteSync(dir.Path(pendingBackupsFile), text)
 }
 
 // Progress remembers the data that has been delivered, because the cluster's view of it lags behind.
-type Progress map[delivered]bool
+type Progress map[deliveredItem]bool
 
-type delivered struct {
+type deliveredItem struct {
 	function string
 	bundle   perigee.Digest // zero for the state
 }
@@ -45,10 +45,10 @@ type delivered struct {
 func (p Progress) Add(sent []admin.RestoreNeed) {
 	for _, o := range sent {
 		if o.State {
-			p[delivered{function: o.Function}] = true
+			p[deliveredItem{function: o.Function}] = true
 		}
 		for _, d := range o.Bundles {
-			p[delivered{o.Function, d}] = true
+			p[deliveredItem{o.Function, d}] = true
 		}
 	}
 }
@@ -56,11 +56,11 @@ func (p Progress) Add(sent []admin.RestoreNeed) {
 // Remaining removes the delivered data from a list of needs.
 func (p Progress) Remaining(needs []admin.RestoreNeed) (out []admin.RestoreNeed) {
 	for _, n := range needs {
-		n.State = n.State && !p[delivered{function: n.Function}]
+		n.State = n.State && !p[deliveredItem{function: n.Function}]
 		n.Pending = slices.DeleteFunc(slices.Clone(n.Pending), func(kind string) bool {
-			return kind == "state" && !n.State || kind == "code" && p[delivered{n.Function, n.Bundles[0]}]
+			return kind == "state" && !n.State || kind == "code" && p[deliveredItem{n.Function, n.Bundles[0]}]
 		})
-		n.Bundles = slices.DeleteFunc(slices.Clone(n.Bundles), func(d perigee.Digest) bool { return p[delivered{n.Function, d}] })
+		n.Bundles = slices.DeleteFunc(slices.Clone(n.Bundles), func(d perigee.Digest) bool { return p[deliveredItem{n.Function, d}] })
 		out = append(out, n)
 	}
 	return out
@@ -73,12 +73,12 @@ type Loader struct {
 	Dial   Dialer
 	Logger *slog.Logger
 
-	failure atomic.Pointer[error]
+	lastErr atomic.Pointer[error]
 }
 
 // Err returns the reason why the latest attempt failed, or nil.
 func (l *Loader) Err() error {
-	if err := l.failure.Load(); err != nil {
+	if err := l.lastErr.Load(); err != nil {
 		return *err
 	}
 	return nil
@@ -87,12 +87,12 @@ func (l *Loader) Err() error {
 // Run returns when the backups have nothing more to offer, or when ctx ends.
 func (l *Loader) Run(ctx context.Context) {
 	var files []*File
-	text, err := os.ReadFile(l.Dir.Path(listName))
+	text, err := os.ReadFile(l.Dir.Path(pendingBackupsFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return
 	}
 	if err := errors.Join(err, json.Unmarshal(text, &files)); err != nil {
-		l.failure.Store(new(fmt.Errorf("read %s: %w", l.Dir.Path(listName), err)))
+		l.lastErr.Store(new(fmt.Errorf("read %s: %w", l.Dir.Path(pendingBackupsFile), err)))
 		return
 	}
 	progress := Progress{}
@@ -102,11 +102,11 @@ func (l *Loader) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		waiting, err := l.attempt(ctx, files, progress)
+		waiting, err := l.sendAvailable(ctx, files, progress)
 		if err == nil && !waiting {
-			err = os.RemoveAll(l.Dir.Path(listName))
+			err = os.RemoveAll(l.Dir.Path(pendingBackupsFile))
 		}
-		switch l.failure.Store(&err); {
+		switch l.lastErr.Store(&err); {
 		case err != nil:
 			wait = min(2*wait, maxBackoff)
 			l.Logger.Warn("loading a backup failed and will be retried", "err", err)
@@ -118,9 +118,9 @@ func (l *Loader) Run(ctx context.Context) {
 	}
 }
 
-// attempt sends everything that can be sent now, and reports whether more data is waiting for a node. It stops at the
+// sendAvailable sends everything that can be sent now, and reports whether more data is waiting for a node. It stops at the
 // first file that fails, so that an older backup is not used in place of a newer one.
-func (l *Loader) attempt(ctx context.Context, files []*File, progress Progress) (waiting bool, err error) {
+func (l *Loader) sendAvailable(ctx context.Context, files []*File, progress Progress) (waiting bool, err error) {
 	// Only the operator may decide to replace state that was lost after the restore.
 	all := slices.DeleteFunc(l.Needs(), func(n admin.RestoreNeed) bool { return n.Lost })
 	for _, f := range files {
@@ -147,7 +147,7 @@ func (l *Loader) attempt(ctx context.Context, files []*File, progress Progress) 
 	return waiting, nil
 }
 
-// verify reads the file again, since days may have passed.
+// verify reads and checks the backup file again, because days may have passed since it was opened.
 func (f *File) verify() error {
 	now, err := Open(f.Path)
 	if err != nil {

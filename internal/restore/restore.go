@@ -75,7 +75,7 @@ func (f *File) Send(ctx context.Context, offers []admin.RestoreNeed, dial Dialer
 	}
 	var errs []error
 	for id, offers := range byNode {
-		d := delivery{file: f, offers: offers, failed: map[string]error{}}
+		d := nodeTransfer{file: f, offers: offers, failed: map[string]error{}}
 		if err := d.run(ctx, id, dial); err != nil {
 			errs = append(errs, err)
 			continue
@@ -91,8 +91,8 @@ func (f *File) Send(ctx context.Context, offers []admin.RestoreNeed, dial Dialer
 	return sent, errors.Join(errs...)
 }
 
-// delivery is the transfer from one file to one node.
-type delivery struct {
+// nodeTransfer is the transfer from one file to one node.
+type nodeTransfer struct {
 	file   *File
 	client *admin.Client
 	offers []admin.RestoreNeed
@@ -101,26 +101,26 @@ type delivery struct {
 
 // run reads the file twice. State and engines go first, because a node runs a function's health check as soon as it
 // has the bundle.
-func (d *delivery) run(ctx context.Context, id perigee.NodeID, dial Dialer) error {
+func (d *nodeTransfer) run(ctx context.Context, id perigee.NodeID, dial Dialer) error {
 	client, hangUp, err := dial(ctx, id)
 	if err != nil {
 		return err
 	}
 	defer hangUp()
 	d.client = client
-	var current *upload
+	var current *stateUpload
 	finish := func(cause error) {
 		if current != nil {
 			d.failed[current.function], current = errors.Join(d.failed[current.function], current.finish(cause)), nil
 		}
 	}
-	err = d.read(ctx, func(o admin.RestoreNeed) []perigee.Digest { return o.Engines }, func(function string, part []byte) error {
+	err = d.scanBackup(ctx, func(o admin.RestoreNeed) []perigee.Digest { return o.Engines }, func(function string, part []byte) error {
 		if current == nil || current.function != function { // the parts of a function are consecutive
 			finish(nil)
 			if !slices.ContainsFunc(d.offers, func(o admin.RestoreNeed) bool { return o.State && o.Function == function }) {
 				return ctx.Err()
 			}
-			current = startUpload(ctx, client, function)
+			current = startStateUpload(ctx, client, function)
 		}
 		current.write(part)
 		return ctx.Err()
@@ -128,11 +128,11 @@ func (d *delivery) run(ctx context.Context, id perigee.NodeID, dial Dialer) erro
 	if finish(err); err != nil {
 		return err
 	}
-	return d.read(ctx, func(o admin.RestoreNeed) []perigee.Digest { return o.Bundles }, nil)
+	return d.scanBackup(ctx, func(o admin.RestoreNeed) []perigee.Digest { return o.Bundles }, nil)
 }
 
-// read makes one pass over the file. It sends the wanted archives and passes the parts of all dumps to state.
-func (d *delivery) read(ctx context.Context, wanted func(admin.RestoreNeed) []perigee.Digest, state func(string, []byte) error) error {
+// scanBackup makes one pass over the file. It sends the wanted archives and passes the parts of all dumps to state.
+func (d *nodeTransfer) scanBackup(ctx context.Context, wanted func(admin.RestoreNeed) []perigee.Digest, state func(string, []byte) error) error {
 	in, err := os.Open(d.file.Path)
 	if err != nil {
 		return err

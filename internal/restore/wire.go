@@ -10,11 +10,11 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
-// maxPart matches the limit of the backup format.
-const maxPart = 64 << 20
+// maxDumpPartBytes matches the limit of the backup format.
+const maxDumpPartBytes = 64 << 20
 
-// pipe runs a request whose body the caller writes. Writes fail once the request has ended.
-func pipe(send func(body io.Reader) error) (*io.PipeWriter, <-chan error) {
+// startPipedRequest runs a request whose body the caller writes. Writes fail once the request has ended.
+func startPipedRequest(send func(body io.Reader) error) (*io.PipeWriter, <-chan error) {
 	r, w := io.Pipe()
 	done := make(chan error, 1)
 	go func() {
@@ -26,31 +26,31 @@ func pipe(send func(body io.Reader) error) (*io.PipeWriter, <-chan error) {
 
 // sendArchive copies through a pipe, because a transport may keep reading a request body after it has returned.
 func sendArchive(ctx context.Context, c *admin.Client, function string, d perigee.Digest, size int64, archive io.Reader) error {
-	w, done := pipe(func(body io.Reader) error { return c.RestoreBundle(ctx, function, d, size, body) })
+	w, done := startPipedRequest(func(body io.Reader) error { return c.RestoreBundle(ctx, function, d, size, body) })
 	_, err := io.Copy(w, archive)
 	w.CloseWithError(err)
 	return <-done
 }
 
-// upload is a state dump that is being sent to a node.
-type upload struct {
+// stateUpload is a state dump that is being sent to a node.
+type stateUpload struct {
 	function string
 	body     *io.PipeWriter
 	done     <-chan error
 }
 
-func startUpload(ctx context.Context, c *admin.Client, function string) *upload {
-	w, done := pipe(func(body io.Reader) error { return c.RestoreState(ctx, function, body) })
-	return &upload{function, w, done}
+func startStateUpload(ctx context.Context, c *admin.Client, function string) *stateUpload {
+	w, done := startPipedRequest(func(body io.Reader) error { return c.RestoreState(ctx, function, body) })
+	return &stateUpload{function, w, done}
 }
 
 // write sends one part. If that fails, finish reports the reason.
-func (u *upload) write(part []byte) {
+func (u *stateUpload) write(part []byte) {
 	_, _ = u.body.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(part))), part...))
 }
 
 // finish commits the upload, or aborts it if cause is not nil.
-func (u *upload) finish(cause error) error {
+func (u *stateUpload) finish(cause error) error {
 	if cause == nil {
 		u.write(nil)
 	}
@@ -58,9 +58,9 @@ func (u *upload) finish(cause error) error {
 	return <-u.done
 }
 
-// Empty gives a function whose state is missing a home with empty buckets.
+// Empty assigns a primary with empty buckets to a function whose state is missing.
 func Empty(ctx context.Context, c *admin.Client, function string) error {
-	return startUpload(ctx, c, function).finish(nil)
+	return startStateUpload(ctx, c, function).finish(nil)
 }
 
 // ReadPart reads the next part of an upload. It returns io.EOF only at the end marker, so that a truncated upload is
@@ -72,8 +72,8 @@ func ReadPart(r io.Reader) ([]byte, error) {
 		return nil, fmt.Errorf("incomplete state upload: %v", err)
 	case size == 0:
 		return nil, io.EOF
-	case size > maxPart:
-		return nil, fmt.Errorf("invalid state upload: a part has %d bytes, the limit is %d", size, maxPart)
+	case size > maxDumpPartBytes:
+		return nil, fmt.Errorf("invalid state upload: a part has %d bytes, the limit is %d", size, maxDumpPartBytes)
 	}
 	part := make([]byte, size)
 	if _, err := io.ReadFull(r, part); err != nil {

@@ -25,16 +25,16 @@ type Delivery struct {
 	Overloaded bool // set by the gateway if the function did not run for lack of capacity
 }
 
-type deliveryKey struct{}
+type deliveryContextKey struct{}
 
 // WithDelivery returns a context for the request that d describes.
 func WithDelivery(ctx context.Context, d *Delivery) context.Context {
-	return context.WithValue(ctx, deliveryKey{}, d)
+	return context.WithValue(ctx, deliveryContextKey{}, d)
 }
 
 // DeliveryFrom returns the Delivery of a context, or nil.
 func DeliveryFrom(ctx context.Context) *Delivery {
-	d, _ := ctx.Value(deliveryKey{}).(*Delivery)
+	d, _ := ctx.Value(deliveryContextKey{}).(*Delivery)
 	return d
 }
 

@@ -15,8 +15,8 @@ import (
 // It is comparable.
 type Trigger struct {
 	perigee.Trigger
-	QueueName string // the queue that holds its messages; "" for a schedule
-	prefix    string // the route prefix that the function sees in front of Path
+	QueueName   string // the queue that holds its messages; "" for a schedule
+	routePrefix string // the route prefix that the function sees in front of Path
 }
 
 // Of returns the triggers of a manifest.
@@ -45,7 +45,7 @@ func (t Trigger) SameSource(o Trigger) bool {
 // HandledBy reports whether a revision expects the trigger's requests at the same path and in the same format.
 func (t Trigger) HandledBy(m *perigee.Manifest) bool {
 	return slices.ContainsFunc(Of(m), func(o Trigger) bool {
-		return t.SameSource(o) && t.Where() == o.Where() && t.prefix == o.prefix && (t.Batch > 0) == (o.Batch > 0)
+		return t.SameSource(o) && t.Where() == o.Where() && t.routePrefix == o.routePrefix && (t.Batch > 0) == (o.Batch > 0)
 	})
 }
 
@@ -78,7 +78,7 @@ func For(v *perigee.View, fn *perigee.Function, rollout func(*perigee.View, *per
 		return s
 	}
 	s.Serving = fn.Kept[i]
-	// A rollout waits indefinitely for a canary node that died during its trial. Triggers must not.
+	// A rollout waits indefinitely for a canary node that died during its trial, but triggers must not stay paused.
 	p := v.Observed.Nodes[r.Canary]
 	if stalled := p != nil && p.State == perigee.NodeDead && p.Trials[r.Live] == perigee.Trying; r.Stage == placement.StageOne && !stalled {
 		s.canary = fn.Live
@@ -123,7 +123,7 @@ func (s Set) Since(t Trigger) (since time.Time, added bool) {
 	since, found := s.Serving.Created, false
 	for _, d := range s.fn.Timeline {
 		switch {
-		case d.Revision != nil && d.Revision.ID != s.Serving.ID && s.failed(d.Revision.ID): // its triggers never applied
+		case d.Revision != nil && d.Revision.ID != s.Serving.ID && s.failedCanary(d.Revision.ID): // its triggers never applied
 		case d.Revision != nil && slices.ContainsFunc(Of(&d.Revision.Manifest), t.SameSource):
 			since, found = d.At, true
 		case found:
@@ -133,8 +133,8 @@ func (s Set) Since(t Trigger) (since time.Time, added bool) {
 	return since, false
 }
 
-// failed reports whether a revision failed its trial on some node.
-func (s Set) failed(id perigee.RevisionID) bool {
+// failedCanary reports whether a revision failed its trial on some node.
+func (s Set) failedCanary(id perigee.RevisionID) bool {
 	for _, p := range s.view.Observed.Nodes {
 		if p.Trials[id] == perigee.TrialFailed {
 			return true

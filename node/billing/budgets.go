@@ -33,7 +33,7 @@ type Budgets struct {
 	// Covers reports whether an account budget deployed by author may stop a function. If it is nil, every budget may.
 	Covers func(author perigee.KeyID, account, function string) bool
 
-	peer func(*http.Request) perigee.NodeID // identifies the calling node
+	callerNodeID func(*http.Request) perigee.NodeID // identifies the calling node
 
 	meters atomic.Pointer[map[string]*Meter] // by function; those without a budget have none
 
@@ -41,36 +41,36 @@ type Budgets struct {
 	month     string
 	revisions map[string]*perigee.Revision
 
-	mu    sync.Mutex       // guards all below
-	pools map[poolID]*pool // only Refresh modifies it
-	books map[poolID]*book
+	mu           sync.Mutex                // guards all below
+	localBudgets map[budgetID]*localBudget // only Refresh modifies it
+	ledgers      map[budgetID]*coordinatorLedger
 }
 
-// poolID names a budget in a month.
-type poolID struct {
+// budgetID names a budget in a month.
+type budgetID struct {
 	Name  string `json:"name"`  // "function shop" or "account shop"
 	Month string `json:"month"` // 2026-12
 }
 
-// termsSeparator precedes the digest that distinguishes several budgets of one account in poolID.Name.
-const termsSeparator = " #"
+// budgetNameSeparator precedes the digest that distinguishes several budgets of one account in budgetID.Name.
+const budgetNameSeparator = " #"
 
 // subject returns the function or account that the budget limits, such as "account shop".
-func (id poolID) subject() string {
-	subject, _, _ := strings.Cut(id.Name, termsSeparator)
+func (id budgetID) subject() string {
+	subject, _, _ := strings.Cut(id.Name, budgetNameSeparator)
 	return subject
 }
 
 // Control registers the routes that other nodes call.
 func (b *Budgets) Control(mux *http.ServeMux) {
-	b.peer = func(r *http.Request) perigee.NodeID {
+	b.callerNodeID = func(r *http.Request) perigee.NodeID {
 		p, _ := control.PeerOf(r)
 		return p.ID
 	}
-	b.routes(mux, control.MembersOnly)
+	b.registerRoutes(mux, control.MembersOnly)
 }
 
-func (b *Budgets) routes(mux *http.ServeMux, members func(http.HandlerFunc) http.Handler) {
+func (b *Budgets) registerRoutes(mux *http.ServeMux, members func(http.HandlerFunc) http.Handler) {
 	mux.Handle("POST /budget/ask", members(b.serveAllowance))
 	mux.Handle("POST /budget/known", members(b.serveLedger))
 	mux.Handle("GET /budget", members(func(w http.ResponseWriter, _ *http.Request) { control.WriteJSON(w, http.StatusOK, b.ledgerCopies()) }))
@@ -82,17 +82,17 @@ func (b *Budgets) Run(ctx context.Context) error {
 	defer tick.Stop()
 	var all sync.WaitGroup
 	defer all.Wait()
-	running := map[*pool]context.CancelFunc{}
+	running := map[*localBudget]context.CancelFunc{}
 	var nodes []perigee.NodeID
 	for {
 		now := time.Now()
 		b.Refresh(now)
 		before := nodes
-		nodes = alive(b.Members())
+		nodes = aliveNodeIDs(b.Members())
 		b.mu.Lock()
-		pools := maps.Clone(b.pools)
+		pools := maps.Clone(b.localBudgets)
 		if !slices.Equal(nodes, before) { // drop the ledgers that another node now coordinates
-			maps.DeleteFunc(b.books, func(id poolID, _ *book) bool { return coordinatorOf(id, nodes) != b.Self })
+			maps.DeleteFunc(b.ledgers, func(id budgetID, _ *coordinatorLedger) bool { return budgetCoordinator(id, nodes) != b.Self })
 		}
 		b.mu.Unlock()
 		for _, p := range pools {
@@ -100,12 +100,12 @@ func (b *Budgets) Run(ctx context.Context) error {
 				ctx, cancel := context.WithCancel(ctx)
 				running[p] = cancel
 				all.Go(func() { b.maintainAllowance(ctx, p) })
-				if p.purse.Entry().Spent > 0 {
-					p.ask() // before the next request has to wait
+				if p.allowance.Entry().Spent > 0 {
+					p.requestRefill() // refill now, so that the next request does not have to wait
 				}
 			}
-			if p.purse.Look() {
-				p.ask()
+			if p.allowance.Look() {
+				p.requestRefill()
 			}
 		}
 		for p, cancel := range running {
@@ -130,20 +130,20 @@ func (b *Budgets) serveLedger(w http.ResponseWriter, r *http.Request) {
 	if !readJSON(w, r, &q) {
 		return
 	}
-	control.WriteJSON(w, http.StatusOK, b.exchange(q))
+	control.WriteJSON(w, http.StatusOK, b.mergeLedger(q))
 }
 
-// exchange applies a ledgerRequest and returns this node's entries.
-func (b *Budgets) exchange(q ledgerRequest) budget.Book {
+// mergeLedger applies a ledgerRequest and returns this node's entries.
+func (b *Budgets) mergeLedger(q ledgerRequest) budget.Book {
 	b.mu.Lock()
-	p := b.pools[q.Pool]
+	p := b.localBudgets[q.Pool]
 	b.mu.Unlock()
 	if p != nil {
 		p.mu.Lock()
-		p.known.Merge(q.Tells)
+		p.ledger.Merge(q.Tells)
 		p.mu.Unlock()
 		if q.Release {
-			p.purse.Release(time.Now())
+			p.allowance.Release(time.Now())
 		}
 	}
 	return b.localLedger(q.Pool)
@@ -151,36 +151,36 @@ func (b *Budgets) exchange(q ledgerRequest) budget.Book {
 
 // ledgerRequest requests a node's copy of a budget's ledger, and optionally sends it newer entries.
 type ledgerRequest struct {
-	Pool    poolID      `json:"pool"`
+	Pool    budgetID    `json:"pool"`
 	Tells   budget.Book `json:"tells"`
 	Release bool        `json:"release,omitempty"` // give up unused allowance first; older releases ignore it
 }
 
 // localLedger returns this node's copy of a ledger, with its own entry up to date.
-func (b *Budgets) localLedger(id poolID) budget.Book {
+func (b *Budgets) localLedger(id budgetID) budget.Book {
 	b.mu.Lock()
-	p := b.pools[id]
+	p := b.localBudgets[id]
 	b.mu.Unlock()
 	if p == nil {
 		return budget.Book{}
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	out := p.known.Clone()
-	out[b.Self] = p.purse.Entry()
+	out := p.ledger.Clone()
+	out[b.Self] = p.allowance.Entry()
 	return out
 }
 
-// limitAt returns the amount that may be spent by now. A throttling budget releases its last fifth over the month.
-func limitAt(t *perigee.Budget, now time.Time) float64 {
+// spendingLimitAt returns the amount that may be spent by now. A throttling budget releases its last fifth over the month.
+func spendingLimitAt(t *perigee.Budget, now time.Time) float64 {
 	if t.Then != perigee.BudgetThrottle {
 		return t.Amount.Float()
 	}
-	from, to := monthOf(now)
+	from, to := monthBounds(now)
 	return t.Amount.Float() * (0.8 + 0.2*float64(now.Sub(from))/float64(to.Sub(from)))
 }
 
-func monthOf(now time.Time) (from, to time.Time) {
+func monthBounds(now time.Time) (from, to time.Time) {
 	now = now.UTC()
 	from = time.Date(now.Year(), now.Month(), 1, 0, 0, 0, 0, time.UTC)
 	return from, from.AddDate(0, 1, 0)
@@ -190,7 +190,7 @@ func monthOf(now time.Time) (from, to time.Time) {
 func (b *Budgets) Settle() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, p := range b.pools {
-		p.purse.Soften()
+	for _, p := range b.localBudgets {
+		p.allowance.Soften()
 	}
 }

@@ -38,10 +38,10 @@ func (c *cluster) spender(id perigee.NodeID, view *perigee.View) *Budgets {
 	m := c.nodes[id]
 	b := &Budgets{
 		Self: id, Kept: m.Kept, Members: c.members, View: func() *perigee.View { return view }, To: func(to perigee.NodeID) http.RoundTripper { return c.from(id, to) }, Log: slog.New(slog.DiscardHandler),
-		peer: func(r *http.Request) perigee.NodeID { return perigee.NodeID(r.Header.Get("From")) },
+		callerNodeID: func(r *http.Request) perigee.NodeID { return perigee.NodeID(r.Header.Get("From")) },
 	}
 	m.serve()
-	b.routes(m.mux.Load(), func(f http.HandlerFunc) http.Handler { return f })
+	b.registerRoutes(m.mux.Load(), func(f http.HandlerFunc) http.Handler { return f })
 	b.Refresh(time.Now())
 	return b
 }
@@ -129,7 +129,7 @@ func TestBudgetOutlives(t *testing.T) {
 func TestLimitAt(t *testing.T) {
 	noon := time.Date(2026, 11, 16, 0, 0, 0, 0, time.UTC)
 	for then, want := range map[string]float64{perigee.BudgetStop: 200, perigee.BudgetThrottle: 180, perigee.BudgetWarn: 200, "": 200} {
-		if got := limitAt(&perigee.Budget{Amount: "200", Then: then}, noon); got != want {
+		if got := spendingLimitAt(&perigee.Budget{Amount: "200", Then: then}, noon); got != want {
 			t.Errorf("%q: %v in the middle of the month, want %v", then, got, want)
 		}
 	}
@@ -143,7 +143,7 @@ func TestBudgetHomeSilent(t *testing.T) {
 		nodes := c.spenders(fuelBudget("f", "300"))
 		stop := c.run(nodes)
 		time.Sleep(time.Second)
-		home := coordinatorOf(poolID{"function f", time.Now().Format("2006-01")}, alive(c.members()))
+		home := budgetCoordinator(budgetID{"function f", time.Now().Format("2006-01")}, aliveNodeIDs(c.members()))
 		c.silent.Store(home)
 		sum, first := uint64(0), uint64(0)
 		for id, b := range nodes {
@@ -171,7 +171,7 @@ func TestBudgetKinds(t *testing.T) {
 	for then, want := range map[string]float64{perigee.BudgetStop: 100, perigee.BudgetThrottle: 100, perigee.BudgetWarn: 200} {
 		t.Run(then, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				_, to := monthOf(time.Now())
+				_, to := monthBounds(time.Now())
 				time.Sleep(time.Until(to) - time.Minute)
 				c := newCluster(t, time.Now(), "fra-1")
 				a, b := fuelBudget("a", "200"), perigee.Manifest{Name: "b", Account: "shop"}
@@ -229,12 +229,12 @@ func TestBudgetBurst(t *testing.T) {
 
 // BenchmarkMeter is what a budget costs each request on its node.
 func BenchmarkMeter(b *testing.B) {
-	p := newPool(poolID{}, &perigee.Budget{Amount: "1000000000", Price: perigee.Prices{Requests: "0.001", Fuel: "0.001"}}, "fra-1", nil)
-	p.purse.Set(1e9, 1)
-	q := p.purse.Question(time.Now())
+	p := newLocalBudget(budgetID{}, &perigee.Budget{Amount: "1000000000", Price: perigee.Prices{Requests: "0.001", Fuel: "0.001"}}, "fra-1", nil)
+	p.allowance.Set(1e9, 1)
+	q := p.allowance.Question(time.Now())
 	q.Allowed = 1e12
-	p.purse.Answer(&q, q.Entry)
-	m := &Meter{pools: []*pool{p}}
+	p.allowance.Answer(&q, q.Entry)
+	m := &Meter{enforced: []*localBudget{p}}
 	used := usage.Counts{Requests: 1, Fuel: 1000}
 	for b.Loop() {
 		s, err := m.Begin(b.Context(), nil)

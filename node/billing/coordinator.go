@@ -16,31 +16,31 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-// book is the state that a budget's coordinator (its home, in package budget) keeps.
-type book struct {
-	lock    chan struct{}    // lock for the fields below; held during requests to peers
-	members []perigee.NodeID // live members when the entries were last gathered
-	entries budget.Book
-	amount  float64 // monthly limit
-	warned  int     // highest percentage that has been logged
+// coordinatorLedger is the state that a budget's coordinator (its home, in package budget) keeps.
+type coordinatorLedger struct {
+	lock          chan struct{}    // lock for the fields below; held during requests to peers
+	members       []perigee.NodeID // live members when the entries were last gathered
+	entries       budget.Book
+	monthlyLimit  float64 // monthly limit
+	warnedPercent int     // highest percentage that has been logged
 }
 
 // replicateLedger copies the ledger to the node that would become the coordinator after a failover.
-func (b *Budgets) replicateLedger(ctx context.Context, id poolID, entries budget.Book, alive []perigee.NodeID) {
-	next := coordinatorOf(id, slices.DeleteFunc(slices.Clone(alive), func(node perigee.NodeID) bool { return node == b.Self }))
+func (b *Budgets) replicateLedger(ctx context.Context, id budgetID, entries budget.Book, alive []perigee.NodeID) {
+	next := budgetCoordinator(id, slices.DeleteFunc(slices.Clone(alive), func(node perigee.NodeID) bool { return node == b.Self }))
 	if next == "" {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	var has budget.Book
-	if err := post(ctx, b.To(next), "/budget/known", ledgerRequest{Pool: id, Tells: entries}, &has); err != nil {
-		b.Log.Debug("replicate budget ledger", "peer", next, "err", err)
+	if err := postJSON(ctx, b.To(next), "/budget/known", ledgerRequest{Pool: id, Tells: entries}, &has); err != nil {
+		b.Log.Debug("failed to replicate a budget ledger", "peer", next, "err", err)
 	}
 }
 
-// coordinatorOf chooses a budget's coordinator by rendezvous hashing. It returns "" if no node is alive.
-func coordinatorOf(id poolID, alive []perigee.NodeID) perigee.NodeID {
+// budgetCoordinator chooses a budget's coordinator by rendezvous hashing. It returns "" if no node is alive.
+func budgetCoordinator(id budgetID, alive []perigee.NodeID) perigee.NodeID {
 	weight := func(node perigee.NodeID) uint64 {
 		d := digest.Sum([]byte(id.Name + " " + string(node)))
 		return binary.BigEndian.Uint64(d[:])
@@ -56,12 +56,12 @@ func (b *Budgets) serveAllowance(w http.ResponseWriter, r *http.Request) {
 	if !readJSON(w, r, &q) {
 		return
 	}
-	control.WriteJSON(w, http.StatusOK, b.grant(r.Context(), b.peer(r), &q))
+	control.WriteJSON(w, http.StatusOK, b.grantAllowance(r.Context(), b.callerNodeID(r), &q))
 }
 
-// grant handles an allowance request as the coordinator. It replicates a grant before returning it.
-func (b *Budgets) grant(ctx context.Context, node perigee.NodeID, q *allowanceRequest) budget.Book {
-	nodes := alive(b.Members())
+// grantAllowance handles an allowance request as the coordinator. It replicates a grant before returning it.
+func (b *Budgets) grantAllowance(ctx context.Context, node perigee.NodeID, q *allowanceRequest) budget.Book {
+	nodes := aliveNodeIDs(b.Members())
 	entries := b.recordGrant(ctx, node, q, nodes)
 	if entries[node].Allowed > q.Question.Allowed {
 		b.replicateLedger(ctx, q.Pool, entries, nodes)
@@ -71,12 +71,12 @@ func (b *Budgets) grant(ctx context.Context, node perigee.NodeID, q *allowanceRe
 
 // recordGrant records a grant and returns a copy of the ledger.
 func (b *Budgets) recordGrant(ctx context.Context, node perigee.NodeID, q *allowanceRequest, alive []perigee.NodeID) budget.Book {
-	k := b.book(q.Pool)
+	k := b.ledgerFor(q.Pool)
 	k.lock <- struct{}{}
 	defer func() { <-k.lock }()
 	if !slices.Equal(alive, k.members) {
 		k.entries.Merge(b.localLedger(q.Pool))
-		b.gather(ctx, ledgerRequest{Pool: q.Pool}, k.entries, alive, control.AskTime)
+		b.collectLedgers(ctx, ledgerRequest{Pool: q.Pool}, k.entries, alive, control.AskTime)
 		k.members = alive
 	}
 	limit := q.Limit
@@ -86,30 +86,32 @@ func (b *Budgets) recordGrant(ctx context.Context, node perigee.NodeID, q *allow
 	if e := k.entries.Grant(node, &q.Question, limit); q.Question.Want > 0 && e.Allowed <= e.Spent {
 		// The node is about to reject requests. First reclaim the allowances that other nodes have not used.
 		holders := slices.DeleteFunc(slices.Clone(alive), func(id perigee.NodeID) bool { return k.entries[id].Allowed <= k.entries[id].Spent })
-		b.gather(ctx, ledgerRequest{Pool: q.Pool, Release: true}, k.entries, holders, coordinatorTimeout/2)
+		b.collectLedgers(ctx, ledgerRequest{Pool: q.Pool, Release: true}, k.entries, holders, coordinatorTimeout/2)
 		k.entries.Grant(node, &q.Question, limit)
 	}
-	b.warn(k, q)
+	b.logThresholdWarnings(k, q)
 	return k.entries.Clone()
 }
 
-func (b *Budgets) book(id poolID) *book {
+func (b *Budgets) ledgerFor(id budgetID) *coordinatorLedger {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	k := b.books[id]
+	k := b.ledgers[id]
 	if k == nil {
-		if b.books == nil {
-			b.books = map[poolID]*book{}
+		if b.ledgers == nil {
+			b.ledgers = map[budgetID]*coordinatorLedger{}
 		}
-		maps.DeleteFunc(b.books, func(has poolID, _ *book) bool { return has.subject() == id.subject() && has.Month < id.Month })
-		k = &book{lock: make(chan struct{}, 1), entries: budget.Book{}}
-		b.books[id] = k
+		maps.DeleteFunc(b.ledgers, func(has budgetID, _ *coordinatorLedger) bool {
+			return has.subject() == id.subject() && has.Month < id.Month
+		})
+		k = &coordinatorLedger{lock: make(chan struct{}, 1), entries: budget.Book{}}
+		b.ledgers[id] = k
 	}
 	return k
 }
 
-// gather sends q to the given nodes and merges their entries into a book.
-func (b *Budgets) gather(ctx context.Context, q ledgerRequest, into budget.Book, nodes []perigee.NodeID, timeout time.Duration) {
+// collectLedgers sends q to the given nodes and merges their entries into the ledger into.
+func (b *Budgets) collectLedgers(ctx context.Context, q ledgerRequest, into budget.Book, nodes []perigee.NodeID, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var mu sync.Mutex // guards into
@@ -118,9 +120,9 @@ func (b *Budgets) gather(ctx context.Context, q ledgerRequest, into budget.Book,
 		all.Go(func() {
 			var entries budget.Book
 			if node == b.Self {
-				entries = b.exchange(q)
-			} else if err := post(ctx, b.To(node), "/budget/known", q, &entries); err != nil {
-				b.Log.Debug("fetch budget ledger", "peer", node, "err", err)
+				entries = b.mergeLedger(q)
+			} else if err := postJSON(ctx, b.To(node), "/budget/known", q, &entries); err != nil {
+				b.Log.Debug("failed to fetch a budget ledger", "peer", node, "err", err)
 				return
 			}
 			mu.Lock()
@@ -131,19 +133,19 @@ func (b *Budgets) gather(ctx context.Context, q ledgerRequest, into budget.Book,
 	all.Wait()
 }
 
-// warn logs once when 80% of a budget is spent, and once at 100%.
-func (b *Budgets) warn(k *book, q *allowanceRequest) {
-	if k.amount != q.Amount {
-		k.amount, k.warned = q.Amount, 0
+// logThresholdWarnings logs once when 80% of a budget is spent, and once at 100%.
+func (b *Budgets) logThresholdWarnings(k *coordinatorLedger, q *allowanceRequest) {
+	if k.monthlyLimit != q.Amount {
+		k.monthlyLimit, k.warnedPercent = q.Amount, 0
 	}
 	spent := 0.0
 	for _, e := range k.entries {
 		spent += e.Spent
 	}
 	for _, percent := range []int{100, 80} {
-		if spent*100 >= q.Amount*float64(percent)*0.99 && k.warned < percent {
-			k.warned = percent
-			b.Log.Warn("a budget is used up, or nearly", "budget", q.Pool.subject(), "amount", q.Amount, "month", q.Pool.Month, "percent", percent)
+		if spent*100 >= q.Amount*float64(percent)*0.99 && k.warnedPercent < percent {
+			k.warnedPercent = percent
+			b.Log.Warn("budget spending has reached a warning threshold", "budget", q.Pool.subject(), "amount", q.Amount, "month", q.Pool.Month, "percent", percent)
 			return
 		}
 	}

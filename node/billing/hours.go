@@ -29,29 +29,29 @@ type Hours struct {
 	To      func(perigee.NodeID) http.RoundTripper // the control connection to a member
 	Log     *slog.Logger
 
-	offeredUntil offeredUntil
+	replicatedUntil replicationProgress
 }
 
 // Control registers the routes that other nodes call.
-func (h *Hours) Control(mux *http.ServeMux, errand func(http.Handler) http.Handler) {
-	h.routes(mux, control.MembersOnly, errand)
+func (h *Hours) Control(mux *http.ServeMux, trackWrite func(http.Handler) http.Handler) {
+	h.registerRoutes(mux, control.MembersOnly, trackWrite)
 }
 
-func (h *Hours) routes(mux *http.ServeMux, members func(http.HandlerFunc) http.Handler, errand func(http.Handler) http.Handler) {
-	mux.Handle("GET /usage/hours", members(h.serveOwn))
-	mux.Handle("POST /usage/hours/sum", members(h.serveSum))
-	mux.Handle("POST /usage/hours/missing", members(h.serveMissing))
-	mux.Handle("POST /usage/hours/{node}/{name}", errand(members(h.servePut)))
+func (h *Hours) registerRoutes(mux *http.ServeMux, members func(http.HandlerFunc) http.Handler, trackWrite func(http.Handler) http.Handler) {
+	mux.Handle("GET /usage/hours", members(h.serveLocalUsage))
+	mux.Handle("POST /usage/hours/sum", members(h.serveReplicaTotals))
+	mux.Handle("POST /usage/hours/missing", members(h.serveMissingHours))
+	mux.Handle("POST /usage/hours/{node}/{name}", trackWrite(members(h.serveHourUpload)))
 }
 
-// names lists the file names of closed hours, by the node that recorded them.
-type names map[perigee.NodeID][]string
+// hourFilesByNode lists the file names of closed hours, by the node that recorded them.
+type hourFilesByNode map[perigee.NodeID][]string
 
 // nodeUsage is one node's usage for a period.
 type nodeUsage struct {
-	Rows []usage.Span `json:"rows"`
-	Open time.Time    `json:"open"` // start of the hour that the node is recording
-	Kept names        `json:"kept"` // closed hours that it stores, including replicas
+	Rows []usage.Span    `json:"rows"`
+	Open time.Time       `json:"open"` // start of the hour that the node is recording
+	Kept hourFilesByNode `json:"kept"` // closed hours that it stores, including replicas
 }
 
 // Report is the usage of all nodes for a period.
@@ -81,7 +81,7 @@ func (h *Hours) Report(ctx context.Context, from, to time.Time, byHour bool) (*R
 	}
 	members := h.Members()
 	err := control.AskAll(ctx, members, "", func(ctx context.Context, p *perigee.Peer) error {
-		a, err := h.ask(ctx, p.ID, query, from, to, byHour)
+		a, err := h.fetchNodeUsage(ctx, p.ID, query, from, to, byHour)
 		if err != nil {
 			return err
 		}
@@ -101,7 +101,7 @@ func (h *Hours) Report(ctx context.Context, from, to time.Time, byHour bool) (*R
 		if asked[p.ID] == nil {
 			return nil
 		}
-		rows, err := h.sumOf(ctx, p.ID, asked[p.ID], byHour)
+		rows, err := h.fetchReplicaTotals(ctx, p.ID, asked[p.ID], byHour)
 		if err != nil {
 			return err
 		}
@@ -118,8 +118,8 @@ func (h *Hours) Report(ctx context.Context, from, to time.Time, byHour bool) (*R
 
 // unreportedHours finds the hours that their source node did not report, because it is down or lost its disk. It assigns each
 // to one node that has a copy.
-func unreportedHours(answered map[perigee.NodeID]nodeUsage) map[perigee.NodeID]names {
-	out := map[perigee.NodeID]names{}
+func unreportedHours(answered map[perigee.NodeID]nodeUsage) map[perigee.NodeID]hourFilesByNode {
+	out := map[perigee.NodeID]hourFilesByNode{}
 	seen := map[string]bool{}
 	for id, a := range answered {
 		for _, name := range a.Kept[id] {
@@ -130,12 +130,12 @@ func unreportedHours(answered map[perigee.NodeID]nodeUsage) map[perigee.NodeID]n
 		for node, list := range a.Kept {
 			counter, there := answered[node]
 			for _, name := range list {
-				if seen[name] || there && !usage.Before(name, counter.Open) { // it was open when the node answered
+				if seen[name] || there && !usage.Before(name, counter.Open) { // the hour was still open, so the node's own response includes it
 					continue
 				}
 				seen[name] = true
 				if out[keeper] == nil {
-					out[keeper] = names{}
+					out[keeper] = hourFilesByNode{}
 				}
 				out[keeper][node] = append(out[keeper][node], name)
 			}
@@ -144,9 +144,9 @@ func unreportedHours(answered map[perigee.NodeID]nodeUsage) map[perigee.NodeID]n
 	return out
 }
 
-func (h *Hours) ask(ctx context.Context, id perigee.NodeID, query string, from, to time.Time, byHour bool) (a nodeUsage, err error) {
+func (h *Hours) fetchNodeUsage(ctx context.Context, id perigee.NodeID, query string, from, to time.Time, byHour bool) (a nodeUsage, err error) {
 	if id == h.Self {
-		return h.own(from, to, byHour)
+		return h.localUsage(from, to, byHour)
 	}
 	resp, err := control.Get(ctx, h.To(id), "/usage/hours"+query)
 	if err != nil {
@@ -156,12 +156,12 @@ func (h *Hours) ask(ctx context.Context, id perigee.NodeID, query string, from, 
 	return a, json.NewDecoder(io.LimitReader(resp.Body, control.MaxAnswer)).Decode(&a)
 }
 
-func (h *Hours) own(from, to time.Time, byHour bool) (a nodeUsage, err error) {
+func (h *Hours) localUsage(from, to time.Time, byHour bool) (a nodeUsage, err error) {
 	sums := usage.Sums{ByHour: byHour}
 	if a.Open, err = h.Kept.Own(&sums, time.Now(), from, to); err != nil {
 		return a, err
 	}
-	a.Rows, a.Kept = sums.Rows(), names{}
+	a.Rows, a.Kept = sums.Rows(), hourFilesByNode{}
 	nodes, err := h.Kept.Nodes()
 	for _, node := range nodes {
 		list, err := h.Kept.Names(node, from, to)
@@ -188,20 +188,20 @@ func parsePeriod(q url.Values) (from, to time.Time, err error) {
 	return from, to, errors.Join(err1, err2)
 }
 
-func (h *Hours) serveOwn(w http.ResponseWriter, r *http.Request) {
+func (h *Hours) serveLocalUsage(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	from, to, err := parsePeriod(q)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	a, err := h.own(from, to, q.Get("by_hour") == "true")
-	h.respond(w, a, err)
+	a, err := h.localUsage(from, to, q.Get("by_hour") == "true")
+	h.writeResult(w, a, err)
 }
 
-func (h *Hours) respond(w http.ResponseWriter, v any, err error) {
+func (h *Hours) writeResult(w http.ResponseWriter, v any, err error) {
 	if err != nil {
-		h.Log.Warn("read hourly usage", "err", err)
+		h.Log.Warn("failed to read hourly usage", "err", err)
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
@@ -209,21 +209,21 @@ func (h *Hours) respond(w http.ResponseWriter, v any, err error) {
 	control.WriteJSON(w, http.StatusOK, v)
 }
 
-// sumOf requests the total of some hours from a node that stores copies of them.
-func (h *Hours) sumOf(ctx context.Context, id perigee.NodeID, of names, byHour bool) (rows []usage.Span, err error) {
+// fetchReplicaTotals requests the total of some hours from a node that stores copies of them.
+func (h *Hours) fetchReplicaTotals(ctx context.Context, id perigee.NodeID, of hourFilesByNode, byHour bool) (rows []usage.Span, err error) {
 	question := sumRequest{of, byHour}
 	if id == h.Self {
-		return h.sum(&question)
+		return h.sumStoredHours(&question)
 	}
-	return rows, post(ctx, h.To(id), "/usage/hours/sum", question, &rows)
+	return rows, postJSON(ctx, h.To(id), "/usage/hours/sum", question, &rows)
 }
 
 type sumRequest struct {
-	Of     names `json:"of"`
-	ByHour bool  `json:"by_hour"`
+	Of     hourFilesByNode `json:"of"`
+	ByHour bool            `json:"by_hour"`
 }
 
-func (h *Hours) sum(q *sumRequest) ([]usage.Span, error) {
+func (h *Hours) sumStoredHours(q *sumRequest) ([]usage.Span, error) {
 	sums := usage.Sums{ByHour: q.ByHour}
 	for node, list := range q.Of {
 		if err := h.Kept.Add(&sums, node, list); err != nil {
@@ -233,17 +233,17 @@ func (h *Hours) sum(q *sumRequest) ([]usage.Span, error) {
 	return sums.Rows(), nil
 }
 
-func (h *Hours) serveSum(w http.ResponseWriter, r *http.Request) {
+func (h *Hours) serveReplicaTotals(w http.ResponseWriter, r *http.Request) {
 	var q sumRequest
 	if !readJSON(w, r, &q) {
 		return
 	}
-	rows, err := h.sum(&q)
-	h.respond(w, rows, err)
+	rows, err := h.sumStoredHours(&q)
+	h.writeResult(w, rows, err)
 }
 
-// post sends a JSON request and decodes the response into v.
-func post(ctx context.Context, to http.RoundTripper, path string, question, v any) error {
+// postJSON sends a JSON request and decodes the response into v.
+func postJSON(ctx context.Context, to http.RoundTripper, path string, question, v any) error {
 	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
 	body, err := json.Marshal(question)

@@ -63,7 +63,7 @@ func (c *cluster) start(id perigee.NodeID, now time.Time) {
 func (m *member) serve() {
 	mux := http.NewServeMux()
 	defer m.mux.Store(mux)
-	m.routes(mux, func(f http.HandlerFunc) http.Handler { return f }, func(h http.Handler) http.Handler { return h })
+	m.registerRoutes(mux, func(f http.HandlerFunc) http.Handler { return f }, func(h http.Handler) http.Handler { return h })
 }
 
 func (c *cluster) members() (out []gossip.Member) {
@@ -160,7 +160,7 @@ func TestGoneNode(t *testing.T) {
 	check("one has stopped amid an hour", 1)
 	c.nodes["syd-1"].down.Store(false)
 	c.handOver(now) // its hours have two copies again
-	for _, id := range replicasOf("fra-1", []perigee.NodeID{"fra-2", "wdc-1", "syd-1", "sao-1"})[:1] {
+	for _, id := range usageReplicaNodes("fra-1", []perigee.NodeID{"fra-2", "wdc-1", "syd-1", "sao-1"})[:1] {
 		c.start(id, now) // one loses its disk
 	}
 	check("a copy was lost", 0)
@@ -180,8 +180,8 @@ func TestKeepers(t *testing.T) {
 	}
 	moved := 0
 	for _, node := range all {
-		before, after := replicasOf(node, all), replicasOf(node, all[1:])
-		if len(before) != replicaCount+1 || !slices.Contains(before, node) {
+		before, after := usageReplicaNodes(node, all), usageReplicaNodes(node, all[1:])
+		if len(before) != usageReplicaCount+1 || !slices.Contains(before, node) {
 			t.Fatalf("the hours of %s are on %v", node, before)
 		}
 		if !slices.Equal(before, after) {

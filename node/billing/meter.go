@@ -12,8 +12,8 @@ import (
 
 // Meter applies a function's own budget and its account's budgets to its requests.
 type Meter struct {
-	pools     []*pool
-	countOnly []*pool // account budgets whose authors may not stop this function
+	enforced    []*localBudget
+	trackedOnly []*localBudget // account budgets whose authors may not stop this function
 }
 
 // For returns a function's meter, or nil if no budget applies.
@@ -46,14 +46,14 @@ func (m *Meter) Begin(ctx context.Context, waits func()) (*Spending, error) {
 	if m == nil {
 		return nil, nil
 	}
-	s := &Spending{meter: m, spent: make([]float64, len(m.pools))}
-	for _, p := range m.pools {
-		r, err := p.purse.Take(ctx, waits)
+	s := &Spending{meter: m, spent: make([]float64, len(m.enforced))}
+	for _, p := range m.enforced {
+		r, err := p.allowance.Take(ctx, waits)
 		if err != nil {
 			copy(s.spent, s.reserved) // a request that never ran must not lower the cost estimates
 			s.End()
 			if errors.Is(err, budget.ErrSpent) {
-				err = &SpentError{p.id.subject(), p.terms.Amount}
+				err = &SpentError{p.id.subject(), p.config.Amount}
 			}
 			return nil, err
 		}
@@ -67,13 +67,13 @@ func (s *Spending) Add(c *usage.Counts) {
 	if s == nil {
 		return
 	}
-	for i, p := range s.meter.pools {
-		cost := p.rates.cost(c)
+	for i, p := range s.meter.enforced {
+		cost := p.prices.cost(c)
 		s.spent[i] += cost
-		p.purse.Spend(cost)
+		p.allowance.Spend(cost)
 	}
-	for _, p := range s.meter.countOnly {
-		p.purse.Spend(p.rates.cost(c))
+	for _, p := range s.meter.trackedOnly {
+		p.allowance.Spend(p.prices.cost(c))
 	}
 }
 
@@ -83,18 +83,18 @@ func (s *Spending) End() {
 		return
 	}
 	for i, r := range s.reserved {
-		s.meter.pools[i].purse.Give(r, s.spent[i])
+		s.meter.enforced[i].allowance.Give(r, s.spent[i])
 	}
 }
 
-// rates holds prices as floating-point numbers. Unlike a bill, a budget can tolerate rounding errors.
-type rates struct{ request, fuel, pageMicro, byteIn, byteOut float64 }
+// unitPrices holds prices as floating-point numbers. Unlike a bill, a budget can tolerate rounding errors.
+type unitPrices struct{ request, fuel, pageMicro, byteIn, byteOut float64 }
 
-func ratesOf(p *perigee.Prices) rates {
-	return rates{p.Requests.Float(), p.Fuel.Float(), p.GiBSeconds.Float() / (16384 * 1e6), p.GBIn.Float() / 1e9, p.GBOut.Float() / 1e9}
+func newUnitPrices(p *perigee.Prices) unitPrices {
+	return unitPrices{p.Requests.Float(), p.Fuel.Float(), p.GiBSeconds.Float() / (16384 * 1e6), p.GBIn.Float() / 1e9, p.GBOut.Float() / 1e9}
 }
 
-func (r *rates) cost(c *usage.Counts) float64 {
+func (r *unitPrices) cost(c *usage.Counts) float64 {
 	return r.request*float64(c.Requests) + r.fuel*float64(c.Fuel) + r.pageMicro*float64(c.PageMicros) +
 		r.byteIn*float64(c.BytesIn) + r.byteOut*float64(c.BytesOut)
 }

@@ -11,46 +11,46 @@ import (
 	"github.com/perigee-edge/perigee/usage"
 )
 
-// pool is this node's state for one budget.
-type pool struct {
-	id    poolID
-	terms *perigee.Budget
-	rates rates
-	purse *budget.Purse
-	wake  chan struct{} // signals that the coordinator should be contacted
+// localBudget is this node's state for one budget.
+type localBudget struct {
+	id        budgetID
+	config    *perigee.Budget
+	prices    unitPrices
+	allowance *budget.Purse
+	wake      chan struct{} // signals that the coordinator should be contacted
 
-	fallback float64 // allowance while the coordinator is unreachable: an equal share of the balance
+	fallbackAllowance float64 // allowance while the coordinator is unreachable: an equal share of the balance
 
-	mu    sync.Mutex // guards known
-	known budget.Book
+	mu     sync.Mutex // guards ledger
+	ledger budget.Book
 }
 
-func newPool(id poolID, terms *perigee.Budget, self perigee.NodeID, rows map[perigee.NodeID][]usage.Span) *pool {
-	p := &pool{id: id, terms: terms, rates: ratesOf(&terms.Price), wake: make(chan struct{}, 1), known: budget.Book{}}
+func newLocalBudget(id budgetID, terms *perigee.Budget, self perigee.NodeID, rows map[perigee.NodeID][]usage.Span) *localBudget {
+	p := &localBudget{id: id, config: terms, prices: newUnitPrices(&terms.Price), wake: make(chan struct{}, 1), ledger: budget.Book{}}
 	for node, rows := range rows {
 		spent := 0.0
 		for i := range rows {
 			if r := &rows[i]; id.subject() == "function "+r.Function || id.subject() == "account "+r.Account {
-				spent += p.rates.cost(&r.Counts)
+				spent += p.prices.cost(&r.Counts)
 			}
 		}
-		p.known[node] = budget.Entry{Spent: spent, Allowed: spent}
+		p.ledger[node] = budget.Entry{Spent: spent, Allowed: spent}
 	}
-	p.purse = budget.NewPurse(p.known[self].Spent, terms.Then == perigee.BudgetWarn, p.ask)
-	p.purse.Set(terms.Amount.Float(), 1)
-	p.purse.SetMinCost(p.rates.request)
+	p.allowance = budget.NewPurse(p.ledger[self].Spent, terms.Then == perigee.BudgetWarn, p.requestRefill)
+	p.allowance.Set(terms.Amount.Float(), 1)
+	p.allowance.SetMinCost(p.prices.request)
 	return p
 }
 
-func (p *pool) ask() {
+func (p *localBudget) requestRefill() {
 	select {
 	case p.wake <- struct{}{}:
 	default:
 	}
 }
 
-// maintainAllowance contacts the coordinator whenever the purse needs it, one request at a time.
-func (b *Budgets) maintainAllowance(ctx context.Context, p *pool) {
+// maintainAllowance contacts the coordinator whenever the local allowance runs low, one request at a time.
+func (b *Budgets) maintainAllowance(ctx context.Context, p *localBudget) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -58,60 +58,60 @@ func (b *Budgets) maintainAllowance(ctx context.Context, p *pool) {
 		case <-p.wake:
 		}
 		if err := b.requestAllowance(ctx, p); err != nil && ctx.Err() == nil {
-			b.Log.Debug("request budget allowance", "budget", p.id.Name, "err", err)
-			p.purse.Allow(p.fallback)
+			b.Log.Debug("failed to request a budget allowance from the coordinator", "budget", p.id.Name, "err", err)
+			p.allowance.Allow(p.fallbackAllowance)
 			control.Pause(ctx, 200*time.Millisecond)
-			p.ask()
+			p.requestRefill()
 		}
 	}
 }
 
 // allowanceRequest is a node's request to a budget's coordinator.
 type allowanceRequest struct {
-	Pool     poolID          `json:"pool"`
+	Pool     budgetID        `json:"pool"`
 	Limit    float64         `json:"limit"`  // current limit; below Amount for a throttling budget
 	Amount   float64         `json:"amount"` // limit for the whole month
 	Soft     bool            `json:"soft"`
 	Question budget.Question `json:"question"`
 }
 
-func (b *Budgets) requestAllowance(ctx context.Context, p *pool) error {
+func (b *Budgets) requestAllowance(ctx context.Context, p *localBudget) error {
 	now := time.Now()
-	nodes := alive(b.Members())
-	amount := p.terms.Amount.Float()
-	limit := limitAt(p.terms, now)
-	p.purse.Set(limit, len(nodes))
-	q := allowanceRequest{Pool: p.id, Limit: limit, Amount: amount, Soft: p.terms.Then == perigee.BudgetWarn, Question: p.purse.Question(now)}
-	if p.fallback == 0 {
-		p.updateFallback(b.Self, limit, len(nodes))
+	nodes := aliveNodeIDs(b.Members())
+	amount := p.config.Amount.Float()
+	limit := spendingLimitAt(p.config, now)
+	p.allowance.Set(limit, len(nodes))
+	q := allowanceRequest{Pool: p.id, Limit: limit, Amount: amount, Soft: p.config.Then == perigee.BudgetWarn, Question: p.allowance.Question(now)}
+	if p.fallbackAllowance == 0 {
+		p.updateFallbackAllowance(b.Self, limit, len(nodes))
 	}
-	home := coordinatorOf(p.id, nodes)
+	home := budgetCoordinator(p.id, nodes)
 	var entries budget.Book
 	if home == b.Self {
-		entries = b.grant(ctx, b.Self, &q)
+		entries = b.grantAllowance(ctx, b.Self, &q)
 	} else {
 		ctx, cancel := context.WithTimeout(ctx, coordinatorTimeout)
 		defer cancel()
-		if err := post(ctx, b.To(home), "/budget/ask", &q, &entries); err != nil {
+		if err := postJSON(ctx, b.To(home), "/budget/ask", &q, &entries); err != nil {
 			return err
 		}
 	}
 	p.mu.Lock()
-	p.known.Merge(entries)
+	p.ledger.Merge(entries)
 	p.mu.Unlock()
-	p.purse.Answer(&q.Question, entries[b.Self])
-	p.updateFallback(b.Self, limit, len(nodes))
+	p.allowance.Answer(&q.Question, entries[b.Self])
+	p.updateFallbackAllowance(b.Self, limit, len(nodes))
 	return nil
 }
 
 // coordinatorTimeout is the timeout for the coordinator. It is shorter than the time that requests wait for an allowance.
 const coordinatorTimeout = 1500 * time.Millisecond
 
-// updateFallback recomputes the allowance to use while the coordinator is unreachable.
-func (p *pool) updateFallback(self perigee.NodeID, limit float64, nodes int) {
+// updateFallbackAllowance recomputes the allowance to use while the coordinator is unreachable.
+func (p *localBudget) updateFallbackAllowance(self perigee.NodeID, limit float64, nodes int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	own := p.purse.Entry()
-	p.known[self] = own
-	p.fallback = max(own.Spent, own.Allowed) + max(0, limit-p.known.Taken())/float64(max(1, nodes))
+	own := p.allowance.Entry()
+	p.ledger[self] = own
+	p.fallbackAllowance = max(own.Spent, own.Allowed) + max(0, limit-p.ledger.Taken())/float64(max(1, nodes))
 }

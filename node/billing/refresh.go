@@ -16,23 +16,23 @@ import (
 // Refresh applies changed manifests and starts new budgets when the month changes. Run calls it every second; other
 // callers may use it only before Run starts.
 func (b *Budgets) Refresh(now time.Time) {
-	from, to := monthOf(now)
+	from, to := monthBounds(now)
 	month, revisions := from.Format("2006-01"), b.billedRevisions()
 	if month == b.month && maps.Equal(revisions, b.revisions) {
 		return
 	}
 	b.month, b.revisions = month, revisions
 
-	pools := map[poolID]*pool{}
+	pools := map[budgetID]*localBudget{}
 	var rows map[perigee.NodeID][]usage.Span // read at most once
-	poolFor := func(name string, terms *perigee.Budget) *pool {
-		id := poolID{name, month}
-		p := cmp.Or(pools[id], b.pools[id])
-		if p == nil || *p.terms != *terms {
+	poolFor := func(name string, terms *perigee.Budget) *localBudget {
+		id := budgetID{name, month}
+		p := cmp.Or(pools[id], b.localBudgets[id])
+		if p == nil || *p.config != *terms {
 			if rows == nil {
 				rows = b.recordedUsage(now, from, to)
 			}
-			p = newPool(id, terms, b.Self, rows)
+			p = newLocalBudget(id, terms, b.Self, rows)
 		}
 		pools[id] = p
 		return p
@@ -41,22 +41,22 @@ func (b *Budgets) Refresh(now time.Time) {
 	for name, rev := range revisions {
 		m, meter := &rev.Manifest, &Meter{}
 		if m.Budget.Amount != "" && m.Budget.For != perigee.BudgetAccount {
-			meter.pools = append(meter.pools, poolFor("function "+name, &m.Budget))
+			meter.enforced = append(meter.enforced, poolFor("function "+name, &m.Budget))
 		}
 		covers := func(author perigee.KeyID) bool { return b.Covers == nil || b.Covers(author, m.Account, name) }
 		for _, a := range accounts[m.Account] {
 			if p := poolFor(a.name, a.terms); slices.ContainsFunc(a.authors, covers) {
-				meter.pools = append(meter.pools, p)
+				meter.enforced = append(meter.enforced, p)
 			} else {
-				meter.countOnly = append(meter.countOnly, p)
+				meter.trackedOnly = append(meter.trackedOnly, p)
 			}
 		}
-		if len(meter.pools)+len(meter.countOnly) > 0 {
+		if len(meter.enforced)+len(meter.trackedOnly) > 0 {
 			meters[name] = meter
 		}
 	}
 	b.mu.Lock()
-	b.pools = pools
+	b.localBudgets = pools
 	b.mu.Unlock()
 	b.meters.Store(&meters)
 }
@@ -79,7 +79,7 @@ func (b *Budgets) billedRevisions() map[string]*perigee.Revision {
 
 // accountBudget is a budget that one or more functions declare for their account.
 type accountBudget struct {
-	name    string // poolID.Name
+	name    string // used as budgetID.Name
 	terms   *perigee.Budget
 	authors []perigee.KeyID
 }
@@ -87,7 +87,7 @@ type accountBudget struct {
 // accountBudgets returns the distinct budgets of each account, lowest amount first.
 //
 // Older releases enforce only the lowest budget, under the name "account NAME". It keeps that name so that a cluster of
-// mixed releases shares one book for it. The other names end in a digest of the terms.
+// mixed releases shares one ledger for it. The other names end in a digest of the terms.
 func accountBudgets(revisions map[string]*perigee.Revision) map[string][]*accountBudget {
 	var declaring []*perigee.Revision
 	for _, rev := range revisions {
@@ -108,7 +108,7 @@ func accountBudgets(revisions map[string]*perigee.Revision) map[string][]*accoun
 		if a == nil {
 			a = &accountBudget{name: "account " + account, terms: t}
 			if len(out[account]) > 0 {
-				a.name += termsSeparator + digest.Sum([]byte(key)).Short()
+				a.name += budgetNameSeparator + digest.Sum([]byte(key)).Short()
 			}
 			byTerms[key], out[account] = a, append(out[account], a)
 		}
@@ -134,12 +134,12 @@ func (b *Budgets) recordedUsage(now, from, to time.Time) map[perigee.NodeID][]us
 			err = b.Kept.Add(&sums, node, names)
 		}
 		if err != nil {
-			b.Log.Warn("read recorded usage for budgets", "node", node, "err", err)
+			b.Log.Warn("failed to read the recorded usage for budgets", "node", node, "err", err)
 		}
 		out[node] = sums.Rows()
 	}
 	if err := errors.Join(err, err2); err != nil {
-		b.Log.Warn("read recorded usage for budgets", "err", err)
+		b.Log.Warn("failed to read the recorded usage for budgets", "err", err)
 	}
 	return out
 }

@@ -16,30 +16,30 @@ import (
 )
 
 const (
-	replicaCount   = 2                // number of other nodes that store a node's hourly usage
-	saveEvery      = 10 * time.Second // maximum delay before a finished hour is saved
-	replicateEvery = 5 * time.Minute  // interval between replication rounds
-	peerTimeout    = 10 * time.Second // timeout of one request to a peer
-	reofferWindow  = 48 * time.Hour   // period offered again, because downtime or clock changes can delay an hour
+	usageReplicaCount   = 2                // number of other nodes that store a node's hourly usage
+	hourSaveInterval    = 10 * time.Second // maximum delay before a finished hour is saved
+	replicationInterval = 5 * time.Minute  // interval between replication rounds
+	peerTimeout         = 10 * time.Second // timeout of one request to a peer
+	replicationLookback = 48 * time.Hour   // hours this recent are offered again, because downtime or clock changes can delay one
 )
 
-// offeredUntil records, by source and destination node, up to which time this process has offered hours.
-type offeredUntil map[[2]perigee.NodeID]time.Time
+// replicationProgress records, by source and destination node, up to which time this process has offered hours.
+type replicationProgress map[[2]perigee.NodeID]time.Time
 
 // Run saves and replicates finished hours until ctx is canceled.
 func (h *Hours) Run(ctx context.Context) error {
 	var handing sync.WaitGroup
 	defer handing.Wait()
 	handing.Go(func() {
-		for control.Pause(ctx, replicateEvery); ctx.Err() == nil; control.Pause(ctx, replicateEvery) {
+		for control.Pause(ctx, replicationInterval); ctx.Err() == nil; control.Pause(ctx, replicationInterval) {
 			h.HandOver(ctx, time.Now())
 		}
 	})
 	failed := false // log a persistent error, such as a full disk, only once
-	for control.Pause(ctx, saveEvery); ctx.Err() == nil; control.Pause(ctx, saveEvery) {
+	for control.Pause(ctx, hourSaveInterval); ctx.Err() == nil; control.Pause(ctx, hourSaveInterval) {
 		err := h.Kept.Save(time.Now())
 		if err != nil && !failed {
-			h.Log.Warn("usage by the hour stays in memory until it can be saved", "err", err)
+			h.Log.Warn("failed to save hourly usage; it stays in memory until it can be saved", "err", err)
 		}
 		failed = err != nil
 	}
@@ -49,30 +49,30 @@ func (h *Hours) Run(ctx context.Context) error {
 // HandOver offers every locally stored hour to its replicas and sends the ones they lack. Because every replica
 // does this, a lost copy is replaced within minutes, and a node that lost its disk gets its own usage back.
 func (h *Hours) HandOver(ctx context.Context, now time.Time) {
-	if h.offeredUntil == nil {
-		h.offeredUntil = offeredUntil{}
+	if h.replicatedUntil == nil {
+		h.replicatedUntil = replicationProgress{}
 	}
 	nodes, err := h.Kept.Nodes()
 	if err != nil {
-		h.Log.Warn("replicate hourly usage", "err", err)
+		h.Log.Warn("failed to replicate hourly usage", "err", err)
 		return
 	}
-	members := alive(h.Members())
+	members := aliveNodeIDs(h.Members())
 	for _, node := range nodes {
-		for _, to := range replicasOf(node, members) {
+		for _, to := range usageReplicaNodes(node, members) {
 			if to == h.Self {
 				continue
 			}
 			at := [2]perigee.NodeID{node, to}
-			from := h.offeredUntil[at]
+			from := h.replicatedUntil[at]
 			if !from.IsZero() {
-				from = from.Add(-reofferWindow)
+				from = from.Add(-replicationLookback)
 			}
-			if err := h.offer(ctx, node, to, from); err != nil {
-				h.Log.Debug("replicate hourly usage", "node", node, "peer", to, "err", err)
+			if err := h.replicateMissingHours(ctx, node, to, from); err != nil {
+				h.Log.Debug("failed to replicate hourly usage", "node", node, "peer", to, "err", err)
 				continue
 			}
-			h.offeredUntil[at] = now
+			h.replicatedUntil[at] = now
 		}
 	}
 }
@@ -80,21 +80,21 @@ func (h *Hours) HandOver(ctx context.Context, now time.Time) {
 // Leave closes the current hour and replicates this node's recent usage before shutdown.
 func (h *Hours) Leave(ctx context.Context, now time.Time) {
 	if err := h.Kept.Close(now); err != nil {
-		h.Log.Warn("close the hour of usage", "err", err)
+		h.Log.Warn("failed to save the current hour's usage at shutdown", "err", err)
 	}
-	for _, to := range replicasOf(h.Self, alive(h.Members())) {
+	for _, to := range usageReplicaNodes(h.Self, aliveNodeIDs(h.Members())) {
 		if to == h.Self {
 			continue
 		}
-		if err := h.offer(ctx, h.Self, to, now.Add(-reofferWindow)); err != nil {
-			h.Log.Debug("replicate hourly usage", "peer", to, "err", err)
+		if err := h.replicateMissingHours(ctx, h.Self, to, now.Add(-replicationLookback)); err != nil {
+			h.Log.Debug("failed to replicate hourly usage", "peer", to, "err", err)
 		}
 	}
 }
 
-// replicasOf returns the nodes that should store a node's usage: the node itself and others chosen by rendezvous
+// usageReplicaNodes returns the nodes that should store a node's usage: the node itself and others chosen by rendezvous
 // hashing, so that a membership change moves few copies.
-func replicasOf(node perigee.NodeID, alive []perigee.NodeID) []perigee.NodeID {
+func usageReplicaNodes(node perigee.NodeID, alive []perigee.NodeID) []perigee.NodeID {
 	weight := func(id perigee.NodeID) uint64 {
 		d := digest.Sum([]byte(string(node) + " " + string(id)))
 		return binary.BigEndian.Uint64(d[:])
@@ -106,15 +106,15 @@ func replicasOf(node perigee.NodeID, alive []perigee.NodeID) []perigee.NodeID {
 		}
 		return 1
 	})
-	others = others[:min(replicaCount, len(others))]
+	others = others[:min(usageReplicaCount, len(others))]
 	if slices.Contains(alive, node) {
 		others = append(others, node)
 	}
 	return others
 }
 
-// alive returns the sorted IDs of the live members.
-func alive(members []gossip.Member) (out []perigee.NodeID) {
+// aliveNodeIDs returns the sorted IDs of the live members.
+func aliveNodeIDs(members []gossip.Member) (out []perigee.NodeID) {
 	for _, m := range members {
 		if m.State == perigee.NodeAlive {
 			out = append(out, m.ID)
@@ -124,14 +124,14 @@ func alive(members []gossip.Member) (out []perigee.NodeID) {
 	return out
 }
 
-// offer sends a peer any of node's hours since from that the peer lacks.
-func (h *Hours) offer(ctx context.Context, node, to perigee.NodeID, from time.Time) error {
+// replicateMissingHours sends a peer any of node's hours since from that the peer lacks.
+func (h *Hours) replicateMissingHours(ctx context.Context, node, to perigee.NodeID, from time.Time) error {
 	list, err := h.Kept.Names(node, from, time.Time{})
 	if err != nil || len(list) == 0 {
 		return err
 	}
-	var missing names
-	if err := post(ctx, h.To(to), "/usage/hours/missing", names{node: list}, &missing); err != nil {
+	var missing hourFilesByNode
+	if err := postJSON(ctx, h.To(to), "/usage/hours/missing", hourFilesByNode{node: list}, &missing); err != nil {
 		return err
 	}
 	for _, name := range missing[node] {
@@ -139,27 +139,27 @@ func (h *Hours) offer(ctx context.Context, node, to perigee.NodeID, from time.Ti
 		if err != nil {
 			return err
 		}
-		if err := h.put(ctx, to, node, name, b); err != nil {
+		if err := h.sendHourFile(ctx, to, node, name, b); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (h *Hours) put(ctx context.Context, to, node perigee.NodeID, name string, b []byte) error {
+func (h *Hours) sendHourFile(ctx context.Context, to, node perigee.NodeID, name string, b []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
 	_, err := control.Post(ctx, h.To(to), "/usage/hours/"+string(node)+"/"+name, b)
 	return err
 }
 
-// serveMissing responds with the offered hours that this node does not have.
-func (h *Hours) serveMissing(w http.ResponseWriter, r *http.Request) {
-	var offered names
+// serveMissingHours responds with the offered hours that this node does not have.
+func (h *Hours) serveMissingHours(w http.ResponseWriter, r *http.Request) {
+	var offered hourFilesByNode
 	if !readJSON(w, r, &offered) {
 		return
 	}
-	missing := names{}
+	missing := hourFilesByNode{}
 	for node, list := range offered {
 		has, err := h.Kept.Names(node, time.Time{}, time.Time{})
 		if err != nil {
@@ -171,10 +171,10 @@ func (h *Hours) serveMissing(w http.ResponseWriter, r *http.Request) {
 			return found
 		})
 	}
-	h.respond(w, missing, nil)
+	h.writeResult(w, missing, nil)
 }
 
-func (h *Hours) servePut(w http.ResponseWriter, r *http.Request) {
+func (h *Hours) serveHourUpload(w http.ResponseWriter, r *http.Request) {
 	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, control.MaxAnswer))
 	if err == nil {
 		err = h.Kept.Put(perigee.NodeID(r.PathValue("node")), r.PathValue("name"), b)

@@ -23,29 +23,29 @@ type State struct {
 
 // ledgerCopy is one node's copy of a budget's ledger.
 type ledgerCopy struct {
-	Pool    poolID         `json:"pool"`
+	Pool    budgetID       `json:"pool"`
 	Terms   perigee.Budget `json:"terms"`
 	Entries budget.Book    `json:"entries"`
 }
 
 func (b *Budgets) ledgerCopies() []ledgerCopy {
 	b.mu.Lock()
-	pools := make([]*pool, 0, len(b.pools))
-	for _, p := range b.pools {
+	pools := make([]*localBudget, 0, len(b.localBudgets))
+	for _, p := range b.localBudgets {
 		pools = append(pools, p)
 	}
 	b.mu.Unlock()
 	out := make([]ledgerCopy, len(pools))
 	for i, p := range pools {
-		out[i] = ledgerCopy{p.id, *p.terms, b.localLedger(p.id)}
+		out[i] = ledgerCopy{p.id, *p.config, b.localLedger(p.id)}
 	}
 	return out
 }
 
 // States asks all nodes how much of each budget is spent.
 func (b *Budgets) States(ctx context.Context) ([]State, error) {
-	books, terms := map[poolID]budget.Book{}, map[poolID]perigee.Budget{}
-	var mu sync.Mutex // guards both
+	books, terms := map[budgetID]budget.Book{}, map[budgetID]perigee.Budget{}
+	var mu sync.Mutex // guards books and terms
 	err := control.AskAll(ctx, b.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
 		ledgerCopies := b.ledgerCopies()
 		if p.ID != b.Self {
@@ -74,7 +74,7 @@ func (b *Budgets) States(ctx context.Context) ([]State, error) {
 		}
 		return nil
 	}, func(p *perigee.Peer, err error) {
-		b.Log.Debug("fetch budget spending", "peer", p.ID, "err", err)
+		b.Log.Debug("failed to fetch budget spending from a peer", "peer", p.ID, "err", err)
 	})
 	out := []State{}
 	for id, book := range books {

@@ -11,9 +11,9 @@ const StallTime = 30 * time.Second
 
 // idleTimeoutReader is a request body with an idle timeout of StallTime and an overall deadline.
 type idleTimeoutReader struct {
-	body io.Reader
-	conn *http.ResponseController
-	end  time.Time
+	body     io.Reader
+	conn     *http.ResponseController
+	deadline time.Time
 }
 
 // PacedReader returns a reader for the request body that fails if the sender is idle for StallTime or the deadline end
@@ -24,8 +24,8 @@ func PacedReader(w http.ResponseWriter, r *http.Request, end time.Time) io.Reade
 
 func (p *idleTimeoutReader) Read(b []byte) (int, error) {
 	deadline := time.Now().Add(StallTime)
-	if deadline.After(p.end) {
-		deadline = p.end
+	if deadline.After(p.deadline) {
+		deadline = p.deadline
 	}
 	_ = p.conn.SetReadDeadline(deadline) // if unsupported, the connection's timeouts apply
 	n, err := p.body.Read(b)

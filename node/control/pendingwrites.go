@@ -29,42 +29,42 @@ func OrRestarts(ctx context.Context, err error) error {
 // Errands tracks pending writes: requests from peers and users that modify the data directory. An upgrade cancels them.
 // Each request has then either been committed or fails with ErrRestarts and has no effect.
 type Errands struct {
-	life context.Context // canceled with ErrRestarts
-	end  context.CancelCauseFunc
+	ctx    context.Context // canceled with ErrRestarts
+	cancel context.CancelCauseFunc
 
-	mu      sync.Mutex // guards ended, so that running.Add cannot race with running.Wait
-	ended   bool
+	mu      sync.Mutex // guards stopped, so that running.Add cannot race with running.Wait
+	stopped bool
 	running sync.WaitGroup
 }
 
 // NewErrands returns a tracker that accepts requests until Stop is called.
 func NewErrands() *Errands {
 	e := &Errands{}
-	e.life, e.end = context.WithCancelCause(context.Background())
+	e.ctx, e.cancel = context.WithCancelCause(context.Background())
 	return e
 }
 
-// enter registers a request. It returns false after Stop.
-func (e *Errands) enter() bool {
+// tryBegin registers a request. It returns false after Stop.
+func (e *Errands) tryBegin() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if !e.ended {
+	if !e.stopped {
 		e.running.Add(1)
 	}
-	return !e.ended
+	return !e.stopped
 }
 
 // Handler tracks the requests to h. Requests that arrive after Stop go to refuse.
 func (e *Errands) Handler(h http.Handler, refuse http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !e.enter() {
+		if !e.tryBegin() {
 			refuse(w, r)
 			return
 		}
 		defer e.running.Done()
 		ctx, cancel := context.WithCancelCause(r.Context())
 		defer cancel(nil)
-		defer context.AfterFunc(e.life, func() { cancel(ErrRestarts) })()
+		defer context.AfterFunc(e.ctx, func() { cancel(ErrRestarts) })()
 		h.ServeHTTP(w, r.WithContext(ctx))
 	})
 }
@@ -72,9 +72,9 @@ func (e *Errands) Handler(h http.Handler, refuse http.HandlerFunc) http.Handler 
 // Stop cancels all pending writes and waits until they have responded or ctx is canceled.
 func (e *Errands) Stop(ctx context.Context) {
 	e.mu.Lock()
-	e.ended = true
+	e.stopped = true
 	e.mu.Unlock()
-	e.end(ErrRestarts)
+	e.cancel(ErrRestarts)
 	done := make(chan struct{})
 	go func() {
 		e.running.Wait()
@@ -86,8 +86,8 @@ func (e *Errands) Stop(ctx context.Context) {
 	}
 }
 
-// relayTime is how long an upgrade waits for the result of a write that was forwarded to a peer.
-const relayTime = 20 * time.Second
+// forwardedWriteGracePeriod is how long an upgrade waits for the result of a write that was forwarded to a peer.
+const forwardedWriteGracePeriod = 20 * time.Second
 
 // Outlasting returns a context for a write that is forwarded to a peer. An upgrade cancels it only after a delay,
 // because the peer continues with the write. A client that was told to retry too early could apply the write twice or
@@ -96,7 +96,7 @@ func Outlasting(ctx context.Context) (context.Context, context.CancelFunc) {
 	out, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() {
 		if errors.Is(context.Cause(ctx), ErrRestarts) {
-			Pause(out, relayTime)
+			Pause(out, forwardedWriteGracePeriod)
 		}
 		cancel(context.Cause(ctx))
 	})

@@ -15,7 +15,7 @@ func TestOutlasting(t *testing.T) {
 		for _, c := range []struct {
 			cause error
 			after time.Duration
-		}{{ErrRestarts, relayTime}, {context.Canceled, 0}} {
+		}{{ErrRestarts, forwardedWriteGracePeriod}, {context.Canceled, 0}} {
 			ctx, cancel := context.WithCancelCause(t.Context())
 			out, done := Outlasting(ctx)
 			began := time.Now()

@@ -35,10 +35,10 @@ type Backup struct {
 	// Fallbacks lists the failed rollouts. A restore rolls each function back to the revision that was serving.
 	Fallbacks []backup.Fallback `json:"fallbacks,omitempty"`
 
-	genesis []byte
-	past    *gossip.Past
-	bundles map[perigee.Digest]bool
-	state   map[string]bool // by function
+	genesis            []byte
+	history            *gossip.Past
+	bundles            map[perigee.Digest]bool
+	functionsWithState map[string]bool // by function
 }
 
 // HasBundle reports whether the backup contains a bundle or an engine.
@@ -46,14 +46,14 @@ func (b *Backup) HasBundle(d perigee.Digest) bool { return b.bundles[d] }
 
 // LiveBundle returns the digest of a function's live bundle, or zero if the backup has no such function.
 func (b *Backup) LiveBundle(function string) (d perigee.Digest) {
-	if fn := b.past.Desired().Functions[function]; fn != nil {
+	if fn := b.history.Desired().Functions[function]; fn != nil {
 		d = fn.Live.Bundle
 	}
 	return d
 }
 
 // HasState reports whether the backup contains the state of a function.
-func (b *Backup) HasState(function string) bool { return b.state[function] }
+func (b *Backup) HasState(function string) bool { return b.functionsWithState[function] }
 
 // SameHead checks that a file that is being read again is still this backup, and returns the key that signed it.
 func (b *Backup) SameHead(h *backup.Head) (ed25519.PublicKey, error) {
@@ -87,15 +87,15 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 	if err != nil {
 		return nil, err
 	}
-	if b.past, err = gossip.OpenPast(b.genesis, records, func(m *perigee.Manifest) error { return bundle.CheckManifest(m, nil) }); err != nil {
+	if b.history, err = gossip.OpenPast(b.genesis, records, func(m *perigee.Manifest) error { return bundle.CheckManifest(m, nil) }); err != nil {
 		return nil, err
 	}
-	past := b.past.Desired()
+	past := b.history.Desired()
 	b.Fallbacks = slices.DeleteFunc(b.Fallbacks, func(f backup.Fallback) bool {
 		fn := past.Functions[f.Function]
 		return fn == nil || fn.Live.ID != f.Failed // it was deployed while the backup was being written
 	})
-	b.bundles, b.state = bundles, kept
+	b.bundles, b.functionsWithState = bundles, kept
 	b.Records, b.Functions, b.Bundles = len(records), len(past.Functions), len(bundles)
 	for _, fn := range past.ByName() {
 		if !bundles[fn.Live.Bundle] {

@@ -12,40 +12,40 @@ import (
 )
 
 const (
-	lookupEvery = 30 * time.Second // interval between DNS lookups of the configured peers
-	lookupTime  = 2 * time.Second  // timeout for all lookups together
+	dnsLookupInterval = 30 * time.Second // interval between DNS lookups of the configured peers
+	dnsLookupTimeout  = 2 * time.Second  // timeout for all lookups together
 )
 
-// contacts lists candidate peer addresses from the peers setting and from the join response. It is not safe for
+// peerAddressList lists candidate peer addresses from the peers setting and from the join response. It is not safe for
 // concurrent use.
-type contacts struct {
-	names  []string // "HOST:PORT"
-	join   []seed
-	knows  func(seed) bool // reports whether a seed is obsolete because its node is known or removed
-	found  []netip.AddrPort
-	lookup time.Time // time of the last DNS lookup
+type peerAddressList struct {
+	configuredPeers []string // "HOST:PORT"
+	joinSeeds       []seed
+	isObsoleteSeed  func(seed) bool // reports whether a seed is obsolete because its node is known or removed
+	resolved        []netip.AddrPort
+	lastLookup      time.Time // time of the last DNS lookup
 }
 
 // addrs returns the candidate addresses. It may block on DNS lookups.
-func (c *contacts) addrs() []netip.AddrPort {
-	if len(c.names) > 0 && time.Since(c.lookup) >= lookupEvery {
-		c.lookup = time.Now()
-		if found := resolve(c.names); len(found) > 0 {
-			c.found = found
+func (c *peerAddressList) addrs() []netip.AddrPort {
+	if len(c.configuredPeers) > 0 && time.Since(c.lastLookup) >= dnsLookupInterval {
+		c.lastLookup = time.Now()
+		if found := resolveHostPorts(c.configuredPeers); len(found) > 0 {
+			c.resolved = found
 		}
 	}
-	list := slices.Clone(c.found)
-	for _, s := range c.join {
-		if addr, err := netip.ParseAddrPort(s.Addr); err == nil && !c.knows(s) {
+	list := slices.Clone(c.resolved)
+	for _, s := range c.joinSeeds {
+		if addr, err := netip.ParseAddrPort(s.Addr); err == nil && !c.isObsoleteSeed(s) {
 			list = append(list, addr)
 		}
 	}
 	return list
 }
 
-// resolve resolves HOST:PORT names and skips those that fail.
-func resolve(names []string) (found []netip.AddrPort) {
-	ctx, cancel := context.WithTimeout(context.Background(), lookupTime)
+// resolveHostPorts resolves HOST:PORT names and skips those that fail.
+func resolveHostPorts(names []string) (found []netip.AddrPort) {
+	ctx, cancel := context.WithTimeout(context.Background(), dnsLookupTimeout)
 	defer cancel()
 	for _, name := range names {
 		host, text, err := net.SplitHostPort(name)
@@ -67,7 +67,7 @@ func resolve(names []string) (found []netip.AddrPort) {
 // Contacts returns a function that lists candidate peer addresses from the peers setting and the join seeds. The
 // function is not safe for concurrent use.
 func Contacts(peers []string, join []seed, view func() *perigee.View) func() []netip.AddrPort {
-	c := &contacts{names: peers, join: join, knows: func(s seed) bool {
+	c := &peerAddressList{configuredPeers: peers, joinSeeds: join, isObsoleteSeed: func(s seed) bool {
 		v := view()
 		return v.Desired.Revoked[s.ID] || v.Observed.Nodes[s.ID] != nil
 	}}

@@ -16,9 +16,9 @@ import (
 // backup.
 
 const (
-	dirCopies = "copies"
-	badSuffix = ".bad"  // appended to the name of a corrupt file
-	maxCopy   = 1 << 20 // bytes; real files have a few KiB
+	backupCopiesDir    = "copies"
+	corruptFileSuffix  = ".bad"  // appended to the name of a corrupt file
+	maxBackupCopyBytes = 1 << 20 // bytes; real files have a few KiB
 )
 
 // readOrRestore calls read for a group of related files. If that fails, it restores them from their backups and tries
@@ -26,19 +26,19 @@ const (
 func (d Dir) readOrRestore(names []string, read func() error) (restored []string, err error) {
 	if err = read(); err == nil {
 		for _, name := range names {
-			d.updateCopy(name)
+			d.updateBackupCopy(name)
 		}
 		return nil, nil
 	}
 	var undo []func()
 	for _, name := range names {
-		good, ok := d.readCopy(name)
+		good, ok := d.readBackupCopy(name)
 		is, statErr := os.ReadFile(d.Path(name))
 		if !ok || statErr == nil && bytes.Equal(is, good) {
 			continue
 		}
 		if statErr == nil {
-			_ = atomicfile.WriteSync(d.Path(name+badSuffix), is) // kept for diagnosis
+			_ = atomicfile.WriteSync(d.Path(name+corruptFileSuffix), is) // kept for diagnosis
 			undo = append(undo, func() { _ = atomicfile.WriteSync(d.Path(name), is) })
 		} else {
 			undo = append(undo, func() { _ = os.Remove(d.Path(name)) })
@@ -58,25 +58,25 @@ func (d Dir) readOrRestore(names []string, read func() error) (restored []string
 	return nil, err
 }
 
-// updateCopy updates the backup of a file. Errors are ignored, because a missing backup should not prevent startup.
-func (d Dir) updateCopy(name string) {
+// updateBackupCopy updates the backup of a file. Errors are ignored, because a missing backup should not prevent startup.
+func (d Dir) updateBackupCopy(name string) {
 	b, err := os.ReadFile(d.Path(name))
 	if err != nil {
-		_ = os.Remove(filepath.Join(d.Path(dirCopies), name))
+		_ = os.Remove(filepath.Join(d.Path(backupCopiesDir), name))
 		return
 	}
-	if old, ok := d.readCopy(name); ok && bytes.Equal(old, b) || len(b) > maxCopy {
+	if old, ok := d.readBackupCopy(name); ok && bytes.Equal(old, b) || len(b) > maxBackupCopyBytes {
 		return
 	}
 	sum := digest.Sum(b)
-	if err := os.MkdirAll(d.Path(dirCopies), 0o700); err == nil {
-		_ = atomicfile.WriteSync(filepath.Join(d.Path(dirCopies), name), append(sum[:], b...))
+	if err := os.MkdirAll(d.Path(backupCopiesDir), 0o700); err == nil {
+		_ = atomicfile.WriteSync(filepath.Join(d.Path(backupCopiesDir), name), append(sum[:], b...))
 	}
 }
 
-// readCopy returns the content of a backup if its digest is correct.
-func (d Dir) readCopy(name string) (content []byte, ok bool) {
-	b, err := os.ReadFile(filepath.Join(d.Path(dirCopies), name))
+// readBackupCopy returns the content of a backup if its digest is correct.
+func (d Dir) readBackupCopy(name string) (content []byte, ok bool) {
+	b, err := os.ReadFile(filepath.Join(d.Path(backupCopiesDir), name))
 	sum := digest.Sum(nil)
 	if err != nil || len(b) < len(sum) {
 		return nil, false

@@ -20,14 +20,14 @@ func TestCopies(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := atomicfile.WriteSync(s.dir.Path(fileSeeds), digest.WithLine(b)); err != nil {
+	if err := atomicfile.WriteSync(s.dir.Path(seedsFile), digest.WithLine(b)); err != nil {
 		t.Fatal(err)
 	}
 	if _, _, err := s.dir.Load(); err != nil { // the copies are made
 		t.Fatal(err)
 	}
 	whole := map[string][]byte{}
-	for _, name := range []string{fileGenesis, fileKey, fileChain, fileGossip, fileSigner, fileWeb, fileSeeds} {
+	for _, name := range []string{genesisFile, nodeKeyFile, certChainFile, gossipKeyFile, signerCAFile, webCAFile, seedsFile} {
 		if whole[name], err = os.ReadFile(s.dir.Path(name)); err != nil {
 			t.Fatal(err)
 		}
@@ -59,7 +59,7 @@ func TestCopies(t *testing.T) {
 				t.Fatalf("%s, byte %d: once more: %v, %v", name, at, m.Rotten, err)
 			}
 		}
-		if err := os.WriteFile(s.dir.Path(dirCopies)+"/"+name, []byte("junk"), 0o600); err != nil {
+		if err := os.WriteFile(s.dir.Path(backupCopiesDir)+"/"+name, []byte("junk"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -69,11 +69,11 @@ func TestCopies(t *testing.T) {
 
 	// Seeds are hints: without a copy the file is put aside.
 	alone(t, s.dir)
-	if err := os.WriteFile(s.dir.Path(fileSeeds), []byte("junk"), 0o600); err != nil {
+	if err := os.WriteFile(s.dir.Path(seedsFile), []byte("junk"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	m, seeds, err := s.dir.Load()
-	if err != nil || seeds.Joined() || m.Rotten[fileSeeds] == "" {
+	if err != nil || seeds.Joined() || m.Rotten[seedsFile] == "" {
 		t.Errorf("bad seeds: %+v, %v, %v", seeds, m.Rotten, err)
 	}
 }

@@ -47,13 +47,13 @@ func Create(cfg FoundConfig, now time.Time) (*Founded, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create cluster: %w", err)
 	}
-	c := newCluster{id: identity.NewClusterID(), epoch: 1, operator: operator}
-	return cfg.create(&c, perigee.BuiltinRegions(), now, func(*newCluster) error { return nil })
+	c := clusterBootstrap{id: identity.NewClusterID(), epoch: 1, operator: operator}
+	return cfg.createCluster(&c, perigee.BuiltinRegions(), now, func(*clusterBootstrap) error { return nil })
 }
 
-// create creates the cluster or new epoch described by c and writes the first node's data directory. fill adds initial
+// createCluster creates the cluster or new epoch described by c and writes the first node's data directory. fill adds initial
 // data before the directory is marked as complete.
-func (cfg FoundConfig) create(c *newCluster, regions *perigee.Regions, now time.Time, fill func(*newCluster) error) (*Founded, error) {
+func (cfg FoundConfig) createCluster(c *clusterBootstrap, regions *perigee.Regions, now time.Time, fill func(*clusterBootstrap) error) (*Founded, error) {
 	if cfg.ID == "" {
 		cfg.ID = perigee.NodeID(cfg.Region) + "-1"
 	}
@@ -63,7 +63,7 @@ func (cfg FoundConfig) create(c *newCluster, regions *perigee.Regions, now time.
 	if err := checkRegion(cfg.Region, regions); err != nil {
 		return nil, err
 	}
-	if err := c.make(cfg, now); err != nil {
+	if err := c.generateKeysAndGenesis(cfg, now); err != nil {
 		return nil, fmt.Errorf("create cluster: %w", err)
 	}
 	rootPEM, err := c.root.Marshal()
@@ -79,39 +79,39 @@ func (cfg FoundConfig) create(c *newCluster, regions *perigee.Regions, now time.
 	}
 	defer unlock()
 	if cfg.Dir.Member() {
-		return nil, cfg.Dir.errMember()
+		return nil, cfg.Dir.alreadyMemberError()
 	}
 	if err := fill(c); err != nil {
 		return nil, err
 	}
-	if err := cfg.Dir.Fill(c.first); err != nil {
+	if err := cfg.Dir.Fill(c.firstNode); err != nil {
 		return nil, err
 	}
-	return &Founded{Cluster: c.id, Epoch: c.epoch, Node: cfg.ID, Genesis: c.first.GenesisRecord, Operator: c.operator, Root: rootPEM}, nil
+	return &Founded{Cluster: c.id, Epoch: c.epoch, Node: cfg.ID, Genesis: c.firstNode.GenesisRecord, Operator: c.operator, Root: rootPEM}, nil
 }
 
-// newCluster holds a new cluster or epoch before it is written to disk.
-type newCluster struct {
-	id       perigee.ClusterID
-	epoch    uint32
-	before   []byte     // genesis record of the previous epoch, if any
-	until    record.HLC // last timestamp of the previous epoch
-	operator ed25519.PrivateKey
-	root     *identity.Authority
-	first    *Membership // identity of the first node
+// clusterBootstrap holds a new cluster or epoch before it is written to disk.
+type clusterBootstrap struct {
+	id               perigee.ClusterID
+	epoch            uint32
+	previousGenesis  []byte     // genesis record of the previous epoch, if any
+	previousEpochEnd record.HLC // last timestamp of the previous epoch
+	operator         ed25519.PrivateKey
+	root             *identity.Authority
+	firstNode        *Membership // identity of the first node
 }
 
-// make generates the CAs, the first node's keys and the genesis record.
-func (c *newCluster) make(cfg FoundConfig, now time.Time) (err error) {
+// generateKeysAndGenesis generates the CAs, the first node's keys and the genesis record.
+func (c *clusterBootstrap) generateKeysAndGenesis(cfg FoundConfig, now time.Time) (err error) {
 	if c.root, err = identity.NewRoot(c.id, now); err != nil {
 		return err
 	}
-	c.first = &Membership{GossipKey: make([]byte, gossipKeySize)}
-	rand.Read(c.first.GossipKey)
-	if c.first.Web, err = identity.NewWebRoot(c.id, now); err != nil {
+	c.firstNode = &Membership{GossipKey: make([]byte, gossipKeySize)}
+	rand.Read(c.firstNode.GossipKey)
+	if c.firstNode.Web, err = identity.NewWebRoot(c.id, now); err != nil {
 		return err
 	}
-	if c.first.Signer, err = c.root.NewIntermediate(now); err != nil {
+	if c.firstNode.Signer, err = c.root.NewIntermediate(now); err != nil {
 		return err
 	}
 	key, err := identity.NewKey()
@@ -122,16 +122,16 @@ func (c *newCluster) make(cfg FoundConfig, now time.Time) (err error) {
 		ID: cfg.ID, Region: cfg.Region, Zone: cfg.Zone, Labels: cfg.Labels,
 		Roles: []perigee.Role{perigee.RoleSigner, perigee.RoleIssuer},
 	}
-	chain, err := c.first.Signer.IssueNode(c.id, claims, key.Public().(ed25519.PublicKey), now)
+	chain, err := c.firstNode.Signer.IssueNode(c.id, claims, key.Public().(ed25519.PublicKey), now)
 	if err != nil {
 		return err
 	}
-	if c.first.Identity, err = identity.NewNode(c.id, c.root.Cert(), key, chain); err != nil {
+	if c.firstNode.Identity, err = identity.NewNode(c.id, c.root.Cert(), key, chain); err != nil {
 		return err
 	}
-	_, c.first.GenesisRecord, err = record.Sign(c.operator, c.id, c.epoch, c.until.Next(now), nil, &record.Genesis{
+	_, c.firstNode.GenesisRecord, err = record.Sign(c.operator, c.id, c.epoch, c.previousEpochEnd.Next(now), nil, &record.Genesis{
 		Cluster: c.id, Domain: cfg.Domain, Operator: c.operator.Public().(ed25519.PublicKey),
-		Root: c.root.Cert().Raw, WebRoot: c.first.Web.Cert().Raw, Before: c.before, Until: c.until,
+		Root: c.root.Cert().Raw, WebRoot: c.firstNode.Web.Cert().Raw, Before: c.previousGenesis, Until: c.previousEpochEnd,
 	})
 	return err
 }

@@ -56,26 +56,26 @@ const gossipKeySize = 32
 
 // File names in a Dir.
 const (
-	fileKey     = "node.key"
-	fileChain   = "node.pem"
-	fileGenesis = "genesis.rec"
-	fileGossip  = "gossip.key"
-	fileSigner  = "signer.pem"
-	fileWeb     = "web.pem"
-	fileLock    = "lock"
-	fileSocket  = "admin.sock"
-	fileSeeds   = "seeds.rec"
+	nodeKeyFile     = "node.key"
+	certChainFile   = "node.pem"
+	genesisFile     = "genesis.rec"
+	gossipKeyFile   = "gossip.key"
+	signerCAFile    = "signer.pem"
+	webCAFile       = "web.pem"
+	lockFile        = "lock"
+	adminSocketFile = "admin.sock"
+	seedsFile       = "seeds.rec"
 )
 
 func (d Dir) Path(name string) string { return filepath.Join(string(d), name) }
 
 // Socket returns the default path of the admin socket.
-func (d Dir) Socket() string { return d.Path(fileSocket) }
+func (d Dir) Socket() string { return d.Path(adminSocketFile) }
 
 // Member reports whether the directory belongs to a cluster member. It also returns true for an unreadable directory,
 // so that Load can report the error.
 func (d Dir) Member() bool {
-	_, err := os.Stat(d.Path(fileGenesis))
+	_, err := os.Stat(d.Path(genesisFile))
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
@@ -122,7 +122,7 @@ func userName(id int) string {
 
 // Lock takes an exclusive lock on the directory.
 func (d Dir) Lock() (unlock func(), err error) {
-	path := d.Path(fileLock)
+	path := d.Path(lockFile)
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, err
@@ -160,7 +160,7 @@ func (m *Membership) Key() ed25519.PublicKey {
 	return m.Identity.Key().Public().(ed25519.PublicKey)
 }
 
-func (d Dir) errMember() error {
+func (d Dir) alreadyMemberError() error {
 	return fmt.Errorf("data directory %s already belongs to a cluster: use another data_dir, or remove this one to start over", d)
 }
 
@@ -168,7 +168,7 @@ func (d Dir) errMember() error {
 // the directory as complete.
 func (d Dir) Fill(m *Membership) error {
 	if d.Member() {
-		return d.errMember()
+		return d.alreadyMemberError()
 	}
 	if err := d.saveKey(m.Identity.Key()); err != nil {
 		return err
@@ -179,7 +179,7 @@ func (d Dir) Fill(m *Membership) error {
 	for _, ca := range []struct {
 		name string
 		a    *identity.Authority
-	}{{fileSigner, m.Signer}, {fileWeb, m.Web}} {
+	}{{signerCAFile, m.Signer}, {webCAFile, m.Web}} {
 		if ca.a == nil {
 			continue
 		}
@@ -191,21 +191,21 @@ func (d Dir) Fill(m *Membership) error {
 			return err
 		}
 	}
-	if err := atomicfile.WriteSync(d.Path(fileGossip), digest.WithLine([]byte(hex.EncodeToString(m.GossipKey)))); err != nil {
+	if err := atomicfile.WriteSync(d.Path(gossipKeyFile), digest.WithLine([]byte(hex.EncodeToString(m.GossipKey)))); err != nil {
 		return err
 	}
-	return atomicfile.WriteSync(d.Path(fileGenesis), m.GenesisRecord)
+	return atomicfile.WriteSync(d.Path(genesisFile), m.GenesisRecord)
 }
 
 // saveKey writes the node's key unless it is already stored. It replaces a different key left by an interrupted join.
 func (d Dir) saveKey(key ed25519.PrivateKey) error {
-	if old, err := identity.LoadKey(d.Path(fileKey)); err == nil && old.Equal(key) {
+	if old, err := identity.LoadKey(d.Path(nodeKeyFile)); err == nil && old.Equal(key) {
 		return nil
 	}
-	if err := os.Remove(d.Path(fileKey)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(d.Path(nodeKeyFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return identity.SaveKey(d.Path(fileKey), key)
+	return identity.SaveKey(d.Path(nodeKeyFile), key)
 }
 
 func (d Dir) SaveChain(chain [][]byte) error {
@@ -213,16 +213,16 @@ func (d Dir) SaveChain(chain [][]byte) error {
 	for _, der := range chain {
 		out = append(out, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
 	}
-	return atomicfile.WriteSync(d.Path(fileChain), out)
+	return atomicfile.WriteSync(d.Path(certChainFile), out)
 }
 
 // Advice for errors about unusable files.
 const (
-	remedyNone   = "create a cluster with `perigee cluster init`, or join one with `perigee node run --join TOKEN`"
-	remedyRejoin = "restore the file from a backup of this machine, or delete the data directory and join again with a new token and another id"
-	remedyCA     = "restore signer.pem and web.pem from a backup of this machine, or from another signer's data directory"
-	remedyGossip = "copy the file from another node's data directory"
-	remedySeeds  = "without this file the node contacts its last known peers, and needs advertise in node.toml if it " +
+	adviceNoCluster      = "create a cluster with `perigee cluster init`, or join one with `perigee node run --join TOKEN`"
+	adviceRejoin         = "restore the file from a backup of this machine, or delete the data directory and join again with a new token and another id"
+	adviceRestoreCAFiles = "restore signer.pem and web.pem from a backup of this machine, or from another signer's data directory"
+	adviceCopyGossipKey  = "copy the file from another node's data directory"
+	adviceMissingSeeds   = "without this file the node contacts its last known peers, and needs advertise in node.toml if it " +
 		"is behind NAT"
 )
 
@@ -235,26 +235,26 @@ func (d Dir) Load() (*Membership, SeedFile, error) {
 		remedy string
 		read   func(path string) error
 	}{
-		{[]string{fileGenesis}, remedyRejoin, m.readGenesis},
-		{[]string{fileKey, fileChain}, remedyRejoin, func(string) error { return m.readIdentity(d) }},
-		{[]string{fileGossip}, remedyGossip, m.readGossipKey},
-		{[]string{fileSigner, fileWeb}, remedyCA, func(string) error { return m.readAuthorities(d) }},
-		{[]string{fileSeeds}, remedySeeds, seeds.read},
+		{[]string{genesisFile}, adviceRejoin, m.readGenesis},
+		{[]string{nodeKeyFile, certChainFile}, adviceRejoin, func(string) error { return m.readIdentity(d) }},
+		{[]string{gossipKeyFile}, adviceCopyGossipKey, m.readGossipKey},
+		{[]string{signerCAFile, webCAFile}, adviceRestoreCAFiles, func(string) error { return m.readAuthorities(d) }},
+		{[]string{seedsFile}, adviceMissingSeeds, seeds.read},
 	} {
 		path := d.Path(f.names[0])
 		restored, err := d.readOrRestore(f.names, func() error { return f.read(path) })
 		for _, name := range restored {
 			m.Rotten[name] = "restored from its copy"
 		}
-		if err != nil && f.names[0] == fileSeeds { // the file is optional
-			m.Rotten[fileSeeds], err = "quarantined: "+remedySeeds, os.Rename(path, path+badSuffix)
+		if err != nil && f.names[0] == seedsFile { // the file is optional
+			m.Rotten[seedsFile], err = "quarantined: "+adviceMissingSeeds, os.Rename(path, path+corruptFileSuffix)
 		}
 		switch {
 		case err == nil:
 		case errors.Is(err, fs.ErrPermission):
 			return nil, seeds, fmt.Errorf("data directory %s: %w", d, explainPermissionError(err))
-		case f.names[0] == fileGenesis && errors.Is(err, fs.ErrNotExist):
-			return nil, seeds, fmt.Errorf("data directory %s belongs to no cluster: %s", d, remedyNone)
+		case f.names[0] == genesisFile && errors.Is(err, fs.ErrNotExist):
+			return nil, seeds, fmt.Errorf("data directory %s belongs to no cluster: %s", d, adviceNoCluster)
 		default:
 			return nil, seeds, fmt.Errorf("data directory %s: %w: %s", d, err, f.remedy)
 		}
@@ -282,9 +282,9 @@ func (m *Membership) setEpoch(e record.Epoch) {
 func (m *Membership) readIdentity(d Dir) error {
 	root, err := x509.ParseCertificate(m.Genesis.Root)
 	if err != nil {
-		return fmt.Errorf("read %s: root certificate: %w", d.Path(fileGenesis), err)
+		return fmt.Errorf("read %s: root certificate: %w", d.Path(genesisFile), err)
 	}
-	key, err := identity.LoadKey(d.Path(fileKey))
+	key, err := identity.LoadKey(d.Path(nodeKeyFile))
 	if err != nil {
 		return err
 	}
@@ -293,7 +293,7 @@ func (m *Membership) readIdentity(d Dir) error {
 		return err
 	}
 	if m.Identity, err = identity.NewNode(m.Genesis.Cluster, root, key, chain); err != nil {
-		return fmt.Errorf("%s, %s and %s do not match: %w", fileKey, fileChain, fileGenesis, err)
+		return fmt.Errorf("%s, %s and %s do not match: %w", nodeKeyFile, certChainFile, genesisFile, err)
 	}
 	return nil
 }
@@ -303,28 +303,28 @@ func (m *Membership) readGossipKey(path string) error {
 	if err != nil {
 		return err
 	}
-	text, whole := digest.CutLine(text)
-	if m.GossipKey, err = hex.DecodeString(strings.TrimSpace(string(text))); err != nil || !whole || len(m.GossipKey) != gossipKeySize {
+	text, checksumOK := digest.CutLine(text)
+	if m.GossipKey, err = hex.DecodeString(strings.TrimSpace(string(text))); err != nil || !checksumOK || len(m.GossipKey) != gossipKeySize {
 		return fmt.Errorf("read %s: want %d bytes in hexadecimal, and on the next line their digest", path, gossipKeySize)
 	}
 	return nil
 }
 
 func (m *Membership) readAuthorities(d Dir) (err error) {
-	if m.Signer, err = loadAuthority(d.Path(fileSigner), m.Genesis.Cluster); err != nil {
+	if m.Signer, err = loadAuthority(d.Path(signerCAFile), m.Genesis.Cluster); err != nil {
 		return err
 	}
-	if m.Web, err = loadAuthority(d.Path(fileWeb), m.Genesis.Cluster); err != nil {
+	if m.Web, err = loadAuthority(d.Path(webCAFile), m.Genesis.Cluster); err != nil {
 		return err
 	}
 	if (m.Signer == nil) != (m.Web == nil) {
-		return fmt.Errorf("only one of %s and %s exists, and a signer needs both", fileSigner, fileWeb)
+		return fmt.Errorf("only one of %s and %s exists, and a signer needs both", signerCAFile, webCAFile)
 	}
 	return nil
 }
 
 func (d Dir) loadChain() ([][]byte, error) {
-	rest, err := os.ReadFile(d.Path(fileChain))
+	rest, err := os.ReadFile(d.Path(certChainFile))
 	if err != nil {
 		return nil, err
 	}
@@ -337,7 +337,7 @@ func (d Dir) loadChain() ([][]byte, error) {
 		chain = append(chain, block.Bytes)
 	}
 	if len(chain) == 0 {
-		return nil, fmt.Errorf("read %s: no certificate found", d.Path(fileChain))
+		return nil, fmt.Errorf("read %s: no certificate found", d.Path(certChainFile))
 	}
 	return chain, nil
 }
@@ -370,8 +370,8 @@ func (f *SeedFile) read(path string) error {
 	if err != nil {
 		return err
 	}
-	b, whole := digest.CutLine(b)
-	if err := record.Unmarshal(b, f); err != nil || !whole {
+	b, checksumOK := digest.CutLine(b)
+	if err := record.Unmarshal(b, f); err != nil || !checksumOK {
 		*f = SeedFile{}
 		return fmt.Errorf("read %s: the file is corrupt", path)
 	}

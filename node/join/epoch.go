@@ -49,8 +49,8 @@ func fetchLaterEpoch(ctx context.Context, addr string, known perigee.Digest, tru
 	return now, nil
 }
 
-// followTime is the connection timeout for each node.
-const followTime = 4 * time.Second
+// epochFetchTimeout is the connection timeout for each node.
+const epochFetchTimeout = 4 * time.Second
 
 // Follow returns the current genesis record of a cluster that was restored from a backup. The restore must have been
 // made by the operator named in the given, older genesis record.
@@ -63,7 +63,7 @@ func Follow(ctx context.Context, addrs []string, genesis []byte) ([]byte, error)
 	errs := []error{fmt.Errorf("no node of cluster %s is reachable in epoch %d or in a later epoch started by the "+
 		"same operator: if another operator restored the cluster, log in again", known.Genesis.Cluster, known.Number)}
 	for _, addr := range addrs {
-		actx, cancel := context.WithTimeout(ctx, followTime)
+		actx, cancel := context.WithTimeout(ctx, epochFetchTimeout)
 		e, err := fetchLaterEpoch(actx, addr, known.ID, func(key ed25519.PublicKey) bool { return key.Equal(known.Genesis.Operator) })
 		cancel()
 		if err == nil {

@@ -15,8 +15,8 @@ import (
 func TestLaterEpoch(t *testing.T) {
 	s := first(t)
 	cfg := FoundConfig{Dir: Dir(filepath.Join(t.TempDir(), "data")), Region: "fra", Domain: "localhost"}
-	next := newCluster{id: s.m.Genesis.Cluster, epoch: 2, before: s.m.GenesisRecord, until: s.Now(), operator: s.operator}
-	if _, err := cfg.create(&next, perigee.BuiltinRegions(), time.Now(), func(*newCluster) error { return nil }); err != nil {
+	next := clusterBootstrap{id: s.m.Genesis.Cluster, epoch: 2, previousGenesis: s.m.GenesisRecord, previousEpochEnd: s.Now(), operator: s.operator}
+	if _, err := cfg.createCluster(&next, perigee.BuiltinRegions(), time.Now(), func(*clusterBootstrap) error { return nil }); err != nil {
 		t.Fatal(err)
 	}
 	again := open(t, cfg.Dir, s.operator)

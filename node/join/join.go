@@ -25,9 +25,9 @@ import (
 )
 
 const (
-	joinTimeout    = time.Minute
-	joinTries      = 4
-	busyRetryDelay = time.Second // retry delay while the seed is busy; up to 1.5 times as long with jitter
+	joinTimeout     = time.Minute
+	maxJoinAttempts = 4
+	busyRetryDelay  = time.Second // retry delay while the seed is busy; up to 1.5 times as long with jitter
 )
 
 // JoinConfig configures Join.
@@ -48,7 +48,7 @@ func Join(ctx context.Context, cfg JoinConfig) (perigee.NodeClaims, error) {
 		return none, fmt.Errorf("join: this is a %s token, for users: use it with `perigee login`; `perigee token "+
 			"create --region …` creates one for a node", cfg.Token.Kind)
 	}
-	key, unlock, err := cfg.Dir.reserve()
+	key, unlock, err := cfg.Dir.lockForJoin()
 	if err != nil {
 		return none, fmt.Errorf("join: %w", err)
 	}
@@ -58,8 +58,8 @@ func Join(ctx context.Context, cfg JoinConfig) (perigee.NodeClaims, error) {
 	var m *Membership
 	var reply joinReply
 	for { // retry while the seed is restarting or busy with other joins
-		m, reply, err = cfg.attempt(ctx, key)
-		if !errors.Is(err, peerlink.ErrBusy) && !errors.Is(err, errSlow) && !shouldRetry(err) {
+		m, reply, err = cfg.attemptJoin(ctx, key)
+		if !errors.Is(err, peerlink.ErrBusy) && !errors.Is(err, errNodeTooSlow) && !shouldRetry(err) {
 			break
 		}
 		if control.Pause(ctx, busyRetryDelay/2+rand.N(busyRetryDelay)); ctx.Err() != nil {
@@ -78,12 +78,12 @@ func Join(ctx context.Context, cfg JoinConfig) (perigee.NodeClaims, error) {
 	return m.Identity.Claims(), nil
 }
 
-// errSlow is returned when a node is reachable but its responses time out.
-var errSlow = errors.New("the node is reachable but responds too slowly: this machine or the cluster's node is overloaded")
+// errNodeTooSlow is returned when a node is reachable but its responses time out.
+var errNodeTooSlow = errors.New("the node is reachable but responds too slowly: this machine or the cluster's node is overloaded")
 
-// attempt makes one attempt to join. It is safe to retry with the same key and token.
-func (cfg JoinConfig) attempt(ctx context.Context, key ed25519.PrivateKey) (*Membership, joinReply, error) {
-	s, err := openJoin(ctx, cfg.Token, func(ctx context.Context, addr string, conf *tls.Config) (*peerlink.Client, error) {
+// attemptJoin makes one attempt to join. It is safe to retry with the same key and token.
+func (cfg JoinConfig) attemptJoin(ctx context.Context, key ed25519.PrivateKey) (*Membership, joinReply, error) {
+	s, err := openJoinSession(ctx, cfg.Token, func(ctx context.Context, addr string, conf *tls.Config) (*peerlink.Client, error) {
 		return peerlink.DialOn(ctx, cfg.Socket, cfg.TCP, addr, conf)
 	})
 	if err != nil {
@@ -91,9 +91,9 @@ func (cfg JoinConfig) attempt(ctx context.Context, key ed25519.PrivateKey) (*Mem
 	}
 	defer s.close()
 	m, reply, err := s.join(ctx, cfg, key)
-	var said *serverError
-	if errors.As(err, &said) && said.Deaf && s.client.Probed() {
-		err = fmt.Errorf("%w: %w", errSlow, err)
+	var serverErr *serverError
+	if errors.As(err, &serverErr) && serverErr.Deaf && s.client.Probed() {
+		err = fmt.Errorf("%w: %w", errNodeTooSlow, err)
 	}
 	return m, reply, err
 }
@@ -110,9 +110,9 @@ func (s *joinSession) join(ctx context.Context, cfg JoinConfig, key ed25519.Priv
 		cfg.Advertise = fmt.Sprintf(":%d", local.Port())
 	}
 	for try := 1; ; try++ {
-		var name nameReply
+		var name nodeIDReply
 		var reply joinReply
-		err := s.post(ctx, "/name", nameRequest{Token: s.tokenID(), Want: cfg.ID, Public: pub}, &name)
+		err := s.post(ctx, "/name", nodeIDRequest{Token: s.tokenID(), Want: cfg.ID, Public: pub}, &name)
 		if err == nil {
 			err = s.postSigned(ctx, "/join", cfg.Token.Key(), key, joinRequest{
 				Token: s.tokenID(), ID: name.ID, Public: pub, Advertise: cfg.Advertise,
@@ -120,14 +120,14 @@ func (s *joinSession) join(ctx context.Context, cfg JoinConfig, key ed25519.Priv
 			}, &reply)
 		}
 		if err == nil {
-			m, err := s.membership(key, reply)
+			m, err := s.parseJoinReply(key, reply)
 			return m, reply, err
 		}
-		var said *serverError
-		if try == joinTries || ctx.Err() != nil || errors.As(err, &said) && (!said.Taken || cfg.ID != "") {
+		var serverErr *serverError
+		if try == maxJoinAttempts || ctx.Err() != nil || errors.As(err, &serverErr) && (!serverErr.Taken || cfg.ID != "") {
 			return nil, reply, err
 		}
-		if said == nil { // the connection is gone
+		if serverErr == nil { // the connection is gone
 			if again := s.reconnect(ctx); again != nil {
 				return nil, reply, fmt.Errorf("%w (reconnect failed: %w)", err, again)
 			}
@@ -135,8 +135,8 @@ func (s *joinSession) join(ctx context.Context, cfg JoinConfig, key ed25519.Priv
 	}
 }
 
-// membership validates a join response and returns the new identity.
-func (s *joinSession) membership(key ed25519.PrivateKey, reply joinReply) (*Membership, error) {
+// parseJoinReply validates a join response and returns the new identity.
+func (s *joinSession) parseJoinReply(key ed25519.PrivateKey, reply joinReply) (*Membership, error) {
 	me, err := identity.NewNode(s.genesis.Cluster, s.root, key, reply.Chain)
 	if err != nil {
 		return nil, fmt.Errorf("invalid certificate in the join response: %w", err)
@@ -172,34 +172,34 @@ func (d Dir) saveSeeds(socket net.PacketConn, reply joinReply) error {
 	if err != nil {
 		return err
 	}
-	return atomicfile.WriteSync(d.Path(fileSeeds), digest.WithLine(b))
+	return atomicfile.WriteSync(d.Path(seedsFile), digest.WithLine(b))
 }
 
-// reserve creates and locks the directory and returns the node's key, reusing the key of an interrupted join.
-func (d Dir) reserve() (key ed25519.PrivateKey, unlock func(), err error) {
+// lockForJoin creates and locks the directory and returns the node's key, reusing the key of an interrupted join.
+func (d Dir) lockForJoin() (key ed25519.PrivateKey, unlock func(), err error) {
 	if err := os.MkdirAll(string(d), 0o700); err != nil {
 		return nil, nil, err
 	}
 	if unlock, err = d.Lock(); err != nil {
 		return nil, nil, err
 	}
-	if key, err = d.joinKey(); err != nil {
+	if key, err = d.loadOrCreateNodeKey(); err != nil {
 		unlock()
 		return nil, nil, err
 	}
 	return key, unlock, nil
 }
 
-func (d Dir) joinKey() (ed25519.PrivateKey, error) {
+func (d Dir) loadOrCreateNodeKey() (ed25519.PrivateKey, error) {
 	if d.Member() {
-		return nil, d.errMember()
+		return nil, d.alreadyMemberError()
 	}
-	key, err := identity.LoadKey(d.Path(fileKey))
+	key, err := identity.LoadKey(d.Path(nodeKeyFile))
 	if !errors.Is(err, os.ErrNotExist) {
 		return key, err
 	}
 	if key, err = identity.NewKey(); err != nil {
 		return nil, err
 	}
-	return key, identity.SaveKey(d.Path(fileKey), key)
+	return key, identity.SaveKey(d.Path(nodeKeyFile), key)
 }

@@ -142,14 +142,14 @@ func TestJoinAgain(t *testing.T) {
 	ctx := t.Context()
 	token := s.token(record.Token{Kind: record.TokenNode, Region: "wdc", Roles: []perigee.Role{perigee.RoleSigner}})
 	cfg := joiner(t, token)
-	key, unlock, err := cfg.Dir.reserve()
+	key, unlock, err := cfg.Dir.lockForJoin()
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, _, err = cfg.Dir.reserve()
+	_, _, err = cfg.Dir.lockForJoin()
 	member.WantErr(t, "two joins in one directory", err, "another node is using")
 	open := func() *joinSession {
-		session, err := openJoin(ctx, token, func(ctx context.Context, addr string, conf *tls.Config) (*peerlink.Client, error) {
+		session, err := openJoinSession(ctx, token, func(ctx context.Context, addr string, conf *tls.Config) (*peerlink.Client, error) {
 			return peerlink.DialOn(ctx, cfg.Socket, nil, addr, conf)
 		})
 		if err != nil {
@@ -205,7 +205,7 @@ func TestJoinAgain(t *testing.T) {
 	}
 
 	person := s.token(record.Token{Kind: record.TokenOperator})
-	session, err = openJoin(ctx, person, peerlink.Dial)
+	session, err = openJoinSession(ctx, person, peerlink.Dial)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -273,7 +273,7 @@ func TestStrangersCostLittle(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	session, err := openJoin(t.Context(), token, peerlink.Dial)
+	session, err := openJoinSession(t.Context(), token, peerlink.Dial)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -302,7 +302,7 @@ func TestStrangersCostLittle(t *testing.T) {
 	if _, err := Join(t.Context(), joiner(t, token)); err != nil {
 		t.Errorf("behind a flood: %v", err)
 	}
-	big := make([]byte, maxJoinBody+1)
+	big := make([]byte, maxJoinBodyBytes+1)
 	err = session.post(t.Context(), "/join", big, nil)
 	member.WantErr(t, "a large body", err, "too large")
 }
@@ -326,12 +326,12 @@ func TestReachOthers(t *testing.T) {
 		{nil, silent, silent, ""},
 		{nil, no, no, "is not reachable from syd-1 (syd), wdc-1 (wdc):"},
 		{nil, no, silent, "is not reachable from syd-1 (syd):"},
-		{errBlocked, yes, no, "is not reachable from fra-1 (fra), wdc-1 (wdc):"},
-		{errBlocked, yes, yes, "is not reachable from fra-1 (fra):"},
+		{errAddressUnreachable, yes, no, "is not reachable from fra-1 (fra), wdc-1 (wdc):"},
+		{errAddressUnreachable, yes, yes, "is not reachable from fra-1 (fra):"},
 	} {
 		r := reachabilityChecker{
 			self: view.Observed.Nodes["fra-1"].NodeClaims, view: func() *perigee.View { return view },
-			reach: func(context.Context, netip.AddrPort) error { return c.here },
+			probe: func(context.Context, netip.AddrPort) error { return c.here },
 			control: func(id perigee.NodeID) http.RoundTripper {
 				return map[perigee.NodeID]member.Peer{"syd-1": c.syd, "wdc-1": c.wdc}[id]
 			},
@@ -358,7 +358,7 @@ func TestJoinSlow(t *testing.T) {
 	line := &badLine{PacketConn: cfg.Socket}
 	cfg.Socket = line
 	line.deaf.Store(true)
-	if _, err := Join(t.Context(), cfg); err == nil || errors.Is(err, errSlow) || !strings.Contains(err.Error(), "is not reachable") {
+	if _, err := Join(t.Context(), cfg); err == nil || errors.Is(err, errNodeTooSlow) || !strings.Contains(err.Error(), "is not reachable") {
 		t.Errorf("a closed port: %v", err)
 	}
 	line.deaf.Store(false)
@@ -409,7 +409,7 @@ func TestReach(t *testing.T) {
 		}
 	}
 	refused := 0
-	for range 2 * reachBurst {
+	for range 2 * reachabilityBurstLimit {
 		if try(self) == http.StatusTooManyRequests {
 			refused++
 		}
@@ -422,7 +422,7 @@ func TestReach(t *testing.T) {
 // alone takes the copies of a directory's files away.
 func alone(t *testing.T, dir Dir) {
 	t.Helper()
-	if err := os.RemoveAll(dir.Path(dirCopies)); err != nil {
+	if err := os.RemoveAll(dir.Path(backupCopiesDir)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -436,17 +436,17 @@ func TestDirErrors(t *testing.T) {
 		damage string // "" = remove it
 		words  []string
 	}{
-		{fileGenesis, "", []string{"belongs to no cluster", "perigee cluster init"}},
-		{fileGenesis, "junk", []string{"genesis.rec", "join again"}},
-		{fileKey, "", []string{"node.key", "join again"}},
-		{fileKey, "junk", []string{"node.key", "not a key file"}},
-		{fileChain, "", []string{"node.pem", "join again"}},
-		{fileChain, "junk", []string{"node.pem", "no certificate"}},
-		{fileGossip, "", []string{"gossip.key", "copy the file from another node"}},
-		{fileGossip, "abcd", []string{"gossip.key", "32 bytes"}},
-		{fileSigner, "junk", []string{"signer.pem", "restore"}},
-		{fileSigner, "", []string{"signer.pem", "only one of"}},
-		{fileWeb, "", []string{"web.pem", "only one of"}},
+		{genesisFile, "", []string{"belongs to no cluster", "perigee cluster init"}},
+		{genesisFile, "junk", []string{"genesis.rec", "join again"}},
+		{nodeKeyFile, "", []string{"node.key", "join again"}},
+		{nodeKeyFile, "junk", []string{"node.key", "not a key file"}},
+		{certChainFile, "", []string{"node.pem", "join again"}},
+		{certChainFile, "junk", []string{"node.pem", "no certificate"}},
+		{gossipKeyFile, "", []string{"gossip.key", "copy the file from another node"}},
+		{gossipKeyFile, "abcd", []string{"gossip.key", "32 bytes"}},
+		{signerCAFile, "junk", []string{"signer.pem", "restore"}},
+		{signerCAFile, "", []string{"signer.pem", "only one of"}},
+		{webCAFile, "", []string{"web.pem", "only one of"}},
 	} {
 		path := s.dir.Path(c.file)
 		was, readErr := os.ReadFile(path)
@@ -469,12 +469,12 @@ func TestDirErrors(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := os.Chmod(s.dir.Path(fileKey), 0o644); err != nil {
+	if err := os.Chmod(s.dir.Path(nodeKeyFile), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	_, _, err := s.dir.Load()
 	member.WantErr(t, "a key that others can read", err, "node.key")
-	if err := os.Chmod(s.dir.Path(fileKey), 0o600); err != nil {
+	if err := os.Chmod(s.dir.Path(nodeKeyFile), 0o600); err != nil {
 		t.Fatal(err)
 	}
 
@@ -494,8 +494,8 @@ func TestDirErrors(t *testing.T) {
 		}
 	}
 	for name, words := range map[string][]string{
-		fileGenesis: {"do not match"}, fileChain: {"do not match"}, fileKey: {"do not match"},
-		fileSigner: {"signer.pem", "cluster"},
+		genesisFile: {"do not match"}, certChainFile: {"do not match"}, nodeKeyFile: {"do not match"},
+		signerCAFile: {"signer.pem", "cluster"},
 	} {
 		back := swap(name)
 		alone(t, s.dir)
@@ -554,9 +554,9 @@ func TestAddress(t *testing.T) {
 			t.Errorf("%q, %+v: %v, %v, want %s", c.set, c.seed, got, err, c.want)
 		}
 	}
-	_, err = s.server.reachable(t.Context(), "203.0.113.9:1000", "127.0.0.1:7443")
+	_, err = s.server.checkReachable(t.Context(), "203.0.113.9:1000", "127.0.0.1:7443")
 	member.WantErr(t, "a loopback address from afar", err, "loopback")
-	_, err = s.server.reachable(t.Context(), "pipe", "")
+	_, err = s.server.checkReachable(t.Context(), "pipe", "")
 	member.WantErr(t, "no address at all", err, "pipe")
 	for _, bad := range []string{"x", "host:1", "1.2.3.4", "1.2.3.4:0", ":99999", "[::]:7443", "224.0.0.1:1", "[fe80::1%eth0]:1"} {
 		_, err := (&SeedFile{}).Address(socket, bad)

@@ -48,7 +48,7 @@ func Login(ctx context.Context, token identity.Token) (*LoggedIn, error) {
 
 // loginWith makes one attempt to register key with the cluster. It is safe to retry with the same key and token.
 func loginWith(ctx context.Context, token identity.Token, key ed25519.PrivateKey) (*LoggedIn, error) {
-	s, err := openJoin(ctx, token, peerlink.Dial)
+	s, err := openJoinSession(ctx, token, peerlink.Dial)
 	if err != nil {
 		return nil, err
 	}
@@ -69,8 +69,8 @@ func (s *joinSession) login(ctx context.Context, key ed25519.PrivateKey) (reply 
 	}
 	for try := 1; ; try++ {
 		err = s.postSigned(ctx, "/login", s.token.Key(), key, req, &reply)
-		var said *serverError
-		if err == nil || try == joinTries || ctx.Err() != nil || errors.As(err, &said) {
+		var serverErr *serverError
+		if err == nil || try == maxJoinAttempts || ctx.Err() != nil || errors.As(err, &serverErr) {
 			return reply, err
 		}
 		if again := s.reconnect(ctx); again != nil {

@@ -26,26 +26,26 @@ import (
 type reachabilityChecker struct {
 	self    perigee.NodeClaims
 	view    func() *perigee.View
-	reach   func(context.Context, netip.AddrPort) error // probes an address from this node
+	probe   func(context.Context, netip.AddrPort) error // probes an address from this node
 	control func(perigee.NodeID) http.RoundTripper
-	limit   *rate.Limiter // rate limit for requests from peers
+	limiter *rate.Limiter // rate limit for requests from peers
 }
 
 const (
-	reachOthers = 2               // number of peers that also probe the address
-	reachTime   = 5 * time.Second // timeout per probe
-	reachRate   = 5               // requests per second
-	reachBurst  = 20
+	reachabilityProbePeers   = 2               // number of peers that also probe the address
+	reachabilityProbeTimeout = 5 * time.Second // timeout per probe
+	reachabilityRateLimit    = 5               // requests per second
+	reachabilityBurstLimit   = 20
 )
 
 func newReachabilityChecker(self perigee.NodeClaims, view func() *perigee.View, link *peerlink.Link) *reachabilityChecker {
-	return &reachabilityChecker{self: self, view: view, reach: link.Reach, control: link.Control, limit: rate.NewLimiter(reachRate, reachBurst)}
+	return &reachabilityChecker{self: self, view: view, probe: link.Reach, control: link.Control, limiter: rate.NewLimiter(reachabilityRateLimit, reachabilityBurstLimit)}
 }
 
 // check returns an error unless this node and at least one of the queried peers can reach the address. Peers that do
 // not respond are ignored.
 func (c *reachabilityChecker) check(ctx context.Context, addr netip.AddrPort) error {
-	ctx, cancel := context.WithTimeout(ctx, reachTime)
+	ctx, cancel := context.WithTimeout(ctx, reachabilityProbeTimeout)
 	defer cancel()
 	others := c.choosePeers()
 	failed := make([]error, len(others))
@@ -53,7 +53,7 @@ func (c *reachabilityChecker) check(ctx context.Context, addr netip.AddrPort) er
 	for i, p := range others {
 		wg.Go(func() { failed[i] = c.probeFromPeer(ctx, p.ID, addr) })
 	}
-	err := c.reach(ctx, addr)
+	err := c.probe(ctx, addr)
 	wg.Wait()
 	var blocked []string
 	reached := 0
@@ -61,7 +61,7 @@ func (c *reachabilityChecker) check(ctx context.Context, addr netip.AddrPort) er
 		switch {
 		case failed[i] == nil:
 			reached++
-		case errors.Is(failed[i], errBlocked):
+		case errors.Is(failed[i], errAddressUnreachable):
 			blocked = append(blocked, fmt.Sprintf("%s (%s)", p.ID, p.Region))
 		}
 	}
@@ -93,11 +93,11 @@ func (c *reachabilityChecker) choosePeers() []*perigee.Peer {
 		}
 	}
 	all := append(far, near...)
-	return all[:min(len(all), reachOthers)]
+	return all[:min(len(all), reachabilityProbePeers)]
 }
 
-// errBlocked means that a peer probed the address and could not reach it.
-var errBlocked = errors.New("address is unreachable")
+// errAddressUnreachable means that a peer probed the address and could not reach it.
+var errAddressUnreachable = errors.New("address is unreachable")
 
 func (c *reachabilityChecker) probeFromPeer(ctx context.Context, id perigee.NodeID, addr netip.AddrPort) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee/reach", strings.NewReader(addr.String()))
@@ -113,7 +113,7 @@ func (c *reachabilityChecker) probeFromPeer(ctx context.Context, id perigee.Node
 	case http.StatusNoContent:
 		return nil
 	case http.StatusConflict:
-		return errBlocked
+		return errAddressUnreachable
 	}
 	return errors.New(control.ErrorText(resp.Body))
 }
@@ -130,12 +130,12 @@ func (c *reachabilityChecker) handler() http.Handler {
 		switch {
 		case err != nil:
 			http.Error(w, err.Error(), http.StatusBadRequest)
-		case !c.limit.Allow():
+		case !c.limiter.Allow():
 			http.Error(w, "too many reachability checks", http.StatusTooManyRequests)
 		default:
-			ctx, cancel := context.WithTimeout(r.Context(), reachTime)
+			ctx, cancel := context.WithTimeout(r.Context(), reachabilityProbeTimeout)
 			defer cancel()
-			control.Done(w, c.reach(ctx, addr))
+			control.Done(w, c.probe(ctx, addr))
 		}
 	})
 }

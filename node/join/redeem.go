@@ -16,11 +16,11 @@ import (
 
 // This file implements the server side of redeeming node and user tokens.
 
-// maxSeeds limits the number of peer addresses sent to a new member.
-const maxSeeds = 32
+// maxSeedPeers limits the number of peer addresses sent to a new member.
+const maxSeedPeers = 32
 
-// join handles POST /join, which admits a new node.
-func (s *Server) join(r *http.Request, raw []byte) (any, error) {
+// handleJoin handles POST /join, which admits a new node.
+func (s *Server) handleJoin(r *http.Request, raw []byte) (any, error) {
 	var req joinRequest
 	p, err := decodeSigned(r, raw, &req)
 	if err != nil {
@@ -31,23 +31,23 @@ func (s *Server) join(r *http.Request, raw []byte) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := s.checkBearer(t, p, req.Public, req.ID, req.Redeem); err != nil {
+	if err := s.verifyTokenProofs(t, p, req.Public, req.ID, req.Redeem); err != nil {
 		return nil, err
 	}
 	desired := s.gossip.View().Desired
 	switch {
 	case again && (t.Redeemed.Node != req.ID || desired.Revoked[req.ID]):
-		return nil, refuse(http.StatusConflict, "this token already registered this machine as %s, and the ID cannot "+
+		return nil, newRequestError(http.StatusConflict, "this token already registered this machine as %s, and the ID cannot "+
 			"be changed: create another token with `perigee token create`", t.Redeemed.Node)
 	case !again:
-		if err := s.checkFree(req.ID); err != nil {
+		if err := s.checkNodeIDAvailable(req.ID); err != nil {
 			return nil, err
 		}
 	}
 	if err := checkRegion(t.Token.Region, desired.Regions); err != nil {
-		return nil, refuse(http.StatusConflict, "%v", err)
+		return nil, newRequestError(http.StatusConflict, "%v", err)
 	}
-	advertise, err := s.reachable(ctx, r.RemoteAddr, req.Advertise)
+	advertise, err := s.checkReachable(ctx, r.RemoteAddr, req.Advertise)
 	if err != nil {
 		return nil, err
 	}
@@ -57,9 +57,9 @@ func (s *Server) join(r *http.Request, raw []byte) (any, error) {
 		return nil, err
 	}
 	if !again {
-		err := s.redeem(ctx, &record.Redeem{Token: req.Token, Public: req.Public, Node: req.ID, Proof: req.Redeem})
+		err := s.recordRedemption(ctx, &record.Redeem{Token: req.Token, Public: req.Public, Node: req.ID, Proof: req.Redeem})
 		if gossip.RuleOf(err) == gossip.RuleUsed {
-			err = cmp.Or(s.checkFree(req.ID), err) // another machine may have just taken the ID
+			err = cmp.Or(s.checkNodeIDAvailable(req.ID), err) // another machine may have just taken the ID
 		}
 		if err != nil {
 			return nil, err
@@ -71,38 +71,38 @@ func (s *Server) join(r *http.Request, raw []byte) (any, error) {
 
 // newJoinReply builds the join response with the new node's certificate, shared keys and seed addresses.
 func (s *Server) newJoinReply(claims perigee.NodeClaims, public []byte, advertise netip.AddrPort) (reply joinReply, err error) {
-	reply = joinReply{GossipKey: s.m.GossipKey, Advertise: advertise.String()}
-	if reply.Chain, err = s.m.Signer.IssueNode(s.m.Genesis.Cluster, claims, public, s.gossip.IssueTime(s.m.Signer)); err != nil {
+	reply = joinReply{GossipKey: s.membership.GossipKey, Advertise: advertise.String()}
+	if reply.Chain, err = s.membership.Signer.IssueNode(s.membership.Genesis.Cluster, claims, public, s.gossip.IssueTime(s.membership.Signer)); err != nil {
 		return reply, err
 	}
-	for _, p := range s.members() {
+	for _, p := range s.seedPeers() {
 		reply.Seeds = append(reply.Seeds, seed{ID: p.ID, Addr: p.Addr.String()})
 	}
 	if claims.HasRole(perigee.RoleSigner) {
-		if reply.Signer, err = s.m.Signer.Marshal(); err != nil {
+		if reply.Signer, err = s.membership.Signer.Marshal(); err != nil {
 			return reply, err
 		}
-		reply.Web, err = s.m.Web.Marshal()
+		reply.Web, err = s.membership.Web.Marshal()
 	}
 	return reply, err
 }
 
-// members returns some nodes that are up, this one first.
-func (s *Server) members() (out []*perigee.Peer) {
+// seedPeers returns some nodes that are up, this one first.
+func (s *Server) seedPeers() (out []*perigee.Peer) {
 	nodes := s.gossip.View().Observed.Nodes
 	if p := nodes[s.self]; p != nil {
 		out = append(out, p)
 	}
 	for id, p := range nodes {
-		if id != s.self && p.Routable() && len(out) < maxSeeds {
+		if id != s.self && p.Routable() && len(out) < maxSeedPeers {
 			out = append(out, p)
 		}
 	}
 	return out
 }
 
-// login handles POST /login, which registers a user's key.
-func (s *Server) login(r *http.Request, raw []byte) (any, error) {
+// handleLogin handles POST /login, which registers a user's key.
+func (s *Server) handleLogin(r *http.Request, raw []byte) (any, error) {
 	var req loginRequest
 	p, err := decodeSigned(r, raw, &req)
 	if err != nil {
@@ -112,49 +112,49 @@ func (s *Server) login(r *http.Request, raw []byte) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := s.checkBearer(t, p, req.Public, "", req.Redeem); err != nil {
+	if err := s.verifyTokenProofs(t, p, req.Public, "", req.Redeem); err != nil {
 		return nil, err
 	}
 	if !again {
-		if err := s.redeem(r.Context(), &record.Redeem{Token: req.Token, Public: req.Public, Proof: req.Redeem}); err != nil {
+		if err := s.recordRedemption(r.Context(), &record.Redeem{Token: req.Token, Public: req.Public, Proof: req.Redeem}); err != nil {
 			return nil, err
 		}
 	}
 	reply := loginReply{Key: record.KeyIDOf(req.Public), Role: string(t.Token.Kind)}
-	for _, p := range s.members() {
+	for _, p := range s.seedPeers() {
 		reply.Addrs = append(reply.Addrs, p.Addr.String())
 	}
 	s.log.Info("key added", "author", reply.Key, "role", reply.Role)
 	return reply, nil
 }
 
-// checkBearer verifies that the sender on this connection holds both the token's secret and the new key, and that the
+// verifyTokenProofs verifies that the sender on this connection holds both the token's secret and the new key, and that the
 // token has signed a permanent binding to that key and node ID.
-func (s *Server) checkBearer(t gossip.TokenState, p proofs, public []byte, id perigee.NodeID, redeem []byte) error {
+func (s *Server) verifyTokenProofs(t gossip.TokenState, p signedRequestProofs, public []byte, id perigee.NodeID, redeem []byte) error {
 	if len(public) != ed25519.PublicKeySize {
-		return refuse(http.StatusBadRequest, "invalid public key")
+		return newRequestError(http.StatusBadRequest, "invalid public key")
 	}
-	if !s.bearers.Allow() {
-		return refuse(http.StatusTooManyRequests, "too many machines are joining at once: try again in a few seconds")
+	if !s.tokenLimiter.Allow() {
+		return newRequestError(http.StatusTooManyRequests, "too many machines are joining at once: try again in a few seconds")
 	}
 	if err := identity.CheckJoinProof(t.Token.Public, p.conn, p.body, p.proof); err != nil {
-		return refuse(http.StatusForbidden, "the proof does not match the token: the token may be truncated or "+
+		return newRequestError(http.StatusForbidden, "the proof does not match the token: the token may be truncated or "+
 			"altered; copy the whole line")
 	}
-	if err := identity.CheckJoinProof(public, p.conn, p.body, p.owner); err != nil {
-		return refuse(http.StatusForbidden, "the sender does not hold the key that it is registering")
+	if err := identity.CheckJoinProof(public, p.conn, p.body, p.newKeyProof); err != nil {
+		return newRequestError(http.StatusForbidden, "the sender does not hold the key that it is registering")
 	}
-	if !ed25519.Verify(t.Token.Public, record.RedeemMessage(s.m.Genesis.Cluster, public, id), redeem) {
-		return refuse(http.StatusForbidden, "the token's signature does not match the new key")
+	if !ed25519.Verify(t.Token.Public, record.RedeemMessage(s.membership.Genesis.Cluster, public, id), redeem) {
+		return newRequestError(http.StatusForbidden, "the token's signature does not match the new key")
 	}
 	return nil
 }
 
-// redeem records a token's redemption on this node and, if there is one, on a peer. The write completes even if the
+// recordRedemption records a token's redemption on this node and, if there is one, on a peer. The write completes even if the
 // client disconnects.
-func (s *Server) redeem(ctx context.Context, p *record.Redeem) error {
-	p.Chain = s.m.Identity.Chain()
-	_, b, err := record.Sign(s.m.Identity.Key(), s.m.Genesis.Cluster, s.m.Epoch, s.gossip.Now(), nil, p)
+func (s *Server) recordRedemption(ctx context.Context, p *record.Redeem) error {
+	p.Chain = s.membership.Identity.Chain()
+	_, b, err := record.Sign(s.membership.Identity.Key(), s.membership.Genesis.Cluster, s.membership.Epoch, s.gossip.Now(), nil, p)
 	if err != nil {
 		return err
 	}
@@ -162,8 +162,8 @@ func (s *Server) redeem(ctx context.Context, p *record.Redeem) error {
 	return err
 }
 
-// reachable dials the joining node's mesh port back, from here and from a few other members.
-func (s *Server) reachable(ctx context.Context, remote, advertise string) (netip.AddrPort, error) {
+// checkReachable dials the joining node's mesh port back, from here and from a few other members.
+func (s *Server) checkReachable(ctx context.Context, remote, advertise string) (netip.AddrPort, error) {
 	seen, err := netip.ParseAddrPort(remote)
 	if err != nil {
 		return seen, fmt.Errorf("address %q of the joining node: %w", remote, err)
@@ -171,11 +171,11 @@ func (s *Server) reachable(ctx context.Context, remote, advertise string) (netip
 	addr := netip.AddrPortFrom(seen.Addr().Unmap().WithZone(""), seen.Port())
 	if advertise != "" {
 		if addr, err = parseAdvertise(advertise, addr.Addr()); err != nil {
-			return addr, refuse(http.StatusBadRequest, "%v", err)
+			return addr, newRequestError(http.StatusBadRequest, "%v", err)
 		}
 	}
 	if addr.Addr().IsLoopback() && !seen.Addr().Unmap().IsLoopback() {
-		return addr, refuse(http.StatusBadRequest, "advertise = %q: other machines can't reach a loopback address", advertise)
+		return addr, newRequestError(http.StatusBadRequest, "advertise = %q: other machines can't reach a loopback address", advertise)
 	}
-	return addr, s.reach.check(ctx, addr)
+	return addr, s.reachability.check(ctx, addr)
 }

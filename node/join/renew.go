@@ -13,22 +13,22 @@ import (
 )
 
 const (
-	renewEvery      = time.Minute     // interval between expiry checks
-	renewRetry      = time.Minute     // retry delay after a failure
-	expiredRetry    = 5 * time.Second // retry delay once the certificate has expired and peers reject this node
-	renewTimeout    = 8 * time.Second // timeout per signer
-	maxRenewSigners = 16              // signers tried per round
+	renewalCheckInterval  = time.Minute     // interval between expiry checks
+	renewalRetryDelay     = time.Minute     // retry delay after a failure
+	expiredCertRetryDelay = 5 * time.Second // retry delay once the certificate has expired and peers reject this node
+	renewTimeout          = 8 * time.Second // timeout per signer
+	maxRenewSigners       = 16              // signers tried per round
 )
 
 // Renewer renews this node's certificate. A signer renews its own. Other nodes ask a signer over the join protocol,
 // which accepts expired certificates.
 type Renewer struct {
-	dir   Dir
-	m     *Membership
-	join  *Server
-	wrote func() time.Time // returns the timestamp of the latest record
-	addrs func() []string  // lists nodes, signers first
-	log   *slog.Logger
+	dir              Dir
+	membership       *Membership
+	joinServer       *Server
+	latestRecordTime func() time.Time // returns the timestamp of the latest record
+	addrs            func() []string  // lists nodes, signers first
+	log              *slog.Logger
 }
 
 func (r *Renewer) Run(ctx context.Context) error {
@@ -41,79 +41,79 @@ func (r *Renewer) Run(ctx context.Context) error {
 // NewRenewer returns a Renewer. Only a signer needs the join server. wrote returns the timestamp of the latest record,
 // and addrs lists node addresses with signers first.
 func NewRenewer(dir Dir, m *Membership, join *Server, wrote func() time.Time, addrs func() []string, log *slog.Logger) *Renewer {
-	return &Renewer{dir: dir, m: m, join: join, wrote: wrote, addrs: addrs, log: log}
+	return &Renewer{dir: dir, membership: m, joinServer: join, latestRecordTime: wrote, addrs: addrs, log: log}
 }
 
 // renewIfDue renews the certificate if it is due and returns the delay until the next check.
 func (r *Renewer) renewIfDue(ctx context.Context) time.Duration {
-	left := time.Until(r.m.Identity.Expires())
+	left := time.Until(r.membership.Identity.Expires())
 	if left >= identity.NodeLifetime/2 && !r.issuedInFuture(time.Now()) {
-		return renewEvery
+		return renewalCheckInterval
 	}
 	if err := r.Renew(ctx); err != nil {
 		if ctx.Err() == nil {
-			r.log.Warn("failed to renew this node's certificate", "err", err, "expires", r.m.Identity.Expires())
+			r.log.Warn("failed to renew this node's certificate", "err", err, "expires", r.membership.Identity.Expires())
 		}
 		if left < 0 {
-			return expiredRetry
+			return expiredCertRetryDelay
 		}
-		return renewRetry
+		return renewalRetryDelay
 	}
-	return renewEvery
+	return renewalCheckInterval
 }
 
 // issuedInFuture reports whether the certificate was issued by a clock that was ahead. Peers accept such a certificate
 // but reject records that are signed before it becomes valid. If the latest record is also in the future, no renewal is
 // needed: either the local clock is behind, or new records get later timestamps anyway.
 func (r *Renewer) issuedInFuture(now time.Time) bool {
-	begins := r.m.Identity.Begins()
-	return begins.After(now) && r.wrote().Before(begins)
+	begins := r.membership.Identity.Begins()
+	return begins.After(now) && r.latestRecordTime().Before(begins)
 }
 
 // Renew obtains and installs a new certificate.
 func (r *Renewer) Renew(ctx context.Context) error {
-	if err := r.issue(ctx); err != nil {
+	if err := r.obtainCertificate(ctx); err != nil {
 		return err
 	}
-	r.log.Info("certificate renewed", "expires", r.m.Identity.Expires())
+	r.log.Info("certificate renewed", "expires", r.membership.Identity.Expires())
 	return nil
 }
 
-// install validates a certificate, saves it to disk and then activates it.
-func (r *Renewer) install(chain [][]byte) error {
-	fresh, err := identity.NewNode(r.m.Genesis.Cluster, r.m.Identity.Root(), r.m.Identity.Key(), chain)
+// installCertificate validates a certificate, saves it to disk and then activates it.
+func (r *Renewer) installCertificate(chain [][]byte) error {
+	fresh, err := identity.NewNode(r.membership.Genesis.Cluster, r.membership.Identity.Root(), r.membership.Identity.Key(), chain)
 	if err != nil {
 		return fmt.Errorf("invalid renewed certificate: %w", err)
 	}
-	was := r.m.Identity
-	younger := fresh.Expires().After(was.Expires())
+	was := r.membership.Identity
+	newer := fresh.Expires().After(was.Expires())
 	if was.Begins().After(time.Now()) { // issued by a clock that was ahead
-		younger = fresh.Begins().Before(was.Begins())
+		newer = fresh.Begins().Before(was.Begins())
 	}
 	switch {
 	case fresh.Claims().ID != was.Claims().ID:
 		return fmt.Errorf("the renewed certificate is for node %s", fresh.Claims().ID)
-	case !younger && fresh.Expires().Equal(r.m.MeshEnd()):
+	case !newer && fresh.Expires().Equal(r.membership.MeshEnd()):
 		return fmt.Errorf("the renewed certificate expires on %s together with the cluster's CA, a limit that only "+
 			"signers of version 0.1.0 apply: upgrade that signer", fresh.Expires().Format(time.DateOnly))
-	case !younger:
+	case !newer:
 		return errors.New("the renewed certificate is not newer than the current one")
 	}
 	if err := r.dir.SaveChain(chain); err != nil {
 		return err
 	}
-	return r.m.Identity.SetChain(chain)
+	return r.membership.Identity.SetChain(chain)
 }
 
-// issue tries the signers in turn and installs the first valid certificate.
-func (r *Renewer) issue(ctx context.Context) error {
-	old := r.m.Identity.Chain()
-	if r.m.Signer != nil {
-		chain, err := r.join.reissue(old, func(ed25519.PublicKey) error { return nil })
+// obtainCertificate tries the signers in turn and installs the first valid certificate.
+func (r *Renewer) obtainCertificate(ctx context.Context) error {
+	old := r.membership.Identity.Chain()
+	if r.membership.Signer != nil {
+		chain, err := r.joinServer.reissueCertificate(old, func(ed25519.PublicKey) error { return nil })
 		if err != nil {
 			return err
 		}
-		return r.install(chain)
+		return r.installCertificate(chain)
 	}
 	errs := []error{errors.New("no signer renewed the certificate")}
 	for i, addr := range r.addrs() {
@@ -122,7 +122,7 @@ func (r *Renewer) issue(ctx context.Context) error {
 		}
 		chain, err := r.requestRenewal(ctx, addr, old)
 		if err == nil {
-			err = r.install(chain)
+			err = r.installCertificate(chain)
 		}
 		if err == nil {
 			return nil
@@ -138,12 +138,12 @@ func (r *Renewer) issue(ctx context.Context) error {
 func (r *Renewer) requestRenewal(ctx context.Context, addr string, old [][]byte) ([][]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
-	s, err := openRenewal(ctx, r.m.Identity.Root(), addr)
+	s, err := openRenewalSession(ctx, r.membership.Identity.Root(), addr)
 	if err != nil {
 		return nil, err
 	}
 	defer s.close()
 	var reply renewReply
-	err = s.postSigned(ctx, "/renew", r.m.Identity.Key(), nil, renewRequest{Chain: old}, &reply)
+	err = s.postSigned(ctx, "/renew", r.membership.Identity.Key(), nil, renewRequest{Chain: old}, &reply)
 	return reply.Chain, err
 }

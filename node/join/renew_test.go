@@ -38,15 +38,15 @@ func TestRenewRefusesLies(t *testing.T) {
 		"junk":         {[][]byte{{1}}, "invalid renewed certificate"},
 		"nothing":      {nil, "invalid renewed certificate"},
 	} {
-		member.WantErr(t, what, s.renewer.install(c.chain), c.words)
+		member.WantErr(t, what, s.renewer.installCertificate(c.chain), c.words)
 	}
 	if m, _, err := s.dir.Load(); err != nil || !m.Identity.Expires().Equal(before) || !s.m.Identity.Expires().Equal(before) {
 		t.Errorf("the certificate changed: %v", err)
 	}
-	if err := s.renewer.install(issue(s.m.Identity.Claims(), s.m.Key(), time.Now().Add(time.Minute))); err != nil || !s.m.Identity.Expires().After(before) {
+	if err := s.renewer.installCertificate(issue(s.m.Identity.Claims(), s.m.Key(), time.Now().Add(time.Minute))); err != nil || !s.m.Identity.Expires().After(before) {
 		t.Errorf("the right one: %v", err)
 	}
-	if s.renewer.join.renewals.Tokens() < joinBurst {
+	if s.renewer.joinServer.renewalLimiter.Tokens() < joinBurst {
 		t.Error("a node's own renewals are limited")
 	}
 	s.m.Signer = nil
@@ -64,15 +64,15 @@ func TestRenewFromFuture(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.renewer.install(chain); err != nil {
+	if err := s.renewer.installCertificate(chain); err != nil {
 		t.Fatal(err)
 	}
-	wrote := s.renewer.wrote
-	s.renewer.wrote = func() time.Time { return time.Now().AddDate(2, 0, 0) }
+	wrote := s.renewer.latestRecordTime
+	s.renewer.latestRecordTime = func() time.Time { return time.Now().AddDate(2, 0, 0) }
 	if s.renewer.renewIfDue(t.Context()); !s.m.Identity.Begins().After(time.Now()) {
 		t.Error("it was renewed by a clock that is behind the records")
 	}
-	s.renewer.wrote = wrote
+	s.renewer.latestRecordTime = wrote
 	if s.renewer.renewIfDue(t.Context()); s.m.Identity.Begins().After(time.Now()) {
 		t.Errorf("it still begins at %v", s.m.Identity.Begins())
 	}

@@ -56,34 +56,34 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 		return nil, err
 	}
 	id := record.KeyIDOf(cfg.Operator.Public().(ed25519.PublicKey))
-	if p, ok := b.past.Person(id); !ok || p.Role != record.TokenOperator {
+	if p, ok := b.history.Person(id); !ok || p.Role != record.TokenOperator {
 		return nil, fmt.Errorf("key %s is not an operator key of cluster %s, or was revoked before the backup: give the operator.key of that cluster with --key", id, b.Cluster)
 	}
 	if b.Epoch == math.MaxUint32 {
-		return nil, errors.New("the cluster has no epochs left")
+		return nil, errors.New("cannot restore: the cluster's epoch counter has reached its maximum")
 	}
-	past := b.past.Desired()
+	past := b.history.Desired()
 	cfg.Domain = past.Domain
 	out := &Restored{Backup: b, Missing: []string{}, Unset: []string{}}
-	c := newCluster{id: b.Cluster, epoch: b.Epoch + 1, before: b.genesis, until: b.past.Until(), operator: cfg.Operator}
-	out.Founded, err = cfg.create(&c, past.Regions, time.Now(), func(c *newCluster) error { return cfg.writeData(ctx, c, out) })
+	c := clusterBootstrap{id: b.Cluster, epoch: b.Epoch + 1, previousGenesis: b.genesis, previousEpochEnd: b.history.Until(), operator: cfg.Operator}
+	out.Founded, err = cfg.createCluster(&c, past.Regions, time.Now(), func(c *clusterBootstrap) error { return cfg.writeRestoredData(ctx, c, out) })
 	return out, err
 }
 
-// writeData writes the cluster metadata and the bundles that the node may store.
-func (cfg RestoreConfig) writeData(ctx context.Context, c *newCluster, out *Restored) error {
+// writeRestoredData writes the cluster metadata and the bundles that the node may store.
+func (cfg RestoreConfig) writeRestoredData(ctx context.Context, c *clusterBootstrap, out *Restored) error {
 	for _, f := range out.Backup.Fallbacks {
-		if err := out.Backup.past.RollBack(c.first.GenesisRecord, c.operator, f.Function, f.Serving); err != nil {
+		if err := out.Backup.history.RollBack(c.firstNode.GenesisRecord, c.operator, f.Function, f.Serving); err != nil {
 			return err
 		}
 	}
-	now, err := out.Backup.past.Continue(c.first.GenesisRecord, vfs.OS{}, cfg.Dir.Path("state"), c.first.Identity.Key())
+	now, err := out.Backup.history.Continue(c.firstNode.GenesisRecord, vfs.OS{}, cfg.Dir.Path("state"), c.firstNode.Identity.Key())
 	if err != nil {
 		return err
 	}
 	wanted := map[perigee.Digest]bool{}
 	for _, fn := range now.ByName() {
-		if _, ok := placement.Allowed(fn.Policy(), c.first.Identity.Claims(), now.Regions); !ok {
+		if _, ok := placement.Allowed(fn.Policy(), c.firstNode.Identity.Claims(), now.Regions); !ok {
 			continue
 		}
 		for _, rev := range append([]*perigee.Revision{fn.Live}, fn.Kept...) {
@@ -117,7 +117,7 @@ func (cfg RestoreConfig) writeData(ctx context.Context, c *newCluster, out *Rest
 			if fn == nil {
 				return nil
 			}
-			if _, ok := placement.Allowed(fn.Policy(), c.first.Identity.Claims(), now.Regions); !ok {
+			if _, ok := placement.Allowed(fn.Policy(), c.firstNode.Identity.Claims(), now.Regions); !ok {
 				return nil
 			}
 			if kept == nil {
@@ -132,7 +132,7 @@ func (cfg RestoreConfig) writeData(ctx context.Context, c *newCluster, out *Rest
 		return err
 	}
 	for _, fn := range now.ByName() {
-		rule, allowed := placement.Allowed(fn.Policy(), c.first.Identity.Claims(), now.Regions)
+		rule, allowed := placement.Allowed(fn.Policy(), c.firstNode.Identity.Claims(), now.Regions)
 		if !allowed || !store.Has(fn.Live.Bundle) {
 			out.Missing = append(out.Missing, fn.Name)
 			out.Pending = append(out.Pending, Pending{fn.Name, "code", fn.Live.Bundle, rule})

@@ -32,22 +32,22 @@ const (
 // anyone, and stores the signed removal record. A peer's claim without that record has no effect. If the cluster was
 // restored from a backup, the proof is the new epoch's genesis record.
 type RevocationCheck struct {
-	m      *Membership
-	gossip *gossip.Gossip
-	addrs  func() []string // lists the peers to query
-	log    *slog.Logger
+	membership *Membership
+	gossip     *gossip.Gossip
+	addrs      func() []string // lists the peers to query
+	log        *slog.Logger
 
-	refused chan struct{} // capacity 1; signals that a peer rejected this node
+	rejected chan struct{} // capacity 1; signals that a peer rejected this node
 
-	mu           sync.Mutex // guards the fields below
-	since        time.Time  // first rejection since the last successful call; zero if there is none
-	why          error      // result of the last check
-	peersExpired bool       // by this node's clock, the peers' certificates have expired
+	mu            sync.Mutex // guards the fields below
+	rejectedSince time.Time  // first rejection since the last successful call; zero if there is none
+	lastCheckErr  error      // result of the last check
+	peersExpired  bool       // by this node's clock, the peers' certificates have expired
 }
 
 // NewRevocationCheck returns a RevocationCheck that queries the peers listed by addrs.
 func NewRevocationCheck(m *Membership, addrs func() []string, log *slog.Logger) *RevocationCheck {
-	return &RevocationCheck{m: m, addrs: addrs, log: log, refused: make(chan struct{}, 1)}
+	return &RevocationCheck{membership: m, addrs: addrs, log: log, rejected: make(chan struct{}, 1)}
 }
 
 // NoteCall records the result of a call to a peer. It does not block.
@@ -61,16 +61,16 @@ func (s *RevocationCheck) NoteCall(err error) {
 	s.peersExpired = over
 	switch {
 	case err == nil:
-		s.since, s.why = time.Time{}, nil
-	case s.since.IsZero():
-		s.since = time.Now()
+		s.rejectedSince, s.lastCheckErr = time.Time{}, nil
+	case s.rejectedSince.IsZero():
+		s.rejectedSince = time.Now()
 	}
 	s.mu.Unlock()
 	if !refused {
 		return
 	}
 	select {
-	case s.refused <- struct{}{}:
+	case s.rejected <- struct{}{}:
 	default:
 	}
 }
@@ -82,7 +82,7 @@ func (s *RevocationCheck) Run(ctx context.Context, g *gossip.Gossip) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-s.refused:
+		case <-s.rejected:
 		}
 		err := s.fetchRevocation(ctx)
 		if errors.Is(err, ErrSuperseded) {
@@ -91,7 +91,7 @@ func (s *RevocationCheck) Run(ctx context.Context, g *gossip.Gossip) error {
 		if err != nil && ctx.Err() == nil {
 			s.log.Debug("failed to find out why peers reject this node", "err", err)
 			s.mu.Lock()
-			s.why = err
+			s.lastCheckErr = err
 			s.mu.Unlock()
 		}
 		control.Pause(ctx, revocationCheckInterval)
@@ -103,7 +103,7 @@ func (s *RevocationCheck) Run(ctx context.Context, g *gossip.Gossip) error {
 func (s *RevocationCheck) Worries(now time.Time) []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.since.IsZero() || now.Sub(s.since) < rejectionWarningDelay {
+	if s.rejectedSince.IsZero() || now.Sub(s.rejectedSince) < rejectionWarningDelay {
 		return nil
 	}
 	if s.peersExpired {
@@ -111,13 +111,13 @@ func (s *RevocationCheck) Worries(now time.Time) []string {
 			"it cannot connect to any peer: correct the clock (NTP); if it is right, start a signer so that the "+
 			"peers can renew their certificates", now.UTC().Format(time.RFC3339))}
 	}
-	if s.why == nil {
+	if s.lastCheckErr == nil {
 		return nil
 	}
 	return []string{fmt.Sprintf("all peers have rejected this node since %s, but none has proof that it was removed: "+
 		"look for it in `perigee node ls` on another node; if it is not there, or the cluster was restored from a "+
 		"backup, delete this node's data directory and join again (%v)",
-		s.since.UTC().Format(time.RFC3339), s.why)}
+		s.rejectedSince.UTC().Format(time.RFC3339), s.lastCheckErr)}
 }
 
 // fetchRevocation queries peers until one responds and stores the records that it returns. A nil error means that they
@@ -133,9 +133,9 @@ func (s *RevocationCheck) fetchRevocation(ctx context.Context) error {
 		case errors.Is(err, ErrSuperseded):
 			return err
 		case err == nil && len(reply.Records) == 0:
-			return fmt.Errorf("%s says that this node is a member", addr)
+			return fmt.Errorf("peer %s reports that this node is still a member", addr)
 		case err == nil:
-			if err = s.gossip.Learn(ctx, reply.Records...); err == nil && s.gossip.View().Desired.Revoked[s.m.Identity.Claims().ID] {
+			if err = s.gossip.Learn(ctx, reply.Records...); err == nil && s.gossip.View().Desired.Revoked[s.membership.Identity.Claims().ID] {
 				return nil
 			}
 			err = cmp.Or(err, errors.New("the peer reports that this node was removed, but the removal is not signed "+
@@ -149,7 +149,7 @@ func (s *RevocationCheck) fetchRevocation(ctx context.Context) error {
 func (s *RevocationCheck) queryPeer(ctx context.Context, addr string) (reply membershipReply, err error) {
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
-	session, err := openRenewal(ctx, s.m.Identity.Root(), addr)
+	session, err := openRenewalSession(ctx, s.membership.Identity.Root(), addr)
 	if errors.Is(err, identity.ErrOtherCA) {
 		err = s.checkSuperseded(ctx, addr, err)
 	}
@@ -157,39 +157,39 @@ func (s *RevocationCheck) queryPeer(ctx context.Context, addr string) (reply mem
 		return reply, err
 	}
 	defer session.close()
-	return reply, session.postSigned(ctx, "/standing", s.m.Identity.Key(), nil, membershipRequest{Chain: s.m.Identity.Chain()}, &reply)
+	return reply, session.postSigned(ctx, "/standing", s.membership.Identity.Key(), nil, membershipRequest{Chain: s.membership.Identity.Chain()}, &reply)
 }
 
 // checkSuperseded returns ErrSuperseded if the node at addr belongs to a later epoch of this cluster that a known
 // operator started. Otherwise it wraps the error other.
 func (s *RevocationCheck) checkSuperseded(ctx context.Context, addr string, other error) error {
-	now, err := fetchLaterEpoch(ctx, addr, s.m.GenesisDigest, func(key ed25519.PublicKey) bool {
+	now, err := fetchLaterEpoch(ctx, addr, s.membership.GenesisDigest, func(key ed25519.PublicKey) bool {
 		p, ok := s.gossip.Person(record.KeyIDOf(key))
 		return ok && p.Role == record.TokenOperator
 	})
 	if err != nil {
 		return fmt.Errorf("%w; %w", other, err)
 	}
-	return fmt.Errorf("%w: the cluster is in epoch %d, and this node is in epoch %d", ErrSuperseded, now.Number, s.m.Epoch)
+	return fmt.Errorf("%w: the cluster is in epoch %d, and this node is in epoch %d", ErrSuperseded, now.Number, s.membership.Epoch)
 }
 
-// checkMembership returns the records that removed the requesting node, whose certificate may have expired.
-func (s *Server) checkMembership(r *http.Request, raw []byte) (any, error) {
+// handleMembershipCheck returns the records that removed the requesting node, whose certificate may have expired.
+func (s *Server) handleMembershipCheck(r *http.Request, raw []byte) (any, error) {
 	var req membershipRequest
 	p, err := decodeSigned(r, raw, &req)
 	if err != nil {
 		return nil, err
 	}
-	if !s.renewals.Allow() {
-		return nil, refuse(http.StatusTooManyRequests, "too many membership checks: try again in a few seconds")
+	if !s.renewalLimiter.Allow() {
+		return nil, newRequestError(http.StatusTooManyRequests, "too many membership checks: try again in a few seconds")
 	}
-	claims, leaf, err := identity.VerifyNode(s.m.Identity.Root(), s.m.Genesis.Cluster, req.Chain, time.Time{})
+	claims, leaf, err := identity.VerifyNode(s.membership.Identity.Root(), s.membership.Genesis.Cluster, req.Chain, time.Time{})
 	if err != nil {
-		return nil, refuse(http.StatusForbidden, "membership check: %v", err)
+		return nil, newRequestError(http.StatusForbidden, "membership check: %v", err)
 	}
 	key, ok := leaf.PublicKey.(ed25519.PublicKey)
 	if !ok || identity.CheckJoinProof(key, p.conn, p.body, p.proof) != nil {
-		return nil, refuse(http.StatusForbidden, "membership check: the proof does not match the certificate's key")
+		return nil, newRequestError(http.StatusForbidden, "membership check: the proof does not match the certificate's key")
 	}
 	return membershipReply{Records: s.gossip.Revocations(claims.ID, key)}, nil
 }

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	connectTimeout = 8 * time.Second // per address
-	maxJoinBody    = 256 << 10       // maximum size of a request or response in bytes
+	connectTimeout   = 8 * time.Second // timeout for each address
+	maxJoinBodyBytes = 256 << 10       // maximum size of a request or response in bytes
 )
 
 // joinSession is a join protocol connection to a cluster that is identified by a token or by its root certificate.
@@ -43,12 +43,12 @@ func (e *serverError) Error() string { return e.joinError.Error }
 
 // shouldRetry reports whether the request should be retried because the server is restarting.
 func shouldRetry(err error) bool {
-	var said *serverError
-	return errors.As(err, &said) && said.Again
+	var serverErr *serverError
+	return errors.As(err, &serverErr) && serverErr.Again
 }
 
-// openJoin tries the token's addresses in turn until one is a node of the token's cluster.
-func openJoin(ctx context.Context, token identity.Token, dial dialFunc) (*joinSession, error) {
+// openJoinSession tries the token's addresses in turn until one is a node of the token's cluster.
+func openJoinSession(ctx context.Context, token identity.Token, dial dialFunc) (*joinSession, error) {
 	var errs []error
 	for _, addr := range token.Addrs {
 		s := &joinSession{token: token, dial: dial}
@@ -64,10 +64,10 @@ func openJoin(ctx context.Context, token identity.Token, dial dialFunc) (*joinSe
 	return nil, errors.Join(errs...)
 }
 
-// openRenewal connects to a node of a cluster whose root is known.
-func openRenewal(ctx context.Context, root *x509.Certificate, addr string) (*joinSession, error) {
-	c, err := peerlink.Dial(ctx, addr, identity.JoinClientTLS(peerlink.ALPNJoin, func(shown *x509.Certificate) error {
-		if !shown.Equal(root) {
+// openRenewalSession connects to a node of a cluster whose root is known.
+func openRenewalSession(ctx context.Context, root *x509.Certificate, addr string) (*joinSession, error) {
+	c, err := peerlink.Dial(ctx, addr, identity.JoinClientTLS(peerlink.ALPNJoin, func(presented *x509.Certificate) error {
+		if !presented.Equal(root) {
 			return identity.ErrOtherCA
 		}
 		return nil
@@ -83,9 +83,9 @@ func openRenewal(ctx context.Context, root *x509.Certificate, addr string) (*joi
 func (s *joinSession) connect(ctx context.Context, addr string) error {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	var shown *x509.Certificate
+	var presented *x509.Certificate
 	c, err := s.dial(ctx, addr, identity.JoinClientTLS(peerlink.ALPNJoin, func(root *x509.Certificate) error {
-		shown = root
+		presented = root
 		return nil
 	}))
 	if err != nil {
@@ -95,13 +95,13 @@ func (s *joinSession) connect(ctx context.Context, addr string) error {
 	s.client, s.addr = c, addr
 	b, err := s.get(ctx, "/genesis")
 	if err == nil {
-		err = s.check(b, shown)
+		err = s.verifyGenesis(b, presented)
 	}
 	if err != nil {
 		c.Close()
 	}
 	if errors.Is(err, context.DeadlineExceeded) { // reachable, but slow
-		err = fmt.Errorf("%w: %w", errSlow, err)
+		err = fmt.Errorf("%w: %w", errNodeTooSlow, err)
 	}
 	return err
 }
@@ -112,7 +112,7 @@ func (s *joinSession) reconnect(ctx context.Context) error {
 	return s.connect(ctx, s.addr)
 }
 
-func (s *joinSession) check(b []byte, shown *x509.Certificate) error {
+func (s *joinSession) verifyGenesis(b []byte, presented *x509.Certificate) error {
 	epochs, err := record.OpenGenesis(b)
 	if err != nil {
 		return err
@@ -123,10 +123,10 @@ func (s *joinSession) check(b []byte, shown *x509.Certificate) error {
 		return fmt.Errorf("this node belongs to a different cluster (%s) than the token: check the address, or create "+
 			"a token there", g.Cluster)
 	}
-	if shown == nil || !bytes.Equal(shown.Raw, g.Root) {
+	if presented == nil || !bytes.Equal(presented.Raw, g.Root) {
 		return errors.New("this node's certificate does not belong to the token's cluster: the connection may be intercepted")
 	}
-	s.epoch, s.genesis, s.root = now, g, shown
+	s.epoch, s.genesis, s.root = now, g, presented
 	return nil
 }
 
@@ -146,7 +146,7 @@ func (s *joinSession) get(ctx context.Context, path string) ([]byte, error) {
 		return nil, err
 	}
 	defer resp.Body.Close()
-	b, err := io.ReadAll(io.LimitReader(resp.Body, maxJoinBody))
+	b, err := io.ReadAll(io.LimitReader(resp.Body, maxJoinBodyBytes))
 	if err == nil && resp.StatusCode != http.StatusOK {
 		err = fmt.Errorf("request for %s returned %s", path, resp.Status)
 	}
@@ -161,15 +161,15 @@ func (s *joinSession) postSigned(ctx context.Context, path string, key, owner ed
 		return err
 	}
 	err = s.sendSigned(ctx, path, key, owner, b, reply)
-	var said *serverError
-	if !errors.As(err, &said) || said.Dial == "" {
+	var serverErr *serverError
+	if !errors.As(err, &serverErr) || serverErr.Dial == "" {
 		return err
 	}
 	// Only the signer named in the token may redeem it. Proofs are bound to the connection to prevent relaying, so
 	// connect to that signer directly.
 	s.client.Close()
-	if err := s.connect(ctx, said.Dial); err != nil {
-		return fmt.Errorf("redeem the token at %s: %w", said.Dial, err)
+	if err := s.connect(ctx, serverErr.Dial); err != nil {
+		return fmt.Errorf("redeem the token at %s: %w", serverErr.Dial, err)
 	}
 	return s.sendSigned(ctx, path, key, owner, b, reply)
 }
@@ -202,7 +202,7 @@ func (s *joinSession) post(ctx context.Context, path string, body, reply any) er
 		return err
 	}
 	defer resp.Body.Close()
-	if b, err = io.ReadAll(io.LimitReader(resp.Body, maxJoinBody)); err != nil {
+	if b, err = io.ReadAll(io.LimitReader(resp.Body, maxJoinBodyBytes)); err != nil {
 		return err
 	}
 	if resp.StatusCode == http.StatusOK {

@@ -16,13 +16,13 @@ import (
 // If the response to a join or login is lost, the client retries with the same key. Only that key can repeat the
 // request.
 
-type nameRequest struct {
+type nodeIDRequest struct {
 	Token  perigee.KeyID  `json:"token"`
 	Want   perigee.NodeID `json:"want"`   // "" = the cluster chooses <region>-<n>
 	Public []byte         `json:"public"` // the node's key; a retry with the same key gets the same ID
 }
 
-type nameReply struct {
+type nodeIDReply struct {
 	ID     perigee.NodeID `json:"id"`
 	Region perigee.Region `json:"region"`
 }

@@ -11,17 +11,17 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-// logFeed is the log stream for one client. It sends the buffered lines of all nodes in time order, then new lines as
+// logStream is the log stream for one client. It sends the buffered lines of all nodes in time order, then new lines as
 // they arrive.
-type logFeed struct {
+type logStream struct {
 	emit func([]admin.LogEvent) error
 	stop context.CancelFunc
 
-	mu       sync.Mutex // guards the fields below and calls to emit
-	backlog  *merger    // nil once it has been sent
-	waiting  map[perigee.NodeID]bool
-	since    map[perigee.NodeID]time.Time // time of each node's last line, for resuming
-	reported map[perigee.NodeID]bool      // nodes already reported as unavailable
+	mu                  sync.Mutex // guards the fields below and calls to emit
+	backlog             *logMerger // nil once it has been sent
+	awaitingBacklog     map[perigee.NodeID]bool
+	lastLineTime        map[perigee.NodeID]time.Time // time of each node's last line, for resuming
+	reportedUnavailable map[perigee.NodeID]bool      // nodes already reported as unavailable
 }
 
 // followLogs streams a function's logs from one or all nodes until ctx is canceled or the client disconnects. It
@@ -29,9 +29,9 @@ type logFeed struct {
 func (l *Logs) followLogs(ctx context.Context, q Query, only perigee.NodeID, emit func([]admin.LogEvent) error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	f := &logFeed{
-		emit: emit, stop: cancel, backlog: &merger{},
-		waiting: map[perigee.NodeID]bool{}, since: map[perigee.NodeID]time.Time{}, reported: map[perigee.NodeID]bool{},
+	f := &logStream{
+		emit: emit, stop: cancel, backlog: &logMerger{},
+		awaitingBacklog: map[perigee.NodeID]bool{}, lastLineTime: map[perigee.NodeID]time.Time{}, reportedUnavailable: map[perigee.NodeID]bool{},
 	}
 	ended := make(chan perigee.NodeID)
 	followed := map[perigee.NodeID]bool{} // nodes with an active stream
@@ -45,7 +45,7 @@ func (l *Logs) followLogs(ctx context.Context, q Query, only perigee.NodeID, emi
 		for range ended {
 		}
 	}()
-	look := func() {
+	connectNodes := func() {
 		for _, p := range l.gossip.View().Observed.ByID() {
 			err := control.Askable(p)
 			switch {
@@ -54,7 +54,7 @@ func (l *Logs) followLogs(ctx context.Context, q Query, only perigee.NodeID, emi
 				f.streamClosed(p.ID, err)
 			default:
 				followed[p.ID] = true
-				own := f.queryFor(p.ID, q)
+				own := f.resumeQuery(p.ID, q)
 				all.Go(func() {
 					if err := l.readLogs(ctx, p, own, f.forward); ctx.Err() == nil {
 						f.streamClosed(p.ID, err)
@@ -64,10 +64,10 @@ func (l *Logs) followLogs(ctx context.Context, q Query, only perigee.NodeID, emi
 			}
 		}
 	}
-	look()
-	patience := time.NewTimer(control.AskTime) // limits the wait for the slowest node's backlog
-	defer patience.Stop()
-	tick := time.NewTicker(logRedial)
+	connectNodes()
+	backlogTimer := time.NewTimer(control.AskTime) // limits the wait for the slowest node's backlog
+	defer backlogTimer.Stop()
+	tick := time.NewTicker(reconnectInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -75,71 +75,71 @@ func (l *Logs) followLogs(ctx context.Context, q Query, only perigee.NodeID, emi
 			return
 		case id := <-ended:
 			delete(followed, id)
-		case <-patience.C:
+		case <-backlogTimer.C:
 			f.flushBacklog()
 		case <-tick.C:
-			look()
+			connectNodes()
 			f.heartbeat()
 		}
 	}
 }
 
-// queryFor returns the query for a node, resuming after its last line.
-func (f *logFeed) queryFor(id perigee.NodeID, q Query) Query {
+// resumeQuery returns the query for a node, resuming after its last line.
+func (f *logStream) resumeQuery(id perigee.NodeID, q Query) Query {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if last, ok := f.since[id]; ok {
+	if last, ok := f.lastLineTime[id]; ok {
 		q.since = last.Add(1)
 	} else if f.backlog != nil {
-		f.waiting[id] = true
+		f.awaitingBacklog[id] = true
 	}
 	return q
 }
 
 // forward forwards a node's events to the client.
-func (f *logFeed) forward(events []admin.LogEvent) error {
+func (f *logStream) forward(events []admin.LogEvent) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, e := range events {
-		delete(f.reported, e.Node)
-		if e.Line != nil && e.Line.Time.After(f.since[e.Node]) {
-			f.since[e.Node] = e.Line.Time
+		delete(f.reportedUnavailable, e.Node)
+		if e.Line != nil && e.Line.Time.After(f.lastLineTime[e.Node]) {
+			f.lastLineTime[e.Node] = e.Line.Time
 		}
 		if e.CaughtUp {
-			delete(f.waiting, e.Node)
+			delete(f.awaitingBacklog, e.Node)
 		}
 	}
 	if f.backlog == nil {
 		return f.sendLocked(slices.DeleteFunc(events, func(e admin.LogEvent) bool { return e.CaughtUp }))
 	}
 	f.backlog.add(events)
-	if len(f.waiting) == 0 {
+	if len(f.awaitingBacklog) == 0 {
 		return f.flushBacklogLocked()
 	}
 	return nil
 }
 
 // streamClosed is called when a node's stream closes or fails. Each outage is reported only once.
-func (f *logFeed) streamClosed(id perigee.NodeID, err error) {
+func (f *logStream) streamClosed(id perigee.NodeID, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if delete(f.waiting, id); len(f.waiting) == 0 {
+	if delete(f.awaitingBacklog, id); len(f.awaitingBacklog) == 0 {
 		_ = f.flushBacklogLocked()
 	}
-	if err != nil && !f.reported[id] {
-		f.reported[id] = true
+	if err != nil && !f.reportedUnavailable[id] {
+		f.reportedUnavailable[id] = true
 		_ = f.sendLocked([]admin.LogEvent{{Node: id, Error: err.Error()}})
 	}
 }
 
 // flushBacklog sends the backlog without waiting for the remaining nodes.
-func (f *logFeed) flushBacklog() {
+func (f *logStream) flushBacklog() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	_ = f.flushBacklogLocked()
 }
 
-func (f *logFeed) flushBacklogLocked() error {
+func (f *logStream) flushBacklogLocked() error {
 	if f.backlog == nil {
 		return nil
 	}
@@ -148,15 +148,15 @@ func (f *logFeed) flushBacklogLocked() error {
 	return f.sendLocked(events)
 }
 
-// heartbeat sends a heartbeat.
-func (f *logFeed) heartbeat() {
+// heartbeat sends an empty line, so that both sides can detect a lost connection.
+func (f *logStream) heartbeat() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	_ = f.sendLocked(nil)
 }
 
 // sendLocked sends events to the client. A write error stops the feed.
-func (f *logFeed) sendLocked(events []admin.LogEvent) error {
+func (f *logStream) sendLocked(events []admin.LogEvent) error {
 	err := f.emit(events)
 	if err != nil {
 		f.stop()

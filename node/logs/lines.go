@@ -13,49 +13,49 @@ import (
 
 // Limits of the log buffers.
 const (
-	keepLines = 1000      // lines per function
-	keepBytes = 256 << 10 // bytes per function
-	keepAll   = 16 << 20  // bytes for all functions
-	lineCost  = 160       // overhead per line in bytes
+	maxLinesPerFunction = 1000      // lines per function
+	maxBytesPerFunction = 256 << 10 // bytes per function
+	maxTotalBytes       = 16 << 20  // bytes for all functions
+	lineOverheadBytes   = 160       // overhead per line in bytes
 )
 
 // Lines buffers the latest log lines of each function in memory. When the total limit is exceeded, the lines of the
 // function that logged least recently are evicted.
 type Lines struct {
-	mu    sync.Mutex // guards the fields below and the rings
-	rings map[string]*ring
-	bytes int
-	clock uint64 // line counter that orders the rings for eviction
-	limit int    // bytes of all lines together
+	mu           sync.Mutex // guards the fields below and the buffers
+	buffers      map[string]*lineBuffer
+	bytes        int
+	writeCounter uint64 // line counter that orders the buffers for eviction
+	maxBytes     int    // bytes of all lines together
 }
 
-// ring holds one function's latest lines. first is the sequence number of the oldest one.
-type ring struct {
-	list    []runtime.Line
-	first   uint64
-	bytes   int
-	last    uint64        // lines.clock at the last line
-	wake    chan struct{} // closed when a line is added; nil if no reader is waiting
-	readers int           // a ring with readers is not deleted
+// lineBuffer holds one function's latest lines. firstSeq is the sequence number of the oldest one.
+type lineBuffer struct {
+	lines     []runtime.Line
+	firstSeq  uint64
+	bytes     int
+	lastWrite uint64        // value of Lines.writeCounter when the last line was added
+	wake      chan struct{} // closed when a line is added; nil if no reader is waiting
+	readers   int           // a buffer with readers is not deleted
 }
 
-func NewLines() *Lines { return &Lines{rings: map[string]*ring{}, limit: keepAll} }
+func NewLines() *Lines { return &Lines{buffers: map[string]*lineBuffer{}, maxBytes: maxTotalBytes} }
 
 // Keep adds a line to its function's buffer.
 func (l *Lines) Keep(line runtime.Line) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	r := l.ringLocked(line.Function)
-	l.clock++
-	r.last = l.clock
-	n := cost(&line)
-	for len(r.list) > 0 && (len(r.list) == keepLines || r.bytes+n > keepBytes) {
-		l.dropLocked(r, 1)
+	r := l.bufferForLocked(line.Function)
+	l.writeCounter++
+	r.lastWrite = l.writeCounter
+	n := lineSize(&line)
+	for len(r.lines) > 0 && (len(r.lines) == maxLinesPerFunction || r.bytes+n > maxBytesPerFunction) {
+		l.dropOldestLocked(r, 1)
 	}
-	r.list = append(r.list, line)
+	r.lines = append(r.lines, line)
 	r.bytes += n
 	l.bytes += n
-	for l.bytes > l.limit {
+	for l.bytes > l.maxBytes {
 		l.evictLocked()
 	}
 	if r.wake != nil {
@@ -64,7 +64,7 @@ func (l *Lines) Keep(line runtime.Line) {
 	}
 }
 
-func cost(line *runtime.Line) int { return lineCost + len(line.Text) }
+func lineSize(line *runtime.Line) int { return lineOverheadBytes + len(line.Text) }
 
 // Crashed logs the reason a guest failed.
 func (l *Lines) Crashed(function string, rev perigee.RevisionID, request string, err *runtime.GuestError) {
@@ -85,93 +85,93 @@ func printableLine(s string) string {
 	}, s[:min(len(s), 4<<10)])
 }
 
-func (l *Lines) ringLocked(function string) *ring {
-	r := l.rings[function]
+func (l *Lines) bufferForLocked(function string) *lineBuffer {
+	r := l.buffers[function]
 	if r == nil {
-		r = &ring{}
-		l.rings[function] = r
+		r = &lineBuffer{}
+		l.buffers[function] = r
 	}
 	return r
 }
 
-// dropLocked drops the oldest n lines of a ring.
-func (l *Lines) dropLocked(r *ring, n int) {
+// dropOldestLocked drops the oldest n lines of a buffer.
+func (l *Lines) dropOldestLocked(r *lineBuffer, n int) {
 	for i := range n {
-		c := cost(&r.list[i])
+		c := lineSize(&r.lines[i])
 		r.bytes -= c
 		l.bytes -= c
-		r.list[i] = runtime.Line{}
+		r.lines[i] = runtime.Line{}
 	}
-	r.list = r.list[n:]
-	r.first += uint64(n)
+	r.lines = r.lines[n:]
+	r.firstSeq += uint64(n)
 }
 
 // evictLocked drops all lines of the function that logged least recently.
 func (l *Lines) evictLocked() {
-	name, oldest := "", (*ring)(nil)
-	for n, r := range l.rings {
-		if len(r.list) > 0 && (oldest == nil || r.last < oldest.last) {
+	name, oldest := "", (*lineBuffer)(nil)
+	for n, r := range l.buffers {
+		if len(r.lines) > 0 && (oldest == nil || r.lastWrite < oldest.lastWrite) {
 			name, oldest = n, r
 		}
 	}
-	l.dropLocked(oldest, len(oldest.list))
+	l.dropOldestLocked(oldest, len(oldest.lines))
 	l.deleteIfUnusedLocked(name, oldest)
 }
 
-// deleteIfUnusedLocked deletes a ring that has no lines and no readers.
-func (l *Lines) deleteIfUnusedLocked(name string, r *ring) {
-	if len(r.list) == 0 && r.readers == 0 {
-		delete(l.rings, name)
+// deleteIfUnusedLocked deletes a buffer that has no lines and no readers.
+func (l *Lines) deleteIfUnusedLocked(name string, r *lineBuffer) {
+	if len(r.lines) == 0 && r.readers == 0 {
+		delete(l.buffers, name)
 	}
 }
 
-// reader is a cursor over one function's lines. It is not safe for concurrent use.
-type reader struct {
+// lineReader is a cursor over one function's lines. It is not safe for concurrent use.
+type lineReader struct {
 	lines    *Lines
 	function string
-	ring     *ring
-	next     uint64
+	buffer   *lineBuffer
+	nextSeq  uint64
 }
 
-// open returns a reader that begins with the first line that is not older than since.
-func (l *Lines) open(function string, since time.Time) *reader {
+// newReader returns a reader that begins with the first line that is not older than since.
+func (l *Lines) newReader(function string, since time.Time) *lineReader {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	r := l.ringLocked(function)
+	r := l.bufferForLocked(function)
 	r.readers++
-	next := r.first
-	for i := range r.list {
-		if !r.list[i].Time.Before(since) {
+	next := r.firstSeq
+	for i := range r.lines {
+		if !r.lines[i].Time.Before(since) {
 			break
 		}
 		next++
 	}
-	return &reader{l, function, r, next}
+	return &lineReader{l, function, r, next}
 }
 
 // read returns the next batch of lines and the number that were dropped before this reader saw them. If no line is
 // available, wake is closed when one arrives.
-func (r *reader) read(most int) (list []runtime.Line, missed uint64, wake <-chan struct{}) {
+func (r *lineReader) read(limit int) (list []runtime.Line, missed uint64, wake <-chan struct{}) {
 	r.lines.mu.Lock()
 	defer r.lines.mu.Unlock()
-	if r.next < r.ring.first {
-		missed, r.next = r.ring.first-r.next, r.ring.first
+	if r.nextSeq < r.buffer.firstSeq {
+		missed, r.nextSeq = r.buffer.firstSeq-r.nextSeq, r.buffer.firstSeq
 	}
-	rest := r.ring.list[r.next-r.ring.first:]
+	rest := r.buffer.lines[r.nextSeq-r.buffer.firstSeq:]
 	if len(rest) > 0 {
-		list = append(list, rest[:min(most, len(rest))]...)
-		r.next += uint64(len(list))
+		list = append(list, rest[:min(limit, len(rest))]...)
+		r.nextSeq += uint64(len(list))
 		return list, missed, nil
 	}
-	if r.ring.wake == nil {
-		r.ring.wake = make(chan struct{})
+	if r.buffer.wake == nil {
+		r.buffer.wake = make(chan struct{})
 	}
-	return nil, missed, r.ring.wake
+	return nil, missed, r.buffer.wake
 }
 
-func (r *reader) close() {
+func (r *lineReader) close() {
 	r.lines.mu.Lock()
 	defer r.lines.mu.Unlock()
-	r.ring.readers--
-	r.lines.deleteIfUnusedLocked(r.function, r.ring)
+	r.buffer.readers--
+	r.lines.deleteIfUnusedLocked(r.function, r.buffer)
 }

@@ -16,7 +16,7 @@ func line(function string, i int, text string) runtime.Line {
 	return runtime.Line{Time: time.Unix(int64(i), 0), Function: function, Request: strconv.Itoa(i), Text: text}
 }
 
-func readAll(r *reader) (ids []string, missed uint64) {
+func readAll(r *lineReader) (ids []string, missed uint64) {
 	for {
 		list, m, _ := r.read(7)
 		missed += m
@@ -31,25 +31,25 @@ func readAll(r *reader) (ids []string, missed uint64) {
 
 func TestLinesAreBounded(t *testing.T) {
 	l := NewLines()
-	for i := range 3 * keepLines {
+	for i := range 3 * maxLinesPerFunction {
 		l.Keep(line("f", i, "x"))
 	}
-	r := l.open("f", time.Time{})
+	r := l.newReader("f", time.Time{})
 	ids, _ := readAll(r)
-	if len(ids) != keepLines || ids[0] != strconv.Itoa(2*keepLines) {
+	if len(ids) != maxLinesPerFunction || ids[0] != strconv.Itoa(2*maxLinesPerFunction) {
 		t.Errorf("%d lines are kept, the first is %s", len(ids), ids[0])
 	}
 	r.close()
 	for i := range 300 {
 		l.Keep(line("g", i, strings.Repeat("x", 4096)))
 	}
-	if b := l.rings["g"].bytes; b > keepBytes || b < keepBytes-8192 {
+	if b := l.buffers["g"].bytes; b > maxBytesPerFunction || b < maxBytesPerFunction-8192 {
 		t.Errorf("%d bytes of long lines are kept", b)
 	}
 	sum := 0
-	for _, r := range l.rings {
-		for i := range r.list {
-			sum += cost(&r.list[i])
+	for _, r := range l.buffers {
+		for i := range r.lines {
+			sum += lineSize(&r.lines[i])
 		}
 	}
 	if sum != l.bytes {
@@ -60,17 +60,17 @@ func TestLinesAreBounded(t *testing.T) {
 // TestSilentFunctionsAreForgotten fills the node's share.
 func TestSilentFunctionsAreForgotten(t *testing.T) {
 	l := NewLines()
-	l.limit = 10 * (lineCost + 1)
-	followed := l.open("f3", time.Time{})
+	l.maxBytes = 10 * (lineOverheadBytes + 1)
+	followed := l.newReader("f3", time.Time{})
 	for i := range 20 {
 		l.Keep(line("f"+strconv.Itoa(i), i, "x"))
 	}
 	var names []string
-	for name := range l.rings {
+	for name := range l.buffers {
 		names = append(names, name)
 	}
 	slices.Sort(names)
-	if want := "[f10 f11 f12 f13 f14 f15 f16 f17 f18 f19 f3]"; fmt.Sprint(names) != want || l.bytes != l.limit {
+	if want := "[f10 f11 f12 f13 f14 f15 f16 f17 f18 f19 f3]"; fmt.Sprint(names) != want || l.bytes != l.maxBytes {
 		t.Errorf("kept %v with %d bytes, want %s", names, l.bytes, want)
 	}
 	if ids, missed := readAll(followed); len(ids) != 0 || missed != 1 {
@@ -84,8 +84,8 @@ func TestSilentFunctionsAreForgotten(t *testing.T) {
 	for i := range 20 {
 		l.Keep(line("g"+strconv.Itoa(i), i, "x"))
 	}
-	if l.rings["f3"] != nil || len(l.rings) != 10 {
-		t.Errorf("%d functions are kept", len(l.rings))
+	if l.buffers["f3"] != nil || len(l.buffers) != 10 {
+		t.Errorf("%d functions are kept", len(l.buffers))
 	}
 }
 
@@ -94,7 +94,7 @@ func TestReader(t *testing.T) {
 	for i := range 10 {
 		l.Keep(line("f", i, "x"))
 	}
-	r := l.open("f", time.Unix(7, 0))
+	r := l.newReader("f", time.Unix(7, 0))
 	if ids, _ := readAll(r); fmt.Sprint(ids) != "[7 8 9]" {
 		t.Errorf("since 7: %v", ids)
 	}
@@ -110,16 +110,16 @@ func TestReader(t *testing.T) {
 		t.Errorf("after it was woken: %v, %d missed", ids, missed)
 	}
 	// Too slow.
-	for i := range keepLines + 5 {
+	for i := range maxLinesPerFunction + 5 {
 		l.Keep(line("f", 100+i, "x"))
 	}
-	if ids, missed := readAll(r); len(ids) != keepLines || ids[0] != "105" || missed != 5 {
+	if ids, missed := readAll(r); len(ids) != maxLinesPerFunction || ids[0] != "105" || missed != 5 {
 		t.Errorf("%d lines from %s, %d missed", len(ids), ids[0], missed)
 	}
 	r.close()
-	none := l.open("g", time.Time{})
+	none := l.newReader("g", time.Time{})
 	none.close()
-	if l.rings["g"] != nil {
+	if l.buffers["g"] != nil {
 		t.Error("a function that said nothing is remembered")
 	}
 }
@@ -127,7 +127,7 @@ func TestReader(t *testing.T) {
 func TestCrashedIsPrintable(t *testing.T) {
 	l := NewLines()
 	l.Crashed("f", "a1", "id", &runtime.GuestError{Kind: runtime.GuestTrap, Detail: "at\x1b[2J\n" + strings.Repeat("x", 10_000)})
-	r := l.open("f", time.Time{})
+	r := l.newReader("f", time.Time{})
 	defer r.close()
 	list, _, _ := r.read(1)
 	if len(list) != 1 || !strings.HasPrefix(list[0].Text, "request failed: trap: at·[2J·x") || len(list[0].Text) > 5000 {
@@ -136,17 +136,17 @@ func TestCrashedIsPrintable(t *testing.T) {
 }
 
 func TestMergerIsBounded(t *testing.T) {
-	var m merger
-	for i := range 3 * maxMerged {
-		m.add([]admin.LogEvent{{Node: "a", Line: &admin.LogLine{Time: time.Unix(int64(3*maxMerged-i), 0)}}})
+	var m logMerger
+	for i := range 3 * maxMergedLines {
+		m.add([]admin.LogEvent{{Node: "a", Line: &admin.LogLine{Time: time.Unix(int64(3*maxMergedLines-i), 0)}}})
 	}
 	m.add([]admin.LogEvent{{Node: "b", Missed: 3}, {Node: "b", CaughtUp: true}})
 	events := m.sorted()
-	if len(events) != maxMerged+2 || events[0].Missed != 3 || events[1].Missed != 2*maxMerged {
+	if len(events) != maxMergedLines+2 || events[0].Missed != 3 || events[1].Missed != 2*maxMergedLines {
 		t.Fatalf("%d events, %+v, %+v", len(events), events[0], events[1])
 	}
 	lines := events[2:]
-	if !slices.IsSortedFunc(lines, func(a, b admin.LogEvent) int { return a.Line.Time.Compare(b.Line.Time) }) || lines[0].Line.Time.Unix() != 2*maxMerged+1 {
+	if !slices.IsSortedFunc(lines, func(a, b admin.LogEvent) int { return a.Line.Time.Compare(b.Line.Time) }) || lines[0].Line.Time.Unix() != 2*maxMergedLines+1 {
 		t.Errorf("the first line is of %v", lines[0].Line.Time)
 	}
 }

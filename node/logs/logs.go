@@ -33,13 +33,13 @@ import (
 // serve as heartbeats so that both sides detect a lost connection.
 
 const (
-	logBatch          = 200              // lines per batch
-	heartbeatInterval = time.Second      // heartbeat interval
+	maxLinesPerBatch  = 200              // lines per batch
+	heartbeatInterval = time.Second      // interval between empty lines on an idle stream
 	peerIdleTimeout   = 5 * time.Second  // idle timeout after which a node is considered down
-	logStall          = 10 * time.Second // write timeout per batch; lines dropped in the meantime are counted
-	logRedial         = time.Second      // interval between reconnection attempts
+	batchWriteTimeout = 10 * time.Second // write timeout per batch; lines dropped in the meantime are counted
+	reconnectInterval = time.Second      // interval between reconnection attempts
 	maxFollowers      = 100              // per node
-	maxMerged         = 20_000           // lines per response; older ones are dropped
+	maxMergedLines    = 20_000           // lines per response; older ones are dropped
 )
 
 // Query selects log lines.
@@ -66,7 +66,7 @@ func ParseQuery(r *http.Request) (q Query, err error) {
 	if s := r.URL.Query().Get("since"); s != "" {
 		ns, err := strconv.ParseInt(s, 10, 64)
 		if err != nil {
-			return q, fmt.Errorf("since=%.40q: want Unix nanoseconds", s)
+			return q, fmt.Errorf("invalid parameter since=%.40q: want Unix nanoseconds", s)
 		}
 		q.since = time.Unix(0, ns)
 	}
@@ -97,13 +97,13 @@ func (l *Logs) localLogs(ctx context.Context, q Query, emit func([]admin.LogEven
 		}
 		defer l.followers.Add(-1)
 	}
-	r := l.lines.open(q.Function, q.since)
+	r := l.lines.newReader(q.Function, q.since)
 	defer r.close()
 	beat := time.NewTicker(heartbeatInterval)
 	defer beat.Stop()
 	behind := true
 	for {
-		list, missed, wake := r.read(logBatch)
+		list, missed, wake := r.read(maxLinesPerBatch)
 		events := make([]admin.LogEvent, 0, len(list)+1)
 		if missed > 0 {
 			events = append(events, admin.LogEvent{Node: l.self.ID, Missed: missed})
@@ -145,7 +145,7 @@ func (l *Logs) logEvent(line *runtime.Line) admin.LogEvent {
 	}}
 }
 
-// logWriter writes events to a response, each batch within logStall.
+// logWriter writes events to a response, each batch within batchWriteTimeout.
 type logWriter struct {
 	conn *http.ResponseController
 	w    *bufio.Writer
@@ -159,7 +159,7 @@ func newLogWriter(w http.ResponseWriter) *logWriter {
 }
 
 func (l *logWriter) write(events []admin.LogEvent) error {
-	_ = l.conn.SetWriteDeadline(time.Now().Add(logStall)) // if unsupported, the connection's timeouts apply
+	_ = l.conn.SetWriteDeadline(time.Now().Add(batchWriteTimeout)) // if unsupported, the connection's timeouts apply
 	for i := range events {
 		if err := l.enc.Encode(&events[i]); err != nil {
 			return err
@@ -196,8 +196,8 @@ func (l *Logs) readLogs(ctx context.Context, p *perigee.Peer, q Query, emit func
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silent := time.AfterFunc(peerIdleTimeout, func() { cancel(fmt.Errorf("no data received for %v", peerIdleTimeout)) })
-	defer silent.Stop()
+	idleTimer := time.AfterFunc(peerIdleTimeout, func() { cancel(fmt.Errorf("no data received for %v", peerIdleTimeout)) })
+	defer idleTimer.Stop()
 	resp, err := control.Get(ctx, l.control(p.ID), q.path())
 	if err != nil {
 		if ctx.Err() != nil {
@@ -208,12 +208,12 @@ func (l *Logs) readLogs(ctx context.Context, p *perigee.Peer, q Query, emit func
 	defer resp.Body.Close()
 	body := io.Reader(resp.Body)
 	if !q.follow {
-		body = io.LimitReader(body, maxKeptLogs)
+		body = io.LimitReader(body, maxPeerBacklogBytes)
 	}
 	in := bufio.NewScanner(body)
 	in.Buffer(nil, admin.MaxLogEvent)
 	for in.Scan() {
-		silent.Reset(peerIdleTimeout)
+		idleTimer.Reset(peerIdleTimeout)
 		if len(in.Bytes()) == 0 {
 			continue
 		}
@@ -227,11 +227,11 @@ func (l *Logs) readLogs(ctx context.Context, p *perigee.Peer, q Query, emit func
 		if e.Node = p.ID; e.Line != nil {
 			e.Line.Node, e.Line.Region, e.Line.Function = p.ID, p.Region, q.Function
 		}
-		silent.Stop() // a slow client must not trigger the peer's idle timeout
+		idleTimer.Stop() // a slow client must not trigger the peer's idle timeout
 		if err := emit([]admin.LogEvent{e}); err != nil {
 			return err
 		}
-		silent.Reset(peerIdleTimeout)
+		idleTimer.Reset(peerIdleTimeout)
 	}
 	switch err := in.Err(); {
 	case ctx.Err() != nil:
@@ -244,13 +244,13 @@ func (l *Logs) readLogs(ctx context.Context, p *perigee.Peer, q Query, emit func
 	return nil
 }
 
-// maxKeptLogs limits the size of a peer's backlog. JSON escaping can make text six times larger.
-const maxKeptLogs = 6*keepBytes + keepLines*512
+// maxPeerBacklogBytes limits the size of a peer's backlog. JSON escaping can make text six times larger.
+const maxPeerBacklogBytes = 6*maxBytesPerFunction + maxLinesPerFunction*512
 
 // mergedLogs returns a function's buffered lines in time order, followed by errors for the nodes that did not respond.
 func (l *Logs) mergedLogs(ctx context.Context, q Query, only perigee.NodeID) []admin.LogEvent {
 	var mu sync.Mutex // guards m and rest
-	var m merger
+	var m logMerger
 	var rest []admin.LogEvent
 	err := control.AskAll(ctx, l.gossip.Members(), only, func(ctx context.Context, p *perigee.Peer) error {
 		return l.readLogs(ctx, p, q, func(events []admin.LogEvent) error {
@@ -270,42 +270,42 @@ func (l *Logs) mergedLogs(ctx context.Context, q Query, only perigee.NodeID) []a
 	return append(append(m.sorted(), rest...), admin.LogEvent{CaughtUp: true})
 }
 
-// merger merges the events of several nodes in time order.
-type merger struct {
-	lines  []admin.LogEvent
-	others []admin.LogEvent
-	cut    uint64 // lines dropped because of maxMerged
+// logMerger merges the events of several nodes in time order.
+type logMerger struct {
+	lines        []admin.LogEvent
+	gapNotices   []admin.LogEvent
+	droppedLines uint64 // lines dropped because of maxMergedLines
 }
 
-func (m *merger) add(events []admin.LogEvent) {
+func (m *logMerger) add(events []admin.LogEvent) {
 	for _, e := range events {
 		switch {
 		case e.Line != nil:
 			m.lines = append(m.lines, e)
 		case e.Missed > 0:
-			m.others = append(m.others, e)
+			m.gapNotices = append(m.gapNotices, e)
 		}
 	}
-	if len(m.lines) > 2*maxMerged {
+	if len(m.lines) > 2*maxMergedLines {
 		m.trim()
 	}
 }
 
-func (m *merger) trim() {
+func (m *logMerger) trim() {
 	slices.SortStableFunc(m.lines, func(a, b admin.LogEvent) int { return a.Line.Time.Compare(b.Line.Time) })
-	if over := len(m.lines) - maxMerged; over > 0 {
-		m.cut += uint64(over)
+	if over := len(m.lines) - maxMergedLines; over > 0 {
+		m.droppedLines += uint64(over)
 		m.lines = slices.Delete(m.lines, 0, over)
 	}
 }
 
 // sorted returns the notices about missing lines followed by the lines, oldest first.
-func (m *merger) sorted() []admin.LogEvent {
+func (m *logMerger) sorted() []admin.LogEvent {
 	m.trim()
-	if m.cut > 0 {
-		m.others = append(m.others, admin.LogEvent{Missed: m.cut})
+	if m.droppedLines > 0 {
+		m.gapNotices = append(m.gapNotices, admin.LogEvent{Missed: m.droppedLines})
 	}
-	return append(m.others, m.lines...)
+	return append(m.gapNotices, m.lines...)
 }
 
 // Serve writes the logs that q selects to the response.

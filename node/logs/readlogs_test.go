@@ -30,11 +30,11 @@ func TestSlowReader(t *testing.T) {
 		}
 		if first {
 			first = false
-			for i := range keepLines + 100 { // while this one is slow
+			for i := range maxLinesPerFunction + 100 { // while this one is slow
 				s.lines.Keep(line("f", 10+i, "x"))
 			}
 		}
-		if got+int(missed) == keepLines+110 {
+		if got+int(missed) == maxLinesPerFunction+110 {
 			return errEnough
 		}
 		return nil
@@ -42,7 +42,7 @@ func TestSlowReader(t *testing.T) {
 	if !errors.Is(err, errEnough) || missed != 100 {
 		t.Errorf("%v: got %d lines and missed %d", err, got, missed)
 	}
-	if s.followers.Load() != 0 || s.lines.rings["f"].readers != 0 {
+	if s.followers.Load() != 0 || s.lines.buffers["f"].readers != 0 {
 		t.Error("the reader is not forgotten")
 	}
 }

@@ -11,34 +11,34 @@ import (
 	"github.com/perigee-edge/perigee/internal/identity"
 )
 
-func (s *Issuer) accountName() perigee.WebName {
-	return perigee.WebName{Item: perigee.WebAccount, Name: s.directory()}
+func (s *Issuer) accountEntryName() perigee.WebName {
+	return perigee.WebName{Item: perigee.WebAccount, Name: s.acmeDirectoryURL()}
 }
 
 // hasAccount reports whether the cluster has an ACME account that the CA has not rejected.
 func (s *Issuer) hasAccount(view *perigee.View) bool {
-	e := view.Desired.Web[s.accountName()]
-	return e != nil && e.Version != s.lost.Load()
+	e := view.Desired.Web[s.accountEntryName()]
+	return e != nil && e.Version != s.lostAccountVersion.Load()
 }
 
 // account returns the latest shared version of the ACME account.
 func (s *Issuer) account() (*acme.Account, *perigee.WebEntry, error) {
 	view := s.gossip.View()
-	e := view.Desired.Web[s.accountName()]
+	e := view.Desired.Web[s.accountEntryName()]
 	if !s.hasAccount(view) {
-		return nil, nil, errBusy // the responsible issuer will create the account
+		return nil, nil, errWaitingForIssuer // the responsible issuer will create the account
 	}
 	a := &acme.Account{}
-	if ok, err := unseal(s.identity, e, a); err != nil || ok {
+	if ok, err := decryptEntry(s.identity, e, a); err != nil || ok {
 		return a, e, err
 	}
-	return nil, nil, errBusy // another issuer will share the account with this node
+	return nil, nil, errWaitingForIssuer // another issuer will share the account with this node
 }
 
-// register creates the ACME account unless another issuer already has.
-func (s *Issuer) register(ctx context.Context) error {
-	if s.orderedElsewhere(ctx, s.directory()) {
-		return errBusy
+// registerAccount creates the ACME account unless another issuer already has.
+func (s *Issuer) registerAccount(ctx context.Context) error {
+	if s.orderedElsewhere(ctx, s.acmeDirectoryURL()) {
+		return errWaitingForIssuer
 	}
 	if s.hasAccount(s.gossip.View()) {
 		return nil
@@ -48,44 +48,44 @@ func (s *Issuer) register(ctx context.Context) error {
 		return err
 	}
 	s.log.Info("ACME account created", "url", a.URL)
-	return s.shareAndWait(ctx, s.accountName(), time.Time{}, a)
+	return s.publishAndWait(ctx, s.accountEntryName(), time.Time{}, a)
 }
 
-// rekeyDue reports whether this issuer should rotate the account key, because a removed node knows it or an earlier
+// accountKeyRotationDue reports whether this issuer should rotate the account key, because a removed node knows it or an earlier
 // rotation was interrupted.
-func (s *Issuer) rekeyDue(view *perigee.View) bool {
-	e := view.Desired.Web[s.accountName()]
-	if !s.hasAccount(view) || s.directory() == "" {
+func (s *Issuer) accountKeyRotationDue(view *perigee.View) bool {
+	e := view.Desired.Web[s.accountEntryName()]
+	if !s.hasAccount(view) || s.acmeDirectoryURL() == "" {
 		return false
 	}
-	if s.opened == nil || s.opened.Version != e.Version || s.opened.By != e.By {
+	if s.lastDecryptedAccount == nil || s.lastDecryptedAccount.Version != e.Version || s.lastDecryptedAccount.By != e.By {
 		var a acme.Account
-		ok, err := unseal(s.identity, e, &a)
-		s.opened, s.rekeyPending = e, ok && err == nil && a.Next != nil
+		ok, err := decryptEntry(s.identity, e, &a)
+		s.lastDecryptedAccount, s.keyRotationPending = e, ok && err == nil && a.Next != nil
 	}
-	if !s.rekeyPending && !leaked(view, e) {
+	if !s.keyRotationPending && !keyKnownToExcludedNode(view, e) {
 		return false
 	}
 	env, err := identity.ParseEnvelope(e.Sealed)
 	return err == nil && resharingIssuer(view, e.Name, env) == s.self()
 }
 
-// rekey rotates the account key. The new key is shared with the cluster before it is sent to the CA, so that it
+// rotateAccountKey rotates the account key. The new key is shared with the cluster before it is sent to the CA, so that it
 // survives the loss of this node.
-func (s *Issuer) rekey(ctx context.Context) error {
-	if s.orderedElsewhere(ctx, s.directory()) {
-		return errBusy
+func (s *Issuer) rotateAccountKey(ctx context.Context) error {
+	if s.orderedElsewhere(ctx, s.acmeDirectoryURL()) {
+		return errWaitingForIssuer
 	}
 	a, e, err := s.account()
 	if err != nil {
 		return err
 	}
-	known := leaked(s.gossip.View(), e)
+	known := keyKnownToExcludedNode(s.gossip.View(), e)
 	if a.Next == nil && !known {
 		return nil
 	}
 	if a.Next != nil {
-		if a, err = s.changeKey(ctx, a); err != nil {
+		if a, err = s.changeAccountKey(ctx, a); err != nil {
 			return err
 		}
 	}
@@ -93,22 +93,22 @@ func (s *Issuer) rekey(ctx context.Context) error {
 		if a, err = a.WithNext(); err != nil {
 			return err
 		}
-		if err := s.share(ctx, s.accountName(), time.Time{}, a); err != nil {
+		if err := s.publishEncrypted(ctx, s.accountEntryName(), time.Time{}, a); err != nil {
 			return err
 		}
-		if a, err = s.changeKey(ctx, a); err != nil {
+		if a, err = s.changeAccountKey(ctx, a); err != nil {
 			return err
 		}
 	}
-	if err := s.shareAndWait(ctx, s.accountName(), time.Time{}, a); err != nil {
+	if err := s.publishAndWait(ctx, s.accountEntryName(), time.Time{}, a); err != nil {
 		return err
 	}
 	s.log.Info("ACME account key rotated", "url", a.URL)
 	return nil
 }
 
-// changeKey switches the account to its pending key at the CA. If the account is lost, it registers a new one.
-func (s *Issuer) changeKey(ctx context.Context, a *acme.Account) (*acme.Account, error) {
+// changeAccountKey switches the account to its pending key at the CA. If the account is lost, it registers a new one.
+func (s *Issuer) changeAccountKey(ctx context.Context, a *acme.Account) (*acme.Account, error) {
 	changed, err := s.client.Load().ChangeKey(ctx, a)
 	if errors.Is(err, acme.ErrAccountLost) {
 		s.log.Warn("ACME account lost; creating a new one", "err", err)
@@ -120,7 +120,7 @@ func (s *Issuer) changeKey(ctx context.Context, a *acme.Account) (*acme.Account,
 // adoptSharedCA uses the ACME settings of a shared account if this node has none, so that only one node needs to be
 // configured.
 func (s *Issuer) adoptSharedCA(view *perigee.View) {
-	if s.own {
+	if s.caConfiguredLocally {
 		return
 	}
 	var latest *perigee.WebEntry
@@ -133,7 +133,7 @@ func (s *Issuer) adoptSharedCA(view *perigee.View) {
 		return
 	}
 	var a acme.Account
-	ok, err := unseal(s.identity, latest, &a)
+	ok, err := decryptEntry(s.identity, latest, &a)
 	if err == nil && ok {
 		a.CA.Logger, a.CA.Agent = s.log, "perigee/"+perigee.Version
 		var client *acme.Client
@@ -146,14 +146,16 @@ func (s *Issuer) adoptSharedCA(view *perigee.View) {
 	}
 }
 
-// directory returns the ACME directory URL, or "" if no CA is configured.
-func (s *Issuer) directory() string {
+// acmeDirectoryURL returns the ACME directory URL, or "" if no CA is configured.
+func (s *Issuer) acmeDirectoryURL() string {
 	if c := s.client.Load(); c != nil {
 		return c.Config().Directory
 	}
 	return ""
 }
 
-// rank returns this node's position among the issuers. They take turns creating the account, because some may have no
+// issuerRank returns this node's position among the issuers. They take turns creating the account, because some may have no
 // CA configured.
-func (s *Issuer) rank(view *perigee.View) int { return max(0, slices.Index(issuers(view), s.self())) }
+func (s *Issuer) issuerRank(view *perigee.View) int {
+	return max(0, slices.Index(availableIssuers(view), s.self()))
+}

@@ -18,10 +18,10 @@ import (
 // Certs holds the shared certificates that this node can decrypt. A single goroutine calls Update when the View
 // changes. The other methods are safe for concurrent use.
 type Certs struct {
-	identity *identity.Node
-	view     func() *perigee.View
-	log      *slog.Logger
-	open     atomic.Pointer[map[perigee.WebName]*decryptedCert]
+	identity  *identity.Node
+	view      func() *perigee.View
+	log       *slog.Logger
+	decrypted atomic.Pointer[map[perigee.WebName]*decryptedCert]
 }
 
 type decryptedCert struct {
@@ -33,13 +33,13 @@ type decryptedCert struct {
 // NewCerts returns an empty certificate set.
 func NewCerts(cfg Config) *Certs {
 	w := &Certs{identity: cfg.Identity, view: cfg.Gossip.View, log: cfg.Logger}
-	w.open.Store(&map[perigee.WebName]*decryptedCert{})
+	w.decrypted.Store(&map[perigee.WebName]*decryptedCert{})
 	return w
 }
 
 // Update decrypts new and changed certificates.
 func (w *Certs) Update(all map[perigee.WebName]*perigee.WebEntry) {
-	before := *w.open.Load()
+	before := *w.decrypted.Load()
 	now := make(map[perigee.WebName]*decryptedCert, len(all))
 	for name, e := range all {
 		if name.Item != perigee.WebCertificate {
@@ -58,12 +58,12 @@ func (w *Certs) Update(all map[perigee.WebName]*perigee.WebEntry) {
 		}
 		now[name] = &decryptedCert{e, cert, imported}
 	}
-	w.open.Store(&now)
+	w.decrypted.Store(&now)
 }
 
 func (w *Certs) decrypt(e *perigee.WebEntry) (cert *tls.Certificate, imported bool, err error) {
 	var c acme.Certificate
-	if ok, err := unseal(w.identity, e, &c); !ok || err != nil {
+	if ok, err := decryptEntry(w.identity, e, &c); !ok || err != nil {
 		return nil, false, err
 	}
 	cert, err = c.Parse(e.Name)
@@ -76,15 +76,15 @@ func (w *Certs) ForHost(host string) *tls.Certificate {
 	if e == nil {
 		return nil
 	}
-	o := (*w.open.Load())[e.WebName]
+	o := (*w.decrypted.Load())[e.WebName]
 	if o == nil || o.cert == nil || !time.Now().Before(o.cert.Leaf.NotAfter) {
 		return nil
 	}
 	return o.cert
 }
 
-// unseal decrypts an entry into v. ok is false if the entry is not encrypted for this node.
-func unseal(self *identity.Node, e *perigee.WebEntry, v any) (ok bool, err error) {
+// decryptEntry decrypts an entry into v. ok is false if the entry is not encrypted for this node.
+func decryptEntry(self *identity.Node, e *perigee.WebEntry, v any) (ok bool, err error) {
 	env, err := identity.ParseEnvelope(e.Sealed)
 	if err != nil {
 		return false, err
@@ -92,14 +92,14 @@ func unseal(self *identity.Node, e *perigee.WebEntry, v any) (ok bool, err error
 	if !env.SealedTo(self.Claims().ID) {
 		return false, nil
 	}
-	b, err := self.Unseal(env, sealContext(self, e.WebName, e.Version))
+	b, err := self.Unseal(env, encryptionContext(self, e.WebName, e.Version))
 	if err != nil {
 		return false, err
 	}
 	return true, acme.Unpack(b, v)
 }
 
-func sealContext(self *identity.Node, name perigee.WebName, version uint64) identity.SealContext {
+func encryptionContext(self *identity.Node, name perigee.WebName, version uint64) identity.SealContext {
 	return identity.SealContext{Cluster: self.Cluster(), Kind: "web-" + string(name.Item), Name: name.Name, Version: version}
 }
 
@@ -120,7 +120,7 @@ func IsPublicHost(host string) bool {
 // Left returns the seconds until the first certificate expires.
 func (w *Certs) Left(now time.Time) float64 {
 	least := math.Inf(1)
-	for name, o := range *w.open.Load() {
+	for name, o := range *w.decrypted.Load() {
 		if o.cert != nil && len(w.view().Desired.FunctionsAt(name.Name)) > 0 {
 			least = min(least, o.cert.Leaf.NotAfter.Sub(now).Seconds())
 		}
@@ -128,16 +128,16 @@ func (w *Certs) Left(now time.Time) float64 {
 	return least
 }
 
-// expiring is the remaining lifetime that triggers a warning. By then, renewal has been failing for a long time.
-const expiring = 7 * 24 * time.Hour
+// expiryWarningThreshold is the remaining lifetime that triggers a warning. By then, renewal has been failing for a long time.
+const expiryWarningThreshold = 7 * 24 * time.Hour
 
-// importedExpiring is the warning threshold for imported certificates, which must be replaced manually. A configured
+// importedExpiryWarningThreshold is the warning threshold for imported certificates, which must be replaced manually. A configured
 // public CA would already have replaced them.
-const importedExpiring = 3 * expiring
+const importedExpiryWarningThreshold = 3 * expiryWarningThreshold
 
 // Worries returns warnings about shared certificates that are expiring, expired or known to an excluded node.
 func (w *Certs) Worries(now time.Time) (out []string) {
-	for name, o := range *w.open.Load() {
+	for name, o := range *w.decrypted.Load() {
 		if len(w.view().Desired.FunctionsAt(name.Name)) == 0 {
 			continue
 		}
@@ -151,10 +151,10 @@ func (w *Certs) Worries(now time.Time) (out []string) {
 		life := o.cert.Leaf.NotAfter.Sub(o.cert.Leaf.NotBefore)
 		left := o.cert.Leaf.NotAfter.Sub(now)
 		switch {
-		case o.imported && left < min(importedExpiring, life/4):
+		case o.imported && left < min(importedExpiryWarningThreshold, life/4):
 			out = append(out, fmt.Sprintf("the imported certificate for %s expires in %v: import a new one with "+
 				"`perigee cert import`", name.Name, left.Round(time.Hour)))
-		case left < min(expiring, life/6):
+		case left < min(expiryWarningThreshold, life/6):
 			out = append(out, fmt.Sprintf("the certificate of %s expires in %v: see `perigee cert ls`", name.Name, left.Round(time.Hour)))
 		}
 	}

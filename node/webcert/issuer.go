@@ -33,53 +33,53 @@ import (
 //	GET  /web/orders             the state of this node's orders, by name
 //	POST /web/renew?name=N       renew N now, if this node is responsible for it
 type Issuer struct {
-	identity *identity.Node
-	epoch    uint32 // the cluster's current epoch
-	gossip   *gossip.Gossip
-	control  func(perigee.NodeID) http.RoundTripper
-	fetch    func(ctx context.Context, from perigee.NodeID, path string) ([]byte, error)
-	log      *slog.Logger
-	client   atomic.Pointer[acme.Client] // nil if no CA is known; existing certificates are still shared
-	own      bool                        // the CA is configured in this node's own settings
-	lost     atomic.Uint64               // account version that the CA no longer recognizes; 0 = none
+	identity            *identity.Node
+	epoch               uint32 // the cluster's current epoch
+	gossip              *gossip.Gossip
+	control             func(perigee.NodeID) http.RoundTripper
+	fetch               func(ctx context.Context, from perigee.NodeID, path string) ([]byte, error)
+	log                 *slog.Logger
+	client              atomic.Pointer[acme.Client] // nil if no CA is known; existing certificates are still shared
+	caConfiguredLocally bool                        // the CA is configured in this node's own settings
+	lostAccountVersion  atomic.Uint64               // account version that the CA no longer recognizes; 0 = none
 
 	// Used only by the goroutine that calls Run:
-	opened       *perigee.WebEntry    // the most recently decrypted account
-	rekeyPending bool                 // that account has an unfinished key rotation
-	wanted       time.Time            // since when a required account has been missing
-	lastRotation map[string]time.Time // last ticket key rotation, by scope
+	lastDecryptedAccount *perigee.WebEntry    // the most recently decrypted account
+	keyRotationPending   bool                 // that account has an unfinished key rotation
+	accountMissingSince  time.Time            // since when a required account has been missing
+	lastRotation         map[string]time.Time // last ticket key rotation, by scope
 
-	slots chan struct{} // semaphore for concurrent orders
-	wg    sync.WaitGroup
-	wake  chan struct{} // triggers an immediate check
+	orderSemaphore chan struct{} // semaphore for concurrent orders
+	wg             sync.WaitGroup
+	wake           chan struct{} // triggers an immediate check
 
 	mu     sync.Mutex // guards orders and its values
-	orders map[string]*order
+	orders map[string]*certOrder
 }
 
 const (
-	issuerEvery         = 10 * time.Second // interval between checks for due work
-	issuerStart         = 2 * time.Second  // startup delay that lets the View fill
-	issuerClock         = time.Minute      // maximum wait for clock offset measurements
-	orderTime           = 4 * time.Minute  // timeout per order, including challenges
-	maxConcurrentOrders = 4                // concurrent orders
-	orderDaily          = 10               // certificates per name in orderSpan, close to typical CA rate limits
-	orderSpan           = 24 * time.Hour
-	busyWait            = time.Second
-	accountTurn         = 3 * time.Second // each issuer's turn to create the account
-	firstBackoff        = 30 * time.Second
-	lastBackoff         = 2 * time.Hour
-	issuerTimeout       = time.Second // timeout for querying another issuer
+	issuerCheckInterval    = 10 * time.Second // interval between checks for due work
+	issuerStartupDelay     = 2 * time.Second  // gives gossip time to discover the other nodes
+	clockCheckTimeout      = time.Minute      // maximum wait for clock offset measurements
+	orderTimeout           = 4 * time.Minute  // timeout per order, including challenges
+	maxConcurrentOrders    = 4                // concurrent orders
+	maxOrdersPerDay        = 10               // certificates per name in orderLimitWindow, close to typical CA rate limits
+	orderLimitWindow       = 24 * time.Hour
+	busyRetryDelay         = time.Second
+	accountCreationStagger = 3 * time.Second // delay before the next issuer in line tries to create the account
+	initialOrderBackoff    = 30 * time.Second
+	maxOrderBackoff        = 2 * time.Hour
+	issuerQueryTimeout     = time.Second // timeout for querying another issuer
 )
 
 // NewIssuer returns an Issuer. client is nil if this node has no CA configured.
 func NewIssuer(cfg Config, client *acme.Client) *Issuer {
 	s := &Issuer{
-		identity: cfg.Identity, epoch: cfg.Epoch, gossip: cfg.Gossip, control: cfg.Control, own: client != nil, log: cfg.Logger,
+		identity: cfg.Identity, epoch: cfg.Epoch, gossip: cfg.Gossip, control: cfg.Control, caConfiguredLocally: client != nil, log: cfg.Logger,
 		fetch: func(ctx context.Context, from perigee.NodeID, path string) ([]byte, error) {
 			return control.Fetch(ctx, cfg.Control(from), path)
 		},
-		orders: map[string]*order{}, lastRotation: map[string]time.Time{}, slots: make(chan struct{}, maxConcurrentOrders), wake: make(chan struct{}, 1),
+		orders: map[string]*certOrder{}, lastRotation: map[string]time.Time{}, orderSemaphore: make(chan struct{}, maxConcurrentOrders), wake: make(chan struct{}, 1),
 	}
 	s.client.Store(client)
 	return s
@@ -94,10 +94,10 @@ func (s *Issuer) Run(ctx context.Context) error {
 		return nil
 	}
 	defer s.wg.Wait()
-	control.Pause(ctx, issuerStart)
-	s.awaitClock(ctx)
+	control.Pause(ctx, issuerStartupDelay)
+	s.awaitClockCheck(ctx)
 	changed := s.gossip.Watch(ctx)
-	tick := time.NewTicker(issuerEvery)
+	tick := time.NewTicker(issuerCheckInterval)
 	defer tick.Stop()
 	for ctx.Err() == nil {
 		again := s.startDueWork(ctx, time.Now())
@@ -114,10 +114,10 @@ func (s *Issuer) Run(ctx context.Context) error {
 	return nil
 }
 
-// awaitClock waits up to a minute for this node's clock to be compared with its peers. A wrong clock would make valid
+// awaitClockCheck waits up to a minute for this node's clock to be compared with its peers. A wrong clock would make valid
 // certificates look expired.
-func (s *Issuer) awaitClock(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, issuerClock)
+func (s *Issuer) awaitClockCheck(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, clockCheckTimeout)
 	defer cancel()
 	for ctx.Err() == nil && !s.gossip.ClockKnown() {
 		control.Pause(ctx, 100*time.Millisecond)
@@ -126,54 +126,54 @@ func (s *Issuer) awaitClock(ctx context.Context) {
 
 // startDueWork starts all work that is due and returns the maximum delay until the next check.
 func (s *Issuer) startDueWork(ctx context.Context, now time.Time) time.Duration {
-	again := issuerEvery
+	again := issuerCheckInterval
 	view := s.gossip.View()
 	s.adoptSharedCA(view)
-	begin := func(name string, e *perigee.WebEntry, f func(ctx context.Context, o *order) error) {
+	begin := func(name string, e *perigee.WebEntry, f func(ctx context.Context, o *certOrder) error) {
 		s.mu.Lock()
 		o := s.orders[name]
 		if o == nil {
-			o = &order{}
+			o = &certOrder{}
 			s.orders[name] = o
 		}
-		if e != nil && leaked(view, e) {
+		if e != nil && keyKnownToExcludedNode(view, e) {
 			o.version = 0 // discard the cached renewal time
 		}
-		wait := s.dueLocked(o, e, now)
+		wait := s.timeUntilDueLocked(o, e, now)
 		s.mu.Unlock()
 		if wait > 0 {
 			again = min(again, wait)
 			return
 		}
-		s.wg.Go(func() { s.attempt(ctx, name, o, f) })
+		s.wg.Go(func() { s.runOrderAttempt(ctx, name, o, f) })
 	}
-	names := s.names(view)
+	names := s.namesNeedingCerts(view)
 	switch {
-	case s.rekeyDue(view):
-		begin(s.directory(), nil, func(ctx context.Context, _ *order) error { return s.rekey(ctx) })
+	case s.accountKeyRotationDue(view):
+		begin(s.acmeDirectoryURL(), nil, func(ctx context.Context, _ *certOrder) error { return s.rotateAccountKey(ctx) })
 	case len(names) == 0 || s.hasAccount(view):
-		s.wanted = time.Time{}
-	case s.wanted.IsZero():
-		s.wanted, again = now, 0
-	case now.Sub(s.wanted) >= time.Duration(s.rank(view))*accountTurn:
-		begin(s.directory(), nil, func(ctx context.Context, _ *order) error { return s.register(ctx) })
+		s.accountMissingSince = time.Time{}
+	case s.accountMissingSince.IsZero():
+		s.accountMissingSince, again = now, 0
+	case now.Sub(s.accountMissingSince) >= time.Duration(s.issuerRank(view))*accountCreationStagger:
+		begin(s.acmeDirectoryURL(), nil, func(ctx context.Context, _ *certOrder) error { return s.registerAccount(ctx) })
 	default:
-		again = accountTurn
+		again = accountCreationStagger
 	}
 	for _, name := range names {
-		if s.responsible(view, name) != s.self() {
+		if s.responsibleIssuer(view, name) != s.self() {
 			continue
 		}
 		e := view.Desired.Web[perigee.WebName{Item: perigee.WebCertificate, Name: name}]
-		begin(name, e, func(ctx context.Context, o *order) error { return s.orderIfDue(ctx, name, o, e) })
+		begin(name, e, func(ctx context.Context, o *certOrder) error { return s.orderIfDue(ctx, name, o, e) })
 	}
-	again = min(again, s.rotateTickets(ctx, view, time.Now()))
-	s.reshare(ctx, view)
+	again = min(again, s.rotateTicketKeys(ctx, view, time.Now()))
+	s.reencryptForNewNodes(ctx, view)
 	return max(again, 50*time.Millisecond)
 }
 
-// names returns the names that need a certificate from the public CA.
-func (s *Issuer) names(view *perigee.View) (names []string) {
+// namesNeedingCerts returns the names that need a certificate from the public CA.
+func (s *Issuer) namesNeedingCerts(view *perigee.View) (names []string) {
 	client := s.client.Load()
 	if client == nil {
 		return nil
@@ -198,9 +198,9 @@ func (s *Issuer) names(view *perigee.View) (names []string) {
 	return names
 }
 
-// issuers returns the running issuers whose clocks are correct. An issuer with a wrong clock would renew valid
+// availableIssuers returns the running issuers whose clocks are correct. An issuer with a wrong clock would renew valid
 // certificates, and peers would reject its records.
-func issuers(view *perigee.View) (ids []perigee.NodeID) {
+func availableIssuers(view *perigee.View) (ids []perigee.NodeID) {
 	for id, p := range view.Observed.Nodes {
 		up := p.State == perigee.NodeAlive || p.State == perigee.NodeSuspect
 		right := time.Duration(p.ClockOff).Abs() <= gossip.MaxClockOff
@@ -212,10 +212,10 @@ func issuers(view *perigee.View) (ids []perigee.NodeID) {
 	return ids
 }
 
-// responsible returns the issuer assigned to a name, or "" if no eligible one is up. An issuer holds the private key,
+// responsibleIssuer returns the issuer assigned to a name, or "" if no eligible one is up. An issuer holds the private key,
 // so it must be inside the residency of the functions served at that name.
-func (s *Issuer) responsible(view *perigee.View, name string) perigee.NodeID {
-	return chooseIssuer(view, name, issuers(view))
+func (s *Issuer) responsibleIssuer(view *perigee.View, name string) perigee.NodeID {
+	return chooseIssuer(view, name, availableIssuers(view))
 }
 
 // chooseIssuer chooses the issuer for a name from the given candidates.
@@ -227,15 +227,15 @@ func chooseIssuer(view *perigee.View, name string, ids []perigee.NodeID) (best p
 		}
 		h := fnv.New64a()
 		fmt.Fprintf(h, "%s\x00%s", id, name)
-		if v := mix(h.Sum64()); best == "" || v > most {
+		if v := murmur3Finalize(h.Sum64()); best == "" || v > most {
 			best, most = id, v
 		}
 	}
 	return best
 }
 
-// mix applies the MurmurHash3 finalizer, which spreads the hashes of similar inputs.
-func mix(v uint64) uint64 {
+// murmur3Finalize applies the MurmurHash3 finalizer, which spreads the hashes of similar inputs.
+func murmur3Finalize(v uint64) uint64 {
 	v = (v ^ v>>33) * 0xff51afd7ed558ccd
 	v = (v ^ v>>33) * 0xc4ceb9fe1a85ec53
 	return v ^ v>>33
@@ -243,11 +243,11 @@ func mix(v uint64) uint64 {
 
 // queryIssuers queries all other issuers concurrently and returns the responses that arrive in time.
 func (s *Issuer) queryIssuers(ctx context.Context, path string) (answers [][]byte) {
-	ctx, cancel := context.WithTimeout(ctx, issuerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, issuerQueryTimeout)
 	defer cancel()
 	var mu sync.Mutex // guards answers
 	var wg sync.WaitGroup
-	for _, id := range issuers(s.gossip.View()) {
+	for _, id := range availableIssuers(s.gossip.View()) {
 		if id == s.self() {
 			continue
 		}

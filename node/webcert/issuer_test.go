@@ -37,7 +37,7 @@ func TestResponsible(t *testing.T) {
 	s, before, count := &Issuer{}, map[string]perigee.NodeID{}, map[perigee.NodeID]int{}
 	for i := range 300 {
 		name := fmt.Sprintf("h%d.example.com", i)
-		before[name] = s.responsible(issuerView(nodes), name)
+		before[name] = s.responsibleIssuer(issuerView(nodes), name)
 		count[before[name]]++
 	}
 	for _, id := range []perigee.NodeID{"i-fra-1", "i-wdc-1", "i-syd-1"} {
@@ -50,35 +50,35 @@ func TestResponsible(t *testing.T) {
 	}
 	nodes["i-wdc-1"] = perigee.NodeLeft
 	for name, id := range before {
-		if now := s.responsible(issuerView(nodes), name); now != id && id != "i-wdc-1" {
+		if now := s.responsibleIssuer(issuerView(nodes), name); now != id && id != "i-wdc-1" {
 			t.Errorf("%s moved from %s to %s", name, id, now)
 		}
 	}
-	if id := s.responsible(issuerView(nil), "a.example.com"); id != "" {
+	if id := s.responsibleIssuer(issuerView(nil), "a.example.com"); id != "" {
 		t.Errorf("nobody is up, and %q is responsible", id)
 	}
 }
 
 // TestOrderPace runs a name's orders through a day in which all fail.
 func TestOrderPace(t *testing.T) {
-	s, o, now := &Issuer{}, &order{}, time.Unix(1e9, 0)
+	s, o, now := &Issuer{}, &certOrder{}, time.Unix(1e9, 0)
 	orders := 0
 	for end := now.Add(23 * time.Hour); now.Before(end); {
-		wait := s.dueLocked(o, nil, now)
+		wait := s.timeUntilDueLocked(o, nil, now)
 		if wait > 0 {
 			now = now.Add(wait)
 			continue
 		}
-		if s.dueLocked(o, nil, now) == 0 {
+		if s.timeUntilDueLocked(o, nil, now) == 0 {
 			t.Fatal("two orders at once")
 		}
 		orders++
-		o.made = append(o.made, now)
-		o.fails++
-		o.Running, o.Next = false, now.Add(min(lastBackoff, firstBackoff<<min(o.fails-1, 10)))
+		o.recentOrders = append(o.recentOrders, now)
+		o.failures++
+		o.Running, o.Next = false, now.Add(min(maxOrderBackoff, initialOrderBackoff<<min(o.failures-1, 10)))
 	}
-	if orders != orderDaily {
-		t.Errorf("%d orders in a day, want %d", orders, orderDaily)
+	if orders != maxOrdersPerDay {
+		t.Errorf("%d orders in a day, want %d", orders, maxOrdersPerDay)
 	}
 }
 
@@ -86,24 +86,26 @@ func TestOrderPace(t *testing.T) {
 func TestOrderDue(t *testing.T) {
 	s, now := &Issuer{}, time.Unix(1e9, 0)
 	e := &perigee.WebEntry{Version: 7}
-	known := func() *order { return &order{version: 7, renew: now.Add(time.Hour), asked: now.Add(2 * time.Hour)} }
+	known := func() *certOrder {
+		return &certOrder{version: 7, renewAt: now.Add(time.Hour), recheckRenewalAt: now.Add(2 * time.Hour)}
+	}
 	for name, c := range map[string]struct {
 		e    *perigee.WebEntry
-		o    *order
+		o    *certOrder
 		want time.Duration
 	}{
-		"none yet":               {nil, &order{}, 0},
-		"not looked at yet":      {e, &order{}, 0},
+		"none yet":               {nil, &certOrder{}, 0},
+		"not looked at yet":      {e, &certOrder{}, 0},
 		"good":                   {e, known(), time.Hour},
-		"to be asked about":      {e, &order{version: 7, renew: now.Add(time.Hour), asked: now}, 0},
-		"to be renewed":          {e, &order{version: 7, renew: now, asked: now.Add(time.Hour)}, 0},
+		"to be asked about":      {e, &certOrder{version: 7, renewAt: now.Add(time.Hour), recheckRenewalAt: now}, 0},
+		"to be renewed":          {e, &certOrder{version: 7, renewAt: now, recheckRenewalAt: now.Add(time.Hour)}, 0},
 		"another one":            {&perigee.WebEntry{Version: 8}, known(), 0},
-		"failed a moment ago":    {nil, &order{Next: now.Add(time.Minute)}, time.Minute},
-		"asked for, and failed":  {e, &order{version: 7, Next: now.Add(time.Minute), forced: true}, time.Minute},
-		"good, and asked for":    {e, &order{version: 7, renew: now.Add(time.Hour), asked: now.Add(time.Hour), forced: true}, 0},
-		"running, and asked for": {e, &order{Running: true, forced: true}, issuerEvery},
+		"failed a moment ago":    {nil, &certOrder{Next: now.Add(time.Minute)}, time.Minute},
+		"asked for, and failed":  {e, &certOrder{version: 7, Next: now.Add(time.Minute), renewalRequested: true}, time.Minute},
+		"good, and asked for":    {e, &certOrder{version: 7, renewAt: now.Add(time.Hour), recheckRenewalAt: now.Add(time.Hour), renewalRequested: true}, 0},
+		"running, and asked for": {e, &certOrder{Running: true, renewalRequested: true}, issuerCheckInterval},
 	} {
-		if got := s.dueLocked(c.o, c.e, now); got != c.want {
+		if got := s.timeUntilDueLocked(c.o, c.e, now); got != c.want {
 			t.Errorf("%s: wait %v, want %v", name, got, c.want)
 		}
 	}
@@ -145,7 +147,7 @@ func TestRecipients(t *testing.T) {
 		d := *v.Desired
 		d.Functions = map[string]*perigee.Function{"f": fn("f", fmt.Sprintf("h%d.example.com", i), "/", "eu")}
 		view := &perigee.View{Observed: issuers.Observed, Desired: perigee.NewDesired(d)}
-		if id := (&Issuer{}).responsible(view, fmt.Sprintf("h%d.example.com", i)); id != "i-fra-1" {
+		if id := (&Issuer{}).responsibleIssuer(view, fmt.Sprintf("h%d.example.com", i)); id != "i-fra-1" {
 			t.Errorf("%q would have the key of a host that lives in the EU", id)
 		}
 	}
@@ -157,7 +159,7 @@ func TestRecipients(t *testing.T) {
 	}
 	for name, want := range map[string]bool{"b.fn.example": true, "a.fn.example": false} {
 		e := &perigee.WebEntry{WebName: perigee.WebName{Item: perigee.WebCertificate, Name: name}, Sealed: sealed}
-		if got := leaked(issuers, e); got != want {
+		if got := keyKnownToExcludedNode(issuers, e); got != want {
 			t.Errorf("the key of %s is in Frankfurt and Washington: leaked = %v, want %v", name, got, want)
 		}
 	}

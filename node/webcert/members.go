@@ -21,9 +21,9 @@ import (
 // MaxImport is the maximum size of a JSON certificate import.
 const MaxImport = 64 << 10
 
-// Handle registers the issuer's endpoints for peers. errand wraps the handlers that write, so that an upgrade can
+// Handle registers the issuer's endpoints for peers. trackWrite wraps the handlers that write, so that an upgrade can
 // cancel them.
-func (s *Issuer) Handle(mux *http.ServeMux, errand func(http.Handler) http.Handler) {
+func (s *Issuer) Handle(mux *http.ServeMux, trackWrite func(http.Handler) http.Handler) {
 	mux.Handle("GET /web/challenges", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
 		control.WriteJSON(w, http.StatusOK, s.localChallenges(r.URL.Query().Get("host")))
 	}))
@@ -33,7 +33,7 @@ func (s *Issuer) Handle(mux *http.ServeMux, errand func(http.Handler) http.Handl
 	mux.Handle("POST /web/renew", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
 		control.Done(w, s.renewNow(r.URL.Query().Get("name")))
 	}))
-	mux.Handle("POST /web/import", errand(control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
+	mux.Handle("POST /web/import", trackWrite(control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
 		var in admin.CertImport
 		err := json.NewDecoder(http.MaxBytesReader(w, io.NopCloser(control.PacedReader(w, r, time.Now().Add(control.StallTime))), MaxImport)).Decode(&in)
 		if err == nil {
@@ -48,7 +48,7 @@ func (s *Issuer) Status(ctx context.Context, certs *Certs) []admin.CertStatus {
 	view := s.gossip.View()
 	orders := s.orderSnapshot()
 	for _, b := range s.queryIssuers(ctx, "/web/orders") {
-		var theirs map[string]order
+		var theirs map[string]certOrder
 		if json.Unmarshal(b, &theirs) == nil {
 			for name, o := range theirs {
 				orders[name] = o
@@ -64,7 +64,7 @@ func (s *Issuer) Status(ctx context.Context, certs *Certs) []admin.CertStatus {
 			c = &admin.CertStatus{Host: name, From: "public", Expires: e.Expires, Created: e.Created, By: e.By, Here: certs.ForHost(host) != nil}
 		}
 		if o, ok := orders[name]; ok {
-			c.Issuer, c.Running, c.Error, c.Next = s.responsible(view, name), o.Running, o.Error, o.Next
+			c.Issuer, c.Running, c.Error, c.Next = s.responsibleIssuer(view, name), o.Running, o.Error, o.Next
 		}
 		byName[name] = c
 	}
@@ -78,16 +78,16 @@ func (s *Issuer) Status(ctx context.Context, certs *Certs) []admin.CertStatus {
 
 // Renew asks the responsible issuer to order a new certificate.
 func (s *Issuer) Renew(ctx context.Context, name string) error {
-	to := s.responsible(s.gossip.View(), name)
+	to := s.responsibleIssuer(s.gossip.View(), name)
 	if to == s.self() {
 		return s.renewNow(name)
 	}
-	return s.forward(ctx, to, "/web/renew?name="+url.QueryEscape(name), nil)
+	return s.forwardToIssuer(ctx, to, "/web/renew?name="+url.QueryEscape(name), nil)
 }
 
 // Import distributes an externally issued certificate through the responsible issuer.
 func (s *Issuer) Import(ctx context.Context, in *admin.CertImport) error {
-	to := s.responsible(s.gossip.View(), in.Host)
+	to := s.responsibleIssuer(s.gossip.View(), in.Host)
 	if to == s.self() {
 		return s.importCert(ctx, in)
 	}
@@ -95,11 +95,11 @@ func (s *Issuer) Import(ctx context.Context, in *admin.CertImport) error {
 	if err != nil {
 		return err
 	}
-	return s.forward(ctx, to, "/web/import", b)
+	return s.forwardToIssuer(ctx, to, "/web/import", b)
 }
 
-// forward forwards a request to the responsible issuer.
-func (s *Issuer) forward(ctx context.Context, to perigee.NodeID, path string, body []byte) error {
+// forwardToIssuer forwards a request to the responsible issuer.
+func (s *Issuer) forwardToIssuer(ctx context.Context, to perigee.NodeID, path string, body []byte) error {
 	if to == "" {
 		return errors.New("no node with the role issuer is up: start one (`perigee node ls` shows the roles)")
 	}
@@ -131,10 +131,10 @@ func (s *Issuer) localChallenges(host string) []acme.Challenge {
 }
 
 // orderSnapshot returns a snapshot of this node's orders.
-func (s *Issuer) orderSnapshot() map[string]order {
+func (s *Issuer) orderSnapshot() map[string]certOrder {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	out := make(map[string]order, len(s.orders))
+	out := make(map[string]certOrder, len(s.orders))
 	for name, o := range s.orders {
 		out[name] = *o
 	}
@@ -152,7 +152,7 @@ func (s *Issuer) renewNow(name string) error {
 	if o == nil {
 		return fmt.Errorf("renew %s: no function serves a public host with this name: `perigee cert ls` lists the hosts", name)
 	}
-	o.forced, o.Next = true, time.Time{}
+	o.renewalRequested, o.Next = true, time.Time{}
 	select {
 	case s.wake <- struct{}{}:
 	default:
@@ -173,5 +173,5 @@ func (s *Issuer) importCert(ctx context.Context, in *admin.CertImport) error {
 	if len(s.gossip.View().Desired.FunctionsAt(in.Host)) == 0 {
 		return fmt.Errorf("import a certificate for %s: no function serves this host: deploy one first", in.Host)
 	}
-	return s.share(ctx, perigee.WebName{Item: perigee.WebCertificate, Name: in.Host}, cert.Leaf.NotAfter, c)
+	return s.publishEncrypted(ctx, perigee.WebName{Item: perigee.WebCertificate, Name: in.Host}, cert.Leaf.NotAfter, c)
 }

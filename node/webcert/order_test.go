@@ -31,7 +31,7 @@ func (s *site) shared(host string, after uint64, holders ...perigee.NodeID) (*pe
 	var leaf *x509.Certificate
 	member.Wait(s.t, time.Minute, host+" has a certificate", func() bool {
 		e = s.View().Desired.Web[certificateOf(host)]
-		open := (*s.webCerts.open.Load())[certificateOf(host)]
+		open := (*s.webCerts.decrypted.Load())[certificateOf(host)]
 		if e == nil || e.Version <= after || open == nil || open.entry.Version != e.Version || open.cert == nil {
 			return false
 		}
@@ -55,7 +55,7 @@ func (s *site) shared(host string, after uint64, holders ...perigee.NodeID) (*pe
 // hostOf returns a name of a function whose host an issuer is responsible for, while all are up.
 func (s *site) hostOf(id perigee.NodeID) string {
 	for i := 0; ; i++ {
-		if name := fmt.Sprintf("h%d", i); s.issuer.responsible(s.View(), name+".shop.example") == id {
+		if name := fmt.Sprintf("h%d", i); s.issuer.responsibleIssuer(s.View(), name+".shop.example") == id {
 			return name
 		}
 	}
@@ -66,7 +66,7 @@ func (s *site) hostOf(id perigee.NodeID) string {
 func TestOneOrderForAll(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
-	asks, answered := make(chan string, orderDaily), make(chan struct{})
+	asks, answered := make(chan string, maxOrdersPerDay), make(chan struct{})
 	ca.Ask = func(name, _, token string) error {
 		if name == "open.shop.example" {
 			asks <- token
@@ -88,7 +88,7 @@ func TestOneOrderForAll(t *testing.T) {
 		if ch := n.issuer.Challenges(t.Context(), host); len(ch) != 1 || ch[0].Token != token {
 			t.Errorf("%s answers %+v, want token %s", n.ID(), ch, token)
 		}
-		if n.ID() != s.issuer.responsible(s.View(), host) && !n.issuer.orderedElsewhere(t.Context(), host) {
+		if n.ID() != s.issuer.responsibleIssuer(s.View(), host) && !n.issuer.orderedElsewhere(t.Context(), host) {
 			t.Errorf("%s does not see the order", n.ID())
 		}
 	}
@@ -132,7 +132,7 @@ func TestNotWhileAnotherDoes(t *testing.T) {
 		return fmt.Appendf(nil, `{%q: {"running": true}}`, mine), nil
 	}
 	for _, name := range []string{mine, other} {
-		if err := i.orderIfDue(t.Context(), name, &order{}, nil); !errors.Is(err, errBusy) {
+		if err := i.orderIfDue(t.Context(), name, &certOrder{}, nil); !errors.Is(err, errWaitingForIssuer) {
 			t.Errorf("%s: %v, want that another is at it", name, err)
 		}
 		if n := ca.Orders(name); n != 0 {
@@ -165,11 +165,11 @@ func TestNames(t *testing.T) {
 		}
 		s := &Issuer{}
 		s.client.Store(client)
-		if got := fmt.Sprint(s.names(v)); got != c.want {
+		if got := fmt.Sprint(s.namesNeedingCerts(v)); got != c.want {
 			t.Errorf("names %v, want %s", got, c.want)
 		}
 	}
-	if got := (&Issuer{}).names(v); got != nil {
+	if got := (&Issuer{}).namesNeedingCerts(v); got != nil {
 		t.Errorf("without a CA: %v", got)
 	}
 }
@@ -253,7 +253,7 @@ func TestRemovedIssuerHasNoAccount(t *testing.T) {
 			a, e, err = s.issuer.account()
 			return err == nil && e.Version > version && a.Next == nil && !bytes.Equal(a.Key, before.Key)
 		})
-		if leaked(s.View(), e) {
+		if keyKnownToExcludedNode(s.View(), e) {
 			t.Error("the account is sealed to the removed node")
 		}
 		return a, e
@@ -273,7 +273,7 @@ func TestRemovedIssuerHasNoAccount(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := s.issuer.share(t.Context(), s.issuer.accountName(), time.Time{}, next); err != nil {
+		if err := s.issuer.publishEncrypted(t.Context(), s.issuer.accountEntryName(), time.Time{}, next); err != nil {
 			t.Fatal(err)
 		}
 		third, now := rekeyed(second, e.Version)
@@ -353,19 +353,19 @@ func TestFailedOrders(t *testing.T) {
 	s, _ := certified(t, ca)
 	s.declare("a", perigee.Policy{})
 	const host = "a.shop.example"
-	failed := func(times int) (o order) {
+	failed := func(times int) (o certOrder) {
 		t.Helper()
 		member.Wait(t, time.Minute, "the order fails", func() bool {
 			o = s.issuer.orderSnapshot()[host]
-			return o.fails == times && !o.Running
+			return o.failures == times && !o.Running
 		})
 		return o
 	}
-	for i := range orderDaily + 1 {
-		if o := failed(i + 1); len(o.made) != 0 || time.Until(o.Next) < 110*time.Minute {
-			t.Fatalf("after %d failures %d orders count, and the next is in %v; want none, and two hours", i+1, len(o.made), time.Until(o.Next))
+	for i := range maxOrdersPerDay + 1 {
+		if o := failed(i + 1); len(o.recentOrders) != 0 || time.Until(o.Next) < 110*time.Minute {
+			t.Fatalf("after %d failures %d orders count, and the next is in %v; want none, and two hours", i+1, len(o.recentOrders), time.Until(o.Next))
 		}
-		closed.Store(i < orderDaily)
+		closed.Store(i < maxOrdersPerDay)
 		if err := s.issuer.renewNow(host); err != nil {
 			t.Fatal(err)
 		}
@@ -388,18 +388,18 @@ func TestNewIsNotRenewed(t *testing.T) {
 	if left := time.Until(acme.LastThird(leaf)); left > 0 {
 		t.Fatalf("the certificate is due in %v, want it to be", left)
 	}
-	o := &order{}
+	o := &certOrder{}
 	if err := s.issuer.orderIfDue(t.Context(), host, o, e); err != nil {
 		t.Fatal(err)
 	}
-	if n := ca.Orders(host); n != 1 || time.Until(o.renew) < 3*time.Hour {
-		t.Errorf("%d orders, the next in %v, want one order and hours", n, time.Until(o.renew))
+	if n := ca.Orders(host); n != 1 || time.Until(o.renewAt) < 3*time.Hour {
+		t.Errorf("%d orders, the next in %v, want one order and hours", n, time.Until(o.renewAt))
 	}
-	o = &order{forced: true}
+	o = &certOrder{renewalRequested: true}
 	if err := s.issuer.orderIfDue(t.Context(), host, o, e); err != nil {
 		t.Fatal(err)
 	}
-	if n := ca.Orders(host); n != 2 || len(o.made) != 2 || o.forced {
+	if n := ca.Orders(host); n != 2 || len(o.recentOrders) != 2 || o.renewalRequested {
 		t.Errorf("%d orders after one that was asked for, noted: %+v", n, o)
 	}
 }
@@ -414,40 +414,40 @@ func TestDailyOrders(t *testing.T) {
 	other := rest[0].issuer
 	mine := s.hostOf(s.ID()) + ".shop.example"
 	item := perigee.WebName{Item: perigee.WebOrders, Name: mine}
-	noted := func(i *Issuer) (times orderTimes) {
+	noted := func(i *Issuer) (times orderHistory) {
 		if e := i.gossip.View().Desired.Web[item]; e != nil {
-			if _, err := unseal(i.identity, e, &times); err != nil {
+			if _, err := decryptEntry(i.identity, e, &times); err != nil {
 				t.Fatal(err)
 			}
 		}
 		return times
 	}
 	var made []time.Time
-	for i := range orderDaily - 1 {
+	for i := range maxOrdersPerDay - 1 {
 		made = append(made, time.Now().Add(-time.Duration(i+1)*time.Hour))
 	}
 	old := time.Now().Add(-25 * time.Hour)
-	if err := other.share(t.Context(), item, time.Now().Add(time.Hour), &orderTimes{append(made, old)}); err != nil {
+	if err := other.publishEncrypted(t.Context(), item, time.Now().Add(time.Hour), &orderHistory{append(made, old)}); err != nil {
 		t.Fatal(err)
 	}
-	member.Wait(t, time.Minute, "it is known here", func() bool { return len(noted(s.issuer).Made) == orderDaily })
-	if err := s.issuer.orderIfDue(t.Context(), mine, &order{}, nil); err != nil {
+	member.Wait(t, time.Minute, "it is known here", func() bool { return len(noted(s.issuer).Made) == maxOrdersPerDay })
+	if err := s.issuer.orderIfDue(t.Context(), mine, &certOrder{}, nil); err != nil {
 		t.Errorf("the tenth of a day: %v", err)
 	}
 	member.Wait(t, time.Minute, "the other issuer knows", func() bool {
 		got := noted(other).Made
-		return len(got) == orderDaily && time.Since(got[len(got)-1]) < time.Hour && !slices.ContainsFunc(got, old.Equal)
+		return len(got) == maxOrdersPerDay && time.Since(got[len(got)-1]) < time.Hour && !slices.ContainsFunc(got, old.Equal)
 	})
 	e, _ := s.shared(mine, 0, "fra-1", "wdc-1")
-	o := &order{forced: true} // another process asked for it
-	if err := s.issuer.orderIfDue(t.Context(), mine, o, e); !errors.Is(err, errBusy) {
+	o := &certOrder{renewalRequested: true} // another process asked for it
+	if err := s.issuer.orderIfDue(t.Context(), mine, o, e); !errors.Is(err, errWaitingForIssuer) {
 		t.Errorf("one too many: %v", err)
 	}
 	if n := ca.Orders(mine); n != 1 {
 		t.Errorf("%d orders here, want 1", n)
 	}
-	left := s.issuer.dueLocked(o, nil, time.Now())
-	if first := 24*time.Hour - (orderDaily-1)*time.Hour; left < first-time.Hour || left > first || !strings.Contains(o.Error, "10 orders in a day") {
+	left := s.issuer.timeUntilDueLocked(o, nil, time.Now())
+	if first := 24*time.Hour - (maxOrdersPerDay-1)*time.Hour; left < first-time.Hour || left > first || !strings.Contains(o.Error, "10 orders in a day") {
 		t.Errorf("the next may begin in %v (%s), want some less than %v", left, o.Error, first)
 	}
 }
@@ -461,7 +461,7 @@ func TestOtherCA(t *testing.T) {
 	s.declare("a", perigee.Policy{})
 	const host = "a.shop.example"
 	e, _ := s.shared(host, 0, "fra-1")
-	if err := s.issuer.orderIfDue(t.Context(), host, &order{forced: true}, e); err != nil {
+	if err := s.issuer.orderIfDue(t.Context(), host, &certOrder{renewalRequested: true}, e); err != nil {
 		t.Fatal(err)
 	}
 	if n := first.Replaced(host); n != 1 {
@@ -473,11 +473,11 @@ func TestOtherCA(t *testing.T) {
 		t.Fatal(err)
 	}
 	i := NewIssuer(s.config, client)
-	if err := i.register(t.Context()); err != nil {
+	if err := i.registerAccount(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	member.Wait(t, time.Minute, "there is an account", func() bool { return s.View().Desired.Web[i.accountName()] != nil })
-	if err := i.orderIfDue(t.Context(), host, &order{forced: true}, e); err != nil {
+	member.Wait(t, time.Minute, "there is an account", func() bool { return s.View().Desired.Web[i.accountEntryName()] != nil })
+	if err := i.orderIfDue(t.Context(), host, &certOrder{renewalRequested: true}, e); err != nil {
 		t.Error(err)
 	}
 	if n := second.Orders(host); n != 1 {
@@ -490,7 +490,7 @@ func TestWrongClock(t *testing.T) {
 	v := issuerView(map[perigee.NodeID]perigee.NodeState{"i-fra-1": perigee.NodeAlive, "i-wdc-1": perigee.NodeAlive, "i-syd-1": perigee.NodeAlive})
 	v.Observed.Nodes["i-syd-1"].ClockOff = perigee.Offset(-3 * time.Hour)
 	v.Observed.Nodes["i-fra-1"].ClockOff = perigee.Offset(200 * time.Millisecond)
-	if got := issuers(v); !slices.Equal(got, []perigee.NodeID{"i-fra-1", "i-wdc-1"}) {
+	if got := availableIssuers(v); !slices.Equal(got, []perigee.NodeID{"i-fra-1", "i-wdc-1"}) {
 		t.Errorf("issuers: %v", got)
 	}
 }

@@ -12,18 +12,18 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// share encrypts v for the nodes that may have it and writes it to the cluster metadata.
-func (s *Issuer) share(ctx context.Context, name perigee.WebName, expires time.Time, v any) error {
-	_, err := s.put(ctx, name, expires, v)
+// publishEncrypted encrypts v for the nodes that may have it and writes it to the cluster metadata.
+func (s *Issuer) publishEncrypted(ctx context.Context, name perigee.WebName, expires time.Time, v any) error {
+	_, err := s.writeEncryptedEntry(ctx, name, expires, v)
 	return err
 }
 
-// shareAndWait is like share, but waits until the entry appears in the View.
-func (s *Issuer) shareAndWait(ctx context.Context, name perigee.WebName, expires time.Time, v any) error {
+// publishAndWait is like publishEncrypted, but waits until the entry appears in the View.
+func (s *Issuer) publishAndWait(ctx context.Context, name perigee.WebName, expires time.Time, v any) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	changed := s.gossip.Watch(ctx)
-	version, err := s.put(ctx, name, expires, v)
+	version, err := s.writeEncryptedEntry(ctx, name, expires, v)
 	for err == nil {
 		if e := s.gossip.View().Desired.Web[name]; e != nil && e.Version >= version {
 			return nil
@@ -37,8 +37,8 @@ func (s *Issuer) shareAndWait(ctx context.Context, name perigee.WebName, expires
 	return err
 }
 
-// put implements share and returns the entry's version.
-func (s *Issuer) put(ctx context.Context, name perigee.WebName, expires time.Time, v any) (version uint64, err error) {
+// writeEncryptedEntry implements publishEncrypted and returns the entry's version.
+func (s *Issuer) writeEncryptedEntry(ctx context.Context, name perigee.WebName, expires time.Time, v any) (version uint64, err error) {
 	text, err := acme.Pack(v)
 	if err != nil {
 		return 0, err
@@ -47,7 +47,7 @@ func (s *Issuer) put(ctx context.Context, name perigee.WebName, expires time.Tim
 	if !expires.IsZero() {
 		p.Expires = expires.Unix()
 	}
-	env, err := identity.Seal(text, s.recipients(s.gossip.View(), name), sealContext(s.identity, name, p.Version))
+	env, err := identity.Seal(text, s.recipients(s.gossip.View(), name), encryptionContext(s.identity, name, p.Version))
 	if err != nil {
 		return 0, err
 	}
@@ -72,10 +72,10 @@ func (s *Issuer) recipients(view *perigee.View, name perigee.WebName) (out []ide
 		if id != s.self() && (p.State == perigee.NodeDead || p.State == perigee.NodeLeft) {
 			continue
 		}
-		if issuersOnly(name.Item) && !p.HasRole(perigee.RoleIssuer) {
+		if isIssuerOnlyItem(name.Item) && !p.HasRole(perigee.RoleIssuer) {
 			continue
 		}
-		if !issuersOnly(name.Item) {
+		if !isIssuerOnlyItem(name.Item) {
 			if _, ok := placement.Terminates(view.Desired, name.Name, p.NodeClaims); !ok {
 				continue
 			}
@@ -85,8 +85,8 @@ func (s *Issuer) recipients(view *perigee.View, name perigee.WebName) (out []ide
 	return out
 }
 
-// issuersOnly reports whether an item is shared only with issuers, regardless of their region.
-func issuersOnly(item perigee.WebItem) bool {
+// isIssuerOnlyItem reports whether an item is shared only with issuers, regardless of their region.
+func isIssuerOnlyItem(item perigee.WebItem) bool {
 	return item == perigee.WebAccount || item == perigee.WebOrders
 }
 
@@ -110,22 +110,22 @@ func excludedRecipients(view *perigee.View, e *perigee.WebEntry) (ids []perigee.
 	return ids
 }
 
-// leaked reports whether an entry is known to a node that may no longer have it.
-func leaked(view *perigee.View, e *perigee.WebEntry) bool {
+// keyKnownToExcludedNode reports whether an entry is known to a node that may no longer have it.
+func keyKnownToExcludedNode(view *perigee.View, e *perigee.WebEntry) bool {
 	return len(excludedRecipients(view, e)) > 0
 }
 
 // resharingIssuer chooses the issuer that re-encrypts an entry from among those that can decrypt it. The issuer
 // responsible for the name may have joined or returned after the entry was encrypted.
 func resharingIssuer(view *perigee.View, name string, env *identity.Envelope) perigee.NodeID {
-	return chooseIssuer(view, name, slices.DeleteFunc(issuers(view), func(id perigee.NodeID) bool { return !env.SealedTo(id) }))
+	return chooseIssuer(view, name, slices.DeleteFunc(availableIssuers(view), func(id perigee.NodeID) bool { return !env.SealedTo(id) }))
 }
 
 // entriesToReshare returns the entries that this issuer must re-encrypt for new nodes. If a CA is configured, leaked
 // entries are skipped until their key is replaced, because re-encrypting them would erase the evidence of the leak.
 func (s *Issuer) entriesToReshare(view *perigee.View) (list []*perigee.WebEntry) {
 	for name, e := range view.Desired.Web {
-		if !e.Expires.IsZero() && time.Now().After(e.Expires) || s.client.Load() != nil && leaked(view, e) {
+		if !e.Expires.IsZero() && time.Now().After(e.Expires) || s.client.Load() != nil && keyKnownToExcludedNode(view, e) {
 			continue
 		}
 		env, err := identity.ParseEnvelope(e.Sealed)
@@ -139,8 +139,8 @@ func (s *Issuer) entriesToReshare(view *perigee.View) (list []*perigee.WebEntry)
 	return list
 }
 
-// reshare re-encrypts existing entries for new nodes.
-func (s *Issuer) reshare(ctx context.Context, view *perigee.View) {
+// reencryptForNewNodes re-encrypts existing entries for new nodes.
+func (s *Issuer) reencryptForNewNodes(ctx context.Context, view *perigee.View) {
 	for _, e := range s.entriesToReshare(view) {
 		name := e.WebName
 		var v any = &acme.Certificate{}
@@ -150,16 +150,16 @@ func (s *Issuer) reshare(ctx context.Context, view *perigee.View) {
 		case perigee.WebTickets:
 			v = &ticketKeys{}
 		case perigee.WebOrders:
-			v = &orderTimes{}
+			v = &orderHistory{}
 		}
-		ok, err := unseal(s.identity, e, v)
+		ok, err := decryptEntry(s.identity, e, v)
 		if err == nil && ok {
-			err = s.share(ctx, name, e.Expires, v)
+			err = s.publishEncrypted(ctx, name, e.Expires, v)
 			if err == nil {
-				s.log.Info("shared with new nodes", "item", string(name.Item), "host", name.Name)
+				s.log.Info("re-encrypted a certificate or key for new nodes", "item", string(name.Item), "host", name.Name)
 				continue
 			}
 		}
-		s.log.Warn("failed to share with new nodes", "item", string(name.Item), "host", name.Name, "err", err)
+		s.log.Warn("failed to re-encrypt a certificate or key for new nodes", "item", string(name.Item), "host", name.Name, "err", err)
 	}
 }

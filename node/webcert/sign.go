@@ -24,39 +24,39 @@ import (
 //	POST /web/sign    a certificate request (DER) -> the chain (PEM)
 //	POST /web/ca      -> the certificate of the cluster's web CA, for clients (DER)
 type Signer struct {
-	identity *identity.Node
-	ca       *identity.Authority // nil unless this node is a signer
-	gossip   *gossip.Gossip
-	control  func(perigee.NodeID) http.RoundTripper
-	nearest  func([]perigee.NodeID) []perigee.NodeID
-	limit    *rate.Limiter // rate limit for requests from peers
+	identity       *identity.Node
+	ca             *identity.Authority // nil unless this node is a signer
+	gossip         *gossip.Gossip
+	control        func(perigee.NodeID) http.RoundTripper
+	sortByDistance func([]perigee.NodeID) []perigee.NodeID
+	limiter        *rate.Limiter // rate limit for requests from peers
 }
 
 const (
-	maxCSR     = 16 << 10
-	signTime   = 2500 * time.Millisecond // timeout per signer; short because a TLS handshake is waiting
-	maxSigners = 3                       // maximum number of signers to try
-	signRate   = 20                      // requests per second
+	maxCSRBytes           = 16 << 10
+	signRequestTimeout    = 2500 * time.Millisecond // timeout per signer; short because a TLS handshake is waiting
+	maxSignersToTry       = 3                       // maximum number of signers to try
+	signRequestsPerSecond = 20                      // requests per second
 )
 
 // NewSigner returns a signer; nearest sorts nodes by their distance.
 func NewSigner(cfg Config, nearest func([]perigee.NodeID) []perigee.NodeID) *Signer {
 	return &Signer{
-		identity: cfg.Identity, ca: cfg.CA, gossip: cfg.Gossip, control: cfg.Control, nearest: nearest,
-		limit: rate.NewLimiter(signRate, 5*signRate),
+		identity: cfg.Identity, ca: cfg.CA, gossip: cfg.Gossip, control: cfg.Control, sortByDistance: nearest,
+		limiter: rate.NewLimiter(signRequestsPerSecond, 5*signRequestsPerSecond),
 	}
 }
 
 // Sign returns the chain for a certificate request, as PEM.
 func (s *Signer) Sign(ctx context.Context, csr []byte) ([]byte, error) {
 	if s.ca != nil {
-		return s.issue(csr, s.identity.Claims())
+		return s.signCSR(csr, s.identity.Claims())
 	}
-	return s.fromSigner(ctx, "/web/sign", csr)
+	return s.requestFromSigners(ctx, "/web/sign", csr)
 }
 
-// fromSigner tries the nearest signers in order and returns the first successful response.
-func (s *Signer) fromSigner(ctx context.Context, path string, body []byte) ([]byte, error) {
+// requestFromSigners tries the nearest signers in order and returns the first successful response.
+func (s *Signer) requestFromSigners(ctx context.Context, path string, body []byte) ([]byte, error) {
 	var signers []perigee.NodeID
 	for id, p := range s.gossip.View().Observed.Nodes {
 		if p.HasRole(perigee.RoleSigner) && (p.State == perigee.NodeAlive || p.State == perigee.NodeSuspect) {
@@ -67,8 +67,8 @@ func (s *Signer) fromSigner(ctx context.Context, path string, body []byte) ([]by
 		return nil, errors.New("no signer node is up: start one (`perigee node ls` shows the roles)")
 	}
 	var errs []error
-	for _, id := range s.nearest(signers)[:min(len(signers), maxSigners)] {
-		reply, err := s.request(ctx, id, path, body)
+	for _, id := range s.sortByDistance(signers)[:min(len(signers), maxSignersToTry)] {
+		reply, err := s.postToSigner(ctx, id, path, body)
 		if err == nil {
 			return reply, nil
 		}
@@ -77,15 +77,15 @@ func (s *Signer) fromSigner(ctx context.Context, path string, body []byte) ([]by
 	return nil, errors.Join(errs...)
 }
 
-func (s *Signer) request(ctx context.Context, id perigee.NodeID, path string, body []byte) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, signTime)
+func (s *Signer) postToSigner(ctx context.Context, id perigee.NodeID, path string, body []byte) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, signRequestTimeout)
 	defer cancel()
 	return control.Post(ctx, s.control(id), path, body)
 }
 
-// issue signs a certificate request if all its hosts belong to functions and the node may terminate TLS for them. The
+// signCSR signs a certificate request if all its hosts belong to functions and the node may terminate TLS for them. The
 // CA validates the rest of the request.
-func (s *Signer) issue(der []byte, node perigee.NodeClaims) ([]byte, error) {
+func (s *Signer) signCSR(der []byte, node perigee.NodeClaims) ([]byte, error) {
 	csr, err := x509.ParseCertificateRequest(der)
 	if err != nil {
 		return nil, err
@@ -105,7 +105,7 @@ func (s *Signer) issue(der []byte, node perigee.NodeClaims) ([]byte, error) {
 // ClientRoot returns the web CA certificate that clients should install, fetching it from a signer if necessary.
 func (s *Signer) ClientRoot(ctx context.Context) ([]byte, error) {
 	if s.ca == nil {
-		return s.fromSigner(ctx, "/web/ca", nil)
+		return s.requestFromSigners(ctx, "/web/ca", nil)
 	}
 	root, err := s.ca.WebRoot(time.Now())
 	if err != nil {
@@ -116,7 +116,7 @@ func (s *Signer) ClientRoot(ctx context.Context) ([]byte, error) {
 
 func (s *Signer) Handler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		der, err := io.ReadAll(http.MaxBytesReader(w, io.NopCloser(control.PacedReader(w, r, time.Now().Add(control.StallTime))), maxCSR))
+		der, err := io.ReadAll(http.MaxBytesReader(w, io.NopCloser(control.PacedReader(w, r, time.Now().Add(control.StallTime))), maxCSRBytes))
 		switch {
 		case err != nil:
 			http.Error(w, err.Error(), http.StatusBadRequest)
@@ -124,12 +124,12 @@ func (s *Signer) Handler() http.Handler {
 		case s.ca == nil:
 			http.Error(w, "this node is not a signer", http.StatusForbidden)
 			return
-		case !s.limit.Allow():
+		case !s.limiter.Allow():
 			http.Error(w, "too many certificate requests: try again", http.StatusTooManyRequests)
 			return
 		}
 		from, _ := control.PeerOf(r) // empty claims fail every residency rule
-		chain, err := s.issue(der, from)
+		chain, err := s.signCSR(der, from)
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusForbidden)
 			return

@@ -47,7 +47,7 @@ func TestWebSign(t *testing.T) {
 		"no name":         {string(request()), 403, "no DNS name"},
 		"junk":            {"junk", 403, ""},
 		"changed":         {string(good[:len(good)-1]) + "x", 403, ""},
-		"too large":       {strings.Repeat("x", maxCSR+1), 400, "too large"},
+		"too large":       {strings.Repeat("x", maxCSRBytes+1), 400, "too large"},
 		"nothing is sent": {"", 403, ""},
 	} {
 		w := httptest.NewRecorder()
@@ -57,7 +57,7 @@ func TestWebSign(t *testing.T) {
 		}
 	}
 	limited := false
-	for range 10 * signRate {
+	for range 10 * signRequestsPerSecond {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, httptest.NewRequest("POST", "/web/sign", strings.NewReader("junk")))
 		limited = limited || w.Code == http.StatusTooManyRequests
@@ -70,7 +70,7 @@ func TestWebSign(t *testing.T) {
 	asks := *web
 	asks.ca = nil
 	var asked []perigee.NodeID
-	asks.nearest = func([]perigee.NodeID) []perigee.NodeID {
+	asks.sortByDistance = func([]perigee.NodeID) []perigee.NodeID {
 		return []perigee.NodeID{"silent", "liar", "fra-1", "spare", "more"}
 	}
 	asks.control = func(id perigee.NodeID) http.RoundTripper {

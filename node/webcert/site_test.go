@@ -64,7 +64,7 @@ func certified(t *testing.T, ca *acmetest.CA, others ...perigee.Region) (s *site
 		rest = append(rest, n)
 	}
 	member.Wait(t, time.Minute, "all know each other", func() bool {
-		return !slices.ContainsFunc(append(rest, s), func(n *site) bool { return len(issuers(n.View())) != len(others)+1 })
+		return !slices.ContainsFunc(append(rest, s), func(n *site) bool { return len(availableIssuers(n.View())) != len(others)+1 })
 	})
 	return s, rest
 }

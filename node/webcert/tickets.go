@@ -14,10 +14,10 @@ import (
 )
 
 const (
-	ticketEvery = 12 * time.Hour // key rotation interval
-	ticketKeep  = 3              // keys retained, so a session can be resumed for 24 to 36 hours
-	ticketLife  = 36 * time.Hour // if the keys are not rotated by then, each node falls back to local keys
-	ticketPause = 5 * time.Second
+	ticketKeyRotationInterval = 12 * time.Hour // key rotation interval
+	ticketKeysRetained        = 3              // keys retained, so a session can be resumed for 24 to 36 hours
+	ticketKeyLifetime         = 36 * time.Hour // if the keys are not rotated by then, each node falls back to local keys
+	ticketRotationRetryDelay  = 5 * time.Second
 )
 
 // ticketKeys holds TLS session ticket keys, newest first. The first key encrypts new tickets, and all keys can decrypt.
@@ -28,9 +28,9 @@ type ticketKeys struct {
 	Keys [][]byte `json:"keys"` // each has 32 bytes
 }
 
-// ticketScope returns the name of a host's key set. A host with a residency rule has its own keys, and all other hosts
+// ticketKeyScope returns the name of a host's key set. A host with a residency rule has its own keys, and all other hosts
 // share one set.
-func ticketScope(d *perigee.Desired, host string) string {
+func ticketKeyScope(d *perigee.Desired, host string) string {
 	for fn := range d.At(host) {
 		if len(fn.Policy().Residency) > 0 {
 			return host
@@ -39,26 +39,26 @@ func ticketScope(d *perigee.Desired, host string) string {
 	return perigee.AllHosts
 }
 
-// rotateTickets creates or rotates the ticket keys that this issuer is responsible for. It returns the maximum delay
+// rotateTicketKeys creates or rotates the ticket keys that this issuer is responsible for. It returns the maximum delay
 // until the next check.
-func (s *Issuer) rotateTickets(ctx context.Context, view *perigee.View, now time.Time) time.Duration {
-	again := issuerEvery
+func (s *Issuer) rotateTicketKeys(ctx context.Context, view *perigee.View, now time.Time) time.Duration {
+	again := issuerCheckInterval
 	seen := map[string]bool{}
 	for host := range view.Desired.Hosts() {
-		scope := ticketScope(view.Desired, host)
-		if seen[scope] || s.responsible(view, scope) != s.self() {
+		scope := ticketKeyScope(view.Desired, host)
+		if seen[scope] || s.responsibleIssuer(view, scope) != s.self() {
 			continue
 		}
 		seen[scope] = true
 		name := perigee.WebName{Item: perigee.WebTickets, Name: scope}
 		old := view.Desired.Web[name]
-		if old != nil && !leaked(view, old) && now.Before(old.Created.Add(ticketEvery)) || now.Before(s.lastRotation[scope].Add(ticketPause)) {
+		if old != nil && !keyKnownToExcludedNode(view, old) && now.Before(old.Created.Add(ticketKeyRotationInterval)) || now.Before(s.lastRotation[scope].Add(ticketRotationRetryDelay)) {
 			continue
 		}
 		s.lastRotation[scope] = now // lets the View catch up, and delays the retry after a failure
-		if err := s.share(ctx, name, now.Add(ticketLife), s.nextTicketKeys(view, old)); err != nil {
+		if err := s.publishEncrypted(ctx, name, now.Add(ticketKeyLifetime), s.nextTicketKeys(view, old)); err != nil {
 			s.log.Warn("failed to share session ticket keys", "host", scope, "err", err)
-			again = ticketPause
+			again = ticketRotationRetryDelay
 		}
 	}
 	return again
@@ -67,29 +67,29 @@ func (s *Issuer) rotateTickets(ctx context.Context, view *perigee.View, now time
 // nextTicketKeys returns a new key followed by the previous keys, which are omitted if they have leaked.
 func (s *Issuer) nextTicketKeys(view *perigee.View, old *perigee.WebEntry) *ticketKeys {
 	var keys ticketKeys
-	if old != nil && !leaked(view, old) {
-		if ok, err := unseal(s.identity, old, &keys); !ok || err != nil {
+	if old != nil && !keyKnownToExcludedNode(view, old) {
+		if ok, err := decryptEntry(s.identity, old, &keys); !ok || err != nil {
 			keys.Keys = nil
 		}
 	}
 	fresh := make([]byte, 32)
 	_, _ = rand.Read(fresh) // never fails
-	keys.Keys = rotated(keys.Keys, fresh)
+	keys.Keys = prependTicketKey(keys.Keys, fresh)
 	return &keys
 }
 
-// rotated prepends a key and drops the oldest ones.
-func rotated(keys [][]byte, fresh []byte) [][]byte {
-	return append([][]byte{fresh}, keys[:min(len(keys), ticketKeep-1)]...)
+// prependTicketKey prepends a key and drops the oldest ones.
+func prependTicketKey(keys [][]byte, fresh []byte) [][]byte {
+	return append([][]byte{fresh}, keys[:min(len(keys), ticketKeysRetained-1)]...)
 }
 
 // Tickets holds the session ticket keys that this node can decrypt. A single goroutine calls Update when the View
 // changes. ForHost is safe for concurrent use.
 type Tickets struct {
-	identity *identity.Node
-	view     func() *perigee.View
-	log      *slog.Logger
-	open     atomic.Pointer[map[string]decryptedTickets] // by scope
+	identity  *identity.Node
+	view      func() *perigee.View
+	log       *slog.Logger
+	decrypted atomic.Pointer[map[string]decryptedTickets] // by scope
 }
 
 type decryptedTickets struct {
@@ -100,13 +100,13 @@ type decryptedTickets struct {
 // NewTickets returns an empty key set.
 func NewTickets(cfg Config) *Tickets {
 	t := &Tickets{identity: cfg.Identity, view: cfg.Gossip.View, log: cfg.Logger}
-	t.open.Store(&map[string]decryptedTickets{})
+	t.decrypted.Store(&map[string]decryptedTickets{})
 	return t
 }
 
 // Update decrypts new keys and drops those that this node may no longer have.
 func (t *Tickets) Update(d *perigee.Desired) {
-	before, now := *t.open.Load(), map[string]decryptedTickets{}
+	before, now := *t.decrypted.Load(), map[string]decryptedTickets{}
 	for name, e := range d.Web {
 		if name.Item != perigee.WebTickets {
 			continue
@@ -119,7 +119,7 @@ func (t *Tickets) Update(d *perigee.Desired) {
 			continue
 		}
 		var sealed ticketKeys
-		ok, err := unseal(t.identity, e, &sealed)
+		ok, err := decryptEntry(t.identity, e, &sealed)
 		if err != nil {
 			t.log.Warn("failed to decrypt session ticket keys", "host", name.Name, "err", err)
 		}
@@ -132,7 +132,7 @@ func (t *Tickets) Update(d *perigee.Desired) {
 		}
 		now[name.Name] = o
 	}
-	t.open.Store(&now)
+	t.decrypted.Store(&now)
 }
 
 // ForHost returns the ticket keys for a function's host, newest first, or nil if this node has none.
@@ -141,7 +141,7 @@ func (t *Tickets) ForHost(host string) [][32]byte {
 	if !d.HasHost(host) {
 		return nil
 	}
-	o, ok := (*t.open.Load())[ticketScope(d, host)]
+	o, ok := (*t.decrypted.Load())[ticketKeyScope(d, host)]
 	if !ok || !time.Now().Before(o.entry.Expires) {
 		return nil
 	}

@@ -20,7 +20,7 @@ func TestTicketScope(t *testing.T) {
 	}
 	v := issuerView(nil, fn("a", "a.fn.example", "/"), fn("b", "b.fn.example", "/", "eu"), fn("c", "c.example.com", "/"), fn("d", "c.example.com", "/d", "eu"))
 	for host, want := range map[string]string{"a.fn.example": perigee.AllHosts, "b.fn.example": "b.fn.example", "c.example.com": "c.example.com"} {
-		if got := ticketScope(v.Desired, host); got != want {
+		if got := ticketKeyScope(v.Desired, host); got != want {
 			t.Errorf("keys of %s: %q, want %q", host, got, want)
 		}
 	}
@@ -31,7 +31,7 @@ func TestTicketsEnd(t *testing.T) {
 	v := issuerView(nil, &perigee.Function{Name: "a", Live: &perigee.Revision{Manifest: perigee.Manifest{Name: "a", Routes: []perigee.Route{{Host: "a.fn.example", Path: "/"}}}}})
 	k := &Tickets{view: func() *perigee.View { return v }}
 	set := func(left time.Duration) {
-		k.open.Store(&map[string]decryptedTickets{perigee.AllHosts: {&perigee.WebEntry{Expires: time.Now().Add(left)}, [][32]byte{{1}}}})
+		k.decrypted.Store(&map[string]decryptedTickets{perigee.AllHosts: {&perigee.WebEntry{Expires: time.Now().Add(left)}, [][32]byte{{1}}}})
 	}
 	set(time.Hour)
 	if len(k.ForHost("a.fn.example")) != 1 || k.ForHost("b.fn.example") != nil {
@@ -47,9 +47,9 @@ func TestTicketsEnd(t *testing.T) {
 func TestTicketsRotate(t *testing.T) {
 	var keys [][]byte
 	for i := range 5 {
-		keys = rotated(keys, []byte{byte(i)})
+		keys = prependTicketKey(keys, []byte{byte(i)})
 	}
-	if len(keys) != ticketKeep || keys[0][0] != 4 || keys[1][0] != 3 || keys[2][0] != 2 {
+	if len(keys) != ticketKeysRetained || keys[0][0] != 4 || keys[1][0] != 3 || keys[2][0] != 2 {
 		t.Errorf("keys after five turns: %v", keys)
 	}
 }
@@ -61,16 +61,16 @@ func TestTicketsLeaked(t *testing.T) {
 		Name: "b", Routes: []perigee.Route{{Host: "b.fn.example", Path: "/"}}, Placement: perigee.Policy{Residency: []string{"eu"}},
 	}}}
 	v := issuerView(map[perigee.NodeID]perigee.NodeState{"i-fra-1": perigee.NodeAlive, "n-ams-1": perigee.NodeAlive, "n-wdc-1": perigee.NodeAlive}, fn)
-	if leaked(v, sealed("i-fra-1", "n-ams-1")) {
+	if keyKnownToExcludedNode(v, sealed("i-fra-1", "n-ams-1")) {
 		t.Error("keys of a host in the EU are in the EU, and count as leaked")
 	}
-	if !leaked(v, sealed("i-fra-1", "n-wdc-1")) {
+	if !keyKnownToExcludedNode(v, sealed("i-fra-1", "n-wdc-1")) {
 		t.Error("keys of a host in the EU are in wdc, and count as safe")
 	}
 	d := *v.Desired
 	d.Revoked = map[perigee.NodeID]bool{"n-ams-1": true}
 	v.Desired = perigee.NewDesired(d)
-	if !leaked(v, sealed("i-fra-1", "n-ams-1")) {
+	if !keyKnownToExcludedNode(v, sealed("i-fra-1", "n-ams-1")) {
 		t.Error("keys that a removed node has count as safe")
 	}
 }
@@ -133,7 +133,7 @@ func TestGiver(t *testing.T) {
 	responsible := map[perigee.NodeID]bool{}
 	for i := range 20 {
 		name := fmt.Sprintf("h%d.example.com", i)
-		responsible[(&Issuer{}).responsible(v, name)] = true
+		responsible[(&Issuer{}).responsibleIssuer(v, name)] = true
 		env, err := identity.ParseEnvelope(sealedTo(t, name, "i-fra-1", "i-syd-1").Sealed)
 		if err != nil {
 			t.Fatal(err)
