@@ -9,7 +9,7 @@ import (
 // Exception returns the log line of the exception that failed the request, or "" if there was none.
 //
 // Language runtimes and web frameworks do not crash on an uncaught exception. They log it and respond with status 500,
-// and no ABI has another way to report it. Both signs are required: a 500 without a logged error is a status that the
+// and no ABI has another way to report it. Both conditions must hold: a 500 without a logged error is a status that the
 // function chose, and a logged error with another status was handled. The response of a wrapped handler never counts.
 func (x *Exchange) Exception() string {
 	if x.Answer.Status() != http.StatusInternalServerError || x.Phase != Requesting {
@@ -21,18 +21,18 @@ func (x *Exchange) Exception() string {
 // StalledEventLoop is logged by the JavaScript engine if it runs out of work before the response is complete.
 const StalledEventLoop = "JS event loop terminated"
 
-// exceptionWords occur in the exception reports of JavaScript, Python, Go, Rust, Java and Ruby.
-var exceptionWords = []string{"Error", "error", "ERROR", "Exception", "Traceback", "panic", "thrown: ", "    at ", StalledEventLoop}
+// exceptionKeywords occur in the exception reports of JavaScript, Python, Go, Rust, Java and Ruby.
+var exceptionKeywords = []string{"Error", "error", "ERROR", "Exception", "Traceback", "panic", "thrown: ", "    at ", StalledEventLoop}
 
 const maxExceptionText = 300
 
-// noteException remembers the last line that reports an exception. An indented line belongs to a stack trace, so it
+// recordException remembers the last line that reports an exception. An indented line belongs to a stack trace, so it
 // does not replace a message.
-func (l *Log) noteException(line string) {
+func (l *Log) recordException(line string) {
 	if l.exception != "" && strings.TrimLeft(line, " \t") != line {
 		return
 	}
-	if slices.ContainsFunc(exceptionWords, func(word string) bool { return strings.Contains(line, word) }) {
+	if slices.ContainsFunc(exceptionKeywords, func(word string) bool { return strings.Contains(line, word) }) {
 		l.exception = strings.ToValidUTF8(strings.TrimSpace(line[:min(len(line), maxExceptionText)]), "")
 	}
 }

@@ -36,7 +36,7 @@ const (
 
 // Exchange is the state of one request and its response while a guest handles it.
 type Exchange struct {
-	Request *http.Request // a copy that the guest may change before the next handler sees it
+	Request *http.Request // a copy that the guest may modify before the next handler sees it
 	Answer  *Answer
 	Log     *Log
 	Limits  Limits
@@ -57,7 +57,7 @@ type Exchange struct {
 }
 
 // errAborted is the panic value that unwinds a guest call. Exchange.Err returns the actual cause.
-var errAborted = errors.New("exchange ended")
+var errAborted = errors.New("guest call aborted")
 
 // Note records the error that aborts the exchange. Only the first error is kept.
 func (x *Exchange) Note(err error) {

@@ -8,9 +8,9 @@ import (
 
 // NextWriter is the http.ResponseWriter for the next handler when a guest acts as middleware.
 type NextWriter struct {
-	answer *Answer
-	wrote  bool
-	err    error
+	answer      *Answer
+	wroteHeader bool
+	err         error
 }
 
 // Next returns a writer through which the next handler writes this response.
@@ -21,14 +21,14 @@ func (w *NextWriter) Header() http.Header { return w.answer.header.Map() }
 
 // WriteHeader records the first final status. Unlike the guest, the next handler may send 101 Switching Protocols.
 func (w *NextWriter) WriteHeader(status int) {
-	if status == http.StatusEarlyHints && !w.wrote && !w.answer.sent {
+	if status == http.StatusEarlyHints && !w.wroteHeader && !w.answer.headersSent {
 		w.answer.sendEarlyHints()
 		return
 	}
-	if w.wrote || status < 200 && status != http.StatusSwitchingProtocols {
+	if w.wroteHeader || status < 200 && status != http.StatusSwitchingProtocols {
 		return
 	}
-	w.wrote = true
+	w.wroteHeader = true
 	if status == http.StatusSwitchingProtocols {
 		w.answer.status = status
 	} else if err := w.answer.SetStatus(status); err != nil {
@@ -37,13 +37,13 @@ func (w *NextWriter) WriteHeader(status int) {
 }
 
 // Kept reports whether the body is buffered so that the guest can read or replace it.
-func (w *NextWriter) Kept() bool { return w.answer.whole }
+func (w *NextWriter) Kept() bool { return w.answer.bufferAll }
 
 // Write appends to the body. The response size limit does not apply, because it covers only guest output.
 func (w *NextWriter) Write(p []byte) (int, error) {
 	w.WriteHeader(http.StatusOK)
 	if w.err == nil {
-		w.err = w.answer.add(p)
+		w.err = w.answer.appendBody(p)
 	}
 	if w.err != nil {
 		return 0, w.err

@@ -32,37 +32,37 @@ const Start = "_start"
 // Call holds the CGI state of one request. It must be used from the goroutine that runs the guest.
 type Call struct {
 	*abi.Exchange
-	head   header
-	unsent bool // Idle has output to flush
-	stderr stderr
+	parser     headerParser
+	needsFlush bool // Idle has output to flush
+	stderr     stderrWriter
 }
 
-// New returns the state of a request.
+// New returns the CGI state for one request.
 func New(x *abi.Exchange) *Call {
-	return &Call{Exchange: x, head: header{answer: x.Answer, limit: x.Limits.HeaderBytes + 4*x.Limits.Headers}, stderr: stderr{log: x.Log.Stream(slog.LevelWarn)}}
+	return &Call{Exchange: x, parser: headerParser{answer: x.Answer, limit: x.Limits.HeaderBytes + 4*x.Limits.Headers}, stderr: stderrWriter{log: x.Log.Stream(slog.LevelWarn)}}
 }
 
 // Stdin returns the request body. Each read first flushes the response, because the client may wait for it before
 // sending more. A read error aborts the guest.
-func (c *Call) Stdin() io.Reader { return stdin{c} }
+func (c *Call) Stdin() io.Reader { return stdinReader{c} }
 
 // Stdout returns the writer for the CGI response. Invalid output aborts the guest.
-func (c *Call) Stdout() io.Writer { return stdout{c} }
+func (c *Call) Stdout() io.Writer { return stdoutWriter{c} }
 
 // Stderr returns the writer for the guest's log.
 func (c *Call) Stderr() io.Writer { return &c.stderr }
 
 // Idle flushes the response. Call it before the guest blocks.
 func (c *Call) Idle() {
-	if c.unsent {
-		c.unsent = false
+	if c.needsFlush {
+		c.needsFlush = false
 		c.Must(c.Answer.Flush())
 	}
 }
 
-type stdin struct{ call *Call }
+type stdinReader struct{ call *Call }
 
-func (r stdin) Read(p []byte) (int, error) {
+func (r stdinReader) Read(p []byte) (int, error) {
 	r.call.Idle()
 	body := r.call.Request.Body
 	if body == nil {
@@ -75,42 +75,42 @@ func (r stdin) Read(p []byte) (int, error) {
 	return n, err
 }
 
-type stdout struct{ call *Call }
+type stdoutWriter struct{ call *Call }
 
-func (w stdout) Write(p []byte) (int, error) {
+func (w stdoutWriter) Write(p []byte) (int, error) {
 	c, n := w.call, len(p)
-	if !c.head.done {
-		used, err := c.head.feed(p)
+	if !c.parser.done {
+		used, err := c.parser.feed(p)
 		c.Must(err)
 		p = p[used:]
-		c.unsent = c.head.done
+		c.needsFlush = c.parser.done
 	}
 	if len(p) > 0 {
 		c.Must(c.Answer.Write(p))
-		c.unsent = true
+		c.needsFlush = true
 	}
 	return n, nil
 }
 
-// stderr logs output and remembers the last line, which often explains why a program exited.
-type stderr struct {
-	log   io.Writer
-	line  []byte
-	ended bool // the line is complete, the next byte begins another
+// stderrWriter logs output and remembers the last line, which often explains why a program exited.
+type stderrWriter struct {
+	log          io.Writer
+	lastLine     []byte
+	lineComplete bool // lastLine is complete, so the next byte starts a new line
 }
 
-const maxLast = 200
+const maxLastLineBytes = 200
 
-func (w *stderr) Write(p []byte) (int, error) {
+func (w *stderrWriter) Write(p []byte) (int, error) {
 	for rest := p; len(rest) > 0; {
 		part, after, newline := bytes.Cut(rest, []byte{'\n'})
 		if len(part) > 0 {
-			if w.ended {
-				w.line, w.ended = w.line[:0], false
+			if w.lineComplete {
+				w.lastLine, w.lineComplete = w.lastLine[:0], false
 			}
-			w.line = append(w.line, part[:min(len(part), maxLast-len(w.line))]...)
+			w.lastLine = append(w.lastLine, part[:min(len(part), maxLastLineBytes-len(w.lastLine))]...)
 		}
-		w.ended = w.ended || newline
+		w.lineComplete = w.lineComplete || newline
 		rest = after
 	}
 	return w.log.Write(p)
@@ -131,9 +131,9 @@ func (c *Call) Serve(ctx context.Context, start api.Function) error {
 	switch {
 	case exit != nil && exit.ExitCode() != 0:
 		return &abi.GuestError{Kind: abi.Trap, Detail: fmt.Sprintf("exited with code %d", exit.ExitCode()) + c.lastOutput()}
-	case c.head.done:
+	case c.parser.done:
 		return nil
-	case c.head.size == 0:
+	case c.parser.size == 0:
 		return &abi.GuestError{Kind: abi.NoResponse, Detail: "the program exited and wrote nothing; a response begins with a header, like \"Content-Type: text/plain\", and an empty line" + c.lastOutput()}
 	}
 	return &abi.GuestError{Kind: abi.BadResponse, Detail: "the program exited before the empty line that terminates its response headers" + c.lastOutput()}
@@ -143,10 +143,10 @@ func (c *Call) Serve(ctx context.Context, start api.Function) error {
 func (c *Call) lastOutput() string {
 	c.Log.Close() // flush an unterminated last line
 	if crash := c.Log.Crash(); crash != "" {
-		return fmt.Sprintf(" (%s)", crash[:min(len(crash), maxLast)])
+		return fmt.Sprintf(" (%s)", crash[:min(len(crash), maxLastLineBytes)])
 	}
-	if len(c.stderr.line) > 0 {
-		return fmt.Sprintf(" (%q)", c.stderr.line)
+	if len(c.stderr.lastLine) > 0 {
+		return fmt.Sprintf(" (%q)", c.stderr.lastLine)
 	}
 	return ""
 }

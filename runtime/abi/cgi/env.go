@@ -53,8 +53,8 @@ func (c *Call) Env(base map[string]string) []string {
 	set("SERVER_SOFTWARE", "Perigee/"+perigee.Version)
 	set("SERVER_NAME", host)
 	set("SERVER_PORT", port)
-	set("SERVER_PROTOCOL", protocol(r.Proto))
-	set("REQUEST_METHOD", method(r.Method))
+	set("SERVER_PROTOCOL", protocolOrDefault(r.Proto))
+	set("REQUEST_METHOD", methodOrDefault(r.Method))
 	set("REQUEST_URI", requestURI(r))
 	set("SCRIPT_NAME", "")
 	set("PATH_INFO", pathInfo)
@@ -78,7 +78,7 @@ func (c *Call) Env(base map[string]string) []string {
 		set("HTTP_HOST", r.Host)
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.Header)) {
-		if v, ok := headerVariable(name); ok {
+		if v, ok := envNameForHeader(name); ok {
 			separator := ", "
 			if v == "HTTP_COOKIE" {
 				separator = "; "
@@ -89,8 +89,8 @@ func (c *Call) Env(base map[string]string) []string {
 	return env
 }
 
-// headerVariable returns the environment variable for a header, or false if the header is omitted.
-func headerVariable(field string) (string, bool) {
+// envNameForHeader returns the environment variable for a header, or false if the header is omitted.
+func envNameForHeader(field string) (string, bool) {
 	b := make([]byte, 0, len("HTTP_")+len(field))
 	b = append(b, "HTTP_"...)
 	for _, c := range []byte(field) {
@@ -150,15 +150,15 @@ func requestURI(r *http.Request) string {
 	return u.RequestURI()
 }
 
-// protocol and method supply defaults for requests that were constructed in code.
-func protocol(p string) string {
+// protocolOrDefault and method supply defaults for requests that were constructed in code.
+func protocolOrDefault(p string) string {
 	if p == "" {
 		return "HTTP/1.1"
 	}
 	return p
 }
 
-func method(m string) string {
+func methodOrDefault(m string) string {
 	if m == "" {
 		return http.MethodGet
 	}

@@ -9,9 +9,9 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
-// header incrementally parses CGI response headers (RFC 3875, section 6). Each header is one line ending in LF or CRLF,
-// and an empty line terminates the headers.
-type header struct {
+// headerParser incrementally parses CGI response headers (RFC 3875, section 6). Each header is one line ending in LF or
+// CRLF, and an empty line terminates the headers.
+type headerParser struct {
 	answer *abi.Answer
 	limit  int // maximum total size in bytes
 
@@ -19,16 +19,16 @@ type header struct {
 	size int
 	done bool
 
-	status, location, contentType bool // whether each of these headers has been seen
+	sawStatus, sawLocation, sawContentType bool // whether each of these headers has been seen
 }
 
-// feed takes the next bytes and returns how many belong to the header.
-func (h *header) feed(p []byte) (n int, err error) {
+// feed parses the next output bytes and returns how many of them belong to the headers.
+func (h *headerParser) feed(p []byte) (n int, err error) {
 	for n < len(p) && !h.done {
-		part, _, whole := bytes.Cut(p[n:], []byte{'\n'})
+		part, _, complete := bytes.Cut(p[n:], []byte{'\n'})
 		n += len(part)
 		h.size += len(part)
-		if whole {
+		if complete {
 			n++
 			h.size++
 		}
@@ -36,45 +36,45 @@ func (h *header) feed(p []byte) (n int, err error) {
 			return n, &abi.GuestError{Kind: abi.ResponseTooLarge, Detail: fmt.Sprintf("headers of more than %d bytes", h.limit)}
 		}
 		h.line = append(h.line, part...)
-		if !whole {
+		if !complete {
 			return n, nil
 		}
 		line := string(bytes.TrimSuffix(h.line, []byte{'\r'}))
 		h.line = h.line[:0]
 		if line == "" {
-			return n, h.end()
+			return n, h.finish()
 		}
-		if err := h.field(line); err != nil {
+		if err := h.parseLine(line); err != nil {
 			return n, err
 		}
 	}
 	return n, nil
 }
 
-// field parses one header line.
-func (h *header) field(line string) error {
+// parseLine parses one header line.
+func (h *headerParser) parseLine(line string) error {
 	name, value, ok := strings.Cut(line, ":")
 	if !ok || !abi.Token(name) {
-		return badResponse("line %.80q of the header is not \"Name: value\"", line)
+		return badResponseError("line %.80q of the header is not \"Name: value\"", line)
 	}
 	name, value = http.CanonicalHeaderKey(name), strings.Trim(value, " \t")
 	switch {
 	case name == "Status":
-		if h.status {
-			return badResponse("duplicate %s header", name)
+		if h.sawStatus {
+			return badResponseError("duplicate %s header", name)
 		}
-		h.status = true
+		h.sawStatus = true
 		return h.setStatus(value)
 	case name == "Location":
-		if h.location || value == "" {
-			return badResponse("duplicate or empty %s header", name)
+		if h.sawLocation || value == "" {
+			return badResponseError("duplicate or empty %s header", name)
 		}
-		h.location = true
+		h.sawLocation = true
 	case name == "Content-Type":
-		if h.contentType {
-			return badResponse("duplicate %s header", name)
+		if h.sawContentType {
+			return badResponseError("duplicate %s header", name)
 		}
-		h.contentType = true
+		h.sawContentType = true
 	case strings.HasPrefix(name, "X-Cgi-"): // CGI extension headers are addressed to the server
 		return nil
 	}
@@ -82,33 +82,33 @@ func (h *header) field(line string) error {
 }
 
 // setStatus parses the three-digit code of a Status header and ignores the reason phrase.
-func (h *header) setStatus(value string) error {
+func (h *headerParser) setStatus(value string) error {
 	code, _, _ := strings.Cut(value, " ")
 	if len(code) != 3 {
-		return badResponse("invalid Status %.80q; use three digits and a reason phrase", value)
+		return badResponseError("invalid Status %.80q; use three digits and a reason phrase", value)
 	}
 	n := 0
 	for _, c := range []byte(code) {
 		if c < '0' || c > '9' {
-			return badResponse("invalid Status %.80q; use three digits and a reason phrase", value)
+			return badResponseError("invalid Status %.80q; use three digits and a reason phrase", value)
 		}
 		n = 10*n + int(c-'0')
 	}
 	return h.answer.SetStatus(n)
 }
 
-// end checks that a required header is present and sets the default status of a redirect.
-func (h *header) end() error {
+// finish checks that a required header is present and sets the default status of a redirect.
+func (h *headerParser) finish() error {
 	h.done, h.line = true, nil
 	switch {
-	case h.location && !h.status:
+	case h.sawLocation && !h.sawStatus:
 		return h.answer.SetStatus(http.StatusFound)
-	case !h.location && !h.status && !h.contentType:
-		return badResponse("the response needs a Content-Type, Location or Status header")
+	case !h.sawLocation && !h.sawStatus && !h.sawContentType:
+		return badResponseError("the response needs a Content-Type, Location or Status header")
 	}
 	return nil
 }
 
-func badResponse(format string, args ...any) error {
+func badResponseError(format string, args ...any) error {
 	return &abi.GuestError{Kind: abi.BadResponse, Detail: fmt.Sprintf(format, args...)}
 }

@@ -39,7 +39,7 @@ func Instantiate[F Function](ctx context.Context, r wazero.Runtime, module strin
 				}
 			}
 			call(ctx, mod, stack)
-		}), types(params), types(results)).Export(name)
+		}), valueTypes(params), valueTypes(results)).Export(name)
 	}
 	if _, err := b.Instantiate(ctx); err != nil {
 		return fmt.Errorf("instantiate %s: %w", module, err)
@@ -47,7 +47,7 @@ func Instantiate[F Function](ctx context.Context, r wazero.Runtime, module strin
 	return nil
 }
 
-func types(s string) []api.ValueType {
+func valueTypes(s string) []api.ValueType {
 	out := make([]api.ValueType, len(s))
 	for i := range s {
 		out[i] = api.ValueTypeI32

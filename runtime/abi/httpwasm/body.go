@@ -18,7 +18,7 @@ const (
 	responseBody
 )
 
-const eof = 1 << 32
+const eofFlag = 1 << 32
 
 // readBody reads the next available part of a body. It returns eof<<32 | length.
 func (c *Call) readBody(mod api.Module, s []uint64) {
@@ -32,13 +32,13 @@ func (c *Call) readBody(mod api.Module, s []uint64) {
 	case requestBody:
 		s[0] = c.readRequestBody(buf)
 	case responseBody:
-		if c.features&bufferResponse == 0 {
+		if c.features&featureBufferResponse == 0 {
 			c.Trap("can't read the response body without the feature buffer-response")
 		}
-		n := copy(buf, c.Answer.Body()[min(c.read, len(c.Answer.Body())):])
-		c.read += n
-		if s[0] = uint64(n); c.read >= len(c.Answer.Body()) {
-			s[0] |= eof
+		n := copy(buf, c.Answer.Body()[min(c.responseReadOffset, len(c.Answer.Body())):])
+		c.responseReadOffset += n
+		if s[0] = uint64(n); c.responseReadOffset >= len(c.Answer.Body()) {
+			s[0] |= eofFlag
 		}
 	default:
 		c.Trap("body kind %d is unknown; use 0 or 1", kind)
@@ -51,7 +51,7 @@ func (c *Call) readRequestBody(buf []byte) uint64 {
 		c.Trap("can't read the request body after the next handler has run")
 	}
 	if c.Request.Body == nil {
-		return eof
+		return eofFlag
 	}
 	for {
 		var n int
@@ -62,16 +62,16 @@ func (c *Call) readRequestBody(buf []byte) uint64 {
 			}
 			n, err = c.Request.Body.Read(buf)
 		})
-		if c.features&bufferRequest != 0 {
-			if int64(len(c.readRequest)+n) > c.Limits.Buffer {
+		if c.features&featureBufferRequest != 0 {
+			if int64(len(c.bufferedRequestBody)+n) > c.Limits.Buffer {
 				c.Fail(&abi.GuestError{Kind: abi.Trap, Detail: fmt.Sprintf("more than %d bytes of request body while request buffering is on", c.Limits.Buffer)})
 			}
-			c.readRequest = c.Keep(c.readRequest, buf[:n])
+			c.bufferedRequestBody = c.Keep(c.bufferedRequestBody, buf[:n])
 		}
-		c.bodyRead += int64(n)
+		c.requestBytesRead += int64(n)
 		switch {
-		case errors.Is(err, io.EOF), n > 0 && c.bodyRead == c.Request.ContentLength:
-			return eof | uint64(n)
+		case errors.Is(err, io.EOF), n > 0 && c.requestBytesRead == c.Request.ContentLength:
+			return eofFlag | uint64(n)
 		case err != nil:
 			c.Fail(fmt.Errorf("read the request: %w", err))
 		case n > 0:
@@ -87,15 +87,15 @@ func (c *Call) writeBody(mod api.Module, s []uint64) {
 	switch kind {
 	case requestBody:
 		c.requireMutableRequest("write the request body")
-		c.replaced = true
-		if int64(len(c.newRequest)+len(p)) > c.Limits.Buffer {
+		c.requestBodyReplaced = true
+		if int64(len(c.replacementBody)+len(p)) > c.Limits.Buffer {
 			c.Fail(&abi.GuestError{Kind: abi.Trap, Detail: fmt.Sprintf("request body exceeds %d bytes", c.Limits.Buffer)})
 		}
-		c.newRequest = c.Keep(c.newRequest, p)
+		c.replacementBody = c.Keep(c.replacementBody, p)
 	case responseBody:
 		c.requireMutableResponse("write the response body")
-		if c.Phase == abi.Responding && !c.rewritten {
-			c.rewritten = true
+		if c.Phase == abi.Responding && !c.responseBodyReplaced {
+			c.responseBodyReplaced = true
 			c.Answer.ResetBody()
 		}
 		c.Await(func() {
@@ -110,23 +110,23 @@ func (c *Call) writeBody(mod api.Module, s []uint64) {
 	}
 }
 
-// nextBody sets the request body for the next handler. It is the guest's replacement if there is one, and otherwise any
-// buffered data followed by the unread remainder.
-func (c *Call) nextBody(r *http.Request) {
+// setBodyForNextHandler sets the request body for the next handler. It is the guest's replacement if there is one, and
+// otherwise any buffered data followed by the unread remainder.
+func (c *Call) setBodyForNextHandler(r *http.Request) {
 	switch {
-	case c.replaced:
-		r.Body = io.NopCloser(bytes.NewReader(c.newRequest))
-		r.ContentLength = int64(len(c.newRequest))
+	case c.requestBodyReplaced:
+		r.Body = io.NopCloser(bytes.NewReader(c.replacementBody))
+		r.ContentLength = int64(len(c.replacementBody))
 		if c.headerCopied {
 			r.Header.Del("Content-Length")
 		} else if r.Header.Get("Content-Length") != "" {
 			r.Header = r.Header.Clone()
 			r.Header.Del("Content-Length")
 		}
-	case len(c.readRequest) > 0:
+	case len(c.bufferedRequestBody) > 0:
 		r.Body = struct {
 			io.Reader
 			io.Closer
-		}{io.MultiReader(bytes.NewReader(c.readRequest), c.Request.Body), c.Request.Body}
+		}{io.MultiReader(bytes.NewReader(c.bufferedRequestBody), c.Request.Body), c.Request.Body}
 	}
 }

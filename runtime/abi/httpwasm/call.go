@@ -27,13 +27,13 @@ const (
 	HandleResponse = "handle_response"
 )
 
-// The features that a guest can enable. Trailers need no work of the host.
+// The features that a guest can enable. The host always supports trailers, so enabling them has no effect.
 const (
-	bufferRequest  = 1
-	bufferResponse = 2
-	trailers       = 4
+	featureBufferRequest  = 1
+	featureBufferResponse = 2
+	featureTrailers       = 4
 
-	supported = bufferRequest | bufferResponse | trailers
+	supportedFeatures = featureBufferRequest | featureBufferResponse | featureTrailers
 )
 
 // Call holds the http-wasm state of one request.
@@ -46,24 +46,24 @@ type Call struct {
 	headerCopied   bool
 	trailerCopied  bool
 
-	text        []byte // buffer reused by requestHead
-	bodyRead    int64  // how much of the request body the guest has read
-	readRequest []byte // request body read so far, if buffering is enabled
-	newRequest  []byte // replacement request body written by the guest
-	replaced    bool   // the guest has replaced the request body
-	rewritten   bool   // the guest has replaced the next handler's response body
-	read        int    // read offset in the buffered response body
+	headBuffer           []byte // buffer reused by requestHead
+	requestBytesRead     int64  // how much of the request body the guest has read
+	bufferedRequestBody  []byte // request body read so far, if buffering is enabled
+	replacementBody      []byte // replacement request body written by the guest
+	requestBodyReplaced  bool   // the guest has replaced the request body
+	responseBodyReplaced bool   // the guest has replaced the next handler's response body
+	responseReadOffset   int    // read offset in the buffered response body
 }
 
-// NewCall returns the state of a request.
+// NewCall returns the http-wasm state for one request.
 func NewCall(x *abi.Exchange) *Call { return &Call{Exchange: x} }
 
-type key struct{}
+type callContextKey struct{}
 
 // Context returns a context that carries c to the host functions. Use it for instantiation too, because a guest may
 // enable features during startup.
 func (c *Call) Context(ctx context.Context) context.Context {
-	return context.WithValue(ctx, key{}, c)
+	return context.WithValue(ctx, callContextKey{}, c)
 }
 
 // Features returns the features that the guest has enabled.
@@ -86,25 +86,25 @@ func (c *Call) Serve(ctx context.Context, export func(name string) api.Function,
 		return nil
 	}
 	c.Phase = abi.Responding
-	failed, err := c.next(ctx, next)
-	if err != nil && failed == nil {
+	panicValue, err := c.runNextHandler(ctx, next)
+	if err != nil && panicValue == nil {
 		c.Note(err)
 		return err
 	}
 	isError := uint64(0)
-	if failed != nil {
+	if panicValue != nil {
 		isError = 1
 	}
 	_, err = export(HandleResponse).Call(ctx, results[0]>>32, isError)
-	if failed != nil {
-		panic(failed) // propagate the next handler's panic
+	if panicValue != nil {
+		panic(panicValue) // propagate the next handler's panic
 	}
 	return err
 }
 
-// next runs the next handler. failed is the value it panicked with.
-func (c *Call) next(ctx context.Context, next http.Handler) (failed any, err error) {
-	defer func() { failed = recover() }()
+// runNextHandler runs the next handler. If the handler panics, the panic value is returned as panicValue.
+func (c *Call) runNextHandler(ctx context.Context, next http.Handler) (panicValue any, err error) {
+	defer func() { panicValue = recover() }()
 	r := c.Request.WithContext(ctx)
 	if c.headerCopied {
 		r.Header = c.requestHeader.Map()
@@ -112,7 +112,7 @@ func (c *Call) next(ctx context.Context, next http.Handler) (failed any, err err
 	if c.trailerCopied {
 		r.Trailer = c.requestTrailer.Map()
 	}
-	c.nextBody(r)
+	c.setBodyForNextHandler(r)
 	w := c.Answer.Next()
 	c.Await(func() { next.ServeHTTP(w, r) })
 	if err := w.Close(); err != nil {

@@ -9,24 +9,25 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/hostmodule"
 )
 
-// function is one import of the ABI. Its arguments are on the stack, its result replaces the first.
-type function struct {
+// hostFunction is a function that the guest can import. It receives its arguments on the stack and overwrites the first
+// with its result.
+type hostFunction struct {
 	name, sig string // signature: "iii:I" is (i32, i32, i32) -> i64
 	run       func(c *Call, mod api.Module, stack []uint64)
 }
 
 // Import implements hostmodule.Function.
-func (f function) Import() (name, signature string, call api.GoModuleFunc) {
+func (f hostFunction) Import() (name, signature string, call api.GoModuleFunc) {
 	return f.name, f.sig, func(ctx context.Context, mod api.Module, stack []uint64) {
-		c := ctx.Value(key{}).(*Call)
-		if ctx.Err() != nil { // the request is over
+		c := ctx.Value(callContextKey{}).(*Call)
+		if ctx.Err() != nil { // the request was canceled or has timed out
 			c.Fail(context.Cause(ctx))
 		}
 		f.run(c, mod, stack)
 	}
 }
 
-var functions = []function{
+var hostFunctions = []hostFunction{
 	{"enable_features", "i:i", (*Call).enableFeatures},
 	{"get_config", "ii:i", (*Call).getConfig},
 	{"log_enabled", "i:i", (*Call).logEnabled},
@@ -48,16 +49,18 @@ var functions = []function{
 	{"set_status_code", "i:", (*Call).setStatusCode},
 }
 
-// modules are the import modules.
-var modules = map[string][]function{Module: functions, Extension: extension}
+// functionsByModule maps the name of each import module to its functions.
+var functionsByModule = map[string][]hostFunction{Module: hostFunctions, Extension: extensionFunctions}
 
 // Signatures returns the functions that a guest may import from Module or Extension, each with its
 // signature written as "iii:I" for (i32, i32, i32) -> i64.
-func Signatures(module string) map[string]string { return hostmodule.Signatures(modules[module]) }
+func Signatures(module string) map[string]string {
+	return hostmodule.Signatures(functionsByModule[module])
+}
 
 // Instantiate registers the host modules, which all guests in r share.
 func Instantiate(ctx context.Context, r wazero.Runtime) error {
-	for name, functions := range modules {
+	for name, functions := range functionsByModule {
 		if err := hostmodule.Instantiate(ctx, r, name, functions); err != nil {
 			return err
 		}

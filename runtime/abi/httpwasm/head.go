@@ -16,7 +16,7 @@ import (
 // The guest may then run for another limits.timeout.
 const Extension = "perigee_handler"
 
-var extension = []function{
+var extensionFunctions = []hostFunction{
 	{"request_head", "ii:i", (*Call).requestHead},
 	{WaitUntil, "i:", (*Call).waitUntil},
 }
@@ -39,22 +39,22 @@ func (c *Call) waitUntil(_ api.Module, s []uint64) {
 func (c *Call) requestHead(mod api.Module, s []uint64) {
 	c.requireRequest("request_head")
 	c.Answer.Guess = false
-	b := c.text[:0]
-	for _, part := range [...]string{c.Request.Method, c.uri(), c.Request.Proto, c.Request.RemoteAddr} {
-		b = appendText(b, part)
+	b := c.headBuffer[:0]
+	for _, part := range [...]string{c.Request.Method, c.requestURI(), c.Request.Proto, c.Request.RemoteAddr} {
+		b = appendLengthPrefixed(b, part)
 	}
-	for _, name := range c.names(requestHeader) {
-		for _, value := range c.requestValues(name) {
-			b = appendText(appendText(b, name), value)
+	for _, name := range c.headerNames(requestHeader) {
+		for _, value := range c.requestHeaderValues(name) {
+			b = appendLengthPrefixed(appendLengthPrefixed(b, name), value)
 		}
 	}
-	c.text = b
+	c.headBuffer = b
 	if len(b) <= int(uint32(s[1])) {
 		c.Write(mod, uint32(s[0]), b)
 	}
 	s[0] = uint64(len(b))
 }
 
-func appendText(b []byte, s string) []byte {
+func appendLengthPrefixed(b []byte, s string) []byte {
 	return append(binary.LittleEndian.AppendUint32(b, uint32(len(s))), s...)
 }

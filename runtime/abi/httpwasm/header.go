@@ -19,39 +19,39 @@ const (
 	responseTrailer
 )
 
-// fields returns the headers or trailers of the given kind for modification. Those of the request are copied first,
-// because the caller owns them.
-func (c *Call) fields(kind uint64, what string) *abi.Fields {
+// mutableHeaders returns the headers or trailers of the given kind for modification. Those of the request are copied
+// first, because the caller owns them.
+func (c *Call) mutableHeaders(kind uint64, operation string) *abi.Fields {
 	switch uint32(kind) {
 	case requestHeader:
-		c.requireMutableRequest(what + " of the request")
+		c.requireMutableRequest(operation + " of the request")
 		if !c.headerCopied {
 			c.headerCopied, c.requestHeader = true, abi.NewFields(c.Request.Header, c.Limits)
 		}
 		return &c.requestHeader
 	case responseHeader:
-		c.requireMutableResponse(what)
+		c.requireMutableResponse(operation)
 		return c.Answer.Header()
 	case requestTrailer:
-		c.requireMutableRequest(what + " of the request")
+		c.requireMutableRequest(operation + " of the request")
 		if !c.trailerCopied {
 			c.trailerCopied, c.requestTrailer = true, abi.NewFields(c.Request.Trailer, c.Limits)
 		}
 		return &c.requestTrailer
 	case responseTrailer:
-		c.requireMutableResponse(what)
+		c.requireMutableResponse(operation)
 		return c.Answer.Trailer()
 	}
 	c.Trap("header kind %d is unknown; use 0 to 3", uint32(kind))
 	return nil
 }
 
-// values returns the values of a header or trailer. Request headers include Host, Content-Length and Transfer-Encoding,
-// which net/http stores separately.
-func (c *Call) values(kind uint64, name string) []string {
+// headerValues returns the values of a header or trailer. Request headers include Host, Content-Length and
+// Transfer-Encoding, which net/http stores separately.
+func (c *Call) headerValues(kind uint64, name string) []string {
 	switch uint32(kind) {
 	case requestHeader:
-		return c.requestValues(http.CanonicalHeaderKey(name))
+		return c.requestHeaderValues(http.CanonicalHeaderKey(name))
 	case responseHeader:
 		return c.Answer.Header().Values(name)
 	case requestTrailer:
@@ -66,12 +66,12 @@ func (c *Call) values(kind uint64, name string) []string {
 	return nil
 }
 
-func (c *Call) requestValues(name string) []string {
+func (c *Call) requestHeaderValues(name string) []string {
 	r := c.Request
 	switch {
 	case name == "Host":
 		return []string{r.Host}
-	case name == "Content-Length" && (r.ContentLength > 0 || r.ContentLength == 0 && bodyExpected(r.Method)):
+	case name == "Content-Length" && (r.ContentLength > 0 || r.ContentLength == 0 && methodExpectsBody(r.Method)):
 		return []string{strconv.FormatInt(r.ContentLength, 10)}
 	case name == "Transfer-Encoding" && r.ContentLength < 0:
 		return []string{"chunked"}
@@ -81,12 +81,12 @@ func (c *Call) requestValues(name string) []string {
 	return r.Header[name]
 }
 
-// bodyExpected reports whether an empty request with this method carries Content-Length: 0.
-func bodyExpected(method string) bool {
+// methodExpectsBody reports whether an empty request with this method carries Content-Length: 0.
+func methodExpectsBody(method string) bool {
 	return method == http.MethodPost || method == http.MethodPut || method == http.MethodPatch
 }
 
-func (c *Call) names(kind uint64) []string {
+func (c *Call) headerNames(kind uint64) []string {
 	var h http.Header
 	switch uint32(kind) {
 	case requestHeader:
@@ -110,7 +110,7 @@ func (c *Call) names(kind uint64) []string {
 	}
 	if uint32(kind) == requestHeader {
 		for _, name := range []string{"Host", "Content-Length", "Transfer-Encoding"} {
-			if !slices.Contains(names, name) && len(c.requestValues(name)) > 0 {
+			if !slices.Contains(names, name) && len(c.requestHeaderValues(name)) > 0 {
 				names = append(names, name)
 			}
 		}
@@ -119,9 +119,9 @@ func (c *Call) names(kind uint64) []string {
 	return names
 }
 
-// replyList writes NUL-terminated strings if they are not longer than limit together, and returns
-// count<<32 | length either way.
-func (c *Call) replyList(mod api.Module, ptr, limit uint64, list []string) uint64 {
+// writeStringListIfFits writes a list of NUL-terminated strings to guest memory if their total length does not exceed
+// limit. It always returns count<<32 | length.
+func (c *Call) writeStringListIfFits(mod api.Module, ptr, limit uint64, list []string) uint64 {
 	n := 0
 	for _, s := range list {
 		n += len(s) + 1
@@ -134,22 +134,22 @@ func (c *Call) replyList(mod api.Module, ptr, limit uint64, list []string) uint6
 
 func (c *Call) getHeaderNames(mod api.Module, s []uint64) {
 	c.requireRequest("get_header_names")
-	names := c.names(s[0])
+	names := c.headerNames(s[0])
 	for i, name := range names {
 		names[i] = strings.ToLower(name)
 	}
-	s[0] = c.replyList(mod, s[1], s[2], names)
+	s[0] = c.writeStringListIfFits(mod, s[1], s[2], names)
 }
 
 func (c *Call) getHeaderValues(mod api.Module, s []uint64) {
 	c.requireRequest("get_header_values")
-	name := c.fieldName(mod, s[1], s[2])
-	s[0] = c.replyList(mod, s[3], s[4], c.values(s[0], name))
+	name := c.readHeaderName(mod, s[1], s[2])
+	s[0] = c.writeStringListIfFits(mod, s[3], s[4], c.headerValues(s[0], name))
 }
 
 func (c *Call) setHeaderValue(mod api.Module, s []uint64) {
-	f := c.fields(s[0], "set a header")
-	name, value := c.fieldName(mod, s[1], s[2]), c.ReadString(mod, uint32(s[3]), uint32(s[4]))
+	f := c.mutableHeaders(s[0], "set a header")
+	name, value := c.readHeaderName(mod, s[1], s[2]), c.ReadString(mod, uint32(s[3]), uint32(s[4]))
 	if uint32(s[0]) == requestHeader && http.CanonicalHeaderKey(name) == "Host" {
 		c.Request.Host = value
 		return
@@ -158,17 +158,17 @@ func (c *Call) setHeaderValue(mod api.Module, s []uint64) {
 }
 
 func (c *Call) addHeaderValue(mod api.Module, s []uint64) {
-	f := c.fields(s[0], "add a header")
-	name, value := c.fieldName(mod, s[1], s[2]), c.ReadString(mod, uint32(s[3]), uint32(s[4]))
+	f := c.mutableHeaders(s[0], "add a header")
+	name, value := c.readHeaderName(mod, s[1], s[2]), c.ReadString(mod, uint32(s[3]), uint32(s[4]))
 	c.Must(f.Add(name, value))
 }
 
 func (c *Call) removeHeader(mod api.Module, s []uint64) {
-	f := c.fields(s[0], "remove a header")
-	f.Remove(c.fieldName(mod, s[1], s[2]))
+	f := c.mutableHeaders(s[0], "remove a header")
+	f.Remove(c.readHeaderName(mod, s[1], s[2]))
 }
 
-func (c *Call) fieldName(mod api.Module, ptr, n uint64) string {
+func (c *Call) readHeaderName(mod api.Module, ptr, n uint64) string {
 	if uint32(n) == 0 {
 		c.Trap("a header name is empty")
 	}

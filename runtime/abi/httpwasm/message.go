@@ -9,8 +9,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
-// reply writes b at ptr if it is not longer than limit, and returns its length either way.
-func (c *Call) reply(mod api.Module, ptr, limit uint64, b string) uint64 {
+// writeStringIfFits writes b at ptr if it is not longer than limit, and returns its length either way.
+func (c *Call) writeStringIfFits(mod api.Module, ptr, limit uint64, b string) uint64 {
 	if len(b) <= int(uint32(limit)) {
 		c.Write(mod, uint32(ptr), []byte(b))
 	}
@@ -18,40 +18,40 @@ func (c *Call) reply(mod api.Module, ptr, limit uint64, b string) uint64 {
 }
 
 // requireRequest traps if the guest is still starting and has no request.
-func (c *Call) requireRequest(what string) {
+func (c *Call) requireRequest(operation string) {
 	if c.Phase == abi.Starting {
-		c.Trap("%s was called in a start function: there is no request yet", what)
+		c.Trap("%s was called in a start function: there is no request yet", operation)
 	}
 }
 
 // requireMutableRequest traps if it is too late to modify the request because the next handler has run.
-func (c *Call) requireMutableRequest(what string) {
-	c.requireRequest(what)
+func (c *Call) requireMutableRequest(operation string) {
+	c.requireRequest(operation)
 	if c.Phase == abi.Responding {
-		c.Trap("can't %s after the next handler has run", what)
+		c.Trap("can't %s after the next handler has run", operation)
 	}
 }
 
 // enableFeatures enables features and returns all features that the host supports.
 func (c *Call) enableFeatures(_ api.Module, s []uint64) {
-	c.features |= uint32(s[0]) & supported
-	if c.features&bufferResponse != 0 && c.Phase != abi.Responding {
+	c.features |= uint32(s[0]) & supportedFeatures
+	if c.features&featureBufferResponse != 0 && c.Phase != abi.Responding {
 		c.Answer.Keep()
 	}
-	s[0] = supported
+	s[0] = supportedFeatures
 }
 
 // getConfig returns nothing: Perigee configures guests by their environment.
 func (c *Call) getConfig(mod api.Module, s []uint64) { s[0] = 0 }
 
-// level converts an ABI log level, from -1 (debug) to 2 (error). It returns false for other values.
-func level(n uint64) (slog.Level, bool) {
+// toSlogLevel converts an ABI log level, from -1 (debug) to 2 (error). It returns false for other values.
+func toSlogLevel(n uint64) (slog.Level, bool) {
 	l := int32(n)
 	return slog.Level(l) * 4, l >= -1 && l <= 2
 }
 
 func (c *Call) logEnabled(_ api.Module, s []uint64) {
-	l, ok := level(s[0])
+	l, ok := toSlogLevel(s[0])
 	if s[0] = 0; ok && c.Log.Enabled(l) {
 		s[0] = 1
 	}
@@ -59,14 +59,14 @@ func (c *Call) logEnabled(_ api.Module, s []uint64) {
 
 func (c *Call) log(mod api.Module, s []uint64) {
 	msg := c.Read(mod, uint32(s[1]), uint32(s[2]))
-	if l, ok := level(s[0]); ok {
+	if l, ok := toSlogLevel(s[0]); ok {
 		c.Log.Line(l, msg)
 	}
 }
 
 func (c *Call) getMethod(mod api.Module, s []uint64) {
 	c.requireRequest("get_method")
-	s[0] = c.reply(mod, s[0], s[1], c.Request.Method)
+	s[0] = c.writeStringIfFits(mod, s[0], s[1], c.Request.Method)
 }
 
 func (c *Call) setMethod(mod api.Module, s []uint64) {
@@ -80,11 +80,11 @@ func (c *Call) setMethod(mod api.Module, s []uint64) {
 
 func (c *Call) getURI(mod api.Module, s []uint64) {
 	c.requireRequest("get_uri")
-	s[0] = c.reply(mod, s[0], s[1], c.uri())
+	s[0] = c.writeStringIfFits(mod, s[0], s[1], c.requestURI())
 }
 
-// uri is the path and query of the request.
-func (c *Call) uri() string {
+// requestURI is the path and query of the request.
+func (c *Call) requestURI() string {
 	u := *c.Request.URL
 	u.Scheme, u.Host, u.User, u.Opaque = "", "", nil, ""
 	return u.RequestURI()
@@ -105,12 +105,12 @@ func (c *Call) setURI(mod api.Module, s []uint64) {
 
 func (c *Call) getProtocolVersion(mod api.Module, s []uint64) {
 	c.requireRequest("get_protocol_version")
-	s[0] = c.reply(mod, s[0], s[1], c.Request.Proto)
+	s[0] = c.writeStringIfFits(mod, s[0], s[1], c.Request.Proto)
 }
 
 func (c *Call) getSourceAddr(mod api.Module, s []uint64) {
 	c.requireRequest("get_source_addr")
-	s[0] = c.reply(mod, s[0], s[1], c.Request.RemoteAddr)
+	s[0] = c.writeStringIfFits(mod, s[0], s[1], c.Request.RemoteAddr)
 }
 
 func (c *Call) getStatusCode(_ api.Module, s []uint64) {
@@ -124,9 +124,9 @@ func (c *Call) setStatusCode(_ api.Module, s []uint64) {
 }
 
 // requireMutableResponse traps if the next handler has already sent the response.
-func (c *Call) requireMutableResponse(what string) {
-	c.requireRequest(what)
-	if c.Phase == abi.Responding && c.features&bufferResponse == 0 {
-		c.Trap("can't %s after the next handler has run without the feature buffer-response", what)
+func (c *Call) requireMutableResponse(operation string) {
+	c.requireRequest(operation)
+	if c.Phase == abi.Responding && c.features&featureBufferResponse == 0 {
+		c.Trap("can't %s after the next handler has run without the feature buffer-response", operation)
 	}
 }

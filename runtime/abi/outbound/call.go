@@ -37,11 +37,11 @@ type Call struct {
 	*abi.Exchange
 	Limits Limits
 
-	sender    Sender
-	exchanges map[uint32]*exchange
-	sent      uint32 // number of requests started, which is also the latest handle
-	bytes     int64
-	last      string // text of the last error
+	sender       Sender
+	exchanges    map[uint32]*exchange
+	requestCount uint32 // number of requests started, which is also the latest handle
+	bodyBytes    int64
+	lastError    string // text of the last error
 }
 
 // NewCall returns a Call that sends through s. If s is nil, every request is denied with advice on how to allow it.
@@ -49,52 +49,54 @@ func NewCall(x *abi.Exchange, s Sender) *Call {
 	return &Call{Exchange: x, Limits: defaultLimits(), sender: s}
 }
 
-type key struct{}
+type callContextKey struct{}
 
 // Context returns a context that carries c to the host functions.
-func (c *Call) Context(ctx context.Context) context.Context { return context.WithValue(ctx, key{}, c) }
+func (c *Call) Context(ctx context.Context) context.Context {
+	return context.WithValue(ctx, callContextKey{}, c)
+}
 
 // Close cancels open requests and waits for their goroutines. The Call must not be used afterwards.
 func (c *Call) Close() {
 	for handle := range c.exchanges {
-		c.end(handle)
+		c.closeExchange(handle)
 	}
 }
 
-func (c *Call) end(handle uint32) {
+func (c *Call) closeExchange(handle uint32) {
 	x := c.exchanges[handle]
 	delete(c.exchanges, handle)
 	x.close()
 }
 
-// maySend returns an error if the guest may not send another request.
-func (c *Call) maySend() error {
+// checkCanSend returns an error if the guest may not send another request.
+func (c *Call) checkCanSend() error {
 	switch {
 	case c.Phase == abi.Starting:
 		c.Trap("cannot send a request in a start function: move the call into the handler")
 	case c.sender == nil:
-		return notAllowed{}
+		return notAllowedError{}
 	case len(c.exchanges) >= c.Limits.Open:
-		return errLimit(fmt.Sprintf("%d outbound requests are open: close some", len(c.exchanges)))
-	case int(c.sent) >= c.Limits.Total:
-		return errLimit(fmt.Sprintf("at most %d outbound requests are allowed per invocation", c.Limits.Total))
+		return limitError(fmt.Sprintf("%d outbound requests are open: close some", len(c.exchanges)))
+	case int(c.requestCount) >= c.Limits.Total:
+		return limitError(fmt.Sprintf("at most %d outbound requests are allowed per invocation", c.Limits.Total))
 	}
 	return nil
 }
 
-// begin starts an outbound request and leaves its handle in c.sent.
-func (c *Call) begin(ctx context.Context, cancel context.CancelFunc, r *http.Request, body *io.PipeWriter) *exchange {
+// addExchange starts an outbound request and leaves its handle in c.requestCount.
+func (c *Call) addExchange(ctx context.Context, cancel context.CancelFunc, r *http.Request, body *io.PipeWriter) *exchange {
 	if c.exchanges == nil {
 		c.exchanges = map[uint32]*exchange{}
 	}
-	c.sent++
-	x := start(ctx, cancel, c.sender, r, body)
-	c.exchanges[c.sent] = x
+	c.requestCount++
+	x := startExchange(ctx, cancel, c.sender, r, body)
+	c.exchanges[c.requestCount] = x
 	return x
 }
 
-// errStarting is an error and not a trap, so that top-level code can fall back to a default.
-var errStarting = errors.New("a function cannot send requests while it starts: move the call from top-level code into the handler")
+// errSendDuringStartup is an error and not a trap, so that top-level code can fall back to a default.
+var errSendDuringStartup = errors.New("a function cannot send requests while it starts: move the call from top-level code into the handler")
 
 // Sent is an outbound request started by Send.
 type Sent struct {
@@ -107,45 +109,45 @@ type Sent struct {
 // Read method. Use Code to classify errors from both Send and Sent.Result.
 func (c *Call) Send(ctx context.Context, r *http.Request) (*Sent, error) {
 	if c.Phase == abi.Starting {
-		return nil, errStarting
+		return nil, errSendDuringStartup
 	}
-	if err := c.maySend(); err != nil {
-		if err == (notAllowed{}) {
-			err = notAllowed{r.URL.Scheme + "://" + r.URL.Host}
+	if err := c.checkCanSend(); err != nil {
+		if err == (notAllowedError{}) {
+			err = notAllowedError{r.URL.Scheme + "://" + r.URL.Host}
 		}
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	x := c.begin(ctx, cancel, r, nil)
-	handle := c.sent
+	x := c.addExchange(ctx, cancel, r, nil)
+	handle := c.requestCount
 	return &Sent{Done: x.done, Result: func() (*http.Response, error) { return x.resp, x.err }, Close: func() {
 		if c.exchanges[handle] != nil {
-			c.end(handle)
+			c.closeExchange(handle)
 		}
 	}}, nil
 }
 
-// notAllowed is the error for a function whose manifest allows no outbound origins.
-type notAllowed struct{ origin string }
+// notAllowedError is the error for a function whose manifest allows no outbound origins.
+type notAllowedError struct{ origin string }
 
-func (n notAllowed) Error() string {
+func (n notAllowedError) Error() string {
 	text := "outbound is not allowed: list the origin under outbound in perigee.toml"
 	if n.origin != "" {
 		text += fmt.Sprintf(": outbound = [%q]", n.origin)
 	}
 	return text
 }
-func (notAllowed) Denied() bool { return true }
+func (notAllowedError) Denied() bool { return true }
 
-// errLimit reports that one of the Limits was exceeded.
-type errLimit string
+// limitError reports that one of the Limits was exceeded.
+type limitError string
 
-func (e errLimit) Error() string { return "outbound limit: " + string(e) }
-func (errLimit) Limited() bool   { return true }
+func (e limitError) Error() string { return "outbound limit: " + string(e) }
+func (limitError) Limited() bool   { return true }
 
-// code saves an error's message for the guest and returns its error code.
-func (c *Call) code(err error) int32 {
-	c.last = err.Error()
+// recordError saves an error's message for the guest and returns its error code.
+func (c *Call) recordError(err error) int32 {
+	c.lastError = err.Error()
 	return Code(err)
 }
 
@@ -167,35 +169,35 @@ func Code(err error) int32 {
 
 // Count adds n to the body bytes transferred and fails if they exceed Limits.Bytes.
 func (c *Call) Count(n int) error {
-	if c.bytes += int64(n); c.bytes > c.Limits.Bytes {
-		return errLimit(fmt.Sprintf("more than %d bytes in one request", c.Limits.Bytes))
+	if c.bodyBytes += int64(n); c.bodyBytes > c.Limits.Bytes {
+		return limitError(fmt.Sprintf("transferred more than %d body bytes in one invocation", c.Limits.Bytes))
 	}
 	return nil
 }
 
 // exchange is one outbound request and its response.
 type exchange struct {
-	cancel context.CancelFunc
-	stop   func() bool    // unregisters the callback that closes the body on cancellation
-	input  io.Closer      // the request body that the transport reads, or nil
-	body   *io.PipeWriter // write end of the request body; nil if absent or finished
-	done   chan struct{}  // closed when the goroutine has ended; resp and err are set then
+	cancel         context.CancelFunc
+	stopCancelHook func() bool    // unregisters the callback that closes the body on cancellation
+	bodyReader     io.Closer      // the request body that the transport reads, or nil
+	bodyWriter     *io.PipeWriter // write end of the request body; nil if absent or finished
+	done           chan struct{}  // closed once the goroutine has set resp and err
 
-	resp  *http.Response
-	err   error
-	head  string // formatted status line and headers, set on first use
-	ended bool   // the response body was read to EOF
+	resp   *http.Response
+	err    error
+	head   string // formatted status line and headers, set on first use
+	sawEOF bool   // the response body was read to EOF
 }
 
-// start sends a request in a goroutine.
-func start(ctx context.Context, cancel context.CancelFunc, s Sender, r *http.Request, body *io.PipeWriter) *exchange {
-	x := &exchange{cancel: cancel, input: r.Body, body: body, done: make(chan struct{}), stop: func() bool { return true }}
+// startExchange sends a request in a goroutine.
+func startExchange(ctx context.Context, cancel context.CancelFunc, s Sender, r *http.Request, body *io.PipeWriter) *exchange {
+	x := &exchange{cancel: cancel, bodyReader: r.Body, bodyWriter: body, done: make(chan struct{}), stopCancelHook: func() bool { return true }}
 	r = r.WithContext(ctx)
 	switch {
 	case body != nil:
-		x.stop = context.AfterFunc(ctx, func() { body.CloseWithError(context.Cause(ctx)) })
+		x.stopCancelHook = context.AfterFunc(ctx, func() { body.CloseWithError(context.Cause(ctx)) })
 	case r.Body != nil:
-		x.stop = context.AfterFunc(ctx, func() { r.Body.Close() })
+		x.stopCancelHook = context.AfterFunc(ctx, func() { r.Body.Close() })
 	}
 	go func() {
 		defer close(x.done)
@@ -207,14 +209,14 @@ func start(ctx context.Context, cancel context.CancelFunc, s Sender, r *http.Req
 	return x
 }
 
-// close ends the exchange and waits for its goroutine.
+// close cancels the request and waits for its goroutine.
 func (x *exchange) close() {
-	x.stop()
+	x.stopCancelHook()
 	x.cancel()
-	if x.body != nil {
-		x.body.CloseWithError(context.Canceled)
-	} else if x.input != nil {
-		x.input.Close()
+	if x.bodyWriter != nil {
+		x.bodyWriter.CloseWithError(context.Canceled)
+	} else if x.bodyReader != nil {
+		x.bodyReader.Close()
 	}
 	<-x.done
 	if x.resp != nil {

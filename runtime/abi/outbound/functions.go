@@ -18,64 +18,65 @@ import (
 // Module is the name of the import module.
 const Module = "perigee_http"
 
-// hasBody is the flag of send that says that a body follows.
-const hasBody = 1
+// flagHasBody is the flag that the guest passes to send if a request body follows.
+const flagHasBody = 1
 
-// function is one import of the ABI. Its arguments are on the stack, its result replaces the first.
-type function struct {
+// hostFunction is a function that the guest can import. It receives its arguments on the stack and overwrites the first
+// with its result.
+type hostFunction struct {
 	name, sig string // signature: "iiiI:i" is (i32, i32, i32, i64) -> i32
 	run       func(c *Call, ctx context.Context, mod api.Module, stack []uint64)
 }
 
 // Import implements hostmodule.Function.
-func (f function) Import() (name, signature string, call api.GoModuleFunc) {
+func (f hostFunction) Import() (name, signature string, call api.GoModuleFunc) {
 	return f.name, f.sig, func(ctx context.Context, mod api.Module, stack []uint64) {
-		c := ctx.Value(key{}).(*Call)
-		if ctx.Err() != nil { // the request is over
+		c := ctx.Value(callContextKey{}).(*Call)
+		if ctx.Err() != nil { // the request was canceled or has timed out
 			c.Fail(context.Cause(ctx))
 		}
 		f.run(c, ctx, mod, stack)
 	}
 }
 
-var functions = []function{
-	{"send", "iiiI:i", (*Call).send},
-	{"write", "iii:i", (*Call).write},
-	{"finish", "i:i", (*Call).finish},
-	{"head", "iii:i", (*Call).head},
-	{"read", "iii:i", (*Call).read},
-	{"trailers", "iii:i", (*Call).trailers},
-	{"close", "i:", (*Call).close},
-	{"error", "ii:i", (*Call).error},
-	{"deadline", ":I", (*Call).deadline},
+var hostFunctions = []hostFunction{
+	{"send", "iiiI:i", (*Call).hostSend},
+	{"write", "iii:i", (*Call).hostWrite},
+	{"finish", "i:i", (*Call).hostFinishBody},
+	{"head", "iii:i", (*Call).hostResponseHead},
+	{"read", "iii:i", (*Call).hostRead},
+	{"trailers", "iii:i", (*Call).hostTrailers},
+	{"close", "i:", (*Call).hostClose},
+	{"error", "ii:i", (*Call).hostLastError},
+	{"deadline", ":I", (*Call).hostDeadline},
 }
 
 // Signatures returns the functions that a guest may import from Module, each with its signature written
 // as "iiiI:i" for (i32, i32, i32, i64) -> i32.
-func Signatures() map[string]string { return hostmodule.Signatures(functions) }
+func Signatures() map[string]string { return hostmodule.Signatures(hostFunctions) }
 
 // Instantiate registers the host module, which all guests in r share.
 func Instantiate(ctx context.Context, r wazero.Runtime) error {
-	return hostmodule.Instantiate(ctx, r, Module, functions)
+	return hostmodule.Instantiate(ctx, r, Module, hostFunctions)
 }
 
-func (c *Call) send(ctx context.Context, mod api.Module, s []uint64) {
+func (c *Call) hostSend(ctx context.Context, mod api.Module, s []uint64) {
 	text := c.ReadString(mod, uint32(s[0]), uint32(s[1]))
 	flags, timeout := uint32(s[2]), int64(s[3])
-	handle, code := c.open(ctx, text, flags&hasBody != 0, timeout)
+	handle, code := c.openRequest(ctx, text, flags&flagHasBody != 0, timeout)
 	if s[0] = uint64(handle); code != 0 {
 		s[0] = api.EncodeI32(code)
 	}
 }
 
-// open starts an exchange. It returns its handle, or an error for the guest.
-func (c *Call) open(ctx context.Context, text string, hasBody bool, timeout int64) (handle uint32, code int32) {
-	if err := c.maySend(); err != nil {
-		return 0, c.code(err)
+// openRequest starts an outbound request. It returns the request's handle, or an error code for the guest.
+func (c *Call) openRequest(ctx context.Context, text string, hasBody bool, timeout int64) (handle uint32, code int32) {
+	if err := c.checkCanSend(); err != nil {
+		return 0, c.recordError(err)
 	}
-	r, length, err := parseHead(text, c.Exchange.Limits.Headers)
+	r, length, err := parseRequestHead(text, c.Exchange.Limits.Headers)
 	if err != nil {
-		c.code(err)
+		c.recordError(err)
 		return 0, Malformed
 	}
 	var pw *io.PipeWriter
@@ -89,15 +90,15 @@ func (c *Call) open(ctx context.Context, text string, hasBody bool, timeout int6
 	} else {
 		ctx, cancel = context.WithCancel(ctx)
 	}
-	c.begin(ctx, cancel, r, pw)
-	return c.sent, 0
+	c.addExchange(ctx, cancel, r, pw)
+	return c.requestCount, 0
 }
 
-// exchange looks up a handle and traps if it is not open.
-func (c *Call) exchange(what string, handle uint64) *exchange {
+// exchangeByHandle looks up a handle and traps if it is not open.
+func (c *Call) exchangeByHandle(operation string, handle uint64) *exchange {
 	x := c.exchanges[uint32(handle)]
 	if x == nil {
-		c.Trap("%s called with handle %d, which is not open", what, uint32(handle))
+		c.Trap("%s called with handle %d, which is not open", operation, uint32(handle))
 	}
 	return x
 }
@@ -109,33 +110,33 @@ func (c *Call) abortIfCanceled(ctx context.Context) {
 	}
 }
 
-func (c *Call) write(ctx context.Context, mod api.Module, s []uint64) {
-	x, p := c.exchange("write", s[0]), c.Read(mod, uint32(s[1]), uint32(s[2]))
-	if x.body == nil {
-		s[0] = api.EncodeI32(c.code(errors.New("the request has no body, or it has ended")))
+func (c *Call) hostWrite(ctx context.Context, mod api.Module, s []uint64) {
+	x, p := c.exchangeByHandle("write", s[0]), c.Read(mod, uint32(s[1]), uint32(s[2]))
+	if x.bodyWriter == nil {
+		s[0] = api.EncodeI32(c.recordError(errors.New("cannot write the request body: the request has no body, or the body is already finished")))
 		return
 	}
 	err := c.Count(len(p))
 	if err == nil {
-		c.Await(func() { _, err = x.body.Write(p) })
+		c.Await(func() { _, err = x.bodyWriter.Write(p) })
 		c.abortIfCanceled(ctx)
 	}
 	if s[0] = uint64(len(p)); err != nil {
-		s[0] = api.EncodeI32(c.code(fmt.Errorf("send the request's body: %w", err)))
+		s[0] = api.EncodeI32(c.recordError(fmt.Errorf("send the request's body: %w", err)))
 	}
 }
 
-func (c *Call) finish(_ context.Context, _ api.Module, s []uint64) {
-	x := c.exchange("finish", s[0])
+func (c *Call) hostFinishBody(_ context.Context, _ api.Module, s []uint64) {
+	x := c.exchangeByHandle("finish", s[0])
 	s[0] = 0
-	if x.body != nil {
-		x.body.Close()
-		x.body = nil
+	if x.bodyWriter != nil {
+		x.bodyWriter.Close()
+		x.bodyWriter = nil
 	}
 }
 
-func (c *Call) head(ctx context.Context, mod api.Module, s []uint64) {
-	x := c.exchange("head", s[0])
+func (c *Call) hostResponseHead(ctx context.Context, mod api.Module, s []uint64) {
+	x := c.exchangeByHandle("head", s[0])
 	if a := c.Answer; a != nil && a.Waits() { // flush to the client before blocking
 		c.Must(a.Flush())
 	}
@@ -144,17 +145,17 @@ func (c *Call) head(ctx context.Context, mod api.Module, s []uint64) {
 	})
 	c.abortIfCanceled(ctx)
 	if x.err != nil {
-		s[0] = api.EncodeI32(c.code(x.err))
+		s[0] = api.EncodeI32(c.recordError(x.err))
 		return
 	}
 	if x.head == "" {
-		x.head = formatHead(x.resp)
+		x.head = formatResponseHead(x.resp)
 	}
-	s[0] = c.reply(mod, s[1], s[2], x.head)
+	s[0] = c.writeStringIfFits(mod, s[1], s[2], x.head)
 }
 
-func (c *Call) read(ctx context.Context, mod api.Module, s []uint64) {
-	x, limit := c.exchange("read", s[0]), uint32(s[2])
+func (c *Call) hostRead(ctx context.Context, mod api.Module, s []uint64) {
+	x, limit := c.exchangeByHandle("read", s[0]), uint32(s[2])
 	if limit == 0 {
 		c.Trap("read with a limit of 0")
 	}
@@ -179,35 +180,35 @@ func (c *Call) read(ctx context.Context, mod api.Module, s []uint64) {
 	}
 	switch {
 	case errors.Is(err, io.EOF):
-		x.ended = true
+		x.sawEOF = true
 		s[0] = 0
 	case err != nil:
-		s[0] = api.EncodeI32(c.code(err))
+		s[0] = api.EncodeI32(c.recordError(err))
 	default:
 		s[0] = uint64(n)
 	}
 }
 
-func (c *Call) trailers(_ context.Context, mod api.Module, s []uint64) {
-	x := c.exchange("trailers", s[0])
-	if !x.ended {
+func (c *Call) hostTrailers(_ context.Context, mod api.Module, s []uint64) {
+	x := c.exchangeByHandle("trailers", s[0])
+	if !x.sawEOF {
 		c.Trap("trailers was called before the end of the body")
 	}
 	var b strings.Builder
-	formatFields(&b, x.resp.Trailer)
-	s[0] = c.reply(mod, s[1], s[2], b.String())
+	formatHeaders(&b, x.resp.Trailer)
+	s[0] = c.writeStringIfFits(mod, s[1], s[2], b.String())
 }
 
-func (c *Call) close(_ context.Context, _ api.Module, s []uint64) {
-	c.exchange("close", s[0])
-	c.Await(func() { c.end(uint32(s[0])) })
+func (c *Call) hostClose(_ context.Context, _ api.Module, s []uint64) {
+	c.exchangeByHandle("close", s[0])
+	c.Await(func() { c.closeExchange(uint32(s[0])) })
 }
 
-func (c *Call) error(_ context.Context, mod api.Module, s []uint64) {
-	s[0] = c.reply(mod, s[0], s[1], c.last)
+func (c *Call) hostLastError(_ context.Context, mod api.Module, s []uint64) {
+	s[0] = c.writeStringIfFits(mod, s[0], s[1], c.lastError)
 }
 
-func (c *Call) deadline(ctx context.Context, _ api.Module, s []uint64) {
+func (c *Call) hostDeadline(ctx context.Context, _ api.Module, s []uint64) {
 	left := int64(-1)
 	if end, ok := ctx.Deadline(); ok {
 		left = max(int64(time.Until(end)), 0)
@@ -215,8 +216,8 @@ func (c *Call) deadline(ctx context.Context, _ api.Module, s []uint64) {
 	s[0] = uint64(left)
 }
 
-// reply writes b at ptr if it is not longer than limit, and returns its length either way.
-func (c *Call) reply(mod api.Module, ptr, limit uint64, b string) uint64 {
+// writeStringIfFits writes b at ptr if it is not longer than limit, and returns its length either way.
+func (c *Call) writeStringIfFits(mod api.Module, ptr, limit uint64, b string) uint64 {
 	if len(b) <= int(uint32(limit)) {
 		c.Write(mod, uint32(ptr), []byte(b))
 	}

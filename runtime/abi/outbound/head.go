@@ -13,8 +13,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
-// parseHead parses a request line and headers. length is the Content-Length, or -1 if absent.
-func parseHead(text string, maxFields int) (r *http.Request, length int64, err error) {
+// parseRequestHead parses a request line and headers. length is the Content-Length, or -1 if absent.
+func parseRequestHead(text string, maxFields int) (r *http.Request, length int64, err error) {
 	line, rest, _ := strings.Cut(text, "\n")
 	method, target, _ := strings.Cut(line, " ")
 	if !abi.Token(method) {
@@ -54,20 +54,20 @@ func parseHead(text string, maxFields int) (r *http.Request, length int64, err e
 	return r, length, nil
 }
 
-// formatHead formats a response's status line and headers.
-func formatHead(resp *http.Response) string {
+// formatResponseHead formats a response's status line and headers.
+func formatResponseHead(resp *http.Response) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d %s\n", resp.StatusCode, resp.Proto)
 	if resp.ContentLength >= 0 && resp.Header.Get("Content-Length") == "" {
 		fmt.Fprintf(&b, "content-length: %d\n", resp.ContentLength)
 	}
-	formatFields(&b, resp.Header)
+	formatHeaders(&b, resp.Header)
 	return b.String()
 }
 
-// formatFields writes headers sorted by name. It replaces line breaks, which can occur in responses from functions in
+// formatHeaders writes headers sorted by name. It replaces line breaks, which can occur in responses from functions in
 // this process.
-func formatFields(b *strings.Builder, h http.Header) {
+func formatHeaders(b *strings.Builder, h http.Header) {
 	names := make([]string, 0, len(h))
 	for name := range h {
 		names = append(names, name)
@@ -77,10 +77,10 @@ func formatFields(b *strings.Builder, h http.Header) {
 		for _, v := range h[name] {
 			b.WriteString(strings.ToLower(name))
 			b.WriteString(": ")
-			b.WriteString(lineBreaks.Replace(v))
+			b.WriteString(lineBreakReplacer.Replace(v))
 			b.WriteByte('\n')
 		}
 	}
 }
 
-var lineBreaks = strings.NewReplacer("\r", " ", "\n", " ")
+var lineBreakReplacer = strings.NewReplacer("\r", " ", "\n", " ")

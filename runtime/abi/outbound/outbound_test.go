@@ -155,7 +155,7 @@ func TestExchange(t *testing.T) {
 		resp.Trailer = http.Header{"X-Sum": {"9"}}
 		return resp, err
 	}))
-	h := g.send("POST https://api.example.com:444/p?q\nX-A: 1\nx-a:\t2 \ncontent-length: 6\nHost: evil\nTransfer-Encoding: x\n", hasBody, 0)
+	h := g.send("POST https://api.example.com:444/p?q\nX-A: 1\nx-a:\t2 \ncontent-length: 6\nHost: evil\nTransfer-Encoding: x\n", flagHasBody, 0)
 	if h != 1 || g.write(h, "abc") != 3 || g.write(h, "def") != 3 || g.do("finish", 1) != 0 || g.do("finish", 1) != 0 {
 		t.Fatalf("handle %d", h)
 	}
@@ -251,7 +251,7 @@ func TestLimits(t *testing.T) {
 		t.Error("more are open than allowed")
 	}
 	g.do("close", 1)
-	if g.send(head, hasBody, 0) != 3 {
+	if g.send(head, flagHasBody, 0) != 3 {
 		t.Error("none can be opened after one was closed")
 	}
 	if g.write(3, "0123456789") != 10 || g.write(3, "01234567891") != Limited {
@@ -299,7 +299,7 @@ func TestEndOfRequest(t *testing.T) {
 			defer func() { awaited += time.Since(start) }()
 			f()
 		}
-		g.send("POST https://a.example/", hasBody, 0)
+		g.send("POST https://a.example/", flagHasBody, 0)
 		time.AfterFunc(30*time.Millisecond, func() { cancel(cause) })
 		if n, err := tt.call(g); !errors.Is(err, cause) {
 			t.Errorf("%s: %d, %v", name, n, err)
@@ -352,7 +352,7 @@ func TestClose(t *testing.T) {
 		return resp, nil
 	}))
 	g.send("GET https://a/hang", 0, 0)
-	g.send("POST https://a/body", hasBody, 0)
+	g.send("POST https://a/body", flagHasBody, 0)
 	g.send("GET https://a/open", 0, 0)
 	g.text("head", 3)
 	g.Close()
@@ -376,7 +376,7 @@ func FuzzHead(f *testing.F) {
 	f.Add("GET https://a.example/\nx-a: b\ncontent-length: 3\n")
 	f.Add("POST http://u:p@[::1]:80/?q#f\n\n")
 	f.Fuzz(func(t *testing.T, text string) {
-		r, length, err := parseHead(text, 5)
+		r, length, err := parseRequestHead(text, 5)
 		if err != nil {
 			return
 		}

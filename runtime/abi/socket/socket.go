@@ -26,19 +26,19 @@ type Resolver func(ctx context.Context, recordType, name string) ([]string, erro
 
 // Per-request and per-socket limits.
 const (
-	maxOpen      = 32
-	maxTotal     = 1000
-	buffer       = 32 << 10    // bytes buffered in each direction
-	closeTimeout = time.Second // time allowed for sending buffered data after Close
+	maxOpenSockets       = 32
+	maxSocketsPerRequest = 1000
+	bufferSize           = 32 << 10    // bytes buffered in each direction
+	closeTimeout         = time.Second // time allowed for sending buffered data after Close
 )
 
 // Memory is the number of bytes reserved for each open socket.
-const Memory = 2 * buffer
+const Memory = 2 * bufferSize
 
 // ErrAgain means that a read or write would block. Retry after the Wake channel fires.
 var ErrAgain = errors.New("operation would block")
 
-// LimitError says that a request has too many connections.
+// LimitError reports that a request exceeded a connection limit.
 type LimitError string
 
 func (e LimitError) Error() string { return "connection limit: " + string(e) }
@@ -48,43 +48,43 @@ func (LimitError) Limited() bool { return true }
 
 // Set holds the sockets of one request. It must be used from the goroutine that runs the guest.
 type Set struct {
-	dial     Dialer
-	take     func(bytes int64) bool
-	wake     chan struct{} // signaled when a socket's state changes
-	open     map[*Socket]struct{}
-	peakOpen int // the highest number of sockets open at once, for which memory was taken
-	total    int
-	ended    sync.WaitGroup
+	dial          Dialer
+	reserveMemory func(bytes int64) bool
+	wake          chan struct{} // signaled when a socket's state changes
+	open          map[*Socket]struct{}
+	peakOpen      int // the highest number of sockets open at once, for which memory is reserved
+	totalOpened   int
+	goroutines    sync.WaitGroup
 }
 
 // NewSet returns an empty set. take reserves memory for the rest of the request and reports whether it succeeded.
 func NewSet(dial Dialer, take func(bytes int64) bool) *Set {
-	return &Set{dial: dial, take: take, wake: make(chan struct{}, 1), open: map[*Socket]struct{}{}}
+	return &Set{dial: dial, reserveMemory: take, wake: make(chan struct{}, 1), open: map[*Socket]struct{}{}}
 }
 
 // Open starts connecting in the background. Socket.Settled reports the result.
 func (t *Set) Open(ctx context.Context, address string) *Socket {
 	switch {
-	case len(t.open) == maxOpen:
-		return t.Failed(LimitError(fmt.Sprintf("%d are open in this request: close some", maxOpen)))
-	case t.total == maxTotal:
-		return t.Failed(LimitError(fmt.Sprintf("at most %d connections are allowed per request", maxTotal)))
-	case len(t.open) == t.peakOpen && !t.take(Memory):
+	case len(t.open) == maxOpenSockets:
+		return t.Failed(LimitError(fmt.Sprintf("%d connections are open in this request: close some", maxOpenSockets)))
+	case t.totalOpened == maxSocketsPerRequest:
+		return t.Failed(LimitError(fmt.Sprintf("at most %d connections are allowed per request", maxSocketsPerRequest)))
+	case len(t.open) == t.peakOpen && !t.reserveMemory(Memory):
 		return t.Failed(LimitError("the node has no memory for another connection"))
 	}
 	s := &Socket{set: t}
 	s.changed.L = &s.mu
 	ctx, s.cancel = context.WithCancel(ctx)
 	t.open[s] = struct{}{}
-	t.total++
+	t.totalOpened++
 	t.peakOpen = max(t.peakOpen, len(t.open))
-	t.ended.Go(func() { s.run(ctx, address) })
+	t.goroutines.Go(func() { s.run(ctx, address) })
 	return s
 }
 
 // Failed returns a socket that could not connect.
 func (t *Set) Failed(err error) *Socket {
-	return &Socket{set: t, settled: true, err: err, closed: true}
+	return &Socket{set: t, connectDone: true, err: err, closed: true}
 }
 
 // Close closes all sockets and waits for their goroutines.
@@ -92,11 +92,11 @@ func (t *Set) Close() {
 	for s := range t.open {
 		s.Close()
 	}
-	t.ended.Wait()
+	t.goroutines.Wait()
 }
 
-// signal notifies the guest of a state change without blocking.
-func (t *Set) signal() {
+// notifyGuest notifies the guest of a state change without blocking.
+func (t *Set) notifyGuest() {
 	select {
 	case t.wake <- struct{}{}:
 	default:
@@ -108,33 +108,33 @@ type Socket struct {
 	set    *Set
 	cancel context.CancelFunc // cancels the dial
 
-	mu      sync.Mutex // guards the fields below
-	changed sync.Cond  // wakes the send and receive goroutines
-	conn    net.Conn   // nil = not connected
-	settled bool       // the connection attempt has succeeded, or has failed with err
-	err     error
-	in, out []byte // receive and send buffers
-	inErr   error  // returned by Read once in is drained
-	outErr  error  // the error from the last send
-	shut    bool   // CloseWrite was called
-	closed  bool
-	room    []byte // the backing array of out
+	mu               sync.Mutex // guards the fields below
+	changed          sync.Cond  // wakes the send and receive goroutines
+	conn             net.Conn   // nil until the socket is connected
+	connectDone      bool       // the connection attempt has succeeded, or has failed with err
+	err              error
+	recvBuf, sendBuf []byte // receive and send buffers
+	recvErr          error  // returned by Read once recvBuf is drained
+	sendErr          error  // the error from the last send
+	writeClosed      bool   // CloseWrite was called
+	closed           bool
+	sendStorage      []byte // the backing array of sendBuf
 
-	secure  bool        // StartTLS was called
-	upgrade *tls.Config // set from StartTLS until the handshake ends
+	tlsRequested     bool        // StartTLS was called
+	pendingTLSConfig *tls.Config // set from StartTLS until the handshake ends
 }
 
-// run connects, and then receives.
+// run dials the address and then transfers data until the connection closes.
 func (s *Socket) run(ctx context.Context, address string) {
 	conn, err := s.set.dial(ctx, address)
 	s.mu.Lock()
-	s.conn, s.err, s.settled = conn, err, err != nil || s.upgrade == nil
-	plain := s.upgrade == nil
+	s.conn, s.err, s.connectDone = conn, err, err != nil || s.pendingTLSConfig == nil
+	plain := s.pendingTLSConfig == nil
 	if s.closed && err == nil {
 		s.setCloseDeadlines()
 	}
 	s.mu.Unlock()
-	s.set.signal()
+	s.set.notifyGuest()
 	if err != nil {
 		return
 	}
@@ -150,27 +150,27 @@ func (s *Socket) run(ctx context.Context, address string) {
 // transfer moves data in both directions until the connection ends or switches to TLS.
 func (s *Socket) transfer(conn net.Conn) {
 	var sender sync.WaitGroup
-	sender.Go(func() { s.send(conn) })
-	s.receive(conn)
+	sender.Go(func() { s.sendLoop(conn) })
+	s.receiveLoop(conn)
 	sender.Wait()
 }
 
-// receive fills the receive buffer each time the guest has drained it.
-func (s *Socket) receive(conn net.Conn) {
-	room := make([]byte, buffer)
+// receiveLoop fills the receive buffer each time the guest has drained it.
+func (s *Socket) receiveLoop(conn net.Conn) {
+	readBuf := make([]byte, bufferSize)
 	for {
-		n, err := conn.Read(room)
+		n, err := conn.Read(readBuf)
 		s.mu.Lock()
-		if s.upgrade != nil {
+		if s.pendingTLSConfig != nil {
 			if n > 0 {
 				s.err = errEarlyData
 			}
 			s.mu.Unlock()
 			return
 		}
-		s.in, s.inErr = room[:n], err
-		s.set.signal()
-		for len(s.in) > 0 && !s.closed {
+		s.recvBuf, s.recvErr = readBuf[:n], err
+		s.set.notifyGuest()
+		for len(s.recvBuf) > 0 && !s.closed {
 			s.changed.Wait()
 		}
 		end := err != nil || s.closed
@@ -181,28 +181,28 @@ func (s *Socket) receive(conn net.Conn) {
 	}
 }
 
-// send drains the send buffer until the socket is shut down or switches to TLS.
-func (s *Socket) send(conn net.Conn) {
+// sendLoop drains the send buffer until the socket is shut down or switches to TLS.
+func (s *Socket) sendLoop(conn net.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for {
-		for len(s.out) == 0 && !s.shut && !s.closed && s.upgrade == nil {
+		for len(s.sendBuf) == 0 && !s.writeClosed && !s.closed && s.pendingTLSConfig == nil {
 			s.changed.Wait()
 		}
-		if len(s.out) == 0 {
-			if c, ok := conn.(interface{ CloseWrite() error }); ok && s.upgrade == nil {
+		if len(s.sendBuf) == 0 {
+			if c, ok := conn.(interface{ CloseWrite() error }); ok && s.pendingTLSConfig == nil {
 				s.mu.Unlock()      // With TLS, this sends an alert and may block.
 				_ = c.CloseWrite() // If it fails, closing the connection tells the peer.
 				s.mu.Lock()
 			}
 			return
 		}
-		p := s.out
+		p := s.sendBuf
 		s.mu.Unlock()
 		_, err := conn.Write(p)
 		s.mu.Lock()
-		s.out, s.outErr = nil, err
-		s.set.signal()
+		s.sendBuf, s.sendErr = nil, err
+		s.set.notifyGuest()
 		if err != nil {
 			return
 		}
@@ -216,7 +216,7 @@ func (s *Socket) Wake() <-chan struct{} { return s.set.wake }
 func (s *Socket) Settled() (bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.settled, s.err
+	return s.connectDone, s.err
 }
 
 // RemoteAddr returns the peer's address, or nil if the socket is not connected.
@@ -233,20 +233,20 @@ func (s *Socket) RemoteAddr() net.Addr {
 func (s *Socket) Readable() (bytes int, ready bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return len(s.in), len(s.in) > 0 || s.inErr != nil || s.err != nil
+	return len(s.recvBuf), len(s.recvBuf) > 0 || s.recvErr != nil || s.err != nil
 }
 
 // Writable returns the free buffer space. If it is 0 and ready is true, Write returns an error.
 func (s *Socket) Writable() (bytes int, ready bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.outErr != nil || s.err != nil || s.shut {
+	if s.sendErr != nil || s.err != nil || s.writeClosed {
 		return 0, true
 	}
-	if !s.settled || len(s.out) > 0 {
+	if !s.connectDone || len(s.sendBuf) > 0 {
 		return 0, false
 	}
-	return buffer, true
+	return bufferSize, true
 }
 
 // Read returns buffered data, or fails with ErrAgain, io.EOF or a network error.
@@ -256,14 +256,14 @@ func (s *Socket) Read(p []byte) (int, error) {
 	switch {
 	case s.err != nil:
 		return 0, s.err
-	case len(s.in) > 0:
-		n := copy(p, s.in)
-		if s.in = s.in[n:]; len(s.in) == 0 {
+	case len(s.recvBuf) > 0:
+		n := copy(p, s.recvBuf)
+		if s.recvBuf = s.recvBuf[n:]; len(s.recvBuf) == 0 {
 			s.changed.Broadcast()
 		}
 		return n, nil
-	case s.inErr != nil:
-		return 0, s.inErr
+	case s.recvErr != nil:
+		return 0, s.recvErr
 	}
 	return 0, ErrAgain
 }
@@ -275,27 +275,27 @@ func (s *Socket) Write(p []byte) (int, error) {
 	switch {
 	case s.err != nil:
 		return 0, s.err
-	case s.outErr != nil:
-		return 0, s.outErr
-	case s.shut:
+	case s.sendErr != nil:
+		return 0, s.sendErr
+	case s.writeClosed:
 		return 0, io.ErrClosedPipe
-	case !s.settled || len(s.out) > 0:
+	case !s.connectDone || len(s.sendBuf) > 0:
 		return 0, ErrAgain
 	}
-	if s.room == nil {
-		s.room = make([]byte, buffer)
+	if s.sendStorage == nil {
+		s.sendStorage = make([]byte, bufferSize)
 	}
-	n := copy(s.room, p)
-	s.out = s.room[:n]
+	n := copy(s.sendStorage, p)
+	s.sendBuf = s.sendStorage[:n]
 	s.changed.Broadcast()
 	return n, nil
 }
 
-// CloseWrite tells the other side that nothing more will be written.
+// CloseWrite shuts down the sending side, so that the peer reads EOF.
 func (s *Socket) CloseWrite() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.shut = true
+	s.writeClosed = true
 	s.changed.Broadcast()
 }
 

@@ -19,16 +19,16 @@ func (s *Socket) StartTLS(config *tls.Config) error {
 	switch {
 	case s.err != nil:
 		return s.err
-	case s.secure:
+	case s.tlsRequested:
 		return errors.New("the connection already uses TLS")
-	case len(s.in) > 0:
+	case len(s.recvBuf) > 0:
 		return errEarlyData
-	case s.closed || s.shut || s.inErr != nil || s.outErr != nil:
+	case s.closed || s.writeClosed || s.recvErr != nil || s.sendErr != nil:
 		return net.ErrClosed
 	}
-	s.upgrade, s.secure, s.settled = config, true, false
+	s.pendingTLSConfig, s.tlsRequested, s.connectDone = config, true, false
 	if s.conn != nil {
-		_ = s.conn.SetReadDeadline(time.Unix(1, 0)) // Interrupt receive.
+		_ = s.conn.SetReadDeadline(time.Unix(1, 0)) // Interrupt receiveLoop.
 	}
 	s.changed.Broadcast()
 	return nil
@@ -38,18 +38,18 @@ func (s *Socket) StartTLS(config *tls.Config) error {
 func (s *Socket) handshake(ctx context.Context) net.Conn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.upgrade == nil || s.closed {
+	if s.pendingTLSConfig == nil || s.closed {
 		return nil
 	}
-	defer s.set.signal()
-	conn, err := tls.Client(s.conn, s.upgrade), s.err
+	defer s.set.notifyGuest()
+	conn, err := tls.Client(s.conn, s.pendingTLSConfig), s.err
 	if err == nil {
 		_ = s.conn.SetReadDeadline(time.Time{})
 		s.mu.Unlock()
 		err = conn.HandshakeContext(ctx)
 		s.mu.Lock()
 	}
-	if s.upgrade, s.settled, s.err = nil, true, err; err != nil {
+	if s.pendingTLSConfig, s.connectDone, s.err = nil, true, err; err != nil {
 		return nil
 	}
 	return conn

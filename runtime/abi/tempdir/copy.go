@@ -6,12 +6,12 @@ import "maps"
 // originals must not change any more.
 type Copies map[*Node]*Node
 
-// Dir returns a copy of a directory that gets its memory from take.
+// Dir returns a copy of a directory tree. The copy calls take to reserve memory.
 func (c Copies) Dir(t *Dir, take func(bytes int64) bool) *Dir {
 	if t == nil {
 		return nil
 	}
-	return &Dir{root: c.Node(t.root), nodes: t.nodes, reservedNodes: t.nodes, take: take}
+	return &Dir{root: c.Node(t.root), nodeCount: t.nodeCount, reservedNodes: t.nodeCount, reserveMemory: take}
 }
 
 // Node returns the copy of a file, or of a directory with its contents.
@@ -28,20 +28,20 @@ func (c Copies) Node(n *Node) *Node {
 	return &copied
 }
 
-// owns reports whether a chunk exists and is not shared with the original.
-func (n *Node) owns(i int64) bool {
+// ownsChunk reports whether a chunk exists and is not shared with the original.
+func (n *Node) ownsChunk(i int64) bool {
 	chunk := n.chunks[i]
 	return chunk != nil && (n.original == nil || n.original.chunks[i] == nil || &chunk[0] != &n.original.chunks[i][0])
 }
 
 // makeWritable allocates or copies a chunk if necessary. It returns false if there is no memory.
 func (t *Dir) makeWritable(n *Node, i int64) bool {
-	if n.owns(i) {
+	if n.ownsChunk(i) {
 		return true
 	}
-	if t.spare > 0 {
-		t.spare--
-	} else if !t.take(chunkSize) {
+	if t.spareChunks > 0 {
+		t.spareChunks--
+	} else if !t.reserveMemory(chunkSize) {
 		return false
 	}
 	if n.chunks == nil {

@@ -7,7 +7,7 @@ import (
 )
 
 func TestCopiesAreIndependent(t *testing.T) {
-	original, file := &Dir{root: NewDir(), take: func(int64) bool { return true }}, &Node{}
+	original, file := &Dir{root: NewDir(), reserveMemory: func(int64) bool { return true }}, &Node{}
 	_, err := original.Write(file, []byte("start"), 0)
 	if err := errors.Join(err, original.Add("tmp/a", file)); err != nil {
 		t.Fatal(err)
@@ -23,9 +23,9 @@ func TestCopiesAreIndependent(t *testing.T) {
 		"":      func(d *Dir, _ *Node) error { return d.Remove("tmp/a") },
 	} {
 		copies := Copies{}
-		d := copies.Dir(original, original.take)
-		if err := change(d, copies.Node(file)); err != nil || content(copies.Node(file)) != want || content(file) != "start" || d.spare != 0 {
-			t.Errorf("copy %q, original %q, %d spare chunks, %v; want the copy %q", content(copies.Node(file)), content(file), d.spare, err, want)
+		d := copies.Dir(original, original.reserveMemory)
+		if err := change(d, copies.Node(file)); err != nil || content(copies.Node(file)) != want || content(file) != "start" || d.spareChunks != 0 {
+			t.Errorf("copy %q, original %q, %d spare chunks, %v; want the copy %q", content(copies.Node(file)), content(file), d.spareChunks, err, want)
 		}
 	}
 	if err := original.Add("tmp/a", NewDir()); err != syscall.EEXIST {

@@ -20,27 +20,27 @@ const Root = "tmp"
 // chunkSize is the unit in which file memory is allocated.
 const chunkSize = 64 << 10
 
-// chunkNodes is the number of files and directories whose metadata is charged as one chunk.
-const chunkNodes = 64
+// nodesPerChunk is the number of files and directories whose metadata is charged as one chunk.
+const nodesPerChunk = 64
 
 // Dir is an in-memory directory tree. A nil Dir contains no paths.
 type Dir struct {
 	root          *Node
-	nodes         int
+	nodeCount     int
 	reservedNodes int                    // number of nodes for which memory is reserved
-	take          func(bytes int64) bool // reserves memory for the rest of the request, if available
-	spare         int                    // reserved chunks that are free for reuse
+	reserveMemory func(bytes int64) bool // reserves memory for the rest of the request, if available
+	spareChunks   int                    // reserved chunks that are free for reuse
 }
 
 // Node is a file or a directory in memory.
 type Node struct {
-	entries  map[string]*Node // nil for a regular file
-	chunks   map[int64][]byte // keyed by chunk index; holes have no entry
-	size     int64
-	changed  time.Time
-	opens    int
-	original *Node // the node of which this is a copy, or nil
-	unlinked bool  // unlinked, but kept until it is closed
+	entries   map[string]*Node // nil for a regular file
+	chunks    map[int64][]byte // keyed by chunk index; holes have no entry
+	size      int64
+	modTime   time.Time
+	openCount int
+	original  *Node // the node of which this is a copy, or nil
+	unlinked  bool  // unlinked, but kept until it is closed
 }
 
 // Beside returns an empty /tmp to mount alongside files, or nil if files already has a tmp entry. take reserves memory
@@ -49,23 +49,23 @@ func Beside(files fs.FS, take func(bytes int64) bool) *Dir {
 	if _, err := fs.Stat(files, Root); !errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	return &Dir{root: NewDir(), take: take}
+	return &Dir{root: NewDir(), reserveMemory: take}
 }
 
-// Size returns how many bytes a file has.
+// Size returns the file's size in bytes.
 func (n *Node) Size() int64 { return n.size }
 
 // SetModTime sets the modification time.
-func (n *Node) SetModTime(t time.Time) { n.changed = t }
+func (n *Node) SetModTime(t time.Time) { n.modTime = t }
 
 // NewDir returns an empty directory node to pass to Dir.Add.
-func NewDir() *Node { return &Node{entries: map[string]*Node{}, changed: time.Now()} }
+func NewDir() *Node { return &Node{entries: map[string]*Node{}, modTime: time.Now()} }
 
 // Entry returns the entry for /tmp in a listing of the root directory.
 func (t *Dir) Entry() fs.DirEntry { return Named(t.root, Root) }
 
-// Used reports whether anything is in the directory.
-func (t *Dir) Used() bool { return t != nil && t.nodes > 0 }
+// Used reports whether /tmp contains any files or directories.
+func (t *Dir) Used() bool { return t != nil && t.nodeCount > 0 }
 
 // Has reports whether a path is Root or lies below it.
 func (t *Dir) Has(name string) bool {
@@ -104,15 +104,15 @@ func (t *Dir) Add(name string, n *Node) error {
 		return syscall.ENOTDIR
 	case parent.unlinked:
 		return syscall.ENOENT
-	case t.nodes < t.reservedNodes:
-	case !t.take(chunkSize):
+	case t.nodeCount < t.reservedNodes:
+	case !t.reserveMemory(chunkSize):
 		return syscall.ENOSPC
 	default:
-		t.reservedNodes += chunkNodes
+		t.reservedNodes += nodesPerChunk
 	}
-	t.nodes++
-	n.changed = time.Now()
-	parent.entries[path.Base(name)], parent.changed = n, n.changed
+	t.nodeCount++
+	n.modTime = time.Now()
+	parent.entries[path.Base(name)], parent.modTime = n, n.modTime
 	return nil
 }
 
@@ -127,18 +127,18 @@ func (t *Dir) Remove(name string) error {
 	case len(n.entries) > 0:
 		return syscall.ENOTEMPTY
 	}
-	t.drop(name)
-	t.nodes--
+	t.removeEntry(name)
+	t.nodeCount--
 	n.unlinked = true
 	t.freeIfUnused(n)
 	return nil
 }
 
-// drop deletes an entry from its parent directory.
-func (t *Dir) drop(name string) {
+// removeEntry deletes an entry from its parent directory.
+func (t *Dir) removeEntry(name string) {
 	parent, _ := t.Find(path.Dir(name))
 	delete(parent.entries, path.Base(name))
-	parent.changed = time.Now()
+	parent.modTime = time.Now()
 }
 
 // Rename moves a file or directory, replacing any existing destination.
@@ -169,23 +169,23 @@ func (t *Dir) Rename(from, to string) error {
 	if err != nil {
 		return err
 	}
-	t.drop(from)
-	parent.entries[path.Base(to)], parent.changed = n, time.Now()
+	t.removeEntry(from)
+	parent.entries[path.Base(to)], parent.modTime = n, time.Now()
 	return nil
 }
 
 // Open keeps a file's content alive until Close, even if the file is unlinked.
-func (t *Dir) Open(n *Node) { n.opens++ }
+func (t *Dir) Open(n *Node) { n.openCount++ }
 
 // Close releases the reference taken by Open.
 func (t *Dir) Close(n *Node) {
-	n.opens--
+	n.openCount--
 	t.freeIfUnused(n)
 }
 
 // freeIfUnused frees a file's memory once it is unlinked and closed.
 func (t *Dir) freeIfUnused(n *Node) {
-	if n.unlinked && n.opens == 0 {
+	if n.unlinked && n.openCount == 0 {
 		t.Resize(n, 0)
 	}
 }
@@ -204,14 +204,14 @@ func (t *Dir) Resize(n *Node, size int64) error {
 		}
 		for i := range n.chunks {
 			if i*chunkSize >= size {
-				if n.owns(i) {
-					t.spare++
+				if n.ownsChunk(i) {
+					t.spareChunks++
 				}
 				delete(n.chunks, i)
 			}
 		}
 	}
-	n.size, n.changed = size, time.Now()
+	n.size, n.modTime = size, time.Now()
 	return nil
 }
 
@@ -233,7 +233,7 @@ func (t *Dir) Write(n *Node, b []byte, at int64) (written int, err error) {
 		}
 		written += copy(n.chunks[i][from:], b[written:])
 	}
-	n.size, n.changed = max(n.size, at+int64(written)), time.Now()
+	n.size, n.modTime = max(n.size, at+int64(written)), time.Now()
 	return written, nil
 }
 
@@ -247,7 +247,7 @@ type File struct {
 func Named(n *Node, name string) File { return File{n, path.Base(name)} }
 
 func (f File) Name() string               { return f.name }
-func (f File) ModTime() time.Time         { return f.changed }
+func (f File) ModTime() time.Time         { return f.modTime }
 func (f File) IsDir() bool                { return f.entries != nil }
 func (f File) Sys() any                   { return nil }
 func (f File) Type() fs.FileMode          { return f.Mode().Type() }

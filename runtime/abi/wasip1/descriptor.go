@@ -10,53 +10,53 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/tempdir"
 )
 
-// kind is the type of a descriptor.
-type kind uint8
+// descriptorKind is the type of a descriptor.
+type descriptorKind uint8
 
 const (
-	closed kind = iota
-	stdin
-	stdout
-	stderr
-	file
-	directory
-	tcp
+	kindClosed descriptorKind = iota
+	kindStdin
+	kindStdout
+	kindStderr
+	kindFile
+	kindDirectory
+	kindTCP
 )
 
 // descriptor is an entry in the file descriptor table. It tracks its own offset instead of relying on the position of
 // the underlying file.
 type descriptor struct {
-	kind       kind
-	preopen    bool
-	flags      uint16 // fdflags
-	rights     uint64
-	inheriting uint64
+	kind             descriptorKind
+	preopen          bool
+	flags            uint16 // fdflags
+	rights           uint64
+	inheritingRights uint64
 
-	path   string // path in fs.FS form
-	file   fs.File
-	info   fs.FileInfo
-	temp   *tempdir.Node // set for writable files in /tmp
-	offset int64         // offset of the next fd_read
-	pos    int64         // position of the underlying file, if it lacks ReadAt
+	path     string // path in fs.FS form
+	file     fs.File
+	info     fs.FileInfo
+	tempNode *tempdir.Node // set for writable files in /tmp
+	offset   int64         // offset of the next fd_read
+	pos      int64         // position of the underlying file, if it lacks ReadAt
 
 	socket *socket.Socket // a TCP connection
 }
 
-func (d *descriptor) stream() bool {
-	return d.kind == stdin || d.kind == stdout || d.kind == stderr || d.kind == tcp
+func (d *descriptor) isStream() bool {
+	return d.kind == kindStdin || d.kind == kindStdout || d.kind == kindStderr || d.kind == kindTCP
 }
 
 // seekable reports whether a file supports random access.
 func (d *descriptor) seekable() bool {
 	_, at := d.file.(io.ReaderAt)
 	_, seek := d.file.(io.Seeker)
-	return d.kind == file && (at || seek)
+	return d.kind == kindFile && (at || seek)
 }
 
 // readAt performs a single read at offset, which may be short.
 func (d *descriptor) readAt(b []byte, offset int64) (int, errno) {
 	if offset >= d.info.Size() {
-		return 0, success
+		return 0, errnoSuccess
 	}
 	var n int
 	var err error
@@ -73,53 +73,53 @@ func (d *descriptor) readAt(b []byte, offset int64) (int, errno) {
 		d.pos += int64(n)
 	default:
 		if d.pos != offset {
-			return 0, spipe
+			return 0, errnoSpipe
 		}
 		n, err = f.Read(b)
 		d.pos += int64(n)
 	}
 	if n > 0 || err == io.EOF {
-		return n, success
+		return n, errnoSuccess
 	}
 	return 0, errnoOf(err)
 }
 
-// at returns the descriptor for fd, or nil.
-func (s *System) at(fd uint64) *descriptor {
+// descriptorAt returns the descriptor for fd, or nil.
+func (s *System) descriptorAt(fd uint64) *descriptor {
 	if n := uint64(uint32(fd)); n < uint64(len(s.fds)) {
 		return s.fds[n]
 	}
 	return s.sockets[uint32(fd)]
 }
 
-// need returns the descriptor for fd if it has all the given rights.
-func (s *System) need(fd, rights uint64) (*descriptor, errno) {
-	d := s.at(fd)
+// descriptorWithRights returns the descriptor for fd if it has all the given rights.
+func (s *System) descriptorWithRights(fd, rights uint64) (*descriptor, errno) {
+	d := s.descriptorAt(fd)
 	switch {
 	case d == nil:
-		return nil, badf
+		return nil, errnoBadf
 	case d.rights&rights != rights:
-		return nil, notcapable
+		return nil, errnoNotCapable
 	}
-	return d, success
+	return d, errnoSuccess
 }
 
 // lowestFreeFD returns the lowest unused descriptor number.
 func (s *System) lowestFreeFD() (int, errno) {
 	for i, d := range s.fds {
 		if d == nil {
-			return i, success
+			return i, errnoSuccess
 		}
 	}
 	if len(s.fds) >= s.config.MaxOpens {
-		return 0, mfile
+		return 0, errnoMfile
 	}
 	s.fds = append(s.fds, nil)
-	return len(s.fds) - 1, success
+	return len(s.fds) - 1, errnoSuccess
 }
 
-// release closes fd.
-func (s *System) release(fd uint32) {
+// closeFD closes fd.
+func (s *System) closeFD(fd uint32) {
 	if d := s.sockets[fd]; d != nil {
 		d.socket.Close()
 		delete(s.sockets, fd)
@@ -128,8 +128,8 @@ func (s *System) release(fd uint32) {
 	if f := s.fds[fd].file; f != nil {
 		_ = f.Close() // there are no writes to flush
 	}
-	if n := s.fds[fd].temp; n != nil {
-		s.temp.Close(n)
+	if n := s.fds[fd].tempNode; n != nil {
+		s.tempDir.Close(n)
 	}
 	s.fds[fd] = nil
 }
@@ -143,7 +143,7 @@ const (
 	typeSymlink   = 7
 )
 
-func typeOf(mode fs.FileMode) byte {
+func fileTypeOf(mode fs.FileMode) byte {
 	switch mode.Type() {
 	case 0:
 		return typeRegular
@@ -155,22 +155,22 @@ func typeOf(mode fs.FileMode) byte {
 	return typeUnknown
 }
 
-// inode derives an inode number from a path, so that it is stable across nodes, requests and system calls.
-func inode(path string) uint64 {
+// inodeForPath derives an inode number from a path, so that it is stable across nodes, requests and system calls.
+func inodeForPath(path string) uint64 {
 	h := fnv.New64a()
 	_, _ = io.WriteString(h, path)
 	return h.Sum64() | 1 // 0 would mark a deleted entry
 }
 
-// device is the device ID of all files.
-const device = 1
+// deviceID is the device ID of all files.
+const deviceID = 1
 
 // putFilestat writes a filestat record.
 func putFilestat(b []byte, path string, info fs.FileInfo) {
 	clear(b)
-	le.PutUint64(b, device)
-	le.PutUint64(b[8:], inode(path))
-	b[16] = typeOf(info.Mode())
+	le.PutUint64(b, deviceID)
+	le.PutUint64(b[8:], inodeForPath(path))
+	b[16] = fileTypeOf(info.Mode())
 	le.PutUint64(b[24:], 1) // link count
 	le.PutUint64(b[32:], uint64(info.Size()))
 	var t uint64

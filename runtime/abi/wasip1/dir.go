@@ -10,8 +10,8 @@ import (
 	"github.com/tetratelabs/wazero/api"
 )
 
-// entry is a directory entry.
-type entry struct {
+// dirEntry is a directory entry.
+type dirEntry struct {
 	name string
 	ino  uint64
 	kind byte
@@ -23,21 +23,21 @@ const direntSize = 24
 // necessary. A partly filled buffer signals the end. A cookie is an entry's index, which is stable for read-only
 // directories.
 func fdReaddir(s *System, m api.Memory, p []uint64) errno {
-	d := s.at(p[0])
+	d := s.descriptorAt(p[0])
 	switch {
 	case d == nil:
-		return badf
-	case d.kind != directory:
-		return notdir
+		return errnoBadf
+	case d.kind != kindDirectory:
+		return errnoNotDir
 	case d.rights&rightReaddir == 0:
-		return notcapable
+		return errnoNotCapable
 	}
 	b, ok := m.Read(uint32(p[1]), uint32(p[2]))
 	if !ok || !m.WriteUint32Le(uint32(p[4]), 0) {
-		return fault
+		return errnoFault
 	}
-	list, e := s.list(d.path)
-	if e != success {
+	list, e := s.listDir(d.path)
+	if e != errnoSuccess {
 		return e
 	}
 	used := 0
@@ -52,45 +52,45 @@ func fdReaddir(s *System, m api.Memory, p []uint64) errno {
 	}
 	m.WriteUint32Le(uint32(p[4]), uint32(used))
 	s.config.Charge(used)
-	return success
+	return errnoSuccess
 }
 
-// list returns a directory's entries. Read-only listings are cached, so each is allocated once per request.
-func (s *System) list(dir string) ([]entry, errno) {
+// listDir returns a directory's entries. Read-only listings are cached, so each is allocated once per request.
+func (s *System) listDir(dir string) ([]dirEntry, errno) {
 	s.initTemp()
-	if s.temp.Has(dir) {
-		found, err := s.temp.List(dir)
-		return entries(dir, found), errnoOf(err)
+	if s.tempDir.Has(dir) {
+		found, err := s.tempDir.List(dir)
+		return buildDirListing(dir, found), errnoOf(err)
 	}
 	if l, ok := s.listings[dir]; ok {
-		return l, success
+		return l, errnoSuccess
 	}
-	if e := s.countLookup(); e != success {
+	if e := s.countLookup(); e != errnoSuccess {
 		return nil, e
 	}
 	found, err := fs.ReadDir(s.config.Files, dir)
 	if err != nil {
 		return nil, errnoOf(err)
 	}
-	if s.temp != nil && dir == "." {
-		found = append(found, s.temp.Entry())
+	if s.tempDir != nil && dir == "." {
+		found = append(found, s.tempDir.Entry())
 	}
-	l := entries(dir, found)
+	l := buildDirListing(dir, found)
 	if s.listings == nil {
-		s.listings = map[string][]entry{}
+		s.listings = map[string][]dirEntry{}
 	}
 	s.listings[dir] = l
-	return l, success
+	return l, errnoSuccess
 }
 
-// entries returns a sorted listing that starts with "." and "..".
-func entries(dir string, found []fs.DirEntry) []entry {
+// buildDirListing returns a sorted listing that starts with "." and "..".
+func buildDirListing(dir string, found []fs.DirEntry) []dirEntry {
 	parent := path.Dir(dir)
-	l := make([]entry, 0, len(found)+2)
-	l = append(l, entry{".", inode(dir), typeDirectory}, entry{"..", inode(parent), typeDirectory})
+	l := make([]dirEntry, 0, len(found)+2)
+	l = append(l, dirEntry{".", inodeForPath(dir), typeDirectory}, dirEntry{"..", inodeForPath(parent), typeDirectory})
 	for _, f := range found {
-		l = append(l, entry{f.Name(), inode(path.Join(dir, f.Name())), typeOf(f.Type())})
+		l = append(l, dirEntry{f.Name(), inodeForPath(path.Join(dir, f.Name())), fileTypeOf(f.Type())})
 	}
-	slices.SortFunc(l[2:], func(a, b entry) int { return cmp.Compare(a.name, b.name) })
+	slices.SortFunc(l[2:], func(a, b dirEntry) int { return cmp.Compare(a.name, b.name) })
 	return l
 }

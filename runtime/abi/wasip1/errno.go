@@ -11,63 +11,63 @@ type errno uint32
 
 // The error codes that this package returns.
 const (
-	success     errno = 0
-	acces       errno = 2
-	again       errno = 6
-	badf        errno = 8
-	busy        errno = 10
-	connrefused errno = 14
-	connreset   errno = 15
-	exist       errno = 20
-	fault       errno = 21
-	fbig        errno = 22
-	ilseq       errno = 25
-	inval       errno = 28
-	ioError     errno = 29
-	isdir       errno = 31
-	loop        errno = 32
-	mfile       errno = 33
-	nametoolong errno = 37
-	noent       errno = 44
-	nospc       errno = 51
-	nosys       errno = 52
-	notdir      errno = 54
-	notempty    errno = 55
-	notsock     errno = 57
-	notsup      errno = 58
-	rofs        errno = 69
-	spipe       errno = 70
-	timedout    errno = 73
-	notcapable  errno = 76
+	errnoSuccess     errno = 0
+	errnoAcces       errno = 2
+	errnoAgain       errno = 6
+	errnoBadf        errno = 8
+	errnoBusy        errno = 10
+	errnoConnRefused errno = 14
+	errnoConnReset   errno = 15
+	errnoExist       errno = 20
+	errnoFault       errno = 21
+	errnoFbig        errno = 22
+	errnoIlseq       errno = 25
+	errnoInval       errno = 28
+	errnoIO          errno = 29
+	errnoIsDir       errno = 31
+	errnoLoop        errno = 32
+	errnoMfile       errno = 33
+	errnoNameTooLong errno = 37
+	errnoNoEnt       errno = 44
+	errnoNoSpc       errno = 51
+	errnoNoSys       errno = 52
+	errnoNotDir      errno = 54
+	errnoNotEmpty    errno = 55
+	errnoNotSock     errno = 57
+	errnoNotSup      errno = 58
+	errnoRofs        errno = 69
+	errnoSpipe       errno = 70
+	errnoTimedOut    errno = 73
+	errnoNotCapable  errno = 76
 )
 
 // errnoOf translates an error of a file system.
 func errnoOf(err error) errno {
 	switch {
 	case err == nil:
-		return success
+		return errnoSuccess
 	case errors.Is(err, fs.ErrNotExist):
-		return noent
+		return errnoNoEnt
 	case errors.Is(err, fs.ErrPermission):
-		return acces
+		return errnoAcces
 	case errors.Is(err, fs.ErrInvalid), errors.Is(err, syscall.EINVAL):
-		return inval
+		return errnoInval
 	case errors.Is(err, syscall.ENOTDIR):
-		return notdir
+		return errnoNotDir
 	case errors.Is(err, syscall.ENOTEMPTY):
-		return notempty
+		return errnoNotEmpty
 	case errors.Is(err, syscall.EBUSY):
-		return busy
+		return errnoBusy
 	case errors.Is(err, syscall.ENOSPC):
-		return nospc
+		return errnoNoSpc
 	case errors.Is(err, syscall.EFBIG):
-		return fbig
+		return errnoFbig
 	case errors.Is(err, syscall.EISDIR):
-		return isdir
+		return errnoIsDir
 	case errors.Is(err, syscall.ELOOP):
-		return loop
+		return errnoLoop
 	case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE):
-		return mfile
+		return errnoMfile
 	}
-	return ioError
+	return errnoIO
 }

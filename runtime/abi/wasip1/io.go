@@ -10,76 +10,76 @@ import (
 
 // Limits of a single read or write. Larger transfers are short, as POSIX allows.
 const (
-	maxIovecs   = 1024 // IOV_MAX of Linux
-	maxTransfer = 1 << 20
-	iovecSize   = 8
+	maxIovecs        = 1024 // IOV_MAX of Linux
+	maxTransferBytes = 1 << 20
+	iovecSize        = 8
 )
 
 // iovecs is a list of buffers in a guest's memory.
 type iovecs struct {
-	m    api.Memory
-	list []byte
-	left int // bytes remaining of maxTransfer
+	m              api.Memory
+	list           []byte
+	remainingBytes int // bytes remaining of maxTransferBytes
 }
 
-// vectors validates the iovec list and result pointer of a read or write.
-func vectors(m api.Memory, ptr, count, result uint64) (iovecs, errno) {
+// parseIovecs validates the iovec list and result pointer of a read or write.
+func parseIovecs(m api.Memory, ptr, count, result uint64) (iovecs, errno) {
 	if uint32(count) > maxIovecs {
-		return iovecs{}, inval
+		return iovecs{}, errnoInval
 	}
 	list, ok := m.Read(uint32(ptr), uint32(count)*iovecSize)
 	if !ok || !m.WriteUint32Le(uint32(result), 0) {
-		return iovecs{}, fault
+		return iovecs{}, errnoFault
 	}
-	return iovecs{m: m, list: list, left: maxTransfer}, success
+	return iovecs{m: m, list: list, remainingBytes: maxTransferBytes}, errnoSuccess
 }
 
 // next returns the next buffer that is not empty; nil at the end.
 func (v *iovecs) next() ([]byte, errno) {
-	for len(v.list) > 0 && v.left > 0 {
+	for len(v.list) > 0 && v.remainingBytes > 0 {
 		ptr, n := le.Uint32(v.list), le.Uint32(v.list[4:])
 		v.list = v.list[iovecSize:]
 		b, ok := v.m.Read(ptr, n)
 		if !ok {
-			return nil, fault
+			return nil, errnoFault
 		}
 		if len(b) > 0 {
-			b = b[:min(len(b), v.left)]
-			v.left -= len(b)
-			return b, success
+			b = b[:min(len(b), v.remainingBytes)]
+			v.remainingBytes -= len(b)
+			return b, errnoSuccess
 		}
 	}
-	return nil, success
+	return nil, errnoSuccess
 }
 
 // fdWrite implements fd_write(fd, iovs, count, result).
 func fdWrite(s *System, m api.Memory, p []uint64) errno {
 	var to io.Writer
-	switch d := s.at(p[0]); {
+	switch d := s.descriptorAt(p[0]); {
 	case d == nil, d.rights&rightWrite == 0:
-		return badf
-	case d.temp != nil:
+		return errnoBadf
+	case d.tempNode != nil:
 		if d.flags&flagAppend != 0 {
-			d.offset = d.temp.Size()
+			d.offset = d.tempNode.Size()
 		}
 		n, e := s.writeTemp(d, m, p[1], p[2], p[3], d.offset)
 		d.offset += n
 		return e
-	case d.kind == tcp:
-		return s.send(d, m, p[1], p[2], p[3])
-	case d.kind == stdout:
+	case d.kind == kindTCP:
+		return s.socketWrite(d, m, p[1], p[2], p[3])
+	case d.kind == kindStdout:
 		to = s.config.Stdout
 	default:
 		to = s.config.Stderr
 	}
-	v, e := vectors(m, p[1], p[2], p[3])
-	if e != success {
+	v, e := parseIovecs(m, p[1], p[2], p[3])
+	if e != errnoSuccess {
 		return e
 	}
 	written := 0
 	for {
 		b, e := v.next()
-		if e != success {
+		if e != errnoSuccess {
 			return e
 		}
 		if b == nil {
@@ -87,25 +87,25 @@ func fdWrite(s *System, m api.Memory, p []uint64) errno {
 		}
 		if to != nil {
 			if _, err := to.Write(b); err != nil {
-				return ioError
+				return errnoIO
 			}
 		}
 		written += len(b)
 		s.config.Charge(len(b))
 	}
 	m.WriteUint32Le(uint32(p[3]), uint32(written))
-	return success
+	return errnoSuccess
 }
 
 // writeTemp writes buffers to a file of /tmp.
 func (s *System) writeTemp(d *descriptor, m api.Memory, iovs, count, result uint64, offset int64) (written int64, e errno) {
-	v, e := vectors(m, iovs, count, result)
-	for e == success {
+	v, e := parseIovecs(m, iovs, count, result)
+	for e == errnoSuccess {
 		var b []byte
-		if b, e = v.next(); e != success || b == nil {
+		if b, e = v.next(); e != errnoSuccess || b == nil {
 			break
 		}
-		n, failed := s.temp.Write(d.temp, b, offset+written)
+		n, failed := s.tempDir.Write(d.tempNode, b, offset+written)
 		written += int64(n)
 		s.config.Charge(n)
 		if n < len(b) {
@@ -115,7 +115,7 @@ func (s *System) writeTemp(d *descriptor, m api.Memory, iovs, count, result uint
 			break
 		}
 	}
-	if e == success {
+	if e == errnoSuccess {
 		m.WriteUint32Le(uint32(result), uint32(written))
 	}
 	return written, e
@@ -123,16 +123,16 @@ func (s *System) writeTemp(d *descriptor, m api.Memory, iovs, count, result uint
 
 // fdPwrite implements fd_pwrite(fd, iovs, count, offset, result).
 func fdPwrite(s *System, m api.Memory, p []uint64) errno {
-	d := s.at(p[0])
+	d := s.descriptorAt(p[0])
 	switch {
 	case d == nil, d.rights&rightWrite == 0:
-		return badf
-	case d.temp == nil:
-		return spipe
+		return errnoBadf
+	case d.tempNode == nil:
+		return errnoSpipe
 	case d.rights&rightSeek == 0:
-		return notcapable
+		return errnoNotCapable
 	case p[3] > math.MaxInt64:
-		return inval
+		return errnoInval
 	}
 	_, e := s.writeTemp(d, m, p[1], p[2], p[4], int64(p[3]))
 	return e
@@ -140,14 +140,14 @@ func fdPwrite(s *System, m api.Memory, p []uint64) errno {
 
 // fdRead implements fd_read(fd, iovs, count, result).
 func fdRead(s *System, m api.Memory, p []uint64) errno {
-	d := s.at(p[0])
+	d := s.descriptorAt(p[0])
 	switch {
 	case d == nil, d.rights&rightRead == 0:
-		return badf
-	case d.kind == stdin:
+		return errnoBadf
+	case d.kind == kindStdin:
 		return s.readStdin(m, p)
-	case d.kind == tcp:
-		return s.receive(d, m, p[1], p[2], p[3])
+	case d.kind == kindTCP:
+		return s.socketRead(d, m, p[1], p[2], p[3])
 	}
 	n, e := d.readVectors(m, p[1], p[2], p[3], d.offset)
 	d.offset += n
@@ -157,16 +157,16 @@ func fdRead(s *System, m api.Memory, p []uint64) errno {
 
 // fdPread implements fd_pread(fd, iovs, count, offset, result).
 func fdPread(s *System, m api.Memory, p []uint64) errno {
-	d := s.at(p[0])
+	d := s.descriptorAt(p[0])
 	switch {
 	case d == nil, d.rights&rightRead == 0:
-		return badf
-	case d.stream():
-		return spipe
+		return errnoBadf
+	case d.isStream():
+		return errnoSpipe
 	case d.rights&rightSeek == 0:
-		return notcapable
+		return errnoNotCapable
 	case p[3] > math.MaxInt64:
-		return inval
+		return errnoInval
 	}
 	n, e := d.readVectors(m, p[1], p[2], p[4], int64(p[3]))
 	s.config.Charge(int(n))
@@ -175,21 +175,21 @@ func fdPread(s *System, m api.Memory, p []uint64) errno {
 
 // readVectors reads from a file until the buffers are full or the file is at its end.
 func (d *descriptor) readVectors(m api.Memory, iovs, count, result uint64, offset int64) (int64, errno) {
-	v, e := vectors(m, iovs, count, result)
-	if e != success {
+	v, e := parseIovecs(m, iovs, count, result)
+	if e != errnoSuccess {
 		return 0, e
 	}
 	read := 0
 	for {
 		b, e := v.next()
-		if e != success {
+		if e != errnoSuccess {
 			return 0, e
 		}
 		if b == nil || int64(read) > math.MaxInt64-offset {
 			break
 		}
 		n, e := d.readAt(b, offset+int64(read))
-		if e != success && read == 0 {
+		if e != errnoSuccess && read == 0 {
 			return 0, e
 		}
 		read += n
@@ -198,34 +198,34 @@ func (d *descriptor) readVectors(m api.Memory, iovs, count, result uint64, offse
 		}
 	}
 	m.WriteUint32Le(uint32(result), uint32(read))
-	return int64(read), success
+	return int64(read), errnoSuccess
 }
 
-// emptyReads is how often a reader may return nothing before that is an error.
-const emptyReads = 100
+// maxEmptyReads is the number of consecutive zero-byte reads after which reading standard input fails.
+const maxEmptyReads = 100
 
 // readStdin reads into the first buffer only, because filling the others could block.
 func (s *System) readStdin(m api.Memory, p []uint64) errno {
-	v, e := vectors(m, p[1], p[2], p[3])
-	if e != success {
+	v, e := parseIovecs(m, p[1], p[2], p[3])
+	if e != errnoSuccess {
 		return e
 	}
 	b, e := v.next()
-	if e != success || b == nil || s.config.Stdin == nil {
+	if e != errnoSuccess || b == nil || s.config.Stdin == nil {
 		return e
 	}
-	for range emptyReads {
+	for range maxEmptyReads {
 		n, err := s.config.Stdin.Read(b)
 		switch {
 		case n > 0:
 			m.WriteUint32Le(uint32(p[3]), uint32(n))
 			s.config.Charge(n)
-			return success
+			return errnoSuccess
 		case errors.Is(err, io.EOF):
-			return success
+			return errnoSuccess
 		case err != nil:
-			return ioError
+			return errnoIO
 		}
 	}
-	return ioError
+	return errnoIO
 }

@@ -31,63 +31,63 @@ const (
 func pollOneoff(s *System, m api.Memory, p []uint64) errno {
 	n := uint32(p[2])
 	if n == 0 || n > maxSubscriptions {
-		return inval
+		return errnoInval
 	}
 	in, ok := m.Read(uint32(p[0]), n*subscriptionSize)
 	if !ok {
-		return fault
+		return errnoFault
 	}
 	out, ok := m.Read(uint32(p[1]), n*eventSize)
 	if !ok || !m.WriteUint32Le(uint32(p[3]), 0) {
-		return fault
+		return errnoFault
 	}
-	var start times
-	start[realtime], _ = now(realtime)
-	start[monotonic], _ = now(monotonic)
+	var start clockReadings
+	start[clockRealtime], _ = readClock(clockRealtime)
+	start[clockMonotonic], _ = readClock(clockMonotonic)
 	wait := int64(math.MaxInt64)
 	var wake <-chan struct{}
 	for i := range n {
 		sub := in[i*subscriptionSize:][:subscriptionSize]
 		switch sub[8] {
 		case eventClock:
-			left, _ := start.until(sub)
+			left, _ := start.nanosUntil(sub)
 			wait = min(wait, left)
 		case eventRead, eventWrite:
-			if pending := s.pending(sub); pending != nil {
+			if pending := s.pendingSocket(sub); pending != nil {
 				wake = pending.Wake()
 			} else {
 				wait = 0
 			}
 		default:
-			return inval
+			return errnoInval
 		}
 	}
 	if wake == nil && wait > 0 {
 		s.config.Sleep(time.Duration(wait), nil)
-		s.check()
+		s.abortIfCanceled()
 	} else if wake != nil {
-		wait = s.await(in, wait, start[monotonic], wake)
+		wait = s.waitForSockets(in, wait, start[clockMonotonic], wake)
 	}
 	events := uint32(0)
 	for i := range n {
 		sub := in[i*subscriptionSize:][:subscriptionSize]
-		if s.event(out[events*eventSize:][:eventSize], sub, &start, wait) {
+		if s.writeEventIfReady(out[events*eventSize:][:eventSize], sub, &start, wait) {
 			events++
 		}
 	}
 	if !m.WriteUint32Le(uint32(p[3]), events) {
-		return fault
+		return errnoFault
 	}
-	return success
+	return errnoSuccess
 }
 
-// await blocks until a subscribed socket is ready or the timeout expires. It returns the elapsed nanoseconds.
-func (s *System) await(in []byte, most, start int64, wake <-chan struct{}) (waited int64) {
-	for waited < most && !s.anySocketReady(in) {
-		s.config.Sleep(time.Duration(most-waited), wake)
-		s.check()
-		t, _ := now(monotonic)
-		waited = min(t-start, most)
+// waitForSockets blocks until a subscribed socket is ready or the timeout expires. It returns the elapsed nanoseconds.
+func (s *System) waitForSockets(in []byte, timeoutNanos, start int64, wake <-chan struct{}) (waited int64) {
+	for waited < timeoutNanos && !s.anySocketReady(in) {
+		s.config.Sleep(time.Duration(timeoutNanos-waited), wake)
+		s.abortIfCanceled()
+		t, _ := readClock(clockMonotonic)
+		waited = min(t-start, timeoutNanos)
 	}
 	return waited
 }
@@ -95,17 +95,17 @@ func (s *System) await(in []byte, most, start int64, wake <-chan struct{}) (wait
 // anySocketReady reports whether a socket among the subscriptions is ready.
 func (s *System) anySocketReady(in []byte) bool {
 	for ; len(in) > 0; in = in[subscriptionSize:] {
-		if in[8] != eventClock && s.pending(in) == nil {
+		if in[8] != eventClock && s.pendingSocket(in) == nil {
 			return true
 		}
 	}
 	return false
 }
 
-// pending returns a subscription's socket if it is not ready yet, and nil otherwise.
-func (s *System) pending(sub []byte) *socket.Socket {
-	d := s.at(uint64(le.Uint32(sub[16:])))
-	if d == nil || d.kind != tcp {
+// pendingSocket returns a subscription's socket if it is not ready yet, and nil otherwise.
+func (s *System) pendingSocket(sub []byte) *socket.Socket {
+	d := s.descriptorAt(uint64(le.Uint32(sub[16:])))
+	if d == nil || d.kind != kindTCP {
 		return nil
 	}
 	ready := false
@@ -120,49 +120,49 @@ func (s *System) pending(sub []byte) *socket.Socket {
 	return d.socket
 }
 
-// times holds the clock readings at the start of a poll.
-type times [monotonic + 1]int64
+// clockReadings holds the clock readings at the start of a poll.
+type clockReadings [clockMonotonic + 1]int64
 
-// until returns the nanoseconds until a clock subscription fires, or 0 if it is invalid.
-func (t *times) until(sub []byte) (int64, errno) {
+// nanosUntil returns the nanoseconds until a clock subscription fires, or 0 if it is invalid.
+func (t *clockReadings) nanosUntil(sub []byte) (int64, errno) {
 	const absolute = 1
 	clock, timeout, flags := le.Uint32(sub[16:]), le.Uint64(sub[24:]), le.Uint16(sub[40:])
-	if clock > monotonic || flags&^absolute != 0 {
-		return 0, inval
+	if clock > clockMonotonic || flags&^absolute != 0 {
+		return 0, errnoInval
 	}
 	left := int64(min(timeout, math.MaxInt64))
 	if flags&absolute != 0 {
 		left = max(0, left-t[clock])
 	}
-	return left, success
+	return left, errnoSuccess
 }
 
-// event writes a subscription's event if it is ready, and reports whether it did.
-func (s *System) event(out, sub []byte, start *times, waited int64) bool {
+// writeEventIfReady writes a subscription's event if it is ready, and reports whether it did.
+func (s *System) writeEventIfReady(out, sub []byte, start *clockReadings, waited int64) bool {
 	var e errno
 	var bytes uint64
 	user, tag := le.Uint64(sub), sub[8]
-	if tag != eventClock && s.pending(sub) != nil {
+	if tag != eventClock && s.pendingSocket(sub) != nil {
 		return false
 	}
 	switch tag {
 	case eventClock:
 		var left int64
-		if left, e = start.until(sub); left > waited {
+		if left, e = start.nanosUntil(sub); left > waited {
 			return false
 		}
 	case eventRead:
-		bytes, e = s.readable(uint64(le.Uint32(sub[16:])))
+		bytes, e = s.readableBytes(uint64(le.Uint32(sub[16:])))
 	case eventWrite:
-		if d, code := s.need(uint64(le.Uint32(sub[16:])), rightPoll); code != success {
+		if d, code := s.descriptorWithRights(uint64(le.Uint32(sub[16:])), rightPoll); code != errnoSuccess {
 			e = code
 		} else if d.rights&rightWrite == 0 {
-			e = badf
-		} else if d.kind == tcp {
+			e = errnoBadf
+		} else if d.kind == kindTCP {
 			n, _ := d.socket.Writable()
 			bytes = uint64(n)
 		} else {
-			bytes = maxTransfer
+			bytes = maxTransferBytes
 		}
 	default:
 		return false // only possible if the guest's input and output lists overlap
@@ -175,19 +175,19 @@ func (s *System) event(out, sub []byte, start *times, waited int64) bool {
 	return true
 }
 
-// readable returns the number of bytes available. For standard input the number is unknown, and it returns 1.
-func (s *System) readable(fd uint64) (uint64, errno) {
-	d, e := s.need(fd, rightPoll)
+// readableBytes returns the number of bytes available. For standard input the number is unknown, and it returns 1.
+func (s *System) readableBytes(fd uint64) (uint64, errno) {
+	d, e := s.descriptorWithRights(fd, rightPoll)
 	switch {
-	case e != success:
+	case e != errnoSuccess:
 		return 0, e
 	case d.rights&rightRead == 0:
-		return 0, badf
-	case d.kind == file:
-		return uint64(max(0, d.info.Size()-d.offset)), success
-	case d.kind == tcp:
+		return 0, errnoBadf
+	case d.kind == kindFile:
+		return uint64(max(0, d.info.Size()-d.offset)), errnoSuccess
+	case d.kind == kindTCP:
 		n, _ := d.socket.Readable()
-		return uint64(n), success
+		return uint64(n), errnoSuccess
 	}
-	return 1, success
+	return 1, errnoSuccess
 }

@@ -14,23 +14,27 @@ import (
 func argsGet(s *System, m api.Memory, p []uint64) errno { return s.putStrings(m, s.config.Args, p) }
 
 // argsSizesGet implements args_sizes_get(result count, result size).
-func argsSizesGet(s *System, m api.Memory, p []uint64) errno { return putSizes(m, s.config.Args, p) }
+func argsSizesGet(s *System, m api.Memory, p []uint64) errno {
+	return putStringListSizes(m, s.config.Args, p)
+}
 
 // environGet is argsGet for the environment.
 func environGet(s *System, m api.Memory, p []uint64) errno { return s.putStrings(m, s.config.Env, p) }
 
 // environSizesGet is argsSizesGet for the environment.
-func environSizesGet(s *System, m api.Memory, p []uint64) errno { return putSizes(m, s.config.Env, p) }
+func environSizesGet(s *System, m api.Memory, p []uint64) errno {
+	return putStringListSizes(m, s.config.Env, p)
+}
 
-func putSizes(m api.Memory, list []string, p []uint64) errno {
+func putStringListSizes(m api.Memory, list []string, p []uint64) errno {
 	size := 0
 	for _, text := range list {
 		size += len(text) + 1
 	}
 	if !m.WriteUint32Le(uint32(p[0]), uint32(len(list))) || !m.WriteUint32Le(uint32(p[1]), uint32(size)) {
-		return fault
+		return errnoFault
 	}
-	return success
+	return errnoSuccess
 }
 
 func (s *System) putStrings(m api.Memory, list []string, p []uint64) errno {
@@ -38,87 +42,87 @@ func (s *System) putStrings(m api.Memory, list []string, p []uint64) errno {
 	for i, text := range list {
 		b, ok := m.Read(at, uint32(len(text))+1)
 		if !ok || uint64(pointer)+4*uint64(i) > math.MaxUint32 || !m.WriteUint32Le(pointer+4*uint32(i), at) {
-			return fault
+			return errnoFault
 		}
 		b[copy(b, text)] = 0
 		at += uint32(len(b))
 		s.config.Charge(len(b))
 	}
-	return success
+	return errnoSuccess
 }
 
 // Clock IDs. CPU-time clocks are unsupported, because the host has no up-to-date value for them. C libraries fall back
 // to the monotonic clock.
 const (
-	realtime  = 0
-	monotonic = 1
+	clockRealtime  = 0
+	clockMonotonic = 1
 )
 
-// epoch is the origin of the monotonic clock. It is process-wide, so that time never goes backwards for a guest
+// monotonicEpoch is the origin of the monotonic clock. It is process-wide, so that time never goes backwards for a guest
 // restored from an image.
-var epoch = time.Now().Add(-time.Second)
+var monotonicEpoch = time.Now().Add(-time.Second)
 
-func now(clock uint32) (ns int64, ok bool) {
+func readClock(clock uint32) (ns int64, ok bool) {
 	switch clock {
-	case realtime:
+	case clockRealtime:
 		return time.Now().UnixNano(), true
-	case monotonic:
-		return int64(time.Since(epoch)), true
+	case clockMonotonic:
+		return int64(time.Since(monotonicEpoch)), true
 	}
 	return 0, false
 }
 
-// clockResGet (id, result): both clocks count nanoseconds.
+// clockResGet implements clock_res_get(id, result). Both clocks have a resolution of one nanosecond.
 func clockResGet(_ *System, m api.Memory, p []uint64) errno {
-	if uint32(p[0]) > monotonic {
-		return inval
+	if uint32(p[0]) > clockMonotonic {
+		return errnoInval
 	}
 	if !m.WriteUint64Le(uint32(p[1]), 1) {
-		return fault
+		return errnoFault
 	}
-	return success
+	return errnoSuccess
 }
 
 // clockTimeGet (id, precision, result) reads a clock and ignores the requested precision.
 func clockTimeGet(s *System, m api.Memory, p []uint64) errno {
-	t, ok := now(uint32(p[0]))
+	t, ok := readClock(uint32(p[0]))
 	if !ok {
-		return inval
+		return errnoInval
 	}
-	if uint32(p[0]) == realtime {
+	if uint32(p[0]) == clockRealtime {
 		s.config.Clock()
 	}
 	if !m.WriteUint64Le(uint32(p[2]), uint64(t)) {
-		return fault
+		return errnoFault
 	}
-	return success
+	return errnoSuccess
 }
 
-// randomChunk is the number of random bytes generated between cancellation checks.
-const randomChunk = 64 << 10
+// randomChunkBytes is the number of random bytes generated between cancellation checks.
+const randomChunkBytes = 64 << 10
 
 // randomGet (buf, len) fills the buffer from crypto/rand.
 func randomGet(s *System, m api.Memory, p []uint64) errno {
 	b, ok := m.Read(uint32(p[0]), uint32(p[1]))
 	if !ok {
-		return fault
+		return errnoFault
 	}
 	s.config.Random(uint32(p[0]), uint32(p[1]))
-	for len(b) > randomChunk {
-		_, _ = rand.Read(b[:randomChunk]) // it never fails
-		b = b[randomChunk:]
-		s.config.Charge(randomChunk)
-		s.check()
+	for len(b) > randomChunkBytes {
+		_, _ = rand.Read(b[:randomChunkBytes]) // rand.Read never fails
+		b = b[randomChunkBytes:]
+		s.config.Charge(randomChunkBytes)
+		s.abortIfCanceled()
 	}
 	_, _ = rand.Read(b)
 	s.config.Charge(len(b))
-	return success
+	return errnoSuccess
 }
 
 // schedYield yields to other goroutines.
 func schedYield(*System, api.Memory, []uint64) errno {
 	goruntime.Gosched()
-	return success
+	return errnoSuccess
 }
 
 // procExit (code) unwinds the guest. The module is not closed, so that its instance can be restored.
@@ -126,5 +130,5 @@ func procExit(_ *System, _ api.Memory, p []uint64) errno {
 	panic(sys.NewExitError(uint32(p[0])))
 }
 
-// procRaise (signal): there are no signals.
-func procRaise(*System, api.Memory, []uint64) errno { return nosys }
+// procRaise implements proc_raise(signal). It always fails, because signals are not supported.
+func procRaise(*System, api.Memory, []uint64) errno { return errnoNoSys }

@@ -14,73 +14,74 @@ import (
 
 // Path limits, matching Linux.
 const (
-	maxPath  = 4096
-	maxName  = 255
-	maxLinks = 40
+	maxPathLength = 4096
+	maxNameLength = 255
+	maxSymlinks   = 40
 )
 
-// target is a resolved path.
-type target struct {
-	path  string      // path in fs.FS form
-	info  fs.FileInfo // nil if only the parent directory exists
-	slash bool        // the path demands a directory
+// resolvedPath is a resolved path.
+type resolvedPath struct {
+	path      string      // path in fs.FS form
+	info      fs.FileInfo // nil if only the parent directory exists
+	mustBeDir bool        // the path ends in "/", "." or "..", so it must name a directory
 }
 
-// resolve resolves a path in guest memory relative to the directory fd, which must have the given right. It follows a
-// final symbolic link only if follow is true. The result never escapes the directory.
-func (s *System) resolve(m api.Memory, fd, right, ptr, n uint64, follow bool) (target, errno) {
+// resolvePath resolves a path in guest memory relative to the directory fd, which must have the given right. It follows
+// a final symbolic link only if follow is true. The result never escapes the directory.
+func (s *System) resolvePath(m api.Memory, fd, right, ptr, n uint64, follow bool) (resolvedPath, errno) {
 	s.initTemp()
-	d := s.at(fd)
+	d := s.descriptorAt(fd)
 	switch {
 	case d == nil:
-		return target{}, badf
-	case d.kind != directory:
-		return target{}, notdir
+		return resolvedPath{}, errnoBadf
+	case d.kind != kindDirectory:
+		return resolvedPath{}, errnoNotDir
 	case d.rights&right != right:
-		return target{}, notcapable
+		return resolvedPath{}, errnoNotCapable
 	}
-	name, e := pathArg(m, ptr, n)
-	if e != success {
-		return target{}, e
+	name, e := readPathArg(m, ptr, n)
+	if e != errnoSuccess {
+		return resolvedPath{}, e
 	}
-	t := target{path: d.path}
-	if e := s.walk(&t, d.path, name, follow); e != success {
-		return target{}, e
+	t := resolvedPath{path: d.path}
+	if e := s.walkPath(&t, d.path, name, follow); e != errnoSuccess {
+		return resolvedPath{}, e
 	}
 	if t.info == nil {
-		if t.info, e = s.stat(t.path); e == noent {
+		if t.info, e = s.stat(t.path); e == errnoNoEnt {
 			return t, s.checkParent(t.path)
 		}
 	}
-	if e == success && t.slash && !t.info.IsDir() {
-		e = notdir
+	if e == errnoSuccess && t.mustBeDir && !t.info.IsDir() {
+		e = errnoNotDir
 	}
 	return t, e
 }
 
-// pathArg reads a path from guest memory and validates its syntax.
-func pathArg(m api.Memory, ptr, n uint64) (string, errno) {
-	if uint32(n) > maxPath {
-		return "", nametoolong
+// readPathArg reads a path from guest memory and validates its syntax.
+func readPathArg(m api.Memory, ptr, n uint64) (string, errno) {
+	if uint32(n) > maxPathLength {
+		return "", errnoNameTooLong
 	}
 	b, ok := m.Read(uint32(ptr), uint32(n))
 	switch {
 	case !ok:
-		return "", fault
+		return "", errnoFault
 	case len(b) == 0:
-		return "", noent
+		return "", errnoNoEnt
 	case bytes.IndexByte(b, 0) >= 0:
-		return "", inval
+		return "", errnoInval
 	case !utf8.Valid(b):
-		return "", ilseq
+		return "", errnoIlseq
 	case b[0] == '/':
-		return "", notcapable
+		return "", errnoNotCapable
 	}
-	return string(b), success
+	return string(b), errnoSuccess
 }
 
-// walk resolves a path one component at a time. If the file system has no symbolic links, only ".." requires a lookup.
-func (s *System) walk(t *target, base, rest string, follow bool) errno {
+// walkPath resolves a path one component at a time. If the file system has no symbolic links, only ".." requires a
+// lookup.
+func (s *System) walkPath(t *resolvedPath, base, rest string, follow bool) errno {
 	links := 0
 	depth := 0
 	for rest != "" {
@@ -88,53 +89,53 @@ func (s *System) walk(t *target, base, rest string, follow bool) errno {
 		var more bool
 		name, rest, more = strings.Cut(rest, "/")
 		rest = strings.TrimLeft(rest, "/")
-		t.slash = more || name == "." || name == ".."
+		t.mustBeDir = more || name == "." || name == ".."
 		switch {
 		case name == "." || name == "":
 			continue
 		case name == "..":
 			if depth == 0 {
-				return notcapable
+				return errnoNotCapable
 			}
-			if e := s.needDir(t.path); e != success {
+			if e := s.requireDir(t.path); e != errnoSuccess {
 				return e
 			}
 			t.path, t.info = path.Dir(t.path), nil
 			depth--
 			continue
-		case len(name) > maxName:
-			return nametoolong
+		case len(name) > maxNameLength:
+			return errnoNameTooLong
 		}
 		t.path, t.info = path.Join(t.path, name), nil
 		depth++
-		if s.links == nil {
+		if s.symlinkFS == nil {
 			continue
 		}
 		info, e := s.lstat(t.path)
 		switch {
-		case e == noent && rest == "":
-			return success
-		case e != success:
+		case e == errnoNoEnt && rest == "":
+			return errnoSuccess
+		case e != errnoSuccess:
 			return e
 		case info.Mode()&fs.ModeSymlink == 0 && rest != "" && !info.IsDir():
-			return notdir
+			return errnoNotDir
 		case info.Mode()&fs.ModeSymlink == 0, rest == "" && !more && !follow:
 			t.info = info
 			continue
 		}
-		if links++; links > maxLinks {
-			return loop
+		if links++; links > maxSymlinks {
+			return errnoLoop
 		}
 		to, e := s.readlink(t.path)
 		switch {
-		case e != success:
+		case e != errnoSuccess:
 			return e
 		case to == "":
-			return noent
+			return errnoNoEnt
 		case to[0] == '/':
-			return notcapable
-		case len(to) > maxPath:
-			return nametoolong
+			return errnoNotCapable
+		case len(to) > maxPathLength:
+			return errnoNameTooLong
 		}
 		t.path, t.info = path.Dir(t.path), nil
 		depth--
@@ -143,34 +144,34 @@ func (s *System) walk(t *target, base, rest string, follow bool) errno {
 		}
 		rest = to + rest
 	}
-	return success
+	return errnoSuccess
 }
 
 // checkParent checks the parent of a missing path. It returns success if the parent is an existing directory.
 func (s *System) checkParent(name string) errno {
-	for result := success; name != "."; result = noent {
+	for result := errnoSuccess; name != "."; result = errnoNoEnt {
 		name = path.Dir(name)
 		info, e := s.stat(name)
 		switch {
-		case e == noent:
+		case e == errnoNoEnt:
 			continue
-		case e != success:
+		case e != errnoSuccess:
 			return e
 		case !info.IsDir():
-			return notdir
+			return errnoNotDir
 		}
 		return result
 	}
-	return noent
+	return errnoNoEnt
 }
 
-func (s *System) needDir(name string) errno {
+func (s *System) requireDir(name string) errno {
 	info, e := s.stat(name)
-	if e == success && !info.IsDir() {
-		e = notdir
+	if e == errnoSuccess && !info.IsDir() {
+		e = errnoNotDir
 	}
-	if e == noent && s.checkParent(name) == notdir {
-		e = notdir
+	if e == errnoNoEnt && s.checkParent(name) == errnoNotDir {
+		e = errnoNotDir
 	}
 	return e
 }
@@ -178,24 +179,24 @@ func (s *System) needDir(name string) errno {
 // countLookup counts a file system access against maxLookups.
 func (s *System) countLookup() errno {
 	if s.config.Files == nil {
-		return noent
+		return errnoNoEnt
 	}
 	if s.lookups == maxLookups {
-		return mfile
+		return errnoMfile
 	}
 	s.lookups++
-	return success
+	return errnoSuccess
 }
 
 func (s *System) stat(name string) (fs.FileInfo, errno) {
-	if s.temp.Has(name) {
-		n, err := s.temp.Find(name)
+	if s.tempDir.Has(name) {
+		n, err := s.tempDir.Find(name)
 		if err != nil {
 			return nil, errnoOf(err)
 		}
-		return tempdir.Named(n, name), success
+		return tempdir.Named(n, name), errnoSuccess
 	}
-	if e := s.countLookup(); e != success {
+	if e := s.countLookup(); e != errnoSuccess {
 		return nil, e
 	}
 	info, err := fs.Stat(s.config.Files, name)
@@ -203,23 +204,23 @@ func (s *System) stat(name string) (fs.FileInfo, errno) {
 }
 
 func (s *System) lstat(name string) (fs.FileInfo, errno) {
-	if s.temp.Has(name) {
+	if s.tempDir.Has(name) {
 		return s.stat(name)
 	}
-	if e := s.countLookup(); e != success {
+	if e := s.countLookup(); e != errnoSuccess {
 		return nil, e
 	}
-	info, err := s.links.Lstat(name)
+	info, err := s.symlinkFS.Lstat(name)
 	return info, errnoOf(err)
 }
 
 func (s *System) readlink(name string) (string, errno) {
-	if s.links == nil {
-		return "", inval
+	if s.symlinkFS == nil {
+		return "", errnoInval
 	}
-	if e := s.countLookup(); e != success {
+	if e := s.countLookup(); e != errnoSuccess {
 		return "", e
 	}
-	to, err := s.links.ReadLink(name)
+	to, err := s.symlinkFS.ReadLink(name)
 	return to, errnoOf(err)
 }

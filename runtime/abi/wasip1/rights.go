@@ -39,11 +39,11 @@ const (
 // Rights for each kind of descriptor. Read-only directories also get modification rights, so that a write fails with
 // EROFS instead of ENOTCAPABLE.
 const (
-	streamRights = rightSetFlags | rightStat | rightPoll
-	socketRights = streamRights | rightRead | rightWrite | rightShutdown
-	fileRights   = rightDatasync | rightRead | rightSeek | rightSetFlags | rightSync | rightTell | rightAdvise | rightStat | rightSetTimes | rightPoll
-	tempRights   = fileRights | rightWrite | rightAllocate | rightSetSize
-	dirRights    = rightDatasync | rightSetFlags | rightSync | rightCreateDirectory | rightCreateFile | rightLinkSource | rightLinkTarget |
+	streamRights   = rightSetFlags | rightStat | rightPoll
+	socketRights   = streamRights | rightRead | rightWrite | rightShutdown
+	fileRights     = rightDatasync | rightRead | rightSeek | rightSetFlags | rightSync | rightTell | rightAdvise | rightStat | rightSetTimes | rightPoll
+	tempFileRights = fileRights | rightWrite | rightAllocate | rightSetSize
+	dirRights      = rightDatasync | rightSetFlags | rightSync | rightCreateDirectory | rightCreateFile | rightLinkSource | rightLinkTarget |
 		rightOpen | rightReaddir | rightReadlink | rightRenameSource | rightRenameTarget | rightPathStat | rightPathSetSize |
 		rightPathSetTimes | rightStat | rightSetTimes | rightSymlink | rightRemoveDirectory | rightUnlink
 )

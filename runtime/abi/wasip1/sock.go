@@ -31,28 +31,28 @@ import (
 // Go, guest.Dial wraps it with net.FileConn.
 const TCP = "perigee_tcp"
 
-var tcpFunctions = []function{
+var tcpFunctions = []hostFunction{
 	{"connect", "iii:i", tcpConnect},
 	{"connected", "iiii:i", tcpConnected},
 }
 
-// maxAddress exceeds the length of any valid "host:port".
-const maxAddress = 300
+// maxAddressLength exceeds the length of any valid "host:port".
+const maxAddressLength = 300
 
 // tcpConnect (address, len, result fd) implements connect. See TCP.
 func tcpConnect(s *System, m api.Memory, p []uint64) errno {
-	if uint32(p[1]) > maxAddress {
-		return nametoolong
+	if uint32(p[1]) > maxAddressLength {
+		return errnoNameTooLong
 	}
 	b, ok := m.Read(uint32(p[0]), uint32(p[1]))
 	if !ok || !m.WriteUint32Le(uint32(p[2]), 0) {
-		return fault
+		return errnoFault
 	}
 	if s.config.Connect == nil {
-		return nosys
+		return errnoNoSys
 	}
 	m.WriteUint32Le(uint32(p[2]), s.addSocket(s.config.Connect(string(b))))
-	return success
+	return errnoSuccess
 }
 
 // addSocket assigns a descriptor number to a socket. A shared instance may still hold a number from an earlier request,
@@ -61,34 +61,34 @@ func tcpConnect(s *System, m api.Memory, p []uint64) errno {
 func (s *System) addSocket(c *socket.Socket) uint32 {
 	if s.sockets == nil {
 		s.sockets = map[uint32]*descriptor{}
-		s.lastSock = 1<<16 + rand.Uint32N(1<<30)
+		s.lastSocketFD = 1<<16 + rand.Uint32N(1<<30)
 	}
-	s.lastSock++
-	s.sockets[s.lastSock] = &descriptor{kind: tcp, rights: socketRights, flags: flagNonblock, socket: c}
-	return s.lastSock
+	s.lastSocketFD++
+	s.sockets[s.lastSocketFD] = &descriptor{kind: kindTCP, rights: socketRights, flags: flagNonblock, socket: c}
+	return s.lastSocketFD
 }
 
 // tcpConnected (fd, text, limit, result len) implements connected. See TCP.
 func tcpConnected(s *System, m api.Memory, p []uint64) errno {
-	d, e := s.socket(p[0])
-	if e != success {
+	d, e := s.socketDescriptor(p[0])
+	if e != errnoSuccess {
 		return e
 	}
 	settled, err := d.socket.Settled()
 	switch {
 	case !settled:
-		return again
+		return errnoAgain
 	case err == nil:
-		return success
+		return errnoSuccess
 	}
 	text := err.Error()
 	if !m.WriteUint32Le(uint32(p[3]), uint32(len(text))) {
-		return fault
+		return errnoFault
 	}
 	if len(text) <= int(uint32(p[2])) {
 		b, ok := m.Read(uint32(p[1]), uint32(len(text)))
 		if !ok {
-			return fault
+			return errnoFault
 		}
 		copy(b, text)
 	}
@@ -102,115 +102,116 @@ func connectErrno(err error) errno {
 	var t interface{ Timeout() bool }
 	switch {
 	case errors.As(err, &d) && d.Denied():
-		return acces
+		return errnoAcces
 	case errors.As(err, &l) && l.Limited():
-		return mfile
+		return errnoMfile
 	case errors.As(err, &t) && t.Timeout():
-		return timedout
+		return errnoTimedOut
 	}
-	return connrefused
+	return errnoConnRefused
 }
 
-// socket returns the descriptor for fd, which must be a socket.
-func (s *System) socket(fd uint64) (*descriptor, errno) {
-	switch d := s.at(fd); {
+// socketDescriptor returns the descriptor for fd, which must be a socket.
+func (s *System) socketDescriptor(fd uint64) (*descriptor, errno) {
+	switch d := s.descriptorAt(fd); {
 	case d == nil:
-		return nil, badf
-	case d.kind != tcp:
-		return nil, notsock
+		return nil, errnoBadf
+	case d.kind != kindTCP:
+		return nil, errnoNotSock
 	default:
-		return d, success
+		return d, errnoSuccess
 	}
 }
 
-// receive reads available socket data into the first buffer.
-func (s *System) receive(d *descriptor, m api.Memory, iovs, count, result uint64) errno {
-	return s.transfer(d, m, iovs, count, result, d.socket.Read)
+// socketRead reads available socket data into the first buffer.
+func (s *System) socketRead(d *descriptor, m api.Memory, iovs, count, result uint64) errno {
+	return s.socketTransfer(d, m, iovs, count, result, d.socket.Read)
 }
 
-// send writes as much of the first buffer as the socket accepts.
-func (s *System) send(d *descriptor, m api.Memory, iovs, count, result uint64) errno {
-	return s.transfer(d, m, iovs, count, result, d.socket.Write)
+// socketWrite writes as much of the first buffer as the socket accepts.
+func (s *System) socketWrite(d *descriptor, m api.Memory, iovs, count, result uint64) errno {
+	return s.socketTransfer(d, m, iovs, count, result, d.socket.Write)
 }
 
-// transfer performs one read or write. It waits only if the socket is in blocking mode.
-func (s *System) transfer(d *descriptor, m api.Memory, iovs, count, result uint64, move func([]byte) (int, error)) errno {
-	v, e := vectors(m, iovs, count, result)
-	if e != success {
+// socketTransfer performs one read or write. It waits only if the socket is in blocking mode.
+func (s *System) socketTransfer(d *descriptor, m api.Memory, iovs, count, result uint64, move func([]byte) (int, error)) errno {
+	v, e := parseIovecs(m, iovs, count, result)
+	if e != errnoSuccess {
 		return e
 	}
 	b, e := v.next()
-	if e != success || b == nil {
+	if e != errnoSuccess || b == nil {
 		return e
 	}
 	n, err := move(b)
 	for err == socket.ErrAgain && d.flags&flagNonblock == 0 {
 		s.config.Sleep(math.MaxInt64, d.socket.Wake())
-		s.check()
+		s.abortIfCanceled()
 		n, err = move(b)
 	}
 	switch err {
 	case nil:
 		s.config.Charge(n)
 		m.WriteUint32Le(uint32(result), uint32(n))
-		return success
+		return errnoSuccess
 	case io.EOF:
-		return success
+		return errnoSuccess
 	case socket.ErrAgain:
-		return again
+		return errnoAgain
 	}
-	return connreset
+	return errnoConnReset
 }
 
 // sockAccept (fd, flags, result fd) always fails, because guests cannot listen.
 func sockAccept(s *System, _ api.Memory, p []uint64) errno {
-	if _, e := s.socket(p[0]); e != success {
+	if _, e := s.socketDescriptor(p[0]); e != errnoSuccess {
 		return e
 	}
-	return inval
+	return errnoInval
 }
 
-// sockRecv (fd, iovs, count, flags, result, result flags) is fd_read. There are no flags.
+// sockRecv implements sock_recv(fd, iovs, count, flags, result, result flags). It behaves like fd_read and supports no
+// flags.
 func sockRecv(s *System, m api.Memory, p []uint64) errno {
-	d, e := s.socket(p[0])
+	d, e := s.socketDescriptor(p[0])
 	switch {
-	case e != success:
+	case e != errnoSuccess:
 		return e
 	case uint32(p[3]) != 0:
-		return notsup
+		return errnoNotSup
 	}
 	b, ok := m.Read(uint32(p[5]), 2)
 	if !ok {
-		return fault
+		return errnoFault
 	}
 	clear(b)
-	return s.receive(d, m, p[1], p[2], p[4])
+	return s.socketRead(d, m, p[1], p[2], p[4])
 }
 
-// sockSend (fd, iovs, count, flags, result) is fd_write.
+// sockSend implements sock_send(fd, iovs, count, flags, result). It behaves like fd_write.
 func sockSend(s *System, m api.Memory, p []uint64) errno {
-	d, e := s.socket(p[0])
+	d, e := s.socketDescriptor(p[0])
 	switch {
-	case e != success:
+	case e != errnoSuccess:
 		return e
 	case uint32(p[3]) != 0:
-		return inval
+		return errnoInval
 	}
-	return s.send(d, m, p[1], p[2], p[4])
+	return s.socketWrite(d, m, p[1], p[2], p[4])
 }
 
 // sockShutdown (fd, how) shuts down the write side. Shutting down the read side needs no action.
 func sockShutdown(s *System, _ api.Memory, p []uint64) errno {
 	const read, write = 1, 2
-	d, e := s.socket(p[0])
+	d, e := s.socketDescriptor(p[0])
 	how := uint32(p[1])
 	switch {
-	case e != success:
+	case e != errnoSuccess:
 		return e
 	case how == 0 || how > read|write:
-		return inval
+		return errnoInval
 	case how&write != 0:
 		d.socket.CloseWrite()
 	}
-	return success
+	return errnoSuccess
 }

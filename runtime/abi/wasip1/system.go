@@ -17,8 +17,8 @@ type Config struct {
 	Env    []string  // NAME=value
 	Files  fs.FS     // mounted read-only at "/"; nil means no file system
 	Stdin  io.Reader // nil means EOF; a blocked read must return when the request is canceled
-	Stdout io.Writer // nil: discarded. Write must not retain its argument
-	Stderr io.Writer // nil: discarded
+	Stdout io.Writer // nil discards the output. Write must not retain its argument
+	Stderr io.Writer // nil discards the output
 
 	// Sleep blocks for d or until wake, which may be nil, fires. It implements all guest sleeps and should panic to
 	// unwind the guest when the request is canceled. The default ignores cancellation.
@@ -48,24 +48,24 @@ type Config struct {
 }
 
 const (
-	defaultOpens = 1024
-	maxLookups   = 10_000 // accesses to Files per request, which cost host CPU and memory
-	standard     = 4      // descriptors: three streams and the directory "/"
+	defaultMaxOpenFDs = 1024
+	maxLookups        = 10_000 // accesses to Files per request, which cost host CPU and memory
+	numStandardFDs    = 4      // the three standard streams and the directory "/"
 )
 
 // System holds a guest's WASI state. It serves one request at a time and is not safe for concurrent use.
 type System struct {
-	config   Config
-	fds      []*descriptor // indexed by descriptor number; nil if closed
-	lookups  int           // counted against maxLookups
-	links    fs.ReadLinkFS // Files, if it has symbolic links
-	listings map[string][]entry
-	temp     *tempdir.Dir           // nil without a writable /tmp
-	sockets  map[uint32]*descriptor // keyed by descriptor number
-	lastSock uint32
+	config       Config
+	fds          []*descriptor // indexed by descriptor number; nil if closed
+	lookups      int           // counted against maxLookups
+	symlinkFS    fs.ReadLinkFS // Files, if it has symbolic links
+	listings     map[string][]dirEntry
+	tempDir      *tempdir.Dir           // nil without a writable /tmp
+	sockets      map[uint32]*descriptor // keyed by descriptor number
+	lastSocketFD uint32
 
-	first [standard]descriptor
-	table [2 * standard]*descriptor
+	standardFDs   [numStandardFDs]descriptor
+	inlineFDTable [2 * numStandardFDs]*descriptor
 }
 
 // New returns a System with only the standard descriptors open.
@@ -78,12 +78,12 @@ func New(c Config) *System {
 // Reset closes all descriptors and reinitializes s for the next request.
 func (s *System) Reset(c Config) {
 	s.Close()
-	c.Args, c.Env = cStrings(c.Args), cStrings(c.Env)
+	c.Args, c.Env = dropStringsWithNUL(c.Args), dropStringsWithNUL(c.Env)
 	if c.MaxOpens == 0 {
-		c.MaxOpens = defaultOpens
+		c.MaxOpens = defaultMaxOpenFDs
 	}
 	if c.Sleep == nil {
-		c.Sleep = sleep
+		c.Sleep = defaultSleep
 	}
 	if c.Charge == nil {
 		c.Charge = func(int) {}
@@ -94,17 +94,17 @@ func (s *System) Reset(c Config) {
 	if c.Clock == nil {
 		c.Clock = func() {}
 	}
-	*s = System{config: c, first: initialDescriptors(c.Files != nil)}
-	s.links, _ = c.Files.(fs.ReadLinkFS)
-	s.fds = s.table[:0]
-	for i := range s.first {
-		if s.first[i].kind != closed {
-			s.fds = append(s.fds, &s.first[i])
+	*s = System{config: c, standardFDs: initialDescriptors(c.Files != nil)}
+	s.symlinkFS, _ = c.Files.(fs.ReadLinkFS)
+	s.fds = s.inlineFDTable[:0]
+	for i := range s.standardFDs {
+		if s.standardFDs[i].kind != kindClosed {
+			s.fds = append(s.fds, &s.standardFDs[i])
 		}
 	}
 }
 
-func sleep(d time.Duration, wake <-chan struct{}) {
+func defaultSleep(d time.Duration, wake <-chan struct{}) {
 	select {
 	case <-time.After(d):
 	case <-wake:
@@ -114,20 +114,20 @@ func sleep(d time.Duration, wake <-chan struct{}) {
 // initTemp creates /tmp on the first file system access.
 func (s *System) initTemp() {
 	if s.config.Temp != nil && s.config.Files != nil {
-		s.temp = tempdir.Beside(s.config.Files, s.config.Temp)
+		s.tempDir = tempdir.Beside(s.config.Files, s.config.Temp)
 		s.config.Temp = nil
 	}
 }
 
 // initialDescriptors is the table of descriptors that a guest starts with.
-func initialDescriptors(files bool) [standard]descriptor {
-	t := [standard]descriptor{
-		{kind: stdin, rights: streamRights | rightRead},
-		{kind: stdout, rights: streamRights | rightWrite},
-		{kind: stderr, rights: streamRights | rightWrite},
+func initialDescriptors(files bool) [numStandardFDs]descriptor {
+	t := [numStandardFDs]descriptor{
+		{kind: kindStdin, rights: streamRights | rightRead},
+		{kind: kindStdout, rights: streamRights | rightWrite},
+		{kind: kindStderr, rights: streamRights | rightWrite},
 	}
 	if files {
-		t[3] = descriptor{kind: directory, path: ".", preopen: true, rights: dirRights, inheriting: rightsAll}
+		t[3] = descriptor{kind: kindDirectory, path: ".", preopen: true, rights: dirRights, inheritingRights: rightsAll}
 	}
 	return t
 }
@@ -142,14 +142,14 @@ func (s *System) Close() {
 	}
 	s.fds = s.fds[:0]
 	for fd := range s.sockets {
-		s.release(fd)
+		s.closeFD(fd)
 	}
 }
 
 // Pristine reports whether the descriptors and /tmp are in their initial state, so that an image of the guest can run
 // with another System.
 func (s *System) Pristine() bool {
-	if s.temp.Used() || len(s.sockets) > 0 {
+	if s.tempDir.Used() || len(s.sockets) > 0 {
 		return false
 	}
 	want := initialDescriptors(s.config.Files != nil)
@@ -157,35 +157,35 @@ func (s *System) Pristine() bool {
 	for i, d := range s.fds {
 		switch {
 		case d == nil:
-		case i >= standard || d != &s.first[i] || *d != want[i]:
+		case i >= numStandardFDs || d != &s.standardFDs[i] || *d != want[i]:
 			return false
 		default:
 			n++
 		}
 	}
 	if s.config.Files == nil {
-		return n == standard-1
+		return n == numStandardFDs-1
 	}
-	return n == standard
+	return n == numStandardFDs
 }
 
-type key struct{}
+type systemContextKey struct{}
 
 // Context returns a context that carries s to the host functions. Use it for all guest calls, including an
 // instantiation that runs start functions.
 func (s *System) Context(ctx context.Context) context.Context {
-	return context.WithValue(ctx, key{}, s)
+	return context.WithValue(ctx, systemContextKey{}, s)
 }
 
-// check unwinds the guest when its request is over.
-func (s *System) check() {
+// abortIfCanceled aborts the guest if its request was canceled or has timed out.
+func (s *System) abortIfCanceled() {
 	if s.config.Check != nil {
 		s.config.Check()
 	}
 }
 
-// cStrings omits strings that contain a NUL byte, because guests receive them as C strings.
-func cStrings(list []string) []string {
+// dropStringsWithNUL omits strings that contain a NUL byte, because guests receive them as C strings.
+func dropStringsWithNUL(list []string) []string {
 	for i, text := range list {
 		if strings.IndexByte(text, 0) < 0 {
 			continue

@@ -31,17 +31,18 @@ const Module = "wasi_snapshot_preview1"
 
 var le = binary.LittleEndian
 
-// function is one import. Its arguments are on the stack, and its errno replaces the first.
-type function struct {
+// hostFunction is a function that the guest can import. It receives its arguments on the stack and overwrites the first
+// with its errno.
+type hostFunction struct {
 	name, sig string // signature: "iiI:i" is (i32, i32, i64) -> i32
 	run       func(s *System, m api.Memory, p []uint64) errno
 }
 
 // Import implements hostmodule.Function.
-func (f function) Import() (name, signature string, call api.GoModuleFunc) {
+func (f hostFunction) Import() (name, signature string, call api.GoModuleFunc) {
 	return f.name, f.sig, func(ctx context.Context, mod api.Module, stack []uint64) {
-		s := ctx.Value(key{}).(*System)
-		s.check()
+		s := ctx.Value(systemContextKey{}).(*System)
+		s.abortIfCanceled()
 		m := mod.Memory()
 		if reflect.ValueOf(m).IsNil() { // the guest has no memory, so every pointer is invalid
 			m = noMemory{}
@@ -50,7 +51,7 @@ func (f function) Import() (name, signature string, call api.GoModuleFunc) {
 	}
 }
 
-var functions = []function{
+var hostFunctions = []hostFunction{
 	{"args_get", "ii:i", argsGet},
 	{"args_sizes_get", "ii:i", argsSizesGet},
 	{"clock_res_get", "ii:i", clockResGet},
@@ -101,14 +102,14 @@ var functions = []function{
 
 // Signatures returns the functions that a guest may import from Module, each with its signature
 // written as "iiI:i" for (i32, i32, i64) -> i32.
-func Signatures() map[string]string { return hostmodule.Signatures(functions) }
+func Signatures() map[string]string { return hostmodule.Signatures(hostFunctions) }
 
 // TCPSignatures is Signatures for the import module TCP.
 func TCPSignatures() map[string]string { return hostmodule.Signatures(tcpFunctions) }
 
 // Instantiate registers the host modules, which all guests in r share.
 func Instantiate(ctx context.Context, r wazero.Runtime) error {
-	return errors.Join(hostmodule.Instantiate(ctx, r, Module, functions), hostmodule.Instantiate(ctx, r, TCP, tcpFunctions))
+	return errors.Join(hostmodule.Instantiate(ctx, r, Module, hostFunctions), hostmodule.Instantiate(ctx, r, TCP, tcpFunctions))
 }
 
 // noMemory stands in when a guest has no memory. It implements only the methods that this package calls.

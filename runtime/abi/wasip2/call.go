@@ -24,7 +24,7 @@ import (
 type Config struct {
 	Env      map[string]string                   // environment variables, also exposed through wasi:config
 	Input    string                              // standard input
-	Files    fs.FS                               // read-only at "/"; nil = none
+	Files    fs.FS                               // read-only at "/"; nil means no file system
 	Temp     func(bytes int64) bool              // reserves memory for files in /tmp, if available; nil disables /tmp
 	Outbound *outbound.Call                      // sends outbound HTTP requests
 	Connect  func(address string) *socket.Socket // starts connecting to "host:port"; nil disables sockets
@@ -46,22 +46,22 @@ type Handles []any
 // Call holds the WASI 0.2 state of one request. It must be used from the goroutine that runs the guest.
 type Call struct {
 	*abi.Exchange
-	config  Config
-	handles Handles
-	free    []uint32 // handles available for reuse
-	bodies  []*source
-	temp    *tempdir.Dir  // /tmp; see tmp
-	set     bool          // the guest has set its response
-	names   []string      // host names that the guest has resolved; see placeholderBase
-	reply   *outgoingBody // the response body, or nil
-	refusal error         // the error code that the guest set instead of a response
+	config        Config
+	handles       Handles
+	freeHandles   []uint32 // handles available for reuse
+	bodies        []*asyncBodyReader
+	temp          *tempdir.Dir  // the writable /tmp directory; see Call.tempDir
+	responseSet   bool          // the guest has set its response
+	resolvedNames []string      // host names that the guest has resolved; see placeholderAddrBase
+	responseBody  *outgoingBody // the response body, or nil
+	handlerError  error         // the error code that the guest set instead of a response
 
-	hostCalls *hostCalls // nil until the first host call
-	tempKnown bool       // temp has been initialized
+	hostCalls       *hostCallState // nil until the first host call
+	tempInitialized bool           // temp has been initialized
 
 	engine     engineExchange
 	startup    Startup
-	drewRandom bool // in the current phase of startup
+	usedRandom bool // the guest read random bytes in the current startup phase
 
 	// Arguments of the current host function call.
 	ctx context.Context
@@ -71,7 +71,7 @@ type Call struct {
 // maxHandles limits the open resources per request. Real guests have been observed to use about 40.
 const maxHandles = 10_000
 
-// NewCall returns the state of a request.
+// NewCall returns the WASI 0.2 state for one request.
 func NewCall(x *abi.Exchange, c Config) *Call {
 	call := &Call{Exchange: x, config: c, handles: slices.Clone(c.Handles)}
 	if c.StartFiles != nil {
@@ -80,10 +80,12 @@ func NewCall(x *abi.Exchange, c Config) *Call {
 	return call
 }
 
-type key struct{}
+type callContextKey struct{}
 
 // Context returns a context that carries c to the host functions.
-func (c *Call) Context(ctx context.Context) context.Context { return context.WithValue(ctx, key{}, c) }
+func (c *Call) Context(ctx context.Context) context.Context {
+	return context.WithValue(ctx, callContextKey{}, c)
+}
 
 // Handles returns the resources of an initialized guest, for its image. It fails unless all are stateless, such as
 // standard streams and read-only files.
@@ -93,7 +95,7 @@ func (c *Call) Handles() (Handles, error) {
 	}
 	for i, r := range c.handles {
 		switch r.(type) {
-		case nil, stdio, *descriptor, network:
+		case nil, stdio, *descriptor, networkCapability:
 		default:
 			return nil, fmt.Errorf("guest left a resource open during startup (%T, handle %d)", r, i+1)
 		}
@@ -104,25 +106,25 @@ func (c *Call) Handles() (Handles, error) {
 // Serve calls the guest's handler. If it returns nil, the caller completes the response with Answer.Finish.
 func (c *Call) Serve(ctx context.Context) error {
 	c.Phase = abi.Requesting
-	request, out := c.put(&incomingRequest{}), c.put(outparam{})
+	request, out := c.addResource(&incomingRequest{}), c.addResource(responseOutparam{})
 	_, err := c.config.Function(component.Handle).Call(ctx, request, out)
 	if post := c.config.Function(component.PostHandle); err == nil && post != nil {
 		_, err = post.Call(ctx)
 	}
 	var exit *sys.ExitError
-	if errors.As(err, &exit) && exit.ExitCode() == 0 && c.set && c.reply.complete() {
+	if errors.As(err, &exit) && exit.ExitCode() == 0 && c.responseSet && c.responseBody.isComplete() {
 		err = nil // a clean exit after a complete response is a success
 	}
 	switch {
 	case err != nil:
 		return err
-	case c.refusal != nil:
-		return &abi.GuestError{Kind: abi.BadResponse, Detail: "the handler returned an error instead of a response: " + c.refusal.Error()}
-	case !c.set:
+	case c.handlerError != nil:
+		return &abi.GuestError{Kind: abi.BadResponse, Detail: "the handler returned an error instead of a response: " + c.handlerError.Error()}
+	case !c.responseSet:
 		return &abi.GuestError{Kind: abi.NoResponse, Detail: "the handler returned without calling response-outparam.set"}
-	case !c.reply.complete() && strings.Contains(c.Exception(), abi.StalledEventLoop):
+	case !c.responseBody.isComplete() && strings.Contains(c.Exception(), abi.StalledEventLoop):
 		return &abi.GuestError{Kind: abi.NoResponse, Detail: "its handler waits for a promise that can never be settled"}
-	case !c.reply.complete():
+	case !c.responseBody.isComplete():
 		return &abi.GuestError{Kind: abi.BadResponse, Detail: "the handler returned without finishing the response body (outgoing-body.finish)"}
 	}
 	return nil
@@ -130,7 +132,7 @@ func (c *Call) Serve(ctx context.Context) error {
 
 // Reading reports whether a read of the request body is waiting for the client.
 func (c *Call) Reading() bool {
-	return slices.ContainsFunc(c.bodies, func(s *source) bool { return s.client && s.waits() })
+	return slices.ContainsFunc(c.bodies, func(s *asyncBodyReader) bool { return s.isClientBody && s.readInProgress() })
 }
 
 // Close closes files and waits for pending reads. The caller must interrupt those reads first.
@@ -139,7 +141,7 @@ func (c *Call) Close() {
 		c.hostCalls.session.Close()
 	}
 	for _, r := range c.handles {
-		if f, ok := r.(*file); ok {
+		if f, ok := r.(*fileInputStream); ok {
 			f.drop(c)
 		}
 	}
@@ -150,11 +152,11 @@ func (c *Call) Close() {
 	}
 }
 
-// put adds a resource to the table and returns its handle.
-func (c *Call) put(r any) uint64 {
-	if n := len(c.free); n > 0 {
-		h := c.free[n-1]
-		c.free = c.free[:n-1]
+// addResource adds a resource to the table and returns its handle.
+func (c *Call) addResource(r any) uint64 {
+	if n := len(c.freeHandles); n > 0 {
+		h := c.freeHandles[n-1]
+		c.freeHandles = c.freeHandles[:n-1]
 		c.handles[h-1] = r
 		return uint64(h)
 	}
@@ -165,8 +167,8 @@ func (c *Call) put(r any) uint64 {
 	return uint64(len(c.handles))
 }
 
-// get returns the resource of a handle.
-func get[T any](c *Call, handle uint64) T {
+// getResource returns the resource of a handle.
+func getResource[T any](c *Call, handle uint64) T {
 	var r any
 	if handle-1 < uint64(len(c.handles)) {
 		r = c.handles[handle-1]
@@ -178,19 +180,19 @@ func get[T any](c *Call, handle uint64) T {
 	return t
 }
 
-// take is like get, but takes ownership of the resource and frees its handle.
-func take[T any](c *Call, handle uint64) T {
-	t := get[T](c, handle)
+// takeResource is like getResource, but takes ownership of the resource and frees its handle.
+func takeResource[T any](c *Call, handle uint64) T {
+	t := getResource[T](c, handle)
 	c.handles[handle-1] = nil
-	c.free = append(c.free, uint32(handle))
+	c.freeHandles = append(c.freeHandles, uint32(handle))
 	return t
 }
 
 // dropper is implemented by resources that need cleanup when the guest drops them.
 type dropper interface{ drop(c *Call) }
 
-func drop(c *Call, p []uint64) {
-	if r, ok := take[any](c, p[0]).(dropper); ok {
+func dropResource(c *Call, p []uint64) {
+	if r, ok := takeResource[any](c, p[0]).(dropper); ok {
 		r.drop(c)
 	}
 }

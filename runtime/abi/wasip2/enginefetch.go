@@ -15,22 +15,22 @@ import (
 
 // engineFetch is an outgoing request of a JavaScript program.
 type engineFetch struct {
-	sent     *outbound.Sent
-	method   string
-	raw      bool // a compressed response is not decoded
-	upload   *pipe
-	body     *source // of the response; nil until that has arrived
-	reserved int64   // memory for decoding the response
+	sent          *outbound.Sent
+	method        string
+	skipDecoding  bool // pass a compressed response to the program without decoding it
+	upload        *requestBodyPipe
+	body          *asyncBodyReader // the response body; nil until the response has arrived
+	reservedBytes int64            // memory for decoding the response
 }
 
-func (c *Call) fetchOf(call *hostcall.Call) *engineFetch {
-	return get[*engineFetch](c, uint64(call.Int(0)))
+func (c *Call) fetchByHandle(call *hostcall.Call) *engineFetch {
+	return getResource[*engineFetch](c, uint64(call.Int(0)))
 }
 
 var errChunkSize = errors.New("the chunk does not fit into the upload buffer")
 
-// startFetch implements http.fetch(method, url, headers, body, raw) and returns a handle. The body is at most one chunk. If
-// it is null, http.write and http.end follow.
+// startFetch implements http.fetch(method, url, headers, body, raw) and returns a handle. The body is at most one
+// chunk. If it is null, http.write and http.end follow.
 func startFetch(c *Call, call *hostcall.Call) (any, error) {
 	method, target := call.String(0), call.String(1)
 	if !abi.Token(method) || len(method)+len(target) > c.Limits.HeaderBytes {
@@ -45,24 +45,24 @@ func startFetch(c *Call, call *hostcall.Call) (any, error) {
 		return nil, err
 	}
 	r := &http.Request{Method: method, URL: u, Header: header.Map(), Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1}
-	f := &engineFetch{method: method, raw: call.Bool(4), upload: &pipe{body: &outgoingBody{}, changed: make(chan struct{})}}
-	if !f.raw {
+	f := &engineFetch{method: method, skipDecoding: call.Bool(4), upload: &requestBodyPipe{body: &outgoingBody{}, changed: make(chan struct{})}}
+	if !f.skipDecoding {
 		hostcall.PreferGzip(r.Header)
 	}
 	if !call.Has(3) {
-		f.upload.attach(r)
+		f.upload.attachToRequest(r)
 	} else if err := c.setBody(r, call.Bytes(3)); err != nil {
 		return nil, err
 	}
 	if f.sent, err = c.config.Outbound.Send(c.ctx, r); err != nil {
 		return nil, hostcall.NetworkError(c.logOutboundError(err))
 	}
-	return int(c.put(f)), nil
+	return int(c.addResource(f)), nil
 }
 
 // setBody gives a request a body that the transport can send again if an idle connection turns out to be closed.
 func (c *Call) setBody(r *http.Request, body []byte) error {
-	if len(body) > chunk {
+	if len(body) > maxChunkBytes {
 		return errChunkSize
 	}
 	r.Header.Del("Content-Length")
@@ -76,11 +76,11 @@ func (c *Call) setBody(r *http.Request, body []byte) error {
 
 // uploadWritable implements the event http.writable(handle), after which the program may write one chunk.
 func uploadWritable(c *Call, call *hostcall.Call) (any, error) {
-	return hostEventOf(c.fetchOf(call).upload.ready), nil
+	return hostEventOf(c.fetchByHandle(call).upload.ready), nil
 }
 
 func (f *engineFetch) write(c *Call, b []byte) (more bool, err error) {
-	if len(b) > chunk || !f.upload.ready().isReady() {
+	if len(b) > maxChunkBytes || !f.upload.ready().isReady() {
 		return false, errChunkSize
 	}
 	if err = f.upload.write(c, b); err == io.EOF {
@@ -89,10 +89,10 @@ func (f *engineFetch) write(c *Call, b []byte) (more bool, err error) {
 	return err == nil, err
 }
 
-// fetchAnswered implements the event http.answered(handle).
-func fetchAnswered(c *Call, call *hostcall.Call) (any, error) {
-	done := c.fetchOf(call).sent.Done
-	return hostEventOf(func() event { return event{done: done} }), nil
+// fetchResponseReady implements the event http.answered(handle).
+func fetchResponseReady(c *Call, call *hostcall.Call) (any, error) {
+	done := c.fetchByHandle(call).sent.Done
+	return hostEventOf(func() pollEvent { return pollEvent{done: done} }), nil
 }
 
 // responseHead is the result of http.response.
@@ -100,13 +100,13 @@ type responseHead struct {
 	Status     int         `json:"status"`
 	StatusText string      `json:"statusText"`
 	Headers    [][2]string `json:"headers"`
-	Length     int64       `json:"length"` // of the body as the program reads it; -1 = unknown
+	Length     int64       `json:"length"` // body length after decoding, or -1 if unknown
 }
 
 // fetchResponse implements http.response(handle). A compressed body is decoded.
 func fetchResponse(c *Call, call *hostcall.Call) (any, error) {
-	f := c.fetchOf(call)
-	if f.body != nil || !(event{done: f.sent.Done}).isReady() {
+	f := c.fetchByHandle(call)
+	if f.body != nil || !(pollEvent{done: f.sent.Done}).isReady() {
 		return nil, errors.New("the response has not arrived or was already taken")
 	}
 	resp, err := f.sent.Result()
@@ -124,17 +124,17 @@ func fetchResponse(c *Call, call *hostcall.Call) (any, error) {
 		head.Length = resp.ContentLength
 	}
 	in, header, fuelPerByte := io.Reader(resp.Body), resp.Header, 0
-	if coding, ok := hostcall.ContentCodingOf(resp); ok && !f.raw && head.Length != 0 {
+	if coding, ok := hostcall.ContentCodingOf(resp); ok && !f.skipDecoding && head.Length != 0 {
 		if err := c.hostCalls.session.Reserve(coding.Memory); err != nil {
 			return nil, err
 		}
-		f.reserved = coding.Memory
+		f.reservedBytes = coding.Memory
 		in, fuelPerByte = coding.Decode(in), hostcall.DecodeFuel
 		header, head.Length = header.Clone(), -1
 		header.Del("Content-Encoding")
 		header.Del("Content-Length")
 	}
-	f.body = c.body(in, false, func(n int) error {
+	f.body = c.newBodyReader(in, false, func(n int) error {
 		c.Pay(n * fuelPerByte * bytesPerFuel)
 		return c.config.Outbound.Count(n)
 	})
@@ -144,7 +144,7 @@ func fetchResponse(c *Call, call *hostcall.Call) (any, error) {
 
 // closeFetch implements http.close(handle). It cancels the request if that is still in progress.
 func closeFetch(c *Call, call *hostcall.Call) (any, error) {
-	f := take[*engineFetch](c, uint64(call.Int(0)))
+	f := takeResource[*engineFetch](c, uint64(call.Int(0)))
 	c.Await(func() {
 		f.sent.Close()
 		if f.body != nil && f.body.pending != nil {
@@ -152,8 +152,8 @@ func closeFetch(c *Call, call *hostcall.Call) (any, error) {
 		}
 	})
 	if f.body != nil {
-		*f.body = source{err: http.ErrBodyReadAfterClose} // frees the buffer and the decoder
+		*f.body = asyncBodyReader{err: http.ErrBodyReadAfterClose} // frees the buffer and the decoder
 	}
-	c.hostCalls.session.Release(f.reserved)
+	c.hostCalls.session.Release(f.reservedBytes)
 	return nil, nil
 }

@@ -23,9 +23,9 @@ const clientHandle = 0
 
 // engineExchange is the state of the exchange with the client.
 type engineExchange struct {
-	request   *source // the request body, once the program has asked for it
-	responded bool    // the response was set by http.respond, so the one that the engine sets is a placeholder
-	flushHead bool    // the headers are to be sent as soon as the program waits
+	request   *asyncBodyReader // the request body, once the program has asked for it
+	responded bool             // the response was set by http.respond, so the one that the engine sets is a placeholder
+	flushHead bool             // the headers are to be sent as soon as the program waits
 }
 
 // requestHeaders implements http.headers().
@@ -119,15 +119,15 @@ func (c *Call) beginResponse(status int, headers string, body []byte, streams bo
 	if c.Phase == abi.Starting { // a warm-up request has no client
 		return
 	}
-	if c.set {
-		c.Trap("it responded twice")
+	if c.responseSet {
+		c.Trap("the handler sent more than one response")
 	}
 	c.Must(c.Answer.SetStatus(status))
 	header := c.Answer.Header()
 	c.Must(addHeaders(header, headers))
-	c.set, c.engine.responded = true, true
+	c.responseSet, c.engine.responded = true, true
 	if streams {
-		c.reply = &outgoingBody{wrote: true}
+		c.responseBody = &outgoingBody{wrote: true}
 		// The client of an event stream waits for the headers, however late the first event is.
 		c.engine.flushHead = header.Values("Content-Length") == nil && header.Values("Content-Encoding") == nil
 	} else if len(body) > 0 {
@@ -149,12 +149,12 @@ func (c *Call) writeResponse(b []byte) {
 	c.Must(err)
 }
 
-// writeBody implements http.write(handle, bytes). It returns false if the receiver wants no more.
+// writeBody implements http.write(handle, bytes). It returns false if the receiver has stopped reading.
 func writeBody(c *Call, call *hostcall.Call) (any, error) {
 	if call.Int(0) != clientHandle {
-		return c.fetchOf(call).write(c, call.Bytes(1))
+		return c.fetchByHandle(call).write(c, call.Bytes(1))
 	}
-	if c.reply.complete() {
+	if c.responseBody.isComplete() {
 		return c.Phase == abi.Starting, nil
 	}
 	c.writeResponse(call.Bytes(1))
@@ -164,9 +164,9 @@ func writeBody(c *Call, call *hostcall.Call) (any, error) {
 // endBody implements http.end(handle), which completes an outgoing body.
 func endBody(c *Call, call *hostcall.Call) (any, error) {
 	if call.Int(0) != clientHandle {
-		c.fetchOf(call).upload.finish(c)
-	} else if c.reply != nil {
-		c.reply.ended = true
+		c.fetchByHandle(call).upload.finish(c)
+	} else if c.responseBody != nil {
+		c.responseBody.finished = true
 	}
 	return nil, nil
 }
@@ -177,21 +177,21 @@ func abortResponse(c *Call, call *hostcall.Call) (any, error) {
 	return nil, nil
 }
 
-// incoming returns the body that arrives on the exchange whose handle is the first argument.
-func (c *Call) incoming(call *hostcall.Call) *source {
+// incomingBodyReader returns the body that arrives on the exchange whose handle is the first argument.
+func (c *Call) incomingBodyReader(call *hostcall.Call) *asyncBodyReader {
 	if call.Int(0) == clientHandle {
 		return c.requestBody()
 	}
-	f := c.fetchOf(call)
+	f := c.fetchByHandle(call)
 	if f.body == nil {
-		c.Trap("it reads the body of a response that has not arrived")
+		c.Trap("cannot read the response body: the response has not arrived yet")
 	}
 	return f.body
 }
 
-func (c *Call) requestBody() *source {
+func (c *Call) requestBody() *asyncBodyReader {
 	if c.engine.request == nil {
-		c.engine.request = c.body(c.Request.Body, true, func(int) error { return nil })
+		c.engine.request = c.newBodyReader(c.Request.Body, true, func(int) error { return nil })
 		if c.Request.Body == nil || c.Request.Body == http.NoBody {
 			c.engine.request.err = io.EOF
 		}
@@ -199,27 +199,27 @@ func (c *Call) requestBody() *source {
 	return c.engine.request
 }
 
-// smallBodyWait is how long http.text blocks the program. A small body usually arrives together with its headers.
-const smallBodyWait = time.Millisecond
+// smallBodyTimeout is how long http.text blocks the program. A small body usually arrives together with its headers.
+const smallBodyTimeout = time.Millisecond
 
 // requestText implements http.text(), a shortcut for small bodies. It returns the whole request body if one read yields
 // it. Otherwise it consumes nothing and returns null.
 func requestText(c *Call, _ *hostcall.Call) (any, error) {
 	s, length := c.requestBody(), c.Request.ContentLength
-	if length <= 0 || length > chunk {
+	if length <= 0 || length > maxChunkBytes {
 		return nil, nil
 	}
-	s.size = int(length)
-	if !c.arrives(s, time.Now().Add(smallBodyWait)) || len(s.buf) != int(length) {
+	s.nextReadSize = int(length)
+	if !c.waitReadable(s, time.Now().Add(smallBodyTimeout)) || len(s.buf) != int(length) {
 		return nil, nil
 	}
-	b, err := s.read(c, chunk)
+	b, err := s.read(c, maxChunkBytes)
 	return strings.TrimPrefix(string(b), "\ufeff"), err
 }
 
-// arrives waits until a source can be read. Unlike Call.wait it does not flush the response, after which an HTTP/1
-// server may discard the request body.
-func (c *Call) arrives(s *source, deadline time.Time) bool {
+// waitReadable waits until a body has data to read or the deadline passes. Unlike waitUntilReady, it does not flush the
+// response, after which an HTTP/1 server may discard the request body.
+func (c *Call) waitReadable(s *asyncBodyReader, deadline time.Time) bool {
 	if e := s.ready(); !e.isReady() {
 		c.Await(func() {
 			select {
@@ -233,7 +233,7 @@ func (c *Call) arrives(s *source, deadline time.Time) bool {
 
 // bodyReadable implements the event http.readable(handle).
 func bodyReadable(c *Call, call *hostcall.Call) (any, error) {
-	return hostEventOf(c.incoming(call).ready), nil
+	return hostEventOf(c.incomingBodyReader(call).ready), nil
 }
 
 func hostEventOf(p pollable) hostcall.Event {
@@ -248,11 +248,11 @@ func hostEventOf(p pollable) hostcall.Event {
 // readBody implements http.read(handle, relay). It returns the next chunk, null at the end, or false if the program
 // has to wait. With relay, the chunk goes to the client without entering the guest's memory, and the result is false.
 func readBody(c *Call, call *hostcall.Call) (any, error) {
-	s := c.incoming(call)
+	s := c.incomingBodyReader(call)
 	if !s.ready().isReady() {
 		return false, nil
 	}
-	b, err := s.read(c, chunk)
+	b, err := s.read(c, maxChunkBytes)
 	switch {
 	case err == io.EOF:
 		return nil, nil
@@ -260,7 +260,7 @@ func readBody(c *Call, call *hostcall.Call) (any, error) {
 		return nil, hostcall.NetworkError(err)
 	case !call.Bool(1):
 		return b, nil
-	case c.reply.complete() || c.Answer.Left():
+	case c.responseBody.isComplete() || c.Answer.Left():
 		return nil, nil
 	}
 	c.Pay(len(b))

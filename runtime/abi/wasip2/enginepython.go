@@ -14,7 +14,7 @@ const HostExchangeImport = hostCallInterface + ".exchange"
 // hostExchange implements exchange(request frame) and returns the reply frame.
 func hostExchange(c *Call, p []uint64) {
 	if c.hostCalls == nil {
-		c.hostCalls = &hostCalls{session: c.newSession()}
+		c.hostCalls = &hostCallState{session: c.newSession()}
 	}
 	putList(c, p[2], c.hostCalls.session.Call(c.Room(c.mod, uint32(p[0]), uint32(p[1]))))
 }

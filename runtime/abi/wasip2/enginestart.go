@@ -2,18 +2,18 @@ package wasip2
 
 import "github.com/perigee-edge/perigee/internal/hostcall"
 
-// Startup is what a JavaScript program reported while it started.
+// Startup holds the properties that a JavaScript program reported during initialization.
 type Startup struct {
-	Lingers        bool // it may have background work after a response
+	Lingers        bool // the program may have background work after a response
 	RandomTopLevel bool // its top-level code drew random values
 	RandomWarmUp   bool // its warm-up request drew random values
 }
 
-// Startup returns what the program has reported so far.
+// Startup returns the startup properties that the program has reported so far.
 func (c *Call) Startup() Startup { return c.startup }
 
-// declareLinger implements start.lingers(). Only programs that call it pay for a goroutine per request.
-func declareLinger(c *Call, _ *hostcall.Call) (any, error) {
+// declareBackgroundWork implements start.lingers(). Only programs that call it pay for a goroutine per request.
+func declareBackgroundWork(c *Call, _ *hostcall.Call) (any, error) {
 	c.startup.Lingers = true
 	return nil, nil
 }
@@ -23,15 +23,15 @@ func declareLinger(c *Call, _ *hostcall.Call) (any, error) {
 func endStartPhase(c *Call, call *hostcall.Call) (any, error) {
 	switch call.String(0) {
 	case "top-level":
-		c.startup.RandomTopLevel = c.drewRandom
+		c.startup.RandomTopLevel = c.usedRandom
 	case "warm-up":
-		c.startup.RandomWarmUp = c.drewRandom
+		c.startup.RandomWarmUp = c.usedRandom
 	}
-	c.drewRandom = false
+	c.usedRandom = false
 	return !c.config.SkipWarmUp, nil
 }
 
-func (c *Call) noteRandom() {
+func (c *Call) recordRandomUse() {
 	c.Draws.Others++
-	c.drewRandom = true
+	c.usedRandom = true
 }

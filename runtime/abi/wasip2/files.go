@@ -34,37 +34,37 @@ func fileErrorOf(err error) (code byte, ok bool) {
 	return 13, false // io
 }
 
-// fileResult writes the result of a function that returns nothing but an error.
-func (c *Call) fileResult(p uint64, err error) {
+// putFileResult writes the result of a function that returns nothing but an error.
+func (c *Call) putFileResult(p uint64, err error) {
 	if c.put8(p, 0); err != nil {
-		c.fileError(p, 1, err)
+		c.putFileError(p, 1, err)
 	}
 }
 
-// fileError writes an error result at p. The payload offset, at, depends on the alignment of the success type.
-func (c *Call) fileError(p, at uint64, err error) {
+// putFileError writes an error result at p. The payload offset, at, depends on the alignment of the success type.
+func (c *Call) putFileError(p, at uint64, err error) {
 	code, _ := fileErrorOf(err)
 	c.put8(p, 1)
 	c.put8(p+at, code)
 }
 
-var fileFunctions = []function{
+var fileFunctions = []hostFunction{
 	{"[method]descriptor.read-via-stream", "iIi:", readViaStream},
 	{"[method]descriptor.read", "iIIi:", readAt},
 	{"[method]descriptor.read-directory", "ii:", readDirectory},
-	{"[method]directory-entry-stream.read-directory-entry", "ii:", readEntry},
+	{"[method]directory-entry-stream.read-directory-entry", "ii:", readDirectoryEntry},
 	{"[method]descriptor.open-at", "iiiiiii:", openAt},
-	{"[method]descriptor.stat", "ii:", func(c *Call, p []uint64) { c.putStat(p[1], get[*descriptor](c, p[0]).path, nil) }},
+	{"[method]descriptor.stat", "ii:", func(c *Call, p []uint64) { c.putStat(p[1], getResource[*descriptor](c, p[0]).path, nil) }},
 	{"[method]descriptor.stat-at", "iiiii:", func(c *Call, p []uint64) {
-		name, err := c.resolve(p[0], p[2], p[3])
+		name, err := c.resolvePath(p[0], p[2], p[3])
 		c.putStat(p[4], name, err)
 	}},
 	{"[method]descriptor.get-flags", "ii:", func(c *Call, p []uint64) {
-		d, flags := get[*descriptor](c, p[0]), byte(descriptorRead)
+		d, flags := getResource[*descriptor](c, p[0]), byte(descriptorRead)
 		switch {
 		case d.node != nil:
 			flags |= descriptorWrite
-		case d.info.IsDir() && c.tmp() != nil:
+		case d.info.IsDir() && c.tempDir() != nil:
 			flags |= descriptorMutate
 		}
 		c.put8(p[1], 0)
@@ -72,90 +72,92 @@ var fileFunctions = []function{
 	}},
 	{"[method]descriptor.get-type", "ii:", func(c *Call, p []uint64) {
 		c.put8(p[1], 0)
-		c.put8(p[1]+1, kindOf(get[*descriptor](c, p[0]).info.Mode()))
+		c.put8(p[1]+1, fileTypeOf(getResource[*descriptor](c, p[0]).info.Mode()))
 	}},
 	{"[method]descriptor.is-same-object", "ii:i", func(c *Call, p []uint64) {
-		same := get[*descriptor](c, p[0]).path == get[*descriptor](c, p[1]).path
+		same := getResource[*descriptor](c, p[0]).path == getResource[*descriptor](c, p[1]).path
 		if p[0] = 0; same {
 			p[0] = 1
 		}
 	}},
-	{"[method]descriptor.metadata-hash", "ii:", func(c *Call, p []uint64) { c.putHash(p[1], get[*descriptor](c, p[0]).path, nil) }},
+	{"[method]descriptor.metadata-hash", "ii:", func(c *Call, p []uint64) { c.putMetadataHash(p[1], getResource[*descriptor](c, p[0]).path, nil) }},
 	{"[method]descriptor.metadata-hash-at", "iiiii:", func(c *Call, p []uint64) {
-		name, err := c.resolve(p[0], p[2], p[3])
-		c.putHash(p[4], name, err)
+		name, err := c.resolvePath(p[0], p[2], p[3])
+		c.putMetadataHash(p[4], name, err)
 	}},
-	{"[method]descriptor.readlink-at", "iiii:", func(c *Call, p []uint64) { c.fileError(p[3], 4, syscall.EINVAL) }}, // there are no links
-	{"[method]descriptor.advise", "iIIii:", none},
-	{"[method]descriptor.sync", "ii:", none},
-	{"[method]descriptor.sync-data", "ii:", none},
+	{"[method]descriptor.readlink-at", "iiii:", func(c *Call, p []uint64) { c.putFileError(p[3], 4, syscall.EINVAL) }}, // there are no links
+	{"[method]descriptor.advise", "iIIii:", returnNoneOrOK},
+	{"[method]descriptor.sync", "ii:", returnNoneOrOK},
+	{"[method]descriptor.sync-data", "ii:", returnNoneOrOK},
 	{"filesystem-error-code", "ii:", func(c *Call, p []uint64) {
 		c.put8(p[1], 0)
-		if code, ok := fileErrorOf(get[error](c, p[0])); ok {
+		if code, ok := fileErrorOf(getResource[error](c, p[0])); ok {
 			c.put8(p[1], 1)
 			c.put8(p[1]+1, code)
 		}
 	}},
-	{"[resource-drop]descriptor", "i:", drop},
-	{"[resource-drop]directory-entry-stream", "i:", drop},
+	{"[resource-drop]descriptor", "i:", dropResource},
+	{"[resource-drop]directory-entry-stream", "i:", dropResource},
 
-	{"[method]descriptor.write-via-stream", "iIi:", func(c *Call, p []uint64) { c.writeStream(p[0], p[2], int64(min(p[1], tempdir.MaxFile))) }},
-	{"[method]descriptor.append-via-stream", "ii:", func(c *Call, p []uint64) { c.writeStream(p[0], p[1], atEnd) }},
+	{"[method]descriptor.write-via-stream", "iIi:", func(c *Call, p []uint64) { c.openWriteStream(p[0], p[2], int64(min(p[1], tempdir.MaxFile))) }},
+	{"[method]descriptor.append-via-stream", "ii:", func(c *Call, p []uint64) { c.openWriteStream(p[0], p[1], appendOffset) }},
 	{"[method]descriptor.write", "iiiIi:", func(c *Call, p []uint64) {
-		d, n, err := get[*descriptor](c, p[0]), 0, error(syscall.EROFS)
+		d, n, err := getResource[*descriptor](c, p[0]), 0, error(syscall.EROFS)
 		if d.node != nil {
-			n, err = c.tmp().Write(d.node, c.Read(c.mod, uint32(p[1]), uint32(p[2])), int64(min(p[3], tempdir.MaxFile)))
+			n, err = c.tempDir().Write(d.node, c.Read(c.mod, uint32(p[1]), uint32(p[2])), int64(min(p[3], tempdir.MaxFile)))
 		}
 		if err != nil {
-			c.fileError(p[4], 8, err)
+			c.putFileError(p[4], 8, err)
 			return
 		}
 		c.put8(p[4], 0)
 		c.put64(p[4]+8, uint64(n))
 	}},
 	{"[method]descriptor.set-size", "iIi:", func(c *Call, p []uint64) {
-		d, err := get[*descriptor](c, p[0]), error(syscall.EROFS)
+		d, err := getResource[*descriptor](c, p[0]), error(syscall.EROFS)
 		if d.node != nil {
-			err = c.tmp().Resize(d.node, int64(min(p[1], math.MaxInt64)))
+			err = c.tempDir().Resize(d.node, int64(min(p[1], math.MaxInt64)))
 		}
-		c.fileResult(p[2], err)
+		c.putFileResult(p[2], err)
 	}},
-	{"[method]descriptor.set-times", "iiIiiIii:", func(c *Call, p []uint64) { c.fileResult(p[7], c.setModified(get[*descriptor](c, p[0]).path, p[4:7])) }},
+	{"[method]descriptor.set-times", "iiIiiIii:", func(c *Call, p []uint64) {
+		c.putFileResult(p[7], c.setModified(getResource[*descriptor](c, p[0]).path, p[4:7]))
+	}},
 	{"[method]descriptor.set-times-at", "iiiiiIiiIii:", func(c *Call, p []uint64) {
-		name, err := c.resolve(p[0], p[2], p[3])
+		name, err := c.resolvePath(p[0], p[2], p[3])
 		if err == nil {
 			err = c.setModified(name, p[7:10])
 		}
-		c.fileResult(p[10], err)
+		c.putFileResult(p[10], err)
 	}},
 	{"[method]descriptor.create-directory-at", "iiii:", tempDirOperation(func(t *tempdir.Dir, name string) error { return t.Add(name, tempdir.NewDir()) })},
 	{"[method]descriptor.remove-directory-at", "iiii:", tempDirOperation((*tempdir.Dir).Remove)},
 	{"[method]descriptor.unlink-file-at", "iiii:", tempDirOperation((*tempdir.Dir).Remove)},
 	{"[method]descriptor.rename-at", "iiiiiii:", func(c *Call, p []uint64) {
-		from, err := c.resolve(p[0], p[1], p[2])
-		to, err2 := c.resolve(p[3], p[4], p[5])
+		from, err := c.resolvePath(p[0], p[1], p[2])
+		to, err2 := c.resolvePath(p[3], p[4], p[5])
 		if err = errors.Join(err, err2); err == nil {
-			if err = syscall.EROFS; c.tmp().Has(from) && c.tmp().Has(to) {
-				err = c.tmp().Rename(from, to)
+			if err = syscall.EROFS; c.tempDir().Has(from) && c.tempDir().Has(to) {
+				err = c.tempDir().Rename(from, to)
 			}
 		}
-		c.fileResult(p[6], err)
+		c.putFileResult(p[6], err)
 	}},
-	{"[method]descriptor.link-at", "iiiiiiii:", func(c *Call, p []uint64) { c.fileResult(p[7], syscall.ENOTSUP) }},
-	{"[method]descriptor.symlink-at", "iiiiii:", func(c *Call, p []uint64) { c.fileResult(p[5], syscall.ENOTSUP) }},
+	{"[method]descriptor.link-at", "iiiiiiii:", func(c *Call, p []uint64) { c.putFileResult(p[7], syscall.ENOTSUP) }},
+	{"[method]descriptor.symlink-at", "iiiiii:", func(c *Call, p []uint64) { c.putFileResult(p[5], syscall.ENOTSUP) }},
 }
 
 // tempDirOperation builds a host function (directory, path) that calls apply for paths in /tmp and returns EROFS for
 // others.
 func tempDirOperation(apply func(t *tempdir.Dir, name string) error) func(c *Call, p []uint64) {
 	return func(c *Call, p []uint64) {
-		name, err := c.resolve(p[0], p[1], p[2])
+		name, err := c.resolvePath(p[0], p[1], p[2])
 		if err == nil {
-			if err = syscall.EROFS; c.tmp().Has(name) {
-				err = apply(c.tmp(), name)
+			if err = syscall.EROFS; c.tempDir().Has(name) {
+				err = apply(c.tempDir(), name)
 			}
 		}
-		c.fileResult(p[3], err)
+		c.putFileResult(p[3], err)
 	}
 }
 
@@ -169,7 +171,7 @@ type descriptor struct {
 
 func (d *descriptor) drop(c *Call) {
 	if d.node != nil {
-		c.tmp().Close(d.node)
+		c.tempDir().Close(d.node)
 	}
 }
 
@@ -180,7 +182,7 @@ const (
 	typeRegular   = 6
 )
 
-func kindOf(mode fs.FileMode) byte {
+func fileTypeOf(mode fs.FileMode) byte {
 	switch {
 	case mode.IsDir():
 		return typeDirectory
@@ -190,21 +192,21 @@ func kindOf(mode fs.FileMode) byte {
 	return typeUnknown
 }
 
-// tmp returns the writable /tmp directory, or nil if it is disabled or the bundle contains its own.
-func (c *Call) tmp() *tempdir.Dir {
-	if c.config.Temp != nil && !c.tempKnown {
+// tempDir returns the writable /tmp directory, or nil if it is disabled or the bundle contains its own.
+func (c *Call) tempDir() *tempdir.Dir {
+	if c.config.Temp != nil && !c.tempInitialized {
 		c.temp = tempdir.Beside(c.config.Files, c.config.Temp)
-		c.tempKnown = true
+		c.tempInitialized = true
 	}
 	return c.temp
 }
 
 // stat returns information about a file in the bundle or /tmp.
 func (c *Call) stat(name string) (fs.FileInfo, error) {
-	if !c.tmp().Has(name) {
+	if !c.tempDir().Has(name) {
 		return fs.Stat(c.config.Files, name)
 	}
-	n, err := c.tmp().Find(name)
+	n, err := c.tempDir().Find(name)
 	if err != nil {
 		return nil, err
 	}
@@ -214,10 +216,10 @@ func (c *Call) stat(name string) (fs.FileInfo, error) {
 // setModified applies a new-timestamp (case, seconds, nanoseconds) to a file in /tmp. Access times are not stored.
 func (c *Call) setModified(name string, timestamp []uint64) error {
 	const now, given = 1, 2
-	if !c.tmp().Has(name) {
+	if !c.tempDir().Has(name) {
 		return syscall.EROFS
 	}
-	n, err := c.tmp().Find(name)
+	n, err := c.tempDir().Find(name)
 	switch {
 	case err != nil:
 	case timestamp[0] == now:
@@ -236,13 +238,13 @@ func getDirectories(c *Call, p []uint64) {
 	info, err := fs.Stat(c.config.Files, ".")
 	c.Must(err)
 	at := c.putArray(p[0], 1, 12, 4)
-	c.put32(at, c.put(&descriptor{path: ".", info: info}))
+	c.put32(at, c.addResource(&descriptor{path: ".", info: info}))
 	putList(c, at+4, "/")
 }
 
-// resolve joins a guest path to a directory handle. The result cannot escape the guest's file system.
-func (c *Call) resolve(dir, p, n uint64) (string, error) {
-	d, name := get[*descriptor](c, dir), c.text(p, n)
+// resolvePath joins a guest path to a directory handle. The result cannot escape the guest's file system.
+func (c *Call) resolvePath(dir, p, n uint64) (string, error) {
+	d, name := getResource[*descriptor](c, dir), c.readString(p, n)
 	full := path.Join(d.path, name)
 	switch {
 	case !d.info.IsDir():
@@ -267,28 +269,28 @@ const (
 	descriptorMutate = 32
 )
 
-// openAt (directory, path flags, path, open flags, descriptor flags).
+// openAt implements descriptor.open-at(directory, path flags, path, open flags, descriptor flags).
 func openAt(c *Call, p []uint64) {
-	name, err := c.resolve(p[0], p[2], p[3])
+	name, err := c.resolvePath(p[0], p[2], p[3])
 	var d *descriptor
 	if err == nil {
-		d, err = c.open(name, p[4], p[5])
+		d, err = c.openPath(name, p[4], p[5])
 	}
 	if err != nil {
-		c.fileError(p[6], 4, err)
+		c.putFileError(p[6], 4, err)
 		return
 	}
 	c.putHandle(p[6], d)
 }
 
-func (c *Call) open(name string, flags, access uint64) (*descriptor, error) {
+func (c *Call) openPath(name string, flags, access uint64) (*descriptor, error) {
 	info, err := c.stat(name)
-	mine := c.tmp().Has(name)
+	inTemp := c.tempDir().Has(name)
 	writes := access&descriptorWrite != 0 || flags&openTruncate != 0
 	switch {
-	case mine && flags&openCreate != 0 && errors.Is(err, fs.ErrNotExist):
+	case inTemp && flags&openCreate != 0 && errors.Is(err, fs.ErrNotExist):
 		n := &tempdir.Node{}
-		if err := c.tmp().Add(name, n); err != nil {
+		if err := c.tempDir().Add(name, n); err != nil {
 			return nil, err
 		}
 		info = tempdir.Named(n, name)
@@ -302,15 +304,15 @@ func (c *Call) open(name string, flags, access uint64) (*descriptor, error) {
 		return nil, syscall.ENOTDIR
 	case info.IsDir() && writes:
 		return nil, syscall.EISDIR
-	case writes && !mine:
+	case writes && !inTemp:
 		return nil, syscall.EROFS
 	}
 	d := &descriptor{path: name, info: info}
 	if f, ok := info.(tempdir.File); ok && !info.IsDir() {
 		d.node = f.Node
-		c.tmp().Open(d.node)
+		c.tempDir().Open(d.node)
 		if flags&openTruncate != 0 {
-			return d, c.tmp().Resize(d.node, 0)
+			return d, c.tempDir().Resize(d.node, 0)
 		}
 	}
 	return d, nil
@@ -322,11 +324,11 @@ func (c *Call) putStat(p uint64, name string, err error) {
 		info, err = c.stat(name)
 	}
 	if err != nil {
-		c.fileError(p, 8, err)
+		c.putFileError(p, 8, err)
 		return
 	}
 	c.put8(p, 0)
-	c.put8(p+8, kindOf(info.Mode()))
+	c.put8(p+8, fileTypeOf(info.Mode()))
 	c.put64(p+16, 1) // link count
 	c.put64(p+24, uint64(info.Size()))
 	modified := info.ModTime()
@@ -341,13 +343,13 @@ func (c *Call) putStat(p uint64, name string, err error) {
 	}
 }
 
-// putHash writes a file's metadata hash, which is derived from its path.
-func (c *Call) putHash(p uint64, name string, err error) {
+// putMetadataHash writes a file's metadata hash, which is derived from its path.
+func (c *Call) putMetadataHash(p uint64, name string, err error) {
 	if err == nil {
 		_, err = c.stat(name)
 	}
 	if err != nil {
-		c.fileError(p, 8, err)
+		c.putFileError(p, 8, err)
 		return
 	}
 	h := fnv.New128a()
@@ -358,54 +360,54 @@ func (c *Call) putHash(p uint64, name string, err error) {
 	c.put64(p+16, le.Uint64(sum[8:]))
 }
 
-// writer is an output-stream to a file in /tmp.
-type writer struct {
-	node *tempdir.Node
-	at   int64 // write offset, or atEnd to append
+// tempFileWriter is an output-stream to a file in /tmp.
+type tempFileWriter struct {
+	node   *tempdir.Node
+	offset int64 // write offset, or appendOffset to append
 }
 
-const atEnd = -1
+const appendOffset = -1
 
-func (w *writer) ready() event { return event{} }
-func (w *writer) room() int    { return 1 << 20 }
+func (w *tempFileWriter) ready() pollEvent { return pollEvent{} }
+func (w *tempFileWriter) freeBytes() int   { return 1 << 20 }
 
-func (w *writer) write(c *Call, b []byte) error {
-	at := w.at
-	if at == atEnd {
+func (w *tempFileWriter) write(c *Call, b []byte) error {
+	at := w.offset
+	if at == appendOffset {
 		at = w.node.Size()
 	}
-	n, err := c.tmp().Write(w.node, b, at)
+	n, err := c.tempDir().Write(w.node, b, at)
 	if err == nil && n < len(b) {
 		err = syscall.ENOSPC
 	}
-	if w.at != atEnd {
-		w.at += int64(n)
+	if w.offset != appendOffset {
+		w.offset += int64(n)
 	}
 	return err
 }
 
-func (c *Call) writeStream(handle, result uint64, at int64) {
-	d := get[*descriptor](c, handle)
+func (c *Call) openWriteStream(handle, result uint64, at int64) {
+	d := getResource[*descriptor](c, handle)
 	if d.node == nil {
-		c.fileError(result, 4, syscall.EROFS)
+		c.putFileError(result, 4, syscall.EROFS)
 		return
 	}
-	c.putHandle(result, &writer{d.node, at})
+	c.putHandle(result, &tempFileWriter{d.node, at})
 }
 
-// file is an input-stream that reads a file from an offset.
-type file struct {
+// fileInputStream is an input-stream that reads a file from an offset.
+type fileInputStream struct {
 	io.Reader // nil until the first read if the stream comes from StartFiles
 	source    descriptor
 	offset    uint64
-	close     io.Closer // nil = there is nothing to close
+	closer    io.Closer // nil if there is nothing to close
 }
 
-func (f *file) ready() event { return event{} }
+func (f *fileInputStream) ready() pollEvent { return pollEvent{} }
 
-func (f *file) read(c *Call, n int) ([]byte, error) {
+func (f *fileInputStream) read(c *Call, n int) ([]byte, error) {
 	if f.Reader == nil {
-		opened, err := c.openFrom(&f.source, f.offset)
+		opened, err := c.openAtOffset(&f.source, f.offset)
 		if err != nil {
 			return nil, err
 		}
@@ -420,20 +422,20 @@ func (f *file) read(c *Call, n int) ([]byte, error) {
 	return b[:n], err
 }
 
-func (f *file) drop(*Call) {
-	if f.close != nil {
-		_ = f.close.Close() // there are no writes to flush
+func (f *fileInputStream) drop(*Call) {
+	if f.closer != nil {
+		_ = f.closer.Close() // there are no writes to flush
 	}
 }
 
-// openFrom opens a file at an offset.
-func (c *Call) openFrom(d *descriptor, offset uint64) (*file, error) {
+// openAtOffset opens a file at an offset.
+func (c *Call) openAtOffset(d *descriptor, offset uint64) (*fileInputStream, error) {
 	at := int64(min(offset, math.MaxInt64))
 	switch {
 	case d.info.IsDir():
 		return nil, syscall.EISDIR
 	case d.node != nil:
-		return &file{Reader: io.NewSectionReader(tempdir.Named(d.node, d.path), at, math.MaxInt64-at), source: *d, offset: offset}, nil
+		return &fileInputStream{Reader: io.NewSectionReader(tempdir.Named(d.node, d.path), at, math.MaxInt64-at), source: *d, offset: offset}, nil
 	}
 	f, err := c.config.Files.Open(d.path)
 	if err != nil {
@@ -448,13 +450,13 @@ func (c *Call) openFrom(d *descriptor, offset uint64) (*file, error) {
 		f.Close()
 		return nil, err
 	}
-	return &file{Reader: f, source: *d, offset: offset, close: f}, nil
+	return &fileInputStream{Reader: f, source: *d, offset: offset, closer: f}, nil
 }
 
 func readViaStream(c *Call, p []uint64) {
-	f, err := c.openFrom(get[*descriptor](c, p[0]), p[1])
+	f, err := c.openAtOffset(getResource[*descriptor](c, p[0]), p[1])
 	if err != nil {
-		c.fileError(p[2], 4, err)
+		c.putFileError(p[2], 4, err)
 		return
 	}
 	c.putHandle(p[2], f)
@@ -462,14 +464,14 @@ func readViaStream(c *Call, p []uint64) {
 
 // readAt (file, length, offset) returns the data and an EOF flag.
 func readAt(c *Call, p []uint64) {
-	f, err := c.openFrom(get[*descriptor](c, p[0]), p[2])
+	f, err := c.openAtOffset(getResource[*descriptor](c, p[0]), p[2])
 	var b []byte
 	if err == nil {
-		b, err = f.read(c, int(min(p[1], chunk)))
+		b, err = f.read(c, int(min(p[1], maxChunkBytes)))
 		f.drop(c)
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
-		c.fileError(p[3], 4, err)
+		c.putFileError(p[3], 4, err)
 		return
 	}
 	end := byte(0)
@@ -481,31 +483,31 @@ func readAt(c *Call, p []uint64) {
 	c.put8(p[3]+12, end)
 }
 
-// entries holds the remaining entries of a directory-entry-stream.
-type entries struct{ list []fs.DirEntry }
+// dirEntryStream holds the remaining entries of a directory-entry-stream.
+type dirEntryStream struct{ list []fs.DirEntry }
 
 func readDirectory(c *Call, p []uint64) {
-	d := get[*descriptor](c, p[0])
+	d := getResource[*descriptor](c, p[0])
 	list, err := []fs.DirEntry(nil), error(nil)
 	switch {
 	case !d.info.IsDir():
 		err = syscall.ENOTDIR
-	case c.tmp().Has(d.path):
-		list, err = c.tmp().List(d.path)
+	case c.tempDir().Has(d.path):
+		list, err = c.tempDir().List(d.path)
 	default:
-		if list, err = fs.ReadDir(c.config.Files, d.path); d.path == "." && c.tmp() != nil {
-			list = append(list, c.tmp().Entry())
+		if list, err = fs.ReadDir(c.config.Files, d.path); d.path == "." && c.tempDir() != nil {
+			list = append(list, c.tempDir().Entry())
 		}
 	}
 	if err != nil {
-		c.fileError(p[1], 4, err)
+		c.putFileError(p[1], 4, err)
 		return
 	}
-	c.putHandle(p[1], &entries{list})
+	c.putHandle(p[1], &dirEntryStream{list})
 }
 
-func readEntry(c *Call, p []uint64) {
-	e := get[*entries](c, p[0])
+func readDirectoryEntry(c *Call, p []uint64) {
+	e := getResource[*dirEntryStream](c, p[0])
 	c.put8(p[1], 0)
 	if c.put8(p[1]+4, 0); len(e.list) == 0 {
 		return
@@ -513,6 +515,6 @@ func readEntry(c *Call, p []uint64) {
 	first := e.list[0]
 	e.list = e.list[1:]
 	c.put8(p[1]+4, 1)
-	c.put8(p[1]+8, kindOf(first.Type()))
+	c.put8(p[1]+8, fileTypeOf(first.Type()))
 	putList(c, p[1]+12, first.Name())
 }

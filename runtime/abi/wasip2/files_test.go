@@ -57,7 +57,7 @@ func (c *caller) call(iface, name string, args ...any) {
 			at += 128
 		}
 	}
-	for _, f := range interfaces[iface] {
+	for _, f := range functionsByInterface[iface] {
 		if f.name == name {
 			if params, _, _ := strings.Cut(f.sig, ":"); len(params) != len(p)+1 {
 				c.t.Fatalf("%s has %d parameters and gets %d", name, len(params), len(p)+1)
@@ -99,7 +99,7 @@ func TestFiles(t *testing.T) {
 		if failed, code := c.answered(4); failed {
 			t.Fatalf("read: error %d", code)
 		}
-		return c.text(c.get32(result+4), c.get32(result+8))
+		return c.readString(c.get32(result+4), c.get32(result+8))
 	}
 	for _, tt := range []struct {
 		name          string

@@ -32,10 +32,10 @@ func TestAnyCalls(t *testing.T) {
 	}
 	type imported struct {
 		iface string
-		function
+		hostFunction
 	}
 	var all []imported
-	for iface, functions := range interfaces {
+	for iface, functions := range functionsByInterface {
 		for _, f := range functions {
 			all = append(all, imported{iface, f})
 		}

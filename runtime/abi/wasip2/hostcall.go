@@ -15,8 +15,8 @@ const hostCallInterface = "perigee:engine/host"
 // other guests.
 const HostCallImport = hostCallInterface + ".call"
 
-// services are all tables of host operations.
-var services = []hostcall.Ops{withRequest(requestOps), hostcall.Standard, intl.Ops, lambda.Ops}
+// hostOpTables lists the tables of host operations that language engines can call.
+var hostOpTables = []hostcall.Ops{adaptRequestOps(requestOps), hostcall.Standard, intl.Ops, lambda.Ops}
 
 // requestOps are the operations that act on the HTTP exchange or on the bundle.
 var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
@@ -30,38 +30,38 @@ var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 	"http.abort":       abortResponse,
 	"http.readable":    bodyReadable,
 	"http.read":        readBody,
-	"http.linger":      outliveClient,
+	"http.linger":      continueInBackground,
 	"http.fetch":       startFetch,
 	"http.writable":    uploadWritable,
-	"http.answered":    fetchAnswered,
+	"http.answered":    fetchResponseReady,
 	"http.response":    fetchResponse,
 	"http.close":       closeFetch,
-	"start.lingers":    declareLinger,
+	"start.lingers":    declareBackgroundWork,
 	"start.phase":      endStartPhase,
 	"sockets.changed":  socketsChanged,
 }
 
 // The engine exchanges frames with the host through one fixed buffer in its memory, the window. Most calls consist of
-// stepCall alone. The other steps transfer frames that are larger than the window.
+// frameStepCall alone. The other steps transfer frames that are larger than the window.
 const (
-	stepCall   = iota // The window holds the last part of the request. It receives the first part of the reply.
-	stepBegin         // A large request follows. The length is its total size.
-	stepAppend        // The window holds the next part of the request.
-	stepNext          // The window receives the next part of the reply.
+	frameStepCall   = iota // The window holds the last part of the request. It receives the first part of the reply.
+	frameStepBegin         // A large request follows. The length is its total size.
+	frameStepAppend        // The window holds the next part of the request.
+	frameStepNext          // The window receives the next part of the reply.
 
-	windowSize = 64 << 10
+	frameWindowSize = 64 << 10
 )
 
 // bytesPerFuel converts fuel to the bytes that Exchange.Pay counts.
 const bytesPerFuel = 8
 
-// hostCalls is the state of the host call in one request.
-type hostCalls struct {
-	session *hostcall.Session
-	request *[]byte // the received parts of a large request, or nil
-	size    int     // the announced size of that request
-	refusal error   // why that request is being discarded
-	reply   []byte  // the part of the reply that the guest has not read yet
+// hostCallState holds the session and the partly transferred frames of one request's host calls.
+type hostCallState struct {
+	session     *hostcall.Session
+	request     *[]byte // the received parts of a large request, or nil
+	requestSize int     // the announced size of the large request
+	requestErr  error   // the error for which the large request is being discarded
+	reply       []byte  // the part of the reply that the guest has not read yet
 }
 
 // requestBuffers recycles buffers of up to maxPooledRequest bytes, because allocating one costs as much as hashing it.
@@ -72,21 +72,21 @@ const maxPooledRequest = 2 << 20
 // hostCall implements call(step, address of the window, length). It returns the number of bytes put into the window.
 func hostCall(c *Call, p []uint64) {
 	if c.hostCalls == nil {
-		c.hostCalls = &hostCalls{session: c.newSession()}
+		c.hostCalls = &hostCallState{session: c.newSession()}
 	}
 	h, step, length := c.hostCalls, p[0], int(p[2])
-	window := c.Room(c.mod, uint32(p[1]), windowSize)
-	if step > stepNext || step != stepBegin && length > windowSize {
+	window := c.Room(c.mod, uint32(p[1]), frameWindowSize)
+	if step > frameStepNext || step != frameStepBegin && length > frameWindowSize {
 		c.Trap("invalid host call: step %d with %d bytes", step, length)
 	}
 	switch step {
-	case stepBegin:
+	case frameStepBegin:
 		c.Pay(min(length, hostcall.MaxFrame))
-		h.begin(length)
-	case stepAppend:
-		h.append(window[:length])
-	case stepCall:
-		h.reply = h.call(window[:length])
+		h.beginRequest(length)
+	case frameStepAppend:
+		h.appendRequestPart(window[:length])
+	case frameStepCall:
+		h.reply = h.executeRequest(window[:length])
 	}
 	n := copy(window, h.reply)
 	if h.reply = h.reply[n:]; len(h.reply) == 0 {
@@ -95,11 +95,13 @@ func hostCall(c *Call, p []uint64) {
 	p[0] = uint64(n)
 }
 
-// withRequest adapts operations that need the Call, which they find in their context.
-func withRequest(ops map[string]func(*Call, *hostcall.Call) (any, error)) hostcall.Ops {
+// adaptRequestOps adapts operations that need the Call, which they find in their context.
+func adaptRequestOps(ops map[string]func(*Call, *hostcall.Call) (any, error)) hostcall.Ops {
 	adapted := hostcall.Ops{}
 	for name, op := range ops {
-		adapted[name] = func(call *hostcall.Call) (any, error) { return op(call.Context().Value(key{}).(*Call), call) }
+		adapted[name] = func(call *hostcall.Call) (any, error) {
+			return op(call.Context().Value(callContextKey{}).(*Call), call)
+		}
 	}
 	return adapted
 }
@@ -114,59 +116,59 @@ func (c *Call) newSession() *hostcall.Session {
 			c.Pay(fuel * bytesPerFuel)
 		},
 		Take:   func(bytes int64) bool { return c.config.Temp != nil && c.config.Temp(bytes) },
-		Random: c.noteRandom,
-	}, services...)
+		Random: c.recordRandomUse,
+	}, hostOpTables...)
 }
 
-func (h *hostCalls) begin(size int) {
+func (h *hostCallState) beginRequest(size int) {
 	h.discardRequest()
 	h.reply = nil
 	if size > hostcall.MaxFrame {
-		h.refusal = hostcall.ErrTooLarge
+		h.requestErr = hostcall.ErrTooLarge
 		return
 	}
-	if h.refusal = h.session.Reserve(int64(size)); h.refusal != nil {
+	if h.requestErr = h.session.Reserve(int64(size)); h.requestErr != nil {
 		return
 	}
-	h.request, h.size = requestBuffers.Get().(*[]byte), size
+	h.request, h.requestSize = requestBuffers.Get().(*[]byte), size
 	if cap(*h.request) < size {
 		*h.request = make([]byte, 0, size)
 	}
 }
 
-func (h *hostCalls) append(part []byte) {
+func (h *hostCallState) appendRequestPart(part []byte) {
 	switch {
-	case h.refusal != nil:
-	case h.request == nil || len(*h.request)+len(part) > h.size:
-		h.refusal = hostcall.Errorf(hostcall.CodeType, "the host call is longer than announced")
+	case h.requestErr != nil:
+	case h.request == nil || len(*h.request)+len(part) > h.requestSize:
+		h.requestErr = hostcall.Errorf(hostcall.CodeType, "the host call's request frame exceeds its declared size")
 	default:
 		*h.request = append(*h.request, part...)
 	}
 }
 
-func (h *hostCalls) call(last []byte) []byte {
-	if h.request == nil && h.refusal == nil {
+func (h *hostCallState) executeRequest(last []byte) []byte {
+	if h.request == nil && h.requestErr == nil {
 		return h.session.Call(last)
 	}
 	defer h.discardRequest()
-	if h.append(last); h.refusal != nil {
-		return hostcall.ErrorReply(h.refusal)
+	if h.appendRequestPart(last); h.requestErr != nil {
+		return hostcall.ErrorReply(h.requestErr)
 	}
 	return h.session.Call(*h.request)
 }
 
-func (h *hostCalls) discardRequest() {
+func (h *hostCallState) discardRequest() {
 	if h.request != nil && cap(*h.request) <= maxPooledRequest {
 		*h.request = (*h.request)[:0]
 		requestBuffers.Put(h.request)
 	}
-	h.session.Release(int64(h.size))
-	h.request, h.size, h.refusal = nil, 0, nil
+	h.session.Release(int64(h.requestSize))
+	h.request, h.requestSize, h.requestErr = nil, 0, nil
 }
 
-// hostEvent returns a pollable for the event that the last host operation returned, or nil. The engine can only add
+// takeHostEvent returns a pollable for the event that the last host operation returned, or nil. The engine can only add
 // timers to its event loop, so a program waits for an event by calling the operation and then setting a timer.
-func (c *Call) hostEvent() pollable {
+func (c *Call) takeHostEvent() pollable {
 	if c.hostCalls == nil {
 		return nil
 	}
@@ -174,5 +176,5 @@ func (c *Call) hostEvent() pollable {
 	if check == nil {
 		return nil
 	}
-	return func() event { return event{wake: check()} }
+	return func() pollEvent { return pollEvent{wake: check()} }
 }

@@ -13,16 +13,16 @@ import (
 
 // httpFunctions implements wasi:http/types. A result's payload is at offset 8 if it can be an error-code, and otherwise
 // at offset 4.
-var httpFunctions = slices.Concat(fieldsFunctions, incomingFunctions, outgoingFunctions, optionsFunctions, []function{
+var httpFunctions = slices.Concat(fieldsFunctions, incomingFunctions, outgoingFunctions, optionsFunctions, []hostFunction{
 	{"http-error-code", "ii:", func(c *Call, p []uint64) {
 		c.put8(p[1], 1)
-		c.putError(p[1]+8, get[error](c, p[0]))
+		c.putError(p[1]+8, getResource[error](c, p[0]))
 	}},
 })
 
-var incomingFunctions = []function{
+var incomingFunctions = []hostFunction{
 	{"[method]incoming-request.method", "ii:", func(c *Call, p []uint64) { c.putMethod(p[1], c.Request.Method) }},
-	{"[method]incoming-request.path-with-query", "ii:", func(c *Call, p []uint64) { c.putOption(p[1], uri(c.Request)) }},
+	{"[method]incoming-request.path-with-query", "ii:", func(c *Call, p []uint64) { c.putOptionalString(p[1], requestURI(c.Request)) }},
 	{"[method]incoming-request.scheme", "ii:", func(c *Call, p []uint64) {
 		secure := c.Request.TLS != nil
 		if proto := c.Request.Header.Get("X-Forwarded-Proto"); proto != "" { // set by the gateway that terminated TLS
@@ -33,13 +33,13 @@ var incomingFunctions = []function{
 			c.put8(p[1]+4, 1)
 		}
 	}},
-	{"[method]incoming-request.authority", "ii:", func(c *Call, p []uint64) { c.putOption(p[1], c.Request.Host) }},
+	{"[method]incoming-request.authority", "ii:", func(c *Call, p []uint64) { c.putOptionalString(p[1], c.Request.Host) }},
 	{"[method]incoming-request.headers", "i:i", func(c *Call, p []uint64) {
-		get[*incomingRequest](c, p[0])
-		p[0] = c.put(&fields{Fields: abi.NewFields(requestHeader(c.Request), c.Limits), fixed: true})
+		getResource[*incomingRequest](c, p[0])
+		p[0] = c.addResource(&headerFields{Fields: abi.NewFields(requestHeader(c.Request), c.Limits), immutable: true})
 	}},
 	{"[method]incoming-request.consume", "ii:", func(c *Call, p []uint64) {
-		r := get[*incomingRequest](c, p[0])
+		r := getResource[*incomingRequest](c, p[0])
 		if r.consumed {
 			c.put8(p[1], 1)
 			return
@@ -50,19 +50,19 @@ var incomingFunctions = []function{
 			in = c.Request.Body
 		}
 		free := func(int) error { return nil }
-		c.putHandle(p[1], &incomingBody{source: c.body(in, true, free), trailer: func() http.Header { return c.Request.Trailer }})
+		c.putHandle(p[1], &incomingBody{source: c.newBodyReader(in, true, free), trailer: func() http.Header { return c.Request.Trailer }})
 	}},
-	{"[resource-drop]incoming-request", "i:", drop},
+	{"[resource-drop]incoming-request", "i:", dropResource},
 
-	{"[method]incoming-response.status", "i:i", func(c *Call, p []uint64) { p[0] = uint64(get[*incomingResponse](c, p[0]).StatusCode) }},
+	{"[method]incoming-response.status", "i:i", func(c *Call, p []uint64) { p[0] = uint64(getResource[*incomingResponse](c, p[0]).StatusCode) }},
 	{"[method]incoming-response.headers", "i:i", func(c *Call, p []uint64) {
-		p[0] = c.put(&fields{Fields: abi.NewFields(get[*incomingResponse](c, p[0]).Header, c.Limits), fixed: true})
+		p[0] = c.addResource(&headerFields{Fields: abi.NewFields(getResource[*incomingResponse](c, p[0]).Header, c.Limits), immutable: true})
 	}},
 	{"[method]incoming-response.consume", "ii:", consumeResponse},
-	{"[resource-drop]incoming-response", "i:", drop},
+	{"[resource-drop]incoming-response", "i:", dropResource},
 
 	{"[method]incoming-body.stream", "ii:", func(c *Call, p []uint64) {
-		b := get[*incomingBody](c, p[0])
+		b := getResource[*incomingBody](c, p[0])
 		if b.opened {
 			c.put8(p[1], 1)
 			return
@@ -71,21 +71,21 @@ var incomingFunctions = []function{
 		c.putHandle(p[1], b.source)
 	}},
 	{"[static]incoming-body.finish", "i:i", func(c *Call, p []uint64) {
-		p[0] = c.put(&futureTrailers{body: take[*incomingBody](c, p[0])})
+		p[0] = c.addResource(&futureTrailers{body: takeResource[*incomingBody](c, p[0])})
 	}},
-	{"[resource-drop]incoming-body", "i:", drop},
+	{"[resource-drop]incoming-body", "i:", dropResource},
 
 	{"[method]future-trailers.subscribe", "i:i", func(c *Call, p []uint64) {
-		p[0] = c.put(pollable(get[*futureTrailers](c, p[0]).body.drained))
+		p[0] = c.addResource(pollable(getResource[*futureTrailers](c, p[0]).body.discardUntilEOF))
 	}},
 	{"[method]future-trailers.get", "ii:", getTrailers},
-	{"[resource-drop]future-trailers", "i:", drop},
+	{"[resource-drop]future-trailers", "i:", dropResource},
 }
 
 type incomingRequest struct{ consumed bool }
 
-// outparam is the response-outparam resource, through which the guest sets its response.
-type outparam struct{}
+// responseOutparam is the response-outparam resource, through which the guest sets its response.
+type responseOutparam struct{}
 
 // requestHeader returns the request headers that are visible to a wasi:http guest.
 func requestHeader(r *http.Request) http.Header {
@@ -102,28 +102,28 @@ func requestHeader(r *http.Request) http.Header {
 	return h
 }
 
-// uri is the path and query of a request.
-func uri(r *http.Request) string {
+// requestURI is the path and query of a request.
+func requestURI(r *http.Request) string {
 	u := *r.URL
 	u.Scheme, u.Host, u.User, u.Opaque = "", "", nil, ""
 	origin.KeepRawPath(&u)
 	return u.RequestURI()
 }
 
-// methods lists the cases of the method variant, except the final other(string).
-var methods = []string{"GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH"}
+// httpMethods lists the cases of the method variant, except the final other(string).
+var httpMethods = []string{"GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH"}
 
 func (c *Call) putMethod(p uint64, method string) {
-	i := slices.Index(methods, method)
+	i := slices.Index(httpMethods, method)
 	if i < 0 {
-		i = len(methods)
+		i = len(httpMethods)
 		putList(c, p+4, method)
 	}
 	c.put8(p, byte(i))
 }
 
-// putOption writes an option<string>, using none for the empty string.
-func (c *Call) putOption(p uint64, s string) {
+// putOptionalString writes an option<string>, using none for the empty string.
+func (c *Call) putOptionalString(p uint64, s string) {
 	if c.put8(p, 0); s != "" {
 		c.put8(p, 1)
 		putList(c, p+4, s)
@@ -132,7 +132,7 @@ func (c *Call) putOption(p uint64, s string) {
 
 // incomingBody is the body of the incoming request or of the response to an outbound request.
 type incomingBody struct {
-	source  *source
+	source  *asyncBodyReader
 	trailer func() http.Header
 	close   func() // closes the outbound request; may be nil
 	opened  bool
@@ -144,22 +144,22 @@ func (b *incomingBody) drop(c *Call) {
 	}
 }
 
-// drained discards unread data and returns an event that is ready at the end of the body.
-func (b *incomingBody) drained() event {
+// discardUntilEOF discards unread data and returns an event that is ready at the end of the body.
+func (b *incomingBody) discardUntilEOF() pollEvent {
 	for {
 		if e := b.source.ready(); !e.isReady() {
 			return e
 		}
 		if b.source.err != nil {
-			return event{}
+			return pollEvent{}
 		}
 		b.source.buf = nil
 	}
 }
 
 type futureTrailers struct {
-	body *incomingBody
-	told bool
+	body      *incomingBody
+	retrieved bool
 }
 
 func (f *futureTrailers) drop(c *Call) { f.body.drop(c) }
@@ -167,17 +167,17 @@ func (f *futureTrailers) drop(c *Call) { f.body.drop(c) }
 // getTrailers returns option<result<result<option<trailers>, error-code>>>. The outer result is an error if the
 // trailers were already retrieved.
 func getTrailers(c *Call, p []uint64) {
-	f, at := get[*futureTrailers](c, p[0]), p[1]
-	if !f.body.drained().isReady() {
+	f, at := getResource[*futureTrailers](c, p[0]), p[1]
+	if !f.body.discardUntilEOF().isReady() {
 		c.put8(at, 0)
 		return
 	}
 	c.put8(at, 1)
-	if f.told {
+	if f.retrieved {
 		c.put8(at+8, 1)
 		return
 	}
-	f.told = true
+	f.retrieved = true
 	c.put8(at+8, 0)
 	if err := f.body.source.err; err != io.EOF {
 		c.put8(at+16, 1)
@@ -188,21 +188,21 @@ func getTrailers(c *Call, p []uint64) {
 	c.put8(at+24, 0)
 	if t := f.body.trailer(); len(t) > 0 {
 		c.put8(at+24, 1)
-		c.put32(at+28, c.put(&fields{Fields: abi.NewFields(t, c.Limits), fixed: true}))
+		c.put32(at+28, c.addResource(&headerFields{Fields: abi.NewFields(t, c.Limits), immutable: true}))
 	}
 }
 
-// fields are headers or trailers.
-type fields struct {
+// headerFields are headers or trailers.
+type headerFields struct {
 	abi.Fields
-	fixed bool
+	immutable bool
 }
 
 // Cases of the header-error variant.
 const (
-	invalidSyntax = iota
-	forbidden
-	immutable
+	headerErrInvalidSyntax = iota
+	headerErrForbidden
+	headerErrImmutable
 )
 
 // isConnectionHeader reports whether name is Host or a hop-by-hop header, which guests cannot set.
@@ -214,16 +214,17 @@ func isConnectionHeader(name string) bool {
 	return false
 }
 
-// change validates a header modification, calls apply and writes the result. at is the offset of the error payload.
-func (c *Call) change(f *fields, name string, values []string, result, at uint64, apply func() error) bool {
+// modifyHeaders validates a header modification, calls apply and writes the result. at is the offset of the error
+// payload.
+func (c *Call) modifyHeaders(f *headerFields, name string, values []string, result, at uint64, apply func() error) bool {
 	code := -1
 	switch {
-	case f.fixed:
-		code = immutable
+	case f.immutable:
+		code = headerErrImmutable
 	case !abi.Token(name), slices.ContainsFunc(values, func(v string) bool { return strings.ContainsAny(v, "\r\n\x00") }):
-		code = invalidSyntax
+		code = headerErrInvalidSyntax
 	case isConnectionHeader(name):
-		code = forbidden
+		code = headerErrForbidden
 	}
 	if code >= 0 {
 		c.put8(result, 1)
@@ -235,39 +236,39 @@ func (c *Call) change(f *fields, name string, values []string, result, at uint64
 	return true
 }
 
-var fieldsFunctions = []function{
-	{"[constructor]fields", ":i", func(c *Call, p []uint64) { p[0] = c.put(&fields{Fields: abi.NewFields(nil, c.Limits)}) }},
+var fieldsFunctions = []hostFunction{
+	{"[constructor]fields", ":i", func(c *Call, p []uint64) { p[0] = c.addResource(&headerFields{Fields: abi.NewFields(nil, c.Limits)}) }},
 	{"[static]fields.from-list", "iii:", func(c *Call, p []uint64) {
-		f := &fields{Fields: abi.NewFields(nil, c.Limits)}
+		f := &headerFields{Fields: abi.NewFields(nil, c.Limits)}
 		for i := range p[1] {
 			at := p[0] + 16*i
-			name, value := c.text(c.get32(at), c.get32(at+4)), c.text(c.get32(at+8), c.get32(at+12))
-			if !c.change(f, name, []string{value}, p[2], 4, func() error { return f.Add(name, value) }) {
+			name, value := c.readString(c.get32(at), c.get32(at+4)), c.readString(c.get32(at+8), c.get32(at+12))
+			if !c.modifyHeaders(f, name, []string{value}, p[2], 4, func() error { return f.Add(name, value) }) {
 				return
 			}
 		}
 		c.putHandle(p[2], f)
 	}},
 	{"[method]fields.get", "iiii:", func(c *Call, p []uint64) {
-		values := get[*fields](c, p[0]).Values(c.text(p[1], p[2]))
+		values := getResource[*headerFields](c, p[0]).Values(c.readString(p[1], p[2]))
 		at := c.putArray(p[3], len(values), 8, 4)
 		for i, v := range values {
 			putList(c, at+8*uint64(i), v)
 		}
 	}},
 	{"[method]fields.has", "iii:i", func(c *Call, p []uint64) {
-		has := len(get[*fields](c, p[0]).Values(c.text(p[1], p[2]))) > 0
+		has := len(getResource[*headerFields](c, p[0]).Values(c.readString(p[1], p[2]))) > 0
 		if p[0] = 0; has {
 			p[0] = 1
 		}
 	}},
 	{"[method]fields.set", "iiiiii:", func(c *Call, p []uint64) {
-		f, name := get[*fields](c, p[0]), c.text(p[1], p[2])
+		f, name := getResource[*headerFields](c, p[0]), c.readString(p[1], p[2])
 		var values []string
 		for i := range min(p[4], uint64(c.Limits.Headers)+1) {
-			values = append(values, c.text(c.get32(p[3]+8*i), c.get32(p[3]+8*i+4)))
+			values = append(values, c.readString(c.get32(p[3]+8*i), c.get32(p[3]+8*i+4)))
 		}
-		c.change(f, name, values, p[5], 1, func() (err error) {
+		c.modifyHeaders(f, name, values, p[5], 1, func() (err error) {
 			f.Remove(name)
 			for _, v := range values {
 				if err == nil {
@@ -278,18 +279,18 @@ var fieldsFunctions = []function{
 		})
 	}},
 	{"[method]fields.append", "iiiiii:", func(c *Call, p []uint64) {
-		f, name, value := get[*fields](c, p[0]), c.text(p[1], p[2]), c.text(p[3], p[4])
-		c.change(f, name, []string{value}, p[5], 1, func() error { return f.Add(name, value) })
+		f, name, value := getResource[*headerFields](c, p[0]), c.readString(p[1], p[2]), c.readString(p[3], p[4])
+		c.modifyHeaders(f, name, []string{value}, p[5], 1, func() error { return f.Add(name, value) })
 	}},
 	{"[method]fields.delete", "iiii:", func(c *Call, p []uint64) {
-		f, name := get[*fields](c, p[0]), c.text(p[1], p[2])
-		c.change(f, name, nil, p[3], 1, func() error {
+		f, name := getResource[*headerFields](c, p[0]), c.readString(p[1], p[2])
+		c.modifyHeaders(f, name, nil, p[3], 1, func() error {
 			f.Remove(name)
 			return nil
 		})
 	}},
 	{"[method]fields.entries", "ii:", func(c *Call, p []uint64) {
-		f := get[*fields](c, p[0])
+		f := getResource[*headerFields](c, p[0])
 		var pairs [][2]string
 		for _, name := range f.Names() {
 			for _, v := range f.Map()[name] {
@@ -299,7 +300,7 @@ var fieldsFunctions = []function{
 		c.putPairs(p[1], pairs)
 	}},
 	{"[method]fields.clone", "i:i", func(c *Call, p []uint64) {
-		p[0] = c.put(&fields{Fields: abi.NewFields(get[*fields](c, p[0]).Map(), c.Limits)})
+		p[0] = c.addResource(&headerFields{Fields: abi.NewFields(getResource[*headerFields](c, p[0]).Map(), c.Limits)})
 	}},
-	{"[resource-drop]fields", "i:", drop},
+	{"[resource-drop]fields", "i:", dropResource},
 }

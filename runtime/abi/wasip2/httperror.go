@@ -22,7 +22,7 @@ const (
 	codeTerminated      = 7
 	codeConnectTimeout  = 8
 	codeReadTimeout     = 9
-	codeTooMany         = 11
+	codeConnectionLimit = 11
 	codeTLS             = 12
 	codeCertificate     = 13
 	codeDenied          = 15
@@ -31,8 +31,8 @@ const (
 	codeInternal        = 38
 )
 
-// httpErrors holds the name of each error code, for logging.
-var httpErrors = [...]string{
+// httpErrorNames holds the name of each error code, for logging.
+var httpErrorNames = [...]string{
 	"DNS-timeout", "DNS-error", "destination-not-found", "destination-unavailable", "destination-IP-prohibited",
 	"destination-IP-unroutable", "connection-refused", "connection-terminated", "connection-timeout",
 	"connection-read-timeout", "connection-write-timeout", "connection-limit-reached", "TLS-protocol-error",
@@ -47,21 +47,21 @@ var httpErrors = [...]string{
 }
 
 func (e httpError) Error() string {
-	if int(e) < len(httpErrors) {
-		return httpErrors[e]
+	if int(e) < len(httpErrorNames) {
+		return httpErrorNames[e]
 	}
 	return fmt.Sprintf("error-code %d", byte(e))
 }
 
-// errorCode converts a Go error to a wasi:http error code.
-func errorCode(err error) httpError {
-	var told httpError
+// httpErrorOf converts a Go error to a wasi:http error code.
+func httpErrorOf(err error) httpError {
+	var code httpError
 	var name *net.DNSError
 	var certificate *tls.CertificateVerificationError
 	var record tls.RecordHeaderError
 	switch {
-	case errors.As(err, &told):
-		return told
+	case errors.As(err, &code):
+		return code
 	case errors.As(err, &name):
 		return codeDNS
 	case errors.As(err, &certificate):
@@ -77,7 +77,7 @@ func errorCode(err error) httpError {
 	case outbound.Denied:
 		return codeDenied
 	case outbound.Limited:
-		return codeTooMany
+		return codeConnectionLimit
 	case outbound.TimedOut:
 		return codeResponseTimeout
 	}
@@ -92,7 +92,7 @@ func (c *Call) logOutboundError(err error) error {
 
 // putError writes an error as an error-code.
 func (c *Call) putError(p uint64, err error) {
-	code := errorCode(err)
+	code := httpErrorOf(err)
 	c.put8(p, byte(code))
 	c.put8(p+8, 0) // none, for cases with an optional payload
 	switch code {

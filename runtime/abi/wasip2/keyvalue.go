@@ -16,27 +16,27 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
 )
 
-// bucket is the name of a key-value bucket. Operations become requests to http://<bucket>.state.internal/<key>, so they
-// have the same semantics and limits as the HTTP API.
-type bucket string
+// bucketName is the name of a key-value bucket. Operations become requests to http://<bucket>.state.internal/<key>, so
+// they have the same semantics and limits as the HTTP API.
+type bucketName string
 
-var storeFunctions = []function{
+var keyValueStoreFunctions = []hostFunction{
 	{"open", "iii:", openBucket},
 	{"[method]bucket.get", "iiii:", func(c *Call, p []uint64) {
-		v, err := c.storeRoundTrip(get[bucket](c, p[0]).request(http.MethodGet, c.text(p[1], p[2]), nil))
-		c.putStored(p[3], v, err)
+		v, err := c.storeRoundTrip(getResource[bucketName](c, p[0]).keyRequest(http.MethodGet, c.readString(p[1], p[2]), nil))
+		c.putStoredValue(p[3], v, err)
 	}},
 	{"[method]bucket.set", "iiiiii:", func(c *Call, p []uint64) {
-		_, err := c.storeRoundTrip(get[bucket](c, p[0]).request(http.MethodPut, c.text(p[1], p[2]), c.Read(c.mod, uint32(p[3]), uint32(p[4]))))
-		c.storeResult(p[5], 4, err)
+		_, err := c.storeRoundTrip(getResource[bucketName](c, p[0]).keyRequest(http.MethodPut, c.readString(p[1], p[2]), c.Read(c.mod, uint32(p[3]), uint32(p[4]))))
+		c.putStoreResult(p[5], 4, err)
 	}},
 	{"[method]bucket.delete", "iiii:", func(c *Call, p []uint64) {
-		_, err := c.storeRoundTrip(get[bucket](c, p[0]).request(http.MethodDelete, c.text(p[1], p[2]), nil))
-		c.storeResult(p[3], 4, err)
+		_, err := c.storeRoundTrip(getResource[bucketName](c, p[0]).keyRequest(http.MethodDelete, c.readString(p[1], p[2]), nil))
+		c.putStoreResult(p[3], 4, err)
 	}},
 	{"[method]bucket.exists", "iiii:", func(c *Call, p []uint64) {
-		v, err := c.storeRoundTrip(get[bucket](c, p[0]).request(http.MethodHead, c.text(p[1], p[2]), nil))
-		if !c.storeResult(p[3], 4, err) {
+		v, err := c.storeRoundTrip(getResource[bucketName](c, p[0]).keyRequest(http.MethodHead, c.readString(p[1], p[2]), nil))
+		if !c.putStoreResult(p[3], 4, err) {
 			return
 		}
 		if c.put8(p[3]+4, 0); v != nil {
@@ -44,61 +44,62 @@ var storeFunctions = []function{
 		}
 	}},
 	{"[method]bucket.list-keys", "iiiii:", listKeys},
-	{"[resource-drop]bucket", "i:", drop},
+	{"[resource-drop]bucket", "i:", dropResource},
 }
 
-var atomicsFunctions = []function{
+var atomicsFunctions = []hostFunction{
 	{"increment", "iiiIi:", increment},
 	{"[static]cas.new", "iiii:", func(c *Call, p []uint64) {
-		s, err := c.newCAS(get[bucket](c, p[0]), c.text(p[1], p[2]))
-		if c.storeResult(p[3], 4, err) {
-			c.put32(p[3]+4, c.put(s))
+		s, err := c.newCAS(getResource[bucketName](c, p[0]), c.readString(p[1], p[2]))
+		if c.putStoreResult(p[3], 4, err) {
+			c.put32(p[3]+4, c.addResource(s))
 		}
 	}},
-	{"[method]cas.current", "ii:", func(c *Call, p []uint64) { c.putStored(p[1], get[*cas](c, p[0]).old, nil) }},
-	{"swap", "iiii:", swap},
-	{"[resource-drop]cas", "i:", drop},
+	{"[method]cas.current", "ii:", func(c *Call, p []uint64) { c.putStoredValue(p[1], getResource[*compareAndSwapOp](c, p[0]).old, nil) }},
+	{"swap", "iiii:", compareAndSwap},
+	{"[resource-drop]cas", "i:", dropResource},
 }
 
-var batchFunctions = []function{
+var batchFunctions = []hostFunction{
 	{"get-many", "iiii:", getMany(putOptionalPair)},
 	{"[spin]get-many", "iiii:", getMany(putPairWithOption)}, // the linker chooses by the imported type
 	{"set-many", "iiii:", func(c *Call, p []uint64) {
-		b := get[bucket](c, p[0])
-		c.storeResult(p[3], 4, c.storeBatch(p[2], func(i uint64) (*http.Request, error) {
+		b := getResource[bucketName](c, p[0])
+		c.putStoreResult(p[3], 4, c.storeBatch(p[2], func(i uint64) (*http.Request, error) {
 			at := p[1] + 16*i
-			return b.request(http.MethodPut, c.textAt(at), c.Read(c.mod, uint32(c.get32(at+8)), uint32(c.get32(at+12))))
+			return b.keyRequest(http.MethodPut, c.readStringAt(at), c.Read(c.mod, uint32(c.get32(at+8)), uint32(c.get32(at+12))))
 		}, func(uint64, *storedValue) {}))
 	}},
 	{"delete-many", "iiii:", func(c *Call, p []uint64) {
-		b := get[bucket](c, p[0])
-		c.storeResult(p[3], 4, c.storeBatch(p[2], func(i uint64) (*http.Request, error) {
-			return b.request(http.MethodDelete, c.textAt(p[1]+8*i), nil)
+		b := getResource[bucketName](c, p[0])
+		c.putStoreResult(p[3], 4, c.storeBatch(p[2], func(i uint64) (*http.Request, error) {
+			return b.keyRequest(http.MethodDelete, c.readStringAt(p[1]+8*i), nil)
 		}, func(uint64, *storedValue) {}))
 	}},
 }
 
-// Cases of the wasi:keyvalue error variant. otherError carries a message.
+// Cases of the wasi:keyvalue error variant. storeErrOther carries a message.
 const (
-	noSuchStore = 0
-	otherError  = 2
+	storeErrNoSuchStore = 0
+	storeErrOther       = 2
 )
 
-// storeResult writes a result's discriminant and any error, whose payload offset is at. It reports whether err is nil.
-func (c *Call) storeResult(p, at uint64, err error) bool {
+// putStoreResult writes a result's discriminant and any error, whose payload offset is at. It reports whether err is
+// nil.
+func (c *Call) putStoreResult(p, at uint64, err error) bool {
 	if err == nil {
 		c.put8(p, 0)
 		return true
 	}
 	c.put8(p, 1)
-	c.put8(p+at, otherError)
+	c.put8(p+at, storeErrOther)
 	putList(c, p+at+4, err.Error())
 	return false
 }
 
-// putStored writes a result that contains an optional value.
-func (c *Call) putStored(p uint64, v *storedValue, err error) {
-	if !c.storeResult(p, 4, err) {
+// putStoredValue writes a result that contains an optional value.
+func (c *Call) putStoredValue(p uint64, v *storedValue, err error) {
+	if !c.putStoreResult(p, 4, err) {
 		return
 	}
 	if c.put8(p+4, 0); v != nil {
@@ -107,8 +108,8 @@ func (c *Call) putStored(p uint64, v *storedValue, err error) {
 	}
 }
 
-// textAt reads the string whose pointer and length are stored at p.
-func (c *Call) textAt(p uint64) string { return c.text(c.get32(p), c.get32(p+4)) }
+// readStringAt reads the string whose pointer and length are stored at p.
+func (c *Call) readStringAt(p uint64) string { return c.readString(c.get32(p), c.get32(p+4)) }
 
 // storedValue is a value and its ETag.
 type storedValue struct {
@@ -130,12 +131,12 @@ func hasStatus(err error, status int) bool {
 	return errors.As(err, &r) && r.status == status
 }
 
-// request builds the HTTP request for an operation on a key.
-func (b bucket) request(method, key string, value []byte) (*http.Request, error) {
+// keyRequest builds the HTTP request for an operation on a key.
+func (b bucketName) keyRequest(method, key string, value []byte) (*http.Request, error) {
 	if key == "" {
 		return nil, errors.New("the key is empty")
 	}
-	r := b.list("")
+	r := b.listRequest("")
 	r.Method, r.URL.Path = method, "/"+key
 	if method == http.MethodPut {
 		r.Header.Set("Content-Type", "application/octet-stream")
@@ -144,8 +145,8 @@ func (b bucket) request(method, key string, value []byte) (*http.Request, error)
 	return r, nil
 }
 
-// list builds a request that lists keys starting at the cursor from.
-func (b bucket) list(from string) *http.Request {
+// listRequest builds a request that lists keys starting at the cursor from.
+func (b bucketName) listRequest(from string) *http.Request {
 	u := &url.URL{Scheme: "http", Host: string(b) + ".state.internal", Path: "/"}
 	if from != "" {
 		u.RawQuery = url.Values{"from": {from}}.Encode()
@@ -153,8 +154,8 @@ func (b bucket) list(from string) *http.Request {
 	return &http.Request{Method: http.MethodGet, URL: u, Header: http.Header{}}
 }
 
-// begin sends r unless err is set.
-func (c *Call) begin(r *http.Request, err error) (*outbound.Sent, error) {
+// sendStoreRequest sends r unless err is set.
+func (c *Call) sendStoreRequest(r *http.Request, err error) (*outbound.Sent, error) {
 	if err == nil {
 		err = c.config.Outbound.Count(int(r.ContentLength))
 	}
@@ -166,7 +167,7 @@ func (c *Call) begin(r *http.Request, err error) (*outbound.Sent, error) {
 
 // storeRoundTrip sends r and waits for the response. It returns nil if the key does not exist.
 func (c *Call) storeRoundTrip(r *http.Request, err error) (*storedValue, error) {
-	sent, err := c.begin(r, err)
+	sent, err := c.sendStoreRequest(r, err)
 	if err != nil {
 		return nil, err
 	}
@@ -174,7 +175,7 @@ func (c *Call) storeRoundTrip(r *http.Request, err error) (*storedValue, error) 
 }
 
 func (c *Call) awaitStoreResponse(sent *outbound.Sent) (*storedValue, error) {
-	c.wait(func() event { return event{done: sent.Done} })
+	c.waitUntilReady(func() pollEvent { return pollEvent{done: sent.Done} })
 	resp, err := sent.Result()
 	var body []byte
 	c.Await(func() {
@@ -214,7 +215,7 @@ func (c *Call) storeBatch(n uint64, request func(i uint64) (*http.Request, error
 	}()
 	for i, next := uint64(0), uint64(0); i < n; i++ {
 		for ; next < min(n, i+batchConcurrency); next++ {
-			sent, err := c.begin(request(next))
+			sent, err := c.sendStoreRequest(request(next))
 			if err != nil {
 				return err
 			}
@@ -233,49 +234,49 @@ func (c *Call) storeBatch(n uint64, request func(i uint64) (*http.Request, error
 // openBucket (name, result) opens a bucket. The local transport checks the name without contacting the bucket's
 // primary.
 func openBucket(c *Call, p []uint64) {
-	b, result := bucket(c.text(p[0], p[1])), p[2]
+	b, result := bucketName(c.readString(p[0], p[1])), p[2]
 	err := perigee.CheckLabel(string(b))
 	missing := err != nil
 	if !missing {
-		r := b.list("")
+		r := b.listRequest("")
 		r.Method = http.MethodOptions
 		_, err = c.storeRoundTrip(r, nil)
 		missing = hasStatus(err, http.StatusBadRequest) || outbound.Code(err) == outbound.Denied
 	}
 	if missing {
 		c.Log.Line(slog.LevelWarn, fmt.Appendf(nil, "wasi:keyvalue: there is no bucket %.80q: write [state.NAME] in perigee.toml, and open NAME", b))
-		c.putResourceError(result, noSuchStore)
+		c.putResourceError(result, storeErrNoSuchStore)
 		return
 	}
-	if c.storeResult(result, 4, err) {
-		c.put32(result+4, c.put(b))
+	if c.putStoreResult(result, 4, err) {
+		c.put32(result+4, c.addResource(b))
 	}
 }
 
 // listKeys (bucket, optional cursor, result) returns a page of keys and an optional cursor for the next page.
 func listKeys(c *Call, p []uint64) {
-	b, result := get[bucket](c, p[0]), p[4]
+	b, result := getResource[bucketName](c, p[0]), p[4]
 	var page struct {
 		Keys []struct{ Key string }
 		Next string
 	}
-	v, err := c.storeRoundTrip(b.list(c.option(p[1:])), nil)
+	v, err := c.storeRoundTrip(b.listRequest(c.readOptionalString(p[1:])), nil)
 	if err == nil {
 		err = json.Unmarshal(v.data, &page)
 	}
-	if !c.storeResult(result, 4, err) {
+	if !c.putStoreResult(result, 4, err) {
 		return
 	}
 	at := c.putArray(result+4, len(page.Keys), 8, 4)
 	for i, k := range page.Keys {
 		putList(c, at+8*uint64(i), k.Key)
 	}
-	c.putOption(result+12, page.Next)
+	c.putOptionalString(result+12, page.Next)
 }
 
 // increment (bucket, key, delta, result) returns the sum.
 func increment(c *Call, p []uint64) {
-	r, err := get[bucket](c, p[0]).request(http.MethodPost, c.text(p[1], p[2]), nil)
+	r, err := getResource[bucketName](c, p[0]).keyRequest(http.MethodPost, c.readString(p[1], p[2]), nil)
 	if err == nil {
 		r.URL.RawQuery = "add=" + strconv.FormatInt(int64(p[3]), 10)
 	}
@@ -284,30 +285,31 @@ func increment(c *Call, p []uint64) {
 	if err == nil {
 		sum, err = strconv.ParseInt(string(v.data), 10, 64)
 	}
-	if c.storeResult(p[4], 8, err) {
+	if c.putStoreResult(p[4], 8, err) {
 		c.put64(p[4]+8, uint64(sum))
 	}
 }
 
-// cas is a pending compare-and-swap operation.
-type cas struct {
-	bucket bucket
+// compareAndSwapOp is a pending compare-and-swap operation.
+type compareAndSwapOp struct {
+	bucket bucketName
 	key    string
 	old    *storedValue // the value that was read, or nil if the key did not exist
 }
 
-func (c *Call) newCAS(b bucket, key string) (*cas, error) {
-	old, err := c.storeRoundTrip(b.request(http.MethodGet, key, nil))
+func (c *Call) newCAS(b bucketName, key string) (*compareAndSwapOp, error) {
+	old, err := c.storeRoundTrip(b.keyRequest(http.MethodGet, key, nil))
 	if old != nil {
 		old.data = c.Keep(nil, old.data)
 	}
-	return &cas{b, key, old}, err
+	return &compareAndSwapOp{b, key, old}, err
 }
 
-// swap (cas, value, result) writes a value if the key is unchanged. On a conflict, it returns a new cas for a retry.
-func swap(c *Call, p []uint64) {
-	s, result := take[*cas](c, p[0]), p[3]
-	r, err := s.bucket.request(http.MethodPut, s.key, c.Read(c.mod, uint32(p[1]), uint32(p[2])))
+// compareAndSwap (cas, value, result) writes a value if the key is unchanged. On a conflict, it returns a new cas for a
+// retry.
+func compareAndSwap(c *Call, p []uint64) {
+	s, result := takeResource[*compareAndSwapOp](c, p[0]), p[3]
+	r, err := s.bucket.keyRequest(http.MethodPut, s.key, c.Read(c.mod, uint32(p[1]), uint32(p[2])))
 	switch {
 	case err != nil:
 	case s.old == nil:
@@ -319,27 +321,27 @@ func swap(c *Call, p []uint64) {
 		if s, err = c.newCAS(s.bucket, s.key); err == nil {
 			c.put8(result, 1)
 			c.put8(result+4, 1)
-			c.put32(result+8, c.put(s))
+			c.put32(result+8, c.addResource(s))
 			return
 		}
 	}
 	c.put8(result+4, 0)
-	c.storeResult(result, 8, err)
+	c.putStoreResult(result, 8, err)
 }
 
 // getMany returns an implementation of get-many (bucket, keys, result). put writes one 20-byte element of the result.
 func getMany(put func(c *Call, to uint64, key string, v *storedValue)) func(*Call, []uint64) {
 	return func(c *Call, p []uint64) {
-		b, keys, n, result := get[bucket](c, p[0]), p[1], p[2], p[3]
-		if most := c.config.Outbound.Limits.Total; n > uint64(most) {
-			c.storeResult(result, 4, fmt.Errorf("%d values in one request; at most %d", n, most))
+		b, keys, n, result := getResource[bucketName](c, p[0]), p[1], p[2], p[3]
+		if limit := c.config.Outbound.Limits.Total; n > uint64(limit) {
+			c.putStoreResult(result, 4, fmt.Errorf("get-many was called with %d keys; the limit is %d", n, limit))
 			return
 		}
 		at := c.allocate(20*int(n), 4)
 		err := c.storeBatch(n, func(i uint64) (*http.Request, error) {
-			return b.request(http.MethodGet, c.textAt(keys+8*i), nil)
-		}, func(i uint64, v *storedValue) { put(c, at+20*i, c.textAt(keys+8*i), v) })
-		if c.storeResult(result, 4, err) {
+			return b.keyRequest(http.MethodGet, c.readStringAt(keys+8*i), nil)
+		}, func(i uint64, v *storedValue) { put(c, at+20*i, c.readStringAt(keys+8*i), v) })
+		if c.putStoreResult(result, 4, err) {
 			c.put32(result+4, at)
 			c.put32(result+8, n)
 		}

@@ -17,8 +17,8 @@ func (c *Call) put32(p uint64, v uint64) { le.PutUint32(c.Room(c.mod, uint32(p),
 func (c *Call) put64(p uint64, v uint64) { le.PutUint64(c.Room(c.mod, uint32(p), 8), v) }
 func (c *Call) get32(p uint64) uint64    { return uint64(le.Uint32(c.Room(c.mod, uint32(p), 4))) }
 
-// text copies a string from guest memory.
-func (c *Call) text(p, n uint64) string { return c.ReadString(c.mod, uint32(p), uint32(n)) }
+// readString copies a string from guest memory.
+func (c *Call) readString(p, n uint64) string { return c.ReadString(c.mod, uint32(p), uint32(n)) }
 
 // allocate calls the guest's allocator. It does so for an empty list too, because the guest may free the address.
 func (c *Call) allocate(n, align int) uint64 {
@@ -67,8 +67,8 @@ func (c *Call) putPairs(p uint64, pairs [][2]string) {
 // putHandle registers a resource and writes its handle as a successful result.
 func (c *Call) putHandle(p uint64, r any) {
 	c.put8(p, 0)
-	c.put32(p+4, c.put(r))
+	c.put32(p+4, c.addResource(r))
 }
 
-// none is a host function that returns discriminant 0, which means none for an option and ok for a result.
-func none(c *Call, p []uint64) { c.put8(p[len(p)-1], 0) }
+// returnNoneOrOK is a host function that returns discriminant 0, which means none for an option and ok for a result.
+func returnNoneOrOK(c *Call, p []uint64) { c.put8(p[len(p)-1], 0) }

@@ -6,32 +6,32 @@ import (
 	"time"
 )
 
-var pollFunctions = []function{
+var pollFunctions = []hostFunction{
 	{"poll", "iii:", poll},
-	{"[method]pollable.block", "i:", func(c *Call, p []uint64) { c.wait(get[pollable](c, p[0])) }},
+	{"[method]pollable.block", "i:", func(c *Call, p []uint64) { c.waitUntilReady(getResource[pollable](c, p[0])) }},
 	{"[method]pollable.ready", "i:i", func(c *Call, p []uint64) {
-		e := get[pollable](c, p[0])()
+		e := getResource[pollable](c, p[0])()
 		if p[0] = 0; e.isReady() {
 			p[0] = 1
 		}
 	}},
-	{"[resource-drop]pollable", "i:", drop},
+	{"[resource-drop]pollable", "i:", dropResource},
 }
 
-// event becomes ready when done is closed or the time at is reached. The zero value is ready. An event with wake is
+// pollEvent becomes ready when done is closed or the time at is reached. The zero value is ready. An event with wake is
 // never ready itself: the channel signals when to query the pollable again.
-type event struct {
-	done <-chan struct{}
-	at   time.Time
-	wake <-chan struct{}
+type pollEvent struct {
+	done     <-chan struct{}
+	deadline time.Time
+	wake     <-chan struct{}
 }
 
-func (e event) isReady() bool {
+func (e pollEvent) isReady() bool {
 	if e.wake != nil {
 		return false
 	}
 	if e.done == nil {
-		return e.at.IsZero() || !time.Now().Before(e.at)
+		return e.deadline.IsZero() || !time.Now().Before(e.deadline)
 	}
 	select {
 	case <-e.done:
@@ -42,7 +42,7 @@ func (e event) isReady() bool {
 }
 
 // pollable returns the next event to wait for and starts any I/O needed to trigger it.
-type pollable func() event
+type pollable func() pollEvent
 
 // poll implements wasi:io/poll.poll.
 func poll(c *Call, p []uint64) {
@@ -52,19 +52,19 @@ func poll(c *Call, p []uint64) {
 	}
 	list := make([]pollable, n)
 	for i := range list {
-		list[i] = get[pollable](c, c.get32(p[0]+4*uint64(i)))
+		list[i] = getResource[pollable](c, c.get32(p[0]+4*uint64(i)))
 	}
-	ready := c.wait(list...)
+	ready := c.waitUntilReady(list...)
 	at := c.putArray(p[2], len(ready), 4, 4)
 	for i, r := range ready {
 		c.put32(at+4*uint64(i), uint64(r))
 	}
 }
 
-// wait blocks until at least one pollable is ready and returns the indexes of the ready ones.
-func (c *Call) wait(list ...pollable) (ready []int) {
+// waitUntilReady blocks until at least one pollable is ready and returns the indexes of the ready ones.
+func (c *Call) waitUntilReady(list ...pollable) (ready []int) {
 	for {
-		events := make([]event, len(list))
+		events := make([]pollEvent, len(list))
 		for i, p := range list {
 			if events[i] = p(); events[i].isReady() {
 				ready = append(ready, i)
@@ -73,12 +73,12 @@ func (c *Call) wait(list ...pollable) (ready []int) {
 		if ready != nil {
 			return ready
 		}
-		c.sleep(events)
+		c.waitForEvents(events)
 	}
 }
 
-// sleep flushes the response and blocks until one of the events fires.
-func (c *Call) sleep(events []event) {
+// waitForEvents flushes the response and blocks until one of the events fires.
+func (c *Call) waitForEvents(events []pollEvent) {
 	var first time.Time
 	cases := []reflect.SelectCase{{Dir: reflect.SelectRecv, Chan: reflect.ValueOf(c.ctx.Done())}}
 	for _, e := range events {
@@ -86,11 +86,11 @@ func (c *Call) sleep(events []event) {
 			cases = append(cases, reflect.SelectCase{Dir: reflect.SelectRecv, Chan: reflect.ValueOf(e.wake)})
 		} else if e.done != nil {
 			cases = append(cases, reflect.SelectCase{Dir: reflect.SelectRecv, Chan: reflect.ValueOf(e.done)})
-		} else if first.IsZero() || e.at.Before(first) {
-			first = e.at
+		} else if first.IsZero() || e.deadline.Before(first) {
+			first = e.deadline
 		}
 	}
-	c.idle()
+	c.flushResponse()
 	c.Await(func() {
 		if !first.IsZero() {
 			timer := time.NewTimer(time.Until(first))
@@ -104,9 +104,9 @@ func (c *Call) sleep(events []event) {
 	}
 }
 
-// idle flushes the response written so far.
-func (c *Call) idle() {
-	if c.set && (c.Answer.Waits() || c.engine.flushHead && !c.Answer.Sent()) {
+// flushResponse flushes the response written so far.
+func (c *Call) flushResponse() {
+	if c.responseSet && (c.Answer.Waits() || c.engine.flushHead && !c.Answer.Sent()) {
 		c.Await(func() { c.Must(c.Answer.Flush()) })
 	}
 }

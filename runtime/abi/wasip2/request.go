@@ -16,79 +16,81 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
 )
 
-var requestFunctions = []function{
+var requestFunctions = []hostFunction{
 	{"[constructor]outgoing-request", "i:i", func(c *Call, p []uint64) {
-		p[0] = c.put(&outgoingRequest{header: take[*fields](c, p[0]), method: http.MethodGet})
+		p[0] = c.addResource(&outgoingRequest{header: takeResource[*headerFields](c, p[0]), method: http.MethodGet})
 	}},
-	{"[method]outgoing-request.method", "ii:", func(c *Call, p []uint64) { c.putMethod(p[1], get[*outgoingRequest](c, p[0]).method) }},
+	{"[method]outgoing-request.method", "ii:", func(c *Call, p []uint64) { c.putMethod(p[1], getResource[*outgoingRequest](c, p[0]).method) }},
 	{"[method]outgoing-request.set-method", "iiii:i", func(c *Call, p []uint64) {
-		r, method := get[*outgoingRequest](c, p[0]), ""
-		if p[1] < uint64(len(methods)) {
-			method = methods[p[1]]
+		r, method := getResource[*outgoingRequest](c, p[0]), ""
+		if p[1] < uint64(len(httpMethods)) {
+			method = httpMethods[p[1]]
 		} else {
-			method = c.text(p[2], p[3])
+			method = c.readString(p[2], p[3])
 		}
-		p[0] = set(&r.method, method, abi.Token(method))
+		p[0] = setIfValid(&r.method, method, abi.Token(method))
 	}},
-	{"[method]outgoing-request.path-with-query", "ii:", func(c *Call, p []uint64) { c.putOption(p[1], get[*outgoingRequest](c, p[0]).path) }},
+	{"[method]outgoing-request.path-with-query", "ii:", func(c *Call, p []uint64) { c.putOptionalString(p[1], getResource[*outgoingRequest](c, p[0]).path) }},
 	{"[method]outgoing-request.set-path-with-query", "iiii:i", func(c *Call, p []uint64) {
-		r, path := get[*outgoingRequest](c, p[0]), c.option(p[1:])
+		r, path := getResource[*outgoingRequest](c, p[0]), c.readOptionalString(p[1:])
 		_, err := url.Parse("http://host" + path)
-		p[0] = set(&r.path, path, err == nil && (path == "" || path[0] == '/' || path[0] == '?'))
+		p[0] = setIfValid(&r.path, path, err == nil && (path == "" || path[0] == '/' || path[0] == '?'))
 	}},
 	{"[method]outgoing-request.scheme", "ii:", func(c *Call, p []uint64) {
-		r := get[*outgoingRequest](c, p[0])
+		r := getResource[*outgoingRequest](c, p[0])
 		c.put8(p[1], 0)
-		if i := slices.Index(schemes, r.scheme); r.scheme != "" {
+		if i := slices.Index(urlSchemes, r.scheme); r.scheme != "" {
 			c.put8(p[1], 1)
 			if i < 0 {
-				i = len(schemes)
+				i = len(urlSchemes)
 				putList(c, p[1]+8, r.scheme)
 			}
 			c.put8(p[1]+4, byte(i))
 		}
 	}},
 	{"[method]outgoing-request.set-scheme", "iiiii:i", func(c *Call, p []uint64) {
-		r, scheme := get[*outgoingRequest](c, p[0]), ""
+		r, scheme := getResource[*outgoingRequest](c, p[0]), ""
 		switch {
 		case p[1] == 0:
-		case p[2] < uint64(len(schemes)):
-			scheme = schemes[p[2]]
+		case p[2] < uint64(len(urlSchemes)):
+			scheme = urlSchemes[p[2]]
 		default:
-			scheme = c.text(p[3], p[4])
+			scheme = c.readString(p[3], p[4])
 		}
-		p[0] = set(&r.scheme, scheme, scheme == "" || abi.Token(scheme))
+		p[0] = setIfValid(&r.scheme, scheme, scheme == "" || abi.Token(scheme))
 	}},
-	{"[method]outgoing-request.authority", "ii:", func(c *Call, p []uint64) { c.putOption(p[1], get[*outgoingRequest](c, p[0]).authority) }},
+	{"[method]outgoing-request.authority", "ii:", func(c *Call, p []uint64) { c.putOptionalString(p[1], getResource[*outgoingRequest](c, p[0]).authority) }},
 	{"[method]outgoing-request.set-authority", "iiii:i", func(c *Call, p []uint64) {
-		r, authority := get[*outgoingRequest](c, p[0]), c.option(p[1:])
+		r, authority := getResource[*outgoingRequest](c, p[0]), c.readOptionalString(p[1:])
 		u, err := url.Parse("http://" + authority)
-		p[0] = set(&r.authority, authority, err == nil && u.Host == authority)
+		p[0] = setIfValid(&r.authority, authority, err == nil && u.Host == authority)
 	}},
-	{"[method]outgoing-request.headers", "i:i", func(c *Call, p []uint64) { p[0] = c.put(get[*outgoingRequest](c, p[0]).header.view()) }},
+	{"[method]outgoing-request.headers", "i:i", func(c *Call, p []uint64) {
+		p[0] = c.addResource(getResource[*outgoingRequest](c, p[0]).header.readOnlyView())
+	}},
 	{"[method]outgoing-request.body", "ii:", func(c *Call, p []uint64) {
-		r := get[*outgoingRequest](c, p[0])
+		r := getResource[*outgoingRequest](c, p[0])
 		if r.body != nil {
 			c.put8(p[1], 1)
 			return
 		}
-		r.pipe = &pipe{most: int(c.Limits.Buffer), changed: make(chan struct{})}
+		r.pipe = &requestBodyPipe{capacity: int(c.Limits.Buffer), changed: make(chan struct{})}
 		r.body = &outgoingBody{sink: r.pipe}
 		r.pipe.body = r.body
 		c.putHandle(p[1], r.body)
 	}},
-	{"[resource-drop]outgoing-request", "i:", drop},
+	{"[resource-drop]outgoing-request", "i:", dropResource},
 
 	{"[method]future-incoming-response.subscribe", "i:i", func(c *Call, p []uint64) {
-		done := get[*futureResponse](c, p[0]).sent.Done
-		p[0] = c.put(pollable(func() event { return event{done: done} }))
+		done := getResource[*futureResponse](c, p[0]).sent.Done
+		p[0] = c.addResource(pollable(func() pollEvent { return pollEvent{done: done} }))
 	}},
 	{"[method]future-incoming-response.get", "ii:", getResponse},
-	{"[resource-drop]future-incoming-response", "i:", drop},
+	{"[resource-drop]future-incoming-response", "i:", dropResource},
 }
 
-// set stores value if it is valid, and returns the result discriminant: 0 for ok or 1 for error.
-func set(to *string, value string, valid bool) uint64 {
+// setIfValid stores value if it is valid, and returns the result discriminant: 0 for ok or 1 for error.
+func setIfValid(to *string, value string, valid bool) uint64 {
 	if !valid {
 		return 1
 	}
@@ -96,96 +98,96 @@ func set(to *string, value string, valid bool) uint64 {
 	return 0
 }
 
-// option decodes an option<string> from three flattened arguments. It returns "" for none.
-func (c *Call) option(p []uint64) string {
+// readOptionalString decodes an option<string> from three flattened arguments. It returns "" for none.
+func (c *Call) readOptionalString(p []uint64) string {
 	if p[0] == 0 {
 		return ""
 	}
-	return c.text(p[1], p[2])
+	return c.readString(p[1], p[2])
 }
 
-// schemes lists the cases of the scheme variant, except the final other(string).
-var schemes = []string{"http", "https"}
+// urlSchemes lists the cases of the scheme variant, except the final other(string).
+var urlSchemes = []string{"http", "https"}
 
 type outgoingRequest struct {
-	header                          *fields
+	header                          *headerFields
 	method, scheme, authority, path string
-	body                            *outgoingBody // nil until the guest requests the body
-	pipe                            *pipe         // the sink of body
+	body                            *outgoingBody    // nil until the guest requests the body
+	pipe                            *requestBodyPipe // the sink of body
 }
 
-// options are the timeouts of a request; 0 = none.
-type options struct{ connect, firstByte, betweenBytes time.Duration }
+// requestOptions holds the timeouts of an outbound request. Zero means no timeout.
+type requestOptions struct{ connect, firstByte, betweenBytes time.Duration }
 
 var optionsFunctions = slices.Concat(
-	[]function{
-		{"[constructor]request-options", ":i", func(c *Call, p []uint64) { p[0] = c.put(&options{}) }},
-		{"[resource-drop]request-options", "i:", drop},
+	[]hostFunction{
+		{"[constructor]request-options", ":i", func(c *Call, p []uint64) { p[0] = c.addResource(&requestOptions{}) }},
+		{"[resource-drop]request-options", "i:", dropResource},
 	},
-	timeout("connect-timeout", func(o *options) *time.Duration { return &o.connect }),
-	timeout("first-byte-timeout", func(o *options) *time.Duration { return &o.firstByte }),
-	timeout("between-bytes-timeout", func(o *options) *time.Duration { return &o.betweenBytes }),
+	timeoutAccessors("connect-timeout", func(o *requestOptions) *time.Duration { return &o.connect }),
+	timeoutAccessors("first-byte-timeout", func(o *requestOptions) *time.Duration { return &o.firstByte }),
+	timeoutAccessors("between-bytes-timeout", func(o *requestOptions) *time.Duration { return &o.betweenBytes }),
 )
 
-func timeout(name string, of func(o *options) *time.Duration) []function {
-	return []function{
+func timeoutAccessors(name string, of func(o *requestOptions) *time.Duration) []hostFunction {
+	return []hostFunction{
 		{"[method]request-options." + name, "ii:", func(c *Call, p []uint64) {
-			d := *of(get[*options](c, p[0]))
+			d := *of(getResource[*requestOptions](c, p[0]))
 			if c.put8(p[1], 0); d > 0 {
 				c.put8(p[1], 1)
 				c.put64(p[1]+8, uint64(d))
 			}
 		}},
 		{"[method]request-options.set-" + name, "iiI:i", func(c *Call, p []uint64) {
-			d := of(get[*options](c, p[0]))
+			d := of(getResource[*requestOptions](c, p[0]))
 			if *d = 0; p[1] != 0 {
-				*d = max(1, duration(p[2]))
+				*d = max(1, durationFromNanos(p[2]))
 			}
 			p[0] = 0
 		}},
 	}
 }
 
-// handle (request, optional options) sends a request and returns a future for the response, or an error.
-func handle(c *Call, p []uint64) {
-	r, o := take[*outgoingRequest](c, p[0]), options{}
+// handleOutgoingRequest (request, optional options) sends a request and returns a future for the response, or an error.
+func handleOutgoingRequest(c *Call, p []uint64) {
+	r, o := takeResource[*outgoingRequest](c, p[0]), requestOptions{}
 	if p[1] != 0 {
-		o = *take[*options](c, p[2])
+		o = *takeResource[*requestOptions](c, p[2])
 	}
-	f, err := c.send(r, o)
+	f, err := c.sendOutgoingRequest(r, o)
 	if err != nil {
 		c.put8(p[3], 1)
 		c.putError(p[3]+8, err)
 		return
 	}
 	c.put8(p[3], 0)
-	c.put32(p[3]+8, c.put(f))
+	c.put32(p[3]+8, c.addResource(f))
 }
 
 type futureResponse struct {
-	sent *outbound.Sent
-	ctx  context.Context // the outbound request's context
-	stop func(error)     // cancels ctx with a cause
-	idle time.Duration   // idle timeout for the response body, or 0 for none
-	told bool
+	sent        *outbound.Sent
+	ctx         context.Context // the outbound request's context
+	cancel      func(error)     // cancels ctx with a cause
+	idleTimeout time.Duration   // idle timeout for the response body, or 0 for none
+	retrieved   bool
 }
 
 func (f *futureResponse) drop(c *Call) {
-	if !f.told {
+	if !f.retrieved {
 		c.Await(f.sent.Close)
 	}
 }
 
-// reason returns the timeout code if the host canceled the request, and err otherwise.
-func (f *futureResponse) reason(err error) error {
-	var told httpError
-	if errors.As(context.Cause(f.ctx), &told) {
-		return told
+// timeoutCauseOr returns the timeout code if the host canceled the request, and err otherwise.
+func (f *futureResponse) timeoutCauseOr(err error) error {
+	var code httpError
+	if errors.As(context.Cause(f.ctx), &code) {
+		return code
 	}
 	return err
 }
 
-func (c *Call) send(r *outgoingRequest, o options) (*futureResponse, error) {
+func (c *Call) sendOutgoingRequest(r *outgoingRequest, o requestOptions) (*futureResponse, error) {
 	if r.scheme == "" {
 		r.scheme = "https"
 	}
@@ -196,7 +198,7 @@ func (c *Call) send(r *outgoingRequest, o options) (*futureResponse, error) {
 	ctx, stop := context.WithCancelCause(c.ctx)
 	out := (&http.Request{Method: r.method, URL: u, Header: r.header.Map(), Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1})
 	if r.pipe != nil {
-		r.pipe.attach(out)
+		r.pipe.attachToRequest(out)
 	}
 	if o.connect > 0 { // only matters for new connections
 		timer := (*time.Timer)(nil)
@@ -217,28 +219,28 @@ func (c *Call) send(r *outgoingRequest, o options) (*futureResponse, error) {
 			timer.Stop()
 		}()
 	}
-	return &futureResponse{sent: sent, ctx: ctx, stop: stop, idle: o.betweenBytes}, nil
+	return &futureResponse{sent: sent, ctx: ctx, cancel: stop, idleTimeout: o.betweenBytes}, nil
 }
 
 // getResponse returns option<result<result<incoming-response, error-code>>>. The outer result is an error if the
 // response was already retrieved.
 func getResponse(c *Call, p []uint64) {
-	f, at := get[*futureResponse](c, p[0]), p[1]
-	if !(event{done: f.sent.Done}).isReady() {
+	f, at := getResource[*futureResponse](c, p[0]), p[1]
+	if !(pollEvent{done: f.sent.Done}).isReady() {
 		c.put8(at, 0)
 		return
 	}
 	c.put8(at, 1)
-	if f.told {
+	if f.retrieved {
 		c.put8(at+8, 1)
 		return
 	}
-	f.told = true
+	f.retrieved = true
 	c.put8(at+8, 0)
 	resp, err := f.sent.Result()
 	if err != nil {
 		c.put8(at+16, 1)
-		c.putError(at+24, c.logOutboundError(f.reason(err)))
+		c.putError(at+24, c.logOutboundError(f.timeoutCauseOr(err)))
 		c.Await(f.sent.Close)
 		return
 	}
@@ -247,7 +249,7 @@ func getResponse(c *Call, p []uint64) {
 		resp.Body = http.NoBody
 	}
 	c.put8(at+16, 0)
-	c.put32(at+24, c.put(&incomingResponse{Response: resp, future: f}))
+	c.put32(at+24, c.addResource(&incomingResponse{Response: resp, future: f}))
 }
 
 type incomingResponse struct {
@@ -263,18 +265,18 @@ func (r *incomingResponse) drop(c *Call) {
 }
 
 func consumeResponse(c *Call, p []uint64) {
-	r := get[*incomingResponse](c, p[0])
+	r := getResource[*incomingResponse](c, p[0])
 	if r.consumed {
 		c.put8(p[1], 1)
 		return
 	}
 	r.consumed = true
 	in := io.Reader(r.Body)
-	if r.future.idle > 0 {
+	if r.future.idleTimeout > 0 {
 		in = idleTimeoutReader{in, r.future}
 	}
-	s := c.body(in, false, c.config.Outbound.Count)
-	s.ended = r.future.sent.Close // a guest with a garbage collector may never drop the body
+	s := c.newBodyReader(in, false, c.config.Outbound.Count)
+	s.onEOF = r.future.sent.Close // a guest with a garbage collector may never drop the body
 	c.putHandle(p[1], &incomingBody{
 		source: s, close: r.future.sent.Close,
 		trailer: func() http.Header { return r.Trailer },
@@ -288,39 +290,39 @@ type idleTimeoutReader struct {
 }
 
 func (r idleTimeoutReader) Read(p []byte) (int, error) {
-	timer := time.AfterFunc(r.future.idle, func() { r.future.stop(httpError(codeReadTimeout)) })
+	timer := time.AfterFunc(r.future.idleTimeout, func() { r.future.cancel(httpError(codeReadTimeout)) })
 	defer timer.Stop()
 	n, err := r.Reader.Read(p)
 	if err != nil && err != io.EOF {
-		err = r.future.reason(err)
+		err = r.future.timeoutCauseOr(err)
 	}
 	return n, err
 }
 
-// pipe carries a request body from the guest to the transport. Its buffer is large until the request is sent, so that a
-// guest can write the whole body first.
-type pipe struct {
+// requestBodyPipe carries a request body from the guest to the transport. Its buffer is large until the request is
+// sent, so that a guest can write the whole body first.
+type requestBodyPipe struct {
 	body *outgoingBody
 
-	mu      sync.Mutex // guards the fields below
-	buf     []byte
-	most    int
-	sending bool
-	end     error         // returned once buf is drained; io.EOF for a complete body
-	changed chan struct{} // closed and replaced on each change
+	mu       sync.Mutex // guards the fields below
+	buf      []byte
+	capacity int
+	sending  bool
+	closeErr error         // returned once buf is drained; io.EOF for a complete body
+	changed  chan struct{} // closed and replaced on each change
 }
 
-// attach sets the pipe as the body of r.
-func (b *pipe) attach(r *http.Request) {
+// attachToRequest sets the pipe as the body of r.
+func (b *requestBodyPipe) attachToRequest(r *http.Request) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.most, b.sending = 4*chunk, true
+	b.capacity, b.sending = 4*maxChunkBytes, true
 	r.ContentLength = -1
 	if n, err := strconv.ParseInt(r.Header.Get("Content-Length"), 10, 64); err == nil && n >= 0 {
 		r.ContentLength = n
 	}
 	r.Trailer = b.body.trailer
-	if b.end == io.EOF {
+	if b.closeErr == io.EOF {
 		r.ContentLength = int64(len(b.buf))
 	} else if names := r.Header["Trailer"]; len(names) > 0 { // trailer values are set when the body finishes
 		r.Trailer = http.Header{}
@@ -335,30 +337,30 @@ func (b *pipe) attach(r *http.Request) {
 }
 
 // notifyLocked wakes all waiters. The caller holds mu.
-func (b *pipe) notifyLocked() {
+func (b *requestBodyPipe) notifyLocked() {
 	close(b.changed)
 	b.changed = make(chan struct{})
 }
 
-func (b *pipe) ready() event {
+func (b *requestBodyPipe) ready() pollEvent {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if len(b.buf) < b.most || b.end != nil {
-		return event{}
+	if len(b.buf) < b.capacity || b.closeErr != nil {
+		return pollEvent{}
 	}
-	return event{done: b.changed}
+	return pollEvent{done: b.changed}
 }
 
-func (b *pipe) room() int {
+func (b *requestBodyPipe) freeBytes() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return max(0, b.most-len(b.buf))
+	return max(0, b.capacity-len(b.buf))
 }
 
-func (b *pipe) write(c *Call, p []byte) error {
+func (b *requestBodyPipe) write(c *Call, p []byte) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.end != nil {
+	if b.closeErr != nil {
 		return io.EOF // the transport has stopped reading
 	}
 	if b.sending {
@@ -370,21 +372,23 @@ func (b *pipe) write(c *Call, p []byte) error {
 	return c.config.Outbound.Count(len(p))
 }
 
-func (b *pipe) finish(*Call) { b.stop(io.EOF) }
-func (b *pipe) abort()       { b.stop(errors.New("the function dropped the body of its request")) }
-func (b *pipe) Close() error { b.stop(io.ErrClosedPipe); return nil }
+func (b *requestBodyPipe) finish(*Call) { b.closeWithError(io.EOF) }
+func (b *requestBodyPipe) abort() {
+	b.closeWithError(errors.New("the function dropped the body of its request"))
+}
+func (b *requestBodyPipe) Close() error { b.closeWithError(io.ErrClosedPipe); return nil }
 
-func (b *pipe) stop(err error) {
+func (b *requestBodyPipe) closeWithError(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.end == nil {
-		b.end = err
+	if b.closeErr == nil {
+		b.closeErr = err
 		b.notifyLocked()
 	}
 }
 
 // Read is called by the HTTP transport.
-func (b *pipe) Read(p []byte) (int, error) {
+func (b *requestBodyPipe) Read(p []byte) (int, error) {
 	for {
 		b.mu.Lock()
 		if n := copy(p, b.buf); n > 0 {
@@ -393,7 +397,7 @@ func (b *pipe) Read(p []byte) (int, error) {
 			b.mu.Unlock()
 			return n, nil
 		}
-		end, changed := b.end, b.changed
+		end, changed := b.closeErr, b.changed
 		b.mu.Unlock()
 		if end != nil {
 			return 0, end

@@ -8,34 +8,36 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
-var outgoingFunctions = slices.Concat(requestFunctions, []function{
+var outgoingFunctions = slices.Concat(requestFunctions, []hostFunction{
 	{"[constructor]outgoing-response", "i:i", func(c *Call, p []uint64) {
-		p[0] = c.put(&outgoingResponse{header: take[*fields](c, p[0]), status: http.StatusOK})
+		p[0] = c.addResource(&outgoingResponse{header: takeResource[*headerFields](c, p[0]), status: http.StatusOK})
 	}},
-	{"[method]outgoing-response.status-code", "i:i", func(c *Call, p []uint64) { p[0] = get[*outgoingResponse](c, p[0]).status }},
+	{"[method]outgoing-response.status-code", "i:i", func(c *Call, p []uint64) { p[0] = getResource[*outgoingResponse](c, p[0]).status }},
 	{"[method]outgoing-response.set-status-code", "ii:i", func(c *Call, p []uint64) {
-		r := get[*outgoingResponse](c, p[0])
+		r := getResource[*outgoingResponse](c, p[0])
 		if p[0] = 1; p[1] >= 100 && p[1] <= 999 {
 			p[0], r.status = 0, p[1]
 		}
 	}},
-	{"[method]outgoing-response.headers", "i:i", func(c *Call, p []uint64) { p[0] = c.put(get[*outgoingResponse](c, p[0]).header.view()) }},
+	{"[method]outgoing-response.headers", "i:i", func(c *Call, p []uint64) {
+		p[0] = c.addResource(getResource[*outgoingResponse](c, p[0]).header.readOnlyView())
+	}},
 	{"[method]outgoing-response.body", "ii:", func(c *Call, p []uint64) {
-		r := get[*outgoingResponse](c, p[0])
+		r := getResource[*outgoingResponse](c, p[0])
 		if r.body != nil {
 			c.put8(p[1], 1)
 			return
 		}
 		r.body = &outgoingBody{}
-		r.body.sink = &replySink{call: c, body: r.body}
+		r.body.sink = &responseBodySink{call: c, body: r.body}
 		c.putHandle(p[1], r.body)
 	}},
-	{"[resource-drop]outgoing-response", "i:", drop},
+	{"[resource-drop]outgoing-response", "i:", dropResource},
 	{"[static]response-outparam.set", "iiiiIiiii:", setResponse},
-	{"[resource-drop]response-outparam", "i:", drop},
+	{"[resource-drop]response-outparam", "i:", dropResource},
 
 	{"[method]outgoing-body.write", "ii:", func(c *Call, p []uint64) {
-		b := get[*outgoingBody](c, p[0])
+		b := getResource[*outgoingBody](c, p[0])
 		if b.opened {
 			c.put8(p[1], 1)
 			return
@@ -44,73 +46,77 @@ var outgoingFunctions = slices.Concat(requestFunctions, []function{
 		c.putHandle(p[1], b.sink)
 	}},
 	{"[static]outgoing-body.finish", "iiii:", func(c *Call, p []uint64) {
-		b := take[*outgoingBody](c, p[0])
-		if b.ended = true; p[1] != 0 {
-			b.trailer = take[*fields](c, p[2]).Map()
+		b := takeResource[*outgoingBody](c, p[0])
+		if b.finished = true; p[1] != 0 {
+			b.trailer = takeResource[*headerFields](c, p[2]).Map()
 		}
 		b.sink.finish(c)
 		c.put8(p[3], 0)
 	}},
-	{"[resource-drop]outgoing-body", "i:", drop},
+	{"[resource-drop]outgoing-body", "i:", dropResource},
 })
 
-// view returns a read-only view of f.
-func (f *fields) view() *fields { return &fields{Fields: f.Fields, fixed: true} }
+// readOnlyView returns a read-only view of f.
+func (f *headerFields) readOnlyView() *headerFields {
+	return &headerFields{Fields: f.Fields, immutable: true}
+}
 
 type outgoingResponse struct {
-	header *fields
+	header *headerFields
 	status uint64
 	body   *outgoingBody // nil until the guest requests the body
 }
 
 // outgoingBody is the body of the guest's response or of an outbound request.
 type outgoingBody struct {
-	sink    sink
-	opened  bool
-	wrote   bool // at least one byte was written
-	ended   bool // finish was called
-	dropped bool // dropped without calling finish
-	trailer http.Header
+	sink     bodySink
+	opened   bool
+	wrote    bool // at least one byte was written
+	finished bool // finish was called
+	dropped  bool // dropped without calling finish
+	trailer  http.Header
 }
 
-// sink is the destination of an outgoing body.
-type sink interface {
-	output
+// bodySink is the destination of an outgoing body.
+type bodySink interface {
+	outputStream
 	finish(c *Call)
 	abort()
 }
 
-// complete reports whether the body was fully written. An untouched body counts as complete, because the JavaScript
+// isComplete reports whether the body was fully written. An untouched body counts as complete, because the JavaScript
 // engine leaves it that way when a handler fails.
-func (b *outgoingBody) complete() bool { return b == nil || b.ended || !b.wrote && !b.dropped }
+func (b *outgoingBody) isComplete() bool { return b == nil || b.finished || !b.wrote && !b.dropped }
 
 func (b *outgoingBody) drop(*Call) {
 	b.dropped = true
 	b.sink.abort()
 }
 
-// replySink receives a response body. It buffers data written before the response is set.
-type replySink struct {
-	call  *Call
-	body  *outgoingBody
-	early []byte
+// responseBodySink receives a response body. It buffers data written before the response is set.
+type responseBodySink struct {
+	call     *Call
+	body     *outgoingBody
+	buffered []byte
 }
 
-func (s *replySink) sent() bool { return s.call.set && s.call.reply == s.body }
+func (s *responseBodySink) isActiveResponse() bool {
+	return s.call.responseSet && s.call.responseBody == s.body
+}
 
-func (s *replySink) ready() event { return event{} }
+func (s *responseBodySink) ready() pollEvent { return pollEvent{} }
 
-func (s *replySink) room() int {
-	if s.sent() {
+func (s *responseBodySink) freeBytes() int {
+	if s.isActiveResponse() {
 		return 1 << 20
 	}
-	return int(s.call.Limits.Buffer) - len(s.early)
+	return int(s.call.Limits.Buffer) - len(s.buffered)
 }
 
-func (s *replySink) write(c *Call, b []byte) (err error) {
+func (s *responseBodySink) write(c *Call, b []byte) (err error) {
 	s.body.wrote = s.body.wrote || len(b) > 0
-	if !s.sent() {
-		s.early = c.Keep(s.early, b)
+	if !s.isActiveResponse() {
+		s.buffered = c.Keep(s.buffered, b)
 		return nil
 	}
 	c.Await(func() { err = c.Answer.Write(b) })
@@ -118,44 +124,44 @@ func (s *replySink) write(c *Call, b []byte) (err error) {
 	return nil
 }
 
-func (s *replySink) finish(c *Call) {
-	if s.sent() {
+func (s *responseBodySink) finish(c *Call) {
+	if s.isActiveResponse() {
 		for name, values := range s.body.trailer {
 			c.Answer.Trailer().Map()[name] = values
 		}
 	}
 }
 
-func (s *replySink) abort() {}
+func (s *responseBodySink) abort() {}
 
 // setResponse implements response-outparam.set (outparam, result<outgoing-response, error-code>).
 func setResponse(c *Call, p []uint64) {
-	take[outparam](c, p[0])
+	takeResource[responseOutparam](c, p[0])
 	if c.engine.responded {
 		return
 	}
-	if c.set = true; p[1] != 0 {
-		c.refusal = httpError(p[2])
+	if c.responseSet = true; p[1] != 0 {
+		c.handlerError = httpError(p[2])
 		return
 	}
-	r := take[*outgoingResponse](c, p[2])
+	r := takeResource[*outgoingResponse](c, p[2])
 	c.Must(c.Answer.SetStatus(int(r.status)))
 	for name, values := range r.header.Map() {
 		c.Answer.Header().Map()[name] = values
 	}
-	if c.reply = r.body; r.body == nil {
+	if c.responseBody = r.body; r.body == nil {
 		return
 	}
-	s, ok := r.body.sink.(*replySink)
+	s, ok := r.body.sink.(*responseBodySink)
 	if !ok {
 		c.Fail(&abi.GuestError{Kind: abi.Trap, Detail: fmt.Sprintf("invalid response body type %T", r.body.sink)})
 	}
-	if len(s.early) > 0 {
-		early := s.early
-		s.early = nil
+	if len(s.buffered) > 0 {
+		early := s.buffered
+		s.buffered = nil
 		c.Must(s.write(c, early))
 	}
-	if r.body.ended {
+	if r.body.finished {
 		s.finish(c)
 	}
 }

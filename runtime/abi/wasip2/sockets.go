@@ -11,8 +11,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/socket"
 )
 
-// network is the capability to use sockets.
-type network struct{}
+// networkCapability is the capability to use sockets.
+type networkCapability struct{}
 
 // The error codes of wasi:sockets that are used here.
 const (
@@ -28,36 +28,36 @@ const (
 	permanentResolverFailure = 20
 )
 
-// placeholderBase is the start of the placeholder addresses returned by name lookups. Guests connect by IP address, but
-// the manifest allows host names. Each name therefore gets a per-request placeholder, and the real DNS lookup happens
-// only on connect. The range is reserved for benchmarking (RFC 2544).
-var placeholderBase = netip.MustParseAddr("198.18.0.0")
+// placeholderAddrBase is the start of the placeholder addresses returned by name lookups. Guests connect by IP address,
+// but the manifest allows host names. Each name therefore gets a per-request placeholder, and the real DNS lookup
+// happens only on connect. The range is reserved for benchmarking (RFC 2544).
+var placeholderAddrBase = netip.MustParseAddr("198.18.0.0")
 
-// maxNames limits the name lookups per request.
-const maxNames = 250
+// maxNameLookups limits the name lookups per request.
+const maxNameLookups = 250
 
-// addresses holds the unread results of a name lookup.
-type addresses []netip.Addr
+// resolvedAddresses holds the unread results of a name lookup.
+type resolvedAddresses []netip.Addr
 
-var lookupFunctions = []function{
+var nameLookupFunctions = []hostFunction{
 	{"resolve-addresses", "iiii:", func(c *Call, p []uint64) {
-		get[network](c, p[0])
-		name := c.text(p[1], p[2])
+		getResource[networkCapability](c, p[0])
+		name := c.readString(p[1], p[2])
 		addr, err := netip.ParseAddr(name)
 		if err != nil {
-			if len(c.names) == maxNames {
+			if len(c.resolvedNames) == maxNameLookups {
 				c.putResourceError(p[3], permanentResolverFailure)
 				return
 			}
-			c.names = append(c.names, name)
-			b := placeholderBase.As4()
-			b[3] = byte(len(c.names))
+			c.resolvedNames = append(c.resolvedNames, name)
+			b := placeholderAddrBase.As4()
+			b[3] = byte(len(c.resolvedNames))
 			addr = netip.AddrFrom4(b)
 		}
-		c.putHandle(p[3], &addresses{addr})
+		c.putHandle(p[3], &resolvedAddresses{addr})
 	}},
 	{"[method]resolve-address-stream.resolve-next-address", "ii:", func(c *Call, p []uint64) {
-		left := get[*addresses](c, p[0])
+		left := getResource[*resolvedAddresses](c, p[0])
 		c.put8(p[1], 0)
 		if len(*left) == 0 {
 			c.put8(p[1]+2, 0)
@@ -68,10 +68,10 @@ var lookupFunctions = []function{
 		*left = nil
 	}},
 	{"[method]resolve-address-stream.subscribe", "i:i", func(c *Call, p []uint64) {
-		get[*addresses](c, p[0])
-		p[0] = c.put(pollable(func() event { return event{} }))
+		getResource[*resolvedAddresses](c, p[0])
+		p[0] = c.addResource(pollable(func() pollEvent { return pollEvent{} }))
 	}},
-	{"[resource-drop]resolve-address-stream", "i:", drop},
+	{"[resource-drop]resolve-address-stream", "i:", dropResource},
 }
 
 // putAddress writes an ip-address variant. IPv6 addresses consist of eight 16-bit integers.
@@ -103,25 +103,25 @@ func (s *tcpSocket) drop(*Call) {
 }
 
 // ready returns an event for the completion of the connection attempt.
-func (s *tcpSocket) ready() event {
+func (s *tcpSocket) ready() pollEvent {
 	if s.socket == nil {
-		return event{}
+		return pollEvent{}
 	}
 	if settled, _ := s.socket.Settled(); !settled {
-		return event{wake: s.socket.Wake()}
+		return pollEvent{wake: s.socket.Wake()}
 	}
-	return event{}
+	return pollEvent{}
 }
 
-var tcpFunctions = []function{
+var tcpFunctions = []hostFunction{
 	{"[method]tcp-socket.start-connect", "iiiiiiiiiiiiiii:", startConnect},
 	{"[method]tcp-socket.finish-connect", "ii:", finishConnect},
-	{"[method]tcp-socket.subscribe", "i:i", func(c *Call, p []uint64) { p[0] = c.put(pollable(get[*tcpSocket](c, p[0]).ready)) }},
+	{"[method]tcp-socket.subscribe", "i:i", func(c *Call, p []uint64) { p[0] = c.addResource(pollable(getResource[*tcpSocket](c, p[0]).ready)) }},
 	{"[method]tcp-socket.shutdown", "iii:", func(c *Call, p []uint64) {
 		const receive = 0
-		s := get[*tcpSocket](c, p[0])
+		s := getResource[*tcpSocket](c, p[0])
 		if s.socket == nil {
-			c.failCode(p[2], 1, invalidState)
+			c.putSocketError(p[2], 1, invalidState)
 			return
 		}
 		if p[1] != receive {
@@ -130,58 +130,58 @@ var tcpFunctions = []function{
 		c.put8(p[2], 0)
 	}},
 	{"[method]tcp-socket.remote-address", "ii:", func(c *Call, p []uint64) {
-		s := get[*tcpSocket](c, p[0])
+		s := getResource[*tcpSocket](c, p[0])
 		if s.socket == nil {
-			c.failCode(p[1], 4, invalidState)
+			c.putSocketError(p[1], 4, invalidState)
 			return
 		}
-		c.putPeer(p[1], s.peer)
+		c.putSocketAddress(p[1], s.peer)
 	}},
 	{"[method]tcp-socket.local-address", "ii:", func(c *Call, p []uint64) {
-		get[*tcpSocket](c, p[0])
-		c.putPeer(p[1], netip.AddrPortFrom(netip.IPv4Unspecified(), 0))
+		getResource[*tcpSocket](c, p[0])
+		c.putSocketAddress(p[1], netip.AddrPortFrom(netip.IPv4Unspecified(), 0))
 	}},
-	{"[method]tcp-socket.address-family", "i:i", func(c *Call, p []uint64) { p[0] = get[*tcpSocket](c, p[0]).family }},
+	{"[method]tcp-socket.address-family", "i:i", func(c *Call, p []uint64) { p[0] = getResource[*tcpSocket](c, p[0]).family }},
 	{"[method]tcp-socket.is-listening", "i:i", func(_ *Call, p []uint64) { p[0] = 0 }},
-	{"[resource-drop]tcp-socket", "i:", drop},
+	{"[resource-drop]tcp-socket", "i:", dropResource},
 
 	// Functions cannot accept connections.
-	{"[method]tcp-socket.start-bind", "iiiiiiiiiiiiiii:", unsupported(1)},
-	{"[method]tcp-socket.finish-bind", "ii:", unsupported(1)},
-	{"[method]tcp-socket.start-listen", "ii:", unsupported(1)},
-	{"[method]tcp-socket.finish-listen", "ii:", unsupported(1)},
-	{"[method]tcp-socket.accept", "ii:", unsupported(4)},
+	{"[method]tcp-socket.start-bind", "iiiiiiiiiiiiiii:", returnNotSupported(1)},
+	{"[method]tcp-socket.finish-bind", "ii:", returnNotSupported(1)},
+	{"[method]tcp-socket.start-listen", "ii:", returnNotSupported(1)},
+	{"[method]tcp-socket.finish-listen", "ii:", returnNotSupported(1)},
+	{"[method]tcp-socket.accept", "ii:", returnNotSupported(4)},
 
 	// The gateway controls socket options, so setters succeed without effect.
-	{"[method]tcp-socket.set-listen-backlog-size", "iIi:", none},
-	{"[method]tcp-socket.set-keep-alive-enabled", "iii:", none},
-	{"[method]tcp-socket.set-keep-alive-idle-time", "iIi:", none},
-	{"[method]tcp-socket.set-keep-alive-interval", "iIi:", none},
-	{"[method]tcp-socket.set-keep-alive-count", "iii:", none},
-	{"[method]tcp-socket.set-hop-limit", "iii:", none},
-	{"[method]tcp-socket.set-receive-buffer-size", "iIi:", none},
-	{"[method]tcp-socket.set-send-buffer-size", "iIi:", none},
-	{"[method]tcp-socket.keep-alive-enabled", "ii:", unsupported(1)},
-	{"[method]tcp-socket.keep-alive-idle-time", "ii:", unsupported(8)},
-	{"[method]tcp-socket.keep-alive-interval", "ii:", unsupported(8)},
-	{"[method]tcp-socket.keep-alive-count", "ii:", unsupported(4)},
-	{"[method]tcp-socket.hop-limit", "ii:", unsupported(1)},
-	{"[method]tcp-socket.receive-buffer-size", "ii:", unsupported(8)},
-	{"[method]tcp-socket.send-buffer-size", "ii:", unsupported(8)},
+	{"[method]tcp-socket.set-listen-backlog-size", "iIi:", returnNoneOrOK},
+	{"[method]tcp-socket.set-keep-alive-enabled", "iii:", returnNoneOrOK},
+	{"[method]tcp-socket.set-keep-alive-idle-time", "iIi:", returnNoneOrOK},
+	{"[method]tcp-socket.set-keep-alive-interval", "iIi:", returnNoneOrOK},
+	{"[method]tcp-socket.set-keep-alive-count", "iii:", returnNoneOrOK},
+	{"[method]tcp-socket.set-hop-limit", "iii:", returnNoneOrOK},
+	{"[method]tcp-socket.set-receive-buffer-size", "iIi:", returnNoneOrOK},
+	{"[method]tcp-socket.set-send-buffer-size", "iIi:", returnNoneOrOK},
+	{"[method]tcp-socket.keep-alive-enabled", "ii:", returnNotSupported(1)},
+	{"[method]tcp-socket.keep-alive-idle-time", "ii:", returnNotSupported(8)},
+	{"[method]tcp-socket.keep-alive-interval", "ii:", returnNotSupported(8)},
+	{"[method]tcp-socket.keep-alive-count", "ii:", returnNotSupported(4)},
+	{"[method]tcp-socket.hop-limit", "ii:", returnNotSupported(1)},
+	{"[method]tcp-socket.receive-buffer-size", "ii:", returnNotSupported(8)},
+	{"[method]tcp-socket.send-buffer-size", "ii:", returnNotSupported(8)},
 }
 
-// unsupported returns a host function that fails with not-supported. at is the offset of the error payload.
-func unsupported(at uint64) func(*Call, []uint64) {
-	return func(c *Call, p []uint64) { c.failCode(p[len(p)-1], at, notSupported) }
+// returnNotSupported returns a host function that fails with not-supported. at is the offset of the error payload.
+func returnNotSupported(at uint64) func(*Call, []uint64) {
+	return func(c *Call, p []uint64) { c.putSocketError(p[len(p)-1], at, notSupported) }
 }
 
-func (c *Call) failCode(p, at uint64, code byte) {
+func (c *Call) putSocketError(p, at uint64, code byte) {
 	c.put8(p, 1)
 	c.put8(p+at, code)
 }
 
-// putPeer writes an ip-socket-address as a result.
-func (c *Call) putPeer(p uint64, a netip.AddrPort) {
+// putSocketAddress writes an ip-socket-address as a result.
+func (c *Call) putSocketAddress(p uint64, a netip.AddrPort) {
 	c.put8(p, 0)
 	le.PutUint16(c.Room(c.mod, uint32(p+8), 2), a.Port())
 	if a.Addr().Is4() {
@@ -203,10 +203,10 @@ func createTCPSocket(c *Call, p []uint64) {
 
 // startConnect (socket, network, address family, port, address fields, result).
 func startConnect(c *Call, p []uint64) {
-	s, result := get[*tcpSocket](c, p[0]), p[14]
-	get[network](c, p[1])
+	s, result := getResource[*tcpSocket](c, p[0]), p[14]
+	getResource[networkCapability](c, p[1])
 	if s.socket != nil {
-		c.failCode(result, 1, invalidState)
+		c.putSocketError(result, 1, invalidState)
 		return
 	}
 	var addr netip.Addr
@@ -221,7 +221,7 @@ func startConnect(c *Call, p []uint64) {
 	}
 	s.peer = netip.AddrPortFrom(addr, uint16(p[3]))
 	if s.peer.Port() == 0 || addr.IsUnspecified() {
-		c.failCode(result, 1, invalidArgument)
+		c.putSocketError(result, 1, invalidArgument)
 		return
 	}
 	s.socket = c.config.Connect(c.dialAddress(s.peer))
@@ -230,38 +230,38 @@ func startConnect(c *Call, p []uint64) {
 
 // dialAddress returns "host:port" for a, translating a placeholder address back to its host name.
 func (c *Call) dialAddress(a netip.AddrPort) string {
-	first, b := placeholderBase.As4(), a.Addr().Unmap()
+	first, b := placeholderAddrBase.As4(), a.Addr().Unmap()
 	if b.Is4() {
-		if b := b.As4(); [3]byte(b[:3]) == [3]byte(first[:3]) && b[3] > 0 && int(b[3]) <= len(c.names) {
-			return net.JoinHostPort(c.names[b[3]-1], strconv.Itoa(int(a.Port())))
+		if b := b.As4(); [3]byte(b[:3]) == [3]byte(first[:3]) && b[3] > 0 && int(b[3]) <= len(c.resolvedNames) {
+			return net.JoinHostPort(c.resolvedNames[b[3]-1], strconv.Itoa(int(a.Port())))
 		}
 	}
 	return a.String()
 }
 
 func finishConnect(c *Call, p []uint64) {
-	s, result := get[*tcpSocket](c, p[0]), p[1]
+	s, result := getResource[*tcpSocket](c, p[0]), p[1]
 	if s.socket == nil {
-		c.failCode(result, 4, notInProgress)
+		c.putSocketError(result, 4, notInProgress)
 		return
 	}
 	settled, err := s.socket.Settled()
 	switch {
 	case !settled:
-		c.failCode(result, 4, wouldBlock)
+		c.putSocketError(result, 4, wouldBlock)
 		return
 	case err != nil:
 		c.Log.Line(slog.LevelWarn, []byte(err.Error())) // the guest only receives a code
-		c.failCode(result, 4, connectCode(err))
+		c.putSocketError(result, 4, connectErrorCode(err))
 		return
 	}
 	c.put8(result, 0)
-	c.put32(result+4, c.put(tcpInput{s.socket}))
-	c.put32(result+8, c.put(tcpOutput{s.socket}))
+	c.put32(result+4, c.addResource(tcpInput{s.socket}))
+	c.put32(result+8, c.addResource(tcpOutput{s.socket}))
 }
 
-// connectCode converts a dial error to a wasi:sockets error code.
-func connectCode(err error) byte {
+// connectErrorCode converts a dial error to a wasi:sockets error code.
+func connectErrorCode(err error) byte {
 	switch outbound.Code(err) {
 	case outbound.Denied:
 		return accessDenied
@@ -276,11 +276,11 @@ func connectCode(err error) byte {
 // tcpInput is the input-stream of a connection.
 type tcpInput struct{ socket *socket.Socket }
 
-func (s tcpInput) ready() event {
+func (s tcpInput) ready() pollEvent {
 	if _, ready := s.socket.Readable(); !ready {
-		return event{wake: s.socket.Wake()}
+		return pollEvent{wake: s.socket.Wake()}
 	}
-	return event{}
+	return pollEvent{}
 }
 
 func (s tcpInput) read(_ *Call, n int) ([]byte, error) {
@@ -295,18 +295,18 @@ func (s tcpInput) read(_ *Call, n int) ([]byte, error) {
 // tcpOutput is the output-stream of a connection.
 type tcpOutput struct{ socket *socket.Socket }
 
-func (s tcpOutput) ready() event {
+func (s tcpOutput) ready() pollEvent {
 	if _, ready := s.socket.Writable(); !ready {
-		return event{wake: s.socket.Wake()}
+		return pollEvent{wake: s.socket.Wake()}
 	}
-	return event{}
+	return pollEvent{}
 }
 
-// room returns the free buffer space. A failed socket reports space, so that the guest writes and sees the error.
-func (s tcpOutput) room() int {
+// freeBytes returns the free buffer space. A failed socket reports space, so that the guest writes and sees the error.
+func (s tcpOutput) freeBytes() int {
 	n, ready := s.socket.Writable()
 	if ready && n == 0 {
-		return chunk
+		return maxChunkBytes
 	}
 	return n
 }

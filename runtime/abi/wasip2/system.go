@@ -12,14 +12,14 @@ import (
 	"github.com/tetratelabs/wazero/sys"
 )
 
-var environmentFunctions = []function{
-	{"get-environment", "i:", func(c *Call, p []uint64) { c.putPairs(p[0], c.env()) }},
+var environmentFunctions = []hostFunction{
+	{"get-environment", "i:", func(c *Call, p []uint64) { c.putPairs(p[0], c.sortedEnv()) }},
 	{"get-arguments", "i:", func(c *Call, p []uint64) { c.putArray(p[0], 0, 8, 4) }},
-	{"initial-cwd", "i:", none},
+	{"initial-cwd", "i:", returnNoneOrOK},
 }
 
-// env returns the environment, sorted.
-func (c *Call) env() [][2]string {
+// sortedEnv returns the environment, sorted.
+func (c *Call) sortedEnv() [][2]string {
 	pairs := make([][2]string, 0, len(c.config.Env))
 	for _, name := range slices.Sorted(maps.Keys(c.config.Env)) {
 		pairs = append(pairs, [2]string{name, c.config.Env[name]})
@@ -27,9 +27,9 @@ func (c *Call) env() [][2]string {
 	return pairs
 }
 
-var configFunctions = []function{
+var configFunctions = []hostFunction{
 	{"get", "iii:", func(c *Call, p []uint64) {
-		v, ok := c.config.Env[c.text(p[0], p[1])]
+		v, ok := c.config.Env[c.readString(p[0], p[1])]
 		c.put8(p[2], 0)
 		if c.put8(p[2]+4, 0); ok {
 			c.put8(p[2]+4, 1)
@@ -38,52 +38,54 @@ var configFunctions = []function{
 	}},
 	{"get-all", "i:", func(c *Call, p []uint64) {
 		c.put8(p[0], 0)
-		c.putPairs(p[0]+4, c.env())
+		c.putPairs(p[0]+4, c.sortedEnv())
 	}},
 }
 
 // exitFunctions unwind the guest. The module is not closed, so that its instance can be restored.
-var exitFunctions = []function{
+var exitFunctions = []hostFunction{
 	{"exit", "i:", func(_ *Call, p []uint64) { panic(sys.NewExitError(uint32(p[0]))) }},
 	{"exit-with-code", "i:", func(_ *Call, p []uint64) { panic(sys.NewExitError(uint32(p[0]))) }},
 }
 
-// logLine (level, context, message).
+// logLine implements wasi:logging's log(level, context, message).
 func logLine(c *Call, p []uint64) {
 	level := []slog.Level{slog.LevelDebug - 4, slog.LevelDebug, slog.LevelInfo, slog.LevelWarn, slog.LevelError, slog.LevelError}
 	if p[0] >= uint64(len(level)) {
 		c.Trap("the log level %d is unknown", p[0])
 	}
 	text := c.Read(c.mod, uint32(p[3]), uint32(p[4]))
-	if about := c.text(p[1], p[2]); about != "" {
+	if about := c.readString(p[1], p[2]); about != "" {
 		text = append([]byte(about+": "), text...)
 	}
 	c.Log.Line(level[p[0]], text)
 }
 
-// epoch is the origin of the monotonic clock. It is process-wide, so that time never goes backwards for a guest
+// monotonicEpoch is the origin of the monotonic clock. It is process-wide, so that time never goes backwards for a guest
 // restored from an image.
-var epoch = time.Now().Add(-time.Second)
+var monotonicEpoch = time.Now().Add(-time.Second)
 
-var monotonicFunctions = []function{
-	{"now", ":I", func(_ *Call, p []uint64) { p[0] = uint64(time.Since(epoch)) }},
+var monotonicClockFunctions = []hostFunction{
+	{"now", ":I", func(_ *Call, p []uint64) { p[0] = uint64(time.Since(monotonicEpoch)) }},
 	{"resolution", ":I", func(_ *Call, p []uint64) { p[0] = 1 }},
-	{"subscribe-instant", "I:i", func(c *Call, p []uint64) { p[0] = c.timer(time.Until(epoch.Add(duration(p[0])))) }},
-	{"subscribe-duration", "I:i", func(c *Call, p []uint64) { p[0] = c.timer(duration(p[0])) }},
+	{"subscribe-instant", "I:i", func(c *Call, p []uint64) {
+		p[0] = c.newTimerPollable(time.Until(monotonicEpoch.Add(durationFromNanos(p[0]))))
+	}},
+	{"subscribe-duration", "I:i", func(c *Call, p []uint64) { p[0] = c.newTimerPollable(durationFromNanos(p[0])) }},
 }
 
-func duration(ns uint64) time.Duration { return time.Duration(min(ns, math.MaxInt64)) }
+func durationFromNanos(ns uint64) time.Duration { return time.Duration(min(ns, math.MaxInt64)) }
 
-// timer returns the handle of a pollable that becomes ready after d.
-func (c *Call) timer(d time.Duration) uint64 {
-	if p := c.hostEvent(); p != nil {
-		return c.put(p)
+// newTimerPollable returns the handle of a pollable that becomes ready after d.
+func (c *Call) newTimerPollable(d time.Duration) uint64 {
+	if p := c.takeHostEvent(); p != nil {
+		return c.addResource(p)
 	}
 	at := time.Now().Add(d)
-	return c.put(pollable(func() event { return event{at: at} }))
+	return c.addResource(pollable(func() pollEvent { return pollEvent{deadline: at} }))
 }
 
-var wallFunctions = []function{
+var wallClockFunctions = []hostFunction{
 	{"now", "i:", func(c *Call, p []uint64) {
 		c.Draws.Time()
 		c.putTime(p[0], time.Now())
@@ -97,39 +99,39 @@ func (c *Call) putTime(p uint64, t time.Time) {
 }
 
 // randomFunctions implements both the secure and the insecure interface with crypto/rand.
-func randomFunctions(bytes, number string) []function {
-	return []function{
+func randomFunctions(bytes, number string) []hostFunction {
+	return []hostFunction{
 		{bytes, "Ii:", func(c *Call, p []uint64) {
-			if p[0] > maxRandom {
-				c.Trap("requested %d random bytes; the limit per call is %d", p[0], maxRandom)
+			if p[0] > maxRandomBytes {
+				c.Trap("requested %d random bytes; the limit per call is %d", p[0], maxRandomBytes)
 			}
 			b := make([]byte, p[0])
 			_, _ = rand.Read(b) // it never fails
-			c.noteRandom()
+			c.recordRandomUse()
 			c.Pay(len(b))
 			putList(c, p[1], b)
 		}},
 		{number, ":I", func(c *Call, p []uint64) {
-			c.noteRandom()
-			p[0] = random()
+			c.recordRandomUse()
+			p[0] = randomUint64()
 		}},
 	}
 }
 
-const maxRandom = 16 << 20
+const maxRandomBytes = 16 << 20
 
-func random() uint64 {
+func randomUint64() uint64 {
 	var b [8]byte
 	_, _ = rand.Read(b[:])
 	return binary.NativeEndian.Uint64(b[:])
 }
 
 func insecureSeed(c *Call, p []uint64) {
-	c.put64(p[0], random())
-	c.put64(p[0]+8, random())
+	c.put64(p[0], randomUint64())
+	c.put64(p[0]+8, randomUint64())
 }
 
-func noUDP(c *Call, p []uint64) { c.putResourceError(p[1], notSupported) }
+func rejectUDPSocket(c *Call, p []uint64) { c.putResourceError(p[1], notSupported) }
 
 // putResourceError writes an error for a function that would return a resource.
 func (c *Call) putResourceError(p uint64, code byte) {

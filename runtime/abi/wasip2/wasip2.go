@@ -23,18 +23,18 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/hostmodule"
 )
 
-// function is a host function. It receives its arguments on the stack and overwrites the first with its result. For
+// hostFunction is a host function. It receives its arguments on the stack and overwrites the first with its result. For
 // larger results, the last argument is a return pointer.
-type function struct {
+type hostFunction struct {
 	name, sig string // signature: "iiI:i" is (i32, i32, i64) -> i32
 	run       func(c *Call, p []uint64)
 }
 
 // Import implements hostmodule.Function.
-func (f function) Import() (name, signature string, call api.GoModuleFunc) {
+func (f hostFunction) Import() (name, signature string, call api.GoModuleFunc) {
 	return f.name, f.sig, func(ctx context.Context, mod api.Module, stack []uint64) {
-		c := ctx.Value(key{}).(*Call)
-		if ctx.Err() != nil { // the request is over
+		c := ctx.Value(callContextKey{}).(*Call)
+		if ctx.Err() != nil { // the request was canceled or has timed out
 			c.Fail(context.Cause(ctx))
 		}
 		c.ctx, c.mod = ctx, mod
@@ -42,25 +42,25 @@ func (f function) Import() (name, signature string, call api.GoModuleFunc) {
 	}
 }
 
-// interfaces has the functions of each interface.
-var interfaces = map[string][]function{
+// functionsByInterface maps the name of each WIT interface to its host functions.
+var functionsByInterface = map[string][]hostFunction{
 	"wasi:io/error":   errorFunctions,
 	"wasi:io/poll":    pollFunctions,
 	"wasi:io/streams": streamFunctions,
 
 	"wasi:cli/environment":     environmentFunctions,
 	"wasi:cli/exit":            exitFunctions,
-	"wasi:cli/stdin":           {{"get-stdin", ":i", func(c *Call, p []uint64) { p[0] = c.put(stdin) }}},
-	"wasi:cli/stdout":          {{"get-stdout", ":i", func(c *Call, p []uint64) { p[0] = c.put(stdout) }}},
-	"wasi:cli/stderr":          {{"get-stderr", ":i", func(c *Call, p []uint64) { p[0] = c.put(stderr) }}},
-	"wasi:cli/terminal-input":  {{"[resource-drop]terminal-input", "i:", drop}},
-	"wasi:cli/terminal-output": {{"[resource-drop]terminal-output", "i:", drop}},
-	"wasi:cli/terminal-stdin":  {{"get-terminal-stdin", "i:", none}},
-	"wasi:cli/terminal-stdout": {{"get-terminal-stdout", "i:", none}},
-	"wasi:cli/terminal-stderr": {{"get-terminal-stderr", "i:", none}},
+	"wasi:cli/stdin":           {{"get-stdin", ":i", func(c *Call, p []uint64) { p[0] = c.addResource(stdin) }}},
+	"wasi:cli/stdout":          {{"get-stdout", ":i", func(c *Call, p []uint64) { p[0] = c.addResource(stdout) }}},
+	"wasi:cli/stderr":          {{"get-stderr", ":i", func(c *Call, p []uint64) { p[0] = c.addResource(stderr) }}},
+	"wasi:cli/terminal-input":  {{"[resource-drop]terminal-input", "i:", dropResource}},
+	"wasi:cli/terminal-output": {{"[resource-drop]terminal-output", "i:", dropResource}},
+	"wasi:cli/terminal-stdin":  {{"get-terminal-stdin", "i:", returnNoneOrOK}},
+	"wasi:cli/terminal-stdout": {{"get-terminal-stdout", "i:", returnNoneOrOK}},
+	"wasi:cli/terminal-stderr": {{"get-terminal-stderr", "i:", returnNoneOrOK}},
 
-	"wasi:clocks/monotonic-clock": monotonicFunctions,
-	"wasi:clocks/wall-clock":      wallFunctions,
+	"wasi:clocks/monotonic-clock": monotonicClockFunctions,
+	"wasi:clocks/wall-clock":      wallClockFunctions,
 	"wasi:random/random":          randomFunctions("get-random-bytes", "get-random-u64"),
 	"wasi:random/insecure":        randomFunctions("get-insecure-random-bytes", "get-insecure-random-u64"),
 	"wasi:random/insecure-seed":   {{"insecure-seed", "i:", insecureSeed}},
@@ -72,30 +72,30 @@ var interfaces = map[string][]function{
 	"wasi:config/runtime":  configFunctions, // its name in drafts
 	"wasi:logging/logging": {{"log", "iiiii:", logLine}},
 
-	"wasi:sockets/instance-network":  {{"instance-network", ":i", func(c *Call, p []uint64) { p[0] = c.put(network{}) }}},
-	"wasi:sockets/network":           {{"[resource-drop]network", "i:", drop}},
+	"wasi:sockets/instance-network":  {{"instance-network", ":i", func(c *Call, p []uint64) { p[0] = c.addResource(networkCapability{}) }}},
+	"wasi:sockets/network":           {{"[resource-drop]network", "i:", dropResource}},
 	"wasi:sockets/tcp-create-socket": {{"create-tcp-socket", "ii:", createTCPSocket}},
-	"wasi:sockets/udp-create-socket": {{"create-udp-socket", "ii:", noUDP}},
+	"wasi:sockets/udp-create-socket": {{"create-udp-socket", "ii:", rejectUDPSocket}},
 	"wasi:sockets/tcp":               tcpFunctions,
-	"wasi:sockets/ip-name-lookup":    lookupFunctions,
+	"wasi:sockets/ip-name-lookup":    nameLookupFunctions,
 
-	"wasi:keyvalue/store":   storeFunctions,
+	"wasi:keyvalue/store":   keyValueStoreFunctions,
 	"wasi:keyvalue/atomics": atomicsFunctions,
 	"wasi:keyvalue/batch":   batchFunctions,
 
 	hostCallInterface: {{"call", "iii:i", hostCall}, {"exchange", "iii:", hostExchange}},
 
 	"wasi:http/types":            httpFunctions,
-	"wasi:http/outgoing-handler": {{"handle", "iiii:", handle}},
+	"wasi:http/outgoing-handler": {{"handle", "iiii:", handleOutgoingRequest}},
 }
 
 // Signatures returns the signatures of an interface's functions, or nil if the interface is unknown. "iiI:i" means
 // (i32, i32, i64) -> i32.
 func Signatures(iface string) map[string]string {
-	if interfaces[iface] == nil {
+	if functionsByInterface[iface] == nil {
 		return nil
 	}
-	return hostmodule.Signatures(interfaces[iface])
+	return hostmodule.Signatures(functionsByInterface[iface])
 }
 
 // Provided reports whether the host has a function.
@@ -109,7 +109,7 @@ func Absent(iface string) bool {
 
 // Instantiate registers the host modules, which all guests in r share.
 func Instantiate(ctx context.Context, r wazero.Runtime) error {
-	for iface, functions := range interfaces {
+	for iface, functions := range functionsByInterface {
 		if err := hostmodule.Instantiate(ctx, r, iface, functions); err != nil {
 			return err
 		}

@@ -1,4 +1,4 @@
-// Command cgiguest is an ordinary program of net/http/cgi, for tests. What it does is in the path.
+// Command cgiguest is a net/http/cgi program for tests. The request path selects its behavior.
 package main
 
 import (
@@ -29,7 +29,7 @@ func main() {
 	}
 }
 
-// echo sends back what comes, at once.
+// echo streams the request body back to the client, flushing after each read.
 func echo(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/octet-stream")
 	buf := make([]byte, 8<<10)
@@ -43,7 +43,7 @@ func echo(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// request tells how the request looks from here.
+// request prints the request and the environment as the guest sees them.
 func request(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	fmt.Fprintln(w, r.Method, r.URL, r.Proto, r.Host, r.RemoteAddr, r.ContentLength, len(body), err)
@@ -87,13 +87,13 @@ func binary(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(b)
 }
 
-// raw prints a text without net/http's help.
+// raw writes the text parameter directly to standard output, bypassing net/http.
 func raw(_ http.ResponseWriter, r *http.Request) {
 	fmt.Print(r.FormValue("text"))
 	os.Exit(0)
 }
 
-// exit prints a text and ends with a code.
+// exit prints the text parameter and exits with the given code.
 func exit(_ http.ResponseWriter, r *http.Request) {
 	fmt.Print(r.FormValue("text"))
 	if r.FormValue("wait") != "" {
@@ -104,7 +104,7 @@ func exit(_ http.ResponseWriter, r *http.Request) {
 	os.Exit(code)
 }
 
-// forever prints the same without end.
+// forever prints the text parameter in an infinite loop.
 func forever(_ http.ResponseWriter, r *http.Request) {
 	for {
 		fmt.Print(r.FormValue("text"))

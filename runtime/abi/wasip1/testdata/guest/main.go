@@ -1,5 +1,5 @@
-// Command wasiguest uses what WASI gives to an ordinary Go program, and prints what it found. The first
-// argument says how it ends.
+// Command wasiguest exercises the WASI features available to a Go program and prints the results. The first argument
+// selects how it exits.
 package main
 
 import (

@@ -8,10 +8,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/hostcall"
 )
 
-// outliveClient implements http.linger(answered): the program has background work, which continues if the client
+// continueInBackground implements http.linger(answered): the program has background work, which continues if the client
 // disconnects. If the response is complete, the client's connection is released now.
-func outliveClient(c *Call, call *hostcall.Call) (any, error) {
-	answered := call.Bool(0) && c.set && c.reply.complete()
+func continueInBackground(c *Call, call *hostcall.Call) (any, error) {
+	answered := call.Bool(0) && c.responseSet && c.responseBody.isComplete()
 	if !c.config.Lingers {
 		return nil, nil
 	}
@@ -26,8 +26,8 @@ func outliveClient(c *Call, call *hostcall.Call) (any, error) {
 // Background work often reads the request body, which is gone once the client's connection is released. These limit
 // how much of it is kept, and for how long that may delay the response.
 const (
-	retainBytes = 1 << 20
-	retainTime  = time.Second
+	maxRetainedBodyBytes = 1 << 20
+	retainBodyTimeout    = time.Second
 )
 
 var errBodyReleased = errors.New("the request body is no longer available: read it before returning the response")
@@ -38,10 +38,10 @@ func (c *Call) retainRequestBody() {
 	if s.pending == nil && s.err != nil {
 		return
 	}
-	deadline := time.Now().Add(retainTime)
-	kept := &source{count: s.count, err: errBodyReleased}
-	for len(kept.buf) <= retainBytes && c.arrives(s, deadline) {
-		b, err := s.read(c, chunk)
+	deadline := time.Now().Add(retainBodyTimeout)
+	kept := &asyncBodyReader{countBytes: s.countBytes, err: errBodyReleased}
+	for len(kept.buf) <= maxRetainedBodyBytes && c.waitReadable(s, deadline) {
+		b, err := s.read(c, maxChunkBytes)
 		if err != nil {
 			kept.err = err
 			break
@@ -54,7 +54,7 @@ func (c *Call) retainRequestBody() {
 // StopReading waits for a pending read of the request body, which the caller has interrupted, and prevents new ones.
 func (c *Call) StopReading() {
 	for _, s := range c.bodies {
-		if !s.client {
+		if !s.isClientBody {
 			continue
 		}
 		if s.pending != nil {

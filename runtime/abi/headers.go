@@ -53,7 +53,7 @@ func (f *Fields) Add(name, value string) error {
 	f.count++
 	f.bytes += len(name) + len(value)
 	if f.count > f.limits.Headers || f.bytes > f.limits.HeaderBytes {
-		return &GuestError{Kind: ResponseTooLarge, Detail: fmt.Sprintf("headers: more than %d fields or %d bytes", f.limits.Headers, f.limits.HeaderBytes)}
+		return &GuestError{Kind: ResponseTooLarge, Detail: fmt.Sprintf("headers exceed the limit of %d fields or %d bytes", f.limits.Headers, f.limits.HeaderBytes)}
 	}
 	f.h[name] = append(f.h[name], value)
 	return nil
@@ -75,31 +75,32 @@ func (f *Fields) Remove(name string) {
 	delete(f.h, name)
 }
 
-// hopByHop lists connection-specific headers: those of RFC 9110, section 7.6.1, and similar ones.
-var hopByHop = []string{"Connection", "Keep-Alive", "Proxy-Connection", "Proxy-Authenticate", "Proxy-Authorization", "Te", "Trailer", "Transfer-Encoding", "Upgrade"}
+// hopByHopHeaders lists connection-specific headers: those of RFC 9110, section 7.6.1, and similar ones.
+var hopByHopHeaders = []string{"Connection", "Keep-Alive", "Proxy-Connection", "Proxy-Authenticate", "Proxy-Authorization", "Te", "Trailer", "Transfer-Encoding", "Upgrade"}
 
-// reserved is the prefix of names that only the gateway sets.
-const reserved = "Perigee-"
+// reservedHeaderPrefix is the prefix of names that only the gateway sets.
+const reservedHeaderPrefix = "Perigee-"
 
-// cacheControl is the exception: a function addresses it to the gateway's cache, and the gateway removes it.
-const cacheControl = "Perigee-Cdn-Cache-Control"
+// cdnCacheControlHeader is the only Perigee-* header that a function may set. It controls the gateway's cache, and the
+// gateway strips it from the response.
+const cdnCacheControlHeader = "Perigee-Cdn-Cache-Control"
 
-func forbiddenHeader(name string) bool {
-	return slices.Contains(hopByHop, name) || name == "Content-Length" || strings.HasPrefix(name, reserved) && name != cacheControl
+func isForbiddenHeader(name string) bool {
+	return slices.Contains(hopByHopHeaders, name) || name == "Content-Length" || strings.HasPrefix(name, reservedHeaderPrefix) && name != cdnCacheControlHeader
 }
 
-// forbiddenTrailer also rejects headers that recipients need before the body (RFC 9110, section 6.5.1).
-func forbiddenTrailer(name string) bool {
+// isForbiddenTrailer also rejects headers that recipients need before the body (RFC 9110, section 6.5.1).
+func isForbiddenTrailer(name string) bool {
 	switch name {
-	case "Host", "Content-Type", "Content-Encoding", "Content-Range", "Set-Cookie", "Cache-Control", cacheControl, "Expires", "Location", "Vary", "Date", "Authorization", "Www-Authenticate":
+	case "Host", "Content-Type", "Content-Encoding", "Content-Range", "Set-Cookie", "Cache-Control", cdnCacheControlHeader, "Expires", "Location", "Vary", "Date", "Authorization", "Www-Authenticate":
 		return true
 	}
-	return forbiddenHeader(name)
+	return isForbiddenHeader(name)
 }
 
-// sanitize returns h without headers that are invalid, forbidden or listed in Connection. It records the dropped names,
-// except Content-Length, which is always dropped.
-func (a *Answer) sanitize(h http.Header, forbidden func(string) bool) http.Header {
+// sanitizeHeaders returns h without headers that are invalid, forbidden or listed in Connection. It records the dropped
+// names, except Content-Length, which is always dropped.
+func (a *Answer) sanitizeHeaders(h http.Header, forbidden func(string) bool) http.Header {
 	var listed []string
 	for _, v := range h["Connection"] {
 		for name := range strings.SplitSeq(v, ",") {
@@ -111,13 +112,13 @@ func (a *Answer) sanitize(h http.Header, forbidden func(string) bool) http.Heade
 		key := http.CanonicalHeaderKey(name)
 		if !Token(key) || forbidden(key) || slices.Contains(listed, key) {
 			if key != "Content-Length" {
-				a.dropped = append(a.dropped, key)
+				a.droppedHeaders = append(a.droppedHeaders, key)
 			}
 			continue
 		}
 		for _, v := range values {
-			if v = lineBreaks.Replace(v); !printable(v) {
-				a.dropped = append(a.dropped, key)
+			if v = lineBreakReplacer.Replace(v); !isValidHeaderValue(v) {
+				a.droppedHeaders = append(a.droppedHeaders, key)
 				continue
 			}
 			out[key] = append(out[key], strings.Trim(v, " \t"))
@@ -126,8 +127,8 @@ func (a *Answer) sanitize(h http.Header, forbidden func(string) bool) http.Heade
 	return out
 }
 
-// lineBreaks replaces CR and LF with spaces, as net/http does.
-var lineBreaks = strings.NewReplacer("\r", " ", "\n", " ")
+// lineBreakReplacer replaces CR and LF with spaces, as net/http does.
+var lineBreakReplacer = strings.NewReplacer("\r", " ", "\n", " ")
 
 // Token reports whether s is a valid HTTP token, such as a header name (RFC 9110, section 5.6.2).
 func Token(s string) bool {
@@ -140,8 +141,8 @@ func Token(s string) bool {
 	return s != ""
 }
 
-// printable reports whether s is a valid header value, with no control characters except tab.
-func printable(s string) bool {
+// isValidHeaderValue reports whether s is a valid header value, with no control characters except tab.
+func isValidHeaderValue(s string) bool {
 	for _, c := range []byte(s) {
 		if (c < 0x20 && c != '\t') || c == 0x7f {
 			return false

@@ -6,8 +6,9 @@ import (
 	"strconv"
 )
 
-// holdBytes is how much of a body is buffered before the headers are sent. A response that fits gets a Content-Length.
-const holdBytes = 32 << 10
+// maxBufferedBeforeHeaders is how much of a body is buffered before the headers are sent. A response that fits gets a
+// Content-Length.
+const maxBufferedBeforeHeaders = 32 << 10
 
 // Answer is the response of an exchange, written by the guest or the next handler. Nothing is sent to the client until
 // the headers have been validated.
@@ -16,18 +17,18 @@ type Answer struct {
 	method string
 	limits Limits
 
-	status    int
-	header    Fields
-	trailer   Fields
-	body      []byte // not sent yet
-	whole     bool   // buffer the whole body until Finish
-	taken     int64  // body bytes written so far
-	length    int64  // Content-Length as sent; -1 = none
-	sent      bool   // the headers were sent
-	unflushed bool   // some body data has not been flushed
-	alone     bool   // the guest may outlive the client
-	left      bool   // further writes are silently discarded
-	dropped   []string
+	status         int
+	header         Fields
+	trailer        Fields
+	body           []byte // body data that has not been sent yet
+	bufferAll      bool   // buffer the whole body until Finish
+	bytesWritten   int64  // body bytes written so far
+	contentLength  int64  // the Content-Length that was sent, or -1 if there was none
+	headersSent    bool   // the headers were sent
+	unflushed      bool   // some body data has not been flushed
+	outlivesClient bool   // the guest may outlive the client
+	discardWrites  bool   // further writes are silently discarded
+	droppedHeaders []string
 
 	// Guess enables content sniffing with http.DetectContentType for responses without a Content-Type.
 	Guess bool
@@ -38,14 +39,14 @@ type Answer struct {
 
 // NewAnswer returns a response that writes to w, for a request with the given method.
 func NewAnswer(w http.ResponseWriter, method string, l Limits) *Answer {
-	return &Answer{w: w, method: method, limits: l, status: http.StatusOK, length: -1, header: NewFields(nil, l), trailer: NewFields(nil, l)}
+	return &Answer{w: w, method: method, limits: l, status: http.StatusOK, contentLength: -1, header: NewFields(nil, l), trailer: NewFields(nil, l)}
 }
 
 // Sent reports whether the headers were sent, after which the response cannot be replaced.
-func (a *Answer) Sent() bool { return a.sent }
+func (a *Answer) Sent() bool { return a.headersSent }
 
 // Bytes returns the number of body bytes written.
-func (a *Answer) Bytes() int64 { return a.taken }
+func (a *Answer) Bytes() int64 { return a.bytesWritten }
 
 // Header returns the headers to be sent.
 func (a *Answer) Header() *Fields { return &a.header }
@@ -67,8 +68,8 @@ func (a *Answer) SetStatus(code int) error {
 
 // Keep buffers the whole body until Finish, so that it can be read and replaced.
 func (a *Answer) Keep() {
-	if !a.sent {
-		a.whole = true
+	if !a.headersSent {
+		a.bufferAll = true
 	}
 }
 
@@ -76,64 +77,64 @@ func (a *Answer) Keep() {
 func (a *Answer) Body() []byte { return a.body }
 
 // ResetBody discards the buffered body. See Keep.
-func (a *Answer) ResetBody() { a.body, a.taken = a.body[:0], 0 }
+func (a *Answer) ResetBody() { a.body, a.bytesWritten = a.body[:0], 0 }
 
 // Write appends guest output to the body. It returns a *GuestError if the guest is at fault, and other errors if the
 // client connection failed.
 func (a *Answer) Write(p []byte) error {
-	if a.taken+int64(len(p)) > a.limits.Response {
+	if a.bytesWritten+int64(len(p)) > a.limits.Response {
 		return &GuestError{Kind: ResponseTooLarge, Detail: fmt.Sprintf("more than %d bytes of body", a.limits.Response)}
 	}
-	return a.add(p)
+	return a.appendBody(p)
 }
 
 // Alone lets the guest continue if the client disconnects. The rest of the response is then discarded.
-func (a *Answer) Alone() { a.alone = true }
+func (a *Answer) Alone() { a.outlivesClient = true }
 
 // Leave marks the response as complete. Further writes are discarded.
-func (a *Answer) Leave() { a.left, a.unflushed = true, false }
+func (a *Answer) Leave() { a.discardWrites, a.unflushed = true, false }
 
-// Left reports whether further writes are dropped, because the answer is complete or the client has gone.
-func (a *Answer) Left() bool { return a.left }
+// Left reports whether further writes are discarded because the response is complete or the client has disconnected.
+func (a *Answer) Left() bool { return a.discardWrites }
 
-// add appends to the body without checking Limits.Response.
-func (a *Answer) add(p []byte) error {
-	if a.left {
+// appendBody appends to the body without checking Limits.Response.
+func (a *Answer) appendBody(p []byte) error {
+	if a.discardWrites {
 		return nil
 	}
-	a.taken += int64(len(p))
+	a.bytesWritten += int64(len(p))
 	switch {
-	case a.bodyless():
+	case a.omitsBody():
 		return nil
 	case len(p) > 0:
 		a.unflushed = true
 	}
 	switch {
-	case a.whole && int64(len(a.body)+len(p)) > a.limits.Buffer:
+	case a.bufferAll && int64(len(a.body)+len(p)) > a.limits.Buffer:
 		return &GuestError{Kind: ResponseTooLarge, Detail: fmt.Sprintf("more than %d bytes of body while response buffering is on", a.limits.Buffer)}
-	case a.whole, !a.sent && len(a.body)+len(p) <= holdBytes:
+	case a.bufferAll, !a.headersSent && len(a.body)+len(p) <= maxBufferedBeforeHeaders:
 		body, err := appendBuffered(a.body, p, a.Take)
 		if err == nil {
 			a.body = body
 		}
 		return err
 	}
-	if err := a.drain(p); err != nil {
+	if err := a.sendBuffered(p); err != nil {
 		return err
 	}
-	return a.send(p)
+	return a.sendBody(p)
 }
 
 // Waits reports whether Flush has body data to send.
-func (a *Answer) Waits() bool { return a.unflushed && !a.whole }
+func (a *Answer) Waits() bool { return a.unflushed && !a.bufferAll }
 
 // Flush sends the headers and pending body data to the client.
 func (a *Answer) Flush() error {
-	if a.whole || a.left {
+	if a.bufferAll || a.discardWrites {
 		return nil
 	}
 	a.unflushed = false
-	if err := a.drain(nil); err != nil {
+	if err := a.sendBuffered(nil); err != nil {
 		return err
 	}
 	_ = http.NewResponseController(a.w).Flush() // not all writers support flushing
@@ -142,61 +143,61 @@ func (a *Answer) Flush() error {
 
 // Finish sends the rest of the response, including its trailers.
 func (a *Answer) Finish() error {
-	if a.left {
+	if a.discardWrites {
 		return nil
 	}
-	a.whole = false
-	if !a.sent && a.trailer.Len() == 0 {
-		if err := a.commit(a.taken, a.body); err != nil {
+	a.bufferAll = false
+	if !a.headersSent && a.trailer.Len() == 0 {
+		if err := a.sendHeaders(a.bytesWritten, a.body); err != nil {
 			return err
 		}
 	}
-	if err := a.drain(nil); err != nil {
+	if err := a.sendBuffered(nil); err != nil {
 		return err
 	}
-	if a.length >= 0 && a.taken != a.length && !a.bodyless() {
-		return &GuestError{Kind: BadResponse, Detail: fmt.Sprintf("body of %d bytes does not match Content-Length %d", a.taken, a.length)}
+	if a.contentLength >= 0 && a.bytesWritten != a.contentLength && !a.omitsBody() {
+		return &GuestError{Kind: BadResponse, Detail: fmt.Sprintf("body of %d bytes does not match Content-Length %d", a.bytesWritten, a.contentLength)}
 	}
 	if a.trailer.Len() == 0 {
 		return nil
 	}
 	_ = http.NewResponseController(a.w).Flush() // forces chunked encoding, which trailers require
-	for name, values := range a.sanitize(a.trailer.h, forbiddenTrailer) {
+	for name, values := range a.sanitizeHeaders(a.trailer.h, isForbiddenTrailer) {
 		a.w.Header()[http.TrailerPrefix+name] = values
 	}
 	return nil
 }
 
-// Dropped returns the names of headers that were not passed on, for the author's log.
-func (a *Answer) Dropped() []string { return a.dropped }
+// Dropped returns the names of headers that were removed from the response, so that they can be logged.
+func (a *Answer) Dropped() []string { return a.droppedHeaders }
 
-// bodyless reports whether a body would not be sent.
-func (a *Answer) bodyless() bool {
+// omitsBody reports whether the request method or the status code forbids a response body.
+func (a *Answer) omitsBody() bool {
 	return a.method == http.MethodHead || a.status == http.StatusSwitchingProtocols || a.status == http.StatusNoContent || a.status == http.StatusNotModified
 }
 
-// drain sends the headers and the buffered body. next is the data that will follow, used for content sniffing.
-func (a *Answer) drain(next []byte) error {
+// sendBuffered sends the headers and the buffered body. next is the data that will follow, used for content sniffing.
+func (a *Answer) sendBuffered(next []byte) error {
 	start := a.body
 	if len(start) == 0 {
 		start = next
 	}
-	if err := a.commit(-1, start); err != nil {
+	if err := a.sendHeaders(-1, start); err != nil {
 		return err
 	}
 	b := a.body
 	a.body = nil
-	return a.send(b)
+	return a.sendBody(b)
 }
 
-func (a *Answer) send(p []byte) error {
+func (a *Answer) sendBody(p []byte) error {
 	if len(p) == 0 {
 		return nil
 	}
-	if a.length >= 0 && a.taken > a.length {
-		return &GuestError{Kind: BadResponse, Detail: fmt.Sprintf("body is longer than Content-Length %d", a.length)}
+	if a.contentLength >= 0 && a.bytesWritten > a.contentLength {
+		return &GuestError{Kind: BadResponse, Detail: fmt.Sprintf("body is longer than Content-Length %d", a.contentLength)}
 	}
-	if _, err := a.w.Write(p); err != nil && a.alone {
+	if _, err := a.w.Write(p); err != nil && a.outlivesClient {
 		a.Leave()
 	} else if err != nil {
 		return fmt.Errorf("send the response: %w", err)
@@ -207,39 +208,39 @@ func (a *Answer) send(p []byte) error {
 // sendEarlyHints sends the headers so far as Early Hints (RFC 8297).
 func (a *Answer) sendEarlyHints() {
 	out := a.w.Header()
-	for name, values := range a.sanitize(a.header.h, forbiddenHeader) {
+	for name, values := range a.sanitizeHeaders(a.header.h, isForbiddenHeader) {
 		out[name] = values
 	}
 	a.w.WriteHeader(http.StatusEarlyHints)
 	clear(out)
 }
 
-// commit sends the headers once. total is the body length, or -1 if unknown. start is the beginning of the body.
-func (a *Answer) commit(total int64, start []byte) error {
-	if a.sent {
+// sendHeaders sends the headers once. total is the body length, or -1 if unknown. start is the beginning of the body.
+func (a *Answer) sendHeaders(total int64, start []byte) error {
+	if a.headersSent {
 		return nil
 	}
 	declared := a.declaredLength()
 	out := a.w.Header()
-	for name, values := range a.sanitize(a.header.h, forbiddenHeader) {
+	for name, values := range a.sanitizeHeaders(a.header.h, isForbiddenHeader) {
 		out[name] = values
 	}
 	switch {
 	case a.status == http.StatusNoContent:
-	case a.bodyless() && total <= 0: // keep the length that the guest declared for the equivalent GET
-		a.length = declared
+	case a.omitsBody() && total <= 0: // keep the length that the guest declared for the equivalent GET
+		a.contentLength = declared
 	case total >= 0:
-		a.length = total
+		a.contentLength = total
 	default:
-		a.length = declared
+		a.contentLength = declared
 	}
-	if a.length >= 0 {
-		out.Set("Content-Length", strconv.FormatInt(a.length, 10))
+	if a.contentLength >= 0 {
+		out.Set("Content-Length", strconv.FormatInt(a.contentLength, 10))
 	}
 	if a.Guess && len(start) > 0 && out["Content-Type"] == nil && out["Content-Encoding"] == nil {
 		out.Set("Content-Type", http.DetectContentType(start))
 	}
-	a.sent = true
+	a.headersSent = true
 	a.w.WriteHeader(a.status)
 	return nil
 }
