@@ -21,28 +21,28 @@ import (
 
 // Limits of the admission child, the process that compiles a module.
 const (
-	maxModule = 64 << 20 // maximum module size in bytes
+	maxModuleBytes = 64 << 20 // maximum module size in bytes
 
-	childMemory = instrumented * 1152 << 20 // resident bytes, enforced by the parent
-	childData   = childMemory * 5 / 4       // bytes of private writable memory, set by the child as an rlimit
-	childOutput = 1 << 20                   // bytes of standard output that the parent keeps
+	childMemoryLimit    = raceLimitMultiplier * 1152 << 20 // resident bytes, enforced by the parent
+	childDataLimit      = childMemoryLimit * 5 / 4         // bytes of private writable memory, set by the child as an rlimit
+	maxChildOutputBytes = 1 << 20                          // bytes of standard output that the parent keeps
 
 	// cpuLimitMessage is printed by the child when it reaches its CPU time limit.
 	cpuLimitMessage = "SIGXCPU: processor time is spent"
 
-	// wallPerCPU is the ratio of the child's wall-clock limit to its CPU time limit. The child runs at low priority on
-	// a machine that has other work.
-	wallPerCPU = 10
+	// wallToCPUTimeRatio is the ratio of the child's wall-clock limit to its CPU time limit. The child runs at low
+	// priority on a machine that has other work.
+	wallToCPUTimeRatio = 10
 )
 
 // ErrUnfinished means that this node aborted a compilation because it took too much time or memory. The module is not
 // at fault, since internal/wasmbin bounds its cost, so the caller should retry.
 var ErrUnfinished = errors.New("compilation was not finished on this node")
 
-// childCPU returns the CPU time after which the child is considered stuck. It is many times longer than a slow machine
-// needs for a module of that size.
-func childCPU(size int) time.Duration {
-	return instrumented * (3*time.Minute + time.Duration(size>>20)*20*time.Second)
+// childCPUTimeLimit returns the CPU time after which the child is considered stuck. It is many times longer than a slow
+// machine needs for a module of that size.
+func childCPUTimeLimit(size int) time.Duration {
+	return raceLimitMultiplier * (3*time.Minute + time.Duration(size>>20)*20*time.Second)
 }
 
 // Admit validates a module, compiles it in a child process and caches the code for Load. The digest d only identifies
@@ -59,23 +59,23 @@ func (r *Runtime) Admit(ctx context.Context, d perigee.Digest, wasm []byte) (Rep
 }
 
 // ensureCompiled returns a module's compilation receipt, compiling the module first if necessary.
-func (r *Runtime) ensureCompiled(ctx context.Context, d perigee.Digest, wasm []byte) (receipt, error) {
-	if len(wasm) > maxModule {
-		return receipt{}, &ErrRefused{Rule: "max-module", Detail: fmt.Sprintf("the module has %d bytes; at most %d are accepted", len(wasm), maxModule)}
+func (r *Runtime) ensureCompiled(ctx context.Context, d perigee.Digest, wasm []byte) (compileReceipt, error) {
+	if len(wasm) > maxModuleBytes {
+		return compileReceipt{}, &ErrRefused{Rule: "max-module", Detail: fmt.Sprintf("the module has %d bytes; at most %d are accepted", len(wasm), maxModuleBytes)}
 	}
 	module := digest.Sum(wasm)
 	if rec, err := r.readReceipt(module); err == nil {
 		return rec, nil
 	}
 	select {
-	case r.admitting <- struct{}{}:
-		defer func() { <-r.admitting }()
+	case r.admitSem <- struct{}{}:
+		defer func() { <-r.admitSem }()
 	case <-ctx.Done():
-		return receipt{}, fmt.Errorf("wait for other compilations: %w", context.Cause(ctx))
+		return compileReceipt{}, fmt.Errorf("wait for other compilations: %w", context.Cause(ctx))
 	}
 	unlock, err := lockAdmission(ctx, r.config.Dir)
 	if err != nil {
-		return receipt{}, err
+		return compileReceipt{}, err
 	}
 	defer unlock()
 	rec, err := r.readReceipt(module) // another caller may have compiled it while we waited
@@ -85,33 +85,33 @@ func (r *Runtime) ensureCompiled(ctx context.Context, d perigee.Digest, wasm []b
 	if !errors.Is(err, os.ErrNotExist) {
 		r.config.Logger.Warn("cached code is unusable, recompiling", "digest", d, "err", err)
 	}
-	rep, linked, err := check(wasm, &r.engines) // cheap, and rejects most invalid modules without starting a process
+	rep, linked, err := checkAndLink(wasm, &r.engines) // cheap, and rejects most invalid modules without starting a process
 	if err != nil {
-		r.config.Metrics.admit("refused", 0)
-		return receipt{}, err
+		r.config.Metrics.recordAdmission("refused", 0)
+		return compileReceipt{}, err
 	}
 	if linked != nil {
 		if rec, ok := r.reuseCompiledCode(module, rep, linked); ok {
-			r.storeLinked(rec, linked)
+			r.storeLinkedComponent(rec, linked)
 			return rec, nil
 		}
 	}
-	if len(wasm) > maxModule/4 {
+	if len(wasm) > maxModuleBytes/4 {
 		debug.FreeOSMemory() // Linking leaves several copies behind, and the child needs the memory.
 	}
 	start := time.Now()
 	rec, err = r.compileInChild(ctx, module, wasm)
-	var no *ErrRefused
+	var refusal *ErrRefused
 	switch {
-	case errors.As(err, &no):
-		r.config.Metrics.admit("refused", time.Since(start))
+	case errors.As(err, &refusal):
+		r.config.Metrics.recordAdmission("refused", time.Since(start))
 	case err != nil:
-		r.config.Metrics.admit("failed", time.Since(start))
+		r.config.Metrics.recordAdmission("failed", time.Since(start))
 	default:
 		if linked != nil {
-			r.storeLinked(rec, linked)
+			r.storeLinkedComponent(rec, linked)
 		}
-		r.config.Metrics.admit("accepted", time.Since(start))
+		r.config.Metrics.recordAdmission("accepted", time.Since(start))
 		r.config.Logger.Info("module admitted", "digest", d, "dur", time.Since(start))
 	}
 	return rec, err
@@ -128,75 +128,75 @@ type admissionResult struct {
 
 // compileInChild compiles a module in a child process and moves the code into the cache. If the child fails, its output
 // is discarded.
-func (r *Runtime) compileInChild(ctx context.Context, module perigee.Digest, wasm []byte) (receipt, error) {
+func (r *Runtime) compileInChild(ctx context.Context, module perigee.Digest, wasm []byte) (compileReceipt, error) {
 	staging, err := os.MkdirTemp(r.config.Dir, stagingPrefix)
 	if err != nil {
-		return receipt{}, fmt.Errorf("create staging directory: %w", err)
+		return compileReceipt{}, fmt.Errorf("create staging directory: %w", err)
 	}
 	defer os.RemoveAll(staging)
 	v, err := r.runChild(ctx, staging, wasm)
 	if err != nil {
-		return receipt{}, err
+		return compileReceipt{}, err
 	}
 	if v.Refused != nil {
-		return receipt{}, v.Refused
+		return compileReceipt{}, v.Refused
 	}
 	if v.Engine != engineID(r.codeID) || v.Report == nil {
-		return receipt{}, fmt.Errorf("the compiler process has engine %s and this process has %s: restart the node after an upgrade", v.Engine, engineID(r.codeID))
+		return compileReceipt{}, fmt.Errorf("the compiler process has engine %s and this process has %s: restart the node after an upgrade", v.Engine, engineID(r.codeID))
 	}
-	made, err := filepath.Glob(filepath.Join(staging, r.codeID, "*"))
-	if err != nil || len(made) != 1 {
-		return receipt{}, fmt.Errorf("the compiler process produced %d files of compiled code; want 1", len(made))
+	codeFiles, err := filepath.Glob(filepath.Join(staging, r.codeID, "*"))
+	if err != nil || len(codeFiles) != 1 {
+		return compileReceipt{}, fmt.Errorf("the compiler process produced %d files of compiled code; want 1", len(codeFiles))
 	}
-	rec := receipt{
-		Module: module, Engine: v.Engine, Linker: component.Version, Entry: r.codeID + "/" + filepath.Base(made[0]),
+	rec := compileReceipt{
+		Module: module, Engine: v.Engine, Linker: component.Version, Entry: r.codeID + "/" + filepath.Base(codeFiles[0]),
 		Skeleton: v.Module, Report: *v.Report, Made: time.Now().UTC(),
 	}
-	if rec.Code, rec.Size, err = digestFile(made[0]); err != nil {
-		return receipt{}, err
+	if rec.Code, rec.Size, err = digestFile(codeFiles[0]); err != nil {
+		return compileReceipt{}, err
 	}
 	target := r.codePath(rec)
-	if err := os.Rename(made[0], target); err != nil {
-		return receipt{}, fmt.Errorf("store compiled code: %w", err)
+	if err := os.Rename(codeFiles[0], target); err != nil {
+		return compileReceipt{}, fmt.Errorf("store compiled code: %w", err)
 	}
 	if err := atomicfile.SyncDir(filepath.Dir(target)); err != nil {
-		return receipt{}, fmt.Errorf("store compiled code: %w", err)
+		return compileReceipt{}, fmt.Errorf("store compiled code: %w", err)
 	}
 	rec.Report.Compiled, rec.Report.Compile = rec.Size, v.Compile
 	if err := r.writeReceipt(rec); err != nil {
-		return receipt{}, err
+		return compileReceipt{}, err
 	}
-	r.evict(module)
+	r.evictCodeCache(module)
 	return rec, nil
 }
 
 // Reasons for killing the child.
 var (
-	errChildMemory = errors.New("memory")
-	errChildWall   = errors.New("wall time")
+	errChildMemoryLimit = errors.New("memory")
+	errChildWallTimeout = errors.New("wall time")
 )
 
 // runChild runs the child and returns its result. A module that crashes the compiler is rejected.
 func (r *Runtime) runChild(ctx context.Context, staging string, wasm []byte) (admissionResult, error) {
-	cpu := childCPU(len(wasm))
+	cpu := childCPUTimeLimit(len(wasm))
 	run, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	wall := time.AfterFunc(wallPerCPU*cpu, func() { cancel(errChildWall) })
+	wall := time.AfterFunc(wallToCPUTimeRatio*cpu, func() { cancel(errChildWallTimeout) })
 	defer wall.Stop()
 
 	argv := append(append([]string{}, r.config.Admit...), staging)
 	cmd := exec.CommandContext(run, argv[0], argv[1:]...)
 	cmd.Env = []string{childEnv} // do not inherit the node's environment
 	cmd.Stdin = bytes.NewReader(wasm)
-	out, problems := &limitedBuffer{left: childOutput}, &limitedBuffer{left: 4 << 10}
-	cmd.Stdout, cmd.Stderr = out, problems
+	out, stderr := &limitedBuffer{remaining: maxChildOutputBytes}, &limitedBuffer{remaining: 4 << 10}
+	cmd.Stdout, cmd.Stderr = out, stderr
 	cmd.WaitDelay = time.Second
-	setGroup(cmd)
+	setProcessGroup(cmd)
 	start := time.Now()
 	if err := cmd.Start(); err != nil {
 		return admissionResult{}, fmt.Errorf("start compiler process: %w", err)
 	}
-	stop := watchMemory(cmd.Process.Pid, childMemory, func() { cancel(errChildMemory) })
+	stop := watchMemory(cmd.Process.Pid, childMemoryLimit, func() { cancel(errChildMemoryLimit) })
 	err := cmd.Wait()
 	stop()
 
@@ -207,17 +207,17 @@ func (r *Runtime) runChild(ctx context.Context, staging string, wasm []byte) (ad
 		}
 		return v, nil
 	}
-	output := problems.b.String()
+	output := stderr.b.String()
 	used := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
 	switch cause := context.Cause(run); {
-	case cause == errChildMemory, strings.Contains(output, "out of memory"), strings.Contains(output, "cannot allocate memory"):
-		return v, fmt.Errorf("%w: it needed more than %d MiB of memory; try again", ErrUnfinished, childMemory>>20)
-	case cause == errChildWall, strings.Contains(output, cpuLimitMessage), used > cpu*9/10: // CPU accounting is coarse
+	case cause == errChildMemoryLimit, strings.Contains(output, "out of memory"), strings.Contains(output, "cannot allocate memory"):
+		return v, fmt.Errorf("%w: it needed more than %d MiB of memory; try again", ErrUnfinished, childMemoryLimit>>20)
+	case cause == errChildWallTimeout, strings.Contains(output, cpuLimitMessage), used > cpu*9/10: // CPU accounting is coarse
 		return v, fmt.Errorf("%w: timed out after %v of CPU time in %v; try again when the machine is less busy",
 			ErrUnfinished, used.Round(time.Millisecond), time.Since(start).Round(time.Second))
 	case ctx.Err() != nil:
 		return v, context.Cause(ctx)
-	case cmd.ProcessState.ExitCode() < 0: // by a signal that this process did not send
+	case cmd.ProcessState.ExitCode() < 0: // killed by a signal that this process did not send
 		return v, fmt.Errorf("the compiler process was killed externally: %w", err)
 	}
 	return v, &ErrRefused{Rule: "compile", Detail: fmt.Sprintf("the compiler failed (%v): %s", err, firstLine(output))}
@@ -230,13 +230,13 @@ func firstLine(s string) string {
 
 // limitedBuffer keeps a limited number of bytes and discards the rest.
 type limitedBuffer struct {
-	b    bytes.Buffer
-	left int
+	b         bytes.Buffer
+	remaining int
 }
 
 func (c *limitedBuffer) Write(p []byte) (int, error) {
-	keep := min(len(p), c.left)
-	c.left -= keep
+	keep := min(len(p), c.remaining)
+	c.remaining -= keep
 	c.b.Write(p[:keep])
 	return len(p), nil
 }

@@ -25,20 +25,20 @@ func AdmitMain(stdin io.Reader, stdout, stderr io.Writer, args []string) int {
 		fmt.Fprintln(stderr, "usage: perigee admit DIR < MODULE  (run by the node; use perigee check)")
 		return 2
 	}
-	wasm, err := io.ReadAll(io.LimitReader(stdin, maxModule+1))
-	if err == nil && len(wasm) > maxModule {
-		err = fmt.Errorf("more than %d bytes", maxModule)
+	wasm, err := io.ReadAll(io.LimitReader(stdin, maxModuleBytes+1))
+	if err == nil && len(wasm) > maxModuleBytes {
+		err = fmt.Errorf("more than %d bytes", maxModuleBytes)
 	}
 	if err != nil {
 		fmt.Fprintf(stderr, "read module: %v\n", err)
 		return 1
 	}
-	if err := limitSelf(childData, childCPU(len(wasm))); err != nil {
+	if err := limitOwnResources(childDataLimit, childCPUTimeLimit(len(wasm))); err != nil {
 		fmt.Fprintf(stderr, "set compiler resource limits: %v\n", err)
 		return 1
 	}
-	debug.SetMemoryLimit(childMemory * 3 / 4) // collect garbage more often near the hard limit
-	v, err := admit(wasm, args[0])
+	debug.SetMemoryLimit(childMemoryLimit * 3 / 4) // collect garbage more often near the hard limit
+	v, err := validateAndCompile(wasm, args[0])
 	if err == nil {
 		err = json.NewEncoder(stdout).Encode(v)
 	}
@@ -49,12 +49,12 @@ func AdmitMain(stdin io.Reader, stdout, stderr io.Writer, args []string) int {
 	return 0
 }
 
-// admit checks a module and compiles it into a directory.
-func admit(wasm []byte, dir string) (admissionResult, error) {
-	report, module, err := check(wasm, &engines{})
-	var no *ErrRefused
-	if errors.As(err, &no) {
-		return admissionResult{Refused: no}, nil
+// validateAndCompile checks a module and compiles it into a directory.
+func validateAndCompile(wasm []byte, dir string) (admissionResult, error) {
+	report, module, err := checkAndLink(wasm, &engineCache{})
+	var refusal *ErrRefused
+	if errors.As(err, &refusal) {
+		return admissionResult{Refused: refusal}, nil
 	}
 	if err != nil {
 		return admissionResult{}, err
@@ -62,18 +62,18 @@ func admit(wasm []byte, dir string) (admissionResult, error) {
 	if module == nil {
 		module, err = wasmbin.Rewrite(wasm)
 	}
-	if errors.As(refused(err), &no) {
-		return admissionResult{Refused: no}, nil
+	if errors.As(asRefusedError(err), &refusal) {
+		return admissionResult{Refused: refusal}, nil
 	}
 	module = &wasmbin.Rewritten{Wasm: module.Wasm, Skeleton: module.Skeleton} // Release the input and its data segments.
 	start := time.Now()
 	if err := sandbox.Compile(context.Background(), dir, module); err != nil {
 		return admissionResult{Refused: &ErrRefused{Rule: "compile", Detail: err.Error()}}, nil
 	}
-	took := time.Since(start)
-	made, err := os.ReadDir(dir)
-	if err != nil || len(made) != 1 {
-		return admissionResult{}, fmt.Errorf("the engine left %d directories in %s; this processor may not be supported", len(made), filepath.Base(dir))
+	elapsed := time.Since(start)
+	dirs, err := os.ReadDir(dir)
+	if err != nil || len(dirs) != 1 {
+		return admissionResult{}, fmt.Errorf("the compiler created %d cache directories in %s, expected 1; this CPU may not be supported", len(dirs), filepath.Base(dir))
 	}
-	return admissionResult{Engine: engineID(made[0].Name()), Module: digest.Sum(module.Skeleton), Report: &report, Compile: took.Milliseconds()}, nil
+	return admissionResult{Engine: engineID(dirs[0].Name()), Module: digest.Sum(module.Skeleton), Report: &report, Compile: elapsed.Milliseconds()}, nil
 }

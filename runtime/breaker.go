@@ -24,9 +24,9 @@ const (
 	quarantineTime    = 30 * time.Minute // delay before the next attempt
 )
 
-// breaker prevents crash loops by recording on disk which modules were being loaded when the process died. A module has
-// a file only while it is being loaded or has recorded crashes.
-type breaker struct {
+// crashLoopBreaker prevents crash loops by recording on disk which modules were being loaded when the process died. A
+// module has a file only while it is being loaded or has recorded crashes.
+type crashLoopBreaker struct {
 	dir string
 	mu  sync.Mutex // serializes writes to the files
 }
@@ -38,8 +38,9 @@ type crashRecord struct {
 	Last    time.Time `json:"last"` // time of the last crash
 }
 
-// count records a crash for each load that a previous process left unfinished. No load may be in progress.
-func (b *breaker) count() error {
+// recordInterruptedLoads records a crash for each load that a previous process left unfinished. No load may be in
+// progress.
+func (b *crashLoopBreaker) recordInterruptedLoads() error {
 	files, err := os.ReadDir(b.dir)
 	if err != nil {
 		return fmt.Errorf("read module crash records: %w", err)
@@ -49,54 +50,54 @@ func (b *breaker) count() error {
 			_ = os.Remove(filepath.Join(b.dir, f.Name()))
 			continue
 		}
-		s := b.read(f.Name())
+		s := b.readRecord(f.Name())
 		if !s.Loading {
 			continue
 		}
 		s.Loading, s.Deaths, s.Last = false, s.Deaths+1, time.Now()
-		if err := b.write(f.Name(), s); err != nil {
+		if err := b.writeRecord(f.Name(), s); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// begin notes that a module is about to be loaded, or returns ErrQuarantined.
-func (b *breaker) begin(module perigee.Digest) error {
+// beginLoad notes that a module is about to be loaded, or returns ErrQuarantined.
+func (b *crashLoopBreaker) beginLoad(module perigee.Digest) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	name := receiptName(module)
-	s := b.read(name)
+	s := b.readRecord(name)
 	if wait := quarantineTime - time.Since(s.Last); s.Deaths >= quarantineCrashes && wait > 0 {
 		return fmt.Errorf("%w: the node crashed %d times while loading it; wait %v or remove %s to retry",
 			ErrQuarantined, s.Deaths, wait.Round(time.Second), filepath.Join(b.dir, name))
 	}
 	s.Loading = true
-	err := b.write(name, s)
+	err := b.writeRecord(name, s)
 	if errors.Is(err, syscall.ENOSPC) && s.Deaths == 0 {
 		return nil // a full disk must not block a module that has never caused a crash
 	}
 	return err
 }
 
-// end clears a module's crash record, because the process has survived loading it.
-func (b *breaker) end(module perigee.Digest) {
+// endLoad clears a module's crash record, because the process has survived loading it.
+func (b *crashLoopBreaker) endLoad(module perigee.Digest) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	_ = os.Remove(filepath.Join(b.dir, receiptName(module)))
 }
 
-// read returns a crash record, or the zero value if the file is unreadable.
-func (b *breaker) read(name string) (s crashRecord) {
+// readRecord returns a crash record, or the zero value if the file is unreadable.
+func (b *crashLoopBreaker) readRecord(name string) (s crashRecord) {
 	if content, err := os.ReadFile(filepath.Join(b.dir, name)); err == nil {
 		_ = json.Unmarshal(content, &s)
 	}
 	return s
 }
 
-// write replaces a file atomically. It skips fsync, which would slow down every load, because the page cache survives a
-// process crash.
-func (b *breaker) write(name string, s crashRecord) error {
+// writeRecord replaces a file atomically. It skips fsync, which would slow down every load, because the page cache
+// survives a process crash.
+func (b *crashLoopBreaker) writeRecord(name string, s crashRecord) error {
 	content, err := json.Marshal(s)
 	if err == nil {
 		err = atomicfile.Write(filepath.Join(b.dir, name), content)

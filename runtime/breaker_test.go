@@ -15,48 +15,48 @@ import (
 func TestBreaker(t *testing.T) {
 	dir := t.TempDir()
 	bad, good := perigee.Digest{1}, perigee.Digest{2}
-	start := func() *breaker {
-		b := &breaker{dir: dir}
-		if err := b.count(); err != nil {
+	start := func() *crashLoopBreaker {
+		b := &crashLoopBreaker{dir: dir}
+		if err := b.recordInterruptedLoads(); err != nil {
 			t.Fatal(err)
 		}
 		return b
 	}
 	for death := range quarantineCrashes {
 		b := start()
-		if err := b.begin(good); err != nil {
+		if err := b.beginLoad(good); err != nil {
 			t.Fatal(err)
 		}
-		b.end(good)
-		if err := b.begin(bad); err != nil {
+		b.endLoad(good)
+		if err := b.beginLoad(bad); err != nil {
 			t.Fatalf("after %d deaths: %v", death, err)
 		}
 		// The process dies here.
 	}
 	b := start()
-	err := b.begin(bad)
+	err := b.beginLoad(bad)
 	if !errors.Is(err, ErrQuarantined) || !strings.Contains(err.Error(), "2 times") {
 		t.Errorf("after %d deaths: %v", quarantineCrashes, err)
 	}
-	if err := b.begin(good); err != nil {
+	if err := b.beginLoad(good); err != nil {
 		t.Errorf("the other module: %v", err)
 	}
-	b.end(good)
-	if err := start().begin(bad); !errors.Is(err, ErrQuarantined) {
+	b.endLoad(good)
+	if err := start().beginLoad(bad); !errors.Is(err, ErrQuarantined) {
 		t.Errorf("after a restart: %v", err)
 	}
 
 	// Once its time is over the module is tried again, and a load that ends clears it.
 	name := receiptName(bad)
-	s := b.read(name)
+	s := b.readRecord(name)
 	s.Last = time.Now().Add(-quarantineTime)
-	if err := b.write(name, s); err != nil {
+	if err := b.writeRecord(name, s); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.begin(bad); err != nil {
+	if err := b.beginLoad(bad); err != nil {
 		t.Errorf("after the quarantine: %v", err)
 	}
-	b.end(bad)
+	b.endLoad(bad)
 	if files, _ := os.ReadDir(dir); len(files) != 0 {
 		t.Errorf("left: %v", files)
 	}
@@ -70,11 +70,11 @@ func TestBreakerSurvivesItsFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	b := breaker{dir: dir}
-	if err := b.count(); err != nil {
+	b := crashLoopBreaker{dir: dir}
+	if err := b.recordInterruptedLoads(); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.begin(perigee.Digest{1}); err != nil {
+	if err := b.beginLoad(perigee.Digest{1}); err != nil {
 		t.Error(err)
 	}
 }

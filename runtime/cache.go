@@ -18,16 +18,16 @@ import (
 
 // cacheEntry describes the cached files of one module.
 type cacheEntry struct {
-	receipt receipt
-	files   []string // paths of the receipt, code and module files
-	size    perigee.Bytes
-	used    time.Time
+	receipt  compileReceipt
+	files    []string // paths of the receipt, code and module files
+	size     perigee.Bytes
+	lastUsed time.Time
 }
 
-// evict removes files that no current receipt refers to, then the least recently used modules until the cache fits in
-// Config.CodeCache. It keeps loaded modules and made, which is about to be loaded. The caller must hold the admission
-// lock, so that no entries are added concurrently.
-func (r *Runtime) evict(made perigee.Digest) {
+// evictCodeCache removes files that no current receipt refers to, then the least recently used modules until the cache
+// fits in Config.CodeCache. It keeps loaded modules and justCompiled, which is about to be loaded. The caller must hold
+// the admission lock, so that no entries are added concurrently.
+func (r *Runtime) evictCodeCache(justCompiled perigee.Digest) {
 	entries, orphans := r.cacheEntries()
 	var errs []error
 	for _, name := range orphans {
@@ -41,9 +41,9 @@ func (r *Runtime) evict(made perigee.Digest) {
 			uses[name]++
 		}
 	}
-	slices.SortFunc(entries, func(a, b cacheEntry) int { return a.used.Compare(b.used) })
+	slices.SortFunc(entries, func(a, b cacheEntry) int { return a.lastUsed.Compare(b.lastUsed) })
 	loaded := r.loadedModules()
-	loaded[made] = true
+	loaded[justCompiled] = true
 	for _, e := range entries {
 		if total <= r.config.CodeCache {
 			break
@@ -60,7 +60,7 @@ func (r *Runtime) evict(made perigee.Digest) {
 		r.config.Metrics.evictions.Inc()
 	}
 	if err := errors.Join(errs...); err != nil {
-		r.config.Logger.Warn("clean the code cache", "err", err)
+		r.config.Logger.Warn("failed to clean the code cache", "err", err)
 	}
 }
 
@@ -76,7 +76,7 @@ func (r *Runtime) cacheEntries() (entries []cacheEntry, orphans []string) {
 			orphans = append(orphans, name)
 			continue
 		}
-		e.files = append(e.files, r.codePath(e.receipt), r.skeletonPath(e.receipt), r.linkedPath(e.receipt))
+		e.files = append(e.files, r.codePath(e.receipt), r.skeletonPath(e.receipt), r.linkedComponentPath(e.receipt))
 		e.files = slices.DeleteFunc(e.files, func(file string) bool {
 			named[file] = true
 			info, err := os.Stat(file)
@@ -85,7 +85,7 @@ func (r *Runtime) cacheEntries() (entries []cacheEntry, orphans []string) {
 			}
 			e.size += perigee.Bytes(info.Size())
 			if file == name {
-				e.used = info.ModTime()
+				e.lastUsed = info.ModTime()
 			}
 			return false
 		})
@@ -123,13 +123,13 @@ func (r *Runtime) loadedModules() map[perigee.Digest]bool {
 }
 
 // codePath returns the path of a receipt's compiled code.
-func (r *Runtime) codePath(rec receipt) string {
+func (r *Runtime) codePath(rec compileReceipt) string {
 	return filepath.Join(r.config.Dir, codeDir, filepath.FromSlash(rec.Entry))
 }
 
-// checkCode returns an error if the compiled code is missing or truncated. Call it before and after mapping the code:
-// on a cache miss, wazero silently compiles and stores the skeleton instead.
-func (r *Runtime) checkCode(rec receipt) error {
+// checkCodeFile returns an error if the compiled code is missing or truncated. Call it before and after mapping the
+// code: on a cache miss, wazero silently compiles and stores the skeleton instead.
+func (r *Runtime) checkCodeFile(rec compileReceipt) error {
 	if info, err := os.Stat(r.codePath(rec)); err != nil || info.Size() != int64(rec.Size) {
 		return fmt.Errorf("compiled code %s is missing or truncated", rec.Entry)
 	}
@@ -137,12 +137,12 @@ func (r *Runtime) checkCode(rec receipt) error {
 }
 
 // skeletonPath returns the path of a module's skeleton.
-func (r *Runtime) skeletonPath(rec receipt) string {
-	return filepath.Join(r.config.Dir, moduleDir, fileName(rec.Module)+".wasm")
+func (r *Runtime) skeletonPath(rec compileReceipt) string {
+	return filepath.Join(r.config.Dir, moduleDir, digestFileName(rec.Module)+".wasm")
 }
 
 // storeSkeleton stores a module's skeleton, which is wazero's cache key, and marks the module as recently used.
-func (r *Runtime) storeSkeleton(rec receipt, wasm []byte) error {
+func (r *Runtime) storeSkeleton(rec compileReceipt, wasm []byte) error {
 	if digest.Sum(wasm) != rec.Skeleton {
 		return errors.New("the rewritten module is not the one that was compiled: restart the node after an upgrade")
 	}
@@ -158,14 +158,14 @@ func (r *Runtime) storeSkeleton(rec receipt, wasm []byte) error {
 }
 
 // readSkeleton reads and verifies a stored skeleton.
-func (r *Runtime) readSkeleton(rec receipt) ([]byte, error) {
+func (r *Runtime) readSkeleton(rec compileReceipt) ([]byte, error) {
 	wasm, err := os.ReadFile(r.skeletonPath(rec))
 	if err != nil {
 		return nil, err
 	}
 	if digest.Sum(wasm) != rec.Skeleton {
 		_ = os.Remove(r.skeletonPath(rec))
-		return nil, fmt.Errorf("the skeleton %s is damaged", filepath.Base(r.skeletonPath(rec)))
+		return nil, fmt.Errorf("cached module skeleton %s is corrupt", filepath.Base(r.skeletonPath(rec)))
 	}
 	return wasm, nil
 }

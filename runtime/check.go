@@ -66,37 +66,37 @@ const pageBytes = 64 << 10
 func Check(wasm []byte) (Report, error) {
 	core, component, err := wasm, wasmbin.Sniff(wasm) == wasmbin.Component, error(nil)
 	if component {
-		core, _, err = outline(wasm)
+		core, _, err = linkWithoutCode(wasm)
 	}
 	if err != nil {
-		return Report{}, refused(err)
+		return Report{}, asRefusedError(err)
 	}
 	m, err := wasmbin.Check(core)
 	if err != nil {
-		return Report{}, refused(err)
+		return Report{}, asRefusedError(err)
 	}
 	if component {
 		m.Code = 0
 	}
-	return report(m, component, wasm)
+	return buildReport(m, component, wasm)
 }
 
-// check is like Check, but also validates a component's code and returns its linked form (nil for core modules).
-func check(wasm []byte, known *engines) (Report, *wasmbin.Rewritten, error) {
+// checkAndLink is like Check, but also validates a component's code and returns its linked form (nil for core modules).
+func checkAndLink(wasm []byte, known *engineCache) (Report, *wasmbin.Rewritten, error) {
 	if wasmbin.Sniff(wasm) != wasmbin.Component {
 		rep, err := Check(wasm)
 		return rep, nil, err
 	}
 	linked, err := known.rewrite(wasm)
 	if err != nil {
-		return Report{}, nil, refused(err)
+		return Report{}, nil, asRefusedError(err)
 	}
-	rep, err := report(linked.Module, true, wasm)
+	rep, err := buildReport(linked.Module, true, wasm)
 	return rep, linked, err
 }
 
-// report describes m, which is a core module or the result of linking a component.
-func report(m *wasmbin.Module, component bool, wasm []byte) (rep Report, err error) {
+// buildReport describes m, which is a core module or the result of linking a component.
+func buildReport(m *wasmbin.Module, component bool, wasm []byte) (rep Report, err error) {
 	rep = Report{
 		Size:      perigee.Bytes(len(wasm)),
 		Code:      perigee.Bytes(m.Code),
@@ -121,7 +121,7 @@ func report(m *wasmbin.Module, component bool, wasm []byte) (rep Report, err err
 	if err := checkImports(m, rep.ABI); err != nil {
 		return Report{}, err
 	}
-	rep.Warnings = warnings(m, rep.ABI, wasm)
+	rep.Warnings = moduleWarnings(m, rep.ABI, wasm)
 	return rep, nil
 }
 
@@ -142,11 +142,11 @@ func Inspect(ctx context.Context, admit []string, wasm []byte) (_ Report, err er
 	return rec.Report, err
 }
 
-// supported is appended to errors about an unsupported ABI.
-const supported = "this release runs components of wasi:http 0.2, http-wasm handlers, which are core modules that export memory, handle_request and handle_response (Go programs become one with the package guest), and WASI commands as CGI programs"
+// supportedABIsText is appended to errors about an unsupported ABI.
+const supportedABIsText = "this release runs components of wasi:http 0.2, http-wasm handlers, which are core modules that export memory, handle_request and handle_response (Go programs become one with the package guest), and WASI commands as CGI programs"
 
-// refused converts a wasmbin validation error to an *ErrRefused.
-func refused(err error) error {
+// asRefusedError converts a wasmbin validation error to an *ErrRefused.
+func asRefusedError(err error) error {
 	var e *wasmbin.Error
 	if !errors.As(err, &e) {
 		return err
@@ -160,7 +160,7 @@ func refused(err error) error {
 
 // abiOf detects a module's ABI from its exports and imports.
 func abiOf(m *wasmbin.Module) (string, error) {
-	no := func(format string, args ...any) (string, error) {
+	abiError := func(format string, args ...any) (string, error) {
 		return "", &ErrRefused{Rule: "abi", Detail: fmt.Sprintf(format, args...)}
 	}
 	memory, hasMemory := m.Export("memory")
@@ -177,13 +177,13 @@ func abiOf(m *wasmbin.Module) (string, error) {
 		} {
 			switch {
 			case !want.has:
-				return no("found an http-wasm handler without the export %s", want.name)
+				return abiError("found an http-wasm handler without the export %s", want.name)
 			case want.got.Kind != wasmbin.Func || want.got.Type.String() != want.sig:
-				return no("the export %s is a %s %s; it must be a func %s", want.name, want.got.Kind, want.got.Type, want.sig)
+				return abiError("the export %s is a %s %s; it must be a func %s", want.name, want.got.Kind, want.got.Type, want.sig)
 			}
 		}
 		if !hasMemory || memory.Kind != wasmbin.Memory {
-			return no("found an http-wasm handler that does not export its memory as \"memory\"")
+			return abiError("found an http-wasm handler that does not export its memory as \"memory\"")
 		}
 		return ABIHTTPWasm, nil
 	}
@@ -198,19 +198,19 @@ func abiOf(m *wasmbin.Module) (string, error) {
 		if slices.ContainsFunc(m.Imports, func(im wasmbin.Import) bool {
 			return strings.HasPrefix(im.Module, known.prefix) || (im.Module == "env" && strings.HasPrefix(im.Name, known.prefix))
 		}) {
-			return no("found %s; %s", known.what, supported)
+			return abiError("found %s; %s", known.what, supportedABIsText)
 		}
 	}
 	if start, ok := m.Export(cgi.Start); ok {
 		switch {
 		case start.Kind != wasmbin.Func || start.Type.String() != "() -> ()":
-			return no("the export %s is a %s %s; it must be a func () -> ()", cgi.Start, start.Kind, start.Type)
+			return abiError("the export %s is a %s %s; it must be a func () -> ()", cgi.Start, start.Kind, start.Type)
 		case !hasMemory || memory.Kind != wasmbin.Memory:
-			return no("found a WASI command that does not export its memory as \"memory\"")
+			return abiError("found a WASI command that does not export its memory as \"memory\"")
 		}
 		return ABICGI, nil
 	}
-	return no("found a module without a known entry point; %s", supported)
+	return abiError("found a module without a known entry point; %s", supportedABIsText)
 }
 
 // checkImports rejects imports that the host does not provide, and reports them in one error.
@@ -227,23 +227,23 @@ func checkImports(m *wasmbin.Module, abi string) error {
 			known[im.Module] = wasip2.Signatures(im.Module)
 		}
 	}
-	var misses []string
+	var problems []string
 	for _, im := range m.Imports {
 		name := im.Module + "." + im.Name
 		sig, ok := known[im.Module][im.Name]
 		switch {
 		case !ok:
-			misses = append(misses, fmt.Sprintf("%s %s is not provided", im.Kind, name))
+			problems = append(problems, fmt.Sprintf("%s %s is not provided", im.Kind, name))
 		case im.Kind != wasmbin.Func:
-			misses = append(misses, fmt.Sprintf("%s is imported as a %s and is a func", name, im.Kind))
+			problems = append(problems, fmt.Sprintf("%s is imported as a %s and is a func", name, im.Kind))
 		case signatureLetters(im.Type.Params)+":"+signatureLetters(im.Type.Results) != sig:
-			misses = append(misses, fmt.Sprintf("%s is imported with the wrong signature %s", name, im.Type))
+			problems = append(problems, fmt.Sprintf("%s is imported with the wrong signature %s", name, im.Type))
 		}
 	}
-	if len(misses) == 0 {
+	if len(problems) == 0 {
 		return nil
 	}
-	return &ErrRefused{Rule: "imports", Detail: summarizeList(misses) + "; guests may import functions of " + strings.Join(slices.Sorted(maps.Keys(known)), ", ")}
+	return &ErrRefused{Rule: "imports", Detail: summarizeList(problems) + "; guests may import functions of " + strings.Join(slices.Sorted(maps.Keys(known)), ", ")}
 }
 
 // summarizeList joins the first five items of a list and counts the rest.
@@ -275,8 +275,8 @@ var randomInitPackages = []string{
 	"go.mongodb.org/mongo-driver/bson/primitive", "go.mongodb.org/mongo-driver/v2/bson",
 }
 
-// warnings describes behavior of the module that may surprise its author.
-func warnings(m *wasmbin.Module, abi string, wasm []byte) (out []string) {
+// moduleWarnings describes behavior of the module that may surprise its author.
+func moduleWarnings(m *wasmbin.Module, abi string, wasm []byte) (out []string) {
 	for _, name := range randomInitPackages {
 		if abi != ABICGI && bytes.Contains(wasm, []byte(name+".init")) {
 			out = append(out, name+" reads random bytes or the time during startup, so the guest restarts for each request, which takes milliseconds; isolation = \"image\" avoids this, but all requests then share the derived values, including IDs")

@@ -13,12 +13,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// setGroup puts the child in its own process group, so that limitSelf can lower the priority of all its threads.
-func setGroup(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} }
+// setProcessGroup puts the child in its own process group, so that limitOwnResources can lower the priority of all its
+// threads.
+func setProcessGroup(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} }
 
-// limitSelf permanently lowers this process's resource limits and priority. It does not set RLIMIT_AS, because Go
-// reserves far more address space than it uses.
-func limitSelf(data uint64, cpu time.Duration) error {
+// limitOwnResources permanently lowers this process's resource limits and priority. It does not set RLIMIT_AS, because
+// Go reserves far more address space than it uses.
+func limitOwnResources(data uint64, cpu time.Duration) error {
 	spent := make(chan os.Signal, 1)
 	signal.Notify(spent, unix.SIGXCPU) // Go ignores SIGXCPU by default
 	go func() {
@@ -46,9 +47,9 @@ func limitSelf(data uint64, cpu time.Duration) error {
 	return nil
 }
 
-// watchMemory calls over once if the process's resident memory exceeds the limit, in bytes. The returned function stops
-// the watcher and waits for it to exit.
-func watchMemory(pid int, most int64, over func()) (stop func()) {
+// watchMemory calls onExceeded once if the process's resident memory exceeds the limit, in bytes. The returned function
+// stops the watcher and waits for it to exit.
+func watchMemory(pid int, limit int64, onExceeded func()) (stop func()) {
 	quit, done := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
@@ -68,8 +69,8 @@ func watchMemory(pid int, most int64, over func()) (stop func()) {
 			if len(fields) < 2 {
 				continue
 			}
-			if pages, err := strconv.ParseInt(string(fields[1]), 10, 64); err == nil && pages*int64(os.Getpagesize()) > most {
-				over()
+			if pages, err := strconv.ParseInt(string(fields[1]), 10, 64); err == nil && pages*int64(os.Getpagesize()) > limit {
+				onExceeded()
 				return
 			}
 		}

@@ -9,8 +9,8 @@ import (
 
 // Outside Linux, the child only has a wall-clock limit. These systems run `perigee dev`, not production clusters.
 
-func setGroup(*exec.Cmd) {}
+func setProcessGroup(*exec.Cmd) {}
 
-func limitSelf(uint64, time.Duration) error { return nil }
+func limitOwnResources(uint64, time.Duration) error { return nil }
 
 func watchMemory(int, int64, func()) (stop func()) { return func() {} }

@@ -23,29 +23,29 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
 )
 
-// rewrite returns the instrumented form of a module. Linked components are cached on disk, because linking a language
-// engine takes half a second and a node may have many such components.
-func (r *Runtime) rewrite(rec receipt, wasm []byte) (*wasmbin.Rewritten, error) {
+// instrumentModule returns the instrumented form of a module. Linked components are cached on disk, because linking a
+// language engine takes half a second and a node may have many such components.
+func (r *Runtime) instrumentModule(rec compileReceipt, wasm []byte) (*wasmbin.Rewritten, error) {
 	if rec.Report.ABI != ABIComponent {
 		return wasmbin.Rewrite(wasm)
 	}
-	if linked, err := r.readLinked(rec); err == nil {
+	if linked, err := r.readLinkedComponent(rec); err == nil {
 		return linked, nil
 	}
 	linked, err := r.engines.rewrite(wasm)
 	if err == nil {
-		r.storeLinked(rec, linked)
+		r.storeLinkedComponent(rec, linked)
 	}
 	return linked, err
 }
 
-// linkedPath returns the path of a cached linked component. The file holds a checksum followed by gob data.
-func (r *Runtime) linkedPath(rec receipt) string {
-	return filepath.Join(r.config.Dir, moduleDir, fileName(rec.Module)+".linked")
+// linkedComponentPath returns the path of a cached linked component. The file holds a checksum followed by gob data.
+func (r *Runtime) linkedComponentPath(rec compileReceipt) string {
+	return filepath.Join(r.config.Dir, moduleDir, digestFileName(rec.Module)+".linked")
 }
 
-// storeLinked caches a linked component without its code, which is already compiled. Failures are only logged.
-func (r *Runtime) storeLinked(rec receipt, linked *wasmbin.Rewritten) {
+// storeLinkedComponent caches a linked component without its code, which is already compiled. Failures are only logged.
+func (r *Runtime) storeLinkedComponent(rec compileReceipt, linked *wasmbin.Rewritten) {
 	content := *linked
 	content.Wasm = nil
 	var b bytes.Buffer
@@ -54,16 +54,16 @@ func (r *Runtime) storeLinked(rec receipt, linked *wasmbin.Rewritten) {
 	if err == nil {
 		sum := digest.Sum(b.Bytes()[len(perigee.Digest{}):])
 		copy(b.Bytes(), sum[:])
-		err = atomicfile.Write(r.linkedPath(rec), b.Bytes())
+		err = atomicfile.Write(r.linkedComponentPath(rec), b.Bytes())
 	}
 	if err != nil {
 		r.config.Logger.Warn("failed to cache linked component", "digest", rec.Module, "err", err)
 	}
 }
 
-// readLinked reads and verifies a cached linked component.
-func (r *Runtime) readLinked(rec receipt) (*wasmbin.Rewritten, error) {
-	b, err := os.ReadFile(r.linkedPath(rec))
+// readLinkedComponent reads and verifies a cached linked component.
+func (r *Runtime) readLinkedComponent(rec compileReceipt) (*wasmbin.Rewritten, error) {
+	b, err := os.ReadFile(r.linkedComponentPath(rec))
 	if err != nil {
 		return nil, err
 	}
@@ -81,19 +81,19 @@ func (r *Runtime) readLinked(rec receipt) (*wasmbin.Rewritten, error) {
 	return linked, nil
 }
 
-// engines caches rewritten components without their data segments, keyed by a digest of the remaining content. Programs
-// built by the same toolchain differ only in their data and share an entry. The zero value is ready to use.
-type engines struct {
-	mu    sync.Mutex // guards known
-	known map[[sha256.Size]byte]*wasmbin.Rewritten
+// engineCache caches rewritten components without their data segments, keyed by a digest of the remaining content.
+// Programs built by the same toolchain differ only in their data and share an entry. The zero value is ready to use.
+type engineCache struct {
+	mu       sync.Mutex // guards byDigest
+	byDigest map[[sha256.Size]byte]*wasmbin.Rewritten
 }
 
-// maxEngines limits the number of cached engines. Each takes about 1 MiB.
-const maxEngines = 16
+// maxCachedEngines limits the number of cached engines. Each takes about 1 MiB.
+const maxCachedEngines = 16
 
 // rewrite links and instruments a component. If its engine is cached, the result's Wasm field is nil.
-func (e *engines) rewrite(wasm []byte) (*wasmbin.Rewritten, error) {
-	core, code, err := outline(wasm)
+func (e *engineCache) rewrite(wasm []byte) (*wasmbin.Rewritten, error) {
+	core, code, err := linkWithoutCode(wasm)
 	if err != nil {
 		return nil, err
 	}
@@ -103,59 +103,59 @@ func (e *engines) rewrite(wasm []byte) (*wasmbin.Rewritten, error) {
 	}
 	key := sha256.Sum256(append(code[:], data.Skeleton...))
 	e.mu.Lock()
-	known := e.known[key]
+	known := e.byDigest[key]
 	e.mu.Unlock()
 	if known != nil {
 		return known.With(data), nil
 	}
-	if core, err = link(wasm); err != nil {
+	if core, err = linkComponent(wasm); err != nil {
 		return nil, err
 	}
-	whole, err := wasmbin.RewriteLinked(core)
+	full, err := wasmbin.RewriteLinked(core)
 	if err != nil {
 		return nil, err
 	}
-	if kept := whole.With(&wasmbin.Rewritten{Module: &wasmbin.Module{}}); kept != nil {
+	if kept := full.With(&wasmbin.Rewritten{Module: &wasmbin.Module{}}); kept != nil {
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		if len(e.known) >= maxEngines || e.known == nil {
-			e.known = map[[sha256.Size]byte]*wasmbin.Rewritten{}
+		if len(e.byDigest) >= maxCachedEngines || e.byDigest == nil {
+			e.byDigest = map[[sha256.Size]byte]*wasmbin.Rewritten{}
 		}
-		e.known[key] = kept
+		e.byDigest[key] = kept
 	}
-	return whole, nil
+	return full, nil
 }
 
-// outline links a component with its function bodies replaced by traps. See component.Outline.
-func outline(wasm []byte) (core []byte, code [sha256.Size]byte, err error) {
+// linkWithoutCode links a component with its function bodies replaced by traps. See component.Outline.
+func linkWithoutCode(wasm []byte) (core []byte, code [sha256.Size]byte, err error) {
 	b, code, err := component.Outline(wasm)
 	if err == nil {
-		core, err = link(b)
+		core, err = linkComponent(b)
 	}
 	return core, code, err
 }
 
-// link converts a component to a single core module.
-func link(wasm []byte) ([]byte, error) {
+// linkComponent converts a component to a single core module.
+func linkComponent(wasm []byte) ([]byte, error) {
 	linked, err := component.Link(wasm, wasip2.Provided)
 	if err != nil {
 		return nil, err
 	}
-	var misses []string
+	var missing []string
 	for _, f := range linked.Missing {
 		if iface, _, _ := strings.Cut(f, "#"); !wasip2.Absent(iface) {
-			misses = append(misses, f)
+			missing = append(missing, f)
 		}
 	}
-	if len(misses) > 0 {
-		return nil, &ErrRefused{Rule: "imports", Detail: fmt.Sprintf("the component needs %s, which this release does not provide; components may import wasi:http 0.2 and related WASI interfaces (docs/languages.md)", summarizeList(misses))}
+	if len(missing) > 0 {
+		return nil, &ErrRefused{Rule: "imports", Detail: fmt.Sprintf("the component needs %s, which this release does not provide; components may import wasi:http 0.2 and related WASI interfaces (docs/languages.md)", summarizeList(missing))}
 	}
 	return linked.Module, nil
 }
 
 // reuseCompiledCode admits a component by reusing the compiled code of one that differs only in its data. It returns
 // false if the cache has no such component.
-func (r *Runtime) reuseCompiledCode(module perigee.Digest, rep Report, linked *wasmbin.Rewritten) (receipt, bool) {
+func (r *Runtime) reuseCompiledCode(module perigee.Digest, rep Report, linked *wasmbin.Rewritten) (compileReceipt, bool) {
 	skeleton := digest.Sum(linked.Skeleton)
 	entries, _ := r.cacheEntries()
 	for _, e := range entries {
@@ -170,29 +170,29 @@ func (r *Runtime) reuseCompiledCode(module perigee.Digest, rep Report, linked *w
 		rec.Module, rec.Report, rec.Made = module, rep, time.Now().UTC()
 		return rec, r.writeReceipt(rec) == nil
 	}
-	return receipt{}, false
+	return compileReceipt{}, false
 }
 
 // startComponent runs a component's initialization functions.
-func startComponent(ctx context.Context, q *request) error {
+func startComponent(ctx context.Context, q *invocation) error {
 	config := q.componentConfig()
 	if q.rev.source == nil {
 		q.component = wasip2.NewCall(q.exchange, config)
-		return q.callAll(q.component.Context(ctx), wasmbin.StartExport)
+		return q.callExports(q.component.Context(ctx), wasmbin.StartExport)
 	}
-	config.Input, config.Resolve = sourceArguments, nil // There is no network during startup.
+	config.Input, config.Resolve = engineArguments, nil // There is no network during startup.
 	config.StartFiles = nil
 	if slices.Contains(q.rev.receipt.Report.Imports, wasip2.HostCallImport) {
 		// The JavaScript engine reads the list of its imports from the environment. Programs get theirs from a file.
-		config.Input = "-i /app/init.js " + sourceArguments
+		config.Input = "-i /app/init.js " + engineArguments
 		config.Env = map[string]string{"IMPORT_CNT": "1", "IMPORT0_NAME": "call", "IMPORT0_ARGCNT": "3"}
 	}
 	q.component = wasip2.NewCall(q.exchange, config)
-	return q.callAll(q.component.Context(ctx), wasmbin.StartExport, component.Initialize, component.PostInitialize)
+	return q.callExports(q.component.Context(ctx), wasmbin.StartExport, component.Initialize, component.PostInitialize)
 }
 
-func keepHandles(q *request) (err error) {
-	q.rev.lingers = q.component.Startup().Lingers
+func saveComponentState(q *invocation) (err error) {
+	q.rev.mayOutliveClient = q.component.Startup().Lingers
 	if q.rev.source != nil {
 		q.rev.startFiles = q.component.TakeStartFiles()
 	}
@@ -200,14 +200,14 @@ func keepHandles(q *request) (err error) {
 	return err
 }
 
-func serveComponent(ctx context.Context, q *request, _ http.Handler) error {
+func serveComponent(ctx context.Context, q *invocation, _ http.Handler) error {
 	if q.component == nil {
 		q.component = wasip2.NewCall(q.exchange, q.componentConfig())
 	}
 	return q.component.Serve(q.component.Context(ctx))
 }
 
-func (q *request) componentConfig() wasip2.Config {
+func (q *invocation) componentConfig() wasip2.Config {
 	files := q.rev.files
 	var modified time.Time
 	if q.rev.source != nil {
@@ -216,22 +216,22 @@ func (q *request) componentConfig() wasip2.Config {
 	return wasip2.Config{
 		Env: q.rev.env, Files: files, Temp: q.instance.TakeBeside, Outbound: q.outbound, Connect: q.connect, Function: q.instance.Function, Handles: q.rev.handles,
 		MemoryLimit: q.instance.MemoryLimit(), Resolve: q.rev.resolve,
-		Lingers: q.lingering != nil, SkipWarmUp: q.rev.skipWarmUp,
+		Lingers: q.background != nil, SkipWarmUp: q.rev.skipWarmUp,
 		StartFiles: q.rev.startFiles, Modified: modified,
 	}
 }
 
 // closeComponent interrupts any read of the request body and waits for the component's pending reads.
-func (q *request) closeComponent() {
+func (q *invocation) closeComponent() {
 	if q.component == nil {
 		return
 	}
-	q.stopReading()
+	q.interruptBodyRead()
 	q.component.Close()
 }
 
-// stopReading interrupts a component's read of the request body.
-func (q *request) stopReading() {
+// interruptBodyRead interrupts a component's read of the request body.
+func (q *invocation) interruptBodyRead() {
 	if q.component.Reading() && http.NewResponseController(q.writer).SetReadDeadline(time.Unix(1, 0)) != nil {
 		_ = q.exchange.Request.Body.Close()
 	}

@@ -2,9 +2,9 @@ package runtime
 
 // What tests of the child's limits need.
 var (
-	LimitSelf   = limitSelf
+	LimitSelf   = limitOwnResources
 	WatchMemory = watchMemory
 )
 
 // Instrumented is above 1 under the race detector.
-const Instrumented = instrumented
+const Instrumented = raceLimitMultiplier

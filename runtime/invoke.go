@@ -99,13 +99,13 @@ func (r *Runtime) Invoke(ctx context.Context, id perigee.RevisionID, w http.Resp
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.DeadlineExceeded) {
 		return usage, fmt.Errorf("invoke %s: %w", id, cause) // already canceled; interrupting a guest would waste its instance
 	}
-	rev, err := r.acquire(id)
+	rev, err := r.acquireRevision(id)
 	if err != nil {
 		return usage, err
 	}
-	i, err := r.begin(ctx, rev, w, req)
+	i, err := r.acquireInstance(ctx, rev, w, req)
 	if err != nil {
-		r.release(rev)
+		r.releaseRevision(rev)
 		return usage, err
 	}
 	if next == nil {
@@ -116,30 +116,30 @@ func (r *Runtime) Invoke(ctx context.Context, id perigee.RevisionID, w http.Resp
 		ctx, cancel = context.WithTimeoutCause(ctx, rev.timeout, errDeadline)
 		defer cancel()
 	}
-	q := newRequest(r, rev, i, w, req)
-	q.holdsCPU = r.limit != nil
+	q := newInvocation(r, rev, i, w, req)
+	q.holdsCPU = r.cpuLimiter != nil
 	if m, ok := w.(Metered); ok {
 		m.Meter(q.usage)
 	}
 	r.config.Metrics.inFlight.Inc()
 	end := interruptIOOnCancel(ctx, w, q.exchange.Answer)
 	defer func() { end(err == nil) }()
-	if rev.lingers {
+	if rev.mayOutliveClient {
 		return q.serveDetached(ctx, next)
 	}
 	return q.serve(ctx, next)
 }
 
 // serve runs the guest and then releases the request's resources.
-func (q *request) serve(ctx context.Context, next http.Handler) (usage Usage, err error) {
+func (q *invocation) serve(ctx context.Context, next http.Handler) (usage Usage, err error) {
 	r, rev := q.runtime, q.rev
-	defer r.release(rev)
+	defer r.releaseRevision(rev)
 	defer func() {
-		usage = q.end()
+		usage = q.finish()
 		r.config.Metrics.inFlight.Dec()
-		r.config.Metrics.logDropped.Add(float64(q.dropped.Load()))
+		r.config.Metrics.logDropped.Add(float64(q.droppedLogBytes.Load()))
 		r.config.Metrics.invokeSeconds.Observe(usage.Wall.Seconds())
-		r.config.Metrics.invocations.WithLabelValues(outcome(usage, err)).Inc()
+		r.config.Metrics.invocations.WithLabelValues(outcomeLabel(usage, err)).Inc()
 	}()
 	if err = q.run(ctx, next); err != nil {
 		return usage, fmt.Errorf("invoke %s: %w", rev.function, err)
@@ -150,8 +150,8 @@ func (q *request) serve(ctx context.Context, next http.Handler) (usage Usage, er
 	return usage, nil
 }
 
-// acquire looks up a revision and reserves one of its concurrency slots.
-func (r *Runtime) acquire(id perigee.RevisionID) (*revision, error) {
+// acquireRevision looks up a revision and reserves one of its concurrency slots.
+func (r *Runtime) acquireRevision(id perigee.RevisionID) (*revision, error) {
 	r.mu.RLock()
 	rev, ok := r.revs[id]
 	if !ok {
@@ -161,54 +161,54 @@ func (r *Runtime) acquire(id perigee.RevisionID) (*revision, error) {
 	if rev.inFlight.Add(1) > rev.maxConcurrent {
 		rev.inFlight.Add(-1)
 		r.mu.RUnlock()
-		return nil, r.refused(rev, &Overload{Limit: LimitConcurrency, Detail: fmt.Sprintf("%d requests are running", rev.maxConcurrent)})
+		return nil, r.recordRejection(rev, &Overload{Limit: LimitConcurrency, Detail: fmt.Sprintf("%d requests are running", rev.maxConcurrent)})
 	}
 	rev.refs.Add(1)
 	r.active.Add(1)
 	r.mu.RUnlock()
-	rev.last.Store(time.Now().UnixNano())
+	rev.lastRequestNanos.Store(time.Now().UnixNano())
 	return rev, nil
 }
 
-// begin waits for the CPU limiter and returns an instance, waking the revision if necessary.
-func (r *Runtime) begin(ctx context.Context, rev *revision, w http.ResponseWriter, req *http.Request) (i *sandbox.Instance, err error) {
-	if r.limit != nil {
-		if err := r.limit.enter(ctx, &rev.flow, w); err != nil {
-			return nil, r.refused(rev, err)
+// acquireInstance waits for the CPU limiter and returns an instance, waking the revision if necessary.
+func (r *Runtime) acquireInstance(ctx context.Context, rev *revision, w http.ResponseWriter, req *http.Request) (i *sandbox.Instance, err error) {
+	if r.cpuLimiter != nil {
+		if err := r.cpuLimiter.acquire(ctx, &rev.flow, w); err != nil {
+			return nil, r.recordRejection(rev, err)
 		}
 		defer func() {
 			if err != nil {
-				r.limit.exit(&rev.flow, 0, 0)
+				r.cpuLimiter.release(&rev.flow, 0, 0)
 			}
 		}()
 	}
 	if rev.asleep.Load() {
-		if err := r.accept(ctx, rev, w, req); err != nil { // acknowledge first, because waking is slow
+		if err := r.acknowledgeRequest(ctx, rev, w, req); err != nil { // acknowledge first, because waking is slow
 			return nil, err
 		}
-		if err := r.wake(ctx, rev); err != nil {
+		if err := r.wakeRevision(ctx, rev); err != nil {
 			return nil, fmt.Errorf("invoke %s: %w", rev.function, err)
 		}
-		r.sleepIdle()
+		r.unmapIdleRevisions()
 	}
 	if i, err = rev.module.Get(); err != nil {
-		return nil, r.refused(rev, &Overload{Limit: LimitNodeMemory, Detail: err.Error()})
+		return nil, r.recordRejection(rev, &Overload{Limit: LimitNodeMemory, Detail: err.Error()})
 	}
-	if err := r.accept(ctx, rev, w, req); err != nil {
+	if err := r.acknowledgeRequest(ctx, rev, w, req); err != nil {
 		i.End(true)
 		return nil, err
 	}
 	return i, nil
 }
 
-func (r *Runtime) release(rev *revision) {
+func (r *Runtime) releaseRevision(rev *revision) {
 	rev.inFlight.Add(-1)
 	rev.unref()
 	r.active.Done()
 }
 
-// refused records the metrics for a rejected request and wraps its error.
-func (r *Runtime) refused(rev *revision, err error) error {
+// recordRejection records the metrics for a rejected request and wraps its error.
+func (r *Runtime) recordRejection(rev *revision, err error) error {
 	if full := (*Overload)(nil); errors.As(err, &full) {
 		r.config.Metrics.invocations.WithLabelValues("overloaded").Inc()
 		r.config.Metrics.refusals.WithLabelValues(full.Limit).Inc()
@@ -238,8 +238,8 @@ func interruptIOOnCancel(ctx context.Context, w http.ResponseWriter, a *abi.Answ
 	}
 }
 
-// outcome is the label of an invocation in the metrics.
-func outcome(u Usage, err error) string {
+// outcomeLabel returns the value of an invocation's "outcome" metric label.
+func outcomeLabel(u Usage, err error) string {
 	var guest *GuestError
 	switch {
 	case err == nil && u.Exception != "":

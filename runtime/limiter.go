@@ -20,96 +20,96 @@ const maxGuestsPerCPU = 32
 // trust a load report for the same duration.
 const saturationWindow = time.Second
 
-// limiter limits how many guests use the CPU concurrently; see package overload. Guests blocked on I/O do not count. It
-// is safe for concurrent use.
-type limiter struct {
+// cpuLimiter limits how many guests use the CPU concurrently; see package overload. Guests blocked on I/O do not count.
+// It is safe for concurrent use.
+type cpuLimiter struct {
 	metrics *Metrics
 
 	mu   sync.Mutex // guards core, and the flows of all revisions
 	core *overload.Limiter
 }
 
-func newLimiter(m *Metrics) *limiter {
+func newCPULimiter(m *Metrics) *cpuLimiter {
 	n := goruntime.GOMAXPROCS(0)
-	return &limiter{metrics: m, core: overload.New(n, maxGuestsPerCPU*n)}
+	return &cpuLimiter{metrics: m, core: overload.New(n, maxGuestsPerCPU*n)}
 }
 
-// enter waits for a CPU slot. The wait is short if another node can serve the request. The error is an *Overload or the
-// cause of ctx.
-func (l *limiter) enter(ctx context.Context, f *overload.Flow, to http.ResponseWriter) error {
+// acquire waits for a CPU slot. The wait is short if another node can serve the request. The error is an *Overload or
+// the cause of ctx.
+func (l *cpuLimiter) acquire(ctx context.Context, f *overload.Flow, to http.ResponseWriter) error {
 	began := time.Now()
 	lone, ok := to.(Lone)
 	alone := ok && lone.Alone()
 	l.mu.Lock()
 	w := l.core.Enter(f, alone, began)
 	if w == nil {
-		l.unlock()
+		l.updateGaugesAndUnlock()
 		return nil
 	}
 	decided := make(chan bool, 1)
 	w.Decide = func(admitted bool) { decided <- admitted }
 	busy, waiting := l.core.Busy(), l.core.Waiting()
-	l.unlock()
+	l.updateGaugesAndUnlock()
 	defer func() { l.metrics.queueSeconds.Observe(time.Since(began).Seconds()) }()
 	if a, ok := to.(Accepter); ok && alone { // acknowledge now, or the forwarding node would time out
 		a.Accept()
 	}
-	patience := time.NewTimer(w.Patience)
-	defer patience.Stop()
+	timeout := time.NewTimer(w.Patience)
+	defer timeout.Stop()
 	select {
 	case admitted := <-decided:
-		return l.verdict(admitted, busy, waiting)
-	case <-patience.C:
+		return l.admissionError(admitted, busy, waiting)
+	case <-timeout.C:
 	case <-ctx.Done():
 	}
 	l.mu.Lock()
-	gone := l.core.GiveUp(w)
-	l.unlock()
+	removed := l.core.GiveUp(w)
+	l.updateGaugesAndUnlock()
 	switch {
-	case !gone: // the decision raced with the timeout
-		return l.verdict(<-decided, busy, waiting)
+	case !removed: // the decision raced with the timeout
+		return l.admissionError(<-decided, busy, waiting)
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	}
-	return l.verdict(false, busy, waiting)
+	return l.admissionError(false, busy, waiting)
 }
 
-func (l *limiter) verdict(admitted bool, busy, waiting int) error {
+func (l *cpuLimiter) admissionError(admitted bool, busy, waiting int) error {
 	if admitted {
 		return nil
 	}
 	return &Overload{Limit: LimitNodeProcessor, Detail: fmt.Sprintf("%d requests are running on this node and %d are queued", busy, waiting)}
 }
 
-// exit releases the slot acquired by enter.
-func (l *limiter) exit(f *overload.Flow, computed, delayed time.Duration) {
+// release releases the slot taken by acquire.
+func (l *cpuLimiter) release(f *overload.Flow, cpuTime, cpuWaitTime time.Duration) {
 	l.mu.Lock()
-	l.core.Exit(f, computed, delayed, time.Now())
-	l.unlock()
+	l.core.Exit(f, cpuTime, cpuWaitTime, time.Now())
+	l.updateGaugesAndUnlock()
 }
 
 // awaitIO releases the request's CPU slot while wait blocks on I/O.
-func (l *limiter) awaitIO(f *overload.Flow, wait func()) {
+func (l *cpuLimiter) awaitIO(f *overload.Flow, wait func()) {
 	l.mu.Lock()
 	l.core.Pause(f, time.Now())
-	l.unlock()
+	l.updateGaugesAndUnlock()
 	defer func() { // wait may panic to abort the guest
 		l.mu.Lock()
 		l.core.Resume(f)
-		l.unlock()
+		l.updateGaugesAndUnlock()
 	}()
 	wait()
 }
 
-// unlock updates the gauges and unlocks mu.
-func (l *limiter) unlock() {
-	l.metrics.computing.Set(float64(l.core.Busy()))
-	l.metrics.limit.Set(float64(l.core.Limit()))
+// updateGaugesAndUnlock updates the gauges and unlocks mu.
+func (l *cpuLimiter) updateGaugesAndUnlock() {
+	l.metrics.requestsOnCPU.Set(float64(l.core.Busy()))
+	l.metrics.cpuLimit.Set(float64(l.core.Limit()))
 	l.mu.Unlock()
 }
 
-// crowded returns the flow's number of running requests and whether one was queued recently.
-func (l *limiter) crowded(f *overload.Flow) (busy int, yes bool) {
+// saturation returns the flow's number of running requests and whether one was queued recently.
+func (l *cpuLimiter) saturation(f *overload.Flow) (busy int, saturated bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return f.Crowded(saturationWindow, time.Now())
@@ -129,14 +129,14 @@ type Lone interface {
 	Alone() bool
 }
 
-// accept acknowledges a request to its sender. It returns an error if the sender has canceled the request.
-func (r *Runtime) accept(ctx context.Context, rev *revision, w http.ResponseWriter, req *http.Request) error {
+// acknowledgeRequest acknowledges a request to its sender. It returns an error if the sender has canceled the request.
+func (r *Runtime) acknowledgeRequest(ctx context.Context, rev *revision, w http.ResponseWriter, req *http.Request) error {
 	a, ok := w.(Accepter)
 	switch {
 	case !ok:
 		return nil
-	case r.limit != nil && req.Body != nil && req.Body != http.NoBody:
-		r.limit.awaitIO(&rev.flow, a.Accept)
+	case r.cpuLimiter != nil && req.Body != nil && req.Body != http.NoBody:
+		r.cpuLimiter.awaitIO(&rev.flow, a.Accept)
 	default:
 		a.Accept()
 	}

@@ -9,7 +9,7 @@ type dirLock struct{}
 
 func lockDir(string) (dirLock, bool, error) { return dirLock{}, true, nil }
 
-func (dirLock) share() error { return nil }
+func (dirLock) lockShared() error { return nil }
 
 func (dirLock) unlock() error { return nil }
 

@@ -17,22 +17,22 @@ import (
 type dirLock struct{ f *os.File }
 
 // lockDir locks dir and reports whether it got the lock exclusively. If so, the caller may clean up after crashed
-// processes before it calls share. Other callers block until then.
-func lockDir(dir string) (l dirLock, alone bool, err error) {
+// processes before it calls lockShared. Other callers block until then.
+func lockDir(dir string) (l dirLock, exclusive bool, err error) {
 	if l.f, err = os.OpenFile(filepath.Join(dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600); err != nil {
 		return l, false, fmt.Errorf("lock the code cache: %w", err)
 	}
 	if unix.Flock(int(l.f.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
 		return l, true, nil
 	}
-	if err := l.share(); err != nil {
+	if err := l.lockShared(); err != nil {
 		return l, false, errors.Join(err, l.unlock())
 	}
 	return l, false, nil
 }
 
-// share takes the lock in shared mode, downgrading an exclusive lock.
-func (l dirLock) share() error {
+// lockShared takes the lock in shared mode, downgrading an exclusive lock.
+func (l dirLock) lockShared() error {
 	if err := unix.Flock(int(l.f.Fd()), unix.LOCK_SH); err != nil {
 		return fmt.Errorf("lock the code cache: %w", err)
 	}

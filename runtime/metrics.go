@@ -21,11 +21,11 @@ type Metrics struct {
 	logDropped    prometheus.Counter
 	refusals      *prometheus.CounterVec // limit: see Overload.Limit
 	queueSeconds  prometheus.Histogram
-	computing     prometheus.Gauge
-	limit         prometheus.Gauge
+	requestsOnCPU prometheus.Gauge
+	cpuLimit      prometheus.Gauge
 }
 
-// NewMetrics registers the metrics; a nil registerer counts without exporting.
+// NewMetrics registers the metrics; if reg is nil, they are recorded but not exported.
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m := &Metrics{
 		invocations: prometheus.NewCounterVec(prometheus.CounterOpts{
@@ -86,22 +86,22 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Help:    "Time that queued requests waited for the CPU until they ran or were rejected.",
 			Buckets: prometheus.ExponentialBuckets(100e-6, 2, 11),
 		}),
-		computing: prometheus.NewGauge(prometheus.GaugeOpts{
+		requestsOnCPU: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "perigee_runtime_computing_requests",
 			Help: "Requests that are using the CPU, excluding those that wait for I/O.",
 		}),
-		limit: prometheus.NewGauge(prometheus.GaugeOpts{
+		cpuLimit: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "perigee_runtime_limit_requests",
 			Help: "The adaptive limit on the number of requests that may use the CPU concurrently.",
 		}),
 	}
 	if reg != nil {
-		reg.MustRegister(m.invocations, m.invokeSeconds, m.admissions, m.admitSeconds, m.loadSeconds, m.loaded, m.sleeps, m.evictions, m.inFlight, m.memoryBytes, m.logDropped, m.refusals, m.queueSeconds, m.computing, m.limit)
+		reg.MustRegister(m.invocations, m.invokeSeconds, m.admissions, m.admitSeconds, m.loadSeconds, m.loaded, m.sleeps, m.evictions, m.inFlight, m.memoryBytes, m.logDropped, m.refusals, m.queueSeconds, m.requestsOnCPU, m.cpuLimit)
 	}
 	return m
 }
 
-func (m *Metrics) admit(outcome string, took time.Duration) {
+func (m *Metrics) recordAdmission(outcome string, elapsed time.Duration) {
 	m.admissions.WithLabelValues(outcome).Inc()
-	m.admitSeconds.Observe(took.Seconds())
+	m.admitSeconds.Observe(elapsed.Seconds())
 }

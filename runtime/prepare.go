@@ -13,19 +13,21 @@ import (
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
-// prepareTime limits the initialization of a guest before its memory image is taken.
-const prepareTime = 5 * time.Second
+// prepareTimeout limits the initialization of a guest before its memory image is taken.
+const prepareTimeout = 5 * time.Second
 
-// programPrepareTime replaces prepareTime for an engine, which may have to parse megabytes of a framework on a busy node.
-const programPrepareTime = 30 * time.Second
+// programPrepareTimeout replaces prepareTimeout for an engine, which may have to parse megabytes of a framework on a
+// busy node.
+const programPrepareTimeout = 30 * time.Second
 
-// prepare initializes a guest without a request and takes a memory image, from which later instances start. For modules
-// this is an optimization: if initialization fails, leaves files open or changes state that an image cannot capture, it
-// is repeated for each request. Language engines require the image, because they read their program only once.
-func (r *Runtime) prepare(ctx context.Context, rev *revision) error {
-	limit := prepareTime
+// prepareImage initializes a guest without a request and takes a memory image, from which later instances start. For
+// modules this is an optimization: if initialization fails, leaves files open or changes state that an image cannot
+// capture, it is repeated for each request. Language engines require the image, because they read their program only
+// once.
+func (r *Runtime) prepareImage(ctx context.Context, rev *revision) error {
+	limit := prepareTimeout
 	if rev.source != nil {
-		limit = programPrepareTime
+		limit = programPrepareTimeout
 	}
 	if rev.timeout > 0 {
 		limit = min(limit, rev.timeout)
@@ -33,17 +35,17 @@ func (r *Runtime) prepare(ctx context.Context, rev *revision) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	err := rev.module.Prepare(ctx, func(ctx context.Context, i *sandbox.Instance) error {
-		q := newRequest(r, rev, i, discardWriter{}, &http.Request{Method: http.MethodGet, URL: &url.URL{Path: "/"}})
+		q := newInvocation(r, rev, i, discardWriter{}, &http.Request{Method: http.MethodGet, URL: &url.URL{Path: "/"}})
 		defer q.close()
 		q.preparing = true
 		var output []string
 		if rev.source != nil {
 			q.captureOutput(&output)
 		}
-		ctx = q.bind(ctx)
-		if err := rev.program.start(ctx, q); err != nil {
+		ctx = q.bindContext(ctx)
+		if err := rev.hooks.start(ctx, q); err != nil {
 			if rev.source != nil {
-				err = q.startupError(q.diagnose(ctx, err, "during startup"), output)
+				err = q.startupError(q.classifyError(ctx, err, "during startup"), output)
 			}
 			return err
 		}
@@ -53,8 +55,8 @@ func (r *Runtime) prepare(ctx context.Context, rev *revision) error {
 		if err := q.checkStartupRandomness(); err != nil {
 			return err
 		}
-		if rev.program.keep != nil {
-			return rev.program.keep(q)
+		if rev.hooks.saveState != nil {
+			return rev.hooks.saveState(q)
 		}
 		return nil
 	})
@@ -72,7 +74,7 @@ var errStartupRandomness = errors.New("guest read random bytes or the time durin
 
 // checkStartupRandomness ensures that requests restored from the guest's current state will not share random numbers.
 // It returns errStartupRandomness if that is impossible.
-func (q *request) checkStartupRandomness() error {
+func (q *invocation) checkStartupRandomness() error {
 	if q.rev.sharesRandomness {
 		return nil
 	}
@@ -81,9 +83,9 @@ func (q *request) checkStartupRandomness() error {
 	}
 	d := q.exchange.Draws
 	if d.Seed != 0 {
-		q.rev.seeds = findGoSeeds(q.memory(), d.Seed)
+		q.rev.randStates = findGoRandStates(q.memory(), d.Seed)
 	}
-	if d.Others > 0 || d.Seed != 0 && q.rev.seeds == nil {
+	if d.Others > 0 || d.Seed != 0 && q.rev.randStates == nil {
 		return errStartupRandomness
 	}
 	return nil
@@ -94,10 +96,10 @@ var errWarmUpRandomness = errors.New("warm is ignored because its request draws 
 
 const topLevelRandomnessWarning = "top-level code draws random values, which all requests share: generate ids and keys inside the handler"
 
-// checkProgramRandomness looks for random values in the image of a program. Libraries seed their id generators on first use,
-// so the image must not contain a warm-up request that drew any. Top-level code cannot be left out, and starting an
-// engine for each request would take too long, so values drawn there only cause a warning.
-func (q *request) checkProgramRandomness() error {
+// checkProgramRandomness looks for random values in the image of a program. Libraries seed their id generators on first
+// use, so the image must not contain a warm-up request that drew any. Top-level code cannot be left out, and starting
+// an engine for each request would take too long, so values drawn there only cause a warning.
+func (q *invocation) checkProgramRandomness() error {
 	startup := q.component.Startup()
 	if startup.RandomWarmUp {
 		return errWarmUpRandomness

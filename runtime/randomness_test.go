@@ -58,7 +58,7 @@ func TestRequestsAreUnrelated(t *testing.T) {
 }
 
 // TestGoThrowsOtherDice checks that the functions of Go's math/rand give other numbers in each request, though all
-// begin from one image. It fails if a release of Go changes where they come from: see goSeeds.
+// begin from one image. It fails if a release of Go changes where they come from: see goRandStateAddrs.
 func TestGoThrowsOtherDice(t *testing.T) {
 	r := open(t, runtime.Config{})
 	if err := r.Load(t.Context(), "f", runtime.Spec{Function: "f", Wasm: testguest(t)}); err != nil {

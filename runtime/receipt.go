@@ -30,9 +30,9 @@ const (
 	stagingPrefix = "admit-"
 )
 
-// receipt records that this machine compiled a module, with which engine and into which file. Its file name is the
-// digest of the original module.
-type receipt struct {
+// compileReceipt records that this machine compiled a module, with which engine and into which file. Its file name is
+// the digest of the original module.
+type compileReceipt struct {
 	Module   perigee.Digest `json:"module"`
 	Skeleton perigee.Digest `json:"skeleton"`         // digest of the rewritten module's skeleton
 	Engine   string         `json:"engine"`           // wazero version, architecture, OS, CPU features and rewriter version
@@ -45,8 +45,8 @@ type receipt struct {
 	Sum      perigee.Digest `json:"sum"` // checksum of the receipt's JSON with Sum zeroed
 }
 
-// sum computes the receipt's checksum.
-func (rec receipt) sum() perigee.Digest {
+// checksum computes the receipt's checksum.
+func (rec compileReceipt) checksum() perigee.Digest {
 	rec.Sum = perigee.Digest{}
 	b, err := json.Marshal(rec)
 	if err != nil {
@@ -57,22 +57,22 @@ func (rec receipt) sum() perigee.Digest {
 
 // engineID identifies everything that compiled code depends on. Code compiled for a different CPU model must not be
 // used, even if it appears to run.
-func engineID(codeID string) string { return codeID + "+" + processorID() }
+func engineID(codeID string) string { return codeID + "+" + cpuFingerprint() }
 
-// processorID hashes the CPU features and the rewriter version. It is cached because every load needs it.
-var processorID = sync.OnceValue(func() string {
+// cpuFingerprint hashes the CPU features and the rewriter version. It is cached because every load needs it.
+var cpuFingerprint = sync.OnceValue(func() string {
 	h := digest.New()
 	fmt.Fprintf(h, "%v %v %s rewriter %d", cpu.X86, cpu.ARM64, goruntime.GOARCH, wasmbin.RewriterVersion(goruntime.GOARCH))
 	return digest.Of(h).Short()
 })
 
-func fileName(d perigee.Digest) string { return hex.EncodeToString(d[:]) }
+func digestFileName(d perigee.Digest) string { return hex.EncodeToString(d[:]) }
 
-func receiptName(d perigee.Digest) string { return fileName(d) + ".json" }
+func receiptName(d perigee.Digest) string { return digestFileName(d) + ".json" }
 
 // readReceipt returns a module's receipt after verifying that it matches this engine and that its code is intact.
-func (r *Runtime) readReceipt(module perigee.Digest) (receipt, error) {
-	var rec receipt
+func (r *Runtime) readReceipt(module perigee.Digest) (compileReceipt, error) {
+	var rec compileReceipt
 	b, err := os.ReadFile(filepath.Join(r.config.Dir, receiptDir, receiptName(module)))
 	if err != nil {
 		return rec, err
@@ -81,12 +81,12 @@ func (r *Runtime) readReceipt(module perigee.Digest) (receipt, error) {
 		return rec, fmt.Errorf("read receipt: %w", err)
 	}
 	switch {
-	case rec.Sum != rec.sum():
+	case rec.Sum != rec.checksum():
 		return rec, errors.New("read receipt: checksum mismatch")
 	case rec.Module != module:
 		return rec, errors.New("read receipt: module digest mismatch")
 	case rec.Engine != engineID(r.codeID):
-		return rec, fmt.Errorf("read receipt: made by engine %s, this is %s", rec.Engine, engineID(r.codeID))
+		return rec, fmt.Errorf("read receipt: the code was compiled by engine %s, but this process uses %s", rec.Engine, engineID(r.codeID))
 	case rec.Report.ABI == ABIComponent && rec.Linker != component.Version:
 		return rec, errors.New("read receipt: linker version mismatch")
 	case !filepath.IsLocal(rec.Entry):
@@ -103,8 +103,8 @@ func (r *Runtime) readReceipt(module perigee.Digest) (receipt, error) {
 }
 
 // writeReceipt stores a receipt atomically.
-func (r *Runtime) writeReceipt(rec receipt) error {
-	rec.Sum = rec.sum()
+func (r *Runtime) writeReceipt(rec compileReceipt) error {
+	rec.Sum = rec.checksum()
 	b, err := json.MarshalIndent(rec, "", "\t")
 	if err == nil {
 		err = atomicfile.WriteSync(filepath.Join(r.config.Dir, receiptDir, receiptName(rec.Module)), b)

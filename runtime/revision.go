@@ -56,14 +56,14 @@ type Line struct {
 type revision struct {
 	id               perigee.RevisionID
 	function         string
-	program          program
+	hooks            abiHooks
 	features         uint32         // http-wasm features enabled in the image
 	handles          wasip2.Handles // component resources open in the image
 	module           *sandbox.Module
-	lingers          bool    // the guest may outlive its client
-	sharesRandomness bool    // requests may share random values from startup
-	seeds            goSeeds // Go's random number generators in the image
-	receipt          receipt
+	mayOutliveClient bool             // the guest may outlive its client
+	sharesRandomness bool             // requests may share random values from startup
+	randStates       goRandStateAddrs // Go's random number generators in the image
+	receipt          compileReceipt
 	linked           *wasmbin.Rewritten // the linked language engine, or nil if not read yet
 	env              map[string]string
 	environ          []string // env as NAME=value strings
@@ -72,26 +72,26 @@ type revision struct {
 	resolve          socket.Resolver
 	files            fs.FS
 	source           *Program      // nil unless the module is a language engine
-	timeout          time.Duration // 0 = none
-	fuel             uint64        // 0 = no limit
+	timeout          time.Duration // 0 means no timeout
+	fuel             uint64        // 0 means no limit
 	maxConcurrent    int32         // limit on concurrent requests
 	reportedSlots    int32         // capacity reported by Stats, in concurrent requests
 	logger           *slog.Logger
 	logRate          *abi.LogRate
-	keep             func(abi.Line) // receives guest log lines; may be nil
+	onLogLine        func(abi.Line) // receives guest log lines; may be nil
 
-	skipWarmUp bool   // its warm-up request draws random values
+	skipWarmUp bool   // the warm-up request is skipped because it reads random values
 	warning    string // see Runtime.StartWarning
 
 	startFiles *wasip2.StartFiles // the files in the image of a program
 
-	flow     overload.Flow // guarded by the limiter
-	inFlight atomic.Int32
-	refs     atomic.Int32 // 1 while loaded, and 1 for each request; the last closes the module
-	last     atomic.Int64 // time of the last request in Unix nanoseconds
+	flow             overload.Flow // guarded by the limiter
+	inFlight         atomic.Int32
+	refs             atomic.Int32 // one reference while loaded plus one per request; releasing the last closes the module
+	lastRequestNanos atomic.Int64 // time of the last request in Unix nanoseconds
 
-	waking sync.Mutex // serializes changes to asleep
-	asleep atomic.Bool
+	sleepMu sync.Mutex // serializes changes to asleep
+	asleep  atomic.Bool
 }
 
 // maxInFlight limits concurrent requests when limits.concurrency is unset. The memory budget is usually reached first;
@@ -102,24 +102,24 @@ const maxInFlight = 10_000
 // missing, corrupt or from another engine version. Loading a loaded revision does nothing. The error is an *ErrRefused,
 // ErrQuarantined or a local failure.
 func (r *Runtime) Load(ctx context.Context, id perigee.RevisionID, spec Spec) error {
-	if r.has(id) {
+	if r.isLoaded(id) {
 		return nil
 	}
-	return r.put(ctx, id, spec, false)
+	return r.loadAndRegister(ctx, id, spec, false)
 }
 
 // Reload is like Load, but replaces a loaded revision, for example to change its environment. In-flight requests are
 // not affected.
 func (r *Runtime) Reload(ctx context.Context, id perigee.RevisionID, spec Spec) error {
-	return r.put(ctx, id, spec, true)
+	return r.loadAndRegister(ctx, id, spec, true)
 }
 
-func (r *Runtime) put(ctx context.Context, id perigee.RevisionID, spec Spec, replace bool) error {
+func (r *Runtime) loadAndRegister(ctx context.Context, id perigee.RevisionID, spec Spec, replace bool) error {
 	if spec.Limits.Memory == 0 {
 		spec.Limits.Memory = perigee.DefaultMemory
 	}
 	start := time.Now()
-	rev, err := r.load(ctx, id, spec)
+	rev, err := r.buildRevision(ctx, id, spec)
 	if err != nil {
 		return fmt.Errorf("load %s %s: %w", spec.Function, id, err)
 	}
@@ -137,13 +137,13 @@ func (r *Runtime) put(ctx context.Context, id perigee.RevisionID, spec Spec, rep
 		old.unref()
 	}
 	r.config.Logger.Info("revision loaded", "function", spec.Function, "digest", spec.Digest, "dur", time.Since(start))
-	r.sleepIdle()
+	r.unmapIdleRevisions()
 	return nil
 }
 
-// load builds and initializes a revision without registering it.
-func (r *Runtime) load(ctx context.Context, id perigee.RevisionID, spec Spec) (*revision, error) {
-	rec, linked, err := r.moduleOf(ctx, &spec)
+// buildRevision builds and initializes a revision without registering it.
+func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec Spec) (*revision, error) {
+	rec, linked, err := r.compiledModuleFor(ctx, &spec)
 	if err != nil {
 		return nil, err
 	}
@@ -155,27 +155,27 @@ func (r *Runtime) load(ctx context.Context, id perigee.RevisionID, spec Spec) (*
 		return nil, &ErrRefused{Rule: "isolation", Detail: `the function is a component, whose instances serve one request each; remove isolation = "shared"`}
 	}
 	rev := &revision{
-		id: id, function: spec.Function, receipt: rec, linked: linked, program: programs[rec.Report.ABI],
-		env: spec.Env, environ: environ(spec.Env), files: spec.Files, source: spec.Program, sender: spec.Outbound, dial: spec.Dial, resolve: spec.Resolve,
+		id: id, function: spec.Function, receipt: rec, linked: linked, hooks: hooksByABI[rec.Report.ABI],
+		env: spec.Env, environ: sortedEnviron(spec.Env), files: spec.Files, source: spec.Program, sender: spec.Outbound, dial: spec.Dial, resolve: spec.Resolve,
 		timeout: time.Duration(spec.Limits.Timeout), fuel: spec.Limits.Fuel,
 		maxConcurrent: int32(spec.Limits.Concurrency), reportedSlots: int32(spec.Limits.Concurrency),
 		logger: r.config.Logger.With("function", spec.Function, "revision", id), logRate: abi.NewLogRate(),
 	}
 	if r.config.Lines != nil {
-		rev.keep = func(l abi.Line) {
+		rev.onLogLine = func(l abi.Line) {
 			r.config.Lines(Line{l.Time, l.Level, spec.Function, id, l.Request, l.Text})
 		}
 	}
 	if rev.maxConcurrent == 0 {
 		rev.maxConcurrent, rev.reportedSlots = maxInFlight, int32(r.config.Slots)
 	}
-	rev.lingers = slices.Contains(rec.Report.Imports, httpwasm.Extension+"."+httpwasm.WaitUntil)
+	rev.mayOutliveClient = slices.Contains(rec.Report.Imports, httpwasm.Extension+"."+httpwasm.WaitUntil)
 	rev.refs.Store(1)
-	rev.last.Store(time.Now().UnixNano())
+	rev.lastRequestNanos.Store(time.Now().UnixNano())
 	options := sandbox.Options{Memory: int64(spec.Limits.Memory)}
 	if spec.Program != nil {
-		// An interpreter has large frames. With this allowance, the JavaScript engine reaches its own recursion limit first
-		// and throws an exception that the program can catch.
+		// An interpreter has large frames. With this allowance, the JavaScript engine reaches its own recursion limit
+		// first and throws an exception that the program can catch.
 		options.ExtraDepth = wasmbin.MaxDepth
 		if slices.Contains(rec.Report.Imports, wasip2.HostExchangeImport) {
 			options.ExtraDepth = 8 * wasmbin.MaxDepth // CPython's evaluation loop is one very large function.
@@ -189,28 +189,28 @@ func (r *Runtime) load(ctx context.Context, id perigee.RevisionID, spec Spec) (*
 	case "image":
 		rev.sharesRandomness = true
 	}
-	return rev, r.startUp(ctx, rev, spec.Wasm, options)
+	return rev, r.initRevision(ctx, rev, spec.Wasm, options)
 }
 
-// startUp maps a revision's code and initializes the guest. If the process crashes meanwhile, the breaker attributes
-// the crash to the module.
-func (r *Runtime) startUp(ctx context.Context, rev *revision, wasm []byte, o sandbox.Options) error {
-	done, err := acquireSemaphore(ctx, r.loading)
+// initRevision maps a revision's code and initializes the guest. If the process crashes meanwhile, the breaker
+// attributes the crash to the module.
+func (r *Runtime) initRevision(ctx context.Context, rev *revision, wasm []byte, o sandbox.Options) error {
+	done, err := acquireSemaphore(ctx, r.loadSem)
 	if err != nil {
 		return err
 	}
 	defer done()
-	if err := r.breaker.begin(rev.receipt.Module); err != nil {
+	if err := r.breaker.beginLoad(rev.receipt.Module); err != nil {
 		return err
 	}
-	defer r.breaker.end(rev.receipt.Module)
+	defer r.breaker.endLoad(rev.receipt.Module)
 	if err := r.mapCode(ctx, rev, wasm, o); err != nil {
 		return err
 	}
-	err = r.prepare(ctx, rev) // does not block other revisions from waking
+	err = r.prepareImage(ctx, rev) // does not block other revisions from waking
 	if errors.Is(err, errWarmUpRandomness) {
 		rev.skipWarmUp = true
-		err = r.prepare(ctx, rev)
+		err = r.prepareImage(ctx, rev)
 	}
 	if err != nil && rev.source != nil {
 		rev.module.Close()
@@ -222,7 +222,7 @@ func (r *Runtime) startUp(ctx context.Context, rev *revision, wasm []byte, o san
 // mapCode creates a revision's sandbox module from cached code. wazero silently compiles on a cache miss, which must
 // not happen in this process, so ensureCompiled must have verified the cache entry.
 func (r *Runtime) mapCode(ctx context.Context, rev *revision, wasm []byte, o sandbox.Options) error {
-	done, err := acquireSemaphore(ctx, r.mapping)
+	done, err := acquireSemaphore(ctx, r.mapSem)
 	if err != nil {
 		return err
 	}
@@ -230,8 +230,8 @@ func (r *Runtime) mapCode(ctx context.Context, rev *revision, wasm []byte, o san
 	start := time.Now()
 	module := rev.linked
 	if module == nil {
-		if module, err = r.rewrite(rev.receipt, wasm); err != nil { // reproduces the child's cache key
-			return refused(err)
+		if module, err = r.instrumentModule(rev.receipt, wasm); err != nil { // reproduces the child's cache key
+			return asRefusedError(err)
 		}
 	}
 	if rev.source != nil {
@@ -243,7 +243,7 @@ func (r *Runtime) mapCode(ctx context.Context, rev *revision, wasm []byte, o san
 	if rev.module, err = r.engine.Load(ctx, module, o); err != nil {
 		return err
 	}
-	if err := r.checkCode(rev.receipt); err != nil { // if the file was just removed, the mapped code only traps
+	if err := r.checkCodeFile(rev.receipt); err != nil { // if the file was just removed, the mapped code only traps
 		rev.module.Close()
 		return err
 	}
@@ -252,24 +252,24 @@ func (r *Runtime) mapCode(ctx context.Context, rev *revision, wasm []byte, o san
 }
 
 // acquireSemaphore acquires a semaphore and returns a function that releases it.
-func acquireSemaphore(ctx context.Context, place chan struct{}) (done func(), err error) {
+func acquireSemaphore(ctx context.Context, sem chan struct{}) (done func(), err error) {
 	select {
-	case place <- struct{}{}:
-		return func() { <-place }, nil
+	case sem <- struct{}{}:
+		return func() { <-sem }, nil
 	case <-ctx.Done():
 		return nil, fmt.Errorf("wait for other loads: %w", context.Cause(ctx))
 	}
 }
 
-func (r *Runtime) has(id perigee.RevisionID) bool {
+func (r *Runtime) isLoaded(id perigee.RevisionID) bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	_, ok := r.revs[id]
 	return ok
 }
 
-// environ converts env to sorted NAME=value strings.
-func environ(env map[string]string) []string {
+// sortedEnviron converts env to sorted NAME=value strings.
+func sortedEnviron(env map[string]string) []string {
 	out := make([]string, 0, len(env))
 	for _, k := range slices.Sorted(maps.Keys(env)) {
 		out = append(out, k+"="+env[k])

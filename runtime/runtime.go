@@ -21,8 +21,8 @@
 //	code/wazero-<version>-<arch>-<os>/<key>   compiled code, written by wazero in the child
 //	modules/<digest of the module>.wasm       the module without function bodies (skeleton), used as cache key
 //	modules/<digest of the module>.linked     a linked component's data and metadata
-//	receipts/<digest of the module>           JSON, see receipt
-//	loading/<digest of the module>            JSON, see breaker
+//	receipts/<digest of the module>           JSON, see compileReceipt
+//	loading/<digest of the module>            JSON, see crashLoopBreaker
 //	admit-*                                   staging directories of running children; removed by New and Admit
 //	lock, admit.lock                          held by the Runtimes that use the directory
 //
@@ -64,12 +64,12 @@ type Config struct {
 	Slots        int           // capacity that Stats reports when limits.concurrency is unset; default 16 per CPU
 	Lines        func(Line)    // optionally receives guest log lines in addition to Logger; must not block
 	Logger       *slog.Logger  // default slog.Default()
-	Metrics      *Metrics      // default: counted, not exported
+	Metrics      *Metrics      // default: recorded but not exported
 	DisableReuse bool          // creates a new instance for each request, for debugging
 	DisableLimit bool          // turns off the adaptive CPU limit, for benchmarks
 }
 
-func (c *Config) fill() error {
+func (c *Config) setDefaults() error {
 	if c.Dir == "" {
 		return errors.New("runtime: Dir is empty: name a directory for compiled code")
 	}
@@ -107,18 +107,18 @@ var (
 
 // Runtime holds the loaded revisions of a node. It is safe for concurrent use.
 type Runtime struct {
-	config Config
-	limits abi.Limits
-	engine *sandbox.Engine
-	limit  *limiter // nil with Config.DisableLimit
-	codeID string   // name of the engine's directory under code/: version, architecture, system
-	lock   dirLock
+	config     Config
+	limits     abi.Limits
+	engine     *sandbox.Engine
+	cpuLimiter *cpuLimiter // nil with Config.DisableLimit
+	codeID     string      // name of the engine's directory under code/: version, architecture, system
+	lock       dirLock
 
-	breaker   breaker
-	engines   engines
-	admitting chan struct{} // semaphore: one admission child at a time
-	loading   chan struct{} // semaphore: one revision is loaded and initialized at a time
-	mapping   chan struct{} // semaphore: one module is read into memory at a time
+	breaker  crashLoopBreaker
+	engines  engineCache
+	admitSem chan struct{} // semaphore: one admission child at a time
+	loadSem  chan struct{} // semaphore: one revision is loaded and initialized at a time
+	mapSem   chan struct{} // semaphore: one module is read into memory at a time
 
 	mu     sync.RWMutex // guards revs and closed
 	revs   map[perigee.RevisionID]*revision
@@ -128,9 +128,9 @@ type Runtime struct {
 
 // New opens the cache directory and starts wazero. Several Runtimes, in one or more processes, may share a directory
 // and its compiled code. The first to open it removes incomplete code and code from other engine versions, and records
-// a crash for any module whose load was interrupted (see breaker).
+// a crash for any module whose load was interrupted (see crashLoopBreaker).
 func New(c Config) (*Runtime, error) {
-	if err := c.fill(); err != nil {
+	if err := c.setDefaults(); err != nil {
 		return nil, err
 	}
 	for _, sub := range []string{codeDir, moduleDir, receiptDir, loadingDir} {
@@ -141,7 +141,7 @@ func New(c Config) (*Runtime, error) {
 	if err := os.Chmod(c.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open the code cache: %w", err)
 	}
-	lock, alone, err := lockDir(c.Dir)
+	lock, exclusive, err := lockDir(c.Dir)
 	if err != nil {
 		return nil, err
 	}
@@ -150,18 +150,18 @@ func New(c Config) (*Runtime, error) {
 		limits: abi.Limits{Response: int64(c.MaxResponse), Buffer: int64(c.MaxBuffer), Headers: maxHeaders, HeaderBytes: maxHeaderBytes},
 		lock:   lock,
 
-		breaker:   breaker{dir: filepath.Join(c.Dir, loadingDir)},
-		admitting: make(chan struct{}, 1),
-		loading:   make(chan struct{}, 1),
-		mapping:   make(chan struct{}, 1),
-		revs:      map[perigee.RevisionID]*revision{},
+		breaker:  crashLoopBreaker{dir: filepath.Join(c.Dir, loadingDir)},
+		admitSem: make(chan struct{}, 1),
+		loadSem:  make(chan struct{}, 1),
+		mapSem:   make(chan struct{}, 1),
+		revs:     map[perigee.RevisionID]*revision{},
 	}
 	if !c.DisableLimit {
-		r.limit = newLimiter(c.Metrics)
+		r.cpuLimiter = newCPULimiter(c.Metrics)
 	}
-	err = r.open(alone)
+	err = r.openEngine(exclusive)
 	if err == nil {
-		err = lock.share()
+		err = lock.lockShared()
 	}
 	if err != nil {
 		return nil, errors.Join(err, r.closeEngine(context.Background()))
@@ -169,17 +169,17 @@ func New(c Config) (*Runtime, error) {
 	return r, nil
 }
 
-// open starts wazero. It first cleans the directory if no other Runtime is using it.
-func (r *Runtime) open(alone bool) (err error) {
+// openEngine starts wazero. It first cleans the directory if no other Runtime is using it.
+func (r *Runtime) openEngine(exclusive bool) (err error) {
 	code := filepath.Join(r.config.Dir, codeDir)
-	if r.codeID, err = engineDir(r.config.Dir); err != nil {
+	if r.codeID, err = wazeroCacheDirName(r.config.Dir); err != nil {
 		return err
 	}
-	if alone {
-		if err := removeStale(r.config.Dir, r.codeID); err != nil {
+	if exclusive {
+		if err := removeStaleFiles(r.config.Dir, r.codeID); err != nil {
 			return fmt.Errorf("clean the code cache: %w", err)
 		}
-		if err := r.breaker.count(); err != nil {
+		if err := r.breaker.recordInterruptedLoads(); err != nil {
 			return err
 		}
 	}
@@ -195,8 +195,8 @@ func (r *Runtime) open(alone bool) (err error) {
 	return errors.Join(wasip1.Instantiate(ctx, r.engine.Wasm()), httpwasm.Instantiate(ctx, r.engine.Wasm()), outbound.Instantiate(ctx, r.engine.Wasm()), wasip2.Instantiate(ctx, r.engine.Wasm()))
 }
 
-// removeStale removes abandoned staging directories and code from other engine versions.
-func removeStale(dir, codeID string) error {
+// removeStaleFiles removes abandoned staging directories and code from other engine versions.
+func removeStaleFiles(dir, codeID string) error {
 	stale, err := filepath.Glob(filepath.Join(dir, stagingPrefix+"*"))
 	if err != nil {
 		return err
@@ -216,9 +216,9 @@ func removeStale(dir, codeID string) error {
 	return err
 }
 
-// engineDir returns the name of wazero's version-specific cache directory. wazero has no API for the name, so it is
-// read from a temporary cache.
-func engineDir(dir string) (name string, err error) {
+// wazeroCacheDirName returns the name of wazero's version-specific cache directory. wazero has no API for the name, so
+// it is read from a temporary cache.
+func wazeroCacheDirName(dir string) (name string, err error) {
 	probe, err := os.MkdirTemp(dir, stagingPrefix)
 	if err != nil {
 		return "", fmt.Errorf("open the code cache: %w", err)
@@ -227,11 +227,11 @@ func engineDir(dir string) (name string, err error) {
 	if err := sandbox.MakeCache(probe); err != nil {
 		return "", err
 	}
-	made, err := os.ReadDir(probe)
-	if err != nil || len(made) != 1 {
-		return "", fmt.Errorf("open the code cache: the engine made %d directories: %w", len(made), err)
+	dirs, err := os.ReadDir(probe)
+	if err != nil || len(dirs) != 1 {
+		return "", fmt.Errorf("open the code cache: wazero created %d cache directories, expected 1: %w", len(dirs), err)
 	}
-	return made[0].Name(), nil
+	return dirs[0].Name(), nil
 }
 
 // Loaded returns the revisions that can be invoked, sorted.
@@ -256,8 +256,8 @@ func (r *Runtime) Stats(id perigee.RevisionID) (perigee.Load, bool) {
 		return perigee.Load{}, false
 	}
 	load := perigee.Load{InFlight: rev.inFlight.Load(), Slots: rev.reportedSlots}
-	if r.limit != nil {
-		if busy, yes := r.limit.crowded(&rev.flow); yes {
+	if r.cpuLimiter != nil {
+		if busy, saturated := r.cpuLimiter.saturation(&rev.flow); saturated {
 			load.Slots = min(load.Slots, int32(max(1, busy)))
 		}
 	}
@@ -286,7 +286,7 @@ func (r *Runtime) Close(ctx context.Context) error {
 	return r.closeEngine(ctx)
 }
 
-// closeEngine closes the engine and unlocks the directory. It is safe to call after open has failed.
+// closeEngine closes the engine and unlocks the directory. It is safe to call after openEngine has failed.
 func (r *Runtime) closeEngine(ctx context.Context) (err error) {
 	if r.engine != nil {
 		err = r.engine.Close(ctx)

@@ -12,9 +12,9 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// sleepIdle unmaps the least recently used revisions until the mapped code fits its budget. It skips revisions in use
-// and the most recently used one.
-func (r *Runtime) sleepIdle() {
+// unmapIdleRevisions unmaps the least recently used revisions until the mapped code fits its budget. It skips revisions
+// in use and the most recently used one.
+func (r *Runtime) unmapIdleRevisions() {
 	r.mu.RLock()
 	var awake []*revision
 	total := perigee.Bytes(0)
@@ -28,28 +28,28 @@ func (r *Runtime) sleepIdle() {
 	if total <= r.config.CodeMemory {
 		return
 	}
-	slices.SortFunc(awake, func(a, b *revision) int { return cmp.Compare(a.last.Load(), b.last.Load()) })
+	slices.SortFunc(awake, func(a, b *revision) int { return cmp.Compare(a.lastRequestNanos.Load(), b.lastRequestNanos.Load()) })
 	for _, rev := range awake[:max(0, len(awake)-1)] {
 		if total <= r.config.CodeMemory {
 			return
 		}
-		if r.sleep(rev) {
+		if r.unmapIfIdle(rev) {
 			total -= rev.receipt.Size
 		}
 	}
 }
 
-// sleep unmaps a revision's code if the revision is idle, and reports whether it did.
-func (r *Runtime) sleep(rev *revision) bool {
-	if !rev.waking.TryLock() {
+// unmapIfIdle unmaps a revision's code if the revision is idle, and reports whether it did.
+func (r *Runtime) unmapIfIdle(rev *revision) bool {
+	if !rev.sleepMu.TryLock() {
 		return false
 	}
-	defer rev.waking.Unlock()
+	defer rev.sleepMu.Unlock()
 	r.mu.Lock()
-	idle := rev.refs.Load() == 1 && r.revs[rev.id] == rev // acquire takes mu, so later requests will see asleep
+	idle := rev.refs.Load() == 1 && r.revs[rev.id] == rev // acquireRevision takes mu, so later requests will see asleep
 	if idle {
 		rev.asleep.Store(true)
-		rev.refs.Add(1) // Unload must not close it meanwhile
+		rev.refs.Add(1) // Unload must not close the module while it is being unmapped
 	}
 	r.mu.Unlock()
 	if idle {
@@ -61,16 +61,16 @@ func (r *Runtime) sleep(rev *revision) bool {
 	return idle
 }
 
-// wake remaps a sleeping revision's code. The caller must hold a reference. If the code is no longer cached, wake
-// unloads the revision and returns ErrNotLoaded.
-func (r *Runtime) wake(ctx context.Context, rev *revision) error {
-	rev.waking.Lock()
-	defer rev.waking.Unlock()
+// wakeRevision remaps a sleeping revision's code. The caller must hold a reference. If the code is no longer cached,
+// wake unloads the revision and returns ErrNotLoaded.
+func (r *Runtime) wakeRevision(ctx context.Context, rev *revision) error {
+	rev.sleepMu.Lock()
+	defer rev.sleepMu.Unlock()
 	if !rev.asleep.Load() {
 		return nil
 	}
 	start := time.Now()
-	done, err := acquireSemaphore(ctx, r.mapping)
+	done, err := acquireSemaphore(ctx, r.mapSem)
 	if err != nil {
 		return err
 	}
@@ -91,7 +91,7 @@ func (r *Runtime) remapCode(ctx context.Context, rev *revision) error {
 	if err != nil {
 		return err
 	}
-	if err := r.checkCode(rev.receipt); err != nil {
+	if err := r.checkCodeFile(rev.receipt); err != nil {
 		return err
 	}
 	var damaged error
@@ -99,7 +99,7 @@ func (r *Runtime) remapCode(ctx context.Context, rev *revision) error {
 	verify.Go(func() { _, damaged = r.readReceipt(rev.receipt.Module) })
 	err = rev.module.Wake(ctx, wasm)
 	verify.Wait()
-	damaged = errors.Join(damaged, r.checkCode(rev.receipt))
+	damaged = errors.Join(damaged, r.checkCodeFile(rev.receipt))
 	if err == nil && damaged != nil {
 		rev.module.Sleep()
 	}

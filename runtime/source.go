@@ -24,18 +24,18 @@ type Program struct {
 	Modified  time.Time                             // the modification time of its files, from which web frameworks derive ETags
 }
 
-// AdmitProgram is Admit for a function that an engine runs.
+// AdmitProgram is like Admit, for source code that runs on a language engine.
 func (r *Runtime) AdmitProgram(ctx context.Context, d perigee.Digest, p *Program) error {
-	if _, _, err := r.moduleOf(ctx, &Spec{Digest: d, Program: p}); err != nil {
+	if _, _, err := r.compiledModuleFor(ctx, &Spec{Digest: d, Program: p}); err != nil {
 		return fmt.Errorf("admit %s: %w", d.Short(), err)
 	}
 	return nil
 }
 
-// sourceDir is the program's mount point in the guest, and sourceArguments is the engine's command line.
+// sourceDir is the program's mount point in the guest, and engineArguments is the engine's command line.
 const (
 	sourceDir       = "app"
-	sourceArguments = "--strip-path-prefix /app/ /app/source.js"
+	engineArguments = "--strip-path-prefix /app/ /app/source.js"
 )
 
 // sourceFS is a file system with a program in sourceDir.
@@ -56,18 +56,18 @@ func (f sourceFS) Open(name string) (fs.File, error) {
 }
 
 // captureOutput appends the program's startup log lines to output.
-func (q *request) captureOutput(output *[]string) {
+func (q *invocation) captureOutput(output *[]string) {
 	q.exchange.Log.Tag("", func(l abi.Line) {
 		*output = append(*output, l.Text)
-		if q.rev.keep != nil {
-			q.rev.keep(l)
+		if q.rev.onLogLine != nil {
+			q.rev.onLogLine(l)
 		}
 	})
 }
 
 // startupError builds the error for a program that failed to start. It prefers the program's output, which is more
 // useful than the engine's trap.
-func (q *request) startupError(err error, output []string) error {
+func (q *invocation) startupError(err error, output []string) error {
 	var guest *GuestError
 	if !errors.As(err, &guest) {
 		return err
@@ -82,11 +82,11 @@ func (q *request) startupError(err error, output []string) error {
 	return &ErrRefused{Rule: "start", Detail: detail}
 }
 
-// moduleOf returns the receipt of a revision's module. If another program already runs on the same language engine, it
-// also returns the linked engine, which avoids reading and verifying it again.
-func (r *Runtime) moduleOf(ctx context.Context, spec *Spec) (rec receipt, linked *wasmbin.Rewritten, err error) {
+// compiledModuleFor returns the receipt of a revision's module. If another program already runs on the same language
+// engine, it also returns the linked engine, which avoids reading and verifying it again.
+func (r *Runtime) compiledModuleFor(ctx context.Context, spec *Spec) (rec compileReceipt, linked *wasmbin.Rewritten, err error) {
 	if p := spec.Program; p != nil {
-		if rev := r.running(p.Engine); rev != nil {
+		if rev := r.awakeRevisionOnEngine(p.Engine); rev != nil {
 			return rev.receipt, rev.linked, nil
 		}
 		if spec.Wasm, err = p.Component(ctx); err != nil {
@@ -97,8 +97,8 @@ func (r *Runtime) moduleOf(ctx context.Context, spec *Spec) (rec receipt, linked
 	return rec, nil, err
 }
 
-// running returns an awake revision that uses the given engine, or nil.
-func (r *Runtime) running(engine perigee.Digest) *revision {
+// awakeRevisionOnEngine returns an awake revision that uses the given engine, or nil.
+func (r *Runtime) awakeRevisionOnEngine(engine perigee.Digest) *revision {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	for _, rev := range r.revs {

@@ -23,13 +23,13 @@ func TestChargesEqualCosts(t *testing.T) {
 		}
 		w := newRewriter(b)
 		sectionEnd, walks, paid := 0, 0, 0
-		n := w.enter(secCode)
+		n := w.seekSection(secCode)
 		for sectionEnd = w.end; n > 0; n-- {
 			size := int(w.u32())
 			next := w.pos + size
 			w.end = next
 			f := funcRewriter{rewriter: w}
-			f.read()
+			f.parseBody()
 			for range 30 {
 				cost, charge, trapped := walk(w.points, w.b, rng)
 				walks++
@@ -50,7 +50,7 @@ func TestChargesEqualCosts(t *testing.T) {
 
 // walk takes a random way through a function, or the first 2,000 segments of it if that ends where nothing is
 // paid in advance: before a turn of a loop.
-func walk(points []point, b []byte, rng *rand.Rand) (cost, charge int64, trapped bool) {
+func walk(points []rewritePoint, b []byte, rng *rand.Rand) (cost, charge int64, trapped bool) {
 	// Where do branches lead?
 	begin, end, other := map[int]int{}, map[int]int{}, map[int]int{} // where the block that is open at a point begins, ends and has its else, by its first point
 	outer := make([]int, len(points))                                // the innermost block that is open at a point
@@ -109,7 +109,7 @@ func walk(points []point, b []byte, rng *rand.Rand) (cost, charge int64, trapped
 				next = branch(i, p.index)
 			}
 		case opBrTable:
-			labels := reader{b: b, pos: p.at + 1, end: p.next}
+			labels := reader{b: b, pos: p.offset + 1, end: p.nextOffset}
 			n := labels.u32() + 1
 			for k := rng.IntN(int(n)); k > 0; k-- {
 				labels.u32()

@@ -4,13 +4,13 @@ package wasmbin
 const (
 	costInstruction = 1
 	costCall        = 4    // setting up a stack frame
-	costGrow        = 1024 // memory.grow calls the host
-	bulkShift       = 3    // bulk operations cost one unit for 1<<bulkShift bytes or entries
+	costMemoryGrow  = 1024 // memory.grow calls the host
+	bulkCostShift   = 3    // bulk operations cost one unit for 1<<bulkCostShift bytes or entries
 
-	bulkChunk = 1 << 20 // bytes per chunk of a bulk memory operation, which takes a few hundred microseconds
+	bulkChunkBytes = 1 << 20 // bytes per chunk of a bulk memory operation, which takes a few hundred microseconds
 
-	flushAt  = 1000 // units that a loop accumulates before deducting them from the fuel global
-	freeLeaf = 64   // maximum cost of a function without loops or calls that skips the fuel check
+	loopFlushThreshold   = 1000 // units that a loop accumulates before deducting them from the fuel global
+	maxUncheckedLeafCost = 64   // maximum cost of a function without loops or calls that skips the fuel check
 )
 
 // Limits for the call stack, in units of at most 1 KiB of engine stack. A guest starts with DepthPortion and requests
@@ -20,9 +20,9 @@ const (
 	MaxDepth     = 128 << 10
 )
 
-// weight returns an upper bound on a function's frame size, in depth units. Every local and operand may need a 16-byte
-// slot. An operand takes at least two bytes of code, and a call adds one for each result after the first.
-func weight(locals uint64, body, results int) int64 {
+// frameDepthUnits returns an upper bound on a function's frame size, in depth units. Every local and operand may need a
+// 16-byte slot. An operand takes at least two bytes of code, and a call adds one for each result after the first.
+func frameDepthUnits(locals uint64, body, results int) int64 {
 	bytes := 64 + 16*int64(locals) + 8*int64(body) + 16*int64(results)
 	return min((bytes+1023)/1024, MaxDepth)
 }

@@ -7,8 +7,8 @@ type encoder []byte
 
 func (e *encoder) u32(v uint32) { *e = binary.AppendUvarint(*e, uint64(v)) }
 
-// signed appends a signed LEB128.
-func (e *encoder) signed(v int64) {
+// appendSignedLEB appends a signed LEB128.
+func (e *encoder) appendSignedLEB(v int64) {
 	for {
 		c := byte(v & 0x7f)
 		v >>= 7
@@ -20,18 +20,18 @@ func (e *encoder) signed(v int64) {
 	}
 }
 
-func (e *encoder) name(s string) {
+func (e *encoder) appendName(s string) {
 	e.u32(uint32(len(s)))
 	*e = append(*e, s...)
 }
 
-func (e *encoder) export(k Kind, i uint32) {
+func (e *encoder) appendExportDesc(k Kind, i uint32) {
 	*e = append(*e, byte(k))
 	e.u32(i)
 }
 
-// section appends a section, unless it is empty.
-func (e *encoder) section(id byte, content encoder) {
+// appendSection appends a section, unless it is empty.
+func (e *encoder) appendSection(id byte, content encoder) {
 	if len(content) == 0 {
 		return
 	}
@@ -40,14 +40,14 @@ func (e *encoder) section(id byte, content encoder) {
 	*e = append(*e, content...)
 }
 
-// op appends an instruction with an index.
-func (e *encoder) op(op byte, index uint32) {
+// appendOp appends an instruction with an index.
+func (e *encoder) appendOp(op byte, index uint32) {
 	*e = append(*e, op)
 	e.u32(index)
 }
 
-// constant appends i32.const or i64.const.
-func (e *encoder) constant(op byte, v int64) {
+// appendConst appends i32.const or i64.const.
+func (e *encoder) appendConst(op byte, v int64) {
 	*e = append(*e, op)
-	e.signed(v)
+	e.appendSignedLEB(v)
 }

@@ -2,7 +2,7 @@ package wasmbin
 
 import "fmt"
 
-// Error says why a module is refused.
+// Error describes why a module was rejected.
 type Error struct {
 	Rule   string // stable identifier, such as "max-locals", "no-threads" or "truncated"
 	Offset int    // byte offset in the file

@@ -34,28 +34,28 @@ const (
 	opRefFunc      = 0xd2
 	opPrefixFC     = 0xfc
 
-	emptyType = 0x40
+	emptyBlockType = 0x40
 )
 
-// code returns the functions of the new code section.
-func (w *rewriter) code() encoder {
-	n := w.enter(secCode)
+// rewriteCodeSection returns the instrumented function bodies followed by the helper functions.
+func (w *rewriter) rewriteCodeSection() encoder {
+	n := w.seekSection(secCode)
 	sectionEnd := w.end
 	out := make(encoder, 0, (w.end-w.pos)*3/2)
 	var body encoder
 	for i := range int(n) {
 		size := w.u32()
 		w.end = w.pos + int(size)
-		f := funcRewriter{rewriter: w, typ: w.types[w.funcs[w.imported+i]], out: body[:0]}
-		f.read()
-		body = f.write()
+		f := funcRewriter{rewriter: w, typ: w.types[w.funcs[w.importedFuncs+i]], out: body[:0]}
+		f.parseBody()
+		body = f.writeBody()
 		out.u32(uint32(len(body)))
 		out = append(out, body...)
 		w.end = sectionEnd
 	}
-	helpers := []encoder{w.flushHelper(), w.bulkHelper(), w.enterHelper()}
+	helpers := []encoder{w.flushFuelHelperBody(), w.chargeBulkHelperBody(), w.entryCheckHelperBody()}
 	for _, b := range w.chunkedOps {
-		helpers = append(helpers, w.chunkedHelper(b))
+		helpers = append(helpers, w.chunkedHelperBody(b))
 	}
 	for _, helper := range helpers {
 		out.u32(uint32(len(helper)))
@@ -64,64 +64,67 @@ func (w *rewriter) code() encoder {
 	return out
 }
 
-// flushHelper returns the body of a function (i64) -> () that deducts its argument from the fuel.
-func (w *rewriter) flushHelper() encoder {
+// flushFuelHelperBody returns the body of a function (i64) -> () that deducts its argument from the fuel.
+func (w *rewriter) flushFuelHelperBody() encoder {
 	e := encoder{0} // no locals
-	w.pay(&e, func() { e.op(opLocalGet, 0) })
-	w.refillIfExhausted(&e)
+	w.emitFuelDeduction(&e, func() { e.appendOp(opLocalGet, 0) })
+	w.emitRefillIfExhausted(&e)
 	return append(e, opEnd)
 }
 
-// bulkHelper returns the body of a function (i32) -> () that charges fuel for the length of a bulk operation.
-func (w *rewriter) bulkHelper() encoder {
+// chargeBulkHelperBody returns the body of a function (i32) -> () that charges fuel for the length of a bulk operation.
+func (w *rewriter) chargeBulkHelperBody() encoder {
 	e := encoder{0}
-	w.payLength(&e, 0)
+	w.emitBulkCharge(&e, 0)
 	return append(e, opEnd)
 }
 
-// payLength emits code that charges fuel for the bulk operation length stored in local.
-func (w *rewriter) payLength(e *encoder, local uint32) {
-	w.pay(e, func() {
-		e.op(opLocalGet, local)
+// emitBulkCharge emits code that charges fuel for the bulk operation length stored in local.
+func (w *rewriter) emitBulkCharge(e *encoder, local uint32) {
+	w.emitFuelDeduction(e, func() {
+		e.appendOp(opLocalGet, local)
 		*e = append(*e, opI64ExtendU)
-		e.constant(opI64Const, bulkShift)
+		e.appendConst(opI64Const, bulkCostShift)
 		*e = append(*e, opI64ShrU)
 	})
-	w.refillIfExhausted(e)
+	w.emitRefillIfExhausted(e)
 }
 
-// enterHelper returns the body of a function () -> () that is called on entry when fuel or stack depth is exhausted.
-func (w *rewriter) enterHelper() encoder {
+// entryCheckHelperBody returns the body of a function () -> () that is called on entry when fuel or stack depth is
+// exhausted.
+func (w *rewriter) entryCheckHelperBody() encoder {
 	e := encoder{0}
-	e.op(opGlobalGet, w.depth)
-	e.constant(opI64Const, 0)
-	e = append(e, opI64LtS, opIf, emptyType)
-	e.op(opGlobalGet, w.depth)
-	e.op(opCall, w.deeper)
-	e.op(opGlobalSet, w.depth)
+	e.appendOp(opGlobalGet, w.depthGlobal)
+	e.appendConst(opI64Const, 0)
+	e = append(e, opI64LtS, opIf, emptyBlockType)
+	e.appendOp(opGlobalGet, w.depthGlobal)
+	e.appendOp(opCall, w.growDepthFunc)
+	e.appendOp(opGlobalSet, w.depthGlobal)
 	e = append(e, opEnd)
-	w.refillIfExhausted(&e)
+	w.emitRefillIfExhausted(&e)
 	return append(e, opEnd)
 }
 
-// pay emits code that subtracts the value pushed by amount from the fuel global.
-func (w *rewriter) pay(e *encoder, amount func()) { w.change(e, w.fuel, opI64Sub, amount) }
-
-// change emits code that applies op to a global and the value pushed by amount.
-func (w *rewriter) change(e *encoder, global uint32, op byte, amount func()) {
-	e.op(opGlobalGet, global)
-	amount()
-	*e = append(*e, op)
-	e.op(opGlobalSet, global)
+// emitFuelDeduction emits code that subtracts the value pushed by amount from the fuel global.
+func (w *rewriter) emitFuelDeduction(e *encoder, amount func()) {
+	w.emitGlobalUpdate(e, w.fuelGlobal, opI64Sub, amount)
 }
 
-func (w *rewriter) refillIfExhausted(e *encoder) {
-	e.op(opGlobalGet, w.fuel)
-	e.constant(opI64Const, 0)
-	*e = append(*e, opI64LtS, opIf, emptyType)
-	e.op(opGlobalGet, w.fuel)
-	e.op(opCall, w.refill)
-	e.op(opGlobalSet, w.fuel)
+// emitGlobalUpdate emits code that applies op to a global and the value pushed by amount.
+func (w *rewriter) emitGlobalUpdate(e *encoder, global uint32, op byte, amount func()) {
+	e.appendOp(opGlobalGet, global)
+	amount()
+	*e = append(*e, op)
+	e.appendOp(opGlobalSet, global)
+}
+
+func (w *rewriter) emitRefillIfExhausted(e *encoder) {
+	e.appendOp(opGlobalGet, w.fuelGlobal)
+	e.appendConst(opI64Const, 0)
+	*e = append(*e, opI64LtS, opIf, emptyBlockType)
+	e.appendOp(opGlobalGet, w.fuelGlobal)
+	e.appendOp(opCall, w.refillFunc)
+	e.appendOp(opGlobalSet, w.fuelGlobal)
 	*e = append(*e, opEnd)
 }
 
@@ -132,144 +135,145 @@ type funcRewriter struct {
 	out    encoder
 	copied int // input offset up to which code has been copied to out
 
-	size       int    // body size in bytes
-	locals     uint32 // original number of parameters and locals
-	groups     uint32 // how many groups of locals are declared
-	declared   []byte // encoded local declarations
-	cost       int64  // total fuel cost of all instructions
-	results    int    // total results of all calls, excluding the first result of each
-	loops      bool   // contains a loop
-	calls      bool   // may call a non-imported function
-	exitsEarly bool   // contains a return or a branch to the function's label
-	bulks      bool   // contains bulk operations that are metered inline
-	sum        uint32 // local that accumulates fuel in a function with loops
-	lengths    uint32 // scratch local for the length of a bulk operation
+	size             int    // body size in bytes
+	locals           uint32 // original number of parameters and locals
+	localGroups      uint32 // how many groups of locals are declared
+	localDecls       []byte // encoded local declarations
+	cost             int64  // total fuel cost of all instructions
+	extraResults     int    // total results of all calls, excluding the first result of each
+	hasLoops         bool   // contains a loop
+	hasCalls         bool   // may call a non-imported function
+	exitsEarly       bool   // contains a return or a branch to the function's label
+	hasInlineBulkOps bool   // contains bulk operations that are metered inline
+	fuelSumLocal     uint32 // local that accumulates fuel in a function with loops
+	bulkLengthLocal  uint32 // scratch local for the length of a bulk operation
 
-	remainders [2]bool   // contains i32 and i64 remainders that must be expanded
-	operands   [2]uint32 // first of two scratch locals for i32 and i64 remainder operands
+	hasRemainders   [2]bool   // contains i32 and i64 remainders that must be expanded
+	remainderLocals [2]uint32 // first of two scratch locals for i32 and i64 remainder operands
 }
 
-// read parses the function, starting at its local declarations, and places its fuel charges.
-func (f *funcRewriter) read() {
-	f.size = f.left()
+// parseBody parses the function, starting at its local declarations, and places its fuel charges.
+func (f *funcRewriter) parseBody() {
+	f.size = f.remaining()
 	f.locals = uint32(len(f.typ.Params))
-	f.groups = f.u32()
+	f.localGroups = f.u32()
 	at := f.pos
-	for range f.groups {
+	for range f.localGroups {
 		f.locals += f.u32()
 		f.pos++
 	}
-	f.declared = f.b[at:f.pos]
+	f.localDecls = f.b[at:f.pos]
 	f.copied = f.pos
-	f.cost = f.scan()
+	f.cost = f.scanRewritePoints()
 	f.placeCharges()
 }
 
-// write appends the function to out and returns it.
-func (f *funcRewriter) write() encoder {
+// writeBody appends the function to out and returns it.
+func (f *funcRewriter) writeBody() encoder {
 	added, next := encoder{}, f.locals
 	local := func(n byte, t ValueType) (first uint32) {
 		added = append(added, n, byte(t))
 		first, next = next, next+uint32(n)
 		return first
 	}
-	if f.loops {
-		f.sum = local(1, I64)
+	if f.hasLoops {
+		f.fuelSumLocal = local(1, I64)
 	}
-	if f.bulks {
-		f.lengths = local(1, I32)
+	if f.hasInlineBulkOps {
+		f.bulkLengthLocal = local(1, I32)
 	}
 	for i, t := range []ValueType{I32, I64} {
-		if f.remainders[i] {
-			f.operands[i] = local(2, t)
+		if f.hasRemainders[i] {
+			f.remainderLocals[i] = local(2, t)
 		}
 	}
-	f.out.u32(f.groups + uint32(len(added)/2))
-	f.out = append(append(f.out, f.declared...), added...)
+	f.out.u32(f.localGroups + uint32(len(added)/2))
+	f.out = append(append(f.out, f.localDecls...), added...)
 
-	load := weight(uint64(f.locals), f.size, f.results)
-	around := f.begin(load)
-	f.emit(around > 0)
+	load := frameDepthUnits(uint64(f.locals), f.size, f.extraResults)
+	around := f.emitPrologue(load)
+	f.emitInstructions(around > 0)
 	if around == 2 {
 		f.out = append(f.out, opElse)
-		f.out.op(opCall, f.entered)
-		f.out.op(opBr, 1)
+		f.out.appendOp(opCall, f.entryCheckFunc)
+		f.out.appendOp(opBr, 1)
 	}
 	for range around {
 		f.out = append(f.out, opEnd)
 	}
-	if f.loops {
-		f.pay(&f.out, func() { f.out.op(opLocalGet, f.sum) })
+	if f.hasLoops {
+		f.emitFuelDeduction(&f.out, func() { f.out.appendOp(opLocalGet, f.fuelSumLocal) })
 	}
-	if f.calls {
-		f.change(&f.out, f.depth, opI64Add, func() { f.out.constant(opI64Const, load) })
+	if f.hasCalls {
+		f.emitGlobalUpdate(&f.out, f.depthGlobal, opI64Add, func() { f.out.appendConst(opI64Const, load) })
 	}
 	return append(f.out, opEnd)
 }
 
-// begin emits the prologue, which charges the initial fuel and stack depth and checks both. It returns the number of
-// wrapper blocks opened around the body. Returns exit the innermost wrapper, as do branches to the function's label,
-// whose indices stay unchanged.
-func (f *funcRewriter) begin(load int64) (around int) {
+// emitPrologue emits the prologue, which charges the initial fuel and stack depth and checks both. It returns the
+// number of wrapper blocks opened around the body. Returns exit the innermost wrapper, as do branches to the function's
+// label, whose indices stay unchanged.
+func (f *funcRewriter) emitPrologue(load int64) (around int) {
 	switch first := f.points[0].charge; {
 	case first == 0:
-	case f.loops:
-		f.out.constant(opI64Const, first)
-		f.out.op(opLocalSet, f.sum)
+	case f.hasLoops:
+		f.out.appendConst(opI64Const, first)
+		f.out.appendOp(opLocalSet, f.fuelSumLocal)
 	default:
-		f.spend(first)
+		f.emitFuelCharge(first)
 	}
-	if f.calls {
-		f.change(&f.out, f.depth, opI64Sub, func() { f.out.constant(opI64Const, load) })
+	if f.hasCalls {
+		f.emitGlobalUpdate(&f.out, f.depthGlobal, opI64Sub, func() { f.out.appendConst(opI64Const, load) })
 	}
 	switch {
-	case !f.loops && !f.calls && f.cost <= freeLeaf:
+	case !f.hasLoops && !f.hasCalls && f.cost <= maxUncheckedLeafCost:
 		return 0
-	case f.loops:
-		f.compareBudget(opI64LtS)
-		f.out = append(f.out, emptyType)
-		f.out.op(opCall, f.entered)
+	case f.hasLoops:
+		f.emitBudgetCheck(opI64LtS)
+		f.out = append(f.out, emptyBlockType)
+		f.out.appendOp(opCall, f.entryCheckFunc)
 		f.out = append(f.out, opEnd)
 		if !f.exitsEarly {
 			return 0
 		}
 		f.out = append(f.out, opBlock)
-		f.resultType()
+		f.emitResultBlockType()
 		return 1
 	}
-	// Entry overhead dominates in a function without loops. As in beginIteration, avoid a merge point on the fast path.
+	// Entry overhead dominates in a function without loops. As in emitLoopFuelCheck, avoid a merge point on the fast
+	// path.
 	f.out = append(f.out, opLoop)
-	f.resultType()
-	f.compareBudget(opI64GeS)
-	f.resultType()
+	f.emitResultBlockType()
+	f.emitBudgetCheck(opI64GeS)
+	f.emitResultBlockType()
 	return 2
 }
 
-// compareBudget opens an if that uses op to compare the remaining fuel and stack depth with zero.
-func (f *funcRewriter) compareBudget(op byte) {
-	f.out.op(opGlobalGet, f.fuel)
-	if f.calls {
-		f.out.op(opGlobalGet, f.depth)
+// emitBudgetCheck opens an if that uses op to compare the remaining fuel and stack depth with zero.
+func (f *funcRewriter) emitBudgetCheck(op byte) {
+	f.out.appendOp(opGlobalGet, f.fuelGlobal)
+	if f.hasCalls {
+		f.out.appendOp(opGlobalGet, f.depthGlobal)
 		f.out = append(f.out, opI64Or)
 	}
-	f.out.constant(opI64Const, 0)
+	f.out.appendConst(opI64Const, 0)
 	f.out = append(f.out, op, opIf)
 }
 
-// resultType appends the type of a block with the function's results.
-func (f *funcRewriter) resultType() {
+// emitResultBlockType appends the type of a block with the function's results.
+func (f *funcRewriter) emitResultBlockType() {
 	switch r := f.typ.Results; len(r) {
 	case 0:
-		f.out = append(f.out, emptyType)
+		f.out = append(f.out, emptyBlockType)
 	case 1:
 		f.out = append(f.out, byte(r[0]))
 	default:
-		f.out.signed(int64(f.typeOf(FuncType{Results: r})))
+		f.out.appendSignedLEB(int64(f.addedTypeIndex(FuncType{Results: r})))
 	}
 }
 
-// emit copies the function's instructions, inserting fuel charges.
-func (f *funcRewriter) emit(wrapped bool) {
+// emitInstructions copies the function's instructions, inserting fuel charges.
+func (f *funcRewriter) emitInstructions(wrapped bool) {
 	open, shifted := uint32(0), uint32(0) // current block depth; depth of the open innermost loop, or 0
 	// label adjusts a label index for the if that now wraps the body of an innermost loop.
 	label := func(i uint32) uint32 {
@@ -281,112 +285,112 @@ func (f *funcRewriter) emit(wrapped bool) {
 	for i := range f.points {
 		p := &f.points[i]
 		if i > 0 && p.charge != 0 {
-			f.copyTo(f.points[i-1].next)
-			f.spend(p.charge)
+			f.copyTo(f.points[i-1].nextOffset)
+			f.emitFuelCharge(p.charge)
 		}
 		switch p.op {
 		case opBlock, opIf:
 			open++
 		case opLoop:
 			open++
-			f.copyTo(p.next)
-			if f.beginIteration(p); p.inner {
+			f.copyTo(p.nextOffset)
+			if f.emitLoopFuelCheck(p); p.startsInnermostLoop {
 				shifted = open
 			}
 		case opEnd:
-			f.copyTo(p.at)
+			f.copyTo(p.offset)
 			if open == 0 {
-				return // write emits the function's final end
+				return // writeBody emits the function's final end
 			}
 			if open == shifted {
-				f.endInnerLoop()
+				f.emitInnerLoopEnd()
 				shifted = 0
 			}
 			open--
 		case opBr, opBrIf:
-			f.copyTo(p.at)
-			f.out.op(p.op, label(p.index))
-			f.copied = p.next
+			f.copyTo(p.offset)
+			f.out.appendOp(p.op, label(p.index))
+			f.copied = p.nextOffset
 		case opBrTable:
 			if shifted != 0 {
-				f.copyTo(p.at + 1)
-				labels := reader{b: f.b, pos: f.copied, end: p.next}
+				f.copyTo(p.offset + 1)
+				labels := reader{b: f.b, pos: f.copied, end: p.nextOffset}
 				n := labels.u32()
 				f.out.u32(n)
 				for range n + 1 {
 					f.out.u32(label(labels.u32()))
 				}
-				f.copied = p.next
+				f.copied = p.nextOffset
 			}
 		case opReturn:
 			if wrapped {
-				f.copyTo(p.at)
-				f.out.op(opBr, label(open))
-				f.copied = p.next
+				f.copyTo(p.offset)
+				f.out.appendOp(opBr, label(open))
+				f.copied = p.nextOffset
 			}
 		case opCall, opRefFunc:
-			f.copyTo(p.at)
-			f.out.op(p.op, f.function(p.index))
-			f.copied = p.next
+			f.copyTo(p.offset)
+			f.out.appendOp(p.op, f.remapFuncIndex(p.index))
+			f.copied = p.nextOffset
 		case opI32RemS, opI32RemU, opI64RemS, opI64RemU:
-			f.copyTo(p.at)
-			f.remainder(p.op)
-			f.copied = p.next
+			f.copyTo(p.offset)
+			f.emitRemainderAsDivision(p.op)
+			f.copied = p.nextOffset
 		case opPrefixFC: // the length is on top of the stack
-			f.copyTo(p.at)
+			f.copyTo(p.offset)
 			if p.index != 0 {
-				f.out.op(opCall, p.index)
-				f.copied = p.next
+				f.out.appendOp(opCall, p.index)
+				f.copied = p.nextOffset
 				continue
 			}
-			f.out.op(opLocalTee, f.lengths)
-			f.out.op(opLocalGet, f.lengths)
-			f.out.op(opCall, f.bulk)
+			f.out.appendOp(opLocalTee, f.bulkLengthLocal)
+			f.out.appendOp(opLocalGet, f.bulkLengthLocal)
+			f.out.appendOp(opCall, f.chargeBulkFunc)
 		}
 	}
 }
 
-// beginIteration emits the fuel check at the top of a loop. An innermost loop's body goes in the then branch of an if,
-// and the flush in the else branch, which restarts the iteration. The engine then lays out the hot path without a merge
-// point.
-func (f *funcRewriter) beginIteration(p *point) {
-	f.out.op(opLocalGet, f.sum)
-	f.out.constant(opI64Const, flushAt)
-	if p.inner {
+// emitLoopFuelCheck emits the fuel check at the top of a loop. An innermost loop's body goes in the then branch of an
+// if, and the flush in the else branch, which restarts the iteration. The engine then lays out the hot path without a
+// merge point.
+func (f *funcRewriter) emitLoopFuelCheck(p *rewritePoint) {
+	f.out.appendOp(opLocalGet, f.fuelSumLocal)
+	f.out.appendConst(opI64Const, loopFlushThreshold)
+	if p.startsInnermostLoop {
 		f.out = append(f.out, opI64LeS, opIf)
-		f.out = append(f.out, f.b[p.at+1:p.next]...)
+		f.out = append(f.out, f.b[p.offset+1:p.nextOffset]...)
 		return
 	}
-	f.out = append(f.out, opI64GtS, opIf, emptyType)
-	f.flushSum()
+	f.out = append(f.out, opI64GtS, opIf, emptyBlockType)
+	f.emitFlushFuelSum()
 	f.out = append(f.out, opEnd)
 }
 
-// endInnerLoop emits the else branch that flushes the accumulated fuel and restarts the iteration.
-func (f *funcRewriter) endInnerLoop() {
+// emitInnerLoopEnd emits the else branch that flushes the accumulated fuel and restarts the iteration.
+func (f *funcRewriter) emitInnerLoopEnd() {
 	f.out = append(f.out, opElse)
-	f.flushSum()
-	f.out.op(opBr, 1)
+	f.emitFlushFuelSum()
+	f.out.appendOp(opBr, 1)
 	f.out = append(f.out, opEnd)
 }
 
-func (f *funcRewriter) flushSum() {
-	f.out.op(opLocalGet, f.sum)
-	f.out.op(opCall, f.flush)
-	f.out.constant(opI64Const, 0)
-	f.out.op(opLocalSet, f.sum)
+func (f *funcRewriter) emitFlushFuelSum() {
+	f.out.appendOp(opLocalGet, f.fuelSumLocal)
+	f.out.appendOp(opCall, f.flushFuelFunc)
+	f.out.appendConst(opI64Const, 0)
+	f.out.appendOp(opLocalSet, f.fuelSumLocal)
 }
 
-// spend emits code that charges n units of fuel.
-func (f *funcRewriter) spend(n int64) {
-	if !f.loops {
-		f.pay(&f.out, func() { f.out.constant(opI64Const, n) })
+// emitFuelCharge emits code that charges n units of fuel.
+func (f *funcRewriter) emitFuelCharge(n int64) {
+	if !f.hasLoops {
+		f.emitFuelDeduction(&f.out, func() { f.out.appendConst(opI64Const, n) })
 		return
 	}
-	f.out.op(opLocalGet, f.sum)
-	f.out.constant(opI64Const, n)
+	f.out.appendOp(opLocalGet, f.fuelSumLocal)
+	f.out.appendConst(opI64Const, n)
 	f.out = append(f.out, opI64Add)
-	f.out.op(opLocalSet, f.sum)
+	f.out.appendOp(opLocalSet, f.fuelSumLocal)
 }
 
 // copyTo copies the input to the output up to the given offset.

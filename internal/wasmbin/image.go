@@ -1,8 +1,8 @@
 package wasmbin
 
-// data moves active data segments into the memory image and returns the remaining data section.
-func (w *rewriter) data() encoder {
-	n := w.enter(secData)
+// extractDataSegments moves active data segments into the memory image and returns the remaining data section.
+func (w *rewriter) extractDataSegments() encoder {
+	n := w.seekSection(secData)
 	var e encoder
 	e.u32(n)
 	for range n {
@@ -18,7 +18,7 @@ func (w *rewriter) data() encoder {
 		if flags == 2 {
 			w.u32() // memory index, always 0
 		}
-		offset := w.offset()
+		offset := w.readSegmentOffset()
 		content := w.bytes(w.u32())
 		if size := uint64(w.out.Memory.Min) << 16; uint64(offset)+uint64(len(content)) > size {
 			w.fail(at, "data", "a data segment of %d bytes at %d lies outside the memory of %d", len(content), offset, size)
@@ -31,13 +31,14 @@ func (w *rewriter) data() encoder {
 	return e
 }
 
-// offset evaluates an active segment's offset. global.get is rejected, because the host provides no globals to import.
-func (w *rewriter) offset() uint32 {
+// readSegmentOffset evaluates an active segment's offset. global.get is rejected, because the host provides no globals
+// to import.
+func (w *rewriter) readSegmentOffset() uint32 {
 	at := w.pos
 	if op := w.byte(); op != 0x41 {
 		w.fail(at, "const-expr", "the offset of a data segment is instruction 0x%02x; want i32.const", op)
 	}
-	v := w.signed(32)
+	v := w.readSignedLEB(32)
 	w.byte() // end
 	return uint32(v)
 }

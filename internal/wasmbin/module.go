@@ -17,7 +17,7 @@ import "fmt"
 // Format is the file type indicated by the first eight bytes.
 type Format int
 
-// The formats that Sniff tells apart.
+// The formats that Sniff recognizes.
 const (
 	Unknown   Format = iota // not WebAssembly
 	Core                    // a core module, version 1 of the binary format
@@ -25,7 +25,7 @@ const (
 	Other                   // WebAssembly with an unknown version or layer
 )
 
-// Sniff reads the preamble of a file.
+// Sniff detects a file's format from its first eight bytes.
 func Sniff(b []byte) Format {
 	if len(b) < 8 || string(b[:4]) != "\x00asm" {
 		return Unknown
@@ -79,10 +79,10 @@ type FuncType struct{ Params, Results []ValueType }
 
 // String returns the signature as "(i32, i32) -> (i64)".
 func (t FuncType) String() string {
-	return list(t.Params) + " -> " + list(t.Results)
+	return formatValueTypes(t.Params) + " -> " + formatValueTypes(t.Results)
 }
 
-func list(types []ValueType) string {
+func formatValueTypes(types []ValueType) string {
 	s := "("
 	for i, t := range types {
 		if i > 0 {
@@ -131,7 +131,7 @@ type Limits struct {
 type Module struct {
 	Imports []Import
 	Exports []Export
-	Memory  *Limits // imported or defined; nil = none
+	Memory  *Limits // imported or defined; nil if the module has no memory
 	Tables  []Limits
 
 	Types, Functions, Globals, Elements, Data int // number of definitions; Functions excludes imports
@@ -151,14 +151,14 @@ func (m *Module) Export(name string) (Export, bool) {
 	return Export{}, false
 }
 
-// Check reads a core module and returns what is in it, or an *Error that says which rule it breaks
-// and where. It never panics, whatever the bytes.
-func Check(b []byte) (m *Module, err error) { return check(b, false) }
+// Check reads a core module and returns its description, or an *Error with the violated rule and its offset. It does
+// not panic on any input.
+func Check(b []byte) (m *Module, err error) { return checkModule(b, false) }
 
 // CheckPart is like Check for a module that will be linked with others. It allows extended constant expressions.
-func CheckPart(b []byte) (m *Module, err error) { return check(b, true) }
+func CheckPart(b []byte) (m *Module, err error) { return checkModule(b, true) }
 
-func check(b []byte, part bool) (m *Module, err error) {
+func checkModule(b []byte, part bool) (m *Module, err error) {
 	defer func() {
 		switch e := recover().(type) {
 		case nil:
@@ -176,7 +176,7 @@ func check(b []byte, part bool) (m *Module, err error) {
 	case Other:
 		return nil, &Error{Rule: "version", Offset: 4, Detail: fmt.Sprintf("binary format % x is unknown; want version 1 (01 00 00 00)", b[4:8])}
 	}
-	c := checker{reader: reader{b: b, pos: 8, end: len(b)}, part: part}
-	c.sections()
+	c := moduleChecker{reader: reader{b: b, pos: 8, end: len(b)}, willBeLinked: part}
+	c.checkSections()
 	return &c.out, nil
 }

@@ -16,7 +16,7 @@ func (r *reader) fail(at int, rule, format string, args ...any) {
 	panic(&Error{Rule: rule, Offset: at, Detail: fmt.Sprintf(format, args...)})
 }
 
-func (r *reader) left() int { return r.end - r.pos }
+func (r *reader) remaining() int { return r.end - r.pos }
 
 func (r *reader) byte() byte {
 	if r.pos >= r.end {
@@ -28,8 +28,8 @@ func (r *reader) byte() byte {
 }
 
 func (r *reader) bytes(n uint32) []byte {
-	if int64(n) > int64(r.left()) {
-		r.fail(r.pos, "truncated", "expected %d bytes, but only %d remain", n, r.left())
+	if int64(n) > int64(r.remaining()) {
+		r.fail(r.pos, "truncated", "expected %d bytes, but only %d remain", n, r.remaining())
 	}
 	s := r.b[r.pos : r.pos+int(n)]
 	r.pos += int(n)
@@ -58,8 +58,8 @@ func (r *reader) u32() uint32 {
 	}
 }
 
-// signed reads a signed LEB128 of the given width: 32, 33 or 64.
-func (r *reader) signed(bits int) int64 {
+// readSignedLEB reads a signed LEB128 of the given width: 32, 33 or 64.
+func (r *reader) readSignedLEB(bits int) int64 {
 	at := r.pos
 	var v int64
 	for shift := 0; ; shift += 7 {
@@ -81,31 +81,31 @@ func (r *reader) signed(bits int) int64 {
 	}
 }
 
-// count reads a vector length and checks it against l and the remaining input, given a minimum item size.
-func (r *reader) count(l limit, size int) uint32 {
+// readCount reads a vector length and checks it against l and the remaining input, given a minimum item size.
+func (r *reader) readCount(l structuralLimit, size int) uint32 {
 	at := r.pos
 	n := r.u32()
-	if int64(n)*int64(size) > int64(r.left()) {
-		r.fail(at, "count", "%d %s are declared, but only %d bytes remain", n, l.what, r.left())
+	if int64(n)*int64(size) > int64(r.remaining()) {
+		r.fail(at, "count", "%d %s are declared, but only %d bytes remain", n, l.subject, r.remaining())
 	}
 	r.checkLimit(at, l, uint64(n))
 	return n
 }
 
 // checkLimit fails if n exceeds l.
-func (r *reader) checkLimit(at int, l limit, n uint64) {
+func (r *reader) checkLimit(at int, l structuralLimit, n uint64) {
 	if n > l.max {
-		r.fail(at, l.rule, "%d %s; at most %d are accepted, since %s", n, l.what, l.max, l.why)
+		r.fail(at, l.rule, "%d %s; at most %d are accepted, since %s", n, l.subject, l.max, l.reason)
 	}
 }
 
-func (r *reader) name() string {
+func (r *reader) readName() string {
 	at := r.pos
 	n := r.u32()
-	if int64(n) > int64(r.left()) {
-		r.fail(at, "truncated", "name declares %d bytes, but only %d remain", n, r.left())
+	if int64(n) > int64(r.remaining()) {
+		r.fail(at, "truncated", "name declares %d bytes, but only %d remain", n, r.remaining())
 	}
-	r.checkLimit(at, maxName, uint64(n))
+	r.checkLimit(at, maxNameBytes, uint64(n))
 	s := r.bytes(n)
 	if !utf8.Valid(s) {
 		r.fail(at, "utf8", "a name is not UTF-8")

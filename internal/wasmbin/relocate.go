@@ -14,7 +14,7 @@ func (l *Relocation) Code(out, section []byte) []byte {
 	for n := r.u32(); n > 0; n-- {
 		size := r.u32()
 		r.end = r.pos + int(size)
-		body = l.body(body[:0], &r)
+		body = l.relocateBody(body[:0], &r)
 		e.u32(uint32(len(body)))
 		e = append(e, body...)
 		r.end = len(section)
@@ -22,8 +22,8 @@ func (l *Relocation) Code(out, section []byte) []byte {
 	return e
 }
 
-// body copies one function up to the reader's end.
-func (l *Relocation) body(out encoder, r *reader) encoder {
+// relocateBody copies one function up to the reader's end.
+func (l *Relocation) relocateBody(out encoder, r *reader) encoder {
 	from := r.pos // start of the pending bytes to copy unchanged
 	for groups := r.u32(); groups > 0; groups-- {
 		r.u32()
@@ -32,25 +32,25 @@ func (l *Relocation) body(out encoder, r *reader) encoder {
 	for r.pos < r.end {
 		at := r.pos
 		op := r.byte()
-		kind := opcodes[op]
+		kind := opcodeImmediates[op]
 		switch kind {
-		case block:
-			if t := r.signed(33); t >= 0 {
+		case immBlockType:
+			if t := r.readSignedLEB(33); t >= 0 {
 				out = append(append(out, r.b[from:at]...), op)
-				out.signed(int64(l.Types[t]))
+				out.appendSignedLEB(int64(l.Types[t]))
 				from = r.pos
 			}
 			continue
-		case label:
+		case immLabel:
 			r.u32()
 			continue
-		case brTable:
+		case immBrTable:
 			for n := r.u32() + 1; n > 0; n-- {
 				r.u32()
 			}
 			continue
-		case callOp, refFunc, callIndirect, global, tableIdx:
-		case prefixFC:
+		case immCall, immRefFunc, immCallIndirect, immGlobalIndex, immTableIndex:
+		case immPrefixFC:
 			switch sub := r.u32(); {
 			case sub == 10: // memory.copy
 				r.pos += 2
@@ -63,30 +63,30 @@ func (l *Relocation) body(out encoder, r *reader) encoder {
 			}
 			r.pos = at + 1
 		default:
-			r.immediates(kind)
+			r.skipImmediates(kind)
 			continue
 		}
 		out = append(append(out, r.b[from:at]...), op)
 		switch kind {
-		case callOp, refFunc:
+		case immCall, immRefFunc:
 			out.u32(l.Funcs[r.u32()])
-		case callIndirect:
+		case immCallIndirect:
 			out.u32(l.Types[r.u32()])
 			out.u32(l.Tables[r.u32()])
-		case global:
+		case immGlobalIndex:
 			out.u32(l.Globals[r.u32()])
-		case tableIdx:
+		case immTableIndex:
 			out.u32(l.Tables[r.u32()])
-		case prefixFC:
-			l.extended(&out, r)
+		case immPrefixFC:
+			l.relocateFCInstruction(&out, r)
 		}
 		from = r.pos
 	}
 	return append(out, r.b[from:r.end]...)
 }
 
-// extended copies an instruction after 0xfc that names segments or tables.
-func (l *Relocation) extended(out *encoder, r *reader) {
+// relocateFCInstruction copies an instruction after 0xfc that names segments or tables.
+func (l *Relocation) relocateFCInstruction(out *encoder, r *reader) {
 	op := r.u32()
 	out.u32(op)
 	switch op {

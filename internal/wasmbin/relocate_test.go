@@ -15,11 +15,11 @@ func TestRelocate(t *testing.T) {
 			continue
 		}
 		wasm := b.Wasm(b.Sizes[0])
-		c := checker{reader: reader{b: wasm, pos: 8, end: len(wasm)}}
-		c.sections()
-		w := rewriter{checker: c}
-		w.split()
-		code := wasm[w.content[secCode][0]:w.content[secCode][1]]
+		c := moduleChecker{reader: reader{b: wasm, pos: 8, end: len(wasm)}}
+		c.checkSections()
+		w := rewriter{moduleChecker: c}
+		w.locateSections()
+		code := wasm[w.sectionBounds[secCode][0]:w.sectionBounds[secCode][1]]
 		shifted := func(n, by int) (out []uint32) {
 			for i := range n + 1000 {
 				out = append(out, uint32(max(0, i+by)))

@@ -29,7 +29,7 @@ const (
 	FuelGlobal  = "perigee:fuel"  // mutable i64, 0 at first
 	StartExport = "perigee:start" // the original start function, which no longer runs automatically
 
-	privatePrefix = "perigee:"
+	reservedExportPrefix = "perigee:"
 )
 
 // Chunk is part of a memory's initial content.
@@ -114,95 +114,95 @@ func rewrite(arch string, b []byte, linked bool) (out *Rewritten, err error) {
 	}
 	w := newRewriter(b)
 	w.expandRemainders, w.linked = arch == arm64, linked
-	w.write()
+	w.writeModule()
 	return &w.result, nil
 }
 
 // rewriter is the state of one Rewrite. Its reader goes over the input again, section by section.
 type rewriter struct {
-	checker
-	result  Rewritten
-	content [secTag + 1][2]int // where each section's content begins and ends; 0, 0 = there is none
+	moduleChecker
+	result        Rewritten
+	sectionBounds [secTag + 1][2]int // start and end offsets of each section's content, or 0, 0 if it is absent
 
 	// Indices of the added functions, globals and types.
-	refill, deeper, flush, bulk, entered uint32 // functions
-	fuel, depth                          uint32 // globals
-	newTypes                             []FuncType
-	extraTypes                           map[string]uint32     // by signature
-	chunkedOps                           []bulkMemory          // operations with a helper function, numbered after entered
-	chunkedBy                            map[bulkMemory]uint32 // helper function index per operation
-	large                                map[uint32]uint32     // bytes of the passive segments longer than a chunk
-	expandRemainders                     bool                  // remainders are computed by divisions
-	linked                               bool                  // initial values are left out
+	refillFunc, growDepthFunc, flushFuelFunc, chargeBulkFunc, entryCheckFunc uint32 // functions
+	fuelGlobal, depthGlobal                                                  uint32 // globals
+	newTypes                                                                 []FuncType
+	extraTypes                                                               map[string]uint32       // by signature
+	chunkedOps                                                               []bulkMemoryOp          // operations with a helper function, numbered after entryCheckFunc
+	chunkedHelperByOp                                                        map[bulkMemoryOp]uint32 // helper function index per operation
+	largeSegmentSizes                                                        map[uint32]uint32       // bytes of the passive segments longer than a chunk
+	expandRemainders                                                         bool                    // remainders are computed by divisions
+	linked                                                                   bool                    // omit initial data and global values; see RewriteLinked
 
 	// Scratch buffers for the current function.
-	points      []point
-	opened      []opened
+	points      []rewritePoint
+	openBlocks  []openBlock
 	chargeStack []blockCharges
 }
 
 // newRewriter checks a module.
 func newRewriter(b []byte) *rewriter {
-	c := checker{reader: reader{b: b, pos: 8, end: len(b)}}
-	c.sections()
-	w := &rewriter{checker: c, extraTypes: map[string]uint32{}, chunkedBy: map[bulkMemory]uint32{}, large: map[uint32]uint32{}}
+	c := moduleChecker{reader: reader{b: b, pos: 8, end: len(b)}}
+	c.checkSections()
+	w := &rewriter{moduleChecker: c, extraTypes: map[string]uint32{}, chunkedHelperByOp: map[bulkMemoryOp]uint32{}, largeSegmentSizes: map[uint32]uint32{}}
 	w.result = Rewritten{Module: &w.out}
-	w.split()
-	w.plan()
-	w.largeSegments()
+	w.locateSections()
+	w.assignAddedIndices()
+	w.findLargeSegments()
 	return w
 }
 
-// split finds the sections.
-func (w *rewriter) split() {
+// locateSections records the offsets of the module's sections.
+func (w *rewriter) locateSections() {
 	for w.pos, w.end = 8, len(w.b); w.pos < len(w.b); {
 		id := w.byte()
 		size := int(w.u32())
 		if id != secCustom {
-			w.content[id] = [2]int{w.pos, w.pos + size}
+			w.sectionBounds[id] = [2]int{w.pos, w.pos + size}
 		}
 		w.pos += size
 	}
 }
 
-// enter moves the reader to a section and returns the count it begins with; 0 if it is not there.
-func (w *rewriter) enter(id int) uint32 {
-	w.pos, w.end = w.content[id][0], w.content[id][1]
+// seekSection moves the reader to a section and returns the section's item count, or 0 if the section is absent.
+func (w *rewriter) seekSection(id int) uint32 {
+	w.pos, w.end = w.sectionBounds[id][0], w.sectionBounds[id][1]
 	if w.pos == w.end {
 		return 0
 	}
 	return w.u32()
 }
 
-// plan assigns indices to the added functions and globals.
-func (w *rewriter) plan() {
-	imported, defined := uint32(w.imported), uint32(w.out.Functions)
-	w.refill, w.deeper = imported, imported+1
-	w.flush, w.bulk, w.entered = imported+2+defined, imported+3+defined, imported+4+defined
+// assignAddedIndices assigns indices to the added functions and globals.
+func (w *rewriter) assignAddedIndices() {
+	imported, defined := uint32(w.importedFuncs), uint32(w.out.Functions)
+	w.refillFunc, w.growDepthFunc = imported, imported+1
+	w.flushFuelFunc, w.chargeBulkFunc, w.entryCheckFunc = imported+2+defined, imported+3+defined, imported+4+defined
 	if w.out.Start {
-		at := w.content[secStart][0]
-		if t := w.types[w.funcs[w.enter(secStart)]]; len(t.Params)+len(t.Results) > 0 {
+		at := w.sectionBounds[secStart][0]
+		if t := w.types[w.funcs[w.seekSection(secStart)]]; len(t.Params)+len(t.Results) > 0 {
 			w.fail(at, "start", "the start function has type %s; want () -> ()", t)
 		}
 	}
-	w.fuel, w.depth = uint32(len(w.globals)), uint32(len(w.globals))+1
+	w.fuelGlobal, w.depthGlobal = uint32(len(w.globals)), uint32(len(w.globals))+1
 	for _, e := range w.out.Exports {
-		if strings.HasPrefix(e.Name, privatePrefix) {
-			w.fail(w.content[secExport][0], "export", "the name %q begins with %q, which is reserved for the gateway", e.Name, privatePrefix)
+		if strings.HasPrefix(e.Name, reservedExportPrefix) {
+			w.fail(w.sectionBounds[secExport][0], "export", "the name %q begins with %q, which is reserved for the gateway", e.Name, reservedExportPrefix)
 		}
 	}
 }
 
-// function returns a function's new index. The two added imports shift all defined functions.
-func (w *rewriter) function(i uint32) uint32 {
-	if i < w.refill {
+// remapFuncIndex returns a function's new index. The two added imports shift all defined functions.
+func (w *rewriter) remapFuncIndex(i uint32) uint32 {
+	if i < w.refillFunc {
 		return i
 	}
 	return i + 2
 }
 
-// typeOf returns the index of a type, which is added if need be.
-func (w *rewriter) typeOf(t FuncType) uint32 {
+// addedTypeIndex returns the index of a function type that the rewriter needs, adding the type on first use.
+func (w *rewriter) addedTypeIndex(t FuncType) uint32 {
 	key := t.String()
 	i, ok := w.extraTypes[key]
 	if !ok {
@@ -213,64 +213,67 @@ func (w *rewriter) typeOf(t FuncType) uint32 {
 	return i
 }
 
-// write makes the new module. The code comes first, since it decides which types and segments are needed.
-func (w *rewriter) write() {
-	refill := w.typeOf(FuncType{[]ValueType{I64}, []ValueType{I64}})
-	none := w.typeOf(FuncType{})
-	helpers := []uint32{w.typeOf(FuncType{Params: []ValueType{I64}}), w.typeOf(FuncType{Params: []ValueType{I32}}), none} // flush, bulk, entered
-	code := w.code()
+// writeModule builds the instrumented module. The code is rewritten first, because it determines which types and
+// segments are needed.
+func (w *rewriter) writeModule() {
+	refill := w.addedTypeIndex(FuncType{[]ValueType{I64}, []ValueType{I64}})
+	none := w.addedTypeIndex(FuncType{})
+	helpers := []uint32{w.addedTypeIndex(FuncType{Params: []ValueType{I64}}), w.addedTypeIndex(FuncType{Params: []ValueType{I32}}), none} // flushFuelFunc, chargeBulkFunc, entryCheckFunc
+	code := w.rewriteCodeSection()
 	for range w.chunkedOps {
-		helpers = append(helpers, w.typeOf(FuncType{Params: []ValueType{I32, I32, I32}}))
+		helpers = append(helpers, w.addedTypeIndex(FuncType{Params: []ValueType{I32, I32, I32}}))
 	}
-	data := w.data()
+	data := w.extractDataSegments()
 
 	out := encoder(append(make([]byte, 0, len(w.b)+len(code)/4), w.b[:8]...))
-	out.section(secType, w.typesOut())
-	out.section(secImport, w.importsOut(refill))
-	out.section(secFunction, w.appended(secFunction, uint32(len(helpers)), func(e *encoder) {
+	out.appendSection(secType, w.rewriteTypeSection())
+	out.appendSection(secImport, w.rewriteImportSection(refill))
+	out.appendSection(secFunction, w.extendSection(secFunction, uint32(len(helpers)), func(e *encoder) {
 		for _, t := range helpers {
 			e.u32(t)
 		}
 	}))
-	out.section(secTable, w.rawSection(secTable))
-	out.section(secMemory, w.memoryOut())
-	out.section(secGlobal, w.globalsOut())
-	out.section(secExport, w.exportsOut())
-	out.section(secElement, w.elementsOut())
+	out.appendSection(secTable, w.rawSection(secTable))
+	out.appendSection(secMemory, w.rewriteMemorySection())
+	out.appendSection(secGlobal, w.rewriteGlobalSection())
+	out.appendSection(secExport, w.rewriteExportSection())
+	out.appendSection(secElement, w.rewriteElementSection())
 	if w.result.passiveSegments {
 		var count encoder
 		count.u32(uint32(w.out.Data))
-		out.section(secDataCount, count)
+		out.appendSection(secDataCount, count)
 	}
 	var functions encoder
 	functions.u32(uint32(w.out.Functions + len(helpers)))
 	skeleton := slices.Clone(out)
-	out.section(secCode, append(slices.Clone(functions), code...))
+	out.appendSection(secCode, append(slices.Clone(functions), code...))
 	for range w.out.Functions + len(helpers) {
-		functions = append(functions, trap...)
+		functions = append(functions, trapBody...)
 	}
-	skeleton.section(secCode, functions)
+	skeleton.appendSection(secCode, functions)
 	for _, o := range []*encoder{&out, &skeleton} {
 		if w.result.passiveSegments {
-			o.section(secData, data)
+			o.appendSection(secData, data)
 		}
 	}
 	w.result.Wasm = out
-	whole := sha256.Sum256(out)
+	fullDigest := sha256.Sum256(out)
 	var digest encoder
-	digest.name("perigee:whole")
-	skeleton.section(secCustom, append(digest, whole[:]...))
+	digest.appendName("perigee:whole")
+	skeleton.appendSection(secCustom, append(digest, fullDigest[:]...))
 	w.result.Skeleton = skeleton
 }
 
-// trap is a function body, after its length, without locals: unreachable, end.
-var trap = []byte{3, 0, 0x00, 0x0b}
+// trapBody is a length-prefixed function body that has no locals and only traps.
+var trapBody = []byte{3, 0, 0x00, 0x0b}
 
 // rawSection returns a section's original content.
-func (w *rewriter) rawSection(id int) encoder { return w.b[w.content[id][0]:w.content[id][1]] }
+func (w *rewriter) rawSection(id int) encoder {
+	return w.b[w.sectionBounds[id][0]:w.sectionBounds[id][1]]
+}
 
-// memoryOut returns the memory section. A linked module's initial size is reduced to one page.
-func (w *rewriter) memoryOut() encoder {
+// rewriteMemorySection returns the memory section. A linked module's initial size is reduced to one page.
+func (w *rewriter) rewriteMemorySection() encoder {
 	if !w.linked || w.out.Memory == nil || w.out.Memory.Min == 0 {
 		return w.rawSection(secMemory)
 	}
@@ -282,18 +285,18 @@ func (w *rewriter) memoryOut() encoder {
 	return e
 }
 
-// appended returns a section with n more items at its end, which add writes.
-func (w *rewriter) appended(id int, n uint32, add func(e *encoder)) encoder {
-	had := w.enter(id)
+// extendSection returns a section with n more items at its end, which add writes.
+func (w *rewriter) extendSection(id int, n uint32, add func(e *encoder)) encoder {
+	count := w.seekSection(id)
 	var e encoder
-	e.u32(had + n)
+	e.u32(count + n)
 	e = append(e, w.b[w.pos:w.end]...)
 	add(&e)
 	return e
 }
 
-func (w *rewriter) typesOut() encoder {
-	return w.appended(secType, uint32(len(w.newTypes)), func(e *encoder) {
+func (w *rewriter) rewriteTypeSection() encoder {
+	return w.extendSection(secType, uint32(len(w.newTypes)), func(e *encoder) {
 		for _, t := range w.newTypes {
 			*e = append(*e, 0x60)
 			for _, list := range [][]ValueType{t.Params, t.Results} {
@@ -306,65 +309,65 @@ func (w *rewriter) typesOut() encoder {
 	})
 }
 
-func (w *rewriter) importsOut(refill uint32) encoder {
-	return w.appended(secImport, 2, func(e *encoder) {
-		e.name(HostModule)
-		e.name(Refill)
+func (w *rewriter) rewriteImportSection(refill uint32) encoder {
+	return w.extendSection(secImport, 2, func(e *encoder) {
+		e.appendName(HostModule)
+		e.appendName(Refill)
 		*e = append(*e, byte(Func))
 		e.u32(refill)
-		e.name(HostModule)
-		e.name(Deeper)
+		e.appendName(HostModule)
+		e.appendName(Deeper)
 		*e = append(*e, byte(Func))
 		e.u32(refill)
 	})
 }
 
-// globalsOut returns the new global section and records the mutable globals in State.
-func (w *rewriter) globalsOut() encoder {
-	had := w.enter(secGlobal)
+// rewriteGlobalSection returns the new global section and records the mutable globals in State.
+func (w *rewriter) rewriteGlobalSection() encoder {
+	count := w.seekSection(secGlobal)
 	var e encoder
-	e.u32(had + 2)
-	for i := range had {
-		t := w.valueType()
+	e.u32(count + 2)
+	for i := range count {
+		t := w.readValueType()
 		mutable := w.byte()
 		e = append(e, byte(t), mutable)
 		number := t == I32 || t == I64 || t == F32 || t == F64
 		if w.linked && mutable == 1 && number {
-			w.result.Initial = append(w.result.Initial, w.valueOut(&e))
+			w.result.Initial = append(w.result.Initial, w.extractInitialValue(&e))
 		} else {
-			w.constOut(&e)
+			w.copyConstExpr(&e)
 		}
 		switch {
 		case mutable == 0:
 		case number:
-			w.result.State = append(w.result.State, fmt.Sprint(privatePrefix, "g", len(w.globals)-int(had)+int(i)))
+			w.result.State = append(w.result.State, fmt.Sprint(reservedExportPrefix, "g", len(w.globals)-int(count)+int(i)))
 		default:
 			w.result.OpaqueGlobals = true
 		}
 	}
-	w.result.State = append(w.result.State, fmt.Sprint(privatePrefix, "g", w.depth))
+	w.result.State = append(w.result.State, fmt.Sprint(reservedExportPrefix, "g", w.depthGlobal))
 	if w.linked {
 		w.result.Initial = append(w.result.Initial, DepthPortion)
 	}
 	for _, first := range []int64{0, DepthPortion} {
 		e = append(e, byte(I64), 1)
-		e.constant(opI64Const, first)
+		e.appendConst(opI64Const, first)
 		e = append(e, opEnd)
 	}
 	return e
 }
 
-// valueOut replaces a numeric constant expression with zero and returns its original value.
-func (w *rewriter) valueOut(e *encoder) (v uint64) {
+// extractInitialValue replaces a numeric constant expression with zero and returns its original value.
+func (w *rewriter) extractInitialValue(e *encoder) (v uint64) {
 	at := w.pos
 	op := w.byte()
 	*e = append(*e, op)
 	switch op {
 	case opI32Const:
-		v = uint64(uint32(w.signed(32)))
+		v = uint64(uint32(w.readSignedLEB(32)))
 		*e = append(*e, 0)
 	case opI64Const:
-		v = uint64(w.signed(64))
+		v = uint64(w.readSignedLEB(64))
 		*e = append(*e, 0)
 	case opF32Const:
 		v = uint64(binary.LittleEndian.Uint32(w.bytes(4)))
@@ -379,67 +382,67 @@ func (w *rewriter) valueOut(e *encoder) (v uint64) {
 	return v
 }
 
-// constOut copies a constant expression.
-func (w *rewriter) constOut(e *encoder) {
+// copyConstExpr copies a constant expression.
+func (w *rewriter) copyConstExpr(e *encoder) {
 	if w.b[w.pos] == 0xd2 { // ref.func
 		w.pos++
 		*e = append(*e, 0xd2)
-		e.u32(w.function(w.u32()))
+		e.u32(w.remapFuncIndex(w.u32()))
 		*e = append(*e, w.byte())
 		return
 	}
 	at := w.pos
-	w.constExpr()
+	w.checkConstExpr()
 	*e = append(*e, w.b[at:w.pos]...)
 }
 
-func (w *rewriter) exportsOut() encoder {
-	had := w.enter(secExport)
+func (w *rewriter) rewriteExportSection() encoder {
+	count := w.seekSection(secExport)
 	more := uint32(len(w.result.State)) + 1
 	if w.out.Start {
 		more++
 	}
 	var e encoder
-	e.u32(had + more)
-	for range had {
-		e.name(w.name())
+	e.u32(count + more)
+	for range count {
+		e.appendName(w.readName())
 		kind, i := Kind(w.byte()), w.u32()
 		if kind == Func {
-			i = w.function(i)
+			i = w.remapFuncIndex(i)
 		}
-		e.export(kind, i)
+		e.appendExportDesc(kind, i)
 	}
 	for _, name := range w.result.State {
 		var i uint32
-		_, _ = fmt.Sscanf(name, privatePrefix+"g%d", &i)
-		e.name(name)
-		e.export(Global, i)
+		_, _ = fmt.Sscanf(name, reservedExportPrefix+"g%d", &i)
+		e.appendName(name)
+		e.appendExportDesc(Global, i)
 	}
-	e.name(FuelGlobal)
-	e.export(Global, w.fuel)
+	e.appendName(FuelGlobal)
+	e.appendExportDesc(Global, w.fuelGlobal)
 	if w.out.Start {
-		start := w.enter(secStart) // the start section holds a function index instead of a count
-		e.name(StartExport)
-		e.export(Func, w.function(start))
+		start := w.seekSection(secStart) // the start section holds a function index instead of a count
+		e.appendName(StartExport)
+		e.appendExportDesc(Func, w.remapFuncIndex(start))
 	}
 	return e
 }
 
-func (w *rewriter) elementsOut() encoder {
-	had := w.enter(secElement)
-	if had == 0 {
+func (w *rewriter) rewriteElementSection() encoder {
+	count := w.seekSection(secElement)
+	if count == 0 {
 		return nil
 	}
 	var e encoder
-	e.u32(had)
-	for range had {
+	e.u32(count)
+	for range count {
 		flags := w.u32()
 		e.u32(flags)
 		if flags&1 == 0 {
 			if flags&2 != 0 {
 				e.u32(w.u32())
 			}
-			w.constOut(&e)
+			w.copyConstExpr(&e)
 		}
 		if flags&3 != 0 {
 			e = append(e, w.byte())
@@ -448,9 +451,9 @@ func (w *rewriter) elementsOut() encoder {
 		e.u32(n)
 		for range n {
 			if flags&4 != 0 {
-				w.constOut(&e)
+				w.copyConstExpr(&e)
 			} else {
-				e.u32(w.function(w.u32()))
+				e.u32(w.remapFuncIndex(w.u32()))
 			}
 		}
 	}

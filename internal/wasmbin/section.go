@@ -18,35 +18,35 @@ const (
 	secTag
 )
 
-// order gives each section's required position. Positions in a module must strictly increase.
-var order = [...]int{
+// sectionOrder gives each section's required position. Positions in a module must strictly increase.
+var sectionOrder = [...]int{
 	secType: 1, secImport: 2, secFunction: 3, secTable: 4, secMemory: 5, secTag: 6, secGlobal: 7,
 	secExport: 8, secStart: 9, secElement: 10, secDataCount: 11, secCode: 12, secData: 13,
 }
 
-// checker is the state of one Check.
-type checker struct {
+// moduleChecker is the state of one Check.
+type moduleChecker struct {
 	reader
-	out  Module
-	part bool // the module will be linked with others (CheckPart)
+	out          Module
+	willBeLinked bool // the module will be linked with others (CheckPart)
 
-	types     []FuncType
-	funcs     []uint32 // type index of each function, imports first
-	imported  int      // number of imported functions
-	tables    []ValueType
-	globals   []bool // whether each global is mutable
-	elements  int
-	elemItems uint64
-	dataCount int // value of the data count section; -1 if absent
-	data      int
-	bodies    int
+	types         []FuncType
+	funcs         []uint32 // type index of each function, imports first
+	importedFuncs int      // number of imported functions
+	tables        []ValueType
+	globals       []bool // whether each global is mutable
+	elements      int
+	elemItems     uint64
+	dataCount     int // value of the data count section; -1 if absent
+	data          int
+	bodies        int
 
-	flow   flow    // compile cost estimator for the current function
-	opened uint64  // blocks that the current function has opened so far
-	steps  float64 // estimated compile steps of the functions so far
+	costEstimator compileCostEstimator // compile cost estimator for the current function
+	blocksOpened  uint64               // blocks that the current function has opened so far
+	compileSteps  float64              // estimated compile steps of the functions so far
 }
 
-func (c *checker) sections() {
+func (c *moduleChecker) checkSections() {
 	c.dataCount = -1
 	last := 0
 	for c.pos < len(c.b) {
@@ -58,84 +58,84 @@ func (c *checker) sections() {
 		}
 		c.end = c.pos + int(size)
 		if id == secCustom {
-			c.name()
+			c.readName()
 			c.pos = c.end
 		} else {
-			if int(id) >= len(order) {
+			if int(id) >= len(sectionOrder) {
 				c.fail(at, "section", "section id %d is unknown", id)
 			}
-			if order[id] <= last {
+			if sectionOrder[id] <= last {
 				c.fail(at, "section", "section %d is out of order or duplicated", id)
 			}
-			last = order[id]
-			c.section(at, id)
+			last = sectionOrder[id]
+			c.checkSection(at, id)
 		}
 		if c.pos != c.end {
-			c.fail(c.pos, "section", "section %d has %d bytes too many", id, c.end-c.pos)
+			c.fail(c.pos, "section", "section %d has %d unexpected bytes after its content", id, c.end-c.pos)
 		}
 		c.end = len(c.b)
 	}
-	c.finish()
+	c.checkAcrossSections()
 }
 
-func (c *checker) section(at int, id byte) {
+func (c *moduleChecker) checkSection(at int, id byte) {
 	switch id {
 	case secType:
-		c.typeSection()
+		c.checkTypeSection()
 	case secImport:
-		c.importSection()
+		c.checkImportSection()
 	case secFunction:
-		for range c.count(maxFunctions, 1) {
-			c.funcs = append(c.funcs, c.typeIndex())
+		for range c.readCount(maxFunctions, 1) {
+			c.funcs = append(c.funcs, c.readTypeIndex())
 		}
-		c.out.Functions = len(c.funcs) - c.imported
+		c.out.Functions = len(c.funcs) - c.importedFuncs
 	case secTable:
-		for range c.count(maxTables, 3) {
-			c.table()
+		for range c.readCount(maxTables, 3) {
+			c.checkTableType()
 		}
 	case secMemory:
 		if n := c.u32(); n > 1 {
 			c.fail(at, "no-multi-memory", "%d memories; a module has at most one", n)
 		} else if n == 1 {
-			c.memory()
+			c.checkMemoryType()
 		}
 	case secTag:
-		c.refuse(at, "exceptions")
+		c.rejectProposal(at, "exceptions")
 	case secGlobal:
-		for range c.count(maxGlobals, 4) {
-			mutable := c.globalType()
-			c.constExpr()
+		for range c.readCount(maxGlobals, 4) {
+			mutable := c.readGlobalType()
+			c.checkConstExpr()
 			c.globals = append(c.globals, mutable)
 			c.out.Globals++
 		}
 	case secExport:
-		c.exportSection()
+		c.checkExportSection()
 	case secStart:
 		c.out.Start = true
-		c.index("function", len(c.funcs))
+		c.readIndex("function", len(c.funcs))
 	case secElement:
-		c.out.Elements = int(c.count(maxElements, 3))
+		c.out.Elements = int(c.readCount(maxElementSegments, 3))
 		for range c.out.Elements {
-			c.element()
+			c.checkElementSegment()
 		}
 	case secDataCount:
 		at := c.pos
 		n := c.u32()
-		c.checkLimit(at, maxData, uint64(n))
+		c.checkLimit(at, maxDataSegments, uint64(n))
 		c.dataCount = int(n)
 	case secCode:
-		c.codeSection()
+		c.checkCodeSection()
 	case secData:
-		c.data = int(c.count(maxData, 2))
+		c.data = int(c.readCount(maxDataSegments, 2))
 		for range c.data {
-			c.dataSegment()
+			c.checkDataSegment()
 		}
 		c.out.Data = c.data
 	}
 }
 
-// finish runs the checks that span several sections.
-func (c *checker) finish() {
+// checkAcrossSections runs the checks that span several sections.
+func (c *moduleChecker) checkAcrossSections() {
 	if c.bodies != c.out.Functions {
 		c.fail(c.pos, "section", "%d functions are declared and %d have code", c.out.Functions, c.bodies)
 	}
@@ -152,21 +152,21 @@ func (c *checker) finish() {
 	}
 }
 
-// refuse rejects a module for using a proposal newer than WebAssembly 2.0.
-func (c *checker) refuse(at int, feature string) {
+// rejectProposal rejects a module for using a proposal newer than WebAssembly 2.0.
+func (c *moduleChecker) rejectProposal(at int, feature string) {
 	c.fail(at, "no-"+feature, "the module uses the %s proposal, which is not supported; rebuild with that feature disabled", feature)
 }
 
-func (c *checker) typeSection() {
-	n := c.count(maxTypes, 3)
+func (c *moduleChecker) checkTypeSection() {
+	n := c.readCount(maxTypes, 3)
 	c.types = make([]FuncType, 0, n)
 	for range n {
 		at := c.pos
 		switch form := c.byte(); form {
 		case 0x60:
-			c.types = append(c.types, FuncType{c.valueTypes(maxParams), c.valueTypes(maxResults)})
+			c.types = append(c.types, FuncType{c.readValueTypes(maxParams), c.readValueTypes(maxResults)})
 		case 0x4e, 0x4f, 0x50, 0x5e, 0x5f:
-			c.refuse(at, "gc")
+			c.rejectProposal(at, "gc")
 		default:
 			c.fail(at, "type", "type form 0x%02x is unknown", form)
 		}
@@ -174,48 +174,48 @@ func (c *checker) typeSection() {
 	c.out.Types = len(c.types)
 }
 
-func (c *checker) valueTypes(l limit) []ValueType {
-	n := c.count(l, 1)
+func (c *moduleChecker) readValueTypes(l structuralLimit) []ValueType {
+	n := c.readCount(l, 1)
 	if n == 0 {
 		return nil
 	}
 	out := make([]ValueType, n)
 	for i := range out {
-		out[i] = c.valueType()
+		out[i] = c.readValueType()
 	}
 	return out
 }
 
-func (c *checker) valueType() ValueType {
+func (c *moduleChecker) readValueType() ValueType {
 	at := c.pos
 	t := c.byte()
 	c.checkValueType(at, t)
 	return ValueType(t)
 }
 
-func (c *checker) checkValueType(at int, t byte) {
+func (c *moduleChecker) checkValueType(at int, t byte) {
 	switch t {
 	case byte(I32), byte(I64), byte(F32), byte(F64), byte(V128), byte(FuncRef), byte(ExternRef):
 	case 0x69, 0x74:
-		c.refuse(at, "exceptions")
+		c.rejectProposal(at, "exceptions")
 	case 0x63, 0x64, 0x6a, 0x6b, 0x6c, 0x6d, 0x6e, 0x71, 0x72, 0x73:
-		c.refuse(at, "gc")
+		c.rejectProposal(at, "gc")
 	default:
 		c.fail(at, "type", "value type 0x%02x is unknown", t)
 	}
 }
 
-func (c *checker) refType() ValueType {
+func (c *moduleChecker) readRefType() ValueType {
 	at := c.pos
-	t := c.valueType()
+	t := c.readValueType()
 	if t != FuncRef && t != ExternRef {
 		c.fail(at, "type", "%s is not a reference type", t)
 	}
 	return t
 }
 
-// index reads an index and checks that it is below n.
-func (c *checker) index(what string, n int) uint32 {
+// readIndex reads an index and checks that it is below n.
+func (c *moduleChecker) readIndex(what string, n int) uint32 {
 	at := c.pos
 	i := c.u32()
 	if int64(i) >= int64(n) {
@@ -224,30 +224,30 @@ func (c *checker) index(what string, n int) uint32 {
 	return i
 }
 
-func (c *checker) typeIndex() uint32 { return c.index("type", len(c.types)) }
+func (c *moduleChecker) readTypeIndex() uint32 { return c.readIndex("type", len(c.types)) }
 
-func (c *checker) importSection() {
-	for range c.count(maxImports, 4) {
-		im := Import{Module: c.name(), Name: c.name()}
+func (c *moduleChecker) checkImportSection() {
+	for range c.readCount(maxImports, 4) {
+		im := Import{Module: c.readName(), Name: c.readName()}
 		at := c.pos
 		switch kind := c.byte(); kind {
 		case 0:
-			t := c.typeIndex()
+			t := c.readTypeIndex()
 			im.Type = c.types[t]
 			c.funcs = append(c.funcs, t)
-			c.imported++
+			c.importedFuncs++
 		case 1:
 			im.Kind = Table
 			c.checkLimit(at, maxTables, uint64(len(c.tables)+1))
-			c.table()
+			c.checkTableType()
 		case 2:
 			im.Kind = Memory
-			c.memory()
+			c.checkMemoryType()
 		case 3:
 			im.Kind = Global
-			c.globals = append(c.globals, c.globalType())
+			c.globals = append(c.globals, c.readGlobalType())
 		case 4:
-			c.refuse(at, "exceptions")
+			c.rejectProposal(at, "exceptions")
 		default:
 			c.fail(at, "type", "import kind 0x%02x is unknown", kind)
 		}
@@ -255,12 +255,12 @@ func (c *checker) importSection() {
 	}
 }
 
-func (c *checker) exportSection() {
-	n := c.count(maxExports, 3)
+func (c *moduleChecker) checkExportSection() {
+	n := c.readCount(maxExports, 3)
 	seen := make(map[string]bool, n)
 	for range n {
 		at := c.pos
-		e := Export{Name: c.name()}
+		e := Export{Name: c.readName()}
 		if seen[e.Name] {
 			c.fail(at, "export", "%q is exported twice", e.Name)
 		}
@@ -268,18 +268,18 @@ func (c *checker) exportSection() {
 		at = c.pos
 		switch kind := c.byte(); kind {
 		case 0:
-			e.Type = c.types[c.funcs[c.index("function", len(c.funcs))]]
+			e.Type = c.types[c.funcs[c.readIndex("function", len(c.funcs))]]
 		case 1:
 			e.Kind = Table
-			c.index("table", len(c.tables))
+			c.readIndex("table", len(c.tables))
 		case 2:
 			e.Kind = Memory
-			c.index("memory", c.memories())
+			c.readIndex("memory", c.memoryCount())
 		case 3:
 			e.Kind = Global
-			c.index("global", len(c.globals))
+			c.readIndex("global", len(c.globals))
 		case 4:
-			c.refuse(at, "exceptions")
+			c.rejectProposal(at, "exceptions")
 		default:
 			c.fail(at, "type", "export kind 0x%02x is unknown", kind)
 		}
@@ -287,46 +287,46 @@ func (c *checker) exportSection() {
 	}
 }
 
-func (c *checker) memories() int {
+func (c *moduleChecker) memoryCount() int {
 	if c.out.Memory == nil {
 		return 0
 	}
 	return 1
 }
 
-func (c *checker) table() {
+func (c *moduleChecker) checkTableType() {
 	at := c.pos
-	if c.left() > 0 && c.b[c.pos] == 0x40 {
-		c.refuse(at, "gc") // a table with an initial value
+	if c.remaining() > 0 && c.b[c.pos] == 0x40 {
+		c.rejectProposal(at, "gc") // a table with an initial value
 	}
-	t := c.refType()
-	l := c.limits(maxTableSize)
+	t := c.readRefType()
+	l := c.readLimits(maxTableSize)
 	c.tables = append(c.tables, t)
 	c.checkLimit(at, maxTables, uint64(len(c.tables)))
 	c.out.Tables = append(c.out.Tables, l)
 }
 
-func (c *checker) memory() {
+func (c *moduleChecker) checkMemoryType() {
 	at := c.pos
 	if c.out.Memory != nil {
 		c.fail(at, "no-multi-memory", "a second memory; a module has at most one")
 	}
-	l := c.limits(maxPages)
+	l := c.readLimits(maxPages)
 	if l.HasMax {
 		c.checkLimit(at, maxPages, uint64(l.Max))
 	}
 	c.out.Memory = &l
 }
 
-func (c *checker) limits(m limit) (l Limits) {
+func (c *moduleChecker) readLimits(m structuralLimit) (l Limits) {
 	at := c.pos
 	switch flag := c.byte(); flag {
 	case 0, 1:
 		l.HasMax = flag == 1
 	case 2, 3:
-		c.refuse(at, "threads")
+		c.rejectProposal(at, "threads")
 	case 4, 5, 6, 7:
-		c.refuse(at, "memory64")
+		c.rejectProposal(at, "memory64")
 	default:
 		c.fail(at, "type", "limits flag 0x%02x is unknown", flag)
 	}
@@ -341,8 +341,8 @@ func (c *checker) limits(m limit) (l Limits) {
 	return l
 }
 
-func (c *checker) globalType() (mutable bool) {
-	c.valueType()
+func (c *moduleChecker) readGlobalType() (mutable bool) {
+	c.readValueType()
 	at := c.pos
 	m := c.byte()
 	if m > 1 {

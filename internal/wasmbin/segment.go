@@ -1,8 +1,9 @@
 package wasmbin
 
-// element reads one element segment. Bit 0 of its flags: passive or declared; bit 1: with a table
-// index, or declared; bit 2: items are expressions.
-func (c *checker) element() {
+// checkElementSegment reads one element segment. In its flags, bit 0 marks a passive or declarative segment. Bit 1
+// marks an explicit table index if the segment is active, and otherwise a declarative segment. Bit 2 means that the
+// items are expressions.
+func (c *moduleChecker) checkElementSegment() {
 	at := c.pos
 	flags := c.u32()
 	if flags > 7 {
@@ -16,37 +17,37 @@ func (c *checker) element() {
 		if int64(table) >= int64(len(c.tables)) {
 			c.fail(at, "index", "table index %d is out of range (%d defined)", table, len(c.tables))
 		}
-		c.constExpr()
+		c.checkConstExpr()
 	}
 	if flags&3 != 0 {
 		at := c.pos
 		if flags&4 != 0 {
-			c.refType()
+			c.readRefType()
 		} else if kind := c.byte(); kind != 0 {
 			c.fail(at, "type", "element kind 0x%02x is unknown", kind)
 		}
 	}
 	at = c.pos
-	n := c.count(maxElemItems, 1)
+	n := c.readCount(maxElemItems, 1)
 	c.elemItems += uint64(n)
 	c.checkLimit(at, maxElemItems, c.elemItems)
 	for range n {
 		if flags&4 != 0 {
-			c.constExpr()
+			c.checkConstExpr()
 		} else {
-			c.index("function", len(c.funcs))
+			c.readIndex("function", len(c.funcs))
 		}
 	}
 	c.elements++
 }
 
-func (c *checker) dataSegment() {
+func (c *moduleChecker) checkDataSegment() {
 	at := c.pos
 	flags := c.u32()
 	switch flags {
 	case 0, 1:
 	case 2:
-		c.index("memory", c.memories())
+		c.readIndex("memory", c.memoryCount())
 	default:
 		c.fail(at, "type", "data segment flags %d are unknown", flags)
 	}
@@ -54,53 +55,53 @@ func (c *checker) dataSegment() {
 		if c.out.Memory == nil {
 			c.fail(at, "index", "an active data segment without a memory")
 		}
-		c.constExpr()
+		c.checkConstExpr()
 	}
 	c.skip(c.u32())
 }
 
-// constExpr reads a constant expression. WebAssembly 2.0 allows only one instruction, but modules that will be linked
-// may use arithmetic, which the linker evaluates.
-func (c *checker) constExpr() {
-	c.constant()
-	for c.part && c.left() > 0 && c.b[c.pos] != 0x0b {
+// checkConstExpr reads a constant expression. WebAssembly 2.0 allows only one instruction, but modules that will be
+// linked may use arithmetic, which the linker evaluates.
+func (c *moduleChecker) checkConstExpr() {
+	c.checkConstInstruction()
+	for c.willBeLinked && c.remaining() > 0 && c.b[c.pos] != 0x0b {
 		switch c.b[c.pos] {
 		case 0x6a, 0x6b, 0x6c, 0x7c, 0x7d, 0x7e: // add, sub, mul
 			c.pos++
 		default:
-			c.constant()
+			c.checkConstInstruction()
 		}
 	}
 	at := c.pos
 	switch op := c.byte(); op {
 	case 0x0b:
 	case 0x41, 0x42, 0x23, 0x6a, 0x6b, 0x6c, 0x7c, 0x7d, 0x7e:
-		c.refuse(at, "extended-const")
+		c.rejectProposal(at, "extended-const")
 	default:
 		c.fail(at, "const-expr", "unexpected opcode 0x%02x after a constant; want end", op)
 	}
 }
 
-// constant reads one constant instruction.
-func (c *checker) constant() {
+// checkConstInstruction reads one constant instruction.
+func (c *moduleChecker) checkConstInstruction() {
 	at := c.pos
 	switch op := c.byte(); op {
 	case 0x23: // global.get
-		if i := c.index("global", len(c.globals)); c.globals[i] {
+		if i := c.readIndex("global", len(c.globals)); c.globals[i] {
 			c.fail(at, "const-expr", "constant expression refers to mutable global %d", i)
 		}
 	case 0x41:
-		c.signed(32)
+		c.readSignedLEB(32)
 	case 0x42:
-		c.signed(64)
+		c.readSignedLEB(64)
 	case 0x43:
 		c.skip(4)
 	case 0x44:
 		c.skip(8)
 	case 0xd0:
-		c.refType()
+		c.readRefType()
 	case 0xd2:
-		c.index("function", len(c.funcs))
+		c.readIndex("function", len(c.funcs))
 	case 0xfd:
 		if sub := c.u32(); sub != 0x0c {
 			c.fail(at, "const-expr", "vector instruction 0x%x is not constant", sub)

@@ -34,42 +34,42 @@ const (
 
 // Parameters of the adaptive limit. Except for the window, the values come from concurrency-limits.
 const (
-	headroom  = 4   // extra admitted requests, so that a free CPU always has work
-	smoothing = 0.2 // fraction of each adjustment that is applied
-	window    = 50 * time.Millisecond
-	samples   = 10 // minimum number of requests per window
+	limitHeadroom       = 4   // extra admitted requests, so that a free CPU always has work
+	smoothingFactor     = 0.2 // fraction of each adjustment that is applied
+	sampleWindow        = 50 * time.Millisecond
+	minSamplesPerWindow = 10 // minimum number of requests per window
 
-	timely = 500 * time.Millisecond // requests queued for longer are unlikely to finish on time
+	maxTimelyWait = 500 * time.Millisecond // requests queued for longer are unlikely to finish on time
 	// One in this many admissions takes the oldest request. With 32 closed-loop clients, pure LIFO raised the p99
 	// latency from 0.2 s to 4 s, and the share of timely responses only from 85% to 91%.
-	oldest = 16
+	admitOldestEvery = 16
 
-	waitersPerSlot = 64 // maximum queued requests per slot
-	overshoot      = 2  // factor by which flows below their fair share may exceed the limit
+	waitersPerSlot     = 64 // maximum queued requests per slot
+	maxOvershootFactor = 2  // factor by which flows below their fair share may exceed the limit
 )
 
 // Limiter holds a node's concurrency limit and queues. Create one with New.
 type Limiter struct {
-	limit       float64
-	least, most float64
-	busy        int     // admitted requests that are not blocked on I/O
-	waiting     int     // requests in queues
-	flows       []*Flow // flows with running or queued requests
+	limit              float64
+	minLimit, maxLimit float64
+	busy               int     // admitted requests that are not blocked on I/O
+	waiting            int     // requests in queues
+	flows              []*Flow // flows with running or queued requests
 
 	// The current sampling window.
-	began             time.Time
-	ended             int
-	computed, delayed time.Duration
-	reached           bool // busy was at the limit
+	windowStart          time.Time
+	completed            int
+	cpuTime, cpuWaitTime time.Duration
+	limitReached         bool // busy reached the limit during this window
 }
 
 // Flow tracks the requests of one function in one Limiter. The zero value is ready to use.
 type Flow struct {
-	busy    int
-	queue   []*Waiter // the oldest first
-	emptied time.Time // when a request last found the queue empty
-	crowded time.Time // when a request was last queued
-	started int       // requests admitted from a standing queue
+	busy               int
+	queue              []*Waiter // the oldest first
+	lastEmpty          time.Time // when a request last found the queue empty
+	lastQueued         time.Time // when a request was last queued
+	standingAdmissions int       // requests admitted from a standing queue
 }
 
 // Waiter is a queued request.
@@ -80,14 +80,14 @@ type Waiter struct {
 	// it before any other call to the Limiter.
 	Decide func(admitted bool)
 
-	flow     *Flow
-	queuedAt time.Time
-	alone    bool
+	flow       *Flow
+	queuedAt   time.Time
+	noFailover bool
 }
 
 // New returns a limiter whose limit starts near least and stays between least and most.
 func New(least, most int) *Limiter {
-	return &Limiter{limit: float64(min(most, 2*least+headroom)), least: float64(least), most: float64(most)}
+	return &Limiter{limit: float64(min(most, 2*least+limitHeadroom)), minLimit: float64(least), maxLimit: float64(most)}
 }
 
 // Limit returns how many requests may run concurrently.
@@ -103,25 +103,25 @@ func (l *Limiter) Waiting() int { return l.waiting }
 // start now and must call Exit when it finishes. Otherwise it is queued, and a later call to the Limiter admits or
 // rejects it.
 func (l *Limiter) Enter(f *Flow, alone bool, now time.Time) *Waiter {
-	l.join(f)
+	l.addFlowIfIdle(f)
 	if len(f.queue) == 0 {
-		if f.emptied = now; l.free(f) {
-			l.start(f)
+		if f.lastEmpty = now; l.canStart(f) {
+			l.takeSlot(f)
 			return nil
 		}
 	}
 	if l.waiting >= waitersPerSlot*l.Limit() {
-		l.shed()
+		l.shedOldest()
 	}
-	w := &Waiter{flow: f, Patience: Patience, queuedAt: now, alone: alone}
+	w := &Waiter{flow: f, Patience: Patience, queuedAt: now, noFailover: alone}
 	switch {
-	case alone && now.Sub(f.emptied) <= Burst:
+	case alone && now.Sub(f.lastEmpty) <= Burst:
 		w.Patience = Burst
-	case f.standing(now):
+	case f.hasStandingQueue(now):
 		w.Patience = Target
 	}
 	f.queue = append(f.queue, w)
-	f.crowded = now
+	f.lastQueued = now
 	l.waiting++
 	return w
 }
@@ -132,18 +132,18 @@ func (l *Limiter) GiveUp(w *Waiter) bool {
 	if i < 0 {
 		return false
 	}
-	l.remove(w.flow, i)
-	l.leave(w.flow)
+	l.removeWaiter(w.flow, i)
+	l.removeFlowIfIdle(w.flow)
 	return true
 }
 
 // Exit releases an admitted request's slot. computed is its CPU time, and delayed is the time it waited for a CPU after
 // admission.
 func (l *Limiter) Exit(f *Flow, computed, delayed time.Duration, now time.Time) {
-	l.ended++
-	l.computed += computed
-	l.delayed += delayed
-	l.adapt(now)
+	l.completed++
+	l.cpuTime += computed
+	l.cpuWaitTime += delayed
+	l.adjustLimit(now)
 	l.Pause(f, now)
 }
 
@@ -151,77 +151,77 @@ func (l *Limiter) Exit(f *Flow, computed, delayed time.Duration, now time.Time) 
 func (l *Limiter) Pause(f *Flow, now time.Time) {
 	l.busy--
 	f.busy--
-	l.leave(f)
-	l.admit(now)
+	l.removeFlowIfIdle(f)
+	l.admitWaiters(now)
 }
 
 // Resume reclaims a slot without queueing, because started requests have priority over new ones.
 func (l *Limiter) Resume(f *Flow) {
-	l.join(f)
-	l.start(f)
+	l.addFlowIfIdle(f)
+	l.takeSlot(f)
 }
 
 // Crowded returns the flow's number of running requests and whether one was queued within the given duration.
 func (f *Flow) Crowded(within time.Duration, now time.Time) (busy int, crowded bool) {
-	return f.busy, now.Sub(f.crowded) <= within
+	return f.busy, now.Sub(f.lastQueued) <= within
 }
 
-// standing reports whether the queue has been nonempty for longer than Patience.
-func (f *Flow) standing(now time.Time) bool { return now.Sub(f.emptied) > Patience }
+// hasStandingQueue reports whether the queue has been nonempty for longer than Patience.
+func (f *Flow) hasStandingQueue(now time.Time) bool { return now.Sub(f.lastEmpty) > Patience }
 
-// free reports whether a flow may start another request.
-func (l *Limiter) free(f *Flow) bool {
+// canStart reports whether a flow may start another request.
+func (l *Limiter) canStart(f *Flow) bool {
 	limit := l.Limit()
 	switch {
 	case l.busy < limit:
 		return true
-	case l.busy >= overshoot*limit:
+	case l.busy >= maxOvershootFactor*limit:
 		return false
 	}
 	return f.busy < max(1, limit/len(l.flows)) // prevents starvation by another flow's long requests
 }
 
-func (l *Limiter) start(f *Flow) {
+func (l *Limiter) takeSlot(f *Flow) {
 	l.busy++
 	f.busy++
 	if l.busy >= l.Limit() {
-		l.reached = true
+		l.limitReached = true
 	}
 }
 
-// admit starts queued requests while slots are available.
-func (l *Limiter) admit(now time.Time) {
+// admitWaiters starts queued requests while slots are available.
+func (l *Limiter) admitWaiters(now time.Time) {
 	for l.waiting > 0 {
-		f := l.next()
-		if !l.free(f) {
+		f := l.nextFlow()
+		if !l.canStart(f) {
 			return
 		}
-		i := f.nextIndex(now)
+		i := f.nextWaiterIndex(now)
 		w := f.queue[i]
-		l.remove(f, i)
-		l.start(f)
+		l.removeWaiter(f, i)
+		l.takeSlot(f)
 		w.Decide(true)
 	}
 }
 
-// nextIndex returns the index of the next request to admit.
-func (f *Flow) nextIndex(now time.Time) int {
+// nextWaiterIndex returns the index of the next request to admit.
+func (f *Flow) nextWaiterIndex(now time.Time) int {
 	newest := len(f.queue) - 1
 	switch {
-	case !f.standing(now):
+	case !f.hasStandingQueue(now):
 		return 0
-	case !f.queue[newest].alone:
+	case !f.queue[newest].noFailover:
 		return newest // older requests are unlikely to finish on time
 	}
-	if f.started++; f.started%oldest == 0 {
+	if f.standingAdmissions++; f.standingAdmissions%admitOldestEvery == 0 {
 		return 0
 	}
-	i := slices.IndexFunc(f.queue, func(w *Waiter) bool { return now.Sub(w.queuedAt) <= timely })
+	i := slices.IndexFunc(f.queue, func(w *Waiter) bool { return now.Sub(w.queuedAt) <= maxTimelyWait })
 	return max(0, i) // if all are late, take the oldest
 }
 
-// next returns the flow with the fewest running requests among those with a nonempty queue.
-func (l *Limiter) next() (best *Flow) {
+// nextFlow returns the flow with the fewest running requests among those with a nonempty queue.
+func (l *Limiter) nextFlow() (best *Flow) {
 	for _, f := range l.flows {
 		if len(f.queue) > 0 && (best == nil || f.busy < best.busy) {
 			best = f
@@ -230,28 +230,28 @@ func (l *Limiter) next() (best *Flow) {
 	return best
 }
 
-// shed rejects the oldest request in the longest queue.
-func (l *Limiter) shed() {
+// shedOldest rejects the oldest request in the longest queue.
+func (l *Limiter) shedOldest() {
 	f := slices.MaxFunc(l.flows, func(a, b *Flow) int { return len(a.queue) - len(b.queue) })
 	w := f.queue[0]
-	l.remove(f, 0)
-	l.leave(f)
+	l.removeWaiter(f, 0)
+	l.removeFlowIfIdle(f)
 	w.Decide(false)
 }
 
-func (l *Limiter) remove(f *Flow, i int) {
+func (l *Limiter) removeWaiter(f *Flow, i int) {
 	f.queue = slices.Delete(f.queue, i, i+1)
 	l.waiting--
 }
 
-func (l *Limiter) join(f *Flow) {
+func (l *Limiter) addFlowIfIdle(f *Flow) {
 	if f.busy == 0 && len(f.queue) == 0 {
 		l.flows = append(l.flows, f)
 	}
 }
 
-// leave removes a flow if it has no requests.
-func (l *Limiter) leave(f *Flow) {
+// removeFlowIfIdle removes a flow if it has no requests.
+func (l *Limiter) removeFlowIfIdle(f *Flow) {
 	if f.busy == 0 && len(f.queue) == 0 {
 		if i := slices.Index(l.flows, f); i >= 0 {
 			l.flows = slices.Delete(l.flows, i, i+1)
@@ -259,15 +259,15 @@ func (l *Limiter) leave(f *Flow) {
 	}
 }
 
-// adapt adjusts the limit at the end of a window. A window that never reached the limit leaves it unchanged.
-func (l *Limiter) adapt(now time.Time) {
-	if l.ended < samples || now.Sub(l.began) < window {
+// adjustLimit adjusts the limit at the end of a window. A window that never reached the limit leaves it unchanged.
+func (l *Limiter) adjustLimit(now time.Time) {
+	if l.completed < minSamplesPerWindow || now.Sub(l.windowStart) < sampleWindow {
 		return
 	}
-	if all := l.computed + l.delayed; l.reached && all > 0 {
-		gradient := float64(l.computed) / float64(all)
-		l.limit += smoothing * (l.limit*gradient + headroom - l.limit)
-		l.limit = min(l.most, max(l.least, l.limit))
+	if all := l.cpuTime + l.cpuWaitTime; l.limitReached && all > 0 {
+		gradient := float64(l.cpuTime) / float64(all)
+		l.limit += smoothingFactor * (l.limit*gradient + limitHeadroom - l.limit)
+		l.limit = min(l.maxLimit, max(l.minLimit, l.limit))
 	}
-	l.began, l.ended, l.computed, l.delayed, l.reached = now, 0, 0, 0, false
+	l.windowStart, l.completed, l.cpuTime, l.cpuWaitTime, l.limitReached = now, 0, 0, 0, false
 }

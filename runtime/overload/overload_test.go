@@ -102,16 +102,16 @@ func TestNobodyStarves(t *testing.T) {
 		waits = append(waits, d)
 	}
 	enter(0)
-	late := timely + time.Second
-	for i := range oldest {
+	late := maxTimelyWait + time.Second
+	for i := range admitOldestEvery {
 		enter(late + time.Duration(i))
 	}
-	for i := range oldest {
+	for i := range admitOldestEvery {
 		if waits[0].is(true) {
 			t.Fatalf("the very oldest came after %d others", i)
 		}
 		l.Exit(f, time.Millisecond, 0, at(late+time.Millisecond))
-		if want := (i + 1) % oldest; !waits[want].is(true) {
+		if want := (i + 1) % admitOldestEvery; !waits[want].is(true) {
 			t.Fatalf("turn %d: it was not that of request %d", i, want)
 		}
 	}
@@ -163,7 +163,7 @@ func TestNeighbours(t *testing.T) {
 	for range 1000 {
 		enter(l, &Flow{}, at(0))
 	}
-	if l.Busy() > overshoot*l.Limit() {
+	if l.Busy() > maxOvershootFactor*l.Limit() {
 		t.Errorf("%d flows compute at a limit of %d", l.Busy(), l.Limit())
 	}
 }
@@ -172,7 +172,7 @@ func TestNeighbours(t *testing.T) {
 func TestLongestQueueIsShed(t *testing.T) {
 	l, greedy, modest := New(1, 4), &Flow{}, &Flow{}
 	fill(t, l, greedy)
-	for l.Busy() < overshoot*l.Limit() { // the other's share, and beyond: from here on all wait
+	for l.Busy() < maxOvershootFactor*l.Limit() { // the other's share, and beyond: from here on all wait
 		l.Resume(modest)
 	}
 	first := enter(l, greedy, at(0))
@@ -206,7 +206,7 @@ func TestLimit(t *testing.T) {
 		}
 	}
 	l := New(processors, 32*processors)
-	if settle(l, processors); l.Limit() < processors+1 || l.Limit() > processors+headroom {
+	if settle(l, processors); l.Limit() < processors+1 || l.Limit() > processors+limitHeadroom {
 		t.Errorf("limit %d for %d processors", l.Limit(), processors)
 	}
 	if settle(l, 0.1); l.Limit() != processors {

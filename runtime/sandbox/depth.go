@@ -14,27 +14,27 @@ import (
 // ErrStack aborts a guest whose call stack does not fit in the memory budget.
 var ErrStack = errors.New("cannot grow the call stack: the node's memory budget, or this function's share of it, is exhausted")
 
-// smallStack is the stack size up to which a stack does not count against the memory budget.
-const smallStack = 256 << 10
+// unmeteredStackBytes is the stack size up to which a stack does not count against the memory budget.
+const unmeteredStackBytes = 256 << 10
 
-// growDepth is called when a guest has used up its call depth allowance; left is the negative balance. wazero doubles a
-// full stack on the Go heap, so twice the current size is reserved.
-func (i *Instance) growDepth(left int64) int64 {
+// growCallDepth is called when a guest has used up its call depth allowance; left is the negative balance. wazero
+// doubles a full stack on the Go heap, so twice the current size is reserved.
+func (i *Instance) growCallDepth(left int64) int64 {
 	more := int64(wasmbin.DepthPortion)
 	more *= max(1, (more-1-left)/more)
-	if i.depth += more; i.depth > wasmbin.MaxDepth+i.module.options.ExtraDepth {
+	if i.grantedDepth += more; i.grantedDepth > wasmbin.MaxDepth+i.module.options.ExtraDepth {
 		panic(ErrTooDeep)
 	}
 	need := int64(0)
-	for _, f := range i.calls {
+	for _, f := range i.exportedFuncs {
 		need += 2 * stackBytes(f)
 	}
 	need += (more - wasmbin.DepthPortion) << 10 // allow for a single frame larger than DepthPortion
-	if more := need - i.stack; more > 0 && need > smallStack {
-		if !i.module.budget.take(more) {
+	if more := need - i.stackReservedBytes; more > 0 && need > unmeteredStackBytes {
+		if !i.module.budget.reserve(more) {
 			panic(ErrStack)
 		}
-		i.stack = need
+		i.stackReservedBytes = need
 	}
 	return left + more
 }
@@ -53,55 +53,55 @@ func stackBytes(f api.Function) int64 {
 // Take reserves part of the memory budget until End, for data that the host holds on the Go heap for this request. It
 // reports whether enough memory was available.
 func (i *Instance) Take(bytes int64) bool {
-	if !i.module.budget.take(bytes) {
+	if !i.module.budget.reserve(bytes) {
 		return false
 	}
-	i.kept += bytes
+	i.heapReservedBytes += bytes
 	return true
 }
 
 // TakeBeside is like Take, but the bytes also count against the guest's own memory limit.
 func (i *Instance) TakeBeside(bytes int64) bool {
 	m := i.memory
-	if m.size+m.beside+bytes > m.limit || !i.Take(bytes) {
+	if m.size+m.hostBytes+bytes > m.limit || !i.Take(bytes) {
 		return false
 	}
-	m.beside += bytes
+	m.hostBytes += bytes
 	return true
 }
 
-// dropStacks releases grown stacks and the memory reserved by Take.
-func (i *Instance) dropStacks() {
-	if i.stack > 0 {
-		clear(i.calls)
+// releaseHeapReservations releases grown stacks and the memory reserved by Take.
+func (i *Instance) releaseHeapReservations() {
+	if i.stackReservedBytes > 0 {
+		clear(i.exportedFuncs)
 	}
-	if heap := i.stack + i.kept; heap > 0 {
+	if heap := i.stackReservedBytes + i.heapReservedBytes; heap > 0 {
 		i.module.budget.releaseAfterGC(heap)
-		i.stack, i.kept, i.memory.beside = 0, 0, 0
+		i.stackReservedBytes, i.heapReservedBytes, i.memory.hostBytes = 0, 0, 0
 	}
 }
 
-// collectAfter delays garbage collection, so that one cycle frees the stacks of many requests.
-const collectAfter = 500 * time.Millisecond
+// gcDelay delays garbage collection, so that one cycle frees the stacks of many requests.
+const gcDelay = 500 * time.Millisecond
 
 // releaseAfterGC returns n bytes of unreferenced Go heap to the budget after they have been released to the OS.
-func (b *budget) releaseAfterGC(n int64) {
-	node := b.of
+func (b *memoryBudget) releaseAfterGC(n int64) {
+	node := b.parent
 	node.mu.Lock()
 	defer node.mu.Unlock()
-	if len(node.dead) == 0 {
-		time.AfterFunc(collectAfter, node.collect)
+	if len(node.awaitingGC) == 0 {
+		time.AfterFunc(gcDelay, node.collectGarbage)
 	}
-	node.dead[b] += n
+	node.awaitingGC[b] += n
 }
 
-func (b *budget) collect() {
+func (b *memoryBudget) collectGarbage() {
 	b.mu.Lock()
-	dead := b.dead
-	b.dead = map[*budget]int64{}
+	dead := b.awaitingGC
+	b.awaitingGC = map[*memoryBudget]int64{}
 	b.mu.Unlock()
 	debug.FreeOSMemory()
 	for share, n := range dead {
-		share.give(n)
+		share.release(n)
 	}
 }

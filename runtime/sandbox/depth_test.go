@@ -134,8 +134,8 @@ func TestStacksOfSharedInstances(t *testing.T) {
 		if _, err := i.Function("dive").Call(ctx, 900); err != nil {
 			t.Fatal(err)
 		}
-		if stack := stackBytes(i.Function("dive")); stack > i.stack {
-			t.Errorf("user %d: of a stack of %d KiB %d are counted", n, stack>>10, i.stack>>10)
+		if stack := stackBytes(i.Function("dive")); stack > i.stackReservedBytes {
+			t.Errorf("user %d: of a stack of %d KiB %d are counted", n, stack>>10, i.stackReservedBytes>>10)
 		}
 		i.End(true)
 	}

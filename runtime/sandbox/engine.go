@@ -46,12 +46,12 @@ type Config struct {
 
 // Engine holds loaded modules. It is safe for concurrent use.
 type Engine struct {
-	wasm   wazero.Runtime
-	cache  wazero.CompilationCache // nil = none
-	budget *budget
-	turns  *scheduler
+	wasm      wazero.Runtime
+	cache     wazero.CompilationCache // nil if Config.Cache is empty
+	budget    *memoryBudget
+	scheduler *scheduler
 
-	tracker *tracker // nil if instances cannot be reset
+	tracker *dirtyPageTracker // nil if instances cannot be reset
 
 	mu      sync.Mutex // guards modules
 	modules map[*Module]struct{}
@@ -69,10 +69,10 @@ func New(ctx context.Context, c Config) (_ *Engine, err error) {
 		c.Logger = slog.Default()
 	}
 	e := &Engine{
-		turns:   &scheduler{free: c.Turns},
-		modules: map[*Module]struct{}{},
+		scheduler: &scheduler{freeTurns: c.Turns},
+		modules:   map[*Module]struct{}{},
 	}
-	e.budget = newBudget(c.Memory, c.Taken, e.dropIdle)
+	e.budget = newMemoryBudget(c.Memory, c.Taken, e.evictIdleInstances)
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, e.Close(ctx))
@@ -85,11 +85,11 @@ func New(ctx context.Context, c Config) (_ *Engine, err error) {
 	}
 	e.wasm = wazero.NewRuntimeWithConfig(ctx, engineConfig(e.cache))
 	if !c.DisableReuse {
-		if e.tracker, err = openTracker(); err != nil {
+		if e.tracker, err = openDirtyPageTracker(); err != nil {
 			c.Logger.Warn("instance reuse is unavailable: each request creates a new instance", "err", err)
 		}
 	}
-	return e, instantiateMeter(ctx, e.wasm)
+	return e, instantiateMeteringModule(ctx, e.wasm)
 }
 
 // Wasm returns the underlying wazero runtime.
@@ -109,29 +109,29 @@ func (e *Engine) Close(ctx context.Context) (err error) {
 	return err
 }
 
-// dropIdle evicts idle instances, least recently used module first, until need bytes are free. If evicting all of them
-// would not be enough, it evicts none, to avoid pointless cold starts.
-func (e *Engine) dropIdle(need int64) {
+// evictIdleInstances evicts idle instances, least recently used module first, until need bytes are free. If evicting
+// all of them would not be enough, it evicts none, to avoid pointless cold starts.
+func (e *Engine) evictIdleInstances(need int64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	var pools []*pool
+	var pools []*instancePool
 	idle := int64(0)
 	for m := range e.modules {
-		if n := m.pool.size(); n > 0 {
+		if n := m.pool.reservedBytes(); n > 0 {
 			pools = append(pools, &m.pool)
 			idle += n
 		}
 	}
-	if need -= e.budget.left(); idle < need {
+	if need -= e.budget.freeBytes(); idle < need {
 		return
 	}
-	slices.SortFunc(pools, func(a, b *pool) int { return a.used().Compare(b.used()) })
+	slices.SortFunc(pools, func(a, b *instancePool) int { return a.lastUsed().Compare(b.lastUsed()) })
 	for _, p := range pools {
 		if need <= 0 {
 			return
 		}
-		need -= p.size()
-		p.empty()
+		need -= p.reservedBytes()
+		p.evictAll()
 	}
 }
 
@@ -149,7 +149,7 @@ func engineConfig(cache wazero.CompilationCache) wazero.RuntimeConfig {
 // Compile compiles a module into an empty or new cache directory, keyed by its skeleton so that Load finds it. A
 // malicious module can make this very expensive, so call it only in a process with resource limits.
 func Compile(ctx context.Context, dir string, w *wasmbin.Rewritten) error {
-	whole, err := compile(ctx, dir, w.Wasm)
+	codeFile, err := compile(ctx, dir, w.Wasm)
 	if err != nil {
 		return err
 	}
@@ -157,7 +157,7 @@ func Compile(ctx context.Context, dir string, w *wasmbin.Rewritten) error {
 	if err != nil {
 		return err
 	}
-	if err := os.Rename(whole, filepath.Join(filepath.Dir(whole), filepath.Base(skeleton))); err != nil {
+	if err := os.Rename(codeFile, filepath.Join(filepath.Dir(codeFile), filepath.Base(skeleton))); err != nil {
 		return fmt.Errorf("rename compiled code to its cache key: %w", err)
 	}
 	return os.RemoveAll(filepath.Join(dir, "bones"))
@@ -175,14 +175,14 @@ func compile(ctx context.Context, dir string, wasm []byte) (string, error) {
 	if _, err = engine.CompileModule(ctx, wasm); err != nil {
 		return "", err
 	}
-	made, err := filepath.Glob(filepath.Join(dir, "*", "*"))
-	if err == nil && len(made) != 1 {
-		err = fmt.Errorf("the engine left %d files of compiled code; want 1", len(made))
+	files, err := filepath.Glob(filepath.Join(dir, "*", "*"))
+	if err == nil && len(files) != 1 {
+		err = fmt.Errorf("the compiler produced %d files of compiled code; want 1", len(files))
 	}
 	if err != nil {
 		return "", err
 	}
-	return made[0], nil
+	return files[0], nil
 }
 
 // MakeCache creates wazero's cache subdirectory in dir. Its name contains the wazero version, architecture and OS.

@@ -12,12 +12,12 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasmbin"
 )
 
-// grant is the fuel added by each refill, enough for a few hundred microseconds. It bounds how long a guest can delay
-// garbage collection, network I/O and its own timeout.
-const grant = 250_000
+// fuelPerRefill is the fuel added by each refill, enough for a few hundred microseconds. It bounds how long a guest can
+// delay garbage collection, network I/O and its own timeout.
+const fuelPerRefill = 250_000
 
-// firstGrant is the initial fuel, which a guest may use without waiting for the scheduler.
-const firstGrant = 150_000
+// initialFuel is the initial fuel, which a guest may use without waiting for the scheduler.
+const initialFuel = 150_000
 
 // Errors that abort a guest call. A canceled call fails with its context's cause instead.
 var (
@@ -25,37 +25,37 @@ var (
 	ErrFuel    = errors.New("fuel limit exceeded")
 )
 
-type key struct{}
+type instanceContextKey struct{}
 
 // instanceFrom returns the instance that a guest's call belongs to.
-func instanceFrom(ctx context.Context) *Instance { return ctx.Value(key{}).(*Instance) }
+func instanceFrom(ctx context.Context) *Instance { return ctx.Value(instanceContextKey{}).(*Instance) }
 
-// refill is called when a guest runs out of fuel; left is the negative balance. It aborts a guest that has exceeded its
-// deadline or fuel limit, and otherwise yields the CPU to other guests.
-func (i *Instance) refill(ctx context.Context, left int64) int64 {
+// refillFuel is called when a guest runs out of fuel; left is the negative balance. It aborts a guest that has exceeded
+// its deadline or fuel limit, and otherwise yields the CPU to other guests.
+func (i *Instance) refillFuel(ctx context.Context, left int64) int64 {
 	if ctx.Err() != nil {
 		panic(context.Cause(ctx))
 	}
-	more := int64(grant)
-	if i.limit > 0 {
-		used := i.granted - left
-		if more = min(more, i.limit-used); more <= 0 {
+	more := int64(fuelPerRefill)
+	if i.fuelLimit > 0 {
+		used := i.fuelGranted - left
+		if more = min(more, i.fuelLimit-used); more <= 0 {
 			panic(ErrFuel)
 		}
 	}
 	start := time.Now()
-	turns := i.module.engine.turns
-	if i.turn {
-		i.turn = turns.pass(ctx, i.turns)
+	turns := i.module.engine.scheduler
+	if i.holdsTimeSlice {
+		i.holdsTimeSlice = turns.yieldTurn(ctx, i.timeSlices)
 	} else {
-		i.turn = turns.take(ctx, i.turns)
+		i.holdsTimeSlice = turns.acquireTurn(ctx, i.timeSlices)
 	}
-	i.turns++
-	i.delay(time.Since(start))
-	if !i.turn {
+	i.timeSlices++
+	i.recordSchedulerDelay(time.Since(start))
+	if !i.holdsTimeSlice {
 		panic(context.Cause(ctx))
 	}
-	i.granted += more - left
+	i.fuelGranted += more - left
 	return more
 }
 
@@ -70,7 +70,7 @@ func (i *Instance) Charge(ctx context.Context, bytes int) {
 	left := int64(i.fuel.Get()) - int64(i.unchargedBytes/bytesPerFuel)
 	i.unchargedBytes %= bytesPerFuel
 	if left < 0 {
-		left = i.refill(ctx, left)
+		left = i.refillFuel(ctx, left)
 	}
 	i.fuel.Set(uint64(left))
 }
@@ -78,64 +78,65 @@ func (i *Instance) Charge(ctx context.Context, bytes int) {
 // Await runs the blocking function f. Other guests may run meanwhile, and the time does not count as guest time.
 func (i *Instance) Await(ctx context.Context, f func()) {
 	start := time.Now()
-	had := i.turn
-	i.release()
+	heldSlice := i.holdsTimeSlice
+	i.releaseTimeSlice()
 	func() {
 		defer func() { i.waited += time.Since(start) }() // f may panic to abort the guest
 		f()
 	}()
-	if had {
+	if heldSlice {
 		start = time.Now()
-		i.turn = i.module.engine.turns.take(ctx, i.turns)
-		if i.delay(time.Since(start)); !i.turn {
+		i.holdsTimeSlice = i.module.engine.scheduler.acquireTurn(ctx, i.timeSlices)
+		if i.recordSchedulerDelay(time.Since(start)); !i.holdsTimeSlice {
 			panic(context.Cause(ctx))
 		}
 	}
 }
 
-// Yield gives up the guest's turn to compute. Call it after the guest has returned, before waiting for anything.
-func (i *Instance) Yield() { i.release() }
+// Yield releases the guest's time slice. Call it after the guest has returned, before waiting for anything.
+func (i *Instance) Yield() { i.releaseTimeSlice() }
 
-// delay records time spent waiting for the scheduler.
-func (i *Instance) delay(d time.Duration) {
+// recordSchedulerDelay records time spent waiting for the scheduler.
+func (i *Instance) recordSchedulerDelay(d time.Duration) {
 	i.waited += d
 	i.delayed += d
 }
 
-// release returns the guest's time slice to the scheduler, if it holds one.
-func (i *Instance) release() {
-	if i.turn {
-		i.turn = false
-		i.module.engine.turns.give()
+// releaseTimeSlice returns the guest's time slice to the scheduler, if it holds one.
+func (i *Instance) releaseTimeSlice() {
+	if i.holdsTimeSlice {
+		i.holdsTimeSlice = false
+		i.module.engine.scheduler.releaseTurn()
 	}
 }
 
 // Fuel returns the fuel consumed since Begin.
 func (i *Instance) Fuel() uint64 {
 	if i.fuel == nil { // the module was never instantiated
-		return uint64(i.granted)
+		return uint64(i.fuelGranted)
 	}
-	return uint64(i.granted - int64(i.fuel.Get()))
+	return uint64(i.fuelGranted - int64(i.fuel.Get()))
 }
 
 // CheckFuel returns ErrFuel if the guest has exceeded its limit. Use it after a call, because guests check their fuel
 // only periodically.
 func (i *Instance) CheckFuel() error {
-	if i.limit > 0 && i.Fuel() > uint64(i.limit) {
+	if i.fuelLimit > 0 && i.Fuel() > uint64(i.fuelLimit) {
 		return ErrFuel
 	}
 	return nil
 }
 
-// instantiateMeter makes the host module that rewritten guests import.
-func instantiateMeter(ctx context.Context, r wazero.Runtime) error {
+// instantiateMeteringModule registers the host module from which instrumented guests import the fuel and call depth
+// functions.
+func instantiateMeteringModule(ctx context.Context, r wazero.Runtime) error {
 	i64 := []api.ValueType{api.ValueTypeI64}
 	b := r.NewHostModuleBuilder(wasmbin.HostModule)
 	b.NewFunctionBuilder().WithGoFunction(api.GoFunc(func(ctx context.Context, stack []uint64) {
-		stack[0] = uint64(instanceFrom(ctx).refill(ctx, int64(stack[0])))
+		stack[0] = uint64(instanceFrom(ctx).refillFuel(ctx, int64(stack[0])))
 	}), i64, i64).Export(wasmbin.Refill)
 	b.NewFunctionBuilder().WithGoFunction(api.GoFunc(func(ctx context.Context, stack []uint64) {
-		stack[0] = uint64(instanceFrom(ctx).growDepth(int64(stack[0])))
+		stack[0] = uint64(instanceFrom(ctx).growCallDepth(int64(stack[0])))
 	}), i64, i64).Export(wasmbin.Deeper)
 	if _, err := b.Instantiate(ctx); err != nil {
 		return fmt.Errorf("instantiate %s: %w", wasmbin.HostModule, err)

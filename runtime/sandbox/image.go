@@ -6,36 +6,36 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasmbin"
 )
 
-// frame is the granularity at which zeroed memory is detected. OS pages may be larger.
-const frame = 4 << 10
+// frameBytes is the granularity at which zeroed memory is detected. OS pages may be larger.
+const frameBytes = 4 << 10
 
 // pageBytes is the WebAssembly page size. It is also used for mappings, since no supported OS has larger pages.
 const pageBytes = 64 << 10
 
-// image is an immutable snapshot of an instance's memory and globals. Instances share its pages copy-on-write.
-type image struct {
-	size     int64  // bytes of the memory, a multiple of a page
-	resident int64  // bytes stored in content, up to the end of the last nonzero page
-	zero     []bool // whether each frame of content is all zeros
-	content
-	ready   bool     // the image was taken after initialization
-	globals []uint64 // ordered like Module.state; nil means the module's initial values
+// memoryImage is an immutable snapshot of an instance's memory and globals. Instances share its pages copy-on-write.
+type memoryImage struct {
+	size          int64  // size of the linear memory in bytes, a multiple of the page size
+	residentBytes int64  // bytes held in imageStorage, up to the end of the last nonzero page
+	isZeroFrame   []bool // whether each stored frame is all zeros
+	imageStorage
+	initialized bool     // the image was taken after initialization
+	globals     []uint64 // ordered like Module.mutableGlobalNames; nil means the module's initial values
 }
 
-// rawImage builds an image from a module's data segments.
-func rawImage(m *wasmbin.Rewritten) (*image, error) {
-	img := &image{globals: m.Initial}
+// imageFromDataSegments builds an image from a module's data segments.
+func imageFromDataSegments(m *wasmbin.Rewritten) (*memoryImage, error) {
+	img := &memoryImage{globals: m.Initial}
 	if m.Memory != nil {
 		img.size = int64(m.Memory.Min) * pageBytes
 	}
 	for _, c := range m.Image {
-		img.resident = max(img.resident, pageUp(int64(c.Offset)+int64(len(c.Bytes))))
+		img.residentBytes = max(img.residentBytes, roundUpToPage(int64(c.Offset)+int64(len(c.Bytes))))
 	}
-	img.zero = make([]bool, img.resident/frame)
-	for i := range img.zero {
-		img.zero[i] = true
+	img.isZeroFrame = make([]bool, img.residentBytes/frameBytes)
+	for i := range img.isZeroFrame {
+		img.isZeroFrame[i] = true
 	}
-	if err := img.open(img.resident); err != nil {
+	if err := img.open(img.residentBytes); err != nil {
 		return nil, err
 	}
 	for _, c := range m.Image {
@@ -43,31 +43,31 @@ func rawImage(m *wasmbin.Rewritten) (*image, error) {
 			img.close()
 			return nil, err
 		}
-		for at := int64(c.Offset) / frame; at*frame < int64(c.Offset)+int64(len(c.Bytes)); at++ {
-			img.zero[at] = false
+		for at := int64(c.Offset) / frameBytes; at*frameBytes < int64(c.Offset)+int64(len(c.Bytes)); at++ {
+			img.isZeroFrame[at] = false
 		}
 	}
 	return img, img.seal()
 }
 
-// readyImage builds an image from an initialized guest's memory.
-func readyImage(memory []byte) (*image, error) {
-	img := &image{size: int64(len(memory)), ready: true}
-	for at := img.size; at > 0 && img.resident == 0; at -= pageBytes {
+// imageFromMemory builds an image from an initialized guest's memory.
+func imageFromMemory(memory []byte) (*memoryImage, error) {
+	img := &memoryImage{size: int64(len(memory)), initialized: true}
+	for at := img.size; at > 0 && img.residentBytes == 0; at -= pageBytes {
 		if !allZero(memory[at-pageBytes : at]) {
-			img.resident = at
+			img.residentBytes = at
 		}
 	}
-	img.zero = make([]bool, img.resident/frame)
-	if err := img.open(img.resident); err != nil {
+	img.isZeroFrame = make([]bool, img.residentBytes/frameBytes)
+	if err := img.open(img.residentBytes); err != nil {
 		return nil, err
 	}
-	for i := range img.zero {
-		b := memory[i*frame : (i+1)*frame]
-		if img.zero[i] = allZero(b); img.zero[i] {
+	for i := range img.isZeroFrame {
+		b := memory[i*frameBytes : (i+1)*frameBytes]
+		if img.isZeroFrame[i] = allZero(b); img.isZeroFrame[i] {
 			continue
 		}
-		if err := img.write(int64(i)*frame, b); err != nil {
+		if err := img.write(int64(i)*frameBytes, b); err != nil {
 			img.close()
 			return nil, err
 		}
@@ -75,12 +75,12 @@ func readyImage(memory []byte) (*image, error) {
 	return img, img.seal()
 }
 
-func pageUp(n int64) int64 { return (n + pageBytes - 1) / pageBytes * pageBytes }
+func roundUpToPage(n int64) int64 { return (n + pageBytes - 1) / pageBytes * pageBytes }
 
 // restore resets b to the image's content at offset at. Memory beyond the end of the image is zeroed.
-func (img *image) restore(b []byte, at int64) {
-	for n := int64(0); n < int64(len(b)); n += frame {
-		if f := b[n : n+frame]; at+n >= img.resident || img.zero[(at+n)/frame] {
+func (img *memoryImage) restore(b []byte, at int64) {
+	for n := int64(0); n < int64(len(b)); n += frameBytes {
+		if f := b[n : n+frameBytes]; at+n >= img.residentBytes || img.isZeroFrame[(at+n)/frameBytes] {
 			if !allZero(f) { // writing to the kernel's shared zero page would allocate a copy
 				clear(f)
 			}

@@ -7,13 +7,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// content stores an image in a memfd, which instances map copy-on-write.
-type content struct {
+// imageStorage stores an image in a memfd, which instances map copy-on-write.
+type imageStorage struct {
 	fd   int
 	view []byte // read-only mapping of the file
 }
 
-func (c *content) open(size int64) error {
+func (c *imageStorage) open(size int64) error {
 	fd, err := unix.MemfdCreate("perigee-image", unix.MFD_CLOEXEC)
 	if err != nil {
 		return fmt.Errorf("create memory image: %w", err)
@@ -26,7 +26,7 @@ func (c *content) open(size int64) error {
 	return nil
 }
 
-func (c *content) write(at int64, b []byte) error {
+func (c *imageStorage) write(at int64, b []byte) error {
 	for len(b) > 0 {
 		n, err := unix.Pwrite(c.fd, b, at)
 		if err != nil {
@@ -38,18 +38,18 @@ func (c *content) write(at int64, b []byte) error {
 }
 
 // seal maps the finished image read-only.
-func (img *image) seal() (err error) {
-	if img.resident == 0 {
+func (img *memoryImage) seal() (err error) {
+	if img.residentBytes == 0 {
 		return nil
 	}
-	if img.view, err = unix.Mmap(img.fd, 0, int(img.resident), unix.PROT_READ, unix.MAP_SHARED); err != nil {
+	if img.view, err = unix.Mmap(img.fd, 0, int(img.residentBytes), unix.PROT_READ, unix.MAP_SHARED); err != nil {
 		img.close()
 		return fmt.Errorf("map memory image: %w", err)
 	}
 	return nil
 }
 
-func (c *content) close() {
+func (c *imageStorage) close() {
 	if c.view != nil {
 		_ = unix.Munmap(c.view)
 		c.view = nil
@@ -58,16 +58,16 @@ func (c *content) close() {
 }
 
 // load maps an image at the start of a newly reserved address range.
-func (s *space) load(img *image) error {
-	_ = unix.Madvise(s.all, unix.MADV_NOHUGEPAGE) // avoids dirtying 2 MiB per write; fails harmlessly without huge pages
-	if img.resident == 0 {
+func (s *addressSpace) load(img *memoryImage) error {
+	_ = unix.Madvise(s.mapping, unix.MADV_NOHUGEPAGE) // avoids dirtying 2 MiB per write; fails harmlessly without huge pages
+	if img.residentBytes == 0 {
 		return nil
 	}
-	at := unsafe.Pointer(unsafe.SliceData(s.all))
-	if _, err := unix.MmapPtr(img.fd, 0, at, uintptr(img.resident), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_FIXED|unix.MAP_NORESERVE); err != nil {
+	at := unsafe.Pointer(unsafe.SliceData(s.mapping))
+	if _, err := unix.MmapPtr(img.fd, 0, at, uintptr(img.residentBytes), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_FIXED|unix.MAP_NORESERVE); err != nil {
 		return fmt.Errorf("map memory image: %w", err)
 	}
-	_ = unix.Madvise(s.all[:img.resident], unix.MADV_NOHUGEPAGE)
-	s.size = img.resident
+	_ = unix.Madvise(s.mapping[:img.residentBytes], unix.MADV_NOHUGEPAGE)
+	s.size = img.residentBytes
 	return nil
 }

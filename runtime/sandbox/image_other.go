@@ -2,26 +2,26 @@
 
 package sandbox
 
-// content is an image that instances copy.
-type content struct{ view []byte }
+// imageStorage holds an image on the Go heap. Each instance copies it.
+type imageStorage struct{ view []byte }
 
-func (c *content) open(size int64) error {
+func (c *imageStorage) open(size int64) error {
 	c.view = make([]byte, size)
 	return nil
 }
 
-func (c *content) write(at int64, b []byte) error {
+func (c *imageStorage) write(at int64, b []byte) error {
 	copy(c.view[at:], b)
 	return nil
 }
 
-func (img *image) seal() error { return nil }
+func (img *memoryImage) seal() error { return nil }
 
-func (c *content) close() {}
+func (c *imageStorage) close() {}
 
 // load copies an image to the start of a newly reserved address range.
-func (s *space) load(img *image) error {
-	b, err := s.grow(img.resident)
+func (s *addressSpace) load(img *memoryImage) error {
+	b, err := s.grow(img.residentBytes)
 	copy(b, img.view)
 	return err
 }

@@ -10,12 +10,12 @@ import (
 func TestImagesEndWithPages(t *testing.T) {
 	memory := make([]byte, 3*pageBytes)
 	memory[pageBytes+5] = 1
-	ready, err := readyImage(memory)
+	ready, err := imageFromMemory(memory)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer ready.close()
-	raw, err := rawImage(&wasmbin.Rewritten{
+	raw, err := imageFromDataSegments(&wasmbin.Rewritten{
 		Module: &wasmbin.Module{Memory: &wasmbin.Limits{Min: 3}},
 		Image:  []wasmbin.Chunk{{Offset: pageBytes + 5, Bytes: []byte{1}}},
 	})
@@ -23,9 +23,9 @@ func TestImagesEndWithPages(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer raw.close()
-	for name, img := range map[string]*image{"ready": ready, "raw": raw} {
-		if img.resident != 2*pageBytes {
-			t.Errorf("the %s image has %d bytes, want two pages of 64 KiB", name, img.resident)
+	for name, img := range map[string]*memoryImage{"ready": ready, "raw": raw} {
+		if img.residentBytes != 2*pageBytes {
+			t.Errorf("the %s image has %d bytes, want two pages of 64 KiB", name, img.residentBytes)
 		}
 	}
 }

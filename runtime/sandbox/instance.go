@@ -14,25 +14,25 @@ import (
 // Instance is a module instance and its memory. It serves one caller at a time, from one goroutine, in this order:
 // Module.Get, Begin, Start, guest calls, End.
 type Instance struct {
-	module *Module
-	image  *image // the image from which it was created
-	memory *memory
-	mod    api.Module // nil until Start
-	fuel   api.MutableGlobal
-	state  []api.MutableGlobal
-	calls  map[string]api.Function // cached, because each function allocates a stack
-	depth  int64                   // call depth granted so far
-	stack  int64                   // bytes reserved for stacks
-	kept   int64                   // bytes reserved by Take
-	used   bool                    // the instance is being reused
-	idle   time.Time               // when the instance entered the pool
+	module             *Module
+	image              *memoryImage // the image from which it was created
+	memory             *linearMemory
+	mod                api.Module // nil until Start
+	fuel               api.MutableGlobal
+	mutableGlobals     []api.MutableGlobal
+	exportedFuncs      map[string]api.Function // cached, because each function allocates a stack
+	grantedDepth       int64                   // call depth granted so far
+	stackReservedBytes int64                   // bytes reserved for stacks
+	heapReservedBytes  int64                   // bytes reserved by Take
+	reused             bool                    // the instance is being reused
+	idleSince          time.Time               // when the instance entered the pool
 
 	// State of the current request.
-	limit          int64         // fuel limit, or 0 for unlimited
-	granted        int64         // total fuel granted
+	fuelLimit      int64         // fuel limit, or 0 for unlimited
+	fuelGranted    int64         // total fuel granted
 	unchargedBytes int           // bytes passed to Charge that do not add up to a unit of fuel yet
-	turn           bool          // the guest holds a time slice
-	turns          int           // time slices received so far
+	holdsTimeSlice bool          // the guest holds a time slice
+	timeSlices     int           // time slices received so far
 	waited         time.Duration // time blocked in host functions or the scheduler
 	delayed        time.Duration // the part of waited spent in the scheduler
 }
@@ -40,21 +40,21 @@ type Instance struct {
 // Begin resets the per-request state and returns the context for guest calls. fuel is the fuel limit, or 0 for
 // unlimited.
 func (i *Instance) Begin(ctx context.Context, fuel uint64) context.Context {
-	i.limit, i.granted, i.waited, i.delayed, i.turns, i.unchargedBytes = int64(min(fuel, 1<<62)), 0, 0, 0, 0, 0
-	i.memory.denied = ""
+	i.fuelLimit, i.fuelGranted, i.waited, i.delayed, i.timeSlices, i.unchargedBytes = int64(min(fuel, 1<<62)), 0, 0, 0, 0, 0
+	i.memory.denialReason = ""
 	if i.mod != nil {
-		i.begin()
+		i.grantInitialFuel()
 	}
-	return context.WithValue(ctx, key{}, i)
+	return context.WithValue(ctx, instanceContextKey{}, i)
 }
 
-// begin grants the initial fuel.
-func (i *Instance) begin() {
-	i.granted = firstGrant
-	if i.limit > 0 {
-		i.granted = min(firstGrant, i.limit)
+// grantInitialFuel grants the initial fuel.
+func (i *Instance) grantInitialFuel() {
+	i.fuelGranted = initialFuel
+	if i.fuelLimit > 0 {
+		i.fuelGranted = min(initialFuel, i.fuelLimit)
 	}
-	i.fuel.Set(uint64(i.granted))
+	i.fuel.Set(uint64(i.fuelGranted))
 }
 
 // Start instantiates a new instance and does nothing for a reused one. Unless the module was prepared, the caller must
@@ -70,33 +70,33 @@ func (i *Instance) Start(ctx context.Context) error {
 	}
 	i.mod = mod
 	i.fuel = mod.ExportedGlobal(wasmbin.FuelGlobal).(api.MutableGlobal)
-	i.state = m.globals(mod)
-	i.calls = map[string]api.Function{}
-	i.depth = wasmbin.DepthPortion
-	i.begin()
+	i.mutableGlobals = m.lookupMutableGlobals(mod)
+	i.exportedFuncs = map[string]api.Function{}
+	i.grantedDepth = wasmbin.DepthPortion
+	i.grantInitialFuel()
 	if more := (i.image.size - i.memory.size) / pageBytes; more > 0 {
 		if _, ok := mod.Memory().Grow(uint32(more)); !ok {
 			return ErrMemory
 		}
 	}
 	if i.image.globals != nil {
-		i.setState()
+		i.restoreGlobals()
 	}
 	return nil
 }
 
 // Function returns a function that the guest exports; nil if it does not.
 func (i *Instance) Function(name string) api.Function {
-	f, ok := i.calls[name]
+	f, ok := i.exportedFuncs[name]
 	if !ok {
 		f = i.mod.ExportedFunction(name)
-		i.calls[name] = f
+		i.exportedFuncs[name] = f
 	}
 	return f
 }
 
 // Used reports whether the instance has served an earlier request.
-func (i *Instance) Used() bool { return i.used }
+func (i *Instance) Used() bool { return i.reused }
 
 // Shared reports whether the instance is reused without being reset.
 func (i *Instance) Shared() bool { return i.module.options.Isolation == Shared }
@@ -110,8 +110,8 @@ func (i *Instance) MemorySize() int64 { return i.memory.size }
 // MemoryLimit returns how many bytes of linear memory the guest may have.
 func (i *Instance) MemoryLimit() int64 { return i.memory.limit }
 
-// Denied says why the guest was denied memory; "" if it was not.
-func (i *Instance) Denied() string { return i.memory.denied }
+// Denied returns the reason that the guest was denied memory, or "" if it was not.
+func (i *Instance) Denied() string { return i.memory.denialReason }
 
 // Waited returns the time since Begin that the guest was blocked in host functions or waiting for a CPU.
 func (i *Instance) Waited() time.Duration { return i.waited }
@@ -122,66 +122,66 @@ func (i *Instance) Delayed() time.Duration { return i.delayed }
 // End returns the instance to the pool, resetting it if necessary, or discards it. clean means that the last call
 // returned normally and changed nothing but memory and globals.
 func (i *Instance) End(clean bool) {
-	i.release()
-	i.dropStacks()
+	i.releaseTimeSlice()
+	i.releaseHeapReservations()
 	m := i.module
 	if i.mod != nil {
 		m.updatePeak(i.memory.size)
 	}
-	if clean && i.mod != nil && !i.mod.IsClosed() && i.recycle() {
-		i.memory.trimReservation(m.peak.Load())
+	if clean && i.mod != nil && !i.mod.IsClosed() && i.prepareForReuse() {
+		i.memory.trimReservation(m.peakMemoryBytes.Load())
 		m.pool.put(i)
 		return
 	}
-	i.drop()
+	i.destroy()
 }
 
-// recycle prepares the instance for reuse and reports whether that was possible.
-func (i *Instance) recycle() bool {
+// prepareForReuse prepares the instance for reuse and reports whether that was possible.
+func (i *Instance) prepareForReuse() bool {
 	switch m := i.module; m.options.Isolation {
 	case Shared:
-		i.state[len(i.state)-1].Set(wasmbin.DepthPortion) // so that the next request's stack growth is counted too
-		i.depth = wasmbin.DepthPortion
+		i.mutableGlobals[len(i.mutableGlobals)-1].Set(wasmbin.DepthPortion) // so that the next request's stack growth is counted too
+		i.grantedDepth = wasmbin.DepthPortion
 		return true
 	case Request:
-		return m.restorable && i.restore(m.engine.tracker)
+		return m.restorable && i.restoreFromImage(m.engine.tracker)
 	}
 	return false
 }
 
-// setState gives the globals the values of the image.
-func (i *Instance) setState() {
-	for n, g := range i.state {
+// restoreGlobals resets the mutable globals to their values in the image.
+func (i *Instance) restoreGlobals() {
+	for n, g := range i.mutableGlobals {
 		g.Set(i.image.globals[n])
 	}
-	i.depth = wasmbin.DepthPortion
+	i.grantedDepth = wasmbin.DepthPortion
 }
 
 // maxReusableGrowth is the maximum memory growth, in bytes, of a reusable instance. The extra pages stay allocated.
 const maxReusableGrowth = 16 << 20
 
-// restore resets memory and globals to the image and reports whether it succeeded. If not, the caller must discard the
-// instance.
-func (i *Instance) restore(t *tracker) bool {
+// restoreFromImage resets memory and globals to the image and reports whether it succeeded. If not, the caller must
+// discard the instance.
+func (i *Instance) restoreFromImage(t *dirtyPageTracker) bool {
 	grown := i.memory.size - i.image.size
-	if t == nil || !i.image.ready || grown > maxReusableGrowth {
+	if t == nil || !i.image.initialized || grown > maxReusableGrowth {
 		return false
 	}
 	b, err := i.memory.space.grow(i.memory.size)
 	if err != nil || t.restore(b, i.image) != nil {
 		return false
 	}
-	if grown > 0 && !i.shrink() {
+	if grown > 0 && !i.shrinkMemoryToImage() {
 		return false
 	}
-	i.setState()
+	i.restoreGlobals()
 	return true
 }
 
-// shrink reduces the guest's memory to the size of the image, for which wazero has no API. Compiled code only learns a
-// new size when memory grows, so shrink truncates wazero's Buffer field to one page less and then grows it by a page.
-// If this fails, the instance is discarded.
-func (i *Instance) shrink() bool {
+// shrinkMemoryToImage reduces the guest's memory to the size of the image, for which wazero has no API. Compiled code
+// only learns a new size when memory grows, so this method truncates wazero's Buffer field to one page less and then
+// grows it by a page. If this fails, the instance is discarded.
+func (i *Instance) shrinkMemoryToImage() bool {
 	page := i.image.size - pageBytes
 	memory := reflect.Indirect(reflect.ValueOf(i.mod.Memory()))
 	if page < 0 || memory.Kind() != reflect.Struct {
@@ -196,11 +196,11 @@ func (i *Instance) shrink() bool {
 	return ok && int64(i.mod.Memory().Size()) == i.image.size && i.memory.size == i.image.size
 }
 
-// drop closes the instance and releases its memory.
-func (i *Instance) drop() {
+// destroy closes the instance and releases its memory.
+func (i *Instance) destroy() {
 	if i.mod != nil {
 		_ = i.mod.Close(context.Background())
 	}
-	i.dropStacks()
+	i.releaseHeapReservations()
 	i.memory.release()
 }

@@ -7,135 +7,135 @@ import (
 	"github.com/tetratelabs/wazero/experimental"
 )
 
-// budget tracks the guest memory available to a node, or one module's share of it.
-type budget struct {
-	size  int64
-	of    *budget           // the parent budget, or nil for the node's budget
-	taken func(delta int64) // called with each change
+// memoryBudget tracks the guest memory available to a node, or one module's share of it.
+type memoryBudget struct {
+	size     int64
+	parent   *memoryBudget     // the parent budget, or nil for the node's budget
+	onChange func(delta int64) // called with each change
 
-	dropIdle func(need int64) // evicts idle instances to make need bytes available
+	evictIdle func(need int64) // evicts idle instances to make need bytes available
 
-	mu   sync.Mutex // guards free and dead
-	free int64
-	dead map[*budget]int64 // bytes per share awaiting garbage collection; only in the node's budget
+	mu         sync.Mutex // guards free and awaitingGC
+	free       int64
+	awaitingGC map[*memoryBudget]int64 // bytes per share awaiting garbage collection; only in the node's budget
 }
 
-func newBudget(size int64, taken func(delta int64), dropIdle func(need int64)) *budget {
-	return &budget{size: size, taken: taken, dropIdle: dropIdle, free: size, dead: map[*budget]int64{}}
+func newMemoryBudget(size int64, taken func(delta int64), dropIdle func(need int64)) *memoryBudget {
+	return &memoryBudget{size: size, onChange: taken, evictIdle: dropIdle, free: size, awaitingGC: map[*memoryBudget]int64{}}
 }
 
-// share returns a budget for one module. It is three quarters of b, so that no module can starve the others.
-func (b *budget) share(dropIdle func(need int64)) *budget {
-	s := newBudget(b.size-b.size/4, func(int64) {}, dropIdle)
-	s.of = b
+// newModuleShare returns a budget for one module. It is three quarters of b, so that no module can starve the others.
+func (b *memoryBudget) newModuleShare(dropIdle func(need int64)) *memoryBudget {
+	s := newMemoryBudget(b.size-b.size/4, func(int64) {}, dropIdle)
+	s.parent = b
 	return s
 }
 
-// take reserves n bytes, evicting idle instances if necessary, and reports whether it succeeded.
-func (b *budget) take(n int64) bool {
-	if !b.try(n) {
-		b.dropIdle(n)
-		if !b.try(n) {
+// reserve reserves n bytes, evicting idle instances if necessary, and reports whether it succeeded.
+func (b *memoryBudget) reserve(n int64) bool {
+	if !b.tryReserveLocal(n) {
+		b.evictIdle(n)
+		if !b.tryReserveLocal(n) {
 			return false
 		}
 	}
-	if b.of == nil || b.of.take(n) {
+	if b.parent == nil || b.parent.reserve(n) {
 		return true
 	}
-	b.put(n)
+	b.releaseLocal(n)
 	return false
 }
 
-func (b *budget) try(n int64) bool {
+func (b *memoryBudget) tryReserveLocal(n int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if n > b.free {
 		return false
 	}
 	b.free -= n
-	b.taken(n)
+	b.onChange(n)
 	return true
 }
 
-func (b *budget) left() int64 {
+func (b *memoryBudget) freeBytes() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.free
 }
 
-func (b *budget) put(n int64) {
+func (b *memoryBudget) releaseLocal(n int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.free += n
-	b.taken(-n)
+	b.onChange(-n)
 }
 
-func (b *budget) give(n int64) {
-	b.put(n)
-	if b.of != nil {
-		b.of.give(n)
+func (b *memoryBudget) release(n int64) {
+	b.releaseLocal(n)
+	if b.parent != nil {
+		b.parent.release(n)
 	}
 }
 
-// memory is the linear memory of one instance. It reserves address space up to its limit and makes pages accessible as
-// the guest grows, so it never moves. The request owns it, because wazero would free it while host functions are still
-// using it.
-type memory struct {
-	space  space
-	limit  int64
-	size   int64   // current size in bytes
-	taken  int64   // bytes reserved from the budget; at least the peak size
-	most   int64   // peak size in bytes
-	beside int64   // bytes reserved by TakeBeside, which count against limit
-	budget *budget // the module's budget
-	denied string  // why the guest was denied growth; "" if it never was
+// linearMemory is the linear memory of one instance. It reserves address space up to its limit and makes pages
+// accessible as the guest grows, so it never moves. The request owns it, because wazero would free it while host
+// functions are still using it.
+type linearMemory struct {
+	space         addressSpace
+	limit         int64
+	size          int64         // current size in bytes
+	reservedBytes int64         // bytes reserved from the budget; at least the peak size
+	peakSize      int64         // peak size in bytes
+	hostBytes     int64         // bytes reserved by TakeBeside, which count against limit
+	budget        *memoryBudget // the module's budget
+	denialReason  string        // the reason that memory.grow failed, or "" if it has not failed
 }
 
-// newMemory reserves limit bytes of address space. The caller has already reserved taken bytes from b.
-func newMemory(limit, taken int64, b *budget) (*memory, error) {
-	s, err := reserve(limit)
-	return &memory{space: s, limit: limit, taken: taken, budget: b}, err
+// newLinearMemory reserves limit bytes of address space. The caller has already reserved taken bytes from b.
+func newLinearMemory(limit, taken int64, b *memoryBudget) (*linearMemory, error) {
+	s, err := reserveAddressSpace(limit)
+	return &linearMemory{space: s, limit: limit, reservedBytes: taken, budget: b}, err
 }
 
-// Allocate is called once, when the instance is made.
-func (m *memory) Allocate(uint64, uint64) experimental.LinearMemory { return m }
+// Allocate implements experimental.MemoryAllocator. wazero calls it once, during instantiation.
+func (m *linearMemory) Allocate(uint64, uint64) experimental.LinearMemory { return m }
 
-// Reallocate grows the memory to size bytes, or returns nil: for the guest, memory.grow fails.
-func (m *memory) Reallocate(size uint64) []byte {
+// Reallocate grows the memory to size bytes, or returns nil, which makes the guest's memory.grow fail.
+func (m *linearMemory) Reallocate(size uint64) []byte {
 	n := int64(size)
-	if n > m.limit-m.beside {
-		m.denied = fmt.Sprintf("requested %d KiB of memory, but limits.memory is %d KiB", n>>10, m.limit>>10)
+	if n > m.limit-m.hostBytes {
+		m.denialReason = fmt.Sprintf("requested %d KiB of memory, but limits.memory is %d KiB", n>>10, m.limit>>10)
 		return nil
 	}
-	if more := n - m.taken; more > 0 {
-		if !m.budget.take(more) {
-			m.denied = fmt.Sprintf("requested %d KiB of memory, but %v", n>>10, ErrMemory)
+	if more := n - m.reservedBytes; more > 0 {
+		if !m.budget.reserve(more) {
+			m.denialReason = fmt.Sprintf("requested %d KiB of memory, but %v", n>>10, ErrMemory)
 			return nil
 		}
-		m.taken = n
+		m.reservedBytes = n
 	}
 	b, err := m.space.grow(n)
 	if err != nil {
-		m.denied = fmt.Sprintf("requested %d KiB of memory, but allocation failed: %v", n>>10, err)
+		m.denialReason = fmt.Sprintf("requested %d KiB of memory, but allocation failed: %v", n>>10, err)
 		return nil
 	}
-	m.size, m.most = n, max(m.most, n)
+	m.size, m.peakSize = n, max(m.peakSize, n)
 	return b
 }
 
 // trimReservation returns reserved memory that exceeds both need and the peak size to the budget.
-func (m *memory) trimReservation(need int64) {
-	if spare := m.taken - max(m.most, need); spare > 0 {
-		m.taken -= spare
-		m.budget.give(spare)
+func (m *linearMemory) trimReservation(need int64) {
+	if spare := m.reservedBytes - max(m.peakSize, need); spare > 0 {
+		m.reservedBytes -= spare
+		m.budget.release(spare)
 	}
 }
 
-// Free does nothing: see release.
-func (m *memory) Free() {}
+// Free does nothing, because host functions may still be using the memory. release frees it later.
+func (m *linearMemory) Free() {}
 
 // release unmaps the memory and returns it to the budget. The instance must not run afterwards.
-func (m *memory) release() {
+func (m *linearMemory) release() {
 	m.space.release()
-	m.budget.give(m.taken)
+	m.budget.release(m.reservedBytes)
 }

@@ -23,7 +23,7 @@ const (
 	Shared                   // instances are reused without being reset
 )
 
-// Options says how a module is run.
+// Options configures how a module's instances run.
 type Options struct {
 	Memory     int64 // limit on linear memory in bytes; default 4 GiB
 	Isolation  Isolation
@@ -39,17 +39,17 @@ var (
 // Module is a compiled module and its instances. It is safe for concurrent use, except that Prepare, Sleep, Wake and
 // Close require exclusive access with no instance in use.
 type Module struct {
-	engine  *Engine
-	budget  *budget // the module's share of the engine's budget
-	options Options
-	code    wazero.CompiledModule // nil while it sleeps
-	initial int64                 // bytes of memory that the guest starts with
-	state   []string              // export names of the mutable globals
+	engine             *Engine
+	budget             *memoryBudget // the module's share of the engine's budget
+	options            Options
+	code               wazero.CompiledModule // nil between Sleep and Wake
+	initialMemoryBytes int64                 // bytes of memory that the guest starts with
+	mutableGlobalNames []string              // export names of the mutable globals
 
-	restorable bool   // memory and globals are the only mutable state
-	image      *image // initial state of new instances
-	pool       pool
-	peak       atomic.Int64 // recent peak memory use, reserved for each new instance
+	restorable      bool         // memory and globals are the only mutable state
+	image           *memoryImage // initial state of new instances
+	pool            instancePool
+	peakMemoryBytes atomic.Int64 // recent peak memory use, reserved for each new instance
 }
 
 // Load maps the code of a rewritten module. The code must be in the cache: wazero looks it up by the skeleton, and on a
@@ -59,20 +59,20 @@ func (e *Engine) Load(ctx context.Context, w *wasmbin.Rewritten, o Options) (*Mo
 		o.Memory = 4 << 30
 	}
 	m := &Module{
-		engine: e, options: o, state: w.State,
+		engine: e, options: o, mutableGlobalNames: w.State,
 		restorable: w.Restorable(),
 	}
-	m.budget = e.budget.share(func(int64) { m.pool.empty() })
+	m.budget = e.budget.newModuleShare(func(int64) { m.pool.evictAll() })
 	m.options.Memory = o.Memory / pageBytes * pageBytes
 	if w.Memory != nil {
-		m.initial = int64(w.Memory.Min) * pageBytes
+		m.initialMemoryBytes = int64(w.Memory.Min) * pageBytes
 	}
-	m.peak.Store(m.initial)
+	m.peakMemoryBytes.Store(m.initialMemoryBytes)
 	var err error
-	if m.image, err = rawImage(w); err != nil {
+	if m.image, err = imageFromDataSegments(w); err != nil {
 		return nil, err
 	}
-	if !m.budget.take(m.image.resident) {
+	if !m.budget.reserve(m.image.residentBytes) {
 		m.image.close()
 		return nil, ErrMemory
 	}
@@ -81,7 +81,7 @@ func (e *Engine) Load(ctx context.Context, w *wasmbin.Rewritten, o Options) (*Mo
 		wasm = w.Wasm
 	}
 	if err := m.Wake(ctx, wasm); err != nil {
-		m.dropImage()
+		m.releaseImage()
 		return nil, err
 	}
 	e.mu.Lock()
@@ -101,56 +101,56 @@ func (m *Module) Prepare(ctx context.Context, start func(ctx context.Context, i 
 	if err != nil {
 		return err
 	}
-	defer i.drop()
+	defer i.destroy()
 	ctx = i.Begin(ctx, 0)
-	defer i.release()
+	defer i.releaseTimeSlice()
 	if err := i.Start(ctx); err != nil {
 		return err
 	}
 	if err := start(ctx, i); err != nil {
 		return err
 	}
-	if i.memory.denied != "" || i.mod.IsClosed() {
+	if i.memory.denialReason != "" || i.mod.IsClosed() {
 		return ErrNoImage
 	}
 	var b []byte
 	if memory := i.mod.Memory(); memory != nil {
 		b, _ = memory.Read(0, memory.Size())
 	}
-	img, err := readyImage(b)
+	img, err := imageFromMemory(b)
 	if err != nil {
 		return err
 	}
-	if !m.budget.take(img.resident) {
+	if !m.budget.reserve(img.residentBytes) {
 		img.close()
 		return ErrMemory
 	}
-	for _, g := range i.state {
+	for _, g := range i.mutableGlobals {
 		img.globals = append(img.globals, g.Get())
 	}
 	img.globals[len(img.globals)-1] = wasmbin.DepthPortion // reset the depth allowance, which is the last global
-	m.dropImage()
+	m.releaseImage()
 	m.image = img
-	m.peak.Store(max(m.peak.Load(), img.size))
+	m.peakMemoryBytes.Store(max(m.peakMemoryBytes.Load(), img.size))
 	return nil
 }
 
 // Started reports whether Prepare has succeeded, so that new instances are already initialized.
-func (m *Module) Started() bool { return m.image.ready }
+func (m *Module) Started() bool { return m.image.initialized }
 
 // Get returns a pooled instance or a new one that still needs Start. It fails with ErrMemory or an OS error.
 func (m *Module) Get() (*Instance, error) {
 	if i := m.pool.get(); i != nil {
-		i.used = true
+		i.reused = true
 		return i, nil
 	}
-	reserved := m.peak.Load()
-	if !m.budget.take(reserved) {
+	reserved := m.peakMemoryBytes.Load()
+	if !m.budget.reserve(reserved) {
 		return nil, ErrMemory
 	}
-	memory, err := newMemory(m.options.Memory, reserved, m.budget)
+	memory, err := newLinearMemory(m.options.Memory, reserved, m.budget)
 	if err != nil {
-		m.budget.give(reserved)
+		m.budget.release(reserved)
 		return nil, err
 	}
 	i := &Instance{module: m, image: m.image, memory: memory}
@@ -158,9 +158,9 @@ func (m *Module) Get() (*Instance, error) {
 		memory.release()
 		return nil, err
 	}
-	if memory.Reallocate(uint64(m.initial)) == nil && m.initial > 0 {
+	if memory.Reallocate(uint64(m.initialMemoryBytes)) == nil && m.initialMemoryBytes > 0 {
 		memory.release()
-		return nil, fmt.Errorf("allocate %d KiB of memory: %s", m.initial>>10, memory.denied)
+		return nil, fmt.Errorf("allocate %d KiB of memory: %s", m.initialMemoryBytes>>10, memory.denialReason)
 	}
 	return i, nil
 }
@@ -169,8 +169,8 @@ func (m *Module) Get() (*Instance, error) {
 // difference, so that one large request does not permanently reduce the module's concurrency.
 func (m *Module) updatePeak(size int64) {
 	for {
-		old := m.peak.Load()
-		if size == old || m.peak.CompareAndSwap(old, max(size, old-(old-size)/16/pageBytes*pageBytes-pageBytes)) {
+		old := m.peakMemoryBytes.Load()
+		if size == old || m.peakMemoryBytes.CompareAndSwap(old, max(size, old-(old-size)/16/pageBytes*pageBytes-pageBytes)) {
 			return
 		}
 	}
@@ -178,7 +178,7 @@ func (m *Module) updatePeak(size int64) {
 
 // Sleep releases the compiled code and idle instances but keeps the image.
 func (m *Module) Sleep() {
-	m.pool.empty()
+	m.pool.evictAll()
 	if m.code != nil {
 		_ = m.code.Close(context.Background())
 		m.code = nil
@@ -200,12 +200,12 @@ func (m *Module) Close() {
 	m.engine.mu.Unlock()
 	m.pool.close()
 	m.Sleep()
-	m.dropImage()
+	m.releaseImage()
 }
 
-func (m *Module) dropImage() {
+func (m *Module) releaseImage() {
 	m.image.close()
-	m.budget.give(m.image.resident)
+	m.budget.release(m.image.residentBytes)
 }
 
 // moduleConfig configures an anonymous instance whose start functions do not run automatically.
@@ -213,10 +213,10 @@ func moduleConfig() wazero.ModuleConfig {
 	return wazero.NewModuleConfig().WithName("").WithStartFunctions().WithRandSource(rand.Reader) // the default source is slow to create
 }
 
-// globals returns an instance's mutable globals.
-func (m *Module) globals(mod api.Module) []api.MutableGlobal {
-	out := make([]api.MutableGlobal, len(m.state))
-	for i, name := range m.state {
+// lookupMutableGlobals returns an instance's mutable globals.
+func (m *Module) lookupMutableGlobals(mod api.Module) []api.MutableGlobal {
+	out := make([]api.MutableGlobal, len(m.mutableGlobalNames))
+	for i, name := range m.mutableGlobalNames {
 		out[i] = mod.ExportedGlobal(name).(api.MutableGlobal)
 	}
 	return out

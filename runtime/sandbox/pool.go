@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// idleTime is how long an unused instance stays in the pool.
-const idleTime = 10 * time.Second
+// idleTimeout is how long an unused instance stays in the pool.
+const idleTimeout = 10 * time.Second
 
-// pool holds a module's reusable instances. It grows to the peak concurrency and shrinks as instances stay idle.
-type pool struct {
+// instancePool holds a module's reusable instances. It grows to the peak concurrency and shrinks as instances stay idle.
+type instancePool struct {
 	mu        sync.Mutex
 	instances []*Instance // most recently used last
 	timer     *time.Timer
@@ -18,7 +18,7 @@ type pool struct {
 }
 
 // get returns an instance, or nil.
-func (p *pool) get() *Instance {
+func (p *instancePool) get() *Instance {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	n := len(p.instances)
@@ -32,71 +32,71 @@ func (p *pool) get() *Instance {
 }
 
 // put adds a reusable instance to the pool.
-func (p *pool) put(s *Instance) {
+func (p *instancePool) put(s *Instance) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
-		s.drop()
+		s.destroy()
 		return
 	}
-	s.idle = time.Now()
+	s.idleSince = time.Now()
 	p.instances = append(p.instances, s)
 	if p.timer == nil {
-		p.timer = time.AfterFunc(idleTime, p.shrink)
+		p.timer = time.AfterFunc(idleTimeout, p.evictExpired)
 	}
 }
 
-// shrink discards instances that have been unused for idleTime.
-func (p *pool) shrink() {
+// evictExpired discards instances that have been unused for idleTimeout.
+func (p *instancePool) evictExpired() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.timer = nil
-	p.dropUntil(time.Now().Add(-idleTime))
+	p.evictIdleBefore(time.Now().Add(-idleTimeout))
 	if len(p.instances) > 0 {
-		p.timer = time.AfterFunc(idleTime, p.shrink)
+		p.timer = time.AfterFunc(idleTimeout, p.evictExpired)
 	}
 }
 
-// dropUntil discards instances that became idle at or before t.
-func (p *pool) dropUntil(t time.Time) {
+// evictIdleBefore discards instances that became idle at or before t.
+func (p *instancePool) evictIdleBefore(t time.Time) {
 	p.instances = slices.DeleteFunc(p.instances, func(s *Instance) bool {
-		old := !s.idle.After(t)
+		old := !s.idleSince.After(t)
 		if old {
-			s.drop()
+			s.destroy()
 		}
 		return old
 	})
 }
 
-// size returns the bytes reserved by pooled instances.
-func (p *pool) size() (n int64) {
+// reservedBytes returns the bytes reserved by pooled instances.
+func (p *instancePool) reservedBytes() (n int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, i := range p.instances {
-		n += i.memory.taken
+		n += i.memory.reservedBytes
 	}
 	return n
 }
 
-// used returns when the newest instance entered the pool.
-func (p *pool) used() (t time.Time) {
+// lastUsed returns when the newest instance entered the pool.
+func (p *instancePool) lastUsed() (t time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if n := len(p.instances); n > 0 {
-		t = p.instances[n-1].idle
+		t = p.instances[n-1].idleSince
 	}
 	return t
 }
 
-// empty drops all instances: their memory is needed elsewhere.
-func (p *pool) empty() {
+// evictAll discards all pooled instances to free their memory.
+func (p *instancePool) evictAll() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.dropUntil(time.Now())
+	p.evictIdleBefore(time.Now())
 }
 
 // close discards all instances, including those that are returned later.
-func (p *pool) close() {
+func (p *instancePool) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closed = true
@@ -104,5 +104,5 @@ func (p *pool) close() {
 		p.timer.Stop()
 		p.timer = nil
 	}
-	p.dropUntil(time.Now())
+	p.evictIdleBefore(time.Now())
 }

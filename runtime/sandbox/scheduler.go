@@ -12,58 +12,58 @@ import (
 // waiter with the fewest turns so far goes first (least attained service), but every fourth turn goes to the oldest
 // waiter to prevent starvation. In FIFO order, a guest competing with 16 infinite loops would wait 6.7 ms.
 type scheduler struct {
-	mu      sync.Mutex
-	free    int
-	waiting []waiter // oldest first
-	served  int      // turns granted to waiters
+	mu           sync.Mutex
+	freeTurns    int
+	waiting      []waiter // oldest first
+	turnsGranted int      // turns granted to waiters
 }
 
 type waiter struct {
-	had     int           // turns so far
-	granted chan struct{} // closed when its turn has come
+	priorTurns int           // turns so far
+	granted    chan struct{} // closed when the waiter is granted a turn
 }
 
-// take waits for a turn. had is the guest's number of turns so far. It returns false if ctx is done first.
-func (t *scheduler) take(ctx context.Context, had int) bool {
+// acquireTurn waits for a turn. priorTurns is the guest's number of turns so far. It returns false if ctx is done first.
+func (t *scheduler) acquireTurn(ctx context.Context, priorTurns int) bool {
 	t.mu.Lock()
-	if t.free > 0 {
-		t.free--
+	if t.freeTurns > 0 {
+		t.freeTurns--
 		t.mu.Unlock()
 		return true
 	}
-	return t.wait(ctx, had)
+	return t.waitForTurn(ctx, priorTurns)
 }
 
-// pass yields the turn and waits for another. If no guest is waiting, it keeps the turn and only yields to other
+// yieldTurn yields the turn and waits for another. If no guest is waiting, it keeps the turn and only yields to other
 // goroutines.
-func (t *scheduler) pass(ctx context.Context, had int) bool {
+func (t *scheduler) yieldTurn(ctx context.Context, priorTurns int) bool {
 	t.mu.Lock()
 	if len(t.waiting) == 0 {
 		t.mu.Unlock()
 		goruntime.Gosched()
 		return true
 	}
-	t.next()
-	return t.wait(ctx, had)
+	t.grantNextTurn()
+	return t.waitForTurn(ctx, priorTurns)
 }
 
-// give releases a turn.
-func (t *scheduler) give() {
+// releaseTurn releases a turn.
+func (t *scheduler) releaseTurn() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.waiting) == 0 {
-		t.free++
+		t.freeTurns++
 		return
 	}
-	t.next()
+	t.grantNextTurn()
 }
 
-// next grants a turn to a waiter. The caller holds mu.
-func (t *scheduler) next() {
+// grantNextTurn grants a turn to a waiter. The caller holds mu.
+func (t *scheduler) grantNextTurn() {
 	first := 0
-	if t.served++; t.served%4 != 0 {
+	if t.turnsGranted++; t.turnsGranted%4 != 0 {
 		for i, w := range t.waiting {
-			if w.had < t.waiting[first].had {
+			if w.priorTurns < t.waiting[first].priorTurns {
 				first = i
 			}
 		}
@@ -72,10 +72,10 @@ func (t *scheduler) next() {
 	t.waiting = slices.Delete(t.waiting, first, first+1)
 }
 
-// wait joins the queue. The caller holds mu, which is released.
-func (t *scheduler) wait(ctx context.Context, had int) bool {
+// waitForTurn joins the queue. The caller holds mu, which is released.
+func (t *scheduler) waitForTurn(ctx context.Context, priorTurns int) bool {
 	granted := make(chan struct{})
-	t.waiting = append(t.waiting, waiter{had, granted})
+	t.waiting = append(t.waiting, waiter{priorTurns, granted})
 	t.mu.Unlock()
 	select {
 	case <-granted:
@@ -89,6 +89,6 @@ func (t *scheduler) wait(ctx context.Context, had int) bool {
 		return false
 	}
 	t.mu.Unlock()
-	t.give() // the turn was granted just as ctx was canceled
+	t.releaseTurn() // the turn was granted just as ctx was canceled
 	return false
 }

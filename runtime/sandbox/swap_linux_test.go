@@ -17,23 +17,23 @@ func TestSwappedFrames(t *testing.T) {
 	if err != nil || bytes.Count(swaps, []byte("\n")) < 2 {
 		t.Skip("needs kernel support: swap space")
 	}
-	tracker, err := openTracker()
+	tracker, err := openDirtyPageTracker()
 	if err != nil {
 		t.Skipf("needs kernel support: dirty page tracking (%v)", err)
 	}
 	defer tracker.close()
 	want := make([]byte, 64*pageBytes)
-	for at := 0; at < len(want)/2; at += 2 * frame {
+	for at := 0; at < len(want)/2; at += 2 * frameBytes {
 		want[at] = byte(at>>12) | 1
 	}
-	img, err := readyImage(want)
+	img, err := imageFromMemory(want)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer img.close()
-	for name, written := range map[string]func(uint64, int64, func(int64, int64)) error{"scan": tracker.scan, "read": tracker.read} {
-		tracker.written = written
-		m, err := newMemory(1<<26, 0, newBudget(1<<30, func(int64) {}, func(int64) {}))
+	for name, written := range map[string]func(uint64, int64, func(int64, int64)) error{"scan": tracker.scanDirtyPages, "read": tracker.readDirtyPages} {
+		tracker.forEachDirtyRange = written
+		m, err := newLinearMemory(1<<26, 0, newMemoryBudget(1<<30, func(int64) {}, func(int64) {}))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -42,14 +42,14 @@ func TestSwappedFrames(t *testing.T) {
 			t.Fatal(err)
 		}
 		got := m.Reallocate(uint64(len(want)))
-		for at := 0; at < len(got); at += frame {
+		for at := 0; at < len(got); at += frameBytes {
 			got[at+7] = 0xaa
 		}
 		if err := unix.Madvise(got, unix.MADV_PAGEOUT); err != nil {
 			t.Skipf("needs kernel support: MADV_PAGEOUT (%v)", err)
 		}
-		if n := swapped(t, got); n < len(got)/frame/2 {
-			t.Skipf("needs kernel support: swapping on demand (%d of %d frames were swapped out)", n, len(got)/frame)
+		if n := swapped(t, got); n < len(got)/frameBytes/2 {
+			t.Skipf("needs kernel support: swapping on demand (%d of %d frames were swapped out)", n, len(got)/frameBytes)
 		}
 		if err := tracker.restore(got, img); err != nil {
 			t.Fatal(err)
@@ -67,12 +67,12 @@ func swapped(t *testing.T, b []byte) (n int) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	entries := make([]byte, len(b)/frame*entryBytes)
-	if _, err := f.ReadAt(entries, int64(uintptr(unsafe.Pointer(unsafe.SliceData(b))))/frame*entryBytes); err != nil {
+	entries := make([]byte, len(b)/frameBytes*pagemapEntryBytes)
+	if _, err := f.ReadAt(entries, int64(uintptr(unsafe.Pointer(unsafe.SliceData(b))))/frameBytes*pagemapEntryBytes); err != nil {
 		t.Fatal(err)
 	}
-	for ; len(entries) > 0; entries = entries[entryBytes:] {
-		if binary.NativeEndian.Uint64(entries)&entrySwapped != 0 {
+	for ; len(entries) > 0; entries = entries[pagemapEntryBytes:] {
+		if binary.NativeEndian.Uint64(entries)&pagemapEntrySwapped != 0 {
 			n++
 		}
 	}

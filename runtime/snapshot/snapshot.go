@@ -23,19 +23,19 @@ import (
 )
 
 const (
-	arguments = "--strip-path-prefix /app/ /app/source.js" // must match package runtime
-	page      = 64 << 10
-	gap       = 64 // shorter runs of zeros are cheaper than starting a new data segment
+	engineArguments = "--strip-path-prefix /app/ /app/source.js" // must match package runtime
+	wasmPageBytes   = 64 << 10
+	minSegmentGap   = 64 // shorter runs of zeros are cheaper than starting a new data segment
 )
 
 // Take builds the component. program contains source.js and its imports. Startup output is written to out.
 func Take(ctx context.Context, engine []byte, program fs.FS, out io.Writer) (component []byte, err error) {
 	defer func() {
 		if r := recover(); r != nil { // the parser panics on truncated or unsupported input
-			err = fmt.Errorf("the engine can't be read: %v", r)
+			err = fmt.Errorf("parse the engine component: %v", r)
 		}
 	}()
-	outer := split(engine)
+	outer := splitSections(engine)
 	at := 0 // the largest core module is the engine itself
 	for i, s := range outer {
 		if s.id == 1 && (outer[at].id != 1 || len(s.body) > len(outer[at].body)) {
@@ -43,12 +43,12 @@ func Take(ctx context.Context, engine []byte, program fs.FS, out io.Writer) (com
 		}
 	}
 	m := readModule(outer[at].body)
-	memory, globals, err := m.start(ctx, program, out)
+	memory, globals, err := m.runStartup(ctx, program, out)
 	if err != nil {
 		return nil, err
 	}
-	outer[at].body = m.withState(memory, globals)
-	return join(engine[:8], outer), nil
+	outer[at].body = m.encodeWithState(memory, globals)
+	return joinSections(engine[:8], outer), nil
 }
 
 type section struct {
@@ -56,15 +56,15 @@ type section struct {
 	body []byte
 }
 
-func split(b []byte) (out []section) {
-	for r := (reader{b[8:]}); len(r.b) > 0; {
+func splitSections(b []byte) (out []section) {
+	for r := (wasmReader{b[8:]}); len(r.b) > 0; {
 		id := r.byte()
-		out = append(out, section{id, r.bytes(r.number())})
+		out = append(out, section{id, r.bytes(r.readUvarint())})
 	}
 	return out
 }
 
-func join(head []byte, list []section) []byte {
+func joinSections(head []byte, list []section) []byte {
 	out := slices.Clone(head)
 	for _, s := range list {
 		out = binary.AppendUvarint(append(out, s.id), uint64(len(s.body)))
@@ -73,17 +73,17 @@ func join(head []byte, list []section) []byte {
 	return out
 }
 
-type reader struct{ b []byte }
+type wasmReader struct{ b []byte }
 
-func (r *reader) byte() byte { return r.bytes(1)[0] }
+func (r *wasmReader) byte() byte { return r.bytes(1)[0] }
 
-func (r *reader) bytes(n int) []byte {
+func (r *wasmReader) bytes(n int) []byte {
 	out := r.b[:n]
 	r.b = r.b[n:]
 	return out
 }
 
-func (r *reader) number() int {
+func (r *wasmReader) readUvarint() int {
 	n, size := binary.Uvarint(r.b)
 	r.bytes(size)
 	return int(n)
@@ -91,38 +91,38 @@ func (r *reader) number() int {
 
 // WebAssembly section IDs.
 const (
-	custom, imports, memories, globals, exports, code, data, dataCount = 0, 2, 5, 6, 7, 10, 11, 12
+	secCustom, secImport, secMemory, secGlobal, secExport, secCode, secData, secDataCount = 0, 2, 5, 6, 7, 10, 11, 12
 )
 
-// module is the engine's core module.
-type module struct {
-	head            []byte
+// coreModule is the engine's core module.
+type coreModule struct {
+	preamble        []byte
 	sections        []section
-	globals         []global
-	functions       int // number of imported functions
+	globals         []globalDef
+	importedFuncs   int // number of imported functions
 	importedGlobals int // number of imported globals
-	initialize      int // index of _initialize, which must not run again
+	initializeIndex int // index of _initialize, which must not run again
 }
 
-type global struct {
-	kind    byte
-	mutable bool
-	first   []byte // initializer expression, including the end opcode
+type globalDef struct {
+	valueType byte
+	mutable   bool
+	initExpr  []byte // initializer expression, including the end opcode
 }
 
-func readModule(b []byte) *module {
-	m := &module{head: b[:8], sections: split(b), initialize: -1}
+func readModule(b []byte) *coreModule {
+	m := &coreModule{preamble: b[:8], sections: splitSections(b), initializeIndex: -1}
 	for _, s := range m.sections {
-		r := reader{s.body}
+		r := wasmReader{s.body}
 		switch s.id {
-		case imports:
-			for range r.number() {
-				r.bytes(r.number())
-				r.bytes(r.number())
+		case secImport:
+			for range r.readUvarint() {
+				r.bytes(r.readUvarint())
+				r.bytes(r.readUvarint())
 				switch r.byte() {
 				case 0:
-					r.number()
-					m.functions++
+					r.readUvarint()
+					m.importedFuncs++
 				case 3:
 					r.bytes(2)
 					m.importedGlobals++
@@ -130,9 +130,9 @@ func readModule(b []byte) *module {
 					panic("imported memories and tables are not supported")
 				}
 			}
-		case globals:
-			for range r.number() {
-				g := global{kind: r.byte(), mutable: r.byte() == 1}
+		case secGlobal:
+			for range r.readUvarint() {
+				g := globalDef{valueType: r.byte(), mutable: r.byte() == 1}
 				from := r.b
 				switch r.byte() {
 				case 0x41, 0x42, 0x23, 0xd2: // instructions with a LEB128 operand
@@ -143,17 +143,17 @@ func readModule(b []byte) *module {
 				case 0x44:
 					r.bytes(8)
 				default:
-					panic("a global begins with an unknown instruction")
+					panic("a global's initializer uses an unknown instruction")
 				}
 				r.byte()
-				g.first = from[:len(from)-len(r.b)]
+				g.initExpr = from[:len(from)-len(r.b)]
 				m.globals = append(m.globals, g)
 			}
-		case exports:
-			for range r.number() {
-				name := string(r.bytes(r.number()))
-				if kind, i := r.byte(), r.number(); kind == 0 && name == "_initialize" {
-					m.initialize = i
+		case secExport:
+			for range r.readUvarint() {
+				name := string(r.bytes(r.readUvarint()))
+				if kind, i := r.byte(), r.readUvarint(); kind == 0 && name == "_initialize" {
+					m.initializeIndex = i
 				}
 			}
 		}
@@ -161,8 +161,8 @@ func readModule(b []byte) *module {
 	return m
 }
 
-// start runs the engine until it has read the program, and returns its memory and the values of its globals.
-func (m *module) start(ctx context.Context, program fs.FS, out io.Writer) ([]byte, []uint64, error) {
+// runStartup runs the engine until it has read the program, and returns its memory and the values of its globals.
+func (m *coreModule) runStartup(ctx context.Context, program fs.FS, out io.Writer) ([]byte, []uint64, error) {
 	rt := wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfigInterpreter())
 	defer rt.Close(ctx)
 	compiled, err := rt.CompileModule(ctx, m.withExportedGlobals())
@@ -172,10 +172,10 @@ func (m *module) start(ctx context.Context, program fs.FS, out io.Writer) ([]byt
 	if _, err := wasi_snapshot_preview1.Instantiate(ctx, rt); err != nil {
 		return nil, nil, err
 	}
-	if err := instantiateHosts(ctx, rt, compiled.ImportedFunctions()); err != nil {
+	if err := instantiateHostStubs(ctx, rt, compiled.ImportedFunctions()); err != nil {
 		return nil, nil, err
 	}
-	config := wazero.NewModuleConfig().WithName("").WithStartFunctions().WithStdout(out).WithStderr(out).WithStdin(strings.NewReader(arguments)).
+	config := wazero.NewModuleConfig().WithName("").WithStartFunctions().WithStdout(out).WithStderr(out).WithStdin(strings.NewReader(engineArguments)).
 		WithSysWalltime().WithSysNanotime().WithFSConfig(wazero.NewFSConfig().WithFSMount(program, "/app"))
 	i, err := rt.InstantiateModule(ctx, compiled, config)
 	if err != nil {
@@ -192,27 +192,27 @@ func (m *module) start(ctx context.Context, program fs.FS, out io.Writer) ([]byt
 	values := make([]uint64, len(m.globals))
 	for n, g := range m.globals {
 		if g.mutable {
-			values[n] = i.ExportedGlobal(globalName(n)).Get()
+			values[n] = i.ExportedGlobal(globalExportName(n)).Get()
 		}
 	}
 	return slices.Clone(memory), values, nil
 }
 
-func globalName(i int) string { return fmt.Sprint("snapshot:", i) }
+func globalExportName(i int) string { return fmt.Sprint("snapshot:", i) }
 
 // withExportedGlobals returns the module with its mutable globals exported, to read them.
-func (m *module) withExportedGlobals() []byte {
+func (m *coreModule) withExportedGlobals() []byte {
 	list := slices.Clone(m.sections)
 	for i, s := range list {
-		if s.id != exports {
+		if s.id != secExport {
 			continue
 		}
-		r := reader{s.body}
-		n := r.number()
+		r := wasmReader{s.body}
+		n := r.readUvarint()
 		items := slices.Clone(r.b)
 		for at, g := range m.globals {
 			if g.mutable {
-				name := globalName(at)
+				name := globalExportName(at)
 				items = append(append(binary.AppendUvarint(items, uint64(len(name))), name...), 3)
 				items = binary.AppendUvarint(items, uint64(m.importedGlobals+at))
 				n++
@@ -220,12 +220,12 @@ func (m *module) withExportedGlobals() []byte {
 		}
 		list[i].body = append(binary.AppendUvarint(nil, uint64(n)), items...)
 	}
-	return join(m.head, list)
+	return joinSections(m.preamble, list)
 }
 
-// instantiateHosts provides the engine's imports other than WASI preview 1. During startup, only the clock and random
-// number functions may be called.
-func instantiateHosts(ctx context.Context, rt wazero.Runtime, functions []api.FunctionDefinition) error {
+// instantiateHostStubs provides the engine's imports other than WASI preview 1. During startup, only the clock and
+// random number functions may be called.
+func instantiateHostStubs(ctx context.Context, rt wazero.Runtime, functions []api.FunctionDefinition) error {
 	hosts := map[string]wazero.HostModuleBuilder{}
 	for _, f := range functions {
 		from, name, _ := f.Import()
@@ -250,43 +250,43 @@ func instantiateHosts(ctx context.Context, rt wazero.Runtime, functions []api.Fu
 	return nil
 }
 
-// withState encodes the module with the given initial memory and global values.
-func (m *module) withState(memory []byte, values []uint64) []byte {
-	segments, n := dataSegments(memory)
+// encodeWithState encodes the module with the given initial memory and global values.
+func (m *coreModule) encodeWithState(memory []byte, values []uint64) []byte {
+	segments, n := encodeDataSegments(memory)
 	var list []section
 	for _, s := range m.sections {
-		r := reader{s.body}
+		r := wasmReader{s.body}
 		switch s.id {
-		case custom:
+		case secCustom:
 			continue // drop debug names
-		case memories:
-			r.number()
+		case secMemory:
+			r.readUvarint()
 			flags := r.byte()
-			r.number()
-			s.body = append(binary.AppendUvarint([]byte{1, flags}, uint64(len(memory)/page)), r.b...)
-		case globals:
-			s.body = m.globalsWith(values)
-		case code:
-			s.body = stubFunction(r, m.initialize-m.functions)
-		case data:
+			r.readUvarint()
+			s.body = append(binary.AppendUvarint([]byte{1, flags}, uint64(len(memory)/wasmPageBytes)), r.b...)
+		case secGlobal:
+			s.body = m.encodeGlobals(values)
+		case secCode:
+			s.body = stubFunction(r, m.initializeIndex-m.importedFuncs)
+		case secData:
 			s.body = append(binary.AppendUvarint(nil, uint64(n)), segments...)
-		case dataCount:
+		case secDataCount:
 			s.body = binary.AppendUvarint(nil, uint64(n))
 		}
 		list = append(list, s)
 	}
-	return join(m.head, list)
+	return joinSections(m.preamble, list)
 }
 
-func (m *module) globalsWith(values []uint64) []byte {
+func (m *coreModule) encodeGlobals(values []uint64) []byte {
 	b := binary.AppendUvarint(nil, uint64(len(m.globals)))
 	for i, g := range m.globals {
 		if !g.mutable {
-			b = append(append(b, g.kind, 0), g.first...)
+			b = append(append(b, g.valueType, 0), g.initExpr...)
 			continue
 		}
-		b = append(b, g.kind, 1)
-		switch v := values[i]; g.kind {
+		b = append(b, g.valueType, 1)
+		switch v := values[i]; g.valueType {
 		case api.ValueTypeI32:
 			b = appendSLEB128(append(b, 0x41), int64(int32(v)))
 		case api.ValueTypeI64:
@@ -302,11 +302,11 @@ func (m *module) globalsWith(values []uint64) []byte {
 }
 
 // stubFunction returns the code section with the body of one function replaced by a no-op.
-func stubFunction(r reader, index int) []byte {
-	n := r.number()
+func stubFunction(r wasmReader, index int) []byte {
+	n := r.readUvarint()
 	b := binary.AppendUvarint(nil, uint64(n))
 	for i := range n {
-		body := r.bytes(r.number())
+		body := r.bytes(r.readUvarint())
 		if i == index {
 			body = []byte{0, 0x0b}
 		}
@@ -315,15 +315,15 @@ func stubFunction(r reader, index int) []byte {
 	return b
 }
 
-// dataSegments encodes memory as data segments and returns them with their count.
-func dataSegments(memory []byte) (b []byte, n int) {
+// encodeDataSegments encodes memory as data segments and returns them with their count.
+func encodeDataSegments(memory []byte) (b []byte, n int) {
 	for i := 0; i < len(memory); {
 		if memory[i] == 0 {
 			i++
 			continue
 		}
 		end := i
-		for at := i; at < len(memory) && at-end < gap; at++ {
+		for at := i; at < len(memory) && at-end < minSegmentGap; at++ {
 			if memory[at] != 0 {
 				end = at + 1
 			}

@@ -13,8 +13,8 @@ import (
 type Module struct {
 	types, imports, funcs, tables, memory, globals, exports, bodies, data [][]byte
 
-	start []byte
-	index int // next function index
+	start         []byte
+	nextFuncIndex int // next function index
 }
 
 // Preamble is the beginning of every core module.
@@ -74,7 +74,7 @@ func Name(s string) []byte { return Cat(U(uint64(len(s))), s) }
 
 var valueTypes = map[rune]byte{'i': 0x7f, 'I': 0x7e, 'f': 0x7d, 'F': 0x7c, 'v': 0x7b, 'r': 0x70, 'x': 0x6f}
 
-func types(s string) []byte {
+func encodeValueTypes(s string) []byte {
 	out := U(uint64(len(s)))
 	for _, c := range s {
 		out = append(out, valueTypes[c])
@@ -85,15 +85,15 @@ func types(s string) []byte {
 // Type adds a function type, written "iI:f" for (i32, i64) -> f32, and returns its index.
 func (m *Module) Type(sig string) int {
 	params, results, _ := strings.Cut(sig, ":")
-	m.types = append(m.types, Cat(0x60, types(params), types(results)))
+	m.types = append(m.types, Cat(0x60, encodeValueTypes(params), encodeValueTypes(results)))
 	return len(m.types) - 1
 }
 
 // Import adds an imported function and returns its index.
 func (m *Module) Import(module, name, sig string) int {
 	m.imports = append(m.imports, Cat(Name(module), Name(name), 0, U(uint64(m.Type(sig)))))
-	m.index++
-	return m.index - 1
+	m.nextFuncIndex++
+	return m.nextFuncIndex - 1
 }
 
 // Func adds a function with the given i32 locals and body (without its end) and returns its index.
@@ -101,19 +101,19 @@ func (m *Module) Func(sig string, locals int, body ...any) int {
 	m.funcs = append(m.funcs, U(uint64(m.Type(sig))))
 	code := Cat(1, U(uint64(locals)), 0x7f, Cat(body...), 0x0b)
 	m.bodies = append(m.bodies, Cat(U(uint64(len(code))), code))
-	m.index++
-	return m.index - 1
+	m.nextFuncIndex++
+	return m.nextFuncIndex - 1
 }
 
-// Export exports something: kind 0 is a function, 2 the memory.
+// Export adds an export. kind is 0 for a function and 2 for the memory.
 func (m *Module) Export(name string, kind, index int) {
 	m.exports = append(m.exports, Cat(Name(name), kind, U(uint64(index))))
 }
 
 // Memory adds the memory, with a maximum if it is positive, and exports it as "memory".
-func (m *Module) Memory(pages, most int) {
-	if most > 0 {
-		m.memory = [][]byte{Cat(1, U(uint64(pages)), U(uint64(most)))}
+func (m *Module) Memory(pages, maximum int) {
+	if maximum > 0 {
+		m.memory = [][]byte{Cat(1, U(uint64(pages)), U(uint64(maximum)))}
 	} else {
 		m.memory = [][]byte{Cat(0, U(uint64(pages)))}
 	}
@@ -121,9 +121,9 @@ func (m *Module) Memory(pages, most int) {
 }
 
 // Table adds a table of function references, with a maximum if it is positive.
-func (m *Module) Table(size, most int) {
-	if most > 0 {
-		m.tables = append(m.tables, Cat(0x70, 1, U(uint64(size)), U(uint64(most))))
+func (m *Module) Table(size, maximum int) {
+	if maximum > 0 {
+		m.tables = append(m.tables, Cat(0x70, 1, U(uint64(size)), U(uint64(maximum))))
 	} else {
 		m.tables = append(m.tables, Cat(0x70, 0, U(uint64(size))))
 	}
@@ -241,8 +241,7 @@ func Trap() []byte {
 	return m.Bytes()
 }
 
-// Environ returns an http-wasm handler that answers with its environment, as WASI gives it: each entry
-// ends with a NUL.
+// Environ returns an http-wasm handler that responds with its WASI environment, as NUL-terminated entries.
 func Environ() []byte {
 	const drop, load, sizes, pointers, buf = 0x1a, 0x28, 0, 64, 4096
 	var m Module

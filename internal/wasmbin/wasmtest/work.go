@@ -2,8 +2,8 @@ package wasmtest
 
 // The bombs in this file are within the structural limits. Each is a valid handler, so it can be loaded if it compiles.
 
-// inHandler builds a handler with an extra function that is never called.
-func inHandler(build func(m *Module, n int)) func(n int) []byte {
+// wrapInHandler builds a handler with an extra function that is never called.
+func wrapInHandler(build func(m *Module, n int)) func(n int) []byte {
 	return func(n int) []byte {
 		var m Module
 		m.Memory(1, 0)
@@ -19,8 +19,8 @@ func Handler(m *Module) []byte {
 	return m.Bytes()
 }
 
-// mostLocals adds a function with n simultaneously live locals.
-func mostLocals(m *Module, n int) {
+// addLiveLocals adds a function with n simultaneously live locals.
+func addLiveLocals(m *Module, n int) {
 	var set, get []byte
 	for i := range n {
 		set = append(set, Cat(Const(i), 0x21, U(uint64(i)))...)
@@ -29,11 +29,11 @@ func mostLocals(m *Module, n int) {
 	m.Func(":", n, set, Const(0), get, 0x1a)
 }
 
-func mostBlocks(m *Module, n int) {
+func addNestedBlocks(m *Module, n int) {
 	m.Func(":", 1, Repeat(n, 0x02, 0x40), Repeat(n, 0x20, 0, 0x0d, 0, 0x0b))
 }
 
-func mostTargets(m *Module, n int) {
+func addBrTableTargets(m *Module, n int) {
 	depth := 1000
 	var all []byte
 	for i := range n + 1 {
@@ -42,8 +42,8 @@ func mostTargets(m *Module, n int) {
 	m.Func(":", 1, Repeat(depth, 0x02, 0x40), 0x20, 0, 0x0e, U(uint64(n)), all, Repeat(depth, 0x0b))
 }
 
-// mostWork has 1000 locals that live through n loops.
-func mostWork(m *Module, n int) {
+// addLocalsLiveThroughLoops adds a function with 1000 locals that are live through n loops.
+func addLocalsLiveThroughLoops(m *Module, n int) {
 	var uses []byte
 	for i := range 1000 {
 		uses = append(uses, Cat(0x20, U(uint64(i)), 0x1a)...)
@@ -51,25 +51,25 @@ func mostWork(m *Module, n int) {
 	m.Func(":", 1000, Repeat(n, Loop(0x20, 0, 0x0d, 0)), uses)
 }
 
-// branchesInARow has n branches to one label.
-func branchesInARow(m *Module, n int) {
+// addSequentialBranches adds a function with n branches to one label.
+func addSequentialBranches(m *Module, n int) {
 	m.Func(":", 2, 0x02, 0x40, Repeat(n, 0x20, 1, 0x0d, 0), 0x0b)
 }
 
-func blocksInARow(m *Module, n int) {
+func addSequentialBlocks(m *Module, n int) {
 	m.Func(":", 2, Repeat(n, 0x02, 0x40, 0x20, 1, 0x0d, 0, 0x0b))
 }
 
-func ifsInARow(m *Module, n int) {
+func addSequentialIfs(m *Module, n int) {
 	m.Func(":", 2, Repeat(n, 0x20, 1, 0x04, 0x40, 0x0b))
 }
 
-func loopsInARow(m *Module, n int) {
+func addSequentialLoops(m *Module, n int) {
 	m.Func(":", 2, Repeat(n, Loop(0x20, 1, 0x0d, 0)))
 }
 
-// loopsInLoops has n loops around reads of n locals.
-func loopsInLoops(m *Module, n int) {
+// addNestedLoops adds a function with n nested loops around reads of n locals.
+func addNestedLoops(m *Module, n int) {
 	var uses []byte
 	for i := range n {
 		uses = append(uses, Cat(0x20, U(uint64(i)), 0x1a)...)
@@ -77,8 +77,8 @@ func loopsInLoops(m *Module, n int) {
 	m.Func(":", n, Repeat(n, 0x03, 0x40), uses, Repeat(n, 0x20, 1, 0x0d, 0, 0x0b))
 }
 
-// localsThroughBranches has n locals that live through n branches.
-func localsThroughBranches(m *Module, n int) {
+// addLocalsLiveThroughBranches adds a function with n locals that are live through n branches.
+func addLocalsLiveThroughBranches(m *Module, n int) {
 	var set, get []byte
 	for i := range n {
 		set = append(set, Cat(0x20, 0, 0x45, 0x21, U(uint64(i)))...)
@@ -87,8 +87,8 @@ func localsThroughBranches(m *Module, n int) {
 	m.Func(":", n, set, Repeat(n, 0x20, 1, 0x0d, 0), Const(0), get, 0x21, 0)
 }
 
-// mostJoins adds a function with 1000 locals and n two-way merge points.
-func mostJoins(m *Module, n int) {
+// addMergePoints adds a function with 1000 locals and n two-way merge points.
+func addMergePoints(m *Module, n int) {
 	var out []byte
 	for i := range n {
 		out = append(out, Cat(0x20, 0, 0x04, 0x40, Const(i), 0x21, U(uint64(i%1000)), 0x0b)...)
@@ -96,34 +96,34 @@ func mostJoins(m *Module, n int) {
 	m.Func(":", 1000, out)
 }
 
-func arithmetic(m *Module, n int) {
+func addArithmeticOps(m *Module, n int) {
 	m.Func(":", 4, Repeat(n, 0x20, 1, 0x20, 2, 0x6a, 0x21, 3))
 }
 
-// operands has n values on the stack at once.
-func operands(m *Module, n int) {
+// addDeepOperandStack adds a function that holds n values on the operand stack at once.
+func addDeepOperandStack(m *Module, n int) {
 	m.Func(":", 1, Repeat(n, 0x20, 0), Repeat(n-1, 0x6a), 0x1a)
 }
 
-func calls(m *Module, n int) {
+func addCalls(m *Module, n int) {
 	f := m.Func(":", 0)
 	m.Func(":", 0, Repeat(n, Call(f)))
 }
 
-// divisions adds n divisions, each of which needs checks for zero and overflow.
-func divisions(m *Module, n int) {
+// addDivisions adds n divisions, each of which needs checks for zero and overflow.
+func addDivisions(m *Module, n int) {
 	m.Func(":", 2, Repeat(n, 0x20, 0, 0x20, 1, 0x6d, 0x1a))
 }
 
-func loads(m *Module, n int) {
+func addMemoryLoads(m *Module, n int) {
 	m.Func(":", 2, Repeat(n, 0x20, 0, 0x28, 2, 0, 0x1a))
 }
 
-func copies(m *Module, n int) {
+func addMemoryCopies(m *Module, n int) {
 	m.Func(":", 2, Repeat(n, 0x20, 0, 0x20, 1, 0x20, 0, 0xfc, 10, 0, 0))
 }
 
-func vectors(m *Module, n int) {
+func addVectorOps(m *Module, n int) {
 	m.Func(":", 1, Repeat(n, 0x20, 0, 0xfd, 0x11, 0xfd, 0x15, 0, 0x1a))
 }
 
@@ -135,11 +135,11 @@ func manyFunctions(n int) []byte {
 		m.funcs = append(m.funcs, U(uint64(t)))
 		m.bodies = append(m.bodies, []byte{2, 0, 0x0b})
 	}
-	m.index += n
+	m.nextFuncIndex += n
 	return Handler(&m)
 }
 
-func functionsTimesTypes(n int) []byte {
+func manyFunctionsAndTypes(n int) []byte {
 	var m Module
 	for range 9_000 {
 		m.Type(":")
@@ -149,7 +149,7 @@ func functionsTimesTypes(n int) []byte {
 		m.funcs = append(m.funcs, U(0))
 		m.bodies = append(m.bodies, []byte{2, 0, 0x0b})
 	}
-	m.index += n
+	m.nextFuncIndex += n
 	return Handler(&m)
 }
 
@@ -157,12 +157,12 @@ func manyLongBodies(n int) []byte {
 	var m Module
 	m.Memory(1, 0)
 	for range n {
-		arithmetic(&m, 70_000)
+		addArithmeticOps(&m, 70_000)
 	}
 	return Handler(&m)
 }
 
-// manySignatures calls through n types.
+// manySignatures builds a handler with n function types and n indirect calls.
 func manySignatures(n int) []byte {
 	var m Module
 	m.Memory(1, 0)
@@ -178,8 +178,8 @@ func manySignatures(n int) []byte {
 	return Handler(&m)
 }
 
-// wideCalls makes n calls with 1000 arguments each.
-func wideCalls(n int) []byte {
+// callsWithManyArguments makes n calls with 1000 arguments each.
+func callsWithManyArguments(n int) []byte {
 	var m Module
 	m.Memory(1, 0)
 	f := m.Func(string(Repeat(1000, "i"))+":", 0)
@@ -205,7 +205,7 @@ func largeTables(n int) []byte {
 	return Handler(&m)
 }
 
-func wholeMemory(n int) []byte {
+func moduleWithFixedMemory(n int) []byte {
 	var m Module
 	m.Memory(n, n)
 	return Handler(&m)

@@ -1,5 +1,5 @@
-// Command caller is a Go guest that makes requests of its own, and a middleware: one path for each thing
-// that the tests ask of the packages guest and guest/outbound.
+// Command caller is a Go guest that makes outbound requests and acts as middleware. Each path tests one feature of the
+// packages guest and guest/outbound.
 package main
 
 import (
@@ -24,7 +24,7 @@ import (
 
 var warmed = []string{}
 
-var tooEarly error // what came of a connection while the guest started
+var tooEarly error // the error from dialing during startup
 
 func init() {
 	_, tooEarly = guest.Dial(context.Background(), "tcp", "early.test:1")
@@ -37,7 +37,7 @@ func main() {}
 
 var kept net.Conn
 
-// keep leaves a connection to the next request, and says what the one before left.
+// keep saves a connection for the next request, and reports the result of using the one that the previous request saved.
 func keep(w http.ResponseWriter, r *http.Request) {
 	c, err := guest.Dial(r.Context(), "tcp", "db.test:1")
 	if err != nil {
@@ -55,7 +55,8 @@ func keep(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintf(w, " %s %v", b[:n], err)
 }
 
-// dial sends a large text over one connection and reads what comes back, while another goroutine waits in vain at a second.
+// dial sends a large text over one connection and reads the echo, while another goroutine times out reading from a
+// second connection.
 func dial(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintln(w, tooEarly)
 	address := r.URL.Query().Get("to")
@@ -121,7 +122,7 @@ func middleware(next http.Handler) http.Handler {
 		b, err := io.ReadAll(resp.Body)
 		fmt.Fprintf(w, "%s %v %q %v %v", resp.Status, resp.Header["X-Up"], b, err, resp.Trailer)
 	})
-	mux.HandleFunc("/stream", func(w http.ResponseWriter, r *http.Request) { // a proxy of its own
+	mux.HandleFunc("/stream", func(w http.ResponseWriter, r *http.Request) { // a reverse proxy implemented in the guest
 		out, _ := http.NewRequestWithContext(r.Context(), r.Method, r.URL.Query().Get("url"), r.Body)
 		out.ContentLength = r.ContentLength
 		out.Header.Set("X-From", "guest")

@@ -22,35 +22,35 @@ import (
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
-// request holds the state of one invocation.
-type request struct {
-	runtime   *Runtime
-	rev       *revision
-	instance  *sandbox.Instance
-	exchange  *abi.Exchange
-	system    *wasip1.System
-	outbound  *outbound.Call
-	sockets   *socket.Set  // nil until the guest opens a socket
-	command   *cgi.Call    // set for CGI commands
-	component *wasip2.Call // set for components
-	writer    http.ResponseWriter
-	idle      func()          // flushes the response written so far
-	ctx       context.Context // the guest's context, for host functions that do not receive one
-	started   time.Time
-	init      time.Duration // time until the guest received the request
-	bytesIn   atomic.Int64  // request body bytes; the next handler may read from another goroutine
-	dropped   atomic.Int64  // log bytes dropped
-	features  uint32        // http-wasm features enabled during startup
-	preparing bool          // the guest is being initialized for an image, without a request
-	holdsCPU  bool          // the request holds a slot in the CPU limiter
-	served    bool          // the guest has returned with a response
-	clean     bool          // the request finished without a guest error, so the instance is reusable
-	last      *Usage        // final usage, set when the instance is released
-	lingering *lingering    // nil if the guest cannot outlive its client
+// invocation holds the state of one invocation.
+type invocation struct {
+	runtime         *Runtime
+	rev             *revision
+	instance        *sandbox.Instance
+	exchange        *abi.Exchange
+	system          *wasip1.System
+	outbound        *outbound.Call
+	sockets         *socket.Set  // nil until the guest opens a socket
+	command         *cgi.Call    // set for CGI commands
+	component       *wasip2.Call // set for components
+	writer          http.ResponseWriter
+	flushResponse   func()          // flushes the response written so far
+	ctx             context.Context // the guest's context, for host functions that do not receive one
+	started         time.Time
+	initDuration    time.Duration   // time until the guest received the request
+	bytesIn         atomic.Int64    // request body bytes; the next handler may read from another goroutine
+	droppedLogBytes atomic.Int64    // log bytes dropped
+	features        uint32          // http-wasm features enabled during startup
+	preparing       bool            // the guest is being initialized for an image, without a request
+	holdsCPU        bool            // the request holds a slot in the CPU limiter
+	served          bool            // the guest has returned with a response
+	reusable        bool            // the request finished without a guest error, so the instance is reusable
+	finalUsage      *Usage          // final usage, set when the instance is released
+	background      *backgroundWork // nil if the guest cannot outlive its client
 }
 
-func newRequest(r *Runtime, rev *revision, i *sandbox.Instance, w http.ResponseWriter, req *http.Request) *request {
-	q := &request{runtime: r, rev: rev, instance: i, writer: w, features: rev.features, started: time.Now()}
+func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.ResponseWriter, req *http.Request) *invocation {
+	q := &invocation{runtime: r, rev: rev, instance: i, writer: w, features: rev.features, started: time.Now()}
 	in := *req
 	if in.Body != nil && in.Body != http.NoBody {
 		in.Body = countingBody{in.Body, &q.bytesIn}
@@ -58,20 +58,20 @@ func newRequest(r *Runtime, rev *revision, i *sandbox.Instance, w http.ResponseW
 	q.exchange = &abi.Exchange{
 		Request: &in,
 		Answer:  abi.NewAnswer(w, req.Method, r.limits),
-		Log:     abi.NewLog(rev.logger, rev.logRate, &q.dropped),
+		Log:     abi.NewLog(rev.logger, rev.logRate, &q.droppedLogBytes),
 		Limits:  r.limits,
-		Await:   q.await,
-		Linger:  q.linger,
-		Charge:  q.charge,
+		Await:   q.awaitIO,
+		Linger:  q.continueInBackground,
+		Charge:  q.chargeFuel,
 		Take:    i.Take,
 	}
 	q.exchange.Answer.Take = i.Take
 	if rev.source != nil {
 		q.exchange.Log.Translate = rev.source.Places
 	}
-	q.exchange.Log.Tag(req.Header.Get(abi.RequestID), rev.keep)
+	q.exchange.Log.Tag(req.Header.Get(abi.RequestID), rev.onLogLine)
 	q.outbound = outbound.NewCall(q.exchange, rev.sender)
-	q.idle = func() {
+	q.flushResponse = func() {
 		if a := q.exchange.Answer; a.Waits() {
 			q.exchange.Must(a.Flush())
 		}
@@ -79,12 +79,12 @@ func newRequest(r *Runtime, rev *revision, i *sandbox.Instance, w http.ResponseW
 	c := wasip1.Config{
 		Args: []string{rev.function}, Env: rev.environ, Files: rev.files,
 		Stdout: q.exchange.Log.Stream(slog.LevelInfo), Stderr: q.exchange.Log.Stream(slog.LevelWarn),
-		Sleep: q.sleep, Check: q.check, Charge: q.charge,
+		Sleep: q.sleep, Check: q.abortIfCanceled, Charge: q.chargeFuel,
 		Connect: q.connect,
 		Temp:    i.TakeBeside, Random: q.exchange.Draws.Random, Clock: q.exchange.Draws.Time,
 	}
-	if rev.program.system != nil {
-		rev.program.system(q, &c)
+	if rev.hooks.configureWASI != nil {
+		rev.hooks.configureWASI(q, &c)
 	}
 	q.system = wasip1.New(c)
 	return q
@@ -102,77 +102,77 @@ func (c countingBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// bind returns the context for the guest's calls.
-func (q *request) bind(ctx context.Context) context.Context {
+// bindContext returns the context for the guest's calls.
+func (q *invocation) bindContext(ctx context.Context) context.Context {
 	q.ctx = q.system.Context(ctx)
 	return q.ctx
 }
 
 // run serves the request, initializing the instance first if it is new.
-func (q *request) run(ctx context.Context, next http.Handler) error {
-	ctx = q.bind(q.instance.Begin(ctx, q.rev.fuel))
+func (q *invocation) run(ctx context.Context, next http.Handler) error {
+	ctx = q.bindContext(q.instance.Begin(ctx, q.rev.fuel))
 	i := q.instance
 	if err := i.Start(ctx); err != nil {
-		return q.diagnose(ctx, err, "during startup")
+		return q.classifyError(ctx, err, "during startup")
 	}
 	if q.rev.module.Started() && !(i.Used() && i.Shared()) {
-		q.rev.seeds.reseed(q.memory())
+		q.rev.randStates.reseed(q.memory())
 	}
 	if !i.Used() && !q.rev.module.Started() {
-		if err := q.rev.program.start(ctx, q); err != nil {
-			return q.diagnose(ctx, err, "during startup")
+		if err := q.rev.hooks.start(ctx, q); err != nil {
+			return q.classifyError(ctx, err, "during startup")
 		}
 	}
-	q.init = time.Since(q.started)
-	err := q.rev.program.serve(ctx, q, next)
+	q.initDuration = time.Since(q.started)
+	err := q.rev.hooks.serve(ctx, q, next)
 	if err == nil {
 		err = i.CheckFuel()
 	}
 	if err != nil {
-		return q.diagnose(ctx, err, "")
+		return q.classifyError(ctx, err, "")
 	}
 	q.served = true
 	q.releaseCPU()
 	i.Yield() // Finish waits for the receiver, which may be another guest that needs the turn
 	err = q.exchange.Answer.Finish()
 	var guest *GuestError
-	q.clean = !errors.As(err, &guest) // a client disconnect does not prevent reuse
+	q.reusable = !errors.As(err, &guest) // a client disconnect does not prevent reuse
 	if err != nil {
 		q.exchange.Note(err)
-		return q.diagnose(ctx, err, "")
+		return q.classifyError(ctx, err, "")
 	}
 	return nil
 }
 
-// await releases the guest's CPU slot while f blocks on I/O.
-func (q *request) await(f func()) {
+// awaitIO releases the guest's CPU slot while f blocks on I/O.
+func (q *invocation) awaitIO(f func()) {
 	if q.holdsCPU {
-		q.runtime.limit.awaitIO(&q.rev.flow, func() { q.instance.Await(q.ctx, f) })
+		q.runtime.cpuLimiter.awaitIO(&q.rev.flow, func() { q.instance.Await(q.ctx, f) })
 		return
 	}
 	q.instance.Await(q.ctx, f)
 }
 
 // memory returns the guest's memory.
-func (q *request) memory() []byte {
+func (q *invocation) memory() []byte {
 	m := q.instance.Memory()
 	b, _ := m.Read(0, m.Size())
 	return b
 }
 
-// charge deducts fuel for bytes that a host function processed.
-func (q *request) charge(bytes int) { q.instance.Charge(q.ctx, bytes) }
+// chargeFuel deducts fuel for bytes that a host function processed.
+func (q *invocation) chargeFuel(bytes int) { q.instance.Charge(q.ctx, bytes) }
 
 // releaseCPU releases the request's slot in the CPU limiter.
-func (q *request) releaseCPU() {
+func (q *invocation) releaseCPU() {
 	if q.holdsCPU {
 		q.holdsCPU = false
-		q.runtime.limit.exit(&q.rev.flow, time.Since(q.started)-q.instance.Waited(), q.instance.Delayed())
+		q.runtime.cpuLimiter.release(&q.rev.flow, time.Since(q.started)-q.instance.Waited(), q.instance.Delayed())
 	}
 }
 
 // startKind returns the value of Usage.Start.
-func (q *request) startKind() string {
+func (q *invocation) startKind() string {
 	switch {
 	case q.instance.Used() && q.instance.Shared():
 		return StartShared
@@ -185,20 +185,20 @@ func (q *request) startKind() string {
 }
 
 // usage returns the request's resource usage so far.
-func (q *request) usage() Usage {
-	if q.last != nil {
-		return *q.last
+func (q *invocation) usage() Usage {
+	if q.finalUsage != nil {
+		return *q.finalUsage
 	}
 	wall := time.Since(q.started)
 	return Usage{
-		Start: q.startKind(), Wall: wall, Init: q.init, Guest: wall - q.instance.Waited(), Fuel: q.instance.Fuel(),
+		Start: q.startKind(), Wall: wall, Init: q.initDuration, Guest: wall - q.instance.Waited(), Fuel: q.instance.Fuel(),
 		MemoryPages: int(q.instance.MemorySize() / pageBytes), Sent: q.exchange.Answer.Sent(),
 		BytesIn: q.bytesIn.Load(), BytesOut: q.exchange.Answer.Bytes(), Final: q.served, Exception: q.exchange.Exception(),
 	}
 }
 
 // close releases all resources of the request except its instance.
-func (q *request) close() {
+func (q *invocation) close() {
 	q.outbound.Close()
 	q.closeComponent()
 	q.exchange.Log.Close()
@@ -208,22 +208,22 @@ func (q *request) close() {
 	}
 }
 
-// end records the final usage and releases the instance.
-func (q *request) end() Usage {
+// finish records the final usage and releases the instance.
+func (q *invocation) finish() Usage {
 	q.releaseCPU()
 	q.close()
 	u := q.usage()
-	q.last = &u
-	q.instance.End(q.clean)
+	q.finalUsage = &u
+	q.instance.End(q.reusable)
 	return u
 }
 
 // sleep blocks until d has elapsed, wake fires or the request is canceled. It flushes the response first, so that
 // streamed events reach the client promptly.
-func (q *request) sleep(d time.Duration, wake <-chan struct{}) {
+func (q *invocation) sleep(d time.Duration, wake <-chan struct{}) {
 	x := q.exchange
 	x.Await(func() {
-		q.idle()
+		q.flushResponse()
 		t := time.NewTimer(d)
 		defer t.Stop()
 		select {
@@ -235,12 +235,12 @@ func (q *request) sleep(d time.Duration, wake <-chan struct{}) {
 	})
 }
 
-// connectBytes is the fuel cost of opening a connection, expressed as bytes transferred.
-const connectBytes = 16 << 10
+// connectCostBytes is the fuel cost of opening a connection, expressed as bytes transferred.
+const connectCostBytes = 16 << 10
 
 // connect opens a connection for the guest.
-func (q *request) connect(address string) *socket.Socket {
-	q.charge(connectBytes)
+func (q *invocation) connect(address string) *socket.Socket {
+	q.chargeFuel(connectCostBytes)
 	if q.sockets == nil {
 		q.sockets = socket.NewSet(q.rev.dial, q.instance.Take)
 	}
@@ -248,55 +248,55 @@ func (q *request) connect(address string) *socket.Socket {
 	case q.exchange.Phase == abi.Starting:
 		return q.sockets.Failed(errors.New("a function cannot connect while it starts, because its startup state is copied for each request: connect in the request handler"))
 	case q.rev.dial == nil:
-		return q.sockets.Failed(notListedError(address))
+		return q.sockets.Failed(outboundNotAllowedError(address))
 	}
 	return q.sockets.Open(q.ctx, address)
 }
 
-// notListedError refuses a connection to an address for a function without any outbound entries.
-type notListedError string
+// outboundNotAllowedError refuses a connection to an address for a function without any outbound entries.
+type outboundNotAllowedError string
 
-func (address notListedError) Error() string {
+func (address outboundNotAllowedError) Error() string {
 	return fmt.Sprintf("outbound is not allowed: list \"tcp://%s\" under outbound in perigee.toml", string(address))
 }
 
 // Denied distinguishes the error from network failures.
-func (notListedError) Denied() bool { return true }
+func (outboundNotAllowedError) Denied() bool { return true }
 
-// check aborts the guest if its request was canceled or has timed out.
-func (q *request) check() {
+// abortIfCanceled aborts the guest if its request was canceled or has timed out.
+func (q *invocation) abortIfCanceled() {
 	if q.ctx.Err() != nil {
 		q.exchange.Fail(context.Cause(q.ctx))
 	}
 }
 
-// diagnose builds the error that Invoke returns from wazero's error, err, and any error recorded in the exchange.
-func (q *request) diagnose(ctx context.Context, err error, when string) error {
-	noted := q.exchange.Err()
+// classifyError builds the error that Invoke returns from wazero's error, err, and any error recorded in the exchange.
+func (q *invocation) classifyError(ctx context.Context, err error, when string) error {
+	recorded := q.exchange.Err()
 	var guest *GuestError
-	if errors.As(noted, &guest) {
-		return noted
+	if errors.As(recorded, &guest) {
+		return recorded
 	}
-	if cause := context.Cause(ctx); cause != nil && (noted != nil || errors.Is(err, cause)) {
+	if cause := context.Cause(ctx); cause != nil && (recorded != nil || errors.Is(err, cause)) {
 		if errors.Is(cause, errDeadline) || errors.Is(cause, context.DeadlineExceeded) {
 			return &GuestError{Kind: GuestDeadline, Detail: fmt.Sprintf("still running after %v", time.Since(q.started).Round(time.Millisecond))}
 		}
 		return cause
 	}
-	if noted != nil {
-		return noted
+	if recorded != nil {
+		return recorded
 	}
 	q.exchange.Log.Close() // flush the last line, which may explain the crash
 	guest = &GuestError{Kind: GuestTrap}
 	denied := q.instance.Denied()
-	var told *GuestError // reported by the ABI
+	var abiErr *GuestError // reported by the ABI
 	var exit *sys.ExitError
 	switch {
-	case errors.As(err, &told):
-		if told.Kind != GuestTrap || denied == "" {
-			return told
+	case errors.As(err, &abiErr):
+		if abiErr.Kind != GuestTrap || denied == "" {
+			return abiErr
 		}
-		guest.Detail = told.Detail
+		guest.Detail = abiErr.Detail
 	case errors.Is(err, sandbox.ErrFuel):
 		return &GuestError{Kind: GuestFuel, Detail: fmt.Sprintf("exceeded limits.fuel = %d", q.rev.fuel)}
 	case errors.Is(err, sandbox.ErrTooDeep):

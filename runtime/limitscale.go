@@ -2,8 +2,8 @@
 
 package runtime
 
-// instrumented scales the admission child's time and memory limits. It is larger in race builds.
-const instrumented = 1
+// raceLimitMultiplier scales the admission child's time and memory limits. It is larger in race builds.
+const raceLimitMultiplier = 1
 
 // childEnv is the admission child's entire environment. More CPUs would not speed up compilation.
 const childEnv = "GOMAXPROCS=2"

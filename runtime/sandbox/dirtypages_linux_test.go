@@ -12,28 +12,28 @@ import (
 // TestTrackerFindsAll writes to more ranges of frames than the kernel reports at once, in the image and
 // behind its end, and checks that all are restored.
 func TestTrackerFindsAll(t *testing.T) {
-	tracker, err := openTracker()
+	tracker, err := openDirtyPageTracker()
 	if err != nil {
 		t.Skipf("needs kernel support: dirty page tracking (%v)", err)
 	}
 	defer tracker.close()
 	t.Run("scan", func(t *testing.T) { findsAll(t, tracker) })
-	tracker.written = tracker.read
+	tracker.forEachDirtyRange = tracker.readDirtyPages
 	t.Run("read", func(t *testing.T) { findsAll(t, tracker) })
 }
 
-func findsAll(t *testing.T, tracker *tracker) {
-	want := make([]byte, 2000*frame/pageBytes*pageBytes)
-	for at := 0; at < len(want); at += 3 * frame {
+func findsAll(t *testing.T, tracker *dirtyPageTracker) {
+	want := make([]byte, 2000*frameBytes/pageBytes*pageBytes)
+	for at := 0; at < len(want); at += 3 * frameBytes {
 		want[at] = byte(at>>12) | 1
 	}
-	img, err := readyImage(want)
+	img, err := imageFromMemory(want)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer img.close()
-	b := newBudget(1<<30, func(int64) {}, func(int64) {})
-	m, err := newMemory(1<<26, 0, b)
+	b := newMemoryBudget(1<<30, func(int64) {}, func(int64) {})
+	m, err := newLinearMemory(1<<26, 0, b)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,10 +41,10 @@ func findsAll(t *testing.T, tracker *tracker) {
 	if err := m.space.load(img); err != nil {
 		t.Fatal(err)
 	}
-	got := m.Reallocate(uint64(len(want) + 640*frame))
-	want = append(want, make([]byte, 640*frame)...)
+	got := m.Reallocate(uint64(len(want) + 640*frameBytes))
+	want = append(want, make([]byte, 640*frameBytes)...)
 	for turn := range 3 {
-		for at := turn; at < len(got); at += 2 * frame {
+		for at := turn; at < len(got); at += 2 * frameBytes {
 			got[at] = 0xaa
 		}
 		if bytes.Equal(got, want) {
@@ -62,18 +62,18 @@ func findsAll(t *testing.T, tracker *tracker) {
 // TestTrackerOnGrowingStacks asks the kernel from new goroutines at every depth of the stack, so that
 // some of their stacks grow, and move, at the worst moment.
 func TestTrackerOnGrowingStacks(t *testing.T) {
-	tr, err := openTracker()
+	tr, err := openDirtyPageTracker()
 	if err != nil {
 		t.Skipf("needs kernel support: dirty page tracking (%v)", err)
 	}
 	defer tr.close()
-	const size = 64 * frame
+	const size = 64 * frameBytes
 	mem, err := unix.Mmap(-1, 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = unix.Munmap(mem) }()
-	for i := 0; i < size; i += 2 * frame {
+	for i := 0; i < size; i += 2 * frameBytes {
 		mem[i] = 1 // every second frame: as many ranges as can be
 	}
 	start := uint64(uintptr(unsafe.Pointer(unsafe.SliceData(mem))))
@@ -82,13 +82,13 @@ func TestTrackerOnGrowingStacks(t *testing.T) {
 		wg.Go(func() {
 			nest(depth, func() {
 				n := 0
-				err := tr.scan(start, size, func(from, to int64) {
-					if from != int64(n)*2*frame || to-from != frame {
+				err := tr.scanDirtyPages(start, size, func(from, to int64) {
+					if from != int64(n)*2*frameBytes || to-from != frameBytes {
 						t.Errorf("depth %d: range %d to %d", depth, from, to)
 					}
 					n++
 				})
-				if err != nil || n != size/frame/2 {
+				if err != nil || n != size/frameBytes/2 {
 					t.Errorf("depth %d: %d ranges, %v", depth, n, err)
 				}
 			})

@@ -16,37 +16,37 @@ type Lingering interface {
 	Rest(Usage, error)
 }
 
-// lingering is the state of a guest that may keep running after its response is complete or its client disconnects. The
-// guest then gets another limits.timeout. This is requested in code rather than in the manifest, because only the code
-// knows which work must not be interrupted.
-type lingering struct {
-	stays    atomic.Bool // the guest has asked to outlive its client
-	alone    func()      // starts the timeout for background work
-	until    atomic.Pointer[time.Time]
-	answered chan Usage // receives the usage when the response is complete; capacity 1
+// backgroundWork is the state of a guest that may keep running after its response is complete or its client
+// disconnects. The guest then gets another limits.timeout. This is requested in code rather than in the manifest,
+// because only the code knows which work must not be interrupted.
+type backgroundWork struct {
+	outlivesClient atomic.Bool // the guest has asked to outlive its client
+	startTimeout   func()      // starts the timeout for background work
+	deadline       atomic.Pointer[time.Time]
+	responseDone   chan Usage // receives the usage when the response is complete; capacity 1
 }
 
 // serveDetached runs serve in a goroutine and returns when the response is complete. The goroutine may keep running.
-func (q *request) serveDetached(ctx context.Context, next http.Handler) (Usage, error) {
-	own, end := context.WithCancelCause(context.WithoutCancel(ctx))
-	l := &lingering{answered: make(chan Usage, 1)}
-	l.alone = sync.OnceFunc(func() {
+func (q *invocation) serveDetached(ctx context.Context, next http.Handler) (Usage, error) {
+	guestCtx, end := context.WithCancelCause(context.WithoutCancel(ctx))
+	l := &backgroundWork{responseDone: make(chan Usage, 1)}
+	l.startTimeout = sync.OnceFunc(func() {
 		last := time.Time{}
 		if q.rev.timeout > 0 {
 			last = time.Now().Add(q.rev.timeout)
 			late := time.AfterFunc(q.rev.timeout, func() { end(errDeadline) })
-			context.AfterFunc(own, func() { late.Stop() })
+			context.AfterFunc(guestCtx, func() { late.Stop() })
 		}
-		l.until.Store(&last)
+		l.deadline.Store(&last)
 	})
-	q.lingering = l
+	q.background = l
 	stop := context.AfterFunc(ctx, func() {
 		cause := context.Cause(ctx)
-		if !l.stays.Load() || errors.Is(cause, errDeadline) || errors.Is(cause, context.DeadlineExceeded) {
+		if !l.outlivesClient.Load() || errors.Is(cause, errDeadline) || errors.Is(cause, context.DeadlineExceeded) {
 			end(cause)
 			return
 		}
-		l.alone()
+		l.startTimeout()
 	})
 	type result struct {
 		usage  Usage
@@ -62,7 +62,7 @@ func (q *request) serveDetached(ctx context.Context, next http.Handler) (Usage, 
 			end(nil)
 			ended <- res
 		}()
-		res.usage, res.err = q.serve(detachedContext{own, ctx, l}, next)
+		res.usage, res.err = q.serve(detachedContext{guestCtx, ctx, l}, next)
 	}()
 	select {
 	case res := <-ended:
@@ -70,7 +70,7 @@ func (q *request) serveDetached(ctx context.Context, next http.Handler) (Usage, 
 			panic(res.failed)
 		}
 		return res.usage, res.err
-	case u := <-l.answered:
+	case u := <-l.responseDone:
 		go func() {
 			res := <-ended
 			if res.failed != nil {
@@ -90,25 +90,26 @@ func (q *request) serveDetached(ctx context.Context, next http.Handler) (Usage, 
 // detachedContext is the context of a guest that may outlive its client.
 type detachedContext struct {
 	context.Context
-	client context.Context
-	of     *lingering
+	client     context.Context
+	background *backgroundWork
 }
 
 // Deadline returns the client's deadline until background work starts, and the background deadline afterwards.
 func (o detachedContext) Deadline() (time.Time, bool) {
-	if last := o.of.until.Load(); last != nil {
+	if last := o.background.deadline.Load(); last != nil {
 		return *last, !last.IsZero()
 	}
 	return o.client.Deadline()
 }
 
-// linger lets the guest outlive its client. If answered is true, it also finishes the response and detaches the guest.
-func (q *request) linger(answered bool) {
-	l, x := q.lingering, q.exchange
+// continueInBackground lets the guest outlive its client. If answered is true, it also finishes the response and
+// detaches the guest.
+func (q *invocation) continueInBackground(answered bool) {
+	l, x := q.background, q.exchange
 	if l == nil { // still initializing
 		return
 	}
-	l.stays.Store(true)
+	l.outlivesClient.Store(true)
 	x.Answer.Alone()
 	if !answered || q.served {
 		return
@@ -116,12 +117,12 @@ func (q *request) linger(answered bool) {
 	x.Await(func() { x.Must(x.Answer.Finish()) })
 	x.Answer.Leave()
 	if q.component != nil {
-		x.Await(q.stopReading)
+		x.Await(q.interruptBodyRead)
 	}
 	x.Request.Body = nil
-	l.alone()
+	l.startTimeout()
 	select {
-	case l.answered <- q.usage():
+	case l.responseDone <- q.usage():
 	default: // already reported
 	}
 }

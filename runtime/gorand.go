@@ -1,0 +1,80 @@
+package runtime
+
+import (
+	crand "crypto/rand"
+	"encoding/binary"
+	"math/rand/v2"
+
+	"github.com/perigee-edge/perigee/runtime/abi"
+)
+
+// goRandStateAddrs holds the addresses of the Go runtime's random number generators, which math/rand uses, in a guest's
+// memory image. They are reseeded for each request. Otherwise, all requests would get the same random numbers.
+type goRandStateAddrs []uint32
+
+// Field offsets in internal/chacha8rand.State, which is unchanged since Go 1.22 and also backs rand.ChaCha8. It holds a
+// block of 32 numbers, the seed, the index of the next number, the count of valid numbers, and a block counter that
+// advances in steps of 4.
+const (
+	chachaSeedOffset  = 32 * 8
+	chachaNextOffset  = chachaSeedOffset + abi.SeedBytes
+	chachaCountOffset = chachaNextOffset + 4
+	chachaBlockOffset = chachaCountOffset + 4
+	chachaStateSize   = chachaBlockOffset + 8
+)
+
+var le = binary.LittleEndian
+
+// findGoRandStates locates the generators. seed is the address that received the runtime's first random bytes. One
+// generator directly follows it, and the others are at lower addresses. The result is nil if the guest is not a Go
+// program or uses a Go release with a different layout.
+func findGoRandStates(memory []byte, seed uint32) (found goRandStateAddrs) {
+	first := int(seed) + abi.SeedBytes
+	if seed == 0 || first+chachaStateSize > len(memory) || !isChaCha8State(memory[first:]) {
+		return nil
+	}
+	for at := first % 8; at+chachaStateSize <= first; at += 8 {
+		if isChaCha8State(memory[at:]) {
+			found = append(found, uint32(at))
+		}
+	}
+	if len(found) > 0 {
+		found = append(found, uint32(first))
+	}
+	return found
+}
+
+// isChaCha8State reports whether b starts with a generator state, by recomputing the block from its seed.
+func isChaCha8State(b []byte) bool {
+	next, count, block := le.Uint32(b[chachaNextOffset:]), le.Uint32(b[chachaCountOffset:]), le.Uint32(b[chachaBlockOffset:])
+	if next > count || block%4 != 0 || block > 12 || count != 32 && (count != 28 || block != 12) {
+		return false
+	}
+	text := binary.BigEndian.AppendUint64([]byte("chacha8:"), uint64(block)*8)
+	var rng rand.ChaCha8
+	if rng.UnmarshalBinary(append(text, b[chachaSeedOffset:chachaNextOffset]...)) != nil {
+		return false
+	}
+	for i := range count {
+		if rng.Uint64() != le.Uint64(b[8*i:]) {
+			return false
+		}
+	}
+	return true
+}
+
+// reseed gives the generators new seeds.
+func (s goRandStateAddrs) reseed(memory []byte) {
+	for _, at := range s {
+		b := memory[at:][:chachaStateSize]
+		seed := b[chachaSeedOffset:chachaNextOffset]
+		_, _ = crand.Read(seed) // never fails
+		rng := rand.NewChaCha8([abi.SeedBytes]byte(seed))
+		for i := range 32 {
+			le.PutUint64(b[8*i:], rng.Uint64())
+		}
+		le.PutUint32(b[chachaNextOffset:], 0)
+		le.PutUint32(b[chachaCountOffset:], 32)
+		le.PutUint32(b[chachaBlockOffset:], 0)
+	}
+}
