@@ -38,20 +38,21 @@ const (
 	PostInitialize = "cabi_post_initialize"
 )
 
-// handler is the interface that a component exports to handle HTTP requests.
-const handler = "wasi:http/incoming-handler"
+// handlerInterface is the interface that a component exports to handle HTTP requests.
+const handlerInterface = "wasi:http/incoming-handler"
 
 // Limits on a component. The largest observed values are 70 core module instances, 12 shims nested at most 2 deep, and
 // 11,000 items.
 const (
-	maxItems   = 500_000   // defined, imported or exported, in all instances together
-	maxModules = 500       // instances of core modules
-	maxCode    = 128 << 20 // total size of the instantiated core modules in bytes
-	maxDepth   = 16        // component nesting depth
+	maxItems        = 500_000   // total items defined, imported or exported by all instances
+	maxModules      = 500       // instances of core modules
+	maxCodeBytes    = 128 << 20 // total size of the instantiated core modules in bytes
+	maxNestingDepth = 16        // component nesting depth
 )
 
-// useWASI2 is the remedy for WASI 0.3 components, whose async functions, streams and futures are not supported.
-const useWASI2 = "this release runs WASI 0.2: rebuild for that version (Rust: the target wasm32-wasip2; componentize-py: a world with wasi:http 0.2, as in examples/wit)"
+// rebuildForWASI2Hint is the remedy for WASI 0.3 components, whose async functions, streams and futures are not
+// supported.
+const rebuildForWASI2Hint = "this release runs WASI 0.2: rebuild for that version (Rust: the target wasm32-wasip2; componentize-py: a world with wasi:http 0.2, as in examples/wit)"
 
 // Linked is a component linked into one core module.
 type Linked struct {
@@ -64,30 +65,30 @@ type Linked struct {
 func Link(b []byte, provided func(iface, name string) bool) (out *Linked, err error) {
 	defer recoverError(&err)
 	if wasmbin.Sniff(b) != wasmbin.Component {
-		fail(0, "component", "the file is not a WebAssembly component")
+		panicInvalid(0, "component", "the file is not a WebAssembly component")
 	}
-	l := &linker{provided: provided, items: maxItems, size: maxCode}
-	root := &scope{linker: l}
-	exports := root.instantiate(reader{b: b, pos: preamble, end: len(b)}, 0)
-	if e := exports[initialize]; e.lift != nil {
+	l := &linker{provided: provided, itemBudget: maxItems, codeBytesBudget: maxCodeBytes}
+	root := &componentScope{linker: l}
+	exports := root.instantiate(reader{b: b, pos: preambleSize, end: len(b)}, 0)
+	if e := exports[engineInitializeExport]; e.lift != nil {
 		l.initialize, l.postInitialize = e.lift.core, e.lift.post
 	}
 	h, post := findHandler(exports)
-	return l.write(h, post), nil
+	return l.buildLinkedModule(h, post), nil
 }
 
-// initialize is the top-level function export that marks a component as a language engine.
-const initialize = "perigee-initialize"
+// engineInitializeExport is the top-level function export that marks a component as a language engine.
+const engineInitializeExport = "perigee-initialize"
 
 // findHandler returns the core function that handles requests and its post-return function.
-func findHandler(exports map[string]item) (handle, post *def) {
+func findHandler(exports map[string]componentItem) (handle, post *coreDef) {
 	var names []string
 	for name, e := range exports {
 		iface, version, _ := strings.Cut(name, "@")
 		switch {
-		case (iface == handler || iface == "wasi:http/handler") && strings.HasPrefix(version, "0.3."):
-			fail(0, "wasi-0.3", "the component exports %s; %s", name, useWASI2)
-		case iface == handler && e.exports["handle"].lift != nil:
+		case (iface == handlerInterface || iface == "wasi:http/handler") && strings.HasPrefix(version, "0.3."):
+			panicInvalid(0, "wasi-0.3", "the component exports %s; %s", name, rebuildForWASI2Hint)
+		case iface == handlerInterface && e.exports["handle"].lift != nil:
 			return e.exports["handle"].lift.core, e.exports["handle"].lift.post
 		}
 		names = append(names, name)
@@ -95,6 +96,6 @@ func findHandler(exports map[string]item) (handle, post *def) {
 	if len(names) == 0 {
 		names = []string{"nothing"}
 	}
-	fail(0, "handler", "a function must export %s@0.2, but this component exports %s", handler, sorted(names))
+	panicInvalid(0, "handler", "a function must export %s@0.2, but this component exports %s", handlerInterface, formatNameList(names))
 	return nil, nil
 }

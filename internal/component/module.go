@@ -22,82 +22,82 @@ const (
 	secCode
 	secData
 	secDataCount
-	sections
+	numSectionIDs
 )
 
-// host is an imported function that no core module defines.
-type host struct {
+// hostFunc is an imported function that no core module defines.
+type hostFunc struct {
 	iface, name string
-	realloc     *def
-	absent      bool // calls to it trap
-	missing     bool // absent because the host does not provide it
+	realloc     *coreDef
+	traps       bool // the function is replaced by a stub that traps
+	missing     bool // it traps because the host does not provide it
 
-	called uint32 // function index in the output; 0 until assigned
-	typ    []byte
+	outputIndex uint32 // function index in the output; 0 until assigned
+	typ         []byte
 }
 
-// def refers to a host function, or to a function, table, memory or global defined by a module.
-type def struct {
-	host  *host
-	in    *module
+// coreDef refers to a host function, or to a function, table, memory or global defined by a module.
+type coreDef struct {
+	host  *hostFunc
+	owner *moduleInstance
 	index uint32 // index among the module's definitions of this kind
 }
 
-// module is an instance of a core module.
-type module struct {
-	section [sections]reader
+// moduleInstance is an instance of a core module.
+type moduleInstance struct {
+	section [numSectionIDs]reader
 	types   [][]byte // encoded function types
-	imports [4][]*def
+	imports [4][]*coreDef
 	funcs   []uint32 // type indices of the defined functions
 	tables  [][]byte
 	memory  []byte
-	globals []global
-	start   *def
+	globals []globalDef
+	start   *coreDef
 	used    bool // referenced by another module or by the host
 
-	base [4]uint32 // output index of the module's first definition of each kind
-	data uint32    // output index of its first data segment
-	elem uint32
+	base        [4]uint32 // output index of the module's first definition of each kind
+	dataBase    uint32    // output index of its first data segment
+	elementBase uint32
 }
 
-type global struct {
+type globalDef struct {
 	typ   []byte
 	init  reader
 	value encoder // evaluated initializer, without the end opcode
 }
 
 // instantiate parses a core module, resolves its imports from args and returns its exports.
-func (l *linker) instantiate(r reader, args map[string]instance) instance {
-	if l.size -= r.end - r.pos; l.size < 0 || len(l.modules) == maxModules {
-		fail(r.pos, "modules", "the component has more than %d core module instances, or they exceed %d MiB in total", maxModules, maxCode>>20)
+func (l *linker) instantiate(r reader, args map[string]coreExports) coreExports {
+	if l.codeBytesBudget -= r.end - r.pos; l.codeBytesBudget < 0 || len(l.modules) == maxModules {
+		panicInvalid(r.pos, "modules", "the component has more than %d core module instances, or they exceed %d MiB in total", maxModules, maxCodeBytes>>20)
 	}
 	if _, err := wasmbin.CheckPart(r.b[r.pos:r.end]); err != nil {
 		var e *wasmbin.Error
 		if errors.As(err, &e) {
-			fail(r.pos+e.Offset, e.Rule, "%s", e.Detail)
+			panicInvalid(r.pos+e.Offset, e.Rule, "%s", e.Detail)
 		}
 		panic(err)
 	}
-	m := &module{}
-	for r.pos += preamble; r.pos < r.end; {
+	m := &moduleInstance{}
+	for r.pos += preambleSize; r.pos < r.end; {
 		id := r.byte()
-		if c := r.part(int(r.u32())); id != secCustom {
+		if c := r.subReader(int(r.u32())); id != secCustom {
 			m.section[id] = c
 		}
 	}
 	l.modules = append(l.modules, m)
 	m.readTypes()
-	m.link(args)
+	m.resolveImports(args)
 	m.readDefinitions()
-	out := m.exports()
+	out := m.readExports()
 	if out["_initialize"].def != nil && out[Initialize].def != nil { // toolchains remove _initialize after pre-initialization
 		l.initialize = out[Initialize].def
 	}
 	return out
 }
 
-// each calls f for each item of a section.
-func (m *module) each(id int, f func(r *reader)) {
+// forEachItem calls f for each item of a section.
+func (m *moduleInstance) forEachItem(id int, f func(r *reader)) {
 	r := m.section[id]
 	if r.pos == r.end {
 		return
@@ -107,8 +107,8 @@ func (m *module) each(id int, f func(r *reader)) {
 	}
 }
 
-func (m *module) readTypes() {
-	m.each(secType, func(r *reader) {
+func (m *moduleInstance) readTypes() {
+	m.forEachItem(secType, func(r *reader) {
 		from := r.pos
 		r.byte()
 		r.name() // parameter and result lists are length-prefixed bytes, like names
@@ -117,14 +117,14 @@ func (m *module) readTypes() {
 	})
 }
 
-// link resolves the module's imports.
-func (m *module) link(args map[string]instance) {
-	m.each(secImport, func(r *reader) {
+// resolveImports resolves the module's imports.
+func (m *moduleInstance) resolveImports(args map[string]coreExports) {
+	m.forEachItem(secImport, func(r *reader) {
 		from, name := r.name(), r.name()
 		kind := wasmbin.Kind(r.byte())
 		e, ok := args[from][name]
 		if !ok || e.kind != kind {
-			fail(r.pos, "link", "unresolved import in a core module: %s %q of %q", kind, name, from)
+			panicInvalid(r.pos, "link", "unresolved import in a core module: %s %q of %q", kind, name, from)
 		}
 		switch kind {
 		case wasmbin.Func:
@@ -133,9 +133,9 @@ func (m *module) link(args map[string]instance) {
 			}
 		case wasmbin.Table:
 			r.byte()
-			limits(r)
+			readLimits(r)
 		case wasmbin.Memory:
-			limits(r)
+			readLimits(r)
 		case wasmbin.Global:
 			r.bytes(2)
 		}
@@ -143,8 +143,8 @@ func (m *module) link(args map[string]instance) {
 	})
 }
 
-// limits returns the limits of a table or memory.
-func limits(r *reader) []byte {
+// readLimits returns the limits of a table or memory.
+func readLimits(r *reader) []byte {
 	from := r.pos
 	bounded := r.byte() == 1
 	if r.u32(); bounded {
@@ -153,38 +153,38 @@ func limits(r *reader) []byte {
 	return r.b[from:r.pos]
 }
 
-func (m *module) readDefinitions() {
-	m.each(secFunction, func(r *reader) { m.funcs = append(m.funcs, r.u32()) })
-	m.each(secTable, func(r *reader) { m.tables = append(m.tables, append([]byte{r.byte()}, limits(r)...)) })
-	m.each(secMemory, func(r *reader) { m.memory = limits(r) })
-	m.each(secGlobal, func(r *reader) {
-		g := global{typ: r.bytes(2), init: *r}
+func (m *moduleInstance) readDefinitions() {
+	m.forEachItem(secFunction, func(r *reader) { m.funcs = append(m.funcs, r.u32()) })
+	m.forEachItem(secTable, func(r *reader) { m.tables = append(m.tables, append([]byte{r.byte()}, readLimits(r)...)) })
+	m.forEachItem(secMemory, func(r *reader) { m.memory = readLimits(r) })
+	m.forEachItem(secGlobal, func(r *reader) {
+		g := globalDef{typ: r.bytes(2), init: *r}
 		for r.b[r.pos] != opEnd {
-			instruction(r)
+			readConstInstruction(r)
 		}
 		r.pos++
 		m.globals = append(m.globals, g)
 	})
 	if r := m.section[secStart]; r.pos < r.end {
-		if start := m.def(wasmbin.Func, r.u32()); !start.hasBody(emptyBody) {
+		if start := m.lookupDef(wasmbin.Func, r.u32()); !start.hasBody(emptyBody) {
 			m.start = start
 		}
 	}
 }
 
-// def resolves an index in the module to its definition.
-func (m *module) def(kind wasmbin.Kind, i uint32) *def {
+// lookupDef resolves an index in the module to its definition.
+func (m *moduleInstance) lookupDef(kind wasmbin.Kind, i uint32) *coreDef {
 	if n := uint32(len(m.imports[kind])); i >= n {
-		return &def{in: m, index: i - n}
+		return &coreDef{owner: m, index: i - n}
 	}
 	return m.imports[kind][i]
 }
 
-func (m *module) exports() instance {
-	out := instance{}
-	m.each(secExport, func(r *reader) {
+func (m *moduleInstance) readExports() coreExports {
+	out := coreExports{}
+	m.forEachItem(secExport, func(r *reader) {
 		name, kind := r.name(), wasmbin.Kind(r.byte())
-		out[name] = export{kind, m.def(kind, r.u32())}
+		out[name] = coreExport{kind, m.lookupDef(kind, r.u32())}
 	})
 	return out
 }
@@ -196,11 +196,11 @@ var (
 )
 
 // hasBody reports whether a function has exactly the given body.
-func (d *def) hasBody(body []byte) bool {
+func (d *coreDef) hasBody(body []byte) bool {
 	if d.host != nil {
 		return false
 	}
-	r := d.in.section[secCode]
+	r := d.owner.section[secCode]
 	r.u32()
 	for range d.index {
 		r.bytes(int(r.u32()))
@@ -208,8 +208,8 @@ func (d *def) hasBody(body []byte) bool {
 	return bytes.Equal(r.bytes(int(r.u32())), body)
 }
 
-// instruction reads one instruction of a constant and returns it.
-func instruction(r *reader) []byte {
+// readConstInstruction reads one instruction of a constant and returns it.
+func readConstInstruction(r *reader) []byte {
 	from := r.pos
 	switch op := r.byte(); op {
 	case 0x23, 0xd2: // global.get, ref.func

@@ -17,7 +17,7 @@ import (
 func Outline(b []byte) (outline []byte, code [sha256.Size]byte, err error) {
 	defer recoverError(&err)
 	o := outliner{sha256.New()}
-	outline = o.copy(reader{b: b, end: len(b)}, false, 0)
+	outline = o.buildOutline(reader{b: b, end: len(b)}, false, 0)
 	o.code.Sum(code[:0])
 	return outline, code, nil
 }
@@ -32,22 +32,22 @@ func (o outliner) hashSection(id byte, b []byte) {
 	o.code.Write(b)
 }
 
-// copy returns the outline of a component or core module.
-func (o outliner) copy(r reader, core bool, depth int) encoder {
-	if depth > maxDepth+1 {
-		fail(r.pos, "nesting", "components are nested more than %d deep", maxDepth)
+// buildOutline returns the outline of a component or core module.
+func (o outliner) buildOutline(r reader, core bool, depth int) encoder {
+	if depth > maxNestingDepth+1 {
+		panicInvalid(r.pos, "nesting", "components are nested more than %d deep", maxNestingDepth)
 	}
-	out := encoder(bytes.Clone(r.bytes(preamble)))
+	out := encoder(bytes.Clone(r.bytes(preambleSize)))
 	for r.pos < r.end {
 		id := r.byte()
-		c := r.part(int(r.u32()))
+		c := r.subReader(int(r.u32()))
 		content := encoder(c.b[c.pos:c.end])
 		switch {
 		case id == secCustom:
 			continue
 		case !core && (id == sectionModule || id == sectionComponent):
 			o.hashSection(id, nil)
-			content = o.copy(c, id == sectionModule, depth+1)
+			content = o.buildOutline(c, id == sectionModule, depth+1)
 			o.hashSection(secCustom, nil) // marks the end of the nested item
 		case core && id == secCode:
 			o.hashSection(id, content)
@@ -74,7 +74,7 @@ const (
 
 // outlineCode replaces function bodies with traps, except for the stub bodies that Link recognizes.
 func outlineCode(r reader) (out encoder) {
-	n := r.count()
+	n := r.readCount()
 	out.u32(uint32(n))
 	for range n {
 		body := r.bytes(int(r.u32()))
@@ -87,7 +87,7 @@ func outlineCode(r reader) (out encoder) {
 	return out
 }
 
-// recoverError converts a panic raised by fail into an error.
+// recoverError converts a panic raised by panicInvalid into an error.
 func recoverError(err *error) {
 	switch e := recover().(type) {
 	case nil:

@@ -7,19 +7,19 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasmbin"
 )
 
-// reader reads b[pos:end]. It reports errors by calling fail, whose panic Link recovers.
+// reader reads b[pos:end]. It reports errors by calling panicInvalid, whose panic Link recovers.
 type reader struct {
 	b        []byte
 	pos, end int
 }
 
-func fail(at int, rule, format string, args ...any) {
+func panicInvalid(at int, rule, format string, args ...any) {
 	panic(&wasmbin.Error{Rule: rule, Offset: at, Detail: fmt.Sprintf(format, args...)})
 }
 
 func (r *reader) byte() byte {
 	if r.pos >= r.end {
-		fail(r.pos, "truncated", "expected one more byte")
+		panicInvalid(r.pos, "truncated", "expected one more byte")
 	}
 	r.pos++
 	return r.b[r.pos-1]
@@ -28,33 +28,33 @@ func (r *reader) byte() byte {
 func (r *reader) u32() uint32 {
 	v, n := binary.Uvarint(r.b[r.pos:min(r.end, r.pos+5)])
 	if n <= 0 || v > 1<<32-1 {
-		fail(r.pos, "leb128", "expected an unsigned integer of 32 bits")
+		panicInvalid(r.pos, "leb128", "expected an unsigned integer of 32 bits")
 	}
 	r.pos += n
 	return uint32(v)
 }
 
-// count reads how many items follow, each of which has at least one byte.
-func (r *reader) count() int {
+// readCount reads a vector length and checks it against the remaining input, since each item takes at least one byte.
+func (r *reader) readCount() int {
 	n := r.u32()
 	if int64(n) > int64(r.end-r.pos) {
-		fail(r.pos, "count", "%d items are declared, but only %d bytes remain", n, r.end-r.pos)
+		panicInvalid(r.pos, "count", "%d items are declared, but only %d bytes remain", n, r.end-r.pos)
 	}
 	return int(n)
 }
 
 func (r *reader) bytes(n int) []byte {
 	if n > r.end-r.pos {
-		fail(r.pos, "truncated", "expected %d bytes, but only %d remain", n, r.end-r.pos)
+		panicInvalid(r.pos, "truncated", "expected %d bytes, but only %d remain", n, r.end-r.pos)
 	}
 	r.pos += n
 	return r.b[r.pos-n : r.pos]
 }
 
-func (r *reader) name() string { return string(r.bytes(r.count())) }
+func (r *reader) name() string { return string(r.bytes(r.readCount())) }
 
-// part returns a reader of the next n bytes, which are skipped.
-func (r *reader) part(n int) reader {
+// subReader returns a reader of the next n bytes, which are skipped.
+func (r *reader) subReader(n int) reader {
 	r.bytes(n)
 	return reader{b: r.b, pos: r.pos - n, end: r.pos}
 }
@@ -69,28 +69,28 @@ func (e *encoder) name(s string) {
 	*e = append(*e, s...)
 }
 
-// vector is a counted list of items.
-type vector struct {
+// itemVector is a counted list of items.
+type itemVector struct {
 	n     uint32
 	items encoder
 }
 
-// put adds an item that is made of parts.
-func (v *vector) put(parts ...[]byte) {
+// appendItem adds an item that is made of parts.
+func (v *itemVector) appendItem(parts ...[]byte) {
 	v.n++
 	for _, p := range parts {
 		v.items = append(v.items, p...)
 	}
 }
 
-// add starts a new item and returns the encoder to write it to.
-func (v *vector) add() *encoder {
+// beginItem starts a new item and returns the encoder to write it to.
+func (v *itemVector) beginItem() *encoder {
 	v.n++
 	return &v.items
 }
 
-// section appends a section, unless it has no items.
-func (e *encoder) section(id byte, v vector) {
+// appendSection appends a section, unless it has no items.
+func (e *encoder) appendSection(id byte, v itemVector) {
 	if v.n == 0 {
 		return
 	}
@@ -101,8 +101,8 @@ func (e *encoder) section(id byte, v vector) {
 	*e = append(append(*e, count...), v.items...)
 }
 
-// number appends a section that holds one integer, unless n is nil.
-func (e *encoder) number(id byte, n *uint32) {
+// integerSection appends a section that holds one integer, unless n is nil.
+func (e *encoder) integerSection(id byte, n *uint32) {
 	if n != nil {
 		content := binary.AppendUvarint(nil, uint64(*n))
 		*e = append(append(*e, id, byte(len(content))), content...)

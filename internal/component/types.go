@@ -8,9 +8,9 @@ package component
 //
 // The linked module imports Spin's variant under its own name.
 const (
-	batchInterface = "wasi:keyvalue/batch"
-	getMany        = "get-many"
-	spinGetMany    = "[spin]get-many"
+	batchInterface  = "wasi:keyvalue/batch"
+	getManyName     = "get-many"
+	spinGetManyName = "[spin]get-many"
 )
 
 // Type constructors of the component binary format.
@@ -39,35 +39,36 @@ type typeRef struct {
 	index   int
 }
 
-// shape is the part of a type that tells the variants apart. Types that are defined elsewhere have the zero shape.
-type shape struct {
+// typeShape is the part of a type that distinguishes the two definitions of get-many. Types that are defined elsewhere
+// have the zero shape.
+type typeShape struct {
 	kind  byte
-	inner *shape           // the result of a function, the success type of a result, or the element of a list
-	funcs map[string]shape // the exported functions of an instance
+	inner *typeShape           // the result of a function, the success type of a result, or the element of a list
+	funcs map[string]typeShape // the exported functions of an instance
 }
 
-// hostName returns the name under which the host provides an export of an imported instance.
-func (s *scope) hostName(r *reader, from item, name string) string {
-	if from.iface != batchInterface || name != getMany || from.typ == nil {
+// hostImportName returns the name under which the host provides an export of an imported instance.
+func (s *componentScope) hostImportName(r *reader, from componentItem, name string) string {
+	if from.iface != batchInterface || name != getManyName || from.typ == nil {
 		return name
 	}
-	section, t := from.typ.section, shape{}
+	section, t := from.typ.section, typeShape{}
 	for range from.typ.index + 1 {
-		t = (&typeReader{reader: &section, linker: s.linker}).definition()
+		t = (&typeReader{reader: &section, linker: s.linker}).readDefinition()
 	}
-	switch t.funcs[getMany].unwrap(typeFunc).unwrap(typeResult).unwrap(typeList).kind {
+	switch t.funcs[getManyName].unwrap(typeFunc).unwrap(typeResult).unwrap(typeList).kind {
 	case typeOption:
-		return getMany
+		return getManyName
 	case typeTuple:
-		return spinGetMany
+		return spinGetManyName
 	}
-	fail(r.pos, "type", "%s of %s has an unsupported result type: use the definition in examples/wit, or Spin's", getMany, batchInterface)
+	panicInvalid(r.pos, "type", "%s of %s has an unsupported result type: use the definition in examples/wit, or Spin's", getManyName, batchInterface)
 	return ""
 }
 
-func (t shape) unwrap(kind byte) shape {
+func (t typeShape) unwrap(kind byte) typeShape {
 	if t.kind != kind || t.inner == nil {
-		return shape{}
+		return typeShape{}
 	}
 	return *t.inner
 }
@@ -76,73 +77,73 @@ func (t shape) unwrap(kind byte) shape {
 type typeReader struct {
 	*reader
 	linker *linker
-	types  []shape
+	types  []typeShape
 	depth  int
 }
 
-func (r *typeReader) definition() shape {
+func (r *typeReader) readDefinition() typeShape {
 	r.linker.countItem()
-	t := shape{kind: r.byte()}
+	t := typeShape{kind: r.byte()}
 	switch t.kind {
 	case typeList, typeOption:
-		t.inner = r.value()
+		t.inner = r.readValueType()
 	case typeOwn, typeBorrow:
 		r.u32()
 	case typeTuple:
-		r.each(func() { r.value() })
+		r.forEachItem(func() { r.readValueType() })
 	case typeRecord:
-		r.each(r.field)
+		r.forEachItem(r.skipField)
 	case typeVariant:
-		r.each(func() { r.label(); r.optional(); r.byte() })
+		r.forEachItem(func() { r.skipLabel(); r.readOptionalType(); r.byte() })
 	case typeEnum, typeFlags:
-		r.each(r.label)
+		r.forEachItem(r.skipLabel)
 	case typeResult:
-		t.inner = r.optional()
-		r.optional()
+		t.inner = r.readOptionalType()
+		r.readOptionalType()
 	case typeResource:
 		if r.byte(); r.byte() == 1 {
 			r.u32() // the destructor
 		}
 	case typeFunc:
-		if r.each(r.field); r.byte() == 0 {
-			t.inner = r.value()
+		if r.forEachItem(r.skipField); r.byte() == 0 {
+			t.inner = r.readValueType()
 		} else {
-			r.each(r.field)
+			r.forEachItem(r.skipField)
 		}
 	case typeInstance, typeComponent:
-		if r.depth > maxDepth {
-			fail(r.pos, "nesting", "types are nested more than %d deep", maxDepth)
+		if r.depth > maxNestingDepth {
+			panicInvalid(r.pos, "nesting", "types are nested more than %d deep", maxNestingDepth)
 		}
 		inner := &typeReader{reader: r.reader, linker: r.linker, depth: r.depth + 1}
-		t.funcs = map[string]shape{}
-		r.each(func() { inner.declaration(t.funcs) })
+		t.funcs = map[string]typeShape{}
+		r.forEachItem(func() { inner.readDeclaration(t.funcs) })
 	default:
 		if t.kind < typeString || t.kind > typeBool {
-			fail(r.pos, "type", "unsupported type 0x%02x", t.kind)
+			panicInvalid(r.pos, "type", "unsupported type 0x%02x", t.kind)
 		}
 	}
 	return t
 }
 
-// declaration reads one entry of an instance or component type.
-func (r *typeReader) declaration(funcs map[string]shape) {
+// readDeclaration reads one entry of an instance or component type.
+func (r *typeReader) readDeclaration(funcs map[string]typeShape) {
 	switch kind := r.byte(); kind {
 	case 1:
-		r.types = append(r.types, r.definition())
+		r.types = append(r.types, r.readDefinition())
 	case 2: // an alias
 		sort, target := r.byte(), r.byte()
 		if r.u32(); target == 2 {
 			r.u32()
 		} else {
-			r.label()
+			r.skipLabel()
 		}
 		if sort == sortType {
-			r.types = append(r.types, shape{})
+			r.types = append(r.types, typeShape{})
 		}
 	case 3, 4: // an import or an export
-		name, sort, t := externName(r.reader), r.byte(), shape{}
+		name, sort, t := readExternName(r.reader), r.byte(), typeShape{}
 		if sort != sortType || r.byte() == 0 {
-			t = at(r.reader, r.types, "type")
+			t = readIndexed(r.reader, r.types, "type")
 		}
 		if sort == sortType {
 			r.types = append(r.types, t)
@@ -150,13 +151,13 @@ func (r *typeReader) declaration(funcs map[string]shape) {
 			funcs[name] = t
 		}
 	default:
-		fail(r.pos, "type", "unsupported declaration 0x%02x in an interface", kind)
+		panicInvalid(r.pos, "type", "unsupported declaration 0x%02x in an interface", kind)
 	}
 }
 
-// value reads a primitive type or a type index. Indices are signed, so no index is a single byte in the primitive
-// range.
-func (r *typeReader) value() *shape {
+// readValueType reads a primitive type or a type index. Indices are signed, so no index is a single byte in the
+// primitive range.
+func (r *typeReader) readValueType() *typeShape {
 	start := r.pos
 	i := r.u32()
 	if r.pos == start+1 && i >= typeString || int64(i) >= int64(len(r.types)) {
@@ -165,19 +166,19 @@ func (r *typeReader) value() *shape {
 	return &r.types[i]
 }
 
-func (r *typeReader) optional() *shape {
+func (r *typeReader) readOptionalType() *typeShape {
 	if r.byte() == 0 {
 		return nil
 	}
-	return r.value()
+	return r.readValueType()
 }
 
-func (r *typeReader) label() { r.bytes(r.count()) }
+func (r *typeReader) skipLabel() { r.bytes(r.readCount()) }
 
-func (r *typeReader) field() { r.label(); r.value() }
+func (r *typeReader) skipField() { r.skipLabel(); r.readValueType() }
 
-func (r *typeReader) each(read func()) {
-	for range r.count() {
+func (r *typeReader) forEachItem(read func()) {
+	for range r.readCount() {
 		r.linker.countItem()
 		read()
 	}
