@@ -11,10 +11,10 @@ import (
 // Call is one invocation of an operation. Its accessors number the arguments from 0. If an argument is missing or has
 // the wrong type, the accessor ends the operation and the guest receives an error.
 type Call struct {
-	session  *Session
-	name     string
-	args     []value
-	reserved int64
+	session       *Session
+	name          string
+	args          []frameValue
+	reservedBytes int64
 }
 
 // Error is an error that the guest can catch. Bindings choose the exception class by Code.
@@ -39,21 +39,21 @@ func Errorf(code, format string, args ...any) error {
 	return &Error{Code: code, Message: fmt.Sprintf(format, args...)}
 }
 
-// rejection is the panic value with which accessors end an operation.
-type rejection struct{ error }
+// rejectionPanic is the panic value with which accessors end an operation.
+type rejectionPanic struct{ error }
 
 func (c *Call) reject(code, format string, args ...any) {
-	panic(rejection{Errorf(code, format, args...)})
+	panic(rejectionPanic{Errorf(code, format, args...)})
 }
 
-func (c *Call) run(request []byte) (result any, err error) {
+func (c *Call) dispatch(request []byte) (result any, err error) {
 	if c.name, c.args, err = decodeRequest(request); err != nil {
 		return nil, err
 	}
 	defer func() {
 		switch p := recover().(type) {
 		case nil:
-		case rejection:
+		case rejectionPanic:
 			err = p.error
 		default:
 			panic(p) // Host.Charge is unwinding the guest.
@@ -78,14 +78,14 @@ func (c *Call) Reserve(bytes int) error {
 	if err := c.session.Reserve(int64(bytes)); err != nil {
 		return err
 	}
-	c.reserved += int64(bytes)
+	c.reservedBytes += int64(bytes)
 	return nil
 }
 
 // Has reports whether an argument is present and not null.
 func (c *Call) Has(i int) bool { return i < len(c.args) && c.args[i].tag != tagNull }
 
-func (c *Call) payload(i int, want tag, description string) []byte {
+func (c *Call) typedArgPayload(i int, want valueTag, description string) []byte {
 	if i >= len(c.args) || c.args[i].tag != want {
 		c.reject(CodeType, "%s: argument %d must be %s", c.name, i+1, description)
 	}
@@ -97,18 +97,20 @@ func (c *Call) Bytes(i int) []byte {
 	if c.Has(i) && c.args[i].tag == tagString {
 		return c.args[i].payload
 	}
-	return c.payload(i, tagBytes, "a byte string")
+	return c.typedArgPayload(i, tagBytes, "a byte string")
 }
 
 // String returns a string.
-func (c *Call) String(i int) string { return string(c.payload(i, tagString, "a string")) }
+func (c *Call) String(i int) string { return string(c.typedArgPayload(i, tagString, "a string")) }
 
 // Bool returns a boolean. A missing argument is false.
-func (c *Call) Bool(i int) bool { return c.Has(i) && c.payload(i, tagBool, "a boolean")[0] != 0 }
+func (c *Call) Bool(i int) bool {
+	return c.Has(i) && c.typedArgPayload(i, tagBool, "a boolean")[0] != 0
+}
 
 // Float returns a number.
 func (c *Call) Float(i int) float64 {
-	return math.Float64frombits(binary.LittleEndian.Uint64(c.payload(i, tagNumber, "a number")))
+	return math.Float64frombits(binary.LittleEndian.Uint64(c.typedArgPayload(i, tagNumber, "a number")))
 }
 
 // Int returns a number that is an integer of at most 53 bits.
@@ -120,8 +122,8 @@ func (c *Call) Int(i int) int {
 	return int(f)
 }
 
-// intBetween returns an integer within inclusive bounds. The name appears in the error.
-func (c *Call) intBetween(i int, name string, low, high int) int {
+// intArgInRange returns an integer within inclusive bounds. The name appears in the error.
+func (c *Call) intArgInRange(i int, name string, low, high int) int {
 	n := c.Int(i)
 	if n < low || n > high {
 		c.reject(CodeRange, "%s must be between %d and %d, got %d", name, low, high, n)
@@ -129,13 +131,13 @@ func (c *Call) intBetween(i int, name string, low, high int) int {
 	return n
 }
 
-// jsonFuel is the cost of decoding one byte of JSON.
-const jsonFuel = 10
+// jsonFuelPerByte is the cost of decoding one byte of JSON.
+const jsonFuelPerByte = 10
 
 // JSON decodes an object or an array into v.
 func (c *Call) JSON(i int, v any) {
-	b := c.payload(i, tagJSON, "an object")
-	c.Charge(jsonFuel * len(b))
+	b := c.typedArgPayload(i, tagJSON, "an object")
+	c.Charge(jsonFuelPerByte * len(b))
 	if err := json.Unmarshal(b, v); err != nil {
 		c.reject(CodeType, "%s: argument %d is invalid: %v", c.name, i+1, err)
 	}

@@ -21,18 +21,18 @@ const (
 	argIV
 	argData
 
-	modeChaCha = "chacha20-poly1305"
-	cipherFuel = 1 // per byte
-	fullTag    = 16
-	maxNonce   = 1024
+	modeChaCha        = "chacha20-poly1305"
+	cipherFuelPerByte = 1 // per byte
+	fullTagSize       = 16
+	maxNonceSize      = 1024
 )
 
 var (
-	errIV             = Errorf("ERR_CRYPTO_INVALID_IV", "Invalid initialization vector")
-	errMode           = Errorf(CodeUnsupported, "unknown cipher mode")
-	errPadding        = Errorf("ERR_OSSL_BAD_DECRYPT", "bad decrypt: the key is wrong or the data is damaged")
-	errBlockLength    = Errorf("ERR_OSSL_WRONG_FINAL_BLOCK_LENGTH", "wrong final block length")
-	errAuthentication = Errorf(CodeFailed, "Unsupported state or unable to authenticate data")
+	errInvalidIV         = Errorf("ERR_CRYPTO_INVALID_IV", "Invalid initialization vector")
+	errUnknownCipherMode = Errorf(CodeUnsupported, "unknown cipher mode")
+	errPadding           = Errorf("ERR_OSSL_BAD_DECRYPT", "bad decrypt: the key is wrong or the data is damaged")
+	errBlockLength       = Errorf("ERR_OSSL_WRONG_FINAL_BLOCK_LENGTH", "wrong final block length")
+	errAuthentication    = Errorf(CodeFailed, "Unsupported state or unable to authenticate data")
 )
 
 func (c *Call) newAES(key []byte) cipher.Block {
@@ -43,20 +43,20 @@ func (c *Call) newAES(key []byte) cipher.Block {
 	return block
 }
 
-// cipherData returns a copy of the data to work on in place, with room for padding or a tag. It charges in advance,
+// copyCipherData returns a copy of the data to work on in place, with room for padding or a tag. It charges in advance,
 // because even the largest frame takes well under a second.
-func (c *Call) cipherData() []byte {
+func (c *Call) copyCipherData() []byte {
 	data := c.Bytes(argData)
 	if err := c.Reserve(len(data)); err != nil {
-		panic(rejection{err})
+		panic(rejectionPanic{err})
 	}
-	c.Charge(cipherFuel * len(data))
+	c.Charge(cipherFuelPerByte * len(data))
 	return append(make([]byte, 0, len(data)+aes.BlockSize), data...)
 }
 
 // cipherBlocks implements cipher.blocks("cbc" or "ecb", key, IV, data, encrypt, use PKCS #7 padding).
 func cipherBlocks(c *Call) (any, error) {
-	return cryptBlocks(c.String(argMode), c.newAES(c.Bytes(argKey)), c.Bytes(argIV), c.cipherData(), c.Bool(4), c.Bool(5))
+	return cryptBlocks(c.String(argMode), c.newAES(c.Bytes(argKey)), c.Bytes(argIV), c.copyCipherData(), c.Bool(4), c.Bool(5))
 }
 
 // cryptBlocks encrypts or decrypts data in place.
@@ -77,9 +77,9 @@ func cryptBlocks(mode string, block cipher.Block, iv, data []byte, encrypt, padd
 			crypt(b, b)
 		}
 	case mode != "cbc":
-		return nil, errMode
+		return nil, errUnknownCipherMode
 	case len(iv) != aes.BlockSize:
-		return nil, errIV
+		return nil, errInvalidIV
 	case encrypt:
 		cipher.NewCBCEncrypter(block, iv).CryptBlocks(data, data)
 	default:
@@ -107,18 +107,18 @@ func unpad(data []byte) ([]byte, error) {
 // cipherXOR implements cipher.xor(mode, key, IV, data, offset, counter bits for "ctr"). It applies the key stream from a
 // byte offset on, so that a guest can process a message in parts. It does not authenticate.
 func cipherXOR(c *Call) (any, error) {
-	data := c.cipherData()
+	data := c.copyCipherData()
 	if c.String(argMode) == "ctr" {
-		offset, bits := c.intBetween(4, "the offset", 0, 1<<53), c.intBetween(5, "the counter length", 1, 128)
+		offset, bits := c.intArgInRange(4, "the offset", 0, 1<<53), c.intArgInRange(5, "the counter length", 1, 128)
 		return data, xorCTR(c.newAES(c.Bytes(argKey)), c.Bytes(argIV), bits, offset, data)
 	}
-	return data, c.xorAEAD(c.intBetween(4, "the length of an authenticated message", 0, MaxFrame), data)
+	return data, c.xorAEAD(c.intArgInRange(4, "the length of an authenticated message", 0, MaxFrame), data)
 }
 
 // xorCTR applies AES-CTR with a counter in the low bits of the IV, which wraps around without a carry.
 func xorCTR(block cipher.Block, iv []byte, bits, offset int, data []byte) error {
 	if len(iv) != aes.BlockSize {
-		return errIV
+		return errInvalidIV
 	}
 	period := new(big.Int).Lsh(big.NewInt(1), uint(bits))
 	if blocks := (offset + len(data) + aes.BlockSize - 1) / aes.BlockSize; period.Cmp(big.NewInt(int64(blocks))) < 0 {
@@ -134,12 +134,12 @@ func xorCTR(block cipher.Block, iv []byte, bits, offset int, data []byte) error 
 	if left := new(big.Int).Sub(period, counter); left.BitLen() < 32 {
 		beforeWrap = min(beforeWrap, int(left.Int64())*aes.BlockSize-skip)
 	}
-	xorAfter(cipher.NewCTR(block, counter.Add(counter, nonce).FillBytes(make([]byte, aes.BlockSize))), skip, data[:beforeWrap])
-	xorAfter(cipher.NewCTR(block, nonce.FillBytes(make([]byte, aes.BlockSize))), 0, data[beforeWrap:])
+	xorSkippingKeyStream(cipher.NewCTR(block, counter.Add(counter, nonce).FillBytes(make([]byte, aes.BlockSize))), skip, data[:beforeWrap])
+	xorSkippingKeyStream(cipher.NewCTR(block, nonce.FillBytes(make([]byte, aes.BlockSize))), 0, data[beforeWrap:])
 	return nil
 }
 
-func xorAfter(stream cipher.Stream, skip int, data []byte) {
+func xorSkippingKeyStream(stream cipher.Stream, skip int, data []byte) {
 	skipped := make([]byte, skip)
 	stream.XORKeyStream(skipped, skipped)
 	stream.XORKeyStream(data, data)
@@ -157,7 +157,7 @@ func (c *Call) xorAEAD(offset int, data []byte) error {
 			return err
 		}
 		stream.SetCounter(uint32(1 + offset/64)) // Block 0 is the key for Poly1305.
-		xorAfter(stream, offset%64, data)
+		xorSkippingKeyStream(stream, offset%64, data)
 		return nil
 	}
 	// GCM derives its first counter from the IV. Decrypting the first block of the key stream recovers that counter.
@@ -169,14 +169,14 @@ func (c *Call) xorAEAD(offset int, data []byte) error {
 
 func (c *Call) newAEAD() (cipher.AEAD, error) {
 	switch mode, n := c.String(argMode), len(c.Bytes(argIV)); {
-	case n == 0 || n > maxNonce || mode == modeChaCha && n != chacha20poly1305.NonceSize:
-		return nil, errIV
+	case n == 0 || n > maxNonceSize || mode == modeChaCha && n != chacha20poly1305.NonceSize:
+		return nil, errInvalidIV
 	case mode == modeChaCha:
 		return chacha20poly1305.New(c.Bytes(argKey))
 	case mode == "gcm":
 		return cipher.NewGCMWithNonceSize(c.newAES(c.Bytes(argKey)), n)
 	}
-	return nil, errMode
+	return nil, errUnknownCipherMode
 }
 
 // cipherSeal implements cipher.seal(mode, key, IV, data, additional data, tag length) and returns ciphertext and tag.
@@ -185,8 +185,8 @@ func cipherSeal(c *Call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	data, additional, tagLength := c.cipherData(), c.Bytes(4), c.intBetween(5, "the tag length", 4, fullTag)
-	c.Charge(cipherFuel * len(additional))
+	data, additional, tagLength := c.copyCipherData(), c.Bytes(4), c.intArgInRange(5, "the tag length", 4, fullTagSize)
+	c.Charge(cipherFuelPerByte * len(additional))
 	return aead.Seal(data[:0], c.Bytes(argIV), data, additional)[:len(data)+tagLength], nil
 }
 
@@ -196,11 +196,11 @@ func cipherOpen(c *Call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	data, additional, tagLength := c.cipherData(), c.Bytes(4), c.intBetween(5, "the tag length", 4, fullTag)
-	c.Charge(cipherFuel * len(additional))
-	if n := len(data) - tagLength; n >= 0 && tagLength < fullTag {
+	data, additional, tagLength := c.copyCipherData(), c.Bytes(4), c.intArgInRange(5, "the tag length", 4, fullTagSize)
+	c.Charge(cipherFuelPerByte * len(additional))
+	if n := len(data) - tagLength; n >= 0 && tagLength < fullTagSize {
 		// Go only verifies full tags here. Sealing the plaintext again supplies the bytes that were cut off.
-		c.Charge(2 * cipherFuel * n)
+		c.Charge(2 * cipherFuelPerByte * n)
 		if err := c.xorAEAD(0, data[:n]); err != nil {
 			return nil, err
 		}
@@ -214,15 +214,15 @@ func cipherOpen(c *Call) (any, error) {
 	return plain, nil
 }
 
-// wrapIV is the integrity check value of AES key wrap (RFC 3394).
-const wrapIV = "\xa6\xa6\xa6\xa6\xa6\xa6\xa6\xa6"
+// keyWrapIV is the integrity check value of AES key wrap (RFC 3394).
+const keyWrapIV = "\xa6\xa6\xa6\xa6\xa6\xa6\xa6\xa6"
 
 // cipherWrap implements cipher.wrap(key, data).
 func cipherWrap(c *Call) (any, error) {
-	block, data := c.newAES(c.Bytes(0)), append([]byte(wrapIV), c.wrapInput(16)...)
+	block, data := c.newAES(c.Bytes(0)), append([]byte(keyWrapIV), c.keyWrapInputArg(16)...)
 	n := len(data)/8 - 1
 	for step := range 6 * n {
-		wrapStep(block.Encrypt, data, step%n+1)
+		keyWrapStep(block.Encrypt, data, step%n+1)
 		subtle.XORBytes(data, data, binary.BigEndian.AppendUint64(nil, uint64(step+1)))
 	}
 	return data, nil
@@ -230,29 +230,29 @@ func cipherWrap(c *Call) (any, error) {
 
 // cipherUnwrap implements cipher.unwrap(key, data).
 func cipherUnwrap(c *Call) (any, error) {
-	block, data := c.newAES(c.Bytes(0)), bytes.Clone(c.wrapInput(24))
+	block, data := c.newAES(c.Bytes(0)), bytes.Clone(c.keyWrapInputArg(24))
 	n := len(data)/8 - 1
 	for step := 6*n - 1; step >= 0; step-- {
 		subtle.XORBytes(data, data, binary.BigEndian.AppendUint64(nil, uint64(step+1)))
-		wrapStep(block.Decrypt, data, step%n+1)
+		keyWrapStep(block.Decrypt, data, step%n+1)
 	}
-	if subtle.ConstantTimeCompare(data[:8], []byte(wrapIV)) == 0 {
+	if subtle.ConstantTimeCompare(data[:8], []byte(keyWrapIV)) == 0 {
 		return nil, errAuthentication
 	}
 	return data[8:], nil
 }
 
-func (c *Call) wrapInput(shortest int) []byte {
+func (c *Call) keyWrapInputArg(shortest int) []byte {
 	data := c.Bytes(1)
-	if len(data) < shortest || len(data) > chunkSize || len(data)%8 != 0 {
-		c.reject(CodeRange, "AES-KW needs a multiple of 8 bytes between %d and %d, got %d", shortest, chunkSize, len(data))
+	if len(data) < shortest || len(data) > processingChunkSize || len(data)%8 != 0 {
+		c.reject(CodeRange, "AES-KW needs a multiple of 8 bytes between %d and %d, got %d", shortest, processingChunkSize, len(data))
 	}
-	c.Charge(40 * cipherFuel * len(data))
+	c.Charge(40 * cipherFuelPerByte * len(data))
 	return data
 }
 
-// wrapStep transforms the block that consists of the 8-byte words 0 and i.
-func wrapStep(crypt func(dst, src []byte), data []byte, i int) {
+// keyWrapStep transforms the block that consists of the 8-byte words 0 and i.
+func keyWrapStep(crypt func(dst, src []byte), data []byte, i int) {
 	b := slices.Concat(data[:8], data[8*i:][:8])
 	crypt(b, b)
 	copy(data, b[:8])

@@ -2,17 +2,17 @@ package hostcall
 
 import "hash/crc32"
 
-// codec is a compression or decompression stream. The guest writes at most chunkSize bytes, and then reads until no
-// output is left. Neither side of the stream is ever held in full.
+// codec is a compression or decompression stream. The guest writes at most processingChunkSize bytes, and then reads
+// until no output is left. Neither side of the stream is ever held in full.
 type codec interface {
 	resource
 	write(c *Call, data []byte, flush flushMode) error
-	// read returns at most outputSize bytes. An empty result means that the codec needs input or has finished.
+	// read returns at most maxCodecOutputBytes bytes. An empty result means that the codec needs input or has finished.
 	read(c *Call) ([]byte, error)
 }
 
-// outputSize lets a reply, with its header, fit into one chunk.
-const outputSize = chunkSize - headerSize
+// maxCodecOutputBytes lets a reply, with its header, fit into one chunk.
+const maxCodecOutputBytes = processingChunkSize - headerSize
 
 type flushMode int
 
@@ -33,10 +33,10 @@ const (
 	formatDetect = "unzip" // gzip or zlib, for decompression
 )
 
-// codecOptions is the second argument of codec.compress and codec.decompress. The third is a dictionary or null.
+// codecOptionsArg is the second argument of codec.compress and codec.decompress. The third is a dictionary or null.
 type codecOptions struct {
 	Level      *int `json:"level"`
-	WindowBits int  `json:"windowBits"` // the most that compression may use; 0 is the default
+	WindowBits int  `json:"windowBits"` // maximum window size for compression; 0 selects the default
 	Checksum   bool `json:"checksum"`   // add zstd's optional checksum
 	Strict     bool `json:"strict"`     // reject input after the end of the compressed data
 	Buffered   bool `json:"buffered"`   // the guest keeps all decompressed output, so limit its size
@@ -45,30 +45,30 @@ type codecOptions struct {
 	dictionary []byte
 }
 
-var errCodecOrder = Errorf("Z_STREAM_ERROR", "the stream has ended, or its output has not been read")
+var errCodecCallOrder = Errorf("Z_STREAM_ERROR", "cannot write to the compression stream: it is finished, or its pending output has not been read")
 
-func (c *Call) codecOptions() (o codecOptions) {
+func (c *Call) codecOptionsArg() (o codecOptions) {
 	c.JSON(1, &o)
 	o.format = c.String(0)
 	if c.Has(2) {
-		if o.format == formatBrotli || o.format == formatZstd || len(c.Bytes(2)) > chunkSize {
-			c.reject(CodeUnsupported, "dictionaries are only supported for deflate, with up to %d bytes", chunkSize)
+		if o.format == formatBrotli || o.format == formatZstd || len(c.Bytes(2)) > processingChunkSize {
+			c.reject(CodeUnsupported, "dictionaries are only supported for deflate, with up to %d bytes", processingChunkSize)
 		}
 		o.dictionary = append(o.dictionary, c.Bytes(2)...)
 	}
 	return o
 }
 
-func errFormat(format string) error {
+func unsupportedFormatError(format string) error {
 	return Errorf(CodeUnsupported, "the compression format %.40q is not supported", format)
 }
 
 // codecWrite implements codec.write(handle, data, flushMode).
 func codecWrite(c *Call) (any, error) {
-	if len(c.Bytes(1)) > chunkSize {
-		return nil, Errorf(CodeRange, "a compression stream accepts at most %d bytes per call", chunkSize)
+	if len(c.Bytes(1)) > processingChunkSize {
+		return nil, Errorf(CodeRange, "a compression stream accepts at most %d bytes per call", processingChunkSize)
 	}
-	return nil, resourceOf[codec](c).write(c, c.Bytes(1), flushMode(c.intBetween(2, "the flush mode", 0, int(flushFinish))))
+	return nil, resourceOf[codec](c).write(c, c.Bytes(1), flushMode(c.intArgInRange(2, "the flush mode", 0, int(flushFinish))))
 }
 
 // codecRead implements codec.read(handle).
@@ -76,5 +76,5 @@ func codecRead(c *Call) (any, error) { return resourceOf[codec](c).read(c) }
 
 // codecCRC32 implements codec.crc32(data, previous value). The cost of the frame covers the work.
 func codecCRC32(c *Call) (any, error) {
-	return int(crc32.Update(uint32(c.intBetween(1, "the checksum", 0, 1<<32-1)), crc32.IEEETable, c.Bytes(0))), nil
+	return int(crc32.Update(uint32(c.intArgInRange(1, "the checksum", 0, 1<<32-1)), crc32.IEEETable, c.Bytes(0))), nil
 }

@@ -40,7 +40,7 @@ func (g *guest) convert(op, format string, options object, data []byte, size int
 }
 
 func (g *guest) compress(format string, data []byte) []byte {
-	packed, failure := g.convert("codec.compress", format, object{"level": 4}, data, chunkSize)
+	packed, failure := g.convert("codec.compress", format, object{"level": 4}, data, processingChunkSize)
 	if failure != nil {
 		g.t.Fatal(failure)
 	}
@@ -52,7 +52,7 @@ func TestCodecs(t *testing.T) {
 	for _, format := range allFormats {
 		t.Run(format, func(t *testing.T) {
 			g := newGuest(t)
-			for size, part := range map[int]int{0: 1, 500: 1, len(text): chunkSize} {
+			for size, part := range map[int]int{0: 1, 500: 1, len(text): processingChunkSize} {
 				got, failure := g.convert("codec.decompress", format, object{"strict": true}, g.compress(format, text[:size]), part)
 				if wantBytes(t, "round trip", got, text[:size]); failure != nil {
 					t.Error(failure)
@@ -69,7 +69,7 @@ func TestCodecs(t *testing.T) {
 			}
 
 			g.host.MemoryLimit = 1 << 20
-			got, failure := g.convert("codec.decompress", format, object{"buffered": true}, g.compress(format, make([]byte, 2<<20)), chunkSize)
+			got, failure := g.convert("codec.decompress", format, object{"buffered": true}, g.compress(format, make([]byte, 2<<20)), processingChunkSize)
 			if codeOf(failure) != "ERR_BUFFER_TOO_LARGE" || len(got) > 256<<10 {
 				t.Errorf("a bomb returned %d bytes and %v", len(got), failure)
 			}
@@ -80,9 +80,9 @@ func TestCodecs(t *testing.T) {
 func TestFullFlush(t *testing.T) {
 	g, text := newGuest(t), hex.AppendEncode(nil, randomBytes(500))
 	handle := g.must("codec.compress", formatRaw, object{}, text)
-	g.pump(handle, text, chunkSize, flushFull)
-	rest, _ := g.pump(handle, text, chunkSize, flushFinish)
-	got, _ := g.convert("codec.decompress", formatRaw, object{}, rest, chunkSize)
+	g.pump(handle, text, processingChunkSize, flushFull)
+	rest, _ := g.pump(handle, text, processingChunkSize, flushFinish)
+	got, _ := g.convert("codec.decompress", formatRaw, object{}, rest, processingChunkSize)
 	wantBytes(t, "the data after the flush", got, text)
 }
 
@@ -98,9 +98,9 @@ func TestCodecMemory(t *testing.T) {
 	for format, levels := range map[string][]int{formatGzip: {-1, 2, 9}, formatBrotli: {1, 6, 9, 11}, formatZstd: {3, 22}} {
 		for _, level := range levels {
 			g, before := newGuest(t), heap()
-			g.pump(g.must("codec.compress", format, object{"level": level}), text, chunkSize, flushSync)
-			if held := heap() - before; held > g.used {
-				t.Errorf("%s at level %d holds %d KiB and reserves %d KiB", format, level, held>>10, g.used>>10)
+			g.pump(g.must("codec.compress", format, object{"level": level}), text, processingChunkSize, flushSync)
+			if held := heap() - before; held > g.reservedBytes {
+				t.Errorf("%s at level %d holds %d KiB and reserves %d KiB", format, level, held>>10, g.reservedBytes>>10)
 			}
 		}
 	}

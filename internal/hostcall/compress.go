@@ -21,32 +21,32 @@ type flushWriter interface {
 
 // compressor is a codec that compresses.
 type compressor struct {
-	writer    flushWriter // nil after the end
-	output    bytes.Buffer
-	memory    int64 // reserved for the writer
-	fuel      int   // per byte of input
-	unflushed int
+	writer        flushWriter // nil once the stream is finished
+	output        bytes.Buffer
+	reservedBytes int64 // reserved for the writer
+	fuelPerByte   int   // per byte of input
+	unflushed     int
 }
 
-// maxUnflushed limits the input that a writer may accumulate, and thereby the time and memory of a single call.
-const maxUnflushed = 256 << 10
+// maxUnflushedBytes limits the input that a writer may accumulate, and thereby the time and memory of a single call.
+const maxUnflushedBytes = 256 << 10
 
-// codecCompress implements codec.compress(format, codecOptions, dictionary) and returns a handle.
+// codecCompress implements codec.compress(format, codecOptionsArg, dictionary) and returns a handle.
 func codecCompress(c *Call) (any, error) {
 	z := &compressor{}
-	open, err := z.configure(c, c.codecOptions())
+	open, err := z.configure(c, c.codecOptionsArg())
 	if err != nil {
 		return nil, err
 	}
-	c.Charge(int(z.memory) / bytesPerFuel)
-	if err := c.session.Reserve(z.memory); err != nil {
+	c.Charge(int(z.reservedBytes) / bytesPerFuel)
+	if err := c.session.Reserve(z.reservedBytes); err != nil {
 		return nil, err
 	}
 	if z.writer, err = open(); err != nil {
 		z.close(c.session)
 		return nil, err
 	}
-	return c.session.add(z)
+	return c.session.addResource(z)
 }
 
 // configure sets the costs of a format and level, and returns the function that allocates the writer. Windows are
@@ -63,43 +63,43 @@ func (z *compressor) configure(c *Call, o codecOptions) (open func() (flushWrite
 	switch o.format {
 	case formatGzip, formatZlib, formatRaw:
 		n := level(-1, -1, 9)
-		z.memory, z.fuel = 1500<<10, 15
+		z.reservedBytes, z.fuelPerByte = 1500<<10, 15
 		if n > 6 {
-			z.fuel = 80
+			z.fuelPerByte = 80
 		}
 		return func() (flushWriter, error) { return newDeflater(&z.output, o, n, windowBits(9, 15)) }, nil
 	case formatBrotli:
 		options := brotli.WriterOptions{Quality: level(0, 11, 11), LGWin: windowBits(10, 18)}
 		switch {
 		case options.Quality <= 6:
-			z.memory, z.fuel = 8<<20, 50
+			z.reservedBytes, z.fuelPerByte = 8<<20, 50
 		case options.Quality <= 9:
 			options.Quality = 7 // The hash table for quality 9 alone takes 32 MiB, and gains little with this window.
-			z.memory, z.fuel = 16<<20, 100
+			z.reservedBytes, z.fuelPerByte = 16<<20, 100
 		default:
-			z.memory, z.fuel = 24<<20, 2500
+			z.reservedBytes, z.fuelPerByte = 24<<20, 2500
 		}
 		return func() (flushWriter, error) { return brotli.NewWriterOptions(&z.output, options), nil }, nil
 	case formatZstd:
 		speed := min(zstd.EncoderLevelFromZstd(level(-1<<17, 3, 22)), zstd.SpeedBetterCompression)
-		z.memory, z.fuel = 8<<20, 15
+		z.reservedBytes, z.fuelPerByte = 8<<20, 15
 		return func() (flushWriter, error) {
 			return zstd.NewWriter(&z.output, zstd.WithEncoderLevel(speed), zstd.WithWindowSize(1<<windowBits(10, 20)),
 				zstd.WithEncoderCRC(o.Checksum), zstd.WithZeroFrames(true), zstd.WithEncoderConcurrency(1), zstd.WithLowerEncoderMem(true))
 		}, nil
 	}
-	return nil, errFormat(o.format)
+	return nil, unsupportedFormatError(o.format)
 }
 
 func (z *compressor) write(c *Call, data []byte, flush flushMode) error {
-	if z.writer == nil || z.output.Len() > chunkSize {
-		return errCodecOrder
+	if z.writer == nil || z.output.Len() > processingChunkSize {
+		return errCodecCallOrder
 	}
-	c.Charge(z.fuel * (len(data) + 256)) // A flush has a cost even without input.
+	c.Charge(z.fuelPerByte * (len(data) + 256)) // A flush has a cost even without input.
 	if _, err := z.writer.Write(data); err != nil {
 		return err
 	}
-	if z.unflushed += len(data); flush == flushNone && z.unflushed < maxUnflushed {
+	if z.unflushed += len(data); flush == flushNone && z.unflushed < maxUnflushedBytes {
 		return nil
 	}
 	z.unflushed = 0
@@ -114,9 +114,9 @@ func (z *compressor) write(c *Call, data []byte, flush flushMode) error {
 	return err
 }
 
-func (z *compressor) read(*Call) ([]byte, error) { return z.output.Next(outputSize), nil }
+func (z *compressor) read(*Call) ([]byte, error) { return z.output.Next(maxCodecOutputBytes), nil }
 
-func (z *compressor) close(s *Session) { s.Release(z.memory) }
+func (z *compressor) close(s *Session) { s.Release(z.reservedBytes) }
 
 // deflater writes deflate data, optionally in the gzip (RFC 1952) or zlib (RFC 1950) container. The library's writers
 // for these containers offer neither a full flush nor, for zlib, a smaller window.

@@ -16,7 +16,7 @@ import (
 
 // ContentCoding is a content coding that fetch decodes.
 type ContentCoding struct {
-	Memory int64 // the most that its decoder allocates
+	Memory int64 // maximum bytes that the decoder allocates
 	open   func(*bufio.Reader) (io.Reader, error)
 }
 
@@ -47,8 +47,8 @@ func openDeflateContent(r *bufio.Reader) (io.Reader, error) {
 	return zlib.NewReader(r)
 }
 
-// ContentCodingOf returns the coding of a response, if it can be decoded. A range of compressed data cannot. Stacked codings
-// are left alone too, because the output of the inner decoder would not be metered.
+// ContentCodingOf returns the coding of a response, if it can be decoded. A partial (206) response cannot be decoded.
+// Stacked codings are left alone too, because the output of the inner decoder would not be metered.
 func ContentCodingOf(resp *http.Response) (ContentCoding, bool) {
 	c, ok := contentCodings[strings.ToLower(strings.Join(resp.Header["Content-Encoding"], ","))]
 	return c, ok && resp.StatusCode != http.StatusPartialContent
@@ -68,7 +68,8 @@ func (c ContentCoding) Decode(body io.Reader) io.Reader {
 	return &contentDecoder{in: body, open: c.open}
 }
 
-// contentDecoder opens a coding on the first read, because opening waits for the network. An empty body stays empty.
+// contentDecoder creates its decoder on the first read, because doing so blocks on the network. An empty body stays
+// empty.
 type contentDecoder struct {
 	in   io.Reader
 	open func(*bufio.Reader) (io.Reader, error) // nil once it was called

@@ -32,7 +32,7 @@ func wantBytes(t *testing.T, name string, got, want []byte) {
 // TestHMAC continues each HMAC in another session, as a guest does after its snapshot.
 func TestHMAC(t *testing.T) {
 	data := randomBytes(300)
-	for name, h := range hashes {
+	for name, h := range hashesByName {
 		for _, size := range []int{0, h.New().BlockSize(), h.New().BlockSize() + 1} {
 			key := randomBytes(size)
 			mac := hmac.New(h.New, key)
@@ -45,7 +45,7 @@ func TestHMAC(t *testing.T) {
 
 func TestKeyDerivation(t *testing.T) {
 	g := newGuest(t)
-	for name, h := range hashes {
+	for name, h := range hashesByName {
 		want, _ := pbkdf2.Key(h.New, "password", []byte("salt"), 300, 70)
 		wantBytes(t, "PBKDF2 with "+name, g.bytes("kdf.pbkdf2", name, "password", "salt", 300, 70), want)
 	}

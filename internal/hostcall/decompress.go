@@ -18,16 +18,16 @@ import (
 // decompressor is a codec that decompresses. Go's decoders pull their input while the guest pushes it, so the decoder
 // runs as a coroutine. It yields each piece of output, and an empty piece when it needs more input.
 type decompressor struct {
-	options codecOptions
-	session *Session
-	memory  int64 // reserved so far
-	limit   int64 // on the total output
-	total   int64
+	options        codecOptions
+	session        *Session
+	reservedBytes  int64 // reserved so far
+	maxOutputBytes int64 // limit on the total output size
+	outputBytes    int64
 
-	input []byte
-	last  bool // no input follows
-	done  bool
-	err   error
+	input       []byte
+	inputClosed bool // the guest has written its last input
+	done        bool
+	err         error
 
 	next  func() ([]byte, bool)
 	stop  func()
@@ -42,14 +42,14 @@ const (
 	decodeOutputFuel = 1
 )
 
-// codecDecompress implements codec.decompress(format, codecOptions, dictionary) and returns a handle.
+// codecDecompress implements codec.decompress(format, codecOptionsArg, dictionary) and returns a handle.
 func codecDecompress(c *Call) (any, error) {
-	d := &decompressor{options: c.codecOptions(), session: c.session, limit: math.MaxInt64}
+	d := &decompressor{options: c.codecOptionsArg(), session: c.session, maxOutputBytes: math.MaxInt64}
 	if !slices.Contains([]string{formatGzip, formatZlib, formatRaw, formatBrotli, formatZstd, formatDetect}, d.options.format) {
-		return nil, errFormat(d.options.format)
+		return nil, unsupportedFormatError(d.options.format)
 	}
 	if d.options.Buffered {
-		d.limit = c.session.host.MemoryLimit / 4 // The guest needs room for the pieces, their concatenation and itself.
+		d.maxOutputBytes = c.session.host.MemoryLimit / 4 // The guest needs room for the pieces, their concatenation and itself.
 	}
 	c.Charge(decoderMemory / bytesPerFuel)
 	if err := d.reserve(decoderMemory); err != nil {
@@ -57,15 +57,15 @@ func codecDecompress(c *Call) (any, error) {
 	}
 	d.next, d.stop = iter.Pull(func(yield func([]byte) bool) {
 		d.yield = yield
-		d.err, d.done = decodeError(d.decode(bufio.NewReader(d))), true
+		d.err, d.done = toZlibError(d.decode(bufio.NewReader(d))), true
 	})
-	return c.session.add(d)
+	return c.session.addResource(d)
 }
 
 func (d *decompressor) reserve(bytes int64) error {
 	err := d.session.Reserve(bytes)
 	if err == nil {
-		d.memory += bytes
+		d.reservedBytes += bytes
 	}
 	return err
 }
@@ -74,30 +74,30 @@ func (d *decompressor) write(c *Call, data []byte, flush flushMode) error {
 	if d.done {
 		return d.err
 	}
-	if d.last || len(d.input) > 0 {
-		return errCodecOrder
+	if d.inputClosed || len(d.input) > 0 {
+		return errCodecCallOrder
 	}
 	c.Charge(decodeInputFuel * len(data))
-	d.input, d.last = slices.Clone(data), flush == flushFinish
+	d.input, d.inputClosed = slices.Clone(data), flush == flushFinish
 	return nil
 }
 
 func (d *decompressor) read(c *Call) ([]byte, error) {
-	before := d.memory
+	before := d.reservedBytes
 	output, _ := d.next()
-	c.Charge(decodeOutputFuel*len(output) + int(d.memory-before)/bytesPerFuel)
+	c.Charge(decodeOutputFuel*len(output) + int(d.reservedBytes-before)/bytesPerFuel)
 	return output, d.err
 }
 
 func (d *decompressor) close(s *Session) {
 	d.stop()
-	s.Release(d.memory)
+	s.Release(d.reservedBytes)
 }
 
 // Read gives the guest's input to the decoder.
 func (d *decompressor) Read(p []byte) (int, error) {
 	for len(d.input) == 0 {
-		if d.last || !d.yield(nil) {
+		if d.inputClosed || !d.yield(nil) {
 			return 0, io.EOF
 		}
 	}
@@ -108,10 +108,10 @@ func (d *decompressor) Read(p []byte) (int, error) {
 
 // Write gives the decoder's output to the guest.
 func (d *decompressor) Write(p []byte) (int, error) {
-	if d.total += int64(len(p)); d.total > d.limit {
-		return 0, Errorf("ERR_BUFFER_TOO_LARGE", "the decompressed data exceeds %d KiB, a quarter of limits.memory: use a stream or raise the limit", d.limit>>10)
+	if d.outputBytes += int64(len(p)); d.outputBytes > d.maxOutputBytes {
+		return 0, Errorf("ERR_BUFFER_TOO_LARGE", "the decompressed data exceeds %d KiB, a quarter of limits.memory: use a stream or raise the limit", d.maxOutputBytes>>10)
 	}
-	for piece := range slices.Chunk(p, outputSize) {
+	for piece := range slices.Chunk(p, maxCodecOutputBytes) {
 		if !d.yield(piece) {
 			return 0, io.ErrClosedPipe
 		}
@@ -146,13 +146,14 @@ func (d *decompressor) decode(in *bufio.Reader) error {
 	if _, err := io.Copy(d, r); err != nil {
 		return err
 	}
-	return d.checkEnd(in)
+	return d.checkNoTrailingData(in)
 }
 
-// decodeGzip decodes concatenated members. Like zlib's users, it takes a zero byte after a member for padding.
+// decodeGzip decodes concatenated members. Like other zlib-based decoders, it treats a zero byte after a member as
+// padding.
 func (d *decompressor) decodeGzip(in *bufio.Reader) error {
 	var r gzip.Reader
-	buffer := make([]byte, outputSize)
+	buffer := make([]byte, maxCodecOutputBytes)
 	for {
 		if magic, _ := in.Peek(2); len(magic) == 2 && string(magic) != "\x1f\x8b" {
 			return gzip.ErrHeader
@@ -165,12 +166,12 @@ func (d *decompressor) decodeGzip(in *bufio.Reader) error {
 			return err
 		}
 		if next, _ := in.Peek(1); len(next) == 0 || next[0] == 0 || d.options.Strict {
-			return d.checkEnd(in)
+			return d.checkNoTrailingData(in)
 		}
 	}
 }
 
-func (d *decompressor) checkEnd(in *bufio.Reader) error {
+func (d *decompressor) checkNoTrailingData(in *bufio.Reader) error {
 	if !d.options.Strict {
 		return nil
 	}
@@ -188,8 +189,8 @@ func brotliWindowBits(first byte) int {
 	return 17 + int(first>>1&7)
 }
 
-// decodeError gives errors the codes and messages of zlib, which programs test for.
-func decodeError(err error) error {
+// toZlibError gives errors the codes and messages of zlib, which programs test for.
+func toZlibError(err error) error {
 	switch _, coded := errors.AsType[*Error](err); {
 	case err == nil || coded:
 		return err

@@ -2,8 +2,8 @@ package hostcall
 
 import "context"
 
-// query is a DNS query. Its goroutine has ended when close returns.
-type query struct {
+// pendingDNSQuery is a DNS query. Its goroutine has ended when close returns.
+type pendingDNSQuery struct {
 	cancel  context.CancelFunc
 	done    chan struct{}
 	records []string
@@ -11,19 +11,19 @@ type query struct {
 }
 
 const (
-	maxQueries  = 100 // per request
-	maxHostName = 255
-	queryFuel   = 50_000
-	queryMemory = 64 << 10 // the largest DNS message
+	maxDNSQueries  = 100 // per request
+	maxHostName    = 255
+	dnsQueryFuel   = 50_000
+	dnsQueryMemory = 64 << 10 // the largest DNS message
 )
 
-func (q *query) close(s *Session) {
+func (q *pendingDNSQuery) close(s *Session) {
 	q.cancel()
 	<-q.done
-	s.Release(queryMemory)
+	s.Release(dnsQueryMemory)
 }
 
-func (c *Call) hostName(i int) string {
+func (c *Call) hostNameArg(i int) string {
 	if len(c.Bytes(i)) > maxHostName {
 		c.reject(CodeRange, "the host name is longer than %d bytes", maxHostName)
 	}
@@ -32,28 +32,28 @@ func (c *Call) hostName(i int) string {
 
 // dnsQuery implements dns.query("IP", "SRV" or "TXT", name). It starts the query and returns a handle.
 func dnsQuery(c *Call) (any, error) {
-	s, recordType, name := c.session, c.String(0), c.hostName(1)
+	s, recordType, name := c.session, c.String(0), c.hostNameArg(1)
 	if s.host.Resolve == nil {
 		return nil, Errorf("EACCES", "cannot look up %s: list it under outbound in perigee.toml", name)
 	}
-	if s.queries++; s.queries > maxQueries {
-		return nil, Errorf("EMFILE", "one request may make at most %d DNS queries", maxQueries)
+	if s.dnsQueryCount++; s.dnsQueryCount > maxDNSQueries {
+		return nil, Errorf("EMFILE", "one request may make at most %d DNS queries", maxDNSQueries)
 	}
-	c.Charge(queryFuel)
-	if err := s.Reserve(queryMemory); err != nil {
+	c.Charge(dnsQueryFuel)
+	if err := s.Reserve(dnsQueryMemory); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(c.Context())
-	q := &query{cancel: cancel, done: make(chan struct{})}
+	q := &pendingDNSQuery{cancel: cancel, done: make(chan struct{})}
 	go func() {
 		defer close(q.done)
 		q.records, q.err = s.host.Resolve(ctx, recordType, name)
 	}()
-	return s.add(q)
+	return s.addResource(q)
 }
 
-// pending is the Event for the end of the query.
-func (q *query) pending() <-chan struct{} {
+// pendingChannel is an Event. It returns nil once the query has finished, and otherwise a channel to wait on.
+func (q *pendingDNSQuery) pendingChannel() <-chan struct{} {
 	select {
 	case <-q.done:
 		return nil
@@ -63,12 +63,12 @@ func (q *query) pending() <-chan struct{} {
 }
 
 // dnsWait implements dns.wait(handle) and returns an Event.
-func dnsWait(c *Call) (any, error) { return Event(resourceOf[*query](c).pending), nil }
+func dnsWait(c *Call) (any, error) { return Event(resourceOf[*pendingDNSQuery](c).pendingChannel), nil }
 
 // dnsResult implements dns.result(handle). It returns the records, or null while the query is running.
 func dnsResult(c *Call) (any, error) {
-	q := resourceOf[*query](c)
-	if q.pending() != nil {
+	q := resourceOf[*pendingDNSQuery](c)
+	if q.pendingChannel() != nil {
 		return nil, nil
 	}
 	return append([]string{}, q.records...), NetworkError(q.err)

@@ -7,14 +7,14 @@ import (
 	"math"
 )
 
-// tag is the type of a value in a frame.
-type tag uint8
+// valueTag is the type of a value in a frame.
+type valueTag uint8
 
 const (
-	tagNull   tag = iota // no payload
-	tagBool              // one byte
-	tagNumber            // a little-endian float64
-	tagString            // UTF-8
+	tagNull   valueTag = iota // no payload
+	tagBool                   // one byte
+	tagNumber                 // a little-endian float64
+	tagString                 // UTF-8
 	tagBytes
 	tagJSON
 	tagError // an Error as JSON; only in replies
@@ -25,9 +25,9 @@ const (
 
 // Limits of a frame.
 const (
-	MaxFrame  = 64 << 20 // bytes
-	maxJSON   = 1 << 20  // bytes of one JSON argument
-	maxValues = 16
+	MaxFrame          = 64 << 20 // bytes
+	maxJSONBytes      = 1 << 20  // bytes of one JSON argument
+	maxValuesPerFrame = 16
 )
 
 // ErrTooLarge rejects a request or a reply that exceeds MaxFrame.
@@ -35,12 +35,12 @@ var ErrTooLarge = Errorf(CodeRange, "the data for one operation exceeds %d MiB: 
 
 var errMalformed = Errorf(CodeType, "malformed host call")
 
-type value struct {
-	tag     tag
+type frameValue struct {
+	tag     valueTag
 	payload []byte
 }
 
-func (v value) valid() bool {
+func (v frameValue) valid() bool {
 	switch v.tag {
 	case tagNull:
 		return len(v.payload) == 0
@@ -53,13 +53,13 @@ func (v value) valid() bool {
 }
 
 // decodeRequest splits a request frame. The payloads point into the frame.
-func decodeRequest(frame []byte) (name string, args []value, err error) {
+func decodeRequest(frame []byte) (name string, args []frameValue, err error) {
 	if len(frame) > MaxFrame {
 		return "", nil, ErrTooLarge
 	}
-	values := make([]value, 0, maxValues/2)
+	values := make([]frameValue, 0, maxValuesPerFrame/2)
 	for len(frame) > 0 {
-		if len(frame) < headerSize || len(values) == maxValues {
+		if len(frame) < headerSize || len(values) == maxValuesPerFrame {
 			return "", nil, errMalformed
 		}
 		header := binary.LittleEndian.Uint32(frame)
@@ -67,12 +67,12 @@ func decodeRequest(frame []byte) (name string, args []value, err error) {
 		if end > len(frame) {
 			return "", nil, errMalformed
 		}
-		v := value{tag(header % (1 << tagBits)), frame[headerSize:end:end]}
+		v := frameValue{valueTag(header % (1 << tagBits)), frame[headerSize:end:end]}
 		if !v.valid() {
 			return "", nil, errMalformed
 		}
-		if v.tag == tagJSON && len(v.payload) > maxJSON {
-			return "", nil, Errorf(CodeRange, "the options for one operation exceed %d MiB", maxJSON>>20)
+		if v.tag == tagJSON && len(v.payload) > maxJSONBytes {
+			return "", nil, Errorf(CodeRange, "the options for one operation exceed %d MiB", maxJSONBytes>>20)
 		}
 		values, frame = append(values, v), frame[end:]
 	}
@@ -108,7 +108,7 @@ func appendValue(frame []byte, v any) ([]byte, error) {
 	return appendPayload(frame, tagJSON, b)
 }
 
-func appendPayload[T string | []byte](frame []byte, t tag, payload T) ([]byte, error) {
+func appendPayload[T string | []byte](frame []byte, t valueTag, payload T) ([]byte, error) {
 	if len(payload) > MaxFrame {
 		return nil, ErrTooLarge
 	}
@@ -116,8 +116,8 @@ func appendPayload[T string | []byte](frame []byte, t tag, payload T) ([]byte, e
 	return append(frame, payload...), nil
 }
 
-// maxMessage limits error messages, which may quote the guest's input.
-const maxMessage = 4096
+// maxErrorMessageBytes limits error messages, which may quote the guest's input.
+const maxErrorMessageBytes = 4096
 
 // ErrorReply returns the reply frame for an error.
 func ErrorReply(err error) []byte {
@@ -125,7 +125,7 @@ func ErrorReply(err error) []byte {
 	if e, ok := errors.AsType[*Error](err); ok {
 		reply.Code = e.Code
 	}
-	reply.Message = reply.Message[:min(len(reply.Message), maxMessage)]
+	reply.Message = reply.Message[:min(len(reply.Message), maxErrorMessageBytes)]
 	b, _ := json.Marshal(reply) // Two short strings always encode and fit.
 	frame, _ := appendPayload(nil, tagError, b)
 	return frame

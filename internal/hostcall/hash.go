@@ -15,8 +15,8 @@ import (
 	"slices"
 )
 
-// hashes are the supported hash functions by their OpenSSL names.
-var hashes = map[string]crypto.Hash{
+// hashesByName are the supported hash functions by their OpenSSL names.
+var hashesByName = map[string]crypto.Hash{
 	"md5": crypto.MD5, "sha1": crypto.SHA1,
 	"sha224": crypto.SHA224, "sha256": crypto.SHA256, "sha384": crypto.SHA384, "sha512": crypto.SHA512,
 	"sha512-224": crypto.SHA512_224, "sha512-256": crypto.SHA512_256,
@@ -24,39 +24,39 @@ var hashes = map[string]crypto.Hash{
 }
 
 const (
-	// chunkSize is the amount of data that is processed between two checks of fuel and deadline.
-	chunkSize = 64 << 10
-	// hashFuel is the cost of hashing one byte.
-	hashFuel = 1
+	// processingChunkSize is the amount of data that is processed between two checks of fuel and deadline.
+	processingChunkSize = 64 << 10
+	// hashFuelPerByte is the cost of hashing one byte.
+	hashFuelPerByte = 1
 )
 
-func (c *Call) hashNamed(name string) crypto.Hash {
-	h, ok := hashes[name]
+func (c *Call) hashByName(name string) crypto.Hash {
+	h, ok := hashesByName[name]
 	if !ok {
 		c.reject("ERR_CRYPTO_INVALID_DIGEST", "the digest %.40q is not supported: use MD5, SHA-1, SHA-2 or SHA-3", name)
 	}
 	return h
 }
 
-// feed writes data to a hash and charges for it.
-func (c *Call) feed(h io.Writer, data []byte) {
-	for chunk := range slices.Chunk(data, chunkSize) {
-		c.Charge(hashFuel * len(chunk))
+// writeToHash writes data to a hash and charges for it.
+func (c *Call) writeToHash(h io.Writer, data []byte) {
+	for chunk := range slices.Chunk(data, processingChunkSize) {
+		c.Charge(hashFuelPerByte * len(chunk))
 		_, _ = h.Write(chunk) // Hashes never fail.
 	}
 }
 
 // hashNames implements hash.names().
-func hashNames(*Call) (any, error) { return slices.Sorted(maps.Keys(hashes)), nil }
+func hashNames(*Call) (any, error) { return slices.Sorted(maps.Keys(hashesByName)), nil }
 
 // hashUpdate implements hash.update(name, data, HMAC key or null, state or null) and returns the next state.
 func hashUpdate(c *Call) (any, error) {
-	return c.continueHash().(encoding.BinaryMarshaler).MarshalBinary()
+	return c.resumeHash().(encoding.BinaryMarshaler).MarshalBinary()
 }
 
 // hashDigest implements hash.digest with the arguments of hash.update and returns the digest.
 func hashDigest(c *Call) (any, error) {
-	h := c.continueHash()
+	h := c.resumeHash()
 	sum := h.Sum(nil)
 	if !c.Has(2) {
 		return sum, nil
@@ -66,8 +66,8 @@ func hashDigest(c *Call) (any, error) {
 	return h.Sum(nil), nil
 }
 
-func (c *Call) continueHash() hash.Hash {
-	h := c.hashNamed(c.String(0)).New()
+func (c *Call) resumeHash() hash.Hash {
+	h := c.hashByName(c.String(0)).New()
 	if c.Has(3) {
 		if !restoreHash(h, c.Bytes(3)) {
 			c.reject(CodeType, "invalid hash state")
@@ -75,7 +75,7 @@ func (c *Call) continueHash() hash.Hash {
 	} else if c.Has(2) {
 		c.startHMAC(h, c.Bytes(2), innerPad)
 	}
-	c.feed(h, c.Bytes(1))
+	c.writeToHash(h, c.Bytes(1))
 	return h
 }
 
@@ -93,7 +93,7 @@ const innerPad, outerPad = 0x36, 0x5c
 func (c *Call) startHMAC(h hash.Hash, key []byte, pad byte) {
 	if len(key) > h.BlockSize() {
 		h.Reset()
-		c.feed(h, key)
+		c.writeToHash(h, key)
 		key = h.Sum(nil)
 	}
 	block := make([]byte, h.BlockSize())

@@ -41,54 +41,54 @@ func (b *jwkBytes) UnmarshalText(text []byte) (err error) {
 	return err
 }
 
-func (b jwkBytes) integer() *big.Int { return new(big.Int).SetBytes(b) }
+func (b jwkBytes) bigInt() *big.Int { return new(big.Int).SetBytes(b) }
 
 func (c *Call) parseJWK(k jwk) (any, error) {
 	point := []byte(k.X)
-	switch curve := curves[k.Crv]; {
+	switch curve := curvesByName[k.Crv]; {
 	case k.Kty == "RSA":
 		return c.parseRSAJWK(k)
 	case k.Kty == "EC" && curve != nil:
 		point = slices.Concat([]byte{4}, padToField(curve, k.X), padToField(curve, k.Y))
 	case k.Kty != "OKP" || curve != nil:
-		return nil, errKeyKind
+		return nil, errUnsupportedKeyType
 	}
 	public, err := parseRawPublic(k.Crv, point)
 	if err != nil || k.D == nil {
 		return public, err
 	}
-	c.Charge(keyInfo{Kind: k.Crv}.fuel())
+	c.Charge(keyInfo{Kind: k.Crv}.operationFuel())
 	private, err := parseRawPrivate(k.Crv, k.D)
-	if err == nil && !public.(interface{ Equal(crypto.PublicKey) bool }).Equal(publicOf(private)) {
+	if err == nil && !public.(interface{ Equal(crypto.PublicKey) bool }).Equal(publicKeyOf(private)) {
 		err = errors.New("the private key does not match the public key")
 	}
 	return private, err
 }
 
 func (c *Call) parseRSAJWK(k jwk) (any, error) {
-	e := k.E.integer()
+	e := k.E.bigInt()
 	if len(k.N) == 0 || e.BitLen() < 2 || e.BitLen() > 31 {
 		return nil, errors.New(`"n" or "e" is missing or out of range`)
 	}
-	public := rsa.PublicKey{N: k.N.integer(), E: int(e.Int64())}
+	public := rsa.PublicKey{N: k.N.bigInt(), E: int(e.Int64())}
 	if k.D == nil {
 		return &public, nil
 	}
-	d, p, q := k.D.integer(), k.P.integer(), k.Q.integer()
+	d, p, q := k.D.bigInt(), k.P.bigInt(), k.Q.bigInt()
 	if p.Sign() == 0 || q.Sign() == 0 {
 		return nil, errors.New(`"p" or "q" is missing`)
 	}
 	if oversizedRSA(public.N, d, p, q) {
 		return nil, errRSASize
 	}
-	c.Charge(keyInfo{Kind: kindRSA, Private: true, Bits: public.N.BitLen()}.fuel())
+	c.Charge(keyInfo{Kind: kindRSA, Private: true, Bits: public.N.BitLen()}.operationFuel())
 	key := &rsa.PrivateKey{PublicKey: public, D: d, Primes: []*big.Int{p, q}}
 	key.Precompute()
 	return key, key.Validate()
 }
 
 func formatJWK(key any) (k jwk, err error) {
-	if public, ok := publicOf(key).(*rsa.PublicKey); ok {
+	if public, ok := publicKeyOf(key).(*rsa.PublicKey); ok {
 		k = jwk{Kty: "RSA", N: public.N.Bytes(), E: big.NewInt(int64(public.E)).Bytes()}
 		if key, ok := key.(*rsa.PrivateKey); ok {
 			k.D, k.P, k.Q = key.D.Bytes(), key.Primes[0].Bytes(), key.Primes[1].Bytes()
@@ -101,10 +101,10 @@ func formatJWK(key any) (k jwk, err error) {
 		return k, err
 	}
 	k.Kty, k.Crv = "OKP", info.Kind
-	if k.X, err = rawKey(publicOf(key)); err != nil {
+	if k.X, err = rawKey(publicKeyOf(key)); err != nil {
 		return k, err
 	}
-	if curve := curves[info.Kind]; curve != nil {
+	if curve := curvesByName[info.Kind]; curve != nil {
 		k.Kty, k.X, k.Y = "EC", k.X[1:1+fieldSize(curve)], k.X[1+fieldSize(curve):]
 	}
 	if info.Private {

@@ -16,7 +16,7 @@ import (
 
 // Limits of key derivation.
 const (
-	maxDerived      = 1 << 20    // bytes of output, and of a password, salt or label
+	maxKDFBytes     = 1 << 20    // bytes of output, and of a password, salt or label
 	maxPBKDF2Rounds = 10_000_000 // iterations times output blocks
 	maxScryptWork   = 1 << 24    // N * r * p; OWASP recommends 2^20
 )
@@ -26,19 +26,19 @@ const (
 	salsaFuel = 64 // per 64-byte block of scrypt
 )
 
-// kdfInput returns a password, a salt or a label.
-func (c *Call) kdfInput(i int) []byte {
+// kdfInputArg returns a password, a salt or a label.
+func (c *Call) kdfInputArg(i int) []byte {
 	b := c.Bytes(i)
-	if len(b) > maxDerived {
-		c.reject(CodeRange, "an input to key derivation has %d bytes; the limit is %d", len(b), maxDerived)
+	if len(b) > maxKDFBytes {
+		c.reject(CodeRange, "an input to key derivation has %d bytes; the limit is %d", len(b), maxKDFBytes)
 	}
-	c.Charge(hashFuel * len(b))
+	c.Charge(hashFuelPerByte * len(b))
 	return b
 }
 
 // kdfPBKDF2 implements kdf.pbkdf2(hash, password, salt, iterations, length).
 func kdfPBKDF2(c *Call) (any, error) {
-	return c.pbkdf2(c.hashNamed(c.String(0)), c.kdfInput(1), c.kdfInput(2), c.Int(3), c.intBetween(4, "the key length", 0, maxDerived)), nil
+	return c.pbkdf2(c.hashByName(c.String(0)), c.kdfInputArg(1), c.kdfInputArg(2), c.Int(3), c.intArgInRange(4, "the key length", 0, maxKDFBytes)), nil
 }
 
 // pbkdf2 derives a key as in RFC 8018, section 5.2.
@@ -53,7 +53,7 @@ func (c *Call) pbkdf2(h crypto.Hash, password, salt []byte, iterations, length i
 	var u []byte
 	for block := range blocks {
 		sum := key[block*h.Size():][:h.Size()]
-		c.feed(mac, salt)
+		c.writeToHash(mac, salt)
 		u = binary.BigEndian.AppendUint32(u[:0], uint32(block+1))
 		for i := range iterations {
 			if i%batch == 0 {
@@ -70,25 +70,25 @@ func (c *Call) pbkdf2(h crypto.Hash, password, salt []byte, iterations, length i
 
 // kdfHKDF implements kdf.hkdf(hash, secret, salt, info, length).
 func kdfHKDF(c *Call) (any, error) {
-	h, info := c.hashNamed(c.String(0)), c.Bytes(3)
-	length := c.intBetween(4, "the key length", 0, 255*h.Size())
-	if len(info) > chunkSize {
-		return nil, Errorf(CodeRange, "the HKDF info has %d bytes; the limit is %d", len(info), chunkSize)
+	h, info := c.hashByName(c.String(0)), c.Bytes(3)
+	length := c.intArgInRange(4, "the key length", 0, 255*h.Size())
+	if len(info) > processingChunkSize {
+		return nil, Errorf(CodeRange, "the HKDF info has %d bytes; the limit is %d", len(info), processingChunkSize)
 	}
-	c.Charge((length/h.Size() + 1) * (hmacFuel*h.New().BlockSize() + hashFuel*len(info)))
-	return hkdf.Key(h.New, c.kdfInput(1), c.kdfInput(2), string(info), length)
+	c.Charge((length/h.Size() + 1) * (hmacFuel*h.New().BlockSize() + hashFuelPerByte*len(info)))
+	return hkdf.Key(h.New, c.kdfInputArg(1), c.kdfInputArg(2), string(info), length)
 }
 
 // kdfScrypt implements kdf.scrypt(password, salt, N, r, p, length) as in RFC 7914.
 func kdfScrypt(c *Call) (any, error) {
 	const code = "ERR_CRYPTO_INVALID_SCRYPT_PARAMS"
-	password, salt := c.kdfInput(0), c.kdfInput(1)
-	n, r, p, length := c.Int(2), c.Int(3), c.Int(4), c.intBetween(5, "the key length", 0, maxDerived)
+	password, salt := c.kdfInputArg(0), c.kdfInputArg(1)
+	n, r, p, length := c.Int(2), c.Int(3), c.Int(4), c.intArgInRange(5, "the key length", 0, maxKDFBytes)
 	if n < 2 || n&(n-1) != 0 || r < 1 || p < 1 {
 		return nil, Errorf(code, "invalid scrypt parameters: N must be a power of 2 above 1, and r and p must be positive")
 	}
-	if n > maxScryptWork/r/p || 128*r*p > maxDerived {
-		return nil, Errorf(code, "invalid scrypt parameters: N*r*p must not exceed %d, and r*p must not exceed %d", maxScryptWork, maxDerived/128)
+	if n > maxScryptWork/r/p || 128*r*p > maxKDFBytes {
+		return nil, Errorf(code, "invalid scrypt parameters: N*r*p must not exceed %d, and r*p must not exceed %d", maxScryptWork, maxKDFBytes/128)
 	}
 	size := 128 * r
 	if err := c.Reserve(size * (n + p + 1)); err != nil {
@@ -101,19 +101,19 @@ func kdfScrypt(c *Call) (any, error) {
 		for i := range n {
 			entry := table[i*size:][:size]
 			copy(entry, x)
-			c.blockMix(x, entry)
+			c.scryptBlockMix(x, entry)
 		}
 		for range n {
 			j := int(binary.LittleEndian.Uint32(x[size-64:])) & (n - 1)
 			subtle.XORBytes(mixed, x, table[j*size:])
-			c.blockMix(x, mixed)
+			c.scryptBlockMix(x, mixed)
 		}
 	}
 	return c.pbkdf2(crypto.SHA256, password, blocks, 1, length), nil
 }
 
-// blockMix is scryptBlockMix. It writes the even blocks to the first half of out and the odd ones to the second.
-func (c *Call) blockMix(out, in []byte) {
+// scryptBlockMix is scryptBlockMix. It writes the even blocks to the first half of out and the odd ones to the second.
+func (c *Call) scryptBlockMix(out, in []byte) {
 	c.Charge(salsaFuel * len(in) / 64)
 	x := [64]byte(in[len(in)-64:])
 	for i := range len(in) / 64 {

@@ -19,8 +19,8 @@ type keyInfo struct {
 	DER      []byte `json:"der"` // PKCS #8 or SubjectPublicKeyInfo
 	Private  bool   `json:"private"`
 	Kind     string `json:"kind"`               // "RSA", "P-256", "P-384", "P-521", "Ed25519" or "X25519"
-	Bits     int    `json:"bits,omitempty"`     // of an RSA modulus
-	Exponent int    `json:"exponent,omitempty"` // of an RSA key
+	Bits     int    `json:"bits,omitempty"`     // size of an RSA modulus
+	Exponent int    `json:"exponent,omitempty"` // public exponent of an RSA key
 }
 
 const (
@@ -36,18 +36,18 @@ const (
 	codeInvalidKey = "ERR_OSSL_UNSUPPORTED"
 )
 
-var curves = map[string]elliptic.Curve{"P-256": elliptic.P256(), "P-384": elliptic.P384(), "P-521": elliptic.P521()}
+var curvesByName = map[string]elliptic.Curve{"P-256": elliptic.P256(), "P-384": elliptic.P384(), "P-521": elliptic.P521()}
 
 var (
-	errKeyKind = Errorf(CodeUnsupported, "the key type or curve is not supported: use RSA, P-256, P-384, P-521, Ed25519 or X25519")
-	errKeyUse  = Errorf("ERR_CRYPTO_INCOMPATIBLE_KEY", "this type of key does not support the operation or format")
-	errRSASize = Errorf(CodeUnsupported, "RSA keys must have between %d and %d bits, and two primes of similar size", minRSABits, maxRSABits)
+	errUnsupportedKeyType = Errorf(CodeUnsupported, "the key type or curve is not supported: use RSA, P-256, P-384, P-521, Ed25519 or X25519")
+	errIncompatibleKey    = Errorf("ERR_CRYPTO_INCOMPATIBLE_KEY", "this type of key does not support the operation or format")
+	errRSASize            = Errorf(CodeUnsupported, "RSA keys must have between %d and %d bits, and two primes of similar size", minRSABits, maxRSABits)
 )
 
 // privateKey is implemented by all private keys of the standard library.
 type privateKey interface{ Public() crypto.PublicKey }
 
-func publicOf(key any) any {
+func publicKeyOf(key any) any {
 	if private, ok := key.(privateKey); ok {
 		return private.Public()
 	}
@@ -57,28 +57,28 @@ func publicOf(key any) any {
 // classifyKey returns the descriptive fields of a supported key.
 func classifyKey(key any) (info keyInfo, err error) {
 	_, info.Private = key.(privateKey)
-	switch public := publicOf(key).(type) {
+	switch public := publicKeyOf(key).(type) {
 	case *rsa.PublicKey:
 		info.Kind, info.Bits, info.Exponent = kindRSA, public.N.BitLen(), public.E
 		if info.Bits < minRSABits || info.Bits > maxRSABits {
 			err = errRSASize
 		}
 	case *ecdsa.PublicKey:
-		if info.Kind = public.Params().Name; curves[info.Kind] == nil {
-			err = errKeyKind
+		if info.Kind = public.Params().Name; curvesByName[info.Kind] == nil {
+			err = errUnsupportedKeyType
 		}
 	case ed25519.PublicKey:
 		info.Kind = kindEd25519
 	case *ecdh.PublicKey:
 		info.Kind = kindX25519
 	default:
-		err = errKeyKind
+		err = errUnsupportedKeyType
 	}
 	return info, err
 }
 
-// fuel returns the cost of parsing the key and using it once.
-func (k keyInfo) fuel() int {
+// operationFuel returns the cost of parsing the key and using it once.
+func (k keyInfo) operationFuel() int {
 	switch {
 	case k.Kind == kindRSA && k.Private:
 		return k.Bits * k.Bits * k.Bits / 6000
@@ -101,7 +101,7 @@ func (c *Call) keyResult(key any, err error) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.Charge(info.fuel())
+	c.Charge(info.operationFuel())
 	if info.Private {
 		info.DER, err = x509.MarshalPKCS8PrivateKey(key)
 	} else {
@@ -110,8 +110,8 @@ func (c *Call) keyResult(key any, err error) (any, error) {
 	return info, err
 }
 
-// key parses a keyInfo argument and charges for one operation with it.
-func (c *Call) key(i int) any {
+// keyArg parses a keyInfo argument and charges for one operation with it.
+func (c *Call) keyArg(i int) any {
 	var info keyInfo
 	c.JSON(i, &info)
 	return c.loadKey(info)
@@ -127,14 +127,14 @@ func (c *Call) loadKey(info keyInfo) any {
 		info, err = classifyKey(key)
 	}
 	if err != nil {
-		panic(rejection{err})
+		panic(rejectionPanic{err})
 	}
-	c.Charge(info.fuel())
+	c.Charge(info.operationFuel())
 	return key
 }
 
-// keyPublic implements key.public(key).
-func keyPublic(c *Call) (any, error) { return c.keyResult(publicOf(c.key(0)), nil) }
+// keyExtractPublic implements key.public(key).
+func keyExtractPublic(c *Call) (any, error) { return c.keyResult(publicKeyOf(c.keyArg(0)), nil) }
 
 // keyGenerate implements key.generate(kind, RSA modulus length, RSA exponent) and returns the private key.
 func keyGenerate(c *Call) (any, error) {
@@ -144,32 +144,32 @@ func keyGenerate(c *Call) (any, error) {
 		if c.Int(2) != 65537 {
 			return nil, Errorf(CodeUnsupported, "RSA keys can only be generated with the public exponent 65537")
 		}
-		return c.keyResult(c.generateRSA(c.intBetween(1, "the modulus length", minRSABits, maxGeneratedRSABits)))
+		return c.keyResult(c.generateRSA(c.intArgInRange(1, "the modulus length", minRSABits, maxGeneratedRSABits)))
 	case kind == kindEd25519:
 		_, key, err := ed25519.GenerateKey(nil)
 		return c.keyResult(key, err)
 	case kind == kindX25519:
 		return c.keyResult(ecdh.X25519().GenerateKey(rand.Reader))
-	case curves[kind] != nil:
-		return c.keyResult(ecdsa.GenerateKey(curves[kind], rand.Reader))
+	case curvesByName[kind] != nil:
+		return c.keyResult(ecdsa.GenerateKey(curvesByName[kind], rand.Reader))
 	}
-	return nil, errKeyKind
+	return nil, errUnsupportedKeyType
 }
 
-// rsaGenerators limits the CPU cores that RSA key generation can occupy on a node.
-var rsaGenerators = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
+// rsaKeyGenSlots limits the CPU cores that RSA key generation can occupy on a node.
+var rsaKeyGenSlots = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
 
 // generateRSA runs the search for primes, which can take seconds and cannot be interrupted, in a goroutine. A request
 // that reaches its deadline leaves the goroutine behind, and the goroutine holds its slot until it finishes.
 func (c *Call) generateRSA(bits int) (*rsa.PrivateKey, error) {
 	const signaturesPerKey = 80 // the average cost of the search
-	c.Charge(signaturesPerKey * keyInfo{Kind: kindRSA, Private: true, Bits: bits}.fuel())
+	c.Charge(signaturesPerKey * keyInfo{Kind: kindRSA, Private: true, Bits: bits}.operationFuel())
 	ctx, generated := c.Context(), make(chan *rsa.PrivateKey, 1)
 	go func() {
 		select {
-		case rsaGenerators <- struct{}{}:
+		case rsaKeyGenSlots <- struct{}{}:
 			key, _ := rsa.GenerateKey(rand.Reader, bits) // It only fails for sizes below minRSABits.
-			<-rsaGenerators
+			<-rsaKeyGenSlots
 			generated <- key
 		case <-ctx.Done():
 		}

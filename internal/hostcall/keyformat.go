@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	maxKeyData = 64 << 10 // bytes of an encoded key
-	parseFuel  = 100      // per byte of an encoded key or certificate
+	maxEncodedKeyBytes = 64 << 10 // bytes of an encoded key
+	parseFuelPerByte   = 100      // per byte of an encoded key or certificate
 )
 
 // pemFormats maps PEM labels to the formats of their contents.
@@ -55,15 +55,15 @@ func (c *Call) importKey(format string) (any, error) {
 	}
 	var passphrase []byte
 	if c.Has(2) {
-		passphrase = c.kdfInput(2)
+		passphrase = c.kdfInputArg(2)
 	}
 	return c.parseKey(format, data, passphrase)
 }
 
 // parseKey parses PEM or DER, which may be encrypted. A nil passphrase means that none was given.
 func (c *Call) parseKey(format string, data, passphrase []byte) (key any, err error) {
-	if len(data) > maxKeyData {
-		return nil, Errorf(CodeRange, "the encoded key has %d bytes; the limit is %d", len(data), maxKeyData)
+	if len(data) > maxEncodedKeyBytes {
+		return nil, Errorf(CodeRange, "the encoded key has %d bytes; the limit is %d", len(data), maxEncodedKeyBytes)
 	}
 	if format == "pem" {
 		if format, data, err = findPEMKey(data); err != nil {
@@ -86,7 +86,7 @@ func findPEMKey(text []byte) (format string, der []byte, err error) {
 	for block, rest := pem.Decode(trimPEM(text)); block != nil; block, rest = pem.Decode(rest) {
 		switch found := pemFormats[block.Type]; {
 		case block.Headers["DEK-Info"] != "":
-			return "", nil, errKeyEncryption
+			return "", nil, errUnsupportedKeyEncryption
 		case found != "" && strings.Contains(block.Type, "PRIVATE"):
 			return found, block.Bytes, nil
 		case format == "":
@@ -100,7 +100,7 @@ func findPEMKey(text []byte) (format string, der []byte, err error) {
 }
 
 func (c *Call) parseDER(format string, der []byte) (any, error) {
-	c.Charge(parseFuel * len(der))
+	c.Charge(parseFuelPerByte * len(der))
 	switch format {
 	case "spki":
 		return x509.ParsePKIXPublicKey(der)
@@ -149,7 +149,7 @@ func oversizedRSA(n, d, p, q *big.Int) bool {
 }
 
 func parseRawPublic(kind string, data []byte) (any, error) {
-	switch curve := curves[kind]; {
+	switch curve := curvesByName[kind]; {
 	case kind == kindX25519:
 		return ecdh.X25519().NewPublicKey(data)
 	case kind == kindEd25519:
@@ -159,15 +159,15 @@ func parseRawPublic(kind string, data []byte) (any, error) {
 		return ed25519.PublicKey(data), nil
 	case curve != nil:
 		if x, y := elliptic.UnmarshalCompressed(curve, data); x != nil {
-			data = append([]byte{4}, joinIntegers(curve, x, y)...)
+			data = append([]byte{4}, concatFieldElements(curve, x, y)...)
 		}
 		return ecdsa.ParseUncompressedPublicKey(curve, data)
 	}
-	return nil, errKeyKind
+	return nil, errUnsupportedKeyType
 }
 
 func parseRawPrivate(kind string, data []byte) (any, error) {
-	switch curve := curves[kind]; {
+	switch curve := curvesByName[kind]; {
 	case kind == kindX25519:
 		return ecdh.X25519().NewPrivateKey(data)
 	case kind == kindEd25519:
@@ -178,7 +178,7 @@ func parseRawPrivate(kind string, data []byte) (any, error) {
 	case curve != nil:
 		return ecdsa.ParseRawPrivateKey(curve, padToField(curve, data))
 	}
-	return nil, errKeyKind
+	return nil, errUnsupportedKeyType
 }
 
 func fieldSize(curve elliptic.Curve) int { return (curve.Params().BitSize + 7) / 8 }
@@ -191,7 +191,7 @@ func padToField(curve elliptic.Curve, b []byte) []byte {
 	return append(make([]byte, fieldSize(curve)-len(b)), b...)
 }
 
-func joinIntegers(curve elliptic.Curve, a, b *big.Int) []byte {
+func concatFieldElements(curve elliptic.Curve, a, b *big.Int) []byte {
 	return append(padToField(curve, a.Bytes()), padToField(curve, b.Bytes())...)
 }
 
@@ -207,15 +207,15 @@ func rawKey(key any) ([]byte, error) {
 	case interface{ Bytes() ([]byte, error) }: // package ecdsa
 		return key.Bytes()
 	}
-	return nil, errKeyUse
+	return nil, errIncompatibleKey
 }
 
 // keyExport implements key.export(key, format, as PEM, cipher or null, passphrase). The formats are "raw", "jwk" and the
 // DER formats of key.import.
 func keyExport(c *Call) (any, error) {
-	key, format := c.key(0), c.String(1)
+	key, format := c.keyArg(0), c.String(1)
 	if c.Has(3) && format != "pkcs8" {
-		return nil, errKeyEncryption
+		return nil, errUnsupportedKeyEncryption
 	}
 	switch format {
 	case "raw":
@@ -226,7 +226,7 @@ func keyExport(c *Call) (any, error) {
 	label, der, err := marshalDER(format, key)
 	if err == nil && c.Has(3) {
 		label = "ENCRYPTED " + label
-		der, err = c.encryptPKCS8(der, c.String(3), c.kdfInput(4))
+		der, err = c.encryptPKCS8(der, c.String(3), c.kdfInputArg(4))
 	}
 	if err != nil || !c.Bool(2) {
 		return der, err
@@ -254,5 +254,5 @@ func marshalDER(format string, key any) (label string, der []byte, err error) {
 	case format == "pkcs1" && rsaPublic != nil:
 		return "RSA PUBLIC KEY", x509.MarshalPKCS1PublicKey(rsaPublic), nil
 	}
-	return "", nil, errKeyUse
+	return "", nil, errIncompatibleKey
 }

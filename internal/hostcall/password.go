@@ -22,7 +22,7 @@ const (
 // kdfBcrypt implements kdf.bcrypt(password, salt, cost) and returns the 23 bytes of the hash. Package bcrypt cannot be
 // interrupted and does not accept a salt.
 func kdfBcrypt(c *Call) (any, error) {
-	password, salt, cost := c.Bytes(0), c.Bytes(1), c.intBetween(2, "the bcrypt cost", 4, maxBcryptCost)
+	password, salt, cost := c.Bytes(0), c.Bytes(1), c.intArgInRange(2, "the bcrypt cost", 4, maxBcryptCost)
 	if len(password) > maxBcryptPassword || len(salt) != bcryptSaltSize {
 		return nil, Errorf(CodeRange, "bcrypt needs a password of at most %d bytes and a salt of %d bytes", maxBcryptPassword, bcryptSaltSize)
 	}
@@ -53,13 +53,13 @@ func kdfArgon2(c *Call) (any, error) {
 	} else if variant != "argon2id" {
 		return nil, Errorf(CodeUnsupported, "the variant %.20q is not supported: use argon2id or argon2i", variant)
 	}
-	lanes := c.intBetween(5, "the Argon2 parallelism", 1, 16)
-	memory := c.intBetween(4, "the Argon2 memory cost", 8*lanes, maxArgon2Work)
-	passes := c.intBetween(3, "the Argon2 time cost", 1, min(64, maxArgon2Work/memory))
-	length := c.intBetween(6, "the hash length", 4, 1024)
+	lanes := c.intArgInRange(5, "the Argon2 parallelism", 1, 16)
+	memory := c.intArgInRange(4, "the Argon2 memory cost", 8*lanes, maxArgon2Work)
+	passes := c.intArgInRange(3, "the Argon2 time cost", 1, min(64, maxArgon2Work/memory))
+	length := c.intArgInRange(6, "the hash length", 4, 1024)
 	if err := c.Reserve(memory << 10); err != nil {
 		return nil, err
 	}
 	c.Charge(argon2Fuel * memory * passes)
-	return derive(c.kdfInput(1), c.kdfInput(2), uint32(passes), uint32(memory), uint8(lanes), uint32(length)), nil
+	return derive(c.kdfInputArg(1), c.kdfInputArg(2), uint32(passes), uint32(memory), uint8(lanes), uint32(length)), nil
 }

@@ -55,7 +55,7 @@ var (
 		{"aes-256-cbc", asn1.ObjectIdentifier{2, 16, 840, 1, 101, 3, 4, 1, 42}, 32},
 	}
 
-	errKeyEncryption = Errorf(CodeUnsupported, "encrypted keys are only supported as PKCS #8 with PBKDF2 and AES-CBC: convert the key with `openssl pkcs8 -topk8 -v2 aes-256-cbc`")
+	errUnsupportedKeyEncryption = Errorf(CodeUnsupported, "encrypted keys are only supported as PKCS #8 with PBKDF2 and AES-CBC: convert the key with `openssl pkcs8 -topk8 -v2 aes-256-cbc`")
 )
 
 // decryptPKCS8 decrypts a key. It returns an unencrypted key unchanged.
@@ -72,7 +72,7 @@ func (c *Call) decryptPKCS8(der, passphrase []byte) ([]byte, error) {
 	}
 	var k encryptedKey
 	if _, err := asn1.Unmarshal(der, &k); err != nil || !k.Scheme.ID.Equal(oidPBES2) || !k.Scheme.Params.KDF.ID.Equal(oidPBKDF2) {
-		return nil, errKeyEncryption
+		return nil, errUnsupportedKeyEncryption
 	}
 	return c.cryptPBES2(&k, passphrase, false)
 }
@@ -81,7 +81,7 @@ func (c *Call) encryptPKCS8(der []byte, cipherName string, passphrase []byte) (_
 	const iterations = 2048 // as in OpenSSL
 	i := slices.IndexFunc(pbes2Ciphers, func(p pbes2Cipher) bool { return p.name == cipherName })
 	if i < 0 {
-		return nil, errKeyEncryption
+		return nil, errUnsupportedKeyEncryption
 	}
 	random := make([]byte, 2*aes.BlockSize)
 	_, _ = rand.Read(random) // It never fails.
@@ -104,7 +104,7 @@ func (c *Call) cryptPBES2(k *encryptedKey, passphrase []byte, encrypt bool) ([]b
 	hash, ok := pbes2Hashes[kdf.PRF.Algorithm.String()]
 	i := slices.IndexFunc(pbes2Ciphers, func(p pbes2Cipher) bool { return p.id.Equal(cipher.ID) })
 	if !ok || i < 0 {
-		return nil, errKeyEncryption
+		return nil, errUnsupportedKeyEncryption
 	}
 	key := c.pbkdf2(hash, passphrase, kdf.Salt, kdf.Iterations, pbes2Ciphers[i].keySize)
 	return cryptBlocks("cbc", c.newAES(key), cipher.IV, slices.Clone(k.Data), encrypt, true)

@@ -19,12 +19,12 @@ type signOptions struct {
 	P1363      bool   `json:"p1363"`      // ECDSA: concatenate r and s instead of encoding them in DER
 }
 
-// signScheme decodes the options of key.sign and key.verify.
-func (c *Call) signScheme() (o signOptions, hash crypto.Hash, pss *rsa.PSSOptions) {
+// signOptionsArg decodes the options of key.sign and key.verify.
+func (c *Call) signOptionsArg() (o signOptions, hash crypto.Hash, pss *rsa.PSSOptions) {
 	c.JSON(2, &o)
-	c.Charge(4 * hashFuel * len(c.Bytes(1))) // Ed25519 hashes the message twice with SHA-512.
+	c.Charge(4 * hashFuelPerByte * len(c.Bytes(1))) // Ed25519 hashes the message twice with SHA-512.
 	if o.Hash != "" || o.PSS {
-		hash = c.hashNamed(o.Hash)
+		hash = c.hashByName(o.Hash)
 	}
 	if o.PSS && o.SaltLength != nil {
 		pss = &rsa.PSSOptions{SaltLength: *o.SaltLength}
@@ -40,9 +40,9 @@ func (c *Call) signScheme() (o signOptions, hash crypto.Hash, pss *rsa.PSSOption
 
 // keySign implements key.sign(private key, input, signOptions). The input is a digest, except for Ed25519.
 func keySign(c *Call) (any, error) {
-	o, hash, pss := c.signScheme()
+	o, hash, pss := c.signOptionsArg()
 	input := c.Bytes(1)
-	switch key := c.key(0).(type) {
+	switch key := c.keyArg(0).(type) {
 	case *rsa.PrivateKey:
 		if o.PSS {
 			return rsa.SignPSS(rand.Reader, key, hash, input, pss)
@@ -56,20 +56,20 @@ func keySign(c *Call) (any, error) {
 		if err != nil {
 			return nil, err
 		}
-		return joinIntegers(key.Curve, r, s), nil
+		return concatFieldElements(key.Curve, r, s), nil
 	case ed25519.PrivateKey:
 		if hash == 0 {
 			return ed25519.Sign(key, input), nil
 		}
 	}
-	return nil, errKeyUse
+	return nil, errIncompatibleKey
 }
 
 // keyVerify implements key.verify(key, input, signOptions, signature).
 func keyVerify(c *Call) (any, error) {
-	o, hash, pss := c.signScheme()
+	o, hash, pss := c.signOptionsArg()
 	input, signature := c.Bytes(1), c.Bytes(3)
-	switch key := publicOf(c.key(0)).(type) {
+	switch key := publicKeyOf(c.keyArg(0)).(type) {
 	case *rsa.PublicKey:
 		if o.PSS {
 			return rsa.VerifyPSS(key, hash, input, signature, pss) == nil, nil
@@ -86,14 +86,14 @@ func keyVerify(c *Call) (any, error) {
 			return ed25519.Verify(key, input, signature), nil
 		}
 	}
-	return nil, errKeyUse
+	return nil, errIncompatibleKey
 }
 
-// keyRecover implements key.recover(RSA key, signature). It returns the input of a PKCS #1 v1.5 signature.
-func keyRecover(c *Call) (any, error) {
-	key, ok := publicOf(c.key(0)).(*rsa.PublicKey)
+// keyRecoverSignedInput implements key.recover(RSA key, signature). It returns the input of a PKCS #1 v1.5 signature.
+func keyRecoverSignedInput(c *Call) (any, error) {
+	key, ok := publicKeyOf(c.keyArg(0)).(*rsa.PublicKey)
 	if !ok {
-		return nil, errKeyUse
+		return nil, errIncompatibleKey
 	}
 	signature := c.Bytes(1)
 	if len(signature) != key.Size() {
@@ -106,33 +106,33 @@ func keyRecover(c *Call) (any, error) {
 
 // keyEncrypt implements key.encrypt(RSA key, data, hash, label). It uses OAEP, or PKCS #1 v1.5 if the hash is null.
 func keyEncrypt(c *Call) (any, error) {
-	key, ok := publicOf(c.key(0)).(*rsa.PublicKey)
+	key, ok := publicKeyOf(c.keyArg(0)).(*rsa.PublicKey)
 	if !ok {
-		return nil, errKeyUse
+		return nil, errIncompatibleKey
 	}
 	if !c.Has(2) {
 		//lint:ignore SA1019 Existing services require this padding. Decryption, where the weakness lies, is not offered.
 		return rsa.EncryptPKCS1v15(rand.Reader, key, c.Bytes(1))
 	}
-	return rsa.EncryptOAEP(c.hashNamed(c.String(2)).New(), rand.Reader, key, c.Bytes(1), c.kdfInput(3))
+	return rsa.EncryptOAEP(c.hashByName(c.String(2)).New(), rand.Reader, key, c.Bytes(1), c.kdfInputArg(3))
 }
 
 // keyDecrypt implements key.decrypt(RSA private key, data, hash, label) with OAEP.
 func keyDecrypt(c *Call) (any, error) {
-	key, ok := c.key(0).(*rsa.PrivateKey)
+	key, ok := c.keyArg(0).(*rsa.PrivateKey)
 	if !ok {
-		return nil, errKeyUse
+		return nil, errIncompatibleKey
 	}
-	return rsa.DecryptOAEP(c.hashNamed(c.String(2)).New(), nil, key, c.Bytes(1), c.kdfInput(3))
+	return rsa.DecryptOAEP(c.hashByName(c.String(2)).New(), nil, key, c.Bytes(1), c.kdfInputArg(3))
 }
 
-// keyAgree implements key.agree(private key, the peer's key) and returns the ECDH or X25519 shared secret.
-func keyAgree(c *Call) (any, error) {
-	private, err := asECDH[*ecdh.PrivateKey](c.key(0))
+// keyDeriveSharedSecret implements key.agree(private key, the peer's key) and returns the ECDH or X25519 shared secret.
+func keyDeriveSharedSecret(c *Call) (any, error) {
+	private, err := asECDH[*ecdh.PrivateKey](c.keyArg(0))
 	if err != nil {
 		return nil, err
 	}
-	public, err := asECDH[*ecdh.PublicKey](publicOf(c.key(1)))
+	public, err := asECDH[*ecdh.PublicKey](publicKeyOf(c.keyArg(1)))
 	if err != nil {
 		return nil, err
 	}
@@ -146,5 +146,5 @@ func asECDH[T any](key any) (converted T, err error) {
 	case interface{ ECDH() (T, error) }:
 		return key.ECDH()
 	}
-	return converted, errKeyUse
+	return converted, errIncompatibleKey
 }

@@ -23,10 +23,10 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/socket"
 )
 
-// Host is the request on whose behalf operations run.
+// Host connects a Session to the request that it serves.
 type Host struct {
-	Context     context.Context // ends with the request
-	MemoryLimit int64           // of the guest, in bytes
+	Context     context.Context // canceled when the request finishes
+	MemoryLimit int64           // the guest's memory limit in bytes
 
 	// Charge deducts fuel. It panics to unwind the guest when the fuel or the time is used up.
 	Charge func(fuel int)
@@ -52,26 +52,26 @@ type Event func() (wake <-chan struct{})
 
 // Session holds the state of the host services for one request.
 type Session struct {
-	host      Host
-	tables    []Ops
-	resources map[int]resource
-	event     Event
-	queries   int   // DNS queries so far
-	used      int64 // bytes that are reserved now
-	taken     int64 // bytes that Host.Take has granted
+	host          Host
+	tables        []Ops
+	resources     map[int]resource
+	event         Event
+	dnsQueryCount int   // DNS queries so far
+	reservedBytes int64 // bytes that are reserved now
+	grantedBytes  int64 // bytes that Host.Take has granted
 }
 
 // resource is host state that the guest refers to by a handle.
 type resource interface{ close(s *Session) }
 
 const (
-	// callFuel is the base cost of a call. One unit of fuel corresponds to about a nanosecond.
-	callFuel = 500
+	// baseCallFuel is the base cost of a call. One unit of fuel corresponds to about a nanosecond.
+	baseCallFuel = 500
 	// bytesPerFuel is the cost of copying a frame. It matches the cost of memory.copy in the guest.
 	bytesPerFuel = 8
-	// freeMemory is the amount that a session may use before it counts against the guest's limit. Counted memory is
-	// returned through a forced garbage collection, which would be too expensive for every small call.
-	freeMemory = 2 << 20
+	// unmeteredMemoryBytes is the amount that a session may use before it counts against the guest's limit. Counted
+	// memory is returned through a forced garbage collection, which would be too expensive for every small call.
+	unmeteredMemoryBytes = 2 << 20
 	// maxResources limits the sockets and compression streams that are open at once.
 	maxResources = 256
 )
@@ -81,10 +81,10 @@ func NewSession(host Host, tables ...Ops) *Session { return &Session{host: host,
 
 // Call runs the operation in a request frame and returns the reply frame. Invalid requests get an error reply.
 func (s *Session) Call(request []byte) []byte {
-	s.host.Charge(callFuel + len(request)/bytesPerFuel)
+	s.host.Charge(baseCallFuel + len(request)/bytesPerFuel)
 	c := &Call{session: s}
-	defer func() { s.Release(c.reserved) }()
-	result, err := c.run(request)
+	defer func() { s.Release(c.reservedBytes) }()
+	result, err := c.dispatch(request)
 	if err != nil {
 		return ErrorReply(err)
 	}
@@ -110,18 +110,18 @@ func (s *Session) TakeEvent() Event {
 // Reserve counts host memory against the guest's limit until Release. Released memory can be reserved again, but the
 // peak stays counted until the request ends.
 func (s *Session) Reserve(bytes int64) error {
-	if more := s.used + bytes - freeMemory - s.taken; more > 0 {
+	if more := s.reservedBytes + bytes - unmeteredMemoryBytes - s.grantedBytes; more > 0 {
 		if !s.host.Take(more) {
 			return Errorf(CodeMemory, "the operation needs %d KiB more memory than is available: use smaller inputs or raise limits.memory", (more+1023)>>10)
 		}
-		s.taken += more
+		s.grantedBytes += more
 	}
-	s.used += bytes
+	s.reservedBytes += bytes
 	return nil
 }
 
-// Release ends a reservation.
-func (s *Session) Release(bytes int64) { s.used -= bytes }
+// Release returns memory that was reserved with Reserve.
+func (s *Session) Release(bytes int64) { s.reservedBytes -= bytes }
 
 // Close releases all resources.
 func (s *Session) Close() {
@@ -135,8 +135,8 @@ func (s *Session) Close() {
 // refers to another resource.
 var lastHandle atomic.Int64
 
-// add registers a resource and returns its handle. It closes the resource if too many are open.
-func (s *Session) add(r resource) (int, error) {
+// addResource registers a resource and returns its handle. It closes the resource if too many are open.
+func (s *Session) addResource(r resource) (int, error) {
 	if len(s.resources) >= maxResources {
 		r.close(s)
 		return 0, Errorf("EMFILE", "%d sockets and compression streams are open in this request: close some", maxResources)

@@ -43,8 +43,8 @@ func newGuest(t testing.TB) *guest {
 		Await:  func(wait func()) { wait() },
 	}, Standard)
 	t.Cleanup(func() {
-		if g.Close(); g.used != 0 {
-			t.Errorf("%d bytes are still reserved after Close", g.used)
+		if g.Close(); g.reservedBytes != 0 {
+			t.Errorf("%d bytes are still reserved after Close", g.reservedBytes)
 		}
 	})
 	return g
@@ -76,7 +76,7 @@ func (g *guest) send(frame []byte) (result any) {
 	if int(header>>tagBits) != len(payload) {
 		g.t.Fatalf("the reply announces %d bytes and has %d", header>>tagBits, len(payload))
 	}
-	switch tag(header % (1 << tagBits)) {
+	switch valueTag(header % (1 << tagBits)) {
 	case tagNull:
 		return nil
 	case tagBool:

@@ -11,36 +11,36 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/socket"
 )
 
-// connection is a TCP connection. No operation on it blocks: the guest uses socket.wait and tries again.
-type connection struct {
-	socket *socket.Socket
-	memory int64
-	buffer []byte
-	tls    *tlsInfo // nil without TLS; the handshake fills it in before the socket settles
+// tcpConnection is a TCP connection. No operation on it blocks: the guest uses socket.wait and tries again.
+type tcpConnection struct {
+	socket        *socket.Socket
+	reservedBytes int64
+	buffer        []byte
+	tls           *tlsInfo // nil without TLS; the handshake fills it in before the socket settles
 }
 
-const readSize = 32 << 10
+const socketReadSize = 32 << 10
 
-func (n *connection) close(s *Session) {
+func (n *tcpConnection) close(s *Session) {
 	n.socket.Close()
-	s.Release(n.memory)
+	s.Release(n.reservedBytes)
 }
 
 // socketConnect implements socket.connect(host, port). It starts to connect and returns a handle.
 func socketConnect(c *Call) (any, error) {
-	host, port := c.hostName(0), c.intBetween(1, "the port", 1, 65535)
+	host, port := c.hostNameArg(0), c.intArgInRange(1, "the port", 1, 65535)
 	if c.session.host.Connect == nil {
 		return nil, Errorf("EACCES", "outbound connections are not available")
 	}
-	if err := c.session.Reserve(readSize); err != nil {
+	if err := c.session.Reserve(socketReadSize); err != nil {
 		return nil, err
 	}
-	return c.session.add(&connection{socket: c.session.host.Connect(net.JoinHostPort(host, strconv.Itoa(port))), memory: readSize})
+	return c.session.addResource(&tcpConnection{socket: c.session.host.Connect(net.JoinHostPort(host, strconv.Itoa(port))), reservedBytes: socketReadSize})
 }
 
 // socketWait implements socket.wait(handle, "open", "read" or "write") and returns an Event.
 func socketWait(c *Call) (any, error) {
-	s, condition := resourceOf[*connection](c).socket, c.String(1)
+	s, condition := resourceOf[*tcpConnection](c).socket, c.String(1)
 	return Event(func() <-chan struct{} {
 		var ready bool
 		switch condition {
@@ -61,7 +61,7 @@ func socketWait(c *Call) (any, error) {
 // socketInfo implements socket.info(handle). It describes an open connection, fails if the connection or its TLS
 // handshake failed, and returns null while either is in progress.
 func socketInfo(c *Call) (any, error) {
-	n := resourceOf[*connection](c)
+	n := resourceOf[*tcpConnection](c)
 	if settled, err := n.socket.Settled(); !settled || err != nil {
 		return nil, NetworkError(err)
 	}
@@ -75,28 +75,28 @@ func socketInfo(c *Call) (any, error) {
 
 // socketRead implements socket.read(handle). It returns the bytes that have arrived, possibly none, or null at the end.
 func socketRead(c *Call) (any, error) {
-	n := resourceOf[*connection](c)
+	n := resourceOf[*tcpConnection](c)
 	if n.buffer == nil {
-		n.buffer = make([]byte, readSize)
+		n.buffer = make([]byte, socketReadSize)
 	}
 	size, err := n.socket.Read(n.buffer)
 	if err == io.EOF {
 		return nil, nil
 	}
-	c.Charge(cipherFuel * size)
+	c.Charge(cipherFuelPerByte * size)
 	return n.buffer[:size], NetworkError(err)
 }
 
 // socketWrite implements socket.write(handle, data) and returns the number of bytes accepted, possibly 0.
 func socketWrite(c *Call) (any, error) {
-	size, err := resourceOf[*connection](c).socket.Write(c.Bytes(1))
-	c.Charge(cipherFuel * size)
+	size, err := resourceOf[*tcpConnection](c).socket.Write(c.Bytes(1))
+	c.Charge(cipherFuelPerByte * size)
 	return size, NetworkError(err)
 }
 
-// socketEnd implements socket.end(handle), which closes the sending half.
-func socketEnd(c *Call) (any, error) {
-	resourceOf[*connection](c).socket.CloseWrite()
+// socketCloseWrite implements socket.end(handle), which closes the sending half.
+func socketCloseWrite(c *Call) (any, error) {
+	resourceOf[*tcpConnection](c).socket.CloseWrite()
 	return nil, nil
 }
 

@@ -59,16 +59,16 @@ var tlsVersions = map[string]uint16{
 
 // socketStartTLS implements socket.startTLS(handle, tlsOptions). The guest then waits for "open" again.
 func socketStartTLS(c *Call) (any, error) {
-	n := resourceOf[*connection](c)
+	n := resourceOf[*tcpConnection](c)
 	var o tlsOptions
 	c.JSON(1, &o)
 	size := len(c.args[1].payload)
-	c.Charge(handshakeFuel + parseFuel*size)
+	c.Charge(handshakeFuel + parseFuelPerByte*size)
 	memory := int64(tlsMemory + 4*size)
 	if err := c.session.Reserve(memory); err != nil {
 		return nil, err
 	}
-	n.memory += memory
+	n.reservedBytes += memory
 	info := &tlsInfo{}
 	config, err := c.tlsConfig(o, info)
 	if err != nil {
@@ -112,8 +112,8 @@ func (c *Call) tlsConfig(o tlsOptions, info *tlsInfo) (*tls.Config, error) {
 		// VerifyConnection replaces the standard verification, so that the guest learns the result in every case.
 		InsecureSkipVerify: true,
 		VerifyConnection: func(state tls.ConnectionState) error {
-			info.describe(state)
-			if info.Unverified = verifyServer(state.PeerCertificates, roots, o); info.Unverified != nil && !o.Insecure {
+			info.fillFromState(state)
+			if info.Unverified = verifyServerChain(state.PeerCertificates, roots, o); info.Unverified != nil && !o.Insecure {
 				return info.Unverified
 			}
 			return nil
@@ -139,8 +139,8 @@ func (c *Call) clientCertificate(o tlsOptions) (*tls.Certificate, error) {
 	return cert, nil
 }
 
-// verifyServer checks a chain and returns nil, or an error with the code that OpenSSL uses.
-func verifyServer(chain []*x509.Certificate, roots *x509.CertPool, o tlsOptions) *Error {
+// verifyServerChain checks a chain and returns nil, or an error with the code that OpenSSL uses.
+func verifyServerChain(chain []*x509.Certificate, roots *x509.CertPool, o tlsOptions) *Error {
 	intermediates := x509.NewCertPool()
 	for _, cert := range chain[1:] {
 		intermediates.AddCert(cert)
@@ -169,7 +169,7 @@ func verifyServer(chain []*x509.Certificate, roots *x509.CertPool, o tlsOptions)
 	return &Error{Code: code, Message: fmt.Sprintf("verify the certificate of %s: %v", o.ServerName, err)}
 }
 
-func (info *tlsInfo) describe(state tls.ConnectionState) {
+func (info *tlsInfo) fillFromState(state tls.ConnectionState) {
 	const dateLayout = "Jan _2 15:04:05 2006 GMT"
 	info.Version = strings.Replace(tls.VersionName(state.Version), " ", "v", 1)
 	info.Cipher, info.ALPN = tls.CipherSuiteName(state.CipherSuite), state.NegotiatedProtocol
@@ -184,19 +184,19 @@ func (info *tlsInfo) describe(state tls.ConnectionState) {
 			names = append(names, "IP Address:"+ip.String())
 		}
 		info.Certificates = append(info.Certificates, certificateInfo{
-			Raw: cert.Raw, Subject: nameFields(cert.Subject), Issuer: nameFields(cert.Issuer), AltNames: strings.Join(names, ", "),
+			Raw: cert.Raw, Subject: distinguishedNameFields(cert.Subject), Issuer: distinguishedNameFields(cert.Issuer), AltNames: strings.Join(names, ", "),
 			NotBefore: cert.NotBefore.UTC().Format(dateLayout), NotAfter: cert.NotAfter.UTC().Format(dateLayout),
 			Serial: fmt.Sprintf("%X", cert.SerialNumber.Bytes()), CA: cert.IsCA,
 		})
 	}
 }
 
-var nameAttributes = map[string]string{"2.5.4.3": "CN", "2.5.4.6": "C", "2.5.4.7": "L", "2.5.4.8": "ST", "2.5.4.10": "O", "2.5.4.11": "OU"}
+var distinguishedNameOIDs = map[string]string{"2.5.4.3": "CN", "2.5.4.6": "C", "2.5.4.7": "L", "2.5.4.8": "ST", "2.5.4.10": "O", "2.5.4.11": "OU"}
 
-func nameFields(name pkix.Name) map[string]string {
+func distinguishedNameFields(name pkix.Name) map[string]string {
 	fields := map[string]string{}
 	for _, attribute := range name.Names {
-		if short, ok := nameAttributes[attribute.Type.String()]; ok {
+		if short, ok := distinguishedNameOIDs[attribute.Type.String()]; ok {
 			fields[short] = fmt.Sprint(attribute.Value)
 		}
 	}

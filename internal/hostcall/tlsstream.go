@@ -13,15 +13,15 @@ import (
 // tlsStream is a TLS client without a network connection. The guest transports the encrypted bytes itself, as Python's
 // ssl module and asyncio expect. Package tls blocks while it waits for input, so it runs in a coroutine.
 type tlsStream struct {
-	conn        *tls.Conn
-	wire        memoryConn
-	resume      func() (struct{}, bool)
-	stop        func()
-	plaintext   bytes.Buffer
-	info        tlsInfo
-	established bool
-	err         error // why the coroutine ended; io.EOF after close_notify
-	memory      int64
+	conn          *tls.Conn
+	transport     memoryConn
+	resume        func() (struct{}, bool)
+	stop          func()
+	plaintext     bytes.Buffer
+	info          tlsInfo
+	established   bool
+	err           error // why the coroutine ended; io.EOF after close_notify
+	reservedBytes int64
 }
 
 // memoryConn is the transport of a tlsStream. It implements the methods that a tls.Conn calls on its own.
@@ -48,27 +48,27 @@ func tlsOpen(c *Call) (any, error) {
 	var o tlsOptions
 	c.JSON(0, &o)
 	size := len(c.args[0].payload)
-	c.Charge(handshakeFuel + parseFuel*size)
-	t := &tlsStream{memory: int64(tlsMemory + 4*chunkSize + 4*size)}
+	c.Charge(handshakeFuel + parseFuelPerByte*size)
+	t := &tlsStream{reservedBytes: int64(tlsMemory + 4*processingChunkSize + 4*size)}
 	config, err := c.tlsConfig(o, &t.info)
 	if err != nil {
 		return nil, err
 	}
-	if err := c.session.Reserve(t.memory); err != nil {
+	if err := c.session.Reserve(t.reservedBytes); err != nil {
 		return nil, err
 	}
-	t.conn = tls.Client(&t.wire, config)
-	t.resume, t.stop = iter.Pull(t.receive)
+	t.conn = tls.Client(&t.transport, config)
+	t.resume, t.stop = iter.Pull(t.receiveLoop)
 	t.resume()
-	return c.session.add(t)
+	return c.session.addResource(t)
 }
 
-// receive runs the handshake and then decrypts the input until the stream ends.
-func (t *tlsStream) receive(yield func(struct{}) bool) {
-	t.wire.yield = yield
+// receiveLoop runs the handshake and then decrypts the input until the stream ends.
+func (t *tlsStream) receiveLoop(yield func(struct{}) bool) {
+	t.transport.yield = yield
 	t.err = t.conn.Handshake()
 	t.established = t.err == nil
-	for buffer := make([]byte, readSize); t.err == nil; {
+	for buffer := make([]byte, socketReadSize); t.err == nil; {
 		var n int
 		n, t.err = t.conn.Read(buffer)
 		t.plaintext.Write(buffer[:n])
@@ -77,31 +77,31 @@ func (t *tlsStream) receive(yield func(struct{}) bool) {
 
 func (t *tlsStream) close(s *Session) {
 	t.stop()
-	s.Release(t.memory)
+	s.Release(t.reservedBytes)
 }
 
-// tlsInput returns the stream and the data of a call. Its limits bound the buffers of the stream.
-func (c *Call) tlsInput() (*tlsStream, []byte) {
+// tlsStreamArgs returns the stream and the data of a call. Its limits bound the buffers of the stream.
+func (c *Call) tlsStreamArgs() (*tlsStream, []byte) {
 	t, data := resourceOf[*tlsStream](c), c.Bytes(1)
-	if len(data) > chunkSize {
-		c.reject(CodeRange, "%s takes at most %d bytes at a time", c.name, chunkSize)
+	if len(data) > processingChunkSize {
+		c.reject(CodeRange, "%s takes at most %d bytes at a time", c.name, processingChunkSize)
 	}
-	c.Charge(cipherFuel * len(data))
+	c.Charge(cipherFuelPerByte * len(data))
 	return t, data
 }
 
 // tlsDecrypt implements tls.decrypt(handle, bytes from the server). It returns plaintext, possibly none, or null after
 // the server's close_notify. An error or the end is only reported once all earlier plaintext has been returned.
 func tlsDecrypt(c *Call) (any, error) {
-	t, data := c.tlsInput()
-	if t.wire.outgoing.Len() > chunkSize {
+	t, data := c.tlsStreamArgs()
+	if t.transport.outgoing.Len() > processingChunkSize {
 		return nil, Errorf(CodeRange, "the TLS stream has unsent output")
 	}
 	if !t.established {
-		c.Charge(parseFuel * len(data))
+		c.Charge(parseFuelPerByte * len(data))
 	}
 	if t.err == nil {
-		t.wire.incoming.Write(data)
+		t.transport.incoming.Write(data)
 		t.resume()
 	}
 	switch {
@@ -116,7 +116,7 @@ func tlsDecrypt(c *Call) (any, error) {
 // tlsEncrypt implements tls.encrypt(handle, plaintext, send close_notify). It returns all bytes that are due to the
 // server, including handshake messages.
 func tlsEncrypt(c *Call) (_ any, err error) {
-	t, data := c.tlsInput()
+	t, data := c.tlsStreamArgs()
 	if !t.established && (len(data) > 0 || c.Bool(2)) {
 		return nil, errors.New("the TLS handshake is not complete")
 	}
@@ -126,7 +126,7 @@ func tlsEncrypt(c *Call) (_ any, err error) {
 	if err == nil && c.Bool(2) {
 		err = t.conn.CloseWrite()
 	}
-	return t.wire.outgoing.Next(t.wire.outgoing.Len()), err
+	return t.transport.outgoing.Next(t.transport.outgoing.Len()), err
 }
 
 // tlsStreamInfo implements tls.info(handle). It returns a tlsInfo, or null while the handshake is in progress.

@@ -38,14 +38,14 @@ func signedAffixes(pattern, sign string, approximate bool) (prefix, suffix strin
 var affixSymbols = map[rune]string{'-': "minusSign", '+': "plusSign", '~': "approximatelySign", '%': "percentSign", '¤': "currency"}
 
 // affixParts replaces the symbols in the prefix or suffix of a number pattern.
-func (f *numberFormat) affixParts(affix string) (out parts) {
+func (f *numberFormat) affixParts(affix string) (out formatParts) {
 	var text string
 	flush := func() {
-		kind := literal
+		kind := literalPartType
 		if f.notation == "compact" && strings.ContainsFunc(text, unicode.IsLetter) {
 			kind = "compact"
 		}
-		out, text = append(out, padded(kind, text)...), ""
+		out, text = append(out, splitPadding(kind, text)...), ""
 	}
 	quoted := false
 	for _, r := range affix {
@@ -58,30 +58,30 @@ func (f *numberFormat) affixParts(affix string) (out parts) {
 			flush()
 			value := f.symbol
 			if kind != "currency" {
-				value = f.get(kind)
+				value = f.symbolOrPattern(kind)
 			}
 			if kind == "percentSign" && f.style == "unit" {
 				kind = "unit"
 			}
-			out = append(out, padded(kind, value)...)
+			out = append(out, splitPadding(kind, value)...)
 		}
 	}
 	flush()
 	return out
 }
 
-// joined concatenates the number and its affixes. A no-break space separates a currency's letters from the digits:
+// joinAffixes concatenates the number and its affixes. A no-break space separates a currency's letters from the digits:
 // "CHF 5" but "$5".
-func (n numberLayout) joined() parts {
-	space := func(affix, digits part, inner, outer func(string) (rune, int)) parts {
+func (n numberLayout) joinAffixes() formatParts {
+	space := func(affix, digits formatPart, inner, outer func(string) (rune, int)) formatParts {
 		letter, _ := inner(affix.Value)
 		digit, _ := outer(digits.Value)
 		if affix.Type == "currency" && !unicode.IsSymbol(letter) && unicode.IsDigit(digit) {
-			return single(literal, "\u00a0")
+			return singlePart(literalPartType, "\u00a0")
 		}
 		return nil
 	}
-	var before, after parts
+	var before, after formatParts
 	if len(n.digits) > 0 && len(n.prefix) > 0 {
 		before = space(n.prefix[len(n.prefix)-1], n.digits[0], utf8.DecodeLastRuneInString, utf8.DecodeRuneInString)
 	}
@@ -91,16 +91,16 @@ func (n numberLayout) joined() parts {
 	return slices.Concat(n.prefix, before, n.digits, after, n.suffix)
 }
 
-// withUnit adds the unit or the spelled-out currency name, if the format has one.
-func (f *numberFormat) withUnit(number parts, category string) parts {
+// addUnitOrCurrencyName adds the unit or the spelled-out currency name, if the format has one.
+func (f *numberFormat) addUnitOrCurrencyName(number formatParts, category string) formatParts {
 	switch {
 	case f.unit != "":
-		return substitute(f.unitPattern(category), "unit", number)
+		return substituteParts(f.unitPattern(category), "unit", number)
 	case f.currency != "" && f.symbol == "":
 		path := "currency/" + f.currency
 		name := cmp.Or(f.locale.pluralForm(path, category), f.locale.Get(path), f.currency)
-		pattern := cmp.Or(f.get("currency/name/"+category), f.get("currency/name/other"), "{0} {1}")
-		return substitute(pattern, literal, number, single("currency", name))
+		pattern := cmp.Or(f.symbolOrPattern("currency/name/"+category), f.symbolOrPattern("currency/name/other"), "{0} {1}")
+		return substituteParts(pattern, literalPartType, number, singlePart("currency", name))
 	}
 	return number
 }

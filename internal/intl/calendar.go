@@ -9,7 +9,7 @@ import (
 // calendar is a calendar system with the names and patterns that a locale has for it.
 type calendar struct {
 	locale    *locale
-	numbering numbering
+	numbering numberingSystem
 	name      string // "gregory", "buddhist" or "persian"
 }
 
@@ -17,26 +17,26 @@ type calendar struct {
 var knownCalendars = strings.Fields(`buddhist chinese coptic dangi ethioaa ethiopic gregory hebrew indian islamic
 	islamic-civil islamic-rgsa islamic-tbla islamic-umalqura islamicc iso8601 japanese persian roc`)
 
-func readCalendar(l *locale, o *options) calendar {
-	name := cmp.Or(l.keyword("ca", o.matching("calendar", keywordPattern), knownCalendars...), regionCalendars(l.likely.region)[0])
-	c := calendar{l, l.numbering(o), strings.Replace(name, "iso8601", "gregory", 1)}
-	if c.get("date/full") == "" {
-		o.fail(rangeError(`Intl.DateTimeFormat: the calendar %q is not supported for the locale %s; use "gregory"`, name, l.tag.baseName()))
+func readCalendar(l *locale, o *optionReader) calendar {
+	name := cmp.Or(l.resolveKeyword("ca", o.patternOption("calendar", keywordPattern), knownCalendars...), regionCalendars(l.likely.region)[0])
+	c := calendar{l, l.resolveNumberingSystem(o), strings.Replace(name, "iso8601", "gregory", 1)}
+	if c.cldrValue("date/full") == "" {
+		o.recordError(rangeError(`Intl.DateTimeFormat: the calendar %q is not supported for the locale %s; use "gregory"`, name, l.tag.baseName()))
 	}
-	o.report("calendar", name)
-	o.report("numberingSystem", c.numbering.name)
+	o.addResolved("calendar", name)
+	o.addResolved("numberingSystem", c.numbering.name)
 	return c
 }
 
-func (c calendar) get(key string) string { return c.locale.Get(c.name, key) }
+func (c calendar) cldrValue(key string) string { return c.locale.Get(c.name, key) }
 
 // joinDateTime combines two patterns in the manner of a date style, as in "July 1 at 2:30".
 func (c calendar) joinDateTime(style string, date, clock datePattern) datePattern {
-	return parseDatePattern(cmp.Or(c.get("atTime/"+style), c.get("dateTime/"+style)), clock, date)
+	return parseDatePattern(cmp.Or(c.cldrValue("atTime/"+style), c.cldrValue("dateTime/"+style)), clock, date)
 }
 
-// values returns the number of each field at a local time. Hours run from 0 to 23.
-func (c calendar) values(t time.Time) [fieldCount]int {
+// fieldValues returns the number of each field at a local time. Hours run from 0 to 23.
+func (c calendar) fieldValues(t time.Time) [fieldCount]int {
 	v := [fieldCount]int{
 		year: t.Year(), month: int(t.Month()), weekday: int(t.Weekday()), day: t.Day(),
 		dayPeriod: t.Hour() / 12, hour: t.Hour(), minute: t.Minute(), second: t.Second(), subsecond: t.Nanosecond() / 1e6,

@@ -21,22 +21,22 @@ import (
 // each comparison. Package collate provides the weights. It has no case ordering or script ordering, and its numeric
 // and punctuation modes differ from ICU's, so those four are implemented here.
 type collator struct {
-	weighers          sync.Pool // of *weigher, which is not safe for concurrent use
+	keyGenerators     sync.Pool // of *weigher, which is not safe for concurrent use
 	sensitivity       string
 	numeric           bool
 	upperFirst        bool
 	ignorePunctuation bool
-	latin             int    // the primary weight of "a"
-	native            [2]int // the range of primary weights that sorts before Latin
+	firstLatinWeight  int    // the primary weight of "a"
+	nativeWeightRange [2]int // the range of primary weights that sorts before Latin
 }
 
-type weigher struct {
+type sortKeyGenerator struct {
 	*collate.Collator
 	buffer collate.Buffer
 }
 
-// maxPrimary is above all primary weights, which have up to 23 bits.
-const maxPrimary = 1 << 23
+// maxPrimaryWeight is above all primary weights, which have up to 23 bits.
+const maxPrimaryWeight = 1 << 23
 
 var caseOrders = []string{"upper", "lower", "false"}
 
@@ -49,45 +49,45 @@ var missingCollations = map[string][]string{
 	"ja": {"unihan"}, "ko": {"searchjl", "unihan"}, "zh": {"unihan", "zhuyin"},
 }
 
-// nativeScripts has, for each script that its languages sort before Latin, two characters that enclose its letters
+// nativeScriptBounds has, for each script that its languages sort before Latin, two characters that enclose its letters
 // in the default order. Han characters come last and need no upper bound.
-var nativeScripts = map[string][2]string{
+var nativeScriptBounds = map[string][2]string{
 	"Grek": {"α", "ⲁ"}, "Cyrl": {"а", "ⰰ"}, "Hebr": {"א", "𐤀"}, "Arab": {"ࠀ", "ܐ"}, "Deva": {"ॐ", "অ"}, "Beng": {"অ", "ੴ"},
 	"Taml": {"ௐ", "అ"}, "Thai": {"ก", "ກ"}, "Kore": {"ᄀ", "あ"}, "Hans": {"ㄅ", ""}, "Hant": {"ㄅ", ""},
 }
 
-func newCollator(l *locale, o *options) *collator {
+func newCollator(l *locale, o *optionReader) *collator {
 	lang := l.tag.language
-	usage := o.reportOneOf("usage", "sort", "sort", "search")
+	usage := o.resolveOneOf("usage", "sort", "sort", "search")
 	missing := slices.Concat(missingCollations[""], missingCollations[lang])
-	order := l.keyword("co", o.matching("collation", keywordPattern), slices.Concat(collations[lang], missing)...)
+	order := l.resolveKeyword("co", o.patternOption("collation", keywordPattern), slices.Concat(collations[lang], missing)...)
 	if slices.Contains(missing, order) {
-		o.fail(rangeError("Intl.Collator: the collation %q is not supported", order))
+		o.recordError(rangeError("Intl.Collator: the collation %q is not supported", order))
 	}
-	caseFirst := l.keyword("kf", o.oneOf("caseFirst", "", caseOrders...), caseOrders...)
+	caseFirst := l.resolveKeyword("kf", o.enumOption("caseFirst", "", caseOrders...), caseOrders...)
 	if lang == "da" || lang == "mt" {
 		caseFirst = cmp.Or(caseFirst, "upper")
 	}
 	c := &collator{
-		sensitivity:       o.reportOneOf("sensitivity", "variant", "base", "accent", "case", "variant"),
-		numeric:           l.keyword("kn", o.values["numeric"], "true", "false") == "true",
+		sensitivity:       o.resolveOneOf("sensitivity", "variant", "base", "accent", "case", "variant"),
+		numeric:           l.resolveKeyword("kn", o.values["numeric"], "true", "false") == "true",
 		upperFirst:        caseFirst == "upper",
-		ignorePunctuation: o.oneOf("ignorePunctuation", strconv.FormatBool(lang == "th"), "true", "false") == "true",
+		ignorePunctuation: o.enumOption("ignorePunctuation", strconv.FormatBool(lang == "th"), "true", "false") == "true",
 	}
-	o.report("ignorePunctuation", c.ignorePunctuation)
-	o.report("collation", cmp.Or(order, "default"))
-	o.report("numeric", c.numeric)
-	o.report("caseFirst", cmp.Or(caseFirst, "false"))
+	o.addResolved("ignorePunctuation", c.ignorePunctuation)
+	o.addResolved("collation", cmp.Or(order, "default"))
+	o.addResolved("numeric", c.numeric)
+	o.addResolved("caseFirst", cmp.Or(caseFirst, "false"))
 
 	table := language.Make(collationTable(l, usage, order))
-	c.weighers.New = func() any { return &weigher{Collator: collate.New(table)} }
-	if bounds, ok := nativeScripts[l.likely.script]; ok {
-		w := c.weighers.Get().(*weigher)
+	c.keyGenerators.New = func() any { return &sortKeyGenerator{Collator: collate.New(table)} }
+	if bounds, ok := nativeScriptBounds[l.likely.script]; ok {
+		w := c.keyGenerators.Get().(*sortKeyGenerator)
 		weight := func(letter string) int {
-			primary, _ := nextPrimary(w.KeyFromString(&w.buffer, letter))
+			primary, _ := nextPrimaryWeight(w.KeyFromString(&w.buffer, letter))
 			return primary
 		}
-		c.latin, c.native = weight("a"), [2]int{weight(bounds[0]), cmp.Or(weight(bounds[1]), maxPrimary)}
+		c.firstLatinWeight, c.nativeWeightRange = weight("a"), [2]int{weight(bounds[0]), cmp.Or(weight(bounds[1]), maxPrimaryWeight)}
 	}
 	return c
 }
@@ -117,11 +117,11 @@ func collationTable(l *locale, usage, order string) string {
 // sortKey(spec, text) returns a string that JavaScript's < operator puts in the collator's order.
 func sortKey(col *collator, c *hostcall.Call) (any, error) {
 	text, err := textArgument(c, 1, 64)
-	return hex.EncodeToString(col.key(text)), err
+	return hex.EncodeToString(col.buildSortKey(text)), err
 }
 
-// key concatenates the weights of the levels that matter: base letters, accents, case and other variants.
-func (c *collator) key(text string) (key []byte) {
+// buildSortKey concatenates the weights of the levels that matter: base letters, accents, case and other variants.
+func (c *collator) buildSortKey(text string) (key []byte) {
 	text = norm.NFC.String(text)
 	if c.numeric {
 		text = prefixNumberLengths(text)
@@ -129,15 +129,15 @@ func (c *collator) key(text string) (key []byte) {
 	if c.ignorePunctuation {
 		text = strings.Join(strings.FieldsFunc(text, func(r rune) bool { return unicode.IsPunct(r) || unicode.IsSpace(r) }), "")
 	}
-	w := c.weighers.Get().(*weigher)
+	w := c.keyGenerators.Get().(*sortKeyGenerator)
 	if len(text) < 1024 { // Do not keep buffers that have grown large.
-		defer c.weighers.Put(w)
+		defer c.keyGenerators.Put(w)
 	}
 	w.buffer.Reset()
-	primary, rest := nextPrimary(w.KeyFromString(&w.buffer, text))
-	for ; primary != 0; primary, rest = nextPrimary(rest) {
-		if primary >= c.latin && (primary < c.native[0] || primary >= c.native[1]) {
-			primary += maxPrimary
+	primary, rest := nextPrimaryWeight(w.KeyFromString(&w.buffer, text))
+	for ; primary != 0; primary, rest = nextPrimaryWeight(rest) {
+		if primary >= c.firstLatinWeight && (primary < c.nativeWeightRange[0] || primary >= c.nativeWeightRange[1]) {
+			primary += maxPrimaryWeight
 		}
 		key = append(key, byte(primary>>16), byte(primary>>8), byte(primary))
 	}
@@ -155,8 +155,8 @@ func (c *collator) key(text string) (key []byte) {
 	return key
 }
 
-// nextPrimary decodes the first weight of a key from package collate. Zero ends the primary level.
-func nextPrimary(key []byte) (weight int, rest []byte) {
+// nextPrimaryWeight decodes the first weight of a key from package collate. Zero ends the primary level.
+func nextPrimaryWeight(key []byte) (weight int, rest []byte) {
 	if key[0] < 0x80 {
 		return int(key[0])<<8 | int(key[1]), key[2:]
 	}

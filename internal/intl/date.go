@@ -15,7 +15,7 @@ import (
 // dateFormat implements Intl.DateTimeFormat.
 type dateFormat struct {
 	calendar
-	zone       zone
+	zone       timeZone
 	pattern    datePattern
 	hourLetter byte
 }
@@ -25,9 +25,10 @@ const hourLetters = "KhHk"
 
 var hourCycles = []string{"h11", "h12", "h23", "h24"}
 
-// components lists the options that select fields, in the order of resolvedOptions, with the skeleton for each value.
-var components = []struct {
-	field  field
+// dateComponents lists the options that select fields, in the order of resolvedOptions, with the skeleton for each
+// value.
+var dateComponents = []struct {
+	field  dateField
 	values map[string]string
 }{
 	{weekday, map[string]string{"short": "E", "long": "EEEE", "narrow": "EEEEE"}},
@@ -44,17 +45,17 @@ var components = []struct {
 }
 
 // newDateFormat creates a format. Method is the name of the Date method that uses it, or "" for the constructor.
-func newDateFormat(l *locale, o *options, method string) *dateFormat {
-	f := &dateFormat{calendar: readCalendar(l, o), zone: readZone(o)}
+func newDateFormat(l *locale, o *optionReader, method string) *dateFormat {
+	f := &dateFormat{calendar: readCalendar(l, o), zone: readTimeZone(o)}
 	cycle := readHourCycle(l, o)
 	f.hourLetter = hourLetters[slices.Index(hourCycles, cycle)]
-	dateStyle, timeStyle := o.oneOf("dateStyle", "", dateStyles...), o.oneOf("timeStyle", "", dateStyles...)
+	dateStyle, timeStyle := o.enumOption("dateStyle", "", dateStyles...), o.enumOption("timeStyle", "", dateStyles...)
 	styled := dateStyle != "" || timeStyle != ""
 	want := readComponents(o, styled)
 	if method == "toLocaleDateString" && timeStyle != "" {
-		o.fail(typeError("Invalid option : timeStyle"))
+		o.recordError(typeError("Invalid option : timeStyle"))
 	} else if method == "toLocaleTimeString" && dateStyle != "" {
-		o.fail(typeError("Invalid option : dateStyle"))
+		o.recordError(typeError("Invalid option : dateStyle"))
 	}
 	if o.err != nil {
 		return nil
@@ -62,24 +63,24 @@ func newDateFormat(l *locale, o *options, method string) *dateFormat {
 	if styled {
 		f.pattern = f.stylePattern(dateStyle, timeStyle)
 	} else {
-		f.pattern = f.bestPattern(withDefaults(want, method))
+		f.pattern = f.bestPattern(withDefaultDateFields(want, method))
 	}
 
 	shown := f.pattern.skeleton()
 	if shown.has(hour) {
-		o.report("hourCycle", cycle)
-		o.report("hour12", shown[hour].is12Hour())
+		o.addResolved("hourCycle", cycle)
+		o.addResolved("hour12", shown[hour].is12Hour())
 	}
 	if !styled {
 		reportComponents(o, shown)
 	}
-	o.report("dateStyle", dateStyle)
-	o.report("timeStyle", timeStyle)
+	o.addResolved("dateStyle", dateStyle)
+	o.addResolved("timeStyle", timeStyle)
 	return f
 }
 
-func readHourCycle(l *locale, o *options) string {
-	option := o.oneOf("hourCycle", "", hourCycles...)
+func readHourCycle(l *locale, o *optionReader) string {
+	option := o.enumOption("hourCycle", "", hourCycles...)
 	switch o.values["hour12"] {
 	case "true":
 		if l.tag.region == "JP" {
@@ -89,61 +90,61 @@ func readHourCycle(l *locale, o *options) string {
 	case "false":
 		return "h23"
 	}
-	return cmp.Or(l.keyword("hc", option, hourCycles...), defaultHourCycle(l.likely))
+	return cmp.Or(l.resolveKeyword("hc", option, hourCycles...), defaultHourCycle(l.likely))
 }
 
-func defaultHourCycle(likely tag) string {
+func defaultHourCycle(likely languageTag) string {
 	data := cldr.Supplemental()
 	letter := cmp.Or(data.Get("hour", likely.language+"-"+likely.region), data.Get("hour", likely.region), "H")
 	return hourCycles[strings.Index(hourLetters, letter)]
 }
 
-func readComponents(o *options, styled bool) skeleton {
-	o.oneOf("formatMatcher", "", "basic", "best fit")
+func readComponents(o *optionReader, styled bool) skeleton {
+	o.enumOption("formatMatcher", "", "basic", "best fit")
 	var letters string
-	for _, c := range components {
-		name := fields[c.field].name
+	for _, c := range dateComponents {
+		name := dateFieldInfo[c.field].name
 		if c.field == subsecond {
 			name += "Digits"
-			letters += strings.Repeat("S", o.integer(name, 0, 1, 3))
+			letters += strings.Repeat("S", o.intOption(name, 0, 1, 3))
 		} else {
-			letters += c.values[o.oneOf(name, "", slices.Collect(maps.Keys(c.values))...)]
+			letters += c.values[o.enumOption(name, "", slices.Collect(maps.Keys(c.values))...)]
 		}
 		if styled && o.has(name) {
-			o.fail(typeError("Can't set option %s when dateStyle or timeStyle is used", name))
+			o.recordError(typeError("Can't set option %s when dateStyle or timeStyle is used", name))
 		}
 	}
 	return parseDatePattern(letters).skeleton()
 }
 
-// withDefaults adds the fields that a method shows if the options select none.
-func withDefaults(s skeleton, method string) skeleton {
-	hasDate := slices.ContainsFunc([]field{year, month, weekday, day}, s.has)
-	hasTime := slices.ContainsFunc([]field{dayPeriod, hour, minute, second, subsecond}, s.has)
+// withDefaultDateFields adds the fields that a method shows if the options select none.
+func withDefaultDateFields(s skeleton, method string) skeleton {
+	hasDate := slices.ContainsFunc([]dateField{year, month, weekday, day}, s.has)
+	hasTime := slices.ContainsFunc([]dateField{dayPeriod, hour, minute, second, subsecond}, s.has)
 	if !hasDate && (method == "toLocaleDateString" || !hasTime && method != "toLocaleTimeString") {
-		s.add(year, month, day)
+		s.addFields(year, month, day)
 	}
 	if !hasTime && (method == "toLocaleTimeString" || !hasDate && method == "toLocaleString") {
-		s.add(hour, minute, second)
+		s.addFields(hour, minute, second)
 	}
 	return s
 }
 
-func reportComponents(o *options, shown skeleton) {
-	for _, c := range components {
+func reportComponents(o *optionReader, shown skeleton) {
+	for _, c := range dateComponents {
 		t := shown[c.field]
 		if t.letter == 0 {
 			continue
 		}
 		if c.field == subsecond {
-			o.report("fractionalSecondDigits", t.width)
+			o.addResolved("fractionalSecondDigits", t.width)
 		}
 		if c.field != dayPeriod && c.field != zoneName {
-			t.letter = fields[c.field].letters[0]
+			t.letter = dateFieldInfo[c.field].letters[0]
 		}
 		for value, letters := range c.values {
-			if letters[0] == t.letter && (token{letter: t.letter, width: len(letters)}).weight() == t.weight() {
-				o.report(fields[c.field].name, value)
+			if letters[0] == t.letter && (patternToken{letter: t.letter, width: len(letters)}).matchWeight() == t.matchWeight() {
+				o.addResolved(dateFieldInfo[c.field].name, value)
 			}
 		}
 	}
@@ -153,11 +154,11 @@ func (f *dateFormat) bestPattern(want skeleton) datePattern {
 	if want.has(hour) {
 		want[hour].letter = f.hourLetter
 	}
-	return newPatternSet(f.calendar).best(want).withHourLetter(f.hourLetter)
+	return newPatternSet(f.calendar).bestPattern(want).withHourLetter(f.hourLetter)
 }
 
 func (f *dateFormat) stylePattern(dateStyle, timeStyle string) datePattern {
-	date, p := parseDatePattern(f.get("date/"+dateStyle)), parseDatePattern(f.get("time/"+timeStyle))
+	date, p := parseDatePattern(f.cldrValue("date/"+dateStyle)), parseDatePattern(f.cldrValue("time/"+timeStyle))
 	if timeStyle == "" {
 		return date
 	}
@@ -165,30 +166,30 @@ func (f *dateFormat) stylePattern(dateStyle, timeStyle string) datePattern {
 		p = f.joinDateTime(dateStyle, date, p)
 	}
 	if s := p.skeleton(); s[hour].letter != f.hourLetter {
-		s[dayPeriod] = token{}
+		s[dayPeriod] = patternToken{}
 		return f.bestPattern(s)
 	}
 	return p
 }
 
-func (f *dateFormat) format(t time.Time) parts { return f.render(f.pattern, t) }
+func (f *dateFormat) format(t time.Time) formatParts { return f.render(f.pattern, t) }
 
-func (f *dateFormat) render(p datePattern, t time.Time) parts {
+func (f *dateFormat) render(p datePattern, t time.Time) formatParts {
 	t = t.In(f.zone.location)
-	values := f.values(t)
-	out := make(parts, len(p))
+	values := f.fieldValues(t)
+	out := make(formatParts, len(p))
 	for i, tok := range p {
 		if tok.letter == 0 {
-			out[i] = part{Type: literal, Value: tok.text}
+			out[i] = formatPart{Type: literalPartType, Value: tok.text}
 		} else {
-			out[i] = part{Type: fields[tok.field()].name, Value: f.fieldText(tok, values[tok.field()], t)}
+			out[i] = formatPart{Type: dateFieldInfo[tok.field()].name, Value: f.fieldText(tok, values[tok.field()], t)}
 		}
 	}
 	return out
 }
 
 // fieldText formats a field whose numeric value at the local time t is n.
-func (f *dateFormat) fieldText(tok token, n int, t time.Time) string {
+func (f *dateFormat) fieldText(tok patternToken, n int, t time.Time) string {
 	size := min(max(tok.width, 3), 5) - 3
 	form := []string{"abbreviated/", "wide/", "narrow/"}[size]
 	if tok.letter == 'L' || tok.letter == 'c' {
@@ -198,23 +199,23 @@ func (f *dateFormat) fieldText(tok token, n int, t time.Time) string {
 	}
 	switch tok.letter {
 	case 'G':
-		return f.get([]string{"eras/eraAbbr/", "eras/eraNames/", "eras/eraNarrow/"}[size] + strconv.Itoa(n))
+		return f.cldrValue([]string{"eras/eraAbbr/", "eras/eraNames/", "eras/eraNarrow/"}[size] + strconv.Itoa(n))
 	case 'y', 'Y':
 		if tok.width == 2 {
 			n %= 100
 		}
 	case 'M', 'L':
 		if !tok.isNumeric() {
-			return f.get("months/" + form + strconv.Itoa(n))
+			return f.cldrValue("months/" + form + strconv.Itoa(n))
 		}
 	case 'E', 'e', 'c':
-		return f.get("days/" + form + weekdays[n])
+		return f.cldrValue("days/" + form + weekdayKeys[n])
 	case 'a', 'b', 'B':
 		var name string
 		if tok.letter == 'B' {
 			name = f.flexibleDayPeriod("dayPeriods/"+form, t)
 		}
-		return cmp.Or(name, f.get("dayPeriods/"+form+[]string{"am", "pm"}[n]))
+		return cmp.Or(name, f.cldrValue("dayPeriods/"+form+[]string{"am", "pm"}[n]))
 	case 'h':
 		n = (n+11)%12 + 1
 	case 'K':
@@ -222,26 +223,26 @@ func (f *dateFormat) fieldText(tok token, n int, t time.Time) string {
 	case 'k':
 		n = cmp.Or(n, 24)
 	case 'S':
-		return f.numbering.localize(fmt.Sprintf("%03d", n)[:tok.width])
+		return f.numbering.localizeDigits(fmt.Sprintf("%03d", n)[:tok.width])
 	case 'z', 'v', 'O':
 		return f.zone.name(f.numbering, tok, t)
 	}
-	return f.numbering.localize(fmt.Sprintf("%0*d", tok.width, n))
+	return f.numbering.localizeDigits(fmt.Sprintf("%0*d", tok.width, n))
 }
 
 // flexibleDayPeriod returns a phrase such as "in the evening". It never says "midnight", which is ambiguous.
 func (f *dateFormat) flexibleDayPeriod(names string, t time.Time) string {
 	data, shown := cldr.Supplemental(), f.pattern.skeleton()
-	rules := "dayPeriod/" + f.locale.tag.lookup(func(name string) bool { return len(data.Children("dayPeriod", name)) > 0 })
+	rules := "dayPeriod/" + f.locale.tag.longestAvailablePrefix(func(name string) bool { return len(data.Children("dayPeriod", name)) > 0 })
 	now := t.Format("15") + ":00"
 	onTheHour := (!shown.has(minute) || t.Minute() == 0) && (!shown.has(second) || t.Second() == 0)
-	if noon := f.get(names + "noon"); noon != "" && onTheHour && data.Get(rules, "noon/at") == now {
+	if noon := f.cldrValue(names + "noon"); noon != "" && onTheHour && data.Get(rules, "noon/at") == now {
 		return noon
 	}
 	for _, period := range data.Children(rules) {
 		from, before := data.Get(rules, period, "from"), data.Get(rules, period, "before")
 		if from <= now && now < before || from > before && (from <= now || now < before) {
-			return f.get(names + period)
+			return f.cldrValue(names + period)
 		}
 	}
 	return ""

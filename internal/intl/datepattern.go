@@ -5,11 +5,11 @@ import (
 	"strings"
 )
 
-// field identifies a component of a date. Larger units come first.
-type field int
+// dateField identifies a component of a date. Larger units come first.
+type dateField int
 
 const (
-	era field = iota
+	era dateField = iota
 	year
 	month
 	weekday
@@ -23,7 +23,7 @@ const (
 	fieldCount
 )
 
-var fields = [fieldCount]struct {
+var dateFieldInfo = [fieldCount]struct {
 	name       string // the type of its part
 	letters    string // its pattern letters, the usual one first
 	appendItem string // the key of the pattern that adds it to another pattern
@@ -33,24 +33,24 @@ var fields = [fieldCount]struct {
 	{"fractionalSecond", "S", ""}, {"timeZoneName", "vzO", "Timezone"},
 }
 
-// token is either a run of one pattern letter, such as MMM, or literal text (UTS #35, part 4, section 8).
-type token struct {
+// patternToken is either a run of one pattern letter, such as MMM, or literal text (UTS #35, part 4, section 8).
+type patternToken struct {
 	letter byte // 0 for text
 	width  int
 	text   string
 }
 
 // field returns the component that the token shows, or fieldCount for text.
-func (t token) field() field {
+func (t patternToken) field() dateField {
 	for f := range fieldCount {
-		if strings.IndexByte(fields[f].letters, t.letter) >= 0 {
+		if strings.IndexByte(dateFieldInfo[f].letters, t.letter) >= 0 {
 			return f
 		}
 	}
 	return fieldCount
 }
 
-func (t token) isNumeric() bool {
+func (t patternToken) isNumeric() bool {
 	switch t.field() {
 	case era, weekday, dayPeriod, zoneName:
 		return false
@@ -60,16 +60,16 @@ func (t token) isNumeric() bool {
 	return true
 }
 
-func (t token) is12Hour() bool { return t.letter == 'h' || t.letter == 'K' }
+func (t patternToken) is12Hour() bool { return t.letter == 'h' || t.letter == 'K' }
 
 // datePattern is a parsed CLDR date pattern.
-type datePattern []token
+type datePattern []patternToken
 
 // parseDatePattern parses a pattern, replacing the placeholders {0} to {9} with other patterns.
 func parseDatePattern(text string, args ...datePattern) (p datePattern) {
 	addText := func(s string) {
 		if len(p) == 0 || p[len(p)-1].letter != 0 {
-			p = append(p, token{})
+			p = append(p, patternToken{})
 		}
 		p[len(p)-1].text += s
 	}
@@ -83,9 +83,9 @@ func parseDatePattern(text string, args ...datePattern) (p datePattern) {
 			quoted = !quoted
 		case c == '{':
 			p, n = append(p, args[text[1]-'0']...), len("{0}")
-		case !quoted && (token{letter: c}).field() != fieldCount:
+		case !quoted && (patternToken{letter: c}).field() != fieldCount:
 			n = len(text) - len(strings.TrimLeft(text, text[:1]))
-			p = append(p, token{letter: c, width: n})
+			p = append(p, patternToken{letter: c, width: n})
 		default:
 			addText(text[:1])
 		}
@@ -106,7 +106,7 @@ func (p datePattern) withHourLetter(letter byte) datePattern {
 }
 
 // skeleton lists the fields of a pattern and their widths, without order or punctuation.
-type skeleton [fieldCount]token
+type skeleton [fieldCount]patternToken
 
 func (p datePattern) skeleton() (s skeleton) {
 	for _, t := range p {
@@ -117,21 +117,21 @@ func (p datePattern) skeleton() (s skeleton) {
 	return s
 }
 
-func (s skeleton) has(f field) bool { return s[f].letter != 0 }
+func (s skeleton) has(f dateField) bool { return s[f].letter != 0 }
 
 func (s skeleton) isEmpty() bool { return s == skeleton{} }
 
-// add adds fields in their shortest form, unless the skeleton has them already.
-func (s *skeleton) add(list ...field) {
+// addFields adds fields in their shortest form, unless the skeleton has them already.
+func (s *skeleton) addFields(list ...dateField) {
 	for _, f := range list {
 		if !s.has(f) {
-			s[f] = token{letter: fields[f].letters[0], width: 1}
+			s[f] = patternToken{letter: dateFieldInfo[f].letters[0], width: 1}
 		}
 	}
 }
 
-// split separates the date fields from the time fields.
-func (s skeleton) split() (date, clock skeleton) {
+// splitDateAndTime separates the date fields from the time fields.
+func (s skeleton) splitDateAndTime() (date, clock skeleton) {
 	copy(date[:dayPeriod], s[:dayPeriod])
 	copy(clock[dayPeriod:], s[dayPeriod:])
 	return date, clock
@@ -140,12 +140,12 @@ func (s skeleton) split() (date, clock skeleton) {
 // normalized adds the fields that other fields imply, and drops the day period from a 24-hour clock.
 func (s skeleton) normalized() skeleton {
 	if s.has(minute) && s.has(subsecond) {
-		s.add(second)
+		s.addFields(second)
 	}
 	if s[hour].is12Hour() {
-		s.add(dayPeriod)
+		s.addFields(dayPeriod)
 	} else if s.has(hour) {
-		s[dayPeriod] = token{}
+		s[dayPeriod] = patternToken{}
 	}
 	return s
 }

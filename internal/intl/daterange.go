@@ -9,16 +9,16 @@ import (
 
 // formatRange formats two times, writing the fields that they share only once if the locale has a pattern for that
 // (UTS #35, part 4, "Interval Formats"). It returns nil if the format does not show the difference between them.
-func (f *dateFormat) formatRange(from, to time.Time) parts {
+func (f *dateFormat) formatRange(from, to time.Time) formatParts {
 	want := f.pattern.skeleton()
 	if want[dayPeriod].letter == 'a' {
-		want[dayPeriod] = token{}
+		want[dayPeriod] = patternToken{}
 	}
-	differing, visible := f.largestDifference(want, from, to)
+	differing, visible := f.largestDifferingField(want, from, to)
 	if !visible {
 		return nil
 	}
-	date, clock := want.split()
+	date, clock := want.splitDateAndTime()
 	var p datePattern
 	switch {
 	case clock.isEmpty():
@@ -27,45 +27,45 @@ func (f *dateFormat) formatRange(from, to time.Time) parts {
 		if date.isEmpty() {
 			differing = min(differing, year)
 		}
-		for _, unit := range []field{era, year, month, day} {
+		for _, unit := range []dateField{era, year, month, day} {
 			if unit >= differing {
-				want.add(unit)
+				want.addFields(unit)
 			}
 		}
-		p = f.repeated(want)
+		p = f.fallbackRangePattern(want)
 	case date.isEmpty():
 		p = f.intervalPattern(clock, differing)
 	default:
-		if f.closestInterval(clock) == "" {
-			date = unpadded(date)
+		if f.closestIntervalKey(clock) == "" {
+			date = withoutZeroPadding(date)
 		}
-		p = parseDatePattern(f.get("dateTime/medium"), f.intervalPattern(clock, differing), f.bestPattern(date))
+		p = parseDatePattern(f.cldrValue("dateTime/medium"), f.intervalPattern(clock, differing), f.bestPattern(date))
 	}
 	return f.renderRange(p, from, to)
 }
 
-// largestDifference returns the largest field in which two times differ, and whether the format is precise enough to
+// largestDifferingField returns the largest field in which two times differ, and whether the format is precise enough to
 // show that difference.
-func (f *dateFormat) largestDifference(shown skeleton, from, to time.Time) (field, bool) {
-	a, b := f.values(from.In(f.zone.location)), f.values(to.In(f.zone.location))
+func (f *dateFormat) largestDifferingField(shown skeleton, from, to time.Time) (dateField, bool) {
+	a, b := f.fieldValues(from.In(f.zone.location)), f.fieldValues(to.In(f.zone.location))
 	if shown.has(weekday) {
-		shown.add(day)
+		shown.addFields(day)
 	}
 	for unit := range zoneName {
 		if unit != weekday && a[unit] != b[unit] {
-			return unit, slices.ContainsFunc(shown[unit:zoneName], func(t token) bool { return t.letter != 0 })
+			return unit, slices.ContainsFunc(shown[unit:zoneName], func(t patternToken) bool { return t.letter != 0 })
 		}
 	}
 	return 0, false
 }
 
-// repeated returns the pattern that writes both ends of a range in full.
-func (f *dateFormat) repeated(s skeleton) datePattern {
+// fallbackRangePattern returns the pattern that writes both ends of a range in full.
+func (f *dateFormat) fallbackRangePattern(s skeleton) datePattern {
 	p := f.bestPattern(s)
 	var out datePattern
-	for _, piece := range substitute(f.get("intervalFallback"), literal, single("date", ""), single("date", "")) {
-		if piece.Type == literal {
-			out = append(out, token{text: piece.Value})
+	for _, piece := range substituteParts(f.cldrValue("intervalFallback"), literalPartType, singlePart("date", ""), singlePart("date", "")) {
+		if piece.Type == literalPartType {
+			out = append(out, patternToken{text: piece.Value})
 		} else {
 			out = append(out, p...)
 		}
@@ -74,24 +74,24 @@ func (f *dateFormat) repeated(s skeleton) datePattern {
 }
 
 // intervalPattern returns the pattern for a range of dates, or for a range of times on one day.
-func (f *dateFormat) intervalPattern(want skeleton, differing field) datePattern {
-	extended := unpadded(want)
-	if differing < day && f.closestInterval(want) != "" { // "Jan 5" needs a year if the years differ.
+func (f *dateFormat) intervalPattern(want skeleton, differing dateField) datePattern {
+	extended := withoutZeroPadding(want)
+	if differing < day && f.closestIntervalKey(want) != "" { // "Jan 5" needs a year if the years differ.
 		for unit := differing; unit <= month; unit++ {
-			extended.add(unit)
+			extended.addFields(unit)
 		}
 	}
-	key := f.closestInterval(extended)
-	letters := fields[differing].letters
+	key := f.closestIntervalKey(extended)
+	letters := dateFieldInfo[differing].letters
 	if differing == dayPeriod {
-		letters += fields[hour].letters
+		letters += dateFieldInfo[hour].letters
 	}
 	var text string
 	for _, letter := range letters {
-		text = cmp.Or(text, f.get("interval/"+key+"/"+string(letter)))
+		text = cmp.Or(text, f.cldrValue("interval/"+key+"/"+string(letter)))
 	}
 	if text == "" {
-		return f.repeated(want)
+		return f.fallbackRangePattern(want)
 	}
 	p, declared := parseDatePattern(text), parseDatePattern(key).skeleton()
 	for i, t := range p {
@@ -106,9 +106,10 @@ func (f *dateFormat) intervalPattern(want skeleton, differing field) datePattern
 	return p.withHourLetter(f.hourLetter)
 }
 
-// unpadded removes the request for leading zeros from a date, because in intervals the locale alone decides on them.
-func unpadded(s skeleton) skeleton {
-	for _, unit := range []field{month, weekday, day} {
+// withoutZeroPadding removes the leading zeros from a date skeleton, because the locale's interval patterns determine
+// the padding.
+func withoutZeroPadding(s skeleton) skeleton {
+	for _, unit := range []dateField{month, weekday, day} {
 		if width := s[unit].width; width == 2 || unit == weekday && width == 3 {
 			s[unit].width = 1
 		}
@@ -116,8 +117,8 @@ func unpadded(s skeleton) skeleton {
 	return s
 }
 
-// closestInterval returns the key of the closest interval patterns with exactly the wanted fields, or "".
-func (f *dateFormat) closestInterval(want skeleton) (best string) {
+// closestIntervalKey returns the key of the closest interval patterns with exactly the wanted fields, or "".
+func (f *dateFormat) closestIntervalKey(want skeleton) (best string) {
 	const numberForName = 0x100
 	bestDistance := math.MaxInt
 candidates:
@@ -141,10 +142,10 @@ candidates:
 }
 
 // renderRange formats an interval pattern, in which the second time begins at the first repeated field.
-func (f *dateFormat) renderRange(p datePattern, from, to time.Time) parts {
+func (f *dateFormat) renderRange(p datePattern, from, to time.Time) formatParts {
 	var firsts, repeats []int
 	for i, t := range p {
-		if first := slices.IndexFunc(p[:i], func(u token) bool { return u.field() == t.field() }); t.letter != 0 && first >= 0 {
+		if first := slices.IndexFunc(p[:i], func(u patternToken) bool { return u.field() == t.field() }); t.letter != 0 && first >= 0 {
 			firsts, repeats = append(firsts, first), append(repeats, i)
 		}
 	}
@@ -152,7 +153,7 @@ func (f *dateFormat) renderRange(p datePattern, from, to time.Time) parts {
 		return nil
 	}
 	out := append(f.render(p[:repeats[0]], from), f.render(p[repeats[0]:], to)...)
-	out[slices.Min(firsts) : slices.Max(firsts)+1].from("startRange")
-	out[repeats[0] : slices.Max(repeats)+1].from("endRange")
-	return out.from("shared")
+	out[slices.Min(firsts) : slices.Max(firsts)+1].withSource("startRange")
+	out[repeats[0] : slices.Max(repeats)+1].withSource("endRange")
+	return out.withSource("shared")
 }

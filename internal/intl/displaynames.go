@@ -13,32 +13,32 @@ type displayNames struct {
 	dialects    bool // "British English" instead of "English (United Kingdom)"
 }
 
-func newDisplayNames(l *locale, o *options) *displayNames {
+func newDisplayNames(l *locale, o *optionReader) *displayNames {
 	n := &displayNames{
 		locale:  l,
-		style:   o.reportOneOf("style", "long", widths...),
-		kind:    o.reportOneOf("type", "", "language", "region", "script", "currency", "calendar", "dateTimeField"),
-		useCode: o.reportOneOf("fallback", "code", "code", "none") == "code",
+		style:   o.resolveOneOf("style", "long", displayWidths...),
+		kind:    o.resolveOneOf("type", "", "language", "region", "script", "currency", "calendar", "dateTimeField"),
+		useCode: o.resolveOneOf("fallback", "code", "code", "none") == "code",
 	}
-	display := o.oneOf("languageDisplay", "dialect", "dialect", "standard")
+	display := o.enumOption("languageDisplay", "dialect", "dialect", "standard")
 	switch n.kind {
 	case "":
-		o.fail(typeError("Intl.DisplayNames requires the option type"))
+		o.recordError(typeError("Intl.DisplayNames requires the option type"))
 	case "language":
-		o.report("languageDisplay", display)
+		o.addResolved("languageDisplay", display)
 		n.dialects = display == "dialect"
 	}
 	return n
 }
 
-// fieldKeys maps the date fields of ECMA-402 to their keys in CLDR.
-var fieldKeys = map[string]string{
+// cldrFieldKeys maps the date fields of ECMA-402 to their keys in CLDR.
+var cldrFieldKeys = map[string]string{
 	"era": "era", "year": "year", "quarter": "quarter", "month": "month", "weekOfYear": "week", "weekday": "weekday", "day": "day",
 	"dayPeriod": "dayperiod", "hour": "hour", "minute": "minute", "second": "second", "timeZoneName": "zone",
 }
 
-// of returns the name for a code, or "" if there is none.
-func (n *displayNames) of(code string) (string, error) {
+// nameForCode returns the name for a code, or "" if there is none.
+func (n *displayNames) nameForCode(code string) (string, error) {
 	lower, upper := strings.ToLower(code), strings.ToUpper(code)
 	switch {
 	case n.kind == "language":
@@ -54,8 +54,8 @@ func (n *displayNames) of(code string) (string, error) {
 	case n.kind == "calendar" && keywordPattern().MatchString(lower):
 		key := map[string]string{"gregory": "gregorian", "ethioaa": "ethiopic-amete-alem"}[lower]
 		return n.nameOrCode("display/calendar", cmp.Or(key, lower)), nil
-	case n.kind == "dateTimeField" && fieldKeys[code] != "":
-		return n.locale.Get("field", withWidth(fieldKeys[code], n.style), "name"), nil
+	case n.kind == "dateTimeField" && cldrFieldKeys[code] != "":
+		return n.locale.Get("field", keyForWidth(cldrFieldKeys[code], n.style), "name"), nil
 	}
 	return "", rangeError("Intl.DisplayNames: invalid %s code %.80q", n.kind, code)
 }
@@ -77,7 +77,7 @@ func (n *displayNames) nameOrCode(table, code string) string {
 var parenthesesToBrackets = strings.NewReplacer("(", "[", ")", "]", "（", "［", "）", "］")
 
 // languageName names a language and lists in parentheses the subtags that this name does not cover.
-func (n *displayNames) languageName(t tag) string {
+func (n *displayNames) languageName(t languageTag) string {
 	name := n.nameOrCode("language", t.language)
 	if dialect := n.name("language", joinSubtags(t.language, t.script, t.region)); n.dialects && dialect != "" {
 		name, t.script, t.region = dialect, "", ""

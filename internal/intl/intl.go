@@ -17,21 +17,21 @@ import (
 
 // Ops are the host operations of this package.
 var Ops = hostcall.Ops{
-	"intl.resolve":          resolve,
-	"intl.canonicalize":     canonicalize,
+	"intl.resolve":          resolveOptions,
+	"intl.canonicalize":     canonicalizeLocales,
 	"intl.supportedLocales": supportedLocales,
 	"intl.supportedValues":  listSupportedValues,
 	"intl.locale":           constructLocale,
-	"intl.normalize":        normalize,
+	"intl.normalize":        normalizeString,
 	"intl.changeCase":       changeCase,
-	"intl.date":             formatting(formatDate),
-	"intl.number":           formatting(formatNumber),
-	"intl.relativeTime":     formatting(formatRelativeTime),
-	"intl.list":             formatting(formatList),
-	"intl.plural":           method(selectPlural),
-	"intl.displayName":      method(displayName),
-	"intl.sortKey":          method(sortKey),
-	"intl.segment":          method(segment),
+	"intl.date":             formatToPartsOp(formatDate),
+	"intl.number":           formatToPartsOp(formatNumber),
+	"intl.relativeTime":     formatToPartsOp(formatRelativeTime),
+	"intl.list":             formatToPartsOp(formatList),
+	"intl.plural":           formatterOp(selectPlural),
+	"intl.displayName":      formatterOp(displayName),
+	"intl.sortKey":          formatterOp(sortKey),
+	"intl.segment":          formatterOp(segmentText),
 }
 
 // The limits keep each call short, because the deadline is only checked between steps.
@@ -45,34 +45,34 @@ const (
 
 // Fuel costs, in approximate nanoseconds. BenchmarkOperations measures them.
 const (
-	buildFuel  = 300_000 // building a formatter, or choosing a pattern for a range of dates
-	lookupFuel = 50_000  // describing a locale
-	formatFuel = 5_000
-	byteFuel   = 100 // per byte of text
+	buildFormatterFuel = 300_000 // building a formatter, or choosing a pattern for a range of dates
+	localeLookupFuel   = 50_000  // describing a locale
+	formatFuel         = 5_000
+	fuelPerTextByte    = 100 // per byte of text
 )
 
-// specification describes an Intl object.
-type specification struct {
+// formatterSpec describes an Intl object.
+type formatterSpec struct {
 	Service string
 	Locales []string
 	Options map[string]string
 	Method  string // the toLocale*String method of Date whose defaults apply, if any
 }
 
-// instance is a formatter with the data that its constructor returns to the guest.
-type instance struct {
+// formatterInstance is a formatter with the data that its constructor returns to the guest.
+type formatterInstance struct {
 	formatter any
 	Resolved  [][2]any `json:"resolved"`
 	Skipped   string   `json:"skipped"`
 }
 
-var instances, _ = lru.New[string, *instance](cacheEntries) // New only fails for a size below one.
+var formatterCache, _ = lru.New[string, *formatterInstance](cacheEntries) // New only fails for a size below one.
 
-// instanceOf returns the instance for the specification in the first argument.
-func instanceOf(c *hostcall.Call) (*instance, error) {
+// formatterFromArgs returns the instance for the specification in the first argument.
+func formatterFromArgs(c *hostcall.Call) (*formatterInstance, error) {
 	c.Charge(formatFuel)
 	if len(c.Bytes(0)) <= maxSpecBytes {
-		if inst, ok := instances.Get(c.String(0)); ok {
+		if inst, ok := formatterCache.Get(c.String(0)); ok {
 			return inst, nil
 		}
 	}
@@ -80,21 +80,21 @@ func instanceOf(c *hostcall.Call) (*instance, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.Charge(buildFuel)
-	inst, err := build(spec, tags)
+	c.Charge(buildFormatterFuel)
+	inst, err := buildFormatter(spec, tags)
 	if err == nil {
-		instances.Add(c.String(0), inst)
+		formatterCache.Add(c.String(0), inst)
 	}
 	return inst, err
 }
 
 // readSpecification decodes the first argument and parses its locales.
-func readSpecification(c *hostcall.Call) (spec specification, tags []tag, err error) {
+func readSpecification(c *hostcall.Call) (spec formatterSpec, tags []languageTag, err error) {
 	text := c.Bytes(0)
 	if len(text) > maxSpecBytes {
 		return spec, nil, rangeError("Intl: the locales and options exceed the limit of %d KiB", maxSpecBytes>>10)
 	}
-	c.Charge(byteFuel * len(text))
+	c.Charge(fuelPerTextByte * len(text))
 	if err := json.Unmarshal(text, &spec); err != nil {
 		return spec, nil, typeError("invalid Intl specification: %v", err)
 	}
@@ -109,15 +109,15 @@ func readSpecification(c *hostcall.Call) (spec specification, tags []tag, err er
 	return spec, tags, nil
 }
 
-func (s specification) options() *options {
-	o := &options{service: s.Service, values: s.Options}
-	o.oneOf("localeMatcher", "", "lookup", "best fit")
+func (s formatterSpec) options() *optionReader {
+	o := &optionReader{service: s.Service, values: s.Options}
+	o.enumOption("localeMatcher", "", "lookup", "best fit")
 	return o
 }
 
-func build(spec specification, tags []tag) (*instance, error) {
-	l, o := negotiate(spec.Service, tags), spec.options()
-	inst := &instance{Skipped: l.skipped}
+func buildFormatter(spec formatterSpec, tags []languageTag) (*formatterInstance, error) {
+	l, o := negotiateLocale(spec.Service, tags), spec.options()
+	inst := &formatterInstance{Skipped: l.omittedLanguage}
 	switch spec.Service {
 	case "Collator":
 		inst.formatter = newCollator(l, o)
@@ -134,18 +134,18 @@ func build(spec specification, tags []tag) (*instance, error) {
 	case "RelativeTimeFormat":
 		inst.formatter = newRelativeFormat(l, o)
 	case "Segmenter":
-		inst.formatter = granularity(o.reportOneOf("granularity", "grapheme", "grapheme", "word", "sentence"))
+		inst.formatter = segmenterGranularity(o.resolveOneOf("granularity", "grapheme", "grapheme", "word", "sentence"))
 	default:
-		o.fail(typeError("Intl.%.80s is not supported", spec.Service))
+		o.recordError(typeError("Intl.%.80s is not supported", spec.Service))
 	}
 	inst.Resolved = append([][2]any{{"locale", l.tag.String()}}, o.resolved...)
 	return inst, o.err
 }
 
-// method makes an operation whose first argument specifies a formatter of type F.
-func method[F any](run func(F, *hostcall.Call) (any, error)) func(*hostcall.Call) (any, error) {
+// formatterOp makes an operation whose first argument specifies a formatter of type F.
+func formatterOp[F any](run func(F, *hostcall.Call) (any, error)) func(*hostcall.Call) (any, error) {
 	return func(c *hostcall.Call) (any, error) {
-		inst, err := instanceOf(c)
+		inst, err := formatterFromArgs(c)
 		if err != nil {
 			return nil, err
 		}
@@ -157,12 +157,12 @@ func method[F any](run func(F, *hostcall.Call) (any, error)) func(*hostcall.Call
 	}
 }
 
-// formatting makes a method that returns parts if its second argument is true, and otherwise a string.
-func formatting[F any](format func(F, *hostcall.Call) (parts, error)) func(*hostcall.Call) (any, error) {
-	return method(func(f F, c *hostcall.Call) (any, error) {
+// formatToPartsOp makes a method that returns parts if its second argument is true, and otherwise a string.
+func formatToPartsOp[F any](format func(F, *hostcall.Call) (formatParts, error)) func(*hostcall.Call) (any, error) {
+	return formatterOp(func(f F, c *hostcall.Call) (any, error) {
 		out, err := format(f, c)
 		if c.Bool(1) {
-			return out.merged(), err
+			return out.mergeLiterals(), err
 		}
 		return out.String(), err
 	})
@@ -174,7 +174,7 @@ func textArgument(c *hostcall.Call, i, memoryPerByte int) (string, error) {
 	if size > maxTextBytes {
 		return "", rangeError("Intl: the text exceeds the limit of %d MiB; process it in pieces", maxTextBytes>>20)
 	}
-	c.Charge(byteFuel * size)
+	c.Charge(fuelPerTextByte * size)
 	if err := c.Reserve(memoryPerByte * size); err != nil {
 		return "", err
 	}

@@ -54,7 +54,7 @@ func call(op string, args ...any) any { return new(guest).call(op, args...) }
 
 // spec returns a specification. The options have the form "name=value name=value".
 func spec(service, locale, options string) string {
-	s := specification{Service: service, Locales: strings.Fields(locale), Options: map[string]string{}}
+	s := formatterSpec{Service: service, Locales: strings.Fields(locale), Options: map[string]string{}}
 	for option := range strings.FieldsSeq(options) {
 		name, value, _ := strings.Cut(option, "=")
 		s.Options[name] = value
@@ -97,7 +97,7 @@ func TestFuelGrowsWithInput(t *testing.T) {
 		"list":       {spec("ListFormat", "en", ""), false, toJSON([]string{text})},
 	} {
 		var g guest
-		if err, failed := g.call(op, args...).(error); failed || g.fuel < byteFuel*len(text) {
+		if err, failed := g.call(op, args...).(error); failed || g.fuel < fuelPerTextByte*len(text) {
 			t.Errorf("%s: charged %d fuel for %d bytes, error %v", op, g.fuel, len(text), err)
 		}
 	}
@@ -199,7 +199,7 @@ func BenchmarkOperations(b *testing.B) {
 			var g guest
 			for b.Loop() {
 				if name == "resolve" {
-					instances.Purge()
+					formatterCache.Purge()
 				}
 				g.call(strings.TrimSuffix(name, "/range"), args...)
 			}

@@ -13,18 +13,18 @@ type listFormat struct {
 	path   string
 }
 
-func newListFormat(l *locale, o *options) *listFormat {
-	kind := o.reportOneOf("type", "conjunction", "conjunction", "disjunction", "unit")
+func newListFormat(l *locale, o *optionReader) *listFormat {
+	kind := o.resolveOneOf("type", "conjunction", "conjunction", "disjunction", "unit")
 	key := map[string]string{"conjunction": "standard", "disjunction": "or", "unit": "unit"}[kind]
-	return &listFormat{l, "list/" + withWidth(key, o.reportOneOf("style", "long", widths...))}
+	return &listFormat{l, "list/" + keyForWidth(key, o.resolveOneOf("style", "long", displayWidths...))}
 }
 
-func (f *listFormat) format(items []string) (out parts) {
+func (f *listFormat) format(items []string) (out formatParts) {
 	if len(items) == 0 {
 		return nil
 	}
 	// Each pattern joins an item with the rest of the list, so any text after {1} belongs at the very end.
-	var closing parts
+	var closing formatParts
 	last := len(items) - 1
 	for i, item := range items[:last] {
 		var pattern string
@@ -39,16 +39,16 @@ func (f *listFormat) format(items []string) (out parts) {
 			pattern = f.locale.Get(f.path, "middle")
 		}
 		head, tail, _ := strings.Cut(pattern, "{1}")
-		out = append(out, substitute(head, literal, single("element", item))...)
-		closing = append(closing, part{Type: literal, Value: tail})
+		out = append(out, substituteParts(head, literalPartType, singlePart("element", item))...)
+		closing = append(closing, formatPart{Type: literalPartType, Value: tail})
 	}
 	slices.Reverse(closing)
-	return slices.Concat(out, single("element", items[last]), closing)
+	return slices.Concat(out, singlePart("element", items[last]), closing)
 }
 
 var (
-	spanishISound = syntax(`(?s)i.*|hi|hi[^ae].*`)
-	spanishOSound = syntax(`(?s)(o|ho|8).*|11|11 .*`)
+	spanishISound = lazyFullMatchRegexp(`(?s)i.*|hi|hi[^ae].*`)
+	spanishOSound = lazyFullMatchRegexp(`(?s)(o|ho|8).*|11|11 .*`)
 )
 
 // finalPattern returns the pattern that adds the last item. In Spanish and Hebrew, the conjunction depends on how that

@@ -14,14 +14,14 @@ const defaultLocale = "en-US"
 // locale is the result of locale negotiation.
 type locale struct {
 	*cldr.Table
-	tag       tag               // the resolved tag, with the keywords that took effect
-	likely    tag               // the resolved tag with its likely script and region
-	requested map[string]string // the keywords of the requested tag
-	skipped   string            // a preferred language that CLDR has but the embedded data omits
+	tag             languageTag       // the resolved tag, with the keywords that took effect
+	likely          languageTag       // the resolved tag with its likely script and region
+	requested       map[string]string // the keywords of the requested tag
+	omittedLanguage string            // a preferred language that CLDR has but the embedded data omits
 }
 
-// availability returns the test for whether a service supports a tag.
-func availability(service string) func(string) bool {
+// localeSupportFunc returns the test for whether a service supports a tag.
+func localeSupportFunc(service string) func(string) bool {
 	if service == "PluralRules" {
 		return func(name string) bool {
 			return name != "und" && len(cldr.Supplemental().Children("cardinal", name)) > 0
@@ -30,27 +30,27 @@ func availability(service string) func(string) bool {
 	return cldr.Has
 }
 
-// negotiate selects the first requested locale that a service supports, or else the default locale.
-func negotiate(service string, requested []tag) *locale {
+// negotiateLocale selects the first requested locale that a service supports, or else the default locale.
+func negotiateLocale(service string, requested []languageTag) *locale {
 	l, name := &locale{}, defaultLocale
 	for _, t := range requested {
-		if match := t.lookup(availability(service)); match != "" {
+		if match := t.longestAvailablePrefix(localeSupportFunc(service)); match != "" {
 			name, l.requested = match, t.keywords
 			break
 		}
 		if cldr.Supplemental().Get("omitted", t.language) != "" {
-			l.skipped = cmp.Or(l.skipped, t.language)
+			l.omittedLanguage = cmp.Or(l.omittedLanguage, t.language)
 		}
 	}
 	l.tag, _ = parseTag(name) // A prefix of a valid tag is valid.
 	l.likely = l.tag.maximize()
-	l.Table = cldr.Locale(cmp.Or(l.tag.lookup(cldr.Has), defaultLocale))
+	l.Table = cldr.Locale(cmp.Or(l.tag.longestAvailablePrefix(cldr.Has), defaultLocale))
 	return l
 }
 
-// keyword resolves a setting that can come from an option or from the tag's -u- extension. The option has priority.
-// As ECMA-402 requires, values that are not known are skipped.
-func (l *locale) keyword(key, option string, known ...string) string {
+// resolveKeyword resolves a setting that can come from an option or from the tag's -u- extension. The option has
+// priority. As ECMA-402 requires, values that are not known are skipped.
+func (l *locale) resolveKeyword(key, option string, known ...string) string {
 	for _, value := range []string{option, l.requested[key]} {
 		if slices.Contains(known, value) {
 			if value == l.requested[key] {
@@ -67,21 +67,21 @@ func (l *locale) pluralForm(path, category string) string {
 	return cmp.Or(l.Get(path, category), l.Get(path, "other"))
 }
 
-// numbering is a decimal numbering system as a locale writes it.
-type numbering struct {
+// numberingSystem is a decimal numbering system as a locale writes it.
+type numberingSystem struct {
 	locale *locale
 	name   string
 	digits []rune
 }
 
-func (l *locale) numbering(o *options) numbering {
-	name := l.keyword("nu", o.matching("numberingSystem", keywordPattern), cldr.Supplemental().Children("digits")...)
+func (l *locale) resolveNumberingSystem(o *optionReader) numberingSystem {
+	name := l.resolveKeyword("nu", o.patternOption("numberingSystem", keywordPattern), cldr.Supplemental().Children("digits")...)
 	name = cmp.Or(name, l.Get("number/defaultNumberingSystem"))
-	return numbering{l, name, []rune(cldr.Supplemental().Get("digits", name))}
+	return numberingSystem{l, name, []rune(cldr.Supplemental().Get("digits", name))}
 }
 
-// get returns a symbol or a pattern, using those for Latin digits if the numbering system has none.
-func (n numbering) get(key string) string {
+// symbolOrPattern returns a symbol or a pattern, using those for Latin digits if the numbering system has none.
+func (n numberingSystem) symbolOrPattern(key string) string {
 	if value := n.locale.Get("number", n.name, key); value != "" {
 		return value
 	}
@@ -93,8 +93,8 @@ func (n numbering) get(key string) string {
 	return n.locale.Get("number/latn", key)
 }
 
-// localize replaces the ASCII digits in a string.
-func (n numbering) localize(s string) string {
+// localizeDigits replaces the ASCII digits in a string.
+func (n numberingSystem) localizeDigits(s string) string {
 	return strings.Map(func(r rune) rune {
 		if isDigit(r) {
 			return n.digits[r-'0']

@@ -9,8 +9,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/intl/cldr"
 )
 
-// weekdays are CLDR's keys for the days of the week, indexed by time.Weekday.
-var weekdays = []string{"sun", "mon", "tue", "wed", "thu", "fri", "sat"}
+// weekdayKeys are CLDR's keys for the days of the week, indexed by time.Weekday.
+var weekdayKeys = []string{"sun", "mon", "tue", "wed", "thu", "fri", "sat"}
 
 // localeKeywords maps the options and properties of Intl.Locale to the keys of the -u- extension.
 var localeKeywords = map[string]string{
@@ -18,38 +18,38 @@ var localeKeywords = map[string]string{
 }
 
 // applyLocaleOptions overrides the parts of a tag with the options of the Intl.Locale constructor.
-func applyLocaleOptions(t tag, o *options) (tag, error) {
-	t.language = cmp.Or(o.matching("language", languagePattern), t.language)
-	t.script = cmp.Or(o.matching("script", scriptPattern), t.script)
-	t.region = cmp.Or(o.matching("region", regionPattern), t.region)
+func applyLocaleOptions(t languageTag, o *optionReader) (languageTag, error) {
+	t.language = cmp.Or(o.patternOption("language", languagePattern), t.language)
+	t.script = cmp.Or(o.patternOption("script", scriptPattern), t.script)
+	t.region = cmp.Or(o.patternOption("region", regionPattern), t.region)
 	if o.has("variants") {
-		t.variants = strings.Split(o.matching("variants", variantsPattern), "-")
+		t.variants = strings.Split(o.patternOption("variants", variantsPattern), "-")
 	}
-	o.oneOf("hourCycle", "", hourCycles...)
-	o.oneOf("caseFirst", "", caseOrders...)
+	o.enumOption("hourCycle", "", hourCycles...)
+	o.enumOption("caseFirst", "", caseOrders...)
 	if day, err := strconv.ParseUint(o.values["firstDayOfWeek"], 10, 3); err == nil {
-		o.values["firstDayOfWeek"] = weekdays[day%7]
+		o.values["firstDayOfWeek"] = weekdayKeys[day%7]
 	}
 	for name, key := range localeKeywords {
 		if o.has(name) {
-			t.keywords[key] = o.matching(name, keywordPattern)
+			t.keywords[key] = o.patternOption(name, keywordPattern)
 		}
 	}
 	if o.err != nil {
-		return tag{}, o.err
+		return languageTag{}, o.err
 	}
 	return parseTag(t.String())
 }
 
 // describeLocale returns the properties of an Intl.Locale. An empty string stands for undefined.
-func describeLocale(t tag) map[string]any {
+func describeLocale(t languageTag) map[string]any {
 	data, likely := cldr.Supplemental(), t.maximize()
 	week := func(key string) string {
 		return cmp.Or(data.Get("week", key, likely.region), data.Get("week", key, "001"))
 	}
-	isoDay := func(name string) int { return (slices.Index(weekdays, name)+6)%7 + 1 }
+	isoDay := func(name string) int { return (slices.Index(weekdayKeys, name)+6)%7 + 1 }
 	firstDay := week("firstDay")
-	if slices.Contains(weekdays, t.keywords["fw"]) {
+	if slices.Contains(weekdayKeys, t.keywords["fw"]) {
 		firstDay = t.keywords["fw"]
 	}
 	minimalDays, _ := strconv.Atoi(week("minDays"))
@@ -69,7 +69,7 @@ func describeLocale(t tag) map[string]any {
 		"calendars":        preferred("ca", regionCalendars(likely.region)...),
 		"collations":       preferred("co", collations[t.language]...),
 		"hourCycles":       preferred("hc", defaultHourCycle(likely)),
-		"numberingSystems": preferred("nu", negotiate("Locale", []tag{t}).Get("number/defaultNumberingSystem")),
+		"numberingSystems": preferred("nu", negotiateLocale("Locale", []languageTag{t}).Get("number/defaultNumberingSystem")),
 		"textInfo":         map[string]string{"direction": direction},
 		"weekInfo": struct {
 			FirstDay    int   `json:"firstDay"`

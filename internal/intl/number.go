@@ -12,86 +12,86 @@ import (
 
 // numberFormat implements Intl.NumberFormat.
 type numberFormat struct {
-	numbering
-	precision precision
-	plurals   pluralSet
+	numberingSystem
+	precision digitOptions
+	plurals   pluralRuleSet
 
 	style, notation, signDisplay string
 	currency                     string
 	symbol                       string // the currency's symbol or code; empty if its name is spelled out
 	unit, unitDisplay            string // unit is empty if the pattern itself shows a percent sign
 
-	pattern            string // such as "¤#,##0.00;(¤#,##0.00)"
-	compactPath        string // where the compact patterns are in the locale data
-	decimalSign, group string
-	firstGroup         int // digits in the group next to the decimal point; 0 disables grouping
-	otherGroups        int
-	minGrouping        int // digits that must precede the first group for it to be separated
+	pattern                     string // such as "¤#,##0.00;(¤#,##0.00)"
+	compactPath                 string // where the compact patterns are in the locale data
+	decimalSign, groupSeparator string
+	primaryGroupSize            int // digits in the group next to the decimal point; 0 disables grouping
+	secondaryGroupSize          int
+	minGrouping                 int // digits that must precede the first group for it to be separated
 }
 
 var notations = []string{"standard", "scientific", "engineering", "compact"}
 
-func newNumberFormat(l *locale, o *options) *numberFormat {
-	f := &numberFormat{numbering: l.numbering(o), plurals: loadPlurals(l.tag, "cardinal")}
-	f.pattern, f.decimalSign, f.group = f.get("decimal/standard"), f.get("decimal"), f.get("group")
-	o.report("numberingSystem", f.name)
-	f.style = o.reportOneOf("style", "decimal", "decimal", "percent", "currency", "unit")
-	f.notation = o.oneOf("notation", "standard", notations...)
-	compactDisplay := o.oneOf("compactDisplay", "short", "short", "long")
+func newNumberFormat(l *locale, o *optionReader) *numberFormat {
+	f := &numberFormat{numberingSystem: l.resolveNumberingSystem(o), plurals: loadPlurals(l.tag, "cardinal")}
+	f.pattern, f.decimalSign, f.groupSeparator = f.symbolOrPattern("decimal/standard"), f.symbolOrPattern("decimal"), f.symbolOrPattern("group")
+	o.addResolved("numberingSystem", f.name)
+	f.style = o.resolveOneOf("style", "decimal", "decimal", "percent", "currency", "unit")
+	f.notation = o.enumOption("notation", "standard", notations...)
+	compactDisplay := o.enumOption("compactDisplay", "short", "short", "long")
 	f.compactPath = "decimal/" + compactDisplay
 	f.readCurrency(o)
 	f.readUnit(o)
 
 	minFraction, maxFraction := 0, 3
 	if f.style == "currency" && f.notation == "standard" {
-		minFraction = lowDigits(cmp.Or(cldr.Supplemental().Get("currencyDigits", f.currency), "2"))
+		minFraction = parseClampedInt(cmp.Or(cldr.Supplemental().Get("currencyDigits", f.currency), "2"))
 		maxFraction = minFraction
 	} else if f.style == "percent" {
 		maxFraction = 0
 	}
-	f.precision = readPrecision(o, minFraction, maxFraction, f.notation == "compact")
+	f.precision = readDigitOptions(o, minFraction, maxFraction, f.notation == "compact")
 	f.readGrouping(o)
-	o.report("notation", f.notation)
+	o.addResolved("notation", f.notation)
 	if f.notation == "compact" {
-		o.report("compactDisplay", compactDisplay)
+		o.addResolved("compactDisplay", compactDisplay)
 	}
-	f.signDisplay = o.reportOneOf("signDisplay", "auto", "auto", "never", "always", "exceptZero", "negative")
+	f.signDisplay = o.resolveOneOf("signDisplay", "auto", "auto", "never", "always", "exceptZero", "negative")
 	f.precision.reportRounding(o)
 	return f
 }
 
-func (f *numberFormat) readCurrency(o *options) {
-	code := strings.ToUpper(o.matching("currency", currencyPattern))
-	display := o.oneOf("currencyDisplay", "symbol", "code", "symbol", "narrowSymbol", "name")
-	sign := o.oneOf("currencySign", "standard", "standard", "accounting")
+func (f *numberFormat) readCurrency(o *optionReader) {
+	code := strings.ToUpper(o.patternOption("currency", currencyPattern))
+	display := o.enumOption("currencyDisplay", "symbol", "code", "symbol", "narrowSymbol", "name")
+	sign := o.enumOption("currencySign", "standard", "standard", "accounting")
 	if f.style != "currency" {
 		return
 	}
 	if code == "" {
-		o.fail(typeError("Currency code is required with currency style."))
+		o.recordError(typeError("Currency code is required with currency style."))
 	}
-	o.report("currency", code)
-	o.report("currencyDisplay", display)
-	o.report("currencySign", sign)
+	o.addResolved("currency", code)
+	o.addResolved("currencyDisplay", display)
+	o.addResolved("currencySign", sign)
 	own := func(key string) string { return f.locale.Get("currency", code, key) }
 	f.currency = code
-	f.decimalSign = cmp.Or(own("decimal"), f.get("currencyDecimal"), f.decimalSign)
-	f.group = cmp.Or(own("group"), f.get("currencyGroup"), f.group)
+	f.decimalSign = cmp.Or(own("decimal"), f.symbolOrPattern("currencyDecimal"), f.decimalSign)
+	f.groupSeparator = cmp.Or(own("group"), f.symbolOrPattern("currencyGroup"), f.groupSeparator)
 	if display == "name" {
 		return
 	}
-	f.symbol, f.pattern, f.compactPath = code, cmp.Or(own("pattern"), f.get("currency/"+sign)), "currency/short"
+	f.symbol, f.pattern, f.compactPath = code, cmp.Or(own("pattern"), f.symbolOrPattern("currency/"+sign)), "currency/short"
 	if display != "code" {
 		f.symbol = cmp.Or(own(display), own("symbol"), code)
 	}
 }
 
-func (f *numberFormat) readUnit(o *options) {
+func (f *numberFormat) readUnit(o *optionReader) {
 	unit, given := o.values["unit"]
-	display := o.oneOf("unitDisplay", "short", widths...)
+	display := o.enumOption("unitDisplay", "short", displayWidths...)
 	for _, simple := range strings.SplitN(unit, "-per-", 2) {
 		if given && cldr.Supplemental().Get("unit", simple) == "" {
-			o.fail(rangeError("Invalid unit argument for Intl.NumberFormat() '%.80s'", unit))
+			o.recordError(rangeError("Invalid unit argument for Intl.NumberFormat() '%.80s'", unit))
 		}
 	}
 	switch f.style {
@@ -99,56 +99,56 @@ func (f *numberFormat) readUnit(o *options) {
 		f.unit, f.unitDisplay = "percent", "short"
 	case "unit":
 		if !given {
-			o.fail(typeError("Unit is required with unit style."))
+			o.recordError(typeError("Unit is required with unit style."))
 		}
 		f.unit, f.unitDisplay = unit, display
-		o.report("unit", unit)
-		o.report("unitDisplay", display)
+		o.addResolved("unit", unit)
+		o.addResolved("unitDisplay", display)
 	}
 	if f.unit == "percent" && f.unitDisplay != "long" && f.notation != "compact" {
-		f.unit, f.pattern = "", f.get("percent/standard")
+		f.unit, f.pattern = "", f.symbolOrPattern("percent/standard")
 	}
 }
 
-func (f *numberFormat) readGrouping(o *options) {
+func (f *numberFormat) readGrouping(o *optionReader) {
 	grouping := "auto"
 	if f.notation == "compact" {
 		grouping = "min2"
 	}
-	switch grouping = o.oneOf("useGrouping", grouping, "auto", "always", "min2", "false"); grouping {
+	switch grouping = o.enumOption("useGrouping", grouping, "auto", "always", "min2", "false"); grouping {
 	case "false":
-		o.report("useGrouping", false)
+		o.addResolved("useGrouping", false)
 		return
 	case "always":
 		f.minGrouping = 1
 	case "min2":
 		f.minGrouping = 2
 	default:
-		f.minGrouping = lowDigits(f.locale.Get("number/minimumGroupingDigits"))
+		f.minGrouping = parseClampedInt(f.locale.Get("number/minimumGroupingDigits"))
 	}
-	o.report("useGrouping", grouping)
+	o.addResolved("useGrouping", grouping)
 	_, digits, _ := splitNumberPattern(f.pattern)
 	integer, _, _ := strings.Cut(digits, ".")
 	if groups := strings.Split(integer, ","); len(groups) > 1 {
-		f.firstGroup, f.otherGroups = len(groups[len(groups)-1]), len(groups[1])
+		f.primaryGroupSize, f.secondaryGroupSize = len(groups[len(groups)-1]), len(groups[1])
 	}
 }
 
 // numberLayout is a formatted number without its unit or currency name. Ranges can share the affixes.
 type numberLayout struct {
-	prefix, digits, suffix parts
-	category               string
+	prefix, digits, suffix formatParts
+	pluralCategory         string
 }
 
-func (f *numberFormat) format(d decimal) parts {
+func (f *numberFormat) format(d decimal) formatParts {
 	n := f.layout(d, false)
-	return f.withUnit(n.joined(), n.category)
+	return f.addUnitOrCurrencyName(n.joinAffixes(), n.pluralCategory)
 }
 
-func (f *numberFormat) formatRange(from, to decimal) parts {
+func (f *numberFormat) formatRange(from, to decimal) formatParts {
 	a, b := f.layout(from, false), f.layout(to, false)
-	if slices.Equal(a.joined(), b.joined()) {
-		return f.withUnit(f.layout(from, true).joined(), a.category).from("shared")
+	if slices.Equal(a.joinAffixes(), b.joinAffixes()) {
+		return f.addUnitOrCurrencyName(f.layout(from, true).joinAffixes(), a.pluralCategory).withSource("shared")
 	}
 	// Equal affixes are written once, unless they are a single character: "3–5 €" but "$3 – $5".
 	var shared numberLayout
@@ -157,12 +157,12 @@ func (f *numberFormat) formatRange(from, to decimal) parts {
 		shared = a
 		a.prefix, a.suffix, b.prefix, b.suffix = nil, nil, nil, nil
 	}
-	pattern := f.get("range")
+	pattern := f.symbolOrPattern("range")
 	if (affixLength() > 0 || f.showsExponent()) && !strings.Contains(pattern, " ") {
 		pattern = substituteText(pattern, "{0} ", " {1}")
 	}
-	shared.digits = substitute(pattern, literal, a.joined().from("startRange"), b.joined().from("endRange"))
-	return f.withUnit(shared.joined(), f.plurals.rangeCategory(a.category, b.category)).from("shared")
+	shared.digits = substituteParts(pattern, literalPartType, a.joinAffixes().withSource("startRange"), b.joinAffixes().withSource("endRange"))
+	return f.addUnitOrCurrencyName(shared.joinAffixes(), f.plurals.rangeCategory(a.pluralCategory, b.pluralCategory)).withSource("shared")
 }
 
 func (f *numberFormat) showsExponent() bool {
@@ -171,7 +171,7 @@ func (f *numberFormat) showsExponent() bool {
 
 func (f *numberFormat) layout(d decimal, approximate bool) numberLayout {
 	r := f.round(d)
-	n := numberLayout{digits: f.digitParts(r), category: f.plurals.category(r)}
+	n := numberLayout{digits: f.digitParts(r), pluralCategory: f.plurals.category(r)}
 	sign := f.sign(r.decimal)
 	prefix, suffix := signedAffixes(f.pattern, sign, approximate)
 	if compact := f.compactPattern(r); compact != "" {
@@ -190,18 +190,18 @@ func (f *numberFormat) layout(d decimal, approximate bool) numberLayout {
 }
 
 // round scales a number for the style and notation, and rounds it.
-func (f *numberFormat) round(d decimal) rounded {
+func (f *numberFormat) round(d decimal) roundedNumber {
 	if f.style == "percent" {
-		d = d.shift(2)
+		d = d.scaleByPowerOfTen(2)
 	}
 	if d.digits == "" {
-		return f.precision.apply(d)
+		return f.precision.roundNumber(d)
 	}
-	exponent := f.exponentFor(d.point - 1)
-	r := f.precision.apply(d.shift(-exponent))
-	if !r.isZero() && r.point+exponent > d.point { // Rounding added a digit: 999,999 is 1M, not 1000K.
-		exponent = f.exponentFor(d.point)
-		r = f.precision.apply(d.shift(-exponent))
+	exponent := f.exponentFor(d.pointPosition - 1)
+	r := f.precision.roundNumber(d.scaleByPowerOfTen(-exponent))
+	if !r.isZero() && r.pointPosition+exponent > d.pointPosition { // Rounding added a digit: 999,999 is 1M, not 1000K.
+		exponent = f.exponentFor(d.pointPosition)
+		r = f.precision.roundNumber(d.scaleByPowerOfTen(-exponent))
 	}
 	r.exponent = exponent
 	return r
@@ -216,7 +216,7 @@ func (f *numberFormat) exponentFor(magnitude int) int {
 		return magnitude - (magnitude%3+3)%3
 	case "compact":
 		if path, magnitude := f.compactEntry(magnitude); path != "" {
-			_, digits, _ := splitNumberPattern(f.get(path + "other"))
+			_, digits, _ := splitNumberPattern(f.symbolOrPattern(path + "other"))
 			return magnitude - len(digits) + 1
 		}
 	}
@@ -228,8 +228,8 @@ func (f *numberFormat) exponentFor(magnitude int) int {
 func (f *numberFormat) compactEntry(magnitude int) (string, int) {
 	const smallest, largest = 3, 19 // the magnitudes for which CLDR can have patterns
 	for m := min(magnitude, largest); m >= smallest; m-- {
-		path := f.compactPath + "/1" + zeros(m) + "/"
-		if pattern := f.get(path + "other"); pattern == "0" {
+		path := f.compactPath + "/1" + zeroDigits(m) + "/"
+		if pattern := f.symbolOrPattern(path + "other"); pattern == "0" {
 			break
 		} else if pattern != "" {
 			return path, m
@@ -238,22 +238,22 @@ func (f *numberFormat) compactEntry(magnitude int) (string, int) {
 	return "", 0
 }
 
-func (f *numberFormat) compactPattern(r rounded) string {
+func (f *numberFormat) compactPattern(r roundedNumber) string {
 	if f.notation != "compact" || r.exponent == 0 {
 		return ""
 	}
-	path, _ := f.compactEntry(r.point - 1 + r.exponent)
+	path, _ := f.compactEntry(r.pointPosition - 1 + r.exponent)
 	r.exponent = 0
 	var exact string
-	if r.digits == "1" && r.point == 1 && !r.negative {
-		exact = f.get(path + "1")
+	if r.digits == "1" && r.pointPosition == 1 && !r.negative {
+		exact = f.symbolOrPattern(path + "1")
 	}
-	return cmp.Or(exact, f.get(path+f.plurals.category(r)), f.get(path+"other"))
+	return cmp.Or(exact, f.symbolOrPattern(path+f.plurals.category(r)), f.symbolOrPattern(path+"other"))
 }
 
 // sign returns "-", "+" or "".
 func (f *numberFormat) sign(d decimal) string {
-	signless := d.isZero() || d.special == "nan"
+	signless := d.isZero() || d.nonFiniteKind == "nan"
 	switch {
 	case f.signDisplay == "never", signless && (f.signDisplay == "exceptZero" || f.signDisplay == "negative"):
 		return ""
@@ -265,31 +265,31 @@ func (f *numberFormat) sign(d decimal) string {
 	return ""
 }
 
-func (f *numberFormat) digitParts(r rounded) (out parts) {
-	if r.special != "" {
-		return single(r.special, f.get(r.special))
+func (f *numberFormat) digitParts(r roundedNumber) (out formatParts) {
+	if r.nonFiniteKind != "" {
+		return singlePart(r.nonFiniteKind, f.symbolOrPattern(r.nonFiniteKind))
 	}
-	add := func(kind, value string) { out = append(out, part{Type: kind, Value: value}) }
-	integer, fraction := r.split(f.precision.minInteger, r.minFraction)
-	if f.firstGroup > 0 && len(integer) >= f.firstGroup+f.minGrouping {
-		for len(integer) > f.firstGroup {
-			n := (len(integer)-f.firstGroup-1)%f.otherGroups + 1
-			add("integer", f.localize(integer[:n]))
-			add("group", f.group)
+	add := func(kind, value string) { out = append(out, formatPart{Type: kind, Value: value}) }
+	integer, fraction := r.integerAndFraction(f.precision.minInteger, r.minFraction)
+	if f.primaryGroupSize > 0 && len(integer) >= f.primaryGroupSize+f.minGrouping {
+		for len(integer) > f.primaryGroupSize {
+			n := (len(integer)-f.primaryGroupSize-1)%f.secondaryGroupSize + 1
+			add("integer", f.localizeDigits(integer[:n]))
+			add("group", f.groupSeparator)
 			integer = integer[n:]
 		}
 	}
-	add("integer", f.localize(integer))
+	add("integer", f.localizeDigits(integer))
 	if fraction != "" {
 		add("decimal", f.decimalSign)
-		add("fraction", f.localize(fraction))
+		add("fraction", f.localizeDigits(fraction))
 	}
 	if f.showsExponent() {
-		add("exponentSeparator", f.get("exponential"))
+		add("exponentSeparator", f.symbolOrPattern("exponential"))
 		if r.exponent < 0 {
-			out = append(out, padded("exponentMinusSign", f.get("minusSign"))...)
+			out = append(out, splitPadding("exponentMinusSign", f.symbolOrPattern("minusSign"))...)
 		}
-		add("exponentInteger", f.localize(strconv.Itoa(max(r.exponent, -r.exponent))))
+		add("exponentInteger", f.localizeDigits(strconv.Itoa(max(r.exponent, -r.exponent))))
 	}
 	return out
 }

@@ -10,13 +10,13 @@ import (
 	"github.com/perigee-edge/perigee/internal/hostcall"
 )
 
-// resolve(spec) validates a specification and returns its resolved options.
-func resolve(c *hostcall.Call) (any, error) { return instanceOf(c) }
+// resolveOptions(spec) validates a specification and returns its resolved options.
+func resolveOptions(c *hostcall.Call) (any, error) { return formatterFromArgs(c) }
 
-// canonicalize(spec) implements Intl.getCanonicalLocales.
-func canonicalize(c *hostcall.Call) (any, error) {
+// canonicalizeLocales(spec) implements Intl.getCanonicalLocales.
+func canonicalizeLocales(c *hostcall.Call) (any, error) {
 	_, tags, err := readSpecification(c)
-	return uniqueNames(tags), err
+	return uniqueTagStrings(tags), err
 }
 
 // supportedLocales(spec) implements supportedLocalesOf.
@@ -25,11 +25,11 @@ func supportedLocales(c *hostcall.Call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	tags = slices.DeleteFunc(tags, func(t tag) bool { return t.lookup(availability(spec.Service)) == "" })
-	return uniqueNames(tags), spec.options().err
+	tags = slices.DeleteFunc(tags, func(t languageTag) bool { return t.longestAvailablePrefix(localeSupportFunc(spec.Service)) == "" })
+	return uniqueTagStrings(tags), spec.options().err
 }
 
-func uniqueNames(tags []tag) []string {
+func uniqueTagStrings(tags []languageTag) []string {
 	names := []string{}
 	for _, t := range tags {
 		if name := t.String(); !slices.Contains(names, name) {
@@ -41,13 +41,13 @@ func uniqueNames(tags []tag) []string {
 
 // listSupportedValues(key) implements Intl.supportedValuesOf.
 func listSupportedValues(c *hostcall.Call) (any, error) {
-	c.Charge(buildFuel)
+	c.Charge(buildFormatterFuel)
 	return supportedValues(c.String(0))
 }
 
 // constructLocale(spec) returns the properties of an Intl.Locale.
 func constructLocale(c *hostcall.Call) (any, error) {
-	c.Charge(lookupFuel)
+	c.Charge(localeLookupFuel)
 	spec, tags, err := readSpecification(c)
 	if err != nil {
 		return nil, err
@@ -63,7 +63,7 @@ func constructLocale(c *hostcall.Call) (any, error) {
 }
 
 // formatDate(spec, toParts, time, [end]) formats a time or a range, given in milliseconds since 1970.
-func formatDate(f *dateFormat, c *hostcall.Call) (parts, error) {
+func formatDate(f *dateFormat, c *hostcall.Call) (formatParts, error) {
 	const maxTime = 8.64e15 // the range of a JavaScript Date
 	at := func(i int) time.Time { return time.UnixMilli(int64(c.Float(i))) }
 	valid := func(i int) bool { return math.Abs(c.Float(i)) <= maxTime }
@@ -71,24 +71,24 @@ func formatDate(f *dateFormat, c *hostcall.Call) (parts, error) {
 		return nil, rangeError("Invalid time value")
 	}
 	if c.Has(3) {
-		c.Charge(buildFuel)
+		c.Charge(buildFormatterFuel)
 		if out := f.formatRange(at(2), at(3)); out != nil {
 			return out, nil
 		}
 	}
 	out := f.format(at(2))
 	if c.Has(3) {
-		out.from("shared")
+		out.withSource("shared")
 	}
 	if !c.Bool(1) {
 		// CLDR puts a narrow no-break space before "PM". V8 replaces it in strings, which many programs parse.
-		return single(literal, strings.ReplaceAll(out.String(), "\u202f", " ")), nil
+		return singlePart(literalPartType, strings.ReplaceAll(out.String(), "\u202f", " ")), nil
 	}
 	return out, nil
 }
 
 // formatNumber(spec, toParts, number, [end]) formats a number or a range, given as decimal strings.
-func formatNumber(f *numberFormat, c *hostcall.Call) (parts, error) {
+func formatNumber(f *numberFormat, c *hostcall.Call) (formatParts, error) {
 	from, to, err := rangeArguments(c, 2)
 	if err != nil {
 		return nil, err
@@ -112,7 +112,7 @@ func selectPlural(p *pluralRules, c *hostcall.Call) (any, error) {
 }
 
 // formatRelativeTime(spec, toParts, number, unit) formats a time relative to now.
-func formatRelativeTime(f *relativeFormat, c *hostcall.Call) (parts, error) {
+func formatRelativeTime(f *relativeFormat, c *hostcall.Call) (formatParts, error) {
 	d, err := decimalArgument(c, 2)
 	if err != nil {
 		return nil, err
@@ -121,7 +121,7 @@ func formatRelativeTime(f *relativeFormat, c *hostcall.Call) (parts, error) {
 }
 
 // formatList(spec, toParts, items) joins the strings of an array, given as JSON text.
-func formatList(f *listFormat, c *hostcall.Call) (parts, error) {
+func formatList(f *listFormat, c *hostcall.Call) (formatParts, error) {
 	const itemMemory, itemFuel = 1024, 1000
 	text, err := textArgument(c, 2, 16)
 	if err != nil {
@@ -144,7 +144,7 @@ func displayName(n *displayNames, c *hostcall.Call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return n.of(code)
+	return n.nameForCode(code)
 }
 
 // rangeArguments reads the number at index i and, if there is one, the end of the range after it.
@@ -152,7 +152,7 @@ func rangeArguments(c *hostcall.Call, i int) (from, to decimal, err error) {
 	if from, err = decimalArgument(c, i); err != nil || !c.Has(i+1) {
 		return from, to, err
 	}
-	if to, err = decimalArgument(c, i+1); from.special == "nan" || to.special == "nan" {
+	if to, err = decimalArgument(c, i+1); from.nonFiniteKind == "nan" || to.nonFiniteKind == "nan" {
 		err = rangeError("a range cannot start or end with NaN")
 	}
 	return from, to, err
@@ -160,6 +160,6 @@ func rangeArguments(c *hostcall.Call, i int) (from, to decimal, err error) {
 
 func decimalArgument(c *hostcall.Call, i int) (decimal, error) {
 	d, err := parseDecimal(c.String(i))
-	c.Charge(byteFuel * (len(c.Bytes(i)) + abs(d.point)))
+	c.Charge(fuelPerTextByte * (len(c.Bytes(i)) + abs(d.pointPosition)))
 	return d, err
 }

@@ -10,69 +10,69 @@ import (
 	"github.com/perigee-edge/perigee/internal/hostcall"
 )
 
-// options reads the options of an Intl constructor, which the guest has converted to strings, and collects the result
-// of resolvedOptions. After an invalid option, err is set and the readers return defaults, so that constructors need
-// not check each call.
-type options struct {
+// optionReader reads the options of an Intl constructor, which the guest has converted to strings, and collects the
+// result of resolvedOptions. After an invalid option, err is set and the readers return defaults, so that constructors
+// need not check each call.
+type optionReader struct {
 	service  string
 	values   map[string]string
 	resolved [][2]any // names and values, in the order that ECMA-402 specifies
 	err      error
 }
 
-var widths = []string{"long", "short", "narrow"}
+var displayWidths = []string{"long", "short", "narrow"}
 
-func (o *options) fail(err error) { o.err = cmp.Or(o.err, err) }
+func (o *optionReader) recordError(err error) { o.err = cmp.Or(o.err, err) }
 
-func (o *options) has(name string) bool {
+func (o *optionReader) has(name string) bool {
 	_, ok := o.values[name]
 	return ok
 }
 
-// oneOf reads an option that must have one of the allowed values.
-func (o *options) oneOf(name, fallback string, allowed ...string) string {
+// enumOption reads an option that must have one of the allowed values.
+func (o *optionReader) enumOption(name, fallback string, allowed ...string) string {
 	value, ok := o.values[name]
 	if slices.Contains(allowed, value) {
 		return value
 	}
 	if ok {
-		o.fail(rangeError("Value %.80s out of range for Intl.%s options property %s", value, o.service, name))
+		o.recordError(rangeError("Value %.80s out of range for Intl.%s options property %s", value, o.service, name))
 	}
 	return fallback
 }
 
-// matching reads a case-insensitive option that must match a pattern, and returns it in lower case.
-func (o *options) matching(name string, pattern func() *regexp.Regexp) string {
+// patternOption reads a case-insensitive option that must match a pattern, and returns it in lower case.
+func (o *optionReader) patternOption(name string, pattern func() *regexp.Regexp) string {
 	value := strings.ToLower(o.values[name])
 	if o.has(name) && !pattern().MatchString(value) {
-		o.fail(rangeError("Invalid %s: %.80s", name, o.values[name]))
+		o.recordError(rangeError("Invalid %s: %.80s", name, o.values[name]))
 		return ""
 	}
 	return value
 }
 
-// integer reads a number between two inclusive bounds and rounds it down.
-func (o *options) integer(name string, fallback, lowest, highest int) int {
+// intOption reads a number between two inclusive bounds and rounds it down.
+func (o *optionReader) intOption(name string, fallback, lowest, highest int) int {
 	if n, err := strconv.ParseFloat(o.values[name], 64); err == nil && n >= float64(lowest) && n <= float64(highest) {
 		return int(n)
 	}
 	if o.has(name) {
-		o.fail(rangeError("%s value is out of range.", name))
+		o.recordError(rangeError("%s value is out of range.", name))
 	}
 	return fallback
 }
 
-// report adds a property to the resolved options, unless its value is the empty string.
-func (o *options) report(name string, value any) {
+// addResolved adds a property to the resolved options, unless its value is the empty string.
+func (o *optionReader) addResolved(name string, value any) {
 	if value != "" {
 		o.resolved = append(o.resolved, [2]any{name, value})
 	}
 }
 
-// reportOneOf combines oneOf and report.
-func (o *options) reportOneOf(name, fallback string, allowed ...string) string {
-	value := o.oneOf(name, fallback, allowed...)
-	o.report(name, value)
+// resolveOneOf combines enumOption and report.
+func (o *optionReader) resolveOneOf(name, fallback string, allowed ...string) string {
+	value := o.enumOption(name, fallback, allowed...)
+	o.addResolved(name, value)
 	return value
 }
 

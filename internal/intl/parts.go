@@ -6,35 +6,35 @@ import (
 	"unicode"
 )
 
-// part is an element of the result of a formatToParts method.
-type part struct {
+// formatPart is an element of the result of a formatToParts method.
+type formatPart struct {
 	Type   string `json:"type"`
 	Value  string `json:"value"`
 	Unit   string `json:"unit,omitempty"`   // set on the number in a relative time
 	Source string `json:"source,omitempty"` // set in ranges
 }
 
-type parts []part
+type formatParts []formatPart
 
-const literal = "literal"
+const literalPartType = "literal"
 
-func single(kind, value string) parts { return parts{{Type: kind, Value: value}} }
+func singlePart(kind, value string) formatParts { return formatParts{{Type: kind, Value: value}} }
 
-// padded returns text as a part of the given type, with surrounding spaces and direction marks as literals.
-func padded(kind, text string) parts {
+// splitPadding returns text as a part of the given type, with surrounding spaces and direction marks as literals.
+func splitPadding(kind, text string) formatParts {
 	rest := strings.TrimLeftFunc(text, isPadding)
 	core := strings.TrimRightFunc(rest, isPadding)
-	all := parts{{Type: literal, Value: text[:len(text)-len(rest)]}, {Type: kind, Value: core}, {Type: literal, Value: rest[len(core):]}}
-	return slices.DeleteFunc(all, func(p part) bool { return p.Value == "" })
+	all := formatParts{{Type: literalPartType, Value: text[:len(text)-len(rest)]}, {Type: kind, Value: core}, {Type: literalPartType, Value: rest[len(core):]}}
+	return slices.DeleteFunc(all, func(p formatPart) bool { return p.Value == "" })
 }
 
 func isPadding(r rune) bool { return unicode.In(r, unicode.Zs, unicode.Bidi_Control) }
 
-// substitute replaces the placeholders {0} to {9} in a CLDR pattern. The pattern's own text gets the given type.
-func substitute(pattern, kind string, args ...parts) (out parts) {
+// substituteParts replaces the placeholders {0} to {9} in a CLDR pattern. The pattern's own text gets the given type.
+func substituteParts(pattern, kind string, args ...formatParts) (out formatParts) {
 	for {
 		text, rest, found := strings.Cut(pattern, "{")
-		out = append(out, padded(kind, text)...)
+		out = append(out, splitPadding(kind, text)...)
 		if !found {
 			return out
 		}
@@ -45,15 +45,15 @@ func substitute(pattern, kind string, args ...parts) (out parts) {
 
 // substituteText is substitute for plain strings.
 func substituteText(pattern string, args ...string) string {
-	list := make([]parts, len(args))
+	list := make([]formatParts, len(args))
 	for i, arg := range args {
-		list[i] = single(literal, arg)
+		list[i] = singlePart(literalPartType, arg)
 	}
-	return substitute(pattern, literal, list...).String()
+	return substituteParts(pattern, literalPartType, list...).String()
 }
 
-// from sets the source of the parts that have none yet.
-func (ps parts) from(source string) parts {
+// withSource sets the source of the parts that have none yet.
+func (ps formatParts) withSource(source string) formatParts {
 	for i := range ps {
 		if ps[i].Source == "" {
 			ps[i].Source = source
@@ -62,20 +62,20 @@ func (ps parts) from(source string) parts {
 	return ps
 }
 
-// merged joins adjacent literals and drops empty ones.
-func (ps parts) merged() parts {
-	out := make(parts, 0, len(ps))
+// mergeLiterals joins adjacent literals and drops empty ones.
+func (ps formatParts) mergeLiterals() formatParts {
+	out := make(formatParts, 0, len(ps))
 	for _, p := range ps {
-		if last := len(out) - 1; p.Type == literal && last >= 0 && out[last].Type == literal && out[last].Source == p.Source {
+		if last := len(out) - 1; p.Type == literalPartType && last >= 0 && out[last].Type == literalPartType && out[last].Source == p.Source {
 			out[last].Value += p.Value
-		} else if p.Type != literal || p.Value != "" {
+		} else if p.Type != literalPartType || p.Value != "" {
 			out = append(out, p)
 		}
 	}
 	return out
 }
 
-func (ps parts) String() string {
+func (ps formatParts) String() string {
 	var b strings.Builder
 	for _, p := range ps {
 		b.WriteString(p.Value)

@@ -33,7 +33,7 @@ func TestReference(t *testing.T) {
 	total, equal := 0, 0
 	for records := json.NewDecoder(plain); records.More(); {
 		var record struct {
-			Spec    specification
+			Spec    formatterSpec
 			Results []struct {
 				Op   string
 				Args []any

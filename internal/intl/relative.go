@@ -12,33 +12,33 @@ type relativeFormat struct {
 	useWords bool // "yesterday" instead of "1 day ago"
 }
 
-func newRelativeFormat(l *locale, o *options) *relativeFormat {
+func newRelativeFormat(l *locale, o *optionReader) *relativeFormat {
 	f := &relativeFormat{
-		style:    o.reportOneOf("style", "long", widths...),
-		useWords: o.reportOneOf("numeric", "always", "always", "auto") == "auto",
+		style:    o.resolveOneOf("style", "long", displayWidths...),
+		useWords: o.resolveOneOf("numeric", "always", "always", "auto") == "auto",
 	}
-	system := l.numbering(o).name
-	o.report("numberingSystem", system)
-	f.number = newNumberFormat(l, &options{values: map[string]string{"numberingSystem": system}})
+	system := l.resolveNumberingSystem(o).name
+	o.addResolved("numberingSystem", system)
+	f.number = newNumberFormat(l, &optionReader{values: map[string]string{"numberingSystem": system}})
 	return f
 }
 
-func (f *relativeFormat) format(d decimal, unit string) (parts, error) {
-	if d.special != "" {
+func (f *relativeFormat) format(d decimal, unit string) (formatParts, error) {
+	if d.nonFiniteKind != "" {
 		return nil, rangeError("Intl.RelativeTimeFormat requires a finite number")
 	}
 	singular := strings.TrimSuffix(unit, "s")
 	if !slices.Contains([]string{"year", "quarter", "month", "week", "day", "hour", "minute", "second"}, singular) {
 		return nil, rangeError("Invalid unit argument for format() '%.80s'", unit)
 	}
-	l, path := f.number.locale, "field/"+withWidth(singular, f.style)
+	l, path := f.number.locale, "field/"+keyForWidth(singular, f.style)
 	// Like ICU, treat a value that is within half a percent of an integer as that integer.
-	if offset, fraction := d.round(-2, 1, "halfExpand").split(1, 0); f.useWords && fraction == "" {
+	if offset, fraction := d.round(-2, 1, "halfExpand").integerAndFraction(1, 0); f.useWords && fraction == "" {
 		if d.negative && offset != "0" {
 			offset = "-" + offset
 		}
 		if word := l.Get(path, offset); word != "" {
-			return single(literal, word), nil
+			return singlePart(literalPartType, word), nil
 		}
 	}
 	direction := "/future"
@@ -49,8 +49,8 @@ func (f *relativeFormat) format(d decimal, unit string) (parts, error) {
 	for i := range n.digits {
 		n.digits[i].Unit = singular
 	}
-	return substitute(l.pluralForm(path+direction, n.category), literal, n.digits), nil
+	return substituteParts(l.pluralForm(path+direction, n.pluralCategory), literalPartType, n.digits), nil
 }
 
-// withWidth returns CLDR's key for the long, short or narrow form of an entry.
-func withWidth(key, width string) string { return strings.TrimSuffix(key+"-"+width, "-long") }
+// keyForWidth returns CLDR's key for the long, short or narrow form of an entry.
+func keyForWidth(key, width string) string { return strings.TrimSuffix(key+"-"+width, "-long") }

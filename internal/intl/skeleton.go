@@ -10,10 +10,10 @@ import (
 // leaves the weights and tie-breaks open. They follow ICU's, because programs depend on the output of V8.
 type patternSet struct {
 	calendar
-	candidates []candidate
+	candidates []patternCandidate
 }
 
-type candidate struct {
+type patternCandidate struct {
 	skeleton skeleton
 	pattern  datePattern
 	depth    int  // how far the pattern is inherited
@@ -27,26 +27,26 @@ func newPatternSet(c calendar) *patternSet {
 	addDerived := func(text string) {
 		p := parseDatePattern(text)
 		s := p.skeleton().normalized()
-		if !slices.ContainsFunc(set.candidates, func(c candidate) bool { return c.skeleton.base() == s.base() }) {
-			set.candidates = append(set.candidates, candidate{skeleton: s, pattern: p})
+		if !slices.ContainsFunc(set.candidates, func(c patternCandidate) bool { return c.skeleton.withoutPaddingWidths() == s.withoutPaddingWidths() }) {
+			set.candidates = append(set.candidates, patternCandidate{skeleton: s, pattern: p})
 		}
 	}
-	for _, f := range fields {
+	for _, f := range dateFieldInfo {
 		addDerived(f.letters[:1])
 	}
 	for _, style := range dateStyles {
-		addDerived(c.get("date/" + style))
-		addDerived(c.get("time/" + style))
+		addDerived(c.cldrValue("date/" + style))
+		addDerived(c.cldrValue("time/" + style))
 	}
 	for _, key := range c.locale.Children(c.name, "skeleton") {
-		next := candidate{
-			skeleton: parseDatePattern(key).skeleton().normalized(), pattern: parseDatePattern(c.get("skeleton/" + key)),
+		next := patternCandidate{
+			skeleton: parseDatePattern(key).skeleton().normalized(), pattern: parseDatePattern(c.cldrValue("skeleton/" + key)),
 			depth: c.locale.Depth(c.name, "skeleton", key), declared: true,
 		}
 		if next.pattern == nil {
 			continue
 		}
-		if i := slices.IndexFunc(set.candidates, func(c candidate) bool { return c.skeleton == next.skeleton }); i >= 0 {
+		if i := slices.IndexFunc(set.candidates, func(c patternCandidate) bool { return c.skeleton == next.skeleton }); i >= 0 {
 			set.candidates[i].pattern, set.candidates[i].declared = next.pattern, true
 		} else {
 			set.candidates = append(set.candidates, next)
@@ -55,25 +55,25 @@ func newPatternSet(c calendar) *patternSet {
 	return set
 }
 
-// base removes the differences in width that only affect zero padding.
-func (s skeleton) base() skeleton {
+// withoutPaddingWidths removes the differences in width that only affect zero padding.
+func (s skeleton) withoutPaddingWidths() skeleton {
 	for f, t := range s {
-		if t.width < 4 && (field(f) != month || t.width < 3) {
+		if t.width < 4 && (dateField(f) != month || t.width < 3) {
 			s[f].width = 0
 		}
 	}
 	return s
 }
 
-// best returns the pattern for a skeleton. If no single pattern has all fields, it combines a date and a time.
-func (set *patternSet) best(want skeleton) datePattern {
+// bestPattern returns the pattern for a skeleton. If no single pattern has all fields, it combines a date and a time.
+func (set *patternSet) bestPattern(want skeleton) datePattern {
 	want = want.normalized()
-	if c, missing := set.closest(want); missing.isEmpty() {
-		return c.adjusted(want)
+	if c, missing := set.closestCandidate(want); missing.isEmpty() {
+		return c.withRequestedWidths(want)
 	}
-	date, clock := want.split()
+	date, clock := want.splitDateAndTime()
 	if date.isEmpty() || clock.isEmpty() {
-		return set.assemble(want)
+		return set.assemblePattern(want)
 	}
 	style := "short"
 	switch width := want[month].width; {
@@ -84,33 +84,33 @@ func (set *patternSet) best(want skeleton) datePattern {
 	case width == 3:
 		style = "medium"
 	}
-	return set.joinDateTime(style, set.assemble(date), set.assemble(clock))
+	return set.joinDateTime(style, set.assemblePattern(date), set.assemblePattern(clock))
 }
 
-// assemble starts with the closest pattern and appends the fields that it lacks.
-func (set *patternSet) assemble(want skeleton) datePattern {
-	c, missing := set.closest(want)
-	p := c.adjusted(want)
+// assemblePattern starts with the closest pattern and appends the fields that it lacks.
+func (set *patternSet) assemblePattern(want skeleton) datePattern {
+	c, missing := set.closestCandidate(want)
+	p := c.withRequestedWidths(want)
 	for !missing.isEmpty() {
-		if i := slices.IndexFunc(p, func(t token) bool { return t.letter == 's' }); i >= 0 && missing.has(subsecond) {
-			p = slices.Insert(p, i+1, token{text: set.numbering.get("decimal")}, want[subsecond])
-			missing[subsecond] = token{}
+		if i := slices.IndexFunc(p, func(t patternToken) bool { return t.letter == 's' }); i >= 0 && missing.has(subsecond) {
+			p = slices.Insert(p, i+1, patternToken{text: set.numbering.symbolOrPattern("decimal")}, want[subsecond])
+			missing[subsecond] = patternToken{}
 			continue
 		}
-		c, missing = set.closest(missing)
+		c, missing = set.closestCandidate(missing)
 		last := zoneName
 		for !c.skeleton.has(last) {
 			last--
 		}
-		name := datePattern{{text: set.locale.Get("field", fieldKeys[fields[last].name], "name")}}
-		p = parseDatePattern(cmp.Or(set.get("append/"+fields[last].appendItem), "{0} {1}"), p, c.adjusted(want), name)
+		name := datePattern{{text: set.locale.Get("field", cldrFieldKeys[dateFieldInfo[last].name], "name")}}
+		p = parseDatePattern(cmp.Or(set.cldrValue("append/"+dateFieldInfo[last].appendItem), "{0} {1}"), p, c.withRequestedWidths(want), name)
 	}
 	return p
 }
 
-// closest returns the nearest candidate that has no unwanted field, and the wanted fields that it lacks. Every field
-// has a candidate of its own, so the result covers at least one field.
-func (set *patternSet) closest(want skeleton) (best candidate, missing skeleton) {
+// closestCandidate returns the nearest candidate that has no unwanted field, and the wanted fields that it lacks. Every
+// field has a candidate of its own, so the result covers at least one field.
+func (set *patternSet) closestCandidate(want skeleton) (best patternCandidate, missing skeleton) {
 	const unwantedField, missingField = 0x10000, 0x1000
 	bestDistance, bestLacks := math.MaxInt, 0
 	for _, c := range set.candidates {
@@ -124,7 +124,7 @@ func (set *patternSet) closest(want skeleton) (best candidate, missing skeleton)
 				distance += missingField
 				lacks |= 1 << f
 			default:
-				distance += abs(wanted.weight() - offered.weight())
+				distance += abs(wanted.matchWeight() - offered.matchWeight())
 			}
 		}
 		// On a tie, prefer the candidate with the larger units, and then the one from the more specific locale.
@@ -140,12 +140,12 @@ func (set *patternSet) closest(want skeleton) (best candidate, missing skeleton)
 	return best, missing
 }
 
-var letterOffsets = map[byte]int{'Y': 1, 'L': 1, 'e': 1, 'c': 2, 'b': 1, 'B': 3, 'K': 1, 'H': 10, 'k': 11, 'O': 1, 'v': 2}
+var patternLetterWeights = map[byte]int{'Y': 1, 'L': 1, 'e': 1, 'c': 2, 'b': 1, 'B': 3, 'K': 1, 'H': 10, 'k': 11, 'O': 1, 'v': 2}
 
-// weight places the forms of a field on a line. Numbers are far from names, different letters are closer, and
-// different widths of one letter are closest.
-func (t token) weight() int {
-	weight := 0x100 + 0x10*letterOffsets[t.letter]
+// matchWeight returns a number whose difference between two tokens measures how unlike they are. Numeric and textual
+// forms differ most, different pattern letters less, and different widths of one letter least.
+func (t patternToken) matchWeight() int {
+	weight := 0x100 + 0x10*patternLetterWeights[t.letter]
 	switch {
 	case t.isNumeric():
 		return weight + t.width
@@ -155,9 +155,10 @@ func (t token) weight() int {
 	return -weight - max(3, t.width)
 }
 
-// adjusted returns the candidate's pattern with the wanted widths. A field keeps its width if the locale chose that
-// width for this very request, or writes a number where a name was requested, as Japanese does for months.
-func (c candidate) adjusted(want skeleton) datePattern {
+// withRequestedWidths returns the candidate's pattern with the wanted widths. A field keeps its width if the locale
+// chose that width for exactly this skeleton, or writes a number where a name was requested, as Japanese does for
+// months.
+func (c patternCandidate) withRequestedWidths(want skeleton) datePattern {
 	p := slices.Clone(c.pattern)
 	for i, t := range p {
 		f := t.field()

@@ -11,9 +11,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/intl/cldr"
 )
 
-// tag is a Unicode BCP 47 locale identifier. Package golang.org/x/text/language is not used to parse it, because
+// languageTag is a Unicode BCP 47 locale identifier. Package golang.org/x/text/language is not used to parse it, because
 // ECMA-402 accepts every well-formed tag, whereas that package accepts only registered subtags.
-type tag struct {
+type languageTag struct {
 	language, script, region string
 	variants                 []string
 	keywords                 map[string]string // the -u- extension; its attributes have the key ""
@@ -29,25 +29,25 @@ const (
 )
 
 var (
-	tagPattern = syntax(`(` + languageSyntax + `)(?:-(` + scriptSyntax + `))?(?:-(` + regionSyntax + `))?((?:-` + variantSyntax + `)*)` +
+	tagPattern = lazyFullMatchRegexp(`(` + languageSyntax + `)(?:-(` + scriptSyntax + `))?(?:-(` + regionSyntax + `))?((?:-` + variantSyntax + `)*)` +
 		`((?:-[a-wyz\d](?:-[a-z\d]{2,8})+)*)(?:-(x(?:-[a-z\d]{1,8})+))?`)
-	languagePattern = syntax(languageSyntax)
-	scriptPattern   = syntax(scriptSyntax)
-	regionPattern   = syntax(regionSyntax)
-	variantsPattern = syntax(variantSyntax + `(?:-` + variantSyntax + `)*`)
-	keywordPattern  = syntax(`[a-z\d]{3,8}(?:-[a-z\d]{3,8})*`)
-	currencyPattern = syntax(`[a-z]{3}`)
+	languagePattern = lazyFullMatchRegexp(languageSyntax)
+	scriptPattern   = lazyFullMatchRegexp(scriptSyntax)
+	regionPattern   = lazyFullMatchRegexp(regionSyntax)
+	variantsPattern = lazyFullMatchRegexp(variantSyntax + `(?:-` + variantSyntax + `)*`)
+	keywordPattern  = lazyFullMatchRegexp(`[a-z\d]{3,8}(?:-[a-z\d]{3,8})*`)
+	currencyPattern = lazyFullMatchRegexp(`[a-z]{3}`)
 )
 
-// syntax compiles an expression that must match a whole lower-case string. It does so on first use, which keeps the
-// start of the command fast.
-func syntax(expr string) func() *regexp.Regexp {
+// lazyFullMatchRegexp compiles an expression that must match a whole lower-case string. It does so on first use, which
+// keeps the start of the command fast.
+func lazyFullMatchRegexp(expr string) func() *regexp.Regexp {
 	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(?:` + expr + `)$`) })
 }
 
 // parseTag validates and canonicalizes a language tag.
-func parseTag(text string) (tag, error) {
-	invalid := func() (tag, error) { return tag{}, rangeError("Invalid language tag: %.80s", text) }
+func parseTag(text string) (languageTag, error) {
+	invalid := func() (languageTag, error) { return languageTag{}, rangeError("Invalid language tag: %.80s", text) }
 	if len(text) > maxTagBytes {
 		return invalid()
 	}
@@ -55,14 +55,14 @@ func parseTag(text string) (tag, error) {
 	if m == nil {
 		return invalid()
 	}
-	t := tag{language: m[1], script: titleCase(m[2]), region: strings.ToUpper(m[3]), keywords: map[string]string{}, private: m[6]}
+	t := languageTag{language: m[1], script: titleCase(m[2]), region: strings.ToUpper(m[3]), keywords: map[string]string{}, private: m[6]}
 	t.variants = strings.Split(m[4], "-")[1:]
 	slices.Sort(t.variants)
 	if len(slices.Compact(t.variants)) != len(t.variants) {
 		return invalid()
 	}
 	var seen string
-	for _, extension := range splitBefore(m[5], 1) {
+	for _, extension := range groupSubtags(m[5], 1) {
 		if strings.Contains(seen, extension[:1]) {
 			return invalid()
 		}
@@ -71,7 +71,7 @@ func parseTag(text string) (tag, error) {
 			t.extensions = append(t.extensions, extension)
 			continue
 		}
-		for _, keyword := range slices.Backward(splitBefore(extension[1:], 2)) { // The first occurrence of a key wins.
+		for _, keyword := range slices.Backward(groupSubtags(extension[1:], 2)) { // The first occurrence of a key wins.
 			key, value, _ := strings.Cut(keyword, "-")
 			if len(key) != 2 {
 				key, value = "", keyword
@@ -83,8 +83,8 @@ func parseTag(text string) (tag, error) {
 	return t, nil
 }
 
-// splitBefore splits "-a-bb-c-dd" into groups, starting a new group at each subtag of the given length.
-func splitBefore(subtags string, length int) (groups []string) {
+// groupSubtags splits "-a-bb-c-dd" into groups, starting a new group at each subtag of the given length.
+func groupSubtags(subtags string, length int) (groups []string) {
 	for _, subtag := range strings.Split(subtags, "-")[1:] {
 		if len(subtag) == length || groups == nil {
 			groups = append(groups, subtag)
@@ -96,7 +96,7 @@ func splitBefore(subtags string, length int) (groups []string) {
 }
 
 // replaceAliases replaces deprecated subtags, such as "iw" for Hebrew.
-func (t *tag) replaceAliases() {
+func (t *languageTag) replaceAliases() {
 	data := cldr.Supplemental()
 	if alias := data.Get("alias/language", t.language); alias != "" {
 		if replacement, err := parseTag(alias); err == nil {
@@ -105,7 +105,7 @@ func (t *tag) replaceAliases() {
 	}
 	t.script = cmp.Or(data.Get("alias/script", t.script), t.script)
 	if successors := strings.Fields(data.Get("alias/territory", t.region)); len(successors) > 0 {
-		likely := tag{language: t.language, script: t.script}.maximize().region
+		likely := languageTag{language: t.language, script: t.script}.maximize().region
 		t.region = successors[max(0, slices.Index(successors, likely))]
 	}
 	for i, variant := range t.variants {
@@ -114,11 +114,11 @@ func (t *tag) replaceAliases() {
 }
 
 // baseName returns the tag without its extensions.
-func (t tag) baseName() string {
+func (t languageTag) baseName() string {
 	return joinSubtags(t.language, t.script, t.region, strings.Join(t.variants, "-"))
 }
 
-func (t tag) String() string {
+func (t languageTag) String() string {
 	extensions := slices.Clone(t.extensions)
 	if len(t.keywords) > 0 {
 		unicode := "u"
@@ -132,7 +132,7 @@ func (t tag) String() string {
 }
 
 // maximize adds the most likely script and region: zh-TW becomes zh-Hant-TW.
-func (t tag) maximize() tag {
+func (t languageTag) maximize() languageTag {
 	for _, key := range []string{joinSubtags(t.language, t.script, t.region), t.language + "-" + t.script, t.language + "-" + t.region, t.language} {
 		if likely := strings.Split(cldr.Supplemental().Get("likely", key), "-"); len(likely) == 3 {
 			t.language, t.script, t.region = likely[0], cmp.Or(t.script, likely[1]), cmp.Or(t.region, likely[2])
@@ -143,7 +143,7 @@ func (t tag) maximize() tag {
 }
 
 // minimize removes the subtags that maximize would add.
-func (t tag) minimize() tag {
+func (t languageTag) minimize() languageTag {
 	full := t.maximize()
 	for _, kept := range [][2]string{{}, {"", full.region}, {full.script, ""}} {
 		t.language, t.script, t.region = full.language, kept[0], kept[1]
@@ -154,8 +154,8 @@ func (t tag) minimize() tag {
 	return full
 }
 
-// lookup returns the longest prefix of the tag that is available, or "" if none is.
-func (t tag) lookup(available func(string) bool) string {
+// longestAvailablePrefix returns the longest prefix of the tag that is available, or "" if none is.
+func (t languageTag) longestAvailablePrefix(available func(string) bool) string {
 	name := t.baseName()
 	for name != "" && !available(name) {
 		name = name[:max(0, strings.LastIndexByte(name, '-'))]

@@ -14,8 +14,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/hostcall"
 )
 
-// normalize(form, text) implements String.prototype.normalize.
-func normalize(c *hostcall.Call) (any, error) {
+// normalizeString(form, text) implements String.prototype.normalize.
+func normalizeString(c *hostcall.Call) (any, error) {
 	form, ok := map[string]norm.Form{"NFC": norm.NFC, "NFD": norm.NFD, "NFKC": norm.NFKC, "NFKD": norm.NFKD}[c.String(0)]
 	if !ok {
 		return nil, rangeError("The normalization form should be one of NFC, NFD, NFKC, NFKD.")
@@ -45,10 +45,10 @@ func changeCase(c *hostcall.Call) (any, error) {
 	return cases.Lower(rules).String(text), err
 }
 
-// granularity implements Intl.Segmenter with the default rules of UAX #29.
-type granularity string
+// segmenterGranularity implements Intl.Segmenter with the default rules of UAX #29.
+type segmenterGranularity string
 
-// segmentation is the result of segment.
+// segmentation is the result of segmentText.
 type segmentation struct {
 	Ends     []int  `json:"ends"` // in UTF-16 code units
 	WordLike []bool `json:"wordLike,omitempty"`
@@ -56,8 +56,8 @@ type segmentation struct {
 	NeedsDictionary bool `json:"needsDictionary"`
 }
 
-// segment(spec, text) splits a text into graphemes, words or sentences.
-func segment(g granularity, c *hostcall.Call) (any, error) {
+// segmentText(spec, text) splits a text into graphemes, words or sentences.
+func segmentText(g segmenterGranularity, c *hostcall.Call) (any, error) {
 	text, err := textArgument(c, 1, 32)
 	if err != nil {
 		return nil, err
@@ -76,7 +76,7 @@ func segment(g granularity, c *hostcall.Call) (any, error) {
 	}
 	out, end := segmentation{Ends: []int{}}, 0
 	for segments.Next() {
-		c.Charge(byteFuel)
+		c.Charge(fuelPerTextByte)
 		wordLike := false
 		for _, r := range segments.Value() {
 			end += utf16.RuneLen(r)

@@ -12,42 +12,42 @@ import (
 	"github.com/perigee-edge/perigee/internal/intl/cldr"
 )
 
-// zone is a time zone. Its offsets come from package time and its names from CLDR.
-type zone struct {
+// timeZone is a time zone. Its offsets come from package time and its names from CLDR.
+type timeZone struct {
 	id       string // CLDR's canonical identifier; empty for a fixed offset
 	location *time.Location
 }
 
-var offsetPattern = syntax(`([+-])([01]\d|2[0-3])(?::?([0-5]\d))?`)
+var offsetPattern = lazyFullMatchRegexp(`([+-])([01]\d|2[0-3])(?::?([0-5]\d))?`)
 
-// readZone reads the option timeZone. The default is UTC, which is also the local time zone of every function.
-func readZone(o *options) zone {
+// readTimeZone reads the option timeZone. The default is UTC, which is also the local time zone of every function.
+func readTimeZone(o *optionReader) timeZone {
 	name, given := o.values["timeZone"]
 	if m := offsetPattern().FindStringSubmatch(name); m != nil {
-		offset := lowDigits(m[2])*3600 + lowDigits(m[3])*60
+		offset := parseClampedInt(m[2])*3600 + parseClampedInt(m[3])*60
 		if m[1] == "-" {
 			offset = -offset
 		}
 		location := time.FixedZone("", offset)
-		o.report("timeZone", time.Time{}.In(location).Format("-07:00"))
-		return zone{location: location}
+		o.addResolved("timeZone", time.Time{}.In(location).Format("-07:00"))
+		return timeZone{location: location}
 	}
 	// Only identifiers from CLDR reach LoadLocation, so a guest cannot make the host open a file of its choice.
 	id := cldr.Supplemental().Get("zone", strings.ToLower(name))
 	if !given || id == "Etc/UTC" || id == "Etc/GMT" {
-		o.report("timeZone", "UTC")
-		return zone{"Etc/UTC", time.UTC}
+		o.addResolved("timeZone", "UTC")
+		return timeZone{"Etc/UTC", time.UTC}
 	}
 	location, err := time.LoadLocation(id)
 	if id == "" || err != nil {
-		o.fail(rangeError("Invalid time zone specified: %.80s", name))
+		o.recordError(rangeError("Invalid time zone specified: %.80s", name))
 	}
-	o.report("timeZone", id)
-	return zone{id, location}
+	o.addResolved("timeZone", id)
+	return timeZone{id, location}
 }
 
 // name returns the name of the zone at the local time t (UTS #35, part 4, "Using Time Zone Names").
-func (z zone) name(n numbering, tok token, t time.Time) string {
+func (z timeZone) name(n numberingSystem, tok patternToken, t time.Time) string {
 	width := "short"
 	if tok.width == 4 {
 		width = "long"
@@ -60,13 +60,13 @@ func (z zone) name(n numbering, tok token, t time.Time) string {
 		name = z.genericName(n.locale, metazone, width, t)
 	}
 	if name == "" {
-		return offsetName(n, offsetAt(t), width == "long")
+		return formatGMTOffset(n, offsetAt(t), width == "long")
 	}
 	return name
 }
 
 // metazone returns the group of zones whose names apply at t, such as "Europe_Central", and "standard" or "daylight".
-func (z zone) metazone(t time.Time) (name, season string) {
+func (z timeZone) metazone(t time.Time) (name, season string) {
 	data, now, daylight := cldr.Supplemental(), t.UTC().Format("2006-01-02 15:04"), t.IsDST()
 	for _, period := range data.Children("metazone", z.id) {
 		get := func(key string) string { return data.Get("metazone", z.id, period, key) }
@@ -84,7 +84,7 @@ func (z zone) metazone(t time.Time) (name, season string) {
 }
 
 // genericName returns a name that holds all year, such as "Eastern Time" or "Germany Time", or "" if there is none.
-func (z zone) genericName(l *locale, metazone, width string, t time.Time) string {
+func (z timeZone) genericName(l *locale, metazone, width string, t time.Time) string {
 	data := cldr.Supplemental()
 	if name := l.Get("zone", z.id, width, "generic"); name != "" {
 		return name
@@ -122,8 +122,8 @@ func offsetAt(t time.Time) int {
 	return seconds
 }
 
-// offsetName formats an offset in seconds as "GMT-4" or, in the long form, as "GMT-04:00".
-func offsetName(n numbering, offset int, long bool) string {
+// formatGMTOffset formats an offset in seconds as "GMT-4" or, in the long form, as "GMT-04:00".
+func formatGMTOffset(n numberingSystem, offset int, long bool) string {
 	pattern, negative, _ := strings.Cut(n.locale.Get("zone/hourFormat"), ";")
 	if offset < 0 {
 		pattern, offset = negative, -offset
@@ -132,7 +132,7 @@ func offsetName(n numbering, offset int, long bool) string {
 	separator, suffix, _ := strings.Cut(strings.TrimPrefix(rest, "H"), "mm")
 	text := strconv.Itoa(offset / 3600)
 	if long {
-		text = zeros(2-len(text)) + text
+		text = zeroDigits(2-len(text)) + text
 	}
 	if long || offset%3600 != 0 {
 		text += fmt.Sprintf("%s%02d", separator, offset/60%60)
@@ -141,5 +141,5 @@ func offsetName(n numbering, offset int, long bool) string {
 		}
 		text += suffix
 	}
-	return substituteText(n.locale.Get("zone/gmtFormat"), sign+n.localize(text))
+	return substituteText(n.locale.Get("zone/gmtFormat"), sign+n.localizeDigits(text))
 }

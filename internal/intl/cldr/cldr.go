@@ -21,7 +21,7 @@ import (
 )
 
 //go:embed data.zip
-var archive string
+var embeddedArchive string
 
 // License is the licence of the CLDR data.
 //
@@ -34,8 +34,8 @@ type Table struct {
 	parent string
 }
 
-var loaders = sync.OnceValue(func() map[string]func() *Table {
-	files, err := zip.NewReader(strings.NewReader(archive), int64(len(archive)))
+var tableLoaders = sync.OnceValue(func() map[string]func() *Table {
+	files, err := zip.NewReader(strings.NewReader(embeddedArchive), int64(len(embeddedArchive)))
 	if err != nil {
 		panic(fmt.Errorf("open embedded CLDR data: %w", err))
 	}
@@ -47,7 +47,7 @@ var loaders = sync.OnceValue(func() map[string]func() *Table {
 				panic(fmt.Errorf("read embedded CLDR data: %w", err))
 			}
 			t := &Table{lines: strings.Split(string(text), "\n")}
-			t.parent, _ = t.own("parent")
+			t.parent, _ = t.lookupWithoutParent("parent")
 			return t
 		})
 	}
@@ -55,32 +55,32 @@ var loaders = sync.OnceValue(func() map[string]func() *Table {
 })
 
 // Supplemental returns the data that belongs to no locale, such as plural rules and time zone aliases.
-func Supplemental() *Table { return loaders()["supplemental"]() }
+func Supplemental() *Table { return tableLoaders()["supplemental"]() }
 
 // Has reports whether there is data for exactly this language tag.
 func Has(tag string) bool { return Supplemental().Get("locale", tag) != "" }
 
 // Locale returns the data for a tag that Has accepts.
-func Locale(tag string) *Table { return loaders()[Supplemental().Get("locale", tag)]() }
+func Locale(tag string) *Table { return tableLoaders()[Supplemental().Get("locale", tag)]() }
 
 // Get returns the value at a path, or "" if there is none.
 func (t *Table) Get(path ...string) string {
 	key := strings.Join(path, "/")
-	if value, ok := t.own(key); ok || t.parent == "" {
+	if value, ok := t.lookupWithoutParent(key); ok || t.parent == "" {
 		return value
 	}
-	return loaders()[t.parent]().Get(key)
+	return tableLoaders()[t.parent]().Get(key)
 }
 
 // Depth returns the number of parents through which the value at a path is inherited.
 func (t *Table) Depth(path ...string) int {
-	if _, ok := t.own(strings.Join(path, "/")); ok || t.parent == "" {
+	if _, ok := t.lookupWithoutParent(strings.Join(path, "/")); ok || t.parent == "" {
 		return 0
 	}
-	return 1 + loaders()[t.parent]().Depth(path...)
+	return 1 + tableLoaders()[t.parent]().Depth(path...)
 }
 
-func (t *Table) own(key string) (string, bool) {
+func (t *Table) lookupWithoutParent(key string) (string, bool) {
 	key += "\t"
 	if i, _ := slices.BinarySearch(t.lines, key); i < len(t.lines) && strings.HasPrefix(t.lines[i], key) {
 		return t.lines[i][len(key):], true
@@ -92,7 +92,7 @@ func (t *Table) own(key string) (string, bool) {
 func (t *Table) Children(path ...string) []string {
 	var names []string
 	if t.parent != "" {
-		names = loaders()[t.parent]().Children(path...)
+		names = tableLoaders()[t.parent]().Children(path...)
 	}
 	prefix := strings.Join(path, "/") + "/"
 	for i, _ := slices.BinarySearch(t.lines, prefix); i < len(t.lines) && strings.HasPrefix(t.lines[i], prefix); i++ {

@@ -16,24 +16,25 @@ import (
 	"strings"
 )
 
-const version = "48.2.0"
+const cldrVersion = "48.2.0"
 
-var packages = []string{
-	"cldr-core@" + version, "cldr-bcp47@" + version, "cldr-dates-full@" + version, "cldr-numbers-full@" + version,
-	"cldr-misc-full@" + version, "cldr-units-full@" + version, "cldr-localenames-full@" + version,
+var npmPackages = []string{
+	"cldr-core@" + cldrVersion, "cldr-bcp47@" + cldrVersion, "cldr-dates-full@" + cldrVersion, "cldr-numbers-full@" + cldrVersion,
+	"cldr-misc-full@" + cldrVersion, "cldr-units-full@" + cldrVersion, "cldr-localenames-full@" + cldrVersion,
 	"cldr-cal-buddhist-full@39.0.0", "cldr-cal-persian-full@46.1.0",
 }
 
-// languages are included with all their regional variants. Keep the list in docs/intl.md in step.
-var languages = strings.Fields(`af ar bg bn ca cs cy da de el en es et eu fa fi fil fr ga gl he hi hr hu id is it ja ko
+// includedLanguages are included with all their regional variants. Keep the list in docs/intl.md in sync.
+var includedLanguages = strings.Fields(`af ar bg bn ca cs cy da de el en es et eu fa fi fil fr ga gl he hi hr hu id is it ja ko
 	lt lv ms mt nb nl nn no pl pt ro ru sk sl sr sv sw ta th tr uk ur vi zh`)
 
-// incomplete matches the scripts for which CLDR has mostly placeholders. As in ICU, they fall back to their language.
-var incomplete = regexp.MustCompile(`^(en-Dsrt|en-Shaw|ms-Arab|zh-Latn)`)
+// incompleteLocalePattern matches the scripts for which CLDR has mostly placeholders. As in ICU, they fall back to
+// their language.
+var incompleteLocalePattern = regexp.MustCompile(`^(en-Dsrt|en-Shaw|ms-Arab|zh-Latn)`)
 
-func included(locale string) bool {
+func isIncludedLocale(locale string) bool {
 	language, _, _ := strings.Cut(locale, "-")
-	return slices.Contains(languages, language) && !incomplete.MatchString(locale)
+	return slices.Contains(includedLanguages, language) && !incompleteLocalePattern.MatchString(locale)
 }
 
 type table map[string]string
@@ -45,25 +46,25 @@ func main() {
 }
 
 func run() error {
-	src, err := download(packages)
+	src, err := download(npmPackages)
 	if err != nil {
 		return err
 	}
-	shared := supplemental(src)
+	shared := buildSupplementalTable(src)
 	full := map[string]table{}
 	for _, name := range src.read("availableLocales", "availableLocales/full") {
-		if included(name) {
-			full[name] = locale(src, name)
+		if isIncludedLocale(name) {
+			full[name] = buildLocaleTable(src, name)
 		} else if !strings.Contains(name, "-") && name != "und" {
 			shared["omitted/"+name] = "1"
 		}
 	}
 	tables := map[string]table{"supplemental": shared}
-	parents := src.supplement("parentLocales", "parentLocales/parentLocale")
+	parents := src.readSupplemental("parentLocales", "parentLocales/parentLocale")
 	for name, t := range full {
 		shared["locale/"+name] = name
-		if parent := cmp.Or(parents[name], truncate(name)); full[parent] != nil {
-			t = difference(t, full[parent])
+		if parent := cmp.Or(parents[name], dropLastSubtag(name)); full[parent] != nil {
+			t = diffFromParent(t, full[parent])
 			t["parent"] = parent
 		}
 		tables[name] = t
@@ -78,14 +79,14 @@ func run() error {
 	return writeArchive("data.zip", tables)
 }
 
-func truncate(tag string) string { return tag[:max(0, strings.LastIndex(tag, "-"))] }
+func dropLastSubtag(tag string) string { return tag[:max(0, strings.LastIndex(tag, "-"))] }
 
 // addLocaleAliases adds the tags that have no data of their own: default regions such as de-DE, and tags that leave
 // out the script, such as zh-TW.
-func addLocaleAliases(shared table, src *source) {
+func addLocaleAliases(shared table, src *cldrSource) {
 	for _, name := range slices.Sorted(maps.Values(src.read("defaultContent", "defaultContent"))) {
-		if included(name) && shared["locale/"+name] == "" {
-			shared["locale/"+name] = shared["locale/"+truncate(name)]
+		if isIncludedLocale(name) && shared["locale/"+name] == "" {
+			shared["locale/"+name] = shared["locale/"+dropLastSubtag(name)]
 		}
 	}
 	for key, target := range maps.Clone(shared) {
@@ -99,7 +100,7 @@ func addLocaleAliases(shared table, src *source) {
 	}
 }
 
-func difference(child, parent table) table {
+func diffFromParent(child, parent table) table {
 	out := table{}
 	for _, t := range []table{child, parent} {
 		for key := range t {

@@ -15,13 +15,13 @@ import (
 	"strings"
 )
 
-// source holds the files of all CLDR packages, merged into one tree.
-type source struct {
+// cldrSource holds the files of all CLDR packages, merged into one tree.
+type cldrSource struct {
 	files map[string][]byte // by path, without ".json"
 	err   error             // the errors of all reads so far
 }
 
-func download(packages []string) (*source, error) {
+func download(packages []string) (*cldrSource, error) {
 	dir, err := os.MkdirTemp("", "cldr")
 	if err != nil {
 		return nil, err
@@ -33,7 +33,7 @@ func download(packages []string) (*source, error) {
 	if err != nil {
 		return nil, fmt.Errorf("download CLDR with npm: %w", err)
 	}
-	s := &source{files: map[string][]byte{}}
+	s := &cldrSource{files: map[string][]byte{}}
 	for name := range strings.FieldsSeq(string(names)) {
 		if err := s.unpack(filepath.Join(dir, name)); err != nil {
 			return nil, fmt.Errorf("unpack %s: %w", name, err)
@@ -42,7 +42,7 @@ func download(packages []string) (*source, error) {
 	return s, nil
 }
 
-func (s *source) unpack(file string) error {
+func (s *cldrSource) unpack(file string) error {
 	f, err := os.Open(file)
 	if err != nil {
 		return err
@@ -60,7 +60,7 @@ func (s *source) unpack(file string) error {
 			return err
 		}
 		name := strings.TrimSuffix(strings.TrimPrefix(header.Name, "package/"), ".json")
-		if s.files[name] != nil || strings.HasPrefix(name, "main/") && !included(path.Base(path.Dir(name))) {
+		if s.files[name] != nil || strings.HasPrefix(name, "main/") && !isIncludedLocale(path.Base(path.Dir(name))) {
 			continue
 		}
 		if s.files[name], err = io.ReadAll(files); err != nil {
@@ -70,7 +70,7 @@ func (s *source) unpack(file string) error {
 }
 
 // read returns the strings below root in a JSON file, keyed by their paths relative to root.
-func (s *source) read(file, root string) table {
+func (s *cldrSource) read(file, root string) table {
 	var value any
 	err := json.Unmarshal(s.files[file], &value)
 	for key := range strings.SplitSeq(root, "/") {
@@ -85,7 +85,7 @@ func (s *source) read(file, root string) table {
 	return t
 }
 
-func (s *source) supplement(file, root string) table {
+func (s *cldrSource) readSupplemental(file, root string) table {
 	return s.read("supplemental/"+file, "supplemental/"+root)
 }
 
