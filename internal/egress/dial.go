@@ -17,7 +17,7 @@ import (
 func (t *Transport) Dial(ctx context.Context, address string) (net.Conn, error) {
 	o, err := origin.OfTCP(address)
 	if err != nil {
-		err = t.deny(shorten(address), "address", err.Error())
+		err = t.deniedError(truncateForMessage(address), "address", err.Error())
 	} else {
 		err = t.checkAllowed(o)
 	}
@@ -26,7 +26,7 @@ func (t *Transport) Dial(ctx context.Context, address string) (net.Conn, error) 
 		conn, err = t.dial(ctx, "tcp", o.Addr())
 	}
 	if err != nil {
-		return nil, t.fail(err)
+		return nil, t.recordFailure(err)
 	}
 	t.egress.metrics.requests.WithLabelValues("ok").Inc()
 	return &meteredConn{conn, t.egress.metrics}, nil
@@ -47,7 +47,7 @@ func (c *meteredConn) Read(p []byte) (int, error) {
 
 // CloseWrite shuts down the sending side of the connection.
 func (c *meteredConn) CloseWrite() error {
-	return c.Conn.(*countedConn).Conn.(*net.TCPConn).CloseWrite()
+	return c.Conn.(*slotReleasingConn).Conn.(*net.TCPConn).CloseWrite()
 }
 
 // maxDialAddrs limits how many of a host's addresses are tried.
@@ -55,49 +55,49 @@ const maxDialAddrs = 8
 
 // dial connects to a host. The Guard checks each resolved address immediately before the socket connects.
 func (t *Transport) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, t.egress.limits.DialTime, errDialTime)
+	ctx, cancel := context.WithTimeoutCause(ctx, t.egress.limits.DialTime, errDialTimeout)
 	defer cancel()
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
 		return nil, err
 	}
-	addrs, err := t.egress.lookup(ctx, host)
+	addrs, err := t.egress.resolveHost(ctx, host)
 	if err != nil {
 		return nil, err
 	}
 	if err := t.acquireConnSlot(ctx); err != nil {
 		return nil, err
 	}
-	conn, err := t.egress.connect(ctx, network, addrs, port)
+	conn, err := t.egress.dialAddresses(ctx, network, addrs, port)
 	if err != nil {
-		<-t.conns
+		<-t.connSlots
 		return nil, err
 	}
 	t.egress.metrics.conns.Inc()
-	return &countedConn{Conn: conn, closed: sync.OnceFunc(func() {
-		<-t.conns
+	return &slotReleasingConn{Conn: conn, onClose: sync.OnceFunc(func() {
+		<-t.connSlots
 		t.egress.metrics.conns.Dec()
 	})}, nil
 }
 
-var errDialTime = timeoutError("connection timed out")
+var errDialTimeout = timeoutError("connection timed out")
 
 type timeoutError string
 
 func (e timeoutError) Error() string { return string(e) }
 func (timeoutError) Timeout() bool   { return true }
 
-// lookup resolves a host name or IP literal.
-func (e *Egress) lookup(ctx context.Context, host string) ([]netip.Addr, error) {
+// resolveHost resolves a host name or IP literal.
+func (e *Egress) resolveHost(ctx context.Context, host string) ([]netip.Addr, error) {
 	if a, err := netip.ParseAddr(host); err == nil {
 		return []netip.Addr{a}, nil
 	}
 	addrs, err := e.resolver.LookupNetIP(ctx, "ip", host)
 	if err != nil {
-		return nil, fmt.Errorf("look up %s: %w", shorten(host), err)
+		return nil, fmt.Errorf("look up %s: %w", truncateForMessage(host), err)
 	}
 	if len(addrs) == 0 {
-		return nil, fmt.Errorf("look up %s: no addresses found", shorten(host))
+		return nil, fmt.Errorf("look up %s: no addresses found", truncateForMessage(host))
 	}
 	return addrs[:min(len(addrs), maxDialAddrs)], nil
 }
@@ -105,34 +105,34 @@ func (e *Egress) lookup(ctx context.Context, host string) ([]netip.Addr, error) 
 // acquireConnSlot waits for a slot under the function's connection limit, closing idle connections if none is free.
 func (t *Transport) acquireConnSlot(ctx context.Context) error {
 	select {
-	case t.conns <- struct{}{}:
+	case t.connSlots <- struct{}{}:
 		return nil
 	default:
 	}
 	t.Close()
 	select {
-	case t.conns <- struct{}{}:
+	case t.connSlots <- struct{}{}:
 		return nil
 	case <-ctx.Done():
-		return &LimitError{fmt.Sprintf("the function has %d connections open on this node", cap(t.conns))}
+		return &LimitError{fmt.Sprintf("the function has %d connections open on this node", cap(t.connSlots))}
 	}
 }
 
-// connect tries each address in turn, dividing the remaining time among them. It returns the last network error, or the
-// Guard's error if every address was denied.
-func (e *Egress) connect(ctx context.Context, network string, addrs []netip.Addr, port string) (net.Conn, error) {
+// dialAddresses tries each address in turn, dividing the remaining time among them. It returns the last network error,
+// or the Guard's error if every address was denied.
+func (e *Egress) dialAddresses(ctx context.Context, network string, addrs []netip.Addr, port string) (net.Conn, error) {
 	var failed, denied error
 	for i, a := range addrs {
 		d := net.Dialer{
-			Control:  e.guard.control,
+			Control:  e.guard.dialControl,
 			Deadline: attemptDeadline(ctx, len(addrs)-i),
 		}
 		conn, err := d.DialContext(ctx, network, net.JoinHostPort(a.String(), port))
 		if err == nil {
 			return conn, nil
 		}
-		var no *DeniedError
-		if errors.As(err, &no) {
+		var deniedErr *DeniedError
+		if errors.As(err, &deniedErr) {
 			denied = err
 		} else {
 			failed = err
@@ -156,15 +156,15 @@ func attemptDeadline(ctx context.Context, left int) time.Time {
 	return time.Now().Add(max(time.Until(end)/time.Duration(left), time.Second))
 }
 
-// countedConn releases its connection slot when closed.
-type countedConn struct {
+// slotReleasingConn releases its connection slot when closed.
+type slotReleasingConn struct {
 	net.Conn
-	closed func()
+	onClose func()
 }
 
 // Close closes the connection.
-func (c *countedConn) Close() error {
-	c.closed()
+func (c *slotReleasingConn) Close() error {
+	c.onClose()
 	return c.Conn.Close()
 }
 
@@ -174,15 +174,15 @@ func (e *Egress) Distance(ctx context.Context, host string) (time.Duration, erro
 	if err != nil {
 		return 0, err
 	}
-	addrs, err := e.lookup(ctx, name)
+	addrs, err := e.resolveHost(ctx, name)
 	if err != nil {
 		return 0, err
 	}
 	began := time.Now()
-	conn, err := e.connect(ctx, "tcp", addrs[:1], port)
+	conn, err := e.dialAddresses(ctx, "tcp", addrs[:1], port)
 	if err != nil {
 		return 0, err
 	}
-	took := time.Since(began)
-	return took, conn.Close()
+	latency := time.Since(began)
+	return latency, conn.Close()
 }

@@ -63,7 +63,7 @@ func (l Limits) withDefaults() Limits {
 // Config configures an Egress. It must not be modified after New.
 type Config struct {
 	Guard     Guard
-	Functions Functions // nil = no function can be reached
+	Functions Functions // if nil, calls to other functions get status 404
 	Resolver  Resolver  // default net.DefaultResolver
 	Limits    Limits
 	Logger    *slog.Logger // default slog.Default()
@@ -72,13 +72,13 @@ type Config struct {
 
 // Egress creates the outbound transports for a node's functions. It is safe for concurrent use.
 type Egress struct {
-	guard     Guard
-	functions Functions
-	resolver  Resolver
-	limits    Limits
-	log       *slog.Logger
-	metrics   *Metrics
-	running   chan struct{} // holds one token for each request
+	guard        Guard
+	functions    Functions
+	resolver     Resolver
+	limits       Limits
+	log          *slog.Logger
+	metrics      *Metrics
+	requestSlots chan struct{} // semaphore that limits the node's concurrent requests
 }
 
 // New returns an Egress. It starts nothing.
@@ -97,7 +97,7 @@ func New(c Config) (*Egress, error) {
 	if e.metrics == nil {
 		e.metrics = NewMetrics(nil)
 	}
-	e.running = make(chan struct{}, e.limits.NodeRequests)
+	e.requestSlots = make(chan struct{}, e.limits.NodeRequests)
 	return e, nil
 }
 

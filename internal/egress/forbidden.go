@@ -2,10 +2,10 @@ package egress
 
 import "net/netip"
 
-// forbidden lists the ranges that functions cannot reach unless the operator allows them, with the rule name used in
-// errors. The first match wins. The ranges come from the IANA special-purpose registries (RFC 6890 and its updates) and
-// from cloud providers' documentation.
-var forbidden = [...]struct {
+// forbiddenRanges lists the ranges that functions cannot reach unless the operator allows them, with the rule name used
+// in errors. The first match wins. The ranges come from the IANA special-purpose registries (RFC 6890 and its updates)
+// and from cloud providers' documentation.
+var forbiddenRanges = [...]struct {
 	prefix netip.Prefix
 	rule   string
 }{
@@ -50,8 +50,8 @@ var forbidden = [...]struct {
 	{netip.MustParsePrefix("2001:20::/28"), "orchid"},
 }
 
-// publicV6 is the global unicast range. Other IPv6 addresses are not routed on the Internet.
-var publicV6 = netip.MustParsePrefix("2000::/3")
+// globalUnicastV6 is the global unicast range. Other IPv6 addresses are not routed on the Internet.
+var globalUnicastV6 = netip.MustParsePrefix("2000::/3")
 
 // ipv4Embeddings lists the IPv6 ranges that embed an IPv4 address, with its byte offset and XOR mask. Local-use NAT64
 // (64:ff9b:1::/48, RFC 8215) is forbidden outright, because its mapping is network-specific.

@@ -9,8 +9,8 @@ import (
 // and converts declared trailers to the http.TrailerPrefix form.
 type functionWriter struct {
 	http.ResponseWriter
-	announced []string
-	wrote     bool
+	declaredTrailers []string
+	wroteHeader      bool
 }
 
 // Unwrap lets http.ResponseController set deadlines on the underlying writer.
@@ -18,16 +18,16 @@ func (w *functionWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter 
 
 // WriteHeader implements http.ResponseWriter.
 func (w *functionWriter) WriteHeader(status int) {
-	if h := w.Header(); status >= 200 && !w.wrote {
-		w.wrote = true
+	if h := w.Header(); status >= 200 && !w.wroteHeader {
+		w.wroteHeader = true
 		for name := range h {
-			if strings.HasPrefix(name, internalPrefix) {
+			if strings.HasPrefix(name, gatewayHeaderPrefix) {
 				delete(h, name)
 			}
 		}
 		for _, line := range h["Trailer"] {
 			for name := range strings.SplitSeq(line, ",") {
-				w.announced = append(w.announced, http.CanonicalHeaderKey(strings.TrimSpace(name)))
+				w.declaredTrailers = append(w.declaredTrailers, http.CanonicalHeaderKey(strings.TrimSpace(name)))
 			}
 		}
 		delete(h, "Trailer")
@@ -37,7 +37,7 @@ func (w *functionWriter) WriteHeader(status int) {
 
 // Write implements http.ResponseWriter.
 func (w *functionWriter) Write(p []byte) (int, error) {
-	if !w.wrote {
+	if !w.wroteHeader {
 		w.WriteHeader(http.StatusOK)
 	}
 	return w.ResponseWriter.Write(p)
@@ -45,7 +45,7 @@ func (w *functionWriter) Write(p []byte) (int, error) {
 
 // FlushError sends buffered data to the client.
 func (w *functionWriter) FlushError() error {
-	if !w.wrote {
+	if !w.wroteHeader {
 		w.WriteHeader(http.StatusOK)
 	}
 	return http.NewResponseController(w.ResponseWriter).Flush()
@@ -54,13 +54,13 @@ func (w *functionWriter) FlushError() error {
 // Flush is FlushError for http.Flusher.
 func (w *functionWriter) Flush() { _ = w.FlushError() }
 
-// end converts the declared trailers to the http.TrailerPrefix form.
-func (w *functionWriter) end() {
-	if !w.wrote {
+// finishTrailers converts the declared trailers to the http.TrailerPrefix form.
+func (w *functionWriter) finishTrailers() {
+	if !w.wroteHeader {
 		w.WriteHeader(http.StatusOK)
 	}
 	h := w.Header()
-	for _, name := range w.announced {
+	for _, name := range w.declaredTrailers {
 		if values, ok := h[name]; ok {
 			delete(h, name)
 			h[http.TrailerPrefix+name] = values

@@ -26,12 +26,12 @@ type Guard struct {
 type DeniedError struct {
 	Rule   string
 	Target string // the requested origin or address
-	hint   string
+	remedy string
 }
 
 // Error returns the target, the rule and a suggested remedy.
 func (e *DeniedError) Error() string {
-	return fmt.Sprintf("outbound to %s is denied: %s: %s", e.Target, e.Rule, e.hint)
+	return fmt.Sprintf("outbound to %s is denied: %s: %s", e.Target, e.Rule, e.remedy)
 }
 
 // Denied distinguishes this error from network failures.
@@ -39,29 +39,29 @@ func (*DeniedError) Denied() bool { return true }
 
 // Check returns nil if a function may connect to an address, or a *DeniedError that names the rule.
 func (g *Guard) Check(a netip.AddrPort) error {
-	if rule := g.rule(a); rule != "" {
-		return &DeniedError{Rule: rule, Target: a.String(), hint: "functions can reach only public addresses and those listed under outbound_allow in node.toml"}
+	if rule := g.denyingRule(a); rule != "" {
+		return &DeniedError{Rule: rule, Target: a.String(), remedy: "functions can reach only public addresses and those listed under outbound_allow in node.toml"}
 	}
 	return nil
 }
 
-// rule returns the rule that forbids an address, or "".
-func (g *Guard) rule(a netip.AddrPort) string {
+// denyingRule returns the rule that forbids an address, or "".
+func (g *Guard) denyingRule(a netip.AddrPort) string {
 	addr := a.Addr()
 	if !addr.IsValid() || addr.Zone() != "" {
 		return "zone"
 	}
 	a = netip.AddrPortFrom(addr.Unmap(), a.Port())
-	if has(g.Deny, a, false) {
+	if networksContain(g.Deny, a, false) {
 		return "outbound_deny"
 	}
-	if has(g.Allow, a, true) {
+	if networksContain(g.Allow, a, true) {
 		return ""
 	}
 	if g.Own != nil && g.Own(a) {
 		return "own-cluster"
 	}
-	if has(g.Allow, a, false) {
+	if networksContain(g.Allow, a, false) {
 		return ""
 	}
 	return g.nonPublicRule(a)
@@ -70,7 +70,7 @@ func (g *Guard) rule(a netip.AddrPort) string {
 // nonPublicRule returns the rule that classifies an address as non-public, or "".
 func (g *Guard) nonPublicRule(a netip.AddrPort) string {
 	addr := a.Addr()
-	for _, f := range forbidden {
+	for _, f := range forbiddenRanges {
 		if f.prefix.Contains(addr) {
 			return f.rule
 		}
@@ -84,21 +84,21 @@ func (g *Guard) nonPublicRule(a netip.AddrPort) string {
 			continue
 		}
 		carried = true
-		if rule := g.embeddedRule(netip.AddrPortFrom(embedded(addr, c.at, c.xor), a.Port())); rule != "" {
+		if rule := g.embeddedRule(netip.AddrPortFrom(embeddedIPv4(addr, c.at, c.xor), a.Port())); rule != "" {
 			return rule
 		}
 	}
-	if !carried && !publicV6.Contains(addr) {
+	if !carried && !globalUnicastV6.Contains(addr) {
 		return "not-global"
 	}
 	return ""
 }
 
-// embeddedRule is like rule for an IPv4 address embedded in an IPv6 address. It ignores Allow, whose entries apply only
-// to direct connections.
+// embeddedRule is like denyingRule for an IPv4 address embedded in an IPv6 address. It ignores Allow, whose entries
+// apply only to direct connections.
 func (g *Guard) embeddedRule(a netip.AddrPort) string {
 	switch {
-	case has(g.Deny, a, false):
+	case networksContain(g.Deny, a, false):
 		return "outbound_deny"
 	case g.Own != nil && g.Own(a):
 		return "own-cluster"
@@ -106,13 +106,13 @@ func (g *Guard) embeddedRule(a netip.AddrPort) string {
 	return g.nonPublicRule(a)
 }
 
-// embedded extracts the IPv4 address at the given byte offset of an IPv6 address.
-func embedded(addr netip.Addr, at int, xor byte) netip.Addr {
+// embeddedIPv4 extracts the IPv4 address at the given byte offset of an IPv6 address.
+func embeddedIPv4(addr netip.Addr, at int, xor byte) netip.Addr {
 	b := addr.As16()
 	return netip.AddrFrom4([4]byte{b[at] ^ xor, b[at+1] ^ xor, b[at+2] ^ xor, b[at+3] ^ xor})
 }
 
-func has(list []origin.Network, a netip.AddrPort, exact bool) bool {
+func networksContain(list []origin.Network, a netip.AddrPort, exact bool) bool {
 	for _, n := range list {
 		if n.Has(a) && (!exact || n.Exact()) {
 			return true
@@ -121,11 +121,11 @@ func has(list []origin.Network, a netip.AddrPort, exact bool) bool {
 	return false
 }
 
-// control is called by the dialer with the address that a socket is about to connect to.
-func (g *Guard) control(_, address string, _ syscall.RawConn) error {
+// dialControl is called by the dialer with the address that a socket is about to connect to.
+func (g *Guard) dialControl(_, address string, _ syscall.RawConn) error {
 	a, err := netip.ParseAddrPort(address)
 	if err != nil {
-		return &DeniedError{Rule: "zone", Target: address, hint: "not a valid IP address and port"}
+		return &DeniedError{Rule: "zone", Target: address, remedy: "not a valid IP address and port"}
 	}
 	return g.Check(a)
 }

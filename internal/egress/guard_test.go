@@ -54,15 +54,15 @@ func TestGuardRules(t *testing.T) {
 			t.Errorf("%s: got %v, want the rule %q", tt.addr, err, tt.rule)
 		}
 	}
-	for _, f := range forbidden { // every row decides something
-		if g.rule(netip.AddrPortFrom(f.prefix.Addr(), 1)) == "" {
+	for _, f := range forbiddenRanges { // every row decides something
+		if g.denyingRule(netip.AddrPortFrom(f.prefix.Addr(), 1)) == "" {
 			t.Errorf("%s is reachable", f.prefix)
 		}
 	}
 	if g.Check(netip.AddrPort{}) == nil {
 		t.Error("no address at all is reachable")
 	}
-	if g.control("tcp", "localhost:80", nil) == nil {
+	if g.dialControl("tcp", "localhost:80", nil) == nil {
 		t.Error("a name reached the dialer")
 	}
 }
@@ -127,7 +127,7 @@ func TestGuardPolicy(t *testing.T) {
 		"[2606:4700:4700::1111]:53": "",
 	} {
 		a := netip.MustParseAddrPort(addr)
-		if got := g.rule(a); got != want {
+		if got := g.denyingRule(a); got != want {
 			t.Errorf("%s: rule %q, want %q", addr, got, want)
 		}
 	}

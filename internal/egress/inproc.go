@@ -68,17 +68,17 @@ func callInProcess(r *http.Request, serve func(http.ResponseWriter, *http.Reques
 		r.Body = http.NoBody
 	}
 	pr, pw := io.Pipe()
-	w := &inproc{header: http.Header{}, request: r, pipe: pw, head: make(chan *http.Response, 1)}
+	w := &inProcessWriter{header: http.Header{}, request: r, pipe: pw, responseCh: make(chan *http.Response, 1)}
 	stop := context.AfterFunc(ctx, func() { pw.CloseWithError(context.Cause(ctx)) })
 	go func() {
 		defer stop()
 		defer r.Body.Close()
 		// A function that returns because the call was canceled has not completed its response.
 		err := serve(w, r)
-		w.end(cmp.Or(context.Cause(ctx), err))
+		w.finish(cmp.Or(context.Cause(ctx), err))
 	}()
 	select {
-	case resp := <-w.head:
+	case resp := <-w.responseCh:
 		if resp == nil {
 			cancel(errResponseAborted)
 			return nil, context.Cause(ctx)
@@ -118,25 +118,26 @@ func (b *functionBody) Close() error {
 	return b.PipeReader.Close()
 }
 
-// inproc is the http.ResponseWriter of an in-process call. Only the handler's goroutine may use it, except where noted.
-type inproc struct {
-	header  http.Header
-	request *http.Request
-	pipe    *io.PipeWriter
-	once    sync.Once
-	head    chan *http.Response // gets the response, or nil if there is none; capacity 1
-	resp    *http.Response
-	noBody  bool
+// inProcessWriter is the http.ResponseWriter of an in-process call. Only the handler's goroutine may use it, except
+// where noted.
+type inProcessWriter struct {
+	header     http.Header
+	request    *http.Request
+	pipe       *io.PipeWriter
+	once       sync.Once
+	responseCh chan *http.Response // receives the response, or nil if the handler aborted; capacity 1
+	resp       *http.Response
+	noBody     bool
 
-	sent    atomic.Bool // the headers were delivered
-	expired atomic.Bool // the write deadline has passed
+	headersSent         atomic.Bool // the headers were delivered
+	writeDeadlinePassed atomic.Bool // the write deadline has passed
 }
 
 // Header implements http.ResponseWriter.
-func (w *inproc) Header() http.Header { return w.header }
+func (w *inProcessWriter) Header() http.Header { return w.header }
 
 // WriteHeader delivers the status and headers to the caller. It drops 1xx responses.
-func (w *inproc) WriteHeader(status int) {
+func (w *inProcessWriter) WriteHeader(status int) {
 	if status < 200 {
 		return
 	}
@@ -150,23 +151,23 @@ func (w *inproc) WriteHeader(status int) {
 		if n, err := strconv.ParseInt(w.header.Get("Content-Length"), 10, 64); err == nil && n >= 0 {
 			w.resp.ContentLength = n
 		}
-		w.sent.Store(true)
-		w.head <- w.resp
+		w.headersSent.Store(true)
+		w.responseCh <- w.resp
 	})
 }
 
 // SetWriteDeadline makes writes fail, including blocked ones, if t is in the past. Any other value allows writes again
 // if the response has not started; future deadlines are not enforced. It may be called from any goroutine.
-func (w *inproc) SetWriteDeadline(t time.Time) error {
+func (w *inProcessWriter) SetWriteDeadline(t time.Time) error {
 	over := isPast(t)
-	if w.expired.Store(over); over && w.sent.Load() {
+	if w.writeDeadlinePassed.Store(over); over && w.headersSent.Load() {
 		w.pipe.CloseWithError(os.ErrDeadlineExceeded)
 	}
 	return nil
 }
 
 // SetReadDeadline closes the request body if t is in the past.
-func (w *inproc) SetReadDeadline(t time.Time) error {
+func (w *inProcessWriter) SetReadDeadline(t time.Time) error {
 	if isPast(t) {
 		_ = w.request.Body.Close() // closing a pipe unblocks its readers
 	}
@@ -176,8 +177,8 @@ func (w *inproc) SetReadDeadline(t time.Time) error {
 func isPast(t time.Time) bool { return !t.IsZero() && !t.After(time.Now()) }
 
 // Write waits until the caller has read p, or until the request ends.
-func (w *inproc) Write(p []byte) (int, error) {
-	if w.expired.Load() {
+func (w *inProcessWriter) Write(p []byte) (int, error) {
+	if w.writeDeadlinePassed.Load() {
 		return 0, os.ErrDeadlineExceeded
 	}
 	w.WriteHeader(http.StatusOK)
@@ -188,18 +189,18 @@ func (w *inproc) Write(p []byte) (int, error) {
 }
 
 // FlushError delivers the headers. The body is unbuffered.
-func (w *inproc) FlushError() error {
+func (w *inProcessWriter) FlushError() error {
 	w.WriteHeader(http.StatusOK)
 	return nil
 }
 
 // Flush is FlushError for http.Flusher.
-func (w *inproc) Flush() { w.WriteHeader(http.StatusOK) }
+func (w *inProcessWriter) Flush() { w.WriteHeader(http.StatusOK) }
 
-// end completes the response with its trailers, or aborts it if err is not nil.
-func (w *inproc) end(err error) {
+// finish completes the response with its trailers, or aborts it if err is not nil.
+func (w *inProcessWriter) finish(err error) {
 	if err != nil {
-		w.once.Do(func() { w.head <- nil })
+		w.once.Do(func() { w.responseCh <- nil })
 		w.pipe.CloseWithError(io.ErrUnexpectedEOF)
 		return
 	}

@@ -41,8 +41,8 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	return m
 }
 
-// outcome returns the metric label for a request's error.
-func outcome(err error) string {
+// outcomeLabel returns the metric label for a request's error.
+func outcomeLabel(err error) string {
 	var denied *DeniedError
 	var limit *LimitError
 	switch {

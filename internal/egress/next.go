@@ -14,8 +14,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/origin"
 )
 
-// via is this proxy's entry in the Via header (RFC 9110, section 7.6.3).
-const via = "1.1 perigee"
+// viaHeaderValue is this proxy's entry in the Via header (RFC 9110, section 7.6.3).
+const viaHeaderValue = "1.1 perigee"
 
 // Next is the handler for a function's upstream, which is an origin or another function.
 type Next struct {
@@ -45,13 +45,13 @@ func (e *Egress) Next(function, next string) (*Next, error) {
 				return
 			}
 			out := r.WithContext(r.Context())
-			out.Header = endToEnd(r.Header)
+			out.Header = endToEndHeaders(r.Header)
 			fw := &functionWriter{ResponseWriter: w}
 			e.serveFunction(function, rule.Host, fw, out)
-			fw.end()
+			fw.finishTrailers()
 		})}, nil
 	}
-	t := e.transport(function, []origin.Rule{rule})
+	t := e.newTransport(function, []origin.Rule{rule})
 	return &Next{Handler: e.reverseProxy(t, rule.Origin), transport: t}, nil
 }
 
@@ -70,26 +70,26 @@ func (e *Egress) reverseProxy(t *Transport, o origin.Origin) http.Handler {
 					r.Out.Header[name] = values
 				}
 			}
-			r.Out.Header.Add("Via", via)
+			r.Out.Header.Add("Via", viaHeaderValue)
 			if n, ok := maxForwards(r.In); ok {
 				r.Out.Header.Set("Max-Forwards", strconv.FormatUint(n-1, 10))
 			}
 		},
 		ModifyResponse: func(resp *http.Response) error {
-			resp.Header.Add("Via", via)
+			resp.Header.Add("Via", viaHeaderValue)
 			for name := range resp.Header {
-				if strings.HasPrefix(name, internalPrefix) {
+				if strings.HasPrefix(name, gatewayHeaderPrefix) {
 					delete(resp.Header, name) // only the gateway may set these headers
 				}
 			}
 			resp.Trailer = nil // send trailers undeclared with http.TrailerPrefix, which every writer supports
 			return nil
 		},
-		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) { originFailed(w, r, o, err) },
+		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) { writeOriginError(w, r, o, err) },
 		ErrorLog:     slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug), // errors reach the client and the metrics
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.Count(strings.Join(r.Header["Via"], ","), via) >= perigee.MaxDepth {
+		if strings.Count(strings.Join(r.Header["Via"], ","), viaHeaderValue) >= perigee.MaxDepth {
 			http.Error(w, fmt.Sprintf("The request was not forwarded to origin %s: it has already passed through Perigee %d times, which indicates a loop.", o, perigee.MaxDepth), http.StatusLoopDetected)
 			return
 		}
@@ -125,9 +125,9 @@ func mayForward(r *http.Request) bool {
 	return !ok || n > 0
 }
 
-// originFailed writes the error response for a failed origin request. Clients see the text, so it names the rule but
+// writeOriginError writes the error response for a failed origin request. Clients see the text, so it names the rule but
 // not the resolved address.
-func originFailed(w http.ResponseWriter, r *http.Request, o origin.Origin, err error) {
+func writeOriginError(w http.ResponseWriter, r *http.Request, o origin.Origin, err error) {
 	if errors.Is(context.Cause(r.Context()), context.Canceled) {
 		panic(http.ErrAbortHandler) // the client has disconnected
 	}
@@ -140,7 +140,7 @@ func originFailed(w http.ResponseWriter, r *http.Request, o origin.Origin, err e
 	case errors.As(err, &limit):
 		status, why = http.StatusServiceUnavailable, "too many concurrent outbound requests"
 		w.Header().Set("Retry-After", "1")
-	case timedOut(err):
+	case isTimeout(err):
 		status, why = http.StatusGatewayTimeout, "the request timed out"
 	}
 	http.Error(w, fmt.Sprintf("The origin %s did not answer this request: %s.", o, why), status)

@@ -131,7 +131,7 @@ func TestFunction(t *testing.T) {
 		}
 		<-ended
 	})
-	if n := len(tr.running); n != 0 {
+	if n := len(tr.requestSlots); n != 0 {
 		t.Errorf("%d places were not given back", n)
 	}
 }
@@ -264,12 +264,12 @@ func TestOrigin(t *testing.T) {
 	}
 	b, _ := io.ReadAll(resp.Body)
 	resp.Body.Close()
-	if resp.StatusCode != http.StatusTeapot || string(b) != "body" || resp.Header.Get("X-Hop") != "" || resp.Header.Get("X-End") != "1" || resp.Header.Get("Via") != via {
+	if resp.StatusCode != http.StatusTeapot || string(b) != "body" || resp.Header.Get("X-Hop") != "" || resp.Header.Get("X-End") != "1" || resp.Header.Get("Via") != viaHeaderValue {
 		t.Errorf("%d %q %v", resp.StatusCode, b, resp.Header)
 	}
 	h := got.Header
 	if got.RequestURI != "/a%2fb?c=;d" || "http://"+got.Host != o || h.Get("X-Forwarded-For") != "192.0.2.9" || h.Get("X-Forwarded-Host") != "public.test" ||
-		h.Get("X-Forwarded-Proto") != "https" || h.Get("Via") != via || h.Get("Upgrade") != "" || h.Get("Perigee-Region") != "" {
+		h.Get("X-Forwarded-Proto") != "https" || h.Get("Via") != viaHeaderValue || h.Get("Upgrade") != "" || h.Get("Perigee-Region") != "" {
 		t.Errorf("the origin got %s %s %v", got.Host, got.RequestURI, h)
 	}
 
@@ -292,7 +292,7 @@ func TestOrigin(t *testing.T) {
 	got = nil
 	for n, want := range map[int]int{perigee.MaxDepth - 1: http.StatusTeapot, perigee.MaxDepth: http.StatusLoopDetected} {
 		r := httptest.NewRequest("GET", "/", nil)
-		r.Header["Via"] = []string{"1.1 other", strings.Repeat(via+", ", n)}
+		r.Header["Via"] = []string{"1.1 other", strings.Repeat(viaHeaderValue+", ", n)}
 		rec := httptest.NewRecorder()
 		next.ServeHTTP(rec, r)
 		if rec.Code != want {
@@ -368,7 +368,7 @@ func TestOriginFails(t *testing.T) {
 		t.Error("an origin on loopback was reached")
 	}
 	next, _ := e.Next("f", "http://a.test:1")
-	next.transport.running <- struct{}{}
+	next.transport.requestSlots <- struct{}{}
 	rec := httptest.NewRecorder()
 	next.ServeHTTP(rec, httptest.NewRequest("GET", "/", nil))
 	if rec.Code != 503 || rec.Header().Get("Retry-After") == "" {

@@ -17,7 +17,7 @@ type recordResolver interface {
 	LookupTXT(ctx context.Context, name string) ([]string, error)
 }
 
-var servicePrefix = regexp.MustCompile(`^_[a-z0-9-]{1,15}\._tcp\.`)
+var srvPrefixPattern = regexp.MustCompile(`^_[a-z0-9-]{1,15}\._tcp\.`)
 
 // Resolve answers a function's DNS query of the type "IP", "SRV" or "TXT". An SRV record has the form "priority weight
 // port target". The host must be listed under outbound, with any port, so that queries cannot carry data to other
@@ -25,11 +25,11 @@ var servicePrefix = regexp.MustCompile(`^_[a-z0-9-]{1,15}\._tcp\.`)
 func (t *Transport) Resolve(ctx context.Context, recordType, name string) ([]string, error) {
 	service := ""
 	if recordType == "SRV" {
-		service = servicePrefix.FindString(name)
+		service = srvPrefixPattern.FindString(name)
 	}
 	host, ports := t.listedPorts(name[len(service):])
 	if len(ports) == 0 {
-		return nil, t.fail(t.deny(shorten(name), "not-listed", "only hosts that are listed under outbound in perigee.toml can be looked up"))
+		return nil, t.recordFailure(t.deniedError(truncateForMessage(name), "not-listed", "only hosts that are listed under outbound in perigee.toml can be looked up"))
 	}
 	ctx, cancel := context.WithTimeout(ctx, t.egress.limits.DialTime)
 	defer cancel()
@@ -64,7 +64,7 @@ func (t *Transport) listedPorts(name string) (host string, ports []uint16) {
 }
 
 func (t *Transport) reachableAddresses(ctx context.Context, host string, ports []uint16) (reachable []string, err error) {
-	addrs, err := t.egress.lookup(ctx, host)
+	addrs, err := t.egress.resolveHost(ctx, host)
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +74,7 @@ func (t *Transport) reachableAddresses(ctx context.Context, host string, ports [
 		}
 	}
 	if reachable == nil {
-		return nil, t.fail(t.egress.guard.Check(netip.AddrPortFrom(addrs[0], ports[0])))
+		return nil, t.recordFailure(t.egress.guard.Check(netip.AddrPortFrom(addrs[0], ports[0])))
 	}
 	return reachable, nil
 }

@@ -28,14 +28,14 @@ func (*LimitError) Limited() bool { return true }
 
 // Transport is the http.RoundTripper and connection pool of one function.
 type Transport struct {
-	egress   *Egress
-	function string
-	rules    []origin.Rule
-	http     *http.Transport
-	http2    *http.Transport // for cleartext HTTP/2
-	running  chan struct{}   // holds one token for each request
-	conns    chan struct{}   // holds one token for each connection
-	warned   atomic.Int64    // when a denied request was last logged, in Unix seconds
+	egress        *Egress
+	function      string
+	rules         []origin.Rule
+	http          *http.Transport
+	http2         *http.Transport // for cleartext HTTP/2
+	requestSlots  chan struct{}   // semaphore that limits the function's concurrent requests
+	connSlots     chan struct{}   // semaphore that limits the function's open connections
+	lastDenialLog atomic.Int64    // when a denied request was last logged, in Unix seconds
 }
 
 // Transport returns a transport restricted to the origins in a function's outbound list. It fails if an entry is
@@ -45,14 +45,14 @@ func (e *Egress) Transport(function string, allowed []string) (*Transport, error
 	if err != nil {
 		return nil, fmt.Errorf("outbound of %s: %w", function, err)
 	}
-	return e.transport(function, rules), nil
+	return e.newTransport(function, rules), nil
 }
 
-func (e *Egress) transport(function string, rules []origin.Rule) *Transport {
+func (e *Egress) newTransport(function string, rules []origin.Rule) *Transport {
 	t := &Transport{
 		egress: e, function: function, rules: rules,
-		running: make(chan struct{}, e.limits.Requests),
-		conns:   make(chan struct{}, e.limits.Conns),
+		requestSlots: make(chan struct{}, e.limits.Requests),
+		connSlots:    make(chan struct{}, e.limits.Conns),
 	}
 	t.http = &http.Transport{
 		Proxy:                  nil, // ignore proxy environment variables
@@ -86,19 +86,19 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) { return 
 
 // send implements RoundTrip. It requests a WebSocket upgrade if up is not nil.
 func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
-	o, err := t.target(r)
+	o, err := t.checkedOrigin(r)
 	if err != nil {
 		closeBody(r)
-		return nil, t.fail(err)
+		return nil, t.recordFailure(err)
 	}
 	release, err := t.acquireRequestSlot()
 	if err != nil {
 		closeBody(r)
-		return nil, t.fail(err)
+		return nil, t.recordFailure(err)
 	}
 	var resp *http.Response
 	var key string
-	out := outgoing(r, o)
+	out := outgoingRequest(r, o)
 	if up != nil {
 		key = up.addHandshake(out.Header)
 	}
@@ -116,7 +116,7 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 	}
 	if err == nil && resp.StatusCode == http.StatusSwitchingProtocols {
 		if up != nil {
-			if err = up.accept(resp, key, release, t.egress.metrics); err == nil {
+			if err = up.acceptHandshake(resp, key, release, t.egress.metrics); err == nil {
 				release = func() {} // the upgraded connection now owns the slot
 			}
 		} else {
@@ -126,25 +126,25 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 	}
 	if err != nil {
 		release()
-		return nil, t.fail(err)
+		return nil, t.recordFailure(err)
 	}
 	t.egress.metrics.requests.WithLabelValues("ok").Inc()
 	resp.Request = r
-	resp.Body = &body{ReadCloser: resp.Body, left: t.egress.limits.Response, metrics: t.egress.metrics, release: release}
+	resp.Body = &limitedResponseBody{ReadCloser: resp.Body, remainingBytes: t.egress.limits.Response, metrics: t.egress.metrics, release: release}
 	return resp, nil
 }
 
-// target returns the request's origin, or an error if the function may not call it.
-func (t *Transport) target(r *http.Request) (origin.Origin, error) {
+// checkedOrigin returns the request's origin, or an error if the function may not call it.
+func (t *Transport) checkedOrigin(r *http.Request) (origin.Origin, error) {
 	if r.URL == nil {
 		return origin.Origin{}, errors.New("outbound: the request has no URL")
 	}
 	if r.Method == http.MethodConnect {
-		return origin.Origin{}, t.deny("CONNECT", "method", "functions cannot open CONNECT tunnels")
+		return origin.Origin{}, t.deniedError("CONNECT", "method", "functions cannot open CONNECT tunnels")
 	}
 	o, err := origin.Of(r.URL)
 	if err != nil {
-		return o, t.deny(shorten(r.URL.Host), "url", err.Error())
+		return o, t.deniedError(truncateForMessage(r.URL.Host), "url", err.Error())
 	}
 	return o, t.checkAllowed(o)
 }
@@ -156,22 +156,22 @@ func (t *Transport) checkAllowed(o origin.Origin) error {
 			return nil
 		}
 	}
-	return t.deny(o.String(), "not-listed", fmt.Sprintf("list %q under outbound in perigee.toml", o))
+	return t.deniedError(o.String(), "not-listed", fmt.Sprintf("list %q under outbound in perigee.toml", o))
 }
 
-func (t *Transport) deny(target, rule, hint string) error {
-	return &DeniedError{Target: target, Rule: rule, hint: hint}
+func (t *Transport) deniedError(target, rule, hint string) error {
+	return &DeniedError{Target: target, Rule: rule, remedy: hint}
 }
 
-// fail counts a failed request. It logs denied requests at most once every ten seconds.
-func (t *Transport) fail(err error) error {
-	t.egress.metrics.requests.WithLabelValues(outcome(err)).Inc()
+// recordFailure counts a failed request. It logs denied requests at most once every ten seconds.
+func (t *Transport) recordFailure(err error) error {
+	t.egress.metrics.requests.WithLabelValues(outcomeLabel(err)).Inc()
 	var denied *DeniedError
 	if !errors.As(err, &denied) {
 		return err
 	}
-	now, last := time.Now().Unix(), t.warned.Load()
-	if now-last >= 10 && t.warned.CompareAndSwap(last, now) {
+	now, last := time.Now().Unix(), t.lastDenialLog.Load()
+	if now-last >= 10 && t.lastDenialLog.CompareAndSwap(last, now) {
 		t.egress.log.Warn("outbound request denied", "function", t.function, "rule", denied.Rule, "target", denied.Target)
 	}
 	return denied // drop the dialer's wrapping
@@ -179,7 +179,7 @@ func (t *Transport) fail(err error) error {
 
 // acquireRequestSlot reserves a slot under the function and node limits. The returned release function is idempotent.
 func (t *Transport) acquireRequestSlot() (release func(), err error) {
-	for i, slots := range []chan struct{}{t.running, t.egress.running} {
+	for i, slots := range []chan struct{}{t.requestSlots, t.egress.requestSlots} {
 		select {
 		case slots <- struct{}{}:
 			continue
@@ -188,29 +188,31 @@ func (t *Transport) acquireRequestSlot() (release func(), err error) {
 		if i == 0 {
 			return nil, &LimitError{fmt.Sprintf("the function has %d requests open on this node", cap(slots))}
 		}
-		<-t.running
+		<-t.requestSlots
 		return nil, &LimitError{"too many concurrent outbound requests on this node"}
 	}
 	t.egress.metrics.inFlight.Inc()
 	return sync.OnceFunc(func() {
-		<-t.running
-		<-t.egress.running
+		<-t.requestSlots
+		<-t.egress.requestSlots
 		t.egress.metrics.inFlight.Dec()
 	}), nil
 }
 
-// outgoing returns a copy of r addressed to the canonical host that was checked, without hop-by-hop or gateway headers.
-func outgoing(r *http.Request, o origin.Origin) *http.Request {
+// outgoingRequest returns a copy of r addressed to the canonical host that was checked, without hop-by-hop or gateway
+// headers.
+func outgoingRequest(r *http.Request, o origin.Origin) *http.Request {
 	out := r.WithContext(r.Context()) // a shallow copy
 	u := *r.URL
 	u.Host, u.Fragment = o.Authority(), ""
 	out.URL, out.Host, out.Close, out.RequestURI = &u, "", false, ""
-	out.Header = endToEnd(r.Header)
+	out.Header = endToEndHeaders(r.Header)
 	return out
 }
 
-// hopByHop reports whether a header applies to a single connection, by RFC 9110, section 7.6.1, or common practice.
-func hopByHop(name string) bool {
+// isHopByHopHeader reports whether a header applies to a single connection, by RFC 9110, section 7.6.1, or common
+// practice.
+func isHopByHopHeader(name string) bool {
 	switch name {
 	case "Connection", "Keep-Alive", "Proxy-Connection", "Proxy-Authenticate", "Proxy-Authorization", "Te", "Transfer-Encoding", "Upgrade", "Http2-Settings":
 		return true
@@ -225,14 +227,14 @@ func isGRPC(h http.Header) bool {
 	return ok && (rest == "" || rest[0] == '+' || rest[0] == ';')
 }
 
-// internalPrefix is the prefix of headers that only the gateway may set.
-const internalPrefix = "Perigee-"
+// gatewayHeaderPrefix is the prefix of headers that only the gateway may set.
+const gatewayHeaderPrefix = "Perigee-"
 
-// endToEnd returns the headers to forward. The value slices are shared with h.
-func endToEnd(h http.Header) http.Header {
+// endToEndHeaders returns the headers to forward. The value slices are shared with h.
+func endToEndHeaders(h http.Header) http.Header {
 	out := make(http.Header, len(h))
 	for name, values := range h {
-		if !hopByHop(name) && !strings.HasPrefix(http.CanonicalHeaderKey(name), internalPrefix) {
+		if !isHopByHopHeader(name) && !strings.HasPrefix(http.CanonicalHeaderKey(name), gatewayHeaderPrefix) {
 			out[name] = values
 		}
 	}
@@ -253,21 +255,21 @@ func closeBody(r *http.Request) {
 	}
 }
 
-func shorten(s string) string { return s[:min(len(s), 80)] }
+func truncateForMessage(s string) string { return s[:min(len(s), 80)] }
 
-// body is a metered, size-limited response body that releases the request's slot when it is finished.
-type body struct {
+// limitedResponseBody is a metered, size-limited response body that releases the request's slot when it is finished.
+type limitedResponseBody struct {
 	io.ReadCloser
-	left    int64
-	metrics *Metrics
-	release func()
+	remainingBytes int64
+	metrics        *Metrics
+	release        func()
 }
 
 // Read implements io.Reader.
-func (b *body) Read(p []byte) (int, error) {
+func (b *limitedResponseBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	b.metrics.received.Add(float64(n))
-	if b.left -= int64(n); b.left < 0 {
+	if b.remainingBytes -= int64(n); b.remainingBytes < 0 {
 		n, err = 0, &LimitError{"the response body is too large"}
 	}
 	if err != nil {
@@ -277,13 +279,13 @@ func (b *body) Read(p []byte) (int, error) {
 }
 
 // Close closes the body and releases the request's slot.
-func (b *body) Close() error {
+func (b *limitedResponseBody) Close() error {
 	b.release()
 	return b.ReadCloser.Close()
 }
 
-// timedOut reports whether err is a timeout.
-func timedOut(err error) bool {
+// isTimeout reports whether err is a timeout.
+func isTimeout(err error) bool {
 	var t interface{ Timeout() bool }
 	return errors.Is(err, context.DeadlineExceeded) || errors.As(err, &t) && t.Timeout()
 }

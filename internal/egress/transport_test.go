@@ -282,7 +282,7 @@ func TestLimits(t *testing.T) {
 		tr := newTransport(t, e, o)
 		_, err = get(t, tr, o)
 		limited(t, "a second", err)
-		if len(tr.running) != 0 {
+		if len(tr.requestSlots) != 0 {
 			t.Error("the function's place is lost")
 		}
 		held.Body.Close()
@@ -324,12 +324,12 @@ func TestLimits(t *testing.T) {
 		slow, stop := context.WithTimeout(t.Context(), time.Minute)
 		defer stop()
 		late, _ := http.NewRequestWithContext(slow, "GET", o+"/late", nil)
-		if _, err := tr.RoundTrip(late); !timedOut(err) || slow.Err() != nil {
+		if _, err := tr.RoundTrip(late); !isTimeout(err) || slow.Err() != nil {
 			t.Errorf("no head: %v", err)
 		}
 		tr.Close()
 		e.resolver.(*names).block = true
-		if _, err := get(t, tr, o); !timedOut(err) {
+		if _, err := get(t, tr, o); !isTimeout(err) {
 			t.Errorf("no address: %v", err)
 		}
 		e, o = loopback(t, addr, Limits{})

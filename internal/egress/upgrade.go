@@ -12,8 +12,8 @@ import (
 	"sync"
 )
 
-// webSocket is the only supported Upgrade protocol.
-const webSocket = "websocket"
+// webSocketProtocol is the only supported Upgrade protocol.
+const webSocketProtocol = "websocket"
 
 // Upgrade holds a WebSocket connection to an origin until the caller takes it. The caller relays the traffic after the
 // proxying function has returned.
@@ -40,8 +40,8 @@ func (u *Upgrade) Take() io.ReadWriteCloser {
 	return c
 }
 
-// has reports whether there is a connection.
-func (u *Upgrade) has() bool {
+// hasConn reports whether there is a connection.
+func (u *Upgrade) hasConn() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.conn != nil
@@ -50,7 +50,7 @@ func (u *Upgrade) has() bool {
 // upgradeOf returns the context's Upgrade if r requests a WebSocket, and nil otherwise.
 func upgradeOf(r *http.Request) *Upgrade {
 	u, _ := r.Context().Value(upgradeKey{}).(*Upgrade)
-	if u == nil || !strings.EqualFold(r.Header.Get("Upgrade"), webSocket) {
+	if u == nil || !strings.EqualFold(r.Header.Get("Upgrade"), webSocketProtocol) {
 		return nil
 	}
 	return u
@@ -61,15 +61,15 @@ func (u *Upgrade) addHandshake(h http.Header) (key string) {
 	var raw [16]byte
 	_, _ = rand.Read(raw[:]) // never fails
 	key = base64.StdEncoding.EncodeToString(raw[:])
-	h["Connection"], h["Upgrade"], h["Sec-Websocket-Key"] = []string{"Upgrade"}, []string{webSocket}, []string{key}
+	h["Connection"], h["Upgrade"], h["Sec-Websocket-Key"] = []string{"Upgrade"}, []string{webSocketProtocol}, []string{key}
 	return key
 }
 
-// accept verifies a 101 response against the handshake key and stores its connection.
-func (u *Upgrade) accept(resp *http.Response, key string, release func(), m *Metrics) error {
+// acceptHandshake verifies a 101 response against the handshake key and stores its connection.
+func (u *Upgrade) acceptHandshake(resp *http.Response, key string, release func(), m *Metrics) error {
 	conn, ok := resp.Body.(io.ReadWriteCloser)
 	sum := sha1.Sum([]byte(key + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"))
-	if !ok || !strings.EqualFold(resp.Header.Get("Upgrade"), webSocket) || resp.Header.Get("Sec-Websocket-Accept") != base64.StdEncoding.EncodeToString(sum[:]) {
+	if !ok || !strings.EqualFold(resp.Header.Get("Upgrade"), webSocketProtocol) || resp.Header.Get("Sec-Websocket-Accept") != base64.StdEncoding.EncodeToString(sum[:]) {
 		resp.Body.Close()
 		return errors.New("the origin sent an invalid WebSocket handshake")
 	}
@@ -104,7 +104,7 @@ func (c *upgradedConn) Close() error {
 	return c.ReadWriteCloser.Close()
 }
 
-// upgradeWriter restores the 101 status that Upgrade.accept hid from ReverseProxy.
+// upgradeWriter restores the 101 status that Upgrade.acceptHandshake hid from ReverseProxy.
 type upgradeWriter struct {
 	http.ResponseWriter
 	upgrade *Upgrade
@@ -115,7 +115,7 @@ func (w *upgradeWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 // WriteHeader implements http.ResponseWriter.
 func (w *upgradeWriter) WriteHeader(status int) {
-	if status == http.StatusOK && w.upgrade.has() {
+	if status == http.StatusOK && w.upgrade.hasConn() {
 		status = http.StatusSwitchingProtocols
 	}
 	w.ResponseWriter.WriteHeader(status)
