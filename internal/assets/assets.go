@@ -20,14 +20,14 @@ type Router struct {
 	config      perigee.Assets
 	workerFirst []*regexp.Regexp
 	assetsFirst []*regexp.Regexp // the negated patterns of run_worker_first
-	redirects   redirects
+	redirects   redirectRules
 	headers     []headerRule
 }
 
 // Result is the response for a request.
 type Result struct {
 	Status   int
-	File     string // the body; "" = none
+	File     string // the file to send as the body, or "" for no body
 	Location string // the target of a redirect
 }
 
@@ -49,10 +49,10 @@ func New(files fs.FS, config perigee.Assets) (*Router, error) {
 			rt.workerFirst = append(rt.workerFirst, re)
 		}
 	}
-	if err := readLines(files, redirectsFile, rt.addRedirect); err != nil {
+	if err := forEachRuleLine(files, redirectsFile, rt.parseRedirectsLine); err != nil {
 		return nil, err
 	}
-	return rt, readLines(files, headersFile, rt.addHeader)
+	return rt, forEachRuleLine(files, headersFile, rt.parseHeadersLine)
 }
 
 // Handles reports whether a client's request is served from the files, without running the program.
@@ -101,7 +101,7 @@ func (rt *Router) route(r *http.Request, useNotFoundPage bool) Result {
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		return Result{Status: http.StatusMethodNotAllowed}
 	}
-	// A file has one spelling, so that /%61dmin cannot bypass a program that guards /admin.
+	// Redirect to the canonical encoding of the path, so that /%61dmin cannot bypass a program that guards /admin.
 	if location := escapePath(canonical); location != u.EscapedPath() {
 		if r.URL.RawQuery != "" {
 			location += "?" + r.URL.RawQuery
@@ -111,35 +111,35 @@ func (rt *Router) route(r *http.Request, useNotFoundPage bool) Result {
 	return Result{Status: status, File: file[1:]}
 }
 
-// likeJavaScript turns the result of url.QueryEscape into that of encodeURIComponent, and keeps slashes.
-var likeJavaScript = strings.NewReplacer("+", "%20", "%2F", "/", "%21", "!", "%27", "'", "%28", "(", "%29", ")", "%2A", "*")
+// uriComponentReplacer turns the result of url.QueryEscape into that of encodeURIComponent, and keeps slashes.
+var uriComponentReplacer = strings.NewReplacer("+", "%20", "%2F", "/", "%21", "!", "%27", "'", "%28", "(", "%29", ")", "%2A", "*")
 
-func escapePath(name string) string { return likeJavaScript.Replace(url.QueryEscape(name)) }
+func escapePath(name string) string { return uriComponentReplacer.Replace(url.QueryEscape(name)) }
 
 // lookup returns the file that a path refers to, or "", and the path under which that file is served.
 func (rt *Router) lookup(name string) (file, canonical string) {
 	if rt.config.HTMLHandling != "none" {
-		if file := rt.servedAt(name); file != "" {
+		if file := rt.fileForCanonicalPath(name); file != "" {
 			return file, name
 		}
-		for _, page := range rt.pages(name) {
-			if canonical := rt.canonicalPath(page); rt.servedAt(canonical) == page {
+		for _, page := range rt.candidateHTMLFiles(name) {
+			if canonical := rt.canonicalPath(page); rt.fileForCanonicalPath(canonical) == page {
 				return page, canonical
 			}
 		}
 	}
-	if rt.exists(name) {
+	if rt.isServableFile(name) {
 		return name, name
 	}
 	return "", name
 }
 
-// servedAt returns the file whose canonical path is name, or "".
-func (rt *Router) servedAt(name string) string {
-	if !strings.HasSuffix(name, ".html") && rt.exists(name) {
+// fileForCanonicalPath returns the file whose canonical path is name, or "".
+func (rt *Router) fileForCanonicalPath(name string) string {
+	if !strings.HasSuffix(name, ".html") && rt.isServableFile(name) {
 		return name
 	}
-	for _, page := range rt.pages(name) {
+	for _, page := range rt.candidateHTMLFiles(name) {
 		if rt.canonicalPath(page) == name {
 			return page
 		}
@@ -147,9 +147,9 @@ func (rt *Router) servedAt(name string) string {
 	return ""
 }
 
-// pages returns the HTML files that a path may refer to, the closest match first.
-func (rt *Router) pages(name string) (pages []string) {
-	if strings.HasSuffix(name, ".html") && rt.exists(name) {
+// candidateHTMLFiles returns the HTML files that a path may refer to, the closest match first.
+func (rt *Router) candidateHTMLFiles(name string) (pages []string) {
+	if strings.HasSuffix(name, ".html") && rt.isServableFile(name) {
 		return []string{name}
 	}
 	stem, isFolder := pageStem(name)
@@ -158,7 +158,7 @@ func (rt *Router) pages(name string) (pages []string) {
 		candidates[0], candidates[1] = candidates[1], candidates[0]
 	}
 	for _, page := range candidates {
-		if rt.exists(page) {
+		if rt.isServableFile(page) {
 			pages = append(pages, page)
 		}
 	}
@@ -186,7 +186,7 @@ func (rt *Router) canonicalPath(page string) string {
 func (rt *Router) notFoundPage(name string) (file string, status int) {
 	switch rt.config.NotFoundHandling {
 	case "single-page-application":
-		if rt.exists("/index.html") {
+		if rt.isServableFile("/index.html") {
 			return "/index.html", http.StatusOK
 		}
 	case "404-page":
@@ -198,7 +198,7 @@ func (rt *Router) notFoundPage(name string) (file string, status int) {
 			if _, err := fs.Stat(rt.files, path.Join(".", name[:i])); err != nil {
 				break
 			}
-			if page := name[:i] + "/404.html"; rt.exists(page) {
+			if page := name[:i] + "/404.html"; rt.isServableFile(page) {
 				file = page
 			}
 		}
@@ -206,8 +206,8 @@ func (rt *Router) notFoundPage(name string) (file string, status int) {
 	return file, http.StatusNotFound
 }
 
-// exists reports whether an absolute path names a file that may be served.
-func (rt *Router) exists(name string) bool {
+// isServableFile reports whether an absolute path names a file that may be served.
+func (rt *Router) isServableFile(name string) bool {
 	name, ok := strings.CutPrefix(name, "/")
 	if !ok || name == headersFile || name == redirectsFile {
 		return false

@@ -19,13 +19,13 @@ const (
 	headersFile   = "_headers"
 	redirectsFile = "_redirects"
 
-	maxRulesSize = 2 << 20 // bytes in each of the two files
-	maxPatterns  = 100     // rules in each file that every request is matched against
-	maxLine      = 2000    // bytes
+	maxRulesSize    = 2 << 20 // bytes in each of the two files
+	maxPatternRules = 100     // rules in each file that every request is matched against
+	maxLineBytes    = 2000    // bytes
 )
 
-// readLines calls add for each line of a rules file that is not empty or a comment. The file is optional.
-func readLines(files fs.FS, name string, add func(line string) error) error {
+// forEachRuleLine calls add for each line of a rules file that is not empty or a comment. The file is optional.
+func forEachRuleLine(files fs.FS, name string, add func(line string) error) error {
 	info, err := fs.Stat(files, name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -41,8 +41,8 @@ func readLines(files fs.FS, name string, add func(line string) error) error {
 		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
 			continue
 		}
-		if len(line) > maxLine {
-			return fmt.Errorf("%s:%d: the line is longer than %d bytes", name, i+1, maxLine)
+		if len(line) > maxLineBytes {
+			return fmt.Errorf("%s:%d: the line is longer than %d bytes", name, i+1, maxLineBytes)
 		}
 		if err := add(line); err != nil {
 			return fmt.Errorf("%s:%d: %w", name, i+1, err)
@@ -51,17 +51,17 @@ func readLines(files fs.FS, name string, add func(line string) error) error {
 	return nil
 }
 
-var placeholder = regexp.MustCompile(`:([A-Za-z]\w*)`)
+var placeholderPattern = regexp.MustCompile(`:([A-Za-z]\w*)`)
 
 // compilePattern compiles a pattern in which :name matches one segment and * matches anything, as :splat.
 func compilePattern(pattern string) (*regexp.Regexp, error) {
-	expr := placeholder.ReplaceAllString(regexp.QuoteMeta(pattern), `(?P<$1>[^/]+)`)
+	expr := placeholderPattern.ReplaceAllString(regexp.QuoteMeta(pattern), `(?P<$1>[^/]+)`)
 	return regexp.Compile("^" + strings.ReplaceAll(expr, `\*`, `(?P<splat>.*)`) + "$")
 }
 
-// expand replaces the placeholders in a template with the text that they matched.
-func expand(template string, pattern *regexp.Regexp, match []string) string {
-	return placeholder.ReplaceAllStringFunc(template, func(name string) string {
+// expandPlaceholders replaces the placeholders in a template with the text that they matched.
+func expandPlaceholders(template string, pattern *regexp.Regexp, match []string) string {
+	return placeholderPattern.ReplaceAllStringFunc(template, func(name string) string {
 		if i := pattern.SubexpIndex(name[1:]); i >= 0 {
 			return match[i]
 		}
@@ -82,25 +82,25 @@ func normalizePath(pattern string) string {
 	return b.String()
 }
 
-// redirects holds the rules of _redirects. The first matching rule applies.
-type redirects struct {
-	static  map[string]redirect // by path; excludes rules that an earlier pattern shadows
-	dynamic []redirect
+// redirectRules holds the rules of _redirects. The first matching rule applies.
+type redirectRules struct {
+	static  map[string]redirectRule // by path; excludes rules that an earlier pattern shadows
+	dynamic []redirectRule
 }
 
-type redirect struct {
+type redirectRule struct {
 	pattern *regexp.Regexp // nil in a static rule
 	target  string
-	status  int // 200 = serve the target without a redirect
+	status  int // 200 serves the target without a redirect
 }
 
-func (rt *Router) addRedirect(line string) (err error) {
+func (rt *Router) parseRedirectsLine(line string) (err error) {
 	line, _, _ = strings.Cut(line, " #")
 	fields := strings.Fields(line)
 	if len(fields) < 2 || len(fields) > 3 || strings.Contains(fields[0], "://") {
 		return errors.New("expected a path, a destination and an optional status code")
 	}
-	from, rule := normalizePath("/"+strings.TrimPrefix(fields[0], "/")), redirect{target: fields[1], status: http.StatusFound}
+	from, rule := normalizePath("/"+strings.TrimPrefix(fields[0], "/")), redirectRule{target: fields[1], status: http.StatusFound}
 	if len(fields) == 3 {
 		rule.status, _ = strconv.Atoi(fields[2]) // 0 is rejected below
 	}
@@ -120,17 +120,17 @@ func (rt *Router) addRedirect(line string) (err error) {
 		return errors.New(`this rule redirects forever: remove it and set not_found_handling to "single-page-application"`)
 	}
 	r := &rt.redirects
-	if !strings.Contains(from, "*") && !placeholder.MatchString(from) {
+	if !strings.Contains(from, "*") && !placeholderPattern.MatchString(from) {
 		if r.static == nil {
-			r.static = map[string]redirect{}
+			r.static = map[string]redirectRule{}
 		}
 		if r.find(from).status == 0 {
 			r.static[from] = rule
 		}
 		return nil
 	}
-	if len(r.dynamic) == maxPatterns {
-		return fmt.Errorf("more than %d rules with placeholders", maxPatterns)
+	if len(r.dynamic) == maxPatternRules {
+		return fmt.Errorf("more than %d rules with placeholders", maxPatternRules)
 	}
 	rule.pattern, err = compilePattern(from)
 	r.dynamic = append(r.dynamic, rule)
@@ -138,24 +138,24 @@ func (rt *Router) addRedirect(line string) (err error) {
 }
 
 // find returns the rule for a path with its placeholders expanded, or the zero rule.
-func (r *redirects) find(escapedPath string) redirect {
+func (r *redirectRules) find(escapedPath string) redirectRule {
 	if rule, ok := r.static[escapedPath]; ok {
 		return rule
 	}
 	for _, rule := range r.dynamic {
 		if match := rule.pattern.FindStringSubmatch(escapedPath); match != nil {
-			rule.target = expand(rule.target, rule.pattern, match)
+			rule.target = expandPlaceholders(rule.target, rule.pattern, match)
 			if rule.target[0] == '/' { // a splat must not turn a path into //host
 				rule.target = "/" + strings.TrimLeft(rule.target, "/")
 			}
 			return rule
 		}
 	}
-	return redirect{}
+	return redirectRule{}
 }
 
 // match returns the status and destination for a URL. The status is 0 if no rule applies.
-func (r *redirects) match(u *url.URL) (status int, target *url.URL) {
+func (r *redirectRules) match(u *url.URL) (status int, target *url.URL) {
 	rule := r.find(u.EscapedPath())
 	target, err := url.Parse(rule.target)
 	if rule.status == 0 || err != nil {
@@ -173,10 +173,10 @@ type headerRule struct {
 	unset    []string
 }
 
-func (rt *Router) addHeader(line string) error {
+func (rt *Router) parseHeadersLine(line string) error {
 	if withHost := strings.HasPrefix(line, "https://"); withHost || line[0] == '/' {
-		if len(rt.headers) == maxPatterns {
-			return fmt.Errorf("more than %d rules", maxPatterns)
+		if len(rt.headers) == maxPatternRules {
+			return fmt.Errorf("more than %d rules", maxPatternRules)
 		}
 		pattern, err := compilePattern(normalizePath(line))
 		rt.headers = append(rt.headers, headerRule{pattern: pattern, withHost: withHost})
@@ -216,7 +216,7 @@ func (rt *Router) SetHeaders(h http.Header, r *http.Request) {
 			h[http.CanonicalHeaderKey(name)] = nil
 		}
 		for _, header := range rule.set {
-			name, value := header[0], expand(header[1], rule.pattern, match)
+			name, value := header[0], expandPlaceholders(header[1], rule.pattern, match)
 			if !seen[name] {
 				h.Del(name)
 			}

@@ -19,19 +19,19 @@ import (
 
 // Engine runs the programs of a language.
 type Engine struct {
-	Language string
-	Version  string         // version of the toolchain that built the engine
-	Digest   perigee.Digest // digest of the component
-	Size     perigee.Bytes  // size of the component
-	packed   []byte         // the zstd-compressed component
-	patches  []patch        // applied after unpacking
+	Language   string
+	Version    string         // version of the toolchain that built the engine
+	Digest     perigee.Digest // digest of the component
+	Size       perigee.Bytes  // size of the component
+	compressed []byte         // the zstd-compressed component
+	patches    []patch        // applied after unpacking
 }
 
 //go:embed javascript.wasm.zst
-var javascript []byte
+var javaScriptZstd []byte
 
 //go:embed portable.wasm.zst
-var portableDelta []byte
+var portableEngineDelta []byte
 
 // Notices lists the third-party code in the engines, with its licences and source locations.
 //
@@ -40,23 +40,23 @@ var Notices string
 
 // JavaScript is the SpiderMonkey-based StarlingMonkey engine from componentize-js.
 var JavaScript = &Engine{
-	Language: "JavaScript", Version: "0.23.0", Size: 10587292, packed: javascript, patches: javaScriptPatches,
-	Digest: must(perigee.ParseDigest("b3:b5a406810243eb7ef779948233b069658bfdd903726a8dc9d3201be92ceb832c")),
+	Language: "JavaScript", Version: "0.23.0", Size: 10587292, compressed: javaScriptZstd, patches: javaScriptPatches,
+	Digest: mustDigest(perigee.ParseDigest("b3:b5a406810243eb7ef779948233b069658bfdd903726a8dc9d3201be92ceb832c")),
 }
 
-func must(d perigee.Digest, err error) perigee.Digest {
+func mustDigest(d perigee.Digest, err error) perigee.Digest {
 	if err != nil {
 		panic(err)
 	}
 	return d
 }
 
-// engines lists the embedded engines.
-var engines = []*Engine{JavaScript, EmbeddedPython}
+// embeddedEngines lists the embedded engines.
+var embeddedEngines = []*Engine{JavaScript, EmbeddedPython}
 
 // Find returns the engine with a digest if it is embedded or selected by PythonVariable, and otherwise nil.
 func Find(d perigee.Digest) *Engine {
-	for _, e := range engines {
+	for _, e := range embeddedEngines {
 		if e.Digest == d {
 			return e
 		}
@@ -77,7 +77,7 @@ func For(file string) (*Engine, error) {
 
 // Component returns the decompressed and patched WebAssembly component.
 func (e *Engine) Component() ([]byte, error) {
-	b, err := e.unpack(e.packed)
+	b, err := e.decompress(e.compressed)
 	if err != nil {
 		return nil, err
 	}
@@ -86,18 +86,18 @@ func (e *Engine) Component() ([]byte, error) {
 
 // PortableJavaScript returns the JavaScript engine without the host call, so that it only imports WASI.
 func PortableJavaScript() ([]byte, error) {
-	base, err := JavaScript.unpack(javascript)
+	base, err := JavaScript.decompress(javaScriptZstd)
 	if err != nil {
 		return nil, err
 	}
-	b, err := JavaScript.unpack(portableDelta, zstd.WithDecoderDictRaw(0, base))
+	b, err := JavaScript.decompress(portableEngineDelta, zstd.WithDecoderDictRaw(0, base))
 	if err != nil {
 		return nil, err
 	}
 	return b, applyPatches(b, JavaScript.patches)
 }
 
-func (e *Engine) unpack(packed []byte, options ...zstd.DOption) ([]byte, error) {
+func (e *Engine) decompress(packed []byte, options ...zstd.DOption) ([]byte, error) {
 	r, err := zstd.NewReader(nil, append(options, zstd.WithDecoderConcurrency(1))...)
 	if err != nil {
 		return nil, err

@@ -10,7 +10,7 @@ import (
 
 // TestPatchesAreUnambiguous checks that each patch matches exactly one place and moves no code.
 func TestPatchesAreUnambiguous(t *testing.T) {
-	b, err := JavaScript.unpack(javascript)
+	b, err := JavaScript.decompress(javaScriptZstd)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -23,7 +23,7 @@ func TestPatchesAreUnambiguous(t *testing.T) {
 
 // TestPinned checks that the engines are those that were reviewed.
 func TestPinned(t *testing.T) {
-	for _, e := range engines {
+	for _, e := range embeddedEngines {
 		b, err := e.Component()
 		if err != nil || digest.Sum(b) != e.Digest || perigee.Bytes(len(b)) != e.Size {
 			t.Errorf("%s: %d bytes with the digest %s, %v; want %d with %s", e.Language, len(b), digest.Sum(b), err, e.Size, e.Digest)

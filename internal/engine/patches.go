@@ -15,9 +15,9 @@ type patch struct {
 // javaScriptPatches are all changes to the JavaScript engine besides the import that recipe/build.mjs adds.
 // TestEnginePatches in package runtime checks the effect of each.
 var javaScriptPatches = []patch{
-	// The engine ends its start with a garbage collection. That empties the cache of property names, which each request
-	// would rebuild: 128 KiB, and a third of the time of a short request. Another collection runs before the program, so
-	// there is little garbage. The code is `if (state == 2)`, and -1 is not a state.
+	// The engine runs a garbage collection at the end of startup. That empties the cache of property names, which each
+	// request would rebuild: 128 KiB, and a third of the time of a short request. Another collection runs before the
+	// program, so there is little garbage. The code is `if (state == 2)`, and -1 is not a state.
 	{"keep caches", "\x20\x00\x2d\x00\x04\x41\x02\x46\x04\x40\x41", "\x20\x00\x2d\x00\x04\x41\x7f\x46\x04\x40\x41"},
 
 	// JS_NewContext limits the object heap to 32 MiB. With 4094 MiB, only limits.memory applies.

@@ -26,17 +26,17 @@ const (
 var PythonNotices string
 
 //go:embed python.wasm.zst
-var python []byte
+var pythonZstd []byte
 
 // EmbeddedPython is CPython from componentize-py, with its standard library and a few native modules. The runtime around
 // a program (internal/source/python) is part of each bundle, so changing it needs no new engine and no compilation.
 var EmbeddedPython = &Engine{
-	Language: "Python", Version: "0.25.1", Size: 37196787, packed: python,
-	Digest: must(perigee.ParseDigest("b3:7976241ed7b495a06eb71d2ddffe2d3507dcf25d1d3c9d1ef6c0a116f509b406")),
+	Language: "Python", Version: "0.25.1", Size: 37196787, compressed: pythonZstd,
+	Digest: mustDigest(perigee.ParseDigest("b3:7976241ed7b495a06eb71d2ddffe2d3507dcf25d1d3c9d1ef6c0a116f509b406")),
 }
 
-// pythonFiles caches the engines that PythonVariable has selected, by path.
-var pythonFiles sync.Map
+// pythonEnginesByPath caches the engines that PythonVariable has selected, by path.
+var pythonEnginesByPath sync.Map
 
 // Python returns the engine for new deploys of Python functions: the file that PythonVariable names, or EmbeddedPython.
 func Python() (*Engine, error) {
@@ -44,23 +44,23 @@ func Python() (*Engine, error) {
 	if path == "" {
 		return EmbeddedPython, nil
 	}
-	if e, ok := pythonFiles.Load(path); ok {
+	if e, ok := pythonEnginesByPath.Load(path); ok {
 		return e.(*Engine), nil
 	}
-	e, err := readPython(path)
+	e, err := readPythonEngine(path)
 	if err != nil {
 		return nil, fmt.Errorf("%s=%s: %w; unset the variable to use the built-in engine", PythonVariable, path, err)
 	}
-	pythonFiles.Store(path, e)
+	pythonEnginesByPath.Store(path, e)
 	return e, nil
 }
 
-func readPython(path string) (*Engine, error) {
+func readPythonEngine(path string) (*Engine, error) {
 	packed, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
-	e := &Engine{Language: EmbeddedPython.Language, Version: EmbeddedPython.Version, packed: packed}
+	e := &Engine{Language: EmbeddedPython.Language, Version: EmbeddedPython.Version, compressed: packed}
 	b, err := e.Component()
 	if err != nil {
 		return nil, err

@@ -18,36 +18,36 @@ import (
 )
 
 const (
-	capacity      = 64 << 20 // bytes, for all functions of a node
-	maxEntry      = 8 << 20  // bytes; larger entries are not stored
+	capacityBytes = 64 << 20 // bytes, for all functions of a node
+	maxEntryBytes = 8 << 20  // bytes; larger entries are not stored
 	entryOverhead = 256      // bytes of bookkeeping that are counted for each entry
 )
 
 // Cache is safe for concurrent use. The zero Cache is empty.
 type Cache struct {
 	mu      sync.Mutex
-	entries *simplelru.LRU[key, entry]
+	entries *simplelru.LRU[cacheKey, cacheEntry]
 	size    int
 }
 
-type key struct{ owner, name string }
+type cacheKey struct{ owner, name string }
 
-type entry struct {
+type cacheEntry struct {
 	value   []byte
 	expires time.Time
 }
 
-func cost(k key, e entry) int { return len(k.name) + len(e.value) + entryOverhead }
+func entrySize(k cacheKey, e cacheEntry) int { return len(k.name) + len(e.value) + entryOverhead }
 
 // Handler serves the entries of one owner. Owners cannot see each other's entries.
 func (c *Cache) Handler(owner string) http.Handler {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.entries == nil {
-		c.entries, _ = simplelru.NewLRU(math.MaxInt, func(k key, e entry) { c.size -= cost(k, e) }) // the size is valid
+		c.entries, _ = simplelru.NewLRU(math.MaxInt, func(k cacheKey, e cacheEntry) { c.size -= entrySize(k, e) }) // the size is valid
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		k := key{owner, r.URL.Query().Get("key")}
+		k := cacheKey{owner, r.URL.Query().Get("key")}
 		if r.Method == http.MethodPut {
 			w.WriteHeader(c.put(k, r))
 			return
@@ -60,7 +60,7 @@ func (c *Cache) Handler(owner string) http.Handler {
 	})
 }
 
-func (c *Cache) get(k key, remove bool) ([]byte, bool) {
+func (c *Cache) get(k cacheKey, remove bool) ([]byte, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e, ok := c.entries.Get(k)
@@ -71,24 +71,24 @@ func (c *Cache) get(k key, remove bool) ([]byte, bool) {
 	return e.value, fresh
 }
 
-func (c *Cache) put(k key, r *http.Request) (status int) {
+func (c *Cache) put(k cacheKey, r *http.Request) (status int) {
 	ttl, err := strconv.ParseUint(r.URL.Query().Get("ttl"), 10, 32)
 	if err != nil {
 		return http.StatusBadRequest
 	}
-	value, err := io.ReadAll(io.LimitReader(r.Body, maxEntry+1))
+	value, err := io.ReadAll(io.LimitReader(r.Body, maxEntryBytes+1))
 	if err != nil {
 		return http.StatusBadRequest
 	}
-	e := entry{bytes.Clone(value), time.Now().Add(time.Duration(ttl) * time.Second)} // the copy has no spare capacity
+	e := cacheEntry{bytes.Clone(value), time.Now().Add(time.Duration(ttl) * time.Second)} // the copy has no spare capacity
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.entries.Remove(k)
-	if len(value) > maxEntry {
+	if len(value) > maxEntryBytes {
 		return http.StatusRequestEntityTooLarge
 	}
 	c.entries.Add(k, e)
-	for c.size += cost(k, e); c.size > capacity; {
+	for c.size += entrySize(k, e); c.size > capacityBytes; {
 		c.entries.RemoveOldest()
 	}
 	return http.StatusNoContent

@@ -33,9 +33,9 @@ func TestCache(t *testing.T) {
 			t.Errorf("the empty cache counts %d bytes", c.size)
 		}
 
-		large := strings.Repeat("x", maxEntry)
+		large := strings.Repeat("x", maxEntryBytes)
 		expect(413, "a", "PUT", "key=k&ttl=60", large+"x")
-		for i := range capacity / maxEntry {
+		for i := range capacityBytes / maxEntryBytes {
 			expect(204, "a", "PUT", fmt.Sprint("ttl=60&key=", i), large)
 		}
 		expect(404, "a", "GET", "key=0", "")

@@ -22,7 +22,7 @@ const (
 )
 
 // httpEvent returns an event in payload format 2.0, which function URLs and HTTP APIs use.
-func httpEvent(r *http.Request, body []byte, o Options, now time.Time) object {
+func httpEvent(r *http.Request, body []byte, o Options, now time.Time) jsonObject {
 	routeKey := defaultRoute
 	if cmp.Or(o.RoutePath, defaultRoute) != defaultRoute {
 		routeKey = o.RouteMethod + " " + o.RoutePath
@@ -34,8 +34,8 @@ func httpEvent(r *http.Request, body []byte, o Options, now time.Time) object {
 	delete(headers, "cookie")
 	context := requestContext(r, o)
 	context["routeKey"], context["time"], context["timeEpoch"] = routeKey, now.UTC().Format(timeLayout), now.UnixMilli()
-	context["http"] = object{"method": r.Method, "path": r.URL.Path, "protocol": "HTTP/1.1", "sourceIp": r.Header.Get("X-Forwarded-For"), "userAgent": r.UserAgent()}
-	event := object{
+	context["http"] = jsonObject{"method": r.Method, "path": r.URL.Path, "protocol": "HTTP/1.1", "sourceIp": r.Header.Get("X-Forwarded-For"), "userAgent": r.UserAgent()}
+	event := jsonObject{
 		"version": "2.0", "routeKey": routeKey, "rawPath": r.URL.EscapedPath(), "rawQueryString": r.URL.RawQuery,
 		"headers": headers, "requestContext": context, "isBase64Encoded": false,
 	}
@@ -46,19 +46,19 @@ func httpEvent(r *http.Request, body []byte, o Options, now time.Time) object {
 		event["queryStringParameters"] = mapValues(query, func(values []string) string { return strings.Join(values, ",") })
 	}
 	if len(o.PathParameters) > 0 {
-		event["pathParameters"] = mapValues(o.PathParameters, unescape)
+		event["pathParameters"] = mapValues(o.PathParameters, unescapeOrKeep)
 	}
-	setBody(event, body, textType.MatchString(r.Header.Get("Content-Type")))
+	setBody(event, body, textContentTypePattern.MatchString(r.Header.Get("Content-Type")))
 	return event
 }
 
 var (
-	cookieSeparator = regexp.MustCompile(`;\s*`)
-	textType        = regexp.MustCompile(`(?i)^(text/|application/([^;]*\+)?(json|xml|javascript)\b)`)
+	cookieSeparator        = regexp.MustCompile(`;\s*`)
+	textContentTypePattern = regexp.MustCompile(`(?i)^(text/|application/([^;]*\+)?(json|xml|javascript)\b)`)
 )
 
 // restEvent returns an event in payload format 1.0, which REST APIs use. Missing parts are null.
-func restEvent(r *http.Request, body []byte, o Options, now time.Time) object {
+func restEvent(r *http.Request, body []byte, o Options, now time.Time) jsonObject {
 	path, resource, parameters := r.URL.EscapedPath(), cmp.Or(o.RoutePath, "/"), o.PathParameters
 	if o.RoutePath == "" && len(path) > 1 {
 		resource, parameters = "/{proxy+}", map[string]string{"proxy": path[1:]}
@@ -72,8 +72,8 @@ func restEvent(r *http.Request, body []byte, o Options, now time.Time) object {
 	context := requestContext(r, o)
 	context["httpMethod"], context["path"], context["resourcePath"], context["protocol"] = r.Method, path, resource, "HTTP/1.1"
 	context["requestTime"], context["requestTimeEpoch"] = now.UTC().Format(timeLayout), now.UnixMilli()
-	context["identity"] = object{"sourceIp": r.Header.Get("X-Forwarded-For"), "userAgent": r.UserAgent()}
-	event := object{
+	context["identity"] = jsonObject{"sourceIp": r.Header.Get("X-Forwarded-For"), "userAgent": r.UserAgent()}
+	event := jsonObject{
 		"resource": resource, "path": path, "httpMethod": r.Method, "headers": mapValues(headers, last), "multiValueHeaders": headers,
 		"queryStringParameters": mapValues(query, last), "multiValueQueryStringParameters": query, "pathParameters": parameters,
 		"stageVariables": nil, "requestContext": context, "body": nil, "isBase64Encoded": false,
@@ -82,12 +82,12 @@ func restEvent(r *http.Request, body []byte, o Options, now time.Time) object {
 	return event
 }
 
-func requestContext(r *http.Request, o Options) object {
+func requestContext(r *http.Request, o Options) jsonObject {
 	prefix, _, _ := strings.Cut(r.Host, ".")
-	return object{"accountId": account, "apiId": o.Function, "domainName": r.Host, "domainPrefix": prefix, "requestId": r.Header.Get(headerRequestID), "stage": defaultRoute}
+	return jsonObject{"accountId": placeholderAccountID, "apiId": o.Function, "domainName": r.Host, "domainPrefix": prefix, "requestId": r.Header.Get(headerRequestID), "stage": defaultRoute}
 }
 
-func setBody(event object, body []byte, isText bool) {
+func setBody(event jsonObject, body []byte, isText bool) {
 	switch {
 	case len(body) == 0:
 	case isText && utf8.Valid(body):
@@ -97,19 +97,20 @@ func setBody(event object, body []byte, isText bool) {
 	}
 }
 
-// parseQuery is url.ParseQuery, except that it keeps parameters with semicolons or invalid escapes. It returns nil for none.
+// parseQuery is url.ParseQuery, except that it keeps parameters with semicolons or invalid escapes. It returns nil for
+// none.
 func parseQuery(raw string) (query url.Values) {
 	for pair := range strings.FieldsFuncSeq(strings.ReplaceAll(raw, "+", " "), func(r rune) bool { return r == '&' }) {
 		if query == nil {
 			query = url.Values{}
 		}
 		name, value, _ := strings.Cut(pair, "=")
-		query.Add(unescape(name), unescape(value))
+		query.Add(unescapeOrKeep(name), unescapeOrKeep(value))
 	}
 	return query
 }
 
-func unescape(s string) string {
+func unescapeOrKeep(s string) string {
 	if decoded, err := url.PathUnescape(s); err == nil {
 		return decoded
 	}
@@ -127,18 +128,18 @@ func mapValues[V any](m map[string]V, convert func(V) string) map[string]string 
 	return out
 }
 
-// scalar is a JSON string, number or boolean as text. API Gateway accepts all three for header values.
-type scalar string
+// jsonScalar is a JSON string, number or boolean as text. API Gateway accepts all three for header values.
+type jsonScalar string
 
 // UnmarshalJSON implements json.Unmarshaler.
-func (s *scalar) UnmarshalJSON(b []byte) error {
+func (s *jsonScalar) UnmarshalJSON(b []byte) error {
 	switch b[0] {
 	case '{', '[':
 		return errors.New("the body and each header must be a string: use JSON.stringify for objects")
 	case '"', 'n':
 		return json.Unmarshal(b, (*string)(s))
 	}
-	*s = scalar(b)
+	*s = jsonScalar(b)
 	return nil
 }
 
@@ -155,9 +156,9 @@ func httpResponse(result []byte, o Options) (Response, error) {
 		return Response{http.StatusOK, http.Header{"Content-Type": {"application/json"}}, result}, nil
 	}
 	var proxy struct {
-		StatusCode, Body  scalar
-		Headers           map[string]scalar
-		MultiValueHeaders map[string][]scalar
+		StatusCode, Body  jsonScalar
+		Headers           map[string]jsonScalar
+		MultiValueHeaders map[string][]jsonScalar
 		Cookies           []string
 		IsBase64Encoded   bool
 	}

@@ -26,8 +26,8 @@ type Response struct {
 	Body   []byte
 }
 
-// account stands in for the AWS account in events and ARNs.
-const account = "000000000000"
+// placeholderAccountID stands in for the AWS account in events and ARNs.
+const placeholderAccountID = "000000000000"
 
 // The gateway sets these headers and strips them from client requests.
 const (
@@ -36,7 +36,7 @@ const (
 	headerRequestID = "Perigee-Request-Id"
 )
 
-type object = map[string]any
+type jsonObject = map[string]any
 
 // Event returns the event for a request and its body, as JSON.
 func Event(r *http.Request, body []byte, o Options, now time.Time) ([]byte, error) {
@@ -63,15 +63,15 @@ func Respond(r *http.Request, result []byte, o Options) (Response, error) {
 	return httpResponse(result, o)
 }
 
-func arn(r *http.Request, service, resource string) string {
-	return "arn:aws:" + service + ":" + r.Header.Get(headerRegion) + ":" + account + ":" + resource
+func formatARN(r *http.Request, service, resource string) string {
+	return "arn:aws:" + service + ":" + r.Header.Get(headerRegion) + ":" + placeholderAccountID + ":" + resource
 }
 
-func scheduledEvent(r *http.Request, o Options) object {
+func scheduledEvent(r *http.Request, o Options) jsonObject {
 	at, _ := time.Parse(time.RFC3339Nano, r.Header.Get("Ce-Time")) // the scheduler wrote it
-	return object{
+	return jsonObject{
 		"version": "0", "id": r.Header.Get("Ce-Id"), "detail-type": "Scheduled Event", "source": "aws.events",
-		"account": account, "time": at.UTC().Format(time.RFC3339), "region": r.Header.Get(headerRegion),
-		"resources": []string{arn(r, "events", "rule/"+o.Function)}, "detail": object{},
+		"account": placeholderAccountID, "time": at.UTC().Format(time.RFC3339), "region": r.Header.Get(headerRegion),
+		"resources": []string{formatARN(r, "events", "rule/"+o.Function)}, "detail": jsonObject{},
 	}
 }

@@ -14,7 +14,7 @@ import (
 //
 //	lambda.event(request, body)       the event as JSON text
 //	lambda.response(request, result)  bytes: {"status", "headers"} as one line of JSON, followed by the body
-var Ops = hostcall.Ops{"lambda.event": withRequest(eventOp), "lambda.response": withRequest(responseOp)}
+var Ops = hostcall.Ops{"lambda.event": adaptRequestOp(eventOp), "lambda.response": adaptRequestOp(responseOp)}
 
 // The cost of converting a payload, per byte. JSON escapes make a body up to six times as long.
 const (
@@ -22,7 +22,7 @@ const (
 	memoryPerByte = 8
 )
 
-func withRequest(op func(*http.Request, []byte, Options) (any, error)) func(*hostcall.Call) (any, error) {
+func adaptRequestOp(op func(*http.Request, []byte, Options) (any, error)) func(*hostcall.Call) (any, error) {
 	return func(c *hostcall.Call) (any, error) {
 		var call struct {
 			Options
@@ -62,6 +62,6 @@ func responseOp(r *http.Request, result []byte, o Options) (any, error) {
 			headers = append(headers, [2]string{name, value})
 		}
 	}
-	head, err := json.Marshal(object{"status": resp.Status, "headers": headers})
+	head, err := json.Marshal(jsonObject{"status": resp.Status, "headers": headers})
 	return slices.Concat(head, []byte("\n"), resp.Body), err
 }

@@ -16,33 +16,33 @@ import (
 func isBatch(r *http.Request) bool { return r.Header.Get("Ce-Id") == "" }
 
 func sqsEvent(r *http.Request, body []byte, o Options, now time.Time) (event []byte, err error) {
-	messages := []*message{{ID: unescape(r.Header.Get("Ce-Id")), Header: r.Header, Body: body}}
+	messages := []*message{{ID: unescapeOrKeep(r.Header.Get("Ce-Id")), Header: r.Header, Body: body}}
 	if isBatch(r) {
 		if messages, err = parseBatch(body); err != nil {
 			return nil, err
 		}
 	}
-	var records []object
+	var records []jsonObject
 	for _, m := range messages {
 		if !utf8.Valid(m.Body) {
 			return nil, fmt.Errorf("message %s is not UTF-8, which SQS events require: encode it, for example as base64", m.ID)
 		}
-		sent, err := time.Parse(time.RFC3339Nano, unescape(m.Header.Get("Ce-Time")))
+		sent, err := time.Parse(time.RFC3339Nano, unescapeOrKeep(m.Header.Get("Ce-Time")))
 		if err != nil {
 			sent = now // the sender chose the value
 		}
 		timestamp := strconv.FormatInt(sent.UnixMilli(), 10)
-		records = append(records, object{
+		records = append(records, jsonObject{
 			"messageId": m.ID, "receiptHandle": m.ID, "body": string(m.Body), "md5OfBody": fmt.Sprintf("%x", md5.Sum(m.Body)),
-			"eventSource": "aws:sqs", "eventSourceARN": arn(r, "sqs", o.Queue), "awsRegion": r.Header.Get(headerRegion),
-			"messageAttributes": object{},
-			"attributes": object{
-				"ApproximateReceiveCount": cmp.Or(m.Header.Get("Ce-Try"), "1"), "SenderId": account,
+			"eventSource": "aws:sqs", "eventSourceARN": formatARN(r, "sqs", o.Queue), "awsRegion": r.Header.Get(headerRegion),
+			"messageAttributes": jsonObject{},
+			"attributes": jsonObject{
+				"ApproximateReceiveCount": cmp.Or(m.Header.Get("Ce-Try"), "1"), "SenderId": placeholderAccountID,
 				"SentTimestamp": timestamp, "ApproximateFirstReceiveTimestamp": timestamp,
 			},
 		})
 	}
-	return json.Marshal(object{"Records": records})
+	return json.Marshal(jsonObject{"Records": records})
 }
 
 // sqsResponse converts a partial batch response. Any result without batchItemFailures acknowledges all messages.
@@ -66,6 +66,6 @@ func sqsResponse(r *http.Request, result []byte) (Response, error) {
 	case !isBatch(r):
 		return Response{Status: http.StatusInternalServerError}, nil
 	}
-	body, err := json.Marshal(object{"retry": retry})
+	body, err := json.Marshal(jsonObject{"retry": retry})
 	return Response{http.StatusOK, http.Header{"Content-Type": {"application/json"}}, body}, err
 }

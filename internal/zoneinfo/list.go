@@ -14,20 +14,20 @@ import (
 //go:embed names.txt
 var zoneNames string
 
-// listing provides the directories. Its files are empty.
-var listing = sync.OnceValue(func() fs.FS {
+// zoneDirectoryTree is a file system that is used only for directory listings, so its files are empty.
+var zoneDirectoryTree = sync.OnceValue(func() fs.FS {
 	tree := fstest.MapFS{}
 	for name := range strings.FieldsSeq(zoneNames) {
-		tree[dir+"/"+name] = &fstest.MapFile{Mode: 0o444}
+		tree[zoneinfoDir+"/"+name] = &fstest.MapFile{Mode: 0o444}
 	}
 	return tree
 })
 
 // isDirectory reports whether a path is the root of the zones or a region such as Europe.
 func isDirectory(name string) bool {
-	if !strings.HasPrefix(name, dir) {
+	if !strings.HasPrefix(name, zoneinfoDir) {
 		return false
 	}
-	info, err := fs.Stat(listing(), name)
+	info, err := fs.Stat(zoneDirectoryTree(), name)
 	return err == nil && info.IsDir()
 }

@@ -18,43 +18,43 @@ import (
 	_ "time/tzdata" // for machines that have no zones, like containers
 )
 
-const dir = "usr/share/zoneinfo"
+const zoneinfoDir = "usr/share/zoneinfo"
 
 // Files adds the time zone files to a function's file system. The function's own files take precedence.
-func Files(own fs.FS) fs.FS { return files{own} }
+func Files(own fs.FS) fs.FS { return filesWithZones{own} }
 
-type files struct{ own fs.FS }
+type filesWithZones struct{ functionFiles fs.FS }
 
 // Open implements fs.FS.
-func (f files) Open(name string) (fs.File, error) {
-	file, err := f.own.Open(name)
+func (f filesWithZones) Open(name string) (fs.File, error) {
+	file, err := f.functionFiles.Open(name)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return file, err
 	}
-	if zone, ok := strings.CutPrefix(name, dir+"/"); ok && fs.ValidPath(name) {
-		if b := load(zone); b != nil {
+	if zone, ok := strings.CutPrefix(name, zoneinfoDir+"/"); ok && fs.ValidPath(name) {
+		if b := loadTZif(zone); b != nil {
 			return &zoneFile{Reader: bytes.NewReader(b), name: path.Base(zone)}, nil
 		}
 	}
 	if isDirectory(name) {
-		return listing().Open(name)
+		return zoneDirectoryTree().Open(name)
 	}
 	return nil, err
 }
 
-var cache sync.Map // TZif data by zone name
+var tzifCache sync.Map // TZif data by zone name
 
-// load returns a zone's TZif data, or nil if the zone is unknown.
-func load(name string) []byte {
-	if b, ok := cache.Load(name); ok {
+// loadTZif returns a zone's TZif data, or nil if the zone is unknown.
+func loadTZif(name string) []byte {
+	if b, ok := tzifCache.Load(name); ok {
 		return b.([]byte)
 	}
 	loc, err := time.LoadLocation(name)
 	if err != nil || loc == time.Local {
 		return nil
 	}
-	b := encode(loc)
-	cache.Store(name, b)
+	b := encodeTZif(loc)
+	tzifCache.Store(name, b)
 	return b
 }
 
@@ -68,8 +68,8 @@ type localTimeType struct {
 	name   string
 }
 
-// encode writes a zone as TZif, version 2.
-func encode(loc *time.Location) []byte {
+// encodeTZif writes a zone as TZif, version 2.
+func encodeTZif(loc *time.Location) []byte {
 	var kinds []localTimeType
 	var at []int64
 	var which []byte
@@ -106,9 +106,9 @@ func encode(loc *time.Location) []byte {
 			types[len(types)-2] = 1
 		}
 	}
-	b := header(0, 1, 1) // minimal version 1 block: UTC only
+	b := tzifHeader(0, 1, 1) // minimal version 1 block: UTC only
 	b = append(b, 0, 0, 0, 0, 0, 0, 0)
-	b = append(b, header(len(at), len(kinds), len(names))...)
+	b = append(b, tzifHeader(len(at), len(kinds), len(names))...)
 	for _, t := range at {
 		b = binary.BigEndian.AppendUint64(b, uint64(t))
 	}
@@ -116,8 +116,8 @@ func encode(loc *time.Location) []byte {
 	return append(b, "\n\n"...) // empty footer: no rule after the last transition
 }
 
-// header returns a TZif header with the given counts of transitions, time types and abbreviation bytes.
-func header(changes, kinds, names int) []byte {
+// tzifHeader returns a TZif header with the given counts of transitions, time types and abbreviation bytes.
+func tzifHeader(changes, kinds, names int) []byte {
 	b := append([]byte("TZif2"), make([]byte, 15)...)
 	for _, n := range []int{0, 0, 0, changes, kinds, names} {
 		b = binary.BigEndian.AppendUint32(b, uint32(n))

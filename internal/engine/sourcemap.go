@@ -11,21 +11,21 @@ import (
 	"sync"
 )
 
-// mapName is the name of a program's source map (revision 3).
-const mapName = "source.js.map"
+// sourceMapFileName is the name of a program's source map (revision 3).
+const sourceMapFileName = "source.js.map"
 
 // Places returns a function that rewrites positions in a log line from the bundled script to the original source files.
 // Unmapped positions are unchanged. The source map is loaded on first use.
 func Places(source fs.FS) func(line string) string {
 	read := sync.OnceValue(func() *sourceMap {
-		b, err := fs.ReadFile(source, mapName)
+		b, err := fs.ReadFile(source, sourceMapFileName)
 		if err != nil {
 			return &sourceMap{}
 		}
 		return parseSourceMap(b)
 	})
 	return func(line string) string {
-		if !strings.Contains(line, scriptName) {
+		if !strings.Contains(line, bundledScriptName) {
 			return line
 		}
 		if line = read().translate(line); strings.Contains(line, " perigee:") || strings.Contains(line, " (perigee:") {
@@ -38,16 +38,16 @@ func Places(source fs.FS) func(line string) string {
 	}
 }
 
-const scriptName = "source.js"
+const bundledScriptName = "source.js"
 
 // sourceMap holds the mappings for each line of the bundled script.
 type sourceMap struct {
 	sources []string
-	lines   [][]mapping
+	lines   [][]sourceMapping
 }
 
-// mapping maps the generated column at to a source position. All values are zero-based.
-type mapping struct{ at, source, line, column int }
+// sourceMapping maps the generated column at to a source position. All values are zero-based.
+type sourceMapping struct{ generatedColumn, source, line, column int }
 
 // parseSourceMap decodes a source map, skipping any malformed parts.
 func parseSourceMap(b []byte) *sourceMap {
@@ -59,16 +59,16 @@ func parseSourceMap(b []byte) *sourceMap {
 		return &sourceMap{}
 	}
 	p := &sourceMap{sources: m.Sources}
-	var now mapping
+	var now sourceMapping
 	for line := range strings.SplitSeq(m.Mappings, ";") {
-		var list []mapping
-		now.at = 0
+		var list []sourceMapping
+		now.generatedColumn = 0
 		for segment := range strings.SplitSeq(line, ",") {
 			d := decodeVLQ(segment)
 			if len(d) == 0 {
 				continue
 			}
-			now.at += d[0]
+			now.generatedColumn += d[0]
 			if len(d) >= 4 {
 				now.source, now.line, now.column = now.source+d[1], now.line+d[2], now.column+d[3]
 				if now.source >= 0 && now.source < len(m.Sources) {
@@ -81,13 +81,13 @@ func parseSourceMap(b []byte) *sourceMap {
 	return p
 }
 
-const base64 = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
+const base64Alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
 
 // decodeVLQ decodes a base64 VLQ segment: 5 bits per digit, least significant first, with the sign in the lowest bit.
 func decodeVLQ(s string) (out []int) {
 	n, shift := 0, 0
 	for i := range len(s) {
-		digit := strings.IndexByte(base64, s[i])
+		digit := strings.IndexByte(base64Alphabet, s[i])
 		if digit < 0 || shift > 30 {
 			return nil
 		}
@@ -105,18 +105,18 @@ func decodeVLQ(s string) (out []int) {
 	return out
 }
 
-var inScript = regexp.MustCompile(`(?:\./)?` + regexp.QuoteMeta(scriptName) + `:(\d+):(\d+)`)
+var scriptPositionPattern = regexp.MustCompile(`(?:\./)?` + regexp.QuoteMeta(bundledScriptName) + `:(\d+):(\d+)`)
 
 func (p *sourceMap) translate(text string) string {
-	return inScript.ReplaceAllStringFunc(text, func(s string) string {
-		m := inScript.FindStringSubmatch(s)
+	return scriptPositionPattern.ReplaceAllStringFunc(text, func(s string) string {
+		m := scriptPositionPattern.FindStringSubmatch(s)
 		line, _ := strconv.Atoi(m[1])
 		column, _ := strconv.Atoi(m[2])
 		if line < 1 || line > len(p.lines) {
 			return s
 		}
 		list := p.lines[line-1]
-		i, exact := slices.BinarySearchFunc(list, column-1, func(x mapping, at int) int { return x.at - at })
+		i, exact := slices.BinarySearchFunc(list, column-1, func(x sourceMapping, at int) int { return x.generatedColumn - at })
 		if !exact {
 			i--
 		}
