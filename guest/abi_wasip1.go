@@ -89,8 +89,8 @@ func readHostString(get func(buf unsafe.Pointer, limit uint32) uint32) []byte {
 	return scratch[:n]
 }
 
-// readFields returns the headers or trailers of the given kind. Request headers are read by exchange.read instead.
-func readFields(kind uint32) http.Header {
+// readHostHeaders returns the headers or trailers of the given kind. Request headers are read by exchange.parseRequest instead.
+func readHostHeaders(kind uint32) http.Header {
 	names := string(readHostString(func(buf unsafe.Pointer, limit uint32) uint32 { return uint32(getHeaderNames(kind, buf, limit)) }))
 	h := http.Header{}
 	for name := range strings.SplitSeq(strings.TrimSuffix(names, "\x00"), "\x00") {
@@ -112,8 +112,8 @@ func readFields(kind uint32) http.Header {
 	return h
 }
 
-// writeField replaces the values of a header or trailer.
-func writeField(kind uint32, name string, values []string) {
+// writeHostHeader replaces the values of a header or trailer.
+func writeHostHeader(kind uint32, name string, values []string) {
 	for i, value := range values {
 		if i == 0 {
 			setHeaderValue(kind, stringPointer(name), uint32(len(name)), stringPointer(value), uint32(len(value)))
@@ -133,55 +133,57 @@ func hostExchange() *exchange {
 
 // hostSink sends a response to the host.
 type hostSink struct {
-	replace bool // overwrite the buffered response of the next handler
+	replaceBuffered bool // overwrite the buffered response of the next handler
 }
 
-func (s *hostSink) head(status int) {
-	if s.replace {
+func (s *hostSink) writeStatus(status int) {
+	if s.replaceBuffered {
 		for _, kind := range []uint32{kindResponse, kindResponseTrailer} {
-			for name := range readFields(kind) {
+			for name := range readHostHeaders(kind) {
 				removeHeader(kind, stringPointer(name), uint32(len(name)))
 			}
 		}
 		writeBody(kindResponse, nil, 0)
 	}
-	if s.replace || status != http.StatusOK { // the host's default is 200
+	if s.replaceBuffered || status != http.StatusOK { // the host's default is 200
 		setStatusCode(uint32(status))
 	}
 }
 
-func (*hostSink) field(name string, values []string) { writeField(kindResponse, name, values) }
+func (*hostSink) writeHeader(name string, values []string) {
+	writeHostHeader(kindResponse, name, values)
+}
 
-func (*hostSink) body(p []byte) {
+func (*hostSink) writeBody(p []byte) {
 	writeBody(kindResponse, unsafe.Pointer(unsafe.SliceData(p)), uint32(len(p)))
 }
 
-func (*hostSink) trailer(h http.Header) {
+func (*hostSink) writeTrailers(h http.Header) {
 	enableFeatures(featureTrailers)
 	for name, values := range h {
-		writeField(kindResponseTrailer, name, values)
+		writeHostHeader(kindResponseTrailer, name, values)
 	}
 }
 
 // requestBody reads the request body as it arrives.
 type requestBody struct {
-	trailer       http.Header // request trailers; filled at EOF
-	ended, closed bool
+	trailer     http.Header // request trailers; filled at EOF
+	eof, closed bool
 }
 
 func (b *requestBody) Read(p []byte) (int, error) {
 	switch {
 	case b.closed:
 		return 0, http.ErrBodyReadAfterClose
-	case b.ended:
+	case b.eof:
 		return 0, io.EOF
 	case len(p) == 0:
 		return 0, nil
 	}
 	got := readBody(kindRequest, unsafe.Pointer(unsafe.SliceData(p)), uint32(min(len(p), 1<<30)))
 	n := int(uint32(got))
-	if b.ended = got>>32 != 0; b.ended {
-		maps.Copy(b.trailer, readFields(kindRequestTrailer))
+	if b.eof = got>>32 != 0; b.eof {
+		maps.Copy(b.trailer, readHostHeaders(kindRequestTrailer))
 		if n == 0 {
 			return 0, io.EOF
 		}

@@ -11,10 +11,10 @@ import (
 // requestContext is a request's context, with its deadline if the host provides one. Few handlers use it, so the
 // underlying context is created lazily.
 type requestContext struct {
-	mu     sync.Mutex // guards all below
-	inner  context.Context
-	cancel context.CancelFunc
-	ended  bool
+	mu       sync.Mutex // guards all below
+	inner    context.Context
+	cancel   context.CancelFunc
+	finished bool
 }
 
 // resolve returns the underlying context, creating it on first use.
@@ -25,7 +25,7 @@ func (c *requestContext) resolve() context.Context {
 		return c.inner
 	}
 	c.inner, c.cancel = context.WithCancel(context.Background())
-	if c.ended {
+	if c.finished {
 		c.cancel()
 	} else if host.Deadline != nil {
 		if left := host.Deadline(); left >= 0 {
@@ -35,11 +35,11 @@ func (c *requestContext) resolve() context.Context {
 	return c.inner
 }
 
-// end cancels the context.
-func (c *requestContext) end() {
+// finish cancels the context.
+func (c *requestContext) finish() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.ended = true; c.cancel != nil {
+	if c.finished = true; c.cancel != nil {
 		c.cancel()
 	}
 }

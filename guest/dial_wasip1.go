@@ -27,7 +27,7 @@ func tcpConnected(fd uint32, text unsafe.Pointer, limit uint32, size unsafe.Poin
 func Dial(ctx context.Context, network, address string) (net.Conn, error) {
 	c, err := dial(ctx, network, address)
 	if err != nil {
-		return nil, &net.OpError{Op: "dial", Net: network, Addr: peer(address), Err: err}
+		return nil, &net.OpError{Op: "dial", Net: network, Addr: dialedAddr(address), Err: err}
 	}
 	return c, nil
 }
@@ -50,15 +50,15 @@ func dial(ctx context.Context, network, address string) (net.Conn, error) {
 		return nil, err
 	}
 	tcp := c.(*net.TCPConn)
-	if err := connected(ctx, tcp, fd); err != nil {
+	if err := waitConnected(ctx, tcp, fd); err != nil {
 		tcp.Close()
 		return nil, err
 	}
-	return conn{tcp, peer(address)}, nil
+	return dialedConn{tcp, dialedAddr(address)}, nil
 }
 
-// connected waits until the connection is established or fails.
-func connected(ctx context.Context, c *net.TCPConn, fd uint32) error {
+// waitConnected waits until the connection is established or fails.
+func waitConnected(ctx context.Context, c *net.TCPConn, fd uint32) error {
 	raw, err := c.SyscallConn()
 	if err != nil {
 		return err
@@ -95,17 +95,17 @@ func (e *connectError) Error() string { return e.text }
 // Unwrap returns the errno, for errors.Is.
 func (e *connectError) Unwrap() error { return e.Errno }
 
-// conn remembers the dialed address, because some clients use RemoteAddr to reconnect.
-type conn struct {
+// dialedConn remembers the dialed address, because some clients use RemoteAddr to reconnect.
+type dialedConn struct {
 	*net.TCPConn
-	peer peer
+	peer dialedAddr
 }
 
 // RemoteAddr returns the address passed to Dial.
-func (c conn) RemoteAddr() net.Addr { return c.peer }
+func (c dialedConn) RemoteAddr() net.Addr { return c.peer }
 
-// peer is a net.Addr of the form "host:port".
-type peer string
+// dialedAddr is a net.Addr of the form "host:port".
+type dialedAddr string
 
-func (peer) Network() string  { return "tcp" }
-func (p peer) String() string { return string(p) }
+func (dialedAddr) Network() string  { return "tcp" }
+func (p dialedAddr) String() string { return string(p) }

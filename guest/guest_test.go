@@ -22,11 +22,11 @@ type record struct {
 	after  http.Header
 }
 
-func (r *record) trailer(h http.Header) { r.after = h }
+func (r *record) writeTrailers(h http.Header) { r.after = h }
 
-func (r *record) head(status int)                    { r.status, r.header = status, http.Header{} }
-func (r *record) field(name string, values []string) { r.header[name] = slices.Clone(values) }
-func (r *record) body(p []byte)                      { r.pieces = append(r.pieces, string(p)) }
+func (r *record) writeStatus(status int)                   { r.status, r.header = status, http.Header{} }
+func (r *record) writeHeader(name string, values []string) { r.header[name] = slices.Clone(values) }
+func (r *record) writeBody(p []byte)                       { r.pieces = append(r.pieces, string(p)) }
 
 func serve(h http.HandlerFunc) *record {
 	var out record
@@ -112,7 +112,7 @@ func TestRequest(t *testing.T) {
 		"a bad length":        {"PUT", encodeStrings("Content-Length", "four"), -1},
 	} {
 		x := newExchange(&record{}, body, http.Header{})
-		if err := x.read(encodeStrings(tc.method, "/a%20b?c=d", "HTTP/2.0", "[::1]:80") + tc.header + rest); err != nil {
+		if err := x.parseRequest(encodeStrings(tc.method, "/a%20b?c=d", "HTTP/2.0", "[::1]:80") + tc.header + rest); err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
@@ -137,11 +137,11 @@ func TestRequest(t *testing.T) {
 		many += encodeStrings(fmt.Sprint("X-", i), fmt.Sprint(i))
 	}
 	x := newExchange(&record{}, body, nil)
-	if err := x.read(many); err != nil || len(x.request.Header) != 40 || x.request.Header.Get("X-39") != "39" || x.request.Header.Get("X-7") != "7" {
+	if err := x.parseRequest(many); err != nil || len(x.request.Header) != 40 || x.request.Header.Get("X-39") != "39" || x.request.Header.Get("X-7") != "7" {
 		t.Errorf("many fields: %v, %q", err, x.request.Header)
 	}
 	for _, bad := range []string{"", encodeStrings("GET"), encodeStrings("GET", "no uri", "HTTP/1.1", ""), encodeStrings("GET", "/", "HTTP/1.1", "", "Name"), encodeStrings("GET", "/", "HTTP/1.1", "", "Name") + "\xff\xff\xff\xff"} {
-		if newExchange(&record{}, body, nil).read(bad) == nil {
+		if newExchange(&record{}, body, nil).parseRequest(bad) == nil {
 			t.Errorf("%q was taken", bad)
 		}
 	}
@@ -162,7 +162,7 @@ func TestReadURI(t *testing.T) {
 	short := 0
 	for _, s := range list {
 		var got url.URL
-		if !readURI(&got, s) {
+		if !parseSimpleURI(&got, s) {
 			continue
 		}
 		short++
@@ -189,7 +189,7 @@ func TestRequestContext(t *testing.T) {
 				t.Errorf("%s: it is %v", name, ctx)
 			}
 		}
-		x.ctx.end()
+		x.ctx.finish()
 		if <-ctx.Done(); ctx.Err() != context.Canceled {
 			t.Errorf("%s: %v", name, ctx.Err())
 		}

@@ -13,42 +13,42 @@ var currentCall *middlewareCall
 // middlewareCall is one request passing through a middleware. The middleware runs in its own goroutine, which blocks
 // while the host runs the next handler. Only one of the two runs at any time.
 type middlewareCall struct {
-	response *response
-	original http.Header
-	method   string
-	uri      string
-	host     string
-	body     io.ReadCloser
+	response       *response
+	originalHeader http.Header
+	method         string
+	uri            string
+	host           string
+	body           io.ReadCloser
 
-	asked  bool
-	step   chan bool // true when the middleware calls next, false when it returns
-	failed chan bool // receives whether the next handler failed
-	end    func()    // cancels the request's context
+	calledNext    bool
+	yield         chan bool // true when the middleware calls next, false when it returns
+	nextFailed    chan bool // receives whether the next handler failed
+	cancelContext func()    // cancels the request's context
 }
 
 // startMiddleware runs the middleware until it returns or calls the next handler.
 func startMiddleware(x *exchange) uint64 {
 	w, r := &x.response, x.request
 	p := &middlewareCall{
-		response: w, original: r.Header.Clone(), method: r.Method, uri: r.RequestURI, host: r.Host, body: r.Body,
-		step: make(chan bool), failed: make(chan bool), end: x.ctx.end,
+		response: w, originalHeader: r.Header.Clone(), method: r.Method, uri: r.RequestURI, host: r.Host, body: r.Body,
+		yield: make(chan bool), nextFailed: make(chan bool), cancelContext: x.ctx.finish,
 	}
 	currentCall = p
 	go func() {
 		defer func() {
 			if v := recover(); v != nil {
-				if v != http.ErrAbortHandler || !p.asked {
+				if v != http.ErrAbortHandler || !p.calledNext {
 					panic(v)
 				}
-				p.step <- false // the next handler aborted, which also aborts this response
+				p.yield <- false // the next handler aborted, which also aborts this response
 			}
 		}()
-		served.ServeHTTP(w, r)
+		registeredHandler.ServeHTTP(w, r)
 		w.finish()
 		runDeferred()
-		p.step <- false
+		p.yield <- false
 	}()
-	if <-p.step {
+	if <-p.yield {
 		return 1
 	}
 	p.finish()
@@ -57,17 +57,17 @@ func startMiddleware(x *exchange) uint64 {
 
 // resume continues the middleware after the next handler has run.
 func (p *middlewareCall) resume(failed bool) {
-	p.failed <- failed
-	<-p.step
+	p.nextFailed <- failed
+	<-p.yield
 	p.finish()
 }
 
 func (p *middlewareCall) finish() {
-	p.end()
+	p.cancelContext()
 	currentCall = nil
 }
 
-// nextHandler is the next handler as the middleware sees it.
+// nextHandler is the http.Handler that is passed to the middleware as next.
 type nextHandler struct{}
 
 // ServeHTTP hands the request to the host's next handler. It panics with http.ErrAbortHandler when the
@@ -77,29 +77,29 @@ func (nextHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case p == nil:
 		panic("guest: next was called outside of a request")
-	case p.asked:
+	case p.calledNext:
 		panic("guest: next was called twice in one request")
 	case p.response.status != 0:
 		panic("guest: next was called after the response had begun")
 	}
-	p.asked = true
+	p.calledNext = true
 	direct := w == http.ResponseWriter(p.response)
 	if direct {
 		for name, values := range w.Header() {
-			writeField(kindResponse, name, values)
+			writeHostHeader(kindResponse, name, values)
 		}
-		p.response.passed = true
+		p.response.sentByNext = true
 	} else {
 		enableFeatures(featureBufferResponse)
 	}
 	p.applyRequestChanges(r)
-	p.step <- true
-	if <-p.failed {
+	p.yield <- true
+	if <-p.nextFailed {
 		panic(http.ErrAbortHandler)
 	}
 	if !direct {
-		p.response.out = &hostSink{replace: true}
-		replay(w)
+		p.response.out = &hostSink{replaceBuffered: true}
+		copyBufferedResponse(w)
 	}
 }
 
@@ -112,16 +112,16 @@ func (p *middlewareCall) applyRequestChanges(r *http.Request) {
 		setURI(stringPointer(uri), uint32(len(uri)))
 	}
 	if r.Host != p.host {
-		writeField(kindRequest, "Host", []string{r.Host})
+		writeHostHeader(kindRequest, "Host", []string{r.Host})
 	}
-	for name := range p.original {
+	for name := range p.originalHeader {
 		if _, kept := r.Header[name]; !kept {
 			removeHeader(kindRequest, stringPointer(name), uint32(len(name)))
 		}
 	}
 	for name, values := range r.Header {
-		if !slices.Equal(values, p.original[name]) {
-			writeField(kindRequest, name, values)
+		if !slices.Equal(values, p.originalHeader[name]) {
+			writeHostHeader(kindRequest, name, values)
 		}
 	}
 	if r.Body == p.body {
@@ -146,9 +146,9 @@ func (p *middlewareCall) applyRequestChanges(r *http.Request) {
 	}
 }
 
-// replay copies the host's buffered response to w. It reads the whole response first, because the first write replaces
+// copyBufferedResponse copies the host's buffered response to w. It reads the whole response first, because the first write replaces
 // it.
-func replay(w http.ResponseWriter) {
+func copyBufferedResponse(w http.ResponseWriter) {
 	var body []byte
 	for {
 		body = slices.Grow(body, 16<<10)
@@ -160,10 +160,10 @@ func replay(w http.ResponseWriter) {
 		}
 	}
 	h := w.Header()
-	for name, values := range readFields(kindResponse) {
+	for name, values := range readHostHeaders(kindResponse) {
 		h[name] = values
 	}
-	for name, values := range readFields(kindResponseTrailer) {
+	for name, values := range readHostHeaders(kindResponseTrailer) {
 		h[http.TrailerPrefix+name] = values
 	}
 	w.WriteHeader(int(getStatusCode()))

@@ -13,27 +13,27 @@ import (
 // exchange holds a request and its response. One is allocated before the module's snapshot is taken, with enough space
 // for a typical request, so that the request needs few allocations.
 type exchange struct {
-	head     []byte // buffer for request_head
-	ctx      requestContext
-	request  *http.Request // uses ctx as its context
-	url      url.URL
-	header   http.Header // request headers
-	facts    [len(gatewayHeaders)]string
-	values   [16]string // storage for the values of other headers
-	body     io.ReadCloser
-	trailer  http.Header // filled when body reaches EOF
-	response response
+	head                []byte // buffer for request_head
+	ctx                 requestContext
+	request             *http.Request // uses ctx as its context
+	url                 url.URL
+	header              http.Header // request headers
+	gatewayHeaderValues [len(gatewayHeaders)]string
+	headerValues        [16]string // storage for the values of other headers
+	body                io.ReadCloser
+	trailer             http.Header // filled when body reaches EOF
+	response            response
 }
 
 // gatewayHeaders lists the headers that the gateway adds to each request. They are inserted into the header map in
 // advance, because map insertions are expensive.
 var gatewayHeaders = [...]string{"Perigee-Client-Country", "Perigee-Client-Region", "Perigee-Entry-Region", "Perigee-Region", "Perigee-Request-Id", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto"}
 
-func newExchange(out sink, body io.ReadCloser, trailer http.Header) *exchange {
+func newExchange(out responseSink, body io.ReadCloser, trailer http.Header) *exchange {
 	x := &exchange{head: make([]byte, 2<<10), header: make(http.Header, 24), body: body, trailer: trailer}
 	x.request = (&http.Request{}).WithContext(&x.ctx)
 	for i, name := range gatewayHeaders {
-		x.header[name] = x.facts[i : i+1 : i+1]
+		x.header[name] = x.gatewayHeaderValues[i : i+1 : i+1]
 	}
 	x.response.init(out)
 	return x
@@ -62,29 +62,29 @@ func gatewayHeaderIndex(name string) int {
 	return -1
 }
 
-// errHead means that the result of request_head is malformed.
-var errHead = errors.New("read request: truncated header data")
+// errTruncatedHead means that the result of request_head is malformed.
+var errTruncatedHead = errors.New("read request: truncated header data")
 
-// read fills in the request from a list of length-prefixed strings: method, URI, protocol, source address, then header
+// parseRequest fills in the request from a list of length-prefixed strings: method, URI, protocol, source address, then header
 // names and values, grouped by name. The request keeps references into the list. It gets a body only if its method or
 // headers indicate one.
-func (x *exchange) read(list string) error {
+func (x *exchange) parseRequest(list string) error {
 	r := x.request
 	for _, to := range [...]*string{&r.Method, &r.RequestURI, &r.Proto, &r.RemoteAddr} {
 		var ok bool
 		if *to, list, ok = nextString(list); !ok {
-			return errHead
+			return errTruncatedHead
 		}
 	}
 	r.ProtoMajor, r.ProtoMinor = 1, 1
 	if major, minor, ok := http.ParseHTTPVersion(r.Proto); ok {
 		r.ProtoMajor, r.ProtoMinor = major, minor
 	}
-	length, coding, err := x.readFields(list)
+	length, coding, err := x.parseHeaders(list)
 	if err != nil {
 		return err
 	}
-	if r.URL = &x.url; !readURI(r.URL, r.RequestURI) {
+	if r.URL = &x.url; !parseSimpleURI(r.URL, r.RequestURI) {
 		if r.URL, err = url.ParseRequestURI(r.RequestURI); err != nil {
 			return fmt.Errorf("read request: %w", err)
 		}
@@ -100,16 +100,16 @@ func (x *exchange) read(list string) error {
 	return nil
 }
 
-// readFields fills the header map and returns Content-Length and Transfer-Encoding. As in net/http, Host is not in the
+// parseHeaders fills the header map and returns Content-Length and Transfer-Encoding. As in net/http, Host is not in the
 // map.
-func (x *exchange) readFields(list string) (length, coding string, err error) {
+func (x *exchange) parseHeaders(list string) (length, coding string, err error) {
 	var seen [len(gatewayHeaders)]bool
 	last, used := "", 0
 	for len(list) > 0 {
 		name, rest, named := nextString(list)
 		value, rest, valued := nextString(rest)
 		if list = rest; !named || !valued {
-			return "", "", errHead
+			return "", "", errTruncatedHead
 		}
 		if name == last {
 			x.header[name] = append(x.header[name], value)
@@ -117,7 +117,7 @@ func (x *exchange) readFields(list string) (length, coding string, err error) {
 		}
 		last = name
 		if i := gatewayHeaderIndex(name); i >= 0 {
-			x.facts[i], seen[i] = value, true
+			x.gatewayHeaderValues[i], seen[i] = value, true
 			continue
 		}
 		switch name {
@@ -129,12 +129,12 @@ func (x *exchange) readFields(list string) (length, coding string, err error) {
 		case "Transfer-Encoding":
 			coding = value
 		}
-		if used == len(x.values) {
+		if used == len(x.headerValues) {
 			x.header[name] = []string{value}
 			continue
 		}
-		x.values[used] = value
-		x.header[name] = x.values[used : used+1 : used+1]
+		x.headerValues[used] = value
+		x.header[name] = x.headerValues[used : used+1 : used+1]
 		used++
 	}
 	for i, name := range gatewayHeaders {
@@ -157,9 +157,9 @@ func nextString(list string) (text, rest string, ok bool) {
 	return list[4:end], list[end:], true
 }
 
-// readURI is a fast path for url.ParseRequestURI that handles a path and optional query without escapes. It returns
+// parseSimpleURI is a fast path for url.ParseRequestURI that handles a path and optional query without escapes. It returns
 // false for any other URI.
-func readURI(u *url.URL, s string) bool {
+func parseSimpleURI(u *url.URL, s string) bool {
 	if s == "" || s[0] != '/' {
 		return false
 	}
@@ -167,7 +167,7 @@ func readURI(u *url.URL, s string) bool {
 	for i := range len(s) {
 		c := s[i]
 		switch {
-		case uriPlain[c]:
+		case isUnescapedURIByte[c]:
 		case c == '?' && path == len(s) && i+1 < len(s):
 			path = i
 		default:
@@ -180,8 +180,8 @@ func readURI(u *url.URL, s string) bool {
 	return true
 }
 
-// uriPlain marks the bytes that need no escaping in paths and queries.
-var uriPlain = func() (plain [256]bool) {
+// isUnescapedURIByte marks the bytes that need no escaping in paths and queries.
+var isUnescapedURIByte = func() (plain [256]bool) {
 	for _, c := range []byte("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_.~/=&$+,:;@") {
 		plain[c] = true
 	}
@@ -206,8 +206,8 @@ func bodyLength(method, length, coding string) int64 {
 	return 0
 }
 
-// first returns the first header value, or "", like http.Header.Get.
-func first(values []string) string {
+// firstValue returns the first header value, or "", like http.Header.Get.
+func firstValue(values []string) string {
 	if len(values) == 0 {
 		return ""
 	}

@@ -8,16 +8,16 @@ import (
 	"strings"
 )
 
-// sink is where a response goes: the host, or a test.
-type sink interface {
-	// head is called once, before body, and is followed by a call to field for each header. A sniffed Content-Type may
-	// be added later, just before the first call to body.
-	head(status int)
-	field(name string, values []string)
-	// body writes a chunk of the body. An empty chunk flushes.
-	body(p []byte)
-	// trailer is called last, and only if there are trailers.
-	trailer(h http.Header)
+// responseSink receives a response. It is implemented by the host and by tests.
+type responseSink interface {
+	// writeStatus is called once, before writeBody, and is followed by a call to writeHeader for each header. A sniffed
+	// Content-Type may be added later, just before the first call to writeBody.
+	writeStatus(status int)
+	writeHeader(name string, values []string)
+	// writeBody writes a chunk of the body. An empty chunk flushes.
+	writeBody(p []byte)
+	// writeTrailers is called last, and only if there are trailers.
+	writeTrailers(h http.Header)
 }
 
 // bufferSize is the number of response bytes buffered before calling the host. Host calls are cheap, but templates make
@@ -27,26 +27,26 @@ const bufferSize = 4 << 10
 // response is the handler's http.ResponseWriter. It behaves like net/http's, but leaves Content-Length and Date to the
 // host.
 type response struct {
-	out    sink
-	header http.Header
-	status int  // 0 = not written yet
-	typed  bool // Content-Type or Content-Encoding is set, so do not sniff
-	buf    []byte
+	out            responseSink
+	header         http.Header
+	status         int  // 0 = not written yet
+	hasContentType bool // Content-Type or Content-Encoding is set, so the type is not sniffed
+	buf            []byte
 
-	trailers []string // announced in the header Trailer
+	trailers []string // names announced in the Trailer header
 
-	begun  bool // body data or a flush has been sent to out
-	passed bool // the next handler sent the response
+	bodyStarted bool // body data or a flush has been sent to out
+	sentByNext  bool // the next handler sent the response
 }
 
-func (w *response) init(out sink) {
+func (w *response) init(out responseSink) {
 	w.out, w.header = out, make(http.Header, 8)
 	w.header["Made"] = nil // the first insertion makes the map allocate its storage
 	delete(w.header, "Made")
 }
 
-// spare is a free response buffer. One is enough, because a module handles one request at a time.
-var spare []byte
+// spareBuffer is a free response buffer. One is enough, because a module handles one request at a time.
+var spareBuffer []byte
 
 // Header returns the headers that the first WriteHeader or Write sends. Trailers are set in it as
 // net/http documents: announced in the header Trailer, or with http.TrailerPrefix.
@@ -61,15 +61,15 @@ func (w *response) WriteHeader(status int) {
 		return
 	}
 	w.status = status
-	w.out.head(status)
+	w.out.writeStatus(status)
 	for name, values := range w.header {
 		switch {
 		case name == "Trailer" || strings.HasPrefix(name, http.TrailerPrefix):
 			continue
-		case name == "Content-Type" || name == "Content-Encoding" && first(values) != "":
-			w.typed = true
+		case name == "Content-Type" || name == "Content-Encoding" && firstValue(values) != "":
+			w.hasContentType = true
 		}
-		w.out.field(name, values)
+		w.out.writeHeader(name, values)
 	}
 	for _, line := range w.header["Trailer"] {
 		for name := range strings.SplitSeq(line, ",") {
@@ -80,19 +80,19 @@ func (w *response) WriteHeader(status int) {
 
 // Write appends p to the body. The data may be buffered until Flush.
 func (w *response) Write(p []byte) (int, error) {
-	if w.passed {
-		return 0, errPassed
+	if w.sentByNext {
+		return 0, errSentByNext
 	}
 	w.WriteHeader(http.StatusOK)
 	if w.status == http.StatusNoContent || w.status == http.StatusNotModified {
 		return 0, http.ErrBodyNotAllowed
 	}
 	if len(w.buf)+len(p) > bufferSize {
-		w.drain()
+		w.flushBuffer()
 	}
 	if len(p) < bufferSize {
 		if w.buf == nil {
-			if w.buf, spare = spare, nil; w.buf == nil {
+			if w.buf, spareBuffer = spareBuffer, nil; w.buf == nil {
 				w.buf = make([]byte, 0, bufferSize)
 			}
 		}
@@ -108,13 +108,13 @@ func (w *response) WriteString(s string) (int, error) { return w.Write([]byte(s)
 
 // Flush sends buffered data to the client.
 func (w *response) Flush() {
-	if w.passed {
+	if w.sentByNext {
 		return
 	}
 	w.WriteHeader(http.StatusOK)
-	w.drain()
-	w.begun = true
-	w.out.body(nil)
+	w.flushBuffer()
+	w.bodyStarted = true
+	w.out.writeBody(nil)
 }
 
 // FlushError is Flush for http.ResponseController.
@@ -125,13 +125,13 @@ func (w *response) FlushError() error {
 
 // finish sends buffered data and trailers after the handler has returned.
 func (w *response) finish() {
-	if w.passed {
+	if w.sentByNext {
 		return
 	}
 	w.WriteHeader(http.StatusOK)
-	w.drain()
+	w.flushBuffer()
 	if w.buf != nil {
-		spare, w.buf = w.buf, nil
+		spareBuffer, w.buf = w.buf, nil
 	}
 	if len(w.header) == 0 {
 		return
@@ -151,14 +151,14 @@ func (w *response) finish() {
 		}
 	}
 	if trailer != nil {
-		w.out.trailer(trailer)
+		w.out.writeTrailers(trailer)
 	}
 }
 
-// errPassed is returned by Write after the next handler has sent the response.
-var errPassed = errors.New("guest: the next handler has already sent the response")
+// errSentByNext is returned by Write after the next handler has sent the response.
+var errSentByNext = errors.New("guest: the next handler has already sent the response")
 
-func (w *response) drain() {
+func (w *response) flushBuffer() {
 	if len(w.buf) == 0 {
 		return
 	}
@@ -168,9 +168,9 @@ func (w *response) drain() {
 
 // send passes a body chunk to the sink. A missing Content-Type is sniffed from the first chunk.
 func (w *response) send(piece []byte) {
-	if !w.begun && !w.typed && len(piece) > 0 {
-		w.out.field("Content-Type", []string{contentType(piece)})
+	if !w.bodyStarted && !w.hasContentType && len(piece) > 0 {
+		w.out.writeHeader("Content-Type", []string{detectContentType(piece)})
 	}
-	w.begun = true
-	w.out.body(piece)
+	w.bodyStarted = true
+	w.out.writeBody(piece)
 }

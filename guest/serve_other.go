@@ -24,7 +24,7 @@ func Serve(h http.Handler) {
 	if testing.Testing() {
 		return
 	}
-	runHooks()
+	runWarmUpHooks()
 	addr := os.Getenv("PERIGEE_LISTEN")
 	if addr == "" {
 		addr = "127.0.0.1:8080"

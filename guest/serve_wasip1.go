@@ -6,29 +6,29 @@ import (
 	"unsafe"
 )
 
-// served is the module's handler, set once during initialization. It is global because the WebAssembly exports have no
+// registeredHandler is the module's handler, set once during initialization. It is global because the WebAssembly exports have no
 // other way to reach it.
-var served http.Handler
+var registeredHandler http.Handler
 
-// wraps is true if served is a middleware.
-var wraps bool
+// isMiddleware is true if registeredHandler is a middleware.
+var isMiddleware bool
 
-// ready is the exchange preallocated for the first request after the snapshot. It is nil once used.
-var ready *exchange
+// preallocatedExchange is the exchange preallocated for the first request after the snapshot. It is nil once used.
+var preallocatedExchange *exchange
 
-// generator is nil until the current request calls Rand.
-var generator *rand.Rand
+// requestRand is nil until the current request calls Rand.
+var requestRand *rand.Rand
 
 // Serve registers h as the function's handler and returns immediately; nil means http.DefaultServeMux. Call it once,
 // from an init function. In a native build, it serves h on a local port instead.
 func Serve(h http.Handler) {
-	if served != nil {
+	if registeredHandler != nil {
 		panic("guest: Serve or Middleware was called twice: a function has one handler; use an http.ServeMux")
 	}
 	if h == nil {
 		h = http.DefaultServeMux
 	}
-	served = h
+	registeredHandler = h
 }
 
 // Middleware registers a handler that runs in front of the manifest's next target: an origin, the bundle's files or
@@ -41,17 +41,17 @@ func Serve(h http.Handler) {
 // buffered (up to 16 MiB) and then copied to that writer.
 func Middleware(m func(next http.Handler) http.Handler) {
 	Serve(m(nextHandler{}))
-	wraps = true
+	isMiddleware = true
 }
 
 // Rand returns a random generator seeded for this request. The top-level functions of math/rand and math/rand/v2 are
 // also seeded per request, except on gateways of the first release, where every request gets the same numbers. The
 // generator is not safe for concurrent use.
 func Rand() *rand.Rand {
-	if generator == nil {
-		generator = newRand()
+	if requestRand == nil {
+		requestRand = newRand()
 	}
-	return generator
+	return requestRand
 }
 
 // handleRequest is called by the host for each request. It returns 0 if the response is complete, or 1 to run the next
@@ -59,12 +59,12 @@ func Rand() *rand.Rand {
 //
 //go:wasmexport handle_request
 func handleRequest() uint64 {
-	if served == nil {
+	if registeredHandler == nil {
 		panic("guest: no handler: call guest.Serve in an init function, since main does not run in a module built with -buildmode=c-shared")
 	}
-	generator = nil
-	x := ready
-	if ready = nil; x == nil {
+	requestRand = nil
+	x := preallocatedExchange
+	if preallocatedExchange = nil; x == nil {
 		x = hostExchange()
 	}
 	n := requestHead(unsafe.Pointer(unsafe.SliceData(x.head)), uint32(len(x.head)))
@@ -72,16 +72,16 @@ func handleRequest() uint64 {
 		x.head = make([]byte, n)
 		n = requestHead(unsafe.Pointer(unsafe.SliceData(x.head)), n)
 	}
-	if err := x.read(unsafe.String(unsafe.SliceData(x.head), n)); err != nil { // x.head is never modified again
+	if err := x.parseRequest(unsafe.String(unsafe.SliceData(x.head), n)); err != nil { // x.head is never modified again
 		panic(err)
 	}
-	if wraps {
+	if isMiddleware {
 		return startMiddleware(x)
 	}
-	served.ServeHTTP(&x.response, x.request)
+	registeredHandler.ServeHTTP(&x.response, x.request)
 	x.response.finish()
 	runDeferred()
-	x.ctx.end()
+	x.ctx.finish()
 	return 0
 }
 
@@ -98,13 +98,13 @@ func handleResponse(reqCtx, isError uint32) {
 //
 //go:wasmexport perigee_warm_up
 func warmUp() {
-	runHooks()
+	runWarmUpHooks()
 	warmRequestPath()
-	ready = hostExchange()
+	preallocatedExchange = hostExchange()
 }
 
 // beginWithoutSnapshot is called instead of warmUp when the instance serves a single request without a snapshot. It
 // skips warmRequestPath, which would cost more than it saves.
 //
 //go:wasmexport perigee_begin
-func beginWithoutSnapshot() { runHooks() }
+func beginWithoutSnapshot() { runWarmUpHooks() }

@@ -2,12 +2,12 @@ package guest
 
 import "net/http"
 
-// sniffed is the number of bytes used to detect a content type.
-const sniffed = 512
+// sniffLen is the number of bytes used to detect a content type.
+const sniffLen = 512
 
-// contentType adds a fast path for plain text to http.DetectContentType, which is expensive.
-func contentType(b []byte) string {
-	if isPlainText(b[:min(len(b), sniffed)]) {
+// detectContentType adds a fast path for plain text to http.DetectContentType, which is expensive.
+func detectContentType(b []byte) string {
+	if isPlainText(b[:min(len(b), sniffLen)]) {
 		return "text/plain; charset=utf-8"
 	}
 	return http.DetectContentType(b)
@@ -16,37 +16,37 @@ func contentType(b []byte) string {
 // isPlainText reports whether b is printable ASCII and cannot start with the signature of another format, such as HTML,
 // XML, PDF or PostScript (https://mimesniff.spec.whatwg.org).
 func isPlainText(b []byte) bool {
-	for len(b) > 0 && textKind[b[0]] == space {
+	for len(b) > 0 && byteClasses[b[0]] == classSpace {
 		b = b[1:]
 	}
-	if len(b) == 0 || textKind[b[0]] == magic {
+	if len(b) == 0 || byteClasses[b[0]] == classSignatureStart {
 		return false
 	}
 	for _, c := range b {
-		if textKind[c] == binary {
+		if byteClasses[c] == classBinary {
 			return false
 		}
 	}
 	return true
 }
 
-// Byte classes in textKind.
+// Byte classes in byteClasses.
 const (
-	binary = iota
-	space
-	printed
-	magic // printable, but also the first byte of a file signature
+	classBinary = iota
+	classSpace
+	classPrintable
+	classSignatureStart // printable, but also the first byte of a file signature
 )
 
-var textKind = func() (kinds [256]byte) {
+var byteClasses = func() (kinds [256]byte) {
 	for c := ' '; c <= '~'; c++ {
-		kinds[c] = printed
+		kinds[c] = classPrintable
 	}
 	for _, c := range " \t\n\r" {
-		kinds[c] = space
+		kinds[c] = classSpace
 	}
 	for _, c := range "<%BFGIMOPRtw" {
-		kinds[c] = magic
+		kinds[c] = classSignatureStart
 	}
 	return kinds
 }()

@@ -22,7 +22,7 @@ func TestContentType(t *testing.T) {
 		list = append(list, string(b))
 	}
 	for _, s := range list {
-		if got, want := contentType([]byte(s)), http.DetectContentType([]byte(s)); got != want {
+		if got, want := detectContentType([]byte(s)), http.DetectContentType([]byte(s)); got != want {
 			t.Errorf("%.40q: %s, want %s", s, got, want)
 		}
 	}

@@ -6,12 +6,12 @@ package guest
 //go:wasmimport perigee_handler wait_until
 func waitUntil(answered uint32)
 
-// waiting holds the functions passed to WaitUntil during this request.
-var waiting []func()
+// deferredFuncs holds the functions passed to WaitUntil during this request.
+var deferredFuncs []func()
 
-// runWaiting is set by WaitUntil. The indirection keeps other modules from importing wait_until, which gateways of the
+// drainDeferredFuncs is set by WaitUntil. The indirection keeps other modules from importing wait_until, which gateways of the
 // first release lack.
-var runWaiting func()
+var drainDeferredFuncs func()
 
 // WaitUntil schedules f to run after the response has been sent, and keeps the request alive until f returns. The
 // client does not wait for it. After this call, a client disconnect no longer cancels the request, so a webhook is
@@ -19,24 +19,24 @@ var runWaiting func()
 // the disconnect, and counts towards the function's usage. Functions run in the order in which they were added. Call
 // WaitUntil from the handler's goroutine.
 func WaitUntil(f func()) {
-	if runWaiting == nil {
+	if drainDeferredFuncs == nil {
 		waitUntil(0)
-		runWaiting = func() {
+		drainDeferredFuncs = func() {
 			waitUntil(1)
-			for len(waiting) > 0 { // the functions may call WaitUntil again
-				f := waiting[0]
-				waiting = waiting[1:]
+			for len(deferredFuncs) > 0 { // the functions may call WaitUntil again
+				f := deferredFuncs[0]
+				deferredFuncs = deferredFuncs[1:]
 				f()
 			}
-			runWaiting = nil
+			drainDeferredFuncs = nil
 		}
 	}
-	waiting = append(waiting, f)
+	deferredFuncs = append(deferredFuncs, f)
 }
 
 // runDeferred runs the functions passed to WaitUntil.
 func runDeferred() {
-	if runWaiting != nil {
-		runWaiting()
+	if drainDeferredFuncs != nil {
+		drainDeferredFuncs()
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"unsafe"
 )
 
-// hooks holds the functions that init functions passed to WarmUp, in order.
-var hooks []func()
+// warmUpHooks holds the functions that init functions passed to WarmUp, in order.
+var warmUpHooks []func()
 
 // WarmUp registers f to run once, before the gateway takes the snapshot that every request starts from. Anything that f
 // prepares, such as caches, compiled regular expressions, templates or encoding/json's type information, is then
@@ -18,32 +18,32 @@ var hooks []func()
 // from scratch for each request.
 //
 // In a native build, Serve runs the hooks before it starts serving.
-func WarmUp(f func()) { hooks = append(hooks, f) }
+func WarmUp(f func()) { warmUpHooks = append(warmUpHooks, f) }
 
-func runHooks() {
-	for _, f := range hooks {
+func runWarmUpHooks() {
+	for _, f := range warmUpHooks {
 		f()
 	}
-	hooks = nil
+	warmUpHooks = nil
 }
 
-// warmRounds is the number of synthetic warm-up requests. The first makes the Go heap allocate spans for a request's
+// warmUpRequests is the number of synthetic warm-up requests. The first makes the Go heap allocate spans for a request's
 // objects, and more than a few have no further benefit.
-const warmRounds = 4
+const warmUpRequests = 4
 
 // warmRequestPath runs synthetic requests through this package. It does not call the user's handler, which could have
 // side effects. Together with request_head, this reduces the cost of a request from 84,000 units of fuel to 25,000.
 func warmRequestPath() {
 	os.Getenv("PATH") // the first use copies the environment
-	for range warmRounds {
-		x := newExchange(noSink{}, http.NoBody, nil)
-		if err := x.read(syntheticRequest()); err != nil {
+	for range warmUpRequests {
+		x := newExchange(discardSink{}, http.NoBody, nil)
+		if err := x.parseRequest(syntheticRequest()); err != nil {
 			panic(err)
 		}
 		fmt.Fprintf(&x.response, "%s %s\n", x.request.Method, x.request.URL.Path)
 		_, _ = io.Copy(&x.response, x.request.Body)
 		x.response.finish()
-		x.ctx.end()
+		x.ctx.finish()
 	}
 	primeHeap()
 }
@@ -54,19 +54,19 @@ func warmRequestPath() {
 func primeHeap() {
 	for size := 8; size <= 512; size += 16 - size%16 {
 		for range spanBytes / size { // enough to fill the current span
-			stocked = make([]byte, size)
-			if uintptr(unsafe.Pointer(unsafe.SliceData(stocked)))%spanBytes == 0 {
+			escapedBytes = make([]byte, size)
+			if uintptr(unsafe.Pointer(unsafe.SliceData(escapedBytes)))%spanBytes == 0 {
 				break // this object starts a new span
 			}
 		}
 		for range spanBytes / size {
-			stockedPointers = make([]*byte, size/8)
-			if uintptr(unsafe.Pointer(unsafe.SliceData(stockedPointers)))%spanBytes == 0 {
+			escapedPointers = make([]*byte, size/8)
+			if uintptr(unsafe.Pointer(unsafe.SliceData(escapedPointers)))%spanBytes == 0 {
 				break
 			}
 		}
 	}
-	stocked, stockedPointers = nil, nil
+	escapedBytes, escapedPointers = nil, nil
 }
 
 // spanBytes is the size and alignment of a heap span for small objects.
@@ -74,8 +74,8 @@ const spanBytes = 8 << 10
 
 // primeHeap assigns to these variables to force heap allocation.
 var (
-	stocked         []byte
-	stockedPointers []*byte
+	escapedBytes    []byte
+	escapedPointers []*byte
 )
 
 // syntheticRequest returns an encoded request for warming up.
@@ -95,10 +95,10 @@ func encodeStrings(texts ...string) string {
 	return string(b)
 }
 
-// noSink discards a response.
-type noSink struct{}
+// discardSink discards a response.
+type discardSink struct{}
 
-func (noSink) head(int)               {}
-func (noSink) field(string, []string) {}
-func (noSink) body([]byte)            {}
-func (noSink) trailer(http.Header)    {}
+func (discardSink) writeStatus(int)              {}
+func (discardSink) writeHeader(string, []string) {}
+func (discardSink) writeBody([]byte)             {}
+func (discardSink) writeTrailers(http.Header)    {}

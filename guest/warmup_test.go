@@ -12,8 +12,8 @@ func TestWarmUp(t *testing.T) {
 	var order []int
 	WarmUp(func() { order = append(order, 1) })
 	WarmUp(func() { order = append(order, 2) })
-	runHooks()
-	runHooks() // once only
+	runWarmUpHooks()
+	runWarmUpHooks() // once only
 	if !reflect.DeepEqual(order, []int{1, 2}) {
 		t.Errorf("hooks ran as %v", order)
 	}

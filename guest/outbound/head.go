@@ -61,15 +61,15 @@ func parseResponse(head string, r *http.Request) (*http.Response, error) {
 		ContentLength: -1, Request: r,
 	}
 	resp.ProtoMajor, resp.ProtoMinor, _ = http.ParseHTTPVersion(proto)
-	parseFields(fields, resp.Header)
+	parseHeaderLines(fields, resp.Header)
 	if n, err := strconv.ParseInt(resp.Header.Get("Content-Length"), 10, 64); err == nil && n >= 0 {
 		resp.ContentLength = n
 	}
 	return resp, nil
 }
 
-// parseFields adds "name: value" lines to h.
-func parseFields(text string, h http.Header) {
+// parseHeaderLines adds "name: value" lines to h.
+func parseHeaderLines(text string, h http.Header) {
 	for line := range strings.Lines(text) {
 		name, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), ":")
 		h.Add(name, strings.TrimPrefix(value, " "))

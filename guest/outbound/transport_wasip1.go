@@ -48,16 +48,16 @@ func httpError(buf unsafe.Pointer, limit uint32) uint32
 func httpDeadline() int64
 
 const (
-	flagBody  = 1
-	errorTime = -5
+	flagHasBody    = 1
+	errCodeTimeout = -5
 )
 
 func init() {
 	http.DefaultTransport = transport{}
-	host.Deadline, host.Exchange = httpDeadline, exchangeWhole
+	host.Deadline, host.Exchange = httpDeadline, exchangeBuffered
 }
 
-// transport is the http.RoundTripper of a function: the host sends its requests.
+// transport is an http.RoundTripper that sends requests through the host.
 type transport struct{}
 
 // RoundTrip sends a request and waits for the response header. It blocks the whole module, which is single-threaded.
@@ -69,7 +69,7 @@ func (transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	body, err := begin(r.Context(), head, hasBody)
+	body, err := startRequest(r.Context(), head, hasBody)
 	if err != nil {
 		return nil, err
 	}
@@ -84,11 +84,11 @@ func (transport) RoundTrip(r *http.Request) (*http.Response, error) {
 // exchange sends the body of a request and waits for the response.
 func (b *responseBody) exchange(r *http.Request, hasBody bool) (*http.Response, error) {
 	if hasBody {
-		if err := b.send(r.Body); err != nil {
+		if err := b.sendRequestBody(r.Body); err != nil {
 			return nil, err
 		}
 	}
-	head, err := b.head()
+	head, err := b.readHead()
 	if err != nil {
 		return nil, err
 	}
@@ -101,17 +101,17 @@ func (b *responseBody) exchange(r *http.Request, hasBody bool) (*http.Response, 
 	return resp, nil
 }
 
-// exchangeWhole implements host.Exchange.
-func exchangeWhole(ctx context.Context, head string, body []byte) (string, []byte, error) {
-	b, err := begin(ctx, head, len(body) > 0)
+// exchangeBuffered implements host.Exchange.
+func exchangeBuffered(ctx context.Context, head string, body []byte) (string, []byte, error) {
+	b, err := startRequest(ctx, head, len(body) > 0)
 	if err != nil {
 		return "", nil, err
 	}
 	defer b.Close()
-	if len(body) > 0 && httpWrite(b.handle, unsafe.Pointer(unsafe.SliceData(body)), uint32(len(body))) >= 0 { // b.head reports a write error
+	if len(body) > 0 && httpWrite(b.handle, unsafe.Pointer(unsafe.SliceData(body)), uint32(len(body))) >= 0 { // readHead reports a write error
 		httpFinish(b.handle)
 	}
-	if head, err = b.head(); err != nil {
+	if head, err = b.readHead(); err != nil {
 		return "", nil, err
 	}
 	if size, err := strconv.Atoi(host.Field(head, "content-length")); err == nil {
@@ -123,8 +123,8 @@ func exchangeWhole(ctx context.Context, head string, body []byte) (string, []byt
 	return head, body, err
 }
 
-// begin sends the request line and headers.
-func begin(ctx context.Context, head string, hasBody bool) (*responseBody, error) {
+// startRequest sends the request line and headers.
+func startRequest(ctx context.Context, head string, hasBody bool) (*responseBody, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -134,7 +134,7 @@ func begin(ctx context.Context, head string, hasBody bool) (*responseBody, error
 	}
 	flags := uint32(0)
 	if hasBody {
-		flags = flagBody
+		flags = flagHasBody
 	}
 	handle := httpSend(stringPointer(head), uint32(len(head)), flags, timeout)
 	if handle < 0 {
@@ -143,10 +143,10 @@ func begin(ctx context.Context, head string, hasBody bool) (*responseBody, error
 	return &responseBody{ctx: ctx, handle: uint32(handle)}, nil
 }
 
-// head waits for the response's status line and headers.
-func (b *responseBody) head() (string, error) {
+// readHead waits for the response's status line and headers.
+func (b *responseBody) readHead() (string, error) {
 	code := int32(0)
-	head := text(func(buf unsafe.Pointer, limit uint32) uint32 {
+	head := readHostString(func(buf unsafe.Pointer, limit uint32) uint32 {
 		code = httpHead(b.handle, buf, limit)
 		return uint32(max(code, 0))
 	})
@@ -159,9 +159,9 @@ func (b *responseBody) head() (string, error) {
 	return head, nil
 }
 
-// send streams a request body. It ignores write errors, because either the server has responded early or reading the
+// sendRequestBody streams a request body. It ignores write errors, because either the server has responded early or reading the
 // response will report the error.
-func (b *responseBody) send(body io.Reader) error {
+func (b *responseBody) sendRequestBody(body io.Reader) error {
 	buf := make([]byte, 16<<10)
 	for {
 		n, err := body.Read(buf)
@@ -181,12 +181,12 @@ func (b *responseBody) send(body io.Reader) error {
 	}
 }
 
-// responseBody is the body of a response as it arrives.
+// responseBody streams a response body from the host.
 type responseBody struct {
 	ctx      context.Context // the request's context
 	handle   uint32
 	response *http.Response
-	ended    error // sticky error returned by Read
+	readErr  error // sticky error returned by Read
 	closed   bool
 }
 
@@ -195,8 +195,8 @@ func (b *responseBody) Read(p []byte) (int, error) {
 	switch {
 	case b.closed:
 		return 0, http.ErrBodyReadAfterClose
-	case b.ended != nil:
-		return 0, b.ended
+	case b.readErr != nil:
+		return 0, b.readErr
 	case len(p) == 0:
 		return 0, nil
 	}
@@ -208,15 +208,15 @@ func (b *responseBody) Read(p []byte) (int, error) {
 	case n > 0:
 		return int(n), nil
 	case n < 0:
-		b.ended = hostError(n)
-	case b.response == nil: // exchangeWhole does not use trailers
-		b.ended = io.EOF
+		b.readErr = hostError(n)
+	case b.response == nil: // exchangeBuffered does not use trailers
+		b.readErr = io.EOF
 	default:
-		b.ended = io.EOF
-		trailers := text(func(buf unsafe.Pointer, limit uint32) uint32 { return uint32(httpTrailers(b.handle, buf, limit)) })
-		parseFields(trailers, b.response.Trailer)
+		b.readErr = io.EOF
+		trailers := readHostString(func(buf unsafe.Pointer, limit uint32) uint32 { return uint32(httpTrailers(b.handle, buf, limit)) })
+		parseHeaderLines(trailers, b.response.Trailer)
 	}
-	return 0, b.ended
+	return 0, b.readErr
 }
 
 // Close releases the request on the host.
@@ -230,8 +230,8 @@ func (b *responseBody) Close() error {
 
 // hostError returns the host's last error.
 func hostError(code int32) error {
-	msg := text(httpError)
-	if code == errorTime {
+	msg := readHostString(httpError)
+	if code == errCodeTimeout {
 		return timeoutError(msg)
 	}
 	return errors.New(msg)
@@ -255,8 +255,8 @@ func (timeoutError) Unwrap() error { return context.DeadlineExceeded }
 // copies the data out immediately.
 var scratch = make([]byte, 4<<10)
 
-// text reads a string from the host with get, growing the scratch buffer if necessary.
-func text(get func(buf unsafe.Pointer, limit uint32) uint32) string {
+// readHostString reads a string from the host with get, growing the scratch buffer if necessary.
+func readHostString(get func(buf unsafe.Pointer, limit uint32) uint32) string {
 	n := get(unsafe.Pointer(unsafe.SliceData(scratch)), uint32(len(scratch)))
 	if int(n) > len(scratch) {
 		scratch = make([]byte, n)
