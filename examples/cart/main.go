@@ -29,17 +29,17 @@ func main() {} // main does not run in a function; init registers the handler
 func handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) {
-		visitor(w, r)
+		visitorID(w, r)
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
 		_, _ = w.Write(page)
 	})
-	mux.HandleFunc("GET /cart", show)
-	mux.HandleFunc("POST /cart", change)
+	mux.HandleFunc("GET /cart", showCart)
+	mux.HandleFunc("POST /cart", updateCart)
 	return mux
 }
 
-// visitor returns the visitor's ID, and sets a cookie for new visitors.
-func visitor(w http.ResponseWriter, r *http.Request) string {
+// visitorID returns the visitor's ID, and sets a cookie for new visitors.
+func visitorID(w http.ResponseWriter, r *http.Request) string {
 	if c, err := r.Cookie("visitor"); err == nil && c.Value != "" {
 		return c.Value
 	}
@@ -48,15 +48,15 @@ func visitor(w http.ResponseWriter, r *http.Request) string {
 	return id
 }
 
-func show(w http.ResponseWriter, r *http.Request) {
-	v, err := carts.Get(r.Context(), visitor(w, r))
+func showCart(w http.ResponseWriter, r *http.Request) {
+	v, err := carts.Get(r.Context(), visitorID(w, r))
 	if err == state.ErrNone {
 		v.Data, err = []byte("{}"), nil
 	}
-	answer(w, v.Data, err)
+	writeCart(w, v.Data, err)
 }
 
-func change(w http.ResponseWriter, r *http.Request) {
+func updateCart(w http.ResponseWriter, r *http.Request) {
 	var update struct {
 		Item  string `json:"item"`
 		Count int    `json:"count"`
@@ -66,7 +66,7 @@ func change(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	var cart []byte
-	err := carts.Update(r.Context(), visitor(w, r), func(old []byte) (_ []byte, err error) { // safe for concurrent updates
+	err := carts.Update(r.Context(), visitorID(w, r), func(old []byte) (_ []byte, err error) { // safe for concurrent updates
 		items := map[string]int{}
 		if old != nil {
 			if err := json.Unmarshal(old, &items); err != nil {
@@ -79,10 +79,10 @@ func change(w http.ResponseWriter, r *http.Request) {
 		cart, err = json.Marshal(items)
 		return cart, err
 	})
-	answer(w, cart, err)
+	writeCart(w, cart, err)
 }
 
-func answer(w http.ResponseWriter, cart []byte, err error) {
+func writeCart(w http.ResponseWriter, cart []byte, err error) {
 	if err != nil {
 		log.Print(err)
 		http.Error(w, "The cart can't be reached now.", http.StatusServiceUnavailable)

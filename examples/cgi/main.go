@@ -17,7 +17,7 @@ import (
 
 func main() {
 	http.HandleFunc("GET /", hello)
-	http.HandleFunc("POST /number", number)
+	http.HandleFunc("POST /number", numberLines)
 	if err := cgi.Serve(nil); err != nil {
 		log.Fatal(err)
 	}
@@ -29,8 +29,8 @@ func hello(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintf(w, "%s, %s, from %s at %s\n", greeting, os.Getenv("REMOTE_ADDR"), os.Getenv("SERVER_SOFTWARE"), r.URL.Path)
 }
 
-// number streams the request body back with line numbers.
-func number(w http.ResponseWriter, r *http.Request) {
+// numberLines streams the request body back with line numbers.
+func numberLines(w http.ResponseWriter, r *http.Request) {
 	in := bufio.NewReader(r.Body)
 	for n := 1; ; n++ {
 		line, err := in.ReadString('\n')

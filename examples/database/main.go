@@ -1,4 +1,4 @@
-// A function that keeps notes in PostgreSQL, and counts in Valkey (or Redis) how often they were read.
+// Command database stores notes in PostgreSQL and counts reads in Valkey (or Redis).
 package main
 
 import (
@@ -19,19 +19,19 @@ import (
 
 // The connection URLs are parsed once, at startup. Each request opens its own connections.
 var (
-	database = postgres(os.Getenv("DATABASE_URL"))
-	counts   = valkey(os.Getenv("VALKEY_URL"))
+	postgresConfig = parsePostgresURL(os.Getenv("DATABASE_URL"))
+	valkeyOptions  = parseValkeyURL(os.Getenv("VALKEY_URL"))
 )
 
 func init() {
-	http.HandleFunc("GET /{$}", list)
-	http.HandleFunc("POST /{$}", add)
+	http.HandleFunc("GET /{$}", listNotes)
+	http.HandleFunc("POST /{$}", addNote)
 	guest.Serve(nil)
 }
 
 func main() {}
 
-func postgres(url string) *pgx.ConnConfig {
+func parsePostgresURL(url string) *pgx.ConnConfig {
 	c, err := pgx.ParseConfig(url)
 	if err != nil {
 		log.Fatal("DATABASE_URL: ", err)
@@ -41,7 +41,7 @@ func postgres(url string) *pgx.ConnConfig {
 	return c
 }
 
-func valkey(url string) *redis.Options {
+func parseValkeyURL(url string) *redis.Options {
 	o, err := redis.ParseURL(url)
 	if err != nil {
 		log.Fatal("VALKEY_URL: ", err)
@@ -56,25 +56,25 @@ func valkey(url string) *redis.Options {
 	return o
 }
 
-// list responds with all notes.
-func list(w http.ResponseWriter, r *http.Request) {
-	cache := redis.NewClient(counts)
+// listNotes responds with all notes.
+func listNotes(w http.ResponseWriter, r *http.Request) {
+	cache := redis.NewClient(valkeyOptions)
 	defer cache.Close()
 	reads, err := cache.Incr(r.Context(), "reads").Result()
 	if err != nil {
-		fail(w, err)
+		respondUnavailable(w, err)
 		return
 	}
-	db, err := pgx.ConnectConfig(r.Context(), database)
+	db, err := pgx.ConnectConfig(r.Context(), postgresConfig)
 	if err != nil {
-		fail(w, err)
+		respondUnavailable(w, err)
 		return
 	}
 	defer db.Close(r.Context())
 	rows, _ := db.Query(r.Context(), "select text from notes order by id")
 	notes, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil {
-		fail(w, err)
+		respondUnavailable(w, err)
 		return
 	}
 	fmt.Fprintf(w, "read %d times\n", reads)
@@ -83,27 +83,27 @@ func list(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// add stores the request body as a note.
-func add(w http.ResponseWriter, r *http.Request) {
+// addNote stores the request body as a note.
+func addNote(w http.ResponseWriter, r *http.Request) {
 	text, err := io.ReadAll(r.Body)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	db, err := pgx.ConnectConfig(r.Context(), database)
+	db, err := pgx.ConnectConfig(r.Context(), postgresConfig)
 	if err != nil {
-		fail(w, err)
+		respondUnavailable(w, err)
 		return
 	}
 	defer db.Close(r.Context())
 	if _, err := db.Exec(r.Context(), "insert into notes (text) values ($1)", string(text)); err != nil {
-		fail(w, err)
+		respondUnavailable(w, err)
 		return
 	}
 	w.WriteHeader(http.StatusCreated)
 }
 
-func fail(w http.ResponseWriter, err error) {
+func respondUnavailable(w http.ResponseWriter, err error) {
 	log.Print(err)
 	http.Error(w, "the notes can't be reached", http.StatusServiceUnavailable)
 }

@@ -32,19 +32,19 @@ const (
 
 func init() {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /{$}", show)
+	mux.HandleFunc("GET /{$}", showDigest)
 	mux.HandleFunc("GET /health", func(http.ResponseWriter, *http.Request) {})
-	mux.HandleFunc("POST /notes", take)
-	mux.HandleFunc("POST /collect", only("queue", collect))
-	mux.HandleFunc("POST /nightly", only("cron", sendBatch))
-	mux.HandleFunc("POST /continue", only("queue", sendBatch))
+	mux.HandleFunc("POST /notes", enqueueNote)
+	mux.HandleFunc("POST /collect", requireTrigger("queue", storeNote))
+	mux.HandleFunc("POST /nightly", requireTrigger("cron", sendBatch))
+	mux.HandleFunc("POST /continue", requireTrigger("queue", sendBatch))
 	guest.Serve(mux)
 }
 
 func main() {} // main does not run in a function
 
-// only restricts a handler to one kind of trigger. Gateways strip the header from client requests.
-func only(trigger string, h func(context.Context, *http.Request) error) http.HandlerFunc {
+// requireTrigger restricts a handler to one kind of trigger. Gateways strip the header from client requests.
+func requireTrigger(trigger string, h func(context.Context, *http.Request) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Perigee-Trigger") != trigger {
 			http.Error(w, "this path accepts only trigger requests", http.StatusForbidden)
@@ -57,8 +57,8 @@ func only(trigger string, h func(context.Context, *http.Request) error) http.Han
 	}
 }
 
-// take puts a note in the queue, so that the client does not wait for it to be processed.
-func take(w http.ResponseWriter, r *http.Request) {
+// enqueueNote puts a note in the queue, so that the client does not wait for it to be processed.
+func enqueueNote(w http.ResponseWriter, r *http.Request) {
 	resp, err := http.Post("http://notes.queue.internal/", r.Header.Get("Content-Type"), io.LimitReader(r.Body, 10_000))
 	if err != nil {
 		log.Print(err)
@@ -70,8 +70,8 @@ func take(w http.ResponseWriter, r *http.Request) {
 	_, _ = fmt.Fprintln(w, http.StatusText(resp.StatusCode))
 }
 
-// collect stores a note under its message ID, so that a redelivery creates no duplicate.
-func collect(ctx context.Context, r *http.Request) error {
+// storeNote stores a note under its message ID, so that a redelivery creates no duplicate.
+func storeNote(ctx context.Context, r *http.Request) error {
 	note, err := io.ReadAll(r.Body)
 	if err != nil {
 		return err
@@ -82,9 +82,9 @@ func collect(ctx context.Context, r *http.Request) error {
 
 // A request may make 1,000 outbound calls, including those to buckets. Each note takes one to read and one to delete.
 const (
-	batchNotes = 450
-	batchBytes = 1 << 20
-	pageNotes  = 100
+	maxBatchNotes = 450
+	maxBatchBytes = 1 << 20
+	maxNotesShown = 100
 )
 
 // batch is saved before it is mailed. A retry therefore sends the same text with the same idempotency key, even if some
@@ -126,7 +126,7 @@ func nextBatch(ctx context.Context) (*batch, error) {
 		return b, err
 	}
 	b = &batch{ID: rand.Text(), etag: b.etag}
-	if b.Keys, b.Text, b.More, err = oldestNotes(ctx, batchNotes); err != nil || len(b.Keys) == 0 {
+	if b.Keys, b.Text, b.More, err = oldestNotes(ctx, maxBatchNotes); err != nil || len(b.Keys) == 0 {
 		return b, err
 	}
 	if err = b.save(ctx); errors.Is(err, state.ErrChanged) {
@@ -160,7 +160,7 @@ func sendBatch(ctx context.Context, _ *http.Request) error {
 // finish mails the batch, unless an earlier attempt has done so, and deletes its notes.
 func (b *batch) finish(ctx context.Context) error {
 	if !b.Mailed {
-		if err := mail(ctx, b.ID, fmt.Sprintf("%d notes", len(b.Keys)), b.Text); err != nil {
+		if err := sendMail(ctx, b.ID, fmt.Sprintf("%d notes", len(b.Keys)), b.Text); err != nil {
 			return fmt.Errorf("mail the digest: %w", err)
 		}
 		b.Mailed = true
@@ -187,7 +187,7 @@ func oldestNotes(ctx context.Context, limit int) (keys []string, text string, mo
 		if err != nil {
 			return nil, "", false, err
 		}
-		if more = len(keys) == limit || size > batchBytes; more {
+		if more = len(keys) == limit || size > maxBatchBytes; more {
 			break
 		}
 		keys, size = append(keys, k.Key), size+k.Size
@@ -204,10 +204,10 @@ func oldestNotes(ctx context.Context, limit int) (keys []string, text string, mo
 	return keys, b.String(), more, nil
 }
 
-// mail sends an email. The service drops duplicates by their idempotency key.
-func mail(ctx context.Context, id, subject, text string) error {
+// sendMail sends an email. The service drops duplicates by their idempotency key.
+func sendMail(ctx context.Context, id, subject, text string) error {
 	if os.Getenv("MAIL_URL") == "" {
-		log.Printf("%s, and no MAIL_URL to send them to", subject)
+		log.Printf("not sending the digest of %s: MAIL_URL is not set", subject)
 		return nil
 	}
 	body, err := json.Marshal(map[string]string{"to": os.Getenv("MAIL_TO"), "subject": subject, "text": text})
@@ -231,7 +231,7 @@ func mail(ctx context.Context, id, subject, text string) error {
 	return nil
 }
 
-func show(w http.ResponseWriter, r *http.Request) {
+func showDigest(w http.ResponseWriter, r *http.Request) {
 	last, err := digests.Get(r.Context(), "last")
 	if errors.Is(err, state.ErrNone) {
 		last.Data, err = []byte("none yet\n"), nil
@@ -239,7 +239,7 @@ func show(w http.ResponseWriter, r *http.Request) {
 	var text string
 	var more bool
 	if err == nil {
-		_, text, more, err = oldestNotes(r.Context(), pageNotes)
+		_, text, more, err = oldestNotes(r.Context(), maxNotesShown)
 	}
 	if more {
 		text += "and more\n"

@@ -13,15 +13,15 @@ import (
 	"github.com/perigee-edge/perigee/guest"
 )
 
-func init() { guest.Middleware(protect) }
+func init() { guest.Middleware(requireAPIKey) }
 
 func main() {} // main does not run in a function; init registers the handler
 
-// protect requires a valid X-Api-Key header. KEYS lists the hexadecimal SHA-256 hashes of the keys, because the
+// requireAPIKey requires a valid X-Api-Key header. KEYS lists the hexadecimal SHA-256 hashes of the keys, because the
 // manifest is not secret.
-func protect(origin http.Handler) http.Handler {
+func requireAPIKey(origin http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !known(r.Header.Get("X-Api-Key")) {
+		if !isValidKey(r.Header.Get("X-Api-Key")) {
 			w.Header().Set("WWW-Authenticate", "ApiKey")
 			http.Error(w, "Send your key in the header X-Api-Key.", http.StatusUnauthorized)
 			return
@@ -32,7 +32,7 @@ func protect(origin http.Handler) http.Handler {
 	})
 }
 
-func known(key string) bool {
+func isValidKey(key string) bool {
 	sum := sha256.Sum256([]byte(key))
 	got, found := hex.EncodeToString(sum[:]), 0
 	for good := range strings.FieldsSeq(os.Getenv("KEYS")) {

@@ -9,7 +9,7 @@ import (
 func TestProtect(t *testing.T) {
 	t.Setenv("KEYS", "00 2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b") // the digest of "secret"
 	var got *http.Request
-	h := protect(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r }))
+	h := requireAPIKey(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r }))
 	for key, want := range map[string]int{"secret": 200, "": 401, "Secret": 401, "00": 401} {
 		w := httptest.NewRecorder()
 		r := httptest.NewRequest("GET", "/", nil)

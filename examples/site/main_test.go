@@ -9,7 +9,7 @@ import (
 )
 
 func TestHeaders(t *testing.T) {
-	h := headers(http.FileServerFS(os.DirFS("public")))
+	h := addHeaders(http.FileServerFS(os.DirFS("public")))
 	for path, want := range map[string]string{"/": "", "/style.css": "public, max-age=86400"} {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, httptest.NewRequest("GET", path, nil))

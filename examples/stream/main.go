@@ -11,14 +11,14 @@ import (
 	"github.com/perigee-edge/perigee/guest"
 )
 
-func init() { guest.Serve(http.HandlerFunc(events)) }
+func init() { guest.Serve(http.HandlerFunc(streamEvents)) }
 
 func main() {} // main does not run in a function; init registers the handler
 
-// every is the time between two events.
-var every = time.Second
+// eventInterval is the time between two events.
+var eventInterval = time.Second
 
-func events(w http.ResponseWriter, r *http.Request) {
+func streamEvents(w http.ResponseWriter, r *http.Request) {
 	n, err := strconv.Atoi(r.FormValue("n"))
 	if err != nil || n < 1 || n > 20 {
 		n = 10
@@ -27,7 +27,7 @@ func events(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	for i := range n {
 		if i > 0 {
-			time.Sleep(every) // sleeping uses no CPU time or fuel
+			time.Sleep(eventInterval) // sleeping uses no CPU time or fuel
 		}
 		fmt.Fprintf(w, "id: %d\nevent: time\ndata: %s\n\n", i, time.Now().UTC().Format(time.TimeOnly))
 		if http.NewResponseController(w).Flush() != nil || r.Context().Err() != nil {

@@ -20,34 +20,34 @@ import (
 
 func init() {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /{owner}/{repository}", repository)
+	mux.HandleFunc("GET /{owner}/{repository}", serveRepository)
 	guest.WarmUp(func() { // fill encoding/json's type cache before the first request
-		_, _ = summary([]byte(`{"full_name": "a/b", "stargazers_count": 1}`))
+		_, _ = summarize([]byte(`{"full_name": "a/b", "stargazers_count": 1}`))
 	})
 	guest.Serve(mux)
 }
 
 func main() {} // main does not run in a function; init registers the handler
 
-// found holds the fields that we use from GitHub's response.
-type found struct {
+// repositoryInfo holds the fields that we use from GitHub's response.
+type repositoryInfo struct {
 	Name     string `json:"full_name"`
 	About    string `json:"description"`
 	Stars    int    `json:"stargazers_count"`
 	Language string `json:"language"`
 }
 
-func repository(w http.ResponseWriter, r *http.Request) {
+func serveRepository(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), 3*time.Second)
 	defer cancel()
-	body, err := ask(ctx, r.PathValue("owner"), r.PathValue("repository"))
+	body, err := fetchRepository(ctx, r.PathValue("owner"), r.PathValue("repository"))
 	if err == nil {
-		body, err = summary(body)
+		body, err = summarize(body)
 	}
 	if err != nil {
 		log.Print(err) // log the details instead of revealing the upstream to clients
 		status := http.StatusBadGateway
-		if errors.Is(err, errUnknown) {
+		if errors.Is(err, errRepositoryNotFound) {
 			status = http.StatusNotFound
 		}
 		http.Error(w, http.StatusText(status), status)
@@ -57,10 +57,10 @@ func repository(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(body)
 }
 
-var errUnknown = errors.New("no such repository")
+var errRepositoryNotFound = errors.New("no such repository")
 
-// ask fetches a repository's JSON from GitHub.
-func ask(ctx context.Context, owner, name string) (json.RawMessage, error) {
+// fetchRepository fetches a repository's JSON from GitHub.
+func fetchRepository(ctx context.Context, owner, name string) (json.RawMessage, error) {
 	u := cmp.Or(os.Getenv("API"), "https://api.github.com") + "/repos/" + url.PathEscape(owner) + "/" + url.PathEscape(name)
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u, nil)
 	if err != nil {
@@ -75,18 +75,18 @@ func ask(ctx context.Context, owner, name string) (json.RawMessage, error) {
 	switch resp.StatusCode {
 	case http.StatusOK:
 	case http.StatusNotFound:
-		return nil, errUnknown
+		return nil, errRepositoryNotFound
 	default:
-		return nil, fmt.Errorf("ask %s: %s", u, resp.Status)
+		return nil, fmt.Errorf("GET %s: %s", u, resp.Status)
 	}
 	var body json.RawMessage
 	err = json.NewDecoder(http.MaxBytesReader(nil, resp.Body, 1<<20)).Decode(&body)
 	return body, err
 }
 
-// summary reduces GitHub's response to the fields that we use.
-func summary(body []byte) ([]byte, error) {
-	var f found
+// summarize reduces GitHub's response to the fields that we use.
+func summarize(body []byte) ([]byte, error) {
+	var f repositoryInfo
 	if err := json.Unmarshal(body, &f); err != nil {
 		return nil, err
 	}

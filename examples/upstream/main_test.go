@@ -18,7 +18,7 @@ func TestRepository(t *testing.T) {
 	defer api.Close()
 	t.Setenv("API", api.URL)
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /{owner}/{repository}", repository)
+	mux.HandleFunc("GET /{owner}/{repository}", serveRepository)
 	for path, want := range map[string]struct {
 		status int
 		body   string
